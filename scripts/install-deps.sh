@@ -53,10 +53,10 @@ fi
 
 if [ "$with_python" = yes ]; then
     have python3 || missing+=(python3)
-fi
-if [ "$with_compare" = yes ]; then
     # Debian packages the requirements of `python3 -m venv` separately.
     { have python3 && python3 -c 'import venv, ensurepip' 2>/dev/null; } || missing+=(python3-venv)
+fi
+if [ "$with_compare" = yes ]; then
     # etcd's Rust client generates code during its build.
     have protoc || missing+=(protobuf-compiler)
     [ -e /usr/include/google/protobuf/descriptor.proto ] || missing+=(libprotobuf-dev)
