@@ -1,17 +1,35 @@
 //! Finds out who sends a request, by its bearer token.
 //!
-//! Invariant: a token that one node has created is valid on every other node at once. One that was revoked is refused by each
-//! node as soon as that has applied it.
+//! Invariant: once a change of the tokens is acknowledged, it holds on every node. A node asks the leader before it refuses
+//! an unknown token. It accepts a known one only if its state is at most [`TOKEN_LEASE`] old, and a revocation is acknowledged
+//! only after that time. [`TokenCheck::BestEffort`] is the exception (ADR 16).
 
 use std::time::{Duration, Instant};
 
 use tokio::time::{sleep, timeout_at};
-use vaultdb_kv::{access, unix_ms, version, Consistency, Principal, ReadError, WriteError};
+use vaultdb_kv::{access, unix_ms, version, Consistency, Freshness, Principal, ReadError, WriteError};
 
 use crate::node_state::NodeState;
 
 /// Time between two looks for the version of a new cluster.
 const VERSION_POLL: Duration = Duration::from_millis(20);
+/// Longest wait for the leader with a token that this node does not know.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a node trusts its tokens after the leader has confirmed them.
+pub const TOKEN_LEASE: Duration = Duration::from_millis(500);
+/// For clocks that run at different rates.
+const LEASE_MARGIN: Duration = Duration::from_millis(50);
+/// How long [`TokenCheck::BestEffort`] does not wait for a leader that has failed to answer.
+const RENEWAL_PAUSE: Duration = Duration::from_secs(2);
+
+/// What to do with a known token if no leader confirms that it is still valid.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum TokenCheck {
+    /// Fail at the deadline.
+    Strict,
+    /// Accept it. For requests that must work without a quorum.
+    BestEffort,
+}
 
 /// `None` if the token is not valid.
 ///
@@ -20,21 +38,64 @@ const VERSION_POLL: Duration = Duration::from_millis(20);
 pub(crate) async fn authenticate(
     state: &NodeState,
     bearer: &str,
+    check: TokenCheck,
     deadline: Instant,
 ) -> Result<Option<Principal>, ReadError> {
-    let mut found = find(state, bearer);
-    if found.is_none() {
-        // Consensus answers all requests that wait with one question to the leader.
-        let permit = timeout_at(deadline.into(), state.token_lookups.acquire()).await;
-        let _permit = permit.map_err(|_| ReadError::Overloaded)?;
-        let node = state.node().ok_or(ReadError::Unavailable)?;
-        node.freshen(Consistency::Linearizable.into(), deadline).await?;
-        found = find(state, bearer);
-    }
+    // Before the lookup, so that the lease covers the tokens that it sees.
+    let has_lease = state.node().is_some_and(|node| node.is_fresh(&within_lease()));
+    let found = match find(state, bearer) {
+        None => {
+            look_up(state, deadline.min(Instant::now() + LOOKUP_TIMEOUT)).await?;
+            find(state, bearer)
+        }
+        Some(Principal::Token(_)) if !has_lease => {
+            renew_lease(state, check, deadline).await?;
+            find(state, bearer)
+        }
+        known => known,
+    };
     Ok(found.filter(|principal| match principal {
         Principal::Token(token) => token.is_valid(unix_ms()),
         Principal::Admin | Principal::Node(_) | Principal::NewNode => true,
     }))
+}
+
+fn within_lease() -> Freshness {
+    Freshness { max_staleness: Some(TOKEN_LEASE), ..Consistency::Stale.into() }
+}
+
+/// Consensus answers all requests that wait with one question to the leader.
+async fn freshen(state: &NodeState, wanted: Freshness, deadline: Instant) -> Result<(), ReadError> {
+    state.node().ok_or(ReadError::Unavailable)?.freshen(wanted, deadline).await
+}
+
+/// Anyone can send unknown tokens, so only a few of them wait for the leader at once.
+async fn look_up(state: &NodeState, deadline: Instant) -> Result<(), ReadError> {
+    let permit = timeout_at(deadline.into(), state.token_lookups.acquire()).await;
+    let _permit = permit.map_err(|_| ReadError::Overloaded)?;
+    freshen(state, Consistency::Linearizable.into(), deadline).await
+}
+
+async fn renew_lease(state: &NodeState, check: TokenCheck, deadline: Instant) -> Result<(), ReadError> {
+    if check == TokenCheck::Strict {
+        return freshen(state, Consistency::Linearizable.into(), deadline).await;
+    }
+    let is_paused = state.token_renewal_failed.read().is_some_and(|at| at.elapsed() < RENEWAL_PAUSE);
+    // Not the request's deadline: a client could skip the check with a short timeout.
+    if !is_paused && freshen(state, within_lease(), Instant::now() + TOKEN_LEASE).await.is_err() {
+        *state.token_renewal_failed.write() = Some(Instant::now());
+    }
+    Ok(())
+}
+
+/// Returns once no node trusts the tokens that it had before this call.
+///
+/// # Errors
+/// An unknown outcome at the deadline.
+pub(crate) async fn wait_for_leases(deadline: Instant) -> Result<(), WriteError> {
+    let expired = timeout_at(deadline.into(), sleep(TOKEN_LEASE + LEASE_MARGIN)).await;
+    expired
+        .map_err(|_| WriteError::unknown("the timeout ended before all nodes were sure to refuse the token"))
 }
 
 /// As far as this node knows. The token may have expired.

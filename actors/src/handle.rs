@@ -20,7 +20,7 @@ use vaultdb_kv::{
 };
 use vaultdb_storage::{EntryFate, LogId, Lookup};
 
-use crate::access;
+use crate::access::{self, TokenCheck};
 use crate::component::STARTING;
 use crate::events::EventRing;
 use crate::fault_injection::{self, FaultError, FaultRequest};
@@ -237,8 +237,13 @@ impl WorkerHandle {
 
     /// Who sends a request with this bearer token: `None` if it is not valid, an error if that is unknown at the deadline.
     /// Until consensus has started, only those who know the cluster secret are recognised.
-    pub async fn authenticate(&self, text: &str, deadline: Instant) -> Result<Option<Principal>, ReadError> {
-        access::authenticate(&self.state, text, deadline).await
+    pub async fn authenticate(
+        &self,
+        text: &str,
+        check: TokenCheck,
+        deadline: Instant,
+    ) -> Result<Option<Principal>, ReadError> {
+        access::authenticate(&self.state, text, check, deadline).await
     }
 
     /// The access tokens that this node knows, in the order of their names.
@@ -260,13 +265,15 @@ impl WorkerHandle {
         self.change_tokens(checked, command, deadline).await
     }
 
-    /// Like [`WorkerHandle::create_token`].
+    /// Like [`WorkerHandle::create_token`]. Returns once all nodes refuse the token.
     pub async fn revoke_token(
         &self,
         name: String,
         deadline: Instant,
     ) -> Result<(TokenOutcome, Revision), WriteError> {
-        self.change_tokens(check_node_name(&name), Command::RevokeToken { name }, deadline).await
+        let done =
+            self.change_tokens(check_node_name(&name), Command::RevokeToken { name }, deadline).await?;
+        access::wait_for_leases(deadline).await.map(|()| done)
     }
 
     async fn change_tokens(

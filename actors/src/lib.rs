@@ -30,6 +30,7 @@ mod system;
 mod while_awaited;
 mod write_batcher;
 
+pub use access::{TokenCheck, TOKEN_LEASE};
 pub use events::{EventCount, EventPage, EventRing, EVENTS_MAX};
 pub use fault_injection::{DataFile, FaultError, FaultRequest};
 pub use handle::WorkerHandle;

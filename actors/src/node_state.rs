@@ -32,6 +32,8 @@ pub(crate) struct NodeState {
     pub listings: Listings,
     /// Taken by requests with a token that this node does not know.
     pub token_lookups: Semaphore,
+    /// When the leader last failed to confirm the tokens of this node.
+    pub token_renewal_failed: RwLock<Option<Instant>>,
     pub events: EventRing,
     pub faults: FaultBoard,
     /// Uptime at the last tick of the health monitor.
@@ -64,6 +66,7 @@ impl NodeState {
             passive,
             listings: Listings::default(),
             token_lookups: Semaphore::new(TOKEN_LOOKUPS_MAX),
+            token_renewal_failed: RwLock::default(),
             events: EventRing::default(),
             faults,
             heartbeat_ms: AtomicU64::new(0),

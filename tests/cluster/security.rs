@@ -8,7 +8,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use crate::support::stream::certificate_of;
-use crate::support::{eventually, vaultdb, Cluster, Plan};
+use crate::support::{eventually, vaultdb, Cluster, Plan, Request};
 
 const READY_LIMIT: Duration = Duration::from_secs(60);
 const RENEWAL_LIMIT: Duration = Duration::from_secs(60);
@@ -114,6 +114,43 @@ fn certificates_are_renewed_without_a_failed_request() {
             Err(format!("{} certificates", seen.len()))
         }
     });
+}
+
+/// Returns the value of `Authorization`.
+fn create_token(cluster: &Cluster, i: usize, name: &str) -> String {
+    let created =
+        cluster.ask(i, &Request::post("/v1/tokens", format!(r#"{{"name":"{name}","admin":true}}"#)));
+    format!("Bearer {}", created.json()["token"].as_str().unwrap_or_else(|| panic!("{}", created.text())))
+}
+
+/// Also by a node that was cut off, and so cannot have heard of the revocation.
+#[test]
+fn revoked_token_is_refused_by_all_nodes_once_acknowledged() {
+    let cluster = Cluster::start_plan(&Plan { secure: true, links: true, ..Plan::nodes(3) });
+    let leader = cluster.leader();
+    let (follower, cut_off) = ((leader + 1) % 3, (leader + 2) % 3);
+    cluster.must_put(leader, "k", "v");
+    let [revoked, kept] = ["revoked", "kept"].map(|name| create_token(&cluster, leader, name));
+    let get = |i, target: &str, token: &str| {
+        cluster.ask(i, &Request::get(target).header("Authorization", token)).status
+    };
+    for i in [leader, follower, cut_off] {
+        assert_eq!(get(i, "/v1/kv/k", &revoked), 200);
+    }
+
+    let links = cluster.links.as_ref().expect("planned");
+    links.cut(&[cut_off], &[leader, follower]);
+    assert_eq!(cluster.ask(leader, &Request::delete("/v1/tokens/revoked")).status, 200);
+    // The handler of this route needs no leader, so only the check of the token can refuse it.
+    assert_eq!(get(cut_off, "/v1/cluster-secret?timeout=200ms", &revoked), 503);
+    assert_eq!([leader, follower].map(|i| get(i, "/v1/cluster-secret", &revoked)), [401, 401]);
+    for target in ["/status", "/metrics", "/v1/kv/k?consistency=stale"] {
+        assert_eq!(get(cut_off, target, &kept), 200, "{target} needs no quorum");
+    }
+
+    links.heal();
+    let write = Request::put("/v1/kv/k?timeout=10s", "stolen").header("Authorization", &revoked);
+    assert_eq!(cluster.ask(cut_off, &write).status, 401);
 }
 
 #[test]

@@ -8,19 +8,18 @@ use std::time::{Duration, Instant};
 use actix_web::http::header::{HeaderMap, AUTHORIZATION};
 use actix_web::HttpRequest;
 use tokio::time::sleep;
+use vaultdb_actors::TokenCheck;
 use vaultdb_kv::access::TokenHash;
-use vaultdb_kv::{Need, Principal};
+use vaultdb_kv::{Consistency, Freshness, Need, Principal};
 
 use crate::caller::Caller;
 use crate::problem::{Code, Problem};
 use crate::request::key_path::key_from_path;
 use crate::request::query::Params;
 use crate::response::reply::{Content, Reply};
-use crate::route::Access;
+use crate::route::{Access, Route, Verb};
 use crate::worker::Worker;
 
-/// A token that this node does not know may be a new one: longest time in which the leader is asked.
-const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often a stream checks whether its token is still valid.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// All who sign in with the cluster secret share the rate limit of one token.
@@ -33,6 +32,7 @@ const ADMINS: TokenHash = [0; 32];
 pub(crate) async fn authenticate(
     worker: &Worker,
     http: &HttpRequest,
+    (route, verb): (Route, Verb),
     access: Access,
     started: Instant,
 ) -> Result<Caller, Problem> {
@@ -44,9 +44,10 @@ pub(crate) async fn authenticate(
         let detail = "this request needs a token: send it as Authorization: Bearer vdb_…";
         Problem::new(Code::Unauthenticated, detail)
     })?;
-    let timeout = Params::parse(http.uri().query()).ok().and_then(|params| params.timeout);
-    let deadline = started + timeout.unwrap_or(options.request_timeout).min(LOOKUP_TIMEOUT);
-    match worker.node.authenticate(bearer, deadline).await {
+    // The handler reports invalid parameters.
+    let params = Params::parse(http.uri().query()).unwrap_or_default();
+    let deadline = started + params.timeout.unwrap_or(options.request_timeout);
+    match worker.node.authenticate(bearer, token_check(worker, route, verb, &params), deadline).await {
         Ok(Some(principal)) => Ok(Caller::Known(principal)),
         Ok(None) => {
             let detail = "the token is not valid: it is unknown, was revoked or has expired";
@@ -54,9 +55,22 @@ pub(crate) async fn authenticate(
         }
         // Also while the node starts. Clients would not repeat a request that was answered with 401.
         Err(_) => {
-            let detail = "this node does not know the token, and no leader has confirmed that it is invalid";
+            let detail = "the token cannot be checked: this node has no contact with a leader";
             Err(Problem::new(Code::NoLeader, detail))
         }
+    }
+}
+
+/// Requests that work without a quorum cannot wait until a leader confirms their token.
+fn token_check(worker: &Worker, route: Route, verb: Verb, params: &Params) -> TokenCheck {
+    let needs_no_leader = |wanted: Freshness| {
+        wanted.consistency == Consistency::Stale
+            && wanted.min_revision.is_none_or(|least| least <= worker.node.revision())
+    };
+    let freshness = params.freshness(worker.shared.options.read_consistency);
+    match route.is_diagnostic() || (route.reads_state(verb) && freshness.is_ok_and(needs_no_leader)) {
+        true => TokenCheck::BestEffort,
+        false => TokenCheck::Strict,
     }
 }
 
@@ -109,7 +123,10 @@ pub(crate) fn end_with_token(
     reply.cut_off_after(async move {
         loop {
             sleep(RECHECK_INTERVAL).await;
-            let found = worker.node.authenticate(&bearer, Instant::now() + LOOKUP_TIMEOUT).await;
+            let found = worker
+                .node
+                .authenticate(&bearer, TokenCheck::BestEffort, Instant::now() + RECHECK_INTERVAL)
+                .await;
             if !matches!(found, Ok(Some(_))) {
                 return "the token was revoked or has expired";
             }

@@ -140,6 +140,21 @@ impl Route {
         methods.iter().find(|(supported, _)| *supported == verb).map(|(_, access)| *access)
     }
 
+    /// Whether the request reads replicated state, at a consistency level of the client's choice.
+    pub(crate) fn reads_state(self, verb: Verb) -> bool {
+        use Route::{Key, Kv, List, Snapshot, Tokens, Writes};
+        verb.is_read() && matches!(self, Key | Kv | List | Snapshot | Writes | Tokens)
+    }
+
+    /// Whether operators use the route to examine a cluster, also one without a quorum.
+    pub(crate) fn is_diagnostic(self) -> bool {
+        use Route::{Cluster, Events, Fault, Faults, MemberFaults, Members, Metrics, Observation, Status};
+        matches!(
+            self,
+            Status | Members | Metrics | Events | Observation | Cluster | Faults | Fault | MemberFaults
+        )
+    }
+
     /// The value of the `Allow` header.
     pub(crate) fn allow(self) -> String {
         let methods = Verb::ALL.into_iter().filter(|verb| self.access(*verb).is_some()).map(Verb::as_str);

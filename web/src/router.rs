@@ -63,7 +63,7 @@ impl Router {
             let access = route.access(verb).ok_or_else(|| self.refuse(route, &http))?;
             if is_secure {
                 let admit = async {
-                    caller = authenticate(&self.worker, &http, access, started).await?;
+                    caller = authenticate(&self.worker, &http, (route, verb), access, started).await?;
                     audited.who = caller.principal().cloned();
                     authorize(&self.worker, &caller, access, raw_key)
                 };

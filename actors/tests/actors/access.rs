@@ -5,9 +5,12 @@ use std::sync::Arc;
 
 use futures::future::join_all;
 use vaultdb_actors::node::Node;
+use vaultdb_actors::TokenCheck::{BestEffort, Strict};
 use vaultdb_actors::{ClusterStatus, MemberOrder, NodeInfo, Options, System, WorkerHandle};
 use vaultdb_kv::access::token_hash;
-use vaultdb_kv::{unix_ms, ClusterSecrets, Grants, Principal, Token, TokenOutcome, Tokens, WriteError};
+use vaultdb_kv::{
+    unix_ms, ClusterSecrets, Grants, Principal, ReadError, Token, TokenOutcome, Tokens, WriteError,
+};
 
 use crate::clusters::{Cluster, Plan};
 use crate::common::{options, until, within, TestNode};
@@ -31,7 +34,7 @@ fn token(name: &str, expires_ms: Option<u64>) -> Token {
 
 /// The name of the token with this text; `None` if it is refused.
 async fn name_of(worker: &WorkerHandle, text: &str) -> Option<String> {
-    match worker.authenticate(text, within(10_000)).await.ok()?? {
+    match worker.authenticate(text, Strict, within(10_000)).await.ok()?? {
         Principal::Token(token) => Some(token.name.clone()),
         other => panic!("{other}"),
     }
@@ -48,6 +51,7 @@ async fn token_of_another_node_is_found() {
     let known = Tokens::from_iter([token("expired", Some(unix_ms()))]);
     let all = Tokens::from_iter([token("expired", Some(unix_ms())), token("new", None)]);
     node.fake.set_tokens(known, all);
+    node.fake.set(|behavior| behavior.has_token_lease = true);
     let asked = || node.fake.read_requests.load(SeqCst);
     let before = asked();
     assert_eq!(name_of(&node.worker, "expired").await, None);
@@ -75,6 +79,24 @@ async fn revoked_token_is_refused() {
     assert_eq!(name_of(&node.worker, "app").await, None);
 }
 
+#[actix::test]
+async fn revocation_that_is_not_applied_yet_is_found() {
+    let node = TestNode::start(secure()).await;
+    for check in [Strict, BestEffort] {
+        node.fake.set_tokens(Tokens::from_iter([token("app", None)]), Tokens::default());
+        assert_eq!(node.worker.authenticate("app", check, within(10_000)).await, Ok(None), "{check:?}");
+    }
+}
+
+#[actix::test]
+async fn without_a_leader_only_best_effort_accepts_a_token() {
+    let node = TestNode::start(secure()).await;
+    create(&node.worker, token("app", None)).await.unwrap();
+    node.fake.set(|behavior| behavior.reads_hang = true);
+    assert!(node.worker.authenticate("app", BestEffort, within(50)).await.unwrap().is_some());
+    assert_eq!(node.worker.authenticate("app", Strict, within(50)).await, Err(ReadError::NoLeader));
+}
+
 /// A flood of invalid tokens takes a limited number of places.
 #[actix::test]
 async fn lookups_of_unknown_tokens_are_limited() {
@@ -83,7 +105,7 @@ async fn lookups_of_unknown_tokens_are_limited() {
     let lookups = || node.fake.read_requests.load(SeqCst);
     let worker = node.worker.clone();
     let flood = actix_rt::spawn(async move {
-        join_all((0..2 * LOOKUPS_MAX).map(|_| worker.authenticate("unknown", within(30_000)))).await
+        join_all((0..2 * LOOKUPS_MAX).map(|_| worker.authenticate("unknown", Strict, within(30_000)))).await
     });
     until("the first ones ask the leader", || async { lookups() >= LOOKUPS_MAX }).await;
     assert_eq!(lookups(), LOOKUPS_MAX);
@@ -129,7 +151,7 @@ async fn node_without_a_cluster_recognises_nodes_and_admins() {
         (secrets.node_credential(Some(7), now_ms), Principal::NewNode),
         (secrets.admin_credential(now_ms), Principal::Admin),
     ] {
-        assert_eq!(worker.authenticate(&credential, within(10_000)).await, Ok(Some(expected)));
+        assert_eq!(worker.authenticate(&credential, Strict, within(10_000)).await, Ok(Some(expected)));
     }
     assert_eq!(name_of(&worker, "unknown").await, None);
 }
@@ -153,7 +175,8 @@ async fn tokens_and_members_are_known_to_every_node() {
         let credential = secrets().node_credential(node, unix_ms());
         let workers = &workers[..2];
         async move {
-            join_all(workers.iter().map(|worker| worker.authenticate(&credential, within(10_000)))).await
+            join_all(workers.iter().map(|worker| worker.authenticate(&credential, Strict, within(10_000))))
+                .await
         }
     };
     let removed = cluster.nodes[2].status().node.id;

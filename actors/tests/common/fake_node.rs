@@ -17,7 +17,7 @@ use vaultdb_actors::node::{AdminFuture, Batch, DiskWait, Node, Outcomes, View};
 use vaultdb_actors::{
     AgreementStatus, ClusterStatus, Committed, Divergence, EntryFate, IntegrityStatus, JoinReply,
     JoinRequest, Leader, Leadership, LogId, Lookup, Member, MemberOrder, MemberReply, MemberStatus,
-    ProposeError, RaftState, Stages, StoreStats,
+    ProposeError, RaftState, Stages, StoreStats, TOKEN_LEASE,
 };
 use vaultdb_kv::histogram::IO_BOUNDS_US;
 use vaultdb_kv::{
@@ -57,6 +57,8 @@ pub struct Behavior {
     pub pages_hang: bool,
     /// The leader does not confirm reads.
     pub reads_hang: bool,
+    /// Known tokens are accepted without a question to the leader.
+    pub has_token_lease: bool,
     pub peer_unreachable: bool,
     pub peer_silent_ms: u64,
     pub peer_lag_entries: u64,
@@ -354,7 +356,8 @@ impl Node for FakeNode {
     }
 
     fn is_fresh(&self, wanted: &Freshness) -> bool {
-        *wanted == Consistency::Stale.into()
+        let of_tokens = Freshness { max_staleness: Some(TOKEN_LEASE), ..Consistency::Stale.into() };
+        *wanted == Consistency::Stale.into() || (*wanted == of_tokens && self.behavior().has_token_lease)
     }
 
     fn freshen(&self, wanted: Freshness, deadline: Instant) -> BoxFuture<'static, Result<(), ReadError>> {

@@ -206,7 +206,8 @@ impl Client {
 
     fn wire(&self, request: &Request) -> Vec<u8> {
         let mut wire = request.wire();
-        if let Some(access) = &self.access {
+        let has_token = request.headers.iter().any(|(name, _)| name == "Authorization");
+        if let Some(access) = self.access.as_ref().filter(|_| !has_token) {
             let first_header = wire.iter().position(|byte| *byte == b'\n').expect("a request line") + 1;
             let header = format!("Authorization: Bearer {}\r\n", access.token);
             wire.splice(first_header..first_header, header.into_bytes());

@@ -69,6 +69,7 @@ impl TestServer {
             change(web, node);
         };
         let server = Self::launch(security, true, Some(credentials));
+        server.fake.set(|behavior| behavior.has_token_lease = true);
         server.until_started();
         server
     }
