@@ -1,6 +1,8 @@
 //! A secure cluster on real sockets. Only its members can say anything on the Raft port.
 #![allow(clippy::unwrap_used)]
 
+#[path = "support/every_request.rs"]
+mod every_request;
 #[path = "support/rough_peer.rs"]
 mod rough_peer;
 mod support;
@@ -10,6 +12,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Instant;
 
+use every_request::every_request;
 use futures::future::{join_all, BoxFuture};
 use p256::pkcs8::EncodePrivateKey;
 use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
@@ -17,7 +20,7 @@ use rcgen::{
     date_time_ymd, BasicConstraints, CertificateParams, CertifiedIssuer, DistinguishedName, DnType, IsCa,
     KeyPair,
 };
-use rough_peer::{ask, RoughPeer, VOTE};
+use rough_peer::{ask, RoughPeer};
 use rustls::pki_types::{PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, ClientConnection, RootCertStore};
 use serde_json::json;
@@ -29,18 +32,16 @@ use tokio::time::timeout;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 use vaultdb_consensus::api::MemberOrder;
 use vaultdb_consensus::bootstrap::{boot, BootOptions, FormOptions};
-use vaultdb_consensus::transport::{Connection, Dial};
-use vaultdb_kv::{unix_ms, ClusterSecrets, Consistency, MemberAddr, NodeId, Principal};
+use vaultdb_consensus::transport::{Connection, Dial, Request};
+use vaultdb_kv::{unix_ms, ClusterSecrets, Consistency, MemberAddr, Principal};
 
 const SECRET: &str = "the secret of the cluster, long enough";
 const OTHER_SECRET: &str = "the secret of another cluster, as long";
-/// Positions in the lists of requests and of responses.
-const PING: u8 = 0;
-const GET_MEMBERSHIP: u8 = 16;
+/// Positions in the list of responses.
 const DONE: u8 = 0;
 const REFUSED: u8 = 1;
 const IS_MEMBER: u8 = 14;
-/// More elections than in any test, and far less than what [`vote`] asks for.
+/// More elections than in any test, and far less than what [`every_request`] asks for.
 const TERM_MAX: u64 = 1_000_000;
 
 type Authority = CertifiedIssuer<'static, KeyPair>;
@@ -139,12 +140,6 @@ async fn secure_cluster_elects_writes_and_sends_snapshots() {
     cluster.stop().await;
 }
 
-/// A request for votes that would raise the term of the node.
-fn vote(cluster: &Cluster, id: NodeId) -> (u8, (u64, NodeId, bool), Option<(u64, u64)>, bool) {
-    let status = cluster.nodes[0].status();
-    (VOTE, (unix_ms(), id, false), Some((status.leadership.term, status.last_log + 1_000)), true)
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nobody_else_is_heard() {
     let cluster = start(3).await;
@@ -160,15 +155,19 @@ async fn nobody_else_is_heard() {
         ("of the HTTP port", caller(&ours, &node2, |params| params.extended_key_usages = vec![ServerAuth])),
         ("expired", caller(&ours, &node2, |params| params.not_after = date_time_ymd(2020, 1, 1))),
     ] {
-        let answer = rough_peer(&cluster, config).ask(2, 0, vote(&cluster, 2)).await;
-        assert!(answer.is_err(), "certificate: {whose}: {answer:?}");
+        for request in every_request(2) {
+            let answer = rough_peer(&cluster, config.clone()).ask(2, 0, &request).await;
+            assert!(answer.is_err(), "certificate: {whose}: {request:?}: {answer:?}");
+        }
     }
     let plain = RoughPeer { cluster: &cluster, dialler: cluster.sockets.clone() };
-    assert!(plain.ask(2, 0, vote(&cluster, 2)).await.is_err());
+    for request in every_request(2) {
+        assert!(plain.ask(2, 0, &request).await.is_err(), "{request:?}");
+    }
     assert!(cluster.nodes.iter().all(|node| node.leadership().term < TERM_MAX), "a vote had an effect");
     // Only the certificates were wrong.
     let genuine = rough_peer(&cluster, caller(&ours, &node2, fresh));
-    assert_eq!(genuine.ask(2, 0, PING).await.unwrap(), [DONE]);
+    assert_eq!(genuine.ask(2, 0, Request::Ping).await.unwrap(), [DONE]);
     assert_works(&cluster, "after").await;
     cluster.stop().await;
 }
@@ -183,18 +182,22 @@ async fn removed_member_only_learns_of_its_removal() {
     let name = format!("n{}.{cluster_id}.vaultdb", member.id);
     let peer = rough_peer(&cluster, caller(&authority_of(SECRET), &name, |_| {}));
     let mut open = peer.greet(member.id, 0).await.unwrap();
-    assert_eq!(ask(&mut open, PING).await.unwrap(), [DONE]);
+    assert_eq!(ask(&mut open, Request::Ping).await.unwrap(), [DONE]);
 
     let order = MemberOrder::Remove { name: member.name };
     cluster.nodes[0].change_member(order, deadline(20_000)).await.unwrap();
     // Then it has applied the removal.
     cluster.read(0, "k", 20_000).await.unwrap();
-    assert_eq!(ask(&mut open, vote(&cluster, member.id)).await.unwrap()[0], REFUSED);
-    assert_eq!(peer.ask(member.id, 0, vote(&cluster, member.id)).await.unwrap()[0], REFUSED);
+    let refusal = (REFUSED, format!("node {} was removed from the cluster", member.id));
+    let refusal = postcard::to_stdvec(&refusal).unwrap();
+    for request in every_request(member.id).iter().filter(|request| **request != Request::GetMembership) {
+        assert_eq!(ask(&mut open, request).await.unwrap(), refusal, "{request:?}");
+        assert_eq!(peer.ask(member.id, 0, request).await.unwrap(), refusal, "{request:?}");
+    }
     assert!(cluster.nodes.iter().all(|node| node.leadership().term < TERM_MAX), "a vote had an effect");
     let told = async {
         // The node asks a quorum, which may not answer at once.
-        while ask(&mut open, GET_MEMBERSHIP).await.unwrap() != [IS_MEMBER, 0] {}
+        while ask(&mut open, Request::GetMembership).await.unwrap() != [IS_MEMBER, 0] {}
     };
     timeout(PATIENCE, told).await.expect("it is told");
     cluster.stop().await;

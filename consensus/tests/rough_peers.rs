@@ -7,13 +7,14 @@ mod support;
 
 use std::time::Duration;
 
-use rough_peer::{RoughPeer, VOTE};
+use rough_peer::RoughPeer;
 use support::{eventually, Cluster, Plan};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use vaultdb_kv::unix_ms;
 
 /// Positions in the list of requests.
 const APPEND: u8 = 1;
+const VOTE: u8 = 2;
 const PROPOSE: u8 = 7;
 const FRAME_BYTES_MAX: u32 = 32 << 20;
 

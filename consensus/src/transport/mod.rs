@@ -13,4 +13,7 @@ pub(crate) mod tcp;
 pub mod tls;
 mod votes;
 
+/// For tests that must cover every request.
+#[doc(hidden)]
+pub use message::Request;
 pub use tcp::{Accept, Connection, Dial, Tcp, TcpAccept};

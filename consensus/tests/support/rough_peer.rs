@@ -11,9 +11,6 @@ use vaultdb_kv::{NodeId, Versions};
 
 use crate::support::Cluster;
 
-/// Its position in the list of requests.
-pub const VOTE: u8 = 2;
-
 const ID: [u8; 8] = [7; 8];
 const FORMAT: [u8; 1] = [1];
 
