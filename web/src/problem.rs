@@ -219,7 +219,9 @@ impl Problem {
             limit: self.limit,
             revision: self.revision,
         };
-        serde_json::to_vec(&body).expect("strings and numbers always serialize")
+        let mut json = serde_json::to_vec(&body).expect("strings and numbers always serialize");
+        json.push(b'\n');
+        json
     }
 }
 

@@ -21,6 +21,8 @@ use crate::dashboard::{node_report, page};
 use crate::handlers::keys::{self, WriteKind};
 use crate::handlers::{backup, early_ack, events, faults, health, list, members, metrics, openapi, tokens};
 use crate::problem::{Code, Effect, Problem};
+use crate::request::key_path::echo;
+use crate::request::known_parameters::refuse_unknown;
 use crate::request_counters::WorkerCounters;
 use crate::response::reply::{CommonHeaders, Reply};
 use crate::route::{Route, Verb};
@@ -61,14 +63,15 @@ impl Router {
         let answer = async {
             self.browser_guard.check(&http)?;
             let access = route.access(verb).ok_or_else(|| self.refuse(route, &http))?;
-            if is_secure {
-                let admit = async {
+            let admit = async {
+                if is_secure {
                     caller = authenticate(&self.worker, &http, (route, verb), access, started).await?;
                     audited.who = caller.principal().cloned();
-                    authorize(&self.worker, &caller, access, raw_key)
-                };
-                admit.await.map_err(|refusal| if verb.is_read() { refusal } else { refusal.of_write() })?;
-            }
+                    authorize(&self.worker, &caller, access, raw_key)?;
+                }
+                refuse_unknown(route, verb, http.uri().query())
+            };
+            admit.await.map_err(|refusal| if verb.is_read() { refusal } else { refusal.of_write() })?;
             let call = Call { http: &http, raw_key, started, caller: &caller };
             match verb.is_read() {
                 true => {
@@ -170,7 +173,11 @@ impl Router {
             return no_such_route(http);
         }
         let allow = route.allow();
-        let detail = format!("{} supports {allow}", route.pattern());
+        let mut detail = format!("{} supports {allow}", route.pattern());
+        if matches!(route, Route::Key | Route::Kv) {
+            let (_, key) = Route::find(http.uri().path());
+            detail += &format!("; to set a value, use PUT {}", echo(format!("/v1/kv/{key}").as_bytes()));
+        }
         Problem { allow: Some(allow), ..Problem::new(Code::MethodNotAllowed, detail) }
     }
 }

@@ -12,7 +12,7 @@ use vaultdb_kv::Write;
 use crate::problem::{Code, Problem};
 use crate::request::key_path::echo;
 use crate::request::query::number;
-use crate::response::reply::{Media, Reply};
+use crate::response::reply::Reply;
 use crate::worker::{Call, Worker};
 
 /// Submits a write and answers once it is on the leader's disk.
@@ -45,7 +45,7 @@ pub(crate) async fn outcome(worker: &Worker, call: Call<'_>) -> Result<Reply, Pr
     };
     let json =
         format!("{{\"state\":\"{state}\",\"term\":{term},\"log_index\":{index},\"revision\":{revision}}}");
-    Ok(Reply::bytes(Media::Json, json).at(revision).of_read(consistency))
+    Ok(Reply::json_line(json).at(revision).of_read(consistency))
 }
 
 /// Reads `{term}-{log_index}`.

@@ -87,7 +87,7 @@ pub(crate) async fn write(
         ApplyResult::Deleted { existed } => format!("{{\"deleted\":{existed},\"revision\":{revision}}}"),
         _ => format!("{{\"revision\":{revision}}}"),
     };
-    let mut reply = Reply::bytes(Media::Json, json).at(revision);
+    let mut reply = Reply::json_line(json).at(revision);
     // Clients use it for the next compare-and-set.
     reply.etag = (kind == WriteKind::PutValue).then_some(revision);
     Ok(reply)
@@ -292,6 +292,6 @@ fn pair_json(key: &[u8], value: &[u8]) -> Option<Bytes> {
     serde_json::to_writer(&mut json, key).expect("a string always serializes");
     json.push(b':');
     serde_json::to_writer(&mut json, value).expect("a string always serializes");
-    json.push(b'}');
+    json.extend_from_slice(b"}\n");
     Some(json.into())
 }

@@ -17,6 +17,7 @@ mod tests {
 
     use super::*;
     use crate::problem::CODES;
+    use crate::request::known_parameters::known_parameters;
     use crate::route::{Access, Verb, ROUTES};
 
     fn document() -> Value {
@@ -41,6 +42,26 @@ mod tests {
             assert_eq!(described, methods.iter().map(security).collect::<BTreeSet<_>>(), "{route:?}");
         }
         assert_eq!(paths.len(), ROUTES.len() - 1, "all but the unknown route");
+    }
+
+    /// Every route accepts `timeout`. It is described where it has an effect.
+    #[test]
+    fn query_parameters_are_complete() {
+        let document = document();
+        for (route, pattern, methods) in ROUTES {
+            for (verb, _) in methods {
+                let operation = &document["paths"][pattern][verb.as_str().to_ascii_lowercase()];
+                let parameters = operation["parameters"].as_array().into_iter().flatten().map(|parameter| {
+                    let pointer =
+                        parameter["$ref"].as_str().map(|reference| reference.trim_start_matches('#'));
+                    pointer.and_then(|pointer| document.pointer(pointer)).unwrap_or(parameter)
+                });
+                let in_query = parameters.filter(|parameter| parameter["in"] == "query");
+                let names = in_query.filter_map(|parameter| parameter["name"].as_str());
+                let described: BTreeSet<_> = names.chain(["timeout"]).collect();
+                assert_eq!(described, known_parameters(route, *verb).collect(), "{verb:?} {pattern}");
+            }
+        }
     }
 
     fn security(verb: Verb, access: Access) -> Value {

@@ -129,7 +129,7 @@ pub(crate) async fn revoke(worker: &Worker, call: Call<'_>, payload: Payload) ->
     let request = AdminRequest::read(worker, &call, payload).await?;
     let (outcome, revision) = worker.node.revoke_token(name.to_owned(), request.deadline).await?;
     check(outcome, name)?;
-    Ok(Reply::bytes(Media::Json, format!("{{\"revoked\":true,\"revision\":{revision}}}")).at(revision))
+    Ok(Reply::json_line(format!("{{\"revoked\":true,\"revision\":{revision}}}")).at(revision))
 }
 
 /// The error of an order that changed nothing.

@@ -4,6 +4,7 @@ pub(crate) mod body;
 pub(crate) mod cursor;
 pub(crate) mod json;
 pub(crate) mod key_path;
+pub(crate) mod known_parameters;
 pub(crate) mod list_query;
 pub(crate) mod preconditions;
 pub(crate) mod query;

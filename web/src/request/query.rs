@@ -167,7 +167,7 @@ fn parse_ack(text: &str) -> Result<Ack, Problem> {
 mod tests {
     use super::*;
 
-    /// Unknown parameters are ignored.
+    /// Other parameters are left to the route.
     #[test]
     fn reads_parameters() {
         let params =

@@ -29,7 +29,7 @@ pub(crate) fn finish_page(page: Page, next: Option<&str>, revision: Revision) ->
     }
     json.extend_from_slice(b"],\"next\":");
     serde_json::to_writer(&mut json, &next).expect(INFALLIBLE);
-    write!(json, ",\"revision\":{revision}}}").expect(INFALLIBLE);
+    writeln!(json, ",\"revision\":{revision}}}").expect(INFALLIBLE);
     json
 }
 
@@ -72,7 +72,7 @@ mod tests {
             let revision = revision as u64 + 1;
             push_element(&ListItem { key, value: *value, revision }, &mut page.body);
         }
-        String::from_utf8(finish_page(page, next, 9)).expect("text")
+        String::from_utf8(finish_page(page, next, 9)).expect("text").trim_end().to_owned()
     }
 
     /// Text is escaped, other bytes are in base64, and an empty value differs from a missing one.

@@ -132,7 +132,14 @@ impl Reply {
     }
 
     pub(crate) fn json(value: &impl serde::Serialize) -> Self {
-        Self::bytes(Media::Json, serde_json::to_vec(value).expect("plain data always serializes"))
+        Self::json_line(serde_json::to_vec(value).expect("plain data always serializes"))
+    }
+
+    /// Adds a newline to encoded JSON, so that a shell's prompt begins on its own line.
+    pub(crate) fn json_line(json: impl Into<Vec<u8>>) -> Self {
+        let mut line = json.into();
+        line.push(b'\n');
+        Self::bytes(Media::Json, line)
     }
 
     pub(crate) fn at(mut self, revision: Revision) -> Self {

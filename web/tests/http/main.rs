@@ -20,6 +20,7 @@ mod keys;
 mod limits;
 mod list;
 mod members;
+mod mistakes;
 mod openapi;
 mod operations;
 mod peer;

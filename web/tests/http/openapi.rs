@@ -100,6 +100,7 @@ fn check_answers(server: &TestServer, calls: &[(&str, &str, &str, &str)]) {
         let media = answer.header("content-type").unwrap();
         let schema = &response["content"][media]["schema"];
         assert!(schema.is_object(), "{method} {target}: {} {media} is not in {operation}", answer.status);
+        assert!(answer.body.ends_with(b"}\n"), "{method} {target}: JSON ends with one newline");
         let value = answer.json();
         let found = mismatches(&document, schema, &value, "");
         assert!(found.is_empty(), "{method} {target}: {found:#?}\n{value}");

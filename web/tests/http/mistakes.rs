@@ -1,0 +1,42 @@
+//! Typical mistakes change nothing, and the answer says what to do.
+
+use crate::server::TestServer;
+
+#[test]
+fn unknown_parameters_are_refused() {
+    let server = TestServer::start();
+    server.put("/v1/kv/a", "old").ok();
+    for (method, target, expected) in [
+        ("PUT", "/v1/kv/a?cas=0", ["\"cas\"", "If-None-Match"]),
+        ("PUT", "/v1/kv/a?acquire=", ["\"acquire\"", "accepts ack, redirect, timeout"]),
+        ("POST", "/key?timeout=1s&%74tl=5s", ["\"ttl\"", "POST /key"]),
+        ("PUT", "/v1/kv/a?min_revision=9", ["\"min_revision\"", "PUT /v1/kv/{key}"]),
+        ("DELETE", "/v1/kv/a?recurse", ["\"recurse\"", "?prefix="]),
+        ("GET", "/v1/kv?prefx=b", ["\"prefx\"", "accepts prefix"]),
+        ("GET", "/status?pretty", ["\"pretty\"", "GET /status"]),
+    ] {
+        let body = matches!(method, "PUT" | "POST").then_some(&br#"{"a":"new"}"#[..]);
+        let problem = server.call(method, target, "", body).problem(400, "invalid_parameter");
+        let detail = problem["detail"].as_str().unwrap();
+        assert!(expected.iter().all(|part| detail.contains(part)), "{target}: {detail}");
+        assert_eq!(problem["applied"] == "no", method != "GET", "{target}");
+    }
+    assert_eq!(server.fake.value(b"a").unwrap(), b"old");
+}
+
+#[test]
+fn probes_and_metrics_ignore_unknown_parameters() {
+    let server = TestServer::start();
+    for path in ["/livez", "/readyz", "/metrics"] {
+        assert_ne!(server.get(&format!("{path}?from=balancer")).status, 400, "{path}");
+    }
+}
+
+#[test]
+fn wrong_method_for_a_key_names_the_right_route() {
+    let server = TestServer::start();
+    for (method, target) in [("PUT", "/key/foo"), ("POST", "/key/foo"), ("POST", "/v1/kv/foo")] {
+        let problem = server.call(method, target, "", Some(b"bar")).problem(405, "method_not_allowed");
+        assert!(problem["detail"].as_str().unwrap().ends_with("PUT \"/v1/kv/foo\""), "{problem}");
+    }
+}
