@@ -61,7 +61,8 @@ impl EventRing {
             _ => log::Level::Info,
         };
         let detail = detail.into();
-        log::log!(level, "{component}: {}: {detail}", what.as_str());
+        let separator = if detail.is_empty() { "" } else { ": " };
+        log::log!(level, "{component}: {}{separator}{detail}", what.as_str());
         self.record(component.name(), what, detail);
     }
 

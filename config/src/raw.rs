@@ -67,9 +67,11 @@ fn parse_millis(text: &str) -> Option<u64> {
     parse_digits(text).or_else(|| u64::try_from(parse_duration(text).ok()?.as_millis()).ok())
 }
 
+/// `:11000` stands for `localhost:11000`.
 fn parse_address(text: &str) -> Result<String, String> {
-    check_address(text).map_err(|error| error.to_string())?;
-    Ok(text.to_owned())
+    let address = if text.starts_with(':') { format!("localhost{text}") } else { text.to_owned() };
+    check_address(&address).map_err(|error| error.to_string())?;
+    Ok(address)
 }
 
 impl Raw {
@@ -185,14 +187,8 @@ impl Raw {
         self.list()?.into_iter().map(parse).collect()
     }
 
-    /// A [`Raw::list`] in which `:11000` stands for `localhost:11000`.
     pub(crate) fn addresses(&self) -> Result<Vec<String>, String> {
-        let parse = |text: &str| match text.strip_prefix(':') {
-            Some(port) => parse_address(&format!("localhost:{port}"))
-                .map_err(|_| format!("{} is not an address of the form host:port or :port", quote(text))),
-            None => parse_address(text),
-        };
-        self.list()?.into_iter().map(parse).collect()
+        self.list()?.into_iter().map(parse_address).collect()
     }
 
     pub(crate) fn consistency(&self) -> Result<Consistency, String> {

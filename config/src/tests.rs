@@ -320,3 +320,9 @@ fn probable_mistakes_are_reported() {
     let insecure = warnings(&from_env(&[("VAULTDB_INSECURE", "true")]).unwrap());
     assert!(insecure.len() == 1 && insecure[0].contains("can read and change all data"), "{insecure:?}");
 }
+
+#[test]
+fn address_without_a_host_is_on_localhost() {
+    let config = from_env(&[("VAULTDB_HADDR", ":11009"), ("VAULTDB_RADDR", ":12009")]).unwrap();
+    assert_eq!([config.advertise_haddr, config.raddr], ["localhost:11009", "localhost:12009"]);
+}

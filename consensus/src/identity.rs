@@ -190,6 +190,10 @@ impl Identity {
             let reason = "it has only one of cluster_id and node_id".to_owned();
             return Err(StorageError::Corrupt { what: FILE.name.to_owned(), reason }.into());
         }
+        // A node that has not joined has neither data nor a vote. Perhaps its first name was in use.
+        if identity.name != name && identity.node_id.is_none() {
+            return Ok(Some(Self::new(name)));
+        }
         if identity.name != name {
             return Err(IdentityError::OtherName { found: identity.name, asked: name.to_owned() });
         }

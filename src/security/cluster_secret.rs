@@ -1,14 +1,14 @@
 //! The file with the cluster secret, and how a new node gets it from a member.
 
 use std::fs;
-use std::io::ErrorKind;
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::sleep;
 use vaultdb_client::tls::trust_pin;
-use vaultdb_client::{Client, Credentials, Limits};
+use vaultdb_client::{Client, Credentials, ErrorKind, Limits};
 use vaultdb_config::Config;
 use vaultdb_kv::{unix_ms, ClusterSecrets, JoinToken};
 use vaultdb_storage::write_atomic;
@@ -35,7 +35,7 @@ pub(super) fn load(config: &Config) -> Result<Option<ClusterSecrets>, Failure> {
 /// `None` if there is no such file.
 fn read(path: &Path) -> Result<Option<ClusterSecrets>, Failure> {
     let text = match fs::read_to_string(path) {
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(Failure::usage(format!("cannot read {}: {error}", path.display()))),
         Ok(text) => text,
     };
@@ -52,8 +52,8 @@ pub(super) fn store(config: &Config, secrets: &ClusterSecrets) -> Result<(), Fai
         .map_err(|error| Failure::Other(error.to_string()))
 }
 
-/// Retries with back-off until a member gives the secret.
-pub(super) async fn fetch(members: &[String], token: &JoinToken) -> ClusterSecrets {
+/// Retries with back-off until a member gives the secret or refuses the token.
+pub(super) async fn fetch(members: &[String], token: &JoinToken) -> Result<ClusterSecrets, Failure> {
     let bearer = token.token.clone();
     let credentials = Credentials {
         tls: Some(trust_pin(token.authority_pin)),
@@ -64,8 +64,13 @@ pub(super) async fn fetch(members: &[String], token: &JoinToken) -> ClusterSecre
     loop {
         for member in members {
             match client.cluster_secret(member).await {
-                Ok(secrets) => return secrets,
-                Err(error) => log::info!("waiting for the cluster secret from {error} (retrying)"),
+                Ok(secrets) => return Ok(secrets),
+                Err(error) if matches!(error.kind, ErrorKind::Status { status: 401 | 403, .. }) => {
+                    return Err(Failure::Other(format!(
+                        "cannot join through {error}; create a new join token with `vaultdb token create --join`"
+                    )));
+                }
+                Err(error) => log::info!("waiting to join through {error} (retrying)"),
             }
         }
         sleep(backoff).await;

@@ -33,12 +33,12 @@ impl Mode {
     /// The cluster secret, stored in the data directory; `None` for a plain node. Waits until a member answers.
     ///
     /// # Errors
-    /// If the secret cannot be created or stored.
+    /// If the secret cannot be created, fetched or stored.
     pub async fn obtain_secrets(self, config: &Config) -> Result<Option<ClusterSecrets>, Failure> {
         let secrets = match self {
             Mode::Plain => return Ok(None),
             Mode::Known(secrets) => secrets,
-            Mode::Join(token) => fetch(&config.join, &token).await,
+            Mode::Join(token) => fetch(&config.join, &token).await?,
             Mode::Found => {
                 let secret = ClusterSecret::random();
                 secret.map_err(|error| Failure::Other(format!("no random numbers: {error}")))?.into()

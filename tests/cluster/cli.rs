@@ -45,7 +45,7 @@ fn bad_flags() {
         (&["-id", ""], &["--id", "\"\""]),
         (&["-id", "n", "-haddr", "localhost"], &["--haddr", "localhost"]),
         (&["-id", "n", "-haddr", "localhost:0"], &["--haddr", "localhost:0"]),
-        (&["-id", "n", "-haddr", ":11000"], &["--haddr", ":11000"]),
+        (&["-id", "n", "-haddr", ":110000"], &["--haddr", ":110000"]),
         (&["-id", "n", "-raddr", "localhost:65536"], &["--raddr", "localhost:65536"]),
         (&["-id", "n", "-raddr", "localhost:11000"], &["--raddr", "localhost:11000"]),
         (&["-id", "n", "-join", "http://h:1"], &["--join", "http://h:1"]),

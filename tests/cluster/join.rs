@@ -149,7 +149,7 @@ fn member_ignores_join() {
     assert_eq!(cluster.must_get(2, "k").as_deref(), Some("v"));
 }
 
-/// A second node with the name of a running member is refused.
+/// A second node with the name of a running member exits. It can then join under another name.
 #[test]
 fn impostor_stays_outside() {
     let mut cluster = Cluster::start(3);
@@ -158,19 +158,43 @@ fn impostor_stays_outside() {
     fs::create_dir(&dir).unwrap();
     let mut impostor = Node::new("node2", &dir, ports::free(), ports::free());
     impostor.start(Some(&cluster.join_flag(0)));
-    impostor.wait_answers(RESTART_LIMIT);
-    let end = Instant::now() + WATCH;
-    while Instant::now() < end {
-        assert_eq!(ids(&cluster.status(0).members()), before);
-        assert_eq!(impostor.exited(), None, "it goes on asking: {}", impostor.log_tail());
-        assert_eq!(impostor.status().unwrap().leader(), None);
-        thread::sleep(Duration::from_millis(100));
-    }
+    assert_eq!(impostor.reap(RESTART_LIMIT).code, Some(1), "{}", impostor.log_tail());
+    assert!(
+        impostor.log_text().trim_end().ends_with("choose another one with -id"),
+        "{}",
+        impostor.log_tail()
+    );
+    assert_eq!(ids(&cluster.status(0).members()), before);
     check_one_cluster(&cluster);
-    let stopped = impostor.terminate();
-    assert_eq!(stopped.code, Some(0), "a node that still asks stops cleanly");
-    assert!(stopped.took < Duration::from_secs(10), "{:?}", stopped.took);
-    cluster.wait_formed();
+
+    impostor.name = "node3".into();
+    cluster.nodes.push(impostor);
+    cluster.start_node(3, Some(&cluster.join_flag(0)));
+    cluster.wait_members(&names(0..4), FORM_LIMIT);
+}
+
+#[test]
+fn waiting_node_says_for_whom_and_stops_cleanly() {
+    let mut cluster = Cluster::prepare(&Plan::nodes(2));
+    cluster.start_node(1, Some(&cluster.join_flag(0)));
+    let line = format!("waiting to join through localhost:{}: connection refused", cluster.port(0));
+    wait_for_log(&cluster.nodes[1], &line);
+    assert_eq!(cluster.terminate(1).code, Some(0));
+}
+
+#[test]
+fn start_ends_with_the_address_and_has_no_empty_field() {
+    let cluster = Cluster::start(2);
+    for node in &cluster.nodes {
+        let log = wait_for_log(node, &format!("ready: http://localhost:{}\n", node.http));
+        assert!(log.lines().all(|line| !line.trim_end().ends_with(':')), "{log}");
+    }
+}
+
+fn wait_for_log(node: &Node, text: &str) -> String {
+    eventually(text, RESTART_LIMIT, || {
+        Some(node.log_text()).filter(|log| log.contains(text)).ok_or_else(|| node.log_tail())
+    })
 }
 
 /// Two single-node clusters stay separate, even if one is asked to add the other's node, or a member of one starts

@@ -8,7 +8,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use crate::support::stream::certificate_of;
-use crate::support::{eventually, vaultdb, Cluster, Plan, Request};
+use crate::support::{eventually, ports, vaultdb, Cluster, Node, Plan, Request};
 
 const READY_LIMIT: Duration = Duration::from_secs(60);
 const RENEWAL_LIMIT: Duration = Duration::from_secs(60);
@@ -151,6 +151,18 @@ fn revoked_token_is_refused_by_all_nodes_once_acknowledged() {
     links.heal();
     let write = Request::put("/v1/kv/k?timeout=10s", "stolen").header("Authorization", &revoked);
     assert_eq!(cluster.ask(cut_off, &write).status, 401);
+}
+
+#[test]
+fn node_with_a_revoked_join_token_exits() {
+    let cluster = start_secure();
+    let token = run(&mut client(&cluster, 0, &["token", "create", "late", "--join"]));
+    run(&mut client(&cluster, 0, &["token", "revoke", "late"]));
+    let mut late = Node::new("late", &cluster.dir(), ports::free(), ports::free());
+    late.flags = vec!["--join-token".into(), token.trim().into()];
+    late.start(Some(&cluster.join_flag(0)));
+    assert_eq!(late.reap(READY_LIMIT).code, Some(1));
+    assert!(late.log_text().contains("vaultdb token create --join"), "{}", late.log_text());
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use tokio::time::sleep;
-use vaultdb_client::{Client, ClusterStatus, JoinRequest, JoinResponse, Method};
+use vaultdb_client::{Client, ClusterStatus, ErrorKind, JoinRequest, JoinResponse, Method};
 
 use crate::bootstrap::error::BootError;
 use crate::bootstrap::options::BootOptions;
@@ -19,6 +19,17 @@ const READ_CHECK: &str = "linearizable_read";
 /// Wait after all members refused: first and longest.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
 
+/// How long a conflict may last. A node that lost its disk has one until the leader misses its former process, after 2 s.
+const CONFLICT_WAIT_MAX: Duration = Duration::from_secs(5);
+
+/// Why a member did not let this node join.
+enum Refusal {
+    Temporary(String),
+    /// Usually another member has this name.
+    Conflict(String),
+    Permanent(String),
+}
+
 pub(super) struct Target {
     /// HTTP addresses of members.
     pub members: Vec<String>,
@@ -29,7 +40,7 @@ pub(super) struct Target {
 /// Retries with back-off until a member lets this node join.
 ///
 /// # Errors
-/// If this node does not support the cluster version.
+/// If this node does not support the cluster version, or a running member has its name.
 pub(super) async fn join_cluster(
     options: &BootOptions,
     target: &Target,
@@ -37,12 +48,23 @@ pub(super) async fn join_cluster(
 ) -> Result<JoinResponse, BootError> {
     let client = options.client(JOIN_TIMEOUT, None);
     let (mut backoff, backoff_max) = BACKOFF;
+    let mut conflict_since = None;
     loop {
+        let (asked, earlier_conflict) = (Instant::now(), conflict_since.take());
         for member in &target.members {
-            match target.join_through(&client, member, request).await {
-                Ok(done) => return done,
-                Err(reason) => log::info!("waiting to join through {member}: {reason} (retrying)"),
-            }
+            let since = earlier_conflict.unwrap_or(asked);
+            let reason = match target.join_through(&client, member, request).await {
+                Ok(joined) => return Ok(joined),
+                Err(Refusal::Temporary(reason)) => reason,
+                Err(Refusal::Conflict(reason)) if asked - since < CONFLICT_WAIT_MAX => {
+                    conflict_since = Some(since);
+                    reason
+                }
+                Err(Refusal::Conflict(reason) | Refusal::Permanent(reason)) => {
+                    return Err(BootError::Failed(format!("cannot join through {member}: {reason}")));
+                }
+            };
+            log::info!("waiting to join through {member}: {reason} (retrying)");
         }
         sleep(backoff).await;
         backoff = (backoff * 2).min(backoff_max);
@@ -90,26 +112,28 @@ impl Target {
         }
     }
 
-    /// The outer error may go away.
     async fn join_through(
         &self,
         client: &Client,
         member: &str,
         request: &JoinRequest,
-    ) -> Result<Result<JoinResponse, BootError>, String> {
+    ) -> Result<JoinResponse, Refusal> {
         // Before a cluster registers this node.
-        let version = self.ask_cluster(client, member).await?.version;
+        let version = self.ask_cluster(client, member).await.map_err(Refusal::Temporary)?.version;
         if !request.versions.support(version) {
-            return Ok(Err(BootError::Failed(format!(
+            return Err(Refusal::Permanent(format!(
                 "the cluster has version {version}, but this release supports versions {}: start a release that supports \
                  version {version}",
                 request.versions
-            ))));
+            )));
         }
-        let joined = client.join(member, request).await.map_err(|e| e.kind.to_string())?;
+        let joined = client.join(member, request).await.map_err(|error| match error.kind {
+            ErrorKind::Status { status: 409, message, .. } => Refusal::Conflict(message),
+            other => Refusal::Temporary(other.to_string()),
+        })?;
         // Another node may listen there by now.
-        self.check(&joined.cluster_id)?;
-        Ok(Ok(joined))
+        self.check(&joined.cluster_id).map_err(Refusal::Temporary)?;
+        Ok(joined)
     }
 
     /// The cluster of a member, if this node may join it.

@@ -123,5 +123,10 @@ fn name_conflict(context: &Context, membership: &Membership, request: &JoinReque
     membership
         .nodes()
         .find(|(id, node)| node.name == request.name && !same(**id, node) && reachable(**id))
-        .map(|(_, node)| format!("a living member at {} is called \"{}\"", node.addr.raft, node.name))
+        .map(|(_, node)| {
+            format!(
+                "the name \"{}\" is in use by a running member at {}: choose another one with -id",
+                node.name, node.addr.raft
+            )
+        })
 }
