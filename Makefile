@@ -28,6 +28,10 @@ build: install-deps ## Build the release binary
 run: build ## Build and start one node (NODE_ID=node0 DATA_DIR=./data/node0 FLAGS=...)
 	@exec "$(BINARY)" -id "$(NODE_ID)" $(FLAGS) "$(DATA_DIR)"
 
+.PHONY: dev
+dev: build ## Build and start five nodes with temporary data (NODES=5)
+	@exec "$(BINARY)" dev --nodes $(or $(NODES),5)
+
 .PHONY: demo
 demo: build ## Inject faults into five nodes under load and check that no write is lost, 5 minutes (ARGS=--fast: 2)
 	@scripts/install-deps.sh --test

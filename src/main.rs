@@ -6,6 +6,7 @@ mod failure;
 mod hidden_args;
 mod node;
 mod node_options;
+mod parent_process;
 mod repeated_logs;
 mod security;
 

@@ -22,6 +22,7 @@ use vaultdb_web::ServerHandle;
 use crate::data_dir_lock::DataDirLock;
 use crate::failure::Failure;
 use crate::node_options::{actor_options, boot_options, node_info, web_options};
+use crate::parent_process::exit_with_parent;
 use crate::repeated_logs::RepeatedLogs;
 use crate::security::{print_first_steps, Mode, Security};
 
@@ -36,6 +37,7 @@ const QUIET_LOGS: &str = "openraft=warn,openraft::replication=error,openraft::co
 /// # Errors
 /// [`Failure`].
 pub fn run(config: Config) -> Result<(), Failure> {
+    exit_with_parent()?;
     start_logging(&config.log);
     allow_open_files();
     for warning in vaultdb_config::warnings(&config) {

@@ -10,6 +10,7 @@ use vaultdb_config::Config;
 
 use crate::commands::backup::{Backup, BackupArgs};
 use crate::commands::bench::{Bench, BenchArgs};
+use crate::commands::dev::Dev;
 use crate::commands::node_args::NodeArgs;
 use crate::commands::probe::{Probe, ProbeArgs};
 use crate::commands::recover::{Recover, RecoverArgs};
@@ -21,6 +22,7 @@ use crate::node;
 #[derive(Debug)]
 pub enum Command {
     RunNode(Box<Config>),
+    Dev(Dev),
     Probe(Probe),
     Bench(Box<Bench>),
     Backup(Backup),
@@ -44,6 +46,7 @@ impl Command {
         let env: Vec<_> = env.into_iter().collect();
         // A data directory with the name of a command is written ./probe, ./bench and so on.
         match args.get(1).and_then(|name| name.to_str()).unwrap_or_default() {
+            "dev" => parse_args(&args[1..], |dev| Ok(Command::Dev(dev))),
             "probe" => parse_args(&args[1..], |probe: ProbeArgs| probe.check(&env).map(Command::Probe)),
             "bench" => parse_args(&args[1..], |bench: BenchArgs| {
                 bench.plan(&env).map(|bench| Command::Bench(Box::new(bench))).map_err(Failure::usage)
@@ -71,6 +74,7 @@ impl Command {
     pub fn run(self) -> Result<(), Failure> {
         match self {
             Command::RunNode(config) => node::run(*config),
+            Command::Dev(dev) => dev.run(),
             Command::Probe(probe) => probe.run(),
             Command::Bench(bench) => bench.run(),
             Command::Backup(backup) => backup.run(),

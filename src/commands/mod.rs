@@ -5,6 +5,7 @@ mod bench;
 mod block_on;
 mod client_args;
 mod command;
+mod dev;
 mod new_cluster_args;
 mod node_args;
 mod probe;

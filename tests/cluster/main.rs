@@ -12,6 +12,7 @@ mod conditions;
 mod corruption;
 mod dashboard;
 mod dashboard_sign_in;
+mod dev;
 mod early_ack;
 mod failpoints;
 mod faults;
