@@ -3,6 +3,8 @@
 Signals only processes that it started. Every wait has a limit.
 """
 
+import functools
+import http.client
 import json
 import os
 import re
@@ -93,6 +95,9 @@ class Cluster:
 
     def url(self, node, path):
         return f"http://127.0.0.1:{self.client_port + node}{path}"
+
+    def connect(self, node, timeout):
+        return http.client.HTTPConnection("127.0.0.1", self.client_port + node, timeout=timeout)
 
     def __enter__(self):
         shutil.rmtree(self.directory, ignore_errors=True)
@@ -247,15 +252,16 @@ class SecureVaultDb(BootstrappedVaultDb):
 
     def command(self, node):
         secret = os.path.join(self.directory, "cluster-secret")
-        with open(secret, "w", encoding="utf-8") as file:
-            file.write("only for measurements " * 2)
+        if not os.path.exists(secret):
+            with open(secret, "w", encoding="utf-8") as file:
+                file.write("only for measurements " * 2)
         binary, *flags = super().command(node)
         return [binary, "--cluster-secret-file", secret, *flags]
 
     def authority(self):
         return os.path.join(self.directory, "node0", "ca.pem")
 
-    def token(self):
+    def admin_token(self):
         command = [self.binary, "token", "admin", os.path.join(self.directory, "node0")]
         return subprocess.run(command, capture_output=True, text=True, timeout=ASK_SECONDS_MAX, check=False).stdout.strip()
 
@@ -264,10 +270,23 @@ class SecureVaultDb(BootstrappedVaultDb):
             return None
         tls = ssl.create_default_context(cafile=self.authority())
         url = f"https://{self.endpoint(node)}/status"
-        return ask(url, headers={"Authorization": f"Bearer {self.token()}"}, tls=tls)
+        return ask(url, headers={"Authorization": f"Bearer {self.admin_token()}"}, tls=tls)
+
+    @functools.cached_property
+    def token(self):
+        """As an application has it. Nodes check it against their replicated state, unlike the admin's."""
+        command = [
+            self.binary, "token", "create", "load", "--write", "", "--endpoints", self.endpoint(0),
+            "--tls-ca", self.authority(), "--token", self.admin_token(),
+        ]
+        return subprocess.run(command, capture_output=True, text=True, timeout=START_SECONDS_MAX, check=True).stdout.strip()
+
+    def connect(self, node, timeout):
+        tls = ssl.create_default_context(cafile=self.authority())
+        return http.client.HTTPSConnection("127.0.0.1", self.client_port + node, timeout=timeout, context=tls)
 
     def sign_in(self):
-        return ["--tls-ca", self.authority(), "--token", self.token()]
+        return ["--tls-ca", self.authority(), "--token", self.token]
 
 
 class Etcd(Cluster):

@@ -76,8 +76,7 @@ class Writer:
         while not self.stopped.is_set():
             begin = time.monotonic()
             if connection is None:
-                port = self.cluster.client_port + self.nodes[failures % len(self.nodes)]
-                connection = http.client.HTTPConnection("127.0.0.1", port, timeout=WRITE_SECONDS_MAX)
+                connection = self.cluster.connect(self.nodes[failures % len(self.nodes)], WRITE_SECONDS_MAX)
             try:
                 connection.request(*self.cluster.request(f"probe{failures % 100}"))
                 answer = connection.getresponse()
