@@ -59,6 +59,10 @@ fn text(config: &Config, admin_credential: &str, join_token: Option<&str>) -> St
     format!(
         "This node has created a secure cluster. Sign in with this admin token within 24 hours; \
          `vaultdb token admin {data_dir}` prints a new one:\n\n  {admin_credential}\n\n\
+         Clients also need the file ca.pem. To try it on this machine:\n\n  \
+         export VAULTDB_ENDPOINTS={address} VAULTDB_TLS_CA={data_dir}/ca.pem\n  \
+         export VAULTDB_TOKEN=\"$(vaultdb token admin {data_dir})\"\n  \
+         vaultdb status\n\n\
          To add a node {when}, run this on its machine, with its ADDRESS and DATA_DIR:\n\n  \
          vaultdb -id node1 -haddr ADDRESS:{haddr} -raddr ADDRESS:{raddr} -join {address} \
          --join-token {join_token} DATA_DIR\n"

@@ -14,8 +14,8 @@ use crate::socket::Socket;
 
 /// First byte of every TLS connection: the type of a handshake record (RFC 8446, section 5.1).
 const HANDSHAKE_RECORD: u8 = 22;
-const HTTPS_NEEDED: &[u8] = b"HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\nContent-Length: 22\r\n\
-                              Connection: close\r\n\r\nthis port needs https\n";
+const HTTPS_NEEDED: &str =
+    "this port needs https: clients need the cluster's ca.pem (--tls-ca), new nodes a --join-token\n";
 /// The rest of a plain request is read for this long, and up to this size: closing earlier would discard the answer.
 const PLAIN_REQUEST_TIME_MAX: Duration = Duration::from_secs(1);
 const PLAIN_REQUEST_BYTES_MAX: u64 = 1024 * 1024;
@@ -28,7 +28,12 @@ pub(crate) async fn accept(mut socket: Socket, tls: &Arc<ServerConfig>) -> io::R
     match socket.peek().await? {
         Some(HANDSHAKE_RECORD) => {}
         Some(_) => {
-            socket.write_all(HTTPS_NEEDED).await?;
+            let answer = format!(
+                "HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\nContent-Length: {}\r\n\
+                 Connection: close\r\n\r\n{HTTPS_NEEDED}",
+                HTTPS_NEEDED.len()
+            );
+            socket.write_all(answer.as_bytes()).await?;
             socket.shutdown().await?;
             let mut rest = socket.take(PLAIN_REQUEST_BYTES_MAX);
             // The answer is sent, whatever else the client does.

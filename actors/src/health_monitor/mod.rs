@@ -17,7 +17,7 @@ use actix::fut::{wrap_future, ActorFutureExt};
 use actix::{Actor, ActorContext, AsyncContext, Context, Handler, Message, MessageResult};
 use vaultdb_kv::{Health, Key};
 
-use crate::component::{ComponentId, ComponentState, HealthState};
+use crate::component::{ComponentId, ComponentState, HealthState, STARTING};
 use crate::hang_detection::Silence;
 use crate::lifecycle::{impl_supervised, Component, ComponentFailed, ExitNotice, FailureCause};
 use crate::node_state::NodeState;
@@ -99,7 +99,10 @@ impl HealthMonitor {
             Health::Degraded => EventKind::Degraded,
             Health::Failed => EventKind::Failed,
         };
-        if component.set_health(found.clone()) {
+        // A component that has only been starting has not recovered from anything.
+        let has_started =
+            found.health == Health::Healthy && component.health().reason.as_deref() == Some(STARTING);
+        if component.set_health(found.clone()) && !has_started {
             self.state.events.push(component.id, event, found.reason.unwrap_or_default());
         }
     }

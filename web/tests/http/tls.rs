@@ -13,7 +13,8 @@ fn plain_requests_are_told_to_use_https() {
         let mut plain = Conn::open(server.addr, None);
         plain.send("PUT", "/v1/kv/a", "", body.as_deref());
         let answer = plain.read(false);
-        assert_eq!((answer.status, answer.text()), (400, "this port needs https\n"));
+        assert_eq!(answer.status, 400);
+        assert!(answer.text().starts_with("this port needs https: "), "{answer:?}");
         assert!(plain.is_closed());
     }
     assert_eq!(server.fake.value(b"a"), None);
