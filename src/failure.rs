@@ -13,7 +13,7 @@ pub enum Failure {
     #[error("{0}")]
     Usage(String),
     /// What runs the process must start it again.
-    #[error("unfit to run: {0}")]
+    #[error("fatal error: {0}")]
     Unfit(String),
     #[error("{0}")]
     Other(String),

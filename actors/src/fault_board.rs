@@ -83,7 +83,7 @@ fn describe(kind: &FaultKind) -> String {
         FaultKind::PeerDelay { peer: name, delay } => {
             format!("messages to {} are delayed by {} ms", peer(name), delay.as_millis())
         }
-        FaultKind::DiskFull => "the disk counts as full".into(),
+        FaultKind::DiskFull => "the disk is treated as full".into(),
     }
 }
 

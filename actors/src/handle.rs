@@ -288,7 +288,7 @@ impl WorkerHandle {
         let Applied { revision, result } = self.submit(command, deadline).await?.applied;
         match result {
             ApplyResult::Token(outcome) => Ok((outcome, revision)),
-            other => Err(WriteError::unknown(format!("changing the tokens answered {other:?}"))),
+            other => Err(WriteError::unknown(format!("unexpected result of a token change: {other:?}"))),
         }
     }
 

@@ -46,11 +46,11 @@ pub enum Output {
 pub enum BenchError {
     #[error("none of the endpoints can be reached: {0}")]
     Unreachable(String),
-    #[error("the keys could not be written first: {0}")]
+    #[error("cannot prefill the keys: {0}")]
     Prefill(String),
     #[error("{connections} connections need more open files than the limit of {limit}: see ulimit -n")]
     OpenFiles { connections: usize, limit: u64 },
-    #[error("the operating system: {0}")]
+    #[error("system error: {0}")]
     Io(#[from] io::Error),
 }
 

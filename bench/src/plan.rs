@@ -131,11 +131,7 @@ impl Plan {
         check("read-percent", is_valid, "it must be 0 to 100".into())?;
         let pairs = self.operation.pairs();
         check("pairs", (1..=PAIRS_MAX).contains(&pairs), format!("it must be 1 to {PAIRS_MAX}"))?;
-        check(
-            "keys",
-            self.keys.count >= pairs as u64,
-            "there must be one for each pair of a request".into(),
-        )?;
+        check("keys", self.keys.count >= pairs as u64, "it must be at least --pairs".into())?;
         let is_valid = !self.verify || self.operation == Operation::Get;
         check("verify", is_valid, "only get can check values".into())?;
         for (flag, time) in [("duration", self.duration), ("timeout", self.request_timeout)] {

@@ -49,6 +49,6 @@ pub enum ConfigError {
     /// A value that is invalid by itself or contradicts another setting.
     #[error("{place}: {reason}")]
     Value { place: Place, reason: String },
-    #[error("{what} is missing: give {flag}, the variable {variable} or the key {key}")]
+    #[error("{what} is missing: set {flag}, the variable {variable} or the key {key}")]
     Missing { what: &'static str, flag: &'static str, variable: &'static str, key: &'static str },
 }

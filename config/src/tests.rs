@@ -136,12 +136,15 @@ fn secure_and_insecure_settings_exclude_each_other() {
     {
         assert!(from_env(secure).is_ok(), "{secure:?}");
         let line = from_env(&[secure, &[("VAULTDB_INSECURE", "1")]].concat()).unwrap_err().to_string();
-        assert!(line.starts_with("variable VAULTDB_INSECURE: it excludes "), "{line}");
+        assert!(line.starts_with("variable VAULTDB_INSECURE: cannot be combined with "), "{line}");
     }
     for missing in 0..own_certificate.len() {
         let mut incomplete = own_certificate.to_vec();
         incomplete.remove(missing);
-        assert!(from_env(&incomplete).unwrap_err().to_string().contains("need each other"), "{incomplete:?}");
+        assert!(
+            from_env(&incomplete).unwrap_err().to_string().contains("must be set together"),
+            "{incomplete:?}"
+        );
     }
     assert!(from_file("tls_ca = \"a\"").is_err());
 }
@@ -232,10 +235,10 @@ fn forming_a_cluster() {
         assert!(form(expect, peers).is_err(), "{expect} {peers}");
     }
     let line = form("3", "a:1").unwrap_err().to_string();
-    assert!(line.starts_with("variable VAULTDB_PEERS: 3 nodes are to form a cluster"), "{line}");
+    assert!(line.starts_with("variable VAULTDB_PEERS: bootstrap_expect is 3, but peers"), "{line}");
     let join = ("VAULTDB_JOIN", "a:1");
     let line = from_env(&[join, ("VAULTDB_BOOTSTRAP_EXPECT", "1")]).unwrap_err().to_string();
-    assert!(line.contains("exclude each other"), "{line}");
+    assert!(line.contains("cannot be combined"), "{line}");
 }
 
 /// With port 0 no other node would know the address.
@@ -268,7 +271,10 @@ fn rules_between_settings() {
     let line = from_env(&[("VAULTDB_ELECTION_TIMEOUT_MS_MAX", "250")]).unwrap_err().to_string();
     assert!(line.contains("250 is not greater than election_timeout_ms_min"), "{line}");
     let line = from_env(&[("VAULTDB_RADDR", "localhost:11000")]).unwrap_err().to_string();
-    assert_eq!(line, "variable VAULTDB_RADDR: \"localhost:11000\" is the address of the HTTP server already");
+    assert_eq!(
+        line,
+        "variable VAULTDB_RADDR: \"localhost:11000\" is already the HTTP address: use another port"
+    );
 }
 
 /// Every component is degraded before it has failed.

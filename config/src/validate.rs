@@ -47,18 +47,17 @@ fn check(places: &Places, is_valid: bool, keys: &[&'static str], reason: String)
 }
 
 fn check_cluster(config: &Config, places: &Places) -> Result<(), ConfigError> {
-    let reason = format!("\"{}\" is the address of the HTTP server already", config.raddr);
+    let reason = format!("\"{}\" is already the HTTP address: use another port", config.raddr);
     check(places, config.haddr != config.raddr, &["raddr", "haddr"], reason)?;
 
     let (expect, peers) = (config.bootstrap_expect, config.peers.len() as u64);
-    let reason = "join and bootstrap_expect exclude each other: a node joins a cluster or forms one".into();
+    let reason = "join and bootstrap_expect cannot be combined: remove one of them".into();
     check(places, expect == 0 || config.join.is_empty(), &["bootstrap_expect"], reason)?;
 
     // Nodes that do not know all others could form two clusters.
     let others = expect.saturating_sub(1);
     let reason = format!(
-        "{expect} nodes are to form a cluster, so peers must be the HTTP addresses of all of them or of the \
-         {others} others, not {peers} addresses"
+        "bootstrap_expect is {expect}, but peers has {peers} addresses: list all {expect} nodes or the other {others}"
     );
     check(places, peers == expect || peers == others, &["peers", "bootstrap_expect"], reason)
 }
@@ -66,13 +65,13 @@ fn check_cluster(config: &Config, places: &Places) -> Result<(), ConfigError> {
 fn check_security(config: &Config, places: &Places) -> Result<(), ConfigError> {
     let set =
         ["cluster_secret_file", "join_token", "tls_cert"].into_iter().find(|key| places.0.contains_key(key));
-    let reason = format!("it excludes {}, which is for a secure cluster", set.unwrap_or_default());
+    let reason = format!("cannot be combined with {}: remove one of them", set.unwrap_or_default());
     check(places, !config.insecure || set.is_none(), &["insecure"], reason)?;
 
     let (ca, cert, key) = (config.tls_ca.is_some(), config.tls_cert.is_some(), config.tls_key.is_some());
     // Client commands have this variable, too.
     let is_of_clients = matches!(places.0.get("tls_ca"), Some(Place::Variable { .. })) && !cert;
-    let reason = "tls_ca, tls_cert and tls_key need each other".into();
+    let reason = "tls_ca, tls_cert and tls_key must be set together".into();
     check(places, cert == key && (ca == cert || is_of_clients), &["tls_cert", "tls_key", "tls_ca"], reason)
 }
 
@@ -146,7 +145,7 @@ pub fn warnings(config: &Config) -> Vec<String> {
     }
     if config.insecure {
         warnings.push(format!(
-            "insecure is on: whoever can connect to {} or {} can read and change all data",
+            "insecure is on: anyone who can connect to {} or {} can read and change all data",
             config.haddr, config.raddr
         ));
     }

@@ -25,7 +25,7 @@ pub enum ProposeError {
     #[error("the node is stopping")]
     Stopping,
     /// Only of writes with an early acknowledgement.
-    #[error("too many accepted writes wait for a majority")]
+    #[error("too many writes are waiting for a majority")]
     Overloaded,
     /// It sets a value, and the leader's disk is nearly full.
     #[error("{0}")]

@@ -219,13 +219,13 @@ impl Consensus {
         let context = &self.running.context;
         try_hand_over(context, Instant::now() + Duration::from_millis(HAND_OVER_MS_MAX)).await;
         if let Err(e) = context.raft.shutdown().await {
-            log::warn!("stopping consensus: {e}");
+            log::warn!("cannot stop consensus: {e}");
         }
         let store = context.store.clone();
         match tokio::task::spawn_blocking(move || store.flush()).await {
             Ok(Ok(())) => {}
-            Ok(Err(e)) => log::warn!("flushing the store: {e}"),
-            Err(e) => log::warn!("flushing the store: {e}"),
+            Ok(Err(e)) => log::warn!("cannot flush the store: {e}"),
+            Err(e) => log::warn!("cannot flush the store: {e}"),
         }
         self.thread.stop.send_replace(true);
         let thread = self.thread.handle.lock().take();

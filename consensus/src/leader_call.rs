@@ -52,7 +52,7 @@ where
                 Ok(Ok(value)) => return Ok(value),
                 Ok(Err(NotDone::Retry)) => {}
                 Ok(Err(NotDone::Failed(e))) => return Err(e),
-                Err(_) => return Err(AdminError::Unknown { reason: "not done before the deadline".into() }),
+                Err(_) => return Err(AdminError::Unknown { reason: "the request timed out".into() }),
             },
             Some(leader) => {
                 let ms = u64::try_from(left.as_millis()).unwrap_or(u64::MAX);

@@ -185,7 +185,7 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> io::Result<T> {
             Ok((_, left)) => Err(invalid(format!("{} bytes are left after the value", left.len()))),
             Err(e) => Err(invalid(e.to_string())),
         },
-        Some((other, _)) => Err(invalid(format!("format {other} is not one this version reads"))),
+        Some((other, _)) => Err(invalid(format!("unsupported format {other}"))),
         None => Err(invalid("no bytes".into())),
     }
 }

@@ -291,10 +291,7 @@ fn is_consistent(append: &Append) -> bool {
 
 fn append_request(append: Append) -> io::Result<AppendEntriesRequest<TypeConfig>> {
     if !is_consistent(&append) {
-        return Err(io::Error::new(
-            io::ErrorKind::InvalidData,
-            "an append whose entries do not fit together",
-        ));
+        return Err(io::Error::new(io::ErrorKind::InvalidData, "the entries of the append are inconsistent"));
     }
     let entries = append.entries.into_iter();
     Ok(AppendEntriesRequest {

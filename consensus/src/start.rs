@@ -110,7 +110,7 @@ pub fn start(mut config: ConsensusConfig) -> Result<(Arc<Running>, RaftThread), 
         runtime.shutdown_timeout(Duration::from_millis(SHUTDOWN_MS_MAX));
     };
     let handle = std::thread::Builder::new().name("raft".into()).spawn(run).map_err(StartError::Thread)?;
-    let ended = || StartError::Raft("the consensus thread ended while it started".into());
+    let ended = || StartError::Raft("the consensus thread exited during startup".into());
     let running = result.recv().map_err(|_| ended())??;
     Ok((running, RaftThread { stop, handle: Mutex::new(Some(handle)) }))
 }

@@ -58,7 +58,7 @@ impl Stage {
 pub struct WriteTimes {
     /// Fsyncs of the log; `None` in memory.
     pub wal_fsync: Option<HistogramSnapshot>,
-    /// Heartbeats of a leader, from sending until the answer.
+    /// Round-trip time of the leader's heartbeats.
     pub round_trips: HistogramSnapshot,
     /// In the order of [`Stage::ALL`].
     pub stages: Vec<(Stage, HistogramSnapshot)>,

@@ -44,7 +44,7 @@ async fn corrupted_node_stops(cluster: &Cluster, node: usize, is_written: bool) 
             _ = cluster.put_among(&[0, 1, 2], &next, &value), if is_written => acknowledged += 1,
         }
     };
-    assert!(reason.contains("differs from what a majority"), "{reason}");
+    assert!(reason.contains("this node differs from the majority's"), "{reason}");
     cluster.nodes[node].shutdown().await;
     // After the index at which it differed.
     let after = cluster.put_among(&others, "k", "after").await.log_id.index;
@@ -140,7 +140,7 @@ async fn nobody_stops_without_a_majority() {
     assert!(cluster.nodes.iter().all(|node| node.runs()));
     cluster.heal();
     let reason = tokio::time::timeout(PATIENCE, cluster.nodes[corrupted].failed()).await.unwrap();
-    assert!(reason.contains("differs from what a majority"), "{reason}");
+    assert!(reason.contains("this node differs from the majority's"), "{reason}");
     assert!(cluster.nodes[leader].runs() && cluster.nodes[absent].runs());
     cluster.stop().await;
 }

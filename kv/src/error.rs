@@ -16,7 +16,7 @@ pub enum WriteError {
     #[error("no leader accepted the write before its deadline")]
     NoLeader,
     /// Not applied.
-    #[error("too many requests are in flight, or this one waited here until its deadline")]
+    #[error("too many requests are in flight, or this one timed out in the queue")]
     Overloaded,
     /// Not applied.
     #[error("the node is starting or stopping")]
@@ -62,7 +62,7 @@ pub enum ReadError {
         /// `None`: since the start of the process.
         staleness: Option<Duration>,
     },
-    #[error("too many requests are in flight, or this one waited here until its deadline")]
+    #[error("too many requests are in flight, or this one timed out in the queue")]
     Overloaded,
     #[error("the node is starting or stopping")]
     Unavailable,
@@ -89,7 +89,7 @@ pub enum AdminError {
     Unavailable,
     #[error("{reason}")]
     Conflict { reason: String },
-    #[error("no member is called \"{name}\"")]
+    #[error("there is no member named \"{name}\"")]
     NoSuchMember { name: String },
     /// Repeating the request is safe.
     #[error("the outcome is unknown: {reason}")]

@@ -29,7 +29,7 @@ use crate::scenario::Scenario;
 use crate::search::Run;
 
 #[derive(Parser)]
-#[command(name = "sim", about = "Simulates whole VaultDB clusters. The seed decides everything")]
+#[command(name = "sim", about = "Simulates VaultDB clusters. The same seed always gives the same run")]
 struct Arguments {
     #[command(subcommand)]
     command: Command,

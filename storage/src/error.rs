@@ -46,7 +46,7 @@ impl StorageError {
         let (found, known) = (found.into(), known.into());
         match found == known {
             true => Ok(()),
-            false => Err(Self::unknown_format(what, format!("format {found}, known is {known}"))),
+            false => Err(Self::unknown_format(what, format!("format {found}, expected {known}"))),
         }
     }
 
@@ -59,7 +59,7 @@ impl StorageError {
         match supported.support(version) {
             true => Ok(()),
             false => {
-                let reason = format!("cluster version {version}, supported are versions {supported}");
+                let reason = format!("cluster version {version}, supported versions: {supported}");
                 Err(Self::unknown_format("the replicated state", reason))
             }
         }

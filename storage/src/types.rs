@@ -22,7 +22,7 @@ const POSITION_MAX: u64 = 1 << 63;
 fn decode_position<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D::Error> {
     match u64::deserialize(deserializer)? {
         position @ ..=POSITION_MAX => Ok(position),
-        position => Err(D::Error::custom(format_args!("{position} is no position in a log"))),
+        position => Err(D::Error::custom(format_args!("{position} is not a valid log position"))),
     }
 }
 

@@ -108,7 +108,7 @@ mod tests {
         let known = serde_json::json!({"zone": "z", "a": 1, "list": []});
         let mut extended = known.clone();
         extended["colour"] = "red".into();
-        refused(&VersionedFile { format: 8, ..FILE }, known, "format 8, known is 7");
+        refused(&VersionedFile { format: 8, ..FILE }, known, "format 8, expected 7");
         refused(&FILE, extended, "unknown field `colour`");
     }
 }

@@ -465,7 +465,7 @@ fn a_state_that_differs() {
         assert_eq!(stopped.code, Some(UNFIT), "{}", cluster.nodes[victim].log_tail());
         let note = noted(&cluster.nodes[victim].data);
         let reason = note["reason"].as_str().unwrap();
-        assert!(reason.contains("differs from what a majority of the voters has"), "{note}");
+        assert!(reason.contains("this node differs from the majority's"), "{note}");
         cluster.wait_for_leader_other_than(victim);
         supervise(&mut cluster, victim, id, "a state that differs");
         wait_healthy(&cluster, victim);

@@ -107,7 +107,7 @@ fn leader_without_a_quorum_says_so() {
     leads(&cluster, 0);
     eventually("its health says why", RESUME_LIMIT, || {
         let said = cluster.nodes[leader].status()?.0["health"].to_string();
-        said.contains("it leads without a quorum").then_some(()).ok_or(said)
+        said.contains("this node is the leader but has no quorum").then_some(()).ok_or(said)
     });
     cluster.restart(others[0]);
     eventually("somebody leads with a quorum", RESUME_LIMIT, || {

@@ -69,7 +69,7 @@ fn upgrade_loses_nothing(old: &Release, new: &Release, newest: u32) {
             cluster.nodes[2].exited().ok_or("it runs".into())
         });
         assert_eq!(code, Some(1), "{}", cluster.nodes[2].log_tail());
-        let told = format!("cluster version {newest}, supported are versions");
+        let told = format!("cluster version {newest}, supported ");
         assert!(cluster.nodes[2].log_text().contains(&told), "{}", cluster.nodes[2].log_tail());
         start(&mut cluster, 2, new);
         cluster.wait_formed();

@@ -286,7 +286,7 @@ impl Writer {
         let lost = all_lost - std::mem::replace(&mut self.lost, all_lost);
         if lost > 0 {
             let reason = self.failure.take().map_or("the disk is too slow".into(), |error| error.to_string());
-            log::error!("the audit log lacks {lost} lines: {reason}");
+            log::error!("the audit log lost {lost} lines: {reason}");
         }
         if left_out + lost > 0 {
             let missing = serde_json::json!({

@@ -71,7 +71,7 @@ fn check_origin(headers: &HeaderMap, host: &str) -> Result<(), Problem> {
         let page = origin.to_str().ok().and_then(|origin| origin.split_once("://"));
         if !page.is_some_and(|(_, page)| page.eq_ignore_ascii_case(host)) {
             let detail = format!(
-                "web pages of {} may not use this node, which the browser calls {}; proxies must pass on Host",
+                "the origin {} does not match the host {}; a proxy must forward the Host header",
                 echo(origin.as_bytes()),
                 echo(host.as_bytes())
             );

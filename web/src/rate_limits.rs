@@ -37,7 +37,7 @@ impl RateLimits {
         }
         let full = full_at.get(token).map_or(now, |full_at| now.max(*full_at)) + BURST / per_second.max(1);
         if full > now + BURST {
-            let detail = format!("this node takes {per_second} requests per second from a token");
+            let detail = format!("the limit is {per_second} requests per second for each token");
             return Err(Problem::new(Code::RateLimited, detail).with_limit(per_second.into()));
         }
         full_at.insert(*token, full);

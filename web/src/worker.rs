@@ -102,7 +102,7 @@ impl Call<'_> {
 
     pub(crate) fn check_can_stream(&self) -> Result<(), Problem> {
         if self.http.version() < Version::HTTP_11 {
-            let detail = "a stream needs HTTP/1.1, which tells its end from a lost connection";
+            let detail = "streamed responses require HTTP/1.1";
             return Err(Problem::new(Code::MalformedRequest, detail));
         }
         Ok(())

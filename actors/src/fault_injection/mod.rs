@@ -68,7 +68,7 @@ impl fmt::Display for FaultError {
             FaultError::Disabled => f.write_str("fault injection is disabled"),
             FaultError::NoSuchComponent { name } => write!(f, "this node has no actor named \"{name}\""),
             FaultError::NoSuchPeer { name } => write!(f, "this node has no peer named \"{name}\""),
-            FaultError::TooMany { faults_max } => write!(f, "{faults_max} faults are active already"),
+            FaultError::TooMany { faults_max } => write!(f, "{faults_max} faults are already active"),
             FaultError::Impossible { reason } | FaultError::Failed { reason } => f.write_str(reason),
             FaultError::Unavailable => f.write_str("the node is starting or stopping"),
         }

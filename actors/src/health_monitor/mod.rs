@@ -35,7 +35,7 @@ const TICKS_PER_PROCESS_STATS: u32 = 10;
 /// The process was paused if the next tick comes later than this many intervals.
 const TICK_INTERVALS_MAX: u32 = 2;
 /// Suffix of the reason while the node is rebuilt. Identifies that state, so that its end is recorded once.
-const REBUILDING: &str = ": the data was moved away, and this node is rebuilt from its peers";
+const REBUILDING: &str = ": the data is quarantined; rebuilding this node from its peers";
 /// The key that is read to check the store. Clients can set it, too, which makes no difference.
 pub(crate) const PROBE_KEY: &[u8] = b"vaultdb/health-probe";
 

@@ -168,7 +168,7 @@ fn settle(sender: &Rc<Sender>, is_leader: bool, writes: Vec<QueuedWrite>, outcom
             Some(Err(ProposeError::Overloaded)) => Err(WriteError::Overloaded),
             Some(Err(ProposeError::OutOfSpace(shortage))) => Err(WriteError::OutOfSpace(shortage)),
             Some(Err(ProposeError::Stopping)) => Err(WriteError::Unavailable),
-            None => Err(WriteError::unknown("consensus gave no answer")),
+            None => Err(WriteError::unknown("consensus did not respond")),
         };
         queue.answer(queued, result);
     }

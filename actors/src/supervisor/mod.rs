@@ -185,7 +185,7 @@ impl Supervisor {
         self.abandoned.retain(ArbiterHandle::alive);
         let abandoned_max = self.state.options.abandoned_threads_max;
         if self.abandoned.len() >= abandoned_max {
-            let reason = format!("{abandoned_max} threads are blocked by hung actors already");
+            let reason = format!("{abandoned_max} threads are already blocked by hung actors");
             self.exit_node(self.children[index].id(), reason);
             return false;
         }

@@ -142,7 +142,7 @@ async fn missing_leader_and_unreachable_peers_are_reported() {
     node.fake.lead(Some(0));
     wait_for_recovery(&node, "cluster").await;
     node.fake.set(|fake| fake.leads_without_quorum = true);
-    wait_for(&node, "cluster", Health::Degraded, "it leads without a quorum").await;
+    wait_for(&node, "cluster", Health::Degraded, "this node is the leader but has no quorum").await;
     node.fake.set(|fake| fake.leads_without_quorum = false);
     wait_for_recovery(&node, "cluster").await;
 }
@@ -205,7 +205,7 @@ async fn memory_is_checked() {
 async fn missing_process_stats_are_reported() {
     let (node, stats) = with_stats(options().health).await;
     let process = std::mem::replace(&mut *stats.process.lock(), Err(io::ErrorKind::NotFound));
-    wait_for(&node, "process", Health::Degraded, "no process stats: entity not found").await;
+    wait_for(&node, "process", Health::Degraded, "cannot read process statistics: entity not found").await;
     *stats.process.lock() = process;
     wait_for_recovery(&node, "process").await;
 }
@@ -238,7 +238,7 @@ async fn integrity_is_reported() {
     let node = TestNode::start(options()).await;
     wait_for(&node, "integrity", Health::Healthy, "").await;
     node.fake.set(|fake| fake.integrity.rebuilding = Some("a table is corrupt".into()));
-    wait_for(&node, "integrity", Health::Degraded, "a table is corrupt: the data was moved away").await;
+    wait_for(&node, "integrity", Health::Degraded, "a table is corrupt: the data is quarantined").await;
     assert!(node.has_event("integrity", EventKind::Quarantined));
     node.fake.set(|fake| fake.integrity.rebuilding = None);
     wait_for(&node, "integrity", Health::Healthy, "").await;

@@ -213,7 +213,7 @@ async fn the_process_exits_if_too_many_threads_are_blocked() {
         tokio::select! {
             () = until("it is replaced", || async { node.restarts("raft").await > before }) => {}
             reason = node.system.escalated() => {
-                assert!(reason.contains("1 threads are blocked"), "{reason}");
+                assert!(reason.contains("1 threads are already blocked"), "{reason}");
                 return;
             }
         }

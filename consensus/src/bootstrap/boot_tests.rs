@@ -162,7 +162,7 @@ async fn data_of_a_newer_cluster_stay() {
     let before = files(dir.path());
     let refused = refusal(dir.path()).await;
     assert!(matches!(refused, BootError::Failed(_)), "{refused:?}");
-    let expected = format!("cluster version {}, supported are versions {known}", known.newest + 1);
+    let expected = format!("cluster version {}, supported versions: {known}", known.newest + 1);
     assert!(refused.to_string().contains(&expected), "{refused}");
     assert!(files(dir.path()) == before, "the data were changed");
 }

@@ -29,10 +29,10 @@ pub async fn watch_disk(context: Arc<Context>, progress: Arc<LogProgress>) {
         if !context.peers.last_append(successor).is_some_and(|append| is_faster(append, standstill)) {
             continue;
         }
-        log::warn!("the log has written nothing for {standstill:?}: leadership moves away");
+        log::warn!("the disk of the Raft log has stalled for {standstill:?}: transferring leadership");
         if let Err(e) = hand_over(&context, successor, Instant::now() + timeout * HANDOVER_TIMEOUTS_MAX).await
         {
-            log::warn!("leadership was not handed over: {e}");
+            log::warn!("cannot transfer leadership: {e}");
         }
     }
 }

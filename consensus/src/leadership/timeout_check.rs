@@ -28,8 +28,8 @@ pub async fn check_timeouts(context: Arc<Context>, stages: Arc<Stages>) {
         let due = warned.is_none_or(|warned| warned.elapsed() >= WARN_EVERY);
         if let Some(took) = p95(&last, &now).filter(|took| due && *took > timeout / TIMEOUT_DIVISOR) {
             log::warn!(
-                "one in twenty heartbeats takes {took:?} or longer: for calm elections set election_timeout_ms_min to \
-                 {} or more on all nodes, and the other timeouts in proportion (it is {})",
+                "heartbeats are slow (p95 {took:?}): to avoid needless elections, set election_timeout_ms_min \
+                 to {} or more on all nodes (currently {}) and scale the other timeouts with it",
                 (took * TIMEOUT_DIVISOR).as_millis(),
                 timeout.as_millis()
             );

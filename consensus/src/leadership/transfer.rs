@@ -82,7 +82,7 @@ pub async fn hand_over(context: &Context, target: NodeId, deadline: Instant) -> 
         Ok(true) => Ok(()),
         Ok(false) => Err(AdminError::Unavailable),
         Err(_) => {
-            Err(AdminError::Unknown { reason: "the successor did not lead before the deadline".into() })
+            Err(AdminError::Unknown { reason: "the successor was not elected before the deadline".into() })
         }
     }
 }
@@ -94,7 +94,7 @@ pub async fn try_hand_over(context: &Context, deadline: Instant) {
     }
     if let Some(successor) = best_successor(context) {
         if let Err(e) = hand_over(context, successor, deadline).await {
-            log::warn!("leadership was not handed over: {e}");
+            log::warn!("cannot transfer leadership: {e}");
         }
     }
 }
@@ -104,7 +104,7 @@ pub async fn try_hand_over(context: &Context, deadline: Instant) {
 async fn ensure_election(raft: Raft, mut leadership: watch::Receiver<Arc<Leadership>>, limit: Duration) {
     if timeout(limit, leadership.wait_for(|l| !l.is_local)).await.is_err() {
         log::warn!(
-            "the successor did not lead within {limit:?}: stopping heartbeats so that the others elect"
+            "the successor was not elected within {limit:?}: stopping heartbeats to force an election"
         );
         pause_heartbeats(&raft, leadership, limit * SILENCE_TIMEOUTS_MAX).await;
     }

@@ -113,7 +113,7 @@ impl AddressUpdate {
         let order = MemberOrder::Move { id: me.id, member };
         let deadline = Instant::now() + Duration::from_millis(MOVE_MS_MAX);
         if let Err(e) = change_member(&self.changes, order, deadline).await {
-            log::info!("the membership does not have the new address {} yet: {e}", me.addr.raft);
+            log::info!("cannot register the new address {}: {e} (retrying)", me.addr.raft);
         }
     }
 }

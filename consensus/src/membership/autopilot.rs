@@ -41,7 +41,7 @@ pub async fn run(changes: Arc<MembershipChanges>) {
         // If another leader has changed the membership meanwhile, this change could undo that.
         match context.raft.change_membership_if(change.clone().into_openraft(), false, [unchanged]).await {
             Ok(_) => {}
-            Err(e) => log::info!("membership: {change}: not changed yet: {e}"),
+            Err(e) => log::info!("membership: {change}: {e} (retrying)"),
         }
     }
 }
@@ -173,7 +173,9 @@ impl fmt::Display for Change {
                 write!(f, "node {id} has caught up, the voters become {voters:?}")
             }
             Change::RemoveReplaced { id } => write!(f, "learner {id} was replaced and is removed"),
-            Change::RemoveDead { id, .. } => write!(f, "node {id} was silent for too long and is removed"),
+            Change::RemoveDead { id, .. } => {
+                write!(f, "node {id} has been unreachable for too long and is removed")
+            }
         }
     }
 }

@@ -38,9 +38,9 @@ pub async fn change_member(
     let begun = begun.lock().clone();
     match (result, begun, &order) {
         (Err(AdminError::NoSuchMember { .. }), Some(done), MemberOrder::Remove { .. }) => Ok(done),
-        (Err(AdminError::NoLeader), Some(_), _) => {
-            Err(AdminError::Unknown { reason: "begun, and not known to be done before the deadline".into() })
-        }
+        (Err(AdminError::NoLeader), Some(_), _) => Err(AdminError::Unknown {
+            reason: "the change started but was not confirmed before the deadline".into(),
+        }),
         (result, _, _) => result,
     }
 }
@@ -93,7 +93,7 @@ async fn remove(
 /// A leader that is to be removed first hands leadership over; its successor removes it.
 async fn resign(context: &Context, deadline: Instant) -> Result<MemberReply, NotDone> {
     let successor = best_successor(context).ok_or_else(|| AdminError::WouldLoseQuorum {
-        reason: "no other voter could lead in its place".into(),
+        reason: "no other voter can take over as leader".into(),
     })?;
     match hand_over(context, successor, deadline).await {
         // The successor may lead later, or another attempt may succeed.

@@ -69,7 +69,7 @@ async fn join_here(changes: &MembershipChanges, request: &JoinRequest) -> Result
     match known {
         Some(known) if *known == node => return Ok(reply),
         Some(known) if request.instance.is_none() && !known.addr.may_be(&node.addr) => {
-            let reason = format!("\"{}\" is a member at {}", request.name, known.addr.raft);
+            let reason = format!("\"{}\" is already a member at {}", request.name, known.addr.raft);
             return Err(AdminError::Conflict { reason }.into());
         }
         // The same data directory at a new address, or its HTTP address was not known before.

@@ -92,14 +92,14 @@ pub async fn check_quorum_without(
     }
     if ready < needed {
         return lost(format!(
-            "of the {} voters that would stay, {ready} answer and are up to date, {needed} are needed",
+            "of the {} remaining voters, {ready} are reachable and up to date, but {needed} are needed",
             staying.len()
         ));
     }
     let needed = voters.len() / 2 + 1;
     if answering.len() < needed {
         return lost(format!(
-            "of the {} voters {} answer, {needed} are needed for a change",
+            "of the {} voters, {} are reachable, but {needed} are needed for a change",
             voters.len(),
             answering.len()
         ));

@@ -48,9 +48,10 @@ impl MembershipChanges {
         match self.proposer.propose(std::iter::once(command), deadline).await.pop() {
             Some(Ok(committed)) => match committed.applied.result {
                 ApplyResult::NodeRegistered { id } => Ok((id, committed.applied.revision)),
-                other => {
-                    Err(AdminError::Unknown { reason: format!("registering answered {other:?}") }.into())
+                other => Err(AdminError::Unknown {
+                    reason: format!("unexpected result of a registration: {other:?}"),
                 }
+                .into()),
             },
             Some(Err(ProposeError::Stopping)) => Err(AdminError::Unavailable.into()),
             // Registering twice is harmless, so even an unknown outcome may be retried.
@@ -104,7 +105,7 @@ impl MembershipChanges {
                 match self.register_founders().await {
                     Ok(()) => return,
                     Err(NotDone::Retry) => {}
-                    Err(NotDone::Failed(e)) => return log::warn!("registering the founders: {e}"),
+                    Err(NotDone::Failed(e)) => return log::warn!("cannot register the initial members: {e}"),
                 }
             }
             // A follower gets the registrations from the leader. It checks again when leadership changes.

@@ -44,7 +44,7 @@ pub async fn check_removal(
         *asked = Some(Instant::now());
         if answers.into_iter().flatten().any(|answer| matches!(answer, Response::IsMember(false))) {
             return Some(format!(
-                "node {} \"{}\" was removed from cluster {}: empty its data directory to let it join anew",
+                "node {} \"{}\" was removed from cluster {}: empty its data directory to join again",
                 me.id, me.name, me.cluster_id
             ));
         }
@@ -59,7 +59,7 @@ fn other_version(context: &Context, leaderless: Duration) -> Option<String> {
     let (peer, version) = context.peers.other_version()?;
     let supported = context.store.versions();
     Some(format!(
-        "the cluster has version {version}, as node {peer} says, but this release supports versions {supported}: start a release \
+        "the cluster has version {version} according to node {peer}, but this release supports versions {supported}: start a release \
          that supports version {version}"
     ))
 }

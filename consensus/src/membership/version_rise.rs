@@ -36,9 +36,9 @@ pub async fn raise_version(changes: Arc<MembershipChanges>) {
         let command = SharedCommand::new(Arc::new(Command::RaiseVersion { to }));
         let deadline = Instant::now() + Duration::from_millis(PROPOSE_MS_MAX);
         match changes.proposer.propose(std::iter::once(command), deadline).await.pop() {
-            Some(Ok(_)) => log::info!("all members support version {to}, which is the cluster version now"),
+            Some(Ok(_)) => log::info!("cluster version raised to {to}: all members support it"),
             // Proposing it twice is harmless.
-            Some(Err(e)) => log::info!("the cluster version is not {to} yet: {e}"),
+            Some(Err(e)) => log::info!("cannot raise the cluster version to {to}: {e}"),
             None => {}
         }
     }

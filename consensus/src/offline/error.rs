@@ -30,5 +30,5 @@ pub enum OfflineError {
 pub fn durably(change: impl FnOnce(OnDurable) -> io::Result<()>) -> io::Result<()> {
     let (sender, receiver) = sync_channel(1);
     change(Box::new(move |result| drop(sender.send(result))))?;
-    receiver.recv().map_err(|_| io::Error::other("the log ended"))?
+    receiver.recv().map_err(|_| io::Error::other("the Raft log was closed"))?
 }

@@ -152,13 +152,13 @@ impl Survivor {
 fn check_quarantine(data_dir: &Path) -> Result<(), OfflineError> {
     match quarantine::found(data_dir).map_err(|e| refused(data_dir, &e.to_string()))? {
         Some((Phase::Found, reason)) => {
-            let reason = format!("{reason}: remove quarantine.json to use the data as they are");
+            let reason = format!("{reason}: remove quarantine.json to use the data anyway");
             Err(refused(data_dir, &reason))
         }
         Some((Phase::Moving | Phase::Joining, reason)) => Err(refused(
             data_dir,
             &format!(
-                "{reason}, and the data are set aside in {QUARANTINED}/: see docs/operations.md, \"Corrupt data\""
+                "{reason}, and the data was moved to {QUARANTINED}/: see docs/operations.md, \"Corrupt data\""
             ),
         )),
         Some((Phase::Rebuilding | Phase::Over, _)) | None => Ok(()),

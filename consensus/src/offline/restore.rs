@@ -60,7 +60,9 @@ pub fn restore(plan: &RestorePlan) -> Result<Restored, OfflineError> {
     let version = restored_version(header.cluster_version, plan.store.versions)?;
     let revision = header.revision.saturating_add(plan.bump_revision);
     if revision > REVISION_MAX {
-        return Err(OfflineError::Refused(format!("revision {revision} leaves too little room for others")));
+        return Err(OfflineError::Refused(format!(
+            "revision {revision} is too high: use a smaller --bump-revision"
+        )));
     }
     // After all entries of the old cluster that the backup contains, so that no log id of it is ever used again.
     let log_id = LogId { term: header.term.saturating_add(1), index: header.log_index.saturating_add(1) };
@@ -84,7 +86,7 @@ fn restored_version(found: u32, supported: Versions) -> Result<u32, OfflineError
     match found <= supported.newest {
         true => Ok(found.max(supported.oldest)),
         false => Err(OfflineError::Refused(format!(
-            "the backup is of cluster version {found}, but this release supports versions {supported}: use a later release"
+            "the backup has cluster version {found}, but this release supports versions {supported}: use a later release"
         ))),
     }
 }

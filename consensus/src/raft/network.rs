@@ -192,7 +192,7 @@ fn append_result(
         AppendAnswer::Conflict => match prev {
             Some(prev) => Err(StreamAppendError::Conflict(prev)),
             // Nothing comes before the first entry, so nothing can conflict with it.
-            None => return Err(rpc_error(CallError::Lost("conflict at the start".into()))),
+            None => return Err(rpc_error(CallError::Lost("conflict before the first entry".into()))),
         },
     })
 }
@@ -205,7 +205,7 @@ fn check_lag(
 ) -> Rpc<StreamAppendResult<TypeConfig>> {
     match &answer {
         Ok(Ok(last)) if transfers.needs_snapshot(index_of(last)) => {
-            log::info!("node {to} is too far behind for the log, which is purged: it gets a snapshot");
+            log::info!("node {to} needs log entries that were purged: sending a snapshot");
             Err(rpc_error(CallError::Lost("the peer needs a snapshot".into())))
         }
         _ => answer,

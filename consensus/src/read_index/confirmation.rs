@@ -137,7 +137,7 @@ impl ReadIndex {
             }
         }
         let (caller, answer) = oneshot::channel();
-        self.callers.try_send(caller).map_err(|_| "too many wait for a confirmation")?;
+        self.callers.try_send(caller).map_err(|_| "too many reads are waiting for a quorum")?;
         answer.await.map_err(|_| "consensus stopped")?
     }
 
@@ -162,7 +162,7 @@ impl ReadIndex {
             let membership = state.membership_state.effective().clone();
             leads.then_some(LeaderState { term, read_index, membership })
         });
-        state.await.map_err(|e| e.to_string())?.ok_or_else(|| "this node does not lead".to_owned())
+        state.await.map_err(|e| e.to_string())?.ok_or_else(|| "this node is not the leader".to_owned())
     }
 
     /// Returns once a majority has confirmed the leader, and renews its lease.

@@ -43,7 +43,7 @@ pub async fn mark_corruption(store: &StateMachine, data_dir: Option<&Path>) -> O
         match timeout(MARK_MAX, marked).await {
             Ok(Ok(Ok(()))) => {}
             Ok(Ok(Err(e))) => log::error!("{e}"),
-            Ok(Err(e)) => log::error!("marking the data as corrupt: {e}"),
+            Ok(Err(e)) => log::error!("cannot mark the data as corrupt: {e}"),
             Err(_) => log::error!("marking the data as corrupt takes longer than {MARK_MAX:?}"),
         }
     }

@@ -73,8 +73,8 @@ pub async fn keep_members(context: Arc<Context>, data_dir: PathBuf) {
             match tokio::task::spawn_blocking(move || FILE.save(&dir, &content)).await {
                 Ok(Ok(())) => written = Some(now),
                 // Retried with the next change.
-                Ok(Err(e)) => log::warn!("{} was not written: {e}", FILE.name),
-                Err(e) => log::warn!("{} was not written: {e}", FILE.name),
+                Ok(Err(e)) => log::warn!("cannot write {}: {e}", FILE.name),
+                Err(e) => log::warn!("cannot write {}: {e}", FILE.name),
             }
         }
         if metrics.changed().await.is_err() {

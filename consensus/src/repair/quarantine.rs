@@ -146,7 +146,7 @@ fn load(data_dir: &Path) -> Result<Option<Record>, QuarantineError> {
         // Usually the record of a completed quarantine. If the data are corrupt, they will be marked again.
         Err(StorageError::Corrupt { .. }) if data_dir.join("identity.json").exists() => Ok(None),
         Err(corrupt @ StorageError::Corrupt { .. }) => Err(QuarantineError::Refused(format!(
-            "{corrupt}; and there is no identity.json: empty the data directory to join anew"
+            "{corrupt}; there is no identity.json: empty the data directory to join again"
         ))),
         loaded => Ok(loaded?),
     }
@@ -191,7 +191,7 @@ fn step(
             let begun = begin(data_dir, name, others, record, unix_ms())?;
             remove_earlier(data_dir, record.again)?;
             FILE.save(data_dir, &begun)?;
-            log::error!("{}: setting the data aside to rebuild this node from its peers", begun.reason);
+            log::error!("{}: quarantining the data to rebuild this node from its peers", begun.reason);
             *record = begun;
             Ok(true)
         }
@@ -238,7 +238,7 @@ fn begin(
     let cluster_id = marked.cluster_id.clone().or(known_id);
     let cluster_id = cluster_id.or_else(|| members.as_ref().map(|members| members.cluster_id.clone()));
     let Some(cluster_id) = cluster_id else {
-        return Err(refused("it is not known which cluster this node belongs to"));
+        return Err(refused("this node's cluster is unknown"));
     };
     let members = members.filter(|members| members.cluster_id == cluster_id);
     let former_id = marked.former_id.or(identity.and_then(|identity| identity.node_id));

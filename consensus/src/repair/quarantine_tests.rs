@@ -80,7 +80,7 @@ fn the_cluster_must_be_known() {
     fs::rename(dir.join("members.json"), dir.join("hidden")).unwrap();
     let others = vec!["there:3".to_owned()];
     let refused = set_aside(dir, "a", &others).unwrap_err().to_string();
-    assert!(refused.contains(REASON) && refused.contains("which cluster"), "{refused}");
+    assert!(refused.contains(REASON) && refused.contains("cluster is unknown"), "{refused}");
     assert!(identity.exists() && dir.join("wal").exists() && !dir.join(QUARANTINED).exists());
     // A file of a node with another name is ignored.
     fs::rename(dir.join("hidden"), dir.join("members.json")).unwrap();

@@ -29,7 +29,7 @@ pub async fn watch_rebuild(context: Arc<Context>, integrity: Arc<Integrity>, dat
     }
     let noted = tokio::task::spawn_blocking(move || quarantine::over(&data_dir)).await;
     if let Ok(Err(e)) = noted {
-        log::warn!("the end of the rebuild was not noted: {e}");
+        log::warn!("cannot record that the rebuild is complete: {e}");
     }
     log::info!("this node is rebuilt");
     integrity.end_rebuild();

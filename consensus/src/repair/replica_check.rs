@@ -75,7 +75,7 @@ fn report(agreement: &Agreement, membership: &StoredMembership, findings: &Findi
 /// Marks the state as corrupt, which ends the process. A leader first tries to hand over.
 async fn stop(context: &Context, index: u64) {
     let reason = format!(
-        "the state of this node differs from what a majority of the voters has at log index {index}: it must not be used"
+        "the state of this node differs from the majority's at log index {index}: it must not be used"
     );
     log::error!("{reason}");
     let limit = context.timing.election_timeout_max() * HAND_OVER_TIMEOUTS_MAX;

@@ -75,10 +75,10 @@ impl Scrubber {
                 // The store reports the corruption.
                 Ok(Err(StorageError::Corrupt { .. } | StorageError::Poisoned { .. })) => return,
                 Ok(Err(e)) => {
-                    log::warn!("not everything could be verified: {e}");
+                    log::warn!("cannot verify all stored data: {e}");
                     integrity.0.lock().errors += 1;
                 }
-                Err(e) => log::warn!("the verification ended: {e}"),
+                Err(e) => log::warn!("data verification was aborted: {e}"),
             }
             wait_ms = options.interval_ms;
         }
@@ -104,7 +104,7 @@ impl Scrubber {
         };
         match found.as_ref() == Some(me) {
             true => Ok(()),
-            false => corrupt(format!("it says {found:?}")),
+            false => corrupt(format!("unexpected content: {found:?}")),
         }
     }
 }

@@ -61,7 +61,7 @@ impl Reception {
                     || applied.is_some_and(|known| id > known && id.index <= known.index)
             };
             if begin.meta.applied.log_id.is_some_and(contradicts) {
-                return Err("no leader of this term can have such a snapshot".into());
+                return Err("the snapshot is invalid for a leader of this term".into());
             }
             // Before the new receiver is made, which can then continue with the same files.
             drop(current.take());
@@ -81,7 +81,7 @@ impl Reception {
         blocking(move || {
             let mut current = self.current.lock();
             let current = current.as_mut().filter(|current| current.connection == caller.connection);
-            let receiving = current.ok_or("no snapshot was begun")?;
+            let receiving = current.ok_or("no snapshot transfer is in progress")?;
             let SnapshotChunk { file, offset, data, crc32 } = chunk;
             let written = receiving.receiver.write_chunk(file as usize, offset, &data, crc32);
             written.map_err(|e| e.to_string()).inspect_err(|reason| log::warn!("refused: {reason}"))?;
@@ -95,7 +95,7 @@ impl Reception {
     /// Verifies the snapshot after its last chunk.
     pub async fn finish(self: Arc<Self>, caller: Caller) -> Result<Received, String> {
         let finished = blocking(move || {
-            let receiving = self.take(caller.connection).ok_or("no snapshot was begun")?;
+            let receiving = self.take(caller.connection).ok_or("no snapshot transfer is in progress")?;
             let Receiving { leader, receiver, transfer, .. } = receiving;
             let snapshot = receiver.finish().map_err(|e| e.to_string())?;
             failpoint::reach("snapshot-received");

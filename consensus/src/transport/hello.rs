@@ -92,7 +92,7 @@ impl Hello {
             return refused(format!("it belongs to another cluster, {}", me.cluster_id));
         }
         if self.to != me.id {
-            return refused(format!("node {} was called, this is node {}", self.to, me.id));
+            return refused(format!("expected node {} at this address, found node {}", self.to, me.id));
         }
         // One of them may not have applied the rise yet.
         let needed = self.cluster_version.max(cluster_version);

@@ -188,7 +188,7 @@ fn decode_chunk<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Bytes, D::
     let data = Bytes::deserialize(deserializer)?;
     match data.len() <= SNAPSHOT_CHUNK_BYTES {
         true => Ok(data),
-        false => Err(D::Error::custom(format_args!("a chunk of {} bytes", data.len()))),
+        false => Err(D::Error::custom(format_args!("a chunk of {} bytes is too large", data.len()))),
     }
 }
 

@@ -90,7 +90,7 @@ pub async fn accept<F: Future<Output = io::Result<()>> + Send + 'static>(
                     let ended = tokio::select! {
                         biased;
                         ended = served => ended,
-                        _ = displaced => Err(io::Error::other("others needed its place")),
+                        _ = displaced => Err(io::Error::other("closed to make room for new connections")),
                     };
                     if let Err(e) = ended {
                         log::debug!("a connection to the Raft port ended: {e}");
@@ -101,7 +101,7 @@ pub async fn accept<F: Future<Output = io::Result<()>> + Send + 'static>(
             }
             Err(e) => {
                 // Most likely too many open files: wait for some to be closed.
-                log::warn!("accept on the Raft port: {e}");
+                log::warn!("cannot accept a connection on the Raft port: {e}");
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }
         }
@@ -222,7 +222,10 @@ impl<S: PeerService> Session<S> {
         while let Some(frame) = reader.next().await {
             let (id, request) = message::parse::<Request>(frame?)?;
             if request.voter().is_some_and(|voter| voter != self.caller.node) {
-                return Err(io::Error::other(format!("node {} sent another's vote", self.caller.node)));
+                return Err(io::Error::other(format!(
+                    "node {} sent the vote of another node",
+                    self.caller.node
+                )));
             }
             self.connections.faults.check(self.caller.node)?;
             self.connections.peers.record_contact(self.caller.node);

@@ -18,7 +18,7 @@ pub fn decode<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vote, D::Err
     let vote = Vote::deserialize(deserializer)?;
     match vote.term <= unix_ms().max(TERM_ALWAYS) {
         true => Ok(vote),
-        false => Err(D::Error::custom("no cluster can have had as many elections as this term")),
+        false => Err(D::Error::custom("the term is impossibly high")),
     }
 }
 
@@ -35,7 +35,7 @@ pub fn decode_candidate<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vo
 fn expect<E: Error>(vote: Vote, committed: bool) -> Result<Vote, E> {
     match vote.committed == committed {
         true => Ok(vote),
-        false => Err(E::custom("a candidate does not lead yet, and a leader no longer asks for votes")),
+        false => Err(E::custom("the state of the vote does not match the type of the message")),
     }
 }
 

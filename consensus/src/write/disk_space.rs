@@ -34,7 +34,7 @@ where
         false => take(taken.into_iter()).await,
     }
     .into_iter();
-    let unanswered = || Err(ProposeError::Unknown { reason: "consensus gave no answer".into() });
+    let unanswered = || Err(ProposeError::Unknown { reason: "consensus did not respond".into() });
     refusals
         .into_iter()
         .map(|refusal| match refusal {

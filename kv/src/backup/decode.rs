@@ -37,7 +37,7 @@ pub enum DecodeError {
     #[error(transparent)]
     Damaged(#[from] BackupDamage),
     /// Another version of VaultDB wrote it. The checksum of this version matches.
-    #[error("format {found}, known is {known}")]
+    #[error("format {found}, expected {known}")]
     UnknownFormat { found: u8, known: u8 },
 }
 

@@ -222,7 +222,7 @@ fn check_applied(meta: &SnapshotMeta, found: &AppliedState) -> Result<(), Storag
         return Ok(());
     }
     Err(StorageError::refused(format!(
-        "snapshot {} is at {:?}, announced was {:?}",
+        "snapshot {} is at {:?}, expected {:?}",
         meta.id, found.log_id, meta.applied.log_id
     )))
 }

@@ -248,7 +248,7 @@ impl StateMachine {
         let target = snapshot.meta();
         if target.applied.log_id < metadata.applied.log_id {
             return Err(StorageError::refused(format!(
-                "snapshot {} is at {:?}, already applied is {:?}",
+                "snapshot {} is at {:?}, but {:?} is already applied",
                 target.id, target.applied.log_id, metadata.applied.log_id
             )));
         }

@@ -179,7 +179,7 @@ pub(crate) fn parse(record: &[u8]) -> Result<Record<'_>, String> {
         KIND_STATE => {
             let [format] = take(body)?;
             if format != FORMAT {
-                return Err(format!("format {format}, known is {FORMAT}"));
+                return Err(format!("format {format}, expected {FORMAT}"));
             }
             let vote = take_vote(body)?;
             let (purged, last, committed) =

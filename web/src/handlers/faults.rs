@@ -254,10 +254,10 @@ fn check_fields(body: &FaultBody) -> Result<(), Problem> {
         let is_required = fields.iter().find(|(field, _)| *field == name).map(|(_, required)| *required);
         match (is_required, value) {
             (None, Some(_)) => {
-                return Err(Problem::parameter(name, format!("does not go with {kind}")));
+                return Err(Problem::parameter(name, format!("is not allowed with {kind}")));
             }
             (Some(true), None) => {
-                return Err(Problem::parameter(name, format!("must be given with {kind}")));
+                return Err(Problem::parameter(name, format!("is required with {kind}")));
             }
             (None | Some(false), None) | (Some(_), Some(_)) => {}
         }

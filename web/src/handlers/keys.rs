@@ -148,16 +148,16 @@ async fn submit(
     let applied = committed.map_err(|error| explain_unknown(error, has_idempotency_key))?.applied;
     let (code, etag, detail) = match applied.result {
         ApplyResult::ConditionFailed { current: Some(revision) } => {
-            let detail = format!("the key is at revision {revision}, which the condition excludes");
+            let detail = format!("the condition failed: the key is at revision {revision}");
             (Code::PreconditionFailed, Some(revision), detail.into())
         }
         ApplyResult::ConditionFailed { current: None } => {
-            (Code::PreconditionFailed, None, "the key does not exist, which the condition excludes".into())
+            (Code::PreconditionFailed, None, "the condition failed: the key does not exist".into())
         }
         ApplyResult::IdempotencyKeyReused => (
             Code::IdempotencyKeyReused,
             None,
-            "an earlier, different request had this Idempotency-Key".into(),
+            "this Idempotency-Key was already used for a different request".into(),
         ),
         ApplyResult::None
         | ApplyResult::Set

@@ -36,7 +36,7 @@ pub(crate) async fn list(worker: &Rc<Worker>, call: Call<'_>, head_only: bool) -
         return list_page(worker, call.caller, params, list, deadline, head_only).await;
     }
     if list.cursor.is_some() {
-        return Err(Problem::parameter("cursor", "does not go with a stream, which has no pages"));
+        return Err(Problem::parameter("cursor", "cannot be used with a streamed listing"));
     }
     let items_max = if head_only { Some(1) } else { list.limit };
     let stream =
@@ -103,13 +103,13 @@ fn check_freshness(params: &Params, listing: &Listing) -> Result<(), Problem> {
     if params.consistency.is_some_and(|asked| asked != level) {
         return Err(Problem::parameter(
             "consistency",
-            format!("differs from the listing's, which is {level}"),
+            format!("must stay {level} for all pages of this listing"),
         ));
     }
     params.freshness(level)?;
     let revision = listing.revision();
     if params.min_revision.is_some_and(|min| min > revision) {
-        return Err(Problem::parameter("min_revision", format!("is later than the listing's, {revision}")));
+        return Err(Problem::parameter("min_revision", format!("this listing is at revision {revision}")));
     }
     Ok(())
 }

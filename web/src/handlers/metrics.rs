@@ -51,7 +51,7 @@ fn write_raft(page: &mut Page, cluster: &ClusterStatus) {
     page.gauge("vaultdb_server_has_leader", "Whether this node knows a leader.", u8::from(has_leader));
     page.gauge("vaultdb_server_is_leader", "Whether this node leads with a quorum.", u8::from(is_leader));
     page.gauge("vaultdb_raft_term", "Raft term.", leadership.term);
-    page.gauge("vaultdb_raft_voters", "Voters of the cluster, as this node knows them.", voters);
+    page.gauge("vaultdb_raft_voters", "Voters in the cluster, as known to this node.", voters);
     page.gauge("vaultdb_raft_last_log_index", "Last log entry.", cluster.last_log);
     page.gauge("vaultdb_raft_committed_index", "Last committed log entry.", cluster.committed);
     page.gauge("vaultdb_raft_applied_index", "Last applied log entry.", cluster.applied);
@@ -74,7 +74,7 @@ fn write_peers(page: &mut Page, cluster: &ClusterStatus) {
     for (peer, lag) in peers().filter_map(|peer| Some((&peer.member.name, peer.lag_entries?))) {
         family.value(&[("peer", peer)], lag);
     }
-    let help = "Whether a peer was heard from lately.";
+    let help = "Whether a peer responded recently.";
     let mut family = page.family("vaultdb_replication_peer_reachable", "gauge", help);
     for peer in peers() {
         family.value(&[("peer", &peer.member.name)], u8::from(peer.reachable));
@@ -133,7 +133,7 @@ fn write_times(page: &mut Page, times: &WriteTimes) {
             page.family("vaultdb_wal_fsync_duration_seconds", "histogram", "Syncs of the Raft log.");
         family.histogram(&[], fsync);
     }
-    let help = "Heartbeats of a leader, from sending until the answer.";
+    let help = "Round-trip time of the leader's heartbeats.";
     let mut family = page.family("vaultdb_raft_round_trip_duration_seconds", "histogram", help);
     family.histogram(&[], &times.round_trips);
     let help = "Stages of a write. Stage queue counts each write, the others each batch or append.";
@@ -202,7 +202,7 @@ fn write_http(page: &mut Page, shared: &Shared) {
     page.gauge("vaultdb_http_requests_waiting", help, admission.waiting_requests());
     let help = "Connections that were refused because their address had too many.";
     page.counter("vaultdb_http_connections_refused_total", help, shared.address_limit.refused());
-    let help = "Lines that the audit log lacks.";
+    let help = "Audit log lines that could not be written.";
     page.counter("vaultdb_audit_lost_lines_total", help, shared.audit_log.lost());
     let mut family = page.family("vaultdb_http_requests_total", "counter", "Answered requests.");
     for series in counters.requests() {
@@ -210,7 +210,7 @@ fn write_http(page: &mut Page, shared: &Shared) {
         let status = series.status.to_string();
         family.value(&[("route", route), ("method", method), ("status", &status)], series.count);
     }
-    let help = "Time from the head of a request to its answer.";
+    let help = "Time from the request headers to the response.";
     let mut family = page.family("vaultdb_http_request_duration_seconds", "histogram", help);
     for (route, latency) in counters.latencies() {
         family.histogram(&[("route", route.pattern())], &latency);

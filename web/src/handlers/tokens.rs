@@ -137,7 +137,7 @@ fn check(outcome: TokenOutcome, name: &str) -> Result<(), Problem> {
     match outcome {
         TokenOutcome::Created | TokenOutcome::Revoked => Ok(()),
         TokenOutcome::NameTaken => {
-            let detail = format!("there is a token {name}: revoke it first, or choose another name");
+            let detail = format!("the token {name} already exists: revoke it first, or choose another name");
             Err(Problem::new(Code::Conflict, detail))
         }
         TokenOutcome::TooMany => {
@@ -157,5 +157,7 @@ pub(crate) fn cluster_secret(worker: &Worker) -> Result<Reply, Problem> {
 /// 409 `conflict` in a cluster without security.
 fn security(worker: &Worker) -> Result<&WebSecurity, Problem> {
     let security = worker.shared.options.security.as_ref();
-    security.ok_or_else(|| Problem::new(Code::Conflict, "this cluster has no security, and so no tokens"))
+    security.ok_or_else(|| {
+        Problem::new(Code::Conflict, "this cluster has no security, so it has no access tokens")
+    })
 }

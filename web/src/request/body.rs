@@ -53,7 +53,7 @@ pub(crate) async fn read_body(
     // A compressed value would be stored as sent and returned without its `Content-Encoding`.
     let encoding = headers.get(CONTENT_ENCODING);
     if encoding.is_some_and(|encoding| !encoding.as_bytes().eq_ignore_ascii_case(b"identity")) {
-        let detail = "Content-Encoding: bodies must be sent without one";
+        let detail = "Content-Encoding is not supported: send the body uncompressed";
         return Err(Problem::new(Code::UnsupportedMediaType, detail));
     }
     let announced = headers.get(CONTENT_LENGTH).and_then(|v| v.to_str().ok()?.parse::<u64>().ok());

@@ -17,9 +17,8 @@ pub(crate) fn key_from_path(raw: &str) -> Result<Key, Problem> {
     let key = percent_decode(raw).map_err(|at| {
         let escape: String = raw[at..].chars().take(3).collect();
         let escape = escape.escape_debug();
-        let detail = format!(
-            "\"{escape}\" at byte {at} of the encoded key is no percent-encoded byte: write % as %25"
-        );
+        let detail =
+            format!("\"{escape}\" at byte {at} of the encoded key is not a valid escape: write % as %25");
         Problem::new(Code::InvalidKey, detail)
     })?;
     Ok(Key::new(key)?)
@@ -33,7 +32,7 @@ pub(crate) fn text_key_from_path(raw: &str) -> Result<Key, Problem> {
     let key = key_from_path(raw)?;
     if let Err(error) = std::str::from_utf8(key.as_bytes()) {
         let at = error.valid_up_to();
-        let detail = format!("the key is not UTF-8 at byte {at}: JSON cannot name it, use /v1/kv/{{key}}");
+        let detail = format!("the key is not UTF-8 at byte {at}: use /v1/kv/{{key}}");
         return Err(Problem::new(Code::InvalidKey, detail));
     }
     Ok(key)

@@ -101,7 +101,7 @@ impl ListParams {
 
 pub(crate) fn cursor_expired() -> Problem {
     let detail =
-        "the cursor has expired, or another node or an earlier process created it: begin again without it";
+        "the cursor has expired, or is from another node or from before a restart: start the listing again";
     Problem::new(Code::CursorExpired, detail)
 }
 

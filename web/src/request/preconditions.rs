@@ -56,7 +56,7 @@ impl Preconditions {
             Some(Condition::Revisions(_) | Condition::Present) => IF_MATCH,
             Some(Condition::NotRevisions(_) | Condition::Absent) => IF_NONE_MATCH,
         };
-        Err(invalid_header(&name, "a write of pairs has no single key to compare with, use PUT /v1/kv/{key}"))
+        Err(invalid_header(&name, "POST /key does not support conditions: use PUT /v1/kv/{key}"))
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -145,7 +145,7 @@ fn read_revision(name: &HeaderName, tag: &str) -> Result<Revision, Problem> {
         let revision: Revision = digits.parse().ok()?;
         (revision.to_string() == digits).then_some(revision)
     });
-    let refused = || format!("{} is no tag of this server: \"<revision>\" in quotes", shown());
+    let refused = || format!("{} is not a valid ETag: use \"<revision>\" in quotes", shown());
     revision.ok_or_else(|| invalid_header(name, refused()))
 }
 

@@ -74,7 +74,7 @@ impl Params {
         let implied = if max_staleness.is_some() { Consistency::Stale } else { default };
         let consistency = self.consistency.unwrap_or(implied);
         if max_staleness.is_some() && consistency != Consistency::Stale {
-            let reason = format!("goes with consistency=stale; a {consistency} read is never stale");
+            let reason = format!("requires consistency=stale; a {consistency} read is never stale");
             return Err(Problem::parameter("max_staleness", reason));
         }
         Ok(Freshness { consistency, max_staleness, min_revision })

@@ -71,7 +71,7 @@ fn invalid_requests() {
         (r#"{"kind":"peer_drop","peers":"x"}"#, "invalid_json", "peers"),
         (r#"{"kind":"fsync_delay","delay":5}"#, "invalid_json", "string"),
         (r#"{"kind":"fire"}"#, "invalid_parameter", "kind: \"fire\" is not one of actor_panic"),
-        (r#"{"kind":"fsync_delay"}"#, "invalid_parameter", "delay: must be given with fsync_delay"),
+        (r#"{"kind":"fsync_delay"}"#, "invalid_parameter", "delay: is required with fsync_delay"),
         (r#"{"kind":"fsync_delay","delay":"5"}"#, "invalid_parameter", "delay"),
         (r#"{"kind":"fsync_delay","delay":"0s"}"#, "invalid_parameter", "delay"),
         (
@@ -83,12 +83,12 @@ fn invalid_requests() {
         (
             r#"{"kind":"peer_drop","component":"raft"}"#,
             "invalid_parameter",
-            "component: does not go with peer_drop",
+            "component: is not allowed with peer_drop",
         ),
-        (r#"{"kind":"actor_panic"}"#, "invalid_parameter", "component: must be given"),
-        (r#"{"kind":"flip_bits"}"#, "invalid_parameter", "file: must be given"),
+        (r#"{"kind":"actor_panic"}"#, "invalid_parameter", "component: is required"),
+        (r#"{"kind":"flip_bits"}"#, "invalid_parameter", "file: is required"),
         (r#"{"kind":"flip_bits","file":"LOCK"}"#, "invalid_parameter", "file: \"LOCK\" is not one of wal"),
-        (r#"{"kind":"state_flip","duration":"1s"}"#, "invalid_parameter", "duration: does not go with"),
+        (r#"{"kind":"state_flip","duration":"1s"}"#, "invalid_parameter", "duration: is not allowed with"),
     ] {
         let problem = server.post("/v1/faults", body).problem(400, code);
         let detail = problem["detail"].as_str().unwrap();

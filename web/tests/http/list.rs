@@ -203,7 +203,7 @@ fn cursors_expire() {
     wait_views(&server, 0);
     for target in [&old, &foreign] {
         let problem = server.get(target).problem(410, "cursor_expired");
-        assert!(problem["detail"].as_str().unwrap().contains("begin again"), "{problem}");
+        assert!(problem["detail"].as_str().unwrap().contains("start the listing again"), "{problem}");
         assert!(problem.get("applied").is_none());
     }
     other.get(&foreign).ok();

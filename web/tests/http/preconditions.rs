@@ -113,7 +113,7 @@ fn malformed_preconditions() {
     for condition in ["If-Match: \"1\"", "If-Match: *", "If-None-Match: *", "If-None-Match: \"1\""] {
         let problem =
             server.with_head("POST", "/key", condition, r#"{"a":"1"}"#).problem(400, "invalid_parameter");
-        assert!(problem["detail"].as_str().unwrap().contains("no single key"), "{problem}");
+        assert!(problem["detail"].as_str().unwrap().contains("does not support conditions"), "{problem}");
     }
     assert_eq!(server.fake.keys(), 0);
 }

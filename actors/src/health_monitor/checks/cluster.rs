@@ -33,7 +33,7 @@ impl Check for Cluster {
             reasons.push("there is no leader".to_owned());
         }
         if self.without_quorum.update(status.leads_alone, now) > options.leaderless_degraded {
-            reasons.push("it leads without a quorum".to_owned());
+            reasons.push("this node is the leader but has no quorum".to_owned());
         }
         reasons.extend(self.unreachable_peers(status, observed));
         reasons.extend(self.lagging_peers(status, observed));

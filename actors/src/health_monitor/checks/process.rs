@@ -40,7 +40,9 @@ impl Check for Process {
         }
         let limits = match observed.process {
             None => None,
-            Some(Err(reason)) => Some(HealthState::degraded(format!("no process stats: {reason}"))),
+            Some(Err(reason)) => {
+                Some(HealthState::degraded(format!("cannot read process statistics: {reason}")))
+            }
             Some(Ok(stats)) => {
                 let checks = [check_files(stats, observed.options), check_memory(stats, observed.options)];
                 checks.into_iter().flatten().max_by_key(|state| state.health)

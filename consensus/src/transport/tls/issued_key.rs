@@ -52,7 +52,7 @@ impl IssuedKey {
         if !is_fresh {
             match self.authority.issue(&self.names, &self.uses, now_ms) {
                 Ok(key) => *current = Issued { at_ms: now_ms, key: Arc::new(key) },
-                Err(e) => log::warn!("the certificate is not renewed yet: {e}"),
+                Err(e) => log::warn!("cannot renew the certificate: {e}"),
             }
         }
         current.key.clone()

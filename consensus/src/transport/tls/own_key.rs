@@ -65,7 +65,7 @@ impl OwnKey {
                 log::info!("{}: the new certificate is in use", self.files.certificate.display());
                 *self.current.write() = Arc::new(key);
             }
-            Err(e) => log::warn!("{e}; the certificate that was read before stays in use"),
+            Err(e) => log::warn!("{e}; keeping the previous certificate"),
         }
     }
 
