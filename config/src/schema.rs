@@ -108,9 +108,9 @@ settings! {
 
     /// A follower without contact to a leader starts an election after a random time between this and
     /// `election_timeout_ms_max` (Ongaro and Ousterhout 2014, §5.2). For as long it votes for no other node.
-    election_timeout_ms_min: u64 = 250, number(10..=MINUTE_MS);
-    election_timeout_ms_max: u64 = 400, number(20..=2 * MINUTE_MS);
-    heartbeat_interval_ms: u64 = 50, number(1..=MINUTE_MS);
+    election_timeout_ms_min: u64 = 250, millis(10..=MINUTE_MS);
+    election_timeout_ms_max: u64 = 400, millis(20..=2 * MINUTE_MS);
+    heartbeat_interval_ms: u64 = 50, millis(1..=MINUTE_MS);
     /// Whether a node asks for votes without raising the term first. Off only for measurements.
     pre_vote: bool = true, boolean();
     /// Log entries in one message to a peer.
@@ -207,10 +207,10 @@ settings! {
     /// With more concurrent requests, new ones get status 429.
     requests_in_flight_max: u64 = 4_096, number(1..=1_000_000);
     /// Timeout of requests that do not specify one.
-    request_timeout_ms: u64 = REQUEST_TIMEOUT_MS_DEFAULT, number(1..=REQUEST_TIMEOUT_MS_MAX);
+    request_timeout_ms: u64 = REQUEST_TIMEOUT_MS_DEFAULT, millis(1..=REQUEST_TIMEOUT_MS_MAX);
     value_bytes_max: u64 = VALUE_BYTES_MAX_DEFAULT as u64, bytes(1..=VALUE_BYTES_MAX_MAX as u64);
     /// How long a stopping node waits for running requests.
-    shutdown_drain_ms_max: u64 = 4_000, number(0..=SHUTDOWN_DRAIN_MS_MAX_MAX);
+    shutdown_drain_ms_max: u64 = 4_000, millis(0..=SHUTDOWN_DRAIN_MS_MAX_MAX);
 }
 
 /// Unless set, one HTTP thread for every two processors. Consensus and the log need the rest.

@@ -332,3 +332,11 @@ fn address_without_a_host_is_on_localhost() {
     let config = from_env(&[("VAULTDB_HADDR", ":11009"), ("VAULTDB_RADDR", ":12009")]).unwrap();
     assert_eq!([config.advertise_haddr, config.raddr], ["localhost:11009", "localhost:12009"]);
 }
+
+#[test]
+fn every_time_accepts_a_unit() {
+    for setting in SETTINGS.iter().filter(|setting| setting.key.contains("_ms")) {
+        let result = (setting.set)(&mut Config::default(), &raw::Raw::Os("2s".into()));
+        assert_eq!(result, Ok(()), "{}", setting.key);
+    }
+}
