@@ -10,6 +10,8 @@ use crate::route::{Route, Verb};
 pub(crate) fn known_parameters(route: Route, verb: Verb) -> impl Iterator<Item = &'static str> {
     let own: &[&str] = match route {
         Route::Keys | Route::Key | Route::Kv if !verb.is_read() => &["ack", "redirect"],
+        // Clients that follow redirects may always send it. Any node answers a read itself.
+        Route::Key | Route::Kv => &["redirect"],
         Route::List => &["prefix", "start", "end", "limit", "reverse", "keys_only", "cursor"],
         Route::Livez | Route::Readyz => &["verbose"],
         Route::Events => &["since"],

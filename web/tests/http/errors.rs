@@ -219,14 +219,13 @@ fn unsupported_parameters_and_headers() {
         ("timeout=1s&timeout=1s", "more than once"),
         ("timeout=%zz", "percent"),
         ("redirect", "redirect"),
-        ("ack=leader&ack=leader", "more than once"),
     ] {
         for path in ["/key/a", "/v1/kv/a"] {
             let problem = server.get(&format!("{path}?{query}")).problem(400, "invalid_parameter");
             assert!(problem["detail"].as_str().unwrap().contains(named), "{query}: {problem}");
         }
     }
-    for query in ["ack=all", "redirect=maybe", "timeout=x"] {
+    for query in ["ack=all", "ack=leader&ack=leader", "redirect=maybe", "timeout=x"] {
         for answer in [
             server.put(&format!("/v1/kv/a?{query}"), "1"),
             server.post(&format!("/key?{query}"), r#"{"a":"1"}"#),

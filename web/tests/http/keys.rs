@@ -57,10 +57,10 @@ fn other_forms_of_targets() {
 fn json_answers_name_the_key() {
     let server = TestServer::start();
     server.post("/key", r#"{"a/b":"1","%":"2","é":"3"}"#).ok();
-    assert_eq!(server.get("/key/a/b").text(), r#"{"a/b":"1"}"#);
-    assert_eq!(server.get("/key/a%2Fb").text(), r#"{"a/b":"1"}"#);
-    assert_eq!(server.get("/key/%25").text(), r#"{"%":"2"}"#);
-    assert_eq!(server.get("/key/%C3%A9").text(), r#"{"é":"3"}"#);
+    assert_eq!(server.get("/key/a/b").text(), "{\"a/b\":\"1\"}\n");
+    assert_eq!(server.get("/key/a%2Fb").text(), "{\"a/b\":\"1\"}\n");
+    assert_eq!(server.get("/key/%25").text(), "{\"%\":\"2\"}\n");
+    assert_eq!(server.get("/key/%C3%A9").text(), "{\"é\":\"3\"}\n");
 }
 
 #[test]

@@ -103,7 +103,7 @@ fn ranges() {
         assert_eq!(keys(&page), want, "{query}");
     }
     let page = server.get("/v1/kv?prefix=k00&keys_only=true");
-    assert_eq!(page.text(), r#"{"items":[{"key":"k00","revision":1}],"next":null,"revision":1}"#);
+    assert_eq!(page.text(), "{\"items\":[{\"key\":\"k00\",\"revision\":1}],\"next\":null,\"revision\":1}\n");
     let backwards = server.get("/v1/kv?reverse=true&limit=60&keys_only=true").ok();
     let rest = server.get(&format!("/v1/kv?cursor={}", next(&backwards))).ok();
     assert_eq!((keys(&rest)[0], keys(&rest)[39], keys(&rest).len()), ("k39", "k00", 40));

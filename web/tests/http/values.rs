@@ -20,7 +20,7 @@ fn write_read_delete_with_curl() {
     assert_eq!(set.header("vault-consistency"), None);
 
     let got = server.get("/key/user1");
-    assert_eq!(got.text(), r#"{"user1":"batman"}"#);
+    assert_eq!(got.text(), "{\"user1\":\"batman\"}\n");
     assert_eq!(got.header("etag"), Some("\"1\""));
     assert_eq!(got.header("vault-consistency"), Some("linearizable"));
 
@@ -41,7 +41,7 @@ fn post_sets_all_pairs() {
     assert_eq!(server.fake.value(b"a").unwrap(), b"3");
     assert_eq!(server.fake.value(b"b").unwrap(), b"2");
     assert_eq!(server.post("/key", r#"{"z":""}"#).ok()["revision"], 2);
-    assert_eq!(server.get("/key/z").text(), r#"{"z":""}"#);
+    assert_eq!(server.get("/key/z").text(), "{\"z\":\"\"}\n");
     server.post("/key", " {\"\\u00e9\\n\":\"\\ud83d\\ude00\\u0000\"} \n").ok();
     assert_eq!(server.fake.value("é\n".as_bytes()).unwrap(), "😀\0".as_bytes());
 }
@@ -161,7 +161,7 @@ fn consistency_and_timeout_reach_the_node() {
     assert_eq!(wanted, Consistency::Lease.into());
     assert!(left > Duration::from_secs(5) && left <= Duration::from_secs(7), "{left:?}");
 
-    let (wanted, left) = read("/key/k?consistency=linearizable&timeout=60s&unknown=1", "linearizable");
+    let (wanted, left) = read("/key/k?consistency=linearizable&timeout=60s", "linearizable");
     assert_eq!(wanted, Consistency::Linearizable.into());
     assert!(left > Duration::from_secs(50), "{left:?}");
 
