@@ -27,7 +27,7 @@ const TIMEOUT_MAX: Duration = Duration::from_secs(60);
 
 /// Takes and verifies backups.
 #[derive(Debug, Parser)]
-#[command(name = "vaultdb backup", bin_name = "vaultdb backup", version)]
+#[command(arg_required_else_help = false)]
 pub struct BackupArgs {
     #[command(subcommand)]
     what: What,

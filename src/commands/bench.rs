@@ -33,7 +33,7 @@ Exit codes: 0 measured, 1 no endpoint could be reached or no request of a run su
 
 /// Loads running nodes and prints rate, latency and errors. Writes keys 0000000000000000 and up.
 #[derive(Debug, Parser)]
-#[command(name = "vaultdb bench", version, after_help = AFTER_HELP)]
+#[command(after_help = AFTER_HELP)]
 pub struct BenchArgs {
     /// What each request does: put and get one key, mixed does either, batch writes --pairs keys
     #[arg(value_enum, default_value = "put")]

@@ -2,15 +2,18 @@
 
 use std::ffi::OsString;
 use std::io::Write;
-use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::path::PathBuf;
 
-use clap::error::ErrorKind;
-use clap::Parser;
+use clap::error::{ContextKind, ErrorKind};
+use clap::{CommandFactory, Parser, Subcommand};
+use clap_complete::Shell;
 use vaultdb_config::Config;
 
+use crate::commands::arguments::{move_command_first, refuse_unknown_command, with_two_dashes};
 use crate::commands::backup::{Backup, BackupArgs};
 use crate::commands::bench::{Bench, BenchArgs};
 use crate::commands::dev::Dev;
+use crate::commands::manual::{completions, write_man_pages};
 use crate::commands::node_args::NodeArgs;
 use crate::commands::probe::{Probe, ProbeArgs};
 use crate::commands::recover::{Recover, RecoverArgs};
@@ -18,6 +21,39 @@ use crate::commands::restore::{Restore, RestoreArgs};
 use crate::commands::token::{Token, TokenArgs};
 use crate::failure::Failure;
 use crate::node;
+
+const USAGE: &str = "vaultdb -id NAME [FLAGS] <data-dir>\n       vaultdb <COMMAND> [FLAGS]";
+
+/// A strongly consistent, replicated key-value store over HTTP. Without a command, runs a node.
+#[derive(Debug, Parser)]
+#[command(name = "vaultdb", bin_name = "vaultdb", version, propagate_version = true)]
+#[command(override_usage = USAGE, args_conflicts_with_subcommands = true)]
+struct CommandLine {
+    #[command(subcommand)]
+    command: Option<CommandArgs>,
+    #[command(flatten)]
+    node: NodeArgs,
+}
+
+// In the order of the help.
+#[derive(Debug, Subcommand)]
+enum CommandArgs {
+    Dev(Dev),
+    Token(TokenArgs),
+    Backup(BackupArgs),
+    Restore(RestoreArgs),
+    Recover(RecoverArgs),
+    Probe(ProbeArgs),
+    Bench(BenchArgs),
+    /// Prints the completion script for a shell.
+    Completions {
+        shell: Shell,
+    },
+    /// Writes the man pages to a directory.
+    Man {
+        dir: PathBuf,
+    },
+}
 
 #[derive(Debug)]
 pub enum Command {
@@ -29,7 +65,8 @@ pub enum Command {
     Token(Token),
     Restore(Box<Restore>),
     Recover(Box<Recover>),
-    /// Help and version.
+    Man(PathBuf),
+    /// Help, version and completions.
     Print(String),
 }
 
@@ -42,30 +79,15 @@ impl Command {
         args: impl IntoIterator<Item = OsString>,
         env: impl IntoIterator<Item = (OsString, OsString)>,
     ) -> Result<Self, Failure> {
-        let args = with_two_dashes(args);
+        let mut args = with_two_dashes(args.into_iter().skip(1));
         let env: Vec<_> = env.into_iter().collect();
-        // A data directory with the name of a command is written ./probe, ./bench and so on.
-        match args.get(1).and_then(|name| name.to_str()).unwrap_or_default() {
-            "dev" => parse_args(&args[1..], |dev| Ok(Command::Dev(dev))),
-            "probe" => parse_args(&args[1..], |probe: ProbeArgs| probe.check(&env).map(Command::Probe)),
-            "bench" => parse_args(&args[1..], |bench: BenchArgs| {
-                bench.plan(&env).map(|bench| Command::Bench(Box::new(bench))).map_err(Failure::usage)
-            }),
-            "backup" => parse_args(&args[1..], |backup: BackupArgs| {
-                backup.check(&env).map(Command::Backup).map_err(Failure::usage)
-            }),
-            "token" => parse_args(&args[1..], |token: TokenArgs| {
-                token.check(&env).map(Command::Token).map_err(Failure::usage)
-            }),
-            "restore" => parse_args(&args[1..], |restore: RestoreArgs| {
-                restore.check(env).map(|restore| Command::Restore(Box::new(restore)))
-            }),
-            "recover" => parse_args(&args[1..], |recover: RecoverArgs| {
-                recover.check(env).map(|recover| Command::Recover(Box::new(recover)))
-            }),
-            _ => parse_args(&args, |node: NodeArgs| {
-                node.config(env).map(|config| Command::RunNode(Box::new(config)))
-            }),
+        let root = CommandLine::command();
+        let name = move_command_first(&root, &mut args);
+        refuse_unknown_command(&root, &args, &env)?;
+        match CommandLine::try_parse_from([root.get_name().into()].into_iter().chain(args)) {
+            Ok(CommandLine { command: Some(command), .. }) => command.check(env),
+            Ok(CommandLine { command: None, node }) => Ok(Command::RunNode(Box::new(node.config(env)?))),
+            Err(error) => help_or_mistake(&error, &name),
         }
     }
 
@@ -81,6 +103,7 @@ impl Command {
             Command::Token(token) => token.run(),
             Command::Restore(restore) => restore.run(),
             Command::Recover(recover) => recover.run(),
+            Command::Man(dir) => write_man_pages(CommandLine::command(), &dir),
             Command::Print(text) => {
                 // A reader that has closed its end, such as `head`, has seen enough.
                 let _ = writeln!(std::io::stdout(), "{}", text.trim_end());
@@ -90,44 +113,41 @@ impl Command {
     }
 }
 
-/// Rewrites `-name` and `-name=value` with two dashes, as the flags of the seed are written with one.
-/// `-h`, `-V` and everything after `--` stay.
-fn with_two_dashes(args: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
-    let mut flags_ended = false;
-    let mut rewritten = Vec::new();
-    for arg in args {
-        let bytes = arg.as_bytes();
-        flags_ended |= bytes == b"--";
-        let one_dash = bytes.len() > 2 && bytes.starts_with(b"-") && !bytes.starts_with(b"--");
-        if one_dash && !flags_ended {
-            rewritten.push(OsString::from_vec([b"-", bytes].concat()));
-        } else {
-            rewritten.push(arg);
-        }
+impl CommandArgs {
+    fn check(self, env: Vec<(OsString, OsString)>) -> Result<Command, Failure> {
+        Ok(match self {
+            Self::Dev(dev) => Command::Dev(dev),
+            Self::Token(args) => Command::Token(args.check(&env).map_err(Failure::usage)?),
+            Self::Backup(args) => Command::Backup(args.check(&env).map_err(Failure::usage)?),
+            Self::Restore(args) => Command::Restore(Box::new(args.check(env)?)),
+            Self::Recover(args) => Command::Recover(Box::new(args.check(env)?)),
+            Self::Probe(args) => Command::Probe(args.check(&env)?),
+            Self::Bench(args) => Command::Bench(Box::new(args.plan(&env).map_err(Failure::usage)?)),
+            Self::Completions { shell } => Command::Print(completions(CommandLine::command(), shell)),
+            Self::Man { dir } => Command::Man(dir),
+        })
     }
-    rewritten
 }
 
-fn parse_args<T: Parser>(
-    args: &[OsString],
-    command: impl FnOnce(T) -> Result<Command, Failure>,
-) -> Result<Command, Failure> {
-    let error = match T::try_parse_from(args) {
-        Ok(args) => return command(args),
-        Err(error) => error,
+fn help_or_mistake(error: &clap::Error, command: &str) -> Result<Command, Failure> {
+    let text = match (error.kind(), error.get(ContextKind::InvalidSubcommand)) {
+        // clap takes any word after the data directory for a command.
+        (ErrorKind::ArgumentConflict, Some(word)) => format!("unexpected argument '{word}' found"),
+        _ => error.render().to_string(),
     };
-    let text = error.render().to_string();
     if matches!(error.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayVersion) {
         return Ok(Command::Print(text));
     }
     // The tips, the usage and a pointer to the help follow in paragraphs of their own.
     let what = text.split("\n\n").next().unwrap_or_default();
     let what = what.strip_prefix("error: ").unwrap_or(what);
-    Err(Failure::usage(format!("{what} (see {} --help)", T::command().get_name())))
+    Err(Failure::usage(format!("{what} (see {command} --help)")))
 }
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::ffi::OsStringExt;
+
     use super::*;
 
     fn parse_line(args: &[&str], env: &[(&str, &str)]) -> Result<Command, Failure> {
@@ -209,6 +229,43 @@ mod tests {
         assert!(matches!(parse_line(&["probe"], &[]), Ok(Command::Probe(_))));
         assert!(matches!(parse_line(&["probe", "--help"], &[]), Ok(Command::Print(_))));
         assert!(matches!(parse_line(&["-id", "n", "./probe"], &[]), Ok(Command::RunNode(_))));
+    }
+
+    #[test]
+    fn help_explains_a_command() {
+        CommandLine::command().debug_assert();
+        for (args, usage) in [
+            (&["help"][..], "Usage: vaultdb -id NAME"),
+            (&["help", "backup"], "Usage: vaultdb backup <COMMAND>"),
+            (&["help", "backup", "save"], "Usage: vaultdb backup save"),
+            (&["help", "restore"], "Usage: vaultdb restore <FILE>"),
+        ] {
+            let help = parse_line(args, &[]);
+            assert!(matches!(&help, Ok(Command::Print(text)) if text.contains(usage)), "{help:?}");
+        }
+        assert!(refused(&["backup"], &[]).contains("save, verify"));
+    }
+
+    #[test]
+    fn a_misspelt_command_is_not_a_data_directory() {
+        let named = [("VAULTDB_ID", "n")];
+        for env in [&[][..], &named] {
+            for args in [&["bakcup"][..], &["Backup", "save", "f"], &["--tls-ca", "f", "backups"]] {
+                assert!(refused(args, env).contains("did you mean \"backup\"?"), "{args:?}");
+            }
+        }
+        assert!(refused(&["frobnicate"], &[]).starts_with("unknown command \"frobnicate\""));
+        for args in [&["volume"][..], &["./bakcup"], &["backups", "-id", "n"], &["-id", "n", "backup"]] {
+            assert!(matches!(parse_line(args, &named), Ok(Command::RunNode(_))), "{args:?}");
+        }
+    }
+
+    #[test]
+    fn client_flags_may_come_before_the_command() {
+        for args in [&["--endpoints", "x", "token", "list"][..], &["-endpoints=x", "token", "list"]] {
+            assert!(refused(args, &[]).starts_with("flag --endpoints: "), "{args:?}");
+        }
+        assert!(refused(&["--endpoints"], &[]).contains("--endpoints"));
     }
 
     /// Every mistake is one line that names the place and the value.

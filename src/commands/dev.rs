@@ -28,7 +28,6 @@ const RAFT_PORT_OFFSET: u16 = 1_000;
 
 /// Start a cluster on this machine to try VaultDB. Ctrl-C stops it and deletes its data
 #[derive(Debug, Parser)]
-#[command(name = "vaultdb dev")]
 pub struct Dev {
     /// Number of nodes
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=7))]

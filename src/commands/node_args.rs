@@ -8,14 +8,6 @@ use vaultdb_config::{Config, FileText, FlagValue, Sources};
 
 use crate::failure::Failure;
 
-const USAGE: &str =
-    "vaultdb [FLAGS] <data-dir>\n       vaultdb probe [--url URL] [--timeout DURATION]\n       \
-                     vaultdb bench [put|get|mixed|batch] [FLAGS]\n       \
-                     vaultdb backup save|verify <FILE> [FLAGS]\n       \
-                     vaultdb token create|list|revoke|admin [FLAGS]\n       \
-                     vaultdb restore <FILE> [FLAGS] <data-dir>\n       \
-                     vaultdb recover --force-new-cluster [FLAGS] <data-dir>";
-
 const AFTER_HELP: &str = "\
 Flags may be written with one dash or two, with a space or '=' before the value.
 
@@ -33,7 +25,7 @@ restarted by what runs it, 1 anything else.";
 
 /// Runs a VaultDB node: a strongly consistent, replicated key-value store over HTTP.
 #[derive(Debug, Parser)]
-#[command(name = "vaultdb", version, override_usage = USAGE, after_help = AFTER_HELP)]
+#[command(after_help = AFTER_HELP)]
 pub struct NodeArgs {
     /// Directory of everything that the node keeps
     #[arg(value_name = "data-dir")]

@@ -21,7 +21,6 @@ const PATH_DEFAULT: &str = "/livez";
 
 /// Asks a node for its health: exit code 0 when it answers 200, otherwise 1.
 #[derive(Debug, Parser)]
-#[command(name = "vaultdb probe", version)]
 pub struct ProbeArgs {
     /// What to ask [default: /livez at the address of VAULTDB_HADDR, or at localhost:11000]
     #[arg(long, value_name = "URL")]

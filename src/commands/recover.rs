@@ -32,7 +32,7 @@ old cluster knew the node. A command that was cut short is given again.
 Exit codes: 0 done, 2 usage or configuration, 70 the data is damaged, 1 anything else.";
 
 #[derive(Debug, Parser)]
-#[command(name = "vaultdb recover", version, about = ABOUT, override_usage = USAGE, after_help = AFTER_HELP)]
+#[command(about = ABOUT, override_usage = USAGE, after_help = AFTER_HELP)]
 pub struct RecoverArgs {
     /// Required: leave the old cluster for good
     #[arg(long, required = true)]

@@ -27,7 +27,7 @@ Exit codes: 0 restored, 2 usage or configuration, 70 what was written cannot be 
 else.";
 
 #[derive(Debug, Parser)]
-#[command(name = "vaultdb restore", version, about = ABOUT, override_usage = USAGE, after_help = AFTER_HELP)]
+#[command(about = ABOUT, override_usage = USAGE, after_help = AFTER_HELP)]
 pub struct RestoreArgs {
     /// The backup
     #[arg(value_name = "FILE")]

@@ -16,7 +16,7 @@ use crate::security::admin_credential;
 
 /// Manages the access tokens of a secure cluster.
 #[derive(Debug, Parser)]
-#[command(name = "vaultdb token", bin_name = "vaultdb token", version)]
+#[command(arg_required_else_help = false)]
 pub struct TokenArgs {
     #[command(subcommand)]
     what: What,

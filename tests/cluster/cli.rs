@@ -122,6 +122,22 @@ fn one_dash_and_two_are_one() {
     assert!(String::from_utf8_lossy(&help.stdout).contains("--join"));
 }
 
+#[test]
+fn completions_and_man_pages_cover_the_commands() {
+    for shell in ["bash", "zsh", "fish"] {
+        let output = run(&["completions", shell]);
+        let script = String::from_utf8_lossy(&output.stdout);
+        assert!(output.status.success() && script.contains("bump-revision"), "{shell}: {output:?}");
+    }
+    assert_usage_error(&run(&["completions", "dos"]), &["dos", "bash"]);
+    let root = tempfile::tempdir().expect("temporary directory");
+    let dir = root.path().join("man1");
+    assert!(vaultdb(&["man"]).arg(&dir).status().expect("start vaultdb").success());
+    for (page, flag) in [("vaultdb.1", "haddr"), ("vaultdb-backup-save.1", "consistency")] {
+        assert!(fs::read_to_string(dir.join(page)).expect(page).contains(flag), "{page}");
+    }
+}
+
 /// Bad flags of `bench` are usage errors; an unreachable node is an ordinary failure.
 #[test]
 fn bench_without_a_node() {

@@ -1,0 +1,86 @@
+//! Prepares the arguments for clap: flags with one dash, flags before their command, and misspelt commands.
+
+use std::ffi::OsString;
+use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::path::Path;
+
+use crate::commands::node_args::variable;
+use crate::failure::Failure;
+
+/// Flags of client commands that may also come before the command. Each takes a value.
+const CLIENT_FLAGS: [&str; 5] = ["--endpoints", "--token", "--tls-ca", "--output", "--timeout"];
+/// A word is a misspelt command if it has at most one typo for this many letters of the command.
+const LETTERS_PER_TYPO: usize = 4;
+
+/// Rewrites `-name` and `-name=value` with two dashes. `-h`, `-V`, negative numbers and everything after `--` stay.
+pub fn with_two_dashes(args: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
+    let mut flags_ended = false;
+    let mut rewritten = Vec::new();
+    for arg in args {
+        let bytes = arg.as_bytes();
+        flags_ended |= bytes == b"--";
+        let one_dash = matches!(bytes, [b'-', first, _, ..] if first.is_ascii_alphabetic());
+        if one_dash && !flags_ended {
+            rewritten.push(OsString::from_vec([b"-", bytes].concat()));
+        } else {
+            rewritten.push(arg);
+        }
+    }
+    rewritten
+}
+
+/// Turns `--endpoints A token list` into `token list --endpoints A`, and returns `vaultdb token list`.
+pub fn move_command_first(root: &clap::Command, args: &mut [OsString]) -> String {
+    let flags = leading_client_flags(args);
+    let (mut command, mut names) = (root, vec![root.get_name()]);
+    let mut words = args[flags..].iter();
+    while let Some(inner) = words.next().and_then(|word| command.find_subcommand(word)) {
+        names.push(inner.get_name());
+        command = inner;
+    }
+    args[..flags + names.len() - 1].rotate_left(flags);
+    names.join(" ")
+}
+
+/// How many arguments at the start are client flags and their values.
+fn leading_client_flags(args: &[OsString]) -> usize {
+    let mut count = 0;
+    while let Some(arg) = args.get(count).filter(|arg| is_one_of(arg, &CLIENT_FLAGS)) {
+        count += if arg.as_bytes().contains(&b'=') { 1 } else { 2 };
+    }
+    count.min(args.len())
+}
+
+fn is_one_of(arg: &OsString, flags: &[&str]) -> bool {
+    arg.to_string_lossy().split('=').next().is_some_and(|name| flags.contains(&name))
+}
+
+/// Refuses a first word that was probably meant as a command, but would become the data directory of a new node.
+pub fn refuse_unknown_command(
+    root: &clap::Command,
+    args: &[OsString],
+    env: &[(OsString, OsString)],
+) -> Result<(), Failure> {
+    let word = args.get(leading_client_flags(args)).and_then(|word| word.to_str()).unwrap_or_default();
+    let is_word = !word.is_empty() && word.chars().all(char::is_alphabetic);
+    if !is_word || word == "help" || root.find_subcommand(word).is_some() || Path::new(word).is_dir() {
+        return Ok(());
+    }
+    let has_node_flag = args.iter().any(|arg| is_one_of(arg, &["--id", "--config"]));
+    let has_node_variable = variable(env, "VAULTDB_ID").or(variable(env, "VAULTDB_CONFIG")).is_some();
+    let advice = match similar_command(root, word) {
+        _ if has_node_flag => return Ok(()),
+        Some(name) => format!("did you mean \"{name}\"?"),
+        None if has_node_variable => return Ok(()),
+        None => "see vaultdb --help.".to_owned(),
+    };
+    Err(Failure::usage(format!(
+        "unknown command \"{word}\": {advice} To run a node in this directory: vaultdb -id NAME ./{word}"
+    )))
+}
+
+fn similar_command<'a>(root: &'a clap::Command, word: &str) -> Option<&'a str> {
+    let names = root.get_subcommands().map(clap::Command::get_name).chain(["help"]);
+    let (typos, name) = names.map(|name| (strsim::osa_distance(&word.to_lowercase(), name), name)).min()?;
+    (typos <= name.len().div_ceil(LETTERS_PER_TYPO)).then_some(name)
+}
