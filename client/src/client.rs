@@ -6,8 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use reqwest::header::CONTENT_TYPE;
-use reqwest::{redirect, Method};
+use http_body_util::{BodyExt, Full};
+use hyper::body::Incoming;
+use hyper::header::{AUTHORIZATION, CONTENT_LENGTH, USER_AGENT};
+use hyper::Method;
+use hyper_rustls::HttpsConnector;
+use hyper_util::client::legacy::{self, connect::HttpConnector};
+use hyper_util::rt::TokioExecutor;
 use rustls::ClientConfig;
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
@@ -15,12 +20,13 @@ use vaultdb_kv::ClusterSecrets;
 
 use crate::error::{ClientError, ErrorKind};
 use crate::messages::{CreatedToken, JoinRequest, JoinResponse, NewToken, Status, TokenInfo, TokenList};
+use crate::request::Request;
 use crate::tls::trust_nobody;
 
 /// Limits of each request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
-    /// Until the connection is open.
+    /// Until the TCP connection is open.
     pub connect_timeout: Duration,
     /// Until the answer is complete, connecting included.
     pub timeout: Duration,
@@ -62,7 +68,7 @@ impl fmt::Debug for Credentials {
 /// Sends requests to any node; an address is `host:port`. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Client {
-    http: reqwest::Client,
+    http: legacy::Client<HttpsConnector<HttpConnector>, Full<Bytes>>,
     limits: Limits,
     credentials: Credentials,
 }
@@ -79,22 +85,20 @@ pub struct Response {
 pub struct Download {
     address: String,
     idle_timeout: Duration,
-    response: reqwest::Response,
+    response: hyper::Response<Incoming>,
 }
 
 impl Client {
     pub fn new(limits: Limits, credentials: Credentials) -> Self {
         let tls = credentials.tls.as_deref().cloned().unwrap_or_else(trust_nobody);
-        let http = reqwest::Client::builder()
-            .tls_backend_preconfigured(tls)
-            .user_agent(concat!("vaultdb/", env!("CARGO_PKG_VERSION")))
-            .no_proxy()
-            .redirect(redirect::Policy::none())
-            .connect_timeout(limits.connect_timeout)
+        let mut tcp = HttpConnector::new();
+        tcp.enforce_http(false);
+        tcp.set_nodelay(true);
+        tcp.set_connect_timeout(Some(limits.connect_timeout));
+        let http = legacy::Client::builder(TokioExecutor::new())
             // A connection lives on the runtime that opened it, and a node has several.
             .pool_max_idle_per_host(0)
-            .build()
-            .expect("only unknown TLS backends and invalid headers can fail");
+            .build(HttpsConnector::from((tcp, tls)));
         Self { http, limits, credentials }
     }
 
@@ -179,11 +183,15 @@ impl Client {
         path: &str,
         body: Vec<u8>,
     ) -> Result<Response, ClientError> {
+        self.exchange(address, Request::json(method, path, body)).await
+    }
+
+    pub(crate) async fn exchange(&self, address: &str, request: Request) -> Result<Response, ClientError> {
         let Limits { timeout, body_bytes_max, .. } = self.limits;
         let exchange = async {
-            let mut response = self.begin(address, method, path, body).await?;
+            let mut response = self.begin(address, request).await?;
             let mut body = Vec::new();
-            while let Some(piece) = response.chunk().await? {
+            while let Some(piece) = next_piece(&mut response).await? {
                 if body.len() + piece.len() > body_bytes_max {
                     return Err(ErrorKind::Unexpected(format!("longer than {body_bytes_max} bytes")));
                 }
@@ -200,7 +208,7 @@ impl Client {
     /// [`ClientError`].
     pub async fn download(&self, address: &str, path: &str) -> Result<Download, ClientError> {
         let idle_timeout = self.limits.idle_timeout;
-        let begin = async { Ok(self.begin(address, Method::GET, path, Vec::new()).await?) };
+        let begin = self.begin(address, Request::new(Method::GET, path));
         let response = within(idle_timeout, address, begin).await?;
         let status = response.status();
         let mut download = Download { address: address.to_owned(), idle_timeout, response };
@@ -213,22 +221,25 @@ impl Client {
     }
 
     /// Sends the request and reads the head of the answer.
-    async fn begin(
-        &self,
-        address: &str,
-        method: Method,
-        path: &str,
-        body: Vec<u8>,
-    ) -> reqwest::Result<reqwest::Response> {
+    async fn begin(&self, address: &str, request: Request) -> Result<hyper::Response<Incoming>, ErrorKind> {
+        let Request { method, path, headers, body } = request;
         let scheme = if self.credentials.tls.is_some() { "https" } else { "http" };
-        let mut request = self.http.request(method, format!("{scheme}://{address}{path}"));
+        let mut head = hyper::Request::builder()
+            .uri(format!("{scheme}://{address}{path}"))
+            .header(USER_AGENT, concat!("vaultdb/", env!("CARGO_PKG_VERSION")));
         if let Some(bearer) = &self.credentials.bearer {
-            request = request.bearer_auth(bearer());
+            head = head.header(AUTHORIZATION, format!("Bearer {}", bearer()));
         }
-        if !body.is_empty() {
-            request = request.header(CONTENT_TYPE, "application/json").body(body);
+        if matches!(method, Method::PUT | Method::POST) {
+            // hyper leaves it out for an empty body, which proxies refuse.
+            head = head.header(CONTENT_LENGTH, body.len());
         }
-        request.send().await
+        for (name, value) in headers {
+            head = head.header(name, value);
+        }
+        let request = head.method(method).body(Full::new(body));
+        let request = request.map_err(|e| ErrorKind::Unreachable(format!("invalid request: {e}")))?;
+        Ok(self.http.request(request).await?)
     }
 }
 
@@ -238,9 +249,14 @@ impl Download {
     /// # Errors
     /// [`ClientError`], also for an answer that is cut off.
     pub async fn next_piece(&mut self) -> Result<Option<Bytes>, ClientError> {
-        let piece = async { Ok(self.response.chunk().await?) };
-        within(self.idle_timeout, &self.address, piece).await
+        within(self.idle_timeout, &self.address, next_piece(&mut self.response)).await
     }
+}
+
+async fn next_piece(response: &mut hyper::Response<Incoming>) -> Result<Option<Bytes>, ErrorKind> {
+    let frame = response.frame().await.transpose()?;
+    // A frame without data holds trailers.
+    Ok(frame.map(|frame| frame.into_data().unwrap_or_default()))
 }
 
 async fn within<T>(

@@ -3,6 +3,7 @@
 use std::error::Error;
 use std::io;
 
+use hyper_util::client::legacy;
 use serde::Deserialize;
 
 /// Most of an answer that an error text repeats if it is not a problem document, in characters.
@@ -58,19 +59,23 @@ impl ErrorKind {
     }
 }
 
-impl From<reqwest::Error> for ErrorKind {
-    fn from(error: reqwest::Error) -> Self {
-        let reason = root_cause(&error);
-        match error.is_connect() || error.is_builder() {
-            true => ErrorKind::Unreachable(reason),
-            false => ErrorKind::NoAnswer(reason),
+impl From<legacy::Error> for ErrorKind {
+    fn from(error: legacy::Error) -> Self {
+        match error.is_connect() {
+            true => ErrorKind::Unreachable(root_cause(&error)),
+            false => ErrorKind::NoAnswer(root_cause(&error)),
         }
     }
 }
 
-/// The innermost error: the outer ones only repeat the URL.
-fn root_cause(error: &reqwest::Error) -> String {
-    let mut cause: &dyn Error = error;
+impl From<hyper::Error> for ErrorKind {
+    fn from(error: hyper::Error) -> Self {
+        ErrorKind::NoAnswer(root_cause(&error))
+    }
+}
+
+/// The innermost error: the outer ones only name the step that failed.
+fn root_cause(mut cause: &(dyn Error + 'static)) -> String {
     while let Some(source) = cause.source() {
         cause = source;
     }

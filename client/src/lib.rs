@@ -5,11 +5,12 @@
 mod client;
 mod error;
 mod messages;
+mod request;
 pub mod tls;
 
 pub use client::{Bearer, Client, Credentials, Download, Limits, Response};
 pub use error::{ClientError, ErrorKind};
+pub use hyper::Method;
 pub use messages::{
     ClusterStatus, CreatedToken, JoinRequest, JoinResponse, NewToken, NodeStatus, Status, TokenInfo,
 };
-pub use reqwest::Method;

@@ -51,7 +51,7 @@ pub fn pin_of(certificate: &CertificateDer<'_>) -> Result<[u8; 32], Error> {
     Ok(Sha256::digest(&key).into())
 }
 
-/// For clients that use no TLS. reqwest would look for a default provider, and there is none.
+/// For clients that use no TLS. Their connector still needs a configuration.
 pub(crate) fn trust_nobody() -> ClientConfig {
     builder().with_root_certificates(RootCertStore::empty()).with_no_client_auth()
 }

@@ -49,7 +49,9 @@ const CRATES: &[(&str, &[&str])] = &[
 const LIBRARIES: &[(&str, &[&str])] = &[
     ("openraft", &["vaultdb-consensus"]),
     ("rocksdb", &["vaultdb-storage"]),
-    ("reqwest", &["vaultdb-client"]),
+    ("hyper", &["vaultdb-client"]),
+    ("hyper-util", &["vaultdb-client"]),
+    ("reqwest", &[]),
     ("libc", &["vaultdb-sim"]),
     // The oracle of the log's tests: nothing that is built in.
     ("raft-log", &[]),
