@@ -1,4 +1,4 @@
-//! One request on a connection of its own, within limits.
+//! One request to one node, within limits.
 
 use std::fmt;
 use std::future::Future;
@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
-use hyper::header::{AUTHORIZATION, CONTENT_LENGTH, USER_AGENT};
+use hyper::header::{AUTHORIZATION, CONTENT_LENGTH, ETAG, USER_AGENT};
 use hyper::Method;
 use hyper_rustls::HttpsConnector;
 use hyper_util::client::legacy::{self, connect::HttpConnector};
@@ -16,12 +16,15 @@ use hyper_util::rt::TokioExecutor;
 use rustls::ClientConfig;
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
-use vaultdb_kv::ClusterSecrets;
+use vaultdb_kv::{ClusterSecrets, Revision};
 
 use crate::error::{ClientError, ErrorKind};
 use crate::messages::{CreatedToken, JoinRequest, JoinResponse, NewToken, Status, TokenInfo, TokenList};
 use crate::request::Request;
 use crate::tls::trust_nobody;
+
+/// Well below the 75 s after which a node closes an idle connection.
+const POOL_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Limits of each request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -58,6 +61,14 @@ pub struct Credentials {
     pub bearer: Option<Bearer>,
 }
 
+impl Credentials {
+    /// For a secure cluster. `tls` comes from [`crate::tls::trust_authority`].
+    pub fn secure(tls: Arc<ClientConfig>, token: impl Into<String>) -> Self {
+        let token = token.into();
+        Self { tls: Some(tls), bearer: Some(Arc::new(move || token.clone())) }
+    }
+}
+
 /// Never shows a token.
 impl fmt::Debug for Credentials {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -77,6 +88,8 @@ pub struct Client {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Response {
     pub status: u16,
+    /// The revision of the key that the answer is about.
+    pub etag: Option<Revision>,
     pub body: Vec<u8>,
 }
 
@@ -89,15 +102,20 @@ pub struct Download {
 }
 
 impl Client {
+    /// Opens a connection for each request: a connection lives on the runtime that opened it, and a node has several.
     pub fn new(limits: Limits, credentials: Credentials) -> Self {
+        Self::pooled(limits, credentials, 0)
+    }
+
+    pub(crate) fn pooled(limits: Limits, credentials: Credentials, idle_connections_max: usize) -> Self {
         let tls = credentials.tls.as_deref().cloned().unwrap_or_else(trust_nobody);
         let mut tcp = HttpConnector::new();
         tcp.enforce_http(false);
         tcp.set_nodelay(true);
         tcp.set_connect_timeout(Some(limits.connect_timeout));
         let http = legacy::Client::builder(TokioExecutor::new())
-            // A connection lives on the runtime that opened it, and a node has several.
-            .pool_max_idle_per_host(0)
+            .pool_max_idle_per_host(idle_connections_max)
+            .pool_idle_timeout(POOL_IDLE_TIMEOUT)
             .build(HttpsConnector::from((tcp, tls)));
         Self { http, limits, credentials }
     }
@@ -197,7 +215,9 @@ impl Client {
                 }
                 body.extend_from_slice(&piece);
             }
-            Ok(Response { status: response.status().as_u16(), body })
+            let etag = response.headers().get(ETAG).and_then(|etag| etag.to_str().ok());
+            let etag = etag.and_then(|etag| etag.trim_start_matches("W/").trim_matches('"').parse().ok());
+            Ok(Response { status: response.status().as_u16(), etag, body })
         };
         within(timeout, address, exchange).await
     }
@@ -272,7 +292,7 @@ fn error(address: &str, kind: ErrorKind) -> ClientError {
     ClientError { address: address.to_owned(), kind }
 }
 
-fn success(address: &str, Response { status, body }: Response) -> Result<Vec<u8>, ClientError> {
+fn success(address: &str, Response { status, body, .. }: Response) -> Result<Vec<u8>, ClientError> {
     match status {
         200..=299 => Ok(body),
         _ => Err(error(address, ErrorKind::from_answer(status, &body))),

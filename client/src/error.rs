@@ -1,7 +1,7 @@
 //! Why a request failed, sorted by what the caller may conclude.
 
 use std::error::Error;
-use std::io;
+use std::{fmt, io};
 
 use hyper_util::client::legacy;
 use serde::Deserialize;
@@ -9,7 +9,54 @@ use serde::Deserialize;
 /// Most of an answer that an error text repeats if it is not a problem document, in characters.
 const TEXT_CHARS_MAX: usize = 300;
 
-/// Reads `localhost:11000: connection refused`.
+/// Why a write to a [`crate::Cluster`] failed.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum WriteError {
+    /// The write has not taken effect and never will.
+    #[error("not applied: {0}")]
+    NotApplied(RequestError),
+    /// Not applied, because the key does not meet the [`crate::Condition`].
+    #[error("not applied: {0}")]
+    ConditionFailed(RequestError),
+    /// The write may have taken effect, or may still do so.
+    #[error("outcome unknown, the write may or may not take effect: {0}")]
+    Unknown(RequestError),
+}
+
+/// Why no node of a [`crate::Cluster`] served a request.
+#[derive(Debug, Clone, PartialEq, Eq, Default, thiserror::Error)]
+pub struct RequestError {
+    /// The last failure at each endpoint, the latest at the end.
+    pub failures: Vec<ClientError>,
+}
+
+impl RequestError {
+    /// The stable name of the latest error that a node gave, such as `forbidden` or `no_leader`.
+    pub fn code(&self) -> Option<&str> {
+        self.failures.iter().rev().find_map(|failure| match &failure.kind {
+            ErrorKind::Status { code, .. } => code.as_deref(),
+            _ => None,
+        })
+    }
+
+    /// Whether no endpoint accepted a connection.
+    pub fn is_unreachable(&self) -> bool {
+        self.failures.iter().all(|failure| matches!(failure.kind, ErrorKind::Unreachable(_)))
+    }
+
+    pub(crate) fn record(&mut self, address: &str, kind: ErrorKind) {
+        self.failures.retain(|failure| failure.address != address);
+        self.failures.push(ClientError { address: address.to_owned(), kind });
+    }
+}
+
+impl fmt::Display for RequestError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.failures.iter().map(ClientError::to_string).collect::<Vec<_>>().join("; "))
+    }
+}
+
+/// The failure of one request to one node. Reads `localhost:11000: connection refused`.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{address}: {kind}")]
 pub struct ClientError {

@@ -1,16 +1,29 @@
-//! Requests to VaultDB nodes over HTTP: from other nodes and from the command line.
+//! The client for VaultDB. Applications use [`Cluster`], which fails over and retries. Nodes use [`Client`] to ask one
+//! particular node. README.md has an example.
 //!
 //! Invariant: an answer that was cut off or exceeds a limit is an error, never a shorter answer.
 
 mod client;
+mod cluster;
 mod error;
+mod failover;
+mod item;
+mod listing;
 mod messages;
 mod request;
 pub mod tls;
 
 pub use client::{Bearer, Client, Credentials, Download, Limits, Response};
-pub use error::{ClientError, ErrorKind};
+pub use cluster::{Cluster, Condition, Options};
+pub use error::{ClientError, ErrorKind, RequestError, WriteError};
 pub use hyper::Method;
+pub use item::Item;
+pub use listing::Listing;
 pub use messages::{
-    ClusterStatus, CreatedToken, JoinRequest, JoinResponse, NewToken, NodeStatus, Status, TokenInfo,
+    ClusterStatus, CreatedToken, Deleted, JoinRequest, JoinResponse, NewToken, NodeStatus, Status, TokenInfo,
 };
+pub use vaultdb_kv::{BadInput, Consistency, Grants, Revision, Versioned};
+
+#[cfg(doctest)]
+#[doc = include_str!("../README.md")]
+struct Readme;

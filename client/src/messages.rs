@@ -1,7 +1,7 @@
 //! The JSON that nodes exchange, as far as callers need it. Unknown fields are ignored.
 
 use serde::{Deserialize, Serialize};
-use vaultdb_kv::{Grants, NodeId, Versions};
+use vaultdb_kv::{Grants, NodeId, Revision, Versions};
 
 /// Answer to `GET /status`.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
@@ -53,6 +53,20 @@ pub struct JoinResponse {
     pub id: NodeId,
 }
 
+/// Answer to a write of keys.
+#[derive(Deserialize)]
+pub(crate) struct Written {
+    pub(crate) revision: Revision,
+}
+
+/// Answer to `DELETE /v1/kv/{key}`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Deleted {
+    /// Whether the key existed.
+    pub deleted: bool,
+    pub revision: Revision,
+}
+
 /// Body of `POST /v1/tokens`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct NewToken {
@@ -64,7 +78,7 @@ pub struct NewToken {
 }
 
 /// Its answer.
-#[derive(Deserialize)]
+#[derive(Serialize, Deserialize)]
 pub struct CreatedToken {
     pub token: String,
     /// For new nodes, if the token lets them join.
@@ -72,7 +86,7 @@ pub struct CreatedToken {
 }
 
 /// An access token without its secret.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TokenInfo {
     pub name: String,
     #[serde(flatten)]

@@ -2,6 +2,10 @@
 
 use bytes::Bytes;
 use hyper::Method;
+use percent_encoding::{percent_encode, AsciiSet, NON_ALPHANUMERIC};
+
+/// Includes `/`, so that proxies have no path segments to merge.
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
 
 #[derive(Debug, Clone)]
 pub(crate) struct Request {
@@ -17,6 +21,11 @@ impl Request {
         Self { method, path: path.into(), headers: Vec::new(), body: Bytes::new() }
     }
 
+    /// For `name`, which may be any bytes, below `route`.
+    pub(crate) fn named(method: Method, route: &str, name: &[u8]) -> Self {
+        Self::new(method, format!("{route}/{}", percent_encode(name, ESCAPED)))
+    }
+
     /// `body` is JSON or empty.
     pub(crate) fn json(method: Method, path: &str, body: Vec<u8>) -> Self {
         let request = Self::new(method, path);
@@ -24,6 +33,12 @@ impl Request {
             true => request,
             false => Self { body: body.into(), ..request }.header("content-type", "application/json"),
         }
+    }
+
+    pub(crate) fn query(mut self, name: &str, value: impl AsRef<[u8]>) -> Self {
+        let separator = if self.path.contains('?') { '&' } else { '?' };
+        self.path += &format!("{separator}{name}={}", percent_encode(value.as_ref(), ESCAPED));
+        self
     }
 
     pub(crate) fn header(mut self, name: &'static str, value: impl Into<String>) -> Self {

@@ -1,0 +1,188 @@
+//! What applications can ask of a cluster.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use hyper::Method;
+use serde::de::{DeserializeOwned, IgnoredAny};
+use vaultdb_kv::limits::{LIST_BYTES_MAX, VALUE_BYTES_MAX_MAX};
+use vaultdb_kv::member::check_address;
+use vaultdb_kv::{BadInput, Consistency, Revision, Versioned};
+
+use crate::client::{Client, Credentials, Limits, Response};
+use crate::error::{ErrorKind, RequestError, WriteError};
+use crate::failover::{json, Failover, STATUS_PATH};
+use crate::listing::Listing;
+use crate::messages::{CreatedToken, Deleted, NewToken, TokenInfo, TokenList, Written};
+use crate::request::Request;
+
+const KEYS: &str = "/v1/kv";
+const TOKENS: &str = "/v1/tokens";
+/// Half the time for which a cluster remembers an idempotency key.
+const TIMEOUT_MAX: Duration = Duration::from_secs(300);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// To each node.
+const IDLE_CONNECTIONS_MAX: usize = 128;
+/// The largest page, if JSON writes each byte as `\u0000`.
+const BODY_BYTES_MAX: usize = 6 * (LIST_BYTES_MAX + VALUE_BYTES_MAX_MAX);
+
+#[derive(Debug, Clone)]
+pub struct Options {
+    pub credentials: Credentials,
+    /// For how long a request is retried, at most 5 minutes. One attempt gets a third of it.
+    pub timeout: Duration,
+    /// Of reads. `None` is the node's default.
+    pub consistency: Option<Consistency>,
+}
+
+impl Default for Options {
+    fn default() -> Self {
+        Self { credentials: Credentials::default(), timeout: Duration::from_secs(10), consistency: None }
+    }
+}
+
+/// When a write takes effect.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Condition {
+    Always,
+    /// The key does not exist.
+    Absent,
+    /// The key was last written at this revision (compare-and-set).
+    Revision(Revision),
+}
+
+impl Condition {
+    fn apply(self, request: Request) -> Request {
+        match self {
+            Condition::Always => request,
+            Condition::Absent => request.header("if-none-match", "*"),
+            Condition::Revision(revision) => request.header("if-match", format!("\"{revision}\"")),
+        }
+    }
+}
+
+/// A client that fails over between the nodes of one cluster, and retries writes with an idempotency key.
+///
+/// Clones share their connections, so use them on one Tokio runtime. If you drop the future of a write, its outcome is unknown.
+#[derive(Debug, Clone)]
+pub struct Cluster {
+    nodes: Failover,
+    consistency: Option<Consistency>,
+}
+
+impl Cluster {
+    /// Each endpoint is the `host:port` of a node. Does not connect yet.
+    ///
+    /// # Errors
+    /// If there is no endpoint, one is malformed, or the timeout is out of range.
+    pub fn new(
+        endpoints: impl IntoIterator<Item = impl Into<String>>,
+        options: Options,
+    ) -> Result<Self, BadInput> {
+        let Options { credentials, timeout, consistency } = options;
+        let endpoints: Vec<String> = endpoints.into_iter().map(Into::into).collect();
+        endpoints.iter().try_for_each(|endpoint| check_address(endpoint))?;
+        if endpoints.is_empty() {
+            return Err(BadInput::Parameter { name: "endpoints", reason: "must not be empty".into() });
+        }
+        if timeout.is_zero() || timeout > TIMEOUT_MAX {
+            let reason = format!("must be more than 0 and at most {TIMEOUT_MAX:?}");
+            return Err(BadInput::Parameter { name: "timeout", reason });
+        }
+        let limits =
+            Limits { connect_timeout: CONNECT_TIMEOUT, body_bytes_max: BODY_BYTES_MAX, ..Limits::default() };
+        let client = Client::pooled(limits, credentials, IDLE_CONNECTIONS_MAX);
+        Ok(Self { nodes: Failover::new(client, endpoints, timeout), consistency })
+    }
+
+    /// `None` if the key does not exist.
+    pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Versioned>, RequestError> {
+        let request = self.with_consistency(Request::named(Method::GET, KEYS, key.as_ref()));
+        let decode = |Response { etag, body, .. }| match etag {
+            Some(revision) => Ok(Versioned { value: body.into(), revision }),
+            None => Err(ErrorKind::Unexpected("it has no revision".into())),
+        };
+        match self.nodes.read(request, decode).await {
+            Ok(served) => Ok(Some(served.answer)),
+            Err(error) if error.code() == Some("key_not_found") => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Returns the key's new revision.
+    pub async fn put(&self, key: impl AsRef<[u8]>, value: impl Into<Bytes>) -> Result<Revision, WriteError> {
+        self.put_if(key, value, Condition::Always).await
+    }
+
+    pub async fn put_if(
+        &self,
+        key: impl AsRef<[u8]>,
+        value: impl Into<Bytes>,
+        condition: Condition,
+    ) -> Result<Revision, WriteError> {
+        let request = Request { body: value.into(), ..Request::named(Method::PUT, KEYS, key.as_ref()) };
+        Ok(self.nodes.write::<Written>(condition.apply(request)).await?.revision)
+    }
+
+    /// Sets up to 128 keys in one atomic write of at most 4 MiB. If a key appears twice, the last value wins.
+    pub async fn put_all(&self, pairs: &[(&str, &str)]) -> Result<Revision, WriteError> {
+        let pairs: BTreeMap<&str, &str> = pairs.iter().copied().collect();
+        let body = serde_json::to_vec(&pairs).expect("strings are always JSON");
+        Ok(self.nodes.write::<Written>(Request::json(Method::POST, "/key", body)).await?.revision)
+    }
+
+    /// Also succeeds if the key does not exist.
+    pub async fn delete(&self, key: impl AsRef<[u8]>) -> Result<Deleted, WriteError> {
+        self.delete_if(key, Condition::Always).await
+    }
+
+    pub async fn delete_if(
+        &self,
+        key: impl AsRef<[u8]>,
+        condition: Condition,
+    ) -> Result<Deleted, WriteError> {
+        self.nodes.write(condition.apply(Request::named(Method::DELETE, KEYS, key.as_ref()))).await
+    }
+
+    /// The keys that begin with `prefix`, with their values.
+    pub async fn list(&self, prefix: impl AsRef<[u8]>) -> Result<Listing, RequestError> {
+        Listing::begin(&self.nodes, self.list_request(prefix.as_ref())).await
+    }
+
+    /// The keys that begin with `prefix`, without values.
+    pub async fn list_keys(&self, prefix: impl AsRef<[u8]>) -> Result<Listing, RequestError> {
+        Listing::begin(&self.nodes, self.list_request(prefix.as_ref()).query("keys_only", "true")).await
+    }
+
+    /// `GET /status` of the first node that answers, as a [`crate::Status`] or a type with the fields that you need.
+    pub async fn status<T: DeserializeOwned>(&self) -> Result<T, RequestError> {
+        Ok(self.nodes.read(Request::new(Method::GET, STATUS_PATH), json).await?.answer)
+    }
+
+    /// After an unknown outcome, revoke the token and create it again.
+    pub async fn create_token(&self, token: &NewToken) -> Result<CreatedToken, WriteError> {
+        let body = serde_json::to_vec(token).expect("strings are always JSON");
+        self.nodes.write_once(Request::json(Method::POST, TOKENS, body)).await
+    }
+
+    pub async fn tokens(&self) -> Result<Vec<TokenInfo>, RequestError> {
+        Ok(self.nodes.read(Request::new(Method::GET, TOKENS), json::<TokenList>).await?.answer.tokens)
+    }
+
+    pub async fn revoke_token(&self, name: &str) -> Result<(), WriteError> {
+        let request = Request::named(Method::DELETE, TOKENS, name.as_bytes());
+        self.nodes.write_once::<IgnoredAny>(request).await.map(drop)
+    }
+
+    fn list_request(&self, prefix: &[u8]) -> Request {
+        self.with_consistency(Request::new(Method::GET, KEYS).query("prefix", prefix))
+    }
+
+    fn with_consistency(&self, request: Request) -> Request {
+        match self.consistency {
+            Some(level) => request.query("consistency", level.to_string()),
+            None => request,
+        }
+    }
+}
