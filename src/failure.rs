@@ -1,5 +1,8 @@
 //! Why the process ends, and its exit code.
 
+use std::io::{self, Write};
+
+use vaultdb_client::{ErrorKind, RequestError, WriteError};
 use vaultdb_consensus::bootstrap::BootError;
 use vaultdb_consensus::identity::IdentityError;
 use vaultdb_consensus::offline::OfflineError;
@@ -15,6 +18,8 @@ pub enum Failure {
     /// What runs the process must start it again.
     #[error("fatal error: {0}")]
     Unfit(String),
+    #[error("key not found: {0}")]
+    KeyNotFound(String),
     #[error("{0}")]
     Other(String),
 }
@@ -28,12 +33,41 @@ impl Failure {
 
     /// Prints the failure and returns the exit code.
     pub fn report(&self) -> i32 {
-        eprintln!("vaultdb: {self}");
+        // The exit code must be right even if nobody reads the message.
+        let _ = writeln!(io::stderr(), "vaultdb: {self}");
         match self {
             Failure::Other(_) => 1,
             Failure::Usage(_) => 2,
+            Failure::KeyNotFound(_) => 3,
             Failure::Unfit(_) => 70,
         }
+    }
+}
+
+impl From<RequestError> for Failure {
+    fn from(error: RequestError) -> Self {
+        Failure::Other(format!("{error}{}", advice(&error)))
+    }
+}
+
+impl From<WriteError> for Failure {
+    fn from(error: WriteError) -> Self {
+        match &error {
+            WriteError::NotApplied(cause) => Failure::Other(format!("{error}{}", advice(cause))),
+            WriteError::ConditionFailed(_) | WriteError::Unknown(_) => Failure::Other(error.to_string()),
+        }
+    }
+}
+
+/// What to change on the command line, as the end of a message.
+fn advice(error: &RequestError) -> &'static str {
+    match error.failures.last().map(|failure| &failure.kind) {
+        Some(ErrorKind::Status { status: 401, .. }) => ". Give a valid token with --token or VAULTDB_TOKEN",
+        Some(ErrorKind::Unreachable(reason)) if reason.contains("certificate") => ". Check --tls-ca or VAULTDB_TLS_CA",
+        _ if error.is_unreachable() => {
+            ". Is a node running? Start one with `vaultdb dev`, or give its address with --endpoints or VAULTDB_ENDPOINTS"
+        }
+        _ => "",
     }
 }
 

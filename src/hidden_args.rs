@@ -24,6 +24,11 @@ fn without_tokens(
     let (mut kept, mut variables) = (Vec::new(), Vec::new());
     let mut args = args.into_iter();
     while let Some(arg) = args.next() {
+        if arg == "--" {
+            kept.push(arg);
+            kept.extend(args);
+            break;
+        }
         let text = arg.to_string_lossy();
         let (flag, value) = text.split_once('=').map_or((&*text, None), |(flag, value)| (flag, Some(value)));
         let secret = SECRET_FLAGS.iter().find(|(name, _)| {
@@ -58,7 +63,8 @@ mod tests {
         }
         let found = split("vaultdb token list --token T");
         assert_eq!(found, (words("vaultdb token list"), vec![("VAULTDB_TOKEN", "T".into())]));
-        let line = "vaultdb token create --join --join-token-file=F";
-        assert_eq!(split(line), (words(line), vec![]));
+        for line in ["vaultdb token create --join --join-token-file=F", "vaultdb put -- --token T"] {
+            assert_eq!(split(line), (words(line), vec![]));
+        }
     }
 }

@@ -19,7 +19,7 @@ use tokio::time::timeout;
 use vaultdb_kv::{ClusterSecrets, Revision};
 
 use crate::error::{ClientError, ErrorKind};
-use crate::messages::{CreatedToken, JoinRequest, JoinResponse, NewToken, Status, TokenInfo, TokenList};
+use crate::messages::{CreatedToken, JoinRequest, JoinResponse, NewToken, Status};
 use crate::request::Request;
 use crate::tls::trust_nobody;
 
@@ -170,24 +170,6 @@ impl Client {
         let body = serde_json::to_vec(token).expect("strings are always JSON");
         let response = self.send(address, Method::POST, "/v1/tokens", body).await?;
         parse(address, &success(address, response)?)
-    }
-
-    /// `GET /v1/tokens`.
-    ///
-    /// # Errors
-    /// [`ClientError`].
-    pub async fn tokens(&self, address: &str) -> Result<Vec<TokenInfo>, ClientError> {
-        let list: TokenList = parse(address, &self.get(address, "/v1/tokens").await?)?;
-        Ok(list.tokens)
-    }
-
-    /// `DELETE /v1/tokens/{name}`.
-    ///
-    /// # Errors
-    /// [`ClientError`].
-    pub async fn revoke_token(&self, address: &str, name: &str) -> Result<(), ClientError> {
-        let response = self.send(address, Method::DELETE, &format!("/v1/tokens/{name}"), Vec::new()).await?;
-        success(address, response).map(drop)
     }
 
     /// Sends any request; `body` is JSON or empty.

@@ -10,13 +10,15 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{Parser, Subcommand};
-use vaultdb_client::{Client, Credentials, Limits};
+use vaultdb_client::{Client, Credentials, Download, Limits, RequestError};
 use vaultdb_kv::units::parse_duration;
 use vaultdb_kv::{BackupHeader, BackupSummary, Consistency};
 use vaultdb_storage::verify_backup;
 
 use crate::commands::block_on::block_on;
-use crate::commands::client_args::{complete, ClientArgs};
+use crate::commands::client_args::{endpoints, ClientArgs};
+use crate::commands::output::print;
+use crate::commands::progress;
 use crate::commands::target::Target;
 use crate::failure::Failure;
 
@@ -39,9 +41,9 @@ enum What {
     Save {
         #[arg(value_name = "FILE")]
         file: PathBuf,
-        /// HTTP address of any node, such as http://host:11000; :11000 means localhost
-        #[arg(long, value_name = "ADDRESS", default_value = ":11000")]
-        from: String,
+        /// HTTP addresses of nodes; the first that answers is used [default: VAULTDB_ENDPOINTS, or localhost:11000]
+        #[arg(long, visible_alias = "endpoints", value_name = "HOST:PORT,...")]
+        from: Option<String>,
         /// Level of the read [default: the node's]
         #[arg(long, value_name = "LEVEL")]
         consistency: Option<Consistency>,
@@ -60,7 +62,7 @@ enum What {
 
 #[derive(Debug)]
 pub enum Backup {
-    Save { file: PathBuf, from: Target, credentials: Credentials, idle_timeout: Duration },
+    Save { file: PathBuf, from: Vec<Target>, credentials: Credentials, idle_timeout: Duration },
     Verify { file: PathBuf },
 }
 
@@ -78,20 +80,12 @@ impl BackupArgs {
                 }
                 let level = consistency.map_or(String::new(), |level| format!("&consistency={level}"));
                 let path = format!("/v1/snapshot?timeout={}ms{level}", timeout.as_millis());
-                let from = Target::from_url(&url(&from, &path, is_tls), is_tls)
-                    .map_err(|why| format!("flag --from: {why}"))?;
+                let from = endpoints("flag --from", from.as_deref(), env, &credentials)?;
+                let from =
+                    from.into_iter().map(|address| Target { is_tls, address, path: path.clone() }).collect();
                 Ok(Backup::Save { file, from, credentials, idle_timeout: timeout + IDLE_GRACE })
             }
         }
-    }
-}
-
-fn url(from: &str, path: &str, is_tls: bool) -> String {
-    let from = complete(from.trim_end_matches('/'));
-    match (from.contains("://"), is_tls) {
-        (true, _) => format!("{from}{path}"),
-        (false, true) => format!("https://{from}{path}"),
-        (false, false) => format!("http://{from}{path}"),
     }
 }
 
@@ -103,7 +97,7 @@ impl Backup {
     pub fn run(self) -> Result<(), Failure> {
         let (file, done, (header, summary)) = match self {
             Backup::Verify { file } => {
-                let verified = verify_backup(&file).map_err(|error| Failure::Other(error.to_string()))?;
+                let verified = verify(&file)?;
                 (file, "whole", verified)
             }
             Backup::Save { file, from, credentials, idle_timeout } => {
@@ -112,17 +106,21 @@ impl Backup {
                 (file, "saved", saved)
             }
         };
-        print(&format!("{} is {done}\n{}", file.display(), describe(&header, &summary)));
-        Ok(())
+        print(format!("{} is {done}\n{}", file.display(), describe(&header, &summary)))
     }
 }
 
-fn save(file: &Path, from: &Target, client: &Client) -> Result<(BackupHeader, BackupSummary), Failure> {
+fn verify(file: &Path) -> Result<(BackupHeader, BackupSummary), Failure> {
+    let _progress = progress::of_time("verifying");
+    verify_backup(file).map_err(|error| Failure::Other(error.to_string()))
+}
+
+fn save(file: &Path, from: &[Target], client: &Client) -> Result<(BackupHeader, BackupSummary), Failure> {
     let mut partial = file.as_os_str().to_owned();
     partial.push(format!(".partial-{}", std::process::id()));
     let partial = PathBuf::from(partial);
     let saved = block_on(download(&partial, from, client)).and_then(|()| {
-        let verified = verify_backup(&partial).map_err(|error| Failure::Other(error.to_string()))?;
+        let verified = verify(&partial)?;
         put_in_place(&partial, file)
             .map_err(|error| Failure::Other(format!("{}: {error}", file.display())))?;
         Ok(verified)
@@ -135,16 +133,29 @@ fn save(file: &Path, from: &Target, client: &Client) -> Result<(BackupHeader, Ba
 }
 
 /// Returns once the file is durable.
-async fn download(partial: &Path, from: &Target, client: &Client) -> Result<(), String> {
-    let failed = |error: io::Error| format!("{}: {error}", partial.display());
+async fn download(partial: &Path, from: &[Target], client: &Client) -> Result<(), Failure> {
+    let failed = |error: io::Error| Failure::Other(format!("{}: {error}", partial.display()));
     let file = OpenOptions::new().write(true).create_new(true).open(partial).map_err(failed)?;
     let mut out = BufWriter::new(file);
-    let mut backup = client.download(&from.address, &from.path).await.map_err(|error| error.to_string())?;
-    while let Some(piece) = backup.next_piece().await.map_err(|error| error.to_string())? {
+    let progress = progress::of_bytes("saving");
+    let mut backup = begin_download(from, client).await?;
+    while let Some(piece) = backup.next_piece().await.map_err(|error| Failure::Other(error.to_string()))? {
         out.write_all(&piece).map_err(failed)?;
+        progress.inc(piece.len() as u64);
     }
     out.flush().map_err(failed)?;
     out.get_ref().sync_all().map_err(failed)
+}
+
+async fn begin_download(from: &[Target], client: &Client) -> Result<Download, RequestError> {
+    let mut failures = Vec::new();
+    for Target { address, path, .. } in from {
+        match client.download(address, path).await {
+            Ok(download) => return Ok(download),
+            Err(failure) => failures.push(failure),
+        }
+    }
+    Err(RequestError { failures })
 }
 
 fn put_in_place(partial: &Path, file: &Path) -> io::Result<()> {
@@ -173,11 +184,6 @@ pub fn describe(header: &BackupHeader, summary: &BackupSummary) -> String {
     lines
 }
 
-/// A reader that has closed its end has seen enough.
-pub fn print(text: &str) {
-    let _ = write!(io::stdout(), "{text}");
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -195,13 +201,13 @@ mod tests {
             ("http://h:1/", "http://h:1"),
             ("http://[::1]:1", "http://[::1]:1"),
         ] {
-            let Ok(Backup::Save { from: target, idle_timeout, .. }) =
+            let Ok(Backup::Save { from: targets, idle_timeout, .. }) =
                 checked(&["save", "f", "--from", from, "--timeout", "2s", "--consistency", "stale"])
             else {
                 panic!("{from} is refused")
             };
             let expected = format!("{url}/v1/snapshot?timeout=2000ms&consistency=stale");
-            assert_eq!((target.to_string(), idle_timeout.as_secs()), (expected, 7));
+            assert_eq!((targets[0].to_string(), idle_timeout.as_secs()), (expected, 7));
         }
         assert!(matches!(checked(&["verify", "f"]), Ok(Backup::Verify { .. })));
         for (args, named) in [

@@ -1,20 +1,24 @@
 //! How client commands find the nodes of a cluster and sign in.
 
-use std::ffi::{OsStr, OsString};
+use std::ffi::OsString;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use clap::Args;
 use vaultdb_client::tls::trust_authority;
-use vaultdb_client::{Bearer, Client, ClientError, Credentials, ErrorKind, Limits};
+use vaultdb_client::{Bearer, Cluster, Credentials, Options};
 use vaultdb_kv::member::check_address;
+use vaultdb_kv::units::parse_duration;
 
 use crate::commands::node_args::variable;
+use crate::commands::output::Output;
+use crate::commands::target::Target;
 
 const ENDPOINTS_DEFAULT: &str = ":11000";
 
-#[derive(Debug, Args)]
+#[derive(Debug, Clone, Args)]
 pub struct ClientArgs {
     /// Access token; better in the variable VAULTDB_TOKEN
     #[arg(long, value_name = "TOKEN")]
@@ -42,7 +46,7 @@ impl ClientArgs {
         };
         let tls = given.map(trust).transpose()?;
         let from_variable = || Some(variable(env, "VAULTDB_TOKEN")?.to_string_lossy().into_owned());
-        match (tls, self.token.or_else(from_variable)) {
+        match (tls, self.token.or_else(from_variable).filter(|token| !token.is_empty())) {
             (None, Some(_)) => {
                 Err("a token is only sent over TLS: give --tls-ca with the file <data-dir>/ca.pem of a node"
                     .into())
@@ -57,35 +61,58 @@ impl ClientArgs {
 
 #[derive(Debug, Args)]
 pub struct ClusterArgs {
-    /// HTTP addresses of nodes; the first that can be reached is asked [default: VAULTDB_ENDPOINTS, or localhost:11000]
-    #[arg(long, value_name = "HOST:PORT[,HOST:PORT...]")]
-    endpoints: Option<OsString>,
+    /// HTTP addresses of nodes; the first that answers is used [default: VAULTDB_ENDPOINTS, or localhost:11000]
+    #[arg(long, value_name = "HOST:PORT,...")]
+    endpoints: Option<String>,
+    /// For how long a request is retried [default: 10s; import: 30s]
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    timeout: Option<Duration>,
+    /// Format of the result
+    #[arg(long, value_enum, value_name = "FORMAT", default_value = "text")]
+    pub output: Output,
     #[command(flatten)]
     client: ClientArgs,
-}
-
-/// The nodes that a command may ask.
-#[derive(Debug)]
-pub struct Cluster {
-    endpoints: Vec<String>,
-    client: Client,
 }
 
 impl ClusterArgs {
     /// # Errors
     /// One sentence that names the flag or the variable.
-    pub fn check(self, env: &[(OsString, OsString)]) -> Result<Cluster, String> {
-        let (place, endpoints) = match (&self.endpoints, variable(env, "VAULTDB_ENDPOINTS")) {
-            (Some(given), _) => ("flag --endpoints", given.as_os_str()),
-            (None, Some(given)) => ("variable VAULTDB_ENDPOINTS", given.as_os_str()),
-            (None, None) => ("", OsStr::new(ENDPOINTS_DEFAULT)),
-        };
-        let endpoints =
-            endpoints.to_string_lossy().split(',').map(|text| complete(text.trim())).collect::<Vec<_>>();
-        for endpoint in &endpoints {
-            check_address(endpoint).map_err(|error| format!("{place}: {error}"))?;
-        }
-        Ok(Cluster { endpoints, client: Client::new(Limits::default(), self.client.credentials(env)?) })
+    pub fn check(&self, env: &[(OsString, OsString)], defaults: Options) -> Result<Cluster, String> {
+        let credentials = self.client.clone().credentials(env)?;
+        let endpoints = endpoints("flag --endpoints", self.endpoints.as_deref(), env, &credentials)?;
+        let options = Options { credentials, timeout: self.timeout.unwrap_or(defaults.timeout), ..defaults };
+        // The error begins with the name of the option, which is also that of the flag.
+        Cluster::new(endpoints, options).map_err(|error| format!("flag --{error}"))
+    }
+}
+
+/// The addresses that were `given` with `flag`, or else those of the variable, as `host:port`.
+///
+/// # Errors
+/// One sentence that names the flag or the variable.
+pub fn endpoints(
+    flag: &str,
+    given: Option<&str>,
+    env: &[(OsString, OsString)],
+    credentials: &Credentials,
+) -> Result<Vec<String>, String> {
+    let (place, list) = match (given, variable(env, "VAULTDB_ENDPOINTS")) {
+        (None, Some(list)) => ("variable VAULTDB_ENDPOINTS", list.to_string_lossy()),
+        _ => (flag, given.unwrap_or(ENDPOINTS_DEFAULT).into()),
+    };
+    let addresses = list.split(',').map(|text| address(text.trim(), credentials.tls.is_some()));
+    addresses.collect::<Result<_, _>>().map_err(|reason| format!("{place}: {reason}"))
+}
+
+/// Also accepts the URL that a node logs when it is ready.
+fn address(text: &str, is_tls: bool) -> Result<String, String> {
+    if !text.contains("://") {
+        let address = complete(text.trim_end_matches('/'));
+        return check_address(&address).map(|()| address).map_err(|error| error.to_string());
+    }
+    match Target::from_url(text, is_tls)? {
+        Target { address, path, .. } if path == "/" => Ok(address),
+        _ => Err(format!("\"{text}\" must not have a path")),
     }
 }
 
@@ -94,24 +121,5 @@ pub fn complete(address: &str) -> String {
     match address.starts_with(':') {
         true => format!("localhost{address}"),
         false => address.to_owned(),
-    }
-}
-
-impl Cluster {
-    /// Sends the request to the first node that can be reached.
-    pub async fn ask<T>(
-        &self,
-        request: impl AsyncFn(&Client, &str) -> Result<T, ClientError>,
-    ) -> Result<T, String> {
-        let mut unreachable = Vec::new();
-        for endpoint in &self.endpoints {
-            match request(&self.client, endpoint).await {
-                Err(error) if matches!(error.kind, ErrorKind::Unreachable(_)) => {
-                    unreachable.push(error.to_string())
-                }
-                result => return result.map_err(|error| error.to_string()),
-            }
-        }
-        Err(unreachable.join("; "))
     }
 }

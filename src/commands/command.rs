@@ -1,20 +1,22 @@
 //! From the command line to one command.
 
 use std::ffi::OsString;
-use std::io::Write;
 use std::path::PathBuf;
 
 use clap::error::{ContextKind, ErrorKind};
 use clap::{CommandFactory, Parser, Subcommand};
 use clap_complete::Shell;
+use vaultdb_client::Cluster;
 use vaultdb_config::Config;
 
 use crate::commands::arguments::{move_command_first, refuse_unknown_command, with_two_dashes};
 use crate::commands::backup::{Backup, BackupArgs};
 use crate::commands::bench::{Bench, BenchArgs};
+use crate::commands::client_command::ClientCommand;
 use crate::commands::dev::Dev;
 use crate::commands::manual::{completions, write_man_pages};
 use crate::commands::node_args::NodeArgs;
+use crate::commands::output::print;
 use crate::commands::probe::{Probe, ProbeArgs};
 use crate::commands::recover::{Recover, RecoverArgs};
 use crate::commands::restore::{Restore, RestoreArgs};
@@ -39,6 +41,8 @@ struct CommandLine {
 #[derive(Debug, Subcommand)]
 enum CommandArgs {
     Dev(Dev),
+    #[command(flatten)]
+    Client(ClientCommand),
     Token(TokenArgs),
     Backup(BackupArgs),
     Restore(RestoreArgs),
@@ -59,6 +63,7 @@ enum CommandArgs {
 pub enum Command {
     RunNode(Box<Config>),
     Dev(Dev),
+    Client(Cluster, Box<ClientCommand>),
     Probe(Probe),
     Bench(Box<Bench>),
     Backup(Backup),
@@ -97,6 +102,7 @@ impl Command {
         match self {
             Command::RunNode(config) => node::run(*config),
             Command::Dev(dev) => dev.run(),
+            Command::Client(cluster, command) => command.run(&cluster),
             Command::Probe(probe) => probe.run(),
             Command::Bench(bench) => bench.run(),
             Command::Backup(backup) => backup.run(),
@@ -104,11 +110,7 @@ impl Command {
             Command::Restore(restore) => restore.run(),
             Command::Recover(recover) => recover.run(),
             Command::Man(dir) => write_man_pages(CommandLine::command(), &dir),
-            Command::Print(text) => {
-                // A reader that has closed its end, such as `head`, has seen enough.
-                let _ = writeln!(std::io::stdout(), "{}", text.trim_end());
-                Ok(())
-            }
+            Command::Print(text) => print(format!("{}\n", text.trim_end())),
         }
     }
 }
@@ -117,6 +119,9 @@ impl CommandArgs {
     fn check(self, env: Vec<(OsString, OsString)>) -> Result<Command, Failure> {
         Ok(match self {
             Self::Dev(dev) => Command::Dev(dev),
+            Self::Client(command) => {
+                Command::Client(command.cluster(&env).map_err(Failure::usage)?, Box::new(command))
+            }
             Self::Token(args) => Command::Token(args.check(&env).map_err(Failure::usage)?),
             Self::Backup(args) => Command::Backup(args.check(&env).map_err(Failure::usage)?),
             Self::Restore(args) => Command::Restore(Box::new(args.check(env)?)),

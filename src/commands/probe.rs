@@ -82,7 +82,8 @@ impl Probe {
         let client =
             Client::new(Limits { timeout, connect_timeout: timeout, ..Limits::default() }, credentials);
         let answer = client.get(&target.address, &target.path);
-        block_on(async { answer.await.map_err(|error| format!("{target}: {}", error.kind)) }).map(drop)
+        block_on(async { answer.await.map_err(|error| Failure::Other(format!("{target}: {}", error.kind))) })
+            .map(drop)
     }
 }
 

@@ -2,7 +2,7 @@
 //! asks before it changes anything.
 
 use std::ffi::OsString;
-use std::io::{self, BufRead, Write};
+use std::io::{self, BufRead};
 
 use clap::Parser;
 use vaultdb_config::Config;
@@ -10,8 +10,8 @@ use vaultdb_consensus::offline::{Survivor, SurvivorFacts};
 use vaultdb_kv::MemberAddr;
 use vaultdb_storage::LogId;
 
-use crate::commands::backup::print;
 use crate::commands::new_cluster_args::{NewCluster, NewClusterArgs};
+use crate::commands::output::print;
 use crate::data_dir_lock::DataDirLock;
 use crate::failure::Failure;
 use crate::node_options::{log_options, member_addr, store_options};
@@ -71,18 +71,17 @@ impl Recover {
         let survivor =
             Survivor::open(&config.data_dir, &config.id, store_options(&config), log_options(&config))?;
         let addr = address(&config, survivor.facts());
-        print(&explain(survivor.facts(), &addr));
-        if !yes && !confirmed() {
+        print(explain(survivor.facts(), &addr))?;
+        if !yes && !confirmed()? {
             return Err(Failure::Other(
                 "nothing was changed: answer yes, or give --yes, to make the new cluster".into(),
             ));
         }
         let cluster_id = survivor.force_new_cluster(&addr, bump_revision)?;
-        print(&format!(
+        print(format!(
             "new cluster_id: {cluster_id}\nStart the node without -join; then empty the directories of the \
              others and let them join it.\n"
-        ));
-        Ok(())
+        ))
     }
 }
 
@@ -135,10 +134,8 @@ fn explain(facts: &SurvivorFacts, addr: &MemberAddr) -> String {
     )
 }
 
-fn confirmed() -> bool {
-    print("Type yes to leave the old cluster for good: ");
-    // Shown or not, the answer decides.
-    let _ = io::stdout().flush();
+fn confirmed() -> Result<bool, Failure> {
+    print("Type yes to leave the old cluster for good: ")?;
     let mut answer = String::new();
-    io::stdin().lock().read_line(&mut answer).is_ok() && answer.trim() == "yes"
+    Ok(io::stdin().lock().read_line(&mut answer).is_ok() && answer.trim() == "yes")
 }

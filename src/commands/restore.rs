@@ -6,9 +6,11 @@ use std::path::PathBuf;
 use clap::Parser;
 use vaultdb_consensus::offline::{restore, RestorePlan};
 
-use crate::commands::backup::{describe, print};
+use crate::commands::backup::describe;
 use crate::commands::block_on::block_on;
 use crate::commands::new_cluster_args::{NewCluster, NewClusterArgs};
+use crate::commands::output::print;
+use crate::commands::progress;
 use crate::data_dir_lock::DataDirLock;
 use crate::failure::Failure;
 use crate::node_options::{log_options, member_addr, store_options};
@@ -68,20 +70,25 @@ impl Restore {
             log: log_options(&config),
             data_dir: config.data_dir.clone(),
         };
-        let restored = restore(&plan)?;
+        let progress = progress::of_keys("restoring");
+        let restored = restore(&plan, move |keys, total| match keys {
+            0 => progress::set_total(&progress, total),
+            _ => progress.set_position(keys),
+        })?;
         // The node would refuse to start on a public address: it belongs to a cluster now, and that had no security.
         let secrets = mode.obtain_secrets(&config);
-        let secrets = block_on(async { secrets.await.map_err(|failure| failure.to_string()) })?;
-        print(&format!(
+        let secrets =
+            block_on(async { secrets.await.map_err(|failure| Failure::Other(failure.to_string())) })?;
+        print(format!(
             "{} is restored from {}\n{}new cluster_id: {}\nrevisions go on from: {}\n",
             plan.data_dir.display(),
             plan.backup.display(),
             describe(&restored.header, &restored.summary),
             restored.cluster_id,
             restored.revision
-        ));
+        ))?;
         if secrets.is_some() {
-            print(&format!("an admin token: vaultdb token admin {}\n", plan.data_dir.display()));
+            print(format!("an admin token: vaultdb token admin {}\n", plan.data_dir.display()))?;
         }
         Ok(())
     }

@@ -4,13 +4,14 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::{Parser, Subcommand};
-use vaultdb_client::{NewToken, TokenInfo};
+use serde_json::json;
+use vaultdb_client::{Cluster, NewToken, Options, TokenInfo};
 use vaultdb_kv::member::check_node_name;
 use vaultdb_kv::{unix_ms, Grants};
 
-use crate::commands::backup::print;
 use crate::commands::block_on::block_on;
-use crate::commands::client_args::{Cluster, ClusterArgs};
+use crate::commands::client_args::ClusterArgs;
+use crate::commands::output::{print, to_json, Output};
 use crate::failure::Failure;
 use crate::security::admin_credential;
 
@@ -71,9 +72,9 @@ enum What {
 
 #[derive(Debug)]
 pub enum Token {
-    Create { token: NewToken, cluster: Cluster },
-    List { cluster: Cluster },
-    Revoke { name: String, cluster: Cluster },
+    Create { token: NewToken, cluster: Cluster, output: Output },
+    List { cluster: Cluster, output: Output },
+    Revoke { name: String, cluster: Cluster, output: Output },
     Admin { data_dir: PathBuf },
 }
 
@@ -81,17 +82,24 @@ impl TokenArgs {
     /// # Errors
     /// One sentence that names the flag.
     pub fn check(self, env: &[(OsString, OsString)]) -> Result<Token, String> {
+        let defaults = Options::default();
         Ok(match self.what {
             What::Create { name, read, write, operator, admin, join, ttl, cluster } => {
                 let name = name.unwrap_or_else(|| format!("join-{}", unix_ms()));
                 let grants = Grants { read, write, operator, admin, join };
-                Token::Create { token: NewToken { name, grants, ttl }, cluster: cluster.check(env)? }
+                Token::Create {
+                    token: NewToken { name, grants, ttl },
+                    cluster: cluster.check(env, defaults)?,
+                    output: cluster.output,
+                }
             }
-            What::List { cluster } => Token::List { cluster: cluster.check(env)? },
+            What::List { cluster } => {
+                Token::List { cluster: cluster.check(env, defaults)?, output: cluster.output }
+            }
             What::Revoke { name, cluster } => {
                 check_node_name(&name)
                     .map_err(|_| format!("\"{}\" is not the name of a token", name.escape_debug()))?;
-                Token::Revoke { name, cluster: cluster.check(env)? }
+                Token::Revoke { name, cluster: cluster.check(env, defaults)?, output: cluster.output }
             }
             What::Admin { data_dir } => Token::Admin { data_dir },
         })
@@ -102,24 +110,26 @@ impl Token {
     /// # Errors
     /// One line that says what to do.
     pub fn run(self) -> Result<(), Failure> {
-        let text = match self {
-            Token::Admin { data_dir } => admin_credential(&data_dir)? + "\n",
-            Token::Create { token, cluster } => {
-                let created = cluster.ask(async |client, address| client.create_token(address, &token).await);
-                let created = block_on(created)?;
-                created.join_token.unwrap_or(created.token) + "\n"
+        block_on(async {
+            match self {
+                Token::Admin { data_dir } => print(admin_credential(&data_dir)? + "\n"),
+                Token::Create { token, cluster, output } => {
+                    let created = cluster.create_token(&token).await?;
+                    output.print(created.join_token.as_ref().unwrap_or(&created.token), &created)
+                }
+                Token::List { cluster, output } => {
+                    let tokens = cluster.tokens().await?;
+                    print(match output {
+                        Output::Json => to_json(&json!({ "tokens": tokens })) + "\n",
+                        Output::Text => tokens.iter().map(|token| describe(token, unix_ms())).collect(),
+                    })
+                }
+                Token::Revoke { name, cluster, output } => {
+                    cluster.revoke_token(&name).await?;
+                    output.print(&format!("{name} is revoked"), &json!({ "revoked": true }))
+                }
             }
-            Token::List { cluster } => {
-                let tokens = block_on(cluster.ask(async |client, address| client.tokens(address).await))?;
-                tokens.iter().map(|token| describe(token, unix_ms())).collect()
-            }
-            Token::Revoke { name, cluster } => {
-                block_on(cluster.ask(async |client, address| client.revoke_token(address, &name).await))?;
-                format!("{name} is revoked\n")
-            }
-        };
-        print(&text);
-        Ok(())
+        })
     }
 }
 

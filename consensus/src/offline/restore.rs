@@ -49,12 +49,12 @@ pub struct Restored {
 }
 
 /// The new node is the only member of the cluster and has the keys of the backup with their revisions. The whole backup is
-/// verified before anything is written.
+/// verified before anything is written. Then `progress` gets the number of keys that are written, from 0, and their total.
 ///
 /// # Errors
 /// After [`OfflineError::Backup`] and [`OfflineError::Refused`] nothing was written. After any other error the directory may
 /// be incomplete and has to be emptied.
-pub fn restore(plan: &RestorePlan) -> Result<Restored, OfflineError> {
+pub fn restore(plan: &RestorePlan, progress: impl Fn(u64, u64)) -> Result<Restored, OfflineError> {
     let (header, summary) = verify_backup(&plan.backup)?;
     check_empty(&plan.data_dir)?;
     let version = restored_version(header.cluster_version, plan.store.versions)?;
@@ -70,7 +70,7 @@ pub fn restore(plan: &RestorePlan) -> Result<Restored, OfflineError> {
     let membership = log_entry::encode(&membership).into();
     let target =
         AppliedState { log_id: Some(log_id), membership: Some((log_id, membership)), revision, version };
-    fill_store(plan, &header, &target)?;
+    fill_store(plan, &header, &target, |keys| progress(keys, summary.keys))?;
     begin_log(plan, log_id).map_err(|source| OfflineError::Io { path: wal_dir(&plan.data_dir), source })?;
     let mut identity = Identity::new(&plan.name);
     identity.bootstrap();
@@ -106,18 +106,28 @@ fn check_empty(data_dir: &Path) -> Result<(), OfflineError> {
     Ok(())
 }
 
-fn fill_store(plan: &RestorePlan, header: &BackupHeader, target: &AppliedState) -> Result<(), OfflineError> {
+fn fill_store(
+    plan: &RestorePlan,
+    header: &BackupHeader,
+    target: &AppliedState,
+    progress: impl Fn(u64),
+) -> Result<(), OfflineError> {
     let store = StateMachine::open(&plan.data_dir, plan.store.clone())?;
     let mut backup = BackupFile::open(&plan.backup)?;
+    let mut keys = 0;
     while let Some(piece) = backup.next_piece()? {
         match piece {
             Piece::Header(found) if found == *header => {}
             Piece::Header(_) => {
                 return Err(OfflineError::Refused("the backup was replaced while it was read".into()))
             }
-            Piece::Block(records) => store.restore(target, &records)?,
+            Piece::Block(records) => {
+                store.restore(target, &records)?;
+                keys += records.len() as u64;
+            }
             Piece::End(_) => {}
         }
+        progress(keys);
     }
     Ok(store.finish_restore(target)?)
 }

@@ -6,6 +6,7 @@
 pub mod access;
 pub mod browser;
 pub mod cluster;
+pub mod commands;
 pub mod contention;
 pub mod contract;
 pub mod dice;

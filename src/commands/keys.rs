@@ -1,0 +1,120 @@
+//! `vaultdb get`, `put` and `del`. Keys and values keep every byte.
+
+use std::ffi::OsString;
+use std::io::{self, IsTerminal, Read};
+use std::os::unix::ffi::OsStringExt;
+
+use clap::builder::{OsStringValueParser, TypedValueParser};
+use clap::Args;
+use serde_json::json;
+use vaultdb_client::{Cluster, Condition, Item};
+use vaultdb_kv::limits::VALUE_BYTES_MAX_MAX;
+use vaultdb_kv::{Consistency, Key, Revision, Versioned};
+
+use crate::commands::client_args::ClusterArgs;
+use crate::commands::output::{print, remark, show_key, to_json, Output};
+use crate::failure::Failure;
+
+#[derive(Debug, Args)]
+pub struct GetArgs {
+    /// The key to read
+    #[arg(value_parser = key_parser(), allow_negative_numbers = true)]
+    key: Key,
+    /// linearizable, lease or stale [default: the node's]
+    #[arg(long, value_name = "LEVEL")]
+    pub consistency: Option<Consistency>,
+    #[command(flatten)]
+    pub cluster: ClusterArgs,
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = "Write -- before a key or value that begins with a dash: vaultdb put -- flags -v")]
+pub struct PutArgs {
+    /// The key to write
+    #[arg(value_parser = key_parser(), allow_negative_numbers = true)]
+    key: Key,
+    /// The value; - reads it from standard input
+    #[arg(default_value = "-", allow_negative_numbers = true)]
+    value: OsString,
+    /// Write only if the key is at this revision
+    #[arg(long, value_name = "N")]
+    if_revision: Option<Revision>,
+    /// Write only if the key does not exist
+    #[arg(long, conflicts_with = "if_revision")]
+    if_absent: bool,
+    #[command(flatten)]
+    pub cluster: ClusterArgs,
+}
+
+#[derive(Debug, Args)]
+pub struct DelArgs {
+    /// The key to delete
+    #[arg(value_parser = key_parser(), allow_negative_numbers = true)]
+    key: Key,
+    /// Delete only if the key is at this revision
+    #[arg(long, value_name = "N")]
+    if_revision: Option<Revision>,
+    #[command(flatten)]
+    pub cluster: ClusterArgs,
+}
+
+fn key_parser() -> impl TypedValueParser<Value = Key> {
+    OsStringValueParser::new().try_map(|key| Key::new(key.into_vec()))
+}
+
+impl GetArgs {
+    pub async fn run(self, cluster: &Cluster) -> Result<(), Failure> {
+        let key = self.key.as_bytes();
+        let Versioned { value, revision } =
+            cluster.get(key).await?.ok_or_else(|| Failure::KeyNotFound(show_key(key)))?;
+        match self.cluster.output {
+            Output::Json => {
+                print(to_json(&Item { key: key.to_vec().into(), value: Some(value), revision }) + "\n")
+            }
+            // The prompt gets a line of its own.
+            Output::Text if io::stdout().is_terminal() && !value.ends_with(b"\n") => {
+                print([&value[..], b"\n"].concat())
+            }
+            Output::Text => print(value),
+        }
+    }
+}
+
+impl PutArgs {
+    pub async fn run(self, cluster: &Cluster) -> Result<(), Failure> {
+        let value = if self.value == "-" { read_value()? } else { self.value.into_vec() };
+        let condition = match self.if_revision {
+            Some(revision) => Condition::Revision(revision),
+            None if self.if_absent => Condition::Absent,
+            None => Condition::Always,
+        };
+        let revision = cluster.put_if(self.key.as_bytes(), value, condition).await?;
+        self.cluster.output.print(&format!("stored at revision {revision}"), &json!({ "revision": revision }))
+    }
+}
+
+fn read_value() -> Result<Vec<u8>, Failure> {
+    if io::stdin().is_terminal() {
+        remark("type the value, then press Ctrl-D");
+    }
+    let mut value = Vec::new();
+    match io::stdin().take(VALUE_BYTES_MAX_MAX as u64 + 1).read_to_end(&mut value) {
+        Ok(..=VALUE_BYTES_MAX_MAX) => Ok(value),
+        Ok(_) => Err(Failure::Other(format!(
+            "the value is too large: no node accepts over {VALUE_BYTES_MAX_MAX} bytes"
+        ))),
+        Err(error) => Err(Failure::Other(format!("cannot read standard input: {error}"))),
+    }
+}
+
+impl DelArgs {
+    pub async fn run(self, cluster: &Cluster) -> Result<(), Failure> {
+        let condition = self.if_revision.map_or(Condition::Always, Condition::Revision);
+        let answer = cluster.delete_if(self.key.as_bytes(), condition).await?;
+        let text = match answer.deleted {
+            true => format!("deleted at revision {}", answer.revision),
+            false => "the key did not exist".to_owned(),
+        };
+        self.cluster.output.print(&text, &answer)
+    }
+}

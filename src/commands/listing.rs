@@ -1,0 +1,95 @@
+//! `vaultdb ls` and `vaultdb export`, in constant memory.
+//!
+//! An export has no trailer, so that every line is a key. To let the reader notice an incomplete export anyway, one that fails
+//! ends with an error line, and one that is killed between two pages ends in the middle of a line.
+
+use std::ffi::OsString;
+use std::fs::File;
+use std::io::{self, Write};
+use std::os::fd::AsFd;
+use std::os::unix::ffi::OsStrExt;
+
+use clap::Args;
+use indicatif::ProgressBar;
+use serde_json::json;
+use vaultdb_client::Cluster;
+use vaultdb_kv::Consistency;
+
+use crate::commands::client_args::ClusterArgs;
+use crate::commands::output::{print, print_part, show_key, to_json, Output};
+use crate::commands::progress;
+use crate::failure::Failure;
+
+/// Of the last line so far, an export holds this back.
+const LINE_END: &str = "}\n";
+
+#[derive(Debug, Args)]
+pub struct ListingArgs {
+    /// Only keys that begin with this [default: all keys]
+    #[arg(default_value = "", hide_default_value = true)]
+    prefix: OsString,
+    /// linearizable, lease or stale [default: the node's]
+    #[arg(long, value_name = "LEVEL")]
+    pub consistency: Option<Consistency>,
+    #[command(flatten)]
+    pub cluster: ClusterArgs,
+}
+
+impl ListingArgs {
+    pub async fn list(self, cluster: &Cluster) -> Result<(), Failure> {
+        let mut listing = cluster.list_keys(self.prefix.as_bytes()).await?;
+        let is_json = self.cluster.output == Output::Json;
+        if is_json {
+            print("{\"items\":[")?;
+        }
+        let mut separator = "";
+        while let Some(items) = listing.next_page().await? {
+            let parts = items.iter().map(|item| match is_json {
+                true => std::mem::replace(&mut separator, ",").to_owned() + &to_json(item),
+                false => show_key(&item.key) + "\n",
+            });
+            if !print_part(parts.collect::<String>())? {
+                return Ok(());
+            }
+        }
+        if is_json {
+            print(format!("],\"revision\":{}}}\n", listing.revision()))?;
+        }
+        Ok(())
+    }
+
+    pub async fn export(self, cluster: &Cluster) -> Result<(), Failure> {
+        // `Stdout` would split each write at its last line break.
+        let mut out = File::from(io::stdout().as_fd().try_clone_to_owned().map_err(cannot_write)?);
+        let mut unwritten = String::new();
+        let exported = self.write_pages(cluster, &mut out, &mut unwritten).await;
+        if let Err(failure) = &exported {
+            unwritten += &format!("{}\n", json!({ "error": failure.to_string() }));
+        }
+        let ended = out.write_all(unwritten.as_bytes()).map_err(cannot_write);
+        exported.and(ended).map_err(|failure| Failure::Other(format!("the export is incomplete: {failure}")))
+    }
+
+    async fn write_pages(
+        &self,
+        cluster: &Cluster,
+        out: &mut File,
+        unwritten: &mut String,
+    ) -> Result<(), Failure> {
+        // Otherwise the terminal shows the keys, or the output of the next command in the pipeline.
+        let is_file = out.metadata().is_ok_and(|metadata| metadata.is_file());
+        let progress = if is_file { progress::of_keys("exporting") } else { ProgressBar::hidden() };
+        let mut listing = cluster.list(self.prefix.as_bytes()).await?;
+        while let Some(items) = listing.next_page().await? {
+            unwritten.extend(items.iter().map(|item| to_json(item) + "\n"));
+            let ready = unwritten.drain(..unwritten.len().saturating_sub(LINE_END.len()));
+            out.write_all(ready.as_str().as_bytes()).map_err(cannot_write)?;
+            progress.inc(items.len() as u64);
+        }
+        Ok(())
+    }
+}
+
+fn cannot_write(error: io::Error) -> Failure {
+    Failure::Other(format!("cannot write to standard output: {}", error.kind()))
+}

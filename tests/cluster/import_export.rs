@@ -1,0 +1,129 @@
+//! `vaultdb export` and `vaultdb import`: copies, interruptions and closed pipes.
+
+use std::fs;
+use std::io::Read;
+use std::process::{Child, Stdio};
+
+use serde_json::Value;
+
+use crate::support::commands::{client, fails, input, succeeds};
+use crate::support::{Cluster, Plan, Request};
+
+/// Several pages of an export, several chunks of an import, and more than a pipe holds.
+const KEYS: usize = 5_000;
+
+fn key(number: usize) -> String {
+    format!("key/{number:040}")
+}
+
+fn rows(value: &str) -> String {
+    (0..KEYS).map(|number| format!("{},{value}\n", key(number))).collect()
+}
+
+fn stream(cluster: &Cluster) -> String {
+    let answer = cluster.ask(0, &Request::get("/v1/kv").header("Accept", "application/x-ndjson"));
+    assert_eq!(answer.status, 200);
+    answer.text()
+}
+
+fn pairs(cluster: &Cluster) -> Vec<String> {
+    stream(cluster).lines().map(|line| line.rsplit_once(",\"revision\"").unwrap().0.to_owned()).collect()
+}
+
+fn spawn(cluster: &Cluster, args: &[&str]) -> Child {
+    client(cluster, args).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
+}
+
+#[test]
+fn export_piped_to_import_copies_every_byte() {
+    let source = Cluster::start(1);
+    let target = Cluster::start_plan(&Plan { beside: true, secure: true, ..Plan::nodes(1) });
+    succeeds(client(&source, &["import", "-"]).stdin(input(rows("é"))));
+    let all: Vec<u8> = (0..=255).collect();
+    let odd = [(".", all.clone()), ("..", vec![0; 1 << 20]), ("a//b", vec![]), ("%00%FF", all.repeat(4_096))];
+    for (key, value) in &odd {
+        assert_eq!(source.ask(0, &Request::put(format!("/v1/kv/{key}"), value.clone())).status, 200);
+    }
+    let mut export = spawn(&source, &["export"]);
+    let printed = succeeds(client(&target, &["import"]).stdin(export.stdout.take().unwrap()));
+    assert!(export.wait().unwrap().success());
+    assert_eq!(String::from_utf8(printed).unwrap(), format!("imported {} keys\n", KEYS + odd.len()));
+    assert!(pairs(&source) == pairs(&target));
+    assert!(succeeds(&mut client(&target, &["export"])) == stream(&target).as_bytes());
+    let listed: Value =
+        serde_json::from_slice(&succeeds(&mut client(&target, &["ls", "key/", "--output=json"]))).unwrap();
+    assert_eq!(listed["items"].as_array().unwrap().len(), KEYS);
+}
+
+#[test]
+fn the_last_value_of_a_key_wins() {
+    let cluster = Cluster::start(1);
+    // Binary values and text take different routes.
+    let lines = (1..=KEYS).map(|n| {
+        format!("{{\"key\":\"k\",\"value_base64\":\"/w==\"}}\n{{\"key\":\"k\",\"value\":\"{n}\"}}\n")
+    });
+    succeeds(client(&cluster, &["import"]).stdin(input(lines.collect::<String>())));
+    assert_eq!(cluster.must_get(0, "k"), Some(KEYS.to_string()));
+}
+
+#[test]
+fn an_export_that_is_cut_off_fails_and_so_does_its_import() {
+    let mut cluster = Cluster::start(1);
+    succeeds(client(&cluster, &["import"]).stdin(input(rows("v"))));
+    for (command, code) in [("ls", 0), ("export", 1)] {
+        let mut child = spawn(&cluster, &[command]);
+        drop(child.stdout.take());
+        let output = child.wait_with_output().unwrap();
+        assert_eq!((output.status.code(), output.stderr.is_empty()), (Some(code), code == 0), "{output:?}");
+    }
+
+    // Each waits for its reader, in the middle of the keys.
+    let [mut killed, orphaned] = [(); 2].map(|()| {
+        let mut export = spawn(&cluster, &["export"]);
+        export.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+        export
+    });
+    killed.kill().unwrap();
+    cluster.kill9(0);
+    cluster.restart(0);
+    cluster.wait_formed();
+    let file = cluster.dir().join("export");
+    for (export, code, reason) in [(killed, None, "cut off"), (orphaned, Some(1), "the export is incomplete")]
+    {
+        let output = export.wait_with_output().unwrap();
+        assert_eq!(output.status.code(), code);
+        let exported = [b"{", &output.stdout[..]].concat();
+        fs::write(&file, &exported).unwrap();
+        fails(client(&cluster, &["import"]).arg(&file), 1, &[reason, "Nothing was imported"]);
+        fails(client(&cluster, &["import"]).stdin(input(exported)), 1, &[reason]);
+    }
+}
+
+#[test]
+fn an_import_resumes_only_with_the_same_keys_and_cluster() {
+    let cluster = Cluster::start(1);
+    let other = Cluster::start_plan(&Plan { beside: true, ..Plan::nodes(1) });
+    let (file, checkpoint) = (cluster.dir().join("keys.csv"), cluster.dir().join("keys.csv.resume"));
+    let last_line = format!("line {}", KEYS + 1);
+    fs::write(&file, rows("a") + "malformed").unwrap();
+    fails(client(&cluster, &["import"]).arg(&file), 1, &[&last_line, "Nothing was imported"]);
+    assert_eq!(stream(&cluster), "");
+
+    fs::write(&file, rows("a") + "last," + &"x".repeat((1 << 20) + 1)).unwrap();
+    fails(client(&cluster, &["import"]).arg(&file), 1, &[&last_line, "value_too_large"]);
+    let saved = fs::read(&checkpoint).unwrap();
+    for (target, value, flags, first_value) in [
+        (&cluster, "a", &[][..], "changed"),
+        (&cluster, "a", &["--restart"], "a"),
+        (&cluster, "b", &[], "b"),
+        (&other, "a", &[], "a"),
+    ] {
+        fs::write(&file, rows(value) + "last,corrected").unwrap();
+        fs::write(&checkpoint, &saved).unwrap();
+        target.must_put(0, &key(0), "changed");
+        let output = client(target, &["import"]).arg(&file).args(flags).output().unwrap();
+        assert!(output.status.success() && !checkpoint.exists(), "{output:?}");
+        assert_eq!(target.must_get(0, &key(0)).as_deref(), Some(first_value));
+        assert_eq!(pairs(target).len(), KEYS + 1);
+    }
+}
