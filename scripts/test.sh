@@ -26,6 +26,12 @@ containers() {
     return "$status"
 }
 
+python_types() {
+    local tools
+    tools="$(scripts/python-tool.sh mypy==1.18.2)" || return
+    "$tools/mypy" --strict --python-version 3.10 --cache-dir /dev/null clients/python/vaultdb.py
+}
+
 previous_release() {
     local reason
     reason="$(scripts/previous-release.sh)" || return
@@ -43,6 +49,7 @@ else
     SKIPPED+=("lints (clippy is not installed)")
 fi
 step "documentation" env RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --locked
+step "types of the Python client" python_types
 # Before the tests, which build this tree's binary in its place.
 step "previous release" previous_release
 step "tests" cargo test --workspace --locked --no-fail-fast

@@ -9,6 +9,7 @@ mod bench;
 mod bootstrap_expect;
 mod cli;
 mod client_commands;
+mod client_libraries;
 mod conditions;
 mod corruption;
 mod dashboard;

@@ -1,0 +1,199 @@
+"""A client for VaultDB, with failover and safe retries. Needs only the standard library of Python 3.10 or later."""
+
+import base64
+import http.client
+import json
+import ssl
+import time
+import uuid
+from collections.abc import Iterator, Sequence
+from typing import Any, NamedTuple
+from urllib.parse import quote, urlencode
+
+__all__ = ["Client", "ConditionFailed", "Error", "Item", "NotApplied", "OutcomeUnknown"]
+
+# A request outlasts two nodes that hang. One attempt may take 60 seconds at most.
+_ATTEMPTS_PER_TIMEOUT = 3
+_TIMEOUT_SECONDS_MAX = 180
+# How much longer than the node the client waits, so that it gets the node's own error.
+_GRACE_SECONDS = 1
+_BACKOFF_SECONDS = 0.2
+_RETRIED_STATUSES = (408, 429, 500, 502, 503, 504)
+
+
+class Error(Exception):
+    """A request failed. `code` is the node's name for the error, such as "forbidden", if a node answered."""
+
+    def __init__(self, message: str, code: str | None = None) -> None:
+        super().__init__(message)
+        self.code = code
+
+
+class NotApplied(Error):
+    """The request has changed nothing and never will."""
+
+
+class ConditionFailed(NotApplied):
+    """The key does not meet `if_revision` or `if_absent`."""
+
+
+class OutcomeUnknown(Error):
+    """The write may have taken effect, or may still do so."""
+
+
+class Item(NamedTuple):
+    key: bytes
+    value: bytes
+    revision: int
+
+
+class _Answer(NamedTuple):
+    endpoint: str
+    status: int
+    etag: str
+    body: bytes
+
+
+class Client:
+    """Keys and values are bytes; a str is encoded as UTF-8. Threads may share a client."""
+
+    def __init__(
+        self,
+        endpoints: str | Sequence[str] = "localhost:11000",
+        *,
+        token: str | None = None,
+        ca_file: str | None = None,
+        timeout: float = 10,
+    ) -> None:
+        """`endpoints`: "host:port" of nodes. `ca_file` turns TLS on. No attempt begins after `timeout` seconds."""
+        self._endpoints = [each.strip() for each in (endpoints.split(",") if isinstance(endpoints, str) else endpoints)]
+        if not self._endpoints or any("/" in each or not each.rpartition(":")[2].isdigit() for each in self._endpoints):
+            raise ValueError(f"endpoints must have the form host:port, not {endpoints!r}")
+        if not 0 < timeout <= _TIMEOUT_SECONDS_MAX:
+            raise ValueError(f"timeout must be more than 0 and at most {_TIMEOUT_SECONDS_MAX} seconds")
+        if token and not ca_file:
+            raise ValueError("a token is only sent over TLS: give ca_file, the file ca.pem of a node")
+        self._headers = {"Authorization": f"Bearer {token}"} if token else {}
+        self._tls = ssl.create_default_context(cafile=ca_file) if ca_file else None
+        self._timeout = timeout
+
+    def get(self, key: str | bytes) -> Item | None:
+        """None if the key does not exist."""
+        try:
+            answer = self._request("GET", _path(key))
+        except NotApplied as error:
+            if error.code == "key_not_found":
+                return None
+            raise
+        return Item(_bytes(key), answer.body, int(answer.etag.removeprefix("W/").strip('"')))
+
+    def put(self, key: str | bytes, value: str | bytes, *, if_revision: int | None = None, if_absent: bool = False) -> int:
+        """Returns the key's new revision."""
+        answer = self._request("PUT", _path(key), _write_headers(if_revision, if_absent), _bytes(value))
+        return int(json.loads(answer.body)["revision"])
+
+    def delete(self, key: str | bytes, *, if_revision: int | None = None) -> bool:
+        """Returns whether the key existed."""
+        answer = self._request("DELETE", _path(key), _write_headers(if_revision, False))
+        return bool(json.loads(answer.body)["deleted"])
+
+    def items(self, prefix: str | bytes = "") -> Iterator[Item]:
+        """The keys that begin with `prefix`, in byte order and as of one revision."""
+        answer = self._request("GET", "/v1/kv?" + urlencode({"prefix": prefix}, quote_via=quote))
+        while True:
+            page = json.loads(answer.body)
+            for item in page["items"]:
+                yield Item(_field(item, "key"), _field(item, "value"), item["revision"])
+            if page["next"] is None:
+                return
+            # A cursor is valid only on the node that issued it.
+            answer = self._request("GET", "/v1/kv?cursor=" + quote(page["next"]), only=answer.endpoint)
+
+    def _request(
+        self, method: str, path: str, headers: dict[str, str] | None = None, body: bytes | None = None, only: str = ""
+    ) -> _Answer:
+        """Once an attempt may have taken effect, only a success makes the outcome known."""
+        may_be_applied, code, failures = False, None, {}
+        for endpoint in _attempts([only] if only else self._endpoints, self._timeout):
+            try:
+                answer = self._send(endpoint, method, path, self._headers | (headers or {}), body)
+            except Error as error:
+                may_be_applied |= isinstance(error, OutcomeUnknown)
+                failures[endpoint] = f"{endpoint}: {error}"
+                continue
+            if answer.status not in _RETRIED_STATUSES:
+                self._endpoints = [endpoint, *(other for other in self._endpoints if other != endpoint)]
+            if answer.status == 200:
+                return answer
+            problem = _problem(answer.body)
+            code = problem.get("code")
+            may_be_applied |= answer.status >= 500 and problem.get("applied") != "no"
+            failures[endpoint] = f"{endpoint}: {answer.status} {problem['detail']}"
+            if answer.status not in _RETRIED_STATUSES:
+                break
+        message = "; ".join(failures.values())
+        if may_be_applied and method != "GET":
+            raise OutcomeUnknown(message, code)
+        raise (ConditionFailed if code == "precondition_failed" else NotApplied)(message, code)
+
+    def _send(self, endpoint: str, method: str, path: str, headers: dict[str, str], body: bytes | None) -> _Answer:
+        seconds = self._timeout / _ATTEMPTS_PER_TIMEOUT
+        path += f"{'&' if '?' in path else '?'}timeout={max(1, int(seconds * 1000))}ms"
+        connection = (
+            http.client.HTTPSConnection(endpoint, timeout=seconds + _GRACE_SECONDS, context=self._tls)
+            if self._tls
+            else http.client.HTTPConnection(endpoint, timeout=seconds + _GRACE_SECONDS)
+        )
+        failure: type[Error] = NotApplied
+        try:
+            connection.connect()
+            failure = OutcomeUnknown
+            connection.request(method, path, body, headers)
+            response = connection.getresponse()
+            return _Answer(endpoint, response.status, response.getheader("ETag", ""), response.read())
+        except (OSError, http.client.HTTPException) as error:
+            raise failure(str(error)) from error
+        finally:
+            connection.close()
+
+
+def _attempts(endpoints: Sequence[str], seconds: float) -> Iterator[str]:
+    """The endpoints in turn, until the time is up."""
+    deadline = time.monotonic() + seconds
+    while True:
+        for endpoint in endpoints:
+            yield endpoint
+            if time.monotonic() + _BACKOFF_SECONDS >= deadline:
+                return
+        time.sleep(_BACKOFF_SECONDS)
+
+
+def _write_headers(if_revision: int | None, if_absent: bool) -> dict[str, str]:
+    # The same for all attempts, so the cluster applies at most one.
+    headers = {"Idempotency-Key": str(uuid.uuid4())}
+    if if_revision is not None:
+        headers["If-Match"] = f'"{if_revision}"'
+    if if_absent:
+        headers["If-None-Match"] = "*"
+    return headers
+
+
+def _problem(body: bytes) -> dict[str, Any]:
+    """The fields of an error. That of a proxy may be any text."""
+    text = {"detail": body.decode(errors="replace").strip()}
+    try:
+        return {**text, **json.loads(body)}
+    except (ValueError, TypeError):
+        return text
+
+
+def _bytes(text: str | bytes) -> bytes:
+    return text.encode() if isinstance(text, str) else text
+
+
+def _path(key: str | bytes) -> str:
+    return "/v1/kv/" + quote(key, safe="")
+
+
+def _field(item: dict[str, str], name: str) -> bytes:
+    return item[name].encode() if name in item else base64.b64decode(item[f"{name}_base64"])
