@@ -11,6 +11,7 @@
 #   profile    where the time of a write goes, by thread and by stage
 #   against    this tree compared with another commit: against COMMIT [--rounds N] [--seconds S]
 #   tls        a secure cluster compared with a plain one (4 min)
+#   copy       `vaultdb export | vaultdb import` of a million keys (--keys N): time, memory, equal bytes
 #   log        the Raft log compared with the crate raft-log
 #   cache      hit rate and cost of the cache
 set -euo pipefail
@@ -75,6 +76,8 @@ esac
 say "building"
 case "$name" in
 compare | recovery) prepare_etcd ;;
+# copy.py would hide Python's module of that name.
+copy) name=copy_keys ;;
 reads)
     prepare_etcd
     build -p vaultdb-bench --example hello
