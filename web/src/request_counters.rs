@@ -12,10 +12,13 @@ use vaultdb_kv::{Histogram, HistogramSnapshot};
 
 use crate::route::{Route, Verb, ROUTES};
 
-/// Upper bounds of the latency buckets, from a cached read to the longest timeout.
+/// Upper bounds of the latency buckets, from a cached read to the longest timeout. Each is at most 1.5 times the one
+/// before. Requests that time out take slightly more than 5 s by default, so a narrow bucket follows that bound.
 pub(crate) const LATENCY_BOUNDS_US: &[u64] = &[
-    50, 100, 250, 500, 1_000, 2_500, 5_000, 10_000, 25_000, 50_000, 100_000, 250_000, 500_000, 1_000_000,
-    2_500_000, 5_000_000, 60_000_000,
+    50, 75, 100, 150, 200, 250, 350, 500, 750, 1_000, 1_500, 2_000, 2_500, 3_500, 5_000, 7_500, 10_000,
+    15_000, 20_000, 25_000, 35_000, 50_000, 75_000, 100_000, 150_000, 200_000, 250_000, 350_000, 500_000,
+    750_000, 1_000_000, 1_500_000, 2_000_000, 2_500_000, 3_500_000, 5_000_000, 5_100_000, 6_000_000,
+    7_500_000, 10_000_000, 15_000_000, 20_000_000, 25_000_000, 35_000_000, 50_000_000, 60_000_000,
 ];
 /// Every status that handlers return. 0 stands for any other, so that a scrape shows that one is missing here.
 const STATUSES: [u16; 24] = [
@@ -105,7 +108,7 @@ impl RequestCounters {
         total
     }
 
-    /// Leaves out probes, scrapes and the dashboard.
+    /// Leaves out probes, scrapes and the cluster view.
     pub(crate) fn key_traffic(&self) -> KeyTraffic {
         let mut traffic =
             KeyTraffic { latency_counts: vec![0; LATENCY_BOUNDS_US.len() + 1], ..KeyTraffic::default() };

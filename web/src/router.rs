@@ -48,6 +48,7 @@ impl Router {
         let common_headers = CommonHeaders::new(&shared.options.node_name);
         let browser_guard = BrowserGuard::new(&shared.options.allowed_hosts);
         let worker = Rc::new(Worker { node, shared });
+        cluster::poll_in_background(&worker, &history, &hub);
         Self { worker, history, hub, counters, common_headers, browser_guard }
     }
 

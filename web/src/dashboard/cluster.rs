@@ -1,19 +1,21 @@
 //! `GET /v1/cluster`: the whole cluster as this node sees it, once or live.
 //!
 //! One task polls the members once a second for all watchers, and ends when nobody watches. Watchers take no permit
-//! of ordinary requests, and end with the server.
+//! of ordinary requests, and end with the server. Rare background polls keep the last state of a member that fails
+//! while nobody watches.
 
 use std::rc::Rc;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, Once, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures::stream;
 use serde::Serialize;
 use tokio::sync::broadcast::{self, error::RecvError};
-use tokio::time::{sleep_until, timeout};
+use tokio::time::{sleep, sleep_until, timeout};
 use vaultdb_kv::unix_ms;
 
+use crate::dashboard::key_count::{KeyCount, KeyCounter};
 use crate::dashboard::member_reports::{poll, MemberReports, MemberView};
 use crate::dashboard::traffic_history::TrafficHistory;
 use crate::problem::{Code, Problem};
@@ -23,6 +25,7 @@ use crate::worker::{Call, Shared, Worker};
 /// Clients that watch one node at once.
 pub const WATCHERS_MAX: usize = 64;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+const BACKGROUND_POLL_INTERVAL: Duration = Duration::from_secs(10);
 /// Without an update for this time, the polling task is lost: the stream ends, and the client reconnects.
 const UPDATE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Updates that a slow watcher may miss before it gets a new snapshot.
@@ -33,18 +36,26 @@ const UPDATES_BEHIND_MAX: usize = 8;
 pub(crate) struct Hub {
     state: Mutex<State>,
     updates: broadcast::Sender<Bytes>,
+    background: Once,
 }
 
 #[derive(Debug, Default)]
 struct State {
     watchers: usize,
     is_polling: bool,
+    /// The running task has completed a round, so `reports` and `keys` are current.
+    is_current: bool,
     reports: MemberReports,
+    keys: Option<KeyCount>,
 }
 
 impl Default for Hub {
     fn default() -> Self {
-        Self { state: Mutex::default(), updates: broadcast::Sender::new(UPDATES_BEHIND_MAX) }
+        Self {
+            state: Mutex::default(),
+            updates: broadcast::Sender::new(UPDATES_BEHIND_MAX),
+            background: Once::new(),
+        }
     }
 }
 
@@ -90,14 +101,32 @@ fn watch(worker: &Rc<Worker>, history: &Arc<TrafficHistory>, hub: &Arc<Hub>) -> 
     }
     state.watchers += 1;
     let updates = hub.updates.subscribe();
+    start_polling(worker, history, hub, &mut state);
+    let has_reports = state.is_current;
+    Ok(Watcher { hub: Arc::clone(hub), shared: Arc::clone(&worker.shared), updates, has_reports })
+}
+
+/// Without watchers, the task ends after one round.
+fn start_polling(worker: &Rc<Worker>, history: &Arc<TrafficHistory>, hub: &Arc<Hub>, state: &mut State) {
     if !state.is_polling {
-        state.is_polling = true;
-        state.reports = MemberReports::default();
+        (state.is_polling, state.is_current) = (true, false);
         let guard = PollingGuard { hub: Arc::clone(hub), has_ended: false };
         actix_web::rt::spawn(keep_polling(Rc::clone(worker), Arc::clone(history), guard));
     }
-    let has_reports = !state.reports.is_empty();
-    Ok(Watcher { hub: Arc::clone(hub), shared: Arc::clone(&worker.shared), updates, has_reports })
+}
+
+/// Runs on the first worker that calls it, until that worker ends.
+pub(crate) fn poll_in_background(worker: &Rc<Worker>, history: &Arc<TrafficHistory>, hub: &Arc<Hub>) {
+    hub.background.call_once(|| {
+        let (worker, history, hub) = (Rc::downgrade(worker), Arc::clone(history), Arc::clone(hub));
+        actix_web::rt::spawn(async move {
+            loop {
+                sleep(BACKGROUND_POLL_INTERVAL).await;
+                let Some(worker) = worker.upgrade() else { return };
+                start_polling(&worker, &history, &hub, &mut hub.state());
+            }
+        });
+    });
 }
 
 /// Lets the next watcher start a new polling task, however this one ends.
@@ -117,20 +146,24 @@ impl Drop for PollingGuard {
 
 async fn keep_polling(worker: Rc<Worker>, history: Arc<TrafficHistory>, mut guard: PollingGuard) {
     let hub = Arc::clone(&guard.hub);
+    let mut counter = KeyCounter::default();
     loop {
         let next = Instant::now() + POLL_INTERVAL;
+        let is_watched = hub.state().watchers > 0;
+        let keys = if is_watched { counter.recent(&worker.node).await } else { None };
         let round = poll(&worker, &history, |name| hub.state().reports.known(name)).await;
         let time_ms = unix_ms();
         let update = {
             let mut state = hub.state();
+            let nodes = state.reports.merge(round, time_ms);
             if state.watchers == 0 {
                 // Under the same lock, so that a watcher who comes now starts a new task.
                 state.is_polling = false;
                 guard.has_ended = true;
                 return;
             }
-            let nodes = state.reports.merge(round, time_ms);
-            Frame { gathered_by: &worker.shared.options.node_name, time_ms, nodes }.to_event("update")
+            (state.is_current, state.keys) = (true, keys);
+            Frame { gathered_by: &worker.shared.options.node_name, time_ms, keys, nodes }.to_event("update")
         };
         // Fails without watchers, which the next round notices.
         let _ = hub.updates.send(update);
@@ -142,6 +175,7 @@ async fn keep_polling(worker: Rc<Worker>, history: Arc<TrafficHistory>, mut guar
 struct Frame<'a> {
     gathered_by: &'a str,
     time_ms: u64,
+    keys: Option<KeyCount>,
     nodes: Vec<MemberView>,
 }
 
@@ -169,8 +203,9 @@ impl Drop for Watcher {
 
 impl Watcher {
     fn snapshot(&self) -> Frame<'_> {
-        let nodes = self.hub.state().reports.all();
-        Frame { gathered_by: &self.shared.options.node_name, time_ms: unix_ms(), nodes }
+        let state = self.hub.state();
+        let (keys, nodes) = (state.keys, state.reports.all());
+        Frame { gathered_by: &self.shared.options.node_name, time_ms: unix_ms(), keys, nodes }
     }
 
     /// Waits for the first round; `false` if there will be none.

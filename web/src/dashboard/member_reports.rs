@@ -12,7 +12,7 @@ use vaultdb_actors::{NodeStatus, EVENTS_MAX};
 use vaultdb_client::Client;
 
 use crate::dashboard::node_report::{Known, NodeReport, REPORT_EVENTS_MAX};
-use crate::dashboard::traffic_history::{TrafficHistory, SAMPLES_MAX};
+use crate::dashboard::traffic_history::{append_bounded, Samples, TrafficHistory};
 use crate::worker::Worker;
 
 /// Other members that are polled: twice what a cluster should have.
@@ -20,6 +20,8 @@ const MEMBERS_MAX: usize = 16;
 const MEMBER_TIMEOUT: Duration = Duration::from_millis(800);
 /// Consecutive unanswered polls after which a member counts as unreachable. One may be due to a busy machine.
 const MISSES_UNREACHABLE: u32 = 2;
+/// After this time without an answer, one unanswered poll is enough: background polls are far apart.
+const REPORT_AGE_MS_MAX: u64 = 3_000;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct MemberAddress {
@@ -27,13 +29,14 @@ pub(crate) struct MemberAddress {
     haddr: String,
 }
 
-/// The fields of a [`NodeReport`] that this node uses. Their content is passed on unread.
+/// The fields of a [`NodeReport`] that this node uses. Status and events are passed on unread.
 #[derive(Debug, Deserialize)]
 pub(crate) struct Report {
     started_ms: u64,
     fault_injection: bool,
     status: Value,
-    figures: Vec<Value>,
+    #[serde(flatten)]
+    traffic: Samples,
     events: Vec<Value>,
 }
 
@@ -48,13 +51,20 @@ pub(crate) struct MemberView {
     reachable: bool,
     /// Unix time; `null` while the member answers.
     unreachable_since_ms: Option<u64>,
+    /// No node remembers a contact with it, so it may have been unreachable for longer.
+    never_seen: bool,
     /// Why it did not answer.
     reason: Option<String>,
     started_ms: Option<u64>,
     fault_injection: bool,
     /// The member's `/status`; `null` while it does not answer.
     status: Option<Value>,
-    figures: VecDeque<Value>,
+    /// The last `/status` of a member that no longer answers.
+    last_status: Option<Value>,
+    /// Unix time of its last answer.
+    reported_ms: Option<u64>,
+    #[serde(flatten)]
+    traffic: Samples,
     events: VecDeque<Value>,
     #[serde(skip)]
     known: Known,
@@ -79,22 +89,17 @@ impl MemberReports {
         self.members.values().cloned().collect()
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
-        self.members.is_empty()
-    }
-
     /// Merges a round and returns what is new. Members that were not polled are forgotten.
     pub(crate) fn merge(&mut self, round: Round, time_ms: u64) -> Vec<MemberView> {
         self.members.retain(|name, _| round.iter().any(|(address, _)| address.name == *name));
-        let silent_ms = silent_times(&round);
+        let silences: Vec<_> = round.iter().map(|(address, _)| silence(&round, &address.name)).collect();
         let mut updates = Vec::new();
-        for (MemberAddress { name, haddr }, report) in round {
-            let silent_ms = silent_ms.get(&name).copied().unwrap_or(0);
+        for ((MemberAddress { name, haddr }, report), silence) in round.into_iter().zip(silences) {
             let member = self.members.entry(name.clone()).or_default();
             (member.name, member.haddr) = (name, haddr);
             updates.push(match report {
-                Ok(report) => member.merge(report),
-                Err(reason) => member.miss(reason, time_ms.saturating_sub(silent_ms)),
+                Ok(report) => member.merge(report, time_ms),
+                Err(reason) => member.miss(reason, silence, time_ms),
             });
         }
         updates
@@ -103,56 +108,66 @@ impl MemberReports {
 
 impl MemberView {
     /// Returns the member with its new samples and events only.
-    fn merge(&mut self, report: Report) -> MemberView {
-        let Report { started_ms, fault_injection, status, figures, events } = report;
+    fn merge(&mut self, report: Report, time_ms: u64) -> MemberView {
+        let Report { started_ms, fault_injection, status, traffic, mut events } = report;
         let is_restarted = self.started_ms.replace(started_ms).is_some_and(|before| before != started_ms);
-        self.known.seq = match is_restarted {
+        if is_restarted && self.known.seq > 0 {
             // The poll asked for events after a number of the previous run, so the next one asks for all.
-            true => 0,
-            false => last_number(&events, "seq").unwrap_or(self.known.seq),
-        };
-        self.known.figures_ms = last_number(&figures, "time_ms").unwrap_or(self.known.figures_ms);
+            self.known.seq = 0;
+            events.clear();
+        }
+        self.known.seq = events.last().and_then(|event| event["seq"].as_u64()).unwrap_or(self.known.seq);
+        self.known.figures_ms = traffic.last_time_ms().unwrap_or(self.known.figures_ms);
         (self.reachable, self.unreachable_since_ms, self.reason) = (true, None, None);
-        (self.fault_injection, self.status, self.misses) = (fault_injection, Some(status), 0);
-        let (old_figures, old_events) = (std::mem::take(&mut self.figures), std::mem::take(&mut self.events));
-        let update = MemberView { figures: figures.into(), events: events.into(), ..self.clone() };
-        self.figures = append(old_figures, &update.figures, SAMPLES_MAX);
-        self.events = append(old_events, &update.events, REPORT_EVENTS_MAX);
+        (self.status, self.last_status, self.reported_ms) = (Some(status), None, Some(time_ms));
+        (self.fault_injection, self.never_seen, self.misses) = (fault_injection, false, 0);
+        let update = MemberView { traffic, events: events.into(), ..self.without_history() };
+        self.traffic.append(&update.traffic);
+        append_bounded(&mut self.events, &update.events, REPORT_EVENTS_MAX);
         update
     }
 
-    fn miss(&mut self, reason: String, since_ms: u64) -> MemberView {
+    fn miss(&mut self, reason: String, silence: Silence, time_ms: u64) -> MemberView {
         if self.misses == 0 {
-            self.first_miss_ms = since_ms;
+            self.first_miss_ms = time_ms.saturating_sub(silence.ms).max(self.reported_ms.unwrap_or(0));
+            self.never_seen = silence.is_lower_bound && self.reported_ms.is_none();
         }
-        self.misses += 1;
-        if !self.reachable || self.misses >= MISSES_UNREACHABLE {
-            self.unreachable_since_ms.get_or_insert(self.first_miss_ms);
-            (self.reachable, self.reason, self.status) = (false, Some(reason), None);
+        self.misses = self.misses.saturating_add(1);
+        let is_outdated =
+            self.reported_ms.is_none_or(|reported_ms| time_ms > reported_ms + REPORT_AGE_MS_MAX);
+        if is_outdated || self.misses >= MISSES_UNREACHABLE {
+            self.unreachable_since_ms = Some(self.first_miss_ms);
+            self.last_status = self.status.take().or(self.last_status.take());
+            (self.reachable, self.reason) = (false, Some(reason));
         }
-        MemberView { figures: VecDeque::new(), events: VecDeque::new(), ..self.clone() }
+        self.without_history()
+    }
+
+    /// A copy without samples and events.
+    fn without_history(&mut self) -> MemberView {
+        let history = (std::mem::take(&mut self.traffic), std::mem::take(&mut self.events));
+        let copy = self.clone();
+        (self.traffic, self.events) = history;
+        copy
     }
 }
 
-fn last_number(items: &[Value], field: &str) -> Option<u64> {
-    items.last()?.get(field)?.as_u64()
+/// For how long no node has heard from a member on the Raft port.
+#[derive(Debug, Clone, Copy)]
+struct Silence {
+    ms: u64,
+    /// None of them has heard from it since they started.
+    is_lower_bound: bool,
 }
 
-fn append(mut ring: VecDeque<Value>, new: &VecDeque<Value>, max: usize) -> VecDeque<Value> {
-    ring.extend(new.iter().cloned());
-    let excess = ring.len().saturating_sub(max);
-    ring.drain(..excess);
-    ring
-}
-
-/// Milliseconds since the leader last heard from each member: one may have been down before anybody watched.
-fn silent_times(round: &Round) -> BTreeMap<String, u64> {
-    let mut statuses = round.iter().filter_map(|(_, report)| Some(&report.as_ref().ok()?.status));
-    let leader = statuses.find(|status| status["node"]["state"] == "leader");
-    let members = leader.and_then(|status| status["cluster"]["members"].as_array());
-    let silent =
-        |member: &Value| Some((member["name"].as_str()?.to_owned(), member["last_contact_ms"].as_u64()?));
-    members.into_iter().flatten().filter_map(silent).collect()
+/// Uses all nodes that answered, because there may be no leader.
+fn silence(round: &Round, name: &str) -> Silence {
+    let statuses = round.iter().filter_map(|(_, report)| Some(&report.as_ref().ok()?.status));
+    let members = statuses.clone().filter_map(|status| status["cluster"]["members"].as_array()).flatten();
+    let named = members.filter(|member| member["name"] == name);
+    let contact_ms = named.filter_map(|member| member["last_contact_ms"].as_u64()).min();
+    let uptime_ms = statuses.filter_map(|status| status["node"]["uptime_ms"].as_u64()).max();
+    Silence { ms: contact_ms.or(uptime_ms).unwrap_or(0), is_lower_bound: contact_ms.is_none() }
 }
 
 /// Asks all members for what is not in `known` yet.
@@ -204,8 +219,9 @@ mod tests {
 
     fn report(started_ms: u64, seqs: std::ops::Range<u64>, status: Value) -> Result<Report, String> {
         let events = seqs.map(|seq| json!({"seq": seq, "time_ms": 100 + seq})).collect();
-        let figures = vec![json!({"time_ms": 50})];
-        Ok(Report { started_ms, fault_injection: true, status, figures, events })
+        let figures = json!({"figures": [{"time_ms": 50, "requests": 0, "writes": 0, "errors": 0}]});
+        let traffic = serde_json::from_value(figures).expect("samples");
+        Ok(Report { started_ms, fault_injection: true, status, traffic, events })
     }
 
     /// Updates hold what a round brought, the total is bounded, and a restarted node begins anew.
@@ -238,6 +254,36 @@ mod tests {
         reports.merge(vec![(address("a"), report(1, 2..3, Value::Null))], 4_000);
         let updates = reports.merge(vec![(address("a"), Err("refused".into()))], 5_000);
         assert!(updates[0].reachable, "an answer resets the count");
+    }
+
+    /// The view of a member that does not answer, given when each of two followers last heard from it.
+    fn down_without_a_leader(contacts_ms: [Option<u64>; 2]) -> MemberView {
+        let [a, b] = contacts_ms.map(|ms| {
+            let status = json!({"node": {"state": "follower", "uptime_ms": 9_000},
+                "cluster": {"members": [{"name": "c", "last_contact_ms": ms}]}});
+            report(1, 1..2, status)
+        });
+        let round = vec![(address("a"), a), (address("b"), b), (address("c"), Err("refused".into()))];
+        MemberReports::default().merge(round, 10_000).remove(2)
+    }
+
+    #[test]
+    fn unreachable_since_the_latest_contact_of_any_node() {
+        let seen = down_without_a_leader([Some(7_000), Some(6_000)]);
+        assert_eq!((seen.unreachable_since_ms, seen.never_seen), (Some(4_000), false));
+        let unseen = down_without_a_leader([None, None]);
+        assert_eq!((unseen.unreachable_since_ms, unseen.never_seen), (Some(1_000), true));
+    }
+
+    #[test]
+    fn unreachable_member_keeps_its_last_status() {
+        let mut reports = MemberReports::default();
+        reports.merge(vec![(address("a"), report(1, 1..2, json!("last")))], 1_000);
+        for time_ms in [11_000, 21_000] {
+            let down = reports.merge(vec![(address("a"), Err("refused".into()))], time_ms).remove(0);
+            assert_eq!((down.status, down.last_status), (None, Some(json!("last"))));
+            assert_eq!(down.reported_ms, Some(1_000));
+        }
     }
 
     /// A member that was down before the first poll is unreachable since the leader last heard from it.

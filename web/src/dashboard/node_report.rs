@@ -4,7 +4,7 @@ use serde::Serialize;
 use vaultdb_actors::{Event, NodeStatus, EVENTS_MAX};
 use vaultdb_kv::unix_ms;
 
-use crate::dashboard::traffic_history::{Sample, TrafficHistory};
+use crate::dashboard::traffic_history::{Samples, TrafficHistory};
 use crate::problem::Problem;
 use crate::request::query::find_number;
 use crate::response::reply::Reply;
@@ -31,7 +31,8 @@ pub(crate) struct NodeReport<'a> {
     time_ms: u64,
     fault_injection: bool,
     status: StatusView<'a>,
-    figures: Vec<Sample>,
+    #[serde(flatten)]
+    traffic: Samples,
     events: Vec<EventView<'a>>,
 }
 
@@ -70,7 +71,7 @@ impl<'a> NodeReport<'a> {
             time_ms: unix_ms(),
             fault_injection: worker.node.may_inject_faults(),
             status: StatusView::of(status),
-            figures: history.since(known.figures_ms),
+            traffic: history.since(known.figures_ms),
             events: latest.iter().map(EventView::of).collect(),
         }
     }
