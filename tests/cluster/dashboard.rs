@@ -15,7 +15,8 @@ const NODES: usize = 5;
 pub const TEXT: &str = "document.body?.innerText.slice(0, 1500)";
 
 /// Elements that can have the keyboard focus, in document order.
-const REACHABLE: &str = "[...document.querySelectorAll('a[href], button, select, ol[tabindex=\"0\"]')]\
+const REACHABLE: &str =
+    "[...document.querySelectorAll('a[href], button, select, summary, ol[tabindex=\"0\"]')]\
      .filter((e) => !e.disabled && e.offsetParent !== null || e.className === 'skip')";
 
 /// Accessibility problems of the page; empty if there are none.
@@ -28,8 +29,9 @@ const FLAWS: &str = r#"(() => {
     e.textContent || '').trim();
   for (const landmark of ['main', 'header', 'footer', 'nav', 'h1']) need(all(landmark).length === 1, `not one ${landmark}`);
   need(document.documentElement.lang, 'no language');
+  need(document.documentElement.scrollWidth <= document.documentElement.clientWidth, 'scrolls sideways');
   need(document.title, 'no title');
-  for (const e of all('button, a, select, [role=img], nav, section, ol[tabindex]')) need(name(e), `no name: ${e.outerHTML.slice(0, 80)}`);
+  for (const e of all('button, a, select, input, textarea, dialog, [role=img], nav, section, ol[tabindex]')) need(name(e), `no name: ${e.outerHTML.slice(0, 80)}`);
   for (const e of all('section')) need(e.hasAttribute('aria-labelledby'), `no label: ${e.className}`);
   const ids = all('[id]').map((e) => e.id);
   need(new Set(ids).size === ids.length, 'an id twice');
@@ -96,6 +98,9 @@ fn shows_the_cluster() {
     let mut cluster = Cluster::start_plan(&plan);
     let leader = cluster.leader();
     let (own, other) = ((leader + 1) % NODES, (leader + 2) % NODES);
+    // Otherwise the first steps come and go with the health of the nodes.
+    cluster.must_put(own, "a", "1");
+    cluster.wait_converged();
     let origin = open(&mut browser, &cluster, own);
     roles(&mut browser, leader);
     looks(&mut browser);
@@ -106,8 +111,8 @@ fn shows_the_cluster() {
     wait_health(&mut browser, other, "down");
     wait_event(&mut browser, "unreachable", other, "");
     let says = browser.eval(&format!("{}.querySelector('.says').textContent", card(other)));
-    assert!(says.as_str().unwrap().contains("down for "), "{says}");
-    let carries_on = "document.querySelector('#verdict-more').textContent.includes('4 of 5 nodes carry on')";
+    assert!(says.as_str().unwrap().contains("Down for "), "{says}");
+    let carries_on = "document.querySelector('#verdict-more').textContent.includes('4 of 5 nodes are up')";
     browser.wait("the others carry on", carries_on, TEXT);
     flawless(&mut browser, "with a node down");
     cluster.restart(other);
@@ -142,6 +147,9 @@ fn roles(browser: &mut Browser, leader: usize) {
     }
     let parts = browser.eval(&count(".node-card .parts > li"));
     assert!(parts.as_u64().unwrap() >= 6 * NODES as u64, "{parts} components");
+    let shown =
+        "[...document.querySelectorAll('.parts [data-state=healthy]')].some((e) => e.checkVisibility())";
+    assert_eq!(browser.eval(shown), false, "healthy components are collapsed");
 }
 
 /// Checks both colour schemes at desktop and phone size: no horizontal scrolling and no accessibility problems.
@@ -170,7 +178,7 @@ fn keyboard(browser: &mut Browser) {
     let expected = browser.eval(&format!("{REACHABLE}.length")).as_u64().unwrap();
     assert!(expected > 15, "{expected}");
     for place in 0..expected {
-        browser.press_tab();
+        browser.press("Tab");
         let focus = browser.eval(&format!("{REACHABLE}.indexOf(document.activeElement)"));
         assert_eq!(focus, place, "{}", browser.eval("document.activeElement.outerHTML.slice(0, 200)"));
         let outline = browser.eval("getComputedStyle(document.activeElement).outlineStyle");
@@ -220,6 +228,7 @@ fn screenshots() {
         std::fs::write(images.join(name), png).unwrap();
     };
     let mut cluster = Cluster::start(NODES);
+    store_examples(&cluster);
     let stop = AtomicBool::new(false);
     thread::scope(|scope| {
         for port in cluster.ports() {
@@ -228,12 +237,16 @@ fn screenshots() {
         }
         let leader = cluster.leader();
         browser.scheme("light");
-        browser.size(1200, 900);
+        browser.size(1280, 860);
         open(&mut browser, &cluster, (leader + 1) % NODES);
-        wait_figures(&cluster, (leader + 1) % NODES, 150);
-        save("dashboard-healthy.png", browser.screenshot(1200, PICTURE_HEIGHT));
+        browser.eval("document.querySelector('#range').value = '1m'");
+        show_a_key(&mut browser);
+        save("dashboard-keys.png", browser.screenshot(1280, 860));
+        browser.eval("location.hash = 'cluster'");
+        wait_figures(&cluster, (leader + 1) % NODES, 70);
+        save("dashboard-healthy.png", browser.screenshot(1280, 860));
         browser.scheme("dark");
-        save("dashboard-dark.png", browser.screenshot(1200, PICTURE_HEIGHT));
+        save("dashboard-dark.png", browser.screenshot(1280, 860));
         browser.scheme("light");
         cluster.kill9(leader);
         cluster.pause((leader + 2) % NODES);
@@ -241,18 +254,41 @@ fn screenshots() {
         wait_health(&mut browser, (leader + 2) % NODES, "down");
         let leads = "document.querySelectorAll('#picture .node[data-role=leader]').length === 1";
         browser.wait("the others elect", leads, TEXT);
-        wait_figures(&cluster, (leader + 1) % NODES, 190);
-        save("dashboard-degraded.png", browser.screenshot(1200, PICTURE_HEIGHT));
+        wait_figures(&cluster, (leader + 1) % NODES, 95);
+        save("dashboard-degraded.png", browser.screenshot(1280, 860));
         browser.size(390, 844);
         browser.wait("the charts fit", "document.querySelector('#rate').viewBox.baseVal.width < 390", TEXT);
-        save("dashboard-phone.png", browser.screenshot(390, 1100));
+        save("dashboard-phone.png", browser.screenshot(390, 844));
         cluster.resume((leader + 2) % NODES);
         stop.store(true, Ordering::Relaxed);
     });
 }
 
-/// Includes the first lines of the timeline.
-const PICTURE_HEIGHT: u32 = 1100;
+fn store_examples(cluster: &Cluster) {
+    let config = json!({"currency": "EUR", "enabled": true, "providers": ["card", "invoice"],
+        "retry": {"attempts": 3, "backoff_ms": 250}, "timeout_ms": 1500});
+    cluster.must_put(0, "config/checkout/payments", &config.to_string());
+    let others = [
+        "config/checkout/shipping",
+        "config/checkout/tax",
+        "config/log-level",
+        "config/search/index",
+        "flags/new-cart",
+        "services/api/1",
+        "version",
+    ];
+    for key in others {
+        cluster.must_put(0, key, "1");
+    }
+}
+
+fn show_a_key(browser: &mut Browser) {
+    browser.activate("#keys-tab");
+    for path in ["config/", "config/checkout/", "config/checkout/payments"] {
+        browser.activate(&format!("#tree [title='{path}']"));
+    }
+    browser.wait_text("#key-value", "currency");
+}
 
 /// Waits until the node has metrics for this many seconds.
 fn wait_figures(cluster: &Cluster, i: usize, seconds: usize) {
@@ -273,7 +309,7 @@ fn load(port: u16, stop: &AtomicBool) {
     let mut step: u64 = u64::from(port);
     while !stop.load(Ordering::Relaxed) {
         step += 1;
-        let key = format!("/v1/kv/user{}", step * 7919 % 4000);
+        let key = format!("/v1/kv/users/{}", step * 7919 % 4000);
         let request = match step % 3 {
             0 => Request::get(key),
             _ => Request::put(key, "a value of some forty bytes, as users have"),

@@ -27,9 +27,10 @@ const SECURE: &str = r#"(() => {
   };
 })()"#;
 
-const ASKS: &str = "!document.querySelector('#sign-in').hidden && document.activeElement.id === 'token' \
+const ASKS: &str =
+    "document.querySelector('#sign-in')?.hidden === false && document.activeElement.id === 'token' \
      && document.querySelectorAll('.node-card, #token-rows tr').length === 0";
-const SHOWS: &str = "document.querySelector('#sign-in').hidden \
+const SHOWS: &str = "document.querySelector('#sign-in')?.hidden \
      && document.querySelector('#verdict').textContent === 'The node is healthy'";
 const ROWS: &str = "[...document.querySelectorAll('#token-rows tr')]\
      .map((row) => [...row.children].slice(0, 3).map((cell) => cell.textContent))";
@@ -61,12 +62,13 @@ fn signs_in_and_out() {
     browser.open(&page);
     browser.wait("the page asks for a token", ASKS, TEXT);
     looks(&mut browser, "the form");
-    for (token, reason) in [("vdb_unknown", "is not valid"), ("vdb_reader", "lacks the grant operator")] {
-        sign_in(&mut browser, token);
-        let told = format!("document.querySelector('#sign-in-result').textContent.includes('{reason}')");
-        browser.wait(&format!("{token} {reason}"), &told, TEXT);
-        assert_eq!(browser.eval(ASKS), true, "{token}");
-    }
+    sign_in(&mut browser, "vdb_unknown");
+    browser.wait_text("#sign-in-result", "is not valid");
+    assert_eq!(browser.eval(ASKS), true);
+    sign_in(&mut browser, "vdb_reader");
+    browser.wait_text("#verdict-more", "lacks the grant operator");
+    browser.activate("#sign-out");
+    browser.wait("the page asks again", ASKS, TEXT);
 
     sign_in(&mut browser, " vdb_admin ");
     browser.wait("the page shows the cluster", SHOWS, TEXT);

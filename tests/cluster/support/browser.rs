@@ -18,6 +18,13 @@ use super::wait::{eventually, skip};
 const ANSWER_LIMIT: Duration = Duration::from_secs(60);
 /// Time limit for a page to reach an expected state.
 pub const PAGE_LIMIT: Duration = Duration::from_secs(40);
+const TAB_PRESSES_MAX: usize = 200;
+/// Keys with their virtual key code and the text that they produce.
+const KEYS: [(&str, u8, &str); 5] =
+    [("a", 65, ""), ("Tab", 9, ""), ("Enter", 13, "\r"), ("ArrowRight", 39, ""), ("ArrowDown", 40, "")];
+/// Modifier keys in the protocol.
+const CONTROL: u8 = 2;
+const SHIFT: u8 = 8;
 /// Names of the executable in different distributions.
 const NAMES: [&str; 4] = ["chromium", "chromium-browser", "google-chrome", "google-chrome-stable"];
 
@@ -188,11 +195,67 @@ impl Browser {
         self.call("Emulation.setEmulatedMedia", json!({ "features": features }));
     }
 
-    pub fn press_tab(&mut self) {
-        for kind in ["rawKeyDown", "keyUp"] {
-            let key = json!({"type": kind, "key": "Tab", "code": "Tab", "windowsVirtualKeyCode": 9});
-            self.call("Input.dispatchKeyEvent", key);
+    pub fn time_zone(&mut self, name: &str) {
+        self.call("Emulation.setTimezoneOverride", json!({ "timezoneId": name }));
+    }
+
+    pub fn allow_clipboard(&mut self) {
+        let permissions = ["clipboardReadWrite", "clipboardSanitizedWrite"];
+        self.call("Browser.grantPermissions", json!({ "permissions": permissions }));
+        self.call("Emulation.setFocusEmulationEnabled", json!({"enabled": true}));
+    }
+
+    pub fn text(&mut self, selector: &str) -> String {
+        self.eval(&format!("{}.textContent", element(selector))).as_str().unwrap().to_owned()
+    }
+
+    /// Waits until the element is visible and contains the text.
+    pub fn wait_text(&mut self, selector: &str, text: &str) {
+        let element = element(selector);
+        let shows =
+            format!("{element}?.checkVisibility() && {element}.textContent.includes({})", json!(text));
+        self.wait(&format!("{selector} shows {text:?}"), &shows, "document.body?.innerText.slice(0, 1500)");
+    }
+
+    pub fn press(&mut self, key: &str) {
+        self.press_with(0, key);
+    }
+
+    fn press_with(&mut self, modifiers: u8, key: &str) {
+        let (_, code, text) = KEYS.iter().find(|(name, ..)| *name == key).expect("a key of KEYS");
+        for (kind, text) in [("keyDown", *text), ("keyUp", "")] {
+            let event = json!({"type": kind, "key": key, "text": text,
+                "windowsVirtualKeyCode": code, "modifiers": modifiers});
+            self.call("Input.dispatchKeyEvent", event);
         }
+    }
+
+    /// Waits for the element, and moves the focus to it with Tab or Shift+Tab.
+    pub fn tab_to(&mut self, selector: &str) {
+        self.wait_text(selector, "");
+        let position = format!("document.activeElement.compareDocumentPosition({})", element(selector));
+        let is_before = format!("{position} ? Boolean({position} & Node.DOCUMENT_POSITION_PRECEDING) : null");
+        for _ in 0..TAB_PRESSES_MAX {
+            let Some(is_before) = self.eval(&is_before).as_bool() else { return };
+            self.press_with(if is_before { SHIFT } else { 0 }, "Tab");
+        }
+        panic!("the Tab key does not reach {selector}");
+    }
+
+    /// Uses a button or a link by keyboard.
+    pub fn activate(&mut self, selector: &str) {
+        self.tab_to(selector);
+        self.press("Enter");
+    }
+
+    pub fn type_text(&mut self, text: &str) {
+        self.call("Input.insertText", json!({ "text": text }));
+    }
+
+    /// Types over the content of the focused field.
+    pub fn replace_text(&mut self, text: &str) {
+        self.press_with(CONTROL, "a");
+        self.type_text(text);
     }
 
     /// The top of the page as PNG, with the width of the viewport.
@@ -210,6 +273,10 @@ impl Drop for Browser {
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
+}
+
+fn element(selector: &str) -> String {
+    format!("document.querySelector({})", json!(selector))
 }
 
 fn decode_base64(text: &str) -> Vec<u8> {

@@ -1,4 +1,4 @@
-//! `GET /`: the dashboard, one document that loads nothing else. Its data comes from `/v1/cluster`.
+//! `GET /`: the dashboard, one document that loads nothing else. Its data comes from `/v1/cluster` and `/v1/kv`.
 
 use std::sync::LazyLock;
 
@@ -10,8 +10,38 @@ use crate::options::WebOptions;
 use crate::response::reply::{Media, Reply};
 
 const HTML: &str = include_str!("index.html");
-const STYLE: &str = include_str!("style.css");
-const SCRIPT: &str = concat!(include_str!("dom.js"), include_str!("access.js"), include_str!("app.js"));
+const STYLE: &str = concat!(
+    include_str!("styles/base.css"),
+    include_str!("styles/cluster.css"),
+    include_str!("styles/keys.css")
+);
+/// Each script uses only those before it.
+const SCRIPT: &str = concat!(
+    include_str!("scripts/dom.js"),
+    include_str!("scripts/format.js"),
+    include_str!("scripts/access.js"),
+    include_str!("scripts/command.js"),
+    include_str!("scripts/tokens.js"),
+    include_str!("scripts/cluster_state.js"),
+    include_str!("scripts/diagnosis.js"),
+    include_str!("scripts/summary.js"),
+    include_str!("scripts/node_cards.js"),
+    include_str!("scripts/diagram.js"),
+    include_str!("scripts/traffic.js"),
+    include_str!("scripts/charts.js"),
+    include_str!("scripts/events.js"),
+    include_str!("scripts/faults.js"),
+    include_str!("scripts/first_steps.js"),
+    include_str!("scripts/runbook.js"),
+    include_str!("scripts/bytes.js"),
+    include_str!("scripts/key_api.js"),
+    include_str!("scripts/value_view.js"),
+    include_str!("scripts/key_editor.js"),
+    include_str!("scripts/key_tree.js"),
+    include_str!("scripts/key_browser.js"),
+    include_str!("scripts/connection.js"),
+    include_str!("scripts/app.js")
+);
 
 /// The page with its style and script, and a policy that allows nothing else.
 static DOCUMENT: LazyLock<(String, HeaderValue)> = LazyLock::new(|| {

@@ -1,4 +1,6 @@
 //! Checks leader, quorum, peers, and how far this node is behind the committed log.
+//!
+//! The dashboard tells the reasons apart by their wording: see `web/src/dashboard/scripts/diagnosis.js`.
 
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;

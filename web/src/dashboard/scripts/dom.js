@@ -1,5 +1,7 @@
 'use strict';
-// What all scripts of the page use to change it.
+// Creates and updates elements.
+//
+// Invariant: data is inserted as text, never as HTML.
 
 const $ = (id) => document.getElementById(id);
 
@@ -45,3 +47,25 @@ function sync(parent, items, keyOf, create, update) {
   for (const child of old.values()) child.remove();
 }
 
+
+function button(label, act, attributes = {}) {
+  const element = make('button', { type: 'button', ...attributes }, label);
+  element.addEventListener('click', act);
+  return element;
+}
+
+// Shows the result of an action. The tone is good, warn, bad or plain.
+function setResult(element, tone, text) {
+  setAttribute(element, 'data-tone', tone);
+  setText(element, text);
+}
+
+function setOptions(select, options) {
+  sync(select, options, ({ value }) => value, ({ value }) => make('option', { value }), (option, { text, isDisabled }) => {
+    setText(option, text);
+    option.disabled = Boolean(isDisabled);
+  });
+}
+
+// Speaks to users of screen readers.
+const announce = (text) => setText($('news'), text);

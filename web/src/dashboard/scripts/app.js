@@ -1,0 +1,56 @@
+// Starts the dashboard, chooses the view, and passes each frame from /v1/cluster to the parts of the page.
+(() => {
+  const VIEWS = ['cluster', 'keys', 'runbook'];
+
+  // The views that the token allows.
+  let allowed = [];
+  let view = null;
+
+  function showView() {
+    const before = view;
+    view = [location.hash.slice(1) || VIEWS[0], view, ...allowed].find((name) => allowed.includes(name)) ?? null;
+    for (const name of VIEWS) {
+      $(`${name}-view`).hidden = name !== view;
+      $(`${name}-tab`).hidden = !allowed.includes(name);
+      setAttribute($(`${name}-tab`), 'aria-current', name === view && 'page');
+    }
+    if (view === 'keys' && before !== view) keyBrowser.search();
+  }
+
+  function onAccess(status) {
+    if (status === 401) {
+      allowed = [];
+      access.ask();
+      keyBrowser.clear();
+      summary.showVerdict({ state: 'waiting', title: 'Sign in', advice: 'This cluster requires an access token.' });
+    } else if (status === 403) {
+      allowed = ['keys'];
+      access.accept();
+      summary.showVerdict({ state: 'waiting', title: 'Keys only', advice: 'This token lacks the grant operator, which the cluster view needs.' });
+    } else {
+      allowed = VIEWS;
+      access.accept();
+      tokens.show();
+    }
+    $('link').hidden = status !== 200;
+    showView();
+  }
+
+  const showCharts = () => view === 'cluster' && charts.show(events.failureTimes());
+
+  function onFrame(frame) {
+    clusterState.apply(frame);
+    events.add(clusterState.nodes());
+    const cluster = diagnosis.of(clusterState.nodes());
+    summary.show(cluster, frame.keys, traffic.latest());
+    firstSteps.show(cluster, frame.keys);
+    for (const part of [nodeCards, diagram, faults, runbook]) part.show(cluster);
+    events.show();
+    showCharts();
+  }
+
+  addEventListener('hashchange', showView);
+  $('range').addEventListener('change', showCharts);
+  new ResizeObserver(showCharts).observe($('rate').parentElement);
+  access.start(() => connection.open({ onAccess, onFrame }));
+})();

@@ -1,0 +1,105 @@
+// Decides from the nodes' reports who leads, which nodes have a problem, and what to tell the operator. Changes nothing.
+const diagnosis = (() => {
+  const GLYPHS = { healthy: '✓', degraded: '!', failed: '✕', down: '✕', waiting: '○' };
+  const { list, plural } = format;
+
+  const votersOf = (status) => status.cluster.members.filter((member) => member.role === 'voter');
+  const memberOf = (status, name) => status?.cluster.members.findLast((member) => member.name === name);
+  const majority = (voters) => Math.floor(voters.length / 2) + 1;
+  const hearsQuorum = (status) => votersOf(status).filter((voter) => voter.reachable).length >= majority(votersOf(status));
+  const names = (nodes) => nodes.map((node) => node.name);
+  const subject = (nodes) => `${list(names(nodes))} ${nodes.length === 1 ? 'is' : 'are'}`;
+
+  // A leader without a quorum does not count. One that does not answer over HTTP does, while a follower hears it.
+  function leaderOf(statuses) {
+    const isConfirmed = ({ cluster: { leader } }, i) => {
+      const own = statuses.find((status) => status.node.name === leader);
+      if (own) return own.node.state === 'leader' && hearsQuorum(own);
+      return memberOf(statuses[i], leader)?.reachable && hearsQuorum(statuses[i]);
+    };
+    return statuses.find(isConfirmed)?.cluster.leader ?? null;
+  }
+
+  // The component "cluster" of a node also complains about other nodes (actors/src/health_monitor/checks/cluster.rs).
+  // Those problems are shown at the node that has them, or in the headline, so that survivors stay green.
+  function ownPart(part, { leader, absent }) {
+    if (part.name !== 'cluster' || part.state !== 'degraded') return part;
+    const reasons = part.reason.split('; ').filter((reason) => {
+      const [what, peers] = reason.split(': ');
+      if (what === 'unreachable') return !peers.split(', ').every((peer) => absent.includes(peer));
+      if (/no leader|quorum/.test(what)) return leader !== null;
+      return !what.endsWith('behind');
+    });
+    return { ...part, state: reasons.length ? 'degraded' : 'healthy', reason: reasons.join('; ') };
+  }
+
+  function isLagging(name, leaderStatus) {
+    const reason = leaderStatus?.health.components.find((part) => part.name === 'cluster')?.reason;
+    return Boolean(reason?.match(/behind: ([^;]*)/)?.[1].split(', ').includes(name));
+  }
+
+  function nodeView(report, context) {
+    const { name, status } = report;
+    const isLeader = name === context.leader;
+    const parts = report.last_status?.health.components.map((part) => ownPart(part, context)) ?? [];
+    const view = { name, report, status, parts, isLeader, isCutOff: context.absent.includes(name) };
+    if (!status) return { ...view, role: 'down', health: 'down' };
+    const unhealthy = parts.filter((part) => part.state !== 'healthy');
+    const problem = (view.isCutOff && 'Cut off from the leader')
+      || (unhealthy.length > 0 && `Unhealthy: ${list(names(unhealthy))}`)
+      || (isLagging(name, context.leaderStatus) && 'Far behind the leader');
+    return {
+      ...view,
+      problem,
+      role: status.node.state === 'leader' && !isLeader ? 'old leader' : status.node.state,
+      health: unhealthy.some((part) => part.state === 'failed') ? 'failed' : problem ? 'degraded' : 'healthy',
+      lag: memberOf(context.leaderStatus, name)?.lag_entries ?? null,
+    };
+  }
+
+  function verdictWithoutLeader({ voters, missing, spare }) {
+    if (voters.length === 0) {
+      return { state: 'waiting', title: 'Waiting to join a cluster', advice: "The node's log says what it is waiting for." };
+    }
+    const effect = 'Writes fail; stale reads still work.';
+    if (spare >= 0) {
+      const advice = `If no leader is elected within seconds, check the network between the Raft ports. ${effect}`;
+      return { state: 'failed', title: 'The cluster has no leader', advice };
+    }
+    const which = -spare === missing.length ? list(names(missing)) : `at least ${-spare} of ${list(names(missing))}`;
+    const advice = `Voters up: ${voters.length - missing.length} of ${voters.length}, needed: ${majority(voters)}. ${effect}`;
+    return { state: 'failed', title: `Quorum lost: start ${which}`, advice };
+  }
+
+  function verdictWithLeader({ nodes, spare }) {
+    const down = nodes.filter((node) => node.health === 'down');
+    const unhealthy = nodes.filter((node) => node.problem);
+    const margin = spare > 0 ? `The quorum survives the loss of ${plural(spare, 'node')}.` : 'Writes stop if a voter fails.';
+    const problems = [down.length && `${subject(down)} down`, unhealthy.length && `${subject(unhealthy)} unhealthy`].filter(Boolean);
+    if (problems.length) {
+      const advice = `${nodes.length - down.length} of ${nodes.length} nodes are up. ${spare > 0 ? `${spare} more can fail.` : margin}`;
+      return { state: 'degraded', title: problems.join('; '), advice };
+    }
+    if (nodes.length > 1) return { state: 'healthy', title: `All ${nodes.length} nodes are healthy`, advice: margin };
+    return { state: 'healthy', title: 'The node is healthy', advice: 'Run three nodes to survive the loss of one.' };
+  }
+
+  function of(reports) {
+    const statuses = reports.map((report) => report.status).filter(Boolean)
+      .sort((a, b) => b.cluster.term - a.cluster.term || b.raft.last_log - a.raft.last_log);
+    const leader = leaderOf(statuses);
+    const leaderStatus = statuses.find((status) => status.node.name === leader);
+    const status = leaderStatus ?? statuses[0];
+    const absent = names(reports.filter((report) => !report.status || memberOf(leaderStatus, report.name)?.reachable === false));
+    const voters = votersOf(status);
+    const missing = voters.filter((voter) => absent.includes(voter.name) && !voter.reachable)
+      .sort((a, b) => absent.indexOf(a.name) - absent.indexOf(b.name));
+    // Voters that may still fail; negative if the quorum is lost.
+    const spare = voters.length - missing.length - majority(voters);
+    const nodes = reports.map((report) => nodeView(report, { leader, leaderStatus, absent }));
+    const cluster = { nodes, leader, status, voters, missing, spare };
+    return { ...cluster, verdict: leader ? verdictWithLeader(cluster) : verdictWithoutLeader(cluster) };
+  }
+
+  return { GLYPHS, of };
+})();

@@ -1,0 +1,78 @@
+// Reads and writes keys through /v1/kv. Keys and values are byte strings: see bytes.js.
+//
+// Invariant: every write is conditional on the revision that the user saw.
+const keyApi = (() => {
+  const PAGE_KEYS_MAX = 100;
+  // For one call of `children`.
+  const ENTRIES_MAX = 100;
+  const REQUESTS_MAX = 20;
+  // After this time without a leader, a read falls back to the node's own copy.
+  const READ_TIMEOUT = '2s';
+  const STALE_WARNING = "No leader confirmed this read. It shows this node's copy, which may be out of date.";
+
+  const isDots = (segment) => segment === '.' || segment === '..';
+  const field = (item, name) => (name in item ? bytes.fromText(item[name]) : atob(item[`${name}_base64`]));
+
+  // Browsers and curl resolve "." and ".." between slashes, which would address another key.
+  function pathOf(key) {
+    const segments = key.split('/');
+    return `/v1/kv/${segments.map(bytes.percentEncode).join(segments.some(isDots) ? '%2F' : '/')}`;
+  }
+
+  const commandFor = (key) => command.forPath(pathOf(key), ...(isDots(key) ? ['--path-as-is'] : []));
+
+  // Asks for a stream, because a page would leave a cursor on the node and could evict that of another client.
+  async function list(range, isStale) {
+    const parameters = { ...range, consistency: isStale ? 'stale' : 'linearizable', timeout: READ_TIMEOUT };
+    const query = Object.entries(parameters).map(([name, value]) => `${name}=${bytes.percentEncode(String(value))}`).join('&');
+    const parse = (text) => text.split('\n').filter(Boolean).map((line) => JSON.parse(line));
+    const { status, body } = await access.request(`/v1/kv?${query}`, { headers: { Accept: 'application/x-ndjson' } }, parse);
+    if (status === 200) return { items: body, isStale };
+    if (status === 503 && !isStale) return list(range, true);
+    throw Object.assign(new Error(body.detail), { status });
+  }
+
+  // The next keys and folders directly below `prefix`, and where to continue (null at the end). It skips the content
+  // of folders, so the cost does not depend on the number of keys.
+  async function children(prefix, start) {
+    const found = { entries: [], next: start, isStale: false };
+    for (let i = 0; i < REQUESTS_MAX && found.next !== null && found.entries.length < ENTRIES_MAX; i++) {
+      const { items, isStale } = await list({ prefix, start: found.next, keys_only: true, limit: PAGE_KEYS_MAX }, found.isStale);
+      found.isStale = isStale;
+      for (const key of items.map((item) => field(item, 'key'))) {
+        if (key < found.next) continue;
+        const slash = key.indexOf('/', prefix.length);
+        found.entries.push({ path: slash < 0 ? key : key.slice(0, slash + 1), isFolder: slash >= 0 });
+        // "0" is the byte after "/".
+        found.next = slash < 0 ? `${key}\0` : `${key.slice(0, slash)}0`;
+      }
+      if (items.length < PAGE_KEYS_MAX) found.next = null;
+    }
+    return found;
+  }
+
+  // The revision of an absent key is null. Unlike a path, a range can name every key.
+  async function read(key) {
+    const { items: [item], isStale } = await list({ start: key, end: `${key}\0`, limit: 1 }, false);
+    return { key, value: item ? field(item, 'value') : '', revision: item?.revision ?? null, isStale };
+  }
+
+  // The last write whose outcome is unknown. A repetition has the same Idempotency-Key, and so learns the outcome.
+  let unresolved = null;
+
+  // A null value deletes the key; a null revision creates it. The outcome is applied, conflict, refused or unknown.
+  async function write({ key, value, revision }) {
+    if (isDots(key)) return { outcome: 'refused', detail: 'browsers cannot address this key; use curl --path-as-is' };
+    const isRepeated = unresolved?.key === key && unresolved.value === value && unresolved.revision === revision;
+    const id = isRepeated ? unresolved.id : crypto.getRandomValues(new Uint32Array(4)).join('-');
+    const headers = { 'Idempotency-Key': id, ...(revision === null ? { 'If-None-Match': '*' } : { 'If-Match': `"${revision}"` }) };
+    const options = value === null ? { method: 'DELETE', headers } : { method: 'PUT', headers, body: bytes.toArray(value) };
+    const answer = await access.request(pathOf(key), options);
+    // If a repetition is refused, the first attempt may still take effect.
+    const outcome = { 200: 'applied', 412: 'conflict' }[answer.status] ?? (isRepeated || access.isUnknown(answer) ? 'unknown' : 'refused');
+    unresolved = outcome === 'unknown' ? { key, value, revision, id } : null;
+    return { outcome, detail: answer.body.detail, revision: answer.body.revision };
+  }
+
+  return { STALE_WARNING, commandFor, children, read, write };
+})();
