@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
 # Creates the screenshots of the dashboard in docs/images from a real cluster, with headless Chromium.
+# The page uses the font Inter if it is installed (Debian: fonts-inter).
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/build-env.sh

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 use std::thread;
 use std::time::Duration;
 
@@ -220,7 +220,8 @@ fn comes_back(browser: &mut Browser, cluster: &mut Cluster, own: usize) {
 #[test]
 #[ignore = "writes files; make screenshots"]
 fn screenshots() {
-    let Some(mut browser) = browser() else { return };
+    // Colored edges of letters look wrong when an image is scaled, and compress badly.
+    let Some(mut browser) = browser::start("screenshots", &["--disable-lcd-text"]) else { return };
     let images = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/images");
     std::fs::create_dir_all(&images).unwrap();
     let save = |name: &str, png: Vec<u8>| {
@@ -229,39 +230,37 @@ fn screenshots() {
     };
     let mut cluster = Cluster::start(NODES);
     store_examples(&cluster);
-    let stop = AtomicBool::new(false);
-    thread::scope(|scope| {
-        for port in cluster.ports() {
-            let stop = &stop;
-            scope.spawn(move || load(port, stop));
-        }
-        let leader = cluster.leader();
-        browser.scheme("light");
-        browser.size(1280, 860);
-        open(&mut browser, &cluster, (leader + 1) % NODES);
-        browser.eval("document.querySelector('#range').value = '1m'");
-        show_a_key(&mut browser);
-        save("dashboard-keys.png", browser.screenshot(1280, 860));
-        browser.eval("location.hash = 'cluster'");
-        wait_figures(&cluster, (leader + 1) % NODES, 70);
-        save("dashboard-healthy.png", browser.screenshot(1280, 860));
-        browser.scheme("dark");
-        save("dashboard-dark.png", browser.screenshot(1280, 860));
-        browser.scheme("light");
-        cluster.kill9(leader);
-        cluster.pause((leader + 2) % NODES);
-        wait_health(&mut browser, leader, "down");
-        wait_health(&mut browser, (leader + 2) % NODES, "down");
-        let leads = "document.querySelectorAll('#picture .node[data-role=leader]').length === 1";
-        browser.wait("the others elect", leads, TEXT);
-        wait_figures(&cluster, (leader + 1) % NODES, 95);
-        save("dashboard-degraded.png", browser.screenshot(1280, 860));
-        browser.size(390, 844);
-        browser.wait("the charts fit", "document.querySelector('#rate').viewBox.baseVal.width < 390", TEXT);
-        save("dashboard-phone.png", browser.screenshot(390, 844));
-        cluster.resume((leader + 2) % NODES);
-        stop.store(true, Ordering::Relaxed);
-    });
+    // The clients stop when this is dropped, also after a panic.
+    let running = Arc::new(());
+    for port in cluster.ports() {
+        let running = Arc::downgrade(&running);
+        thread::spawn(move || load(port, &running));
+    }
+    let leader = cluster.leader();
+    browser.scheme("light");
+    browser.size(1280, 860);
+    open(&mut browser, &cluster, (leader + 1) % NODES);
+    browser.eval("document.querySelector('#range').value = '1m'");
+    show_a_key(&mut browser);
+    save("dashboard-keys.png", browser.screenshot(1280, 860));
+    browser.eval("location.hash = 'cluster'");
+    wait_figures(&cluster, (leader + 1) % NODES, 70);
+    save("dashboard-healthy.png", browser.screenshot(1280, 860));
+    browser.scheme("dark");
+    save("dashboard-dark.png", browser.screenshot(1280, 860));
+    browser.scheme("light");
+    cluster.kill9(leader);
+    cluster.pause((leader + 2) % NODES);
+    wait_health(&mut browser, leader, "down");
+    wait_health(&mut browser, (leader + 2) % NODES, "down");
+    let leads = "document.querySelectorAll('#picture .node[data-role=leader]').length === 1";
+    browser.wait("the others elect", leads, TEXT);
+    wait_figures(&cluster, (leader + 1) % NODES, 95);
+    save("dashboard-degraded.png", browser.screenshot(1280, 860));
+    browser.size(390, 844);
+    browser.wait("the charts fit", "document.querySelector('#rate').viewBox.baseVal.width < 390", TEXT);
+    save("dashboard-phone.png", browser.screenshot(390, 844));
+    cluster.resume((leader + 2) % NODES);
 }
 
 fn store_examples(cluster: &Cluster) {
@@ -304,10 +303,10 @@ fn wait_figures(cluster: &Cluster, i: usize, seconds: usize) {
 }
 
 /// One client of one node. It pauses after each request so that this machine is not the bottleneck.
-fn load(port: u16, stop: &AtomicBool) {
+fn load(port: u16, running: &Weak<()>) {
     let mut client = Client::new(port);
     let mut step: u64 = u64::from(port);
-    while !stop.load(Ordering::Relaxed) {
+    while running.strong_count() > 0 {
         step += 1;
         let key = format!("/v1/kv/users/{}", step * 7919 % 4000);
         let request = match step % 3 {

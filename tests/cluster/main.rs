@@ -13,6 +13,8 @@ mod client_libraries;
 mod conditions;
 mod corruption;
 mod dashboard;
+mod dashboard_keys;
+mod dashboard_outage;
 mod dashboard_sign_in;
 mod dev;
 mod early_ack;
