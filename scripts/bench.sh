@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs a benchmark on this machine: scripts/bench.sh NAME [ARGS...]. Most take --help. docs/performance.md explains the results.
+# Runs a benchmark on this machine: scripts/bench.sh NAME [ARGS...]. Most take --help. docs/benchmarks.md explains the results.
 #
 #   writes     writes per second on five nodes; flags are those of `vaultdb bench`, and --nodes N
 #   reads      reads at each consistency level, compared with etcd and a bare actix-web server (13 min, --fast: 4)
