@@ -1,4 +1,4 @@
-# Prometheus alerts for a VaultDB cluster. docs/operations.md says how to respond to each, under "Alerts".
+# Prometheus alerts for a VaultDB cluster. docs/troubleshooting.md says how to respond to each.
 # To test this file: promtool test rules config/alerts_test.yml
 groups:
   - name: vaultdb
@@ -11,7 +11,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is down"
           description: "Prometheus has had no response from {{ $labels.instance }} for 30 seconds. Writes continue while a majority of the voters runs."
-          runbook: docs/operations.md#a-node-is-down
+          runbook: docs/troubleshooting.md#a-node-is-down
       - alert: VaultdbNoLeader
         expr: max by (job) (vaultdb_server_is_leader) == 0
         for: 10s
@@ -20,7 +20,7 @@ groups:
         annotations:
           summary: "No node leads with a quorum"
           description: "No node of {{ $labels.job }} has led with a quorum for 10 seconds: writes and linearizable reads fail with no_leader."
-          runbook: docs/operations.md#no-leader
+          runbook: docs/troubleshooting.md#the-cluster-has-lost-its-quorum
       - alert: VaultdbNodeWithoutLeader
         expr: vaultdb_server_has_leader == 0
         for: 30s
@@ -29,7 +29,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} knows no leader"
           description: "{{ $labels.instance }} has known no leader for 30 seconds. If the other nodes know one, it is disconnected from them."
-          runbook: docs/operations.md#no-leader
+          runbook: docs/troubleshooting.md#one-node-has-no-leader
       - alert: VaultdbLeaderFlaps
         expr: max by (job) (increase(vaultdb_server_leader_changes_total[10m])) > 5
         for: 1m
@@ -38,7 +38,7 @@ groups:
         annotations:
           summary: "Leadership moves too often"
           description: "A node of {{ $labels.job }} saw {{ $value | humanize }} changes of leadership within 10 minutes."
-          runbook: docs/operations.md#leadership-moves
+          runbook: docs/troubleshooting.md#the-leader-changes-often
       - alert: VaultdbTooFewVoters
         expr: max by (job) (vaultdb_raft_voters) < 3
         for: 1m
@@ -47,7 +47,7 @@ groups:
         annotations:
           summary: "The cluster does not tolerate a failure"
           description: "The cluster has {{ $value }} voters. With fewer than three, the loss of one stops all writes."
-          runbook: docs/operations.md#too-few-voters
+          runbook: docs/troubleshooting.md#the-cluster-has-too-few-voters
       - alert: VaultdbComponentUnhealthy
         expr: vaultdb_component_healthy == 0
         for: 30s
@@ -56,7 +56,7 @@ groups:
         annotations:
           summary: "{{ $labels.component }} of {{ $labels.instance }} is not healthy"
           description: "The component {{ $labels.component }} has been degraded or failed for 30 seconds; GET /status on {{ $labels.instance }} has the reason."
-          runbook: docs/operations.md#a-component-is-not-healthy
+          runbook: docs/troubleshooting.md#a-component-is-not-healthy
       - alert: VaultdbComponentRestarts
         expr: increase(vaultdb_component_restarts_total[10m]) > 2
         labels:
@@ -64,7 +64,7 @@ groups:
         annotations:
           summary: "{{ $labels.component }} of {{ $labels.instance }} restarts repeatedly"
           description: "{{ $labels.component }} was restarted {{ $value | humanize }} times within 10 minutes. The fourth failure within a minute stops the process."
-          runbook: docs/operations.md#a-component-is-not-healthy
+          runbook: docs/troubleshooting.md#a-component-is-not-healthy
       - alert: VaultdbReplicationLag
         expr: vaultdb_replication_lag_entries > 10000
         for: 1m
@@ -73,16 +73,16 @@ groups:
         annotations:
           summary: "{{ $labels.peer }} lags behind"
           description: "{{ $labels.peer }} has been more than 10,000 log entries behind the leader for a minute, now {{ $value | humanize }}."
-          runbook: docs/operations.md#a-peer-lags
+          runbook: docs/troubleshooting.md#a-node-lags-behind
       - alert: VaultdbPeerUnreachable
         expr: vaultdb_replication_peer_reachable == 0 and on (instance) vaultdb_server_is_leader == 1
         for: 30s
         labels:
           severity: warning
         annotations:
-          summary: "The leader has no contact to {{ $labels.peer }}"
-          description: "The leader has had no contact to {{ $labels.peer }} for 30 seconds."
-          runbook: docs/operations.md#a-node-is-down
+          summary: "The leader has no contact with {{ $labels.peer }}"
+          description: "The leader has had no contact with {{ $labels.peer }} for 30 seconds."
+          runbook: docs/troubleshooting.md#a-node-is-down
       - alert: VaultdbSlowFsync
         expr: histogram_quantile(0.99, sum by (job, instance, le) (rate(vaultdb_wal_fsync_duration_seconds_bucket[5m]))) > 0.1
         for: 2m
@@ -91,7 +91,7 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.instance }} is slow"
           description: "The p99 of fsyncs of the Raft log on {{ $labels.instance }} is {{ $value | humanizeDuration }}."
-          runbook: docs/operations.md#a-slow-disk
+          runbook: docs/troubleshooting.md#writes-are-slow
       - alert: VaultdbDiskReadOnly
         expr: vaultdb_disk_read_only == 1
         labels:
@@ -99,16 +99,16 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} refuses writes"
           description: "The disk of {{ $labels.instance }} is nearly full: writes that set a value fail with out_of_space."
-          runbook: docs/operations.md#low-space
+          runbook: docs/troubleshooting.md#a-disk-is-full
       - alert: VaultdbDiskSpaceLow
         expr: vaultdb_disk_free_bytes < 2147483648
         for: 1m
         labels:
           severity: warning
         annotations:
-          summary: "The disk of {{ $labels.instance }} fills up"
+          summary: "The disk of {{ $labels.instance }} is filling up"
           description: "{{ $value | humanize1024 }}B are left on the disk of {{ $labels.instance }}."
-          runbook: docs/operations.md#low-space
+          runbook: docs/troubleshooting.md#a-disk-is-full
       - alert: VaultdbIntegrityErrors
         expr: increase(vaultdb_integrity_errors_total[10m]) > 0
         labels:
@@ -116,7 +116,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} found corrupt data"
           description: "{{ $labels.instance }} found data whose checksum or hash does not match. It is never served."
-          runbook: docs/operations.md#corrupt-data
+          runbook: docs/troubleshooting.md#a-node-found-corrupt-data
       - alert: VaultdbRequestErrors
         expr: sum by (job, instance) (rate(vaultdb_http_requests_total{status=~"5.."}[5m])) / sum by (job, instance) (rate(vaultdb_http_requests_total[5m])) > 0.01
         for: 2m
@@ -125,7 +125,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} fails requests"
           description: "{{ $value | humanizePercentage }} of the requests to {{ $labels.instance }} end with a status of 500 or above."
-          runbook: docs/operations.md#failing-requests
+          runbook: docs/troubleshooting.md#requests-fail
       - alert: VaultdbProposalsFail
         expr: rate(vaultdb_raft_proposals_failed[5m]) > 1
         for: 2m
@@ -134,4 +134,4 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} fails writes"
           description: "{{ $value | humanize }} writes per second through {{ $labels.instance }} are not acknowledged."
-          runbook: docs/operations.md#failing-requests
+          runbook: docs/troubleshooting.md#requests-fail

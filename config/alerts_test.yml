@@ -80,7 +80,7 @@ tests:
             exp_annotations:
               summary: "node0:11000 is down"
               description: "Prometheus has had no response from node0:11000 for 30 seconds. Writes continue while a majority of the voters runs."
-              runbook: docs/operations.md#a-node-is-down
+              runbook: docs/troubleshooting.md#a-node-is-down
       # Not before its time.
       - alertname: VaultdbTooFewVoters
         eval_time: 55s
@@ -107,4 +107,4 @@ tests:
             exp_annotations:
               summary: "No node leads with a quorum"
               description: "No node of vaultdb has led with a quorum for 10 seconds: writes and linearizable reads fail with no_leader."
-              runbook: docs/operations.md#no-leader
+              runbook: docs/troubleshooting.md#the-cluster-has-lost-its-quorum

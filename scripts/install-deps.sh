@@ -37,6 +37,7 @@ have_libclang || missing+=(libclang-dev)
 have ccache || missing+=(ccache)
 if [ "$with_tests" = yes ]; then
     have curl || missing+=(curl)
+    have jq || missing+=(jq)
     # For promtool, which checks the alert rules.
     have promtool || missing+=(prometheus)
     # For the tests of the dashboard, which are skipped without it.

@@ -53,9 +53,9 @@ fn named(text: &str) -> BTreeSet<String> {
     names.map(base).collect()
 }
 
-/// Names and types from the table in docs/http.md.
+/// Names and types from the table in docs/metrics.md.
 fn documented() -> BTreeMap<String, String> {
-    let page = file("docs/http.md");
+    let page = file("docs/metrics.md");
     let rows = page.lines().filter_map(|line| line.strip_prefix("| `vaultdb_"));
     rows.map(|row| {
         let (name, rest) = row.split_once('`').unwrap();
@@ -95,7 +95,11 @@ fn a_live_node_tells_all_that_it_promises() {
         assert!(name.starts_with("vaultdb_"), "{name}");
         let is_counter = name.ends_with("_total") || COUNTERS_BY_CONTRACT.contains(&name.as_str());
         assert_eq!(family.kind == "counter", is_counter, "{name} is a {}", family.kind);
-        assert_eq!(documented.get(name), Some(&family.kind), "docs/http.md has another {name}, or none");
+        assert_eq!(documented.get(name), Some(&family.kind), "docs/metrics.md has another {name}, or none");
+    }
+    // The first scrub begins a minute after the start.
+    for name in documented.keys().filter(|name| *name != "vaultdb_integrity_last_scrub_timestamp_seconds") {
+        assert!(families.contains_key(name), "{name} is documented, but the leader does not report it");
     }
     for what in ["started", "leader_changed"] {
         let label = ("what".to_owned(), what.to_owned());
@@ -150,7 +154,7 @@ fn rules_and_board_name_what_there_is() {
         let names = named(&text);
         assert!(names.len() > 5, "{what} names some");
         for name in names {
-            assert!(documented.contains_key(&name), "{what} names {name}, which docs/http.md does not");
+            assert!(documented.contains_key(&name), "{what} names {name}, which docs/metrics.md does not");
         }
     }
 }
@@ -160,27 +164,18 @@ fn targets(panel: &Value) -> Vec<String> {
     targets.iter().map(|target| target["expr"].as_str().unwrap().to_owned()).collect()
 }
 
-/// Each alert has a summary, a description, and a link to an existing runbook section.
+/// Each alert has a summary, a description, and a link to its runbook. `tests/architecture` follows the links.
 #[test]
 fn alerts_lead_to_their_runbook() {
     let rules = file("config/alerts.yml");
     let tests = file("config/alerts_test.yml");
-    let operations = file("docs/operations.md");
-    let anchors: BTreeSet<String> = operations
-        .lines()
-        .filter_map(|line| line.strip_prefix("### "))
-        .map(|title| title.to_lowercase().replace(' ', "-"))
-        .collect();
     let alerts: Vec<&str> = rules.split("- alert: ").skip(1).collect();
     assert!(alerts.len() >= 12);
     for alert in alerts {
         let name = alert.lines().next().unwrap();
-        for part in ["severity: ", "summary: \"", "description: \""] {
+        for part in ["severity: ", "summary: \"", "description: \"", "runbook: docs/troubleshooting.md#"] {
             assert!(alert.contains(part), "{name} has no {part}");
         }
-        let runbook = alert.split("runbook: docs/operations.md#").nth(1).unwrap_or_else(|| panic!("{name}"));
-        let anchor = runbook.lines().next().unwrap();
-        assert!(anchors.contains(anchor), "{name}: docs/operations.md has no {anchor}");
         assert!(tests.contains(&format!("alertname=\"{name}\"")), "{name} is not tested");
     }
 }

@@ -1,14 +1,12 @@
-//! The commands printed in docs/operations.md work as documented.
+//! The commands of the how-to pages and runbooks work as documented.
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::Duration;
 
-use crate::support::walk::{fits, has, rewrite_ports, steps, Step};
-use crate::support::{eventually, skip, vaultdb, Cluster, Load, LoadPlan, Plan, Request};
+use crate::support::page::{can_walk, page, section, walk};
+use crate::support::{eventually, vaultdb, Cluster, Load, LoadPlan, Plan, Request};
 use serde_json::json;
 
 /// Time limit for a node to become ready.
@@ -19,82 +17,6 @@ const READY_LIMIT: Duration = Duration::from_secs(30);
 const NO_SNAPSHOT: u64 = 1_000_000;
 /// Fewer than the test writes.
 const SNAPSHOT_LOGS: u64 = 100;
-
-fn section(title: &str) -> Vec<Step> {
-    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/operations.md");
-    let text = fs::read_to_string(page).unwrap();
-    let begin = text.find(&format!("## {title}\n")).unwrap_or_else(|| panic!("no section {title}"));
-    let rest = &text[begin + 3..];
-    let steps = steps(&rest[..rest.find("\n##").unwrap_or(rest.len())]);
-    assert!(!steps.is_empty(), "{title} has no walk");
-    steps
-}
-
-/// Runs the steps with the cluster's directory as the home directory. Started nodes keep running; the next step waits
-/// until they are ready.
-fn walk(cluster: &mut Cluster, title: &str) {
-    let home = cluster.dir();
-    let mut starting = Vec::new();
-    for Step { command, expected } in section(title) {
-        let line = rewrite_ports(&command, cluster);
-        if let Some(flags) = line.strip_prefix("vaultdb -id node") {
-            let node: usize = flags[..1].parse().unwrap();
-            let flags = line.replace("~/", &format!("{}/", home.display()));
-            cluster.nodes[node].spawn(vaultdb().args(flags.split_whitespace().skip(1)));
-            starting.push(node);
-            continue;
-        }
-        starting.drain(..).for_each(|node| wait_ready(cluster, node));
-        let printed = run(&line, &home);
-        if let Some((_, node)) = line.split_once("~/node").filter(|_| line.starts_with("kill ")) {
-            cluster.nodes[node[..1].parse::<usize>().unwrap()].reap(READY_LIMIT);
-        }
-        if expected.is_empty() {
-            continue;
-        }
-        let lines: Vec<&str> = printed.lines().map(str::trim).collect();
-        let expected: Vec<String> = expected.iter().map(|line| rewrite_ports(line, cluster)).collect();
-        assert!(
-            lines.len() == expected.len() && expected.iter().zip(&lines).all(|(e, line)| fits(e, line)),
-            "{line}\nprinted  {lines:#?}\nexpected {expected:#?}"
-        );
-    }
-    starting.drain(..).for_each(|node| wait_ready(cluster, node));
-}
-
-/// Runs a line in a shell with `home` as the home directory; returns its output.
-fn run(line: &str, home: &Path) -> String {
-    let path = format!("{}:{}", home.display(), std::env::var("PATH").unwrap());
-    let mut shell = Command::new("bash");
-    shell.args(["-o", "pipefail", "-c", line]).env("HOME", home).env("PATH", path);
-    let output = shell.output().unwrap();
-    let printed = String::from_utf8_lossy(&output.stdout).into_owned();
-    assert!(output.status.success(), "{line}: {printed}{}", String::from_utf8_lossy(&output.stderr));
-    printed
-}
-
-fn wait_ready(cluster: &mut Cluster, node: usize) {
-    eventually(&format!("node{node} is ready"), READY_LIMIT, || {
-        let node = &mut cluster.nodes[node];
-        if let Some(code) = node.exited() {
-            panic!("{} ended with {code:?}:\n{}", node.name, node.log_tail());
-        }
-        match crate::support::http::send(node.http, &Request::get("/readyz?verbose"))
-            .map_err(|f| f.to_string())?
-        {
-            ready if ready.status == 200 => Ok(()),
-            other => Err(other.text()),
-        }
-    });
-}
-
-fn can_walk() -> bool {
-    if !has("curl") {
-        skip("the walks of docs/operations.md", "curl is not installed");
-        return false;
-    }
-    true
-}
 
 fn write_user1(cluster: &Cluster) {
     let post = Request::post("/key", r#"{"user1": "batman"}"#);
@@ -110,33 +32,51 @@ fn with_user1_in(plan: &Plan) -> Option<Cluster> {
         return None;
     }
     let cluster = Cluster::start_plan(plan);
-    symlink(env!("CARGO_BIN_EXE_vaultdb"), cluster.dir().join("vaultdb")).unwrap();
     write_user1(&cluster);
     Some(cluster)
 }
 
 #[test]
-fn forming_growing_shrinking_replacing_upgrading() {
+fn forming_growing_and_shrinking() {
+    if !can_walk() {
+        return;
+    }
+    let mut cluster = Cluster::prepare(&Plan::nodes(5));
+    walk(&mut cluster, &page("docs/cluster.md"));
+    assert_eq!(cluster.nodes[3].reap(READY_LIMIT).code, Some(1), "a removed node says so and ends");
+    cluster.wait_members(&["node0", "node1", "node2", "node4"].map(str::to_owned), READY_LIMIT);
+}
+
+#[test]
+fn upgrading_and_replacing() {
     if !can_walk() {
         return;
     }
     let mut cluster = Cluster::prepare(&Plan::nodes(4));
-    walk(&mut cluster, "Start, join, stop");
+    walk(&mut cluster, &section("docs/cluster.md", "Create a cluster"));
     write_user1(&cluster);
-    walk(&mut cluster, "Members");
-    assert_eq!(cluster.nodes[3].reap(READY_LIMIT).code, Some(1), "a removed node says so and ends");
-    walk(&mut cluster, "A node lost its disk");
-    walk(&mut cluster, "Upgrading");
-    cluster.wait_members(&["node0", "node1", "node2"].map(str::to_owned), READY_LIMIT);
+    walk(&mut cluster, &page("docs/upgrade.md"));
+    walk(&mut cluster, &page("docs/replace-a-node.md"));
+    assert_eq!(cluster.nodes[1].reap(READY_LIMIT).code, Some(1));
+    cluster.wait_members(&["node0", "node2", "node3"].map(str::to_owned), READY_LIMIT);
     cluster.wait_converged();
+}
+
+#[test]
+fn troubleshooting_works_without_a_quorum() {
+    let Some(mut cluster) = with_user1_in(&Plan::nodes(3)) else { return };
+    cluster.wait_converged();
+    cluster.kill9_all(&[1, 2]);
+    walk(&mut cluster, &page("docs/troubleshooting.md"));
 }
 
 #[test]
 fn backing_up_and_restoring() {
     let Some(mut cluster) = with_user1() else { return };
-    walk(&mut cluster, "Backing up");
+    walk(&mut cluster, &section("docs/backup.md", "Take a backup"));
+    walk(&mut cluster, &section("docs/backup.md", "Verify a backup"));
     cluster.kill9_all(&[0, 1, 2, 3, 4]);
-    walk(&mut cluster, "Restoring");
+    walk(&mut cluster, &section("docs/backup.md", "Restore a backup"));
     cluster.wait_members(&["node0", "node1", "node2"].map(str::to_owned), READY_LIMIT);
 }
 
@@ -147,7 +87,7 @@ fn losing_the_quorum() {
     cluster.kill9_all(&[0, 1, 2]);
     [0, 1, 2].iter().for_each(|lost| cluster.wipe(*lost));
     [3, 4].iter().for_each(|left| assert_eq!(cluster.terminate(*left).code, Some(0)));
-    walk(&mut cluster, "Losing the quorum");
+    walk(&mut cluster, &section("docs/operations.md", "The quorum is lost permanently"));
     cluster.wait_members(&["node3", "node4"].map(str::to_owned), READY_LIMIT);
 }
 
@@ -226,7 +166,7 @@ fn corrupt_majority_and_one_that_is_whole() {
     assert!(refused.status.code() == Some(1) && told.contains("remove quarantine.json"), "{told}");
 
     let (old_id, (_, held)) = (cluster.status(3).cluster_id(), cluster.list(3, "stale"));
-    walk(&mut cluster, "One node is whole");
+    walk(&mut cluster, &section("docs/operations.md", "One node is intact"));
     cluster.wait_formed();
     cluster.wait_converged();
     assert_ne!(cluster.status(3).cluster_id(), old_id);
@@ -261,7 +201,7 @@ fn corrupt_majority_of_snapshots() {
     damage(&mut cluster, &[(0, "snapshot"), (1, "snapshot")]);
     start_without_a_majority(&mut cluster, &[0, 1]);
     assert_eq!(cluster.terminate(2).code, Some(0));
-    walk(&mut cluster, "Only a snapshot is damaged");
+    walk(&mut cluster, &section("docs/operations.md", "Only a snapshot is damaged"));
     cluster.wait_formed();
     cluster.wait_converged();
     settled.verify(&cluster.ports());

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use crate::support::walk::{fits, has, rewrite_ports, shell, steps, Step};
+use crate::support::walk::{fits, has, rewrite_ports, steps, Step};
 use crate::support::{eventually, eventually_ok, skip, vaultdb, Cluster, Plan, Request};
 
 /// The commands of the first page, in order.
@@ -158,37 +158,10 @@ fn logs(dir: &Path) -> String {
         .collect()
 }
 
-/// Every curl command after a `<!-- walk -->` marker in the README prints the documented output.
 #[test]
-fn readme_walk() {
-    let readme = Path::new(env!("CARGO_MANIFEST_DIR")).join("README.md");
-    let Ok(text) = fs::read_to_string(&readme) else {
-        return skip("the README's walk", "there is no README.md");
-    };
-    let steps = steps(&text);
-    assert!(!steps.is_empty(), "README.md has no bash block behind a <!-- walk --> line");
-    if !has("curl") {
-        return skip("the README's walk", "curl is not installed");
-    }
-    let cluster = Cluster::start(5);
-    for Step { command, expected } in steps {
-        // The nodes are already running.
-        if !command.starts_with("curl ") {
-            assert!(expected.is_empty(), "only curl lines print what is compared: {command}");
-            continue;
-        }
-        let output = shell(&rewrite_ports(&command, &cluster));
-        assert!(output.status.success(), "{command}: {}", String::from_utf8_lossy(&output.stderr));
-        let printed = String::from_utf8_lossy(&output.stdout).into_owned();
-        let lines: Vec<&str> = printed.lines().map(str::trim).collect();
-        if expected.is_empty() {
-            continue;
-        }
-        assert!(
-            lines.len() == expected.len() && expected.iter().zip(&lines).all(|(e, line)| fits(e, line)),
-            "{command}\nprinted  {lines:#?}\nexpected {expected:#?}"
-        );
-    }
+fn the_readme_starts_its_nodes_with_these_commands() {
+    let commands = format!("{FIRST_NODE}{MORE_NODES}").replace("./", "./target/release/");
+    assert!(include_str!("../../README.md").contains(&commands), "{commands}");
 }
 
 /// Tests the functions that read the README's commands and compare their output.

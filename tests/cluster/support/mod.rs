@@ -17,6 +17,7 @@ pub mod links;
 pub mod load;
 pub mod node;
 pub mod operations;
+pub mod page;
 pub mod ports;
 pub mod small_disk;
 pub mod snapshots;

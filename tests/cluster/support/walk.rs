@@ -1,6 +1,6 @@
 //! Runs commands printed in documents, with other ports.
 
-use std::process::{Command, Output};
+use std::process::Command;
 
 use super::Cluster;
 
@@ -65,11 +65,6 @@ pub fn fits(pattern: &str, line: &str) -> bool {
         rest = &rest[at + part.len()..];
     }
     rest.ends_with(last)
-}
-
-/// Runs a line in a shell.
-pub fn shell(line: &str) -> Output {
-    Command::new("bash").args(["-c", line]).output().expect("bash runs")
 }
 
 /// Whether a program is installed.
