@@ -134,6 +134,9 @@ fn root_cause(mut cause: &(dyn Error + 'static)) -> String {
             reason if reason.ends_with("UnknownIssuer") => {
                 "its certificate is not from the authority that was expected".into()
             }
+            reason if reason.ends_with("InvalidContentType") => {
+                "it has no certificate: it does not use TLS".into()
+            }
             reason => reason,
         },
     }

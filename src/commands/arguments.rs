@@ -55,19 +55,24 @@ fn is_one_of(arg: &OsString, flags: &[&str]) -> bool {
     arg.to_string_lossy().split('=').next().is_some_and(|name| flags.contains(&name))
 }
 
-/// Refuses a first word that was probably meant as a command, but would become the data directory of a new node.
+/// Refuses a missing command, and a word that was probably meant as one but would become the data directory of a new node.
 pub fn refuse_unknown_command(
     root: &clap::Command,
     args: &[OsString],
     env: &[(OsString, OsString)],
 ) -> Result<(), Failure> {
+    let has_node_variable = variable(env, "VAULTDB_ID").or(variable(env, "VAULTDB_CONFIG")).is_some();
+    if args.is_empty() && !has_node_variable {
+        return Err(Failure::usage(
+            "give a command such as `vaultdb dev`, or -id NAME <data-dir> (see vaultdb --help)",
+        ));
+    }
     let word = args.get(leading_client_flags(args)).and_then(|word| word.to_str()).unwrap_or_default();
     let is_word = !word.is_empty() && word.chars().all(char::is_alphabetic);
     if !is_word || word == "help" || root.find_subcommand(word).is_some() || Path::new(word).is_dir() {
         return Ok(());
     }
     let has_node_flag = args.iter().any(|arg| is_one_of(arg, &["--id", "--config"]));
-    let has_node_variable = variable(env, "VAULTDB_ID").or(variable(env, "VAULTDB_CONFIG")).is_some();
     let advice = match similar_command(root, word) {
         _ if has_node_flag => return Ok(()),
         Some(name) => format!("did you mean \"{name}\"?"),

@@ -84,14 +84,21 @@ fn view(status: &Value) -> Result<View, Failure> {
 }
 
 fn describe(View { node, cluster, store, health }: &View) -> String {
-    let leader = cluster.leader.clone().unwrap_or_else(|| paint(AnsiColor::Red, "none"));
+    // A node without a quorum still names the last leader that it knew.
+    let leader = match cluster.members.iter().find(|member| cluster.leader.as_ref() == Some(&member.name)) {
+        Some(leader) if leader.reachable => leader.name.clone(),
+        Some(leader) => paint(AnsiColor::Red, &format!("{} (unreachable)", leader.name)),
+        None => paint(AnsiColor::Red, "none"),
+    };
     let voters: Vec<&Member> =
         cluster.members.iter().filter(|member| member.role == MemberRole::Voter).collect();
     let reachable = voters.iter().filter(|voter| voter.reachable).count();
+    let needed = voters.len() / 2 + 1;
+    let warning = if reachable < needed { paint(AnsiColor::Red, " (no quorum)") } else { String::new() };
     let mut lines = vec![
         format!("node:     {} ({}) at {}, version {}", node.name, node.state, node.haddr, node.version),
         format!("leader:   {leader}, term {}", cluster.term),
-        format!("voters:   {reachable} of {} reachable, {} needed", voters.len(), voters.len() / 2 + 1),
+        format!("voters:   {reachable} of {} reachable, {needed} needed{warning}", voters.len()),
         format!("revision: {}", store.revision),
         format!("keys:     {} (estimate), {} on disk", store.keys_estimate, show_size(store.disk_bytes)),
         format!("health:   {}", show_health(health.state)),
@@ -121,6 +128,7 @@ fn member_table(cluster: &Membership) -> String {
         };
         rows.push([name, role, haddr, raddr, if *reachable { &yes } else { &no }]);
     }
+    rows[1..].sort_unstable();
     let width = |column: usize| rows.iter().map(|row| row[column].len()).max().unwrap_or(0);
     let lines = rows.iter().map(|row| {
         let cells = row.iter().enumerate().map(|(column, cell)| format!("{cell:0$}", width(column)));

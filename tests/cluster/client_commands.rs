@@ -11,8 +11,9 @@ use serde_json::{json, Value};
 
 use crate::support::commands::{client, fails, input, succeeds, variables};
 use crate::support::walk::{fits, rewrite_ports, steps, Step};
-use crate::support::{ports, vaultdb, Cluster, Plan};
+use crate::support::{eventually, ports, vaultdb, Cluster, Plan};
 
+const NOTICE_LIMIT: Duration = Duration::from_secs(30);
 const EXIT_LIMIT: Duration = Duration::from_secs(30);
 
 fn json_of(cluster: &Cluster, args: &[&str]) -> Value {
@@ -63,6 +64,7 @@ fn mistakes_get_advice() {
         let named = [nobody.as_str(), "connection refused", "vaultdb dev", "--endpoints"];
         fails(vaultdb().args(args).env("VAULTDB_ENDPOINTS", format!("http://{nobody}")), 1, &named);
     }
+    fails(&mut vaultdb(), 2, &["vaultdb dev", "--help"]);
     fails(vaultdb().arg("stauts"), 2, &["did you mean \"status\""]);
     fails(vaultdb().args(["get", ""]), 2, &["at least one byte"]);
     fails(vaultdb().args(["ls", "--output", "xml"]), 2, &["text, json"]);
@@ -81,6 +83,12 @@ fn a_secure_cluster_needs_its_authority_and_a_grant() {
     assert_eq!(succeeds(&mut get), b"v");
     fails(get.env_remove("VAULTDB_TOKEN"), 1, &["unauthenticated", "--token"]);
     fails(get.env_remove("VAULTDB_TLS_CA"), 1, &["https", "--tls-ca"]);
+    let plain = Cluster::start_plan(&Plan { beside: true, ..Plan::nodes(1) });
+    fails(
+        &mut client(&cluster, &["ls", "--endpoints", &plain.join_flag(0)]),
+        1,
+        &["does not use TLS", "--tls-ca"],
+    );
 }
 
 #[test]
@@ -103,6 +111,15 @@ fn commands_fail_over_and_apply_a_write_once() {
     let alone = ["put", "lost", "3", "--timeout", "5s", "--endpoints", &cluster.join_flag(0)];
     fails(&mut client(&cluster, &alone), 1, &["outcome unknown"]);
     assert_eq!(succeeds(&mut client(&cluster, &["ls"])), b"first\nlost\nonce\n");
+
+    cluster.kill9(cluster.wait_for_leader_other_than(0));
+    eventually("status shows the lost quorum", NOTICE_LIMIT, || {
+        let status = String::from_utf8(succeeds(&mut client(&cluster, &["status"]))).unwrap();
+        let has_no_leader = status.contains("(unreachable), term") || status.contains("none, term");
+        (has_no_leader && status.contains("1 of 3 reachable, 2 needed (no quorum)"))
+            .then_some(())
+            .ok_or(status)
+    });
 }
 
 #[test]
