@@ -34,7 +34,7 @@ x-node: &node
   networks:
     - cluster
   healthcheck:
-    test: ["CMD", "vaultdb", "probe"]
+    test: ["CMD", "vaultdb", "probe", "--url", "https://localhost:11000/readyz"]
     interval: 5s
     timeout: 3s
     retries: 3

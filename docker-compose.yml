@@ -30,7 +30,7 @@ x-node: &node
   networks:
     - cluster
   healthcheck:
-    test: ["CMD", "vaultdb", "probe"]
+    test: ["CMD", "vaultdb", "probe", "--url", "http://localhost:11000/readyz"]
     interval: 5s
     timeout: 3s
     retries: 3

@@ -334,15 +334,14 @@ impl WorkerHandle {
 
     /// The checks of `livez`: this process and its store, but not the cluster.
     pub async fn liveness(&self, deadline: Instant) -> Vec<CheckResult> {
-        let store = match self.state.node() {
-            None => Some(STARTING.to_owned()),
-            Some(_) => {
-                let key = Key::new(PROBE_KEY).expect("a valid key");
-                let read = self.read(key, Consistency::Stale.into(), deadline).await;
-                read.err().map(|error| error.to_string())
-            }
-        };
-        vec![check("process", None), check("store", store)]
+        let mut checks = vec![check("process", None)];
+        // A node that waits for others or replays its log has no store yet. A restart would not help it.
+        if self.state.node().is_some() {
+            let key = Key::new(PROBE_KEY).expect("a valid key");
+            let read = self.read(key, Consistency::Stale.into(), deadline).await;
+            checks.push(check("store", read.err().map(|error| error.to_string())));
+        }
+        checks
     }
 
     /// The checks of `readyz`: in addition, a linearizable read succeeds and the node is a voter.

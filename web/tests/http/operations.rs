@@ -33,6 +33,14 @@ fn probes() {
     server.get("/livez").problem(503, "starting");
 }
 
+#[test]
+fn a_node_that_waits_for_others_is_alive_but_not_ready() {
+    let server = TestServer::starting();
+    assert_eq!(server.get("/livez").status, 200);
+    assert_eq!(server.get("/livez?verbose").text(), "[+]process ok\n");
+    server.get("/readyz").problem(503, "starting");
+}
+
 /// Every line is well formed, and each metric has one type.
 #[test]
 fn metrics() {
