@@ -71,6 +71,11 @@ screenshots: install-deps ## Create the screenshots in docs/images from a real c
 	@scripts/install-deps.sh --test
 	@scripts/screenshots.sh
 
+.PHONY: demo-svg
+demo-svg: $(if $(VAULTDB_BINARY),,build) ## Record a run of the demo as docs/images/demo.svg, 2 minutes
+	@scripts/install-deps.sh --test
+	@scripts/demo-svg.sh
+
 .PHONY: compose-up
 compose-up: ## Start five nodes in containers, HTTP on localhost:11000 to 11004
 	@$(COMPOSE) up -d --build

@@ -226,7 +226,7 @@ check "nothing was lost" wait_until "$CATCH_UP_SECONDS" every_write_is_everywher
 
 compose stop >/dev/null 2>&1
 demo_passes() {
-    VAULTDB_BINARY="$BINARY" scripts/demo.sh --fast --compose --rate 50 >"$COMPOSE_WORK/demo.log" 2>&1 && return
+    VAULTDB_BINARY="$BINARY" scripts/demo.sh --fast --compose --rate 50 --log "$COMPOSE_WORK/demo.log" >/dev/null && return
     tail -n 80 "$COMPOSE_WORK/demo.log" >&2
     return 1
 }

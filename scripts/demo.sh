@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Injects seven kinds of faults into five nodes under load. See --help and docs/operations.md.
+# Injects seven kinds of faults into five nodes under load. See --help and docs/demo.md.
 #
 # The nodes run as containers if Docker can run the binary, else as processes. VAULTDB_BINARY replaces the release build.
 set -euo pipefail
@@ -20,7 +20,7 @@ case " $* " in
         runner=(--compose)
     else
         case " $* " in *" --compose "*) echo "demo: $reason" >&2; exit 1 ;; esac
-        echo "demo: running as processes: $reason" >&2
+        echo "demo: running as processes: $reason" | fold -s -w 79 >&2
     fi
     ;;
 esac

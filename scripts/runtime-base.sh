@@ -47,7 +47,6 @@ command -v docker >/dev/null 2>&1 || die "docker is not installed"
 docker info >/dev/null 2>&1 || die "the docker engine does not respond"
 
 if docker image inspect "$IMAGE" >/dev/null 2>&1; then
-    say "$IMAGE exists"
     exit 0
 fi
 if timeout "$PULL_SECONDS_MAX" docker pull --quiet "$IMAGE" >/dev/null 2>&1; then
@@ -69,7 +68,7 @@ if [ -z "${http_proxy:-}" ] && command -v apt-config >/dev/null 2>&1; then
     if [ -n "${http_proxy:-}" ]; then export http_proxy; fi
 fi
 
-say "no registry is reachable: creating $IMAGE with debootstrap (a minute or two)"
+say "no registry is reachable: creating $IMAGE (2 min)"
 work="$(mktemp -d "${TMPDIR:-/tmp}/vaultdb-base.XXXXXX")"
 trap 'as_root rm -rf "$work"' EXIT
 

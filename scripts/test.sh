@@ -32,6 +32,17 @@ python_types() {
     "$tools/mypy" --strict --python-version 3.10 --cache-dir /dev/null clients/python/vaultdb.py
 }
 
+demo() {
+    local screen status=0
+    screen="$(VAULTDB_BINARY="$DEBUG_BINARY" scripts/demo.sh --fast --processes --rate 50)" || status=$?
+    if [ "$status" -ne 0 ]; then cat target/demo.log; return "$status"; fi
+    echo "$screen"
+    if LC_ALL=C.UTF-8 grep -E '.{80}|Corruption|\.sst' <<<"$screen"; then
+        echo "these lines are too wide, or belong in the log"
+        return 1
+    fi
+}
+
 previous_release() {
     local reason
     reason="$(scripts/previous-release.sh)" || return
@@ -58,8 +69,7 @@ step "unit tests of the demo" \
     env PYTHONPATH=scripts/bench:scripts/demo python3 -B -m unittest discover -s scripts/demo/tests
 step "rough clients" \
     python3 -B scripts/bench/clients.py --vaultdb "$DEBUG_BINARY" --data "${DEBUG_BINARY%/*/*}/bench/clients" --fast
-step "demo" \
-    env VAULTDB_BINARY="$DEBUG_BINARY" scripts/demo.sh --fast --processes --rate 50
+step "demo" demo
 step "containers" containers
 
 list() { printf '; %s' "$@"; }

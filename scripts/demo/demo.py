@@ -1,11 +1,12 @@
 """Injects one fault after another into five nodes under load, waits until each is repaired, and checks every acknowledged write
-at the end. Started by scripts/demo.sh; docs/operations.md explains the output.
+at the end. Started by scripts/demo.sh; docs/demo.md explains the output.
 
 Exit code 0: no acknowledged write was lost and every fault was repaired. 1: otherwise. 2: usage.
 """
 
 import argparse
 import itertools
+import os
 import random
 import signal
 import sys
@@ -39,12 +40,11 @@ PAUSE_SECONDS = 1.5
 EDGE_SECONDS = 2.0
 HEALTHY_SECONDS_MAX = 60
 MINUTES_MAX = 24 * 60
-# Time between two lines without a terminal.
-PROGRESS_SECONDS = 10
+LOG_FILE = "target/demo.log"
 
 
 class Demo:
-    def __init__(self, args, directory):
+    def __init__(self, args, directory, log_file):
         self.args = args
         self.directory = directory
         self.token = f"{random.getrandbits(48):012x}"
@@ -54,7 +54,7 @@ class Demo:
         self.formed = 0.0
         self.results = []
         self.failures = []
-        self.terminal = Terminal(lambda: status_lines.lines(self.watch, self.load, self.experiment) if self.load else [])
+        self.terminal = Terminal(lambda: status_lines.lines(self.watch, self.load, self.experiment), log_file)
 
     def plan(self):
         """(step, turn) in order. The turn counts earlier runs of the same step."""
@@ -66,22 +66,34 @@ class Demo:
         return list(itertools.islice(((name, turn) for turn in itertools.count() for name in names), count))
 
     def note(self, node, text):
-        self.terminal.log("runner", f"node{node}: {text}", "dim")
+        self.terminal.log("runner", f"node{node}: {text}")
 
     def on_event(self, event):
         if event.time >= self.formed and (line := self.event_filter.line(event)):
-            self.terminal.log(f"node{event.node}", *line)
+            self.terminal.log(f"node{event.node}", line)
 
     def run(self):
-        with self.terminal:
-            runner = Containers if self.args.compose else Processes
-            self.terminal.log("runner", f"starting five nodes as {runner.kind}", "head")
-            with runner(self.args.binary, self.directory, self.note) as cluster:
-                self.formed = time.time()
-                self.check_replication(cluster.ports)
-                with Watch(cluster.ports, self.on_event) as self.watch, \
-                        load.Load(cluster.ports, CLIENTS, self.args.rate, self.token) as self.load:
-                    return self.run_steps(cluster)
+        runner = Containers if self.args.compose else Processes
+        setup = f": five nodes as {runner.kind}, {self.args.rate} writes per second"
+        self.terminal.show([("VaultDB demo", "head"), (setup, "plain")])
+        with runner(self.args.binary, self.directory, self.note) as cluster:
+            self.formed = time.time()
+            self.terminal.show(
+                [("Dashboard: ", "plain"), (f"http://localhost:{cluster.ports[0]}", "head")],
+                [(f"Log: {self.args.log}", "dim")], [],
+            )
+            self.check_replication(cluster.ports)
+            with Watch(cluster.ports, self.on_event) as self.watch, \
+                    load.Load(cluster.ports, CLIENTS, self.args.rate, self.token) as self.load:
+                with self.terminal:
+                    found = self.run_steps(cluster)
+                self.report(found)
+                return found
+
+    def report(self, found):
+        for text in found.details():
+            self.terminal.log("result", text)
+        self.terminal.show([], *status_lines.tiles(self.watch.statuses()), *([part] for part in found.lines()))
 
     def check_replication(self, ports):
         """Writes a key to one node and reads it from each."""
@@ -93,19 +105,19 @@ class Demo:
             read = api.call(port, "GET", "/key/user1", seconds=clusters.START_SECONDS_MAX)
             if read is None or api.parsed(read[1]) != {"user1": "batman"}:
                 raise clusters.Failed(f"node{node} does not return what was written to node0: {read}")
-        self.terminal.log("service", "a write to node0 can be read from all five nodes", "good")
+        self.terminal.log("service", "a write to node0 can be read from all five nodes")
 
     def run_steps(self, cluster):
         experiment = self.experiment = Experiment(cluster, self.watch, self.load, self.terminal, self.token)
         self.wait_healthy(cluster)
         plan = self.plan()
-        self.terminal.log("load", f"{CLIENTS} clients, {self.args.rate} writes per second to all nodes; {len(plan)} faults", "head")
+        self.terminal.log("load", f"{CLIENTS} clients, {self.args.rate} writes per second to all nodes; {len(plan)} faults")
         self.load.start()
-        self.pause(EDGE_SECONDS)
+        time.sleep(EDGE_SECONDS)
         self.inject_all(experiment, plan)
-        self.pause(EDGE_SECONDS)
+        time.sleep(EDGE_SECONDS)
         self.load.stop()
-        self.terminal.log("load", "stopped; checking every acknowledged write on every node", "head")
+        self.terminal.log("load", "stopped; checking every acknowledged write on every node")
         self.clear_faults(cluster)
         requests = self.load.requests()
         slots = history.slots(requests, self.load.begin, self.load.end)
@@ -119,26 +131,19 @@ class Demo:
         for number, (name, turn) in enumerate(plan):
             if number:
                 due = begin + number * INTERVAL_SECONDS - time.monotonic()
-                self.pause(PAUSE_SECONDS if self.args.fast else max(PAUSE_SECONDS, due))
+                time.sleep(PAUSE_SECONDS if self.args.fast else max(PAUSE_SECONDS, due))
             experiment.result = None
             try:
                 steps.STEPS[name](experiment, turn)
             except clusters.Failed as error:
                 experiment.result = experiment.result or Result(f"step {name}", time.monotonic() - self.terminal.start)
                 experiment.result.failure = str(error)
-                self.terminal.log("failed", str(error), "bad")
+                self.terminal.log("failed", str(error))
             self.results.append(experiment.result)
+            self.terminal.show(experiment.result.line())
             if experiment.result.failure:
                 # With a further fault the cluster could legitimately lose its majority.
                 return
-
-    def pause(self, seconds):
-        end = time.monotonic() + seconds
-        while (left := end - time.monotonic()) > 0:
-            time.sleep(min(left, PROGRESS_SECONDS))
-            if not self.terminal.live and left > PROGRESS_SECONDS:
-                done = sum(len(client.done) for client in self.load.clients)
-                self.terminal.log("load", f"{done:,} requests done", "dim")
 
     def wait_healthy(self, cluster):
         def healthy():
@@ -176,6 +181,7 @@ def parse():
     parser.add_argument("--steps", type=step_names, default=every, metavar="A,B", help=f"some of {','.join(every)}")
     parser.add_argument("--rate", type=int, default=RATE, metavar="N", help=f"writes per second (default {RATE})")
     parser.add_argument("--json", metavar="FILE", help="also write the results to this file")
+    parser.add_argument("--log", default=LOG_FILE, metavar="FILE", help=f"file for events and details (default {LOG_FILE})")
     args = parser.parse_args()
     if args.compose and args.processes:
         parser.error("use either --compose or --processes")
@@ -188,17 +194,21 @@ def parse():
 
 def main():
     args = parse()
+    try:
+        os.makedirs(os.path.dirname(os.path.abspath(args.log)), exist_ok=True)
+        # Stays open until the exit: threads that watch the nodes may still log an event.
+        log_file = open(args.log, "w", encoding="utf-8")
+    except OSError as error:
+        print(f"demo: cannot write the log {args.log}: {error.strerror}", file=sys.stderr)
+        return 2
     with tempfile.TemporaryDirectory(prefix="vaultdb-demo.", ignore_cleanup_errors=True) as directory:
         described = machine.describe(directory)
-        demo = Demo(args, directory)
+        demo = Demo(args, directory, log_file)
         try:
             found = demo.run()
         except clusters.Failed as error:
             print(f"demo: {error}", file=sys.stderr)
             return 1
-    print()
-    for text, style in found.lines():
-        print(demo.terminal.styled(text, style))
     if args.json:
         kind = Containers.kind if args.compose else Processes.kind
         verdict.write_json(found, args.json, {"machine": described, "nodes_run_as": kind})

@@ -1,4 +1,4 @@
-"""Chooses the events to print: one line when several nodes report the same, none when a component starts."""
+"""Chooses the events to log: one line when several nodes report the same, none when a component starts."""
 
 import re
 import threading
@@ -6,12 +6,6 @@ import threading
 # The same text within this time is a repetition.
 REPETITION_SECONDS = 3.0
 TEXTS_MAX = 256
-STYLES = {
-    "restarted": "good", "recovered": "good", "rebuilt": "good", "peer_back": "good",
-    "degraded": "warn", "leader_changed": "warn", "peer_unreachable": "warn",
-    "panicked": "bad", "hung": "bad", "failed": "bad", "escalated": "bad", "quarantined": "bad",
-    "fault_injected": "dim", "fault_cleared": "dim",
-}
 
 
 class EventFilter:
@@ -23,7 +17,7 @@ class EventFilter:
         self.seen = {}
 
     def line(self, event):
-        """(text, style) of an event, or None for a repetition."""
+        """The text of an event, or None for a repetition."""
         if event.what == "started":
             return None
         text = f"{event.component} {event.what.replace('_', ' ')}" + (f": {event.detail}" if event.detail else "")
@@ -37,4 +31,4 @@ class EventFilter:
                 del self.seen[min(self.seen, key=self.seen.get)]
         if last is not None and abs(event.time - last) <= REPETITION_SECONDS:
             return None
-        return text, STYLES.get(event.what, "plain")
+        return text

@@ -40,6 +40,8 @@ class Result:
     replaced: float | None = None
     # The affected part serves requests again.
     serving: float | None = None
+    # What works again by then, such as "writing again".
+    resumed: str = ""
     # All nodes are healthy voters that have caught up.
     healthy: float | None = None
     healed_by: str = ""
@@ -53,6 +55,12 @@ class Result:
         if self.healthy is None:
             return None
         return self.healthy - self.lasts if self.healthy > self.lasts else self.healthy
+
+    def line(self):
+        """The line of a finished step on the screen."""
+        if self.failure:
+            return [(f"✗ {self.title}: failed", "bad")]
+        return [("✓ ", "good"), (f"{self.title}: ", "plain"), (f"{self.resumed} after {self.serving:.2f} s", "good")]
 
 
 class Experiment:
@@ -81,7 +89,7 @@ class Experiment:
 
     def begin(self, title, lasts=0.0):
         self.result = Result(title, time.monotonic() - self.terminal.start, lasts)
-        self.terminal.log("fault", title, "head")
+        self.terminal.log("fault", title)
         self.moment, self.unix_moment = time.monotonic(), time.time()
 
     def inject(self, node, kind, **fields):
@@ -117,8 +125,8 @@ class Experiment:
     def wait_serving(self, what, check):
         """Waits until the affected part serves requests again."""
         self.wait(what, SERVING_SECONDS_MAX, check)
-        self.result.serving = time.monotonic() - self.moment
-        self.terminal.log("service", f"{what} after {self.result.serving:.2f} s", "good")
+        self.result.serving, self.result.resumed = time.monotonic() - self.moment, what
+        self.terminal.log("service", f"{what} after {self.result.serving:.2f} s")
 
     def wait_replaced(self, node, component):
         """Waits until the node reports a replacement for a failed actor. Actors on one thread hang together, and any of them may
@@ -154,7 +162,7 @@ class Experiment:
         self.result.gap = history.slots(self.load.recent(self.moment), self.moment, now).gap
         self.terminal.log(
             "healed", f"healthy after {self.result.healthy:.2f} s ({self.result.healed_by}); at most {self.result.gap:.2f} s"
-            " without writes", "good",
+            " without writes",
         )
 
     def repair(self, node):

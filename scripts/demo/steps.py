@@ -30,10 +30,10 @@ def name(node):
 def panic_store(run, turn):
     node = run.follower(turn) if turn % 2 == 0 else run.leader()
     before = restarts(run, node, "store")
-    run.begin(f"the store actor of {name(node)} panics")
+    run.begin(f"crashed the store of {name(node)}")
     run.inject(node, "actor_panic", component="store")
     run.wait_detected(nodes={node}, components={"store"}, seen=lambda: unhealthy(run, node, "store", before))
-    run.wait_serving(f"{name(node)} reads and writes again", lambda: run.serves(node))
+    run.wait_serving("serving again", lambda: run.serves(node))
     run.wait_replaced(node, "store")
     run.wait_healthy("restarted by the supervisor", node)
 
@@ -41,30 +41,30 @@ def panic_store(run, turn):
 def hang_dispatcher(run, turn):
     node = run.leader() if turn % 2 == 0 else run.follower(turn)
     before = restarts(run, node, "dispatcher")
-    run.begin(f"the replication dispatcher of {name(node)} hangs")
+    run.begin(f"froze replication on {name(node)}")
     run.inject(node, "actor_hang", component="dispatcher", duration=f"{HANG_SECONDS}s")
     run.wait_detected(nodes={node}, components={"dispatcher"}, seen=lambda: unhealthy(run, node, "dispatcher", before))
-    run.wait_serving(f"{name(node)} accepts writes again", lambda: run.serves(node))
+    run.wait_serving("serving again", lambda: run.serves(node))
     run.wait_replaced(node, "dispatcher")
     run.wait_healthy("restarted by the supervisor", node)
 
 
 def stall_disk(run, _):
     leader = run.leader()
-    run.begin(f"the disk of {name(leader)}, the leader, stalls for {STALL_SECONDS} s", STALL_SECONDS)
+    run.begin(f"stalled the leader's disk for {STALL_SECONDS} s", STALL_SECONDS)
     run.inject(leader, "fsync_delay", delay=SYNC_DELAY, duration=f"{STALL_SECONDS}s")
     run.wait_detected(seen=lambda: new_leader(run, leader))
-    run.wait_serving("writes succeed with a new leader", lambda: new_leader(run, leader) and run.writes_succeed())
+    run.wait_serving("new leader writing", lambda: new_leader(run, leader) and run.writes_succeed())
     run.wait_healthy("leadership moved away from the slow disk")
 
 
 def kill_two(run, turn):
     leader, other = run.leader(), run.follower(turn)
-    run.begin(f"kill -9 of {name(leader)}, the leader, and {name(other)}", AWAY_SECONDS)
+    run.begin(f"killed the leader and {name(other)}", AWAY_SECONDS)
     run.cluster.kill([leader, other], AWAY_SECONDS)
     rest = set(range(run.cluster.nodes)) - {leader, other}
     run.wait_detected(nodes=rest, seen=lambda: new_leader(run, leader))
-    run.wait_serving("writes succeed with three nodes", run.writes_succeed)
+    run.wait_serving("writing again", run.writes_succeed)
     run.wait_healthy("a new leader; both nodes restarted and caught up")
 
 
@@ -72,14 +72,13 @@ def cut_network(run, turn):
     leader, other = run.leader(), run.follower(turn)
     minority = (leader, other)
     majority = [node for node in range(run.cluster.nodes) if node not in minority]
-    title = f"{name(leader)}, the leader, and {name(other)} are cut off from the other three"
-    run.begin(f"{title} for {CUT_SECONDS} s", CUT_SECONDS)
+    run.begin(f"cut off the leader and {name(other)} for {CUT_SECONDS} s", CUT_SECONDS)
     for a in minority:
         for b in majority:
             run.inject(a, "peer_drop", peer=name(b), duration=f"{CUT_SECONDS}s")
             run.inject(b, "peer_drop", peer=name(a), duration=f"{CUT_SECONDS}s")
     run.wait_detected(nodes=set(majority), seen=lambda: new_leader(run, leader, majority))
-    run.wait_serving("writes succeed on the majority", lambda: new_leader(run, leader, majority) and run.writes_succeed())
+    run.wait_serving("writing again", lambda: new_leader(run, leader, majority) and run.writes_succeed())
     check_refuses(run, other)
     run.wait_healthy("the majority elected a leader; the minority caught up")
 
@@ -88,7 +87,7 @@ def corrupt_file(run, turn):
     node, file = run.follower(turn + 1, run.cluster.wipeable), FILES[turn % len(FILES)]
     run.damaged[node] += 1
     before, rebuilt = member_id(run, node), restarts(run, node, "integrity")
-    run.begin(f"bits flip in a file ({file}) of {name(node)}, a follower")
+    run.begin(f"corrupted the {'Raft log' if file == 'wal' else 'data'} of {name(node)}")
     run.inject(node, "flip_bits", file=file)
     if file == "wal":
         # Old log entries are only read at a start.
@@ -100,7 +99,7 @@ def corrupt_file(run, turn):
         return gave_up(run, node) or unhealthy(run, node, "integrity", rebuilt) or new_member(run, node, before)
 
     run.wait_detected(nodes={node}, components={"integrity"}, seen=noticed)
-    run.wait_serving(f"{name(node)} serves again", lambda: new_member(run, node, before) and run.serves(node))
+    run.wait_serving("rebuilt from its peers", lambda: new_member(run, node, before) and run.serves(node))
     run.wait_healthy("rebuilt from its peers under a new id", node)
 
 
@@ -111,11 +110,11 @@ def wipe_disk(run, turn):
         node = run.follower(turn + 2, run.cluster.wipeable)
     run.damaged[node] = 0
     before = member_id(run, node)
-    run.begin(f"the disk of {name(node)} is wiped")
+    run.begin(f"wiped the disk of {name(node)}")
     run.cluster.kill([node], 0.0, wiped=True)
     others = set(range(run.cluster.nodes)) - {node}
     run.wait_detected(nodes=others, seen=lambda: unreachable(run, node) or new_member(run, node, before))
-    run.wait_serving(f"{name(node)} serves again", lambda: new_member(run, node, before) and run.serves(node))
+    run.wait_serving("rebuilt from its peers", lambda: new_member(run, node, before) and run.serves(node))
     run.wait_healthy("joined again under its old name and replaced its old vote")
 
 
@@ -207,4 +206,4 @@ def check_refuses(run, node):
         raise clusters.Failed(f"{name(node)} acknowledged a write without a majority")
     if answer:
         code = api.parsed(answer[1]).get("code", "")
-        run.terminal.log("service", f"{name(node)}, in the minority, refuses a write: {answer[0]} {code}", "good")
+        run.terminal.log("service", f"{name(node)}, in the minority, refuses a write: {answer[0]} {code}")

@@ -1,5 +1,5 @@
-"""Prints the timeline. On a terminal, a few status lines below it are redrawn four times a second; elsewhere there are only whole
-lines without colour."""
+"""Writes to the screen and to the log file. On a terminal, status lines at the bottom are redrawn four times a second; elsewhere
+there are only whole lines without colour. A line is a list of (text, style)."""
 
 import os
 import shutil
@@ -8,7 +8,8 @@ import threading
 import time
 
 DRAW_SECONDS = 0.25
-WIDTH_MIN = 40
+# Some terminals wrap as soon as their 80th column is used.
+WIDTH = 79
 # ANSI codes.
 STYLES = {"plain": "", "dim": "2", "good": "32", "bad": "31", "warn": "33", "head": "1;36"}
 BARS = " ▁▂▃▄▅▆▇█"
@@ -27,19 +28,26 @@ def duration(seconds):
     return f"{seconds * 1000:.0f} ms" if seconds < 0.9995 else f"{seconds:.1f} s"
 
 
-class Terminal:
-    """A context manager. `status()` returns the status lines as (text, style); a thread of this class calls it."""
+def clipped(line, width):
+    for text, style in line:
+        yield text[:width], style
+        width = max(0, width - len(text))
 
-    def __init__(self, status, out=sys.stdout):
+
+class Terminal:
+    """A context manager. `status()` returns the status lines; a thread of this class calls it."""
+
+    def __init__(self, status, log_file, out=sys.stdout):
         self.status = status
+        self.log_file = log_file
         self.out = out
         self.live = out.isatty() and os.environ.get("TERM", "dumb") != "dumb"
         self.colour = self.live and not os.environ.get("NO_COLOR")
         self.start = time.monotonic()
         self.lock = threading.Lock()
         self.stopped = threading.Event()
-        # Number of status lines on the screen.
-        self.drawn = 0
+        # The status lines on the screen.
+        self.drawn = []
         self.thread = threading.Thread(target=self.run, name="terminal", daemon=True)
 
     def __enter__(self):
@@ -52,36 +60,36 @@ class Terminal:
         if self.live:
             self.thread.join(timeout=10 * DRAW_SECONDS)
         with self.lock:
-            self.erase()
-            self.out.flush()
+            self.draw([], [])
 
-    def log(self, source, text, style="plain"):
-        """Adds a line to the timeline."""
-        line = f"{time.monotonic() - self.start:7.2f} s  {source:<8} {text}"
+    def log(self, source, text):
+        """Adds a line to the timeline in the log file."""
         with self.lock:
-            self.erase()
-            self.out.write(self.styled(line, style) + "\n")
-            self.out.flush()
+            print(f"{time.monotonic() - self.start:7.2f} s  {source:<8} {text}", file=self.log_file, flush=True)
+
+    def show(self, *lines):
+        """Adds lines above the status lines, and to the log file."""
+        with self.lock:
+            for line in lines:
+                print("".join(text for text, _ in line), file=self.log_file, flush=True)
+            self.draw(lines, self.status() if self.drawn else [])
 
     def styled(self, text, style):
         code = STYLES[style]
         return f"\x1b[{code}m{text}\x1b[0m" if self.colour and code else text
 
-    def erase(self):
-        if self.drawn:
-            self.out.write(f"\x1b[{self.drawn}F\x1b[J")
-            self.drawn = 0
+    def draw(self, lines, status):
+        """Replaces the status lines in one write, so that they do not flicker."""
+        erase = f"\x1b[{len(self.drawn)}F\x1b[J" if self.drawn else ""
+        # Status lines must not wrap, because they are erased by their number.
+        width = shutil.get_terminal_size().columns - 1
+        lines = [*lines, *(clipped(line, width) for line in status)]
+        self.out.write(erase + "".join("".join(self.styled(*part) for part in line) + "\n" for line in lines))
+        self.out.flush()
+        self.drawn = status
 
     def run(self):
         while not self.stopped.wait(DRAW_SECONDS):
-            lines = self.status()
-            # Lines must not wrap: erase() counts them.
-            width = max(WIDTH_MIN, shutil.get_terminal_size().columns - 1)
             with self.lock:
-                if self.stopped.is_set():
-                    return
-                self.erase()
-                for text, style in lines:
-                    self.out.write(self.styled(text[:width], style) + "\n")
-                self.drawn = len(lines)
-                self.out.flush()
+                if not self.stopped.is_set() and (status := self.status()) != self.drawn:
+                    self.draw([], status)

@@ -2,12 +2,14 @@
 
 import http.client
 import json
+import textwrap
 import time
 from dataclasses import dataclass, field
 
 import api
+import banner
 import history
-from terminal import duration
+from terminal import WIDTH, duration
 
 LIST_SECONDS_MAX = 60
 SERVED_PERCENT_GOAL = 99.9
@@ -32,7 +34,7 @@ class Verdict:
 
     @property
     def lost(self):
-        return sum(len(found.lost) for found in self.contents if found)
+        return len({key for found in self.contents if found for key in found.lost})
 
     @property
     def served_percent(self):
@@ -84,45 +86,42 @@ class Verdict:
             cells = [row[0].ljust(widths[0])] + [row[column].rjust(widths[column]) for column in range(1, 5)]
             yield "  ".join([*cells, row[5]]).rstrip()
 
-    def lines(self):
-        """(text, style) of each line."""
-        yield from ((text, "head" if number == 0 else "plain") for number, text in enumerate(self.table()))
-        yield "", "plain"
-        nodes = sum(found is not None for found in self.contents)
-        yield (
-            f"acknowledged   {self.count(history.ACKNOWLEDGED):,} writes, checked on {nodes} nodes: {self.lost or 'none'} lost",
-            "bad" if self.lost else "good",
-        )
+    def details(self):
+        """Lines for the log file."""
+        yield from self.table()
         effective = next((len(found.effective) for found in self.contents if found), 0)
         yield (
-            f"other          {self.count(history.UNKNOWN):,} with an unknown outcome ({effective} took effect),"
-            f" {self.count(history.REFUSED):,} refused", "plain",
+            f"not acknowledged: {self.count(history.UNKNOWN):,} with an unknown outcome ({effective} took effect),"
+            f" {self.count(history.REFUSED):,} refused"
         )
-        met = self.served_percent >= SERVED_PERCENT_GOAL
-        yield (
-            f"requests       {self.served_percent:.3f} % of {len(self.requests):,} acknowledged within"
-            f" {history.SERVED_SECONDS_MAX:.0f} s, retries included (goal {SERVED_PERCENT_GOAL} %{'' if met else ': missed'})",
-            "good" if met else "warn",
-        )
-        yield (
-            f"availability   {self.available_percent:.2f} % of {self.slots.total:,} slots of 100 ms had an acknowledged write;"
-            f" longest gap {duration(self.slots.gap)}", "plain",
-        )
+        yield f"availability: {self.available_percent:.2f} % of {self.slots.total:,} slots of 100 ms had an acknowledged write"
         if self.slowest:
-            yield f"recovery       {duration(self.slowest.recovery)} at most ({self.slowest.title})", "plain"
+            yield f"recovery: {duration(self.slowest.recovery)} at most ({self.slowest.title})"
         if actors := [result for result in self.results if result.replaced is not None]:
             detected, replaced = max(each.detected for each in actors), max(each.replaced for each in actors)
             yield (
-                f"actors         {len(actors)} panicked or hung: detected within {duration(detected)}, replaced within"
-                f" {1000 * replaced:.0f} ms after that", "plain",
+                f"actors: {len(actors)} panicked or hung: detected within {duration(detected)}, replaced within"
+                f" {1000 * replaced:.0f} ms after that"
             )
+
+    def lines(self):
+        """(text, style) of each line on the screen."""
+        met = self.served_percent >= SERVED_PERCENT_GOAL
+        yield (
+            f"{self.served_percent:.3f} % of writes were acknowledged within {history.SERVED_SECONDS_MAX:.0f} s"
+            f" (goal {SERVED_PERCENT_GOAL} %{'' if met else ': missed'}).", "plain" if met else "warn",
+        )
+        yield f"The longest time without a write was {duration(self.slots.gap)}.", "plain"
         yield "", "plain"
-        reasons = self.reasons()
-        for reason in reasons:
-            yield f"failed: {reason}", "bad"
-        if not reasons:
-            healed = "every fault was repaired" if self.results else "no fault was injected"
-            yield f"passed: no acknowledged write was lost, {healed}", "good"
+        total = f"{self.count(history.ACKNOWLEDGED):,} writes, {self.lost:,} lost"
+        checked = f"{total} (checked on {sum(map(bool, self.contents))} of {len(self.contents)} nodes)"
+        if self.passed:
+            yield from ((line, "good") for line in banner.lines(total))
+            yield f"passed: {checked}", "plain"
+        else:
+            for reason in self.reasons():
+                yield from ((line, "bad") for line in textwrap.wrap(reason, WIDTH, subsequent_indent="  "))
+            yield f"failed: {checked}", "bad"
 
     def to_json(self):
         return {

@@ -30,7 +30,7 @@ class EventFilterTest(unittest.TestCase):
         self.assertIsNone(self.filter.line(event(1, "", what="started")))
 
     def test_a_line_without_a_detail_has_no_colon(self):
-        self.assertEqual(self.filter.line(event(1, "", what="recovered")), ("cluster recovered", "good"))
+        self.assertEqual(self.filter.line(event(1, "", what="recovered")), "cluster recovered")
 
 
 if __name__ == "__main__":

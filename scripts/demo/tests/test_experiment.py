@@ -16,7 +16,7 @@ class ExperimentTest(unittest.TestCase):
     def setUp(self):
         self.watch = Watch([], lambda event: None)
         cluster = types.SimpleNamespace(broken=None, ports=[1, 2], nodes=2)
-        self.experiment = experiment.Experiment(cluster, self.watch, None, Terminal(list, out=io.StringIO()), "t")
+        self.experiment = experiment.Experiment(cluster, self.watch, None, Terminal(list, io.StringIO()), "t")
         self.experiment.begin("a fault")
         self.addCleanup(setattr, experiment, "DETECT_SECONDS_MAX", experiment.DETECT_SECONDS_MAX)
         experiment.DETECT_SECONDS_MAX = 0.0

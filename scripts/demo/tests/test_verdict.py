@@ -31,14 +31,14 @@ def judged(missing=(), also=(), results=(), planned=None, failures=(), requests=
 
 
 def text(verdict):
-    return "\n".join(line for line, _ in verdict.lines())
+    return "\n".join([*verdict.details(), *(line for line, _ in verdict.lines())])
 
 
 class VerdictTest(unittest.TestCase):
     def test_it_passes_if_nothing_is_lost_and_every_fault_is_repaired(self):
         verdict = judged(results=[healed()])
         self.assertTrue(verdict.passed, verdict.reasons())
-        self.assertIn("none lost", text(verdict))
+        self.assertIn("20 writes, 0 lost", text(verdict))
         self.assertIn("passed:", text(verdict))
 
     def test_one_lost_write_on_one_node_fails_it(self):
@@ -72,6 +72,12 @@ class VerdictTest(unittest.TestCase):
 
     def test_an_unreadable_node_fails_it(self):
         self.assertFalse(judged(failures=["the keys on node3 could not be read"]).passed)
+
+    def test_a_failure_fits_80_columns_and_has_no_banner(self):
+        verdict = judged(failures=["a long reason " * 20])
+        self.assertLess(max(len(line) for line, _ in verdict.lines()), 80)
+        self.assertNotIn("█", text(verdict))
+        self.assertIn("█", text(judged()))
 
     def test_nothing_acknowledged_fails_it(self):
         self.assertFalse(judged(requests=[UNSURE]).passed)
