@@ -99,6 +99,13 @@ class Experiment:
             reason = "no response" if answer is None else f"{answer[0]} {api.parsed(answer[1]).get('detail', '')}"
             raise clusters.Failed(f"node{node} rejected the fault {kind}: {reason}")
 
+    def end_fault(self, seconds_min):
+        """Clears the fault on all nodes once it has lasted this long."""
+        time.sleep(max(0.0, self.moment + seconds_min - time.monotonic()))
+        for port in self.cluster.ports:
+            self.wait("the fault is cleared", SERVING_SECONDS_MAX, lambda: api.call(port, "DELETE", "/v1/faults"))
+        self.result.lasts = time.monotonic() - self.moment
+
     def wait(self, what, limit, check):
         """Returns the first result of `check` that is neither None nor False."""
         def checked():

@@ -10,7 +10,9 @@ import load
 # Duration of the faults that end by themselves.
 HANG_SECONDS = 10
 STALL_SECONDS = 4
+# The network stays cut until the minority has refused a write. The maximum exceeds the limits of all waits before that.
 CUT_SECONDS = 4
+CUT_SECONDS_MAX = 300
 # How long killed nodes stay down.
 AWAY_SECONDS = 2.0
 # Longer than two election timeouts, so that the leader has to hand over.
@@ -72,14 +74,15 @@ def cut_network(run, turn):
     leader, other = run.leader(), run.follower(turn)
     minority = (leader, other)
     majority = [node for node in range(run.cluster.nodes) if node not in minority]
-    run.begin(f"cut off the leader and {name(other)} for {CUT_SECONDS} s", CUT_SECONDS)
+    run.begin(f"cut the leader and {name(other)} off from the others")
     for a in minority:
         for b in majority:
-            run.inject(a, "peer_drop", peer=name(b), duration=f"{CUT_SECONDS}s")
-            run.inject(b, "peer_drop", peer=name(a), duration=f"{CUT_SECONDS}s")
+            run.inject(a, "peer_drop", peer=name(b), duration=f"{CUT_SECONDS_MAX}s")
+            run.inject(b, "peer_drop", peer=name(a), duration=f"{CUT_SECONDS_MAX}s")
     run.wait_detected(nodes=set(majority), seen=lambda: new_leader(run, leader, majority))
     run.wait_serving("writing again", lambda: new_leader(run, leader, majority) and run.writes_succeed())
     check_refuses(run, other)
+    run.end_fault(CUT_SECONDS)
     run.wait_healthy("the majority elected a leader; the minority caught up")
 
 
