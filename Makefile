@@ -76,6 +76,16 @@ demo-svg: $(if $(VAULTDB_BINARY),,build) ## Record a run of the demo as docs/ima
 	@scripts/install-deps.sh --test
 	@scripts/demo-svg.sh
 
+.PHONY: dist
+dist: $(if $(VAULTDB_BINARY),,build) ## Build a tar.gz, a Debian package and a container image in dist/ (VAULTDB_BINARY=...)
+	@scripts/install-deps.sh --test
+	@scripts/dist.sh
+
+.PHONY: dist-test
+dist-test: $(if $(VAULTDB_BINARY),,build) ## Test the packages and the Kubernetes manifest in containers
+	@scripts/install-deps.sh --test
+	@scripts/dist-test.sh
+
 .PHONY: compose-up
 compose-up: ## Start five nodes in containers, HTTP on localhost:11000 to 11004
 	@$(COMPOSE) up -d --build

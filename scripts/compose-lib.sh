@@ -1,7 +1,7 @@
-# Shared by the scripts that run docker-compose.yml or another STACK. Source it from bash in the project's directory.
+# Shared by the scripts that build images or run docker-compose.yml. Source it from bash in the project's directory.
 #
-# They set PROJECT (the compose project's name), COMPOSE_IMAGE (exported) and COMPOSE_WORK (a directory for generated files). The
-# finished binary is copied into an image of the Dockerfile's runtime stage, which needs no registry and no second compilation.
+# For compose, they set PROJECT (the compose project's name), COMPOSE_IMAGE (exported) and COMPOSE_WORK (a directory for generated files).
+# The finished binary is copied into an image of the Dockerfile's runtime stage, which needs no registry and no second compilation.
 
 BASE_IMAGE="debian:bookworm-slim"
 
@@ -62,10 +62,15 @@ untagged_images() { docker images -q --no-trunc --filter dangling=true | sort; }
 
 # Removes containers, volumes, network and images of this project only.
 remove_project() {
-    local image
     compose down -v --remove-orphans -t 1 >/dev/null 2>&1 || true
-    docker image rm "$COMPOSE_IMAGE" >/dev/null 2>&1 || true
-    for image in $(untagged_images | comm -13 "$COMPOSE_WORK/untagged-before" -); do
+    remove_image "$COMPOSE_IMAGE" "$COMPOSE_WORK/untagged-before"
+}
+
+# remove_image IMAGE FILE: also removes its build stage. FILE has the output of untagged_images from before the build.
+remove_image() {
+    local image
+    docker image rm "$1" >/dev/null 2>&1 || true
+    for image in $(untagged_images | comm -13 "$2" -); do
         if [ "$(docker image inspect -f '{{.Config.WorkingDir}}' "$image" 2>/dev/null)" = /src ]; then
             docker image rm "$image" >/dev/null 2>&1 || true
         fi

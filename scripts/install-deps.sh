@@ -38,6 +38,11 @@ have ccache || missing+=(ccache)
 if [ "$with_tests" = yes ]; then
     have curl || missing+=(curl)
     have jq || missing+=(jq)
+    # To build the Debian package and to check its unit.
+    if have apt-get; then
+        have dpkg-shlibdeps || missing+=(dpkg-dev)
+        have systemd-analyze || missing+=(systemd)
+    fi
     # For promtool, which checks the alert rules.
     have promtool || missing+=(prometheus)
     # For the tests of the dashboard, which are skipped without it.

@@ -16,13 +16,14 @@ step() {
     "${@:2}" || FAILED+=("$1")
 }
 
-containers() {
+# in_containers NAME: runs scripts/NAME.sh, which says if it was skipped.
+in_containers() {
     local log reason status=0
     log="$(mktemp "${TMPDIR:-/tmp}/vaultdb-test.XXXXXX")"
-    VAULTDB_BINARY="$DEBUG_BINARY" scripts/compose-test.sh | tee "$log" || status=$?
-    reason="$(sed -n 's/^compose-test: skipped: //p' "$log")"
+    VAULTDB_BINARY="$DEBUG_BINARY" "scripts/$1.sh" | tee "$log" || status=$?
+    reason="$(sed -n "s/^$1: skipped: //p" "$log")"
     rm -f "$log"
-    if [ -n "$reason" ]; then SKIPPED+=("containers ($reason)"); fi
+    if [ -n "$reason" ]; then SKIPPED+=("$1 ($reason)"); fi
     return "$status"
 }
 
@@ -70,7 +71,8 @@ step "unit tests of the demo" \
 step "rough clients" \
     python3 -B scripts/bench/clients.py --vaultdb "$DEBUG_BINARY" --data "${DEBUG_BINARY%/*/*}/bench/clients" --fast
 step "demo" demo
-step "containers" containers
+step "containers" in_containers compose-test
+step "packages" in_containers dist-test
 
 list() { printf '; %s' "$@"; }
 skipped="nothing was skipped"

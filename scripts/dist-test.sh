@@ -1,0 +1,53 @@
+#!/usr/bin/env bash
+# Tests deploy/ and the packages of the release binary (or VAULTDB_BINARY), which it builds in a temporary directory.
+#
+# If Docker is not usable, it only validates the Kubernetes manifest, and prints a line that begins with "dist-test: skipped".
+set -euo pipefail
+cd "$(dirname "$0")/.."
+. scripts/compose-lib.sh
+
+# By `systemd-analyze security`, from 0 to 100. A unit without hardening has more than 90.
+EXPOSURE_MAX=20
+BINARY="${VAULTDB_BINARY:-${CARGO_TARGET_DIR:-target}/release/vaultdb}"
+
+pass() { printf 'ok    %s\n' "$*"; }
+skip() { printf 'dist-test: skipped: %s\n' "$*"; exit 0; }
+die() { printf 'dist-test: %s\n' "$*" >&2; exit 1; }
+trap 'die "line $LINENO failed: $BASH_COMMAND"' ERR
+
+tools="$(scripts/python-tool.sh kubernetes-validate==1.37.0)"
+"$tools/kubernetes-validate" --strict --quiet deploy/kubernetes/vaultdb.yaml
+pass "the manifest matches the Kubernetes schema"
+
+[ -x "$BINARY" ] || die "$BINARY is missing: run make build"
+command -v dpkg-shlibdeps >/dev/null || skip "dpkg-dev is not installed"
+code=0
+reason="$(runs_in_base "$BINARY")" || code=$?
+case "$code" in 0) ;; 1) skip "$reason" ;; *) die "$reason" ;; esac
+
+WORK="$(mktemp -d "${TMPDIR:-/tmp}/vaultdb-dist-test.XXXXXX")"
+export DIST_DIR="$WORK/dist" DIST_IMAGE="vaultdb:dist-test-$$"
+untagged_images >"$WORK/untagged-before"
+trap 'remove_image "$DIST_IMAGE" "$WORK/untagged-before"; rm -rf "$WORK"' EXIT
+scripts/dist.sh
+[ "$(cd "$DIST_DIR" && sha256sum --check SHA256SUMS | grep -c ': OK$')" = 3 ]
+pass "three packages match their checksums"
+
+tar -C "$WORK" --strip-components=1 -xzf "$DIST_DIR"/vaultdb-*-"$(uname -m)".tar.gz
+[ "$("$WORK/vaultdb" --version)" = "$("$BINARY" --version)" ]
+pass "the binary in the tar.gz runs"
+
+# systemd cannot run in an unprivileged container, so the unit is only analyzed. It refers to the binary by its path.
+dpkg-deb --extract "$DIST_DIR"/*.deb "$WORK/root"
+sed "s|=/usr/bin/|=$WORK/root/usr/bin/|" "$(find "$WORK/root" -name vaultdb.service)" >"$WORK/vaultdb.service"
+systemd-analyze verify --man=no --recursive-errors=no "$WORK/vaultdb.service"
+systemd-analyze security --offline=yes --threshold="$EXPOSURE_MAX" "$WORK/vaultdb.service" | tail -n 1
+pass "the systemd unit is valid and hardened"
+
+docker run --rm --network none -v "$DIST_DIR:/dist:ro" -v "$PWD/deploy/tests:/tests:ro" "$BASE_IMAGE" /tests/debian.sh
+pass "the Debian package is installed, started, reinstalled and removed"
+
+docker image rm "$DIST_IMAGE" >/dev/null
+docker load --quiet --input "$DIST_DIR"/*-image.tar.gz
+# This Python has PyYAML.
+"$tools/python" -B deploy/tests/statefulset.py deploy/kubernetes/vaultdb.yaml "$DIST_IMAGE"
