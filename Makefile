@@ -74,7 +74,7 @@ screenshots: install-deps ## Create the screenshots in docs/images from a real c
 .PHONY: demo-svg
 demo-svg: $(if $(VAULTDB_BINARY),,build) ## Record a run of the demo as docs/images/demo.svg, 2 minutes
 	@scripts/install-deps.sh --test
-	@scripts/demo-svg.sh
+	@scripts/demo-svg.sh $(ARGS)
 
 .PHONY: dist
 dist: $(if $(VAULTDB_BINARY),,build) ## Build a tar.gz, a Debian package and a container image in dist/ (VAULTDB_BINARY=...)

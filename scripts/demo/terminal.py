@@ -11,7 +11,7 @@ DRAW_SECONDS = 0.25
 # Some terminals wrap as soon as their 80th column is used.
 WIDTH = 79
 # ANSI codes.
-STYLES = {"plain": "", "dim": "2", "good": "32", "bad": "31", "warn": "33", "head": "1;36"}
+STYLES = {"plain": "", "dim": "2", "good": "32", "bad": "31", "warn": "33", "head": "36"}
 BARS = " ▁▂▃▄▅▆▇█"
 
 
