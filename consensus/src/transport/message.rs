@@ -132,7 +132,7 @@ pub enum Request {
         order: MemberOrder,
         deadline_ms: u64,
     },
-    /// Offers a snapshot; answered with [`Response::SnapshotResume`].
+    /// Offers a snapshot; answered with `Response::SnapshotResume`.
     SnapshotBegin(SnapshotBegin),
     SnapshotChunk(SnapshotChunk),
     SnapshotEnd,
