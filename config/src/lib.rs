@@ -6,6 +6,8 @@
 mod error;
 mod layers;
 mod raw;
+#[cfg(test)]
+mod reference_tests;
 mod schema;
 mod validate;
 

@@ -9,6 +9,7 @@ use std::process::Command;
 
 use serde_json::{json, Value};
 
+mod links;
 mod source_graph;
 
 /// Crates that are still to be put in order.

@@ -296,4 +296,13 @@ mod tests {
         assert_eq!(CODES.len(), Code::OutOfSpace as usize + 1);
         assert!(CODES.iter().all(|(code, status, ..)| code.status().as_u16() == *status));
     }
+
+    #[test]
+    fn the_reference_lists_every_code_with_its_status() {
+        let rows = include_str!("../../docs/errors.md").lines().filter_map(|row| {
+            let (status, rest) = row.strip_prefix("| ")?.split_once(" | `")?;
+            Some((status.parse::<u16>().ok()?, rest.split_once('`')?.0))
+        });
+        assert_eq!(rows.collect::<Vec<_>>(), CODES.map(|(_, status, name, _)| (status, name)));
+    }
 }

@@ -1,0 +1,96 @@
+//! Relative links in Markdown files, and the pages that code and configuration name, lead to a file and a heading.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+/// Directories with build output or data.
+const SKIPPED: [&str; 5] = [".git", "target", "data", "dist", "corpus"];
+
+fn files(dir: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(dir).unwrap().map(Result::unwrap);
+    let kept = entries.filter(|entry| SKIPPED.iter().all(|name| entry.file_name() != *name));
+    kept.flat_map(|entry| match entry.file_type().unwrap().is_dir() {
+        true => files(&entry.path()),
+        false => vec![entry.path()],
+    })
+    .collect()
+}
+
+/// The parts of a page outside its code blocks.
+fn prose(page: &str) -> impl Iterator<Item = &str> {
+    page.split("```").step_by(2)
+}
+
+/// The anchor that GitHub gives a heading.
+fn anchor(heading: &str) -> String {
+    let kept = heading.trim().replace(|c: char| !c.is_alphanumeric() && !" -_".contains(c), "");
+    kept.to_lowercase().replace(' ', "-")
+}
+
+fn links(page: &str) -> Vec<String> {
+    let targets =
+        prose(page).flat_map(|part| part.split("](").skip(1)).filter_map(|rest| rest.split_once(')'));
+    targets.map(|(target, _)| target.to_owned()).filter(|target| !target.contains(':')).collect()
+}
+
+/// The pages under `docs/` that a text names. A heading follows as an anchor or, in messages, in escaped quotes.
+fn mentions(text: &str) -> Vec<String> {
+    let mention = |(at, _)| {
+        let rest: &str = &text[at..];
+        let end = rest.find(|c: char| !c.is_alphanumeric() && !"/-_.#".contains(c)).unwrap_or(rest.len());
+        let path = rest[..end].trim_end_matches('.');
+        let quoted = rest[end..].strip_prefix(", \\").map(|rest| rest.trim_start_matches([' ', '\n', '\\']));
+        let heading = quoted.and_then(|rest| rest.strip_prefix('"')?.split_once('"'));
+        let suffix = heading.map(|(heading, _)| format!("#{}", anchor(heading))).unwrap_or_default();
+        path.contains(".md").then(|| format!("{path}{suffix}"))
+    };
+    text.match_indices("docs/").filter_map(mention).collect()
+}
+
+/// Whether a link in the file `from` resolves.
+fn resolves(from: &Path, target: &str) -> bool {
+    let (path, wanted) = target.split_once('#').unwrap_or((target, ""));
+    let file = if path.is_empty() { from.to_owned() } else { from.with_file_name(path) };
+    if wanted.is_empty() {
+        return file.exists();
+    }
+    let page = fs::read_to_string(file).unwrap_or_default();
+    let mut headings = prose(&page).flat_map(str::lines).filter(|line| line.starts_with('#'));
+    headings.any(|line| anchor(line.trim_start_matches('#')) == wanted)
+}
+
+#[test]
+fn all_links_resolve() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let mut broken = Vec::new();
+    for file in files(root) {
+        let Ok(text) = fs::read_to_string(&file) else { continue };
+        let mut targets = mentions(&text);
+        targets.retain(|target| !resolves(&root.join("README.md"), target));
+        if file.extension().is_some_and(|extension| extension == "md") {
+            targets.extend(links(&text).into_iter().filter(|target| !resolves(&file, target)));
+        }
+        broken.extend(targets.iter().map(|target| format!("{}: {target}", file.display())));
+    }
+    assert!(broken.is_empty(), "{broken:#?}");
+}
+
+#[test]
+fn the_index_lists_every_page() {
+    let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs");
+    let listed = links(&fs::read_to_string(docs.join("README.md")).unwrap());
+    for entry in fs::read_dir(docs).unwrap() {
+        let name = entry.unwrap().file_name().into_string().unwrap();
+        assert!(!name.ends_with(".md") || name == "README.md" || listed.contains(&name), "{name}");
+    }
+}
+
+#[test]
+fn checker_finds_links_and_rejects_broken_ones() {
+    assert_eq!(links("[a](a.md#b) [c](https://c.org)\n```\n[d](d)\n```\n![e](e.png)"), ["a.md#b", "e.png"]);
+    let found = mentions(r#"See docs/http.md. Or docs/errors.md, \"Exit codes\""#);
+    assert_eq!(found, ["docs/http.md", "docs/errors.md#exit-codes"]);
+    let readme = Path::new(env!("CARGO_MANIFEST_DIR")).join("README.md");
+    assert!(resolves(&readme, "#license") && resolves(&readme, "LICENSE"));
+    assert!(!resolves(&readme, "#missing") && !resolves(&readme, "missing.md"));
+}
