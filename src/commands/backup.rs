@@ -37,23 +37,23 @@ pub struct BackupArgs {
 
 #[derive(Debug, Subcommand)]
 enum What {
-    /// Save the state of a running cluster as FILE, verified; an older FILE is replaced only by a whole new one
+    /// Back up a running cluster to FILE; an existing FILE is replaced only after verification
     Save {
         #[arg(value_name = "FILE")]
         file: PathBuf,
         /// HTTP addresses of nodes; the first that answers is used [default: VAULTDB_ENDPOINTS, or localhost:11000]
         #[arg(long, visible_alias = "endpoints", value_name = "HOST:PORT,...")]
         from: Option<String>,
-        /// Level of the read [default: the node's]
+        /// Consistency level [default: the node's]
         #[arg(long, value_name = "LEVEL")]
         consistency: Option<Consistency>,
-        /// How long the node may take to begin, and for each piece; at most 60s
+        /// Maximum wait for the next data from the node; at most 60s
         #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = parse_duration)]
         timeout: Duration,
         #[command(flatten)]
         client: ClientArgs,
     },
-    /// Read FILE to its end and tell whether it is whole; needs no node
+    /// Check that FILE is complete and intact; needs no running node
     Verify {
         #[arg(value_name = "FILE")]
         file: PathBuf,
@@ -98,7 +98,7 @@ impl Backup {
         let (file, done, (header, summary)) = match self {
             Backup::Verify { file } => {
                 let verified = verify(&file)?;
-                (file, "whole", verified)
+                (file, "intact", verified)
             }
             Backup::Save { file, from, credentials, idle_timeout } => {
                 let client = Client::new(Limits { idle_timeout, ..Limits::default() }, credentials);

@@ -13,16 +13,11 @@ use crate::commands::client_args::{complete, ClientArgs};
 use crate::failure::Failure;
 
 const AFTER_HELP: &str = "\
-Closed loop (without --rate): each connection sends its next request once the last one is answered.
-Open loop (--rate): requests are due at fixed times, and latency counts from the time at which a
-request was due, also while it waits for a free connection: a server that stalls cannot hide it.
+Closed loop (without --rate): each connection sends its next request after the previous response.
+Open loop (--rate): requests are due at fixed times. Latency counts from the due time, so stalls show.
 
-Latencies are of the requests that succeeded. A GET of a key that was never written is an error
-(key_not_found): write all keys first with --prefill. After 429 or 503 a connection pauses for 10 ms,
-longer if it happens again; one that breaks is dialled again, in the same rhythm.
-
-Errors are counted by the code of the problem document, or by kind: connect, closed, timeout,
-malformed, wrong_value, http_<status>. The figures of --output json are described in docs/performance.md.
+Latencies include only successful requests. Reading a missing key is an error, so use --prefill.
+docs/benchmarks.md explains how errors are counted and describes the JSON output.
 
 Examples:
   vaultdb bench
@@ -50,16 +45,16 @@ pub struct BenchArgs {
     /// Length of each measurement
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = parse_duration)]
     duration: Duration,
-    /// Load before each measurement that is not counted
+    /// Warm-up time before each measurement
     #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = parse_duration)]
     warmup: Duration,
-    /// Longest wait for an answer; then the request has failed and its connection is closed
+    /// Request timeout; a request that exceeds it fails, and its connection is closed
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = parse_duration)]
     timeout: Duration,
     /// Number of distinct keys, of 16 bytes each
     #[arg(long, value_name = "N", default_value_t = 100_000)]
     keys: u64,
-    /// Draw keys by Zipf's law with this exponent, such as 0.99, and not uniformly
+    /// Choose keys from a Zipf distribution with this exponent, such as 0.99 [default: uniform]
     #[arg(long, value_name = "THETA")]
     zipf: Option<f64>,
     /// The same seed draws the same keys on each connection

@@ -9,25 +9,23 @@ use vaultdb_config::{Config, FileText, FlagValue, Sources};
 use crate::failure::Failure;
 
 const AFTER_HELP: &str = "\
-Flags may be written with one dash or two, with a space or '=' before the value.
+Flags take one dash or two, and a space or '=' before the value.
 
-Each of these settings is also a variable (--haddr: VAULTDB_HADDR) and, but for --config, a key of
-the file (haddr); config/vaultdb.toml lists all settings, also those without a flag. Precedence:
-flags, VAULTDB_* variables, file, default.
+Flags override environment variables (VAULTDB_HADDR), which override the --config file (haddr).
+docs/settings.md lists all settings, including those without a flag.
 
 Examples:
   vaultdb -id node0 ~/node0
   vaultdb -id node1 -haddr localhost:11001 -raddr localhost:12001 -join :11000 ~/node1
   vaultdb -id a -haddr a:11000 -raddr a:12000 --bootstrap-expect 3 --peers a:11000,b:11000,c:11000 /data
 
-Exit codes: 0 clean stop, 2 usage or configuration, 70 the node found itself unfit and must be
-restarted by what runs it, 1 anything else.";
+Exit codes: 0 clean stop, 2 usage or configuration, 70 fatal error (restart the node), 1 anything else.";
 
 /// Runs a VaultDB node: a strongly consistent, replicated key-value store over HTTP.
 #[derive(Debug, Parser)]
 #[command(after_help = AFTER_HELP)]
 pub struct NodeArgs {
-    /// Directory of everything that the node keeps
+    /// Directory for the node's data
     #[arg(value_name = "data-dir")]
     data_dir: Option<OsString>,
     /// Node name, unique in the cluster (required)
@@ -39,28 +37,28 @@ pub struct NodeArgs {
     /// Raft bind address [default: localhost:12000]
     #[arg(long, value_name = "HOST:PORT")]
     raddr: Option<OsString>,
-    /// HTTP address of any member of the cluster to join, or to look for members that moved; :11000 means localhost:11000
+    /// HTTP address of any member, to join its cluster or to find members that moved; :11000 means localhost:11000
     #[arg(long, value_name = "ADDR[,ADDR...]")]
     join: Vec<OsString>,
-    /// Join as a learner that stays one until it is promoted
+    /// Join as a learner that is not promoted automatically
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     learner: Option<OsString>,
-    /// Remove members that were silent for this long, such as 10m; 0 never does [default: 0]
+    /// Remove members that are unreachable for this long, such as 10m; 0 disables this [default: 0]
     #[arg(long, value_name = "DURATION")]
     dead_member_timeout: Option<OsString>,
-    /// How many new nodes, this one included, form a cluster together; each is given --peers
+    /// Number of new nodes that form a cluster, including this one; requires --peers
     #[arg(long, value_name = "N")]
     bootstrap_expect: Option<OsString>,
-    /// HTTP addresses of the nodes that form it, this one included or not
+    /// HTTP addresses of the nodes that form the cluster, with or without this one
     #[arg(long, value_name = "ADDR[,ADDR...]")]
     peers: Vec<OsString>,
     /// Keep everything in memory (testing)
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     inmem: Option<OsString>,
-    /// HTTP address that others are told to dial [default: that of --haddr]
+    /// HTTP address that clients and other nodes connect to [default: --haddr]
     #[arg(long, value_name = "HOST:PORT")]
     advertise_haddr: Option<OsString>,
-    /// Raft address that others are told to dial [default: that of --raddr]
+    /// Raft address that other nodes connect to [default: --raddr]
     #[arg(long, value_name = "HOST:PORT")]
     advertise_raddr: Option<OsString>,
     /// Allow other machines to connect without encryption and tokens
@@ -75,16 +73,16 @@ pub struct NodeArgs {
     /// File with the secret that all nodes of a secure cluster know
     #[arg(long, value_name = "FILE")]
     cluster_secret_file: Option<OsString>,
-    /// Own certificate for the HTTP port: its authority, as PEM
+    /// PEM file of the authority that signed --tls-cert
     #[arg(long, value_name = "FILE")]
     tls_ca: Option<OsString>,
-    /// The certificate and those between it and the authority
+    /// PEM file with your own certificate for the HTTP port, and any intermediate certificates
     #[arg(long, value_name = "FILE")]
     tls_cert: Option<OsString>,
     /// The certificate's private key
     #[arg(long, value_name = "FILE")]
     tls_key: Option<OsString>,
-    /// Further names under which clients may use this node, such as that of a load balancer
+    /// Additional host names of this node, such as a load balancer's
     #[arg(long, value_name = "NAME[,NAME...]")]
     allowed_host: Vec<OsString>,
     /// File for refused and administrative requests, as JSON lines [default: the normal log]
@@ -96,7 +94,7 @@ pub struct NodeArgs {
     /// Default level of reads: linearizable, lease or stale [default: linearizable]
     #[arg(long, value_name = "LEVEL")]
     read_consistency: Option<OsString>,
-    /// Open /v1/faults (testing and demonstrations)
+    /// Enable /v1/faults (testing and demonstrations)
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     enable_fault_injection: Option<OsString>,
 }

@@ -22,7 +22,7 @@ const PATH_DEFAULT: &str = "/livez";
 /// Asks a node for its health: exit code 0 when it answers 200, otherwise 1.
 #[derive(Debug, Parser)]
 pub struct ProbeArgs {
-    /// What to ask [default: /livez at the address of VAULTDB_HADDR, or at localhost:11000]
+    /// URL to check [default: /livez at the address of VAULTDB_HADDR, or at localhost:11000]
     #[arg(long, value_name = "URL")]
     url: Option<String>,
     /// How long to wait for the answer, at most 60s

@@ -17,27 +17,26 @@ use crate::failure::Failure;
 use crate::node_options::{log_options, member_addr, store_options};
 
 const USAGE: &str = "vaultdb recover --force-new-cluster -id NAME [FLAGS] <data-dir>";
-const ABOUT: &str = "Makes a new cluster from the data of one survivor, when a majority is lost for good";
+const ABOUT: &str = "Creates a new cluster from one surviving node";
 const AFTER_HELP: &str = "\
-For the case that more than half of the voters are lost and will never come back. Stop every node of the
-old cluster first, choose the survivor with the highest last_log, and make a copy of its data directory.
+Use this only if a majority of the voters is lost permanently. First stop all nodes, choose the survivor
+with the highest last_log, and copy its data directory.
 
-The survivor becomes the only member of a cluster with a new id, which goes on from everything in its
-store and its log. Nodes of the old cluster are refused by it: empty their directories and let them join.
-A write that was acknowledged by others only, and is not in the survivor's log, is lost.
+The survivor becomes the only member of a new cluster, with everything in its store and its log.
+Acknowledged writes that it never received are lost. Other nodes must join with empty directories.
 
-Addresses that are given with -haddr and -raddr, or the --advertise flags, replace those by which the
-old cluster knew the node. A command that was cut short is given again.
+The node keeps its addresses unless you pass -haddr, -raddr or the --advertise flags. If the command is
+interrupted, run it again.
 
 Exit codes: 0 done, 2 usage or configuration, 70 the data is damaged, 1 anything else.";
 
 #[derive(Debug, Parser)]
 #[command(about = ABOUT, override_usage = USAGE, after_help = AFTER_HELP)]
 pub struct RecoverArgs {
-    /// Required: leave the old cluster for good
+    /// Required: leave the old cluster permanently
     #[arg(long, required = true)]
     force_new_cluster: bool,
-    /// Do not ask
+    /// Do not ask for confirmation
     #[arg(long)]
     yes: bool,
     #[command(flatten)]
@@ -65,7 +64,7 @@ impl Recover {
         let Self { yes, cluster: NewCluster { bump_revision, config } } = self;
         if !config.data_dir.is_dir() {
             // Taking the lock would create it.
-            return Err(Failure::Other(format!("{} is no directory", config.data_dir.display())));
+            return Err(Failure::Other(format!("{} is not a directory", config.data_dir.display())));
         }
         let _lock = DataDirLock::acquire(&config.data_dir)?;
         let survivor =
@@ -74,7 +73,7 @@ impl Recover {
         print(explain(survivor.facts(), &addr))?;
         if !yes && !confirmed()? {
             return Err(Failure::Other(
-                "nothing was changed: answer yes, or give --yes, to make the new cluster".into(),
+                "nothing was changed: answer yes, or pass --yes, to create the new cluster".into(),
             ));
         }
         let cluster_id = survivor.force_new_cluster(&addr, bump_revision)?;
@@ -114,14 +113,15 @@ fn explain(facts: &SurvivorFacts, addr: &MemberAddr) -> String {
     let index = |id: Option<LogId>| id.map_or(0, |id| id.index);
     let unconfirmed = index(facts.last_log).saturating_sub(index(facts.committed));
     let last = place(facts.last_log);
-    let begun = facts.begun.as_ref().map_or(String::new(), |id| {
-        format!("An earlier command was cut short; it goes on with new cluster_id {id}.\n")
-    });
+    let begun = facts
+        .begun
+        .as_ref()
+        .map_or(String::new(), |id| format!("Resuming an interrupted recovery with new cluster_id {id}.\n"));
     format!(
         "cluster_id: {}\nnode: {} (id {}), raft {}, http {}\nmembers: {}\ncommitted: {}\n\
          last_log: {last}\n\
-         Kept: everything up to entry {last}, also the {unconfirmed} entries of which this node does not know \
-         whether they were committed: writes with an unknown outcome may take effect by this.\n\
+         Kept: everything up to entry {last}, including {unconfirmed} entries that may not have been \
+         committed. Writes with an unknown outcome may take effect.\n\
          May be lost: every write that the others acknowledged after entry {last}. This node cannot know \
          whether there are any.\n{begun}",
         facts.cluster_id,
@@ -135,7 +135,7 @@ fn explain(facts: &SurvivorFacts, addr: &MemberAddr) -> String {
 }
 
 fn confirmed() -> Result<bool, Failure> {
-    print("Type yes to leave the old cluster for good: ")?;
+    print("Type yes to leave the old cluster permanently: ")?;
     let mut answer = String::new();
     Ok(io::stdin().lock().read_line(&mut answer).is_ok() && answer.trim() == "yes")
 }

@@ -17,16 +17,15 @@ use crate::node_options::{log_options, member_addr, store_options};
 use crate::security::Mode;
 
 const USAGE: &str = "vaultdb restore <FILE> -id NAME [FLAGS] <data-dir>";
-const ABOUT: &str = "Makes the data directory of the first node of a new cluster from a backup";
+const ABOUT: &str = "Restores a backup as the first node of a new cluster";
 const AFTER_HELP: &str = "\
-Give it the name and the addresses with which the node will be started, by flags, variables or the file
-as for a node. Then start that node, and others with -join: they get the data from it.
+Pass the name and addresses that the first node will use. Then start that node, and start the others
+with -join.
 
-The data directory must be empty. The keys keep their revisions; the cluster has a new id and goes on
-from the backup's revision plus --bump-revision.
+The data directory must be empty. Keys keep their revisions. New writes start at the backup's revision
+plus --bump-revision.
 
-Exit codes: 0 restored, 2 usage or configuration, 70 what was written cannot be read back, 1 anything
-else.";
+Exit codes: 0 restored, 2 usage or configuration, 70 the restored data is unreadable, 1 anything else.";
 
 #[derive(Debug, Parser)]
 #[command(about = ABOUT, override_usage = USAGE, after_help = AFTER_HELP)]
@@ -80,7 +79,7 @@ impl Restore {
         let secrets =
             block_on(async { secrets.await.map_err(|failure| Failure::Other(failure.to_string())) })?;
         print(format!(
-            "{} is restored from {}\n{}new cluster_id: {}\nrevisions go on from: {}\n",
+            "{} is restored from {}\n{}new cluster_id: {}\nrevisions continue from: {}\n",
             plan.data_dir.display(),
             plan.backup.display(),
             describe(&restored.header, &restored.summary),

@@ -45,7 +45,7 @@ enum What {
         /// Allow new nodes to join: prints the value of --join-token
         #[arg(long, conflicts_with_all = ["read", "write", "operator", "admin"])]
         join: bool,
-        /// How long the token is valid, such as 720h [default: for ever; with --join 24h]
+        /// How long the token is valid, such as 720h [default: unlimited; with --join 24h]
         #[arg(long, value_name = "DURATION")]
         ttl: Option<String>,
         #[command(flatten)]

@@ -164,7 +164,7 @@ fn killed_commands_are_given_again() {
         assert_eq!(stopped.code, Some(1), "{}", cluster.nodes[1].log_tail());
         assert!(cluster.nodes[1].log_text().contains("vaultdb recover again"), "{place}");
 
-        let told = expect(&mut recover(&cluster, 1, &["--yes"]), 0, &["cut short"]);
+        let told = expect(&mut recover(&cluster, 1, &["--yes"]), 0, &["interrupted recovery"]);
         cluster.restart(1);
         cluster.wait_members(&["node1".into()], crate::support::cluster::FORM_LIMIT);
         cluster.leader();
@@ -187,7 +187,7 @@ fn what_cannot_be_recovered() {
     let none = cluster.dir().join("none");
     let none = none.to_str().unwrap();
     let base = ["recover", "--force-new-cluster", "--yes", "-id"];
-    expect(vaultdb().args(base).args(["node0", none]), 1, &["is no directory"]);
+    expect(vaultdb().args(base).args(["node0", none]), 1, &["is not a directory"]);
     fs::create_dir(none).unwrap();
     expect(vaultdb().args(base).args(["node0", none]), 1, &["no identity.json"]);
     expect(vaultdb().args(base).args(["nodeX", &data]), 1, &["belongs to node \"node0\""]);

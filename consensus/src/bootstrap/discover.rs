@@ -168,7 +168,7 @@ impl<'a> Search<'a> {
 
     /// Begins a cluster of all nodes if each of the others holds the plan.
     async fn propose(&self, all: &[Newcomer]) -> Result<Plan, String> {
-        let begun_elsewhere = || "another node has begun a cluster".to_owned();
+        let begun_elsewhere = || "another node has created a cluster".to_owned();
         let plan = self.formation.propose().ok_or_else(begun_elsewhere)?;
         let others = all.iter().filter(|node| *node != self.formation.me());
         let held = join_all(others.map(|node| async {

@@ -93,7 +93,7 @@ pub(super) async fn wait_for_majority(
         if begun.elapsed() >= wait_max {
             return Err(answers);
         }
-        log::info!("waiting for a majority before corrupt data is set aside: {answers} (retrying)");
+        log::info!("waiting for a majority before quarantining corrupt data: {answers} (retrying)");
         sleep(BACKOFF.1).await;
     }
 }
