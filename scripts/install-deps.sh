@@ -38,6 +38,8 @@ have ccache || missing+=(ccache)
 if [ "$with_tests" = yes ]; then
     have curl || missing+=(curl)
     have jq || missing+=(jq)
+    have ip || missing+=(iproute2)
+    have openssl || missing+=(openssl)
     # To build the Debian package and to check its unit.
     if have apt-get; then
         have dpkg-shlibdeps || missing+=(dpkg-dev)

@@ -16,8 +16,8 @@ step() {
     "${@:2}" || FAILED+=("$1")
 }
 
-# in_containers NAME: runs scripts/NAME.sh, which says if it was skipped.
-in_containers() {
+# skippable NAME: runs scripts/NAME.sh, which says if it was skipped.
+skippable() {
     local log reason status=0
     log="$(mktemp "${TMPDIR:-/tmp}/vaultdb-test.XXXXXX")"
     VAULTDB_BINARY="$DEBUG_BINARY" "scripts/$1.sh" | tee "$log" || status=$?
@@ -70,9 +70,10 @@ step "unit tests of the demo" \
     env PYTHONPATH=scripts/bench:scripts/demo python3 -B -m unittest discover -s scripts/demo/tests
 step "rough clients" \
     python3 -B scripts/bench/clients.py --vaultdb "$DEBUG_BINARY" --data "${DEBUG_BINARY%/*/*}/bench/clients" --fast
+step "generated requests" skippable api-fuzz
 step "demo" demo
-step "containers" in_containers compose-test
-step "packages" in_containers dist-test
+step "containers" skippable compose-test
+step "packages" skippable dist-test
 
 list() { printf '; %s' "$@"; }
 skipped="nothing was skipped"
