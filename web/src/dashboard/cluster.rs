@@ -151,11 +151,13 @@ async fn keep_polling(worker: Rc<Worker>, history: Arc<TrafficHistory>, mut guar
         let next = Instant::now() + POLL_INTERVAL;
         let is_watched = hub.state().watchers > 0;
         let keys = if is_watched { counter.recent(&worker.node).await } else { None };
+        // Members report at the start of a round. One that hangs delays only its end.
+        let polled_ms = unix_ms();
         let round = poll(&worker, &history, |name| hub.state().reports.known(name)).await;
         let time_ms = unix_ms();
         let update = {
             let mut state = hub.state();
-            let nodes = state.reports.merge(round, time_ms);
+            let nodes = state.reports.merge(round, polled_ms);
             if state.watchers == 0 {
                 // Under the same lock, so that a watcher who comes now starts a new task.
                 state.is_polling = false;

@@ -1,7 +1,7 @@
 // Shows a value as formatted JSON, as text, or as a hex dump.
 const valueView = (() => {
   const HEX_BYTES_MAX = 65536;
-  const COLORED_TOKENS_MAX = 20000;
+  const JSON_TOKENS_MAX = 20000;
   const INDENT_LEVELS_MAX = 16;
   // In pixels. Below this width, a hex dump has 8 bytes per line instead of 16.
   const WIDE_MIN = 640;
@@ -26,18 +26,17 @@ const valueView = (() => {
   // Changes only white space. Parsing and printing would round large numbers and drop repeated names.
   function json(text) {
     const tokens = text.match(JSON_TOKEN);
-    const isColored = tokens.length <= COLORED_TOKENS_MAX;
     const lineBreak = (level) => `\n${'  '.repeat(Math.min(level, INDENT_LEVELS_MAX))}`;
     let depth = 0;
-    const parts = tokens.map((token, i) => {
+    const parts = tokens.slice(0, JSON_TOKENS_MAX).map((token, i) => {
       if (token === '{' || token === '[') return token + lineBreak(++depth);
       if (token === '}' || token === ']') return lineBreak(--depth) + token;
       if (token === ',') return token + lineBreak(depth);
       if (token === ':') return ': ';
       const kind = tokens[i + 1] === ':' ? 'name' : token.startsWith('"') ? 'string' : 'literal';
-      return isColored ? make('span', { class: `json-${kind}` }, token) : token;
+      return make('span', { class: `json-${kind}` }, token);
     });
-    return isColored ? parts : [parts.join('')];
+    return tokens.length > JSON_TOKENS_MAX ? [...parts, '\n… The value continues. The format Text shows all of it.'] : parts;
   }
 
   function hexDump(value, perLine) {
