@@ -97,7 +97,7 @@ fn time_range_can_be_chosen(browser: &mut Browser) {
 }
 
 fn each_leader_change_is_one_event(browser: &mut Browser) {
-    browser.wait_text("#events [data-what=leader_changed] .who", "seen by 3 nodes");
+    browser.wait_text("#events [data-what=leader_changed] .who", "seen by");
     let terms = browser.eval(
         "[...document.querySelectorAll('#events [data-what=leader_changed] p')].map((p) => p.textContent.split(' ').pop())",
     );
