@@ -238,16 +238,16 @@ fn screenshots() {
     }
     let leader = cluster.leader();
     browser.scheme("light");
-    browser.size(1280, 860);
+    browser.size(1280, 800);
     open(&mut browser, &cluster, (leader + 1) % NODES);
     browser.eval("document.querySelector('#range').value = '1m'");
     show_a_key(&mut browser);
-    save("dashboard-keys.png", browser.screenshot(1280, 860));
+    save("dashboard-keys.png", browser.screenshot(1280, 800));
     browser.eval("location.hash = 'cluster'");
     wait_figures(&cluster, (leader + 1) % NODES, 70);
-    save("dashboard-healthy.png", browser.screenshot(1280, 860));
+    save("dashboard-healthy.png", browser.screenshot(1280, 800));
     browser.scheme("dark");
-    save("dashboard-dark.png", browser.screenshot(1280, 860));
+    save("dashboard-dark.png", browser.screenshot(1280, 800));
     browser.scheme("light");
     cluster.kill9(leader);
     cluster.pause((leader + 2) % NODES);
@@ -256,7 +256,7 @@ fn screenshots() {
     let leads = "document.querySelectorAll('#picture .node[data-role=leader]').length === 1";
     browser.wait("the others elect", leads, TEXT);
     wait_figures(&cluster, (leader + 1) % NODES, 95);
-    save("dashboard-degraded.png", browser.screenshot(1280, 860));
+    save("dashboard-degraded.png", browser.screenshot(1280, 800));
     browser.size(390, 844);
     browser.wait("the charts fit", "document.querySelector('#rate').viewBox.baseVal.width < 390", TEXT);
     save("dashboard-phone.png", browser.screenshot(390, 844));
