@@ -66,7 +66,7 @@ async fn older_release_is_refused_after_the_rise() {
         panic!("{refused:?}")
     };
     let error = error.to_string();
-    assert!(error.contains("version 2") && error.contains("versions 1 to 1"), "{error}");
+    assert!(error.contains("version 2") && error.contains("versions: 1 to 1"), "{error}");
 
     let request = |versions| JoinRequest {
         name: "node3".into(),

@@ -23,7 +23,7 @@ pub struct ClientArgs {
     /// Access token; better in the variable VAULTDB_TOKEN
     #[arg(long, value_name = "TOKEN")]
     token: Option<String>,
-    /// Use TLS, and trust this authority: a node writes it to <data-dir>/ca.pem [default: VAULTDB_TLS_CA]
+    /// Use TLS, and trust this authority: ca.pem in a node's data directory [default: VAULTDB_TLS_CA]
     #[arg(long, value_name = "FILE")]
     tls_ca: Option<PathBuf>,
 }
