@@ -10,7 +10,7 @@
 #   clients    one node with clients that are slow, wait or do not read (5 min, --fast: 1)
 #   profile    where the time of a write goes, by thread and by stage
 #   against    this tree compared with another commit: against COMMIT [--rounds N] [--seconds S]
-#   tls        a secure cluster compared with a plain one (4 min)
+#   tls        a secure cluster compared with a plain one (5 min)
 #   copy       `vaultdb export | vaultdb import` of a million keys (--keys N): time, memory, equal bytes
 #   log        the Raft log compared with the crate raft-log
 #   cache      hit rate and cost of the cache
