@@ -62,7 +62,7 @@ async fn set_aside(options: &BootOptions) -> Result<Option<Rebuild>, BootError> 
             let client = options.client(READY_TIMEOUT, None);
             wait_for_majority(&client, &target, MAJORITY_WAIT_MAX).await.map_err(|answers| {
                 BootError::Unfit(format!(
-                    "{reason}; no majority is running ({answers}), so nothing was moved. Start them. If they are \
+                    "{reason}; no majority is running ({answers}), so nothing was moved. Start the other nodes. If they are \
                      corrupt, too, see docs/operations.md, \"More than half of the nodes are corrupt\""
                 ))
             })?;
