@@ -9,7 +9,7 @@ use vaultdb_actors::{HealthOptions, NodeInfo, Options, SpaceOptions};
 use vaultdb_client::Client;
 use vaultdb_config::Config;
 use vaultdb_consensus::bootstrap::{BootOptions, FormOptions};
-use vaultdb_consensus::{Autopilot, NodeOptions, RaftOptions, ScrubOptions, Timing};
+use vaultdb_consensus::{Autopilot, HistoryOptions, NodeOptions, RaftOptions, ScrubOptions, Timing};
 use vaultdb_kv::{DiskBudget, Faults, Limits, MemberAddr};
 use vaultdb_storage::{LogOptions, StoreOptions};
 use vaultdb_web::WebOptions;
@@ -97,6 +97,9 @@ pub fn web_options(config: &Config, security: Option<&Security>) -> WebOptions {
     }
 }
 
+/// Without a disk, the history is in memory, and once more in the snapshot.
+const INMEM_HISTORY_BYTES_MAX: u64 = 32 << 20;
+
 fn raft_options(config: &Config) -> RaftOptions {
     RaftOptions {
         timing: Timing {
@@ -113,6 +116,15 @@ fn raft_options(config: &Config) -> RaftOptions {
         append_entries_max: config.append_entries_max,
         autopilot: autopilot(config),
         consistency_check_interval_ms: config.consistency_check_interval_ms,
+        history: HistoryOptions {
+            retention_ms: config.history_retention,
+            revisions_min: config.history_revisions_min,
+            bytes_max: config.history_bytes_max.min(if config.inmem {
+                INMEM_HISTORY_BYTES_MAX
+            } else {
+                u64::MAX
+            }),
+        },
         scrub: ScrubOptions {
             interval_ms: config.scrub_interval_ms,
             bytes_per_second_max: config.scrub_bytes_per_second_max,

@@ -14,7 +14,9 @@ use vaultdb_consensus::{Consensus, IntegrityStatus};
 use vaultdb_kv::{
     Applied, ApplyResult, Freshness, Key, Page, PageRequest, ReadError, Revision, Tokens, Versioned,
 };
-use vaultdb_storage::{EntryFate, LogId, Lookup, StateMachine, StorageError, StoreStats, View as StoreView};
+use vaultdb_storage::{
+    EntryFate, History, LogId, Lookup, ReadFailure, StateMachine, StorageError, StoreStats, View as StoreView,
+};
 
 use crate::node::{Ack, AdminFuture, Batch, DiskWait, Node, Outcomes, View};
 
@@ -53,7 +55,7 @@ impl View for StoreView {
     }
 
     fn page(&self, request: &PageRequest) -> Result<Page, ReadError> {
-        StoreView::page(self, request).map_err(store_error)
+        Ok(StoreView::page(self, request)?)
     }
 }
 
@@ -140,8 +142,23 @@ impl Node for ConsensusNode {
         self.store.get(key).map_err(store_error)
     }
 
-    fn view(&self) -> Result<Box<dyn View>, ReadError> {
-        self.store.view().map(|view| Box::new(view) as Box<dyn View>).map_err(store_error)
+    fn view(&self, revision: Option<Revision>) -> Result<Box<dyn View>, ReadError> {
+        Ok(Box::new(match revision {
+            Some(revision) => self.store.view_at(revision)?,
+            None => self.store.view().map_err(store_error)?,
+        }))
+    }
+
+    fn history(&self, may_wait: bool) -> Result<History<'_>, ReadFailure> {
+        self.store.history(may_wait)
+    }
+
+    fn subscribe_applied(&self) -> watch::Receiver<u64> {
+        self.consensus.subscribe_applied()
+    }
+
+    fn etcd_address(&self, name: &str) -> Option<String> {
+        self.store.etcd_address(name)
     }
 
     fn settle_store(&self) -> Result<(), ReadError> {

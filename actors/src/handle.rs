@@ -4,7 +4,6 @@
 //! (see [`crate::replication_dispatcher::write`]), however the actor that held it ended.
 
 use std::future::Future;
-use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -14,17 +13,15 @@ use tokio::time::{timeout, timeout_at};
 use vaultdb_consensus::api::{Committed, JoinReply, JoinRequest, Leadership, MemberOrder, MemberReply};
 use vaultdb_kv::member::check_node_name;
 use vaultdb_kv::{
-    unix_ms, ActiveFault, AdminError, Applied, ApplyResult, BadInput, Command, Consistency, Freshness,
-    Health, Key, MemberRole, Page, PageRequest, Principal, ReadError, Revision, Token, TokenOutcome,
-    WriteError,
+    unix_ms, ActiveFault, AdminError, Applied, ApplyResult, BadInput, Command, Consistency, Freshness, Key,
+    Page, PageRequest, Principal, ReadError, Revision, Token, TokenOutcome, WriteError,
 };
 use vaultdb_storage::{EntryFate, LogId, Lookup};
 
 use crate::access::{self, TokenCheck};
-use crate::component::STARTING;
 use crate::events::EventRing;
 use crate::fault_injection::{self, FaultError, FaultRequest};
-use crate::health_monitor::{GetHealth, PROBE_KEY};
+use crate::health_monitor::GetHealth;
 use crate::mailbox::{Mailbox, NoActor};
 use crate::node::Ack;
 use crate::node_state::NodeState;
@@ -32,9 +29,9 @@ use crate::raft_node::{ChangeMembership, GetStatus, Join, RaftNodeActor, ReadInd
 use crate::registry::Registry;
 use crate::replication_dispatcher::write::{PendingWrite, Progress, Ticket};
 use crate::replication_dispatcher::GetReplicationStatus;
-use crate::status::{CheckResult, HealthReport, NodeStatus, LINEARIZABLE_READ};
+use crate::status::{HealthReport, NodeStatus};
 use crate::store::listings::{Listing, Listings};
-use crate::store::{read_answer, read_memory, ReadAnswer, ReadKey, Scan, ScanFrom, StoreActor};
+use crate::store::{read_answer, read_memory, Freshen, ReadAnswer, ReadKey, Scan, ScanFrom, StoreActor};
 use crate::write_batcher::WriteBatcher;
 
 /// A read whose actor failed is repeated once. Not more often, because the read itself may be the cause.
@@ -53,7 +50,7 @@ pub struct WorkerHandle {
     state: Arc<NodeState>,
     registry: Arc<Registry>,
     store: Mailbox<StoreActor>,
-    writes: Rc<WriteBatcher>,
+    writes: Arc<WriteBatcher>,
 }
 
 impl WorkerHandle {
@@ -62,6 +59,10 @@ impl WorkerHandle {
         let state = registry.state.clone();
         let writes = WriteBatcher::start(registry.dispatcher.clone(), state.clone());
         Self { state, registry, store, writes }
+    }
+
+    pub(crate) fn state(&self) -> &NodeState {
+        &self.state
     }
 
     /// Replicates one command. Returns once it is committed and applied.
@@ -114,10 +115,36 @@ impl WorkerHandle {
         if let Some(answer) = self.read_without_message(&key, &freshness) {
             return answer;
         }
+        self.ask_store(freshness, deadline, |reply| ReadKey { key: key.clone(), freshness, deadline, reply })
+            .await
+    }
+
+    /// Like [`WorkerHandle::freshen`], but shares the question to the leader with the reads of this worker.
+    pub(crate) async fn freshen_store(
+        &self,
+        freshness: Freshness,
+        deadline: Instant,
+    ) -> Result<(), ReadError> {
+        if self.state.node().is_some_and(|node| node.is_fresh(&freshness)) {
+            return Ok(());
+        }
+        self.ask_store(freshness, deadline, |reply| Freshen { freshness, deadline, reply }).await
+    }
+
+    async fn ask_store<M, T>(
+        &self,
+        freshness: Freshness,
+        deadline: Instant,
+        message: impl Fn(oneshot::Sender<Result<T, ReadError>>) -> M,
+    ) -> Result<T, ReadError>
+    where
+        M: Message<Result = ()> + Send + Unpin + 'static,
+        StoreActor: Handler<M>,
+    {
         for _ in 0..READ_ATTEMPTS_MAX {
             let (reply, answer) = oneshot::channel();
-            let message = ReadKey { key: key.clone(), freshness, deadline, reply };
-            let posted = self.registry.deliver(message, deadline, |message| self.store.post(message)).await;
+            let posted =
+                self.registry.deliver(message(reply), deadline, |message| self.store.post(message)).await;
             let Some(()) = posted else { break };
             match timeout_at((deadline + ANSWER_GRACE).into(), answer).await {
                 Ok(Ok(answer)) => return answer,
@@ -302,6 +329,11 @@ impl WorkerHandle {
         self.state.node().map_or(0, |node| node.revision())
     }
 
+    /// Where the member with this name serves etcd clients, as far as this node knows.
+    pub fn etcd_address(&self, name: &str) -> Option<String> {
+        self.state.node()?.etcd_address(name)
+    }
+
     /// The status of this node and its view of the cluster. Needs no quorum, and answers even if actors hang.
     pub async fn status(&self) -> NodeStatus {
         let (state, registry) = (&self.state, &self.registry);
@@ -325,47 +357,11 @@ impl WorkerHandle {
         }
     }
 
-    async fn health(&self) -> HealthReport {
+    pub(crate) async fn health(&self) -> HealthReport {
         match answer_soon(self.registry.health.send(GetHealth)).await {
             Some(report) => Arc::unwrap_or_clone(report),
             None => self.state.health_report(),
         }
-    }
-
-    /// The checks of `livez`: this process and its store, but not the cluster.
-    pub async fn liveness(&self, deadline: Instant) -> Vec<CheckResult> {
-        let mut checks = vec![check("process", None)];
-        // A node that waits for others or replays its log has no store yet. A restart would not help it.
-        if self.state.node().is_some() {
-            let key = Key::new(PROBE_KEY).expect("a valid key");
-            let read = self.read(key, Consistency::Stale.into(), deadline).await;
-            checks.push(check("store", read.err().map(|error| error.to_string())));
-        }
-        checks
-    }
-
-    /// The checks of `readyz`: in addition, a linearizable read succeeds and the node is a voter.
-    pub async fn readiness(&self, deadline: Instant) -> Vec<CheckResult> {
-        let Some(node) = self.state.node() else {
-            let mut checks = self.liveness(deadline).await;
-            checks.push(check("consensus", Some(STARTING.to_owned())));
-            return checks;
-        };
-        let linearizable = Consistency::Linearizable.into();
-        let (mut checks, read, health) =
-            futures::join!(self.liveness(deadline), self.freshen(linearizable, deadline), self.health());
-        let failed = health.components.iter().filter(|component| component.state == Health::Failed);
-        let failed: Vec<_> = failed.map(|component| format!("{} failed", component.name)).collect();
-        let status = node.status();
-        let own = status.members.iter().find(|other| other.member.id == status.node.id);
-        // A node that is configured as a learner never becomes a voter.
-        let is_voter = own.is_some_and(|own| own.role == MemberRole::Voter || own.stays_learner);
-        checks.extend([
-            check("components", (!failed.is_empty()).then(|| failed.join(", "))),
-            check(LINEARIZABLE_READ, read.err().map(|error| error.to_string())),
-            check("voter", (!is_voter).then(|| "the node is not a voter yet".into())),
-        ]);
-        checks
     }
 
     /// The latest events of this node.
@@ -391,10 +387,6 @@ impl WorkerHandle {
     pub fn clear_faults(&self, id: Option<u64>) -> usize {
         self.state.faults.clear(&self.state.events, id)
     }
-}
-
-fn check(name: &'static str, reason: Option<String>) -> CheckResult {
-    CheckResult { name, ok: reason.is_none(), reason }
 }
 
 /// The answer, unless the actor is missing or slow.

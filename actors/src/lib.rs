@@ -18,6 +18,7 @@ pub mod node;
 mod node_handle;
 mod node_state;
 mod options;
+mod probes;
 pub mod process_stats;
 mod raft_node;
 mod registry;
@@ -27,6 +28,7 @@ mod status;
 mod store;
 mod supervisor;
 mod system;
+mod transactions;
 mod while_awaited;
 mod write_batcher;
 
@@ -37,6 +39,7 @@ pub use handle::WorkerHandle;
 pub use lifecycle::ActorFault;
 pub use node_handle::NodeHandle;
 pub use options::{HealthOptions, Options, SpaceOptions};
+pub use probes::{liveness, readiness};
 pub use status::{
     CheckResult, ComponentHealth, Event, EventKind, HealthReport, NodeInfo, NodeStatus, ReplicationStatus,
     ReplicationTotals, LINEARIZABLE_READ,
@@ -47,6 +50,9 @@ pub use store::listings::{
 };
 pub use store::{ReadAnswer, ScanFrom};
 pub use system::System;
+pub use transactions::{
+    clean_history, compact, read_history, set_etcd_address, transact, Transacted, TxnOptions,
+};
 
 // Types of other crates that are part of the API above.
 pub use vaultdb_consensus::api::{
@@ -56,4 +62,4 @@ pub use vaultdb_consensus::api::{
 };
 pub use vaultdb_consensus::write_latency::{Stage, Stages, WriteTimes};
 pub use vaultdb_consensus::IntegrityStatus;
-pub use vaultdb_storage::{CacheStats, EntryFate, LogId, Lookup, StoreStats};
+pub use vaultdb_storage::{CacheStats, EntryFate, History, LogId, Lookup, ReadFailure, StoreStats};

@@ -16,7 +16,7 @@ use vaultdb_consensus::IntegrityStatus;
 use vaultdb_kv::{
     AdminError, Command, Freshness, Key, NodeId, Page, PageRequest, ReadError, Revision, Tokens, Versioned,
 };
-use vaultdb_storage::{EntryFate, LogId, Lookup, StoreStats};
+use vaultdb_storage::{EntryFate, History, LogId, Lookup, ReadFailure, StoreStats};
 
 /// When a write is answered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -87,9 +87,15 @@ pub trait Node: Send + Sync + 'static {
     fn try_get(&self, key: &Key) -> Result<Lookup, ReadError>;
     /// May read the disk: call it on a blocking thread.
     fn get(&self, key: &Key) -> Result<Option<Versioned>, ReadError>;
-    /// The local store as it is now, with every write applied before the call. May wait for the disk: call it on a
-    /// blocking thread.
-    fn view(&self) -> Result<Box<dyn View>, ReadError>;
+    /// The local store as it is now, with every write applied before the call, or as it was at a revision. May wait for the disk:
+    /// call it on a blocking thread.
+    fn view(&self, revision: Option<Revision>) -> Result<Box<dyn View>, ReadError>;
+    /// With `may_wait`, call it on a blocking thread.
+    fn history(&self, may_wait: bool) -> Result<History<'_>, ReadFailure>;
+    /// Changes whenever the local store may have a new revision.
+    fn subscribe_applied(&self) -> watch::Receiver<u64>;
+    /// Where the member with this name serves etcd clients.
+    fn etcd_address(&self, name: &str) -> Option<String>;
     /// Writes everything to the storage engine's files and waits until no file changes any more: call it on a blocking
     /// thread.
     fn settle_store(&self) -> Result<(), ReadError> {

@@ -2,11 +2,13 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use parking_lot::RwLock;
 use tokio::sync::{watch, Semaphore};
-use vaultdb_kv::Health;
+use tokio::time::timeout_at;
+use vaultdb_kv::limits::TXN_ANSWER_BYTES_MAX;
+use vaultdb_kv::{Consistency, Health, ReadError};
 
 use crate::component::{ComponentId, ComponentState, HealthState, STARTING};
 use crate::events::EventRing;
@@ -19,6 +21,12 @@ use crate::store::listings::Listings;
 
 /// Requests with an unknown access token that may wait for the leader at once.
 const TOKEN_LOOKUPS_MAX: usize = 64;
+/// Reads of the history that may run on the blocking pool at once.
+const HISTORY_READS_MAX: usize = 16;
+/// Memory for the answers to transactions that are being read or sent.
+const ANSWER_BYTES_MAX: usize = 2 * TXN_ANSWER_BYTES_MAX;
+/// Longest wait for the history of a new cluster, which begins when all its founders run.
+const HISTORY_WAIT_MAX: Duration = Duration::from_secs(1);
 
 pub(crate) struct NodeState {
     pub info: NodeInfo,
@@ -30,6 +38,9 @@ pub(crate) struct NodeState {
     /// Components that are no actors: they are checked, and never restarted.
     passive: Vec<Arc<ComponentState>>,
     pub listings: Listings,
+    pub history_reads: Arc<Semaphore>,
+    /// One permit per byte.
+    pub answer_bytes: Arc<Semaphore>,
     /// Taken by requests with a token that this node does not know.
     pub token_lookups: Semaphore,
     /// When the leader last failed to confirm the tokens of this node.
@@ -65,6 +76,8 @@ impl NodeState {
             actors: RwLock::default(),
             passive,
             listings: Listings::default(),
+            history_reads: Arc::new(Semaphore::new(HISTORY_READS_MAX)),
+            answer_bytes: Arc::new(Semaphore::new(ANSWER_BYTES_MAX)),
             token_lookups: Semaphore::new(TOKEN_LOOKUPS_MAX),
             token_renewal_failed: RwLock::default(),
             events: EventRing::default(),
@@ -78,6 +91,20 @@ impl NodeState {
     /// `None` until consensus has started.
     pub fn node(&self) -> Option<&Arc<dyn Node>> {
         self.node.get()
+    }
+
+    /// Returns the node once it knows that the cluster has a history.
+    pub async fn node_with_history(&self, deadline: Instant) -> Result<&Arc<dyn Node>, ReadError> {
+        let node = self.node().ok_or(ReadError::Unavailable)?;
+        if node.history(false).is_err() {
+            // This node may lag behind.
+            node.freshen(Consistency::Linearizable.into(), deadline).await?;
+            let (mut applied, until) =
+                (node.subscribe_applied(), deadline.min(Instant::now() + HISTORY_WAIT_MAX));
+            drop(timeout_at(until.into(), applied.wait_for(|_| node.history(false).is_ok())).await);
+            node.history(false)?;
+        }
+        Ok(node)
     }
 
     /// Returns `false` after the first call: there is one consensus in the life of a process.

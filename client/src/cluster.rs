@@ -8,11 +8,12 @@ use hyper::Method;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use vaultdb_kv::limits::{LIST_BYTES_MAX, VALUE_BYTES_MAX_MAX};
 use vaultdb_kv::member::check_address;
-use vaultdb_kv::{BadInput, Consistency, Revision, Versioned};
+use vaultdb_kv::{BadInput, Consistency, Revision};
 
 use crate::client::{Client, Credentials, Limits, Response};
 use crate::error::{ErrorKind, RequestError, WriteError};
 use crate::failover::{json, Failover, STATUS_PATH};
+use crate::item::Versioned;
 use crate::listing::Listing;
 use crate::messages::{CreatedToken, Deleted, NewToken, TokenInfo, TokenList, Written};
 use crate::request::Request;

@@ -17,6 +17,13 @@ pub struct Item {
     pub revision: Revision,
 }
 
+/// A value with the revision of the write that set it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Versioned {
+    pub value: Bytes,
+    pub revision: Revision,
+}
+
 #[derive(Deserialize)]
 struct Fields {
     key: Option<String>,

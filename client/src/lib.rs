@@ -17,12 +17,12 @@ pub use client::{Bearer, Client, Credentials, Download, Limits, Response};
 pub use cluster::{Cluster, Condition, Options};
 pub use error::{ClientError, ErrorKind, RequestError, WriteError};
 pub use hyper::Method;
-pub use item::Item;
+pub use item::{Item, Versioned};
 pub use listing::Listing;
 pub use messages::{
     ClusterStatus, CreatedToken, Deleted, JoinRequest, JoinResponse, NewToken, NodeStatus, Status, TokenInfo,
 };
-pub use vaultdb_kv::{BadInput, Consistency, Grants, Revision, Versioned};
+pub use vaultdb_kv::{BadInput, Consistency, Grants, Revision};
 
 #[cfg(doctest)]
 #[doc = include_str!("../README.md")]

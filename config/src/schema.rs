@@ -142,6 +142,12 @@ settings! {
     /// Read rate of a verification.
     scrub_bytes_per_second_max: u64 = 16 * MIB, bytes(64 * KIB..=TIB);
 
+    /// How long old versions of keys stay readable, in milliseconds.
+    history_retention: u64 = 3_600_000, millis(0..=366 * DAY_MS);
+    history_revisions_min: u64 = 10_000, number(0..=1_000_000_000);
+    /// Wins over both. Half of it is readable.
+    history_bytes_max: u64 = 2048 * MIB, bytes(64 * KIB..=TIB);
+
     /// Size of a file of the Raft log.
     wal_segment_bytes: u64 = 16 * MIB, bytes(64 * KIB..=GIB);
     /// Memory for recent log entries.

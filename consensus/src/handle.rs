@@ -112,6 +112,11 @@ impl Consensus {
         .await
     }
 
+    /// The index of the last applied entry. It changes once the effect is readable, also by a snapshot.
+    pub fn subscribe_applied(&self) -> watch::Receiver<u64> {
+        self.running.context.applied.clone()
+    }
+
     /// Whether the local store may be read as it is. Cheap enough for each read.
     pub fn is_fresh(&self, wanted: &Freshness) -> bool {
         self.running.reads.is_fresh(wanted)

@@ -45,6 +45,23 @@ pub struct RaftOptions {
     /// Time between two comparisons of this node's state with the others', in milliseconds; 0 turns them off.
     pub consistency_check_interval_ms: u64,
     pub scrub: ScrubOptions,
+    pub history: HistoryOptions,
+}
+
+/// How much history of the keys the leader keeps.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct HistoryOptions {
+    pub retention_ms: u64,
+    /// Kept whatever their age.
+    pub revisions_min: u64,
+    /// Wins over both. Half of it is readable.
+    pub bytes_max: u64,
+}
+
+impl Default for HistoryOptions {
+    fn default() -> Self {
+        Self { retention_ms: 3_600_000, revisions_min: 10_000, bytes_max: 2 << 30 }
+    }
 }
 
 /// Raft's timeouts, in milliseconds.

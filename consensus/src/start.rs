@@ -17,6 +17,7 @@ use vaultdb_storage::log::LogStore;
 use vaultdb_storage::StateMachine;
 
 use crate::context::Context;
+use crate::history_compaction::{clean_history, compact_history};
 use crate::identity::{Founder, Member};
 use crate::leadership::disk_watchdog::watch_disk;
 use crate::leadership::election_timer::{ElectionClock, ElectionTimer};
@@ -54,6 +55,7 @@ use crate::transport::tls::Certificates;
 use crate::transport::{Accept, Dial};
 use crate::write::early_ack::EarlyAck;
 use crate::write::propose::Proposer;
+use crate::write::revision_time::RevisionTime;
 use crate::write_latency::Stages;
 
 /// How long the thread waits for file operations when it ends: a disk that hangs must not keep the process from exiting.
@@ -131,7 +133,8 @@ async fn start_node(
     config.listener.start().map_err(StartError::Thread)?;
 
     let (read_index, confirmations) = ReadIndex::new(context.clone(), stores.log.clone());
-    let proposer = Arc::new(Proposer::new(context.raft.clone(), started));
+    let time = Arc::new(RevisionTime::new(context.clone()));
+    let proposer = Arc::new(Proposer::new(context.raft.clone(), time.clone(), started));
     let changes = Arc::new(MembershipChanges {
         context: context.clone(),
         rules: config.node.raft.autopilot,
@@ -142,7 +145,7 @@ async fn start_node(
     });
     let running = Arc::new(Running {
         data_dir: config.node.data_dir,
-        early_ack: EarlyAck::new(context.raft.clone(), context.runtime.clone()),
+        early_ack: EarlyAck::new(context.raft.clone(), time, context.runtime.clone()),
         disk_budget: config.node.disk_budget,
         reads: ReadBarrier::spawn(&context, &read_index, started, config.node.share_reads),
         addresses: Arc::new(AddressUpdate::new(changes.clone())),
@@ -182,6 +185,10 @@ fn spawn_tasks(running: &Running, log: Arc<dyn LogStore<LogPayload>>, options: R
     spawn_until_stopped(context, autopilot::run(changes.clone()));
     spawn_until_stopped(context, raise_version(changes.clone()));
     let (transfers, disk_budget) = (running.transfers.clone(), running.disk_budget.clone());
+    let compaction =
+        compact_history(context.clone(), running.proposer.clone(), disk_budget.clone(), options.history);
+    spawn_until_stopped(context, compaction);
+    spawn_until_stopped(context, clean_history(context.clone()));
     spawn_until_stopped(context, compact_log(context.clone(), log, transfers, disk_budget, options));
     spawn_until_stopped(context, running.addresses.clone().run());
     spawn_until_stopped(context, watch_disk(context.clone(), running.log_progress.clone()));

@@ -14,8 +14,8 @@ use sha2::{Digest, Sha256};
 use crate::bad_input::BadInput;
 use crate::decode;
 use crate::key::Key;
+use crate::key_set::{successor, KeyBounds, KeySet};
 use crate::limits::{GRANT_PREFIXES_MAX, GRANT_PREFIX_BYTES_MAX};
-use crate::listing::{successor, KeyBounds};
 use crate::member::{check_node_name, decode_node_name, NodeId};
 
 /// How a token begins, so that people and scanners recognise one that leaked.
@@ -98,11 +98,28 @@ pub enum Need<'a> {
     ReadKey(&'a Key),
     ReadRange(&'a KeyBounds),
     WriteKey(&'a Key),
+    WriteRange(&'a KeyBounds),
     Operator,
     Admin,
     Join,
     /// Nodes that have credentials know it. Whoever gets hold of a credential must not learn it.
     ClusterSecret,
+}
+
+impl<'a> Need<'a> {
+    pub fn read(keys: &'a KeySet) -> Self {
+        match keys {
+            KeySet::One(key) => Need::ReadKey(key),
+            KeySet::Range(bounds) => Need::ReadRange(bounds),
+        }
+    }
+
+    pub fn write(keys: &'a KeySet) -> Self {
+        match keys {
+            KeySet::One(key) => Need::WriteKey(key),
+            KeySet::Range(bounds) => Need::WriteRange(bounds),
+        }
+    }
 }
 
 /// Completes the sentence "the token has no grant for …".
@@ -111,16 +128,8 @@ impl fmt::Display for Need<'_> {
         match self {
             Need::Identity => f.write_str("anything"),
             Need::ReadKey(key) => write!(f, "reading the key \"{}\"", key.as_bytes().escape_ascii()),
-            Need::ReadRange(KeyBounds { lower, upper: None }) if lower.is_empty() => {
-                f.write_str("reading all keys")
-            }
-            Need::ReadRange(bounds) => {
-                write!(f, "reading all keys from \"{}\" on", bounds.lower.escape_ascii())?;
-                match &bounds.upper {
-                    Some(upper) => write!(f, " and below \"{}\"", upper.escape_ascii()),
-                    None => Ok(()),
-                }
-            }
+            Need::ReadRange(bounds) => write!(f, "reading {bounds}"),
+            Need::WriteRange(bounds) => write!(f, "writing {bounds}"),
             Need::WriteKey(key) => write!(f, "writing the key \"{}\"", key.as_bytes().escape_ascii()),
             Need::Operator => f.write_str("operating the cluster (operator)"),
             Need::Admin => f.write_str("managing tokens (admin)"),
@@ -140,6 +149,7 @@ impl Grants {
                 Need::WriteKey(key) => {
                     self.write.iter().any(|prefix| key.as_bytes().starts_with(prefix.as_bytes()))
                 }
+                Need::WriteRange(bounds) => self.write.iter().any(|prefix| covers(prefix.as_bytes(), bounds)),
                 Need::Operator => self.operator,
                 Need::Admin => false,
                 Need::Join | Need::ClusterSecret => self.join,

@@ -4,6 +4,7 @@ use thiserror::Error;
 
 use crate::limits::{
     BATCH_BYTES_MAX, BATCH_PAIRS_MAX, IDEMPOTENCY_KEY_BYTES_MAX, KEY_BYTES_MAX, NODE_NAME_BYTES_MAX,
+    TXN_DEPTH_MAX, TXN_LIST_MAX, TXN_PARTS_MAX,
 };
 
 /// Nothing was changed.
@@ -21,6 +22,13 @@ pub enum BadInput {
     BatchTooLarge { bytes: usize },
     #[error("the write has no pairs")]
     EmptyBatch,
+    #[error(
+        "the transaction is too long: the limits are {TXN_LIST_MAX} comparisons or operations per list, {TXN_PARTS_MAX} in all, \
+         and {TXN_DEPTH_MAX} levels"
+    )]
+    TooManyOperations,
+    #[error("the transaction sets the key \"{key}\" twice, or sets and deletes it")]
+    DuplicateKey { key: String },
     #[error("an idempotency key has 1 to {IDEMPOTENCY_KEY_BYTES_MAX} visible ASCII characters")]
     IdempotencyKey,
     #[error("\"{name}\" is not a node name: 1 to {NODE_NAME_BYTES_MAX} letters, digits, '-', '_' or '.'")]

@@ -2,16 +2,22 @@
 //!
 //! They are stored on disk and sent between nodes in a positional encoding: add new variants and fields at the end.
 
+use std::sync::Arc;
+
 use serde::de::{Error, Unexpected};
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::access::Token;
 use crate::bad_input::BadInput;
 use crate::conditional_write::{check_pairs, decode_pairs, pairs_bytes, ConditionalWrite, Write};
+use crate::decode;
+use crate::error::Refusal;
 use crate::key::{Key, Revision, Value};
+use crate::key_set::KeySet;
 use crate::limits::{BUMP_REVISION_MAX, VALUE_BYTES_MAX_DEFAULT};
-use crate::member::{decode_instance, decode_node_name, MemberAddr, NodeId};
+use crate::member::{decode_address, decode_instance, decode_node_name, MemberAddr, NodeId};
 use crate::tokens::TokenOutcome;
+use crate::transaction::{Operation, Txn, TxnOutcome};
 
 /// Cheap to clone, since keys and values share their bytes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,6 +57,22 @@ pub enum Command {
         #[serde(deserialize_with = "decode_node_name")]
         name: String,
     },
+    /// The leader wraps the first command of each batch, so that every revision has a time. From the cluster version
+    /// [`HISTORY`](crate::version::HISTORY) on, like the following ones.
+    Timed {
+        unix_ms: u64,
+        #[serde(deserialize_with = "decode::nested")]
+        command: Arc<Command>,
+    },
+    /// Discards the history before `revision`, which must be above that of the last compaction.
+    Compact { revision: Revision },
+    /// Where a node serves etcd clients; empty if it does not.
+    SetEtcdAddress {
+        #[serde(deserialize_with = "decode_node_name")]
+        name: String,
+        #[serde(deserialize_with = "decode_address")]
+        address: String,
+    },
 }
 
 impl Command {
@@ -58,27 +80,52 @@ impl Command {
     pub fn grows(&self) -> bool {
         match self {
             Command::Set { .. } => true,
-            Command::ConditionalWrite(conditional) => matches!(conditional.write, Write::Set { .. }),
+            Command::ConditionalWrite(conditional) => match &conditional.write {
+                Write::Set { .. } => true,
+                Write::Delete { .. } => false,
+                Write::Txn(txn) => {
+                    txn.operations().any(|operation| matches!(operation, Operation::Set { .. }))
+                }
+            },
+            Command::Timed { command, .. } => command.grows(),
             Command::Delete { .. }
             | Command::RegisterNode { .. }
             | Command::AdvanceRevision { .. }
             | Command::RaiseVersion { .. }
             | Command::CreateToken { .. }
-            | Command::RevokeToken { .. } => false,
+            | Command::RevokeToken { .. }
+            | Command::Compact { .. }
+            | Command::SetEtcdAddress { .. } => false,
         }
     }
 
-    /// Whether it comes from a client. All others are proposed by the leader or appended by a recovery.
+    /// Whether it may change far more data than it contains.
+    pub fn deletes_range(&self) -> bool {
+        let is_range =
+            |operation: &Operation| matches!(operation, Operation::Delete { keys: KeySet::Range(_), .. });
+        match self {
+            Command::ConditionalWrite(conditional) => {
+                matches!(&conditional.write, Write::Txn(txn) if txn.operations().any(is_range))
+            }
+            Command::Timed { command, .. } => command.deletes_range(),
+            _ => false,
+        }
+    }
+
+    /// Whether any node may send it to the leader. All others are proposed by the leader or appended by a recovery.
     pub fn is_client_write(&self) -> bool {
         match self {
             Command::Set { .. }
             | Command::Delete { .. }
             | Command::ConditionalWrite(_)
             | Command::CreateToken { .. }
-            | Command::RevokeToken { .. } => true,
-            Command::RegisterNode { .. } | Command::AdvanceRevision { .. } | Command::RaiseVersion { .. } => {
-                false
-            }
+            | Command::RevokeToken { .. }
+            | Command::Compact { .. }
+            | Command::SetEtcdAddress { .. } => true,
+            Command::RegisterNode { .. }
+            | Command::AdvanceRevision { .. }
+            | Command::RaiseVersion { .. }
+            | Command::Timed { .. } => false,
         }
     }
 
@@ -91,10 +138,12 @@ impl Command {
                 name.len() + instance.as_ref().map_or(0, String::len) + addr.raft.len() + addr.http.len()
             }
             Command::ConditionalWrite(conditional) => conditional.payload_bytes(),
-            Command::AdvanceRevision { .. } => size_of::<u64>(),
+            Command::AdvanceRevision { .. } | Command::Compact { .. } => size_of::<u64>(),
             Command::RaiseVersion { .. } => size_of::<u32>(),
             Command::CreateToken { token, .. } => token.payload_bytes(),
             Command::RevokeToken { name } => name.len(),
+            Command::Timed { command, .. } => command.payload_bytes(),
+            Command::SetEtcdAddress { name, address } => name.len() + address.len(),
         }
     }
 }
@@ -111,6 +160,9 @@ impl From<Write> for Command {
         match write {
             Write::Set { pairs } => Command::Set { pairs },
             Write::Delete { key } => Command::Delete { key },
+            Write::Txn(_) => {
+                Command::ConditionalWrite(Box::new(ConditionalWrite::new(write, Vec::new(), None)))
+            }
         }
     }
 }
@@ -135,6 +187,14 @@ impl Limits {
     /// [`BadInput::BatchTooLarge`].
     pub fn check_pairs(&self, pairs: &[(Key, Value)]) -> Result<(), BadInput> {
         check_pairs(pairs, self.value_bytes_max)
+    }
+
+    /// Checks length and size of a transaction, and that it writes no key twice.
+    ///
+    /// # Errors
+    /// [`BadInput::TooManyOperations`], [`BadInput::ValueTooLarge`], [`BadInput::BatchTooLarge`], [`BadInput::DuplicateKey`].
+    pub fn check_txn(&self, txn: &Txn) -> Result<(), BadInput> {
+        txn.check(self.value_bytes_max)
     }
 }
 
@@ -164,6 +224,8 @@ pub enum ApplyResult {
     /// The key belongs to another request. Nothing was changed.
     IdempotencyKeyReused,
     Token(TokenOutcome),
+    Txn(TxnOutcome),
+    Refused(Refusal),
 }
 
 #[cfg(test)]

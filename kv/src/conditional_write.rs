@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::Arc;
 
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize};
@@ -15,6 +16,7 @@ use crate::key::{Key, Revision, Value};
 use crate::limits::{
     BATCH_BYTES_MAX, BATCH_PAIRS_MAX, CONDITION_TAGS_MAX, IDEMPOTENCY_KEY_BYTES_MAX, VALUE_BYTES_MAX_MAX,
 };
+use crate::transaction::{decode_txn, Operation, Txn};
 
 /// `If-Match` and `If-None-Match`.
 const CONDITIONS_MAX: usize = 2;
@@ -28,6 +30,8 @@ pub enum Write {
     },
     /// As [`Command::Delete`](crate::Command::Delete).
     Delete { key: Key },
+    /// From the cluster version [`HISTORY`](crate::version::HISTORY) on. Has comparisons instead of conditions.
+    Txn(#[serde(deserialize_with = "decode_txn")] Arc<Txn>),
 }
 
 /// Checked for every key of a write when it is applied (RFC 9110, section 13.1).
@@ -125,6 +129,10 @@ impl Fingerprint {
                 hash.number(1);
                 hash.bytes(key.as_bytes());
             }
+            Write::Txn(txn) => {
+                hash.number(2);
+                hash.bytes(&postcard::to_stdvec(txn).expect("writing to a vector cannot fail"));
+            }
         }
         hash.number(conditions.len() as u64);
         for condition in conditions {
@@ -188,6 +196,7 @@ impl ConditionalWrite {
         let data = match &self.write {
             Write::Set { pairs } => pairs_bytes(pairs),
             Write::Delete { key } => key.as_bytes().len(),
+            Write::Txn(txn) => txn.payload_bytes() + txn.parts() * size_of::<Operation>(),
         };
         let tags: usize = self.conditions.iter().map(|condition| condition.tags().len()).sum();
         let name = self.attempt.as_ref().map_or(0, |attempt| attempt.key.0.len() + size_of::<Attempt>());

@@ -1,12 +1,15 @@
-//! Decodes lists of limited length, for `#[serde(deserialize_with)]`: otherwise a few bytes from another node could become
+//! Decodes with limits, for `#[serde(deserialize_with)]`: otherwise a few bytes from another node could become
 //! many items that take far more memory.
 
+use std::cell::Cell;
 use std::fmt;
 use std::marker::PhantomData;
 
 use serde::de::value::{MapAccessDeserializer, SeqAccessDeserializer};
 use serde::de::{Error, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
+
+use crate::limits::TXN_DEPTH_MAX;
 
 /// A list of at most `MAX` items, in an encoding that begins with their number.
 pub fn list<'de, const MAX: usize, T, D>(deserializer: D) -> Result<T, D::Error>
@@ -24,6 +27,21 @@ where
     D: Deserializer<'de>,
 {
     deserializer.deserialize_map(AtMost::<MAX, T>(PhantomData))
+}
+
+/// A value that can contain another of its kind, to a depth that does not overflow the stack.
+pub(crate) fn nested<'de, T: Deserialize<'de>, D: Deserializer<'de>>(deserializer: D) -> Result<T, D::Error> {
+    thread_local! {
+        static DEPTH: Cell<usize> = const { Cell::new(0) };
+    }
+    let depth = DEPTH.get();
+    if depth >= TXN_DEPTH_MAX {
+        return Err(D::Error::custom(format_args!("more than {TXN_DEPTH_MAX} levels")));
+    }
+    DEPTH.set(depth + 1);
+    let decoded = T::deserialize(deserializer);
+    DEPTH.set(depth);
+    decoded
 }
 
 struct AtMost<const MAX: usize, T>(PhantomData<T>);

@@ -7,8 +7,10 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use crate::bad_input::BadInput;
 use crate::disk_budget::Shortage;
 use crate::key::Revision;
+use crate::limits::{TXN_ANSWER_BYTES_MAX, TXN_KEYS_MAX, TXN_KEY_BYTES_MAX};
 
 #[derive(Debug, Clone, PartialEq, Eq, Error, Serialize, Deserialize)]
 pub enum WriteError {
@@ -68,6 +70,43 @@ pub enum ReadError {
     Unavailable,
     #[error("the store failed: {reason}")]
     Store { reason: String },
+    #[error(transparent)]
+    Refused(#[from] Refusal),
+}
+
+/// The state does not allow a request. Nothing was changed. Part of the replicated state: add new variants at the end.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Error, Serialize, Deserialize)]
+pub enum Refusal {
+    #[error("the history has been compacted: it begins at revision {oldest}")]
+    Compacted { oldest: Revision },
+    #[error("the revision is in the future: the current one is {current}")]
+    FutureRevision { current: Revision },
+    #[error("a key that the transaction updates does not exist")]
+    KeyNotFound,
+    #[error("the request deletes or compares more than {TXN_KEYS_MAX} keys or {TXN_KEY_BYTES_MAX} bytes: use smaller ranges")]
+    TooManyKeys,
+    #[error("the answer has more than {TXN_ANSWER_BYTES_MAX} bytes: read it in pages")]
+    AnswerTooLarge,
+    #[error("the cluster has no history yet: it begins once all members run this release")]
+    NoHistory,
+}
+
+/// Of a transaction or a compaction. Not applied, unless a variant says otherwise.
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
+pub enum TxnError {
+    #[error(transparent)]
+    Input(#[from] BadInput),
+    /// Includes every [`Refusal`].
+    #[error(transparent)]
+    Read(#[from] ReadError),
+    /// May be applied if the error says so.
+    #[error(transparent)]
+    Write(#[from] WriteError),
+    #[error("this Idempotency-Key was already used for a different request")]
+    IdempotencyKeyReused,
+    /// Applied.
+    #[error("the transaction was applied at revision {revision}, but its results cannot be read: {cause}")]
+    ResultsUnavailable { revision: Revision, cause: ReadError },
 }
 
 fn too_stale(allowed: Duration, staleness: Option<Duration>) -> String {

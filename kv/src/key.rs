@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::bad_input::BadInput;
 use crate::limits::KEY_BYTES_MAX;
 
-/// Grows by one with every applied write, and is the same on all nodes.
+/// Grows with every applied write, and is the same on all nodes. An empty store is at 1, as in etcd.
 pub type Revision = u64;
 
 /// 1 to [`KEY_BYTES_MAX`] bytes. Clones share the bytes.
@@ -44,6 +44,12 @@ impl TryFrom<Bytes> for Key {
     }
 }
 
+impl From<Key> for Bytes {
+    fn from(key: Key) -> Self {
+        key.0
+    }
+}
+
 /// Allows lookups in maps by `&[u8]`. Hash, equality and order are those of the bytes.
 impl Borrow<[u8]> for Key {
     fn borrow(&self) -> &[u8] {
@@ -64,6 +70,17 @@ pub type Value = Bytes;
 pub struct Versioned {
     pub value: Value,
     pub revision: Revision,
+    /// The revision that created the key. It starts anew after a delete, like `version`.
+    pub created: Revision,
+    /// How often the key was set.
+    pub version: u64,
+}
+
+impl Versioned {
+    /// The first version of a key.
+    pub fn new(value: Value, revision: Revision) -> Self {
+        Self { value, revision, created: revision, version: 1 }
+    }
 }
 
 #[cfg(test)]

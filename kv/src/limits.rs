@@ -7,6 +7,17 @@ pub const VALUE_BYTES_MAX_MAX: usize = 16 * 1024 * 1024;
 pub const BATCH_PAIRS_MAX: usize = 128;
 /// Keys and values of one atomic write.
 pub const BATCH_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// Comparisons of a transaction, and operations of each branch. Nested transactions share what is left.
+pub const TXN_LIST_MAX: usize = 128;
+/// All comparisons and operations of a transaction, nested ones included.
+pub const TXN_PARTS_MAX: usize = 512;
+pub const TXN_DEPTH_MAX: usize = 16;
+/// Keys that a transaction compares or deletes. Like the next limit, it decides outcomes: a change needs a new cluster version.
+pub const TXN_KEYS_MAX: usize = 1_000_000;
+/// The size of these keys and their values.
+pub const TXN_KEY_BYTES_MAX: usize = 256 * 1024 * 1024;
+/// Memory for what a transaction reads.
+pub const TXN_ANSWER_BYTES_MAX: usize = 256 * 1024 * 1024;
 pub const IDEMPOTENCY_KEY_BYTES_MAX: usize = 128;
 /// Revisions in one `If-Match` or `If-None-Match`.
 pub const CONDITION_TAGS_MAX: usize = 16;

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use crate::key::{Key, Revision};
+use crate::key_set::{successor, KeyBounds};
 
 /// The same for all pages of a listing.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -15,43 +16,25 @@ pub struct ListQuery {
     /// In descending order.
     pub reverse: bool,
     pub keys_only: bool,
-}
-
-/// From `lower`, inclusive, to `upper`, exclusive. Never empty.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct KeyBounds {
-    pub lower: Vec<u8>,
-    pub upper: Option<Vec<u8>>,
+    /// Lists an earlier state.
+    pub revision: Option<Revision>,
 }
 
 impl ListQuery {
     /// The range of all keys, or of those after the last key of a page. `None` if it is empty.
     pub fn bounds(&self, after: Option<&Key>) -> Option<KeyBounds> {
-        let mut lower = self.start.as_ref().max(&self.prefix[..]).to_vec();
+        let lower = self.start.as_ref().max(&self.prefix[..]).to_vec();
         let mut upper = successor(&self.prefix);
         if let Some(end) = self.end.as_deref() {
             reduce_to(&mut upper, end);
         }
-        match after.map(Key::as_bytes) {
-            Some(last) if self.reverse => reduce_to(&mut upper, last),
-            Some(last) => {
-                // The smallest key above `last`.
-                let next = [last, &[0]].concat();
-                lower = lower.max(next);
-            }
-            None => {}
+        if let Some(last) = after.filter(|_| self.reverse) {
+            reduce_to(&mut upper, last.as_bytes());
         }
-        let is_empty = upper.as_ref().is_some_and(|upper| *upper <= lower);
-        (!is_empty).then_some(KeyBounds { lower, upper })
+        let bounds = KeyBounds { lower, upper };
+        let bounds = after.filter(|_| !self.reverse).map(|last| bounds.after(last)).unwrap_or(bounds);
+        (!bounds.is_empty()).then_some(bounds)
     }
-}
-
-/// The smallest key above all keys with the prefix, if there is one.
-pub(crate) fn successor(prefix: &[u8]) -> Option<Vec<u8>> {
-    let last = prefix.iter().rposition(|byte| *byte < 0xff)?;
-    let mut next = prefix[..=last].to_vec();
-    next[last] += 1;
-    Some(next)
 }
 
 fn reduce_to(upper: &mut Option<Vec<u8>>, bound: &[u8]) {
@@ -66,6 +49,8 @@ pub struct ListItem<'a> {
     /// `None` with `keys_only`.
     pub value: Option<&'a [u8]>,
     pub revision: Revision,
+    pub created: Revision,
+    pub version: u64,
 }
 
 /// Appends an item to a page. The store calls this with borrowed data, so that values are copied only once.
@@ -118,8 +103,8 @@ impl<'r> PageFiller<'r> {
     }
 
     /// Adds the next item of the range. Returns `false` if the page is full and the item belongs to the next one.
-    pub fn push(&mut self, key: &[u8], value: &[u8], revision: Revision) -> bool {
-        let value = (!self.request.query.keys_only).then_some(value);
+    pub fn push(&mut self, item: ListItem<'_>) -> bool {
+        let (key, value) = (item.key, item.value.filter(|_| !self.request.query.keys_only));
         let bytes = self.bytes + key.len() + value.map_or(0, <[u8]>::len);
         let is_full = self.page.items >= self.request.items_max || bytes > self.request.bytes_max;
         if is_full && self.page.items > 0 {
@@ -136,7 +121,7 @@ impl<'r> PageFiller<'r> {
             // By default the capacity doubles: a page waits for its client with up to twice the memory that it needs.
             body.reserve_exact(needed.max(body.len() / GROWTH_DIVISOR));
         }
-        (self.request.encode)(&ListItem { key, value, revision }, body);
+        (self.request.encode)(&ListItem { value, ..item }, body);
         true
     }
 
@@ -202,7 +187,13 @@ mod tests {
             let request = PageRequest { query, after: None, items_max, bytes_max, encode };
             let mut filler = PageFiller::new(&request);
             for key in ["a", "b", "c", "d", "e"] {
-                if !filler.push(key.as_bytes(), b"12345", 1) {
+                if !filler.push(ListItem {
+                    key: key.as_bytes(),
+                    value: Some(b"12345"),
+                    revision: 1,
+                    created: 1,
+                    version: 1,
+                }) {
                     break;
                 }
             }

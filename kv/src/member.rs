@@ -82,7 +82,7 @@ pub fn decode_member_addr<'de, D: Deserializer<'de>>(deserializer: D) -> Result<
     check_address(&addr.raft).map(|()| addr).map_err(D::Error::custom)
 }
 
-fn decode_address<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
+pub(crate) fn decode_address<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
     let address = String::deserialize(deserializer)?;
     if !address.is_empty() {
         check_address(&address).map_err(D::Error::custom)?;

@@ -13,10 +13,12 @@ use crate::failpoint;
 
 /// What this build supports. Release 0.2.0 supports version 1 only.
 const OLDEST: u32 = 1;
-const NEWEST: u32 = ACCESS_TOKENS;
+const NEWEST: u32 = HISTORY;
 
 /// The first version with access tokens.
 pub const ACCESS_TOKENS: u32 = 2;
+/// The first version with a history of the keys, and with transactions.
+pub const HISTORY: u32 = 2;
 
 /// The cluster version of a new cluster until its first leader sets it. Every release supports it.
 pub const UNSET: u32 = 0;

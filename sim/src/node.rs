@@ -246,6 +246,7 @@ impl Start {
             append_entries_max: 512,
             autopilot: Autopilot::default(),
             consistency_check_interval_ms: 10_000,
+            history: Default::default(),
             scrub: ScrubOptions { interval_ms: 0, bytes_per_second_max: 1 << 30 },
         };
         let disk_budget = Arc::new(DiskBudget::new(member.name.clone(), Arc::default()));

@@ -7,9 +7,9 @@ use std::os::unix::ffi::OsStringExt;
 use clap::builder::{OsStringValueParser, TypedValueParser};
 use clap::Args;
 use serde_json::json;
-use vaultdb_client::{Cluster, Condition, Item};
+use vaultdb_client::{Cluster, Condition, Item, Versioned};
 use vaultdb_kv::limits::VALUE_BYTES_MAX_MAX;
-use vaultdb_kv::{Consistency, Key, Revision, Versioned};
+use vaultdb_kv::{Consistency, Key, Revision};
 
 use crate::commands::client_args::ClusterArgs;
 use crate::commands::output::{print, remark, show_key, to_json, Output};

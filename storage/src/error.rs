@@ -1,8 +1,8 @@
-//! The error type of this crate, sorted by what the caller may conclude.
+//! The error types of this crate, sorted by what the caller may conclude.
 
 use std::io;
 
-use vaultdb_kv::Versions;
+use vaultdb_kv::{ReadError, Refusal, Versions};
 
 /// `Refused` changes nothing and leaves the store usable. Every other error on a write is final: nothing is retried, the
 /// store answers [`StorageError::Poisoned`] from then on, and the process must restart.
@@ -25,6 +25,45 @@ pub enum StorageError {
     /// The arguments are invalid; nothing was changed.
     #[error("refused: {reason}")]
     Refused { reason: String },
+}
+
+/// Why a read has no result.
+#[derive(Debug, thiserror::Error)]
+pub enum ReadFailure {
+    /// Repeat it on a thread that may wait.
+    #[error("the read would have to wait")]
+    NeedsDisk,
+    #[error(transparent)]
+    Refused(#[from] Refusal),
+    #[error(transparent)]
+    Storage(#[from] StorageError),
+}
+
+impl From<rocksdb::Error> for ReadFailure {
+    fn from(error: rocksdb::Error) -> Self {
+        match error.kind() {
+            rocksdb::ErrorKind::Incomplete => ReadFailure::NeedsDisk,
+            _ => ReadFailure::Storage(error.into()),
+        }
+    }
+}
+
+impl From<ReadFailure> for StorageError {
+    fn from(failure: ReadFailure) -> Self {
+        match failure {
+            ReadFailure::Storage(error) => error,
+            other => StorageError::refused(other.to_string()),
+        }
+    }
+}
+
+impl From<ReadFailure> for ReadError {
+    fn from(failure: ReadFailure) -> Self {
+        match failure {
+            ReadFailure::Refused(refusal) => refusal.into(),
+            other => ReadError::Store { reason: other.to_string() },
+        }
+    }
 }
 
 impl StorageError {

@@ -130,6 +130,7 @@ fn query() -> impl Strategy<Value = ListQuery> {
             end: end.map(Bytes::from),
             reverse,
             keys_only,
+            revision: None,
         },
     )
 }

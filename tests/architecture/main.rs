@@ -25,6 +25,7 @@ const CRATES: &[(&str, &[&str])] = &[
         "vaultdb",
         &[
             "vaultdb-web",
+            "vaultdb-etcd",
             "vaultdb-actors",
             "vaultdb-consensus",
             "vaultdb-storage",
@@ -35,6 +36,7 @@ const CRATES: &[(&str, &[&str])] = &[
         ],
     ),
     ("vaultdb-web", &["vaultdb-actors", "vaultdb-client", "vaultdb-kv"]),
+    ("vaultdb-etcd", &["vaultdb-actors", "vaultdb-kv"]),
     ("vaultdb-actors", &["vaultdb-consensus", "vaultdb-storage", "vaultdb-kv"]),
     ("vaultdb-consensus", &["vaultdb-storage", "vaultdb-client", "vaultdb-kv"]),
     ("vaultdb-storage", &["vaultdb-kv"]),
@@ -50,14 +52,15 @@ const CRATES: &[(&str, &[&str])] = &[
 const LIBRARIES: &[(&str, &[&str])] = &[
     ("openraft", &["vaultdb-consensus"]),
     ("rocksdb", &["vaultdb-storage"]),
-    ("hyper", &["vaultdb-client"]),
-    ("hyper-util", &["vaultdb-client"]),
+    ("hyper", &["vaultdb-client", "vaultdb-etcd"]),
+    ("hyper-util", &["vaultdb-client", "vaultdb-etcd"]),
+    ("tonic", &["vaultdb-etcd"]),
     ("reqwest", &[]),
     ("libc", &["vaultdb-sim"]),
     // The oracle of the log's tests: nothing that is built in.
     ("raft-log", &[]),
     ("actix", &["vaultdb-actors"]),
-    ("actix-rt", &["vaultdb", "vaultdb-actors", "vaultdb-web"]),
+    ("actix-rt", &["vaultdb", "vaultdb-actors", "vaultdb-web", "vaultdb-etcd"]),
     // The binary runs the system in which the server and the actors live.
     ("actix-web", &["vaultdb", "vaultdb-web"]),
     ("actix-http", &["vaultdb-web"]),

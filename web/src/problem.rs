@@ -6,8 +6,8 @@ use std::borrow::Cow;
 
 use actix_web::http::StatusCode;
 use serde::Serialize;
-use vaultdb_kv::limits::{BATCH_BYTES_MAX, BATCH_PAIRS_MAX, KEY_BYTES_MAX};
-use vaultdb_kv::{AdminError, BadInput, Consistency, ReadError, Revision, WriteError};
+use vaultdb_kv::limits::{BATCH_BYTES_MAX, BATCH_PAIRS_MAX, KEY_BYTES_MAX, TXN_LIST_MAX};
+use vaultdb_kv::{AdminError, BadInput, Consistency, ReadError, Refusal, Revision, WriteError};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Code {
@@ -15,6 +15,7 @@ pub(crate) enum Code {
     InvalidKey,
     InvalidParameter,
     MalformedRequest,
+    FutureRevision,
     Unauthenticated,
     Forbidden,
     KeyNotFound,
@@ -28,6 +29,7 @@ pub(crate) enum Code {
     Conflict,
     WouldLoseQuorum,
     CursorExpired,
+    Compacted,
     PreconditionFailed,
     KeyTooLarge,
     ValueTooLarge,
@@ -48,11 +50,12 @@ pub(crate) enum Code {
 }
 
 /// Status, name and title of each code, in the order of [`Code`]. A code has one title (RFC 9457, section 3.1.3).
-pub(crate) const CODES: [(Code, u16, &str, &str); 34] = [
+pub(crate) const CODES: [(Code, u16, &str, &str); 36] = [
     (Code::InvalidJson, 400, "invalid_json", "The body is not the expected JSON"),
     (Code::InvalidKey, 400, "invalid_key", "The key is malformed"),
     (Code::InvalidParameter, 400, "invalid_parameter", "A parameter is malformed or not supported"),
     (Code::MalformedRequest, 400, "malformed_request", "The request needs HTTP/1.1"),
+    (Code::FutureRevision, 400, "future_revision", "The revision does not exist yet"),
     (Code::Unauthenticated, 401, "unauthenticated", "The request needs a valid token"),
     (Code::Forbidden, 403, "forbidden", "The request is not allowed"),
     (Code::KeyNotFound, 404, "key_not_found", "The key does not exist"),
@@ -66,6 +69,7 @@ pub(crate) const CODES: [(Code, u16, &str, &str); 34] = [
     (Code::Conflict, 409, "conflict", "The request conflicts with the state of the cluster"),
     (Code::WouldLoseQuorum, 409, "would_lose_quorum", "The cluster would lose its quorum"),
     (Code::CursorExpired, 410, "cursor_expired", "The cursor has expired"),
+    (Code::Compacted, 410, "compacted", "The revision is no longer in the history"),
     (Code::PreconditionFailed, 412, "precondition_failed", "The precondition does not hold"),
     (Code::KeyTooLarge, 413, "key_too_large", "The key is too large"),
     (Code::ValueTooLarge, 413, "value_too_large", "The value is too large"),
@@ -233,13 +237,27 @@ impl From<BadInput> for Problem {
             BadInput::ValueTooLarge { limit, .. } => (Code::ValueTooLarge, Some(*limit)),
             BadInput::TooManyPairs { .. } => (Code::BatchTooLarge, Some(BATCH_PAIRS_MAX)),
             BadInput::BatchTooLarge { .. } => (Code::BatchTooLarge, Some(BATCH_BYTES_MAX)),
-            BadInput::EmptyBatch => (Code::InvalidJson, None),
+            BadInput::TooManyOperations => (Code::BatchTooLarge, Some(TXN_LIST_MAX)),
+            BadInput::EmptyBatch | BadInput::DuplicateKey { .. } => (Code::InvalidJson, None),
             BadInput::IdempotencyKey
             | BadInput::NodeName { .. }
             | BadInput::Address { .. }
             | BadInput::Parameter { .. } => (Code::InvalidParameter, None),
         };
         Self { limit: limit.map(|limit| limit as u64), ..Problem::new(code, bad.to_string()) }
+    }
+}
+
+impl From<Refusal> for Problem {
+    fn from(refusal: Refusal) -> Self {
+        let (code, limit) = match refusal {
+            Refusal::Compacted { oldest } => (Code::Compacted, Some(oldest)),
+            Refusal::FutureRevision { current } => (Code::FutureRevision, Some(current)),
+            Refusal::KeyNotFound => (Code::KeyNotFound, None),
+            Refusal::TooManyKeys | Refusal::AnswerTooLarge => (Code::BatchTooLarge, None),
+            Refusal::NoHistory => (Code::Conflict, None),
+        };
+        Self { limit, ..Problem::new(code, refusal.to_string()) }
     }
 }
 
@@ -267,6 +285,7 @@ impl From<ReadError> for Problem {
             ReadError::Overloaded => (Code::Overloaded, None),
             ReadError::Unavailable => (Code::Starting, None),
             ReadError::Store { .. } => (Code::Internal, None),
+            ReadError::Refused(refusal) => return (*refusal).into(),
         };
         Self { revision, ..Problem::new(code, error.to_string()) }
     }

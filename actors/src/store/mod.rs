@@ -3,6 +3,7 @@
 //!
 //! The arbiter never reads the disk and encodes no pages: both is done on the blocking pool, with a limit for each.
 
+pub(crate) mod blocking;
 pub(crate) mod listings;
 mod read_batch;
 
@@ -13,7 +14,6 @@ use std::time::Instant;
 use actix::{Actor, Context, Handler, Message};
 use futures::FutureExt;
 use tokio::sync::{oneshot, Semaphore};
-use tokio::time::timeout_at;
 use vaultdb_kv::{Consistency, Freshness, Key, Page, PageRequest, ReadError, Revision, Versioned};
 use vaultdb_storage::Lookup;
 
@@ -21,6 +21,7 @@ use crate::lifecycle::{impl_supervised, ExitNotice};
 use crate::node::Node;
 use crate::options::Options;
 use crate::while_awaited::WhileAwaited;
+use blocking::read_disk;
 use listings::Listing;
 use read_batch::{ReadBatcher, WaitingRead};
 
@@ -39,6 +40,15 @@ pub struct ReadAnswer {
     pub found: Option<Versioned>,
     /// Revision of the state that the answer reflects.
     pub revision: Revision,
+}
+
+/// Answered once the local store is as fresh as wanted.
+#[derive(Debug, Message)]
+#[rtype(result = "()")]
+pub(crate) struct Freshen {
+    pub freshness: Freshness,
+    pub deadline: Instant,
+    pub reply: oneshot::Sender<Result<(), ReadError>>,
 }
 
 /// Reads one page of a listing.
@@ -80,7 +90,8 @@ struct Reader {
 
 enum Waiting {
     Key(Rc<Reader>, ReadKey),
-    Scan(oneshot::Sender<Result<(), ReadError>>),
+    /// Reads by itself.
+    Caller(oneshot::Sender<Result<(), ReadError>>),
 }
 
 impl StoreActor {
@@ -123,7 +134,7 @@ impl Waiting {
     async fn abandoned(&mut self) {
         match self {
             Waiting::Key(_, read) => read.reply.closed().await,
-            Waiting::Scan(fresh) => fresh.closed().await,
+            Waiting::Caller(fresh) => fresh.closed().await,
         }
     }
 }
@@ -132,7 +143,7 @@ impl WaitingRead for Waiting {
     fn is_abandoned(&self) -> bool {
         match self {
             Waiting::Key(_, read) => read.reply.is_closed(),
-            Waiting::Scan(fresh) => fresh.is_closed(),
+            Waiting::Caller(fresh) => fresh.is_closed(),
         }
     }
 
@@ -142,7 +153,7 @@ impl WaitingRead for Waiting {
                 Ok(()) => reader.read(read),
                 Err(error) => reply_to(read.reply, Err(error.clone())),
             },
-            Waiting::Scan(scan) => reply_to(scan, fresh.clone()),
+            Waiting::Caller(caller) => reply_to(caller, fresh.clone()),
         }
     }
 }
@@ -180,24 +191,6 @@ pub(crate) fn read_answer(before: Revision, found: Option<Versioned>) -> ReadAns
     ReadAnswer { found, revision }
 }
 
-/// Reads on the blocking pool, when a permit is free.
-async fn read_disk<T: Send + 'static>(
-    permits: Arc<Semaphore>,
-    deadline: Instant,
-    read: impl FnOnce() -> Result<T, ReadError> + Send + 'static,
-) -> Result<T, ReadError> {
-    let read = async {
-        let permit = permits.acquire_owned().await.map_err(|_| ReadError::Unavailable)?;
-        // Held while the blocking thread is busy, even if the caller has given up, and then until this worker takes the
-        // result, so that results do not pile up while it is busy.
-        match tokio::task::spawn_blocking(move || (read(), permit)).await {
-            Ok((found, _permit)) => found,
-            Err(error) => Err(ReadError::Store { reason: format!("a read did not finish: {error}") }),
-        }
-    };
-    timeout_at(deadline.into(), read).await.unwrap_or(Err(ReadError::Overloaded))
-}
-
 impl Actor for StoreActor {
     type Context = Context<Self>;
 }
@@ -219,6 +212,14 @@ impl Handler<ReadKey> for StoreActor {
     }
 }
 
+impl Handler<Freshen> for StoreActor {
+    type Result = ();
+
+    fn handle(&mut self, Freshen { freshness, deadline, reply }: Freshen, _: &mut Context<Self>) {
+        self.freshen(Waiting::Caller(reply), freshness, deadline);
+    }
+}
+
 impl Handler<Scan> for StoreActor {
     type Result = WhileAwaited<Result<(Listing, Page), ReadError>>;
 
@@ -231,7 +232,7 @@ impl Handler<Scan> for StoreActor {
         let fresh = match &from {
             ScanFrom::Now(freshness) if !node.is_fresh(freshness) => {
                 let (scan, fresh) = oneshot::channel();
-                self.freshen(Waiting::Scan(scan), *freshness, deadline);
+                self.freshen(Waiting::Caller(scan), *freshness, deadline);
                 Some(fresh)
             }
             ScanFrom::Now(_) | ScanFrom::Listing(_) => None,
@@ -244,7 +245,7 @@ impl Handler<Scan> for StoreActor {
                 let listing = match from {
                     // The view must be made after the wait, so that it holds the writes that were waited for.
                     ScanFrom::Now(Freshness { consistency, .. }) => {
-                        Listing::new(node.view()?, request.query.clone(), consistency)
+                        Listing::new(node.view(request.query.revision)?, request.query.clone(), consistency)
                     }
                     ScanFrom::Listing(listing) => listing,
                 };

@@ -281,14 +281,15 @@ async fn each_check_fails_for_its_own_reason() {
         checks.into_iter().filter(|check| !check.ok).map(|check| check.name).collect()
     };
     let none: [&str; 0] = [];
-    assert_eq!(failed(node.worker.readiness(within(5_000)).await), none);
+    assert_eq!(failed(vaultdb_actors::readiness(&node.worker, within(5_000)).await), none);
     node.fake.set(|fake| fake.reads_hang = true);
-    assert_eq!(failed(node.worker.readiness(within(100)).await), ["linearizable_read"]);
-    let liveness = timeout(Duration::from_secs(10), node.worker.liveness(within(60_000))).await;
+    assert_eq!(failed(vaultdb_actors::readiness(&node.worker, within(100)).await), ["linearizable_read"]);
+    let liveness =
+        timeout(Duration::from_secs(10), vaultdb_actors::liveness(&node.worker, within(60_000))).await;
     assert_eq!(failed(liveness.expect("liveness needs no quorum")), none);
     node.fake.set(|fake| (fake.reads_hang, fake.store_fails) = (false, true));
-    assert_eq!(failed(node.worker.liveness(within(5_000)).await), ["store"]);
-    assert!(failed(node.worker.readiness(within(5_000)).await).contains(&"store"));
+    assert_eq!(failed(vaultdb_actors::liveness(&node.worker, within(5_000)).await), ["store"]);
+    assert!(failed(vaultdb_actors::readiness(&node.worker, within(5_000)).await).contains(&"store"));
 }
 
 #[actix::test]

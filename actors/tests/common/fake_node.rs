@@ -1,11 +1,10 @@
-//! A node whose data is a map in memory, and which fails, hangs or loses its leader when a test says so.
+//! A node whose store is in memory, and which fails, hangs or loses its leader when a test says so.
 //!
 //! Uses nothing else of the test support, so that the tests of other crates can include it with `#[path]`.
 
 #![allow(dead_code, clippy::unwrap_used)]
 
-use std::collections::{BTreeMap, HashMap, VecDeque};
-use std::ops::Bound::{Excluded, Included, Unbounded};
+use std::collections::{HashMap, VecDeque};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
@@ -21,10 +20,10 @@ use vaultdb_actors::{
 };
 use vaultdb_kv::histogram::IO_BOUNDS_US;
 use vaultdb_kv::{
-    version, AdminError, Applied, ApplyResult, Attempt, Command, ConditionalWrite, Consistency, Freshness,
-    Histogram, IdempotencyKey, Key, MemberAddr, MemberRole, NodeId, Page, PageFiller, PageRequest, ReadError,
-    Revision, TokenOutcome, Tokens, Versioned, Write,
+    unix_ms, version, AdminError, Applied, ApplyResult, Command, Consistency, Freshness, Histogram, Key,
+    MemberAddr, MemberRole, NodeId, Page, PageRequest, ReadError, Revision, TokenOutcome, Tokens, Versioned,
 };
+use vaultdb_storage::{History, Op, ReadFailure, StateMachine, StoreOptions};
 
 /// What happens to a batch.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -86,6 +85,8 @@ pub struct Behavior {
     pub panics_at: Option<Key>,
     /// The next question for the leader panics.
     pub leadership_panics: bool,
+    /// The time of the next revisions, instead of the real one.
+    pub clock_ms: Option<u64>,
 }
 
 pub struct FakeNode {
@@ -93,7 +94,9 @@ pub struct FakeNode {
     behavior: Mutex<Behavior>,
     leadership: watch::Sender<Arc<Leadership>>,
     failed: watch::Sender<Option<String>>,
+    pub store: StateMachine,
     data: Mutex<Data>,
+    applied_index: watch::Sender<u64>,
     applied: AtomicU64,
     pub batches: Mutex<Vec<SentBatch>>,
     /// Each batch takes a permit before it is committed.
@@ -129,12 +132,17 @@ impl FakeNode {
     pub fn leading() -> Arc<Self> {
         let leadership = Leadership { term: 1, leader: Some(leader(0)), is_local: true };
         let fsyncs = Arc::new(Histogram::new(IO_BOUNDS_US));
+        let store = StateMachine::in_memory(StoreOptions::default());
+        let begin = Op::Command(Command::RaiseVersion { to: version::HISTORY }.into());
+        store.apply(&[(LogId { term: 1, index: 0 }, begin)]).unwrap();
         Arc::new_cyclic(|this| Self {
             this: this.clone(),
             behavior: Mutex::default(),
             leadership: watch::Sender::new(Arc::new(leadership)),
             failed: watch::Sender::new(None),
+            store,
             data: Mutex::default(),
+            applied_index: watch::Sender::new(0),
             applied: AtomicU64::new(1),
             batches: Mutex::default(),
             batch_permits: Semaphore::new(Semaphore::MAX_PERMITS),
@@ -178,11 +186,35 @@ impl FakeNode {
     }
 
     pub fn value(&self, key: &[u8]) -> Option<Vec<u8>> {
-        self.data.lock().unwrap().map.get(&Key::new(key.to_vec()).unwrap()).map(|found| found.value.to_vec())
+        self.store.get(&Key::new(key.to_vec()).unwrap()).unwrap().map(|found| found.value.to_vec())
     }
 
     pub fn keys(&self) -> usize {
-        self.data.lock().unwrap().map.len()
+        self.store.stats().keys_estimate as usize
+    }
+
+    /// Applies a command as if a leader had committed it.
+    pub fn commit(&self, command: impl Into<Arc<Command>>) -> Committed {
+        let (command, mut data) = (command.into(), self.data.lock().unwrap());
+        data.last_index += 1;
+        let log_id = LogId { term: 1, index: data.last_index };
+        let revision = self.store.revision();
+        let applied = match &*command {
+            Command::CreateToken { token, now_ms } => {
+                Applied { revision, result: data.change_tokens(|tokens| tokens.create(token, *now_ms)) }
+            }
+            Command::RevokeToken { name } => {
+                Applied { revision, result: data.change_tokens(|tokens| tokens.revoke(name)) }
+            }
+            _ => {
+                let timed =
+                    Command::Timed { unix_ms: self.behavior().clock_ms.unwrap_or_else(unix_ms), command };
+                self.store.apply(&[(log_id, Op::Command(timed.into()))]).unwrap().remove(0)
+            }
+        };
+        drop(data);
+        self.applied_index.send_replace(log_id.index);
+        Committed { log_id, applied }
     }
 
     /// Replaces the access tokens. The local store has only `known` until a read has been confirmed.
@@ -239,73 +271,17 @@ impl FakeNode {
 
 #[derive(Default)]
 struct Data {
-    map: BTreeMap<Key, Versioned>,
-    revision: Revision,
     last_index: u64,
-    attempts: HashMap<IdempotencyKey, (Attempt, Applied)>,
     tokens: Arc<Tokens>,
     /// Those that the local store has.
     known_tokens: Arc<Tokens>,
 }
 
 impl Data {
-    fn commit(&mut self, command: &Command) -> Committed {
-        self.last_index += 1;
-        let applied = self.apply(command.clone());
-        Committed { log_id: LogId { term: 1, index: self.last_index }, applied }
-    }
-
-    fn apply(&mut self, command: Command) -> Applied {
-        let revision = self.revision + 1;
-        let result = match command {
-            Command::ConditionalWrite(conditional) => return self.apply_conditional(*conditional),
-            Command::Set { pairs } => {
-                self.map.extend(pairs.into_iter().map(|(key, value)| (key, Versioned { value, revision })));
-                ApplyResult::Set
-            }
-            Command::Delete { key } => ApplyResult::Deleted { existed: self.map.remove(&key).is_some() },
-            Command::RegisterNode { .. } | Command::AdvanceRevision { .. } | Command::RaiseVersion { .. } => {
-                ApplyResult::None
-            }
-            Command::CreateToken { token, now_ms } => {
-                return self.change_tokens(|tokens| tokens.create(&token, now_ms))
-            }
-            Command::RevokeToken { name } => return self.change_tokens(|tokens| tokens.revoke(&name)),
-        };
-        self.revision = revision;
-        Applied { revision, result }
-    }
-
-    fn change_tokens(&mut self, change: impl FnOnce(&mut Tokens) -> TokenOutcome) -> Applied {
+    fn change_tokens(&mut self, change: impl FnOnce(&mut Tokens) -> TokenOutcome) -> ApplyResult {
         let outcome = change(Arc::make_mut(&mut self.tokens));
         self.known_tokens = self.tokens.clone();
-        Applied { revision: self.revision, result: ApplyResult::Token(outcome) }
-    }
-
-    fn apply_conditional(&mut self, conditional: ConditionalWrite) -> Applied {
-        let ConditionalWrite { write, conditions, attempt, .. } = conditional;
-        let unchanged = |result| Applied { revision: self.revision, result };
-        if let Some((attempt, (first, answer))) =
-            attempt.as_ref().and_then(|attempt| Some((attempt, self.attempts.get(&attempt.key)?)))
-        {
-            return match attempt.fingerprint == first.fingerprint {
-                true => answer.clone(),
-                false => unchanged(ApplyResult::IdempotencyKeyReused),
-            };
-        }
-        let key = match &write {
-            Write::Set { pairs } => &pairs[0].0,
-            Write::Delete { key } => key,
-        };
-        let current = self.map.get(key).map(|found| found.revision);
-        let answer = match conditions.iter().all(|condition| condition.holds(current)) {
-            true => self.apply(write.into()),
-            false => unchanged(ApplyResult::ConditionFailed { current }),
-        };
-        if let Some(attempt) = attempt {
-            self.attempts.insert(attempt.key.clone(), (attempt, answer.clone()));
-        }
-        answer
+        ApplyResult::Token(outcome)
     }
 }
 
@@ -332,8 +308,7 @@ impl Node for FakeNode {
             let error = match reaction {
                 Reaction::Commit => {
                     this.batch_permits.acquire().await.unwrap().forget();
-                    let mut data = this.data.lock().unwrap();
-                    return commands.iter().map(|command| Ok(data.commit(command))).collect();
+                    return commands.into_iter().map(|command| Ok(this.commit(command))).collect();
                 }
                 Reaction::Refuse(error) => error,
                 Reaction::Hang => {
@@ -449,7 +424,7 @@ impl Node for FakeNode {
     }
 
     fn revision(&self) -> Revision {
-        self.data.lock().unwrap().revision
+        self.store.revision()
     }
 
     fn tokens(&self) -> Arc<Tokens> {
@@ -469,16 +444,27 @@ impl Node for FakeNode {
             std::thread::sleep(Duration::from_millis(1));
         }
         self.check_store()?;
-        Ok(self.data.lock().unwrap().map.get(key).cloned())
+        Ok(self.store.get(key).unwrap())
     }
 
-    fn view(&self) -> Result<Box<dyn View>, ReadError> {
+    fn view(&self, revision: Option<Revision>) -> Result<Box<dyn View>, ReadError> {
         self.check_store()?;
-        let data = self.data.lock().unwrap();
+        let view = revision
+            .map_or_else(|| Ok(self.store.view().unwrap()), |revision| self.store.view_at(revision))?;
         self.open_views.fetch_add(1, SeqCst);
-        let Data { map, revision, last_index, .. } = &*data;
-        let node = self.this.upgrade().unwrap();
-        Ok(Box::new(FakeView { node, map: map.clone(), revision: *revision, last_index: *last_index }))
+        Ok(Box::new(FakeView { node: self.this.upgrade().unwrap(), view }))
+    }
+
+    fn history(&self, may_wait: bool) -> Result<History<'_>, ReadFailure> {
+        self.store.history(may_wait)
+    }
+
+    fn subscribe_applied(&self) -> watch::Receiver<u64> {
+        self.applied_index.subscribe()
+    }
+
+    fn etcd_address(&self, name: &str) -> Option<String> {
+        self.store.etcd_address(name)
     }
 
     fn stages(&self) -> &Stages {
@@ -504,9 +490,7 @@ impl Node for FakeNode {
 
 struct FakeView {
     node: Arc<FakeNode>,
-    map: BTreeMap<Key, Versioned>,
-    revision: Revision,
-    last_index: u64,
+    view: vaultdb_storage::View,
 }
 
 impl Drop for FakeView {
@@ -517,11 +501,11 @@ impl Drop for FakeView {
 
 impl View for FakeView {
     fn revision(&self) -> Revision {
-        self.revision
+        self.view.revision()
     }
 
     fn log_id(&self) -> Option<LogId> {
-        Some(LogId { term: 1, index: self.last_index })
+        self.view.log_id()
     }
 
     fn page(&self, request: &PageRequest) -> Result<Page, ReadError> {
@@ -530,18 +514,6 @@ impl View for FakeView {
             std::thread::sleep(Duration::from_millis(1));
         }
         self.node.check_store()?;
-        let Some(bounds) = request.query.bounds(request.after.as_ref()) else { return Ok(Page::empty()) };
-        let upper = bounds.upper.as_deref().map_or(Unbounded, Excluded);
-        let mut found: Vec<_> = self.map.range::<[u8], _>((Included(&bounds.lower[..]), upper)).collect();
-        if request.query.reverse {
-            found.reverse();
-        }
-        let mut filler = PageFiller::new(request);
-        for (key, stored) in found {
-            if !filler.push(key.as_bytes(), &stored.value, stored.revision) {
-                break;
-            }
-        }
-        Ok(filler.finish())
+        Ok(self.view.page(request)?)
     }
 }

@@ -40,6 +40,7 @@ fn options(dir: &Path) -> BootOptions {
             append_entries_max: 512,
             autopilot: Autopilot::default(),
             consistency_check_interval_ms: 0,
+            history: Default::default(),
             scrub: ScrubOptions { interval_ms: 0, bytes_per_second_max: 1 },
         },
         store: Default::default(),

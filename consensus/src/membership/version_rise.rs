@@ -16,13 +16,16 @@ use crate::context::Context;
 use crate::log_entry::SharedCommand;
 
 const CHECK_INTERVAL_MS: u64 = 250;
+/// The first writes of a new cluster wait for its version.
+const FIRST_CHECK_INTERVAL_MS: u64 = 5;
 const PROPOSE_MS_MAX: u64 = 2_000;
 
 /// Runs for as long as consensus does.
 pub async fn raise_version(changes: Arc<MembershipChanges>) {
     let context = &*changes.context;
     loop {
-        sleep(Duration::from_millis(CHECK_INTERVAL_MS)).await;
+        let is_new = context.store.applied().version == version::UNSET;
+        sleep(Duration::from_millis(if is_new { FIRST_CHECK_INTERVAL_MS } else { CHECK_INTERVAL_MS })).await;
         if !context.is_leader() || find_rise(context).is_none() {
             continue;
         }

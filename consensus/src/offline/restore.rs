@@ -58,7 +58,8 @@ pub fn restore(plan: &RestorePlan, progress: impl Fn(u64, u64)) -> Result<Restor
     let (header, summary) = verify_backup(&plan.backup)?;
     check_empty(&plan.data_dir)?;
     let version = restored_version(header.cluster_version, plan.store.versions)?;
-    let revision = header.revision.saturating_add(plan.bump_revision);
+    // The history begins at this revision, so it must be one without events.
+    let revision = header.revision.saturating_add(plan.bump_revision.max(1));
     if revision > REVISION_MAX {
         return Err(OfflineError::Refused(format!(
             "revision {revision} is too high: use a smaller --bump-revision"

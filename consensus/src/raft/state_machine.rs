@@ -96,7 +96,9 @@ fn op(entry: Entry) -> (Op, usize) {
     match entry.payload {
         EntryPayload::Blank => (Op::Blank, 0),
         EntryPayload::Normal(command) => {
-            let bytes = command.inner.payload_bytes();
+            // Deleted keys are in memory until their run is written.
+            let bytes =
+                if command.inner.deletes_range() { RUN_BYTES_MAX } else { command.inner.payload_bytes() };
             (Op::Command(command.inner), bytes)
         }
         EntryPayload::Membership(m) => (Op::Membership(encode_membership(&m).into()), 0),

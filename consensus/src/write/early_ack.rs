@@ -15,6 +15,7 @@ use tokio::time::sleep_until;
 use vaultdb_storage::LogId;
 
 use super::propose::submitted;
+use super::revision_time::RevisionTime;
 use crate::api::ProposeError;
 use crate::log_entry::{DurableHook, SharedCommand};
 use crate::raft::state_machine::Raft;
@@ -26,14 +27,15 @@ const UNSETTLED_KIB_MAX: u32 = 32 * 1024;
 
 pub struct EarlyAck {
     raft: Raft,
+    time: Arc<RevisionTime>,
     runtime: tokio::runtime::Handle,
     /// One permit per KiB of acknowledged writes that are not committed yet.
     unsettled: Arc<Semaphore>,
 }
 
 impl EarlyAck {
-    pub fn new(raft: Raft, runtime: tokio::runtime::Handle) -> Self {
-        Self { raft, runtime, unsettled: Arc::new(Semaphore::new(UNSETTLED_KIB_MAX as usize)) }
+    pub fn new(raft: Raft, time: Arc<RevisionTime>, runtime: tokio::runtime::Handle) -> Self {
+        Self { raft, time, runtime, unsettled: Arc::new(Semaphore::new(UNSETTLED_KIB_MAX as usize)) }
     }
 
     /// Appends on this node as the leader. Each answer comes once its command is durable in this log. The first command
@@ -68,6 +70,7 @@ impl EarlyAck {
         deadline: Instant,
     ) -> Vec<Result<LogId, ProposeError>> {
         let count = batch.len();
+        self.time.stamp(&mut batch, deadline).await;
         let Some(last) = batch.pop() else { return Vec::new() };
         let (hook, durable) = DurableHook::new();
         batch.push(last.with_durable_hook(hook));

@@ -4,3 +4,4 @@ pub mod disk_space;
 pub mod early_ack;
 pub mod forward;
 pub mod propose;
+pub mod revision_time;

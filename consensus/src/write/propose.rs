@@ -7,6 +7,7 @@ use futures::StreamExt;
 use tokio::time::timeout_at;
 use vaultdb_kv::{failpoint, Command};
 
+use super::revision_time::RevisionTime;
 use crate::api::{Committed, ProposeError};
 use crate::log_entry::SharedCommand;
 use crate::raft::state_machine::Raft;
@@ -14,13 +15,14 @@ use crate::raft::type_config::{log_id, propose_error};
 
 pub struct Proposer {
     raft: Raft,
+    time: Arc<RevisionTime>,
     /// Origin of the clock that this node stamps onto writes as a leader.
     started: Instant,
 }
 
 impl Proposer {
-    pub fn new(raft: Raft, started: Instant) -> Self {
-        Self { raft, started }
+    pub fn new(raft: Raft, time: Arc<RevisionTime>, started: Instant) -> Self {
+        Self { raft, time, started }
     }
 
     /// Each answer comes once its command is applied here.
@@ -33,7 +35,9 @@ impl Proposer {
     ) -> Vec<Result<Committed, ProposeError>> {
         let count = commands.len();
         let unknown = |reason: &str| ProposeError::Unknown { reason: reason.to_owned() };
-        let commands = submitted(commands, Instant::now()).map(|command| self.stamp(command));
+        let mut commands: Vec<_> =
+            submitted(commands, Instant::now()).map(|command| self.stamp(command)).collect();
+        self.time.stamp(&mut commands, deadline).await;
         failpoint::reach("write-handed");
         // An error means that openraft never received the batch.
         let Ok(mut answers) = self.raft.client_write_many(commands).await else {

@@ -97,6 +97,7 @@ impl Plan {
             append_entries_max: 512,
             autopilot: Autopilot { stable_ms_min: 100, ..Autopilot::default() },
             consistency_check_interval_ms: self.consistency_check_interval_ms,
+            history: Default::default(),
             scrub: ScrubOptions { interval_ms: 0, bytes_per_second_max: 1 << 30 },
         };
         (self.tune)(&mut raft);

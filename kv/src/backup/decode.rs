@@ -6,8 +6,8 @@ use bytes::{Buf, Bytes};
 use sha2::{Digest, Sha256};
 
 use super::format::{
-    hex, BackupSummary, BLOCK, BLOCK_BYTES_MAX, CHECKSUM_BYTES, FRAME_HEAD_BYTES, HEADER, HEADER_BYTES_MAX,
-    MAGIC, RECORD_HEAD_BYTES, TRAILER, TRAILER_BYTES,
+    hex, magic, BackupSummary, BLOCK, BLOCK_BYTES_MAX, CHECKSUM_BYTES, FORMAT, FRAME_HEAD_BYTES, HAS_VERSION,
+    HEADER, HEADER_BYTES_MAX, MAGIC_BYTES, NAME, RECORD_HEAD_BYTES, TRAILER, TRAILER_BYTES, VERSION_BYTES,
 };
 use super::header::BackupHeader;
 use crate::key::{Key, Revision, Versioned};
@@ -77,7 +77,7 @@ impl BackupDecoder {
     /// Number of bytes for the next call of [`take`](Self::take); 0 at the end.
     pub fn wants(&self) -> usize {
         match &self.state {
-            State::Magic => MAGIC.len(),
+            State::Magic => MAGIC_BYTES,
             State::FrameHead => FRAME_HEAD_BYTES,
             State::FrameRest { rest, .. } => *rest,
             State::Ended => 0,
@@ -125,7 +125,7 @@ impl BackupDecoder {
         head.copy_from_slice(bytes);
         let kind = head[0];
         let length = (&head[1..]).get_u32() as usize;
-        let is_first = begin == MAGIC.len() as u64;
+        let is_first = begin == MAGIC_BYTES as u64;
         let lengths = match (is_first, kind) {
             (true, HEADER) => 1..=HEADER_BYTES_MAX,
             (false, BLOCK) => 1..=BLOCK_BYTES_MAX,
@@ -177,11 +177,14 @@ impl BackupDecoder {
             if block.len() < RECORD_HEAD_BYTES {
                 return Err("the block ends within a record".into());
             }
-            let (key_bytes, value_bytes) = (block.get_u16() as usize, block.get_u32() as usize);
+            let (flagged, value_bytes) = (block.get_u16(), block.get_u32() as usize);
+            let (key_bytes, has_version) = (usize::from(flagged & !HAS_VERSION), flagged & HAS_VERSION != 0);
             let revision = block.get_u64();
-            if block.len() < key_bytes + value_bytes {
+            if block.len() < usize::from(has_version) * VERSION_BYTES + key_bytes + value_bytes {
                 return Err("the block ends within a record".into());
             }
+            let (created, version) =
+                if has_version { (block.get_u64(), block.get_u64()) } else { (revision, 1) };
             let key = Key::new(block.split_to(key_bytes)).map_err(|error| error.to_string())?;
             let value = block.split_to(value_bytes);
             if self.last_key.as_ref().is_some_and(|last| *last >= key) {
@@ -190,9 +193,12 @@ impl BackupDecoder {
             if revision > self.revision {
                 return Err(format!("{key:?} has revision {revision}, above that of the backup"));
             }
+            if has_version && (created >= revision || version < 2) {
+                return Err(format!("{key:?} cannot have version {version} and create revision {created}"));
+            }
             self.keys += 1;
             self.last_key = Some(key.clone());
-            records.push((key, Versioned { value, revision }));
+            records.push((key, Versioned { value, revision, created, version }));
         }
         Ok(records)
     }
@@ -214,18 +220,12 @@ impl BackupDecoder {
 }
 
 fn check_magic(bytes: &[u8]) -> Result<(), DecodeError> {
-    if bytes == MAGIC {
-        return Ok(());
-    }
-    let (content, checksum) = bytes.split_at(MAGIC.len() - CHECKSUM_BYTES);
-    let is_whole = crc32c::crc32c(content).to_be_bytes() == checksum;
-    match (content.split_last(), MAGIC[..content.len()].split_last()) {
-        (Some((&found, name)), Some((&known, own))) if is_whole && name == own => {
-            Err(DecodeError::UnknownFormat { found, known })
-        }
-        _ => {
+    match bytes[NAME.len()] {
+        found if bytes != magic(found) => {
             let reason = "it is not a backup of VaultDB, or its beginning is damaged".into();
             Err(BackupDamage { offset: 0, reason }.into())
         }
+        1..=FORMAT => Ok(()),
+        found => Err(DecodeError::UnknownFormat { found, known: FORMAT }),
     }
 }

@@ -2,10 +2,11 @@
 
 use sha2::{Digest, Sha256};
 
-use super::format::{BLOCK, HEADER, MAGIC, RECORD_HEAD_BYTES, TRAILER, TRAILER_BYTES};
+use super::format::{magic, BLOCK, FORMAT, HAS_VERSION, HEADER, RECORD_HEAD_BYTES, TRAILER, TRAILER_BYTES};
 use super::header::BackupHeader;
 use crate::limits::KEY_BYTES_MAX;
 use crate::listing::ListItem;
+use crate::version;
 
 /// Appends an item to a block. The [`EncodeItem`](crate::EncodeItem) of listings for backups.
 pub fn encode_record(item: &ListItem<'_>, out: &mut Vec<u8>) {
@@ -13,15 +14,20 @@ pub fn encode_record(item: &ListItem<'_>, out: &mut Vec<u8>) {
     let key_bytes = u16::try_from(item.key.len()).expect(KEY_FITS);
     let value_bytes = u32::try_from(value.len()).expect("a value is far below 4 GiB");
     out.reserve(RECORD_HEAD_BYTES + item.key.len() + value.len());
-    out.extend_from_slice(&key_bytes.to_be_bytes());
+    let flags = if item.version > 1 { HAS_VERSION } else { 0 };
+    out.extend_from_slice(&(key_bytes | flags).to_be_bytes());
     out.extend_from_slice(&value_bytes.to_be_bytes());
     out.extend_from_slice(&item.revision.to_be_bytes());
+    if flags == HAS_VERSION {
+        out.extend_from_slice(&item.created.to_be_bytes());
+        out.extend_from_slice(&item.version.to_be_bytes());
+    }
     out.extend_from_slice(item.key);
     out.extend_from_slice(value);
 }
 
 const KEY_FITS: &str = "a key is at most 4 KiB";
-const _: () = assert!(KEY_BYTES_MAX <= u16::MAX as usize, "{}", KEY_FITS);
+const _: () = assert!(KEY_BYTES_MAX < HAS_VERSION as usize, "{}", KEY_FITS);
 
 /// Encodes a backup in pieces, in constant memory.
 #[derive(Debug, Default)]
@@ -34,7 +40,7 @@ pub struct BackupEncoder {
 impl BackupEncoder {
     /// Returns the first bytes.
     pub fn begin(&mut self, header: &BackupHeader) -> Vec<u8> {
-        let mut out = MAGIC.to_vec();
+        let mut out = magic(if header.cluster_version < version::HISTORY { 1 } else { FORMAT });
         push_frame(HEADER, &header.encode(), &mut out);
         self.count(&out);
         out

@@ -1,7 +1,16 @@
 //! Constants of the backup format.
 
-/// The beginning of every backup: a name, the version of the format, and the CRC-32C of both.
-pub const MAGIC: [u8; 20] = *b"VaultDB backup\n\x01\x90\x71\x08\x66";
+/// Every backup begins with this name, the version of the format, and the CRC-32C of both.
+pub(super) const NAME: &[u8] = b"VaultDB backup\n";
+pub(super) const MAGIC_BYTES: usize = NAME.len() + 1 + CHECKSUM_BYTES;
+/// Format 2 adds [`HAS_VERSION`]. Clusters without a history write format 1, which the previous release can restore.
+pub(super) const FORMAT: u8 = 2;
+
+pub(super) fn magic(format: u8) -> Vec<u8> {
+    let mut magic = [NAME, &[format]].concat();
+    magic.extend(crc32c::crc32c(&magic).to_be_bytes());
+    magic
+}
 
 /// The kinds of frames. A backup has a header, any number of blocks, and a trailer.
 pub(super) const HEADER: u8 = b'H';
@@ -16,6 +25,9 @@ pub(super) const HEADER_BYTES_MAX: usize = 64 * 1024;
 pub(super) const BLOCK_BYTES_MAX: usize = 17 << 20;
 /// Lengths of key and value, and revision.
 pub(super) const RECORD_HEAD_BYTES: usize = 2 + 4 + 8;
+/// Set in the length of the key if the create revision and the version follow the head. Otherwise the key has its first version.
+pub(super) const HAS_VERSION: u16 = 1 << 15;
+pub(super) const VERSION_BYTES: usize = 8 + 8;
 pub(super) const SHA256_BYTES: usize = 32;
 /// Number of keys, bytes before the trailer, SHA-256 of these bytes.
 pub(super) const TRAILER_BYTES: usize = 8 + 8 + SHA256_BYTES;

@@ -20,8 +20,9 @@ fn header() -> BackupHeader {
 
 fn records() -> Vec<Record> {
     let record = |key: &'static [u8], value: &'static [u8], revision| {
+        let (created, version) = if revision == 4 { (2, 3) } else { (revision, 1) };
         let key = Key::new(key).expect("a key");
-        (key, Versioned { value: Bytes::from_static(value), revision })
+        (key, Versioned { value: Bytes::from_static(value), revision, created, version })
     };
     vec![record(b"\0", b"", 9), record(b"a", b"1", 3), record(b"ab", b"\xff\0", 4), record(b"\xff", b"z", 1)]
 }
@@ -29,7 +30,8 @@ fn records() -> Vec<Record> {
 fn block(records: &[Record]) -> Vec<u8> {
     let mut out = Vec::new();
     for (key, stored) in records {
-        let item = ListItem { key: key.as_bytes(), value: Some(&stored.value), revision: stored.revision };
+        let Versioned { ref value, revision, created, version } = *stored;
+        let item = ListItem { key: key.as_bytes(), value: Some(value), revision, created, version };
         encode_record(&item, &mut out);
     }
     out
@@ -89,21 +91,23 @@ fn the_format_does_not_change() {
     let bytes = backup_of(&header(), &records()[1..2]);
     let text =
         "cluster_id: c-1\nnode: node0\nversion: 0.1.0\nrevision: 9\nterm: 2\nlog_index: 12\ncluster_version: 1\ncreated_ms: 5\n";
-    assert_eq!(&bytes[..25], [&MAGIC[..], b"H\0\0\0\x6e"].concat());
+    assert_eq!(&bytes[..25], b"VaultDB backup\n\x01\x90\x71\x08\x66H\0\0\0\x6e");
     assert_eq!(&bytes[25..25 + text.len()], text.as_bytes());
     let block = &bytes[25 + text.len() + 4..];
     assert_eq!(&block[..21], b"B\0\0\0\x10\0\x01\0\0\0\x01\0\0\0\0\0\0\0\x03a1");
     assert_eq!(&block[25..30], b"T\0\0\0\x30");
+
+    let bytes = backup_of(&BackupHeader { cluster_version: 2, ..header() }, &records()[2..3]);
+    let record =
+        [&b"\x80\x02\0\0\0\x02"[..], [4, 2, 3].map(u64::to_be_bytes).as_flattened(), b"ab\xff\0"].concat();
+    assert_eq!((bytes[15], &bytes[25 + text.len() + 9..][..record.len()]), (2, &record[..]));
+    assert_eq!(decode(&bytes).expect("valid").1, records()[2..3]);
 }
 
 #[test]
 fn another_version_is_no_damage() {
-    let mut magic = MAGIC;
-    magic[15] = 2;
-    let checksum = crc32c::crc32c(&magic[..16]);
-    magic[16..].copy_from_slice(&checksum.to_be_bytes());
-    let refused = BackupDecoder::default().take(&magic);
-    assert_eq!(refused, Err(DecodeError::UnknownFormat { found: 2, known: 1 }));
+    let refused = BackupDecoder::default().take(&magic(3));
+    assert_eq!(refused, Err(DecodeError::UnknownFormat { found: 3, known: 2 }));
 }
 
 #[test]
@@ -129,8 +133,8 @@ fn missing_moved_repeated_and_foreign_frames_are_detected() {
     let other = backup_of(&BackupHeader { revision: 10, ..header() }, &records());
     let whole = backup_of(&header(), &records());
     let frames = |bytes: &[u8]| {
-        let mut frames = vec![bytes[..MAGIC.len()].to_vec()];
-        let mut at = MAGIC.len();
+        let mut frames = vec![bytes[..MAGIC_BYTES].to_vec()];
+        let mut at = MAGIC_BYTES;
         while at < bytes.len() {
             let length = u32::from_be_bytes([bytes[at + 1], bytes[at + 2], bytes[at + 3], bytes[at + 4]]);
             let end = at + FRAME_HEAD_BYTES + length as usize + CHECKSUM_BYTES;

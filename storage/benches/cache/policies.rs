@@ -39,7 +39,7 @@ impl Policy for Cache {
 
 /// Copies the value, as a node does.
 fn versioned(value: &Bytes) -> Versioned {
-    Versioned { value: Bytes::copy_from_slice(value), revision: 1 }
+    Versioned::new(Bytes::copy_from_slice(value), 1)
 }
 
 /// The node's policy in a single shard, with another protected share.

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use vaultdb_kv::{Revision, Versioned};
+use vaultdb_kv::Versioned;
 
 use self::segmented_lru::{entry_bytes, SegmentedLru};
 
@@ -96,20 +96,19 @@ impl Cache {
     /// Caches the value unless the shard was written to since the miss. Returns whether it was cached.
     pub(crate) fn complete_fill(&self, token: FillToken, key: &[u8], read: &Versioned) -> bool {
         let mut shard = self.shards[token.shard].lock();
-        shard.epoch == token.epoch && self.put(&mut shard, key, &read.value, read.revision)
+        shard.epoch == token.epoch && self.put(&mut shard, key, read)
     }
 
     /// Called for each written key, after the engine has the write and before its revision is published. Updates
     /// the key if it is cached: only reads add entries, since a new write is still in the engine's memory.
-    pub(crate) fn update(&self, key: &[u8], change: Option<(Revision, &Bytes)>) {
+    pub(crate) fn update(&self, key: &[u8], written: impl FnOnce() -> Option<Versioned>) {
         let mut shard = self.shards[self.shard_of(key)].lock();
         shard.epoch += 1;
-        match change {
-            Some((revision, value)) if shard.entries.peek(key).is_some() => {
-                self.put(&mut shard, key, value, revision);
+        if shard.entries.peek(key).is_some() {
+            match written() {
+                Some(written) => _ = self.put(&mut shard, key, &written),
+                None => shard.entries.remove(key),
             }
-            Some(_) => {}
-            None => shard.entries.remove(key),
         }
     }
 
@@ -120,11 +119,6 @@ impl Cache {
             shard.epoch += 1;
             shard.entries.clear();
         }
-    }
-
-    /// The revision of a cached key. `None` does not mean that the key does not exist.
-    pub(crate) fn revision_of(&self, key: &[u8]) -> Option<Revision> {
-        self.shards[self.shard_of(key)].lock().entries.peek(key).map(|found| found.revision)
     }
 
     pub(crate) fn stats(&self) -> CacheStats {
@@ -146,25 +140,27 @@ impl Cache {
         self.hasher.hash_one(key) as usize & (self.shards.len() - 1)
     }
 
-    fn put(&self, shard: &mut Shard, key: &[u8], value: &Bytes, revision: Revision) -> bool {
-        if entry_bytes(key, value) > self.shard_bytes_max / ENTRY_SHARE {
+    fn put(&self, shard: &mut Shard, key: &[u8], found: &Versioned) -> bool {
+        if entry_bytes(key, &found.value) > self.shard_bytes_max / ENTRY_SHARE {
             // A cached value would be outdated.
             shard.entries.remove(key);
             return false;
         }
         // Copied, since `value` may be a slice that keeps a much larger buffer alive.
-        let value = Bytes::copy_from_slice(value);
-        shard.entries.put(key, Versioned { value, revision });
+        let value = Bytes::copy_from_slice(&found.value);
+        shard.entries.put(key, Versioned { value, ..*found });
         true
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use vaultdb_kv::Revision;
+
     use super::*;
 
     fn versioned(value: &'static [u8], revision: Revision) -> Versioned {
-        Versioned { value: Bytes::from_static(value), revision }
+        Versioned::new(Bytes::from_static(value), revision)
     }
 
     fn miss(cache: &Cache, key: &[u8]) -> FillToken {
@@ -177,7 +173,7 @@ mod tests {
     /// Reads a key whose value in the engine is `value`.
     fn read(cache: &Cache, key: &[u8], revision: Revision, value: Bytes) {
         if let Found::Miss(token) = cache.begin_fill(key) {
-            cache.complete_fill(token, key, &Versioned { value, revision });
+            cache.complete_fill(token, key, &Versioned::new(value, revision));
         }
     }
 
@@ -238,11 +234,11 @@ mod tests {
                 match step {
                     0 => {
                         let value = Bytes::from(vec![key; bytes]);
-                        cache.update(&[key], Some((revision, &value)));
-                        engine.insert(key, Versioned { value, revision });
+                        cache.update(&[key], || Some(Versioned::new(value.clone(), revision)));
+                        engine.insert(key, Versioned::new(value, revision));
                     }
                     1 => {
-                        cache.update(&[key], None);
+                        cache.update(&[key], || None);
                         engine.remove(&key);
                     }
                     2 => if let Some((token, key, Some(found))) = pending_fill.take() {
@@ -257,7 +253,7 @@ mod tests {
                 }
                 proptest::prop_assert!(cache.stats().bytes <= SHARD_BYTES_MIN as u64);
             }
-            (0..40u8).for_each(|key| cache.update(&[key], None));
+            (0..40u8).for_each(|key| cache.update(&[key], || None));
             proptest::prop_assert_eq!((cache.stats().entries, cache.stats().bytes), (0, 0));
         }
     }

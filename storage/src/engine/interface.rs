@@ -1,16 +1,34 @@
 //! The trait that every storage engine implements.
 
-use crate::error::StorageError;
-use crate::state::changes::{Changes, Metadata};
-use crate::types::Lookup;
+use vaultdb_kv::{Key, KeyBounds, Revision};
 
-/// Invariant: writes are atomic, also across a crash.
+use crate::error::{ReadFailure, StorageError};
+use crate::state::changes::{Changes, Metadata};
+use crate::state::record::{Event, Header, Position, Record};
+
+/// Gets key, header and value. Returns whether to go on, and may use the engine.
+pub(crate) type VisitRecord<'f> = &'f mut dyn FnMut(&[u8], Header, &[u8]) -> Result<bool, ReadFailure>;
+pub(crate) type VisitEvent<'f> = &'f mut dyn FnMut(&Event) -> Result<bool, ReadFailure>;
+
+/// Reads see at least what was written before they began. They wait for the disk only if `may_wait`.
+///
+/// Invariant: writes are atomic and stay in order, also across a crash.
 pub(crate) trait Engine: Send + Sync {
-    /// Reads the disk only if `may_wait`.
-    fn look_up(&self, key: &[u8], may_wait: bool) -> Result<Lookup, StorageError>;
+    fn record(&self, key: &[u8], may_wait: bool) -> Result<Option<Record>, ReadFailure>;
+    fn event(&self, position: Position, may_wait: bool) -> Result<Option<Event>, ReadFailure>;
+    /// In the order of the keys, tombstones included. May wait.
+    fn scan_records(
+        &self,
+        bounds: &KeyBounds,
+        reverse: bool,
+        visit: VisitRecord<'_>,
+    ) -> Result<(), ReadFailure>;
+    fn scan_events(&self, from: Position, may_wait: bool, visit: VisitEvent<'_>) -> Result<(), ReadFailure>;
     /// `before` is the metadata on which `changes` are based. Unless `may_wait`, returns `false` and changes nothing if it
     /// would have to wait.
     fn write(&self, before: &Metadata, changes: &Changes<'_>, may_wait: bool) -> Result<bool, StorageError>;
+    /// May wait.
+    fn clean(&self, step: CleanupStep) -> Result<(), StorageError>;
     fn load_metadata(&self) -> Result<Metadata, StorageError>;
     /// Returns once everything written is durable.
     fn flush(&self) -> Result<(), StorageError>;
@@ -18,8 +36,21 @@ pub(crate) trait Engine: Send + Sync {
     fn stats(&self) -> Result<EngineStats, StorageError>;
 }
 
+/// A write that each node makes by itself, to remove compacted history.
+pub(crate) enum CleanupStep {
+    /// Replaces the events at the same positions.
+    Rewrite(Vec<Event>),
+    /// Removes the records of those keys that were last changed at the given position.
+    RemoveTombstones(Vec<(Key, Position)>),
+    RemoveEvents {
+        below: Revision,
+        bytes: u64,
+    },
+}
+
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct EngineStats {
+    /// Only meaningful without a history, whose records would count as keys.
     pub(crate) keys_estimate: u64,
     pub(crate) disk_bytes: u64,
 }

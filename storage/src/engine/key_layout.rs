@@ -1,8 +1,11 @@
 //! How keys and values are stored in the engine's single key space.
 //!
 //! ```text
+//! 0x00 'E' position event: revision (u64) and index (u32), both big endian
 //! 0x00 'a'          applied log id and revision, written with every batch
 //! 0x00 'c'          clock of the idempotency records
+//! 0x00 'e'          etcd addresses of the nodes
+//! 0x00 'g'          state of the history, written with every batch
 //! 0x00 'h'          state hash, written with every batch
 //! 0x00 'i' index    idempotency record of the entry at that log index (u64, big endian)
 //! 0x00 'm'          membership and its log id
@@ -11,20 +14,29 @@
 //! 0x00 's' hash     access token with that SHA-256
 //! 0x00 't' term     first applied index of that term (u64, big endian)
 //! 0x00 'v'          cluster version (u32, big endian), without a version byte: every release can read it
-//! 0x01 key          version byte, revision (u64, big endian), value
+//! 0x01 key          1, revision (u64, big endian), value: a plain record, which the previous release can read
+//!                   2, header (postcard), value: any other record
 //! ```
 //! All other values under 0x00 are a version byte and a postcard encoding. A single key space means a single memtable, so a
 //! flush never persists data without its applied id, or the other way round.
+//!
+//! Events come first, so that the newest ones are next to everything else that is written. A flushed file then does not overlap
+//! the files with older events, and RocksDB's compactions leave those alone.
 
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::Serialize;
-use vaultdb_kv::{KeyBounds, Revision, Versioned};
+use vaultdb_kv::{Key, KeyBounds, Revision};
 
 use crate::error::StorageError;
+use crate::state::record::{Header, Position, Record};
 
+const EVENT: [u8; 2] = [0x00, b'E'];
+const AFTER_EVENTS: [u8; 2] = [0x00, b'F'];
 pub(crate) const APPLIED: &[u8] = &[0x00, b'a'];
 pub(crate) const CLOCK: &[u8] = &[0x00, b'c'];
+pub(crate) const ETCD_ADDRESSES: &[u8] = &[0x00, b'e'];
+pub(crate) const HISTORY: &[u8] = &[0x00, b'g'];
 pub(crate) const STATE_HASH: &[u8] = &[0x00, b'h'];
 pub(crate) const IDEMPOTENCY_RECORD: &[u8] = &[0x00, b'i'];
 pub(crate) const MEMBERSHIP: &[u8] = &[0x00, b'm'];
@@ -40,7 +52,8 @@ const AFTER_DATA: &[u8] = &[DATA + 1];
 /// The version byte of metadata and values. Every write contains the applied log id, so that an older version of VaultDB
 /// notices a newer one when it opens the store.
 const FORMAT: u8 = 1;
-const VALUE_HEADER_BYTES: usize = 1 + 8;
+const FORMAT_WITH_HEADER: u8 = 2;
+const EVENT_KEY_BYTES: usize = 2 + 8 + 4;
 /// Keys up to this length get their prefix on the stack.
 const STACK_KEY_BYTES: usize = 128;
 
@@ -83,30 +96,70 @@ pub(crate) fn decode_number(what: &str, stored: &[u8]) -> Result<u64, StorageErr
     }
 }
 
-/// Replaces the content of `out` with the encoded value.
-pub(crate) fn encode_value(revision: Revision, value: &[u8], out: &mut Vec<u8>) {
+pub(crate) fn copy_key(key: &[u8]) -> Result<Key, StorageError> {
+    Key::new(Bytes::copy_from_slice(key)).map_err(|error| StorageError::corrupt("a stored key", error))
+}
+
+pub(crate) fn event_key(position: Position) -> [u8; EVENT_KEY_BYTES] {
+    let mut key = [0; EVENT_KEY_BYTES];
+    key[..2].copy_from_slice(&EVENT);
+    key[2..10].copy_from_slice(&position.revision.to_be_bytes());
+    key[10..].copy_from_slice(&position.index.to_be_bytes());
+    key
+}
+
+/// Like [`data_bounds`], for all events from a position on.
+pub(crate) fn event_bounds(from: Position) -> (Vec<u8>, Vec<u8>) {
+    (event_key(from).to_vec(), AFTER_EVENTS.to_vec())
+}
+
+/// Replaces the content of `out`.
+pub(crate) fn encode_record(Record { header, value }: &Record, out: &mut Vec<u8>) {
     out.clear();
-    out.reserve(VALUE_HEADER_BYTES + value.len());
-    out.push(FORMAT);
-    out.extend_from_slice(&revision.to_be_bytes());
+    let revision = header.position.revision;
+    if *header == Header::plain(revision) {
+        out.push(FORMAT);
+        out.extend_from_slice(&revision.to_be_bytes());
+    } else {
+        out.push(FORMAT_WITH_HEADER);
+        append(header, out);
+    }
     out.extend_from_slice(value);
 }
 
-pub(crate) fn decode_value(stored: &[u8]) -> Result<Versioned, StorageError> {
-    let (revision, value) = split_value(stored)?;
-    Ok(Versioned { value: Bytes::copy_from_slice(value), revision })
+pub(crate) fn decode_record(stored: &[u8]) -> Result<Record, StorageError> {
+    split_record(stored).map(|(header, value)| Record { header, value: Bytes::copy_from_slice(value) })
 }
 
-pub(crate) fn split_value(stored: &[u8]) -> Result<(Revision, &[u8]), StorageError> {
-    let Some(([version, revision @ ..], value)) = stored.split_first_chunk::<VALUE_HEADER_BYTES>() else {
-        return Err(StorageError::corrupt("a stored value", format!("it has {} bytes", stored.len())));
+pub(crate) fn split_record(stored: &[u8]) -> Result<(Header, &[u8]), StorageError> {
+    let split = match stored.split_first() {
+        Some((&FORMAT, rest)) => rest
+            .split_first_chunk()
+            .map(|(revision, value)| (Header::plain(Revision::from_be_bytes(*revision)), value)),
+        Some((format, rest)) => {
+            StorageError::check_format("a stored value", *format, FORMAT_WITH_HEADER)?;
+            postcard::take_from_bytes(rest).ok()
+        }
+        None => None,
     };
-    StorageError::check_format("a stored value", *version, FORMAT)?;
-    Ok((Revision::from_be_bytes(*revision), value))
+    split.ok_or_else(|| StorageError::corrupt("a stored value", format!("it has {} bytes", stored.len())))
 }
 
 pub(crate) fn encode<T: Serialize>(value: &T) -> Vec<u8> {
-    postcard::to_extend(value, vec![FORMAT]).expect("writing to a vector cannot fail")
+    let mut out = Vec::new();
+    encode_into(value, &mut out);
+    out
+}
+
+/// Replaces the content of `out`.
+pub(crate) fn encode_into<T: Serialize>(value: &T, out: &mut Vec<u8>) {
+    out.clear();
+    out.push(FORMAT);
+    append(value, out);
+}
+
+fn append<T: Serialize>(value: &T, out: &mut Vec<u8>) {
+    postcard::to_io(value, out).expect("writing to a vector cannot fail");
 }
 
 pub(crate) fn decode<T: DeserializeOwned>(what: &str, stored: &[u8]) -> Result<T, StorageError> {
@@ -129,14 +182,26 @@ pub(crate) fn decode_first<'s, T: DeserializeOwned>(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::state::record::{Event, Previous};
 
     /// A change of these bytes would make existing data unreadable.
     #[test]
     fn layout_is_pinned() {
         let mut value = Vec::new();
-        encode_value(258, b"v", &mut value);
-        assert_eq!(value, [1, 0, 0, 0, 0, 0, 0, 1, 2, b'v']);
-        assert_eq!(split_value(&value).expect("just encoded"), (258, b"v".as_ref()));
+        let position = Position { revision: 258, index: 3 };
+        let plain = Record { header: Header::plain(258), value: "v".into() };
+        let record = Record { header: Header { position, created: 4, version: 5 }, ..plain.clone() };
+        for (record, expected) in
+            [(&plain, &[1, 0, 0, 0, 0, 0, 0, 1, 2, b'v'][..]), (&record, &[2, 130, 2, 3, 4, 5, b'v'])]
+        {
+            encode_record(record, &mut value);
+            assert_eq!(value, expected);
+            assert_eq!(decode_record(&value).expect("just encoded"), *record);
+        }
+        assert_eq!(event_key(position), [0, b'E', 0, 0, 0, 0, 0, 0, 1, 2, 0, 0, 0, 3]);
+        let (key, previous) = (Key::new("k").expect("short"), Previous::At(Position::first_of(6)));
+        let event = Event { key, record, previous, time_ms: 7, offset_bytes: 8 };
+        assert_eq!(encode(&event), [1, 1, b'k', 130, 2, 3, 4, 5, 1, b'v', 1, 6, 0, 7, 8]);
         assert_eq!(encode(&(Some(7u64), 1u64)), [1, 1, 7, 1]);
         assert_eq!(numbered_key(TERM, 258), [0, b't', 0, 0, 0, 0, 0, 0, 1, 2]);
         assert_eq!(decode_number("it", &numbered_key(TERM, 258)[2..]).expect("just encoded"), 258);
@@ -152,9 +217,9 @@ mod tests {
     #[test]
     fn invalid_content_is_corrupt_and_other_formats_are_not() {
         for bad in [&[][..], &[1, 0, 0]] {
-            assert!(matches!(decode_value(bad), Err(StorageError::Corrupt { .. })), "{bad:?}");
+            assert!(matches!(decode_record(bad), Err(StorageError::Corrupt { .. })), "{bad:?}");
         }
-        let newer = decode_value(&[2, 0, 0, 0, 0, 0, 0, 0, 1, b'v']);
+        let newer = decode_record(&[3, 0, 0, 0, 0, 0, 0, 0, 1, b'v']);
         assert!(matches!(newer, Err(StorageError::UnknownFormat { .. })), "{newer:?}");
         for bad in [&[][..], &[0, b'a'], &[1], &[2, 1]] {
             assert!(matches!(user_key(bad), Err(StorageError::Corrupt { .. })), "{bad:?}");

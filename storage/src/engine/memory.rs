@@ -1,85 +1,175 @@
 //! A map in memory as the engine, for `-inmem` and tests.
 
 use std::collections::BTreeMap;
+use std::ops::Bound::{Excluded, Included, Unbounded};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::RwLock;
-use vaultdb_kv::{Revision, Versioned};
+use vaultdb_kv::{Key, KeyBounds, Revision, Tokens};
 
-use super::interface::{Engine, EngineStats};
+use super::interface::{CleanupStep, Engine, EngineStats, VisitEvent, VisitRecord};
 use super::key_layout;
-use crate::error::StorageError;
-use crate::state::changes::{Changes, Metadata};
-use crate::types::{AppliedState, Lookup};
+use crate::error::{ReadFailure, StorageError};
+use crate::state::changes::{Changes, EtcdAddresses, Metadata};
+use crate::state::record::{Event, Header, HistoryState, Position, Record};
+use crate::types::AppliedState;
 
-pub(crate) type KeyMap = BTreeMap<Box<[u8]>, Versioned>;
-
-/// The content of a snapshot, before the tokens.
-type Dump = (Metadata, Vec<(Vec<u8>, Revision, Vec<u8>)>);
+/// The part of a snapshot that the previous release can read.
+type Dump = (Metadata, Vec<(Key, Revision, Bytes)>);
+/// Follows it unless it is empty. The headers are those of the keys.
+type DumpExtension = (Arc<Tokens>, EtcdAddresses, Option<HistoryState>, Vec<Header>, Vec<Event>);
 
 #[derive(Default)]
 struct State {
-    data: KeyMap,
+    data: BTreeMap<Key, Record>,
+    events: BTreeMap<Position, Event>,
     metadata: Metadata,
 }
 
+/// Scans take the lock for one item at a time, so that writes never wait for them.
 #[derive(Default)]
 pub(crate) struct MemoryEngine {
     state: RwLock<State>,
 }
 
 impl MemoryEngine {
-    /// The encoded state, as the content of a snapshot. Tokens come last, and only if there are any: the previous release does
-    /// not know them.
+    /// The encoded state, as the content of a snapshot.
     pub(crate) fn dump(&self) -> (AppliedState, Bytes) {
-        let State { data, metadata } = &*self.state.read();
-        let data: Vec<(&[u8], Revision, &[u8])> =
-            data.iter().map(|(key, stored)| (&**key, stored.revision, &*stored.value)).collect();
-        let mut dump = key_layout::encode(&(metadata, data));
-        if !metadata.tokens.is_empty() {
-            dump.extend(key_layout::encode(&metadata.tokens));
+        let State { data, events, metadata } = &*self.state.read();
+        let plain = data.iter().map(|(key, record)| (key, record.header.position.revision, &record.value));
+        let mut dump = key_layout::encode(&(metadata, plain.collect::<Vec<_>>()));
+        let Metadata { tokens, etcd_addresses, history, .. } = metadata;
+        if !tokens.is_empty() || history.is_some() {
+            let headers: Vec<_> = data.values().map(|record| record.header).collect();
+            dump.extend(key_layout::encode(&(
+                tokens,
+                etcd_addresses,
+                history,
+                headers,
+                Vec::from_iter(events.values()),
+            )));
         }
         (metadata.applied.clone(), dump.into())
     }
 
     pub(crate) fn from_dump(dump: &[u8]) -> Result<Self, StorageError> {
-        let ((mut metadata, data), tokens): (Dump, _) = key_layout::decode_first("the snapshot", dump)?;
-        if !tokens.is_empty() {
-            metadata.tokens = key_layout::decode("the access tokens of the snapshot", tokens)?;
-        }
-        let versioned = |(key, revision, value): (Vec<u8>, _, Vec<u8>)| {
-            (key.into(), Versioned { value: value.into(), revision })
+        let ((metadata, plain), rest): (Dump, _) = key_layout::decode_first("the snapshot", dump)?;
+        let (tokens, etcd_addresses, history, headers, events) = match rest {
+            [] => DumpExtension::default(),
+            rest => key_layout::decode("the end of the snapshot", rest)?,
         };
-        let data = data.into_iter().map(versioned).collect();
-        Ok(Self { state: RwLock::new(State { data, metadata }) })
+        let mut headers = headers.into_iter();
+        let record = |(key, revision, value)| {
+            (key, Record { header: headers.next().unwrap_or(Header::plain(revision)), value })
+        };
+        let state = State {
+            data: plain.into_iter().map(record).collect(),
+            events: events.into_iter().map(|event| (event.position(), event)).collect(),
+            metadata: Metadata { tokens, etcd_addresses, history, ..metadata },
+        };
+        Ok(Self { state: RwLock::new(state) })
     }
 
-    /// A copy of the map that shares the values.
-    pub(crate) fn copy(&self) -> (KeyMap, AppliedState) {
+    /// An engine with only the records, which shares their values.
+    pub(crate) fn copy(&self) -> (Self, AppliedState) {
         let state = self.state.read();
-        (state.data.clone(), state.metadata.applied.clone())
+        let copy = State { data: state.data.clone(), ..State::default() };
+        (Self { state: RwLock::new(copy) }, state.metadata.applied.clone())
+    }
+
+    fn next_record(&self, bounds: &KeyBounds, reverse: bool, last: Option<&Key>) -> Option<(Key, Record)> {
+        let (lower, upper) =
+            (Included(&bounds.lower[..]), bounds.upper.as_deref().map_or(Unbounded, Excluded));
+        let (last, state) = (last.map(|last| Excluded(last.as_bytes())), self.state.read());
+        let next = match reverse {
+            false => state.data.range::<[u8], _>((last.unwrap_or(lower), upper)).next(),
+            true => state.data.range::<[u8], _>((lower, last.unwrap_or(upper))).next_back(),
+        };
+        next.map(|(key, record)| (key.clone(), record.clone()))
     }
 }
 
+/// Keys and values may be slices that keep a much larger buffer alive.
+fn detach(key: &Key, record: &Record) -> (Key, Record) {
+    let key = key_layout::copy_key(key.as_bytes()).expect("it was a key before");
+    (key, Record { header: record.header, value: Bytes::copy_from_slice(&record.value) })
+}
+
 impl Engine for MemoryEngine {
-    fn look_up(&self, key: &[u8], _: bool) -> Result<Lookup, StorageError> {
-        Ok(Lookup::Ready(self.state.read().data.get(key).cloned()))
+    fn record(&self, key: &[u8], _: bool) -> Result<Option<Record>, ReadFailure> {
+        Ok(self.state.read().data.get(key).cloned())
+    }
+
+    fn event(&self, position: Position, _: bool) -> Result<Option<Event>, ReadFailure> {
+        Ok(self.state.read().events.get(&position).cloned())
+    }
+
+    fn scan_records(
+        &self,
+        bounds: &KeyBounds,
+        reverse: bool,
+        visit: VisitRecord<'_>,
+    ) -> Result<(), ReadFailure> {
+        let mut next = if bounds.is_empty() { None } else { self.next_record(bounds, reverse, None) };
+        while let Some((key, Record { header, value })) = next.take() {
+            if visit(key.as_bytes(), header, &value)? {
+                next = self.next_record(bounds, reverse, Some(&key));
+            }
+        }
+        Ok(())
+    }
+
+    fn scan_events(&self, from: Position, _: bool, visit: VisitEvent<'_>) -> Result<(), ReadFailure> {
+        let first =
+            |lower| self.state.read().events.range((lower, Unbounded)).next().map(|(_, event)| event.clone());
+        let mut next = first(Included(from));
+        while let Some(event) = next.take() {
+            if visit(&event)? {
+                next = first(Excluded(event.position()));
+            }
+        }
+        Ok(())
     }
 
     fn write(&self, _: &Metadata, changes: &Changes<'_>, _: bool) -> Result<bool, StorageError> {
         let mut state = self.state.write();
-        for (key, change) in &changes.data {
-            match change {
-                Some((revision, value)) => {
-                    // Copied, since `value` may be a slice that keeps a much larger buffer alive.
-                    let value = Bytes::copy_from_slice(value);
-                    state.data.insert(key.as_bytes().into(), Versioned { value, revision: *revision });
-                }
-                None => drop(state.data.remove(key.as_bytes())),
+        for (key, record) in &changes.data {
+            match record {
+                Some(record) => state.data.extend([detach(key, record)]),
+                None => drop(state.data.remove(key)),
             }
+        }
+        for event in changes.events.iter() {
+            let (key, record) = detach(&event.key, &event.record);
+            state.events.insert(event.position(), Event { key, record, ..event.clone() });
         }
         state.metadata.apply(changes);
         Ok(true)
+    }
+
+    fn clean(&self, step: CleanupStep) -> Result<(), StorageError> {
+        let mut state = self.state.write();
+        match step {
+            CleanupStep::Rewrite(events) => {
+                state.events.extend(events.into_iter().map(|event| (event.position(), event)))
+            }
+            CleanupStep::RemoveTombstones(deleted) => {
+                for (key, position) in deleted {
+                    if state.data.get(&key).is_some_and(|found| found.header.position == position) {
+                        state.data.remove(&key);
+                    }
+                }
+            }
+            CleanupStep::RemoveEvents { below, .. } => {
+                let kept = state.events.split_off(&Position::first_of(below));
+                let removed = std::mem::replace(&mut state.events, kept);
+                // Freeing them takes long.
+                drop(state);
+                drop(removed);
+            }
+        }
+        Ok(())
     }
 
     fn load_metadata(&self) -> Result<Metadata, StorageError> {
@@ -98,9 +188,7 @@ impl Engine for MemoryEngine {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
-    use vaultdb_kv::{Grants, Token, Tokens};
+    use vaultdb_kv::{Grants, Token};
 
     use super::*;
 

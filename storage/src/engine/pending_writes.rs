@@ -1,29 +1,31 @@
-//! Writes that RocksDB does not have yet, in a hash table.
+//! Writes that RocksDB does not have yet: records in a hash table, events in order.
 
+use std::sync::Arc;
 use std::time::Instant;
 
 use hashbrown::HashMap;
-use vaultdb_kv::{Key, Revision, Value, Versioned};
+use vaultdb_kv::{Key, Revision};
 
 use crate::state::changes::Changes;
+use crate::state::record::{Event, HistoryState, Position, Record};
 use crate::state::state_hash::StateHash;
 use crate::types::LogId;
 
 /// From this size on the table is written to RocksDB.
-const WRITE_KEYS: usize = 16 * 1024;
-const WRITE_BYTES: usize = 4 << 20;
+const WRITE_BYTES: usize = 6 << 20;
 /// At this size new writes wait until RocksDB has caught up.
-const KEYS_MAX: usize = 64 * 1024;
-const BYTES_MAX: usize = 16 << 20;
-/// Memory of a key besides its bytes: hash table slot, two shared buffers.
-const KEY_OVERHEAD_BYTES: usize = 128;
+const BYTES_MAX: usize = 24 << 20;
+/// Memory of a change besides its bytes: hash table slot, event, two shared buffers.
+const CHANGE_OVERHEAD_BYTES: usize = 256;
 
-pub(crate) type Table = HashMap<Key, Option<(Revision, Value)>>;
+pub(crate) type Table = HashMap<Key, Option<Record>>;
 
 #[derive(Debug, Default)]
 pub(crate) struct PendingWrites {
-    /// The value of each written key; `None` if it was deleted.
+    /// See [`Changes::data`].
     pub(crate) data: Table,
+    /// Those of each batch that has any.
+    pub(crate) events: Vec<Arc<[Event]>>,
     bytes: usize,
     /// When the first write was added.
     pub(crate) since: Option<Instant>,
@@ -31,6 +33,7 @@ pub(crate) struct PendingWrites {
     pub(crate) log_id: LogId,
     pub(crate) revision: Revision,
     pub(crate) hash: StateHash,
+    pub(crate) history: Option<HistoryState>,
 }
 
 impl PendingWrites {
@@ -39,30 +42,42 @@ impl PendingWrites {
         Self { data: table, ..Self::default() }
     }
 
-    /// `None` if the key was not written; `Some(None)` if it was deleted.
-    pub(crate) fn get(&self, key: &[u8]) -> Option<Option<Versioned>> {
-        let written = self.data.get(key)?.as_ref();
-        Some(written.map(|(revision, value)| Versioned { value: value.clone(), revision: *revision }))
+    /// The batches that have events at or after a position.
+    pub(crate) fn batches_from(&self, position: Position) -> &[Arc<[Event]>] {
+        let is_earlier = |batch: &Arc<[Event]>| batch.last().is_some_and(|last| last.position() < position);
+        &self.events[self.events.partition_point(is_earlier)..]
+    }
+
+    pub(crate) fn event(&self, position: Position) -> Option<&Event> {
+        let batch = self.batches_from(position).first()?;
+        batch.binary_search_by_key(&position, Event::position).ok().map(|index| &batch[index])
     }
 
     pub(crate) fn add(&mut self, changes: &Changes<'_>) {
         self.since.get_or_insert_with(Instant::now);
-        for (key, change) in &changes.data {
-            let owned = change.map(|(revision, value)| (revision, value.clone()));
-            self.bytes +=
-                key.as_bytes().len() + change.map_or(0, |(_, value)| value.len()) + KEY_OVERHEAD_BYTES;
-            self.data.insert((*key).clone(), owned);
+        let mut record_bytes = 0;
+        for (key, record) in &changes.data {
+            let value_bytes = record.as_ref().map_or(0, |record| record.value.len());
+            record_bytes += key.as_bytes().len() + value_bytes + CHANGE_OVERHEAD_BYTES;
+            self.data.insert(key.clone(), record.clone());
         }
+        // Records share their bytes with their events, if they have any.
+        self.bytes +=
+            record_bytes.max(changes.events.iter().map(|event| event.bytes() + CHANGE_OVERHEAD_BYTES).sum());
+        if !changes.events.is_empty() {
+            self.events.push(changes.events.clone());
+        }
+        self.history = changes.history;
         self.log_id = changes.log_id;
         self.revision = changes.revision;
         self.hash = changes.hash;
     }
 
     pub(crate) fn should_be_written(&self) -> bool {
-        self.data.len() >= WRITE_KEYS || self.bytes >= WRITE_BYTES
+        self.bytes >= WRITE_BYTES
     }
 
     pub(crate) fn is_full(&self) -> bool {
-        self.data.len() >= KEYS_MAX || self.bytes >= BYTES_MAX
+        self.bytes >= BYTES_MAX
     }
 }

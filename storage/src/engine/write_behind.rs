@@ -12,15 +12,18 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
-use vaultdb_kv::Versioned;
+use vaultdb_kv::KeyBounds;
 
-use super::interface::{Engine, EngineStats};
+use super::interface::{CleanupStep, Engine, EngineStats, VisitEvent, VisitRecord};
 use super::pending_writes::{PendingWrites, Table};
 use super::rocksdb::database::RocksEngine;
-use crate::error::StorageError;
+use crate::error::{ReadFailure, StorageError};
 use crate::state::changes::{Changes, Metadata};
-use crate::types::Lookup;
+use crate::state::record::{Event, Position, Record};
 use crate::worker::Worker;
+
+/// Less removed history than this is left to the compactions that RocksDB starts by itself.
+const RECLAIM_BYTES_MIN: u64 = 1 << 20;
 
 #[derive(Default)]
 struct Buffer {
@@ -29,6 +32,13 @@ struct Buffer {
     writing: Option<Arc<PendingWrites>>,
     /// An emptied table for reuse: a new one would have to grow and rehash.
     spare: Table,
+}
+
+impl Buffer {
+    /// Oldest first.
+    fn tables(&self) -> impl DoubleEndedIterator<Item = &PendingWrites> {
+        self.writing.as_deref().into_iter().chain([&self.active])
+    }
 }
 
 struct Shared {
@@ -136,19 +146,54 @@ impl Shared {
         }
         Ok(())
     }
-
-    fn get_buffered(&self, key: &[u8]) -> Option<Option<Versioned>> {
-        let buffer = self.buffer.read();
-        buffer.active.get(key).or_else(|| buffer.writing.as_ref()?.get(key))
-    }
 }
 
 impl Engine for WriteBehindEngine {
-    fn look_up(&self, key: &[u8], may_wait: bool) -> Result<Lookup, StorageError> {
-        match self.shared.get_buffered(key) {
-            Some(found) => Ok(Lookup::Ready(found)),
-            None => self.shared.rocks.look_up(key, may_wait),
+    fn record(&self, key: &[u8], may_wait: bool) -> Result<Option<Record>, ReadFailure> {
+        let buffered =
+            self.shared.buffer.read().tables().rev().find_map(|table| table.data.get(key)).cloned();
+        buffered.map_or_else(|| self.shared.rocks.record(key, may_wait), Ok)
+    }
+
+    fn event(&self, position: Position, may_wait: bool) -> Result<Option<Event>, ReadFailure> {
+        let buffered = self.shared.buffer.read().tables().find_map(|table| table.event(position)).cloned();
+        buffered.map_or_else(|| self.shared.rocks.event(position, may_wait), |event| Ok(Some(event)))
+    }
+
+    fn scan_records(
+        &self,
+        bounds: &KeyBounds,
+        reverse: bool,
+        visit: VisitRecord<'_>,
+    ) -> Result<(), ReadFailure> {
+        // The buffer has no order. Writing it early costs less than searching all of it for each scan.
+        self.write_buffered()?.scan_records(bounds, reverse, visit)
+    }
+
+    fn scan_events(&self, from: Position, may_wait: bool, visit: VisitEvent<'_>) -> Result<(), ReadFailure> {
+        let buffer = self.shared.buffer.read();
+        let first_buffered =
+            buffer.tables().find_map(|table| table.events.first()).map(|batch| batch[0].position());
+        let batches: Vec<_> = buffer.tables().flat_map(|table| table.batches_from(from)).cloned().collect();
+        drop(buffer);
+        let is_buffered = |position| first_buffered.is_some_and(|first| first <= position);
+        let mut goes_on = true;
+        if !is_buffered(from) {
+            self.shared.rocks.scan_events(from, may_wait, &mut |event| {
+                if is_buffered(event.position()) {
+                    return Ok(false);
+                }
+                goes_on = visit(event)?;
+                Ok(goes_on)
+            })?;
         }
+        for event in batches.iter().flat_map(|batch| batch.iter()).skip_while(|event| event.position() < from)
+        {
+            if !(goes_on && visit(event)?) {
+                break;
+            }
+        }
+        Ok(())
     }
 
     fn write(&self, before: &Metadata, changes: &Changes<'_>, may_wait: bool) -> Result<bool, StorageError> {
@@ -160,6 +205,19 @@ impl Engine for WriteBehindEngine {
             self.shared.write_buffered(Some((before, changes)))?;
         }
         Ok(may_wait)
+    }
+
+    fn clean(&self, step: CleanupStep) -> Result<(), StorageError> {
+        // The compaction must reach RocksDB before its consequences.
+        let rocks = self.write_buffered()?;
+        // No write may come between the check of a tombstone and its removal.
+        let guard = self.shared.write_lock.lock();
+        rocks.clean(&step)?;
+        drop(guard);
+        if let CleanupStep::RemoveEvents { below, bytes: RECLAIM_BYTES_MIN.. } = step {
+            rocks.reclaim_events(below);
+        }
+        Ok(())
     }
 
     fn load_metadata(&self) -> Result<Metadata, StorageError> {
@@ -185,7 +243,7 @@ mod tests {
     use std::time::Instant;
 
     use bytes::Bytes;
-    use vaultdb_kv::{Key, Revision};
+    use vaultdb_kv::{Key, Revision, Versioned};
 
     use super::*;
     use crate::engine::rocksdb::settings;
@@ -199,7 +257,9 @@ mod tests {
 
     /// Sets one key, or deletes it, at the log index that equals the revision.
     fn changes<'a>(key: &'a Key, value: Option<&'a Bytes>, revision: Revision) -> Changes<'a> {
-        let data = [(key, value.map(|value| (revision, value)))].into_iter().collect();
+        let data = [(key.clone(), value.map(|value| Versioned::new(value.clone(), revision).into()))]
+            .into_iter()
+            .collect();
         Changes { data, log_id: LogId { term: 1, index: revision }, revision, ..Changes::default() }
     }
 
@@ -225,8 +285,8 @@ mod tests {
                 let written = latest.load(Ordering::Acquire);
                 if written >= KEYS {
                     let key = &keys[(written % KEYS) as usize];
-                    match &engine.look_up(key.as_bytes(), true).unwrap() {
-                        Lookup::Ready(Some(found)) => {
+                    match engine.record(key.as_bytes(), true).unwrap().and_then(Record::into_versioned) {
+                        Some(found) => {
                             assert!(found.revision >= written, "{found:?} after {written}")
                         }
                         _ => assert!(
@@ -298,13 +358,13 @@ mod tests {
         let engine = engine(&dir.path().join("db"));
         let (key, value) = (Key::new("k").unwrap(), Bytes::from_static(b"v"));
         engine.write(&Metadata::default(), &changes(&key, Some(&value), 1), true).unwrap();
-        assert_eq!(engine.rocks().look_up(b"k", true).unwrap(), Lookup::Ready(None), "buffered");
+        assert_eq!(engine.rocks().record(b"k", true).unwrap(), None, "buffered");
         let log_id = LogId { term: 1, index: 2 };
         let membership = Some((log_id, Bytes::from_static(b"m")));
         let changes = Changes { membership, log_id, revision: 1, ..Changes::default() };
         assert!(!engine.write(&Metadata::default(), &changes, false).unwrap(), "would have to wait");
         engine.write(&Metadata::default(), &changes, true).unwrap();
-        assert_ne!(engine.rocks().look_up(b"k", true).unwrap(), Lookup::Ready(None));
+        assert_ne!(engine.rocks().record(b"k", true).unwrap(), None);
         assert_eq!(engine.rocks().load_metadata().unwrap().applied.log_id, Some(log_id));
     }
 }

@@ -6,12 +6,16 @@ use std::sync::Arc;
 use bytes::Bytes;
 use hashbrown::HashMap;
 use serde::{Deserialize, Serialize};
-use vaultdb_kv::{Key, MemberAddr, NodeId, Revision, Tokens, Value};
+use vaultdb_kv::{Key, MemberAddr, NodeId, Revision, Tokens};
 
 use super::idempotency::{IdempotencyChanges, IdempotencyRecords};
+use super::record::{Event, HistoryState, Record};
 use super::state_hash::{Checkpoint, StateHash};
 use super::term_history::TermHistory;
 use crate::types::{AppliedState, LogId};
+
+/// Where nodes serve etcd clients, by their names.
+pub(crate) type EtcdAddresses = Arc<BTreeMap<String, String>>;
 
 /// The latest registration of a node name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,16 +35,24 @@ pub(crate) struct Metadata {
     pub(crate) idempotency: IdempotencyRecords,
     pub(crate) terms: TermHistory,
     pub(crate) hash: StateHash,
-    /// Encoded separately, since the previous release does not know them.
+    /// Encoded separately, like the following fields, since the previous release does not know them.
     #[serde(skip)]
     pub(crate) tokens: Arc<Tokens>,
+    /// `None` before the cluster version [`HISTORY`](vaultdb_kv::version::HISTORY).
+    #[serde(skip)]
+    pub(crate) history: Option<HistoryState>,
+    #[serde(skip)]
+    pub(crate) etcd_addresses: EtcdAddresses,
 }
 
 /// The outcome of a batch of entries, written atomically.
 #[derive(Debug, Default)]
 pub(crate) struct Changes<'a> {
-    /// The final value of each changed key; `None` if it was deleted.
-    pub(crate) data: HashMap<&'a Key, Option<(Revision, &'a Value)>>,
+    /// The final record of each changed key; `None` if it was deleted in a cluster without a history.
+    pub(crate) data: HashMap<Key, Option<Record>>,
+    /// In order.
+    pub(crate) events: Arc<[Event]>,
+    pub(crate) history: Option<HistoryState>,
     pub(crate) log_id: LogId,
     pub(crate) revision: Revision,
     pub(crate) membership: Option<(LogId, Bytes)>,
@@ -56,10 +68,12 @@ pub(crate) struct Changes<'a> {
     pub(crate) checkpoints: Vec<Checkpoint>,
     /// All tokens, if any was created or revoked.
     pub(crate) tokens: Option<Arc<Tokens>>,
+    /// All addresses, if any has changed.
+    pub(crate) etcd_addresses: Option<EtcdAddresses>,
 }
 
 impl Changes<'_> {
-    /// Whether only keys and the applied log id change.
+    /// Whether only keys, their history and the applied log id change.
     pub(crate) fn is_data_only(&self, before: &Metadata) -> bool {
         self.membership.is_none()
             && self.version.is_none()
@@ -67,6 +81,7 @@ impl Changes<'_> {
             && self.terms.is_empty()
             && self.idempotency.is_empty(&before.idempotency)
             && self.tokens.is_none()
+            && self.etcd_addresses.is_none()
     }
 }
 
@@ -79,6 +94,10 @@ impl Metadata {
         }
         self.applied.version = changes.version.unwrap_or(self.applied.version);
         self.hash = changes.hash;
+        self.history = changes.history;
+        if let Some(addresses) = &changes.etcd_addresses {
+            self.etcd_addresses = addresses.clone();
+        }
         self.last_node_id = changes.last_node_id;
         for (name, registration) in &changes.registered {
             self.registrations.insert((*name).to_owned(), registration.clone());

@@ -2,5 +2,6 @@
 
 pub(crate) mod changes;
 pub(crate) mod idempotency;
+pub(crate) mod record;
 pub(crate) mod state_hash;
 pub(crate) mod term_history;

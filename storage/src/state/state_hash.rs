@@ -10,9 +10,10 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use serde::{Deserialize, Serialize};
-use vaultdb_kv::{Applied, ApplyResult, Command, Grants, Key, Token, Value, Write};
+use vaultdb_kv::{Applied, ApplyResult, Command, Grants, Key, Refusal, Token, Value, Write};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use super::record::{Event, Header};
 use crate::types::{AppliedState, LogId, Op};
 
 /// Checkpoints are taken at the multiples of this log index, so that nodes at different indexes have some in common.
@@ -67,6 +68,18 @@ impl StateHash {
         }
     }
 
+    /// Those of the entry that was added last, which had this result.
+    pub(crate) fn add_events(&mut self, events: &[Event], result: &ApplyResult) {
+        for Event { key, record, .. } in events {
+            let Header { created, version, .. } = record.header;
+            self.add([created, version].map(u64::to_le_bytes).as_flattened());
+            if matches!(result, ApplyResult::Txn(_)) {
+                self.add(key.as_bytes());
+                self.add(&record.value);
+            }
+        }
+    }
+
     fn add_command(&mut self, command: &Command) {
         match command {
             Command::Set { pairs } => self.add_pairs(pairs),
@@ -79,6 +92,8 @@ impl StateHash {
             Command::ConditionalWrite(conditional) => match &conditional.write {
                 Write::Set { pairs } => self.add_pairs(pairs),
                 Write::Delete { key } => self.add(key.as_bytes()),
+                // Its outcome and its events are all that it means.
+                Write::Txn(_) => {}
             },
             Command::AdvanceRevision { by } => self.add(&by.to_le_bytes()),
             Command::RaiseVersion { to } => self.add(&to.to_le_bytes()),
@@ -87,6 +102,15 @@ impl StateHash {
                 self.add_token(token);
             }
             Command::RevokeToken { name } => self.add(name.as_bytes()),
+            Command::Timed { unix_ms, command } => {
+                self.add(&unix_ms.to_le_bytes());
+                self.add_command(command);
+            }
+            Command::Compact { revision } => self.add(&revision.to_le_bytes()),
+            Command::SetEtcdAddress { name, address } => {
+                self.add(name.as_bytes());
+                self.add(address.as_bytes());
+            }
         }
     }
 
@@ -128,11 +152,15 @@ fn kind_and_count(op: &Op) -> (u64, u64) {
             Command::ConditionalWrite(conditional) => match &conditional.write {
                 Write::Set { pairs } => (5, count(pairs)),
                 Write::Delete { .. } => (6, 1),
+                Write::Txn(_) => (11, 0),
             },
             Command::AdvanceRevision { .. } => (7, 1),
             Command::RaiseVersion { .. } => (8, 1),
             Command::CreateToken { .. } => (9, 1),
             Command::RevokeToken { .. } => (10, 1),
+            Command::Timed { command, .. } => kind_and_count(&Op::Command(command.clone())),
+            Command::Compact { .. } => (12, 1),
+            Command::SetEtcdAddress { .. } => (13, 2),
         },
     }
 }
@@ -147,6 +175,11 @@ fn result_and_detail(result: &ApplyResult) -> (u64, u64) {
         ApplyResult::ConditionFailed { current: None } => (5, 0),
         ApplyResult::IdempotencyKeyReused => (6, 0),
         ApplyResult::Token(outcome) => (7, *outcome as u64),
+        ApplyResult::Txn(outcome) => {
+            (8, outcome.steps.iter().fold(0, |hash, step| xxh3_64_with_seed(&step.to_le_bytes(), hash)))
+        }
+        ApplyResult::Refused(Refusal::Compacted { oldest }) => (9, *oldest),
+        ApplyResult::Refused(_) => (10, 0),
     }
 }
 

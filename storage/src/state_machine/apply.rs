@@ -4,39 +4,40 @@
 
 use std::sync::Arc;
 
-use hashbrown::hash_map;
 use vaultdb_kv::{
-    failpoint, Applied, ApplyResult, Command, Condition, ConditionalWrite, Key, MemberAddr, NodeId, Revision,
-    Tokens, Value, Write,
+    failpoint, version, Applied, ApplyResult, Command, Condition, ConditionalWrite, Key, MemberAddr, NodeId,
+    Tokens, Write,
 };
 
-use crate::error::StorageError;
+use super::key_writes::KeyWrites;
+use crate::error::{ReadFailure, StorageError};
 use crate::state::changes::{Changes, Metadata, Registration};
 use crate::state::idempotency::{IdempotencyChanges, IdempotencyLimits};
 use crate::state::state_hash::{Checkpoint, Checkpoints};
 use crate::types::{LogId, Op};
 
-/// Returns one answer for each entry. `stored_revision` returns the revision of a key before the batch.
+/// Returns one answer for each entry.
 pub(super) fn evaluate<'e>(
     before: &Metadata,
     limits: &IdempotencyLimits,
     entries: &'e [(LogId, Op)],
-    stored_revision: impl Fn(&[u8]) -> Result<Option<Revision>, StorageError>,
-) -> Result<(Changes<'e>, Vec<Applied>), StorageError> {
+    keys: KeyWrites<'_>,
+) -> Result<(Changes<'e>, Vec<Applied>), ReadFailure> {
     let changes = Changes {
-        revision: before.applied.revision,
         last_node_id: before.last_node_id,
         idempotency: IdempotencyChanges::new(&before.idempotency),
         hash: before.hash,
         ..Changes::default()
     };
-    let mut evaluation = Evaluation { before, limits, stored_revision, changes };
+    let mut evaluation = Evaluation { before, limits, keys, changes };
     let mut term = before.terms.last_term();
     let mut answers = Vec::with_capacity(entries.len());
     let mut previous = before.applied.log_id;
     for (log_id, op) in entries {
         if previous.is_some_and(|previous| log_id.index <= previous.index || log_id.term < previous.term) {
-            return Err(StorageError::refused(format!("entry {log_id:?} does not follow {previous:?}")));
+            return Err(
+                StorageError::refused(format!("entry {log_id:?} does not follow {previous:?}")).into()
+            );
         }
         previous = Some(*log_id);
         evaluation.changes.log_id = *log_id;
@@ -44,61 +45,86 @@ pub(super) fn evaluate<'e>(
             term = Some(log_id.term);
             evaluation.changes.terms.push((log_id.term, log_id.index));
         }
+        let first_event = evaluation.keys.events.len();
         let answer = evaluation.apply(op)?;
-        let Changes { revision, version, idempotency, hash, checkpoints, .. } = &mut evaluation.changes;
-        hash.add_entry(*log_id, op, &answer, *revision, idempotency.clock.elapsed_ms);
+        let Changes { version, idempotency, hash, checkpoints, .. } = &mut evaluation.changes;
+        hash.add_entry(*log_id, op, &answer, evaluation.keys.revision, idempotency.clock.elapsed_ms);
+        hash.add_events(&evaluation.keys.events[first_event..], &answer.result);
         if Checkpoints::is_due(log_id.index) {
             let version = version.unwrap_or(before.applied.version);
             checkpoints.push(Checkpoint { index: log_id.index, version, hash: *hash });
         }
         answers.push(answer);
     }
-    Ok((evaluation.changes, answers))
+    Ok((evaluation.keys.finish(evaluation.changes), answers))
 }
 
-struct Evaluation<'b, 'e, F> {
+struct Evaluation<'b, 'e> {
     before: &'b Metadata,
     limits: &'b IdempotencyLimits,
-    stored_revision: F,
+    keys: KeyWrites<'b>,
+    /// All besides the keys.
     changes: Changes<'e>,
 }
 
-impl<'e, F> Evaluation<'_, 'e, F>
-where
-    F: Fn(&[u8]) -> Result<Option<Revision>, StorageError>,
-{
-    fn apply(&mut self, op: &'e Op) -> Result<Applied, StorageError> {
-        let result = match op {
-            Op::Blank => ApplyResult::None,
+impl<'e> Evaluation<'_, 'e> {
+    fn apply(&mut self, op: &'e Op) -> Result<Applied, ReadFailure> {
+        match op {
+            Op::Blank => {}
             Op::Membership(membership) => {
-                self.changes.membership = Some((self.changes.log_id, membership.clone()));
+                self.changes.membership = Some((self.changes.log_id, membership.clone()))
+            }
+            Op::Command(command) => return self.apply_command(command),
+        }
+        Ok(self.answer(ApplyResult::None))
+    }
+
+    fn apply_command(&mut self, command: &'e Command) -> Result<Applied, ReadFailure> {
+        let result = match command {
+            Command::Set { pairs } => self.keys.set(pairs).map(|()| ApplyResult::Set)?,
+            Command::Delete { key } => ApplyResult::Deleted { existed: self.keys.delete(key)? },
+            Command::RegisterNode { name, instance, addr } => {
+                ApplyResult::NodeRegistered { id: self.register(name, instance, addr) }
+            }
+            Command::AdvanceRevision { by } => {
+                self.keys.skip_revisions(*by);
                 ApplyResult::None
             }
-            Op::Command(command) => match &**command {
-                Command::Set { pairs } => self.set(pairs),
-                Command::Delete { key } => self.delete(key)?,
-                Command::RegisterNode { name, instance, addr } => {
-                    ApplyResult::NodeRegistered { id: self.register(name, instance, addr) }
-                }
-                Command::AdvanceRevision { by } => {
-                    self.changes.revision = self.changes.revision.saturating_add(*by);
-                    ApplyResult::None
-                }
-                Command::RaiseVersion { to } => {
-                    // An earlier leader may have proposed the same.
-                    if *to > self.changes.version.unwrap_or(self.before.applied.version) {
-                        self.changes.version = Some(*to);
-                    }
-                    ApplyResult::None
-                }
-                Command::ConditionalWrite(conditional) => return self.write_once(conditional),
-                Command::CreateToken { token, now_ms } => {
-                    ApplyResult::Token(self.tokens().create(token, *now_ms))
-                }
-                Command::RevokeToken { name } => ApplyResult::Token(self.tokens().revoke(name)),
-            },
+            Command::RaiseVersion { to } => self.raise_version(*to).map(|()| ApplyResult::None)?,
+            Command::ConditionalWrite(conditional) => return self.write_once(conditional),
+            Command::CreateToken { token, now_ms } => {
+                ApplyResult::Token(self.tokens().create(token, *now_ms))
+            }
+            Command::RevokeToken { name } => ApplyResult::Token(self.tokens().revoke(name)),
+            Command::Timed { unix_ms, command } => {
+                self.keys.advance_time(*unix_ms);
+                return self.apply_command(command);
+            }
+            Command::Compact { revision } => {
+                self.keys.compact(*revision).map_or_else(ApplyResult::Refused, |()| ApplyResult::None)
+            }
+            Command::SetEtcdAddress { name, address } => {
+                let addresses =
+                    self.changes.etcd_addresses.get_or_insert_with(|| self.before.etcd_addresses.clone());
+                match address.is_empty() {
+                    true => Arc::make_mut(addresses).remove(name),
+                    false => Arc::make_mut(addresses).insert(name.clone(), address.clone()),
+                };
+                ApplyResult::None
+            }
         };
         Ok(self.answer(result))
+    }
+
+    fn raise_version(&mut self, to: u32) -> Result<(), ReadFailure> {
+        // An earlier leader may have proposed the same.
+        if to > self.changes.version.unwrap_or(self.before.applied.version) {
+            self.changes.version = Some(to);
+        }
+        if to >= version::HISTORY && self.keys.history.is_none() {
+            self.keys.begin_history()?;
+        }
+        Ok(())
     }
 
     /// A copy to be changed, which this batch makes at most once.
@@ -107,11 +133,11 @@ where
     }
 
     fn answer(&self, result: ApplyResult) -> Applied {
-        Applied { revision: self.changes.revision, result }
+        Applied { revision: self.keys.revision, result }
     }
 
     /// A repeated request gets its first answer.
-    fn write_once(&mut self, conditional: &'e ConditionalWrite) -> Result<Applied, StorageError> {
+    fn write_once(&mut self, conditional: &'e ConditionalWrite) -> Result<Applied, ReadFailure> {
         let Some(attempt) = &conditional.attempt else { return self.write_if(conditional) };
         let LogId { term, index } = self.changes.log_id;
         let before = &self.before.idempotency;
@@ -128,7 +154,7 @@ where
         }
     }
 
-    fn write_if(&mut self, conditional: &'e ConditionalWrite) -> Result<Applied, StorageError> {
+    fn write_if(&mut self, conditional: &'e ConditionalWrite) -> Result<Applied, ReadFailure> {
         let conditions: &[Condition] = match failpoint::is_on("condition-ignored") {
             true => &[],
             false => &conditional.conditions,
@@ -136,11 +162,16 @@ where
         let failed = match &conditional.write {
             Write::Set { pairs } => self.failed_condition(conditions, pairs.iter().map(|(key, _)| key))?,
             Write::Delete { key } => self.failed_condition(conditions, std::iter::once(key))?,
+            Write::Txn(_) => None,
         };
         let result = match (failed, &conditional.write) {
             (Some(result), _) => result,
-            (None, Write::Set { pairs }) => self.set(pairs),
-            (None, Write::Delete { key }) => self.delete(key)?,
+            (None, Write::Set { pairs }) => self.keys.set(pairs).map(|()| ApplyResult::Set)?,
+            (None, Write::Delete { key }) => ApplyResult::Deleted { existed: self.keys.delete(key)? },
+            (None, Write::Txn(txn)) => match self.keys.transact(txn) {
+                Err(ReadFailure::Refused(refusal)) => ApplyResult::Refused(refusal),
+                outcome => ApplyResult::Txn(outcome?),
+            },
         };
         Ok(self.answer(result))
     }
@@ -150,42 +181,17 @@ where
         &self,
         conditions: &[Condition],
         keys: impl Iterator<Item = &'k Key>,
-    ) -> Result<Option<ApplyResult>, StorageError> {
+    ) -> Result<Option<ApplyResult>, ReadFailure> {
         if conditions.is_empty() {
             return Ok(None);
         }
         for key in keys {
-            let current = match self.changes.data.get(key) {
-                Some(changed) => changed.map(|(revision, _)| revision),
-                None => (self.stored_revision)(key.as_bytes())?,
-            };
+            let current = self.keys.revision_of(key)?;
             if !conditions.iter().all(|condition| condition.holds(current)) {
                 return Ok(Some(ApplyResult::ConditionFailed { current }));
             }
         }
         Ok(None)
-    }
-
-    fn set(&mut self, pairs: &'e [(Key, Value)]) -> ApplyResult {
-        self.changes.revision += 1;
-        for (key, value) in pairs {
-            self.changes.data.insert(key, Some((self.changes.revision, value)));
-        }
-        ApplyResult::Set
-    }
-
-    fn delete(&mut self, key: &'e Key) -> Result<ApplyResult, StorageError> {
-        let existed = match self.changes.data.entry(key) {
-            // Changed earlier in this batch.
-            hash_map::Entry::Occupied(mut changed) => changed.insert(None).is_some(),
-            hash_map::Entry::Vacant(unchanged) => {
-                let existed = (self.stored_revision)(key.as_bytes())?.is_some();
-                unchanged.insert(None);
-                existed
-            }
-        };
-        self.changes.revision += 1;
-        Ok(ApplyResult::Deleted { existed })
     }
 
     /// A repeated registration gets the same id. A node that lost its disk has a new instance and gets a new id; ids
@@ -221,13 +227,14 @@ where
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::{StateMachine, StoreOptions};
 
     fn addr(raft: &str, http: &str) -> MemberAddr {
         MemberAddr { raft: raft.into(), http: http.into() }
     }
 
     fn register(requests: &[(&str, Option<&str>, MemberAddr)], batch_size: usize) -> (Vec<NodeId>, Metadata) {
-        let mut metadata = Metadata::default();
+        let store = StateMachine::in_memory(StoreOptions::default());
         let mut ids = Vec::new();
         let entries: Vec<(LogId, Op)> = requests
             .iter()
@@ -242,14 +249,13 @@ mod tests {
             })
             .collect();
         for batch in entries.chunks(batch_size) {
-            let (changes, answers) =
-                evaluate(&metadata, &IdempotencyLimits::default(), batch, |_| Ok(None)).expect("in order");
-            metadata.apply(&changes);
+            let answers = store.apply(batch).expect("in order");
             ids.extend(answers.into_iter().map(|answer| match answer.result {
                 ApplyResult::NodeRegistered { id } => id,
                 other => panic!("not a registration: {other:?}"),
             }));
         }
+        let metadata = store.state.metadata().clone();
         (ids, metadata)
     }
 
@@ -288,13 +294,13 @@ mod tests {
     #[test]
     fn entries_out_of_order_are_refused() {
         let at = |term, index| (LogId { term, index }, Op::Blank);
-        let mut metadata = Metadata::default();
-        metadata.applied.log_id = Some(LogId { term: 2, index: 5 });
+        let store = StateMachine::in_memory(StoreOptions::default());
+        store.apply(&[at(2, 5)]).expect("the first");
         for bad in [vec![at(2, 5)], vec![at(2, 4)], vec![at(1, 6)], vec![at(2, 6), at(2, 6)]] {
-            let result = evaluate(&metadata, &IdempotencyLimits::default(), &bad, |_| Ok(None));
+            let result = store.apply(&bad);
             assert!(matches!(result, Err(StorageError::Refused { .. })), "{bad:?}");
         }
         let good = [at(2, 6), at(3, 7)];
-        assert!(evaluate(&metadata, &IdempotencyLimits::default(), &good, |_| Ok(None)).is_ok());
+        assert!(store.apply(&good).is_ok());
     }
 }

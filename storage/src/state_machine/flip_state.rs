@@ -1,14 +1,13 @@
 //! Flips bits of the state on purpose, to test that other replicas notice.
 
-use bytes::Bytes;
 use vaultdb_kv::Key;
 
 use super::store_state::StoreState;
 use crate::error::StorageError;
 use crate::state::changes::Changes;
 use crate::state::idempotency::IdempotencyChanges;
+use crate::state::record::Record;
 use crate::state::state_hash::StateHash;
-use crate::types::Lookup;
 
 /// Flips a bit of the state hash, and one of the value of `key`.
 pub(super) fn flip_state(state: &StoreState, key: Option<&Key>) -> Result<(), StorageError> {
@@ -16,16 +15,15 @@ pub(super) fn flip_state(state: &StoreState, key: Option<&Key>) -> Result<(), St
     let Some(log_id) = metadata.applied.log_id else {
         return Err(StorageError::refused("no entry has been applied yet"));
     };
-    let found = key.map(|key| state.look_up(key.as_bytes(), true)).transpose()?;
-    let mut flipped = None;
-    if let Some(Lookup::Ready(Some(found))) = found {
-        let mut value = found.value.to_vec();
+    let found = key.map(|key| state.engine().record(key.as_bytes(), true)).transpose()?;
+    let flip = |Record { header, value }| {
+        let mut value = value.to_vec();
         value.iter_mut().take(1).for_each(|byte| *byte ^= 1);
-        flipped = Some((found.revision, Bytes::from(value)));
-    }
-    let flipped = flipped.as_ref().map(|(revision, value)| Some((*revision, value)));
+        Some(Record { header, value: value.into() })
+    };
     let changes = Changes {
-        data: key.zip(flipped).into_iter().collect(),
+        data: key.cloned().zip(found.flatten().map(flip)).into_iter().collect(),
+        history: metadata.history,
         log_id,
         revision: metadata.applied.revision,
         last_node_id: metadata.last_node_id,

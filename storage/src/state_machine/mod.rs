@@ -5,6 +5,9 @@
 mod apply;
 mod backend;
 mod flip_state;
+mod header_table;
+mod history;
+mod key_writes;
 mod stats;
 mod store_state;
 mod view;
@@ -16,22 +19,24 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use vaultdb_kv::backup::Record;
 use vaultdb_kv::{
-    Applied, EncodeItem, Key, ListQuery, MemberAddr, NodeId, PageRequest, Revision, Tokens, Versioned,
-    Versions,
+    version, Applied, EncodeItem, Key, ListQuery, MemberAddr, NodeId, PageRequest, Revision, Tokens,
+    Versioned, Versions,
 };
 
 use self::backend::Backend;
+pub use self::history::{Cleanup, History};
 use self::stats::StatsCollector;
 pub use self::stats::StoreStats;
 use self::store_state::StoreState;
 pub use self::view::View;
 use crate::engine::EngineHandle;
-use crate::error::StorageError;
+use crate::error::{ReadFailure, StorageError};
 use crate::options::StoreOptions;
 use crate::snapshot::content::Snapshot;
 use crate::snapshot::description::SnapshotMeta;
 use crate::snapshot::receiver::SnapshotReceiver;
 use crate::state::changes::{Changes, Metadata};
+use crate::state::record::HistoryState;
 use crate::state::state_hash::Checkpoint;
 use crate::state::term_history::EntryFate;
 use crate::types::{AppliedState, LogId, Lookup, Op, Throttle};
@@ -135,6 +140,22 @@ impl StateMachine {
                 Ok(View::in_memory(data, &applied, state))
             }
         }
+    }
+
+    /// The state at an earlier revision, for as long as that is in the history.
+    pub fn view_at(&self, revision: Revision) -> Result<View, ReadFailure> {
+        self.history(false)?.span().check(revision)?;
+        Ok(View::of_history(revision, Arc::downgrade(&self.state)))
+    }
+
+    /// Cheap. Unless `may_wait`, reads that need the disk or take long fail with [`ReadFailure::NeedsDisk`].
+    pub fn history(&self, may_wait: bool) -> Result<History<'_>, ReadFailure> {
+        History::new(&self.state, may_wait)
+    }
+
+    /// Where the node with this name serves etcd clients.
+    pub fn etcd_address(&self, name: &str) -> Option<String> {
+        self.state.published.read().etcd_addresses.get(name).cloned()
     }
 
     /// What was found corrupt, if anything: the data must not be used again.
@@ -263,9 +284,8 @@ impl StateMachine {
         let Some(log_id) = target.log_id else {
             return Err(StorageError::refused("a restored state needs a log id"));
         };
-        let data =
-            records.iter().map(|(key, stored)| (key, Some((stored.revision, &stored.value)))).collect();
-        self.write_restored(&Changes { data, log_id, revision: target.revision, ..Changes::default() })
+        let data = records.iter().map(|(key, stored)| (key.clone(), Some(stored.clone().into()))).collect();
+        self.write_restored(target, Changes { data, log_id, revision: target.revision, ..Changes::default() })
     }
 
     /// Adds the membership and builds the snapshot that other nodes will receive. Everything restored is then durable.
@@ -273,24 +293,33 @@ impl StateMachine {
         let (Some(log_id), Some(membership)) = (target.log_id, target.membership.clone()) else {
             return Err(StorageError::refused("a restored state needs a membership"));
         };
-        self.write_restored(&Changes {
-            log_id,
-            revision: target.revision,
-            membership: Some(membership),
-            version: Some(target.version),
-            terms: vec![(log_id.term, log_id.index)],
-            ..Changes::default()
-        })?;
+        self.write_restored(
+            target,
+            Changes {
+                log_id,
+                revision: target.revision,
+                membership: Some(membership),
+                version: Some(target.version),
+                terms: vec![(log_id.term, log_id.index)],
+                ..Changes::default()
+            },
+        )?;
         self.build_snapshot().map(drop)
     }
 
-    fn write_restored(&self, changes: &Changes<'_>) -> Result<(), StorageError> {
+    fn write_restored(&self, target: &AppliedState, mut changes: Changes<'_>) -> Result<(), StorageError> {
         self.state.check()?;
         let mut metadata = self.state.metadata();
         if metadata.applied.log_id.is_some_and(|applied| applied != changes.log_id) {
             return Err(StorageError::refused("the store is not empty"));
         }
-        self.state.write(&self.state.engine(), &mut metadata, changes, true).map(drop)
+        if target.version >= version::HISTORY {
+            // A backup has no history.
+            let keys = metadata.history.unwrap_or_default().keys + changes.data.len() as u64;
+            changes.history =
+                Some(HistoryState { compacted: target.revision, keys, ..HistoryState::default() });
+        }
+        self.state.write(&self.state.engine(), &mut metadata, &changes, true).map(drop)
     }
 
     /// Flips a bit of the first key's value and one of the state hash, so that this replica differs from all others.

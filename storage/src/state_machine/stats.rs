@@ -20,7 +20,9 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct StoreStats {
     pub revision: Revision,
-    /// At most a second old.
+    /// The compaction revision.
+    pub oldest_revision: Revision,
+    /// Exact, unless the cluster had many keys before its history began.
     pub keys_estimate: u64,
     /// Without snapshots; at most a second old.
     pub disk_bytes: u64,
@@ -59,7 +61,14 @@ impl StatsCollector {
             Some(_) => *self.latest.lock(),
             None => state.engine().stats().unwrap_or_default(),
         };
-        StoreStats { revision: state.revision(), keys_estimate, disk_bytes, cache: state.cache.stats() }
+        let history = state.published.read().history;
+        StoreStats {
+            revision: state.revision(),
+            oldest_revision: history.map_or(0, |history| history.compacted),
+            keys_estimate: history.map_or(keys_estimate, |history| history.keys),
+            disk_bytes,
+            cache: state.cache.stats(),
+        }
     }
 }
 

@@ -3,20 +3,24 @@
 //! Invariant: a write is published (`revision`, `applied`) only once the engine and the cache have it, so a caller that
 //! waits for an applied id and then reads sees every write up to it.
 
-use std::cell::Cell;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::{Mutex, MutexGuard, RwLock};
-use vaultdb_kv::{failpoint, version, Applied, Revision, Tokens, Versions};
+use vaultdb_kv::{failpoint, version, Applied, HistorySpan, Revision, Tokens, Versions};
 
 use super::apply;
+use super::header_table::HeaderTable;
+use super::key_writes::KeyWrites;
 use crate::cache::{Cache, Found};
 use crate::engine::EngineHandle;
-use crate::error::StorageError;
+use crate::error::{ReadFailure, StorageError};
+use crate::history::range::Counts;
+use crate::history::reader::Reader;
 use crate::options::StoreOptions;
-use crate::state::changes::{Changes, Metadata};
+use crate::state::changes::{Changes, EtcdAddresses, Metadata};
 use crate::state::idempotency::IdempotencyLimits;
+use crate::state::record::{HistoryState, Record};
 use crate::state::state_hash::{Checkpoint, Checkpoints};
 use crate::state::term_history::TermHistory;
 use crate::types::{AppliedState, LogId, Lookup, Op};
@@ -26,6 +30,11 @@ pub(crate) struct StoreState {
     pub(super) cache: Cache,
     /// As of the last applied entry. Locked while entries are applied.
     metadata: Mutex<Metadata>,
+    /// Locked after `metadata`.
+    headers: Mutex<HeaderTable>,
+    pub(super) counts: Counts,
+    /// Held while compacted history is removed.
+    pub(super) cleanup_lock: Mutex<()>,
     pub(super) published: RwLock<Published>,
     pub(super) revision: AtomicU64,
     /// Apart from `published`, so that requests look up their tokens without waiting for writes.
@@ -43,17 +52,44 @@ pub(crate) struct StoreState {
 pub(super) struct Published {
     pub(super) applied: AppliedState,
     pub(super) terms: TermHistory,
+    pub(super) history: Option<HistoryState>,
+    pub(super) etcd_addresses: EtcdAddresses,
+    /// The engine that has this history. During the installation of a snapshot it is still the old one.
+    engine: EngineHandle,
+    /// See [`Reader::intact_from`].
+    intact_from: Arc<AtomicU64>,
+}
+
+impl Published {
+    fn new(engine: EngineHandle, metadata: &Metadata) -> Self {
+        Self {
+            applied: metadata.applied.clone(),
+            terms: metadata.terms.clone(),
+            history: metadata.history,
+            etcd_addresses: metadata.etcd_addresses.clone(),
+            engine,
+            intact_from: Arc::new(metadata.history.unwrap_or_default().compacted.into()),
+        }
+    }
+
+    pub(super) fn reader(&self, may_wait: bool) -> Reader {
+        let span = HistorySpan {
+            oldest: self.history.unwrap_or_default().compacted,
+            current: self.applied.revision,
+        };
+        Reader { engine: self.engine.clone(), span, intact_from: self.intact_from.clone(), may_wait }
+    }
 }
 
 impl StoreState {
     pub(super) fn new(engine: EngineHandle, metadata: Metadata, options: &StoreOptions) -> Self {
         Self {
-            engine: RwLock::new(engine),
+            engine: RwLock::new(engine.clone()),
+            headers: Mutex::default(),
+            counts: Counts::default(),
+            cleanup_lock: Mutex::default(),
             cache: Cache::new(options.cache_bytes),
-            published: RwLock::new(Published {
-                applied: metadata.applied.clone(),
-                terms: metadata.terms.clone(),
-            }),
+            published: RwLock::new(Published::new(engine, &metadata)),
             revision: AtomicU64::new(metadata.applied.revision),
             tokens: RwLock::new(metadata.tokens.clone()),
             checkpoints: Mutex::new(Checkpoints::new(&metadata.applied, metadata.hash)),
@@ -86,30 +122,24 @@ impl StoreState {
         }
         let metadata = if may_wait { Some(self.metadata.lock()) } else { self.metadata.try_lock() };
         let Some(mut metadata) = metadata else { return Ok(None) };
-        let engine = self.engine();
-        let needs_disk = Cell::new(false);
-        let stored_revision = |key: &[u8]| match self.cache.revision_of(key) {
-            None => match engine.look_up(key, may_wait)? {
-                Lookup::Ready(found) => Ok(found.map(|found| found.revision)),
-                Lookup::NeedsDisk => {
-                    needs_disk.set(true);
-                    Ok(None)
-                }
-            },
-            known => Ok(known),
+        let (stored, headers) = (self.published.read().reader(may_wait), self.headers.lock());
+        let (engine, keys) =
+            (&stored.engine, KeyWrites::new(&stored, &headers, metadata.history, entries.len()));
+        let (changes, answers) = match apply::evaluate(&metadata, &self.idempotency_limits, entries, keys) {
+            Err(ReadFailure::NeedsDisk) => return Ok(None),
+            evaluated => evaluated.map_err(|failure| self.fail(failure.into()))?,
         };
-        let evaluated = apply::evaluate(&metadata, &self.idempotency_limits, entries, stored_revision);
-        let (changes, answers) = evaluated.map_err(|error| self.fail(error))?;
+        drop(headers);
         // A new node may apply the whole log, which began with versions that are no longer supported.
         if let Some(version) = changes.version.filter(|version| *version > self.versions.newest) {
             StorageError::check_cluster_version(version, self.versions).map_err(|error| self.fail(error))?;
         }
         // An older release must not start with these data from now on, not even after a crash.
         let must_flush = changes.version.is_some() && metadata.applied.version != version::UNSET;
-        if needs_disk.get() || (must_flush && !may_wait) {
+        if must_flush && !may_wait {
             return Ok(None);
         }
-        let is_written = self.write(&engine, &mut metadata, &changes, may_wait)?;
+        let is_written = self.write(engine, &mut metadata, &changes, may_wait)?;
         drop(metadata);
         if is_written && must_flush {
             engine.flush().map_err(|error| self.fail(error))?;
@@ -129,8 +159,10 @@ impl StoreState {
             return Ok(false);
         }
         for (key, change) in &changes.data {
-            self.cache.update(key.as_bytes(), *change);
+            self.cache.update(key.as_bytes(), || change.clone()?.into_versioned());
         }
+        let mut headers = self.headers.lock();
+        changes.events.iter().for_each(|event| headers.insert(event.key.as_bytes(), event.record.header));
         metadata.apply(changes);
         let version = metadata.applied.version;
         let current = Checkpoint { index: changes.log_id.index, version, hash: changes.hash };
@@ -147,6 +179,11 @@ impl StoreState {
         if is_new_term {
             published.terms = metadata.terms.clone();
         }
+        if let (None, Some(begun)) = (published.history, metadata.history) {
+            published.intact_from.store(begun.compacted, Ordering::SeqCst);
+        }
+        published.history = metadata.history;
+        published.etcd_addresses = metadata.etcd_addresses.clone();
         published.applied = metadata.applied.clone();
         drop(published);
         self.revision.store(metadata.applied.revision, Ordering::Release);
@@ -155,7 +192,7 @@ impl StoreState {
     /// Replaces the whole state by that of another engine.
     pub(super) fn replace(&self, metadata: &mut Metadata, engine: EngineHandle) -> Result<(), StorageError> {
         let new_metadata = engine.load_metadata().map_err(|error| self.fail(error))?;
-        let old = std::mem::replace(&mut *self.engine.write(), engine);
+        let old = std::mem::replace(&mut *self.engine.write(), engine.clone());
         // Once the new engine is visible: this drops fills that began earlier and read the old engine.
         if !failpoint::is_on("cache-outlives-install") {
             self.cache.clear();
@@ -163,10 +200,12 @@ impl StoreState {
         if let EngineHandle::Disk(old) = &old {
             old.rocks().remove_on_drop();
         }
-        drop(old);
+        *self.headers.lock() = HeaderTable::default();
         *metadata = new_metadata;
         *self.checkpoints.lock() = Checkpoints::new(&metadata.applied, metadata.hash);
-        self.publish(metadata, true);
+        *self.tokens.write() = metadata.tokens.clone();
+        *self.published.write() = Published::new(engine, metadata);
+        self.revision.store(metadata.applied.revision, Ordering::Release);
         Ok(())
     }
 
@@ -178,7 +217,10 @@ impl StoreState {
             Found::Miss(token) => token,
         };
         // After the token was taken, so that a fill from an engine that was replaced is dropped.
-        let answer = self.engine().look_up(key, may_wait).map_err(|error| self.fail_read(error))?;
+        let answer = match self.watched(self.engine().record(key, may_wait)) {
+            Err(ReadFailure::NeedsDisk) => Lookup::NeedsDisk,
+            record => Lookup::Ready(record?.and_then(Record::into_versioned)),
+        };
         if failpoint::is_on("stale-cache-fill") {
             std::thread::yield_now();
             if let Found::Miss(late) = self.cache.begin_fill(key) {
@@ -200,6 +242,14 @@ impl StoreState {
             None => Ok(()),
             Some(reason) => Err(StorageError::Poisoned { reason: reason.clone() }),
         }
+    }
+
+    /// Passes on the result of a read. If that found corrupt data, the store fails.
+    pub(super) fn watched<T>(&self, read: Result<T, ReadFailure>) -> Result<T, ReadFailure> {
+        read.map_err(|failure| match failure {
+            ReadFailure::Storage(error) => self.fail_read(error).into(),
+            other => other,
+        })
     }
 
     /// Unlike [`StoreState::fail`], lets the store go on unless data is corrupt: the read may be retried.

@@ -2,19 +2,18 @@
 //!
 //! A RocksDB snapshot borrows its database. Therefore a view on disk is a thread that owns the engine and keeps the
 //! snapshot on its stack; callers request pages over a bounded channel. The thread ends with the view. A view in memory
-//! is a copy of the map that shares the values.
+//! is a copy of the map that shares the values. A view of an earlier revision holds nothing: it reads the history.
 
-use std::ops::Bound;
 use std::sync::mpsc::{sync_channel, SyncSender};
 use std::sync::{Arc, Weak};
 
-use vaultdb_kv::{Page, PageFiller, PageRequest, Revision};
+use vaultdb_kv::{KeyBounds, KeySet, Page, PageFiller, PageRequest, Revision};
 
 use super::store_state::StoreState;
-use crate::engine::memory::KeyMap;
-use crate::engine::rocksdb::view::RocksView;
+use crate::engine::interface::{Engine, VisitRecord};
+use crate::engine::memory::MemoryEngine;
 use crate::engine::write_behind::WriteBehindEngine;
-use crate::error::StorageError;
+use crate::error::{ReadFailure, StorageError};
 use crate::types::{AppliedState, LogId};
 
 /// Page requests that may wait in a view's channel.
@@ -29,12 +28,13 @@ pub struct View {
 
 enum Source {
     Disk(SyncSender<Request>),
-    Memory(KeyMap),
+    Memory(Box<MemoryEngine>),
+    History,
 }
 
 struct Request {
     page: PageRequest,
-    answer: SyncSender<Result<Page, StorageError>>,
+    answer: SyncSender<Result<Page, ReadFailure>>,
 }
 
 impl View {
@@ -55,7 +55,11 @@ impl View {
             }
             while let Ok(Request { page, answer }) = requested.recv() {
                 // The caller may have gone away.
-                let read = || drop(answer.send(page_on_disk(&view, &page)));
+                let read = || {
+                    drop(answer.send(fill_page(&page, |bounds, reverse, visit| {
+                        view.scan_records(&bounds, reverse, visit)
+                    })))
+                };
                 // The allocator returns the memory of a thread when that ends, and this one may be idle for long.
                 std::thread::scope(|scope| {
                     let reader = std::thread::Builder::new().name("store-view".into());
@@ -71,36 +75,54 @@ impl View {
         Ok(Self { revision, log_id, source: Source::Disk(requests), state })
     }
 
-    pub(super) fn in_memory(data: KeyMap, applied: &AppliedState, state: Weak<StoreState>) -> Self {
-        Self { revision: applied.revision, log_id: applied.log_id, source: Source::Memory(data), state }
+    pub(super) fn in_memory(data: MemoryEngine, applied: &AppliedState, state: Weak<StoreState>) -> Self {
+        Self {
+            revision: applied.revision,
+            log_id: applied.log_id,
+            source: Source::Memory(data.into()),
+            state,
+        }
+    }
+
+    pub(super) fn of_history(revision: Revision, state: Weak<StoreState>) -> Self {
+        Self { revision, log_id: None, source: Source::History, state }
     }
 
     pub fn revision(&self) -> Revision {
         self.revision
     }
 
-    /// The last applied log entry; `None` before the first.
+    /// The last applied log entry; `None` before the first, and in a view of an earlier revision.
     pub fn log_id(&self) -> Option<LogId> {
         self.log_id
     }
 
     /// May read the disk, and waits for pages that others requested before.
-    pub fn page(&self, request: &PageRequest) -> Result<Page, StorageError> {
+    pub fn page(&self, request: &PageRequest) -> Result<Page, ReadFailure> {
         let state = self.state.upgrade();
         if let Some(state) = &state {
             state.check()?;
         }
-        match &self.source {
+        let page = match &self.source {
             Source::Disk(requests) => {
                 let (answer, answered) = sync_channel(1);
                 requests.send(Request { page: request.clone(), answer }).map_err(|_| thread_ended())?;
-                let page = answered.recv().map_err(|_| thread_ended())?;
-                page.map_err(|error| match &state {
-                    Some(state) => state.fail_read(error),
-                    None => error,
+                answered.recv().map_err(|_| thread_ended())?
+            }
+            Source::Memory(data) => {
+                fill_page(request, |bounds, reverse, visit| data.scan_records(&bounds, reverse, visit))
+            }
+            Source::History => {
+                let state = state.as_ref().ok_or_else(|| StorageError::refused("the store is closed"))?;
+                let reader = state.published.read().reader(true);
+                fill_page(request, |bounds, reverse, visit| {
+                    reader.scan(&KeySet::Range(bounds), self.revision.into(), reverse, visit)
                 })
             }
-            Source::Memory(data) => Ok(page_in_memory(data, request)),
+        };
+        match state {
+            Some(state) => state.watched(page),
+            None => page,
         }
     }
 }
@@ -110,22 +132,15 @@ fn thread_ended() -> StorageError {
     StorageError::Poisoned { reason: "the thread of a view ended".into() }
 }
 
-fn page_on_disk(view: &RocksView<'_>, request: &PageRequest) -> Result<Page, StorageError> {
+/// `scan` gets the bounds and whether to go in reverse.
+fn fill_page(
+    request: &PageRequest,
+    scan: impl FnOnce(KeyBounds, bool, VisitRecord<'_>) -> Result<(), ReadFailure>,
+) -> Result<Page, ReadFailure> {
     let Some(bounds) = request.query.bounds(request.after.as_ref()) else { return Ok(Page::empty()) };
     let mut filler = PageFiller::new(request);
-    view.for_each(&bounds, request.query.reverse, |key, value, revision| filler.push(key, value, revision))?;
+    scan(bounds, request.query.reverse, &mut |key, header, value| {
+        Ok(!header.exists() || filler.push(header.list_item(key, value)))
+    })?;
     Ok(filler.finish())
-}
-
-fn page_in_memory(data: &KeyMap, request: &PageRequest) -> Page {
-    let Some(bounds) = request.query.bounds(request.after.as_ref()) else { return Page::empty() };
-    let upper = bounds.upper.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
-    let mut items = data.range::<[u8], _>((Bound::Included(&bounds.lower[..]), upper));
-    let mut filler = PageFiller::new(request);
-    // `all` stops at the first item that does not fit.
-    match request.query.reverse {
-        false => items.all(|(key, stored)| filler.push(key, &stored.value, stored.revision)),
-        true => items.rev().all(|(key, stored)| filler.push(key, &stored.value, stored.revision)),
-    };
-    filler.finish()
 }

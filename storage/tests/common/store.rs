@@ -72,7 +72,7 @@ impl Model {
                 self.applied.revision += 1;
                 for (key, value) in pairs {
                     let revision: Revision = self.applied.revision;
-                    self.data.insert(key.clone(), Versioned { value: value.clone(), revision });
+                    self.data.insert(key.clone(), Versioned::new(value.clone(), revision));
                 }
                 ApplyResult::Set
             }
@@ -86,8 +86,8 @@ impl Model {
             }
             Command::CreateToken { token, now_ms } => ApplyResult::Token(self.tokens.create(token, *now_ms)),
             Command::RevokeToken { name } => ApplyResult::Token(self.tokens.revoke(name)),
-            Command::RegisterNode { .. } | Command::AdvanceRevision { .. } => panic!("not in this model"),
             Command::ConditionalWrite(conditional) => return self.conditional(log_id, conditional),
+            _ => panic!("not in this model"),
         };
         Applied { revision: self.applied.revision, result }
     }
@@ -121,6 +121,7 @@ impl Model {
         let keys: Vec<&Key> = match &conditional.write {
             Write::Set { pairs } => pairs.iter().map(|(key, _)| key).collect(),
             Write::Delete { key } => vec![key],
+            Write::Txn(_) => vec![],
         };
         for key in keys {
             let current = self.data.get(key).map(|found| found.revision);

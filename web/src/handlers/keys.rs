@@ -163,7 +163,9 @@ async fn submit(
         | ApplyResult::Set
         | ApplyResult::Deleted { .. }
         | ApplyResult::NodeRegistered { .. }
-        | ApplyResult::Token(_) => {
+        | ApplyResult::Token(_)
+        | ApplyResult::Txn(_)
+        | ApplyResult::Refused(_) => {
             failpoint::reach("answer-unwritten");
             return Ok(applied);
         }

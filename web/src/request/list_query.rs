@@ -49,6 +49,7 @@ impl ListParams {
     /// The range that a new listing covers.
     pub(crate) fn query(&self) -> ListQuery {
         ListQuery {
+            revision: None,
             prefix: self.prefix.clone().unwrap_or_default(),
             start: self.start.clone().unwrap_or_default(),
             end: self.end.clone(),

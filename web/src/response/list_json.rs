@@ -70,7 +70,10 @@ mod tests {
         let mut page = Page::empty();
         for (revision, (key, value)) in items.iter().enumerate() {
             let revision = revision as u64 + 1;
-            push_element(&ListItem { key, value: *value, revision }, &mut page.body);
+            push_element(
+                &ListItem { key, value: *value, revision, created: revision, version: 1 },
+                &mut page.body,
+            );
         }
         String::from_utf8(finish_page(page, next, 9)).expect("text").trim_end().to_owned()
     }
@@ -92,7 +95,10 @@ mod tests {
         );
         assert_eq!(page(&items, Some("c")), want);
         let mut lines = Vec::new();
-        push_line(&ListItem { key: b"k", value: Some(b"v"), revision: 3 }, &mut lines);
+        push_line(
+            &ListItem { key: b"k", value: Some(b"v"), revision: 3, created: 3, version: 1 },
+            &mut lines,
+        );
         assert_eq!(lines, b"{\"key\":\"k\",\"value\":\"v\",\"revision\":3}\n");
     }
 }

@@ -12,17 +12,18 @@ use rocksdb::{
     properties, ErrorKind, FlushOptions, Options, ReadOptions, ReadTier, WaitForCompactOptions, WriteBatch,
     WriteOptions, DB,
 };
-use vaultdb_kv::{Key, Revision, Value, Versions};
+use vaultdb_kv::{Key, KeyBounds, Revision, Versions};
 
 use super::view::RocksView;
-use super::{manifest, metadata, settings};
+use super::{manifest, metadata, scan, settings};
 use crate::durable_fs::{self, OwnedDir};
-use crate::engine::interface::EngineStats;
+use crate::engine::interface::{CleanupStep, EngineStats, VisitEvent, VisitRecord};
 use crate::engine::key_layout;
 use crate::engine::pending_writes::PendingWrites;
-use crate::error::StorageError;
+use crate::error::{ReadFailure, StorageError};
 use crate::state::changes::{Changes, Metadata};
-use crate::types::{AppliedState, Lookup, Throttle, SCRUB_CHUNK_BYTES};
+use crate::state::record::{Event, Position, Record};
+use crate::types::{AppliedState, Throttle, SCRUB_CHUNK_BYTES};
 
 /// How RocksDB reports a file that does not exist or has an unusable name.
 const MISSING_FILE: [&str; 3] = ["No such file or directory", "Is a directory", "Not a directory"];
@@ -58,14 +59,12 @@ impl RocksEngine {
         let db = DB::open(options, dir).map_err(|error| open_error(dir, error))?;
         let mut write_options = WriteOptions::default();
         write_options.disable_wal(true);
-        let mut memory_only = ReadOptions::default();
-        memory_only.set_read_tier(ReadTier::BlockCache);
         Ok(Self {
             db,
             dir: OwnedDir::new(dir.to_path_buf(), true),
             write_options,
-            read_options: ReadOptions::default(),
-            memory_only,
+            read_options: read_options(true),
+            memory_only: read_options(false),
             writes: AtomicU64::new(0),
             metadata_writes: AtomicU64::new(0),
         })
@@ -107,7 +106,7 @@ impl RocksEngine {
         let mut read = 0;
         while let Some((key, stored)) = items.item() {
             if key.first() == Some(&key_layout::DATA) {
-                key_layout::split_value(stored)?;
+                key_layout::split_record(stored)?;
             }
             read += key.len() + stored.len();
             if read >= SCRUB_CHUNK_BYTES && !throttle(std::mem::take(&mut read) as u64) {
@@ -131,15 +130,67 @@ impl RocksEngine {
         self.dir.set_keep(false);
     }
 
-    pub(crate) fn look_up(&self, key: &[u8], may_wait: bool) -> Result<Lookup, StorageError> {
+    pub(crate) fn record(&self, key: &[u8], may_wait: bool) -> Result<Option<Record>, ReadFailure> {
+        key_layout::with_data_key(key, |key| self.get(key, may_wait, key_layout::decode_record))
+    }
+
+    pub(crate) fn event(&self, position: Position, may_wait: bool) -> Result<Option<Event>, ReadFailure> {
+        self.get(&key_layout::event_key(position), may_wait, |stored| key_layout::decode("an event", stored))
+    }
+
+    fn get<T>(
+        &self,
+        key: &[u8],
+        may_wait: bool,
+        decode: impl Fn(&[u8]) -> Result<T, StorageError>,
+    ) -> Result<Option<T>, ReadFailure> {
         let options = if may_wait { &self.read_options } else { &self.memory_only };
-        match key_layout::with_data_key(key, |key| self.db.get_pinned_opt(key, options)) {
-            Ok(found) => {
-                Ok(Lookup::Ready(found.map(|stored| key_layout::decode_value(&stored)).transpose()?))
+        Ok(self.db.get_pinned_opt(key, options)?.map(|stored| decode(&stored)).transpose()?)
+    }
+
+    pub(crate) fn scan_records(
+        &self,
+        bounds: &KeyBounds,
+        reverse: bool,
+        visit: VisitRecord<'_>,
+    ) -> Result<(), ReadFailure> {
+        scan::records(&self.db, read_options(true), bounds, reverse, visit)
+    }
+
+    pub(crate) fn scan_events(
+        &self,
+        from: Position,
+        may_wait: bool,
+        visit: VisitEvent<'_>,
+    ) -> Result<(), ReadFailure> {
+        scan::events(&self.db, read_options(may_wait), from, visit)
+    }
+
+    /// Nothing else may be written meanwhile.
+    pub(crate) fn clean(&self, step: &CleanupStep) -> Result<(), StorageError> {
+        let (mut batch, mut encoded) = (WriteBatch::default(), Vec::new());
+        match step {
+            CleanupStep::Rewrite(events) => put_events(&mut batch, events, &mut encoded),
+            CleanupStep::RemoveTombstones(deleted) => {
+                for (key, position) in deleted {
+                    if self
+                        .record(key.as_bytes(), true)?
+                        .is_some_and(|found| found.header.position == *position)
+                    {
+                        put_record(&mut batch, key, None, &mut encoded);
+                    }
+                }
             }
-            Err(error) if error.kind() == ErrorKind::Incomplete => Ok(Lookup::NeedsDisk),
-            Err(error) => Err(error.into()),
+            CleanupStep::RemoveEvents { below, .. } => {
+                batch.delete_range(first_event(0), first_event(*below))
+            }
         }
+        Ok(self.db.write_opt(batch, &self.write_options)?)
+    }
+
+    /// Frees the disk space of removed events. An idle database would keep it. Writes go on meanwhile.
+    pub(crate) fn reclaim_events(&self, below: Revision) {
+        self.db.compact_range(Some(first_event(0)), Some(first_event(below)));
     }
 
     /// Writes `pending`, then `changes` with the metadata on which they are based, in one atomic batch.
@@ -153,22 +204,24 @@ impl RocksEngine {
         // Sorted, so that the memtable's skip list finds each position near the previous one.
         data.sort_unstable_by_key(|(key, _)| *key);
         let mut encoded = Vec::new();
-        for (key, change) in data {
-            let change = change.as_ref().map(|(revision, value)| (*revision, value));
-            put_key(&mut batch, key, change, &mut encoded);
+        for events in pending.events.iter().chain(changes.map(|(_, changes)| &changes.events)) {
+            put_events(&mut batch, events, &mut encoded);
         }
-        let (mut log_id, mut revision, mut hash) = (pending.log_id, pending.revision, pending.hash);
+        for (key, record) in data {
+            put_record(&mut batch, key, record.as_ref(), &mut encoded);
+        }
+        let PendingWrites { mut log_id, mut revision, mut hash, mut history, .. } = *pending;
         let mut data_writes = batch.len();
         if let Some((before, changes)) = changes {
-            for (key, change) in &changes.data {
-                put_key(&mut batch, key, *change, &mut encoded);
+            for (key, record) in &changes.data {
+                put_record(&mut batch, key, record.as_ref(), &mut encoded);
             }
             metadata::put_idempotency(&mut batch, before, changes);
             data_writes = batch.len();
             metadata::put_changes(&mut batch, before, changes);
-            (log_id, revision, hash) = (changes.log_id, changes.revision, changes.hash);
+            Changes { log_id, revision, hash, history, .. } = *changes;
         }
-        metadata::put_applied(&mut batch, log_id, revision, hash);
+        metadata::put_applied(&mut batch, log_id, revision, hash, history);
         let writes = batch.len();
         self.db.write_opt(batch, &self.write_options)?;
         self.writes.fetch_add(writes as u64, Ordering::Relaxed);
@@ -262,12 +315,29 @@ fn open_error(dir: &Path, error: rocksdb::Error) -> StorageError {
     }
 }
 
-fn put_key(batch: &mut WriteBatch, key: &Key, change: Option<(Revision, &Value)>, encoded: &mut Vec<u8>) {
-    match change {
-        Some((revision, value)) => {
-            key_layout::encode_value(revision, value, encoded);
+fn read_options(may_wait: bool) -> ReadOptions {
+    let mut options = ReadOptions::default();
+    options.set_read_tier(if may_wait { ReadTier::All } else { ReadTier::BlockCache });
+    options
+}
+
+fn first_event(revision: Revision) -> impl AsRef<[u8]> {
+    key_layout::event_key(Position::first_of(revision))
+}
+
+fn put_record(batch: &mut WriteBatch, key: &Key, record: Option<&Record>, encoded: &mut Vec<u8>) {
+    match record {
+        Some(record) => {
+            key_layout::encode_record(record, encoded);
             key_layout::with_data_key(key.as_bytes(), |key| batch.put(key, encoded));
         }
         None => key_layout::with_data_key(key.as_bytes(), |key| batch.delete(key)),
+    }
+}
+
+fn put_events(batch: &mut WriteBatch, events: &[Event], encoded: &mut Vec<u8>) {
+    for event in events {
+        key_layout::encode_into(event, encoded);
+        batch.put(key_layout::event_key(event.position()), &*encoded);
     }
 }

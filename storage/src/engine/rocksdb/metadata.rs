@@ -8,6 +8,7 @@ use vaultdb_kv::{version, Revision, Token};
 use crate::engine::key_layout;
 use crate::error::StorageError;
 use crate::state::changes::{Changes, Metadata};
+use crate::state::record::HistoryState;
 use crate::state::state_hash::StateHash;
 use crate::types::{AppliedState, LogId};
 
@@ -36,6 +37,9 @@ pub(super) fn put_changes(batch: &mut WriteBatch, before: &Metadata, changes: &C
             batch.put(token_key(created), key_layout::encode(created));
         }
     }
+    if let Some(addresses) = &changes.etcd_addresses {
+        batch.put(key_layout::ETCD_ADDRESSES, key_layout::encode(addresses));
+    }
     for (name, registration) in &changes.registered {
         let key = [key_layout::REGISTRATION, name.as_bytes()].concat();
         batch.put(key, key_layout::encode(registration));
@@ -58,9 +62,18 @@ pub(super) fn put_idempotency(batch: &mut WriteBatch, before: &Metadata, changes
 }
 
 /// Adds the records that every batch changes.
-pub(super) fn put_applied(batch: &mut WriteBatch, log_id: LogId, revision: Revision, hash: StateHash) {
+pub(super) fn put_applied(
+    batch: &mut WriteBatch,
+    log_id: LogId,
+    revision: Revision,
+    hash: StateHash,
+    history: Option<HistoryState>,
+) {
     batch.put(key_layout::APPLIED, key_layout::encode(&(Some(log_id), revision)));
     batch.put(key_layout::STATE_HASH, key_layout::encode(&hash));
+    if let Some(history) = history {
+        batch.put(key_layout::HISTORY, key_layout::encode(&history));
+    }
 }
 
 pub(super) fn decode_applied(stored: &[u8]) -> Result<(Option<LogId>, Revision), StorageError> {
@@ -91,6 +104,12 @@ pub(super) fn load(db: &DB) -> Result<Metadata, StorageError> {
     }
     if let Some(stored) = db.get_pinned(key_layout::LAST_NODE_ID)? {
         metadata.last_node_id = key_layout::decode("the last node id", &stored)?;
+    }
+    if let Some(stored) = db.get_pinned(key_layout::HISTORY)? {
+        metadata.history = Some(key_layout::decode("the state of the history", &stored)?);
+    }
+    if let Some(stored) = db.get_pinned(key_layout::ETCD_ADDRESSES)? {
+        metadata.etcd_addresses = key_layout::decode("the etcd addresses", &stored)?;
     }
     if let Some(stored) = db.get_pinned(key_layout::CLOCK)? {
         metadata.idempotency.clock = key_layout::decode("the clock of idempotency records", &stored)?;

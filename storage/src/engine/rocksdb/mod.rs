@@ -3,5 +3,6 @@
 pub(crate) mod database;
 mod manifest;
 mod metadata;
+mod scan;
 pub(crate) mod settings;
 pub(crate) mod view;

@@ -1,14 +1,16 @@
 //! How RocksDB is configured.
 
-use rocksdb::{BlockBasedOptions, Cache, DBCompressionType, LogLevel, Options};
+use rocksdb::{BlockBasedIndexType, BlockBasedOptions, Cache, DBCompressionType, LogLevel, Options};
 
 use crate::options::StoreOptions;
 
 const BLOCK_BYTES: usize = 8 << 10;
 /// Pinned, so that a newer RocksDB does not write tables that the previous release cannot read.
 const TABLE_FORMAT: i32 = 7;
-/// About 1 % false positives for absent keys.
-const BLOOM_BITS_PER_KEY: f64 = 10.0;
+/// About 0.1 % false positives. Each new key is looked up, and one false positive sends its whole batch to the blocking pool.
+const BLOOM_BITS_PER_KEY: f64 = 16.0;
+/// The size of a memtable's Bloom filter, relative to the memtable.
+const MEMTABLE_BLOOM_RATIO: f64 = 0.02;
 /// Many systems allow a process 1024 open files; the rest is for sockets and the Raft log.
 const OPEN_FILES_MAX: i32 = 512;
 const MEMTABLES_MAX: i32 = 3;
@@ -28,6 +30,8 @@ pub(crate) fn options(store: &StoreOptions) -> Options {
     options.set_compression_type(DBCompressionType::Lz4);
     options.set_write_buffer_size(store.write_buffer_bytes);
     options.set_max_write_buffer_number(MEMTABLES_MAX);
+    options.set_memtable_whole_key_filtering(true);
+    options.set_memtable_prefix_bloom_ratio(MEMTABLE_BLOOM_RATIO);
     options.set_level_compaction_dynamic_level_bytes(true);
     options.set_max_background_jobs(BACKGROUND_JOBS);
     options.set_max_open_files(OPEN_FILES_MAX);
@@ -55,5 +59,8 @@ fn table(block_cache_bytes: usize) -> BlockBasedOptions {
     // So that the block cache bounds the memory of indexes and filters, too.
     table.set_cache_index_and_filter_blocks(true);
     table.set_pin_l0_filter_and_index_blocks_in_cache(true);
+    // In small blocks: otherwise a cache miss would read the whole filter of a file, a megabyte or more, for one write.
+    table.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
+    table.set_partition_filters(true);
     table
 }

@@ -1,0 +1,50 @@
+//! What `/livez` and `/readyz` check.
+
+use std::time::Instant;
+
+use vaultdb_kv::{Consistency, Health, Key, MemberRole};
+
+use crate::component::STARTING;
+use crate::handle::WorkerHandle;
+use crate::health_monitor::PROBE_KEY;
+use crate::status::{CheckResult, LINEARIZABLE_READ};
+
+/// The checks of `livez`: this process and its store, but not the cluster.
+pub async fn liveness(handle: &WorkerHandle, deadline: Instant) -> Vec<CheckResult> {
+    let mut checks = vec![check("process", None)];
+    // A node that waits for others or replays its log has no store yet. A restart would not help it.
+    if handle.state().node().is_some() {
+        let key = Key::new(PROBE_KEY).expect("a valid key");
+        let read = handle.read(key, Consistency::Stale.into(), deadline).await;
+        checks.push(check("store", read.err().map(|error| error.to_string())));
+    }
+    checks
+}
+
+/// The checks of `readyz`: in addition, a linearizable read succeeds and the node is a voter.
+pub async fn readiness(handle: &WorkerHandle, deadline: Instant) -> Vec<CheckResult> {
+    let Some(node) = handle.state().node() else {
+        let mut checks = liveness(handle, deadline).await;
+        checks.push(check("consensus", Some(STARTING.to_owned())));
+        return checks;
+    };
+    let linearizable = Consistency::Linearizable.into();
+    let (mut checks, read, health) =
+        futures::join!(liveness(handle, deadline), handle.freshen(linearizable, deadline), handle.health());
+    let failed = health.components.iter().filter(|component| component.state == Health::Failed);
+    let failed: Vec<_> = failed.map(|component| format!("{} failed", component.name)).collect();
+    let status = node.status();
+    let own = status.members.iter().find(|other| other.member.id == status.node.id);
+    // A node that is configured as a learner never becomes a voter.
+    let is_voter = own.is_some_and(|own| own.role == MemberRole::Voter || own.stays_learner);
+    checks.extend([
+        check("components", (!failed.is_empty()).then(|| failed.join(", "))),
+        check(LINEARIZABLE_READ, read.err().map(|error| error.to_string())),
+        check("voter", (!is_voter).then(|| "the node is not a voter yet".into())),
+    ]);
+    checks
+}
+
+fn check(name: &'static str, reason: Option<String>) -> CheckResult {
+    CheckResult { name, ok: reason.is_none(), reason }
+}

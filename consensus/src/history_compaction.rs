@@ -1,0 +1,171 @@
+//! Limits the history of the keys: the leader proposes compactions, and each node removes what they discard.
+//!
+//! Age is measured by the monotonic clock, since this process first saw a revision. So history may live longer than the retention,
+//! never shorter, unless it is too large.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use tokio::task::spawn_blocking;
+use tokio::time::sleep;
+use vaultdb_kv::{Command, DiskBudget, HistorySpan, Revision};
+use vaultdb_storage::{Cleanup, History, ReadFailure};
+
+use crate::context::Context;
+use crate::log_entry::SharedCommand;
+use crate::options::HistoryOptions;
+use crate::write::propose::Proposer;
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const PROPOSE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Compactions by age during one retention time: one a minute by default.
+const STEPS_PER_RETENTION: u32 = 60;
+/// What stays readable while the leader's disk is nearly full, so that deleting keys frees space.
+const LOW_SPACE_BYTES_MAX: u64 = 2 << 20;
+/// Lets reads and watches that began before a compaction finish.
+const CLEANUP_DELAY: Duration = Duration::from_secs(3);
+
+/// Runs for as long as consensus does.
+pub async fn compact_history(
+    context: Arc<Context>,
+    proposer: Arc<Proposer>,
+    disk: Arc<DiskBudget>,
+    options: HistoryOptions,
+) {
+    let mut ages = Ages::new(Duration::from_millis(options.retention_ms));
+    let mut checked = None;
+    loop {
+        sleep(CHECK_INTERVAL).await;
+        let Some(span) = span(&context) else { continue };
+        let expired = ages.advance(Instant::now(), span.current);
+        let is_low = disk.usage().is_some_and(|usage| usage.read_only);
+        let situation = Some((span, expired, is_low));
+        if !context.is_leader() || checked == situation {
+            continue;
+        }
+        let Some(revision) =
+            blocking(&context, move |history| target(history, options, expired, is_low)).await
+        else {
+            continue;
+        };
+        if revision <= span.oldest {
+            checked = situation;
+            continue;
+        }
+        let command = SharedCommand::new(Arc::new(Command::Compact { revision }));
+        // After a failure, the next check comes to the same conclusion.
+        proposer.propose(std::iter::once(command), Instant::now() + PROPOSE_TIMEOUT).await;
+    }
+}
+
+/// Runs for as long as consensus does.
+pub async fn clean_history(context: Arc<Context>) {
+    let mut seen = 0;
+    loop {
+        let compacted = span(&context).unwrap_or_default().oldest;
+        sleep(CLEANUP_DELAY).await;
+        if compacted > seen
+            && blocking(&context, move |history| history.clean(compacted, Cleanup::IfLarge)).await.is_some()
+        {
+            seen = compacted;
+        }
+    }
+}
+
+fn span(context: &Context) -> Option<HistorySpan> {
+    context.store.history(false).ok().map(|history| history.span())
+}
+
+async fn blocking<T: Send + 'static>(
+    context: &Context,
+    work: impl FnOnce(&History<'_>) -> Result<T, ReadFailure> + Send + 'static,
+) -> Option<T> {
+    let store = context.store.clone();
+    let done = spawn_blocking(move || work(&store.history(true)?)).await.ok()?;
+    done.inspect_err(|error| log::warn!("cannot compact the history: {error} (retrying)")).ok()
+}
+
+/// The compaction revision that the limits ask for. `expired` was current a retention time ago.
+fn target(
+    history: &History<'_>,
+    options: HistoryOptions,
+    expired: Revision,
+    is_low: bool,
+) -> Result<Revision, ReadFailure> {
+    let HistorySpan { oldest, current } = history.span();
+    let by_count = current.saturating_sub(options.revisions_min);
+    // The other half is for compacted history that waits for its cleanup.
+    let half = options.bytes_max / 2;
+    let (by_age, bytes_max) = if is_low { (current, half.min(LOW_SPACE_BYTES_MAX)) } else { (expired, half) };
+    let by_size = match history.bytes_from(oldest)? > bytes_max {
+        // A fifth more than necessary, so that this does not repeat at each check.
+        true => history.revision_leaving(bytes_max / 5 * 4)?,
+        false => 0,
+    };
+    Ok(by_age.min(by_count).max(by_size))
+}
+
+/// When this process saw which revision.
+struct Ages {
+    retention: Duration,
+    seen: VecDeque<(Instant, Revision)>,
+    expired: Revision,
+}
+
+impl Ages {
+    fn new(retention: Duration) -> Self {
+        Self { retention, seen: VecDeque::new(), expired: 0 }
+    }
+
+    /// Returns the last revision that is known to be older than the retention.
+    fn advance(&mut self, now: Instant, current: Revision) -> Revision {
+        if self.seen.back().is_none_or(|(at, _)| now - *at >= self.retention / STEPS_PER_RETENTION) {
+            self.seen.push_back((now, current));
+        }
+        while let Some((_, revision)) = self.seen.front().filter(|(at, _)| now - *at >= self.retention) {
+            self.expired = *revision;
+            self.seen.pop_front();
+        }
+        self.expired
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use vaultdb_kv::{version, Key};
+    use vaultdb_storage::{LogId, Op, StateMachine, StoreOptions};
+
+    use super::*;
+
+    #[test]
+    fn revisions_expire_late_never_early() {
+        let (start, mut ages) = (Instant::now(), Ages::new(Duration::from_secs(3_600)));
+        for second in 0..10_000_u64 {
+            let expired = ages.advance(start + Duration::from_secs(second), second);
+            assert_eq!(expired, second.saturating_sub(3_600) / 60 * 60);
+            assert!(ages.seen.len() <= 60);
+        }
+    }
+
+    #[test]
+    fn size_wins_over_count_and_count_over_age() {
+        // Revisions 2 to 101, each with an event of 100,000 bytes.
+        let set = Command::Set { pairs: vec![(Key::new("k").expect("short"), vec![0; 99_959].into())] };
+        let commands = [Command::RaiseVersion { to: version::HISTORY }].into_iter().chain(vec![set; 100]);
+        let entries =
+            commands.zip(1..).map(|(command, index)| (LogId { term: 1, index }, Op::Command(command.into())));
+        let store = StateMachine::in_memory(StoreOptions::default());
+        store.apply(&entries.collect::<Vec<_>>()).expect("in order");
+        let target = |revisions_min, bytes_max, expired, is_low| {
+            let options = HistoryOptions { revisions_min, bytes_max, ..HistoryOptions::default() };
+            target(&store.history(true).expect("begun"), options, expired, is_low).expect("in memory")
+        };
+        assert_eq!(target(10, 20_000_000, 0, false), 0);
+        assert_eq!(target(10, 20_000_000, 50, false), 50);
+        assert_eq!(target(70, 20_000_000, 50, false), 31);
+        assert_eq!(target(70, 10_000_000, 50, false), 62);
+        assert_eq!(target(70, 1, 50, false), 101);
+        assert_eq!((target(10, 20_000_000, 0, true), target(70, 20_000_000, 0, true)), (91, 86));
+    }
+}

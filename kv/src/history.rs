@@ -1,0 +1,67 @@
+//! What the history of the keys tells: events, and differences between two revisions.
+
+use crate::error::Refusal;
+use crate::key::{Key, Revision, Versioned};
+
+/// One change of one key. A revision changes each key at most once.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct KeyEvent {
+    pub key: Key,
+    pub revision: Revision,
+    /// Unix time by the leader's clock. Never lower than that of an earlier revision.
+    pub time_ms: u64,
+    /// `None` if the key did not exist, or if the reader did not ask for it.
+    pub before: Option<Versioned>,
+    /// `None` if the key was deleted.
+    pub after: Option<Versioned>,
+}
+
+/// What a reader wants of the events of a key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Interest {
+    None,
+    Event,
+    /// Also [`KeyEvent::before`], which costs a lookup.
+    EventAndBefore,
+}
+
+/// The events of consecutive, whole revisions, in order.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct KeyEvents {
+    pub events: Vec<KeyEvent>,
+    /// The first revision that was not read.
+    pub next: Revision,
+}
+
+/// A key that has different values at two revisions. `None` means that it does not exist.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Difference {
+    pub key: Key,
+    pub before: Option<Versioned>,
+    pub after: Option<Versioned>,
+}
+
+/// The part of the history that can be read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct HistorySpan {
+    /// The compaction revision: the state at it and its events can still be read. 0 before the first compaction.
+    pub oldest: Revision,
+    pub current: Revision,
+}
+
+impl HistorySpan {
+    /// Whether the state at `revision` can be read.
+    ///
+    /// # Errors
+    /// [`Refusal::Compacted`], [`Refusal::FutureRevision`].
+    pub fn check(self, revision: Revision) -> Result<(), Refusal> {
+        let Self { oldest, current } = self;
+        if revision < oldest {
+            Err(Refusal::Compacted { oldest })
+        } else if revision > current {
+            Err(Refusal::FutureRevision { current })
+        } else {
+            Ok(())
+        }
+    }
+}

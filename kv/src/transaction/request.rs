@@ -1,0 +1,304 @@
+//! A transaction as it is replicated, and its limits.
+//!
+//! The encoding is positional: add new variants and fields at the end.
+
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+use serde::de::Error;
+use serde::{Deserialize, Deserializer, Serialize};
+
+use crate::access::Need;
+use crate::bad_input::BadInput;
+use crate::decode;
+use crate::key::{Key, Revision, Value, Versioned};
+use crate::key_set::KeySet;
+use crate::limits::{
+    BATCH_BYTES_MAX, KEY_BYTES_MAX, TXN_DEPTH_MAX, TXN_LIST_MAX, TXN_PARTS_MAX, VALUE_BYTES_MAX_MAX,
+};
+
+/// All comparisons, nested ones too, see the state before the transaction. Operations run in order and see each other's effects.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Txn {
+    #[serde(deserialize_with = "decode::list::<TXN_LIST_MAX, _, _>")]
+    pub compare: Vec<Compare>,
+    /// Runs if all comparisons hold.
+    #[serde(deserialize_with = "decode::list::<TXN_LIST_MAX, _, _>")]
+    pub success: Vec<Operation>,
+    #[serde(deserialize_with = "decode::list::<TXN_LIST_MAX, _, _>")]
+    pub failure: Vec<Operation>,
+}
+
+/// Must hold for each of the keys. If there is none, a value never matches, and numbers are compared with 0.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Compare {
+    pub keys: KeySet,
+    pub relation: Relation,
+    pub operand: Operand,
+}
+
+/// Between a property of the key, on the left, and the operand.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Relation {
+    Equal,
+    NotEqual,
+    Less,
+    Greater,
+}
+
+/// Names a field of [`Versioned`]. Numbers are signed, as in etcd.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Operand {
+    Revision(i64),
+    Created(i64),
+    Version(i64),
+    Value(Value),
+}
+
+impl Compare {
+    pub(super) fn holds(&self, found: Option<&Versioned>) -> bool {
+        let compare = |field: fn(&Versioned) -> u64, operand: &i64| {
+            i128::from(found.map_or(0, field)).cmp(&i128::from(*operand))
+        };
+        let ordering = match (&self.operand, found) {
+            (Operand::Revision(operand), _) => compare(|found| found.revision, operand),
+            (Operand::Created(operand), _) => compare(|found| found.created, operand),
+            (Operand::Version(operand), _) => compare(|found| found.version, operand),
+            (Operand::Value(operand), Some(found)) => found.value.cmp(operand),
+            (Operand::Value(_), None) => return false,
+        };
+        match self.relation {
+            Relation::Equal => ordering.is_eq(),
+            Relation::NotEqual => ordering.is_ne(),
+            Relation::Less => ordering.is_lt(),
+            Relation::Greater => ordering.is_gt(),
+        }
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Operation {
+    Set {
+        key: Key,
+        /// `None` keeps the value. The key must exist then.
+        value: Option<Value>,
+        /// Refuses the whole transaction if the key does not exist.
+        must_exist: bool,
+        /// Returns the key as it was.
+        with_before: bool,
+    },
+    Delete {
+        keys: KeySet,
+        /// Returns the keys as they were.
+        with_before: bool,
+    },
+    Get(Get),
+    Txn(#[serde(deserialize_with = "decode::nested")] Txn),
+}
+
+impl Operation {
+    pub fn set(key: Key, value: Value) -> Self {
+        Operation::Set { key, value: Some(value), must_exist: false, with_before: false }
+    }
+
+    pub fn delete(keys: KeySet) -> Self {
+        Operation::Delete { keys, with_before: false }
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Get {
+    pub keys: KeySet,
+    /// Reads an earlier state.
+    pub revision: Option<Revision>,
+    /// Applies after the filters and the sorting.
+    pub limit: Option<u64>,
+    /// Keys that are equal in this respect are in ascending order.
+    pub sort_by: SortBy,
+    pub descending: bool,
+    pub detail: Detail,
+    /// Filters by [`Versioned::revision`].
+    pub changed_in: RangeInclusive<Revision>,
+    /// Filters by [`Versioned::created`].
+    pub created_in: RangeInclusive<Revision>,
+}
+
+impl Get {
+    /// All of the keys with their values, in ascending order.
+    pub fn new(keys: KeySet) -> Self {
+        Self {
+            keys,
+            revision: None,
+            limit: None,
+            sort_by: SortBy::Key,
+            descending: false,
+            detail: Detail::Values,
+            changed_in: 0..=Revision::MAX,
+            created_in: 0..=Revision::MAX,
+        }
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SortBy {
+    Key,
+    Revision,
+    Created,
+    Version,
+    Value,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Detail {
+    Values,
+    /// The values are empty.
+    KeysOnly,
+    CountOnly,
+}
+
+/// A transaction of one operation.
+impl From<Operation> for Txn {
+    fn from(operation: Operation) -> Self {
+        Self { success: vec![operation], ..Self::default() }
+    }
+}
+
+impl Txn {
+    /// Whether no branch writes.
+    pub fn is_read_only(&self) -> bool {
+        self.operations().all(|operation| matches!(operation, Operation::Get(_) | Operation::Txn(_)))
+    }
+
+    /// The grants for all branches.
+    pub fn needs(&self) -> impl Iterator<Item = Need<'_>> {
+        let of_operations = self.operations().filter_map(|operation| match operation {
+            Operation::Set { key, .. } => Some(Need::WriteKey(key)),
+            Operation::Delete { keys, .. } => Some(Need::write(keys)),
+            Operation::Get(get) => Some(Need::read(&get.keys)),
+            Operation::Txn(_) => None,
+        });
+        self.comparisons().map(|compare| Need::read(&compare.keys)).chain(of_operations)
+    }
+
+    /// Those of all branches, nested ones included, in no particular order.
+    pub fn operations(&self) -> impl Iterator<Item = &Operation> {
+        self.all().flat_map(Txn::branches)
+    }
+
+    fn comparisons(&self) -> impl Iterator<Item = &Compare> {
+        self.all().flat_map(|txn| &txn.compare)
+    }
+
+    fn branches(&self) -> impl Iterator<Item = &Operation> {
+        self.success.iter().chain(&self.failure)
+    }
+
+    fn children(&self) -> impl Iterator<Item = &Txn> {
+        self.branches().filter_map(|operation| match operation {
+            Operation::Txn(nested) => Some(nested),
+            _ => None,
+        })
+    }
+
+    /// This transaction and all that are nested in it.
+    fn all(&self) -> impl Iterator<Item = &Txn> {
+        let mut waiting = Vec::new();
+        std::iter::successors(Some(self), move |&txn| {
+            waiting.extend(txn.children());
+            waiting.pop()
+        })
+    }
+
+    /// The size of all keys and values.
+    pub fn payload_bytes(&self) -> usize {
+        let compared = self.comparisons().map(|Compare { keys, operand, .. }| match operand {
+            Operand::Value(value) => keys.payload_bytes() + value.len(),
+            _ => keys.payload_bytes(),
+        });
+        let operated = self.operations().map(|operation| match operation {
+            Operation::Set { key, value, .. } => key.as_bytes().len() + value.as_ref().map_or(0, Value::len),
+            Operation::Delete { keys, .. } | Operation::Get(Get { keys, .. }) => keys.payload_bytes(),
+            Operation::Txn(_) => 0,
+        });
+        compared.chain(operated).sum()
+    }
+
+    /// The number of all comparisons and operations.
+    pub(crate) fn parts(&self) -> usize {
+        self.comparisons().count() + self.operations().count()
+    }
+
+    /// See [`Limits::check_txn`](crate::Limits::check_txn).
+    pub(crate) fn check(&self, value_bytes_max: usize) -> Result<(), BadInput> {
+        if !self.fits(TXN_LIST_MAX, TXN_DEPTH_MAX) || self.parts() > TXN_PARTS_MAX {
+            return Err(BadInput::TooManyOperations);
+        }
+        let values = self.operations().filter_map(|operation| match operation {
+            Operation::Set { value, .. } => value.as_ref().map(Value::len),
+            _ => None,
+        });
+        let (largest, bytes) = (values.max().unwrap_or(0), self.payload_bytes());
+        if largest > value_bytes_max {
+            return Err(BadInput::ValueTooLarge { bytes: largest, limit: value_bytes_max });
+        }
+        // A value may be allowed to exceed a batch. "Compare, then set, else get" must still be possible with it.
+        if bytes > BATCH_BYTES_MAX.max(largest + 3 * KEY_BYTES_MAX) {
+            return Err(BadInput::BatchTooLarge { bytes });
+        }
+        self.writes().map(drop)
+    }
+
+    /// A nested transaction gets what the longest list of its parent leaves, as in etcd.
+    fn fits(&self, items_max: usize, depth_max: usize) -> bool {
+        let longest = self.compare.len().max(self.success.len()).max(self.failure.len());
+        let (Some(items_max), Some(depth_max)) = (items_max.checked_sub(longest), depth_max.checked_sub(1))
+        else {
+            return false;
+        };
+        self.children().all(|nested| nested.fits(items_max, depth_max))
+    }
+
+    /// The writes of both branches. An error if two that can run together conflict.
+    fn writes(&self) -> Result<Vec<&Operation>, BadInput> {
+        let mut writes = Vec::new();
+        for branch in [&self.success, &self.failure] {
+            let start = writes.len();
+            for operation in branch {
+                let own = match operation {
+                    Operation::Get(_) => continue,
+                    Operation::Txn(nested) => nested.writes()?,
+                    write => vec![write],
+                };
+                let conflicts =
+                    |new: &&Operation| writes[start..].iter().find_map(|old: &&Operation| conflict(old, new));
+                if let Some(key) = own.iter().find_map(conflicts) {
+                    return Err(BadInput::DuplicateKey { key });
+                }
+                writes.extend(own);
+            }
+        }
+        Ok(writes)
+    }
+}
+
+/// The key that one operation sets, if the other one sets or deletes it.
+fn conflict(a: &Operation, b: &Operation) -> Option<String> {
+    let key = match (a, b) {
+        (Operation::Set { key, .. }, Operation::Set { key: other, .. }) if key == other => key,
+        (Operation::Set { key, .. }, Operation::Delete { keys, .. })
+        | (Operation::Delete { keys, .. }, Operation::Set { key, .. })
+            if keys.contains(key.as_bytes()) =>
+        {
+            key
+        }
+        _ => return None,
+    };
+    Some(key.as_bytes().escape_ascii().to_string())
+}
+
+/// The limits apply to what is in a log already, too: they may be raised, but never lowered.
+pub(crate) fn decode_txn<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Arc<Txn>, D::Error> {
+    let txn = Txn::deserialize(deserializer)?;
+    txn.check(VALUE_BYTES_MAX_MAX).map_err(D::Error::custom)?;
+    Ok(Arc::new(txn))
+}

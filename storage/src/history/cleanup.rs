@@ -1,0 +1,63 @@
+//! Removes compacted events and their tombstones. Each node does this by itself, beside the application of entries.
+//!
+//! Invariant: no readable event points to a removed one, wherever a crash interrupts this. The next cleanup starts over.
+
+use std::mem::take;
+use std::sync::atomic::Ordering;
+
+use vaultdb_kv::{failpoint, Revision};
+
+use super::reader::Reader;
+use crate::engine::interface::CleanupStep;
+use crate::error::ReadFailure;
+use crate::state::record::{Event, Position, Previous};
+
+/// Size of one write to the engine, which other writes wait for.
+const STEP_BYTES_MAX: usize = 1 << 20;
+const STEP_TOMBSTONES_MAX: usize = 256;
+
+/// `below` is at most the reader's compaction revision. `bytes` is the size of the events before it.
+pub(crate) fn remove(reader: &Reader, below: Revision, bytes: u64) -> Result<(), ReadFailure> {
+    copy_targets(reader, below)?;
+    reader.intact_from.fetch_max(below, Ordering::SeqCst);
+    remove_tombstones(reader, below)?;
+    failpoint::reach("history-half-removed");
+    Ok(reader.engine.clean(CleanupStep::RemoveEvents { below, bytes })?)
+}
+
+/// Replaces the pointers to events that are about to go. Events after the compaction have no such pointers.
+fn copy_targets(reader: &Reader, below: Revision) -> Result<(), ReadFailure> {
+    let (mut rewritten, mut bytes) = (Vec::new(), 0);
+    reader.engine.scan_events(Position::first_of(below), true, &mut |event| {
+        if matches!(event.previous, Previous::At(target) if target.revision < below) {
+            let previous =
+                reader.previous(event)?.map_or(Previous::None, |record| Previous::Copy(record.into()));
+            let event = Event { previous, ..event.clone() };
+            bytes += event.bytes();
+            rewritten.push(event);
+        }
+        if bytes >= STEP_BYTES_MAX {
+            bytes = 0;
+            reader.engine.clean(CleanupStep::Rewrite(take(&mut rewritten)))?;
+        }
+        Ok(event.position().revision <= reader.span.current)
+    })?;
+    Ok(reader.engine.clean(CleanupStep::Rewrite(rewritten))?)
+}
+
+fn remove_tombstones(reader: &Reader, below: Revision) -> Result<(), ReadFailure> {
+    let mut deleted = Vec::new();
+    reader.engine.scan_events(Position::first_of(0), true, &mut |event| {
+        if event.position().revision >= below {
+            return Ok(false);
+        }
+        if !event.record.header.exists() {
+            deleted.push((event.key.clone(), event.position()));
+        }
+        if deleted.len() >= STEP_TOMBSTONES_MAX {
+            reader.engine.clean(CleanupStep::RemoveTombstones(take(&mut deleted)))?;
+        }
+        Ok(true)
+    })?;
+    Ok(reader.engine.clean(CleanupStep::RemoveTombstones(deleted))?)
+}

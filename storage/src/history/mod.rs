@@ -1,0 +1,8 @@
+//! Reads of earlier states and of events, and the removal of compacted history (ADR 18).
+//!
+//! Nothing here locks out writes or needs a snapshot of the engine: what a later write has changed is found through its event.
+
+pub(crate) mod cleanup;
+pub(crate) mod events;
+pub(crate) mod range;
+pub(crate) mod reader;

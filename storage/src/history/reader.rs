@@ -1,0 +1,140 @@
+//! Finds the record that a key had at an earlier position.
+//!
+//! Invariant: a read that overlaps the removal of the history it needs fails; it never returns a part.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::Arc;
+
+use vaultdb_kv::transaction::ReadPoint;
+use vaultdb_kv::{HistorySpan, KeySet, Refusal, Revision};
+
+use crate::engine::interface::VisitRecord;
+use crate::engine::EngineHandle;
+use crate::error::ReadFailure;
+use crate::state::record::{Event, Position, Previous, Record};
+
+/// Changes of one key that are followed back on a thread that must not wait.
+const QUICK_STEPS_MAX: u64 = 16;
+/// Scanning this many events costs about as much as looking up one.
+const EVENTS_PER_STEP: u64 = 8;
+
+/// An engine that has at least the revisions of `span`.
+#[derive(Clone)]
+pub(crate) struct Reader {
+    pub(crate) engine: EngineHandle,
+    pub(crate) span: HistorySpan,
+    /// The cleanup has touched nothing from this revision on. It trails the compaction revision, so that reads in progress finish.
+    pub(crate) intact_from: Arc<AtomicU64>,
+    pub(crate) may_wait: bool,
+}
+
+impl Reader {
+    /// Call it after reading the state at `revision`, or its events.
+    pub(crate) fn check_intact(&self, revision: Revision) -> Result<(), ReadFailure> {
+        match revision < self.intact_from.load(Ordering::SeqCst) {
+            true => Err(self.compacted()),
+            false => Ok(()),
+        }
+    }
+
+    fn compacted(&self) -> ReadFailure {
+        Refusal::Compacted { oldest: self.span.oldest.max(self.intact_from.load(Ordering::SeqCst)) }.into()
+    }
+
+    pub(crate) fn check_may_wait(&self) -> Result<(), ReadFailure> {
+        self.may_wait.then_some(()).ok_or(ReadFailure::NeedsDisk)
+    }
+
+    /// Visits the keys that existed at `point`, in order.
+    pub(crate) fn scan(
+        &self,
+        keys: &KeySet,
+        point: ReadPoint,
+        reverse: bool,
+        visit: VisitRecord<'_>,
+    ) -> Result<(), ReadFailure> {
+        let end = Position { revision: point.revision + 1, index: point.changes };
+        self.scan_current(keys, reverse, &mut |key, header, value| {
+            if header.position < end {
+                return Ok(!header.exists() || visit(key, header, value)?);
+            }
+            match self.record_before(header.position, end)? {
+                Some(Record { header, value }) if header.exists() => visit(key, header, &value),
+                _ => Ok(true),
+            }
+        })?;
+        self.check_intact(point.revision)
+    }
+
+    /// Visits the latest records, tombstones included.
+    pub(crate) fn scan_current(
+        &self,
+        keys: &KeySet,
+        reverse: bool,
+        visit: VisitRecord<'_>,
+    ) -> Result<(), ReadFailure> {
+        match keys {
+            KeySet::One(key) => match self.engine.record(key.as_bytes(), self.may_wait)? {
+                Some(Record { header, value }) => visit(key.as_bytes(), header, &value).map(drop),
+                None => Ok(()),
+            },
+            KeySet::Range(bounds) => {
+                self.check_may_wait()?;
+                self.engine.scan_records(bounds, reverse, visit)
+            }
+        }
+    }
+
+    /// The record that a key had before `end`, given the position of one of its changes from `end` on.
+    ///
+    /// Follows the key's changes back. A key that changes all the time has millions, but then its first one after `end` is near.
+    /// So a scan from `end` takes turns with the walk, and whichever is shorter decides the cost.
+    pub(crate) fn record_before(
+        &self,
+        change: Position,
+        end: Position,
+    ) -> Result<Option<Record>, ReadFailure> {
+        let (mut event, mut unscanned, mut steps) = (self.event(change)?, end, QUICK_STEPS_MAX);
+        loop {
+            for _ in 0..steps {
+                event = match &event.previous {
+                    Previous::At(position) if *position >= end => self.event(*position)?,
+                    Previous::Copy(record) if record.header.position >= end => {
+                        self.event(record.header.position)?
+                    }
+                    _ => return self.previous(&event),
+                };
+            }
+            self.check_may_wait()?;
+            let mut left = steps * EVENTS_PER_STEP;
+            self.engine.scan_events(unscanned, true, &mut |next| {
+                (unscanned, left) = (next.position(), left - 1);
+                if next.key == event.key {
+                    (event, left) = (next.clone(), 0);
+                }
+                Ok(left > 0)
+            })?;
+            steps *= 2;
+        }
+    }
+
+    /// The record that an event replaced.
+    pub(crate) fn previous(&self, event: &Event) -> Result<Option<Record>, ReadFailure> {
+        match &event.previous {
+            Previous::None => Ok(None),
+            Previous::Copy(record) => Ok(Some((**record).clone())),
+            Previous::At(position) => match self.engine.event(*position, self.may_wait)? {
+                Some(target) => Ok(Some(target.record)),
+                // The cleanup replaces a pointer with a copy before it removes the target.
+                None => match self.event(event.position())?.previous {
+                    Previous::Copy(record) => Ok(Some(*record)),
+                    Previous::None | Previous::At(_) => Err(self.compacted()),
+                },
+            },
+        }
+    }
+
+    fn event(&self, position: Position) -> Result<Event, ReadFailure> {
+        self.engine.event(position, self.may_wait)?.ok_or_else(|| self.compacted())
+    }
+}

@@ -1,0 +1,146 @@
+//! The history of the keys, for readers outside this crate.
+
+use vaultdb_kv::transaction::{Found, Get, Plan, ReadPoint, Txn, TxnAnswer, TxnOutcome};
+use vaultdb_kv::{Difference, HistorySpan, Interest, KeyEvents, KeySet, Refusal, Revision};
+
+use super::key_writes::KeyBudget;
+use super::store_state::StoreState;
+use crate::error::ReadFailure;
+use crate::history::range::{self, Selection};
+use crate::history::reader::Reader;
+use crate::history::{cleanup, events};
+use crate::state::record::Record;
+use crate::types::Lookup;
+
+/// The history up to the revision that was applied when this was created. For one request, not to be kept.
+pub struct History<'s> {
+    state: &'s StoreState,
+    reader: Reader,
+    written_bytes: u64,
+}
+
+/// When compacted history is removed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Cleanup {
+    /// If it is at least as large as the rest, which has to be read. This keeps the work per write constant.
+    IfLarge,
+    Always,
+}
+
+impl<'s> History<'s> {
+    pub(super) fn new(state: &'s StoreState, may_wait: bool) -> Result<Self, ReadFailure> {
+        state.check()?;
+        let published = state.published.read();
+        let written_bytes = published.history.ok_or(Refusal::NoHistory)?.written_bytes;
+        Ok(Self { state, reader: published.reader(may_wait), written_bytes })
+    }
+
+    pub fn span(&self) -> HistorySpan {
+        self.reader.span
+    }
+
+    /// The events from a revision on: about 1,000 or 1 MiB, wanted or not, or one larger revision.
+    ///
+    /// Reaches below [`HistorySpan::oldest`] until the cleanup, so that a compaction does not end watches that are nearly current.
+    pub fn events(
+        &self,
+        from: Revision,
+        interest: impl Fn(&[u8]) -> Interest,
+    ) -> Result<KeyEvents, ReadFailure> {
+        self.state.watched(events::read(&self.reader, from, interest))
+    }
+
+    /// The revision of the state at a time, by the clocks of the leaders.
+    pub fn revision_at(&self, unix_ms: u64) -> Result<Revision, ReadFailure> {
+        self.reader.check_may_wait()?;
+        self.state.watched(events::revision_at(&self.reader, unix_ms))
+    }
+
+    /// The first keys whose values differ between two revisions, up to `items_max` or 4 MiB, and whether there are more.
+    pub fn diff(
+        &self,
+        keys: &KeySet,
+        from: Revision,
+        to: Revision,
+        items_max: usize,
+    ) -> Result<(Vec<Difference>, bool), ReadFailure> {
+        self.span().check(from).and(self.span().check(to))?;
+        self.state.watched(range::diff(&self.reader, keys, [from, to], items_max))
+    }
+
+    /// Runs the comparisons of a read-only transaction on the current state.
+    pub fn decide(&self, txn: &Txn) -> Result<TxnOutcome, ReadFailure> {
+        let mut budget = KeyBudget::new(self.reader.may_wait);
+        let select = |keys: &KeySet| {
+            let mut items = Vec::new();
+            self.reader.scan(keys, self.span().current.into(), false, &mut |key, header, value| {
+                items.push(budget.take(key, header, value)?);
+                Ok(true)
+            })?;
+            Ok(items)
+        };
+        self.state.watched(Plan::new(txn, self.span(), select).map(|plan| plan.outcome))
+    }
+
+    /// The answer to a transaction that left the state at `revision`, and its size, which is at most `bytes_max`.
+    pub fn answer(
+        &self,
+        txn: &Txn,
+        outcome: &TxnOutcome,
+        revision: Revision,
+        bytes_max: usize,
+    ) -> Result<(TxnAnswer, usize), ReadFailure> {
+        if revision > self.span().current {
+            return Err(Refusal::FutureRevision { current: self.span().current }.into());
+        }
+        let mut bytes = 0;
+        let answer = TxnAnswer::new(txn, outcome, revision, |get, point| {
+            let found = self.get(get, point, bytes_max - bytes)?;
+            bytes += found.items.iter().map(range::item_bytes).sum::<usize>();
+            Ok(found)
+        });
+        self.state.watched(answer.map(|answer| (answer, bytes)))
+    }
+
+    fn get(&self, get: &Get, point: ReadPoint, bytes_max: usize) -> Result<Found, ReadFailure> {
+        // The cache can answer for a key that has not changed since.
+        if let KeySet::One(key) = &get.keys {
+            match self.state.look_up(key.as_bytes(), self.reader.may_wait)? {
+                Lookup::NeedsDisk => return Err(ReadFailure::NeedsDisk),
+                Lookup::Ready(Some(found)) if found.revision <= point.revision => {
+                    let (mut selection, Record { header, value }) =
+                        (Selection::new(get, bytes_max), found.into());
+                    selection.offer(header, || Ok((key.clone(), header.with_value(value))))?;
+                    return Ok(selection.finish());
+                }
+                Lookup::Ready(_) => {}
+            }
+        }
+        range::get(&self.reader, &self.state.counts, get, point, bytes_max)
+    }
+
+    /// The uncompressed size of the stored events from a revision on.
+    pub fn bytes_from(&self, revision: Revision) -> Result<u64, ReadFailure> {
+        let first = self.state.watched(events::first_from(&self.reader, revision))?;
+        Ok(first.map_or(0, |first| self.written_bytes - first.offset_bytes))
+    }
+
+    /// The compaction revision that leaves at most `bytes` of events, or else only the current revision.
+    pub fn revision_leaving(&self, bytes: u64) -> Result<Revision, ReadFailure> {
+        let found = events::bisect(&self.reader, |event| self.written_bytes - event.offset_bytes <= bytes);
+        self.state.watched(found).map(|revision| revision.min(self.span().current))
+    }
+
+    /// Removes the compacted history before a revision from this node. Returns `false` if that is left for later.
+    pub fn clean(&self, below: Revision, when: Cleanup) -> Result<bool, ReadFailure> {
+        self.reader.check_may_wait()?;
+        let _guard = self.state.cleanup_lock.lock();
+        let below = below.min(self.span().oldest);
+        let kept = self.bytes_from(below)?;
+        match self.bytes_from(0)? - kept {
+            0 => Ok(true),
+            bytes if bytes < kept && when == Cleanup::IfLarge => Ok(false),
+            bytes => self.state.watched(cleanup::remove(&self.reader, below, bytes)).map(|()| true),
+        }
+    }
+}
