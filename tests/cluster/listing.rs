@@ -77,7 +77,7 @@ fn change(port: u16, writer: usize, inserted: &AtomicUsize, stop: &AtomicBool) -
                 let value = format!("{writer}-{round}");
                 set(&mut client, vec![(low, value.clone()), (high, value)])
             }
-            2 => delete(&mut client, if index % 2 == 0 { low } else { high }),
+            2 => delete(&mut client, if index.is_multiple_of(2) { low } else { high }),
             _ => {
                 let new = set(&mut client, vec![(format!("key/{index:06}/{writer}-{round}"), "new".into())]);
                 inserted.fetch_add(1, Ordering::Relaxed);
@@ -251,13 +251,13 @@ fn cursors_belong_to_one_process() {
     assert_eq!(go_on(&cluster, other, &target), gone);
 }
 
-/// Writing a million keys takes too long with a debug build.
-const STREAMED_KEYS: usize = if cfg!(debug_assertions) { 300_000 } else { 1_000_000 };
-const STREAMED_VALUE_BYTES: usize = 100;
+const STREAMED_KEYS: usize = 100_000;
+const STREAMED_VALUE_BYTES: usize = 1_500;
 /// Number of items between two measurements.
-const SAMPLE_ITEMS: usize = 5_000;
-/// Maximum memory growth while 40 to 130 MB are streamed.
-const GROWTH_BYTES_MAX: u64 = 12 << 20;
+const SAMPLE_ITEMS: usize = 2_000;
+/// A third of what is streamed. The resident size also has the buffers of RocksDB's compactions, and pages that the allocator
+/// returns late, so the stream must be much larger than those.
+const GROWTH_BYTES_MAX: u64 = 48 << 20;
 
 fn resident_bytes(pid: u32) -> u64 {
     let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
@@ -275,14 +275,18 @@ fn streams_take_constant_memory() {
         ("VAULTDB_WRITE_BUFFER_BYTES", "4MiB".into()),
         ("VAULTDB_WAL_CACHE_BYTES", "1MiB".into()),
     ];
-    let cluster = Cluster::start_plan(&Plan { env, ..Plan::nodes(1) });
+    let mut cluster = Cluster::start_plan(&Plan { env, ..Plan::nodes(1) });
     let begun = Instant::now();
     let value = "v".repeat(STREAMED_VALUE_BYTES);
     prefill(cluster.port(0), STREAMED_KEYS, |i| (format!("key/{i:08}"), value.clone()));
     println!("{STREAMED_KEYS} keys set in {:?}", begun.elapsed());
+    // A new process has no writes left to flush, and no freed memory in which growth could hide.
+    assert_eq!(cluster.terminate(0).code, Some(0));
+    cluster.restart(0);
+    cluster.wait_formed();
     let pid = cluster.nodes[0].pid().unwrap();
     // Excludes one-time costs of the first page, such as its thread.
-    assert!(Stream::begin(cluster.port(0), "/v1/kv?limit=10000").count() == 10_000);
+    assert!(Stream::begin(cluster.port(0), "/v1/kv?limit=10000&timeout=60s").count() == 10_000);
     let begun = Instant::now();
     let mut stream = Stream::begin(cluster.port(0), "/v1/kv");
     let (mut count, mut samples) = (0, vec![resident_bytes(pid)]);
