@@ -294,7 +294,7 @@ impl Handler<Tick> for HealthMonitor {
             self.probe_actor(&**actor, ctx);
         }
         self.check_store_reads(ctx);
-        if self.ticks % TICKS_PER_PROCESS_STATS == 0 {
+        if self.ticks.is_multiple_of(TICKS_PER_PROCESS_STATS) {
             self.read_process_stats(ctx);
         }
         self.ticks = self.ticks.wrapping_add(1);

@@ -290,7 +290,7 @@ mod tests {
                             assert!(found.revision >= written, "{found:?} after {written}")
                         }
                         _ => assert!(
-                            written % 5 == 0 || latest.load(Ordering::Acquire) >= written + KEYS,
+                            written.is_multiple_of(5) || latest.load(Ordering::Acquire) >= written + KEYS,
                             "{written}"
                         ),
                     }

@@ -195,7 +195,7 @@ pub(crate) struct Checkpoints {
 impl Checkpoints {
     /// Whether a checkpoint is taken after the entry at `index`.
     pub(crate) fn is_due(index: u64) -> bool {
-        index % CHECKPOINT_INTERVAL == 0
+        index.is_multiple_of(CHECKPOINT_INTERVAL)
     }
 
     /// For a state that was loaded, not reached by applying entries.

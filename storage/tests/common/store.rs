@@ -169,12 +169,12 @@ pub fn mix(seed: u64) -> u64 {
 pub fn op(seed: u64, index: u64) -> Op {
     let random = mix(seed ^ mix(index));
     let value = |random: u64| {
-        let len = if random % 16 == 0 { 5_000 } else { random % 200 };
+        let len = if random.is_multiple_of(16) { 5_000 } else { random % 200 };
         Bytes::from(random.to_le_bytes().repeat(len as usize / 8 + 1))
     };
     match random % 16 {
         // Only the first one changes anything.
-        0 if random % 64 == 0 => Op::Command(Command::RaiseVersion { to: 1 }.into()),
+        0 if random.is_multiple_of(64) => Op::Command(Command::RaiseVersion { to: 1 }.into()),
         0 => Op::Blank,
         1 => Op::Membership(Bytes::from(random.to_le_bytes().to_vec())),
         2 => token(random, index),
