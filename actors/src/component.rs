@@ -22,6 +22,8 @@ pub(crate) enum ComponentId {
     StoreWrites,
     /// The `StoreActor` of one web worker.
     Store(u32),
+    /// The `WatchActor` of one web worker.
+    Watch(u32),
     Dispatcher,
     Health,
     /// Leader, quorum and peers.
@@ -40,6 +42,7 @@ impl ComponentId {
             ComponentId::Supervisor => "supervisor",
             ComponentId::Raft => "raft",
             ComponentId::StoreReads | ComponentId::StoreWrites | ComponentId::Store(_) => "store",
+            ComponentId::Watch(_) => "watch",
             ComponentId::Dispatcher => "dispatcher",
             ComponentId::Health => "health",
             ComponentId::Cluster => "cluster",
@@ -55,7 +58,9 @@ impl ComponentId {
 impl fmt::Display for ComponentId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            ComponentId::Store(worker) => write!(f, "{} of worker {worker}", self.name()),
+            ComponentId::Store(worker) | ComponentId::Watch(worker) => {
+                write!(f, "{} of worker {worker}", self.name())
+            }
             other => f.write_str(other.name()),
         }
     }

@@ -32,6 +32,7 @@ use crate::replication_dispatcher::GetReplicationStatus;
 use crate::status::{HealthReport, NodeStatus};
 use crate::store::listings::{Listing, Listings};
 use crate::store::{read_answer, read_memory, Freshen, ReadAnswer, ReadKey, Scan, ScanFrom, StoreActor};
+use crate::watchers::Watchers;
 use crate::write_batcher::WriteBatcher;
 
 /// A read whose actor failed is repeated once. Not more often, because the read itself may be the cause.
@@ -51,14 +52,15 @@ pub struct WorkerHandle {
     registry: Arc<Registry>,
     store: Mailbox<StoreActor>,
     writes: Arc<WriteBatcher>,
+    pub(crate) watchers: Arc<Watchers>,
 }
 
 impl WorkerHandle {
     /// Called on the worker's thread.
-    pub(crate) fn new(registry: Arc<Registry>, store: Mailbox<StoreActor>) -> Self {
+    pub(crate) fn new(registry: Arc<Registry>, store: Mailbox<StoreActor>, watchers: Arc<Watchers>) -> Self {
         let state = registry.state.clone();
         let writes = WriteBatcher::start(registry.dispatcher.clone(), state.clone());
-        Self { state, registry, store, writes }
+        Self { state, registry, store, writes, watchers }
     }
 
     pub(crate) fn state(&self) -> &NodeState {

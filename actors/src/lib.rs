@@ -29,6 +29,8 @@ mod store;
 mod supervisor;
 mod system;
 mod transactions;
+mod watch;
+mod watchers;
 mod while_awaited;
 mod write_batcher;
 
@@ -53,6 +55,8 @@ pub use system::System;
 pub use transactions::{
     clean_history, compact, read_history, set_etcd_address, transact, Transacted, TxnOptions,
 };
+pub use watch::{watch, watch_stats, Watch};
+pub use watchers::{WatchEvent, WatchEvents, WatchRequest, WatchStats};
 
 // Types of other crates that are part of the API above.
 pub use vaultdb_consensus::api::{

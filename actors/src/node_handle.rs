@@ -3,16 +3,19 @@
 use std::sync::atomic::Ordering;
 use std::sync::Arc;
 
-use actix::Arbiter;
+use actix::{Actor, Arbiter, Context, Handler};
 use tokio::time::sleep;
 use vaultdb_kv::Health;
 
 use crate::component::ComponentId;
 use crate::handle::WorkerHandle;
+use crate::lifecycle::{ActorFault, ExitNotice, Probe};
 use crate::mailbox::Mailbox;
+use crate::node::Node;
 use crate::registry::Registry;
 use crate::store::StoreActor;
-use crate::supervisor::{AddStoreActor, Child, Place};
+use crate::supervisor::{AddWorkerActor, Child, Place};
+use crate::watchers::{WatchActor, Watchers};
 
 /// Healthy checks in a row after which a node has started. The events of the first one are logged by then.
 const GOOD_CHECKS_MIN: u32 = 2;
@@ -36,7 +39,7 @@ impl NodeHandle {
         }
     }
 
-    /// Called once on each web worker. Starts a store actor on the worker's arbiter, as soon as consensus has started.
+    /// Called once on each web worker. Starts its actors on the worker's arbiter, as soon as consensus has started.
     ///
     /// # Panics
     /// On a thread without an actix arbiter.
@@ -44,17 +47,35 @@ impl NodeHandle {
         let registry = self.0.clone();
         let state = registry.state.clone();
         let number = registry.workers.fetch_add(1, Ordering::Relaxed);
-        let store = Mailbox::new(ComponentId::Store(number));
+        let store = self.start_on_worker(ComponentId::Store(number), move |_, node, exit_notice| {
+            StoreActor::new(node, &state.options, exit_notice)
+        });
+        let watchers = Watchers::new(registry.watch_totals.clone());
+        let served = watchers.clone();
+        self.start_on_worker(ComponentId::Watch(number), move |ctx, node, exit_notice| {
+            WatchActor::new(ctx, node, &served, exit_notice)
+        });
+        WorkerHandle::new(registry, store, watchers)
+    }
+
+    fn start_on_worker<A>(
+        &self,
+        id: ComponentId,
+        create: impl Fn(&mut Context<A>, Arc<dyn Node>, ExitNotice) -> A + Clone + Send + 'static,
+    ) -> Mailbox<A>
+    where
+        A: Actor<Context = Context<A>> + Handler<Probe> + Handler<ActorFault>,
+    {
+        let (mailbox, state) = (Mailbox::<A>::new(id), self.0.state.clone());
         // Known before the actor has run, so that a busy worker does not count as hung.
-        store.state.set_thread();
-        state.add_actor(store.clone());
-        let own_state = state.clone();
-        let child = Child::new(&store, Place::Worker(Arbiter::current()), move |_, exit_notice| {
-            let node = own_state.node().expect("store actors are started after consensus").clone();
-            StoreActor::new(node, &own_state.options, exit_notice)
+        mailbox.state.set_thread();
+        state.add_actor(mailbox.clone());
+        let child = Child::new(&mailbox, Place::Worker(Arbiter::current()), move |ctx, exit_notice| {
+            let node = state.node().expect("the actors of workers are started after consensus");
+            create(ctx, node.clone(), exit_notice)
         });
         // A supervisor that ended makes the process exit.
-        let _ = registry.supervisor.post(AddStoreActor(child));
-        WorkerHandle::new(registry, store)
+        let _ = self.0.supervisor.post(AddWorkerActor(child));
+        mailbox
     }
 }

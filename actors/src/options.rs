@@ -21,6 +21,8 @@ pub struct Options {
     /// Most pages of listings that one web worker reads and encodes at once. Few, because each takes a processor and
     /// megabytes of memory; the others wait.
     pub scans_max: usize,
+    /// Most watches of the node, over all front ends.
+    pub watchers_max: usize,
     /// Whether concurrent reads share one request to the leader.
     pub share_reads: bool,
     pub health: HealthOptions,
@@ -56,6 +58,7 @@ impl Default for Options {
             batch_commands_max: 512,
             disk_reads_max: 64,
             scans_max: 4,
+            watchers_max: 65_536,
             share_reads: true,
             health: HealthOptions::default(),
             system_stats: Arc::new(LinuxStats),

@@ -16,6 +16,7 @@ use crate::raft_node::RaftNodeActor;
 use crate::replication_dispatcher::counters::Counters;
 use crate::replication_dispatcher::ReplicationDispatcher;
 use crate::supervisor::Supervisor;
+use crate::watchers::WatchTotals;
 use crate::write_batcher::RESTART_POLL;
 
 pub(crate) struct Registry {
@@ -25,13 +26,15 @@ pub(crate) struct Registry {
     pub dispatcher: Mailbox<ReplicationDispatcher>,
     pub health: Mailbox<HealthMonitor>,
     pub counters: Arc<Counters>,
-    /// Number of web workers that have started. Each has a store actor, with a number that is not used again.
+    pub watch_totals: Arc<WatchTotals>,
+    /// Number of web workers that have started. Each has its own actors, with a number that is not used again.
     pub workers: AtomicU32,
 }
 
 impl Registry {
     pub fn new(state: Arc<NodeState>) -> Self {
         let registry = Self {
+            watch_totals: Arc::new(WatchTotals::new(state.options.watchers_max)),
             state,
             supervisor: Mailbox::new(ComponentId::Supervisor),
             raft: Mailbox::new(ComponentId::Raft),

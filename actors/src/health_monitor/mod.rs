@@ -286,7 +286,8 @@ impl Handler<Tick> for HealthMonitor {
         self.state.record_heartbeat();
         self.time.advance(Instant::now());
         let exists = |id: &ComponentId| {
-            !matches!(id, ComponentId::Store(_)) || others.iter().any(|actor| actor.state().id == *id)
+            !matches!(id, ComponentId::Store(_) | ComponentId::Watch(_))
+                || others.iter().any(|actor| actor.state().id == *id)
         };
         self.probes.retain(|id, _| exists(id));
         self.hysteresis.retain(|id, _| exists(id));

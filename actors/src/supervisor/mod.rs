@@ -30,15 +30,15 @@ const FAULT_DELAY: Duration = Duration::from_millis(20);
 /// Growth of the restart delay within a window. The sum stays below 100 ms, in which a component is to be back.
 const BACKOFF_FACTOR: u32 = 2;
 
-/// Starts these actors, and the store actors that waited for consensus.
+/// Starts these actors, and the actors of web workers that waited for consensus.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct ConsensusStarted(pub Vec<Child>);
 
-/// Starts the store actor of a new web worker as soon as consensus has started.
+/// Starts an actor of a new web worker as soon as consensus has started.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub(crate) struct AddStoreActor(pub Child);
+pub(crate) struct AddWorkerActor(pub Child);
 
 /// Injects a fault into every actor with this name; `false` if there is none.
 #[derive(Debug, Clone, Message)]
@@ -224,7 +224,7 @@ impl Supervisor {
         });
     }
 
-    /// For the store actor of a web worker that ended.
+    /// For an actor of a web worker that ended.
     fn remove(&mut self, index: usize) {
         let child = self.children.remove(index);
         child.component.remove();
@@ -271,7 +271,7 @@ impl Handler<ConsensusStarted> for Supervisor {
     type Result = ();
 
     fn handle(&mut self, msg: ConsensusStarted, ctx: &mut Context<Self>) {
-        // The first child is the health monitor, which runs already. The others are store actors.
+        // The first child is the health monitor, which runs already. The others belong to web workers.
         let waiting = 1..self.children.len();
         let new = waiting.end..waiting.end + msg.0.len();
         self.children.extend(msg.0);
@@ -285,10 +285,10 @@ impl Handler<ConsensusStarted> for Supervisor {
     }
 }
 
-impl Handler<AddStoreActor> for Supervisor {
+impl Handler<AddWorkerActor> for Supervisor {
     type Result = ();
 
-    fn handle(&mut self, msg: AddStoreActor, ctx: &mut Context<Self>) {
+    fn handle(&mut self, msg: AddWorkerActor, ctx: &mut Context<Self>) {
         self.children.push(msg.0);
         if self.position(ComponentId::Raft).is_some() {
             self.start(self.children.len() - 1, None, ctx);

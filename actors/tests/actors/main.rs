@@ -17,4 +17,5 @@ mod fault_injection;
 mod health_monitor;
 mod reads;
 mod supervision;
+mod watch;
 mod writes;

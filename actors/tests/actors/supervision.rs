@@ -18,7 +18,7 @@ async fn escalated(node: &TestNode) -> String {
 #[actix::test]
 async fn a_panicking_actor_is_restarted() {
     let node = TestNode::start(options()).await;
-    for name in ["raft", "dispatcher", "store", "health"] {
+    for name in ["raft", "dispatcher", "store", "watch", "health"] {
         node.inject(name, ActorFault::Panic).await;
         until("it is restarted", || async { node.restarts(name).await == 1 }).await;
         node.write(name).await;

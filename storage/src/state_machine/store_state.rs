@@ -185,7 +185,7 @@ impl StoreState {
         published.history = metadata.history;
         published.etcd_addresses = metadata.etcd_addresses.clone();
         published.applied = metadata.applied.clone();
-        drop(published);
+        // Under the lock, so that no event in the history is newer than the revision that is read next.
         self.revision.store(metadata.applied.revision, Ordering::Release);
     }
 
@@ -204,7 +204,8 @@ impl StoreState {
         *metadata = new_metadata;
         *self.checkpoints.lock() = Checkpoints::new(&metadata.applied, metadata.hash);
         *self.tokens.write() = metadata.tokens.clone();
-        *self.published.write() = Published::new(engine, metadata);
+        let mut published = self.published.write();
+        *published = Published::new(engine, metadata);
         self.revision.store(metadata.applied.revision, Ordering::Release);
         Ok(())
     }

@@ -1,0 +1,125 @@
+//! One read of the history for all watchers that lag in the same stretch, and the pause that protects writes from such reads.
+
+use std::time::Duration;
+
+use vaultdb_kv::{Interest, KeyEvents, Revision};
+
+use super::block::event_bytes;
+use super::key_index::KeyIndex;
+use super::watcher::{Watcher, WatcherId};
+
+/// About as many revisions as one read covers.
+pub(super) const STRETCH_REVISIONS: u64 = 1_000;
+/// Watchers that share one read. Limits the time for which it occupies the worker.
+pub(super) const READERS_MAX: usize = 4_096;
+/// A read ends with the revision at which all its watchers together get this much.
+const OUTPUT_BYTES_MAX: usize = 4 << 20;
+/// Beside writes, reads of a backlog take one part of a worker's time, and pauses this many.
+const PAUSE_FACTOR: u32 = 24;
+/// A read that took longer than its share of this has waited rather than worked.
+const READ_PAUSE_MAX: Duration = Duration::from_millis(50);
+/// Time for sending [`OUTPUT_BYTES_MAX`]: 16 MiB per second.
+const OUTPUT_PAUSE_MAX: Duration = Duration::from_millis(250);
+
+pub(super) struct CatchUp {
+    pub from: Revision,
+    /// With their cursors.
+    pub readers: Vec<(Revision, WatcherId)>,
+    index: KeyIndex<Readers>,
+    /// Whether all readers are at revisions from before their watches began.
+    is_backlog: bool,
+    output_bytes: usize,
+}
+
+/// Those with the same keys.
+#[derive(Default)]
+struct Readers {
+    ids: Vec<WatcherId>,
+    with_before: bool,
+    has_events: bool,
+}
+
+impl CatchUp {
+    pub fn new(from: Revision) -> Self {
+        Self { from, readers: Vec::new(), index: KeyIndex::default(), is_backlog: true, output_bytes: 0 }
+    }
+
+    pub fn add(&mut self, id: WatcherId, watcher: &Watcher) {
+        self.readers.push((watcher.next, id));
+        self.is_backlog &= watcher.next < watcher.joined;
+        let readers = self.index.entry(&watcher.request.keys);
+        readers.ids.push(id);
+        readers.with_before |= watcher.request.with_before;
+    }
+
+    pub fn interest(&mut self, key: &[u8]) -> Interest {
+        interest(self.index.containing(key).map(|readers| readers.with_before))
+    }
+
+    /// Shortens `read` to the limit of its output. Returns the readers that have events in it, sorted.
+    pub fn distribute(&mut self, read: &mut KeyEvents) -> Vec<WatcherId> {
+        let mut receivers = Vec::new();
+        for event in &read.events {
+            if event.revision >= read.next {
+                break;
+            }
+            for readers in self.index.containing(event.key.as_bytes()) {
+                self.output_bytes += readers.ids.len() * event_bytes(event);
+                if !std::mem::replace(&mut readers.has_events, true) {
+                    receivers.extend_from_slice(&readers.ids);
+                }
+            }
+            if self.output_bytes >= OUTPUT_BYTES_MAX {
+                read.next = event.revision + 1;
+            }
+        }
+        read.events.retain(|event| event.revision < read.next);
+        receivers.sort_unstable();
+        receivers
+    }
+
+    /// How long to leave the worker to writes. Only a backlog is paced: it has an end, but a watcher that got later revisions
+    /// more slowly than they are written would never catch up.
+    pub fn pause(&self, read_time: Duration) -> Duration {
+        if !self.is_backlog {
+            return Duration::ZERO;
+        }
+        let output_share = (self.output_bytes as f64 / OUTPUT_BYTES_MAX as f64).min(1.0);
+        (read_time * PAUSE_FACTOR).min(READ_PAUSE_MAX) + OUTPUT_PAUSE_MAX.mul_f64(output_share)
+    }
+}
+
+/// The interest in a key, given whether each group of its watchers wants old values.
+pub(super) fn interest(with_before: impl Iterator<Item = bool>) -> Interest {
+    match with_before.max() {
+        None => Interest::None,
+        Some(false) => Interest::Event,
+        Some(true) => Interest::EventAndBefore,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use vaultdb_kv::{Key, KeyEvent, KeySet};
+
+    use super::super::watcher::WatchRequest;
+    use super::*;
+
+    #[test]
+    fn a_backlog_is_paced_by_read_time_and_output() {
+        let (key, millisecond) = (Key::new("k").expect("a key"), Duration::from_millis(1));
+        let watcher = |joined| Watcher::new(WatchRequest::new(KeySet::One(key.clone()), Some(1)), joined);
+        let mut catch_up = CatchUp::new(1);
+        (0..1_000).for_each(|id| catch_up.add(id, &watcher(500)));
+        assert_eq!(catch_up.pause(millisecond), millisecond * PAUSE_FACTOR);
+
+        let event = |revision| KeyEvent { key: key.clone(), revision, time_ms: 0, before: None, after: None };
+        let mut read = KeyEvents { events: (1..500).map(event).collect(), next: 500 };
+        assert_eq!(catch_up.distribute(&mut read).len(), 1_000);
+        assert_eq!((read.events.len(), read.next), (17, 18));
+        assert_eq!(catch_up.pause(Duration::from_secs(1)), READ_PAUSE_MAX + OUTPUT_PAUSE_MAX);
+
+        catch_up.add(1_000, &watcher(1));
+        assert_eq!(catch_up.pause(millisecond), Duration::ZERO);
+    }
+}

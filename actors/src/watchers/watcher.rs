@@ -1,0 +1,140 @@
+//! One watcher: what it wants, and how far it has come.
+
+use std::sync::{Arc, Weak};
+use std::task::Waker;
+
+use vaultdb_kv::limits::KEY_BYTES_MAX;
+use vaultdb_kv::{Key, KeyBounds, KeyEvent, KeySet, ReadError, Revision};
+
+use super::block::{event_bytes, Block, Recent, WatchEvent, WatchEvents};
+
+/// An answer ends with the revision that reaches this size. Small, because a client that stops reading keeps one in memory.
+const ANSWER_BYTES_MAX: usize = 16 << 10;
+
+/// Never used again.
+pub(crate) type WatcherId = u64;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct WatchRequest {
+    pub keys: KeySet,
+    /// The first revision, which may be a future one. `None`: after all writes that have been acknowledged.
+    pub start: Option<Revision>,
+    /// Whether events need [`KeyEvent::before`].
+    pub with_before: bool,
+    pub sets: bool,
+    pub deletes: bool,
+}
+
+impl WatchRequest {
+    /// For all events, without old values.
+    pub fn new(keys: KeySet, start: Option<Revision>) -> Self {
+        Self { keys, start, with_before: false, sets: true, deletes: true }
+    }
+
+    fn wants(&self, event: &KeyEvent) -> bool {
+        let wants_kind = if event.after.is_some() { self.sets } else { self.deletes };
+        wants_kind && self.keys.contains(event.key.as_bytes())
+    }
+}
+
+pub(super) struct Watcher {
+    pub request: WatchRequest,
+    /// The first revision that was not yielded.
+    pub next: Revision,
+    /// The first revision that was applied after the watcher was added. [`Recent`] may lack its earlier events.
+    pub joined: Revision,
+    /// Its keys did not change from this revision up to `changed_at`, or else up to the end of [`Recent`].
+    pub quiet_from: Revision,
+    pub changed_at: Option<Revision>,
+    /// From a catch-up read. Weak, so that a watcher that is not read holds no events.
+    pub offered: Weak<Block>,
+    pub error: Option<ReadError>,
+    pub waker: Option<Waker>,
+}
+
+impl Watcher {
+    pub fn new(request: WatchRequest, joined: Revision) -> Self {
+        Self {
+            next: request.start.unwrap_or(joined).max(1),
+            request: WatchRequest { keys: small_copy(&request.keys), ..request },
+            joined,
+            quiet_from: joined,
+            changed_at: None,
+            offered: Weak::new(),
+            error: None,
+            waker: None,
+        }
+    }
+
+    pub fn wake(&mut self) {
+        if let Some(waker) = self.waker.take() {
+            waker.wake();
+        }
+    }
+
+    /// The cursor, moved over the revisions that are known not to change its keys.
+    pub fn after_quiet(&self, recent: &Recent) -> Revision {
+        let quiet = self.quiet_from..self.changed_at.unwrap_or(recent.revisions.end);
+        if quiet.contains(&self.next) {
+            quiet.end
+        } else {
+            self.next
+        }
+    }
+
+    /// Whether its next events have to be read from the history.
+    pub fn lags(&self, recent: &Recent) -> bool {
+        self.next < self.joined.max(recent.revisions.start)
+    }
+
+    /// The next events up to revision `last` that are in memory.
+    pub fn take(&mut self, recent: &Recent, last: Revision) -> WatchEvents {
+        if let Some(block) = self.offered.upgrade().filter(|block| block.revisions.contains(&self.next)) {
+            let events = self.select(block.events_from(self.next).iter(), block.revisions.end, last);
+            if !events.is_empty() {
+                return events;
+            }
+        }
+        self.next = self.after_quiet(recent);
+        if self.lags(recent) {
+            return Vec::new();
+        }
+        self.select(recent.events_from(self.next), recent.revisions.end, last)
+    }
+
+    /// `events` has all of its events from the cursor up to, but without, revision `end`.
+    fn select<'a>(
+        &mut self,
+        events: impl Iterator<Item = &'a Arc<WatchEvent>>,
+        mut end: Revision,
+        mut last: Revision,
+    ) -> WatchEvents {
+        let (mut answer, mut bytes) = (Vec::new(), 0);
+        for event in events {
+            if event.revision > last {
+                end = event.revision;
+                break;
+            }
+            if self.request.wants(event) {
+                answer.push(event.clone());
+                bytes += event_bytes(event);
+                if bytes >= ANSWER_BYTES_MAX {
+                    last = event.revision;
+                }
+            }
+        }
+        self.next = self.next.max(end);
+        answer
+    }
+}
+
+/// The same keys, without the buffer of their request, and without the part of a bound that no key is long enough to reach.
+fn small_copy(keys: &KeySet) -> KeySet {
+    let copy = |bytes: &[u8]| bytes[..bytes.len().min(KEY_BYTES_MAX + 1)].to_vec();
+    match keys {
+        KeySet::One(key) => KeySet::One(Key::new(copy(key.as_bytes())).expect("the copy of a key")),
+        KeySet::Range(KeyBounds { lower, upper }) => {
+            KeySet::Range(KeyBounds { lower: copy(lower), upper: upper.as_deref().map(copy) })
+        }
+    }
+}
