@@ -7,7 +7,10 @@ mod history_model;
 mod store;
 
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::sleep;
+use std::time::Duration;
 
 use history_model::{txn_of, Dice, HistoryModel, State};
 use store::{at, key, open, tiny, transfer};
@@ -40,6 +43,14 @@ fn set(numbers: impl IntoIterator<Item = u64>, value: impl Into<Value>) -> Comma
 
 fn delete_all() -> Command {
     Write::Txn(std::sync::Arc::new(Operation::delete(ALL).into())).into()
+}
+
+/// Waits for the lock of the database, which the thread of the last view may still hold.
+fn reopen(store: StateMachine, dir: &Path) -> StateMachine {
+    store.flush().unwrap();
+    drop(store);
+    let attempt = |_| StateMachine::open(dir, tiny()).inspect_err(|_| sleep(Duration::from_millis(10))).ok();
+    (0..1_000).find_map(attempt).unwrap_or_else(|| open(dir))
 }
 
 fn refusal(failure: ReadFailure) -> Refusal {
@@ -177,9 +188,7 @@ fn history_equals_the_model() {
                 0..4 => assert!(clean(&store, Cleanup::Always)),
                 4..7 => check(&store, &model),
                 7 if on_disk => {
-                    store.flush().unwrap();
-                    drop(store);
-                    store = create(number);
+                    store = reopen(store, &dirs.path().join(number.to_string()));
                 }
                 8 => {
                     number += 1;
@@ -227,9 +236,7 @@ fn crash_during_cleanup_loses_nothing() {
     apply(&store, &log[store.applied().log_id.unwrap().index as usize..]);
     check(&store, &model);
     assert!(clean(&store, Cleanup::Always));
-    store.flush().unwrap();
-    drop(store);
-    check(&open(dir.path()), &model);
+    check(&reopen(store, dir.path()), &model);
 }
 
 /// Even revisions set nine keys, odd ones delete them.

@@ -25,7 +25,7 @@ async fn reads_are_as_fresh_as_requested() {
         node.fake.set(|fake| fake.needs_disk = needs_disk);
         for consistency in [Consistency::Stale, Consistency::Linearizable] {
             let read = worker.read(key("k"), consistency.into(), within(5_000)).await.unwrap();
-            assert_eq!((read.found.unwrap().revision, read.revision), (1, 1));
+            assert_eq!((read.found.unwrap().revision, read.revision), (2, 2));
             assert_eq!(worker.read(key("x"), consistency.into(), within(5_000)).await.unwrap().found, None);
         }
     }
@@ -41,7 +41,7 @@ fn start_reads(node: &TestNode, count: usize, level: Consistency) -> Rc<Cell<usi
         let (worker, answered) = (node.worker.clone(), answered.clone());
         async move {
             let read = worker.read(key("k"), level.into(), within(20_000)).await.unwrap();
-            assert_eq!(read.found.unwrap().revision, 1);
+            assert_eq!(read.found.unwrap().revision, 2);
             answered.set(answered.get() + 1);
         }
     });
@@ -130,7 +130,7 @@ async fn pages_show_one_state() {
     }
     let (listing, first) = scan(&node, ScanFrom::Now(LINEARIZABLE), None).await.unwrap();
     assert_eq!((&first.body[..], first.next.clone()), (&b"ac"[..], Some(key("c"))));
-    assert_eq!((listing.revision(), listing.consistency()), (3, Consistency::Linearizable));
+    assert_eq!((listing.revision(), listing.consistency()), (4, Consistency::Linearizable));
     node.write("d").await;
     node.inject("store", ActorFault::Panic).await;
     let id = node.worker.listings().keep(listing, Instant::now());
@@ -173,7 +173,7 @@ async fn listings_do_not_delay_reads() {
         (read, pages)
     };
     let (scans, (read, pages)) = futures::join!(scans, read);
-    assert_eq!((read.map(|read| read.revision), pages), (Ok(1), 2));
+    assert_eq!((read.map(|read| read.revision), pages), (Ok(2), 2));
     assert!(scans.into_iter().all(|scan| scan.unwrap().1.items == 1));
 }
 

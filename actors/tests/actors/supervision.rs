@@ -98,7 +98,7 @@ async fn writes_survive_a_panic_or_are_not_applied() {
         node.fake.batch_permits.add_permits(10);
     };
     let (sent, ()) = futures::join!(node.write("b"), panic);
-    assert_eq!(sent.applied.revision, 1);
+    assert_eq!(sent.applied.revision, 2);
     assert_eq!(node.fake.commands_sent(), 1);
 }
 

@@ -21,7 +21,7 @@ async fn a_write_is_committed_once() {
     let node = TestNode::start(options()).await;
     let written = node.write("k").await;
     let deleted = node.worker.submit(Command::Delete { key: key("k") }, within(5_000)).await.unwrap();
-    assert_eq!((written.applied.revision, deleted.applied.revision), (1, 2));
+    assert_eq!((written.applied.revision, deleted.applied.revision), (2, 3));
     assert_eq!(deleted.applied.result, ApplyResult::Deleted { existed: true });
     assert_eq!(node.fake.commands_sent(), 2);
     let status = node.worker.status().await;
@@ -80,7 +80,7 @@ async fn refused_writes_are_repeated() {
         node.fake.lead(Some(0));
     };
     let (written, ()) = futures::join!(node.write("k"), elections);
-    assert_eq!(written.applied.revision, 1);
+    assert_eq!(written.applied.revision, 2);
 }
 
 #[actix::test]
@@ -119,7 +119,7 @@ async fn expired_writes_that_were_not_accepted_are_not_applied() {
     assert_eq!(node.worker.submit(set("b"), within(50)).await, Err(WriteError::NoLeader));
     node.fake.react(None, Reaction::Commit);
     node.write("c").await;
-    assert_eq!(node.worker.revision(), 1, "the first two were never applied");
+    assert_eq!(node.worker.revision(), 2, "the first two were never applied");
     until("nothing is pending", || async {
         node.worker.status().await.replication.unwrap_or_default().pending_bytes == 0
     })
@@ -179,7 +179,7 @@ async fn pending_writes_are_limited_in_number_and_bytes() {
         let (accepted, refused) = futures::join!(accepted, refused);
         assert!(accepted.iter().all(Result::is_ok));
         assert_eq!(refused, Err(WriteError::Overloaded));
-        assert_eq!(node.worker.revision(), 2);
+        assert_eq!(node.worker.revision(), 3);
     }
 }
 

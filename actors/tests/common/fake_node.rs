@@ -308,7 +308,15 @@ impl Node for FakeNode {
             let error = match reaction {
                 Reaction::Commit => {
                     this.batch_permits.acquire().await.unwrap().forget();
-                    return commands.into_iter().map(|command| Ok(this.commit(command))).collect();
+                    let mut outcomes = Vec::new();
+                    for command in commands {
+                        outcomes.push(Ok(this.commit(command)));
+                        // Unlike real consensus this runs on the thread of an actor, which must answer its probes.
+                        if outcomes.len().is_multiple_of(32) {
+                            tokio::task::yield_now().await;
+                        }
+                    }
+                    return outcomes;
                 }
                 Reaction::Refuse(error) => error,
                 Reaction::Hang => {

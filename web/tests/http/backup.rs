@@ -52,17 +52,17 @@ fn complete_backup() {
     let server = filled(64 << 10);
     let (head, body) = fetch(&server, "/v1/snapshot?consistency=stale", || ());
     assert_eq!(head.header("content-type"), Some("application/octet-stream"));
-    assert_eq!(head.header("content-disposition"), Some("attachment; filename=\"vaultdb-40.backup\""));
+    assert_eq!(head.header("content-disposition"), Some("attachment; filename=\"vaultdb-41.backup\""));
     assert_eq!(
         (head.header("vault-revision"), head.header("vault-consistency")),
-        (Some("40"), Some("stale"))
+        (Some("41"), Some("stale"))
     );
     let (header, keys) = decode(&body.expect("the end of the body")).expect("whole");
-    assert_eq!((header.revision, header.term, header.log_index, keys), (40, 1, 40, KEYS));
+    assert_eq!((header.revision, header.term, header.log_index, keys), (41, 1, 40, KEYS));
     assert_eq!((header.cluster_id.as_str(), header.node.as_str()), ("c", "node0"));
     let mut conn = server.conn();
     let head = conn.call("HEAD", "/v1/snapshot", "", None);
-    assert_eq!((head.status, head.header("vault-revision")), (200, Some("40")));
+    assert_eq!((head.status, head.header("vault-revision")), (200, Some("41")));
     server.put("/v1/snapshot", "x").problem(405, "method_not_allowed");
     server.get("/v1/snapshot?consistency=strong").problem(400, "invalid_parameter");
     server.fake.set(|behavior| behavior.read_errors.push_back(ReadError::NoLeader));

@@ -52,7 +52,7 @@ fn outcomes() {
         let (term, log_index) = id.split_once('-').unwrap();
         let (term, log_index): (u64, u64) = (term.parse().unwrap(), log_index.parse().unwrap());
         let expected =
-            serde_json::json!({"state": state, "term": term, "log_index": log_index, "revision": 1});
+            serde_json::json!({"state": state, "term": term, "log_index": log_index, "revision": 2});
         assert_eq!(answer.ok(), expected);
         assert_eq!(answer.header("vault-consistency"), Some("linearizable"));
     }

@@ -56,23 +56,23 @@ fn rest(chunks: &mut Chunks) -> std::io::Result<Vec<Value>> {
 fn pages_of_one_revision() {
     let server = hundred();
     let first = server.get("/v1/kv?limit=40&prefix=k");
-    assert_eq!(first.header("vault-revision"), Some("1"));
+    assert_eq!(first.header("vault-revision"), Some("2"));
     assert_eq!(first.header("vault-consistency"), Some("linearizable"));
     let first = first.ok();
-    assert_eq!((keys(&first).len(), &first["revision"]), (40, &json!(1)));
-    assert_eq!(first["items"][3], json!({"key": "k03", "value": "k03", "revision": 1}));
+    assert_eq!((keys(&first).len(), &first["revision"]), (40, &json!(2)));
+    assert_eq!(first["items"][3], json!({"key": "k03", "value": "k03", "revision": 2}));
     server.put("/v1/kv/k55", "changed").ok();
     server.delete("/v1/kv/k56").ok();
     server.put("/v1/kv/k575", "new").ok();
 
     let target = format!("/v1/kv?cursor={}&limit=30", next(&first));
     let second = server.get(&target);
-    assert_eq!(second.header("vault-revision"), Some("1"));
+    assert_eq!(second.header("vault-revision"), Some("2"));
     assert_eq!(second.header("vault-consistency"), Some("linearizable"));
     assert_eq!(second.body, server.get(&target).body);
     let second = second.ok();
     assert_eq!((keys(&second)[0], keys(&second)[29]), ("k40", "k69"));
-    assert_eq!(second["items"][15], json!({"key": "k55", "value": "k55", "revision": 1}));
+    assert_eq!(second["items"][15], json!({"key": "k55", "value": "k55", "revision": 2}));
     let last = format!("/v1/kv?cursor={}&prefix=k&start=&reverse=false", next(&second));
     let third = server.get(&last).ok();
     assert_eq!((keys(&third).len(), &third["next"]), (30, &Value::Null));
@@ -82,7 +82,7 @@ fn pages_of_one_revision() {
     wait_views(&server, 0);
 
     let all = server.get("/v1/kv").ok();
-    assert_eq!((keys(&all).len(), &all["next"], &all["revision"]), (100, &Value::Null, &json!(4)));
+    assert_eq!((keys(&all).len(), &all["next"], &all["revision"]), (100, &Value::Null, &json!(5)));
     wait_views(&server, 0);
 }
 
@@ -103,7 +103,7 @@ fn ranges() {
         assert_eq!(keys(&page), want, "{query}");
     }
     let page = server.get("/v1/kv?prefix=k00&keys_only=true");
-    assert_eq!(page.text(), "{\"items\":[{\"key\":\"k00\",\"revision\":1}],\"next\":null,\"revision\":1}\n");
+    assert_eq!(page.text(), "{\"items\":[{\"key\":\"k00\",\"revision\":2}],\"next\":null,\"revision\":2}\n");
     let backwards = server.get("/v1/kv?reverse=true&limit=60&keys_only=true").ok();
     let rest = server.get(&format!("/v1/kv?cursor={}", next(&backwards))).ok();
     assert_eq!((keys(&rest)[0], keys(&rest)[39], keys(&rest).len()), ("k39", "k00", 40));
@@ -117,9 +117,9 @@ fn bytes_in_json() {
     server.put("/v1/kv/a%FF", [0xff, 0xfe]).ok();
     server.put("/v1/kv/b", "").ok();
     let page = server.get("/v1/kv?limit=1").ok();
-    assert_eq!(page["items"], json!([{"key_base64": "Yf8=", "value_base64": "//4=", "revision": 1}]));
+    assert_eq!(page["items"], json!([{"key_base64": "Yf8=", "value_base64": "//5=", "revision": 2}]));
     let page = server.get(&format!("/v1/kv?cursor={}", next(&page))).ok();
-    assert_eq!(page["items"], json!([{"key": "b", "value": "", "revision": 2}]));
+    assert_eq!(page["items"], json!([{"key": "b", "value": "", "revision": 3}]));
 }
 
 /// A page ends at 4 MiB, but has at least one item.
@@ -170,7 +170,7 @@ fn parameters_are_checked() {
         (format!("cursor={cursor}&prefix=k&keys_only=true"), "keys_only"),
         (format!("cursor={cursor}&limit=0"), "limit"),
         (format!("cursor={cursor}&consistency=linearizable"), "consistency"),
-        (format!("cursor={cursor}&min_revision=2"), "min_revision"),
+        (format!("cursor={cursor}&min_revision=3"), "min_revision"),
     ] {
         for method in ["GET", "HEAD"] {
             let answer = server.call(method, &format!("/v1/kv?{query}"), "", None);
@@ -182,7 +182,7 @@ fn parameters_are_checked() {
             }
         }
     }
-    let ok = format!("/v1/kv?cursor={cursor}&prefix=k&consistency=stale&max_staleness=1s&min_revision=1");
+    let ok = format!("/v1/kv?cursor={cursor}&prefix=k&consistency=stale&max_staleness=1s&min_revision=2");
     assert_eq!(server.get(&ok).header("vault-consistency"), Some("stale"));
     server.call("GET", &format!("/v1/kv?cursor={cursor}"), NDJSON, None).problem(400, "invalid_parameter");
     let refused = server.put("/v1/kv", "x");
@@ -225,7 +225,7 @@ fn head_of_a_listing() {
         let head = conn.read(true);
         head.check_common_headers();
         assert_eq!((head.status, head.header("content-length")), (200, None), "{target}");
-        assert_eq!(head.header("vault-revision"), Some("1"));
+        assert_eq!(head.header("vault-revision"), Some("2"));
         assert_eq!(head.header("vault-consistency"), Some("linearizable"));
         let media = if accept.is_empty() { "application/json" } else { "application/x-ndjson" };
         assert_eq!(head.header("content-type"), Some(media));
@@ -264,11 +264,11 @@ fn listings_are_reads() {
 fn streams() {
     let server = hundred();
     let mut chunks = stream(&server, "/v1/kv?prefix=k&reverse=true");
-    assert_eq!(chunks.head.header("vault-revision"), Some("1"));
+    assert_eq!(chunks.head.header("vault-revision"), Some("2"));
     assert_eq!(chunks.head.header("vault-consistency"), Some("linearizable"));
     let items = rest(&mut chunks).unwrap();
     assert_eq!(items.len(), 100);
-    assert_eq!(items[0], json!({"key": "k99", "value": "k99", "revision": 1}));
+    assert_eq!(items[0], json!({"key": "k99", "value": "k99", "revision": 2}));
     assert_eq!(chunks.into_conn().call("GET", "/v1/kv/k00", "", None).body, b"k00");
     assert_eq!(rest(&mut stream(&server, "/v1/kv?limit=7")).unwrap().len(), 7);
     assert_eq!(rest(&mut stream(&server, "/v1/kv?prefix=none")).unwrap().len(), 0);

@@ -148,11 +148,11 @@ fn status() {
         "raft": {"last_log":120,"committed":119,"applied":118,"snapshot":100,"purged":90,
             "snapshot_transfers":[{"peer":"node\"1","direction":"send","bytes_done":10,"bytes_total":30}],
             "agreement":{"compared_index":117,"diverged":[{"peer":"node\"1","index":96,"is_minority":true}]}},
-        "store": {"revision":1,"keys_estimate":3,"disk_bytes":4096,"cache":{"entries":1,"bytes":2,"hits":3,"misses":4}},
+        "store": {"revision":2,"keys_estimate":3,"disk_bytes":4096,"cache":{"entries":1,"bytes":2,"hits":3,"misses":4}},
         "health": status["health"]
     });
     assert_eq!(status, want);
-    assert_eq!(answer.header("vault-revision"), Some("1"));
+    assert_eq!(answer.header("vault-revision"), Some("2"));
     let members = server.get("/v1/members").ok();
     assert_eq!(members, json!({"members": want["cluster"]["members"]}));
 }

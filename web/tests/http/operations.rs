@@ -87,7 +87,7 @@ fn metrics() {
         "vaultdb_raft_proposals_failed 1",
         "vaultdb_raft_proposals_pending 0",
         "vaultdb_replication_lag_entries{peer=\"node\\\"1\"} 7",
-        "vaultdb_store_revision 1",
+        "vaultdb_store_revision 2",
         "vaultdb_store_disk_bytes 4096",
         "vaultdb_cache_hits_total 3",
         "vaultdb_cache_misses_total 4",

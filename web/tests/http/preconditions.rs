@@ -18,22 +18,22 @@ impl TestServer {
 fn compare_and_set() {
     let server = TestServer::start();
     let put = server.put("/v1/kv/a", "1");
-    assert_eq!(put.header("etag"), Some("\"1\""));
+    assert_eq!(put.header("etag"), Some("\"2\""));
     let tag = put.header("etag").unwrap();
     let put = server.with_head("PUT", "/v1/kv/a", &format!("If-Match: {tag}"), "2");
-    assert_eq!((put.ok()["revision"].as_u64(), put.header("etag")), (Some(2), Some("\"2\"")));
+    assert_eq!((put.ok()["revision"].as_u64(), put.header("etag")), (Some(3), Some("\"3\"")));
 
     let late = server.with_head("PUT", "/v1/kv/a", &format!("If-Match: {tag}"), "3");
     let problem = late.problem(412, "precondition_failed");
-    assert_eq!((problem["applied"].as_str(), problem["revision"].as_u64()), (Some("no"), Some(2)));
-    assert_eq!((late.header("etag"), late.header("vault-revision")), (Some("\"2\""), Some("2")));
+    assert_eq!((problem["applied"].as_str(), problem["revision"].as_u64()), (Some("no"), Some(3)));
+    assert_eq!((late.header("etag"), late.header("vault-revision")), (Some("\"3\""), Some("3")));
     assert_eq!(server.fake.value(b"a").unwrap(), b"2");
 
-    server.with_head("PUT", "/v1/kv/a", "If-Match: \"7\", \"2\"", "3").ok();
+    server.with_head("PUT", "/v1/kv/a", "If-Match: \"7\", \"3\"", "3").ok();
     for target in ["/v1/kv/a", "/key/a"] {
-        let late = server.with_head("DELETE", target, "If-Match: \"2\"", "");
+        let late = server.with_head("DELETE", target, "If-Match: \"3\"", "");
         assert_eq!(late.problem(412, "precondition_failed")["applied"], "no");
-        server.with_head("DELETE", target, "If-None-Match: \"3\"", "").problem(412, "precondition_failed");
+        server.with_head("DELETE", target, "If-None-Match: \"4\"", "").problem(412, "precondition_failed");
     }
     server.with_head("DELETE", "/key/a", "If-Match: *", "").ok();
     let gone = server.with_head("DELETE", "/v1/kv/a", "If-Match: *", "");
@@ -48,7 +48,7 @@ fn create_only() {
     server.with_head("PUT", "/v1/kv/a", "If-None-Match: *", "1").ok();
     let taken = server.with_head("PUT", "/v1/kv/a", "If-None-Match: *", "2");
     taken.problem(412, "precondition_failed");
-    assert_eq!(taken.header("etag"), Some("\"1\""));
+    assert_eq!(taken.header("etag"), Some("\"2\""));
     assert_eq!(server.fake.value(b"a").unwrap(), b"1");
 }
 
@@ -59,31 +59,31 @@ fn idempotency_keys() {
     let server = TestServer::start();
     let name = "Idempotency-Key: order-1";
     for _ in 0..2 {
-        assert_eq!(server.with_head("PUT", "/v1/kv/a", name, "1").ok()["revision"], 1);
+        assert_eq!(server.with_head("PUT", "/v1/kv/a", name, "1").ok()["revision"], 2);
     }
     let reused = server.with_head("PUT", "/v1/kv/a", name, "2").problem(422, "idempotency_key_reused");
-    assert_eq!((reused["applied"].as_str(), reused["revision"].as_u64()), (Some("no"), Some(1)));
+    assert_eq!((reused["applied"].as_str(), reused["revision"].as_u64()), (Some("no"), Some(2)));
     let reused = server.with_head("POST", "/key", name, r#"{"b":"1"}"#);
     reused.problem(422, "idempotency_key_reused");
     server.with_head("DELETE", "/key/a", name, "").problem(422, "idempotency_key_reused");
 
     let name = "Idempotency-Key: pairs";
-    assert_eq!(server.with_head("POST", "/key", name, r#"{"x":"1","y":"2"}"#).ok()["revision"], 2);
+    assert_eq!(server.with_head("POST", "/key", name, r#"{"x":"1","y":"2"}"#).ok()["revision"], 3);
     let again = server.with_head("POST", "/key", name, "{\"y\":\"2\",\n\"x\":\"1\"}");
-    assert_eq!(again.ok()["revision"], 2, "another order of the same pairs is the same request");
+    assert_eq!(again.ok()["revision"], 3, "another order of the same pairs is the same request");
 
-    let both = "If-Match: \"1\"\r\nIdempotency-Key: both";
+    let both = "If-Match: \"2\"\r\nIdempotency-Key: both";
     for _ in 0..2 {
-        assert_eq!(server.with_head("PUT", "/v1/kv/a", both, "3").ok()["revision"], 3);
+        assert_eq!(server.with_head("PUT", "/v1/kv/a", both, "3").ok()["revision"], 4);
     }
-    let stale = "If-Match: \"1\"\r\nIdempotency-Key: stale";
+    let stale = "If-Match: \"2\"\r\nIdempotency-Key: stale";
     for _ in 0..2 {
         let refused = server.with_head("PUT", "/v1/kv/a", stale, "4");
-        assert_eq!(refused.problem(412, "precondition_failed")["revision"], 3);
+        assert_eq!(refused.problem(412, "precondition_failed")["revision"], 4);
     }
     for _ in 0..2 {
         let deleted = server.with_head("DELETE", "/v1/kv/a", "Idempotency-Key: gone", "");
-        assert_eq!(deleted.ok(), serde_json::json!({"deleted": true, "revision": 4}));
+        assert_eq!(deleted.ok(), serde_json::json!({"deleted": true, "revision": 5}));
     }
 }
 

@@ -13,23 +13,23 @@ fn write_read_delete_with_curl() {
     let server = TestServer::start();
     let form = "Content-Type: application/x-www-form-urlencoded\r\n";
     let set = server.call("POST", "/key", form, Some(br#"{"user1": "batman"}"#));
-    assert_eq!(set.ok(), serde_json::json!({"revision": 1}));
-    assert_eq!(set.header("vault-revision"), Some("1"));
+    assert_eq!(set.ok(), serde_json::json!({"revision": 2}));
+    assert_eq!(set.header("vault-revision"), Some("2"));
     assert_eq!(set.header("vault-leader"), Some("node0"));
     assert_eq!(set.header("vault-term"), Some("1"));
     assert_eq!(set.header("vault-consistency"), None);
 
     let got = server.get("/key/user1");
     assert_eq!(got.text(), "{\"user1\":\"batman\"}\n");
-    assert_eq!(got.header("etag"), Some("\"1\""));
+    assert_eq!(got.header("etag"), Some("\"2\""));
     assert_eq!(got.header("vault-consistency"), Some("linearizable"));
 
-    assert_eq!(server.delete("/key/user1").ok(), serde_json::json!({"deleted": true, "revision": 2}));
-    assert_eq!(server.delete("/key/user1").ok(), serde_json::json!({"deleted": false, "revision": 3}));
+    assert_eq!(server.delete("/key/user1").ok(), serde_json::json!({"deleted": true, "revision": 3}));
+    assert_eq!(server.delete("/key/user1").ok(), serde_json::json!({"deleted": false, "revision": 4}));
     let gone = server.get("/key/user1");
     let problem = gone.problem(404, "key_not_found");
     assert!(["applied", "leader", "limit"].iter().all(|field| problem.get(field).is_none()), "{problem}");
-    assert_eq!(gone.header("vault-revision"), Some("3"));
+    assert_eq!(gone.header("vault-revision"), Some("4"));
     assert_eq!(gone.header("vault-consistency"), Some("linearizable"));
 }
 
@@ -37,10 +37,10 @@ fn write_read_delete_with_curl() {
 #[test]
 fn post_sets_all_pairs() {
     let server = TestServer::start();
-    assert_eq!(server.post("/key", r#"{"a":"1","b":"2","a":"3"}"#).ok()["revision"], 1);
+    assert_eq!(server.post("/key", r#"{"a":"1","b":"2","a":"3"}"#).ok()["revision"], 2);
     assert_eq!(server.fake.value(b"a").unwrap(), b"3");
     assert_eq!(server.fake.value(b"b").unwrap(), b"2");
-    assert_eq!(server.post("/key", r#"{"z":""}"#).ok()["revision"], 2);
+    assert_eq!(server.post("/key", r#"{"z":""}"#).ok()["revision"], 3);
     assert_eq!(server.get("/key/z").text(), "{\"z\":\"\"}\n");
     server.post("/key", " {\"\\u00e9\\n\":\"\\ud83d\\ude00\\u0000\"} \n").ok();
     assert_eq!(server.fake.value("é\n".as_bytes()).unwrap(), "😀\0".as_bytes());
@@ -51,7 +51,7 @@ fn post_sets_all_pairs() {
 fn raw_values_round_trip() {
     let server = TestServer::start();
     let all: Vec<u8> = (0..=255).collect();
-    assert_eq!(server.put("/v1/kv/bin", &all).ok()["revision"], 1);
+    assert_eq!(server.put("/v1/kv/bin", &all).ok()["revision"], 2);
     server.put("/v1/kv/empty", "").ok();
 
     let got = server.get("/v1/kv/bin");
@@ -59,8 +59,8 @@ fn raw_values_round_trip() {
     assert_eq!(got.header("content-type"), Some("application/octet-stream"));
     assert_eq!(got.header("x-content-type-options"), Some("nosniff"));
     assert_eq!(got.header("cross-origin-resource-policy"), Some("same-origin"));
-    assert_eq!(got.header("etag"), Some("\"1\""));
-    assert_eq!(got.header("vault-revision"), Some("2"));
+    assert_eq!(got.header("etag"), Some("\"2\""));
+    assert_eq!(got.header("vault-revision"), Some("3"));
 
     let empty = server.get("/v1/kv/empty");
     assert_eq!((empty.status, empty.body.len()), (200, 0));
@@ -68,7 +68,7 @@ fn raw_values_round_trip() {
 
     let text = server.get("/key/bin");
     assert!(text.problem(406, "not_text")["detail"].as_str().unwrap().contains("/v1/kv/"));
-    assert_eq!(server.delete("/v1/kv/bin").ok(), serde_json::json!({"deleted": true, "revision": 3}));
+    assert_eq!(server.delete("/v1/kv/bin").ok(), serde_json::json!({"deleted": true, "revision": 4}));
 }
 
 /// A client that has the current revision gets 304 without the value.
@@ -79,7 +79,7 @@ fn not_modified() {
     server.put("/v1/kv/k", "w").ok();
     let mut conn = server.conn();
     for target in ["/v1/kv/k", "/key/k"] {
-        for tags in ["\"2\"", "W/\"2\"", "*", "\"1\", \"2\"", "\"x\",,W/\"2\""] {
+        for tags in ["\"3\"", "W/\"3\"", "*", "\"2\", \"3\"", "\"x\",,W/\"3\""] {
             for verb in ["GET", "HEAD"] {
                 let answer = conn.call(verb, target, &format!("If-None-Match: {tags}\r\n"), None);
                 assert_eq!(
@@ -87,19 +87,19 @@ fn not_modified() {
                     (304, 0),
                     "{verb} {target} {tags}: {answer:?}"
                 );
-                assert_eq!(answer.header("etag"), Some("\"2\""));
+                assert_eq!(answer.header("etag"), Some("\"3\""));
                 assert_eq!(answer.header("vault-consistency"), Some("linearizable"));
                 assert_ne!(answer.header("content-length"), Some("0"), "the value is not empty: {answer:?}");
                 answer.check_common_headers();
             }
         }
-        for tags in ["\"1\"", "\"02\"", "2", "\"2", "nonsense", ""] {
+        for tags in ["\"2\"", "\"03\"", "3", "\"3", "nonsense", ""] {
             let answer = conn.call("GET", target, &format!("If-None-Match: {tags}\r\n"), None);
             assert_eq!(answer.status, 200, "{target} {tags}: {answer:?}");
         }
     }
     conn.call("GET", "/v1/kv/absent", "If-None-Match: *\r\n", None).problem(404, "key_not_found");
-    let two_lines = "If-None-Match: \"1\"\r\nIf-None-Match: \"2\"\r\n";
+    let two_lines = "If-None-Match: \"2\"\r\nIf-None-Match: \"3\"\r\n";
     assert_eq!(conn.call("GET", "/v1/kv/k", two_lines, None).status, 304);
 }
 
@@ -141,7 +141,7 @@ fn chunked_bodies() {
     conn.send("PUT", "/v1/kv/c", "Transfer-Encoding: chunked\r\n", None);
     use std::io::Write;
     conn.0.write_all(b"3\r\nabc\r\n2\r\nde\r\n0\r\n\r\n").unwrap();
-    assert_eq!(conn.read(false).ok()["revision"], 1);
+    assert_eq!(conn.read(false).ok()["revision"], 2);
     assert_eq!(conn.call("GET", "/v1/kv/c", "", None).body, b"abcde");
 }
 
@@ -198,7 +198,7 @@ fn pipelined_requests() {
     conn.send("PUT", "/v1/kv/p", "", Some(b"1"));
     conn.send("GET", "/v1/kv/p", "", None);
     conn.send("GET", "/v1/kv/none", "", None);
-    assert_eq!(conn.read(false).ok()["revision"], 1);
+    assert_eq!(conn.read(false).ok()["revision"], 2);
     assert_eq!(conn.read(false).body, b"1");
     conn.read(false).problem(404, "key_not_found");
 }
