@@ -27,11 +27,14 @@ trap 'kill "$!"; wait; rm -rf "$directory"' EXIT
 timeout 60 sh -c 'until grep -q "ready: " node.log; do sleep 0.1; done' || { cat node.log; exit 1; }
 
 # By contract, a future revision or a limit of a millisecond is answered with 503 or 504.
+# The last two keep watches and long polls from waiting.
 cat >schemathesis.toml <<'END'
 [parameters]
 "query.min_revision" = "0"
 "query.max_staleness" = "30s"
 "query.timeout" = "30s"
+"query.until" = "1"
+"query.changed_since" = "0"
 END
 
 fuzz() {

@@ -209,9 +209,16 @@ impl Client {
     /// # Errors
     /// [`ClientError`].
     pub async fn download(&self, address: &str, path: &str) -> Result<Download, ClientError> {
-        let idle_timeout = self.limits.idle_timeout;
-        let begin = self.begin(address, Request::new(Method::GET, path));
-        let response = within(idle_timeout, address, begin).await?;
+        self.begin_download(address, Request::new(Method::GET, path), self.limits.idle_timeout).await
+    }
+
+    pub(crate) async fn begin_download(
+        &self,
+        address: &str,
+        request: Request,
+        idle_timeout: Duration,
+    ) -> Result<Download, ClientError> {
+        let response = within(idle_timeout, address, self.begin(address, request)).await?;
         let status = response.status();
         let mut download = Download { address: address.to_owned(), idle_timeout, response };
         if status.is_success() {
@@ -246,6 +253,15 @@ impl Client {
 }
 
 impl Download {
+    /// Of the state that the answer reflects.
+    pub(crate) fn revision(&self) -> Option<Revision> {
+        self.response.headers().get("vault-revision")?.to_str().ok()?.parse().ok()
+    }
+
+    pub(crate) fn with_idle_timeout(self, idle_timeout: Duration) -> Self {
+        Self { idle_timeout, ..self }
+    }
+
     /// `None` at the end.
     ///
     /// # Errors

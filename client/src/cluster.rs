@@ -17,9 +17,11 @@ use crate::item::Versioned;
 use crate::listing::Listing;
 use crate::messages::{CreatedToken, Deleted, NewToken, TokenInfo, TokenList, Written};
 use crate::request::Request;
+use crate::watch::{Watch, WatchOptions};
 
 const KEYS: &str = "/v1/kv";
 const TOKENS: &str = "/v1/tokens";
+const WATCH: &str = "/v1/watch";
 /// Half the time for which a cluster remembers an idempotency key.
 const TIMEOUT_MAX: Duration = Duration::from_secs(300);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -154,6 +156,24 @@ impl Cluster {
     /// The keys that begin with `prefix`, without values.
     pub async fn list_keys(&self, prefix: impl AsRef<[u8]>) -> Result<Listing, RequestError> {
         Listing::begin(&self.nodes, self.list_request(prefix.as_ref()).query("keys_only", "true")).await
+    }
+
+    /// The changes of the keys that begin with `prefix`.
+    pub async fn watch(
+        &self,
+        prefix: impl AsRef<[u8]>,
+        options: WatchOptions,
+    ) -> Result<Watch, RequestError> {
+        Watch::begin(&self.nodes, Request::new(Method::GET, WATCH).query("prefix", prefix), options).await
+    }
+
+    /// The changes of one key.
+    pub async fn watch_key(
+        &self,
+        key: impl AsRef<[u8]>,
+        options: WatchOptions,
+    ) -> Result<Watch, RequestError> {
+        Watch::begin(&self.nodes, Request::new(Method::GET, WATCH).query("key", key), options).await
     }
 
     /// `GET /status` of the first node that answers, as a [`crate::Status`] or a type with the fields that you need.

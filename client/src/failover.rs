@@ -13,7 +13,7 @@ use tokio::time::{sleep, Instant};
 use uuid::Uuid;
 use vaultdb_kv::limits::REQUEST_TIMEOUT_MS_MAX;
 
-use crate::client::{Client, Response};
+use crate::client::{Client, Download, Response};
 use crate::error::{ErrorKind, RequestError, WriteError};
 use crate::request::Request;
 
@@ -33,10 +33,47 @@ const BACKOFF_MAX: Duration = Duration::from_millis(500);
 pub(crate) const STATUS_PATH: &str = "/status";
 
 /// Reads a successful answer.
-pub(crate) type Decode<T> = fn(Response) -> Result<T, ErrorKind>;
+pub(crate) type Decode<T, A = Response> = fn(A) -> Result<T, ErrorKind>;
 
 pub(crate) fn json<T: DeserializeOwned>(response: Response) -> Result<T, ErrorKind> {
     serde_json::from_slice(&response.body).map_err(|error| ErrorKind::Unexpected(error.to_string()))
+}
+
+/// A successful answer: all of it, or its beginning.
+trait Answer: Sized {
+    async fn fetch(
+        client: &Client,
+        address: &str,
+        request: Request,
+        timeout: Duration,
+    ) -> Result<Self, ErrorKind>;
+}
+
+impl Answer for Response {
+    async fn fetch(
+        client: &Client,
+        address: &str,
+        request: Request,
+        timeout: Duration,
+    ) -> Result<Self, ErrorKind> {
+        let response =
+            client.with_timeout(timeout).exchange(address, request).await.map_err(|error| error.kind)?;
+        match response.status {
+            200..=299 => Ok(response),
+            status => Err(ErrorKind::from_answer(status, &response.body)),
+        }
+    }
+}
+
+impl Answer for Download {
+    async fn fetch(
+        client: &Client,
+        address: &str,
+        request: Request,
+        timeout: Duration,
+    ) -> Result<Self, ErrorKind> {
+        client.begin_download(address, request, timeout).await.map_err(|error| error.kind)
+    }
 }
 
 #[derive(Debug, Clone)]
@@ -48,6 +85,7 @@ pub(crate) struct Failover {
     current: Arc<Mutex<Option<usize>>>,
 }
 
+#[derive(Debug)]
 pub(crate) struct Served<T> {
     pub(crate) answer: T,
     pub(crate) endpoint: usize,
@@ -87,6 +125,22 @@ impl Failover {
         self.run(request, decode, true).await.map_err(|failed| failed.error)
     }
 
+    pub(crate) async fn download<T>(
+        &self,
+        request: Request,
+        decode: Decode<T, Download>,
+    ) -> Result<Served<T>, RequestError> {
+        self.run(request, decode, true).await.map_err(|failed| failed.error)
+    }
+
+    /// For a download that broke: the next request of this clone begins at another endpoint.
+    pub(crate) fn leave(&mut self, endpoint: usize, kind: ErrorKind) -> RequestError {
+        self.current = Arc::new(Mutex::new(Some((endpoint + 1) % self.endpoints.len())));
+        let mut error = RequestError::default();
+        error.record(&self.endpoints[endpoint], kind);
+        error
+    }
+
     /// All attempts have the same idempotency key, so the cluster applies at most one.
     pub(crate) async fn write<T: DeserializeOwned>(&self, request: Request) -> Result<T, WriteError> {
         let request = request.header("idempotency-key", Uuid::new_v4().to_string());
@@ -98,10 +152,10 @@ impl Failover {
         Ok(self.run(request, json, false).await?.answer)
     }
 
-    async fn run<T>(
+    async fn run<T, A: Answer>(
         &self,
         request: Request,
-        decode: Decode<T>,
+        decode: Decode<T, A>,
         is_repeatable: bool,
     ) -> Result<Served<T>, Failed> {
         let deadline = Instant::now() + self.timeout;
@@ -157,22 +211,17 @@ impl Failover {
             .map_err(|error| error.kind)
     }
 
-    async fn attempt(
+    async fn attempt<A: Answer>(
         &self,
         address: &str,
         mut request: Request,
         deadline: Instant,
-    ) -> Result<Response, ErrorKind> {
+    ) -> Result<A, ErrorKind> {
         let timeout = self.attempt_timeout(deadline);
         if request.path != STATUS_PATH {
             request = request.query("timeout", format!("{}ms", timeout.as_millis()));
         }
-        let client = self.client.with_timeout(timeout + ANSWER_GRACE);
-        let response = client.exchange(address, request).await.map_err(|error| error.kind)?;
-        match response.status {
-            200..=299 => Ok(response),
-            status => Err(ErrorKind::from_answer(status, &response.body)),
-        }
+        A::fetch(&self.client, address, request, timeout + ANSWER_GRACE).await
     }
 
     /// In whole milliseconds.

@@ -44,7 +44,11 @@ impl TryFrom<Fields> for Item {
     }
 }
 
-fn decode(name: &str, text: Option<String>, base64: Option<String>) -> Result<Option<Bytes>, String> {
+pub(crate) fn decode(
+    name: &str,
+    text: Option<String>,
+    base64: Option<String>,
+) -> Result<Option<Bytes>, String> {
     match (text, base64) {
         (Some(_), Some(_)) => Err(format!("both \"{name}\" and \"{name}_base64\" are given")),
         (text, None) => Ok(text.map(Bytes::from)),
@@ -67,7 +71,7 @@ impl Serialize for Item {
     }
 }
 
-fn encode<M: SerializeMap>(object: &mut M, name: &str, bytes: &[u8]) -> Result<(), M::Error> {
+pub(crate) fn encode<M: SerializeMap>(object: &mut M, name: &str, bytes: &[u8]) -> Result<(), M::Error> {
     match std::str::from_utf8(bytes) {
         Ok(text) => object.serialize_entry(name, text),
         Err(_) => object.serialize_entry(&format!("{name}_base64"), &STANDARD.encode(bytes)),

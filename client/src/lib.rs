@@ -12,6 +12,8 @@ mod listing;
 mod messages;
 mod request;
 pub mod tls;
+mod watch;
+mod watch_stream;
 
 pub use client::{Bearer, Client, Credentials, Download, Limits, Response};
 pub use cluster::{Cluster, Condition, Options};
@@ -22,7 +24,9 @@ pub use listing::Listing;
 pub use messages::{
     ClusterStatus, CreatedToken, Deleted, JoinRequest, JoinResponse, NewToken, NodeStatus, Status, TokenInfo,
 };
-pub use vaultdb_kv::{BadInput, Consistency, Grants, Revision};
+pub use vaultdb_kv::{BadInput, Consistency, Grants, Revision, Versioned as KeyState};
+pub use watch::{Watch, WatchOptions};
+pub use watch_stream::Event;
 
 #[cfg(doctest)]
 #[doc = include_str!("../README.md")]

@@ -8,7 +8,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpListener;
-use vaultdb_client::{Cluster, Options, WriteError};
+use vaultdb_client::{Cluster, Options, WatchOptions, WriteError};
 
 /// Status and body.
 type Answer = (u16, &'static str);
@@ -48,7 +48,10 @@ async fn serve(answers: &[Answer]) -> Server {
             if (status, body) != DISCONNECT {
                 let head =
                     format!("HTTP/1.1 {status} X\r\nConnection: close\r\nContent-Length: {}", body.len());
-                stream.write_all(format!("{head}\r\n\r\n{body}").as_bytes()).await.unwrap();
+                stream
+                    .write_all(format!("{head}\r\nVault-Revision: 1\r\n\r\n{body}").as_bytes())
+                    .await
+                    .unwrap();
             }
         }
     });
@@ -128,4 +131,26 @@ async fn an_answer_of_another_kind_of_server_is_neither_a_value_nor_an_absent_ke
         let other = serve(&[answer]).await;
         assert!(cluster(&[&other.address]).get("k").await.is_err(), "{answer:?}");
     }
+}
+
+#[tokio::test]
+async fn a_watch_resumes_before_a_revision_that_was_cut_off() {
+    const WHOLE: &str = "event: progress\ndata: {}\nid: 5\n\nevent: delete\ndata: {\"key\":\"a\"}\n\n\
+        event: delete\ndata: {\"key\":\"b\"}\nid: 67\n\n";
+    let cut_off = (200, WHOLE.strip_suffix("7\n\n").unwrap());
+    let (a, b) = (serve(&[cut_off, FORBIDDEN]).await, serve(&[(200, WHOLE)]).await);
+    let mut watch = cluster(&[&a.address, &b.address]).watch("", WatchOptions::default()).await.unwrap();
+    assert_eq!((watch.next().await.unwrap().len(), watch.revision()), (2, 67));
+    assert!(b.heads.lock()[0].contains("&since=5&"));
+    let refused = tokio::spawn(async move { watch.next().await }).await.unwrap();
+    assert_eq!(refused.unwrap_err().code(), Some("forbidden"));
+}
+
+#[tokio::test]
+async fn a_watch_gives_up_on_streams_that_always_break() {
+    let node =
+        serve(&[(200, "event: error\ndata: {\"status\":500,\"code\":\"internal\",\"detail\":\"\"}\n\n")])
+            .await;
+    let mut watch = cluster(&[&node.address]).watch_key("a", WatchOptions::default()).await.unwrap();
+    assert_eq!(watch.next().await.unwrap_err().code(), Some("internal"));
 }

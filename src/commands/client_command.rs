@@ -12,6 +12,7 @@ use crate::commands::import::ImportArgs;
 use crate::commands::keys::{DelArgs, GetArgs, PutArgs};
 use crate::commands::listing::ListingArgs;
 use crate::commands::status::{members, status};
+use crate::commands::watch::WatchArgs;
 use crate::failure::Failure;
 
 /// An import may slow its cluster down, and should outlast the restart of a node.
@@ -34,6 +35,8 @@ pub enum ClientCommand {
     Import(ImportArgs),
     /// Prints keys and values of one revision, one JSON object per line.
     Export(ListingArgs),
+    /// Prints the changes of keys as they happen.
+    Watch(WatchArgs),
     /// Shows the state of a node and its cluster.
     Status(ClusterArgs),
     /// Lists the members of the cluster.
@@ -55,11 +58,12 @@ impl ClientCommand {
             Self::Put(PutArgs { cluster, .. })
             | Self::Del(DelArgs { cluster, .. })
             | Self::Status(cluster)
+            | Self::Watch(WatchArgs { cluster, .. })
             | Self::Members(cluster) => cluster.check(env, defaults),
         }
     }
 
-    /// The commands block on files and pipes, but never while a request is in flight.
+    /// The commands block on files and pipes, but never while a request is in flight. A watch resumes.
     pub fn run(self, cluster: &Cluster) -> Result<(), Failure> {
         block_on(async {
             match self {
@@ -69,6 +73,7 @@ impl ClientCommand {
                 Self::Ls(args) => args.list(cluster).await,
                 Self::Import(args) => args.run(cluster).await,
                 Self::Export(args) => args.export(cluster).await,
+                Self::Watch(args) => args.run(cluster).await,
                 Self::Status(args) => status(cluster, args.output).await,
                 Self::Members(args) => members(cluster, args.output).await,
             }

@@ -22,5 +22,6 @@ mod restore;
 mod status;
 mod target;
 mod token;
+mod watch;
 
 pub use command::Command;

@@ -46,6 +46,13 @@ fn readme_and_quickstart_work_after_make_dev() {
 }
 
 #[test]
+fn watch_examples_print_what_they_show() {
+    if can_walk() {
+        walk(&mut Cluster::start(1), &page("docs/watch.md"));
+    }
+}
+
+#[test]
 fn reference_examples_print_what_they_show() {
     if !can_walk() {
         return;

@@ -55,4 +55,5 @@ mod snapshot_transfer;
 mod snapshots;
 mod support;
 mod upgrade;
+mod watch;
 mod wiped_node;

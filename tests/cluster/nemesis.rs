@@ -1,5 +1,5 @@
 //! Random process and network failures in quick succession: reads stay linearizable, no acknowledged write is lost,
-//! no refused write appears, and the cluster recovers by itself.
+//! no refused write appears, watches yield every event once, and the cluster recovers by itself.
 //!
 //! `VAULTDB_TEST_SEED` repeats the random choices of a run, but not its timing. `VAULTDB_TEST_SECONDS` sets the
 //! duration.
@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use crate::support::cluster::FORM_LIMIT;
 use crate::support::dice::{number_from_env, seed};
+use crate::support::watchers::Watchers;
 use crate::support::{Cluster, Contention, ContentionPlan, Dice, Load, LoadPlan, Plan, Request};
 
 const SECONDS_DEFAULT: u64 = 30;
@@ -43,6 +44,7 @@ fn torment(cluster: &mut Cluster, dice: &mut Dice, seconds_default: u64) {
 fn nothing_breaks_whatever_breaks() {
     let seed = seed();
     let mut cluster = cluster(false);
+    let watchers = Watchers::start(&cluster);
     let plan = LoadPlan { timeout: Duration::from_secs(1), ..LoadPlan::new("nem", 3) };
     let load = Load::start(&cluster.ports(), &plan);
     let contention = Contention::start(&cluster.ports(), &ContentionPlan::new("linearizable", seed));
@@ -53,6 +55,7 @@ fn nothing_breaks_whatever_breaks() {
     let (history, record) = (load.stop(), contention.end());
     println!("{}", history.summary());
     println!("{}", record.verify());
+    watchers.verify();
     cluster.wait_converged();
     history.verify(&cluster.ports());
     history.verify_same(&cluster.ports());
@@ -63,11 +66,13 @@ fn nothing_breaks_whatever_breaks() {
 fn leases_keep_their_word_whatever_breaks() {
     let seed = seed();
     let mut cluster = cluster(true);
+    let watchers = Watchers::start(&cluster);
     let contention = Contention::start(&cluster.ports(), &ContentionPlan::new("lease", seed));
     contention.wait_answered(200, RESUME_LIMIT);
     torment(&mut cluster, &mut Dice::new(seed), LEASE_SECONDS_DEFAULT);
     contention.wait_answered(100, RESUME_LIMIT);
     println!("{}", contention.stop());
+    watchers.verify();
 }
 
 /// Injects one failure and repairs it.

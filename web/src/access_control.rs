@@ -22,6 +22,7 @@ use crate::worker::Worker;
 
 /// How often a stream checks whether its token is still valid.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
+const NO_LONGER_VALID: &str = "the token was revoked or has expired";
 /// All who sign in with the cluster secret share the rate limit of one token.
 const ADMINS: TokenHash = [0; 32];
 
@@ -119,17 +120,36 @@ pub(crate) fn end_with_token(
     reply: Reply,
 ) -> Reply {
     let (Caller::Known(_), Content::Stream(_)) = (caller, &reply.content) else { return reply };
-    let (worker, bearer) = (Rc::clone(worker), bearer(http.headers()).unwrap_or_default().to_owned());
+    let (worker, access) = (Rc::clone(worker), LastingAccess::new(http, caller));
     reply.cut_off_after(async move {
         loop {
             sleep(RECHECK_INTERVAL).await;
-            let found = worker
-                .node
-                .authenticate(&bearer, TokenCheck::BestEffort, Instant::now() + RECHECK_INTERVAL)
-                .await;
-            if !matches!(found, Ok(Some(_))) {
-                return "the token was revoked or has expired";
+            if access.check(&worker).await.is_err() {
+                return NO_LONGER_VALID;
             }
         }
     })
+}
+
+/// The token of a request that may outlast it.
+pub(crate) struct LastingAccess(Option<String>);
+
+impl LastingAccess {
+    pub(crate) fn new(http: &HttpRequest, caller: &Caller) -> Self {
+        Self(caller.principal().map(|_| bearer(http.headers()).unwrap_or_default().to_owned()))
+    }
+
+    /// # Errors
+    /// 401 `unauthenticated` once this node knows that the token is no longer valid.
+    pub(crate) async fn check(&self, worker: &Worker) -> Result<(), Problem> {
+        let Some(bearer) = &self.0 else { return Ok(()) };
+        match worker
+            .node
+            .authenticate(bearer, TokenCheck::BestEffort, Instant::now() + RECHECK_INTERVAL)
+            .await
+        {
+            Ok(Some(_)) => Ok(()),
+            Ok(None) | Err(_) => Err(Problem::new(Code::Unauthenticated, NO_LONGER_VALID)),
+        }
+    }
 }

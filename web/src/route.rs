@@ -13,6 +13,7 @@ pub(crate) enum Route {
     List,
     Snapshot,
     Writes,
+    Watch,
     Status,
     Join,
     Members,
@@ -60,7 +61,7 @@ pub(crate) enum Access {
 type Methods = &'static [(Verb, Access)];
 
 /// Path of each route and its methods, in the order of [`Route`]. `HEAD` is allowed where `GET` is.
-pub(crate) const ROUTES: [(Route, &str, Methods); 27] = [
+pub(crate) const ROUTES: [(Route, &str, Methods); 28] = [
     (Route::Keys, "/key", &[(Verb::Post, Access::KeysOfRequest)]),
     (Route::Key, "/key/{key}", &[(Verb::Get, Access::ReadKey), (Verb::Delete, Access::WriteKey)]),
     (
@@ -71,6 +72,7 @@ pub(crate) const ROUTES: [(Route, &str, Methods); 27] = [
     (Route::List, "/v1/kv", &[(Verb::Get, Access::KeysOfRequest)]),
     (Route::Snapshot, "/v1/snapshot", &[(Verb::Get, Access::Operator)]),
     (Route::Writes, "/v1/writes/{term}-{log_index}", &[(Verb::Get, Access::Identity)]),
+    (Route::Watch, "/v1/watch", &[(Verb::Get, Access::KeysOfRequest)]),
     (Route::Status, "/status", &[(Verb::Get, Access::Identity)]),
     (Route::Join, "/join", &[(Verb::Post, Access::JoinOrOperator)]),
     (Route::Members, "/v1/members", &[(Verb::Get, Access::Operator)]),

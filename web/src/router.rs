@@ -19,10 +19,14 @@ use crate::dashboard::cluster::{self, Hub};
 use crate::dashboard::traffic_history::TrafficHistory;
 use crate::dashboard::{node_report, page};
 use crate::handlers::keys::{self, WriteKind};
-use crate::handlers::{backup, early_ack, events, faults, health, list, members, metrics, openapi, tokens};
+use crate::handlers::long_poll::long_poll;
+use crate::handlers::{
+    backup, early_ack, events, faults, health, list, members, metrics, openapi, tokens, watch,
+};
 use crate::problem::{Code, Effect, Problem};
 use crate::request::key_path::echo;
 use crate::request::known_parameters::refuse_unknown;
+use crate::request::query::find_number;
 use crate::request_counters::WorkerCounters;
 use crate::response::reply::{CommonHeaders, Reply};
 use crate::route::{Route, Verb};
@@ -78,7 +82,7 @@ impl Router {
                 true => {
                     // While a body waits to be read, actix-http buffers all that follows, and later decodes it at once.
                     drop(payload);
-                    self.read(route, verb, call).await
+                    self.wait_and_read(route, verb, call).await
                 }
                 false => self.change(route, verb, call, payload).await,
             }
@@ -102,6 +106,16 @@ impl Router {
         ServiceResponse::new(http, response)
     }
 
+    async fn wait_and_read(&self, route: Route, verb: Verb, call: Call<'_>) -> Result<Reply, Problem> {
+        let query = call.http.uri().query().filter(|_| matches!(route, Route::Key | Route::Kv | Route::List));
+        let read = |call| self.read(route, verb, call);
+        match find_number(query, "changed_since")? {
+            // Boxed, so that the futures of other requests stay small.
+            Some(since) => Box::pin(long_poll(&self.worker, route, call, since, read)).await,
+            None => read(call).await,
+        }
+    }
+
     async fn read(&self, route: Route, verb: Verb, call: Call<'_>) -> Result<Reply, Problem> {
         let worker = &self.worker;
         let head_only = verb == Verb::Head;
@@ -111,6 +125,7 @@ impl Router {
             Route::List => list::list(worker, call, head_only).await,
             Route::Snapshot => backup::backup(worker, call, head_only).await,
             Route::Writes => early_ack::outcome(worker, call).await,
+            Route::Watch => watch::watch(worker, call, head_only).await,
             Route::Status => Ok(members::status(worker).await),
             Route::Members => members::members(worker, call).await,
             Route::Livez => health::livez(worker, call).await,

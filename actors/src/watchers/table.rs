@@ -180,7 +180,7 @@ impl Table {
             } else {
                 watcher.next = block.revisions.end;
                 watcher.next = watcher.after_quiet(&self.recent);
-                if watcher.lags(&self.recent) {
+                if watcher.lags(&self.recent) && !self.awaiting_progress.contains(&id) {
                     self.lagging.insert((watcher.next, id));
                     continue;
                 }

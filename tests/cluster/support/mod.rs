@@ -26,6 +26,8 @@ pub mod stream;
 pub mod violation;
 pub mod wait;
 pub mod walk;
+pub mod watch_check;
+pub mod watchers;
 
 pub use cluster::{Cluster, Plan};
 pub use contention::{Contention, ContentionPlan};

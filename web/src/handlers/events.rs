@@ -25,9 +25,9 @@ const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
 /// Events that a stream sends at once.
 const PIECE_EVENTS_MAX: usize = 64;
 /// Sent at once, so that the client sees an open stream. It reconnects after this many milliseconds.
-const GREETING: &str = "retry: 1000\n\n";
+pub(crate) const GREETING: &str = "retry: 1000\n\n";
 /// A comment, which clients ignore.
-const HEARTBEAT: &str = ": heartbeat\n\n";
+pub(crate) const HEARTBEAT: &str = ": heartbeat\n\n";
 
 #[derive(Serialize)]
 struct EventsView<'a> {
@@ -121,7 +121,7 @@ fn encode(page: &EventPage) -> String {
 ///
 /// # Errors
 /// 400 `invalid_parameter` if the id is no number.
-fn last_event_id(headers: &HeaderMap) -> Result<Option<u64>, Problem> {
+pub(crate) fn last_event_id(headers: &HeaderMap) -> Result<Option<u64>, Problem> {
     let Some(value) = headers.get(LAST_EVENT_ID).filter(|value| !value.is_empty()) else { return Ok(None) };
     match value.to_str().ok().and_then(number) {
         Some(id) => Ok(Some(id)),

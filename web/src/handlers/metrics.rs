@@ -6,8 +6,8 @@ use std::fmt::{Display, Write};
 
 use vaultdb_actors::process_stats::{LinuxStats, SystemStats};
 use vaultdb_actors::{
-    ClusterStatus, ComponentHealth, EventCount, IntegrityStatus, NodeStatus, ReplicationStatus,
-    ReplicationTotals, WriteTimes,
+    watch_stats, ClusterStatus, ComponentHealth, EventCount, IntegrityStatus, NodeStatus, ReplicationStatus,
+    ReplicationTotals, WatchStats, WriteTimes,
 };
 use vaultdb_kv::{DiskUsage, Health, HistogramSnapshot, MemberRole};
 
@@ -37,6 +37,7 @@ pub(crate) async fn metrics(worker: &Worker) -> Reply {
     }
     write_components(&mut page, &status.health.components);
     write_events(&mut page, &worker.node.events().counts());
+    write_watches(&mut page, watch_stats(&worker.node));
     write_process(&mut page);
     write_http(&mut page, &worker.shared);
     Reply::bytes(Media::Metrics, page.text).at(status.store.revision)
@@ -95,6 +96,13 @@ fn write_totals(page: &mut Page, totals: &ReplicationTotals) {
         "Writes through this node, not acknowledged.",
         totals.failed,
     );
+}
+
+fn write_watches(page: &mut Page, stats: WatchStats) {
+    page.gauge("vaultdb_watch_watchers", "Open watches, and reads that wait for a change.", stats.watchers);
+    page.counter("vaultdb_watch_events_total", "Events handed to watchers.", stats.events);
+    let help = "Reads of the history for watchers that resume or are slow.";
+    page.counter("vaultdb_watch_catch_up_reads_total", help, stats.catch_up_reads);
 }
 
 fn write_pending(page: &mut Page, replication: &ReplicationStatus) {

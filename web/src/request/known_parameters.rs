@@ -11,9 +11,12 @@ pub(crate) fn known_parameters(route: Route, verb: Verb) -> impl Iterator<Item =
     let own: &[&str] = match route {
         Route::Keys | Route::Key | Route::Kv if !verb.is_read() => &["ack", "redirect"],
         // Clients that follow redirects may always send it. Any node answers a read itself.
-        Route::Key | Route::Kv => &["redirect"],
-        Route::List => &["prefix", "start", "end", "limit", "reverse", "keys_only", "cursor"],
+        Route::Key | Route::Kv => &["redirect", "changed_since"],
+        Route::List => {
+            &["prefix", "start", "end", "limit", "reverse", "keys_only", "cursor", "changed_since"]
+        }
         Route::Livez | Route::Readyz => &["verbose"],
+        Route::Watch => &["key", "prefix", "start", "end", "since", "until", "before", "kinds"],
         Route::Events => &["since"],
         Route::Observation => &["since", "figures_since_ms"],
         _ => &[],
@@ -54,6 +57,7 @@ fn alternative(name: &str) -> &'static str {
             "; for compare-and-set, send the header If-Match or If-None-Match"
         }
         "recurse" | "recursive" | "keys" => "; to list keys, use GET /v1/kv?prefix=",
+        "index" | "wait" | "waitIndex" => "; to wait for a change, read with changed_since",
         _ => "",
     }
 }

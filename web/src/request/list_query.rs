@@ -111,7 +111,7 @@ fn limit_out_of_range() -> Problem {
     Problem::parameter("limit", reason).with_limit(LIST_ITEMS_MAX as u64)
 }
 
-fn parse_bytes(name: &'static str, value: &str) -> Result<Bytes, Problem> {
+pub(crate) fn parse_bytes(name: &'static str, value: &str) -> Result<Bytes, Problem> {
     percent_decode(value)
         .map_err(|at| Problem::parameter(name, format!("has a malformed percent-encoding at byte {at}")))
 }

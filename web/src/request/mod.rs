@@ -8,3 +8,4 @@ pub(crate) mod known_parameters;
 pub(crate) mod list_query;
 pub(crate) mod preconditions;
 pub(crate) mod query;
+pub(crate) mod watch_query;

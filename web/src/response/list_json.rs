@@ -7,7 +7,7 @@ use base64::Engine;
 use vaultdb_kv::{ListItem, Page, Revision};
 
 const PAGE_START: &[u8] = b"{\"items\":[";
-const INFALLIBLE: &str = "writing to a vector cannot fail";
+pub(crate) const INFALLIBLE: &str = "writing to a vector cannot fail";
 
 /// Appends an item to a page that [`finish_page`] completes.
 pub(crate) fn push_element(item: &ListItem<'_>, out: &mut Vec<u8>) {
@@ -44,7 +44,7 @@ fn push_object(item: &ListItem<'_>, out: &mut Vec<u8>) {
 }
 
 /// Writes UTF-8 as `"name":"text"`, and other bytes as `"name_base64":"…"`.
-fn push_bytes(name: &str, bytes: &[u8], out: &mut Vec<u8>) {
+pub(crate) fn push_bytes(name: &str, bytes: &[u8], out: &mut Vec<u8>) {
     out.push(b'"');
     out.extend_from_slice(name.as_bytes());
     match std::str::from_utf8(bytes) {

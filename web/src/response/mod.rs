@@ -4,3 +4,4 @@ pub(crate) mod list_json;
 pub(crate) mod reply;
 pub(crate) mod status_json;
 pub(crate) mod unsent_answers;
+pub(crate) mod watch_events;

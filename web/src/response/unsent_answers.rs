@@ -13,6 +13,8 @@ use std::time::{Duration, Instant};
 
 use actix_web::body::{BodySize, MessageBody};
 use bytes::Bytes;
+use tokio::sync::Semaphore;
+use tokio::time::sleep;
 
 use crate::problem::{Code, Problem};
 
@@ -20,6 +22,8 @@ use crate::problem::{Code, Problem};
 pub(crate) const PIECE_BYTES: usize = 32 * 1024;
 /// When room is needed, an answer is dropped if its client took nothing for this long.
 const STALL_MAX: Duration = Duration::from_secs(5);
+/// Time between two checks for a stream that waits for room.
+const ROOM_POLL: Duration = Duration::from_millis(10);
 /// Status and metrics can go beyond the limit by this much, so that they are readable when it is reached.
 pub(crate) const STATUS_BYTES_RESERVED: usize = 16 * 1024 * 1024;
 
@@ -27,6 +31,8 @@ pub(crate) const STATUS_BYTES_RESERVED: usize = 16 * 1024 * 1024;
 pub(crate) struct UnsentAnswers {
     bytes_max: usize,
     answers: Mutex<Answers>,
+    /// Of the streams that wait for room, only the first one checks.
+    first_in_line: Semaphore,
 }
 
 #[derive(Debug, Default)]
@@ -55,7 +61,7 @@ pub(crate) struct UnsentBody {
 
 impl UnsentAnswers {
     pub(crate) fn new(bytes_max: usize) -> Self {
-        Self { bytes_max, answers: Mutex::default() }
+        Self { bytes_max, answers: Mutex::default(), first_in_line: Semaphore::new(1) }
     }
 
     fn answers(&self) -> MutexGuard<'_, Answers> {
@@ -88,6 +94,14 @@ impl UnsentAnswers {
         let detail =
             format!("this node is at its limit of {bytes_max} bytes of answers that clients have not read");
         Err(Problem::new(Code::Overloaded, detail).with_limit(bytes_max as u64))
+    }
+
+    /// For streams, which cannot be refused any more.
+    pub(crate) async fn wait_for_room(&self) {
+        let _turn = self.first_in_line.acquire().await;
+        while self.check(0, Instant::now()).is_err() {
+            sleep(ROOM_POLL).await;
+        }
     }
 
     pub(crate) fn add(self: &Arc<Self>, body: Bytes) -> UnsentBody {

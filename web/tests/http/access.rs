@@ -49,7 +49,11 @@ impl Operation {
             target = target.replace(variable, value);
         }
         assert!(!target.contains('{'), "{target}: add a value to the list above");
-        let range = if self.path == "/v1/kv" { format!("&prefix={name}") } else { String::new() };
+        let range = if matches!(&*self.path, "/v1/kv" | "/v1/watch") {
+            format!("&prefix={name}")
+        } else {
+            String::new()
+        };
         let body = match &*self.path {
             "/key" => format!(r#"{{"{name}":"1"}}"#),
             _ => format!(r#"{{"name":"{name}"}}"#),

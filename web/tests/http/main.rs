@@ -30,3 +30,4 @@ mod tls;
 mod tokens;
 mod unreadable;
 mod values;
+mod watch;

@@ -1,0 +1,141 @@
+//! `GET /v1/watch`: the changes of keys as server-sent events.
+//!
+//! Events are taken only when the client has read the earlier ones. An open watch holds no request permit.
+
+use std::future::ready;
+use std::io;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use actix_web::body::MessageBody;
+use bytes::Bytes;
+use futures::stream::{self, Stream, StreamExt};
+use tokio::time::timeout;
+use vaultdb_actors::{watch_stats, Watch, WatchRequest};
+use vaultdb_kv::{Consistency, Freshness, Need, ReadError, Revision};
+
+use crate::access_control::LastingAccess;
+use crate::handlers::events::{last_event_id, GREETING, HEARTBEAT};
+use crate::problem::{Code, Problem};
+use crate::request::query::find_number;
+use crate::request::watch_query::parse_watch;
+use crate::response::reply::{Content, Media, Reply};
+use crate::response::unsent_answers::{UnsentBody, PIECE_BYTES};
+use crate::response::watch_events;
+use crate::worker::{Call, Worker};
+
+/// A node that is further behind its leader ends its idle watches, so that their clients turn to another one. Outlasts an election.
+const STALENESS_MAX: Duration = Duration::from_secs(5);
+const STALENESS_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
+
+pub(crate) async fn watch(worker: &Rc<Worker>, call: Call<'_>, head_only: bool) -> Result<Reply, Problem> {
+    let (params, query) = (call.params()?, call.http.uri().query());
+    let request = parse_watch(query, last_event_id(call.http.headers())?)?;
+    let until = find_number(query, "until")?.unwrap_or(Revision::MAX);
+    call.caller.check(&Need::read(&request.keys))?;
+    call.check_can_stream()?;
+    let _permit = worker.admit_read(&params)?;
+    let deadline = call.deadline(&params, worker.shared.options.request_timeout);
+    if request.start.is_some() {
+        // Otherwise a client could resume on a node that is cut off.
+        worker.node.freshen(Consistency::Linearizable.into(), deadline).await?;
+    }
+    let with_before = request.with_before;
+    let watch = begin(worker, request, deadline).await?;
+    let (revision, access) = (watch.created_at(), LastingAccess::new(call.http, call.caller));
+    let sender = Sender { worker: Rc::clone(worker), watch, access, with_before, until, needs_room: false };
+    let content = if head_only { Content::Omitted } else { Content::stream(sender.into_stream()) };
+    Ok(Reply::new(Media::EventStream, content).at(revision))
+}
+
+/// # Errors
+/// Those of a read, 410 `compacted`, and 429 `overloaded` that names the limit of watchers.
+pub(crate) async fn begin(
+    worker: &Worker,
+    request: WatchRequest,
+    deadline: Instant,
+) -> Result<Watch, Problem> {
+    vaultdb_actors::watch(&worker.node, request, deadline).await.map_err(|error| match error {
+        ReadError::Overloaded => {
+            let limit = watch_stats(&worker.node).watchers_max;
+            let detail = format!("this node is at its limit of {limit} watchers");
+            Problem::new(Code::Overloaded, detail).with_limit(limit as u64)
+        }
+        other => other.into(),
+    })
+}
+
+struct Sender {
+    worker: Rc<Worker>,
+    watch: Watch,
+    access: LastingAccess,
+    with_before: bool,
+    until: Revision,
+    /// Whether the next events were too large for the node's limit of unsent answers.
+    needs_room: bool,
+}
+
+enum Message {
+    Small(Bytes),
+    Large(UnsentBody),
+    Last(Bytes),
+}
+
+impl Sender {
+    fn into_stream(self) -> impl Stream<Item = io::Result<Bytes>> {
+        let stop = self.worker.shared.stop.clone();
+        let first = Message::Small([GREETING.as_bytes(), &self.progress()].concat().into());
+        let rest = stream::unfold(Some(self), |sender| async {
+            let mut sender = sender?;
+            let failed = |problem| Message::Last(watch_events::failure(&problem));
+            let message = sender.next().await.unwrap_or_else(failed);
+            let goes_on = !matches!(message, Message::Last(_));
+            Some((message, goes_on.then_some(sender)))
+        });
+        let messages = stream::once(ready(first)).chain(rest).take_until(async move { stop.wait().await });
+        messages.flat_map(|message| match message {
+            Message::Small(bytes) | Message::Last(bytes) => stream::once(ready(Ok(bytes))).left_stream(),
+            Message::Large(mut body) => {
+                stream::poll_fn(move |cx| Pin::new(&mut body).poll_next(cx)).right_stream()
+            }
+        })
+    }
+
+    async fn next(&mut self) -> Result<Message, Problem> {
+        if let Ok(message) = timeout(self.worker.shared.options.event_heartbeat, self.next_changes()).await {
+            self.access.check(&self.worker).await?;
+            return Ok(message?);
+        }
+        let in_contact = Freshness { max_staleness: Some(STALENESS_MAX), ..Consistency::Stale.into() };
+        self.worker.node.freshen(in_contact, Instant::now() + STALENESS_CHECK_TIMEOUT).await?;
+        Ok(Message::Small(self.progress()))
+    }
+
+    /// Can be cancelled.
+    async fn next_changes(&mut self) -> Result<Message, ReadError> {
+        let unsent = &self.worker.shared.unsent_answers;
+        loop {
+            if self.needs_room {
+                unsent.wait_for_room().await;
+                self.needs_room = false;
+            }
+            let events = self.watch.next_until(self.until).await?;
+            if events.is_empty() {
+                return Ok(Message::Last(self.progress()));
+            }
+            if watch_events::changes_bytes(&events, self.with_before) <= PIECE_BYTES {
+                return Ok(Message::Small(watch_events::changes(&events, self.with_before)));
+            }
+            if unsent.check(0, Instant::now()).is_ok() {
+                return Ok(Message::Large(unsent.add(watch_events::changes(&events, self.with_before))));
+            }
+            self.watch.put_back(events);
+            self.needs_room = true;
+        }
+    }
+
+    fn progress(&self) -> Bytes {
+        self.watch.progress().map_or(HEARTBEAT.into(), watch_events::progress)
+    }
+}
