@@ -152,6 +152,7 @@ impl AuditLog {
             Route::Snapshot | Route::ClusterSecret => verb == Verb::Get,
             Route::List
             | Route::Writes
+            | Route::Watch
             | Route::Status
             | Route::Members
             | Route::Livez
