@@ -10,8 +10,8 @@ use vaultdb_storage::Cleanup;
 use crate::client::{Answer, Chunks, Conn};
 use crate::server::{until, TestServer};
 
-/// More than the buffers of a socket take.
-const HUGE_BYTES: usize = 16 << 20;
+/// More than the buffers of a socket take, and less than the reserve for metrics.
+const HUGE_BYTES: usize = 12 << 20;
 
 fn open(conn: Conn, query: &str) -> Chunks {
     Chunks::get(conn, &format!("/v1/watch?{query}"), "")
