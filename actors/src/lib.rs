@@ -1,11 +1,12 @@
 //! VaultDB's actors. They own lifecycles and decisions; data is passed through shared handles.
 //!
-//! Front ends use the actors through [`WorkerHandle`]. Nothing here depends on HTTP, openraft or RocksDB. Invariant:
+//! Front ends use the actors through [`WorkerHandle`]. Nothing here depends on an HTTP library, openraft or RocksDB. Invariant:
 //! every caller gets an answer by its deadline, and "not applied" is never said of a write that may be in a log.
 
 mod access;
 mod component;
 mod consensus_node;
+pub mod edge;
 mod events;
 mod fault_board;
 mod fault_injection;

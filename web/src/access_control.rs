@@ -3,14 +3,13 @@
 //! Invariant: a request without a token is refused at once, before it takes a place or learns anything.
 
 use std::rc::Rc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use actix_web::http::header::{HeaderMap, AUTHORIZATION};
 use actix_web::HttpRequest;
-use tokio::time::sleep;
+use vaultdb_actors::edge::{is_token_valid, token_ended};
 use vaultdb_actors::TokenCheck;
-use vaultdb_kv::access::TokenHash;
-use vaultdb_kv::{Consistency, Freshness, Need, Principal};
+use vaultdb_kv::{Consistency, Freshness, Need};
 
 use crate::caller::Caller;
 use crate::problem::{Code, Problem};
@@ -20,11 +19,7 @@ use crate::response::reply::{Content, Reply};
 use crate::route::{Access, Route, Verb};
 use crate::worker::Worker;
 
-/// How often a stream checks whether its token is still valid.
-const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
 const NO_LONGER_VALID: &str = "the token was revoked or has expired";
-/// All who sign in with the cluster secret share the rate limit of one token.
-const ADMINS: TokenHash = [0; 32];
 
 /// Only called in a secure cluster.
 ///
@@ -91,13 +86,8 @@ pub(crate) fn authorize(
     access: Access,
     raw_key: &str,
 ) -> Result<(), Problem> {
-    let limited = match caller {
-        Caller::Known(Principal::Token(token)) => Some(&token.hash),
-        Caller::Known(Principal::Admin) => Some(&ADMINS),
-        _ => None,
-    };
-    if let Some(token) = limited {
-        worker.shared.rate_limits.admit(token, Instant::now())?;
+    if let Some(who) = caller.principal() {
+        worker.shared.rate_limits.admit_principal(who, Instant::now())?;
     }
     match access {
         Access::Public => Ok(()),
@@ -120,14 +110,10 @@ pub(crate) fn end_with_token(
     reply: Reply,
 ) -> Reply {
     let (Caller::Known(_), Content::Stream(_)) = (caller, &reply.content) else { return reply };
-    let (worker, access) = (Rc::clone(worker), LastingAccess::new(http, caller));
+    let (worker, bearer) = (Rc::clone(worker), bearer(http.headers()).unwrap_or_default().to_owned());
     reply.cut_off_after(async move {
-        loop {
-            sleep(RECHECK_INTERVAL).await;
-            if access.check(&worker).await.is_err() {
-                return NO_LONGER_VALID;
-            }
-        }
+        token_ended(&worker.node, &bearer).await;
+        NO_LONGER_VALID
     })
 }
 
@@ -143,13 +129,9 @@ impl LastingAccess {
     /// 401 `unauthenticated` once this node knows that the token is no longer valid.
     pub(crate) async fn check(&self, worker: &Worker) -> Result<(), Problem> {
         let Some(bearer) = &self.0 else { return Ok(()) };
-        match worker
-            .node
-            .authenticate(bearer, TokenCheck::BestEffort, Instant::now() + RECHECK_INTERVAL)
-            .await
-        {
-            Ok(Some(_)) => Ok(()),
-            Ok(None) | Err(_) => Err(Problem::new(Code::Unauthenticated, NO_LONGER_VALID)),
+        match is_token_valid(&worker.node, bearer).await        {
+            true => Ok(()),
+            false => Err(Problem::new(Code::Unauthenticated, NO_LONGER_VALID)),
         }
     }
 }

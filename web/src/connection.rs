@@ -10,30 +10,16 @@ use std::time::Duration;
 
 use actix_web::rt::net::TcpStream;
 use bytes::Bytes;
-use rustix::process::{getrlimit, Resource};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{sleep, timeout, Instant, Sleep};
+use vaultdb_actors::edge::{accept_tls, Place, Socket};
 
-use crate::address_limit::Place;
 use crate::pipeline::Pipeline;
-use crate::socket::Socket;
-use crate::tls;
 use crate::worker::Shared;
 
 /// How long a client that has closed its sending side gets to wait for each part of its answer. TCP does not tell
 /// whether it still reads, like `nc`, or is gone.
 const HALF_CLOSED_WAIT: Duration = Duration::from_secs(1);
-
-/// Connections take one of this many files that the process may open: the store and the peers need some, too.
-const OPEN_FILES_SHARE: u64 = 3;
-const WORKER_CONNECTIONS_MAX: u64 = 25_600;
-
-/// Most connections of one web worker. Further ones wait until one is closed.
-pub(crate) fn connections_max(workers: usize) -> usize {
-    let open_files_max = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
-    let share = open_files_max / OPEN_FILES_SHARE / workers.max(1) as u64;
-    share.clamp(1, WORKER_CONNECTIONS_MAX) as usize
-}
 
 type Timer = Option<Pin<Box<Sleep>>>;
 
@@ -63,12 +49,12 @@ impl Connection {
     pub(crate) async fn open(stream: TcpStream, shared: &Shared) -> io::Result<Self> {
         let (options, client) = (&shared.options, stream.peer_addr()?);
         let place = shared.address_limit.admit(client.ip())?;
-        let socket = Socket::new(stream, options);
+        let socket = Socket::new(stream, options.stall_timeout, options.tcp_user_timeout);
         let stream: Box<dyn Transport> = match &options.security {
             None => Box::new(socket),
             Some(security) => tokio::select! {
                 () = shared.stop.wait() => return Err(io::ErrorKind::ConnectionAborted.into()),
-                accepted = timeout(options.request_head_timeout, tls::accept(socket, &security.tls)) => {
+                accepted = timeout(options.request_head_timeout, accept_tls(socket, &security.tls)) => {
                     Box::new(accepted??)
                 }
             },

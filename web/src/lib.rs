@@ -4,9 +4,6 @@
 //! more than the node knows.
 
 mod access_control;
-mod address_limit;
-mod admission;
-mod audit_file;
 mod audit_log;
 mod browser_guard;
 mod caller;
@@ -16,14 +13,11 @@ mod handlers;
 mod options;
 mod pipeline;
 mod problem;
-mod rate_limits;
 mod request;
 mod request_counters;
 mod response;
 mod route;
 mod router;
-mod socket;
-mod tls;
 mod worker;
 
 use std::future::Future;
@@ -38,32 +32,31 @@ use actix_web::dev::{self, fn_service, AppConfig, Server, ServiceRequest, Servic
 use actix_web::rt::net::TcpStream;
 use actix_web::App;
 use futures::FutureExt;
+use vaultdb_actors::edge::{
+    connections_max, raise_backlog, AddressLimit, Admission, AuditLog, BrowserGuard, Edge, RateLimits,
+    StopSignal,
+};
 use vaultdb_actors::NodeHandle;
 
 pub use dashboard::cluster::WATCHERS_MAX;
 pub use options::{WebOptions, WebSecurity};
 
-use crate::address_limit::AddressLimit;
-use crate::admission::Admission;
-use crate::audit_log::AuditLog;
-use crate::connection::{connections_max, Connection};
+use crate::connection::Connection;
 use crate::dashboard::cluster::Hub;
 use crate::dashboard::traffic_history::{record_traffic, TrafficHistory};
 use crate::pipeline::{AnswerBody, Pipeline};
-use crate::rate_limits::RateLimits;
 use crate::request_counters::RequestCounters;
 use crate::response::unsent_answers::UnsentAnswers;
 use crate::router::Router;
-use crate::worker::{Shared, StopSignal};
-
-/// New connections that wait until a worker accepts them.
-const BACKLOG: i32 = 4_096;
+use crate::worker::Shared;
 
 /// Stops the server.
 #[derive(Debug, Clone)]
 pub struct ServerHandle {
     server: dev::ServerHandle,
     stop: StopSignal,
+    /// For the etcd port.
+    pub edge: Edge,
 }
 
 impl ServerHandle {
@@ -90,20 +83,20 @@ pub fn serve(
     let audit_log = AuditLog::start(&options.node_name, options.audit_log.as_deref(), options.audit_writes)?;
     let shared = Arc::new(Shared {
         options: options.clone(),
-        audit_log,
+        audit_log: Arc::new(audit_log),
+        browser_guard: Arc::new(BrowserGuard::new(&options.allowed_hosts)),
         address_limit: Arc::new(AddressLimit::new(workers * connections_max(workers))),
         admission: Arc::new(admission),
         unsent_answers: Arc::new(UnsentAnswers::new(options.unsent_bytes_max)),
         counters: RequestCounters::default(),
         stop: StopSignal::default(),
-        rate_limits: RateLimits::new(options.rate_limit_per_token),
+        rate_limits: Arc::new(RateLimits::new(options.rate_limit_per_token)),
     });
-    let stop = shared.stop.clone();
+    let (stop, edge) = (shared.stop.clone(), shared.edge());
     let history = Arc::new(TrafficHistory::new());
     actix_web::rt::spawn(record_traffic(Arc::downgrade(&history), Arc::downgrade(&shared)));
     let hub = Arc::new(Hub::default());
-    // The standard library listens with room for 128. A client beyond that tries again after a second.
-    rustix::net::listen(&listener, BACKLOG)?;
+    raise_backlog(&listener)?;
     // Not `HttpServer`: it accepts no other connections than actix's own.
     let server = Server::build()
         .workers(workers)
@@ -115,7 +108,7 @@ pub fn serve(
             serve_connections(router, shared.clone())
         })?
         .run();
-    let handle = ServerHandle { server: server.handle(), stop };
+    let handle = ServerHandle { server: server.handle(), stop, edge };
     Ok((server, handle))
 }
 
@@ -181,8 +174,9 @@ mod tests {
     use std::sync::atomic::{AtomicBool, Ordering};
     use std::task::{Context, Wake, Waker};
 
+    use vaultdb_actors::edge::Socket;
+
     use crate::pipeline::WAITING_MAX;
-    use crate::socket::Socket;
 
     use super::*;
 
@@ -210,8 +204,14 @@ mod tests {
             let options = WebOptions::new("node0");
             let http = http_service(StopSignal::default(), &options, |_| pending());
             let http = http.new_service(()).await.unwrap();
-            let connection =
-                Connection::new(None, Box::new(Socket::new(listener.accept().await.unwrap().0, &options)));
+            let connection = Connection::new(
+                None,
+                Box::new(Socket::new(
+                    listener.accept().await.unwrap().0,
+                    options.stall_timeout,
+                    options.tcp_user_timeout,
+                )),
+            );
             let pipeline = connection.pipeline();
             let mut server =
                 Box::pin(pipeline.clone().run(http.call((connection, None)), options.request_head_timeout));

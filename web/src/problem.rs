@@ -6,6 +6,7 @@ use std::borrow::Cow;
 
 use actix_web::http::StatusCode;
 use serde::Serialize;
+use vaultdb_actors::edge::{Overload, RateExceeded};
 use vaultdb_kv::limits::{BATCH_BYTES_MAX, BATCH_PAIRS_MAX, KEY_BYTES_MAX, TXN_LIST_MAX};
 use vaultdb_kv::{AdminError, BadInput, Consistency, ReadError, Refusal, Revision, WriteError};
 
@@ -226,6 +227,20 @@ impl Problem {
         let mut json = serde_json::to_vec(&body).expect("strings and numbers always serialize");
         json.push(b'\n');
         json
+    }
+}
+
+impl From<Overload> for Problem {
+    fn from(Overload { max, noun }: Overload) -> Self {
+        Problem::new(Code::Overloaded, format!("this node is at its limit of {max} {noun}"))
+            .with_limit(max as u64)
+    }
+}
+
+impl From<RateExceeded> for Problem {
+    fn from(RateExceeded { per_second }: RateExceeded) -> Self {
+        let detail = format!("the limit is {per_second} requests per second for each token");
+        Problem::new(Code::RateLimited, detail).with_limit(per_second.into())
     }
 }
 

@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use actix_web::http::StatusCode;
+use vaultdb_actors::edge::CallCounters;
 use vaultdb_kv::{Histogram, HistogramSnapshot};
 
 use crate::route::{Route, Verb, ROUTES};
@@ -28,9 +29,16 @@ const STATUSES: [u16; 24] = [
 /// Routes on which clients read and write keys.
 const KEY_ROUTES: [Route; 4] = [Route::Keys, Route::Key, Route::Kv, Route::List];
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct RequestCounters {
     workers: Mutex<Vec<Arc<WorkerCounters>>>,
+    pub(crate) etcd: Arc<CallCounters>,
+}
+
+impl Default for RequestCounters {
+    fn default() -> Self {
+        Self { workers: Mutex::default(), etcd: Arc::new(CallCounters::new(LATENCY_BOUNDS_US)) }
+    }
 }
 
 #[derive(Debug)]
@@ -122,6 +130,13 @@ impl RequestCounters {
         }
         for route in KEY_ROUTES {
             add_counts(&mut traffic.latency_counts, &self.latency(route).counts);
+        }
+        for method in self.etcd.methods().iter().filter(|method| method.is_key_traffic) {
+            let latency = method.latency();
+            traffic.requests += latency.count();
+            traffic.writes += method.writes();
+            traffic.errors += method.errors();
+            add_counts(&mut traffic.latency_counts, &latency.counts);
         }
         traffic
     }

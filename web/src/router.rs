@@ -13,7 +13,8 @@ use futures::FutureExt;
 use vaultdb_actors::WorkerHandle;
 
 use crate::access_control::{authenticate, authorize, end_with_token};
-use crate::browser_guard::BrowserGuard;
+use crate::audit_log::Audited;
+use crate::browser_guard::refuse_foreign;
 use crate::caller::Caller;
 use crate::dashboard::cluster::{self, Hub};
 use crate::dashboard::traffic_history::TrafficHistory;
@@ -38,7 +39,6 @@ pub(crate) struct Router {
     hub: Arc<Hub>,
     counters: Arc<WorkerCounters>,
     common_headers: CommonHeaders,
-    browser_guard: BrowserGuard,
 }
 
 impl Router {
@@ -50,10 +50,9 @@ impl Router {
     ) -> Self {
         let counters = shared.counters.add_worker();
         let common_headers = CommonHeaders::new(&shared.options.node_name);
-        let browser_guard = BrowserGuard::new(&shared.options.allowed_hosts);
         let worker = Rc::new(Worker { node, shared });
         cluster::poll_in_background(&worker, &history, &hub);
-        Self { worker, history, hub, counters, common_headers, browser_guard }
+        Self { worker, history, hub, counters, common_headers }
     }
 
     pub(crate) async fn serve(self: Rc<Self>, request: ServiceRequest) -> ServiceResponse {
@@ -61,12 +60,12 @@ impl Router {
         let (http, payload) = request.into_parts();
         let (route, raw_key) = Route::find(http.uri().path());
         let verb = Verb::of(http.method());
-        let mut audited = self.worker.shared.audit_log.begin(&http, (route, raw_key), verb);
+        let mut audited = Audited::begin(&self.worker.shared.audit_log, &http, (route, raw_key), verb);
         let is_secure = self.worker.shared.options.security.is_some();
         audited.is_open = !is_secure;
         let mut caller = if is_secure { Caller::Anonymous } else { Caller::Trusted };
         let answer = async {
-            self.browser_guard.check(&http)?;
+            refuse_foreign(&self.worker.shared.browser_guard, &http)?;
             let access = route.access(verb).ok_or_else(|| self.refuse(route, &http))?;
             let admit = async {
                 if is_secure {

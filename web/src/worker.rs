@@ -6,16 +6,14 @@ use std::time::{Duration, Instant};
 use actix_web::http::header::ACCEPT;
 use actix_web::http::Version;
 use actix_web::HttpRequest;
-use tokio::sync::watch;
+use vaultdb_actors::edge::{
+    AddressLimit, Admission, AuditLog, BrowserGuard, Edge, Permit, RateLimits, StopSignal,
+};
 use vaultdb_actors::WorkerHandle;
 
-use crate::address_limit::AddressLimit;
-use crate::admission::{Admission, Permit};
-use crate::audit_log::AuditLog;
 use crate::caller::Caller;
 use crate::options::WebOptions;
 use crate::problem::{Code, Problem};
-use crate::rate_limits::RateLimits;
 use crate::request::key_path::echo;
 use crate::request::query::Params;
 use crate::request_counters::RequestCounters;
@@ -41,28 +39,25 @@ impl Worker {
 /// Shared by all web workers.
 pub(crate) struct Shared {
     pub(crate) options: WebOptions,
-    pub(crate) audit_log: AuditLog,
+    pub(crate) audit_log: Arc<AuditLog>,
+    pub(crate) browser_guard: Arc<BrowserGuard>,
     pub(crate) address_limit: Arc<AddressLimit>,
     pub(crate) admission: Arc<Admission>,
     pub(crate) unsent_answers: Arc<UnsentAnswers>,
     pub(crate) counters: RequestCounters,
     pub(crate) stop: StopSignal,
-    pub(crate) rate_limits: RateLimits,
+    pub(crate) rate_limits: Arc<RateLimits>,
 }
 
-/// Ends the streams that would otherwise delay a graceful stop. `HttpServer` keeps its own signal private.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct StopSignal(watch::Sender<bool>);
-
-impl StopSignal {
-    pub(crate) fn send(&self) {
-        self.0.send_replace(true);
-    }
-
-    /// Resolves when the server stops.
-    pub(crate) async fn wait(&self) {
-        // It cannot be closed while `self` holds a sender.
-        let _ = self.0.subscribe().wait_for(|is_stopping| *is_stopping).await;
+impl Shared {
+    pub(crate) fn edge(&self) -> Edge {
+        Edge {
+            admission: self.admission.clone(),
+            rate_limits: self.rate_limits.clone(),
+            browser_guard: self.browser_guard.clone(),
+            audit_log: self.audit_log.clone(),
+            etcd_calls: self.counters.etcd.clone(),
+        }
     }
 }
 

@@ -3,8 +3,8 @@
 use std::time::Instant;
 
 use actix_web::dev::Payload;
+use vaultdb_actors::edge::Permit;
 
-use crate::admission::Permit;
 use crate::problem::{Code, Problem};
 use crate::request::body::{read_body, BodyLimit};
 use crate::request::preconditions::refuse_preconditions;

@@ -11,9 +11,9 @@ use futures::stream::{self, StreamExt};
 use serde::Serialize;
 use tokio::sync::watch;
 use tokio::time::timeout;
+use vaultdb_actors::edge::EventStreamPermit;
 use vaultdb_actors::{EventPage, EVENTS_MAX};
 
-use crate::admission::EventStreamPermit;
 use crate::problem::{Code, Problem};
 use crate::request::query::{find_number, number};
 use crate::response::reply::{Content, Media, Reply};

@@ -7,12 +7,12 @@ use actix_web::http::header::{HeaderValue, LOCATION};
 use actix_web::http::StatusCode;
 use bytes::Bytes;
 use tokio::time::sleep_until;
+use vaultdb_actors::edge::Permit;
 use vaultdb_kv::limits::{BATCH_BYTES_MAX, KEY_BYTES_MAX};
 use vaultdb_kv::{
     failpoint, Applied, ApplyResult, Consistency, Key, Need, Revision, Versioned, Write, WriteError,
 };
 
-use crate::admission::Permit;
 use crate::audit_log::note_names;
 use crate::handlers::early_ack;
 use crate::problem::{Code, Effect, Problem};

@@ -40,6 +40,7 @@ pub(crate) async fn metrics(worker: &Worker) -> Reply {
     write_watches(&mut page, watch_stats(&worker.node));
     write_process(&mut page);
     write_http(&mut page, &worker.shared);
+    write_etcd(&mut page, &worker.shared);
     Reply::bytes(Media::Metrics, page.text).at(status.store.revision)
 }
 
@@ -222,6 +223,22 @@ fn write_http(page: &mut Page, shared: &Shared) {
     let mut family = page.family("vaultdb_http_request_duration_seconds", "histogram", help);
     for (route, latency) in counters.latencies() {
         family.histogram(&[("route", route.pattern())], &latency);
+    }
+}
+
+fn write_etcd(page: &mut Page, shared: &Shared) {
+    let methods = shared.counters.etcd.methods();
+    let mut family =
+        page.family("vaultdb_etcd_requests_total", "counter", "Answered requests on the etcd port.");
+    for method in &methods {
+        for (code, count) in method.calls() {
+            family.value(&[("method", method.name), ("code", &code.to_string())], count);
+        }
+    }
+    let help = "Time from the request headers to the response on the etcd port.";
+    let mut family = page.family("vaultdb_etcd_request_duration_seconds", "histogram", help);
+    for method in &methods {
+        family.histogram(&[("method", method.name)], &method.latency());
     }
 }
 

@@ -1,23 +1,15 @@
 //! Reads request bodies within their size limit and deadline, and at a minimum rate.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use actix_web::dev::Payload;
 use actix_web::http::header::{HeaderMap, CONTENT_ENCODING, CONTENT_LENGTH};
-use futures::StreamExt;
-use tokio::time::timeout_at;
+use vaultdb_actors::edge::{collect_body, BodyError, Permit};
 
-use crate::admission::Permit;
 use crate::problem::{Code, Problem};
 
 /// Bytes that are allocated because a `Content-Length` header announces them.
 const PREALLOCATE_BYTES_MAX: usize = 64 * 1024;
-/// A body that pauses for this long, or takes longer than [`FAST_BODY_MAX`], makes its request a waiting one.
-const PAUSE_MAX: Duration = Duration::from_millis(200);
-const FAST_BODY_MAX: Duration = Duration::from_secs(1);
-/// Bytes per second that a body must have on average, once it has taken longer than [`SLOW_BODY_GRACE`].
-const RATE_MIN: u32 = 32 * 1024;
-const SLOW_BODY_GRACE: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct BodyLimit {
@@ -61,43 +53,17 @@ pub(crate) async fn read_body(
         return Err(limit.exceeded(Some(bytes)));
     }
     let preallocate = announced.map_or(0, |bytes| bytes.min(PREALLOCATE_BYTES_MAX as u64) as usize);
-    collect(payload, limit, permit, Vec::with_capacity(preallocate), deadline).await
-}
-
-async fn collect(
-    mut payload: Payload,
-    limit: BodyLimit,
-    permit: &Permit,
-    mut body: Vec<u8>,
-    deadline: Instant,
-) -> Result<Vec<u8>, Problem> {
-    let started = Instant::now();
-    let mut is_slow = false;
-    loop {
-        let patience = match is_slow {
-            false => (started.elapsed() + PAUSE_MAX).min(FAST_BODY_MAX),
-            true => SLOW_BODY_GRACE + Duration::from_secs(body.len() as u64) / RATE_MIN,
-        };
-        match timeout_at(deadline.min(started + patience).into(), payload.next()).await {
-            Ok(None) => return Ok(body),
-            Ok(Some(piece)) => {
-                let piece = piece.map_err(|error| {
-                    Problem::new(Code::InvalidParameter, format!("the body could not be read: {error}"))
-                })?;
-                if piece.len() > limit.bytes_max - body.len() {
-                    return Err(limit.exceeded(None));
-                }
-                permit.reserve_body(piece.len())?;
-                body.extend_from_slice(&piece);
-            }
-            Err(_) if is_slow || Instant::now() >= deadline => {
-                let detail = "the body arrived too slowly, or not within the request's timeout";
-                return Err(Problem::new(Code::RequestTimeout, detail));
-            }
-            Err(_) => {
-                permit.start_waiting()?;
-                is_slow = true;
-            }
+    let body =
+        collect_body(payload, limit.bytes_max, Some(permit), Vec::with_capacity(preallocate), deadline);
+    body.await.map_err(|error| match error {
+        BodyError::Broken(error) => {
+            Problem::new(Code::InvalidParameter, format!("the body could not be read: {error}"))
         }
-    }
+        BodyError::TooLarge => limit.exceeded(None),
+        BodyError::TooSlow => Problem::new(
+            Code::RequestTimeout,
+            "the body arrived too slowly, or not within the request's timeout",
+        ),
+        BodyError::Overload(overload) => overload.into(),
+    })
 }

@@ -1,4 +1,4 @@
-//! Limits the open connections of each client address, over all web workers. Invariant: no single address takes all places.
+//! Limits the open connections of a port, and those of each client address. Invariant: no single address takes all places.
 
 use std::collections::hash_map::{Entry, HashMap};
 use std::io;
@@ -6,15 +6,27 @@ use std::net::{IpAddr, Ipv6Addr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use rustix::process::{getrlimit, Resource};
+
 /// One address leaves one of this many places to others. It gets the rest because it may be that of a load balancer.
 const OTHERS_SHARE: usize = 4;
 /// A single client commonly has all IPv6 addresses that begin with the same 64 bits.
 const IPV6_NETWORK: u128 = u128::MAX << 64;
 /// Time between two log lines about refused connections.
 const REPORT_INTERVAL: Duration = Duration::from_secs(60);
+/// The connections of a port take one of this many files that the process may open: the store and the peers need some, too.
+const OPEN_FILES_SHARE: u64 = 3;
+const WORKER_CONNECTIONS_MAX: u64 = 25_600;
+
+/// Most connections of one worker. Further ones wait until one is closed.
+pub fn connections_max(workers: usize) -> usize {
+    let open_files_max = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+    let share = open_files_max / OPEN_FILES_SHARE / workers.max(1) as u64;
+    share.clamp(1, WORKER_CONNECTIONS_MAX) as usize
+}
 
 #[derive(Debug)]
-pub(crate) struct AddressLimit {
+pub struct AddressLimit {
     connections_max: usize,
     connections: Mutex<Connections>,
 }
@@ -28,13 +40,13 @@ struct Connections {
 
 /// Held by an open connection.
 #[derive(Debug)]
-pub(crate) struct Place {
+pub struct Place {
     limit: Arc<AddressLimit>,
     network: IpAddr,
 }
 
 impl AddressLimit {
-    pub(crate) fn new(places: usize) -> Self {
+    pub fn new(places: usize) -> Self {
         Self { connections_max: places - places / OTHERS_SHARE, connections: Mutex::default() }
     }
 
@@ -44,7 +56,7 @@ impl AddressLimit {
     }
 
     /// Connections since the process started.
-    pub(crate) fn refused(&self) -> u64 {
+    pub fn refused(&self) -> u64 {
         self.connections().refused
     }
 
@@ -52,7 +64,7 @@ impl AddressLimit {
     ///
     /// # Errors
     /// If the address has too many connections.
-    pub(crate) fn admit(self: &Arc<Self>, client: IpAddr) -> io::Result<Place> {
+    pub fn admit(self: &Arc<Self>, client: IpAddr) -> io::Result<Place> {
         let client = client.to_canonical();
         let network = match client {
             IpAddr::V4(_) => client,

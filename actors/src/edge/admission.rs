@@ -1,4 +1,4 @@
-//! Limits on requests in flight, on the bytes of their bodies, and on event streams, shared by all web workers.
+//! Limits on requests in flight, on the bytes of their bodies, and on event streams, shared by the workers of both ports.
 //!
 //! Refuses at once and never waits: a client that is told to retry is better off than one whose request ages in
 //! a queue. These limits also bound the actors' mailboxes, which `Addr::send` does not. Invariant: requests that wait
@@ -8,8 +8,6 @@ use std::cell::Cell;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::Arc;
 
-use crate::problem::{Code, Problem};
-
 /// Waiting requests get at most one of this many places, and of this many bytes.
 const WAITING_SHARE: usize = 4;
 /// Administrative requests, and backups that begin. They have places of their own.
@@ -17,8 +15,16 @@ const ADMIN_REQUESTS_MAX: usize = 64;
 /// Event streams open at once. Each open dashboard takes one.
 const EVENT_STREAMS_MAX: usize = 64;
 
+/// A limit is reached.
+#[derive(Debug, Clone, Copy)]
+pub struct Overload {
+    pub max: usize,
+    /// What is counted.
+    pub noun: &'static str,
+}
+
 #[derive(Debug)]
-pub(crate) struct Admission {
+pub struct Admission {
     requests: Gauge,
     body_bytes: Gauge,
     /// The part of the two above that waiting requests hold.
@@ -42,16 +48,15 @@ impl Gauge {
     }
 
     /// # Errors
-    /// 429 `overloaded` if `amount` more would exceed the limit.
-    fn acquire(&self, amount: usize) -> Result<(), Problem> {
+    /// If `amount` more would exceed the limit.
+    fn acquire(&self, amount: usize) -> Result<(), Overload> {
         // Relaxed: the counter guards no other memory.
         let before = self.used.fetch_add(amount, Ordering::Relaxed);
         if before.checked_add(amount).is_some_and(|after| after <= self.max) {
             return Ok(());
         }
         self.release(amount);
-        let detail = format!("this node is at its limit of {} {}", self.max, self.noun);
-        Err(Problem::new(Code::Overloaded, detail).with_limit(self.max as u64))
+        Err(Overload { max: self.max, noun: self.noun })
     }
 
     fn release(&self, amount: usize) {
@@ -73,7 +78,7 @@ enum Kind {
 
 /// Held by a request in flight. Released on drop, so also when the client disconnects.
 #[derive(Debug)]
-pub(crate) struct Permit {
+pub struct Permit {
     admission: Arc<Admission>,
     kind: Cell<Kind>,
     body_bytes: Cell<usize>,
@@ -81,10 +86,10 @@ pub(crate) struct Permit {
 
 /// Held by an open event stream. Released on drop.
 #[derive(Debug)]
-pub(crate) struct EventStreamPermit(Arc<Admission>);
+pub struct EventStreamPermit(Arc<Admission>);
 
 impl Admission {
-    pub(crate) fn new(requests_max: usize, body_bytes_max: usize) -> Self {
+    pub fn new(requests_max: usize, body_bytes_max: usize) -> Self {
         let share = |max: usize| max.div_ceil(WAITING_SHARE);
         Self {
             requests: Gauge::new(requests_max, "requests in flight"),
@@ -96,12 +101,12 @@ impl Admission {
         }
     }
 
-    pub(crate) fn admit(self: &Arc<Self>) -> Result<Permit, Problem> {
+    pub fn admit(self: &Arc<Self>) -> Result<Permit, Overload> {
         self.requests.acquire(1)?;
         Ok(self.permit(Kind::Ordinary))
     }
 
-    pub(crate) fn admit_administration(self: &Arc<Self>) -> Result<Permit, Problem> {
+    pub fn admit_administration(self: &Arc<Self>) -> Result<Permit, Overload> {
         self.admin_requests.acquire(1)?;
         Ok(self.permit(Kind::Administrative))
     }
@@ -111,20 +116,20 @@ impl Admission {
     }
 
     /// Event streams have a limit of their own: they stay open for as long as their clients like.
-    pub(crate) fn admit_event_stream(self: &Arc<Self>) -> Result<EventStreamPermit, Problem> {
+    pub fn admit_event_stream(self: &Arc<Self>) -> Result<EventStreamPermit, Overload> {
         self.event_streams.acquire(1)?;
         Ok(EventStreamPermit(Arc::clone(self)))
     }
 
-    pub(crate) fn requests_in_flight(&self) -> usize {
+    pub fn requests_in_flight(&self) -> usize {
         self.requests.used() + self.admin_requests.used()
     }
 
-    pub(crate) fn waiting_requests(&self) -> usize {
+    pub fn waiting_requests(&self) -> usize {
         self.waiting_requests.used()
     }
 
-    pub(crate) fn event_streams(&self) -> usize {
+    pub fn event_streams(&self) -> usize {
         self.event_streams.used()
     }
 }
@@ -134,8 +139,8 @@ impl Permit {
     /// administrative requests are not counted.
     ///
     /// # Errors
-    /// 429 `overloaded` when all bodies together would exceed their limit.
-    pub(crate) fn reserve_body(&self, bytes: usize) -> Result<(), Problem> {
+    /// If all bodies together would exceed their limit.
+    pub fn reserve_body(&self, bytes: usize) -> Result<(), Overload> {
         let Admission { body_bytes, waiting_body_bytes, .. } = &*self.admission;
         match self.kind.get() {
             Kind::Administrative => return Ok(()),
@@ -152,8 +157,8 @@ impl Permit {
     /// From now on the request counts as a waiting one.
     ///
     /// # Errors
-    /// 429 `overloaded` if waiting requests would exceed their share.
-    pub(crate) fn start_waiting(&self) -> Result<(), Problem> {
+    /// If waiting requests would exceed their share.
+    pub fn start_waiting(&self) -> Result<(), Overload> {
         if self.kind.get() != Kind::Ordinary {
             return Ok(());
         }
@@ -190,8 +195,8 @@ impl Drop for EventStreamPermit {
 mod tests {
     use super::*;
 
-    fn limit(refused: Result<impl Sized, Problem>) -> Option<u64> {
-        refused.err().filter(|problem| problem.code == Code::Overloaded)?.limit
+    fn limit(refused: Result<impl Sized, Overload>) -> Option<usize> {
+        refused.err().map(|overload| overload.max)
     }
 
     /// The limit is inclusive, and a dropped permit releases all that it held.

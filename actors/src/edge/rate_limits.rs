@@ -4,17 +4,22 @@ use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use vaultdb_kv::access::TokenHash;
+use vaultdb_kv::access::{Principal, TokenHash};
 use vaultdb_kv::limits::TOKENS_MAX;
-
-use crate::problem::{Code, Problem};
 
 /// A token that was idle for this long may send the requests of this time at once.
 const BURST: Duration = Duration::from_secs(1);
+/// All who sign in with the cluster secret share the rate limit of one token.
+const ADMINS: TokenHash = [0; 32];
+
+#[derive(Debug, Clone, Copy)]
+pub struct RateExceeded {
+    pub per_second: u32,
+}
 
 /// A token bucket for each access token.
 #[derive(Debug)]
-pub(crate) struct RateLimits {
+pub struct RateLimits {
     /// Requests; `None` if there is no limit.
     per_second: Option<u32>,
     /// When each bucket is full again. A full one is the same as none.
@@ -22,13 +27,20 @@ pub(crate) struct RateLimits {
 }
 
 impl RateLimits {
-    pub(crate) fn new(per_second: Option<u32>) -> Self {
+    pub fn new(per_second: Option<u32>) -> Self {
         Self { per_second, full_at: Mutex::default() }
     }
 
-    /// # Errors
-    /// 429 `rate_limited`.
-    pub(crate) fn admit(&self, token: &TokenHash, now: Instant) -> Result<(), Problem> {
+    /// Other nodes have no limit.
+    pub fn admit_principal(&self, who: &Principal, now: Instant) -> Result<(), RateExceeded> {
+        match who {
+            Principal::Token(token) => self.admit(&token.hash, now),
+            Principal::Admin => self.admit(&ADMINS, now),
+            Principal::Node(_) | Principal::NewNode => Ok(()),
+        }
+    }
+
+    fn admit(&self, token: &TokenHash, now: Instant) -> Result<(), RateExceeded> {
         let Some(per_second) = self.per_second else { return Ok(()) };
         // No change of the map can panic halfway.
         let mut full_at = self.full_at.lock().unwrap_or_else(PoisonError::into_inner);
@@ -37,8 +49,7 @@ impl RateLimits {
         }
         let full = full_at.get(token).map_or(now, |full_at| now.max(*full_at)) + BURST / per_second.max(1);
         if full > now + BURST {
-            let detail = format!("the limit is {per_second} requests per second for each token");
-            return Err(Problem::new(Code::RateLimited, detail).with_limit(per_second.into()));
+            return Err(RateExceeded { per_second });
         }
         full_at.insert(*token, full);
         Ok(())

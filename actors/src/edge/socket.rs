@@ -1,19 +1,26 @@
 //! The TCP socket of a client. Fails when the client no longer takes its answer.
 
 use std::future::Future;
-use std::io;
+use std::io::{self, IoSlice};
+use std::net::TcpListener;
 use std::pin::Pin;
 use std::task::{ready, Context, Poll};
 use std::time::Duration;
 
-use actix_web::rt::net::TcpStream;
 use rustix::net::sockopt::{set_socket_keepalive, set_tcp_keepidle, set_tcp_user_timeout};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::TcpStream;
 use tokio::time::{sleep, Sleep};
 
-use crate::options::WebOptions;
+/// New connections that wait until a worker accepts them.
+const BACKLOG: i32 = 4_096;
 
-pub(crate) struct Socket {
+/// The standard library listens with room for 128. A client beyond that tries again after a second.
+pub fn raise_backlog(listener: &TcpListener) -> io::Result<()> {
+    Ok(rustix::net::listen(listener, BACKLOG)?)
+}
+
+pub struct Socket {
     stream: TcpStream,
     stall_timeout: Duration,
     /// Runs while the client takes no data.
@@ -21,20 +28,34 @@ pub(crate) struct Socket {
 }
 
 impl Socket {
-    pub(crate) fn new(stream: TcpStream, options: &WebOptions) -> Self {
-        let timeout_ms = u32::try_from(options.tcp_user_timeout.as_millis()).unwrap_or(u32::MAX);
+    pub fn new(stream: TcpStream, stall_timeout: Duration, tcp_user_timeout: Duration) -> Self {
+        let timeout_ms = u32::try_from(tcp_user_timeout.as_millis()).unwrap_or(u32::MAX);
         // A socket that refuses an option still works.
         let _ = set_tcp_user_timeout(&stream, timeout_ms);
         // Notices that a client is gone while nothing is sent to it.
-        let _ = set_tcp_keepidle(&stream, options.tcp_user_timeout);
+        let _ = set_tcp_keepidle(&stream, tcp_user_timeout);
         let _ = set_socket_keepalive(&stream, true);
         // Small answers must not wait for the acknowledgement of earlier ones.
         let _ = stream.set_nodelay(true);
-        Self { stream, stall_timeout: options.stall_timeout, stall: None }
+        Self { stream, stall_timeout, stall: None }
+    }
+
+    fn limit_stall(
+        &mut self,
+        cx: &mut Context<'_>,
+        written: Poll<io::Result<usize>>,
+    ) -> Poll<io::Result<usize>> {
+        let Poll::Ready(written) = written else {
+            let stall = self.stall.get_or_insert_with(|| Box::pin(sleep(self.stall_timeout)));
+            ready!(stall.as_mut().poll(cx));
+            return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
+        };
+        self.stall = None;
+        Poll::Ready(written)
     }
 
     /// The next byte, which stays to be read. `None` if the client has closed its sending side.
-    pub(crate) async fn peek(&self) -> io::Result<Option<u8>> {
+    pub(super) async fn peek(&self) -> io::Result<Option<u8>> {
         let mut first = [0];
         let received = self.stream.peek(&mut first).await?;
         Ok((received > 0).then_some(first[0]))
@@ -54,13 +75,18 @@ impl AsyncRead for Socket {
 impl AsyncWrite for Socket {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
-        let Poll::Ready(written) = Pin::new(&mut this.stream).poll_write(cx, bytes) else {
-            let stall = this.stall.get_or_insert_with(|| Box::pin(sleep(this.stall_timeout)));
-            ready!(stall.as_mut().poll(cx));
-            return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
-        };
-        this.stall = None;
-        Poll::Ready(written)
+        let written = Pin::new(&mut this.stream).poll_write(cx, bytes);
+        this.limit_stall(cx, written)
+    }
+
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        parts: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let this = self.get_mut();
+        let written = Pin::new(&mut this.stream).poll_write_vectored(cx, parts);
+        this.limit_stall(cx, written)
     }
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {

@@ -10,7 +10,7 @@ use tokio_rustls::rustls::{ServerConfig, ServerConnection};
 use tokio_rustls::server::TlsStream;
 use tokio_rustls::TlsAcceptor;
 
-use crate::socket::Socket;
+use super::socket::Socket;
 
 /// First byte of every TLS connection: the type of a handshake record (RFC 8446, section 5.1).
 const HANDSHAKE_RECORD: u8 = 22;
@@ -19,12 +19,12 @@ const HTTPS_NEEDED: &str =
 /// The rest of a plain request is read for this long, and up to this size: closing earlier would discard the answer.
 const PLAIN_REQUEST_TIME_MAX: Duration = Duration::from_secs(1);
 const PLAIN_REQUEST_BYTES_MAX: u64 = 1024 * 1024;
-/// Answers that a connection holds until its client takes them, besides what actix-http buffers.
+/// Answers that a connection holds until its client takes them, besides what the HTTP library buffers.
 const UNSENT_BYTES_MAX: usize = 32 * 1024;
 
 /// # Errors
 /// If the handshake fails. The caller limits its time.
-pub(crate) async fn accept(mut socket: Socket, tls: &Arc<ServerConfig>) -> io::Result<TlsStream<Socket>> {
+pub async fn accept_tls(mut socket: Socket, tls: &Arc<ServerConfig>) -> io::Result<TlsStream<Socket>> {
     match socket.peek().await? {
         Some(HANDSHAKE_RECORD) => {}
         Some(_) => {

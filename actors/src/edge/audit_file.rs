@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use rustix::fs::OFlags;
 
 #[derive(Debug)]
-pub(crate) struct AuditFile {
+pub(super) struct AuditFile {
     path: PathBuf,
     file: File,
     /// The last write has failed, perhaps in the middle of its line.
@@ -18,7 +18,7 @@ pub(crate) struct AuditFile {
 impl AuditFile {
     /// # Errors
     /// Names the file.
-    pub(crate) fn open(path: &Path) -> io::Result<Self> {
+    pub(super) fn open(path: &Path) -> io::Result<Self> {
         Ok(Self { path: path.to_owned(), file: open(path)?, is_torn: false })
     }
 
@@ -26,7 +26,7 @@ impl AuditFile {
     ///
     /// # Errors
     /// If the line is not complete in the file.
-    pub(crate) fn append(&mut self, line: &str) -> io::Result<()> {
+    pub(super) fn append(&mut self, line: &str) -> io::Result<()> {
         if !self.has_its_name() {
             self.file = open(&self.path)?;
             self.is_torn = false;

@@ -1,0 +1,36 @@
+//! What the HTTP port and the etcd port have in common: sockets, limits, protection from browsers, and the audit log.
+
+mod address_limit;
+mod admission;
+mod audit_file;
+mod audit_log;
+mod browser_guard;
+mod call_counters;
+mod rate_limits;
+mod request_body;
+mod socket;
+mod stream_end;
+mod tls;
+
+use std::sync::Arc;
+
+pub use address_limit::{connections_max, AddressLimit, Place};
+pub use admission::{Admission, EventStreamPermit, Overload, Permit};
+pub use audit_log::{audit_name, AuditEntry, AuditLog};
+pub use browser_guard::{BrowserGuard, Foreign};
+pub use call_counters::{CallCounters, MethodCounters};
+pub use rate_limits::{RateExceeded, RateLimits};
+pub use request_body::{collect_body, BodyError};
+pub use socket::{raise_backlog, Socket};
+pub use stream_end::{is_token_valid, token_ended, StopSignal};
+pub use tls::accept_tls;
+
+/// Exists once per node, so that a client gains nothing by using both ports.
+#[derive(Debug, Clone)]
+pub struct Edge {
+    pub admission: Arc<Admission>,
+    pub rate_limits: Arc<RateLimits>,
+    pub browser_guard: Arc<BrowserGuard>,
+    pub audit_log: Arc<AuditLog>,
+    pub etcd_calls: Arc<CallCounters>,
+}
