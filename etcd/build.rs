@@ -1,1 +1,16 @@
-fn main() {}
+//! Generates the messages of `proto/`, and their JSON form.
+
+use prost::Message;
+
+const SERVICES: [&str; 5] = ["auth.proto", "cluster.proto", "kv.proto", "maintenance.proto", "watch.proto"];
+
+fn main() -> Result<(), Box<dyn std::error::Error>> {
+    println!("cargo::rerun-if-changed=proto");
+    let files = protox::compile(SERVICES, ["proto"])?;
+    pbjson_build::Builder::new()
+        .register_descriptors(&files.encode_to_vec())?
+        .preserve_proto_field_names()
+        .ignore_unknown_fields()
+        .build(&[".etcdserverpb", ".mvccpb"])?;
+    Ok(tonic_prost_build::Config::new().bytes(["."]).compile_fds(files)?)
+}

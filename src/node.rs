@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix_web::rt;
+use futures::future::OptionFuture;
 use rustix::process::{getrlimit, setrlimit, Resource, Rlimit};
 use tokio::signal::unix::{signal, SignalKind};
 use tokio::task::JoinHandle;
@@ -16,12 +17,13 @@ use vaultdb_actors::{NodeHandle, System};
 use vaultdb_config::Config;
 use vaultdb_consensus::bootstrap::{boot, wait_for_leader};
 use vaultdb_consensus::Consensus;
+use vaultdb_etcd::EtcdServer;
 use vaultdb_kv::{DiskBudget, Faults};
 use vaultdb_web::ServerHandle;
 
 use crate::data_dir_lock::DataDirLock;
 use crate::failure::Failure;
-use crate::node_options::{actor_options, boot_options, node_info, web_options};
+use crate::node_options::{actor_options, boot_options, etcd_options, node_info, web_options};
 use crate::parent_process::exit_with_parent;
 use crate::repeated_logs::RepeatedLogs;
 use crate::security::{print_first_steps, Mode, Security};
@@ -51,8 +53,9 @@ pub fn run(config: Config) -> Result<(), Failure> {
     // Before anything on disk changes.
     let http = bind("HTTP", &config.haddr)?;
     let raft = bind("Raft", &config.raddr)?;
+    let etcd = config.etcd_addr.as_ref().map(|address| bind("etcd", address)).transpose()?;
     let runtime = rt::System::new();
-    let result = runtime.block_on(serve(&config, mode, http, raft));
+    let result = runtime.block_on(serve(&config, mode, http, raft, etcd));
     // Dropping the runtime would wait for its blocking threads, and one may read from a disk that hangs. Until the
     // process ends they may use the data directory, so it stays locked.
     std::mem::forget((runtime, lock));
@@ -88,7 +91,13 @@ fn cannot_listen(what: &str, addr: &str, error: &io::Error) -> Failure {
     Failure::Other(format!("cannot listen on {what} address {addr}: {error}"))
 }
 
-async fn serve(config: &Config, mode: Mode, http: TcpListener, raft: TcpListener) -> Result<(), Failure> {
+async fn serve(
+    config: &Config,
+    mode: Mode,
+    http: TcpListener,
+    raft: TcpListener,
+    etcd: Option<TcpListener>,
+) -> Result<(), Failure> {
     let mut signalled = pin!(signalled()?);
     let security = tokio::select! {
         security = Security::start(mode, config) => security?,
@@ -99,32 +108,62 @@ async fn serve(config: &Config, mode: Mode, http: TcpListener, raft: TcpListener
     let disk_budget = Arc::new(DiskBudget::new(&config.id, faults.clone()));
     let options = actor_options(config, security, faults.clone(), disk_budget.clone());
     let system = System::start(node_info(config), options);
-    let workers =
-        vaultdb_config::http_workers(config, std::thread::available_parallelism().map_or(1, usize::from));
     // Answers requests while the node waits for others, so that it can be examined.
-    let (server, http) = vaultdb_web::serve(http, workers, web_options(config, security), system.handle())
-        .map_err(|error| Failure::Other(format!("HTTP server: {error}")))?;
-    let mut ended = pin!(ended(&system, rt::spawn(server), signalled));
+    let (servers, server) = start_servers(config, security, http, etcd, system.handle())?;
+    let mut ended = pin!(ended(&system, server, signalled));
 
     let booted = tokio::select! {
         booted = boot(boot_options(config, security, raft, faults, disk_budget)) => booted.map_err(Failure::from),
-        outcome = &mut ended => return stop(outcome, &http, &system, None).await,
+        outcome = &mut ended => return stop(outcome, &servers, &system, None).await,
     };
     let consensus = match booted {
         Ok(consensus) => consensus,
-        Err(failure) => return stop(Err(failure), &http, &system, None).await,
+        Err(failure) => return stop(Err(failure), &servers, &system, None).await,
     };
     if let Some(security) = security {
         security.set_node_id(consensus.status().node.id);
     }
     system.attach(consensus.clone());
+    rt::spawn(system.handle().announce_etcd_address(config.advertise_etcd_addr.clone().unwrap_or_default()));
     rt::spawn(announce_ready(consensus.clone(), system.handle(), config.clone(), security.cloned()));
     let outcome = tokio::select! {
         reason = consensus.failed() => Err(Failure::Unfit(reason)),
         reason = consensus.dismissed() => Err(Failure::Other(reason)),
         outcome = ended => outcome,
     };
-    stop(outcome, &http, &system, Some(&consensus)).await
+    stop(outcome, &servers, &system, Some(&consensus)).await
+}
+
+/// The ports for clients.
+struct Servers {
+    http: ServerHandle,
+    etcd: Option<EtcdServer>,
+}
+
+impl Servers {
+    async fn stop(&self, graceful: bool) {
+        let etcd = OptionFuture::from(self.etcd.as_ref().map(|etcd| etcd.stop(graceful)));
+        tokio::join!(self.http.stop(graceful), etcd);
+    }
+}
+
+/// Also returns the task of the HTTP server.
+fn start_servers(
+    config: &Config,
+    security: Option<&Security>,
+    http: TcpListener,
+    etcd: Option<TcpListener>,
+    node: NodeHandle,
+) -> Result<(Servers, JoinHandle<io::Result<()>>), Failure> {
+    let workers =
+        vaultdb_config::http_workers(config, std::thread::available_parallelism().map_or(1, usize::from));
+    let options = web_options(config, security);
+    let etcd_options = etcd_options(config, &options, workers);
+    let (server, http) = vaultdb_web::serve(http, workers, options, node.clone())
+        .map_err(|error| Failure::Other(format!("HTTP server: {error}")))?;
+    let etcd = etcd.map(|listener| EtcdServer::start(listener, etcd_options, http.edge.clone(), &node));
+    let etcd = etcd.transpose().map_err(|error| Failure::Other(format!("etcd server: {error}")))?;
+    Ok((Servers { http, etcd }, rt::spawn(server)))
 }
 
 /// Resolves with the first signal to stop, and logs it.
@@ -170,7 +209,7 @@ async fn ended(
 /// Returns the outcome, or that the node did not stop in time.
 async fn stop(
     outcome: Result<(), Failure>,
-    http: &ServerHandle,
+    servers: &Servers,
     system: &System,
     consensus: Option<&Consensus>,
 ) -> Result<(), Failure> {
@@ -179,12 +218,12 @@ async fn stop(
         if let Some(consensus) = consensus {
             consensus.mark_corruption().await;
         }
-        http.stop(false).await;
+        servers.stop(false).await;
         return outcome;
     }
     let stop = async {
         // First the requests in flight, which still need consensus.
-        http.stop(true).await;
+        servers.stop(true).await;
         system.shutdown().await;
         if let Some(consensus) = consensus {
             consensus.mark_corruption().await;

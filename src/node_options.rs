@@ -5,11 +5,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use vaultdb_actors::edge::connections_max;
 use vaultdb_actors::{HealthOptions, NodeInfo, Options, SpaceOptions};
 use vaultdb_client::Client;
 use vaultdb_config::Config;
 use vaultdb_consensus::bootstrap::{BootOptions, FormOptions};
 use vaultdb_consensus::{Autopilot, HistoryOptions, NodeOptions, RaftOptions, ScrubOptions, Timing};
+use vaultdb_etcd::EtcdOptions;
 use vaultdb_kv::{DiskBudget, Faults, Limits, MemberAddr};
 use vaultdb_storage::{LogOptions, StoreOptions};
 use vaultdb_web::WebOptions;
@@ -80,6 +82,7 @@ fn health_options(config: &Config) -> HealthOptions {
 pub fn web_options(config: &Config, security: Option<&Security>) -> WebOptions {
     let credentials = security.map(Security::credentials).unwrap_or_default();
     let own_hosts = [&config.haddr, &config.advertise_haddr].into_iter();
+    let own_hosts = own_hosts.chain(&config.etcd_addr).chain(&config.advertise_etcd_addr);
     WebOptions {
         security: security.map(Security::web),
         client: Client::new(vaultdb_client::Limits::default(), credentials),
@@ -94,6 +97,26 @@ pub fn web_options(config: &Config, security: Option<&Security>) -> WebOptions {
         requests_in_flight_max: usize_of(config.requests_in_flight_max),
         shutdown_timeout: Duration::from_millis(config.shutdown_drain_ms_max),
         ..WebOptions::new(&config.id)
+    }
+}
+
+/// The etcd port has the limits and the certificate of the HTTP port.
+pub fn etcd_options(config: &Config, web: &WebOptions, workers: usize) -> EtcdOptions {
+    EtcdOptions {
+        advertised: config.advertise_etcd_addr.clone().unwrap_or_default(),
+        tls: web.security.as_ref().map(|security| security.tls.clone()),
+        workers,
+        limits: web.limits,
+        connections_max: workers * connections_max(workers),
+        watch_streams_max: EtcdOptions::WATCH_STREAMS_MAX,
+        unsent_bytes_max: web.unsent_bytes_max,
+        request_timeout: web.request_timeout,
+        handshake_timeout: web.request_head_timeout,
+        idle_timeout: web.keep_alive,
+        stall_timeout: web.stall_timeout,
+        tcp_user_timeout: web.tcp_user_timeout,
+        shutdown_timeout: web.shutdown_timeout,
+        progress_interval: EtcdOptions::PROGRESS_INTERVAL,
     }
 }
 

@@ -7,6 +7,7 @@ mod access;
 mod component;
 mod consensus_node;
 pub mod edge;
+mod etcd_address;
 mod events;
 mod fault_board;
 mod fault_injection;
@@ -53,9 +54,7 @@ pub use store::listings::{
 };
 pub use store::{ReadAnswer, ScanFrom};
 pub use system::System;
-pub use transactions::{
-    clean_history, compact, read_history, set_etcd_address, transact, Transacted, TxnOptions,
-};
+pub use transactions::{clean_history, compact, read_history, transact, Transacted, TxnOptions};
 pub use watch::{watch, watch_stats, Watch};
 pub use watchers::{WatchEvent, WatchEvents, WatchRequest, WatchStats};
 

@@ -8,6 +8,7 @@ use tokio::time::sleep;
 use vaultdb_kv::Health;
 
 use crate::component::ComponentId;
+use crate::etcd_address;
 use crate::handle::WorkerHandle;
 use crate::lifecycle::{ActorFault, ExitNotice, Probe};
 use crate::mailbox::Mailbox;
@@ -39,7 +40,12 @@ impl NodeHandle {
         }
     }
 
-    /// Called once on each web worker. Starts its actors on the worker's arbiter, as soon as consensus has started.
+    /// Returns once the cluster knows where this node serves etcd clients. `address` is empty if it does not.
+    pub async fn announce_etcd_address(self, address: String) {
+        etcd_address::announce(&self.0.state, &address).await;
+    }
+
+    /// Called once on each worker. Starts its actors on the worker's arbiter, as soon as consensus has started.
     ///
     /// # Panics
     /// On a thread without an actix arbiter.

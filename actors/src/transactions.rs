@@ -93,16 +93,6 @@ pub async fn clean_history(
     read_history(node, Consistency::Linearizable.into(), deadline, clean).await
 }
 
-/// Tells the cluster where this node serves etcd clients. Empty if it does not.
-pub async fn set_etcd_address(
-    node: &WorkerHandle,
-    address: String,
-    deadline: Instant,
-) -> Result<(), TxnError> {
-    let name = node.state().info.name.clone();
-    submit(node, Command::SetEtcdAddress { name, address }, deadline).await.map(drop)
-}
-
 /// Reads the history once the local store is as fresh as wanted. `read` runs on this thread, and again on the blocking pool if
 /// it needs the disk.
 pub async fn read_history<T: Send + 'static>(

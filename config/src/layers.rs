@@ -61,6 +61,9 @@ pub fn load(sources: Sources<'_>) -> Result<Config, ConfigError> {
     if !places.0.contains_key("advertise_raddr") {
         config.advertise_raddr.clone_from(&config.raddr);
     }
+    if config.advertise_etcd_addr.is_none() {
+        config.advertise_etcd_addr.clone_from(&config.etcd_addr);
+    }
     validate(&config, &places)?;
     Ok(config)
 }

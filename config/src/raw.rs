@@ -168,6 +168,10 @@ impl Raw {
         parse_address(self.text()?)
     }
 
+    pub(crate) fn optional_address(&self) -> Result<Option<String>, String> {
+        self.address().map(Some)
+    }
+
     /// Texts separated by commas, or an array of them in a file.
     fn list(&self) -> Result<Vec<&str>, String> {
         match self {

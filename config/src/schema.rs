@@ -66,6 +66,10 @@ settings! {
     advertise_haddr: String = "localhost:11000".into(), address();
     /// The Raft address that other nodes use. Default: `raddr`.
     advertise_raddr: String = "localhost:12000".into(), address();
+    /// Where the node serves the etcd API. Default: nowhere.
+    etcd_addr: Option<String> = None, optional_address();
+    /// The address that etcd clients use. Default: `etcd_addr`.
+    advertise_etcd_addr: Option<String> = None, optional_address();
     /// HTTP addresses of members that may admit this node. Without any, an empty node creates a cluster.
     join: Vec<String> = Vec::new(), addresses();
     /// Join without becoming a voter.

@@ -13,6 +13,7 @@ const ELECTIONS_PER_REMOVAL_MIN: u64 = 5;
 pub(crate) fn validate(config: &Config, places: &Places) -> Result<(), ConfigError> {
     check_required(config)?;
     check_cluster(config, places)?;
+    check_etcd(config, places)?;
     check_security(config, places)?;
     check_health(config, places)?;
     check_elections(config, places)
@@ -60,6 +61,15 @@ fn check_cluster(config: &Config, places: &Places) -> Result<(), ConfigError> {
         "bootstrap_expect is {expect}, but peers has {peers} addresses: list all {expect} nodes or the other {others}"
     );
     check(places, peers == expect || peers == others, &["peers", "bootstrap_expect"], reason)
+}
+
+fn check_etcd(config: &Config, places: &Places) -> Result<(), ConfigError> {
+    let Some(address) = &config.etcd_addr else {
+        let reason = "the etcd port is off: also set etcd_addr".into();
+        return check(places, config.advertise_etcd_addr.is_none(), &["advertise_etcd_addr"], reason);
+    };
+    let reason = format!("\"{address}\" is already the HTTP or Raft address: use another port");
+    check(places, ![&config.haddr, &config.raddr].contains(&address), &["etcd_addr"], reason)
 }
 
 fn check_security(config: &Config, places: &Places) -> Result<(), ConfigError> {
@@ -120,14 +130,22 @@ pub fn public_address(config: &Config) -> Option<&str> {
         let ip = host.trim_start_matches('[').trim_end_matches(']').parse::<IpAddr>();
         !host.eq_ignore_ascii_case("localhost") && !ip.is_ok_and(|ip| ip.is_loopback())
     };
-    [advertise_haddr, haddr, advertise_raddr, raddr].into_iter().find(is_public).map(String::as_str)
+    let etcd = config.advertise_etcd_addr.iter().chain(&config.etcd_addr);
+    [advertise_haddr, haddr, advertise_raddr, raddr]
+        .into_iter()
+        .chain(etcd)
+        .find(is_public)
+        .map(String::as_str)
 }
 
 /// Valid settings that are probably mistakes; one log line each.
 pub fn warnings(config: &Config) -> Vec<String> {
     let mut warnings = Vec::new();
+    let etcd = config.advertise_etcd_addr.iter().map(|address| ("advertise_etcd_addr", address));
     for (key, address) in
         [("advertise_haddr", &config.advertise_haddr), ("advertise_raddr", &config.advertise_raddr)]
+            .into_iter()
+            .chain(etcd)
     {
         if address.starts_with("0.0.0.0:") || address.starts_with("[::]:") {
             warnings.push(format!(
@@ -144,8 +162,9 @@ pub fn warnings(config: &Config) -> Vec<String> {
         ));
     }
     if config.insecure {
+        let etcd = config.etcd_addr.as_ref().map(|address| format!(", {address}")).unwrap_or_default();
         warnings.push(format!(
-            "insecure is on: anyone who can connect to {} or {} can read and change all data",
+            "insecure is on: anyone who can connect to {}{etcd} or {} can read and change all data",
             config.haddr, config.raddr
         ));
     }

@@ -1,1 +1,21 @@
-//! The etcd v3 API.
+//! The etcd v3 API of a node: gRPC and its JSON gateway, on one port.
+//!
+//! Translates requests into calls of the actors, and has no logic of keys of its own. Invariant: a client can do nothing here
+//! that it may not do on the HTTP port.
+
+mod answer;
+mod call;
+mod connection;
+mod error;
+mod method;
+mod options;
+mod outbox;
+pub mod proto;
+mod router;
+mod server;
+mod services;
+mod wire;
+mod worker;
+
+pub use options::EtcdOptions;
+pub use server::EtcdServer;

@@ -61,6 +61,12 @@ pub struct NodeArgs {
     /// Raft address that other nodes connect to [default: --raddr]
     #[arg(long, value_name = "HOST:PORT")]
     advertise_raddr: Option<OsString>,
+    /// Bind address of the etcd v3 API, such as localhost:2379 [default: off]
+    #[arg(long, value_name = "HOST:PORT")]
+    etcd_addr: Option<OsString>,
+    /// Address that etcd clients connect to [default: --etcd-addr]
+    #[arg(long, value_name = "HOST:PORT")]
+    advertise_etcd_addr: Option<OsString>,
     /// Allow other machines to connect without encryption and tokens
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     insecure: Option<OsString>,
@@ -130,6 +136,8 @@ impl NodeArgs {
             ("inmem", "flag --inmem", self.inmem),
             ("advertise_haddr", "flag --advertise-haddr", self.advertise_haddr),
             ("advertise_raddr", "flag --advertise-raddr", self.advertise_raddr),
+            ("etcd_addr", "flag --etcd-addr", self.etcd_addr),
+            ("advertise_etcd_addr", "flag --advertise-etcd-addr", self.advertise_etcd_addr),
             ("insecure", "flag --insecure", self.insecure),
             ("join_token", join_token_shown, join_token),
             ("cluster_secret_file", "flag --cluster-secret-file", self.cluster_secret_file),

@@ -81,9 +81,10 @@ fn own_certificate(config: &Config) -> Option<OwnCertificate> {
     Some(OwnCertificate { authority: ca.clone(), certificate: cert.clone(), key: key.clone() })
 }
 
-/// The names by which others reach the HTTP port, without brackets around IPv6 addresses.
+/// The names by which others reach the HTTP and etcd ports, without brackets around IPv6 addresses.
 fn hosts(config: &Config) -> Vec<String> {
     let own = [&config.advertise_haddr, &config.haddr].into_iter();
+    let own = own.chain(&config.advertise_etcd_addr).chain(&config.etcd_addr);
     let own = own.map(|address| address.rsplit_once(':').map_or(address.as_str(), |(host, _)| host));
     let hosts = own.chain(config.allowed_hosts.iter().map(String::as_str)).chain(LOCAL_HOSTS);
     hosts.map(|host| host.trim_matches(['[', ']']).to_owned()).collect()

@@ -157,7 +157,9 @@ fn checker_rejects_bad_arrows() {
 #[test]
 fn files_of_a_crate_form_layers() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    for name in ["kv", "config", "client", "storage", "consensus", "actors", "web", "bench", "sim", ""] {
+    for name in
+        ["kv", "config", "client", "storage", "consensus", "actors", "web", "etcd", "bench", "sim", ""]
+    {
         let src = root.join(name).join("src");
         let file = ["lib.rs", "main.rs"].map(|file| src.join(file)).into_iter().find(|file| file.exists());
         let read = source_graph::Crate::read(&file.expect("a root file"));

@@ -129,7 +129,7 @@ impl LastingAccess {
     /// 401 `unauthenticated` once this node knows that the token is no longer valid.
     pub(crate) async fn check(&self, worker: &Worker) -> Result<(), Problem> {
         let Some(bearer) = &self.0 else { return Ok(()) };
-        match is_token_valid(&worker.node, bearer).await        {
+        match is_token_valid(&worker.node, bearer).await {
             true => Ok(()),
             false => Err(Problem::new(Code::Unauthenticated, NO_LONGER_VALID)),
         }

@@ -36,6 +36,8 @@ pub struct Plan {
     pub links: bool,
     /// Whether both ports use TLS, and clients need a token.
     pub secure: bool,
+    /// Whether the nodes serve the etcd API.
+    pub etcd: bool,
     /// Flags of every node.
     pub flags: Vec<String>,
     /// Settings of every node, as `VAULTDB_*` variables.
@@ -103,9 +105,12 @@ impl Cluster {
         });
         for node in &mut nodes {
             node.flags.clone_from(&plan.flags);
+            node.etcd = plan.etcd.then(ports::free);
             if let Some(access) = &access {
                 node.flags.push(format!("--cluster-secret-file={}", secret.display()));
-                access::set(node.http, access.clone());
+                for port in node.etcd.into_iter().chain([node.http]) {
+                    access::set(port, access.clone());
+                }
             }
             node.env.clone_from(&plan.env);
             if let Some(binary) = &plan.binary {
@@ -269,6 +274,10 @@ impl Cluster {
 
     pub fn port(&self, i: usize) -> u16 {
         self.nodes[i].http
+    }
+
+    pub fn etcd_port(&self, i: usize) -> u16 {
+        self.nodes[i].etcd.expect("the plan has etcd")
     }
 
     pub fn ports(&self) -> Vec<u16> {

@@ -52,6 +52,7 @@ pub struct Node {
     pub name: String,
     pub binary: PathBuf,
     pub http: u16,
+    pub etcd: Option<u16>,
     /// The port on which the node listens for its peers.
     pub raft: u16,
     /// The port that peers connect to.
@@ -71,6 +72,7 @@ impl Node {
             name: name.to_owned(),
             binary: BINARY.into(),
             http,
+            etcd: None,
             raft,
             advertised_raft: raft,
             data: dir.join(name),
@@ -90,6 +92,7 @@ impl Node {
         if self.advertised_raft != self.raft {
             command.args(["--advertise-raddr", &format!("localhost:{}", self.advertised_raft)]);
         }
+        command.args(self.etcd.map(|port| format!("--etcd-addr=localhost:{port}")));
         if let Some(join) = join {
             command.args(["-join", join]);
         }

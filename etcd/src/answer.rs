@@ -1,0 +1,140 @@
+//! HTTP responses with one message, a stream of messages, or an error.
+
+use std::convert::Infallible;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::task::{ready, Context, Poll};
+
+use bytes::Buf;
+use futures::stream::{LocalBoxStream, StreamExt};
+use hyper::body::{Body, Frame, SizeHint};
+use hyper::header::{HeaderMap, HeaderValue, CONTENT_TYPE};
+use hyper::{Response, StatusCode};
+use serde_json::json;
+use tonic::Status;
+
+use crate::error::Error;
+use crate::outbox::{Outbox, Unsent};
+use crate::wire::Wire;
+
+pub(crate) type Answer = Response<AnswerBody>;
+
+#[derive(Default)]
+pub(crate) enum AnswerBody {
+    #[default]
+    Ended,
+    Message(Wire, Unsent),
+    /// Ends with its first error.
+    Stream(Wire, Rc<Outbox>, LocalBoxStream<'static, Result<Unsent, Error>>),
+    /// Only the trailers of a successful gRPC call are left.
+    Succeeded,
+}
+
+fn respond(status: StatusCode, media: &'static str, body: AnswerBody) -> Answer {
+    let mut answer = Response::new(body);
+    *answer.status_mut() = status;
+    answer.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(media));
+    answer
+}
+
+pub(crate) fn success(wire: Wire, body: AnswerBody) -> Answer {
+    respond(StatusCode::OK, wire.media(), body)
+}
+
+pub(crate) fn failure(wire: Wire, outbox: &Rc<Outbox>, error: Error) -> Answer {
+    match wire {
+        Wire::Grpc => Status::new(error.code, error.text).into_http(),
+        Wire::Json => {
+            let body = json!({ "error": error.text, "code": error.code as i32, "message": error.text });
+            document(outbox, error.gateway_status(), &body)
+        }
+    }
+}
+
+pub(crate) fn document(outbox: &Rc<Outbox>, status: StatusCode, body: &serde_json::Value) -> Answer {
+    respond(
+        status,
+        Wire::Json.media(),
+        AnswerBody::Message(Wire::Json, outbox.add(body.to_string().into(), None)),
+    )
+}
+
+/// Has only the name of the status.
+pub(crate) fn plain(outbox: &Rc<Outbox>, status: StatusCode) -> Answer {
+    let text = format!("{}\n", status.canonical_reason().unwrap_or_default());
+    respond(
+        status,
+        "text/plain; charset=utf-8",
+        AnswerBody::Message(Wire::Json, outbox.add(text.into(), None)),
+    )
+}
+
+fn end_of_stream(wire: Wire, outbox: &Rc<Outbox>, error: Error) -> Frame<Unsent> {
+    if wire == Wire::Grpc {
+        let mut trailers = HeaderMap::new();
+        Status::new(error.code, error.text).add_header(&mut trailers).expect("the text is percent-encoded");
+        return Frame::trailers(trailers);
+    }
+    let status = error.gateway_status();
+    let line = json!({ "error": {
+        "grpc_code": error.code as i32,
+        "http_code": status.as_u16(),
+        "message": error.text,
+        "http_status": status.canonical_reason(),
+    } });
+    Frame::data(outbox.add(format!("{line}\n").into(), None))
+}
+
+impl AnswerBody {
+    fn after_last_message(wire: Wire) -> Self {
+        match wire {
+            Wire::Grpc => AnswerBody::Succeeded,
+            Wire::Json => AnswerBody::Ended,
+        }
+    }
+}
+
+impl Body for AnswerBody {
+    type Data = Unsent;
+    type Error = Infallible;
+
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Unsent>, Infallible>>> {
+        let this = self.get_mut();
+        if let AnswerBody::Stream(wire, outbox, messages) = this {
+            match ready!(messages.poll_next_unpin(cx)) {
+                Some(Ok(message)) => return Poll::Ready(Some(Ok(Frame::data(message)))),
+                Some(Err(error)) => {
+                    let last = end_of_stream(*wire, outbox, error);
+                    *this = AnswerBody::Ended;
+                    return Poll::Ready(Some(Ok(last)));
+                }
+                None => *this = Self::after_last_message(*wire),
+            }
+        }
+        Poll::Ready(match std::mem::take(this) {
+            AnswerBody::Message(wire, message) => {
+                *this = Self::after_last_message(wire);
+                Some(Ok(Frame::data(message)))
+            }
+            AnswerBody::Succeeded => {
+                let trailers = HeaderMap::from_iter([(Status::GRPC_STATUS, HeaderValue::from_static("0"))]);
+                Some(Ok(Frame::trailers(trailers)))
+            }
+            AnswerBody::Ended | AnswerBody::Stream(..) => None,
+        })
+    }
+
+    fn is_end_stream(&self) -> bool {
+        matches!(self, AnswerBody::Ended)
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        match self {
+            AnswerBody::Message(Wire::Json, message) => SizeHint::with_exact(message.remaining() as u64),
+            _ => SizeHint::default(),
+        }
+    }
+}

@@ -1,0 +1,205 @@
+//! One request: who sends it, what they may do, its deadline, and its line in the audit log.
+
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use hyper::header::{HeaderMap, AUTHORIZATION};
+use hyper::StatusCode;
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::task::spawn_blocking;
+use tonic::Code;
+use vaultdb_actors::edge::{audit_name, AuditEntry};
+use vaultdb_actors::TokenCheck;
+use vaultdb_kv::limits::REQUEST_TIMEOUT_MS_MAX;
+use vaultdb_kv::{Need, Principal};
+
+use crate::answer::AnswerBody;
+use crate::error::Error;
+use crate::method::{Access, Method};
+use crate::wire::{parse_timeout, Message, Wire};
+use crate::worker::{Client, Worker};
+
+/// The answer leaves this long before the client's timeout, or a tenth of it. Some clients would report "cancelled".
+const ANSWER_LEAD: Duration = Duration::from_millis(50);
+/// Larger messages are encoded on the blocking pool, so that they delay no other requests.
+pub(crate) const INLINE_ENCODING_BYTES_MAX: usize = 256 * 1024;
+
+/// Goes into the audit log when it is dropped, so also if the client disconnects.
+pub(crate) struct Call {
+    pub(crate) worker: Rc<Worker>,
+    pub(crate) client: Client,
+    pub(crate) method: Method,
+    pub(crate) wire: Wire,
+    pub(crate) deadline: Instant,
+    /// Empty in a cluster without security.
+    pub(crate) token: String,
+    pub(crate) who: Option<Principal>,
+    /// Whether the client prefers an error to waiting for a leader.
+    pub(crate) requires_leader: bool,
+    /// For the audit log.
+    pub(crate) names: Vec<String>,
+    started: Instant,
+    has_own_deadline: bool,
+    is_write: bool,
+    status: Option<StatusCode>,
+}
+
+impl Call {
+    pub(crate) fn new(
+        worker: Rc<Worker>,
+        client: Client,
+        method: Method,
+        wire: Wire,
+        headers: &HeaderMap,
+    ) -> Self {
+        let started = Instant::now();
+        let own_timeout = headers.get("grpc-timeout").and_then(|text| parse_timeout(text.as_bytes()));
+        let timeout = own_timeout.map_or(worker.shared.options.request_timeout, |timeout| {
+            (timeout - ANSWER_LEAD.min(timeout / 10)).min(Duration::from_millis(REQUEST_TIMEOUT_MS_MAX))
+        });
+        let has_leader = if wire == Wire::Grpc { "hasleader" } else { "grpc-metadata-hasleader" };
+        Self {
+            token: worker.is_secure().then(|| token(headers)).flatten().unwrap_or_default().to_owned(),
+            worker,
+            client,
+            method,
+            wire,
+            deadline: started + timeout,
+            who: None,
+            requires_leader: headers.get(has_leader).is_some_and(|wanted| wanted == "true"),
+            names: Vec::new(),
+            started,
+            has_own_deadline: own_timeout.is_some(),
+            is_write: false,
+            status: None,
+        }
+    }
+
+    /// A later request on the stream that this call has opened. It is not admitted yet.
+    pub(crate) fn follow_up(&self) -> Self {
+        let mut next =
+            Self::new(self.worker.clone(), self.client.clone(), self.method, self.wire, &HeaderMap::new());
+        next.token.clone_from(&self.token);
+        next.requires_leader = self.requires_leader;
+        next
+    }
+
+    /// Finds out who sends the request, and applies their rate limit. Works without a leader.
+    pub(crate) async fn admit(&mut self) -> Result<(), Error> {
+        if !self.worker.is_secure() {
+            return Ok(());
+        }
+        let who = self.identify(TokenCheck::BestEffort).await?;
+        let admitted =
+            self.worker.shared.edge.rate_limits.admit_principal(self.who.insert(who), Instant::now());
+        admitted.map_err(|_| Error::TOO_MANY_REQUESTS)
+    }
+
+    /// For requests that need a quorum anyway: makes sure that the token was not revoked (ADR 16).
+    pub(crate) async fn confirm_token(&self) -> Result<(), Error> {
+        if let Some(Principal::Token(_)) = self.who {
+            self.identify(TokenCheck::Strict).await?;
+        }
+        Ok(())
+    }
+
+    async fn identify(&self, check: TokenCheck) -> Result<Principal, Error> {
+        if self.token.is_empty() {
+            return Err(Error::NO_TOKEN);
+        }
+        let found = self.worker.node.authenticate(&self.token, check, self.deadline).await;
+        found.map_err(|_| Error::NO_LEADER)?.ok_or(Error::INVALID_TOKEN)
+    }
+
+    /// Checks the grants, and notes the keys for the audit log.
+    pub(crate) fn authorize<'n>(&mut self, needs: impl IntoIterator<Item = Need<'n>>) -> Result<(), Error> {
+        for need in needs {
+            if self.worker.is_secure() && !self.who.as_ref().is_some_and(|who| who.allows(&need)) {
+                self.names = name(need).into_iter().collect();
+                return Err(Error::PERMISSION_DENIED);
+            }
+            if matches!(need, Need::WriteKey(_) | Need::WriteRange(_)) {
+                self.is_write = true;
+                if self.worker.shared.edge.audit_log.has_writes() {
+                    self.names.extend(name(need));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn reply(&self, message: &impl Message) -> AnswerBody {
+        AnswerBody::Message(self.wire, self.client.outbox.add(self.wire.encode(message), None))
+    }
+
+    /// For an answer that may be large. Keeps the reservation of its memory until it is sent.
+    pub(crate) async fn reply_with<M: Message>(
+        &self,
+        reservation: Option<OwnedSemaphorePermit>,
+        message: impl FnOnce() -> M + Send + 'static,
+    ) -> AnswerBody {
+        let is_large =
+            reservation.as_ref().is_some_and(|bytes| bytes.num_permits() > INLINE_ENCODING_BYTES_MAX);
+        let wire = self.wire;
+        let encode = move || (wire.encode(&message()), reservation);
+        let (bytes, reservation) = match is_large {
+            true => spawn_blocking(encode).await.expect("encoding does not panic"),
+            false => encode(),
+        };
+        AnswerBody::Message(wire, self.client.outbox.add(bytes, reservation))
+    }
+
+    /// Counts the request, and returns the outcome as the client gets it.
+    pub(crate) fn end<T>(mut self, mut outcome: Result<T, Error>) -> Result<T, Error> {
+        let now = Instant::now();
+        self.status = Some(outcome.as_ref().map_or_else(Error::audit_status, |_| StatusCode::OK));
+        if let Err(error) = &mut outcome {
+            let has_waited = matches!(error.code, Code::Unavailable | Code::ResourceExhausted);
+            if *error == Error::NO_LEADER && self.method == Method::Watch && !self.requires_leader {
+                // Clients give their watches up after "no leader", and resume them after this.
+                *error = Error::TIMED_OUT;
+            } else if has_waited && self.has_own_deadline && now >= self.deadline {
+                *error = Error::DEADLINE_EXCEEDED;
+            } else if error.code == Code::Internal {
+                log::error!("{}: {}", self.method.path(), error.text);
+            }
+        }
+        let code = outcome.as_ref().map_or_else(|error| error.code, |_| Code::Ok);
+        self.worker.shared.counters[self.method as usize].record(
+            code as usize,
+            self.is_write,
+            now - self.started,
+        );
+        outcome
+    }
+}
+
+impl Drop for Call {
+    fn drop(&mut self) {
+        let log = &self.worker.shared.edge.audit_log;
+        let status = self.status.map(|status| status.as_u16());
+        let is_wanted = (self.is_write && log.has_writes()) || self.method.access() == Access::Operator;
+        log.record(status, is_wanted, self.who.is_some() || !self.worker.is_secure(), || AuditEntry {
+            who: self.who.as_ref().map(Principal::to_string),
+            client: Some(self.client.address),
+            method: "POST",
+            route: self.method.path(),
+            names: std::mem::take(&mut self.names),
+            status,
+        });
+    }
+}
+
+/// gRPC clients send `token`. Those of the gateway send `Authorization`, mostly without a scheme.
+fn token(headers: &HeaderMap) -> Option<&str> {
+    let text = headers.get("token").or_else(|| headers.get(AUTHORIZATION))?.to_str().ok()?;
+    Some(text.strip_prefix("Bearer ").unwrap_or(text))
+}
+
+fn name(need: Need<'_>) -> Option<String> {
+    match need {
+        Need::ReadKey(key) | Need::WriteKey(key) => Some(audit_name(key.as_bytes())),
+        Need::ReadRange(bounds) | Need::WriteRange(bounds) => Some(audit_name(bounds.to_string().as_bytes())),
+        _ => None,
+    }
+}

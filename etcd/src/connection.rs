@@ -1,0 +1,110 @@
+//! The connection of a client: TLS, HTTP/1.1 or HTTP/2, and the reasons to close it.
+
+use std::cell::Cell;
+use std::convert::Infallible;
+use std::future::Future;
+use std::io;
+use std::pin::pin;
+use std::rc::Rc;
+use std::time::Instant;
+
+use futures::FutureExt;
+use hyper::service::service_fn;
+use hyper_util::rt::TokioIo;
+use hyper_util::server::conn::auto::Builder;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
+use tokio::time::{sleep, timeout};
+use vaultdb_actors::edge::{accept_tls, Socket};
+
+use crate::outbox::Outbox;
+use crate::router;
+use crate::worker::{Client, Worker};
+
+/// Requests and watch streams of one HTTP/2 connection. Clients queue further ones.
+const STREAMS_MAX: u32 = 4_096;
+/// Bytes of requests that a client may send before they are read. One stream gets a quarter.
+const WINDOW_BYTES: u32 = 1024 * 1024;
+const HEAD_BYTES_MAX: u32 = 16 * 1024;
+/// hyper takes the next message of a stream while less than this is unsent. Also limits the head in HTTP/1.1.
+const BUFFER_BYTES_MAX: usize = 64 * 1024;
+
+/// Keeps the requests of a connection on its thread.
+#[derive(Clone, Copy)]
+struct LocalExecutor;
+
+impl<F: Future + 'static> hyper::rt::Executor<F> for LocalExecutor {
+    fn execute(&self, request: F) {
+        actix_rt::spawn(request);
+    }
+}
+
+/// # Errors
+/// If the connection cannot be set up.
+pub(crate) async fn serve(worker: &Rc<Worker>, stream: std::net::TcpStream) -> io::Result<()> {
+    let (shared, options) = (&worker.shared, &worker.shared.options);
+    let outbox = Rc::new(Outbox::new(shared.unsent_bytes.clone(), options.unsent_bytes_max));
+    let client = Client { address: stream.peer_addr()?, outbox };
+    let socket = Socket::new(TcpStream::from_std(stream)?, options.stall_timeout, options.tcp_user_timeout);
+    match &options.tls {
+        None => Box::pin(serve_http(worker, &client, socket)).await,
+        Some(tls) => tokio::select! {
+            () = shared.stop.wait() => {}
+            accepted = timeout(options.handshake_timeout, Box::pin(accept_tls(socket, tls))) => {
+                Box::pin(serve_http(worker, &client, accepted??)).await;
+            }
+        },
+    }
+    Ok(())
+}
+
+fn protocols() -> Builder<LocalExecutor> {
+    let mut builder = Builder::new(LocalExecutor);
+    // Without `writev`, hyper copies a whole answer into its own buffer, where nothing counts it.
+    builder.http1().writev(true).max_buf_size(BUFFER_BYTES_MAX);
+    builder
+        .http2()
+        .auto_date_header(false)
+        .max_concurrent_streams(STREAMS_MAX)
+        // A client may cancel all its requests at once.
+        .max_pending_accept_reset_streams(STREAMS_MAX as usize)
+        .initial_connection_window_size(WINDOW_BYTES)
+        .initial_stream_window_size(WINDOW_BYTES / 4)
+        .max_header_list_size(HEAD_BYTES_MAX)
+        .max_send_buf_size(BUFFER_BYTES_MAX);
+    builder
+}
+
+async fn serve_http(worker: &Rc<Worker>, client: &Client, io: impl AsyncRead + AsyncWrite + Unpin + 'static) {
+    let (shared, options) = (&worker.shared, &worker.shared.options);
+    let was_used = Cell::new(false);
+    let service = service_fn(|request| {
+        was_used.set(true);
+        router::serve(worker.clone(), client.clone(), request).map(Ok::<_, Infallible>)
+    });
+    let protocols = protocols();
+    let mut connection = pin!(protocols.serve_connection(TokioIo::new(io), service));
+    let (mut idle_since, mut is_closing) = (Instant::now(), false);
+    loop {
+        let should_close = tokio::select! {
+            biased;
+            _ = &mut connection => return,
+            () = shared.abort.wait(), if is_closing => return,
+            () = shared.stop.wait(), if !is_closing => true,
+            () = sleep(options.stall_timeout) => {
+                let is_used = was_used.take() || Rc::strong_count(&client.outbox) > 1;
+                if client.outbox.check_stalled() || (is_closing && !is_used) {
+                    return;
+                }
+                if is_used {
+                    idle_since = Instant::now();
+                }
+                idle_since.elapsed() >= options.idle_timeout
+            }
+        };
+        if should_close {
+            is_closing = true;
+            connection.as_mut().graceful_shutdown();
+        }
+    }
+}

@@ -1,0 +1,187 @@
+//! The errors of the API. Clients recognise those of etcd by their exact text.
+//!
+//! Invariant: a write that may be applied ends with `TIMED_OUT`, `DEADLINE_EXCEEDED` or the code `Internal`.
+
+use std::borrow::Cow;
+use std::fmt::Display;
+
+use hyper::StatusCode;
+use tonic::Code;
+use vaultdb_actors::edge::{BodyError, Foreign, Overload};
+use vaultdb_kv::{BadInput, ReadError, Refusal, TxnError, WriteError};
+
+/// Errors of the decoder quote the request.
+const TEXT_CHARS_MAX: usize = 512;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Error {
+    pub(crate) code: Code,
+    pub(crate) text: Cow<'static, str>,
+}
+
+impl Error {
+    pub(crate) const EMPTY_KEY: Self = Self::fixed(Code::InvalidArgument, "etcdserver: key is not provided");
+    pub(crate) const KEY_NOT_FOUND: Self = Self::fixed(Code::InvalidArgument, "etcdserver: key not found");
+    pub(crate) const VALUE_PROVIDED: Self =
+        Self::fixed(Code::InvalidArgument, "etcdserver: value is provided");
+    pub(crate) const LEASE_PROVIDED: Self =
+        Self::fixed(Code::InvalidArgument, "etcdserver: lease is provided");
+    pub(crate) const TOO_MANY_OPERATIONS: Self =
+        Self::fixed(Code::InvalidArgument, "etcdserver: too many operations in txn request");
+    pub(crate) const DUPLICATE_KEY: Self =
+        Self::fixed(Code::InvalidArgument, "etcdserver: duplicate key given in txn request");
+    pub(crate) const INVALID_SORT: Self =
+        Self::fixed(Code::InvalidArgument, "etcdserver: invalid sort option");
+    pub(crate) const TOO_LARGE: Self = Self::fixed(Code::InvalidArgument, "etcdserver: request is too large");
+    pub(crate) const LEASE_NOT_FOUND: Self =
+        Self::fixed(Code::NotFound, "etcdserver: requested lease not found");
+    pub(crate) const COMPACTED: Self =
+        Self::fixed(Code::OutOfRange, "etcdserver: mvcc: required revision has been compacted");
+    pub(crate) const FUTURE_REVISION: Self =
+        Self::fixed(Code::OutOfRange, "etcdserver: mvcc: required revision is a future revision");
+    pub(crate) const NO_SPACE: Self =
+        Self::fixed(Code::ResourceExhausted, "etcdserver: mvcc: database space exceeded");
+    pub(crate) const TOO_MANY_REQUESTS: Self =
+        Self::fixed(Code::ResourceExhausted, "etcdserver: too many requests");
+    pub(crate) const NO_LEADER: Self = Self::fixed(Code::Unavailable, "etcdserver: no leader");
+    pub(crate) const STOPPED: Self = Self::fixed(Code::Unavailable, "etcdserver: server stopped");
+    pub(crate) const TIMED_OUT: Self = Self::fixed(Code::Unavailable, "etcdserver: request timed out");
+    pub(crate) const AUTH_NOT_ENABLED: Self =
+        Self::fixed(Code::FailedPrecondition, "etcdserver: authentication is not enabled");
+    pub(crate) const NO_TOKEN: Self = Self::fixed(Code::InvalidArgument, "etcdserver: user name is empty");
+    pub(crate) const AUTH_FAILED: Self =
+        Self::fixed(Code::InvalidArgument, "etcdserver: authentication failed, invalid user ID or password");
+    pub(crate) const INVALID_TOKEN: Self =
+        Self::fixed(Code::Unauthenticated, "etcdserver: invalid auth token");
+    pub(crate) const PERMISSION_DENIED: Self =
+        Self::fixed(Code::PermissionDenied, "etcdserver: permission denied");
+    pub(crate) const DEADLINE_EXCEEDED: Self =
+        Self::fixed(Code::DeadlineExceeded, "context deadline exceeded");
+    pub(crate) const TRUNCATED: Self = Self::fixed(Code::InvalidArgument, "unexpected EOF");
+
+    const fn fixed(code: Code, text: &'static str) -> Self {
+        Self { code, text: Cow::Borrowed(text) }
+    }
+
+    /// An error that etcd does not have.
+    pub(crate) fn new(code: Code, reason: impl Display) -> Self {
+        Self { code, text: format!("vaultdb: {reason}").chars().take(TEXT_CHARS_MAX).collect() }
+    }
+
+    pub(crate) fn invalid(reason: impl Display) -> Self {
+        Self::new(Code::InvalidArgument, reason)
+    }
+
+    pub(crate) fn gateway_status(&self) -> StatusCode {
+        match self.code {
+            Code::InvalidArgument | Code::FailedPrecondition | Code::OutOfRange => StatusCode::BAD_REQUEST,
+            Code::Unauthenticated => StatusCode::UNAUTHORIZED,
+            Code::PermissionDenied => StatusCode::FORBIDDEN,
+            Code::NotFound => StatusCode::NOT_FOUND,
+            Code::ResourceExhausted => StatusCode::TOO_MANY_REQUESTS,
+            Code::Unimplemented => StatusCode::NOT_IMPLEMENTED,
+            Code::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
+            Code::DeadlineExceeded => StatusCode::GATEWAY_TIMEOUT,
+            _ => StatusCode::INTERNAL_SERVER_ERROR,
+        }
+    }
+
+    /// The status that has the same meaning on the HTTP port.
+    pub(crate) fn audit_status(&self) -> StatusCode {
+        if [Self::NO_TOKEN, Self::AUTH_FAILED].contains(self) {
+            StatusCode::UNAUTHORIZED
+        } else if *self == Self::TIMED_OUT {
+            StatusCode::GATEWAY_TIMEOUT
+        } else {
+            self.gateway_status()
+        }
+    }
+}
+
+impl From<BadInput> for Error {
+    fn from(bad: BadInput) -> Self {
+        match bad {
+            BadInput::EmptyKey => Self::EMPTY_KEY,
+            BadInput::ValueTooLarge { .. } | BadInput::BatchTooLarge { .. } => Self::TOO_LARGE,
+            BadInput::TooManyOperations => Self::TOO_MANY_OPERATIONS,
+            BadInput::DuplicateKey { .. } => Self::DUPLICATE_KEY,
+            other => Self::invalid(other),
+        }
+    }
+}
+
+impl From<Refusal> for Error {
+    fn from(refusal: Refusal) -> Self {
+        match refusal {
+            Refusal::Compacted { .. } => Self::COMPACTED,
+            Refusal::FutureRevision { .. } => Self::FUTURE_REVISION,
+            Refusal::KeyNotFound => Self::KEY_NOT_FOUND,
+            Refusal::TooManyKeys | Refusal::AnswerTooLarge => Self::invalid(refusal),
+            Refusal::NoHistory => Self::new(Code::Unavailable, refusal),
+        }
+    }
+}
+
+impl From<ReadError> for Error {
+    fn from(error: ReadError) -> Self {
+        match error {
+            ReadError::NoLeader | ReadError::TooStale { .. } | ReadError::Unavailable => Self::NO_LEADER,
+            ReadError::Behind { .. } => Self::TIMED_OUT,
+            ReadError::Overloaded => Self::TOO_MANY_REQUESTS,
+            ReadError::Store { .. } => Self::new(Code::Internal, error),
+            ReadError::Refused(refusal) => refusal.into(),
+        }
+    }
+}
+
+impl From<WriteError> for Error {
+    fn from(error: WriteError) -> Self {
+        match error {
+            WriteError::NoLeader | WriteError::Unavailable => Self::NO_LEADER,
+            WriteError::Overloaded => Self::TOO_MANY_REQUESTS,
+            WriteError::OutOfSpace(_) => Self::NO_SPACE,
+            WriteError::Refused { reason } => Self::new(Code::FailedPrecondition, reason),
+            WriteError::Unknown { .. } => Self::TIMED_OUT,
+        }
+    }
+}
+
+impl From<TxnError> for Error {
+    fn from(error: TxnError) -> Self {
+        match error {
+            TxnError::Input(error) => error.into(),
+            TxnError::Read(error) => error.into(),
+            TxnError::Write(error) => error.into(),
+            TxnError::IdempotencyKeyReused | TxnError::ResultsUnavailable { .. } => {
+                Self::new(Code::Internal, error)
+            }
+        }
+    }
+}
+
+impl From<Overload> for Error {
+    fn from(_: Overload) -> Self {
+        Self::TOO_MANY_REQUESTS
+    }
+}
+
+impl From<BodyError<hyper::Error>> for Error {
+    fn from(error: BodyError<hyper::Error>) -> Self {
+        match error {
+            BodyError::Broken(error) => Self::invalid(error),
+            BodyError::TooLarge => Self::TOO_LARGE,
+            BodyError::TooSlow => Self::DEADLINE_EXCEEDED,
+            BodyError::Overload(overload) => overload.into(),
+        }
+    }
+}
+
+impl From<Foreign<'_>> for Error {
+    fn from(foreign: Foreign<'_>) -> Self {
+        let reason = match foreign {
+            Foreign::Host(_) => "the host is not a known name of this node: allow it with --allowed-host",
+            Foreign::Origin { .. } | Foreign::Site => "web pages of other sites may not use this node",
+        };
+        Self::new(Code::PermissionDenied, reason)
+    }
+}

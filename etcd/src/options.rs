@@ -1,0 +1,42 @@
+//! Security, limits and timeouts of the etcd port.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use rustls::ServerConfig;
+use vaultdb_kv::Limits;
+
+#[derive(Debug, Clone)]
+pub struct EtcdOptions {
+    /// The `host:port` at which clients reach this node.
+    pub advertised: String,
+    /// Without it, there is neither TLS nor a need for tokens.
+    pub tls: Option<Arc<ServerConfig>>,
+    /// Threads; at least one.
+    pub workers: usize,
+    pub limits: Limits,
+    /// Further connections wait until one is closed.
+    pub connections_max: usize,
+    /// Each can have many watches.
+    pub watch_streams_max: usize,
+    /// Bytes of events and small answers that clients have not read. Further ones wait.
+    pub unsent_bytes_max: usize,
+    /// Of requests without a `grpc-timeout`.
+    pub request_timeout: Duration,
+    pub handshake_timeout: Duration,
+    /// Time without a request or a stream after which a connection is closed.
+    pub idle_timeout: Duration,
+    /// A connection is closed if its client does not read one of its answers for this long, or at most twice as long.
+    pub stall_timeout: Duration,
+    /// Time after which a connection is dropped whose client acknowledges no data.
+    pub tcp_user_timeout: Duration,
+    /// Time that a graceful stop gives to requests in flight.
+    pub shutdown_timeout: Duration,
+    /// Time without events after which a watch with `progress_notify` reports its revision.
+    pub progress_interval: Duration,
+}
+
+impl EtcdOptions {
+    pub const WATCH_STREAMS_MAX: usize = 16_384;
+    pub const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
+}

@@ -1,0 +1,143 @@
+//! What a connection has to send and its client has not read.
+//!
+//! With HTTP/2, a client can stop reading one answer while its socket stays busy. hyper does not report that, so each message
+//! observes how it is consumed. Invariant: its memory is counted until its last byte is written.
+
+use std::cell::Cell;
+use std::rc::Rc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Buf;
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::sleep;
+
+/// One connection gets one of this many unsent bytes of the node.
+const CONNECTION_SHARE: usize = 8;
+/// A client that reads less of a message in a whole period counts as stalled.
+const PROGRESS_BYTES_MIN: usize = 64 * 1024;
+/// Time between two looks for room. Only clients that read too slowly cause such a wait.
+const ROOM_POLL: Duration = Duration::from_millis(20);
+
+#[derive(Default)]
+pub(crate) struct Outbox {
+    node_bytes: Arc<AtomicUsize>,
+    node_bytes_max: usize,
+    bytes: Cell<usize>,
+    /// 0 and 1 in turn.
+    period: Cell<usize>,
+    /// By the period in which they last made progress.
+    messages: [Cell<usize>; 2],
+}
+
+/// An encoded message.
+pub(crate) struct Unsent {
+    outbox: Rc<Outbox>,
+    bytes: Vec<u8>,
+    sent: usize,
+    period: usize,
+    /// A large answer is counted by this, and not by the outbox.
+    reservation: Option<OwnedSemaphorePermit>,
+}
+
+impl Outbox {
+    pub(crate) fn new(node_bytes: Arc<AtomicUsize>, node_bytes_max: usize) -> Self {
+        Self { node_bytes, node_bytes_max, ..Self::default() }
+    }
+
+    pub(crate) fn has_room(&self) -> bool {
+        self.bytes.get() < self.node_bytes_max / CONNECTION_SHARE
+            && self.node_bytes.load(Relaxed) < self.node_bytes_max
+    }
+
+    /// Ends because clients either read or are disconnected.
+    pub(crate) async fn wait_for_room(&self) {
+        while !self.has_room() {
+            sleep(ROOM_POLL).await;
+        }
+    }
+
+    pub(crate) fn add(self: &Rc<Self>, bytes: Vec<u8>, reservation: Option<OwnedSemaphorePermit>) -> Unsent {
+        if reservation.is_none() {
+            self.bytes.update(|unsent| unsent + bytes.len());
+            self.node_bytes.fetch_add(bytes.len(), Relaxed);
+        }
+        Unsent { outbox: self.clone(), bytes, sent: 0, period: self.enter_period(), reservation }
+    }
+
+    /// Starts the next period. Returns whether a message made no progress during the whole last one.
+    pub(crate) fn check_stalled(&self) -> bool {
+        self.period.update(|period| 1 - period);
+        self.messages[self.period.get()].get() > 0
+    }
+
+    fn enter_period(&self) -> usize {
+        self.messages[self.period.get()].update(|count| count + 1);
+        self.period.get()
+    }
+
+    fn leave_period(&self, period: usize) {
+        self.messages[period].update(|count| count - 1);
+    }
+}
+
+impl Buf for Unsent {
+    fn remaining(&self) -> usize {
+        self.bytes.len() - self.sent
+    }
+
+    fn chunk(&self) -> &[u8] {
+        &self.bytes[self.sent..]
+    }
+
+    fn advance(&mut self, bytes: usize) {
+        if self.sent % PROGRESS_BYTES_MIN + bytes >= PROGRESS_BYTES_MIN {
+            self.outbox.leave_period(self.period);
+            self.period = self.outbox.enter_period();
+        }
+        self.sent += bytes;
+    }
+}
+
+impl Drop for Unsent {
+    fn drop(&mut self) {
+        self.outbox.leave_period(self.period);
+        if self.reservation.is_none() {
+            self.outbox.bytes.update(|unsent| unsent - self.bytes.len());
+            self.outbox.node_bytes.fetch_sub(self.bytes.len(), Relaxed);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn progress_of_one_message_does_not_hide_another() {
+        let outbox = Rc::new(Outbox::default());
+        let mut large = outbox.add(vec![0; 9 * PROGRESS_BYTES_MIN], None);
+        let mut read_large = || {
+            large.advance(PROGRESS_BYTES_MIN);
+            outbox.check_stalled()
+        };
+        assert!(!read_large() && !read_large());
+        let mut trickling = outbox.add(vec![0; 9], None);
+        assert!(!read_large());
+        trickling.advance(1);
+        assert!(read_large());
+    }
+
+    #[test]
+    fn one_connection_leaves_room_to_others() {
+        let node_bytes = Arc::new(AtomicUsize::new(0));
+        let [one, other] = [(); 2].map(|()| Rc::new(Outbox::new(node_bytes.clone(), 800)));
+        let share = one.add(vec![0; 100], None);
+        assert!(!one.has_room() && other.has_room());
+        let rest = one.add(vec![0; 700], None);
+        assert!(!other.has_room());
+        drop((share, rest));
+        assert!(one.has_room() && other.has_room());
+    }
+}

@@ -1,0 +1,132 @@
+//! Serves a request of either encoding: admits it, reads its message and calls its service.
+//!
+//! Invariant: a request without a token is refused before it takes a place.
+
+use std::panic::AssertUnwindSafe;
+use std::rc::Rc;
+
+use futures::FutureExt;
+use http_body_util::BodyExt;
+use hyper::body::Incoming;
+use hyper::header::{HeaderValue, ORIGIN};
+use hyper::{Request, StatusCode};
+use tokio::time::timeout_at;
+use tonic::Code;
+use vaultdb_actors::edge::{collect_body, Permit};
+use vaultdb_kv::limits::BATCH_BYTES_MAX;
+use vaultdb_kv::Need;
+
+use crate::answer::{failure, plain, success, Answer, AnswerBody};
+use crate::call::Call;
+use crate::error::Error;
+use crate::method::{Access, Method};
+use crate::services::{auth, cluster, kv, maintenance, probes, watch};
+use crate::wire::{Message, Wire};
+use crate::worker::{Client, Worker};
+
+/// Of requests without keys.
+const SMALL_REQUEST_BYTES_MAX: usize = 1024;
+/// What a request may have besides its keys and values.
+const ENVELOPE_BYTES_MAX: usize = 128 * 1024;
+
+pub(crate) async fn serve(worker: Rc<Worker>, client: Client, request: Request<Incoming>) -> Answer {
+    let (wire, outbox) = (Wire::of(&request), client.outbox.clone());
+    let checked = refuse_foreign(&worker, wire, &request);
+    let Some(method) = Method::find(wire, request.uri().path()) else {
+        let unknown =
+            || Error::new(Code::Unimplemented, format!("{} is not supported", request.uri().path()));
+        return match (checked, wire) {
+            (Err(error), _) => failure(wire, &outbox, error),
+            (Ok(()), Wire::Grpc) => failure(wire, &outbox, unknown()),
+            (Ok(()), Wire::Json) => Box::pin(probes::serve(&worker, &outbox, &request)).await,
+        };
+    };
+    if request.method() != hyper::Method::POST {
+        return plain(&outbox, StatusCode::METHOD_NOT_ALLOWED);
+    }
+    let mut call = Call::new(worker, client, method, wire, request.headers());
+    let body = request.into_body();
+    let outcome = match checked {
+        // Unwind safety: all that outlives the request is released on drop.
+        Ok(()) => AssertUnwindSafe(dispatch(&mut call, body))
+            .catch_unwind()
+            .await
+            .unwrap_or_else(|_| Err(Error::new(Code::Internal, "the request caused a panic in this node"))),
+        Err(error) => Err(error),
+    };
+    match call.end(outcome) {
+        Ok(body) => success(wire, body),
+        Err(error) => failure(wire, &outbox, error),
+    }
+}
+
+/// gRPC clients send any name as the host. Browsers cannot pass for them: they send `Origin` with every POST.
+fn refuse_foreign(worker: &Worker, wire: Wire, request: &Request<Incoming>) -> Result<(), Error> {
+    let headers = request.headers();
+    if wire == Wire::Grpc && !headers.contains_key(ORIGIN) {
+        return Ok(());
+    }
+    let authority = request.uri().authority().map(|target| target.as_str());
+    let values = |name: &'static str| headers.get_all(name).into_iter().map(HeaderValue::as_bytes);
+    Ok(worker.shared.edge.browser_guard.check(authority, values)?)
+}
+
+/// The futures of rare methods are boxed, which keeps those of all requests small.
+async fn dispatch(call: &mut Call, body: Incoming) -> Result<AnswerBody, Error> {
+    let permit = admit(call).await?;
+    let permit = permit.as_ref();
+    match call.method {
+        Method::Range => kv::range(read(call, body, permit).await?, call).await,
+        Method::Put => kv::put(read(call, body, permit).await?, call).await,
+        Method::DeleteRange => kv::delete_range(read(call, body, permit).await?, call).await,
+        Method::Txn => kv::txn(read(call, body, permit).await?, call).await,
+        Method::Compact => Box::pin(kv::compact(read(call, body, permit).await?, call)).await,
+        Method::Watch => watch::open(body, call),
+        Method::MemberList => Box::pin(cluster::member_list(read(call, body, permit).await?, call)).await,
+        Method::Status => Box::pin(maintenance::status(read(call, body, permit).await?, call)).await,
+        Method::Alarm => Box::pin(maintenance::alarm(read(call, body, permit).await?, call)).await,
+        Method::AuthStatus => Ok(auth::status(read(call, body, permit).await?, call)),
+        Method::Authenticate => Box::pin(auth::authenticate(read(call, body, permit).await?, call)).await,
+    }
+}
+
+async fn admit(call: &mut Call) -> Result<Option<Permit>, Error> {
+    let access = call.method.access();
+    if access != Access::Public {
+        call.admit().await?;
+    }
+    call.worker.learn_ids(call.deadline).await?;
+    if call.requires_leader && call.worker.node.leadership().leader.is_none() {
+        return Err(Error::NO_LEADER);
+    }
+    match access {
+        Access::Public | Access::Identity => Ok(None),
+        Access::Operator => {
+            call.authorize([Need::Operator])?;
+            call.confirm_token().await?;
+            Ok(Some(call.worker.shared.edge.admission.admit_administration()?))
+        }
+        Access::Keys => {
+            if !call.client.outbox.has_room() {
+                let room = timeout_at(call.deadline.into(), call.client.outbox.wait_for_room());
+                room.await.map_err(|_| Error::TOO_MANY_REQUESTS)?;
+            }
+            Ok(Some(call.worker.shared.edge.admission.admit()?))
+        }
+    }
+}
+
+async fn read<T: Message>(call: &Call, body: Incoming, permit: Option<&Permit>) -> Result<T, Error> {
+    let payload = call.worker.shared.options.limits.value_bytes_max.max(BATCH_BYTES_MAX);
+    let bytes_max = match (call.method.access(), call.wire) {
+        (Access::Keys, Wire::Grpc) => payload + ENVELOPE_BYTES_MAX,
+        // Base64.
+        (Access::Keys, Wire::Json) => payload / 3 * 4 + ENVELOPE_BYTES_MAX,
+        _ => SMALL_REQUEST_BYTES_MAX,
+    };
+    let bytes = collect_body(body.into_data_stream(), bytes_max, permit, Vec::new(), call.deadline).await?;
+    if call.method == Method::Txn {
+        kv::check_txn_parts(call.wire, &bytes)?;
+    }
+    call.wire.decode(&bytes)
+}

@@ -1,0 +1,119 @@
+//! Accepts connections, hands them to the workers in turn, and stops them.
+
+use std::io;
+use std::net::TcpStream;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use actix_rt::Arbiter;
+use tokio::net::TcpListener;
+use tokio::sync::mpsc::{unbounded_channel, UnboundedSender};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::{sleep, timeout};
+use vaultdb_actors::edge::{raise_backlog, AddressLimit, Edge, Place, StopSignal};
+use vaultdb_actors::NodeHandle;
+
+use crate::connection;
+use crate::method::{Access, METHODS};
+use crate::options::EtcdOptions;
+use crate::worker::{Shared, Worker};
+
+/// After a failure to accept, mostly for lack of file descriptors.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// A connection, with its places among all and among those of its address. They also bound the queues of the workers.
+type Accepted = (TcpStream, (OwnedSemaphorePermit, Place));
+
+pub struct EtcdServer(Arc<Shared>);
+
+impl EtcdServer {
+    /// Must be called in a running actix system, with which the threads end.
+    ///
+    /// # Errors
+    /// If the listener cannot be used.
+    pub fn start(
+        listener: std::net::TcpListener,
+        mut options: EtcdOptions,
+        edge: Edge,
+        node: &NodeHandle,
+    ) -> io::Result<Self> {
+        raise_backlog(&listener)?;
+        listener.set_nonblocking(true)?;
+        let listener = TcpListener::from_std(listener)?;
+        if let Some(tls) = &mut options.tls {
+            Arc::make_mut(tls).alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+        }
+        let counters = METHODS
+            .map(|(method, .., access)| edge.etcd_calls.add_method(method.name(), access == Access::Keys));
+        let shared = Arc::new(Shared {
+            counters: counters.into(),
+            connections: Arc::new(Semaphore::new(options.connections_max)),
+            watch_streams: Arc::new(Semaphore::new(options.watch_streams_max)),
+            unsent_bytes: Arc::default(),
+            stop: StopSignal::default(),
+            abort: StopSignal::default(),
+            options,
+            edge,
+        });
+        let workers: Vec<_> =
+            (0..shared.options.workers).map(|_| start_worker(node.clone(), shared.clone())).collect();
+        let server = Self(shared.clone());
+        actix_rt::spawn(async move {
+            tokio::select! {
+                () = shared.stop.wait() => {}
+                () = accept(&listener, &shared, &workers) => {}
+            }
+        });
+        Ok(server)
+    }
+
+    /// A graceful stop first answers the requests in flight. Watches end at once, so that their clients move to another node.
+    pub async fn stop(&self, graceful: bool) {
+        let Shared { options, connections, stop, abort, .. } = &*self.0;
+        stop.send();
+        if graceful {
+            let all_closed = connections.acquire_many(options.connections_max as u32);
+            drop(timeout(options.shutdown_timeout, all_closed).await);
+        }
+        abort.send();
+    }
+}
+
+async fn accept(listener: &TcpListener, shared: &Shared, workers: &[UnboundedSender<Accepted>]) {
+    let address_limit = Arc::new(AddressLimit::new(shared.options.connections_max));
+    for worker in workers.iter().cycle() {
+        let permit = shared.connections.clone().acquire_owned().await.expect("it is never closed");
+        match listener.accept().await {
+            Ok((stream, client)) => {
+                if let (Ok(stream), Ok(place)) = (stream.into_std(), address_limit.admit(client.ip())) {
+                    // Workers end only with the process.
+                    let _ = worker.send((stream, (permit, place)));
+                }
+            }
+            Err(error) => {
+                log::warn!("cannot accept a connection on the etcd port: {error} (retrying)");
+                sleep(ACCEPT_PAUSE).await;
+            }
+        }
+    }
+}
+
+fn start_worker(node: NodeHandle, shared: Arc<Shared>) -> UnboundedSender<Accepted> {
+    let (sender, mut accepted) = unbounded_channel::<Accepted>();
+    Arbiter::new().spawn_fn(move || {
+        let worker = Rc::new(Worker::new(node.worker(), shared));
+        actix_rt::spawn(async move {
+            while let Some((stream, places)) = accepted.recv().await {
+                let worker = worker.clone();
+                actix_rt::spawn(async move {
+                    if let Err(error) = connection::serve(&worker, stream).await {
+                        log::debug!("cannot set up a connection on the etcd port: {error}");
+                    }
+                    drop(places);
+                });
+            }
+        });
+    });
+    sender
+}

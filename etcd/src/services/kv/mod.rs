@@ -1,0 +1,85 @@
+//! The service `KV`. Each request becomes a transaction, except for a plain `Put`, which takes the shorter path of native writes.
+
+pub(super) mod request;
+pub(super) mod response;
+mod txn_parts;
+
+use vaultdb_actors::{clean_history, transact, Transacted, TxnOptions};
+use vaultdb_kv::transaction::{OpAnswer, Operation, Txn, TxnAnswer};
+use vaultdb_kv::{Command, Consistency, Need};
+
+pub(crate) use txn_parts::check_txn_parts;
+
+use crate::answer::AnswerBody;
+use crate::call::Call;
+use crate::error::Error;
+use crate::proto::etcdserverpb::{
+    CompactionRequest, CompactionResponse, DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest,
+};
+
+pub(crate) async fn range(range: RangeRequest, call: &mut Call) -> Result<AnswerBody, Error> {
+    let is_serializable = range.serializable;
+    run_one(call, request::range(range)?, is_serializable).await
+}
+
+pub(crate) async fn put(put: PutRequest, call: &mut Call) -> Result<AnswerBody, Error> {
+    let (key, value) = match request::put(put)? {
+        Operation::Set { key, value: Some(value), must_exist: false, with_before: false } => (key, value),
+        other => return run_one(call, other, false).await,
+    };
+    call.authorize([Need::WriteKey(&key)])?;
+    let pairs = vec![(key, value)];
+    call.worker.shared.options.limits.check_pairs(&pairs)?;
+    call.confirm_token().await?;
+    let committed = call.worker.node.submit(Command::Set { pairs }, call.deadline).await?;
+    Ok(call.reply(&response::put(call.worker.header(committed.applied.revision), None)))
+}
+
+pub(crate) async fn delete_range(delete: DeleteRangeRequest, call: &mut Call) -> Result<AnswerBody, Error> {
+    run_one(call, request::delete_range(delete)?, false).await
+}
+
+pub(crate) async fn txn(txn: TxnRequest, call: &mut Call) -> Result<AnswerBody, Error> {
+    let is_serializable = request::is_serializable(&txn);
+    let Transacted { revision, answer, reservation } = run(call, request::txn(txn)?, is_serializable).await?;
+    let header = call.worker.header(revision);
+    Ok(call.reply_with(reservation, move || response::txn(header, answer)).await)
+}
+
+pub(crate) async fn compact(request: CompactionRequest, call: &Call) -> Result<AnswerBody, Error> {
+    let oldest = u64::try_from(request.revision).map_err(|_| Error::COMPACTED)?;
+    let revision = vaultdb_actors::compact(&call.worker.node, oldest, call.deadline).await?;
+    if request.physical {
+        // Other errors would say that nothing was compacted.
+        clean_history(&call.worker.node, oldest, call.deadline).await.map_err(|_| Error::TIMED_OUT)?;
+    }
+    Ok(call.reply(&CompactionResponse { header: call.worker.header(revision) }))
+}
+
+async fn run_one(call: &mut Call, operation: Operation, is_serializable: bool) -> Result<AnswerBody, Error> {
+    let Transacted { revision, answer: TxnAnswer { mut results, .. }, reservation } =
+        run(call, operation.into(), is_serializable).await?;
+    let header = call.worker.header(revision);
+    Ok(match results.pop().expect("an operation without a condition has run").1 {
+        OpAnswer::Found(found) => call.reply_with(reservation, move || response::range(header, found)).await,
+        OpAnswer::Set { before } => call.reply_with(reservation, move || response::put(header, before)).await,
+        OpAnswer::Deleted { count, before } => {
+            call.reply_with(reservation, move || response::delete_range(header, count, before)).await
+        }
+        OpAnswer::Txn(answer) => call.reply_with(reservation, move || response::txn(header, answer)).await,
+    })
+}
+
+async fn run(call: &mut Call, txn: Txn, is_serializable: bool) -> Result<Transacted, Error> {
+    call.authorize(txn.needs())?;
+    if !is_serializable {
+        call.confirm_token().await?;
+    }
+    let level = if is_serializable { Consistency::Stale } else { Consistency::Linearizable };
+    let options = TxnOptions {
+        limits: call.worker.shared.options.limits,
+        freshness: level.into(),
+        idempotency_key: None,
+    };
+    Ok(transact(&call.worker.node, txn, options, call.deadline).await?)
+}

@@ -1,0 +1,8 @@
+//! One module for each service in `proto/`, and the two routes for probes.
+
+pub(crate) mod auth;
+pub(crate) mod cluster;
+pub(crate) mod kv;
+pub(crate) mod maintenance;
+pub(crate) mod probes;
+pub(crate) mod watch;

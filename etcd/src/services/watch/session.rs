@@ -1,0 +1,154 @@
+//! One watch stream: answers its requests in order, and sends events between them.
+
+use std::future::poll_fn;
+
+use bytes::Bytes;
+use hyper::body::Incoming;
+use tokio::task::consume_budget;
+use tokio::time::{interval_at, Instant, Interval, MissedTickBehavior};
+use tonic::Code;
+use vaultdb_actors::edge::is_token_valid;
+use vaultdb_kv::{Consistency, KeySet, Need, ReadError, Refusal};
+
+use super::notice::{Format, Notice};
+use super::requests::Requests;
+use super::watches::Watches;
+use crate::call::Call;
+use crate::error::Error;
+use crate::outbox::Unsent;
+use crate::proto::etcdserverpb::watch_create_request::FilterType;
+use crate::proto::etcdserverpb::watch_request::RequestUnion;
+use crate::proto::etcdserverpb::{WatchCreateRequest, WatchRequest};
+use crate::services::kv::request::{key_set, positive};
+
+pub(super) struct Session {
+    call: Call,
+    requests: Requests,
+    watches: Watches,
+    progress_timer: Interval,
+    /// Follows the confirmation of a watch whose start is compacted.
+    compacted: Option<Notice>,
+}
+
+impl Session {
+    pub(super) fn new(call: Call, body: Incoming) -> Self {
+        let period = call.worker.shared.options.progress_interval;
+        let mut progress_timer = interval_at(Instant::now() + period, period);
+        progress_timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        Self {
+            requests: Requests::new(call.wire, body),
+            call,
+            watches: Watches::default(),
+            progress_timer,
+            compacted: None,
+        }
+    }
+
+    /// `None` once no watch is left and the client can create none.
+    pub(super) async fn next(&mut self) -> Result<Option<Unsent>, Error> {
+        let mut notice = self.compacted.take();
+        loop {
+            // A busy stream leaves time to the other connections.
+            consume_budget().await;
+            if let Some(notice) = notice {
+                let Call { worker, token, .. } = &self.call;
+                // Nothing that was written after a revocation reaches its token.
+                if worker.is_secure() && !is_token_valid(&worker.node, token).await {
+                    return Err(Error::INVALID_TOKEN);
+                }
+                return Ok(Some(notice.send(&self.call).await));
+            }
+            if self.requests.have_ended && self.watches.is_empty() {
+                return Ok(None);
+            }
+            self.call.client.outbox.wait_for_room().await;
+            notice = self.step().await?;
+        }
+    }
+
+    async fn step(&mut self) -> Result<Option<Notice>, Error> {
+        if let Some(notice) = self.watches.catch_up().await? {
+            return Ok(Some(notice));
+        }
+        let has_requests = !self.requests.have_ended;
+        let request = tokio::select! {
+            notice = poll_fn(|cx| self.watches.poll_next(cx)) => return notice.map(Some),
+            _ = self.progress_timer.tick() => {
+                self.watches.notify_idle();
+                None
+            }
+            request = self.requests.next::<WatchRequest>(), if has_requests => request?,
+        };
+        match request.and_then(|request| request.request_union) {
+            Some(request) => Box::pin(self.answer(request)).await,
+            None => Ok(None),
+        }
+    }
+
+    async fn answer(&mut self, request: RequestUnion) -> Result<Option<Notice>, Error> {
+        let mut call = self.call.follow_up();
+        let revision = call.worker.node.revision();
+        match request {
+            RequestUnion::CancelRequest(cancel) => {
+                Ok(self.watches.remove(cancel.watch_id).then(|| Notice::canceled(cancel.watch_id, revision)))
+            }
+            RequestUnion::ProgressRequest(_) => {
+                let current = call.worker.node.freshen(Consistency::Linearizable.into(), call.deadline).await;
+                self.watches.request_progress(call.end(current.map_err(Error::from))?);
+                Ok(None)
+            }
+            RequestUnion::CreateRequest(create) => {
+                let created = self.create(&mut call, create).await;
+                match call.end(created) {
+                    // The other watches continue. Clients compare the reason with the text of a Go error.
+                    Err(Error {
+                        code:
+                            code @ (Code::PermissionDenied | Code::ResourceExhausted | Code::InvalidArgument),
+                        text,
+                    }) => Ok(Some(Notice::refused(
+                        format!("rpc error: code = {code:?} desc = {text}"),
+                        revision,
+                    ))),
+                    created => created.map(Some),
+                }
+            }
+        }
+    }
+
+    async fn create(&mut self, call: &mut Call, create: WatchCreateRequest) -> Result<Notice, Error> {
+        call.admit().await?;
+        let key = if create.key.is_empty() { Bytes::from_static(&[0]) } else { create.key };
+        let keys = key_set(key, &create.range_end)?;
+        call.authorize([Need::read(&keys)])?;
+        call.confirm_token().await?;
+        let node = &call.worker.node;
+        if matches!(&keys, KeySet::Range(bounds) if bounds.is_empty()) {
+            return Ok(Notice::refused("mvcc: watcher range is empty", node.revision()));
+        }
+        let Some(id) = self.watches.choose_id(create.watch_id) else {
+            return Ok(Notice::refused(
+                "mvcc: duplicate watch ID provided on the WatchStream",
+                node.revision(),
+            ));
+        };
+        let start = (create.start_revision != 0).then(|| positive(create.start_revision).unwrap_or(1));
+        let request = vaultdb_actors::WatchRequest {
+            keys,
+            start,
+            with_before: create.prev_kv,
+            sets: !create.filters.contains(&FilterType::Noput.into()),
+            deletes: !create.filters.contains(&FilterType::Nodelete.into()),
+        };
+        let watch = match vaultdb_actors::watch(node, request, call.deadline).await {
+            Err(ReadError::Refused(Refusal::Compacted { oldest })) => {
+                self.compacted = Some(Notice::compacted(id, oldest));
+                return Ok(Notice::created(id, node.revision()));
+            }
+            watch => watch?,
+        };
+        let created = Notice::created(id, watch.created_at());
+        let format = Format { with_before: create.prev_kv, in_fragments: create.fragment };
+        self.watches.add(id, watch, start.unwrap_or(0), format, create.progress_notify);
+        Ok(created)
+    }
+}

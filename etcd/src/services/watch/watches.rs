@@ -1,0 +1,174 @@
+//! The watches of one stream. Only those that were woken are polled, each in its turn.
+//!
+//! Invariant: progress up to a revision is reported after all events up to it.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::atomic::{AtomicBool, Ordering::AcqRel};
+use std::sync::Arc;
+use std::task::{Context, Poll, Wake, Waker};
+
+use futures::task::AtomicWaker;
+use parking_lot::Mutex;
+use vaultdb_actors::{Watch, WatchEvents};
+use vaultdb_kv::{ReadError, Refusal, Revision};
+
+use super::notice::{Format, Notice, NO_WATCH};
+use crate::error::Error;
+
+#[derive(Default)]
+pub(super) struct Watches {
+    by_id: BTreeMap<i64, Entry>,
+    next_id: i64,
+    woken: Arc<Woken>,
+    /// For a progress request: the revision to report, and the first watch that may not have reached it.
+    catching_up: Option<(Revision, i64)>,
+}
+
+struct Entry {
+    watch: Watch,
+    /// 0 if the client has named none.
+    start: Revision,
+    waker: Arc<WatchWaker>,
+    format: Format,
+    wants_progress: bool,
+    /// Since the last periodic progress.
+    had_events: bool,
+    owes_progress: bool,
+}
+
+#[derive(Default)]
+struct Woken {
+    ids: Mutex<VecDeque<i64>>,
+    stream: AtomicWaker,
+}
+
+struct WatchWaker {
+    id: i64,
+    is_queued: AtomicBool,
+    woken: Arc<Woken>,
+}
+
+impl Wake for WatchWaker {
+    fn wake(self: Arc<Self>) {
+        if !self.is_queued.swap(true, AcqRel) {
+            self.woken.ids.lock().push_back(self.id);
+            self.woken.stream.wake();
+        }
+    }
+}
+
+impl Entry {
+    fn owe_progress(&mut self) {
+        self.owes_progress = true;
+        self.waker.wake_by_ref();
+    }
+}
+
+impl Watches {
+    pub(super) fn is_empty(&self) -> bool {
+        self.by_id.is_empty()
+    }
+
+    /// The id that the client wants, or for 0 the next free one. `None` if it is taken.
+    pub(super) fn choose_id(&mut self, wanted: i64) -> Option<i64> {
+        let is_free = |id: &i64| *id != NO_WATCH && !self.by_id.contains_key(id);
+        if wanted != 0 {
+            return Some(wanted).filter(is_free);
+        }
+        let id = (self.next_id..i64::MAX).find(is_free)?;
+        self.next_id = id + 1;
+        Some(id)
+    }
+
+    pub(super) fn add(
+        &mut self,
+        id: i64,
+        watch: Watch,
+        start: Revision,
+        format: Format,
+        wants_progress: bool,
+    ) {
+        let waker = Arc::new(WatchWaker { id, is_queued: AtomicBool::new(false), woken: self.woken.clone() });
+        waker.wake_by_ref();
+        self.by_id.insert(
+            id,
+            Entry { watch, start, waker, format, wants_progress, had_events: false, owes_progress: false },
+        );
+    }
+
+    /// Returns whether it existed.
+    pub(super) fn remove(&mut self, id: i64) -> bool {
+        self.by_id.remove(&id).is_some()
+    }
+
+    /// Called periodically.
+    pub(super) fn notify_idle(&mut self) {
+        for entry in self.by_id.values_mut().filter(|entry| entry.wants_progress) {
+            if !std::mem::take(&mut entry.had_events) {
+                entry.owe_progress();
+            }
+        }
+    }
+
+    /// `revision` is the current one, so no watch has sent a later event. Continue with [`Watches::catch_up`].
+    pub(super) fn request_progress(&mut self, revision: Revision) {
+        self.catching_up = Some((revision, i64::MIN));
+    }
+
+    /// The next events before the requested progress, and at last the progress. `None` if nothing is requested.
+    pub(super) async fn catch_up(&mut self) -> Result<Option<Notice>, Error> {
+        let Some((revision, first)) = self.catching_up.take() else { return Ok(None) };
+        for (&id, entry) in self.by_id.range_mut(first..) {
+            let events = entry.watch.next_until(revision).await;
+            // The wait has replaced its waker.
+            entry.waker.wake_by_ref();
+            if !events.as_ref().is_ok_and(Vec::is_empty) {
+                self.catching_up = Some((revision, id));
+                return self.notice(id, events).map(Some);
+            }
+        }
+        if self.by_id.values().all(|entry| entry.start <= revision + 1) {
+            return Ok(Some(Notice::progress(NO_WATCH, revision)));
+        }
+        // Clients resume from a progress, so a watch with a later start must not get it (etcd #20221).
+        self.by_id.values_mut().for_each(Entry::owe_progress);
+        Ok(None)
+    }
+
+    pub(super) fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<Notice, Error>> {
+        self.woken.stream.register(cx.waker());
+        // Not until the queue is empty: a watch may wake itself.
+        let turns = self.woken.ids.lock().len();
+        for _ in 0..turns {
+            let Some(id) = self.woken.ids.lock().pop_front() else { break };
+            let Some(entry) = self.by_id.get_mut(&id) else { continue };
+            entry.waker.is_queued.swap(false, AcqRel);
+            let waker = Waker::from(entry.waker.clone());
+            if let Poll::Ready(events) =
+                entry.watch.poll_until(&mut Context::from_waker(&waker), Revision::MAX)
+            {
+                waker.wake();
+                return Poll::Ready(self.notice(id, events));
+            }
+            if let Some(revision) =
+                std::mem::take(&mut entry.owes_progress).then(|| entry.watch.progress()).flatten()
+            {
+                return Poll::Ready(Ok(Notice::progress(id, revision)));
+            }
+        }
+        Poll::Pending
+    }
+
+    fn notice(&mut self, id: i64, events: Result<WatchEvents, ReadError>) -> Result<Notice, Error> {
+        if let Err(ReadError::Refused(Refusal::Compacted { oldest })) = events {
+            self.remove(id);
+            return Ok(Notice::compacted(id, oldest));
+        }
+        let (events, entry) = (events?, self.by_id.get_mut(&id).expect("it was just polled"));
+        entry.had_events = true;
+        let last = events.last().map_or(0, |event| event.revision);
+        // The revisions in the headers of a watch never decrease.
+        let limit = self.catching_up.map_or(Revision::MAX, |(revision, _)| revision);
+        Ok(Notice::events(id, entry.watch.progress().unwrap_or(last).min(limit), events, entry.format))
+    }
+}

@@ -1,0 +1,109 @@
+//! The two encodings of messages: Protocol Buffers in the frames of gRPC, and the JSON of the gateway.
+
+use std::time::Duration;
+
+use hyper::header::CONTENT_TYPE;
+use hyper::{Request, Version};
+use serde::de::DeserializeOwned;
+use serde::Serialize;
+use tonic::Code;
+
+use crate::error::Error;
+
+/// Before each gRPC message: whether it is compressed, and its length.
+pub(crate) const FRAME_HEAD_BYTES: usize = 5;
+
+pub(crate) trait Message: prost::Message + Default + Serialize + DeserializeOwned + 'static {}
+
+impl<T: prost::Message + Default + Serialize + DeserializeOwned + 'static> Message for T {}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Wire {
+    Grpc,
+    Json,
+}
+
+impl Wire {
+    pub(crate) fn of<B>(request: &Request<B>) -> Self {
+        let media = request.headers().get(CONTENT_TYPE);
+        let is_grpc = media.is_some_and(|media| media.as_bytes().starts_with(Wire::Grpc.media().as_bytes()));
+        if is_grpc && request.version() == Version::HTTP_2 {
+            Wire::Grpc
+        } else {
+            Wire::Json
+        }
+    }
+
+    pub(crate) const fn media(self) -> &'static str {
+        match self {
+            Wire::Grpc => "application/grpc",
+            Wire::Json => "application/json",
+        }
+    }
+
+    /// The message of a complete request.
+    pub(crate) fn decode<T: Message>(self, bytes: &[u8]) -> Result<T, Error> {
+        match self.decode_first(bytes)? {
+            Some((message, _)) => Ok(message),
+            None if self == Wire::Json && bytes.trim_ascii().is_empty() => Ok(T::default()),
+            None => Err(Error::TRUNCATED),
+        }
+    }
+
+    /// The first message and its length; `None` if it is not complete. Keys and values are copied, so that a stored one does not
+    /// keep the whole request in memory.
+    pub(crate) fn decode_first<T: Message>(self, bytes: &[u8]) -> Result<Option<(T, usize)>, Error> {
+        if self == Wire::Json {
+            let mut messages = serde_json::Deserializer::from_slice(bytes).into_iter();
+            return match messages.next() {
+                Some(Ok(message)) => Ok(Some((message, messages.byte_offset()))),
+                Some(Err(error)) if !error.is_eof() => Err(Error::invalid(error)),
+                _ => Ok(None),
+            };
+        }
+        let Some(([compressed, length @ ..], rest)) = bytes.split_first_chunk::<FRAME_HEAD_BYTES>() else {
+            return Ok(None);
+        };
+        if *compressed != 0 {
+            return Err(Error::new(Code::Unimplemented, "compressed messages are not supported"));
+        }
+        let Some(message) = rest.get(..u32::from_be_bytes(*length) as usize) else { return Ok(None) };
+        Ok(Some((T::decode(message).map_err(Error::invalid)?, FRAME_HEAD_BYTES + message.len())))
+    }
+
+    pub(crate) fn encode(self, message: &impl Message) -> Vec<u8> {
+        if self == Wire::Json {
+            return serde_json::to_vec(message).expect("answers have only known enum values");
+        }
+        let length = message.encoded_len();
+        let mut bytes = Vec::with_capacity(FRAME_HEAD_BYTES + length);
+        bytes.push(0);
+        bytes
+            .extend(u32::try_from(length).expect("answers are limited to far less than 4 GiB").to_be_bytes());
+        message.encode(&mut bytes).expect("a vector has room");
+        bytes
+    }
+
+    /// One of the messages of a stream.
+    pub(crate) fn encode_streamed(self, message: &impl Message) -> Vec<u8> {
+        match self {
+            Wire::Grpc => self.encode(message),
+            Wire::Json => [br#"{"result":"#, &self.encode(message)[..], b"}\n"].concat(),
+        }
+    }
+}
+
+/// The value of `grpc-timeout`: a number and a letter for its unit.
+pub(crate) fn parse_timeout(text: &[u8]) -> Option<Duration> {
+    let (unit, number) = text.split_last()?;
+    let unit = match unit {
+        b'H' => Duration::from_secs(3_600),
+        b'M' => Duration::from_secs(60),
+        b'S' => Duration::from_secs(1),
+        b'm' => Duration::from_millis(1),
+        b'u' => Duration::from_micros(1),
+        b'n' => Duration::from_nanos(1),
+        _ => return None,
+    };
+    unit.checked_mul(std::str::from_utf8(number).ok()?.parse().ok()?)
+}

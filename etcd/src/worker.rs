@@ -1,0 +1,94 @@
+//! What services work with: one thread's access to the node, and the connection of a client.
+
+use std::cell::OnceCell;
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::sync::atomic::AtomicUsize;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use tokio::sync::{Mutex, Semaphore};
+use tokio::time::{sleep, timeout_at};
+use vaultdb_actors::edge::{Edge, MethodCounters, StopSignal};
+use vaultdb_actors::WorkerHandle;
+use vaultdb_kv::{NodeId, Revision};
+
+use crate::error::Error;
+use crate::options::EtcdOptions;
+use crate::outbox::Outbox;
+use crate::proto::etcdserverpb::ResponseHeader;
+
+/// Time between two looks for the cluster of a node that starts.
+const START_POLL: Duration = Duration::from_millis(100);
+
+/// Shared by all workers.
+pub(crate) struct Shared {
+    pub(crate) options: EtcdOptions,
+    pub(crate) edge: Edge,
+    /// By method.
+    pub(crate) counters: Vec<Arc<MethodCounters>>,
+    pub(crate) connections: Arc<Semaphore>,
+    pub(crate) watch_streams: Arc<Semaphore>,
+    pub(crate) unsent_bytes: Arc<AtomicUsize>,
+    /// Takes no new requests.
+    pub(crate) stop: StopSignal,
+    /// Drops those in flight.
+    pub(crate) abort: StopSignal,
+}
+
+pub(crate) struct Worker {
+    pub(crate) node: WorkerHandle,
+    pub(crate) shared: Arc<Shared>,
+    /// Held while large events are encoded.
+    pub(crate) large_events: Mutex<()>,
+    /// Of the cluster and of this member.
+    ids: OnceCell<(u64, NodeId)>,
+}
+
+/// One connection.
+#[derive(Clone)]
+pub(crate) struct Client {
+    pub(crate) address: SocketAddr,
+    /// Each request and each unsent message has a reference.
+    pub(crate) outbox: Rc<Outbox>,
+}
+
+impl Worker {
+    pub(crate) fn new(node: WorkerHandle, shared: Arc<Shared>) -> Self {
+        Self { node, shared, large_events: Mutex::default(), ids: OnceCell::new() }
+    }
+
+    pub(crate) fn is_secure(&self) -> bool {
+        self.shared.options.tls.is_some()
+    }
+
+    /// Must succeed once before [`Worker::header`] is used. Waits while the node has no cluster.
+    pub(crate) async fn learn_ids(&self, deadline: Instant) -> Result<(), Error> {
+        while self.ids.get().is_none() {
+            if let Some(cluster) = Box::pin(self.node.status()).await.cluster {
+                self.ids.get_or_init(|| (cluster_number(&cluster.cluster_id), cluster.node.id));
+            } else {
+                timeout_at(deadline.into(), sleep(START_POLL)).await.map_err(|_| Error::NO_LEADER)?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn header(&self, revision: Revision) -> Option<ResponseHeader> {
+        let (cluster_id, member_id) = *self.ids.get()?;
+        Some(ResponseHeader {
+            cluster_id,
+            member_id,
+            revision: revision as i64,
+            raft_term: self.node.leadership().term,
+        })
+    }
+}
+
+/// The first 64 bits of the cluster's UUID, so that people recognise it.
+fn cluster_number(id: &str) -> u64 {
+    id.chars()
+        .filter_map(|digit| digit.to_digit(16))
+        .take(16)
+        .fold(0, |number, digit| number << 4 | u64::from(digit))
+}
