@@ -340,3 +340,18 @@ fn every_time_accepts_a_unit() {
         assert_eq!(result, Ok(()), "{}", setting.key);
     }
 }
+
+#[test]
+fn the_etcd_port_counts_as_an_address_of_the_node() {
+    let (bind, advertise) = ("VAULTDB_ETCD_ADDR", "VAULTDB_ADVERTISE_ETCD_ADDR");
+    let local = from_env(&[(bind, ":2379")]).unwrap();
+    assert_eq!(
+        (local.advertise_etcd_addr.as_deref(), public_address(&local)),
+        (Some("localhost:2379"), None)
+    );
+    for (public, other) in [(bind, advertise), (advertise, bind)] {
+        let config = from_env(&[(public, "10.0.0.1:2379"), (other, ":2379")]).unwrap();
+        assert_eq!(public_address(&config), Some("10.0.0.1:2379"));
+    }
+    assert!(from_env(&[(bind, ":11000")]).is_err() && from_env(&[(advertise, ":2379")]).is_err());
+}

@@ -18,6 +18,7 @@ mod dashboard_outage;
 mod dashboard_sign_in;
 mod dev;
 mod early_ack;
+mod etcd_port;
 mod examples;
 mod failpoints;
 mod faults;

@@ -1,0 +1,199 @@
+//! Tokens, grants, browsers and the audit log.
+
+use std::collections::BTreeSet;
+use std::fs;
+
+use serde_json::{json, Value};
+use vaultdb_kv::{Command, Grants};
+
+use crate::client::{Client, A, B, C, END};
+use crate::server::{run, until};
+
+const DENIED: &str = "etcdserver: permission denied";
+const INVALID: &str = "etcdserver: invalid auth token";
+const WRONG_PASSWORD: &str = "etcdserver: authentication failed, invalid user ID or password";
+const EVERYBODY: &str = "nothing read write operator";
+
+/// The method, its path in the gateway, a request, and the tokens that may send it besides an admin.
+fn requests() -> Vec<(&'static str, &'static str, Value, &'static str)> {
+    let (key, prefix, beyond) =
+        (json!({ "key": A }), json!({ "key": A, "range_end": B }), json!({ "key": A, "range_end": C }));
+    let nested = json!({ "request_txn": { "failure": [{ "request_range": beyond }] } });
+    vec![
+        ("KV/Range", "kv/range", prefix.clone(), "read write"),
+        ("KV/Range", "kv/range", beyond.clone(), ""),
+        ("KV/Range", "kv/range", json!({ "key": A, "range_end": END, "count_only": true }), ""),
+        ("KV/Put", "kv/put", key.clone(), "write"),
+        ("KV/Put", "kv/put", json!({ "key": B }), ""),
+        ("KV/Put", "kv/put", json!({ "key": A, "prev_kv": true }), "write"),
+        ("KV/DeleteRange", "kv/deleterange", prefix.clone(), "write"),
+        ("KV/DeleteRange", "kv/deleterange", beyond.clone(), ""),
+        ("KV/Txn", "kv/txn", json!({ "compare": [key] }), "read write"),
+        ("KV/Txn", "kv/txn", json!({ "failure": [{ "request_put": key }] }), "write"),
+        ("KV/Txn", "kv/txn", json!({ "failure": [nested] }), ""),
+        ("KV/Compact", "kv/compaction", json!({}), "operator"),
+        ("Watch/Watch", "watch", json!({ "create_request": prefix }), "read write"),
+        ("Watch/Watch", "watch", json!({ "create_request": beyond }), ""),
+        ("Cluster/MemberList", "cluster/member/list", json!({}), EVERYBODY),
+        ("Maintenance/Status", "maintenance/status", json!({}), EVERYBODY),
+        ("Maintenance/Alarm", "maintenance/alarm", json!({}), EVERYBODY),
+        ("Auth/AuthStatus", "auth/status", json!({}), EVERYBODY),
+    ]
+}
+
+fn grants(name: &str) -> Grants {
+    let prefixes = |kind| if name == kind { vec!["a".to_owned()] } else { Vec::new() };
+    Grants {
+        read: prefixes("read"),
+        write: prefixes("write"),
+        operator: name == "operator",
+        admin: name == "admin",
+        join: false,
+    }
+}
+
+#[test]
+fn the_table_has_every_method() {
+    let files = fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/proto")).unwrap();
+    let text: String = files.map(|file| fs::read_to_string(file.unwrap().path()).unwrap()).collect();
+    let declared: BTreeSet<_> =
+        text.lines().filter_map(|line| line.strip_prefix("  rpc ")?.split('(').next()).collect();
+    let tested = requests().into_iter().filter_map(|(method, ..)| method.split('/').nth(1));
+    assert_eq!(declared, tested.chain(["Authenticate"]).collect());
+}
+
+#[test]
+fn every_method_needs_its_grant() {
+    run(
+        |plan| plan.secure = true,
+        async |server| {
+            let client = Client::connect(server).await;
+            for name in EVERYBODY.split(' ').chain(["admin", "", "unknown"]) {
+                let token = if matches!(name, "" | "unknown") {
+                    name.into()
+                } else {
+                    server.token(name, grants(name))
+                };
+                for (method, path, request, allowed) in requests() {
+                    let expected = match name {
+                        "" => "etcdserver: user name is empty",
+                        "unknown" => INVALID,
+                        _ if name != "admin" && !allowed.contains(name) => DENIED,
+                        _ if method == "KV/Compact" => {
+                            "etcdserver: mvcc: required revision has been compacted"
+                        }
+                        _ => "",
+                    };
+                    let sent = server.fake.commands_sent();
+                    let grpc = client.with("token", &token).error(method, &request).await;
+                    let json = client.with("authorization", &token).gateway(path, &request).await;
+                    let json = json["error"].as_str().or(json["result"]["cancel_reason"].as_str());
+                    for error in [&grpc, json.unwrap_or_default()] {
+                        let error = error.trim_start_matches("rpc error: code = PermissionDenied desc = ");
+                        assert_eq!(error, expected, "{name}: {method} {request}");
+                    }
+                    assert!(expected != DENIED || server.fake.commands_sent() == sent);
+                }
+            }
+        },
+    );
+}
+
+#[test]
+fn users_are_tokens_and_the_audit_log_has_no_secrets() {
+    run(
+        |plan| plan.secure = true,
+        async |server| {
+            let (client, token) = (Client::connect(server).await, server.token("app", grants("write")));
+            for (name, password) in [("app", ""), ("root", &token), (&token, "app")] {
+                let request = json!({ "name": name, "password": password });
+                assert_eq!(client.error("Auth/Authenticate", &request).await, WRONG_PASSWORD);
+            }
+            let answer =
+                client.gateway("auth/authenticate", &json!({ "name": "app", "password": token })).await;
+            let client = client.with("token", answer["token"].as_str().unwrap());
+            client.error("KV/Range", &json!({ "key": A })).await;
+            client.error("KV/Put", &json!({ "key": A })).await;
+            client.error("Watch/Watch", &json!({ "create_request": { "key": B } })).await;
+            until(|| server.audit_log().matches('\n').count() >= 5).await;
+            let log = server.audit_log();
+            let lines = log.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
+            let lines: Value =
+                lines.map(|line| json!([line["who"], line["names"], line["status"]])).collect();
+            let expected = json!([
+                [null, ["app"], 401],
+                ["token app", ["root"], 401],
+                [null, ["vdb…"], 401],
+                ["token app", ["a"], 200],
+                ["token app", ["b"], 403]
+            ]);
+            assert_eq!(lines, expected);
+            assert!(!log.contains(&token));
+        },
+    );
+}
+
+#[test]
+fn a_revocation_ends_watches() {
+    run(
+        |plan| plan.secure = true,
+        async |server| {
+            let client = Client::connect(server).await.with("token", &server.token("app", grants("read")));
+            let mut stream = client.watch().await.unwrap();
+            stream.create(json!({ "key": A })).await;
+            server.fake.commit(Command::RevokeToken { name: "app".into() });
+            assert_eq!(client.error("KV/Range", &json!({ "key": A })).await, INVALID);
+            assert_eq!(stream.error().await, INVALID);
+        },
+    );
+}
+
+#[test]
+fn an_unconfirmed_token_allows_only_stale_reads() {
+    run(
+        |plan| (plan.secure, plan.options.request_timeout) = (true, std::time::Duration::from_secs(2)),
+        async |server| {
+            let client = Client::connect(server).await.with("token", &server.token("app", grants("write")));
+            server.fake.set(|behavior| behavior.reads_hang = true);
+            let key = json!({ "key": A, "serializable": true });
+            assert_eq!(client.error("KV/Range", &key).await, "");
+            for method in ["KV/Put", "KV/DeleteRange"] {
+                assert_eq!(client.error(method, &key).await, "etcdserver: no leader");
+            }
+            assert_eq!(server.fake.commands_sent(), 0);
+        },
+    );
+}
+
+#[test]
+fn each_token_has_a_rate_limit() {
+    run(
+        |plan| (plan.secure, plan.rate_limit) = (true, Some(1)),
+        async |server| {
+            let client = Client::connect(server).await;
+            let [busy, other] =
+                ["busy", "other"].map(|name| client.with("token", &server.token(name, grants("read"))));
+            while busy.error("KV/Range", &json!({ "key": A })).await != "etcdserver: too many requests" {}
+            assert_eq!(other.error("KV/Range", &json!({ "key": A })).await, "");
+        },
+    );
+}
+
+#[test]
+fn other_web_sites_are_refused() {
+    run(
+        |_| (),
+        async |server| {
+            let client = Client::connect(server).await;
+            let (page, mut rebound) = (client.with("origin", "http://evil.example"), client.clone());
+            rebound.host = "evil.example";
+            for (method, path, request, _) in requests() {
+                assert!(page.error(method, &request).await.contains("other sites"), "{method}");
+                assert_eq!(page.gateway(path, &request).await["code"], 7, "{path}");
+                assert_eq!(rebound.gateway(path, &request).await["code"], 7, "{path}");
+            }
+            assert_eq!(server.fake.commands_sent(), 0);
+            assert_eq!(rebound.error("KV/Put", &json!({ "key": A })).await, "", "gRPC clients send any host");
+        },
+    );
+}

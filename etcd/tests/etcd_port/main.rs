@@ -1,0 +1,14 @@
+//! The etcd port over real sockets, with tonic as the client, real actors and a fake consensus.
+//!
+//! Tests what a comparison with etcd cannot: access, limits, failures and the order of watch messages.
+
+#![allow(clippy::unwrap_used)]
+
+mod access;
+mod client;
+mod failures;
+#[path = "../../../actors/tests/common/fake_node.rs"]
+mod fake_node;
+mod limits;
+mod server;
+mod watch;

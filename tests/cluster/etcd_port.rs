@@ -1,0 +1,49 @@
+//! The etcd port of real nodes: certificates, the addresses in the member list, probes and metrics.
+
+use std::time::Duration;
+
+use serde_json::{json, Value};
+
+use crate::support::{eventually, http, Cluster, Plan, Request};
+
+const LIMIT: Duration = Duration::from_secs(30);
+
+fn wait_for_addresses(cluster: &Cluster) {
+    let url = |port| json!([format!("https://localhost:{port}")]);
+    let expected: Value = cluster.nodes.iter().map(|node| (&node.name, node.etcd.map(url))).collect();
+    eventually("the member list has the current addresses", LIMIT, || {
+        let list =
+            http::send(cluster.etcd_port(0), &Request::post("/v3/cluster/member/list", "")).unwrap().json();
+        let members = list["members"].as_array().into_iter().flatten();
+        let found: Value =
+            members.map(|member| (member["name"].as_str().unwrap(), member["clientURLs"].clone())).collect();
+        (found == expected).then_some(()).ok_or_else(|| list.to_string())
+    });
+}
+
+#[test]
+fn a_secure_cluster_serves_and_announces_its_etcd_ports() {
+    let mut cluster = Cluster::start_plan(&Plan { etcd: true, secure: true, ..Plan::nodes(2) });
+    wait_for_addresses(&cluster);
+    let port = cluster.etcd_port(0);
+    let ask = |request: Request| http::send(port, &request).unwrap();
+    let put = ask(Request::post("/v3beta/kv/put", r#"{"key":"YQ==","value":"MQ=="}"#));
+    assert_eq!(put.json()["header"]["revision"], "2", "announcements take no revision");
+    assert_eq!(cluster.must_get(1, "a").as_deref(), Some("1"));
+    let metrics = cluster.ask(0, &Request::get("/metrics")).text();
+    assert!(metrics.contains("\nvaultdb_etcd_requests_total{method=\"Put\",code=\"0\"} 1\n"), "{metrics}");
+
+    assert_eq!(cluster.terminate(1).code, Some(0));
+    for (path, status) in [
+        ("/health", 503),
+        ("/health?serializable=true", 200),
+        ("/version", 200),
+        ("/v3/kv/put", 405),
+        ("/", 404),
+    ] {
+        assert_eq!(ask(Request::get(path)).status, status, "{path}");
+    }
+    cluster.nodes[1].etcd = None;
+    cluster.restart(1);
+    wait_for_addresses(&cluster);
+}
