@@ -29,6 +29,6 @@ USER 10001:10001
 # Also tells `vaultdb probe` whether the node uses TLS.
 ENV VAULTDB_DATA_DIR=/data
 VOLUME /data
-EXPOSE 11000 12000
+EXPOSE 2379 11000 12000
 HEALTHCHECK --interval=5s --timeout=3s --start-period=10s --retries=3 CMD ["vaultdb", "probe"]
 ENTRYPOINT ["vaultdb"]

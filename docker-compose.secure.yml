@@ -1,4 +1,5 @@
-# A cluster of three nodes with TLS and access tokens, for production. HTTPS is on ports 11000 to 11002.
+# A cluster of three nodes with TLS and access tokens, for production. HTTPS is on ports 11000 to 11002, the etcd API on
+# 2379 to 2381.
 #
 #   openssl rand -base64 32 > cluster-secret && sudo chown 10001 cluster-secret
 #   docker compose -f docker-compose.secure.yml up -d
@@ -16,6 +17,7 @@ x-node: &node
   environment:
     VAULTDB_HADDR: 0.0.0.0:11000
     VAULTDB_RADDR: 0.0.0.0:12000
+    VAULTDB_ETCD_ADDR: 0.0.0.0:2379
     VAULTDB_BOOTSTRAP_EXPECT: "3"
     VAULTDB_PEERS: node0:11000,node1:11000,node2:11000
     VAULTDB_CLUSTER_SECRET_FILE: /run/secrets/cluster_secret
@@ -44,22 +46,25 @@ services:
   node0:
     <<: *node
     build: .
-    command: ["-id", "node0", "--advertise-haddr", "node0:11000", "--advertise-raddr", "node0:12000"]
-    ports: ["${HTTP_PORT_0:-11000}:11000"]
+    command: ["-id", "node0", "--advertise-haddr", "node0:11000", "--advertise-raddr", "node0:12000",
+              "--advertise-etcd-addr", "node0:2379"]
+    ports: ["${HTTP_PORT_0:-11000}:11000", "${ETCD_PORT_0:-2379}:2379"]
     volumes: ["node0:/data"]
 
   node1:
     <<: *node
     depends_on: [node0]
-    command: ["-id", "node1", "--advertise-haddr", "node1:11000", "--advertise-raddr", "node1:12000"]
-    ports: ["${HTTP_PORT_1:-11001}:11000"]
+    command: ["-id", "node1", "--advertise-haddr", "node1:11000", "--advertise-raddr", "node1:12000",
+              "--advertise-etcd-addr", "node1:2379"]
+    ports: ["${HTTP_PORT_1:-11001}:11000", "${ETCD_PORT_1:-2380}:2379"]
     volumes: ["node1:/data"]
 
   node2:
     <<: *node
     depends_on: [node0]
-    command: ["-id", "node2", "--advertise-haddr", "node2:11000", "--advertise-raddr", "node2:12000"]
-    ports: ["${HTTP_PORT_2:-11002}:11000"]
+    command: ["-id", "node2", "--advertise-haddr", "node2:11000", "--advertise-raddr", "node2:12000",
+              "--advertise-etcd-addr", "node2:2379"]
+    ports: ["${HTTP_PORT_2:-11002}:11000", "${ETCD_PORT_2:-2381}:2379"]
     volumes: ["node2:/data"]
 
 secrets:

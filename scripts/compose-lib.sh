@@ -4,6 +4,8 @@
 # The finished binary is copied into an image of the Dockerfile's runtime stage, which needs no registry and no second compilation.
 
 BASE_IMAGE="debian:bookworm-slim"
+# Any free ports, because this machine may run etcd.
+export ETCD_PORT_{0..4}=0
 
 # find_engine: sets COMPOSE, or prints why Docker is not usable and fails.
 find_engine() {

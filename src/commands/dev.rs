@@ -25,6 +25,8 @@ const START_TIMEOUT: Duration = Duration::from_secs(60);
 const RESTART_DELAY: Duration = Duration::from_secs(5);
 /// Between the HTTP port and the Raft port of a node, as in the default settings.
 const RAFT_PORT_OFFSET: u16 = 1_000;
+/// Of the first node; the others follow.
+const ETCD_PORT: u16 = 2_379;
 
 /// Start a cluster on this machine to try VaultDB. Ctrl-C stops it and deletes its data
 #[derive(Debug, Parser)]
@@ -70,27 +72,31 @@ impl Dev {
 
     fn start_nodes(&self, dir: &Path) -> io::Result<Vec<Node>> {
         let ports = self.choose_ports()?;
-        let (http, raft) = ports.split_at(self.nodes.into());
+        let (http, others) = ports.split_at(self.nodes.into());
+        let (raft, etcd) = others.split_at(self.nodes.into());
         let peers = http.iter().map(|port| format!(":{port}")).collect::<Vec<_>>().join(",");
-        let start = |(i, (&port, raft))| {
+        let start = |(i, ((&port, raft), &etcd_port))| {
             let name = format!("node{i}");
             let log = dir.join(format!("{name}.log"));
             let mut command = node_command(&log)?;
             command.args(["-id", &name, "-haddr", &format!(":{port}"), "-raddr", &format!(":{raft}")]);
+            command.args(["--etcd-addr", &format!(":{etcd_port}")]);
             if self.nodes > 1 {
                 command.args(["--bootstrap-expect", &self.nodes.to_string(), "--peers", &peers]);
             }
             let process = command.arg(dir.join(&name)).spawn()?;
-            Ok(Node { name, port, log, command, process, exited: None })
+            Ok(Node { name, port, etcd_port, log, command, process, exited: None })
         };
-        http.iter().zip(raft).enumerate().map(start).collect()
+        http.iter().zip(raft).zip(etcd).enumerate().map(start).collect()
     }
 
-    /// The HTTP ports, then the Raft ports.
+    /// The HTTP ports, then those for Raft, then those for etcd clients.
     fn choose_ports(&self) -> io::Result<Vec<u16>> {
         let bind = |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port));
         let offsets = (0..self.nodes).chain(RAFT_PORT_OFFSET..RAFT_PORT_OFFSET + self.nodes);
-        let preferred = offsets.map(|offset| self.port.checked_add(offset).filter(|_| self.port != 0));
+        let preferred = offsets.map(|offset| self.port.checked_add(offset));
+        let preferred = preferred.chain((ETCD_PORT..ETCD_PORT + self.nodes).map(Some));
+        let preferred = preferred.map(|port| port.filter(|_| self.port != 0));
         // All are open at once, so that they differ.
         let open: Vec<_> = preferred.map(|port| bind(port.unwrap_or(0)).or_else(|_| bind(0))).collect();
         open.into_iter().map(|listener| Ok(listener?.local_addr()?.port())).collect()
@@ -112,6 +118,7 @@ fn node_command(log: &Path) -> io::Result<Command> {
 struct Node {
     name: String,
     port: u16,
+    etcd_port: u16,
     log: PathBuf,
     command: Command,
     process: Child,
@@ -170,10 +177,12 @@ fn first_steps(nodes: &[Node], dir: &Path) -> String {
     let row = |node: &Node| format!("  {}  localhost:{}  pid {}\n", node.name, node.port, node.process.id());
     let table: String = nodes.iter().map(row).collect();
     let (first, last) = (nodes[0].port, nodes[nodes.len() - 1].port);
+    let etcd = nodes[0].etcd_port;
     format!(
         "VaultDB is running. Ctrl-C stops it and deletes its data.\n\n\
          {table}\n\
          Dashboard:      http://localhost:{first}/\n\
+         etcd clients:   localhost:{etcd}\n\
          Data and logs:  {}\n\n\
          Store and read a key in another terminal:\n\n  \
          curl -X POST localhost:{first}/key -d '{{\"hello\": \"world\"}}'\n  \

@@ -39,6 +39,9 @@ fn paste_commands(printed: &str) {
     let commands: Vec<_> = printed.lines().filter(|line| line.starts_with("  curl")).collect();
     let output = Command::new("sh").arg("-ec").arg(commands.join("\n")).output().unwrap();
     assert!(output.stdout.ends_with(b"{\"hello\":\"world\"}\n"), "{output:?}");
+    let etcd_port = printed.lines().find_map(|line| line.strip_prefix("etcd clients:   localhost:")).unwrap();
+    let hello = Request::post("/v3/kv/range", r#"{"key":"aGVsbG8="}"#);
+    assert_eq!(http::send(etcd_port.parse().unwrap(), &hello).unwrap().json()["count"], "1");
 }
 
 #[test]

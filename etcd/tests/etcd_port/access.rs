@@ -141,9 +141,11 @@ fn a_revocation_ends_watches() {
             let client = Client::connect(server).await.with("token", &server.token("app", grants("read")));
             let mut stream = client.watch().await.unwrap();
             stream.create(json!({ "key": A })).await;
+            let mut idle = client.watch().await.unwrap();
             server.fake.commit(Command::RevokeToken { name: "app".into() });
+            server.set(&["a"], 1);
             assert_eq!(client.error("KV/Range", &json!({ "key": A })).await, INVALID);
-            assert_eq!(stream.error().await, INVALID);
+            assert_eq!([stream.error().await, idle.error().await], [INVALID; 2]);
         },
     );
 }
