@@ -10,16 +10,26 @@ import script
 from tables import errors, latency_ms, median, rate, ratio, table
 
 NODES = 5
-# (operation, connections, consistency of reads)
-LOADS = [("put", 1, None), ("put", 64, None), ("put", 256, None), ("get", 64, "linearizable"), ("get", 64, "stale")]
 KEYS = 10_000
+# name: (operation, connections, keys, more flags)
+LOADS = {
+    "put-1": ("put", 1, KEYS, []),
+    "put-64": ("put", 64, KEYS, []),
+    "put-256": ("put", 256, KEYS, []),
+    "linearizable": ("get", 64, KEYS, ["--consistency", "linearizable"]),
+    "stale": ("get", 64, KEYS, ["--consistency", "stale"]),
+    "batch": ("batch", 64, KEYS, []),
+    "new-keys": ("put", 256, 10**12, []),
+    "16KiB": ("put", 64, KEYS, ["--value-size", "16KiB"]),
+}
+DEFAULT_LOADS = "put-1,put-64,put-256,linearizable,stale"
 # Distance between the ports of the two clusters.
 PORT_SHIFT = 100
 
 
-def measure(args, cluster, load):
-    operation, clients, level = load
-    flags = ["--keys", str(KEYS), *(["--consistency", level] if level else []), *cluster.sign_in()]
+def measure(args, cluster, load, seed):
+    operation, clients, keys, more = LOADS[load]
+    flags = ["--keys", str(keys), "--seed", str(seed), *more, *cluster.sign_in()]
     # Without a warm-up the processor time belongs to the counted requests alone.
     time = (args.seconds, 0.0)
     # The same generator loads both clusters.
@@ -33,22 +43,21 @@ def run(args, both):
     reports = {}
     for _, cluster in both:
         loads.prefill(cluster, args.vaultdb, KEYS)
-    for load in LOADS:
+    for load in args.loads:
         for number in range(args.rounds):
             for name, cluster in both if number % 2 == 0 else reversed(both):
-                report = measure(args, cluster, load)
+                report = measure(args, cluster, load, number + 1)
                 reports.setdefault((load, name), []).append(report)
-                script.say(f"  {name}, {load[0]} at {load[1]} connections: {report['requests_per_s']:.0f}/s")
+                script.say(f"  {name}, {load}: {report['requests_per_s']:.0f}/s")
     return reports
 
 
-def rows(reports, names):
-    for load in LOADS:
-        operation, clients, level = load
+def rows(args, reports, names):
+    for load in args.loads:
         this, other = (reports[(load, name)] for name in names)
         cpu = [f"{median(each, 'server_cpu_us_per_request'):.1f}" for each in (this, other)]
         yield [
-            f"{operation} {level or ''}".strip(), str(clients), rate(this), rate(other), ratio(this, other),
+            load, str(LOADS[load][1]), rate(this), rate(other), ratio(this, other),
             latency_ms(this), latency_ms(other), *cpu, ratio(this, other, "server_cpu_us_per_request"), errors(this + other),
         ]
 
@@ -56,6 +65,9 @@ def rows(reports, names):
 def parse(arguments):
     arguments.number("rounds", "rounds of each load on each cluster", 20, 1, 100)
     arguments.number("seconds", "length of each measurement", 1.0, 0.1, 3600)
+    arguments.add_argument(
+        "--loads", type=script.some_of(list(LOADS)), default=DEFAULT_LOADS, help=f"some of {', '.join(LOADS)} (default %(default)s)"
+    )
     return arguments.parse_all()
 
 
@@ -71,7 +83,7 @@ def compare(args, both):
         *machine.describe(args.data),
         f"- twice {NODES} nodes and the load on this machine; {args.rounds} alternating rounds of {args.seconds:g} s;"
         " medians; ratios compare the two runs of a round: median (min–max); CPU time is that of all nodes per request",
-        "", *table(head, rows(reports, names)),
+        "", *table(head, rows(args, reports, names)),
     ]))
 
 

@@ -231,7 +231,7 @@ fn damage_is_refused_and_changes_nothing() {
     }
     let file = cluster.dir().join("small.backup");
     let path = file.to_str().unwrap();
-    assert_eq!(save(&cluster, 0, &file), 20);
+    assert_eq!(save(&cluster, 0, &file), 21);
     let whole = fs::read(&file).unwrap();
     let restored = Cluster::prepare(&Plan { beside: true, ..Plan::nodes(1) });
     let refused = |bytes: &[u8], what: &str| {

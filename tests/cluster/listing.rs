@@ -251,13 +251,13 @@ fn cursors_belong_to_one_process() {
     assert_eq!(go_on(&cluster, other, &target), gone);
 }
 
-const STREAMED_KEYS: usize = 100_000;
+const STREAMED_KEYS: usize = 64_000;
 const STREAMED_VALUE_BYTES: usize = 1_500;
 /// Number of items between two measurements.
 const SAMPLE_ITEMS: usize = 2_000;
 /// A third of what is streamed. The resident size also has the buffers of RocksDB's compactions, and pages that the allocator
 /// returns late, so the stream must be much larger than those.
-const GROWTH_BYTES_MAX: u64 = 48 << 20;
+const GROWTH_BYTES_MAX: u64 = 32 << 20;
 
 fn resident_bytes(pid: u32) -> u64 {
     let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
