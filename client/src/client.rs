@@ -90,6 +90,8 @@ pub struct Response {
     pub status: u16,
     /// The revision of the key that the answer is about.
     pub etag: Option<Revision>,
+    /// The create revision and the version of a key that was read.
+    pub lineage: Option<(Revision, u64)>,
     pub body: Vec<u8>,
 }
 
@@ -199,7 +201,9 @@ impl Client {
             }
             let etag = response.headers().get(ETAG).and_then(|etag| etag.to_str().ok());
             let etag = etag.and_then(|etag| etag.trim_start_matches("W/").trim_matches('"').parse().ok());
-            Ok(Response { status: response.status().as_u16(), etag, body })
+            let number = |name: &str| response.headers().get(name)?.to_str().ok()?.parse().ok();
+            let lineage = number("vault-created").zip(number("vault-version"));
+            Ok(Response { status: response.status().as_u16(), etag, lineage, body })
         };
         within(timeout, address, exchange).await
     }

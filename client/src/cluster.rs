@@ -13,10 +13,12 @@ use vaultdb_kv::{BadInput, Consistency, Revision};
 use crate::client::{Client, Credentials, Limits, Response};
 use crate::error::{ErrorKind, RequestError, WriteError};
 use crate::failover::{json, Failover, STATUS_PATH};
+use crate::history::{Compacted, Diff, Moment, Revisions, Undo};
 use crate::item::Versioned;
 use crate::listing::Listing;
 use crate::messages::{CreatedToken, Deleted, NewToken, TokenInfo, TokenList, Written};
 use crate::request::Request;
+use crate::txn::{DeletedKeys, Txn, TxnResponse};
 use crate::watch::{Watch, WatchOptions};
 
 const KEYS: &str = "/v1/kv";
@@ -71,6 +73,7 @@ impl Condition {
 #[derive(Debug, Clone)]
 pub struct Cluster {
     nodes: Failover,
+    revision: Option<Revision>,
     consistency: Option<Consistency>,
 }
 
@@ -96,15 +99,21 @@ impl Cluster {
         let limits =
             Limits { connect_timeout: CONNECT_TIMEOUT, body_bytes_max: BODY_BYTES_MAX, ..Limits::default() };
         let client = Client::pooled(limits, credentials, IDLE_CONNECTIONS_MAX);
-        Ok(Self { nodes: Failover::new(client, endpoints, timeout), consistency })
+        Ok(Self { nodes: Failover::new(client, endpoints, timeout), revision: None, consistency })
+    }
+
+    /// A client whose `get`, `list` and `list_keys` read the state at a revision. `None` is the current state.
+    pub fn at(&self, revision: impl Into<Option<Revision>>) -> Self {
+        Self { revision: revision.into(), ..self.clone() }
     }
 
     /// `None` if the key does not exist.
     pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Versioned>, RequestError> {
-        let request = self.with_consistency(Request::named(Method::GET, KEYS, key.as_ref()));
-        let decode = |Response { etag, body, .. }| match etag {
-            Some(revision) => Ok(Versioned { value: body.into(), revision }),
-            None => Err(ErrorKind::Unexpected("it has no revision".into())),
+        let request = self.read_request(Request::named(Method::GET, KEYS, key.as_ref()));
+        let decode = |Response { etag, lineage, body, .. }| {
+            let revision = etag.ok_or_else(|| ErrorKind::Unexpected("it has no revision".into()))?;
+            let (created, version) = lineage.unwrap_or_default();
+            Ok(Versioned { value: body.into(), revision, created, version })
         };
         match self.nodes.read(request, decode).await {
             Ok(served) => Ok(Some(served.answer)),
@@ -146,6 +155,44 @@ impl Cluster {
         condition: Condition,
     ) -> Result<Deleted, WriteError> {
         self.nodes.write(condition.apply(Request::named(Method::DELETE, KEYS, key.as_ref()))).await
+    }
+
+    /// Deletes all keys that begin with `prefix`, which must not be empty, in one atomic write.
+    pub async fn delete_prefix(&self, prefix: impl AsRef<[u8]>) -> Result<DeletedKeys, WriteError> {
+        self.nodes.write(Request::new(Method::DELETE, KEYS).query("prefix", prefix)).await
+    }
+
+    /// A comparison that does not hold is not an error: see [`TxnResponse::succeeded`].
+    pub async fn txn(&self, txn: &Txn) -> Result<TxnResponse, WriteError> {
+        let body = serde_json::to_vec(txn).expect("strings are always JSON");
+        self.nodes.write(Request::json(Method::POST, "/v1/txn", body)).await
+    }
+
+    /// The keys that begin with `prefix` and differ between two states. Without `to`, that is the current one.
+    pub async fn diff(
+        &self,
+        prefix: impl AsRef<[u8]>,
+        from: Moment,
+        to: Option<Moment>,
+    ) -> Result<Diff, RequestError> {
+        let mut request =
+            Request::new(Method::GET, "/v1/diff").query("prefix", prefix).query("from", from.to_string());
+        if let Some(to) = to {
+            request = request.query("to", to.to_string());
+        }
+        Diff::begin(&self.nodes, self.with_consistency(request)).await
+    }
+
+    /// Takes the keys that begin with `prefix` back from one revision to an earlier one. [`Diff::revisions`] has those of times.
+    pub fn undo(&self, prefix: impl AsRef<[u8]>, Revisions { from, to }: Revisions) -> Undo {
+        let request = Request::new(Method::POST, format!("/v1/undo?from={from}&to={to}"));
+        Undo::new(&self.nodes, request.query("prefix", prefix))
+    }
+
+    /// Discards the history before `revision` on all nodes.
+    pub async fn compact(&self, revision: Revision) -> Result<Compacted, WriteError> {
+        let body = format!("{{\"revision\":{revision}}}").into_bytes();
+        self.nodes.write_idempotent(Request::json(Method::POST, "/v1/compact", body)).await
     }
 
     /// The keys that begin with `prefix`, with their values.
@@ -197,7 +244,14 @@ impl Cluster {
     }
 
     fn list_request(&self, prefix: &[u8]) -> Request {
-        self.with_consistency(Request::new(Method::GET, KEYS).query("prefix", prefix))
+        self.read_request(Request::new(Method::GET, KEYS).query("prefix", prefix))
+    }
+
+    fn read_request(&self, request: Request) -> Request {
+        self.with_consistency(match self.revision {
+            Some(revision) => request.query("revision", revision.to_string()),
+            None => request,
+        })
     }
 
     fn with_consistency(&self, request: Request) -> Request {

@@ -143,7 +143,14 @@ impl Failover {
 
     /// All attempts have the same idempotency key, so the cluster applies at most one.
     pub(crate) async fn write<T: DeserializeOwned>(&self, request: Request) -> Result<T, WriteError> {
-        let request = request.header("idempotency-key", Uuid::new_v4().to_string());
+        self.write_idempotent(request.header("idempotency-key", Uuid::new_v4().to_string())).await
+    }
+
+    /// For a request that has no further effect when it is repeated.
+    pub(crate) async fn write_idempotent<T: DeserializeOwned>(
+        &self,
+        request: Request,
+    ) -> Result<T, WriteError> {
         Ok(self.run(request, json, true).await?.answer)
     }
 

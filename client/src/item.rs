@@ -1,5 +1,7 @@
 //! A key with its value, and its JSON in listings and exports: text if the bytes are UTF-8, otherwise base64.
 
+use std::borrow::Cow;
+
 use base64::engine::general_purpose::STANDARD;
 use base64::Engine;
 use bytes::Bytes;
@@ -18,10 +20,30 @@ pub struct Item {
 }
 
 /// A value with the revision of the write that set it.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Versioned {
+    #[serde(flatten, with = "value_field")]
     pub value: Bytes,
     pub revision: Revision,
+    /// The revision that created the key. Like `version`, it starts anew after a delete, and is 0 from a node of release 0.2.
+    pub created: Revision,
+    /// How often the key was set.
+    pub version: u64,
+}
+
+impl From<vaultdb_kv::Versioned> for Versioned {
+    fn from(vaultdb_kv::Versioned { value, revision, created, version }: vaultdb_kv::Versioned) -> Self {
+        Self { value, revision, created, version }
+    }
+}
+
+/// A key that a transaction has read.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Entry {
+    #[serde(flatten, with = "key_field")]
+    pub key: Bytes,
+    #[serde(flatten)]
+    pub found: Versioned,
 }
 
 #[derive(Deserialize)]
@@ -38,13 +60,14 @@ impl TryFrom<Fields> for Item {
     type Error = String;
 
     fn try_from(fields: Fields) -> Result<Self, String> {
-        let key = decode("key", fields.key, fields.key_base64)?.ok_or("\"key\" is missing")?;
-        let value = decode("value", fields.value, fields.value_base64)?;
+        let key = decode_field("key", fields.key, fields.key_base64)?.ok_or("\"key\" is missing")?;
+        let value = decode_field("value", fields.value, fields.value_base64)?;
         Ok(Self { key, value, revision: fields.revision })
     }
 }
 
-pub(crate) fn decode(
+/// The bytes of a JSON field that is given as text, as base64, or not at all.
+pub fn decode_field(
     name: &str,
     text: Option<String>,
     base64: Option<String>,
@@ -72,8 +95,46 @@ impl Serialize for Item {
 }
 
 pub(crate) fn encode<M: SerializeMap>(object: &mut M, name: &str, bytes: &[u8]) -> Result<(), M::Error> {
+    let (name, text) = field(name, bytes);
+    object.serialize_entry(&name, &text)
+}
+
+/// The name and the text of the field that holds `bytes`.
+pub(crate) fn field<'a>(name: &'a str, bytes: &'a [u8]) -> (Cow<'a, str>, Cow<'a, str>) {
     match std::str::from_utf8(bytes) {
-        Ok(text) => object.serialize_entry(name, text),
-        Err(_) => object.serialize_entry(&format!("{name}_base64"), &STANDARD.encode(bytes)),
+        Ok(text) => (name.into(), text.into()),
+        Err(_) => (format!("{name}_base64").into(), STANDARD.encode(bytes).into()),
     }
 }
+
+/// Defines a module for `#[serde(flatten, with = "…")]` on bytes that JSON has under one of two names.
+macro_rules! bytes_field {
+    ($module:ident, $text:ident, $base64:ident) => {
+        pub(crate) mod $module {
+            use bytes::Bytes;
+            use serde::de::Error;
+            use serde::{Deserialize, Deserializer, Serializer};
+
+            const NAME: &str = stringify!($text);
+
+            #[derive(Deserialize)]
+            struct Either {
+                $text: Option<String>,
+                $base64: Option<String>,
+            }
+
+            pub(crate) fn serialize<S: Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
+                serializer.collect_map([$crate::item::field(NAME, bytes)])
+            }
+
+            pub(crate) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Bytes, D::Error> {
+                let Either { $text, $base64 } = Either::deserialize(deserializer)?;
+                let bytes = $crate::item::decode_field(NAME, $text, $base64).map_err(D::Error::custom)?;
+                bytes.ok_or_else(|| D::Error::missing_field(NAME))
+            }
+        }
+    };
+}
+
+bytes_field!(key_field, key, key_base64);
+bytes_field!(value_field, value, value_base64);

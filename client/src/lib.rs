@@ -7,24 +7,31 @@ mod client;
 mod cluster;
 mod error;
 mod failover;
+mod history;
 mod item;
 mod listing;
 mod messages;
 mod request;
 pub mod tls;
+mod txn;
 mod watch;
 mod watch_stream;
 
 pub use client::{Bearer, Client, Credentials, Download, Limits, Response};
 pub use cluster::{Cluster, Condition, Options};
 pub use error::{ClientError, ErrorKind, RequestError, WriteError};
+pub use history::{
+    Compacted, Diff, DiffPage, KeyDiff, Moment, PartError, Revisions, Undo, UndoPart, UndoReport,
+};
 pub use hyper::Method;
-pub use item::{Item, Versioned};
+pub use item::{decode_field, Entry, Item, Versioned};
 pub use listing::Listing;
 pub use messages::{
     ClusterStatus, CreatedToken, Deleted, JoinRequest, JoinResponse, NewToken, NodeStatus, Status, TokenInfo,
 };
-pub use vaultdb_kv::{BadInput, Consistency, Grants, Revision, Versioned as KeyState};
+pub use txn::{Compare, DeletedKeys, Keys, OpResult, Operation, Txn, TxnResponse};
+pub use vaultdb_kv::transaction::Relation;
+pub use vaultdb_kv::{BadInput, Consistency, Grants, Revision};
 pub use watch::{Watch, WatchOptions};
 pub use watch_stream::Event;
 

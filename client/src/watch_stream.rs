@@ -6,11 +6,11 @@ use bytes::{Bytes, BytesMut};
 use serde::ser::SerializeMap;
 use serde::{Deserialize, Serialize, Serializer};
 use vaultdb_kv::limits::TXN_KEY_BYTES_MAX;
-use vaultdb_kv::{Revision, Versioned as KeyState};
+use vaultdb_kv::Revision;
 
 use crate::client::Download;
 use crate::error::ErrorKind;
-use crate::item::{decode, encode};
+use crate::item::{decode_field, encode, Versioned};
 
 /// More than the largest revision, if JSON writes each byte as `\u0000`.
 const REVISION_BYTES_MAX: usize = 7 * TXN_KEY_BYTES_MAX;
@@ -24,9 +24,9 @@ pub struct Event {
     /// Unix time by the leader's clock.
     pub time_ms: u64,
     /// `None` if the key was deleted.
-    pub after: Option<KeyState>,
+    pub after: Option<Versioned>,
     /// `None` if the key did not exist, or without [`crate::WatchOptions::before`].
-    pub before: Option<KeyState>,
+    pub before: Option<Versioned>,
 }
 
 /// Of an event, or of its `before`.
@@ -45,10 +45,10 @@ struct Fields {
 }
 
 impl Fields {
-    fn into_state(self) -> Result<Option<KeyState>, String> {
+    fn into_state(self) -> Result<Option<Versioned>, String> {
         let Fields { revision, created, version, .. } = self;
-        let value = decode("value", self.value, self.value_base64)?;
-        Ok(value.map(|value| KeyState { value, revision, created, version }))
+        let value = decode_field("value", self.value, self.value_base64)?;
+        Ok(value.map(|value| Versioned { value, revision, created, version }))
     }
 }
 
@@ -56,7 +56,8 @@ impl TryFrom<Fields> for Event {
     type Error = String;
 
     fn try_from(mut fields: Fields) -> Result<Self, String> {
-        let key = decode("key", fields.key.take(), fields.key_base64.take())?.ok_or("\"key\" is missing")?;
+        let key =
+            decode_field("key", fields.key.take(), fields.key_base64.take())?.ok_or("\"key\" is missing")?;
         let before = fields.before.take().map_or(Ok(None), |before| before.into_state())?;
         Ok(Self {
             key,
@@ -68,36 +69,22 @@ impl TryFrom<Fields> for Event {
     }
 }
 
-struct State<'a>(&'a KeyState);
-
-impl State<'_> {
-    fn add_to<M: SerializeMap>(&self, object: &mut M) -> Result<(), M::Error> {
-        encode(object, "value", &self.0.value)?;
-        object.serialize_entry("revision", &self.0.revision)?;
-        object.serialize_entry("created", &self.0.created)?;
-        object.serialize_entry("version", &self.0.version)
-    }
-}
-
-impl Serialize for State<'_> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let mut object = serializer.serialize_map(None)?;
-        self.add_to(&mut object)?;
-        object.end()
-    }
-}
-
 impl Serialize for Event {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut object = serializer.serialize_map(None)?;
         encode(&mut object, "key", &self.key)?;
         match &self.after {
-            Some(after) => State(after).add_to(&mut object)?,
+            Some(after) => {
+                encode(&mut object, "value", &after.value)?;
+                object.serialize_entry("revision", &after.revision)?;
+                object.serialize_entry("created", &after.created)?;
+                object.serialize_entry("version", &after.version)?;
+            }
             None => object.serialize_entry("revision", &self.revision)?,
         }
         object.serialize_entry("time_ms", &self.time_ms)?;
         if let Some(before) = &self.before {
-            object.serialize_entry("before", &State(before))?;
+            object.serialize_entry("before", before)?;
         }
         object.end()
     }

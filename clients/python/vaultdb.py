@@ -97,6 +97,11 @@ class Client:
         answer = self._request("DELETE", _path(key), _write_headers(if_revision, False))
         return bool(json.loads(answer.body)["deleted"])
 
+    def txn(self, transaction: dict[str, Any]) -> dict[str, Any]:
+        """Takes and returns the JSON of `POST /v1/txn`. A comparison that does not hold is no error: see "succeeded"."""
+        answer = self._request("POST", "/v1/txn", _write_headers(None, False), json.dumps(transaction).encode())
+        return dict(json.loads(answer.body))
+
     def items(self, prefix: str | bytes = "") -> Iterator[Item]:
         """The keys that begin with `prefix`, in byte order and as of one revision."""
         answer = self._request("GET", "/v1/kv?" + urlencode({"prefix": prefix}, quote_via=quote))

@@ -4,14 +4,17 @@ use std::ffi::OsString;
 use std::time::Duration;
 
 use clap::Subcommand;
-use vaultdb_client::{Cluster, Options};
+use vaultdb_client::{Cluster, Consistency, Options};
 
 use crate::commands::block_on::block_on;
 use crate::commands::client_args::ClusterArgs;
+use crate::commands::history::{CompactArgs, DiffArgs};
 use crate::commands::import::ImportArgs;
 use crate::commands::keys::{DelArgs, GetArgs, PutArgs};
 use crate::commands::listing::ListingArgs;
 use crate::commands::status::{members, status};
+use crate::commands::txn::TxnArgs;
+use crate::commands::undo::UndoArgs;
 use crate::commands::watch::WatchArgs;
 use crate::failure::Failure;
 
@@ -25,7 +28,7 @@ pub enum ClientCommand {
     /// Sets the value of a key.
     #[command(alias = "set")]
     Put(PutArgs),
-    /// Deletes a key.
+    /// Deletes a key, or all keys with a prefix.
     #[command(aliases = ["delete", "rm"])]
     Del(DelArgs),
     /// Lists keys.
@@ -37,6 +40,14 @@ pub enum ClientCommand {
     Export(ListingArgs),
     /// Prints the changes of keys as they happen.
     Watch(WatchArgs),
+    /// Compares, writes and reads keys in one atomic step.
+    Txn(TxnArgs),
+    /// Shows which keys have changed since a time or a revision.
+    Diff(DiffArgs),
+    /// Takes keys back to their state at a time or a revision.
+    Undo(UndoArgs),
+    /// Discards the history before a revision.
+    Compact(CompactArgs),
     /// Shows the state of a node and its cluster.
     Status(ClusterArgs),
     /// Lists the members of the cluster.
@@ -54,9 +65,16 @@ impl ClientCommand {
             | Self::Export(ListingArgs { cluster, consistency, .. }) => {
                 cluster.check(env, Options { consistency: *consistency, ..defaults })
             }
+            // Whatever the node's default is, "now" must include all acknowledged writes.
+            Self::Undo(args) => {
+                args.cluster.check(env, Options { consistency: Some(Consistency::Linearizable), ..defaults })
+            }
             Self::Import(args) => args.cluster.check(env, Options { timeout: IMPORT_TIMEOUT, ..defaults }),
             Self::Put(PutArgs { cluster, .. })
             | Self::Del(DelArgs { cluster, .. })
+            | Self::Txn(TxnArgs { cluster, .. })
+            | Self::Diff(DiffArgs { cluster, .. })
+            | Self::Compact(CompactArgs { cluster, .. })
             | Self::Status(cluster)
             | Self::Watch(WatchArgs { cluster, .. })
             | Self::Members(cluster) => cluster.check(env, defaults),
@@ -74,6 +92,10 @@ impl ClientCommand {
                 Self::Import(args) => args.run(cluster).await,
                 Self::Export(args) => args.export(cluster).await,
                 Self::Watch(args) => args.run(cluster).await,
+                Self::Txn(args) => args.run(cluster).await,
+                Self::Diff(args) => args.run(cluster).await,
+                Self::Undo(args) => args.run(cluster).await,
+                Self::Compact(args) => args.run(cluster).await,
                 Self::Status(args) => status(cluster, args.output).await,
                 Self::Members(args) => members(cluster, args.output).await,
             }

@@ -12,7 +12,7 @@ use vaultdb_kv::limits::VALUE_BYTES_MAX_MAX;
 use vaultdb_kv::{Consistency, Key, Revision};
 
 use crate::commands::client_args::ClusterArgs;
-use crate::commands::output::{print, remark, show_key, to_json, Output};
+use crate::commands::output::{count_keys, print, remark, show_key, to_json, Output};
 use crate::failure::Failure;
 
 #[derive(Debug, Args)]
@@ -20,6 +20,9 @@ pub struct GetArgs {
     /// The key to read
     #[arg(value_parser = key_parser(), allow_negative_numbers = true)]
     key: Key,
+    /// Read the state at this revision
+    #[arg(long, value_name = "N")]
+    revision: Option<Revision>,
     /// linearizable, lease or stale [default: the node's]
     #[arg(long, value_name = "LEVEL")]
     pub consistency: Option<Consistency>,
@@ -51,6 +54,9 @@ pub struct DelArgs {
     /// The key to delete
     #[arg(value_parser = key_parser(), allow_negative_numbers = true)]
     key: Key,
+    /// Delete all keys that begin with KEY, in one atomic write
+    #[arg(long, conflicts_with = "if_revision")]
+    prefix: bool,
     /// Delete only if the key is at this revision
     #[arg(long, value_name = "N")]
     if_revision: Option<Revision>,
@@ -65,8 +71,8 @@ fn key_parser() -> impl TypedValueParser<Value = Key> {
 impl GetArgs {
     pub async fn run(self, cluster: &Cluster) -> Result<(), Failure> {
         let key = self.key.as_bytes();
-        let Versioned { value, revision } =
-            cluster.get(key).await?.ok_or_else(|| Failure::KeyNotFound(show_key(key)))?;
+        let Versioned { value, revision, .. } =
+            cluster.at(self.revision).get(key).await?.ok_or_else(|| Failure::KeyNotFound(show_key(key)))?;
         match self.cluster.output {
             Output::Json => {
                 print(to_json(&Item { key: key.to_vec().into(), value: Some(value), revision }) + "\n")
@@ -109,6 +115,11 @@ fn read_value() -> Result<Vec<u8>, Failure> {
 
 impl DelArgs {
     pub async fn run(self, cluster: &Cluster) -> Result<(), Failure> {
+        if self.prefix {
+            let answer = cluster.delete_prefix(self.key.as_bytes()).await?;
+            let text = format!("deleted {} at revision {}", count_keys(answer.deleted), answer.revision);
+            return self.cluster.output.print(&text, &answer);
+        }
         let condition = self.if_revision.map_or(Condition::Always, Condition::Revision);
         let answer = cluster.delete_if(self.key.as_bytes(), condition).await?;
         let text = match answer.deleted {

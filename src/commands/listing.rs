@@ -13,7 +13,7 @@ use clap::Args;
 use indicatif::ProgressBar;
 use serde_json::json;
 use vaultdb_client::Cluster;
-use vaultdb_kv::Consistency;
+use vaultdb_kv::{Consistency, Revision};
 
 use crate::commands::client_args::ClusterArgs;
 use crate::commands::output::{print, print_part, show_key, to_json, Output};
@@ -28,6 +28,9 @@ pub struct ListingArgs {
     /// Only keys that begin with this [default: all keys]
     #[arg(default_value = "", hide_default_value = true)]
     prefix: OsString,
+    /// Read the state at this revision
+    #[arg(long, value_name = "N")]
+    revision: Option<Revision>,
     /// linearizable, lease or stale [default: the node's]
     #[arg(long, value_name = "LEVEL")]
     pub consistency: Option<Consistency>,
@@ -37,7 +40,7 @@ pub struct ListingArgs {
 
 impl ListingArgs {
     pub async fn list(self, cluster: &Cluster) -> Result<(), Failure> {
-        let mut listing = cluster.list_keys(self.prefix.as_bytes()).await?;
+        let mut listing = cluster.at(self.revision).list_keys(self.prefix.as_bytes()).await?;
         let is_json = self.cluster.output == Output::Json;
         if is_json {
             print("{\"items\":[")?;
@@ -79,7 +82,7 @@ impl ListingArgs {
         // Otherwise the terminal shows the keys, or the output of the next command in the pipeline.
         let is_file = out.metadata().is_ok_and(|metadata| metadata.is_file());
         let progress = if is_file { progress::of_keys("exporting") } else { ProgressBar::hidden() };
-        let mut listing = cluster.list(self.prefix.as_bytes()).await?;
+        let mut listing = cluster.at(self.revision).list(self.prefix.as_bytes()).await?;
         while let Some(items) = listing.next_page().await? {
             unwritten.extend(items.iter().map(|item| to_json(item) + "\n"));
             let ready = unwritten.drain(..unwritten.len().saturating_sub(LINE_END.len()));

@@ -47,6 +47,17 @@ pub fn remark(text: &str) {
     let _ = writeln!(io::stderr(), "vaultdb: {text}");
 }
 
+/// `action` completes "Type yes to …".
+pub fn confirm(action: &str) -> Result<bool, Failure> {
+    print(format!("Type yes to {action}: "))?;
+    let mut answer = String::new();
+    Ok(io::stdin().read_line(&mut answer).is_ok() && answer.trim() == "yes")
+}
+
+pub fn count_keys(count: u64) -> String {
+    format!("{count} {}", if count == 1 { "key" } else { "keys" })
+}
+
 /// A key as it is, or in quotes with escapes if it could break the line or control the terminal.
 pub fn show_key(key: &[u8]) -> String {
     match std::str::from_utf8(key) {

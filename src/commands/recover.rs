@@ -2,7 +2,6 @@
 //! asks before it changes anything.
 
 use std::ffi::OsString;
-use std::io::{self, BufRead};
 
 use clap::Parser;
 use vaultdb_config::Config;
@@ -11,7 +10,7 @@ use vaultdb_kv::MemberAddr;
 use vaultdb_storage::LogId;
 
 use crate::commands::new_cluster_args::{NewCluster, NewClusterArgs};
-use crate::commands::output::print;
+use crate::commands::output::{confirm, print};
 use crate::data_dir_lock::DataDirLock;
 use crate::failure::Failure;
 use crate::node_options::{log_options, member_addr, store_options};
@@ -71,7 +70,7 @@ impl Recover {
             Survivor::open(&config.data_dir, &config.id, store_options(&config), log_options(&config))?;
         let addr = address(&config, survivor.facts());
         print(explain(survivor.facts(), &addr))?;
-        if !yes && !confirmed()? {
+        if !yes && !confirm("leave the old cluster permanently")? {
             return Err(Failure::Other(
                 "nothing was changed: answer yes, or pass --yes, to create the new cluster".into(),
             ));
@@ -132,10 +131,4 @@ fn explain(facts: &SurvivorFacts, addr: &MemberAddr) -> String {
         members.join(", "),
         place(facts.committed),
     )
-}
-
-fn confirmed() -> Result<bool, Failure> {
-    print("Type yes to leave the old cluster permanently: ")?;
-    let mut answer = String::new();
-    Ok(io::stdin().lock().read_line(&mut answer).is_ok() && answer.trim() == "yes")
 }

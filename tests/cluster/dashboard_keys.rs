@@ -1,6 +1,8 @@
 //! The dashboard's key browser in a real browser, used by keyboard alone.
 
+use std::collections::HashSet;
 use std::process::Command;
+use std::time::Instant;
 
 use serde_json::{json, Map, Value};
 
@@ -126,8 +128,12 @@ fn changes_of_others_are_not_overwritten_and_unknown_outcomes_are_reported() {
     put(&cluster, "a", b"old");
     browser.activate("#keys-tab");
     open_key(&mut browser, "a");
+    browser.activate("#key-edit");
+    browser.type_text(", mi");
     put(&cluster, "a", b"theirs");
-    append(&mut browser, ", mine");
+    browser.wait_text("#key-value", "theirs");
+    browser.type_text("ne");
+    browser.activate("#editor-save");
     browser.wait_text("#conflict-value", "theirs");
     assert_eq!(stored(&cluster, "a").unwrap(), b"theirs");
 
@@ -137,9 +143,11 @@ fn changes_of_others_are_not_overwritten_and_unknown_outcomes_are_reported() {
     assert_eq!(stored(&cluster, "a").unwrap(), b"old, mine");
     put(&cluster, "a", b"later");
     browser.activate("#editor-save");
-    browser.wait_text("#key-result", "Saved");
+    browser.wait("the editor closes", "!document.querySelector('#editor').open", TEXT);
+    browser.wait_text("#key-value", "later");
 
     browser.activate("#key-delete");
+    put(&cluster, "a", b"later");
     browser.activate("#delete-confirm");
     browser.wait_text("#key-result", "Not deleted: the key has changed");
     browser.activate("#key-new");
@@ -195,11 +203,14 @@ fn large_folders_are_skipped_and_paged() {
     browser.wait_text("#figure-keys", "estimate");
     browser.activate("#keys-tab");
     wait_rows(&mut browser, &["big", "big/", "big0"]);
-    assert_eq!(browser.requested.iter().filter(|url| url.contains("/v1/kv")).count(), 2);
+    let listings: HashSet<_> = browser.requested.iter().filter(|url| url.contains("/v1/kv")).collect();
+    assert_eq!(listings.len(), 2);
     search(&mut browser, "big/");
     browser.activate("#tree .more");
     let names: Vec<String> = (0..200).map(|i| format!("{i:05}")).collect();
     wait_rows(&mut browser, &names.iter().map(String::as_str).chain(["Show more"]).collect::<Vec<_>>());
+    cluster.delete(0, "big/00000", "");
+    browser.wait("both pages stay", &format!("{ROWS}[0] === '00001' && {ROWS}.length === 201"), ROWS);
 }
 
 #[test]
@@ -226,6 +237,8 @@ fn token_for_a_prefix_can_browse_it() {
     append(&mut browser, "2");
     browser.wait_text("#key-result", "Saved");
     open_key(&mut browser, "app/shared");
+    put(&cluster, "app/shared", b"live");
+    browser.wait_text("#key-value", "live");
     append(&mut browser, "2");
     browser.wait_text("#editor-result", "Not saved: the token has no grant");
 }
@@ -242,4 +255,85 @@ fn fresh_node_shows_working_commands_and_counts_keys_exactly() {
     let revision = (0..20).map(|_| cluster.must_put(0, "hello", "again")).max().unwrap();
     browser.wait_text("#figure-keys", &format!("at revision {revision}"));
     assert_eq!(browser.text("#figure-keys dd"), "1");
+}
+
+#[test]
+fn keys_are_live_and_many_writes_cause_few_requests() {
+    let Some((mut browser, mut cluster)) = start() else { return };
+    put(&cluster, "a/1", b"");
+    put(&cluster, "b/1", b"first");
+    browser.activate("#keys-tab");
+    browser.activate("#tree [title='b/']");
+    browser.activate("#tree .key");
+    browser.wait_text("#key-value", "first");
+    browser.tab_to("#tree .key");
+    cluster.delete(0, "a/1", "");
+    put(&cluster, "b/0", b"");
+    wait_rows(&mut browser, &["b/", "0", "1"]);
+
+    let (began, before) = (Instant::now(), browser.requested.len());
+    (1..=500).for_each(|n| put(&cluster, "b/1", n.to_string().as_bytes()));
+    browser.wait_text("#key-value", "500");
+    // At most two rounds a second, each with a watch, two folders and the key.
+    assert!((browser.requested.len() - before) as u64 <= 8 * (began.elapsed().as_secs() + 2));
+    assert_eq!(browser.eval("document.activeElement.title"), "b/1");
+    assert_eq!(browser.problems, Vec::<String>::new());
+
+    cluster.kill9(0);
+    browser.wait_text("#keys-live", "Not live");
+    cluster.restart(0);
+    cluster.wait_formed();
+    cluster.delete(0, "b/1", "");
+    browser.wait_text("#key-result", "This key was deleted");
+    wait_rows(&mut browser, &["b/", "0"]);
+}
+
+#[test]
+fn only_the_changes_that_are_shown_are_undone() {
+    let Some((mut browser, cluster)) = start() else { return };
+    put(&cluster, "app/logo", b"\xff\x00");
+    let good = cluster.must_put(0, "app/color", "blue");
+    cluster.delete(0, "app/logo", "");
+    for key in ["app/color", "app/new", "other"] {
+        put(&cluster, key, b"<b>red</b>");
+    }
+    browser.activate("#keys-tab");
+    search(&mut browser, "app/");
+    browser.activate("#key-changes");
+    browser.time_zone("Asia/Tokyo");
+    browser.replace_text("2020-01-02 9:05");
+    browser.press("Enter");
+    browser.wait_text("#changes-result", "2 keys changed from revision 1");
+    assert!(browser.requested.iter().any(|url| url.contains("from=2020-01-02T00%3A05")));
+    browser.replace_text(&good.to_string());
+    browser.press("Enter");
+    browser.wait_text("#changes-result", "3 keys changed");
+    browser.wait_text("#changes-rows", "<b>red</b>");
+    for (scheme, width) in [("dark", 390), ("light", 1280)] {
+        browser.scheme(scheme);
+        browser.size(width, 800);
+        flawless(&mut browser, scheme);
+    }
+    put(&cluster, "app/color", b"theirs");
+    browser.activate("#changes-undo");
+    browser.wait_text("#changes-result", "Stopped with 0 keys undone: the key \"app/color\"");
+
+    browser.activate("#changes-search button");
+    browser.wait_text("#changes-rows", "theirs");
+    browser.eval(LOSE_AN_ANSWER);
+    browser.activate("#changes-undo");
+    browser.wait_text("#changes-result", "Outcome unknown");
+    browser.activate("#changes-undo");
+    browser.wait_text("#changes-result", "Done: 3 keys undone");
+    wait_rows(&mut browser, &["color", "logo"]);
+    assert_eq!(
+        (stored(&cluster, "app/color").unwrap(), stored(&cluster, "other").is_some()),
+        (b"blue".into(), true)
+    );
+
+    browser.activate("#changes-revert");
+    browser.wait_text("#changes-result", "3 keys changed");
+    browser.activate("#changes-undo");
+    wait_rows(&mut browser, &["color", "new"]);
+    assert_eq!(stored(&cluster, "app/color").unwrap(), b"theirs");
 }

@@ -4,6 +4,7 @@ use actix_web::http::StatusCode;
 use actix_web::{HttpMessage, HttpRequest};
 use vaultdb_actors::edge::{audit_name, AuditEntry, AuditLog};
 use vaultdb_kv::access::Principal;
+use vaultdb_kv::KeySet;
 
 use crate::request::key_path::percent_decode;
 use crate::route::{Route, Verb};
@@ -31,6 +32,14 @@ pub(crate) fn note_names(http: &HttpRequest, names: Vec<String>) {
     http.extensions_mut().insert(BodyNames(names));
 }
 
+/// A key, or a prefix followed by `*`.
+pub(crate) fn name_of_keys(keys: &KeySet) -> String {
+    match keys {
+        KeySet::One(key) => audit_name(key.as_bytes()),
+        KeySet::Range(prefix) => format!("{}*", audit_name(&prefix.lower)),
+    }
+}
+
 impl<'a> Audited<'a> {
     /// The route comes with the name in the path, as [`Route::find`] returns both.
     pub(crate) fn begin(
@@ -46,8 +55,12 @@ impl<'a> Audited<'a> {
     fn has(&self, route: Route, verb: Verb) -> bool {
         let is_change = matches!(verb, Verb::Put | Verb::Post | Verb::Delete);
         match route {
-            Route::Keys | Route::Key | Route::Kv => is_change && self.log.has_writes(),
+            Route::Keys | Route::Key | Route::Kv | Route::List | Route::Txn => {
+                is_change && self.log.has_writes()
+            }
             Route::Join
+            | Route::Undo
+            | Route::Compact
             | Route::Member
             | Route::Promote
             | Route::MemberFaults
@@ -58,7 +71,7 @@ impl<'a> Audited<'a> {
             | Route::Token => is_change,
             // A backup has all data, and the cluster secret makes a node a member.
             Route::Snapshot | Route::ClusterSecret => verb == Verb::Get,
-            Route::List
+            Route::Diff
             | Route::Writes
             | Route::Watch
             | Route::Status

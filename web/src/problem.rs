@@ -8,7 +8,7 @@ use actix_web::http::StatusCode;
 use serde::Serialize;
 use vaultdb_actors::edge::{Overload, RateExceeded};
 use vaultdb_kv::limits::{BATCH_BYTES_MAX, BATCH_PAIRS_MAX, KEY_BYTES_MAX, TXN_LIST_MAX};
-use vaultdb_kv::{AdminError, BadInput, Consistency, ReadError, Refusal, Revision, WriteError};
+use vaultdb_kv::{AdminError, BadInput, Consistency, ReadError, Refusal, Revision, TxnError, WriteError};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Code {
@@ -91,6 +91,10 @@ pub(crate) const CODES: [(Code, u16, &str, &str); 36] = [
 ];
 
 impl Code {
+    pub(crate) fn name(self) -> &'static str {
+        CODES[self as usize].2
+    }
+
     pub(crate) fn status(self) -> StatusCode {
         StatusCode::from_u16(CODES[self as usize].1).expect("the table holds valid statuses")
     }
@@ -200,6 +204,12 @@ impl Problem {
         self
     }
 
+    /// For an error that came after the write had run. "Unknown" keeps every client from applying it a second time.
+    pub(crate) fn after_write(self) -> Self {
+        let detail = format!("the write has run, but its results cannot be returned: {}", self.detail);
+        Self { applied: Some(Effect::Unknown), ..Self::new(Code::OutcomeUnknown, detail) }
+    }
+
     pub(crate) fn of_read(mut self, consistency: Consistency) -> Self {
         self.consistency = Some(consistency);
         self
@@ -303,6 +313,20 @@ impl From<ReadError> for Problem {
             ReadError::Refused(refusal) => return (*refusal).into(),
         };
         Self { revision, ..Problem::new(code, error.to_string()) }
+    }
+}
+
+impl From<TxnError> for Problem {
+    fn from(error: TxnError) -> Self {
+        match error {
+            TxnError::Input(bad) => bad.into(),
+            TxnError::Read(error) => error.into(),
+            TxnError::Write(error) => error.into(),
+            TxnError::IdempotencyKeyReused => Problem::new(Code::IdempotencyKeyReused, error.to_string()),
+            TxnError::ResultsUnavailable { revision, cause } => {
+                Problem::from(cause).after_write().at(revision)
+            }
+        }
     }
 }
 

@@ -27,7 +27,7 @@ const STATUSES: [u16; 24] = [
     504, 507, 0,
 ];
 /// Routes on which clients read and write keys.
-const KEY_ROUTES: [Route; 4] = [Route::Keys, Route::Key, Route::Kv, Route::List];
+const KEY_ROUTES: [Route; 5] = [Route::Keys, Route::Key, Route::Kv, Route::List, Route::Txn];
 
 #[derive(Debug)]
 pub(crate) struct RequestCounters {

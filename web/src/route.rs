@@ -14,6 +14,10 @@ pub(crate) enum Route {
     Snapshot,
     Writes,
     Watch,
+    Txn,
+    Diff,
+    Undo,
+    Compact,
     Status,
     Join,
     Members,
@@ -61,7 +65,7 @@ pub(crate) enum Access {
 type Methods = &'static [(Verb, Access)];
 
 /// Path of each route and its methods, in the order of [`Route`]. `HEAD` is allowed where `GET` is.
-pub(crate) const ROUTES: [(Route, &str, Methods); 28] = [
+pub(crate) const ROUTES: [(Route, &str, Methods); 32] = [
     (Route::Keys, "/key", &[(Verb::Post, Access::KeysOfRequest)]),
     (Route::Key, "/key/{key}", &[(Verb::Get, Access::ReadKey), (Verb::Delete, Access::WriteKey)]),
     (
@@ -69,10 +73,14 @@ pub(crate) const ROUTES: [(Route, &str, Methods); 28] = [
         "/v1/kv/{key}",
         &[(Verb::Get, Access::ReadKey), (Verb::Put, Access::WriteKey), (Verb::Delete, Access::WriteKey)],
     ),
-    (Route::List, "/v1/kv", &[(Verb::Get, Access::KeysOfRequest)]),
+    (Route::List, "/v1/kv", &[(Verb::Get, Access::KeysOfRequest), (Verb::Delete, Access::KeysOfRequest)]),
     (Route::Snapshot, "/v1/snapshot", &[(Verb::Get, Access::Operator)]),
     (Route::Writes, "/v1/writes/{term}-{log_index}", &[(Verb::Get, Access::Identity)]),
     (Route::Watch, "/v1/watch", &[(Verb::Get, Access::KeysOfRequest)]),
+    (Route::Txn, "/v1/txn", &[(Verb::Post, Access::KeysOfRequest)]),
+    (Route::Diff, "/v1/diff", &[(Verb::Get, Access::KeysOfRequest)]),
+    (Route::Undo, "/v1/undo", &[(Verb::Post, Access::KeysOfRequest)]),
+    (Route::Compact, "/v1/compact", &[(Verb::Post, Access::Operator)]),
     (Route::Status, "/status", &[(Verb::Get, Access::Identity)]),
     (Route::Join, "/join", &[(Verb::Post, Access::JoinOrOperator)]),
     (Route::Members, "/v1/members", &[(Verb::Get, Access::Operator)]),
@@ -144,8 +152,8 @@ impl Route {
 
     /// Whether the request reads replicated state, at a consistency level of the client's choice.
     pub(crate) fn reads_state(self, verb: Verb) -> bool {
-        use Route::{Key, Kv, List, Snapshot, Tokens, Writes};
-        verb.is_read() && matches!(self, Key | Kv | List | Snapshot | Writes | Tokens)
+        use Route::{Diff, Key, Kv, List, Snapshot, Tokens, Writes};
+        verb.is_read() && matches!(self, Key | Kv | List | Diff | Snapshot | Writes | Tokens)
     }
 
     /// Whether operators use the route to examine a cluster, also one without a quorum.

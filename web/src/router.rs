@@ -21,8 +21,9 @@ use crate::dashboard::traffic_history::TrafficHistory;
 use crate::dashboard::{node_report, page};
 use crate::handlers::keys::{self, WriteKind};
 use crate::handlers::long_poll::long_poll;
+use crate::handlers::txn::{self, TxnKind};
 use crate::handlers::{
-    backup, early_ack, events, faults, health, list, members, metrics, openapi, tokens, watch,
+    backup, early_ack, events, faults, health, history, list, members, metrics, openapi, tokens, undo, watch,
 };
 use crate::problem::{Code, Effect, Problem};
 use crate::request::key_path::echo;
@@ -90,7 +91,7 @@ impl Router {
         // drop, and counters are atomic.
         let answer = AssertUnwindSafe(answer).catch_unwind().await;
         let answer = answer.unwrap_or_else(|_| Err(panicked(verb)));
-        let answer = answer.and_then(|reply| reply.count_unsent(&self.worker.shared.unsent_answers));
+        let answer = answer.and_then(|reply| self.count_unsent((route, verb), reply));
         let answer = answer.map(|reply| end_with_token(&self.worker, &http, &caller, reply));
         if let Err(problem) = &answer {
             if problem.code == Code::Internal {
@@ -125,6 +126,7 @@ impl Router {
             Route::Snapshot => backup::backup(worker, call, head_only).await,
             Route::Writes => early_ack::outcome(worker, call).await,
             Route::Watch => watch::watch(worker, call, head_only).await,
+            Route::Diff => history::diff(worker, call).await,
             Route::Status => Ok(members::status(worker).await),
             Route::Members => members::members(worker, call).await,
             Route::Livez => health::livez(worker, call).await,
@@ -140,6 +142,9 @@ impl Router {
             Route::Tokens => tokens::list(worker, call).await,
             Route::ClusterSecret => tokens::cluster_secret(worker),
             Route::Keys
+            | Route::Txn
+            | Route::Undo
+            | Route::Compact
             | Route::Join
             | Route::Member
             | Route::Promote
@@ -163,6 +168,13 @@ impl Router {
             (Route::Keys, Verb::Post) => keys::write(worker, call, payload, WriteKind::SetPairs).await,
             (Route::Kv, Verb::Delete) => keys::write(worker, call, payload, WriteKind::Delete).await,
             (Route::Key, Verb::Delete) => keys::write(worker, call, payload, WriteKind::DeleteText).await,
+            // Boxed, or the future of every request would be as large as these.
+            (Route::List, Verb::Delete) => {
+                Box::pin(txn::run(worker, call, payload, TxnKind::DeletePrefix)).await
+            }
+            (Route::Txn, Verb::Post) => Box::pin(txn::run(worker, call, payload, TxnKind::InBody)).await,
+            (Route::Undo, Verb::Post) => Box::pin(undo::undo(worker, call, payload)).await,
+            (Route::Compact, Verb::Post) => history::compact(worker, call, payload).await,
             (Route::Join, Verb::Post) => members::join(worker, call, payload).await,
             (Route::Leader, Verb::Post) => members::transfer_leader(worker, call, payload).await,
             (Route::Member, Verb::Delete) => members::remove(worker, call, payload).await,
@@ -179,6 +191,15 @@ impl Router {
             _ => return Err(self.refuse(route, call.http)),
         };
         changed.map_err(Problem::of_write)
+    }
+
+    /// Clients take a 429 for "not applied", so it must not replace the answer to a write.
+    fn count_unsent(&self, (route, verb): (Route, Verb), reply: Reply) -> Result<Reply, Problem> {
+        let is_data = reply.consistency.is_some() || route == Route::Txn;
+        let (is_write, revision) = (!verb.is_read() && reply.consistency.is_none(), reply.revision);
+        let counted = reply.count_unsent(&self.worker.shared.unsent_answers, is_data);
+        counted
+            .map_err(|problem| if is_write { Problem { revision, ..problem.after_write() } } else { problem })
     }
 
     /// The error for a route that does not exist or does not support the method.

@@ -15,7 +15,7 @@ use super::record::{BadLine, Record};
 use super::records::{self, FormatArgs};
 use super::upload::upload;
 use crate::commands::client_args::ClusterArgs;
-use crate::commands::output::remark;
+use crate::commands::output::{count_keys, remark};
 use crate::commands::progress;
 use crate::failure::Failure;
 
@@ -110,7 +110,7 @@ impl ImportArgs {
     }
 
     fn report(&self, imported: u64, resumed_after: u64) -> Result<(), Failure> {
-        let text = format!("imported {imported} {}", if imported == 1 { "key" } else { "keys" });
+        let text = format!("imported {}", count_keys(imported));
         self.cluster.output.print(&text, &json!({ "imported": imported, "resumed_after": resumed_after }))
     }
 

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use vaultdb_client::{Event, Item, KeyState, Revision};
+use vaultdb_client::{Event, Item, Revision, Versioned};
 
 /// The events of one call, and the revision up to which the watch then claimed to be complete.
 pub type Step = (Vec<Event>, Revision);
 
 /// The history of a cluster that was empty must explain its versions and old values, and lead to the `listed` state.
 pub fn check_history(history: &[Event], listed: &[Item]) -> Result<(), String> {
-    let mut state = BTreeMap::<&[u8], &KeyState>::new();
+    let mut state = BTreeMap::<&[u8], &Versioned>::new();
     for event in history {
         let before = state.remove(&*event.key);
         if event.before.as_ref() != before {

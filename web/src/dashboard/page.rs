@@ -1,4 +1,4 @@
-//! `GET /`: the dashboard, one document that loads nothing else. Its data comes from `/v1/cluster` and `/v1/kv`.
+//! `GET /`: the dashboard, one document that loads nothing else. Its data comes from the HTTP API.
 
 use std::sync::LazyLock;
 
@@ -38,6 +38,8 @@ const SCRIPT: &str = concat!(
     include_str!("scripts/value_view.js"),
     include_str!("scripts/key_editor.js"),
     include_str!("scripts/key_tree.js"),
+    include_str!("scripts/key_watch.js"),
+    include_str!("scripts/key_changes.js"),
     include_str!("scripts/key_browser.js"),
     include_str!("scripts/connection.js"),
     include_str!("scripts/app.js")

@@ -10,11 +10,11 @@ use tokio::time::sleep_until;
 use vaultdb_actors::edge::Permit;
 use vaultdb_kv::limits::{BATCH_BYTES_MAX, KEY_BYTES_MAX};
 use vaultdb_kv::{
-    failpoint, Applied, ApplyResult, Consistency, Key, Need, Revision, Versioned, Write, WriteError,
+    failpoint, Applied, ApplyResult, Consistency, Key, Limits, Need, Revision, Versioned, Write, WriteError,
 };
 
 use crate::audit_log::note_names;
-use crate::handlers::early_ack;
+use crate::handlers::{early_ack, history};
 use crate::problem::{Code, Effect, Problem};
 use crate::request::body::{read_body, BodyLimit};
 use crate::request::json::parse_pairs;
@@ -93,6 +93,15 @@ pub(crate) async fn write(
     Ok(reply)
 }
 
+pub(crate) fn json_body_limit(limits: &Limits) -> BodyLimit {
+    let pairs_bytes_max = BATCH_BYTES_MAX.max(KEY_BYTES_MAX + limits.value_bytes_max);
+    BodyLimit {
+        bytes_max: pairs_bytes_max * JSON_ESCAPE_FACTOR + JSON_FRAME_BYTES,
+        code: Code::BatchTooLarge,
+        noun: "the JSON of the write",
+    }
+}
+
 async fn read_pairs(
     worker: &Worker,
     call: &Call<'_>,
@@ -101,13 +110,7 @@ async fn read_pairs(
     deadline: Instant,
 ) -> Result<Write, Problem> {
     let limits = &worker.shared.options.limits;
-    let pairs_bytes_max = BATCH_BYTES_MAX.max(KEY_BYTES_MAX + limits.value_bytes_max);
-    let limit = BodyLimit {
-        bytes_max: pairs_bytes_max * JSON_ESCAPE_FACTOR + JSON_FRAME_BYTES,
-        code: Code::BatchTooLarge,
-        noun: "the JSON of the write",
-    };
-    let body = read_body(call.http.headers(), payload, limit, permit, deadline).await?;
+    let body = read_body(call.http.headers(), payload, json_body_limit(limits), permit, deadline).await?;
     let pairs = parse_pairs(&body, limits)?;
     pairs.iter().try_for_each(|(key, _)| call.caller.check(&Need::WriteKey(key)))?;
     if worker.shared.audit_log.has_writes() {
@@ -175,8 +178,8 @@ async fn submit(
 }
 
 /// Adds to an unknown outcome how the client can find it out.
-fn explain_unknown(error: WriteError, has_idempotency_key: bool) -> Problem {
-    let mut problem = Problem::from(error);
+pub(crate) fn explain_unknown(error: impl Into<Problem>, has_idempotency_key: bool) -> Problem {
+    let mut problem: Problem = error.into();
     if problem.applied == Some(Effect::Unknown) {
         problem.detail.to_mut().push_str(match has_idempotency_key {
             true => "; repeat it with the same Idempotency-Key: it is applied at most once",
@@ -188,7 +191,7 @@ fn explain_unknown(error: WriteError, has_idempotency_key: bool) -> Problem {
 
 /// Answers 307 with the leader's address. `None` if the write should be done here: this node leads, or the
 /// leader has no HTTP address, in which case forwarding still serves the client.
-async fn redirect_to_leader(
+pub(crate) async fn redirect_to_leader(
     worker: &Worker,
     call: &Call<'_>,
     deadline: Instant,
@@ -231,6 +234,7 @@ impl Found {
     fn reply(self, media: Media, content: Content) -> Reply {
         let mut reply = Reply::new(media, content).at(self.revision).of_read(self.consistency);
         reply.etag = Some(self.stored.revision);
+        reply.lineage = Some((self.stored.created, self.stored.version));
         reply
     }
 
@@ -274,8 +278,14 @@ async fn read(
     let consistency = freshness.consistency;
     let key = parse_key(call.raw_key).map_err(|problem| problem.of_read(consistency))?;
     let deadline = call.deadline(&params, worker.shared.options.request_timeout);
-    let answer = worker.node.read(key.clone(), freshness, deadline).await;
-    let answer = answer.map_err(|error| Problem::from(error).of_read(consistency))?;
+    let answer = match params.revision {
+        // Boxed, so that the future of an ordinary read stays small.
+        Some(revision) => {
+            Box::pin(history::read_at(worker, key.clone(), revision, freshness, deadline)).await
+        }
+        None => worker.node.read(key.clone(), freshness, deadline).await.map_err(Problem::from),
+    };
+    let answer = answer.map_err(|problem| problem.of_read(consistency))?;
     let revision = answer.revision;
     match answer.found {
         Some(stored) => Ok((key, Found { consistency, revision, stored })),

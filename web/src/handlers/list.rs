@@ -108,6 +108,9 @@ fn check_freshness(params: &Params, listing: &Listing) -> Result<(), Problem> {
     }
     params.freshness(level)?;
     let revision = listing.revision();
+    if params.revision.is_some_and(|asked| asked != revision) {
+        return Err(Problem::parameter("revision", format!("this listing is at revision {revision}")));
+    }
     if params.min_revision.is_some_and(|min| min > revision) {
         return Err(Problem::parameter("min_revision", format!("this listing is at revision {revision}")));
     }

@@ -9,14 +9,25 @@ use crate::route::{Route, Verb};
 
 pub(crate) fn known_parameters(route: Route, verb: Verb) -> impl Iterator<Item = &'static str> {
     let own: &[&str] = match route {
-        Route::Keys | Route::Key | Route::Kv if !verb.is_read() => &["ack", "redirect"],
+        Route::Keys | Route::Key | Route::Kv | Route::Txn if !verb.is_read() => &["ack", "redirect"],
+        Route::List if !verb.is_read() => &["prefix", "ack", "redirect"],
         // Clients that follow redirects may always send it. Any node answers a read itself.
-        Route::Key | Route::Kv => &["redirect", "changed_since"],
-        Route::List => {
-            &["prefix", "start", "end", "limit", "reverse", "keys_only", "cursor", "changed_since"]
-        }
+        Route::Key | Route::Kv => &["redirect", "revision", "changed_since"],
+        Route::List => &[
+            "prefix",
+            "start",
+            "end",
+            "limit",
+            "reverse",
+            "keys_only",
+            "cursor",
+            "revision",
+            "changed_since",
+        ],
         Route::Livez | Route::Readyz => &["verbose"],
         Route::Watch => &["key", "prefix", "start", "end", "since", "until", "before", "kinds"],
+        Route::Diff => &["prefix", "from", "to", "after", "limit"],
+        Route::Undo => &["prefix", "from", "to", "after"],
         Route::Events => &["since"],
         Route::Observation => &["since", "figures_since_ms"],
         _ => &[],

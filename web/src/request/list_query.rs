@@ -2,12 +2,12 @@
 
 use bytes::Bytes;
 use vaultdb_kv::limits::{LIST_ITEMS_DEFAULT, LIST_ITEMS_MAX};
-use vaultdb_kv::ListQuery;
+use vaultdb_kv::{ListQuery, Revision};
 
 use crate::problem::{Code, Problem};
 use crate::request::cursor::{BadCursor, Cursor};
 use crate::request::key_path::percent_decode;
-use crate::request::query::{decode, pairs, parse_bool, set_once};
+use crate::request::query::{decode, pairs, parse_bool, parse_revision, set_once};
 
 /// An empty key, prefix or cursor counts as not given.
 #[derive(Debug, Default)]
@@ -17,6 +17,7 @@ pub(crate) struct ListParams {
     end: Option<Bytes>,
     reverse: Option<bool>,
     keys_only: Option<bool>,
+    revision: Option<Revision>,
     /// Most items of a page or a stream.
     pub(crate) limit: Option<usize>,
     pub(crate) cursor: Option<Bytes>,
@@ -35,6 +36,7 @@ impl ListParams {
                 "end" => set_once(&mut params.end, "end", parse_bytes("end", value)?)?,
                 "reverse" => set_once(&mut params.reverse, "reverse", parse_bool("reverse", value)?)?,
                 "keys_only" => set_once(&mut params.keys_only, "keys_only", parse_bool("keys_only", value)?)?,
+                "revision" => set_once(&mut params.revision, "revision", parse_revision(value)?)?,
                 "limit" => set_once(&mut params.limit, "limit", parse_limit(&decode(value)?)?)?,
                 "cursor" => set_once(&mut params.cursor, "cursor", parse_bytes("cursor", value)?)?,
                 _ => {}
@@ -49,7 +51,7 @@ impl ListParams {
     /// The range that a new listing covers.
     pub(crate) fn query(&self) -> ListQuery {
         ListQuery {
-            revision: None,
+            revision: self.revision,
             prefix: self.prefix.clone().unwrap_or_default(),
             start: self.start.clone().unwrap_or_default(),
             end: self.end.clone(),

@@ -2,10 +2,12 @@
 
 pub(crate) mod body;
 pub(crate) mod cursor;
+pub(crate) mod history_query;
 pub(crate) mod json;
 pub(crate) mod key_path;
 pub(crate) mod known_parameters;
 pub(crate) mod list_query;
 pub(crate) mod preconditions;
 pub(crate) mod query;
+pub(crate) mod txn_json;
 pub(crate) mod watch_query;

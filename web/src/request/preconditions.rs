@@ -56,7 +56,16 @@ impl Preconditions {
             Some(Condition::Revisions(_) | Condition::Present) => IF_MATCH,
             Some(Condition::NotRevisions(_) | Condition::Absent) => IF_NONE_MATCH,
         };
-        Err(invalid_header(&name, "POST /key does not support conditions: use PUT /v1/kv/{key}"))
+        Err(invalid_header(
+            &name,
+            "a write of several keys does not support conditions: use \"if\" in POST /v1/txn",
+        ))
+    }
+
+    /// # Errors
+    /// As [`Preconditions::refuse_conditions`].
+    pub(crate) fn into_idempotency_key(self) -> Result<Option<IdempotencyKey>, Problem> {
+        self.refuse_conditions().map(|()| self.idempotency_key)
     }
 
     pub(crate) fn is_empty(&self) -> bool {

@@ -29,6 +29,8 @@ pub(crate) struct Params {
     pub(crate) consistency: Option<Consistency>,
     pub(crate) max_staleness: Option<Duration>,
     pub(crate) min_revision: Option<Revision>,
+    /// Reads an earlier state.
+    pub(crate) revision: Option<Revision>,
     pub(crate) timeout: Option<Duration>,
     pub(crate) redirect: Option<bool>,
     pub(crate) ack: Option<Ack>,
@@ -49,6 +51,7 @@ impl Params {
                 }
                 "timeout" => set_once(&mut params.timeout, "timeout", parse_timeout(&decode(value)?)?)?,
                 "redirect" => set_once(&mut params.redirect, "redirect", parse_bool("redirect", value)?)?,
+                "revision" => set_once(&mut params.revision, "revision", parse_revision(value)?)?,
                 "verbose" => params.verbose = true,
                 "ack" => set_once(&mut params.ack, "ack", parse_ack(&decode(value)?)?)?,
                 "max_staleness" => {
@@ -113,6 +116,16 @@ pub(crate) fn number(text: &str) -> Option<u64> {
 
 fn parse_number(name: &'static str, value: &str) -> Result<u64, Problem> {
     number(&decode(value)?).ok_or_else(|| Problem::parameter(name, "must be a whole number"))
+}
+
+/// Refuses 0, which users of etcd would take for the current revision.
+pub(crate) fn parse_revision(value: &str) -> Result<Revision, Problem> {
+    match parse_number("revision", value)? {
+        0 => {
+            Err(Problem::parameter("revision", "must be at least 1; leave it out to read the current state"))
+        }
+        revision => Ok(revision),
+    }
 }
 
 /// A numeric parameter that [`Params`] leaves to the route.

@@ -27,6 +27,8 @@ const VAULT_LEADER: HeaderName = HeaderName::from_static("vault-leader");
 const VAULT_TERM: HeaderName = HeaderName::from_static("vault-term");
 const VAULT_REVISION: HeaderName = HeaderName::from_static("vault-revision");
 const VAULT_CONSISTENCY: HeaderName = HeaderName::from_static("vault-consistency");
+const VAULT_CREATED: HeaderName = HeaderName::from_static("vault-created");
+const VAULT_VERSION: HeaderName = HeaderName::from_static("vault-version");
 /// As much as actix-http buffers before it waits for the client.
 const STREAM_PIECE_BYTES: usize = 32 * 1024;
 /// Digits of the largest revision.
@@ -110,6 +112,8 @@ pub(crate) struct Reply {
     pub(crate) consistency: Option<Consistency>,
     /// Revision of the key.
     pub(crate) etag: Option<Revision>,
+    /// Create revision and version of a key that was read.
+    pub(crate) lineage: Option<(Revision, u64)>,
     /// One header that only this answer has.
     pub(crate) header: Option<(HeaderName, HeaderValue)>,
 }
@@ -123,6 +127,7 @@ impl Reply {
             revision: None,
             consistency: None,
             etag: None,
+            lineage: None,
             header: None,
         }
     }
@@ -157,15 +162,18 @@ impl Reply {
         self
     }
 
-    /// Counts a large answer until its client has read it.
+    /// Counts a large answer until its client has read it. Data cannot use the reserve for status and metrics.
     ///
     /// # Errors
     /// 429 `overloaded` if clients have too much to read already.
-    pub(crate) fn count_unsent(mut self, unsent: &Arc<UnsentAnswers>) -> Result<Self, Problem> {
+    pub(crate) fn count_unsent(
+        mut self,
+        unsent: &Arc<UnsentAnswers>,
+        is_data: bool,
+    ) -> Result<Self, Problem> {
         match self.content {
             Content::Bytes(body) if body.len() > PIECE_BYTES => {
-                // Only data has a consistency level.
-                let reserved = if self.consistency.is_some() { 0 } else { STATUS_BYTES_RESERVED };
+                let reserved = if is_data { 0 } else { STATUS_BYTES_RESERVED };
                 unsent
                     .check(reserved, Instant::now())
                     .map_err(|problem| Problem { consistency: self.consistency, ..problem })?;
@@ -268,6 +276,10 @@ impl CommonHeaders {
         }
         if let Some(revision) = reply.etag {
             headers.insert(ETAG, etag(revision));
+        }
+        if let Some((created, version)) = reply.lineage {
+            headers.insert(VAULT_CREATED, created.into());
+            headers.insert(VAULT_VERSION, version.into());
         }
         if let Some((name, value)) = reply.header {
             headers.insert(name, value);

@@ -77,6 +77,7 @@ struct TransferView<'a> {
 #[derive(Serialize)]
 struct StoreView {
     revision: Revision,
+    oldest_revision: Revision,
     keys_estimate: u64,
     disk_bytes: u64,
     cache: CacheView,
@@ -160,6 +161,7 @@ impl<'a> StatusView<'a> {
             raft: cluster.map_or_else(RaftView::default, RaftView::of),
             store: StoreView {
                 revision: store.revision,
+                oldest_revision: store.oldest_revision,
                 keys_estimate: store.keys_estimate,
                 disk_bytes: store.disk_bytes,
                 cache: CacheView {

@@ -49,12 +49,10 @@ impl Operation {
             target = target.replace(variable, value);
         }
         assert!(!target.contains('{'), "{target}: add a value to the list above");
-        let range = if matches!(&*self.path, "/v1/kv" | "/v1/watch") {
-            format!("&prefix={name}")
-        } else {
-            String::new()
-        };
+        let has_prefix = ["/v1/kv", "/v1/watch", "/v1/diff", "/v1/undo"].contains(&&*self.path);
+        let range = if has_prefix { format!("&prefix={name}") } else { String::new() };
         let body = match &*self.path {
+            "/v1/txn" => format!(r#"{{"then":[{{"delete":{{"key":"{name}"}}}}]}}"#),
             "/key" => format!(r#"{{"{name}":"1"}}"#),
             _ => format!(r#"{{"name":"{name}"}}"#),
         };
@@ -92,6 +90,11 @@ fn server() -> (TestServer, Peer) {
     (server, peer)
 }
 
+/// Requests to the other member, without the polls that a node sends by itself.
+fn forwarded(peer: &Peer) -> usize {
+    peer.requests().iter().filter(|request| !request.line.contains("/v1/observation")).count()
+}
+
 /// The answer does not depend on what exists, and says nothing about the cluster.
 #[test]
 fn requests_without_a_valid_token_learn_nothing() {
@@ -117,7 +120,7 @@ fn requests_without_a_valid_token_learn_nothing() {
         }
     }
     assert_eq!(server.fake.value(KNOWN.as_bytes()).unwrap(), b"the value");
-    assert_eq!((server.fake.keys(), peer.requests().len()), (1, 0));
+    assert_eq!((server.fake.keys(), forwarded(&peer)), (1, 0));
 }
 
 /// Every route takes the grants that it names, for the keys of the request, and no others.
@@ -152,7 +155,7 @@ fn each_route_needs_its_grant() {
         }
         if !is_allowed {
             assert_eq!(server.fake.value(KNOWN.as_bytes()).unwrap(), b"the value");
-            assert_eq!((server.fake.keys(), peer.requests().len()), (1, 0));
+            assert_eq!((server.fake.keys(), forwarded(&peer)), (1, 0));
         }
     }
 }

@@ -115,3 +115,23 @@ fn writes() {
         ]
     );
 }
+
+#[test]
+fn transactions_are_writes_and_changes_of_the_history_are_administration() {
+    let all = [
+        json!(["POST", "/v1/txn", ["a", "b/*"], 200]),
+        json!(["DELETE", "/v1/kv", ["a*"], 200]),
+        json!(["POST", "/v1/undo", ["a*"], 200]),
+        json!(["POST", "/v1/compact", [], 200]),
+    ];
+    for (audit_writes, expected) in [(true, &all[..]), (false, &all[2..])] {
+        let (server, dir) = start(audit_writes);
+        let txn = json!({"then": [{"set": {"key": "a", "value": SECRET}}, {"delete": {"prefix": "b/"}}]});
+        server.post("/v1/txn", txn.to_string()).ok();
+        server.delete("/v1/kv?prefix=a").ok();
+        server.get("/v1/diff?from=2").ok();
+        server.post("/v1/undo?prefix=a&to=2", "").ok();
+        server.post("/v1/compact", r#"{"revision":2}"#).ok();
+        assert_eq!(lines(&dir, expected.len()), expected);
+    }
+}

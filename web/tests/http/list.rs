@@ -117,7 +117,7 @@ fn bytes_in_json() {
     server.put("/v1/kv/a%FF", [0xff, 0xfe]).ok();
     server.put("/v1/kv/b", "").ok();
     let page = server.get("/v1/kv?limit=1").ok();
-    assert_eq!(page["items"], json!([{"key_base64": "Yf8=", "value_base64": "//5=", "revision": 2}]));
+    assert_eq!(page["items"], json!([{"key_base64": "Yf8=", "value_base64": "//4=", "revision": 2}]));
     let page = server.get(&format!("/v1/kv?cursor={}", next(&page))).ok();
     assert_eq!(page["items"], json!([{"key": "b", "value": "", "revision": 3}]));
 }
@@ -187,7 +187,7 @@ fn parameters_are_checked() {
     server.call("GET", &format!("/v1/kv?cursor={cursor}"), NDJSON, None).problem(400, "invalid_parameter");
     let refused = server.put("/v1/kv", "x");
     refused.problem(405, "method_not_allowed");
-    assert_eq!(refused.header("allow"), Some("GET, HEAD"));
+    assert_eq!(refused.header("allow"), Some("GET, HEAD, DELETE"));
 }
 
 /// An expired cursor and one of another node are refused with advice to begin again.

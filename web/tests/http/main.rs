@@ -16,6 +16,7 @@ mod events;
 #[path = "../../../actors/tests/common/fake_node.rs"]
 mod fake_node;
 mod faults;
+mod history;
 mod keys;
 mod limits;
 mod list;
@@ -28,6 +29,8 @@ mod preconditions;
 mod server;
 mod tls;
 mod tokens;
+mod txn;
+mod undo;
 mod unreadable;
 mod values;
 mod watch;

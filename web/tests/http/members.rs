@@ -128,7 +128,7 @@ pub fn cluster() -> ClusterStatus {
 
 pub fn store() -> StoreStats {
     let cache = CacheStats { entries: 1, bytes: 2, hits: 3, misses: 4 };
-    StoreStats { keys_estimate: 3, disk_bytes: 4_096, cache, ..StoreStats::default() }
+    StoreStats { oldest_revision: 1, keys_estimate: 3, disk_bytes: 4_096, cache, ..StoreStats::default() }
 }
 
 /// The status has exactly the fields of the contract. The OpenAPI test checks those of `health`.
@@ -148,7 +148,7 @@ fn status() {
         "raft": {"last_log":120,"committed":119,"applied":118,"snapshot":100,"purged":90,
             "snapshot_transfers":[{"peer":"node\"1","direction":"send","bytes_done":10,"bytes_total":30}],
             "agreement":{"compared_index":117,"diverged":[{"peer":"node\"1","index":96,"is_minority":true}]}},
-        "store": {"revision":2,"keys_estimate":3,"disk_bytes":4096,"cache":{"entries":1,"bytes":2,"hits":3,"misses":4}},
+        "store": {"revision":2,"oldest_revision":1,"keys_estimate":3,"disk_bytes":4096,"cache":{"entries":1,"bytes":2,"hits":3,"misses":4}},
         "health": status["health"]
     });
     assert_eq!(status, want);

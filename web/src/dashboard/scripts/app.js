@@ -15,6 +15,7 @@
       setAttribute($(`${name}-tab`), 'aria-current', name === view && 'page');
     }
     if (view === 'keys' && before !== view) keyBrowser.search();
+    if (view !== 'keys') keyWatch.stop();
   }
 
   function onAccess(status) {

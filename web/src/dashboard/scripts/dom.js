@@ -31,6 +31,9 @@ function setAttribute(element, name, value) {
 // Makes the children of `parent` match `items`, and reuses the elements of known keys.
 function sync(parent, items, keyOf, create, update) {
   const old = new Map([...parent.children].map((child) => [child.dataset.key, child]));
+  // First, so that the others need not move, which would take the focus from them.
+  const keys = new Set(items.map((item) => String(keyOf(item))));
+  for (const [key, child] of old) if (!keys.has(key)) child.remove();
   let place = parent.firstElementChild;
   for (const item of items) {
     const key = String(keyOf(item));
@@ -44,9 +47,7 @@ function sync(parent, items, keyOf, create, update) {
     else parent.insertBefore(child, place);
     if (update) update(child, item);
   }
-  for (const child of old.values()) child.remove();
 }
-
 
 function button(label, act, attributes = {}) {
   const element = make('button', { type: 'button', ...attributes }, label);
@@ -65,6 +66,28 @@ function setOptions(select, options) {
     setText(option, text);
     option.disabled = Boolean(isDisabled);
   });
+}
+
+// While a write is on its way, the dialog stays open to show the outcome, and sends no other.
+function connectDialog(dialog, submit, mayDiscard) {
+  let isBusy = false;
+  dialog.addEventListener('submit', (event) => {
+    event.preventDefault();
+    if (isBusy) return;
+    isBusy = true;
+    submit().finally(() => { isBusy = false; });
+  });
+  const cancel = (event) => {
+    event.preventDefault();
+    if (!isBusy && mayDiscard()) dialog.close();
+  };
+  dialog.querySelector('.cancel').addEventListener('click', cancel);
+  // Browsers let a page prevent only the first "cancel" event.
+  dialog.addEventListener('keydown', (event) => event.key === 'Escape' && cancel(event));
+  dialog.addEventListener('cancel', cancel);
+  dialog.addEventListener('beforeinput', (event) => isBusy && event.preventDefault());
+  // The second half of a double click could hit "Overwrite".
+  dialog.addEventListener('click', (event) => event.detail > 1 && event.preventDefault());
 }
 
 // Speaks to users of screen readers.

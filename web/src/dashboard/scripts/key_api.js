@@ -74,5 +74,5 @@ const keyApi = (() => {
     return { outcome, detail: answer.body.detail, revision: answer.body.revision };
   }
 
-  return { STALE_WARNING, commandFor, children, read, write };
+  return { STALE_WARNING, field, commandFor, children, read, write };
 })();

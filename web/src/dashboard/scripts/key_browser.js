@@ -11,7 +11,23 @@ const keyBrowser = (() => {
 
   function search() {
     clearTimeout(typing);
-    keyTree.show(bytes.fromName($('prefix').value), open);
+    const prefix = bytes.fromName($('prefix').value);
+    keyTree.show(prefix, open);
+    keyWatch.start(prefix, () => Promise.all([keyTree.refresh(), refreshKey()]));
+  }
+
+  // Never moves the focus. An open dialog keeps its draft, and the revision that it began with.
+  async function refreshKey() {
+    const before = shown;
+    const found = before && await keyApi.read(before.key).catch(() => null);
+    if (!found || found.isStale || shown !== before || found.revision === before.revision) return;
+    if (found.revision === null) {
+      report('warn', 'This key was deleted. You see an earlier value.');
+      return;
+    }
+    shown = found;
+    render($('key-value').dataset.format);
+    report('plain', '');
   }
 
   async function open(key) {
@@ -33,14 +49,18 @@ const keyBrowser = (() => {
     keyTree.select(stored?.key ?? null);
     $('keys-view').classList.toggle('has-key', Boolean(stored));
     if (!stored) return;
-    const { key, value, revision } = stored;
-    const formats = valueView.formatsOf(value);
-    setText($('key-name'), bytes.toName(key));
-    setText($('key-facts'), `${format.plural(value.length, 'byte')} · revision ${format.count(revision)}`);
-    $('key-formats').replaceChildren(...formats.map((name) => button(name, () => showValue(name))));
-    $('key-command').replaceChildren(command.block(keyApi.commandFor(key), 'Copy as curl'));
-    showValue(formats[0]);
+    setText($('key-name'), bytes.toName(stored.key));
+    $('key-command').replaceChildren(command.block(keyApi.commandFor(stored.key), 'Copy as curl'));
+    render(null);
     $('key-name').focus();
+  }
+
+  function render(wantedFormat) {
+    const { value, revision } = shown;
+    const formats = valueView.formatsOf(value);
+    setText($('key-facts'), `${format.plural(value.length, 'byte')} · revision ${format.count(revision)}`);
+    sync($('key-formats'), formats, (name) => name, (name) => button(name, () => showValue(name)));
+    showValue(formats.includes(wantedFormat) ? wantedFormat : formats[0]);
   }
 
   function showValue(shownAs) {
@@ -64,6 +84,8 @@ const keyBrowser = (() => {
   function showSaved(stored) {
     show(stored);
     report('good', `Saved at revision ${format.count(stored.revision)}.`);
+    // The answer to a repeated write can be older than the last refresh.
+    refreshKey();
   }
 
   function create() {
@@ -89,7 +111,7 @@ const keyBrowser = (() => {
   // Leaves nothing for the next user who signs in.
   function clear() {
     show(null);
-    for (const id of ['tree', 'key-name', 'key-value', 'key-command', 'key-result']) $(id).replaceChildren();
+    for (const id of ['tree', 'key-name', 'key-value', 'key-command', 'key-result', 'changes-rows']) $(id).replaceChildren();
   }
 
   $('search').addEventListener('submit', (event) => {
@@ -101,6 +123,7 @@ const keyBrowser = (() => {
     typing = setTimeout(search, TYPING_PAUSE_MS);
   });
   $('key-new').addEventListener('click', create);
+  $('key-changes').addEventListener('click', () => keyChanges.open(bytes.fromName($('prefix').value)));
   $('key-edit').addEventListener('click', () => keyEditor.edit(shown, showSaved));
   $('key-delete').addEventListener('click', remove);
   $('key-close').addEventListener('click', close);

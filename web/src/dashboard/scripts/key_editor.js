@@ -102,30 +102,8 @@ const keyEditor = (() => {
     session.done(outcome === 'applied');
   }
 
-  // While a write is on its way, the dialog stays open to show the outcome, and sends no other.
-  function connect(dialog, submit, mayDiscard) {
-    let isBusy = false;
-    dialog.addEventListener('submit', (event) => {
-      event.preventDefault();
-      if (isBusy) return;
-      isBusy = true;
-      submit().finally(() => { isBusy = false; });
-    });
-    const cancel = (event) => {
-      event.preventDefault();
-      if (!isBusy && mayDiscard()) dialog.close();
-    };
-    dialog.querySelector('.cancel').addEventListener('click', cancel);
-    // Browsers let a page prevent only the first "cancel" event.
-    dialog.addEventListener('keydown', (event) => event.key === 'Escape' && cancel(event));
-    dialog.addEventListener('cancel', cancel);
-    dialog.addEventListener('beforeinput', (event) => isBusy && event.preventDefault());
-    // The second half of a double click could hit "Overwrite".
-    dialog.addEventListener('click', (event) => event.detail > 1 && event.preventDefault());
-  }
-
-  connect($('editor'), save, () => $('editor-value').value === session.original || confirm('Discard your changes?'));
-  connect($('delete'), remove, () => true);
+  connectDialog($('editor'), save, () => $('editor-value').value === session.original || confirm('Discard your changes?'));
+  connectDialog($('delete'), remove, () => true);
   $('editor-value').addEventListener('input', checkJson);
   $('editor-key').addEventListener('input', () => {
     session.base = { revision: null };

@@ -1,13 +1,16 @@
 // The keys with a prefix, as a tree by "/". A folder is read each time it is opened.
 const keyTree = (() => {
   const FOLDER_ROWS_MAX = 2000;
+  const MORE = { text: 'Show more' };
 
+  // The state of each list.
+  const levels = new WeakMap();
   let openKey = null;
   let selected = null;
 
   const rows = () => [...$('tree').querySelectorAll('button')];
   const rowOf = (key) => $('tree').querySelector(`.key[data-path="${bytes.percentEncode(key)}"]`);
-  const note = (tone, text) => make('li', { class: 'result', 'data-tone': tone }, text);
+  const note = ({ tone, text }) => make('li', { class: 'result', 'data-tone': tone }, text);
 
   // `folder` is the part of the path that the rows above already show.
   function createRow({ path, isFolder }, folder) {
@@ -23,31 +26,70 @@ const keyTree = (() => {
     const content = row.nextElementSibling;
     setAttribute(row, 'aria-expanded', !content);
     if (content) content.remove();
-    else load({ list: row.parentElement.appendChild(make('ul')), prefix: path, folder: path }, '');
+    else addLevel(row.parentElement, path, path);
   }
 
-  // Appends the next rows. A late answer is harmless: its list is no longer in the page.
-  async function load(level, start) {
-    const { list, prefix, folder } = level;
-    const status = list.appendChild(note('plain', 'Loading …'));
-    try {
-      const { entries, next, isStale } = await keyApi.children(prefix, start);
-      status.replaceWith(...entries.map((entry) => createRow(entry, folder)));
-      if (list.isConnected) setResult($('tree-result'), 'warn', isStale ? keyApi.STALE_WARNING : '');
-      if (list.children.length === 0) list.append(note('plain', prefix ? 'No key has this prefix.' : 'There are no keys yet.'));
-      if (next !== null) list.append(moreRow(level, next));
-    } catch (error) {
-      if (error.status === 403) setResult(status, 'warn', 'Your token cannot list these keys. Enter a prefix that it may read.');
-      else setResult(status, 'bad', `Cannot list keys: ${error.message}.`);
+  // `next` is where the keys that are not shown begin, `rowsMin` how many rows the user has asked for.
+  function addLevel(parent, prefix, folder) {
+    const level = { list: parent.appendChild(make('ul')), prefix, folder, entries: [], next: '', rowsMin: 0, reading: Promise.resolve() };
+    levels.set(level.list, level);
+    showMore(level);
+  }
+
+  function showMore(level) {
+    render(level, { tone: 'plain', text: 'Loading …' });
+    enqueue(level, async () => {
+      if (level.next !== null) Object.assign(level, await extend(level, level));
+      level.rowsMin = level.entries.length;
+    });
+  }
+
+  // Reads all open folders again. Rows that stay keep their focus and their content.
+  async function refresh() {
+    for (const level of [...$('tree').querySelectorAll('ul')].map((list) => levels.get(list))) {
+      await enqueue(level, async () => {
+        let found = { entries: [], next: '' };
+        do found = await extend(level, found);
+        while (found.next !== null && found.entries.length < level.rowsMin);
+        Object.assign(level, found);
+      });
     }
   }
 
-  function moreRow(level, start) {
-    if (level.list.children.length >= FOLDER_ROWS_MAX) return note('plain', 'There are more keys. Enter a longer prefix.');
-    const item = make('li', {}, button('Show more', () => {
+  async function extend({ list, prefix }, found) {
+    const { entries, next, isStale } = await keyApi.children(prefix, found.next);
+    if (list.isConnected) setResult($('tree-result'), 'warn', isStale ? keyApi.STALE_WARNING : '');
+    return { entries: [...found.entries, ...entries], next };
+  }
+
+  // One read of a level at a time. A late answer is harmless: its list is no longer in the page.
+  function enqueue(level, read) {
+    level.reading = level.reading.then(() => level.list.isConnected && read())
+      .then(() => lastRow(level), failureRow)
+      .then((last) => render(level, last));
+    return level.reading;
+  }
+
+  function lastRow({ prefix, entries, next }) {
+    if (entries.length === 0) return { tone: 'plain', text: prefix ? 'No key has this prefix.' : 'There are no keys yet.' };
+    if (next === null) return null;
+    return entries.length < FOLDER_ROWS_MAX ? MORE : { tone: 'plain', text: 'There are more keys. Enter a longer prefix.' };
+  }
+
+  function failureRow({ status, message }) {
+    if (status === 403) return { tone: 'warn', text: 'Your token cannot list these keys. Enter a prefix that it may read.' };
+    return { tone: 'bad', text: `Cannot list keys: ${message}.` };
+  }
+
+  function render(level, last) {
+    const create = (row) => (row === MORE ? moreRow(level) : row === last ? note(row) : createRow(row, level.folder));
+    sync(level.list, level.entries.concat(last ?? []), (row) => row.text ?? bytes.percentEncode(row.path), create);
+  }
+
+  function moreRow(level) {
+    const item = make('li', {}, button(MORE.text, () => {
       item.previousElementSibling?.firstElementChild.focus();
-      item.remove();
-      load(level, start);
+      showMore(level);
     }, { class: 'more' }));
     return item;
   }
@@ -55,8 +97,8 @@ const keyTree = (() => {
   // `open` is called with the key that the user chooses.
   function show(prefix, open) {
     openKey = open;
-    $('tree').replaceChildren(make('ul'));
-    load({ list: $('tree').firstChild, prefix, folder: prefix.slice(0, prefix.lastIndexOf('/') + 1) }, '');
+    $('tree').replaceChildren();
+    addLevel($('tree'), prefix, prefix.slice(0, prefix.lastIndexOf('/') + 1));
   }
 
   function select(key) {
@@ -87,5 +129,5 @@ const keyTree = (() => {
     act();
   });
 
-  return { show, select, remove, rowOf };
+  return { show, refresh, select, remove, rowOf };
 })();

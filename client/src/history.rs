@@ -1,0 +1,178 @@
+//! Differences between two states, and undoing them. Each answer names the next request, which any node can serve.
+
+use std::fmt;
+use std::str::FromStr;
+use std::time::Duration;
+
+use bytes::Bytes;
+use hyper::Method;
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+use vaultdb_kv::units::parse_duration;
+use vaultdb_kv::Revision;
+
+use crate::error::{RequestError, WriteError};
+use crate::failover::{json, Failover};
+use crate::item::{key_field, Versioned};
+use crate::request::Request;
+
+/// Names a state in the history. As text: `42`, `10m` or `2026-12-24T14:05:00Z`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Moment {
+    Revision(Revision),
+    /// By the clock of the node that receives the request.
+    Ago(Duration),
+    Time(Timestamp),
+}
+
+impl FromStr for Moment {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        match (text.parse(), parse_duration(text), text.parse()) {
+            (Ok(revision @ 1..), ..) => Ok(Self::Revision(revision)),
+            (_, Ok(age), _) => Ok(Self::Ago(age)),
+            (.., Ok(time)) => Ok(Self::Time(time)),
+            _ => Err(
+                "must be a revision from 1 on, an age such as 10m, or a time such as 2026-12-24T14:05:00Z",
+            ),
+        }
+    }
+}
+
+impl fmt::Display for Moment {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Revision(revision) => revision.fmt(f),
+            Self::Ago(age) => write!(f, "{}ms", age.as_millis()),
+            Self::Time(time) => time.fmt(f),
+        }
+    }
+}
+
+/// A key with different values in two states. `None` means that it does not exist.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyDiff {
+    #[serde(flatten, with = "key_field")]
+    pub key: Bytes,
+    pub before: Option<Versioned>,
+    pub after: Option<Versioned>,
+}
+
+/// The answer to `GET /v1/diff`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DiffPage {
+    pub from: Revision,
+    pub to: Revision,
+    pub changes: Vec<KeyDiff>,
+    /// Path and query of the next page.
+    pub next: Option<String>,
+}
+
+/// The keys that differ between two revisions, in byte order.
+#[derive(Debug)]
+pub struct Diff {
+    nodes: Failover,
+    page: DiffPage,
+}
+
+impl Diff {
+    pub(crate) async fn begin(nodes: &Failover, request: Request) -> Result<Self, RequestError> {
+        Ok(Self { nodes: nodes.clone(), page: nodes.read(request, json).await?.answer })
+    }
+
+    pub fn revisions(&self) -> Revisions {
+        Revisions { from: self.page.from, to: self.page.to }
+    }
+
+    /// `None` after the last page.
+    pub async fn next_page(&mut self) -> Result<Option<Vec<KeyDiff>>, RequestError> {
+        if let (true, Some(next)) = (self.page.changes.is_empty(), &self.page.next) {
+            self.page = self.nodes.read(Request::new(Method::GET, next), json).await?.answer;
+        }
+        Ok(Some(std::mem::take(&mut self.page.changes)).filter(|changes| !changes.is_empty()))
+    }
+}
+
+/// The two ends of a diff or an undo. An undo goes back, so its `from` is the later one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Revisions {
+    pub from: Revision,
+    pub to: Revision,
+}
+
+/// The answer to `POST /v1/undo`: what this request did.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct UndoReport {
+    pub complete: bool,
+    pub from: Revision,
+    pub to: Revision,
+    pub parts: Vec<UndoPart>,
+    /// Keys that had their old value again, for example from an attempt whose answer was lost.
+    pub already_undone: u64,
+    /// The undo of this undo. `None` if there was nothing to undo.
+    pub revert: Option<Revisions>,
+    /// Path and query of the request that does the rest.
+    pub next: Option<String>,
+    /// Why the part after the last one failed.
+    pub error: Option<PartError>,
+}
+
+/// One transaction of an undo.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UndoPart {
+    pub revision: Revision,
+    pub restored: u64,
+    pub deleted: u64,
+}
+
+/// The main fields of a problem document.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PartError {
+    pub code: String,
+    pub detail: String,
+    /// `no` or `unknown`.
+    pub applied: String,
+}
+
+/// An undo, which may take several requests.
+#[derive(Debug)]
+#[must_use = "it changes nothing until `advance` is called"]
+pub struct Undo {
+    nodes: Failover,
+    next: Option<Request>,
+    /// Whether an earlier attempt of the next part may take effect.
+    is_uncertain: bool,
+}
+
+impl Undo {
+    pub(crate) fn new(nodes: &Failover, request: Request) -> Self {
+        Self { nodes: nodes.clone(), next: Some(request), is_uncertain: false }
+    }
+
+    /// Applies the next parts. `None` once the undo is complete.
+    ///
+    /// # Errors
+    /// They are about the rest: the parts that were reported stay applied. It is safe to call this again.
+    pub async fn advance(&mut self) -> Result<Option<UndoReport>, WriteError> {
+        let Some(request) = self.next.clone() else { return Ok(None) };
+        match self.nodes.write_idempotent::<UndoReport>(request).await {
+            Ok(report) => {
+                self.next = report.next.as_ref().map(|next| Request::new(Method::POST, next));
+                self.is_uncertain = report.error.as_ref().is_some_and(|error| error.applied != "no");
+                Ok(Some(report))
+            }
+            Err(WriteError::NotApplied(cause)) if self.is_uncertain => Err(WriteError::Unknown(cause)),
+            Err(error) => {
+                self.is_uncertain |= matches!(error, WriteError::Unknown(_));
+                Err(error)
+            }
+        }
+    }
+}
+
+/// The answer to `POST /v1/compact`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Compacted {
+    pub oldest_revision: Revision,
+}

@@ -1,0 +1,143 @@
+//! Transactions and their answers, as `POST /v1/txn` has them.
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+use vaultdb_kv::transaction::Relation;
+use vaultdb_kv::Revision;
+
+use crate::item::{field, Entry};
+
+/// Runs `then` if all comparisons hold, or else `otherwise`, in one atomic step.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Txn {
+    #[serde(rename = "if")]
+    pub when: Vec<Compare>,
+    pub then: Vec<Operation>,
+    #[serde(rename = "else")]
+    pub otherwise: Vec<Operation>,
+}
+
+/// What a comparison or an operation applies to.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Keys(Object);
+
+impl Keys {
+    pub fn one(key: impl AsRef<[u8]>) -> Self {
+        Self(Object::default().with_bytes("key", key.as_ref()))
+    }
+
+    pub fn prefix(prefix: impl AsRef<[u8]>) -> Self {
+        Self(Object::default().with_bytes("prefix", prefix.as_ref()))
+    }
+}
+
+/// Must hold for each of the keys. If there is none, a value never matches, and numbers are compared with 0.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Compare(Object);
+
+impl Compare {
+    pub fn revision(keys: Keys, revision: Revision) -> Self {
+        Self(keys.0.with("revision", revision))
+    }
+
+    pub fn created(keys: Keys, created: Revision) -> Self {
+        Self(keys.0.with("created", created))
+    }
+
+    pub fn version(keys: Keys, version: u64) -> Self {
+        Self(keys.0.with("version", version))
+    }
+
+    pub fn value(keys: Keys, value: impl AsRef<[u8]>) -> Self {
+        Self(keys.0.with_bytes("value", value.as_ref()))
+    }
+
+    pub fn exists(keys: Keys, exists: bool) -> Self {
+        Self(keys.0.with("exists", exists))
+    }
+
+    /// The default is [`Relation::Equal`].
+    pub fn is(self, relation: Relation) -> Self {
+        let sign = match relation {
+            Relation::Equal => "=",
+            Relation::NotEqual => "!=",
+            Relation::Less => "<",
+            Relation::Greater => ">",
+        };
+        Self(self.0.with("is", sign))
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Operation(Object);
+
+impl Operation {
+    pub fn set(key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Self {
+        Self::named("set", Keys::one(key).0.with_bytes("value", value.as_ref()))
+    }
+
+    pub fn delete(keys: Keys) -> Self {
+        Self::named("delete", keys.0)
+    }
+
+    pub fn get(keys: Keys) -> Self {
+        Self::named("get", keys.0)
+    }
+
+    fn named(name: &str, fields: Object) -> Self {
+        Self(Object::default().with(name, fields.0))
+    }
+}
+
+/// The node checks the fields.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+struct Object(Map<String, Value>);
+
+impl Object {
+    fn with(mut self, name: &str, value: impl Into<Value>) -> Self {
+        self.0.insert(name.to_owned(), value.into());
+        self
+    }
+
+    fn with_bytes(self, name: &str, bytes: &[u8]) -> Self {
+        let (name, text) = field(name, bytes);
+        self.with(&name, text)
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TxnResponse {
+    /// Whether all comparisons held.
+    pub succeeded: bool,
+    /// Of the state after the transaction.
+    pub revision: Revision,
+    /// One for each operation of the branch that ran.
+    pub results: Vec<OpResult>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(untagged)]
+pub enum OpResult {
+    Get {
+        items: Vec<Entry>,
+        /// Includes the keys that a limit left out.
+        count: u64,
+    },
+    Delete {
+        deleted: u64,
+    },
+    Txn {
+        succeeded: bool,
+        results: Vec<OpResult>,
+    },
+    // Last, because every object matches it.
+    Set {},
+}
+
+/// The answer to `DELETE /v1/kv?prefix=`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DeletedKeys {
+    pub deleted: u64,
+    pub revision: Revision,
+}

@@ -1,0 +1,94 @@
+//! `vaultdb diff` and `vaultdb compact`.
+
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStrExt;
+
+use clap::Args;
+use vaultdb_client::{Cluster, Diff, KeyDiff, Moment, Revisions};
+use vaultdb_kv::Revision;
+
+use crate::commands::client_args::ClusterArgs;
+use crate::commands::moment::{parse_moment, MOMENT_HELP};
+use crate::commands::output::{count_keys, print, print_part, show_key, to_json, Output};
+use crate::failure::Failure;
+
+/// Of one value in text output.
+const SHOWN_BYTES_MAX: usize = 1_000;
+
+#[derive(Debug, Args)]
+#[command(after_help = MOMENT_HELP)]
+pub struct DiffArgs {
+    /// Only keys that begin with this [default: all keys]
+    #[arg(long, default_value = "", hide_default_value = true)]
+    prefix: OsString,
+    /// The old state
+    #[arg(long, value_name = "WHEN", value_parser = parse_moment)]
+    from: Moment,
+    /// The new state [default: now]
+    #[arg(long, value_name = "WHEN", value_parser = parse_moment)]
+    to: Option<Moment>,
+    #[command(flatten)]
+    pub cluster: ClusterArgs,
+}
+
+#[derive(Debug, Args)]
+pub struct CompactArgs {
+    /// The oldest revision that stays readable
+    revision: Revision,
+    #[command(flatten)]
+    pub cluster: ClusterArgs,
+}
+
+impl DiffArgs {
+    pub async fn run(self, cluster: &Cluster) -> Result<(), Failure> {
+        let diff = cluster.diff(self.prefix.as_bytes(), self.from, self.to).await?;
+        print_diff(diff, self.cluster.output).await.map(drop)
+    }
+}
+
+/// Returns the number of keys.
+pub async fn print_diff(mut diff: Diff, output: Output) -> Result<u64, Failure> {
+    let Revisions { from, to } = diff.revisions();
+    if output == Output::Json {
+        print(format!("{{\"from\":{from},\"to\":{to},\"changes\":["))?;
+    }
+    let (mut count, mut separator) = (0, "");
+    while let Some(changes) = diff.next_page().await? {
+        count += changes.len() as u64;
+        let parts = changes.iter().map(|change| match output {
+            Output::Json => std::mem::replace(&mut separator, ",").to_owned() + &to_json(change),
+            Output::Text => lines(change),
+        });
+        if !print_part(parts.collect::<String>())? {
+            break;
+        }
+    }
+    match output {
+        Output::Json => print("]}\n")?,
+        Output::Text => print(format!("{}, from revision {from} to {to}\n", count_keys(count)))?,
+    }
+    Ok(count)
+}
+
+fn lines(KeyDiff { key, before, after }: &KeyDiff) -> String {
+    let sides = [('-', before), ('+', after)].into_iter().filter_map(|(sign, found)| {
+        Some(format!("{sign} {} = {}\n", show_key(key), show_value(&found.as_ref()?.value)))
+    });
+    sides.collect()
+}
+
+fn show_value(value: &[u8]) -> String {
+    match value.len() {
+        ..=SHOWN_BYTES_MAX => show_key(value),
+        bytes => format!("{}… ({bytes} bytes)", show_key(&value[..SHOWN_BYTES_MAX])),
+    }
+}
+
+impl CompactArgs {
+    pub async fn run(self, cluster: &Cluster) -> Result<(), Failure> {
+        let answer = cluster.compact(self.revision).await?;
+        self.cluster
+            .output
+            .print(&format!("the history begins at revision {}", answer.oldest_revision), &answer)
+    }
+}

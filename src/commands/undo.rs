@@ -1,0 +1,115 @@
+//! `vaultdb undo`. The node does the work; this shows it before and after.
+//!
+//! Invariant: only the changes that the preview shows are undone, however long the user takes to confirm them.
+
+use std::ffi::OsString;
+use std::io::{self, IsTerminal};
+use std::os::unix::ffi::OsStrExt;
+
+use clap::Args;
+use vaultdb_client::{Cluster, Moment, Revisions, Undo, UndoPart, UndoReport};
+
+use crate::commands::client_args::ClusterArgs;
+use crate::commands::history::print_diff;
+use crate::commands::moment::{parse_moment, MOMENT_HELP};
+use crate::commands::output::{confirm, count_keys, print, Output};
+use crate::failure::Failure;
+
+#[derive(Debug, Args)]
+#[command(after_help = MOMENT_HELP)]
+pub struct UndoArgs {
+    /// Only keys that begin with this; '' means all keys
+    #[arg(long)]
+    prefix: OsString,
+    /// The state to go back to
+    #[arg(long, value_name = "WHEN", value_parser = parse_moment)]
+    to: Moment,
+    /// Keep the changes after this [default: now]
+    #[arg(long, value_name = "WHEN", value_parser = parse_moment)]
+    from: Option<Moment>,
+    /// Only show what would change
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not ask, even on a terminal
+    #[arg(long)]
+    yes: bool,
+    #[command(flatten)]
+    pub cluster: ClusterArgs,
+}
+
+impl UndoArgs {
+    pub async fn run(self, cluster: &Cluster) -> Result<(), Failure> {
+        let prefix = self.prefix.as_bytes();
+        let changes = cluster.diff(prefix, self.to, self.from).await?.revisions();
+        let back = Revisions { from: changes.to, to: changes.from };
+        if self.dry_run || (!self.yes && io::stdin().is_terminal() && io::stdout().is_terminal()) {
+            let preview = cluster.diff(prefix, Moment::Revision(back.from), Some(Moment::Revision(back.to)));
+            let count = print_diff(preview.await?, self.cluster.output).await?;
+            if self.dry_run {
+                return Ok(());
+            }
+            if count > 0 && !confirm("make these changes")? {
+                return Err(Failure::Other("not confirmed: nothing was changed".into()));
+            }
+        }
+        let mut total = UndoReport { from: back.from, to: back.to, ..UndoReport::default() };
+        let result = self.apply(cluster.undo(prefix, back), &mut total).await;
+        self.cluster.output.print(&self.summary(&total), &total)?;
+        result.map_err(|failure| {
+            Failure::Other(format!(
+                "part {}: {failure}\nto try the rest again: {}\nwithout --from, it also undoes the newer changes",
+                total.parts.len() + 1,
+                self.command(back)
+            ))
+        })
+    }
+
+    /// Adds up the reports of all requests in `total`.
+    async fn apply(&self, mut undo: Undo, total: &mut UndoReport) -> Result<(), Failure> {
+        while let Some(mut report) = undo.advance().await? {
+            let known = total.parts.len();
+            report.parts.splice(..0, total.parts.drain(..));
+            report.already_undone += total.already_undone;
+            if let (Some(first), Some(latest)) = (total.revert, &mut report.revert) {
+                latest.to = first.to;
+            }
+            *total = report;
+            for (number, UndoPart { revision, restored, deleted }) in (1..).zip(&total.parts).skip(known) {
+                if self.cluster.output == Output::Text {
+                    print(format!(
+                        "part {number}: restored {restored} and deleted {deleted} at revision {revision}\n"
+                    ))?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn summary(&self, total: &UndoReport) -> String {
+        let written: u64 = total.parts.iter().map(|part| part.restored + part.deleted).sum();
+        let state = if total.complete { "done" } else { "incomplete" };
+        let done = format!(
+            "{state}: {} back as at revision {}",
+            count_keys(written + total.already_undone),
+            total.to
+        );
+        match total.revert {
+            Some(revert) => format!("{done}\nto revert: {}", self.command(revert)),
+            None if total.complete => "nothing to undo".to_owned(),
+            None => done,
+        }
+    }
+
+    fn command(&self, Revisions { from, to }: Revisions) -> String {
+        format!("vaultdb undo --prefix={} --from {from} --to {to}", shell_word(self.prefix.as_bytes()))
+    }
+}
+
+fn shell_word(bytes: &[u8]) -> String {
+    match !bytes.is_empty()
+        && bytes.iter().all(|byte| byte.is_ascii_alphanumeric() || b"/-_.:".contains(byte))
+    {
+        true => bytes.escape_ascii().to_string(),
+        false => format!("$'{}'", bytes.escape_ascii()),
+    }
+}

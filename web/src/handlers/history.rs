@@ -1,0 +1,85 @@
+//! Earlier states of the keys: `?revision=` of a key, `GET /v1/diff` and `POST /v1/compact`.
+
+use std::num::NonZeroU64;
+use std::time::Instant;
+
+use actix_web::dev::Payload;
+use serde::Deserialize;
+use vaultdb_actors::{read_history, transact, History, ReadAnswer, TxnOptions};
+use vaultdb_client::{Compacted, DiffPage, KeyDiff};
+use vaultdb_kv::transaction::{Get, OpAnswer, Operation};
+use vaultdb_kv::{Difference, Freshness, Key, KeySet, Need, ReadError, Refusal, Revision, TxnError};
+
+use crate::handlers::admin_request::AdminRequest;
+use crate::problem::Problem;
+use crate::request::history_query::HistoryParams;
+use crate::request::json::parse;
+use crate::request::list_query::ListParams;
+use crate::response::reply::Reply;
+use crate::worker::{Call, Worker};
+
+pub(crate) async fn read_at(
+    worker: &Worker,
+    key: Key,
+    revision: Revision,
+    freshness: Freshness,
+    deadline: Instant,
+) -> Result<ReadAnswer, Problem> {
+    let get = Operation::Get(Get { revision: Some(revision), ..Get::new(KeySet::One(key)) });
+    let options = TxnOptions { freshness, ..TxnOptions::default() };
+    let mut results = transact(&worker.node, get.into(), options, deadline).await?.answer.results;
+    let Some((_, OpAnswer::Found(mut found))) = results.pop() else {
+        unreachable!("the only operation is a get")
+    };
+    Ok(ReadAnswer { found: found.items.pop().map(|(_, stored)| stored), revision })
+}
+
+pub(crate) async fn diff(worker: &Worker, call: Call<'_>) -> Result<Reply, Problem> {
+    let (params, query) = (call.params()?, call.http.uri().query());
+    let mut range = HistoryParams::parse(query)?;
+    call.caller.check(&Need::read(&range.all_keys()))?;
+    range.from.ok_or_else(|| Problem::parameter("from", "is required, for example from=10m"))?;
+    let limit = ListParams::parse(query)?.page_items_max()?;
+    let freshness = params.freshness(worker.shared.options.read_consistency)?;
+    let _permit = worker.admit_read(&params)?;
+    worker.shared.unsent_answers.check(0, Instant::now())?;
+    let wanted = range.clone();
+    let read = move |history: &History<'_>| {
+        let revisions = wanted.revisions(history)?;
+        Ok((revisions, history.diff(&wanted.remaining_keys(), revisions.from, revisions.to, limit)?))
+    };
+    let deadline = call.deadline(&params, worker.shared.options.request_timeout);
+    let consistency = freshness.consistency;
+    let (revisions, (differences, has_more)) = read_history(&worker.node, freshness, deadline, read)
+        .await
+        .map_err(|error| Problem::from(error).of_read(consistency))?;
+    range.after = differences.last().map(|last| last.key.clone());
+    let next = has_more.then(|| {
+        format!("/v1/diff?{}&limit={limit}&consistency={consistency}", range.continuation(revisions))
+    });
+    let changes = differences.into_iter().map(|Difference { key, before, after }| KeyDiff {
+        key: key.into(),
+        before: before.map(Into::into),
+        after: after.map(Into::into),
+    });
+    let page = DiffPage { from: revisions.from, to: revisions.to, changes: changes.collect(), next };
+    Ok(Reply::json(&page).at(page.to).of_read(consistency))
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct CompactOrder {
+    revision: NonZeroU64,
+}
+
+pub(crate) async fn compact(worker: &Worker, call: Call<'_>, payload: Payload) -> Result<Reply, Problem> {
+    let request = AdminRequest::read(worker, &call, payload).await?;
+    let revision = parse::<CompactOrder>(&request.body)?.revision.get();
+    let oldest_revision = match vaultdb_actors::compact(&worker.node, revision, request.deadline).await {
+        Ok(_) => revision,
+        // An earlier attempt or the automatic compaction was faster.
+        Err(TxnError::Read(ReadError::Refused(Refusal::Compacted { oldest }))) => oldest,
+        Err(error) => return Err(error.into()),
+    };
+    Ok(Reply::json(&Compacted { oldest_revision }))
+}

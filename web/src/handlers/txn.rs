@@ -1,0 +1,119 @@
+//! `POST /v1/txn`, and `DELETE /v1/kv?prefix=`, which is a transaction of one operation.
+
+use actix_web::dev::Payload;
+use vaultdb_actors::{transact, Transacted, TxnOptions};
+use vaultdb_client::{DeletedKeys, Entry, OpResult, TxnResponse};
+use vaultdb_kv::limits::{LIST_BYTES_MAX, VALUE_BYTES_MAX_MAX};
+use vaultdb_kv::transaction::{Found, OpAnswer, Operation, Txn};
+use vaultdb_kv::{Consistency, Key, KeyBounds, KeySet, Revision};
+
+use crate::audit_log::{name_of_keys, note_names};
+use crate::handlers::keys::{explain_unknown, json_body_limit, redirect_to_leader};
+use crate::problem::{Code, Problem};
+use crate::request::body::read_body;
+use crate::request::list_query::ListParams;
+use crate::request::preconditions::Preconditions;
+use crate::request::query::Ack;
+use crate::request::txn_json::parse_txn;
+use crate::response::reply::Reply;
+use crate::worker::{Call, Worker};
+
+/// What one transaction may read: the largest value and a page of a listing. Its JSON can take six times as much.
+const RESULTS_BYTES_MAX: usize = VALUE_BYTES_MAX_MAX + LIST_BYTES_MAX;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum TxnKind {
+    InBody,
+    DeletePrefix,
+}
+
+pub(crate) async fn run(
+    worker: &Worker,
+    call: Call<'_>,
+    payload: Payload,
+    kind: TxnKind,
+) -> Result<Reply, Problem> {
+    let permit = worker.shared.admission.admit()?;
+    let (params, headers, limits) = (call.params()?, call.http.headers(), worker.shared.options.limits);
+    let idempotency_key = Preconditions::read(headers)?.into_idempotency_key()?;
+    if params.ack == Some(Ack::Leader) {
+        return Err(Problem::parameter(
+            "ack",
+            "must be majority: the result is only known once the write is applied",
+        ));
+    }
+    let deadline = call.deadline(&params, worker.shared.options.request_timeout);
+    if params.redirect == Some(true) {
+        if let Some(redirect) = redirect_to_leader(worker, &call, deadline).await? {
+            return Ok(redirect);
+        }
+    }
+    let body = read_body(headers, payload, json_body_limit(&limits), &permit, deadline).await?;
+    let txn = match kind {
+        TxnKind::InBody => parse_txn(&body)?,
+        TxnKind::DeletePrefix => prefix_deletion(&call)?,
+    };
+    drop(body);
+    txn.needs().try_for_each(|need| call.caller.check(&need))?;
+    if worker.shared.audit_log.has_writes() {
+        note_names(call.http, txn.operations().filter_map(written_name).collect());
+    }
+    let (is_read_only, has_idempotency_key) = (txn.is_read_only(), idempotency_key.is_some());
+    let options = TxnOptions { limits, idempotency_key, ..TxnOptions::default() };
+    let done = transact(&worker.node, txn, options, deadline).await;
+    let done = done.map_err(|error| explain_unknown(error, has_idempotency_key))?;
+    let revision = done.revision;
+    match is_read_only {
+        true => Ok(reply(done, kind)?.of_read(Consistency::Linearizable)),
+        false => reply(done, kind).map_err(|problem| problem.after_write().at(revision)),
+    }
+}
+
+fn prefix_deletion(call: &Call<'_>) -> Result<Txn, Problem> {
+    let prefix = ListParams::parse(call.http.uri().query())?.query().prefix;
+    // An unset variable in a script must not delete everything.
+    if prefix.is_empty() {
+        let reason = "is required and must not be empty; to delete all keys, use POST /v1/txn";
+        return Err(Problem::parameter("prefix", reason));
+    }
+    Ok(Operation::delete(KeySet::Range(KeyBounds::prefix(Key::new(prefix)?.as_bytes()))).into())
+}
+
+fn written_name(operation: &Operation) -> Option<String> {
+    match operation {
+        Operation::Set { key, .. } => Some(name_of_keys(&KeySet::One(key.clone()))),
+        Operation::Delete { keys, .. } => Some(name_of_keys(keys)),
+        Operation::Get(_) | Operation::Txn(_) => None,
+    }
+}
+
+fn reply(Transacted { revision, answer, reservation }: Transacted, kind: TxnKind) -> Result<Reply, Problem> {
+    if reservation.as_ref().is_some_and(|bytes| bytes.num_permits() > RESULTS_BYTES_MAX) {
+        let detail =
+            format!("the results have more than {RESULTS_BYTES_MAX} bytes: list the keys with GET /v1/kv");
+        return Err(Problem::new(Code::BatchTooLarge, detail).with_limit(RESULTS_BYTES_MAX as u64));
+    }
+    let results = results(answer.results);
+    let reply = match (kind, &results[..]) {
+        (TxnKind::DeletePrefix, &[OpResult::Delete { deleted }]) => {
+            Reply::json(&DeletedKeys { deleted, revision })
+        }
+        _ => Reply::json(&TxnResponse { succeeded: answer.succeeded, revision, results }),
+    };
+    Ok(reply.at(revision))
+}
+
+fn results(answers: Vec<(Revision, OpAnswer)>) -> Vec<OpResult> {
+    let convert = |(_, answer)| match answer {
+        OpAnswer::Set { .. } => OpResult::Set {},
+        OpAnswer::Deleted { count, .. } => OpResult::Delete { deleted: count },
+        OpAnswer::Found(Found { items, count, .. }) => {
+            let items = items.into_iter().map(|(key, found)| Entry { key: key.into(), found: found.into() });
+            OpResult::Get { items: items.collect(), count }
+        }
+        OpAnswer::Txn(nested) => {
+            OpResult::Txn { succeeded: nested.succeeded, results: results(nested.results) }
+        }
+    };
+    answers.into_iter().map(convert).collect()
+}

@@ -1,0 +1,198 @@
+//! `POST /v1/undo`: gives the keys that differ between two revisions their earlier values, in as few transactions as possible.
+//!
+//! Invariants: a key is only written while it is as it was at the later revision, so a repeated request does no harm. Once a part
+//! is applied, the answer is a report that lists it, whatever fails afterwards.
+
+use std::time::Instant;
+
+use actix_web::dev::Payload;
+use vaultdb_actors::{read_history, transact, History, ReadFailure, TxnOptions};
+use vaultdb_client::{PartError, Revisions, UndoPart, UndoReport};
+use vaultdb_kv::limits::{BATCH_BYTES_MAX, TXN_LIST_MAX};
+use vaultdb_kv::transaction::{Compare, Operand, Operation, Relation, Txn};
+use vaultdb_kv::{Consistency, Difference, Key, KeySet, Need, Revision, Versioned};
+
+use crate::access_control::LastingAccess;
+use crate::audit_log::{name_of_keys, note_names};
+use crate::problem::{Code, Effect, Problem};
+use crate::request::body::{read_body, BodyLimit};
+use crate::request::history_query::HistoryParams;
+use crate::request::key_path::echo;
+use crate::request::preconditions::refuse_preconditions;
+use crate::response::reply::Reply;
+use crate::worker::{Call, Worker};
+
+/// A part whose comparisons fail is planned again, which finds the key that changed, or that another attempt has restored it.
+const PART_ATTEMPTS_MAX: usize = 3;
+/// A body such as `{"dry_run":true}` must not be ignored.
+const NO_BODY: BodyLimit = BodyLimit { bytes_max: 0, code: Code::BodyTooLarge, noun: "the body of an undo" };
+
+pub(crate) async fn undo(worker: &Worker, call: Call<'_>, payload: Payload) -> Result<Reply, Problem> {
+    let permit = worker.shared.admission.admit()?;
+    let deadline = call.deadline(&call.params()?, worker.shared.options.request_timeout);
+    let range = HistoryParams::parse(call.http.uri().query())?;
+    range
+        .prefix
+        .as_ref()
+        .ok_or_else(|| Problem::parameter("prefix", "is required; an empty one means all keys"))?;
+    note_names(call.http, vec![name_of_keys(&range.all_keys())]);
+    call.caller.check(&Need::write(&range.all_keys()))?;
+    range.to.ok_or_else(|| Problem::parameter("to", "is required, for example to=10m"))?;
+    refuse_preconditions(call.http.headers())?;
+    read_body(call.http.headers(), payload, NO_BODY, &permit, deadline).await?;
+    // A part takes as much memory as the body of a write.
+    permit.reserve_body(BATCH_BYTES_MAX)?;
+    let wanted = range.clone();
+    let resolve = move |history: &History<'_>| wanted.revisions(history);
+    let revisions = read_history(&worker.node, Consistency::Linearizable.into(), deadline, resolve).await?;
+    let Revisions { from, to } = revisions;
+    if to > from {
+        return Err(Problem::parameter(
+            "to",
+            format!("is revision {to}, but must not be after from, which is {from}"),
+        ));
+    }
+    let report = UndoReport { from, to, ..UndoReport::default() };
+    Undo { worker, call, deadline, range, revisions, report, reached: from }.run().await
+}
+
+struct Undo<'a> {
+    worker: &'a Worker,
+    call: Call<'a>,
+    deadline: Instant,
+    range: HistoryParams,
+    revisions: Revisions,
+    report: UndoReport,
+    /// A revision that includes all parts so far.
+    reached: Revision,
+}
+
+impl Undo<'_> {
+    async fn run(mut self) -> Result<Reply, Problem> {
+        let is_continuation = self.range.after.is_some();
+        let result = self.apply_parts().await;
+        let next = format!("/v1/undo?{}", self.range.continuation(self.revisions));
+        let mut report = self.report;
+        if let Err(mut problem) = result {
+            let is_unknown = problem.applied == Some(Effect::Unknown);
+            if is_unknown {
+                problem.detail.to_mut().push_str(&format!("; it is safe to repeat it as POST {next}"));
+            }
+            if report.parts.is_empty() {
+                return Err(problem);
+            }
+            let applied = if is_unknown { "unknown" } else { "no" }.into();
+            report.error =
+                Some(PartError { code: problem.code.name().into(), detail: problem.detail.into(), applied });
+        }
+        let before_parts = match is_continuation || report.already_undone > 0 {
+            // Another request applied the first part, at some revision after this one.
+            true => Some(report.from),
+            false => report.parts.first().map(|first| first.revision - 1),
+        };
+        report.revert = before_parts.map(|to| Revisions { from: self.reached, to });
+        report.next = (!report.complete).then_some(next);
+        Ok(Reply::json(&report).at(self.reached))
+    }
+
+    async fn apply_parts(&mut self) -> Result<(), Problem> {
+        let Call { http, started, caller, .. } = self.call;
+        let access = LastingAccess::new(http, caller);
+        // A part that began just before the deadline would have an unknown outcome.
+        let half_time = started + (self.deadline - started) / 2;
+        self.apply_part().await?;
+        while !self.report.complete && Instant::now() < half_time {
+            access.check(self.worker).await?;
+            self.apply_part().await?;
+        }
+        Ok(())
+    }
+
+    async fn apply_part(&mut self) -> Result<(), Problem> {
+        let (node, revisions) = (&self.worker.node, self.revisions);
+        for _ in 0..PART_ATTEMPTS_MAX {
+            let keys = self.range.remaining_keys();
+            let plan = move |history: &History<'_>| Part::plan(history, &keys, revisions);
+            let part = read_history(node, Consistency::Linearizable.into(), self.deadline, plan).await?;
+            if let Some(key) = part.conflict {
+                return Err(conflict(&format!("the key {}", echo(key.as_bytes())), revisions));
+            }
+            let options = TxnOptions { limits: self.worker.shared.options.limits, ..TxnOptions::default() };
+            let done = transact(node, part.txn, options, self.deadline).await?;
+            if !done.answer.succeeded {
+                continue;
+            }
+            let Part { restored, deleted, .. } = part;
+            if restored + deleted > 0 {
+                self.report.parts.push(UndoPart { revision: done.revision, restored, deleted });
+            }
+            self.report.already_undone += part.already_undone;
+            self.report.complete = !part.has_more;
+            self.range.after = part.last_key;
+            self.reached = done.revision;
+            return Ok(());
+        }
+        Err(conflict("a key", revisions))
+    }
+}
+
+fn conflict(what: &str, Revisions { from, .. }: Revisions) -> Problem {
+    Problem::new(
+        Code::Conflict,
+        format!("{what} was changed after revision {from}, and an undo does not overwrite that"),
+    )
+}
+
+/// The first differences that fit into one transaction.
+#[derive(Default)]
+struct Part {
+    txn: Txn,
+    restored: u64,
+    deleted: u64,
+    already_undone: u64,
+    /// A key that somebody has changed since.
+    conflict: Option<Key>,
+    last_key: Option<Key>,
+    has_more: bool,
+}
+
+impl Part {
+    fn plan(
+        history: &History<'_>,
+        keys: &KeySet,
+        Revisions { from, to }: Revisions,
+    ) -> Result<Self, ReadFailure> {
+        let (differences, has_more) = history.diff(keys, to, from, TXN_LIST_MAX)?;
+        let (mut part, mut bytes) = (Self { has_more, ..Self::default() }, 0);
+        for Difference { key, before, after } in differences {
+            // The key is in a comparison and in an operation.
+            bytes += 2 * key.as_bytes().len() + before.as_ref().map_or(0, |old| old.value.len());
+            if bytes > BATCH_BYTES_MAX && part.last_key.is_some() {
+                return Ok(Self { has_more: true, ..part });
+            }
+            part.last_key = Some(key.clone());
+            let (mut until_now, _) =
+                history.diff(&KeySet::One(key.clone()), to, history.span().current, 1)?;
+            match until_now.pop() {
+                None => part.already_undone += 1,
+                Some(now) if now.after == after => {
+                    part.add(key, before, after.map_or(0, |seen| seen.revision))
+                }
+                Some(_) => return Ok(Self { conflict: Some(key), ..part }),
+            }
+        }
+        Ok(part)
+    }
+
+    /// `expected` is the revision of the key, or 0 if it does not exist.
+    fn add(&mut self, key: Key, old: Option<Versioned>, expected: Revision) {
+        let (keys, operand) = (KeySet::One(key.clone()), Operand::Revision(expected.cast_signed()));
+        self.txn.compare.push(Compare { keys: keys.clone(), relation: Relation::Equal, operand });
+        let (operation, count) = match old {
+            Some(old) => (Operation::set(key, old.value), &mut self.restored),
+            None => (Operation::delete(keys), &mut self.deleted),
+        };
+        self.txn.success.push(operation);
+        *count += 1;
+    }
+}
