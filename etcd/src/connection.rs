@@ -23,8 +23,10 @@ use crate::worker::{Client, Worker};
 
 /// Requests and watch streams of one HTTP/2 connection. Clients queue further ones.
 const STREAMS_MAX: u32 = 4_096;
-/// Bytes of requests that a client may send before they are read. One stream gets a quarter.
-const WINDOW_BYTES: u32 = 1024 * 1024;
+/// Bytes of requests that a client may send before they are read. h2 also closes a connection that has more than one small
+/// unread frame per 512 bytes of this, so it must allow a burst on all streams.
+const WINDOW_BYTES: u32 = STREAMS_MAX * 1024;
+const STREAM_WINDOW_BYTES: u32 = 256 * 1024;
 const HEAD_BYTES_MAX: u32 = 16 * 1024;
 /// hyper takes the next message of a stream while less than this is unsent. Also limits the head in HTTP/1.1.
 const BUFFER_BYTES_MAX: usize = 64 * 1024;
@@ -69,7 +71,7 @@ fn protocols() -> Builder<LocalExecutor> {
         // A client may cancel all its requests at once.
         .max_pending_accept_reset_streams(STREAMS_MAX as usize)
         .initial_connection_window_size(WINDOW_BYTES)
-        .initial_stream_window_size(WINDOW_BYTES / 4)
+        .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .max_header_list_size(HEAD_BYTES_MAX)
         .max_send_buf_size(BUFFER_BYTES_MAX);
     builder

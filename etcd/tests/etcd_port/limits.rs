@@ -112,6 +112,20 @@ fn requests_and_their_bytes_are_limited() {
 }
 
 #[test]
+fn a_burst_above_all_limits_keeps_its_connection() {
+    run(
+        |_| (),
+        async |server| {
+            let (client, key) = (Client::connect(server).await, json!({ "key": A }));
+            assert_eq!(client.error("KV/Put", &key).await, "");
+            for error in futures::future::join_all((0..10_000).map(|_| client.error("KV/Put", &key))).await {
+                assert!(error.is_empty() || error == TOO_MANY, "{error}");
+            }
+        },
+    );
+}
+
+#[test]
 fn connections_and_streams_are_limited() {
     run(
         |plan| (plan.options.connections_max, plan.options.watch_streams_max) = (1, 1),
