@@ -10,7 +10,7 @@ use vaultdb_kv::Limits;
 pub struct EtcdOptions {
     /// The `host:port` at which clients reach this node.
     pub advertised: String,
-    /// Without it, there is neither TLS nor a need for tokens.
+    /// Provides the certificate. Without it, there is neither TLS nor a need for tokens.
     pub tls: Option<Arc<ServerConfig>>,
     /// Threads; at least one.
     pub workers: usize,

@@ -7,6 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix_rt::Arbiter;
+use rustls::version::{TLS12, TLS13};
+use rustls::ServerConfig;
 use tokio::net::TcpListener;
 use tokio::sync::mpsc::{unbounded_channel, UnboundedSender};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -41,9 +43,7 @@ impl EtcdServer {
         raise_backlog(&listener)?;
         listener.set_nonblocking(true)?;
         let listener = TcpListener::from_std(listener)?;
-        if let Some(tls) = &mut options.tls {
-            Arc::make_mut(tls).alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
-        }
+        options.tls = options.tls.as_deref().map(for_etcd_clients).transpose().map_err(io::Error::other)?;
         let counters = METHODS
             .map(|(method, .., access)| edge.etcd_calls.add_method(method.name(), access == Access::Keys));
         let shared = Arc::new(Shared {
@@ -78,6 +78,15 @@ impl EtcdServer {
         }
         abort.send();
     }
+}
+
+/// The same certificate, with HTTP/2 and TLS 1.2: etcdctl 3.5.1 and the Go client of that release offer nothing newer.
+fn for_etcd_clients(tls: &ServerConfig) -> Result<Arc<ServerConfig>, rustls::Error> {
+    let builder = ServerConfig::builder_with_provider(tls.crypto_provider().clone());
+    let builder = builder.with_protocol_versions(&[&TLS13, &TLS12])?.with_no_client_auth();
+    let mut config = builder.with_cert_resolver(tls.cert_resolver.clone());
+    config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+    Ok(config.into())
 }
 
 async fn accept(listener: &TcpListener, shared: &Shared, workers: &[UnboundedSender<Accepted>]) {

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rcgen::{generate_simple_self_signed, CertifiedKey};
-use rustls::version::TLS13;
-use rustls::{ClientConfig, ServerConfig};
+use rustls::version::{TLS12, TLS13};
+use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use tempfile::NamedTempFile;
 use tokio::time::{sleep, timeout};
 use vaultdb_actors::edge::{Admission, AuditLog, BrowserGuard, CallCounters, Edge, RateLimits};
 use vaultdb_actors::{HealthOptions, NodeInfo, Options, System};
-use vaultdb_client::tls::{provider, trust_authority};
+use vaultdb_client::tls::provider;
 use vaultdb_etcd::{EtcdOptions, EtcdServer};
 use vaultdb_kv::access::{token_hash, token_text};
 use vaultdb_kv::{ClusterSecrets, Command, Grants, Key, Limits, Token};
@@ -80,9 +80,13 @@ fn certificate() -> (Arc<ServerConfig>, Arc<ClientConfig>) {
         generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
     let server = ServerConfig::builder_with_provider(provider()).with_protocol_versions(&[&TLS13]).unwrap();
     let server = server.with_no_client_auth().with_single_cert(vec![cert.der().clone()], signing_key.into());
-    let mut client = trust_authority(cert.pem().as_bytes()).unwrap();
-    Arc::make_mut(&mut client).alpn_protocols = vec![b"h2".to_vec()];
-    (server.unwrap().into(), client)
+    let mut roots = RootCertStore::empty();
+    roots.add(cert.der().clone()).unwrap();
+    // Like older etcd clients. The cluster tests use TLS 1.3.
+    let client = ClientConfig::builder_with_provider(provider()).with_protocol_versions(&[&TLS12]).unwrap();
+    let mut client = client.with_root_certificates(roots).with_no_client_auth();
+    client.alpn_protocols = vec![b"h2".to_vec()];
+    (server.unwrap().into(), client.into())
 }
 
 impl Server {
