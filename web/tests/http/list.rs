@@ -336,7 +336,8 @@ fn unread_streams_end() {
 /// Streams are limited; one that ends makes room for another. Backups find room nevertheless.
 #[test]
 fn streams_are_bounded() {
-    let server = large(WAIT_MAX);
+    // The first stream must not time out while a debug build opens the others.
+    let server = large(WAIT_MAX * 6);
     let mut streams: Vec<_> = (0..STREAMED_LISTINGS_MAX).map(|_| stream(&server, "/v1/kv")).collect();
     let problem = server.call("GET", "/v1/kv", NDJSON, None).problem(429, "overloaded");
     assert_eq!(problem["limit"], 64);
