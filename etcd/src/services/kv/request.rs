@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
-use vaultdb_kv::limits::KEY_BYTES_MAX;
+use vaultdb_kv::limits::{KEY_BYTES_MAX, TXN_LIST_MAX};
 use vaultdb_kv::transaction::{Compare, Detail, Get, Operand, Operation, Relation, SortBy, Txn};
 use vaultdb_kv::{Key, KeyBounds, KeySet, Revision};
 
@@ -76,6 +76,14 @@ pub(super) fn delete_range(delete: DeleteRangeRequest) -> Result<Operation, Erro
 }
 
 pub(super) fn txn(txn: TxnRequest) -> Result<Txn, Error> {
+    txn_within(txn, TXN_LIST_MAX)
+}
+
+/// The node checks the lengths, too. But if a list is too long and has an invalid operation, etcd reports the length.
+fn txn_within(txn: TxnRequest, items_max: usize) -> Result<Txn, Error> {
+    let longest = txn.compare.len().max(txn.success.len()).max(txn.failure.len());
+    let items_left = items_max.checked_sub(longest).ok_or(Error::TOO_MANY_OPERATIONS)?;
+    let operation = |request| operation(request, items_left);
     Ok(Txn {
         compare: txn.compare.into_iter().map(compare).collect::<Result<_, _>>()?,
         success: txn.success.into_iter().map(operation).collect::<Result<_, _>>()?,
@@ -90,13 +98,13 @@ pub(super) fn is_serializable(txn: &TxnRequest) -> bool {
         && requests.all(|request| matches!(request, Some(Request::RequestRange(range)) if range.serializable))
 }
 
-fn operation(operation: RequestOp) -> Result<Operation, Error> {
+fn operation(operation: RequestOp, items_max: usize) -> Result<Operation, Error> {
     // That is what etcd says of an empty operation.
     match operation.request.ok_or(Error::KEY_NOT_FOUND)? {
         Request::RequestRange(request) => range(request),
         Request::RequestPut(request) => put(request),
         Request::RequestDeleteRange(request) => delete_range(request),
-        Request::RequestTxn(request) => txn(request).map(Operation::Txn),
+        Request::RequestTxn(request) => txn_within(request, items_max).map(Operation::Txn),
     }
 }
 
