@@ -188,6 +188,22 @@ impl Client {
         self.exchange(address, Request::json(method, path, body)).await
     }
 
+    /// Posts JSON to another system. `authorization` is the whole value of that header.
+    ///
+    /// # Errors
+    /// As for [`Client::send`].
+    pub async fn post_as(
+        &self,
+        authorization: Option<&str>,
+        address: &str,
+        path: &str,
+        body: Vec<u8>,
+    ) -> Result<Response, ClientError> {
+        let mut request = Request::json(Method::POST, path, body);
+        request.headers.extend(authorization.map(|value| ("authorization", value.to_owned())));
+        self.exchange(address, request).await
+    }
+
     pub(crate) async fn exchange(&self, address: &str, request: Request) -> Result<Response, ClientError> {
         let Limits { timeout, body_bytes_max, .. } = self.limits;
         let exchange = async {

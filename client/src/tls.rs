@@ -1,4 +1,4 @@
-//! Which servers a client trusts. Both ways need TLS 1.3, as every node has.
+//! Which servers a client trusts. Connections to nodes need TLS 1.3.
 
 use std::sync::Arc;
 
@@ -6,9 +6,9 @@ use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, Server
 use rustls::client::WebPkiServerVerifier;
 use rustls::crypto::{ring, verify_tls12_signature, verify_tls13_signature, CryptoProvider};
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
-use rustls::version::TLS13;
+use rustls::version::{TLS12, TLS13};
 use rustls::{
     CertificateError, ClientConfig, ConfigBuilder, DigitallySignedStruct, Error, RootCertStore,
     SignatureScheme, WantsVerifier,
@@ -21,6 +21,26 @@ use vaultdb_kv::BadInput;
 /// # Errors
 /// If the text has no certificate in PEM.
 pub fn trust_authority(pem: &[u8]) -> Result<Arc<ClientConfig>, BadInput> {
+    Ok(Arc::new(builder().with_root_certificates(roots(pem)?).with_no_client_auth()))
+}
+
+/// Like [`trust_authority`], for a system to import from. Also allows TLS 1.2, the newest that etcd 3.5.1 has. `identity` is a client
+/// certificate and its key.
+///
+/// # Errors
+/// If a certificate or the key is not valid PEM, or they do not belong together.
+pub fn trust_other_system(pem: &[u8], identity: Option<&[u8]>) -> Result<Arc<ClientConfig>, BadInput> {
+    let builder = ClientConfig::builder_with_provider(provider()).with_protocol_versions(&[&TLS13, &TLS12]);
+    let builder = builder.expect("ring has cipher suites for both").with_root_certificates(roots(pem)?);
+    let Some(identity) = identity else { return Ok(Arc::new(builder.with_no_client_auth())) };
+    let invalid = |reason: String| BadInput::Parameter { name: "the client certificate or its key", reason };
+    let chain = CertificateDer::pem_slice_iter(identity).collect::<Result<_, _>>();
+    let chain = chain.map_err(|e| invalid(e.to_string()))?;
+    let key = PrivateKeyDer::from_pem_slice(identity).map_err(|e| invalid(e.to_string()))?;
+    builder.with_client_auth_cert(chain, key).map(Arc::new).map_err(|e| invalid(e.to_string()))
+}
+
+fn roots(pem: &[u8]) -> Result<RootCertStore, BadInput> {
     let invalid = |reason: String| BadInput::Parameter { name: "the certificate authority", reason };
     let mut roots = RootCertStore::empty();
     for certificate in CertificateDer::pem_slice_iter(pem) {
@@ -31,7 +51,7 @@ pub fn trust_authority(pem: &[u8]) -> Result<Arc<ClientConfig>, BadInput> {
         true => {
             Err(invalid("it has no certificate in PEM, which begins with -----BEGIN CERTIFICATE-----".into()))
         }
-        false => Ok(Arc::new(builder().with_root_certificates(roots).with_no_client_auth())),
+        false => Ok(roots),
     }
 }
 

@@ -34,7 +34,7 @@ pub enum ClientCommand {
     /// Lists keys.
     #[command(alias = "list")]
     Ls(ListingArgs),
-    /// Writes keys from an export or a CSV file to the cluster.
+    /// Writes keys from an export, a CSV file or etcd to the cluster.
     Import(ImportArgs),
     /// Prints keys and values of one revision, one JSON object per line.
     Export(ListingArgs),

@@ -11,17 +11,15 @@ use serde_json::json;
 use vaultdb_client::{Cluster, Status};
 
 use super::checkpoint::{Checkpoint, CheckpointFile};
+use super::from_etcd::EtcdArgs;
 use super::record::{BadLine, Record};
 use super::records::{self, FormatArgs};
-use super::upload::upload;
+use super::upload::{stopped_after, upload, CHUNK_BYTES_MAX, CHUNK_RECORDS_MAX};
 use crate::commands::client_args::ClusterArgs;
 use crate::commands::output::{count_keys, remark};
 use crate::commands::progress;
 use crate::failure::Failure;
 
-/// A chunk ends once it reaches one of these.
-const CHUNK_RECORDS_MAX: usize = 2_048;
-const CHUNK_BYTES_MAX: usize = 4 * 1024 * 1024;
 const STDIN: &str = "-";
 
 const AFTER_HELP: &str = "\
@@ -42,6 +40,8 @@ pub struct ImportArgs {
     #[command(flatten)]
     format: FormatArgs,
     #[command(flatten)]
+    etcd: EtcdArgs,
+    #[command(flatten)]
     pub cluster: ClusterArgs,
 }
 
@@ -56,6 +56,9 @@ struct Import<'a> {
 
 impl ImportArgs {
     pub async fn run(self, cluster: &Cluster) -> Result<(), Failure> {
+        if let Some(url) = &self.etcd.from_etcd {
+            return self.etcd.import(url, cluster, self.cluster.output).await;
+        }
         if self.file == Path::new(STDIN) {
             if io::stdin().is_terminal() {
                 return Err(Failure::usage("give a file or a pipe to import (see vaultdb import --help)"));
@@ -148,10 +151,7 @@ impl Import<'_> {
         let mut records = records.skip(self.done.records as usize);
         loop {
             let done = self.done.records;
-            let chunk = read_chunk(&mut records).map_err(|error| match done {
-                0 => format!("{error}. Nothing was imported"),
-                _ => format!("{error}. Only the first {done} keys were imported"),
-            })?;
+            let chunk = read_chunk(&mut records).map_err(|error| stopped_after(done, error))?;
             if chunk.is_empty() {
                 return Ok(done);
             }

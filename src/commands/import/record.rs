@@ -5,7 +5,7 @@ use vaultdb_kv::{BadInput, Key, Value};
 
 #[derive(Debug)]
 pub struct Record {
-    /// Where it begins, from 1.
+    /// Where it begins, from 1. If the input has no lines, its number.
     pub line: u64,
     pub key: Key,
     pub value: Value,

@@ -1,6 +1,7 @@
 //! Writes a chunk of records with concurrent requests.
 
 use std::collections::HashMap;
+use std::fmt::{self, Display};
 use std::str::from_utf8;
 
 use futures::stream::{self, StreamExt, TryStreamExt};
@@ -10,13 +11,40 @@ use vaultdb_kv::limits::BATCH_PAIRS_MAX;
 use super::record::Record;
 use crate::failure::Failure;
 
+/// A chunk ends once it reaches one of these.
+pub const CHUNK_RECORDS_MAX: usize = 2_048;
+pub const CHUNK_BYTES_MAX: usize = 4 * 1024 * 1024;
 const REQUESTS_IN_FLIGHT_MAX: usize = 64;
 /// Keeps a batch within the node's limits however its JSON is escaped. Larger records gain little from batching.
 const BATCHED_RECORD_BYTES_MAX: usize = 8 * 1024;
 
+/// A request that failed, with its first and last record.
+pub struct FailedWrite<'a> {
+    pub first: &'a Record,
+    last: &'a Record,
+    pub cause: Failure,
+}
+
+impl Display for FailedWrite<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match (self.first.line, self.last.line) {
+            (first, last) if first == last => write!(f, "line {first}: {}", self.cause),
+            (first, last) => write!(f, "lines {first} to {last}: {}", self.cause),
+        }
+    }
+}
+
+/// The message for an error between two chunks.
+pub fn stopped_after(imported: u64, error: impl Display) -> String {
+    match imported {
+        0 => format!("{error}. Nothing was imported"),
+        _ => format!("{error}. Only the first {imported} keys were imported"),
+    }
+}
+
 /// # Errors
-/// The first failure, with its lines. Any other record of the chunk may have been written.
-pub async fn upload(cluster: &Cluster, chunk: &[Record]) -> Result<(), String> {
+/// The first failure. Any other record of the chunk may have been written.
+pub async fn upload<'a>(cluster: &Cluster, chunk: &'a [Record]) -> Result<(), FailedWrite<'a>> {
     // Concurrent requests have no order, so each key is sent once.
     let last_lines: HashMap<_, _> = chunk.iter().map(|record| (record.key.as_bytes(), record.line)).collect();
     let (batched, single): (Vec<&Record>, Vec<&Record>) = chunk
@@ -36,15 +64,15 @@ fn as_text(record: &Record) -> Option<(&str, &str)> {
     Some((from_utf8(record.key.as_bytes()).ok()?, from_utf8(&record.value).ok()?))
 }
 
-async fn write(cluster: &Cluster, records: &[&Record]) -> Result<(), String> {
-    let (written, place) = match records {
+async fn write<'a>(cluster: &Cluster, records: &[&'a Record]) -> Result<(), FailedWrite<'a>> {
+    let (written, first, last) = match *records {
         [] => return Ok(()),
-        [only] => (cluster.put(only.key.as_bytes(), only.value.clone()).await, format!("line {}", only.line)),
+        [only] => (cluster.put(only.key.as_bytes(), only.value.clone()).await, only, only),
         [first, .., last] => {
             let pairs: Vec<_> =
                 records.iter().map(|record| as_text(record).expect("only text is batched")).collect();
-            (cluster.put_all(&pairs).await, format!("lines {} to {}", first.line, last.line))
+            (cluster.put_all(&pairs).await, first, last)
         }
     };
-    written.map(drop).map_err(|error| format!("{place}: {}", Failure::from(error)))
+    written.map(drop).map_err(|error| FailedWrite { first, last, cause: error.into() })
 }
