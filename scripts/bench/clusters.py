@@ -26,6 +26,8 @@ TICKS_PER_SECOND = os.sysconf("SC_CLK_TCK")
 IDLE_SHARE_MAX = 0.04
 IDLE_PROBE_SECONDS = 0.5
 IDLE_SECONDS_MAX = 60
+# From the HTTP port of a VaultDB node to its port for the etcd API.
+ETCD_API_SHIFT = 6000
 
 
 class Failed(Exception):
@@ -205,11 +207,13 @@ class VaultDb(Cluster):
     name = "VaultDB"
     client_port = 13000
     peer_port = 14000
+    # Followed by the number of the node.
+    node_name = "node"
 
     def command(self, node):
         join = ["-join", f":{self.client_port}"] if node else []
         return [
-            self.binary, "-id", f"node{node}", "-haddr", self.endpoint(node),
+            self.binary, "-id", f"{self.node_name}{node}", "-haddr", self.endpoint(node),
             "-raddr", f"localhost:{self.peer_port + node}", *join, os.path.join(self.directory, f"node{node}"),
         ]
 
@@ -233,7 +237,7 @@ class VaultDb(Cluster):
             leaders.add(cluster["leader"])
         if len(leaders) != 1 or None in leaders:
             return None
-        return int(leaders.pop().removeprefix("node"))
+        return int(leaders.pop().removeprefix(self.node_name))
 
 
 class BootstrappedVaultDb(VaultDb):
@@ -242,7 +246,7 @@ class BootstrappedVaultDb(VaultDb):
     def command(self, node):
         peers = ",".join(self.endpoint(number) for number in range(self.nodes))
         return [
-            self.binary, "-id", f"node{node}", "-haddr", self.endpoint(node), "-raddr", f"localhost:{self.peer_port + node}",
+            self.binary, "-id", f"{self.node_name}{node}", "-haddr", self.endpoint(node), "-raddr", f"localhost:{self.peer_port + node}",
             "--bootstrap-expect", str(self.nodes), "--peers", peers, os.path.join(self.directory, f"node{node}"),
         ]
 
@@ -275,10 +279,11 @@ class SecureVaultDb(BootstrappedVaultDb):
     @functools.cached_property
     def token(self):
         """As an application has it. Nodes check it against their replicated state, unlike the admin's."""
-        command = [
-            self.binary, "token", "create", "load", "--write", "", "--endpoints", self.endpoint(0),
-            "--tls-ca", self.authority(), "--token", self.admin_token(),
-        ]
+        return self.as_admin("token", "create", "load", "--write", "")
+
+    def as_admin(self, *arguments):
+        """The output of a client command."""
+        command = [self.binary, *arguments, "--endpoints", self.endpoint(0), "--tls-ca", self.authority(), "--token", self.admin_token()]
         return subprocess.run(command, capture_output=True, text=True, timeout=START_SECONDS_MAX, check=True).stdout.strip()
 
     def connect(self, node, timeout):
@@ -289,6 +294,17 @@ class SecureVaultDb(BootstrappedVaultDb):
         return ["--tls-ca", self.authority(), "--token", self.token]
 
 
+class VaultDbAsEtcd(VaultDb):
+    """Also serves the etcd API."""
+
+    def etcd_endpoint(self, node):
+        return f"127.0.0.1:{self.client_port + ETCD_API_SHIFT + node}"
+
+    def command(self, node):
+        binary, *flags = super().command(node)
+        return [binary, "--etcd-addr", self.etcd_endpoint(node), *flags]
+
+
 class Etcd(Cluster):
     name = "etcd"
     client_port = 15000
@@ -296,6 +312,8 @@ class Etcd(Cluster):
 
     def endpoint(self, node):
         return f"127.0.0.1:{self.client_port + node}"
+
+    etcd_endpoint = endpoint
 
     def command(self, node):
         def peer(number):

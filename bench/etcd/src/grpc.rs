@@ -5,7 +5,6 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use etcd_client::{Client, ConnectOptions, Error, GetOptions, KvClient, Txn, TxnOp};
-use tokio::task::LocalSet;
 use vaultdb_bench::{
     cpu_time, digits, value_text, Keys, Operation, Plan, Report, Rng, Stats, Values, Window, PAIRS_MAX,
 };
@@ -18,15 +17,13 @@ const PAUSE: Duration = Duration::from_millis(10);
 ///
 /// # Errors
 /// If the node cannot be reached, or the prefill fails.
-pub fn measure(plan: &Plan, clients: usize, channels: usize, serializable: bool) -> Result<Report, String> {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .map_err(|error| format!("runtime: {error}"))?;
-    LocalSet::new().block_on(&runtime, load(plan, clients, channels.clamp(1, clients), serializable))
-}
-
-async fn load(plan: &Plan, clients: usize, channels: usize, serializable: bool) -> Result<Report, String> {
+pub async fn measure(
+    plan: &Plan,
+    clients: usize,
+    channels: usize,
+    serializable: bool,
+) -> Result<Report, String> {
+    let channels = channels.clamp(1, clients);
     let endpoint = &plan.endpoints[0];
     let mut channel_clients = Vec::with_capacity(channels);
     for _ in 0..channels {

@@ -2,11 +2,13 @@
 //! batches or reads on one thread, over gRPC. Statistics and output are those of vaultdb-bench.
 
 mod grpc;
+mod list;
 
 use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Parser, ValueEnum};
+use tokio::task::LocalSet;
 use vaultdb_bench::{KeySpace, Operation, Plan};
 use vaultdb_kv::units::{parse_duration, parse_size};
 
@@ -60,6 +62,12 @@ struct Args {
     /// Write every key first
     #[arg(long)]
     prefill: bool,
+    /// Instead of a load, list the keys with this prefix once and print their number
+    #[arg(long, value_name = "PREFIX")]
+    list: Option<String>,
+    /// Keys in each answer of a list; 0 is all
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    page: i64,
 }
 
 fn main() -> ExitCode {
@@ -77,6 +85,13 @@ fn main() -> ExitCode {
 }
 
 fn run(args: &Args) -> Result<bool, String> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = runtime.map_err(|error| format!("runtime: {error}"))?;
+    if let Some(prefix) = &args.list {
+        let count = runtime.block_on(list::list(&args.endpoint, prefix, args.page));
+        println!("{}", count.map_err(|error| error.to_string())?);
+        return Ok(true);
+    }
     let plan = Plan {
         operation: match args.operation {
             OperationName::Put => Operation::Put,
@@ -94,7 +109,8 @@ fn run(args: &Args) -> Result<bool, String> {
     };
     plan.check()?;
     let serializable = args.consistency == Level::Serializable;
-    let report = grpc::measure(&plan, args.connections, args.channels, serializable)?;
+    let load = grpc::measure(&plan, args.connections, args.channels, serializable);
+    let report = LocalSet::new().block_on(&runtime, load)?;
     let succeeded = report.successes > 0;
     println!("{}", vaultdb_bench::json(&[report]));
     Ok(succeeded)
