@@ -40,6 +40,7 @@ if [ "$with_tests" = yes ]; then
     have jq || missing+=(jq)
     have ip || missing+=(iproute2)
     have openssl || missing+=(openssl)
+    have etcdctl || missing+=(etcd-client)
     # To build the Debian package and to check its unit.
     if have apt-get; then
         have dpkg-shlibdeps || missing+=(dpkg-dev)

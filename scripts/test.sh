@@ -71,6 +71,7 @@ step "unit tests of the demo" \
 step "rough clients" \
     python3 -B scripts/bench/clients.py --vaultdb "$DEBUG_BINARY" --data "${DEBUG_BINARY%/*/*}/bench/clients" --fast
 step "generated requests" skippable api-fuzz
+step "comparison with etcd" env VAULTDB_BINARY="$DEBUG_BINARY" scripts/etcd-test.sh
 step "demo" demo
 step "containers" skippable compose-test
 step "packages" skippable dist-test

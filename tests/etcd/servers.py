@@ -1,0 +1,72 @@
+"""Starts etcd and VaultDB for a test, and runs their command-line clients."""
+
+import contextlib
+import itertools
+import os
+import pathlib
+import shutil
+import subprocess
+import tempfile
+
+import clusters
+import grpc
+
+VAULTDB = os.environ["TEST_VAULTDB"]
+ETCD_RELEASE = pathlib.Path(os.environ["TEST_ETCD_RELEASE"])
+ETCDCTL = str(ETCD_RELEASE / "etcdctl")
+PAGE = pathlib.Path(__file__).parents[2] / "docs/etcd.md"
+# In memory, fsync costs nothing. Containers often have too little room there.
+DATA_ROOT = "/dev/shm" if shutil.disk_usage("/dev/shm").free > 4 * 2**30 else None
+WAIT_SECONDS_MAX = 60
+QUICK_ETCD = {
+    "ETCD_UNSAFE_NO_FSYNC": "true", "ETCD_HEARTBEAT_INTERVAL": "20", "ETCD_ELECTION_TIMEOUT": "100", "ETCD_BCRYPT_COST": "4",
+    "GOMAXPROCS": "1", "GOGC": "400",
+}
+# Each process of pytest has ports of its own.
+PORTS_PER_PROCESS = 100
+NODES_MAX = 3
+FIRST_SHIFT = PORTS_PER_PROCESS * int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
+SHIFTS = itertools.cycle(range(FIRST_SHIFT, FIRST_SHIFT + PORTS_PER_PROCESS - NODES_MAX, NODES_MAX))
+
+
+class Secure(clusters.VaultDbAsEtcd, clusters.SecureVaultDb):
+    pass
+
+
+@contextlib.contextmanager
+def start(kind, binary, nodes, settings):
+    with tempfile.TemporaryDirectory(prefix="vaultdb-test.", dir=DATA_ROOT) as directory:
+        with kind(binary, nodes, os.path.join(directory, "nodes"), settings, next(SHIFTS)) as cluster:
+            yield cluster
+
+
+def etcd(kind=clusters.Etcd, **settings):
+    return start(kind, str(ETCD_RELEASE / "etcd"), 1, QUICK_ETCD | settings)
+
+
+def vaultdb(kind=clusters.VaultDbAsEtcd, nodes=1):
+    return start(kind, VAULTDB, nodes, {})
+
+
+def url(cluster):
+    return f"http://{cluster.etcd_endpoint(0)}"
+
+
+def connect(cluster):
+    # A shared connection would remember that an earlier server on this port is down.
+    options = {"grpc.use_local_subchannel_pool": 1, "grpc.enable_http_proxy": 0, "grpc.max_receive_message_length": -1}
+    return grpc.insecure_channel(cluster.etcd_endpoint(0), list(options.items()))
+
+
+def run(*command, stdin="", cwd=None, timeout=WAIT_SECONDS_MAX, **variables):
+    return subprocess.run(
+        command, input=stdin, cwd=cwd, env=os.environ | variables, timeout=timeout,
+        capture_output=True, errors="backslashreplace", check=False,
+    )
+
+
+def output(*command, **options):
+    """Of a command that must succeed."""
+    done = run(*command, **options)
+    assert done.returncode == 0, f"{command}\n{done.stdout}{done.stderr}"
+    return done.stdout

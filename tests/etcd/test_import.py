@@ -1,0 +1,161 @@
+"""`vaultdb import --from-etcd` copies one revision of a real etcd, or says why it cannot."""
+
+import contextlib
+import http.server
+import json
+import threading
+
+import clusters
+import pytest
+from aetcd import rpc
+
+import servers
+
+MIB = 1024 * 1024
+THREE = {b"a": b"1", b"b": b"2", b"c": b"3"}
+
+
+def fill(cluster, pairs):
+    with servers.connect(cluster) as channel:
+        put = rpc.KVStub(channel).Put
+        for key, value in pairs.items():
+            put(rpc.PutRequest(key=key, value=value))
+
+
+def contents(cluster):
+    with servers.connect(cluster) as channel:
+        return {pair.key: pair.value for pair in rpc.KVStub(channel).Range(rpc.RangeRequest(key=b"\0", range_end=b"\0")).kvs}
+
+
+def etcdctl(etcd, line):
+    return servers.output(servers.ETCDCTL, "--endpoints", servers.url(etcd), *line.split())
+
+
+def copy(url, vaultdb, *flags, code=0, **options):
+    done = servers.run(servers.VAULTDB, "import", "--endpoints", vaultdb.endpoint(0), "--from-etcd", url, *flags, **options)
+    assert done.returncode == code, done.stderr
+    return done.stdout + done.stderr
+
+
+@contextlib.contextmanager
+def after_first_page(etcd, *commands):
+    """The URL of a proxy that runs these commands of etcdctl before it passes the first page on."""
+    waiting = list(commands)
+
+    class Proxy(http.server.BaseHTTPRequestHandler):
+        def do_POST(self):
+            with contextlib.closing(etcd.connect(0, servers.WAIT_SECONDS_MAX)) as connection:
+                connection.request("POST", self.path, self.rfile.read(int(self.headers["Content-Length"])), self.headers)
+                answer = connection.getresponse()
+                body = answer.read()
+            while waiting and b'"kvs"' in body:
+                etcdctl(etcd, waiting.pop(0))
+            self.send_response(answer.status)
+            self.end_headers()
+            self.wfile.write(body)
+
+    with http.server.HTTPServer(("127.0.0.1", 0), Proxy) as proxy:
+        threading.Thread(target=proxy.serve_forever).start()
+        try:
+            yield f"http://127.0.0.1:{proxy.server_port}"
+        finally:
+            proxy.shutdown()
+
+
+def test_every_byte_is_copied(etcd, vaultdb):
+    assert copy(servers.url(etcd), vaultdb) == "imported 0 keys from revision 1 of etcd\n"
+    pairs = {b"\0": b"", b"\0\0": bytes(range(256)), b"\xff\xff": b"last"} | {b"a/%d" % n: b"%d" % n for n in range(300)}
+    # After many small values, a page of these exceeds the limit of an answer.
+    pairs |= {b"b/%d" % n: bytes([n]) * MIB for n in range(25)}
+    fill(etcd, pairs)
+    report = json.loads(copy(servers.url(etcd), vaultdb, "--output", "json"))
+    assert report == {"imported": len(pairs), "skipped": 0, "etcd_revision": len(pairs) + 1}
+    assert contents(vaultdb) == pairs
+
+
+def test_prefix_and_leases_select_keys(etcd, vaultdb):
+    fill(etcd, {b"a": b"", b"a/": b"1", b"a0": b""})
+    etcdctl(etcd, f"put a/lock 2 --lease {etcdctl(etcd, 'lease grant 600').split()[1]}")
+    assert "keys with a lease were skipped: 1" in copy(servers.url(etcd), vaultdb, "--prefix", "a/")
+    assert contents(vaultdb) == {b"a/": b"1"}
+    copy(servers.url(etcd), vaultdb, "--prefix", "a/", "--with-leased")
+    assert contents(vaultdb) == {b"a/": b"1", b"a/lock": b"2"}
+
+
+def test_writes_during_the_copy_are_not_in_it(etcd, vaultdb):
+    pairs = {b"%d" % n: b"old" for n in range(10)}
+    fill(etcd, pairs)
+    with after_first_page(etcd, "put 1 new", "del 9", "put z new") as url:
+        assert copy(url, vaultdb) == "imported 10 keys from revision 11 of etcd\n"
+    assert contents(vaultdb) == pairs != contents(etcd)
+
+
+def test_compaction_during_the_copy_is_an_error(etcd, vaultdb):
+    fill(etcd, THREE)
+    with after_first_page(etcd, "put d 4", "compact 5") as url:
+        assert "or import from a snapshot. Only the first 1 keys" in copy(url, vaultdb, code=1)
+
+
+def test_user_signs_in_again_when_the_token_ends(etcd, vaultdb):
+    fill(etcd, THREE)
+    etcdctl(etcd, "user add root:secret")
+    etcdctl(etcd, "auth enable")
+    user = ["--etcd-user", "root"]
+    assert "Give --etcd-user" in copy(servers.url(etcd), vaultdb, code=1)
+    assert "invalid user ID or password" in copy(servers.url(etcd), vaultdb, *user, code=1, ETCDCTL_PASSWORD="wrong")
+    with after_first_page(etcd, "--user root:secret auth disable", "auth enable") as url:
+        copy(url, vaultdb, *user, ETCDCTL_PASSWORD="secret")
+    assert contents(vaultdb) == THREE
+
+
+class EtcdWithTls(clusters.Etcd):
+    """Has a second port for clients, with TLS."""
+
+    def tls_url(self):
+        return f"https://{self.endpoint(1)}"
+
+    def command(self, node):
+        return [*super().command(node), "--listen-client-urls", f"{servers.url(self)},{self.tls_url()}"]
+
+
+def test_tls_with_a_client_certificate(vaultdb, tmp_path):
+    signed = "-CA ca.pem -CAkey ca.key -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=CA:FALSE"
+    for name, flags in {"ca": "", "other": "", "server": signed, "client": signed}.items():
+        create = f"req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /O={name} -keyout {name}.key -out {name}.pem"
+        servers.output("openssl", *create.split(), *flags.split(), cwd=tmp_path)
+    files = {"ETCD_CERT_FILE": "server.pem", "ETCD_KEY_FILE": "server.key", "ETCD_TRUSTED_CA_FILE": "ca.pem"}
+    with servers.etcd(EtcdWithTls, **{name: str(tmp_path / file) for name, file in files.items()}) as etcd:
+        fill(etcd, THREE)
+        for flags, code, text in [
+            ("--etcd-ca other.pem", 1, "Check the URL and --etcd-ca"),
+            ("--etcd-ca ca.pem", 1, "Nothing was imported"),
+            ("--etcd-ca ca.pem --etcd-cert client.pem --etcd-key other.key", 2, "the client certificate or its key"),
+            ("--etcd-ca ca.pem --etcd-cert client.pem --etcd-key client.key", 0, "imported 3 keys"),
+        ]:
+            assert text in copy(etcd.tls_url(), vaultdb, *flags.split(), code=code, cwd=tmp_path)
+    assert contents(vaultdb) == THREE
+
+
+def test_errors_name_their_cause(etcd, vaultdb):
+    fill(etcd, {b"k" * 5000: b"", b"large": b"v" * (MIB + 1)})
+    good = servers.url(etcd)
+    for url, flags, code, text in [
+        (good, "--prefix k", 1, 'kkk…": '),
+        (good, "--prefix large", 1, 'key "large": not applied'),
+        (f"http://{etcd.endpoint(1)}", "", 1, "connection refused. Nothing was imported"),
+        (vaultdb.url(0, ""), "", 1, "Give the client URL of etcd"),
+        (etcd.endpoint(0), "", 2, "does not begin with http://"),
+        (f"https://{etcd.endpoint(0)}", "", 2, "give --etcd-ca"),
+        (f"{good}/app", "", 2, "--prefix selects keys"),
+        (good, "--etcd-user root", 2, "ETCDCTL_PASSWORD"),
+        (good, "keys.csv", 2, "cannot be used with"),
+        (good, "--header", 2, "cannot be used with"),
+    ]:
+        assert text in copy(url, vaultdb, *flags.split(), code=code)
+    assert contents(vaultdb) == {}
+
+
+@pytest.mark.parametrize("flag", ["--prefix=a", "--with-leased", "--etcd-user=root"])
+def test_import_of_a_file_refuses_flags_for_etcd(flag):
+    done = servers.run(servers.VAULTDB, "import", "keys.csv", flag)
+    assert done.returncode == 2 and flag.partition("=")[0] in done.stderr

@@ -1,0 +1,64 @@
+"""The commands in docs/etcd.md succeed and print what the page says, with other addresses."""
+
+import contextlib
+import os
+import re
+import shutil
+import subprocess
+
+import clusters
+
+import servers
+
+SECTIONS = {part.partition("\n")[0]: part for part in re.split(r"\n#+ ", servers.PAGE.read_text()) if "```bash" in part}
+
+
+def walk(title, home, addresses, is_ready=None):
+    """A command that starts a server keeps running, and the next one waits for `is_ready`."""
+    script = "".join(re.findall(r"```bash\n(.*?)```", SECTIONS[title], re.DOTALL)).replace("\\\n", "")
+    script = re.sub("|".join(map(re.escape, addresses)), lambda found: addresses[found[0]], script)
+    (home / "vaultdb").symlink_to(servers.VAULTDB)
+    variables = {"HOME": str(home), "PATH": f"{home}:{servers.ETCD_RELEASE}:{os.environ['PATH']}"}
+    with contextlib.ExitStack() as running:
+        for command, expected in re.findall(r"(.+)\n((?:# => .*\n)*)", script):
+            if command.startswith(("vaultdb -id ", "etcd ")):
+                server = subprocess.Popen(["bash", "-c", f"exec {command.removesuffix('&')}"], cwd=home, env=os.environ | variables)
+                running.callback(running.enter_context(server).kill)
+                clusters.wait_until(command, servers.WAIT_SECONDS_MAX, is_ready)
+                continue
+            printed = servers.output("bash", "-c", command.replace("curl ", "curl --fail "), cwd=home, **variables)
+            assert not expected or printed.splitlines() == expected.replace("# => ", "").splitlines(), command
+
+
+def test_every_section_with_commands_has_a_test():
+    assert set(SECTIONS) == {"Open the port", "Sign in", "From a running etcd", "From a snapshot"}
+
+
+def test_open_the_port(tmp_path, monkeypatch):
+    node = clusters.VaultDbAsEtcd(None, 1, None, shift=next(servers.SHIFTS))
+    monkeypatch.setenv("VAULTDB_HADDR", node.endpoint(0))
+    monkeypatch.setenv("VAULTDB_RADDR", f"localhost:{node.peer_port}")
+    walk("Open the port", tmp_path, {"localhost:2379": node.etcd_endpoint(0), "localhost:11000": node.endpoint(0)}, node.leader)
+
+
+def test_sign_in(tmp_path):
+    with servers.vaultdb(servers.Secure) as node:
+        shutil.copy(node.authority(), tmp_path)
+        (tmp_path / "app-token").write_text(node.as_admin("token", "create", "app", "--write", "app/"))
+        walk("Sign in", tmp_path, {"10.0.0.1:2379": node.etcd_endpoint(0)})
+
+
+def test_move_from_a_running_etcd(tmp_path, etcd, vaultdb):
+    walk("From a running etcd", tmp_path, prepare_move(etcd, vaultdb))
+
+
+def test_move_from_a_snapshot(tmp_path, etcd, vaultdb):
+    restored = clusters.Etcd(None, 1, None, shift=next(servers.SHIFTS))
+    addresses = {"localhost:3379": restored.endpoint(0), "localhost:3380": f"localhost:{restored.peer_port}"}
+    walk("From a snapshot", tmp_path, prepare_move(etcd, vaultdb) | addresses, restored.leader)
+
+
+def prepare_move(etcd, vaultdb):
+    for key in ("app/color", "app/size", "other"):
+        servers.output(servers.ETCDCTL, "--endpoints", servers.url(etcd), "put", key, "1")
+    return {"10.0.0.9:2379": etcd.endpoint(0), "localhost:11000": vaultdb.endpoint(0)}
