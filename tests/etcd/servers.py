@@ -22,10 +22,10 @@ QUICK_ETCD = {
     "ETCD_UNSAFE_NO_FSYNC": "true", "ETCD_HEARTBEAT_INTERVAL": "20", "ETCD_ELECTION_TIMEOUT": "100", "ETCD_BCRYPT_COST": "4",
     "GOMAXPROCS": "1", "GOGC": "400",
 }
-# Each process of pytest has ports of its own.
+# Each process of pytest has ports of its own, above those of the benchmarks.
 PORTS_PER_PROCESS = 100
 NODES_MAX = 3
-FIRST_SHIFT = PORTS_PER_PROCESS * int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
+FIRST_SHIFT = 500 + PORTS_PER_PROCESS * int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
 SHIFTS = itertools.cycle(range(FIRST_SHIFT, FIRST_SHIFT + PORTS_PER_PROCESS - NODES_MAX, NODES_MAX))
 
 
