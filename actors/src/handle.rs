@@ -122,11 +122,7 @@ impl WorkerHandle {
     }
 
     /// Like [`WorkerHandle::freshen`], but shares the question to the leader with the reads of this worker.
-    pub(crate) async fn freshen_store(
-        &self,
-        freshness: Freshness,
-        deadline: Instant,
-    ) -> Result<(), ReadError> {
+    pub async fn freshen_store(&self, freshness: Freshness, deadline: Instant) -> Result<(), ReadError> {
         if self.state.node().is_some_and(|node| node.is_fresh(&freshness)) {
             return Ok(());
         }

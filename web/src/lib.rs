@@ -127,7 +127,8 @@ fn serve_connections(
     });
     let open = fn_service(move |stream: TcpStream| {
         let shared = Arc::clone(&shared);
-        async move { Connection::open(stream, &shared).await.map_err(DispatchError::Io) }
+        // Boxed, or each connection would keep the memory of a TLS handshake for as long as it is open.
+        Box::pin(async move { Connection::open(stream, &shared).await.map_err(DispatchError::Io) })
     });
     open.and_then(http)
 }

@@ -104,7 +104,7 @@ async fn begin(
             None => {}
         }
     } else {
-        worker.node.freshen(freshness, deadline).await?;
+        worker.node.freshen_store(freshness, deadline).await?;
     }
     match watch::begin(worker, WatchRequest::new(keys, Some(since.saturating_add(1))), deadline).await {
         Err(problem) if problem.code == Code::Compacted => Ok(None),

@@ -39,7 +39,7 @@ pub(crate) async fn watch(worker: &Rc<Worker>, call: Call<'_>, head_only: bool) 
     let deadline = call.deadline(&params, worker.shared.options.request_timeout);
     if request.start.is_some() {
         // Otherwise a client could resume on a node that is cut off.
-        worker.node.freshen(Consistency::Linearizable.into(), deadline).await?;
+        worker.node.freshen_store(Consistency::Linearizable.into(), deadline).await?;
     }
     let with_before = request.with_before;
     let watch = begin(worker, request, deadline).await?;
@@ -102,13 +102,15 @@ impl Sender {
         })
     }
 
+    /// Futures that rarely wait are boxed, so that an idle watch takes little memory.
     async fn next(&mut self) -> Result<Message, Problem> {
         if let Ok(message) = timeout(self.worker.shared.options.event_heartbeat, self.next_changes()).await {
-            self.access.check(&self.worker).await?;
+            Box::pin(self.access.check(&self.worker)).await?;
             return Ok(message?);
         }
         let in_contact = Freshness { max_staleness: Some(STALENESS_MAX), ..Consistency::Stale.into() };
-        self.worker.node.freshen(in_contact, Instant::now() + STALENESS_CHECK_TIMEOUT).await?;
+        Box::pin(self.worker.node.freshen_store(in_contact, Instant::now() + STALENESS_CHECK_TIMEOUT))
+            .await?;
         Ok(Message::Small(self.progress()))
     }
 
@@ -117,7 +119,7 @@ impl Sender {
         let unsent = &self.worker.shared.unsent_answers;
         loop {
             if self.needs_room {
-                unsent.wait_for_room().await;
+                Box::pin(unsent.wait_for_room()).await;
                 self.needs_room = false;
             }
             let events = self.watch.next_until(self.until).await?;
