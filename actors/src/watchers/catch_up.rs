@@ -14,10 +14,12 @@ pub(super) const STRETCH_REVISIONS: u64 = 1_000;
 pub(super) const READERS_MAX: usize = 4_096;
 /// A read ends with the revision at which all its watchers together get this much.
 const OUTPUT_BYTES_MAX: usize = 4 << 20;
+/// Waking a watcher and writing to its connection costs about as much as sending this many bytes.
+const WAKE_COST_BYTES: usize = 4 << 10;
 /// Beside writes, reads of a backlog take one part of a worker's time, and pauses this many.
 const PAUSE_FACTOR: u32 = 24;
 /// A read that took longer than its share of this has waited rather than worked.
-const READ_PAUSE_MAX: Duration = Duration::from_millis(50);
+const READ_PAUSE_MAX: Duration = Duration::from_millis(250);
 /// Time for sending [`OUTPUT_BYTES_MAX`]: 16 MiB per second.
 const OUTPUT_PAUSE_MAX: Duration = Duration::from_millis(250);
 
@@ -74,6 +76,7 @@ impl CatchUp {
             }
         }
         read.events.retain(|event| event.revision < read.next);
+        self.output_bytes += receivers.len() * WAKE_COST_BYTES;
         receivers.sort_unstable();
         receivers
     }
@@ -106,14 +109,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_backlog_is_paced_by_read_time_and_output() {
+    fn a_backlog_is_paced_by_read_time_wakes_and_output() {
         let (key, millisecond) = (Key::new("k").expect("a key"), Duration::from_millis(1));
         let watcher = |joined| Watcher::new(WatchRequest::new(KeySet::One(key.clone()), Some(1)), joined);
-        let mut catch_up = CatchUp::new(1);
-        (0..1_000).for_each(|id| catch_up.add(id, &watcher(500)));
+        let thousand_readers = || {
+            let mut catch_up = CatchUp::new(1);
+            (0..1_000).for_each(|id| catch_up.add(id, &watcher(500)));
+            catch_up
+        };
+        let mut catch_up = thousand_readers();
         assert_eq!(catch_up.pause(millisecond), millisecond * PAUSE_FACTOR);
 
         let event = |revision| KeyEvent { key: key.clone(), revision, time_ms: 0, before: None, after: None };
+        catch_up.distribute(&mut KeyEvents { events: vec![event(1)], next: 2 });
+        assert_eq!(catch_up.pause(Duration::ZERO), OUTPUT_PAUSE_MAX);
+
+        let mut catch_up = thousand_readers();
         let mut read = KeyEvents { events: (1..500).map(event).collect(), next: 500 };
         assert_eq!(catch_up.distribute(&mut read).len(), 1_000);
         assert_eq!((read.events.len(), read.next), (17, 18));
