@@ -1,7 +1,7 @@
 //! How keys and values are stored in the engine's single key space.
 //!
 //! ```text
-//! 0x00 'E' position event: revision (u64) and index (u32), both big endian
+//! 0x00 'E' position block of events up to that revision (u64) and index (u32), both big endian
 //! 0x00 'a'          applied log id and revision, written with every batch
 //! 0x00 'c'          clock of the idempotency records
 //! 0x00 'e'          etcd addresses of the nodes
@@ -201,7 +201,7 @@ mod tests {
         assert_eq!(event_key(position), [0, b'E', 0, 0, 0, 0, 0, 0, 1, 2, 0, 0, 0, 3]);
         let (key, previous) = (Key::new("k").expect("short"), Previous::At(Position::first_of(6)));
         let event = Event { key, record, previous, time_ms: 7, offset_bytes: 8 };
-        assert_eq!(encode(&event), [1, 1, b'k', 130, 2, 3, 4, 5, 1, b'v', 1, 6, 0, 7, 8]);
+        assert_eq!(encode(&vec![event]), [1, 1, 1, b'k', 130, 2, 3, 4, 5, 1, b'v', 1, 6, 0, 7, 8]);
         assert_eq!(encode(&(Some(7u64), 1u64)), [1, 1, 7, 1]);
         assert_eq!(numbered_key(TERM, 258), [0, b't', 0, 0, 0, 0, 0, 0, 1, 2]);
         assert_eq!(decode_number("it", &numbered_key(TERM, 258)[2..]).expect("just encoded"), 258);

@@ -26,7 +26,7 @@ pub(crate) struct PendingWrites {
     pub(crate) data: Table,
     /// Those of each batch that has any.
     pub(crate) events: Vec<Arc<[Event]>>,
-    bytes: usize,
+    pub(crate) bytes: usize,
     /// When the first write was added.
     pub(crate) since: Option<Instant>,
     /// The state after these writes.

@@ -16,7 +16,7 @@ use crate::state::record::{Event, Position, Previous, Record};
 /// Changes of one key that are followed back on a thread that must not wait.
 const QUICK_STEPS_MAX: u64 = 16;
 /// Scanning this many events costs about as much as looking up one.
-const EVENTS_PER_STEP: u64 = 8;
+const EVENTS_PER_STEP: u64 = 32;
 
 /// An engine that has at least the revisions of `span`.
 #[derive(Clone)]

@@ -15,7 +15,7 @@ use rocksdb::{
 use vaultdb_kv::{Key, KeyBounds, Revision, Versions};
 
 use super::view::RocksView;
-use super::{manifest, metadata, scan, settings};
+use super::{event_blocks, manifest, metadata, scan, settings};
 use crate::durable_fs::{self, OwnedDir};
 use crate::engine::interface::{CleanupStep, EngineStats, VisitEvent, VisitRecord};
 use crate::engine::key_layout;
@@ -131,21 +131,14 @@ impl RocksEngine {
     }
 
     pub(crate) fn record(&self, key: &[u8], may_wait: bool) -> Result<Option<Record>, ReadFailure> {
-        key_layout::with_data_key(key, |key| self.get(key, may_wait, key_layout::decode_record))
+        let options = if may_wait { &self.read_options } else { &self.memory_only };
+        let found = key_layout::with_data_key(key, |key| self.db.get_pinned_opt(key, options))?;
+        Ok(found.map(|stored| key_layout::decode_record(&stored)).transpose()?)
     }
 
     pub(crate) fn event(&self, position: Position, may_wait: bool) -> Result<Option<Event>, ReadFailure> {
-        self.get(&key_layout::event_key(position), may_wait, |stored| key_layout::decode("an event", stored))
-    }
-
-    fn get<T>(
-        &self,
-        key: &[u8],
-        may_wait: bool,
-        decode: impl Fn(&[u8]) -> Result<T, StorageError>,
-    ) -> Result<Option<T>, ReadFailure> {
-        let options = if may_wait { &self.read_options } else { &self.memory_only };
-        Ok(self.db.get_pinned_opt(key, options)?.map(|stored| decode(&stored)).transpose()?)
+        let block = event_blocks::find(&self.db, read_options(may_wait), position)?;
+        Ok(block.into_iter().find(|event| event.position() == position))
     }
 
     pub(crate) fn scan_records(
@@ -163,14 +156,14 @@ impl RocksEngine {
         may_wait: bool,
         visit: VisitEvent<'_>,
     ) -> Result<(), ReadFailure> {
-        scan::events(&self.db, read_options(may_wait), from, visit)
+        event_blocks::visit_from(&self.db, read_options(may_wait), from, visit)
     }
 
     /// Nothing else may be written meanwhile.
     pub(crate) fn clean(&self, step: &CleanupStep) -> Result<(), StorageError> {
         let (mut batch, mut encoded) = (WriteBatch::default(), Vec::new());
         match step {
-            CleanupStep::Rewrite(events) => put_events(&mut batch, events, &mut encoded),
+            CleanupStep::Rewrite(events) => event_blocks::rewrite(&self.db, &mut batch, events)?,
             CleanupStep::RemoveTombstones(deleted) => {
                 for (key, position) in deleted {
                     if self
@@ -182,7 +175,7 @@ impl RocksEngine {
                 }
             }
             CleanupStep::RemoveEvents { below, .. } => {
-                batch.delete_range(first_event(0), first_event(*below))
+                event_blocks::remove_before(&self.db, &mut batch, Position::first_of(*below))?
             }
         }
         Ok(self.db.write_opt(batch, &self.write_options)?)
@@ -190,7 +183,8 @@ impl RocksEngine {
 
     /// Frees the disk space of removed events. An idle database would keep it. Writes go on meanwhile.
     pub(crate) fn reclaim_events(&self, below: Revision) {
-        self.db.compact_range(Some(first_event(0)), Some(first_event(below)));
+        let [first, end] = [0, below].map(|revision| key_layout::event_key(Position::first_of(revision)));
+        self.db.compact_range(Some(first), Some(end));
     }
 
     /// Writes `pending`, then `changes` with the metadata on which they are based, in one atomic batch.
@@ -199,14 +193,14 @@ impl RocksEngine {
         pending: &PendingWrites,
         changes: Option<(&Metadata, &Changes<'_>)>,
     ) -> Result<(), StorageError> {
-        let mut batch = WriteBatch::default();
+        // Each value is in a record and in an event.
+        let mut batch = WriteBatch::with_capacity_bytes(2 * pending.bytes);
         let mut data: Vec<_> = pending.data.iter().collect();
         // Sorted, so that the memtable's skip list finds each position near the previous one.
         data.sort_unstable_by_key(|(key, _)| *key);
         let mut encoded = Vec::new();
-        for events in pending.events.iter().chain(changes.map(|(_, changes)| &changes.events)) {
-            put_events(&mut batch, events, &mut encoded);
-        }
+        let events = pending.events.iter().chain(changes.map(|(_, changes)| &changes.events));
+        event_blocks::put(&mut batch, events.flat_map(|events| events.iter()));
         for (key, record) in data {
             put_record(&mut batch, key, record.as_ref(), &mut encoded);
         }
@@ -321,10 +315,6 @@ fn read_options(may_wait: bool) -> ReadOptions {
     options
 }
 
-fn first_event(revision: Revision) -> impl AsRef<[u8]> {
-    key_layout::event_key(Position::first_of(revision))
-}
-
 fn put_record(batch: &mut WriteBatch, key: &Key, record: Option<&Record>, encoded: &mut Vec<u8>) {
     match record {
         Some(record) => {
@@ -332,12 +322,5 @@ fn put_record(batch: &mut WriteBatch, key: &Key, record: Option<&Record>, encode
             key_layout::with_data_key(key.as_bytes(), |key| batch.put(key, encoded));
         }
         None => key_layout::with_data_key(key.as_bytes(), |key| batch.delete(key)),
-    }
-}
-
-fn put_events(batch: &mut WriteBatch, events: &[Event], encoded: &mut Vec<u8>) {
-    for event in events {
-        key_layout::encode_into(event, encoded);
-        batch.put(key_layout::event_key(event.position()), &*encoded);
     }
 }

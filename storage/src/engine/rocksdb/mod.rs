@@ -1,6 +1,7 @@
 //! RocksDB as the engine.
 
 pub(crate) mod database;
+mod event_blocks;
 mod manifest;
 mod metadata;
 mod scan;

@@ -1,38 +1,29 @@
-//! Reads ranges of records and events.
+//! Reads ranges of entries.
 
 use rocksdb::{ReadOptions, DB};
 use vaultdb_kv::KeyBounds;
 
-use crate::engine::interface::{VisitEvent, VisitRecord};
+use crate::engine::interface::VisitRecord;
 use crate::engine::key_layout;
 use crate::error::ReadFailure;
-use crate::state::record::Position;
 
 pub(super) fn records(
     db: &DB,
-    options: ReadOptions,
+    mut options: ReadOptions,
     bounds: &KeyBounds,
     reverse: bool,
     visit: VisitRecord<'_>,
 ) -> Result<(), ReadFailure> {
+    // A long scan must not evict the blocks that point reads use.
+    options.fill_cache(false);
     scan(db, options, key_layout::data_bounds(bounds), reverse, |key, stored| {
         let (header, value) = key_layout::split_record(stored)?;
         visit(key_layout::user_key(key)?, header, value)
     })
 }
 
-pub(super) fn events(
-    db: &DB,
-    options: ReadOptions,
-    from: Position,
-    visit: VisitEvent<'_>,
-) -> Result<(), ReadFailure> {
-    scan(db, options, key_layout::event_bounds(from), false, |_, stored| {
-        visit(&key_layout::decode("an event", stored)?)
-    })
-}
-
-fn scan(
+/// Visits the entries within the bounds until `visit` returns `false`.
+pub(super) fn scan(
     db: &DB,
     mut options: ReadOptions,
     (lower, upper): (Vec<u8>, Vec<u8>),
@@ -45,8 +36,6 @@ fn scan(
     // RocksDB then skips everything outside, deleted entries included.
     options.set_iterate_lower_bound(lower);
     options.set_iterate_upper_bound(upper);
-    // A long scan must not evict the blocks that point reads use.
-    options.fill_cache(false);
     let mut items = db.raw_iterator_opt(options);
     if reverse {
         items.seek_to_last();

@@ -1,0 +1,84 @@
+//! Stores consecutive events together in blocks, because RocksDB's work per entry exceeds that for the bytes of a small event.
+//!
+//! Invariant: a block's key is the position of its last event, so a seek to any position finds the block that has it.
+
+use rocksdb::{ReadOptions, WriteBatch, DB};
+
+use super::scan::scan;
+use crate::engine::interface::VisitEvent;
+use crate::engine::key_layout;
+use crate::error::ReadFailure;
+use crate::state::record::{Event, Position};
+
+/// A larger event has a block of its own. Looking up one event decodes its whole block.
+const BLOCK_BYTES_MAX: usize = 4 << 10;
+
+pub(super) fn put<'e>(batch: &mut WriteBatch, events: impl IntoIterator<Item = &'e Event>) {
+    let mut events = events.into_iter().peekable();
+    let (mut block, mut bytes, mut encoded) = (Vec::new(), 0, Vec::new());
+    while let Some(event) = events.next() {
+        block.push(event);
+        bytes += event.bytes();
+        if events.peek().is_none_or(|next| bytes + next.bytes() > BLOCK_BYTES_MAX) {
+            key_layout::encode_into(&block, &mut encoded);
+            batch.put(key_layout::event_key(event.position()), &encoded);
+            block.clear();
+            bytes = 0;
+        }
+    }
+}
+
+/// The block with the first event at or after a position; empty if there is none.
+pub(super) fn find(db: &DB, options: ReadOptions, position: Position) -> Result<Vec<Event>, ReadFailure> {
+    let mut block = Vec::new();
+    scan(db, options, key_layout::event_bounds(position), false, |_, stored| {
+        block = decode(stored)?;
+        Ok(false)
+    })?;
+    Ok(block)
+}
+
+pub(super) fn visit_from(
+    db: &DB,
+    mut options: ReadOptions,
+    from: Position,
+    visit: VisitEvent<'_>,
+) -> Result<(), ReadFailure> {
+    options.fill_cache(false);
+    scan(db, options, key_layout::event_bounds(from), false, |_, stored| {
+        for event in decode(stored)?.iter().filter(|event| event.position() >= from) {
+            if !visit(event)? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    })
+}
+
+/// Replaces the stored events at the same positions. `events` are in order.
+pub(super) fn rewrite(db: &DB, batch: &mut WriteBatch, events: &[Event]) -> Result<(), ReadFailure> {
+    let latest = |old| {
+        events
+            .binary_search_by_key(&Event::position(&old), Event::position)
+            .map_or(old, |new| events[new].clone())
+    };
+    let mut done = None;
+    for position in events.iter().map(Event::position) {
+        if Some(position) > done {
+            let block: Vec<_> = find(db, ReadOptions::default(), position)?.into_iter().map(latest).collect();
+            put(batch, &block);
+            done = block.last().map(Event::position);
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn remove_before(db: &DB, batch: &mut WriteBatch, end: Position) -> Result<(), ReadFailure> {
+    batch.delete_range(key_layout::event_key(Position::first_of(0)), key_layout::event_key(end));
+    put(batch, find(db, ReadOptions::default(), end)?.iter().filter(|event| event.position() >= end));
+    Ok(())
+}
+
+fn decode(stored: &[u8]) -> Result<Vec<Event>, ReadFailure> {
+    Ok(key_layout::decode("a block of events", stored)?)
+}
