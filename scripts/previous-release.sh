@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Builds the last release in scripts/releases.txt for tests/cluster/upgrade.rs, unless that was done before. Prints the reason if it
-# cannot. Not while the tests run: it replaces target/debug/vaultdb until the next `cargo test`.
+# cannot.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/build-env.sh
@@ -21,9 +21,9 @@ source="$directory/source"
 rm -rf "$source"
 mkdir -p "$source"
 git archive "$commit" | tar -x -C "$source"
-# From here and with tests, so that the dependencies are the ones that `cargo test` uses: only the own crates are compiled. Without
-# line tables, since cargo would otherwise take these crates for those of this tree.
-CARGO_PROFILE_DEV_DEBUG=0 cargo test --no-run --workspace --locked --test architecture \
-    --manifest-path "$source/Cargo.toml" --target-dir "$target" >&2
-cp "$target/debug/vaultdb" "$directory/vaultdb"
+# Its dependencies have other features than those of this tree, so they are compiled again: without optimization, which is much
+# quicker. RocksDB keeps its flags and comes from ccache.
+CARGO_PROFILE_DEV_DEBUG=0 CARGO_INCREMENTAL=0 cargo build --locked --bin vaultdb --config 'profile.dev.package."*".opt-level=0' \
+    --manifest-path "$source/Cargo.toml" --target-dir "$source/target" >&2
+cp "$source/target/debug/vaultdb" "$directory/vaultdb"
 rm -rf "$source"

@@ -62,7 +62,6 @@ else
 fi
 step "documentation" env RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --locked
 step "types of the Python client" python_types
-# Before the tests, which build this tree's binary in its place.
 step "previous release" previous_release
 step "tests" cargo test --workspace --locked --no-fail-fast
 step "simulated clusters" scripts/simulate.sh --ci
