@@ -202,9 +202,16 @@ fn backup_under_load_restores_to_exactly_one_revision() {
     restored.wait_formed();
     for node in 0..3 {
         let (at, found) = restored.list(node, "linearizable");
-        assert_eq!(at, revision + BUMP, "revisions go on upward");
+        assert_eq!(at, revision + BUMP, "revisions go on upward (etcd #16028)");
         assert_same(&found, &expected, &format!("node{node}"));
     }
+    let newest = expected.iter().max_by_key(|(_, (_, revision))| revision).unwrap().0;
+    let then = format!("revision={revision}");
+    let (original, copy) = (cluster.get(leader, newest, &then), restored.get(1, newest, ""));
+    for name in ["vault-created", "vault-version"] {
+        assert_eq!(copy.header(name).unwrap(), original.header(name).unwrap(), "{name}");
+    }
+    assert_eq!(restored.get(1, newest, &then).code(), "compacted", "a backup has no history");
     let new_id = restored.status(0).cluster_id().unwrap();
     assert_ne!(new_id, old_id);
     assert_eq!(restored.must_put(2, "key/new", "v"), revision + BUMP + 1);

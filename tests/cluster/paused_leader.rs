@@ -1,5 +1,5 @@
 //! A leader that was paused and replaced never answers linearizable reads with old data, neither requests that were
-//! waiting in its sockets nor new ones.
+//! waiting in its sockets nor new ones (etcd #20418).
 
 use std::time::{Duration, Instant};
 

@@ -54,6 +54,7 @@ fn upgrade_loses_nothing(old: &Release, new: &Release, newest: u32) {
     let mut cluster = Cluster::start_plan(&plan);
     // A new cluster begins with the newest version that its release supports.
     let (before, newest) = (wait_version(&cluster, 1), u64::from(newest));
+    cluster.must_put(0, "old", "before");
     let load = Load::start(&cluster.ports(), &LoadPlan::new("upgrade", 4));
     load.wait_acked(100, LOAD_LIMIT);
     for (node, release) in [(0, new), (1, new), (1, old), (2, new)] {
@@ -74,6 +75,12 @@ fn upgrade_loses_nothing(old: &Release, new: &Release, newest: u32) {
         start(&mut cluster, 2, new);
         cluster.wait_formed();
         load.wait_acked(50, LOAD_LIMIT);
+    }
+    // The history reaches back to the version that the old release wrote.
+    let revision = cluster.must_put(0, "old", "after");
+    for node in 0..3 {
+        assert_eq!(cluster.get(node, "old", &format!("revision={}", revision - 1)).text(), "before");
+        assert_eq!(cluster.get(node, "old", "").header("vault-version"), Some("2"));
     }
     let history = load.stop();
     println!("upgrade: {}", history.summary());
