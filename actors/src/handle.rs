@@ -4,6 +4,7 @@
 //! (see [`crate::replication_dispatcher::write`]), however the actor that held it ended.
 
 use std::future::Future;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -51,7 +52,7 @@ pub struct WorkerHandle {
     state: Arc<NodeState>,
     registry: Arc<Registry>,
     store: Mailbox<StoreActor>,
-    writes: Arc<WriteBatcher>,
+    writes: Rc<WriteBatcher>,
     pub(crate) watchers: Arc<Watchers>,
 }
 

@@ -4,10 +4,11 @@
 //! and the worker is woken once for all answers of a batch: a change of threads for each write would cost more than the
 //! rest of its path through this node. Runs on the worker's thread.
 
-use std::sync::{Arc, Weak};
+use std::cell::RefCell;
+use std::rc::{Rc, Weak};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use parking_lot::Mutex;
 use tokio::sync::{oneshot, Notify};
 use tokio::time::sleep;
 
@@ -20,18 +21,18 @@ use crate::replication_dispatcher::{ReplicationDispatcher, Submit};
 pub(crate) const RESTART_POLL: Duration = Duration::from_millis(5);
 
 pub(crate) struct WriteBatcher {
-    /// Submitted in this turn of the event loop. Only this thread locks it, but gRPC handlers must be `Send`.
-    next: Mutex<Vec<QueuedWrite>>,
-    has_writes: Arc<Notify>,
+    /// Submitted in this turn of the event loop.
+    next: RefCell<Vec<QueuedWrite>>,
+    has_writes: Rc<Notify>,
     results: Arc<WorkerResults>,
 }
 
 impl WriteBatcher {
     /// Called on the worker's thread, whose arbiter runs the two tasks of the batcher.
-    pub fn start(dispatcher: Mailbox<ReplicationDispatcher>, state: Arc<NodeState>) -> Arc<Self> {
+    pub fn start(dispatcher: Mailbox<ReplicationDispatcher>, state: Arc<NodeState>) -> Rc<Self> {
         let batcher =
-            Arc::new(Self { next: Mutex::default(), has_writes: Arc::default(), results: Arc::default() });
-        let (weak, has_writes) = (Arc::downgrade(&batcher), batcher.has_writes.clone());
+            Rc::new(Self { next: RefCell::default(), has_writes: Rc::default(), results: Arc::default() });
+        let (weak, has_writes) = (Rc::downgrade(&batcher), batcher.has_writes.clone());
         actix_rt::spawn(send_batches(weak.clone(), has_writes, dispatcher, state));
         actix_rt::spawn(deliver_results(weak, batcher.results.clone()));
         batcher
@@ -40,7 +41,7 @@ impl WriteBatcher {
     /// The receiver fails if the write was dropped without an answer. Its state then says what that means.
     pub fn submit(&self, write: Arc<PendingWrite>) -> oneshot::Receiver<WriteResult> {
         let (caller, result) = oneshot::channel();
-        let mut next = self.next.lock();
+        let mut next = self.next.borrow_mut();
         next.push(QueuedWrite { write, caller, results: self.results.clone() });
         if next.len() == 1 {
             // The task runs after the requests that are ready now, so that their writes are sent together.
@@ -60,15 +61,13 @@ impl Drop for WriteBatcher {
 
 async fn send_batches(
     batcher: Weak<WriteBatcher>,
-    has_writes: Arc<Notify>,
+    has_writes: Rc<Notify>,
     dispatcher: Mailbox<ReplicationDispatcher>,
     state: Arc<NodeState>,
 ) {
     loop {
         has_writes.notified().await;
-        let Some(writes) = batcher.upgrade().map(|batcher| std::mem::take(&mut *batcher.next.lock())) else {
-            return;
-        };
+        let Some(writes) = batcher.upgrade().map(|batcher| batcher.next.take()) else { return };
         let mut message = Submit(writes);
         while let Err(NoActor(undelivered)) = dispatcher.post(message) {
             message = undelivered;
