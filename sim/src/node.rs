@@ -10,7 +10,8 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::LocalSet;
 use vaultdb_consensus::identity::{Founder, Member};
 use vaultdb_consensus::{
-    Autopilot, Consensus, ConsensusConfig, NodeOptions, RaftOptions, ScrubOptions, StartError, Stores, Timing,
+    Autopilot, Consensus, ConsensusConfig, HistoryOptions, NodeOptions, RaftOptions, ScrubOptions,
+    StartError, Stores, Timing,
 };
 use vaultdb_kv::faults::FAULT_DURATION_MAX;
 use vaultdb_kv::{DiskBudget, FaultKind, Faults};
@@ -246,7 +247,8 @@ impl Start {
             append_entries_max: 512,
             autopilot: Autopilot::default(),
             consistency_check_interval_ms: 10_000,
-            history: Default::default(),
+            // Small, so that compactions happen and the frequent snapshots stay cheap.
+            history: HistoryOptions { bytes_max: 64 << 10, ..HistoryOptions::default() },
             scrub: ScrubOptions { interval_ms: 0, bytes_per_second_max: 1 << 30 },
         };
         let disk_budget = Arc::new(DiskBudget::new(member.name.clone(), Arc::default()));
