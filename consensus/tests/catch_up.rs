@@ -5,18 +5,21 @@ mod support;
 
 use std::convert::Infallible;
 use std::future::Future;
-use std::time::Duration;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use support::{eventually, Cluster, Plan};
 use vaultdb_consensus::RaftOptions;
-use vaultdb_kv::{DiskThresholds, DiskUsage, FaultKind};
+use vaultdb_kv::{Command, DiskThresholds, DiskUsage, FaultKind, Key};
 
-/// Overwrites a few keys until `done` is ready. `pause`: between two writes.
+/// Grows the log until `done` is ready. Deleting an absent key adds no history, so snapshots keep their size.
 async fn write_until(cluster: &Cluster, via: &[usize], bytes: usize, pause: Duration, done: impl Future) {
-    let value = "v".repeat(bytes);
+    let delete = Arc::new(Command::Delete { key: Key::new("k".repeat(1_000)).unwrap() });
     let writes = async {
-        for i in 0.. {
-            cluster.put_among(via, &format!("k{}", i % 8), &value).await;
+        // Only the leader among them accepts it.
+        for node in via.iter().cycle() {
+            let (batch, now) = (vec![delete.clone(); bytes / 1_000], Instant::now());
+            cluster.nodes[*node].propose(batch, now, now + Duration::from_secs(5)).await;
             tokio::time::sleep(pause).await;
         }
         std::future::pending::<Infallible>().await
