@@ -29,7 +29,8 @@ fn wave(cluster: &Cluster, leader: usize) -> usize {
             let (port, refused) = (cluster.port(leader), &refused);
             scope.spawn(move || {
                 let target = format!("/v1/kv/k{client}?timeout=1s");
-                let request = Request::put(target, vec![b'v'; VALUE_BYTES]);
+                // The condition fails, so that the store and its history take no memory for them.
+                let request = Request::put(target, vec![b'v'; VALUE_BYTES]).header("If-Match", "*");
                 let answer = Client::new(port).send(&request).expect("an answer");
                 match (answer.status, answer.code().as_str()) {
                     (429, "overloaded") => {
