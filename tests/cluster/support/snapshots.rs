@@ -7,7 +7,8 @@ use super::{eventually, Cluster, Dice, Plan, Request};
 /// Size of each value that [`fill`] writes, in bytes.
 const VALUE_BYTES: usize = 128 * 1024;
 /// Number of these values. They compress to about a third on disk.
-const VALUES: usize = 96;
+/// A snapshot has each of them twice: as a key and in the history.
+const VALUES: usize = 48;
 /// Time limit for building a snapshot and purging the log.
 const PURGE_LIMIT: Duration = Duration::from_secs(30);
 /// Time limit for one acknowledged write.
