@@ -9,6 +9,8 @@ from generator import Now
 PUT_A, DELETE_A = {"request_put": {"key": b"a"}}, {"request_delete_range": {"key": b"a"}}
 FROM_A = {"key": b"a", "range_end": b"\0"}
 DESCENDING = [("Put", {"key": b"a%02d" % n, "value": b"%d" % (9 - n // 4)}) for n in range(20)]
+# Physical, because etcd still has the event until its cleanup has run.
+COMPACTED_DELETE = [("Put", {"key": b"a"}), ("DeleteRange", {"key": b"a"}), ("Compact", {"revision": Now(0), "physical": True})]
 # The name, a case that shows it, and a text that only the answer of VaultDB has.
 EXAMPLES = [
     ("Leases", [("Txn", {"failure": [{"request_put": {"key": b"a", "lease": 7}}]})], "lease not found"),
@@ -17,7 +19,7 @@ EXAMPLES = [
     ("Put and delete", [("Txn", {"success": [{"request_txn": {"success": [each]}} for each in (PUT_A, DELETE_A)]})], "duplicate key"),
     ("Sorting with a limit", [*DESCENDING, ("Range", FROM_A | {"sort_target": "VALUE", "limit": 1})], "a16"),
     ("Ties", [*DESCENDING, ("Range", FROM_A | {"sort_target": "VALUE", "sort_order": "ASCEND", "limit": 1})], "a16"),
-    ("Oldest revision", [("Watch", {"key": b"a", "start_revision": Now(0)})], "mod_revision: 3"),
+    ("Oldest revision", [*COMPACTED_DELETE, ("Watch", {"key": b"a", "start_revision": Now(0)})], "mod_revision: 5"),
     ("Watch ids", [("Watch", {"key": b"a", "start_revision": 1, "watch_id": 7})] * 2, "watch_id: 7"),
     ("Negative revisions", [("Txn", {"success": [PUT_A, {"request_range": {"key": b"a", "revision": -1}}]})], "succeeded"),
 ]

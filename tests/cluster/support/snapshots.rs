@@ -6,7 +6,7 @@ use super::{eventually, Cluster, Dice, Plan, Request};
 
 /// Size of each value that [`fill`] writes, in bytes.
 const VALUE_BYTES: usize = 128 * 1024;
-/// Number of these values. They compress to about a third on disk.
+/// Number of these values.
 /// A snapshot has each of them twice: as a key and in the history.
 const VALUES: usize = 48;
 /// Time limit for building a snapshot and purging the log.
