@@ -1,7 +1,7 @@
 //! `vaultdb ls` and `vaultdb export`, in constant memory.
 //!
 //! An export has no trailer, so that every line is a key. To let the reader notice an incomplete export anyway, one that fails
-//! ends with an error line, and one that is killed between two pages ends in the middle of a line.
+//! ends with an error line, and one that is killed while it writes to a pipe ends in the middle of a line.
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -22,6 +22,8 @@ use crate::failure::Failure;
 
 /// Of the last line so far, an export holds this back.
 const LINE_END: &str = "}\n";
+/// A pipe takes a write of this size whole or not at all (`PIPE_BUF`).
+const ATOMIC_WRITE_BYTES: usize = 4096;
 
 #[derive(Debug, Args)]
 pub struct ListingArgs {
@@ -86,13 +88,37 @@ impl ListingArgs {
         while let Some(items) = listing.next_page().await? {
             unwritten.extend(items.iter().map(|item| to_json(item) + "\n"));
             let ready = unwritten.drain(..unwritten.len().saturating_sub(LINE_END.len()));
-            out.write_all(ready.as_str().as_bytes()).map_err(cannot_write)?;
+            pieces(ready.as_str().as_bytes()).try_for_each(|piece| out.write_all(piece)).map_err(cannot_write)?;
             progress.inc(items.len() as u64);
         }
         Ok(())
     }
 }
 
+/// Splits lines into atomic writes, so that each ends within a line.
+fn pieces(mut lines: &[u8]) -> impl Iterator<Item = &[u8]> {
+    std::iter::from_fn(move || {
+        let around_end = lines.iter().skip(ATOMIC_WRITE_BYTES - 1).take(2);
+        let shorter_by = if around_end.copied().any(|byte| byte == b'\n') { LINE_END.len() } else { 0 };
+        lines.split_off(..lines.len().min(ATOMIC_WRITE_BYTES - shorter_by)).filter(|piece| !piece.is_empty())
+    })
+}
+
 fn cannot_write(error: io::Error) -> Failure {
     Failure::Other(format!("cannot write to standard output: {}", error.kind()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_write_ends_with_a_complete_line() {
+        for length in 10..300 {
+            let lines = format!("{{{}}}\n", "x".repeat(length)).repeat(1_000) + "{";
+            let pieces: Vec<_> = pieces(lines.as_bytes()).collect();
+            assert_eq!(pieces.concat(), lines.as_bytes());
+            assert!(pieces.iter().all(|piece| matches!(piece, [.., b'x' | b'{'])), "{length}");
+        }
+    }
 }
