@@ -2,7 +2,16 @@
 
 use prost::Message;
 
-const SERVICES: [&str; 5] = ["auth.proto", "cluster.proto", "kv.proto", "maintenance.proto", "watch.proto"];
+const SERVICES: [&str; 8] = [
+    "auth.proto",
+    "cluster.proto",
+    "election.proto",
+    "kv.proto",
+    "lease.proto",
+    "lock.proto",
+    "maintenance.proto",
+    "watch.proto",
+];
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("cargo::rerun-if-changed=proto");
@@ -11,6 +20,6 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .register_descriptors(&files.encode_to_vec())?
         .preserve_proto_field_names()
         .ignore_unknown_fields()
-        .build(&[".etcdserverpb", ".mvccpb"])?;
+        .build(&[".etcdserverpb", ".mvccpb", ".v3electionpb", ".v3lockpb"])?;
     Ok(tonic_prost_build::Config::new().bytes(["."]).compile_fds(files)?)
 }

@@ -108,7 +108,7 @@ pub fn etcd_options(config: &Config, web: &WebOptions, workers: usize) -> EtcdOp
         workers,
         limits: web.limits,
         connections_max: workers * connections_max(workers),
-        watch_streams_max: EtcdOptions::WATCH_STREAMS_MAX,
+        streams_max: EtcdOptions::STREAMS_MAX,
         unsent_bytes_max: web.unsent_bytes_max,
         request_timeout: web.request_timeout,
         handshake_timeout: web.request_head_timeout,

@@ -12,10 +12,12 @@ use vaultdb_consensus::api::{
 use vaultdb_consensus::write_latency::Stages;
 use vaultdb_consensus::{Consensus, IntegrityStatus};
 use vaultdb_kv::{
-    Applied, ApplyResult, Freshness, Key, Page, PageRequest, ReadError, Revision, Tokens, Versioned,
+    Applied, ApplyResult, Freshness, Key, LeaseId, LeaseTime, Page, PageRequest, ReadError, Revision, Tokens,
+    Versioned,
 };
 use vaultdb_storage::{
-    EntryFate, History, LogId, Lookup, ReadFailure, StateMachine, StorageError, StoreStats, View as StoreView,
+    EntryFate, History, LeasesGuard, LogId, Lookup, ReadFailure, StateMachine, StorageError, StoreStats,
+    View as StoreView,
 };
 
 use crate::node::{Ack, AdminFuture, Batch, DiskWait, Node, Outcomes, View};
@@ -151,6 +153,20 @@ impl Node for ConsensusNode {
 
     fn history(&self, may_wait: bool) -> Result<History<'_>, ReadFailure> {
         self.store.history(may_wait)
+    }
+
+    fn leases(&self) -> LeasesGuard<'_> {
+        self.store.leases()
+    }
+
+    fn lease_time(
+        &self,
+        id: LeaseId,
+        renew: bool,
+        deadline: Instant,
+    ) -> BoxFuture<'static, Result<LeaseTime, ReadError>> {
+        let consensus = self.consensus.clone();
+        async move { consensus.lease_time(id, renew, deadline).await }.boxed()
     }
 
     fn subscribe_applied(&self) -> watch::Receiver<u64> {

@@ -4,6 +4,7 @@
 //! every caller gets an answer by its deadline, and "not applied" is never said of a write that may be in a log.
 
 mod access;
+mod backup;
 mod component;
 mod consensus_node;
 pub mod edge;
@@ -14,12 +15,15 @@ mod fault_injection;
 mod handle;
 mod hang_detection;
 mod health_monitor;
+pub mod leases;
 mod lifecycle;
+pub mod locks;
 mod mailbox;
 pub mod node;
 mod node_handle;
 mod node_state;
 mod options;
+mod page_stream;
 mod probes;
 pub mod process_stats;
 mod raft_node;
@@ -37,12 +41,14 @@ mod while_awaited;
 mod write_batcher;
 
 pub use access::{TokenCheck, TOKEN_LEASE};
+pub use backup::{Backup, Padding};
 pub use events::{EventCount, EventPage, EventRing, EVENTS_MAX};
 pub use fault_injection::{DataFile, FaultError, FaultRequest};
 pub use handle::WorkerHandle;
 pub use lifecycle::ActorFault;
 pub use node_handle::NodeHandle;
 pub use options::{HealthOptions, Options, SpaceOptions};
+pub use page_stream::PageStream;
 pub use probes::{liveness, readiness};
 pub use status::{
     CheckResult, ComponentHealth, Event, EventKind, HealthReport, NodeInfo, NodeStatus, ReplicationStatus,
@@ -54,7 +60,7 @@ pub use store::listings::{
 };
 pub use store::{ReadAnswer, ScanFrom};
 pub use system::System;
-pub use transactions::{clean_history, compact, read_history, transact, Transacted, TxnOptions};
+pub use transactions::{clean_history, compact, read_history, replicate, transact, Transacted, TxnOptions};
 pub use watch::{watch, watch_stats, Watch};
 pub use watchers::{WatchEvent, WatchEvents, WatchRequest, WatchStats};
 

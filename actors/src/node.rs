@@ -14,9 +14,10 @@ use vaultdb_consensus::api::{
 use vaultdb_consensus::write_latency::Stages;
 use vaultdb_consensus::IntegrityStatus;
 use vaultdb_kv::{
-    AdminError, Command, Freshness, Key, NodeId, Page, PageRequest, ReadError, Revision, Tokens, Versioned,
+    AdminError, Command, Freshness, Key, LeaseId, LeaseTime, NodeId, Page, PageRequest, ReadError, Revision,
+    Tokens, Versioned,
 };
-use vaultdb_storage::{EntryFate, History, LogId, Lookup, ReadFailure, StoreStats};
+use vaultdb_storage::{EntryFate, History, LeasesGuard, LogId, Lookup, ReadFailure, StoreStats};
 
 /// When a write is answered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -92,6 +93,14 @@ pub trait Node: Send + Sync + 'static {
     fn view(&self, revision: Option<Revision>) -> Result<Box<dyn View>, ReadError>;
     /// With `may_wait`, call it on a blocking thread.
     fn history(&self, may_wait: bool) -> Result<History<'_>, ReadFailure>;
+    fn leases(&self) -> LeasesGuard<'_>;
+    /// Asks the leader for the time of a lease, which begins anew with `renew`.
+    fn lease_time(
+        &self,
+        id: LeaseId,
+        renew: bool,
+        deadline: Instant,
+    ) -> BoxFuture<'static, Result<LeaseTime, ReadError>>;
     /// Changes whenever the local store may have a new revision.
     fn subscribe_applied(&self) -> watch::Receiver<u64>;
     /// Where the member with this name serves etcd clients.

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{sleep, timeout_at};
 use vaultdb_kv::limits::TXN_ANSWER_BYTES_MAX;
-use vaultdb_kv::transaction::{Txn, TxnAnswer, TxnOutcome};
+use vaultdb_kv::transaction::{Found, OpAnswer, Txn, TxnAnswer, TxnOutcome};
 use vaultdb_kv::{
     Applied, ApplyResult, Command, ConditionalWrite, Consistency, Freshness, IdempotencyKey, Limits,
     ReadError, Refusal, Revision, TxnError, Write, WriteError,
@@ -43,6 +43,14 @@ pub struct Transacted {
     pub reservation: Option<OwnedSemaphorePermit>,
 }
 
+impl Transacted {
+    /// Takes the answer to the last operation that ran, if that is a read.
+    pub fn last_found(&mut self) -> Found {
+        let Some((_, OpAnswer::Found(found))) = self.answer.results.pop() else { return Found::default() };
+        found
+    }
+}
+
 /// Checks and runs a transaction. One that cannot write skips the log. The caller checks [`Txn::needs`].
 pub async fn transact(
     node: &WorkerHandle,
@@ -57,7 +65,7 @@ pub async fn transact(
     }
     let write = ConditionalWrite::new(Write::Txn(txn.clone()), Vec::new(), options.idempotency_key);
     let Applied { revision, result } =
-        submit(node, Command::ConditionalWrite(write.into()), deadline).await?;
+        replicate(node, Command::ConditionalWrite(write.into()), deadline).await?;
     let ApplyResult::Txn(outcome) = result else {
         return Err(WriteError::unknown(format!("unexpected result of a transaction: {result:?}")).into());
     };
@@ -79,7 +87,7 @@ pub async fn compact(
     revision: Revision,
     deadline: Instant,
 ) -> Result<Revision, TxnError> {
-    submit(node, Command::Compact { revision }, deadline).await.map(|applied| applied.revision)
+    replicate(node, Command::Compact { revision }, deadline).await.map(|applied| applied.revision)
 }
 
 /// Removes the compacted history before `revision` from this node's disk, instead of leaving that to the background.
@@ -107,8 +115,12 @@ pub async fn read_history<T: Send + 'static>(
     blocking::read_history(local, &state.history_reads, deadline, read).await
 }
 
-/// Replicates a command that older releases cannot decode.
-async fn submit(node: &WorkerHandle, command: Command, deadline: Instant) -> Result<Applied, TxnError> {
+/// Replicates a command that older releases cannot decode. A refusal is an error.
+pub async fn replicate(
+    node: &WorkerHandle,
+    command: Command,
+    deadline: Instant,
+) -> Result<Applied, TxnError> {
     node.state().node_with_history(deadline).await?;
     let applied = node.submit(command, deadline).await?.applied;
     match applied.result {

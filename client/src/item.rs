@@ -32,7 +32,7 @@ pub struct Versioned {
 }
 
 impl From<vaultdb_kv::Versioned> for Versioned {
-    fn from(vaultdb_kv::Versioned { value, revision, created, version }: vaultdb_kv::Versioned) -> Self {
+    fn from(vaultdb_kv::Versioned { value, revision, created, version, .. }: vaultdb_kv::Versioned) -> Self {
         Self { value, revision, created, version }
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tokio::sync::watch;
-use vaultdb_kv::{AdminError, Command, Freshness, NodeId, ReadError};
+use vaultdb_kv::{AdminError, Command, Freshness, LeaseId, LeaseTime, NodeId, ReadError};
 use vaultdb_storage::{LogId, StateMachine};
 
 use crate::api::{
@@ -21,7 +21,7 @@ use crate::repair::corruption_watch::mark_corruption;
 use crate::start::{self, ConsensusConfig, RaftThread};
 use crate::status::cluster_status;
 use crate::stores::StartError;
-use crate::transport::message::{Request, Response};
+use crate::transport::message::{LeaseQuestion, Request, Response};
 use crate::write::forward::forward;
 use crate::write::propose::submitted;
 use crate::write_latency::Stages;
@@ -130,6 +130,19 @@ impl Consensus {
     /// [`ReadError::Unavailable`].
     pub async fn freshen(&self, wanted: &Freshness, deadline: Instant) -> Result<(), ReadError> {
         self.running.reads.freshen(wanted, deadline).await
+    }
+
+    /// Asks the leader for the time of a lease, which begins anew with `renew`. Writes no log entry.
+    ///
+    /// # Errors
+    /// [`ReadError::Refused`] if the lease has ended, [`ReadError::NoLeader`], [`ReadError::Overloaded`].
+    pub async fn lease_time(
+        &self,
+        id: LeaseId,
+        renew: bool,
+        deadline: Instant,
+    ) -> Result<LeaseTime, ReadError> {
+        self.running.lease_questions.ask(LeaseQuestion { id, renew }, deadline).await
     }
 
     /// Adds a node as a learner; it becomes a voter once it has caught up. Idempotent. Works on any node.

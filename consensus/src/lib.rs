@@ -5,7 +5,7 @@
 //! if no log can contain the command.
 //!
 //! Each module uses only those before it in this order: `api`, `identity`, `log_entry`, `transport`, `write_latency`,
-//! `snapshot`, `raft`, `options`, `context`, `write`, `read_index`, `leader_call`, `leadership`, `membership`, `repair`,
+//! `snapshot`, `raft`, `options`, `context`, `write`, `read_index`, `lease`, `leader_call`, `leadership`, `membership`, `repair`,
 //! `status`, `log_compaction`, `stores`, `offline`, `raft_service`, `start`, `handle`, `bootstrap`.
 
 pub mod api;
@@ -16,6 +16,7 @@ mod history_compaction;
 pub mod identity;
 mod leader_call;
 mod leadership;
+mod lease;
 mod log_compaction;
 mod log_entry;
 mod membership;

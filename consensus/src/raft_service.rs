@@ -20,6 +20,8 @@ use crate::context::Context;
 use crate::identity::{Member, Plan};
 use crate::leadership::election_timer::ElectionClock;
 use crate::leadership::transfer::move_leader;
+use crate::lease::keeper::LeaseKeeper;
+use crate::lease::questions::LeaseQuestions;
 use crate::membership::address_update::AddressUpdate;
 use crate::membership::change::change_member;
 use crate::membership::join::join;
@@ -56,6 +58,8 @@ pub struct Running {
     pub disk_budget: Arc<DiskBudget>,
     pub read_index: Arc<ReadIndex>,
     pub reads: ReadBarrier,
+    pub lease_keeper: Arc<LeaseKeeper>,
+    pub lease_questions: LeaseQuestions,
     pub changes: Arc<MembershipChanges>,
     pub addresses: Arc<AddressUpdate>,
     pub transfers: Arc<Transfers>,
@@ -166,6 +170,10 @@ impl PeerService for Running {
                     self.agreement.receive(caller.node, checkpoints);
                 }
                 Response::Checkpoints(self.context.store.share_checkpoints())
+            }
+            Request::Leases(questions) => {
+                let answers = self.lease_keeper.answer(&questions).await;
+                answers.map_or_else(|| Response::Refused("not a confirmed leader".into()), Response::Leases)
             }
             Request::Ping => Response::Done,
             Request::Append(_) | Request::SnapshotChunk(_) => Response::Refused("unexpected request".into()),

@@ -23,6 +23,8 @@ use crate::leadership::disk_watchdog::watch_disk;
 use crate::leadership::election_timer::{ElectionClock, ElectionTimer};
 use crate::leadership::timeout_check::check_timeouts;
 use crate::leadership::watch::{self as leadership, watch_leadership};
+use crate::lease::keeper::LeaseKeeper;
+use crate::lease::questions::LeaseQuestions;
 use crate::log_compaction::compact_log;
 use crate::log_entry::{LogPayload, PeerNode};
 use crate::membership::address_update::AddressUpdate;
@@ -143,11 +145,14 @@ async fn start_node(
         read_index: read_index.clone(),
         founders: config.founders,
     });
+    let lease_keeper = Arc::new(LeaseKeeper::new(context.clone(), read_index.clone()));
     let running = Arc::new(Running {
         data_dir: config.node.data_dir,
         early_ack: EarlyAck::new(context.raft.clone(), time, context.runtime.clone()),
         disk_budget: config.node.disk_budget,
         reads: ReadBarrier::spawn(&context, &read_index, started, config.node.share_reads),
+        lease_questions: LeaseQuestions::spawn(context.clone(), lease_keeper.clone()),
+        lease_keeper,
         addresses: Arc::new(AddressUpdate::new(changes.clone())),
         reception: Arc::new(Reception::new(stores.store, transfers.clone())),
         agreement: Arc::default(),
@@ -189,6 +194,7 @@ fn spawn_tasks(running: &Running, log: Arc<dyn LogStore<LogPayload>>, options: R
         compact_history(context.clone(), running.proposer.clone(), disk_budget.clone(), options.history);
     spawn_until_stopped(context, compaction);
     spawn_until_stopped(context, clean_history(context.clone()));
+    spawn_until_stopped(context, running.lease_keeper.clone().run(running.proposer.clone()));
     spawn_until_stopped(context, compact_log(context.clone(), log, transfers, disk_budget, options));
     spawn_until_stopped(context, running.addresses.clone().run());
     spawn_until_stopped(context, watch_disk(context.clone(), running.log_progress.clone()));

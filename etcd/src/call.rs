@@ -16,6 +16,7 @@ use vaultdb_kv::{Need, Principal};
 use crate::answer::AnswerBody;
 use crate::error::Error;
 use crate::method::{Access, Method};
+use crate::outbox::Unsent;
 use crate::wire::{parse_timeout, Message, Wire};
 use crate::worker::{Client, Worker};
 
@@ -31,6 +32,8 @@ pub(crate) struct Call {
     pub(crate) method: Method,
     pub(crate) wire: Wire,
     pub(crate) deadline: Instant,
+    /// The client's, if it has one. Only the wait for a lock may last longer than `deadline`.
+    pub(crate) own_deadline: Option<Instant>,
     /// Empty in a cluster without security.
     pub(crate) token: String,
     pub(crate) who: Option<Principal>,
@@ -39,8 +42,7 @@ pub(crate) struct Call {
     /// For the audit log.
     pub(crate) names: Vec<String>,
     started: Instant,
-    has_own_deadline: bool,
-    is_write: bool,
+    pub(crate) is_write: bool,
     status: Option<StatusCode>,
 }
 
@@ -54,9 +56,8 @@ impl Call {
     ) -> Self {
         let started = Instant::now();
         let own_timeout = headers.get("grpc-timeout").and_then(|text| parse_timeout(text.as_bytes()));
-        let timeout = own_timeout.map_or(worker.shared.options.request_timeout, |timeout| {
-            (timeout - ANSWER_LEAD.min(timeout / 10)).min(Duration::from_millis(REQUEST_TIMEOUT_MS_MAX))
-        });
+        let own_timeout = own_timeout.map(|timeout| timeout - ANSWER_LEAD.min(timeout / 10));
+        let timeout = own_timeout.unwrap_or(worker.shared.options.request_timeout);
         let has_leader = if wire == Wire::Grpc { "hasleader" } else { "grpc-metadata-hasleader" };
         Self {
             token: worker.is_secure().then(|| token(headers)).flatten().unwrap_or_default().to_owned(),
@@ -64,12 +65,12 @@ impl Call {
             client,
             method,
             wire,
-            deadline: started + timeout,
+            deadline: started + timeout.min(Duration::from_millis(REQUEST_TIMEOUT_MS_MAX)),
+            own_deadline: own_timeout.map(|timeout| started + timeout),
             who: None,
             requires_leader: headers.get(has_leader).is_some_and(|wanted| wanted == "true"),
             names: Vec::new(),
             started,
-            has_own_deadline: own_timeout.is_some(),
             is_write: false,
             status: None,
         }
@@ -111,10 +112,14 @@ impl Call {
         found.map_err(|_| Error::NO_LEADER)?.ok_or(Error::INVALID_TOKEN)
     }
 
+    pub(crate) fn may(&self, need: &Need<'_>) -> bool {
+        !self.worker.is_secure() || self.who.as_ref().is_some_and(|who| who.allows(need))
+    }
+
     /// Checks the grants, and notes the keys for the audit log.
     pub(crate) fn authorize<'n>(&mut self, needs: impl IntoIterator<Item = Need<'n>>) -> Result<(), Error> {
         for need in needs {
-            if self.worker.is_secure() && !self.who.as_ref().is_some_and(|who| who.allows(&need)) {
+            if !self.may(&need) {
                 self.names = name(need).into_iter().collect();
                 return Err(Error::PERMISSION_DENIED);
             }
@@ -130,6 +135,12 @@ impl Call {
 
     pub(crate) fn reply(&self, message: &impl Message) -> AnswerBody {
         AnswerBody::Message(self.wire, self.client.outbox.add(self.wire.encode(message), None))
+    }
+
+    /// One message of a stream.
+    pub(crate) async fn streamed(&self, message: &impl Message) -> Unsent {
+        self.client.outbox.wait_for_room().await;
+        self.client.outbox.add(self.wire.encode_streamed(message), None)
     }
 
     /// For an answer that may be large. Keeps the reservation of its memory until it is sent.
@@ -158,7 +169,7 @@ impl Call {
             if *error == Error::NO_LEADER && self.method == Method::Watch && !self.requires_leader {
                 // Clients give their watches up after "no leader", and resume them after this.
                 *error = Error::TIMED_OUT;
-            } else if has_waited && self.has_own_deadline && now >= self.deadline {
+            } else if has_waited && self.own_deadline.is_some() && now >= self.deadline {
                 *error = Error::DEADLINE_EXCEEDED;
             } else if error.code == Code::Internal {
                 log::error!("{}: {}", self.method.path(), error.text);

@@ -8,7 +8,7 @@ use std::fmt::Display;
 use hyper::StatusCode;
 use tonic::Code;
 use vaultdb_actors::edge::{BodyError, Foreign, Overload};
-use vaultdb_kv::{BadInput, ReadError, Refusal, TxnError, WriteError};
+use vaultdb_kv::{AdminError, BadInput, ReadError, Refusal, TxnError, WriteError};
 
 /// Errors of the decoder quote the request.
 const TEXT_CHARS_MAX: usize = 512;
@@ -35,6 +35,22 @@ impl Error {
     pub(crate) const TOO_LARGE: Self = Self::fixed(Code::InvalidArgument, "etcdserver: request is too large");
     pub(crate) const LEASE_NOT_FOUND: Self =
         Self::fixed(Code::NotFound, "etcdserver: requested lease not found");
+    pub(crate) const LEASE_EXISTS: Self =
+        Self::fixed(Code::FailedPrecondition, "etcdserver: lease already exists");
+    pub(crate) const TTL_TOO_LARGE: Self = Self::fixed(Code::OutOfRange, "etcdserver: too large lease TTL");
+    pub(crate) const SESSION_EXPIRED: Self = Self::fixed(Code::Unknown, "mutex: session is expired");
+    pub(crate) const NOT_ELECTED: Self = Self::fixed(Code::Unknown, "election: not leader");
+    pub(crate) const NOBODY_ELECTED: Self = Self::fixed(Code::Unknown, "election: no leader");
+    pub(crate) const NO_LEADER_KEY: Self = Self::fixed(Code::Unknown, "\"leader\" field must be provided");
+    pub(crate) const MEMBER_NOT_FOUND: Self = Self::fixed(Code::NotFound, "etcdserver: member not found");
+    pub(crate) const NOT_A_LEARNER: Self =
+        Self::fixed(Code::FailedPrecondition, "etcdserver: can only promote a learner member");
+    pub(crate) const BAD_TRANSFEREE: Self =
+        Self::fixed(Code::FailedPrecondition, "etcdserver: bad leader transferee");
+    pub(crate) const NODES_JOIN: Self =
+        Self::fixed(Code::Unimplemented, "vaultdb: nodes join with -join, and announce their own addresses");
+    pub(crate) const NO_DOWNGRADE: Self =
+        Self::fixed(Code::Unimplemented, "vaultdb: a cluster cannot be downgraded");
     pub(crate) const COMPACTED: Self =
         Self::fixed(Code::OutOfRange, "etcdserver: mvcc: required revision has been compacted");
     pub(crate) const FUTURE_REVISION: Self =
@@ -117,6 +133,9 @@ impl From<Refusal> for Error {
             Refusal::FutureRevision { .. } => Self::FUTURE_REVISION,
             Refusal::KeyNotFound => Self::KEY_NOT_FOUND,
             Refusal::TooManyKeys | Refusal::AnswerTooLarge => Self::invalid(refusal),
+            Refusal::LeaseNotFound => Self::LEASE_NOT_FOUND,
+            Refusal::LeaseExists => Self::LEASE_EXISTS,
+            Refusal::TooManyLeases => Self::new(Code::ResourceExhausted, refusal),
             Refusal::NoHistory => Self::new(Code::Unavailable, refusal),
         }
     }
@@ -155,6 +174,19 @@ impl From<TxnError> for Error {
             TxnError::IdempotencyKeyReused | TxnError::ResultsUnavailable { .. } => {
                 Self::new(Code::Internal, error)
             }
+        }
+    }
+}
+
+impl From<AdminError> for Error {
+    fn from(error: AdminError) -> Self {
+        match error {
+            AdminError::NoLeader | AdminError::Unavailable => Self::NO_LEADER,
+            AdminError::NoSuchMember { .. } => Self::MEMBER_NOT_FOUND,
+            AdminError::Conflict { .. } | AdminError::WouldLoseQuorum { .. } => {
+                Self::new(Code::FailedPrecondition, error)
+            }
+            AdminError::Unknown { .. } => Self::TIMED_OUT,
         }
     }
 }

@@ -11,9 +11,11 @@ mod method;
 mod options;
 mod outbox;
 pub mod proto;
+mod requests;
 mod router;
 mod server;
 mod services;
+mod stream;
 mod wire;
 mod worker;
 

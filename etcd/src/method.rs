@@ -16,6 +16,28 @@ pub(crate) enum Method {
     Alarm,
     AuthStatus,
     Authenticate,
+    LeaseGrant,
+    LeaseRevoke,
+    LeaseKeepAlive,
+    LeaseTimeToLive,
+    LeaseLeases,
+    Lock,
+    Unlock,
+    Campaign,
+    Proclaim,
+    Leader,
+    Observe,
+    Resign,
+    MemberAdd,
+    MemberUpdate,
+    MemberRemove,
+    MemberPromote,
+    Defragment,
+    Hash,
+    HashKv,
+    Snapshot,
+    MoveLeader,
+    Downgrade,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -23,13 +45,13 @@ pub(crate) enum Access {
     Public,
     /// Any valid token. Takes no place of a request, so that an overloaded node can be examined.
     Identity,
-    /// The service checks the grants for the keys in the request.
+    /// The service checks the grants for the keys or the lease in the request.
     Keys,
     Operator,
 }
 
 /// With the path for gRPC, and that for the gateway after its version.
-pub(crate) const METHODS: [(Method, &str, &str, Access); 11] = [
+pub(crate) const METHODS: [(Method, &str, &str, Access); 33] = [
     (Method::Range, "/etcdserverpb.KV/Range", "kv/range", Access::Keys),
     (Method::Put, "/etcdserverpb.KV/Put", "kv/put", Access::Keys),
     (Method::DeleteRange, "/etcdserverpb.KV/DeleteRange", "kv/deleterange", Access::Keys),
@@ -42,6 +64,38 @@ pub(crate) const METHODS: [(Method, &str, &str, Access); 11] = [
     (Method::Alarm, "/etcdserverpb.Maintenance/Alarm", "maintenance/alarm", Access::Identity),
     (Method::AuthStatus, "/etcdserverpb.Auth/AuthStatus", "auth/status", Access::Identity),
     (Method::Authenticate, "/etcdserverpb.Auth/Authenticate", "auth/authenticate", Access::Public),
+    (Method::LeaseGrant, "/etcdserverpb.Lease/LeaseGrant", "lease/grant", Access::Keys),
+    (Method::LeaseRevoke, "/etcdserverpb.Lease/LeaseRevoke", "lease/revoke", Access::Keys),
+    (Method::LeaseKeepAlive, "/etcdserverpb.Lease/LeaseKeepAlive", "lease/keepalive", Access::Identity),
+    (Method::LeaseTimeToLive, "/etcdserverpb.Lease/LeaseTimeToLive", "lease/timetolive", Access::Keys),
+    (Method::LeaseLeases, "/etcdserverpb.Lease/LeaseLeases", "lease/leases", Access::Operator),
+    (Method::Lock, "/v3lockpb.Lock/Lock", "lock/lock", Access::Keys),
+    (Method::Unlock, "/v3lockpb.Lock/Unlock", "lock/unlock", Access::Keys),
+    (Method::Campaign, "/v3electionpb.Election/Campaign", "election/campaign", Access::Keys),
+    (Method::Proclaim, "/v3electionpb.Election/Proclaim", "election/proclaim", Access::Keys),
+    (Method::Leader, "/v3electionpb.Election/Leader", "election/leader", Access::Keys),
+    (Method::Observe, "/v3electionpb.Election/Observe", "election/observe", Access::Keys),
+    (Method::Resign, "/v3electionpb.Election/Resign", "election/resign", Access::Keys),
+    (Method::MemberAdd, "/etcdserverpb.Cluster/MemberAdd", "cluster/member/add", Access::Operator),
+    (Method::MemberUpdate, "/etcdserverpb.Cluster/MemberUpdate", "cluster/member/update", Access::Operator),
+    (Method::MemberRemove, "/etcdserverpb.Cluster/MemberRemove", "cluster/member/remove", Access::Operator),
+    (
+        Method::MemberPromote,
+        "/etcdserverpb.Cluster/MemberPromote",
+        "cluster/member/promote",
+        Access::Operator,
+    ),
+    (Method::Defragment, "/etcdserverpb.Maintenance/Defragment", "maintenance/defragment", Access::Operator),
+    (Method::Hash, "/etcdserverpb.Maintenance/Hash", "maintenance/hash", Access::Operator),
+    (Method::HashKv, "/etcdserverpb.Maintenance/HashKV", "maintenance/hashkv", Access::Operator),
+    (Method::Snapshot, "/etcdserverpb.Maintenance/Snapshot", "maintenance/snapshot", Access::Operator),
+    (
+        Method::MoveLeader,
+        "/etcdserverpb.Maintenance/MoveLeader",
+        "maintenance/transfer-leadership",
+        Access::Operator,
+    ),
+    (Method::Downgrade, "/etcdserverpb.Maintenance/Downgrade", "maintenance/downgrade", Access::Operator),
 ];
 
 const GATEWAY_VERSIONS: [&str; 3] = ["/v3/", "/v3beta/", "/v3alpha/"];
@@ -52,6 +106,8 @@ impl Method {
             Wire::Grpc => METHODS.iter().find(|(_, grpc, ..)| *grpc == path),
             Wire::Json => {
                 let path = GATEWAY_VERSIONS.iter().find_map(|version| path.strip_prefix(version))?;
+                // Older paths of the same methods.
+                let path = path.strip_prefix("kv/").filter(|rest| rest.starts_with("lease/")).unwrap_or(path);
                 METHODS.iter().find(|(_, _, gateway, _)| *gateway == path)
             }
         };

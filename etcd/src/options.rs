@@ -17,8 +17,8 @@ pub struct EtcdOptions {
     pub limits: Limits,
     /// Further connections wait until one is closed.
     pub connections_max: usize,
-    /// Each can have many watches.
-    pub watch_streams_max: usize,
+    /// Of watches, keepalives and elections. Each can have many watches or leases.
+    pub streams_max: usize,
     /// Bytes of events and small answers that clients have not read. Further ones wait.
     pub unsent_bytes_max: usize,
     /// Of requests without a `grpc-timeout`.
@@ -37,6 +37,6 @@ pub struct EtcdOptions {
 }
 
 impl EtcdOptions {
-    pub const WATCH_STREAMS_MAX: usize = 16_384;
+    pub const STREAMS_MAX: usize = 16_384;
     pub const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 }

@@ -20,7 +20,7 @@ use crate::answer::{failure, plain, success, Answer, AnswerBody};
 use crate::call::Call;
 use crate::error::Error;
 use crate::method::{Access, Method};
-use crate::services::{auth, cluster, kv, maintenance, probes, watch};
+use crate::services::{auth, cluster, election, kv, lease, lock, maintenance, probes, watch};
 use crate::wire::{Message, Wire};
 use crate::worker::{Client, Worker};
 
@@ -71,22 +71,51 @@ fn refuse_foreign(worker: &Worker, wire: Wire, request: &Request<Incoming>) -> R
     Ok(worker.shared.edge.browser_guard.check(authority, values)?)
 }
 
-/// The futures of rare methods are boxed, which keeps those of all requests small.
 async fn dispatch(call: &mut Call, body: Incoming) -> Result<AnswerBody, Error> {
     let permit = admit(call).await?;
-    let permit = permit.as_ref();
     match call.method {
-        Method::Range => kv::range(read(call, body, permit).await?, call).await,
-        Method::Put => kv::put(read(call, body, permit).await?, call).await,
+        Method::Range => kv::range(read(call, body, permit.as_ref()).await?, call).await,
+        Method::Put => kv::put(read(call, body, permit.as_ref()).await?, call).await,
+        // Boxed, which keeps the futures of the most frequent requests small.
+        _ => Box::pin(dispatch_other(call, body, permit)).await,
+    }
+}
+
+async fn dispatch_other(call: &mut Call, body: Incoming, place: Option<Permit>) -> Result<AnswerBody, Error> {
+    let permit = place.as_ref();
+    match call.method {
+        Method::Range | Method::Put => unreachable!("`dispatch` serves them"),
         Method::DeleteRange => kv::delete_range(read(call, body, permit).await?, call).await,
         Method::Txn => kv::txn(read(call, body, permit).await?, call).await,
-        Method::Compact => Box::pin(kv::compact(read(call, body, permit).await?, call)).await,
+        Method::Compact => kv::compact(read(call, body, permit).await?, call).await,
         Method::Watch => watch::open(body, call),
-        Method::MemberList => Box::pin(cluster::member_list(read(call, body, permit).await?, call)).await,
-        Method::Status => Box::pin(maintenance::status(read(call, body, permit).await?, call)).await,
-        Method::Alarm => Box::pin(maintenance::alarm(read(call, body, permit).await?, call)).await,
+        Method::LeaseGrant => lease::grant(read(call, body, permit).await?, call).await,
+        Method::LeaseRevoke => lease::revoke(read(call, body, permit).await?, call).await,
+        Method::LeaseKeepAlive => lease::keep_alive(body, call),
+        Method::LeaseTimeToLive => lease::time_to_live(read(call, body, permit).await?, call).await,
+        Method::LeaseLeases => lease::list(read(call, body, permit).await?, call).await,
+        Method::Lock => lock::lock(read(call, body, permit).await?, call, place).await,
+        Method::Unlock => lock::unlock(read(call, body, permit).await?, call).await,
+        Method::Campaign => election::campaign(read(call, body, permit).await?, call, place).await,
+        Method::Proclaim => election::proclaim(read(call, body, permit).await?, call).await,
+        Method::Leader => election::leader(read(call, body, permit).await?, call).await,
+        Method::Observe => election::observe(read(call, body, permit).await?, call).await,
+        Method::Resign => election::resign(read(call, body, permit).await?, call).await,
+        Method::MemberList => cluster::member_list(read(call, body, permit).await?, call).await,
+        Method::MemberAdd | Method::MemberUpdate => Err(Error::NODES_JOIN),
+        Method::MemberRemove | Method::MemberPromote => {
+            cluster::change_member(read(call, body, permit).await?, call).await
+        }
+        Method::MoveLeader => cluster::move_leader(read(call, body, permit).await?, call).await,
+        Method::Status => maintenance::status(read(call, body, permit).await?, call).await,
+        Method::Alarm => maintenance::alarm(read(call, body, permit).await?, call).await,
+        Method::Defragment => Ok(maintenance::defragment(read(call, body, permit).await?, call)),
+        Method::Hash => maintenance::hash(read(call, body, permit).await?, call).await,
+        Method::HashKv => maintenance::hash_kv(read(call, body, permit).await?, call).await,
+        Method::Snapshot => maintenance::snapshot(read(call, body, permit).await?, call).await,
+        Method::Downgrade => Err(Error::NO_DOWNGRADE),
         Method::AuthStatus => Ok(auth::status(read(call, body, permit).await?, call)),
-        Method::Authenticate => Box::pin(auth::authenticate(read(call, body, permit).await?, call)).await,
+        Method::Authenticate => auth::authenticate(read(call, body, permit).await?, call).await,
     }
 }
 

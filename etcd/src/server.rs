@@ -17,7 +17,7 @@ use vaultdb_actors::edge::{raise_backlog, AddressLimit, Edge, Place, StopSignal}
 use vaultdb_actors::NodeHandle;
 
 use crate::connection;
-use crate::method::{Access, METHODS};
+use crate::method::{Access, Method, METHODS};
 use crate::options::EtcdOptions;
 use crate::worker::{Shared, Worker};
 
@@ -44,12 +44,15 @@ impl EtcdServer {
         listener.set_nonblocking(true)?;
         let listener = TcpListener::from_std(listener)?;
         options.tls = options.tls.as_deref().map(for_etcd_clients).transpose().map_err(io::Error::other)?;
-        let counters = METHODS
-            .map(|(method, .., access)| edge.etcd_calls.add_method(method.name(), access == Access::Keys));
+        let counters = METHODS.map(|(method, .., access)| {
+            // The wait for a lock says nothing about the latency of this node.
+            let is_traffic = access == Access::Keys && !matches!(method, Method::Lock | Method::Campaign);
+            edge.etcd_calls.add_method(method.name(), is_traffic)
+        });
         let shared = Arc::new(Shared {
             counters: counters.into(),
             connections: Arc::new(Semaphore::new(options.connections_max)),
-            watch_streams: Arc::new(Semaphore::new(options.watch_streams_max)),
+            streams: Arc::new(Semaphore::new(options.streams_max)),
             unsent_bytes: Arc::default(),
             stop: StopSignal::default(),
             abort: StopSignal::default(),

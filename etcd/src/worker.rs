@@ -28,7 +28,7 @@ pub(crate) struct Shared {
     /// By method.
     pub(crate) counters: Vec<Arc<MethodCounters>>,
     pub(crate) connections: Arc<Semaphore>,
-    pub(crate) watch_streams: Arc<Semaphore>,
+    pub(crate) streams: Arc<Semaphore>,
     pub(crate) unsent_bytes: Arc<AtomicUsize>,
     /// Takes no new requests.
     pub(crate) stop: StopSignal,

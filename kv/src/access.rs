@@ -99,6 +99,10 @@ pub enum Need<'a> {
     ReadRange(&'a KeyBounds),
     WriteKey(&'a Key),
     WriteRange(&'a KeyBounds),
+    /// Any grant to write.
+    NewLease,
+    /// Renewing or revoking the lease of this owner.
+    LeaseOf(Option<&'a str>),
     Operator,
     Admin,
     Join,
@@ -131,6 +135,8 @@ impl fmt::Display for Need<'_> {
             Need::ReadRange(bounds) => write!(f, "reading {bounds}"),
             Need::WriteRange(bounds) => write!(f, "writing {bounds}"),
             Need::WriteKey(key) => write!(f, "writing the key \"{}\"", key.as_bytes().escape_ascii()),
+            Need::NewLease => f.write_str("writing any key, which a lease requires"),
+            Need::LeaseOf(_) => f.write_str("the leases of other tokens (admin)"),
             Need::Operator => f.write_str("operating the cluster (operator)"),
             Need::Admin => f.write_str("managing tokens (admin)"),
             Need::Join | Need::ClusterSecret => f.write_str("joining the cluster (join)"),
@@ -151,7 +157,8 @@ impl Grants {
                 }
                 Need::WriteRange(bounds) => self.write.iter().any(|prefix| covers(prefix.as_bytes(), bounds)),
                 Need::Operator => self.operator,
-                Need::Admin => false,
+                Need::NewLease => !self.write.is_empty(),
+                Need::Admin | Need::LeaseOf(_) => false,
                 Need::Join | Need::ClusterSecret => self.join,
             }
     }
@@ -176,9 +183,15 @@ pub enum Principal {
 }
 
 impl Principal {
+    /// The owner of the leases that it creates.
+    pub fn token_name(&self) -> Option<String> {
+        let Principal::Token(token) = self else { return None };
+        Some(token.name.clone())
+    }
+
     pub fn allows(&self, need: &Need<'_>) -> bool {
         match self {
-            Principal::Token(token) => token.grants.allow(need),
+            Principal::Token(token) => *need == Need::LeaseOf(Some(&token.name)) || token.grants.allow(need),
             Principal::Admin => true,
             Principal::Node(_) => matches!(need, Need::Identity | Need::Operator | Need::Join),
             Principal::NewNode => matches!(need, Need::Identity | Need::Join),

@@ -13,6 +13,7 @@ use sha2::{Digest, Sha256};
 use crate::bad_input::BadInput;
 use crate::decode;
 use crate::key::{Key, Revision, Value};
+use crate::lease::{LeaseChoice, LeaseTerms};
 use crate::limits::{
     BATCH_BYTES_MAX, BATCH_PAIRS_MAX, CONDITION_TAGS_MAX, IDEMPOTENCY_KEY_BYTES_MAX, VALUE_BYTES_MAX_MAX,
 };
@@ -32,6 +33,14 @@ pub enum Write {
     Delete { key: Key },
     /// From the cluster version [`HISTORY`](crate::version::HISTORY) on. Has comparisons instead of conditions.
     Txn(#[serde(deserialize_with = "decode_txn")] Arc<Txn>),
+    /// Like the next one, from the same version on.
+    GrantLease(LeaseTerms),
+    /// As `Set`, and attaches the keys. A new lease is only granted if the conditions hold.
+    SetLeased {
+        #[serde(deserialize_with = "decode_pairs")]
+        pairs: Vec<(Key, Value)>,
+        lease: LeaseChoice,
+    },
 }
 
 /// Checked for every key of a write when it is applied (RFC 9110, section 13.1).
@@ -117,13 +126,8 @@ impl Fingerprint {
         hash.bytes(b"vaultdb request 1");
         match write {
             Write::Set { pairs } => {
-                let pairs: BTreeMap<&Key, &Value> = pairs.iter().map(|(key, value)| (key, value)).collect();
                 hash.number(0);
-                hash.number(pairs.len() as u64);
-                for (key, value) in pairs {
-                    hash.bytes(key.as_bytes());
-                    hash.bytes(value);
-                }
+                hash.pairs(pairs);
             }
             Write::Delete { key } => {
                 hash.number(1);
@@ -132,6 +136,19 @@ impl Fingerprint {
             Write::Txn(txn) => {
                 hash.number(2);
                 hash.bytes(&postcard::to_stdvec(txn).expect("writing to a vector cannot fail"));
+            }
+            // The id of a new lease is drawn for each attempt.
+            Write::GrantLease(terms) => {
+                hash.number(3);
+                hash.number(terms.ttl.seconds());
+            }
+            Write::SetLeased { pairs, lease } => {
+                let numbers = match lease {
+                    LeaseChoice::New(terms) => [4, terms.ttl.seconds()],
+                    LeaseChoice::Existing(id) => [5, id.get().cast_unsigned()],
+                };
+                numbers.into_iter().for_each(|number| hash.number(number));
+                hash.pairs(pairs);
             }
         }
         hash.number(conditions.len() as u64);
@@ -164,6 +181,15 @@ impl Hash {
         self.number(bytes.len() as u64);
         self.0.update(bytes);
     }
+
+    fn pairs(&mut self, pairs: &[(Key, Value)]) {
+        let pairs: BTreeMap<&Key, &Value> = pairs.iter().map(|(key, value)| (key, value)).collect();
+        self.number(pairs.len() as u64);
+        for (key, value) in pairs {
+            self.bytes(key.as_bytes());
+            self.bytes(value);
+        }
+    }
 }
 
 /// One execution of a request with an idempotency key.
@@ -194,7 +220,8 @@ impl ConditionalWrite {
     /// See [`Command::payload_bytes`](crate::Command::payload_bytes).
     pub fn payload_bytes(&self) -> usize {
         let data = match &self.write {
-            Write::Set { pairs } => pairs_bytes(pairs),
+            Write::Set { pairs } | Write::SetLeased { pairs, .. } => pairs_bytes(pairs),
+            Write::GrantLease(_) => size_of::<LeaseTerms>(),
             Write::Delete { key } => key.as_bytes().len(),
             Write::Txn(txn) => txn.payload_bytes() + txn.parts() * size_of::<Operation>(),
         };

@@ -10,7 +10,9 @@ use thiserror::Error;
 use crate::bad_input::BadInput;
 use crate::disk_budget::Shortage;
 use crate::key::Revision;
-use crate::limits::{TXN_ANSWER_BYTES_MAX, TXN_KEYS_MAX, TXN_KEY_BYTES_MAX};
+use crate::limits::{
+    LEASED_KEY_BYTES_MAX, LEASES_MAX, TXN_ANSWER_BYTES_MAX, TXN_KEYS_MAX, TXN_KEY_BYTES_MAX,
+};
 
 #[derive(Debug, Clone, PartialEq, Eq, Error, Serialize, Deserialize)]
 pub enum WriteError {
@@ -89,9 +91,15 @@ pub enum Refusal {
     AnswerTooLarge,
     #[error("the cluster has no history yet: it begins once all members run this release")]
     NoHistory,
+    #[error("the lease does not exist: it has expired, was revoked, or was never granted")]
+    LeaseNotFound,
+    #[error("a lease with this id exists already")]
+    LeaseExists,
+    #[error("the cluster is at its limit of {LEASES_MAX} leases or {LEASED_KEY_BYTES_MAX} bytes of leased keys: revoke some")]
+    TooManyLeases,
 }
 
-/// Of a transaction or a compaction. Not applied, unless a variant says otherwise.
+/// Of a transaction, a compaction or the change of a lease. Not applied, unless a variant says otherwise.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum TxnError {
     #[error(transparent)]

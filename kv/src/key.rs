@@ -7,6 +7,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::bad_input::BadInput;
+use crate::lease::LeaseId;
 use crate::limits::KEY_BYTES_MAX;
 
 /// Grows with every applied write, and is the same on all nodes. An empty store is at 1, as in etcd.
@@ -74,12 +75,13 @@ pub struct Versioned {
     pub created: Revision,
     /// How often the key was set.
     pub version: u64,
+    pub lease: Option<LeaseId>,
 }
 
 impl Versioned {
     /// The first version of a key.
     pub fn new(value: Value, revision: Revision) -> Self {
-        Self { value, revision, created: revision, version: 1 }
+        Self { value, revision, created: revision, version: 1, lease: None }
     }
 }
 

@@ -18,6 +18,16 @@ pub const TXN_KEYS_MAX: usize = 1_000_000;
 pub const TXN_KEY_BYTES_MAX: usize = 256 * 1024 * 1024;
 /// Memory for what a transaction reads.
 pub const TXN_ANSWER_BYTES_MAX: usize = 256 * 1024 * 1024;
+/// As in etcd.
+pub const TTL_SECONDS_MAX: u64 = 9_000_000_000;
+/// Like the next two limits, it decides outcomes: a change needs a new cluster version.
+pub const LEASES_MAX: usize = 1_000_000;
+/// Memory for the names of all keys that have a lease.
+pub const LEASED_KEY_BYTES_MAX: usize = 256 * 1024 * 1024;
+/// A lease with more keys, or with more than [`BATCH_BYTES_MAX`], ends in several revisions.
+pub const LEASE_PART_KEYS_MAX: usize = 1_000;
+/// In one log entry.
+pub const LEASE_UPDATES_MAX: usize = 1_000;
 pub const IDEMPOTENCY_KEY_BYTES_MAX: usize = 128;
 /// Revisions in one `If-Match` or `If-None-Match`.
 pub const CONDITION_TAGS_MAX: usize = 16;

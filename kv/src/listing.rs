@@ -4,6 +4,7 @@ use bytes::Bytes;
 
 use crate::key::{Key, Revision};
 use crate::key_set::{successor, KeyBounds};
+use crate::lease::LeaseId;
 
 /// The same for all pages of a listing.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -51,6 +52,7 @@ pub struct ListItem<'a> {
     pub revision: Revision,
     pub created: Revision,
     pub version: u64,
+    pub lease: Option<LeaseId>,
 }
 
 /// Appends an item to a page. The store calls this with borrowed data, so that values are copied only once.
@@ -193,6 +195,7 @@ mod tests {
                     revision: 1,
                     created: 1,
                     version: 1,
+                    lease: None,
                 }) {
                     break;
                 }

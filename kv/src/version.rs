@@ -17,7 +17,7 @@ const NEWEST: u32 = HISTORY;
 
 /// The first version with access tokens.
 pub const ACCESS_TOKENS: u32 = 2;
-/// The first version with a history of the keys, and with transactions.
+/// The first version with a history of the keys, transactions and leases.
 pub const HISTORY: u32 = 2;
 
 /// The cluster version of a new cluster until its first leader sets it. Every release supports it.

@@ -88,7 +88,9 @@ impl ListingArgs {
         while let Some(items) = listing.next_page().await? {
             unwritten.extend(items.iter().map(|item| to_json(item) + "\n"));
             let ready = unwritten.drain(..unwritten.len().saturating_sub(LINE_END.len()));
-            pieces(ready.as_str().as_bytes()).try_for_each(|piece| out.write_all(piece)).map_err(cannot_write)?;
+            pieces(ready.as_str().as_bytes())
+                .try_for_each(|piece| out.write_all(piece))
+                .map_err(cannot_write)?;
             progress.inc(items.len() as u64);
         }
         Ok(())

@@ -52,7 +52,8 @@ impl BackupFile {
                 }
             })?;
             if let Some(Piece::End(_)) = &piece {
-                if self.fill(1)? > 0 {
+                let padding = self.decoder.padding();
+                if self.fill(padding.len() + 1)? > 0 && self.buffer != padding {
                     return Err(self.damaged(self.decoder.cut_off(0)));
                 }
             }
@@ -81,7 +82,7 @@ pub fn verify_backup(path: &Path) -> Result<(BackupHeader, BackupSummary), Backu
     loop {
         match file.next_piece()? {
             Some(Piece::Header(found)) => header = Some(found),
-            Some(Piece::Block(_)) => {}
+            Some(Piece::Leases(_) | Piece::Block(_)) => {}
             Some(Piece::End(summary)) => {
                 return Ok((header.expect("the header comes before the end"), summary))
             }

@@ -33,6 +33,7 @@ pub use snapshot::content::Snapshot;
 pub use snapshot::description::{SnapshotFile, SnapshotMeta};
 pub use snapshot::receiver::SnapshotReceiver;
 pub use state::idempotency::IdempotencyLimits;
+pub use state::leases::{Leases, LeasesGuard};
 pub use state::state_hash::{Checkpoint, StateHash};
 pub use state::term_history::EntryFate;
 pub use state_machine::{Cleanup, History, StateMachine, StoreStats, View};

@@ -102,6 +102,8 @@ fn clean(store: &StateMachine, when: Cleanup) -> bool {
 fn check(store: &StateMachine, model: &HistoryModel) {
     let (history, oldest, current) = (store.history(true).unwrap(), model.oldest, model.current());
     assert_eq!(history.span(), HistorySpan { oldest, current });
+    assert!(store.leases().after(None).map(|lease| &lease.terms.id).eq(&model.leases));
+    assert!(model.leases.iter().all(|id| store.leases().keys(*id, None).eq(model.keys_of(*id))));
     let readable: Vec<_> = model.events.iter().filter(|event| event.revision >= oldest).cloned().collect();
     assert_eq!(events(store, oldest).unwrap(), readable);
     for revision in oldest.saturating_sub(1)..=current + 1 {
@@ -288,8 +290,10 @@ fn history_of_an_upgraded_store_begins_with_its_keys() {
     apply(&store, &[set(0..3, "a"), set(1..3, "b")]);
     assert_eq!(apply(&store, &[delete_all()])[0].result, ApplyResult::Refused(Refusal::NoHistory));
     apply(&store, &[Command::Delete { key: key(0) }, BEGIN, BEGIN, set([1], "c")]);
-    let (old, new) =
-        (Versioned::new("b".into(), 2), Versioned { value: "c".into(), revision: 5, created: 2, version: 2 });
+    let (old, new) = (
+        Versioned::new("b".into(), 2),
+        Versioned { value: "c".into(), revision: 5, created: 2, version: 2, lease: None },
+    );
     assert_eq!(state_at(&store, 4), Ok([(key(1), old.clone()), (key(2), old.clone())].into()));
     assert_eq!(events(&store, 3), Err(Refusal::Compacted { oldest: 4 }));
     assert_eq!(

@@ -297,8 +297,8 @@ fn restored_state_is_durable() {
     let membership = Some((log_id, b"m".as_ref().into()));
     let target = AppliedState { log_id: Some(log_id), membership, revision: 70, version: 1 };
     let store = open(dir.path());
-    store.restore(&target, &[record(1, 7), record(2, 9)]).unwrap();
-    store.restore(&target, &[record(3, 8)]).unwrap();
+    store.restore(&target, &[], &[record(1, 7), record(2, 9)]).unwrap();
+    store.restore(&target, &[], &[record(3, 8)]).unwrap();
     store.finish_restore(&target).unwrap();
     drop(store);
     let store = open(dir.path());
@@ -309,6 +309,6 @@ fn restored_state_is_durable() {
         assert_eq!(store.get(&key(number)).unwrap(), Some(record(number, revision).1));
     }
     let other = AppliedState { log_id: Some(LogId { term: 3, index: 101 }), ..target };
-    assert!(refused(store.restore(&other, &[record(4, 1)])));
+    assert!(refused(store.restore(&other, &[], &[record(4, 1)])));
     assert_eq!(value(&store, 4), None);
 }

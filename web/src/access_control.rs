@@ -96,6 +96,7 @@ pub(crate) fn authorize(
         Access::ReadKey => caller.check(&Need::ReadKey(&key_from_path(raw_key)?)),
         Access::WriteKey => caller.check(&Need::WriteKey(&key_from_path(raw_key)?)),
         Access::Metrics | Access::Operator => caller.check(&Need::Operator),
+        Access::AnyWrite => caller.check(&Need::NewLease),
         Access::Admin => caller.check(&Need::Admin),
         Access::Join => caller.check(&Need::ClusterSecret),
         Access::JoinOrOperator => caller.check(&Need::Operator).or_else(|_| caller.check(&Need::Join)),
@@ -123,6 +124,11 @@ pub(crate) struct LastingAccess(Option<String>);
 impl LastingAccess {
     pub(crate) fn new(http: &HttpRequest, caller: &Caller) -> Self {
         Self(caller.principal().map(|_| bearer(http.headers()).unwrap_or_default().to_owned()))
+    }
+
+    pub(crate) async fn ended(&self, worker: &Worker) {
+        let Some(bearer) = &self.0 else { return std::future::pending().await };
+        token_ended(&worker.node, bearer).await;
     }
 
     /// # Errors

@@ -55,9 +55,14 @@ impl<'a> Audited<'a> {
     fn has(&self, route: Route, verb: Verb) -> bool {
         let is_change = matches!(verb, Verb::Put | Verb::Post | Verb::Delete);
         match route {
-            Route::Keys | Route::Key | Route::Kv | Route::List | Route::Txn => {
-                is_change && self.log.has_writes()
-            }
+            Route::Keys
+            | Route::Key
+            | Route::Kv
+            | Route::List
+            | Route::Txn
+            | Route::Leases
+            | Route::Lease
+            | Route::Lock => is_change && self.log.has_writes(),
             Route::Join
             | Route::Undo
             | Route::Compact
@@ -72,6 +77,7 @@ impl<'a> Audited<'a> {
             // A backup has all data, and the cluster secret makes a node a member.
             Route::Snapshot | Route::ClusterSecret => verb == Verb::Get,
             Route::Diff
+            | Route::KeepAlive
             | Route::Writes
             | Route::Watch
             | Route::Status

@@ -1,6 +1,6 @@
 //! Who sends a request, and what they may do.
 
-use vaultdb_kv::{KeyBounds, ListQuery, Need, Principal};
+use vaultdb_kv::{KeyBounds, LeaseChoice, LeaseId, LeaseTerms, ListQuery, Need, Principal, Ttl};
 
 use crate::problem::{Code, Problem};
 
@@ -31,6 +31,24 @@ impl Caller {
                 Err(Problem::new(Code::Forbidden, format!("the token has no grant for {need}")))
             }
             Caller::Anonymous => Err(Problem::new(Code::Unauthenticated, "this request needs a token")),
+        }
+    }
+
+    pub(crate) fn new_lease(&self, ttl: Ttl) -> LeaseTerms {
+        LeaseTerms { id: LeaseId::random(), ttl, owner: self.principal().and_then(Principal::token_name) }
+    }
+
+    /// # Errors
+    /// 400 `invalid_parameter` if both are given.
+    pub(crate) fn choose_lease(
+        &self,
+        id: Option<LeaseId>,
+        ttl: Option<Ttl>,
+    ) -> Result<Option<LeaseChoice>, Problem> {
+        match (id, ttl) {
+            (Some(_), Some(_)) => Err(Problem::parameter("ttl", "cannot be combined with lease")),
+            (None, Some(ttl)) => Ok(Some(LeaseChoice::New(self.new_lease(ttl)))),
+            (id, None) => Ok(id.map(LeaseChoice::Existing)),
         }
     }
 

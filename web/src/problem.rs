@@ -24,11 +24,13 @@ pub(crate) enum Code {
     NoSuchMember,
     WriteNotKnown,
     TokenNotFound,
+    LeaseNotFound,
     MethodNotAllowed,
     NotText,
     RequestTimeout,
     Conflict,
     WouldLoseQuorum,
+    Locked,
     CursorExpired,
     Compacted,
     PreconditionFailed,
@@ -51,7 +53,7 @@ pub(crate) enum Code {
 }
 
 /// Status, name and title of each code, in the order of [`Code`]. A code has one title (RFC 9457, section 3.1.3).
-pub(crate) const CODES: [(Code, u16, &str, &str); 36] = [
+pub(crate) const CODES: [(Code, u16, &str, &str); 38] = [
     (Code::InvalidJson, 400, "invalid_json", "The body is not the expected JSON"),
     (Code::InvalidKey, 400, "invalid_key", "The key is malformed"),
     (Code::InvalidParameter, 400, "invalid_parameter", "A parameter is malformed or not supported"),
@@ -64,11 +66,13 @@ pub(crate) const CODES: [(Code, u16, &str, &str); 36] = [
     (Code::NoSuchMember, 404, "no_such_member", "The member does not exist"),
     (Code::WriteNotKnown, 404, "write_not_known", "The outcome of the write is no longer stored"),
     (Code::TokenNotFound, 404, "token_not_found", "The token does not exist"),
+    (Code::LeaseNotFound, 404, "lease_not_found", "The lease does not exist"),
     (Code::MethodNotAllowed, 405, "method_not_allowed", "The route does not support this method"),
     (Code::NotText, 406, "not_text", "The value is not UTF-8 text"),
     (Code::RequestTimeout, 408, "request_timeout", "The request did not arrive within its timeout"),
     (Code::Conflict, 409, "conflict", "The request conflicts with the state of the cluster"),
     (Code::WouldLoseQuorum, 409, "would_lose_quorum", "The cluster would lose its quorum"),
+    (Code::Locked, 409, "locked", "Another client holds the lock"),
     (Code::CursorExpired, 410, "cursor_expired", "The cursor has expired"),
     (Code::Compacted, 410, "compacted", "The revision is no longer in the history"),
     (Code::PreconditionFailed, 412, "precondition_failed", "The precondition does not hold"),
@@ -280,7 +284,8 @@ impl From<Refusal> for Problem {
             Refusal::FutureRevision { current } => (Code::FutureRevision, Some(current)),
             Refusal::KeyNotFound => (Code::KeyNotFound, None),
             Refusal::TooManyKeys | Refusal::AnswerTooLarge => (Code::BatchTooLarge, None),
-            Refusal::NoHistory => (Code::Conflict, None),
+            Refusal::LeaseNotFound => (Code::LeaseNotFound, None),
+            Refusal::NoHistory | Refusal::LeaseExists | Refusal::TooManyLeases => (Code::Conflict, None),
         };
         Self { limit, ..Problem::new(code, refusal.to_string()) }
     }

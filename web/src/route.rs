@@ -18,6 +18,10 @@ pub(crate) enum Route {
     Diff,
     Undo,
     Compact,
+    Leases,
+    Lease,
+    KeepAlive,
+    Lock,
     Status,
     Join,
     Members,
@@ -55,6 +59,8 @@ pub(crate) enum Access {
     WriteKey,
     /// The keys are in the query or the body, so the handler checks them before it does anything.
     KeysOfRequest,
+    /// A grant to write any prefix.
+    AnyWrite,
     Operator,
     Admin,
     Join,
@@ -65,7 +71,7 @@ pub(crate) enum Access {
 type Methods = &'static [(Verb, Access)];
 
 /// Path of each route and its methods, in the order of [`Route`]. `HEAD` is allowed where `GET` is.
-pub(crate) const ROUTES: [(Route, &str, Methods); 32] = [
+pub(crate) const ROUTES: [(Route, &str, Methods); 36] = [
     (Route::Keys, "/key", &[(Verb::Post, Access::KeysOfRequest)]),
     (Route::Key, "/key/{key}", &[(Verb::Get, Access::ReadKey), (Verb::Delete, Access::WriteKey)]),
     (
@@ -81,6 +87,19 @@ pub(crate) const ROUTES: [(Route, &str, Methods); 32] = [
     (Route::Diff, "/v1/diff", &[(Verb::Get, Access::KeysOfRequest)]),
     (Route::Undo, "/v1/undo", &[(Verb::Post, Access::KeysOfRequest)]),
     (Route::Compact, "/v1/compact", &[(Verb::Post, Access::Operator)]),
+    (Route::Leases, "/v1/leases", &[(Verb::Get, Access::Operator), (Verb::Post, Access::AnyWrite)]),
+    // The handlers check the owner.
+    (Route::Lease, "/v1/leases/{id}", &[(Verb::Get, Access::Identity), (Verb::Delete, Access::Identity)]),
+    (Route::KeepAlive, "/v1/leases/{id}/keepalive", &[(Verb::Post, Access::Identity)]),
+    (
+        Route::Lock,
+        "/v1/locks/{name}",
+        &[
+            (Verb::Get, Access::KeysOfRequest),
+            (Verb::Post, Access::KeysOfRequest),
+            (Verb::Delete, Access::KeysOfRequest),
+        ],
+    ),
     (Route::Status, "/status", &[(Verb::Get, Access::Identity)]),
     (Route::Join, "/join", &[(Verb::Post, Access::JoinOrOperator)]),
     (Route::Members, "/v1/members", &[(Verb::Get, Access::Operator)]),
@@ -115,6 +134,12 @@ impl Route {
         }
         if let Some(key) = path.strip_prefix("/key/") {
             return (Route::Key, key);
+        }
+        if let Some(rest) = path.strip_prefix("/v1/leases/") {
+            return rest.strip_suffix("/keepalive").map_or((Route::Lease, rest), |id| (Route::KeepAlive, id));
+        }
+        if let Some(name) = path.strip_prefix("/v1/locks/") {
+            return (Route::Lock, name);
         }
         if let Some(id) = path.strip_prefix("/v1/writes/") {
             return (Route::Writes, id);

@@ -3,6 +3,7 @@
 //! Invariant: every request gets an answer, and every error is a problem document.
 
 use std::panic::AssertUnwindSafe;
+use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Instant;
@@ -23,7 +24,8 @@ use crate::handlers::keys::{self, WriteKind};
 use crate::handlers::long_poll::long_poll;
 use crate::handlers::txn::{self, TxnKind};
 use crate::handlers::{
-    backup, early_ack, events, faults, health, history, list, members, metrics, openapi, tokens, undo, watch,
+    backup, early_ack, events, faults, health, history, leases, list, locks, members, metrics, openapi,
+    tokens, undo, watch,
 };
 use crate::problem::{Code, Effect, Problem};
 use crate::request::key_path::echo;
@@ -127,6 +129,9 @@ impl Router {
             Route::Writes => early_ack::outcome(worker, call).await,
             Route::Watch => watch::watch(worker, call, head_only).await,
             Route::Diff => history::diff(worker, call).await,
+            Route::Leases => Box::pin(leases::list(worker, call)).await,
+            Route::Lease => Box::pin(leases::get(worker, call)).await,
+            Route::Lock => Box::pin(locks::get(worker, call)).await,
             Route::Status => Ok(members::status(worker).await),
             Route::Members => members::members(worker, call).await,
             Route::Livez => health::livez(worker, call).await,
@@ -145,6 +150,7 @@ impl Router {
             | Route::Txn
             | Route::Undo
             | Route::Compact
+            | Route::KeepAlive
             | Route::Join
             | Route::Member
             | Route::Promote
@@ -174,6 +180,11 @@ impl Router {
             }
             (Route::Txn, Verb::Post) => Box::pin(txn::run(worker, call, payload, TxnKind::InBody)).await,
             (Route::Undo, Verb::Post) => Box::pin(undo::undo(worker, call, payload)).await,
+            (Route::Leases, Verb::Post) => Box::pin(leases::grant(worker, call, payload)).await,
+            (Route::Lease, Verb::Delete) => without_body(payload, leases::revoke(worker, call)).await,
+            (Route::KeepAlive, Verb::Post) => without_body(payload, leases::keep_alive(worker, call)).await,
+            (Route::Lock, Verb::Post) => Box::pin(locks::acquire(worker, call, payload)).await,
+            (Route::Lock, Verb::Delete) => without_body(payload, locks::release(worker, call)).await,
             (Route::Compact, Verb::Post) => history::compact(worker, call, payload).await,
             (Route::Join, Verb::Post) => members::join(worker, call, payload).await,
             (Route::Leader, Verb::Post) => members::transfer_leader(worker, call, payload).await,
@@ -216,6 +227,11 @@ impl Router {
         }
         Problem { allow: Some(allow), ..Problem::new(Code::MethodNotAllowed, detail) }
     }
+}
+
+/// Drops the body before the handler waits, as [`Router::serve`] does for reads.
+fn without_body<F>(_: Payload, handler: F) -> Pin<Box<F>> {
+    Box::pin(handler)
 }
 
 fn panicked(verb: Verb) -> Problem {

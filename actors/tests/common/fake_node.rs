@@ -21,9 +21,10 @@ use vaultdb_actors::{
 use vaultdb_kv::histogram::IO_BOUNDS_US;
 use vaultdb_kv::{
     unix_ms, version, AdminError, Applied, ApplyResult, Command, Consistency, Freshness, Histogram, Key,
-    MemberAddr, MemberRole, NodeId, Page, PageRequest, ReadError, Revision, TokenOutcome, Tokens, Versioned,
+    LeaseId, LeaseTime, MemberAddr, MemberRole, NodeId, Page, PageRequest, ReadError, Refusal, Revision,
+    TokenOutcome, Tokens, Versioned,
 };
-use vaultdb_storage::{History, Op, ReadFailure, StateMachine, StoreOptions};
+use vaultdb_storage::{History, LeasesGuard, Op, ReadFailure, StateMachine, StoreOptions};
 
 /// What happens to a batch.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -113,6 +114,7 @@ pub struct FakeNode {
     pub pages: AtomicUsize,
     pub joins: Mutex<Vec<JoinRequest>>,
     pub handovers: AtomicUsize,
+    pub keepalives: AtomicUsize,
     pub fsyncs: Arc<Histogram>,
     stages: Stages,
     proposer: Mutex<Weak<()>>,
@@ -154,6 +156,7 @@ impl FakeNode {
             pages: AtomicUsize::new(0),
             joins: Mutex::default(),
             handovers: AtomicUsize::new(0),
+            keepalives: AtomicUsize::new(0),
             fsyncs: fsyncs.clone(),
             stages: Stages::new(Some(fsyncs)),
             proposer: Mutex::default(),
@@ -465,6 +468,22 @@ impl Node for FakeNode {
 
     fn history(&self, may_wait: bool) -> Result<History<'_>, ReadFailure> {
         self.store.history(may_wait)
+    }
+
+    fn leases(&self) -> LeasesGuard<'_> {
+        self.store.leases()
+    }
+
+    /// Leases never expire.
+    fn lease_time(
+        &self,
+        id: LeaseId,
+        renew: bool,
+        _: Instant,
+    ) -> BoxFuture<'static, Result<LeaseTime, ReadError>> {
+        self.keepalives.fetch_add(renew.into(), SeqCst);
+        let ttl = self.leases().get(id).map(|lease| lease.terms.ttl).ok_or(Refusal::LeaseNotFound.into());
+        ready(ttl.map(|ttl| LeaseTime { ttl, remaining: ttl.duration() })).boxed()
     }
 
     fn subscribe_applied(&self) -> watch::Receiver<u64> {

@@ -122,8 +122,9 @@ fn fill_store(
             Piece::Header(_) => {
                 return Err(OfflineError::Refused("the backup was replaced while it was read".into()))
             }
+            Piece::Leases(leases) => store.restore(target, &leases, &[])?,
             Piece::Block(records) => {
-                store.restore(target, &records)?;
+                store.restore(target, &[], &records)?;
                 keys += records.len() as u64;
             }
             Piece::End(_) => {}

@@ -12,7 +12,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::time::timeout;
 use tokio_util::codec::FramedRead;
-use vaultdb_kv::{decode, AdminError, NodeId};
+use vaultdb_kv::{decode, AdminError, LeaseId, LeaseTime, NodeId};
 use vaultdb_storage::{Checkpoint, LogId, SnapshotMeta, Vote};
 
 use super::frame_codec::{FrameCodec, FRAME_BYTES_MAX, LENGTH_BYTES};
@@ -92,6 +92,21 @@ pub enum Proof {
     Lease,
 }
 
+/// Asks for the remaining time of a lease. With `renew`, it is a keepalive.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LeaseQuestion {
+    pub id: LeaseId,
+    pub renew: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum LeaseAnswer {
+    Alive(LeaseTime),
+    Ended,
+    /// The answer depends on a log entry that is not committed yet.
+    AskAgain,
+}
+
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Request {
     Ping,
@@ -144,6 +159,8 @@ pub enum Request {
     ExchangeCheckpoints(#[serde(deserialize_with = "decode_items")] Vec<Checkpoint>),
     /// An append without entries that only announces the leader. Unlike an append, it does not wait for the disk.
     Heartbeat(Append),
+    /// From the cluster version [`HISTORY`](vaultdb_kv::version::HISTORY) on.
+    Leases(#[serde(deserialize_with = "decode_items")] Vec<LeaseQuestion>),
 }
 
 impl Request {
@@ -166,7 +183,8 @@ impl Request {
             | Request::SnapshotEnd
             | Request::Announce(_)
             | Request::GetMembership
-            | Request::ExchangeCheckpoints(_) => None,
+            | Request::ExchangeCheckpoints(_)
+            | Request::Leases(_) => None,
         }
     }
 }
@@ -217,6 +235,7 @@ pub enum Response {
     Announce(#[serde(deserialize_with = "decode_items")] Vec<Claim>),
     IsMember(bool),
     Checkpoints(#[serde(deserialize_with = "decode_items")] Vec<Checkpoint>),
+    Leases(#[serde(deserialize_with = "decode_items")] Vec<LeaseAnswer>),
 }
 
 pub type Reader = FramedRead<Box<dyn AsyncRead + Send + Unpin>, FrameCodec>;

@@ -41,6 +41,7 @@ pub fn every_request(from: NodeId) -> Vec<Request> {
         Request::GetMembership,
         Request::ExchangeCheckpoints(Vec::new()),
         Request::Heartbeat(fields(&append)),
+        Request::Leases(Vec::new()),
     ];
     // The first byte is the kind. Of a known kind, only the fields can be missing.
     let is_known =

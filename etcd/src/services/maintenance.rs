@@ -1,19 +1,28 @@
-//! The service `Maintenance`: the status and the alarms of this node.
+//! The service `Maintenance`: the status, the alarms, the hash and a backup of this node.
 
+use futures::stream::{iter, TryStreamExt};
 use tonic::Code;
-use vaultdb_actors::{NodeStatus, RaftState};
+use vaultdb_actors::{Backup, NodeStatus, Padding, PageStream, RaftState, STREAMED_LISTINGS_MAX};
+use vaultdb_kv::backup::encode_record;
+use vaultdb_kv::{Consistency, ListQuery, Revision};
 
 use crate::answer::AnswerBody;
 use crate::call::Call;
 use crate::error::Error;
 use crate::proto::etcdserverpb::alarm_request::AlarmAction;
 use crate::proto::etcdserverpb::{
-    AlarmMember, AlarmRequest, AlarmResponse, AlarmType, StatusRequest, StatusResponse,
+    AlarmMember, AlarmRequest, AlarmResponse, AlarmType, DefragmentRequest, DefragmentResponse,
+    HashKvRequest, HashKvResponse, HashRequest, HashResponse, SnapshotRequest, SnapshotResponse,
+    StatusRequest, StatusResponse,
 };
+use crate::services::kv::request::positive;
+use crate::stream;
 
 /// Clients choose features by it. Kubernetes requests progress from 3.5.13 on, and 3.6 would promise downgrades.
 pub(super) const SERVER_VERSION: &str = "3.5.21";
 pub(super) const CLUSTER_VERSION: &str = "3.5.0";
+/// Far below the 4 MiB that gRPC clients accept by default.
+const SNAPSHOT_MESSAGE_BYTES: usize = 64 * 1024;
 
 pub(crate) async fn status(_: StatusRequest, call: &Call) -> Result<AnswerBody, Error> {
     let status = call.worker.node.status().await;
@@ -37,14 +46,65 @@ pub(crate) async fn status(_: StatusRequest, call: &Call) -> Result<AnswerBody, 
 }
 
 pub(crate) async fn alarm(request: AlarmRequest, call: &Call) -> Result<AnswerBody, Error> {
-    if request.action != AlarmAction::Get as i32 {
-        return Err(Error::new(Code::Unimplemented, "alarms can only be listed: they end with their cause"));
+    if request.action() == AlarmAction::Activate {
+        return Err(Error::new(Code::Unimplemented, "alarms begin and end with their cause"));
     }
     let status = call.worker.node.status().await;
     let member_id = status.cluster.as_ref().ok_or(Error::NO_LEADER)?.node.id;
     let wanted = alarms(&status).filter(|alarm| [AlarmType::None, *alarm].contains(&request.alarm()));
+    // The answer to a deactivation lists the alarms that it has ended.
+    let wanted = wanted.filter(|_| request.action() == AlarmAction::Get);
     let alarms = wanted.map(|alarm| AlarmMember { member_id, alarm: alarm.into() }).collect();
     Ok(call.reply(&AlarmResponse { header: call.worker.header(call.worker.node.revision()), alarms }))
+}
+
+/// RocksDB frees space by itself.
+pub(crate) fn defragment(_: DefragmentRequest, call: &Call) -> AnswerBody {
+    call.reply(&DefragmentResponse {})
+}
+
+pub(crate) async fn hash(_: HashRequest, call: &Call) -> Result<AnswerBody, Error> {
+    let (hash, revision) = hash_at(call, None).await?;
+    Ok(call.reply(&HashResponse { header: call.worker.header(revision), hash }))
+}
+
+pub(crate) async fn hash_kv(request: HashKvRequest, call: &Call) -> Result<AnswerBody, Error> {
+    let (hash, revision) = hash_at(call, positive(request.revision)).await?;
+    let store = call.worker.node.status().await.store;
+    let header = call.worker.header(if request.revision > 0 { store.revision } else { revision });
+    let compact_revision = if store.oldest_revision == 0 { -1 } else { store.oldest_revision.cast_signed() };
+    Ok(call.reply(&HashKvResponse { header, hash, compact_revision }))
+}
+
+/// CRC-32C of the local keys as a backup encodes them, and their revision.
+async fn hash_at(call: &Call, revision: Option<Revision>) -> Result<(u32, Revision), Error> {
+    let (node, query) = (&call.worker.node, ListQuery { revision, ..ListQuery::default() });
+    let keys =
+        PageStream { query, items_max: None, streams_max: STREAMED_LISTINGS_MAX, encode: encode_record };
+    let (listing, first) = keys.begin(node, Consistency::Stale.into(), call.deadline).await?;
+    let pages = keys.pages(node, &listing, first, call.worker.shared.options.request_timeout)?;
+    let hash = pages.try_fold(0, async |hash, page| Ok(crc32c::crc32c_append(hash, &page.body))).await;
+    Ok((hash.map_err(aborted)?, listing.revision()))
+}
+
+pub(crate) async fn snapshot(_: SnapshotRequest, call: &Call) -> Result<AnswerBody, Error> {
+    let (node, wire, outbox) = (&call.worker.node, call.wire, call.client.outbox.clone());
+    let backup = Backup::begin(node, Consistency::Linearizable.into(), call.deadline).await?;
+    let blocks =
+        backup.stream(node, call.worker.shared.options.request_timeout, Padding::Etcd)?.map_err(aborted);
+    let blobs = blocks.map_ok(|block| {
+        iter(Vec::from_iter(block.chunks(SNAPSHOT_MESSAGE_BYTES).map(|blob| Ok(block.slice_ref(blob)))))
+    });
+    stream::answer(
+        call,
+        blobs
+            .try_flatten()
+            .map_ok(move |blob| outbox.add(wire.encode_streamed(&SnapshotResponse { blob }), None)),
+    )
+}
+
+fn aborted(error: std::io::Error) -> Error {
+    Error::new(Code::Unavailable, error)
 }
 
 pub(super) fn alarms(status: &NodeStatus) -> impl Iterator<Item = AlarmType> {

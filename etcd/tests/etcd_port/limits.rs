@@ -128,7 +128,7 @@ fn a_burst_above_all_limits_keeps_its_connection() {
 #[test]
 fn connections_and_streams_are_limited() {
     run(
-        |plan| (plan.options.connections_max, plan.options.watch_streams_max) = (1, 1),
+        |plan| (plan.options.connections_max, plan.options.streams_max) = (1, 1),
         async |server| {
             let silent = TcpStream::connect(server.address).await.unwrap();
             let client = Client::connect(server).await;

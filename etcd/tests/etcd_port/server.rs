@@ -47,7 +47,7 @@ pub fn run(change: impl FnOnce(&mut Plan), test: impl AsyncFnOnce(&Server)) {
         workers: 2,
         limits: Limits::default(),
         connections_max: 100,
-        watch_streams_max: 100,
+        streams_max: 100,
         unsent_bytes_max: 128 << 20,
         request_timeout: NEVER,
         handshake_timeout: NEVER,

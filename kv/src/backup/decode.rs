@@ -5,18 +5,23 @@
 use bytes::{Buf, Bytes};
 use sha2::{Digest, Sha256};
 
+use super::encode::etcd_padding;
 use super::format::{
-    hex, magic, BackupSummary, BLOCK, BLOCK_BYTES_MAX, CHECKSUM_BYTES, FORMAT, FRAME_HEAD_BYTES, HAS_VERSION,
-    HEADER, HEADER_BYTES_MAX, MAGIC_BYTES, NAME, RECORD_HEAD_BYTES, TRAILER, TRAILER_BYTES, VERSION_BYTES,
+    hex, magic, BackupSummary, BLOCK, BLOCK_BYTES_MAX, CHECKSUM_BYTES, FORMAT, FRAME_HEAD_BYTES, HAS_LEASE,
+    HAS_VERSION, HEADER, HEADER_BYTES_MAX, LEASES, LEASE_HEAD_BYTES, LEASE_ID_BYTES, MAGIC_BYTES, NAME,
+    RECORD_HEAD_BYTES, TRAILER, TRAILER_BYTES, VERSION_BYTES,
 };
 use super::header::BackupHeader;
 use crate::key::{Key, Revision, Versioned};
+use crate::lease::{Lease, LeaseId, LeaseTerms, Ttl};
+use crate::member::check_node_name;
 
 pub type Record = (Key, Versioned);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Piece {
     Header(BackupHeader),
+    Leases(Vec<Lease>),
     /// The next keys, in ascending order.
     Block(Vec<Record>),
     /// The backup is complete and valid.
@@ -119,6 +124,11 @@ impl BackupDecoder {
         BackupDamage { offset: self.offset + got as u64, reason }
     }
 
+    /// The only bytes that may follow the end: see [`BackupEncoder::padding`](super::BackupEncoder::padding).
+    pub fn padding(&self) -> Vec<u8> {
+        etcd_padding(self.offset, self.hash.clone())
+    }
+
     fn frame_head(&self, bytes: &[u8], begin: u64) -> Result<State, BackupDamage> {
         let damaged = |reason: String| BackupDamage { offset: begin, reason };
         let mut head = [0; FRAME_HEAD_BYTES];
@@ -128,7 +138,7 @@ impl BackupDecoder {
         let is_first = begin == MAGIC_BYTES as u64;
         let lengths = match (is_first, kind) {
             (true, HEADER) => 1..=HEADER_BYTES_MAX,
-            (false, BLOCK) => 1..=BLOCK_BYTES_MAX,
+            (false, LEASES | BLOCK) => 1..=BLOCK_BYTES_MAX,
             (false, TRAILER) => TRAILER_BYTES..=TRAILER_BYTES,
             _ => return Err(damaged(format!("a frame of kind {kind:#04x} is not allowed here"))),
         };
@@ -160,14 +170,12 @@ impl BackupDecoder {
                 Piece::Header(header)
             }
             BLOCK => Piece::Block(self.records(Bytes::copy_from_slice(payload)).map_err(damaged)?),
-            _ => {
-                self.state = State::Ended;
-                return self.trailer(payload, begin).map_err(damaged);
-            }
+            LEASES => Piece::Leases(leases(payload).ok_or_else(|| damaged("a lease is malformed".into()))?),
+            _ => self.trailer(payload, begin).map_err(damaged)?,
         };
         self.hash.update(head);
         self.hash.update(rest);
-        self.state = State::FrameHead;
+        self.state = if head[0] == TRAILER { State::Ended } else { State::FrameHead };
         Ok(piece)
     }
 
@@ -178,13 +186,16 @@ impl BackupDecoder {
                 return Err("the block ends within a record".into());
             }
             let (flagged, value_bytes) = (block.get_u16(), block.get_u32() as usize);
-            let (key_bytes, has_version) = (usize::from(flagged & !HAS_VERSION), flagged & HAS_VERSION != 0);
-            let revision = block.get_u64();
-            if block.len() < usize::from(has_version) * VERSION_BYTES + key_bytes + value_bytes {
+            let [has_version, has_lease] = [HAS_VERSION, HAS_LEASE].map(|flag| flagged & flag != 0);
+            let (key_bytes, revision) = (usize::from(flagged & !(HAS_VERSION | HAS_LEASE)), block.get_u64());
+            let optional_bytes =
+                usize::from(has_version) * VERSION_BYTES + usize::from(has_lease) * LEASE_ID_BYTES;
+            if block.len() < optional_bytes + key_bytes + value_bytes {
                 return Err("the block ends within a record".into());
             }
             let (created, version) =
                 if has_version { (block.get_u64(), block.get_u64()) } else { (revision, 1) };
+            let lease = has_lease.then(|| block.get_i64()).and_then(LeaseId::new);
             let key = Key::new(block.split_to(key_bytes)).map_err(|error| error.to_string())?;
             let value = block.split_to(value_bytes);
             if self.last_key.as_ref().is_some_and(|last| *last >= key) {
@@ -198,12 +209,12 @@ impl BackupDecoder {
             }
             self.keys += 1;
             self.last_key = Some(key.clone());
-            records.push((key, Versioned { value, revision, created, version }));
+            records.push((key, Versioned { value, revision, created, version, lease }));
         }
         Ok(records)
     }
 
-    fn trailer(&mut self, mut payload: &[u8], begin: u64) -> Result<Piece, String> {
+    fn trailer(&self, mut payload: &[u8], begin: u64) -> Result<Piece, String> {
         let (keys, bytes) = (payload.get_u64(), payload.get_u64());
         if (keys, bytes) != (self.keys, begin) {
             let found = self.keys;
@@ -211,12 +222,27 @@ impl BackupDecoder {
                 "there are {found} keys in {begin} bytes, but the trailer says {keys} in {bytes}"
             ));
         }
-        let hash = std::mem::take(&mut self.hash).finalize();
+        let hash = self.hash.clone().finalize();
         if payload != hash.as_slice() {
             return Err(format!("the SHA-256 of the backup is {}, not {}", hex(&hash), hex(payload)));
         }
         Ok(Piece::End(BackupSummary { keys, bytes: self.offset, sha256: hex(payload) }))
     }
+}
+
+fn leases(mut payload: &[u8]) -> Option<Vec<Lease>> {
+    let mut leases = Vec::new();
+    while !payload.is_empty() {
+        let mut head = payload.split_off(..LEASE_HEAD_BYTES)?;
+        let (id, ttl, granted_ms) =
+            (LeaseId::new(head.get_i64())?, Ttl::try_from(head.get_u64()).ok()?, head.get_u64());
+        let owner = match std::str::from_utf8(payload.split_off(..usize::from(head.get_u8()))?).ok()? {
+            "" => None,
+            name => check_node_name(name).map(|()| Some(name.to_owned())).ok()?,
+        };
+        leases.push(Lease::new(LeaseTerms { id, ttl, owner }, granted_ms, 0));
+    }
+    Some(leases)
 }
 
 fn check_magic(bytes: &[u8]) -> Result<(), DecodeError> {

@@ -2,8 +2,11 @@
 
 use sha2::{Digest, Sha256};
 
-use super::format::{magic, BLOCK, FORMAT, HAS_VERSION, HEADER, RECORD_HEAD_BYTES, TRAILER, TRAILER_BYTES};
+use super::format::{
+    magic, BLOCK, FORMAT, HAS_LEASE, HAS_VERSION, HEADER, LEASES, RECORD_HEAD_BYTES, TRAILER, TRAILER_BYTES,
+};
 use super::header::BackupHeader;
+use crate::lease::{Lease, LeaseTerms};
 use crate::limits::KEY_BYTES_MAX;
 use crate::listing::ListItem;
 use crate::version;
@@ -14,20 +17,22 @@ pub fn encode_record(item: &ListItem<'_>, out: &mut Vec<u8>) {
     let key_bytes = u16::try_from(item.key.len()).expect(KEY_FITS);
     let value_bytes = u32::try_from(value.len()).expect("a value is far below 4 GiB");
     out.reserve(RECORD_HEAD_BYTES + item.key.len() + value.len());
-    let flags = if item.version > 1 { HAS_VERSION } else { 0 };
+    let flags = if item.version > 1 { HAS_VERSION } else { 0 } | item.lease.map_or(0, |_| HAS_LEASE);
     out.extend_from_slice(&(key_bytes | flags).to_be_bytes());
     out.extend_from_slice(&value_bytes.to_be_bytes());
     out.extend_from_slice(&item.revision.to_be_bytes());
-    if flags == HAS_VERSION {
+    if item.version > 1 {
         out.extend_from_slice(&item.created.to_be_bytes());
         out.extend_from_slice(&item.version.to_be_bytes());
     }
+    out.extend(item.lease.into_iter().flat_map(|id| id.get().to_be_bytes()));
     out.extend_from_slice(item.key);
     out.extend_from_slice(value);
 }
 
+const SECTOR_BYTES: u64 = 512;
 const KEY_FITS: &str = "a key is at most 4 KiB";
-const _: () = assert!(KEY_BYTES_MAX < HAS_VERSION as usize, "{}", KEY_FITS);
+const _: () = assert!(KEY_BYTES_MAX < HAS_LEASE as usize, "{}", KEY_FITS);
 
 /// Encodes a backup in pieces, in constant memory.
 #[derive(Debug, Default)]
@@ -46,6 +51,22 @@ impl BackupEncoder {
         out
     }
 
+    /// Encodes at least one lease. All leases come before the first key.
+    pub fn leases(&mut self, leases: &[Lease]) -> Vec<u8> {
+        let (mut payload, mut out) = (Vec::new(), Vec::new());
+        for Lease { terms: LeaseTerms { id, ttl, owner }, granted_ms, .. } in leases {
+            let owner = owner.as_deref().unwrap_or_default();
+            payload.extend(
+                [id.get().cast_unsigned(), ttl.seconds(), *granted_ms].map(u64::to_be_bytes).as_flattened(),
+            );
+            payload.push(u8::try_from(owner.len()).expect("a name has at most 64 bytes"));
+            payload.extend(owner.as_bytes());
+        }
+        push_frame(LEASES, &payload, &mut out);
+        self.count(&out);
+        out
+    }
+
     /// Encodes the next keys in ascending order. `records` is the output of [`encode_record`].
     pub fn block(&mut self, keys: usize, records: &[u8]) -> Vec<u8> {
         let mut out = Vec::new();
@@ -58,14 +79,20 @@ impl BackupEncoder {
     }
 
     /// Returns the last bytes, without which the backup is invalid.
-    pub fn end(self) -> Vec<u8> {
+    pub fn end(&mut self) -> Vec<u8> {
         let mut trailer = Vec::with_capacity(TRAILER_BYTES);
         trailer.extend_from_slice(&self.keys.to_be_bytes());
         trailer.extend_from_slice(&self.bytes.to_be_bytes());
-        trailer.extend_from_slice(&self.hash.finalize());
+        trailer.extend_from_slice(&self.hash.clone().finalize());
         let mut out = Vec::new();
         push_frame(TRAILER, &trailer, &mut out);
+        self.count(&out);
         out
+    }
+
+    /// What follows the end for clients of etcd.
+    pub fn padding(&self) -> Vec<u8> {
+        etcd_padding(self.bytes, self.hash.clone())
     }
 
     fn count(&mut self, written: &[u8]) {
@@ -82,4 +109,11 @@ fn push_frame(kind: u8, payload: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(payload);
     let checksum = crc32c::crc32c(&out[begin..]);
     out.extend_from_slice(&checksum.to_be_bytes());
+}
+
+/// `etcdctl snapshot save` only accepts whole sectors followed by their SHA-256. Returns what must follow a backup for that,
+/// given its size and its hash so far.
+pub(super) fn etcd_padding(bytes: u64, hash: Sha256) -> Vec<u8> {
+    let zeros = vec![0; (bytes.next_multiple_of(SECTOR_BYTES) - bytes) as usize];
+    [&zeros[..], &hash.chain_update(&zeros).finalize()].concat()
 }

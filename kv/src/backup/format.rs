@@ -3,7 +3,7 @@
 /// Every backup begins with this name, the version of the format, and the CRC-32C of both.
 pub(super) const NAME: &[u8] = b"VaultDB backup\n";
 pub(super) const MAGIC_BYTES: usize = NAME.len() + 1 + CHECKSUM_BYTES;
-/// Format 2 adds [`HAS_VERSION`]. Clusters without a history write format 1, which the previous release can restore.
+/// Format 2 adds [`HAS_VERSION`] and leases. Clusters without a history write format 1, for the previous release.
 pub(super) const FORMAT: u8 = 2;
 
 pub(super) fn magic(format: u8) -> Vec<u8> {
@@ -12,8 +12,9 @@ pub(super) fn magic(format: u8) -> Vec<u8> {
     magic
 }
 
-/// The kinds of frames. A backup has a header, any number of blocks, and a trailer.
+/// The kinds of frames. A backup has a header, any number of leases and blocks, and a trailer.
 pub(super) const HEADER: u8 = b'H';
+pub(super) const LEASES: u8 = b'L';
 pub(super) const BLOCK: u8 = b'B';
 pub(super) const TRAILER: u8 = b'T';
 /// Kind and length of the payload.
@@ -28,6 +29,11 @@ pub(super) const RECORD_HEAD_BYTES: usize = 2 + 4 + 8;
 /// Set in the length of the key if the create revision and the version follow the head. Otherwise the key has its first version.
 pub(super) const HAS_VERSION: u16 = 1 << 15;
 pub(super) const VERSION_BYTES: usize = 8 + 8;
+/// Set in the length of the key if the id of its lease comes next.
+pub(super) const HAS_LEASE: u16 = 1 << 14;
+pub(super) const LEASE_ID_BYTES: usize = 8;
+/// Id, TTL, time of the grant, and length of the owner.
+pub(super) const LEASE_HEAD_BYTES: usize = LEASE_ID_BYTES + 8 + 8 + 1;
 pub(super) const SHA256_BYTES: usize = 32;
 /// Number of keys, bytes before the trailer, SHA-256 of these bytes.
 pub(super) const TRAILER_BYTES: usize = 8 + 8 + SHA256_BYTES;

@@ -3,6 +3,7 @@ use bytes::Bytes;
 use super::format::*;
 use super::*;
 use crate::key::{Key, Versioned};
+use crate::lease::{Lease, LeaseId, LeaseTerms, Ttl};
 use crate::listing::ListItem;
 
 fn header() -> BackupHeader {
@@ -18,11 +19,25 @@ fn header() -> BackupHeader {
     }
 }
 
+fn lease() -> Lease {
+    let id = LeaseId::new(-7).expect("not 0");
+    Lease::new(LeaseTerms { id, ttl: Ttl::MIN, owner: Some("app".into()) }, 5, 0)
+}
+
 fn records() -> Vec<Record> {
     let record = |key: &'static [u8], value: &'static [u8], revision| {
         let (created, version) = if revision == 4 { (2, 3) } else { (revision, 1) };
         let key = Key::new(key).expect("a key");
-        (key, Versioned { value: Bytes::from_static(value), revision, created, version })
+        (
+            key,
+            Versioned {
+                value: Bytes::from_static(value),
+                revision,
+                created,
+                version,
+                lease: (revision == 1).then(|| lease().terms.id),
+            },
+        )
     };
     vec![record(b"\0", b"", 9), record(b"a", b"1", 3), record(b"ab", b"\xff\0", 4), record(b"\xff", b"z", 1)]
 }
@@ -30,8 +45,8 @@ fn records() -> Vec<Record> {
 fn block(records: &[Record]) -> Vec<u8> {
     let mut out = Vec::new();
     for (key, stored) in records {
-        let Versioned { ref value, revision, created, version } = *stored;
-        let item = ListItem { key: key.as_bytes(), value: Some(value), revision, created, version };
+        let Versioned { ref value, revision, created, version, lease } = *stored;
+        let item = ListItem { key: key.as_bytes(), value: Some(value), revision, created, version, lease };
         encode_record(&item, &mut out);
     }
     out
@@ -41,6 +56,9 @@ fn block(records: &[Record]) -> Vec<u8> {
 fn backup_of(header: &BackupHeader, records: &[Record]) -> Vec<u8> {
     let mut encoder = BackupEncoder::default();
     let mut out = encoder.begin(header);
+    if records.iter().any(|(_, found)| found.lease.is_some()) {
+        out.extend(encoder.leases(&[lease()]));
+    }
     for part in records.chunks(2) {
         out.extend(encoder.block(part.len(), &block(part)));
     }
@@ -62,6 +80,7 @@ fn decode(mut bytes: &[u8]) -> Result<(BackupHeader, Vec<Record>, BackupSummary)
         match taken? {
             None => {}
             Some(Piece::Header(found)) => header = Some(found),
+            Some(Piece::Leases(found)) => assert_eq!(found, [lease()]),
             Some(Piece::Block(found)) => records.extend(found),
             Some(Piece::End(summary)) if bytes.is_empty() => {
                 return Ok((header.expect("comes first"), records, summary))

@@ -13,4 +13,4 @@ mod tests;
 pub use answer::{Found, Item, OpAnswer, ReadPoint, TxnAnswer};
 pub use plan::{Plan, TxnOutcome};
 pub(crate) use request::decode_txn;
-pub use request::{Compare, Detail, Get, Operand, Operation, Relation, SortBy, Txn};
+pub use request::{Attach, Compare, Detail, Get, Operand, Operation, Relation, SortBy, Txn};

@@ -6,12 +6,13 @@ use std::collections::HashSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::request::{Operation, Txn};
+use super::request::{Attach, Operation, Txn};
 use crate::decode;
 use crate::error::Refusal;
 use crate::history::HistorySpan;
 use crate::key::{Key, Value, Versioned};
 use crate::key_set::KeySet;
+use crate::lease::LeaseId;
 use crate::limits::TXN_PARTS_MAX;
 
 const STEPS_MAX: usize = TXN_PARTS_MAX + 1;
@@ -30,7 +31,7 @@ pub struct TxnOutcome {
 pub struct Plan {
     pub outcome: TxnOutcome,
     /// In order, each key once. `None` deletes a key that exists.
-    pub writes: Vec<(Key, Option<Value>)>,
+    pub writes: Vec<(Key, Option<Value>, Option<LeaseId>)>,
 }
 
 impl Plan {
@@ -41,10 +42,17 @@ impl Plan {
     pub fn new<E: From<Refusal>>(
         txn: &Txn,
         span: HistorySpan,
+        has_lease: &dyn Fn(LeaseId) -> bool,
         select: impl FnMut(&KeySet) -> Result<Vec<(Key, Versioned)>, E>,
     ) -> Result<Self, E> {
-        let mut planner =
-            Planner { select, span, plan: Plan::default(), deleted: HashSet::new(), reads: Ok(()) };
+        let mut planner = Planner {
+            select,
+            has_lease,
+            span,
+            plan: Plan::default(),
+            deleted: HashSet::new(),
+            reads: Ok(()),
+        };
         planner.add_txn(txn)?;
         planner.reads?;
         planner.plan.outcome.changed = !planner.plan.writes.is_empty();
@@ -52,8 +60,9 @@ impl Plan {
     }
 }
 
-struct Planner<S> {
+struct Planner<'l, S> {
     select: S,
+    has_lease: &'l dyn Fn(LeaseId) -> bool,
     span: HistorySpan,
     plan: Plan,
     deleted: HashSet<Key>,
@@ -61,7 +70,7 @@ struct Planner<S> {
     reads: Result<(), Refusal>,
 }
 
-impl<E: From<Refusal>, S: FnMut(&KeySet) -> Result<Vec<(Key, Versioned)>, E>> Planner<S> {
+impl<E: From<Refusal>, S: FnMut(&KeySet) -> Result<Vec<(Key, Versioned)>, E>> Planner<'_, S> {
     fn add_txn(&mut self, txn: &Txn) -> Result<(), E> {
         let succeeded = self.holds(txn)?;
         self.plan.outcome.steps.push(u32::from(succeeded));
@@ -82,21 +91,30 @@ impl<E: From<Refusal>, S: FnMut(&KeySet) -> Result<Vec<(Key, Versioned)>, E>> Pl
         Ok(true)
     }
 
+    fn add_set(&mut self, key: &Key, mut value: Option<Value>, attach: Attach) -> Result<(), E> {
+        let mut lease = None;
+        if value.is_none() || attach == Attach::Unchanged {
+            let (_, found) = (self.select)(&KeySet::One(key.clone()))?.pop().ok_or(Refusal::KeyNotFound)?;
+            (value, lease) = (value.or(Some(found.value)), found.lease);
+        }
+        if let Attach::To(wanted) = attach {
+            lease = wanted;
+        }
+        if !lease.is_none_or(self.has_lease) {
+            return Err(Refusal::LeaseNotFound.into());
+        }
+        self.plan.writes.push((key.clone(), value, lease));
+        Ok(())
+    }
+
     fn add_operation(&mut self, operation: &Operation) -> Result<(), E> {
         match operation {
-            Operation::Set { key, value: Some(value), must_exist: false, .. } => {
-                self.plan.writes.push((key.clone(), Some(value.clone())));
-            }
-            Operation::Set { key, value, .. } => {
-                let (key, found) =
-                    (self.select)(&KeySet::One(key.clone()))?.pop().ok_or(Refusal::KeyNotFound)?;
-                self.plan.writes.push((key, Some(value.clone().unwrap_or(found.value))));
-            }
+            Operation::Set { key, value, lease, .. } => self.add_set(key, value.clone(), *lease)?,
             Operation::Delete { keys, .. } => {
                 let mut count = 0;
                 for (key, _) in (self.select)(keys)? {
                     if self.deleted.insert(key.clone()) {
-                        self.plan.writes.push((key, None));
+                        self.plan.writes.push((key, None, None));
                         count += 1;
                     }
                 }

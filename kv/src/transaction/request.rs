@@ -13,6 +13,7 @@ use crate::bad_input::BadInput;
 use crate::decode;
 use crate::key::{Key, Revision, Value, Versioned};
 use crate::key_set::KeySet;
+use crate::lease::LeaseId;
 use crate::limits::{
     BATCH_BYTES_MAX, KEY_BYTES_MAX, TXN_DEPTH_MAX, TXN_LIST_MAX, TXN_PARTS_MAX, VALUE_BYTES_MAX_MAX,
 };
@@ -53,6 +54,7 @@ pub enum Operand {
     Created(i64),
     Version(i64),
     Value(Value),
+    Lease(i64),
 }
 
 impl Compare {
@@ -66,6 +68,9 @@ impl Compare {
             (Operand::Version(operand), _) => compare(|found| found.version, operand),
             (Operand::Value(operand), Some(found)) => found.value.cmp(operand),
             (Operand::Value(_), None) => return false,
+            (Operand::Lease(operand), _) => {
+                found.and_then(|found| found.lease).map_or(0, LeaseId::get).cmp(operand)
+            }
         };
         match self.relation {
             Relation::Equal => ordering.is_eq(),
@@ -82,8 +87,7 @@ pub enum Operation {
         key: Key,
         /// `None` keeps the value. The key must exist then.
         value: Option<Value>,
-        /// Refuses the whole transaction if the key does not exist.
-        must_exist: bool,
+        lease: Attach,
         /// Returns the key as it was.
         with_before: bool,
     },
@@ -96,9 +100,17 @@ pub enum Operation {
     Txn(#[serde(deserialize_with = "decode::nested")] Txn),
 }
 
+/// The lease of a key that is set.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Attach {
+    To(Option<LeaseId>),
+    /// The key must exist then.
+    Unchanged,
+}
+
 impl Operation {
     pub fn set(key: Key, value: Value) -> Self {
-        Operation::Set { key, value: Some(value), must_exist: false, with_before: false }
+        Operation::Set { key, value: Some(value), lease: Attach::To(None), with_before: false }
     }
 
     pub fn delete(keys: KeySet) -> Self {

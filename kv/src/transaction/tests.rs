@@ -87,7 +87,7 @@ fn needs_cover_all_branches_and_the_encoding_does_not_change() {
     assert!(txn.needs().eq([Need::ReadKey(&c), Need::WriteKey(&s), Need::ReadKey(&g), Need::WriteRange(&d)]));
     let expected: [&[u8]; 6] = [
         &[8, 9, 3, 2, 0],
-        &[1, 0, 1, b's', 1, 1, b'v', 0, 0],
+        &[1, 0, 1, b's', 1, 1, b'v', 0, 0, 0],
         &[1, 3, 1, 0, 1, b'c', 2, 2, 4],
         &[1, 2, 0, 1, b'g', 0, 0, 0, 0, 0, 1, 2, 3, 4],
         &[1, 1, 1, 1, b'd', 1, 1, b'e', 0],

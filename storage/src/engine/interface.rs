@@ -4,6 +4,7 @@ use vaultdb_kv::{Key, KeyBounds, Revision};
 
 use crate::error::{ReadFailure, StorageError};
 use crate::state::changes::{Changes, Metadata};
+use crate::state::leases::Leases;
 use crate::state::record::{Event, Header, Position, Record};
 
 /// Gets key, header and value. Returns whether to go on, and may use the engine.
@@ -30,6 +31,7 @@ pub(crate) trait Engine: Send + Sync {
     /// May wait.
     fn clean(&self, step: CleanupStep) -> Result<(), StorageError>;
     fn load_metadata(&self) -> Result<Metadata, StorageError>;
+    fn load_leases(&self) -> Result<Leases, StorageError>;
     /// Returns once everything written is durable.
     fn flush(&self) -> Result<(), StorageError>;
     /// May read the disk. Returns an error if a flush or compaction failed since the engine was opened.

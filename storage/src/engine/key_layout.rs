@@ -8,6 +8,8 @@
 //! 0x00 'g'          state of the history, written with every batch
 //! 0x00 'h'          state hash, written with every batch
 //! 0x00 'i' index    idempotency record of the entry at that log index (u64, big endian)
+//! 0x00 'l' id       lease (i64, big endian)
+//! 0x00 'l' id key   empty: the key is attached to the lease
 //! 0x00 'm'          membership and its log id
 //! 0x00 'n'          highest node id assigned so far
 //! 0x00 'r' name     latest registration of a node name
@@ -39,6 +41,7 @@ pub(crate) const ETCD_ADDRESSES: &[u8] = &[0x00, b'e'];
 pub(crate) const HISTORY: &[u8] = &[0x00, b'g'];
 pub(crate) const STATE_HASH: &[u8] = &[0x00, b'h'];
 pub(crate) const IDEMPOTENCY_RECORD: &[u8] = &[0x00, b'i'];
+pub(crate) const LEASE: &[u8] = &[0x00, b'l'];
 pub(crate) const MEMBERSHIP: &[u8] = &[0x00, b'm'];
 pub(crate) const LAST_NODE_ID: &[u8] = &[0x00, b'n'];
 pub(crate) const REGISTRATION: &[u8] = &[0x00, b'r'];
@@ -190,9 +193,12 @@ mod tests {
         let mut value = Vec::new();
         let position = Position { revision: 258, index: 3 };
         let plain = Record { header: Header::plain(258), value: "v".into() };
-        let record = Record { header: Header { position, created: 4, version: 5 }, ..plain.clone() };
+        let record = Record {
+            header: Header { position, created: 4, version: 5, lease: vaultdb_kv::LeaseId::new(9) },
+            ..plain.clone()
+        };
         for (record, expected) in
-            [(&plain, &[1, 0, 0, 0, 0, 0, 0, 1, 2, b'v'][..]), (&record, &[2, 130, 2, 3, 4, 5, b'v'])]
+            [(&plain, &[1, 0, 0, 0, 0, 0, 0, 1, 2, b'v'][..]), (&record, &[2, 130, 2, 3, 4, 5, 1, 18, b'v'])]
         {
             encode_record(record, &mut value);
             assert_eq!(value, expected);
@@ -201,7 +207,7 @@ mod tests {
         assert_eq!(event_key(position), [0, b'E', 0, 0, 0, 0, 0, 0, 1, 2, 0, 0, 0, 3]);
         let (key, previous) = (Key::new("k").expect("short"), Previous::At(Position::first_of(6)));
         let event = Event { key, record, previous, time_ms: 7, offset_bytes: 8 };
-        assert_eq!(encode(&vec![event]), [1, 1, 1, b'k', 130, 2, 3, 4, 5, 1, b'v', 1, 6, 0, 7, 8]);
+        assert_eq!(encode(&vec![event]), [1, 1, 1, b'k', 130, 2, 3, 4, 5, 1, 18, 1, b'v', 1, 6, 0, 7, 8]);
         assert_eq!(encode(&(Some(7u64), 1u64)), [1, 1, 7, 1]);
         assert_eq!(numbered_key(TERM, 258), [0, b't', 0, 0, 0, 0, 0, 0, 1, 2]);
         assert_eq!(decode_number("it", &numbered_key(TERM, 258)[2..]).expect("just encoded"), 258);

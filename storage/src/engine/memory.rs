@@ -6,24 +6,26 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::RwLock;
-use vaultdb_kv::{Key, KeyBounds, Revision, Tokens};
+use vaultdb_kv::{Key, KeyBounds, Lease, Revision, Tokens};
 
 use super::interface::{CleanupStep, Engine, EngineStats, VisitEvent, VisitRecord};
 use super::key_layout;
 use crate::error::{ReadFailure, StorageError};
 use crate::state::changes::{Changes, EtcdAddresses, Metadata};
+use crate::state::leases::Leases;
 use crate::state::record::{Event, Header, HistoryState, Position, Record};
 use crate::types::AppliedState;
 
 /// The part of a snapshot that the previous release can read.
 type Dump = (Metadata, Vec<(Key, Revision, Bytes)>);
 /// Follows it unless it is empty. The headers are those of the keys.
-type DumpExtension = (Arc<Tokens>, EtcdAddresses, Option<HistoryState>, Vec<Header>, Vec<Event>);
+type DumpExtension = (Arc<Tokens>, EtcdAddresses, Option<HistoryState>, Vec<Header>, Vec<Event>, Vec<Lease>);
 
 #[derive(Default)]
 struct State {
     data: BTreeMap<Key, Record>,
     events: BTreeMap<Position, Event>,
+    leases: Leases,
     metadata: Metadata,
 }
 
@@ -36,7 +38,7 @@ pub(crate) struct MemoryEngine {
 impl MemoryEngine {
     /// The encoded state, as the content of a snapshot.
     pub(crate) fn dump(&self) -> (AppliedState, Bytes) {
-        let State { data, events, metadata } = &*self.state.read();
+        let State { data, events, leases, metadata } = &*self.state.read();
         let plain = data.iter().map(|(key, record)| (key, record.header.position.revision, &record.value));
         let mut dump = key_layout::encode(&(metadata, plain.collect::<Vec<_>>()));
         let Metadata { tokens, etcd_addresses, history, .. } = metadata;
@@ -48,6 +50,7 @@ impl MemoryEngine {
                 history,
                 headers,
                 Vec::from_iter(events.values()),
+                Vec::from_iter(leases.after(None)),
             )));
         }
         (metadata.applied.clone(), dump.into())
@@ -55,7 +58,7 @@ impl MemoryEngine {
 
     pub(crate) fn from_dump(dump: &[u8]) -> Result<Self, StorageError> {
         let ((metadata, plain), rest): (Dump, _) = key_layout::decode_first("the snapshot", dump)?;
-        let (tokens, etcd_addresses, history, headers, events) = match rest {
+        let (tokens, etcd_addresses, history, headers, events, leases) = match rest {
             [] => DumpExtension::default(),
             rest => key_layout::decode("the end of the snapshot", rest)?,
         };
@@ -63,11 +66,16 @@ impl MemoryEngine {
         let record = |(key, revision, value)| {
             (key, Record { header: headers.next().unwrap_or(Header::plain(revision)), value })
         };
-        let state = State {
+        let mut state = State {
+            leases: Leases::default(),
             data: plain.into_iter().map(record).collect(),
             events: events.into_iter().map(|event| (event.position(), event)).collect(),
             metadata: Metadata { tokens, etcd_addresses, history, ..metadata },
         };
+        leases.into_iter().for_each(|lease| state.leases.insert(lease));
+        for (id, key) in state.data.iter().filter_map(|(key, record)| Some((record.header.lease?, key))) {
+            state.leases.attach(id, key);
+        }
         Ok(Self { state: RwLock::new(state) })
     }
 
@@ -144,6 +152,7 @@ impl Engine for MemoryEngine {
             let (key, record) = detach(&event.key, &event.record);
             state.events.insert(event.position(), Event { key, record, ..event.clone() });
         }
+        state.leases.apply(&changes.leases);
         state.metadata.apply(changes);
         Ok(true)
     }
@@ -174,6 +183,10 @@ impl Engine for MemoryEngine {
 
     fn load_metadata(&self) -> Result<Metadata, StorageError> {
         Ok(self.state.read().metadata.clone())
+    }
+
+    fn load_leases(&self) -> Result<Leases, StorageError> {
+        Ok(self.state.read().leases.clone())
     }
 
     fn flush(&self) -> Result<(), StorageError> {

@@ -7,6 +7,7 @@ use hashbrown::HashMap;
 use vaultdb_kv::{Key, Revision};
 
 use crate::state::changes::Changes;
+use crate::state::leases::LeaseChanges;
 use crate::state::record::{Event, HistoryState, Position, Record};
 use crate::state::state_hash::StateHash;
 use crate::types::LogId;
@@ -26,6 +27,7 @@ pub(crate) struct PendingWrites {
     pub(crate) data: Table,
     /// Those of each batch that has any.
     pub(crate) events: Vec<Arc<[Event]>>,
+    pub(crate) leases: LeaseChanges,
     pub(crate) bytes: usize,
     /// When the first write was added.
     pub(crate) since: Option<Instant>,
@@ -67,6 +69,8 @@ impl PendingWrites {
         if !changes.events.is_empty() {
             self.events.push(changes.events.clone());
         }
+        self.leases.extend(&changes.leases);
+        self.bytes += changes.leases.len() * CHANGE_OVERHEAD_BYTES;
         self.history = changes.history;
         self.log_id = changes.log_id;
         self.revision = changes.revision;

@@ -19,6 +19,7 @@ use super::pending_writes::{PendingWrites, Table};
 use super::rocksdb::database::RocksEngine;
 use crate::error::{ReadFailure, StorageError};
 use crate::state::changes::{Changes, Metadata};
+use crate::state::leases::Leases;
 use crate::state::record::{Event, Position, Record};
 use crate::worker::Worker;
 
@@ -222,6 +223,10 @@ impl Engine for WriteBehindEngine {
 
     fn load_metadata(&self) -> Result<Metadata, StorageError> {
         self.write_buffered()?.load_metadata()
+    }
+
+    fn load_leases(&self) -> Result<Leases, StorageError> {
+        self.write_buffered()?.load_leases()
     }
 
     fn flush(&self) -> Result<(), StorageError> {

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use vaultdb_kv::{Key, MemberAddr, NodeId, Revision, Tokens};
 
 use super::idempotency::{IdempotencyChanges, IdempotencyRecords};
+use super::leases::LeaseChanges;
 use super::record::{Event, HistoryState, Record};
 use super::state_hash::{Checkpoint, StateHash};
 use super::term_history::TermHistory;
@@ -25,7 +26,7 @@ pub(crate) struct Registration {
     pub(crate) addr: MemberAddr,
 }
 
-/// Everything in the state machine besides the keys.
+/// Everything in the state machine besides keys and leases.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(crate) struct Metadata {
     pub(crate) applied: AppliedState,
@@ -52,6 +53,7 @@ pub(crate) struct Changes<'a> {
     pub(crate) data: HashMap<Key, Option<Record>>,
     /// In order.
     pub(crate) events: Arc<[Event]>,
+    pub(crate) leases: LeaseChanges,
     pub(crate) history: Option<HistoryState>,
     pub(crate) log_id: LogId,
     pub(crate) revision: Revision,
@@ -73,7 +75,7 @@ pub(crate) struct Changes<'a> {
 }
 
 impl Changes<'_> {
-    /// Whether only keys, their history and the applied log id change.
+    /// Whether only keys, their history, leases and the applied log id change.
     pub(crate) fn is_data_only(&self, before: &Metadata) -> bool {
         self.membership.is_none()
             && self.version.is_none()

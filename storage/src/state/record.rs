@@ -3,7 +3,7 @@
 //! Each key has a [`Record`] with its current state. Each change has an [`Event`] with the new record and a way to the previous one.
 
 use serde::{Deserialize, Serialize};
-use vaultdb_kv::{Key, ListItem, Revision, Value, Versioned};
+use vaultdb_kv::{Key, LeaseId, ListItem, Revision, Value, Versioned};
 
 /// What an event takes on disk besides keys and values, roughly.
 const EVENT_OVERHEAD_BYTES: usize = 40;
@@ -29,12 +29,13 @@ pub(crate) struct Header {
     pub(crate) created: Revision,
     /// 0 in a tombstone, which marks a deleted key until its history is removed.
     pub(crate) version: u64,
+    pub(crate) lease: Option<LeaseId>,
 }
 
 impl Header {
     /// The only kind of header in a cluster without a history.
     pub(crate) fn plain(revision: Revision) -> Self {
-        Self { position: Position::first_of(revision), created: revision, version: 1 }
+        Self { position: Position::first_of(revision), created: revision, version: 1, lease: None }
     }
 
     pub(crate) fn exists(&self) -> bool {
@@ -42,12 +43,13 @@ impl Header {
     }
 
     pub(crate) fn with_value(&self, value: Value) -> Versioned {
-        Versioned { value, revision: self.position.revision, created: self.created, version: self.version }
+        let Self { position: Position { revision, .. }, created, version, lease } = *self;
+        Versioned { value, revision, created, version, lease }
     }
 
     pub(crate) fn list_item<'a>(&self, key: &'a [u8], value: &'a [u8]) -> ListItem<'a> {
-        let Self { position: Position { revision, .. }, created, version } = *self;
-        ListItem { key, value: Some(value), revision, created, version }
+        let Self { position: Position { revision, .. }, created, version, lease } = *self;
+        ListItem { key, value: Some(value), revision, created, version, lease }
     }
 }
 
@@ -66,8 +68,8 @@ impl Record {
 
 /// For a key that has no history.
 impl From<Versioned> for Record {
-    fn from(Versioned { value, revision, created, version }: Versioned) -> Self {
-        Self { header: Header { position: Position::first_of(revision), created, version }, value }
+    fn from(Versioned { value, revision, created, version, lease }: Versioned) -> Self {
+        Self { header: Header { position: Position::first_of(revision), created, version, lease }, value }
     }
 }
 

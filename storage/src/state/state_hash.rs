@@ -10,7 +10,10 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use serde::{Deserialize, Serialize};
-use vaultdb_kv::{Applied, ApplyResult, Command, Grants, Key, Refusal, Token, Value, Write};
+use vaultdb_kv::{
+    Applied, ApplyResult, Command, Grants, Key, LeaseChoice, LeaseTerms, LeaseUpdate, Refusal, Token, Ttl,
+    Value, Write,
+};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::record::{Event, Header};
@@ -20,7 +23,6 @@ use crate::types::{AppliedState, LogId, Op};
 const CHECKPOINT_INTERVAL: u64 = 1024;
 /// With the interval above this bounds how far apart nodes may be and still be compared.
 const CHECKPOINTS_MAX: usize = 64;
-const HEADER_WORDS: usize = 8;
 
 /// The hash of all entries since the cluster was created or restored from a backup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Default, Serialize, Deserialize)]
@@ -46,7 +48,7 @@ impl StateHash {
     ) {
         let (kind, count) = kind_and_count(op);
         let (result, detail) = result_and_detail(&answer.result);
-        let words: [u64; HEADER_WORDS] = [
+        self.add_numbers([
             log_id.index,
             log_id.term,
             revision,
@@ -55,12 +57,7 @@ impl StateHash {
             result,
             detail,
             answer.revision,
-        ];
-        let mut header = [0; HEADER_WORDS * 8];
-        for (bytes, word) in header.chunks_exact_mut(8).zip(words) {
-            bytes.copy_from_slice(&word.to_le_bytes());
-        }
-        self.add(&header);
+        ]);
         match op {
             Op::Blank => {}
             Op::Membership(membership) => self.add(membership),
@@ -71,9 +68,10 @@ impl StateHash {
     /// Those of the entry that was added last, which had this result.
     pub(crate) fn add_events(&mut self, events: &[Event], result: &ApplyResult) {
         for Event { key, record, .. } in events {
-            let Header { created, version, .. } = record.header;
-            self.add([created, version].map(u64::to_le_bytes).as_flattened());
-            if matches!(result, ApplyResult::Txn(_)) {
+            let Header { created, version, lease, .. } = record.header;
+            self.add_numbers([created, version, lease.map_or(0, |id| id.get().cast_unsigned())]);
+            // The entry has these keys and values, unless they follow from the state.
+            if matches!(result, ApplyResult::Txn(_) | ApplyResult::Revoked { .. } | ApplyResult::None) {
                 self.add(key.as_bytes());
                 self.add(&record.value);
             }
@@ -94,6 +92,13 @@ impl StateHash {
                 Write::Delete { key } => self.add(key.as_bytes()),
                 // Its outcome and its events are all that it means.
                 Write::Txn(_) => {}
+                Write::GrantLease(terms) => self.add_terms(terms),
+                Write::SetLeased { pairs, lease } => {
+                    self.add_pairs(pairs);
+                    if let LeaseChoice::New(terms) = lease {
+                        self.add_terms(terms);
+                    }
+                }
             },
             Command::AdvanceRevision { by } => self.add(&by.to_le_bytes()),
             Command::RaiseVersion { to } => self.add(&to.to_le_bytes()),
@@ -111,7 +116,26 @@ impl StateHash {
                 self.add(name.as_bytes());
                 self.add(address.as_bytes());
             }
+            Command::RevokeLease { id } => self.add(&id.get().to_le_bytes()),
+            Command::UpdateLeases { term, updates } => {
+                for (stamp, update) in updates {
+                    let seconds = match update {
+                        LeaseUpdate::Expire => u64::MAX,
+                        LeaseUpdate::SaveRemaining(remaining) => remaining.map_or(0, Ttl::seconds),
+                    };
+                    self.add_numbers([*term, stamp.log_index, stamp.id.get().cast_unsigned(), seconds]);
+                }
+            }
         }
+    }
+
+    fn add_terms(&mut self, LeaseTerms { id, ttl, owner }: &LeaseTerms) {
+        self.add_numbers([id.get().cast_unsigned(), ttl.seconds()]);
+        self.add(owner.as_deref().unwrap_or_default().as_bytes());
+    }
+
+    fn add_numbers<const N: usize>(&mut self, numbers: [u64; N]) {
+        self.add(numbers.map(u64::to_le_bytes).as_flattened());
     }
 
     fn add_token(&mut self, token: &Token) {
@@ -153,6 +177,8 @@ fn kind_and_count(op: &Op) -> (u64, u64) {
                 Write::Set { pairs } => (5, count(pairs)),
                 Write::Delete { .. } => (6, 1),
                 Write::Txn(_) => (11, 0),
+                Write::GrantLease(_) => (14, 1),
+                Write::SetLeased { pairs, .. } => (15, count(pairs)),
             },
             Command::AdvanceRevision { .. } => (7, 1),
             Command::RaiseVersion { .. } => (8, 1),
@@ -161,6 +187,8 @@ fn kind_and_count(op: &Op) -> (u64, u64) {
             Command::Timed { command, .. } => kind_and_count(&Op::Command(command.clone())),
             Command::Compact { .. } => (12, 1),
             Command::SetEtcdAddress { .. } => (13, 2),
+            Command::RevokeLease { .. } => (16, 1),
+            Command::UpdateLeases { updates, .. } => (17, updates.len() as u64),
         },
     }
 }
@@ -180,6 +208,8 @@ fn result_and_detail(result: &ApplyResult) -> (u64, u64) {
         }
         ApplyResult::Refused(Refusal::Compacted { oldest }) => (9, *oldest),
         ApplyResult::Refused(_) => (10, 0),
+        ApplyResult::Leased { id } => (11, id.get().cast_unsigned()),
+        ApplyResult::Revoked { is_complete } => (12, u64::from(*is_complete)),
     }
 }
 

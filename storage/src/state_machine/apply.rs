@@ -10,6 +10,7 @@ use vaultdb_kv::{
 };
 
 use super::key_writes::KeyWrites;
+use super::lease_writes::LeaseWrites;
 use crate::error::{ReadFailure, StorageError};
 use crate::state::changes::{Changes, Metadata, Registration};
 use crate::state::idempotency::{IdempotencyChanges, IdempotencyLimits};
@@ -59,6 +60,14 @@ pub(super) fn evaluate<'e>(
     Ok((evaluation.keys.finish(evaluation.changes), answers))
 }
 
+/// A refusal is the result of its entry, not a failure of the batch.
+fn or_refused(result: Result<ApplyResult, ReadFailure>) -> Result<ApplyResult, ReadFailure> {
+    match result {
+        Err(ReadFailure::Refused(refusal)) => Ok(ApplyResult::Refused(refusal)),
+        other => other,
+    }
+}
+
 struct Evaluation<'b, 'e> {
     before: &'b Metadata,
     limits: &'b IdempotencyLimits,
@@ -67,7 +76,7 @@ struct Evaluation<'b, 'e> {
     changes: Changes<'e>,
 }
 
-impl<'e> Evaluation<'_, 'e> {
+impl<'b, 'e> Evaluation<'b, 'e> {
     fn apply(&mut self, op: &'e Op) -> Result<Applied, ReadFailure> {
         match op {
             Op::Blank => {}
@@ -81,7 +90,7 @@ impl<'e> Evaluation<'_, 'e> {
 
     fn apply_command(&mut self, command: &'e Command) -> Result<Applied, ReadFailure> {
         let result = match command {
-            Command::Set { pairs } => self.keys.set(pairs).map(|()| ApplyResult::Set)?,
+            Command::Set { pairs } => self.keys.set(pairs, None).map(|()| ApplyResult::Set)?,
             Command::Delete { key } => ApplyResult::Deleted { existed: self.keys.delete(key)? },
             Command::RegisterNode { name, instance, addr } => {
                 ApplyResult::NodeRegistered { id: self.register(name, instance, addr) }
@@ -102,6 +111,11 @@ impl<'e> Evaluation<'_, 'e> {
             }
             Command::Compact { revision } => {
                 self.keys.compact(*revision).map_or_else(ApplyResult::Refused, |()| ApplyResult::None)
+            }
+            Command::RevokeLease { id } => or_refused(self.leases().revoke(*id))?,
+            Command::UpdateLeases { term, .. } if *term != self.changes.log_id.term => ApplyResult::None,
+            Command::UpdateLeases { updates, .. } => {
+                self.leases().update(updates).map(|()| ApplyResult::None)?
             }
             Command::SetEtcdAddress { name, address } => {
                 let addresses =
@@ -132,6 +146,10 @@ impl<'e> Evaluation<'_, 'e> {
         Arc::make_mut(self.changes.tokens.get_or_insert_with(|| self.before.tokens.clone()))
     }
 
+    fn leases(&mut self) -> LeaseWrites<'_, 'b> {
+        LeaseWrites { keys: &mut self.keys, log_index: self.changes.log_id.index }
+    }
+
     fn answer(&self, result: ApplyResult) -> Applied {
         Applied { revision: self.keys.revision, result }
     }
@@ -160,18 +178,19 @@ impl<'e> Evaluation<'_, 'e> {
             false => &conditional.conditions,
         };
         let failed = match &conditional.write {
-            Write::Set { pairs } => self.failed_condition(conditions, pairs.iter().map(|(key, _)| key))?,
+            Write::Set { pairs } | Write::SetLeased { pairs, .. } => {
+                self.failed_condition(conditions, pairs.iter().map(|(key, _)| key))?
+            }
             Write::Delete { key } => self.failed_condition(conditions, std::iter::once(key))?,
-            Write::Txn(_) => None,
+            Write::Txn(_) | Write::GrantLease(_) => None,
         };
         let result = match (failed, &conditional.write) {
             (Some(result), _) => result,
-            (None, Write::Set { pairs }) => self.keys.set(pairs).map(|()| ApplyResult::Set)?,
+            (None, Write::Set { pairs }) => self.keys.set(pairs, None).map(|()| ApplyResult::Set)?,
             (None, Write::Delete { key }) => ApplyResult::Deleted { existed: self.keys.delete(key)? },
-            (None, Write::Txn(txn)) => match self.keys.transact(txn) {
-                Err(ReadFailure::Refused(refusal)) => ApplyResult::Refused(refusal),
-                outcome => ApplyResult::Txn(outcome?),
-            },
+            (None, Write::Txn(txn)) => or_refused(self.keys.transact(txn).map(ApplyResult::Txn))?,
+            (None, Write::GrantLease(terms)) => or_refused(self.leases().grant(terms))?,
+            (None, Write::SetLeased { pairs, lease }) => or_refused(self.leases().set(pairs, lease))?,
         };
         Ok(self.answer(result))
     }

@@ -79,7 +79,7 @@ impl<'s> History<'s> {
             })?;
             Ok(items)
         };
-        self.state.watched(Plan::new(txn, self.span(), select).map(|plan| plan.outcome))
+        self.state.watched(Plan::new(txn, self.span(), &|_| false, select).map(|plan| plan.outcome))
     }
 
     /// The answer to a transaction that left the state at `revision`, and its size, which is at most `bytes_max`.

@@ -6,13 +6,14 @@ use bytes::Bytes;
 use hashbrown::HashMap;
 use vaultdb_kv::limits::{TXN_KEYS_MAX, TXN_KEY_BYTES_MAX};
 use vaultdb_kv::transaction::{Item, Plan, Txn, TxnOutcome};
-use vaultdb_kv::{HistorySpan, Key, KeyBounds, KeySet, Refusal, Revision, Value};
+use vaultdb_kv::{HistorySpan, Key, KeyBounds, KeySet, LeaseId, Refusal, Revision, Value};
 
 use super::header_table::HeaderTable;
 use crate::engine::key_layout::copy_key;
 use crate::error::ReadFailure;
 use crate::history::reader::Reader;
 use crate::state::changes::Changes;
+use crate::state::leases::{LeaseDraft, Leases};
 use crate::state::record::{Event, Header, HistoryState, Position, Previous, Record};
 
 /// When the history begins, more keys than this are estimated: entries wait for the count.
@@ -27,6 +28,7 @@ pub(super) struct KeyWrites<'s> {
     /// See [`Changes::data`].
     data: HashMap<Key, Option<Record>>,
     pub(super) events: Vec<Event>,
+    pub(super) leases: LeaseDraft<'s>,
     pub(super) revision: Revision,
     pub(super) history: Option<HistoryState>,
 }
@@ -35,16 +37,25 @@ impl<'s> KeyWrites<'s> {
     pub(super) fn new(
         stored: &'s Reader,
         headers: &'s HeaderTable,
+        leases: &'s Leases,
         history: Option<HistoryState>,
         entries: usize,
     ) -> Self {
         let (data, events) = (HashMap::with_capacity(entries), Vec::with_capacity(entries));
-        Self { stored, headers, data, events, revision: stored.span.current, history }
+        Self {
+            stored,
+            headers,
+            data,
+            events,
+            leases: LeaseDraft::new(leases),
+            revision: stored.span.current,
+            history,
+        }
     }
 
     pub(super) fn finish(self, changes: Changes<'_>) -> Changes<'_> {
-        let Self { data, events, revision, history, .. } = self;
-        Changes { data, events: events.into(), revision, history, ..changes }
+        let Self { data, events, leases, revision, history, .. } = self;
+        Changes { data, events: events.into(), leases: leases.changes, revision, history, ..changes }
     }
 
     /// `None` if the key does not exist.
@@ -52,9 +63,9 @@ impl<'s> KeyWrites<'s> {
         Ok(self.header(key)?.filter(Header::exists).map(|header| header.position.revision))
     }
 
-    pub(super) fn set(&mut self, pairs: &[(Key, Value)]) -> Result<(), ReadFailure> {
+    pub(super) fn set(&mut self, pairs: &[(Key, Value)], lease: Option<LeaseId>) -> Result<(), ReadFailure> {
         self.revision += 1;
-        pairs.iter().try_for_each(|(key, value)| self.write(key, Some(value)))
+        pairs.iter().try_for_each(|(key, value)| self.write(key, Some(value), lease))
     }
 
     /// Takes a revision in any case. Returns whether the key existed.
@@ -62,7 +73,7 @@ impl<'s> KeyWrites<'s> {
         self.revision += 1;
         let existed = self.revision_of(key)?.is_some();
         if existed {
-            self.write(key, None)?;
+            self.write(key, None, None)?;
         }
         Ok(existed)
     }
@@ -70,10 +81,22 @@ impl<'s> KeyWrites<'s> {
     /// A refusal changes nothing.
     pub(super) fn transact(&mut self, txn: &Txn) -> Result<TxnOutcome, ReadFailure> {
         let mut budget = KeyBudget::new(self.stored.may_wait);
-        let Plan { outcome, writes } = Plan::new(txn, self.span()?, |keys| self.select(keys, &mut budget))?;
+        let has_lease = |id| self.leases.takes_keys(id);
+        let Plan { outcome, writes } =
+            Plan::new(txn, self.span()?, &has_lease, |keys| self.select(keys, &mut budget))?;
+        let mut leased = writes.iter().filter(|(.., lease)| lease.is_some());
+        leased.try_for_each(|(key, ..)| self.check_room_to_attach(key))?;
         self.revision += u64::from(outcome.changed);
-        writes.iter().try_for_each(|(key, value)| self.write(key, value.as_ref()))?;
+        writes.iter().try_for_each(|(key, value, lease)| self.write(key, value.as_ref(), *lease))?;
         Ok(outcome)
+    }
+
+    /// Keys that have a lease can still be written at the limit.
+    pub(super) fn check_room_to_attach(&self, key: &Key) -> Result<(), ReadFailure> {
+        match self.leases.has_room_for_keys() || self.header(key)?.is_some_and(|old| old.lease.is_some()) {
+            true => Ok(()),
+            false => Err(Refusal::TooManyLeases.into()),
+        }
     }
 
     pub(super) fn compact(&mut self, revision: Revision) -> Result<(), Refusal> {
@@ -119,7 +142,12 @@ impl<'s> KeyWrites<'s> {
     }
 
     /// Adds a change to the current revision. `None` deletes a key that exists.
-    fn write(&mut self, key: &Key, value: Option<&Value>) -> Result<(), ReadFailure> {
+    pub(super) fn write(
+        &mut self,
+        key: &Key,
+        value: Option<&Value>,
+        lease: Option<LeaseId>,
+    ) -> Result<(), ReadFailure> {
         let revision = self.revision;
         let Some(mut history) = self.history else {
             let record = value.map(|value| Record { header: Header::plain(revision), value: value.clone() });
@@ -148,7 +176,8 @@ impl<'s> KeyWrites<'s> {
             Some(old) if old.revision > history.compacted => Previous::At(old),
             Some(_) => self.record(key)?.map_or(Previous::None, |record| Previous::Copy(record.into())),
         };
-        let record = Record { header: Header { position, created, version }, value };
+        let record = Record { header: Header { position, created, version, lease }, value };
+        self.leases.move_key(key, old.and_then(|old| old.lease), lease);
         self.data.insert(key.clone(), Some(record.clone()));
         let (time_ms, offset_bytes) = (history.time_ms, history.written_bytes);
         let event = Event { key: key.clone(), record, previous, time_ms, offset_bytes };

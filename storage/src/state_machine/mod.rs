@@ -8,6 +8,7 @@ mod flip_state;
 mod header_table;
 mod history;
 mod key_writes;
+mod lease_writes;
 mod stats;
 mod store_state;
 mod view;
@@ -19,8 +20,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use vaultdb_kv::backup::Record;
 use vaultdb_kv::{
-    version, Applied, EncodeItem, Key, ListQuery, MemberAddr, NodeId, PageRequest, Revision, Tokens,
-    Versioned, Versions,
+    version, Applied, EncodeItem, Key, Lease, LeaseTerms, ListQuery, MemberAddr, NodeId, PageRequest,
+    Revision, Tokens, Ttl, Versioned, Versions,
 };
 
 use self::backend::Backend;
@@ -36,6 +37,7 @@ use crate::snapshot::content::Snapshot;
 use crate::snapshot::description::SnapshotMeta;
 use crate::snapshot::receiver::SnapshotReceiver;
 use crate::state::changes::{Changes, Metadata};
+use crate::state::leases::{LeaseChanges, LeasesGuard};
 use crate::state::record::HistoryState;
 use crate::state::state_hash::Checkpoint;
 use crate::state::term_history::EntryFate;
@@ -81,7 +83,8 @@ impl StateMachine {
         metadata: Metadata,
         options: &StoreOptions,
     ) -> Result<Self, StorageError> {
-        let state = Arc::new(StoreState::new(engine, metadata, options));
+        let leases = engine.load_leases()?;
+        let state = Arc::new(StoreState::new(engine, metadata, leases, options));
         let stats = StatsCollector::start(&state)?;
         Ok(Self { state, backend, stats, snapshot_lock: Mutex::new(()) })
     }
@@ -151,6 +154,10 @@ impl StateMachine {
     /// Cheap. Unless `may_wait`, reads that need the disk or take long fail with [`ReadFailure::NeedsDisk`].
     pub fn history(&self, may_wait: bool) -> Result<History<'_>, ReadFailure> {
         History::new(&self.state, may_wait)
+    }
+
+    pub fn leases(&self) -> LeasesGuard<'_> {
+        self.state.leases.read()
     }
 
     /// Where the node with this name serves etcd clients.
@@ -278,14 +285,32 @@ impl StateMachine {
         self.backend.make_current(snapshot).map_err(|error| self.state.fail(error))
     }
 
-    /// Adds keys from a backup to an empty store, whose state will be `target`. After all keys call
+    /// Adds leases or keys from a backup to an empty store, whose state will be `target`. After all keys call
     /// [`StateMachine::finish_restore`].
-    pub fn restore(&self, target: &AppliedState, records: &[Record]) -> Result<(), StorageError> {
+    pub fn restore(
+        &self,
+        target: &AppliedState,
+        granted: &[Lease],
+        records: &[Record],
+    ) -> Result<(), StorageError> {
         let Some(log_id) = target.log_id else {
             return Err(StorageError::refused("a restored state needs a log id"));
         };
         let data = records.iter().map(|(key, stored)| (key.clone(), Some(stored.clone().into()))).collect();
-        self.write_restored(target, Changes { data, log_id, revision: target.revision, ..Changes::default() })
+        let mut leases = LeaseChanges::default();
+        leases.leases.extend(granted.iter().map(|lease| (lease.terms.id, Some(lease.clone()))));
+        for (id, key) in records.iter().filter_map(|(key, stored)| Some((stored.lease?, key.clone()))) {
+            leases.keys.insert((id, key), true);
+            if self.leases().get(id).is_none() {
+                // It ended while the backup was made.
+                let lease = Lease::new(LeaseTerms { id, ttl: Ttl::MIN, owner: None }, 0, 0);
+                leases.leases.entry(id).or_insert(Some(Lease { is_ending: true, ..lease }));
+            }
+        }
+        self.write_restored(
+            target,
+            Changes { data, leases, log_id, revision: target.revision, ..Changes::default() },
+        )
     }
 
     /// Adds the membership and builds the snapshot that other nodes will receive. Everything restored is then durable.

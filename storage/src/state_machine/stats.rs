@@ -24,6 +24,7 @@ pub struct StoreStats {
     pub oldest_revision: Revision,
     /// Exact, unless the cluster had many keys before its history began.
     pub keys_estimate: u64,
+    pub leases: u64,
     /// Without snapshots; at most a second old.
     pub disk_bytes: u64,
     pub cache: CacheStats,
@@ -66,6 +67,7 @@ impl StatsCollector {
             revision: state.revision(),
             oldest_revision: history.map_or(0, |history| history.compacted),
             keys_estimate: history.map_or(keys_estimate, |history| history.keys),
+            leases: state.leases.read().count() as u64,
             disk_bytes,
             cache: state.cache.stats(),
         }

@@ -20,6 +20,7 @@ use crate::history::reader::Reader;
 use crate::options::StoreOptions;
 use crate::state::changes::{Changes, EtcdAddresses, Metadata};
 use crate::state::idempotency::IdempotencyLimits;
+use crate::state::leases::Leases;
 use crate::state::record::{HistoryState, Record};
 use crate::state::state_hash::{Checkpoint, Checkpoints};
 use crate::state::term_history::TermHistory;
@@ -32,6 +33,7 @@ pub(crate) struct StoreState {
     metadata: Mutex<Metadata>,
     /// Locked after `metadata`.
     headers: Mutex<HeaderTable>,
+    pub(super) leases: RwLock<Leases>,
     pub(super) counts: Counts,
     /// Held while compacted history is removed.
     pub(super) cleanup_lock: Mutex<()>,
@@ -82,10 +84,16 @@ impl Published {
 }
 
 impl StoreState {
-    pub(super) fn new(engine: EngineHandle, metadata: Metadata, options: &StoreOptions) -> Self {
+    pub(super) fn new(
+        engine: EngineHandle,
+        metadata: Metadata,
+        leases: Leases,
+        options: &StoreOptions,
+    ) -> Self {
         Self {
             engine: RwLock::new(engine.clone()),
             headers: Mutex::default(),
+            leases: RwLock::new(leases),
             counts: Counts::default(),
             cleanup_lock: Mutex::default(),
             cache: Cache::new(options.cache_bytes),
@@ -123,13 +131,13 @@ impl StoreState {
         let metadata = if may_wait { Some(self.metadata.lock()) } else { self.metadata.try_lock() };
         let Some(mut metadata) = metadata else { return Ok(None) };
         let (stored, headers) = (self.published.read().reader(may_wait), self.headers.lock());
-        let (engine, keys) =
-            (&stored.engine, KeyWrites::new(&stored, &headers, metadata.history, entries.len()));
+        let (engine, leases) = (&stored.engine, self.leases.read());
+        let keys = KeyWrites::new(&stored, &headers, &leases, metadata.history, entries.len());
         let (changes, answers) = match apply::evaluate(&metadata, &self.idempotency_limits, entries, keys) {
             Err(ReadFailure::NeedsDisk) => return Ok(None),
             evaluated => evaluated.map_err(|failure| self.fail(failure.into()))?,
         };
-        drop(headers);
+        drop((headers, leases));
         // A new node may apply the whole log, which began with versions that are no longer supported.
         if let Some(version) = changes.version.filter(|version| *version > self.versions.newest) {
             StorageError::check_cluster_version(version, self.versions).map_err(|error| self.fail(error))?;
@@ -163,6 +171,9 @@ impl StoreState {
         }
         let mut headers = self.headers.lock();
         changes.events.iter().for_each(|event| headers.insert(event.key.as_bytes(), event.record.header));
+        if changes.leases.len() > 0 {
+            self.leases.write().apply(&changes.leases);
+        }
         metadata.apply(changes);
         let version = metadata.applied.version;
         let current = Checkpoint { index: changes.log_id.index, version, hash: changes.hash };
@@ -192,6 +203,7 @@ impl StoreState {
     /// Replaces the whole state by that of another engine.
     pub(super) fn replace(&self, metadata: &mut Metadata, engine: EngineHandle) -> Result<(), StorageError> {
         let new_metadata = engine.load_metadata().map_err(|error| self.fail(error))?;
+        let mut leases = engine.load_leases().map_err(|error| self.fail(error))?;
         let old = std::mem::replace(&mut *self.engine.write(), engine.clone());
         // Once the new engine is visible: this drops fills that began earlier and read the old engine.
         if !failpoint::is_on("cache-outlives-install") {
@@ -201,6 +213,7 @@ impl StoreState {
             old.rocks().remove_on_drop();
         }
         *self.headers.lock() = HeaderTable::default();
+        std::mem::swap(&mut *self.leases.write(), &mut leases);
         *metadata = new_metadata;
         *self.checkpoints.lock() = Checkpoints::new(&metadata.applied, metadata.hash);
         *self.tokens.write() = metadata.tokens.clone();

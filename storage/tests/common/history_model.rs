@@ -1,12 +1,13 @@
 //! A model of the history that keeps a copy of every state, and random commands for it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use vaultdb_kv::transaction::{
-    Compare, Detail, Found, Get, Item, OpAnswer, Operand, Operation, Relation, SortBy, Txn, TxnAnswer,
+    Attach, Compare, Detail, Found, Get, Item, OpAnswer, Operand, Operation, Relation, SortBy, Txn, TxnAnswer,
 };
 use vaultdb_kv::{
-    Command, Key, KeyBounds, KeyEvent, KeySet, Limits, Refusal, Revision, Value, Versioned, Write,
+    Command, Key, KeyBounds, KeyEvent, KeySet, LeaseId, LeaseTerms, Limits, Refusal, Revision, Ttl, Value,
+    Versioned, Write,
 };
 
 use crate::store::{key, mix};
@@ -22,17 +23,26 @@ pub struct HistoryModel {
     pub events: Vec<KeyEvent>,
     pub oldest: Revision,
     pub time_ms: u64,
+    pub leases: BTreeSet<LeaseId>,
 }
 
 /// A revision in the making.
 struct Draft {
     state: State,
     events: Vec<KeyEvent>,
+    /// Errors of writes come first.
+    reads: Result<(), Refusal>,
 }
 
 impl HistoryModel {
     pub fn new() -> Self {
-        Self { states: vec![State::new(); 2], events: Vec::new(), oldest: 0, time_ms: 0 }
+        Self {
+            states: vec![State::new(); 2],
+            events: Vec::new(),
+            oldest: 0,
+            time_ms: 0,
+            leases: BTreeSet::new(),
+        }
     }
 
     pub fn current(&self) -> Revision {
@@ -41,7 +51,8 @@ impl HistoryModel {
 
     /// Only transactions have an answer here.
     pub fn apply(&mut self, command: &Command) -> Result<Option<TxnAnswer>, Refusal> {
-        let mut draft = Draft { state: self.states.last().unwrap().clone(), events: Vec::new() };
+        let mut draft =
+            Draft { state: self.states.last().unwrap().clone(), events: Vec::new(), reads: Ok(()) };
         let mut answer = None;
         match command {
             Command::Timed { unix_ms, command } => {
@@ -59,17 +70,37 @@ impl HistoryModel {
             Command::Set { pairs } => {
                 let mut last: BTreeMap<_, _> = pairs.iter().cloned().collect();
                 for (key, value) in pairs.iter().filter_map(|(key, _)| last.remove_entry(key)) {
-                    self.write(&mut draft, &key, Some(value));
+                    self.write(&mut draft, &key, Some(value), None);
                 }
             }
-            Command::Delete { key } => self.write(&mut draft, key, None),
-            other => answer = Some(self.run(&mut draft, txn_of(other).unwrap())?),
+            Command::Delete { key } => self.write(&mut draft, key, None, None),
+            Command::RevokeLease { id } => {
+                self.leases.take(id).ok_or(Refusal::LeaseNotFound)?;
+                self.keys_of(*id).for_each(|key| self.write(&mut draft, key, None, None));
+            }
+            Command::ConditionalWrite(conditional) => match &conditional.write {
+                Write::GrantLease(terms) => {
+                    self.leases.insert(terms.id).then_some(()).ok_or(Refusal::LeaseExists)?
+                }
+                _ => answer = Some(self.run(&mut draft, txn_of(command).unwrap())?),
+            },
+            other => panic!("not in this model: {other:?}"),
         }
-        if answer.is_none() || !draft.events.is_empty() {
+        draft.reads?;
+        if matches!(command, Command::Delete { .. }) || !draft.events.is_empty() {
             self.states.push(draft.state);
             self.events.extend(draft.events);
         }
         Ok(answer)
+    }
+
+    pub fn keys_of(&self, id: LeaseId) -> impl Iterator<Item = &Key> {
+        self.states
+            .last()
+            .unwrap()
+            .iter()
+            .filter(move |(_, found)| found.lease == Some(id))
+            .map(|(key, _)| key)
     }
 
     pub fn state_at(&self, revision: Revision) -> Result<&State, Refusal> {
@@ -79,10 +110,10 @@ impl HistoryModel {
         self.states.get(revision as usize).ok_or(Refusal::FutureRevision { current: self.current() })
     }
 
-    fn write(&self, draft: &mut Draft, key: &Key, value: Option<Value>) {
+    fn write(&self, draft: &mut Draft, key: &Key, value: Option<Value>, lease: Option<LeaseId>) {
         let (revision, before) = (self.current() + 1, draft.state.remove(key));
         let (created, version) = before.as_ref().map_or((revision, 1), |old| (old.created, old.version + 1));
-        let after = value.map(|value| Versioned { value, revision, created, version });
+        let after = value.map(|value| Versioned { value, revision, created, version, lease });
         draft.state.extend(after.clone().map(|after| (key.clone(), after)));
         if before != after {
             draft.events.push(KeyEvent { key: key.clone(), revision, time_ms: self.time_ms, before, after });
@@ -94,21 +125,30 @@ impl HistoryModel {
         let mut results = Vec::new();
         for operation in if succeeded { &txn.success } else { &txn.failure } {
             let answer = match operation {
-                Operation::Set { key, value, with_before, .. } => {
+                Operation::Set { key, value, lease, with_before } => {
                     let before = draft.state.get(key).map(|old| (key.clone(), old.clone()));
-                    self.write(draft, key, value.clone());
+                    let lease = match *lease {
+                        Attach::Unchanged => before.as_ref().ok_or(Refusal::KeyNotFound)?.1.lease,
+                        Attach::To(Some(id)) if !self.leases.contains(&id) => {
+                            return Err(Refusal::LeaseNotFound)
+                        }
+                        Attach::To(lease) => lease,
+                    };
+                    self.write(draft, key, value.clone(), lease);
                     OpAnswer::Set { before: before.filter(|_| *with_before) }
                 }
                 Operation::Delete { keys, with_before } => {
                     let before = select(&draft.state, keys);
-                    before.iter().for_each(|(key, _)| self.write(draft, key, None));
+                    before.iter().for_each(|(key, _)| self.write(draft, key, None, None));
                     OpAnswer::Deleted {
                         count: before.len() as u64,
                         before: if *with_before { before } else { vec![] },
                     }
                 }
                 Operation::Get(get) => {
-                    OpAnswer::Found(find(get.revision.map_or(Ok(&draft.state), |at| self.state_at(at))?, get))
+                    let state = get.revision.map_or(Ok(&draft.state), |at| self.state_at(at));
+                    draft.reads = draft.reads.and(state.map(drop));
+                    OpAnswer::Found(state.map(|state| find(state, get)).unwrap_or_default())
                 }
                 Operation::Txn(nested) => OpAnswer::Txn(self.run(draft, nested)?),
             };
@@ -177,6 +217,10 @@ impl Dice {
         key(self.below(KEYS) * self.below(2))
     }
 
+    fn lease(&mut self) -> LeaseId {
+        LeaseId::new([-1, 2][self.below(2) as usize]).unwrap()
+    }
+
     fn value(&mut self) -> Value {
         vec![b'v'; self.below(4) as usize * 300].into()
     }
@@ -195,7 +239,9 @@ impl Dice {
     }
 
     pub fn command(&mut self, model: &HistoryModel) -> Command {
-        match self.below(40) {
+        match self.below(45) {
+            40 => Command::RevokeLease { id: self.lease() },
+            41.. => Write::GrantLease(LeaseTerms { id: self.lease(), ttl: Ttl::MIN, owner: None }).into(),
             0 => Command::Compact { revision: self.revision(model) },
             1..4 => Command::Delete { key: self.key() },
             // Some leaders have a clock that is behind.
@@ -228,7 +274,12 @@ impl Dice {
             0 => Operation::Txn(self.txn(model)),
             1 | 2 => Operation::Delete { keys: self.keys(), with_before },
             3..7 => {
-                Operation::Set { key: self.key(), value: Some(self.value()), must_exist: false, with_before }
+                let lease = match self.below(5) {
+                    0 => Attach::Unchanged,
+                    1 => Attach::To(None),
+                    _ => Attach::To(Some(self.lease())),
+                };
+                Operation::Set { key: self.key(), value: Some(self.value()), lease, with_before }
             }
             _ => Operation::Get(Get {
                 revision: self.one_in(3).then(|| self.revision(model)),

@@ -121,7 +121,7 @@ impl Model {
         let keys: Vec<&Key> = match &conditional.write {
             Write::Set { pairs } => pairs.iter().map(|(key, _)| key).collect(),
             Write::Delete { key } => vec![key],
-            Write::Txn(_) => vec![],
+            _ => vec![],
         };
         for key in keys {
             let current = self.data.get(key).map(|found| found.revision);

@@ -5,14 +5,11 @@ use std::time::Instant;
 use actix_web::dev::Payload;
 use vaultdb_actors::edge::Permit;
 
-use crate::problem::{Code, Problem};
-use crate::request::body::{read_body, BodyLimit};
+use crate::problem::Problem;
+use crate::request::body::{read_body, SMALL_BODY};
 use crate::request::preconditions::refuse_preconditions;
 use crate::request::query::Ack;
 use crate::worker::{Call, Worker};
-
-/// Enough for a few names and addresses.
-const BODY_LIMIT: BodyLimit = BodyLimit { bytes_max: 64 * 1024, code: Code::BodyTooLarge, noun: "the body" };
 
 pub(crate) struct AdminRequest {
     pub(crate) body: Vec<u8>,
@@ -31,7 +28,7 @@ impl AdminRequest {
         let headers = call.http.headers();
         refuse_preconditions(headers)?;
         let deadline = call.deadline(&params, worker.shared.options.request_timeout);
-        let body = read_body(headers, payload, BODY_LIMIT, &permit, deadline).await?;
+        let body = read_body(headers, payload, SMALL_BODY, &permit, deadline).await?;
         Ok(Self { body, deadline, _permit: permit })
     }
 }

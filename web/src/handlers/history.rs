@@ -7,7 +7,7 @@ use actix_web::dev::Payload;
 use serde::Deserialize;
 use vaultdb_actors::{read_history, transact, History, ReadAnswer, TxnOptions};
 use vaultdb_client::{Compacted, DiffPage, KeyDiff};
-use vaultdb_kv::transaction::{Get, OpAnswer, Operation};
+use vaultdb_kv::transaction::{Get, Operation};
 use vaultdb_kv::{Difference, Freshness, Key, KeySet, Need, ReadError, Refusal, Revision, TxnError};
 
 use crate::handlers::admin_request::AdminRequest;
@@ -27,10 +27,7 @@ pub(crate) async fn read_at(
 ) -> Result<ReadAnswer, Problem> {
     let get = Operation::Get(Get { revision: Some(revision), ..Get::new(KeySet::One(key)) });
     let options = TxnOptions { freshness, ..TxnOptions::default() };
-    let mut results = transact(&worker.node, get.into(), options, deadline).await?.answer.results;
-    let Some((_, OpAnswer::Found(mut found))) = results.pop() else {
-        unreachable!("the only operation is a get")
-    };
+    let mut found = transact(&worker.node, get.into(), options, deadline).await?.last_found();
     Ok(ReadAnswer { found: found.items.pop().map(|(_, stored)| stored), revision })
 }
 

@@ -8,9 +8,11 @@ use actix_web::http::StatusCode;
 use bytes::Bytes;
 use tokio::time::sleep_until;
 use vaultdb_actors::edge::Permit;
+use vaultdb_actors::replicate;
 use vaultdb_kv::limits::{BATCH_BYTES_MAX, KEY_BYTES_MAX};
 use vaultdb_kv::{
-    failpoint, Applied, ApplyResult, Consistency, Key, Limits, Need, Revision, Versioned, Write, WriteError,
+    failpoint, Applied, ApplyResult, Consistency, Key, LeaseChoice, Limits, Need, Revision, Versioned, Write,
+    WriteError,
 };
 
 use crate::audit_log::note_names;
@@ -54,9 +56,10 @@ pub(crate) async fn write(
     let params = call.params()?;
     let preconditions = Preconditions::read(call.http.headers())?;
     let ack = params.ack.unwrap_or(Ack::Majority);
-    if ack == Ack::Leader && !preconditions.is_empty() {
-        // Both are checked when the write is applied, long after the answer.
-        let reason = "leader cannot be combined with a condition or an Idempotency-Key";
+    let lease = call.caller.choose_lease(params.lease, params.ttl)?;
+    if ack == Ack::Leader && !(preconditions.is_empty() && lease.is_none()) {
+        // All are checked when the write is applied, long after the answer.
+        let reason = "leader cannot be combined with a condition, a lease or an Idempotency-Key";
         return Err(Problem::parameter("ack", reason));
     }
     let deadline = call.deadline(&params, worker.shared.options.request_timeout);
@@ -71,7 +74,7 @@ pub(crate) async fn write(
             preconditions.refuse_conditions()?;
             read_pairs(worker, &call, payload, &permit, deadline).await?
         }
-        WriteKind::PutValue => read_value(worker, &call, payload, &permit, deadline).await?,
+        WriteKind::PutValue => read_value(worker, &call, payload, lease, &permit, deadline).await?,
         WriteKind::Delete | WriteKind::DeleteText => {
             // As for reads: see `Router::serve`.
             drop(payload);
@@ -83,11 +86,14 @@ pub(crate) async fn write(
         return early_ack::accept(worker, write, deadline).await;
     }
     let Applied { revision, result } = submit(worker, write, preconditions, deadline).await?;
-    let json = match result {
-        ApplyResult::Deleted { existed } => format!("{{\"deleted\":{existed},\"revision\":{revision}}}"),
-        _ => format!("{{\"revision\":{revision}}}"),
+    let (json, lease) = match result {
+        ApplyResult::Deleted { existed } => {
+            (format!("{{\"deleted\":{existed},\"revision\":{revision}}}"), None)
+        }
+        ApplyResult::Leased { id } => (format!("{{\"revision\":{revision},\"lease\":\"{id}\"}}"), Some(id)),
+        _ => (format!("{{\"revision\":{revision}}}"), None),
     };
-    let mut reply = Reply::json_line(json).at(revision);
+    let mut reply = Reply::json_line(json).at(revision).with_lease(lease);
     // Clients use it for the next compare-and-set.
     reply.etag = (kind == WriteKind::PutValue).then_some(revision);
     Ok(reply)
@@ -124,6 +130,7 @@ async fn read_value(
     worker: &Worker,
     call: &Call<'_>,
     payload: Payload,
+    lease: Option<LeaseChoice>,
     permit: &Permit,
     deadline: Instant,
 ) -> Result<Write, Problem> {
@@ -135,7 +142,11 @@ async fn read_value(
     };
     let mut value = read_body(call.http.headers(), payload, limit, permit, deadline).await?;
     value.shrink_to_fit();
-    Ok(Write::Set { pairs: vec![(key, value.into())] })
+    let pairs = vec![(key, value.into())];
+    Ok(match lease {
+        None => Write::Set { pairs },
+        Some(lease) => Write::SetLeased { pairs, lease },
+    })
 }
 
 /// Replicates a write. A failed condition and a reused idempotency key are errors.
@@ -146,9 +157,13 @@ async fn submit(
     deadline: Instant,
 ) -> Result<Applied, Problem> {
     let has_idempotency_key = preconditions.has_idempotency_key();
+    let is_leased = matches!(write, Write::SetLeased { .. });
     let command = preconditions.into_command(write);
-    let committed = worker.node.submit(command, deadline).await;
-    let applied = committed.map_err(|error| explain_unknown(error, has_idempotency_key))?.applied;
+    let applied = match is_leased {
+        true => Box::pin(replicate(&worker.node, command, deadline)).await,
+        false => worker.node.submit(command, deadline).await.map(|done| done.applied).map_err(Into::into),
+    };
+    let applied = applied.map_err(|error| explain_unknown(error, has_idempotency_key))?;
     let (code, etag, detail) = match applied.result {
         ApplyResult::ConditionFailed { current: Some(revision) } => {
             let detail = format!("the condition failed: the key is at revision {revision}");
@@ -168,6 +183,8 @@ async fn submit(
         | ApplyResult::NodeRegistered { .. }
         | ApplyResult::Token(_)
         | ApplyResult::Txn(_)
+        | ApplyResult::Leased { .. }
+        | ApplyResult::Revoked { .. }
         | ApplyResult::Refused(_) => {
             failpoint::reach("answer-unwritten");
             return Ok(applied);
@@ -235,7 +252,7 @@ impl Found {
         let mut reply = Reply::new(media, content).at(self.revision).of_read(self.consistency);
         reply.etag = Some(self.stored.revision);
         reply.lineage = Some((self.stored.created, self.stored.version));
-        reply
+        reply.with_lease(self.stored.lease)
     }
 
     fn not_modified(self, media: Media) -> Reply {

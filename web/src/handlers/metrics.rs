@@ -118,6 +118,7 @@ fn write_store(page: &mut Page, status: &NodeStatus) {
     page.gauge("vaultdb_store_revision", "Revision of the local store.", store.revision);
     page.gauge("vaultdb_store_oldest_revision", "Oldest revision in the history.", store.oldest_revision);
     page.gauge("vaultdb_store_keys_estimate", "Estimated keys in the local store.", store.keys_estimate);
+    page.gauge("vaultdb_leases", "Leases in the local store.", store.leases);
     page.gauge("vaultdb_store_disk_bytes", "Bytes of the local store on disk.", store.disk_bytes);
     page.counter("vaultdb_cache_hits_total", "Reads answered by the cache.", cache.hits);
     page.counter("vaultdb_cache_misses_total", "Reads not answered by the cache.", cache.misses);

@@ -74,6 +74,7 @@ mod tests {
             Access::Metrics | Access::Operator => json!([{"token": ["operator"]}]),
             Access::Admin => json!([{"token": ["admin"]}]),
             Access::Join => json!([{"token": ["join"]}]),
+            Access::AnyWrite => json!([{"token": ["write"]}]),
             Access::JoinOrOperator => json!([{"token": ["join"]}, {"token": ["operator"]}]),
         }
     }

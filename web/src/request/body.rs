@@ -20,6 +20,10 @@ pub(crate) struct BodyLimit {
     pub(crate) noun: &'static str,
 }
 
+/// Enough for a few names and addresses.
+pub(crate) const SMALL_BODY: BodyLimit =
+    BodyLimit { bytes_max: 64 * 1024, code: Code::BodyTooLarge, noun: "the body" };
+
 impl BodyLimit {
     fn exceeded(self, bytes: Option<u64>) -> Problem {
         let Self { bytes_max, code, noun } = self;

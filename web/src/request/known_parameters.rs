@@ -9,6 +9,7 @@ use crate::route::{Route, Verb};
 
 pub(crate) fn known_parameters(route: Route, verb: Verb) -> impl Iterator<Item = &'static str> {
     let own: &[&str] = match route {
+        Route::Kv if verb == Verb::Put => &["ack", "redirect", "ttl", "lease"],
         Route::Keys | Route::Key | Route::Kv | Route::Txn if !verb.is_read() => &["ack", "redirect"],
         Route::List if !verb.is_read() => &["prefix", "ack", "redirect"],
         // Clients that follow redirects may always send it. Any node answers a read itself.
@@ -28,6 +29,8 @@ pub(crate) fn known_parameters(route: Route, verb: Verb) -> impl Iterator<Item =
         Route::Watch => &["key", "prefix", "start", "end", "since", "until", "before", "kinds"],
         Route::Diff => &["prefix", "from", "to", "after", "limit"],
         Route::Undo => &["prefix", "from", "to", "after"],
+        Route::Leases if verb.is_read() => &["after", "limit"],
+        Route::Lock if verb == Verb::Delete => &["lease"],
         Route::Events => &["since"],
         Route::Observation => &["since", "figures_since_ms"],
         _ => &[],
@@ -67,6 +70,7 @@ fn alternative(name: &str) -> &'static str {
         "cas" | "prevExist" | "prevIndex" => {
             "; for compare-and-set, send the header If-Match or If-None-Match"
         }
+        "acquire" | "release" => "; for locks, use /v1/locks/{name}",
         "recurse" | "recursive" | "keys" => "; to list keys, use GET /v1/kv?prefix=",
         "index" | "wait" | "waitIndex" => "; to wait for a change, read with changed_since",
         _ => "",

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use vaultdb_kv::limits::REQUEST_TIMEOUT_MS_MAX;
 use vaultdb_kv::units::parse_duration;
-use vaultdb_kv::{Consistency, Freshness, Revision};
+use vaultdb_kv::{Consistency, Freshness, LeaseId, Revision, Ttl};
 
 use crate::problem::{Code, Problem};
 use crate::request::key_path::percent_decode;
@@ -34,6 +34,8 @@ pub(crate) struct Params {
     pub(crate) timeout: Option<Duration>,
     pub(crate) redirect: Option<bool>,
     pub(crate) ack: Option<Ack>,
+    pub(crate) lease: Option<LeaseId>,
+    pub(crate) ttl: Option<Ttl>,
     pub(crate) verbose: bool,
 }
 
@@ -52,6 +54,8 @@ impl Params {
                 "timeout" => set_once(&mut params.timeout, "timeout", parse_timeout(&decode(value)?)?)?,
                 "redirect" => set_once(&mut params.redirect, "redirect", parse_bool("redirect", value)?)?,
                 "revision" => set_once(&mut params.revision, "revision", parse_revision(value)?)?,
+                "lease" => set_once(&mut params.lease, "lease", decode(value)?.parse()?)?,
+                "ttl" => set_once(&mut params.ttl, "ttl", decode(value)?.parse()?)?,
                 "verbose" => params.verbose = true,
                 "ack" => set_once(&mut params.ack, "ack", parse_ack(&decode(value)?)?)?,
                 "max_staleness" => {
@@ -128,13 +132,21 @@ pub(crate) fn parse_revision(value: &str) -> Result<Revision, Problem> {
     }
 }
 
-/// A numeric parameter that [`Params`] leaves to the route.
 pub(crate) fn find_number(query: Option<&str>, name: &'static str) -> Result<Option<u64>, Problem> {
+    find(query, name, |value| parse_number(name, value))
+}
+
+/// A parameter that [`Params`] leaves to the route. `parse` gets its encoded value.
+pub(crate) fn find<T>(
+    query: Option<&str>,
+    name: &'static str,
+    parse: impl Fn(&str) -> Result<T, Problem>,
+) -> Result<Option<T>, Problem> {
     let mut found = None;
     for pair in pairs(query) {
         let (given, value) = pair?;
         if given == name {
-            set_once(&mut found, name, parse_number(name, value)?)?;
+            set_once(&mut found, name, parse(value)?)?;
         }
     }
     Ok(found)

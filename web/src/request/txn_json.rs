@@ -6,8 +6,8 @@ use bytes::Bytes;
 use serde::Deserialize;
 use vaultdb_client::decode_field;
 use vaultdb_kv::limits::TXN_PARTS_MAX;
-use vaultdb_kv::transaction::{Compare, Get, Operand, Operation, Relation, Txn};
-use vaultdb_kv::{BadInput, Key, KeyBounds, KeySet};
+use vaultdb_kv::transaction::{Attach, Compare, Get, Operand, Operation, Relation, Txn};
+use vaultdb_kv::{BadInput, Key, KeyBounds, KeySet, LeaseId};
 
 use crate::problem::{Code, Problem};
 use crate::request::json::parse;
@@ -61,6 +61,7 @@ struct CompareJson {
     version: Option<i64>,
     value: Option<String>,
     value_base64: Option<String>,
+    lease: Option<String>,
     exists: Option<bool>,
 }
 
@@ -72,6 +73,7 @@ enum OperationJson {
         key_base64: Option<String>,
         value: Option<String>,
         value_base64: Option<String>,
+        lease: Option<LeaseId>,
     },
     Delete {
         key: Option<String>,
@@ -121,12 +123,13 @@ impl CompareJson {
             self.created.map(Operand::Created),
             self.version.map(Operand::Version),
             bytes("value", [self.value, self.value_base64])?.map(Operand::Value),
+            self.lease.as_deref().map(lease_number).transpose()?.map(Operand::Lease),
             // Only a missing key has this version.
             self.exists.map(|_| Operand::Version(0)),
         ];
         let mut operands = operands.into_iter().flatten();
         let (Some(operand), None) = (operands.next(), operands.next()) else {
-            return Err(invalid("give exactly one of revision, created, version, value and exists"));
+            return Err(invalid("give exactly one of revision, created, version, value, lease and exists"));
         };
         let relation = match (self.is.as_deref().unwrap_or("="), self.exists) {
             ("=", None | Some(false)) | ("!=", Some(true)) => Relation::Equal,
@@ -143,10 +146,15 @@ impl CompareJson {
 impl OperationJson {
     fn convert(self) -> Result<Operation, Problem> {
         match self {
-            Self::Set { key, key_base64, value, value_base64 } => {
+            Self::Set { key, key_base64, value, value_base64, lease } => {
                 let pair = bytes("key", [key, key_base64])?.zip(bytes("value", [value, value_base64])?);
                 let (key, value) = pair.ok_or_else(|| invalid("set needs a key and a value"))?;
-                Ok(Operation::set(Key::new(key)?, value))
+                Ok(Operation::Set {
+                    key: Key::new(key)?,
+                    value: Some(value),
+                    lease: Attach::To(lease),
+                    with_before: false,
+                })
             }
             Self::Delete { key, key_base64, prefix, prefix_base64 } => {
                 key_set([key, key_base64], [prefix, prefix_base64]).map(Operation::delete)
@@ -157,6 +165,15 @@ impl OperationJson {
             }
             Self::Txn(nested) => nested.convert().map(Operation::Txn),
         }
+    }
+}
+
+/// That of a key without a lease is 0.
+fn lease_number(text: &str) -> Result<i64, BadInput> {
+    if text == "0" {
+        Ok(0)
+    } else {
+        text.parse().map(LeaseId::get)
     }
 }
 

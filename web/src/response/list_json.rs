@@ -4,7 +4,7 @@ use std::io::Write;
 
 use base64::engine::general_purpose::STANDARD;
 use base64::Engine;
-use vaultdb_kv::{ListItem, Page, Revision};
+use vaultdb_kv::{LeaseId, ListItem, Page, Revision};
 
 const PAGE_START: &[u8] = b"{\"items\":[";
 pub(crate) const INFALLIBLE: &str = "writing to a vector cannot fail";
@@ -40,7 +40,15 @@ fn push_object(item: &ListItem<'_>, out: &mut Vec<u8>) {
         out.push(b',');
         push_bytes("value", value, out);
     }
-    write!(out, ",\"revision\":{}}}", item.revision).expect(INFALLIBLE);
+    write!(out, ",\"revision\":{}", item.revision).expect(INFALLIBLE);
+    push_lease(item.lease, out);
+    out.push(b'}');
+}
+
+pub(crate) fn push_lease(lease: Option<LeaseId>, out: &mut Vec<u8>) {
+    if let Some(id) = lease {
+        write!(out, ",\"lease\":\"{id}\"").expect(INFALLIBLE);
+    }
 }
 
 /// Writes UTF-8 as `"name":"text"`, and other bytes as `"name_base64":"…"`.
@@ -71,7 +79,7 @@ mod tests {
         for (revision, (key, value)) in items.iter().enumerate() {
             let revision = revision as u64 + 1;
             push_element(
-                &ListItem { key, value: *value, revision, created: revision, version: 1 },
+                &ListItem { key, value: *value, revision, created: revision, version: 1, lease: None },
                 &mut page.body,
             );
         }
@@ -96,7 +104,7 @@ mod tests {
         assert_eq!(page(&items, Some("c")), want);
         let mut lines = Vec::new();
         push_line(
-            &ListItem { key: b"k", value: Some(b"v"), revision: 3, created: 3, version: 1 },
+            &ListItem { key: b"k", value: Some(b"v"), revision: 3, created: 3, version: 1, lease: None },
             &mut lines,
         );
         assert_eq!(lines, b"{\"key\":\"k\",\"value\":\"v\",\"revision\":3}\n");

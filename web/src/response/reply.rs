@@ -17,7 +17,7 @@ use actix_web::HttpResponse;
 use bytes::Bytes;
 use futures::stream::{self, LocalBoxStream, Stream, StreamExt, TryStreamExt};
 use vaultdb_actors::Leadership;
-use vaultdb_kv::{Consistency, Revision};
+use vaultdb_kv::{Consistency, LeaseId, Revision};
 
 use crate::problem::{Code, Problem};
 use crate::response::unsent_answers::{UnsentAnswers, UnsentBody, PIECE_BYTES, STATUS_BYTES_RESERVED};
@@ -29,6 +29,7 @@ const VAULT_REVISION: HeaderName = HeaderName::from_static("vault-revision");
 const VAULT_CONSISTENCY: HeaderName = HeaderName::from_static("vault-consistency");
 const VAULT_CREATED: HeaderName = HeaderName::from_static("vault-created");
 const VAULT_VERSION: HeaderName = HeaderName::from_static("vault-version");
+const VAULT_LEASE: HeaderName = HeaderName::from_static("vault-lease");
 /// As much as actix-http buffers before it waits for the client.
 const STREAM_PIECE_BYTES: usize = 32 * 1024;
 /// Digits of the largest revision.
@@ -160,6 +161,11 @@ impl Reply {
     pub(crate) fn with_header(mut self, name: HeaderName, value: HeaderValue) -> Self {
         self.header = Some((name, value));
         self
+    }
+
+    pub(crate) fn with_lease(self, lease: Option<LeaseId>) -> Self {
+        let Some(id) = lease else { return self };
+        self.with_header(VAULT_LEASE, HeaderValue::try_from(id.to_string()).expect("digits are valid"))
     }
 
     /// Counts a large answer until its client has read it. Data cannot use the reserve for status and metrics.

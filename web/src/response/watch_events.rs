@@ -9,7 +9,7 @@ use vaultdb_actors::WatchEvents;
 use vaultdb_kv::{KeyEvent, Revision, Versioned};
 
 use crate::problem::{Code, Problem};
-use crate::response::list_json::{push_bytes, INFALLIBLE};
+use crate::response::list_json::{push_bytes, push_lease, INFALLIBLE};
 
 /// The longest `id` line, and the empty line after it.
 const ID_BYTES_MAX: usize = 26;
@@ -60,7 +60,8 @@ fn change(event: &KeyEvent, with_before: bool) -> Bytes {
     out.into_boxed_slice().into()
 }
 
-fn push_version(Versioned { value, revision, created, version }: &Versioned, out: &mut Vec<u8>) {
+fn push_version(Versioned { value, revision, created, version, lease }: &Versioned, out: &mut Vec<u8>) {
     push_bytes("value", value, out);
     write!(out, ",\"revision\":{revision},\"created\":{created},\"version\":{version}").expect(INFALLIBLE);
+    push_lease(*lease, out);
 }

@@ -5,7 +5,7 @@ pub(super) mod response;
 mod txn_parts;
 
 use vaultdb_actors::{clean_history, transact, Transacted, TxnOptions};
-use vaultdb_kv::transaction::{OpAnswer, Operation, Txn, TxnAnswer};
+use vaultdb_kv::transaction::{Attach, OpAnswer, Operation, Txn, TxnAnswer};
 use vaultdb_kv::{Command, Consistency, Need};
 
 pub(crate) use txn_parts::check_txn_parts;
@@ -24,7 +24,9 @@ pub(crate) async fn range(range: RangeRequest, call: &mut Call) -> Result<Answer
 
 pub(crate) async fn put(put: PutRequest, call: &mut Call) -> Result<AnswerBody, Error> {
     let (key, value) = match request::put(put)? {
-        Operation::Set { key, value: Some(value), must_exist: false, with_before: false } => (key, value),
+        Operation::Set { key, value: Some(value), lease: Attach::To(None), with_before: false } => {
+            (key, value)
+        }
         other => return run_one(call, other, false).await,
     };
     call.authorize([Need::WriteKey(&key)])?;
@@ -70,7 +72,7 @@ async fn run_one(call: &mut Call, operation: Operation, is_serializable: bool) -
     })
 }
 
-async fn run(call: &mut Call, txn: Txn, is_serializable: bool) -> Result<Transacted, Error> {
+pub(super) async fn run(call: &mut Call, txn: Txn, is_serializable: bool) -> Result<Transacted, Error> {
     call.authorize(txn.needs())?;
     if !is_serializable {
         call.confirm_token().await?;

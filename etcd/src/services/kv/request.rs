@@ -4,8 +4,8 @@ use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use vaultdb_kv::limits::{KEY_BYTES_MAX, TXN_LIST_MAX};
-use vaultdb_kv::transaction::{Compare, Detail, Get, Operand, Operation, Relation, SortBy, Txn};
-use vaultdb_kv::{Key, KeyBounds, KeySet, Revision};
+use vaultdb_kv::transaction::{Attach, Compare, Detail, Get, Operand, Operation, Relation, SortBy, Txn};
+use vaultdb_kv::{Key, KeyBounds, KeySet, LeaseId, Revision};
 
 use crate::error::Error;
 use crate::proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
@@ -60,13 +60,13 @@ pub(super) fn put(put: PutRequest) -> Result<Operation, Error> {
     if put.ignore_value && !put.value.is_empty() {
         return Err(Error::VALUE_PROVIDED);
     }
-    if put.lease != 0 {
-        return Err(if put.ignore_lease { Error::LEASE_PROVIDED } else { Error::LEASE_NOT_FOUND });
+    if put.ignore_lease && put.lease != 0 {
+        return Err(Error::LEASE_PROVIDED);
     }
     Ok(Operation::Set {
         key,
         value: (!put.ignore_value).then_some(put.value),
-        must_exist: put.ignore_value || put.ignore_lease,
+        lease: if put.ignore_lease { Attach::Unchanged } else { Attach::To(LeaseId::new(put.lease)) },
         with_before: put.prev_kv,
     })
 }
@@ -128,22 +128,8 @@ fn compare(compare: etcdserverpb::Compare) -> Result<Compare, Error> {
             (CompareTarget::Mod, _) => Operand::Revision(0),
             (CompareTarget::Value, Some(TargetUnion::Value(value))) => Operand::Value(value),
             (CompareTarget::Value, _) => Operand::Value(Bytes::new()),
-            (CompareTarget::Lease, Some(TargetUnion::Lease(lease))) => {
-                return Ok(compare_lease(keys, relation, lease))
-            }
-            (CompareTarget::Lease, _) => return Ok(compare_lease(keys, relation, 0)),
+            (CompareTarget::Lease, Some(TargetUnion::Lease(lease))) => Operand::Lease(lease),
+            (CompareTarget::Lease, _) => Operand::Lease(0),
         };
     Ok(Compare { keys, relation, operand })
-}
-
-/// The lease of every key is 0, so the result is known. It becomes a comparison with a version that no key has.
-fn compare_lease(keys: KeySet, relation: Relation, lease: i64) -> Compare {
-    let holds = match relation {
-        Relation::Equal => lease == 0,
-        Relation::NotEqual => lease != 0,
-        Relation::Less => lease > 0,
-        Relation::Greater => lease < 0,
-    };
-    let relation = if holds { Relation::NotEqual } else { Relation::Equal };
-    Compare { keys, relation, operand: Operand::Version(-1) }
 }

@@ -1,7 +1,7 @@
 //! From the answers of transactions to those of etcd.
 
 use vaultdb_kv::transaction::{Found, Item, OpAnswer, TxnAnswer};
-use vaultdb_kv::{Revision, Versioned};
+use vaultdb_kv::{LeaseId, Revision, Versioned};
 
 use crate::proto::etcdserverpb::response_op::Response;
 use crate::proto::etcdserverpb::{
@@ -11,14 +11,14 @@ use crate::proto::mvccpb::KeyValue;
 
 type Header = Option<ResponseHeader>;
 
-pub(crate) fn key_value((key, Versioned { value, revision, created, version }): Item) -> KeyValue {
+pub(crate) fn key_value((key, Versioned { value, revision, created, version, lease }): Item) -> KeyValue {
     KeyValue {
         key: key.into(),
         create_revision: created as i64,
         mod_revision: revision as i64,
         version: version as i64,
         value,
-        lease: 0,
+        lease: lease.map_or(0, LeaseId::get),
     }
 }
 

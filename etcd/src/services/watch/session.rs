@@ -11,7 +11,6 @@ use vaultdb_actors::edge::is_token_valid;
 use vaultdb_kv::{Consistency, KeySet, Need, ReadError, Refusal};
 
 use super::notice::{Format, Notice};
-use super::requests::Requests;
 use super::watches::Watches;
 use crate::call::Call;
 use crate::error::Error;
@@ -19,6 +18,7 @@ use crate::outbox::Unsent;
 use crate::proto::etcdserverpb::watch_create_request::FilterType;
 use crate::proto::etcdserverpb::watch_request::RequestUnion;
 use crate::proto::etcdserverpb::{WatchCreateRequest, WatchRequest};
+use crate::requests::Requests;
 use crate::services::kv::request::{key_set, positive};
 
 pub(super) struct Session {

@@ -22,6 +22,7 @@ use crate::engine::key_layout;
 use crate::engine::pending_writes::PendingWrites;
 use crate::error::{ReadFailure, StorageError};
 use crate::state::changes::{Changes, Metadata};
+use crate::state::leases::Leases;
 use crate::state::record::{Event, Position, Record};
 use crate::types::{AppliedState, Throttle, SCRUB_CHUNK_BYTES};
 
@@ -204,12 +205,14 @@ impl RocksEngine {
         for (key, record) in data {
             put_record(&mut batch, key, record.as_ref(), &mut encoded);
         }
+        metadata::put_leases(&mut batch, &pending.leases);
         let PendingWrites { mut log_id, mut revision, mut hash, mut history, .. } = *pending;
         let mut data_writes = batch.len();
         if let Some((before, changes)) = changes {
             for (key, record) in &changes.data {
                 put_record(&mut batch, key, record.as_ref(), &mut encoded);
             }
+            metadata::put_leases(&mut batch, &changes.leases);
             metadata::put_idempotency(&mut batch, before, changes);
             data_writes = batch.len();
             metadata::put_changes(&mut batch, before, changes);
@@ -230,6 +233,10 @@ impl RocksEngine {
 
     pub(crate) fn load_metadata(&self) -> Result<Metadata, StorageError> {
         metadata::load(&self.db)
+    }
+
+    pub(crate) fn load_leases(&self) -> Result<Leases, StorageError> {
+        metadata::load_leases(&self.db)
     }
 
     pub(crate) fn flush(&self) -> Result<(), StorageError> {

@@ -11,20 +11,20 @@ use crate::wire::{Message, Wire};
 /// Enough for two of the longest keys in Base64.
 const REQUEST_BYTES_MAX: usize = 3 * KEY_BYTES_MAX;
 
-pub(super) struct Requests {
+pub(crate) struct Requests {
     wire: Wire,
     body: Incoming,
     received: Bytes,
-    pub(super) have_ended: bool,
+    pub(crate) have_ended: bool,
 }
 
 impl Requests {
-    pub(super) fn new(wire: Wire, body: Incoming) -> Self {
+    pub(crate) fn new(wire: Wire, body: Incoming) -> Self {
         Self { wire, body, received: Bytes::new(), have_ended: false }
     }
 
     /// `None` once the client has closed its sending side. Dropping the future loses nothing.
-    pub(super) async fn next<T: Message>(&mut self) -> Result<Option<T>, Error> {
+    pub(crate) async fn next<T: Message>(&mut self) -> Result<Option<T>, Error> {
         loop {
             if let Some((request, bytes)) = self.wire.decode_first(&self.received)? {
                 self.received.advance(bytes);

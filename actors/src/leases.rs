@@ -1,0 +1,80 @@
+//! Leases, for all front ends. The caller checks [`Need::LeaseOf`](vaultdb_kv::Need::LeaseOf) with the [`owner`].
+
+use std::time::Instant;
+
+use vaultdb_kv::{
+    Applied, ApplyResult, Command, ConditionalWrite, Consistency, IdempotencyKey, Key, Lease, LeaseId,
+    LeaseTerms, LeaseTime, ReadError, Refusal, Revision, TxnError, Write, WriteError,
+};
+
+use crate::handle::WorkerHandle;
+use crate::transactions::replicate;
+
+/// Leases or keys that are read at once. Log entries wait meanwhile.
+pub const PAGE_ITEMS_MAX: usize = 1_000;
+
+/// A repeated request gets the id of its first attempt. Also returns the revision, which this does not change.
+pub async fn grant(
+    node: &WorkerHandle,
+    terms: LeaseTerms,
+    idempotency_key: Option<IdempotencyKey>,
+    deadline: Instant,
+) -> Result<(LeaseId, Revision), TxnError> {
+    let write = ConditionalWrite::new(Write::GrantLease(terms), Vec::new(), idempotency_key);
+    match replicate(node, Command::ConditionalWrite(write.into()), deadline).await? {
+        Applied { revision, result: ApplyResult::Leased { id } } => Ok((id, revision)),
+        other => Err(WriteError::unknown(format!("unexpected result of a grant: {other:?}")).into()),
+    }
+}
+
+/// Returns a revision at which all keys of the lease are deleted.
+pub async fn revoke(node: &WorkerHandle, id: LeaseId, deadline: Instant) -> Result<Revision, TxnError> {
+    let mut part = replicate(node, Command::RevokeLease { id }, deadline).await?;
+    // The leader deletes parts, too, so it may be the one that finishes.
+    while part.result == (ApplyResult::Revoked { is_complete: false }) {
+        let next = node.submit(Command::RevokeLease { id }, deadline).await;
+        part = next
+            .map_err(|_| WriteError::unknown("the lease is revoked, but not all its keys are deleted yet"))?
+            .applied;
+    }
+    Ok(part.revision)
+}
+
+/// On success the lease lives for at least its TTL after this call began.
+pub async fn keep_alive(node: &WorkerHandle, id: LeaseId, deadline: Instant) -> Result<LeaseTime, ReadError> {
+    node.state().node_with_history(deadline).await?.lease_time(id, true, deadline).await
+}
+
+pub async fn time_left(node: &WorkerHandle, id: LeaseId, deadline: Instant) -> Result<LeaseTime, ReadError> {
+    node.state().node_with_history(deadline).await?.lease_time(id, false, deadline).await
+}
+
+/// A linearizable read.
+pub async fn find(node: &WorkerHandle, id: LeaseId, deadline: Instant) -> Result<Lease, ReadError> {
+    node.freshen_store(Consistency::Linearizable.into(), deadline).await?;
+    local(node, id).ok_or(Refusal::LeaseNotFound.into())
+}
+
+/// Asks the leader only about a lease that this node does not know.
+pub async fn owner(node: &WorkerHandle, id: LeaseId, deadline: Instant) -> Result<Option<String>, ReadError> {
+    match local(node, id) {
+        Some(lease) => Ok(lease.terms.owner),
+        None => Box::pin(find(node, id, deadline)).await.map(|lease| lease.terms.owner),
+    }
+}
+
+fn local(node: &WorkerHandle, id: LeaseId) -> Option<Lease> {
+    node.state().node()?.leases().get(id).cloned()
+}
+
+/// The next leases of the local store, in the order of their ids, without those that are ending.
+pub fn page(node: &WorkerHandle, after: Option<LeaseId>, items_max: usize) -> Vec<Lease> {
+    let Some(node) = node.state().node() else { return Vec::new() };
+    node.leases().after(after).filter(|lease| !lease.is_ending).take(items_max).cloned().collect()
+}
+
+/// The next keys of a lease in the local store, in ascending order.
+pub fn keys(node: &WorkerHandle, id: LeaseId, after: Option<Key>, items_max: usize) -> Vec<Key> {
+    let Some(node) = node.state().node() else { return Vec::new() };
+    node.leases().keys(id, after).take(items_max).cloned().collect()
+}

@@ -1,0 +1,102 @@
+//! Reads a whole range of one revision in small pages, each when the client has taken the one before.
+
+use std::io;
+use std::time::{Duration, Instant};
+
+use futures::stream::{try_unfold, Stream};
+use vaultdb_kv::{EncodeItem, Freshness, Key, ListQuery, Page, PageRequest, ReadError};
+
+use crate::edge::Overload;
+use crate::handle::WorkerHandle;
+use crate::store::listings::{Listing, ListingId};
+use crate::store::ScanFrom;
+
+/// Bytes of keys and values that a stream reads from the store at once, and holds in memory.
+const PAGE_BYTES: usize = 256 * 1024;
+/// Items that a stream reads at once: empty values take more memory than they count.
+const PAGE_ITEMS: usize = 4_096;
+
+pub struct PageStream {
+    pub query: ListQuery,
+    pub items_max: Option<usize>,
+    /// Refuses to stream if this many listings are streamed already.
+    pub streams_max: usize,
+    pub encode: EncodeItem,
+}
+
+impl PageStream {
+    /// Reads the first page before the answer begins, so that errors up to then get a proper answer.
+    pub async fn begin(
+        &self,
+        node: &WorkerHandle,
+        freshness: Freshness,
+        deadline: Instant,
+    ) -> Result<(Listing, Page), ReadError> {
+        node.scan(ScanFrom::Now(freshness), self.request(None), deadline).await
+    }
+
+    fn request(&self, after: Option<Key>) -> PageRequest {
+        let items_max = self.items_max.unwrap_or(usize::MAX).min(PAGE_ITEMS);
+        let (query, encode) = (self.query.clone(), self.encode);
+        PageRequest { query, after, items_max, bytes_max: PAGE_BYTES, encode }
+    }
+
+    /// Streams all pages from `first` on. After an error, abort the answer, so that no client mistakes a part for the whole.
+    pub fn pages(
+        self,
+        node: &WorkerHandle,
+        listing: &Listing,
+        first: Page,
+        timeout: Duration,
+    ) -> Result<impl Stream<Item = io::Result<Page>>, Overload> {
+        let id = node.listings().stream(listing.clone(), self.streams_max, Instant::now());
+        let id = id.ok_or(Overload { max: self.streams_max, noun: "streamed listings" })?;
+        let state = (self, Place { node: node.clone(), id }, Next::Page(first));
+        Ok(try_unfold(state, move |(mut stream, place, next)| async move {
+            let page = match next {
+                Next::Page(page) => page,
+                Next::After(key) => {
+                    let read = place.read(stream.request(Some(key)), timeout).await;
+                    read.inspect_err(|error| log::warn!("a stream of keys was aborted: {error}"))?
+                }
+                Next::End => return Ok::<_, io::Error>(None),
+            };
+            stream.items_max = stream.items_max.map(|left| left.saturating_sub(page.items));
+            let next = match &page.next {
+                Some(last) if stream.items_max != Some(0) => Next::After(last.clone()),
+                Some(_) | None => Next::End,
+            };
+            Ok(Some((page, (stream, place, next))))
+        }))
+    }
+}
+
+enum Next {
+    Page(Page),
+    /// The page after this key.
+    After(Key),
+    End,
+}
+
+/// One of the node's streamed listings, released on drop. Between two pages only the id is held, so that the
+/// listing can expire if the client stops reading.
+struct Place {
+    node: WorkerHandle,
+    id: ListingId,
+}
+
+impl Place {
+    async fn read(&self, request: PageRequest, timeout: Duration) -> io::Result<Page> {
+        let now = Instant::now();
+        let listing = self.node.listings().resume(self.id, now);
+        let listing = listing.ok_or_else(|| io::Error::other("the client read nothing for too long"))?;
+        let scanned = self.node.scan(ScanFrom::Listing(listing), request, now + timeout).await;
+        scanned.map(|(_, page)| page).map_err(io::Error::other)
+    }
+}
+
+impl Drop for Place {
+    fn drop(&mut self) {
+        self.node.listings().forget(self.id);
+    }
+}

@@ -1,0 +1,87 @@
+//! Sends the keepalives of this node's clients to the leader. All that wait share one message and one confirmation.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use tokio::sync::{mpsc, oneshot, Semaphore};
+use tokio::time::{sleep, timeout, timeout_at};
+use vaultdb_kv::{LeaseTime, ReadError, Refusal};
+
+use super::keeper::LeaseKeeper;
+use crate::context::Context;
+use crate::transport::message::{LeaseAnswer, LeaseQuestion, Request, Response};
+
+const WAITING_MAX: usize = 65_536;
+const MESSAGE_QUESTIONS_MAX: usize = 4_096;
+const RETRY: Duration = Duration::from_millis(25);
+/// After a message with several questions, so that the next one is fuller. Short against the shortest TTL.
+const PAUSE: Duration = Duration::from_millis(5);
+
+type Waiter = (LeaseQuestion, oneshot::Sender<LeaseAnswer>);
+
+/// Usable from any thread.
+pub struct LeaseQuestions {
+    queue: mpsc::Sender<Waiter>,
+    /// Also held between two attempts.
+    places: Semaphore,
+}
+
+impl LeaseQuestions {
+    /// Must be called on the consensus runtime.
+    pub fn spawn(context: Arc<Context>, keeper: Arc<LeaseKeeper>) -> Self {
+        let (queue, waiting) = mpsc::channel(WAITING_MAX);
+        tokio::spawn(serve(context, keeper, waiting));
+        Self { queue, places: Semaphore::new(WAITING_MAX) }
+    }
+
+    pub async fn ask(&self, question: LeaseQuestion, deadline: Instant) -> Result<LeaseTime, ReadError> {
+        let _place = self.places.try_acquire().map_err(|_| ReadError::Overloaded)?;
+        let attempts = async {
+            loop {
+                let (waiter, answer) = oneshot::channel();
+                self.queue.send((question, waiter)).await.map_err(|_| ReadError::Unavailable)?;
+                match answer.await {
+                    Ok(LeaseAnswer::Alive(time)) => return Ok(time),
+                    Ok(LeaseAnswer::Ended) => return Err(Refusal::LeaseNotFound.into()),
+                    Ok(LeaseAnswer::AskAgain) | Err(_) => sleep(RETRY).await,
+                }
+            }
+        };
+        timeout_at(deadline.into(), attempts).await.unwrap_or(Err(ReadError::NoLeader))
+    }
+}
+
+async fn serve(context: Arc<Context>, keeper: Arc<LeaseKeeper>, mut queue: mpsc::Receiver<Waiter>) {
+    let mut batch = Vec::new();
+    while queue.recv_many(&mut batch, MESSAGE_QUESTIONS_MAX).await > 0 {
+        let (questions, waiters): (Vec<_>, Vec<_>) = batch.drain(..).unzip();
+        let (is_busy, mut leadership) = (questions.len() > 1, context.leadership.subscribe());
+        let asked = timeout(context.timing.election_timeout_max(), ask_leader(&context, &keeper, questions));
+        let answers = tokio::select! {
+            answers = asked => answers.ok().flatten(),
+            _ = leadership.changed() => None,
+        };
+        for (waiter, answer) in waiters.into_iter().zip(answers.unwrap_or_default()) {
+            // A caller that has given up needs no answer.
+            waiter.send(answer).ok();
+        }
+        if is_busy {
+            sleep(PAUSE).await;
+        }
+    }
+}
+
+async fn ask_leader(
+    context: &Context,
+    keeper: &LeaseKeeper,
+    questions: Vec<LeaseQuestion>,
+) -> Option<Vec<LeaseAnswer>> {
+    let leadership = context.leadership();
+    if leadership.is_local {
+        return keeper.answer(&questions).await;
+    }
+    match context.leader_connection(leadership.leader.as_ref()?).call(Request::Leases(questions)).await {
+        Ok(Response::Leases(answers)) => Some(answers),
+        _ => None,
+    }
+}

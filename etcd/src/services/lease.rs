@@ -1,0 +1,161 @@
+//! The service `Lease`.
+
+use bytes::Bytes;
+use futures::future::try_join_all;
+use futures::stream::{try_unfold, StreamExt};
+use hyper::body::Incoming;
+use tokio::task::yield_now;
+use vaultdb_actors::leases::{self, PAGE_ITEMS_MAX};
+use vaultdb_kv::limits::LIST_BYTES_MAX;
+use vaultdb_kv::{Consistency, LeaseId, LeaseTerms, Need, Principal, Ttl};
+
+use crate::answer::AnswerBody;
+use crate::call::Call;
+use crate::error::Error;
+use crate::outbox::Unsent;
+use crate::proto::etcdserverpb::{
+    LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseLeasesRequest,
+    LeaseLeasesResponse, LeaseRevokeRequest, LeaseRevokeResponse, LeaseStatus, LeaseTimeToLiveRequest,
+    LeaseTimeToLiveResponse,
+};
+use crate::requests::Requests;
+use crate::stream;
+
+/// etcd raises shorter TTLs to this one with its default timeouts, and its clients renew at most twice a second.
+const TTL_SECONDS_MIN: i64 = 2;
+/// Keepalives of one stream that are answered together.
+const KEEPALIVES_MAX: usize = 256;
+
+/// With the id 0, the lease gets a random one.
+pub(super) fn terms(call: &Call, id: i64, seconds: i64) -> Result<LeaseTerms, Error> {
+    Ok(LeaseTerms {
+        id: LeaseId::new(id).unwrap_or_else(LeaseId::random),
+        ttl: Ttl::try_from(seconds.max(TTL_SECONDS_MIN).cast_unsigned()).map_err(|_| Error::TTL_TOO_LARGE)?,
+        owner: call.who.as_ref().and_then(Principal::token_name),
+    })
+}
+
+pub(crate) async fn grant(request: LeaseGrantRequest, call: &mut Call) -> Result<AnswerBody, Error> {
+    call.authorize([Need::NewLease])?;
+    let terms = terms(call, request.id, request.ttl)?;
+    begin_write(call, terms.id).await?;
+    let ttl = terms.ttl.seconds().cast_signed();
+    let (id, revision) = leases::grant(&call.worker.node, terms, None, call.deadline).await?;
+    Ok(call.reply(&LeaseGrantResponse { header: call.worker.header(revision), id: id.get(), ttl }))
+}
+
+pub(crate) async fn revoke(request: LeaseRevokeRequest, call: &mut Call) -> Result<AnswerBody, Error> {
+    let id = lease_id(request.id)?;
+    begin_write(call, id).await?;
+    if call.worker.is_secure() {
+        check_owner(call, leases::find(&call.worker.node, id, call.deadline).await?.terms.owner)?;
+    }
+    let revision = leases::revoke(&call.worker.node, id, call.deadline).await?;
+    Ok(call.reply(&LeaseRevokeResponse { header: call.worker.header(revision) }))
+}
+
+/// Reads the next requests only once the answers before them are sent.
+pub(crate) fn keep_alive(body: Incoming, call: &Call) -> Result<AnswerBody, Error> {
+    let next = async |mut requests: Requests| Ok(requests.next().await?.map(|request| (request, requests)));
+    let (requests, opener) = (try_unfold(Requests::new(call.wire, body), next), call.follow_up());
+    let answers = requests.ready_chunks(KEEPALIVES_MAX).then(move |requests| {
+        let mut call = opener.follow_up();
+        async move {
+            let answers = renew_all(&mut call, requests).await;
+            call.end(answers)
+        }
+    });
+    stream::answer(call, answers)
+}
+
+async fn renew_all(
+    call: &mut Call,
+    requests: Vec<Result<LeaseKeepAliveRequest, Error>>,
+) -> Result<Unsent, Error> {
+    call.admit().await?;
+    call.confirm_token().await?;
+    let answer = async |request: Result<_, Error>| {
+        let LeaseKeepAliveRequest { id } = request?;
+        let ttl = if_alive(renew(call, id).await)?.map_or(0, |ttl| ttl.seconds().cast_signed());
+        let header = call.worker.header(call.worker.node.revision());
+        Ok::<_, Error>(call.wire.encode_streamed(&LeaseKeepAliveResponse { header, id, ttl }))
+    };
+    let answers = try_join_all(requests.into_iter().map(answer)).await?;
+    call.client.outbox.wait_for_room().await;
+    Ok(call.client.outbox.add(answers.concat(), None))
+}
+
+async fn renew(call: &Call, id: i64) -> Result<Ttl, Error> {
+    let (id, node) = (lease_id(id)?, &call.worker.node);
+    if call.worker.is_secure() {
+        check_owner(call, leases::owner(node, id, call.deadline).await?)?;
+    }
+    Ok(leases::keep_alive(node, id, call.deadline).await?.ttl)
+}
+
+pub(crate) async fn time_to_live(request: LeaseTimeToLiveRequest, call: &Call) -> Result<AnswerBody, Error> {
+    call.confirm_token().await?;
+    let node = &call.worker.node;
+    let describe = async {
+        let LeaseTerms { id, ttl, owner } =
+            leases::find(node, lease_id(request.id)?, call.deadline).await?.terms;
+        if !call.may(&Need::Operator) {
+            check_owner(call, owner)?;
+        }
+        let remaining = leases::time_left(node, id, call.deadline).await?.remaining;
+        let keys = if request.keys { readable_keys(call, id)? } else { Vec::new() };
+        Ok((remaining.as_secs().cast_signed(), ttl.seconds().cast_signed(), keys))
+    };
+    let (ttl, granted_ttl, keys) = if_alive(describe.await)?.unwrap_or((-1, 0, Vec::new()));
+    let header = call.worker.header(node.revision());
+    Ok(call.reply(&LeaseTimeToLiveResponse { header, id: request.id, ttl, granted_ttl, keys }))
+}
+
+fn readable_keys(call: &Call, id: LeaseId) -> Result<Vec<Bytes>, Error> {
+    if !call.client.outbox.has_room() {
+        return Err(Error::TOO_MANY_REQUESTS);
+    }
+    let (mut keys, mut bytes, mut after) = (Vec::new(), 0, None);
+    while bytes <= LIST_BYTES_MAX {
+        let page = leases::keys(&call.worker.node, id, after, PAGE_ITEMS_MAX);
+        let Some(last) = page.last() else { return Ok(keys) };
+        after = Some(last.clone());
+        bytes += page.iter().map(|key| key.as_bytes().len()).sum::<usize>();
+        keys.extend(page.into_iter().filter(|key| call.may(&Need::ReadKey(key))).map(Bytes::from));
+    }
+    Err(Error::invalid(format!(
+        "the keys of the lease have more than {LIST_BYTES_MAX} bytes: ask without keys"
+    )))
+}
+
+pub(crate) async fn list(_: LeaseLeasesRequest, call: &Call) -> Result<AnswerBody, Error> {
+    let revision = call.worker.node.freshen(Consistency::Linearizable.into(), call.deadline).await?;
+    let (mut all, mut after) = (Vec::new(), None);
+    while let page @ [.., last] = &leases::page(&call.worker.node, after, PAGE_ITEMS_MAX)[..] {
+        all.extend(page.iter().map(|lease| LeaseStatus { id: lease.terms.id.get() }));
+        after = Some(last.terms.id);
+        yield_now().await;
+    }
+    call.client.outbox.wait_for_room().await;
+    Ok(call.reply(&LeaseLeasesResponse { header: call.worker.header(revision), leases: all }))
+}
+
+async fn begin_write(call: &mut Call, id: LeaseId) -> Result<(), Error> {
+    (call.is_write, call.names) = (true, vec![id.to_string()]);
+    call.confirm_token().await
+}
+
+fn check_owner(call: &Call, owner: Option<String>) -> Result<(), Error> {
+    call.may(&Need::LeaseOf(owner.as_deref())).then_some(()).ok_or(Error::PERMISSION_DENIED)
+}
+
+fn lease_id(number: i64) -> Result<LeaseId, Error> {
+    LeaseId::new(number).ok_or(Error::LEASE_NOT_FOUND)
+}
+
+fn if_alive<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
+    match result {
+        Err(error) if error == Error::LEASE_NOT_FOUND => Ok(None),
+        other => other.map(Some),
+    }
+}

@@ -1,0 +1,213 @@
+//! Leases: a key that is attached to one is deleted when it ends (ADR 21).
+//!
+//! The replicated state has no deadlines. Only the leader has them, and ends leases through the log.
+
+use std::fmt;
+use std::num::NonZeroI64;
+use std::str::FromStr;
+use std::time::Duration;
+
+use serde::de::Error;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use crate::bad_input::BadInput;
+use crate::limits::TTL_SECONDS_MAX;
+use crate::member::check_node_name;
+use crate::units::parse_duration;
+
+/// Signed, and hexadecimal in text and JSON, as in etcd.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct LeaseId(NonZeroI64);
+
+impl LeaseId {
+    /// 0 means no lease.
+    pub fn new(number: i64) -> Option<Self> {
+        NonZeroI64::new(number).map(Self)
+    }
+
+    pub fn random() -> Self {
+        let bits = getrandom::u64().expect("the node has drawn random numbers at its start");
+        Self::new((bits >> 1).max(1).cast_signed()).expect("at least 1")
+    }
+
+    pub fn get(self) -> i64 {
+        self.0.get()
+    }
+}
+
+impl fmt::Display for LeaseId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}{:x}", if self.0.is_negative() { "-" } else { "" }, self.0.unsigned_abs())
+    }
+}
+
+impl FromStr for LeaseId {
+    type Err = BadInput;
+
+    fn from_str(text: &str) -> Result<Self, BadInput> {
+        let reason = "must be the hexadecimal id of a lease, such as 694d77aa9e38260f";
+        let id = i64::from_str_radix(text, 16).ok().and_then(Self::new);
+        id.ok_or_else(|| BadInput::Parameter { name: "lease", reason: reason.into() })
+    }
+}
+
+impl Serialize for LeaseId {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match serializer.is_human_readable() {
+            true => serializer.collect_str(self),
+            false => self.0.serialize(serializer),
+        }
+    }
+}
+
+impl<'de> Deserialize<'de> for LeaseId {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        match deserializer.is_human_readable() {
+            true => String::deserialize(deserializer)?.parse().map_err(D::Error::custom),
+            false => NonZeroI64::deserialize(deserializer).map(Self),
+        }
+    }
+}
+
+/// A time to live: 1 to [`TTL_SECONDS_MAX`] whole seconds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(try_from = "u64")]
+pub struct Ttl(u64);
+
+impl Ttl {
+    pub const MIN: Self = Self(1);
+
+    /// Rounds up.
+    pub fn covering(time: Duration) -> Self {
+        Self(time.as_secs().saturating_add(u64::from(time.subsec_nanos() > 0)).clamp(1, TTL_SECONDS_MAX))
+    }
+
+    pub fn seconds(self) -> u64 {
+        self.0
+    }
+
+    pub fn duration(self) -> Duration {
+        Duration::from_secs(self.0)
+    }
+}
+
+impl TryFrom<u64> for Ttl {
+    type Error = BadInput;
+
+    fn try_from(seconds: u64) -> Result<Self, BadInput> {
+        match seconds {
+            1..=TTL_SECONDS_MAX => Ok(Self(seconds)),
+            _ => Err(BadInput::Parameter {
+                name: "ttl",
+                reason: format!("must be from 1s to {TTL_SECONDS_MAX}s"),
+            }),
+        }
+    }
+}
+
+impl FromStr for Ttl {
+    type Err = BadInput;
+
+    fn from_str(text: &str) -> Result<Self, BadInput> {
+        let time = parse_duration(text).map_err(|reason| BadInput::Parameter { name: "ttl", reason })?;
+        Self::try_from(time.as_secs()).map(|_| Self::covering(time))
+    }
+}
+
+/// What never changes during the life of a lease.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LeaseTerms {
+    pub id: LeaseId,
+    pub ttl: Ttl,
+    /// The name of the token that created it.
+    #[serde(deserialize_with = "decode_owner")]
+    pub owner: Option<String>,
+}
+
+fn decode_owner<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
+    let owner = Option::<String>::deserialize(deserializer)?;
+    owner.as_deref().map(check_node_name).transpose().map_err(D::Error::custom)?;
+    Ok(owner)
+}
+
+/// The lease that a write or a lock uses.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum LeaseChoice {
+    Existing(LeaseId),
+    New(LeaseTerms),
+}
+
+impl LeaseChoice {
+    pub fn id(&self) -> LeaseId {
+        let (LeaseChoice::Existing(id) | LeaseChoice::New(LeaseTerms { id, .. })) = self;
+        *id
+    }
+}
+
+/// A lease in the replicated state.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Lease {
+    pub terms: LeaseTerms,
+    /// Unix time by the leader's clock, only for people.
+    pub granted_ms: u64,
+    /// See [`LeaseStamp`].
+    pub log_index: u64,
+    /// What a new leader gives it instead of its whole TTL.
+    pub saved_remaining: Option<Ttl>,
+    /// Its keys are being deleted in parts. It takes no keepalive and no key.
+    pub is_ending: bool,
+}
+
+impl Lease {
+    pub fn new(terms: LeaseTerms, granted_ms: u64, log_index: u64) -> Self {
+        Self { terms, granted_ms, log_index, saved_remaining: None, is_ending: false }
+    }
+
+    pub fn stamp(&self) -> LeaseStamp {
+        LeaseStamp { log_index: self.log_index, id: self.terms.id }
+    }
+}
+
+/// Distinguishes a lease from an earlier one with the same id, and orders leases by when they last needed the leader's attention.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct LeaseStamp {
+    /// Of the entry that granted it, or that last deleted a part of its keys.
+    pub log_index: u64,
+    pub id: LeaseId,
+}
+
+/// What the leader has decided about a lease by its clock.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum LeaseUpdate {
+    Expire,
+    /// See [`Lease::saved_remaining`].
+    SaveRemaining(Option<Ttl>),
+}
+
+/// The time of a lease, by the leader's clock.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LeaseTime {
+    pub ttl: Ttl,
+    pub remaining: Duration,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ids_are_written_like_those_of_etcd() {
+        for (number, text) in [(77, "4d"), (-77, "-4d"), (i64::MIN, "-8000000000000000")] {
+            assert_eq!(text.parse().ok(), LeaseId::new(number));
+            assert_eq!(LeaseId::new(number).expect("not 0").to_string(), text);
+        }
+        assert!(["", "0", "x", "8000000000000000"].iter().all(|text| text.parse::<LeaseId>().is_err()));
+    }
+
+    #[test]
+    fn a_ttl_is_rounded_up_within_its_limits() {
+        let parsed = ["999ms", "1s", "1001ms", "9000000000s", "9000000001s"].map(|text| text.parse().ok());
+        assert_eq!(parsed, [None, Some(Ttl(1)), Some(Ttl(2)), Some(Ttl(TTL_SECONDS_MAX)), None]);
+        assert!(postcard::from_bytes::<Ttl>(&[0]).is_err());
+    }
+}

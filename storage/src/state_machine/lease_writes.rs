@@ -1,0 +1,90 @@
+//! What the commands of leases do. A refusal changes nothing, and no command reads a clock.
+
+use vaultdb_kv::limits::{BATCH_BYTES_MAX, LEASE_PART_KEYS_MAX};
+use vaultdb_kv::{
+    ApplyResult, Key, Lease, LeaseChoice, LeaseId, LeaseStamp, LeaseTerms, LeaseUpdate, Refusal, Value,
+};
+
+use super::key_writes::KeyWrites;
+use crate::error::ReadFailure;
+
+/// The writes of one log entry.
+pub(super) struct LeaseWrites<'k, 's> {
+    pub(super) keys: &'k mut KeyWrites<'s>,
+    pub(super) log_index: u64,
+}
+
+impl LeaseWrites<'_, '_> {
+    /// Takes no revision.
+    pub(super) fn grant(&mut self, terms: &LeaseTerms) -> Result<ApplyResult, ReadFailure> {
+        let time_ms = self.keys.history.ok_or(Refusal::NoHistory)?.time_ms;
+        self.keys.leases.grant(Lease::new(terms.clone(), time_ms, self.log_index))?;
+        Ok(ApplyResult::Leased { id: terms.id })
+    }
+
+    pub(super) fn set(
+        &mut self,
+        pairs: &[(Key, Value)],
+        lease: &LeaseChoice,
+    ) -> Result<ApplyResult, ReadFailure> {
+        pairs.iter().try_for_each(|(key, _)| self.keys.check_room_to_attach(key))?;
+        let id = lease.id();
+        if let LeaseChoice::New(terms) = lease {
+            self.grant(terms)?;
+        } else if !self.keys.leases.takes_keys(id) {
+            return Err(Refusal::LeaseNotFound.into());
+        }
+        self.keys.set(pairs, Some(id)).map(|()| ApplyResult::Leased { id })
+    }
+
+    /// Takes a revision if the lease has keys.
+    pub(super) fn revoke(&mut self, id: LeaseId) -> Result<ApplyResult, ReadFailure> {
+        let lease = self.keys.leases.get(id).ok_or(Refusal::LeaseNotFound)?.clone();
+        let (keys, part) = (self.keys.leases.keys(id, LEASE_PART_KEYS_MAX + 1), Part::begin(self.keys));
+        self.keys.revision += u64::from(!keys.is_empty());
+        for key in &keys {
+            if part.is_full(self.keys) {
+                self.keys.leases.replace(Lease { is_ending: true, log_index: self.log_index, ..lease });
+                return Ok(ApplyResult::Revoked { is_complete: false });
+            }
+            self.keys.write(key, None, None)?;
+        }
+        self.keys.leases.remove(id);
+        Ok(ApplyResult::Revoked { is_complete: true })
+    }
+
+    pub(super) fn update(&mut self, updates: &[(LeaseStamp, LeaseUpdate)]) -> Result<(), ReadFailure> {
+        let part = Part::begin(self.keys);
+        for (stamp, update) in updates {
+            let Some(lease) = self.keys.leases.get(stamp.id).filter(|lease| lease.stamp() == *stamp) else {
+                continue;
+            };
+            match *update {
+                LeaseUpdate::Expire if part.is_full(self.keys) => {}
+                LeaseUpdate::Expire => drop(self.revoke(stamp.id)?),
+                LeaseUpdate::SaveRemaining(saved_remaining) => {
+                    self.keys.leases.replace(Lease { saved_remaining, ..lease.clone() })
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Limits the work for which later entries wait.
+struct Part {
+    first_event: usize,
+    first_byte: u64,
+}
+
+impl Part {
+    fn begin(keys: &KeyWrites<'_>) -> Self {
+        Self { first_event: keys.events.len(), first_byte: keys.history.unwrap_or_default().written_bytes }
+    }
+
+    fn is_full(&self, keys: &KeyWrites<'_>) -> bool {
+        let next = Self::begin(keys);
+        next.first_event - self.first_event >= LEASE_PART_KEYS_MAX
+            || next.first_byte - self.first_byte >= BATCH_BYTES_MAX as u64
+    }
+}

@@ -1,0 +1,154 @@
+//! Leases: `/v1/leases`, `/v1/leases/{id}`, `/v1/leases/{id}/keepalive`.
+
+use std::time::Instant;
+
+use actix_web::dev::Payload;
+use base64::prelude::{Engine, BASE64_STANDARD};
+use futures::future::join_all;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use vaultdb_actors::leases::{self, PAGE_ITEMS_MAX};
+use vaultdb_kv::{Consistency, Key, Lease, LeaseId, Need, ReadError, Refusal, Ttl};
+
+use crate::audit_log::note_names;
+use crate::caller::Caller;
+use crate::handlers::keys::explain_unknown;
+use crate::problem::Problem;
+use crate::request::body::{read_body, SMALL_BODY};
+use crate::request::json::parse;
+use crate::request::preconditions::{refuse_preconditions, Preconditions};
+use crate::request::query::{find, find_number};
+use crate::response::reply::Reply;
+use crate::worker::{Call, Worker};
+
+const LIST_ITEMS_DEFAULT: u64 = 100;
+const LISTED_KEYS_MAX: usize = 8;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct GrantBody {
+    ttl: String,
+}
+
+#[derive(Serialize)]
+struct LeaseView {
+    lease: LeaseId,
+    ttl_ms: u128,
+    remaining_ms: u128,
+    granted_ms: u64,
+    owner: Option<String>,
+    keys: Vec<serde_json::Value>,
+    more_keys: bool,
+}
+
+#[derive(Serialize)]
+struct LeasePage {
+    leases: Vec<LeaseView>,
+    next: Option<LeaseId>,
+}
+
+pub(crate) async fn grant(worker: &Worker, call: Call<'_>, payload: Payload) -> Result<Reply, Problem> {
+    let permit = worker.shared.admission.admit()?;
+    let (deadline, headers) = (deadline(worker, &call)?, call.http.headers());
+    let idempotency_key = Preconditions::read(headers)?.into_idempotency_key()?;
+    let body = read_body(headers, payload, SMALL_BODY, &permit, deadline).await?;
+    let ttl = parse::<GrantBody>(&body)?.ttl.parse()?;
+    let is_repeatable = idempotency_key.is_some();
+    let granted = leases::grant(&worker.node, call.caller.new_lease(ttl), idempotency_key, deadline).await;
+    let (id, revision) = granted.map_err(|error| explain_unknown(error, is_repeatable))?;
+    note_names(call.http, vec![id.to_string()]);
+    Ok(renewed(id, ttl).at(revision))
+}
+
+/// Takes no permit, so that an overload with other requests ends no lease. Consensus limits the keepalives that wait.
+pub(crate) async fn keep_alive(worker: &Worker, call: Call<'_>) -> Result<Reply, Problem> {
+    let (id, deadline) = (call.raw_key.parse()?, deadline(worker, &call)?);
+    refuse_preconditions(call.http.headers())?;
+    if *call.caller != Caller::Trusted {
+        call.caller.check(&Need::LeaseOf(leases::owner(&worker.node, id, deadline).await?.as_deref()))?;
+    }
+    Ok(renewed(id, leases::keep_alive(&worker.node, id, deadline).await?.ttl))
+}
+
+pub(crate) async fn revoke(worker: &Worker, call: Call<'_>) -> Result<Reply, Problem> {
+    let _permit = worker.shared.admission.admit()?;
+    let (id, deadline) = (call.raw_key.parse()?, deadline(worker, &call)?);
+    refuse_preconditions(call.http.headers())?;
+    if *call.caller != Caller::Trusted {
+        call.caller
+            .check(&Need::LeaseOf(leases::find(&worker.node, id, deadline).await?.terms.owner.as_deref()))?;
+    }
+    let revision = leases::revoke(&worker.node, id, deadline).await?;
+    Ok(Reply::json_line(format!("{{\"revoked\":true,\"revision\":{revision}}}")).at(revision))
+}
+
+pub(crate) async fn get(worker: &Worker, call: Call<'_>) -> Result<Reply, Problem> {
+    let _permit = worker.shared.admission.admit()?;
+    let (id, deadline) = (call.raw_key.parse()?, deadline(worker, &call)?);
+    let lease = leases::find(&worker.node, id, deadline).await?;
+    call.caller
+        .check(&Need::Operator)
+        .or_else(|_| call.caller.check(&Need::LeaseOf(lease.terms.owner.as_deref())))?;
+    let view = describe(worker, call.caller, lease, PAGE_ITEMS_MAX, deadline).await?;
+    Ok(Reply::json(&view).of_read(Consistency::Linearizable))
+}
+
+pub(crate) async fn list(worker: &Worker, call: Call<'_>) -> Result<Reply, Problem> {
+    let _permit = worker.shared.admission.admit_administration()?;
+    let (query, deadline) = (call.http.uri().query(), deadline(worker, &call)?);
+    let after = find(query, "after", |text| {
+        text.parse().map_err(|_| Problem::parameter("after", "must be the id of a lease"))
+    })?;
+    let Ok(limit @ 1..=PAGE_ITEMS_MAX) =
+        usize::try_from(find_number(query, "limit")?.unwrap_or(LIST_ITEMS_DEFAULT))
+    else {
+        return Err(Problem::parameter("limit", format!("must be from 1 to {PAGE_ITEMS_MAX}")));
+    };
+    worker.node.freshen_store(Consistency::Linearizable.into(), deadline).await?;
+    let page = leases::page(&worker.node, after, limit + 1);
+    let next = (page.len() > limit).then(|| page[limit - 1].terms.id);
+    let views = page
+        .into_iter()
+        .take(limit)
+        .map(|lease| describe(worker, call.caller, lease, LISTED_KEYS_MAX, deadline));
+    let views = join_all(views).await.into_iter();
+    let alive = views.filter(|view| !matches!(view, Err(ReadError::Refused(Refusal::LeaseNotFound))));
+    Ok(Reply::json(&LeasePage { leases: alive.collect::<Result<_, _>>()?, next })
+        .of_read(Consistency::Linearizable))
+}
+
+async fn describe(
+    worker: &Worker,
+    caller: &Caller,
+    Lease { terms, granted_ms, .. }: Lease,
+    keys_max: usize,
+    deadline: Instant,
+) -> Result<LeaseView, ReadError> {
+    let time = leases::time_left(&worker.node, terms.id, deadline).await?;
+    let keys = leases::keys(&worker.node, terms.id, None, keys_max + 1);
+    let readable = keys.iter().take(keys_max).filter(|key| caller.check(&Need::ReadKey(key)).is_ok());
+    Ok(LeaseView {
+        lease: terms.id,
+        ttl_ms: time.ttl.duration().as_millis(),
+        remaining_ms: time.remaining.as_millis(),
+        granted_ms,
+        owner: terms.owner,
+        keys: readable.map(key_json).collect(),
+        more_keys: keys.len() > keys_max,
+    })
+}
+
+fn key_json(key: &Key) -> serde_json::Value {
+    match std::str::from_utf8(key.as_bytes()) {
+        Ok(text) => json!({ "key": text }),
+        Err(_) => json!({ "key_base64": BASE64_STANDARD.encode(key.as_bytes()) }),
+    }
+}
+
+fn renewed(id: LeaseId, ttl: Ttl) -> Reply {
+    Reply::json_line(format!("{{\"lease\":\"{id}\",\"ttl_ms\":{}}}", ttl.duration().as_millis()))
+}
+
+pub(super) fn deadline(worker: &Worker, call: &Call<'_>) -> Result<Instant, Problem> {
+    Ok(call.deadline(&call.params()?, worker.shared.options.request_timeout))
+}
