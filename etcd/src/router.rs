@@ -91,7 +91,7 @@ async fn dispatch_other(call: &mut Call, body: Incoming, place: Option<Permit>) 
         Method::Watch => watch::open(body, call),
         Method::LeaseGrant => lease::grant(read(call, body, permit).await?, call).await,
         Method::LeaseRevoke => lease::revoke(read(call, body, permit).await?, call).await,
-        Method::LeaseKeepAlive => lease::keep_alive(body, call),
+        Method::LeaseKeepAlive => lease::keep_alive(body, call).await,
         Method::LeaseTimeToLive => lease::time_to_live(read(call, body, permit).await?, call).await,
         Method::LeaseLeases => lease::list(read(call, body, permit).await?, call).await,
         Method::Lock => lock::lock(read(call, body, permit).await?, call, place).await,

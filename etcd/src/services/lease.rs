@@ -5,6 +5,7 @@ use futures::future::try_join_all;
 use futures::stream::{try_unfold, StreamExt};
 use hyper::body::Incoming;
 use tokio::task::yield_now;
+use tokio::time::timeout;
 use vaultdb_actors::leases::{self, PAGE_ITEMS_MAX};
 use vaultdb_kv::limits::LIST_BYTES_MAX;
 use vaultdb_kv::{Consistency, LeaseId, LeaseTerms, Need, Principal, Ttl};
@@ -20,6 +21,7 @@ use crate::proto::etcdserverpb::{
 };
 use crate::requests::Requests;
 use crate::stream;
+use crate::wire::Wire;
 
 /// etcd raises shorter TTLs to this one with its default timeouts, and its clients renew at most twice a second.
 const TTL_SECONDS_MIN: i64 = 2;
@@ -55,7 +57,7 @@ pub(crate) async fn revoke(request: LeaseRevokeRequest, call: &mut Call) -> Resu
 }
 
 /// Reads the next requests only once the answers before them are sent.
-pub(crate) fn keep_alive(body: Incoming, call: &Call) -> Result<AnswerBody, Error> {
+pub(crate) async fn keep_alive(body: Incoming, call: &Call) -> Result<AnswerBody, Error> {
     let next = async |mut requests: Requests| Ok(requests.next().await?.map(|request| (request, requests)));
     let (requests, opener) = (try_unfold(Requests::new(call.wire, body), next), call.follow_up());
     let answers = requests.ready_chunks(KEEPALIVES_MAX).then(move |requests| {
@@ -65,6 +67,15 @@ pub(crate) fn keep_alive(body: Incoming, call: &Call) -> Result<AnswerBody, Erro
             call.end(answers)
         }
     });
+    let mut answers = Box::pin(answers.peekable());
+    if call.wire == Wire::Json {
+        // Patroni takes a status 200 without a TTL for the end of its lease.
+        if let Ok(Some(Err(error))) =
+            timeout(2 * call.worker.shared.options.request_timeout, answers.as_mut().peek()).await
+        {
+            return Err(error.clone());
+        }
+    }
     stream::answer(call, answers)
 }
 

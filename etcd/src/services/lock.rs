@@ -4,6 +4,7 @@ use bytes::Bytes;
 use futures::future::OptionFuture;
 use tokio::sync::oneshot;
 use tokio::time::sleep_until;
+use tonic::Code;
 use vaultdb_actors::edge::Permit;
 use vaultdb_actors::locks::{self, Lock, LockOutcome};
 use vaultdb_kv::transaction::Operation;
@@ -59,7 +60,13 @@ pub(super) async fn acquire(
             Some(()) = timed_out => {}
         }
     };
-    match locks::acquire(&call.worker.node, request, (value, permit), give_up).await? {
+    let outcome =
+        locks::acquire(&call.worker.node, request, (value, permit), give_up).await.map_err(Error::from);
+    if outcome == Err(Error::LEASE_NOT_FOUND) {
+        // etcd loses the code in these services.
+        return Err(Error { code: Code::Unknown, ..Error::LEASE_NOT_FOUND });
+    }
+    match outcome? {
         LockOutcome::Acquired { key, fence, revision } => {
             Ok((LeaderKey { name, key: key.into(), rev: fence.cast_signed(), lease: id.get() }, revision))
         }

@@ -4,7 +4,7 @@ pub(super) mod request;
 pub(super) mod response;
 mod txn_parts;
 
-use vaultdb_actors::{clean_history, transact, Transacted, TxnOptions};
+use vaultdb_actors::{clean_history, leases, transact, Transacted, TxnOptions};
 use vaultdb_kv::transaction::{Attach, OpAnswer, Operation, Txn, TxnAnswer};
 use vaultdb_kv::{Command, Consistency, Need};
 
@@ -26,6 +26,11 @@ pub(crate) async fn put(put: PutRequest, call: &mut Call) -> Result<AnswerBody, 
     let (key, value) = match request::put(put)? {
         Operation::Set { key, value: Some(value), lease: Attach::To(None), with_before: false } => {
             (key, value)
+        }
+        other @ Operation::Set { value: None, lease: Attach::To(Some(id)), .. } => {
+            // Outside of a transaction, etcd reports an unknown lease before a missing key.
+            Box::pin(leases::find(&call.worker.node, id, call.deadline)).await?;
+            return run_one(call, other, false).await;
         }
         other => return run_one(call, other, false).await,
     };
