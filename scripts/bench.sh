@@ -11,6 +11,7 @@
 #   soak       memory of five nodes under load for ten minutes
 #   clients    one node with clients that are slow, wait or do not read (5 min, --fast: 1)
 #   watchers   10,000 watchers of one key, and writes while 1,000 watchers resume (3 min, --fast: 1)
+#   leases     the cost of keepalives, and writes while 100,000 leases expire at once (3 min, --fast: 1)
 #   profile    where the time of a write goes, by thread and by stage
 #   against    this tree compared with another commit: against COMMIT [--rounds N] [--seconds S]
 #   tls        a secure cluster compared with a plain one (5 min)
