@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::fs;
 
 use serde_json::{json, Value};
-use vaultdb_kv::{Command, Grants};
+use vaultdb_kv::{Command, Grants, Key, LeaseChoice, LeaseId, LeaseTerms, Ttl, Write};
 
 use crate::client::{Client, A, B, C, END};
-use crate::server::{run, until};
+use crate::server::{run, until, Server};
 
 const DENIED: &str = "etcdserver: permission denied";
 const INVALID: &str = "etcdserver: invalid auth token";
@@ -19,6 +19,8 @@ fn requests() -> Vec<(&'static str, &'static str, Value, &'static str)> {
     let (key, prefix, beyond) =
         (json!({ "key": A }), json!({ "key": A, "range_end": B }), json!({ "key": A, "range_end": C }));
     let nested = json!({ "request_txn": { "failure": [{ "request_range": beyond }] } });
+    let (lease, lock, leader) =
+        (json!({ "ID": 1 }), json!({ "name": A, "lease": 1 }), json!({ "leader": { "key": A, "rev": 1 } }));
     vec![
         ("KV/Range", "kv/range", prefix.clone(), "read write"),
         ("KV/Range", "kv/range", beyond.clone(), ""),
@@ -34,6 +36,25 @@ fn requests() -> Vec<(&'static str, &'static str, Value, &'static str)> {
         ("KV/Compact", "kv/compaction", json!({}), "operator"),
         ("Watch/Watch", "watch", json!({ "create_request": prefix }), "read write"),
         ("Watch/Watch", "watch", json!({ "create_request": beyond }), ""),
+        ("Lease/LeaseGrant", "lease/grant", json!({}), "write"),
+        ("Lease/LeaseKeepAlive", "lease/keepalive", lease.clone(), "write"),
+        ("Lease/LeaseTimeToLive", "lease/timetolive", lease.clone(), "write operator"),
+        ("Lease/LeaseRevoke", "kv/lease/revoke", lease, "write"),
+        ("Lease/LeaseLeases", "lease/leases", json!({}), "operator"),
+        ("Lock/Lock", "lock/lock", lock.clone(), "write"),
+        ("Lock/Unlock", "lock/unlock", key, "write"),
+        ("Election/Campaign", "election/campaign", lock.clone(), "write"),
+        ("Election/Leader", "election/leader", lock.clone(), "read write"),
+        ("Election/Observe", "election/observe", lock, "read write"),
+        ("Election/Proclaim", "election/proclaim", leader.clone(), "write"),
+        ("Election/Resign", "election/resign", leader, "write"),
+        ("Cluster/MemberRemove", "cluster/member/remove", json!({}), "operator"),
+        ("Cluster/MemberPromote", "cluster/member/promote", json!({}), "operator"),
+        ("Maintenance/MoveLeader", "maintenance/transfer-leadership", json!({}), "operator"),
+        ("Maintenance/Defragment", "maintenance/defragment", json!({}), "operator"),
+        ("Maintenance/Hash", "maintenance/hash", json!({}), "operator"),
+        ("Maintenance/HashKV", "maintenance/hashkv", json!({}), "operator"),
+        ("Maintenance/Snapshot", "maintenance/snapshot", json!({}), "operator"),
         ("Cluster/MemberList", "cluster/member/list", json!({}), EVERYBODY),
         ("Maintenance/Status", "maintenance/status", json!({}), EVERYBODY),
         ("Maintenance/Alarm", "maintenance/alarm", json!({}), EVERYBODY),
@@ -50,6 +71,17 @@ fn grants(name: &str) -> Grants {
         admin: name == "admin",
         join: false,
     }
+}
+
+/// The token "write" holds the lock "a" with its lease 1.
+fn hold_lock(server: &Server) {
+    let id = LeaseId::new(1).unwrap();
+    server.fake.commit(Command::RevokeLease { id });
+    let lease = LeaseChoice::New(LeaseTerms { id, ttl: Ttl::MIN, owner: Some("write".into()) });
+    server.fake.commit(Command::from(Write::SetLeased {
+        pairs: vec![(Key::new("a/1").unwrap(), "".into())],
+        lease,
+    }));
 }
 
 #[test]
@@ -82,10 +114,16 @@ fn every_method_needs_its_grant() {
                         _ if method == "KV/Compact" => {
                             "etcdserver: mvcc: required revision has been compacted"
                         }
+                        _ if method == "Election/Proclaim" => "election: not leader",
+                        _ if method == "Cluster/MemberPromote" => {
+                            "etcdserver: can only promote a learner member"
+                        }
                         _ => "",
                     };
                     let sent = server.fake.commands_sent();
+                    hold_lock(server);
                     let grpc = client.with("token", &token).error(method, &request).await;
+                    hold_lock(server);
                     let json = client.with("authorization", &token).gateway(path, &request).await;
                     let json = json["error"].as_str().or(json["result"]["cancel_reason"].as_str());
                     for error in [&grpc, json.unwrap_or_default()] {

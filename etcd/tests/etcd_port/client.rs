@@ -20,6 +20,8 @@ use tonic::codegen::Service;
 use tonic::{Status, Streaming};
 use tonic_prost::ProstCodec;
 use vaultdb_etcd::proto::etcdserverpb::*;
+use vaultdb_etcd::proto::v3electionpb::{LeaderRequest, LeaderResponse, ResignRequest};
+use vaultdb_etcd::proto::v3lockpb::{LockRequest, UnlockRequest};
 
 use crate::server::Server;
 
@@ -97,10 +99,22 @@ impl Client {
         method: &str,
         request: impl prost::Message + 'static,
     ) -> Result<R, Status> {
-        let path = format!("/etcdserverpb.{method}").parse().unwrap();
+        let path = path(method);
         let answer =
             Grpc::new(self.clone()).unary(tonic::Request::new(request), path, ProstCodec::default()).await;
         answer.map(tonic::Response::into_inner)
+    }
+
+    pub async fn stream<M: prost::Message + 'static, R: prost::Message + Default + 'static>(
+        &self,
+        method: &str,
+        requests: Vec<M>,
+    ) -> Result<Streaming<R>, Status> {
+        let requests = tonic::Request::new(futures::stream::iter(requests));
+        Ok(Grpc::new(self.clone())
+            .streaming(requests, path(method), ProstCodec::default())
+            .await?
+            .into_inner())
     }
 
     /// The text of the error; empty after a success.
@@ -111,6 +125,21 @@ impl Client {
             "KV/DeleteRange" => self.unary(method, message::<DeleteRangeRequest>(request)).await,
             "KV/Txn" => self.unary(method, message::<TxnRequest>(request)).await,
             "Auth/Authenticate" => self.unary(method, message::<AuthenticateRequest>(request)).await,
+            // Those in one line begin with the same fields.
+            "Lease/LeaseRevoke" | "Lease/LeaseKeepAlive" | "Lease/LeaseTimeToLive" => {
+                self.unary(method, message::<LeaseRevokeRequest>(request)).await
+            }
+            "Lock/Lock" | "Election/Campaign" | "Election/Leader" => {
+                self.unary(method, message::<LockRequest>(request)).await
+            }
+            "Election/Proclaim" | "Election/Resign" => {
+                self.unary(method, message::<ResignRequest>(request)).await
+            }
+            "Lock/Unlock" => self.unary(method, message::<UnlockRequest>(request)).await,
+            "Election/Observe" => {
+                self.stream::<LeaderRequest, LeaderResponse>(method, vec![message(request)]).await.map(drop)
+            }
+            "Maintenance/Snapshot" => self.stream::<(), ()>(method, vec![()]).await.map(drop),
             "Watch/Watch" => match self.watch().await {
                 Ok(mut stream) => return stream.ask(request.clone()).await.cancel_reason,
                 Err(status) => Err(status),
@@ -127,6 +156,15 @@ impl Client {
             Grpc::new(self.clone()).streaming(tonic::Request::new(sent), path, ProstCodec::default()).await?;
         Ok(WatchStream { requests, answers: answer.into_inner() })
     }
+}
+
+fn path(method: &str) -> hyper::http::uri::PathAndQuery {
+    let package = match method.split('/').next() {
+        Some("Lock") => "v3lockpb",
+        Some("Election") => "v3electionpb",
+        _ => "etcdserverpb",
+    };
+    format!("/{package}.{method}").parse().unwrap()
 }
 
 fn message<T: DeserializeOwned>(json: &Value) -> T {

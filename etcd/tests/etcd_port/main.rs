@@ -9,6 +9,7 @@ mod client;
 mod failures;
 #[path = "../../../actors/tests/common/fake_node.rs"]
 mod fake_node;
+mod leases;
 mod limits;
 mod server;
 mod watch;
