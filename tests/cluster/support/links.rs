@@ -154,13 +154,10 @@ impl Shared {
 
 /// Inode of the loopback socket from port `local` to port `remote`.
 fn inode_of(local: u16, remote: u16) -> Option<String> {
-    let (local, remote) = (format!("0100007F:{local:04X}"), format!("0100007F:{remote:04X}"));
+    let addresses = format!("0100007F:{local:04X} 0100007F:{remote:04X}");
     let table = fs::read_to_string("/proc/net/tcp").ok()?;
-    table.lines().find_map(|line| {
-        let fields: Vec<&str> = line.split_whitespace().collect();
-        (fields.get(1) == Some(&local.as_str()) && fields.get(2) == Some(&remote.as_str()))
-            .then(|| fields.get(9).map(|inode| (*inode).to_owned()))?
-    })
+    // Splitting each of thousands of lines is so slow that nodes give up and connect again.
+    table.split_once(&addresses)?.1.split_whitespace().nth(6).map(str::to_owned)
 }
 
 impl Links {
