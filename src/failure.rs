@@ -22,6 +22,9 @@ pub enum Failure {
     KeyNotFound(String),
     #[error("{0}")]
     Other(String),
+    /// The reason has been printed, perhaps by another program.
+    #[error("exit code {0}")]
+    Exit(i32),
 }
 
 impl Failure {
@@ -33,14 +36,16 @@ impl Failure {
 
     /// Prints the failure and returns the exit code.
     pub fn report(&self) -> i32 {
-        // The exit code must be right even if nobody reads the message.
-        let _ = writeln!(io::stderr(), "vaultdb: {self}");
-        match self {
+        let code = match self {
+            Failure::Exit(code) => return *code,
             Failure::Other(_) => 1,
             Failure::Usage(_) => 2,
             Failure::KeyNotFound(_) => 3,
             Failure::Unfit(_) => 70,
-        }
+        };
+        // The exit code must be right even if nobody reads the message.
+        let _ = writeln!(io::stderr(), "vaultdb: {self}");
+        code
     }
 }
 

@@ -22,10 +22,12 @@ use rustix::fs::Mode;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() {
-    // Other users of the machine get no access to what the process writes.
-    rustix::process::umask(Mode::RWXG | Mode::RWXO);
     let result = Command::parse(std::env::args_os(), std::env::vars_os()).and_then(|command| {
         hide_tokens();
+        // Other users of the machine get no access to what the process writes. A user's program keeps the user's mask.
+        if !command.runs_user_program() {
+            rustix::process::umask(Mode::RWXG | Mode::RWXO);
+        }
         command.run()
     });
     let code = result.map_or_else(|failure| failure.report(), |()| 0);

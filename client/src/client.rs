@@ -16,7 +16,7 @@ use hyper_util::rt::TokioExecutor;
 use rustls::ClientConfig;
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
-use vaultdb_kv::{ClusterSecrets, Revision};
+use vaultdb_kv::{ClusterSecrets, LeaseId, Revision};
 
 use crate::error::{ClientError, ErrorKind};
 use crate::messages::{CreatedToken, JoinRequest, JoinResponse, NewToken, Status};
@@ -92,6 +92,8 @@ pub struct Response {
     pub etag: Option<Revision>,
     /// The create revision and the version of a key that was read.
     pub lineage: Option<(Revision, u64)>,
+    /// The lease of that key.
+    pub lease: Option<LeaseId>,
     pub body: Vec<u8>,
 }
 
@@ -219,7 +221,8 @@ impl Client {
             let etag = etag.and_then(|etag| etag.trim_start_matches("W/").trim_matches('"').parse().ok());
             let number = |name: &str| response.headers().get(name)?.to_str().ok()?.parse().ok();
             let lineage = number("vault-created").zip(number("vault-version"));
-            Ok(Response { status: response.status().as_u16(), etag, lineage, body })
+            let lease = response.headers().get("vault-lease").and_then(|id| id.to_str().ok()?.parse().ok());
+            Ok(Response { status: response.status().as_u16(), etag, lineage, lease, body })
         };
         within(timeout, address, exchange).await
     }

@@ -6,15 +6,17 @@ use std::time::Duration;
 use bytes::Bytes;
 use hyper::Method;
 use serde::de::{DeserializeOwned, IgnoredAny};
+use serde_json::json;
 use vaultdb_kv::limits::{LIST_BYTES_MAX, VALUE_BYTES_MAX_MAX};
 use vaultdb_kv::member::check_address;
-use vaultdb_kv::{BadInput, Consistency, Revision};
+use vaultdb_kv::{BadInput, Consistency, LeaseId, Revision};
 
 use crate::client::{Client, Credentials, Limits, Response};
 use crate::error::{ErrorKind, RequestError, WriteError};
 use crate::failover::{json, Failover, STATUS_PATH};
 use crate::history::{Compacted, Diff, Moment, Revisions, Undo};
 use crate::item::Versioned;
+use crate::lease::{Expiry, Lease, LeasedWrite, Lock};
 use crate::listing::Listing;
 use crate::messages::{CreatedToken, Deleted, NewToken, TokenInfo, TokenList, Written};
 use crate::request::Request;
@@ -22,6 +24,8 @@ use crate::txn::{DeletedKeys, Txn, TxnResponse};
 use crate::watch::{Watch, WatchOptions};
 
 const KEYS: &str = "/v1/kv";
+const LEASES: &str = "/v1/leases";
+const LOCKS: &str = "/v1/locks";
 const TOKENS: &str = "/v1/tokens";
 const WATCH: &str = "/v1/watch";
 /// Half the time for which a cluster remembers an idempotency key.
@@ -110,10 +114,10 @@ impl Cluster {
     /// `None` if the key does not exist.
     pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Versioned>, RequestError> {
         let request = self.read_request(Request::named(Method::GET, KEYS, key.as_ref()));
-        let decode = |Response { etag, lineage, body, .. }| {
+        let decode = |Response { etag, lineage, lease, body, .. }| {
             let revision = etag.ok_or_else(|| ErrorKind::Unexpected("it has no revision".into()))?;
             let (created, version) = lineage.unwrap_or_default();
-            Ok(Versioned { value: body.into(), revision, created, version })
+            Ok(Versioned { value: body.into(), revision, created, version, lease })
         };
         match self.nodes.read(request, decode).await {
             Ok(served) => Ok(Some(served.answer)),
@@ -223,6 +227,63 @@ impl Cluster {
         Watch::begin(&self.nodes, Request::new(Method::GET, WATCH).query("key", key), options).await
     }
 
+    /// `ttl` is at least a second, and is rounded up to whole seconds.
+    pub async fn grant_lease(&self, ttl: Duration) -> Result<Lease, WriteError> {
+        let (field, ttl) = Expiry::Ttl(ttl).field();
+        self.nodes.write(Request::json(Method::POST, LEASES, json!({ field: ttl }).to_string().into())).await
+    }
+
+    /// Renews a lease once. `None` if it has ended.
+    pub async fn keep_alive(&self, lease: LeaseId) -> Result<Option<Lease>, RequestError> {
+        match self.nodes.read(Request::new(Method::POST, format!("{LEASES}/{lease}/keepalive")), json).await {
+            Ok(served) => Ok(Some(served.answer)),
+            Err(error) if error.code() == Some("lease_not_found") => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Deletes the keys of a lease and releases its locks. Also succeeds if it has ended.
+    pub async fn revoke_lease(&self, lease: LeaseId) -> Result<(), WriteError> {
+        let request = Request::new(Method::DELETE, format!("{LEASES}/{lease}"));
+        none_if("lease_not_found", self.nodes.write_idempotent::<IgnoredAny>(request).await).map(drop)
+    }
+
+    /// Sets a key that is deleted when its lease ends. A later [`Cluster::put`] makes it permanent.
+    pub async fn put_leased(
+        &self,
+        key: impl AsRef<[u8]>,
+        value: impl Into<Bytes>,
+        expiry: Expiry,
+        condition: Condition,
+    ) -> Result<LeasedWrite, WriteError> {
+        let (field, expiry) = expiry.field();
+        let request = Request { body: value.into(), ..Request::named(Method::PUT, KEYS, key.as_ref()) };
+        self.nodes.write(condition.apply(request.query(field, expiry))).await
+    }
+
+    /// `None` if the lock is still taken after `wait`, or after a minute if that is shorter; or if the lease ends
+    /// meanwhile. Others can read `holder`.
+    ///
+    /// An attempt whose answer was lost can hold the lock until its lease ends.
+    pub async fn lock(
+        &self,
+        name: impl AsRef<[u8]>,
+        holder: &str,
+        expiry: Expiry,
+        wait: Duration,
+    ) -> Result<Option<Lock>, WriteError> {
+        let (field, expiry) = expiry.field();
+        let body = json!({ field: expiry, "holder": holder }).to_string().into();
+        let request = Request { body, ..Request::named(Method::POST, LOCKS, name.as_ref()) };
+        none_if("locked", self.nodes.waiting(wait).write_idempotent(request).await)
+    }
+
+    /// Keeps the lease. Also succeeds if it does not hold the lock.
+    pub async fn unlock(&self, name: impl AsRef<[u8]>, lease: LeaseId) -> Result<(), WriteError> {
+        let request = Request::named(Method::DELETE, LOCKS, name.as_ref()).query("lease", lease.to_string());
+        self.nodes.write_idempotent::<IgnoredAny>(request).await.map(drop)
+    }
+
     /// `GET /status` of the first node that answers, as a [`crate::Status`] or a type with the fields that you need.
     pub async fn status<T: DeserializeOwned>(&self) -> Result<T, RequestError> {
         Ok(self.nodes.read(Request::new(Method::GET, STATUS_PATH), json).await?.answer)
@@ -259,5 +320,14 @@ impl Cluster {
             Some(level) => request.query("consistency", level.to_string()),
             None => request,
         }
+    }
+}
+
+fn none_if<T>(code: &str, result: Result<T, WriteError>) -> Result<Option<T>, WriteError> {
+    match result {
+        Err(WriteError::NotApplied(error) | WriteError::Unknown(error)) if error.code() == Some(code) => {
+            Ok(None)
+        }
+        result => result.map(Some),
     }
 }

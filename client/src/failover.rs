@@ -81,6 +81,8 @@ pub(crate) struct Failover {
     client: Client,
     endpoints: Arc<[String]>,
     timeout: Duration,
+    /// Until when a node may keep the request waiting. `timeout` counts from then.
+    wait_end: Option<Instant>,
     /// The endpoint that served the last request is asked first.
     current: Arc<Mutex<Option<usize>>>,
 }
@@ -109,7 +111,12 @@ enum Remedy {
 
 impl Failover {
     pub(crate) fn new(client: Client, endpoints: Vec<String>, timeout: Duration) -> Self {
-        Self { client, endpoints: endpoints.into(), timeout, current: Arc::default() }
+        Self { client, endpoints: endpoints.into(), timeout, wait_end: None, current: Arc::default() }
+    }
+
+    /// For a request whose parameter `timeout` is the time that it waits for a lock.
+    pub(crate) fn waiting(&self, wait: Duration) -> Self {
+        Self { wait_end: Some(Instant::now() + wait.min(ATTEMPT_TIMEOUT_MAX)), ..self.clone() }
     }
 
     /// Asks only this endpoint.
@@ -165,7 +172,7 @@ impl Failover {
         decode: Decode<T, A>,
         is_repeatable: bool,
     ) -> Result<Served<T>, Failed> {
-        let deadline = Instant::now() + self.timeout;
+        let deadline = self.wait_end.unwrap_or_else(Instant::now) + self.timeout;
         let current = *self.current.lock();
         let (first, count) = (current.unwrap_or(0), self.endpoints.len());
         let mut failed = Failed::default();
@@ -225,10 +232,11 @@ impl Failover {
         deadline: Instant,
     ) -> Result<A, ErrorKind> {
         let timeout = self.attempt_timeout(deadline);
+        let wait = self.wait_end.map(|end| end - Instant::now());
         if request.path != STATUS_PATH {
-            request = request.query("timeout", format!("{}ms", timeout.as_millis()));
+            request = request.query("timeout", format!("{}ms", wait.unwrap_or(timeout).as_millis().max(1)));
         }
-        A::fetch(&self.client, address, request, timeout + ANSWER_GRACE).await
+        A::fetch(&self.client, address, request, wait.unwrap_or_default() + timeout + ANSWER_GRACE).await
     }
 
     /// In whole milliseconds.

@@ -59,6 +59,13 @@ pub struct KeyDiff {
     pub after: Option<Versioned>,
 }
 
+impl KeyDiff {
+    /// Whether the key has a lease in one of the states. An undo leaves it alone.
+    pub fn is_leased(&self) -> bool {
+        self.before.iter().chain(&self.after).any(|state| state.lease.is_some())
+    }
+}
+
 /// The answer to `GET /v1/diff`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DiffPage {
@@ -110,6 +117,8 @@ pub struct UndoReport {
     pub parts: Vec<UndoPart>,
     /// Keys that had their old value again, for example from an attempt whose answer was lost.
     pub already_undone: u64,
+    /// Keys that were left alone, because they have a lease at one of the two revisions.
+    pub leased: u64,
     /// The undo of this undo. `None` if there was nothing to undo.
     pub revert: Option<Revisions>,
     /// Path and query of the request that does the rest.

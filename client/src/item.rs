@@ -7,7 +7,7 @@ use base64::Engine;
 use bytes::Bytes;
 use serde::ser::SerializeMap;
 use serde::{Deserialize, Serialize, Serializer};
-use vaultdb_kv::Revision;
+use vaultdb_kv::{LeaseId, Revision};
 
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "Fields")]
@@ -17,6 +17,7 @@ pub struct Item {
     pub value: Option<Bytes>,
     /// Of the write that set the value. 0 if the JSON has none.
     pub revision: Revision,
+    pub lease: Option<LeaseId>,
 }
 
 /// A value with the revision of the write that set it.
@@ -29,11 +30,16 @@ pub struct Versioned {
     pub created: Revision,
     /// How often the key was set.
     pub version: u64,
+    /// The key is deleted when this lease ends.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lease: Option<LeaseId>,
 }
 
 impl From<vaultdb_kv::Versioned> for Versioned {
-    fn from(vaultdb_kv::Versioned { value, revision, created, version, .. }: vaultdb_kv::Versioned) -> Self {
-        Self { value, revision, created, version }
+    fn from(
+        vaultdb_kv::Versioned { value, revision, created, version, lease }: vaultdb_kv::Versioned,
+    ) -> Self {
+        Self { value, revision, created, version, lease }
     }
 }
 
@@ -54,6 +60,7 @@ struct Fields {
     value_base64: Option<String>,
     #[serde(default)]
     revision: Revision,
+    lease: Option<LeaseId>,
 }
 
 impl TryFrom<Fields> for Item {
@@ -62,7 +69,7 @@ impl TryFrom<Fields> for Item {
     fn try_from(fields: Fields) -> Result<Self, String> {
         let key = decode_field("key", fields.key, fields.key_base64)?.ok_or("\"key\" is missing")?;
         let value = decode_field("value", fields.value, fields.value_base64)?;
-        Ok(Self { key, value, revision: fields.revision })
+        Ok(Self { key, value, revision: fields.revision, lease: fields.lease })
     }
 }
 
@@ -90,6 +97,9 @@ impl Serialize for Item {
             encode(&mut object, "value", value)?;
         }
         object.serialize_entry("revision", &self.revision)?;
+        if let Some(lease) = &self.lease {
+            object.serialize_entry("lease", lease)?;
+        }
         object.end()
     }
 }

@@ -9,6 +9,7 @@ mod error;
 mod failover;
 mod history;
 mod item;
+mod lease;
 mod listing;
 mod messages;
 mod request;
@@ -25,13 +26,14 @@ pub use history::{
 };
 pub use hyper::Method;
 pub use item::{decode_field, Entry, Item, Versioned};
+pub use lease::{Expiry, Lease, LeasedWrite, Lock};
 pub use listing::Listing;
 pub use messages::{
     ClusterStatus, CreatedToken, Deleted, JoinRequest, JoinResponse, NewToken, NodeStatus, Status, TokenInfo,
 };
 pub use txn::{Compare, DeletedKeys, Keys, OpResult, Operation, Txn, TxnResponse};
 pub use vaultdb_kv::transaction::Relation;
-pub use vaultdb_kv::{BadInput, Consistency, Grants, Revision};
+pub use vaultdb_kv::{BadInput, Consistency, Grants, LeaseId, Revision};
 pub use watch::{Watch, WatchOptions};
 pub use watch_stream::Event;
 

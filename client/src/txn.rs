@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use vaultdb_kv::transaction::Relation;
-use vaultdb_kv::Revision;
+use vaultdb_kv::{LeaseId, Revision};
 
 use crate::item::{field, Entry};
 
@@ -53,6 +53,10 @@ impl Compare {
         Self(keys.0.with_bytes("value", value.as_ref()))
     }
 
+    pub fn lease(keys: Keys, lease: Option<LeaseId>) -> Self {
+        Self(keys.0.with("lease", lease.map_or("0".into(), |lease| lease.to_string())))
+    }
+
     pub fn exists(keys: Keys, exists: bool) -> Self {
         Self(keys.0.with("exists", exists))
     }
@@ -75,6 +79,13 @@ pub struct Operation(Object);
 impl Operation {
     pub fn set(key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Self {
         Self::named("set", Keys::one(key).0.with_bytes("value", value.as_ref()))
+    }
+
+    pub fn set_leased(key: impl AsRef<[u8]>, value: impl AsRef<[u8]>, lease: LeaseId) -> Self {
+        Self::named(
+            "set",
+            Keys::one(key).0.with_bytes("value", value.as_ref()).with("lease", lease.to_string()),
+        )
     }
 
     pub fn delete(keys: Keys) -> Self {

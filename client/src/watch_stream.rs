@@ -6,7 +6,7 @@ use bytes::{Bytes, BytesMut};
 use serde::ser::SerializeMap;
 use serde::{Deserialize, Serialize, Serializer};
 use vaultdb_kv::limits::TXN_KEY_BYTES_MAX;
-use vaultdb_kv::Revision;
+use vaultdb_kv::{LeaseId, Revision};
 
 use crate::client::Download;
 use crate::error::ErrorKind;
@@ -40,15 +40,16 @@ struct Fields {
     revision: Revision,
     created: Revision,
     version: u64,
+    lease: Option<LeaseId>,
     time_ms: u64,
     before: Option<Box<Fields>>,
 }
 
 impl Fields {
     fn into_state(self) -> Result<Option<Versioned>, String> {
-        let Fields { revision, created, version, .. } = self;
+        let Fields { revision, created, version, lease, .. } = self;
         let value = decode_field("value", self.value, self.value_base64)?;
-        Ok(value.map(|value| Versioned { value, revision, created, version }))
+        Ok(value.map(|value| Versioned { value, revision, created, version, lease }))
     }
 }
 
@@ -79,6 +80,9 @@ impl Serialize for Event {
                 object.serialize_entry("revision", &after.revision)?;
                 object.serialize_entry("created", &after.created)?;
                 object.serialize_entry("version", &after.version)?;
+                if let Some(lease) = &after.lease {
+                    object.serialize_entry("lease", lease)?;
+                }
             }
             None => object.serialize_entry("revision", &self.revision)?,
         }

@@ -88,7 +88,10 @@ fn an_error_tells_code_and_message() {
     // `send` leaves the status to its caller.
     let (address, _server) = serve(&answer("404 Not Found", "{}"));
     let sent = block_on(client().send(&address, Method::DELETE, "/", Vec::new()));
-    assert_eq!(sent, Ok(Response { status: 404, etag: None, lineage: None, body: b"{}".to_vec() }));
+    assert_eq!(
+        sent,
+        Ok(Response { status: 404, etag: None, lineage: None, lease: None, body: b"{}".to_vec() })
+    );
 }
 
 #[test]

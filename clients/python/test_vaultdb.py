@@ -59,6 +59,23 @@ class AnyNode(unittest.TestCase):
         self.assertRaises(vaultdb.ConditionFailed, db.delete, "once", if_revision=revision + 1)
         self.assertEqual(db.get("once"), (b"once", "é".encode(), revision))
 
+    def test_keys_end_with_their_lease(self):
+        db = client(NODE)
+        lease = db.grant_lease(600)
+        db.put("leased", "", lease=lease)
+        db.put("expiring", "", ttl=600)
+        self.assertTrue(db.txn({"if": [{"key": "expiring", "lease": "0", "is": "!="}]})["succeeded"])
+        for _ in range(2):
+            db.revoke_lease(lease)
+        self.assertEqual((db.keep_alive(lease), db.get("leased")), (False, None))
+
+    def test_a_lock_has_one_holder(self):
+        db = client(NODE)
+        first = db.lock("job", 600)
+        self.assertIsNone(client(NODE, timeout=3).lock("job", 600))
+        db.revoke_lease(first.lease)
+        self.assertGreater(db.lock("job", 600).fence, first.fence)
+
     def test_a_refused_write_is_not_applied(self):
         self.assertRaises(vaultdb.NotApplied, client(NOBODY, timeout=0.1).put, "k", "v")
         with self.assertRaises(vaultdb.NotApplied) as refused:

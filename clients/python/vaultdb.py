@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sequence
 from typing import Any, NamedTuple
 from urllib.parse import quote, urlencode
 
-__all__ = ["Client", "ConditionFailed", "Error", "Item", "NotApplied", "OutcomeUnknown"]
+__all__ = ["Client", "ConditionFailed", "Error", "Item", "Lock", "NotApplied", "OutcomeUnknown"]
 
 # A request outlasts two nodes that hang. One attempt may take 60 seconds at most.
 _ATTEMPTS_PER_TIMEOUT = 3
@@ -47,6 +47,11 @@ class Item(NamedTuple):
     revision: int
 
 
+class Lock(NamedTuple):
+    lease: str
+    fence: int
+
+
 class _Answer(NamedTuple):
     endpoint: str
     status: int
@@ -79,17 +84,25 @@ class Client:
 
     def get(self, key: str | bytes) -> Item | None:
         """None if the key does not exist."""
-        try:
-            answer = self._request("GET", _path(key))
-        except NotApplied as error:
-            if error.code == "key_not_found":
-                return None
-            raise
+        answer = self._request_unless("key_not_found", "GET", _path(key))
+        if answer is None:
+            return None
         return Item(_bytes(key), answer.body, int(answer.etag.removeprefix("W/").strip('"')))
 
-    def put(self, key: str | bytes, value: str | bytes, *, if_revision: int | None = None, if_absent: bool = False) -> int:
-        """Returns the key's new revision."""
-        answer = self._request("PUT", _path(key), _write_headers(if_revision, if_absent), _bytes(value))
+    def put(
+        self,
+        key: str | bytes,
+        value: str | bytes,
+        *,
+        if_revision: int | None = None,
+        if_absent: bool = False,
+        ttl: int | None = None,
+        lease: str | None = None,
+    ) -> int:
+        """Returns the key's new revision. The key is deleted after `ttl` seconds, or when `lease` ends."""
+        expiry = ({} if ttl is None else {"ttl": f"{ttl}s"}) | ({} if lease is None else {"lease": lease})
+        path = _path(key) + ("?" + urlencode(expiry) if expiry else "")
+        answer = self._request("PUT", path, _write_headers(if_revision, if_absent), _bytes(value))
         return int(json.loads(answer.body)["revision"])
 
     def delete(self, key: str | bytes, *, if_revision: int | None = None) -> bool:
@@ -113,6 +126,37 @@ class Client:
                 return
             # A cursor is valid only on the node that issued it.
             answer = self._request("GET", "/v1/kv?cursor=" + quote(page["next"]), only=answer.endpoint)
+
+    def grant_lease(self, ttl: int) -> str:
+        """Returns the id of a lease that ends after `ttl` seconds without a `keep_alive`."""
+        answer = self._request("POST", "/v1/leases", _write_headers(None, False), json.dumps({"ttl": f"{ttl}s"}).encode())
+        return str(json.loads(answer.body)["lease"])
+
+    def keep_alive(self, lease: str) -> bool:
+        """Renews a lease once; its TTL counts from the start of this call. False if it has ended."""
+        return self._request_unless("lease_not_found", "POST", f"/v1/leases/{lease}/keepalive") is not None
+
+    def revoke_lease(self, lease: str) -> None:
+        """Deletes the keys of a lease and releases its locks. Also succeeds if it has ended."""
+        self._request_unless("lease_not_found", "DELETE", f"/v1/leases/{lease}")
+
+    def lock(self, name: str | bytes, ttl: int, *, holder: str = "") -> Lock | None:
+        """None if the lock is still taken after a third of `timeout`. Renew its lease to keep it, and revoke that to release it."""
+        body = json.dumps({"ttl": f"{ttl}s", "holder": holder}).encode()
+        answer = self._request_unless("locked", "POST", "/v1/locks/" + quote(name, safe=""), body)
+        if answer is None:
+            return None
+        fields = json.loads(answer.body)
+        return Lock(fields["lease"], fields["fence"])
+
+    def _request_unless(self, code: str, method: str, path: str, body: bytes | None = None) -> _Answer | None:
+        """None if the node answers with this error."""
+        try:
+            return self._request(method, path, body=body)
+        except Error as error:
+            if error.code == code:
+                return None
+            raise
 
     def _request(
         self, method: str, path: str, headers: dict[str, str] | None = None, body: bytes | None = None, only: str = ""

@@ -12,6 +12,7 @@ use crate::commands::history::{CompactArgs, DiffArgs};
 use crate::commands::import::ImportArgs;
 use crate::commands::keys::{DelArgs, GetArgs, PutArgs};
 use crate::commands::listing::ListingArgs;
+use crate::commands::lock::LockArgs;
 use crate::commands::status::{members, status};
 use crate::commands::txn::TxnArgs;
 use crate::commands::undo::UndoArgs;
@@ -42,6 +43,8 @@ pub enum ClientCommand {
     Watch(WatchArgs),
     /// Compares, writes and reads keys in one atomic step.
     Txn(TxnArgs),
+    /// Runs a command while it holds a lock.
+    Lock(LockArgs),
     /// Shows which keys have changed since a time or a revision.
     Diff(DiffArgs),
     /// Takes keys back to their state at a time or a revision.
@@ -66,8 +69,8 @@ impl ClientCommand {
                 cluster.check(env, Options { consistency: *consistency, ..defaults })
             }
             // Whatever the node's default is, "now" must include all acknowledged writes.
-            Self::Undo(args) => {
-                args.cluster.check(env, Options { consistency: Some(Consistency::Linearizable), ..defaults })
+            Self::Undo(UndoArgs { cluster, .. }) | Self::Lock(LockArgs { cluster, .. }) => {
+                cluster.check(env, Options { consistency: Some(Consistency::Linearizable), ..defaults })
             }
             Self::Import(args) => args.cluster.check(env, Options { timeout: IMPORT_TIMEOUT, ..defaults }),
             Self::Put(PutArgs { cluster, .. })
@@ -93,6 +96,7 @@ impl ClientCommand {
                 Self::Export(args) => args.export(cluster).await,
                 Self::Watch(args) => args.run(cluster).await,
                 Self::Txn(args) => args.run(cluster).await,
+                Self::Lock(args) => args.run(cluster).await,
                 Self::Diff(args) => args.run(cluster).await,
                 Self::Undo(args) => args.run(cluster).await,
                 Self::Compact(args) => args.run(cluster).await,

@@ -96,6 +96,10 @@ impl Command {
         }
     }
 
+    pub fn runs_user_program(&self) -> bool {
+        matches!(self, Command::Client(_, command) if matches!(**command, ClientCommand::Lock(_)))
+    }
+
     /// # Errors
     /// [`Failure`].
     pub fn run(self) -> Result<(), Failure> {

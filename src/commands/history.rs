@@ -42,18 +42,23 @@ pub struct CompactArgs {
 impl DiffArgs {
     pub async fn run(self, cluster: &Cluster) -> Result<(), Failure> {
         let diff = cluster.diff(self.prefix.as_bytes(), self.from, self.to).await?;
-        print_diff(diff, self.cluster.output).await.map(drop)
+        print_diff(diff, self.cluster.output, |_| true).await.map(drop)
     }
 }
 
 /// Returns the number of keys.
-pub async fn print_diff(mut diff: Diff, output: Output) -> Result<u64, Failure> {
+pub async fn print_diff(
+    mut diff: Diff,
+    output: Output,
+    is_shown: fn(&KeyDiff) -> bool,
+) -> Result<u64, Failure> {
     let Revisions { from, to } = diff.revisions();
     if output == Output::Json {
         print(format!("{{\"from\":{from},\"to\":{to},\"changes\":["))?;
     }
     let (mut count, mut separator) = (0, "");
-    while let Some(changes) = diff.next_page().await? {
+    while let Some(mut changes) = diff.next_page().await? {
+        changes.retain(is_shown);
         count += changes.len() as u64;
         let parts = changes.iter().map(|change| match output {
             Output::Json => std::mem::replace(&mut separator, ",").to_owned() + &to_json(change),

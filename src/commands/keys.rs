@@ -3,13 +3,15 @@
 use std::ffi::OsString;
 use std::io::{self, IsTerminal, Read};
 use std::os::unix::ffi::OsStringExt;
+use std::time::Duration;
 
 use clap::builder::{OsStringValueParser, TypedValueParser};
 use clap::Args;
 use serde_json::json;
-use vaultdb_client::{Cluster, Condition, Item, Versioned};
+use vaultdb_client::{Cluster, Condition, Expiry, Item, Versioned};
 use vaultdb_kv::limits::VALUE_BYTES_MAX_MAX;
-use vaultdb_kv::{Consistency, Key, Revision};
+use vaultdb_kv::units::parse_duration;
+use vaultdb_kv::{Consistency, Key, LeaseId, Revision};
 
 use crate::commands::client_args::ClusterArgs;
 use crate::commands::output::{count_keys, print, remark, show_key, to_json, Output};
@@ -45,6 +47,12 @@ pub struct PutArgs {
     /// Write only if the key does not exist
     #[arg(long, conflicts_with = "if_revision")]
     if_absent: bool,
+    /// Delete the key after this time, unless its lease is renewed
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    ttl: Option<Duration>,
+    /// Delete the key when this lease ends
+    #[arg(long, value_name = "ID", conflicts_with = "ttl")]
+    lease: Option<LeaseId>,
     #[command(flatten)]
     pub cluster: ClusterArgs,
 }
@@ -64,18 +72,18 @@ pub struct DelArgs {
     pub cluster: ClusterArgs,
 }
 
-fn key_parser() -> impl TypedValueParser<Value = Key> {
+pub fn key_parser() -> impl TypedValueParser<Value = Key> {
     OsStringValueParser::new().try_map(|key| Key::new(key.into_vec()))
 }
 
 impl GetArgs {
     pub async fn run(self, cluster: &Cluster) -> Result<(), Failure> {
         let key = self.key.as_bytes();
-        let Versioned { value, revision, .. } =
+        let Versioned { value, revision, lease, .. } =
             cluster.at(self.revision).get(key).await?.ok_or_else(|| Failure::KeyNotFound(show_key(key)))?;
         match self.cluster.output {
             Output::Json => {
-                print(to_json(&Item { key: key.to_vec().into(), value: Some(value), revision }) + "\n")
+                print(to_json(&Item { key: key.to_vec().into(), value: Some(value), revision, lease }) + "\n")
             }
             // The prompt gets a line of its own.
             Output::Text if io::stdout().is_terminal() && !value.ends_with(b"\n") => {
@@ -94,6 +102,11 @@ impl PutArgs {
             None if self.if_absent => Condition::Absent,
             None => Condition::Always,
         };
+        if let Some(expiry) = self.ttl.map(Expiry::Ttl).or(self.lease.map(Expiry::Lease)) {
+            let answer = cluster.put_leased(self.key.as_bytes(), value, expiry, condition).await?;
+            let text = format!("stored at revision {} with lease {}", answer.revision, answer.lease);
+            return self.cluster.output.print(&text, &answer);
+        }
         let revision = cluster.put_if(self.key.as_bytes(), value, condition).await?;
         self.cluster.output.print(&format!("stored at revision {revision}"), &json!({ "revision": revision }))
     }

@@ -44,7 +44,7 @@ impl UndoArgs {
         let back = Revisions { from: changes.to, to: changes.from };
         if self.dry_run || (!self.yes && io::stdin().is_terminal() && io::stdout().is_terminal()) {
             let preview = cluster.diff(prefix, Moment::Revision(back.from), Some(Moment::Revision(back.to)));
-            let count = print_diff(preview.await?, self.cluster.output).await?;
+            let count = print_diff(preview.await?, self.cluster.output, |change| !change.is_leased()).await?;
             if self.dry_run {
                 return Ok(());
             }
@@ -54,6 +54,9 @@ impl UndoArgs {
         }
         let mut total = UndoReport { from: back.from, to: back.to, ..UndoReport::default() };
         let result = self.apply(cluster.undo(prefix, back), &mut total).await;
+        if total.leased > 0 && self.cluster.output == Output::Text {
+            print(format!("left alone: {} with a lease\n", count_keys(total.leased)))?;
+        }
         self.cluster.output.print(&self.summary(&total), &total)?;
         result.map_err(|failure| {
             Failure::Other(format!(
@@ -70,6 +73,7 @@ impl UndoArgs {
             let known = total.parts.len();
             report.parts.splice(..0, total.parts.drain(..));
             report.already_undone += total.already_undone;
+            report.leased += total.leased;
             if let (Some(first), Some(latest)) = (total.revert, &mut report.revert) {
                 latest.to = first.to;
             }

@@ -1,8 +1,10 @@
-//! The example of the Rust client and the tests of the Python client, against real nodes.
+//! The Rust client with its example, and the tests of the Python client, against real nodes.
 
 use std::process::Command;
+use std::time::Duration;
 
 use futures::future::try_join_all;
+use vaultdb_client::{Compare, Condition, Expiry, Keys, Operation, Options, Txn, WatchOptions};
 
 use crate::support::commands::variables;
 use crate::support::{Cluster, Plan};
@@ -35,4 +37,32 @@ fn python_client_passes_its_tests() {
             .expect("python3 is installed");
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     }
+}
+
+#[tokio::test]
+async fn rust_client_has_leases_and_locks() {
+    const TTL: Duration = Duration::from_secs(600);
+    let cluster = Cluster::start(1);
+    let db =
+        vaultdb_client::Cluster::new([format!("localhost:{}", cluster.port(0))], Options::default()).unwrap();
+    let mut watch = db.watch("", WatchOptions::default()).await.unwrap();
+    let lease = db.grant_lease(TTL).await.unwrap();
+    assert_eq!((lease.ttl_ms, db.keep_alive(lease.id).await), (600_000, Ok(Some(lease))));
+    db.put_leased("a", "1", Expiry::Lease(lease.id), Condition::Absent).await.unwrap();
+    let found = db.get("a").await.unwrap();
+    assert_eq!(watch.next().await.unwrap()[0].after, found);
+    assert_eq!(found.unwrap().lease, Some(lease.id));
+    let when = vec![Compare::lease(Keys::one("a"), Some(lease.id)), Compare::lease(Keys::one("b"), None)];
+    let then = vec![Operation::set_leased("b", "2", lease.id)];
+    assert!(db.txn(&Txn { when, then, ..Txn::default() }).await.unwrap().succeeded);
+
+    let lock = |expiry| db.lock(b"job \xff", "", expiry, Duration::ZERO);
+    let first = lock(Expiry::Lease(lease.id)).await.unwrap().unwrap();
+    assert_eq!(lock(Expiry::Ttl(TTL)).await, Ok(None));
+    db.unlock(b"job \xff", lease.id).await.unwrap();
+    assert!(lock(Expiry::Ttl(TTL)).await.unwrap().unwrap().fence > first.fence);
+    for _ in 0..2 {
+        db.revoke_lease(lease.id).await.unwrap();
+    }
+    assert_eq!((db.keep_alive(lease.id).await, db.get("b").await), (Ok(None), Ok(None)));
 }

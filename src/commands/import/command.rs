@@ -14,7 +14,7 @@ use super::checkpoint::{Checkpoint, CheckpointFile};
 use super::from_etcd::EtcdArgs;
 use super::record::{BadLine, Record};
 use super::records::{self, FormatArgs};
-use super::upload::{stopped_after, upload, CHUNK_BYTES_MAX, CHUNK_RECORDS_MAX};
+use super::upload::{stopped_after, upload, Counts, CHUNK_BYTES_MAX, CHUNK_RECORDS_MAX};
 use crate::commands::client_args::ClusterArgs;
 use crate::commands::output::{count_keys, remark};
 use crate::commands::progress;
@@ -24,6 +24,7 @@ const STDIN: &str = "-";
 
 const AFTER_HELP: &str = "\
 Existing keys are overwritten. If a key appears twice, the last value wins. An import is not atomic.
+Keys with a lease are skipped.
 
 A file is checked before anything is written. If its import is interrupted, run the same command
 again: it resumes from FILE.resume.";
@@ -107,14 +108,20 @@ impl ImportArgs {
         let progress = progress::of_keys("importing").with_position(skipped);
         progress::set_total(&progress, total);
         let import = Import { cluster, done, checkpoints: Some(&checkpoints), progress };
-        let imported = import.run(file, self.format).await.map_err(|error| self.failure(error))?;
+        let counts = import.run(file, self.format).await.map_err(|error| self.failure(error))?;
         forget()?;
-        self.report(imported, skipped)
+        self.report(counts, skipped)
     }
 
-    fn report(&self, imported: u64, resumed_after: u64) -> Result<(), Failure> {
+    fn report(&self, Counts { imported, skipped }: Counts, resumed_after: u64) -> Result<(), Failure> {
+        if skipped > 0 {
+            remark(&format!("keys with a lease were skipped: {skipped}"));
+        }
         let text = format!("imported {}", count_keys(imported));
-        self.cluster.output.print(&text, &json!({ "imported": imported, "resumed_after": resumed_after }))
+        self.cluster.output.print(
+            &text,
+            &json!({ "imported": imported, "skipped": skipped, "resumed_after": resumed_after }),
+        )
     }
 
     fn failure(&self, error: impl Display) -> Failure {
@@ -134,7 +141,7 @@ fn check(
 ) -> Result<(u64, Checkpoint), BadLine> {
     let progress = progress::of_keys("checking");
     let (mut read, mut begin) = (start.clone(), start);
-    for record in records::read(file, format)? {
+    for record in records::read(file, format)?.filter(|record| !is_leased(record)) {
         read.advance(&record?);
         progress.inc(1);
         if saved == Some(&read) {
@@ -145,15 +152,17 @@ fn check(
 }
 
 impl Import<'_> {
-    /// Returns the number of records, including those that were done before.
-    async fn run(mut self, input: impl Read, format: FormatArgs) -> Result<u64, String> {
+    /// The counts include the records that were done before.
+    async fn run(mut self, input: impl Read, format: FormatArgs) -> Result<Counts, String> {
         let records = records::read(input, format).map_err(|error| error.to_string())?;
-        let mut records = records.skip(self.done.records as usize);
+        let mut leased = 0;
+        let records = records.inspect(|record| leased += u64::from(is_leased(record)));
+        let mut records = records.filter(|record| !is_leased(record)).skip(self.done.records as usize);
         loop {
             let done = self.done.records;
             let chunk = read_chunk(&mut records).map_err(|error| stopped_after(done, error))?;
             if chunk.is_empty() {
-                return Ok(done);
+                break;
             }
             upload(self.cluster, &chunk).await.map_err(|error| {
                 format!(
@@ -164,6 +173,8 @@ impl Import<'_> {
             self.progress.set_position(self.done.records);
             self.save_checkpoint();
         }
+        drop(records);
+        Ok(Counts { imported: self.done.records, skipped: leased })
     }
 
     fn save_checkpoint(&mut self) {
@@ -174,6 +185,10 @@ impl Import<'_> {
             self.checkpoints = None;
         }
     }
+}
+
+fn is_leased(record: &Result<Record, BadLine>) -> bool {
+    record.as_ref().is_ok_and(|record| record.is_leased)
 }
 
 fn read_chunk(records: impl Iterator<Item = Result<Record, BadLine>>) -> Result<Vec<Record>, BadLine> {

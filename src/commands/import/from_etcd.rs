@@ -16,7 +16,7 @@ use vaultdb_kv::{Key, KeyBounds, Revision, Value};
 
 use super::etcd_gateway::{Gateway, GatewayArgs, GatewayError};
 use super::record::Record;
-use super::upload::{stopped_after, upload, CHUNK_BYTES_MAX, CHUNK_RECORDS_MAX};
+use super::upload::{stopped_after, upload, Counts, CHUNK_BYTES_MAX, CHUNK_RECORDS_MAX};
 use crate::commands::output::{remark, Output};
 use crate::commands::progress;
 use crate::failure::Failure;
@@ -44,12 +44,6 @@ pub struct EtcdArgs {
     with_leased: bool,
     #[command(flatten)]
     gateway: GatewayArgs,
-}
-
-#[derive(Default)]
-struct Counts {
-    imported: u64,
-    skipped: u64,
 }
 
 impl EtcdArgs {
@@ -165,7 +159,7 @@ struct Pair {
 impl Pair {
     fn into_record(self, number: u64) -> Result<Record, String> {
         let key = Key::new(self.key.clone()).map_err(|error| format!("{}: {error}", quote(&self.key)))?;
-        Ok(Record { line: number, key, value: self.value })
+        Ok(Record { line: number, key, value: self.value, is_leased: self.lease != 0 })
     }
 }
 

@@ -25,7 +25,8 @@ pub fn read(lines: &mut Lines<impl BufRead>) -> Result<Option<Record>, BadLine> 
         }
         let item: Item = serde_json::from_str(&line).map_err(|error| lines.error(explain(&line, &error)))?;
         let value = item.value.ok_or_else(|| lines.error(format!("\"value\" is missing: {EXPECTED}")))?;
-        return Record::new(lines.number, item.key, value).map(Some);
+        let record = Record::new(lines.number, item.key, value)?;
+        return Ok(Some(Record { is_leased: item.lease.is_some(), ..record }));
     }
     Ok(None)
 }

@@ -9,6 +9,8 @@ pub struct Record {
     pub line: u64,
     pub key: Key,
     pub value: Value,
+    /// It would never expire if it were imported.
+    pub is_leased: bool,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -32,7 +34,7 @@ impl Record {
                 BadInput::ValueTooLarge { bytes: value.len(), limit: VALUE_BYTES_MAX_MAX },
             ));
         }
-        Ok(Self { line, key: Key::new(key).map_err(|bad| BadLine::new(line, bad))?, value })
+        Ok(Self { line, key: Key::new(key).map_err(|bad| BadLine::new(line, bad))?, value, is_leased: false })
     }
 
     pub fn bytes(&self) -> usize {

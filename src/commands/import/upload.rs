@@ -18,6 +18,13 @@ const REQUESTS_IN_FLIGHT_MAX: usize = 64;
 /// Keeps a batch within the node's limits however its JSON is escaped. Larger records gain little from batching.
 const BATCHED_RECORD_BYTES_MAX: usize = 8 * 1024;
 
+#[derive(Default)]
+pub struct Counts {
+    pub imported: u64,
+    /// Keys with a lease.
+    pub skipped: u64,
+}
+
 /// A request that failed, with its first and last record.
 pub struct FailedWrite<'a> {
     pub first: &'a Record,

@@ -127,6 +127,7 @@ impl Undo<'_> {
                 self.report.parts.push(UndoPart { revision: done.revision, restored, deleted });
             }
             self.report.already_undone += part.already_undone;
+            self.report.leased += part.leased;
             self.report.complete = !part.has_more;
             self.range.after = part.last_key;
             self.reached = done.revision;
@@ -150,6 +151,7 @@ struct Part {
     restored: u64,
     deleted: u64,
     already_undone: u64,
+    leased: u64,
     /// A key that somebody has changed since.
     conflict: Option<Key>,
     last_key: Option<Key>,
@@ -171,6 +173,11 @@ impl Part {
                 return Ok(Self { has_more: true, ..part });
             }
             part.last_key = Some(key.clone());
+            // Restoring such a key could bring back a lock of a dead client, and deleting it would take one from a live client.
+            if before.iter().chain(&after).any(|state| state.lease.is_some()) {
+                part.leased += 1;
+                continue;
+            }
             let (mut until_now, _) =
                 history.diff(&KeySet::One(key.clone()), to, history.span().current, 1)?;
             match until_now.pop() {

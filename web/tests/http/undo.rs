@@ -59,7 +59,7 @@ fn an_undo_keeps_other_changes_and_can_be_repeated_and_reverted() {
     let before = state(&server);
     let expected = json!({
         "complete": true, "from": 4, "to": 2, "parts": [{"revision": 6, "restored": 2, "deleted": 1}],
-        "already_undone": 0, "revert": {"from": 6, "to": 5}, "next": null, "error": null,
+        "already_undone": 0, "leased": 0, "revert": {"from": 6, "to": 5}, "next": null, "error": null,
     });
     assert_eq!(server.post("/v1/undo?prefix=k/&from=4&to=2", "").ok(), expected);
     assert_eq!(state(&server), json!({"k/changed": "1", "k/gone": "", "k/later": "3", "other": "2"}));

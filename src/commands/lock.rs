@@ -1,0 +1,180 @@
+//! `vaultdb lock`: runs a command while it holds a lock.
+//!
+//! Invariant: the command is killed before the lease can expire. Times count from when the last successful keepalive was sent.
+
+use std::cell::Cell;
+use std::ffi::OsString;
+use std::fs;
+use std::process::{self, Command};
+use std::time::Duration;
+
+use clap::Args;
+use rustix::process::Signal;
+use tokio::time::{sleep, sleep_until, timeout_at, Instant};
+use vaultdb_client::{Cluster, Expiry, Lock, RequestError, WatchOptions};
+use vaultdb_kv::units::parse_duration;
+use vaultdb_kv::Key;
+
+use crate::commands::client_args::ClusterArgs;
+use crate::commands::keys::key_parser;
+use crate::commands::output::{remark, show_key};
+use crate::commands::process_group::ProcessGroup;
+use crate::failure::Failure;
+
+/// Shares of the TTL. The last tenth is a margin for slow clocks and late timers.
+const RENEW_AT: f64 = 0.2;
+const TERMINATE_AT: f64 = 0.7;
+const KILL_AT: f64 = 0.9;
+/// Between SIGTERM and SIGKILL. It is short, because the next holder may already run if the lock was taken away.
+const STOP_TIME_MAX: Duration = Duration::from_secs(2);
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+/// As in timeout(1), these are codes that commands rarely use.
+const EXIT_LOCKED: i32 = 124;
+const EXIT_LOST: i32 = 125;
+const EXIT_NOT_STARTED: i32 = 127;
+
+const AFTER_HELP: &str = "\
+The command gets the variables VAULT_FENCE and VAULT_LEASE. If the lock is lost or cannot be renewed,
+the command and its children get SIGTERM, then SIGKILL.
+
+The exit code is that of the command, or 124 if --wait has passed, 125 if the lock was lost, and 127 if
+the command cannot be started.";
+
+#[derive(Debug, Args)]
+#[command(after_help = AFTER_HELP)]
+pub struct LockArgs {
+    /// The name of the lock
+    #[arg(value_parser = key_parser())]
+    name: Key,
+    /// For how long the lock stays taken if this process dies
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration, default_value = "30s")]
+    ttl: Duration,
+    /// Give up if the lock is still taken after this time; 0s only tries [default: no limit]
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    wait: Option<Duration>,
+    /// The program and its arguments
+    #[arg(last = true, required = true)]
+    command: Vec<OsString>,
+    #[command(flatten)]
+    pub cluster: ClusterArgs,
+}
+
+impl LockArgs {
+    pub async fn run(self, cluster: &Cluster) -> Result<(), Failure> {
+        let lock = self.acquire(cluster).await?;
+        let holder = Holder { args: &self, cluster, lock, renewed: Cell::new(Instant::now()) };
+        let code = holder.run_command().await.unwrap_or_else(|reason| {
+            remark(&format!("lost the lock {}: {reason}", show_key(self.name.as_bytes())));
+            EXIT_LOST
+        });
+        if let Err(error) = cluster.revoke_lease(lock.lease).await {
+            remark(&format!("the lock may stay taken until its lease expires: {error}"));
+        }
+        match code {
+            0 => Ok(()),
+            code => Err(Failure::Exit(code)),
+        }
+    }
+
+    async fn acquire(&self, cluster: &Cluster) -> Result<Lock, Failure> {
+        let host = fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+        let holder = format!("{}, pid {}", host.trim(), process::id());
+        let (name, started) = (self.name.as_bytes(), Instant::now());
+        let remaining = || self.wait.unwrap_or(Duration::MAX).saturating_sub(started.elapsed());
+        loop {
+            if let Some(lock) = cluster.lock(name, &holder, Expiry::Ttl(self.ttl), remaining()).await? {
+                return Ok(lock);
+            }
+            if remaining().is_zero() {
+                remark(&format!("the lock {} is taken", show_key(name)));
+                return Err(Failure::Exit(EXIT_LOCKED));
+            }
+        }
+    }
+}
+
+struct Holder<'a> {
+    args: &'a LockArgs,
+    cluster: &'a Cluster,
+    lock: Lock,
+    renewed: Cell<Instant>,
+}
+
+impl Holder<'_> {
+    /// Returns the exit code, or why the lock was lost.
+    async fn run_command(&self) -> Result<i32, String> {
+        // Nothing tells how old the answer to the lock request is.
+        self.renew().await?;
+        let (program, arguments) = self.args.command.split_first().expect("the command is required");
+        let mut command = Command::new(program);
+        // Not `VAULTDB_…`: those variables are settings.
+        command
+            .env("VAULT_FENCE", self.lock.fence.to_string())
+            .env("VAULT_LEASE", self.lock.lease.to_string());
+        let mut group = match ProcessGroup::start(command.args(arguments)) {
+            Ok(group) => group,
+            Err(error) => {
+                remark(&format!("cannot start {}: {error}", program.display()));
+                return Ok(EXIT_NOT_STARTED);
+            }
+        };
+        let reason = tokio::select! {
+            // After a suspension, the command may have ended without the lock.
+            biased;
+            reason = self.keep_renewing() => reason,
+            reason = self.key_lost() => reason,
+            code = group.wait() => return Ok(code),
+        };
+        group.signal(Signal::TERM);
+        let _ = timeout_at(self.time(KILL_AT).min(Instant::now() + STOP_TIME_MAX), group.wait()).await;
+        Err(reason)
+    }
+
+    fn time(&self, share: f64) -> Instant {
+        self.renewed.get() + self.args.ttl.mul_f64(share)
+    }
+
+    async fn keep_renewing(&self) -> String {
+        loop {
+            sleep_until(self.time(RENEW_AT)).await;
+            if let Err(reason) = self.renew().await {
+                return reason;
+            }
+        }
+    }
+
+    async fn renew(&self) -> Result<(), String> {
+        let (deadline, mut cause) = (self.time(TERMINATE_AT), "no answer".to_owned());
+        while Instant::now() < deadline {
+            let sent = Instant::now();
+            match timeout_at(deadline, self.cluster.keep_alive(self.lock.lease)).await {
+                Ok(Ok(Some(_))) if Instant::now() < deadline => {
+                    self.renewed.set(sent);
+                    return Ok(());
+                }
+                Ok(Ok(None)) => return Err("its lease has ended".into()),
+                Ok(Err(error)) => cause = error.to_string(),
+                _ => break,
+            }
+            sleep_until(deadline.min(sent + RETRY_PAUSE)).await;
+        }
+        Err(format!("its lease was not renewed in time: {cause}"))
+    }
+
+    /// If the cluster stays unreachable, the renewals fail too, which ends these retries.
+    async fn key_lost(&self) -> String {
+        while self.watch_key().await.is_err() {
+            sleep(RETRY_PAUSE).await;
+        }
+        "its key was deleted".into()
+    }
+
+    async fn watch_key(&self) -> Result<(), RequestError> {
+        let key = [self.args.name.as_bytes(), format!("/{}", self.lock.lease).as_bytes()].concat();
+        let mut watch = self.cluster.watch_key(&key, WatchOptions::default()).await?;
+        while self.cluster.get(&key).await?.is_some_and(|found| found.created == self.lock.fence) {
+            watch.next().await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,94 @@
+//! Runs another program in a process group of its own, and passes signals on to it.
+//!
+//! Invariant: the group does not outlive this process, even if that is killed.
+
+use std::fs;
+use std::future::poll_fn;
+use std::io::{self, IsTerminal, Write};
+use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::process::{Child, Command, Stdio};
+use std::task::Poll;
+
+use rustix::process::{kill_process_group, Pid, Signal};
+use tokio::signal::unix::{self, SignalKind};
+
+const FORWARDED: [Signal; 6] =
+    [Signal::HUP, Signal::INT, Signal::QUIT, Signal::TERM, Signal::USR1, Signal::USR2];
+/// Reads the id of a group, and kills the group when its input is closed.
+const WATCHDOG: &str = r#"read group && { read end; kill -KILL "-$group"; }"#;
+/// As in shells, the number of a fatal signal is added to it.
+const EXIT_SIGNALLED: i32 = 128;
+
+/// Dropping it kills all its processes.
+pub struct ProcessGroup {
+    leader: Child,
+    watchdog: Child,
+    signals: Vec<(Signal, unix::Signal)>,
+}
+
+impl ProcessGroup {
+    pub fn start(command: &mut Command) -> io::Result<Self> {
+        // Ctrl-Z is caught and dropped: it would suspend only this process.
+        let caught =
+            FORWARDED.into_iter().filter(|signal| !is_ignored(*signal)).chain([Signal::CHILD, Signal::TSTP]);
+        let signals = caught.map(|signal| Ok((signal, unix::signal(SignalKind::from_raw(signal.as_raw()))?)));
+        let signals = signals.collect::<io::Result<_>>()?;
+        let watchdog = Command::new("/bin/sh")
+            .args(["-c", WATCHDOG])
+            .stdin(Stdio::piped())
+            .process_group(0)
+            .spawn()
+            .map_err(|error| io::Error::other(format!("/bin/sh: {error}")))?;
+        // A group in the background is suspended when it reads the terminal.
+        if io::stdin().is_terminal() {
+            command.stdin(Stdio::null());
+        }
+        let group = Self { leader: command.process_group(0).spawn()?, watchdog, signals };
+        writeln!(group.watchdog.stdin.as_ref().expect("it is piped"), "{}", group.leader.id())?;
+        Ok(group)
+    }
+
+    pub fn signal(&self, signal: Signal) {
+        // A suspended process would not act on it.
+        for signal in [signal, Signal::CONT] {
+            // All processes may have exited.
+            let _ = kill_process_group(Pid::from_child(&self.leader), signal);
+        }
+    }
+
+    /// Forwards signals until the program exits. Returns its exit code.
+    pub async fn wait(&mut self) -> i32 {
+        loop {
+            if let Some(status) = self.leader.try_wait().expect("nothing else waits for this child") {
+                return status.code().unwrap_or(EXIT_SIGNALLED + status.signal().unwrap_or(0));
+            }
+            let signal = poll_fn(|context| {
+                let mut signals = self.signals.iter_mut();
+                let caught = signals
+                    .find_map(|(signal, stream)| stream.poll_recv(context).is_ready().then_some(*signal));
+                caught.map_or(Poll::Pending, Poll::Ready)
+            })
+            .await;
+            if FORWARDED.contains(&signal) {
+                self.signal(signal);
+            }
+        }
+    }
+}
+
+impl Drop for ProcessGroup {
+    fn drop(&mut self) {
+        self.signal(Signal::KILL);
+        for child in [&mut self.leader, &mut self.watchdog] {
+            let _ = child.kill().and_then(|()| child.wait());
+        }
+    }
+}
+
+/// Catching such a signal would undo `nohup` for the program.
+fn is_ignored(signal: Signal) -> bool {
+    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let mask =
+        status.lines().find_map(|line| u64::from_str_radix(line.strip_prefix("SigIgn:")?.trim(), 16).ok());
+    mask.is_some_and(|mask| mask & (1 << (signal.as_raw() - 1)) != 0)
+}
