@@ -41,6 +41,7 @@ const SCRIPT: &str = concat!(
     include_str!("scripts/key_watch.js"),
     include_str!("scripts/key_changes.js"),
     include_str!("scripts/key_browser.js"),
+    include_str!("scripts/leases.js"),
     include_str!("scripts/connection.js"),
     include_str!("scripts/app.js")
 );

@@ -1,6 +1,6 @@
 // Starts the dashboard, chooses the view, and passes each frame from /v1/cluster to the parts of the page.
 (() => {
-  const VIEWS = ['cluster', 'keys', 'runbook'];
+  const VIEWS = ['cluster', 'keys', 'leases', 'runbook'];
 
   // The views that the token allows.
   let allowed = [];
@@ -16,6 +16,8 @@
     }
     if (view === 'keys' && before !== view) keyBrowser.search();
     if (view !== 'keys') keyWatch.stop();
+    if (view === 'leases') leases.load();
+    else leases.stop();
   }
 
   function onAccess(status) {

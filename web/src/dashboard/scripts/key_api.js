@@ -54,25 +54,27 @@ const keyApi = (() => {
   // The revision of an absent key is null. Unlike a path, a range can name every key.
   async function read(key) {
     const { items: [item], isStale } = await list({ start: key, end: `${key}\0`, limit: 1 }, false);
-    return { key, value: item ? field(item, 'value') : '', revision: item?.revision ?? null, isStale };
+    return { key, value: item ? field(item, 'value') : '', revision: item?.revision ?? null, lease: item?.lease, isStale };
   }
 
   // The last write whose outcome is unknown. A repetition has the same Idempotency-Key, and so learns the outcome.
   let unresolved = null;
 
   // A null value deletes the key; a null revision creates it. The outcome is applied, conflict, refused or unknown.
-  async function write({ key, value, revision }) {
+  async function write({ key, value, revision, lease }) {
     if (isDots(key)) return { outcome: 'refused', detail: 'browsers cannot address this key; use curl --path-as-is' };
     const isRepeated = unresolved?.key === key && unresolved.value === value && unresolved.revision === revision;
     const id = isRepeated ? unresolved.id : crypto.getRandomValues(new Uint32Array(4)).join('-');
     const headers = { 'Idempotency-Key': id, ...(revision === null ? { 'If-None-Match': '*' } : { 'If-Match': `"${revision}"` }) };
     const options = value === null ? { method: 'DELETE', headers } : { method: 'PUT', headers, body: bytes.toArray(value) };
-    const answer = await access.request(pathOf(key), options);
+    const answer = await access.request(pathOf(key) + (lease && value !== null ? `?lease=${lease}` : ''), options);
+    // A key ends with its lease.
+    const status = answer.body.code === 'lease_not_found' ? 412 : answer.status;
     // If a repetition is refused, the first attempt may still take effect.
-    const outcome = { 200: 'applied', 412: 'conflict' }[answer.status] ?? (isRepeated || access.isUnknown(answer) ? 'unknown' : 'refused');
+    const outcome = { 200: 'applied', 412: 'conflict' }[status] ?? (isRepeated || access.isUnknown(answer) ? 'unknown' : 'refused');
     unresolved = outcome === 'unknown' ? { key, value, revision, id } : null;
     return { outcome, detail: answer.body.detail, revision: answer.body.revision };
   }
 
-  return { STALE_WARNING, field, commandFor, children, read, write };
+  return { STALE_WARNING, field, commandFor, list, children, read, write };
 })();

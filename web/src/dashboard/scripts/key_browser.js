@@ -56,9 +56,9 @@ const keyBrowser = (() => {
   }
 
   function render(wantedFormat) {
-    const { value, revision } = shown;
+    const { value, revision, lease } = shown;
     const formats = valueView.formatsOf(value);
-    setText($('key-facts'), `${format.plural(value.length, 'byte')} · revision ${format.count(revision)}`);
+    setText($('key-facts'), `${format.plural(value.length, 'byte')} · revision ${format.count(revision)}${lease ? ` · ends with lease ${lease}` : ''}`);
     sync($('key-formats'), formats, (name) => name, (name) => button(name, () => showValue(name)));
     showValue(formats.includes(wantedFormat) ? wantedFormat : formats[0]);
   }

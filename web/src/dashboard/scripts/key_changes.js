@@ -39,6 +39,7 @@ const keyChanges = (() => {
     $('changes-table').hidden = changes.length === 0;
     $('changes-rows').replaceChildren(...changes.map((change) => {
       const name = make('th', { scope: 'row' }, make('code', {}, bytes.toName(keyApi.field(change, 'key'))));
+      if (change.before?.lease || change.after?.lease) name.append(make('p', { class: 'hint' }, 'Has a lease: not undone'));
       return make('tr', {}, name, valueCell(change.before, 'bad'), valueCell(change.after, 'good'));
     }));
   }
@@ -56,7 +57,7 @@ const keyChanges = (() => {
       return;
     }
     const { from, to, changes, next } = body;
-    progress = { keys: 0, revert: null, isUncertain: false };
+    progress = { keys: 0, leased: 0, revert: null, isUncertain: false };
     showRows(changes, changes.length ? path('undo', { from: to, to: from }) : null);
     const changed = `${format.plural(changes.length, 'key')} changed from revision ${from} to ${to}.`;
     report(next ? 'warn' : 'plain', next ? `More than ${changed} Undo also affects those that are not shown.` : changed);
@@ -68,8 +69,9 @@ const keyChanges = (() => {
   async function undoNextParts() {
     const answer = await access.request(undoPath, { method: 'POST' });
     if (answer.status !== 200) return answer;
-    const { parts, already_undone: alreadyUndone, revert, next, error } = answer.body;
+    const { parts, already_undone: alreadyUndone, leased, revert, next, error } = answer.body;
     progress.keys += parts.reduce((sum, part) => sum + part.restored + part.deleted, alreadyUndone);
+    progress.leased += leased;
     progress.revert = revert && { from: revert.from, to: (progress.revert ?? revert).to };
     progress.isUncertain = false;
     undoPath = next;
@@ -77,7 +79,7 @@ const keyChanges = (() => {
   }
 
   async function undo() {
-    const done = () => `${format.plural(progress.keys, 'key')} undone`;
+    const done = () => `${format.plural(progress.keys, 'key')} undone${progress.leased ? `, ${format.count(progress.leased)} with a lease left alone` : ''}`;
     let failure = null;
     $('changes-search').inert = $('changes-revert').hidden = true;
     while (undoPath && !failure) {

@@ -32,12 +32,20 @@ const keyEditor = (() => {
     session = { base, done, encoding, original, isJson: valueView.isJson(original) };
     hideConflict();
     checkJson();
+    showLease();
     $('editor').showModal();
     $(isNew ? 'editor-key' : 'editor-value').focus();
   }
 
   function checkJson() {
     $('editor-warning').hidden = !session.isJson || valueView.isJson($('editor-value').value);
+  }
+
+  function showLease() {
+    const { lease } = session.base;
+    session.hadLease ||= Boolean(lease);
+    $('editor-lease').hidden = !session.hadLease;
+    setText($('editor-lease'), lease ? `The key keeps its lease ${lease}, and is deleted when that ends.` : 'The key no longer has a lease. If you save it, it never expires.');
   }
 
   function hideConflict() {
@@ -63,11 +71,12 @@ const keyEditor = (() => {
       setResult($('editor-result'), 'bad', 'Not saved: write each byte as two hex digits, such as 00 ff.');
       return;
     }
-    const { outcome, revision } = await send({ key, value, revision: session.base.revision }, $('editor-result'), 'saved');
+    const { lease } = session.base;
+    const { outcome, revision } = await send({ key, value, lease, revision: session.base.revision }, $('editor-result'), 'saved');
     if (outcome === 'conflict') await showConflict(key);
     if (outcome !== 'applied') return;
     $('editor').close();
-    session.done({ key, value, revision });
+    session.done({ key, value, lease, revision });
   }
 
   // The next save may replace the other value, but only because the user has seen it.
@@ -80,6 +89,7 @@ const keyEditor = (() => {
     $('editor-value').focus();
     if (!current) return;
     session.base = current;
+    showLease();
     setText($('editor-save'), current.revision === null ? 'Create again' : 'Overwrite');
     if (current.revision === null) return;
     $('conflict').hidden = false;
@@ -91,6 +101,7 @@ const keyEditor = (() => {
   function confirmDelete(base, done) {
     session = { base, done };
     setText($('delete-key'), bytes.toName(base.key));
+    setText($('delete-hint'), base.lease ? 'The key has a lease, so you cannot undo this.' : 'You can undo this under Changes, until the history is compacted.');
     setText($('delete-result'), '');
     $('delete').showModal();
   }
@@ -107,6 +118,8 @@ const keyEditor = (() => {
   $('editor-value').addEventListener('input', checkJson);
   $('editor-key').addEventListener('input', () => {
     session.base = { revision: null };
+    session.hadLease = false;
+    showLease();
     hideConflict();
   });
 
