@@ -35,6 +35,11 @@ cat >schemathesis.toml <<'END'
 "query.timeout" = "30s"
 "query.until" = "1"
 "query.changed_since" = "0"
+
+# A lock that is taken is only tried.
+[[operations]]
+include-operation-id = "postLock"
+parameters = { "query.timeout" = "1ms" }
 END
 
 fuzz() {

@@ -1,6 +1,7 @@
 //! Locks: `/v1/locks/{name}`.
 
 use std::rc::Rc;
+use std::time::Instant;
 
 use actix_web::dev::Payload;
 use serde::{Deserialize, Serialize};
@@ -70,6 +71,10 @@ pub(crate) async fn acquire(worker: &Rc<Worker>, call: Call<'_>, payload: Payloa
     match locks::acquire(&worker.node, request, (holder.into(), Some(permit)), give_up).await? {
         LockOutcome::Acquired { fence, revision, .. } => {
             Ok(Reply::json_line(format!("{{\"lease\":\"{id}\",\"fence\":{fence}}}")).at(revision))
+        }
+        LockOutcome::GaveUp if Instant::now() < until => {
+            LastingAccess::new(call.http, call.caller).check(worker).await?;
+            Err(Problem::new(Code::Starting, "this node is stopping: wait for the lock on another one"))
         }
         LockOutcome::GaveUp => Err(Problem::new(Code::Locked, format!("the lock is held by {held_by}"))),
         LockOutcome::Removed => Err(Problem::new(

@@ -53,6 +53,7 @@ impl Operation {
         let range = if has_prefix { format!("&prefix={name}") } else { String::new() };
         let body = match &*self.path {
             "/v1/txn" => format!(r#"{{"then":[{{"delete":{{"key":"{name}"}}}}]}}"#),
+            "/v1/leases" | "/v1/locks/{name}" => r#"{"ttl":"1h"}"#.to_owned(),
             "/key" => format!(r#"{{"{name}":"1"}}"#),
             _ => format!(r#"{{"name":"{name}"}}"#),
         };
@@ -74,7 +75,7 @@ impl Operation {
 }
 
 /// A token with one grant. Those for keys only have names that begin with `prefix`.
-fn grants(kind: &str, prefix: &str) -> Grants {
+pub fn grants(kind: &str, prefix: &str) -> Grants {
     let prefixes = |of| if kind == of { vec![prefix.to_owned()] } else { Vec::new() };
     let (read, write) = (prefixes("read"), prefixes("write"));
     Grants { read, write, operator: kind == "operator", admin: kind == "admin", join: kind == "join" }
@@ -138,8 +139,9 @@ fn each_route_needs_its_grant() {
     // Refused requests first: they must change nothing.
     for is_allowed in [false, true] {
         for operation in &operations {
-            let needs_key =
-                !operation.allows("none") && (operation.allows("read") || operation.allows("write"));
+            let needs_key = operation.path != "/v1/leases"
+                && !operation.allows("none")
+                && (operation.allows("read") || operation.allows("write"));
             for (kind, prefix, token) in &tokens {
                 if is_allowed != (operation.allows(kind) && !(needs_key && *prefix == "other")) {
                     continue;

@@ -8,7 +8,7 @@ fn unknown_parameters_are_refused() {
     server.put("/v1/kv/a", "old").ok();
     for (method, target, expected) in [
         ("PUT", "/v1/kv/a?cas=0", ["\"cas\"", "If-None-Match"]),
-        ("PUT", "/v1/kv/a?acquire=", ["\"acquire\"", "accepts ack, redirect, timeout"]),
+        ("PUT", "/v1/kv/a?acquire=", ["\"acquire\"", "for locks, use /v1/locks/{name}"]),
         ("POST", "/key?timeout=1s&%74tl=5s", ["\"ttl\"", "POST /key"]),
         ("PUT", "/v1/kv/a?min_revision=9", ["\"min_revision\"", "PUT /v1/kv/{key}"]),
         ("DELETE", "/v1/kv/a?recurse", ["\"recurse\"", "?prefix="]),

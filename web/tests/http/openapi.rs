@@ -2,6 +2,7 @@
 
 use serde_json::{json, Value};
 
+use crate::leases::grant;
 use crate::server::TestServer;
 
 /// Differences between `value` and `schema`.
@@ -94,6 +95,31 @@ fn answers_are_as_described() {
         ("DELETE", "/v1/tokens/a", "/v1/tokens/{name}", ""),
     ];
     check_answers(&TestServer::secure(|_, _| ()), &tokens);
+}
+
+#[test]
+fn leases_and_locks_are_as_described() {
+    let server = TestServer::start();
+    let lease = grant(&server);
+    let path = format!("/v1/leases/{lease}");
+    let calls = [
+        ("POST", "/v1/leases", "/v1/leases", r#"{"ttl":"5s"}"#),
+        ("PUT", "/v1/kv/a?ttl=5s", "/v1/kv/{key}", "1"),
+        ("GET", "/v1/locks/a", "/v1/locks/{name}", ""),
+        ("POST", "/v1/locks/a", "/v1/locks/{name}", r#"{"ttl":"5s"}"#),
+        ("GET", "/v1/locks/a", "/v1/locks/{name}", ""),
+        ("PUT", "/v1/kv/b/plain", "/v1/kv/{key}", "1"),
+        ("GET", "/v1/locks/b", "/v1/locks/{name}", ""),
+        ("DELETE", "/v1/locks/a?lease=1", "/v1/locks/{name}", ""),
+        ("GET", "/v1/kv", "/v1/kv", ""),
+        ("GET", "/v1/diff?from=1", "/v1/diff", ""),
+        ("POST", "/v1/txn", "/v1/txn", r#"{"then":[{"get":{"key":"a"}}]}"#),
+        ("GET", "/v1/leases", "/v1/leases", ""),
+        ("POST", &format!("{path}/keepalive"), "/v1/leases/{id}/keepalive", ""),
+        ("GET", &path, "/v1/leases/{id}", ""),
+        ("DELETE", &path, "/v1/leases/{id}", ""),
+    ];
+    check_answers(&server, &calls);
 }
 
 /// Each call has a method, a target, the path in the document, and a body.
