@@ -132,7 +132,7 @@ fn restore_args(cluster: &Cluster, i: usize, file: &Path) -> Vec<String> {
     words.into_iter().map(str::to_owned).chain([node.data.display().to_string()]).collect()
 }
 
-fn restore(cluster: &Cluster, i: usize, file: &Path) -> Output {
+pub fn restore(cluster: &Cluster, i: usize, file: &Path) -> Output {
     vaultdb().args(restore_args(cluster, i, file)).output().unwrap()
 }
 

@@ -23,7 +23,7 @@ const LOSE_AN_ANSWER: &str = "{
   };
 }";
 
-fn start() -> Option<(Browser, Cluster)> {
+pub fn start() -> Option<(Browser, Cluster)> {
     let cluster = Cluster::start(1);
     let mut browser = browser::start("the dashboard's key browser", &[])?;
     browser.size(1280, 800);
@@ -52,7 +52,7 @@ fn wait_rows(browser: &mut Browser, rows: &[&str]) {
     browser.wait("the tree has these rows", &format!("{ROWS}.join() === {}.join()", json!(rows)), ROWS);
 }
 
-fn open_key(browser: &mut Browser, name: &str) {
+pub fn open_key(browser: &mut Browser, name: &str) {
     search(browser, name);
     browser.activate("#tree .key");
     let is_open = format!("document.querySelector('#key-name:focus')?.textContent === {}", json!(name));
@@ -60,7 +60,7 @@ fn open_key(browser: &mut Browser, name: &str) {
 }
 
 /// Types at the end of the value, and saves.
-fn append(browser: &mut Browser, text: &str) {
+pub fn append(browser: &mut Browser, text: &str) {
     browser.activate("#key-edit");
     browser.type_text(text);
     browser.activate("#editor-save");

@@ -15,6 +15,7 @@ pub mod http;
 pub mod linearizability;
 pub mod links;
 pub mod load;
+pub mod lock_holders;
 pub mod node;
 pub mod operations;
 pub mod page;

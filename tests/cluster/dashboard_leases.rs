@@ -1,0 +1,65 @@
+//! Leases and locks on the dashboard, in a real browser.
+
+use crate::dashboard::flawless;
+use crate::dashboard_keys::{append, open_key, start};
+use crate::support::{Client, Request};
+
+#[test]
+fn holders_and_waiters_are_shown() {
+    let Some((mut browser, cluster)) = start() else { return };
+    browser.activate("#leases-tab");
+    browser.wait_text("#lease-count", "0 leases");
+    let lock = |holder| {
+        Request::post("/v1/locks/jobs/report?timeout=60s", format!(r#"{{"ttl":"1h","holder":"{holder}"}}"#))
+    };
+    let held = cluster.ask(0, &lock("<b>ada")).json();
+    let mut waiter = Client::new(cluster.port(0));
+    waiter.send_only(&lock("bob")).unwrap();
+    cluster.put(0, "services/web-1", "", "ttl=5m");
+    for (column, text) in
+        [(5, "bob"), (1, "jobs/report"), (2, "<b>ada"), (3, &held["fence"].to_string()), (4, "left")]
+    {
+        browser.wait_text(&format!("#lock-rows tr > :nth-child({column})"), text);
+    }
+    browser.wait_text("#lease-rows", "services/web-1");
+    for (scheme, width) in [("dark", 390), ("light", 1280)] {
+        browser.scheme(scheme);
+        browser.size(width, 800);
+        flawless(&mut browser, scheme);
+    }
+    cluster.ask(0, &Request::delete(format!("/v1/leases/{}", held["lease"].as_str().unwrap())));
+    browser.wait_text("#lock-rows td", "bob");
+
+    for _ in 0..100 {
+        cluster.ask(0, &Request::post("/v1/leases", r#"{"ttl":"1h"}"#));
+    }
+    browser.activate("#leases-next");
+    browser.wait_text("#lease-count", "2 leases on this page");
+}
+
+#[test]
+fn edit_and_undo_keep_the_lease_of_a_key() {
+    let Some((mut browser, cluster)) = start() else { return };
+    let written = cluster.put(0, "session", "", "ttl=1h");
+    let lease = written.header("vault-lease").unwrap();
+    browser.activate("#keys-tab");
+    open_key(&mut browser, "session");
+    browser.wait_text("#key-facts", lease);
+    for text in ["first", "second"] {
+        append(&mut browser, text);
+        browser.wait_text("#key-value", text);
+        browser.wait("the editor closes", "!document.querySelector('#editor').open", "''");
+    }
+    browser.activate("#key-changes");
+    browser.wait_text("#changes-rows", "Has a lease");
+    browser.activate("#changes-undo");
+    browser.wait_text("#changes-result", "Done: 0 keys undone, 1 with a lease left alone");
+    browser.activate("#changes .cancel");
+    assert_eq!(cluster.get(0, "session", "").header("vault-lease"), Some(lease));
+
+    browser.activate("#key-edit");
+    cluster.ask(0, &Request::delete(format!("/v1/leases/{lease}")));
+    browser.activate("#editor-save");
+    browser.wait_text("#editor-lease", "never expires");
+    assert_eq!(cluster.must_get(0, "session"), None);
+}
