@@ -1,13 +1,32 @@
 """Options and fixtures of all tests."""
 
+import itertools
+import os
+
 import pytest
 
 import servers
+
+BACKGROUND_NICENESS = 5
 
 
 def pytest_addoption(parser):
     parser.addoption("--seed", type=int, default=1, help="of the random requests")
     parser.addoption("--requests", type=int, default=100_000, help="number of random requests")
+
+
+@pytest.hookimpl(trylast=True)
+def pytest_collection_modifyitems(items):
+    first, last = ([item for item in items if item.get_closest_marker(name)] for name in ("mostly_waits", "background"))
+    others = [item for item in items if item not in first + last]
+    # Each process begins with two neighbors, of which only one should be long.
+    items[:] = [item for pair in itertools.zip_longest(first, others) for item in pair if item] + last
+
+
+def pytest_runtest_setup(item):
+    if item.get_closest_marker("background"):
+        # Servers inherit it. It cannot be undone, but only such tests follow.
+        os.nice(max(0, BACKGROUND_NICENESS - os.nice(0)))
 
 
 @pytest.fixture(autouse=True)

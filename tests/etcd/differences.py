@@ -13,7 +13,6 @@ DESCENDING = [("Put", {"key": b"a%02d" % n, "value": b"%d" % (9 - n // 4)}) for 
 COMPACTED_DELETE = [("Put", {"key": b"a"}), ("DeleteRange", {"key": b"a"}), ("Compact", {"revision": Now(0), "physical": True})]
 # The name, a case that shows it, and a text that only the answer of VaultDB has.
 EXAMPLES = [
-    ("Leases", [("Txn", {"failure": [{"request_put": {"key": b"a", "lease": 7}}]})], "lease not found"),
     ("Sizes", [("Put", {"key": b"k" * 4097})], "Error"),
     ("Put and delete", [("Txn", {"success": [PUT_A, {"request_delete_range": FROM_A}]})], "duplicate key"),
     ("Put and delete", [("Txn", {"success": [{"request_txn": {"success": [each]}} for each in (PUT_A, DELETE_A)]})], "duplicate key"),
@@ -32,8 +31,7 @@ def applies(request, compacted):
         return start == compacted or (request.watch_id and 0 != start < compacted)
     if isinstance(request, rpc.TxnRequest):
         return (
-            any(put.lease for put in within(request, rpc.PutRequest))
-            or any(read.revision < 0 or limits_before_sorting(read) for read in within(request, rpc.RangeRequest))
+            any(read.revision < 0 or limits_before_sorting(read) for read in within(request, rpc.RangeRequest))
             or any(map(overlooks_conflict, within(request, rpc.TxnRequest)))
         )
     return isinstance(request, rpc.RangeRequest) and limits_before_sorting(request)

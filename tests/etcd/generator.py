@@ -14,6 +14,10 @@ VALUES = [b"", b"\0", b"1", b"10", b"2", b"\xff\xfe", b"v" * 2000]
 STABLE_SORT_KEYS_MAX = 6
 DEPTH_MAX = 3
 INT64_MAX = 2**63 - 1
+LEASES = [7, -1, INT64_MAX]
+NEVER_GRANTED = 8
+# No lease expires during a case. The last two are the limit and one more.
+TTLS_SECONDS = [3600, 3600, 86_400, 9_000_000_000, 9_000_000_001]
 
 
 @dataclasses.dataclass(frozen=True)
@@ -29,12 +33,14 @@ class Generator(random.Random):
         self.keys = self.sample(KEYS, self.choice([2, STABLE_SORT_KEYS_MAX, STABLE_SORT_KEYS_MAX, len(KEYS)]))
 
     def case(self):
-        weights = {"Put": 28, "Range": 34, "DeleteRange": 7, "Txn": 26, "Watch": 4, "Compact": 0.8, "Crash": 0.01}
-        fields = {
-            "Put": self.put, "Range": self.range, "DeleteRange": self.delete, "Txn": self.txn, "Watch": self.watch,
-            "Compact": self.compact, "Crash": dict,
-        }
-        return [(call, fields[call]()) for call in self.choices(list(weights), weights.values(), k=STEPS_PER_CASE)]
+        weights, calls = zip(
+            (26, ("Put", self.put)), (30, ("Range", self.range)), (6, ("DeleteRange", self.delete)), (24, ("Txn", self.txn)),
+            (4, ("Watch", self.watch)), (0.8, ("Compact", self.compact)), (0.01, ("Crash", dict)),
+            (4, ("LeaseGrant", self.grant)), (1.5, ("LeaseRevoke", self.lease_id)), (0.5, ("LeaseKeepAlive", self.lease_id)),
+            (3, ("LeaseTimeToLive", self.time_to_live)), (0.5, ("LeaseLeases", dict)),
+        )
+        steps = [("LeaseGrant", self.grant)] * len(LEASES) + self.choices(calls, weights, k=STEPS_PER_CASE)
+        return [(call, fields()) for call, fields in steps]
 
     def some(self, chance, **fields):
         """Each field with that chance. It is given as a list of values, or as a function."""
@@ -58,9 +64,21 @@ class Generator(random.Random):
             return self.choice([-1, 0, 1, INT64_MAX, Now(1), Now(2)])
         return Now(-self.randrange(self.choice([3, 10, 60])))
 
+    def lease(self):
+        return self.choice(LEASES if self.random() < 0.95 else [0, NEVER_GRANTED])
+
+    def lease_id(self):
+        return {"ID": self.lease()}
+
+    def grant(self):
+        return {"ID": self.choice(LEASES), "TTL": self.choice(TTLS_SECONDS)}
+
+    def time_to_live(self):
+        return self.lease_id() | self.some(0.8, keys=[True])
+
     def put(self):
         fields = self.key() | self.some(0.4, prev_kv=[True]) | self.some(0.03, ignore_value=[True], ignore_lease=[True])
-        return fields | self.some(0.2 if "ignore_value" in fields else 1, value=VALUES) | self.some(0.01, lease=[7])
+        return fields | self.some(0.2 if "ignore_value" in fields else 1, value=VALUES) | self.some(0.15, lease=self.lease)
 
     def delete(self):
         return self.span(0.3) | self.some(0.5, prev_kv=[True])
@@ -78,7 +96,7 @@ class Generator(random.Random):
     def compare(self):
         operands = {
             "VERSION": {"version": [-1, 0, 1, 2, 5]}, "CREATE": {"create_revision": self.revision},
-            "MOD": {"mod_revision": self.revision}, "VALUE": {"value": VALUES}, "LEASE": {"lease": [-1, 0, 7]},
+            "MOD": {"mod_revision": self.revision}, "VALUE": {"value": VALUES}, "LEASE": {"lease": [0, *LEASES]},
         }
         target = self.choice(list(operands))
         fields = {"target": target, "result": self.choice(["EQUAL", "NOT_EQUAL", "LESS", "GREATER"])}
@@ -103,7 +121,8 @@ class Generator(random.Random):
         return txn | self.some(0.004, compare=lambda: [{"key": b"a"}] * self.randint(125, 130))
 
     def compact(self):
-        return {"revision": self.revision()} | self.some(0.3, physical=[True])
+        # A physical one waits for half a second.
+        return {"revision": self.revision()} | self.some(0.1, physical=[True])
 
     def watch(self):
         # The oracle ends a watch by writing its first key, so that must be a key of this case. An empty one stands for the smallest.

@@ -7,13 +7,13 @@ from aetcd import rpc
 
 import differences
 import servers
-from generator import INT64_MAX, Now
+from generator import INT64_MAX, LEASES, Now
 from session import REQUESTS, Error, Session
 
-# Leaves no keys and no history, so that a case does not depend on those before it.
+# Leaves no keys, leases or history, so that a case does not depend on those before it.
 RESET = [
     ("DeleteRange", {"key": b"\0", "range_end": b"\0"}), ("Put", {"key": b"a"}), ("DeleteRange", {"key": b"a"}),
-    ("Compact", {"revision": Now(0)}),
+    ("Compact", {"revision": Now(0)}), *(("LeaseRevoke", {"ID": lease}) for lease in LEASES),
 ]
 
 

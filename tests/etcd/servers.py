@@ -22,6 +22,8 @@ QUICK_ETCD = {
     "ETCD_UNSAFE_NO_FSYNC": "true", "ETCD_HEARTBEAT_INTERVAL": "20", "ETCD_ELECTION_TIMEOUT": "100", "ETCD_BCRYPT_COST": "4",
     "GOMAXPROCS": "1", "GOGC": "400",
 }
+# A busy machine causes no election, which would extend the leases that tests wait for. Fewer timers also save processor time.
+CALM_VAULTDB = {"VAULTDB_ELECTION_TIMEOUT_MS_MIN": "2s", "VAULTDB_ELECTION_TIMEOUT_MS_MAX": "3s", "VAULTDB_HEARTBEAT_INTERVAL_MS": "400ms"}
 # Each process of pytest has ports of its own, above those of the benchmarks.
 PORTS_PER_PROCESS = 100
 NODES_MAX = 3
@@ -45,11 +47,16 @@ def etcd(kind=clusters.Etcd, **settings):
 
 
 def vaultdb(kind=clusters.VaultDbAsEtcd, nodes=1):
-    return start(kind, VAULTDB, nodes, {})
+    return start(kind, VAULTDB, nodes, CALM_VAULTDB)
 
 
-def url(cluster):
-    return f"http://{cluster.etcd_endpoint(0)}"
+def url(cluster, node=0):
+    return f"http://{cluster.etcd_endpoint(node)}"
+
+
+def member_id(cluster, node):
+    status = clusters.wait_until("status", WAIT_SECONDS_MAX, lambda: clusters.ask(f"{url(cluster, node)}/v3/maintenance/status", {}))
+    return status["header"]["member_id"]
 
 
 def connect(cluster):

@@ -11,8 +11,11 @@ import unary
 
 REQUESTS = {
     "Range": rpc.RangeRequest, "Put": rpc.PutRequest, "DeleteRange": rpc.DeleteRangeRequest, "Txn": rpc.TxnRequest,
-    "Compact": rpc.CompactionRequest, "Watch": rpc.WatchCreateRequest,
+    "Compact": rpc.CompactionRequest, "Watch": rpc.WatchCreateRequest, "LeaseGrant": rpc.LeaseGrantRequest,
+    "LeaseRevoke": rpc.LeaseRevokeRequest, "LeaseKeepAlive": rpc.LeaseKeepAliveRequest,
+    "LeaseTimeToLive": rpc.LeaseTimeToLiveRequest, "LeaseLeases": rpc.LeaseLeasesRequest,
 }
+CASE_SECONDS_MAX = 600
 Error = collections.namedtuple("Error", "code text")
 
 
@@ -22,6 +25,17 @@ def anonymous(answer):
         if getattr(answer.header, name):
             setattr(answer.header, name, 1)
     return answer
+
+
+def comparable(answer):
+    """Without the age of a lease, and with an order where etcd defines none."""
+    if isinstance(answer, rpc.LeaseTimeToLiveResponse):
+        answer.keys.sort()
+        if answer.TTL > 0 and 0 <= answer.grantedTTL - answer.TTL < CASE_SECONDS_MAX:
+            answer.TTL = answer.grantedTTL
+    if isinstance(answer, rpc.LeaseLeasesResponse):
+        answer.leases.sort(key=lambda lease: lease.ID)
+    return anonymous(answer)
 
 
 class Session:
@@ -35,11 +49,12 @@ class Session:
             if name == "Watch":
                 self.stream = self.stream or WatchStream(self.channel)
                 return anonymous(self.stream.create(request))
-            code, text, answer = self.connection.call(f"/etcdserverpb.KV/{name}", request.SerializeToString())
+            service = "Lease" if name.startswith("Lease") else "KV"
+            code, text, answer = self.connection.call(f"/etcdserverpb.{service}/{name}", request.SerializeToString())
         except (grpc.RpcError, OSError) as error:
             return Error(None, f"{self.connection.endpoint}: {error}")
         kind = getattr(rpc, request.DESCRIPTOR.name.replace("Request", "Response"))
-        return Error(code, text) if code else anonymous(kind.FromString(answer))
+        return Error(code, text) if code else comparable(kind.FromString(answer))
 
     def end_stream(self):
         if self.stream:

@@ -22,6 +22,10 @@ MASKS = [
     ("endpoint status", r"[\d.]+ [kM]?B\b", "SIZE"),
     ("endpoint status", r"3\.5\.\d+", "VERSION"),
     ("endpoint status|member list", r"\b[1-9a-f][0-9a-f]*\b", "N"),
+    ("lease grant", r"\b[0-9a-f]{16}\b", "N"),
+    ("lock|elect", r"/[0-9a-f]{8,}\b", "/LEASE"),
+    ("lease timetolive", r'(remaining\(|"ttl":)3[0-6]\d\d', r"\1N"),
+    ("endpoint hashkv", r'(, |"hash":)\d+', r"\1N"),
     ("-w table", r"([ -])\1+", r"\1"),
 ]
 
@@ -46,7 +50,7 @@ def printed(etcdctl, cluster, line):
     if last:
         text = watch_until(command, stdin, last)
     else:
-        done = servers.run(*command, stdin=stdin)
+        done = servers.run(*command, stdin=stdin, cwd=cluster.directory)
         assert bool(done.returncode) == line.startswith("!"), f"{cluster.name}: {line}: {done.stderr}"
         text = f"{done.stdout}exit code {done.returncode}\n{done.stderr}"
     for commands, pattern, replacement in MASKS:
@@ -57,11 +61,27 @@ def printed(etcdctl, cluster, line):
 
 @both_releases
 def test_output_is_equal(etcdctl, etcd, vaultdb):
+    for cluster in (etcd, vaultdb):
+        # etcdctl cannot choose the id.
+        servers.output("curl", "--fail", f"{servers.url(cluster)}/v3/lease/grant", "--data", '{"ID": 77, "TTL": 3600}')
     script = pathlib.Path(__file__).with_name("etcdctl.txt").read_text().splitlines()
     lines = [line for line in script if line and not line.startswith("#")] + (ONLY_SINCE_3_5 if etcdctl == servers.ETCDCTL else [])
     results = [(line, printed(etcdctl, etcd, line), printed(etcdctl, vaultdb, line)) for line in lines]
     different = [f"$ {line}\n--- etcd\n{theirs}--- VaultDB\n{ours}" for line, theirs, ours in results if theirs != ours]
     assert not different, "\n".join(different)
+
+
+@both_releases
+def test_leader_moves(etcdctl, monkeypatch):
+    for name in ("ETCDCTL_DIAL_TIMEOUT", "ETCDCTL_COMMAND_TIMEOUT"):
+        # This command mistakes them for flags that are given twice.
+        monkeypatch.delenv(name)
+    timeouts = [f"--{name}-timeout={servers.WAIT_SECONDS_MAX}s" for name in ("dial", "command")]
+    with servers.vaultdb(nodes=3) as cluster:
+        target = (cluster.wait_leader() + 1) % cluster.nodes
+        endpoints = ",".join(map(cluster.etcd_endpoint, range(cluster.nodes)))
+        servers.output(etcdctl, *timeouts, "--endpoints", endpoints, "move-leader", f"{int(servers.member_id(cluster, target)):x}")
+        assert cluster.wait_leader() == target
 
 
 @both_releases

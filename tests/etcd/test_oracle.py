@@ -9,21 +9,24 @@ import servers
 from differences import EXAMPLES
 from generator import Generator
 from oracle import Oracle
+from session import REQUESTS
 from shrinker import shrink
 
 # They run in parallel, each with servers of its own.
 PARTS = 8
 # With this many requests, each of the outcomes occurs.
 COVERING_REQUESTS = 10_000
-OUTCOMES = {"Range", "Put", "DeleteRange", "Txn", "Compact", "Watch"} | {
+OUTCOMES = set(REQUESTS) | {
     f"etcdserver: {error}" for error in (
         "key is not provided", "key not found", "value is provided", "requested lease not found",
+        "lease is provided", "lease already exists", "too large lease TTL",
         "duplicate key given in txn request", "too many operations in txn request",
         "mvcc: required revision has been compacted", "mvcc: required revision is a future revision",
     )
 }
 
 
+@pytest.mark.background
 @pytest.mark.parametrize("part", range(PARTS))
 def test_random_requests_get_equal_answers(part, pytestconfig):
     requests = pytestconfig.option.requests / PARTS

@@ -1,0 +1,125 @@
+"""The JSON gateway gives the same answers as that of etcd for leases, locks, elections and maintenance."""
+
+import base64
+import contextlib
+import http.client
+import json
+import re
+import select
+
+import clusters
+import pytest
+
+import servers
+
+MASKS = [
+    (r'("(cluster_id|member_id|raft_term|hash)": "?)\d+', r"\1N"),
+    (r'"TTL": "3[0-6]\d\d", (?="grantedTTL")', '"TTL": "N", '),
+    # The difference "Campaign" in docs/etcd.md.
+    (r'"revision": "\d+"(?=}, "leader")', '"revision": "N"'),
+]
+GRANTS = [("lease/grant", {"ID": lease, "TTL": 3600}) for lease in (77, 78)]
+EVERYTHING = ("kv/range", {"key": b"\0", "range_end": b"\0"})
+FIRST, SECOND = {"name": b"x", "lease": 77, "value": b"first"}, {"name": b"x", "lease": 78, "value": b"second"}
+LEADER = {"leader": {"name": b"x", "key": b"x/4d", "rev": 2, "lease": 77}}
+SCRIPTS = {
+    "leases": [
+        GRANTS[0], GRANTS[0], ("lease/grant", {"TTL": "9000000001"}), ("kv/put", {"key": b"a", "lease": "77"}),
+        ("lease/keepalive", {"ID": 77}), ("lease/timetolive", {"ID": 77}), ("kv/lease/timetolive", {"ID": 77, "keys": True}),
+        ("lease/leases", {}), EVERYTHING, ("lease/revoke", {"ID": 77}), EVERYTHING, ("kv/lease/leases", {}),
+        ("lease/keepalive", {"ID": 77}), ("lease/timetolive", {"ID": 77}), ("kv/lease/revoke", {"ID": 77}),
+        ("kv/put", {"key": b"a", "lease": 77}),
+    ],
+    "locks": [
+        ("lock/lock", FIRST), *GRANTS, ("lock/lock", FIRST), ("lock/lock", FIRST), EVERYTHING,
+        ("lock/unlock", {"key": b"x/4d"}), ("lock/unlock", {"key": b"x/4d"}), ("lock/lock", SECOND), EVERYTHING,
+    ],
+    "elections": [
+        ("election/leader", FIRST), ("election/campaign", FIRST), *GRANTS, ("election/campaign", FIRST), ("election/leader", FIRST),
+        ("election/proclaim", LEADER | {"value": b"new"}), EVERYTHING, ("election/campaign", FIRST), EVERYTHING,
+        ("election/proclaim", {}), ("election/resign", {}), ("election/resign", {"leader": LEADER["leader"] | {"rev": 3}}),
+        ("election/resign", LEADER), ("election/resign", LEADER), ("election/proclaim", LEADER), ("election/leader", FIRST),
+    ],
+    "maintenance": [
+        ("kv/put", {"key": b"a"}), ("maintenance/defragment", {}), ("maintenance/hash", {}),
+        ("maintenance/alarm", {"action": "DEACTIVATE", "alarm": "NOSPACE"}),
+        ("maintenance/transfer-leadership", {"targetID": 77}), ("cluster/member/remove", {"ID": 77}),
+    ],
+}
+
+
+def send(cluster, path, fields):
+    connection = http.client.HTTPConnection(cluster.etcd_endpoint(0), timeout=servers.WAIT_SECONDS_MAX)
+    connection.request("POST", f"/v3/{path}", json.dumps(fields, default=lambda raw: base64.b64encode(raw).decode()))
+    return contextlib.closing(connection)
+
+
+def next_message(response):
+    text = json.dumps(json.loads(response.readline()), sort_keys=True)
+    for pattern, replacement in MASKS:
+        text = re.sub(pattern, replacement, text)
+    return f"{response.status} {text}"
+
+
+def call(cluster, path, fields):
+    with send(cluster, path, fields) as connection:
+        return f"{path} {fields}: {next_message(connection.getresponse())}"
+
+
+def wait_for_keys(cluster, count):
+    clusters.wait_until(f"{count} keys", servers.WAIT_SECONDS_MAX, lambda: f'"count": "{count}"' in call(cluster, *EVERYTHING))
+
+
+def assert_equal(answers, etcd, vaultdb):
+    pairs = zip(answers(etcd), answers(vaultdb), strict=True)
+    different = [f"etcd:    {theirs}\nVaultDB: {ours}" for theirs, ours in pairs if theirs != ours]
+    assert not different, "\n".join(different)
+
+
+@pytest.mark.parametrize("script", SCRIPTS)
+def test_answers_are_equal(script, etcd, vaultdb):
+    assert_equal(lambda cluster: [call(cluster, *step) for step in SCRIPTS[script]], etcd, vaultdb)
+
+
+def test_short_ttl_is_raised(vaultdb):
+    # The minimum of etcd depends on its election timeout. This is the default one.
+    with servers.etcd(ETCD_ELECTION_TIMEOUT="1000") as etcd:
+        assert_equal(lambda cluster: [call(cluster, "lease/grant", {"ID": 10 + ttl, "TTL": ttl}) for ttl in range(-1, 4)], etcd, vaultdb)
+
+
+@pytest.mark.parametrize("path", ["lock/lock", "election/campaign"])
+def test_second_waits_until_the_lease_of_the_first_ends(path, etcd, vaultdb):
+    def answers(cluster):
+        yield from (call(cluster, *step) for step in [*GRANTS, (path, FIRST)])
+        with send(cluster, path, SECOND) as waiting:
+            wait_for_keys(cluster, 2)
+            assert not select.select([waiting.sock], [], [], 0)[0]
+            yield call(cluster, "lease/revoke", {"ID": 77})
+            yield next_message(waiting.getresponse())
+
+    assert_equal(answers, etcd, vaultdb)
+
+
+@pytest.mark.parametrize("path", ["lock/lock", "election/campaign"])
+def test_client_that_disconnects_leaves_the_queue(path, vaultdb):
+    for step in [*GRANTS, (path, FIRST)]:
+        call(vaultdb, *step)
+    with send(vaultdb, path, SECOND):
+        wait_for_keys(vaultdb, 2)
+    wait_for_keys(vaultdb, 1)
+    assert '"lease": "77"' in call(vaultdb, *EVERYTHING)
+
+
+def test_observer_sees_each_value_and_leader(etcd, vaultdb):
+    changes = [[], [("election/proclaim", LEADER | {"value": b"new"})], [("election/resign", LEADER), ("election/campaign", SECOND)]]
+
+    def answers(cluster):
+        yield from (call(cluster, *step) for step in [*GRANTS, ("election/campaign", FIRST)])
+        with send(cluster, "election/observe", {"name": b"x"}) as observer:
+            stream = observer.getresponse()
+            for steps in changes:
+                yield from (call(cluster, *step) for step in steps)
+                # In etcd, the header depends on whether a read or a watch has found the change.
+                yield next_message(stream).partition('"kv"')[2]
+
+    assert_equal(answers, etcd, vaultdb)
