@@ -28,6 +28,19 @@ have_libclang() {
     return 1
 }
 
+have_postgresql() { have initdb || compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null; }
+
+apt_install() { "${as_root[@]}" env DEBIAN_FRONTEND=noninteractive apt-get install -q -y --no-install-recommends "$@"; }
+
+# By default, the package creates a database and starts it at every boot. The tests need only the programs.
+install_postgresql() (
+    setting=/etc/postgresql-common/createcluster.d/vaultdb-tests.conf
+    trap '"${as_root[@]}" rm -f "$setting"' EXIT
+    "${as_root[@]}" mkdir -p "${setting%/*}"
+    echo "create_main_cluster = false" | "${as_root[@]}" tee "$setting" >/dev/null
+    apt_install postgresql
+)
+
 missing=()
 have g++ || missing+=(g++)
 have make || missing+=(make)
@@ -41,6 +54,8 @@ if [ "$with_tests" = yes ]; then
     have ip || missing+=(iproute2)
     have openssl || missing+=(openssl)
     have etcdctl || missing+=(etcd-client)
+    have patroni || missing+=(patroni python3-etcd)
+    have_postgresql || missing+=(postgresql)
     # To build the Debian package and to check its unit.
     if have apt-get; then
         have dpkg-shlibdeps || missing+=(dpkg-dev)
@@ -85,8 +100,8 @@ if [ "${#missing[@]}" -gt 0 ]; then
     fi
     say "installing with apt-get: ${missing[*]}"
     "${as_root[@]}" apt-get update -q
-    "${as_root[@]}" env DEBIAN_FRONTEND=noninteractive \
-        apt-get install -q -y --no-install-recommends "${missing[@]}"
+    if [[ " ${missing[*]} " == *" postgresql "* ]]; then install_postgresql; fi
+    apt_install "${missing[@]}"
 fi
 
 if ! have cargo; then

@@ -1,4 +1,4 @@
-"""A plugin of pytest that fits the test suites of etcd3 and aetcd to the cluster of test_client_suites.py."""
+"""A plugin of pytest that fits the test suites of clients to the cluster of test_client_suites.py."""
 
 import contextlib
 import fnmatch

@@ -1,4 +1,4 @@
-"""The test suites in the source packages of two Python clients pass against three VaultDB nodes."""
+"""The test suites of four Python libraries pass against three VaultDB nodes."""
 
 import importlib.metadata
 import os
@@ -11,25 +11,22 @@ import pytest
 import servers
 
 SUITE_SECONDS_MAX = 600
+NO_USERS = "it creates a user; VaultDB has tokens"
 NOT_SUPPORTED = {
-    "test_lease_*": "there are no leases",
-    "test_lock_*": "locks need leases",
-    "test_hash": "there is no Maintenance.Hash",
-    "test_snapshot": "there is no Maintenance.Snapshot",
+    "test_snapshot": "it opens the snapshot as a database file of etcd",
     "test_*_alarm*": "each of them raises an alarm, which clients cannot do",
 }
-# Arguments of pytest, the tests that are left out and why, and the number of the others.
+# Arguments of pytest, the tests that are left out and why, and the number of those that pass.
 SUITES = {
-    "etcd3": (["tests"], NOT_SUPPORTED | {"test_user_pwd_auth": "it creates a user; VaultDB has tokens"}, 61),
+    "etcd3": (["tests"], NOT_SUPPORTED | {"test_user_pwd_auth": NO_USERS}, 76),
     "aetcd": (
-        ["tests", "--with-cluster", "--asyncio-mode=auto"],
-        NOT_SUPPORTED | {
-            "test_auth": "it creates a user; VaultDB has tokens",
-            "test_replace_with_lease_success": "there are no leases",
-            "test_status_member": "its cleanup ends an alarm, which clients cannot do; etcd3 has the same test",
-        },
-        69,
+        ["tests", "--with-cluster", "--asyncio-mode=auto", "-p", "asyncio", "-p", "pytest_mock"],
+        NOT_SUPPORTED | {"test_auth": NO_USERS},
+        87,
     ),
+    "etcd3gw": (["--pyargs", "etcd3gw.tests"], {}, 39),
+    # It skips 24 tests by itself, for features that its etcd driver lacks.
+    "tooz": (["--pyargs", "tooz.tests.test_coordination"], {}, 52),
 }
 
 
@@ -49,18 +46,21 @@ def unpack_tests(package, directory):
     servers.output("tar", "-xf", archive, "--strip-components=1", f"{package}-{version}/tests", cwd=directory)
 
 
+@pytest.mark.mostly_waits
 @pytest.mark.parametrize("package", SUITES)
 def test_suite_passes(package, tmp_path):
     arguments, left_out, passing = SUITES[package]
-    unpack_tests(package, tmp_path)
+    if "--pyargs" not in arguments:
+        unpack_tests(package, tmp_path)
     with servers.vaultdb(NamedAsExpected, nodes=3) as cluster:
         leader = cluster.wait_leader()
-        url = f"http://{cluster.etcd_endpoint(leader)}"
+        url = servers.url(cluster, leader)
         report = servers.output(
-            sys.executable, "-m", "pytest", "-q", "--tb=short", "--disable-warnings", "-p", "suite_plugin", *arguments,
-            cwd=tmp_path, timeout=SUITE_SECONDS_MAX,
+            sys.executable, "-m", "pytest", "-q", "-rfs", "--tb=short", "--disable-warnings", "-p", "suite_plugin", *arguments,
+            cwd=tmp_path, timeout=SUITE_SECONDS_MAX, PYTEST_DISABLE_PLUGIN_AUTOLOAD="1",
             PATH=f"{servers.ETCD_RELEASE}:{os.environ['PATH']}", PYTHONPATH=os.path.dirname(__file__),
             PYTHON_ETCD_HTTP_URL=url, TEST_ETCD_HTTP_URL=url, TEST_ETCD_VERSION="v3.5", TEST_LEFT_OUT=" ".join(left_out),
+            TOOZ_TEST_URL=f"etcd3+{url}?api_version=v3", TOOZ_TEST_HTTP_URL=url, TOOZ_TEST_ETCD_PORT=url.rpartition(":")[2],
             TEST_OTHER_NODES=" ".join(str(each.pid) for node, each in enumerate(cluster.processes) if node != leader),
             # The generated code of etcd3 is too old for the default one.
             PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION="python",

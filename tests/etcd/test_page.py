@@ -2,32 +2,30 @@
 
 import contextlib
 import os
-import re
 import shutil
 import subprocess
 
 import clusters
 
+import pages
 import servers
 
-SECTIONS = {part.partition("\n")[0]: part for part in re.split(r"\n#+ ", servers.PAGE.read_text()) if "```bash" in part}
+SECTIONS = pages.sections(servers.PAGE)
 
 
 def walk(title, home, addresses, is_ready=None):
     """A command that starts a server keeps running, and the next one waits for `is_ready`."""
-    script = "".join(re.findall(r"```bash\n(.*?)```", SECTIONS[title], re.DOTALL)).replace("\\\n", "")
-    script = re.sub("|".join(map(re.escape, addresses)), lambda found: addresses[found[0]], script)
     (home / "vaultdb").symlink_to(servers.VAULTDB)
     variables = {"HOME": str(home), "PATH": f"{home}:{servers.ETCD_RELEASE}:{os.environ['PATH']}"}
     with contextlib.ExitStack() as running:
-        for command, expected in re.findall(r"(.+)\n((?:# => .*\n)*)", script):
+        for command, expected in pages.commands(SECTIONS[title], addresses):
             if command.startswith(("vaultdb -id ", "etcd ")):
                 server = subprocess.Popen(["bash", "-c", f"exec {command.removesuffix('&')}"], cwd=home, env=os.environ | variables)
                 running.callback(running.enter_context(server).kill)
                 clusters.wait_until(command, servers.WAIT_SECONDS_MAX, is_ready)
                 continue
             printed = servers.output("bash", "-c", command.replace("curl ", "curl --fail "), cwd=home, **variables)
-            assert not expected or printed.splitlines() == expected.replace("# => ", "").splitlines(), command
+            assert not expected or printed.splitlines() == expected, command
 
 
 def test_every_section_with_commands_has_a_test():
