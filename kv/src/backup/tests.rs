@@ -163,8 +163,10 @@ fn missing_moved_repeated_and_foreign_frames_are_detected() {
         frames
     };
     let (own, foreign) = (frames(&whole), frames(&other));
-    assert_eq!(own.len(), 5, "magic, header, two blocks, trailer");
-    for order in [[0, 1, 3, 2, 4], [0, 1, 2, 2, 4], [0, 1, 3, 3, 4], [0, 2, 1, 3, 4]] {
+    assert_eq!(own.len(), 6, "magic, header, three blocks, trailer");
+    for order in
+        [[0, 1, 2, 4, 3, 5], [0, 1, 3, 2, 4, 5], [0, 1, 2, 3, 3, 5], [0, 1, 2, 4, 4, 5], [0, 2, 1, 3, 4, 5]]
+    {
         let bytes: Vec<u8> = order.iter().flat_map(|i| own[*i].clone()).collect();
         assert!(decode(&bytes).is_err(), "{order:?}");
     }
@@ -173,7 +175,7 @@ fn missing_moved_repeated_and_foreign_frames_are_detected() {
         let bytes: Vec<u8> = kept.flat_map(|(_, frame)| frame.clone()).collect();
         assert!(decode(&bytes).is_err(), "{left_out}");
     }
-    for swapped in [1, 4] {
+    for swapped in [1, 5] {
         let mut mixed = own.clone();
         mixed[swapped].clone_from(&foreign[swapped]);
         assert!(decode(&mixed.concat()).is_err(), "{swapped}");
