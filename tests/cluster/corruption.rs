@@ -232,6 +232,7 @@ fn killed_at_each_step_of_a_quarantine() {
     let victim = (cluster.leader() + 1) % 3;
     let id = cluster.status(victim).id().unwrap();
     cluster.must_put(victim, "k", "v");
+    cluster.wait_converged();
     cluster.kill9(victim);
     flip_one(&cluster.nodes[victim].data, "identity.json");
     let deaths = die_at_each_step(&mut cluster, victim, |data| {

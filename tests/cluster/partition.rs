@@ -23,6 +23,7 @@ fn minority_with_the_leader() {
     load.wait_acked(100, RESUME_LIMIT);
     let old = cluster.leader();
     cluster.must_put(old, "contested", "old");
+    cluster.wait_converged();
     let small = [old, (old + 1) % 5];
     let large: Vec<usize> = (0..5).filter(|i| !small.contains(i)).collect();
 

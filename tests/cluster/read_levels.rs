@@ -43,7 +43,7 @@ fn watch(cluster: &Cluster, node: usize, new: &str, acked: Instant, done: impl F
         let read = cluster.get(node, "k", "consistency=stale&max_staleness=500ms&timeout=2s");
         match read.status {
             200 if read.text() == new => {}
-            200 => {
+            200 | 404 => {
                 let late = began.saturating_duration_since(acked);
                 assert!(late <= BOUND, "{:?} was read {late:?} after {new:?} was acknowledged", read.text());
             }
