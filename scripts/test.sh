@@ -7,13 +7,27 @@ cd "$(dirname "$0")/.."
 
 SKIPPED=()
 FAILED=()
+DURATIONS=()
 # The binary that the tests have built: a release build takes minutes.
 DEBUG_BINARY="${CARGO_TARGET_DIR:-target}/debug/vaultdb"
 
 # step NAME COMMAND...
 step() {
+    local began=$SECONDS
     printf '\n== %s\n' "$1"
     "${@:2}" || FAILED+=("$1")
+    DURATIONS+=("$(printf '%5d s  %s' $((SECONDS - began)) "$1")")
+}
+
+lints() { cargo clippy --workspace --all-targets --locked -- -D warnings; }
+documentation() { RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --locked; }
+
+# Most tests wait more than they compute. This compiles what the last steps need in that idle time. Those steps report the errors.
+compile_ahead() {
+    chrt --idle --pid 0 "$BASHPID"
+    cargo build --profile sim --locked -p vaultdb-sim
+    lints
+    documentation
 }
 
 # skippable NAME: runs scripts/NAME.sh, which says if it was skipped.
@@ -55,16 +69,16 @@ if cargo fmt --version >/dev/null 2>&1; then
 else
     SKIPPED+=("formatting (rustfmt is not installed)")
 fi
-if cargo clippy --version >/dev/null 2>&1; then
-    step "lints" cargo clippy --workspace --all-targets --locked -- -D warnings
-else
-    SKIPPED+=("lints (clippy is not installed)")
-fi
-step "documentation" env RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --locked
 step "types of the Python client" python_types
 step "previous release" previous_release
+step "build" cargo test --workspace --locked --no-run
+# In a process group of its own, so that it can be ended as a whole.
+set -m
+compile_ahead </dev/null >/dev/null 2>&1 &
+set +m
+ahead=$!
+trap 'kill -- "-$ahead" 2>/dev/null' EXIT
 step "tests" cargo test --workspace --locked --no-fail-fast
-step "simulated clusters" scripts/simulate.sh --ci
 step "unit tests of the demo" \
     env PYTHONPATH=scripts/bench:scripts/demo python3 -B -m unittest discover -s scripts/demo/tests
 step "rough clients" \
@@ -74,6 +88,17 @@ step "comparison with etcd" env VAULTDB_BINARY="$DEBUG_BINARY" scripts/etcd-test
 step "demo" demo
 step "containers" skippable compose-test
 step "packages" skippable dist-test
+wait "$ahead" || true
+trap - EXIT
+step "simulated clusters" scripts/simulate.sh --ci
+if cargo clippy --version >/dev/null 2>&1; then
+    step "lints" lints
+else
+    SKIPPED+=("lints (clippy is not installed)")
+fi
+step "documentation" documentation
+printf '\n%s' "${DURATIONS[@]}"
+printf '\n%5d s  in total\n' "$SECONDS"
 
 list() { printf '; %s' "$@"; }
 skipped="nothing was skipped"
