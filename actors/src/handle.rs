@@ -148,12 +148,7 @@ impl WorkerHandle {
             match timeout_at((deadline + ANSWER_GRACE).into(), answer).await {
                 Ok(Ok(answer)) => return answer,
                 Ok(Err(_)) => {}
-                Err(_) => {
-                    return Err(match freshness.consistency {
-                        Consistency::Linearizable | Consistency::Lease => ReadError::NoLeader,
-                        Consistency::Stale => ReadError::Overloaded,
-                    })
-                }
+                Err(_) => return Err(timed_out(freshness)),
             }
         }
         Err(ReadError::Unavailable)
@@ -192,7 +187,12 @@ impl WorkerHandle {
             match timeout_at((deadline + ANSWER_GRACE).into(), request).await {
                 Ok(Ok(answer)) => return answer,
                 Ok(Err(_)) => {}
-                Err(_) => return Err(ReadError::Overloaded),
+                Err(_) => {
+                    return Err(match scan.from {
+                        ScanFrom::Now(freshness) => timed_out(freshness),
+                        ScanFrom::Listing(_) => ReadError::Overloaded,
+                    })
+                }
             }
         }
         Err(ReadError::Unavailable)
@@ -393,4 +393,12 @@ async fn answer_soon<T, M>(
     request: Result<impl Future<Output = Result<T, MailboxError>>, NoActor<M>>,
 ) -> Option<T> {
     timeout(STATUS_TIMEOUT, request.ok()?).await.ok()?.ok()
+}
+
+/// The error of a read without an answer. It may have waited for the leader behind reads with a later deadline.
+fn timed_out(freshness: Freshness) -> ReadError {
+    match freshness.consistency {
+        Consistency::Linearizable | Consistency::Lease => ReadError::NoLeader,
+        Consistency::Stale => ReadError::Overloaded,
+    }
 }

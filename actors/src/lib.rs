@@ -5,6 +5,7 @@
 
 mod access;
 mod backup;
+mod batch_fill;
 mod component;
 mod consensus_node;
 pub mod edge;

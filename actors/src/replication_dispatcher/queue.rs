@@ -10,6 +10,7 @@ use vaultdb_kv::{failpoint, Command, WriteError};
 
 use super::counters::Counters;
 use super::write::{PendingWrite, QueuedWrite, WorkerResults, WriteResult};
+use crate::batch_fill::BatchFill;
 use crate::node::{Ack, Node};
 use crate::options::Options;
 use crate::status::ReplicationStatus;
@@ -23,6 +24,7 @@ pub(crate) struct Queue {
     pub node: Arc<dyn Node>,
     options: Options,
     waiting: RefCell<VecDeque<QueuedWrite>>,
+    fill: BatchFill,
     /// Writes admitted and not answered yet, whether they wait or were sent.
     pending: Cell<usize>,
     pending_bytes: Cell<usize>,
@@ -39,6 +41,7 @@ impl Queue {
             node,
             options,
             waiting: RefCell::default(),
+            fill: BatchFill::default(),
             pending: Cell::default(),
             pending_bytes: Cell::default(),
             answered: RefCell::default(),
@@ -59,6 +62,7 @@ impl Queue {
             self.pending_bytes.set(self.pending_bytes.get() + queued.write.bytes);
             self.waiting.borrow_mut().push_back(queued);
         }
+        self.fill.grown_to(self.waiting.borrow().len());
         failpoint::reach("write-queued");
         self.wake_workers();
     }
@@ -101,6 +105,14 @@ impl Queue {
     pub fn has_work(&self) -> bool {
         // Called while a panic unwinds, too.
         !self.is_closed.get() && self.waiting.try_borrow().is_ok_and(|waiting| !waiting.is_empty())
+    }
+
+    /// See [`BatchFill::wait`].
+    pub async fn fill(&self, answered: usize) {
+        let waiting = self.waiting.borrow().len();
+        if waiting < self.options.batch_commands_max && self.pending_bytes.get() < BATCH_BYTES_MAX {
+            self.fill.wait(answered, waiting).await;
+        }
     }
 
     /// Takes the waiting writes, up to the limits of a batch, and marks each as sent. Expired and abandoned writes are

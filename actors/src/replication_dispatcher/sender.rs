@@ -115,7 +115,7 @@ async fn send_next(sender: &Rc<Sender>, leadership: &Leadership) -> bool {
     let Some(deadline) = writes.iter().map(|queued| queued.write.deadline).max() else { return false };
     let leader = (!leadership.is_local).then_some(leader.id);
     let batch = Batch { commands, ack: sender.queue.ack, leader, since, deadline };
-    let sender = sender.clone();
+    let (queue, count, sender) = (&sender.queue, writes.len(), sender.clone());
     let mut sending = Box::pin(async move {
         let outcomes = timeout_at((deadline + BATCH_GRACE).into(), send(&sender, batch)).await;
         let timed_out = |_| vec![Err(ProposeError::Unknown { reason: "timed out".into() }); writes.len()];
@@ -123,7 +123,11 @@ async fn send_next(sender: &Rc<Sender>, leadership: &Leadership) -> bool {
         settle(&sender, leader.is_none(), writes, outcomes)
     });
     match timeout(BATCH_STALLED, &mut sending).await {
-        Ok(any_refused) => any_refused,
+        Ok(true) => true,
+        Ok(false) => {
+            queue.fill(count).await;
+            false
+        }
         Err(_) => {
             actix_rt::spawn(sending);
             false

@@ -9,10 +9,8 @@ use std::time::Instant;
 
 use vaultdb_kv::{Consistency, ReadError};
 
+use crate::batch_fill::BatchFill;
 use crate::node::Node;
-
-/// With two requests in flight, a read that arrives during one need not wait for its end.
-const IN_FLIGHT_MAX: usize = 2;
 
 pub(crate) trait WaitingRead: 'static {
     /// Whether the caller went away.
@@ -29,9 +27,9 @@ struct Inner<R> {
     node: Arc<dyn Node>,
     level: Consistency,
     next: RefCell<Batch<R>>,
-    in_flight: Cell<usize>,
-    /// A task that sends the next request is spawned, and runs after the reads that are ready now have joined.
-    is_scheduled: Cell<bool>,
+    fill: BatchFill,
+    /// Whether a task runs [`Inner::send_all`].
+    is_sending: Cell<bool>,
 }
 
 /// Bounded by the number of admitted requests: reads whose callers went away are removed before it grows.
@@ -54,45 +52,41 @@ impl<R: WaitingRead> ReadBatcher<R> {
             node,
             level,
             next: RefCell::default(),
-            in_flight: Cell::new(0),
-            is_scheduled: Cell::new(false),
+            fill: BatchFill::default(),
+            is_sending: Cell::new(false),
         }))
     }
 
     pub fn join(&self, read: R, deadline: Instant) {
-        {
-            let mut next = self.0.next.borrow_mut();
-            if next.reads.len() == next.reads.capacity() {
-                next.reads.retain(|read| !read.is_abandoned());
-            }
-            next.reads.push(read);
-            next.deadline = next.deadline.max(Some(deadline));
+        let mut next = self.0.next.borrow_mut();
+        if next.reads.len() == next.reads.capacity() {
+            next.reads.retain(|read| !read.is_abandoned());
         }
-        self.0.clone().schedule();
+        next.reads.push(read);
+        next.deadline = next.deadline.max(Some(deadline));
+        self.0.fill.grown_to(next.reads.len());
+        if !self.0.is_sending.replace(true) {
+            // It runs after the reads that are ready now have joined.
+            actix_rt::spawn(self.0.clone().send_all());
+        }
     }
 }
 
 impl<R: WaitingRead> Inner<R> {
-    fn schedule(self: Rc<Self>) {
-        if self.is_scheduled.get() || self.in_flight.get() == IN_FLIGHT_MAX {
-            return;
-        }
-        self.is_scheduled.set(true);
-        self.in_flight.set(self.in_flight.get() + 1);
-        actix_rt::spawn(async move {
-            self.is_scheduled.set(false);
-            let Batch { mut reads, deadline } = self.next.take();
+    /// Sends one request at a time, until no read waits.
+    async fn send_all(self: Rc<Self>) {
+        while let Batch { mut reads, deadline: Some(deadline) } = self.next.take() {
             reads.retain(|read| !read.is_abandoned());
-            if let Some(deadline) = deadline.filter(|_| !reads.is_empty()) {
-                let fresh = self.node.freshen(self.level.into(), deadline).await;
-                for read in reads {
-                    read.finish(&fresh);
-                }
+            if reads.is_empty() {
+                break;
             }
-            self.in_flight.set(self.in_flight.get() - 1);
-            if !self.next.borrow().reads.is_empty() {
-                self.schedule();
+            let fresh = self.node.freshen(self.level.into(), deadline).await;
+            let (answered, waiting) = (reads.len(), self.next.borrow().reads.len());
+            for read in reads {
+                read.finish(&fresh);
             }
-        });
+            self.fill.wait(answered, waiting).await;
+        }
+        self.is_sending.set(false);
     }
 }

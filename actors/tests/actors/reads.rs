@@ -63,20 +63,18 @@ async fn concurrent_reads_share_requests() {
         let first = start_reads(&node, 100, level);
         until("one request for the first reads", || async { requests() == 1 }).await;
         let second = start_reads(&node, 50, level);
-        until("another one for later reads", || async { requests() == 2 }).await;
-        let third = start_reads(&node, 50, level);
         for _ in 0..100 {
             tokio::task::yield_now().await;
         }
-        assert_eq!(requests(), 2, "no third request while two are in flight");
+        assert_eq!(requests(), 1, "no second request while one is in flight");
 
         node.fake.read_permits.add_permits(1);
         until("the first reads are answered", || async { first.get() == 100 }).await;
-        until("a request for the third reads", || async { requests() == 3 }).await;
-        assert_eq!((second.get(), third.get()), (0, 0), "answered by an earlier request");
+        until("a request for the later reads", || async { requests() == 2 }).await;
+        assert_eq!(second.get(), 0, "answered by an earlier request");
         node.fake.read_permits.add_permits(Semaphore::MAX_PERMITS / 2);
-        until("all are answered", || async { second.get() + third.get() == 100 }).await;
-        assert_eq!(requests(), 3);
+        until("all are answered", || async { second.get() == 50 }).await;
+        assert_eq!(requests(), 2);
         node.fake.read_permits.add_permits(Semaphore::MAX_PERMITS / 4);
     }
 }
@@ -119,6 +117,15 @@ fn two_keys(after: Option<Key>) -> PageRequest {
 
 async fn scan(node: &TestNode, from: ScanFrom, after: Option<Key>) -> Result<(Listing, Page), ReadError> {
     node.worker.scan(from, two_keys(after), within(2_000)).await
+}
+
+#[actix::test]
+async fn a_listing_behind_other_reads_reports_the_missing_leader() {
+    let node = TestNode::start(options()).await;
+    node.fake.hold_reads();
+    start_reads(&node, 1, Consistency::Linearizable);
+    let scanned = node.worker.scan(ScanFrom::Now(LINEARIZABLE), two_keys(None), within(1_000)).await;
+    assert_eq!(scanned.err(), Some(ReadError::NoLeader));
 }
 
 /// All pages show the state of the first one, whatever is written in between, even if the store actor is restarted.
