@@ -11,18 +11,18 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::stream::FuturesUnordered;
-use futures::StreamExt;
+use futures::{FutureExt, StreamExt};
 use openraft::raft::linearizable_read::LinearizerOption;
 use openraft::ServerState;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::timeout;
+use tokio::time::{timeout, timeout_at};
 use vaultdb_kv::{failpoint, NodeId};
 use vaultdb_storage::log::LogStore;
 
 use super::batches::serve_batches;
 use crate::context::Context;
-use crate::log_entry::LogPayload;
+use crate::log_entry::{LogPayload, PeerNode};
 use crate::raft::type_config::{log_id, StoredMembership};
 use crate::transport::connection_pool::Traffic;
 use crate::transport::message::{Proof, Request, Response};
@@ -31,6 +31,8 @@ use crate::transport::message::{Proof, Request, Response};
 const CALLERS_MAX: usize = 4096;
 /// Confirmations in progress at once: a second one begins while the answers to the first are on their way.
 const CONFIRMATIONS_MAX: usize = 2;
+/// After this time without a majority, the remaining voters are asked, too.
+const HEDGE: Duration = Duration::from_millis(2);
 
 /// Waits for the read index of a confirmation that begins after the call.
 type Caller = oneshot::Sender<Result<u64, String>>;
@@ -40,6 +42,8 @@ pub struct ReadIndex {
     context: Arc<Context>,
     log: Arc<dyn LogStore<LogPayload>>,
     callers: mpsc::Sender<Caller>,
+    /// The last majority that confirmed this leader. It is asked first.
+    quickest: Mutex<BTreeSet<NodeId>>,
     pub leases: Leases,
 }
 
@@ -87,7 +91,10 @@ impl ReadIndex {
         log: Arc<dyn LogStore<LogPayload>>,
     ) -> (Arc<Self>, mpsc::Receiver<Caller>) {
         let (callers, queue) = mpsc::channel(CALLERS_MAX);
-        (Arc::new(Self { context, log, callers, leases: Leases::default() }), queue)
+        (
+            Arc::new(Self { context, log, callers, quickest: Mutex::default(), leases: Leases::default() }),
+            queue,
+        )
     }
 
     /// Confirms once for all callers that wait, for as long as the runtime lives.
@@ -175,21 +182,28 @@ impl ReadIndex {
         let (asked, lease) = (Instant::now(), self.context.timing.read_lease());
         // While openraft says that this node leads, it has voted for no other.
         let mut supported_until = BTreeMap::from([(me, asked + lease)]);
-        let peers = leader.membership.nodes().filter(|(id, _)| **id != me);
-        let mut answers: FuturesUnordered<_> = peers
-            .filter(|(id, _)| voters.iter().any(|set| set.contains(id)))
-            .map(|(id, node)| {
-                let connection = self.context.connections.get(*id, &node.addr.raft, Traffic::Control);
-                let answer = connection.call(Request::ConfirmLeader { term: leader.term });
-                async move { (*id, answer.await) }
-            })
-            .collect();
+        let peers = leader
+            .membership
+            .nodes()
+            .filter(|(id, _)| **id != me && voters.iter().any(|set| set.contains(id)));
+        let (first, mut others): (Vec<_>, Vec<_>) =
+            peers.partition(|(id, _)| self.quickest.lock().contains(id));
+        let ask = |(&id, node): (&NodeId, &PeerNode)| {
+            let connection = self.context.connections.get(id, &node.addr.raft, Traffic::Control);
+            connection.call(Request::ConfirmLeader { term: leader.term }).map(move |answer| (id, answer))
+        };
+        let mut answers: FuturesUnordered<_> = first.into_iter().map(ask).collect();
         loop {
             if let Some(until) = reached_by_majorities(voters, &supported_until) {
                 self.leases.hold(leader.term, until);
+                *self.quickest.lock() = supported_until.into_keys().collect();
                 return Ok(());
             }
-            match answers.next().await {
+            let next = match others.is_empty() {
+                true => answers.next().await,
+                false => timeout_at((asked + HEDGE).into(), answers.next()).await.unwrap_or_default(),
+            };
+            match next {
                 // The voter got the request after `asked`, so it last heard the leader no earlier than this.
                 Some((id, Ok(Response::Confirmed { heard_us_ago }))) => {
                     let heard = heard_us_ago.and_then(|us| asked.checked_sub(Duration::from_micros(us)));
@@ -198,6 +212,7 @@ impl ReadIndex {
                 Some((id, answer)) => {
                     log::debug!("node {id} does not confirm term {}: {answer:?}", leader.term)
                 }
+                None if !others.is_empty() => answers.extend(others.drain(..).map(ask)),
                 None => return Err(format!("no majority confirms the leader of term {}", leader.term)),
             }
         }
