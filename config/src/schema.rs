@@ -135,7 +135,7 @@ settings! {
     /// `promotion_trailing_entries_max` behind, for `promotion_stable_ms_min` without interruption.
     promotion_contact_ms_max: u64 = 2_000, millis(1..=MINUTE_MS);
     promotion_trailing_entries_max: u64 = 4_096, number(0..=1_000_000_000);
-    promotion_stable_ms_min: u64 = 500, millis(0..=10 * MINUTE_MS);
+    promotion_stable_ms_min: u64 = 0, millis(0..=10 * MINUTE_MS);
     /// Members without contact for this long are removed while a quorum and three voters remain; 0: never.
     dead_member_timeout_ms: u64 = 0, millis(0..=30 * DAY_MS);
 

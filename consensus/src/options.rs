@@ -109,7 +109,7 @@ impl Default for Autopilot {
             contact_ms_max: 2_000,
             // What may be in flight to a follower that keeps up: eight messages of 512 entries.
             trailing_entries_max: 4_096,
-            stable_ms_min: 500,
+            stable_ms_min: 0,
             dead_member_timeout_ms: None,
         }
     }

@@ -55,18 +55,22 @@ pub(super) async fn obtain_identity(options: &BootOptions) -> Result<Origin, Boo
     if let Some(dir) = dir {
         make_log(dir, options)?;
     }
-    if let Some(form) = &options.form {
-        save(&identity, options)?;
-        return form_cluster(options, form, identity).await;
-    }
-    if options.join.is_empty() {
+    if options.form.is_none() && options.join.is_empty() {
         identity.bootstrap();
-    } else {
-        save(&identity, options)?;
-        join(&mut identity, options, Target { members: options.join.clone(), cluster_id: None }).await?;
+        return save(&identity, options).map(|()| identity.into());
     }
     save(&identity, options)?;
-    Ok(identity.into())
+    let node = options.node.clone();
+    let opening = tokio::task::spawn_blocking(move || Stores::open(&node));
+    let founding = match &options.form {
+        Some(form) => form_cluster(options, form, &mut identity).await?,
+        None => {
+            join(&mut identity, options, Target { members: options.join.clone(), cluster_id: None }).await?;
+            false
+        }
+    };
+    let stores = opening.await.map_err(|e| BootError::Failed(e.to_string()))??;
+    Ok(Origin { identity, founding, stores: Some(stores) })
 }
 
 /// A new node id in the same cluster, for a node whose data was set aside.
@@ -90,40 +94,34 @@ pub(super) async fn rejoin(options: &BootOptions, dir: &Path, rebuild: Rebuild) 
         );
         let target = Target { members: rebuild.peers, cluster_id: Some(rebuild.cluster_id) };
         join(&mut identity, options, target).await?;
-        identity.save(dir)?;
     }
     quarantine::joined(dir)?;
     Ok(identity.into())
 }
 
-/// Forms a cluster with other new nodes, or joins the one that a peer belongs to.
+/// Forms a cluster with other new nodes, or joins the one that a peer belongs to. Returns [`Origin::founding`].
 async fn form_cluster(
     options: &BootOptions,
     form: &FormOptions,
-    mut identity: Identity,
-) -> Result<Origin, BootError> {
-    let node = options.node.clone();
-    let opening = tokio::task::spawn_blocking(move || Stores::open(&node));
+    identity: &mut Identity,
+) -> Result<bool, BootError> {
     let link = Link::new(options.certificates.as_ref(), NEW_NODE.to_owned())?;
-    let founding = match discover(options, form, &identity, &link).await? {
+    match discover(options, form, identity, &link).await? {
         Discovered::Existing => {
-            join(&mut identity, options, Target { members: form.peers.clone(), cluster_id: None }).await?;
-            save(&identity, options)?;
-            false
+            join(identity, options, Target { members: form.peers.clone(), cluster_id: None }).await?;
+            Ok(false)
         }
         Discovered::New { plan, is_proposer } => {
             if !identity.found(plan.clone()) {
                 return Err(BootError::Failed("the cluster was formed without this node".into()));
             }
-            save(&identity, options)?;
+            save(identity, options)?;
             if is_proposer {
                 tell_founders(&link, &plan, &identity.instance);
             }
-            is_proposer
+            Ok(is_proposer)
         }
-    };
-    let stores = opening.await.map_err(|e| BootError::Failed(e.to_string()))??;
-    Ok(Origin { identity, founding, stores: Some(stores) })
+    }
 }
 
 async fn join(identity: &mut Identity, options: &BootOptions, target: Target) -> Result<(), BootError> {
@@ -138,7 +136,7 @@ async fn join(identity: &mut Identity, options: &BootOptions, target: Target) ->
     let joined = join_cluster(options, &target, &request).await?;
     identity.cluster_id = Some(joined.cluster_id);
     identity.node_id = Some(joined.id);
-    Ok(())
+    save(identity, options)
 }
 
 fn save(identity: &Identity, options: &BootOptions) -> Result<(), BootError> {

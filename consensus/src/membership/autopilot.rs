@@ -19,31 +19,36 @@ use super::registration::MembershipChanges;
 use crate::log_entry::PeerNode;
 use crate::raft::type_config::{Membership, TypeConfig};
 
-const CHECK_INTERVAL_MS: u64 = 50;
+const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// Dead members are never removed below this number of voters: two tolerate no more failures than one.
 const VOTERS_MIN: usize = 3;
 
 pub async fn run(changes: Arc<MembershipChanges>) {
-    let context = &changes.context;
     let mut observations = Observations::default();
     loop {
-        tokio::time::sleep(Duration::from_millis(CHECK_INTERVAL_MS)).await;
-        if !context.is_leader() {
-            observations = Observations::default();
-            continue;
-        }
-        let _lock = changes.lock.lock().await;
-        let Some((change, unchanged)) = find_change(&changes, &mut observations) else { continue };
-        if !is_safe(&changes, &change).await {
-            continue;
-        }
-        log::info!("membership: {change}");
-        // If another leader has changed the membership meanwhile, this change could undo that.
-        match context.raft.change_membership_if(change.clone().into_openraft(), false, [unchanged]).await {
-            Ok(_) => {}
-            Err(e) => log::info!("membership: {change}: {e} (retrying)"),
+        // Nodes that join together are promoted one right after the other.
+        if !make_change(&changes, &mut observations).await {
+            tokio::time::sleep(CHECK_INTERVAL).await;
         }
     }
+}
+
+/// Returns whether the membership has changed.
+async fn make_change(changes: &MembershipChanges, observations: &mut Observations) -> bool {
+    if !changes.context.is_leader() {
+        *observations = Observations::default();
+        return false;
+    }
+    let _lock = changes.lock.lock().await;
+    let Some((change, unchanged)) = find_change(changes, observations) else { return false };
+    if !is_safe(changes, &change).await {
+        return false;
+    }
+    log::info!("membership: {change}");
+    // If another leader has changed the membership meanwhile, this change could undo that.
+    let changed =
+        changes.context.raft.change_membership_if(change.clone().into_openraft(), false, [unchanged]).await;
+    changed.inspect_err(|e| log::info!("membership: {change}: {e} (retrying)")).is_ok()
 }
 
 /// Asks the nodes on which a change of the voters depends: one with a recent contact may be dead by now.
