@@ -20,7 +20,8 @@ use crate::write::propose::Proposer;
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// With a backlog, the keeper pauses this many times as long as it has worked, which leaves the rest to clients.
-const PAUSE_FACTOR: u32 = 4;
+const PAUSE_FACTOR: u32 = 12;
+const PAUSE_MAX: Duration = Duration::from_millis(250);
 
 pub struct LeaseKeeper {
     context: Arc<Context>,
@@ -78,7 +79,7 @@ impl LeaseKeeper {
                     }
                 }
             }
-            sleep(if has_more { CHECK_INTERVAL.min(begun.elapsed() * PAUSE_FACTOR) } else { CHECK_INTERVAL })
+            sleep(if has_more { PAUSE_MAX.min(begun.elapsed() * PAUSE_FACTOR) } else { CHECK_INTERVAL })
                 .await;
         }
     }
