@@ -13,6 +13,7 @@ use vaultdb_storage::StateMachine;
 use crate::api::{Leader, Leadership};
 use crate::identity::Member;
 use crate::options::Timing;
+use crate::raft::pacing::Pacing;
 use crate::raft::state_machine::Raft;
 use crate::raft::type_config::{decode_membership, Membership, StoredMembership};
 use crate::transport::connection::PeerConnection;
@@ -27,6 +28,7 @@ pub struct Context {
     pub store: Arc<StateMachine>,
     pub connections: Arc<ConnectionPool>,
     pub peers: Arc<PeerTable>,
+    pub pacing: Arc<Pacing>,
     /// Index of the last applied entry, published once its effect is readable.
     pub applied: watch::Receiver<u64>,
     pub leadership: watch::Sender<Arc<Leadership>>,

@@ -97,6 +97,9 @@ impl PeerService for Running {
         append: Append,
     ) -> io::Result<impl Future<Output = Response> + Send + 'static> {
         let (term, arrived) = (append.vote.term, Instant::now());
+        if !append.entries.is_empty() {
+            self.election_clock.note_entries(arrived, append.prev < append.leader_commit);
+        }
         let request = append_request(append)?;
         let raft = self.context.raft.clone();
         let mut call = Box::pin(async move { raft.append_entries(request).await });
@@ -127,6 +130,9 @@ impl PeerService for Running {
     }
 
     async fn answer(self: Arc<Self>, caller: Caller, request: Request) -> Response {
+        if matches!(request, Request::ReadIndex(_) | Request::Propose { .. }) {
+            self.context.pacing.hurry(caller.node);
+        }
         match request {
             Request::Heartbeat(append) => self.heartbeat(append).await,
             Request::Vote(call) => self.vote(call).await,

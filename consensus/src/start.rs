@@ -35,6 +35,7 @@ use crate::membership::version_rise::raise_version;
 use crate::options::{NodeOptions, RaftOptions};
 use crate::raft::log_storage::LogAdapter;
 use crate::raft::network::Network;
+use crate::raft::pacing::Pacing;
 use crate::raft::state_machine::{Raft, StateMachineAdapter};
 use crate::raft_service::Running;
 use crate::read_index::barrier::ReadBarrier;
@@ -241,7 +242,9 @@ async fn start_raft(
     let connections = ConnectionPool::new(&me, store.clone(), dialler, link, faults, runtime.clone());
     let connections = Arc::new(connections);
     let send_rate = config.node.raft.snapshot_bytes_per_second_max;
+    let pacing = Arc::new(Pacing::default());
     let network = Network {
+        pacing: pacing.clone(),
         connections: connections.clone(),
         round_trips: stages.round_trips.clone(),
         transfers: transfers.clone(),
@@ -270,6 +273,7 @@ async fn start_raft(
         store: stores.store.clone(),
         peers: connections.peers.clone(),
         connections,
+        pacing,
         applied,
         leadership: watch::channel(Arc::new(leadership::current(&raft, me.id))).0,
         fatal: watch::channel(None).0,

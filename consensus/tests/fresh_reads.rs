@@ -265,3 +265,20 @@ async fn no_stale_reads_after_a_snapshot_in_memory() {
 async fn no_stale_reads_after_a_snapshot_on_disk() {
     reads_after_an_installation(true).await;
 }
+
+/// The leader turns to some followers first, for entries and for confirmations. It must not depend on them.
+#[tokio::test]
+async fn any_majority_serves_writes_and_reads() {
+    let cluster = Cluster::start(5).await;
+    for silent in [[0, 1], [2, 3], [4, 0], [1, 2], [3, 4]] {
+        let leader = cluster.leader().await;
+        // They still hear the leader, so nothing but their silence tells it.
+        silent.iter().filter(|node| **node != leader).for_each(|node| cluster.mute(*node, leader));
+        for value in (0..10).map(|number| format!("{silent:?} {number}")) {
+            cluster.put(leader, "k", &value, 4_000).await.unwrap();
+            assert_eq!(cluster.read(leader, "k", 4_000).await, Ok(Some(value)));
+        }
+        cluster.heal();
+    }
+    cluster.stop().await;
+}

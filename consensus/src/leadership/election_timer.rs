@@ -14,13 +14,18 @@ use tokio::time::sleep_until;
 use crate::context::Context;
 use crate::options::Timing;
 use crate::raft::log_progress::LogProgress;
+use crate::raft::pacing::PAUSE;
 
 /// Pause between the elections of a node that founds a cluster and waits for the others to listen.
 const FOUNDING_RETRY: Duration = Duration::from_millis(50);
 
 /// When this node last heard from a leader or gave a vote.
 #[derive(Debug)]
-pub struct ElectionClock(Mutex<Instant>);
+pub struct ElectionClock {
+    since: Mutex<Instant>,
+    /// When the last entries arrived, and whether some were committed without this node.
+    entries: Mutex<Option<(Instant, bool)>>,
+}
 
 impl ElectionClock {
     /// `begun`: when this node began to start. Starting counts as waiting, but at most for the shortest timeout: the random
@@ -28,17 +33,32 @@ impl ElectionClock {
     pub fn new(begun: Instant, timing: &Timing) -> Self {
         let now = Instant::now();
         let counts = now.saturating_duration_since(begun).min(timing.vote_pause());
-        Self(Mutex::new(now.checked_sub(counts).unwrap_or(now)))
+        Self { since: Mutex::new(now.checked_sub(counts).unwrap_or(now)), entries: Mutex::default() }
     }
 
     /// Restarts the timer at `at`, unless it was restarted later.
     pub fn reset(&self, at: Instant) {
-        let mut since = self.0.lock();
+        let mut since = self.since.lock();
         *since = at.max(*since);
     }
 
+    pub fn note_entries(&self, at: Instant, trails: bool) {
+        *self.entries.lock() = Some((at, trails));
+    }
+
+    /// If the leader fails during writes, only the followers of its quorum can win (see [`crate::raft::pacing`]). They take the
+    /// first half of the range of timeouts, so that the first of them is as early as the first of all would be.
+    fn adjust(&self, timeout: Duration, timing: &Timing) -> Duration {
+        let is_recent = |at| self.since().saturating_duration_since(at) <= 2 * PAUSE;
+        match *self.entries.lock() {
+            Some((at, true)) if is_recent(at) => (timeout + timing.election_timeout_max()) / 2,
+            Some((at, false)) if is_recent(at) => (timeout + timing.vote_pause()) / 2,
+            _ => timeout,
+        }
+    }
+
     fn since(&self) -> Instant {
-        *self.0.lock()
+        *self.since.lock()
     }
 }
 
@@ -94,7 +114,7 @@ impl ElectionTimer {
             let timeout = election_timeout(timing);
             loop {
                 let since = self.since();
-                let due = since + wait_after(since, asked, timing, timeout);
+                let due = since + wait_after(since, asked, timing, self.clock.adjust(timeout, timing));
                 if due <= Instant::now() {
                     break;
                 }
@@ -172,6 +192,18 @@ mod tests {
         assert!(timeouts.iter().map(retry).all(|retry| (retries.0..retries.1).contains(&retry)));
         let early = timeouts.iter().filter(|timeout| **timeout < Duration::from_millis(325)).count();
         assert!((300..700).contains(&early), "{early} of 1000 in the first half");
+    }
+
+    #[test]
+    fn followers_with_the_latest_entries_campaign_first_but_never_within_the_lease() {
+        let clock = ElectionClock::new(Instant::now(), &TIMING);
+        let range = || [250, 400].map(|ms| clock.adjust(Duration::from_millis(ms), &TIMING).as_millis());
+        for (trails, expected) in [(false, [250, 325]), (true, [325, 400])] {
+            clock.note_entries(clock.since(), trails);
+            assert_eq!(range(), expected);
+        }
+        clock.reset(clock.since() + 3 * PAUSE);
+        assert_eq!(range(), [250, 400]);
     }
 
     /// Only a failed pre-vote is repeated soon.

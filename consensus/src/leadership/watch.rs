@@ -14,6 +14,7 @@ use crate::raft::state_machine::Raft;
 pub async fn watch_leadership(context: Arc<Context>) {
     let mut metrics = context.raft.server_metrics();
     loop {
+        context.pacing.set_voters(context.me.id, context.membership().get_joint_config());
         let seen = current(&context.raft, context.me.id);
         context.leadership.send_if_modified(|known| {
             let changed = **known != seen;

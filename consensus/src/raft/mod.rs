@@ -1,8 +1,10 @@
 //! openraft and what it needs of us: a log, a state machine and a network.
 
+mod append_stream;
 pub mod log_progress;
 pub mod log_storage;
 pub mod network;
+pub mod pacing;
 mod runtime;
 pub mod state_machine;
 #[cfg(test)]

@@ -13,10 +13,11 @@ use openraft::raft::{
     TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{OptionalSend, RaftNetworkFactory, RaftNetworkV2};
-use tokio::time::timeout;
 use vaultdb_kv::{Histogram, NodeId};
 use vaultdb_storage::{Snapshot, Vote};
 
+use super::append_stream::{is_current, paced, Merged};
+use super::pacing::Pacing;
 use super::runtime::DISK_MS_MAX;
 use super::type_config::{
     index_of, log_id, raft_log_id, raft_vote, vote, RaftLogId, RaftSnapshot, RaftVote, TypeConfig,
@@ -30,9 +31,6 @@ use crate::transport::message::{Append, AppendAnswer, Request, Response, VoteCal
 
 /// Appends in flight to one peer. More would hardly raise the throughput, which the peer's fsync limits.
 const APPENDS_IN_FLIGHT_MAX: usize = 8;
-/// How long a request that only announces a commit may wait for entries to travel with, in milliseconds. A linearizable
-/// read on a follower is not delayed: the heartbeat that confirms the leader announces the commit, too.
-const COMMIT_WAIT_MS: u64 = 1;
 /// Heartbeat intervals for the answer to a heartbeat. openraft sends the next one to this peer only then.
 const HEARTBEAT_INTERVALS_MAX: u32 = 3;
 /// Time for a peer to answer a ping before a snapshot is sent to it.
@@ -49,6 +47,7 @@ pub struct Network {
     pub round_trips: Arc<Histogram>,
     pub transfers: Arc<Transfers>,
     pub snapshot_limit: SendLimit,
+    pub pacing: Arc<Pacing>,
 }
 
 /// openraft's client for one peer and one kind of traffic.
@@ -151,17 +150,24 @@ fn pipeline<'s, S>(
 where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
 {
-    let answers = merge_commits(input).map(move |Merged { rpc, stands_for_two }| {
+    let answers = paced(input, network.pacing.clone(), to).map(move |Merged { rpc, stands_for_two }| {
         let prev = rpc.prev_log_id;
         let last: Option<RaftLogId> = rpc.entries.last().map(|e| e.log_id).or(prev);
         let transfers = (!rpc.entries.is_empty()).then(|| network.transfers.clone());
         // Earlier entries may be on the peer's disk already.
         let is_new = rpc.entries.last().is_some_and(|e| log_id(&e.log_id).term == rpc.vote.leader_id.term);
         let (peers, sent) = (network.connections.peers.clone(), Instant::now());
+        let pacing =
+            (!rpc.entries.is_empty()).then(|| network.pacing.clone()).inspect(|pacing| pacing.sent(to, sent));
+        let is_current = is_current(&rpc);
         let call = connection.call(Request::Append(append(rpc)));
         async move {
             let answer = append_answer(Duration::from_millis(DISK_MS_MAX), call).await;
-            if is_new && matches!(answer, Ok(AppendAnswer::Success)) {
+            let has_succeeded = matches!(answer, Ok(AppendAnswer::Success));
+            if let Some(pacing) = pacing {
+                pacing.answered(to, is_current && has_succeeded, Instant::now());
+            }
+            if is_new && has_succeeded {
                 peers.record_append(to, sent.elapsed());
             }
             let answer = answer.and_then(|answer| append_result(answer, prev, last));
@@ -210,39 +216,6 @@ fn check_lag(
         }
         _ => answer,
     }
-}
-
-struct Merged {
-    rpc: AppendEntriesRequest<TypeConfig>,
-    /// It replaces a request without entries that came before it.
-    stands_for_two: bool,
-}
-
-/// openraft announces each commit to each follower at once, in a request of its own if there are no new entries. Under
-/// load the next entries follow a moment later and announce the same, so such a request waits for them. With few
-/// connections this saves half of all messages.
-///
-/// Both requests ask whether the peer has the same previous entry, and a later commit implies the earlier one.
-fn merge_commits<S>(input: S) -> impl Stream<Item = Merged> + Send
-where
-    S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
-{
-    futures::stream::unfold((input.fuse(), None), |(mut input, pending)| async move {
-        let rpc = match pending {
-            Some(pending) => pending,
-            None => input.next().await?,
-        };
-        if !rpc.entries.is_empty() {
-            return Some((Merged { rpc, stands_for_two: false }, (input, None)));
-        }
-        match timeout(Duration::from_millis(COMMIT_WAIT_MS), input.next()).await {
-            Ok(Some(next)) if next.prev_log_id == rpc.prev_log_id && next.vote == rpc.vote => {
-                Some((Merged { rpc: next, stands_for_two: true }, (input, None)))
-            }
-            Ok(next) => Some((Merged { rpc, stands_for_two: false }, (input, next))),
-            Err(_) => Some((Merged { rpc, stands_for_two: false }, (input, None))),
-        }
-    })
 }
 
 impl Peer {

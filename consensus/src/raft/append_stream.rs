@@ -1,0 +1,68 @@
+//! Decides when the next append to a follower is taken from openraft, which puts all entries up to that moment into it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::stream::{unfold, Stream, StreamExt};
+use openraft::raft::AppendEntriesRequest;
+use tokio::time::timeout;
+use vaultdb_kv::NodeId;
+
+use super::pacing::Pacing;
+use super::type_config::TypeConfig;
+
+/// How long a request that only announces a commit may wait for entries to travel with.
+const COMMIT_WAIT: Duration = Duration::from_millis(1);
+
+type Append = AppendEntriesRequest<TypeConfig>;
+
+pub struct Merged {
+    pub rpc: Append,
+    /// It replaces a request without entries that came before it.
+    pub stands_for_two: bool,
+}
+
+/// Whether the follower has all committed entries with this append.
+pub fn is_current(rpc: &Append) -> bool {
+    rpc.entries.last().map(|entry| entry.log_id).or(rpc.prev_log_id) >= rpc.leader_commit
+}
+
+pub fn paced(
+    input: impl Stream<Item = Append> + Unpin,
+    pacing: Arc<Pacing>,
+    to: NodeId,
+) -> impl Stream<Item = Merged> {
+    pacing.forget(to);
+    unfold((input.fuse(), pacing, None, false), move |(mut input, pacing, pending, may_pause)| async move {
+        if may_pause {
+            pacing.pause(to).await;
+        }
+        let rpc = match pending {
+            Some(pending) => pending,
+            None => input.next().await?,
+        };
+        let (merged, pending) = merge_commit(rpc, &mut input).await;
+        let may_pause = is_current(&merged.rpc) && !merged.rpc.entries.is_empty();
+        Some((merged, (input, pacing, pending, may_pause)))
+    })
+}
+
+/// openraft announces each commit to each follower at once, in a request of its own if there are no new entries. Under
+/// load the next entries follow a moment later and announce the same, so such a request waits for them. With few
+/// connections this saves half of all messages.
+///
+/// Both requests ask whether the peer has the same previous entry, and a later commit implies the earlier one. Also returns a next
+/// request that could not be merged.
+async fn merge_commit(
+    rpc: Append,
+    input: &mut (impl Stream<Item = Append> + Unpin),
+) -> (Merged, Option<Append>) {
+    let next =
+        if rpc.entries.is_empty() { timeout(COMMIT_WAIT, input.next()).await.ok().flatten() } else { None };
+    match next {
+        Some(next) if next.prev_log_id == rpc.prev_log_id && next.vote == rpc.vote => {
+            (Merged { rpc: next, stands_for_two: true }, None)
+        }
+        next => (Merged { rpc, stands_for_two: false }, next),
+    }
+}

@@ -1,0 +1,171 @@
+//! Replicates to a quorum first. The fastest followers that complete a majority get new entries at once. The others get them
+//! after a pause, in fewer and larger appends (ADR 22).
+//!
+//! Invariant: this only delays appends, each by at most [`PAUSE`]. What is committed remains openraft's decision.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio::time::timeout;
+use vaultdb_kv::NodeId;
+
+pub const PAUSE: Duration = Duration::from_millis(10);
+/// A follower whose clients have needed the current state gets no pauses for this long.
+const HURRY: Duration = Duration::from_millis(50);
+/// A follower replaces one of the quorum if it is this many times as fast.
+const ADVANTAGE_MIN: u32 = 2;
+/// The latest append counts as one of this many in the average.
+const SMOOTHING: u32 = 8;
+
+/// The voters besides this node. Empty during a change of the voters, so that nobody pauses.
+#[derive(Default)]
+pub struct Pacing(Mutex<BTreeMap<NodeId, Follower>>);
+
+#[derive(Default)]
+struct Follower {
+    /// Of its appends, on average. `None` until it has answered one, and while it catches up.
+    latency: Option<Duration>,
+    /// When each of them was sent.
+    unanswered: VecDeque<Instant>,
+    is_in_quorum: bool,
+    hurried: Option<Instant>,
+    wake: Arc<Notify>,
+}
+
+impl Follower {
+    /// Lower is better. One that has stopped answering gets worse with time.
+    fn rank(&self, now: Instant) -> Duration {
+        let silence = self.unanswered.front().map_or(Duration::ZERO, |sent| now - *sent);
+        let divisor = if self.is_in_quorum { ADVANTAGE_MIN } else { 1 };
+        self.latency.map_or(Duration::MAX, |latency| latency.max(silence) / divisor)
+    }
+
+    fn is_hurried(&self, now: Instant) -> bool {
+        self.hurried.is_some_and(|at| now - at < HURRY)
+    }
+}
+
+impl Pacing {
+    pub fn set_voters(&self, me: NodeId, joint: &[BTreeSet<NodeId>]) {
+        let others = joint.iter().flatten().filter(|id| joint.len() == 1 && **id != me);
+        *self.0.lock() = others.map(|id| (*id, Follower::default())).collect();
+    }
+
+    /// Its stream has failed or begins anew.
+    pub fn forget(&self, to: NodeId) {
+        self.update(to, |follower| *follower = Follower::default());
+    }
+
+    pub fn sent(&self, to: NodeId, now: Instant) {
+        self.update(to, |follower| follower.unanswered.push_back(now));
+    }
+
+    /// `is_current`: the append reached the commit index, and succeeded.
+    pub fn answered(&self, to: NodeId, is_current: bool, now: Instant) {
+        self.update(to, |follower| {
+            let took = follower.unanswered.pop_front().map(|sent| now - sent).filter(|_| is_current);
+            follower.latency =
+                took.map(|took| (follower.latency.unwrap_or(took) * (SMOOTHING - 1) + took) / SMOOTHING);
+        });
+    }
+
+    /// The clients of a follower wait for what it has not received yet.
+    pub fn hurry(&self, to: NodeId) {
+        self.update(to, |follower| {
+            follower.hurried = Some(Instant::now());
+            follower.wake.notify_waiters();
+        });
+    }
+
+    /// Called after each append to a follower that is not catching up.
+    pub async fn pause(&self, to: NodeId) {
+        if let Some(wake) = self.decide(to, Instant::now()) {
+            drop(timeout(PAUSE, wake.notified()).await);
+        }
+    }
+
+    /// Chooses the quorum anew. If the follower is to pause, returns what ends that early.
+    fn decide(&self, to: NodeId, now: Instant) -> Option<Arc<Notify>> {
+        let mut followers = self.0.lock();
+        let needed = followers.len().div_ceil(2);
+        let mut ranked: Vec<_> = followers.values_mut().collect();
+        ranked.sort_by_key(|follower| follower.rank(now));
+        for (place, follower) in ranked.into_iter().enumerate() {
+            follower.is_in_quorum = place < needed;
+            if follower.is_in_quorum {
+                follower.wake.notify_waiters();
+            }
+        }
+        let follower = followers.get(&to)?;
+        let pauses = !follower.is_in_quorum && follower.latency.is_some() && !follower.is_hurried(now);
+        pauses.then(|| follower.wake.clone())
+    }
+
+    fn update(&self, id: NodeId, change: impl FnOnce(&mut Follower)) {
+        if let Some(follower) = self.0.lock().get_mut(&id) {
+            change(follower);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+
+    use super::*;
+
+    const MS: Duration = Duration::from_millis(1);
+
+    /// Node 0 leads. Each follower has answered in as many milliseconds as its id.
+    fn cluster(voters: u64, now: Instant) -> Pacing {
+        let pacing = Pacing::default();
+        pacing.set_voters(0, &[(0..voters).collect()]);
+        for id in 1..voters {
+            pacing.sent(id, now);
+            pacing.answered(id, true, now + MS * id as u32);
+        }
+        pacing
+    }
+
+    fn paused(pacing: &Pacing, now: Instant) -> Vec<NodeId> {
+        (1..9).filter(|id| pacing.decide(*id, now).is_some()).collect()
+    }
+
+    #[test]
+    fn the_fastest_majority_never_pauses() {
+        for voters in 1..8 {
+            let now = Instant::now();
+            assert_eq!(paused(&cluster(voters, now), now), Vec::from_iter(voters / 2 + 1..voters));
+        }
+    }
+
+    #[test]
+    fn a_follower_that_hangs_fails_or_lags_is_replaced() {
+        let now = Instant::now();
+        let faults: [&dyn Fn(&Pacing); 3] =
+            [&|pacing| pacing.sent(1, now), &|pacing| pacing.forget(1), &|pacing| {
+                pacing.answered(1, false, now)
+            }];
+        for fault in faults {
+            let pacing = cluster(5, now);
+            let wake = pacing.decide(3, now).expect("it pauses");
+            let woken = wake.notified();
+            fault(&pacing);
+            assert!(pacing.decide(4, now + PAUSE).is_some());
+            assert!(woken.now_or_never().is_some());
+        }
+    }
+
+    #[test]
+    fn nobody_pauses_while_its_clients_wait_or_the_voters_change() {
+        let now = Instant::now();
+        let pacing = cluster(5, now);
+        pacing.hurry(3);
+        assert_eq!((paused(&pacing, now), paused(&pacing, Instant::now() + HURRY)), (vec![4], vec![3, 4]));
+        pacing.set_voters(0, &[(0..5).collect(), (0..4).collect()]);
+        assert!(pacing.0.lock().is_empty());
+    }
+}
