@@ -80,6 +80,7 @@ impl Connection {
         ready!(Pin::new(&mut self.stream).poll_read(cx, buffer))?;
         if buffer.filled().len() > before {
             self.is_asked = true;
+            self.pipeline.next_epoch();
         } else if self.is_asked || self.half_closed.is_some() {
             let wait = self.half_closed.get_or_insert_with(|| Box::pin(sleep(HALF_CLOSED_WAIT)));
             ready!(wait.as_mut().poll(cx));

@@ -17,6 +17,7 @@ use actix_http::{Extensions, HttpMessage, Request};
 use bytes::Bytes;
 use memchr::memchr_iter;
 use tokio::time::sleep;
+use vaultdb_kv::Revision;
 
 /// Requests that wait for an earlier one to be answered. actix-http decodes no more once there are 16.
 pub(crate) const WAITING_MAX: usize = 15;
@@ -40,6 +41,30 @@ struct State {
     is_idle: Cell<bool>,
     /// Whether actix-http got a part of a request since the last answer.
     has_part: Cell<bool>,
+    /// Counts what a later read must not overtake: the arrival of data, and requests that may write.
+    epoch: Cell<u64>,
+    /// The epoch in which the last successful linearizable read began, and the revision that it saw.
+    confirmed: Cell<Option<(u64, Revision)>>,
+}
+
+/// Lets pipelined linearizable reads share one confirmation by the leader. In the extensions of their requests.
+///
+/// Invariant: a read uses only a confirmation that began after it had arrived, and after all writes before it on its connection.
+pub(crate) struct SharedConfirmation {
+    state: Rc<State>,
+    epoch: u64,
+}
+
+impl SharedConfirmation {
+    /// A local store at this revision is fresh enough for the read. After a restart, the store can be below it.
+    pub(crate) fn revision(&self) -> Option<Revision> {
+        self.state.confirmed.get().and_then(|(epoch, revision)| (epoch == self.epoch).then_some(revision))
+    }
+
+    /// Called after this request has made a linearizable read.
+    pub(crate) fn record(self, revision: Revision) {
+        self.state.confirmed.set(Some((self.epoch, revision)));
+    }
 }
 
 /// A request that is being served. Dropped with the body of its answer.
@@ -77,10 +102,22 @@ impl Pipeline {
     /// Called with each request that no longer waits.
     pub(crate) fn begin(request: &mut Request) -> Option<Served> {
         let data = request.take_conn_data()?;
-        let state = &data.get::<Pipeline>()?.0;
+        let pipeline @ Pipeline(state) = data.get()?;
         state.connection_data.get_or_init(|| Rc::downgrade(&data));
         state.is_idle.set(false);
+        if !request.method().is_safe() {
+            pipeline.next_epoch();
+        }
+        let shared = SharedConfirmation { state: Rc::clone(state), epoch: state.epoch.get() };
+        // A lone request saves the allocation.
+        if state.heads.get() > 1 || shared.revision().is_some() {
+            request.extensions_mut().insert(shared);
+        }
         Some(Served { state: Rc::clone(state), is_chunked: request.chunked().unwrap_or(false) })
+    }
+
+    pub(crate) fn next_epoch(&self) {
+        self.0.epoch.update(|epoch| epoch + 1);
     }
 
     pub(crate) fn waiting(&self) -> usize {

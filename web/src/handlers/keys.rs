@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use actix_web::dev::Payload;
 use actix_web::http::header::{HeaderValue, LOCATION};
 use actix_web::http::StatusCode;
+use actix_web::HttpMessage;
 use bytes::Bytes;
 use tokio::time::sleep_until;
 use vaultdb_actors::edge::Permit;
@@ -17,6 +18,7 @@ use vaultdb_kv::{
 
 use crate::audit_log::note_names;
 use crate::handlers::{early_ack, history};
+use crate::pipeline::SharedConfirmation;
 use crate::problem::{Code, Effect, Problem};
 use crate::request::body::{read_body, BodyLimit};
 use crate::request::json::parse_pairs;
@@ -291,10 +293,16 @@ async fn read(
 ) -> Result<(Key, Found), Problem> {
     let params = call.params()?;
     let _permit = worker.admit_read(&params)?;
-    let freshness = params.freshness(worker.shared.options.read_consistency)?;
+    let mut freshness = params.freshness(worker.shared.options.read_consistency)?;
     let consistency = freshness.consistency;
     let key = parse_key(call.raw_key).map_err(|problem| problem.of_read(consistency))?;
     let deadline = call.deadline(&params, worker.shared.options.request_timeout);
+    let shared = call.http.extensions_mut().remove::<SharedConfirmation>();
+    let shared = shared.filter(|_| consistency == Consistency::Linearizable && params.revision.is_none());
+    if let Some(revision) = shared.as_ref().and_then(SharedConfirmation::revision) {
+        freshness.min_revision = freshness.min_revision.max(Some(revision));
+        freshness.consistency = Consistency::Stale;
+    }
     let answer = match params.revision {
         // Boxed, so that the future of an ordinary read stays small.
         Some(revision) => {
@@ -303,6 +311,9 @@ async fn read(
         None => worker.node.read(key.clone(), freshness, deadline).await.map_err(Problem::from),
     };
     let answer = answer.map_err(|problem| problem.of_read(consistency))?;
+    if let Some(shared) = shared {
+        shared.record(answer.revision);
+    }
     let revision = answer.revision;
     match answer.found {
         Some(stored) => Ok((key, Found { consistency, revision, stored })),

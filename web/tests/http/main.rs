@@ -27,6 +27,7 @@ mod mistakes;
 mod openapi;
 mod operations;
 mod peer;
+mod pipelining;
 mod preconditions;
 mod server;
 mod tls;
