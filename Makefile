@@ -54,8 +54,8 @@ fix: install-deps ## Format the code and apply clippy's suggestions
 	@$(CARGO) fmt --all
 
 .PHONY: bench
-bench: NAME := writes
-bench: ## Run a benchmark, by default writes per second (NAME=... ARGS=...; scripts/bench.sh lists them)
+bench: NAME := summary
+bench: ## Run a benchmark, by default the comparison with etcd (NAME=... ARGS=...; scripts/bench.sh lists them)
 	@scripts/bench.sh "$(NAME)" $(ARGS)
 
 .PHONY: simulate

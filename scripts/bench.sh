@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
 # Runs a benchmark on this machine: scripts/bench.sh NAME [ARGS...]. Most take --help. docs/benchmarks.md explains the results.
 #
+#   summary    one table of writes, reads and formation, compared with etcd and the limits of the machine (6 min, --fast: 1)
 #   writes     writes per second on five nodes; flags are those of `vaultdb bench`, and --nodes N
 #   reads      reads at each consistency level, compared with etcd and a bare actix-web server (13 min, --fast: 4)
 #   compare    writes compared with etcd (15 min, --fast: 4)
-#   etcd_api   the etcd API compared with etcd, with the same client (3 min, --fast: 1)
 #   lists      writes while a client lists 100,000 keys of 1 KiB (2 min, --fast: 1)
 #   recovery   time to form a cluster, fail over, restart and join, compared with etcd (10 min, --fast: 3)
 #   spread     reads over five nodes that each have a tenth of a processor (4 min, --fast: 1)
@@ -64,19 +64,20 @@ log | cache)
     scripts/install-deps.sh >&2
     exec cargo bench --locked -p vaultdb-storage --bench "$name" -- "$@"
     ;;
-compare | etcd_api | lists | reads | recovery) scripts/install-deps.sh --compare >&2 ;;
+compare | lists | reads | recovery | summary) scripts/install-deps.sh --compare >&2 ;;
 *) scripts/install-deps.sh --bench >&2 ;;
 esac
 
 say "building"
 case "$name" in
-compare | etcd_api | lists | recovery) prepare_etcd ;;
+compare | lists | recovery) prepare_etcd ;;
 # copy.py would hide Python's module of that name.
 copy) name=copy_keys ;;
-reads)
+reads | summary)
     prepare_etcd
-    build -p vaultdb-bench --example hello
+    build -p vaultdb-bench --examples
     paths+=(--hello "$target/release/examples/hello")
+    if [ "$name" = summary ]; then paths+=(--epoll "$target/release/examples/epoll"); fi
     ;;
 against)
     build_commit "$@"

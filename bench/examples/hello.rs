@@ -1,5 +1,5 @@
-//! A minimal actix-web server that responds to every GET with the same bytes. scripts/bench.sh uses it as the upper limit for
-//! reads. It has the same allocator and number of threads as a node.
+//! A minimal actix-web server that responds to every request with the same bytes. scripts/bench.sh uses it as the upper limit for
+//! a node. It has the same allocator and number of threads as a node.
 //!
 //! `hello PORT WORKERS BODY_BYTES`
 
@@ -34,11 +34,11 @@ async fn serve(port: u16, workers: usize, body_bytes: usize) -> std::io::Result<
     let body = web::Bytes::from(vec![b'x'; body_bytes]);
     let app = move || {
         let body = body.clone();
-        let response = move || {
+        let response = move |_: web::Bytes| {
             let body = body.clone();
             async move { HttpResponse::Ok().content_type("application/octet-stream").body(body) }
         };
-        App::new().default_service(web::get().to(response))
+        App::new().default_service(web::to(response))
     };
     HttpServer::new(app).workers(workers).bind(("127.0.0.1", port))?.run().await
 }

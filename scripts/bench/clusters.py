@@ -20,6 +20,7 @@ START_SECONDS_MAX = 60
 STOP_SECONDS_MAX = 15
 ASK_SECONDS_MAX = 2
 POLL_SECONDS = 0.1
+FORMED_POLL_SECONDS = 0.02
 LOG_TAIL_BYTES = 3000
 TICKS_PER_SECOND = os.sysconf("SC_CLK_TCK")
 # Timers and heartbeats of an idle node take less than this share of a processor.
@@ -112,11 +113,11 @@ class Cluster:
         inherited = {name: value for name, value in os.environ.items() if not name.startswith(("VAULTDB_", "ETCD_"))}
         self.environment = inherited | self.settings
         try:
+            self.started = time.monotonic()
             # One by one, so that an interruption stops those already running.
             for node in range(self.nodes):
                 self.processes.append(self.spawn(node))
-            self.started = time.monotonic()
-            wait_until(f"{self.nodes} nodes of {self.name} form a cluster", START_SECONDS_MAX, self.formed)
+            wait_until(f"{self.nodes} nodes of {self.name} form a cluster", START_SECONDS_MAX, self.formed, FORMED_POLL_SECONDS)
         except BaseException as error:
             tails = self.log_tails()
             self.stop()
@@ -340,15 +341,16 @@ class Etcd(Cluster):
 
 
 class Hello(Cluster):
-    """bench/examples/hello.rs: one server that answers every GET with the same bytes. The upper limit for reads."""
+    """One server of bench/examples, which answers every request with the same bytes. The upper limit for a node."""
 
     name = "hello-world"
     client_port = 17000
     peer_port = 18000
 
-    def __init__(self, binary, directory, workers, body_bytes):
+    def __init__(self, binary, directory, *numbers):
+        """`numbers`: its arguments after the port."""
         super().__init__(binary, 1, directory)
-        self.numbers = [str(workers), str(body_bytes)]
+        self.numbers = [str(number) for number in numbers]
 
     def endpoint(self, node):
         return f"127.0.0.1:{self.client_port + node}"
