@@ -39,6 +39,8 @@ def watch_until(command, stdin, last):
         while last not in text and (line := watch.stdout.readline()):
             text += line
         watch.terminate()
+        # A closed pipe would end etcdctl before it has released its lock.
+        watch.communicate()
     assert last in text, command
     return text
 
