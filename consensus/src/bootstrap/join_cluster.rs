@@ -17,7 +17,7 @@ pub(super) const READY_TIMEOUT: Duration = Duration::from_secs(3);
 /// Its check that says whether there is a majority.
 const READ_CHECK: &str = "linearizable_read";
 /// Wait after all members refused: first and longest.
-const BACKOFF: (Duration, Duration) = (Duration::from_millis(10), Duration::from_secs(1));
+const BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
 
 /// How long a conflict may last. A node that lost its disk has one until the leader misses its former process, after 2 s.
 const CONFLICT_WAIT_MAX: Duration = Duration::from_secs(5);
@@ -67,7 +67,7 @@ pub(super) async fn join_cluster(
             log::info!("waiting to join through {member}: {reason} (retrying)");
         }
         sleep(backoff).await;
-        backoff = (backoff * 3 / 2).min(backoff_max);
+        backoff = (backoff * 2).min(backoff_max);
     }
 }
 

@@ -55,22 +55,18 @@ pub(super) async fn obtain_identity(options: &BootOptions) -> Result<Origin, Boo
     if let Some(dir) = dir {
         make_log(dir, options)?;
     }
-    if options.form.is_none() && options.join.is_empty() {
+    if let Some(form) = &options.form {
+        save(&identity, options)?;
+        return form_cluster(options, form, identity).await;
+    }
+    if options.join.is_empty() {
         identity.bootstrap();
-        return save(&identity, options).map(|()| identity.into());
+    } else {
+        save(&identity, options)?;
+        join(&mut identity, options, Target { members: options.join.clone(), cluster_id: None }).await?;
     }
     save(&identity, options)?;
-    let node = options.node.clone();
-    let opening = tokio::task::spawn_blocking(move || Stores::open(&node));
-    let founding = match &options.form {
-        Some(form) => form_cluster(options, form, &mut identity).await?,
-        None => {
-            join(&mut identity, options, Target { members: options.join.clone(), cluster_id: None }).await?;
-            false
-        }
-    };
-    let stores = opening.await.map_err(|e| BootError::Failed(e.to_string()))??;
-    Ok(Origin { identity, founding, stores: Some(stores) })
+    Ok(identity.into())
 }
 
 /// A new node id in the same cluster, for a node whose data was set aside.
@@ -94,34 +90,40 @@ pub(super) async fn rejoin(options: &BootOptions, dir: &Path, rebuild: Rebuild) 
         );
         let target = Target { members: rebuild.peers, cluster_id: Some(rebuild.cluster_id) };
         join(&mut identity, options, target).await?;
+        identity.save(dir)?;
     }
     quarantine::joined(dir)?;
     Ok(identity.into())
 }
 
-/// Forms a cluster with other new nodes, or joins the one that a peer belongs to. Returns [`Origin::founding`].
+/// Forms a cluster with other new nodes, or joins the one that a peer belongs to.
 async fn form_cluster(
     options: &BootOptions,
     form: &FormOptions,
-    identity: &mut Identity,
-) -> Result<bool, BootError> {
+    mut identity: Identity,
+) -> Result<Origin, BootError> {
+    let node = options.node.clone();
+    let opening = tokio::task::spawn_blocking(move || Stores::open(&node));
     let link = Link::new(options.certificates.as_ref(), NEW_NODE.to_owned())?;
-    match discover(options, form, identity, &link).await? {
+    let founding = match discover(options, form, &identity, &link).await? {
         Discovered::Existing => {
-            join(identity, options, Target { members: form.peers.clone(), cluster_id: None }).await?;
-            Ok(false)
+            join(&mut identity, options, Target { members: form.peers.clone(), cluster_id: None }).await?;
+            save(&identity, options)?;
+            false
         }
         Discovered::New { plan, is_proposer } => {
             if !identity.found(plan.clone()) {
                 return Err(BootError::Failed("the cluster was formed without this node".into()));
             }
-            save(identity, options)?;
+            save(&identity, options)?;
             if is_proposer {
                 tell_founders(&link, &plan, &identity.instance);
             }
-            Ok(is_proposer)
+            is_proposer
         }
-    }
+    };
+    let stores = opening.await.map_err(|e| BootError::Failed(e.to_string()))??;
+    Ok(Origin { identity, founding, stores: Some(stores) })
 }
 
 async fn join(identity: &mut Identity, options: &BootOptions, target: Target) -> Result<(), BootError> {
@@ -136,7 +138,7 @@ async fn join(identity: &mut Identity, options: &BootOptions, target: Target) ->
     let joined = join_cluster(options, &target, &request).await?;
     identity.cluster_id = Some(joined.cluster_id);
     identity.node_id = Some(joined.id);
-    save(identity, options)
+    Ok(())
 }
 
 fn save(identity: &Identity, options: &BootOptions) -> Result<(), BootError> {
