@@ -242,7 +242,7 @@ async fn start_raft(
     let connections = ConnectionPool::new(&me, store.clone(), dialler, link, faults, runtime.clone());
     let connections = Arc::new(connections);
     let send_rate = config.node.raft.snapshot_bytes_per_second_max;
-    let pacing = Arc::new(Pacing::default());
+    let pacing = Arc::new(Pacing::new(config.node.raft.pre_vote));
     let network = Network {
         pacing: pacing.clone(),
         connections: connections.clone(),

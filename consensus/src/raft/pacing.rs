@@ -20,9 +20,12 @@ const ADVANTAGE_MIN: u32 = 2;
 /// The latest append counts as one of this many in the average.
 const SMOOTHING: u32 = 8;
 
-/// The voters besides this node. Empty during a change of the voters, so that nobody pauses.
-#[derive(Default)]
-pub struct Pacing(Mutex<BTreeMap<NodeId, Follower>>);
+pub struct Pacing {
+    /// Without pre-vote nobody pauses: followers that trail would raise the term again and again, and delay an election for seconds.
+    pre_vote: bool,
+    /// The voters besides this node. Empty during a change of the voters, so that nobody pauses.
+    followers: Mutex<BTreeMap<NodeId, Follower>>,
+}
 
 #[derive(Default)]
 struct Follower {
@@ -49,9 +52,13 @@ impl Follower {
 }
 
 impl Pacing {
+    pub fn new(pre_vote: bool) -> Self {
+        Self { pre_vote, followers: Mutex::default() }
+    }
+
     pub fn set_voters(&self, me: NodeId, joint: &[BTreeSet<NodeId>]) {
         let others = joint.iter().flatten().filter(|id| joint.len() == 1 && **id != me);
-        *self.0.lock() = others.map(|id| (*id, Follower::default())).collect();
+        *self.followers.lock() = others.map(|id| (*id, Follower::default())).collect();
     }
 
     /// Its stream has failed or begins anew.
@@ -89,7 +96,7 @@ impl Pacing {
 
     /// Chooses the quorum anew. If the follower is to pause, returns what ends that early.
     fn decide(&self, to: NodeId, now: Instant) -> Option<Arc<Notify>> {
-        let mut followers = self.0.lock();
+        let mut followers = self.followers.lock();
         let needed = followers.len().div_ceil(2);
         let mut ranked: Vec<_> = followers.values_mut().collect();
         ranked.sort_by_key(|follower| follower.rank(now));
@@ -101,11 +108,11 @@ impl Pacing {
         }
         let follower = followers.get(&to)?;
         let pauses = !follower.is_in_quorum && follower.latency.is_some() && !follower.is_hurried(now);
-        pauses.then(|| follower.wake.clone())
+        (self.pre_vote && pauses).then(|| follower.wake.clone())
     }
 
     fn update(&self, id: NodeId, change: impl FnOnce(&mut Follower)) {
-        if let Some(follower) = self.0.lock().get_mut(&id) {
+        if let Some(follower) = self.followers.lock().get_mut(&id) {
             change(follower);
         }
     }
@@ -121,7 +128,7 @@ mod tests {
 
     /// Node 0 leads. Each follower has answered in as many milliseconds as its id.
     fn cluster(voters: u64, now: Instant) -> Pacing {
-        let pacing = Pacing::default();
+        let pacing = Pacing::new(true);
         pacing.set_voters(0, &[(0..voters).collect()]);
         for id in 1..voters {
             pacing.sent(id, now);
@@ -160,12 +167,18 @@ mod tests {
     }
 
     #[test]
+    fn nobody_pauses_without_pre_vote() {
+        let now = Instant::now();
+        assert!(paused(&Pacing { pre_vote: false, ..cluster(5, now) }, now).is_empty());
+    }
+
+    #[test]
     fn nobody_pauses_while_its_clients_wait_or_the_voters_change() {
         let now = Instant::now();
         let pacing = cluster(5, now);
         pacing.hurry(3);
         assert_eq!((paused(&pacing, now), paused(&pacing, Instant::now() + HURRY)), (vec![4], vec![3, 4]));
         pacing.set_voters(0, &[(0..5).collect(), (0..4).collect()]);
-        assert!(pacing.0.lock().is_empty());
+        assert!(pacing.followers.lock().is_empty());
     }
 }
