@@ -162,7 +162,8 @@ impl Clients {
         let history = &self.histories[register];
         let began = machine::now_ns();
         let newest = history.borrow().newest_at(began);
-        let allowed = Duration::from_millis(random.between(50, 1_000));
+        // Many are shorter than a round, which shows whether its duration is counted.
+        let allowed = Duration::from_millis(random.between(500, 1_000) >> random.below(7));
         let stale = Freshness::from(Consistency::Stale);
         let (wanted, oldest) = match random.below(8) {
             0 | 1 => (Consistency::Lease.into(), newest),
