@@ -34,7 +34,7 @@ dev: build ## Build and start five nodes with temporary data (NODES=5)
 
 .PHONY: demo
 demo: build ## Inject faults into five nodes under load and check that no write is lost, 5 minutes (ARGS=--fast: 2)
-	@scripts/install-deps.sh --test
+	@scripts/install-deps.sh --containers
 	@scripts/demo.sh $(ARGS)
 
 .PHONY: quick
@@ -73,17 +73,17 @@ screenshots: install-deps ## Create the screenshots in docs/images from a real c
 
 .PHONY: demo-svg
 demo-svg: $(if $(VAULTDB_BINARY),,build) ## Record a run of the demo as docs/images/demo.svg, 2 minutes
-	@scripts/install-deps.sh --test
+	@scripts/install-deps.sh --containers
 	@scripts/demo-svg.sh $(ARGS)
 
 .PHONY: dist
 dist: $(if $(VAULTDB_BINARY),,build) ## Build a tar.gz, a Debian package and a container image in dist/ (VAULTDB_BINARY=...)
-	@scripts/install-deps.sh --test
+	@scripts/install-deps.sh --containers
 	@scripts/dist.sh
 
 .PHONY: dist-test
 dist-test: $(if $(VAULTDB_BINARY),,build) ## Test the packages and the Kubernetes manifest in containers
-	@scripts/install-deps.sh --test
+	@scripts/install-deps.sh --containers
 	@scripts/dist-test.sh
 
 .PHONY: compose-up
@@ -96,5 +96,5 @@ compose-down: ## Stop the containers and keep their data (docker compose down -v
 
 .PHONY: compose-test
 compose-test: ## Test docker-compose.yml: kill, disconnect and restart containers
-	@scripts/install-deps.sh --test
+	@scripts/install-deps.sh --containers
 	@scripts/compose-test.sh

@@ -1,19 +1,21 @@
 #!/usr/bin/env bash
 # Installs the missing build dependencies besides Rust, on Debian and derived systems. Adds those of the tests with --test, of the
-# benchmarks with --bench, and of the comparison with etcd with --compare.
+# demo and the packages with --containers, of the benchmarks with --bench, and of the comparison with etcd with --compare.
 set -euo pipefail
 
 say() { printf 'install-deps: %s\n' "$*"; }
 
 with_tests=no
+with_containers=no
 with_python=no
 with_compare=no
 case "${1:-}" in
 "") ;;
---test) with_tests=yes with_python=yes ;;
+--test) with_tests=yes with_containers=yes with_python=yes ;;
+--containers) with_containers=yes with_python=yes ;;
 --bench) with_python=yes ;;
 --compare) with_python=yes with_compare=yes ;;
-*) say "unknown argument \"$1\"; usage: install-deps.sh [--test | --bench | --compare]" >&2; exit 2 ;;
+*) say "unknown argument \"$1\"; usage: install-deps.sh [--test | --containers | --bench | --compare]" >&2; exit 2 ;;
 esac
 
 have() { command -v "$1" >/dev/null 2>&1; }
@@ -49,24 +51,26 @@ have_libclang || missing+=(libclang-dev)
 # Optional, but compiling RocksDB takes ten minutes on two cores.
 have ccache || missing+=(ccache)
 if [ "$with_tests" = yes ]; then
-    have curl || missing+=(curl)
     have jq || missing+=(jq)
-    have ip || missing+=(iproute2)
-    have openssl || missing+=(openssl)
     have etcdctl || missing+=(etcd-client)
     have patroni || missing+=(patroni python3-etcd)
     have_postgresql || missing+=(postgresql)
-    # To build the Debian package and to check its unit.
-    if have apt-get; then
-        have dpkg-shlibdeps || missing+=(dpkg-dev)
-        have systemd-analyze || missing+=(systemd)
-    fi
     # For promtool, which checks the alert rules.
     have promtool || missing+=(prometheus)
     # For the tests of the dashboard, which are skipped without it.
     if ! have chromium && ! have chromium-browser && ! have google-chrome && have apt-get &&
         apt-cache show chromium >/dev/null 2>&1; then
         missing+=(chromium)
+    fi
+fi
+if [ "$with_containers" = yes ]; then
+    have curl || missing+=(curl)
+    have ip || missing+=(iproute2)
+    have openssl || missing+=(openssl)
+    # To build the Debian package and to check its unit.
+    if have apt-get; then
+        have dpkg-shlibdeps || missing+=(dpkg-dev)
+        have systemd-analyze || missing+=(systemd)
     fi
     # Creates the runtime image if no registry is reachable.
     if have docker && docker info >/dev/null 2>&1 &&
