@@ -13,7 +13,6 @@ use crate::conditional_write::{check_pairs, decode_pairs, pairs_bytes, Condition
 use crate::decode;
 use crate::error::Refusal;
 use crate::key::{Key, Revision, Value};
-use crate::key_set::KeySet;
 use crate::lease::{LeaseId, LeaseStamp, LeaseUpdate};
 use crate::limits::{BUMP_REVISION_MAX, LEASE_UPDATES_MAX, VALUE_BYTES_MAX_DEFAULT};
 use crate::member::{decode_address, decode_instance, decode_node_name, MemberAddr, NodeId};
@@ -108,20 +107,6 @@ impl Command {
             | Command::SetEtcdAddress { .. }
             | Command::RevokeLease { .. }
             | Command::UpdateLeases { .. } => false,
-        }
-    }
-
-    /// Whether it may change far more data than it contains.
-    pub fn deletes_range(&self) -> bool {
-        let is_range =
-            |operation: &Operation| matches!(operation, Operation::Delete { keys: KeySet::Range(_), .. });
-        match self {
-            Command::ConditionalWrite(conditional) => {
-                matches!(&conditional.write, Write::Txn(txn) if txn.operations().any(is_range))
-            }
-            Command::Timed { command, .. } => command.deletes_range(),
-            Command::RevokeLease { .. } | Command::UpdateLeases { .. } => true,
-            _ => false,
         }
     }
 

@@ -33,6 +33,8 @@ pub enum ReadFailure {
     /// Repeat it on a thread that may wait.
     #[error("the read would have to wait")]
     NeedsDisk,
+    #[error("the read did not end by its deadline")]
+    TimedOut,
     #[error(transparent)]
     Refused(#[from] Refusal),
     #[error(transparent)]
@@ -61,6 +63,7 @@ impl From<ReadFailure> for ReadError {
     fn from(failure: ReadFailure) -> Self {
         match failure {
             ReadFailure::Refused(refusal) => refusal.into(),
+            ReadFailure::TimedOut => ReadError::Overloaded,
             other => ReadError::Store { reason: other.to_string() },
         }
     }

@@ -9,13 +9,14 @@ mod store;
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::Arc;
 use std::thread::sleep;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use history_model::{txn_of, Dice, HistoryModel, State};
 use store::{at, key, open, tiny, transfer};
 use vaultdb_kv::limits::TXN_KEY_BYTES_MAX;
-use vaultdb_kv::transaction::{Found, Get, OpAnswer, Operation};
+use vaultdb_kv::transaction::{Attach, Found, Get, OpAnswer, Operation};
 use vaultdb_kv::{
     version, Applied, ApplyResult, Command, Difference, HistorySpan, Interest, KeyBounds, KeyEvent, KeySet,
     ListQuery, PageRequest, Refusal, Revision, Value, Versioned, Write,
@@ -42,7 +43,7 @@ fn set(numbers: impl IntoIterator<Item = u64>, value: impl Into<Value>) -> Comma
 }
 
 fn delete_all() -> Command {
-    Write::Txn(std::sync::Arc::new(Operation::delete(ALL).into())).into()
+    Write::Txn(Arc::new(Operation::delete(ALL).into())).into()
 }
 
 /// Waits for the lock of the database, which the thread of the last view may still hold.
@@ -338,4 +339,26 @@ fn reads_and_deletes_are_limited() {
     assert_eq!(get(&store, Get { limit: Some(1), ..Get::new(ALL) }, 20 << 20).unwrap().count, 17);
     let read = store.history(true).unwrap().events(2, |_| Interest::Event).unwrap();
     assert_eq!((read.events.len(), read.next), (16, 3), "one whole revision");
+}
+
+#[test]
+fn a_scan_ends_at_its_deadline() {
+    let store = StateMachine::in_memory(tiny());
+    apply(&store, &[BEGIN, set(0..1_000, "v")]);
+    let diff = |deadline| store.history(true).unwrap().until(deadline).diff(&ALL, 2, 2, 1);
+    assert!(diff(Instant::now() + Duration::from_secs(600)).is_ok());
+    assert!(matches!(diff(Instant::now()), Err(ReadFailure::TimedOut)));
+}
+
+/// Otherwise a few kilobytes of requests would fill the memory of every node, again after each restart.
+#[test]
+fn small_commands_that_copy_large_values_are_written_in_parts() {
+    let keep_value = Operation::Set { key: key(1), value: None, lease: Attach::To(None), with_before: false };
+    let command = Arc::new(Command::from(Write::Txn(Arc::new(keep_value.into()))));
+    let entries: Vec<_> = (3..103).map(|index| (at(index), Op::Command(command.clone()))).collect();
+    let store = StateMachine::in_memory(tiny());
+    apply(&store, &[BEGIN, set([1], vec![0; 100 << 10])]);
+    assert_eq!((store.try_apply(&entries).unwrap(), store.revision()), (None, 2));
+    assert!(store.apply(&entries).unwrap().iter().map(|answer| answer.revision).eq(3..103));
+    assert_eq!(store.get(&key(1)).unwrap().unwrap().version, 101);
 }

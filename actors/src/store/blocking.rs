@@ -22,7 +22,7 @@ pub(crate) async fn read_history<T: Send + 'static>(
         done => return Ok(done?),
     }
     let node = node.clone();
-    read_disk(permits.clone(), deadline, move || Ok(read(&node.history(true)?)?)).await
+    read_disk(permits.clone(), deadline, move || Ok(read(&node.history(true)?.until(deadline))?)).await
 }
 
 /// Reads on the blocking pool, when a permit is free.

@@ -84,7 +84,7 @@ impl StateMachineAdapter {
     }
 }
 
-/// Consecutive entries that are applied in one write, and their responders.
+/// Consecutive entries that are applied together, and their responders.
 #[derive(Default)]
 struct Run {
     entries: Vec<(LogId, Op)>,
@@ -96,9 +96,7 @@ fn op(entry: Entry) -> (Op, usize) {
     match entry.payload {
         EntryPayload::Blank => (Op::Blank, 0),
         EntryPayload::Normal(command) => {
-            // Deleted keys are in memory until their run is written.
-            let bytes =
-                if command.inner.deletes_range() { RUN_BYTES_MAX } else { command.inner.payload_bytes() };
+            let bytes = command.inner.payload_bytes();
             (Op::Command(command.inner), bytes)
         }
         EntryPayload::Membership(m) => (Op::Membership(encode_membership(&m).into()), 0),

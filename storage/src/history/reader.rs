@@ -4,6 +4,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::Arc;
+use std::time::Instant;
 
 use vaultdb_kv::transaction::ReadPoint;
 use vaultdb_kv::{HistorySpan, KeySet, Refusal, Revision};
@@ -17,6 +18,8 @@ use crate::state::record::{Event, Position, Previous, Record};
 const QUICK_STEPS_MAX: u64 = 16;
 /// Scanning this many events costs about as much as looking up one.
 const EVENTS_PER_STEP: u64 = 32;
+/// Keys that a scan passes between two looks at the clock.
+const KEYS_PER_CHECK: u64 = 256;
 
 /// An engine that has at least the revisions of `span`.
 #[derive(Clone)]
@@ -26,6 +29,8 @@ pub(crate) struct Reader {
     /// The cleanup has touched nothing from this revision on. It trails the compaction revision, so that reads in progress finish.
     pub(crate) intact_from: Arc<AtomicU64>,
     pub(crate) may_wait: bool,
+    /// Ends scans. `None` while entries are applied: their result must be the same on every node.
+    pub(crate) deadline: Option<Instant>,
 }
 
 impl Reader {
@@ -80,7 +85,15 @@ impl Reader {
             },
             KeySet::Range(bounds) => {
                 self.check_may_wait()?;
-                self.engine.scan_records(bounds, reverse, visit)
+                let mut passed = 0;
+                self.engine.scan_records(bounds, reverse, &mut |key, header, value| {
+                    passed += 1;
+                    if passed % KEYS_PER_CHECK == 0 && self.deadline.is_some_and(|end| Instant::now() >= end)
+                    {
+                        return Err(ReadFailure::TimedOut);
+                    }
+                    visit(key, header, value)
+                })
             }
         }
     }

@@ -17,7 +17,10 @@ use crate::state::idempotency::{IdempotencyChanges, IdempotencyLimits};
 use crate::state::state_hash::{Checkpoint, Checkpoints};
 use crate::types::{LogId, Op};
 
-/// Returns one answer for each entry.
+/// No further entry joins a batch with this many bytes of events. A small command can copy or delete far more than it contains.
+const EVENT_BYTES_MAX: u64 = 8 << 20;
+
+/// Returns one answer for each entry that fits into the batch. The first one always does.
 pub(super) fn evaluate<'e>(
     before: &Metadata,
     limits: &IdempotencyLimits,
@@ -34,7 +37,11 @@ pub(super) fn evaluate<'e>(
     let mut term = before.terms.last_term();
     let mut answers = Vec::with_capacity(entries.len());
     let mut previous = before.applied.log_id;
+    let bytes_max = evaluation.keys.written_bytes() + EVENT_BYTES_MAX;
     for (log_id, op) in entries {
+        if evaluation.keys.written_bytes() >= bytes_max {
+            break;
+        }
         if previous.is_some_and(|previous| log_id.index <= previous.index || log_id.term < previous.term) {
             return Err(
                 StorageError::refused(format!("entry {log_id:?} does not follow {previous:?}")).into()

@@ -1,5 +1,7 @@
 //! The history of the keys, for readers outside this crate.
 
+use std::time::Instant;
+
 use vaultdb_kv::transaction::{Found, Get, Plan, ReadPoint, Txn, TxnAnswer, TxnOutcome};
 use vaultdb_kv::{Difference, HistorySpan, Interest, KeyEvents, KeySet, Refusal, Revision};
 
@@ -33,6 +35,12 @@ impl<'s> History<'s> {
         let published = state.published.read();
         let written_bytes = published.history.ok_or(Refusal::NoHistory)?.written_bytes;
         Ok(Self { state, reader: published.reader(may_wait), written_bytes })
+    }
+
+    /// Reads of many keys fail with [`ReadFailure::TimedOut`] from then on.
+    pub fn until(mut self, deadline: Instant) -> Self {
+        self.reader.deadline = Some(deadline);
+        self
     }
 
     pub fn span(&self) -> HistorySpan {

@@ -58,6 +58,11 @@ impl<'s> KeyWrites<'s> {
         Changes { data, events: events.into(), leases: leases.changes, revision, history, ..changes }
     }
 
+    /// The size of all events so far.
+    pub(super) fn written_bytes(&self) -> u64 {
+        self.history.map_or(0, |history| history.written_bytes)
+    }
+
     /// `None` if the key does not exist.
     pub(super) fn revision_of(&self, key: &Key) -> Result<Option<Revision>, ReadFailure> {
         Ok(self.header(key)?.filter(Header::exists).map(|header| header.position.revision))

@@ -79,7 +79,7 @@ struct Part {
 
 impl Part {
     fn begin(keys: &KeyWrites<'_>) -> Self {
-        Self { first_event: keys.events.len(), first_byte: keys.history.unwrap_or_default().written_bytes }
+        Self { first_event: keys.events.len(), first_byte: keys.written_bytes() }
     }
 
     fn is_full(&self, keys: &KeyWrites<'_>) -> bool {

@@ -104,14 +104,20 @@ impl StateMachine {
         self.state.revision()
     }
 
-    /// Applies a batch of entries in one atomic write and returns one answer for each. Not durable when it returns:
-    /// that is up to the log.
+    /// Applies entries and returns one answer for each. This is one atomic write, or several in order if the entries change
+    /// many megabytes. Not durable when it returns: that is up to the log.
     pub fn apply(&self, entries: &[(LogId, Op)]) -> Result<Vec<Applied>, StorageError> {
-        Ok(self.state.apply(entries, true)?.expect("it may wait"))
+        let mut answers = Vec::new();
+        loop {
+            answers.extend(self.state.apply(&entries[answers.len()..], true)?.expect("it may wait"));
+            if answers.len() == entries.len() {
+                return Ok(answers);
+            }
+        }
     }
 
-    /// Like [`StateMachine::apply`], but returns `None` and changes nothing if it would have to read the disk or wait
-    /// for a flush, a compaction or another thread.
+    /// Like [`StateMachine::apply`], but returns `None` and changes nothing if it would have to read the disk, write
+    /// more than once, or wait for a flush, a compaction or another thread.
     pub fn try_apply(&self, entries: &[(LogId, Op)]) -> Result<Option<Vec<Applied>>, StorageError> {
         self.state.apply(entries, false)
     }

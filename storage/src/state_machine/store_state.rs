@@ -79,7 +79,13 @@ impl Published {
             oldest: self.history.unwrap_or_default().compacted,
             current: self.applied.revision,
         };
-        Reader { engine: self.engine.clone(), span, intact_from: self.intact_from.clone(), may_wait }
+        Reader {
+            engine: self.engine.clone(),
+            span,
+            intact_from: self.intact_from.clone(),
+            may_wait,
+            deadline: None,
+        }
     }
 }
 
@@ -118,7 +124,8 @@ impl StoreState {
         self.metadata.lock()
     }
 
-    /// Unless `may_wait`, returns `None` and changes nothing if it would have to wait.
+    /// Applies as many entries as fit into one write. Unless `may_wait`, returns `None` and changes nothing if it would have to
+    /// wait, or if not all fit.
     pub(super) fn apply(
         &self,
         entries: &[(LogId, Op)],
@@ -144,7 +151,7 @@ impl StoreState {
         }
         // An older release must not start with these data from now on, not even after a crash.
         let must_flush = changes.version.is_some() && metadata.applied.version != version::UNSET;
-        if must_flush && !may_wait {
+        if !may_wait && (must_flush || answers.len() < entries.len()) {
             return Ok(None);
         }
         let is_written = self.write(engine, &mut metadata, &changes, may_wait)?;
