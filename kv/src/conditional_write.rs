@@ -137,17 +137,21 @@ impl Fingerprint {
                 hash.number(2);
                 hash.bytes(&postcard::to_stdvec(txn).expect("writing to a vector cannot fail"));
             }
-            // The id of a new lease is drawn for each attempt.
             Write::GrantLease(terms) => {
                 hash.number(3);
-                hash.number(terms.ttl.seconds());
+                hash.new_lease(terms);
             }
             Write::SetLeased { pairs, lease } => {
-                let numbers = match lease {
-                    LeaseChoice::New(terms) => [4, terms.ttl.seconds()],
-                    LeaseChoice::Existing(id) => [5, id.get().cast_unsigned()],
-                };
-                numbers.into_iter().for_each(|number| hash.number(number));
+                match lease {
+                    LeaseChoice::New(terms) => {
+                        hash.number(4);
+                        hash.new_lease(terms);
+                    }
+                    LeaseChoice::Existing(id) => {
+                        hash.number(5);
+                        hash.number(id.get().cast_unsigned());
+                    }
+                }
                 hash.pairs(pairs);
             }
         }
@@ -180,6 +184,12 @@ impl Hash {
     fn bytes(&mut self, bytes: &[u8]) {
         self.number(bytes.len() as u64);
         self.0.update(bytes);
+    }
+
+    /// Without the id, which is drawn for each attempt. With the owner, so that nobody is handed the lease of another token.
+    fn new_lease(&mut self, terms: &LeaseTerms) {
+        self.number(terms.ttl.seconds());
+        self.bytes(terms.owner.as_deref().unwrap_or_default().as_bytes());
     }
 
     fn pairs(&mut self, pairs: &[(Key, Value)]) {
@@ -266,6 +276,7 @@ pub(crate) fn decode_pairs<'de, D: Deserializer<'de>>(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::lease::{LeaseId, Ttl};
 
     fn key(name: &str) -> Key {
         Key::new(name.to_owned()).expect("short")
@@ -304,8 +315,16 @@ mod tests {
         assert_eq!(of(&set(&[("a", "0"), ("b", "2"), ("a", "1")])), same);
         let tags = |tags: &[u64]| Fingerprint::of(&set(&[("a", "1")]), &[Condition::Revisions(tags.into())]);
         assert_eq!(tags(&[3, 5]), tags(&[5, 3, 5]));
+        let lease =
+            |owner: &str| LeaseTerms { id: LeaseId::random(), ttl: Ttl::MIN, owner: Some(owner.into()) };
+        let leased = |owner| Write::SetLeased { pairs: Vec::new(), lease: LeaseChoice::New(lease(owner)) };
+        assert_eq!(of(&Write::GrantLease(lease("a"))), of(&Write::GrantLease(lease("a"))));
         let all = [
             same,
+            of(&Write::GrantLease(lease("a"))),
+            of(&Write::GrantLease(lease("b"))),
+            of(&leased("a")),
+            of(&leased("b")),
             of(&set(&[("a", "1")])),
             of(&set(&[("a", "2"), ("b", "1")])),
             of(&set(&[("a", "1b"), ("x", "2")])),
