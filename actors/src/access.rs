@@ -69,10 +69,9 @@ async fn freshen(state: &NodeState, wanted: Freshness, deadline: Instant) -> Res
     state.node().ok_or(ReadError::Unavailable)?.freshen(wanted, deadline).await
 }
 
-/// Anyone can send unknown tokens, so only a few of them wait for the leader at once.
+/// Anyone can send unknown tokens, so their number is limited.
 async fn look_up(state: &NodeState, deadline: Instant) -> Result<(), ReadError> {
-    let permit = timeout_at(deadline.into(), state.token_lookups.acquire()).await;
-    let _permit = permit.map_err(|_| ReadError::Overloaded)?;
+    let _permit = state.token_lookups.try_acquire().map_err(|_| ReadError::Overloaded)?;
     freshen(state, Consistency::Linearizable.into(), deadline).await
 }
 

@@ -20,7 +20,7 @@ use crate::status::{ComponentHealth, EventKind, HealthReport, NodeInfo};
 use crate::store::listings::Listings;
 
 /// Requests with an unknown access token that may wait for the leader at once.
-const TOKEN_LOOKUPS_MAX: usize = 64;
+const TOKEN_LOOKUPS_MAX: usize = 1_024;
 /// Reads of the history that may run on the blocking pool at once.
 const HISTORY_READS_MAX: usize = 16;
 /// Memory for the answers to transactions that are being read or sent.

@@ -8,10 +8,10 @@ use hyper::StatusCode;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::spawn_blocking;
 use tonic::Code;
-use vaultdb_actors::edge::{audit_name, AuditEntry};
+use vaultdb_actors::edge::{audit_name, AuditEntry, RECHECK_AFTER};
 use vaultdb_actors::TokenCheck;
 use vaultdb_kv::limits::REQUEST_TIMEOUT_MS_MAX;
-use vaultdb_kv::{Need, Principal};
+use vaultdb_kv::{Need, Principal, ReadError};
 
 use crate::answer::AnswerBody;
 use crate::error::Error;
@@ -104,12 +104,24 @@ impl Call {
         Ok(())
     }
 
+    /// Called after a wait that the client controls.
+    pub(crate) async fn recheck_token(&self) -> Result<(), Error> {
+        if matches!(self.who, Some(Principal::Token(_))) && self.started.elapsed() >= RECHECK_AFTER {
+            Box::pin(self.identify(TokenCheck::BestEffort)).await?;
+        }
+        Ok(())
+    }
+
     async fn identify(&self, check: TokenCheck) -> Result<Principal, Error> {
         if self.token.is_empty() {
             return Err(Error::NO_TOKEN);
         }
         let found = self.worker.node.authenticate(&self.token, check, self.deadline).await;
-        found.map_err(|_| Error::NO_LEADER)?.ok_or(Error::INVALID_TOKEN)
+        match found {
+            Ok(found) => found.ok_or(Error::INVALID_TOKEN),
+            Err(ReadError::Overloaded) => Err(Error::TOO_MANY_REQUESTS),
+            Err(_) => Err(Error::NO_LEADER),
+        }
     }
 
     pub(crate) fn may(&self, need: &Need<'_>) -> bool {

@@ -45,8 +45,8 @@ impl<F: Future + 'static> hyper::rt::Executor<F> for LocalExecutor {
 /// If the connection cannot be set up.
 pub(crate) async fn serve(worker: &Rc<Worker>, stream: std::net::TcpStream) -> io::Result<()> {
     let (shared, options) = (&worker.shared, &worker.shared.options);
-    let outbox = Rc::new(Outbox::new(shared.unsent_bytes.clone(), options.unsent_bytes_max));
-    let client = Client { address: stream.peer_addr()?, outbox };
+    let outbox = Outbox::new(shared.unsent_bytes.clone(), options.unsent_bytes_max);
+    let client = Client::new(stream.peer_addr()?, outbox);
     let socket = Socket::new(TcpStream::from_std(stream)?, options.stall_timeout, options.tcp_user_timeout);
     match &options.tls {
         None => Box::pin(serve_http(worker, &client, socket)).await,

@@ -72,6 +72,8 @@ fn refuse_foreign(worker: &Worker, wire: Wire, request: &Request<Incoming>) -> R
 }
 
 async fn dispatch(call: &mut Call, body: Incoming) -> Result<AnswerBody, Error> {
+    let _sign_in =
+        (call.method.access() == Access::Public).then(|| call.client.admit_sign_in()).transpose()?;
     let permit = admit(call).await?;
     match call.method {
         Method::Range => kv::range(read(call, body, permit.as_ref()).await?, call).await,
@@ -154,6 +156,7 @@ async fn read<T: Message>(call: &Call, body: Incoming, permit: Option<&Permit>) 
         _ => SMALL_REQUEST_BYTES_MAX,
     };
     let bytes = collect_body(body.into_data_stream(), bytes_max, permit, Vec::new(), call.deadline).await?;
+    call.recheck_token().await?;
     if call.method == Method::Txn {
         kv::check_txn_parts(call.wire, &bytes)?;
     }

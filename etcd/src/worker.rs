@@ -7,7 +7,7 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use tokio::sync::{Mutex, Semaphore};
+use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
 use tokio::time::{sleep, timeout_at};
 use vaultdb_actors::edge::{Edge, MethodCounters, StopSignal};
 use vaultdb_actors::WorkerHandle;
@@ -20,6 +20,8 @@ use crate::proto::etcdserverpb::ResponseHeader;
 
 /// Time between two looks for the cluster of a node that starts.
 const START_POLL: Duration = Duration::from_millis(100);
+/// Sign-ins in flight on one connection. Anyone can send them, so a limit for the node would let anyone keep others out.
+const SIGN_INS_MAX: usize = 16;
 
 /// Shared by all workers.
 pub(crate) struct Shared {
@@ -51,6 +53,17 @@ pub(crate) struct Client {
     pub(crate) address: SocketAddr,
     /// Each request and each unsent message has a reference.
     pub(crate) outbox: Rc<Outbox>,
+    sign_ins: Arc<Semaphore>,
+}
+
+impl Client {
+    pub(crate) fn new(address: SocketAddr, outbox: Outbox) -> Self {
+        Self { address, outbox: outbox.into(), sign_ins: Semaphore::new(SIGN_INS_MAX).into() }
+    }
+
+    pub(crate) fn admit_sign_in(&self) -> Result<OwnedSemaphorePermit, Error> {
+        self.sign_ins.clone().try_acquire_owned().map_err(|_| Error::TOO_MANY_REQUESTS)
+    }
 }
 
 impl Worker {

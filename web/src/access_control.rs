@@ -7,9 +7,9 @@ use std::time::Instant;
 
 use actix_web::http::header::{HeaderMap, AUTHORIZATION};
 use actix_web::HttpRequest;
-use vaultdb_actors::edge::{is_token_valid, token_ended};
+use vaultdb_actors::edge::{is_token_valid, token_ended, RECHECK_AFTER};
 use vaultdb_actors::TokenCheck;
-use vaultdb_kv::{Consistency, Freshness, Need};
+use vaultdb_kv::{Consistency, Freshness, Need, Principal, ReadError};
 
 use crate::caller::Caller;
 use crate::problem::{Code, Problem};
@@ -17,7 +17,7 @@ use crate::request::key_path::key_from_path;
 use crate::request::query::Params;
 use crate::response::reply::{Content, Reply};
 use crate::route::{Access, Route, Verb};
-use crate::worker::Worker;
+use crate::worker::{Call, Worker};
 
 const NO_LONGER_VALID: &str = "the token was revoked or has expired";
 
@@ -50,8 +50,13 @@ pub(crate) async fn authenticate(
             Err(Problem::new(Code::Unauthenticated, detail))
         }
         // Also while the node starts. Clients would not repeat a request that was answered with 401.
-        Err(_) => {
-            let detail = "the token cannot be checked: this node has no contact with a leader";
+        Err(error) => {
+            let detail = match error {
+                ReadError::Overloaded => {
+                    "the token cannot be checked: too many unknown tokens wait for the leader"
+                }
+                _ => "the token cannot be checked: this node has no contact with a leader",
+            };
             Err(Problem::new(Code::NoLeader, detail))
         }
     }
@@ -116,6 +121,19 @@ pub(crate) fn end_with_token(
         token_ended(&worker.node, &bearer).await;
         NO_LONGER_VALID
     })
+}
+
+/// Called after a wait that the client controls.
+///
+/// # Errors
+/// 401 `unauthenticated` if the token has ended meanwhile.
+pub(crate) async fn recheck_token(worker: &Worker, call: &Call<'_>) -> Result<(), Problem> {
+    if matches!(call.caller.principal(), Some(Principal::Token(_))) && call.started.elapsed() >= RECHECK_AFTER
+    {
+        // Boxed, so that the futures of all requests stay small.
+        Box::pin(LastingAccess::new(call.http, call.caller).check(worker)).await?;
+    }
+    Ok(())
 }
 
 /// The token of a request that may outlast it.

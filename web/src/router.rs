@@ -13,7 +13,7 @@ use actix_web::HttpRequest;
 use futures::FutureExt;
 use vaultdb_actors::WorkerHandle;
 
-use crate::access_control::{authenticate, authorize, end_with_token};
+use crate::access_control::{authenticate, authorize, end_with_token, recheck_token};
 use crate::audit_log::Audited;
 use crate::browser_guard::refuse_foreign;
 use crate::caller::Caller;
@@ -84,7 +84,11 @@ impl Router {
                 true => {
                     // While a body waits to be read, actix-http buffers all that follows, and later decodes it at once.
                     drop(payload);
-                    self.wait_and_read(route, verb, call).await
+                    match self.wait_and_read(route, verb, call).await {
+                        // It reveals nothing, and its time may be up.
+                        Err(problem) if problem.code.status().is_server_error() => Err(problem),
+                        answer => recheck_token(&self.worker, &call).await.and(answer),
+                    }
                 }
                 false => self.change(route, verb, call, payload).await,
             }

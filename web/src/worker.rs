@@ -62,6 +62,7 @@ impl Shared {
 }
 
 /// One request.
+#[derive(Clone, Copy)]
 pub(crate) struct Call<'a> {
     pub(crate) http: &'a HttpRequest,
     /// The key, id or name in the path, still encoded.

@@ -22,7 +22,7 @@ pub use call_counters::{CallCounters, MethodCounters};
 pub use rate_limits::{RateExceeded, RateLimits};
 pub use request_body::{collect_body, BodyError};
 pub use socket::{raise_backlog, Socket};
-pub use stream_end::{is_token_valid, token_ended, StopSignal};
+pub use stream_end::{is_token_valid, token_ended, StopSignal, RECHECK_AFTER};
 pub use tls::accept_tls;
 
 /// Exists once per node, so that a client gains nothing by using both ports.

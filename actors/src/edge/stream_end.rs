@@ -10,6 +10,9 @@ use crate::handle::WorkerHandle;
 
 /// How often a stream checks whether its token is still valid.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// A request that has waited this long checks its token again before it takes effect. Otherwise a client could hold back a body,
+/// or wait for a future revision, until after a revocation.
+pub const RECHECK_AFTER: Duration = Duration::from_millis(50);
 
 /// Ends the streams that would otherwise delay a graceful stop.
 #[derive(Debug, Clone, Default)]

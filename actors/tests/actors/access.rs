@@ -17,7 +17,7 @@ use crate::common::{options, until, within, TestNode};
 
 const SECRET: &str = "a secret that all nodes of the cluster know";
 /// Requests that may ask the leader at once.
-const LOOKUPS_MAX: usize = 64;
+const LOOKUPS_MAX: usize = 1_024;
 
 fn secrets() -> Arc<ClusterSecrets> {
     Arc::new(ClusterSecrets::parse(SECRET).unwrap())
@@ -109,9 +109,10 @@ async fn lookups_of_unknown_tokens_are_limited() {
     });
     until("the first ones ask the leader", || async { lookups() >= LOOKUPS_MAX }).await;
     assert_eq!(lookups(), LOOKUPS_MAX);
-    node.fake.read_permits.add_permits(1_000);
-    assert!(flood.await.unwrap().iter().all(|found| *found == Ok(None)));
-    assert_eq!(lookups(), 2 * LOOKUPS_MAX);
+    node.fake.read_permits.add_permits(2 * LOOKUPS_MAX);
+    let answers = [vec![Ok(None); LOOKUPS_MAX], vec![Err(ReadError::Overloaded); LOOKUPS_MAX]].concat();
+    assert_eq!(flood.await.unwrap(), answers);
+    assert_eq!(node.worker.authenticate("unknown", Strict, within(30_000)).await, Ok(None));
 }
 
 #[actix::test]

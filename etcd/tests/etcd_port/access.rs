@@ -3,7 +3,13 @@
 use std::collections::BTreeSet;
 use std::fs;
 
+use bytes::Bytes;
+use futures::channel::oneshot;
+use futures::{FutureExt, TryFutureExt};
+use http_body_util::StreamBody;
+use hyper::body::Frame;
 use serde_json::{json, Value};
+use tonic::body::Body;
 use vaultdb_kv::{Command, Grants, Key, LeaseChoice, LeaseId, LeaseTerms, Ttl, Write};
 
 use crate::client::{Client, A, B, C, END};
@@ -184,6 +190,24 @@ fn a_revocation_ends_watches() {
             server.set(&["a"], 1);
             assert_eq!(client.error("KV/Range", &json!({ "key": A })).await, INVALID);
             assert_eq!([stream.error().await, idle.error().await], [INVALID; 2]);
+        },
+    );
+}
+
+#[test]
+fn a_revocation_ends_requests_that_hold_back_their_body() {
+    run(
+        |plan| plan.secure = true,
+        async |server| {
+            let client = Client::connect(server).await.with("token", &server.token("app", grants("read")));
+            let (sender, body) = oneshot::channel();
+            let body = Body::new(StreamBody::new(body.map_ok(Frame::data).into_stream()));
+            let (answer, ()) = tokio::join!(client.post("/v3/kv/range", body), async {
+                until(|| server.edge.admission.waiting_requests() == 1).await;
+                server.fake.commit(Command::RevokeToken { name: "app".into() });
+                sender.send(Bytes::from(json!({ "key": A, "serializable": true }).to_string())).unwrap();
+            });
+            assert_eq!(answer.status(), 401);
         },
     );
 }

@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::stream::{iter, pending, StreamExt};
+use futures::stream::{iter, pending, FuturesUnordered, StreamExt};
 use http_body_util::StreamBody;
 use hyper::body::Frame;
 use serde_json::json;
@@ -107,6 +107,21 @@ fn requests_and_their_bytes_are_limited() {
                 504
             );
             assert_eq!(client.error("KV/Put", &key).await, "");
+        },
+    );
+}
+
+#[test]
+fn unfinished_sign_ins_are_limited_for_each_connection() {
+    run(
+        |plan| plan.secure = true,
+        async |server| {
+            let client = Client::connect(server).await;
+            let mut sign_ins: FuturesUnordered<_> =
+                (0..17).map(|_| client.post("/v3/auth/authenticate", unfinished("{"))).collect();
+            assert_eq!(sign_ins.next().await.unwrap().status(), 429);
+            assert_eq!(client.error("Auth/Authenticate", &json!({})).await, TOO_MANY);
+            assert_ne!(Client::connect(server).await.error("Auth/Authenticate", &json!({})).await, TOO_MANY);
         },
     );
 }

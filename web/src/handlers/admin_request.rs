@@ -5,8 +5,8 @@ use std::time::Instant;
 use actix_web::dev::Payload;
 use vaultdb_actors::edge::Permit;
 
+use crate::handlers::body::{read_body, SMALL_BODY};
 use crate::problem::Problem;
-use crate::request::body::{read_body, SMALL_BODY};
 use crate::request::preconditions::refuse_preconditions;
 use crate::request::query::Ack;
 use crate::worker::{Call, Worker};
@@ -25,10 +25,9 @@ impl AdminRequest {
         if params.ack == Some(Ack::Leader) {
             return Err(Problem::parameter("ack", "leader is only supported for writes of keys"));
         }
-        let headers = call.http.headers();
-        refuse_preconditions(headers)?;
+        refuse_preconditions(call.http.headers())?;
         let deadline = call.deadline(&params, worker.shared.options.request_timeout);
-        let body = read_body(headers, payload, SMALL_BODY, &permit, deadline).await?;
+        let body = read_body(worker, call, payload, SMALL_BODY, &permit, deadline).await?;
         Ok(Self { body, deadline, _permit: permit })
     }
 }

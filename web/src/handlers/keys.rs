@@ -17,10 +17,10 @@ use vaultdb_kv::{
 };
 
 use crate::audit_log::note_names;
+use crate::handlers::body::{read_body, BodyLimit};
 use crate::handlers::{early_ack, history};
 use crate::pipeline::SharedConfirmation;
 use crate::problem::{Code, Effect, Problem};
-use crate::request::body::{read_body, BodyLimit};
 use crate::request::json::parse_pairs;
 use crate::request::key_path::{echo, key_from_path, text_key_from_path};
 use crate::request::preconditions::{is_not_modified, Preconditions};
@@ -118,7 +118,7 @@ async fn read_pairs(
     deadline: Instant,
 ) -> Result<Write, Problem> {
     let limits = &worker.shared.options.limits;
-    let body = read_body(call.http.headers(), payload, json_body_limit(limits), permit, deadline).await?;
+    let body = read_body(worker, call, payload, json_body_limit(limits), permit, deadline).await?;
     let pairs = parse_pairs(&body, limits)?;
     pairs.iter().try_for_each(|(key, _)| call.caller.check(&Need::WriteKey(key)))?;
     if worker.shared.audit_log.has_writes() {
@@ -142,7 +142,7 @@ async fn read_value(
         code: Code::ValueTooLarge,
         noun: "the value",
     };
-    let mut value = read_body(call.http.headers(), payload, limit, permit, deadline).await?;
+    let mut value = read_body(worker, call, payload, limit, permit, deadline).await?;
     value.shrink_to_fit();
     let pairs = vec![(key, value.into())];
     Ok(match lease {

@@ -12,9 +12,9 @@ use vaultdb_kv::{Consistency, Key, Lease, LeaseId, Need, ReadError, Refusal, Ttl
 
 use crate::audit_log::note_names;
 use crate::caller::Caller;
+use crate::handlers::body::{read_body, SMALL_BODY};
 use crate::handlers::keys::explain_unknown;
 use crate::problem::Problem;
-use crate::request::body::{read_body, SMALL_BODY};
 use crate::request::json::parse;
 use crate::request::preconditions::{refuse_preconditions, Preconditions};
 use crate::request::query::{find, find_number};
@@ -51,7 +51,7 @@ pub(crate) async fn grant(worker: &Worker, call: Call<'_>, payload: Payload) -> 
     let permit = worker.shared.admission.admit()?;
     let (deadline, headers) = (deadline(worker, &call)?, call.http.headers());
     let idempotency_key = Preconditions::read(headers)?.into_idempotency_key()?;
-    let body = read_body(headers, payload, SMALL_BODY, &permit, deadline).await?;
+    let body = read_body(worker, &call, payload, SMALL_BODY, &permit, deadline).await?;
     let ttl = parse::<GrantBody>(&body)?.ttl.parse()?;
     let is_repeatable = idempotency_key.is_some();
     let granted = leases::grant(&worker.node, call.caller.new_lease(ttl), idempotency_key, deadline).await;

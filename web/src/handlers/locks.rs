@@ -12,9 +12,9 @@ use vaultdb_kv::transaction::{OpAnswer, Operation};
 use vaultdb_kv::{Consistency, KeySet, LeaseId, Need, Revision};
 
 use crate::access_control::LastingAccess;
+use crate::handlers::body::{read_body, SMALL_BODY};
 use crate::handlers::leases::deadline;
 use crate::problem::{Code, Problem};
-use crate::request::body::{read_body, SMALL_BODY};
 use crate::request::json::parse;
 use crate::request::key_path::{echo, key_from_path};
 use crate::request::preconditions::refuse_preconditions;
@@ -52,8 +52,7 @@ pub(crate) async fn acquire(worker: &Rc<Worker>, call: Call<'_>, payload: Payloa
     let permit = worker.shared.admission.admit()?;
     let (until, limits, step_timeout) =
         (deadline(worker, &call)?, worker.shared.options.limits, worker.shared.options.request_timeout);
-    let body =
-        read_body(call.http.headers(), payload, SMALL_BODY, &permit, call.started + step_timeout).await;
+    let body = read_body(worker, &call, payload, SMALL_BODY, &permit, call.started + step_timeout).await;
     let LockBody { ttl, lease, holder } = body.and_then(|body| parse(&body))?;
     let lease = call.caller.choose_lease(lease, ttl.map(|text| text.parse()).transpose()?)?;
     let lease = lease

@@ -2,6 +2,7 @@
 
 mod admin_request;
 pub(crate) mod backup;
+mod body;
 pub(crate) mod early_ack;
 pub(crate) mod events;
 pub(crate) mod faults;

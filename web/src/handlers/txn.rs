@@ -8,9 +8,9 @@ use vaultdb_kv::transaction::{Found, OpAnswer, Operation, Txn};
 use vaultdb_kv::{Consistency, Key, KeyBounds, KeySet, Revision};
 
 use crate::audit_log::{name_of_keys, note_names};
+use crate::handlers::body::read_body;
 use crate::handlers::keys::{explain_unknown, json_body_limit, redirect_to_leader};
 use crate::problem::{Code, Problem};
-use crate::request::body::read_body;
 use crate::request::list_query::ListParams;
 use crate::request::preconditions::Preconditions;
 use crate::request::query::Ack;
@@ -48,7 +48,7 @@ pub(crate) async fn run(
             return Ok(redirect);
         }
     }
-    let body = read_body(headers, payload, json_body_limit(&limits), &permit, deadline).await?;
+    let body = read_body(worker, &call, payload, json_body_limit(&limits), &permit, deadline).await?;
     let txn = match kind {
         TxnKind::InBody => parse_txn(&body)?,
         TxnKind::DeletePrefix => prefix_deletion(&call)?,

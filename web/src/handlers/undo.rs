@@ -14,8 +14,8 @@ use vaultdb_kv::{Consistency, Difference, Key, KeySet, Need, Revision, Versioned
 
 use crate::access_control::LastingAccess;
 use crate::audit_log::{name_of_keys, note_names};
+use crate::handlers::body::{read_body, BodyLimit};
 use crate::problem::{Code, Effect, Problem};
-use crate::request::body::{read_body, BodyLimit};
 use crate::request::history_query::HistoryParams;
 use crate::request::key_path::echo;
 use crate::request::preconditions::refuse_preconditions;
@@ -39,7 +39,7 @@ pub(crate) async fn undo(worker: &Worker, call: Call<'_>, payload: Payload) -> R
     call.caller.check(&Need::write(&range.all_keys()))?;
     range.to.ok_or_else(|| Problem::parameter("to", "is required, for example to=10m"))?;
     refuse_preconditions(call.http.headers())?;
-    read_body(call.http.headers(), payload, NO_BODY, &permit, deadline).await?;
+    read_body(worker, &call, payload, NO_BODY, &permit, deadline).await?;
     // A part takes as much memory as the body of a write.
     permit.reserve_body(BATCH_BYTES_MAX)?;
     let wanted = range.clone();

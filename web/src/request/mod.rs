@@ -1,6 +1,5 @@
 //! What a client sends, read strictly: a parameter is honoured in full or refused.
 
-pub(crate) mod body;
 pub(crate) mod cursor;
 pub(crate) mod history_query;
 pub(crate) mod json;

@@ -1,5 +1,7 @@
 //! Who may send which request. The requests come from the OpenAPI document, which has each route with the grants that it needs.
 
+use std::io::Write;
+
 use serde_json::Value;
 use vaultdb_kv::Grants;
 
@@ -244,6 +246,26 @@ fn streams_end_with_their_token() {
     for stream in &mut streams {
         until("the stream is cut off", || stream.next().is_err());
     }
+}
+
+#[test]
+fn requests_that_wait_end_with_their_token() {
+    let server = TestServer::secure(|_, _| ());
+    let token = server.token("app", grants("write", "a"), None);
+    let revision = server.put("/v1/kv/a", "old").ok()["revision"].as_u64().unwrap();
+    server.fake.set(|behavior| behavior.has_token_lease = true);
+    server.fake.hold_reads();
+    let [mut read, mut write] = [(); 2].map(|()| server.conn_with(&token));
+    read.send("GET", &format!("/v1/kv/a?min_revision={}&timeout=60s", revision + 1), "", None);
+    write.send("PUT", "/v1/kv/a?timeout=60s", "Content-Length: 6\r\n", None);
+    server.until_in_flight(2);
+    server.delete("/v1/tokens/app").ok();
+    server.put("/v1/kv/a", "new").ok();
+    server.fake.read_permits.add_permits(1_000);
+    write.0.write_all(b"stolen").unwrap();
+    read.read(false).problem(401, "unauthenticated");
+    assert_eq!(write.read(false).problem(401, "unauthenticated")["applied"], "no");
+    assert_eq!(server.get("/v1/kv/a").text(), "new");
 }
 
 #[test]

@@ -3,10 +3,12 @@
 use std::time::Instant;
 
 use actix_web::dev::Payload;
-use actix_web::http::header::{HeaderMap, CONTENT_ENCODING, CONTENT_LENGTH};
+use actix_web::http::header::{CONTENT_ENCODING, CONTENT_LENGTH};
 use vaultdb_actors::edge::{collect_body, BodyError, Permit};
 
+use crate::access_control::recheck_token;
 use crate::problem::{Code, Problem};
+use crate::worker::{Call, Worker};
 
 /// Bytes that are allocated because a `Content-Length` header announces them.
 const PREALLOCATE_BYTES_MAX: usize = 64 * 1024;
@@ -38,14 +40,17 @@ impl BodyLimit {
 ///
 /// # Errors
 /// 413 with the limit's code (at once if `Content-Length` exceeds it), 408 at the deadline or below the minimum rate,
-/// 415 for a content encoding, 429 if all bodies or all slow ones exceed their limit, 400 for a broken transfer.
+/// 415 for a content encoding, 429 if all bodies or all slow ones exceed their limit, 400 for a broken transfer, 401 if
+/// the token has ended meanwhile.
 pub(crate) async fn read_body(
-    headers: &HeaderMap,
+    worker: &Worker,
+    call: &Call<'_>,
     payload: Payload,
     limit: BodyLimit,
     permit: &Permit,
     deadline: Instant,
 ) -> Result<Vec<u8>, Problem> {
+    let headers = call.http.headers();
     // A compressed value would be stored as sent and returned without its `Content-Encoding`.
     let encoding = headers.get(CONTENT_ENCODING);
     if encoding.is_some_and(|encoding| !encoding.as_bytes().eq_ignore_ascii_case(b"identity")) {
@@ -59,7 +64,7 @@ pub(crate) async fn read_body(
     let preallocate = announced.map_or(0, |bytes| bytes.min(PREALLOCATE_BYTES_MAX as u64) as usize);
     let body =
         collect_body(payload, limit.bytes_max, Some(permit), Vec::with_capacity(preallocate), deadline);
-    body.await.map_err(|error| match error {
+    let body = body.await.map_err(|error| match error {
         BodyError::Broken(error) => {
             Problem::new(Code::InvalidParameter, format!("the body could not be read: {error}"))
         }
@@ -69,5 +74,6 @@ pub(crate) async fn read_body(
             "the body arrived too slowly, or not within the request's timeout",
         ),
         BodyError::Overload(overload) => overload.into(),
-    })
+    })?;
+    recheck_token(worker, call).await.map(|()| body)
 }
