@@ -43,6 +43,8 @@ struct Work {
     term: u64,
     updates: Vec<(LeaseStamp, LeaseUpdate)>,
     has_more: bool,
+    /// Timers that were started for new leases.
+    started: usize,
 }
 
 impl LeaseKeeper {
@@ -68,7 +70,7 @@ impl LeaseKeeper {
     pub async fn run(self: Arc<Self>, proposer: Arc<Proposer>) {
         loop {
             let begun = Instant::now();
-            let Work { term, updates, has_more } = self.find_work().unwrap_or_default();
+            let Work { term, updates, has_more, started } = self.find_work().unwrap_or_default();
             if !updates.is_empty() {
                 let command = Command::UpdateLeases { term, updates: updates.clone() }.into();
                 let command = SharedCommand::new(Command::Timed { unix_ms: unix_ms(), command }.into());
@@ -79,8 +81,7 @@ impl LeaseKeeper {
                     }
                 }
             }
-            sleep(if has_more { PAUSE_MAX.min(begun.elapsed() * PAUSE_FACTOR) } else { CHECK_INTERVAL })
-                .await;
+            sleep(if has_more { pause(begun.elapsed(), started) } else { CHECK_INTERVAL }).await;
         }
     }
 
@@ -88,14 +89,16 @@ impl LeaseKeeper {
         let (mut state, leases) = (self.state()?, self.context.store.leases());
         // Read after the leases, so that no timer starts before its grant.
         let now = Instant::now();
-        let mut new = leases.stamped_after(state.started);
+        let (mut new, mut started) = (leases.stamped_after(state.started), 0);
         for lease in new.by_ref().take(LEASE_UPDATES_MAX) {
             state.timers.start(lease, now);
             state.started = Some(lease.stamp());
+            started += 1;
         }
         let find = |stamp: LeaseStamp| leases.get(stamp.id).filter(|lease| lease.stamp() == stamp);
         let updates = state.timers.take_due(now, |stamp| find(stamp).map(|lease| lease.terms.ttl));
-        Some(Work { term: state.term?, updates, has_more: new.next().is_some() || state.timers.has_due(now) })
+        let has_more = new.next().is_some() || state.timers.has_due(now);
+        Some(Work { term: state.term?, updates, has_more, started })
     }
 
     /// `None` unless this node leads and has applied all entries of earlier leaders. Each term begins without timers.
@@ -107,5 +110,32 @@ impl LeaseKeeper {
             *state = TermState { term, ..TermState::default() };
         }
         term.map(|_| state)
+    }
+}
+
+/// The more leases were granted during the last round, the shorter the pause. Otherwise a steady flow of short leases would outrun
+/// their expiry.
+fn pause(worked: Duration, started: usize) -> Duration {
+    let spare = 1.0 - started as f64 / LEASE_UPDATES_MAX as f64;
+    PAUSE_MAX.min(worked * PAUSE_FACTOR).mul_f64(spare)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn expiry_keeps_up_with_grants() {
+        let worked = Duration::from_millis(10);
+        for grants_per_second in [1_000.0, 10_000.0, 50_000.0] {
+            let (mut unstarted, mut backlog) = (0, 100_000);
+            for _ in 0..10_000 {
+                let started = unstarted.min(LEASE_UPDATES_MAX);
+                let granted = ((worked + pause(worked, started)).as_secs_f64() * grants_per_second) as usize;
+                unstarted = unstarted - started + granted;
+                backlog = (backlog + granted).saturating_sub(LEASE_UPDATES_MAX);
+            }
+            assert!(backlog < 10 * LEASE_UPDATES_MAX, "{backlog} leases at {grants_per_second} per second");
+        }
     }
 }
