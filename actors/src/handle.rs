@@ -179,13 +179,20 @@ impl WorkerHandle {
         request: PageRequest,
         deadline: Instant,
     ) -> Result<(Listing, Page), ReadError> {
+        if matches!(from, ScanFrom::Listing(_)) {
+            self.state.scan_limit.wait(self.revision(), deadline).await;
+        }
         let scan = Scan { from, request, deadline };
         for _ in 0..READ_ATTEMPTS_MAX {
             let Some(request) = self.registry.request(&self.store, scan.clone(), deadline).await else {
                 break;
             };
             match timeout_at((deadline + ANSWER_GRACE).into(), request).await {
-                Ok(Ok(answer)) => return answer,
+                Ok(Ok(answer)) => {
+                    let bytes = answer.as_ref().map_or(0, |(_, page)| page.body.len());
+                    self.state.scan_limit.count(bytes, self.revision(), Instant::now());
+                    return answer;
+                }
                 Ok(Err(_)) => {}
                 Err(_) => {
                     return Err(match scan.from {

@@ -31,6 +31,7 @@ mod raft_node;
 mod registry;
 mod replication_dispatcher;
 mod running_time;
+mod scan_limit;
 mod status;
 mod store;
 mod supervisor;

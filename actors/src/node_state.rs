@@ -16,6 +16,7 @@ use crate::fault_board::FaultBoard;
 use crate::lifecycle::Component;
 use crate::node::Node;
 use crate::options::Options;
+use crate::scan_limit::ScanLimit;
 use crate::status::{ComponentHealth, EventKind, HealthReport, NodeInfo};
 use crate::store::listings::Listings;
 
@@ -38,6 +39,7 @@ pub(crate) struct NodeState {
     /// Components that are no actors: they are checked, and never restarted.
     passive: Vec<Arc<ComponentState>>,
     pub listings: Listings,
+    pub scan_limit: ScanLimit,
     pub history_reads: Arc<Semaphore>,
     /// One permit per byte.
     pub answer_bytes: Arc<Semaphore>,
@@ -76,6 +78,7 @@ impl NodeState {
             actors: RwLock::default(),
             passive,
             listings: Listings::default(),
+            scan_limit: ScanLimit::new(Instant::now()),
             history_reads: Arc::new(Semaphore::new(HISTORY_READS_MAX)),
             answer_bytes: Arc::new(Semaphore::new(ANSWER_BYTES_MAX)),
             token_lookups: Semaphore::new(TOKEN_LOOKUPS_MAX),

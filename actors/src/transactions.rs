@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{sleep, timeout_at};
 use vaultdb_kv::limits::TXN_ANSWER_BYTES_MAX;
-use vaultdb_kv::transaction::{Found, OpAnswer, Txn, TxnAnswer, TxnOutcome};
+use vaultdb_kv::transaction::{Found, Get, OpAnswer, Operation, Txn, TxnAnswer, TxnOutcome};
 use vaultdb_kv::{
-    Applied, ApplyResult, Command, ConditionalWrite, Consistency, Freshness, IdempotencyKey, Limits,
+    Applied, ApplyResult, Command, ConditionalWrite, Consistency, Freshness, IdempotencyKey, KeySet, Limits,
     ReadError, Refusal, Revision, TxnError, Write, WriteError,
 };
 use vaultdb_storage::{Cleanup, History, ReadFailure};
@@ -150,9 +150,14 @@ async fn read_answer(
         })
     };
     let mut result = read(freshness, SMALL_ANSWER_BYTES).await.map(|(done, _)| done);
+    let is_range = |operation: &_| matches!(operation, Operation::Get(Get { keys: KeySet::Range(_), .. }));
     for bytes_max in RESERVATIONS_BYTES {
         if !matches!(result, Err(ReadError::Refused(Refusal::AnswerTooLarge))) {
             break;
+        }
+        let is_listing = applied.is_none() && txn.operations().any(is_range);
+        if is_listing && bytes_max == RESERVATIONS_BYTES[1] {
+            Box::pin(node.state().scan_limit.wait(node.revision(), deadline)).await;
         }
         let reserve = node.state().answer_bytes.clone().acquire_many_owned(bytes_max as u32);
         let mut reserved = timeout_at(deadline.into(), reserve)
@@ -162,6 +167,9 @@ async fn read_answer(
             .ok_or(ReadError::Overloaded)?;
         // The first attempt has waited for the store.
         let done = read(Consistency::Stale.into(), bytes_max).await;
+        if let (Ok((_, bytes)), true) = (&done, is_listing) {
+            node.state().scan_limit.count(*bytes, node.revision(), Instant::now());
+        }
         result = done.map(|(done, bytes)| Transacted { reservation: reserved.split(bytes), ..done });
     }
     result
