@@ -66,3 +66,41 @@ async fn merge_commit(
         next => (Merged { rpc, stands_for_two: false }, next),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::time::Instant;
+
+    use futures::FutureExt;
+    use openraft::entry::RaftEntry;
+    use vaultdb_storage::{LogId, Vote};
+
+    use super::super::type_config::{raft_log_id, raft_vote, Entry};
+    use super::*;
+
+    fn append(index: u64, committed: u64) -> Append {
+        let id = |index| raft_log_id(LogId { term: 1, index });
+        Append {
+            vote: raft_vote(Vote { term: 1, node_id: 0, committed: true }),
+            prev_log_id: Some(id(index - 1)),
+            entries: vec![Entry::new_blank(id(index))],
+            leader_commit: Some(id(committed)),
+        }
+    }
+
+    /// The test never yields, so no pause ends.
+    #[tokio::test]
+    async fn a_slow_follower_pauses_only_once_it_has_caught_up() {
+        let (pacing, now) = (Arc::new(Pacing::new(true)), Instant::now());
+        pacing.set_voters(0, &[(0..3).collect()]);
+        let input = futures::stream::iter((1..9).map(|index| append(index, 3)));
+        let mut appends = Box::pin(paced(input, pacing.clone(), 2));
+        for (follower, latency_ms) in [(1, 1), (2, 9)] {
+            pacing.sent(follower, now);
+            pacing.answered(follower, true, now + Duration::from_millis(latency_ms));
+        }
+        assert_eq!(std::iter::from_fn(|| appends.next().now_or_never()?).count(), 3);
+        pacing.hurry(2);
+        assert!(appends.next().now_or_never().is_some());
+    }
+}
