@@ -70,7 +70,8 @@ impl Authority {
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = uses.to_vec();
         params.use_authority_key_identifier_extension = true;
-        let key = KeyPair::generate()?;
+        // With P-384, the default, handshakes delay a new leader by 20 ms.
+        let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
         let certificate = params.signed_by(&key, &self.0)?;
         // Clients that know only the authority's hash look for its certificate here.
         let chain = vec![certificate.der().clone(), self.certificate().clone()];

@@ -107,6 +107,7 @@ mod tests {
             .expect("issue");
         let start_ms = unix_ms();
         let first = issued.get(start_ms);
+        assert!(first.key.choose_scheme(&[SignatureScheme::ECDSA_NISTP256_SHA256]).is_some());
         let mut renewals = 0;
         let mut last = first.clone();
         // Then the clock is set back.
