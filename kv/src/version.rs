@@ -1,7 +1,7 @@
 //! The versions by which nodes of different releases work together.
 //!
-//! One number covers everything that nodes share: messages, log entries, the state and its hash. A release supports two adjacent
-//! versions. The replicated state holds the *cluster version*; the leader raises it once all members support the next one.
+//! One number covers everything that nodes share: messages, log entries, the state and its hash. A release supports the versions
+//! of all earlier ones. The replicated state holds the *cluster version*; the leader raises it once all members support the next one.
 //! Invariant: what a version adds is used only from that cluster version on, so a node can go back to the previous release until
 //! then.
 
@@ -11,9 +11,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::failpoint;
 
-/// What this build supports. Release 0.2.0 supports version 1 only.
+/// What this build supports. Release 0.2.0 supports version 1, and release 0.3.0 versions 1 and 2.
 const OLDEST: u32 = 1;
-const NEWEST: u32 = HISTORY;
+const NEWEST: u32 = 3;
 
 /// The first version with access tokens.
 pub const ACCESS_TOKENS: u32 = 2;
