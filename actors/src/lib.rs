@@ -74,4 +74,6 @@ pub use vaultdb_consensus::api::{
 };
 pub use vaultdb_consensus::write_latency::{Stage, Stages, WriteTimes};
 pub use vaultdb_consensus::IntegrityStatus;
-pub use vaultdb_storage::{CacheStats, EntryFate, History, LogId, Lookup, ReadFailure, StoreStats};
+pub use vaultdb_storage::{
+    CacheStats, EntryFate, History, LogId, Lookup, ReadFailure, StoreStats, UnsafeTime,
+};

@@ -25,6 +25,23 @@ pub enum Moment {
     Time(Timestamp),
 }
 
+impl Moment {
+    /// Times beyond the year 9999 become the latest one.
+    pub fn from_unix_ms(unix_ms: u64) -> Self {
+        let time = i64::try_from(unix_ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
+        Self::Time(time.unwrap_or(Timestamp::MAX))
+    }
+
+    /// The Unix time that this means at `now_ms`: 0 if that is before 1970, `None` for a revision.
+    pub fn unix_ms(self, now_ms: u64) -> Option<u64> {
+        match self {
+            Self::Revision(_) => None,
+            Self::Ago(age) => Some(now_ms.saturating_sub(age.as_millis().try_into().unwrap_or(u64::MAX))),
+            Self::Time(time) => Some(time.as_millisecond().try_into().unwrap_or(0)),
+        }
+    }
+}
+
 impl FromStr for Moment {
     type Err = &'static str;
 
@@ -76,16 +93,43 @@ pub struct DiffPage {
     pub next: Option<String>,
 }
 
+/// The Unix times in milliseconds that `from` and `to` of a request meant. `None` for a revision, and from nodes of release 0.3.0.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Times {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub from_ms: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub to_ms: Option<u64>,
+    /// The clock of the node, if it resolved a time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub now_ms: Option<u64>,
+}
+
+/// A [`DiffPage`] or an [`UndoReport`], as a node sends it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WithTimes<T> {
+    #[serde(flatten)]
+    pub answer: T,
+    #[serde(flatten)]
+    pub times: Times,
+}
+
 /// The keys that differ between two revisions, in byte order.
 #[derive(Debug)]
 pub struct Diff {
     nodes: Failover,
     page: DiffPage,
+    times: Times,
 }
 
 impl Diff {
     pub(crate) async fn begin(nodes: &Failover, request: Request) -> Result<Self, RequestError> {
-        Ok(Self { nodes: nodes.clone(), page: nodes.read(request, json).await?.answer })
+        let WithTimes { answer: page, times } = nodes.read(request, json).await?.answer;
+        Ok(Self { nodes: nodes.clone(), page, times })
+    }
+
+    pub fn times(&self) -> Times {
+        self.times
     }
 
     pub fn revisions(&self) -> Revisions {

@@ -22,7 +22,8 @@ pub use client::{Bearer, Client, Credentials, Download, Limits, Response};
 pub use cluster::{Cluster, Condition, Options};
 pub use error::{ClientError, ErrorKind, RequestError, WriteError};
 pub use history::{
-    Compacted, Diff, DiffPage, KeyDiff, Moment, PartError, Revisions, Undo, UndoPart, UndoReport,
+    Compacted, Diff, DiffPage, KeyDiff, Moment, PartError, Revisions, Times, Undo, UndoPart, UndoReport,
+    WithTimes,
 };
 pub use hyper::Method;
 pub use item::{decode_field, Entry, Item, Versioned};

@@ -13,6 +13,7 @@ pub mod bootstrap;
 mod context;
 mod handle;
 mod history_compaction;
+mod history_time;
 pub mod identity;
 mod leader_call;
 mod leadership;

@@ -18,6 +18,7 @@ use vaultdb_storage::StateMachine;
 
 use crate::context::Context;
 use crate::history_compaction::{clean_history, compact_history};
+use crate::history_time::note_time;
 use crate::identity::{Founder, Member};
 use crate::leadership::disk_watchdog::watch_disk;
 use crate::leadership::election_timer::{ElectionClock, ElectionTimer};
@@ -195,6 +196,7 @@ fn spawn_tasks(running: &Running, log: Arc<dyn LogStore<LogPayload>>, options: R
         compact_history(context.clone(), running.proposer.clone(), disk_budget.clone(), options.history);
     spawn_until_stopped(context, compaction);
     spawn_until_stopped(context, clean_history(context.clone()));
+    spawn_until_stopped(context, note_time(context.clone(), running.proposer.clone()));
     spawn_until_stopped(context, running.lease_keeper.clone().run(running.proposer.clone()));
     spawn_until_stopped(context, compact_log(context.clone(), log, transfers, disk_budget, options));
     spawn_until_stopped(context, running.addresses.clone().run());

@@ -82,6 +82,8 @@ pub enum Command {
         #[serde(deserialize_with = "decode::list::<LEASE_UPDATES_MAX, _, _>")]
         updates: Vec<(LeaseStamp, LeaseUpdate)>,
     },
+    /// A reading of the leader's clock without a write. From the cluster version [`CLOCK_JUMPS`](crate::version::CLOCK_JUMPS) on.
+    NoteTime { unix_ms: u64 },
 }
 
 impl Command {
@@ -106,6 +108,7 @@ impl Command {
             | Command::Compact { .. }
             | Command::SetEtcdAddress { .. }
             | Command::RevokeLease { .. }
+            | Command::NoteTime { .. }
             | Command::UpdateLeases { .. } => false,
         }
     }
@@ -125,6 +128,7 @@ impl Command {
             | Command::AdvanceRevision { .. }
             | Command::RaiseVersion { .. }
             | Command::Timed { .. }
+            | Command::NoteTime { .. }
             | Command::UpdateLeases { .. } => false,
         }
     }
@@ -138,9 +142,10 @@ impl Command {
                 name.len() + instance.as_ref().map_or(0, String::len) + addr.raft.len() + addr.http.len()
             }
             Command::ConditionalWrite(conditional) => conditional.payload_bytes(),
-            Command::AdvanceRevision { .. } | Command::Compact { .. } | Command::RevokeLease { .. } => {
-                size_of::<u64>()
-            }
+            Command::AdvanceRevision { .. }
+            | Command::Compact { .. }
+            | Command::RevokeLease { .. }
+            | Command::NoteTime { .. } => size_of::<u64>(),
             Command::UpdateLeases { updates, .. } => size_of_val(&updates[..]),
             Command::RaiseVersion { .. } => size_of::<u32>(),
             Command::CreateToken { token, .. } => token.payload_bytes(),

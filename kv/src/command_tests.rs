@@ -51,6 +51,7 @@ fn the_encoding_does_not_change() {
     assert_eq!(postcard::to_stdvec(&advance).expect("encode"), [4, 5]);
     let raise = Command::RaiseVersion { to: 2 };
     assert_eq!(postcard::to_stdvec(&raise).expect("encode"), [5, 2]);
+    assert_eq!(postcard::to_stdvec(&Command::NoteTime { unix_ms: 7 }).expect("encode"), [13, 7]);
 }
 
 #[test]

@@ -8,7 +8,7 @@ use crate::key::{Key, Revision, Versioned};
 pub struct KeyEvent {
     pub key: Key,
     pub revision: Revision,
-    /// Unix time by the leader's clock. Never lower than that of an earlier revision.
+    /// Unix time by the leader's clock. Lower than that of an earlier revision only if that clock was set back.
     pub time_ms: u64,
     /// `None` if the key did not exist, or if the reader did not ask for it.
     pub before: Option<Versioned>,

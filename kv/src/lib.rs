@@ -29,7 +29,7 @@ pub mod version;
 pub use access::{Grants, JoinToken, Need, Principal, Token};
 pub use backup::{BackupDamage, BackupDecoder, BackupEncoder, BackupHeader, BackupSummary};
 pub use bad_input::BadInput;
-pub use clock::unix_ms;
+pub use clock::{unix_ms, CLOCK_SKEW_MS_MAX};
 pub use cluster_secret::{ClusterSecret, ClusterSecrets};
 pub use command::{Applied, ApplyResult, Command, Limits};
 pub use conditional_write::{Attempt, Condition, ConditionalWrite, Fingerprint, IdempotencyKey, Write};

@@ -19,6 +19,8 @@ const NEWEST: u32 = 3;
 pub const ACCESS_TOKENS: u32 = 2;
 /// The first version with a history of the keys, transactions and leases.
 pub const HISTORY: u32 = 2;
+/// The first version in which the time of revisions follows a clock that was set back.
+pub const CLOCK_JUMPS: u32 = 3;
 
 /// The cluster version of a new cluster until its first leader sets it. Every release supports it.
 pub const UNSET: u32 = 0;

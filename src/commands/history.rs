@@ -4,11 +4,11 @@ use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 
 use clap::Args;
-use vaultdb_client::{Cluster, Diff, KeyDiff, Moment, Revisions};
-use vaultdb_kv::Revision;
+use vaultdb_client::{Cluster, Diff, KeyDiff, Moment, Revisions, Times, WithTimes};
+use vaultdb_kv::{unix_ms, Revision};
 
 use crate::commands::client_args::ClusterArgs;
-use crate::commands::moment::{parse_moment, MOMENT_HELP};
+use crate::commands::moment::{describe_choice, parse_moment, MOMENT_HELP};
 use crate::commands::output::{count_keys, print, print_part, show_key, to_json, Output};
 use crate::failure::Failure;
 
@@ -42,19 +42,41 @@ pub struct CompactArgs {
 impl DiffArgs {
     pub async fn run(self, cluster: &Cluster) -> Result<(), Failure> {
         let diff = cluster.diff(self.prefix.as_bytes(), self.from, self.to).await?;
-        print_diff(diff, self.cluster.output, |_| true).await.map(drop)
+        let times = print_choices(&diff, self.from, self.to, self.cluster.output)?;
+        print_diff(diff, times, self.cluster.output, |_| true).await.map(drop)
     }
+}
+
+/// Tells which revisions the times among `from` and `to` have meant, and returns these times.
+pub fn print_choices(
+    diff: &Diff,
+    from: Moment,
+    to: Option<Moment>,
+    output: Output,
+) -> Result<Times, Failure> {
+    let (told, revisions) = (diff.times(), diff.revisions());
+    // Nodes of release 0.3.0 do not tell the times.
+    let time_ms = |moment: Moment| moment.unix_ms(told.now_ms.unwrap_or_else(unix_ms));
+    let times = Times { from_ms: time_ms(from), to_ms: to.and_then(time_ms), ..told };
+    for (time_ms, revision) in [(times.from_ms, revisions.from), (times.to_ms, revisions.to)] {
+        if let (Some(time_ms), Output::Text) = (time_ms, output) {
+            print(describe_choice(time_ms, revision))?;
+        }
+    }
+    Ok(times)
 }
 
 /// Returns the number of keys.
 pub async fn print_diff(
     mut diff: Diff,
+    times: Times,
     output: Output,
     is_shown: fn(&KeyDiff) -> bool,
 ) -> Result<u64, Failure> {
     let Revisions { from, to } = diff.revisions();
     if output == Output::Json {
-        print(format!("{{\"from\":{from},\"to\":{to},\"changes\":["))?;
+        let head = to_json(&WithTimes { answer: diff.revisions(), times });
+        print(format!("{},\"changes\":[", head.trim_end_matches('}')))?;
     }
     let (mut count, mut separator) = (0, "");
     while let Some(mut changes) = diff.next_page().await? {

@@ -7,11 +7,12 @@ use std::io::{self, IsTerminal};
 use std::os::unix::ffi::OsStrExt;
 
 use clap::Args;
-use vaultdb_client::{Cluster, Moment, Revisions, Undo, UndoPart, UndoReport};
+use vaultdb_client::{Cluster, Moment, Revisions, Times, Undo, UndoPart, UndoReport, WithTimes};
+use vaultdb_kv::unix_ms;
 
 use crate::commands::client_args::ClusterArgs;
-use crate::commands::history::print_diff;
-use crate::commands::moment::{parse_moment, MOMENT_HELP};
+use crate::commands::history::{print_choices, print_diff};
+use crate::commands::moment::{check_clocks, parse_moment, MOMENT_HELP};
 use crate::commands::output::{confirm, count_keys, print, Output};
 use crate::failure::Failure;
 
@@ -40,11 +41,11 @@ pub struct UndoArgs {
 impl UndoArgs {
     pub async fn run(self, cluster: &Cluster) -> Result<(), Failure> {
         let prefix = self.prefix.as_bytes();
-        let changes = cluster.diff(prefix, self.to, self.from).await?.revisions();
-        let back = Revisions { from: changes.to, to: changes.from };
+        let (back, times) = self.resolve(cluster).await?;
         if self.dry_run || (!self.yes && io::stdin().is_terminal() && io::stdout().is_terminal()) {
             let preview = cluster.diff(prefix, Moment::Revision(back.from), Some(Moment::Revision(back.to)));
-            let count = print_diff(preview.await?, self.cluster.output, |change| !change.is_leased()).await?;
+            let count =
+                print_diff(preview.await?, times, self.cluster.output, |change| !change.is_leased()).await?;
             if self.dry_run {
                 return Ok(());
             }
@@ -57,7 +58,7 @@ impl UndoArgs {
         if total.leased > 0 && self.cluster.output == Output::Text {
             print(format!("left alone: {} with a lease\n", count_keys(total.leased)))?;
         }
-        self.cluster.output.print(&self.summary(&total), &total)?;
+        self.cluster.output.print(&self.summary(&total), &WithTimes { answer: &total, times })?;
         result.map_err(|failure| {
             Failure::Other(format!(
                 "part {}: {failure}\nto try the rest again: {}\nwithout --from, it also undoes the newer changes",
@@ -65,6 +66,21 @@ impl UndoArgs {
                 self.command(back)
             ))
         })
+    }
+
+    /// Fixes the two revisions, and prints those that were given as times.
+    async fn resolve(&self, cluster: &Cluster) -> Result<(Revisions, Times), Failure> {
+        let began_ms = unix_ms();
+        let diff = cluster.diff(self.prefix.as_bytes(), self.to, self.from).await?;
+        let has_time =
+            [Some(self.to), self.from].iter().any(|moment| matches!(moment, Some(Moment::Time(_))));
+        if let Some(node_ms) = diff.times().now_ms.filter(|_| has_time) {
+            check_clocks(node_ms, began_ms..=unix_ms()).map_err(Failure::Other)?;
+        }
+        let (changes, times) =
+            (diff.revisions(), print_choices(&diff, self.to, self.from, self.cluster.output)?);
+        let back = Revisions { from: changes.to, to: changes.from };
+        Ok((back, Times { from_ms: times.to_ms, to_ms: times.from_ms, ..times }))
     }
 
     /// Adds up the reports of all requests in `total`.

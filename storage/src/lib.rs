@@ -36,6 +36,7 @@ pub use state::idempotency::IdempotencyLimits;
 pub use state::leases::{Leases, LeasesGuard};
 pub use state::state_hash::{Checkpoint, StateHash};
 pub use state::term_history::EntryFate;
+pub use state::timeline::UnsafeTime;
 pub use state_machine::{Cleanup, History, StateMachine, StoreStats, View};
 pub use types::{AppliedState, LogId, Lookup, Op, Throttle, Vote};
 pub use versioned_file::VersionedFile;

@@ -113,7 +113,7 @@ fn check(store: &StateMachine, model: &HistoryModel) {
     for time_ms in (0..model.time_ms + 2).step_by(7) {
         let last = readable.iter().rfind(|event| event.time_ms <= time_ms).map(|event| event.revision);
         let expected = last.or((oldest == 0).then_some(1)).ok_or(Refusal::Compacted { oldest });
-        assert_eq!(history.revision_at(time_ms).map_err(refusal), expected);
+        assert_eq!(history.revision_at(time_ms, model.time_ms).map_err(refusal), expected.map(Ok));
     }
     let middle = oldest.midpoint(current);
     let [old, new, now] = [oldest, middle, current].map(|revision| model.state_at(revision).unwrap());
@@ -305,6 +305,21 @@ fn history_of_an_upgraded_store_begins_with_its_keys() {
 
     apply(&store, &[Command::AdvanceRevision { by: 10 }]);
     assert_eq!(state_at(&store, 9), Err(Refusal::Compacted { oldest: 15 }), "a lost node may have used it");
+}
+
+#[test]
+fn times_of_an_upgraded_store_begin_with_a_reading_of_the_clock() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path());
+    apply(&store, &[set([1], "a"), BEGIN, Command::RaiseVersion { to: version::CLOCK_JUMPS }]);
+    assert!(store.history(true).unwrap().needs_reading(100));
+    let mistake = Command::Timed { unix_ms: 200, command: delete_all().into() };
+    apply(&store, &[Command::NoteTime { unix_ms: 100 }, mistake]);
+    let store = reopen(store, dir.path());
+    let history = store.history(true).unwrap();
+    let found = [99, 100, 199, 200].map(|time_ms| history.revision_at(time_ms, 300).map_err(refusal));
+    assert_eq!(found, [Err(Refusal::Compacted { oldest: 2 }), Ok(Ok(2)), Ok(Ok(2)), Ok(Ok(3))]);
+    assert!(!history.needs_reading(300));
 }
 
 #[test]

@@ -299,7 +299,7 @@ fn restored_state_is_durable() {
     let store = open(dir.path());
     store.restore(&target, &[], &[record(1, 7), record(2, 9)]).unwrap();
     store.restore(&target, &[], &[record(3, 8)]).unwrap();
-    store.finish_restore(&target).unwrap();
+    store.finish_restore(&target, 1).unwrap();
     drop(store);
     let store = open(dir.path());
     assert_eq!(store.applied(), target);

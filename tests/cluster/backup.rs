@@ -119,7 +119,7 @@ fn run_well(args: &[&str]) -> BTreeMap<String, String> {
     lines.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
 }
 
-fn save(cluster: &Cluster, node: usize, file: &Path) -> u64 {
+pub fn save(cluster: &Cluster, node: usize, file: &Path) -> u64 {
     let from = format!("http://localhost:{}", cluster.port(node));
     let printed = run_well(&["backup", "save", file.to_str().unwrap(), "--from", &from]);
     printed["revision"].parse().unwrap()

@@ -60,6 +60,7 @@ mod snapshot_transfer;
 mod snapshots;
 mod support;
 mod transactions;
+mod undo_by_time;
 mod upgrade;
 mod watch;
 mod wiped_node;

@@ -6,7 +6,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use vaultdb_kv::backup::{BackupHeader, BackupSummary, Piece};
-use vaultdb_kv::{MemberAddr, Revision, Versions};
+use vaultdb_kv::{unix_ms, MemberAddr, Revision, Versions};
 use vaultdb_storage::log::LogStore;
 use vaultdb_storage::{
     verify_backup, AppliedState, BackupFile, DiskLog, LogId, LogOptions, StateMachine, StorageError,
@@ -131,7 +131,7 @@ fn fill_store(
         }
         progress(keys);
     }
-    Ok(store.finish_restore(target)?)
+    Ok(store.finish_restore(target, unix_ms())?)
 }
 
 /// Creates an empty log that is purged up to the restored state.

@@ -12,6 +12,7 @@
 //! 0x00 'l' id key   empty: the key is attached to the lease
 //! 0x00 'm'          membership and its log id
 //! 0x00 'n'          highest node id assigned so far
+//! 0x00 'o'          origin of the times in the history, and falls of the clock
 //! 0x00 'r' name     latest registration of a node name
 //! 0x00 's' hash     access token with that SHA-256
 //! 0x00 't' term     first applied index of that term (u64, big endian)
@@ -44,6 +45,7 @@ pub(crate) const IDEMPOTENCY_RECORD: &[u8] = &[0x00, b'i'];
 pub(crate) const LEASE: &[u8] = &[0x00, b'l'];
 pub(crate) const MEMBERSHIP: &[u8] = &[0x00, b'm'];
 pub(crate) const LAST_NODE_ID: &[u8] = &[0x00, b'n'];
+pub(crate) const TIMELINE: &[u8] = &[0x00, b'o'];
 pub(crate) const REGISTRATION: &[u8] = &[0x00, b'r'];
 pub(crate) const TOKEN: &[u8] = &[0x00, b's'];
 pub(crate) const TERM: &[u8] = &[0x00, b't'];

@@ -18,7 +18,7 @@ use crate::types::AppliedState;
 
 /// The part of a snapshot that the previous release can read.
 type Dump = (Metadata, Vec<(Key, Revision, Bytes)>);
-/// Follows it unless it is empty. The headers are those of the keys.
+/// Follows it unless it is empty. The headers are those of the keys. The timeline comes last, and release 0.3.0 ignores it.
 type DumpExtension = (Arc<Tokens>, EtcdAddresses, Option<HistoryState>, Vec<Header>, Vec<Event>, Vec<Lease>);
 
 #[derive(Default)]
@@ -41,7 +41,7 @@ impl MemoryEngine {
         let State { data, events, leases, metadata } = &*self.state.read();
         let plain = data.iter().map(|(key, record)| (key, record.header.position.revision, &record.value));
         let mut dump = key_layout::encode(&(metadata, plain.collect::<Vec<_>>()));
-        let Metadata { tokens, etcd_addresses, history, .. } = metadata;
+        let Metadata { tokens, etcd_addresses, history, timeline, .. } = metadata;
         if !tokens.is_empty() || history.is_some() {
             let headers: Vec<_> = data.values().map(|record| record.header).collect();
             dump.extend(key_layout::encode(&(
@@ -52,15 +52,20 @@ impl MemoryEngine {
                 Vec::from_iter(events.values()),
                 Vec::from_iter(leases.after(None)),
             )));
+            dump.extend(key_layout::encode(timeline));
         }
         (metadata.applied.clone(), dump.into())
     }
 
     pub(crate) fn from_dump(dump: &[u8]) -> Result<Self, StorageError> {
         let ((metadata, plain), rest): (Dump, _) = key_layout::decode_first("the snapshot", dump)?;
-        let (tokens, etcd_addresses, history, headers, events, leases) = match rest {
-            [] => DumpExtension::default(),
-            rest => key_layout::decode("the end of the snapshot", rest)?,
+        let ((tokens, etcd_addresses, history, headers, events, leases), rest) = match rest {
+            [] => (DumpExtension::default(), rest),
+            rest => key_layout::decode_first("the end of the snapshot", rest)?,
+        };
+        let timeline = match rest {
+            [] => Arc::default(),
+            rest => key_layout::decode("the timeline of the snapshot", rest)?,
         };
         let mut headers = headers.into_iter();
         let record = |(key, revision, value)| {
@@ -70,7 +75,7 @@ impl MemoryEngine {
             leases: Leases::default(),
             data: plain.into_iter().map(record).collect(),
             events: events.into_iter().map(|event| (event.position(), event)).collect(),
-            metadata: Metadata { tokens, etcd_addresses, history, ..metadata },
+            metadata: Metadata { tokens, etcd_addresses, history, timeline, ..metadata },
         };
         leases.into_iter().for_each(|lease| state.leases.insert(lease));
         for (id, key) in state.data.iter().filter_map(|(key, record)| Some((record.header.lease?, key))) {
@@ -204,6 +209,22 @@ mod tests {
     use vaultdb_kv::{Grants, Token};
 
     use super::*;
+    use crate::state::timeline::{Origin, Timeline};
+
+    #[test]
+    fn the_timeline_is_an_optional_end_of_a_snapshot() {
+        let engine = MemoryEngine::default();
+        let timeline = Arc::new(Timeline::default().beginning_at(Origin { revision: 2, time_ms: 3 }));
+        let history = Some(HistoryState::default());
+        let changes = Changes { history, timeline: Some(timeline.clone()), ..Changes::default() };
+        assert!(engine.write(&Metadata::default(), &changes, true).expect("in memory"));
+        let (_, dump) = engine.dump();
+        let without = &dump[..dump.len() - key_layout::encode(&timeline).len()];
+        for (dump, expected) in [(&dump[..], timeline), (without, Arc::default())] {
+            let copy = MemoryEngine::from_dump(dump).expect("just encoded");
+            assert_eq!(copy.load_metadata().expect("in memory").timeline, expected);
+        }
+    }
 
     /// Without tokens, the previous release can read the snapshot.
     #[test]

@@ -5,6 +5,7 @@ use vaultdb_kv::{Interest, KeyEvent, KeyEvents, Refusal, Revision};
 use super::reader::Reader;
 use crate::error::ReadFailure;
 use crate::state::record::{Event, Position, Record};
+use crate::state::timeline::{Origin, UnsafeTime};
 
 /// One read ends at the first new revision after it has passed this many events or bytes, wanted or not.
 const READ_EVENTS_MAX: usize = 1_000;
@@ -57,9 +58,13 @@ pub(crate) fn first_from(reader: &Reader, revision: Revision) -> Result<Option<E
     Ok(first)
 }
 
-/// The lowest readable revision from which on all revisions begin with an event that `is_late`. May be the next revision.
-pub(crate) fn bisect(reader: &Reader, is_late: impl Fn(&Event) -> bool) -> Result<Revision, ReadFailure> {
-    let (mut low, mut high) = (reader.span.oldest, reader.span.current + 1);
+/// The lowest revision, at least `low`, from which on all revisions begin with an event that `is_late`. May be the next revision.
+pub(crate) fn bisect(
+    reader: &Reader,
+    mut low: Revision,
+    is_late: impl Fn(&Event) -> bool,
+) -> Result<Revision, ReadFailure> {
+    let mut high = reader.span.current + 1;
     while low < high {
         let middle = low.midpoint(high);
         match first_from(reader, middle)? {
@@ -70,12 +75,24 @@ pub(crate) fn bisect(reader: &Reader, is_late: impl Fn(&Event) -> bool) -> Resul
     reader.check_intact(reader.span.oldest).map(|()| low)
 }
 
-/// The last revision that changed a key up to a time.
-pub(crate) fn revision_at(reader: &Reader, unix_ms: u64) -> Result<Revision, ReadFailure> {
-    match bisect(reader, |event| event.time_ms > unix_ms)? {
-        // Nothing was compacted, so the store was empty.
-        0 => Ok(1),
-        oldest if oldest == reader.span.oldest => Err(Refusal::Compacted { oldest }.into()),
-        later => Ok(later - 1),
+/// The revision that was current at a time.
+pub(crate) fn revision_at(
+    reader: &Reader,
+    origin: Option<Origin>,
+    unix_ms: u64,
+) -> Result<Result<Revision, UnsafeTime>, ReadFailure> {
+    let oldest = reader.span.oldest;
+    let first_later = |low| bisect(reader, low, |event| event.time_ms > unix_ms);
+    let compacted = Refusal::Compacted { oldest }.into();
+    match origin.filter(|origin| origin.revision >= oldest) {
+        Some(origin) if unix_ms >= origin.time_ms => Ok(Ok(first_later(origin.revision + 1)? - 1)),
+        Some(origin) if origin.revision == oldest => Err(compacted),
+        Some(Origin { revision, time_ms }) => Ok(Err(UnsafeTime::BeforeJump { revision, time_ms })),
+        None => match first_later(oldest)? {
+            // Nothing was compacted, so the store was empty.
+            0 => Ok(Ok(1)),
+            later if later == oldest => Err(compacted),
+            later => Ok(Ok(later - 1)),
+        },
     }
 }

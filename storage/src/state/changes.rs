@@ -13,6 +13,7 @@ use super::leases::LeaseChanges;
 use super::record::{Event, HistoryState, Record};
 use super::state_hash::{Checkpoint, StateHash};
 use super::term_history::TermHistory;
+use super::timeline::Timeline;
 use crate::types::{AppliedState, LogId};
 
 /// Where nodes serve etcd clients, by their names.
@@ -44,6 +45,8 @@ pub(crate) struct Metadata {
     pub(crate) history: Option<HistoryState>,
     #[serde(skip)]
     pub(crate) etcd_addresses: EtcdAddresses,
+    #[serde(skip)]
+    pub(crate) timeline: Arc<Timeline>,
 }
 
 /// The outcome of a batch of entries, written atomically.
@@ -72,6 +75,8 @@ pub(crate) struct Changes<'a> {
     pub(crate) tokens: Option<Arc<Tokens>>,
     /// All addresses, if any has changed.
     pub(crate) etcd_addresses: Option<EtcdAddresses>,
+    /// If it has changed.
+    pub(crate) timeline: Option<Arc<Timeline>>,
 }
 
 impl Changes<'_> {
@@ -84,6 +89,7 @@ impl Changes<'_> {
             && self.idempotency.is_empty(&before.idempotency)
             && self.tokens.is_none()
             && self.etcd_addresses.is_none()
+            && self.timeline.is_none()
     }
 }
 
@@ -99,6 +105,9 @@ impl Metadata {
         self.history = changes.history;
         if let Some(addresses) = &changes.etcd_addresses {
             self.etcd_addresses = addresses.clone();
+        }
+        if let Some(timeline) = &changes.timeline {
+            self.timeline = timeline.clone();
         }
         self.last_node_id = changes.last_node_id;
         for (name, registration) in &changes.registered {

@@ -6,3 +6,4 @@ pub(crate) mod leases;
 pub(crate) mod record;
 pub(crate) mod state_hash;
 pub(crate) mod term_history;
+pub(crate) mod timeline;

@@ -89,7 +89,7 @@ pub(crate) struct Event {
     pub(crate) record: Record,
     pub(crate) previous: Previous,
     pub(crate) time_ms: u64,
-    /// [`HistoryState::written_bytes`] before this event. Like the time it never falls, so both can be searched by bisection.
+    /// [`HistoryState::written_bytes`] before this event. It never falls, so it can be searched by bisection.
     pub(crate) offset_bytes: u64,
 }
 
@@ -108,7 +108,7 @@ impl Event {
 pub(crate) struct HistoryState {
     /// See [`HistorySpan::oldest`](vaultdb_kv::HistorySpan::oldest).
     pub(crate) compacted: Revision,
-    /// The latest Unix time in the log.
+    /// The Unix time that the next revision gets; 0 before the first reading of a clock.
     pub(crate) time_ms: u64,
     /// The size of all events so far.
     pub(crate) written_bytes: u64,

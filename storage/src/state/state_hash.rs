@@ -111,6 +111,7 @@ impl StateHash {
                 self.add(&unix_ms.to_le_bytes());
                 self.add_command(command);
             }
+            Command::NoteTime { unix_ms } => self.add(&unix_ms.to_le_bytes()),
             Command::Compact { revision } => self.add(&revision.to_le_bytes()),
             Command::SetEtcdAddress { name, address } => {
                 self.add(name.as_bytes());
@@ -189,6 +190,7 @@ fn kind_and_count(op: &Op) -> (u64, u64) {
             Command::SetEtcdAddress { .. } => (13, 2),
             Command::RevokeLease { .. } => (16, 1),
             Command::UpdateLeases { updates, .. } => (17, updates.len() as u64),
+            Command::NoteTime { .. } => (18, 1),
         },
     }
 }

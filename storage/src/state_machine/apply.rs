@@ -15,6 +15,7 @@ use crate::error::{ReadFailure, StorageError};
 use crate::state::changes::{Changes, Metadata, Registration};
 use crate::state::idempotency::{IdempotencyChanges, IdempotencyLimits};
 use crate::state::state_hash::{Checkpoint, Checkpoints};
+use crate::state::timeline::Origin;
 use crate::types::{LogId, Op};
 
 /// No further entry joins a batch with this many bytes of events. A small command can copy or delete far more than it contains.
@@ -104,6 +105,7 @@ impl<'b, 'e> Evaluation<'b, 'e> {
             }
             Command::AdvanceRevision { by } => {
                 self.keys.skip_revisions(*by);
+                self.begin_timeline();
                 ApplyResult::None
             }
             Command::RaiseVersion { to } => self.raise_version(*to).map(|()| ApplyResult::None)?,
@@ -113,8 +115,12 @@ impl<'b, 'e> Evaluation<'b, 'e> {
             }
             Command::RevokeToken { name } => ApplyResult::Token(self.tokens().revoke(name)),
             Command::Timed { unix_ms, command } => {
-                self.keys.advance_time(*unix_ms);
+                self.advance_time(*unix_ms);
                 return self.apply_command(command);
+            }
+            Command::NoteTime { unix_ms } => {
+                self.advance_time(*unix_ms);
+                ApplyResult::None
             }
             Command::Compact { revision } => {
                 self.keys.compact(*revision).map_or_else(ApplyResult::Refused, |()| ApplyResult::None)
@@ -146,6 +152,33 @@ impl<'b, 'e> Evaluation<'b, 'e> {
             self.keys.begin_history()?;
         }
         Ok(())
+    }
+
+    fn advance_time(&mut self, reading_ms: u64) {
+        let Some(history) = &mut self.keys.history else { return };
+        // No event tells the time of the revision at which the history of an upgraded store begins.
+        let lacks_origin = history.time_ms == 0 && history.compacted > 0;
+        if self.changes.version.unwrap_or(self.before.applied.version) < version::CLOCK_JUMPS {
+            history.time_ms = history.time_ms.max(reading_ms);
+        } else {
+            let timeline = self.changes.timeline.as_ref().unwrap_or(&self.before.timeline);
+            let (time_ms, changed) = timeline.advance(history.time_ms, reading_ms, self.keys.revision);
+            history.time_ms = time_ms;
+            if let Some(changed) = changed {
+                self.changes.timeline = Some(changed.into());
+            }
+        }
+        if lacks_origin {
+            self.begin_timeline();
+        }
+    }
+
+    /// Only reads depend on the origin, so this needs no cluster version.
+    fn begin_timeline(&mut self) {
+        let Some(history) = self.keys.history.filter(|history| history.time_ms > 0) else { return };
+        let timeline = self.changes.timeline.as_ref().unwrap_or(&self.before.timeline);
+        let origin = Origin { revision: self.keys.revision, time_ms: history.time_ms };
+        self.changes.timeline = Some(timeline.beginning_at(origin).into());
     }
 
     /// A copy to be changed, which this batch makes at most once.

@@ -1,5 +1,6 @@
 //! The history of the keys, for readers outside this crate.
 
+use std::sync::Arc;
 use std::time::Instant;
 
 use vaultdb_kv::transaction::{Found, Get, Plan, ReadPoint, Txn, TxnAnswer, TxnOutcome};
@@ -11,7 +12,8 @@ use crate::error::ReadFailure;
 use crate::history::range::{self, Selection};
 use crate::history::reader::Reader;
 use crate::history::{cleanup, events};
-use crate::state::record::Record;
+use crate::state::record::{HistoryState, Record};
+use crate::state::timeline::{Timeline, UnsafeTime};
 use crate::types::Lookup;
 
 /// The history up to the revision that was applied when this was created. For one request, not to be kept.
@@ -19,6 +21,8 @@ pub struct History<'s> {
     state: &'s StoreState,
     reader: Reader,
     written_bytes: u64,
+    latest_ms: u64,
+    timeline: Arc<Timeline>,
 }
 
 /// When compacted history is removed.
@@ -33,8 +37,9 @@ impl<'s> History<'s> {
     pub(super) fn new(state: &'s StoreState, may_wait: bool) -> Result<Self, ReadFailure> {
         state.check()?;
         let published = state.published.read();
-        let written_bytes = published.history.ok_or(Refusal::NoHistory)?.written_bytes;
-        Ok(Self { state, reader: published.reader(may_wait), written_bytes })
+        let HistoryState { written_bytes, time_ms, .. } = published.history.ok_or(Refusal::NoHistory)?;
+        let (reader, timeline) = (published.reader(may_wait), published.timeline.clone());
+        Ok(Self { state, reader, written_bytes, latest_ms: time_ms, timeline })
     }
 
     /// Reads of many keys fail with [`ReadFailure::TimedOut`] from then on.
@@ -58,10 +63,27 @@ impl<'s> History<'s> {
         self.state.watched(events::read(&self.reader, from, interest))
     }
 
-    /// The revision of the state at a time, by the clocks of the leaders.
-    pub fn revision_at(&self, unix_ms: u64) -> Result<Revision, ReadFailure> {
+    /// The revision of the state at a time, by the clocks of the leaders. `now_ms` is a reading of this node's clock.
+    pub fn revision_at(
+        &self,
+        unix_ms: u64,
+        now_ms: u64,
+    ) -> Result<Result<Revision, UnsafeTime>, ReadFailure> {
         self.reader.check_may_wait()?;
-        self.state.watched(events::revision_at(&self.reader, unix_ms))
+        if self.timeline.is_jump(self.latest_ms, now_ms) {
+            return Ok(Err(UnsafeTime::ClocksDisagree { latest_ms: self.latest_ms }));
+        }
+        self.state.watched(events::revision_at(&self.reader, self.timeline.origin, unix_ms))
+    }
+
+    /// The latest Unix time that the log has told; 0 if none.
+    pub fn latest_ms(&self) -> u64 {
+        self.latest_ms
+    }
+
+    /// Whether the leader should add this reading of its clock to the log, even if nobody writes.
+    pub fn needs_reading(&self, now_ms: u64) -> bool {
+        (self.latest_ms == 0 && self.span().oldest > 0) || self.timeline.needs_reading(self.latest_ms, now_ms)
     }
 
     /// The first keys whose values differ between two revisions, up to `items_max` or 4 MiB, and whether there are more.
@@ -135,7 +157,9 @@ impl<'s> History<'s> {
 
     /// The compaction revision that leaves at most `bytes` of events, or else only the current revision.
     pub fn revision_leaving(&self, bytes: u64) -> Result<Revision, ReadFailure> {
-        let found = events::bisect(&self.reader, |event| self.written_bytes - event.offset_bytes <= bytes);
+        let found = events::bisect(&self.reader, self.span().oldest, |event| {
+            self.written_bytes - event.offset_bytes <= bytes
+        });
         self.state.watched(found).map(|revision| revision.min(self.span().current))
     }
 

@@ -120,12 +120,6 @@ impl<'s> KeyWrites<'s> {
         self.history = self.history.map(|history| HistoryState { compacted: self.revision, ..history });
     }
 
-    pub(super) fn advance_time(&mut self, unix_ms: u64) {
-        if let Some(history) = &mut self.history {
-            history.time_ms = history.time_ms.max(unix_ms);
-        }
-    }
-
     /// Takes a revision without events, from which on all are known. This puts an empty store at revision 1.
     pub(super) fn begin_history(&mut self) -> Result<(), ReadFailure> {
         let mut keys = self.data.values().flatten().count() as u64;

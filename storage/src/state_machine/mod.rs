@@ -41,6 +41,7 @@ use crate::state::leases::{LeaseChanges, LeasesGuard};
 use crate::state::record::HistoryState;
 use crate::state::state_hash::Checkpoint;
 use crate::state::term_history::EntryFate;
+use crate::state::timeline::{Origin, Timeline};
 use crate::types::{AppliedState, LogId, Lookup, Op, Throttle};
 
 /// Shared as an `Arc`. What an error means for later calls is described at [`StorageError`].
@@ -320,10 +321,12 @@ impl StateMachine {
     }
 
     /// Adds the membership and builds the snapshot that other nodes will receive. Everything restored is then durable.
-    pub fn finish_restore(&self, target: &AppliedState) -> Result<(), StorageError> {
+    /// The history begins at the Unix time `time_ms`.
+    pub fn finish_restore(&self, target: &AppliedState, time_ms: u64) -> Result<(), StorageError> {
         let (Some(log_id), Some(membership)) = (target.log_id, target.membership.clone()) else {
             return Err(StorageError::refused("a restored state needs a membership"));
         };
+        let timeline = Timeline::default().beginning_at(Origin { revision: target.revision, time_ms });
         self.write_restored(
             target,
             Changes {
@@ -332,6 +335,7 @@ impl StateMachine {
                 membership: Some(membership),
                 version: Some(target.version),
                 terms: vec![(log_id.term, log_id.index)],
+                timeline: (target.version >= version::HISTORY).then(|| timeline.into()),
                 ..Changes::default()
             },
         )?;
@@ -347,8 +351,10 @@ impl StateMachine {
         if target.version >= version::HISTORY {
             // A backup has no history.
             let keys = metadata.history.unwrap_or_default().keys + changes.data.len() as u64;
+            let origin = changes.timeline.as_ref().and_then(|timeline| timeline.origin);
+            let time_ms = origin.map_or(0, |origin| origin.time_ms);
             changes.history =
-                Some(HistoryState { compacted: target.revision, keys, ..HistoryState::default() });
+                Some(HistoryState { compacted: target.revision, time_ms, keys, written_bytes: 0 });
         }
         self.state.write(&self.state.engine(), &mut metadata, &changes, true).map(drop)
     }

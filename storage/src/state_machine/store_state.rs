@@ -24,6 +24,7 @@ use crate::state::leases::Leases;
 use crate::state::record::{HistoryState, Record};
 use crate::state::state_hash::{Checkpoint, Checkpoints};
 use crate::state::term_history::TermHistory;
+use crate::state::timeline::Timeline;
 use crate::types::{AppliedState, LogId, Lookup, Op};
 
 pub(crate) struct StoreState {
@@ -55,6 +56,7 @@ pub(super) struct Published {
     pub(super) applied: AppliedState,
     pub(super) terms: TermHistory,
     pub(super) history: Option<HistoryState>,
+    pub(super) timeline: Arc<Timeline>,
     pub(super) etcd_addresses: EtcdAddresses,
     /// The engine that has this history. During the installation of a snapshot it is still the old one.
     engine: EngineHandle,
@@ -68,6 +70,7 @@ impl Published {
             applied: metadata.applied.clone(),
             terms: metadata.terms.clone(),
             history: metadata.history,
+            timeline: metadata.timeline.clone(),
             etcd_addresses: metadata.etcd_addresses.clone(),
             engine,
             intact_from: Arc::new(metadata.history.unwrap_or_default().compacted.into()),
@@ -201,6 +204,7 @@ impl StoreState {
             published.intact_from.store(begun.compacted, Ordering::SeqCst);
         }
         published.history = metadata.history;
+        published.timeline = metadata.timeline.clone();
         published.etcd_addresses = metadata.etcd_addresses.clone();
         published.applied = metadata.applied.clone();
         // Under the lock, so that no event in the history is newer than the revision that is read next.

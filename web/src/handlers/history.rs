@@ -6,7 +6,7 @@ use std::time::Instant;
 use actix_web::dev::Payload;
 use serde::Deserialize;
 use vaultdb_actors::{read_history, transact, History, ReadAnswer, TxnOptions};
-use vaultdb_client::{Compacted, DiffPage, KeyDiff};
+use vaultdb_client::{Compacted, DiffPage, KeyDiff, WithTimes};
 use vaultdb_kv::transaction::{Get, Operation};
 use vaultdb_kv::{Difference, Freshness, Key, KeySet, Need, ReadError, Refusal, Revision, TxnError};
 
@@ -41,15 +41,18 @@ pub(crate) async fn diff(worker: &Worker, call: Call<'_>) -> Result<Reply, Probl
     let _permit = worker.admit_read(&params)?;
     worker.shared.unsent_answers.check(0, Instant::now())?;
     let wanted = range.clone();
-    let read = move |history: &History<'_>| {
-        let revisions = wanted.revisions(history)?;
-        Ok((revisions, history.diff(&wanted.remaining_keys(), revisions.from, revisions.to, limit)?))
+    let read = move |history: &History<'_>| match wanted.resolve(history)? {
+        Ok((revisions, times)) => {
+            let found = history.diff(&wanted.remaining_keys(), revisions.from, revisions.to, limit)?;
+            Ok(Ok((revisions, times, found)))
+        }
+        Err(doubt) => Ok(Err(doubt)),
     };
     let deadline = call.deadline(&params, worker.shared.options.request_timeout);
     let consistency = freshness.consistency;
-    let (revisions, (differences, has_more)) = read_history(&worker.node, freshness, deadline, read)
+    let (revisions, times, (differences, has_more)) = read_history(&worker.node, freshness, deadline, read)
         .await
-        .map_err(|error| Problem::from(error).of_read(consistency))?;
+        .map_err(|error| Problem::from(error).of_read(consistency))??;
     range.after = differences.last().map(|last| last.key.clone());
     let next = has_more.then(|| {
         format!("/v1/diff?{}&limit={limit}&consistency={consistency}", range.continuation(revisions))
@@ -60,7 +63,7 @@ pub(crate) async fn diff(worker: &Worker, call: Call<'_>) -> Result<Reply, Probl
         after: after.map(Into::into),
     });
     let page = DiffPage { from: revisions.from, to: revisions.to, changes: changes.collect(), next };
-    Ok(Reply::json(&page).at(page.to).of_read(consistency))
+    Ok(Reply::json(&WithTimes { answer: page, times }).at(revisions.to).of_read(consistency))
 }
 
 #[derive(Deserialize)]

@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use actix_web::dev::Payload;
 use vaultdb_actors::{read_history, transact, History, ReadFailure, TxnOptions};
-use vaultdb_client::{PartError, Revisions, UndoPart, UndoReport};
+use vaultdb_client::{Moment, PartError, Revisions, Times, UndoPart, UndoReport, WithTimes};
 use vaultdb_kv::limits::{BATCH_BYTES_MAX, TXN_LIST_MAX};
 use vaultdb_kv::transaction::{Compare, Operand, Operation, Relation, Txn};
 use vaultdb_kv::{Consistency, Difference, Key, KeySet, Need, Revision, Versioned};
@@ -37,14 +37,21 @@ pub(crate) async fn undo(worker: &Worker, call: Call<'_>, payload: Payload) -> R
         .ok_or_else(|| Problem::parameter("prefix", "is required; an empty one means all keys"))?;
     note_names(call.http, vec![name_of_keys(&range.all_keys())]);
     call.caller.check(&Need::write(&range.all_keys()))?;
-    range.to.ok_or_else(|| Problem::parameter("to", "is required, for example to=10m"))?;
+    let to = range.to.ok_or_else(|| Problem::parameter("to", "is required, for example to=10m"))?;
+    if matches!(to, Moment::Time(time) if time.as_second() <= 0) {
+        return Err(Problem::parameter(
+            "to",
+            format!("is {to}, which is not after 1970-01-01: check the year"),
+        ));
+    }
     refuse_preconditions(call.http.headers())?;
     read_body(worker, &call, payload, NO_BODY, &permit, deadline).await?;
     // A part takes as much memory as the body of a write.
     permit.reserve_body(BATCH_BYTES_MAX)?;
     let wanted = range.clone();
-    let resolve = move |history: &History<'_>| wanted.revisions(history);
-    let revisions = read_history(&worker.node, Consistency::Linearizable.into(), deadline, resolve).await?;
+    let resolve = move |history: &History<'_>| wanted.resolve(history);
+    let (revisions, times) =
+        read_history(&worker.node, Consistency::Linearizable.into(), deadline, resolve).await??;
     let Revisions { from, to } = revisions;
     if to > from {
         return Err(Problem::parameter(
@@ -53,7 +60,7 @@ pub(crate) async fn undo(worker: &Worker, call: Call<'_>, payload: Payload) -> R
         ));
     }
     let report = UndoReport { from, to, ..UndoReport::default() };
-    Undo { worker, call, deadline, range, revisions, report, reached: from }.run().await
+    Undo { worker, call, deadline, range, revisions, report, reached: from }.run(times).await
 }
 
 struct Undo<'a> {
@@ -68,7 +75,7 @@ struct Undo<'a> {
 }
 
 impl Undo<'_> {
-    async fn run(mut self) -> Result<Reply, Problem> {
+    async fn run(mut self, times: Times) -> Result<Reply, Problem> {
         let is_continuation = self.range.after.is_some();
         let result = self.apply_parts().await;
         let next = format!("/v1/undo?{}", self.range.continuation(self.revisions));
@@ -92,7 +99,7 @@ impl Undo<'_> {
         };
         report.revert = before_parts.map(|to| Revisions { from: self.reached, to });
         report.next = (!report.complete).then_some(next);
-        Ok(Reply::json(&report).at(self.reached))
+        Ok(Reply::json(&WithTimes { answer: report, times }).at(self.reached))
     }
 
     async fn apply_parts(&mut self) -> Result<(), Problem> {

@@ -2,10 +2,10 @@
 
 use bytes::Bytes;
 use percent_encoding::{percent_encode, AsciiSet, NON_ALPHANUMERIC};
-use vaultdb_actors::{History, ReadFailure};
-use vaultdb_client::{Moment, Revisions};
+use vaultdb_actors::{History, ReadFailure, UnsafeTime};
+use vaultdb_client::{Moment, Revisions, Times};
 use vaultdb_kv::limits::KEY_BYTES_MAX;
-use vaultdb_kv::{unix_ms, BadInput, Key, KeyBounds, KeySet, Revision};
+use vaultdb_kv::{unix_ms, BadInput, Key, KeyBounds, KeySet};
 
 use crate::problem::Problem;
 use crate::request::list_query::parse_bytes;
@@ -59,14 +59,24 @@ impl HistoryParams {
     }
 
     /// A moment that is not given is the current revision.
-    pub(crate) fn revisions(&self, history: &History<'_>) -> Result<Revisions, ReadFailure> {
-        let resolve = |moment| match moment {
-            None => Ok(history.span().current),
-            Some(Moment::Revision(revision)) => Ok(history.span().check(revision).map(|()| revision)?),
-            Some(Moment::Ago(age)) => revision_at(history, unix_ms() as i64 - age.as_millis() as i64),
-            Some(Moment::Time(time)) => revision_at(history, time.as_millisecond()),
+    pub(crate) fn resolve(
+        &self,
+        history: &History<'_>,
+    ) -> Result<Result<(Revisions, Times), Doubt>, ReadFailure> {
+        let now_ms = unix_ms();
+        let [from_ms, to_ms] = [self.from, self.to].map(|moment| moment?.unix_ms(now_ms));
+        let resolve = |parameter, moment, time_ms| match (moment, time_ms) {
+            (Some(Moment::Revision(revision)), _) => {
+                Ok(history.span().check(revision).map(|()| Ok(revision))?)
+            }
+            (_, Some(time_ms)) => history
+                .revision_at(time_ms, now_ms)
+                .map(|found| found.map_err(|reason| Doubt { parameter, time_ms, now_ms, reason })),
+            (_, None) => Ok(Ok(history.span().current)),
         };
-        Ok(Revisions { from: resolve(self.from)?, to: resolve(self.to)? })
+        let (from, to) = (resolve("from", self.from, from_ms)?, resolve("to", self.to, to_ms)?);
+        let times = Times { from_ms, to_ms, now_ms: from_ms.or(to_ms).and(Some(now_ms)) };
+        Ok(from.and_then(|from| Ok((Revisions { from, to: to? }, times))))
     }
 
     /// The query for the remaining keys. It has revisions in place of times, so it means the same later and on other nodes.
@@ -79,8 +89,34 @@ impl HistoryParams {
     }
 }
 
-fn revision_at(history: &History<'_>, unix_ms: i64) -> Result<Revision, ReadFailure> {
-    history.revision_at(unix_ms.try_into().unwrap_or(0))
+/// A time that was refused because of a wrong clock.
+pub(crate) struct Doubt {
+    parameter: &'static str,
+    time_ms: u64,
+    now_ms: u64,
+    reason: UnsafeTime,
+}
+
+impl From<Doubt> for Problem {
+    fn from(Doubt { parameter, time_ms, now_ms, reason }: Doubt) -> Self {
+        let show = Moment::from_unix_ms;
+        let refuse = |why: String| {
+            Problem::parameter(parameter, format!("{} cannot be resolved safely: {why}", show(time_ms)))
+        };
+        match reason {
+            UnsafeTime::BeforeJump { revision, time_ms } => refuse(format!(
+                "the leader's clock has jumped, and times are known only from {} on, at revision {revision}; \
+                 give a later time or a revision",
+                show(time_ms)
+            ))
+            .with_limit(revision),
+            UnsafeTime::ClocksDisagree { latest_ms } => refuse(format!(
+                "this node's clock shows {}, but the leader's last showed {}; correct the clocks or give a revision",
+                show(now_ms),
+                show(latest_ms)
+            )),
+        }
+    }
 }
 
 fn parse_moment(name: &'static str, value: &str) -> Result<Moment, Problem> {

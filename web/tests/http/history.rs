@@ -1,7 +1,8 @@
 //! Reads at a revision, compaction and diffs.
 
 use serde_json::{json, Value};
-use vaultdb_kv::unix_ms;
+use vaultdb_client::Moment;
+use vaultdb_kv::{unix_ms, version, Command};
 
 use crate::server::TestServer;
 
@@ -103,4 +104,59 @@ fn a_time_means_the_last_revision_up_to_it() {
     for query in ["", "from=14:05", "from=1970-01-01T00:00:00", "from=1&limit=10001"] {
         server.get(&format!("/v1/diff?{query}")).problem(400, "invalid_parameter");
     }
+}
+
+/// One write for each reading of the leader's clock, from revision 2 on. Readings are in minutes from now.
+fn with_readings(cluster_version: u32, readings: &[i64]) -> (TestServer, impl Fn(i64) -> u64) {
+    let (server, now_ms) = (TestServer::start(), unix_ms());
+    let time_ms = move |minutes: i64| now_ms.saturating_add_signed(minutes * 60_000);
+    server.fake.set(|behavior| behavior.clock_ms = Some(time_ms(readings[0])));
+    server.fake.commit(Command::RaiseVersion { to: cluster_version });
+    for reading in readings {
+        server.fake.set(|behavior| behavior.clock_ms = Some(time_ms(*reading)));
+        server.put("/v1/kv/a", reading.to_string()).ok();
+    }
+    (server, time_ms)
+}
+
+#[test]
+fn a_wrong_clock_reading_spoils_no_later_time_and_earlier_ones_are_refused() {
+    for wrong in [600, -600] {
+        let (server, time_ms) = with_readings(version::CLOCK_JUMPS, &[-50, wrong, -40, -30, -20]);
+        let time = |minutes| Moment::from_unix_ms(time_ms(minutes));
+        for (minutes, revision) in [(-40, 4), (-35, 4), (-25, 5), (-1, 6)] {
+            let page = server.get(&format!("/v1/diff?from={}", time(minutes))).ok();
+            assert_eq!((&page["from"], &page["from_ms"]), (&json!(revision), &json!(time_ms(minutes))));
+        }
+        for minutes in [-45, -300, -900] {
+            let refused = server.post(&format!("/v1/undo?prefix=a&to={}", time(minutes)), "");
+            let problem = refused.problem(400, "invalid_parameter");
+            assert_eq!((&problem["limit"], &problem["applied"]), (&json!(3), &json!("no")));
+        }
+        let report = server.post("/v1/undo?prefix=a&to=25m", "").ok();
+        assert_eq!(report["to"], 5);
+        assert_eq!(report["to_ms"], report["now_ms"].as_u64().unwrap() - 25 * 60_000);
+    }
+}
+
+#[test]
+fn times_are_refused_while_the_clocks_disagree() {
+    for (cluster_version, readings) in [
+        (version::CLOCK_JUMPS, &[-50, 600][..]),
+        (version::CLOCK_JUMPS, &[-50, -600]),
+        // Like release 0.3.0, this version keeps the highest reading.
+        (version::HISTORY, &[-50, 600, -40]),
+    ] {
+        let (server, _) = with_readings(cluster_version, readings);
+        let problem = server.post("/v1/undo?prefix=a&to=1m", "").problem(400, "invalid_parameter");
+        assert!(problem["detail"].as_str().unwrap().contains("correct the clocks"), "{problem}");
+        assert_eq!(server.post("/v1/undo?prefix=a&to=2", "").ok()["complete"], true);
+    }
+}
+
+#[test]
+fn an_undo_to_the_year_26_is_refused() {
+    let (server, _) = with_readings(version::CLOCK_JUMPS, &[-1]);
+    server.post("/v1/undo?prefix=a&to=0026-12-25T21:51:07Z", "").problem(400, "invalid_parameter");
+    assert_eq!(server.get("/v1/kv/a").text(), "-1");
 }

@@ -41,6 +41,9 @@ pub(super) fn put_changes(batch: &mut WriteBatch, before: &Metadata, changes: &C
     if let Some(addresses) = &changes.etcd_addresses {
         batch.put(key_layout::ETCD_ADDRESSES, key_layout::encode(addresses));
     }
+    if let Some(timeline) = &changes.timeline {
+        batch.put(key_layout::TIMELINE, key_layout::encode(timeline));
+    }
     for (name, registration) in &changes.registered {
         let key = [key_layout::REGISTRATION, name.as_bytes()].concat();
         batch.put(key, key_layout::encode(registration));
@@ -136,6 +139,9 @@ pub(super) fn load(db: &DB) -> Result<Metadata, StorageError> {
     }
     if let Some(stored) = db.get_pinned(key_layout::ETCD_ADDRESSES)? {
         metadata.etcd_addresses = key_layout::decode("the etcd addresses", &stored)?;
+    }
+    if let Some(stored) = db.get_pinned(key_layout::TIMELINE)? {
+        metadata.timeline = key_layout::decode("the timeline", &stored)?;
     }
     if let Some(stored) = db.get_pinned(key_layout::CLOCK)? {
         metadata.idempotency.clock = key_layout::decode("the clock of idempotency records", &stored)?;
