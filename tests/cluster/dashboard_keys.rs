@@ -303,7 +303,7 @@ fn only_the_changes_that_are_shown_are_undone() {
     browser.time_zone("Asia/Tokyo");
     browser.replace_text("2020-01-02 9:05");
     browser.press("Enter");
-    browser.wait_text("#changes-result", "2 keys changed from revision 1");
+    browser.wait_text("#changes-result", "2 keys changed from revision 1 (2020-01-02 09:05:00");
     assert!(browser.requested.iter().any(|url| url.contains("from=2020-01-02T00%3A05")));
     browser.replace_text(&good.to_string());
     browser.press("Enter");

@@ -56,10 +56,11 @@ const keyChanges = (() => {
       report('bad', `Cannot show the changes: ${body.detail}.`);
       return;
     }
-    const { from, to, changes, next } = body;
+    const { from, from_ms: fromMs, to, changes, next } = body;
     progress = { keys: 0, leased: 0, revert: null, isUncertain: false };
     showRows(changes, changes.length ? path('undo', { from: to, to: from }) : null);
-    const changed = `${format.plural(changes.length, 'key')} changed from revision ${from} to ${to}.`;
+    const time = fromMs === undefined ? '' : ` (${format.dateTime(fromMs)})`;
+    const changed = `${format.plural(changes.length, 'key')} changed from revision ${from}${time} to ${to}.`;
     report(next ? 'warn' : 'plain', next ? `More than ${changed} Undo also affects those that are not shown.` : changed);
   }
 
