@@ -9,22 +9,18 @@ use vaultdb_kv::limits::BUMP_REVISION_MAX;
 use crate::commands::node_args::NodeArgs;
 use crate::failure::Failure;
 
-/// More writes than the old cluster can have made since, so that no two writes have the same revision.
-const BUMP_REVISION_DEFAULT: u64 = 1_000_000_000;
-
 #[derive(Debug, Parser)]
 pub struct NewClusterArgs {
-    /// How many revisions the new cluster skips after the old one's
-    #[arg(long, value_name = "N", default_value_t = BUMP_REVISION_DEFAULT,
-        value_parser = clap::value_parser!(u64).range(..=BUMP_REVISION_MAX))]
-    bump_revision: u64,
+    /// How many revisions the new cluster skips after the old one's [default: up to the Unix time in microseconds]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(..=BUMP_REVISION_MAX))]
+    bump_revision: Option<u64>,
     #[command(flatten)]
     node: NodeArgs,
 }
 
 #[derive(Debug)]
 pub struct NewCluster {
-    pub bump_revision: u64,
+    pub bump_revision: Option<u64>,
     pub config: Config,
 }
 

@@ -22,8 +22,8 @@ const AFTER_HELP: &str = "\
 Pass the name and addresses that the first node will use. Then start that node, and start the others
 with -join.
 
-The data directory must be empty. Keys keep their revisions. New writes start at the backup's revision
-plus --bump-revision.
+The data directory must be empty. Keys keep their revisions. New revisions start at the Unix time in
+microseconds, so this machine's clock must be right.
 
 Exit codes: 0 restored, 2 usage or configuration, 70 the restored data is unreadable, 1 anything else.";
 

@@ -19,8 +19,6 @@ const WRITERS: usize = 3;
 /// Writes before and after each backup.
 const WRITES_AROUND: usize = 300;
 const LIMIT: Duration = Duration::from_secs(30);
-/// Default increase of the revision by `vaultdb restore`.
-const BUMP: u64 = 1_000_000_000;
 
 /// The keys changed by one write.
 struct Event {
@@ -125,7 +123,7 @@ pub fn save(cluster: &Cluster, node: usize, file: &Path) -> u64 {
     printed["revision"].parse().unwrap()
 }
 
-fn restore_args(cluster: &Cluster, i: usize, file: &Path) -> Vec<String> {
+pub fn restore_args(cluster: &Cluster, i: usize, file: &Path) -> Vec<String> {
     let node = &cluster.nodes[i];
     let (http, raft) = (format!("localhost:{}", node.http), format!("localhost:{}", node.raft));
     let words = ["restore", file.to_str().unwrap(), "-id", &node.name, "-haddr", &http, "-raddr", &raft];
@@ -200,9 +198,11 @@ fn backup_under_load_restores_to_exactly_one_revision() {
     let join = restored.join_flag(0);
     (1..3).for_each(|i| restored.start_node(i, Some(&join)));
     restored.wait_formed();
+    let start = restored.status(0).revision();
+    assert!(start > last, "revisions go on upward (etcd #16028)");
     for node in 0..3 {
         let (at, found) = restored.list(node, "linearizable");
-        assert_eq!(at, revision + BUMP, "revisions go on upward (etcd #16028)");
+        assert_eq!(at, start);
         assert_same(&found, &expected, &format!("node{node}"));
     }
     let newest = expected.iter().max_by_key(|(_, (_, revision))| revision).unwrap().0;
@@ -214,7 +214,7 @@ fn backup_under_load_restores_to_exactly_one_revision() {
     assert_eq!(restored.get(1, newest, &then).code(), "compacted", "a backup has no history");
     let new_id = restored.status(0).cluster_id().unwrap();
     assert_ne!(new_id, old_id);
-    assert_eq!(restored.must_put(2, "key/new", "v"), revision + BUMP + 1);
+    assert_eq!(restored.must_put(2, "key/new", "v"), start + 1);
 
     // The restored cluster tolerates the loss of the node that was restored.
     restored.kill9(0);
@@ -225,7 +225,7 @@ fn backup_under_load_restores_to_exactly_one_revision() {
     restored.wait_converged();
     let (_, found) = restored.list(0, "stale");
     assert_eq!(found.len(), expected.len() + 2);
-    assert_eq!(found["key/newer"], ("v".to_owned(), revision + BUMP + 2));
+    assert_eq!(found["key/newer"], ("v".to_owned(), start + 2));
     drop(cluster);
 }
 

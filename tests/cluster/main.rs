@@ -51,6 +51,7 @@ mod read_levels;
 mod recover;
 mod restart_identity;
 mod restart_reads;
+mod revisions;
 mod rolling_restart;
 mod security;
 mod security_docs;

@@ -5,14 +5,14 @@ use std::fs;
 use std::process::{Command, Output};
 use std::time::Duration;
 
+use vaultdb_kv::unix_ms;
+
 use crate::support::{vaultdb, Client, Cluster, Load, LoadPlan, Request};
 
 const LOAD_LIMIT: Duration = Duration::from_secs(20);
 const REFUSED_LIMIT: Duration = Duration::from_secs(20);
-/// Default increase of the revision.
-const BUMP: u64 = 1_000_000_000;
 
-fn recover(cluster: &Cluster, i: usize, flags: &[&str]) -> Command {
+pub fn recover(cluster: &Cluster, i: usize, flags: &[&str]) -> Command {
     let node = &cluster.nodes[i];
     let mut command = vaultdb();
     command.args(["recover", "--force-new-cluster", "-id", &node.name]).args(flags).arg(&node.data);
@@ -48,7 +48,7 @@ fn read_stale(client: &mut Client, key: &str) -> Option<String> {
 
 #[test]
 fn survivor_of_five_becomes_a_new_cluster() {
-    let mut cluster = Cluster::start(5);
+    let (mut cluster, began_ms) = (Cluster::start(5), unix_ms());
     let load = Load::start(&cluster.ports(), &LoadPlan::new("before", 4));
     load.wait_acked(400, LOAD_LIMIT);
     let settled = load.stop();
@@ -103,7 +103,10 @@ fn survivor_of_five_becomes_a_new_cluster() {
         assert_eq!(cluster.must_get(survivor, "early").as_deref(), Some("kept"));
     }
     println!("early answer {}; {} keys kept", early.status, had.len());
-    assert!(cluster.must_put(survivor, "new", "v") > old_revision + BUMP, "revisions go on upward");
+    assert!(
+        cluster.must_put(survivor, "new", "v") > old_revision.max(began_ms * 1_000),
+        "revisions go on upward"
+    );
 
     // A node with old data is not accepted. It exits once it is sure, and refuses writes until then.
     let join = cluster.join_flag(survivor);
@@ -164,13 +167,15 @@ fn killed_commands_are_given_again() {
         assert_eq!(stopped.code, Some(1), "{}", cluster.nodes[1].log_tail());
         assert!(cluster.nodes[1].log_text().contains("vaultdb recover again"), "{place}");
 
+        let began_ms = unix_ms();
         let told = expect(&mut recover(&cluster, 1, &["--yes"]), 0, &["interrupted recovery"]);
         cluster.restart(1);
         cluster.wait_members(&["node1".into()], crate::support::cluster::FORM_LIMIT);
         cluster.leader();
         assert_eq!(cluster.status(1).cluster_id().as_deref(), Some(line(&told, "new cluster_id")));
         (0..20).for_each(|i| assert_eq!(cluster.must_get(1, &format!("k{i}")).as_deref(), Some("v")));
-        assert!(cluster.must_put(1, "new", "v") > revision + BUMP);
+        let next = cluster.must_put(1, "new", "v");
+        assert!((revision.max(began_ms * 1_000)..unix_ms() * 1_000).contains(&next), "{place}: {next}");
     }
 }
 

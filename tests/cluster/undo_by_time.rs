@@ -7,8 +7,9 @@ use vaultdb_client::Moment;
 use vaultdb_kv::unix_ms;
 
 use crate::backup::{restore, save};
+use crate::recover::recover;
 use crate::support::commands::{client, fails, succeeds};
-use crate::support::{eventually, vaultdb, Cluster, Plan, Request};
+use crate::support::{eventually, Cluster, Plan, Request};
 
 const LIMIT: Duration = Duration::from_secs(30);
 const HOUR_AHEAD: (&str, &str) = ("VAULT_FAILPOINT", "clock-ahead:3600000");
@@ -96,8 +97,7 @@ fn the_first_write_after_a_restore_or_recovery_can_be_undone() {
     fails(&mut client(&cluster, &["undo", "--prefix", "", "--to", "1h"]), 1, &["compacted"]);
 
     cluster.terminate(0);
-    let node = &cluster.nodes[0];
-    succeeds(vaultdb().args(["recover", "--force-new-cluster", "--yes", "-id", &node.name]).arg(&node.data));
+    succeeds(&mut recover(&cluster, 0, &["--yes"]));
     cluster.restart(0);
     assert_first_write_is_undone(&cluster);
 }

@@ -6,11 +6,12 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use vaultdb_kv::{failpoint, Command, MemberAddr, NodeId};
+use vaultdb_kv::{failpoint, unix_ms, Command, MemberAddr, NodeId};
 use vaultdb_storage::log::LogStore;
 use vaultdb_storage::{DiskLog, LogId, LogOptions, StateMachine, StorageError, StoreOptions, Vote};
 
 use super::error::{durably, OfflineError};
+use super::revision_jump::{revision_jump, OldState};
 use crate::identity::Identity;
 use crate::log_entry::{self, LogPayload, MembershipRecord, SharedCommand};
 use crate::raft::log_storage::READ_BYTES_MAX;
@@ -26,6 +27,8 @@ pub struct Survivor {
     log: DiskLog<LogPayload>,
     store: StateMachine,
     facts: SurvivorFacts,
+    /// See [`Unapplied::skipped_revisions`].
+    skipped_revisions: u64,
 }
 
 /// What the survivor knows of its former cluster.
@@ -75,9 +78,9 @@ impl Survivor {
                 "its node {node_id} was replaced by node {latest} of the same name: recover from that one"
             )));
         }
-        let membership = last_membership(&log, &store)
-            .map_err(|source| OfflineError::Io { path: wal_dir(data_dir), source })?
-            .ok_or_else(|| refused("it has no data of its cluster yet"))?;
+        let Unapplied { membership, skipped_revisions } = read_unapplied(&log, &store)
+            .map_err(|source| OfflineError::Io { path: wal_dir(data_dir), source })?;
+        let membership = membership.ok_or_else(|| refused("it has no data of its cluster yet"))?;
         let is_voter = |id: &NodeId| membership.voters.iter().any(|voters| voters.contains(id));
         let (cluster_id, begun) = match identity.recovering_from.clone() {
             Some(old) => (old, Some(own_cluster)),
@@ -95,7 +98,7 @@ impl Survivor {
             last_log: log.bounds().last.max(applied),
             begun,
         };
-        Ok(Self { data_dir: data_dir.into(), identity, node_id, log, store, facts })
+        Ok(Self { data_dir: data_dir.into(), identity, node_id, log, store, facts, skipped_revisions })
     }
 
     pub fn facts(&self) -> &SurvivorFacts {
@@ -104,22 +107,28 @@ impl Survivor {
 
     /// Makes the node the only member of a new cluster, with everything that is in its store and its log. That includes entries
     /// that may not have been committed, because some of them may have been acknowledged. `addr`: the address under which
-    /// others reach the node. Returns the id of the new cluster.
+    /// others reach the node. Without `bump_revision`, revisions continue from the clock. Returns the id of the new cluster.
     ///
     /// # Errors
     /// [`OfflineError`]. The command may be repeated.
     pub fn force_new_cluster(
         mut self,
         addr: &MemberAddr,
-        bump_revision: u64,
+        bump_revision: Option<u64>,
     ) -> Result<String, OfflineError> {
+        // Unapplied writes come on top. Applying them takes longer than the clock needs to pass their revisions.
+        let old = OldState {
+            revision: self.store.revision().saturating_add(self.skipped_revisions),
+            time_ms: self.store.history(false).map_or(0, |history| history.latest_ms()),
+        };
+        let jump = revision_jump(old, bump_revision, unix_ms())?;
         if self.facts.begun.is_none() {
             self.identity.renew_cluster();
             self.identity.save(&self.data_dir)?;
         }
         failpoint::reach("recover-renamed");
         let path = wal_dir(&self.data_dir);
-        self.append(addr, bump_revision).map_err(|source| OfflineError::Io { path, source })?;
+        self.append(addr, jump).map_err(|source| OfflineError::Io { path, source })?;
         failpoint::reach("recover-appended");
         self.identity.recovering_from = None;
         self.identity.bootstrap = false;
@@ -128,7 +137,7 @@ impl Survivor {
     }
 
     /// Appends to the log what the leader of a new term would that is its only member.
-    fn append(&self, addr: &MemberAddr, bump_revision: u64) -> std::io::Result<()> {
+    fn append(&self, addr: &MemberAddr, jump: u64) -> std::io::Result<()> {
         let applied = self.store.applied().log_id;
         // A snapshot was installed, but the log was not purged up to it.
         if let Some(applied) = applied.filter(|_| applied > self.log.bounds().last) {
@@ -140,7 +149,7 @@ impl Survivor {
         let vote = Vote { term, node_id: self.node_id, committed: true };
         durably(|done| self.log.save_vote(vote, done))?;
         let alone = MembershipRecord::single(self.node_id, &self.facts.name, addr);
-        let advance = SharedCommand::new(Arc::new(Command::AdvanceRevision { by: bump_revision }));
+        let advance = SharedCommand::new(Arc::new(Command::AdvanceRevision { by: jump }));
         let entries = vec![
             (LogId { term, index: last.index + 1 }, LogPayload::Membership(alone)),
             (LogId { term, index: last.index + 2 }, LogPayload::Command(advance)),
@@ -182,21 +191,32 @@ fn open_stores(
     Ok((log, store))
 }
 
-/// The last membership in the log or, if there is none, that of the store.
-fn last_membership(
-    log: &DiskLog<LogPayload>,
-    store: &StateMachine,
-) -> std::io::Result<Option<MembershipRecord>> {
+/// What follows from the entries that the store has not applied.
+struct Unapplied {
+    /// The last one in the log or, if there is none, that of the store.
+    membership: Option<MembershipRecord>,
+    /// By earlier recoveries.
+    skipped_revisions: u64,
+}
+
+fn read_unapplied(log: &DiskLog<LogPayload>, store: &StateMachine) -> std::io::Result<Unapplied> {
     let applied = store.applied();
-    let mut found = applied.membership.as_ref().map(|(_, bytes)| log_entry::decode(bytes)).transpose()?;
+    let membership = applied.membership.as_ref().map(|(_, bytes)| log_entry::decode(bytes)).transpose()?;
+    let mut found = Unapplied { membership, skipped_revisions: 0 };
     let mut next = applied.log_id.map_or(0, |id| id.index + 1);
     loop {
         let entries = log.read(next..u64::MAX, READ_BYTES_MAX)?;
         let Some((last, _)) = entries.last() else { return Ok(found) };
         next = last.index + 1;
         for (_, payload) in entries {
-            if let LogPayload::Membership(membership) = payload {
-                found = Some(membership);
+            match payload {
+                LogPayload::Membership(membership) => found.membership = Some(membership),
+                LogPayload::Command(command) => {
+                    if let Command::AdvanceRevision { by } = *command.inner {
+                        found.skipped_revisions = found.skipped_revisions.saturating_add(by);
+                    }
+                }
+                LogPayload::Blank => {}
             }
         }
     }

@@ -3,6 +3,7 @@
 mod error;
 mod force_new_cluster;
 mod restore;
+mod revision_jump;
 
 pub use error::OfflineError;
 pub use force_new_cluster::{Survivor, SurvivorFacts};

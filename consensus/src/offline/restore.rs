@@ -14,15 +14,13 @@ use vaultdb_storage::{
 };
 
 use super::error::{durably, OfflineError};
+use super::revision_jump::{revision_jump, OldState};
 use crate::identity::{Identity, FIRST_NODE_ID};
 use crate::log_entry::{self, LogPayload, MembershipRecord};
 use crate::stores::wal_dir;
 
 /// What an empty data directory may contain: the lock of this command, and a directory of the file system.
 const IGNORED: [&str; 2] = ["LOCK", "lost+found"];
-
-/// Highest revision that a cluster may begin with. No number of writes can overflow from there.
-const REVISION_MAX: Revision = 1 << 62;
 
 #[derive(Debug)]
 pub struct RestorePlan {
@@ -32,8 +30,8 @@ pub struct RestorePlan {
     pub name: String,
     /// The address under which others reach the node.
     pub addr: MemberAddr,
-    /// Added to the revision of the backup.
-    pub bump_revision: u64,
+    /// Added to the revision of the backup. `None`: revisions continue from the clock.
+    pub bump_revision: Option<u64>,
     pub store: StoreOptions,
     pub log: LogOptions,
 }
@@ -58,13 +56,9 @@ pub fn restore(plan: &RestorePlan, progress: impl Fn(u64, u64)) -> Result<Restor
     let (header, summary) = verify_backup(&plan.backup)?;
     check_empty(&plan.data_dir)?;
     let version = restored_version(header.cluster_version, plan.store.versions)?;
+    let old = OldState { revision: header.revision, time_ms: header.created_ms };
     // The history begins at this revision, so it must be one without events.
-    let revision = header.revision.saturating_add(plan.bump_revision.max(1));
-    if revision > REVISION_MAX {
-        return Err(OfflineError::Refused(format!(
-            "revision {revision} is too high: use a smaller --bump-revision"
-        )));
-    }
+    let revision = old.revision + revision_jump(old, plan.bump_revision, unix_ms())?.max(1);
     // After all entries of the old cluster that the backup contains, so that no log id of it is ever used again.
     let log_id = LogId { term: header.term.saturating_add(1), index: header.log_index.saturating_add(1) };
     let membership = MembershipRecord::single(FIRST_NODE_ID, &plan.name, &plan.addr);

@@ -15,7 +15,7 @@ pub struct BackupHeader {
     pub log_index: u64,
     /// The cluster version: see [`version`](crate::version).
     pub cluster_version: u32,
-    /// Unix time by the node's clock. Only for display.
+    /// Unix time by the node's clock.
     pub created_ms: u64,
 }
 

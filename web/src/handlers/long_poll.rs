@@ -2,12 +2,12 @@
 //!
 //! Invariant: a client that passes each `ETag` on as the next N misses no change. A waiting read holds no request permit.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use actix_web::http::StatusCode;
 use tokio::time::sleep_until;
 use vaultdb_actors::{Watch, WatchRequest};
-use vaultdb_kv::{Freshness, KeySet, Need, Revision};
+use vaultdb_kv::{Consistency, Freshness, KeySet, Need, Revision};
 
 use crate::access_control::LastingAccess;
 use crate::handlers::watch;
@@ -19,6 +19,9 @@ use crate::request::watch_query::watched_range;
 use crate::response::reply::{Content, Media, Reply};
 use crate::route::Route;
 use crate::worker::{Call, Worker};
+
+/// For the leader to confirm that a revision does not exist. Without a leader, a `stale` read goes on to wait.
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Answers with `read` once the keys have changed, or else with 304.
 pub(crate) async fn long_poll<'a>(
@@ -87,7 +90,7 @@ fn watched_keys(route: Route, call: &Call<'_>) -> Result<KeySet, Problem> {
     }
 }
 
-/// `None` if the keys have changed already, or if the history no longer tells.
+/// `None` if the keys have changed already, or if the history does not tell.
 async fn begin(
     worker: &Worker,
     keys: KeySet,
@@ -100,14 +103,26 @@ async fn begin(
         let answer = worker.node.read(key.clone(), freshness, deadline).await?;
         match answer.found {
             Some(found) if found.revision > since => return Ok(None),
-            Some(_) => since = since.max(answer.revision),
-            None => {}
+            Some(found) if found.revision == since => since = since.max(answer.revision),
+            // A revision after the key's may be that of a change which a restore has lost.
+            Some(_) | None => {}
         }
     } else {
         worker.node.freshen_store(freshness, deadline).await?;
+    }
+    if is_foreign(worker, since, deadline).await {
+        return Ok(None);
     }
     match watch::begin(worker, WatchRequest::new(keys, Some(since.saturating_add(1))), deadline).await {
         Err(problem) if problem.code == Code::Compacted => Ok(None),
         begun => begun.map(Some),
     }
+}
+
+/// Whether this cluster has not reached a revision that the client has seen.
+async fn is_foreign(worker: &Worker, seen: Revision, deadline: Instant) -> bool {
+    let deadline = deadline.min(Instant::now() + CONFIRMATION_TIMEOUT);
+    seen > worker.node.revision()
+        && worker.node.freshen_store(Consistency::Linearizable.into(), deadline).await.is_ok()
+        && seen > worker.node.revision()
 }

@@ -28,18 +28,24 @@ use crate::worker::{Call, Worker};
 /// A node that is further behind its leader ends its idle watches, so that their clients turn to another one. Outlasts an election.
 const STALENESS_MAX: Duration = Duration::from_secs(5);
 const STALENESS_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
+/// `since` may be a future revision. One that is this far ahead was seen in a cluster that was restored later.
+const FOREIGN_DISTANCE_MIN: u64 = 1_000_000;
+/// No cluster gets here, so a `since` from here on just means "never".
+const FOREIGN_REVISION_END: Revision = 1 << 53;
 
 pub(crate) async fn watch(worker: &Rc<Worker>, call: Call<'_>, head_only: bool) -> Result<Reply, Problem> {
     let (params, query) = (call.params()?, call.http.uri().query());
-    let request = parse_watch(query, last_event_id(call.http.headers())?)?;
+    let last_id = last_event_id(call.http.headers())?;
+    let request = parse_watch(query, last_id)?;
     let until = find_number(query, "until")?.unwrap_or(Revision::MAX);
     call.caller.check(&Need::read(&request.keys))?;
     call.check_can_stream()?;
     let _permit = worker.admit_read(&params)?;
     let deadline = call.deadline(&params, worker.shared.options.request_timeout);
-    if request.start.is_some() {
+    if let Some(start) = request.start {
         // Otherwise a client could resume on a node that is cut off.
         worker.node.freshen_store(Consistency::Linearizable.into(), deadline).await?;
+        refuse_foreign(start - 1, last_id.is_some(), worker.node.revision())?;
     }
     let with_before = request.with_before;
     let watch = begin(worker, request, deadline).await?;
@@ -47,6 +53,18 @@ pub(crate) async fn watch(worker: &Rc<Worker>, call: Call<'_>, head_only: bool) 
     let sender = Sender { worker: Rc::clone(worker), watch, access, with_before, until, needs_room: false };
     let content = if head_only { Content::Omitted } else { Content::stream(sender.into_stream()) };
     Ok(Reply::new(Media::EventStream, content).at(revision))
+}
+
+/// Waiting for a revision of another cluster would skip all events up to it. The code is `compacted`, on which clients start over.
+fn refuse_foreign(since: Revision, was_seen: bool, current: Revision) -> Result<(), Problem> {
+    let distance_min = if was_seen { 1 } else { FOREIGN_DISTANCE_MIN };
+    if (current + distance_min..FOREIGN_REVISION_END).contains(&since) {
+        let detail = format!(
+            "revision {since} is from another cluster, since this one is at revision {current}: read the keys again"
+        );
+        return Err(Problem::new(Code::Compacted, detail).with_limit(current));
+    }
+    Ok(())
 }
 
 /// # Errors

@@ -240,3 +240,28 @@ fn a_long_poll_needs_no_history_for_a_key_that_exists() {
         server.get(&format!("/v1/kv?{bad}")).problem(400, "invalid_parameter");
     }
 }
+
+#[test]
+fn nothing_waits_for_a_revision_of_another_cluster() {
+    let server = TestServer::start();
+    server.put("/v1/kv/a", "").ok();
+    for (query, head) in [("", "Last-Event-ID: 3\r\n"), ("since=1000002", ""), ("since=1800000000000000", "")]
+    {
+        let refused = server.call("GET", &format!("/v1/watch?until=2&{query}"), head, None);
+        assert_eq!(refused.problem(410, "compacted")["limit"], 2, "{query}{head}");
+    }
+    assert!(changes(open(server.conn(), "since=1000001&until=2")).is_empty());
+    for (target, status) in [("/a?", 200), ("/b?", 404), ("?", 200), ("?consistency=stale&", 200)] {
+        let answer = server.get(&format!("/v1/kv{target}changed_since=3"));
+        assert_eq!(status_and_etag(&answer), (status, 2), "{target}");
+    }
+}
+
+#[test]
+fn a_long_poll_notices_that_a_change_was_lost_with_the_old_cluster() {
+    let server = TestServer::start();
+    server.put("/v1/kv/a", "").ok();
+    server.fake.commit(Command::AdvanceRevision { by: 100 });
+    let poll = |since| status_and_etag(&server.get(&format!("/v1/kv/a?changed_since={since}&timeout=1s")));
+    assert_eq!([poll(3), poll(2)], [(200, 2), (304, 102)]);
+}
