@@ -182,7 +182,10 @@ fn history_equals_the_model() {
         };
         let (mut store, mut number, replica) = (create(0), 0, StateMachine::in_memory(tiny()));
         let (mut model, mut dice) = (HistoryModel::new(), Dice(seed));
-        assert_eq!(apply(&store, &[BEGIN]), apply(&replica, &[BEGIN]));
+        // As in a cluster, the clock is read before the first write.
+        model.time_ms = 1;
+        let begin = [BEGIN, Command::Timed { unix_ms: model.time_ms, command: BEGIN.into() }];
+        assert_eq!(apply(&store, &begin), apply(&replica, &begin));
         for _ in 0..60 {
             advance(&store, &mut model, &mut dice)
                 .into_iter()

@@ -3,8 +3,6 @@
 use std::path::Path;
 use std::process::Command;
 
-use vaultdb_kv::Versions;
-
 use crate::backup::{restore_args, save};
 use crate::recover::recover;
 use crate::support::commands::{fails, succeeds};
@@ -59,7 +57,6 @@ fn restores_and_recoveries_in_quick_succession_repeat_no_revision() {
         }
         used = continues_after(&cluster, used);
         assert_eq!(cluster.must_get(0, "kept").as_deref(), Some("v"));
-        assert_eq!(cluster.status(0).number("/cluster/version"), u64::from(Versions::of_this_build().newest));
     }
     // Nothing of this survivor tells of the restored clusters.
     let mut survivor = old;

@@ -2,11 +2,13 @@
 //! after that, the old release refuses to start and leaves the data as it is.
 
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::Duration;
 
 use vaultdb_kv::Versions;
 
 use crate::support::cluster::FORM_LIMIT;
+use crate::support::commands::succeeds;
 use crate::support::{eventually, skip, Cluster, Load, LoadPlan, Plan};
 
 const LOAD_LIMIT: Duration = Duration::from_secs(20);
@@ -82,6 +84,11 @@ fn upgrade_loses_nothing(old: &Release, new: &Release, newest: u32) {
         assert_eq!(cluster.get(node, "old", &format!("revision={}", revision - 1)).text(), "before");
         assert_eq!(cluster.get(node, "old", "").header("vault-version"), Some("2"));
     }
+    // A cron job may still run the old release.
+    let from = format!("localhost:{}", cluster.port(0));
+    succeeds(
+        Command::new(&old.binary).args(["backup", "save", "--from", &from]).arg(cluster.dir().join("backup")),
+    );
     let history = load.stop();
     println!("upgrade: {}", history.summary());
     cluster.wait_converged();
