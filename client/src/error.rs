@@ -134,6 +134,11 @@ fn root_cause(mut cause: &(dyn Error + 'static)) -> String {
             reason if reason.ends_with("UnknownIssuer") => {
                 "its certificate is not from the authority that was expected".into()
             }
+            // The authorities of all clusters have the same name, and different keys.
+            reason if reason.ends_with("BadSignature") => {
+                "its certificate is not from the authority that was expected: it has another cluster secret"
+                    .into()
+            }
             reason if reason.ends_with("InvalidContentType") => {
                 "it has no certificate: it does not use TLS".into()
             }

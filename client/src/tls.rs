@@ -43,6 +43,7 @@ pub fn trust_other_system(pem: &[u8], identity: Option<&[u8]>) -> Result<Arc<Cli
 fn roots(pem: &[u8]) -> Result<RootCertStore, BadInput> {
     let invalid = |reason: String| BadInput::Parameter { name: "the certificate authority", reason };
     let mut roots = RootCertStore::empty();
+    let pem = pem.strip_prefix("\u{feff}".as_bytes()).unwrap_or(pem);
     for certificate in CertificateDer::pem_slice_iter(pem) {
         let certificate = certificate.map_err(|e| invalid(e.to_string()))?;
         roots.add(certificate).map_err(|e| invalid(e.to_string()))?;

@@ -13,6 +13,7 @@ use crate::access::Principal;
 use crate::bad_input::BadInput;
 use crate::limits::{CLUSTER_SECRETS_MAX, CLUSTER_SECRET_BYTES_MIN};
 use crate::member::NodeId;
+use crate::secret_file::{flaw, secret_lines};
 
 const CREDENTIAL_PREFIX: &str = "vdbn_";
 /// A node makes a credential for each request, so this is the difference between the clocks of two nodes that still work together.
@@ -56,7 +57,7 @@ impl ClusterSecret {
 pub struct ClusterSecrets(Vec<ClusterSecret>);
 
 impl ClusterSecrets {
-    /// One secret in each line of the text.
+    /// One secret in each line of the text, whatever the line is: as nodes store them and pass them on.
     ///
     /// # Errors
     /// If there is none, or one is too short.
@@ -70,6 +71,20 @@ impl ClusterSecrets {
             return invalid(format!("at least {CLUSTER_SECRET_BYTES_MIN} random characters are needed"));
         }
         Ok(Self(secrets.into_iter().map(|secret| ClusterSecret(secret.to_owned())).collect()))
+    }
+
+    /// From a file that a person wrote. Ignores comments and byte order marks, but for the lines of `in_use`: the secrets that
+    /// the node has run with.
+    ///
+    /// # Errors
+    /// If there is no secret, or a new one is too short or plainly not random.
+    pub fn from_file(text: &str, in_use: &str) -> Result<Self, BadInput> {
+        Self::parse(&secret_lines(text, in_use)?.join("\n"))
+    }
+
+    /// The number of the first secret that is plainly not random, counted from 1, and why.
+    pub fn guessable(&self) -> Option<(usize, &'static str)> {
+        (1..).zip(&self.0).find_map(|(number, secret)| Some((number, flaw(&secret.0)?)))
     }
 
     /// What [`ClusterSecrets::parse`] reads.

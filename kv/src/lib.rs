@@ -21,6 +21,7 @@ mod lease;
 pub mod limits;
 pub mod listing;
 pub mod member;
+mod secret_file;
 pub mod tokens;
 pub mod transaction;
 pub mod units;

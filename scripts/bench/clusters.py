@@ -259,7 +259,7 @@ class SecureVaultDb(BootstrappedVaultDb):
         secret = os.path.join(self.directory, "cluster-secret")
         if not os.path.exists(secret):
             with open(secret, "w", encoding="utf-8") as file:
-                file.write("only for measurements " * 2)
+                file.write(os.urandom(32).hex())
         binary, *flags = super().command(node)
         return [binary, "--cluster-secret-file", secret, *flags]
 

@@ -46,7 +46,9 @@ impl ClientArgs {
         };
         let tls = given.map(trust).transpose()?;
         let from_variable = || Some(variable(env, "VAULTDB_TOKEN")?.to_string_lossy().into_owned());
-        match (tls, self.token.or_else(from_variable).filter(|token| !token.is_empty())) {
+        // It may come from a file.
+        let trim = |token: String| token.trim_start_matches('\u{feff}').trim().to_owned();
+        match (tls, self.token.or_else(from_variable).map(trim).filter(|token| !token.is_empty())) {
             (None, Some(_)) => {
                 Err("a token is only sent over TLS: give --tls-ca with the file <data-dir>/ca.pem of a node"
                     .into())

@@ -1,55 +1,96 @@
 //! The file with the cluster secret, and how a new node gets it from a member.
 
 use std::fs;
+use std::future::ready;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::time::sleep;
 use vaultdb_client::tls::trust_pin;
 use vaultdb_client::{Client, Credentials, ErrorKind, Limits};
 use vaultdb_config::Config;
+use vaultdb_consensus::tls::Certificates;
 use vaultdb_kv::{unix_ms, ClusterSecrets, JoinToken};
 use vaultdb_storage::write_atomic;
 
 use crate::failure::Failure;
+use crate::security::own_certificate::own_certificate;
 
 /// In the data directory.
 const FILE: &str = "cluster-secret";
 /// Wait after all members refused: first and longest.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
+/// For members to say which secrets they have. Nodes that start together wait this long for each other.
+const ASK_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The configured secret, or the one in the data directory.
-pub(super) fn load(config: &Config) -> Result<Option<ClusterSecrets>, Failure> {
-    match (&config.cluster_secret_file, config.inmem) {
-        (Some(file), _) => match read(file)? {
-            None => Err(Failure::usage(format!("the cluster secret file {} does not exist", file.display()))),
-            secrets => Ok(secrets),
-        },
-        (None, true) => Ok(None),
-        (None, false) => read(&config.data_dir.join(FILE)),
-    }
+/// What the configured file says, or else the one in the data directory.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Loaded {
+    pub secrets: Result<ClusterSecrets, Failure>,
+    /// Each line as it is, if that gives other secrets. A cluster from before release 0.4.0 may run on these.
+    pub verbatim: Option<ClusterSecrets>,
+}
+
+/// `is_member`: the node was started before.
+pub(super) fn load(config: &Config, is_member: bool) -> Result<Option<Loaded>, Failure> {
+    let own = config.data_dir.join(FILE);
+    let stored = if config.inmem { None } else { read(&own)? };
+    let (path, text) = match (&config.cluster_secret_file, &stored) {
+        (Some(file), _) => {
+            let missing =
+                || Failure::usage(format!("the cluster secret file {} does not exist", file.display()));
+            (file, read(file)?.ok_or_else(missing)?)
+        }
+        (None, Some(stored)) => (&own, stored.clone()),
+        (None, None) => return Ok(None),
+    };
+    // In any other directory, a person has put the file.
+    let in_use = stored.filter(|_| is_member || config.join_token.is_some());
+    let secrets = ClusterSecrets::from_file(&text, in_use.as_deref().unwrap_or_default());
+    let secrets = secrets.map_err(|error| Failure::usage(format!("{}: {error}", path.display())));
+    let verbatim = ClusterSecrets::parse(&text).ok();
+    let verbatim = verbatim.filter(|verbatim| in_use.is_none() && secrets.as_ref() != Ok(verbatim));
+    Ok(Some(Loaded { secrets, verbatim }))
 }
 
 /// `None` if there is no such file.
-fn read(path: &Path) -> Result<Option<ClusterSecrets>, Failure> {
-    let text = match fs::read_to_string(path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(Failure::usage(format!("cannot read {}: {error}", path.display()))),
-        Ok(text) => text,
-    };
-    let secrets = ClusterSecrets::parse(&text);
-    secrets.map(Some).map_err(|error| Failure::usage(format!("{}: {error}", path.display())))
+fn read(path: &Path) -> Result<Option<String>, Failure> {
+    let failed = |reason: String| Err(Failure::usage(format!("cannot read {}: {reason}", path.display())));
+    match fs::read_to_string(path) {
+        Ok(text) => Ok(Some(text)),
+        Err(error) => match error.kind() {
+            io::ErrorKind::NotFound => Ok(None),
+            io::ErrorKind::InvalidData => {
+                failed("it is not text in UTF-8: save it with this encoding".into())
+            }
+            _ => failed(error.to_string()),
+        },
+    }
 }
 
 /// Durable when this returns. Without a data directory, nothing is stored.
 pub(super) fn store(config: &Config, secrets: &ClusterSecrets) -> Result<(), Failure> {
-    if config.inmem || read(&config.data_dir.join(FILE))?.as_ref() == Some(secrets) {
+    let is_same = |text: String| ClusterSecrets::parse(&text).as_ref() == Ok(secrets);
+    if config.inmem || read(&config.data_dir.join(FILE))?.is_some_and(is_same) {
         return Ok(());
     }
     write_atomic(&config.data_dir, FILE, secrets.to_text().as_bytes())
         .map_err(|error| Failure::Other(error.to_string()))
+}
+
+/// Whether a node that this one is told to join has exactly these secrets. It has to show all of them, so it is not enough to
+/// guess a comment.
+pub(super) async fn is_used_by_a_member(config: &Config, secrets: &ClusterSecrets) -> Result<bool, Failure> {
+    let certificates = Certificates::new(secrets, &[], own_certificate(config));
+    let tls = certificates.map_err(|error| Failure::usage(error.to_string()))?.http_client();
+    let credentials = Credentials::secure(tls, secrets.admin_credential(unix_ms()));
+    let client = Client::new(Limits { timeout: ASK_TIMEOUT, ..Limits::default() }, credentials);
+    let members = config.join.iter().chain(&config.peers).filter(|member| **member != config.advertise_haddr);
+    let answers: FuturesUnordered<_> = members.map(|member| client.cluster_secret(member)).collect();
+    Ok(answers.any(|answer| ready(answer.as_ref() == Ok(secrets))).await)
 }
 
 /// Retries with back-off until a member gives the secret or refuses the token.
@@ -83,35 +124,60 @@ pub fn admin_credential(data_dir: &Path) -> Result<String, Failure> {
     let path = data_dir.join(FILE);
     let missing =
         || Failure::Other(format!("{} does not exist: is this a node of a secure cluster?", path.display()));
-    Ok(read(&path)?.ok_or_else(missing)?.admin_credential(unix_ms()))
+    let text = read(&path)?.ok_or_else(missing)?;
+    let secrets = ClusterSecrets::from_file(&text, &text);
+    Ok(secrets
+        .map_err(|error| Failure::usage(format!("{}: {error}", path.display())))?
+        .admin_credential(unix_ms()))
 }
 
 #[cfg(test)]
 mod tests {
-    use vaultdb_kv::Principal;
+    use vaultdb_kv::{ClusterSecret, Principal};
 
     use super::*;
+
+    const COMMENT: &str = "# The secret of our cluster, do not share\n";
+
+    fn random() -> ClusterSecrets {
+        ClusterSecret::random().expect("random numbers").into()
+    }
+
+    fn loaded(config: &Config, is_member: bool) -> Result<Option<ClusterSecrets>, Failure> {
+        load(config, is_member)?.map(|loaded| loaded.secrets).transpose()
+    }
 
     #[test]
     fn the_configured_secret_replaces_the_stored_one() {
         let root = tempfile::tempdir().expect("temporary directory");
         let file = root.path().join("secret");
         let mut config = Config { data_dir: root.path().into(), ..Config::default() };
-        assert_eq!(load(&config), Ok(None));
+        assert_eq!(load(&config, false), Ok(None));
         assert!(admin_credential(root.path()).is_err());
 
-        let secrets = |c: &str| ClusterSecrets::parse(&c.repeat(32)).expect("valid");
-        store(&config, &secrets("a")).expect("stored");
-        assert_eq!(load(&config), Ok(Some(secrets("a"))));
+        let (old, new) = (random(), random());
+        store(&config, &old).expect("stored");
         let credential = admin_credential(root.path()).expect("it has a secret");
-        assert_eq!(secrets("a").verify_credential(&credential, unix_ms()), Some(Principal::Admin));
+        assert_eq!(old.verify_credential(&credential, unix_ms()), Some(Principal::Admin));
+        assert_eq!(loaded(&config, true), Ok(Some(old)));
 
         config.cluster_secret_file = Some(file.clone());
-        assert!(load(&config).expect_err("missing").to_string().contains("does not exist"));
+        assert!(loaded(&config, true).expect_err("missing").to_string().contains("does not exist"));
         fs::write(&file, "short").expect("written");
-        assert!(load(&config).expect_err("short").to_string().contains(&file.display().to_string()));
-        fs::write(&file, "b".repeat(32)).expect("written");
-        assert_eq!(load(&config), Ok(Some(secrets("b"))));
-        assert_eq!(load(&Config { inmem: true, cluster_secret_file: None, ..config }), Ok(None));
+        assert!(loaded(&config, true).expect_err("short").to_string().contains(&file.display().to_string()));
+        fs::write(&file, COMMENT.to_owned() + &new.to_text()).expect("written");
+        assert_eq!(loaded(&config, true), Ok(Some(new)));
+        assert_eq!(load(&Config { inmem: true, cluster_secret_file: None, ..config }, false), Ok(None));
+    }
+
+    #[test]
+    fn a_comment_in_the_data_directory_is_a_secret_only_if_the_node_has_run() {
+        let root = tempfile::tempdir().expect("temporary directory");
+        let config = Config { data_dir: root.path().into(), ..Config::default() };
+        let secrets = random();
+        let text = COMMENT.to_owned() + &secrets.to_text();
+        fs::write(root.path().join(FILE), &text).expect("written");
+        assert_eq!(loaded(&config, false), Ok(Some(secrets)));
+        assert_eq!(loaded(&config, true), Ok(ClusterSecrets::parse(&text).ok()));
     }
 }

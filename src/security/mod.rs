@@ -6,6 +6,7 @@ mod cluster_secret;
 mod first_steps;
 mod mode;
 mod node_security;
+mod own_certificate;
 
 pub use cluster_secret::admin_credential;
 pub use first_steps::print_first_steps;

@@ -5,13 +5,13 @@ use vaultdb_consensus::wal_dir;
 use vaultdb_kv::{ClusterSecret, ClusterSecrets, JoinToken};
 
 use crate::failure::Failure;
-use crate::security::cluster_secret::{fetch, load, store};
+use crate::security::cluster_secret::{fetch, is_used_by_a_member, load, store, Loaded};
 
 #[derive(Debug, PartialEq, Eq)]
 pub enum Mode {
     Plain,
     /// Secure, with a secret that this node has or was given.
-    Known(ClusterSecrets),
+    Known(Loaded),
     /// Secure, with the secret of the cluster that this token is for.
     Join(JoinToken),
     /// Secure, with a new secret: this node creates a cluster.
@@ -27,7 +27,7 @@ impl Mode {
         // The first start creates the log, and a rebuild of corrupt data moves it.
         let traces = [wal_dir(&config.data_dir), config.data_dir.join("quarantined")];
         let is_member = !config.inmem && traces.iter().any(|path| path.exists());
-        decide(config, load(config)?, is_member)
+        decide(config, load(config, is_member)?, is_member)
     }
 
     /// The cluster secret, stored in the data directory; `None` for a plain node. Waits until a member answers.
@@ -37,7 +37,10 @@ impl Mode {
     pub async fn obtain_secrets(self, config: &Config) -> Result<Option<ClusterSecrets>, Failure> {
         let secrets = match self {
             Mode::Plain => return Ok(None),
-            Mode::Known(secrets) => secrets,
+            Mode::Known(Loaded { secrets, verbatim }) => match verbatim {
+                Some(verbatim) if is_used_by_a_member(config, &verbatim).await? => verbatim,
+                _ => secrets?,
+            },
             Mode::Join(token) => fetch(&config.join, &token).await?,
             Mode::Found => {
                 let secret = ClusterSecret::random();
@@ -50,7 +53,7 @@ impl Mode {
 }
 
 /// `is_member`: the node was started before.
-fn decide(config: &Config, secrets: Option<ClusterSecrets>, is_member: bool) -> Result<Mode, Failure> {
+fn decide(config: &Config, secrets: Option<Loaded>, is_member: bool) -> Result<Mode, Failure> {
     let refuse = |reason: &str| Err(Failure::usage(reason));
     let joins = !config.join.is_empty() || config.bootstrap_expect > 1;
     match (secrets, &config.join_token, public_address(config)) {
@@ -58,6 +61,9 @@ fn decide(config: &Config, secrets: Option<ClusterSecrets>, is_member: bool) -> 
             "this node belongs to a secure cluster: start it without --insecure, or see docs/security.md, \
              \"Turn security off\"",
         ),
+        (Some(Loaded { secrets: Err(refused), verbatim }), _, _) if verbatim.is_none() || !joins => {
+            Err(refused)
+        }
         (Some(secrets), _, _) => Ok(Mode::Known(secrets)),
         // It would create a cluster of its own.
         (None, Some(_), _) if config.join.is_empty() => {
@@ -95,8 +101,8 @@ mod tests {
         JoinToken { authority_pin: [7; 32], token: "vdb_x".into() }
     }
 
-    fn secrets() -> ClusterSecrets {
-        ClusterSecrets::parse(&"s".repeat(32)).expect("valid")
+    fn secrets() -> Loaded {
+        Loaded { secrets: Ok(ClusterSecrets::parse(&"s".repeat(32)).expect("valid")), verbatim: None }
     }
 
     #[test]

@@ -5,13 +5,14 @@ use std::sync::{Arc, OnceLock};
 
 use vaultdb_client::Credentials;
 use vaultdb_config::Config;
-use vaultdb_consensus::tls::{Certificates, OwnCertificate};
+use vaultdb_consensus::tls::Certificates;
 use vaultdb_kv::{unix_ms, ClusterSecrets, NodeId};
 use vaultdb_storage::write_atomic;
 use vaultdb_web::WebSecurity;
 
 use crate::failure::Failure;
 use crate::security::mode::Mode;
+use crate::security::own_certificate::own_certificate;
 
 /// In the data directory: the authority by which clients verify nodes.
 const AUTHORITY_FILE: &str = "ca.pem";
@@ -71,14 +72,6 @@ impl Security {
             authority_pin: self.certificates.authority_pin(),
         }
     }
-}
-
-fn own_certificate(config: &Config) -> Option<OwnCertificate> {
-    // Without the others, the authority is for client commands: see `vaultdb_config`.
-    let Config { tls_ca: Some(ca), tls_cert: Some(cert), tls_key: Some(key), .. } = config else {
-        return None;
-    };
-    Some(OwnCertificate { authority: ca.clone(), certificate: cert.clone(), key: key.clone() })
 }
 
 /// The names by which others reach the HTTP and etcd ports, without brackets around IPv6 addresses.
