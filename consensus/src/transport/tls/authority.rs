@@ -1,7 +1,7 @@
 //! The certificate authority of a cluster.
 //!
 //! Invariant: every node, of every release, derives the same key from a cluster secret. So each node issues its own certificates,
-//! and trusts those of the others.
+//! and trusts those of the others. Clients recognise the authority by its name and key, so any copy of its certificate will do.
 
 use std::time::Duration;
 
@@ -13,6 +13,7 @@ use rcgen::{
 };
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use rustls::sign::CertifiedKey;
+use uuid::Uuid;
 use vaultdb_client::tls::provider;
 use vaultdb_kv::{failpoint, ClusterSecret};
 
@@ -42,6 +43,8 @@ impl Authority {
         // Valid as long as the secret is in use.
         let mut params = CertificateParams::default();
         params.distinguished_name = common_name("VaultDB cluster authority");
+        // Each signature differs, and NSS refuses two certificates with one issuer and serial (RFC 5280, section 4.1.2.2).
+        params.serial_number = Some(Uuid::new_v4().as_bytes().to_vec().into());
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
         Ok(Self(CertifiedIssuer::self_signed(params, key)?))
@@ -83,4 +86,23 @@ fn common_name(name: &str) -> DistinguishedName {
     let mut full = DistinguishedName::new();
     full.push(DnType::CommonName, name);
     full
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use webpki::EndEntityCert;
+
+    use super::*;
+
+    #[test]
+    fn certificates_of_one_authority_differ_in_serial_but_not_in_name_or_key() {
+        let secret = ClusterSecret::random().unwrap();
+        let authorities = [(); 2].map(|()| Authority::derive(&secret).unwrap());
+        let [one, other] = authorities.each_ref().map(|a| EndEntityCert::try_from(a.certificate()).unwrap());
+        assert_ne!(one.serial(), other.serial());
+        assert_eq!(one.subject(), other.subject());
+        assert_eq!(one.subject_public_key_info(), other.subject_public_key_info());
+    }
 }

@@ -16,6 +16,7 @@ use vaultdb_kv::ClusterSecrets;
 
 use super::authority::Authority;
 use super::error::TlsError;
+use super::expiry::Expiry;
 use super::issued_key::IssuedKey;
 use super::own_key::{OwnCertificate, OwnKey};
 
@@ -32,6 +33,7 @@ struct Parts {
     http_client: Arc<ClientConfig>,
     authority_pem: String,
     authority_pin: [u8; 32],
+    own: Option<Arc<OwnKey>>,
 }
 
 impl fmt::Debug for Certificates {
@@ -53,15 +55,16 @@ impl Certificates {
     ) -> Result<Self, TlsError> {
         let authority = Arc::new(Authority::derive(secrets.current())?);
         let mut trusted = RootCertStore::empty();
-        let mut cluster_pem = String::new();
-        for secret in secrets.all() {
+        trusted.add(authority.certificate().clone())?;
+        let mut cluster_pem = authority.pem();
+        for secret in &secrets.all()[1..] {
             let authority = Authority::derive(secret)?;
             trusted.add(authority.certificate().clone())?;
             cluster_pem += &authority.pem();
         }
-        let (key, authority_pem, authority_pin): (Arc<dyn ResolvesServerCert>, _, _) = match own {
-            Some(files) => {
-                let own = OwnKey::open(files)?;
+        let own = own.map(OwnKey::open).transpose()?;
+        let (key, authority_pem, authority_pin): (Arc<dyn ResolvesServerCert>, _, _) = match &own {
+            Some(own) => {
                 let pin = own.current().cert.last().map(pin_of).expect("the chain has an authority")?;
                 (own.clone(), own.authority_pem.clone(), pin)
             }
@@ -79,6 +82,7 @@ impl Certificates {
             http_client: trust_authority((cluster_pem + &authority_pem).as_bytes())?,
             authority_pem,
             authority_pin,
+            own,
         })))
     }
 
@@ -100,6 +104,11 @@ impl Certificates {
     /// The same as a hash, for join tokens.
     pub fn authority_pin(&self) -> [u8; 32] {
         self.0.authority_pin
+    }
+
+    /// Of the operator's certificate that is in use, with those of its issuers. The node renews all others itself.
+    pub fn own_expiry(&self) -> Option<Expiry> {
+        Expiry::of_chain(&self.0.own.as_ref()?.current().cert)
     }
 
     /// For the Raft port of a node that has these names.

@@ -4,10 +4,12 @@
 mod authority;
 mod certificates;
 mod error;
+mod expiry;
 mod issued_key;
 pub(crate) mod link;
 mod own_key;
 
 pub use certificates::Certificates;
 pub use error::TlsError;
+pub use expiry::Expiry;
 pub use own_key::OwnCertificate;

@@ -87,7 +87,7 @@ fn failed(path: &Path, reason: impl ToString) -> TlsError {
 fn read(path: &Path) -> Result<String, TlsError> {
     let mut text = String::new();
     let read = File::open(path).and_then(|file| file.take(FILE_BYTES_MAX).read_to_string(&mut text));
-    read.map(|_| text).map_err(|e| failed(path, e))
+    read.map(|_| text.trim_start_matches('\u{feff}').to_owned()).map_err(|e| failed(path, e))
 }
 
 fn certificates(path: &Path, pem: &str) -> Result<Vec<CertificateDer<'static>>, TlsError> {
