@@ -1,4 +1,4 @@
-//! Keepalives and expiry across changes of the leader.
+//! Keepalives and expiry across changes of the leader, outages and slow applies.
 #![allow(clippy::unwrap_used)]
 
 mod support;
@@ -51,6 +51,61 @@ async fn a_deposed_leader_neither_renews_nor_ends_a_lease() {
         cluster.nodes[old].lease_time(id, true, deadline(5_000)).await,
         Err(Refusal::LeaseNotFound.into())
     );
+    cluster.stop().await;
+}
+
+/// The keepalives do not reach the leader, and nobody can replace it.
+#[tokio::test]
+async fn a_lease_survives_a_lost_quorum_and_then_expires() {
+    let (cluster, id) = (Cluster::start(3).await, LeaseId::random());
+    commit(&cluster, [leased_key(id, 3)]).await;
+    let leader = cluster.leader().await;
+    let follower = (leader + 1) % 3;
+    cluster.nodes[follower].lease_time(id, true, deadline(20_000)).await.unwrap();
+    (0..3).for_each(|node| cluster.cut(&[node], &cluster.others(&[node])));
+    assert_eq!(cluster.nodes[follower].lease_time(id, true, deadline(4_000)).await, Err(ReadError::NoLeader));
+    cluster.heal();
+    cluster.put_among(&[0, 1, 2], "k", "v").await;
+    cluster.nodes[follower].lease_time(id, true, deadline(20_000)).await.unwrap();
+    eventually("the key expires", || cluster.read_stale(leader, &id.to_string()).is_none().then_some(()))
+        .await;
+    cluster.stop().await;
+}
+
+#[tokio::test]
+async fn keepalives_do_not_wait_for_the_apply() {
+    let (cluster, id, later) = (Cluster::start(1).await, LeaseId::random(), LeaseId::random());
+    commit(&cluster, [leased_key(id, 2)]).await;
+    let (node, stall) = (&cluster.nodes[0], cluster.stall_apply(0).await);
+    node.propose(vec![leased_key(later, 60).into()], Instant::now(), deadline(100)).await;
+    for _ in 0..10 {
+        let [known, unapplied] =
+            [(id, 20_000), (later, 300)].map(|(id, ms)| node.lease_time(id, true, deadline(ms)));
+        let (known, unapplied) = tokio::join!(known, unapplied);
+        known.unwrap();
+        assert_eq!(unapplied, Err(ReadError::NoLeader), "it must not be called ended");
+    }
+    drop(stall);
+    for id in [id, later] {
+        node.lease_time(id, true, deadline(20_000)).await.unwrap();
+    }
+    cluster.stop().await;
+}
+
+#[tokio::test]
+async fn a_small_lease_does_not_wait_for_large_ones() {
+    let (cluster, small) = (Cluster::start(1).await, LeaseId::random());
+    let large = (0..30).map(|_| LeaseId::random()).flat_map(|id| {
+        let attach = move |part| {
+            let pair = |at| (Key::new(format!("{id}/{part}/{at}")).unwrap(), "v".into());
+            Write::SetLeased { pairs: (0..111).map(pair).collect(), lease: LeaseChoice::Existing(id) }.into()
+        };
+        [leased_key(id, 2)].into_iter().chain((0..9).map(attach))
+    });
+    commit(&cluster, large.chain([leased_key(small, 2)])).await;
+    let store = cluster.nodes[0].store();
+    eventually("the small lease ends", || store.leases().get(small).is_none().then_some(())).await;
+    assert!(store.leases().count() > 0);
     cluster.stop().await;
 }
 

@@ -2,14 +2,18 @@
 //!
 //! Invariant: a keepalive is answered after a majority has confirmed the leader. Any later leader starts its timers after that.
 
+use std::iter::once;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use parking_lot::{Mutex, MutexGuard};
-use tokio::time::{sleep, timeout};
+use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
+use tokio::sync::Notify;
+use tokio::time::{sleep, sleep_until, timeout};
 use vaultdb_kv::limits::LEASE_UPDATES_MAX;
-use vaultdb_kv::{unix_ms, Command, LeaseStamp, LeaseUpdate};
+use vaultdb_kv::{failpoint, unix_ms, Command, LeaseStamp, LeaseUpdate};
 
+use super::clock::LeaseClock;
+use super::expiries::{Expiries, LARGE_KEYS_MIN};
 use super::timers::Timers;
 use crate::context::Context;
 use crate::log_entry::SharedCommand;
@@ -17,7 +21,10 @@ use crate::read_index::confirmation::ReadIndex;
 use crate::transport::message::{LeaseAnswer, LeaseQuestion, Proof};
 use crate::write::propose::Proposer;
 
-const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// Time between two confirmations for the clock, while there are leases.
+const TICK: Duration = Duration::from_millis(100);
+/// Longest wait for entries that may grant a lease which is not known yet. The other questions of the message wait as well.
+const APPLY_WAIT_MAX: Duration = Duration::from_millis(100);
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// With a backlog, the keeper pauses this many times as long as it has worked, which leaves the rest to clients.
 const PAUSE_FACTOR: u32 = 12;
@@ -26,14 +33,16 @@ const PAUSE_MAX: Duration = Duration::from_millis(250);
 pub struct LeaseKeeper {
     context: Arc<Context>,
     read_index: Arc<ReadIndex>,
-    state: Mutex<TermState>,
+    /// `None` unless this node leads.
+    state: Mutex<Option<TermState>>,
+    ticked: Notify,
 }
 
-#[derive(Default)]
 struct TermState {
-    /// `None` unless this node leads.
-    term: Option<u64>,
+    term: u64,
+    clock: LeaseClock,
     timers: Timers,
+    expiries: Expiries,
     /// All leases up to this one have a timer.
     started: Option<LeaseStamp>,
 }
@@ -41,7 +50,8 @@ struct TermState {
 #[derive(Default)]
 struct Work {
     term: u64,
-    updates: Vec<(LeaseStamp, LeaseUpdate)>,
+    /// The updates of each log entry.
+    entries: Vec<Vec<(LeaseStamp, LeaseUpdate)>>,
     has_more: bool,
     /// Timers that were started for new leases.
     started: usize,
@@ -49,67 +59,123 @@ struct Work {
 
 impl LeaseKeeper {
     pub fn new(context: Arc<Context>, read_index: Arc<ReadIndex>) -> Self {
-        Self { context, read_index, state: Mutex::default() }
+        Self { context, read_index, state: Mutex::default(), ticked: Notify::new() }
     }
 
-    /// One answer for each question, if this node leads.
+    /// One answer for each question, if this node leads. Only the answer that a lease has ended depends on applied entries.
     pub async fn answer(&self, questions: &[LeaseQuestion]) -> Option<Vec<LeaseAnswer>> {
+        let waits_for_apply = failpoint::is_on("keepalive-waits-for-apply");
+        // A later deadline is always safe. So a keepalive counts even if its confirmation fails or comes late.
+        let arrived = if waits_for_apply { None } else { self.look_up(questions, false) };
         let index = self.read_index.get_as_leader(Proof::Quorum).await.ok()?;
         let mut applied = self.context.applied.clone();
-        let caught_up = applied.wait_for(|applied| *applied >= index);
-        timeout(self.context.timing.election_timeout_max(), caught_up).await.ok()?.ok()?;
-        let (mut state, leases, now) = (self.state()?, self.context.store.leases(), Instant::now());
+        if arrived.is_none_or(|answers| answers.contains(&LeaseAnswer::AskAgain)) {
+            drop(timeout(APPLY_WAIT_MAX, applied.wait_for(|applied| *applied >= index)).await);
+        }
+        let is_current = *applied.borrow() >= index;
+        (is_current || !waits_for_apply).then(|| self.look_up(questions, is_current))?
+    }
+
+    /// `is_current`: whether all entries are applied that were committed when the questions arrived.
+    fn look_up(&self, questions: &[LeaseQuestion], is_current: bool) -> Option<Vec<LeaseAnswer>> {
+        let (mut state, leases) = (self.state()?, self.context.store.leases());
+        let now = state.clock.at(Instant::now());
         let answer = |&LeaseQuestion { id, renew }| match leases.get(id) {
             Some(lease) => state.timers.answer(lease, renew, now),
-            None => LeaseAnswer::Ended,
+            None if is_current => LeaseAnswer::Ended,
+            None => LeaseAnswer::AskAgain,
         };
         Some(questions.iter().map(answer).collect())
     }
 
-    /// Runs for as long as consensus does. Only this task proposes updates, so the log has them in the order of their decision.
+    /// Runs for as long as consensus does.
     pub async fn run(self: Arc<Self>, proposer: Arc<Proposer>) {
+        tokio::join!(self.drive_clock(), self.propose_updates(&proposer));
+    }
+
+    /// Asks the voters as a keepalive would, so that the clock runs exactly while keepalives can succeed.
+    async fn drive_clock(&self) {
+        loop {
+            let next = Instant::now() + TICK;
+            let is_needed = self.context.is_leader() && self.context.store.leases().count() > 0;
+            if !is_needed || self.read_index.get_as_leader(Proof::Quorum).await.is_ok() {
+                if let Some(mut state) = self.state() {
+                    state.clock.confirm(Instant::now());
+                    self.ticked.notify_one();
+                }
+            }
+            sleep_until(next.into()).await;
+        }
+    }
+
+    /// Only this task proposes updates, so the log has them in the order of their decision.
+    async fn propose_updates(&self, proposer: &Proposer) {
         loop {
             let begun = Instant::now();
-            let Work { term, updates, has_more, started } = self.find_work().unwrap_or_default();
-            if !updates.is_empty() {
-                let command = Command::UpdateLeases { term, updates: updates.clone() }.into();
-                let command = SharedCommand::new(Command::Timed { unix_ms: unix_ms(), command }.into());
-                let outcome = proposer.propose(std::iter::once(command), begun + PROPOSE_TIMEOUT).await;
-                if let ([Ok(done)], Some(mut state)) = (&outcome[..], self.state()) {
-                    if done.log_id.term == term && state.term == Some(term) {
-                        state.timers.committed(&updates);
+            let Work { term, entries, has_more, started } = self.find_work().unwrap_or_default();
+            if !entries.is_empty() {
+                let commands = entries.iter().map(|updates| {
+                    let command = Command::UpdateLeases { term, updates: updates.clone() }.into();
+                    SharedCommand::new(Command::Timed { unix_ms: unix_ms(), command }.into())
+                });
+                let outcomes = proposer.propose(commands, begun + PROPOSE_TIMEOUT).await;
+                if let Some(mut state) = self.state().filter(|state| state.term == term) {
+                    for (updates, outcome) in entries.iter().zip(outcomes) {
+                        if outcome.is_ok_and(|done| done.log_id.term == term) {
+                            state.timers.committed(updates);
+                        }
                     }
                 }
             }
-            sleep(if has_more { pause(begun.elapsed(), started) } else { CHECK_INTERVAL }).await;
+            match has_more {
+                true => sleep(pause(begun.elapsed(), started)).await,
+                false => self.ticked.notified().await,
+            }
         }
     }
 
     fn find_work(&self) -> Option<Work> {
         let (mut state, leases) = (self.state()?, self.context.store.leases());
+        let TermState { term, clock, timers, expiries, started: last_started } = &mut *state;
         // Read after the leases, so that no timer starts before its grant.
-        let now = Instant::now();
-        let (mut new, mut started) = (leases.stamped_after(state.started), 0);
+        let now = clock.at(Instant::now()).time;
+        let (mut new, mut started) = (leases.stamped_after(*last_started), 0);
         for lease in new.by_ref().take(LEASE_UPDATES_MAX) {
-            state.timers.start(lease, now);
-            state.started = Some(lease.stamp());
+            timers.start(lease, now);
+            *last_started = Some(lease.stamp());
             started += 1;
         }
         let find = |stamp: LeaseStamp| leases.get(stamp.id).filter(|lease| lease.stamp() == stamp);
-        let updates = state.timers.take_due(now, |stamp| find(stamp).map(|lease| lease.terms.ttl));
-        let has_more = new.next().is_some() || state.timers.has_due(now);
-        Some(Work { term: state.term?, updates, has_more, started })
+        let due = timers.take_due(clock.confirmed(), |stamp| find(stamp).map(|lease| lease.terms.ttl));
+        let (expired, saves): (Vec<_>, Vec<_>) =
+            due.into_iter().partition(|(_, update)| *update == LeaseUpdate::Expire);
+        for (stamp, _) in expired {
+            expiries.push(stamp, leases.keys(stamp.id, None).take(LARGE_KEYS_MIN).count());
+        }
+        let ending = expiries.next(|stamp| {
+            let exists = find(stamp).is_some();
+            if !exists {
+                timers.ended(stamp);
+            }
+            exists
+        });
+        let expire = |stamps: Vec<_>| stamps.into_iter().map(|stamp| (stamp, LeaseUpdate::Expire)).collect();
+        let entries = once(saves).filter(|saves| !saves.is_empty()).chain(ending.into_iter().map(expire));
+        let has_more = new.next().is_some() || timers.has_due(clock.confirmed().time) || !expiries.is_empty();
+        Some(Work { term: *term, entries: entries.collect(), has_more, started })
     }
 
     /// `None` unless this node leads and has applied all entries of earlier leaders. Each term begins without timers.
-    fn state(&self) -> Option<MutexGuard<'_, TermState>> {
+    fn state(&self) -> Option<MappedMutexGuard<'_, TermState>> {
         let (leadership, applied) = (self.context.leadership(), self.context.store.applied().log_id);
         let term = applied.map(|id| id.term).filter(|term| leadership.is_local && leadership.term == *term);
         let mut state = self.state.lock();
-        if state.term != term {
-            *state = TermState { term, ..TermState::default() };
+        if state.as_ref().map(|state| state.term) != term {
+            let (timers, expiries, started) = Default::default();
+            let clock = LeaseClock::new(Instant::now());
+            *state = term.map(|term| TermState { term, clock, timers, expiries, started });
         }
-        term.map(|_| state)
+        MutexGuard::try_map(state, Option::as_mut).ok()
     }
 }
 

@@ -1,13 +1,14 @@
-//! The deadlines of leases during one term of this leader. Reads no clock and does no I/O.
+//! The deadlines of leases during one term of this leader. All times are those of the `clock`. Does no I/O.
 //!
 //! Invariant: a keepalive succeeds only while no entry of the log can shorten its lease.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use vaultdb_kv::limits::LEASE_UPDATES_MAX;
 use vaultdb_kv::{failpoint, Lease, LeaseStamp, LeaseTime, LeaseUpdate, Ttl};
 
+use super::clock::Reading;
 use crate::transport::message::LeaseAnswer;
 
 /// The remaining time of a long lease is saved this often while nobody renews it. Otherwise regular elections would keep it alive.
@@ -15,19 +16,23 @@ const SAVE_INTERVAL: Duration = Duration::from_secs(300);
 const SAVED_TTL_MIN: Duration = Duration::from_secs(600);
 /// The timer of a revoked lease is dropped after this time at the latest.
 const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(30);
+/// After an outage, a client has its TTL to send the next keepalive, or this long if that is less.
+const GRACE_MAX: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
 pub struct Timers {
     timers: BTreeMap<LeaseStamp, Timer>,
-    /// One for each timer. A keepalive does not move it: a check that comes too early only schedules the next one.
-    checks: BTreeSet<(Instant, LeaseStamp)>,
+    /// One for each timer that has not expired. A keepalive does not move it: a check that comes too early only schedules the next one.
+    checks: BTreeSet<(Duration, LeaseStamp)>,
 }
 
 struct Timer {
-    deadline: Instant,
-    save_at: Instant,
-    check_at: Instant,
+    deadline: Duration,
+    save_at: Duration,
+    check_at: Duration,
     phase: Phase,
+    /// When the timer was started or renewed. `None` once an outage has extended it: with frequent outages it would never end.
+    renewed: Option<Duration>,
 }
 
 /// What the log may contain about a lease.
@@ -42,7 +47,7 @@ enum Phase {
 
 impl Timers {
     /// Starts the timer of a lease, unless it has one.
-    pub fn start(&mut self, lease: &Lease, now: Instant) {
+    pub fn start(&mut self, lease: &Lease, now: Duration) {
         self.timers.entry(lease.stamp()).or_insert_with(|| {
             let (phase, remaining) = match lease.saved_remaining {
                 _ if lease.is_ending => (Phase::Expired, Duration::ZERO),
@@ -51,17 +56,26 @@ impl Timers {
             };
             let check_at = now + remaining.min(CHECK_INTERVAL_MAX);
             self.checks.insert((check_at, lease.stamp()));
-            Timer { deadline: now + remaining, save_at: now + SAVE_INTERVAL, check_at, phase }
+            Timer {
+                deadline: now + remaining,
+                save_at: now + SAVE_INTERVAL,
+                check_at,
+                phase,
+                renewed: Some(now),
+            }
         });
     }
 
-    pub fn answer(&mut self, lease: &Lease, renew: bool, now: Instant) -> LeaseAnswer {
+    pub fn answer(&mut self, lease: &Lease, renew: bool, reading: Reading) -> LeaseAnswer {
+        let now = reading.time;
         self.start(lease, now);
         let (stamp, ttl) = (lease.stamp(), lease.terms.ttl);
         let timer = self.timers.get_mut(&stamp).expect("just started");
         if renew && timer.phase != Phase::Expired && !failpoint::is_on("lease-unrenewed") {
             (timer.deadline, timer.save_at) = (now + ttl.duration(), now + SAVE_INTERVAL);
+            timer.renewed = Some(now);
         }
+        timer.allow_for_outage(ttl, reading);
         if renew && timer.phase == Phase::Saved {
             self.checks.remove(&(timer.check_at, stamp));
             self.checks.insert((now, stamp));
@@ -70,24 +84,22 @@ impl Timers {
         match timer.phase {
             _ if lease.is_ending => LeaseAnswer::Ended,
             Phase::Expired | Phase::Clearing if renew => LeaseAnswer::AskAgain,
-            _ => LeaseAnswer::Alive(LeaseTime {
-                ttl,
-                remaining: timer.deadline.saturating_duration_since(now),
-            }),
+            _ => LeaseAnswer::Alive(LeaseTime { ttl, remaining: timer.deadline.saturating_sub(now) }),
         }
     }
 
-    pub fn has_due(&self, now: Instant) -> bool {
+    pub fn has_due(&self, now: Duration) -> bool {
         self.checks.first().is_some_and(|(at, _)| *at <= now)
     }
 
-    /// The next updates to propose. An expiry is repeated until `ttl_of` no longer finds its lease, a clearing until it is
-    /// [`Timers::committed`].
+    /// The next updates to propose. An expiry comes once, and its timer stays until it is [`Timers::ended`]. A clearing is
+    /// repeated until it is [`Timers::committed`].
     pub fn take_due(
         &mut self,
-        now: Instant,
+        reading: Reading,
         ttl_of: impl Fn(LeaseStamp) -> Option<Ttl>,
     ) -> Vec<(LeaseStamp, LeaseUpdate)> {
+        let now = reading.time;
         let due: Vec<_> =
             self.checks.iter().take_while(|(at, _)| *at <= now).take(LEASE_UPDATES_MAX).copied().collect();
         let mut updates = Vec::new();
@@ -98,10 +110,18 @@ impl Timers {
                 continue;
             };
             let timer = self.timers.get_mut(&stamp).expect("each check has its timer");
+            timer.allow_for_outage(ttl, reading);
             updates.extend(timer.check(ttl, now).map(|update| (stamp, update)));
-            self.checks.insert((timer.check_at, stamp));
+            if timer.phase != Phase::Expired {
+                self.checks.insert((timer.check_at, stamp));
+            }
         }
         updates
+    }
+
+    /// An expired lease is gone from the state.
+    pub fn ended(&mut self, stamp: LeaseStamp) {
+        self.timers.remove(&stamp);
     }
 
     pub fn committed(&mut self, updates: &[(LeaseStamp, LeaseUpdate)]) {
@@ -114,7 +134,16 @@ impl Timers {
 }
 
 impl Timer {
-    fn check(&mut self, ttl: Ttl, now: Instant) -> Option<LeaseUpdate> {
+    /// Keepalives may have failed in an outage, and clients do not repeat them at once.
+    fn allow_for_outage(&mut self, ttl: Ttl, reading: Reading) {
+        let (Some(renewed), Some(resumed)) = (self.renewed, reading.resumed) else { return };
+        let deadline = resumed + ttl.duration().min(GRACE_MAX);
+        if self.phase != Phase::Expired && renewed <= resumed && deadline > self.deadline {
+            (self.deadline, self.renewed) = (deadline, None);
+        }
+    }
+
+    fn check(&mut self, ttl: Ttl, now: Duration) -> Option<LeaseUpdate> {
         if now >= self.deadline {
             self.phase = Phase::Expired;
             return Some(LeaseUpdate::Expire);
@@ -138,7 +167,11 @@ mod tests {
     use super::*;
 
     /// One lease, with times in seconds.
-    struct Scene(Timers, Lease, Instant);
+    struct Scene {
+        timers: Timers,
+        lease: Lease,
+        resumed: Option<u64>,
+    }
 
     fn ttl(seconds: u64) -> Ttl {
         seconds.try_into().expect("within the limits")
@@ -146,21 +179,24 @@ mod tests {
 
     impl Scene {
         fn new(seconds: u64, saved: Option<u64>) -> Self {
-            let lease =
-                Lease::new(LeaseTerms { id: LeaseId::random(), ttl: ttl(seconds), owner: None }, 0, 1);
-            let mut scene =
-                Self(Timers::default(), Lease { saved_remaining: saved.map(ttl), ..lease }, Instant::now());
-            scene.0.start(&scene.1, scene.2);
-            scene
+            let terms = LeaseTerms { id: LeaseId::random(), ttl: ttl(seconds), owner: None };
+            let lease = Lease { saved_remaining: saved.map(ttl), ..Lease::new(terms, 0, 1) };
+            let mut timers = Timers::default();
+            timers.start(&lease, Duration::ZERO);
+            Self { timers, lease, resumed: None }
+        }
+
+        fn reading(&self, at: u64) -> Reading {
+            Reading { time: Duration::from_secs(at), resumed: self.resumed.map(Duration::from_secs) }
         }
 
         fn due(&mut self, at: u64) -> Option<LeaseUpdate> {
-            let mut due = self.0.take_due(self.2 + Duration::from_secs(at), |_| Some(self.1.terms.ttl));
+            let mut due = self.timers.take_due(self.reading(at), |_| Some(self.lease.terms.ttl));
             due.pop().map(|(_, update)| update)
         }
 
         fn renews(&mut self, at: u64) -> bool {
-            self.0.answer(&self.1, true, self.2 + Duration::from_secs(at)) != LeaseAnswer::AskAgain
+            self.timers.answer(&self.lease, true, self.reading(at)) != LeaseAnswer::AskAgain
         }
     }
 
@@ -169,8 +205,29 @@ mod tests {
         let mut scene = Scene::new(10, None);
         assert!(scene.renews(9));
         assert_eq!([10, 18, 19].map(|at| scene.due(at)), [None, None, Some(LeaseUpdate::Expire)]);
+        scene.resumed = Some(19);
         assert!(!scene.renews(19));
-        assert_eq!(scene.due(20), Some(LeaseUpdate::Expire));
+    }
+
+    #[test]
+    fn the_first_outage_after_a_keepalive_gives_a_lease_its_ttl_again() {
+        let mut scene = Scene::new(10, None);
+        scene.resumed = Some(8);
+        assert_eq!([10, 17].map(|at| scene.due(at)), [None, None]);
+        assert!(scene.renews(17));
+        scene.resumed = Some(26);
+        assert_eq!([27, 35].map(|at| scene.due(at)), [None, None]);
+        scene.resumed = Some(35);
+        assert_eq!(scene.due(36), Some(LeaseUpdate::Expire));
+    }
+
+    #[test]
+    fn an_outage_adds_at_most_a_minute_to_a_long_lease() {
+        let mut scene = Scene::new(500, None);
+        scene.resumed = Some(100);
+        assert_eq!(scene.due(100), None);
+        scene.resumed = Some(490);
+        assert_eq!([500, 549, 550].map(|at| scene.due(at)), [None, None, Some(LeaseUpdate::Expire)]);
     }
 
     #[test]
@@ -179,10 +236,10 @@ mod tests {
         let mut scene = Scene::new(900, None);
         assert_eq!([270, 300, 330].map(|at| scene.due(at)), [None, Some(save), None]);
         assert!(!scene.renews(331));
-        scene.0.committed(&[(scene.1.stamp(), save)]);
+        scene.timers.committed(&[(scene.lease.stamp(), save)]);
         assert_eq!([331, 332].map(|at| scene.due(at)), [Some(clear); 2]);
         assert!(!scene.renews(332));
-        scene.0.committed(&[(scene.1.stamp(), clear)]);
+        scene.timers.committed(&[(scene.lease.stamp(), clear)]);
         assert!(scene.renews(333));
         assert_eq!(scene.due(632), None);
     }
@@ -196,8 +253,8 @@ mod tests {
 
     #[test]
     fn the_timer_of_a_revoked_lease_is_dropped() {
-        let Scene(mut timers, _, start) = Scene::new(9_000_000_000, None);
-        assert_eq!(timers.take_due(start + CHECK_INTERVAL_MAX, |_| None), []);
+        let mut timers = Scene::new(9_000_000_000, None).timers;
+        assert_eq!(timers.take_due(Reading { time: CHECK_INTERVAL_MAX, resumed: None }, |_| None), []);
         assert!(timers.timers.is_empty() && timers.checks.is_empty());
     }
 }

@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 use pipes::Pipes;
 use sockets::Sockets;
 use tempfile::TempDir;
+use tokio::sync::oneshot;
 use vaultdb_consensus::api::{Committed, JoinReply, JoinRequest, ProposeError};
 use vaultdb_consensus::identity::Identity;
 use vaultdb_consensus::tls::Certificates;
@@ -345,6 +346,19 @@ impl Cluster {
 
     pub fn unmute(&self, from: usize, to: usize) {
         self.pipes.unmute(&self.addr(from), &self.addr(to));
+    }
+
+    /// The node applies no entry until the sender is dropped.
+    pub async fn stall_apply(&self, node: usize) -> oneshot::Sender<()> {
+        let (store, (resume, resumed), (pause, paused)) =
+            (self.nodes[node].store(), oneshot::channel(), oneshot::channel());
+        std::thread::spawn(move || {
+            let _paused = store.pause_applying();
+            pause.send(()).unwrap();
+            resumed.blocking_recv().ok();
+        });
+        paused.await.unwrap();
+        resume
     }
 
     pub fn heal(&self) {

@@ -123,6 +123,11 @@ impl StateMachine {
         self.state.apply(entries, false)
     }
 
+    /// No entry is applied while the guard lives, as during a large delete. For injected faults.
+    pub fn pause_applying(&self) -> impl Sized + '_ {
+        self.state.metadata()
+    }
+
     /// May read the disk.
     pub fn get(&self, key: &Key) -> Result<Option<Versioned>, StorageError> {
         match self.state.look_up(key.as_bytes(), true)? {
