@@ -32,6 +32,8 @@ pub struct Context {
     /// Index of the last applied entry, published once its effect is readable.
     pub applied: watch::Receiver<u64>,
     pub leadership: watch::Sender<Arc<Leadership>>,
+    /// For how long this node has looked for a leader with a majority; zero while it has one.
+    pub leaderless: watch::Sender<Duration>,
     /// Why consensus stopped for good.
     pub fatal: watch::Sender<Option<String>>,
     /// Why this node may no longer take part: it was removed, or its data belong to another cluster.

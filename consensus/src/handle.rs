@@ -54,6 +54,11 @@ impl Consensus {
         self.running.context.leadership.subscribe()
     }
 
+    /// For how long this node has looked for a leader with a majority; zero while it has one. A pause of the process does not count.
+    pub fn leaderless(&self) -> watch::Receiver<Duration> {
+        self.running.context.leaderless.subscribe()
+    }
+
     /// Proposes on this node as the leader. One answer per command, in order, by the deadline. `since`: when the batch was
     /// submitted, for the metrics.
     pub async fn propose(

@@ -19,6 +19,7 @@ use vaultdb_storage::LogId;
 use crate::context::Context;
 use crate::identity::{Member, Plan};
 use crate::leadership::election_timer::ElectionClock;
+use crate::leadership::handicap::ability;
 use crate::leadership::transfer::move_leader;
 use crate::lease::keeper::LeaseKeeper;
 use crate::lease::questions::LeaseQuestions;
@@ -181,6 +182,7 @@ impl PeerService for Running {
                 let answers = self.lease_keeper.answer(&questions).await;
                 answers.map_or_else(|| Response::Refused("not a confirmed leader".into()), Response::Leases)
             }
+            Request::GetAbility => Response::Ability(ability(&self.context, &self.disk_budget)),
             Request::Ping => Response::Done,
             Request::Append(_) | Request::SnapshotChunk(_) => Response::Refused("unexpected request".into()),
         }

@@ -20,8 +20,10 @@ use crate::context::Context;
 use crate::history_compaction::{clean_history, compact_history};
 use crate::history_time::note_time;
 use crate::identity::{Founder, Member};
+use crate::leadership::contact::watch_contact;
 use crate::leadership::disk_watchdog::watch_disk;
 use crate::leadership::election_timer::{ElectionClock, ElectionTimer};
+use crate::leadership::handicap::watch_handicaps;
 use crate::leadership::timeout_check::check_timeouts;
 use crate::leadership::watch::{self as leadership, watch_leadership};
 use crate::lease::keeper::LeaseKeeper;
@@ -201,6 +203,8 @@ fn spawn_tasks(running: &Running, log: Arc<dyn LogStore<LogPayload>>, options: R
     spawn_until_stopped(context, compact_log(context.clone(), log, transfers, disk_budget, options));
     spawn_until_stopped(context, running.addresses.clone().run());
     spawn_until_stopped(context, watch_disk(context.clone(), running.log_progress.clone()));
+    spawn_until_stopped(context, watch_handicaps(context.clone(), running.disk_budget.clone()));
+    spawn_until_stopped(context, watch_contact(context.clone(), running.read_index.clone()));
     spawn_until_stopped(context, check_timeouts(context.clone(), running.stages.clone()));
     spawn_until_stopped(context, changes.clone().register_founders_early());
     let (clock, pre_vote) = (running.election_clock.clone(), options.pre_vote);
@@ -238,8 +242,7 @@ async fn start_raft(
     let machine =
         StateMachineAdapter::new(log_store.clone(), store.clone(), stages.clone(), transfers.clone());
     let applied = machine.applied.subscribe();
-    let faults = PeerFaults::new(config.node.faults.clone());
-    let dialler = config.dialler.clone();
+    let (faults, dialler) = (PeerFaults::new(config.node.faults.clone()), config.dialler.clone());
     let link = Link::new(config.certificates.as_ref(), member_name(&me.cluster_id, me.id))?;
     let connections = ConnectionPool::new(&me, store.clone(), dialler, link, faults, runtime.clone());
     let connections = Arc::new(connections);
@@ -278,6 +281,7 @@ async fn start_raft(
         pacing,
         applied,
         leadership: watch::channel(Arc::new(leadership::current(&raft, me.id))).0,
+        leaderless: watch::Sender::default(),
         fatal: watch::channel(None).0,
         dismissed: watch::channel(None).0,
         runtime,

@@ -1,12 +1,12 @@
-//! A leader whose disk is nearly full refuses forwarded writes that add data, names the node with the full disk, and accepts
-//! everything else.
+//! A leader whose disk is nearly full hands over to a voter with space. Without one, it refuses forwarded writes that add data,
+//! names the node with the full disk, and accepts everything else.
 #![allow(clippy::unwrap_used)]
 
 mod support;
 
 use std::sync::Arc;
 
-use support::{deadline, set, Cluster};
+use support::{deadline, eventually, set, Cluster};
 use vaultdb_consensus::api::ProposeError;
 use vaultdb_kv::{ApplyResult, Command, DiskThresholds, DiskUsage, Key};
 
@@ -22,12 +22,15 @@ fn delete(key: &str) -> Arc<Command> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leader_with_a_full_disk_refuses_forwarded_sets() {
-    let mut cluster = Cluster::start(3).await;
+    let cluster = Cluster::start(3).await;
     let leader = cluster.leader().await;
     let follower = (leader + 1) % 3;
     let name = cluster.nodes[leader].status().node.name;
     let to = cluster.nodes[leader].status().node.id;
     cluster.put_among(&[leader], "old", "1").await;
+    for follower in cluster.others(&[leader]) {
+        cluster.disk_budgets[&cluster.nodes[follower].status().node.name].record(measured(true), LINES);
+    }
     cluster.disk_budgets[&name].record(measured(true), LINES);
 
     let batch = vec![set("a", "1"), delete("old"), set("b", "2")];
@@ -47,14 +50,9 @@ async fn leader_with_a_full_disk_refuses_forwarded_sets() {
 
     // A node that does not lead says so, whatever the state of its disk.
     let other = (leader + 2) % 3;
-    let (other_name, other_id) = {
-        let node = cluster.nodes[other].status().node;
-        (node.name, node.id)
-    };
-    cluster.disk_budgets[&other_name].record(measured(true), LINES);
+    let other_id = cluster.nodes[other].status().node.id;
     let answers = cluster.nodes[follower].forward(other_id, vec![set("d", "4")], deadline(5_000)).await;
     assert_eq!(answers, [Err(ProposeError::NotLeader)]);
-    cluster.join("node3").await;
 
     cluster.disk_budgets[&name].record(measured(false), LINES);
     let answers = cluster.nodes[follower].forward(to, vec![set("e", "5")], deadline(5_000)).await;
@@ -63,5 +61,17 @@ async fn leader_with_a_full_disk_refuses_forwarded_sets() {
     {
         assert_eq!(cluster.read(follower, key, 5_000).await.unwrap().as_deref(), value, "{key}");
     }
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn leadership_moves_to_the_only_voter_with_space() {
+    let mut cluster = Cluster::start(2).await;
+    cluster.disk_budgets.values().for_each(|budget| budget.record(measured(true), LINES));
+    let roomy = cluster.join("node2").await;
+    eventually("it leads", || cluster.nodes[roomy].leadership().is_local.then_some(())).await;
+    let to = cluster.nodes[roomy].status().node.id;
+    let answers = cluster.nodes[0].forward(to, vec![set("a", "1")], deadline(20_000)).await;
+    assert!(answers[0].is_ok(), "{answers:?}");
     cluster.stop().await;
 }

@@ -165,3 +165,19 @@ async fn leadership_moves_on_request() {
     }
     cluster.stop().await;
 }
+
+/// The follower still gets the heartbeats of its leader at times.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_the_nodes_of_a_minority_count_time_without_a_leader() {
+    let cluster = Cluster::start(5).await;
+    let leader = cluster.leader().await;
+    let minority = [leader, (leader + 1) % 5];
+    cluster.cut(&minority, &cluster.others(&minority));
+    let seconds = |node: usize| cluster.nodes[node].leaderless().borrow().as_secs_f64();
+    let is_counted =
+        |node| if minority.contains(&node) { seconds(node) >= 3.0 } else { seconds(node) == 0.0 };
+    eventually("the minority is cut off", || (0..5).all(is_counted).then_some(())).await;
+    cluster.heal();
+    eventually("all have a leader", || (0..5).all(|node| seconds(node) == 0.0).then_some(())).await;
+    cluster.stop().await;
+}

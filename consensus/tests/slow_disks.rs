@@ -1,11 +1,12 @@
-//! A cluster whose disks need longer for an fsync than an election timeout elects a leader, keeps it and accepts writes.
+//! A cluster whose disks need longer for an fsync than an election timeout elects a leader, keeps it and accepts writes. A leader
+//! that alone cannot apply entries hands over.
 #![allow(clippy::unwrap_used)]
 
 mod support;
 
 use std::time::Duration;
 
-use support::{Cluster, Plan};
+use support::{eventually, Cluster, Plan};
 use vaultdb_consensus::Timing;
 use vaultdb_kv::FaultKind;
 
@@ -31,5 +32,18 @@ async fn slow_disks_elect_and_keep_a_leader() {
     assert_eq!(cluster.leader_among(&rest).await, leader);
     assert_eq!(cluster.nodes[leader].leadership().term, term);
     cluster.faults.clear(None);
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_that_cannot_apply_hands_over() {
+    let cluster = Cluster::start(3).await;
+    let old = cluster.leader().await;
+    cluster.put_among(&[old], "k", "old").await;
+    let (stall, rest) = (cluster.stall_apply(old).await, cluster.others(&[old]));
+    assert!(cluster.put(old, "k", "unanswered", 100).await.is_err());
+    eventually("it no longer leads", || (!cluster.nodes[old].leadership().is_local).then_some(())).await;
+    cluster.put_among(&rest, "k", "new").await;
+    drop(stall);
     cluster.stop().await;
 }

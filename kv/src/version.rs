@@ -21,6 +21,10 @@ pub const ACCESS_TOKENS: u32 = 2;
 pub const HISTORY: u32 = 2;
 /// The first version in which the time of revisions follows a clock that was set back.
 pub const CLOCK_JUMPS: u32 = 3;
+/// The first version in which a leader asks the voters whether they can do what it cannot.
+pub const ABILITIES: u32 = 3;
+/// The first version in which each request for a lock writes its key, even if it exists.
+pub const LOCK_CLAIMS: u32 = 3;
 
 /// The cluster version of a new cluster until its first leader sets it. Every release supports it.
 pub const UNSET: u32 = 0;

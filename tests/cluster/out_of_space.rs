@@ -188,10 +188,21 @@ fn growth_ends_on_a_full_disk_and_the_rest_goes_on() {
     disks.empty(&cluster, follower);
     wait_taken(&cluster, follower);
 
-    // If the leader's disk is full, all nodes refuse writes.
+    // A leader with a full disk hands over.
     disks.fill(&cluster, leader);
-    for i in [leader, follower, other] {
-        wait_refused(&cluster, i, &format!("node{leader}"));
+    wait_refused(&cluster, leader, &format!("node{leader}"));
+    cluster.wait_for_leader_other_than(leader);
+    for i in [follower, other] {
+        wait_taken(&cluster, i);
+    }
+
+    // If all disks are full, only growth ends.
+    for i in [follower, other] {
+        disks.fill(&cluster, i);
+        wait_says_low(&cluster, i);
+    }
+    for i in 0..3 {
+        wait_refused(&cluster, i, &format!("node{i}"));
     }
     for i in 0..3 {
         reads_and_deletes(&cluster, i, &format!("leader-{i}"));
@@ -201,8 +212,8 @@ fn growth_ends_on_a_full_disk_and_the_rest_goes_on() {
     assert!(metric(&cluster, leader, "vaultdb_disk_free_bytes") <= LOW_BYTES);
     assert!(metric(&cluster, leader, "vaultdb_disk_total_bytes") > LOW_BYTES);
     join_and_leave(&mut cluster, leader);
-    refused_for(&cluster, other, &format!("node{leader}"));
-    disks.empty(&cluster, leader);
+    refused_for(&cluster, other, &format!("node{other}"));
+    (0..3).for_each(|i| disks.empty(&cluster, i));
     for i in [leader, follower, other] {
         wait_taken(&cluster, i);
     }

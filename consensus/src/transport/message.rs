@@ -107,6 +107,14 @@ pub enum LeaseAnswer {
     AskAgain,
 }
 
+/// What a voter could do as the leader.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Ability {
+    /// Whether its disk takes new values.
+    pub has_space: bool,
+    pub applied: u64,
+}
+
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Request {
     Ping,
@@ -161,6 +169,8 @@ pub enum Request {
     Heartbeat(Append),
     /// From the cluster version [`HISTORY`](vaultdb_kv::version::HISTORY) on.
     Leases(#[serde(deserialize_with = "decode_items")] Vec<LeaseQuestion>),
+    /// From the cluster version [`ABILITIES`](vaultdb_kv::version::ABILITIES) on.
+    GetAbility,
 }
 
 impl Request {
@@ -184,7 +194,8 @@ impl Request {
             | Request::Announce(_)
             | Request::GetMembership
             | Request::ExchangeCheckpoints(_)
-            | Request::Leases(_) => None,
+            | Request::Leases(_)
+            | Request::GetAbility => None,
         }
     }
 }
@@ -236,6 +247,7 @@ pub enum Response {
     IsMember(bool),
     Checkpoints(#[serde(deserialize_with = "decode_items")] Vec<Checkpoint>),
     Leases(#[serde(deserialize_with = "decode_items")] Vec<LeaseAnswer>),
+    Ability(Ability),
 }
 
 pub type Reader = FramedRead<Box<dyn AsyncRead + Send + Unpin>, FrameCodec>;

@@ -42,6 +42,7 @@ pub fn every_request(from: NodeId) -> Vec<Request> {
         Request::ExchangeCheckpoints(Vec::new()),
         Request::Heartbeat(fields(&append)),
         Request::Leases(Vec::new()),
+        Request::GetAbility,
     ];
     // The first byte is the kind. Of a known kind, only the fields can be missing.
     let is_known =
