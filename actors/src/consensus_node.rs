@@ -70,6 +70,10 @@ impl Node for ConsensusNode {
         self.consensus.subscribe_leadership()
     }
 
+    fn leaderless(&self) -> watch::Receiver<Duration> {
+        self.consensus.leaderless()
+    }
+
     fn replicate(&self, batch: Batch) -> BoxFuture<'static, Outcomes> {
         let consensus = self.consensus.clone();
         let Batch { commands, ack, leader, since, deadline } = batch;

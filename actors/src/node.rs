@@ -68,6 +68,8 @@ pub struct DiskWait {
 pub trait Node: Send + Sync + 'static {
     fn leadership(&self) -> Arc<Leadership>;
     fn subscribe_leadership(&self) -> watch::Receiver<Arc<Leadership>>;
+    /// For how long this node has looked for a leader with a majority; zero while it has one.
+    fn leaderless(&self) -> watch::Receiver<Duration>;
     fn replicate(&self, batch: Batch) -> BoxFuture<'static, Outcomes>;
     /// Whether a log entry was committed or lost, as far as this node has applied the log.
     fn fate(&self, entry: LogId) -> EntryFate;

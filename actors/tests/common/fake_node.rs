@@ -33,6 +33,8 @@ pub enum Reaction {
     Refuse(ProposeError),
     /// Answered as unknown at the deadline.
     Hang,
+    /// Committed, but answered as unknown.
+    LoseAnswer,
 }
 
 /// A batch that reached consensus.
@@ -95,6 +97,9 @@ pub struct FakeNode {
     behavior: Mutex<Behavior>,
     leadership: watch::Sender<Arc<Leadership>>,
     failed: watch::Sender<Option<String>>,
+    pub leaderless: watch::Sender<Duration>,
+    /// Its keepalives wait.
+    pub held_lease: watch::Sender<Option<LeaseId>>,
     pub store: StateMachine,
     data: Mutex<Data>,
     applied_index: watch::Sender<u64>,
@@ -142,6 +147,8 @@ impl FakeNode {
             behavior: Mutex::default(),
             leadership: watch::Sender::new(Arc::new(leadership)),
             failed: watch::Sender::new(None),
+            leaderless: watch::Sender::default(),
+            held_lease: watch::Sender::default(),
             store,
             data: Mutex::default(),
             applied_index: watch::Sender::new(0),
@@ -299,6 +306,10 @@ impl Node for FakeNode {
         self.leadership.subscribe()
     }
 
+    fn leaderless(&self) -> watch::Receiver<Duration> {
+        self.leaderless.subscribe()
+    }
+
     fn replicate(&self, batch: Batch) -> BoxFuture<'static, Outcomes> {
         let Batch { commands, leader, deadline, .. } = batch;
         if leader.is_none() {
@@ -322,6 +333,10 @@ impl Node for FakeNode {
                     return outcomes;
                 }
                 Reaction::Refuse(error) => error,
+                Reaction::LoseAnswer => {
+                    commands.iter().for_each(|command| drop(this.commit(command.clone())));
+                    ProposeError::Unknown { reason: "connection lost".into() }
+                }
                 Reaction::Hang => {
                     tokio::time::sleep_until(deadline.into()).await;
                     ProposeError::Unknown { reason: "no quorum".into() }
@@ -411,7 +426,7 @@ impl Node for FakeNode {
         let committed = applied + behavior.apply_lag;
         ClusterStatus {
             cluster_id: "c".into(),
-            version: version::ACCESS_TOKENS,
+            version: version::LOCK_CLAIMS,
             node: member(0),
             state: RaftState::Leader,
             leadership: self.leadership.borrow().as_ref().clone(),
@@ -483,7 +498,12 @@ impl Node for FakeNode {
     ) -> BoxFuture<'static, Result<LeaseTime, ReadError>> {
         self.keepalives.fetch_add(renew.into(), SeqCst);
         let ttl = self.leases().get(id).map(|lease| lease.terms.ttl).ok_or(Refusal::LeaseNotFound.into());
-        ready(ttl.map(|ttl| LeaseTime { ttl, remaining: ttl.duration() })).boxed()
+        let mut held = self.held_lease.subscribe();
+        async move {
+            held.wait_for(|held| *held != Some(id)).await.unwrap();
+            ttl.map(|ttl| LeaseTime { ttl, remaining: ttl.duration() })
+        }
+        .boxed()
     }
 
     fn subscribe_applied(&self) -> watch::Receiver<u64> {

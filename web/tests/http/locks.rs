@@ -1,9 +1,15 @@
 //! `/v1/locks/{name}`.
 
+use std::time::Duration;
+
 use serde_json::json;
+
+use vaultdb_actors::{watch_stats, ProposeError};
+use vaultdb_kv::Key;
 
 use crate::access::grants;
 use crate::client::Conn;
+use crate::fake_node::Reaction;
 use crate::leases::{grant, lease_count, lease_of, TTL};
 use crate::server::{until, TestServer};
 
@@ -67,6 +73,73 @@ fn a_waiter_that_times_out_or_disconnects_leaves_the_queue() {
         assert_eq!(waiting(&server), 0);
         drop(enqueue(&server, server.conn(), body));
         until("only the clients' leases are left", || waiting(&server) == 0 && lease_count(&server) == 2);
+    }
+}
+
+/// How often the key of a request was written.
+fn claims(server: &TestServer, lease: &str) -> u64 {
+    server.fake.store.get(&Key::new(format!("job/{lease}")).unwrap()).unwrap().map_or(0, |key| key.version)
+}
+
+#[test]
+fn a_repeated_request_outlives_the_cleanup_of_its_first_attempt() {
+    let server = TestServer::start();
+    let (holder, lease) = (lease_of(server.post(LOCK, TTL)), grant(&server));
+    let (first, mut second) = (enqueue(&server, server.conn(), &with_lease(&lease)), server.conn());
+    let watchers = || server.on_node(watch_stats).watchers;
+    second.send("POST", "/v1/locks/job?timeout=60s", "", Some(&with_lease(&lease)));
+    until("both wait", || watchers() == 4);
+    let sent = server.fake.commands_sent();
+    drop(first);
+    until("the first has left", || server.fake.commands_sent() > sent && watchers() <= 2);
+    release(&server, &holder);
+    assert_eq!(lease_of(second.read(false)), lease);
+}
+
+/// A request that gives up must not take the lock from one that has acquired it with the same key.
+#[test]
+fn a_late_cleanup_spares_a_lock_that_was_acquired_meanwhile() {
+    let server = TestServer::start();
+    let (holder, lease) = (lease_of(server.post(LOCK, TTL)), grant(&server));
+    let [mut first, mut second] = [enqueue(&server, server.conn(), &with_lease(&lease)), server.conn()];
+    second.send("POST", "/v1/locks/job?timeout=60s", "", Some(&with_lease(&lease)));
+    let watchers = || server.on_node(watch_stats).watchers;
+    until("both wait", || watchers() == 4);
+    give_up_without_quorum(&server, second);
+    release(&server, &holder);
+    first.read(false).ok();
+    server.fake.leaderless.send_replace(Duration::ZERO);
+    until("the cleanup has ended", || watchers() == 0);
+    assert_eq!((server.get(LOCK).ok()["lease"].as_str(), claims(&server, &lease)), (Some(&*lease), 3));
+}
+
+/// Returns once both the request and its cleanup have failed to leave the queue.
+fn give_up_without_quorum(server: &TestServer, waiter: Conn) {
+    let sent = server.fake.commands_sent();
+    server.fake.leaderless.send_replace(Duration::from_secs(1));
+    server.fake.react(None, Reaction::Refuse(ProposeError::Unknown { reason: "lost".into() }));
+    drop(waiter);
+    until("it has tried twice", || server.fake.commands_sent() == sent + 2);
+    server.fake.react(None, Reaction::Commit);
+}
+
+#[test]
+fn a_request_of_unknown_outcome_leaves_no_key() {
+    let server = TestServer::start();
+    let lease = grant(&server);
+    for (reaction, revisions) in
+        [(Reaction::LoseAnswer, 2), (Reaction::Refuse(ProposeError::Unknown { reason: "lost".into() }), 0)]
+    {
+        let before = server.fake.store.revision();
+        server.fake.leaderless.send_replace(Duration::from_secs(1));
+        server.fake.react(None, reaction);
+        assert_eq!(server.post(LOCK, with_lease(&lease)).status, 504);
+        server.fake.react(None, Reaction::Commit);
+        server.fake.leaderless.send_replace(Duration::ZERO);
+        until("the cleanup has ended", || {
+            server.on_node(watch_stats).watchers == 0 && server.fake.keys() == 0
+        });
+        assert_eq!(server.fake.store.revision(), before + revisions);
     }
 }
 
