@@ -1,4 +1,4 @@
-//! Leases, for all front ends. The caller checks [`Need::LeaseOf`](vaultdb_kv::Need::LeaseOf) with the [`owner`].
+//! Leases, for all front ends. The caller checks [`Need::LeaseOf`](vaultdb_kv::Need::LeaseOf) with their owner.
 
 use std::time::Instant;
 
@@ -55,12 +55,20 @@ pub async fn find(node: &WorkerHandle, id: LeaseId, deadline: Instant) -> Result
     local(node, id).ok_or(Refusal::LeaseNotFound.into())
 }
 
-/// Asks the leader only about a lease that this node does not know.
-pub async fn owner(node: &WorkerHandle, id: LeaseId, deadline: Instant) -> Result<Option<String>, ReadError> {
-    match local(node, id) {
-        Some(lease) => Ok(lease.terms.owner),
-        None => Box::pin(find(node, id, deadline)).await.map(|lease| lease.terms.owner),
+/// Like [`keep_alive`], for a client that may renew only the leases whose owner passes `check`.
+pub async fn keep_own_alive<E: From<ReadError>>(
+    node: &WorkerHandle,
+    id: LeaseId,
+    check: impl Fn(Option<&str>) -> Result<(), E>,
+    deadline: Instant,
+) -> Result<LeaseTime, E> {
+    let checked = local(node, id).map(|lease| check(lease.terms.owner.as_deref())).transpose()?;
+    // If this node has not applied the grant yet, the lease must not expire while it catches up. Only the answer waits.
+    let time = keep_alive(node, id, deadline).await?;
+    if checked.is_none() {
+        check(Box::pin(find(node, id, deadline)).await?.terms.owner.as_deref())?;
     }
+    Ok(time)
 }
 
 fn local(node: &WorkerHandle, id: LeaseId) -> Option<Lease> {

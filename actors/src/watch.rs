@@ -97,6 +97,11 @@ impl Watch {
         }
     }
 
+    /// Whether its next events have to be read from the history, which may take long. It is woken when that ends.
+    pub fn lags(&self) -> bool {
+        self.watchers.table.lock().lags(self.id)
+    }
+
     /// All events up to this revision have been yielded, and no later one. `None` while this node has not reached the start:
     /// a client that resumed from the node's revision would get events twice.
     pub fn progress(&self) -> Option<Revision> {

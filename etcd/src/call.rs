@@ -9,7 +9,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::spawn_blocking;
 use tonic::Code;
 use vaultdb_actors::edge::{audit_name, AuditEntry, RECHECK_AFTER};
-use vaultdb_actors::TokenCheck;
+use vaultdb_actors::{leaderless, TokenCheck, LEADERLESS_BRIEFLY};
 use vaultdb_kv::limits::REQUEST_TIMEOUT_MS_MAX;
 use vaultdb_kv::{Need, Principal, ReadError};
 
@@ -172,20 +172,34 @@ impl Call {
         AnswerBody::Message(wire, self.client.outbox.add(bytes, reservation))
     }
 
+    /// Whether this node has looked for a leader for longer than an election takes.
+    pub(crate) fn is_cut_off(&self) -> bool {
+        leaderless(&self.worker.node) >= LEADERLESS_BRIEFLY
+    }
+
+    /// The error after which the client does the right thing.
+    pub(crate) fn for_client(&self, error: Error) -> Error {
+        let should_resume = match self.method {
+            Method::Watch => !(self.requires_leader && self.is_cut_off()),
+            Method::LeaseKeepAlive => self.requires_leader && !self.is_cut_off(),
+            _ => false,
+        };
+        if should_resume {
+            error.resumable()
+        } else if self.own_deadline.is_some() && Instant::now() >= self.deadline {
+            error.at_deadline()
+        } else {
+            error
+        }
+    }
+
     /// Counts the request, and returns the outcome as the client gets it.
-    pub(crate) fn end<T>(mut self, mut outcome: Result<T, Error>) -> Result<T, Error> {
+    pub(crate) fn end<T>(mut self, outcome: Result<T, Error>) -> Result<T, Error> {
         let now = Instant::now();
         self.status = Some(outcome.as_ref().map_or_else(Error::audit_status, |_| StatusCode::OK));
-        if let Err(error) = &mut outcome {
-            let has_waited = matches!(error.code, Code::Unavailable | Code::ResourceExhausted);
-            if *error == Error::NO_LEADER && self.method == Method::Watch && !self.requires_leader {
-                // Clients give their watches up after "no leader", and resume them after this.
-                *error = Error::TIMED_OUT;
-            } else if has_waited && self.own_deadline.is_some() && now >= self.deadline {
-                *error = Error::DEADLINE_EXCEEDED;
-            } else if error.code == Code::Internal {
-                log::error!("{}: {}", self.method.path(), error.text);
-            }
+        let outcome = outcome.map_err(|error| self.for_client(error));
+        if let Err(Error { code: Code::Internal, text }) = &outcome {
+            log::error!("{}: {text}", self.method.path());
         }
         let code = outcome.as_ref().map_or_else(|error| error.code, |_| Code::Ok);
         self.worker.shared.counters[self.method as usize].record(

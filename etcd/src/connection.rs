@@ -24,9 +24,12 @@ use crate::worker::{Client, Worker};
 /// Requests and watch streams of one HTTP/2 connection. Clients queue further ones.
 const STREAMS_MAX: u32 = 4_096;
 /// Bytes of requests that a client may send before they are read. h2 also closes a connection that has more than one small
-/// unread frame per 512 bytes of this, so it must allow a burst on all streams.
-const WINDOW_BYTES: u32 = STREAMS_MAX * 1024;
-const STREAM_WINDOW_BYTES: u32 = 256 * 1024;
+/// unread frame per 512 bytes of this. So it must allow a burst on all streams, and a stream that is full of the smallest requests.
+const WINDOW_BYTES: u32 = 16 * 1024 * 1024;
+const STREAM_WINDOW_BYTES: u32 = 128 * 1024;
+/// A keepalive for the lease 1, in a frame of its own.
+const REQUEST_BYTES_MIN: u32 = 7;
+const _: () = assert!(WINDOW_BYTES / 512 >= 2 * STREAMS_MAX + STREAM_WINDOW_BYTES / REQUEST_BYTES_MIN);
 const HEAD_BYTES_MAX: u32 = 16 * 1024;
 /// hyper takes the next message of a stream while less than this is unsent. Also limits the head in HTTP/1.1.
 const BUFFER_BYTES_MAX: usize = 64 * 1024;

@@ -1,6 +1,7 @@
 //! The errors of the API. Clients recognise those of etcd by their exact text.
 //!
-//! Invariant: a write that may be applied ends with `TIMED_OUT`, `DEADLINE_EXCEEDED` or the code `Internal`.
+//! Invariant: a write that may be applied ends with `TIMED_OUT` or the code `Internal`. etcd's Go client sends a write again
+//! after `DEADLINE_EXCEEDED` and after an error of its token.
 
 use std::borrow::Cow;
 use std::fmt::Display;
@@ -86,6 +87,25 @@ impl Error {
 
     pub(crate) fn invalid(reason: impl Display) -> Self {
         Self::new(Code::InvalidArgument, reason)
+    }
+
+    /// For a request that has waited until the client's own deadline. `TIMED_OUT` stays, because it may be that of a write.
+    pub(crate) fn at_deadline(self) -> Self {
+        let has_waited = matches!(self.code, Code::Unavailable | Code::ResourceExhausted);
+        if has_waited && self != Self::TIMED_OUT {
+            Self::DEADLINE_EXCEEDED
+        } else {
+            self
+        }
+    }
+
+    /// For a stream that the client should open again. It gives its watches and leases up after "no leader".
+    pub(crate) fn resumable(self) -> Self {
+        if self == Self::NO_LEADER {
+            Self::TIMED_OUT
+        } else {
+            self
+        }
     }
 
     pub(crate) fn gateway_status(&self) -> StatusCode {
@@ -217,3 +237,7 @@ impl From<Foreign<'_>> for Error {
         Self::new(Code::PermissionDenied, reason)
     }
 }
+
+#[cfg(test)]
+#[path = "retry_tests.rs"]
+mod tests;

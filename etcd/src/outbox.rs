@@ -15,6 +15,8 @@ use tokio::time::sleep;
 
 /// One connection gets one of this many unsent bytes of the node.
 const CONNECTION_SHARE: usize = 8;
+/// Unsent answers to keepalives that a connection may have even if the node has no room.
+const RESERVED_BYTES: usize = 16 * 1024;
 /// A client that reads less of a message in a whole period counts as stalled.
 const PROGRESS_BYTES_MIN: usize = 64 * 1024;
 /// Time between two looks for room. Only clients that read too slowly cause such a wait.
@@ -54,6 +56,13 @@ impl Outbox {
     /// Ends because clients either read or are disconnected.
     pub(crate) async fn wait_for_room(&self) {
         while !self.has_room() {
+            sleep(ROOM_POLL).await;
+        }
+    }
+
+    /// Like [`Outbox::wait_for_room`], but a client that reads its answers does not wait for others that do not.
+    pub(crate) async fn wait_for_own_room(&self) {
+        while !self.has_room() && self.bytes.get() >= RESERVED_BYTES {
             sleep(ROOM_POLL).await;
         }
     }

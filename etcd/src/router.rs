@@ -13,6 +13,7 @@ use hyper::{Request, StatusCode};
 use tokio::time::timeout_at;
 use tonic::Code;
 use vaultdb_actors::edge::{collect_body, Permit};
+use vaultdb_actors::{leader_lost, leaderless, LEADERLESS_MAX};
 use vaultdb_kv::limits::BATCH_BYTES_MAX;
 use vaultdb_kv::Need;
 
@@ -20,7 +21,7 @@ use crate::answer::{failure, plain, success, Answer, AnswerBody};
 use crate::call::Call;
 use crate::error::Error;
 use crate::method::{Access, Method};
-use crate::services::{auth, cluster, election, kv, lease, lock, maintenance, probes, watch};
+use crate::services::{auth, cluster, election, keepalives, kv, lease, lock, maintenance, probes, watch};
 use crate::wire::{Message, Wire};
 use crate::worker::{Client, Worker};
 
@@ -48,7 +49,7 @@ pub(crate) async fn serve(worker: Rc<Worker>, client: Client, request: Request<I
     let body = request.into_body();
     let outcome = match checked {
         // Unwind safety: all that outlives the request is released on drop.
-        Ok(()) => AssertUnwindSafe(dispatch(&mut call, body))
+        Ok(()) => AssertUnwindSafe(run(&mut call, body))
             .catch_unwind()
             .await
             .unwrap_or_else(|_| Err(Error::new(Code::Internal, "the request caused a panic in this node"))),
@@ -69,6 +70,20 @@ fn refuse_foreign(worker: &Worker, wire: Wire, request: &Request<Incoming>) -> R
     let authority = request.uri().authority().map(|target| target.as_str());
     let values = |name: &'static str| headers.get_all(name).into_iter().map(HeaderValue::as_bytes);
     Ok(worker.shared.edge.browser_guard.check(authority, values)?)
+}
+
+/// A request that requires a leader also ends if the node is cut off after it has begun.
+async fn run(call: &mut Call, body: Incoming) -> Result<AnswerBody, Error> {
+    // A request for a lock first tries to leave its queue.
+    let gives_up = call.requires_leader && !matches!(call.method, Method::Lock | Method::Campaign);
+    let worker = call.worker.clone();
+    tokio::select! {
+        biased;
+        outcome = dispatch(call, body) => return outcome,
+        () = async { Box::pin(leader_lost(&worker.node)).await }, if gives_up => {}
+    }
+    let may_be_applied = call.is_write || call.method.access() == Access::Operator;
+    Err(if may_be_applied { Error::TIMED_OUT } else { Error::NO_LEADER })
 }
 
 async fn dispatch(call: &mut Call, body: Incoming) -> Result<AnswerBody, Error> {
@@ -93,7 +108,7 @@ async fn dispatch_other(call: &mut Call, body: Incoming, place: Option<Permit>) 
         Method::Watch => watch::open(body, call),
         Method::LeaseGrant => lease::grant(read(call, body, permit).await?, call).await,
         Method::LeaseRevoke => lease::revoke(read(call, body, permit).await?, call).await,
-        Method::LeaseKeepAlive => lease::keep_alive(body, call).await,
+        Method::LeaseKeepAlive => keepalives::open(body, call).await,
         Method::LeaseTimeToLive => lease::time_to_live(read(call, body, permit).await?, call).await,
         Method::LeaseLeases => lease::list(read(call, body, permit).await?, call).await,
         Method::Lock => lock::lock(read(call, body, permit).await?, call, place).await,
@@ -127,7 +142,11 @@ async fn admit(call: &mut Call) -> Result<Option<Permit>, Error> {
         call.admit().await?;
     }
     call.worker.learn_ids(call.deadline).await?;
-    if call.requires_leader && call.worker.node.leadership().leader.is_none() {
+    let node = &call.worker.node;
+    if call.requires_leader && (node.leadership().leader.is_none() || call.is_cut_off()) {
+        return Err(Error::NO_LEADER);
+    }
+    if call.method == Method::Watch && leaderless(node) >= LEADERLESS_MAX {
         return Err(Error::NO_LEADER);
     }
     match access {

@@ -53,6 +53,7 @@ impl EtcdServer {
             counters: counters.into(),
             connections: Arc::new(Semaphore::new(options.connections_max)),
             streams: Arc::new(Semaphore::new(options.streams_max)),
+            keepalive_streams: Arc::new(Semaphore::new(options.streams_max)),
             unsent_bytes: Arc::default(),
             stop: StopSignal::default(),
             abort: StopSignal::default(),

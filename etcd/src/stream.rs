@@ -1,29 +1,30 @@
 //! Answers of many messages, and what ends them besides their client.
 
 use std::future::Future;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures::stream::{unfold, Stream, StreamExt};
 use tokio::time::sleep;
 use vaultdb_actors::edge::token_ended;
-use vaultdb_actors::WorkerHandle;
-use vaultdb_kv::{Consistency, Freshness};
+use vaultdb_actors::{leader_lost, LagCheck, WorkerHandle};
 
 use crate::answer::AnswerBody;
 use crate::call::Call;
 use crate::error::Error;
+use crate::method::Method;
 use crate::outbox::Unsent;
 
-/// A stream whose client requires a leader ends after this long without one.
-const LEADERLESS_MAX: Duration = Duration::from_secs(3);
-const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+const LAG_CHECK_INTERVAL: Duration = Duration::from_secs(3);
 
 pub(crate) fn answer(
     call: &Call,
     messages: impl Stream<Item = Result<Unsent, Error>> + 'static,
 ) -> Result<AnswerBody, Error> {
-    let place =
-        call.worker.shared.streams.clone().try_acquire_owned().map_err(|_| Error::TOO_MANY_REQUESTS)?;
+    let shared = &call.worker.shared;
+    // Watches must not cost other clients their leases.
+    let places =
+        if call.method == Method::LeaseKeepAlive { &shared.keepalive_streams } else { &shared.streams };
+    let place = places.clone().try_acquire_owned().map_err(|_| Error::TOO_MANY_REQUESTS)?;
     let messages = unfold((messages.boxed_local(), Box::pin(ended(call)), place), |mut state| async move {
         let (messages, ended, _) = &mut state;
         let message = tokio::select! {
@@ -38,23 +39,24 @@ pub(crate) fn answer(
 
 pub(crate) fn ended(call: &Call) -> impl Future<Output = Error> + 'static {
     let (worker, token, requires_leader) = (call.worker.clone(), call.token.clone(), call.requires_leader);
+    let is_watch = matches!(call.method, Method::Watch | Method::Observe);
     async move {
         tokio::select! {
             () = worker.shared.stop.wait() => Error::STOPPED,
             () = token_ended(&worker.node, &token), if worker.is_secure() => Error::INVALID_TOKEN,
             () = leader_lost(&worker.node), if requires_leader => Error::NO_LEADER,
+            // Clients resume after this error, on their next endpoint.
+            () = fell_behind(&worker.node), if is_watch => Error::TIMED_OUT,
         }
     }
 }
 
-/// Asks for contact instead of the leader's name, which a node that is cut off may still know.
-async fn leader_lost(node: &WorkerHandle) {
-    let recent = Freshness { max_staleness: Some(LEADERLESS_MAX / 3), ..Consistency::Stale.into() };
-    let mut contact = Instant::now();
-    while contact.elapsed() < LEADERLESS_MAX {
-        sleep(LEADER_CHECK_INTERVAL).await;
-        if node.freshen(recent, Instant::now() + LEADERLESS_MAX / 3).await.is_ok() {
-            contact = Instant::now();
+async fn fell_behind(node: &WorkerHandle) {
+    let mut check = LagCheck::default();
+    loop {
+        sleep(LAG_CHECK_INTERVAL).await;
+        if check.run(node).await.is_err() {
+            return;
         }
     }
 }

@@ -31,6 +31,7 @@ pub(crate) struct Shared {
     pub(crate) counters: Vec<Arc<MethodCounters>>,
     pub(crate) connections: Arc<Semaphore>,
     pub(crate) streams: Arc<Semaphore>,
+    pub(crate) keepalive_streams: Arc<Semaphore>,
     pub(crate) unsent_bytes: Arc<AtomicUsize>,
     /// Takes no new requests.
     pub(crate) stop: StopSignal,

@@ -12,6 +12,7 @@ mod client_commands;
 mod client_libraries;
 mod conditions;
 mod corruption;
+mod cut_off;
 mod dashboard;
 mod dashboard_keys;
 mod dashboard_leases;

@@ -62,14 +62,18 @@ pub(crate) async fn authenticate(
     }
 }
 
-/// Requests that work without a quorum cannot wait until a leader confirms their token.
+/// Requests that work without a quorum cannot wait until a leader confirms their token. Nor can a keepalive: the
+/// confirmation waits until this node has applied all entries.
 fn token_check(worker: &Worker, route: Route, verb: Verb, params: &Params) -> TokenCheck {
     let needs_no_leader = |wanted: Freshness| {
         wanted.consistency == Consistency::Stale
             && wanted.min_revision.is_none_or(|least| least <= worker.node.revision())
     };
     let freshness = params.freshness(worker.shared.options.read_consistency);
-    match route.is_diagnostic() || (route.reads_state(verb) && freshness.is_ok_and(needs_no_leader)) {
+    match route.is_diagnostic()
+        || route == Route::KeepAlive
+        || (route.reads_state(verb) && freshness.is_ok_and(needs_no_leader))
+    {
         true => TokenCheck::BestEffort,
         false => TokenCheck::Strict,
     }

@@ -113,6 +113,11 @@ impl Table {
         self.watchers.get(&id).expect(KNOWN).after_quiet(&self.recent) - 1
     }
 
+    pub fn lags(&self, id: WatcherId) -> bool {
+        let watcher = self.watchers.get(&id).expect(KNOWN);
+        watcher.after_quiet(&self.recent) < watcher.joined.max(self.recent.revisions.start)
+    }
+
     pub fn has_lagging(&self) -> bool {
         !self.lagging.is_empty()
     }

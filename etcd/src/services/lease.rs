@@ -1,11 +1,7 @@
-//! The service `Lease`.
+//! The service `Lease`, without its stream of `keepalives`.
 
 use bytes::Bytes;
-use futures::future::try_join_all;
-use futures::stream::{try_unfold, StreamExt};
-use hyper::body::Incoming;
 use tokio::task::yield_now;
-use tokio::time::timeout;
 use vaultdb_actors::leases::{self, PAGE_ITEMS_MAX};
 use vaultdb_kv::limits::LIST_BYTES_MAX;
 use vaultdb_kv::{Consistency, LeaseId, LeaseTerms, Need, Principal, Ttl};
@@ -13,20 +9,13 @@ use vaultdb_kv::{Consistency, LeaseId, LeaseTerms, Need, Principal, Ttl};
 use crate::answer::AnswerBody;
 use crate::call::Call;
 use crate::error::Error;
-use crate::outbox::Unsent;
 use crate::proto::etcdserverpb::{
-    LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseLeasesRequest,
-    LeaseLeasesResponse, LeaseRevokeRequest, LeaseRevokeResponse, LeaseStatus, LeaseTimeToLiveRequest,
-    LeaseTimeToLiveResponse,
+    LeaseGrantRequest, LeaseGrantResponse, LeaseLeasesRequest, LeaseLeasesResponse, LeaseRevokeRequest,
+    LeaseRevokeResponse, LeaseStatus, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
 };
-use crate::requests::Requests;
-use crate::stream;
-use crate::wire::Wire;
 
 /// etcd raises shorter TTLs to this one with its default timeouts, and its clients renew at most twice a second.
 const TTL_SECONDS_MIN: i64 = 2;
-/// Keepalives of one stream that are answered together.
-const KEEPALIVES_MAX: usize = 256;
 
 /// With the id 0, the lease gets a random one.
 pub(super) fn terms(call: &Call, id: i64, seconds: i64) -> Result<LeaseTerms, Error> {
@@ -50,58 +39,10 @@ pub(crate) async fn revoke(request: LeaseRevokeRequest, call: &mut Call) -> Resu
     let id = lease_id(request.id)?;
     begin_write(call, id).await?;
     if call.worker.is_secure() {
-        check_owner(call, leases::find(&call.worker.node, id, call.deadline).await?.terms.owner)?;
+        check_owner(call, leases::find(&call.worker.node, id, call.deadline).await?.terms.owner.as_deref())?;
     }
     let revision = leases::revoke(&call.worker.node, id, call.deadline).await?;
     Ok(call.reply(&LeaseRevokeResponse { header: call.worker.header(revision) }))
-}
-
-/// Reads the next requests only once the answers before them are sent.
-pub(crate) async fn keep_alive(body: Incoming, call: &Call) -> Result<AnswerBody, Error> {
-    let next = async |mut requests: Requests| Ok(requests.next().await?.map(|request| (request, requests)));
-    let (requests, opener) = (try_unfold(Requests::new(call.wire, body), next), call.follow_up());
-    let answers = requests.ready_chunks(KEEPALIVES_MAX).then(move |requests| {
-        let mut call = opener.follow_up();
-        async move {
-            let answers = renew_all(&mut call, requests).await;
-            call.end(answers)
-        }
-    });
-    let mut answers = Box::pin(answers.peekable());
-    if call.wire == Wire::Json {
-        // Patroni takes a status 200 without a TTL for the end of its lease.
-        if let Ok(Some(Err(error))) =
-            timeout(2 * call.worker.shared.options.request_timeout, answers.as_mut().peek()).await
-        {
-            return Err(error.clone());
-        }
-    }
-    stream::answer(call, answers)
-}
-
-async fn renew_all(
-    call: &mut Call,
-    requests: Vec<Result<LeaseKeepAliveRequest, Error>>,
-) -> Result<Unsent, Error> {
-    call.admit().await?;
-    call.confirm_token().await?;
-    let answer = async |request: Result<_, Error>| {
-        let LeaseKeepAliveRequest { id } = request?;
-        let ttl = if_alive(renew(call, id).await)?.map_or(0, |ttl| ttl.seconds().cast_signed());
-        let header = call.worker.header(call.worker.node.revision());
-        Ok::<_, Error>(call.wire.encode_streamed(&LeaseKeepAliveResponse { header, id, ttl }))
-    };
-    let answers = try_join_all(requests.into_iter().map(answer)).await?;
-    call.client.outbox.wait_for_room().await;
-    Ok(call.client.outbox.add(answers.concat(), None))
-}
-
-async fn renew(call: &Call, id: i64) -> Result<Ttl, Error> {
-    let (id, node) = (lease_id(id)?, &call.worker.node);
-    if call.worker.is_secure() {
-        check_owner(call, leases::owner(node, id, call.deadline).await?)?;
-    }
-    Ok(leases::keep_alive(node, id, call.deadline).await?.ttl)
 }
 
 pub(crate) async fn time_to_live(request: LeaseTimeToLiveRequest, call: &Call) -> Result<AnswerBody, Error> {
@@ -111,7 +52,7 @@ pub(crate) async fn time_to_live(request: LeaseTimeToLiveRequest, call: &Call) -
         let LeaseTerms { id, ttl, owner } =
             leases::find(node, lease_id(request.id)?, call.deadline).await?.terms;
         if !call.may(&Need::Operator) {
-            check_owner(call, owner)?;
+            check_owner(call, owner.as_deref())?;
         }
         let remaining = leases::time_left(node, id, call.deadline).await?.remaining;
         let keys = if request.keys { readable_keys(call, id)? } else { Vec::new() };
@@ -156,15 +97,15 @@ async fn begin_write(call: &mut Call, id: LeaseId) -> Result<(), Error> {
     call.confirm_token().await
 }
 
-fn check_owner(call: &Call, owner: Option<String>) -> Result<(), Error> {
-    call.may(&Need::LeaseOf(owner.as_deref())).then_some(()).ok_or(Error::PERMISSION_DENIED)
+pub(super) fn check_owner(call: &Call, owner: Option<&str>) -> Result<(), Error> {
+    call.may(&Need::LeaseOf(owner)).then_some(()).ok_or(Error::PERMISSION_DENIED)
 }
 
-fn lease_id(number: i64) -> Result<LeaseId, Error> {
+pub(super) fn lease_id(number: i64) -> Result<LeaseId, Error> {
     LeaseId::new(number).ok_or(Error::LEASE_NOT_FOUND)
 }
 
-fn if_alive<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
+pub(super) fn if_alive<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
     match result {
         Err(error) if error == Error::LEASE_NOT_FOUND => Ok(None),
         other => other.map(Some),

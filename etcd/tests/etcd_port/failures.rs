@@ -4,11 +4,14 @@ use std::time::Duration;
 
 use serde_json::json;
 use tonic::Code;
-use vaultdb_actors::ProposeError;
+use vaultdb_actors::{ProposeError, LEADERLESS_MAX};
 
 use crate::client::{Client, A};
 use crate::fake_node::Reaction;
 use crate::server::{run, until, SOON};
+
+const TIMED_OUT: &str = "etcdserver: request timed out";
+const NO_LEADER: &str = "etcdserver: no leader";
 
 #[test]
 fn unknown_outcomes_differ_from_refusals() {
@@ -36,22 +39,72 @@ fn unknown_outcomes_differ_from_refusals() {
     );
 }
 
+/// etcd's Go client would send it again after "context deadline exceeded".
 #[test]
-fn only_watches_that_require_a_leader_end_without_one() {
+fn a_write_that_may_be_applied_times_out_before_the_deadline_of_its_client() {
+    run(
+        |plan| plan.options.request_timeout = Duration::from_secs(1),
+        async |server| {
+            let client = Client::connect(server).await.with("grpc-timeout", "1S");
+            let txn = json!({ "success": [{ "request_put": { "key": A } }] });
+            server.fake.react(None, Reaction::Hang);
+            for (method, request) in [
+                ("KV/Put", json!({ "key": A })),
+                ("KV/DeleteRange", json!({ "key": A })),
+                ("KV/Txn", txn),
+                ("Lease/LeaseGrant", json!({})),
+                ("Lock/Unlock", json!({ "key": A })),
+                ("Lock/Lock", json!({ "name": A, "lease": 1 })),
+            ] {
+                assert_eq!(client.error(method, &request).await, TIMED_OUT, "{method}");
+            }
+        },
+    );
+}
+
+#[test]
+fn a_node_that_is_cut_off_ends_all_that_requires_a_leader() {
+    run(
+        |_| (),
+        async |server| {
+            let (client, key) = (Client::connect(server).await, json!({ "key": A }));
+            let strict = client.with("hasleader", "true");
+            let mut watch = strict.watch().await.unwrap();
+            server.fake.hold_batches();
+            server.fake.hold_reads();
+            let cut = async {
+                until(|| server.fake.commands_sent() == 1 && server.edge.admission.requests_in_flight() == 2)
+                    .await;
+                server.fake.leaderless.send_replace(LEADERLESS_MAX);
+            };
+            let (write, read, ()) =
+                tokio::join!(strict.error("KV/Put", &key), strict.error("KV/Range", &key), cut);
+            assert_eq!([write, read, watch.error().await], [TIMED_OUT, NO_LEADER, NO_LEADER]);
+            assert_eq!(strict.error("KV/Put", &key).await, NO_LEADER);
+            assert_eq!(client.watch().await.err().unwrap().message(), TIMED_OUT);
+            assert_eq!(client.error("Maintenance/Status", &json!({})).await, "");
+        },
+    );
+}
+
+/// Clients give their watches up after "no leader".
+#[test]
+fn a_node_that_lags_ends_watches_so_that_clients_resume_them() {
     run(
         |plan| plan.options.request_timeout = Duration::from_secs(2),
         async |server| {
             let client = Client::connect(server).await;
-            let mut patient = client.watch().await.unwrap();
-            patient.create(json!({ "key": A })).await;
-            let mut strict = client.with("hasleader", "true").watch().await.unwrap();
+            let strict = client.with("hasleader", "true");
+            let mut streams = Vec::new();
+            for client in [&client, &strict, &strict, &strict] {
+                streams.push(client.watch().await.unwrap());
+            }
             server.fake.set(|behavior| behavior.reads_hang = true);
-            let mut late = client.watch().await.unwrap();
-            late.send(json!({ "create_request": { "key": A } }));
-            assert_eq!(late.error().await, "etcdserver: request timed out", "after which clients try again");
-            assert_eq!(strict.error().await, "etcdserver: no leader");
-            server.set(&["a"], 1);
-            assert_eq!(patient.next().await.events.len(), 1);
+            streams[2].send(json!({ "create_request": { "key": A } }));
+            streams[3].send(json!({ "progress_request": {} }));
+            for mut stream in streams {
+                assert_eq!(stream.error().await, TIMED_OUT);
+            }
         },
     );
 }

@@ -1,10 +1,20 @@
 //! Streams of keepalives, requests that wait for a lock, and snapshots.
 
+use std::convert::Infallible;
 use std::fs;
 
+use bytes::Bytes;
+use http_body_util::StreamBody;
+use hyper::body::Frame;
+use prost::Message;
 use serde_json::json;
+use tonic::body::Body;
+use tonic::codec::Codec;
+use tonic::Streaming;
+use tonic_prost::ProstCodec;
 use vaultdb_etcd::proto::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse, SnapshotResponse};
 use vaultdb_etcd::proto::v3electionpb::{LeaderRequest, LeaderResponse};
+use vaultdb_kv::{Grants, LeaseId};
 use vaultdb_storage::verify_backup;
 
 use crate::client::{Client, A, B, C};
@@ -19,18 +29,65 @@ async fn connect(server: &Server) -> Client {
     client
 }
 
+/// One frame of HTTP/2 for each, as the Go client sends them.
 #[test]
-fn a_flood_of_keepalives_is_answered_in_order() {
+fn a_burst_of_keepalives_is_answered() {
+    const KEEPALIVES: usize = 100_000;
     run(
         |_| (),
         async |server| {
-            let requests = (0..5_000).map(|id| LeaseKeepAliveRequest { id }).collect();
-            let mut answers = connect(server).await.stream("Lease/LeaseKeepAlive", requests).await.unwrap();
-            for expected in 0..5_000 {
+            let frames = (0..KEEPALIVES as i64).map(|number| {
+                let message = LeaseKeepAliveRequest { id: 1 + number % 4 }.encode_to_vec();
+                let frame = [&[0, 0, 0, 0, message.len() as u8], &message[..]].concat();
+                Ok::<_, Infallible>(Frame::data(Bytes::from(frame)))
+            });
+            let client = connect(server).await.with("content-type", "application/grpc");
+            let body = Body::new(StreamBody::new(futures::stream::iter(frames)));
+            let answer = client.post("/etcdserverpb.Lease/LeaseKeepAlive", body).await.into_body();
+            let decoder = ProstCodec::<(), LeaseKeepAliveResponse>::default().decoder();
+            let mut answers = Streaming::new_request(decoder, answer, None, None);
+            for expected in (0..KEEPALIVES as i64).map(|number| 1 + number % 4) {
                 let LeaseKeepAliveResponse { id, ttl, .. } = answers.message().await.unwrap().unwrap();
-                assert_eq!((id, ttl), (expected, if matches!(id, 1 | 2) { 60 } else { 0 }));
+                assert_eq!((id, ttl), (expected, if id <= 2 { 60 } else { 0 }));
             }
             assert_eq!((answers.message().await.unwrap(), server.fake.commands_sent()), (None, 2));
+        },
+    );
+}
+
+#[test]
+fn a_keepalive_that_waits_does_not_hold_up_its_stream() {
+    run(
+        |_| (),
+        async |server| {
+            let client = connect(server).await;
+            server.fake.held_lease.send_replace(LeaseId::new(1));
+            let requests = [1, 2].map(|id| LeaseKeepAliveRequest { id }).into();
+            let mut answers = client.stream("Lease/LeaseKeepAlive", requests).await.unwrap();
+            for expected in [2, 1] {
+                let LeaseKeepAliveResponse { id, ttl, .. } = answers.message().await.unwrap().unwrap();
+                assert_eq!((id, ttl), (expected, 60));
+                server.fake.held_lease.send_replace(None);
+            }
+        },
+    );
+}
+
+#[test]
+fn keepalives_wait_neither_for_the_local_store_nor_for_other_clients() {
+    run(
+        |plan| (plan.secure, plan.options.streams_max, plan.options.unsent_bytes_max) = (true, 1, 1 << 20),
+        async |server| {
+            let token = server.token("ada", Grants { admin: true, ..Grants::default() });
+            let client = Client::connect(server).await.with("token", &token);
+            client.gateway("lease/grant", &json!({ "ID": 1, "TTL": 60 })).await;
+            let mut unread = Client::connect(server).await.with("token", &token).watch().await.unwrap();
+            unread.create(json!({ "key": A })).await;
+            server.set(&["a"], 2 << 20);
+            let probe = client.with("grpc-timeout", "500m");
+            while probe.error("KV/Range", &json!({ "key": B })).await.is_empty() {}
+            server.fake.set(|behavior| behavior.reads_hang = true);
+            assert_eq!(client.gateway("lease/keepalive", &json!({ "ID": 1 })).await["result"]["TTL"], "60");
         },
     );
 }

@@ -42,6 +42,38 @@ fn requested_progress_follows_the_events_of_all_watches() {
     );
 }
 
+/// Kubernetes requests progress all the time.
+#[test]
+fn a_watch_that_catches_up_does_not_hold_back_the_others() {
+    run(
+        |_| (),
+        async |server| {
+            let last = (0..2_000).map(|_| server.set(&["a"], 4_000)).max().unwrap();
+            let mut stream = Client::connect(server).await.watch().await.unwrap();
+            let live = stream.create(json!({ "key": B })).await;
+            stream.create(json!({ "key": A, "start_revision": 1 })).await;
+            stream.send(json!({ "progress_request": {} }));
+            // Requests are taken in order, so the progress is requested once this one is answered.
+            stream.send(json!({ "create_request": { "key": END } }));
+            let mut order = Vec::new();
+            while order.len() < 3 {
+                let answer = stream.next().await;
+                if answer.created {
+                    server.set(&["b"], 1);
+                } else if let Some(reported) = progress(&answer) {
+                    assert_eq!(reported, (-1, last + 1));
+                    order.push("progress");
+                } else if answer.watch_id == live {
+                    order.push("live");
+                } else if revisions(&answer).contains(&last) {
+                    order.push("caught up");
+                }
+            }
+            assert_eq!(order, ["live", "caught up", "progress"]);
+        },
+    );
+}
+
 /// etcd #20221.
 #[test]
 fn a_watch_gets_nothing_from_before_its_start() {

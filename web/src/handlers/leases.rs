@@ -64,10 +64,14 @@ pub(crate) async fn grant(worker: &Worker, call: Call<'_>, payload: Payload) -> 
 pub(crate) async fn keep_alive(worker: &Worker, call: Call<'_>) -> Result<Reply, Problem> {
     let (id, deadline) = (call.raw_key.parse()?, deadline(worker, &call)?);
     refuse_preconditions(call.http.headers())?;
-    if *call.caller != Caller::Trusted {
-        call.caller.check(&Need::LeaseOf(leases::owner(&worker.node, id, deadline).await?.as_deref()))?;
-    }
-    Ok(renewed(id, leases::keep_alive(&worker.node, id, deadline).await?.ttl))
+    let time = match call.caller {
+        Caller::Trusted => leases::keep_alive(&worker.node, id, deadline).await?,
+        caller => {
+            let check = |owner: Option<&str>| caller.check(&Need::LeaseOf(owner));
+            leases::keep_own_alive(&worker.node, id, check, deadline).await?
+        }
+    };
+    Ok(renewed(id, time.ttl))
 }
 
 pub(crate) async fn revoke(worker: &Worker, call: Call<'_>) -> Result<Reply, Problem> {

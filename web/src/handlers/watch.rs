@@ -6,14 +6,14 @@ use std::future::ready;
 use std::io;
 use std::pin::Pin;
 use std::rc::Rc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use actix_web::body::MessageBody;
 use bytes::Bytes;
 use futures::stream::{self, Stream, StreamExt};
 use tokio::time::timeout;
-use vaultdb_actors::{watch_stats, Watch, WatchRequest};
-use vaultdb_kv::{Consistency, Freshness, Need, ReadError, Revision};
+use vaultdb_actors::{watch_stats, LagCheck, Watch, WatchRequest};
+use vaultdb_kv::{Consistency, Need, ReadError, Revision};
 
 use crate::access_control::LastingAccess;
 use crate::handlers::events::{last_event_id, GREETING, HEARTBEAT};
@@ -25,9 +25,6 @@ use crate::response::unsent_answers::{UnsentBody, PIECE_BYTES};
 use crate::response::watch_events;
 use crate::worker::{Call, Worker};
 
-/// A node that is further behind its leader ends its idle watches, so that their clients turn to another one. Outlasts an election.
-const STALENESS_MAX: Duration = Duration::from_secs(5);
-const STALENESS_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 /// `since` may be a future revision. One that is this far ahead was seen in a cluster that was restored later.
 const FOREIGN_DISTANCE_MIN: u64 = 1_000_000;
 /// No cluster gets here, so a `since` from here on just means "never".
@@ -50,7 +47,15 @@ pub(crate) async fn watch(worker: &Rc<Worker>, call: Call<'_>, head_only: bool) 
     let with_before = request.with_before;
     let watch = begin(worker, request, deadline).await?;
     let (revision, access) = (watch.created_at(), LastingAccess::new(call.http, call.caller));
-    let sender = Sender { worker: Rc::clone(worker), watch, access, with_before, until, needs_room: false };
+    let sender = Sender {
+        worker: Rc::clone(worker),
+        watch,
+        access,
+        with_before,
+        until,
+        needs_room: false,
+        lag: LagCheck::default(),
+    };
     let content = if head_only { Content::Omitted } else { Content::stream(sender.into_stream()) };
     Ok(Reply::new(Media::EventStream, content).at(revision))
 }
@@ -92,6 +97,7 @@ struct Sender {
     until: Revision,
     /// Whether the next events were too large for the node's limit of unsent answers.
     needs_room: bool,
+    lag: LagCheck,
 }
 
 enum Message {
@@ -126,9 +132,7 @@ impl Sender {
             Box::pin(self.access.check(&self.worker)).await?;
             return Ok(message?);
         }
-        let in_contact = Freshness { max_staleness: Some(STALENESS_MAX), ..Consistency::Stale.into() };
-        Box::pin(self.worker.node.freshen_store(in_contact, Instant::now() + STALENESS_CHECK_TIMEOUT))
-            .await?;
+        Box::pin(self.lag.run(&self.worker.node)).await?;
         Ok(Message::Small(self.progress()))
     }
 

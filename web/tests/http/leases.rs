@@ -123,6 +123,15 @@ fn a_lease_belongs_to_its_token() {
 }
 
 #[test]
+fn a_node_that_lags_still_renews_the_leases_of_tokens() {
+    let server = TestServer::secure(|_, _| ());
+    let mut ada = server.conn_with(&server.token("ada", grants("write", ""), None));
+    let lease = lease_of(ada.call("POST", "/v1/leases", "", Some(TTL)));
+    server.fake.set(|behavior| behavior.reads_hang = true);
+    ada.call("POST", &format!("/v1/leases/{lease}/keepalive"), "", Some(b"")).ok();
+}
+
+#[test]
 fn an_overloaded_node_still_renews_leases() {
     let server = TestServer::with(|options, _| options.requests_in_flight_max = 1);
     let lease = grant(&server);

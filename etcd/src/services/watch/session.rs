@@ -67,12 +67,12 @@ impl Session {
     }
 
     async fn step(&mut self) -> Result<Option<Notice>, Error> {
-        if let Some(notice) = self.watches.catch_up().await? {
+        if let Some(notice) = self.watches.report_progress(self.call.worker.node.revision()).await? {
             return Ok(Some(notice));
         }
         let has_requests = !self.requests.have_ended;
         let request = tokio::select! {
-            notice = poll_fn(|cx| self.watches.poll_next(cx)) => return notice.map(Some),
+            notice = poll_fn(|cx| self.watches.poll_next(cx)) => return notice,
             _ = self.progress_timer.tick() => {
                 self.watches.notify_idle();
                 None
@@ -94,7 +94,9 @@ impl Session {
             }
             RequestUnion::ProgressRequest(_) => {
                 let current = call.worker.node.freshen(Consistency::Linearizable.into(), call.deadline).await;
-                self.watches.request_progress(call.end(current.map_err(Error::from))?);
+                // Clients give all their watches up after any error but this one.
+                call.end(current.map_err(|_| Error::NO_LEADER))?;
+                self.watches.request_progress();
                 Ok(None)
             }
             RequestUnion::CreateRequest(create) => {

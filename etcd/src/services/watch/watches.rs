@@ -1,6 +1,7 @@
 //! The watches of one stream. Only those that were woken are polled, each in its turn.
 //!
-//! Invariant: progress up to a revision is reported after all events up to it.
+//! Invariant: progress up to a revision is reported after all events up to it, and before any later one. All watches of
+//! the stream stop at that revision meanwhile, so it is chosen only once none of them has to read the history.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering::AcqRel};
@@ -20,8 +21,20 @@ pub(super) struct Watches {
     by_id: BTreeMap<i64, Entry>,
     next_id: i64,
     woken: Arc<Woken>,
-    /// For a progress request: the revision to report, and the first watch that may not have reached it.
-    catching_up: Option<(Revision, i64)>,
+    progress: Option<Progress>,
+}
+
+/// The state of a progress request. `first` is the first watch that may not be ready for the next step.
+#[derive(Clone, Copy)]
+enum Progress {
+    /// Events flow as usual until no watch lags.
+    Deferred {
+        first: i64,
+    },
+    Reporting {
+        revision: Revision,
+        first: i64,
+    },
 }
 
 struct Entry {
@@ -110,23 +123,39 @@ impl Watches {
         }
     }
 
-    /// `revision` is the current one, so no watch has sent a later event. Continue with [`Watches::catch_up`].
-    pub(super) fn request_progress(&mut self, revision: Revision) {
-        self.catching_up = Some((revision, i64::MIN));
+    /// Continue with [`Watches::report_progress`].
+    pub(super) fn request_progress(&mut self) {
+        self.progress = Some(Progress::Deferred { first: i64::MIN });
     }
 
-    /// The next events before the requested progress, and at last the progress. `None` if nothing is requested.
-    pub(super) async fn catch_up(&mut self) -> Result<Option<Notice>, Error> {
-        let Some((revision, first)) = self.catching_up.take() else { return Ok(None) };
+    /// Whether a deferred progress no longer has to wait.
+    fn is_progress_due(&mut self) -> bool {
+        let Some(Progress::Deferred { first }) = &mut self.progress else { return false };
+        let lagging = self.by_id.range(*first..).find(|(_, entry)| entry.watch.lags());
+        lagging.map(|(id, _)| *first = *id).is_none()
+    }
+
+    /// The next events before the requested progress, and at last the progress. `None` if none is due. `current` is the revision of
+    /// the node, so no watch has sent a later event.
+    pub(super) async fn report_progress(&mut self, current: Revision) -> Result<Option<Notice>, Error> {
+        if self.is_progress_due() {
+            self.progress = Some(Progress::Reporting { revision: current, first: i64::MIN });
+        }
+        let Some(Progress::Reporting { revision, first }) = self.progress else { return Ok(None) };
         for (&id, entry) in self.by_id.range_mut(first..) {
+            if entry.watch.lags() {
+                self.progress = Some(Progress::Deferred { first: id });
+                return Ok(None);
+            }
             let events = entry.watch.next_until(revision).await;
             // The wait has replaced its waker.
             entry.waker.wake_by_ref();
             if !events.as_ref().is_ok_and(Vec::is_empty) {
-                self.catching_up = Some((revision, id));
+                self.progress = Some(Progress::Reporting { revision, first: id });
                 return self.notice(id, events).map(Some);
             }
         }
+        self.progress = None;
         if self.by_id.values().all(|entry| entry.start <= revision + 1) {
             return Ok(Some(Notice::progress(NO_WATCH, revision)));
         }
@@ -135,7 +164,8 @@ impl Watches {
         Ok(None)
     }
 
-    pub(super) fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<Notice, Error>> {
+    /// `None` if a requested progress has become due.
+    pub(super) fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Notice>, Error>> {
         self.woken.stream.register(cx.waker());
         // Not until the queue is empty: a watch may wake itself.
         let turns = self.woken.ids.lock().len();
@@ -148,15 +178,18 @@ impl Watches {
                 entry.watch.poll_until(&mut Context::from_waker(&waker), Revision::MAX)
             {
                 waker.wake();
-                return Poll::Ready(self.notice(id, events));
+                return Poll::Ready(self.notice(id, events).map(Some));
             }
             if let Some(revision) =
                 std::mem::take(&mut entry.owes_progress).then(|| entry.watch.progress()).flatten()
             {
-                return Poll::Ready(Ok(Notice::progress(id, revision)));
+                return Poll::Ready(Ok(Some(Notice::progress(id, revision))));
             }
         }
-        Poll::Pending
+        match self.is_progress_due() {
+            true => Poll::Ready(Ok(None)),
+            false => Poll::Pending,
+        }
     }
 
     fn notice(&mut self, id: i64, events: Result<WatchEvents, ReadError>) -> Result<Notice, Error> {
@@ -168,7 +201,10 @@ impl Watches {
         entry.had_events = true;
         let last = events.last().map_or(0, |event| event.revision);
         // The revisions in the headers of a watch never decrease.
-        let limit = self.catching_up.map_or(Revision::MAX, |(revision, _)| revision);
+        let limit = match self.progress {
+            Some(Progress::Reporting { revision, .. }) => revision,
+            _ => Revision::MAX,
+        };
         Ok(Notice::events(id, entry.watch.progress().unwrap_or(last).min(limit), events, entry.format))
     }
 }

@@ -1,0 +1,123 @@
+//! The stream `LeaseKeepAlive`. A client renews all its leases on one stream.
+//!
+//! Invariant: a keepalive that has to wait delays the others by [`PATIENCE`] at most. Until then, answers keep their order.
+
+use std::pin::Pin;
+use std::rc::Rc;
+use std::time::Duration;
+
+use futures::future::{join_all, maybe_done, LocalBoxFuture, MaybeDone};
+use futures::stream::{try_unfold, unfold, Fuse, FuturesUnordered, LocalBoxStream};
+use futures::{FutureExt, StreamExt};
+use hyper::body::Incoming;
+use tokio::time::timeout;
+use vaultdb_actors::leases;
+use vaultdb_kv::LeaseTime;
+
+use super::lease::{check_owner, if_alive, lease_id};
+use crate::answer::AnswerBody;
+use crate::call::Call;
+use crate::error::Error;
+use crate::outbox::Unsent;
+use crate::proto::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse};
+use crate::requests::Requests;
+use crate::stream;
+use crate::wire::Wire;
+
+/// Keepalives of one stream that are answered together.
+const BATCH_MAX: usize = 1_024;
+/// How long a batch waits for its slowest keepalive, such as that of a lease which is about to end.
+const PATIENCE: Duration = Duration::from_millis(250);
+/// With this many keepalives that take longer, the stream reads no further ones.
+const LATE_MAX: usize = 1_024;
+
+type Batch = Vec<Result<LeaseKeepAliveRequest, Error>>;
+/// Ends by the deadline of its call.
+type Renewal = LocalBoxFuture<'static, Result<Vec<u8>, Error>>;
+
+pub(crate) async fn open(body: Incoming, call: &Call) -> Result<AnswerBody, Error> {
+    let next = async |mut requests: Requests| Ok(requests.next().await?.map(|request| (request, requests)));
+    let batches =
+        try_unfold(Requests::new(call.wire, body), next).ready_chunks(BATCH_MAX).boxed_local().fuse();
+    let session = Session { opener: call.follow_up(), batches, late: FuturesUnordered::new() };
+    let answers = unfold(session, async |mut session| Some((session.next().await.transpose()?, session)));
+    let mut answers = Box::pin(answers.peekable());
+    if call.wire == Wire::Json {
+        // Patroni takes a status 200 without a TTL for the end of its lease.
+        let limit = 2 * call.worker.shared.options.request_timeout;
+        if let Ok(Some(Err(error))) = timeout(limit, answers.as_mut().peek()).await {
+            return Err(error.clone());
+        }
+    }
+    stream::answer(call, answers)
+}
+
+struct Session {
+    opener: Call,
+    batches: Fuse<LocalBoxStream<'static, Batch>>,
+    late: FuturesUnordered<Renewal>,
+}
+
+impl Session {
+    /// `None` once the client has closed its sending side and has all answers.
+    async fn next(&mut self) -> Result<Option<Unsent>, Error> {
+        loop {
+            let answers = tokio::select! {
+                biased;
+                Some(answer) = self.late.next() => self.with_other_late(answer),
+                Some(batch) = self.batches.next(), if self.late.len() < LATE_MAX => self.renew_all(batch).await,
+                else => return Ok(None),
+            };
+            let answers = answers.map_err(|error| self.opener.for_client(error))?.concat();
+            if !answers.is_empty() {
+                self.opener.client.outbox.wait_for_own_room().await;
+                return Ok(Some(self.opener.client.outbox.add(answers, None)));
+            }
+        }
+    }
+
+    fn with_other_late(&mut self, first: Result<Vec<u8>, Error>) -> Result<Vec<Vec<u8>>, Error> {
+        let others = std::iter::from_fn(|| self.late.next().now_or_never().flatten());
+        std::iter::once(first).chain(others).collect()
+    }
+
+    async fn renew_all(&mut self, batch: Batch) -> Result<Vec<Vec<u8>>, Error> {
+        let mut call = self.opener.follow_up();
+        let answers = async {
+            // Not `confirm_token`, which waits until this node has applied all entries (ADR 16).
+            call.admit().await?;
+            let mut shared = call.follow_up();
+            shared.who.clone_from(&call.who);
+            let shared = Rc::new(shared);
+            let renew = |request| maybe_done(answer(shared.clone(), request).boxed_local());
+            let mut renewals: Vec<_> = batch.into_iter().map(renew).collect();
+            drop(timeout(PATIENCE, join_all(&mut renewals)).await);
+            let mut answers = Vec::new();
+            for mut renewal in renewals {
+                answers.extend(Pin::new(&mut renewal).take_output());
+                if let MaybeDone::Future(late) = renewal {
+                    self.late.push(late);
+                }
+            }
+            answers.into_iter().collect()
+        };
+        let answers = answers.await;
+        call.end(answers)
+    }
+}
+
+/// A lease that has ended has the TTL 0.
+async fn answer(call: Rc<Call>, request: Result<LeaseKeepAliveRequest, Error>) -> Result<Vec<u8>, Error> {
+    let LeaseKeepAliveRequest { id } = request?;
+    let ttl = if_alive(renew(&call, id).await)?.map_or(0, |time| time.ttl.seconds().cast_signed());
+    let header = call.worker.header(call.worker.node.revision());
+    Ok(call.wire.encode_streamed(&LeaseKeepAliveResponse { header, id, ttl }))
+}
+
+async fn renew(call: &Call, id: i64) -> Result<LeaseTime, Error> {
+    let (id, node) = (lease_id(id)?, &call.worker.node);
+    match call.worker.is_secure() {
+        true => leases::keep_own_alive(node, id, |owner| check_owner(call, owner), call.deadline).await,
+        false => Ok(leases::keep_alive(node, id, call.deadline).await?),
+    }
+}
