@@ -16,6 +16,7 @@ use crate::leadership::transfer::{move_leader, try_hand_over};
 use crate::log_entry::SharedCommand;
 use crate::membership::change::change_member;
 use crate::membership::join::join;
+use crate::membership::standing::Standing;
 use crate::raft_service::Running;
 use crate::repair::corruption_watch::mark_corruption;
 use crate::start::{self, ConsensusConfig, RaftThread};
@@ -216,6 +217,11 @@ impl Consensus {
     pub fn status(&self) -> ClusterStatus {
         let Running { context, transfers, agreement, .. } = &*self.running;
         cluster_status(context, transfers, agreement)
+    }
+
+    /// Cheap enough for each request.
+    pub fn standing(&self) -> Arc<Standing> {
+        self.running.standing.current()
     }
 
     pub fn stages(&self) -> &Stages {

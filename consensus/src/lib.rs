@@ -4,8 +4,8 @@
 //! Invariant: a write is acknowledged only once it is applied here or on the leader, and a failure is reported as definite only
 //! if no log can contain the command.
 //!
-//! Each module uses only those before it in this order: `api`, `identity`, `log_entry`, `transport`, `write_latency`,
-//! `snapshot`, `raft`, `options`, `context`, `write`, `read_index`, `lease`, `leader_call`, `leadership`, `membership`, `repair`,
+//! Each module uses only those before it in this order: `api`, `identity`, `other_clusters`, `log_entry`, `transport`,
+//! `write_latency`, `snapshot`, `raft`, `options`, `context`, `write`, `read_index`, `lease`, `leader_call`, `leadership`, `membership`, `repair`,
 //! `status`, `log_compaction`, `stores`, `offline`, `raft_service`, `start`, `handle`, `bootstrap`.
 
 pub mod api;
@@ -23,6 +23,7 @@ mod log_entry;
 mod membership;
 pub mod offline;
 mod options;
+mod other_clusters;
 mod raft;
 mod raft_service;
 mod read_index;
@@ -38,7 +39,9 @@ pub mod write_latency;
 pub use api::IntegrityStatus;
 pub use handle::Consensus;
 pub use log_entry::LogPayload;
+pub use membership::standing::Standing;
 pub use options::{Autopilot, HistoryOptions, NodeOptions, RaftOptions, ScrubOptions, Timing};
 pub use start::ConsensusConfig;
 pub use stores::{create_log, wal_dir, StartError, Stores};
+pub use transport::foreign_calls::ForeignCaller;
 pub use transport::tls;

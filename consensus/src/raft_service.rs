@@ -28,6 +28,7 @@ use crate::membership::change::change_member;
 use crate::membership::join::join;
 use crate::membership::registration::MembershipChanges;
 use crate::membership::removal_check::is_member;
+use crate::membership::standing::StandingWatch;
 use crate::raft::log_progress::LogProgress;
 use crate::raft::state_machine::raft_snapshot;
 use crate::raft::type_config::{log_id, raft_log_id, raft_vote, vote, Entry, TypeConfig};
@@ -63,6 +64,7 @@ pub struct Running {
     pub lease_questions: LeaseQuestions,
     pub changes: Arc<MembershipChanges>,
     pub addresses: Arc<AddressUpdate>,
+    pub standing: Arc<StandingWatch>,
     pub transfers: Arc<Transfers>,
     pub reception: Arc<Reception>,
     pub agreement: Arc<Agreement>,
@@ -85,6 +87,10 @@ impl PeerService for Running {
 
     fn was_removed(&self, node: NodeId) -> bool {
         self.context.was_removed(node)
+    }
+
+    fn called_by_other(&self, cluster_id: Option<&str>, is_proven: bool) {
+        self.standing.record_call(cluster_id, is_proven);
     }
 
     fn describe_cluster(&self) -> FormAnswer {

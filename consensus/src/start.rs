@@ -34,6 +34,7 @@ use crate::membership::address_update::AddressUpdate;
 use crate::membership::autopilot;
 use crate::membership::reachability::ping_peers;
 use crate::membership::registration::MembershipChanges;
+use crate::membership::standing::StandingWatch;
 use crate::membership::version_rise::raise_version;
 use crate::options::{NodeOptions, RaftOptions};
 use crate::raft::log_storage::LogAdapter;
@@ -141,6 +142,8 @@ async fn start_node(
     let (read_index, confirmations) = ReadIndex::new(context.clone(), stores.log.clone());
     let time = Arc::new(RevisionTime::new(context.clone()));
     let proposer = Arc::new(Proposer::new(context.raft.clone(), time.clone(), started));
+    let founded_alone = config.bootstrap && config.founders.is_empty();
+    let standing = Arc::new(StandingWatch::new(context.clone(), config.node.data_dir.clone(), founded_alone));
     let changes = Arc::new(MembershipChanges {
         context: context.clone(),
         rules: config.node.raft.autopilot,
@@ -166,6 +169,7 @@ async fn start_node(
         context,
         proposer,
         changes,
+        standing,
         transfers,
         stages,
         log_progress,
@@ -191,6 +195,7 @@ fn spawn_tasks(running: &Running, log: Arc<dyn LogStore<LogPayload>>, options: R
     };
     spawn_until_stopped(context, scrubber.run(options.scrub));
     spawn_until_stopped(context, ping_peers(context.clone()));
+    spawn_until_stopped(context, running.standing.clone().run());
     spawn_until_stopped(context, autopilot::run(changes.clone()));
     spawn_until_stopped(context, raise_version(changes.clone()));
     let (transfers, disk_budget) = (running.transfers.clone(), running.disk_budget.clone());

@@ -11,4 +11,5 @@ pub mod quorum;
 pub mod reachability;
 pub mod registration;
 pub mod removal_check;
+pub mod standing;
 pub mod version_rise;

@@ -14,6 +14,7 @@ use super::error::{durably, OfflineError};
 use super::revision_jump::{revision_jump, OldState};
 use crate::identity::Identity;
 use crate::log_entry::{self, LogPayload, MembershipRecord, SharedCommand};
+use crate::other_clusters::OtherClusters;
 use crate::raft::log_storage::READ_BYTES_MAX;
 use crate::repair::quarantine::{self, Phase, QUARANTINED};
 use crate::stores::{check_reach, open_on_disk, wal_dir};
@@ -130,6 +131,7 @@ impl Survivor {
         let path = wal_dir(&self.data_dir);
         self.append(addr, jump).map_err(|source| OfflineError::Io { path, source })?;
         failpoint::reach("recover-appended");
+        OtherClusters::replacing(&self.facts.cluster_id).save(&self.data_dir)?;
         self.identity.recovering_from = None;
         self.identity.bootstrap = false;
         self.identity.save(&self.data_dir)?;

@@ -17,6 +17,7 @@ use super::error::{durably, OfflineError};
 use super::revision_jump::{revision_jump, OldState};
 use crate::identity::{Identity, FIRST_NODE_ID};
 use crate::log_entry::{self, LogPayload, MembershipRecord};
+use crate::other_clusters::OtherClusters;
 use crate::stores::wal_dir;
 
 /// What an empty data directory may contain: the lock of this command, and a directory of the file system.
@@ -67,6 +68,7 @@ pub fn restore(plan: &RestorePlan, progress: impl Fn(u64, u64)) -> Result<Restor
         AppliedState { log_id: Some(log_id), membership: Some((log_id, membership)), revision, version };
     fill_store(plan, &header, &target, |keys| progress(keys, summary.keys))?;
     begin_log(plan, log_id).map_err(|source| OfflineError::Io { path: wal_dir(&plan.data_dir), source })?;
+    OtherClusters::replacing(&header.cluster_id).save(&plan.data_dir)?;
     let mut identity = Identity::new(&plan.name);
     identity.bootstrap();
     // The log has begun already.

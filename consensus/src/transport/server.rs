@@ -20,7 +20,7 @@ use super::hello::{self, FormAnswer, Greeting, HelloAnswer};
 use super::message::{self, Append, Reader, Request, Response, SnapshotChunk, Writer, SNAPSHOT_CHUNKS_MAX};
 use super::places::{Group, Place, Places};
 use super::tcp::{Accept, Connection};
-use super::tls::link::{member_name, Link, NEW_NODE};
+use super::tls::link::{is_other_secret, member_name, Link, NEW_NODE};
 use crate::identity::Member;
 
 /// Requests of one connection that are processed at once.
@@ -41,6 +41,9 @@ pub trait PeerService: Send + Sync + 'static {
     fn is_member(&self, node: NodeId) -> bool;
 
     fn was_removed(&self, node: NodeId) -> bool;
+
+    /// A node of another cluster takes this one for its member. `cluster_id`: `None` if it has another cluster secret.
+    fn called_by_other(&self, cluster_id: Option<&str>, is_proven: bool);
 
     /// The answer to a node that wants to form a new cluster.
     fn describe_cluster(&self) -> FormAnswer;
@@ -134,7 +137,11 @@ async fn serve_connection<S: PeerService>(
 ) -> io::Result<()> {
     let number = place.number;
     let greeting = receive_greeting(&connections.link, place, stream);
-    let (greeting, mut reader, mut writer) = timeout(Duration::from_millis(HELLO_MS_MAX), greeting).await??;
+    let greeted = timeout(Duration::from_millis(HELLO_MS_MAX), greeting).await?;
+    if greeted.as_ref().is_err_and(is_other_secret) {
+        service.called_by_other(None, false);
+    }
+    let (greeting, mut reader, mut writer) = greeted?;
     let hello = match greeting {
         Greeting::Hello(hello) => hello,
         Greeting::Form(_) => {
@@ -142,6 +149,10 @@ async fn serve_connection<S: PeerService>(
         }
     };
     connections.faults.check(hello.from)?;
+    // With the id 0, it only asks who is here.
+    if hello.cluster_id != service.me().cluster_id && hello.to != 0 {
+        service.called_by_other(Some(&hello.cluster_id), matches!(connections.link, Link::Tls(..)));
+    }
     let store = &connections.store;
     let answer = hello.answer(service.me(), store.versions(), store.applied().version);
     hello::send(&mut writer, &answer).await?;

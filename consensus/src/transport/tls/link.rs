@@ -7,7 +7,7 @@ use std::io;
 use rustls::client::verify_server_name;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::server::ParsedCertificate;
-use rustls::CertificateError;
+use rustls::{AlertDescription, CertificateError};
 use tokio::io::{join, split, AsyncRead, AsyncWrite, BufReader, Join};
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 use vaultdb_kv::NodeId;
@@ -82,6 +82,12 @@ fn explained(error: io::Error) -> io::Error {
         )) => io::Error::other("it has another cluster secret"),
         _ => error,
     }
+}
+
+/// Whether [`Link::accept`] failed because the caller trusts an authority with the name of this one, and another key.
+pub fn is_other_secret(error: &io::Error) -> bool {
+    let reason = error.get_ref().and_then(|reason| reason.downcast_ref());
+    matches!(reason, Some(rustls::Error::AlertReceived(AlertDescription::DecryptError)))
 }
 
 fn plain(Connection { read, write }: Connection) -> Plain {
