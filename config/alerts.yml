@@ -135,3 +135,29 @@ groups:
           summary: "{{ $labels.instance }} fails writes"
           description: "{{ $value | humanize }} writes per second through {{ $labels.instance }} are not acknowledged."
           runbook: docs/troubleshooting.md#requests-fail
+      - alert: VaultdbConnectionLimit
+        expr: vaultdb_connections_open / vaultdb_connections_max > 0.9 or increase(vaultdb_connections_over_limit_total[5m]) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} is running out of connections"
+          description: "The {{ $labels.port }} port of {{ $labels.instance }} has over 90 % of its connections open, or has turned clients away."
+          runbook: docs/troubleshooting.md#a-node-is-at-its-limit-of-connections
+      - alert: VaultdbSecondCluster
+        expr: vaultdb_server_is_second_cluster == 1
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} has founded a second cluster"
+          description: "{{ $labels.instance }} was started empty and without -join, while its old cluster keeps calling it. It has none of that cluster's keys."
+          runbook: docs/troubleshooting.md#a-node-has-founded-a-second-cluster
+      - alert: VaultdbCertificateExpires
+        expr: vaultdb_certificate_expiry_timestamp_seconds and on (job, instance) vaultdb_certificate_expiring == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The certificate of {{ $labels.instance }} must be renewed"
+          description: "The certificate of {{ $labels.instance }}, or one of its issuers, is valid until {{ $value | humanizeTimestamp }}."
+          runbook: docs/troubleshooting.md#a-certificate-expires

@@ -26,6 +26,12 @@ tests:
       - {series: 'vaultdb_raft_proposals_failed{job="vaultdb",instance="node0:11000"}', values: '3x240'}
       - {series: 'vaultdb_http_requests_total{job="vaultdb",instance="node0:11000",status="200"}', values: '0+100x240'}
       - {series: 'vaultdb_http_requests_total{job="vaultdb",instance="node0:11000",status="503"}', values: '0+0x240'}
+      - {series: 'vaultdb_connections_open{job="vaultdb",instance="node0:11000",port="http"}', values: '300x240'}
+      - {series: 'vaultdb_connections_max{job="vaultdb",instance="node0:11000",port="http"}', values: '341x240'}
+      - {series: 'vaultdb_connections_over_limit_total{job="vaultdb",instance="node0:11000",port="http"}', values: '7x240'}
+      - {series: 'vaultdb_server_is_second_cluster{job="vaultdb",instance="node0:11000"}', values: '0x240'}
+      - {series: 'vaultdb_certificate_expiry_timestamp_seconds{job="vaultdb",instance="node0:11000"}', values: '1800000000x240'}
+      - {series: 'vaultdb_certificate_expiring{job="vaultdb",instance="node0:11000"}', values: '0x240'}
     promql_expr_test:
       - expr: count(ALERTS) or vector(0)
         eval_time: 15m
@@ -53,12 +59,20 @@ tests:
       - {series: 'vaultdb_raft_proposals_failed{job="vaultdb",instance="node0:11000"}', values: '0+100x240'}
       - {series: 'vaultdb_http_requests_total{job="vaultdb",instance="node0:11000",status="200"}', values: '0+90x240'}
       - {series: 'vaultdb_http_requests_total{job="vaultdb",instance="node0:11000",status="503"}', values: '0+10x240'}
+      - {series: 'vaultdb_connections_open{job="vaultdb",instance="node0:11000",port="http"}', values: '341x240'}
+      - {series: 'vaultdb_connections_max{job="vaultdb",instance="node0:11000",port="http"}', values: '341x240'}
+      - {series: 'vaultdb_connections_over_limit_total{job="vaultdb",instance="node0:11000",port="http"}', values: '0+1x240'}
+      - {series: 'vaultdb_server_is_second_cluster{job="vaultdb",instance="node0:11000"}', values: '1x240'}
+      - {series: 'vaultdb_certificate_expiry_timestamp_seconds{job="vaultdb",instance="node0:11000"}', values: '1800000000x240'}
+      - {series: 'vaultdb_certificate_expiring{job="vaultdb",instance="node0:11000"}', values: '1x240'}
     promql_expr_test:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 15m
         exp_samples:
+          - {labels: '{alertname="VaultdbCertificateExpires"}', value: 1}
           - {labels: '{alertname="VaultdbComponentRestarts"}', value: 1}
           - {labels: '{alertname="VaultdbComponentUnhealthy"}', value: 1}
+          - {labels: '{alertname="VaultdbConnectionLimit"}', value: 1}
           - {labels: '{alertname="VaultdbDiskReadOnly"}', value: 1}
           - {labels: '{alertname="VaultdbDiskSpaceLow"}', value: 1}
           - {labels: '{alertname="VaultdbIntegrityErrors"}', value: 1}
@@ -69,6 +83,7 @@ tests:
           - {labels: '{alertname="VaultdbProposalsFail"}', value: 1}
           - {labels: '{alertname="VaultdbReplicationLag"}', value: 1}
           - {labels: '{alertname="VaultdbRequestErrors"}', value: 1}
+          - {labels: '{alertname="VaultdbSecondCluster"}', value: 1}
           - {labels: '{alertname="VaultdbSlowFsync"}', value: 1}
           - {labels: '{alertname="VaultdbTooFewVoters"}', value: 1}
     alert_rule_test:

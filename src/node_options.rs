@@ -50,6 +50,7 @@ pub fn actor_options(
         restarts_max: usize_of(config.restarts_max),
         restart_window: Duration::from_millis(config.restart_window_ms),
         cluster_secrets: security.map(|security| security.cluster_secrets.clone()),
+        certificates: security.map(|security| security.certificates.clone()),
         ..Options::default()
     }
 }
@@ -107,7 +108,7 @@ pub fn etcd_options(config: &Config, web: &WebOptions, workers: usize) -> EtcdOp
         tls: web.security.as_ref().map(|security| security.tls.clone()),
         workers,
         limits: web.limits,
-        connections_max: workers * connections_max(workers),
+        connections_max: connections_max(workers),
         streams_max: EtcdOptions::STREAMS_MAX,
         unsent_bytes_max: web.unsent_bytes_max,
         request_timeout: web.request_timeout,

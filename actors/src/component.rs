@@ -28,8 +28,13 @@ pub(crate) enum ComponentId {
     Health,
     /// Leader, quorum and peers.
     Cluster,
+    /// Whether another cluster takes this node for its member.
+    Identity,
     Wal,
     Process,
+    Connections,
+    /// The cluster secret and the operator's certificate.
+    Security,
     Clock,
     Integrity,
     Disk,
@@ -46,8 +51,11 @@ impl ComponentId {
             ComponentId::Dispatcher => "dispatcher",
             ComponentId::Health => "health",
             ComponentId::Cluster => "cluster",
+            ComponentId::Identity => "identity",
             ComponentId::Wal => "wal",
             ComponentId::Process => "process",
+            ComponentId::Connections => "connections",
+            ComponentId::Security => "security",
             ComponentId::Clock => "clock",
             ComponentId::Integrity => "integrity",
             ComponentId::Disk => "disk",

@@ -10,7 +10,7 @@ use vaultdb_consensus::api::{
     ClusterStatus, Committed, JoinReply, JoinRequest, Leadership, MemberOrder, MemberReply, ProposeError,
 };
 use vaultdb_consensus::write_latency::Stages;
-use vaultdb_consensus::{Consensus, IntegrityStatus};
+use vaultdb_consensus::{Consensus, IntegrityStatus, Standing};
 use vaultdb_kv::{
     Applied, ApplyResult, Freshness, Key, LeaseId, LeaseTime, Page, PageRequest, ReadError, Revision, Tokens,
     Versioned,
@@ -203,5 +203,9 @@ impl Node for ConsensusNode {
 
     fn integrity(&self) -> IntegrityStatus {
         self.consensus.integrity()
+    }
+
+    fn standing(&self) -> Arc<Standing> {
+        self.consensus.standing()
     }
 }

@@ -7,6 +7,7 @@ mod access;
 mod backup;
 mod batch_fill;
 mod component;
+mod connection_limit;
 mod consensus_node;
 pub mod edge;
 mod etcd_address;
@@ -25,7 +26,9 @@ pub mod node;
 mod node_handle;
 mod node_state;
 mod options;
+mod overload;
 mod page_stream;
+mod port_status;
 mod probes;
 pub mod process_stats;
 mod raft_node;
@@ -53,7 +56,8 @@ pub use lifecycle::ActorFault;
 pub use node_handle::NodeHandle;
 pub use options::{HealthOptions, Options, SpaceOptions};
 pub use page_stream::PageStream;
-pub use probes::{liveness, readiness};
+pub use port_status::{certificate_expiry, connection_usage, is_second_cluster, standing};
+pub use probes::{liveness, readiness, SECOND_CLUSTER};
 pub use status::{
     CheckResult, ComponentHealth, Event, EventKind, HealthReport, NodeInfo, NodeStatus, ReplicationStatus,
     ReplicationTotals, LINEARIZABLE_READ,
@@ -75,7 +79,7 @@ pub use vaultdb_consensus::api::{
     TransferStatus, TransferTotals,
 };
 pub use vaultdb_consensus::write_latency::{Stage, Stages, WriteTimes};
-pub use vaultdb_consensus::IntegrityStatus;
+pub use vaultdb_consensus::{IntegrityStatus, Standing};
 pub use vaultdb_storage::{
     CacheStats, EntryFate, History, LogId, Lookup, ReadFailure, StoreStats, UnsafeTime,
 };

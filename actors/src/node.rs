@@ -12,7 +12,7 @@ use vaultdb_consensus::api::{
     ClusterStatus, Committed, JoinReply, JoinRequest, Leadership, MemberOrder, MemberReply, ProposeError,
 };
 use vaultdb_consensus::write_latency::Stages;
-use vaultdb_consensus::IntegrityStatus;
+use vaultdb_consensus::{IntegrityStatus, Standing};
 use vaultdb_kv::{
     AdminError, Command, Freshness, Key, LeaseId, LeaseTime, NodeId, Page, PageRequest, ReadError, Revision,
     Tokens, Versioned,
@@ -123,5 +123,9 @@ pub trait Node: Send + Sync + 'static {
     fn disk_wait(&self) -> DiskWait;
     fn integrity(&self) -> IntegrityStatus {
         IntegrityStatus::default()
+    }
+    /// Cheap enough for each request.
+    fn standing(&self) -> Arc<Standing> {
+        Arc::default()
     }
 }

@@ -8,6 +8,7 @@ use tokio::time::sleep;
 use vaultdb_kv::Health;
 
 use crate::component::ComponentId;
+use crate::connection_limit::ConnectionLimit;
 use crate::etcd_address;
 use crate::handle::WorkerHandle;
 use crate::lifecycle::{ActorFault, ExitNotice, Probe};
@@ -43,6 +44,13 @@ impl NodeHandle {
     /// Returns once the cluster knows where this node serves etcd clients. `address` is empty if it does not.
     pub async fn announce_etcd_address(self, address: String) {
         etcd_address::announce(&self.0.state, &address).await;
+    }
+
+    /// Called once for each port. Health and metrics report its connections under this name.
+    pub fn limit_connections(&self, port: &'static str, max: usize) -> Arc<ConnectionLimit> {
+        let limit = Arc::new(ConnectionLimit::new(port, max));
+        self.0.state.connection_limits.write().push(limit.clone());
+        limit
     }
 
     /// Called once on each worker. Starts its actors on the worker's arbiter, as soon as consensus has started.

@@ -11,6 +11,7 @@ use vaultdb_kv::limits::TXN_ANSWER_BYTES_MAX;
 use vaultdb_kv::{Consistency, Health, ReadError};
 
 use crate::component::{ComponentId, ComponentState, HealthState, STARTING};
+use crate::connection_limit::{ConnectionLimit, ConnectionUsage};
 use crate::events::EventRing;
 use crate::fault_board::FaultBoard;
 use crate::lifecycle::Component;
@@ -38,6 +39,8 @@ pub(crate) struct NodeState {
     actors: RwLock<Vec<Arc<dyn Component>>>,
     /// Components that are no actors: they are checked, and never restarted.
     passive: Vec<Arc<ComponentState>>,
+    /// Of the ports for clients.
+    pub connection_limits: RwLock<Vec<Arc<ConnectionLimit>>>,
     pub listings: Listings,
     pub scan_limit: ScanLimit,
     pub history_reads: Arc<Semaphore>,
@@ -64,11 +67,14 @@ impl NodeState {
             starting(ComponentId::StoreWrites),
             starting(ComponentId::Cluster),
             starting(ComponentId::Wal),
+            healthy(ComponentId::Identity),
             healthy(ComponentId::Process),
+            healthy(ComponentId::Connections),
             healthy(ComponentId::Clock),
             healthy(ComponentId::Integrity),
         ];
         passive.extend(options.space.iter().map(|_| healthy(ComponentId::Disk)));
+        passive.extend(options.cluster_secrets.iter().map(|_| healthy(ComponentId::Security)));
         let faults = FaultBoard::new(options.faults.clone());
         Arc::new(Self {
             info,
@@ -77,6 +83,7 @@ impl NodeState {
             node: OnceLock::new(),
             actors: RwLock::default(),
             passive,
+            connection_limits: RwLock::default(),
             listings: Listings::default(),
             scan_limit: ScanLimit::new(Instant::now()),
             history_reads: Arc::new(Semaphore::new(HISTORY_READS_MAX)),
@@ -115,6 +122,10 @@ impl NodeState {
         self.node.set(node).is_ok()
     }
 
+    pub fn connection_usage(&self) -> Vec<ConnectionUsage> {
+        self.connection_limits.read().iter().map(|limit| limit.usage()).collect()
+    }
+
     pub fn uptime_ms(&self) -> u64 {
         u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
@@ -140,7 +151,7 @@ impl NodeState {
     }
 
     /// # Panics
-    /// For an actor, and for the disk of a node that has none.
+    /// For an actor, and for the disk or the security of a node that has none.
     pub fn passive(&self, id: ComponentId) -> &Arc<ComponentState> {
         self.passive.iter().find(|state| state.id == id).expect("listed in NodeState::new")
     }

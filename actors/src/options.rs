@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use vaultdb_consensus::tls::Certificates;
 use vaultdb_kv::{ClusterSecrets, DiskBudget, Faults};
 
 use crate::process_stats::{LinuxStats, SystemStats};
@@ -48,6 +49,8 @@ pub struct Options {
     pub data_dir: Option<PathBuf>,
     /// `None` if the cluster has no security.
     pub cluster_secrets: Option<Arc<ClusterSecrets>>,
+    /// As for `cluster_secrets`.
+    pub certificates: Option<Certificates>,
 }
 
 impl Default for Options {
@@ -73,6 +76,7 @@ impl Default for Options {
             faults: Arc::default(),
             data_dir: None,
             cluster_secrets: None,
+            certificates: None,
         }
     }
 }
@@ -121,7 +125,7 @@ pub struct HealthOptions {
     pub clock_jump_degraded: Duration,
     /// Time during which the process was not run.
     pub pause_degraded: Duration,
-    /// How long a clock jump or a pause is reported after it happened.
+    /// How long a clock jump, a pause or a connection above a limit is reported after it happened.
     pub incident_shown: Duration,
 }
 

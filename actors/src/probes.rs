@@ -7,7 +7,11 @@ use vaultdb_kv::{Consistency, Health, Key, MemberRole};
 use crate::component::STARTING;
 use crate::handle::WorkerHandle;
 use crate::health_monitor::PROBE_KEY;
+use crate::port_status::is_second_cluster;
 use crate::status::{CheckResult, LINEARIZABLE_READ};
+
+/// Also for clients without a token, so it names no cluster.
+pub const SECOND_CLUSTER: &str = "this node has founded a second cluster: another one calls it as its member";
 
 /// The checks of `livez`: this process and its store, but not the cluster.
 pub async fn liveness(handle: &WorkerHandle, deadline: Instant) -> Vec<CheckResult> {
@@ -42,6 +46,7 @@ pub async fn readiness(handle: &WorkerHandle, deadline: Instant) -> Vec<CheckRes
         check(LINEARIZABLE_READ, read.err().map(|error| error.to_string())),
         check("voter", (!is_voter).then(|| "the node is not a voter yet".into())),
     ]);
+    checks.extend(is_second_cluster(handle).then(|| check("identity", Some(SECOND_CLUSTER.into()))));
     checks
 }
 

@@ -6,6 +6,7 @@ use std::future::Future;
 use std::io;
 use std::pin::pin;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Instant;
 
 use futures::FutureExt;
@@ -15,10 +16,11 @@ use hyper_util::server::conn::auto::Builder;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
-use vaultdb_actors::edge::{accept_tls, Socket};
+use vaultdb_actors::edge::{accept_tls, Socket, Spare};
 
 use crate::outbox::Outbox;
 use crate::router;
+use crate::spare_connection;
 use crate::worker::{Client, Worker};
 
 /// Requests and watch streams of one HTTP/2 connection. Clients queue further ones.
@@ -46,11 +48,18 @@ impl<F: Future + 'static> hyper::rt::Executor<F> for LocalExecutor {
 
 /// # Errors
 /// If the connection cannot be set up.
-pub(crate) async fn serve(worker: &Rc<Worker>, stream: std::net::TcpStream) -> io::Result<()> {
+pub(crate) async fn serve(
+    worker: &Rc<Worker>,
+    stream: std::net::TcpStream,
+    spare: Option<&Arc<Spare>>,
+) -> io::Result<()> {
     let (shared, options) = (&worker.shared, &worker.shared.options);
     let outbox = Outbox::new(shared.unsent_bytes.clone(), options.unsent_bytes_max);
     let client = Client::new(stream.peer_addr()?, outbox);
     let socket = Socket::new(TcpStream::from_std(stream)?, options.stall_timeout, options.tcp_user_timeout);
+    if let Some(spare) = spare {
+        return Box::pin(spare_connection::serve(worker, &client, socket, spare)).await;
+    }
     match &options.tls {
         None => Box::pin(serve_http(worker, &client, socket)).await,
         Some(tls) => tokio::select! {

@@ -15,6 +15,7 @@ mod requests;
 mod router;
 mod server;
 mod services;
+mod spare_connection;
 mod stream;
 mod wire;
 mod worker;

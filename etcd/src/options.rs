@@ -15,7 +15,7 @@ pub struct EtcdOptions {
     /// Threads; at least one.
     pub workers: usize,
     pub limits: Limits,
-    /// Further connections wait until one is closed.
+    /// Further connections serve only `/health` and `/version`.
     pub connections_max: usize,
     /// Of watches, keepalives and elections. Each can have many watches or leases.
     pub streams_max: usize,

@@ -13,7 +13,7 @@ use tokio::net::TcpListener;
 use tokio::sync::mpsc::{unbounded_channel, UnboundedSender};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{sleep, timeout};
-use vaultdb_actors::edge::{raise_backlog, AddressLimit, Edge, Place, StopSignal};
+use vaultdb_actors::edge::{raise_backlog, Edge, Place, StopSignal};
 use vaultdb_actors::NodeHandle;
 
 use crate::connection;
@@ -24,7 +24,7 @@ use crate::worker::{Shared, Worker};
 /// After a failure to accept, mostly for lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// A connection, with its places among all and among those of its address. They also bound the queues of the workers.
+/// A connection, with its permit and its place. They also bound the queues of the workers.
 type Accepted = (TcpStream, (OwnedSemaphorePermit, Place));
 
 pub struct EtcdServer(Arc<Shared>);
@@ -43,7 +43,10 @@ impl EtcdServer {
         raise_backlog(&listener)?;
         listener.set_nonblocking(true)?;
         let listener = TcpListener::from_std(listener)?;
-        options.tls = options.tls.as_deref().map(for_etcd_clients).transpose().map_err(io::Error::other)?;
+        let with = |protocols| options.tls.as_deref().map(|tls| for_etcd_clients(tls, protocols)).transpose();
+        let spare_tls = with(&["http/1.1"]).map_err(io::Error::other)?;
+        options.tls = with(&["h2", "http/1.1"]).map_err(io::Error::other)?;
+        let connection_limit = node.limit_connections("etcd", options.connections_max);
         let counters = METHODS.map(|(method, .., access)| {
             // The wait for a lock says nothing about the latency of this node.
             let is_traffic = access == Access::Keys && !matches!(method, Method::Lock | Method::Campaign);
@@ -51,7 +54,9 @@ impl EtcdServer {
         });
         let shared = Arc::new(Shared {
             counters: counters.into(),
-            connections: Arc::new(Semaphore::new(options.connections_max)),
+            connections: Arc::new(Semaphore::new(connection_limit.places())),
+            connection_limit,
+            spare_tls,
             streams: Arc::new(Semaphore::new(options.streams_max)),
             keepalive_streams: Arc::new(Semaphore::new(options.streams_max)),
             unsent_bytes: Arc::default(),
@@ -74,32 +79,33 @@ impl EtcdServer {
 
     /// A graceful stop first answers the requests in flight. Watches end at once, so that their clients move to another node.
     pub async fn stop(&self, graceful: bool) {
-        let Shared { options, connections, stop, abort, .. } = &*self.0;
+        let Shared { options, connections, connection_limit, stop, abort, .. } = &*self.0;
         stop.send();
         if graceful {
-            let all_closed = connections.acquire_many(options.connections_max as u32);
+            let all_closed = connections.acquire_many(connection_limit.places() as u32);
             drop(timeout(options.shutdown_timeout, all_closed).await);
         }
         abort.send();
     }
 }
 
-/// The same certificate, with HTTP/2 and TLS 1.2: etcdctl 3.5.1 and the Go client of that release offer nothing newer.
-fn for_etcd_clients(tls: &ServerConfig) -> Result<Arc<ServerConfig>, rustls::Error> {
+/// The same certificate, with these protocols and TLS 1.2: etcdctl 3.5.1 and the Go client of that release offer nothing newer.
+fn for_etcd_clients(tls: &ServerConfig, protocols: &[&str]) -> Result<Arc<ServerConfig>, rustls::Error> {
     let builder = ServerConfig::builder_with_provider(tls.crypto_provider().clone());
     let builder = builder.with_protocol_versions(&[&TLS13, &TLS12])?.with_no_client_auth();
     let mut config = builder.with_cert_resolver(tls.cert_resolver.clone());
-    config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+    config.alpn_protocols = protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
     Ok(config.into())
 }
 
 async fn accept(listener: &TcpListener, shared: &Shared, workers: &[UnboundedSender<Accepted>]) {
-    let address_limit = Arc::new(AddressLimit::new(shared.options.connections_max));
     for worker in workers.iter().cycle() {
         let permit = shared.connections.clone().acquire_owned().await.expect("it is never closed");
         match listener.accept().await {
             Ok((stream, client)) => {
-                if let (Ok(stream), Ok(place)) = (stream.into_std(), address_limit.admit(client.ip())) {
+                if let (Ok(stream), Ok(place)) =
+                    (stream.into_std(), shared.connection_limit.admit(client.ip()))
+                {
                     // Workers end only with the process.
                     let _ = worker.send((stream, (permit, place)));
                 }
@@ -120,7 +126,7 @@ fn start_worker(node: NodeHandle, shared: Arc<Shared>) -> UnboundedSender<Accept
             while let Some((stream, places)) = accepted.recv().await {
                 let worker = worker.clone();
                 actix_rt::spawn(async move {
-                    if let Err(error) = connection::serve(&worker, stream).await {
+                    if let Err(error) = connection::serve(&worker, stream, places.1.spare()).await {
                         log::debug!("cannot set up a connection on the etcd port: {error}");
                     }
                     drop(places);

@@ -7,9 +7,10 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use rustls::ServerConfig;
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
 use tokio::time::{sleep, timeout_at};
-use vaultdb_actors::edge::{Edge, MethodCounters, StopSignal};
+use vaultdb_actors::edge::{ConnectionLimit, Edge, MethodCounters, StopSignal};
 use vaultdb_actors::WorkerHandle;
 use vaultdb_kv::{NodeId, Revision};
 
@@ -30,6 +31,9 @@ pub(crate) struct Shared {
     /// By method.
     pub(crate) counters: Vec<Arc<MethodCounters>>,
     pub(crate) connections: Arc<Semaphore>,
+    pub(crate) connection_limit: Arc<ConnectionLimit>,
+    /// For connections above the limit: without HTTP/2.
+    pub(crate) spare_tls: Option<Arc<ServerConfig>>,
     pub(crate) streams: Arc<Semaphore>,
     pub(crate) keepalive_streams: Arc<Semaphore>,
     pub(crate) unsent_bytes: Arc<AtomicUsize>,

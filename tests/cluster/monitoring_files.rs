@@ -97,8 +97,9 @@ fn a_live_node_tells_all_that_it_promises() {
         assert_eq!(family.kind == "counter", is_counter, "{name} is a {}", family.kind);
         assert_eq!(documented.get(name), Some(&family.kind), "docs/metrics.md has another {name}, or none");
     }
-    // The first scrub begins a minute after the start.
-    for name in documented.keys().filter(|name| *name != "vaultdb_integrity_last_scrub_timestamp_seconds") {
+    // The first scrub begins a minute after the start, and this node has no certificate.
+    let is_absent = |name: &str| name.contains("_last_scrub_") || name.starts_with("vaultdb_certificate_");
+    for name in documented.keys().filter(|name| !is_absent(name)) {
         assert!(families.contains_key(name), "{name} is documented, but the leader does not report it");
     }
     for what in ["started", "leader_changed"] {

@@ -5,14 +5,16 @@ use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{ready, Context, Poll};
 use std::time::Duration;
 
 use actix_web::rt::net::TcpStream;
 use bytes::Bytes;
+use futures::future::Either;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{sleep, timeout, Instant, Sleep};
-use vaultdb_actors::edge::{accept_tls, Place, Socket};
+use vaultdb_actors::edge::{accept_tls, Place, Socket, Spare};
 
 use crate::pipeline::Pipeline;
 use crate::worker::Shared;
@@ -39,7 +41,7 @@ pub(crate) struct Connection {
     pipeline: Pipeline,
     /// Received, but not handed to actix-http yet.
     held_back: Bytes,
-    _place: Option<Place>,
+    place: Option<Place>,
 }
 
 impl Connection {
@@ -48,27 +50,33 @@ impl Connection {
     /// when the server stops.
     pub(crate) async fn open(stream: TcpStream, shared: &Shared) -> io::Result<Self> {
         let (options, client) = (&shared.options, stream.peer_addr()?);
-        let place = shared.address_limit.admit(client.ip())?;
+        let place = shared.connection_limit.admit(client.ip())?;
         let socket = Socket::new(stream, options.stall_timeout, options.tcp_user_timeout);
         let stream: Box<dyn Transport> = match &options.security {
             None => Box::new(socket),
-            Some(security) => tokio::select! {
-                () = shared.stop.wait() => return Err(io::ErrorKind::ConnectionAborted.into()),
-                accepted = timeout(options.request_head_timeout, accept_tls(socket, &security.tls)) => {
-                    Box::new(accepted??)
+            Some(security) => {
+                let handshake = unless_expired(place.spare().cloned(), accept_tls(socket, &security.tls));
+                tokio::select! {
+                    () = shared.stop.wait() => return Err(io::ErrorKind::ConnectionAborted.into()),
+                    accepted = timeout(options.request_head_timeout, handshake) => Box::new(accepted??),
                 }
-            },
+            }
         };
-        Ok(Self { _place: Some(place), ..Self::new(Some(client), stream) })
+        Ok(Self { place: Some(place), ..Self::new(Some(client), stream) })
     }
 
     pub(crate) fn new(client: Option<SocketAddr>, stream: Box<dyn Transport>) -> Self {
         let (pipeline, held_back) = (Pipeline::default(), Bytes::new());
-        Self { client, stream, is_asked: false, half_closed: None, pipeline, held_back, _place: None }
+        Self { client, stream, is_asked: false, half_closed: None, pipeline, held_back, place: None }
     }
 
     pub(crate) fn client(&self) -> Option<SocketAddr> {
         self.client
+    }
+
+    /// `None` within the limits of connections.
+    pub(crate) fn spare(&self) -> Option<Arc<Spare>> {
+        self.place.as_ref()?.spare().cloned()
     }
 
     pub(crate) fn pipeline(&self) -> Pipeline {
@@ -89,6 +97,22 @@ impl Connection {
         }
         Poll::Ready(Ok(()))
     }
+}
+
+/// Ends the work of a connection when its spare place expires.
+pub(crate) fn unless_expired<T, E: From<io::Error>>(
+    spare: Option<Arc<Spare>>,
+    work: impl Future<Output = Result<T, E>>,
+) -> impl Future<Output = Result<T, E>> {
+    let Some(spare) = spare else { return Either::Left(work) };
+    // Boxed, so that all other connections stay small.
+    Either::Right(Box::pin(async move {
+        tokio::select! {
+            biased;
+            done = work => done,
+            () = spare.expired() => Err(io::Error::from(io::ErrorKind::TimedOut).into()),
+        }
+    }))
 }
 
 impl AsyncRead for Connection {

@@ -7,6 +7,7 @@ mod access_control;
 mod audit_log;
 mod browser_guard;
 mod caller;
+mod cluster_guard;
 mod connection;
 mod dashboard;
 mod handlers;
@@ -26,22 +27,21 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use actix_http::error::DispatchError;
-use actix_http::{HttpService, Request};
+use actix_http::{HttpMessage, HttpService, Request};
 use actix_service::{apply_fn_factory, map_config, Service, ServiceFactory, ServiceFactoryExt};
 use actix_web::dev::{self, fn_service, AppConfig, Server, ServiceRequest, ServiceResponse};
 use actix_web::rt::net::TcpStream;
 use actix_web::App;
 use futures::FutureExt;
 use vaultdb_actors::edge::{
-    connections_max, raise_backlog, AddressLimit, Admission, AuditLog, BrowserGuard, Edge, RateLimits,
-    StopSignal,
+    connections_max, raise_backlog, Admission, AuditLog, BrowserGuard, Edge, RateLimits, Spare, StopSignal,
 };
 use vaultdb_actors::NodeHandle;
 
 pub use dashboard::cluster::WATCHERS_MAX;
 pub use options::{WebOptions, WebSecurity};
 
-use crate::connection::Connection;
+use crate::connection::{unless_expired, Connection};
 use crate::dashboard::cluster::Hub;
 use crate::dashboard::traffic_history::{record_traffic, TrafficHistory};
 use crate::pipeline::{AnswerBody, Pipeline};
@@ -85,7 +85,7 @@ pub fn serve(
         options: options.clone(),
         audit_log: Arc::new(audit_log),
         browser_guard: Arc::new(BrowserGuard::new(&options.allowed_hosts)),
-        address_limit: Arc::new(AddressLimit::new(workers * connections_max(workers))),
+        connection_limit: node.limit_connections("http", connections_max(workers)),
         admission: Arc::new(admission),
         unsent_answers: Arc::new(UnsentAnswers::new(options.unsent_bytes_max)),
         counters: RequestCounters::default(),
@@ -100,7 +100,7 @@ pub fn serve(
     // Not `HttpServer`: it accepts no other connections than actix's own.
     let server = Server::build()
         .workers(workers)
-        .max_concurrent_connections(connections_max(workers))
+        .max_concurrent_connections(shared.connection_limit.places().div_ceil(workers))
         .disable_signals()
         .shutdown_timeout(options.shutdown_timeout.as_secs())
         .listen("http", listener, move || {
@@ -122,8 +122,8 @@ fn serve_connections(
     let http =
         http_service(shared.stop.clone(), &shared.options, move |request| Rc::clone(&router).serve(request));
     let http = apply_fn_factory(http, move |connection: Connection, http: &_| {
-        let client = connection.client();
-        connection.pipeline().run(http.call((connection, client)), head_timeout)
+        let (client, spare) = (connection.client(), connection.spare());
+        unless_expired(spare, connection.pipeline().run(http.call((connection, client)), head_timeout))
     });
     let open = fn_service(move |stream: TcpStream| {
         let shared = Arc::clone(&shared);
@@ -148,6 +148,9 @@ fn http_service<F: Future<Output = ServiceResponse> + 'static>(
     let app = App::new().default_service(fn_service(move |request| serve(request).map(Ok)));
     let app =
         apply_fn_factory(map_config(app, |()| AppConfig::default()), |mut request: Request, app: &_| {
+            if let Some(spare) = request.conn_data::<Arc<Spare>>() {
+                request.extensions_mut().insert(spare.begin_request());
+            }
             let served = Pipeline::begin(&mut request);
             let answer = app.call(request);
             async move {
@@ -162,7 +165,12 @@ fn http_service<F: Future<Output = ServiceResponse> + 'static>(
             let stop = stop.clone();
             async move { stop.wait().await }
         })
-        .on_connect_ext(|connection: &Connection, data| drop(data.insert(connection.pipeline())))
+        .on_connect_ext(|connection: &Connection, data| {
+            data.insert(connection.pipeline());
+            if let Some(spare) = connection.spare() {
+                data.insert(spare);
+            }
+        })
         .h1(app)
 }
 

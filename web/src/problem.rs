@@ -40,6 +40,7 @@ pub(crate) enum Code {
     BodyTooLarge,
     UnsupportedMediaType,
     WrongHost,
+    WrongCluster,
     IdempotencyKeyReused,
     Overloaded,
     RateLimited,
@@ -53,7 +54,7 @@ pub(crate) enum Code {
 }
 
 /// Status, name and title of each code, in the order of [`Code`]. A code has one title (RFC 9457, section 3.1.3).
-pub(crate) const CODES: [(Code, u16, &str, &str); 38] = [
+pub(crate) const CODES: [(Code, u16, &str, &str); 39] = [
     (Code::InvalidJson, 400, "invalid_json", "The body is not the expected JSON"),
     (Code::InvalidKey, 400, "invalid_key", "The key is malformed"),
     (Code::InvalidParameter, 400, "invalid_parameter", "A parameter is malformed or not supported"),
@@ -82,6 +83,7 @@ pub(crate) const CODES: [(Code, u16, &str, &str); 38] = [
     (Code::BodyTooLarge, 413, "body_too_large", "The body is too large"),
     (Code::UnsupportedMediaType, 415, "unsupported_media_type", "The body's encoding is not supported"),
     (Code::WrongHost, 421, "wrong_host", "The host is not a known name of this node"),
+    (Code::WrongCluster, 421, "wrong_cluster", "The node belongs to another cluster"),
     (Code::IdempotencyKeyReused, 422, "idempotency_key_reused", "The idempotency key was used before"),
     (Code::Overloaded, 429, "overloaded", "Too many requests are in flight"),
     (Code::RateLimited, 429, "rate_limited", "The token sends too many requests"),

@@ -190,6 +190,11 @@ impl Route {
         )
     }
 
+    /// Whether the request is served above the limit of connections: it is short, and shows what is wrong.
+    pub(crate) fn is_probe(self) -> bool {
+        matches!(self, Route::Livez | Route::Readyz | Route::Status | Route::Metrics | Route::Observation)
+    }
+
     /// The value of the `Allow` header.
     pub(crate) fn allow(self) -> String {
         let methods = Verb::ALL.into_iter().filter(|verb| self.access(*verb).is_some()).map(Verb::as_str);

@@ -9,14 +9,17 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use actix_web::dev::{Payload, ServiceRequest, ServiceResponse};
-use actix_web::HttpRequest;
+use actix_web::http::ConnectionType;
+use actix_web::{HttpMessage, HttpRequest, HttpResponse};
 use futures::FutureExt;
+use vaultdb_actors::edge::Overload;
 use vaultdb_actors::WorkerHandle;
 
 use crate::access_control::{authenticate, authorize, end_with_token, recheck_token};
 use crate::audit_log::Audited;
 use crate::browser_guard::refuse_foreign;
 use crate::caller::Caller;
+use crate::cluster_guard::ClusterGuard;
 use crate::dashboard::cluster::{self, Hub};
 use crate::dashboard::traffic_history::TrafficHistory;
 use crate::dashboard::{node_report, page};
@@ -67,13 +70,23 @@ impl Router {
         let is_secure = self.worker.shared.options.security.is_some();
         audited.is_open = !is_secure;
         let mut caller = if is_secure { Caller::Anonymous } else { Caller::Trusted };
+        let over_limit = http.extensions().get::<Overload>().copied();
+        let cluster_guard = ClusterGuard::of(&http, &self.worker.node);
         let answer = async {
             refuse_foreign(&self.worker.shared.browser_guard, &http)?;
             let access = route.access(verb).ok_or_else(|| self.refuse(route, &http))?;
             let admit = async {
+                over_limit.filter(|_| !route.is_probe()).map_or(Ok(()), Err)?;
+                let signed_in = match is_secure {
+                    true => authenticate(&self.worker, &http, (route, verb), access, started).await,
+                    false => Ok(Caller::Trusted),
+                };
+                let signed_in = signed_in.map(|known| caller = known);
+                audited.who = caller.principal().cloned();
+                // Comes first: another cluster does not know the token either, and a 401 ends a client's search.
+                cluster_guard.as_ref().map_or(Ok(()), ClusterGuard::check)?;
+                signed_in?;
                 if is_secure {
-                    caller = authenticate(&self.worker, &http, (route, verb), access, started).await?;
-                    audited.who = caller.principal().cloned();
                     authorize(&self.worker, &caller, access, raw_key)?;
                 }
                 refuse_unknown(route, verb, http.uri().query())
@@ -97,19 +110,35 @@ impl Router {
         // drop, and counters are atomic.
         let answer = AssertUnwindSafe(answer).catch_unwind().await;
         let answer = answer.unwrap_or_else(|_| Err(panicked(verb)));
+        let mut response = self.respond(&http, (route, verb), &caller, answer);
+        if let Some(guard) = cluster_guard.filter(|_| caller != Caller::Anonymous) {
+            guard.name_cluster(response.headers_mut());
+        }
+        if over_limit.is_some() {
+            response.head_mut().set_connection_type(ConnectionType::Close);
+        }
+        audited.end(response.status());
+        self.counters.record(route, verb, response.status(), started.elapsed());
+        ServiceResponse::new(http, response)
+    }
+
+    fn respond(
+        &self,
+        http: &HttpRequest,
+        (route, verb): (Route, Verb),
+        caller: &Caller,
+        answer: Result<Reply, Problem>,
+    ) -> HttpResponse {
         let answer = answer.and_then(|reply| self.count_unsent((route, verb), reply));
-        let answer = answer.map(|reply| end_with_token(&self.worker, &http, &caller, reply));
+        let answer = answer.map(|reply| end_with_token(&self.worker, http, caller, reply));
         if let Err(problem) = &answer {
             if problem.code == Code::Internal {
                 log::error!("{} {}: {}", verb.as_str(), route.pattern(), problem.detail);
             }
         }
         let node = &self.worker.node;
-        let leadership = (caller != Caller::Anonymous).then(|| node.leadership());
-        let response = self.common_headers.respond(answer, leadership, || node.revision());
-        audited.end(response.status());
-        self.counters.record(route, verb, response.status(), started.elapsed());
-        ServiceResponse::new(http, response)
+        let leadership = (*caller != Caller::Anonymous).then(|| node.leadership());
+        self.common_headers.respond(answer, leadership, || node.revision())
     }
 
     async fn wait_and_read(&self, route: Route, verb: Verb, call: Call<'_>) -> Result<Reply, Problem> {

@@ -7,7 +7,7 @@ use actix_web::http::header::ACCEPT;
 use actix_web::http::Version;
 use actix_web::HttpRequest;
 use vaultdb_actors::edge::{
-    AddressLimit, Admission, AuditLog, BrowserGuard, Edge, Permit, RateLimits, StopSignal,
+    Admission, AuditLog, BrowserGuard, ConnectionLimit, Edge, Permit, RateLimits, StopSignal,
 };
 use vaultdb_actors::WorkerHandle;
 
@@ -41,7 +41,7 @@ pub(crate) struct Shared {
     pub(crate) options: WebOptions,
     pub(crate) audit_log: Arc<AuditLog>,
     pub(crate) browser_guard: Arc<BrowserGuard>,
-    pub(crate) address_limit: Arc<AddressLimit>,
+    pub(crate) connection_limit: Arc<ConnectionLimit>,
     pub(crate) admission: Arc<Admission>,
     pub(crate) unsent_answers: Arc<UnsentAnswers>,
     pub(crate) counters: RequestCounters,

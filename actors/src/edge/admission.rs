@@ -8,20 +8,14 @@ use std::cell::Cell;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::Arc;
 
+use crate::overload::Overload;
+
 /// Waiting requests get at most one of this many places, and of this many bytes.
 const WAITING_SHARE: usize = 4;
 /// Administrative requests, and backups that begin. They have places of their own.
 const ADMIN_REQUESTS_MAX: usize = 64;
 /// Event streams open at once. Each open dashboard takes one.
 const EVENT_STREAMS_MAX: usize = 64;
-
-/// A limit is reached.
-#[derive(Debug, Clone, Copy)]
-pub struct Overload {
-    pub max: usize,
-    /// What is counted.
-    pub noun: &'static str,
-}
 
 #[derive(Debug)]
 pub struct Admission {

@@ -1,6 +1,5 @@
 //! What the HTTP port and the etcd port have in common: sockets, limits, protection from browsers, and the audit log.
 
-mod address_limit;
 mod admission;
 mod audit_file;
 mod audit_log;
@@ -14,8 +13,9 @@ mod tls;
 
 use std::sync::Arc;
 
-pub use address_limit::{connections_max, AddressLimit, Place};
-pub use admission::{Admission, EventStreamPermit, Overload, Permit};
+pub use crate::connection_limit::{connections_max, ConnectionLimit, ConnectionUsage, Place, Spare};
+pub use crate::overload::Overload;
+pub use admission::{Admission, EventStreamPermit, Permit};
 pub use audit_log::{audit_name, AuditEntry, AuditLog};
 pub use browser_guard::{BrowserGuard, Foreign};
 pub use call_counters::{CallCounters, MethodCounters};

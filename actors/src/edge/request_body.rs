@@ -6,7 +6,8 @@ use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use tokio::time::timeout_at;
 
-use super::admission::{Overload, Permit};
+use super::admission::Permit;
+use crate::overload::Overload;
 
 /// A body that pauses for this long, or takes longer than [`FAST_BODY_MAX`], makes its request a waiting one.
 const PAUSE_MAX: Duration = Duration::from_millis(200);

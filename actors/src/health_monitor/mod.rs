@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 
 use actix::fut::{wrap_future, ActorFutureExt};
 use actix::{Actor, ActorContext, AsyncContext, Context, Handler, Message, MessageResult};
+use vaultdb_consensus::tls::Certificates;
 use vaultdb_kv::{Health, Key};
 
 use crate::component::{ComponentId, ComponentState, HealthState, STARTING};
@@ -231,6 +232,9 @@ impl HealthMonitor {
             clocks: state.options.system_stats.clocks(),
             process: self.process_stats.as_ref(),
             node: state.node().map(|node| &**node).zip(status.as_ref()),
+            connections: &state.connection_usage(),
+            secrets: state.options.cluster_secrets.as_deref(),
+            expiry: state.options.certificates.as_ref().and_then(Certificates::own_expiry),
             options: &state.options.health,
         };
         let checks = self.checks.iter_mut();

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use hyper::{Method, Request, StatusCode};
 use serde_json::json;
+use vaultdb_actors::{is_second_cluster, SECOND_CLUSTER};
 use vaultdb_kv::Consistency;
 
 use super::maintenance::{alarms, CLUSTER_VERSION, SERVER_VERSION};
@@ -37,6 +38,9 @@ pub(crate) async fn serve<B>(worker: &Worker, outbox: &Rc<Outbox>, request: &Req
 }
 
 async fn check(worker: &Worker, query: &str) -> Result<(), String> {
+    if is_second_cluster(&worker.node) {
+        return Err(SECOND_CLUSTER.into());
+    }
     let has =
         |name: &str, value: &str| query.split('&').any(|pair| pair.split_once('=') == Some((name, value)));
     if let Some(alarm) =

@@ -10,7 +10,6 @@ use hyper::body::Frame;
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio::time::timeout;
 use tonic::body::Body;
 use vaultdb_actors::edge::Admission;
 use vaultdb_etcd::proto::etcdserverpb::{PutRequest, RangeRequest, RangeResponse};
@@ -141,14 +140,11 @@ fn a_burst_above_all_limits_keeps_its_connection() {
 }
 
 #[test]
-fn connections_and_streams_are_limited() {
+fn streams_are_limited() {
     run(
-        |plan| (plan.options.connections_max, plan.options.streams_max) = (1, 1),
+        |plan| plan.options.streams_max = 1,
         async |server| {
-            let silent = TcpStream::connect(server.address).await.unwrap();
             let client = Client::connect(server).await;
-            assert!(timeout(SOON, client.error("Maintenance/Status", &json!({}))).await.is_err());
-            drop(silent);
             let first = client.watch().await.unwrap();
             assert_eq!(client.watch().await.err().unwrap().message(), TOO_MANY);
             drop(first);

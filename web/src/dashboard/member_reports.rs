@@ -40,6 +40,17 @@ pub(crate) struct Report {
     events: Vec<Value>,
 }
 
+impl Report {
+    /// `scripts/diagnosis.js` knows the wording of the error.
+    fn of_cluster(self, own: &str) -> Result<Self, String> {
+        match self.status["cluster"]["id"].as_str() {
+            // Empty until the node has joined.
+            Some(id) if !id.is_empty() && id != own => Err(format!("it belongs to another cluster, {id}")),
+            _ => Ok(self),
+        }
+    }
+}
+
 /// One poll of all members.
 pub(crate) type Round = Vec<(MemberAddress, Result<Report, String>)>;
 
@@ -174,10 +185,11 @@ fn silence(round: &Round, name: &str) -> Silence {
 pub(crate) async fn poll(worker: &Worker, history: &TrafficHistory, known: impl Fn(&str) -> Known) -> Round {
     let status = worker.node.status().await;
     let client = &worker.shared.options.client.with_timeout(MEMBER_TIMEOUT);
+    let cluster_id = status.cluster.as_ref().map_or("", |cluster| &cluster.cluster_id);
     let peers = peers(&status).into_iter().map(|address| {
         let known = known(&address.name);
         async move {
-            let report = ask(client, &address, known).await;
+            let report = ask(client, &address, known).await.and_then(|report| report.of_cluster(cluster_id));
             (address, report)
         }
     });

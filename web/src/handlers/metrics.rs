@@ -1,16 +1,15 @@
-//! `GET /metrics`: the Prometheus text format, version 0.0.4.
+//! `GET /metrics`: the metrics of this node, for Prometheus.
 //!
 //! Invariant: an unknown value is left out, never shown as zero.
 
-use std::fmt::{Display, Write};
-
 use vaultdb_actors::process_stats::{LinuxStats, SystemStats};
 use vaultdb_actors::{
-    watch_stats, ClusterStatus, ComponentHealth, EventCount, IntegrityStatus, NodeStatus, ReplicationStatus,
-    ReplicationTotals, WatchStats, WriteTimes,
+    certificate_expiry, connection_usage, standing, watch_stats, ClusterStatus, ComponentHealth, EventCount,
+    IntegrityStatus, NodeStatus, ReplicationStatus, ReplicationTotals, WatchStats, WorkerHandle, WriteTimes,
 };
-use vaultdb_kv::{DiskUsage, Health, HistogramSnapshot, MemberRole};
+use vaultdb_kv::{unix_ms, DiskUsage, Health, MemberRole};
 
+use crate::response::exposition::{Page, Seconds};
 use crate::response::reply::{Media, Reply};
 use crate::worker::{Shared, Worker};
 
@@ -39,6 +38,7 @@ pub(crate) async fn metrics(worker: &Worker) -> Reply {
     write_events(&mut page, &worker.node.events().counts());
     write_watches(&mut page, watch_stats(&worker.node));
     write_process(&mut page);
+    write_ports(&mut page, &worker.node);
     write_http(&mut page, &worker.shared);
     write_etcd(&mut page, &worker.shared);
     Reply::bytes(Media::Metrics, page.text).at(status.store.revision)
@@ -202,6 +202,29 @@ fn write_process(page: &mut Page) {
     }
 }
 
+fn write_ports(page: &mut Page, node: &WorkerHandle) {
+    let ports = connection_usage(node);
+    let mut family = page.family("vaultdb_connections_open", "gauge", "Open connections of clients.");
+    ports.iter().for_each(|usage| family.value(&[("port", usage.port)], usage.open));
+    let mut family = page.family("vaultdb_connections_max", "gauge", "Limit of open connections.");
+    ports.iter().for_each(|usage| family.value(&[("port", usage.port)], usage.max));
+    let help = "Connections above the limit of the port or of their address.";
+    let mut family = page.family("vaultdb_connections_over_limit_total", "counter", help);
+    for usage in &ports {
+        family.value(&[("port", usage.port)], usage.over_port_limit + usage.over_address_limit);
+    }
+    if let Some(standing) = standing(node) {
+        let help = "Whether this node has founded a cluster while another one calls it as its member.";
+        page.gauge("vaultdb_server_is_second_cluster", help, u8::from(standing.is_second));
+    }
+    if let Some(expiry) = certificate_expiry(node) {
+        let help = "Unix time at which the operator's certificate, or one of its issuers, expires.";
+        page.gauge("vaultdb_certificate_expiry_timestamp_seconds", help, expiry.at.as_secs());
+        let is_due = u128::from(unix_ms()) >= expiry.warn_from.as_millis();
+        page.gauge("vaultdb_certificate_expiring", "Whether that is soon, or past.", u8::from(is_due));
+    }
+}
+
 fn write_http(page: &mut Page, shared: &Shared) {
     let (admission, counters) = (&shared.admission, &shared.counters);
     page.gauge("vaultdb_events_streams", "Open event streams.", admission.event_streams());
@@ -211,8 +234,9 @@ fn write_http(page: &mut Page, shared: &Shared) {
     page.gauge("vaultdb_http_unsent_bytes", help, shared.unsent_answers.bytes());
     let help = "Admitted requests that wait for a slow client or for a revision.";
     page.gauge("vaultdb_http_requests_waiting", help, admission.waiting_requests());
-    let help = "Connections that were refused because their address had too many.";
-    page.counter("vaultdb_http_connections_refused_total", help, shared.address_limit.refused());
+    let help = "Connections that were turned away because their address had too many.";
+    let refused = shared.connection_limit.usage().over_address_limit;
+    page.counter("vaultdb_http_connections_refused_total", help, refused);
     let help = "Audit log lines that could not be written.";
     page.counter("vaultdb_audit_lost_lines_total", help, shared.audit_log.lost());
     let mut family = page.family("vaultdb_http_requests_total", "counter", "Answered requests.");
@@ -241,124 +265,5 @@ fn write_etcd(page: &mut Page, shared: &Shared) {
     let mut family = page.family("vaultdb_etcd_request_duration_seconds", "histogram", help);
     for method in &methods {
         family.histogram(&[("method", method.name)], &method.latency());
-    }
-}
-
-#[derive(Default)]
-struct Page {
-    text: String,
-}
-
-/// The series of one metric.
-struct Family<'p> {
-    text: &'p mut String,
-    name: &'static str,
-}
-
-impl Page {
-    fn gauge(&mut self, name: &'static str, help: &str, value: impl Display) {
-        self.family(name, "gauge", help).value(&[], value);
-    }
-
-    fn counter(&mut self, name: &'static str, help: &str, value: impl Display) {
-        self.family(name, "counter", help).value(&[], value);
-    }
-
-    fn family(&mut self, name: &'static str, kind: &str, help: &str) -> Family<'_> {
-        push(&mut self.text, format_args!("# HELP {name} {help}\n# TYPE {name} {kind}\n"));
-        Family { text: &mut self.text, name }
-    }
-}
-
-impl Family<'_> {
-    fn value(&mut self, labels: &[(&str, &str)], value: impl Display) {
-        self.series("", labels, value);
-    }
-
-    fn series(&mut self, suffix: &str, labels: &[(&str, &str)], value: impl Display) {
-        push(self.text, format_args!("{}{suffix}", self.name));
-        for (index, (label, text)) in labels.iter().enumerate() {
-            let before = if index == 0 { '{' } else { ',' };
-            push(self.text, format_args!("{before}{label}=\"{}\"", LabelText(text)));
-        }
-        let end = if labels.is_empty() { "" } else { "}" };
-        push(self.text, format_args!("{end} {value}\n"));
-    }
-
-    fn histogram(&mut self, labels: &[(&str, &str)], times: &HistogramSnapshot) {
-        let mut cumulative = 0;
-        let bounds = times.bounds_us.iter().map(|us| Seconds(*us).to_string()).chain(["+Inf".to_owned()]);
-        for (bound, count) in bounds.zip(&times.counts) {
-            cumulative += count;
-            let labels: Vec<_> = labels.iter().copied().chain([("le", bound.as_str())]).collect();
-            self.series("_bucket", &labels, cumulative);
-        }
-        self.series("_sum", labels, Seconds(times.sum.as_micros() as u64));
-        self.series("_count", labels, cumulative);
-    }
-}
-
-fn push(text: &mut String, piece: std::fmt::Arguments<'_>) {
-    text.write_fmt(piece).expect("writing to a string cannot fail");
-}
-
-/// Microseconds, displayed as seconds without rounding.
-struct Seconds(u64);
-
-impl Display for Seconds {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let (whole, micros) = (self.0 / 1_000_000, self.0 % 1_000_000);
-        if micros == 0 {
-            return write!(f, "{whole}");
-        }
-        let fraction = format!("{micros:06}");
-        write!(f, "{whole}.{}", fraction.trim_end_matches('0'))
-    }
-}
-
-/// A label's value, escaped.
-struct LabelText<'a>(&'a str);
-
-impl Display for LabelText<'_> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let escaped = self.0.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
-        f.write_str(&escaped)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::time::Duration;
-
-    use vaultdb_kv::Histogram;
-
-    use super::*;
-
-    #[test]
-    fn numbers_and_labels() {
-        assert_eq!(Seconds(50).to_string(), "0.00005");
-        assert_eq!(Seconds(2_500_000).to_string(), "2.5");
-        assert_eq!(Seconds(60_000_000).to_string(), "60");
-        let mut page = Page::default();
-        page.family("x", "gauge", "Help.").value(&[("a", "q\"\\\n"), ("b", "2")], 7);
-        assert_eq!(page.text, "# HELP x Help.\n# TYPE x gauge\nx{a=\"q\\\"\\\\\\n\",b=\"2\"} 7\n");
-    }
-
-    /// Buckets are cumulative, the last one and the count include everything, and the sum is in seconds.
-    #[test]
-    fn histograms() {
-        let times = Histogram::new(&[100, 2_500]);
-        for us in [100, 101, 2_500, 3_000_000] {
-            times.record(Duration::from_micros(us));
-        }
-        let mut page = Page::default();
-        page.family("x_seconds", "histogram", "Help.").histogram(&[("stage", "s")], &times.snapshot());
-        let expected = "# HELP x_seconds Help.\n# TYPE x_seconds histogram\n\
-                        x_seconds_bucket{stage=\"s\",le=\"0.0001\"} 1\n\
-                        x_seconds_bucket{stage=\"s\",le=\"0.0025\"} 3\n\
-                        x_seconds_bucket{stage=\"s\",le=\"+Inf\"} 4\n\
-                        x_seconds_sum{stage=\"s\"} 3.002701\n\
-                        x_seconds_count{stage=\"s\"} 4\n";
-        assert_eq!(page.text, expected);
     }
 }

@@ -3,8 +3,11 @@
 use std::time::Duration;
 
 use vaultdb_consensus::api::ClusterStatus;
+use vaultdb_consensus::tls::Expiry;
+use vaultdb_kv::ClusterSecrets;
 
 use crate::component::HealthState;
+use crate::connection_limit::ConnectionUsage;
 use crate::node::Node;
 use crate::options::HealthOptions;
 use crate::process_stats::{Clocks, ProcessStats};
@@ -18,6 +21,11 @@ pub(crate) struct Observation<'a> {
     pub process: Option<&'a Result<ProcessStats, String>>,
     /// `None` until consensus has started.
     pub node: Option<(&'a dyn Node, &'a ClusterStatus)>,
+    pub connections: &'a [ConnectionUsage],
+    /// `None` in a cluster without security.
+    pub secrets: Option<&'a ClusterSecrets>,
+    /// Of the operator's certificate.
+    pub expiry: Option<Expiry>,
     pub options: &'a HealthOptions,
 }
 
@@ -34,5 +42,19 @@ impl HoldTimer {
     pub fn update(&mut self, holds: bool, now: Duration) -> Duration {
         self.0 = holds.then(|| self.0.unwrap_or(now));
         self.0.map_or(Duration::ZERO, |since| now.saturating_sub(since))
+    }
+}
+
+/// Something that is over when it is noticed, and reported for a while.
+#[derive(Default)]
+pub(super) struct Incident(Option<(HealthState, Duration)>);
+
+impl Incident {
+    pub fn report(&mut self, reason: String, observed: &Observation<'_>) {
+        self.0 = Some((HealthState::degraded(reason), observed.now + observed.options.incident_shown));
+    }
+
+    pub fn current(&self, observed: &Observation<'_>) -> Option<HealthState> {
+        self.0.as_ref().filter(|(_, until)| observed.now < *until).map(|(state, _)| state.clone())
     }
 }

@@ -4,7 +4,10 @@
 
 mod check;
 mod cluster;
+mod connections;
+mod identity;
 mod process;
+mod security;
 mod storage;
 
 use crate::component::ComponentId;
@@ -17,6 +20,9 @@ pub(crate) fn all() -> Vec<(ComponentId, Box<dyn Check>)> {
         (ComponentId::Wal, Box::<storage::Wal>::default()),
         (ComponentId::Cluster, Box::<cluster::Cluster>::default()),
         (ComponentId::Process, Box::<process::Process>::default()),
+        (ComponentId::Identity, Box::new(identity::Identity)),
+        (ComponentId::Connections, Box::<connections::Connections>::default()),
+        (ComponentId::Security, Box::<security::Security>::default()),
         (ComponentId::Clock, Box::<process::WallClock>::default()),
     ]
 }

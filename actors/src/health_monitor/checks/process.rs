@@ -1,28 +1,12 @@
 //! Checks open files and memory, pauses of the process, and jumps of the wall clock.
 
-use std::time::Duration;
-
-use super::check::{Check, Observation};
+use super::check::{Check, Incident, Observation};
 use crate::component::HealthState;
 use crate::options::HealthOptions;
 use crate::process_stats::{Clocks, ProcessStats};
 
 /// Open files, in percent of the limit, at which the next one may be refused.
 const OPEN_FILES_PERCENT_FAILED: u64 = 98;
-
-/// Something that is over when it is noticed, and reported for a while.
-#[derive(Default)]
-struct Incident(Option<(HealthState, Duration)>);
-
-impl Incident {
-    fn report(&mut self, reason: String, observed: &Observation<'_>) {
-        self.0 = Some((HealthState::degraded(reason), observed.now + observed.options.incident_shown));
-    }
-
-    fn current(&self, observed: &Observation<'_>) -> Option<HealthState> {
-        self.0.as_ref().filter(|(_, until)| observed.now < *until).map(|(state, _)| state.clone())
-    }
-}
 
 #[derive(Default)]
 pub(super) struct Process {

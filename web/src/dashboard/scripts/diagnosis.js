@@ -9,6 +9,7 @@ const diagnosis = (() => {
   const hearsQuorum = (status) => votersOf(status).filter((voter) => voter.reachable).length >= majority(votersOf(status));
   const names = (nodes) => nodes.map((node) => node.name);
   const subject = (nodes) => `${list(names(nodes))} ${nodes.length === 1 ? 'is' : 'are'}`;
+  const rejoin = (nodes) => `Start ${list(names(nodes))} with an empty data directory and -join.`;
 
   // A leader without a quorum does not count. One that does not answer over HTTP does, while a follower hears it.
   function leaderOf(statuses) {
@@ -43,25 +44,30 @@ const diagnosis = (() => {
     const isLeader = name === context.leader;
     const parts = report.last_status?.health.components.map((part) => ownPart(part, context)) ?? [];
     const view = { name, report, status, parts, isLeader, isCutOff: context.absent.includes(name) };
-    if (!status) return { ...view, role: 'down', health: 'down' };
+    // Something answers at its address, with another cluster's id or secret.
+    if (!status) return { ...view, role: 'down', health: 'down', isForeign: /another cluster/.test(report.reason) };
     const unhealthy = parts.filter((part) => part.state !== 'healthy');
-    const problem = (view.isCutOff && 'Cut off from the leader')
+    const isSecond = unhealthy.some((part) => part.name === 'identity' && part.state === 'failed');
+    const problem = (isSecond && 'Has founded a second cluster')
+      || (view.isCutOff && 'Cut off from the leader')
       || (unhealthy.length > 0 && `Unhealthy: ${list(names(unhealthy))}`)
       || (isLagging(name, context.leaderStatus) && 'Far behind the leader');
     return {
       ...view,
       problem,
+      isSecond,
       role: status.node.state === 'leader' && !isLeader ? 'old leader' : status.node.state,
       health: unhealthy.some((part) => part.state === 'failed') ? 'failed' : problem ? 'degraded' : 'healthy',
       lag: memberOf(context.leaderStatus, name)?.lag_entries ?? null,
     };
   }
 
-  function verdictWithoutLeader({ voters, missing, spare }) {
+  function verdictWithoutLeader({ nodes, voters, missing, spare }) {
     if (voters.length === 0) {
       return { state: 'waiting', title: 'Waiting to join a cluster', advice: "The node's log says what it is waiting for." };
     }
-    const effect = 'Writes fail; stale reads still work.';
+    const foreign = nodes.filter((node) => node.isForeign);
+    const effect = `Writes fail; stale reads still work.${foreign.length ? ` ${subject(foreign)} in another cluster.` : ''}`;
     if (spare >= 0) {
       const advice = `If no leader is elected within seconds, check the network between the Raft ports. ${effect}`;
       return { state: 'failed', title: 'The cluster has no leader', advice };
@@ -75,10 +81,17 @@ const diagnosis = (() => {
     const down = nodes.filter((node) => node.health === 'down');
     const unhealthy = nodes.filter((node) => node.problem);
     const margin = spare > 0 ? `The quorum survives the loss of ${plural(spare, 'node')}.` : 'Writes stop if a voter fails.';
-    const problems = [down.length && `${subject(down)} down`, unhealthy.length && `${subject(unhealthy)} unhealthy`].filter(Boolean);
+    const second = nodes.find((node) => node.isSecond);
+    if (second) {
+      const advice = `Another cluster calls it as its member. ${rejoin([second])} Its card says how to keep this cluster instead.`;
+      return { state: 'failed', title: `${second.name} has founded a second cluster`, advice, hasQuorum: true };
+    }
+    const foreign = down.filter((node) => node.isForeign);
+    const problems = [[foreign, 'in another cluster'], [down.filter((node) => !node.isForeign), 'down'], [unhealthy, 'unhealthy']]
+      .filter(([some]) => some.length).map(([some, state]) => `${subject(some)} ${state}`);
     if (problems.length) {
       const advice = `${nodes.length - down.length} of ${nodes.length} nodes are up. ${spare > 0 ? `${spare} more can fail.` : margin}`;
-      return { state: 'degraded', title: problems.join('; '), advice };
+      return { state: 'degraded', title: problems.join('; '), advice: foreign.length ? `${rejoin(foreign)} ${advice}` : advice };
     }
     if (nodes.length > 1) return { state: 'healthy', title: `All ${nodes.length} nodes are healthy`, advice: margin };
     return { state: 'healthy', title: 'The node is healthy', advice: 'Run three nodes to survive the loss of one.' };

@@ -34,8 +34,9 @@ const nodeCards = (() => {
     }
   }
 
-  function healthText({ status, report, problem }) {
+  function healthText({ status, report, problem, isForeign }) {
     if (status) return problem || 'Healthy';
+    if (isForeign) return 'In another cluster';
     return `Down for ${report.never_seen ? 'at least ' : ''}${span(clusterState.now() - report.unreachable_since_ms)}`;
   }
 

@@ -1,12 +1,12 @@
 // The headline and the key figures.
 const summary = (() => {
-  function showVerdict({ state, title, advice }) {
+  function showVerdict({ state, title, advice, hasQuorum }) {
     const glyph = diagnosis.GLYPHS[state];
     setAttribute($('verdict-box'), 'data-state', state);
     setText($('verdict-sign'), glyph);
     setText($('verdict'), title);
     setText($('verdict-more'), advice);
-    $('runbook-link').hidden = state !== 'failed';
+    $('runbook-link').hidden = state !== 'failed' || Boolean(hasQuorum);
     document.title = `${state === 'healthy' ? '' : `${glyph} `}${title} · VaultDB`;
   }
 

@@ -1,0 +1,25 @@
+//! Checks whether another cluster keeps calling this node as its member.
+
+use super::check::{Check, Observation};
+use crate::component::HealthState;
+
+pub(super) struct Identity;
+
+impl Check for Identity {
+    fn check(&mut self, observed: &Observation<'_>) -> Option<HealthState> {
+        let standing = observed.node?.0.standing();
+        let Some(caller) = &standing.called_by else { return Some(HealthState::healthy()) };
+        let other = match &caller.cluster_id {
+            Some(id) => format!("cluster {id}"),
+            None => "a cluster with another secret".to_owned(),
+        };
+        let end_calls = "stop the nodes of that cluster, or remove this node from its members";
+        Some(match standing.is_second {
+            true => HealthState::failed(format!(
+                "this node has founded a second cluster: {other} keeps calling it as its member. To return it to \
+                 that cluster, empty its data directory and start it with -join. To keep the new cluster, {end_calls}"
+            )),
+            false => HealthState::degraded(format!("{other} keeps calling this node as its member: {end_calls}")),
+        })
+    }
+}

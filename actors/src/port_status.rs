@@ -1,0 +1,28 @@
+//! What the ports for clients report of themselves and of the cluster behind them, from memory.
+
+use std::sync::Arc;
+
+use vaultdb_consensus::tls::Expiry;
+use vaultdb_consensus::Standing;
+
+use crate::connection_limit::ConnectionUsage;
+use crate::handle::WorkerHandle;
+
+/// One for each port.
+pub fn connection_usage(handle: &WorkerHandle) -> Vec<ConnectionUsage> {
+    handle.state().connection_usage()
+}
+
+/// `None` unless the operator provides the certificate.
+pub fn certificate_expiry(handle: &WorkerHandle) -> Option<Expiry> {
+    handle.state().options.certificates.as_ref()?.own_expiry()
+}
+
+/// `None` until consensus has started. Cheap.
+pub fn standing(handle: &WorkerHandle) -> Option<Arc<Standing>> {
+    handle.state().node().map(|node| node.standing())
+}
+
+pub fn is_second_cluster(handle: &WorkerHandle) -> bool {
+    standing(handle).is_some_and(|standing| standing.is_second)
+}

@@ -1,0 +1,63 @@
+//! A connection above the limit: it serves one probe, or refuses one request.
+//!
+//! It has no HTTP/2. A gRPC client would count such a connection as ready, and send it calls that other nodes could serve.
+
+use std::convert::Infallible;
+use std::io;
+use std::rc::Rc;
+
+use hyper::body::Incoming;
+use hyper::server::conn::http1::Builder;
+use hyper::service::service_fn;
+use hyper::{Method, Request};
+use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncRead, AsyncWrite};
+use vaultdb_actors::edge::{accept_tls, Socket, Spare};
+
+use crate::answer::failure;
+use crate::router;
+use crate::wire::Wire;
+use crate::worker::{Client, Worker};
+
+const HEAD_BYTES_MAX: usize = 16 * 1024;
+
+/// # Errors
+/// If the connection fails.
+pub(crate) async fn serve(
+    worker: &Rc<Worker>,
+    client: &Client,
+    socket: Socket,
+    spare: &Spare,
+) -> io::Result<()> {
+    let served = async {
+        match &worker.shared.spare_tls {
+            None => serve_request(worker, client, socket, spare).await,
+            Some(tls) => serve_request(worker, client, accept_tls(socket, tls).await?, spare).await,
+        }
+    };
+    tokio::select! {
+        biased;
+        served = served => served,
+        () = spare.expired() => Ok(()),
+        () = worker.shared.stop.wait() => Ok(()),
+    }
+}
+
+async fn serve_request(
+    worker: &Rc<Worker>,
+    client: &Client,
+    io: impl AsyncRead + AsyncWrite + Unpin,
+    spare: &Spare,
+) -> io::Result<()> {
+    let service = service_fn(|request: Request<Incoming>| async move {
+        let exceeded = spare.begin_request();
+        // Only probes use GET.
+        Ok::<_, Infallible>(match request.method() == Method::GET {
+            true => router::serve(worker.clone(), client.clone(), request).await,
+            false => failure(Wire::Json, &client.outbox, exceeded.into()),
+        })
+    });
+    let mut http = Builder::new();
+    http.keep_alive(false).max_buf_size(HEAD_BYTES_MAX);
+    http.serve_connection(TokioIo::new(io), service).await.map_err(io::Error::other)
+}

@@ -1,0 +1,55 @@
+//! Refuses a request that is meant for another cluster, so that a client never fails over to one.
+//!
+//! A client takes part by sending `Vault-Cluster`: the id of its cluster, or `any` until it knows that.
+
+use std::sync::Arc;
+
+use actix_web::http::header::{HeaderMap, HeaderName, HeaderValue};
+use actix_web::HttpRequest;
+use vaultdb_actors::{standing, Standing, WorkerHandle, SECOND_CLUSTER};
+
+use crate::problem::{Code, Problem};
+
+const VAULT_CLUSTER: HeaderName = HeaderName::from_static("vault-cluster");
+const VAULT_REPLACES: HeaderName = HeaderName::from_static("vault-replaces");
+const ANY: &str = "any";
+
+pub(crate) struct ClusterGuard {
+    meant: HeaderValue,
+    /// `None` until the node belongs to a cluster.
+    standing: Option<Arc<Standing>>,
+}
+
+impl ClusterGuard {
+    /// `None` for a request without the header.
+    pub(crate) fn of(http: &HttpRequest, node: &WorkerHandle) -> Option<Self> {
+        Some(Self { meant: http.headers().get(VAULT_CLUSTER)?.clone(), standing: standing(node) })
+    }
+
+    /// # Errors
+    /// 421 `wrong_cluster`, or 503 `starting` while that is unknown. Neither names a cluster: the caller may have no token.
+    pub(crate) fn check(&self) -> Result<(), Problem> {
+        match &self.standing {
+            Some(standing) if standing.is_second => Err(Problem::new(Code::WrongCluster, SECOND_CLUSTER)),
+            _ if self.meant == ANY => Ok(()),
+            Some(standing) if self.meant == standing.cluster_id => Ok(()),
+            Some(_) => Err(Problem::new(
+                Code::WrongCluster,
+                "this node belongs to another cluster than the one that the client has used so far",
+            )),
+            None => Err(Problem::new(Code::Starting, "the node belongs to no cluster yet")),
+        }
+    }
+
+    /// A second cluster does not name itself, so that no client takes it for its own.
+    pub(crate) fn name_cluster(&self, headers: &mut HeaderMap) {
+        let Some(standing) = self.standing.as_ref().filter(|standing| !standing.is_second) else { return };
+        for (name, id) in
+            [(VAULT_CLUSTER, Some(&standing.cluster_id)), (VAULT_REPLACES, standing.replaces.as_ref())]
+        {
+            if let Some(id) = id.and_then(|id| HeaderValue::from_str(id).ok()) {
+                headers.insert(name, id);
+            }
+        }
+    }
+}

@@ -1,0 +1,124 @@
+//! The Prometheus text format, version 0.0.4.
+
+use std::fmt::{Display, Write};
+
+use vaultdb_kv::HistogramSnapshot;
+
+#[derive(Default)]
+pub(crate) struct Page {
+    pub(crate) text: String,
+}
+
+/// The series of one metric.
+pub(crate) struct Family<'p> {
+    text: &'p mut String,
+    name: &'static str,
+}
+
+impl Page {
+    pub(crate) fn gauge(&mut self, name: &'static str, help: &str, value: impl Display) {
+        self.family(name, "gauge", help).value(&[], value);
+    }
+
+    pub(crate) fn counter(&mut self, name: &'static str, help: &str, value: impl Display) {
+        self.family(name, "counter", help).value(&[], value);
+    }
+
+    pub(crate) fn family(&mut self, name: &'static str, kind: &str, help: &str) -> Family<'_> {
+        push(&mut self.text, format_args!("# HELP {name} {help}\n# TYPE {name} {kind}\n"));
+        Family { text: &mut self.text, name }
+    }
+}
+
+impl Family<'_> {
+    pub(crate) fn value(&mut self, labels: &[(&str, &str)], value: impl Display) {
+        self.series("", labels, value);
+    }
+
+    fn series(&mut self, suffix: &str, labels: &[(&str, &str)], value: impl Display) {
+        push(self.text, format_args!("{}{suffix}", self.name));
+        for (index, (label, text)) in labels.iter().enumerate() {
+            let before = if index == 0 { '{' } else { ',' };
+            push(self.text, format_args!("{before}{label}=\"{}\"", LabelText(text)));
+        }
+        let end = if labels.is_empty() { "" } else { "}" };
+        push(self.text, format_args!("{end} {value}\n"));
+    }
+
+    pub(crate) fn histogram(&mut self, labels: &[(&str, &str)], times: &HistogramSnapshot) {
+        let mut cumulative = 0;
+        let bounds = times.bounds_us.iter().map(|us| Seconds(*us).to_string()).chain(["+Inf".to_owned()]);
+        for (bound, count) in bounds.zip(&times.counts) {
+            cumulative += count;
+            let labels: Vec<_> = labels.iter().copied().chain([("le", bound.as_str())]).collect();
+            self.series("_bucket", &labels, cumulative);
+        }
+        self.series("_sum", labels, Seconds(times.sum.as_micros() as u64));
+        self.series("_count", labels, cumulative);
+    }
+}
+
+fn push(text: &mut String, piece: std::fmt::Arguments<'_>) {
+    text.write_fmt(piece).expect("writing to a string cannot fail");
+}
+
+/// Microseconds, displayed as seconds without rounding.
+pub(crate) struct Seconds(pub(crate) u64);
+
+impl Display for Seconds {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let (whole, micros) = (self.0 / 1_000_000, self.0 % 1_000_000);
+        if micros == 0 {
+            return write!(f, "{whole}");
+        }
+        let fraction = format!("{micros:06}");
+        write!(f, "{whole}.{}", fraction.trim_end_matches('0'))
+    }
+}
+
+/// A label's value, escaped.
+struct LabelText<'a>(&'a str);
+
+impl Display for LabelText<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let escaped = self.0.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
+        f.write_str(&escaped)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use vaultdb_kv::Histogram;
+
+    use super::*;
+
+    #[test]
+    fn numbers_and_labels() {
+        assert_eq!(Seconds(50).to_string(), "0.00005");
+        assert_eq!(Seconds(2_500_000).to_string(), "2.5");
+        assert_eq!(Seconds(60_000_000).to_string(), "60");
+        let mut page = Page::default();
+        page.family("x", "gauge", "Help.").value(&[("a", "q\"\\\n"), ("b", "2")], 7);
+        assert_eq!(page.text, "# HELP x Help.\n# TYPE x gauge\nx{a=\"q\\\"\\\\\\n\",b=\"2\"} 7\n");
+    }
+
+    /// Buckets are cumulative, the last one and the count include everything, and the sum is in seconds.
+    #[test]
+    fn histograms() {
+        let times = Histogram::new(&[100, 2_500]);
+        for us in [100, 101, 2_500, 3_000_000] {
+            times.record(Duration::from_micros(us));
+        }
+        let mut page = Page::default();
+        page.family("x_seconds", "histogram", "Help.").histogram(&[("stage", "s")], &times.snapshot());
+        let expected = "# HELP x_seconds Help.\n# TYPE x_seconds histogram\n\
+                        x_seconds_bucket{stage=\"s\",le=\"0.0001\"} 1\n\
+                        x_seconds_bucket{stage=\"s\",le=\"0.0025\"} 3\n\
+                        x_seconds_bucket{stage=\"s\",le=\"+Inf\"} 4\n\
+                        x_seconds_sum{stage=\"s\"} 3.002701\n\
+                        x_seconds_count{stage=\"s\"} 4\n";
+        assert_eq!(page.text, expected);
+    }
+}
