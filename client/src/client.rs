@@ -20,6 +20,7 @@ use vaultdb_kv::{ClusterSecrets, LeaseId, Revision};
 
 use crate::error::{ClientError, ErrorKind};
 use crate::messages::{CreatedToken, JoinRequest, JoinResponse, NewToken, Status};
+use crate::own_cluster::{Named, ANY_CLUSTER, CLUSTER_HEADER};
 use crate::request::Request;
 use crate::tls::trust_nobody;
 
@@ -235,6 +236,15 @@ impl Client {
         self.begin_download(address, Request::new(Method::GET, path), self.limits.idle_timeout).await
     }
 
+    /// Like [`Client::download`], for one of several addresses: a node that has founded a second cluster refuses.
+    ///
+    /// # Errors
+    /// [`ClientError`].
+    pub async fn download_unless_second(&self, address: &str, path: &str) -> Result<Download, ClientError> {
+        let request = Request::new(Method::GET, path).header(CLUSTER_HEADER, ANY_CLUSTER);
+        self.begin_download(address, request, self.limits.idle_timeout).await
+    }
+
     pub(crate) async fn begin_download(
         &self,
         address: &str,
@@ -254,7 +264,7 @@ impl Client {
 
     /// Sends the request and reads the head of the answer.
     async fn begin(&self, address: &str, request: Request) -> Result<hyper::Response<Incoming>, ErrorKind> {
-        let Request { method, path, headers, body } = request;
+        let Request { method, path, headers, body, answered_by } = request;
         let scheme = if self.credentials.tls.is_some() { "https" } else { "http" };
         let mut head = hyper::Request::builder()
             .uri(format!("{scheme}://{address}{path}"))
@@ -271,7 +281,11 @@ impl Client {
         }
         let request = head.method(method).body(Full::new(body));
         let request = request.map_err(|e| ErrorKind::Unreachable(format!("invalid request: {e}")))?;
-        Ok(self.http.request(request).await?)
+        let response = self.http.request(request).await?;
+        if let Some((slot, named)) = answered_by.zip(Named::from_headers(response.headers())) {
+            slot.get_or_init(|| named);
+        }
+        Ok(response)
     }
 }
 

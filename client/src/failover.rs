@@ -3,7 +3,7 @@
 //! Invariant: once an attempt may have taken effect, only a success makes the outcome known. Even a failed condition does not:
 //! a busy cluster may have forgotten the idempotency key, and the first attempt may be why the condition fails.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use hyper::Method;
@@ -15,6 +15,7 @@ use vaultdb_kv::limits::REQUEST_TIMEOUT_MS_MAX;
 
 use crate::client::{Client, Download, Response};
 use crate::error::{ErrorKind, RequestError, WriteError};
+use crate::own_cluster::{Named, OwnCluster, CLUSTER_HEADER};
 use crate::request::Request;
 
 /// A request outlasts two nodes that hang or are cut off, as a cluster of five does.
@@ -85,6 +86,7 @@ pub(crate) struct Failover {
     wait_end: Option<Instant>,
     /// The endpoint that served the last request is asked first.
     current: Arc<Mutex<Option<usize>>>,
+    cluster: Arc<OwnCluster>,
 }
 
 #[derive(Debug)]
@@ -111,7 +113,8 @@ enum Remedy {
 
 impl Failover {
     pub(crate) fn new(client: Client, endpoints: Vec<String>, timeout: Duration) -> Self {
-        Self { client, endpoints: endpoints.into(), timeout, wait_end: None, current: Arc::default() }
+        let (current, cluster) = Default::default();
+        Self { client, endpoints: endpoints.into(), timeout, wait_end: None, current, cluster }
     }
 
     /// For a request whose parameter `timeout` is the time that it waits for a lock.
@@ -177,13 +180,18 @@ impl Failover {
         let (first, count) = (current.unwrap_or(0), self.endpoints.len());
         let mut failed = Failed::default();
         for round in 1.. {
+            let (meant, mut named) = (self.cluster.header(), Vec::new());
             for endpoint in (first..count).chain(0..first) {
                 let address = &self.endpoints[endpoint];
                 let needs_probe = count > 1 && (round > 1 || current != Some(endpoint));
                 let probed = if needs_probe { self.probe(address, round, deadline).await } else { Ok(()) };
                 let kind = match probed {
                     Err(kind) => kind,
-                    Ok(()) => match self.attempt(address, request.clone(), deadline).await.and_then(decode) {
+                    Ok(()) => match self
+                        .attempt(address, request.clone(), deadline, &mut named)
+                        .await
+                        .and_then(decode)
+                    {
                         Ok(answer) => {
                             *self.current.lock() = Some(endpoint);
                             return Ok(Served { answer, endpoint });
@@ -202,6 +210,11 @@ impl Failover {
                 if is_final || (failed.may_be_applied && !is_repeatable) || Instant::now() >= deadline {
                     return Err(failed);
                 }
+            }
+            // Another cluster does not know the idempotency key.
+            let is_bound = failed.may_be_applied && request.method != Method::GET;
+            if !is_bound && self.cluster.move_on(&meant, &named, count) {
+                continue;
             }
             let has_connected = current.is_some() || round > 1;
             let mut remedies =
@@ -225,18 +238,32 @@ impl Failover {
             .map_err(|error| error.kind)
     }
 
+    /// Adds what the node says about its cluster to `named`.
     async fn attempt<A: Answer>(
         &self,
         address: &str,
         mut request: Request,
         deadline: Instant,
+        named: &mut Vec<Named>,
     ) -> Result<A, ErrorKind> {
         let timeout = self.attempt_timeout(deadline);
         let wait = self.wait_end.map(|end| end - Instant::now());
         if request.path != STATUS_PATH {
             request = request.query("timeout", format!("{}ms", wait.unwrap_or(timeout).as_millis().max(1)));
         }
-        A::fetch(&self.client, address, request, wait.unwrap_or_default() + timeout + ANSWER_GRACE).await
+        // A single endpoint is the choice of the user, whatever cluster it belongs to.
+        let answered_by = (self.endpoints.len() > 1).then(Arc::<OnceLock<Named>>::default);
+        if answered_by.is_some() {
+            request = request.header(CLUSTER_HEADER, self.cluster.header());
+            request.answered_by.clone_from(&answered_by);
+        }
+        let limit = wait.unwrap_or_default() + timeout + ANSWER_GRACE;
+        let answer = A::fetch(&self.client, address, request, limit).await;
+        if let Some(node) = answered_by.as_deref().and_then(OnceLock::get) {
+            self.cluster.learn(node);
+            named.push(node.clone());
+        }
+        answer
     }
 
     /// In whole milliseconds.

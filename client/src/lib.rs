@@ -12,6 +12,7 @@ mod item;
 mod lease;
 mod listing;
 mod messages;
+mod own_cluster;
 mod request;
 pub mod tls;
 mod txn;

@@ -1,8 +1,12 @@
 //! A request that can be sent several times, and to any node.
 
+use std::sync::{Arc, OnceLock};
+
 use bytes::Bytes;
 use hyper::Method;
 use percent_encoding::{percent_encode, AsciiSet, NON_ALPHANUMERIC};
+
+use crate::own_cluster::Named;
 
 /// Includes `/`, so that proxies have no path segments to merge.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
@@ -14,11 +18,13 @@ pub(crate) struct Request {
     pub(crate) path: String,
     pub(crate) headers: Vec<(&'static str, String)>,
     pub(crate) body: Bytes,
+    /// Gets the cluster that the answer names, whatever its status.
+    pub(crate) answered_by: Option<Arc<OnceLock<Named>>>,
 }
 
 impl Request {
     pub(crate) fn new(method: Method, path: impl Into<String>) -> Self {
-        Self { method, path: path.into(), headers: Vec::new(), body: Bytes::new() }
+        Self { method, path: path.into(), headers: Vec::new(), body: Bytes::new(), answered_by: None }
     }
 
     /// For `name`, which may be any bytes, below `route`.

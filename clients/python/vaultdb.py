@@ -19,6 +19,7 @@ _TIMEOUT_SECONDS_MAX = 180
 _GRACE_SECONDS = 1
 _BACKOFF_SECONDS = 0.2
 _RETRIED_STATUSES = (408, 429, 500, 502, 503, 504)
+_ANY_CLUSTER = "any"
 
 
 class Error(Exception):
@@ -57,6 +58,9 @@ class _Answer(NamedTuple):
     status: int
     etag: str
     body: bytes
+    # The id of the node's cluster, and of the one from which that was restored or recovered. Empty if it names none.
+    cluster: str
+    replaces: str
 
 
 class Client:
@@ -78,9 +82,11 @@ class Client:
             raise ValueError(f"timeout must be more than 0 and at most {_TIMEOUT_SECONDS_MAX} seconds")
         if token and not ca_file:
             raise ValueError("a token is only sent over TLS: give ca_file, the file ca.pem of a node")
+        token = (token or "").removeprefix("\ufeff").strip()
         self._headers = {"Authorization": f"Bearer {token}"} if token else {}
         self._tls = ssl.create_default_context(cafile=ca_file) if ca_file else None
         self._timeout = timeout
+        self._cluster = _ANY_CLUSTER
 
     def get(self, key: str | bytes) -> Item | None:
         """None if the key does not exist."""
@@ -163,22 +169,35 @@ class Client:
     ) -> _Answer:
         """Once an attempt may have taken effect, only a success makes the outcome known."""
         may_be_applied, code, failures = False, None, {}
-        for endpoint in _attempts([only] if only else self._endpoints, self._timeout):
+        endpoints = [only] if only else self._endpoints
+        answers: list[_Answer] = []
+        for number, endpoint in enumerate(_attempts(endpoints, self._timeout)):
+            if number % len(endpoints) == 0:
+                # Another cluster does not know the idempotency key.
+                if not may_be_applied or method == "GET":
+                    self._cluster = _next_cluster(self._cluster, answers, len(endpoints))
+                answers = []
+            # A single endpoint is the choice of the user, whatever cluster it belongs to.
+            meant = {"Vault-Cluster": self._cluster} if len(endpoints) > 1 else {}
             try:
-                answer = self._send(endpoint, method, path, self._headers | (headers or {}), body)
+                answer = self._send(endpoint, method, path, self._headers | meant | (headers or {}), body)
             except Error as error:
                 may_be_applied |= isinstance(error, OutcomeUnknown)
                 failures[endpoint] = f"{endpoint}: {error}"
                 continue
-            if answer.status not in _RETRIED_STATUSES:
+            answers.append(answer)
+            if answer.cluster and self._cluster == _ANY_CLUSTER:
+                self._cluster = answer.cluster
+            problem = {} if answer.status == 200 else _problem(answer.body)
+            code = problem.get("code")
+            is_final = answer.status not in _RETRIED_STATUSES and code != "wrong_cluster"
+            if is_final:
                 self._endpoints = [endpoint, *(other for other in self._endpoints if other != endpoint)]
             if answer.status == 200:
                 return answer
-            problem = _problem(answer.body)
-            code = problem.get("code")
             may_be_applied |= answer.status >= 500 and problem.get("applied") != "no"
             failures[endpoint] = f"{endpoint}: {answer.status} {problem['detail']}"
-            if answer.status not in _RETRIED_STATUSES:
+            if is_final:
                 break
         message = "; ".join(failures.values())
         if may_be_applied and method != "GET":
@@ -199,7 +218,8 @@ class Client:
             failure = OutcomeUnknown
             connection.request(method, path, body, headers)
             response = connection.getresponse()
-            return _Answer(endpoint, response.status, response.getheader("ETag", ""), response.read())
+            etag, cluster, replaces = (response.getheader(name, "") for name in ("ETag", "Vault-Cluster", "Vault-Replaces"))
+            return _Answer(endpoint, response.status, etag, response.read(), cluster, replaces)
         except (OSError, http.client.HTTPException) as error:
             raise failure(str(error)) from error
         finally:
@@ -215,6 +235,16 @@ def _attempts(endpoints: Sequence[str], seconds: float) -> Iterator[str]:
             if time.monotonic() + _BACKOFF_SECONDS >= deadline:
                 return
         time.sleep(_BACKOFF_SECONDS)
+
+
+def _next_cluster(own: str, answers: Sequence[_Answer], endpoints: int) -> str:
+    """If no node of `own` has answered in a round: the cluster that replaces it, or that most endpoints belong to."""
+    named = [answer.cluster for answer in answers if answer.cluster]
+    if own not in named:
+        for answer in answers:
+            if answer.replaces == own or 2 * named.count(answer.cluster) > endpoints:
+                return answer.cluster
+    return own
 
 
 def _write_headers(if_revision: int | None, if_absent: bool) -> dict[str, str]:

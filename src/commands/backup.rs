@@ -150,7 +150,11 @@ async fn download(partial: &Path, from: &[Target], client: &Client) -> Result<()
 async fn begin_download(from: &[Target], client: &Client) -> Result<Download, RequestError> {
     let mut failures = Vec::new();
     for Target { address, path, .. } in from {
-        match client.download(address, path).await {
+        let begun = match from.len() {
+            1 => client.download(address, path).await,
+            _ => client.download_unless_second(address, path).await,
+        };
+        match begun {
             Ok(download) => return Ok(download),
             Err(failure) => failures.push(failure),
         }
