@@ -20,7 +20,12 @@ pub struct Access {
 impl Access {
     /// Of an admin of the cluster with [`CLUSTER_SECRET`].
     pub fn admin() -> Self {
-        let secrets = ClusterSecrets::parse(CLUSTER_SECRET).expect("a secret");
+        Self::admin_of(CLUSTER_SECRET)
+    }
+
+    /// Of an admin of the cluster whose secret is the first of these lines.
+    pub fn admin_of(secrets: &str) -> Self {
+        let secrets = ClusterSecrets::parse(secrets).expect("a secret");
         let certificates = Certificates::new(&secrets, &[], None).expect("certificates");
         Self { tls: certificates.http_client(), token: secrets.admin_credential(unix_ms()) }
     }

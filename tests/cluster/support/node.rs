@@ -18,6 +18,8 @@ const KILLED_LIMIT: Duration = Duration::from_secs(10);
 const STOPPED_LIMIT: Duration = Duration::from_secs(30);
 /// Time limit for `GET /status`, which is served from memory.
 const STATUS_LIMIT: Duration = Duration::from_secs(2);
+/// Time limit for the health of a component to change.
+const HEALTH_LIMIT: Duration = Duration::from_secs(40);
 /// Bytes of the log that are shown if a test fails.
 const LOG_TAIL_BYTES: usize = 6_000;
 /// Bytes of the first panic that are shown before them.
@@ -195,6 +197,18 @@ impl Node {
                 panic!("{} ended with {code:?}:\n{}", self.name, self.log_tail());
             }
             self.status()
+        })
+    }
+
+    /// Waits until a component has this state, and returns the reason.
+    pub fn wait_component(&self, name: &str, state: &str) -> String {
+        eventually(&format!("{name} of {} is {state}", self.name), HEALTH_LIMIT, || {
+            let (found, reason) = self.status()?.component(name);
+            if found == state {
+                Ok(reason)
+            } else {
+                Err(format!("{found:?}: {reason}"))
+            }
         })
     }
 

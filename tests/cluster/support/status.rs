@@ -54,6 +54,14 @@ impl Status {
         self.0.pointer("/cluster/term").and_then(Value::as_u64).unwrap_or(0)
     }
 
+    /// State and reason of a component; empty texts if there is none.
+    pub fn component(&self, name: &str) -> (String, String) {
+        let mut components = self.at("/health/components").as_array().expect("a list").iter();
+        let found = components.find(|component| component["name"] == name).unwrap_or(&Value::Null);
+        let text = |field: &str| found[field].as_str().unwrap_or_default().to_owned();
+        (text("state"), text("reason"))
+    }
+
     pub fn revision(&self) -> u64 {
         self.number("/store/revision")
     }
