@@ -22,16 +22,16 @@ pub fn leaderless(node: &WorkerHandle) -> Duration {
     node.state().node().map_or(Duration::ZERO, |local| *local.leaderless().borrow())
 }
 
-/// Resolves once this node has been without a leader for [`LEADERLESS_MAX`].
-pub async fn leader_lost(node: &WorkerHandle) {
-    wait_for_leaderless(node, |time| *time >= LEADERLESS_MAX).await;
+/// Resolves once this node has been without a leader for this long.
+pub async fn leader_lost(node: &WorkerHandle, limit: Duration) {
+    wait_for_leaderless(node, |time| *time >= limit).await;
 }
 
 pub(crate) async fn leader_found(node: &WorkerHandle) {
     wait_for_leaderless(node, Duration::is_zero).await;
 }
 
-async fn wait_for_leaderless(node: &WorkerHandle, condition: fn(&Duration) -> bool) {
+async fn wait_for_leaderless(node: &WorkerHandle, condition: impl Fn(&Duration) -> bool) {
     let Some(mut time) = node.state().node().map(|local| local.leaderless()) else {
         return pending().await;
     };

@@ -54,19 +54,20 @@ async fn a_deposed_leader_neither_renews_nor_ends_a_lease() {
     cluster.stop().await;
 }
 
-/// The keepalives do not reach the leader, and nobody can replace it.
+/// The keepalives do not reach the leader. Its log is the longer one, so its term outlasts the outage.
 #[tokio::test]
 async fn a_lease_survives_a_lost_quorum_and_then_expires() {
-    let (cluster, id) = (Cluster::start(3).await, LeaseId::random());
+    let (cluster, id) = (Cluster::start(2).await, LeaseId::random());
     commit(&cluster, [leased_key(id, 3)]).await;
     let leader = cluster.leader().await;
-    let follower = (leader + 1) % 3;
-    cluster.nodes[follower].lease_time(id, true, deadline(20_000)).await.unwrap();
-    (0..3).for_each(|node| cluster.cut(&[node], &cluster.others(&[node])));
-    assert_eq!(cluster.nodes[follower].lease_time(id, true, deadline(4_000)).await, Err(ReadError::NoLeader));
+    let follower = &cluster.nodes[1 - leader];
+    follower.lease_time(id, true, deadline(20_000)).await.unwrap();
+    cluster.cut(&[0], &[1]);
+    cluster.put(leader, "k", "uncommitted", 10).await.unwrap_err();
+    assert_eq!(follower.lease_time(id, true, deadline(4_000)).await, Err(ReadError::NoLeader));
     cluster.heal();
-    cluster.put_among(&[0, 1, 2], "k", "v").await;
-    cluster.nodes[follower].lease_time(id, true, deadline(20_000)).await.unwrap();
+    assert!(!follower.lease_time(id, false, deadline(20_000)).await.unwrap().remaining.is_zero());
+    follower.lease_time(id, true, deadline(20_000)).await.unwrap();
     eventually("the key expires", || cluster.read_stale(leader, &id.to_string()).is_none().then_some(()))
         .await;
     cluster.stop().await;

@@ -80,7 +80,7 @@ async fn run(call: &mut Call, body: Incoming) -> Result<AnswerBody, Error> {
     tokio::select! {
         biased;
         outcome = dispatch(call, body) => return outcome,
-        () = async { Box::pin(leader_lost(&worker.node)).await }, if gives_up => {}
+        () = async { Box::pin(leader_lost(&worker.node, LEADERLESS_MAX)).await }, if gives_up => {}
     }
     let may_be_applied = call.is_write || call.method.access() == Access::Operator;
     Err(if may_be_applied { Error::TIMED_OUT } else { Error::NO_LEADER })

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::stream::{unfold, Stream, StreamExt};
 use tokio::time::sleep;
 use vaultdb_actors::edge::token_ended;
-use vaultdb_actors::{leader_lost, LagCheck, WorkerHandle};
+use vaultdb_actors::{leader_lost, LagCheck, WorkerHandle, LEADERLESS_BRIEFLY, LEADERLESS_MAX};
 
 use crate::answer::AnswerBody;
 use crate::call::Call;
@@ -40,11 +40,16 @@ pub(crate) fn answer(
 pub(crate) fn ended(call: &Call) -> impl Future<Output = Error> + 'static {
     let (worker, token, requires_leader) = (call.worker.clone(), call.token.clone(), call.requires_leader);
     let is_watch = matches!(call.method, Method::Watch | Method::Observe);
+    let (patience, leaderless) = match call.method {
+        // The client has to find another node before its leases expire.
+        Method::LeaseKeepAlive => (LEADERLESS_BRIEFLY, Error::TIMED_OUT),
+        _ => (LEADERLESS_MAX, Error::NO_LEADER),
+    };
     async move {
         tokio::select! {
             () = worker.shared.stop.wait() => Error::STOPPED,
             () = token_ended(&worker.node, &token), if worker.is_secure() => Error::INVALID_TOKEN,
-            () = leader_lost(&worker.node), if requires_leader => Error::NO_LEADER,
+            () = leader_lost(&worker.node, patience), if requires_leader => leaderless,
             // Clients resume after this error, on their next endpoint.
             () = fell_behind(&worker.node), if is_watch => Error::TIMED_OUT,
         }

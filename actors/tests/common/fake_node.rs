@@ -315,8 +315,8 @@ impl Node for FakeNode {
         if leader.is_none() {
             *self.proposer.lock().unwrap() = THREAD.with(Arc::downgrade);
         }
-        self.batches.lock().unwrap().push(SentBatch { leader, commands: commands.len() });
         let reaction = self.behavior().reactions.remove(&leader).unwrap_or(Reaction::Commit);
+        self.batches.lock().unwrap().push(SentBatch { leader, commands: commands.len() });
         let this = self.this.upgrade().unwrap();
         async move {
             let error = match reaction {

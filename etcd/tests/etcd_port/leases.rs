@@ -12,6 +12,7 @@ use tonic::body::Body;
 use tonic::codec::Codec;
 use tonic::Streaming;
 use tonic_prost::ProstCodec;
+use vaultdb_actors::LEADERLESS_BRIEFLY;
 use vaultdb_etcd::proto::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse, SnapshotResponse};
 use vaultdb_etcd::proto::v3electionpb::{LeaderRequest, LeaderResponse};
 use vaultdb_kv::{Grants, LeaseId};
@@ -69,6 +70,22 @@ fn a_keepalive_that_waits_does_not_hold_up_its_stream() {
                 assert_eq!((id, ttl), (expected, 60));
                 server.fake.held_lease.send_replace(None);
             }
+        },
+    );
+}
+
+#[test]
+fn a_node_without_a_leader_soon_sends_keepalives_elsewhere() {
+    run(
+        |_| (),
+        async |server| {
+            let client = connect(server).await.with("hasleader", "true");
+            server.fake.held_lease.send_replace(LeaseId::new(1));
+            let request = vec![LeaseKeepAliveRequest { id: 1 }];
+            let mut answers =
+                client.stream::<_, LeaseKeepAliveResponse>("Lease/LeaseKeepAlive", request).await.unwrap();
+            server.fake.leaderless.send_replace(LEADERLESS_BRIEFLY);
+            assert_eq!(answers.message().await.unwrap_err().message(), "etcdserver: request timed out");
         },
     );
 }
