@@ -1,7 +1,7 @@
 //! One request in the queue of a lock.
 //!
 //! Requests with the same lease share a key, for example if a client repeats its request on another node. So each one *claims* the
-//! key by writing it, and the revision of the key tells whose it is.
+//! key by writing it, and the revision of the key tells whose it is (ADR 25).
 //!
 //! Invariant: a request acquires the lock and deletes the key only under its own claim. It never deletes a key with which another
 //! request has acquired the lock.
