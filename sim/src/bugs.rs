@@ -20,6 +20,16 @@ const BUGS: &[(&str, &str, &str)] = &[
     ("identity-reused", "wiped", "a node that lost its disk votes under its old id"),
     ("attempt-forgotten", "quiet", "a repeated Idempotency-Key takes effect twice"),
     ("condition-ignored", "quiet", "If-Match is ignored"),
+    ("txn-reads-newer", "transactions", "a transaction reads a value that was written after it"),
+    ("watch-goes-back", "transactions", "a watch that resumes on a lagging node repeats events"),
+    ("watch-skips-compacted", "history", "a slow watch silently skips compacted events"),
+    ("time-never-falls", "history", "one clock that was ahead spoils all later times"),
+    ("lease-unrenewed", "keepalives", "a keepalive succeeds without effect"),
+    ("lease-clock-never-stops", "keepalives", "leases run out while there is no quorum"),
+    ("keepalive-waits-for-apply", "keepalives", "leases run out while keepalives wait for a slow apply"),
+    ("key-keeps-old-lease", "keepalives", "a key that has a new lease is deleted with the old one"),
+    ("lock-out-of-turn", "locks", "a waiter takes the lock when the waiter before it leaves"),
+    ("lock-cleanup-unconditional", "locks", "a request is removed by the cleanup of its first attempt"),
 ];
 
 /// Plants every bug, or only one, and runs seeds until it is found.

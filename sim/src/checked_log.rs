@@ -10,21 +10,28 @@ use vaultdb_kv::{failpoint, Histogram, NodeId};
 use vaultdb_storage::log::{LogBounds, LogStore, OnDurable, Payload};
 use vaultdb_storage::{DiskLog, LogId, Vote};
 
-use crate::events;
+use crate::commits::Commits;
 use crate::invariants::Invariants;
+use crate::{events, machine};
 
 pub struct CheckedLog {
     node: NodeId,
     log: DiskLog<LogPayload>,
     invariants: Arc<Invariants>,
+    commits: Option<Arc<Commits>>,
     /// With the planted bug `vote-unsaved`: the vote, which is only in memory.
     unsaved: Mutex<Option<Vote>>,
 }
 
 impl CheckedLog {
-    pub fn new(node: NodeId, log: DiskLog<LogPayload>, invariants: Arc<Invariants>) -> Self {
+    pub fn new(
+        node: NodeId,
+        log: DiskLog<LogPayload>,
+        invariants: Arc<Invariants>,
+        commits: Option<Arc<Commits>>,
+    ) -> Self {
         events::check(invariants.restarted(node, log.vote()));
-        Self { node, log, invariants, unsaved: Mutex::default() }
+        Self { node, log, invariants, commits, unsaved: Mutex::default() }
     }
 }
 
@@ -71,6 +78,7 @@ impl LogStore<LogPayload> for CheckedLog {
     fn save_committed(&self, committed: Option<LogId>) -> io::Result<()> {
         if let Some(committed) = committed {
             events::check(self.invariants.committed(self.node, committed));
+            self.commits.iter().for_each(|commits| commits.committed(committed, machine::now_ns()));
         }
         self.log.save_committed(committed)
     }
@@ -82,6 +90,7 @@ impl LogStore<LogPayload> for CheckedLog {
             bytes.clear();
             payload.encode(&mut bytes);
             events::check(self.invariants.appended(self.node, before, *id, crate::random::hash(&bytes)));
+            self.commits.iter().for_each(|commits| commits.appended(before, *id, payload, machine::now_ns()));
             before = Some(*id);
         }
         let done = if failpoint::is_on("ack-before-fsync") { call_now(done) } else { done };

@@ -13,13 +13,15 @@ use vaultdb_consensus::Consensus;
 use vaultdb_kv::{failpoint, MemberAddr, MemberRole};
 use vaultdb_storage::{Checkpoint, LogId};
 
+use crate::commits::Commits;
 use crate::events::{self, check, fail, record};
 use crate::invariants::Invariants;
-use crate::machine::ProcessId;
+use crate::machine::{self, ProcessId};
 use crate::network::Network;
 use crate::node::{Client, Exit, Node, Settings};
 use crate::random::Random;
 use crate::scenario::Scenario;
+use crate::wall_clocks::WallClocks;
 
 /// For a request to a node.
 pub const REQUEST_MAX: Duration = Duration::from_secs(2);
@@ -30,6 +32,9 @@ const CLUSTER_ID: &str = "simulated";
 pub struct Cluster {
     pub network: Arc<Network>,
     pub invariants: Arc<Invariants>,
+    /// Only collected in scenarios with services.
+    pub commits: Arc<Commits>,
+    pub wall_clocks: RefCell<WallClocks>,
     nodes: RefCell<Vec<Node>>,
     settings: Settings,
     /// Whether a node is being replaced. Only one at a time may lose its disk, while all others have all data.
@@ -55,6 +60,7 @@ impl Cluster {
         let [least, most] = scenario.delay_us;
         let network = Network::new(Random::new(seed, "network"), (least, most), scenario.lose_one_in);
         let invariants = Arc::new(Invariants::default());
+        let commits = Arc::new(Commits::default());
         let (exits, exited) = mpsc::unbounded_channel();
         let founders: Vec<Founder> = (1..)
             .zip(1..=count)
@@ -76,11 +82,15 @@ impl Cluster {
             invariants: invariants.clone(),
             snapshot_every: scenario.snapshot_every,
             cache_bytes: scenario.cache_bytes,
+            time_scale: scenario.time_scale,
+            commits: (!scenario.services.is_empty()).then(|| commits.clone()),
             exits,
         };
         let cluster = Cluster {
             network,
             invariants,
+            commits,
+            wall_clocks: RefCell::default(),
             nodes: RefCell::new(nodes),
             settings,
             replacing: Cell::new(false),
@@ -124,6 +134,12 @@ impl Cluster {
             Some(random) => node.kill(&self.network, Some(&mut || random.one_in(2))),
             None => node.kill(&self.network, None),
         }
+    }
+
+    /// Sets the wall clock of a node this far ahead, also for its later processes.
+    pub fn set_wall_error(&self, node: usize, ahead_ms: i64) {
+        self.wall_clocks.borrow_mut().set(node, ahead_ms, machine::now_ns());
+        self.with(node, |node| node.set_wall_error(ahead_ms));
     }
 
     /// Allows the current process of this node to exit by itself.

@@ -37,6 +37,14 @@ pub enum Kind {
     MoveLeader,
     /// A member is removed, and its node joins again.
     Remove,
+    /// All nodes but one are stopped and continued. If that one leads, it often stays the leader.
+    PauseOthers,
+    /// No message passes between any two nodes.
+    IsolateAll,
+    /// A node, or every node, applies no entry, as during a large delete.
+    SlowApply,
+    /// The wall clock of a node is wrong, by seconds or years, and is then set right.
+    ClockJump,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

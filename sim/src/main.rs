@@ -3,13 +3,16 @@
 #[cfg(not(all(target_os = "linux", target_arch = "x86_64", target_env = "gnu")))]
 compile_error!("the simulator needs Linux on x86-64 with glibc");
 
+mod actors;
 mod bugs;
 mod checked_log;
 mod clients;
 mod cluster;
+mod commits;
 mod events;
 mod faults;
 mod history;
+mod inject;
 mod invariants;
 mod machine;
 mod network;
@@ -19,6 +22,8 @@ mod random;
 mod run;
 mod scenario;
 mod search;
+mod services;
+mod wall_clocks;
 
 use std::time::{Duration, Instant};
 

@@ -1,13 +1,14 @@
-//! One node: its disk, and a process with the real consensus crate.
+//! One node: its disk, and a process with the real consensus crate and, for services, the real actors.
 
-use std::future::Future;
+use std::future::{pending, Future};
+use std::rc::Rc;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures::future::LocalBoxFuture;
 use futures::FutureExt;
 use tokio::sync::{mpsc, oneshot, watch};
-use tokio::task::LocalSet;
+use vaultdb_actors::WorkerHandle;
 use vaultdb_consensus::identity::{Founder, Member};
 use vaultdb_consensus::{
     Autopilot, Consensus, ConsensusConfig, HistoryOptions, NodeOptions, RaftOptions, ScrubOptions,
@@ -18,14 +19,14 @@ use vaultdb_kv::{DiskBudget, FaultKind, Faults};
 use vaultdb_storage::sim_disk::SimDisk;
 use vaultdb_storage::{DiskLog, LogOptions, Snapshot, StateMachine, StoreOptions};
 
+use crate::actors::Actors;
 use crate::checked_log::CheckedLog;
+use crate::commits::Commits;
 use crate::events::record;
 use crate::invariants::Invariants;
 use crate::machine::{self, ProcessId};
 use crate::network::Network;
 
-pub const TIMING: Timing =
-    Timing { heartbeat_interval_ms: 50, election_timeout_ms_min: 250, election_timeout_ms_max: 400 };
 /// Small, so that a short run creates and deletes many segments.
 const SEGMENT_BYTES: usize = 64 << 10;
 
@@ -36,6 +37,9 @@ pub struct Settings {
     pub invariants: Arc<Invariants>,
     pub snapshot_every: u64,
     pub cache_bytes: usize,
+    pub time_scale: u64,
+    /// `None` in a scenario without services, whose nodes run no actors.
+    pub commits: Option<Arc<Commits>>,
     pub exits: mpsc::UnboundedSender<Exit>,
 }
 
@@ -45,8 +49,15 @@ pub struct Exit {
     pub reason: String,
 }
 
+/// What runs in the process of a node.
+#[derive(Clone)]
+struct Parts {
+    consensus: Consensus,
+    actors: Option<Rc<Actors>>,
+}
+
 /// Work that runs in the process of a node.
-type Call = Box<dyn FnOnce(Consensus) -> LocalBoxFuture<'static, ()> + Send>;
+type Call = Box<dyn FnOnce(Parts) -> LocalBoxFuture<'static, ()> + Send>;
 
 /// Calls the process of a node.
 #[derive(Clone)]
@@ -59,6 +70,34 @@ pub struct Client {
 impl Client {
     /// Runs `work` in the process. `None` if the process ended before that.
     pub async fn ask<T, F>(&self, work: impl FnOnce(Consensus) -> F + Send + 'static) -> Option<T>
+    where
+        T: Send + 'static,
+        F: Future<Output = T> + 'static,
+    {
+        self.call(|parts| work(parts.consensus)).await
+    }
+
+    /// Like [`ask`](Self::ask), on a worker of the actors.
+    pub async fn ask_worker<T, F>(&self, work: impl FnOnce(WorkerHandle) -> F + Send + 'static) -> Option<T>
+    where
+        T: Send + 'static,
+        F: Future<Output = T> + 'static,
+    {
+        self.call(|parts| work(parts.actors.expect("the scenario has services").worker.clone())).await
+    }
+
+    /// Stops the actors and then consensus, as SIGTERM does.
+    pub async fn shut_down(&self) {
+        let stop = async |Parts { consensus, actors }| {
+            if let Some(actors) = actors {
+                actors.system.shutdown().await;
+            }
+            consensus.shutdown().await;
+        };
+        self.call(stop).await;
+    }
+
+    async fn call<T, F>(&self, work: impl FnOnce(Parts) -> F + Send + 'static) -> Option<T>
     where
         T: Send + 'static,
         F: Future<Output = T> + 'static,
@@ -88,6 +127,7 @@ pub struct Node {
     pub member: Member,
     pub founders: Vec<Founder>,
     pub drift_ppm: i64,
+    wall_error_ms: i64,
     disk: SimDisk,
     /// The last snapshot on the disk. At a start the state is restored from it and the log.
     snapshot: Option<Snapshot>,
@@ -105,7 +145,19 @@ impl Node {
     pub fn new(member: Member, founders: Vec<Founder>, drift_ppm: i64, fsync: Duration) -> Self {
         let (disk, faults) = (SimDisk::default(), Arc::default());
         let (snapshot, process, is_new, is_lost) = (None, None, true, false);
-        Self { member, founders, drift_ppm, disk, snapshot, fsync, faults, process, is_new, is_lost }
+        Self {
+            member,
+            founders,
+            drift_ppm,
+            wall_error_ms: 0,
+            disk,
+            snapshot,
+            fsync,
+            faults,
+            process,
+            is_new,
+            is_lost,
+        }
     }
 
     pub fn addr(&self) -> &str {
@@ -126,6 +178,7 @@ impl Node {
             return;
         }
         let id = machine::create_process(self.drift_ppm);
+        machine::set_wall_error(id, self.wall_error_ms);
         let (calls, queue) = mpsc::unbounded_channel();
         let (life, alive) = watch::channel(());
         let store = Arc::new(OnceLock::new());
@@ -180,6 +233,11 @@ impl Node {
         self.disk.set_sync_time(fsync.unwrap_or(self.fsync));
     }
 
+    pub fn set_wall_error(&mut self, ahead_ms: i64) {
+        self.wall_error_ms = ahead_ms;
+        self.process().into_iter().for_each(|process| machine::set_wall_error(process, ahead_ms));
+    }
+
     pub fn fail_fsync(&self) {
         self.faults.inject(FaultKind::FsyncFail, FAULT_DURATION_MAX);
     }
@@ -198,46 +256,67 @@ struct Start {
     store: Arc<OnceLock<Arc<StateMachine>>>,
 }
 
+async fn escalated(actors: Option<&Actors>) -> String {
+    match actors {
+        Some(actors) => actors.system.escalated().await,
+        None => pending().await,
+    }
+}
+
 impl Start {
     /// The main function of a process.
     fn run(self, mut calls: mpsc::UnboundedReceiver<Call>) {
         let (process, exits, slot) = (self.process, self.settings.exits.clone(), self.store.clone());
         let exit = move |reason| drop(exits.send(Exit { process, reason }));
+        let (member, time_scale) = (self.member.clone(), self.settings.time_scale);
+        let has_actors = self.settings.commits.is_some();
         let node = match self.consensus() {
             Ok(node) => node,
             Err(e) => return exit(format!("it cannot start: {e}")),
         };
         slot.get_or_init(|| node.store());
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
         let work = async move {
+            let actors = has_actors.then(|| Rc::new(Actors::start(&member, node.clone(), time_scale)));
+            let parts = Parts { consensus: node.clone(), actors };
+            let mut ended = std::pin::pin!(async {
+                tokio::select! {
+                    reason = node.failed() => reason,
+                    reason = node.dismissed() => reason,
+                    reason = escalated(parts.actors.as_deref()) => reason,
+                }
+            });
             loop {
                 tokio::select! {
                     call = calls.recv() => match call {
-                        Some(call) => drop(tokio::task::spawn_local(call(node.clone()))),
+                        Some(call) => drop(tokio::task::spawn_local(call(parts.clone()))),
                         None => return,
                     },
-                    reason = node.failed() => return exit(reason),
-                    reason = node.dismissed() => return exit(reason),
+                    reason = &mut ended => return exit(reason),
                 }
             }
         };
-        LocalSet::new().block_on(&runtime, work);
+        actix_rt::System::new().block_on(work);
     }
 
     fn consensus(self) -> Result<Consensus, StartError> {
         let Start { founding, member, founders, disk, snapshot, faults, settings, .. } = self;
-        let Settings { network, invariants, snapshot_every, cache_bytes, .. } = settings;
+        let Settings { network, invariants, snapshot_every, cache_bytes, time_scale, commits, .. } = settings;
         let log =
             LogOptions { segment_bytes: SEGMENT_BYTES, faults: faults.clone(), ..LogOptions::default() };
         let store = StoreOptions { cache_bytes, ..StoreOptions::default() };
-        let opened = CheckedLog::new(member.id, DiskLog::open_simulated(disk, log.clone())?, invariants);
+        let opened =
+            CheckedLog::new(member.id, DiskLog::open_simulated(disk, log.clone())?, invariants, commits);
         let state = StateMachine::in_memory(store.clone());
         if let Some(snapshot) = snapshot {
             state.install_snapshot(&snapshot)?;
         }
         let stores = Stores::over(Arc::new(opened), Arc::new(state))?;
         let raft = RaftOptions {
-            timing: TIMING,
+            timing: Timing {
+                heartbeat_interval_ms: 50 * time_scale,
+                election_timeout_ms_min: 250 * time_scale,
+                election_timeout_ms_max: 400 * time_scale,
+            },
             pre_vote: true,
             snapshot_logs_since_last: snapshot_every,
             snapshot_bytes_since_last: u64::MAX,

@@ -70,7 +70,7 @@ fn draw_faults(scenario: &Scenario, seed: u64, nodes: usize) -> Vec<Fault> {
         let target = if random.one_in(2) { Target::LeaderOr(node) } else { Target::Node(node) };
         // Mostly short, sometimes longer than connections and leases last.
         let lasts_ms = *random.pick(&[50, 300, 300, 1_000, 1_000, 3_000, 7_000]);
-        let lasts_ms = random.between(lasts_ms / 2, lasts_ms * 3 / 2);
+        let lasts_ms = random.between(lasts_ms / 2, lasts_ms * 3 / 2) * scenario.time_scale;
         let own = Random::new(random.next(), "fault");
         faults.push(Fault { number: faults.len(), at_ms, lasts_ms, kind, target, random: own });
     }

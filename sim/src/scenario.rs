@@ -6,6 +6,19 @@ use serde::Deserialize;
 
 use crate::faults::Kind;
 
+/// A kind of client that uses the actors of the nodes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Service {
+    Transactions,
+    Watches,
+    Leases,
+    Locks,
+    Compactions,
+    /// Asks for the revision at a time, as an undo does.
+    Times,
+}
+
 /// Ranges are `[min, max]`. Each seed draws its own value.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -15,6 +28,11 @@ pub struct Scenario {
     /// Possible numbers of nodes.
     pub nodes: Vec<usize>,
     pub clients: [u64; 2],
+    /// The clients take these in turn. Without any, no actors run, and the clients read and write single keys through consensus.
+    pub services: Vec<Service>,
+    pub ttl_seconds: [u64; 2],
+    /// Multiplies the timeouts of the nodes, the durations of faults, and the pauses and timeouts of the clients of services.
+    pub time_scale: u64,
     /// Duration of the load and the faults.
     pub seconds: u64,
     /// Maximum pause between two operations of a client.
@@ -44,6 +62,9 @@ impl Default for Scenario {
             about: String::new(),
             nodes: Vec::new(),
             clients: [0, 0],
+            services: Vec::new(),
+            ttl_seconds: [2, 4],
+            time_scale: 1,
             seconds: 0,
             client_pause_ms: 200,
             value_bytes: 0,
@@ -72,15 +93,21 @@ const SCENARIOS: &[(&str, &str)] = scenarios![
     "chaos",
     "clocks",
     "formation",
+    "history",
+    "keepalives",
     "leases",
+    "locks",
+    "long_leases",
     "members",
     "overload",
     "partitions",
     "power",
     "quiet",
     "regions",
+    "services",
     "slow_disks",
     "snapshots",
+    "transactions",
     "upgrade",
     "wiped",
 ];
@@ -119,8 +146,15 @@ mod tests {
                 !scenario.about.is_empty() && !scenario.nodes.is_empty() && scenario.seconds > 0,
                 "{name}"
             );
-            let ranges = [scenario.clients, scenario.fsync_us, scenario.delay_us, scenario.fault_pause_ms];
+            let ranges = [
+                scenario.clients,
+                scenario.ttl_seconds,
+                scenario.fsync_us,
+                scenario.delay_us,
+                scenario.fault_pause_ms,
+            ];
             assert!(ranges.iter().all(|[least, greatest]| least <= greatest), "{name}");
+            assert!(scenario.clients[0] >= scenario.services.len() as u64, "{name}");
             assert_eq!(scenario.faults.is_empty(), scenario.fault_pause_ms == [0, 0], "{name}");
         }
         assert!(Scenario::find("none").is_err());

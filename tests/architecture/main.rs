@@ -45,7 +45,7 @@ const CRATES: &[(&str, &[&str])] = &[
     ("vaultdb-kv", &[]),
     ("vaultdb-bench", &["vaultdb-kv"]),
     // Runs clusters in one process, for tests: nothing depends on it.
-    ("vaultdb-sim", &["vaultdb-consensus", "vaultdb-storage", "vaultdb-kv"]),
+    ("vaultdb-sim", &["vaultdb-actors", "vaultdb-consensus", "vaultdb-storage", "vaultdb-kv"]),
 ];
 
 /// Libraries that only some crates may use.
@@ -60,7 +60,7 @@ const LIBRARIES: &[(&str, &[&str])] = &[
     // The oracle of the log's tests: nothing that is built in.
     ("raft-log", &[]),
     ("actix", &["vaultdb-actors"]),
-    ("actix-rt", &["vaultdb", "vaultdb-actors", "vaultdb-web", "vaultdb-etcd"]),
+    ("actix-rt", &["vaultdb", "vaultdb-actors", "vaultdb-web", "vaultdb-etcd", "vaultdb-sim"]),
     // The binary runs the system in which the server and the actors live.
     ("actix-web", &["vaultdb", "vaultdb-web"]),
     ("actix-http", &["vaultdb-web"]),

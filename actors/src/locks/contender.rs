@@ -134,6 +134,13 @@ impl Contender {
                 deleted = self.deleted(before, read.revision) => deleted?,
                 deleted = self.deleted(self.key.clone(), read.revision) => deleted?,
             }
+            if failpoint::is_on("lock-out-of-turn") {
+                return Ok(LockOutcome::Acquired {
+                    key: self.key.clone(),
+                    fence,
+                    revision: self.node.revision(),
+                });
+            }
         }
         self.place.set(Place::Outside);
         Ok(LockOutcome::Removed)

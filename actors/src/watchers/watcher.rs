@@ -4,7 +4,7 @@ use std::sync::{Arc, Weak};
 use std::task::Waker;
 
 use vaultdb_kv::limits::KEY_BYTES_MAX;
-use vaultdb_kv::{Key, KeyBounds, KeyEvent, KeySet, ReadError, Revision};
+use vaultdb_kv::{failpoint, Key, KeyBounds, KeyEvent, KeySet, ReadError, Revision};
 
 use super::block::{event_bytes, Block, Recent, WatchEvent, WatchEvents};
 
@@ -123,7 +123,7 @@ impl Watcher {
                 }
             }
         }
-        self.next = self.next.max(end);
+        self.next = if failpoint::is_on("watch-goes-back") { end } else { self.next.max(end) };
         answer
     }
 }

@@ -1,11 +1,11 @@
 //! The functions of libc for time, randomness and waiting. Threads outside of the simulation get the results of the kernel.
 
-use std::ffi::{c_int, c_long, c_void};
+use std::ffi::{c_char, c_int, c_long, c_void};
 use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
 
 use super::current::{block, is_simulated, process, scheduler};
 use super::kernel::{exit, kernel};
-use super::scheduler::{from_wall, to_wall, State, Watch};
+use super::scheduler::{State, Watch};
 
 const FUTEX_WAIT: usize = 0;
 const FUTEX_WAKE: usize = 1;
@@ -39,8 +39,10 @@ unsafe fn nanos(time: *const libc::timespec) -> u64 {
 
 /// The true time at which the clock of the calling process shows `time`.
 pub unsafe fn deadline(time: *const libc::timespec, is_wall: bool) -> u64 {
-    let time = nanos(time);
-    scheduler().when(process(), if is_wall { from_wall(time) } else { time })
+    match is_wall {
+        true => scheduler().when_wall(process(), nanos(time)),
+        false => scheduler().when(process(), nanos(time)),
+    }
 }
 
 fn is_wall(clock: c_int) -> bool {
@@ -55,8 +57,10 @@ unsafe extern "C" fn clock_gettime(clock: c_int, out: *mut libc::timespec) -> c_
     if scheduler().preempts() {
         block(State::Ready);
     }
-    let now = scheduler().read_clock(process());
-    let now = if is_wall(clock) { to_wall(now) } else { now };
+    let now = match is_wall(clock) {
+        true => scheduler().read_wall_clock(process()),
+        false => scheduler().read_clock(process()),
+    };
     *out = libc::timespec { tv_sec: (now / 1_000_000_000) as i64, tv_nsec: (now % 1_000_000_000) as i64 };
     0
 }
@@ -101,6 +105,15 @@ unsafe extern "C" fn random_device(_: *mut c_void) -> u32 {
 #[no_mangle]
 unsafe extern "C" fn sched_getcpu() -> c_int {
     0
+}
+
+/// The actors look up their thread in `/proc`, whose name differs between runs.
+#[no_mangle]
+unsafe extern "C" fn readlink(path: *const c_char, out: *mut c_char, count: usize) -> isize {
+    match is_simulated() {
+        true => fail(libc::ENOENT) as isize,
+        false => as_libc(kernel(libc::SYS_readlink, [path as usize, out as usize, count, 0, 0, 0])),
+    }
 }
 
 #[no_mangle]

@@ -19,7 +19,7 @@ use scheduler::{Scheduler, State};
 
 pub use current::process;
 pub use kernel::exit;
-pub use scheduler::ProcessId;
+pub use scheduler::{unix_ms_at, ProcessId};
 
 use crate::random::Random;
 
@@ -29,10 +29,22 @@ static MEMORY: memory::Memory = memory::Memory::new();
 /// Starts the simulation. The calling thread belongs to the simulator itself. `preempt_one_in`: how often reading the clock lets
 /// another thread run; 0: never.
 pub fn start(seed: u64, preempt_one_in: u64) {
+    allow_open_files();
     let random = Random::new(seed, "scheduler");
     let scheduler = Scheduler::new(random, Random::new(seed, "program"), preempt_one_in);
     // SAFETY: asks for the caller's own handle.
     current::start(scheduler, unsafe { libc::pthread_self() });
+}
+
+/// The descriptors of a killed process stay open.
+fn allow_open_files() {
+    let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
+    // SAFETY: both calls only use `limit`.
+    unsafe {
+        if libc::getrlimit(libc::RLIMIT_NOFILE, &mut limit) == 0 {
+            libc::setrlimit(libc::RLIMIT_NOFILE, &libc::rlimit { rlim_cur: limit.rlim_max, ..limit });
+        }
+    }
 }
 
 /// Nanoseconds since the start, by the true clock.
@@ -43,6 +55,11 @@ pub fn now_ns() -> u64 {
 /// `drift_ppm`: how much faster than the true clock the clock of the process runs.
 pub fn create_process(drift_ppm: i64) -> ProcessId {
     scheduler().create_process(drift_ppm)
+}
+
+/// Sets the wall clock of a process this far ahead of the correct time.
+pub fn set_wall_error(process: ProcessId, ahead_ms: i64) {
+    scheduler().set_wall_error(process, ahead_ms * 1_000_000);
 }
 
 /// Starts the first thread of a process. All threads that it starts belong to the process, too.

@@ -13,7 +13,7 @@ pub type ProcessId = u32;
 pub const SIMULATOR: ProcessId = 0;
 /// Instead of the number of a thread.
 pub const NO_THREAD: usize = usize::MAX;
-/// Difference between the wall clock and the monotonic clock.
+/// Difference between a correct wall clock and the true clock.
 const EPOCH_NS: u64 = 1_800_000_000_000_000_000;
 /// The monotonic clock at the start. Not 0, since some programs subtract from it.
 const START_NS: u64 = 1_000_000_000_000;
@@ -65,6 +65,8 @@ pub struct Thread {
 #[derive(Default)]
 struct Process {
     drift_ppm: i64,
+    /// How far its wall clock is ahead.
+    wall_error_ns: i64,
     paused: bool,
 }
 
@@ -236,7 +238,7 @@ impl Scheduler {
     }
 
     pub fn create_process(&mut self, drift_ppm: i64) -> ProcessId {
-        self.processes.push(Process { drift_ppm, paused: false });
+        self.processes.push(Process { drift_ppm, ..Process::default() });
         ProcessId::try_from(self.processes.len() - 1).expect("few processes")
     }
 
@@ -259,6 +261,26 @@ impl Scheduler {
         let ppm = i128::from(self.processes[process as usize].drift_ppm);
         let now = i128::from(self.now);
         (now + now * ppm / 1_000_000) as u64
+    }
+
+    /// Reads the wall clock of a process. It does not drift, as with NTP.
+    pub fn read_wall_clock(&mut self, process: ProcessId) -> u64 {
+        self.now += READ_CLOCK_NS;
+        (self.now + EPOCH_NS).saturating_add_signed(self.processes[process as usize].wall_error_ns)
+    }
+
+    pub fn set_wall_error(&mut self, process: ProcessId, ahead_ns: i64) {
+        self.processes[process as usize].wall_error_ns = ahead_ns;
+    }
+
+    /// The true time at which the wall clock of a process shows `time`, unless it jumps before that.
+    pub fn when_wall(&self, process: ProcessId, time: u64) -> u64 {
+        match time {
+            u64::MAX => time,
+            _ => time
+                .saturating_add_signed(-self.processes[process as usize].wall_error_ns)
+                .saturating_sub(EPOCH_NS),
+        }
     }
 
     /// Whether reading the clock lets another thread run this time.
@@ -297,15 +319,7 @@ impl Scheduler {
     }
 }
 
-/// Converts monotonic time to wall-clock time.
-pub fn to_wall(monotonic: u64) -> u64 {
-    monotonic.saturating_add(EPOCH_NS)
-}
-
-/// Converts wall-clock time to monotonic time.
-pub fn from_wall(wall: u64) -> u64 {
-    match wall {
-        u64::MAX => wall,
-        wall => wall.saturating_sub(EPOCH_NS),
-    }
+/// What a correct wall clock shows this many nanoseconds after the start.
+pub fn unix_ms_at(ns: u64) -> u64 {
+    (EPOCH_NS + START_NS + ns) / 1_000_000
 }

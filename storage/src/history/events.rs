@@ -1,6 +1,6 @@
 //! Reads events in order, and searches them by time and size.
 
-use vaultdb_kv::{Interest, KeyEvent, KeyEvents, Refusal, Revision};
+use vaultdb_kv::{failpoint, Interest, KeyEvent, KeyEvents, Refusal, Revision};
 
 use super::reader::Reader;
 use crate::error::ReadFailure;
@@ -45,6 +45,7 @@ pub(crate) fn read(
         read.events.push(KeyEvent { key, revision, time_ms: event.time_ms, before, after });
         Ok(true)
     })?;
+    let from = if failpoint::is_on("watch-skips-compacted") { read.next } else { from };
     reader.check_intact(from).map(|()| read)
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use vaultdb_kv::transaction::{Found, Get, Plan, ReadPoint, Txn, TxnAnswer, TxnOutcome};
-use vaultdb_kv::{Difference, HistorySpan, Interest, KeyEvents, KeySet, Refusal, Revision};
+use vaultdb_kv::{failpoint, Difference, HistorySpan, Interest, KeyEvents, KeySet, Refusal, Revision};
 
 use super::key_writes::KeyBudget;
 use super::store_state::StoreState;
@@ -137,7 +137,9 @@ impl<'s> History<'s> {
         if let KeySet::One(key) = &get.keys {
             match self.state.look_up(key.as_bytes(), self.reader.may_wait)? {
                 Lookup::NeedsDisk => return Err(ReadFailure::NeedsDisk),
-                Lookup::Ready(Some(found)) if found.revision <= point.revision => {
+                Lookup::Ready(Some(found))
+                    if found.revision <= point.revision || failpoint::is_on("txn-reads-newer") =>
+                {
                     let (mut selection, Record { header, value }) =
                         (Selection::new(get, bytes_max), found.into());
                     selection.offer(header, || Ok((key.clone(), header.with_value(value))))?;

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use hashbrown::HashMap;
 use vaultdb_kv::limits::{TXN_KEYS_MAX, TXN_KEY_BYTES_MAX};
 use vaultdb_kv::transaction::{Item, Plan, Txn, TxnOutcome};
-use vaultdb_kv::{HistorySpan, Key, KeyBounds, KeySet, LeaseId, Refusal, Revision, Value};
+use vaultdb_kv::{failpoint, HistorySpan, Key, KeyBounds, KeySet, LeaseId, Refusal, Revision, Value};
 
 use super::header_table::HeaderTable;
 use crate::engine::key_layout::copy_key;
@@ -176,7 +176,8 @@ impl<'s> KeyWrites<'s> {
             Some(_) => self.record(key)?.map_or(Previous::None, |record| Previous::Copy(record.into())),
         };
         let record = Record { header: Header { position, created, version, lease }, value };
-        self.leases.move_key(key, old.and_then(|old| old.lease), lease);
+        let old_lease = old.and_then(|old| old.lease).filter(|_| !failpoint::is_on("key-keeps-old-lease"));
+        self.leases.move_key(key, old_lease, lease);
         self.data.insert(key.clone(), Some(record.clone()));
         let (time_ms, offset_bytes) = (history.time_ms, history.written_bytes);
         let event = Event { key: key.clone(), record, previous, time_ms, offset_bytes };
