@@ -1,15 +1,22 @@
 //! Random process and network failures in quick succession: reads stay linearizable, no acknowledged write is lost,
-//! no refused write appears, watches yield every event once, and the cluster recovers by itself.
+//! no refused write appears, watches yield every event once, no write of a Go client is applied twice, and the cluster
+//! recovers by itself.
 //!
 //! `VAULTDB_TEST_SEED` repeats the random choices of a run, but not its timing. `VAULTDB_TEST_SECONDS` sets the
 //! duration.
 
 use std::time::{Duration, Instant};
 
+use serde_json::json;
+
 use crate::support::cluster::FORM_LIMIT;
 use crate::support::dice::{number_from_env, seed};
+use crate::support::etcd_check::{self, Call, Operation};
+use crate::support::go_clients::GoClients;
 use crate::support::watchers::Watchers;
-use crate::support::{Cluster, Contention, ContentionPlan, Dice, Load, LoadPlan, Plan, Request};
+use crate::support::{
+    etcdctl, skip, Cluster, Contention, ContentionPlan, Dice, Load, LoadPlan, Plan, Request,
+};
 
 const SECONDS_DEFAULT: u64 = 30;
 /// Duration of the run with lease reads.
@@ -20,17 +27,22 @@ const ROUNDS_UNTIL_SEEN_MAX: usize = 20;
 const RESUME_LIMIT: Duration = Duration::from_secs(25);
 
 /// Five nodes with frequent snapshots and small caches.
-fn cluster(secure: bool) -> Cluster {
+fn plan() -> Plan {
     let small = [
         ("VAULTDB_SNAPSHOT_LOGS_SINCE_LAST", "300".to_owned()),
         ("VAULTDB_SNAPSHOT_LOGS_TO_KEEP", "50".to_owned()),
         ("VAULTDB_CACHE_BYTES", "64KiB".to_owned()),
     ];
-    Cluster::start_plan(&Plan { links: true, secure, env: small.to_vec(), ..Plan::nodes(5) })
+    Plan { links: true, env: small.to_vec(), ..Plan::nodes(5) }
 }
 
 /// Injects random failures one after the other, then checks that the cluster recovers.
-fn torment(cluster: &mut Cluster, dice: &mut Dice, seconds_default: u64) {
+fn torment(
+    cluster: &mut Cluster,
+    dice: &mut Dice,
+    seconds_default: u64,
+    trouble: fn(&mut Cluster, &mut Dice),
+) {
     let seconds = number_from_env("VAULTDB_TEST_SECONDS").unwrap_or(seconds_default);
     let end = Instant::now() + Duration::from_secs(seconds);
     while Instant::now() < end {
@@ -43,13 +55,13 @@ fn torment(cluster: &mut Cluster, dice: &mut Dice, seconds_default: u64) {
 #[test]
 fn nothing_breaks_whatever_breaks() {
     let seed = seed();
-    let mut cluster = cluster(false);
+    let mut cluster = Cluster::start_plan(&plan());
     let watchers = Watchers::start(&cluster);
     let plan = LoadPlan { timeout: Duration::from_secs(1), ..LoadPlan::new("nem", 3) };
     let load = Load::start(&cluster.ports(), &plan);
     let contention = Contention::start(&cluster.ports(), &ContentionPlan::new("linearizable", seed));
     load.wait_acked(50, RESUME_LIMIT);
-    torment(&mut cluster, &mut Dice::new(seed), SECONDS_DEFAULT);
+    torment(&mut cluster, &mut Dice::new(seed), SECONDS_DEFAULT, trouble);
     load.wait_acked(100, RESUME_LIMIT);
     contention.wait_answered(100, RESUME_LIMIT);
     let (history, record) = (load.stop(), contention.end());
@@ -65,14 +77,43 @@ fn nothing_breaks_whatever_breaks() {
 #[test]
 fn leases_keep_their_word_whatever_breaks() {
     let seed = seed();
-    let mut cluster = cluster(true);
+    let mut cluster = Cluster::start_plan(&Plan { secure: true, ..plan() });
     let watchers = Watchers::start(&cluster);
     let contention = Contention::start(&cluster.ports(), &ContentionPlan::new("lease", seed));
     contention.wait_answered(200, RESUME_LIMIT);
-    torment(&mut cluster, &mut Dice::new(seed), LEASE_SECONDS_DEFAULT);
+    torment(&mut cluster, &mut Dice::new(seed), LEASE_SECONDS_DEFAULT, trouble);
     contention.wait_answered(100, RESUME_LIMIT);
     println!("{}", contention.stop());
     watchers.verify();
+}
+
+/// Deadlines pass while writes are replicated, and the client decides by the error whether it sends them again.
+#[test]
+fn go_clients_get_true_answers_whatever_breaks() {
+    if !etcdctl::is_installed() {
+        return skip("Go clients under faults", "etcdctl is not installed");
+    }
+    let seed = seed();
+    let flags = vec!["--enable-fault-injection".to_owned()];
+    let mut cluster = Cluster::start_plan(&Plan { etcd: true, flags, ..plan() });
+    let clients = GoClients::start(&cluster, seed);
+    clients.wait_answered(20);
+    torment(&mut cluster, &mut Dice::new(seed), SECONDS_DEFAULT, |cluster, dice| {
+        slow_disks(cluster, dice);
+        trouble(cluster, dice);
+    });
+    clients.wait_answered(20);
+    clients.verify();
+}
+
+/// Writes commit late, but the leader stays.
+fn slow_disks(cluster: &Cluster, dice: &mut Dice) {
+    let delay = format!("{}ms", dice.within(40..150));
+    println!("fsyncs take {delay}");
+    let fault = json!({"kind": "fsync_delay", "delay": delay, "duration": "1500ms"}).to_string();
+    // This fails on a node that is still starting.
+    (0..5).for_each(|i| drop(cluster.send(i, &Request::post("/v1/faults", fault.clone()))));
+    dice.wait(500..1_500);
 }
 
 /// Injects one failure and repairs it.
@@ -189,4 +230,23 @@ fn reads_that_nobody_confirmed_are_seen() {
         }
     }
     panic!("not seen in {ROUNDS_UNTIL_SEEN_MAX} rounds of 1,000 operations");
+}
+
+/// Checks the test itself, with what a client sees if it sends a write again.
+#[test]
+fn repeated_writes_of_go_clients_are_seen() {
+    // The key is "k" and the value "v".
+    let set = |revision: u64| json!({"key": "aw==", "value": "dg==", "create_revision": 2, "mod_revision": revision, "version": revision - 1});
+    let (created, again) = (json!({"kv": set(2)}), json!({"kv": set(3), "prev_kv": set(2)}));
+    let deleted = json!({"type": 1, "kv": {"key": "aw==", "mod_revision": 3}, "prev_kv": set(2)});
+    let put = Operation { call: Call::Put { key: "k".into(), value: "v".into() }, seen: 1, answer: None };
+    let delete = |answer| Operation { call: Call::Delete { key: "k".into() }, seen: 2, answer };
+    let check = |second: &serde_json::Value, answer| {
+        etcd_check::check(&[created.clone(), second.clone()], &[put.clone(), delete(answer)])
+    };
+    let true_answer = json!({"header": {"revision": 3}, "deleted": 1, "prev_kvs": [set(2)]});
+    assert_eq!((check(&deleted, None), check(&deleted, Some(true_answer))), (Ok(()), Ok(())));
+    assert!(check(&again, None).unwrap_err().starts_with("applied twice"));
+    let nothing_deleted = json!({"header": {"revision": 3}});
+    assert!(check(&deleted, Some(nothing_deleted)).unwrap_err().starts_with("no call explains"));
 }
