@@ -22,24 +22,19 @@ const STALLED_CHECKS_MAX: u32 = 6;
 const ANSWER_MS_MAX: u64 = 500;
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(5);
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Handicap {
-    /// `applied`: the index at the previous check. A voter that has reached it keeps up.
-    DiskFull {
-        applied: u64,
-    },
-    ApplyStalled {
-        applied: u64,
-    },
+/// What a successor must have.
+#[derive(Debug, Clone, Copy)]
+struct Need {
+    space: bool,
+    applied: u64,
 }
 
-impl Handicap {
-    fn is_overcome_by(self, voter: Ability) -> bool {
-        match self {
-            Handicap::DiskFull { applied } => voter.has_space && voter.applied >= applied,
-            Handicap::ApplyStalled { applied } => voter.applied > applied,
-        }
-    }
+/// Committed entries that this node does not get applied.
+#[derive(Debug, Clone, Copy)]
+struct Stall {
+    /// When it was first seen. A voter that has applied less may be busy with the same slow entry.
+    committed: u64,
+    checks: u32,
 }
 
 pub fn ability(context: &Context, disk_budget: &DiskBudget) -> Ability {
@@ -49,19 +44,26 @@ pub fn ability(context: &Context, disk_budget: &DiskBudget) -> Ability {
 
 /// Runs for as long as consensus does.
 pub async fn watch_handicaps(context: Arc<Context>, disk_budget: Arc<DiskBudget>) {
-    let (mut applied, mut stalled_checks) = (0, 0);
+    let (mut applied, mut stall) = (0, None);
     loop {
         sleep(CHECK_INTERVAL).await;
         let committed = index_of(&context.raft.metrics().borrow_watched().local_committed);
         let own = ability(&context, &disk_budget);
-        stalled_checks = if own.applied == applied && committed > applied { stalled_checks + 1 } else { 0 };
-        let handicap = match stalled_checks >= STALLED_CHECKS_MAX {
-            true => Some((Handicap::ApplyStalled { applied }, "applying entries has stalled")),
-            false => (!own.has_space).then_some((Handicap::DiskFull { applied }, "the disk is nearly full")),
+        let before = std::mem::replace(&mut applied, own.applied);
+        stall = (applied == before && committed > applied).then(|| match stall {
+            Some(Stall { committed, checks }) => Stall { committed, checks: checks.saturating_add(1) },
+            None => Stall { committed, checks: 1 },
+        });
+        let (need, reason) = match stall {
+            _ if !context.is_leader() => continue,
+            Some(Stall { committed, checks: STALLED_CHECKS_MAX.. }) => {
+                (Need { space: false, applied: committed }, "applying entries has stalled")
+            }
+            // A voter that is where this node was at the previous check keeps up.
+            _ if !own.has_space => (Need { space: true, applied: before }, "the disk is nearly full"),
+            _ => continue,
         };
-        applied = own.applied;
-        let Some((handicap, reason)) = handicap.filter(|_| context.is_leader()) else { continue };
-        let Some(successor) = choose(handicap, ask_voters(&context).await) else { continue };
+        let Some(successor) = choose(need, ask_voters(&context).await) else { continue };
         log::warn!("{reason}: transferring leadership");
         if let Err(e) = hand_over(&context, successor, Instant::now() + HANDOVER_TIMEOUT).await {
             log::warn!("cannot transfer leadership: {e}");
@@ -82,8 +84,10 @@ async fn ask_voters(context: &Context) -> Vec<(NodeId, Ability)> {
     join_all(voters.into_iter().map(ask)).await.into_iter().flatten().collect()
 }
 
-fn choose(handicap: Handicap, voters: Vec<(NodeId, Ability)>) -> Option<NodeId> {
-    let able = voters.into_iter().filter(|(_, voter)| handicap.is_overcome_by(*voter));
+fn choose(need: Need, voters: Vec<(NodeId, Ability)>) -> Option<NodeId> {
+    let able = voters
+        .into_iter()
+        .filter(|(_, voter)| voter.applied >= need.applied && (voter.has_space || !need.space));
     able.max_by_key(|(_, voter)| (voter.has_space, voter.applied)).map(|(id, _)| id)
 }
 
@@ -93,15 +97,15 @@ mod tests {
 
     #[test]
     fn the_successor_can_do_what_the_leader_cannot() {
-        let chosen = |handicap, voters: &[(bool, u64)]| {
+        let chosen = |need, voters: &[(bool, u64)]| {
             choose(
-                handicap,
+                need,
                 (1..)
                     .zip(voters.iter().map(|&(has_space, applied)| Ability { has_space, applied }))
                     .collect(),
             )
         };
-        let (full, stalled) = (Handicap::DiskFull { applied: 10 }, Handicap::ApplyStalled { applied: 10 });
+        let (full, stalled) = (Need { space: true, applied: 10 }, Need { space: false, applied: 11 });
         assert_eq!(chosen(full, &[(false, 12), (true, 9)]), None);
         assert_eq!(chosen(full, &[(false, 12), (true, 10), (true, 11)]), Some(3));
         assert_eq!(chosen(stalled, &[(true, 10), (true, 9)]), None, "the entry is slow on all nodes");
