@@ -11,7 +11,7 @@ use std::future::Future;
 use std::pin::pin;
 use std::time::{Duration, Instant};
 
-use vaultdb_kv::transaction::{Attach, Compare, Detail, Get, Operand, Operation, Relation, Txn};
+use vaultdb_kv::transaction::{Attach, Compare, Detail, Get, OpAnswer, Operand, Operation, Relation, Txn};
 use vaultdb_kv::{
     failpoint, version, BadInput, IdempotencyKey, Key, KeySet, LeaseChoice, LeaseId, Limits, ReadError,
     Refusal, Revision, TxnError, Value, WriteError,
@@ -168,12 +168,13 @@ impl Contender {
         }
     }
 
-    /// Deletes the key unless another request has claimed or used it. Can be repeated after an error.
-    pub async fn leave(&self) -> Result<(), TxnError> {
+    /// Deletes the key unless another request has claimed it. If the key holds the lock and another request may have used it, this
+    /// one acquires the lock instead. Can be repeated after an error.
+    pub async fn leave(&self) -> Result<Option<LockOutcome>, TxnError> {
         if matches!(self.place.get(), Place::Unknown) {
             self.settle_first_claim().await?;
         }
-        let Place::Queued(Claim { fence, revision, is_unused }) = self.place.get() else { return Ok(()) };
+        let Place::Queued(Claim { fence, revision, is_unused }) = self.place.get() else { return Ok(None) };
         let mut delete = Txn::from(Operation::delete(self.own_key()));
         if !(is_unused && self.all_claim) {
             let (keys, operand) =
@@ -186,13 +187,12 @@ impl Contender {
         } else {
             Operand::Revision(revision.cast_signed())
         };
-        self.transact(Txn {
-            compare: vec![self.own(Relation::Equal, claimed)],
-            ..Operation::Txn(delete).into()
-        })
-        .await?;
+        let compare = vec![self.own(Relation::Equal, claimed)];
+        let done = self.transact(Txn { compare, ..Operation::Txn(delete).into() }).await?;
         self.place.set(Place::Outside);
-        Ok(())
+        let holds =
+            matches!(&done.answer.results[..], [(_, OpAnswer::Txn(nested))] if nested.results.is_empty());
+        Ok(holds.then(|| LockOutcome::Acquired { key: self.key.clone(), fence, revision: done.revision }))
     }
 
     /// Of two writes with one idempotency key, only the first is applied. So either a write without effect rules the claim out for

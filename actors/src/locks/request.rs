@@ -29,6 +29,14 @@ pub async fn acquire(
     let contender = Contender::new(node, request, value)?;
     let (mut caller, outcome) = oneshot::channel();
     actix_rt::spawn(async move {
+        if let LeaseChoice::New(terms) = &contender.request.lease {
+            if let Err(error) =
+                leases::grant(&contender.node, terms.clone(), None, contender.deadline()).await
+            {
+                // If the lease exists all the same, it has no key and expires.
+                return drop(caller.send(Err(error)));
+            }
+        }
         let ended = async {
             tokio::select! { () = give_up => {} () = caller.closed() => {} }
         };
@@ -46,24 +54,20 @@ async fn run(
     permit: Option<Permit>,
     give_up: impl Future<Output = ()>,
 ) -> Result<LockOutcome, TxnError> {
-    let node = &contender.node;
-    let new_lease = if let LeaseChoice::New(terms) = &contender.request.lease { Some(terms) } else { None };
-    if let Some(terms) = new_lease {
-        leases::grant(node, terms.clone(), None, contender.deadline()).await?;
-    }
     let contend = async {
         contender.enqueue().await?;
         drop(permit);
-        let outcome = contender.wait(give_up).await;
-        if matches!(outcome, Ok(LockOutcome::GaveUp) | Err(_)) {
-            contender.leave().await.map_err(still_queued)?;
+        match contender.wait(give_up).await {
+            left @ (Ok(LockOutcome::GaveUp) | Err(_)) => {
+                contender.leave().await.map_err(still_queued)?.map_or(left, Ok)
+            }
+            done => done,
         }
-        outcome
     };
     let outcome =
         tokio::select! { outcome = contend => outcome?, () = keep_alive(contender) => LockOutcome::Removed };
-    if let (Some(terms), LockOutcome::Acquired { .. }) = (new_lease, &outcome) {
-        leases::keep_alive(node, terms.id, contender.deadline()).await.map_err(still_queued)?;
+    if let (LeaseChoice::New(terms), LockOutcome::Acquired { .. }) = (&contender.request.lease, &outcome) {
+        leases::keep_alive(&contender.node, terms.id, contender.deadline()).await.map_err(still_queued)?;
     }
     Ok(outcome)
 }
@@ -99,7 +103,7 @@ async fn try_clean_up(contender: &Contender) -> bool {
         LeaseChoice::New(terms) => {
             leases::revoke(&contender.node, terms.id, contender.deadline()).await.map(drop)
         }
-        LeaseChoice::Existing(_) => contender.leave().await,
+        LeaseChoice::Existing(_) => contender.leave().await.map(drop),
     };
     matches!(
         outcome,

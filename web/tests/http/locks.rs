@@ -1,11 +1,12 @@
 //! `/v1/locks/{name}`.
 
+use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use serde_json::json;
 
 use vaultdb_actors::{watch_stats, ProposeError};
-use vaultdb_kv::Key;
+use vaultdb_kv::{Key, ReadError};
 
 use crate::access::grants;
 use crate::client::Conn;
@@ -121,6 +122,21 @@ fn give_up_without_quorum(server: &TestServer, waiter: Conn) {
     drop(waiter);
     until("it has tried twice", || server.fake.commands_sent() == sent + 2);
     server.fake.react(None, Reaction::Commit);
+}
+
+/// The request fails before it has seen whether its key holds the lock.
+#[test]
+fn a_holder_that_asks_again_keeps_the_lock_and_is_told_so() {
+    let server = TestServer::start();
+    let body = with_lease(&grant(&server));
+    let held = server.post(LOCK, &body).ok();
+    let (mut again, reads) = (server.conn(), server.fake.read_requests.load(SeqCst));
+    server.fake.hold_reads();
+    again.send("POST", LOCK, "", Some(&body));
+    until("it reads what it has written", || server.fake.read_requests.load(SeqCst) > reads);
+    server.fake.set(|behavior| behavior.read_errors.push_back(ReadError::NoLeader));
+    server.fake.read_permits.add_permits(100);
+    assert_eq!(again.read(false).ok(), held);
 }
 
 #[test]
