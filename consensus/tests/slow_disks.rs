@@ -1,12 +1,13 @@
 //! A cluster whose disks need longer for an fsync than an election timeout elects a leader, keeps it and accepts writes. A leader
-//! that alone cannot apply entries hands over.
+//! that alone cannot apply entries hands over. A disk that fails leaves every write of a batch unknown.
 #![allow(clippy::unwrap_used)]
 
 mod support;
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use support::{eventually, Cluster, Plan};
+use support::{deadline, eventually, set, Cluster, Plan};
+use vaultdb_consensus::api::ProposeError;
 use vaultdb_consensus::Timing;
 use vaultdb_kv::FaultKind;
 
@@ -46,4 +47,14 @@ async fn a_leader_that_cannot_apply_hands_over() {
     cluster.put_among(&rest, "k", "new").await;
     drop(stall);
     cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_failed_fsync_during_a_batch_causes_no_panic() {
+    let cluster = Cluster::start_with(1, Plan { on_disk: true, ..Plan::default() }).await;
+    cluster.put_among(&[cluster.leader().await], "k", "old").await;
+    cluster.faults.inject(FaultKind::FsyncFail, FAULT_MAX);
+    let answers = cluster.nodes[0].propose(vec![set("k", "new"); 3], Instant::now(), deadline(20_000)).await;
+    // A panic has a reason of its own.
+    assert_eq!(answers[2], Err(ProposeError::Unknown { reason: "consensus stopped".into() }));
 }

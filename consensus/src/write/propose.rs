@@ -40,9 +40,11 @@ impl Proposer {
         self.time.stamp(&mut commands, deadline).await;
         failpoint::reach("write-handed");
         // An error means that openraft never received the batch.
-        let Ok(mut answers) = self.raft.client_write_many(commands).await else {
+        let Ok(answers) = self.raft.client_write_many(commands).await else {
             return vec![Err(ProposeError::Stopping); count];
         };
+        // If openraft stops, the stream ends early.
+        let mut answers = answers.fuse();
         let mut results = Vec::with_capacity(count);
         while results.len() < count {
             results.push(match timeout_at(deadline.into(), answers.next()).await {
