@@ -108,10 +108,8 @@ impl Holder<'_> {
         let (program, arguments) = self.args.command.split_first().expect("the command is required");
         let mut command = Command::new(program);
         // Not `VAULTDB_…`: those variables are settings.
-        command
-            .env("VAULT_FENCE", self.lock.fence.to_string())
-            .env("VAULT_LEASE", self.lock.lease.to_string());
-        let mut group = match ProcessGroup::start(command.args(arguments)) {
+        command.args(arguments).env("VAULT_FENCE", self.lock.fence.to_string());
+        let mut group = match ProcessGroup::start(&mut command, "VAULT_LEASE", &self.lock.lease.to_string()) {
             Ok(group) => group,
             Err(error) => {
                 remark(&format!("cannot start {}: {error}", program.display()));

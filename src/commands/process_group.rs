@@ -11,11 +11,22 @@ use std::task::Poll;
 
 use rustix::process::{kill_process_group, Pid, Signal};
 use tokio::signal::unix::{self, SignalKind};
+use vaultdb_kv::failpoint;
 
 const FORWARDED: [Signal; 6] =
     [Signal::HUP, Signal::INT, Signal::QUIT, Signal::TERM, Signal::USR1, Signal::USR2];
-/// Reads the id of a group, and kills the group when its input is closed.
-const WATCHDOG: &str = r#"read group && { read end; kill -KILL "-$group"; }"#;
+/// Reads the id of a group, and kills the group when its input is closed. If this process is killed before it has sent the id, the
+/// program already runs. The watchdog then finds it by a variable of its environment, which it gets as `$0`.
+const WATCHDOG: &str = r#"
+if read group; then
+    read end
+    kill -KILL "-$group"
+else
+    for file in $(grep -lsF "$0" /proc/[0-9]*/environ); do
+        group=${file#/proc/}
+        kill -KILL "-${group%/*}" 2>/dev/null
+    done
+fi"#;
 /// As in shells, the number of a fatal signal is added to it.
 const EXIT_SIGNALLED: i32 = 128;
 
@@ -27,14 +38,15 @@ pub struct ProcessGroup {
 }
 
 impl ProcessGroup {
-    pub fn start(command: &mut Command) -> io::Result<Self> {
+    /// The program gets `variable`, whose value no other process may have.
+    pub fn start(command: &mut Command, variable: &str, value: &str) -> io::Result<Self> {
         // Ctrl-Z is caught and dropped: it would suspend only this process.
         let caught =
             FORWARDED.into_iter().filter(|signal| !is_ignored(*signal)).chain([Signal::CHILD, Signal::TSTP]);
         let signals = caught.map(|signal| Ok((signal, unix::signal(SignalKind::from_raw(signal.as_raw()))?)));
         let signals = signals.collect::<io::Result<_>>()?;
         let watchdog = Command::new("/bin/sh")
-            .args(["-c", WATCHDOG])
+            .args(["-c", WATCHDOG, &format!("{variable}={value}")])
             .stdin(Stdio::piped())
             .process_group(0)
             .spawn()
@@ -43,7 +55,9 @@ impl ProcessGroup {
         if io::stdin().is_terminal() {
             command.stdin(Stdio::null());
         }
-        let group = Self { leader: command.process_group(0).spawn()?, watchdog, signals };
+        let group =
+            Self { leader: command.env(variable, value).process_group(0).spawn()?, watchdog, signals };
+        failpoint::stall("group-unannounced");
         writeln!(group.watchdog.stdin.as_ref().expect("it is piped"), "{}", group.leader.id())?;
         Ok(group)
     }

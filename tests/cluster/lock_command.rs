@@ -23,7 +23,11 @@ struct Job {
 
 impl Job {
     fn start(cluster: &Cluster, args: &[&str], script: &str) -> Self {
-        let mut process = lock(cluster, args, script).stdout(Stdio::piped()).spawn().unwrap();
+        Self::spawn(&mut lock(cluster, args, script))
+    }
+
+    fn spawn(command: &mut Command) -> Self {
+        let mut process = command.stdout(Stdio::piped()).spawn().unwrap();
         let line = BufReader::new(process.stdout.take().unwrap()).lines().next().unwrap().unwrap();
         let (grandchild, lease) = line.split_once(' ').unwrap();
         Self { process, grandchild: grandchild.into(), lease: lease.into() }
@@ -85,6 +89,14 @@ fn no_process_outlives_the_lock() {
         assert_eq!(job.exit_code(), Some(125), "{route}");
     }
     let job = start();
+    job.signal(Signal::KILL);
+    assert_eq!(job.exit_code(), None);
+}
+
+#[test]
+fn no_process_outlives_a_holder_that_is_killed_while_it_starts_the_command() {
+    let cluster = Cluster::start(1);
+    let job = Job::spawn(lock(&cluster, &["job"], JOB).env("VAULT_FAILPOINT", "group-unannounced:1"));
     job.signal(Signal::KILL);
     assert_eq!(job.exit_code(), None);
 }
