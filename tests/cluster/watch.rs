@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 use vaultdb_client::{Event, Watch, WatchOptions};
 
-use crate::support::snapshots::{leave_behind, metric, plan};
+use crate::support::snapshots::{leave_behind, metric, plan, try_metric};
 use crate::support::watch_check::{check_history, check_watch, Step};
 use crate::support::watchers::{block_on, client_of, Watchers};
 use crate::support::{eventually, Cluster, Plan};
@@ -37,7 +37,8 @@ fn watches_continue_across_two_snapshots_in_a_row() {
         cluster.links.as_ref().unwrap().heal();
         cluster.resume(victim);
         eventually("a snapshot is installed", WAIT_LIMIT, || {
-            (metric(&cluster, victim, INSTALLED) > installed).then_some(()).ok_or("none".into())
+            // Right after a pause, actix-http may answer 408: it counts the time for a request from a cached reading of the clock.
+            (try_metric(&cluster, victim, INSTALLED)? > installed).then_some(()).ok_or("none".into())
         });
     }
     watchers.verify();

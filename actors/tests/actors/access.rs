@@ -15,7 +15,7 @@ use vaultdb_kv::{
 use crate::clusters::{Cluster, Plan};
 use crate::common::{options, until, within, TestNode};
 
-const SECRET: &str = "a secret that all nodes of the cluster know";
+const SECRET: &str = "q3Jx0mV8c1T+Zr5uLw9aHk2dYe7NfB4sGp6iXo/CtUM=";
 /// Requests that may ask the leader at once.
 const LOOKUPS_MAX: usize = 1_024;
 
