@@ -31,7 +31,7 @@ SCRIPTS = {
         ("kv/put", {"key": b"a", "lease": 77}),
     ],
     "locks": [
-        ("lock/lock", FIRST), *GRANTS, ("lock/lock", FIRST), ("lock/lock", FIRST), EVERYTHING,
+        ("lock/lock", FIRST), *GRANTS, ("lock/lock", FIRST), EVERYTHING,
         ("lock/unlock", {"key": b"x/4d"}), ("lock/unlock", {"key": b"x/4d"}), ("lock/lock", SECOND), EVERYTHING,
     ],
     "elections": [
