@@ -81,6 +81,20 @@ def test_answers_are_equal(script, etcd, vaultdb):
     assert_equal(lambda cluster: [call(cluster, *step) for step in SCRIPTS[script]], etcd, vaultdb)
 
 
+def test_a_repeated_lock_differs_only_by_one_write_of_its_key(etcd, vaultdb):
+    def answers(cluster):
+        return [call(cluster, *step) for step in [*GRANTS, ("lock/lock", FIRST), ("lock/lock", FIRST), EVERYTHING]]
+
+    expected = answers(etcd)
+    expected[-2:] = [
+        answer.replace('"revision": "2"', '"revision": "3"')
+        .replace('"mod_revision": "2"', '"mod_revision": "3"')
+        .replace('"version": "1"', '"version": "2"')
+        for answer in expected[-2:]
+    ]
+    assert answers(vaultdb) == expected
+
+
 def test_short_ttl_is_raised(vaultdb):
     # The minimum of etcd depends on its election timeout. This is the default one.
     with servers.etcd(ETCD_ELECTION_TIMEOUT="1000") as etcd:
