@@ -85,5 +85,7 @@ against)
     ;;
 esac
 build --bin vaultdb
+suite="bench/suites/$name.py"
+if [ "$name" = clients ]; then suite=tests/rough_clients/clients.py; fi
 # Python stops the nodes that it started, also when it is interrupted.
-exec python3 -B "scripts/bench/$name.py" "${paths[@]}" "$@"
+PYTHONPATH=scripts/lib exec python3 -B "$suite" "${paths[@]}" "$@"

@@ -26,5 +26,5 @@ case " $* " in
 esac
 
 # Python stops the nodes, also when it is interrupted.
-export PYTHONPATH=scripts/bench
+export PYTHONPATH=scripts/lib
 exec python3 -B scripts/demo/demo.py --binary "$BINARY" "${runner[@]}" "$@"

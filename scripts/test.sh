@@ -80,9 +80,9 @@ ahead=$!
 trap 'kill -- "-$ahead" 2>/dev/null' EXIT
 step "tests" cargo test --workspace --locked --no-fail-fast
 step "unit tests of the demo" \
-    env PYTHONPATH=scripts/bench:scripts/demo python3 -B -m unittest discover -s scripts/demo/tests
-step "rough clients" \
-    python3 -B scripts/bench/clients.py --vaultdb "$DEBUG_BINARY" --data "${DEBUG_BINARY%/*/*}/bench/clients" --fast
+    env PYTHONPATH=scripts/lib:scripts/demo python3 -B -m unittest discover -s scripts/demo/tests
+step "rough clients" env PYTHONPATH=scripts/lib \
+    python3 -B tests/rough_clients/clients.py --vaultdb "$DEBUG_BINARY" --data "${DEBUG_BINARY%/*/*}/bench/clients" --fast
 step "generated requests" skippable api-fuzz
 step "comparison with etcd" env VAULTDB_BINARY="$DEBUG_BINARY" scripts/etcd-test.sh
 step "demo" demo
