@@ -144,12 +144,12 @@ fn the_death_of_a_leader_is_told() {
 fn rules_and_board_name_what_there_is() {
     let documented = documented();
     assert!(documented.len() >= CONTRACT.len(), "the table was found");
-    let board: Value = serde_json::from_str(&file("config/grafana.json")).unwrap();
+    let board: Value = serde_json::from_str(&file("deploy/monitoring/grafana.json")).unwrap();
     let exprs: Vec<String> = board["panels"].as_array().unwrap().iter().flat_map(targets).collect();
     assert!(exprs.len() > 20);
     for (what, text) in [
-        ("alerts.yml", file("config/alerts.yml")),
-        ("alerts_test.yml", file("config/alerts_test.yml")),
+        ("alerts.yml", file("deploy/monitoring/alerts.yml")),
+        ("alerts_test.yml", file("deploy/monitoring/alerts_test.yml")),
         ("grafana.json", exprs.join("\n")),
     ] {
         let names = named(&text);
@@ -168,8 +168,8 @@ fn targets(panel: &Value) -> Vec<String> {
 /// Each alert has a summary, a description, and a link to its runbook. `tests/architecture` follows the links.
 #[test]
 fn alerts_lead_to_their_runbook() {
-    let rules = file("config/alerts.yml");
-    let tests = file("config/alerts_test.yml");
+    let rules = file("deploy/monitoring/alerts.yml");
+    let tests = file("deploy/monitoring/alerts_test.yml");
     let alerts: Vec<&str> = rules.split("- alert: ").skip(1).collect();
     assert!(alerts.len() >= 12);
     for alert in alerts {
@@ -183,15 +183,15 @@ fn alerts_lead_to_their_runbook() {
 
 #[test]
 fn promtool_accepts_the_rules() {
-    let config = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("config");
+    let folder = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("deploy/monitoring");
     for arguments in [
         ["check", "rules", "alerts.yml"],
         ["check", "config", "prometheus.yml"],
         ["test", "rules", "alerts_test.yml"],
     ] {
-        let run = Command::new("promtool").args(arguments).current_dir(&config).output();
+        let run = Command::new("promtool").args(arguments).current_dir(&folder).output();
         let Ok(output) = run else {
-            skip("promtool's checks of config/", "promtool is not installed (Debian's package prometheus)");
+            skip("promtool's checks of the rules", "promtool is not installed (Debian's package prometheus)");
             return;
         };
         let said = [output.stdout, output.stderr].concat();

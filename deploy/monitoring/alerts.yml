@@ -1,5 +1,5 @@
 # Prometheus alerts for a VaultDB cluster. docs/troubleshooting.md says how to respond to each.
-# To test this file: promtool test rules config/alerts_test.yml
+# To test this file: promtool test rules deploy/monitoring/alerts_test.yml
 groups:
   - name: vaultdb
     rules:

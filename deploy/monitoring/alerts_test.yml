@@ -1,4 +1,4 @@
-# promtool test rules config/alerts_test.yml
+# promtool test rules deploy/monitoring/alerts_test.yml
 rule_files:
   - alerts.yml
 
