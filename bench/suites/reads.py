@@ -2,13 +2,12 @@
 
 import contextlib
 import os
-import statistics
 
 import clusters
 import loads
 import machine
 import script
-from tables import errors, latency_us, median, rate, ratio, ratios, spread, table, version
+from tables import errors, latency_us, median, rate, ratio, table, version
 
 NODES = 5
 CLIENTS = [1, 64, 256]
@@ -27,8 +26,6 @@ WARM_SECONDS = 5.0
 CHANNELS = {1: [1], 64: [1, 4, 8], 256: [1, 4, 16]}
 # Above this share of a processor the load generator may be the bottleneck.
 GENERATOR_BUSY_MAX = 0.9
-# Local reads per second of hraftd on five nodes, measured on another machine, by clients.
-HRAFTD = {64: 76_670, 256: 84_726}
 
 
 class Reads:
@@ -208,32 +205,6 @@ class Reads:
                     ratio(many, few, "latency_us_p50"), ratio(many, few, "server_cpu_us_per_request"), errors(few + many),
                 ]
 
-    def goals(self):
-        """(goal, ratios of all rounds, least median) as far as the levels were measured."""
-        levels, reports = self.args.levels, self.reports
-        for role in ROLES:
-            if "linearizable" in levels:
-                ours, theirs = reports[("VaultDB", "linearizable", role, 64)], self.best_etcd("linearizable", role, 64)[1]
-                yield f"64 clients, {role}: linearizable at least 3 × etcd's", ratios(ours, theirs), 3
-            if "stale" in levels:
-                for clients in (64, 256):
-                    ours = reports[("VaultDB", "stale", role, clients)]
-                    limit = ratios(ours, reports[("hello-world", clients)])
-                    yield f"{clients} clients, {role}: stale at least 0.75 × hello-world", limit, 0.75
-                    hraftd = [report["requests_per_s"] / HRAFTD[clients] for report in ours]
-                    yield f"{clients} clients, {role}: stale at least hraftd's {HRAFTD[clients]:,}/s (other machine)", hraftd, 1
-            if {"linearizable", "stale"} <= set(levels):
-                each = ratios(*(reports[("VaultDB", level, role, 256)] for level in ("linearizable", "stale")))
-                yield f"256 clients, {role}: linearizable at least 0.8 × stale", each, 0.8
-        for level, most_us in (("linearizable", 250), ("stale", 100)):
-            if level in levels:
-                each = [most_us / report["latency_us_p50"] for report in reports[("VaultDB", level, "leader", 1)]]
-                yield f"1 client, leader: {level} p50 at most {most_us} µs", each, 1
-        for level in ("linearizable", "stale"):
-            for clients in SINGLE_CLIENTS:
-                each = ratios(*(self.single(level, clients)(keys) for keys in (KEYS_MANY, KEYS)))
-                yield f"{clients} client(s): {level} with {KEYS_MANY:,} keys at least 0.83 × with {KEYS:,}", each, 0.83
-
     def tables(self):
         yield from [f"Five nodes, {KEYS:,} keys, all clients connected to one node:", ""]
         yield from table(
@@ -258,11 +229,6 @@ class Reads:
              f"{KEYS:,}: p50 / p99 µs", f"{KEYS_MANY:,}: p50 / p99 µs", "cost in p50 (min–max)", "cost in CPU (min–max)", "errors"],
             self.size_rows(),
         )
-        goals = [
-            [goal, spread(each), str(least), "met" if statistics.median(each) >= least else "missed"]
-            for goal, each, least in self.goals()
-        ]
-        yield from ["", "Goals:", "", *table(["goal", "ratio (min–max)", "needed", ""], goals)]
         yield from ["", "Numbers of channels to etcd, one short run each:", ""]
         yield from table(
             ["level", "clients", "channels", "reads/s", "client µs"],

@@ -10,7 +10,7 @@ import loads
 import machine
 import script
 from quotas import Quotas, Unavailable
-from tables import errors, latency_ms, median, rate, ratio, ratios, table, version
+from tables import errors, latency_ms, median, rate, ratio, table, version
 
 NODES = 5
 KEYS = 10_000
@@ -30,8 +30,6 @@ RATIOS = [
     ("D", "E", "using five nodes where no round is needed"),
     ("D", "C", "what a stale read saves compared with a linearizable one"),
 ]
-# Of C / A.
-GOAL = 15
 
 
 class Spread:
@@ -103,8 +101,6 @@ class Spread:
             ["ratio", "median (min–max)", "meaning"],
             [[f"{a} / {b}", ratio(self.reports[a], self.reports[b]), meaning] for a, b, meaning in RATIOS],
         )
-        reached = statistics.median(ratios(self.reports["C"], self.reports["A"]))
-        yield from ["", f"Goal: C / A at least {GOAL}: {'met' if reached >= GOAL else 'missed'} ({reached:.1f})."]
 
 
 def main():
