@@ -38,8 +38,10 @@ demo: build ## Inject faults into five nodes under load and check that no write 
 	@scripts/demo.sh $(ARGS)
 
 .PHONY: quick
-quick: install-deps ## Check formatting and lints, run the unit tests: before every commit
+quick: ## Check formatting and lints, run the unit tests: before every commit
+	@scripts/install-deps.sh --quick
 	@$(CARGO) fmt --all --check
+	@scripts/lint.sh
 	@$(CARGO) clippy --workspace --all-targets --locked -- -D warnings
 	@$(CARGO) test --workspace --locked --lib --bins
 

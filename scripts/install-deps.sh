@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Installs the missing build dependencies besides Rust, on Debian and derived systems. Adds those of the tests with --test, of the
-# demo and the packages with --containers, of the benchmarks with --bench, and of the comparison with etcd with --compare.
+# demo and the packages with --containers, of the benchmarks with --bench, of the comparison with etcd with --compare, and of the
+# lints with --quick.
 set -euo pipefail
 
 say() { printf 'install-deps: %s\n' "$*"; }
@@ -13,9 +14,9 @@ case "${1:-}" in
 "") ;;
 --test) with_tests=yes with_containers=yes with_python=yes ;;
 --containers) with_containers=yes with_python=yes ;;
---bench) with_python=yes ;;
+--bench | --quick) with_python=yes ;;
 --compare) with_python=yes with_compare=yes ;;
-*) say "unknown argument \"$1\"; usage: install-deps.sh [--test | --containers | --bench | --compare]" >&2; exit 2 ;;
+*) say "unknown argument \"$1\"; usage: install-deps.sh [--quick | --test | --containers | --bench | --compare]" >&2; exit 2 ;;
 esac
 
 have() { command -v "$1" >/dev/null 2>&1; }

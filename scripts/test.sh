@@ -41,12 +41,6 @@ skippable() {
     return "$status"
 }
 
-python_types() {
-    local tools
-    tools="$(scripts/python-tool.sh mypy==1.18.2)" || return
-    "$tools/mypy" --strict --python-version 3.10 --cache-dir /dev/null clients/python/vaultdb.py
-}
-
 demo() {
     local screen status=0
     screen="$(VAULTDB_BINARY="$DEBUG_BINARY" scripts/demo.sh --fast --processes --rate 50)" || status=$?
@@ -69,7 +63,7 @@ if cargo fmt --version >/dev/null 2>&1; then
 else
     SKIPPED+=("formatting (rustfmt is not installed)")
 fi
-step "types of the Python client" python_types
+step "lints of Python and shell" scripts/lint.sh
 step "previous release" previous_release
 step "build" cargo test --workspace --locked --no-run
 # In a process group of its own, so that it can be ended as a whole.

@@ -1,0 +1,40 @@
+#!/usr/bin/env bash
+# Unpacks packages of a Debian release into a cache, named after the first, and prints the directory of their programs:
+# scripts/debian-programs.sh SUITE PACKAGE...
+#
+# They come from the Debian mirror that apt uses, and apt checks the signatures. Nothing is installed, and no root is needed.
+set -euo pipefail
+
+die() { printf 'debian-programs: %s\n' "$*" >&2; exit 1; }
+
+[ $# -ge 2 ] || die "usage: debian-programs.sh SUITE PACKAGE..."
+suite="$1"
+shift
+cache="${XDG_CACHE_HOME:-$HOME/.cache}/vaultdb"
+unpacked="$cache/$suite-$1"
+
+if [ ! -d "$unpacked" ]; then
+    command -v apt-get >/dev/null || die "this system has no apt-get"
+    # shellcheck disable=SC2016 # apt expands it.
+    mirror="$(apt-get indextargets --format '$(REPO_URI)' 'Origin: Debian' 'Label: Debian' | sed -n 1p)"
+    [ -n "$mirror" ] || die "apt knows no Debian mirror; on Debian, run apt-get update"
+
+    mkdir -p "$cache"
+    work="$(mktemp -d "$unpacked.XXXXXX")"
+    trap 'rm -rf "$work"' EXIT
+    cd "$work"
+    mkdir -p lists/partial
+    echo "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] $mirror $suite main" >sources.list
+    # The hooks of the system's configuration would update or clean the system's caches.
+    printf '#clear APT::Update::%s;\n' Pre-Invoke Post-Invoke Post-Invoke-Success >apt.conf
+    apt=(
+        apt-get -qq -c apt.conf -o "Dir::Etc::SourceList=$work/sources.list" -o Dir::Etc::SourceParts=- -o "Dir::State::Lists=$work/lists"
+        -o Dir::State::Status=/dev/null -o "Dir::Cache=$work" -o Acquire::Languages=none -o "APT::Sandbox::User=$(id -un)"
+    )
+    "${apt[@]}" update --error-on=any >&2
+    "${apt[@]}" download "$@" >&2
+    for package in ./*.deb; do dpkg -x "$package" root; done
+    # Another run may have been faster.
+    mv -T root "$unpacked" 2>/dev/null || [ -d "$unpacked" ] || die "cannot create $unpacked"
+fi
+echo "$unpacked/usr/bin"
