@@ -18,13 +18,14 @@ use vaultdb_actors::{NodeHandle, System};
 use vaultdb_config::Config;
 use vaultdb_consensus::bootstrap::{boot, wait_for_leader};
 use vaultdb_consensus::Consensus;
+use vaultdb_edge::Edge;
 use vaultdb_etcd::EtcdServer;
 use vaultdb_kv::{DiskBudget, Faults};
 use vaultdb_web::ServerHandle;
 
 use crate::data_dir_lock::DataDirLock;
 use crate::failure::Failure;
-use crate::node_options::{actor_options, boot_options, etcd_options, node_info, web_options};
+use crate::node_options::{actor_options, boot_options, edge_options, etcd_options, node_info, web_options};
 use crate::parent_process::exit_with_parent;
 use crate::repeated_logs::RepeatedLogs;
 use crate::security::{print_first_steps, Mode, Security};
@@ -162,9 +163,11 @@ fn start_servers(
         vaultdb_config::http_workers(config, std::thread::available_parallelism().map_or(1, usize::from));
     let options = web_options(config, security);
     let etcd_options = etcd_options(config, &options, workers);
-    let (server, http) = vaultdb_web::serve(http, workers, options, node.clone())
+    let edge =
+        Edge::start(&config.id, &edge_options(config)).map_err(|error| Failure::Other(error.to_string()))?;
+    let (server, http) = vaultdb_web::serve(http, workers, options, edge.clone(), node.clone())
         .map_err(|error| Failure::Other(format!("HTTP server: {error}")))?;
-    let etcd = etcd.map(|listener| EtcdServer::start(listener, etcd_options, http.edge.clone(), &node));
+    let etcd = etcd.map(|listener| EtcdServer::start(listener, etcd_options, edge, &node));
     let etcd = etcd.transpose().map_err(|error| Failure::Other(format!("etcd server: {error}")))?;
     Ok((Servers { http, etcd }, rt::spawn(server)))
 }

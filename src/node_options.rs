@@ -5,12 +5,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use vaultdb_actors::edge::connections_max;
-use vaultdb_actors::{HealthOptions, NodeInfo, Options, SpaceOptions};
+use vaultdb_actors::{connections_max, HealthOptions, NodeInfo, Options, SpaceOptions};
 use vaultdb_client::Client;
 use vaultdb_config::Config;
 use vaultdb_consensus::bootstrap::{BootOptions, FormOptions};
 use vaultdb_consensus::{Autopilot, HistoryOptions, NodeOptions, RaftOptions, ScrubOptions, Timing};
+use vaultdb_edge::EdgeOptions;
 use vaultdb_etcd::EtcdOptions;
 use vaultdb_kv::{DiskBudget, Faults, Limits, MemberAddr};
 use vaultdb_storage::{LogOptions, StoreOptions};
@@ -80,22 +80,28 @@ fn health_options(config: &Config) -> HealthOptions {
     }
 }
 
-pub fn web_options(config: &Config, security: Option<&Security>) -> WebOptions {
-    let credentials = security.map(Security::credentials).unwrap_or_default();
+pub fn edge_options(config: &Config) -> EdgeOptions {
     let own_hosts = [&config.haddr, &config.advertise_haddr].into_iter();
     let own_hosts = own_hosts.chain(&config.etcd_addr).chain(&config.advertise_etcd_addr);
-    WebOptions {
-        security: security.map(Security::web),
-        client: Client::new(vaultdb_client::Limits::default(), credentials),
-        metrics_public: config.metrics_public,
+    EdgeOptions {
         rate_limit_per_token: u32::try_from(config.rate_limit_per_token).ok().filter(|limit| *limit > 0),
         allowed_hosts: own_hosts.chain(&config.allowed_hosts).cloned().collect(),
         audit_log: config.audit_log.clone(),
         audit_writes: config.audit_writes,
+        requests_in_flight_max: usize_of(config.requests_in_flight_max),
+        ..EdgeOptions::default()
+    }
+}
+
+pub fn web_options(config: &Config, security: Option<&Security>) -> WebOptions {
+    let credentials = security.map(Security::credentials).unwrap_or_default();
+    WebOptions {
+        security: security.map(Security::web),
+        client: Client::new(vaultdb_client::Limits::default(), credentials),
+        metrics_public: config.metrics_public,
         limits: Limits { value_bytes_max: usize_of(config.value_bytes_max) },
         read_consistency: config.read_consistency,
         request_timeout: Duration::from_millis(config.request_timeout_ms),
-        requests_in_flight_max: usize_of(config.requests_in_flight_max),
         shutdown_timeout: Duration::from_millis(config.shutdown_drain_ms_max),
         ..WebOptions::new(&config.id)
     }

@@ -7,10 +7,9 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use futures::stream::{iter, Stream, StreamExt, TryStreamExt};
 use vaultdb_kv::backup::{encode_record, BackupEncoder, BackupHeader};
-use vaultdb_kv::{unix_ms, Freshness, Lease, ListQuery, Page, ReadError};
+use vaultdb_kv::{unix_ms, Freshness, Lease, ListQuery, Overload, Page, ReadError};
 use vaultdb_storage::LogId;
 
-use crate::edge::Overload;
 use crate::handle::WorkerHandle;
 use crate::leases;
 use crate::page_stream::PageStream;

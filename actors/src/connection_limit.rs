@@ -13,8 +13,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use rustix::process::{getrlimit, Resource};
 use tokio::time::sleep;
-
-use crate::overload::Overload;
+use vaultdb_kv::Overload;
 
 /// One address leaves one of this many places to others. It gets the rest because it may be that of a load balancer.
 const OTHERS_SHARE: usize = 4;

@@ -4,9 +4,8 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use futures::stream::{try_unfold, Stream};
-use vaultdb_kv::{EncodeItem, Freshness, Key, ListQuery, Page, PageRequest, ReadError};
+use vaultdb_kv::{EncodeItem, Freshness, Key, ListQuery, Overload, Page, PageRequest, ReadError};
 
-use crate::edge::Overload;
 use crate::handle::WorkerHandle;
 use crate::store::listings::{Listing, ListingId};
 use crate::store::ScanFrom;

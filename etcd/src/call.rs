@@ -8,8 +8,8 @@ use hyper::StatusCode;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::spawn_blocking;
 use tonic::Code;
-use vaultdb_actors::edge::{audit_name, AuditEntry, RECHECK_AFTER};
 use vaultdb_actors::{leaderless, TokenCheck, LEADERLESS_BRIEFLY};
+use vaultdb_edge::{audit_name, AuditEntry, RECHECK_AFTER};
 use vaultdb_kv::limits::REQUEST_TIMEOUT_MS_MAX;
 use vaultdb_kv::{Need, Principal, ReadError};
 

@@ -16,7 +16,8 @@ use hyper_util::server::conn::auto::Builder;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
-use vaultdb_actors::edge::{accept_tls, Socket, Spare};
+use vaultdb_actors::Spare;
+use vaultdb_edge::{accept_tls, Socket};
 
 use crate::outbox::Outbox;
 use crate::router;

@@ -8,8 +8,8 @@ use std::fmt::Display;
 
 use hyper::StatusCode;
 use tonic::Code;
-use vaultdb_actors::edge::{BodyError, Foreign, Overload};
-use vaultdb_kv::{AdminError, BadInput, ReadError, Refusal, TxnError, WriteError};
+use vaultdb_edge::{BodyError, Foreign};
+use vaultdb_kv::{AdminError, BadInput, Overload, ReadError, Refusal, TxnError, WriteError};
 
 /// Errors of the decoder quote the request.
 const TEXT_CHARS_MAX: usize = 512;

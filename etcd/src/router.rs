@@ -12,8 +12,8 @@ use hyper::header::{HeaderValue, ORIGIN};
 use hyper::{Request, StatusCode};
 use tokio::time::timeout_at;
 use tonic::Code;
-use vaultdb_actors::edge::{collect_body, Permit};
 use vaultdb_actors::{leader_lost, leaderless, LEADERLESS_MAX};
+use vaultdb_edge::{collect_body, Permit};
 use vaultdb_kv::limits::BATCH_BYTES_MAX;
 use vaultdb_kv::Need;
 

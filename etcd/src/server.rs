@@ -13,8 +13,8 @@ use tokio::net::TcpListener;
 use tokio::sync::mpsc::{unbounded_channel, UnboundedSender};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{sleep, timeout};
-use vaultdb_actors::edge::{raise_backlog, Edge, Place, StopSignal};
-use vaultdb_actors::NodeHandle;
+use vaultdb_actors::{NodeHandle, Place};
+use vaultdb_edge::{raise_backlog, Edge, StopSignal};
 
 use crate::connection;
 use crate::method::{Access, Method, METHODS};

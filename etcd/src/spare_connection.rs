@@ -12,7 +12,8 @@ use hyper::service::service_fn;
 use hyper::{Method, Request};
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
-use vaultdb_actors::edge::{accept_tls, Socket, Spare};
+use vaultdb_actors::Spare;
+use vaultdb_edge::{accept_tls, Socket};
 
 use crate::answer::failure;
 use crate::router;

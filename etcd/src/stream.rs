@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use futures::stream::{unfold, Stream, StreamExt};
 use tokio::time::sleep;
-use vaultdb_actors::edge::token_ended;
 use vaultdb_actors::{leader_lost, LagCheck, WorkerHandle, LEADERLESS_BRIEFLY, LEADERLESS_MAX};
+use vaultdb_edge::token_ended;
 
 use crate::answer::AnswerBody;
 use crate::call::Call;

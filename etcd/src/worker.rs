@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 use rustls::ServerConfig;
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
 use tokio::time::{sleep, timeout_at};
-use vaultdb_actors::edge::{ConnectionLimit, Edge, MethodCounters, StopSignal};
-use vaultdb_actors::WorkerHandle;
+use vaultdb_actors::{ConnectionLimit, WorkerHandle};
+use vaultdb_edge::{Edge, MethodCounters, StopSignal};
 use vaultdb_kv::{NodeId, Revision};
 
 use crate::error::Error;

@@ -14,6 +14,14 @@ use crate::limits::{
     LEASED_KEY_BYTES_MAX, LEASES_MAX, TXN_ANSWER_BYTES_MAX, TXN_KEYS_MAX, TXN_KEY_BYTES_MAX,
 };
 
+/// A limit is reached, so a request or a connection is refused at once.
+#[derive(Debug, Clone, Copy)]
+pub struct Overload {
+    pub max: usize,
+    /// What is counted.
+    pub noun: &'static str,
+}
+
 #[derive(Debug, Clone, PartialEq, Eq, Error, Serialize, Deserialize)]
 pub enum WriteError {
     /// Not applied.

@@ -36,7 +36,7 @@ pub use command::{Applied, ApplyResult, Command, Limits};
 pub use conditional_write::{Attempt, Condition, ConditionalWrite, Fingerprint, IdempotencyKey, Write};
 pub use consistency::{Consistency, Freshness};
 pub use disk_budget::{DiskBudget, DiskThresholds, DiskUsage, Shortage};
-pub use error::{AdminError, ReadError, Refusal, TxnError, WriteError};
+pub use error::{AdminError, Overload, ReadError, Refusal, TxnError, WriteError};
 pub use faults::{ActiveFault, FaultKind, Faults};
 pub use histogram::{Histogram, HistogramSnapshot};
 pub use history::{Difference, HistorySpan, Interest, KeyEvent, KeyEvents};

@@ -26,6 +26,7 @@ const CRATES: &[(&str, &[&str])] = &[
         &[
             "vaultdb-web",
             "vaultdb-etcd",
+            "vaultdb-edge",
             "vaultdb-actors",
             "vaultdb-consensus",
             "vaultdb-storage",
@@ -35,8 +36,9 @@ const CRATES: &[(&str, &[&str])] = &[
             "vaultdb-kv",
         ],
     ),
-    ("vaultdb-web", &["vaultdb-actors", "vaultdb-client", "vaultdb-kv"]),
-    ("vaultdb-etcd", &["vaultdb-actors", "vaultdb-kv"]),
+    ("vaultdb-web", &["vaultdb-edge", "vaultdb-actors", "vaultdb-client", "vaultdb-kv"]),
+    ("vaultdb-etcd", &["vaultdb-edge", "vaultdb-actors", "vaultdb-kv"]),
+    ("vaultdb-edge", &["vaultdb-actors", "vaultdb-kv"]),
     ("vaultdb-actors", &["vaultdb-consensus", "vaultdb-storage", "vaultdb-kv"]),
     ("vaultdb-consensus", &["vaultdb-storage", "vaultdb-client", "vaultdb-kv"]),
     ("vaultdb-storage", &["vaultdb-kv"]),
@@ -157,9 +159,20 @@ fn checker_rejects_bad_arrows() {
 #[test]
 fn files_of_a_crate_form_layers() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    for name in
-        ["kv", "config", "client", "storage", "consensus", "actors", "web", "etcd", "bench", "sim", ""]
-    {
+    for name in [
+        "kv",
+        "config",
+        "client",
+        "storage",
+        "consensus",
+        "actors",
+        "edge",
+        "web",
+        "etcd",
+        "bench",
+        "sim",
+        "",
+    ] {
         let src = root.join(name).join("src");
         let file = ["lib.rs", "main.rs"].map(|file| src.join(file)).into_iter().find(|file| file.exists());
         let read = source_graph::Crate::read(&file.expect("a root file"));

@@ -7,8 +7,8 @@ use std::time::Instant;
 
 use actix_web::http::header::{HeaderMap, AUTHORIZATION};
 use actix_web::HttpRequest;
-use vaultdb_actors::edge::{is_token_valid, token_ended, RECHECK_AFTER};
 use vaultdb_actors::TokenCheck;
+use vaultdb_edge::{is_token_valid, token_ended, RECHECK_AFTER};
 use vaultdb_kv::{Consistency, Freshness, Need, Principal, ReadError};
 
 use crate::caller::Caller;
@@ -96,7 +96,7 @@ pub(crate) fn authorize(
     raw_key: &str,
 ) -> Result<(), Problem> {
     if let Some(who) = caller.principal() {
-        worker.shared.rate_limits.admit_principal(who, Instant::now())?;
+        worker.shared.edge.rate_limits.admit_principal(who, Instant::now())?;
     }
     match access {
         Access::Public => Ok(()),

@@ -2,7 +2,7 @@
 
 use actix_web::http::StatusCode;
 use actix_web::{HttpMessage, HttpRequest};
-use vaultdb_actors::edge::{audit_name, AuditEntry, AuditLog};
+use vaultdb_edge::{audit_name, AuditEntry, AuditLog};
 use vaultdb_kv::access::Principal;
 use vaultdb_kv::KeySet;
 

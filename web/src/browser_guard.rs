@@ -2,7 +2,7 @@
 
 use actix_web::http::header::HeaderValue;
 use actix_web::HttpRequest;
-use vaultdb_actors::edge::{BrowserGuard, Foreign};
+use vaultdb_edge::{BrowserGuard, Foreign};
 
 use crate::problem::{Code, Problem};
 use crate::request::key_path::echo;

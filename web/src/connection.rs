@@ -14,7 +14,8 @@ use bytes::Bytes;
 use futures::future::Either;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{sleep, timeout, Instant, Sleep};
-use vaultdb_actors::edge::{accept_tls, Place, Socket, Spare};
+use vaultdb_actors::{Place, Spare};
+use vaultdb_edge::{accept_tls, Socket};
 
 use crate::pipeline::Pipeline;
 use crate::worker::Shared;

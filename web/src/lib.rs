@@ -33,10 +33,8 @@ use actix_web::dev::{self, fn_service, AppConfig, Server, ServiceRequest, Servic
 use actix_web::rt::net::TcpStream;
 use actix_web::App;
 use futures::FutureExt;
-use vaultdb_actors::edge::{
-    connections_max, raise_backlog, Admission, AuditLog, BrowserGuard, Edge, RateLimits, Spare, StopSignal,
-};
-use vaultdb_actors::NodeHandle;
+use vaultdb_actors::{connections_max, NodeHandle, Spare};
+use vaultdb_edge::{raise_backlog, Edge, StopSignal};
 
 pub use dashboard::cluster::WATCHERS_MAX;
 pub use options::{WebOptions, WebSecurity};
@@ -55,8 +53,6 @@ use crate::worker::Shared;
 pub struct ServerHandle {
     server: dev::ServerHandle,
     stop: StopSignal,
-    /// For the etcd port.
-    pub edge: Edge,
 }
 
 impl ServerHandle {
@@ -72,27 +68,23 @@ impl ServerHandle {
 /// must be awaited in a running actix system.
 ///
 /// # Errors
-/// If the listener or the audit log cannot be used.
+/// If the listener cannot be used.
 pub fn serve(
     listener: TcpListener,
     workers: usize,
     options: WebOptions,
+    edge: Edge,
     node: NodeHandle,
 ) -> std::io::Result<(Server, ServerHandle)> {
-    let admission = Admission::new(options.requests_in_flight_max, options.body_bytes_in_flight_max);
-    let audit_log = AuditLog::start(&options.node_name, options.audit_log.as_deref(), options.audit_writes)?;
     let shared = Arc::new(Shared {
         options: options.clone(),
-        audit_log: Arc::new(audit_log),
-        browser_guard: Arc::new(BrowserGuard::new(&options.allowed_hosts)),
         connection_limit: node.limit_connections("http", connections_max(workers)),
-        admission: Arc::new(admission),
         unsent_answers: Arc::new(UnsentAnswers::new(options.unsent_bytes_max)),
-        counters: RequestCounters::default(),
+        counters: RequestCounters::new(edge.etcd_calls.clone()),
         stop: StopSignal::default(),
-        rate_limits: Arc::new(RateLimits::new(options.rate_limit_per_token)),
+        edge,
     });
-    let (stop, edge) = (shared.stop.clone(), shared.edge());
+    let stop = shared.stop.clone();
     let history = Arc::new(TrafficHistory::new());
     actix_web::rt::spawn(record_traffic(Arc::downgrade(&history), Arc::downgrade(&shared)));
     let hub = Arc::new(Hub::default());
@@ -108,7 +100,7 @@ pub fn serve(
             serve_connections(router, shared.clone())
         })?
         .run();
-    let handle = ServerHandle { server: server.handle(), stop, edge };
+    let handle = ServerHandle { server: server.handle(), stop };
     Ok((server, handle))
 }
 
@@ -183,7 +175,7 @@ mod tests {
     use std::sync::atomic::{AtomicBool, Ordering};
     use std::task::{Context, Wake, Waker};
 
-    use vaultdb_actors::edge::Socket;
+    use vaultdb_edge::Socket;
 
     use crate::pipeline::WAITING_MAX;
 

@@ -1,6 +1,5 @@
 //! Security, limits and timeouts of the HTTP server.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -29,25 +28,13 @@ pub struct WebOptions {
     pub client: Client,
     /// Whether `/metrics` needs no token.
     pub metrics_public: bool,
-    /// Requests per second that this node takes from each token. More are refused with 429.
-    pub rate_limit_per_token: Option<u32>,
-    /// Names by which clients may address this node, besides `localhost` and IP addresses. Ports are ignored.
-    pub allowed_hosts: Vec<String>,
     /// Whether others than users of this machine can use this node without a token. The dashboard then warns.
     pub insecure: bool,
-    /// The file of the audit log; without one, its lines go to the normal log.
-    pub audit_log: Option<PathBuf>,
-    /// Whether it has the writes of keys.
-    pub audit_writes: bool,
     pub limits: Limits,
     /// Consistency level of reads that name none.
     pub read_consistency: Consistency,
     /// Timeout of requests that name none.
     pub request_timeout: Duration,
-    /// Requests in flight over all workers. More are refused with 429. Waiting ones get a quarter of the places.
-    pub requests_in_flight_max: usize,
-    /// Bytes of request bodies in memory over all workers. More are refused with 429. Slow ones get a quarter.
-    pub body_bytes_in_flight_max: usize,
     /// Bytes of large answers that clients have not read, over all workers. More are refused with 429.
     pub unsent_bytes_max: usize,
     /// Time after which an idle connection is closed.
@@ -73,16 +60,10 @@ impl WebOptions {
             security: None,
             client: Client::new(Default::default(), Default::default()),
             metrics_public: false,
-            rate_limit_per_token: None,
-            allowed_hosts: Vec::new(),
             insecure: false,
-            audit_log: None,
-            audit_writes: false,
             limits: Limits::default(),
             read_consistency: Consistency::default(),
             request_timeout: Duration::from_millis(REQUEST_TIMEOUT_MS_DEFAULT),
-            requests_in_flight_max: 4_096,
-            body_bytes_in_flight_max: 192 * 1024 * 1024,
             unsent_bytes_max: 128 * 1024 * 1024,
             keep_alive: Duration::from_secs(75),
             request_head_timeout: Duration::from_secs(10),

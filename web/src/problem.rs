@@ -6,9 +6,11 @@ use std::borrow::Cow;
 
 use actix_web::http::StatusCode;
 use serde::Serialize;
-use vaultdb_actors::edge::{Overload, RateExceeded};
+use vaultdb_edge::RateExceeded;
 use vaultdb_kv::limits::{BATCH_BYTES_MAX, BATCH_PAIRS_MAX, KEY_BYTES_MAX, TXN_LIST_MAX};
-use vaultdb_kv::{AdminError, BadInput, Consistency, ReadError, Refusal, Revision, TxnError, WriteError};
+use vaultdb_kv::{
+    AdminError, BadInput, Consistency, Overload, ReadError, Refusal, Revision, TxnError, WriteError,
+};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Code {

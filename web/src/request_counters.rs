@@ -8,19 +8,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use actix_web::http::StatusCode;
-use vaultdb_actors::edge::CallCounters;
+use vaultdb_edge::{CallCounters, LATENCY_BOUNDS_US};
 use vaultdb_kv::{Histogram, HistogramSnapshot};
 
 use crate::route::{Route, Verb, ROUTES};
 
-/// Upper bounds of the latency buckets, from a cached read to the longest timeout. Each is at most 1.5 times the one
-/// before. Requests that time out take slightly more than 5 s by default, so a narrow bucket follows that bound.
-pub(crate) const LATENCY_BOUNDS_US: &[u64] = &[
-    50, 75, 100, 150, 200, 250, 350, 500, 750, 1_000, 1_500, 2_000, 2_500, 3_500, 5_000, 7_500, 10_000,
-    15_000, 20_000, 25_000, 35_000, 50_000, 75_000, 100_000, 150_000, 200_000, 250_000, 350_000, 500_000,
-    750_000, 1_000_000, 1_500_000, 2_000_000, 2_500_000, 3_500_000, 5_000_000, 5_100_000, 6_000_000,
-    7_500_000, 10_000_000, 15_000_000, 20_000_000, 25_000_000, 35_000_000, 50_000_000, 60_000_000,
-];
 /// Every status that handlers return. 0 stands for any other, so that a scrape shows that one is missing here.
 const STATUSES: [u16; 24] = [
     200, 202, 304, 307, 400, 401, 403, 404, 405, 406, 408, 409, 410, 412, 413, 415, 421, 422, 429, 500, 503,
@@ -29,16 +21,10 @@ const STATUSES: [u16; 24] = [
 /// Routes on which clients read and write keys.
 const KEY_ROUTES: [Route; 5] = [Route::Keys, Route::Key, Route::Kv, Route::List, Route::Txn];
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct RequestCounters {
     workers: Mutex<Vec<Arc<WorkerCounters>>>,
     pub(crate) etcd: Arc<CallCounters>,
-}
-
-impl Default for RequestCounters {
-    fn default() -> Self {
-        Self { workers: Mutex::default(), etcd: Arc::new(CallCounters::new(LATENCY_BOUNDS_US)) }
-    }
 }
 
 #[derive(Debug)]
@@ -71,6 +57,10 @@ pub(crate) struct KeyTraffic {
 }
 
 impl RequestCounters {
+    pub(crate) fn new(etcd: Arc<CallCounters>) -> Self {
+        Self { workers: Mutex::default(), etcd }
+    }
+
     pub(crate) fn add_worker(&self) -> Arc<WorkerCounters> {
         let worker = Arc::new(WorkerCounters::new());
         self.workers().push(Arc::clone(&worker));

@@ -12,8 +12,8 @@ use actix_web::dev::{Payload, ServiceRequest, ServiceResponse};
 use actix_web::http::ConnectionType;
 use actix_web::{HttpMessage, HttpRequest, HttpResponse};
 use futures::FutureExt;
-use vaultdb_actors::edge::Overload;
 use vaultdb_actors::WorkerHandle;
+use vaultdb_kv::Overload;
 
 use crate::access_control::{authenticate, authorize, end_with_token, recheck_token};
 use crate::audit_log::Audited;
@@ -66,14 +66,14 @@ impl Router {
         let (http, payload) = request.into_parts();
         let (route, raw_key) = Route::find(http.uri().path());
         let verb = Verb::of(http.method());
-        let mut audited = Audited::begin(&self.worker.shared.audit_log, &http, (route, raw_key), verb);
+        let mut audited = Audited::begin(&self.worker.shared.edge.audit_log, &http, (route, raw_key), verb);
         let is_secure = self.worker.shared.options.security.is_some();
         audited.is_open = !is_secure;
         let mut caller = if is_secure { Caller::Anonymous } else { Caller::Trusted };
         let over_limit = http.extensions().get::<Overload>().copied();
         let cluster_guard = ClusterGuard::of(&http, &self.worker.node);
         let answer = async {
-            refuse_foreign(&self.worker.shared.browser_guard, &http)?;
+            refuse_foreign(&self.worker.shared.edge.browser_guard, &http)?;
             let access = route.access(verb).ok_or_else(|| self.refuse(route, &http))?;
             let admit = async {
                 over_limit.filter(|_| !route.is_probe()).map_or(Ok(()), Err)?;

@@ -6,10 +6,8 @@ use std::time::{Duration, Instant};
 use actix_web::http::header::ACCEPT;
 use actix_web::http::Version;
 use actix_web::HttpRequest;
-use vaultdb_actors::edge::{
-    Admission, AuditLog, BrowserGuard, ConnectionLimit, Edge, Permit, RateLimits, StopSignal,
-};
-use vaultdb_actors::WorkerHandle;
+use vaultdb_actors::{ConnectionLimit, WorkerHandle};
+use vaultdb_edge::{Edge, Permit, StopSignal};
 
 use crate::caller::Caller;
 use crate::options::WebOptions;
@@ -28,7 +26,7 @@ pub(crate) struct Worker {
 impl Worker {
     /// Admits a read. One that waits for a revision takes the place of a waiting request.
     pub(crate) fn admit_read(&self, params: &Params) -> Result<Permit, Problem> {
-        let permit = self.shared.admission.admit()?;
+        let permit = self.shared.edge.admission.admit()?;
         if params.min_revision.is_some_and(|least| least > self.node.revision()) {
             permit.start_waiting()?;
         }
@@ -39,26 +37,11 @@ impl Worker {
 /// Shared by all web workers.
 pub(crate) struct Shared {
     pub(crate) options: WebOptions,
-    pub(crate) audit_log: Arc<AuditLog>,
-    pub(crate) browser_guard: Arc<BrowserGuard>,
+    pub(crate) edge: Edge,
     pub(crate) connection_limit: Arc<ConnectionLimit>,
-    pub(crate) admission: Arc<Admission>,
     pub(crate) unsent_answers: Arc<UnsentAnswers>,
     pub(crate) counters: RequestCounters,
     pub(crate) stop: StopSignal,
-    pub(crate) rate_limits: Arc<RateLimits>,
-}
-
-impl Shared {
-    pub(crate) fn edge(&self) -> Edge {
-        Edge {
-            admission: self.admission.clone(),
-            rate_limits: self.rate_limits.clone(),
-            browser_guard: self.browser_guard.clone(),
-            audit_log: self.audit_log.clone(),
-            etcd_calls: self.counters.etcd.clone(),
-        }
-    }
 }
 
 /// One request.

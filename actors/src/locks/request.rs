@@ -8,7 +8,6 @@ use tokio::time::{sleep, timeout};
 use vaultdb_kv::{LeaseChoice, ReadError, Refusal, TxnError, Value, WriteError};
 
 use super::contender::{Contender, LockOutcome, LockRequest};
-use crate::edge::Permit;
 use crate::handle::WorkerHandle;
 use crate::leader_contact::leader_found;
 use crate::leases;
@@ -23,7 +22,7 @@ const CLEANUP_TIME_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 pub async fn acquire(
     node: &WorkerHandle,
     request: LockRequest,
-    (value, permit): (Value, Option<Permit>),
+    (value, permit): (Value, impl Sized + 'static),
     give_up: impl Future<Output = ()> + 'static,
 ) -> Result<LockOutcome, TxnError> {
     let contender = Contender::new(node, request, value)?;
@@ -51,7 +50,7 @@ pub async fn acquire(
 
 async fn run(
     contender: &Contender,
-    permit: Option<Permit>,
+    permit: impl Sized,
     give_up: impl Future<Output = ()>,
 ) -> Result<LockOutcome, TxnError> {
     let contend = async {

@@ -1,6 +1,6 @@
 //! The service `Auth`. A user is the name of an access token, and the password is the token.
 
-use vaultdb_actors::edge::audit_name;
+use vaultdb_edge::audit_name;
 use vaultdb_kv::Principal;
 
 use crate::answer::AnswerBody;

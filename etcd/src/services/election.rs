@@ -4,9 +4,9 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use futures::stream::unfold;
-use vaultdb_actors::edge::Permit;
 use vaultdb_actors::locks::Lock;
 use vaultdb_actors::{watch, Transacted, Watch, WatchEvent, WatchRequest};
+use vaultdb_edge::Permit;
 use vaultdb_kv::transaction::{Attach, Compare, Get, Operand, Operation, Relation, Txn};
 use vaultdb_kv::{Key, KeySet, Need, Revision};
 

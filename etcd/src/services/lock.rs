@@ -5,8 +5,8 @@ use futures::future::OptionFuture;
 use tokio::sync::oneshot;
 use tokio::time::sleep_until;
 use tonic::Code;
-use vaultdb_actors::edge::Permit;
 use vaultdb_actors::locks::{self, Lock, LockOutcome};
+use vaultdb_edge::Permit;
 use vaultdb_kv::transaction::Operation;
 use vaultdb_kv::{Key, KeySet, LeaseChoice, LeaseId, Need, Revision};
 

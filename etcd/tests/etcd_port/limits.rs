@@ -11,7 +11,7 @@ use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tonic::body::Body;
-use vaultdb_actors::edge::Admission;
+use vaultdb_edge::Admission;
 use vaultdb_etcd::proto::etcdserverpb::{PutRequest, RangeRequest, RangeResponse};
 
 use crate::client::{Client, A, END};

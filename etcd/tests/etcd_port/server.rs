@@ -9,9 +9,9 @@ use rustls::version::{TLS12, TLS13};
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use tempfile::NamedTempFile;
 use tokio::time::{sleep, timeout};
-use vaultdb_actors::edge::{Admission, AuditLog, BrowserGuard, CallCounters, Edge, RateLimits};
 use vaultdb_actors::{HealthOptions, NodeInfo, Options, System};
 use vaultdb_client::tls::provider;
+use vaultdb_edge::{Admission, AuditLog, BrowserGuard, Edge, RateLimits};
 use vaultdb_etcd::{EtcdOptions, EtcdServer};
 use vaultdb_kv::access::{token_hash, token_text};
 use vaultdb_kv::{ClusterSecrets, Command, Grants, Key, Limits, Token};
@@ -111,7 +111,7 @@ impl Server {
             rate_limits: RateLimits::new(plan.rate_limit).into(),
             browser_guard: BrowserGuard::new(&[]).into(),
             audit_log: AuditLog::start("node0", Some(audit_file.path()), true).unwrap().into(),
-            etcd_calls: CallCounters::new(&[]).into(),
+            etcd_calls: Arc::default(),
         };
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let (address, options) =

@@ -95,7 +95,7 @@ impl Locks {
         let (process, patience) = (session.cluster.process(node), session.span(WAIT_MS_MAX + 4 * REQUEST_MS));
         let (limit, lease) = (session.span(random.below(WAIT_MS_MAX)), LeaseChoice::Existing(terms.id));
         let request = self.lock_request(lease);
-        let work = async move |worker, _| acquire(&worker, request, (Value::new(), None), sleep(limit)).await;
+        let work = async move |worker, _| acquire(&worker, request, (Value::new(), ()), sleep(limit)).await;
         // Without an answer, the client cannot know whether it holds the lock.
         let Some(Ok(LockOutcome::GaveUp) | Err(_)) = session.call_for(node, patience, work).await else {
             return;
@@ -129,7 +129,7 @@ impl Locks {
         let work = async move |worker, deadline: std::time::Instant| {
             tokio::select! {
                 biased;
-                outcome = acquire(&worker, request, (own, None), sleep_until(deadline.into())) => outcome.ok(),
+                outcome = acquire(&worker, request, (own, ()), sleep_until(deadline.into())) => outcome.ok(),
                 _ = closed, if notices => None,
             }
         };

@@ -8,9 +8,10 @@ use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 use tokio::time::{interval, MissedTickBehavior};
+use vaultdb_edge::LATENCY_BOUNDS_US;
 use vaultdb_kv::unix_ms;
 
-use crate::request_counters::{KeyTraffic, LATENCY_BOUNDS_US};
+use crate::request_counters::KeyTraffic;
 use crate::worker::Shared;
 
 const SECONDS_MAX: usize = 300;

@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use actix_web::dev::Payload;
-use vaultdb_actors::edge::Permit;
+use vaultdb_edge::Permit;
 
 use crate::handlers::body::{read_body, SMALL_BODY};
 use crate::problem::Problem;
@@ -20,7 +20,7 @@ pub(crate) struct AdminRequest {
 impl AdminRequest {
     /// Reads the body even if the route ignores it, so that the connection can be reused.
     pub(crate) async fn read(worker: &Worker, call: &Call<'_>, payload: Payload) -> Result<Self, Problem> {
-        let permit = worker.shared.admission.admit_administration()?;
+        let permit = worker.shared.edge.admission.admit_administration()?;
         let params = call.params()?;
         if params.ack == Some(Ack::Leader) {
             return Err(Problem::parameter("ack", "leader is only supported for writes of keys"));

@@ -11,7 +11,7 @@ pub(crate) async fn backup(worker: &Worker, call: Call<'_>, head_only: bool) -> 
     let params = call.params()?;
     // A backup must be possible while clients hold all other places.
     let _permit = match params.min_revision {
-        None => worker.shared.admission.admit_administration()?,
+        None => worker.shared.edge.admission.admit_administration()?,
         Some(_) => worker.admit_read(&params)?,
     };
     call.check_can_stream()?;

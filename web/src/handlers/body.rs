@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use actix_web::dev::Payload;
 use actix_web::http::header::{CONTENT_ENCODING, CONTENT_LENGTH};
-use vaultdb_actors::edge::{collect_body, BodyError, Permit};
+use vaultdb_edge::{collect_body, BodyError, Permit};
 
 use crate::access_control::recheck_token;
 use crate::problem::{Code, Problem};

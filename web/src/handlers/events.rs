@@ -11,8 +11,8 @@ use futures::stream::{self, StreamExt};
 use serde::Serialize;
 use tokio::sync::watch;
 use tokio::time::timeout;
-use vaultdb_actors::edge::EventStreamPermit;
 use vaultdb_actors::{EventPage, EVENTS_MAX};
+use vaultdb_edge::EventStreamPermit;
 
 use crate::problem::{Code, Problem};
 use crate::request::query::{find_number, number};
@@ -49,7 +49,7 @@ pub(crate) fn events(worker: &Rc<Worker>, call: Call<'_>, head_only: bool) -> Re
 }
 
 fn live_events(worker: &Rc<Worker>, since: Option<u64>, last_id: Option<u64>) -> Result<Content, Problem> {
-    let permit = worker.shared.admission.admit_event_stream()?;
+    let permit = worker.shared.edge.admission.admit_event_stream()?;
     let new_events = worker.node.events().subscribe();
     let last_seq = *new_events.borrow();
     let after = match last_id {

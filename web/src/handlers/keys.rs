@@ -8,8 +8,8 @@ use actix_web::http::StatusCode;
 use actix_web::HttpMessage;
 use bytes::Bytes;
 use tokio::time::sleep_until;
-use vaultdb_actors::edge::Permit;
 use vaultdb_actors::replicate;
+use vaultdb_edge::Permit;
 use vaultdb_kv::limits::{BATCH_BYTES_MAX, KEY_BYTES_MAX};
 use vaultdb_kv::{
     failpoint, Applied, ApplyResult, Consistency, Key, LeaseChoice, Limits, Need, Revision, Versioned, Write,
@@ -54,7 +54,7 @@ pub(crate) async fn write(
     payload: Payload,
     kind: WriteKind,
 ) -> Result<Reply, Problem> {
-    let permit = worker.shared.admission.admit()?;
+    let permit = worker.shared.edge.admission.admit()?;
     let params = call.params()?;
     let preconditions = Preconditions::read(call.http.headers())?;
     let ack = params.ack.unwrap_or(Ack::Majority);
@@ -121,7 +121,7 @@ async fn read_pairs(
     let body = read_body(worker, call, payload, json_body_limit(limits), permit, deadline).await?;
     let pairs = parse_pairs(&body, limits)?;
     pairs.iter().try_for_each(|(key, _)| call.caller.check(&Need::WriteKey(key)))?;
-    if worker.shared.audit_log.has_writes() {
+    if worker.shared.edge.audit_log.has_writes() {
         let name = |(key, _): &(Key, _)| String::from_utf8_lossy(key.as_bytes()).into_owned();
         note_names(call.http, pairs.iter().map(name).collect());
     }

@@ -48,7 +48,7 @@ struct LeasePage {
 }
 
 pub(crate) async fn grant(worker: &Worker, call: Call<'_>, payload: Payload) -> Result<Reply, Problem> {
-    let permit = worker.shared.admission.admit()?;
+    let permit = worker.shared.edge.admission.admit()?;
     let (deadline, headers) = (deadline(worker, &call)?, call.http.headers());
     let idempotency_key = Preconditions::read(headers)?.into_idempotency_key()?;
     let body = read_body(worker, &call, payload, SMALL_BODY, &permit, deadline).await?;
@@ -75,7 +75,7 @@ pub(crate) async fn keep_alive(worker: &Worker, call: Call<'_>) -> Result<Reply,
 }
 
 pub(crate) async fn revoke(worker: &Worker, call: Call<'_>) -> Result<Reply, Problem> {
-    let _permit = worker.shared.admission.admit()?;
+    let _permit = worker.shared.edge.admission.admit()?;
     let (id, deadline) = (call.raw_key.parse()?, deadline(worker, &call)?);
     refuse_preconditions(call.http.headers())?;
     if *call.caller != Caller::Trusted {
@@ -87,7 +87,7 @@ pub(crate) async fn revoke(worker: &Worker, call: Call<'_>) -> Result<Reply, Pro
 }
 
 pub(crate) async fn get(worker: &Worker, call: Call<'_>) -> Result<Reply, Problem> {
-    let _permit = worker.shared.admission.admit()?;
+    let _permit = worker.shared.edge.admission.admit()?;
     let (id, deadline) = (call.raw_key.parse()?, deadline(worker, &call)?);
     let lease = leases::find(&worker.node, id, deadline).await?;
     call.caller
@@ -98,7 +98,7 @@ pub(crate) async fn get(worker: &Worker, call: Call<'_>) -> Result<Reply, Proble
 }
 
 pub(crate) async fn list(worker: &Worker, call: Call<'_>) -> Result<Reply, Problem> {
-    let _permit = worker.shared.admission.admit_administration()?;
+    let _permit = worker.shared.edge.admission.admit_administration()?;
     let (query, deadline) = (call.http.uri().query(), deadline(worker, &call)?);
     let after = find(query, "after", |text| {
         text.parse().map_err(|_| Problem::parameter("after", "must be the id of a lease"))

@@ -49,7 +49,7 @@ struct HolderView {
 /// `?timeout=` limits only the wait for the lock, so that the shortest one still tries.
 pub(crate) async fn acquire(worker: &Rc<Worker>, call: Call<'_>, payload: Payload) -> Result<Reply, Problem> {
     let lock = writable_lock(&call)?;
-    let permit = worker.shared.admission.admit()?;
+    let permit = worker.shared.edge.admission.admit()?;
     let (until, limits, step_timeout) =
         (deadline(worker, &call)?, worker.shared.options.limits, worker.shared.options.request_timeout);
     let body = read_body(worker, &call, payload, SMALL_BODY, &permit, call.started + step_timeout).await;
@@ -67,7 +67,7 @@ pub(crate) async fn acquire(worker: &Rc<Worker>, call: Call<'_>, payload: Payloa
         }
     };
     let request = LockRequest { lock, lease, limits, step_timeout };
-    match locks::acquire(&worker.node, request, (holder.into(), Some(permit)), give_up).await? {
+    match locks::acquire(&worker.node, request, (holder.into(), permit), give_up).await? {
         LockOutcome::Acquired { fence, revision, .. } => {
             Ok(Reply::json_line(format!("{{\"lease\":\"{id}\",\"fence\":{fence}}}")).at(revision))
         }
@@ -113,6 +113,6 @@ fn writable_lock(call: &Call<'_>) -> Result<Lock, Problem> {
 }
 
 async fn run(worker: &Worker, call: &Call<'_>, operation: Operation) -> Result<Transacted, Problem> {
-    let _permit = worker.shared.admission.admit()?;
+    let _permit = worker.shared.edge.admission.admit()?;
     Ok(transact(&worker.node, operation.into(), TxnOptions::default(), deadline(worker, call)?).await?)
 }

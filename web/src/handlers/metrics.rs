@@ -226,7 +226,7 @@ fn write_ports(page: &mut Page, node: &WorkerHandle) {
 }
 
 fn write_http(page: &mut Page, shared: &Shared) {
-    let (admission, counters) = (&shared.admission, &shared.counters);
+    let (admission, counters) = (&shared.edge.admission, &shared.counters);
     page.gauge("vaultdb_events_streams", "Open event streams.", admission.event_streams());
     let help = "Requests that were admitted and are not answered yet.";
     page.gauge("vaultdb_http_requests_in_flight", help, admission.requests_in_flight());
@@ -238,7 +238,7 @@ fn write_http(page: &mut Page, shared: &Shared) {
     let refused = shared.connection_limit.usage().over_address_limit;
     page.counter("vaultdb_http_connections_refused_total", help, refused);
     let help = "Audit log lines that could not be written.";
-    page.counter("vaultdb_audit_lost_lines_total", help, shared.audit_log.lost());
+    page.counter("vaultdb_audit_lost_lines_total", help, shared.edge.audit_log.lost());
     let mut family = page.family("vaultdb_http_requests_total", "counter", "Answered requests.");
     for series in counters.requests() {
         let (route, method) = (series.route.pattern(), series.verb.as_str());

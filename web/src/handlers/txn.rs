@@ -33,7 +33,7 @@ pub(crate) async fn run(
     payload: Payload,
     kind: TxnKind,
 ) -> Result<Reply, Problem> {
-    let permit = worker.shared.admission.admit()?;
+    let permit = worker.shared.edge.admission.admit()?;
     let (params, headers, limits) = (call.params()?, call.http.headers(), worker.shared.options.limits);
     let idempotency_key = Preconditions::read(headers)?.into_idempotency_key()?;
     if params.ack == Some(Ack::Leader) {
@@ -55,7 +55,7 @@ pub(crate) async fn run(
     };
     drop(body);
     txn.needs().try_for_each(|need| call.caller.check(&need))?;
-    if worker.shared.audit_log.has_writes() {
+    if worker.shared.edge.audit_log.has_writes() {
         note_names(call.http, txn.operations().filter_map(written_name).collect());
     }
     let (is_read_only, has_idempotency_key) = (txn.is_read_only(), idempotency_key.is_some());

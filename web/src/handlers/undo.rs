@@ -28,7 +28,7 @@ const PART_ATTEMPTS_MAX: usize = 3;
 const NO_BODY: BodyLimit = BodyLimit { bytes_max: 0, code: Code::BodyTooLarge, noun: "the body of an undo" };
 
 pub(crate) async fn undo(worker: &Worker, call: Call<'_>, payload: Payload) -> Result<Reply, Problem> {
-    let permit = worker.shared.admission.admit()?;
+    let permit = worker.shared.edge.admission.admit()?;
     let deadline = call.deadline(&call.params()?, worker.shared.options.request_timeout);
     let range = HistoryParams::parse(call.http.uri().query())?;
     range

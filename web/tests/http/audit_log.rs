@@ -16,7 +16,7 @@ fn start(audit_writes: bool) -> (TestServer, TempDir) {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("audit.log");
     let server = TestServer::with(|options, _| {
-        (options.audit_log, options.audit_writes) = (Some(path), audit_writes);
+        (options.edge.audit_log, options.edge.audit_writes) = (Some(path), audit_writes);
     });
     (server, dir)
 }

@@ -9,7 +9,7 @@ const PAIR: &[u8] = br#"{"k":"v"}"#;
 
 fn server() -> TestServer {
     TestServer::with(|options, _| {
-        options.allowed_hosts = vec!["node1:11000".into(), "DB.example.org".into()];
+        options.edge.allowed_hosts = vec!["node1:11000".into(), "DB.example.org".into()];
     })
 }
 

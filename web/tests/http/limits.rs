@@ -154,7 +154,7 @@ fn waiting_reads() {
 
 #[test]
 fn body_bytes_in_flight() {
-    let server = TestServer::with(|options, _| options.body_bytes_in_flight_max = 1_000);
+    let server = TestServer::with(|options, _| options.edge.body_bytes_in_flight_max = 1_000);
     server.fake.hold_batches();
     let mut first = server.conn();
     first.send("PUT", "/v1/kv/a", "", Some(&[b'a'; 900]));
@@ -168,7 +168,7 @@ fn body_bytes_in_flight() {
 /// Bodies that pause get a quarter of the bytes, so that others find room, and must arrive at a minimum rate.
 #[test]
 fn slow_bodies() {
-    let server = TestServer::with(|options, _| options.body_bytes_in_flight_max = 4_000);
+    let server = TestServer::with(|options, _| options.edge.body_bytes_in_flight_max = 4_000);
     let begin = || {
         let mut conn = server.conn();
         conn.send("PUT", "/v1/kv/a?timeout=60s", "Content-Length: 901\r\n", None);

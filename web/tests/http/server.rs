@@ -1,6 +1,7 @@
 //! A server with all actors of a node, whose consensus and store are a [`FakeNode`].
 
 use std::net::{SocketAddr, TcpListener};
+use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -12,6 +13,7 @@ use tokio_rustls::rustls::{ClientConfig, RootCertStore, ServerConfig};
 use vaultdb_actors::node::Node;
 use vaultdb_actors::{EventKind, HealthOptions, NodeInfo, Options, System, WorkerHandle};
 use vaultdb_client::tls::provider;
+use vaultdb_edge::{Edge, EdgeOptions};
 use vaultdb_kv::access::{token_hash, token_text};
 use vaultdb_kv::{unix_ms, ClusterSecrets, Grants, Token, TokenOutcome, Tokens};
 use vaultdb_web::{serve, ServerHandle, WebOptions, WebSecurity};
@@ -26,6 +28,28 @@ pub const CLUSTER_SECRET: &str = "a secret that all nodes of the cluster know\n"
 pub const WAIT_MAX: Duration = Duration::from_secs(20);
 
 type Job = Box<dyn FnOnce(&WorkerHandle) + Send>;
+
+/// The [`WebOptions`], with those of the edge.
+pub struct PortOptions {
+    /// Overrides the one in `edge`.
+    pub requests_in_flight_max: usize,
+    pub edge: EdgeOptions,
+    web: WebOptions,
+}
+
+impl Deref for PortOptions {
+    type Target = WebOptions;
+
+    fn deref(&self) -> &WebOptions {
+        &self.web
+    }
+}
+
+impl DerefMut for PortOptions {
+    fn deref_mut(&mut self) -> &mut WebOptions {
+        &mut self.web
+    }
+}
 
 pub struct TestServer {
     pub addr: SocketAddr,
@@ -42,14 +66,14 @@ impl TestServer {
         Self::with(|_, _| ())
     }
 
-    pub fn with(change: impl FnOnce(&mut WebOptions, &mut Options)) -> Self {
+    pub fn with(change: impl FnOnce(&mut PortOptions, &mut Options)) -> Self {
         let server = Self::launch(change, true, None);
         server.until_started();
         server
     }
 
     /// A node of a secure cluster.
-    pub fn secure(change: impl FnOnce(&mut WebOptions, &mut Options)) -> Self {
+    pub fn secure(change: impl FnOnce(&mut PortOptions, &mut Options)) -> Self {
         let CertifiedKey { cert, signing_key } =
             generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
         let mut roots = RootCertStore::empty();
@@ -62,7 +86,7 @@ impl TestServer {
         let server = server.with_single_cert(vec![cert.der().clone()], signing_key.into()).unwrap();
         let secrets = Arc::new(ClusterSecrets::parse(CLUSTER_SECRET).unwrap());
         let credentials = Credentials { tls: tls.into(), token: secrets.admin_credential(unix_ms()) };
-        let security = |web: &mut WebOptions, node: &mut Options| {
+        let security = |web: &mut PortOptions, node: &mut Options| {
             node.cluster_secrets = Some(secrets.clone());
             web.security =
                 Some(WebSecurity { tls: server.into(), cluster_secrets: secrets, authority_pin: [7; 32] });
@@ -75,7 +99,7 @@ impl TestServer {
     }
 
     /// The same server without and with security.
-    pub fn both(change: impl Fn(&mut WebOptions, &mut Options)) -> [Self; 2] {
+    pub fn both(change: impl Fn(&mut PortOptions, &mut Options)) -> [Self; 2] {
         [Self::with(&change), Self::secure(&change)]
     }
 
@@ -85,15 +109,18 @@ impl TestServer {
     }
 
     fn launch(
-        change: impl FnOnce(&mut WebOptions, &mut Options),
+        change: impl FnOnce(&mut PortOptions, &mut Options),
         has_joined: bool,
         credentials: Option<Credentials>,
     ) -> Self {
-        let mut options = WebOptions::new("node0");
+        let (edge, web) = (EdgeOptions::default(), WebOptions::new("node0"));
+        let mut options = PortOptions { requests_in_flight_max: edge.requests_in_flight_max, edge, web };
         let health = HealthOptions { probe_interval: Duration::from_millis(10), ..HealthOptions::default() };
         let data_dir = Some(std::env::temp_dir().join("vaultdb-no-such-directory"));
         let mut node_options = Options { health, fault_injection: true, data_dir, ..Options::default() };
         change(&mut options, &mut node_options);
+        let PortOptions { requests_in_flight_max, edge, web } = options;
+        let edge = Edge::start("node0", &EdgeOptions { requests_in_flight_max, ..edge }).unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let addr = listener.local_addr().unwrap();
         let fake = FakeNode::leading();
@@ -113,7 +140,7 @@ impl TestServer {
                 if has_joined {
                     system.attach_node(node);
                 }
-                let (server, handle) = serve(listener, WORKERS, options, system.handle()).unwrap();
+                let (server, handle) = serve(listener, WORKERS, web, edge, system.handle()).unwrap();
                 handle_sender.send(handle).unwrap();
                 actix_web::rt::spawn(async move {
                     while let Some(job) = next_job.recv().await {

@@ -106,7 +106,7 @@ fn clusters_without_security_have_no_tokens() {
 /// Each token has its own limit, and so have admins. Probes are free.
 #[test]
 fn rate_limits() {
-    let server = TestServer::secure(|options, _| options.rate_limit_per_token = Some(1));
+    let server = TestServer::secure(|options, _| options.edge.rate_limit_per_token = Some(1));
     let token = server.token("app", Default::default(), None);
     for mut conn in [server.conn(), server.conn_with(&token)] {
         let refused =

@@ -130,6 +130,6 @@ fn doubtful_requests_and_overload_change_nothing() {
     }
     server.post(UNDO, r#"{"dry_run":true}"#).problem(413, "body_too_large");
     assert_eq!(server.fake.keys(), 0);
-    let small = TestServer::with(|options, _| options.body_bytes_in_flight_max = 1 << 20);
+    let small = TestServer::with(|options, _| options.edge.body_bytes_in_flight_max = 1 << 20);
     small.post(UNDO, "").problem(429, "overloaded");
 }

@@ -7,7 +7,7 @@ use hyper::body::Incoming;
 use tokio::task::consume_budget;
 use tokio::time::{interval_at, Instant, Interval, MissedTickBehavior};
 use tonic::Code;
-use vaultdb_actors::edge::is_token_valid;
+use vaultdb_edge::is_token_valid;
 use vaultdb_kv::{Consistency, KeySet, Need, ReadError, Refusal};
 
 use super::notice::{Format, Notice};

@@ -8,7 +8,7 @@ use std::cell::Cell;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::Arc;
 
-use crate::overload::Overload;
+use vaultdb_kv::Overload;
 
 /// Waiting requests get at most one of this many places, and of this many bytes.
 const WAITING_SHARE: usize = 4;

@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use tokio::time::timeout_at;
+use vaultdb_kv::Overload;
 
 use super::admission::Permit;
-use crate::overload::Overload;
 
 /// A body that pauses for this long, or takes longer than [`FAST_BODY_MAX`], makes its request a waiting one.
 const PAUSE_MAX: Duration = Duration::from_millis(200);

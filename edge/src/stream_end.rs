@@ -4,9 +4,7 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::watch;
 use tokio::time::sleep;
-
-use crate::access::TokenCheck;
-use crate::handle::WorkerHandle;
+use vaultdb_actors::{TokenCheck, WorkerHandle};
 
 /// How often a stream checks whether its token is still valid.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(2);

@@ -5,20 +5,21 @@ mod audit_file;
 mod audit_log;
 mod browser_guard;
 mod call_counters;
+mod options;
 mod rate_limits;
 mod request_body;
 mod socket;
 mod stream_end;
 mod tls;
 
+use std::io;
 use std::sync::Arc;
 
-pub use crate::connection_limit::{connections_max, ConnectionLimit, ConnectionUsage, Place, Spare};
-pub use crate::overload::Overload;
 pub use admission::{Admission, EventStreamPermit, Permit};
 pub use audit_log::{audit_name, AuditEntry, AuditLog};
 pub use browser_guard::{BrowserGuard, Foreign};
-pub use call_counters::{CallCounters, MethodCounters};
+pub use call_counters::{CallCounters, MethodCounters, LATENCY_BOUNDS_US};
+pub use options::EdgeOptions;
 pub use rate_limits::{RateExceeded, RateLimits};
 pub use request_body::{collect_body, BodyError};
 pub use socket::{raise_backlog, Socket};
@@ -33,4 +34,19 @@ pub struct Edge {
     pub browser_guard: Arc<BrowserGuard>,
     pub audit_log: Arc<AuditLog>,
     pub etcd_calls: Arc<CallCounters>,
+}
+
+impl Edge {
+    /// # Errors
+    /// If the audit log cannot be used.
+    pub fn start(node_name: &str, options: &EdgeOptions) -> io::Result<Self> {
+        Ok(Self {
+            admission: Admission::new(options.requests_in_flight_max, options.body_bytes_in_flight_max)
+                .into(),
+            rate_limits: RateLimits::new(options.rate_limit_per_token).into(),
+            browser_guard: BrowserGuard::new(&options.allowed_hosts).into(),
+            audit_log: AuditLog::start(node_name, options.audit_log.as_deref(), options.audit_writes)?.into(),
+            etcd_calls: Arc::default(),
+        })
+    }
 }

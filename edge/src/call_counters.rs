@@ -7,14 +7,21 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use vaultdb_kv::{Histogram, HistogramSnapshot};
 
+/// Upper bounds of the latency buckets, from a cached read to the longest timeout. Each is at most 1.5 times the one
+/// before. Requests that time out take slightly more than 5 s by default, so a narrow bucket follows that bound.
+pub const LATENCY_BOUNDS_US: &[u64] = &[
+    50, 75, 100, 150, 200, 250, 350, 500, 750, 1_000, 1_500, 2_000, 2_500, 3_500, 5_000, 7_500, 10_000,
+    15_000, 20_000, 25_000, 35_000, 50_000, 75_000, 100_000, 150_000, 200_000, 250_000, 350_000, 500_000,
+    750_000, 1_000_000, 1_500_000, 2_000_000, 2_500_000, 3_500_000, 5_000_000, 5_100_000, 6_000_000,
+    7_500_000, 10_000_000, 15_000_000, 20_000_000, 25_000_000, 35_000_000, 50_000_000, 60_000_000,
+];
 /// The status codes of gRPC are 0 to 16.
 const CODES: usize = 17;
 /// DEADLINE_EXCEEDED, RESOURCE_EXHAUSTED, INTERNAL and UNAVAILABLE: they correspond to 429 and 5xx.
 const ERROR_CODES: [usize; 4] = [4, 8, 13, 14];
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct CallCounters {
-    latency_bounds_us: &'static [u64],
     methods: Mutex<Vec<Arc<MethodCounters>>>,
 }
 
@@ -29,13 +36,9 @@ pub struct MethodCounters {
 }
 
 impl CallCounters {
-    pub fn new(latency_bounds_us: &'static [u64]) -> Self {
-        Self { latency_bounds_us, methods: Mutex::default() }
-    }
-
     pub fn add_method(&self, name: &'static str, is_key_traffic: bool) -> Arc<MethodCounters> {
         let (by_code, writes) = Default::default();
-        let latency = Histogram::new(self.latency_bounds_us);
+        let latency = Histogram::new(LATENCY_BOUNDS_US);
         let method = Arc::new(MethodCounters { name, is_key_traffic, by_code, writes, latency });
         self.methods.lock().push(method.clone());
         method

@@ -1,0 +1,32 @@
+//! The limits and rules that hold for both ports together.
+
+use std::path::PathBuf;
+
+#[derive(Debug, Clone)]
+pub struct EdgeOptions {
+    /// Requests per second that this node takes from each token. More are refused with 429.
+    pub rate_limit_per_token: Option<u32>,
+    /// Names by which clients may address this node, besides `localhost` and IP addresses. Ports are ignored.
+    pub allowed_hosts: Vec<String>,
+    /// The file of the audit log; without one, its lines go to the normal log.
+    pub audit_log: Option<PathBuf>,
+    /// Whether it has the writes of keys.
+    pub audit_writes: bool,
+    /// Requests in flight over all workers. More are refused with 429. Waiting ones get a quarter of the places.
+    pub requests_in_flight_max: usize,
+    /// Bytes of request bodies in memory over all workers. More are refused with 429. Slow ones get a quarter.
+    pub body_bytes_in_flight_max: usize,
+}
+
+impl Default for EdgeOptions {
+    fn default() -> Self {
+        Self {
+            rate_limit_per_token: None,
+            allowed_hosts: Vec::new(),
+            audit_log: None,
+            audit_writes: false,
+            requests_in_flight_max: 4_096,
+            body_bytes_in_flight_max: 192 * 1024 * 1024,
+        }
+    }
+}
