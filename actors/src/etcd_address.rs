@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 use tokio::time::sleep;
 use vaultdb_kv::{Command, Consistency, ReadError};
 
-use crate::node::{Ack, Batch};
 use crate::node_state::NodeState;
+use crate::replica::{Ack, Batch};
 
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
 const ATTEMPT_PAUSE: Duration = Duration::from_millis(250);

@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use vaultdb_kv::unix_ms;
 
-use crate::component::ComponentId;
+use crate::runtime::component::ComponentId;
 use crate::status::{Event, EventKind};
 
 /// Most events that are kept; the oldest are dropped first.

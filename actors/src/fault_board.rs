@@ -7,8 +7,8 @@ use parking_lot::Mutex;
 use vaultdb_kv::faults::FAULT_DURATION_MAX;
 use vaultdb_kv::{ActiveFault, FaultKind, Faults};
 
-use crate::component::ComponentId;
 use crate::events::EventRing;
+use crate::runtime::component::ComponentId;
 use crate::status::EventKind;
 
 pub(crate) struct FaultBoard {

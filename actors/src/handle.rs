@@ -23,18 +23,18 @@ use crate::access::{self, TokenCheck};
 use crate::events::EventRing;
 use crate::fault_injection::{self, FaultError, FaultRequest};
 use crate::health_monitor::GetHealth;
-use crate::mailbox::{Mailbox, NoActor};
-use crate::node::Ack;
 use crate::node_state::NodeState;
 use crate::raft_node::{ChangeMembership, GetStatus, Join, RaftNodeActor, ReadIndex, TransferLeader};
 use crate::registry::Registry;
+use crate::replica::Ack;
 use crate::replication_dispatcher::write::{PendingWrite, Progress, Ticket};
+use crate::replication_dispatcher::write_batcher::WriteBatcher;
 use crate::replication_dispatcher::GetReplicationStatus;
+use crate::runtime::mailbox::{Mailbox, NoActor};
 use crate::status::{HealthReport, NodeStatus};
 use crate::store::listings::{Listing, Listings};
 use crate::store::{read_answer, read_memory, Freshen, ReadAnswer, ReadKey, Scan, ScanFrom, StoreActor};
 use crate::watchers::Watchers;
-use crate::write_batcher::WriteBatcher;
 
 /// A read whose actor failed is repeated once. Not more often, because the read itself may be the cause.
 const READ_ATTEMPTS_MAX: u32 = 2;

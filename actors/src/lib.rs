@@ -4,59 +4,48 @@
 //! every caller gets an answer by its deadline, and "not applied" is never said of a write that may be in a log.
 
 mod access;
-mod backup;
+mod api;
 mod batch_fill;
-mod component;
 mod connection_limit;
-mod consensus_node;
 mod etcd_address;
 mod events;
 mod fault_board;
 mod fault_injection;
 mod handle;
-mod hang_detection;
 mod health_monitor;
-mod leader_contact;
-pub mod leases;
-mod lifecycle;
-pub mod locks;
-mod mailbox;
-pub mod node;
 mod node_handle;
 mod node_state;
 mod options;
-mod page_stream;
-mod port_status;
-mod probes;
-pub mod process_stats;
 mod raft_node;
 mod registry;
+pub mod replica;
 mod replication_dispatcher;
-mod running_time;
-mod scan_limit;
+mod runtime;
 mod status;
 mod store;
 mod supervisor;
 mod system;
-mod transactions;
-mod watch;
 mod watchers;
-mod while_awaited;
-mod write_batcher;
 
 pub use access::{TokenCheck, TOKEN_LEASE};
-pub use backup::{Backup, Padding};
+pub use api::backup::{Backup, Padding};
+pub use api::leader_contact::{leader_lost, leaderless, LagCheck, LEADERLESS_BRIEFLY, LEADERLESS_MAX};
+pub use api::page_stream::PageStream;
+pub use api::port_status::{certificate_expiry, connection_usage, is_second_cluster, standing};
+pub use api::probes::{liveness, readiness, SECOND_CLUSTER};
+pub use api::transactions::{
+    clean_history, compact, read_history, replicate, transact, Transacted, TxnOptions,
+};
+pub use api::watch::{watch, watch_stats, Watch};
+pub use api::{leases, locks};
 pub use connection_limit::{connections_max, ConnectionLimit, ConnectionUsage, Place, Spare};
 pub use events::{EventCount, EventPage, EventRing, EVENTS_MAX};
 pub use fault_injection::{DataFile, FaultError, FaultRequest};
 pub use handle::WorkerHandle;
-pub use leader_contact::{leader_lost, leaderless, LagCheck, LEADERLESS_BRIEFLY, LEADERLESS_MAX};
-pub use lifecycle::ActorFault;
 pub use node_handle::NodeHandle;
 pub use options::{HealthOptions, Options, SpaceOptions};
-pub use page_stream::PageStream;
-pub use port_status::{certificate_expiry, connection_usage, is_second_cluster, standing};
-pub use probes::{liveness, readiness, SECOND_CLUSTER};
+pub use runtime::lifecycle::ActorFault;
+pub use runtime::process_stats;
 pub use status::{
     CheckResult, ComponentHealth, Event, EventKind, HealthReport, NodeInfo, NodeStatus, ReplicationStatus,
     ReplicationTotals, LINEARIZABLE_READ,
@@ -67,8 +56,6 @@ pub use store::listings::{
 };
 pub use store::{ReadAnswer, ScanFrom};
 pub use system::System;
-pub use transactions::{clean_history, compact, read_history, replicate, transact, Transacted, TxnOptions};
-pub use watch::{watch, watch_stats, Watch};
 pub use watchers::{WatchEvent, WatchEvents, WatchRequest, WatchStats};
 
 // Types of other crates that are part of the API above.

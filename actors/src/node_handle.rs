@@ -7,14 +7,14 @@ use actix::{Actor, Arbiter, Context, Handler};
 use tokio::time::sleep;
 use vaultdb_kv::Health;
 
-use crate::component::ComponentId;
 use crate::connection_limit::ConnectionLimit;
 use crate::etcd_address;
 use crate::handle::WorkerHandle;
-use crate::lifecycle::{ActorFault, ExitNotice, Probe};
-use crate::mailbox::Mailbox;
-use crate::node::Node;
 use crate::registry::Registry;
+use crate::replica::Node;
+use crate::runtime::component::ComponentId;
+use crate::runtime::lifecycle::{ActorFault, ExitNotice, Probe};
+use crate::runtime::mailbox::Mailbox;
 use crate::store::StoreActor;
 use crate::supervisor::{AddWorkerActor, Child, Place};
 use crate::watchers::{WatchActor, Watchers};

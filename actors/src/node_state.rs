@@ -10,16 +10,16 @@ use tokio::time::timeout_at;
 use vaultdb_kv::limits::TXN_ANSWER_BYTES_MAX;
 use vaultdb_kv::{Consistency, Health, ReadError};
 
-use crate::component::{ComponentId, ComponentState, HealthState, STARTING};
 use crate::connection_limit::{ConnectionLimit, ConnectionUsage};
 use crate::events::EventRing;
 use crate::fault_board::FaultBoard;
-use crate::lifecycle::Component;
-use crate::node::Node;
 use crate::options::Options;
-use crate::scan_limit::ScanLimit;
+use crate::replica::Node;
+use crate::runtime::component::{ComponentId, ComponentState, HealthState, STARTING};
+use crate::runtime::lifecycle::Component;
 use crate::status::{ComponentHealth, EventKind, HealthReport, NodeInfo};
 use crate::store::listings::Listings;
+use crate::store::scan_limit::ScanLimit;
 
 /// Requests with an unknown access token that may wait for the leader at once.
 const TOKEN_LOOKUPS_MAX: usize = 1_024;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use vaultdb_consensus::tls::Certificates;
 use vaultdb_kv::{ClusterSecrets, DiskBudget, Faults};
 
-use crate::process_stats::{LinuxStats, SystemStats};
+use crate::runtime::process_stats::{LinuxStats, SystemStats};
 
 #[derive(Debug, Clone)]
 pub struct Options {

@@ -8,9 +8,9 @@ use actix::{Actor, Context, Handler, Message, MessageResult, Response};
 use vaultdb_consensus::api::{ClusterStatus, JoinReply, JoinRequest, MemberOrder, MemberReply, ProposeError};
 use vaultdb_kv::{AdminError, Freshness, ReadError};
 
-use crate::lifecycle::{impl_supervised, ExitNotice};
-use crate::node::{AdminFuture, Batch, Node, Outcomes};
-use crate::while_awaited::WhileAwaited;
+use crate::replica::{AdminFuture, Batch, Node, Outcomes};
+use crate::runtime::lifecycle::{impl_supervised, ExitNotice};
+use crate::runtime::while_awaited::WhileAwaited;
 
 /// Replicates a batch on this node as leader.
 #[derive(Debug, Message)]

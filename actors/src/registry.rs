@@ -8,16 +8,16 @@ use actix::dev::{Request, ToEnvelope};
 use actix::{Actor, Handler, Message};
 use tokio::time::sleep;
 
-use crate::component::ComponentId;
 use crate::health_monitor::HealthMonitor;
-use crate::mailbox::{Mailbox, NoActor};
 use crate::node_state::NodeState;
 use crate::raft_node::RaftNodeActor;
 use crate::replication_dispatcher::counters::Counters;
+use crate::replication_dispatcher::write_batcher::RESTART_POLL;
 use crate::replication_dispatcher::ReplicationDispatcher;
+use crate::runtime::component::ComponentId;
+use crate::runtime::mailbox::{Mailbox, NoActor};
 use crate::supervisor::Supervisor;
 use crate::watchers::WatchTotals;
-use crate::write_batcher::RESTART_POLL;
 
 pub(crate) struct Registry {
     pub state: Arc<NodeState>,

@@ -7,20 +7,20 @@ use actix::Arbiter;
 use tokio::time::{sleep, timeout};
 use vaultdb_consensus::Consensus;
 
-use crate::component::HealthState;
-use crate::consensus_node::ConsensusNode;
 use crate::health_monitor::cluster_events::ClusterEvents;
 use crate::health_monitor::disk_space::DiskSpaceWatch;
 use crate::health_monitor::HealthMonitor;
-use crate::lifecycle::Component;
-use crate::mailbox::{start_actor, Mailbox};
-use crate::node::Node;
 use crate::node_handle::NodeHandle;
 use crate::node_state::NodeState;
 use crate::options::Options;
 use crate::raft_node::RaftNodeActor;
 use crate::registry::Registry;
+use crate::replica::ConsensusNode;
+use crate::replica::Node;
 use crate::replication_dispatcher::{GetReplicationStatus, ReplicationDispatcher};
+use crate::runtime::component::HealthState;
+use crate::runtime::lifecycle::Component;
+use crate::runtime::mailbox::{start_actor, Mailbox};
 use crate::status::NodeInfo;
 use crate::supervisor::{Child, ConsensusStarted, Place, Stop, Supervisor, Thread};
 

@@ -13,10 +13,10 @@ use tokio::time::timeout;
 use vaultdb_kv::faults::FAULTS_MAX;
 use vaultdb_kv::{ActiveFault, FaultKind};
 
-use crate::component::ComponentId;
-use crate::lifecycle::ActorFault;
-use crate::mailbox::Mailbox;
 use crate::node_state::NodeState;
+use crate::runtime::component::ComponentId;
+use crate::runtime::lifecycle::ActorFault;
+use crate::runtime::mailbox::Mailbox;
 use crate::status::EventKind;
 use crate::supervisor::{InjectActorFault, Supervisor};
 

@@ -9,8 +9,8 @@ use parking_lot::Mutex;
 use vaultdb_consensus::api::{ClusterStatus, Leadership};
 use vaultdb_kv::NodeId;
 
-use crate::component::ComponentId;
 use crate::events::EventRing;
+use crate::runtime::component::ComponentId;
 use crate::status::EventKind;
 
 #[derive(Debug, Default)]

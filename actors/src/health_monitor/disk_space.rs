@@ -16,9 +16,9 @@ use vaultdb_kv::units::show_size;
 use vaultdb_kv::{DiskBudget, DiskThresholds, DiskUsage};
 use vaultdb_storage::{Ballast, DiskSpace};
 
-use crate::component::{ComponentId, HealthState};
 use crate::node_state::NodeState;
 use crate::options::SpaceOptions;
+use crate::runtime::component::{ComponentId, HealthState};
 use crate::status::EventKind;
 
 /// The read-only threshold is at most this part of the filesystem, so that a small one can be used at all.

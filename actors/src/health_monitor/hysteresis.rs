@@ -1,6 +1,6 @@
 //! Reports a component as worse at once, and as better only after several better checks in a row.
 
-use crate::component::{HealthState, STARTING};
+use crate::runtime::component::{HealthState, STARTING};
 
 #[derive(Debug, Default)]
 pub(crate) struct Hysteresis {

@@ -2,7 +2,7 @@
 //!
 //! Has its own arbiter, so that it runs while any other actor hangs. It restarts nothing: the supervisor does.
 //! Invariant: nothing that it waits for delays the next tick, and load alone never makes an actor fail
-//! ([`crate::hang_detection`]).
+//! ([`crate::runtime::hang_detection`]).
 
 mod checks;
 pub(crate) mod cluster_events;
@@ -18,12 +18,12 @@ use actix::{Actor, ActorContext, AsyncContext, Context, Handler, Message, Messag
 use vaultdb_consensus::tls::Certificates;
 use vaultdb_kv::{Health, Key};
 
-use crate::component::{ComponentId, ComponentState, HealthState, STARTING};
-use crate::hang_detection::Silence;
-use crate::lifecycle::{impl_supervised, Component, ComponentFailed, ExitNotice, FailureCause};
 use crate::node_state::NodeState;
-use crate::process_stats::ProcessStats;
-use crate::running_time::RunningTime;
+use crate::runtime::component::{ComponentId, ComponentState, HealthState, STARTING};
+use crate::runtime::hang_detection::Silence;
+use crate::runtime::lifecycle::{impl_supervised, Component, ComponentFailed, ExitNotice, FailureCause};
+use crate::runtime::process_stats::ProcessStats;
+use crate::runtime::running_time::RunningTime;
 use crate::status::{EventKind, HealthReport};
 use checks::{Check, Observation};
 use cluster_events::ClusterEvents;

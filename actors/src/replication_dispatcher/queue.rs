@@ -11,8 +11,8 @@ use vaultdb_kv::{failpoint, Command, WriteError};
 use super::counters::Counters;
 use super::write::{PendingWrite, QueuedWrite, WorkerResults, WriteResult};
 use crate::batch_fill::BatchFill;
-use crate::node::{Ack, Node};
 use crate::options::Options;
+use crate::replica::{Ack, Node};
 use crate::status::ReplicationStatus;
 
 /// Most bytes of commands in one batch; a single larger command is sent alone.

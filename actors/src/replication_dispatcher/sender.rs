@@ -13,9 +13,9 @@ use vaultdb_kv::WriteError;
 
 use super::queue::Queue;
 use super::write::QueuedWrite;
-use crate::mailbox::Mailbox;
-use crate::node::{Ack, Batch, Outcomes};
 use crate::raft_node::{Delivered, Propose, RaftNodeActor};
+use crate::replica::{Ack, Batch, Outcomes};
+use crate::runtime::mailbox::Mailbox;
 
 /// After this time the next batch is sent without waiting for the current one: the quorum of that may be gone, and
 /// later writes must be in the leader's log when the quorum returns.

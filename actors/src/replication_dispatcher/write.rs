@@ -13,7 +13,7 @@ use tokio::sync::{oneshot, Notify};
 use vaultdb_consensus::api::Committed;
 use vaultdb_kv::{Command, WriteError};
 
-use crate::node::Ack;
+use crate::replica::Ack;
 
 pub(crate) type WriteResult = Result<Committed, WriteError>;
 

@@ -8,7 +8,7 @@ use tokio::time::timeout_at;
 use vaultdb_kv::ReadError;
 use vaultdb_storage::{History, ReadFailure};
 
-use crate::node::Node;
+use crate::replica::Node;
 
 /// Tries `read` on this thread first.
 pub(crate) async fn read_history<T: Send + 'static>(

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use vaultdb_kv::{Consistency, ListQuery, Page, PageRequest, ReadError, Revision};
 use vaultdb_storage::LogId;
 
-use crate::node::View;
+use crate::replica::View;
 
 /// How long a listing waits for the request for its next page.
 pub const LISTING_LEASE: Duration = Duration::from_secs(60);

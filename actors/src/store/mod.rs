@@ -6,6 +6,7 @@
 pub(crate) mod blocking;
 pub(crate) mod listings;
 mod read_batch;
+pub(crate) mod scan_limit;
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -17,10 +18,10 @@ use tokio::sync::{oneshot, Semaphore};
 use vaultdb_kv::{Consistency, Freshness, Key, Page, PageRequest, ReadError, Revision, Versioned};
 use vaultdb_storage::Lookup;
 
-use crate::lifecycle::{impl_supervised, ExitNotice};
-use crate::node::Node;
 use crate::options::Options;
-use crate::while_awaited::WhileAwaited;
+use crate::replica::Node;
+use crate::runtime::lifecycle::{impl_supervised, ExitNotice};
+use crate::runtime::while_awaited::WhileAwaited;
 use blocking::read_disk;
 use listings::Listing;
 use read_batch::{ReadBatcher, WaitingRead};

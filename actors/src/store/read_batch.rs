@@ -10,7 +10,7 @@ use std::time::Instant;
 use vaultdb_kv::{Consistency, ReadError};
 
 use crate::batch_fill::BatchFill;
-use crate::node::Node;
+use crate::replica::Node;
 
 pub(crate) trait WaitingRead: 'static {
     /// Whether the caller went away.

@@ -6,9 +6,9 @@ use std::time::Instant;
 
 use actix::{Actor, ArbiterHandle, Context, Handler, Recipient};
 
-use crate::component::{ComponentId, HealthState};
-use crate::lifecycle::{ActorFault, Component, ComponentFailed, ExitNotice, Probe};
-use crate::mailbox::{start_actor, Mailbox};
+use crate::runtime::component::{ComponentId, HealthState};
+use crate::runtime::lifecycle::{ActorFault, Component, ComponentFailed, ExitNotice, Probe};
+use crate::runtime::mailbox::{start_actor, Mailbox};
 
 /// A thread that the supervisor owns and can replace.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

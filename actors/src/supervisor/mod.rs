@@ -12,11 +12,11 @@ use std::time::{Duration, Instant};
 use actix::{Actor, ActorContext, Arbiter, ArbiterHandle, AsyncContext, Context, Handler, Message};
 use tokio::time::timeout;
 
-use crate::component::{ComponentId, HealthState};
-use crate::hang_detection::Silence;
-use crate::lifecycle::{impl_supervised, ActorFault, ComponentFailed, FailureCause};
 use crate::node_state::NodeState;
-use crate::running_time::RunningTime;
+use crate::runtime::component::{ComponentId, HealthState};
+use crate::runtime::hang_detection::Silence;
+use crate::runtime::lifecycle::{impl_supervised, ActorFault, ComponentFailed, FailureCause};
+use crate::runtime::running_time::RunningTime;
 use crate::status::EventKind;
 
 pub(crate) use child::{Child, Place, Thread};

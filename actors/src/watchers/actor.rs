@@ -14,8 +14,8 @@ use vaultdb_kv::{Interest, KeyEvents, ReadError, Revision};
 
 use super::table::Table;
 use super::totals::WatchTotals;
-use crate::lifecycle::{impl_supervised, ExitNotice};
-use crate::node::Node;
+use crate::replica::Node;
+use crate::runtime::lifecycle::{impl_supervised, ExitNotice};
 use crate::store::blocking::read_history;
 
 /// Least time between two reads of new revisions, so that frequent writes share one. A single write is read at once.

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::sync::Arc;
 
 use futures::future::join_all;
-use vaultdb_actors::node::Node;
+use vaultdb_actors::replica::Node;
 use vaultdb_actors::TokenCheck::{BestEffort, Strict};
 use vaultdb_actors::{ClusterStatus, MemberOrder, NodeInfo, Options, System, WorkerHandle};
 use vaultdb_kv::access::token_hash;

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use futures::future::{pending, ready, BoxFuture};
 use futures::FutureExt;
 use tokio::sync::{watch, Semaphore};
-use vaultdb_actors::node::{AdminFuture, Batch, DiskWait, Node, Outcomes, View};
+use vaultdb_actors::replica::{AdminFuture, Batch, DiskWait, Node, Outcomes, View};
 use vaultdb_actors::{
     AgreementStatus, ClusterStatus, Committed, Divergence, EntryFate, IntegrityStatus, JoinReply,
     JoinRequest, Leader, Leadership, LogId, Lookup, Member, MemberOrder, MemberReply, MemberStatus,

@@ -10,7 +10,7 @@ use rcgen::{generate_simple_self_signed, CertifiedKey};
 use tokio::sync::mpsc;
 use tokio_rustls::rustls::version::TLS13;
 use tokio_rustls::rustls::{ClientConfig, RootCertStore, ServerConfig};
-use vaultdb_actors::node::Node;
+use vaultdb_actors::replica::Node;
 use vaultdb_actors::{EventKind, HealthOptions, NodeInfo, Options, System, WorkerHandle};
 use vaultdb_client::tls::provider;
 use vaultdb_edge::{Edge, EdgeOptions};

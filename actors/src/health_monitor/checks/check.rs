@@ -6,11 +6,11 @@ use vaultdb_consensus::api::ClusterStatus;
 use vaultdb_consensus::tls::Expiry;
 use vaultdb_kv::ClusterSecrets;
 
-use crate::component::HealthState;
 use crate::connection_limit::ConnectionUsage;
-use crate::node::Node;
 use crate::options::HealthOptions;
-use crate::process_stats::{Clocks, ProcessStats};
+use crate::replica::Node;
+use crate::runtime::component::HealthState;
+use crate::runtime::process_stats::{Clocks, ProcessStats};
 
 /// What all checks of one tick are based on.
 pub(crate) struct Observation<'a> {

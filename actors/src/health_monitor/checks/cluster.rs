@@ -9,7 +9,7 @@ use vaultdb_consensus::api::{ClusterStatus, MemberStatus};
 use vaultdb_kv::NodeId;
 
 use super::check::{Check, HoldTimer, Observation};
-use crate::component::HealthState;
+use crate::runtime::component::HealthState;
 
 #[derive(Default)]
 pub(super) struct Cluster {

@@ -3,8 +3,8 @@
 use std::collections::HashMap;
 
 use super::check::{Check, Incident, Observation};
-use crate::component::HealthState;
 use crate::connection_limit::{ConnectionUsage, RAISE_THE_LIMIT};
+use crate::runtime::component::HealthState;
 
 #[derive(Default)]
 pub(super) struct Connections {

@@ -1,7 +1,7 @@
 //! Checks whether another cluster keeps calling this node as its member.
 
 use super::check::{Check, Observation};
-use crate::component::HealthState;
+use crate::runtime::component::HealthState;
 
 pub(super) struct Identity;
 

@@ -10,7 +10,7 @@ mod process;
 mod security;
 mod storage;
 
-use crate::component::ComponentId;
+use crate::runtime::component::ComponentId;
 
 pub(crate) use check::{Check, Observation};
 

@@ -1,9 +1,9 @@
 //! Checks open files and memory, pauses of the process, and jumps of the wall clock.
 
 use super::check::{Check, Incident, Observation};
-use crate::component::HealthState;
 use crate::options::HealthOptions;
-use crate::process_stats::{Clocks, ProcessStats};
+use crate::runtime::component::HealthState;
+use crate::runtime::process_stats::{Clocks, ProcessStats};
 
 /// Open files, in percent of the limit, at which the next one may be refused.
 const OPEN_FILES_PERCENT_FAILED: u64 = 98;

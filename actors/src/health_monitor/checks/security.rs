@@ -8,7 +8,7 @@ use vaultdb_consensus::tls::Expiry;
 use vaultdb_kv::ClusterSecrets;
 
 use super::check::{Check, Observation};
-use crate::component::HealthState;
+use crate::runtime::component::HealthState;
 
 #[derive(Default)]
 pub(super) struct Security {

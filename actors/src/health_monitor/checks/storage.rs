@@ -5,7 +5,7 @@ use std::time::Duration;
 use vaultdb_kv::HistogramSnapshot;
 
 use super::check::{Check, Observation};
-use crate::component::HealthState;
+use crate::runtime::component::HealthState;
 
 /// Recent fsyncs are slow if more than this part of them is: the 99th percentile.
 const SLOW_FSYNCS_PERCENT_MAX: u64 = 1;

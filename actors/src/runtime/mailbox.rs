@@ -11,8 +11,8 @@ use futures::future::LocalBoxFuture;
 use futures::FutureExt;
 use parking_lot::RwLock;
 
-use crate::component::{ComponentId, ComponentState, HealthState};
-use crate::lifecycle::{ActorFault, Component, Probe};
+use crate::runtime::component::{ComponentId, ComponentState, HealthState};
+use crate::runtime::lifecycle::{ActorFault, Component, Probe};
 
 /// There is no live actor. The message was not delivered, and is returned.
 #[derive(Debug, PartialEq, Eq)]

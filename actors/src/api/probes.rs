@@ -4,10 +4,10 @@ use std::time::Instant;
 
 use vaultdb_kv::{Consistency, Health, Key, MemberRole};
 
-use crate::component::STARTING;
+use crate::api::port_status::is_second_cluster;
 use crate::handle::WorkerHandle;
 use crate::health_monitor::PROBE_KEY;
-use crate::port_status::is_second_cluster;
+use crate::runtime::component::STARTING;
 use crate::status::{CheckResult, LINEARIZABLE_READ};
 
 /// Also for clients without a token, so it names no cluster.

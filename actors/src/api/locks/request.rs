@@ -8,9 +8,9 @@ use tokio::time::{sleep, timeout};
 use vaultdb_kv::{LeaseChoice, ReadError, Refusal, TxnError, Value, WriteError};
 
 use super::contender::{Contender, LockOutcome, LockRequest};
+use crate::api::leader_contact::leader_found;
+use crate::api::leases;
 use crate::handle::WorkerHandle;
-use crate::leader_contact::leader_found;
-use crate::leases;
 
 /// Keepalives per TTL for the new lease of a request that waits.
 const KEEPALIVES_PER_TTL: u32 = 3;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use vaultdb_kv::{unix_ms, Health};
 
-use crate::process_stats::{current_thread, SystemStats, ThreadStats};
+use crate::runtime::process_stats::{current_thread, SystemStats, ThreadStats};
 
 /// In the order in which components are reported. Those with the same name are reported as one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]

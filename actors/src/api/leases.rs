@@ -7,8 +7,8 @@ use vaultdb_kv::{
     LeaseTerms, LeaseTime, ReadError, Refusal, Revision, TxnError, Write, WriteError,
 };
 
+use crate::api::transactions::replicate;
 use crate::handle::WorkerHandle;
-use crate::transactions::replicate;
 
 /// Leases or keys that are read at once. Log entries wait meanwhile.
 pub const PAGE_ITEMS_MAX: usize = 1_000;

@@ -18,9 +18,9 @@ use vaultdb_kv::{
 };
 
 use super::name::Lock;
+use crate::api::transactions::{transact, Transacted, TxnOptions};
+use crate::api::watch::watch;
 use crate::handle::WorkerHandle;
-use crate::transactions::{transact, Transacted, TxnOptions};
-use crate::watch::watch;
 use crate::watchers::WatchRequest;
 
 pub struct LockRequest {

@@ -12,10 +12,10 @@ use std::time::{Duration, Instant};
 use tokio::sync::{oneshot, Notify};
 use tokio::time::sleep;
 
-use crate::mailbox::{Mailbox, NoActor};
+use super::actor::{ReplicationDispatcher, Submit};
+use super::write::{PendingWrite, QueuedWrite, WorkerResults, WriteResult};
 use crate::node_state::NodeState;
-use crate::replication_dispatcher::write::{PendingWrite, QueuedWrite, WorkerResults, WriteResult};
-use crate::replication_dispatcher::{ReplicationDispatcher, Submit};
+use crate::runtime::mailbox::{Mailbox, NoActor};
 
 /// Time between two attempts to reach an actor that is being restarted.
 pub(crate) const RESTART_POLL: Duration = Duration::from_millis(5);

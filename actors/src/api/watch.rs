@@ -11,7 +11,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use vaultdb_kv::{Consistency, ReadError, Refusal, Revision};
 
 use crate::handle::WorkerHandle;
-use crate::node::Node;
+use crate::replica::Node;
 use crate::watchers::{WatchEvents, WatchRequest, WatchStats, WatcherId, Watchers};
 
 /// Begins a watch. The caller checks that its client may read the keys, and drops the watch when the node stops.

@@ -20,7 +20,7 @@ use vaultdb_storage::{
     View as StoreView,
 };
 
-use crate::node::{Ack, AdminFuture, Batch, DiskWait, Node, Outcomes, View};
+use super::interface::{Ack, AdminFuture, Batch, DiskWait, Node, Outcomes, View};
 
 /// Longest wait until the files of the store no longer change.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(10);

@@ -7,7 +7,7 @@ use std::time::Duration;
 use actix::{Message, Recipient};
 use futures::future::LocalBoxFuture;
 
-use crate::component::{ComponentId, ComponentState};
+use crate::runtime::component::{ComponentId, ComponentState};
 use crate::status::EventKind;
 
 /// An actor of any type, as the supervisor and the health monitor see it.
@@ -57,16 +57,16 @@ impl fmt::Display for ActorFault {
 /// Implements the messages that every supervised actor handles in the same way.
 macro_rules! impl_supervised {
     ($actor:ty) => {
-        impl actix::Handler<crate::lifecycle::Probe> for $actor {
+        impl actix::Handler<crate::runtime::lifecycle::Probe> for $actor {
             type Result = ();
 
-            fn handle(&mut self, _: crate::lifecycle::Probe, _: &mut actix::Context<Self>) {}
+            fn handle(&mut self, _: crate::runtime::lifecycle::Probe, _: &mut actix::Context<Self>) {}
         }
 
-        impl actix::Handler<crate::lifecycle::ActorFault> for $actor {
+        impl actix::Handler<crate::runtime::lifecycle::ActorFault> for $actor {
             type Result = ();
 
-            fn handle(&mut self, fault: crate::lifecycle::ActorFault, _: &mut actix::Context<Self>) {
+            fn handle(&mut self, fault: crate::runtime::lifecycle::ActorFault, _: &mut actix::Context<Self>) {
                 fault.trigger();
             }
         }

@@ -10,9 +10,9 @@ use vaultdb_kv::backup::{encode_record, BackupEncoder, BackupHeader};
 use vaultdb_kv::{unix_ms, Freshness, Lease, ListQuery, Overload, Page, ReadError};
 use vaultdb_storage::LogId;
 
+use crate::api::leases;
+use crate::api::page_stream::PageStream;
 use crate::handle::WorkerHandle;
-use crate::leases;
-use crate::page_stream::PageStream;
 use crate::store::listings::{Listing, BACKUP_STREAMS_RESERVED, STREAMED_LISTINGS_MAX};
 
 pub struct Backup {

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use crate::process_stats::ThreadStats;
+use crate::runtime::process_stats::ThreadStats;
 
 /// A thread that has used this much processor time without an answer is in an endless loop. One turn of an event loop
 /// takes far less, whatever its load.

@@ -1,0 +1,12 @@
+//! What both ports ask of a node beyond single keys. All of it is built on [`WorkerHandle`](crate::WorkerHandle), and runs on the
+//! thread of its caller.
+
+pub(crate) mod backup;
+pub(crate) mod leader_contact;
+pub mod leases;
+pub mod locks;
+pub(crate) mod page_stream;
+pub(crate) mod port_status;
+pub(crate) mod probes;
+pub(crate) mod transactions;
+pub(crate) mod watch;

@@ -1,0 +1,7 @@
+//! The boundary between the actors and the replicated data: a trait, and its implementation with consensus and storage.
+
+mod consensus_replica;
+mod interface;
+
+pub(crate) use consensus_replica::ConsensusNode;
+pub use interface::{Ack, AdminFuture, Batch, DiskWait, Node, Outcomes, View};
