@@ -12,14 +12,12 @@ use actix::{Handler, MailboxError, Message};
 use tokio::sync::oneshot;
 use tokio::time::{timeout, timeout_at};
 use vaultdb_consensus::api::{Committed, JoinReply, JoinRequest, Leadership, MemberOrder, MemberReply};
-use vaultdb_kv::member::check_node_name;
 use vaultdb_kv::{
-    unix_ms, ActiveFault, AdminError, Applied, ApplyResult, BadInput, Command, Consistency, Freshness, Key,
-    Page, PageRequest, Principal, ReadError, Revision, Token, TokenOutcome, WriteError,
+    ActiveFault, AdminError, Command, Consistency, Freshness, Key, Page, PageRequest, ReadError, Revision,
+    WriteError,
 };
 use vaultdb_storage::{EntryFate, LogId, Lookup};
 
-use crate::access::{self, TokenCheck};
 use crate::events::EventRing;
 use crate::fault_injection::{self, FaultError, FaultRequest};
 use crate::health_monitor::GetHealth;
@@ -265,63 +263,6 @@ impl WorkerHandle {
             // It may have been carried out.
             Ok(Err(_)) => Err(AdminError::Unknown { reason: "the raft node actor failed".into() }),
             Err(_) => Err(AdminError::Unknown { reason: "timed out".into() }),
-        }
-    }
-
-    /// Who sends a request with this bearer token: `None` if it is not valid, an error if that is unknown at the deadline.
-    /// Until consensus has started, only those who know the cluster secret are recognised.
-    pub async fn authenticate(
-        &self,
-        text: &str,
-        check: TokenCheck,
-        deadline: Instant,
-    ) -> Result<Option<Principal>, ReadError> {
-        access::authenticate(&self.state, text, check, deadline).await
-    }
-
-    /// The access tokens that this node knows, in the order of their names.
-    pub fn tokens(&self) -> Vec<Arc<Token>> {
-        self.state.node().map(|node| node.tokens().list()).unwrap_or_default()
-    }
-
-    /// Returns the outcome, and the revision of the state, which this does not change.
-    ///
-    /// # Errors
-    /// [`WriteError::Refused`] in a cluster without security, or before all its members have this release.
-    pub async fn create_token(
-        &self,
-        token: Token,
-        deadline: Instant,
-    ) -> Result<(TokenOutcome, Revision), WriteError> {
-        let checked = token.check();
-        let command = Command::CreateToken { token: Box::new(token), now_ms: unix_ms() };
-        self.change_tokens(checked, command, deadline).await
-    }
-
-    /// Like [`WorkerHandle::create_token`]. Returns once all nodes refuse the token.
-    pub async fn revoke_token(
-        &self,
-        name: String,
-        deadline: Instant,
-    ) -> Result<(TokenOutcome, Revision), WriteError> {
-        let done =
-            self.change_tokens(check_node_name(&name), Command::RevokeToken { name }, deadline).await?;
-        access::wait_for_leases(deadline).await.map(|()| done)
-    }
-
-    async fn change_tokens(
-        &self,
-        checked: Result<(), BadInput>,
-        command: Command,
-        deadline: Instant,
-    ) -> Result<(TokenOutcome, Revision), WriteError> {
-        // Other nodes could not decode it.
-        checked.map_err(|bad| WriteError::Refused { reason: bad.to_string() })?;
-        access::wait_for_version(&self.state, deadline).await?;
-        let Applied { revision, result } = self.submit(command, deadline).await?.applied;
-        match result {
-            ApplyResult::Token(outcome) => Ok((outcome, revision)),
-            other => Err(WriteError::unknown(format!("unexpected result of a token change: {other:?}"))),
         }
     }
 

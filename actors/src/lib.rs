@@ -3,7 +3,6 @@
 //! Front ends use the actors through [`WorkerHandle`]. Nothing here depends on an HTTP library, openraft or RocksDB. Invariant:
 //! every caller gets an answer by its deadline, and "not applied" is never said of a write that may be in a log.
 
-mod access;
 mod api;
 mod batch_fill;
 mod connection_limit;
@@ -27,7 +26,6 @@ mod supervisor;
 mod system;
 mod watchers;
 
-pub use access::{TokenCheck, TOKEN_LEASE};
 pub use api::backup::{Backup, Padding};
 pub use api::leader_contact::{leader_lost, leaderless, LagCheck, LEADERLESS_BRIEFLY, LEADERLESS_MAX};
 pub use api::page_stream::PageStream;
@@ -37,7 +35,7 @@ pub use api::transactions::{
     clean_history, compact, read_history, replicate, transact, Transacted, TxnOptions,
 };
 pub use api::watch::{watch, watch_stats, Watch};
-pub use api::{leases, locks};
+pub use api::{leases, locks, tokens};
 pub use connection_limit::{connections_max, ConnectionLimit, ConnectionUsage, Place, Spare};
 pub use events::{EventCount, EventPage, EventRing, EVENTS_MAX};
 pub use fault_injection::{DataFile, FaultError, FaultRequest};

@@ -4,7 +4,8 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::watch;
 use tokio::time::sleep;
-use vaultdb_actors::{TokenCheck, WorkerHandle};
+use vaultdb_actors::tokens::{self, TokenCheck};
+use vaultdb_actors::WorkerHandle;
 
 /// How often a stream checks whether its token is still valid.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -40,6 +41,7 @@ pub async fn token_ended(node: &WorkerHandle, bearer: &str) {
 
 /// As far as this node can find out.
 pub async fn is_token_valid(node: &WorkerHandle, bearer: &str) -> bool {
-    let found = node.authenticate(bearer, TokenCheck::BestEffort, Instant::now() + RECHECK_INTERVAL).await;
+    let found =
+        tokens::authenticate(node, bearer, TokenCheck::BestEffort, Instant::now() + RECHECK_INTERVAL).await;
     matches!(found, Ok(Some(_)))
 }

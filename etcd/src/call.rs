@@ -8,7 +8,8 @@ use hyper::StatusCode;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::spawn_blocking;
 use tonic::Code;
-use vaultdb_actors::{leaderless, TokenCheck, LEADERLESS_BRIEFLY};
+use vaultdb_actors::tokens::{self, TokenCheck};
+use vaultdb_actors::{leaderless, LEADERLESS_BRIEFLY};
 use vaultdb_edge::{audit_name, AuditEntry, RECHECK_AFTER};
 use vaultdb_kv::limits::REQUEST_TIMEOUT_MS_MAX;
 use vaultdb_kv::{Need, Principal, ReadError};
@@ -116,7 +117,7 @@ impl Call {
         if self.token.is_empty() {
             return Err(Error::NO_TOKEN);
         }
-        let found = self.worker.node.authenticate(&self.token, check, self.deadline).await;
+        let found = tokens::authenticate(&self.worker.node, &self.token, check, self.deadline).await;
         match found {
             Ok(found) => found.ok_or(Error::INVALID_TOKEN),
             Err(ReadError::Overloaded) => Err(Error::TOO_MANY_REQUESTS),

@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use actix_web::http::header::{HeaderMap, AUTHORIZATION};
 use actix_web::HttpRequest;
-use vaultdb_actors::TokenCheck;
+use vaultdb_actors::tokens::{self, TokenCheck};
 use vaultdb_edge::{is_token_valid, token_ended, RECHECK_AFTER};
 use vaultdb_kv::{Consistency, Freshness, Need, Principal, ReadError};
 
@@ -43,7 +43,9 @@ pub(crate) async fn authenticate(
     // The handler reports invalid parameters.
     let params = Params::parse(http.uri().query()).unwrap_or_default();
     let deadline = started + params.timeout.unwrap_or(options.request_timeout);
-    match worker.node.authenticate(bearer, token_check(worker, route, verb, &params), deadline).await {
+    match tokens::authenticate(&worker.node, bearer, token_check(worker, route, verb, &params), deadline)
+        .await
+    {
         Ok(Some(principal)) => Ok(Caller::Known(principal)),
         Ok(None) => {
             let detail = "the token is not valid: it is unknown, was revoked or has expired";

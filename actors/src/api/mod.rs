@@ -8,5 +8,6 @@ pub mod locks;
 pub(crate) mod page_stream;
 pub(crate) mod port_status;
 pub(crate) mod probes;
+pub mod tokens;
 pub(crate) mod transactions;
 pub(crate) mod watch;

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use futures::future::join_all;
 use vaultdb_actors::replica::Node;
-use vaultdb_actors::TokenCheck::{BestEffort, Strict};
+use vaultdb_actors::tokens;
+use vaultdb_actors::tokens::TokenCheck::{BestEffort, Strict};
 use vaultdb_actors::{ClusterStatus, MemberOrder, NodeInfo, Options, System, WorkerHandle};
 use vaultdb_kv::access::token_hash;
 use vaultdb_kv::{
@@ -34,14 +35,14 @@ fn token(name: &str, expires_ms: Option<u64>) -> Token {
 
 /// The name of the token with this text; `None` if it is refused.
 async fn name_of(worker: &WorkerHandle, text: &str) -> Option<String> {
-    match worker.authenticate(text, Strict, within(10_000)).await.ok()?? {
+    match tokens::authenticate(worker, text, Strict, within(10_000)).await.ok()?? {
         Principal::Token(token) => Some(token.name.clone()),
         other => panic!("{other}"),
     }
 }
 
 async fn create(worker: &WorkerHandle, token: Token) -> Result<TokenOutcome, WriteError> {
-    worker.create_token(token, within(10_000)).await.map(|(outcome, _)| outcome)
+    tokens::create(worker, token, within(10_000)).await.map(|(outcome, _)| outcome)
 }
 
 /// Only a token that the local store does not have costs a question to the leader.
@@ -70,10 +71,10 @@ async fn revoked_token_is_refused() {
     assert_eq!(create(&node.worker, token("app", None)).await, Ok(TokenOutcome::Created));
     assert_eq!(create(&node.worker, token("app", None)).await, Ok(TokenOutcome::NameTaken));
     assert_eq!(name_of(&node.worker, "app").await.as_deref(), Some("app"));
-    let names: Vec<_> = node.worker.tokens().iter().map(|token| token.name.clone()).collect();
+    let names: Vec<_> = tokens::list(&node.worker).iter().map(|token| token.name.clone()).collect();
     assert_eq!(names, ["app"]);
     for expected in [TokenOutcome::Revoked, TokenOutcome::NotFound] {
-        let revoked = node.worker.revoke_token("app".into(), within(10_000)).await;
+        let revoked = tokens::revoke(&node.worker, "app".into(), within(10_000)).await;
         assert_eq!(revoked.map(|(outcome, _)| outcome), Ok(expected));
     }
     assert_eq!(name_of(&node.worker, "app").await, None);
@@ -84,7 +85,11 @@ async fn revocation_that_is_not_applied_yet_is_found() {
     let node = TestNode::start(secure()).await;
     for check in [Strict, BestEffort] {
         node.fake.set_tokens(Tokens::from_iter([token("app", None)]), Tokens::default());
-        assert_eq!(node.worker.authenticate("app", check, within(10_000)).await, Ok(None), "{check:?}");
+        assert_eq!(
+            tokens::authenticate(&node.worker, "app", check, within(10_000)).await,
+            Ok(None),
+            "{check:?}"
+        );
     }
 }
 
@@ -93,8 +98,8 @@ async fn without_a_leader_only_best_effort_accepts_a_token() {
     let node = TestNode::start(secure()).await;
     create(&node.worker, token("app", None)).await.unwrap();
     node.fake.set(|behavior| behavior.reads_hang = true);
-    assert!(node.worker.authenticate("app", BestEffort, within(50)).await.unwrap().is_some());
-    assert_eq!(node.worker.authenticate("app", Strict, within(50)).await, Err(ReadError::NoLeader));
+    assert!(tokens::authenticate(&node.worker, "app", BestEffort, within(50)).await.unwrap().is_some());
+    assert_eq!(tokens::authenticate(&node.worker, "app", Strict, within(50)).await, Err(ReadError::NoLeader));
 }
 
 /// A flood of invalid tokens takes a limited number of places.
@@ -105,14 +110,17 @@ async fn lookups_of_unknown_tokens_are_limited() {
     let lookups = || node.fake.read_requests.load(SeqCst);
     let worker = node.worker.clone();
     let flood = actix_rt::spawn(async move {
-        join_all((0..2 * LOOKUPS_MAX).map(|_| worker.authenticate("unknown", Strict, within(30_000)))).await
+        join_all(
+            (0..2 * LOOKUPS_MAX).map(|_| tokens::authenticate(&worker, "unknown", Strict, within(30_000))),
+        )
+        .await
     });
     until("the first ones ask the leader", || async { lookups() >= LOOKUPS_MAX }).await;
     assert_eq!(lookups(), LOOKUPS_MAX);
     node.fake.read_permits.add_permits(2 * LOOKUPS_MAX);
     let answers = [vec![Ok(None); LOOKUPS_MAX], vec![Err(ReadError::Overloaded); LOOKUPS_MAX]].concat();
     assert_eq!(flood.await.unwrap(), answers);
-    assert_eq!(node.worker.authenticate("unknown", Strict, within(30_000)).await, Ok(None));
+    assert_eq!(tokens::authenticate(&node.worker, "unknown", Strict, within(30_000)).await, Ok(None));
 }
 
 #[actix::test]
@@ -152,7 +160,10 @@ async fn node_without_a_cluster_recognises_nodes_and_admins() {
         (secrets.node_credential(Some(7), now_ms), Principal::NewNode),
         (secrets.admin_credential(now_ms), Principal::Admin),
     ] {
-        assert_eq!(worker.authenticate(&credential, Strict, within(10_000)).await, Ok(Some(expected)));
+        assert_eq!(
+            tokens::authenticate(&worker, &credential, Strict, within(10_000)).await,
+            Ok(Some(expected))
+        );
     }
     assert_eq!(name_of(&worker, "unknown").await, None);
 }
@@ -176,8 +187,12 @@ async fn tokens_and_members_are_known_to_every_node() {
         let credential = secrets().node_credential(node, unix_ms());
         let workers = &workers[..2];
         async move {
-            join_all(workers.iter().map(|worker| worker.authenticate(&credential, Strict, within(10_000))))
-                .await
+            join_all(
+                workers
+                    .iter()
+                    .map(|worker| tokens::authenticate(worker, &credential, Strict, within(10_000))),
+            )
+            .await
         }
     };
     let removed = cluster.nodes[2].status().node.id;

@@ -13,10 +13,11 @@ use futures::future::{pending, ready, BoxFuture};
 use futures::FutureExt;
 use tokio::sync::{watch, Semaphore};
 use vaultdb_actors::replica::{AdminFuture, Batch, DiskWait, Node, Outcomes, View};
+use vaultdb_actors::tokens::TOKEN_LEASE;
 use vaultdb_actors::{
     AgreementStatus, ClusterStatus, Committed, Divergence, EntryFate, IntegrityStatus, JoinReply,
     JoinRequest, Leader, Leadership, LogId, Lookup, Member, MemberOrder, MemberReply, MemberStatus,
-    ProposeError, RaftState, Stages, StoreStats, TOKEN_LEASE,
+    ProposeError, RaftState, Stages, StoreStats,
 };
 use vaultdb_kv::histogram::IO_BOUNDS_US;
 use vaultdb_kv::{

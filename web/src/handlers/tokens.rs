@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use actix_web::dev::Payload;
 use serde::{Deserialize, Serialize};
+use vaultdb_actors::tokens;
 use vaultdb_kv::access::{token_hash, token_text, TokenHash};
 use vaultdb_kv::cluster_secret::random_bytes;
 use vaultdb_kv::limits::TOKENS_MAX;
@@ -80,13 +81,14 @@ pub(crate) async fn create(worker: &Worker, call: Call<'_>, payload: Payload) ->
     let token = new_token(parse(&request.body)?, token_hash(&text), unix_ms())?;
     let Token { name, grants, expires_ms, .. } = token.clone();
     note_names(call.http, vec![name.clone()]);
-    let (outcome, revision) = worker.node.create_token(token, request.deadline).await.map_err(|error| {
-        let mut problem = Problem::from(error);
-        if problem.applied == Some(Effect::Unknown) {
-            problem.detail.to_mut().push_str("; revoke the token before you create it again");
-        }
-        problem
-    })?;
+    let (outcome, revision) =
+        tokens::create(&worker.node, token, request.deadline).await.map_err(|error| {
+            let mut problem = Problem::from(error);
+            if problem.applied == Some(Effect::Unknown) {
+                problem.detail.to_mut().push_str("; revoke the token before you create it again");
+            }
+            problem
+        })?;
     check(outcome, &name)?;
     let join_token = JoinToken { authority_pin: *authority_pin, token: text.clone() };
     let join_token = grants.join.then(|| join_token.to_string());
@@ -116,7 +118,7 @@ pub(crate) async fn list(worker: &Worker, call: Call<'_>) -> Result<Reply, Probl
     let deadline = call.deadline(&params, worker.shared.options.request_timeout);
     let revision = worker.node.freshen(freshness, deadline).await;
     let revision = revision.map_err(|error| Problem::from(error).of_read(consistency))?;
-    let tokens = worker.node.tokens();
+    let tokens = tokens::list(&worker.node);
     let view = TokensView { tokens: tokens.iter().map(|token| TokenView::of(token)).collect() };
     Ok(Reply::json(&view).at(revision).of_read(consistency))
 }
@@ -127,7 +129,7 @@ pub(crate) async fn revoke(worker: &Worker, call: Call<'_>, payload: Payload) ->
     let name = call.raw_key;
     check_node_name(name)?;
     let request = AdminRequest::read(worker, &call, payload).await?;
-    let (outcome, revision) = worker.node.revoke_token(name.to_owned(), request.deadline).await?;
+    let (outcome, revision) = tokens::revoke(&worker.node, name.to_owned(), request.deadline).await?;
     check(outcome, name)?;
     Ok(Reply::json_line(format!("{{\"revoked\":true,\"revision\":{revision}}}")).at(revision))
 }

@@ -1,14 +1,20 @@
-//! Finds out who sends a request, by its bearer token.
+//! Access tokens: finds out who sends a request, and creates and revokes tokens.
 //!
 //! Invariant: once a change of the tokens is acknowledged, it holds on every node. A node asks the leader before it refuses
 //! an unknown token. It accepts a known one only if its state is at most [`TOKEN_LEASE`] old, and a revocation is acknowledged
 //! only after that time. [`TokenCheck::BestEffort`] is the exception (ADR 16).
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tokio::time::{sleep, timeout_at};
-use vaultdb_kv::{access, unix_ms, version, Consistency, Freshness, Principal, ReadError, WriteError};
+use vaultdb_kv::member::check_node_name;
+use vaultdb_kv::{
+    access, unix_ms, version, Applied, ApplyResult, BadInput, Command, Consistency, Freshness, Principal,
+    ReadError, Revision, Token, TokenOutcome, WriteError,
+};
 
+use crate::handle::WorkerHandle;
 use crate::node_state::NodeState;
 
 /// Time between two looks for the version of a new cluster.
@@ -31,16 +37,17 @@ pub enum TokenCheck {
     BestEffort,
 }
 
-/// `None` if the token is not valid.
+/// `None` if the token is not valid. Until consensus has started, only those who know the cluster secret are recognised.
 ///
 /// # Errors
 /// If that is unknown at the deadline.
-pub(crate) async fn authenticate(
-    state: &NodeState,
+pub async fn authenticate(
+    worker: &WorkerHandle,
     bearer: &str,
     check: TokenCheck,
     deadline: Instant,
 ) -> Result<Option<Principal>, ReadError> {
+    let state = worker.state();
     // Before the lookup, so that the lease covers the tokens that it sees.
     let has_lease = state.node().is_some_and(|node| node.is_fresh(&within_lease()));
     let found = match find(state, bearer) {
@@ -87,16 +94,6 @@ async fn renew_lease(state: &NodeState, check: TokenCheck, deadline: Instant) ->
     Ok(())
 }
 
-/// Returns once no node trusts the tokens that it had before this call.
-///
-/// # Errors
-/// An unknown outcome at the deadline.
-pub(crate) async fn wait_for_leases(deadline: Instant) -> Result<(), WriteError> {
-    let expired = timeout_at(deadline.into(), sleep(TOKEN_LEASE + LEASE_MARGIN)).await;
-    expired
-        .map_err(|_| WriteError::unknown("the timeout ended before all nodes were sure to refuse the token"))
-}
-
 /// As far as this node knows. The token may have expired.
 fn find(state: &NodeState, bearer: &str) -> Option<Principal> {
     let secrets = state.options.cluster_secrets.as_ref()?;
@@ -112,11 +109,61 @@ fn find(state: &NodeState, bearer: &str) -> Option<Principal> {
     }
 }
 
+/// The tokens that this node knows, in the order of their names.
+pub fn list(worker: &WorkerHandle) -> Vec<Arc<Token>> {
+    worker.state().node().map(|node| node.tokens().list()).unwrap_or_default()
+}
+
+/// Returns the outcome, and the revision of the state, which this does not change.
+///
+/// # Errors
+/// [`WriteError::Refused`] in a cluster without security, or before all its members support tokens.
+pub async fn create(
+    worker: &WorkerHandle,
+    token: Token,
+    deadline: Instant,
+) -> Result<(TokenOutcome, Revision), WriteError> {
+    let checked = token.check();
+    let command = Command::CreateToken { token: Box::new(token), now_ms: unix_ms() };
+    change(worker, checked, command, deadline).await
+}
+
+/// Like [`create`]. Returns once no node trusts the tokens that it had before.
+pub async fn revoke(
+    worker: &WorkerHandle,
+    name: String,
+    deadline: Instant,
+) -> Result<(TokenOutcome, Revision), WriteError> {
+    let done = change(worker, check_node_name(&name), Command::RevokeToken { name }, deadline).await?;
+    match timeout_at(deadline.into(), sleep(TOKEN_LEASE + LEASE_MARGIN)).await {
+        Ok(()) => Ok(done),
+        Err(_) => {
+            Err(WriteError::unknown("the timeout ended before all nodes were sure to refuse the token"))
+        }
+    }
+}
+
+async fn change(
+    worker: &WorkerHandle,
+    checked: Result<(), BadInput>,
+    command: Command,
+    deadline: Instant,
+) -> Result<(TokenOutcome, Revision), WriteError> {
+    // Other nodes could not decode it.
+    checked.map_err(|bad| WriteError::Refused { reason: bad.to_string() })?;
+    wait_for_version(worker.state(), deadline).await?;
+    let Applied { revision, result } = worker.submit(command, deadline).await?.applied;
+    match result {
+        ApplyResult::Token(outcome) => Ok((outcome, revision)),
+        other => Err(WriteError::unknown(format!("unexpected result of a token change: {other:?}"))),
+    }
+}
+
 /// Returns once the cluster has a version, if that has access tokens. The first leader of a new cluster sets it.
 ///
 /// # Errors
 /// If the cluster has none by the deadline, or cannot have tokens.
-pub(crate) async fn wait_for_version(state: &NodeState, deadline: Instant) -> Result<(), WriteError> {
+async fn wait_for_version(state: &NodeState, deadline: Instant) -> Result<(), WriteError> {
     let refused = |reason: String| Err(WriteError::Refused { reason });
     let node = state.node().ok_or(WriteError::Unavailable)?;
     if state.options.cluster_secrets.is_none() {
