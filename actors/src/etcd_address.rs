@@ -20,15 +20,15 @@ pub(crate) async fn announce(state: &NodeState, address: &str) {
 
 /// Returns whether the cluster has the address now.
 async fn attempt(state: &NodeState, address: &str, deadline: Instant) -> Result<bool, ReadError> {
-    let node = state.node().ok_or(ReadError::Unavailable)?;
-    node.freshen(Consistency::Linearizable.into(), deadline).await?;
-    if node.etcd_address(&state.info.name).unwrap_or_default() == address {
+    let replica = state.replica().ok_or(ReadError::Unavailable)?;
+    replica.freshen(Consistency::Linearizable.into(), deadline).await?;
+    if replica.etcd_address(&state.info.name).unwrap_or_default() == address {
         return Ok(true);
     }
-    let leadership = state.node_with_history(deadline).await?.leadership();
+    let leadership = state.replica_with_history(deadline).await?.leadership();
     let leader = leadership.leader.as_ref().filter(|_| !leadership.is_local).map(|leader| leader.id);
     let command = Command::SetEtcdAddress { name: state.info.name.clone(), address: address.to_owned() };
     let batch =
         Batch { commands: vec![command.into()], ack: Ack::Majority, leader, since: Instant::now(), deadline };
-    Ok(node.replicate(batch).await.iter().all(Result::is_ok))
+    Ok(replica.replicate(batch).await.iter().all(Result::is_ok))
 }

@@ -122,7 +122,7 @@ impl WorkerHandle {
 
     /// Like [`WorkerHandle::freshen`], but shares the question to the leader with the reads of this worker.
     pub async fn freshen_store(&self, freshness: Freshness, deadline: Instant) -> Result<(), ReadError> {
-        if self.state.node().is_some_and(|node| node.is_fresh(&freshness)) {
+        if self.state.replica().is_some_and(|replica| replica.is_fresh(&freshness)) {
             return Ok(());
         }
         self.ask_store(freshness, deadline, |reply| Freshen { freshness, deadline, reply }).await
@@ -159,11 +159,11 @@ impl WorkerHandle {
         key: &Key,
         freshness: &Freshness,
     ) -> Option<Result<ReadAnswer, ReadError>> {
-        let node = self.state.node().filter(|_| self.store.has_actor())?;
-        if !node.is_fresh(freshness) {
+        let replica = self.state.replica().filter(|_| self.store.has_actor())?;
+        if !replica.is_fresh(freshness) {
             return None;
         }
-        match read_memory(&**node, key) {
+        match read_memory(&**replica, key) {
             Ok((before, Lookup::Ready(found))) => Some(Ok(read_answer(before, found))),
             Ok((_, Lookup::NeedsDisk)) => None,
             Err(error) => Some(Err(error)),
@@ -216,20 +216,20 @@ impl WorkerHandle {
         deadline: Instant,
     ) -> Result<(EntryFate, Revision), ReadError> {
         let revision = self.freshen(freshness, deadline).await?;
-        let node = self.state.node().ok_or(ReadError::Unavailable)?;
-        Ok((node.fate(entry), revision))
+        let replica = self.state.replica().ok_or(ReadError::Unavailable)?;
+        Ok((replica.fate(entry), revision))
     }
 
     /// Waits until the local state is as fresh as wanted, and returns its revision.
     pub async fn freshen(&self, freshness: Freshness, deadline: Instant) -> Result<Revision, ReadError> {
-        let node = self.state.node().ok_or(ReadError::Unavailable)?;
-        if !node.is_fresh(&freshness) {
+        let replica = self.state.replica().ok_or(ReadError::Unavailable)?;
+        if !replica.is_fresh(&freshness) {
             let message = ReadIndex { freshness, deadline };
             let request = self.registry.request(&self.registry.raft, message, deadline).await;
             let answer = timeout_at((deadline + ANSWER_GRACE).into(), request.ok_or(ReadError::Unavailable)?);
             answer.await.map_err(|_| ReadError::NoLeader)?.map_err(|_| ReadError::Unavailable)??;
         }
-        Ok(node.revision())
+        Ok(replica.revision())
     }
 
     /// Adds a node to the cluster. Idempotent.
@@ -268,17 +268,17 @@ impl WorkerHandle {
 
     /// The leader that this node knows; none until consensus has started. Cheap.
     pub fn leadership(&self) -> Arc<Leadership> {
-        self.state.node().map(|node| node.leadership()).unwrap_or_default()
+        self.state.replica().map(|replica| replica.leadership()).unwrap_or_default()
     }
 
     /// The local store's revision; 0 until consensus has started. Cheap.
     pub fn revision(&self) -> Revision {
-        self.state.node().map_or(0, |node| node.revision())
+        self.state.replica().map_or(0, |replica| replica.revision())
     }
 
     /// Where the member with this name serves etcd clients, as far as this node knows.
     pub fn etcd_address(&self, name: &str) -> Option<String> {
-        self.state.node()?.etcd_address(name)
+        self.state.replica()?.etcd_address(name)
     }
 
     /// The status of this node and its view of the cluster. Needs no quorum, and answers even if actors hang.
@@ -289,16 +289,16 @@ impl WorkerHandle {
             answer_soon(registry.dispatcher.send(GetReplicationStatus)),
             self.health(),
         );
-        let node = state.node();
+        let replica = state.replica();
         NodeStatus {
             node: state.info.clone(),
             uptime_ms: state.uptime_ms(),
-            cluster: cluster.or_else(|| node.map(|node| node.status())),
-            store: node.map(|node| node.store_stats()).unwrap_or_default(),
+            cluster: cluster.or_else(|| replica.map(|replica| replica.status())),
+            store: replica.map(|replica| replica.store_stats()).unwrap_or_default(),
             replication,
             replication_totals: registry.counters.totals(),
-            write_times: node.map(|node| node.stages().snapshot()),
-            integrity: node.map(|node| node.integrity()),
+            write_times: replica.map(|replica| replica.stages().snapshot()),
+            integrity: replica.map(|replica| replica.integrity()),
             health,
             disk: state.options.disk_budget.usage(),
         }

@@ -49,7 +49,7 @@ pub use status::{
     ReplicationTotals, LINEARIZABLE_READ,
 };
 pub use store::listings::{
-    Listing, ListingId, Listings, BACKUP_STREAMS_RESERVED, LISTING_LEASE, PAGED_LISTINGS_MAX,
+    Listing, ListingId, Listings, BACKUP_STREAMS_RESERVED, LISTING_IDLE_MAX, PAGED_LISTINGS_MAX,
     STREAMED_LISTINGS_MAX,
 };
 pub use store::{ReadAnswer, ScanFrom};

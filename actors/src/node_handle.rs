@@ -11,7 +11,7 @@ use crate::connection_limit::ConnectionLimit;
 use crate::etcd_address;
 use crate::handle::WorkerHandle;
 use crate::registry::Registry;
-use crate::replica::Node;
+use crate::replica::Replica;
 use crate::runtime::component::ComponentId;
 use crate::runtime::lifecycle::{ActorFault, ExitNotice, Probe};
 use crate::runtime::mailbox::Mailbox;
@@ -61,13 +61,13 @@ impl NodeHandle {
         let registry = self.0.clone();
         let state = registry.state.clone();
         let number = registry.workers.fetch_add(1, Ordering::Relaxed);
-        let store = self.start_on_worker(ComponentId::Store(number), move |_, node, exit_notice| {
-            StoreActor::new(node, &state.options, exit_notice)
+        let store = self.start_on_worker(ComponentId::Store(number), move |_, replica, exit_notice| {
+            StoreActor::new(replica, &state.options, exit_notice)
         });
         let watchers = Watchers::new(registry.watch_totals.clone());
         let served = watchers.clone();
-        self.start_on_worker(ComponentId::Watch(number), move |ctx, node, exit_notice| {
-            WatchActor::new(ctx, node, &served, exit_notice)
+        self.start_on_worker(ComponentId::Watch(number), move |ctx, replica, exit_notice| {
+            WatchActor::new(ctx, replica, &served, exit_notice)
         });
         WorkerHandle::new(registry, store, watchers)
     }
@@ -75,7 +75,7 @@ impl NodeHandle {
     fn start_on_worker<A>(
         &self,
         id: ComponentId,
-        create: impl Fn(&mut Context<A>, Arc<dyn Node>, ExitNotice) -> A + Clone + Send + 'static,
+        create: impl Fn(&mut Context<A>, Arc<dyn Replica>, ExitNotice) -> A + Clone + Send + 'static,
     ) -> Mailbox<A>
     where
         A: Actor<Context = Context<A>> + Handler<Probe> + Handler<ActorFault>,
@@ -85,8 +85,8 @@ impl NodeHandle {
         mailbox.state.set_thread();
         state.add_actor(mailbox.clone());
         let child = Child::new(&mailbox, Place::Worker(Arbiter::current()), move |ctx, exit_notice| {
-            let node = state.node().expect("the actors of workers are started after consensus");
-            create(ctx, node.clone(), exit_notice)
+            let replica = state.replica().expect("the actors of workers are started after consensus");
+            create(ctx, replica.clone(), exit_notice)
         });
         // A supervisor that ended makes the process exit.
         let _ = self.0.supervisor.post(AddWorkerActor(child));

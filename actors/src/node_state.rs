@@ -14,7 +14,7 @@ use crate::connection_limit::{ConnectionLimit, ConnectionUsage};
 use crate::events::EventRing;
 use crate::fault_board::FaultBoard;
 use crate::options::Options;
-use crate::replica::Node;
+use crate::replica::Replica;
 use crate::runtime::component::{ComponentId, ComponentState, HealthState, STARTING};
 use crate::runtime::lifecycle::Component;
 use crate::status::{ComponentHealth, EventKind, HealthReport, NodeInfo};
@@ -35,7 +35,7 @@ pub(crate) struct NodeState {
     pub options: Options,
     started: Instant,
     /// Set once, when consensus has started.
-    node: OnceLock<Arc<dyn Node>>,
+    replica: OnceLock<Arc<dyn Replica>>,
     actors: RwLock<Vec<Arc<dyn Component>>>,
     /// Components that are no actors: they are checked, and never restarted.
     passive: Vec<Arc<ComponentState>>,
@@ -80,7 +80,7 @@ impl NodeState {
             info,
             options,
             started: Instant::now(),
-            node: OnceLock::new(),
+            replica: OnceLock::new(),
             actors: RwLock::default(),
             passive,
             connection_limits: RwLock::default(),
@@ -99,27 +99,27 @@ impl NodeState {
     }
 
     /// `None` until consensus has started.
-    pub fn node(&self) -> Option<&Arc<dyn Node>> {
-        self.node.get()
+    pub fn replica(&self) -> Option<&Arc<dyn Replica>> {
+        self.replica.get()
     }
 
     /// Returns the node once it knows that the cluster has a history.
-    pub async fn node_with_history(&self, deadline: Instant) -> Result<&Arc<dyn Node>, ReadError> {
-        let node = self.node().ok_or(ReadError::Unavailable)?;
-        if node.history(false).is_err() {
+    pub async fn replica_with_history(&self, deadline: Instant) -> Result<&Arc<dyn Replica>, ReadError> {
+        let replica = self.replica().ok_or(ReadError::Unavailable)?;
+        if replica.history(false).is_err() {
             // This node may lag behind.
-            node.freshen(Consistency::Linearizable.into(), deadline).await?;
+            replica.freshen(Consistency::Linearizable.into(), deadline).await?;
             let (mut applied, until) =
-                (node.subscribe_applied(), deadline.min(Instant::now() + HISTORY_WAIT_MAX));
-            drop(timeout_at(until.into(), applied.wait_for(|_| node.history(false).is_ok())).await);
-            node.history(false)?;
+                (replica.subscribe_applied(), deadline.min(Instant::now() + HISTORY_WAIT_MAX));
+            drop(timeout_at(until.into(), applied.wait_for(|_| replica.history(false).is_ok())).await);
+            replica.history(false)?;
         }
-        Ok(node)
+        Ok(replica)
     }
 
     /// Returns `false` after the first call: there is one consensus in the life of a process.
-    pub fn set_node(&self, node: Arc<dyn Node>) -> bool {
-        self.node.set(node).is_ok()
+    pub fn set_replica(&self, replica: Arc<dyn Replica>) -> bool {
+        self.replica.set(replica).is_ok()
     }
 
     pub fn connection_usage(&self) -> Vec<ConnectionUsage> {
@@ -194,7 +194,7 @@ impl NodeState {
 
     /// Whether consensus has started and the node is not stopping.
     pub fn is_serving(&self) -> bool {
-        self.node().is_some() && !self.is_stopping()
+        self.replica().is_some() && !self.is_stopping()
     }
 
     /// Returns whether this was the first call.

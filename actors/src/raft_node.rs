@@ -8,7 +8,7 @@ use actix::{Actor, Context, Handler, Message, MessageResult, Response};
 use vaultdb_consensus::api::{ClusterStatus, JoinReply, JoinRequest, MemberOrder, MemberReply, ProposeError};
 use vaultdb_kv::{AdminError, Freshness, ReadError};
 
-use crate::replica::{AdminFuture, Batch, Node, Outcomes};
+use crate::replica::{AdminFuture, Batch, Outcomes, Replica};
 use crate::runtime::lifecycle::{impl_supervised, ExitNotice};
 use crate::runtime::while_awaited::WhileAwaited;
 
@@ -70,13 +70,13 @@ pub(crate) struct ChangeMembership {
 pub(crate) struct GetStatus;
 
 pub(crate) struct RaftNodeActor {
-    node: Arc<dyn Node>,
+    replica: Arc<dyn Replica>,
     _exit_notice: ExitNotice,
 }
 
 impl RaftNodeActor {
-    pub fn new(node: Arc<dyn Node>, exit_notice: ExitNotice) -> Self {
-        Self { node, _exit_notice: exit_notice }
+    pub fn new(replica: Arc<dyn Replica>, exit_notice: ExitNotice) -> Self {
+        Self { replica, _exit_notice: exit_notice }
     }
 }
 
@@ -97,7 +97,7 @@ impl Handler<Propose> for RaftNodeActor {
             return Response::reply(vec![Err(ProposeError::NotLeader); batch.commands.len()]);
         }
         delivered.set();
-        Response::fut(self.node.replicate(batch))
+        Response::fut(self.replica.replicate(batch))
     }
 }
 
@@ -105,7 +105,7 @@ impl Handler<ReadIndex> for RaftNodeActor {
     type Result = WhileAwaited<Result<(), ReadError>>;
 
     fn handle(&mut self, msg: ReadIndex, _: &mut Context<Self>) -> Self::Result {
-        WhileAwaited(self.node.freshen(msg.freshness, msg.deadline))
+        WhileAwaited(self.replica.freshen(msg.freshness, msg.deadline))
     }
 }
 
@@ -124,7 +124,7 @@ impl Handler<Join> for RaftNodeActor {
     type Result = Response<Result<JoinReply, AdminError>>;
 
     fn handle(&mut self, msg: Join, _: &mut Context<Self>) -> Self::Result {
-        before(msg.deadline, || self.node.join(msg.request, msg.deadline))
+        before(msg.deadline, || self.replica.join(msg.request, msg.deadline))
     }
 }
 
@@ -132,7 +132,7 @@ impl Handler<TransferLeader> for RaftNodeActor {
     type Result = Response<Result<String, AdminError>>;
 
     fn handle(&mut self, msg: TransferLeader, _: &mut Context<Self>) -> Self::Result {
-        before(msg.deadline, || self.node.transfer_leader(msg.to, msg.deadline))
+        before(msg.deadline, || self.replica.transfer_leader(msg.to, msg.deadline))
     }
 }
 
@@ -140,7 +140,7 @@ impl Handler<ChangeMembership> for RaftNodeActor {
     type Result = Response<Result<MemberReply, AdminError>>;
 
     fn handle(&mut self, msg: ChangeMembership, _: &mut Context<Self>) -> Self::Result {
-        before(msg.deadline, || self.node.change_member(msg.order, msg.deadline))
+        before(msg.deadline, || self.replica.change_member(msg.order, msg.deadline))
     }
 }
 
@@ -148,6 +148,6 @@ impl Handler<GetStatus> for RaftNodeActor {
     type Result = MessageResult<GetStatus>;
 
     fn handle(&mut self, _: GetStatus, _: &mut Context<Self>) -> Self::Result {
-        MessageResult(self.node.status())
+        MessageResult(self.replica.status())
     }
 }

@@ -15,8 +15,8 @@ use crate::node_state::NodeState;
 use crate::options::Options;
 use crate::raft_node::RaftNodeActor;
 use crate::registry::Registry;
-use crate::replica::ConsensusNode;
-use crate::replica::Node;
+use crate::replica::ConsensusReplica;
+use crate::replica::Replica;
 use crate::replication_dispatcher::{GetReplicationStatus, ReplicationDispatcher};
 use crate::runtime::component::HealthState;
 use crate::runtime::lifecycle::Component;
@@ -61,24 +61,24 @@ impl System {
 
     /// Begins to serve requests with consensus, which has just started.
     pub fn attach(&self, consensus: Consensus) {
-        self.attach_node(Arc::new(ConsensusNode::new(consensus)));
+        self.attach_replica(Arc::new(ConsensusReplica::new(consensus)));
     }
 
-    /// Like [`System::attach`], with any implementation of [`Node`]. Only the first call has an effect.
-    pub fn attach_node(&self, node: Arc<dyn Node>) {
+    /// Like [`System::attach`], with any implementation of [`Replica`]. Only the first call has an effect.
+    pub fn attach_replica(&self, replica: Arc<dyn Replica>) {
         let Registry { state, supervisor, raft, dispatcher, counters, .. } = &*self.registry;
-        if !state.set_node(node.clone()) {
+        if !state.set_replica(replica.clone()) {
             return;
         }
         let raft_node = {
-            let node = node.clone();
+            let replica = replica.clone();
             Child::new(raft, Place::Own(Thread::Writes), move |_, exit_notice| {
-                RaftNodeActor::new(node.clone(), exit_notice)
+                RaftNodeActor::new(replica.clone(), exit_notice)
             })
         };
         let (state, raft, counters) = (state.clone(), raft.clone(), counters.clone());
         let dispatcher = Child::new(dispatcher, Place::Own(Thread::Writes), move |ctx, exit_notice| {
-            ReplicationDispatcher::new(ctx, &node, &raft, &state.options, counters.clone(), exit_notice)
+            ReplicationDispatcher::new(ctx, &replica, &raft, &state.options, counters.clone(), exit_notice)
         });
         // A supervisor that ended makes the process exit.
         let _ = supervisor.post(ConsensusStarted(vec![raft_node, dispatcher]));

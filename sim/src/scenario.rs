@@ -95,7 +95,7 @@ const SCENARIOS: &[(&str, &str)] = scenarios![
     "formation",
     "history",
     "keepalives",
-    "leases",
+    "leader_lease",
     "locks",
     "long_leases",
     "members",

@@ -37,15 +37,15 @@ enum Part {
 
 impl Backup {
     pub async fn begin(
-        node: &WorkerHandle,
+        worker: &WorkerHandle,
         freshness: Freshness,
         deadline: Instant,
     ) -> Result<Self, ReadError> {
         let streams_max = STREAMED_LISTINGS_MAX + BACKUP_STREAMS_RESERVED;
         let keys =
             PageStream { query: ListQuery::default(), items_max: None, streams_max, encode: encode_record };
-        let (listing, first) = keys.begin(node, freshness, deadline).await?;
-        let status = node.status().await;
+        let (listing, first) = keys.begin(worker, freshness, deadline).await?;
+        let status = worker.status().await;
         let cluster = status.cluster.ok_or(ReadError::Unavailable)?;
         let LogId { term, index } = listing.log_id().unwrap_or_default();
         let header = BackupHeader {
@@ -64,14 +64,14 @@ impl Backup {
     /// `timeout` applies to each page. The leases are read a moment after the revision: one that is missing has ended since.
     pub fn stream(
         self,
-        node: &WorkerHandle,
+        worker: &WorkerHandle,
         timeout: Duration,
         padding: Padding,
     ) -> Result<impl Stream<Item = io::Result<Bytes>>, Overload> {
-        let keys = self.keys.pages(node, &self.listing, self.first, timeout)?.map_ok(Part::Keys);
-        let (node, mut after, mut encoder) = (node.clone(), None, BackupEncoder::default());
+        let keys = self.keys.pages(worker, &self.listing, self.first, timeout)?.map_ok(Part::Keys);
+        let (worker, mut after, mut encoder) = (worker.clone(), None, BackupEncoder::default());
         let leases = from_fn(move || {
-            let page = leases::page(&node, after, leases::PAGE_ITEMS_MAX);
+            let page = leases::page(&worker, after, leases::PAGE_ITEMS_MAX);
             after = Some(page.last()?.terms.id);
             Some(Part::Leases(page))
         });

@@ -18,21 +18,21 @@ const STALENESS_MAX: Duration = Duration::from_secs(5);
 const STALENESS_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// For how long this node has looked for a leader with a majority. Zero while it has one. Cheap.
-pub fn leaderless(node: &WorkerHandle) -> Duration {
-    node.state().node().map_or(Duration::ZERO, |local| *local.leaderless().borrow())
+pub fn leaderless(worker: &WorkerHandle) -> Duration {
+    worker.state().replica().map_or(Duration::ZERO, |replica| *replica.leaderless().borrow())
 }
 
 /// Resolves once this node has been without a leader for this long.
-pub async fn leader_lost(node: &WorkerHandle, limit: Duration) {
-    wait_for_leaderless(node, |time| *time >= limit).await;
+pub async fn leader_lost(worker: &WorkerHandle, limit: Duration) {
+    wait_for_leaderless(worker, |time| *time >= limit).await;
 }
 
-pub(crate) async fn leader_found(node: &WorkerHandle) {
-    wait_for_leaderless(node, Duration::is_zero).await;
+pub(crate) async fn leader_found(worker: &WorkerHandle) {
+    wait_for_leaderless(worker, Duration::is_zero).await;
 }
 
-async fn wait_for_leaderless(node: &WorkerHandle, condition: impl Fn(&Duration) -> bool) {
-    let Some(mut time) = node.state().node().map(|local| local.leaderless()) else {
+async fn wait_for_leaderless(worker: &WorkerHandle, condition: impl Fn(&Duration) -> bool) {
+    let Some(mut time) = worker.state().replica().map(|replica| replica.leaderless()) else {
         return pending().await;
     };
     // An error means that the node stops, which ends all requests.
@@ -52,11 +52,11 @@ impl LagCheck {
     ///
     /// # Errors
     /// Why the watch should end.
-    pub async fn run(&mut self, node: &WorkerHandle) -> Result<(), ReadError> {
+    pub async fn run(&mut self, worker: &WorkerHandle) -> Result<(), ReadError> {
         let recent = Freshness { max_staleness: Some(STALENESS_MAX), ..Consistency::Stale.into() };
-        let outcome = node.freshen_store(recent, Instant::now() + STALENESS_CHECK_TIMEOUT).await;
+        let outcome = worker.freshen_store(recent, Instant::now() + STALENESS_CHECK_TIMEOUT).await;
         let failed_before = std::mem::replace(&mut self.has_failed, outcome.is_err());
-        match failed_before || leaderless(node) >= LEADERLESS_MAX {
+        match failed_before || leaderless(worker) >= LEADERLESS_MAX {
             true => outcome,
             false => Ok(()),
         }

@@ -15,24 +15,24 @@ pub const PAGE_ITEMS_MAX: usize = 1_000;
 
 /// A repeated request gets the id of its first attempt. Also returns the revision, which this does not change.
 pub async fn grant(
-    node: &WorkerHandle,
+    worker: &WorkerHandle,
     terms: LeaseTerms,
     idempotency_key: Option<IdempotencyKey>,
     deadline: Instant,
 ) -> Result<(LeaseId, Revision), TxnError> {
     let write = ConditionalWrite::new(Write::GrantLease(terms), Vec::new(), idempotency_key);
-    match replicate(node, Command::ConditionalWrite(write.into()), deadline).await? {
+    match replicate(worker, Command::ConditionalWrite(write.into()), deadline).await? {
         Applied { revision, result: ApplyResult::Leased { id } } => Ok((id, revision)),
         other => Err(WriteError::unknown(format!("unexpected result of a grant: {other:?}")).into()),
     }
 }
 
 /// Returns a revision at which all keys of the lease are deleted.
-pub async fn revoke(node: &WorkerHandle, id: LeaseId, deadline: Instant) -> Result<Revision, TxnError> {
-    let mut part = replicate(node, Command::RevokeLease { id }, deadline).await?;
+pub async fn revoke(worker: &WorkerHandle, id: LeaseId, deadline: Instant) -> Result<Revision, TxnError> {
+    let mut part = replicate(worker, Command::RevokeLease { id }, deadline).await?;
     // The leader deletes parts, too, so it may be the one that finishes.
     while part.result == (ApplyResult::Revoked { is_complete: false }) {
-        let next = node.submit(Command::RevokeLease { id }, deadline).await;
+        let next = worker.submit(Command::RevokeLease { id }, deadline).await;
         part = next
             .map_err(|_| WriteError::unknown("the lease is revoked, but not all its keys are deleted yet"))?
             .applied;
@@ -41,48 +41,56 @@ pub async fn revoke(node: &WorkerHandle, id: LeaseId, deadline: Instant) -> Resu
 }
 
 /// On success the lease lives for at least its TTL after this call began.
-pub async fn keep_alive(node: &WorkerHandle, id: LeaseId, deadline: Instant) -> Result<LeaseTime, ReadError> {
-    node.state().node_with_history(deadline).await?.lease_time(id, true, deadline).await
+pub async fn keep_alive(
+    worker: &WorkerHandle,
+    id: LeaseId,
+    deadline: Instant,
+) -> Result<LeaseTime, ReadError> {
+    worker.state().replica_with_history(deadline).await?.lease_time(id, true, deadline).await
 }
 
-pub async fn time_left(node: &WorkerHandle, id: LeaseId, deadline: Instant) -> Result<LeaseTime, ReadError> {
-    node.state().node_with_history(deadline).await?.lease_time(id, false, deadline).await
+pub async fn time_left(
+    worker: &WorkerHandle,
+    id: LeaseId,
+    deadline: Instant,
+) -> Result<LeaseTime, ReadError> {
+    worker.state().replica_with_history(deadline).await?.lease_time(id, false, deadline).await
 }
 
 /// A linearizable read.
-pub async fn find(node: &WorkerHandle, id: LeaseId, deadline: Instant) -> Result<Lease, ReadError> {
-    node.freshen_store(Consistency::Linearizable.into(), deadline).await?;
-    local(node, id).ok_or(Refusal::LeaseNotFound.into())
+pub async fn find(worker: &WorkerHandle, id: LeaseId, deadline: Instant) -> Result<Lease, ReadError> {
+    worker.freshen_store(Consistency::Linearizable.into(), deadline).await?;
+    local(worker, id).ok_or(Refusal::LeaseNotFound.into())
 }
 
 /// Like [`keep_alive`], for a client that may renew only the leases whose owner passes `check`.
 pub async fn keep_own_alive<E: From<ReadError>>(
-    node: &WorkerHandle,
+    worker: &WorkerHandle,
     id: LeaseId,
     check: impl Fn(Option<&str>) -> Result<(), E>,
     deadline: Instant,
 ) -> Result<LeaseTime, E> {
-    let checked = local(node, id).map(|lease| check(lease.terms.owner.as_deref())).transpose()?;
+    let checked = local(worker, id).map(|lease| check(lease.terms.owner.as_deref())).transpose()?;
     // If this node has not applied the grant yet, the lease must not expire while it catches up. Only the answer waits.
-    let time = keep_alive(node, id, deadline).await?;
+    let time = keep_alive(worker, id, deadline).await?;
     if checked.is_none() {
-        check(Box::pin(find(node, id, deadline)).await?.terms.owner.as_deref())?;
+        check(Box::pin(find(worker, id, deadline)).await?.terms.owner.as_deref())?;
     }
     Ok(time)
 }
 
-fn local(node: &WorkerHandle, id: LeaseId) -> Option<Lease> {
-    node.state().node()?.leases().get(id).cloned()
+fn local(worker: &WorkerHandle, id: LeaseId) -> Option<Lease> {
+    worker.state().replica()?.leases().get(id).cloned()
 }
 
 /// The next leases of the local store, in the order of their ids, without those that are ending.
-pub fn page(node: &WorkerHandle, after: Option<LeaseId>, items_max: usize) -> Vec<Lease> {
-    let Some(node) = node.state().node() else { return Vec::new() };
-    node.leases().after(after).filter(|lease| !lease.is_ending).take(items_max).cloned().collect()
+pub fn page(worker: &WorkerHandle, after: Option<LeaseId>, items_max: usize) -> Vec<Lease> {
+    let Some(replica) = worker.state().replica() else { return Vec::new() };
+    replica.leases().after(after).filter(|lease| !lease.is_ending).take(items_max).cloned().collect()
 }
 
 /// The next keys of a lease in the local store, in ascending order.
-pub fn keys(node: &WorkerHandle, id: LeaseId, after: Option<Key>, items_max: usize) -> Vec<Key> {
-    let Some(node) = node.state().node() else { return Vec::new() };
-    node.leases().keys(id, after).take(items_max).cloned().collect()
+pub fn keys(worker: &WorkerHandle, id: LeaseId, after: Option<Key>, items_max: usize) -> Vec<Key> {
+    let Some(replica) = worker.state().replica() else { return Vec::new() };
+    replica.leases().keys(id, after).take(items_max).cloned().collect()
 }

@@ -27,11 +27,11 @@ impl PageStream {
     /// Reads the first page before the answer begins, so that errors up to then get a proper answer.
     pub async fn begin(
         &self,
-        node: &WorkerHandle,
+        worker: &WorkerHandle,
         freshness: Freshness,
         deadline: Instant,
     ) -> Result<(Listing, Page), ReadError> {
-        node.scan(ScanFrom::Now(freshness), self.request(None), deadline).await
+        worker.scan(ScanFrom::Now(freshness), self.request(None), deadline).await
     }
 
     fn request(&self, after: Option<Key>) -> PageRequest {
@@ -43,14 +43,14 @@ impl PageStream {
     /// Streams all pages from `first` on. After an error, abort the answer, so that no client mistakes a part for the whole.
     pub fn pages(
         self,
-        node: &WorkerHandle,
+        worker: &WorkerHandle,
         listing: &Listing,
         first: Page,
         timeout: Duration,
     ) -> Result<impl Stream<Item = io::Result<Page>>, Overload> {
-        let id = node.listings().stream(listing.clone(), self.streams_max, Instant::now());
+        let id = worker.listings().stream(listing.clone(), self.streams_max, Instant::now());
         let id = id.ok_or(Overload { max: self.streams_max, noun: "streamed listings" })?;
-        let state = (self, Place { node: node.clone(), id }, Next::Page(first));
+        let state = (self, Place { worker: worker.clone(), id }, Next::Page(first));
         Ok(try_unfold(state, move |(mut stream, place, next)| async move {
             let page = match next {
                 Next::Page(page) => page,
@@ -80,22 +80,22 @@ enum Next {
 /// One of the node's streamed listings, released on drop. Between two pages only the id is held, so that the
 /// listing can expire if the client stops reading.
 struct Place {
-    node: WorkerHandle,
+    worker: WorkerHandle,
     id: ListingId,
 }
 
 impl Place {
     async fn read(&self, request: PageRequest, timeout: Duration) -> io::Result<Page> {
         let now = Instant::now();
-        let listing = self.node.listings().resume(self.id, now);
+        let listing = self.worker.listings().resume(self.id, now);
         let listing = listing.ok_or_else(|| io::Error::other("the client read nothing for too long"))?;
-        let scanned = self.node.scan(ScanFrom::Listing(listing), request, now + timeout).await;
+        let scanned = self.worker.scan(ScanFrom::Listing(listing), request, now + timeout).await;
         scanned.map(|(_, page)| page).map_err(io::Error::other)
     }
 }
 
 impl Drop for Place {
     fn drop(&mut self) {
-        self.node.listings().forget(self.id);
+        self.worker.listings().forget(self.id);
     }
 }

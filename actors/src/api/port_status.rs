@@ -20,7 +20,7 @@ pub fn certificate_expiry(handle: &WorkerHandle) -> Option<Expiry> {
 
 /// `None` until consensus has started. Cheap.
 pub fn standing(handle: &WorkerHandle) -> Option<Arc<Standing>> {
-    handle.state().node().map(|node| node.standing())
+    handle.state().replica().map(|replica| replica.standing())
 }
 
 pub fn is_second_cluster(handle: &WorkerHandle) -> bool {

@@ -17,7 +17,7 @@ pub const SECOND_CLUSTER: &str = "this node has founded a second cluster: anothe
 pub async fn liveness(handle: &WorkerHandle, deadline: Instant) -> Vec<CheckResult> {
     let mut checks = vec![check("process", None)];
     // A node that waits for others or replays its log has no store yet. A restart would not help it.
-    if handle.state().node().is_some() {
+    if handle.state().replica().is_some() {
         let key = Key::new(PROBE_KEY).expect("a valid key");
         let read = handle.read(key, Consistency::Stale.into(), deadline).await;
         checks.push(check("store", read.err().map(|error| error.to_string())));
@@ -27,7 +27,7 @@ pub async fn liveness(handle: &WorkerHandle, deadline: Instant) -> Vec<CheckResu
 
 /// The checks of `readyz`: in addition, a linearizable read succeeds and the node is a voter.
 pub async fn readiness(handle: &WorkerHandle, deadline: Instant) -> Vec<CheckResult> {
-    let Some(node) = handle.state().node() else {
+    let Some(replica) = handle.state().replica() else {
         let mut checks = liveness(handle, deadline).await;
         checks.push(check("consensus", Some(STARTING.to_owned())));
         return checks;
@@ -37,7 +37,7 @@ pub async fn readiness(handle: &WorkerHandle, deadline: Instant) -> Vec<CheckRes
         futures::join!(liveness(handle, deadline), handle.freshen(linearizable, deadline), handle.health());
     let failed = health.components.iter().filter(|component| component.state == Health::Failed);
     let failed: Vec<_> = failed.map(|component| format!("{} failed", component.name)).collect();
-    let status = node.status();
+    let status = replica.status();
     let own = status.members.iter().find(|other| other.member.id == status.node.id);
     // A node that is configured as a learner never becomes a voter.
     let is_voter = own.is_some_and(|own| own.role == MemberRole::Voter || own.stays_learner);

@@ -1,7 +1,7 @@
 //! Access tokens: finds out who sends a request, and creates and revokes tokens.
 //!
 //! Invariant: once a change of the tokens is acknowledged, it holds on every node. A node asks the leader before it refuses
-//! an unknown token. It accepts a known one only if its state is at most [`TOKEN_LEASE`] old, and a revocation is acknowledged
+//! an unknown token. It accepts a known one only if its state is at most [`TOKEN_TRUST`] old, and a revocation is acknowledged
 //! only after that time. [`TokenCheck::BestEffort`] is the exception (ADR 16).
 
 use std::sync::Arc;
@@ -22,9 +22,9 @@ const VERSION_POLL: Duration = Duration::from_millis(20);
 /// Longest wait for the leader with a token that this node does not know.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a node trusts its tokens after the leader has confirmed them.
-pub const TOKEN_LEASE: Duration = Duration::from_millis(500);
+pub const TOKEN_TRUST: Duration = Duration::from_millis(500);
 /// For clocks that run at different rates.
-const LEASE_MARGIN: Duration = Duration::from_millis(50);
+const TRUST_MARGIN: Duration = Duration::from_millis(50);
 /// How long [`TokenCheck::BestEffort`] does not wait for a leader that has failed to answer.
 const RENEWAL_PAUSE: Duration = Duration::from_secs(2);
 
@@ -48,15 +48,15 @@ pub async fn authenticate(
     deadline: Instant,
 ) -> Result<Option<Principal>, ReadError> {
     let state = worker.state();
-    // Before the lookup, so that the lease covers the tokens that it sees.
-    let has_lease = state.node().is_some_and(|node| node.is_fresh(&within_lease()));
+    // Before the lookup, so that the trust covers the tokens that it sees.
+    let trusts_tokens = state.replica().is_some_and(|replica| replica.is_fresh(&within_trust()));
     let found = match find(state, bearer) {
         None => {
             look_up(state, deadline.min(Instant::now() + LOOKUP_TIMEOUT)).await?;
             find(state, bearer)
         }
-        Some(Principal::Token(_)) if !has_lease => {
-            renew_lease(state, check, deadline).await?;
+        Some(Principal::Token(_)) if !trusts_tokens => {
+            renew_trust(state, check, deadline).await?;
             find(state, bearer)
         }
         known => known,
@@ -67,13 +67,13 @@ pub async fn authenticate(
     }))
 }
 
-fn within_lease() -> Freshness {
-    Freshness { max_staleness: Some(TOKEN_LEASE), ..Consistency::Stale.into() }
+fn within_trust() -> Freshness {
+    Freshness { max_staleness: Some(TOKEN_TRUST), ..Consistency::Stale.into() }
 }
 
 /// Consensus answers all requests that wait with one question to the leader.
 async fn freshen(state: &NodeState, wanted: Freshness, deadline: Instant) -> Result<(), ReadError> {
-    state.node().ok_or(ReadError::Unavailable)?.freshen(wanted, deadline).await
+    state.replica().ok_or(ReadError::Unavailable)?.freshen(wanted, deadline).await
 }
 
 /// Anyone can send unknown tokens, so their number is limited.
@@ -82,13 +82,13 @@ async fn look_up(state: &NodeState, deadline: Instant) -> Result<(), ReadError> 
     freshen(state, Consistency::Linearizable.into(), deadline).await
 }
 
-async fn renew_lease(state: &NodeState, check: TokenCheck, deadline: Instant) -> Result<(), ReadError> {
+async fn renew_trust(state: &NodeState, check: TokenCheck, deadline: Instant) -> Result<(), ReadError> {
     if check == TokenCheck::Strict {
         return freshen(state, Consistency::Linearizable.into(), deadline).await;
     }
     let is_paused = state.token_renewal_failed.read().is_some_and(|at| at.elapsed() < RENEWAL_PAUSE);
     // Not the request's deadline: a client could skip the check with a short timeout.
-    if !is_paused && freshen(state, within_lease(), Instant::now() + TOKEN_LEASE).await.is_err() {
+    if !is_paused && freshen(state, within_trust(), Instant::now() + TOKEN_TRUST).await.is_err() {
         *state.token_renewal_failed.write() = Some(Instant::now());
     }
     Ok(())
@@ -97,21 +97,21 @@ async fn renew_lease(state: &NodeState, check: TokenCheck, deadline: Instant) ->
 /// As far as this node knows. The token may have expired.
 fn find(state: &NodeState, bearer: &str) -> Option<Principal> {
     let secrets = state.options.cluster_secrets.as_ref()?;
-    match (secrets.verify_credential(bearer, unix_ms()), state.node()) {
-        (Some(Principal::Node(id)), Some(node)) => {
-            let is_member = node.status().members.iter().any(|other| other.member.id == id);
+    match (secrets.verify_credential(bearer, unix_ms()), state.replica()) {
+        (Some(Principal::Node(id)), Some(replica)) => {
+            let is_member = replica.status().members.iter().any(|other| other.member.id == id);
             is_member.then_some(Principal::Node(id))
         }
         // A node that has no cluster yet knows no members.
         (Some(Principal::Node(_)), None) => Some(Principal::NewNode),
         (Some(principal), _) => Some(principal),
-        (None, node) => node?.tokens().find(&access::token_hash(bearer)).cloned().map(Principal::Token),
+        (None, replica) => replica?.tokens().find(&access::token_hash(bearer)).cloned().map(Principal::Token),
     }
 }
 
 /// The tokens that this node knows, in the order of their names.
 pub fn list(worker: &WorkerHandle) -> Vec<Arc<Token>> {
-    worker.state().node().map(|node| node.tokens().list()).unwrap_or_default()
+    worker.state().replica().map(|replica| replica.tokens().list()).unwrap_or_default()
 }
 
 /// Returns the outcome, and the revision of the state, which this does not change.
@@ -135,7 +135,7 @@ pub async fn revoke(
     deadline: Instant,
 ) -> Result<(TokenOutcome, Revision), WriteError> {
     let done = change(worker, check_node_name(&name), Command::RevokeToken { name }, deadline).await?;
-    match timeout_at(deadline.into(), sleep(TOKEN_LEASE + LEASE_MARGIN)).await {
+    match timeout_at(deadline.into(), sleep(TOKEN_TRUST + TRUST_MARGIN)).await {
         Ok(()) => Ok(done),
         Err(_) => {
             Err(WriteError::unknown("the timeout ended before all nodes were sure to refuse the token"))
@@ -165,17 +165,17 @@ async fn change(
 /// If the cluster has none by the deadline, or cannot have tokens.
 async fn wait_for_version(state: &NodeState, deadline: Instant) -> Result<(), WriteError> {
     let refused = |reason: String| Err(WriteError::Refused { reason });
-    let node = state.node().ok_or(WriteError::Unavailable)?;
+    let replica = state.replica().ok_or(WriteError::Unavailable)?;
     if state.options.cluster_secrets.is_none() {
         return refused("this cluster has no security, so it has no access tokens".into());
     }
-    while node.status().version == version::UNSET {
+    while replica.status().version == version::UNSET {
         if Instant::now() >= deadline {
             return Err(WriteError::NoLeader);
         }
         sleep(VERSION_POLL).await;
     }
-    let (version, needed) = (node.status().version, version::ACCESS_TOKENS);
+    let (version, needed) = (replica.status().version, version::ACCESS_TOKENS);
     if version < needed {
         return refused(format!(
             "access tokens need cluster version {needed}, this cluster has version {version}: upgrade all members"

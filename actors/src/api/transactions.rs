@@ -53,7 +53,7 @@ impl Transacted {
 
 /// Checks and runs a transaction. One that cannot write skips the log. The caller checks [`Txn::needs`].
 pub async fn transact(
-    node: &WorkerHandle,
+    worker: &WorkerHandle,
     txn: Txn,
     options: TxnOptions,
     deadline: Instant,
@@ -61,11 +61,11 @@ pub async fn transact(
     options.limits.check_txn(&txn)?;
     let txn = Arc::new(txn);
     if txn.is_read_only() {
-        return Ok(read_answer(node, txn, None, options.freshness, deadline).await?);
+        return Ok(read_answer(worker, txn, None, options.freshness, deadline).await?);
     }
     let write = ConditionalWrite::new(Write::Txn(txn.clone()), Vec::new(), options.idempotency_key);
     let Applied { revision, result } =
-        replicate(node, Command::ConditionalWrite(write.into()), deadline).await?;
+        replicate(worker, Command::ConditionalWrite(write.into()), deadline).await?;
     let ApplyResult::Txn(outcome) = result else {
         return Err(WriteError::unknown(format!("unexpected result of a transaction: {result:?}")).into());
     };
@@ -75,7 +75,7 @@ pub async fn transact(
     }
     let changed = outcome.changed;
     let applied_here = Freshness { min_revision: Some(revision), ..Consistency::Stale.into() };
-    let read = read_answer(node, txn, Some((revision, outcome.into())), applied_here, deadline).await;
+    let read = read_answer(worker, txn, Some((revision, outcome.into())), applied_here, deadline).await;
     read.map_err(
         |cause| if changed { TxnError::ResultsUnavailable { revision, cause } } else { cause.into() },
     )
@@ -83,46 +83,46 @@ pub async fn transact(
 
 /// Discards the history before `revision` on all nodes. Returns the current revision.
 pub async fn compact(
-    node: &WorkerHandle,
+    worker: &WorkerHandle,
     revision: Revision,
     deadline: Instant,
 ) -> Result<Revision, TxnError> {
-    replicate(node, Command::Compact { revision }, deadline).await.map(|applied| applied.revision)
+    replicate(worker, Command::Compact { revision }, deadline).await.map(|applied| applied.revision)
 }
 
 /// Removes the compacted history before `revision` from this node's disk, instead of leaving that to the background.
 pub async fn clean_history(
-    node: &WorkerHandle,
+    worker: &WorkerHandle,
     revision: Revision,
     deadline: Instant,
 ) -> Result<(), ReadError> {
     timeout_at(deadline.into(), sleep(CLEANUP_DELAY)).await.map_err(|_| ReadError::Overloaded)?;
     let clean = move |history: &History<'_>| history.clean(revision, Cleanup::Always).map(drop);
-    read_history(node, Consistency::Linearizable.into(), deadline, clean).await
+    read_history(worker, Consistency::Linearizable.into(), deadline, clean).await
 }
 
 /// Reads the history once the local store is as fresh as wanted. `read` runs on this thread, and again on the blocking pool if
 /// it needs the disk.
 pub async fn read_history<T: Send + 'static>(
-    node: &WorkerHandle,
+    worker: &WorkerHandle,
     freshness: Freshness,
     deadline: Instant,
     read: impl Fn(&History<'_>) -> Result<T, ReadFailure> + Send + 'static,
 ) -> Result<T, ReadError> {
-    let state = node.state();
-    let local = state.node_with_history(deadline).await?;
-    node.freshen_store(freshness, deadline).await?;
-    blocking::read_history(local, &state.history_reads, deadline, read).await
+    let state = worker.state();
+    let replica = state.replica_with_history(deadline).await?;
+    worker.freshen_store(freshness, deadline).await?;
+    blocking::read_history(replica, &state.history_reads, deadline, read).await
 }
 
 /// Replicates a command that older releases cannot decode. A refusal is an error.
 pub async fn replicate(
-    node: &WorkerHandle,
+    worker: &WorkerHandle,
     command: Command,
     deadline: Instant,
 ) -> Result<Applied, TxnError> {
-    node.state().node_with_history(deadline).await?;
-    let applied = node.submit(command, deadline).await?.applied;
+    worker.state().replica_with_history(deadline).await?;
+    let applied = worker.submit(command, deadline).await?.applied;
     match applied.result {
         ApplyResult::Refused(refusal) => Err(ReadError::from(refusal).into()),
         ApplyResult::IdempotencyKeyReused => Err(TxnError::IdempotencyKeyReused),
@@ -132,7 +132,7 @@ pub async fn replicate(
 
 /// Without `applied`, the transaction is read-only and runs on the current state.
 async fn read_answer(
-    node: &WorkerHandle,
+    worker: &WorkerHandle,
     txn: Arc<Txn>,
     applied: Option<(Revision, Arc<TxnOutcome>)>,
     freshness: Freshness,
@@ -140,7 +140,7 @@ async fn read_answer(
 ) -> Result<Transacted, ReadError> {
     let read = |freshness, bytes_max| {
         let (txn, applied) = (txn.clone(), applied.clone());
-        read_history(node, freshness, deadline, move |history| {
+        read_history(worker, freshness, deadline, move |history| {
             let revision = applied.as_ref().map_or(history.span().current, |(revision, _)| *revision);
             let (answer, bytes) = match &applied {
                 Some((_, outcome)) => history.answer(&txn, outcome, revision, bytes_max)?,
@@ -157,9 +157,9 @@ async fn read_answer(
         }
         let is_listing = applied.is_none() && txn.operations().any(is_range);
         if is_listing && bytes_max == RESERVATIONS_BYTES[1] {
-            Box::pin(node.state().scan_limit.wait(node.revision(), deadline)).await;
+            Box::pin(worker.state().scan_limit.wait(worker.revision(), deadline)).await;
         }
-        let reserve = node.state().answer_bytes.clone().acquire_many_owned(bytes_max as u32);
+        let reserve = worker.state().answer_bytes.clone().acquire_many_owned(bytes_max as u32);
         let mut reserved = timeout_at(deadline.into(), reserve)
             .await
             .ok()
@@ -168,7 +168,7 @@ async fn read_answer(
         // The first attempt has waited for the store.
         let done = read(Consistency::Stale.into(), bytes_max).await;
         if let (Ok((_, bytes)), true) = (&done, is_listing) {
-            node.state().scan_limit.count(*bytes, node.revision(), Instant::now());
+            worker.state().scan_limit.count(*bytes, worker.revision(), Instant::now());
         }
         result = done.map(|(done, bytes)| Transacted { reservation: reserved.split(bytes), ..done });
     }

@@ -11,7 +11,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use vaultdb_kv::{Consistency, ReadError, Refusal, Revision};
 
 use crate::handle::WorkerHandle;
-use crate::replica::Node;
+use crate::replica::Replica;
 use crate::watchers::{WatchEvents, WatchRequest, WatchStats, WatcherId, Watchers};
 
 /// Begins a watch. The caller checks that its client may read the keys, and drops the watch when the node stops.
@@ -25,19 +25,19 @@ pub async fn watch(
 ) -> Result<Watch, ReadError> {
     let watchers = worker.watchers.clone();
     let place = watchers.totals.admit()?;
-    let node = worker.state().node_with_history(deadline).await?.clone();
+    let replica = worker.state().replica_with_history(deadline).await?.clone();
     if request.start.is_none() {
         worker.freshen_store(Consistency::Linearizable.into(), deadline).await?;
     }
     let mut table = watchers.table.lock();
-    let span = node.history(false)?.span();
+    let span = replica.history(false)?.span();
     if request.start.is_some_and(|start| start < span.oldest) {
         return Err(Refusal::Compacted { oldest: span.oldest }.into());
     }
     let id = table.add(request, span.current);
     drop(table);
     watchers.added.notify_one();
-    Ok(Watch { watchers, node, id, created_at: span.current, _place: place })
+    Ok(Watch { watchers, replica, id, created_at: span.current, _place: place })
 }
 
 /// Of all watches of the node.
@@ -50,7 +50,7 @@ pub fn watch_stats(worker: &WorkerHandle) -> WatchStats {
 /// All futures can be dropped without losing an event. An error is final: [`Refusal::Compacted`], or a failure of the store.
 pub struct Watch {
     watchers: Arc<Watchers>,
-    node: Arc<dyn Node>,
+    replica: Arc<dyn Replica>,
     id: WatcherId,
     created_at: Revision,
     _place: OwnedSemaphorePermit,
@@ -106,7 +106,7 @@ impl Watch {
     /// a client that resumed from the node's revision would get events twice.
     pub fn progress(&self) -> Option<Revision> {
         let progress = self.watchers.table.lock().progress(self.id);
-        (progress <= self.node.revision()).then_some(progress)
+        (progress <= self.replica.revision()).then_some(progress)
     }
 }
 

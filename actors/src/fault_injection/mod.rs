@@ -112,7 +112,7 @@ fn inject_timed(state: &NodeState, kind: FaultKind, duration: Duration) -> Resul
 }
 
 fn check_peer(state: &NodeState, name: &str) -> Result<(), FaultError> {
-    let status = state.node().ok_or(FaultError::Unavailable)?.status();
+    let status = state.replica().ok_or(FaultError::Unavailable)?.status();
     let mut peers = status.members.iter().filter(|other| other.member.id != status.node.id);
     match peers.any(|peer| peer.member.name == name) {
         true => Ok(()),
@@ -145,11 +145,11 @@ async fn inject_actor(
 
 async fn flip_bits(state: &NodeState, file: DataFile) -> Result<(), FaultError> {
     let dir = data_dir(state)?;
-    let node = state.node().ok_or(FaultError::Unavailable)?.clone();
+    let replica = state.replica().ok_or(FaultError::Unavailable)?.clone();
     let flip = move || {
         if file == DataFile::RocksDb {
             // Otherwise the data may be in memory only, or a compaction may be about to delete the file.
-            node.settle_store().map_err(failed)?;
+            replica.settle_store().map_err(failed)?;
         }
         corrupt_file::flip_bits(&dir, file).map_err(failed)
     };
@@ -160,8 +160,8 @@ async fn flip_bits(state: &NodeState, file: DataFile) -> Result<(), FaultError> 
 }
 
 async fn flip_state(state: &NodeState) -> Result<(), FaultError> {
-    let node = state.node().ok_or(FaultError::Unavailable)?.clone();
-    let flipped = tokio::task::spawn_blocking(move || node.flip_state()).await;
+    let replica = state.replica().ok_or(FaultError::Unavailable)?.clone();
+    let flipped = tokio::task::spawn_blocking(move || replica.flip_state()).await;
     flipped.map_err(failed)?.map_err(failed)?;
     let detail = "the replicated state was changed on this node only";
     state.events.push(ComponentId::Integrity, EventKind::FaultInjected, detail);

@@ -270,11 +270,11 @@ impl Drop for DiskSpaceWatch {
     }
 }
 
-fn report(node: &NodeState, change: Option<Change>) {
+fn report(node_state: &NodeState, change: Option<Change>) {
     let Some(Change { state, events }) = change else { return };
-    node.passive(ComponentId::Disk).set_health(state);
+    node_state.passive(ComponentId::Disk).set_health(state);
     for (event, detail) in events {
-        node.events.push(ComponentId::Disk, event, detail);
+        node_state.events.push(ComponentId::Disk, event, detail);
     }
 }
 

@@ -172,7 +172,7 @@ impl HealthMonitor {
 
     /// Reads a key on a blocking thread, or checks how long the current read has taken.
     fn check_store_reads(&mut self, ctx: &mut Context<Self>) {
-        let Some(node) = self.state.node().cloned() else { return };
+        let Some(replica) = self.state.replica().cloned() else { return };
         let component = self.state.passive(ComponentId::StoreReads).clone();
         let (now, options) = (self.time.get(), self.state.options.health);
         if let Some(since) = self.store_read_since {
@@ -186,7 +186,7 @@ impl HealthMonitor {
         }
         let key = Key::new(PROBE_KEY).expect("a valid key");
         self.store_read_since = Some(now);
-        let read = tokio::task::spawn_blocking(move || node.get(&key));
+        let read = tokio::task::spawn_blocking(move || replica.get(&key));
         ctx.spawn(wrap_future(read).map(move |read, this: &mut Self, _| {
             this.store_read_since = None;
             let error = match read {
@@ -223,7 +223,7 @@ impl HealthMonitor {
 
     fn run_checks(&mut self) {
         let state = self.state.clone();
-        let status = state.node().map(|node| node.status());
+        let status = state.replica().map(|replica| replica.status());
         if let Some(status) = &status {
             self.cluster_events.update(status, Instant::now(), &state.events);
         }
@@ -231,7 +231,7 @@ impl HealthMonitor {
             now: self.time.get(),
             clocks: state.options.system_stats.clocks(),
             process: self.process_stats.as_ref(),
-            node: state.node().map(|node| &**node).zip(status.as_ref()),
+            replica: state.replica().map(|replica| &**replica).zip(status.as_ref()),
             connections: &state.connection_usage(),
             secrets: state.options.cluster_secrets.as_deref(),
             expiry: state.options.certificates.as_ref().and_then(Certificates::own_expiry),
@@ -246,8 +246,8 @@ impl HealthMonitor {
 
     /// Reported without hysteresis, and with events of its own while the node is rebuilt.
     fn check_integrity(&self) {
-        let Some(node) = self.state.node() else { return };
-        let (integrity, events) = (node.integrity(), &self.state.events);
+        let Some(replica) = self.state.replica() else { return };
+        let (integrity, events) = (replica.integrity(), &self.state.events);
         let component = self.state.passive(ComponentId::Integrity);
         if let Some(reason) = integrity.corruption {
             self.report_now(component, HealthState::failed(reason));
@@ -260,7 +260,7 @@ impl HealthMonitor {
             component.set_health(HealthState::healthy());
             events.push(component.id, EventKind::Rebuilt, "a full member again, with data from its peers");
         } else {
-            let divergence = node.status().agreement.concern();
+            let divergence = replica.status().agreement.concern();
             self.report_now(component, divergence.map_or_else(HealthState::healthy, HealthState::degraded));
         }
     }

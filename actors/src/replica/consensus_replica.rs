@@ -1,4 +1,4 @@
-//! Implements [`Node`] for running consensus and its store.
+//! Implements [`Replica`] for running consensus and its store.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -20,17 +20,17 @@ use vaultdb_storage::{
     View as StoreView,
 };
 
-use super::interface::{Ack, AdminFuture, Batch, DiskWait, Node, Outcomes, View};
+use super::interface::{Ack, AdminFuture, Batch, DiskWait, Outcomes, Replica, View};
 
 /// Longest wait until the files of the store no longer change.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub(crate) struct ConsensusNode {
+pub(crate) struct ConsensusReplica {
     consensus: Consensus,
     store: Arc<StateMachine>,
 }
 
-impl ConsensusNode {
+impl ConsensusReplica {
     pub fn new(consensus: Consensus) -> Self {
         let store = consensus.store();
         Self { consensus, store }
@@ -61,7 +61,7 @@ impl View for StoreView {
     }
 }
 
-impl Node for ConsensusNode {
+impl Replica for ConsensusReplica {
     fn leadership(&self) -> Arc<Leadership> {
         self.consensus.leadership()
     }

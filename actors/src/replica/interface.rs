@@ -65,7 +65,7 @@ pub struct DiskWait {
 
 /// A node's consensus and the store that it feeds. Usable from any thread. What does not return a future answers from
 /// memory, unless it says otherwise.
-pub trait Node: Send + Sync + 'static {
+pub trait Replica: Send + Sync + 'static {
     fn leadership(&self) -> Arc<Leadership>;
     fn subscribe_leadership(&self) -> watch::Receiver<Arc<Leadership>>;
     /// For how long this node has looked for a leader with a majority; zero while it has one.

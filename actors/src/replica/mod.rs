@@ -3,5 +3,5 @@
 mod consensus_replica;
 mod interface;
 
-pub(crate) use consensus_replica::ConsensusNode;
-pub use interface::{Ack, AdminFuture, Batch, DiskWait, Node, Outcomes, View};
+pub(crate) use consensus_replica::ConsensusReplica;
+pub use interface::{Ack, AdminFuture, Batch, DiskWait, Outcomes, Replica, View};

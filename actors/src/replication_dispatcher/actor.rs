@@ -11,7 +11,7 @@ use super::sender::{Sender, SenderStopped};
 use super::write::QueuedWrite;
 use crate::options::Options;
 use crate::raft_node::RaftNodeActor;
-use crate::replica::{Ack, Node};
+use crate::replica::{Ack, Replica};
 use crate::runtime::lifecycle::{impl_supervised, ExitNotice};
 use crate::runtime::mailbox::Mailbox;
 use crate::status::ReplicationStatus;
@@ -40,14 +40,14 @@ pub(crate) struct ReplicationDispatcher {
 impl ReplicationDispatcher {
     pub fn new(
         ctx: &Context<Self>,
-        node: &Arc<dyn Node>,
+        replica: &Arc<dyn Replica>,
         raft: &Mailbox<RaftNodeActor>,
         options: &Options,
         counters: Arc<Counters>,
         exit_notice: ExitNotice,
     ) -> Self {
         let sender = |ack| {
-            let queue = Queue::new(ack, node.clone(), options.clone(), counters.clone());
+            let queue = Queue::new(ack, replica.clone(), options.clone(), counters.clone());
             Sender::new(queue, raft.clone(), ctx.address().downgrade().recipient())
         };
         let (majority, early) = (sender(Ack::Majority), sender(Ack::Leader));
@@ -68,7 +68,7 @@ impl Actor for ReplicationDispatcher {
 
     fn started(&mut self, ctx: &mut Self::Context) {
         let address = ctx.address().downgrade();
-        let mut leadership = self.majority.queue.node.subscribe_leadership();
+        let mut leadership = self.majority.queue.replica.subscribe_leadership();
         actix_rt::spawn(async move {
             while leadership.changed().await.is_ok() {
                 let Some(address) = address.upgrade() else { return };

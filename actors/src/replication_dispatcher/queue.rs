@@ -12,7 +12,7 @@ use super::counters::Counters;
 use super::write::{PendingWrite, QueuedWrite, WorkerResults, WriteResult};
 use crate::batch_fill::BatchFill;
 use crate::options::Options;
-use crate::replica::{Ack, Node};
+use crate::replica::{Ack, Replica};
 use crate::status::ReplicationStatus;
 
 /// Most bytes of commands in one batch; a single larger command is sent alone.
@@ -21,7 +21,7 @@ const BATCH_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Writes with the same acknowledgement, so that a batch is answered at once.
 pub(crate) struct Queue {
     pub ack: Ack,
-    pub node: Arc<dyn Node>,
+    pub replica: Arc<dyn Replica>,
     options: Options,
     waiting: RefCell<VecDeque<QueuedWrite>>,
     fill: BatchFill,
@@ -35,10 +35,10 @@ pub(crate) struct Queue {
 }
 
 impl Queue {
-    pub fn new(ack: Ack, node: Arc<dyn Node>, options: Options, counters: Arc<Counters>) -> Self {
+    pub fn new(ack: Ack, replica: Arc<dyn Replica>, options: Options, counters: Arc<Counters>) -> Self {
         Self {
             ack,
-            node,
+            replica,
             options,
             waiting: RefCell::default(),
             fill: BatchFill::default(),
@@ -118,7 +118,7 @@ impl Queue {
     /// Takes the waiting writes, up to the limits of a batch, and marks each as sent. Expired and abandoned writes are
     /// removed on the way.
     pub fn take_batch(&self, now: Instant) -> (Vec<QueuedWrite>, Vec<Arc<Command>>) {
-        let stages = self.node.stages();
+        let stages = self.replica.stages();
         let commands_max = self.options.batch_commands_max.max(1);
         let mut waiting = self.waiting.borrow_mut();
         let expected = waiting.len().min(commands_max);
@@ -189,7 +189,7 @@ impl Queue {
 
     /// The write was not sent since it was last refused, so it is certainly not applied.
     fn answer_expired(&self, queued: QueuedWrite) {
-        let no_leader = queued.write.was_refused() || self.node.leadership().leader.is_none();
+        let no_leader = queued.write.was_refused() || self.replica.leadership().leader.is_none();
         self.answer(queued, Err(if no_leader { WriteError::NoLeader } else { WriteError::Overloaded }));
     }
 

@@ -93,7 +93,7 @@ async fn run(running: Running) {
     while sender.queue.has_work() {
         // Created before leadership is read, so that no change is missed in between.
         let changed = sender.leader_changed.notified();
-        if !send_next(sender, &sender.queue.node.leadership()).await {
+        if !send_next(sender, &sender.queue.replica.leadership()).await {
             backoff = BACKOFF_FIRST;
             continue;
         }
@@ -137,7 +137,7 @@ async fn send_next(sender: &Rc<Sender>, leadership: &Leadership) -> bool {
 
 async fn send(sender: &Sender, batch: Batch) -> Outcomes {
     if batch.leader.is_some() || batch.ack == Ack::Leader {
-        return sender.queue.node.replicate(batch).await;
+        return sender.queue.replica.replicate(batch).await;
     }
     let (count, delivered) = (batch.commands.len(), Delivered::default());
     if let Ok(request) = sender.raft.send(Propose { batch, delivered: delivered.clone() }) {
@@ -178,7 +178,7 @@ fn settle(sender: &Rc<Sender>, is_leader: bool, writes: Vec<QueuedWrite>, outcom
     }
     // Only then is it known here when the writes were applied.
     if let (Some(index), true, Ack::Majority) = (last_index, is_leader, queue.ack) {
-        queue.node.stages().answered(index);
+        queue.replica.stages().answered(index);
     }
     queue.wake_workers();
     let any_refused = !refused.is_empty();

@@ -8,21 +8,21 @@ use tokio::time::timeout_at;
 use vaultdb_kv::ReadError;
 use vaultdb_storage::{History, ReadFailure};
 
-use crate::replica::Node;
+use crate::replica::Replica;
 
 /// Tries `read` on this thread first.
 pub(crate) async fn read_history<T: Send + 'static>(
-    node: &Arc<dyn Node>,
+    replica: &Arc<dyn Replica>,
     permits: &Arc<Semaphore>,
     deadline: Instant,
     read: impl Fn(&History<'_>) -> Result<T, ReadFailure> + Send + 'static,
 ) -> Result<T, ReadError> {
-    match node.history(false).and_then(|history| read(&history)) {
+    match replica.history(false).and_then(|history| read(&history)) {
         Err(ReadFailure::NeedsDisk) => {}
         done => return Ok(done?),
     }
-    let node = node.clone();
-    read_disk(permits.clone(), deadline, move || Ok(read(&node.history(true)?.until(deadline))?)).await
+    let replica = replica.clone();
+    read_disk(permits.clone(), deadline, move || Ok(read(&replica.history(true)?.until(deadline))?)).await
 }
 
 /// Reads on the blocking pool, when a permit is free.

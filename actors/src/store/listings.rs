@@ -1,6 +1,6 @@
-//! Listings that continue on another page. Each keeps a view of the store, leased to its client from page to page.
+//! Listings that continue on another page. Each keeps a view of the store, open for its client from page to page.
 //!
-//! Shared by all web workers. Invariant: a view is dropped when its lease ends, and their number is limited.
+//! Shared by all web workers. Invariant: a view is dropped when its listing ends, and their number is limited.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
@@ -14,10 +14,10 @@ use vaultdb_storage::LogId;
 use crate::replica::View;
 
 /// How long a listing waits for the request for its next page.
-pub const LISTING_LEASE: Duration = Duration::from_secs(60);
+pub const LISTING_IDLE_MAX: Duration = Duration::from_secs(60);
 /// How long a listing is kept after its last page, in case the client did not receive it.
-const LAST_PAGE_LEASE: Duration = Duration::from_secs(5);
-/// Most listings that wait for a request; the one whose lease ends first makes room for a new one.
+const LAST_PAGE_IDLE_MAX: Duration = Duration::from_secs(5);
+/// Most listings that wait for a request; the one that ends first makes room for a new one.
 pub const PAGED_LISTINGS_MAX: usize = 64;
 /// Most listings that are streamed at once.
 pub const STREAMED_LISTINGS_MAX: usize = 64;
@@ -79,21 +79,21 @@ pub struct ListingId {
     pub number: u64,
 }
 
-/// The leased listings of this node.
+/// The open listings of this node.
 #[derive(Debug)]
 pub struct Listings {
     incarnation: u64,
-    leases: Mutex<Leases>,
+    open: Mutex<OpenListings>,
 }
 
 #[derive(Debug, Default)]
-struct Leases {
+struct OpenListings {
     last_number: u64,
-    by_number: HashMap<u64, Lease>,
+    by_number: HashMap<u64, OpenListing>,
 }
 
 #[derive(Debug)]
-struct Lease {
+struct OpenListing {
     listing: Listing,
     kind: Kind,
     ends: Instant,
@@ -108,7 +108,7 @@ enum Kind {
 impl Default for Listings {
     fn default() -> Self {
         // A new hasher is the standard library's source of random numbers.
-        Self { incarnation: RandomState::new().hash_one(std::process::id()), leases: Mutex::default() }
+        Self { incarnation: RandomState::new().hash_one(std::process::id()), open: Mutex::default() }
     }
 }
 
@@ -116,80 +116,80 @@ impl Default for Listings {
 impl Listings {
     /// Keeps a listing until its client asks for the next page.
     pub fn keep(&self, listing: Listing, now: Instant) -> ListingId {
-        let mut leases = self.leases.lock();
-        let evicted = match leases.count(Kind::Paged) < PAGED_LISTINGS_MAX {
+        let mut open = self.open.lock();
+        let evicted = match open.count(Kind::Paged) < PAGED_LISTINGS_MAX {
             true => None,
-            false => leases.first_to_end(Kind::Paged).and_then(|number| leases.by_number.remove(&number)),
+            false => open.first_to_end(Kind::Paged).and_then(|number| open.by_number.remove(&number)),
         };
-        let number = leases.add(listing, Kind::Paged, now);
-        drop(leases);
+        let number = open.add(listing, Kind::Paged, now);
+        drop(open);
         drop(evicted);
         ListingId { incarnation: self.incarnation, number }
     }
 
     /// Keeps a listing while it is streamed; `None` if `streams_max` listings are.
     pub fn stream(&self, listing: Listing, streams_max: usize, now: Instant) -> Option<ListingId> {
-        let mut leases = self.leases.lock();
-        if leases.count(Kind::Streamed) >= streams_max {
+        let mut open = self.open.lock();
+        if open.count(Kind::Streamed) >= streams_max {
             return None;
         }
-        let number = leases.add(listing, Kind::Streamed, now);
+        let number = open.add(listing, Kind::Streamed, now);
         Some(ListingId { incarnation: self.incarnation, number })
     }
 
-    /// Returns the listing and renews its lease; `None` if the lease has ended.
+    /// Returns the listing and keeps it open for longer; `None` if it has ended.
     pub fn resume(&self, id: ListingId, now: Instant) -> Option<Listing> {
         if id.incarnation != self.incarnation {
             return None;
         }
-        let mut leases = self.leases.lock();
-        let lease = leases.by_number.get_mut(&id.number).filter(|lease| lease.ends > now)?;
-        lease.ends = now + LISTING_LEASE;
-        Some(lease.listing.clone())
+        let mut open = self.open.lock();
+        let entry = open.by_number.get_mut(&id.number).filter(|entry| entry.ends > now)?;
+        entry.ends = now + LISTING_IDLE_MAX;
+        Some(entry.listing.clone())
     }
 
     /// Called with the last page. The listing is kept for a moment, so that the client can repeat its request.
     pub fn finish(&self, id: ListingId, now: Instant) {
-        if let Some(lease) = self.leases.lock().by_number.get_mut(&id.number) {
-            lease.ends = now + LAST_PAGE_LEASE;
+        if let Some(entry) = self.open.lock().by_number.get_mut(&id.number) {
+            entry.ends = now + LAST_PAGE_IDLE_MAX;
         }
     }
 
-    /// Ends a lease at once.
+    /// Ends a listing at once.
     pub fn forget(&self, id: ListingId) {
-        let forgotten = self.leases.lock().by_number.remove(&id.number);
+        let forgotten = self.open.lock().by_number.remove(&id.number);
         drop(forgotten);
     }
 
-    /// Drops the listings whose leases have ended.
+    /// Drops the listings that have ended.
     pub fn sweep(&self, now: Instant) {
-        let mut leases = self.leases.lock();
+        let mut open = self.open.lock();
         let (kept, ended): (HashMap<_, _>, HashMap<_, _>) =
-            std::mem::take(&mut leases.by_number).into_iter().partition(|(_, lease)| lease.ends > now);
-        leases.by_number = kept;
-        drop(leases);
+            std::mem::take(&mut open.by_number).into_iter().partition(|(_, entry)| entry.ends > now);
+        open.by_number = kept;
+        drop(open);
         drop(ended);
     }
 
     pub(crate) fn clear(&self) {
-        let all = std::mem::take(&mut self.leases.lock().by_number);
+        let all = std::mem::take(&mut self.open.lock().by_number);
         drop(all);
     }
 }
 
-impl Leases {
+impl OpenListings {
     fn count(&self, kind: Kind) -> usize {
-        self.by_number.values().filter(|lease| lease.kind == kind).count()
+        self.by_number.values().filter(|entry| entry.kind == kind).count()
     }
 
     fn first_to_end(&self, kind: Kind) -> Option<u64> {
-        let leases = self.by_number.iter().filter(|(_, lease)| lease.kind == kind);
-        leases.min_by_key(|(_, lease)| lease.ends).map(|(number, _)| *number)
+        let open = self.by_number.iter().filter(|(_, entry)| entry.kind == kind);
+        open.min_by_key(|(_, entry)| entry.ends).map(|(number, _)| *number)
     }
 
     fn add(&mut self, listing: Listing, kind: Kind, now: Instant) -> u64 {
         self.last_number += 1;
-        self.by_number.insert(self.last_number, Lease { listing, kind, ends: now + LISTING_LEASE });
+        self.by_number.insert(self.last_number, OpenListing { listing, kind, ends: now + LISTING_IDLE_MAX });
         self.last_number
     }
 }
@@ -227,19 +227,19 @@ mod tests {
         Arc::strong_count(live) - 1
     }
 
-    /// A lease ends a minute after the last request, and the view is dropped.
+    /// A listing ends a minute after the last request, and the view is dropped.
     #[test]
-    fn leases_end() {
+    fn idle_listings_end() {
         let (live, listings, start) = (Arc::new(()), Listings::default(), Instant::now());
         let kept = listings.keep(listing(&live), start);
         let streamed = listings.stream(listing(&live), STREAMED_LISTINGS_MAX, start).unwrap();
-        let later = start + LISTING_LEASE - Duration::from_millis(1);
+        let later = start + LISTING_IDLE_MAX - Duration::from_millis(1);
         assert_eq!(listings.resume(kept, later).unwrap().revision(), 7);
-        listings.sweep(start + LISTING_LEASE);
+        listings.sweep(start + LISTING_IDLE_MAX);
         assert_eq!(live_views(&live), 1);
         assert!(listings.resume(streamed, later).is_none());
-        assert!(listings.resume(kept, later + LISTING_LEASE).is_none(), "ended, but not swept yet");
-        listings.sweep(later + LISTING_LEASE);
+        assert!(listings.resume(kept, later + LISTING_IDLE_MAX).is_none(), "ended, but not swept yet");
+        listings.sweep(later + LISTING_IDLE_MAX);
         assert_eq!(live_views(&live), 0);
     }
 
@@ -249,9 +249,9 @@ mod tests {
         let (live, listings, now) = (Arc::new(()), Listings::default(), Instant::now());
         let id = listings.keep(listing(&live), now);
         listings.finish(id, now);
-        assert!(listings.resume(id, now + LAST_PAGE_LEASE / 2).is_some());
+        assert!(listings.resume(id, now + LAST_PAGE_IDLE_MAX / 2).is_some());
         listings.finish(id, now);
-        listings.sweep(now + LAST_PAGE_LEASE);
+        listings.sweep(now + LAST_PAGE_IDLE_MAX);
         assert_eq!(live_views(&live), 0);
         let id = listings.keep(listing(&live), now);
         listings.forget(id);

@@ -19,7 +19,7 @@ use vaultdb_kv::{Consistency, Freshness, Key, Page, PageRequest, ReadError, Revi
 use vaultdb_storage::Lookup;
 
 use crate::options::Options;
-use crate::replica::Node;
+use crate::replica::Replica;
 use crate::runtime::lifecycle::{impl_supervised, ExitNotice};
 use crate::runtime::while_awaited::WhileAwaited;
 use blocking::read_disk;
@@ -83,7 +83,7 @@ struct Batchers {
 }
 
 struct Reader {
-    node: Arc<dyn Node>,
+    replica: Arc<dyn Replica>,
     disk_reads: Arc<Semaphore>,
     /// Apart from the reads of single keys, which must not wait for listings.
     scans: Arc<Semaphore>,
@@ -97,15 +97,15 @@ enum Waiting {
 
 impl StoreActor {
     /// Called on the worker's thread.
-    pub fn new(node: Arc<dyn Node>, options: &Options, exit_notice: ExitNotice) -> Self {
-        let batcher = |level| ReadBatcher::new(node.clone(), level);
+    pub fn new(replica: Arc<dyn Replica>, options: &Options, exit_notice: ExitNotice) -> Self {
+        let batcher = |level| ReadBatcher::new(replica.clone(), level);
         let batchers = options.share_reads.then(|| Batchers {
             linearizable: batcher(Consistency::Linearizable),
             lease: batcher(Consistency::Lease),
         });
         let disk_reads = Arc::new(Semaphore::new(options.disk_reads_max));
         let scans = Arc::new(Semaphore::new(options.scans_max));
-        Self { reader: Rc::new(Reader { node, disk_reads, scans }), batchers, _exit_notice: exit_notice }
+        Self { reader: Rc::new(Reader { replica, disk_reads, scans }), batchers, _exit_notice: exit_notice }
     }
 
     /// Finishes `read` once the local store is fresh enough.
@@ -118,10 +118,10 @@ impl StoreActor {
         match batcher {
             Some(batcher) if wanted.min_revision.is_none() => batcher.join(read, deadline),
             _ => {
-                let (node, mut read) = (self.reader.node.clone(), read);
+                let (replica, mut read) = (self.reader.replica.clone(), read);
                 actix_rt::spawn(async move {
                     tokio::select! {
-                        fresh = node.freshen(wanted, deadline) => read.finish(&fresh),
+                        fresh = replica.freshen(wanted, deadline) => read.finish(&fresh),
                         () = read.abandoned() => {}
                     }
                 });
@@ -161,12 +161,12 @@ impl WaitingRead for Waiting {
 
 impl Reader {
     fn read(&self, ReadKey { key, deadline, reply, .. }: ReadKey) {
-        match read_memory(&*self.node, &key) {
+        match read_memory(&*self.replica, &key) {
             Ok((before, Lookup::Ready(found))) => reply_to(reply, Ok(read_answer(before, found))),
             Ok((before, Lookup::NeedsDisk)) => {
-                let (node, disk_reads) = (self.node.clone(), self.disk_reads.clone());
+                let (replica, disk_reads) = (self.replica.clone(), self.disk_reads.clone());
                 actix_rt::spawn(async move {
-                    let read = move || node.get(&key).map(|found| read_answer(before, found));
+                    let read = move || replica.get(&key).map(|found| read_answer(before, found));
                     reply_to(reply, read_disk(disk_reads, deadline, read).await);
                 });
             }
@@ -181,9 +181,9 @@ fn reply_to<T>(caller: oneshot::Sender<T>, answer: T) {
 }
 
 /// What memory holds for a key, and the store's revision before the lookup.
-pub(crate) fn read_memory(node: &dyn Node, key: &Key) -> Result<(Revision, Lookup), ReadError> {
-    let before = node.revision();
-    Ok((before, node.try_get(key)?))
+pub(crate) fn read_memory(replica: &dyn Replica, key: &Key) -> Result<(Revision, Lookup), ReadError> {
+    let before = replica.revision();
+    Ok((before, replica.try_get(key)?))
 }
 
 /// The answer reflects at least the revision from before the lookup, and at least the key's own.
@@ -206,7 +206,7 @@ impl Handler<ReadKey> for StoreActor {
             return reply_to(read.reply, Err(ReadError::Overloaded));
         }
         let (freshness, deadline) = (read.freshness, read.deadline);
-        if self.reader.node.is_fresh(&freshness) {
+        if self.reader.replica.is_fresh(&freshness) {
             return self.reader.read(read);
         }
         self.freshen(Waiting::Key(self.reader.clone(), read), freshness, deadline);
@@ -229,9 +229,9 @@ impl Handler<Scan> for StoreActor {
         if Instant::now() >= deadline {
             return WhileAwaited::reply(Err(ReadError::Overloaded));
         }
-        let (node, scans) = (self.reader.node.clone(), self.reader.scans.clone());
+        let (replica, scans) = (self.reader.replica.clone(), self.reader.scans.clone());
         let fresh = match &from {
-            ScanFrom::Now(freshness) if !node.is_fresh(freshness) => {
+            ScanFrom::Now(freshness) if !replica.is_fresh(freshness) => {
                 let (scan, fresh) = oneshot::channel();
                 self.freshen(Waiting::Caller(scan), *freshness, deadline);
                 Some(fresh)
@@ -245,9 +245,11 @@ impl Handler<Scan> for StoreActor {
             let scan = move || {
                 let listing = match from {
                     // The view must be made after the wait, so that it holds the writes that were waited for.
-                    ScanFrom::Now(Freshness { consistency, .. }) => {
-                        Listing::new(node.view(request.query.revision)?, request.query.clone(), consistency)
-                    }
+                    ScanFrom::Now(Freshness { consistency, .. }) => Listing::new(
+                        replica.view(request.query.revision)?,
+                        request.query.clone(),
+                        consistency,
+                    ),
                     ScanFrom::Listing(listing) => listing,
                 };
                 let page = listing.page(&request)?;

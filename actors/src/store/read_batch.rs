@@ -10,7 +10,7 @@ use std::time::Instant;
 use vaultdb_kv::{Consistency, ReadError};
 
 use crate::batch_fill::BatchFill;
-use crate::replica::Node;
+use crate::replica::Replica;
 
 pub(crate) trait WaitingRead: 'static {
     /// Whether the caller went away.
@@ -24,7 +24,7 @@ pub(crate) trait WaitingRead: 'static {
 pub(crate) struct ReadBatcher<R>(Rc<Inner<R>>);
 
 struct Inner<R> {
-    node: Arc<dyn Node>,
+    replica: Arc<dyn Replica>,
     level: Consistency,
     next: RefCell<Batch<R>>,
     fill: BatchFill,
@@ -47,9 +47,9 @@ impl<R> Default for Batch<R> {
 
 impl<R: WaitingRead> ReadBatcher<R> {
     /// Called on the worker's thread, whose arbiter runs the requests.
-    pub fn new(node: Arc<dyn Node>, level: Consistency) -> Self {
+    pub fn new(replica: Arc<dyn Replica>, level: Consistency) -> Self {
         Self(Rc::new(Inner {
-            node,
+            replica,
             level,
             next: RefCell::default(),
             fill: BatchFill::default(),
@@ -80,7 +80,7 @@ impl<R: WaitingRead> Inner<R> {
             if reads.is_empty() {
                 break;
             }
-            let fresh = self.node.freshen(self.level.into(), deadline).await;
+            let fresh = self.replica.freshen(self.level.into(), deadline).await;
             let (answered, waiting) = (reads.len(), self.next.borrow().reads.len());
             for read in reads {
                 read.finish(&fresh);

@@ -208,12 +208,12 @@ impl Supervisor {
             return;
         }
         let state = self.state.clone();
-        let Some(node) = state.node().filter(|node| node.leadership().is_local).cloned() else {
+        let Some(replica) = state.replica().filter(|replica| replica.leadership().is_local).cloned() else {
             return state.escalate(id, reason);
         };
         actix_rt::spawn(async move {
             let limit = state.options.handover_timeout;
-            let handover = node.transfer_leader(None, Instant::now() + limit);
+            let handover = replica.transfer_leader(None, Instant::now() + limit);
             let result = match timeout(limit, handover).await {
                 Ok(Ok(name)) => format!("leadership handed over to {name}"),
                 Ok(Err(error)) => format!("leadership not handed over: {error}"),
@@ -278,8 +278,8 @@ impl Handler<ConsensusStarted> for Supervisor {
         new.chain(waiting).for_each(|index| self.start(index, None, ctx));
         let state = self.state.clone();
         actix_rt::spawn(async move {
-            let Some(node) = state.node() else { return };
-            let reason = node.failed().await;
+            let Some(replica) = state.replica() else { return };
+            let reason = replica.failed().await;
             state.escalate(ComponentId::Raft, format!("consensus stopped: {reason}"));
         });
     }

@@ -14,7 +14,7 @@ use vaultdb_kv::{Interest, KeyEvents, ReadError, Revision};
 
 use super::table::Table;
 use super::totals::WatchTotals;
-use crate::replica::Node;
+use crate::replica::Replica;
 use crate::runtime::lifecycle::{impl_supervised, ExitNotice};
 use crate::store::blocking::read_history;
 
@@ -49,12 +49,12 @@ pub(crate) struct WatchActor {
 impl WatchActor {
     pub fn new(
         ctx: &mut Context<Self>,
-        node: Arc<dyn Node>,
+        replica: Arc<dyn Replica>,
         watchers: &Arc<Watchers>,
         exit_notice: ExitNotice,
     ) -> Self {
         let disk_reads = Arc::new(Semaphore::new(DISK_READS_MAX));
-        let reader = Reader { node, watchers: watchers.clone(), disk_reads };
+        let reader = Reader { replica, watchers: watchers.clone(), disk_reads };
         let (reading, handle) = abortable(async move { join(reader.follow(), reader.catch_up()).await });
         if let Some(replaced) = watchers.reading.lock().replace(handle) {
             replaced.abort();
@@ -71,7 +71,7 @@ impl Actor for WatchActor {
 impl_supervised!(WatchActor);
 
 struct Reader {
-    node: Arc<dyn Node>,
+    replica: Arc<dyn Replica>,
     watchers: Arc<Watchers>,
     disk_reads: Arc<Semaphore>,
 }
@@ -79,10 +79,10 @@ struct Reader {
 impl Reader {
     /// Reads new revisions until consensus stops.
     async fn follow(&self) {
-        let mut applied = self.node.subscribe_applied();
+        let mut applied = self.replica.subscribe_applied();
         loop {
             applied.mark_unchanged();
-            let (unread, current) = (self.watchers.table.lock().unread(), self.node.revision());
+            let (unread, current) = (self.watchers.table.lock().unread(), self.replica.revision());
             match unread {
                 None => self.watchers.added.notified().await,
                 Some(from) if from > current => {
@@ -113,7 +113,7 @@ impl Reader {
 
     /// Takes turns: the oldest watchers collect the others on their way, and the newest ones need not wait for them.
     async fn catch_up(&self) {
-        let mut revision = self.node.revision();
+        let mut revision = self.replica.revision();
         for for_oldest in [true, false].into_iter().cycle() {
             let started = Instant::now();
             let Some(planned) = self.watchers.table.lock().plan_catch_up(for_oldest) else {
@@ -127,7 +127,7 @@ impl Reader {
                 Ok(read) => self.watchers.table.lock().offer(&mut catch_up.lock(), read),
                 Err(error) => self.watchers.table.lock().fail(&catch_up.lock(), &error),
             }
-            let before = std::mem::replace(&mut revision, self.node.revision());
+            let before = std::mem::replace(&mut revision, self.replica.revision());
             let for_writes = catch_up.lock().pause(started.elapsed());
             pause(if revision > before { for_writes } else { Duration::ZERO }).await;
         }
@@ -139,8 +139,10 @@ impl Reader {
         interest: impl Fn(&[u8]) -> Interest + Send + 'static,
     ) -> Result<KeyEvents, ReadError> {
         let deadline = Instant::now() + READ_TIMEOUT;
-        read_history(&self.node, &self.disk_reads, deadline, move |history| history.events(from, &interest))
-            .await
+        read_history(&self.replica, &self.disk_reads, deadline, move |history| {
+            history.events(from, &interest)
+        })
+        .await
     }
 }
 

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::sync::Arc;
 
 use futures::future::join_all;
-use vaultdb_actors::replica::Node;
+use vaultdb_actors::replica::Replica;
 use vaultdb_actors::tokens;
 use vaultdb_actors::tokens::TokenCheck::{BestEffort, Strict};
 use vaultdb_actors::{ClusterStatus, MemberOrder, NodeInfo, Options, System, WorkerHandle};
@@ -52,7 +52,7 @@ async fn token_of_another_node_is_found() {
     let known = Tokens::from_iter([token("expired", Some(unix_ms()))]);
     let all = Tokens::from_iter([token("expired", Some(unix_ms())), token("new", None)]);
     node.fake.set_tokens(known, all);
-    node.fake.set(|behavior| behavior.has_token_lease = true);
+    node.fake.set(|behavior| behavior.trusts_tokens = true);
     let asked = || node.fake.read_requests.load(SeqCst);
     let before = asked();
     assert_eq!(name_of(&node.worker, "expired").await, None);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use vaultdb_actors::process_stats::ThreadStats;
-use vaultdb_actors::replica::{DiskWait, Node};
+use vaultdb_actors::replica::{DiskWait, Replica};
 use vaultdb_actors::{ActorFault, Divergence, EventKind, HealthOptions, Options};
 use vaultdb_kv::{Consistency, Health};
 

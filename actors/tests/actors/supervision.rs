@@ -195,7 +195,7 @@ async fn leadership_is_handed_over_before_the_process_exits() {
 async fn there_is_never_a_second_consensus() {
     let node = TestNode::start(options()).await;
     let second = FakeNode::leading();
-    node.system.attach_node(second.clone());
+    node.system.attach_replica(second.clone());
     for name in ["raft", "dispatcher"] {
         node.inject(name, ActorFault::Panic).await;
         until("it is restarted", || async { node.restarts(name).await == 1 }).await;

@@ -8,7 +8,7 @@ use futures::future::join_all;
 use futures::FutureExt;
 use tokio::task::yield_now;
 use tokio::time::timeout;
-use vaultdb_actors::replica::Node;
+use vaultdb_actors::replica::Replica;
 use vaultdb_actors::{watch, watch_stats, ActorFault, Options, Watch, WatchEvents, WatchRequest};
 use vaultdb_kv::{Command, Interest, KeyBounds, KeyEvent, KeySet, ReadError, Refusal, Revision};
 use vaultdb_storage::Cleanup;

@@ -12,8 +12,8 @@ use std::time::{Duration, Instant};
 use futures::future::{pending, ready, BoxFuture};
 use futures::FutureExt;
 use tokio::sync::{watch, Semaphore};
-use vaultdb_actors::replica::{AdminFuture, Batch, DiskWait, Node, Outcomes, View};
-use vaultdb_actors::tokens::TOKEN_LEASE;
+use vaultdb_actors::replica::{AdminFuture, Batch, DiskWait, Outcomes, Replica, View};
+use vaultdb_actors::tokens::TOKEN_TRUST;
 use vaultdb_actors::{
     AgreementStatus, ClusterStatus, Committed, Divergence, EntryFate, IntegrityStatus, JoinReply,
     JoinRequest, Leader, Leadership, LogId, Lookup, Member, MemberOrder, MemberReply, MemberStatus,
@@ -61,7 +61,7 @@ pub struct Behavior {
     /// The leader does not confirm reads.
     pub reads_hang: bool,
     /// Known tokens are accepted without a question to the leader.
-    pub has_token_lease: bool,
+    pub trusts_tokens: bool,
     pub peer_unreachable: bool,
     pub peer_silent_ms: u64,
     pub peer_lag_entries: u64,
@@ -296,7 +296,7 @@ impl Data {
     }
 }
 
-impl Node for FakeNode {
+impl Replica for FakeNode {
     fn leadership(&self) -> Arc<Leadership> {
         let panics = std::mem::take(&mut self.behavior.lock().unwrap().leadership_panics);
         assert!(!panics, "a panic for the test");
@@ -358,8 +358,8 @@ impl Node for FakeNode {
     }
 
     fn is_fresh(&self, wanted: &Freshness) -> bool {
-        let of_tokens = Freshness { max_staleness: Some(TOKEN_LEASE), ..Consistency::Stale.into() };
-        *wanted == Consistency::Stale.into() || (*wanted == of_tokens && self.behavior().has_token_lease)
+        let of_tokens = Freshness { max_staleness: Some(TOKEN_TRUST), ..Consistency::Stale.into() };
+        *wanted == Consistency::Stale.into() || (*wanted == of_tokens && self.behavior().trusts_tokens)
     }
 
     fn freshen(&self, wanted: Freshness, deadline: Instant) -> BoxFuture<'static, Result<(), ReadError>> {

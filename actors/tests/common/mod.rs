@@ -132,7 +132,7 @@ impl TestNode {
             NodeInfo { name: "node0".into(), haddr: "h:1".into(), raddr: "r:1".into(), version: "test" };
         let system = System::start(info, options);
         let worker = system.handle().worker();
-        system.attach_node(fake.clone());
+        system.attach_replica(fake.clone());
         let node = Self { fake, system, worker };
         until("all components are healthy", || async {
             node.worker.status().await.health.components.iter().all(|c| c.reason.is_none())

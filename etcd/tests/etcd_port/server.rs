@@ -104,7 +104,7 @@ impl Server {
             NodeInfo { name: "node0".into(), haddr: "h:1".into(), raddr: "r:1".into(), version: "test" };
         let system = System::start(info, Options { health, cluster_secrets, ..Options::default() });
         let fake = FakeNode::leading();
-        system.attach_node(fake.clone());
+        system.attach_replica(fake.clone());
         let audit_file = NamedTempFile::new().unwrap();
         let edge = Edge {
             admission: plan.admission.into(),

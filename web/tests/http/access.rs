@@ -253,7 +253,7 @@ fn requests_that_wait_end_with_their_token() {
     let server = TestServer::secure(|_, _| ());
     let token = server.token("app", grants("write", "a"), None);
     let revision = server.put("/v1/kv/a", "old").ok()["revision"].as_u64().unwrap();
-    server.fake.set(|behavior| behavior.has_token_lease = true);
+    server.fake.set(|behavior| behavior.trusts_tokens = true);
     server.fake.hold_reads();
     let [mut read, mut write] = [(); 2].map(|()| server.conn_with(&token));
     read.send("GET", &format!("/v1/kv/a?min_revision={}&timeout=60s", revision + 1), "", None);

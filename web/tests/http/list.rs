@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use serde_json::{json, Value};
-use vaultdb_actors::{LISTING_LEASE, PAGED_LISTINGS_MAX, STREAMED_LISTINGS_MAX};
+use vaultdb_actors::{LISTING_IDLE_MAX, PAGED_LISTINGS_MAX, STREAMED_LISTINGS_MAX};
 use vaultdb_kv::{Consistency, ReadError};
 
 use crate::client::Chunks;
@@ -78,7 +78,7 @@ fn pages_of_one_revision() {
     assert_eq!((keys(&third).len(), &third["next"]), (30, &Value::Null));
     assert_eq!(server.get(&last).ok(), third, "the last page can be repeated for a moment");
     wait_views(&server, 1);
-    server.on_node(|node| node.listings().sweep(Instant::now() + LISTING_LEASE));
+    server.on_node(|node| node.listings().sweep(Instant::now() + LISTING_IDLE_MAX));
     wait_views(&server, 0);
 
     let all = server.get("/v1/kv").ok();
@@ -199,7 +199,7 @@ fn cursors_expire() {
         format!("/v1/kv?cursor={}", next(&page))
     };
     let (old, foreign) = (cursor(&server), cursor(&other));
-    server.on_node(|node| node.listings().sweep(Instant::now() + LISTING_LEASE));
+    server.on_node(|node| node.listings().sweep(Instant::now() + LISTING_IDLE_MAX));
     wait_views(&server, 0);
     for target in [&old, &foreign] {
         let problem = server.get(target).problem(410, "cursor_expired");
@@ -311,7 +311,7 @@ fn broken_streams_are_cut_off() {
     // The client reads nothing until the listing has expired.
     let mut chunks = stream(&server, "/v1/kv");
     wait_views(&server, 1);
-    server.on_node(|node| node.listings().sweep(Instant::now() + LISTING_LEASE));
+    server.on_node(|node| node.listings().sweep(Instant::now() + LISTING_IDLE_MAX));
     wait_views(&server, 0);
     assert!(rest(&mut chunks).is_err());
 

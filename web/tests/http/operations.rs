@@ -3,7 +3,7 @@
 use std::io::Read;
 use std::time::{Duration, Instant};
 
-use vaultdb_actors::replica::Node;
+use vaultdb_actors::replica::Replica;
 use vaultdb_actors::{IntegrityStatus, ProposeError, Stage};
 
 use crate::fake_node::Reaction;

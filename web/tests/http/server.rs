@@ -10,7 +10,7 @@ use rcgen::{generate_simple_self_signed, CertifiedKey};
 use tokio::sync::mpsc;
 use tokio_rustls::rustls::version::TLS13;
 use tokio_rustls::rustls::{ClientConfig, RootCertStore, ServerConfig};
-use vaultdb_actors::replica::Node;
+use vaultdb_actors::replica::Replica;
 use vaultdb_actors::{EventKind, HealthOptions, NodeInfo, Options, System, WorkerHandle};
 use vaultdb_client::tls::provider;
 use vaultdb_edge::{Edge, EdgeOptions};
@@ -93,7 +93,7 @@ impl TestServer {
             change(web, node);
         };
         let server = Self::launch(security, true, Some(credentials));
-        server.fake.set(|behavior| behavior.has_token_lease = true);
+        server.fake.set(|behavior| behavior.trusts_tokens = true);
         server.until_started();
         server
     }
@@ -138,7 +138,7 @@ impl TestServer {
                 let system = System::start(info, node_options);
                 let worker = system.handle().worker();
                 if has_joined {
-                    system.attach_node(node);
+                    system.attach_replica(node);
                 }
                 let (server, handle) = serve(listener, WORKERS, web, edge, system.handle()).unwrap();
                 handle_sender.send(handle).unwrap();

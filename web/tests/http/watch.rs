@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use vaultdb_actors::replica::Node;
+use vaultdb_actors::replica::Replica;
 use vaultdb_actors::watch_stats;
 use vaultdb_kv::{Command, Grants, Key};
 use vaultdb_storage::Cleanup;

@@ -63,7 +63,7 @@ struct Claim {
 }
 
 pub(super) struct Contender {
-    pub node: WorkerHandle,
+    pub worker: WorkerHandle,
     pub request: LockRequest,
     key: Key,
     value: Value,
@@ -75,13 +75,16 @@ pub(super) struct Contender {
 }
 
 impl Contender {
-    pub fn new(node: &WorkerHandle, request: LockRequest, value: Value) -> Result<Self, BadInput> {
+    pub fn new(worker: &WorkerHandle, request: LockRequest, value: Value) -> Result<Self, BadInput> {
         Ok(Self {
             key: request.lock.key(request.lease.id())?,
             attempt: IdempotencyKey::new(format!("lock-{}", LeaseId::random()))?,
-            all_claim: node.state().node().is_some_and(|node| node.status().version >= version::LOCK_CLAIMS),
+            all_claim: worker
+                .state()
+                .replica()
+                .is_some_and(|replica| replica.status().version >= version::LOCK_CLAIMS),
             place: Cell::new(Place::Outside),
-            node: node.clone(),
+            worker: worker.clone(),
             request,
             value,
         })
@@ -138,7 +141,7 @@ impl Contender {
                 return Ok(LockOutcome::Acquired {
                     key: self.key.clone(),
                     fence,
-                    revision: self.node.revision(),
+                    revision: self.worker.revision(),
                 });
             }
         }
@@ -162,7 +165,7 @@ impl Contender {
     /// Also returns if the history no longer tells.
     async fn deleted(&self, key: Key, after: Revision) -> Result<(), ReadError> {
         let request = WatchRequest { sets: false, ..WatchRequest::new(KeySet::One(key), Some(after + 1)) };
-        match async { watch(&self.node, request, self.deadline()).await?.next().await }.await {
+        match async { watch(&self.worker, request, self.deadline()).await?.next().await }.await {
             Ok(_) | Err(ReadError::Refused(Refusal::Compacted { .. })) => Ok(()),
             Err(error) => Err(error),
         }
@@ -241,7 +244,7 @@ impl Contender {
         idempotency_key: Option<IdempotencyKey>,
     ) -> Result<Transacted, TxnError> {
         let options = TxnOptions { limits: self.request.limits, idempotency_key, ..TxnOptions::default() };
-        Box::pin(transact(&self.node, txn, options, self.deadline())).await
+        Box::pin(transact(&self.worker, txn, options, self.deadline())).await
     }
 
     pub fn deadline(&self) -> Instant {

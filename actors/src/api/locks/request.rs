@@ -20,17 +20,17 @@ const CLEANUP_TIME_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 /// Waits for the lock until `give_up` resolves or this future is dropped. The caller checks that its client may write the keys of
 /// the lock. A waiting request counts as two watchers instead of holding its permit.
 pub async fn acquire(
-    node: &WorkerHandle,
+    worker: &WorkerHandle,
     request: LockRequest,
     (value, permit): (Value, impl Sized + 'static),
     give_up: impl Future<Output = ()> + 'static,
 ) -> Result<LockOutcome, TxnError> {
-    let contender = Contender::new(node, request, value)?;
+    let contender = Contender::new(worker, request, value)?;
     let (mut caller, outcome) = oneshot::channel();
     actix_rt::spawn(async move {
         if let LeaseChoice::New(terms) = &contender.request.lease {
             if let Err(error) =
-                leases::grant(&contender.node, terms.clone(), None, contender.deadline()).await
+                leases::grant(&contender.worker, terms.clone(), None, contender.deadline()).await
             {
                 // If the lease exists all the same, it has no key and expires.
                 return drop(caller.send(Err(error)));
@@ -66,7 +66,7 @@ async fn run(
     let outcome =
         tokio::select! { outcome = contend => outcome?, () = keep_alive(contender) => LockOutcome::Removed };
     if let (LeaseChoice::New(terms), LockOutcome::Acquired { .. }) = (&contender.request.lease, &outcome) {
-        leases::keep_alive(&contender.node, terms.id, contender.deadline()).await.map_err(still_queued)?;
+        leases::keep_alive(&contender.worker, terms.id, contender.deadline()).await.map_err(still_queued)?;
     }
     Ok(outcome)
 }
@@ -76,7 +76,7 @@ async fn keep_alive(contender: &Contender) {
     let LeaseChoice::New(terms) = &contender.request.lease else { return pending().await };
     loop {
         sleep(terms.ttl.duration() / KEEPALIVES_PER_TTL).await;
-        let renewed = leases::keep_alive(&contender.node, terms.id, contender.deadline()).await;
+        let renewed = leases::keep_alive(&contender.worker, terms.id, contender.deadline()).await;
         if renewed == Err(Refusal::LeaseNotFound.into()) {
             return;
         }
@@ -86,11 +86,11 @@ async fn keep_alive(contender: &Contender) {
 /// Removes what the request has left, as soon as there is a quorum. Counts as a watcher meanwhile, which limits the number of these
 /// tasks. Without room for one, it tries once.
 async fn clean_up(contender: &Contender) {
-    let place = contender.node.watchers.totals.admit();
+    let place = contender.worker.watchers.totals.admit();
     let attempts = async {
         while !try_clean_up(contender).await && place.is_ok() {
             sleep(CLEANUP_PAUSE).await;
-            leader_found(&contender.node).await;
+            leader_found(&contender.worker).await;
         }
     };
     drop(timeout(CLEANUP_TIME_MAX, attempts).await);
@@ -100,7 +100,7 @@ async fn clean_up(contender: &Contender) {
 async fn try_clean_up(contender: &Contender) -> bool {
     let outcome = match &contender.request.lease {
         LeaseChoice::New(terms) => {
-            leases::revoke(&contender.node, terms.id, contender.deadline()).await.map(drop)
+            leases::revoke(&contender.worker, terms.id, contender.deadline()).await.map(drop)
         }
         LeaseChoice::Existing(_) => contender.leave().await.map(drop),
     };

@@ -8,7 +8,7 @@ use vaultdb_kv::ClusterSecrets;
 
 use crate::connection_limit::ConnectionUsage;
 use crate::options::HealthOptions;
-use crate::replica::Node;
+use crate::replica::Replica;
 use crate::runtime::component::HealthState;
 use crate::runtime::process_stats::{Clocks, ProcessStats};
 
@@ -20,7 +20,7 @@ pub(crate) struct Observation<'a> {
     /// The latest stats, or why the kernel did not provide them; `None` before the first answer.
     pub process: Option<&'a Result<ProcessStats, String>>,
     /// `None` until consensus has started.
-    pub node: Option<(&'a dyn Node, &'a ClusterStatus)>,
+    pub replica: Option<(&'a dyn Replica, &'a ClusterStatus)>,
     pub connections: &'a [ConnectionUsage],
     /// `None` in a cluster without security.
     pub secrets: Option<&'a ClusterSecrets>,

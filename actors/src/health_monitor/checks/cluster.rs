@@ -25,7 +25,7 @@ pub(super) struct Cluster {
 
 impl Check for Cluster {
     fn check(&mut self, observed: &Observation<'_>) -> Option<HealthState> {
-        let (_, status) = observed.node?;
+        let (_, status) = observed.replica?;
         if let Some(reason) = &status.fatal {
             return Some(HealthState::failed(format!("consensus stopped: {reason}")));
         }

@@ -7,7 +7,7 @@ pub(super) struct Identity;
 
 impl Check for Identity {
     fn check(&mut self, observed: &Observation<'_>) -> Option<HealthState> {
-        let standing = observed.node?.0.standing();
+        let standing = observed.replica?.0.standing();
         let Some(caller) = &standing.called_by else { return Some(HealthState::healthy()) };
         let other = match &caller.cluster_id {
             Some(id) => format!("cluster {id}"),

@@ -17,10 +17,10 @@ pub(super) struct StoreWrites;
 
 impl Check for StoreWrites {
     fn check(&mut self, observed: &Observation<'_>) -> Option<HealthState> {
-        let (node, _) = observed.node?;
+        let (replica, _) = observed.replica?;
         let options = observed.options;
         let (wait, what) =
-            (node.disk_wait().store, "an applied write has not been written to the storage engine");
+            (replica.disk_wait().store, "an applied write has not been written to the storage engine");
         Some(HealthState::of_delay(wait, options.store_write_degraded, options.store_failed, what))
     }
 }
@@ -36,12 +36,12 @@ pub(super) struct Wal {
 
 impl Check for Wal {
     fn check(&mut self, observed: &Observation<'_>) -> Option<HealthState> {
-        let (node, _) = observed.node?;
+        let (replica, _) = observed.replica?;
         let options = observed.options;
-        if let Some(fsyncs) = node.stages().snapshot().wal_fsync {
+        if let Some(fsyncs) = replica.stages().snapshot().wal_fsync {
             self.update_window(fsyncs, observed);
         }
-        let (wait, what) = (node.disk_wait().log, "the log has waited for the disk");
+        let (wait, what) = (replica.disk_wait().log, "the log has waited for the disk");
         let state = HealthState::of_delay(wait, options.fsync_degraded, options.fsync_failed, what);
         if self.is_slow && state == HealthState::healthy() {
             let limit_ms = options.fsync_degraded.as_millis();
