@@ -1,15 +1,18 @@
-//! What the HTTP port and the etcd port have in common: sockets, limits, protection from browsers, and the audit log.
+//! What the HTTP port and the etcd port have in common: sockets, limits, the rules of access, protection from browsers, and
+//! the audit log.
 
 mod admission;
 mod audit_file;
 mod audit_log;
 mod browser_guard;
 mod call_counters;
+mod caller;
 mod options;
+pub mod owned_leases;
 mod rate_limits;
 mod request_body;
 mod socket;
-mod stream_end;
+mod stop_signal;
 mod tls;
 
 use std::io;
@@ -19,11 +22,12 @@ pub use admission::{Admission, EventStreamPermit, Permit};
 pub use audit_log::{audit_name, AuditEntry, AuditLog};
 pub use browser_guard::{BrowserGuard, Foreign};
 pub use call_counters::{CallCounters, MethodCounters, LATENCY_BOUNDS_US};
+pub use caller::{Caller, Denied};
 pub use options::EdgeOptions;
 pub use rate_limits::{RateExceeded, RateLimits};
 pub use request_body::{collect_body, BodyError};
 pub use socket::{raise_backlog, Socket};
-pub use stream_end::{is_token_valid, token_ended, StopSignal, RECHECK_AFTER};
+pub use stop_signal::StopSignal;
 pub use tls::accept_tls;
 
 /// Exists once per node, so that a client gains nothing by using both ports.

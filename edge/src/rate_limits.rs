@@ -32,7 +32,7 @@ impl RateLimits {
     }
 
     /// Other nodes have no limit.
-    pub fn admit_principal(&self, who: &Principal, now: Instant) -> Result<(), RateExceeded> {
+    pub(crate) fn admit_principal(&self, who: &Principal, now: Instant) -> Result<(), RateExceeded> {
         match who {
             Principal::Token(token) => self.admit(&token.hash, now),
             Principal::Admin => self.admit(&ADMINS, now),

@@ -8,11 +8,11 @@ use hyper::StatusCode;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::spawn_blocking;
 use tonic::Code;
-use vaultdb_actors::tokens::{self, TokenCheck};
+use vaultdb_actors::tokens::TokenCheck;
 use vaultdb_actors::{leaderless, LEADERLESS_BRIEFLY};
-use vaultdb_edge::{audit_name, AuditEntry, RECHECK_AFTER};
+use vaultdb_edge::{audit_name, AuditEntry, Caller};
 use vaultdb_kv::limits::REQUEST_TIMEOUT_MS_MAX;
-use vaultdb_kv::{Need, Principal, ReadError};
+use vaultdb_kv::{Need, Principal};
 
 use crate::answer::AnswerBody;
 use crate::error::Error;
@@ -35,9 +35,7 @@ pub(crate) struct Call {
     pub(crate) deadline: Instant,
     /// The client's, if it has one. Only the wait for a lock may last longer than `deadline`.
     pub(crate) own_deadline: Option<Instant>,
-    /// Empty in a cluster without security.
-    pub(crate) token: String,
-    pub(crate) who: Option<Principal>,
+    pub(crate) caller: Caller,
     /// Whether the client prefers an error to waiting for a leader.
     pub(crate) requires_leader: bool,
     /// For the audit log.
@@ -61,14 +59,13 @@ impl Call {
         let timeout = own_timeout.unwrap_or(worker.shared.options.request_timeout);
         let has_leader = if wire == Wire::Grpc { "hasleader" } else { "grpc-metadata-hasleader" };
         Self {
-            token: worker.is_secure().then(|| token(headers)).flatten().unwrap_or_default().to_owned(),
+            caller: if worker.is_secure() { Caller::with_token(token(headers)) } else { Caller::trusted() },
             worker,
             client,
             method,
             wire,
             deadline: started + timeout.min(Duration::from_millis(REQUEST_TIMEOUT_MS_MAX)),
             own_deadline: own_timeout.map(|timeout| started + timeout),
-            who: None,
             requires_leader: headers.get(has_leader).is_some_and(|wanted| wanted == "true"),
             names: Vec::new(),
             started,
@@ -81,58 +78,31 @@ impl Call {
     pub(crate) fn follow_up(&self) -> Self {
         let mut next =
             Self::new(self.worker.clone(), self.client.clone(), self.method, self.wire, &HeaderMap::new());
-        next.token.clone_from(&self.token);
+        next.caller = self.caller.again();
         next.requires_leader = self.requires_leader;
         next
     }
 
     /// Finds out who sends the request, and applies their rate limit. Works without a leader.
     pub(crate) async fn admit(&mut self) -> Result<(), Error> {
-        if !self.worker.is_secure() {
-            return Ok(());
-        }
-        let who = self.identify(TokenCheck::BestEffort).await?;
-        let admitted =
-            self.worker.shared.edge.rate_limits.admit_principal(self.who.insert(who), Instant::now());
-        admitted.map_err(|_| Error::TOO_MANY_REQUESTS)
+        self.caller.identify(&self.worker.node, TokenCheck::BestEffort, self.deadline).await?;
+        Ok(self.caller.admit(&self.worker.shared.edge.rate_limits)?)
     }
 
-    /// For requests that need a quorum anyway: makes sure that the token was not revoked (ADR 16).
+    /// For requests that need a quorum anyway.
     pub(crate) async fn confirm_token(&self) -> Result<(), Error> {
-        if let Some(Principal::Token(_)) = self.who {
-            self.identify(TokenCheck::Strict).await?;
-        }
-        Ok(())
+        Ok(self.caller.confirm(&self.worker.node, self.deadline).await?)
     }
 
     /// Called after a wait that the client controls.
     pub(crate) async fn recheck_token(&self) -> Result<(), Error> {
-        if matches!(self.who, Some(Principal::Token(_))) && self.started.elapsed() >= RECHECK_AFTER {
-            Box::pin(self.identify(TokenCheck::BestEffort)).await?;
-        }
-        Ok(())
-    }
-
-    async fn identify(&self, check: TokenCheck) -> Result<Principal, Error> {
-        if self.token.is_empty() {
-            return Err(Error::NO_TOKEN);
-        }
-        let found = tokens::authenticate(&self.worker.node, &self.token, check, self.deadline).await;
-        match found {
-            Ok(found) => found.ok_or(Error::INVALID_TOKEN),
-            Err(ReadError::Overloaded) => Err(Error::TOO_MANY_REQUESTS),
-            Err(_) => Err(Error::NO_LEADER),
-        }
-    }
-
-    pub(crate) fn may(&self, need: &Need<'_>) -> bool {
-        !self.worker.is_secure() || self.who.as_ref().is_some_and(|who| who.allows(need))
+        Ok(self.caller.recheck_after_wait(&self.worker.node, self.started).await?)
     }
 
     /// Checks the grants, and notes the keys for the audit log.
     pub(crate) fn authorize<'n>(&mut self, needs: impl IntoIterator<Item = Need<'n>>) -> Result<(), Error> {
         for need in needs {
-            if !self.may(&need) {
+            if !self.caller.may(&need) {
                 self.names = name(need).into_iter().collect();
                 return Err(Error::PERMISSION_DENIED);
             }
@@ -217,8 +187,8 @@ impl Drop for Call {
         let log = &self.worker.shared.edge.audit_log;
         let status = self.status.map(|status| status.as_u16());
         let is_wanted = (self.is_write && log.has_writes()) || self.method.access() == Access::Operator;
-        log.record(status, is_wanted, self.who.is_some() || !self.worker.is_secure(), || AuditEntry {
-            who: self.who.as_ref().map(Principal::to_string),
+        log.record(status, is_wanted, !self.caller.is_anonymous(), || AuditEntry {
+            who: self.caller.principal().map(Principal::to_string),
             client: Some(self.client.address),
             method: "POST",
             route: self.method.path(),

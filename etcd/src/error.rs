@@ -8,7 +8,7 @@ use std::fmt::Display;
 
 use hyper::StatusCode;
 use tonic::Code;
-use vaultdb_edge::{BodyError, Foreign};
+use vaultdb_edge::{BodyError, Denied, Foreign};
 use vaultdb_kv::{AdminError, BadInput, Overload, ReadError, Refusal, TxnError, WriteError};
 
 /// Errors of the decoder quote the request.
@@ -207,6 +207,18 @@ impl From<AdminError> for Error {
                 Self::new(Code::FailedPrecondition, error)
             }
             AdminError::Unknown { .. } => Self::TIMED_OUT,
+        }
+    }
+}
+
+impl From<Denied> for Error {
+    fn from(denied: Denied) -> Self {
+        match denied {
+            Denied::NoToken => Self::NO_TOKEN,
+            Denied::InvalidToken | Denied::TokenEnded => Self::INVALID_TOKEN,
+            Denied::Unchecked(ReadError::Overloaded) | Denied::RateExceeded(_) => Self::TOO_MANY_REQUESTS,
+            Denied::Unchecked(_) => Self::NO_LEADER,
+            Denied::NoGrant(_) => Self::PERMISSION_DENIED,
         }
     }
 }

@@ -6,7 +6,6 @@ use std::time::Duration;
 use futures::stream::{unfold, Stream, StreamExt};
 use tokio::time::sleep;
 use vaultdb_actors::{leader_lost, LagCheck, WorkerHandle, LEADERLESS_BRIEFLY, LEADERLESS_MAX};
-use vaultdb_edge::token_ended;
 
 use crate::answer::AnswerBody;
 use crate::call::Call;
@@ -38,7 +37,7 @@ pub(crate) fn answer(
 }
 
 pub(crate) fn ended(call: &Call) -> impl Future<Output = Error> + 'static {
-    let (worker, token, requires_leader) = (call.worker.clone(), call.token.clone(), call.requires_leader);
+    let (worker, caller, requires_leader) = (call.worker.clone(), call.caller.clone(), call.requires_leader);
     let is_watch = matches!(call.method, Method::Watch | Method::Observe);
     let (patience, leaderless) = match call.method {
         // The client has to find another node before its leases expire.
@@ -48,7 +47,7 @@ pub(crate) fn ended(call: &Call) -> impl Future<Output = Error> + 'static {
     async move {
         tokio::select! {
             () = worker.shared.stop.wait() => Error::STOPPED,
-            () = token_ended(&worker.node, &token), if worker.is_secure() => Error::INVALID_TOKEN,
+            () = caller.ended(&worker.node) => Error::INVALID_TOKEN,
             () = leader_lost(&worker.node, patience), if requires_leader => leaderless,
             // Clients resume after this error, on their next endpoint.
             () = fell_behind(&worker.node), if is_watch => Error::TIMED_OUT,

@@ -1,4 +1,4 @@
-//! Finds out who sends a request, and refuses what they may not do.
+//! Applies the rules of [`Caller`] to HTTP: where the token is, what each route needs, and how a refusal is worded.
 //!
 //! Invariant: a request without a token is refused at once, before it takes a place or learns anything.
 
@@ -7,61 +7,75 @@ use std::time::Instant;
 
 use actix_web::http::header::{HeaderMap, AUTHORIZATION};
 use actix_web::HttpRequest;
-use vaultdb_actors::tokens::{self, TokenCheck};
-use vaultdb_edge::{is_token_valid, token_ended, RECHECK_AFTER};
-use vaultdb_kv::{Consistency, Freshness, Need, Principal, ReadError};
+use vaultdb_actors::tokens::TokenCheck;
+use vaultdb_edge::{Caller, Denied, RateExceeded};
+use vaultdb_kv::{Consistency, Freshness, Need, ReadError};
 
-use crate::caller::Caller;
 use crate::problem::{Code, Problem};
 use crate::request::key_path::key_from_path;
 use crate::request::query::Params;
 use crate::response::reply::{Content, Reply};
 use crate::route::{Access, Route, Verb};
-use crate::worker::{Call, Worker};
+use crate::worker::Worker;
 
 const NO_LONGER_VALID: &str = "the token was revoked or has expired";
 
-/// Only called in a secure cluster.
-///
-/// # Errors
-/// 401 `unauthenticated` without a valid token, 503 `no_leader` if it is unknown whether the token is valid.
+impl From<Denied> for Problem {
+    fn from(denied: Denied) -> Self {
+        let (code, detail) = match denied {
+            Denied::NoToken => {
+                (Code::Unauthenticated, "this request needs a token: send it as Authorization: Bearer vdb_…")
+            }
+            Denied::InvalidToken => {
+                (Code::Unauthenticated, "the token is not valid: it is unknown, was revoked or has expired")
+            }
+            Denied::TokenEnded => (Code::Unauthenticated, NO_LONGER_VALID),
+            // Not 401, after which clients would not repeat the request. This also happens while the node starts.
+            Denied::Unchecked(ReadError::Overloaded) => {
+                (Code::NoLeader, "the token cannot be checked: too many unknown tokens wait for the leader")
+            }
+            Denied::Unchecked(_) => {
+                (Code::NoLeader, "the token cannot be checked: this node has no contact with a leader")
+            }
+            Denied::NoGrant(need) => {
+                return Problem::new(Code::Forbidden, format!("the token has no grant for {need}"))
+            }
+            Denied::RateExceeded(RateExceeded { per_second }) => {
+                let detail = format!("the limit is {per_second} requests per second for each token");
+                return Problem::new(Code::RateLimited, detail).with_limit(per_second.into());
+            }
+        };
+        Problem::new(code, detail)
+    }
+}
+
+/// Not identified yet.
+pub(crate) fn caller_of(worker: &Worker, http: &HttpRequest) -> Caller {
+    match worker.shared.options.security {
+        Some(_) => Caller::with_token(bearer(http.headers())),
+        None => Caller::trusted(),
+    }
+}
+
+/// On a route that needs no token, the caller stays anonymous.
 pub(crate) async fn authenticate(
     worker: &Worker,
     http: &HttpRequest,
-    (route, verb): (Route, Verb),
-    access: Access,
+    caller: &mut Caller,
+    (route, verb, access): (Route, Verb, Access),
     started: Instant,
-) -> Result<Caller, Problem> {
-    let options = &worker.shared.options;
-    if access == Access::Public || (access == Access::Metrics && options.metrics_public) {
-        return Ok(Caller::Anonymous);
+) -> Result<(), Denied> {
+    if caller.is_trusted() || is_public(worker, access) {
+        return Ok(());
     }
-    let bearer = bearer(http.headers()).ok_or_else(|| {
-        let detail = "this request needs a token: send it as Authorization: Bearer vdb_…";
-        Problem::new(Code::Unauthenticated, detail)
-    })?;
     // The handler reports invalid parameters.
     let params = Params::parse(http.uri().query()).unwrap_or_default();
-    let deadline = started + params.timeout.unwrap_or(options.request_timeout);
-    match tokens::authenticate(&worker.node, bearer, token_check(worker, route, verb, &params), deadline)
-        .await
-    {
-        Ok(Some(principal)) => Ok(Caller::Known(principal)),
-        Ok(None) => {
-            let detail = "the token is not valid: it is unknown, was revoked or has expired";
-            Err(Problem::new(Code::Unauthenticated, detail))
-        }
-        // Also while the node starts. Clients would not repeat a request that was answered with 401.
-        Err(error) => {
-            let detail = match error {
-                ReadError::Overloaded => {
-                    "the token cannot be checked: too many unknown tokens wait for the leader"
-                }
-                _ => "the token cannot be checked: this node has no contact with a leader",
-            };
-            Err(Problem::new(Code::NoLeader, detail))
-        }
-    }
+    let deadline = started + params.timeout.unwrap_or(worker.shared.options.request_timeout);
+    caller.identify(&worker.node, token_check(worker, route, verb, &params), deadline).await
+}
+
+fn is_public(worker: &Worker, access: Access) -> bool {
+    access == Access::Public || (access == Access::Metrics && worker.shared.options.metrics_public)
 }
 
 /// Requests that work without a quorum cannot wait until a leader confirms their token. Nor can a keepalive: the
@@ -97,13 +111,12 @@ pub(crate) fn authorize(
     access: Access,
     raw_key: &str,
 ) -> Result<(), Problem> {
-    if let Some(who) = caller.principal() {
-        worker.shared.edge.rate_limits.admit_principal(who, Instant::now())?;
+    if caller.is_trusted() || is_public(worker, access) {
+        return Ok(());
     }
-    match access {
-        Access::Public => Ok(()),
-        Access::Metrics if worker.shared.options.metrics_public => Ok(()),
-        Access::Identity | Access::KeysOfRequest => caller.check(&Need::Identity),
+    caller.admit(&worker.shared.edge.rate_limits)?;
+    Ok(match access {
+        Access::Public | Access::Identity | Access::KeysOfRequest => caller.check(&Need::Identity),
         Access::ReadKey => caller.check(&Need::ReadKey(&key_from_path(raw_key)?)),
         Access::WriteKey => caller.check(&Need::WriteKey(&key_from_path(raw_key)?)),
         Access::Metrics | Access::Operator => caller.check(&Need::Operator),
@@ -111,57 +124,15 @@ pub(crate) fn authorize(
         Access::Admin => caller.check(&Need::Admin),
         Access::Join => caller.check(&Need::ClusterSecret),
         Access::JoinOrOperator => caller.check(&Need::Operator).or_else(|_| caller.check(&Need::Join)),
-    }
+    }?)
 }
 
 /// Cuts off a stream soon after its token was revoked or has expired.
-pub(crate) fn end_with_token(
-    worker: &Rc<Worker>,
-    http: &HttpRequest,
-    caller: &Caller,
-    reply: Reply,
-) -> Reply {
-    let (Caller::Known(_), Content::Stream(_)) = (caller, &reply.content) else { return reply };
-    let (worker, bearer) = (Rc::clone(worker), bearer(http.headers()).unwrap_or_default().to_owned());
+pub(crate) fn end_with_token(worker: &Rc<Worker>, caller: &Caller, reply: Reply) -> Reply {
+    let (Some(_), Content::Stream(_)) = (caller.principal(), &reply.content) else { return reply };
+    let (worker, caller) = (Rc::clone(worker), caller.clone());
     reply.cut_off_after(async move {
-        token_ended(&worker.node, &bearer).await;
+        caller.ended(&worker.node).await;
         NO_LONGER_VALID
     })
-}
-
-/// Called after a wait that the client controls.
-///
-/// # Errors
-/// 401 `unauthenticated` if the token has ended meanwhile.
-pub(crate) async fn recheck_token(worker: &Worker, call: &Call<'_>) -> Result<(), Problem> {
-    if matches!(call.caller.principal(), Some(Principal::Token(_))) && call.started.elapsed() >= RECHECK_AFTER
-    {
-        // Boxed, so that the futures of all requests stay small.
-        Box::pin(LastingAccess::new(call.http, call.caller).check(worker)).await?;
-    }
-    Ok(())
-}
-
-/// The token of a request that may outlast it.
-pub(crate) struct LastingAccess(Option<String>);
-
-impl LastingAccess {
-    pub(crate) fn new(http: &HttpRequest, caller: &Caller) -> Self {
-        Self(caller.principal().map(|_| bearer(http.headers()).unwrap_or_default().to_owned()))
-    }
-
-    pub(crate) async fn ended(&self, worker: &Worker) {
-        let Some(bearer) = &self.0 else { return std::future::pending().await };
-        token_ended(&worker.node, bearer).await;
-    }
-
-    /// # Errors
-    /// 401 `unauthenticated` once this node knows that the token is no longer valid.
-    pub(crate) async fn check(&self, worker: &Worker) -> Result<(), Problem> {
-        let Some(bearer) = &self.0 else { return Ok(()) };
-        match is_token_valid(&worker.node, bearer).await {
-            true => Ok(()),
-            false => Err(Problem::new(Code::Unauthenticated, NO_LONGER_VALID)),
-        }
-    }
 }

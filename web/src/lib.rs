@@ -6,7 +6,6 @@
 mod access_control;
 mod audit_log;
 mod browser_guard;
-mod caller;
 mod cluster_guard;
 mod connection;
 mod dashboard;

@@ -6,7 +6,6 @@ use std::borrow::Cow;
 
 use actix_web::http::StatusCode;
 use serde::Serialize;
-use vaultdb_edge::RateExceeded;
 use vaultdb_kv::limits::{BATCH_BYTES_MAX, BATCH_PAIRS_MAX, KEY_BYTES_MAX, TXN_LIST_MAX};
 use vaultdb_kv::{
     AdminError, BadInput, Consistency, Overload, ReadError, Refusal, Revision, TxnError, WriteError,
@@ -252,13 +251,6 @@ impl From<Overload> for Problem {
     fn from(Overload { max, noun }: Overload) -> Self {
         Problem::new(Code::Overloaded, format!("this node is at its limit of {max} {noun}"))
             .with_limit(max as u64)
-    }
-}
-
-impl From<RateExceeded> for Problem {
-    fn from(RateExceeded { per_second }: RateExceeded) -> Self {
-        let detail = format!("the limit is {per_second} requests per second for each token");
-        Problem::new(Code::RateLimited, detail).with_limit(per_second.into())
     }
 }
 

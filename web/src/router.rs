@@ -13,12 +13,12 @@ use actix_web::http::ConnectionType;
 use actix_web::{HttpMessage, HttpRequest, HttpResponse};
 use futures::FutureExt;
 use vaultdb_actors::WorkerHandle;
+use vaultdb_edge::Caller;
 use vaultdb_kv::Overload;
 
-use crate::access_control::{authenticate, authorize, end_with_token, recheck_token};
+use crate::access_control::{authenticate, authorize, caller_of, end_with_token};
 use crate::audit_log::Audited;
 use crate::browser_guard::refuse_foreign;
-use crate::caller::Caller;
 use crate::cluster_guard::ClusterGuard;
 use crate::dashboard::cluster::{self, Hub};
 use crate::dashboard::traffic_history::TrafficHistory;
@@ -67,9 +67,8 @@ impl Router {
         let (route, raw_key) = Route::find(http.uri().path());
         let verb = Verb::of(http.method());
         let mut audited = Audited::begin(&self.worker.shared.edge.audit_log, &http, (route, raw_key), verb);
-        let is_secure = self.worker.shared.options.security.is_some();
-        audited.is_open = !is_secure;
-        let mut caller = if is_secure { Caller::Anonymous } else { Caller::Trusted };
+        let mut caller = caller_of(&self.worker, &http);
+        audited.is_open = caller.is_trusted();
         let over_limit = http.extensions().get::<Overload>().copied();
         let cluster_guard = ClusterGuard::of(&http, &self.worker.node);
         let answer = async {
@@ -77,18 +76,13 @@ impl Router {
             let access = route.access(verb).ok_or_else(|| self.refuse(route, &http))?;
             let admit = async {
                 over_limit.filter(|_| !route.is_probe()).map_or(Ok(()), Err)?;
-                let signed_in = match is_secure {
-                    true => authenticate(&self.worker, &http, (route, verb), access, started).await,
-                    false => Ok(Caller::Trusted),
-                };
-                let signed_in = signed_in.map(|known| caller = known);
+                let signed_in =
+                    authenticate(&self.worker, &http, &mut caller, (route, verb, access), started).await;
                 audited.who = caller.principal().cloned();
                 // Comes first: another cluster does not know the token either, and a 401 ends a client's search.
                 cluster_guard.as_ref().map_or(Ok(()), ClusterGuard::check)?;
                 signed_in?;
-                if is_secure {
-                    authorize(&self.worker, &caller, access, raw_key)?;
-                }
+                authorize(&self.worker, &caller, access, raw_key)?;
                 refuse_unknown(route, verb, http.uri().query())
             };
             admit.await.map_err(|refusal| if verb.is_read() { refusal } else { refusal.of_write() })?;
@@ -100,7 +94,7 @@ impl Router {
                     match self.wait_and_read(route, verb, call).await {
                         // It reveals nothing, and its time may be up.
                         Err(problem) if problem.code.status().is_server_error() => Err(problem),
-                        answer => recheck_token(&self.worker, &call).await.and(answer),
+                        answer => call.recheck_token(&self.worker).await.and(answer),
                     }
                 }
                 false => self.change(route, verb, call, payload).await,
@@ -110,8 +104,8 @@ impl Router {
         // drop, and counters are atomic.
         let answer = AssertUnwindSafe(answer).catch_unwind().await;
         let answer = answer.unwrap_or_else(|_| Err(panicked(verb)));
-        let mut response = self.respond(&http, (route, verb), &caller, answer);
-        if let Some(guard) = cluster_guard.filter(|_| caller != Caller::Anonymous) {
+        let mut response = self.respond((route, verb), &caller, answer);
+        if let Some(guard) = cluster_guard.filter(|_| !caller.is_anonymous()) {
             guard.name_cluster(response.headers_mut());
         }
         if over_limit.is_some() {
@@ -124,20 +118,19 @@ impl Router {
 
     fn respond(
         &self,
-        http: &HttpRequest,
         (route, verb): (Route, Verb),
         caller: &Caller,
         answer: Result<Reply, Problem>,
     ) -> HttpResponse {
         let answer = answer.and_then(|reply| self.count_unsent((route, verb), reply));
-        let answer = answer.map(|reply| end_with_token(&self.worker, http, caller, reply));
+        let answer = answer.map(|reply| end_with_token(&self.worker, caller, reply));
         if let Err(problem) = &answer {
             if problem.code == Code::Internal {
                 log::error!("{} {}: {}", verb.as_str(), route.pattern(), problem.detail);
             }
         }
         let node = &self.worker.node;
-        let leadership = (*caller != Caller::Anonymous).then(|| node.leadership());
+        let leadership = (!caller.is_anonymous()).then(|| node.leadership());
         self.common_headers.respond(answer, leadership, || node.revision())
     }
 

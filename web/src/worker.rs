@@ -7,9 +7,9 @@ use actix_web::http::header::ACCEPT;
 use actix_web::http::Version;
 use actix_web::HttpRequest;
 use vaultdb_actors::{ConnectionLimit, WorkerHandle};
-use vaultdb_edge::{Edge, Permit, StopSignal};
+use vaultdb_edge::{Caller, Edge, Permit, StopSignal};
+use vaultdb_kv::{LeaseChoice, LeaseId, Ttl};
 
-use crate::caller::Caller;
 use crate::options::WebOptions;
 use crate::problem::{Code, Problem};
 use crate::request::key_path::echo;
@@ -61,6 +61,25 @@ impl Call<'_> {
 
     pub(crate) fn deadline(&self, params: &Params, default: Duration) -> Instant {
         self.started + params.timeout.unwrap_or(default)
+    }
+
+    /// Called after a wait that the client controls.
+    pub(crate) async fn recheck_token(&self, worker: &Worker) -> Result<(), Problem> {
+        Ok(self.caller.recheck_after_wait(&worker.node, self.started).await?)
+    }
+
+    /// # Errors
+    /// 400 `invalid_parameter` if both are given.
+    pub(crate) fn choose_lease(
+        &self,
+        id: Option<LeaseId>,
+        ttl: Option<Ttl>,
+    ) -> Result<Option<LeaseChoice>, Problem> {
+        match (id, ttl) {
+            (Some(_), Some(_)) => Err(Problem::parameter("ttl", "cannot be combined with lease")),
+            (None, Some(ttl)) => Ok(Some(LeaseChoice::New(self.caller.new_lease(None, ttl)))),
+            (id, None) => Ok(id.map(LeaseChoice::Existing)),
+        }
     }
 
     /// Whether the client asks for this stream. Other accepted media types do not matter.

@@ -1,4 +1,4 @@
-//! Leases, for all front ends. The caller checks [`Need::LeaseOf`](vaultdb_kv::Need::LeaseOf) with their owner.
+//! Leases, for all front ends. `vaultdb_edge::owned_leases` checks who may use one.
 
 use std::time::Instant;
 
@@ -60,26 +60,11 @@ pub async fn time_left(
 /// A linearizable read.
 pub async fn find(worker: &WorkerHandle, id: LeaseId, deadline: Instant) -> Result<Lease, ReadError> {
     worker.freshen_store(Consistency::Linearizable.into(), deadline).await?;
-    local(worker, id).ok_or(Refusal::LeaseNotFound.into())
+    find_stale(worker, id).ok_or(Refusal::LeaseNotFound.into())
 }
 
-/// Like [`keep_alive`], for a client that may renew only the leases whose owner passes `check`.
-pub async fn keep_own_alive<E: From<ReadError>>(
-    worker: &WorkerHandle,
-    id: LeaseId,
-    check: impl Fn(Option<&str>) -> Result<(), E>,
-    deadline: Instant,
-) -> Result<LeaseTime, E> {
-    let checked = local(worker, id).map(|lease| check(lease.terms.owner.as_deref())).transpose()?;
-    // If this node has not applied the grant yet, the lease must not expire while it catches up. Only the answer waits.
-    let time = keep_alive(worker, id, deadline).await?;
-    if checked.is_none() {
-        check(Box::pin(find(worker, id, deadline)).await?.terms.owner.as_deref())?;
-    }
-    Ok(time)
-}
-
-fn local(worker: &WorkerHandle, id: LeaseId) -> Option<Lease> {
+/// As far as this node has applied the log.
+pub fn find_stale(worker: &WorkerHandle, id: LeaseId) -> Option<Lease> {
     worker.state().replica()?.leases().get(id).cloned()
 }
 

@@ -1,6 +1,6 @@
 //! The service `Auth`. A user is the name of an access token, and the password is the token.
 
-use vaultdb_edge::audit_name;
+use vaultdb_edge::{audit_name, Caller};
 use vaultdb_kv::Principal;
 
 use crate::answer::AnswerBody;
@@ -24,16 +24,16 @@ pub(crate) async fn authenticate(request: AuthenticateRequest, call: &mut Call) 
         return Err(Error::AUTH_NOT_ENABLED);
     }
     call.names.push(audit_name(request.name.as_bytes()));
-    call.token = request.password;
+    call.caller = Caller::with_token(Some(&request.password));
     if let Err(error) = call.admit().await {
         let is_wrong = [Error::NO_TOKEN, Error::INVALID_TOKEN].contains(&error);
         return Err(if is_wrong { Error::AUTH_FAILED } else { error });
     }
-    match &call.who {
+    match call.caller.principal() {
         Some(Principal::Token(token)) if token.name == request.name => {}
         Some(Principal::Admin) if request.name == ADMIN_USER => {}
         _ => return Err(Error::AUTH_FAILED),
     }
     let header = call.worker.header(call.worker.node.revision());
-    Ok(call.reply(&AuthenticateResponse { header, token: call.token.clone() }))
+    Ok(call.reply(&AuthenticateResponse { header, token: request.password }))
 }

@@ -11,10 +11,10 @@ use futures::stream::{try_unfold, unfold, Fuse, FuturesUnordered, LocalBoxStream
 use futures::{FutureExt, StreamExt};
 use hyper::body::Incoming;
 use tokio::time::timeout;
-use vaultdb_actors::leases;
+use vaultdb_edge::owned_leases;
 use vaultdb_kv::LeaseTime;
 
-use super::lease::{check_owner, if_alive, lease_id};
+use super::lease::{if_alive, lease_id};
 use crate::answer::AnswerBody;
 use crate::call::Call;
 use crate::error::Error;
@@ -87,7 +87,7 @@ impl Session {
             // Not `confirm_token`, which waits until this node has applied all entries (ADR 16).
             call.admit().await?;
             let mut shared = call.follow_up();
-            shared.who.clone_from(&call.who);
+            shared.caller.clone_from(&call.caller);
             let shared = Rc::new(shared);
             let renew = |request| maybe_done(answer(shared.clone(), request).boxed_local());
             let mut renewals: Vec<_> = batch.into_iter().map(renew).collect();
@@ -115,9 +115,5 @@ async fn answer(call: Rc<Call>, request: Result<LeaseKeepAliveRequest, Error>) -
 }
 
 async fn renew(call: &Call, id: i64) -> Result<LeaseTime, Error> {
-    let (id, node) = (lease_id(id)?, &call.worker.node);
-    match call.worker.is_secure() {
-        true => leases::keep_own_alive(node, id, |owner| check_owner(call, owner), call.deadline).await,
-        false => Ok(leases::keep_alive(node, id, call.deadline).await?),
-    }
+    owned_leases::keep_alive(&call.worker.node, &call.caller, lease_id(id)?, call.deadline).await
 }

@@ -3,8 +3,9 @@
 use bytes::Bytes;
 use tokio::task::yield_now;
 use vaultdb_actors::leases::{self, PAGE_ITEMS_MAX};
+use vaultdb_edge::owned_leases;
 use vaultdb_kv::limits::LIST_BYTES_MAX;
-use vaultdb_kv::{Consistency, LeaseId, LeaseTerms, Need, Principal, Ttl};
+use vaultdb_kv::{Consistency, LeaseId, LeaseTerms, Need, Ttl};
 
 use crate::answer::AnswerBody;
 use crate::call::Call;
@@ -19,11 +20,9 @@ const TTL_SECONDS_MIN: i64 = 2;
 
 /// With the id 0, the lease gets a random one.
 pub(super) fn terms(call: &Call, id: i64, seconds: i64) -> Result<LeaseTerms, Error> {
-    Ok(LeaseTerms {
-        id: LeaseId::new(id).unwrap_or_else(LeaseId::random),
-        ttl: Ttl::try_from(seconds.max(TTL_SECONDS_MIN).cast_unsigned()).map_err(|_| Error::TTL_TOO_LARGE)?,
-        owner: call.who.as_ref().and_then(Principal::token_name),
-    })
+    let ttl =
+        Ttl::try_from(seconds.max(TTL_SECONDS_MIN).cast_unsigned()).map_err(|_| Error::TTL_TOO_LARGE)?;
+    Ok(call.caller.new_lease(LeaseId::new(id), ttl))
 }
 
 pub(crate) async fn grant(request: LeaseGrantRequest, call: &mut Call) -> Result<AnswerBody, Error> {
@@ -38,10 +37,7 @@ pub(crate) async fn grant(request: LeaseGrantRequest, call: &mut Call) -> Result
 pub(crate) async fn revoke(request: LeaseRevokeRequest, call: &mut Call) -> Result<AnswerBody, Error> {
     let id = lease_id(request.id)?;
     begin_write(call, id).await?;
-    if call.worker.is_secure() {
-        check_owner(call, leases::find(&call.worker.node, id, call.deadline).await?.terms.owner.as_deref())?;
-    }
-    let revision = leases::revoke(&call.worker.node, id, call.deadline).await?;
+    let revision = owned_leases::revoke::<Error>(&call.worker.node, &call.caller, id, call.deadline).await?;
     Ok(call.reply(&LeaseRevokeResponse { header: call.worker.header(revision) }))
 }
 
@@ -49,11 +45,10 @@ pub(crate) async fn time_to_live(request: LeaseTimeToLiveRequest, call: &Call) -
     call.confirm_token().await?;
     let node = &call.worker.node;
     let describe = async {
-        let LeaseTerms { id, ttl, owner } =
-            leases::find(node, lease_id(request.id)?, call.deadline).await?.terms;
-        if !call.may(&Need::Operator) {
-            check_owner(call, owner.as_deref())?;
-        }
+        let LeaseTerms { id, ttl, .. } =
+            owned_leases::find::<Error>(node, &call.caller, lease_id(request.id)?, call.deadline)
+                .await?
+                .terms;
         let remaining = leases::time_left(node, id, call.deadline).await?.remaining;
         let keys = if request.keys { readable_keys(call, id)? } else { Vec::new() };
         Ok((remaining.as_secs().cast_signed(), ttl.seconds().cast_signed(), keys))
@@ -73,7 +68,7 @@ fn readable_keys(call: &Call, id: LeaseId) -> Result<Vec<Bytes>, Error> {
         let Some(last) = page.last() else { return Ok(keys) };
         after = Some(last.clone());
         bytes += page.iter().map(|key| key.as_bytes().len()).sum::<usize>();
-        keys.extend(page.into_iter().filter(|key| call.may(&Need::ReadKey(key))).map(Bytes::from));
+        keys.extend(page.into_iter().filter(|key| call.caller.may(&Need::ReadKey(key))).map(Bytes::from));
     }
     Err(Error::invalid(format!(
         "the keys of the lease have more than {LIST_BYTES_MAX} bytes: ask without keys"
@@ -95,10 +90,6 @@ pub(crate) async fn list(_: LeaseLeasesRequest, call: &Call) -> Result<AnswerBod
 async fn begin_write(call: &mut Call, id: LeaseId) -> Result<(), Error> {
     (call.is_write, call.names) = (true, vec![id.to_string()]);
     call.confirm_token().await
-}
-
-pub(super) fn check_owner(call: &Call, owner: Option<&str>) -> Result<(), Error> {
-    call.may(&Need::LeaseOf(owner)).then_some(()).ok_or(Error::PERMISSION_DENIED)
 }
 
 pub(super) fn lease_id(number: i64) -> Result<LeaseId, Error> {

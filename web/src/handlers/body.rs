@@ -6,7 +6,6 @@ use actix_web::dev::Payload;
 use actix_web::http::header::{CONTENT_ENCODING, CONTENT_LENGTH};
 use vaultdb_edge::{collect_body, BodyError, Permit};
 
-use crate::access_control::recheck_token;
 use crate::problem::{Code, Problem};
 use crate::worker::{Call, Worker};
 
@@ -75,5 +74,5 @@ pub(crate) async fn read_body(
         ),
         BodyError::Overload(overload) => overload.into(),
     })?;
-    recheck_token(worker, call).await.map(|()| body)
+    call.recheck_token(worker).await.map(|()| body)
 }

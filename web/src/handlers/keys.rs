@@ -58,7 +58,7 @@ pub(crate) async fn write(
     let params = call.params()?;
     let preconditions = Preconditions::read(call.http.headers())?;
     let ack = params.ack.unwrap_or(Ack::Majority);
-    let lease = call.caller.choose_lease(params.lease, params.ttl)?;
+    let lease = call.choose_lease(params.lease, params.ttl)?;
     if ack == Ack::Leader && !(preconditions.is_empty() && lease.is_none()) {
         // All are checked when the write is applied, long after the answer.
         let reason = "leader cannot be combined with a condition, a lease or an Idempotency-Key";

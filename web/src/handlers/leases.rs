@@ -8,10 +8,10 @@ use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use vaultdb_actors::leases::{self, PAGE_ITEMS_MAX};
+use vaultdb_edge::{owned_leases, Caller};
 use vaultdb_kv::{Consistency, Key, Lease, LeaseId, Need, ReadError, Refusal, Ttl};
 
 use crate::audit_log::note_names;
-use crate::caller::Caller;
 use crate::handlers::body::{read_body, SMALL_BODY};
 use crate::handlers::keys::explain_unknown;
 use crate::problem::Problem;
@@ -54,7 +54,8 @@ pub(crate) async fn grant(worker: &Worker, call: Call<'_>, payload: Payload) -> 
     let body = read_body(worker, &call, payload, SMALL_BODY, &permit, deadline).await?;
     let ttl = parse::<GrantBody>(&body)?.ttl.parse()?;
     let is_repeatable = idempotency_key.is_some();
-    let granted = leases::grant(&worker.node, call.caller.new_lease(ttl), idempotency_key, deadline).await;
+    let granted =
+        leases::grant(&worker.node, call.caller.new_lease(None, ttl), idempotency_key, deadline).await;
     let (id, revision) = granted.map_err(|error| explain_unknown(error, is_repeatable))?;
     note_names(call.http, vec![id.to_string()]);
     Ok(renewed(id, ttl).at(revision))
@@ -64,13 +65,7 @@ pub(crate) async fn grant(worker: &Worker, call: Call<'_>, payload: Payload) -> 
 pub(crate) async fn keep_alive(worker: &Worker, call: Call<'_>) -> Result<Reply, Problem> {
     let (id, deadline) = (call.raw_key.parse()?, deadline(worker, &call)?);
     refuse_preconditions(call.http.headers())?;
-    let time = match call.caller {
-        Caller::Trusted => leases::keep_alive(&worker.node, id, deadline).await?,
-        caller => {
-            let check = |owner: Option<&str>| caller.check(&Need::LeaseOf(owner));
-            leases::keep_own_alive(&worker.node, id, check, deadline).await?
-        }
-    };
+    let time = owned_leases::keep_alive::<Problem>(&worker.node, call.caller, id, deadline).await?;
     Ok(renewed(id, time.ttl))
 }
 
@@ -78,21 +73,14 @@ pub(crate) async fn revoke(worker: &Worker, call: Call<'_>) -> Result<Reply, Pro
     let _permit = worker.shared.edge.admission.admit()?;
     let (id, deadline) = (call.raw_key.parse()?, deadline(worker, &call)?);
     refuse_preconditions(call.http.headers())?;
-    if *call.caller != Caller::Trusted {
-        call.caller
-            .check(&Need::LeaseOf(leases::find(&worker.node, id, deadline).await?.terms.owner.as_deref()))?;
-    }
-    let revision = leases::revoke(&worker.node, id, deadline).await?;
+    let revision = owned_leases::revoke::<Problem>(&worker.node, call.caller, id, deadline).await?;
     Ok(Reply::json_line(format!("{{\"revoked\":true,\"revision\":{revision}}}")).at(revision))
 }
 
 pub(crate) async fn get(worker: &Worker, call: Call<'_>) -> Result<Reply, Problem> {
     let _permit = worker.shared.edge.admission.admit()?;
     let (id, deadline) = (call.raw_key.parse()?, deadline(worker, &call)?);
-    let lease = leases::find(&worker.node, id, deadline).await?;
-    call.caller
-        .check(&Need::Operator)
-        .or_else(|_| call.caller.check(&Need::LeaseOf(lease.terms.owner.as_deref())))?;
+    let lease = owned_leases::find::<Problem>(&worker.node, call.caller, id, deadline).await?;
     let view = describe(worker, call.caller, lease, PAGE_ITEMS_MAX, deadline).await?;
     Ok(Reply::json(&view).of_read(Consistency::Linearizable))
 }
@@ -130,7 +118,7 @@ async fn describe(
 ) -> Result<LeaseView, ReadError> {
     let time = leases::time_left(&worker.node, terms.id, deadline).await?;
     let keys = leases::keys(&worker.node, terms.id, None, keys_max + 1);
-    let readable = keys.iter().take(keys_max).filter(|key| caller.check(&Need::ReadKey(key)).is_ok());
+    let readable = keys.iter().take(keys_max).filter(|key| caller.may(&Need::ReadKey(key)));
     Ok(LeaseView {
         lease: terms.id,
         ttl_ms: time.ttl.duration().as_millis(),

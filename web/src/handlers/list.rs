@@ -5,10 +5,10 @@ use std::time::Instant;
 use bytes::Bytes;
 use futures::TryStreamExt;
 use vaultdb_actors::{Listing, PageStream, ScanFrom, STREAMED_LISTINGS_MAX};
+use vaultdb_edge::Caller;
 use vaultdb_kv::limits::LIST_BYTES_MAX;
 use vaultdb_kv::{Page, PageRequest};
 
-use crate::caller::Caller;
 use crate::problem::Problem;
 use crate::request::cursor::Cursor;
 use crate::request::list_query::{cursor_expired, ListParams};

@@ -11,7 +11,6 @@ use vaultdb_actors::{transact, Transacted, TxnOptions};
 use vaultdb_kv::transaction::{OpAnswer, Operation};
 use vaultdb_kv::{Consistency, KeySet, LeaseId, Need, Revision};
 
-use crate::access_control::LastingAccess;
 use crate::handlers::body::{read_body, SMALL_BODY};
 use crate::handlers::leases::deadline;
 use crate::problem::{Code, Problem};
@@ -54,16 +53,16 @@ pub(crate) async fn acquire(worker: &Rc<Worker>, call: Call<'_>, payload: Payloa
         (deadline(worker, &call)?, worker.shared.options.limits, worker.shared.options.request_timeout);
     let body = read_body(worker, &call, payload, SMALL_BODY, &permit, call.started + step_timeout).await;
     let LockBody { ttl, lease, holder } = body.and_then(|body| parse(&body))?;
-    let lease = call.caller.choose_lease(lease, ttl.map(|text| text.parse()).transpose()?)?;
+    let lease = call.choose_lease(lease, ttl.map(|text| text.parse()).transpose()?)?;
     let lease = lease
         .ok_or_else(|| Problem::new(Code::InvalidJson, r#"give a ttl or a lease, as in {"ttl":"30s"}"#))?;
     let (id, held_by) = (lease.id(), format!("another key with the prefix {}", echo(&lock.0.lower)));
-    let (waiter, access) = (worker.clone(), LastingAccess::new(call.http, call.caller));
+    let (waiter, caller) = (worker.clone(), call.caller.clone());
     let give_up = async move {
         tokio::select! {
             () = sleep_until(until.into()) => {}
             () = waiter.shared.stop.wait() => {}
-            () = access.ended(&waiter) => {}
+            () = caller.ended(&waiter.node) => {}
         }
     };
     let request = LockRequest { lock, lease, limits, step_timeout };
@@ -72,7 +71,7 @@ pub(crate) async fn acquire(worker: &Rc<Worker>, call: Call<'_>, payload: Payloa
             Ok(Reply::json_line(format!("{{\"lease\":\"{id}\",\"fence\":{fence}}}")).at(revision))
         }
         LockOutcome::GaveUp if Instant::now() < until => {
-            LastingAccess::new(call.http, call.caller).check(worker).await?;
+            call.caller.recheck(&worker.node).await?;
             Err(Problem::new(Code::Starting, "this node is stopping: wait for the lock on another one"))
         }
         LockOutcome::GaveUp => Err(Problem::new(Code::Locked, format!("the lock is held by {held_by}"))),

@@ -9,7 +9,6 @@ use tokio::time::sleep_until;
 use vaultdb_actors::{Watch, WatchRequest};
 use vaultdb_kv::{Consistency, Freshness, KeySet, Need, Revision};
 
-use crate::access_control::LastingAccess;
 use crate::handlers::watch;
 use crate::problem::{Code, Problem};
 use crate::request::key_path::key_from_path;
@@ -34,7 +33,7 @@ pub(crate) async fn long_poll<'a>(
     // With 0, the client has not seen any state yet.
     if since > 0 {
         let unchanged = wait(worker, route, &call, since).await?;
-        LastingAccess::new(call.http, call.caller).check(worker).await?;
+        call.caller.recheck(&worker.node).await?;
         if let Some(not_modified) = unchanged {
             return Ok(not_modified);
         }

@@ -12,7 +12,6 @@ use vaultdb_kv::limits::{BATCH_BYTES_MAX, TXN_LIST_MAX};
 use vaultdb_kv::transaction::{Compare, Operand, Operation, Relation, Txn};
 use vaultdb_kv::{Consistency, Difference, Key, KeySet, Need, Revision, Versioned};
 
-use crate::access_control::LastingAccess;
 use crate::audit_log::{name_of_keys, note_names};
 use crate::handlers::body::{read_body, BodyLimit};
 use crate::problem::{Code, Effect, Problem};
@@ -103,13 +102,12 @@ impl Undo<'_> {
     }
 
     async fn apply_parts(&mut self) -> Result<(), Problem> {
-        let Call { http, started, caller, .. } = self.call;
-        let access = LastingAccess::new(http, caller);
+        let Call { started, caller, .. } = self.call;
         // A part that began just before the deadline would have an unknown outcome.
         let half_time = started + (self.deadline - started) / 2;
         self.apply_part().await?;
         while !self.report.complete && Instant::now() < half_time {
-            access.check(self.worker).await?;
+            caller.recheck(&self.worker.node).await?;
             self.apply_part().await?;
         }
         Ok(())

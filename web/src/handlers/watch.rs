@@ -13,9 +13,9 @@ use bytes::Bytes;
 use futures::stream::{self, Stream, StreamExt};
 use tokio::time::timeout;
 use vaultdb_actors::{watch_stats, LagCheck, Watch, WatchRequest};
+use vaultdb_edge::Caller;
 use vaultdb_kv::{Consistency, Need, ReadError, Revision};
 
-use crate::access_control::LastingAccess;
 use crate::handlers::events::{last_event_id, GREETING, HEARTBEAT};
 use crate::problem::{Code, Problem};
 use crate::request::query::find_number;
@@ -46,11 +46,11 @@ pub(crate) async fn watch(worker: &Rc<Worker>, call: Call<'_>, head_only: bool) 
     }
     let with_before = request.with_before;
     let watch = begin(worker, request, deadline).await?;
-    let (revision, access) = (watch.created_at(), LastingAccess::new(call.http, call.caller));
+    let (revision, caller) = (watch.created_at(), call.caller.clone());
     let sender = Sender {
         worker: Rc::clone(worker),
         watch,
-        access,
+        caller,
         with_before,
         until,
         needs_room: false,
@@ -92,7 +92,7 @@ pub(crate) async fn begin(
 struct Sender {
     worker: Rc<Worker>,
     watch: Watch,
-    access: LastingAccess,
+    caller: Caller,
     with_before: bool,
     until: Revision,
     /// Whether the next events were too large for the node's limit of unsent answers.
@@ -129,7 +129,7 @@ impl Sender {
     /// Futures that rarely wait are boxed, so that an idle watch takes little memory.
     async fn next(&mut self) -> Result<Message, Problem> {
         if let Ok(message) = timeout(self.worker.shared.options.event_heartbeat, self.next_changes()).await {
-            Box::pin(self.access.check(&self.worker)).await?;
+            Box::pin(self.caller.recheck(&self.worker.node)).await?;
             return Ok(message?);
         }
         Box::pin(self.lag.run(&self.worker.node)).await?;

@@ -7,7 +7,6 @@ use hyper::body::Incoming;
 use tokio::task::consume_budget;
 use tokio::time::{interval_at, Instant, Interval, MissedTickBehavior};
 use tonic::Code;
-use vaultdb_edge::is_token_valid;
 use vaultdb_kv::{Consistency, KeySet, Need, ReadError, Refusal};
 
 use super::notice::{Format, Notice};
@@ -51,11 +50,8 @@ impl Session {
             // A busy stream leaves time to the other connections.
             consume_budget().await;
             if let Some(notice) = notice {
-                let Call { worker, token, .. } = &self.call;
                 // Nothing that was written after a revocation reaches its token.
-                if worker.is_secure() && !is_token_valid(&worker.node, token).await {
-                    return Err(Error::INVALID_TOKEN);
-                }
+                self.call.caller.recheck(&self.call.worker.node).await?;
                 return Ok(Some(notice.send(&self.call).await));
             }
             if self.requests.have_ended && self.watches.is_empty() {

@@ -1,0 +1,171 @@
+//! Who sends a request, and what they may do: the rules of access for both ports. Each port takes the token from its own headers,
+//! and words a [`Denied`] as its clients expect.
+//!
+//! Invariant: in a secure cluster, a caller may do nothing until [`Caller::identify`] has succeeded.
+
+use std::future::pending;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use tokio::time::sleep;
+use vaultdb_actors::tokens::{self, TokenCheck};
+use vaultdb_actors::WorkerHandle;
+use vaultdb_kv::{LeaseId, LeaseTerms, ListQuery, Need, Principal, ReadError, Ttl};
+
+use crate::rate_limits::{RateExceeded, RateLimits};
+
+/// How often a stream checks whether its token is still valid.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// A request that has waited this long checks its token again before it takes effect. Otherwise a client could hold back a body,
+/// or wait for a future revision, until after a revocation.
+const RECHECK_AFTER: Duration = Duration::from_millis(50);
+
+/// Why a caller is refused.
+#[derive(Debug)]
+pub enum Denied {
+    NoToken,
+    /// The token is unknown, was revoked or has expired.
+    InvalidToken,
+    /// The token was valid when the request began.
+    TokenEnded,
+    /// It is unknown whether the token is valid, so the request may be repeated.
+    Unchecked(ReadError),
+    RateExceeded(RateExceeded),
+    /// With the name of the missing grant.
+    NoGrant(String),
+}
+
+/// Not `Debug`, which would print the token.
+#[derive(Clone)]
+pub struct Caller {
+    /// `None` in a cluster without security. Empty if the request has no token.
+    token: Option<Rc<str>>,
+    principal: Option<Principal>,
+}
+
+impl Caller {
+    /// Anybody, in a cluster without security.
+    pub const fn trusted() -> Self {
+        Self { token: None, principal: None }
+    }
+
+    /// A client of a secure cluster, who is not identified yet.
+    pub fn with_token(token: Option<&str>) -> Self {
+        Self { token: Some(token.unwrap_or_default().into()), principal: None }
+    }
+
+    /// The sender of a later request on the same stream, who must be identified again.
+    pub fn again(&self) -> Self {
+        Self { token: self.token.clone(), principal: None }
+    }
+
+    pub fn is_trusted(&self) -> bool {
+        self.token.is_none()
+    }
+
+    /// Whether the cluster is secure, and the caller not identified.
+    pub fn is_anonymous(&self) -> bool {
+        !self.is_trusted() && self.principal.is_none()
+    }
+
+    pub fn principal(&self) -> Option<&Principal> {
+        self.principal.as_ref()
+    }
+
+    /// Finds out whose token it is.
+    pub async fn identify(
+        &mut self,
+        worker: &WorkerHandle,
+        check: TokenCheck,
+        deadline: Instant,
+    ) -> Result<(), Denied> {
+        self.principal = self.look_up(worker, check, deadline).await?;
+        Ok(())
+    }
+
+    /// Counts one request against the caller's rate limit.
+    pub fn admit(&self, limits: &RateLimits) -> Result<(), Denied> {
+        let Some(principal) = &self.principal else { return Ok(()) };
+        limits.admit_principal(principal, Instant::now()).map_err(Denied::RateExceeded)
+    }
+
+    pub fn may(&self, need: &Need<'_>) -> bool {
+        self.is_trusted() || self.principal.as_ref().is_some_and(|principal| principal.allows(need))
+    }
+
+    pub fn check(&self, need: &Need<'_>) -> Result<(), Denied> {
+        match self.may(need) {
+            true => Ok(()),
+            false if self.is_anonymous() => Err(Denied::NoToken),
+            false => Err(Denied::NoGrant(need.to_string())),
+        }
+    }
+
+    /// Whether all keys of the listing may be read. Anybody may read an empty range.
+    pub fn check_listing(&self, query: &ListQuery) -> Result<(), Denied> {
+        query.bounds(None).map_or(Ok(()), |bounds| self.check(&Need::ReadRange(&bounds)))
+    }
+
+    /// A lease that belongs to the caller. Without an id it gets a random one.
+    pub fn new_lease(&self, id: Option<LeaseId>, ttl: Ttl) -> LeaseTerms {
+        let owner = self.principal().and_then(Principal::token_name);
+        LeaseTerms { id: id.unwrap_or_else(LeaseId::random), ttl, owner }
+    }
+
+    /// For a request that needs a quorum, after [`TokenCheck::BestEffort`]: makes sure that the token was not revoked (ADR 16).
+    pub async fn confirm(&self, worker: &WorkerHandle, deadline: Instant) -> Result<(), Denied> {
+        if self.can_be_revoked() {
+            self.look_up(worker, TokenCheck::Strict, deadline).await?;
+        }
+        Ok(())
+    }
+
+    /// Called after a wait that the client controls.
+    pub async fn recheck_after_wait(&self, worker: &WorkerHandle, started: Instant) -> Result<(), Denied> {
+        if self.can_be_revoked() && started.elapsed() >= RECHECK_AFTER {
+            // Boxed, so that the futures of all requests stay small.
+            Box::pin(self.recheck(worker)).await?;
+        }
+        Ok(())
+    }
+
+    /// Fails once this node knows that the token is no longer valid.
+    pub async fn recheck(&self, worker: &WorkerHandle) -> Result<(), Denied> {
+        let found = self.look_up(worker, TokenCheck::BestEffort, Instant::now() + RECHECK_INTERVAL).await;
+        found.map(drop).map_err(|_| Denied::TokenEnded)
+    }
+
+    /// Resolves soon after the token was revoked or has expired.
+    pub async fn ended(&self, worker: &WorkerHandle) {
+        if self.is_trusted() {
+            return pending().await;
+        }
+        loop {
+            sleep(RECHECK_INTERVAL).await;
+            if self.recheck(worker).await.is_err() {
+                return;
+            }
+        }
+    }
+
+    fn can_be_revoked(&self) -> bool {
+        matches!(self.principal, Some(Principal::Token(_)))
+    }
+
+    /// `None` in a cluster without security.
+    async fn look_up(
+        &self,
+        worker: &WorkerHandle,
+        check: TokenCheck,
+        deadline: Instant,
+    ) -> Result<Option<Principal>, Denied> {
+        match self.token.as_deref() {
+            None => Ok(None),
+            Some("") => Err(Denied::NoToken),
+            Some(token) => match tokens::authenticate(worker, token, check, deadline).await {
+                Ok(found) => found.map(Some).ok_or(Denied::InvalidToken),
+                Err(error) => Err(Denied::Unchecked(error)),
+            },
+        }
+    }
+}
