@@ -1,15 +1,13 @@
 //! Members that are slow or new catch up, however fast the log grows, and the log stays short.
 #![allow(clippy::unwrap_used)]
 
-mod support;
-
 use std::convert::Infallible;
 use std::future::Future;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use support::{eventually, Cluster, Plan};
 use vaultdb_consensus::RaftOptions;
+use vaultdb_kit::clusters::{eventually, Cluster, Plan};
 use vaultdb_kv::{Command, DiskThresholds, DiskUsage, FaultKind, Key};
 
 /// Grows the log until `done` is ready. Deleting an absent key adds no history, so snapshots keep their size.

@@ -2,12 +2,10 @@
 //! names the node with the full disk, and accepts everything else.
 #![allow(clippy::unwrap_used)]
 
-mod support;
-
 use std::sync::Arc;
 
-use support::{deadline, eventually, set, Cluster};
 use vaultdb_consensus::api::ProposeError;
+use vaultdb_kit::clusters::{deadline, eventually, set, Cluster};
 use vaultdb_kv::{ApplyResult, Command, DiskThresholds, DiskUsage, Key};
 
 const LINES: DiskThresholds = DiskThresholds { read_only: 80, resume: 100 };

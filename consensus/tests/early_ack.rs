@@ -2,12 +2,10 @@
 //! writes is limited.
 #![allow(clippy::unwrap_used)]
 
-mod support;
-
 use std::sync::Arc;
 
-use support::{deadline, eventually, set, Cluster};
 use vaultdb_consensus::api::ProposeError;
+use vaultdb_kit::clusters::{deadline, eventually, set, Cluster};
 use vaultdb_kv::Command;
 use vaultdb_kv::Consistency;
 use vaultdb_storage::{EntryFate, LogId};

@@ -2,14 +2,12 @@
 //! the situations in which that is hardest.
 #![allow(clippy::unwrap_used)]
 
-mod support;
-
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use support::reader::Reader;
-use support::{deadline, eventually, read_at, set, Cluster, Plan, PATIENCE};
 use vaultdb_consensus::Timing;
+use vaultdb_kit::clusters::reader::Reader;
+use vaultdb_kit::clusters::{deadline, eventually, read_at, set, Cluster, Plan, PATIENCE};
 use vaultdb_kv::{Command, Consistency, Freshness, Key};
 
 /// A lease of 2.25 s: longer than a restart or a hand-over, even on a busy machine.

@@ -1,13 +1,11 @@
 //! Keepalives and expiry across changes of the leader, outages and slow applies.
 #![allow(clippy::unwrap_used)]
 
-mod support;
-
 use std::sync::Arc;
 use std::time::Instant;
 
 use futures::future::join_all;
-use support::{deadline, eventually, Cluster};
+use vaultdb_kit::clusters::{deadline, eventually, Cluster};
 use vaultdb_kv::{
     Command, Key, LeaseChoice, LeaseId, LeaseTerms, LeaseUpdate, ReadError, Refusal, Ttl, Write,
 };

@@ -1,11 +1,9 @@
 //! Node ids are never reused, joining is idempotent, and a node that lost its disk gets its vote back under a new id.
 #![allow(clippy::unwrap_used)]
 
-mod support;
-
-use support::{deadline, eventually, Cluster, Plan, PATIENCE, TIMING};
 use vaultdb_consensus::api::{JoinRequest, MemberOrder, MemberReply, ProposeError};
 use vaultdb_consensus::Timing;
+use vaultdb_kit::clusters::{deadline, eventually, Cluster, Plan, PATIENCE, TIMING};
 use vaultdb_kv::{AdminError, MemberAddr, MemberRole};
 
 /// Writes after which a learner counts as one that stays a learner.

@@ -1,18 +1,11 @@
 //! A secure cluster on real sockets. Only its members can say anything on the Raft port.
 #![allow(clippy::unwrap_used)]
 
-#[path = "support/every_request.rs"]
-mod every_request;
-#[path = "support/rough_peer.rs"]
-mod rough_peer;
-mod support;
-
 use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 use std::time::Instant;
 
-use every_request::every_request;
 use futures::future::{join_all, BoxFuture};
 use p256::pkcs8::EncodePrivateKey;
 use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
@@ -20,12 +13,9 @@ use rcgen::{
     date_time_ymd, BasicConstraints, CertificateParams, CertifiedIssuer, DistinguishedName, DnType, IsCa,
     KeyPair,
 };
-use rough_peer::{ask, RoughPeer};
 use rustls::pki_types::{PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, ClientConnection, RootCertStore};
 use serde_json::json;
-use support::sockets::Sockets;
-use support::{certificates, deadline, eventually, read_at, set, Cluster, Plan, PATIENCE};
 use tokio::io::{split, AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
@@ -33,6 +23,10 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 use vaultdb_consensus::api::MemberOrder;
 use vaultdb_consensus::bootstrap::{boot, BootOptions, FormOptions};
 use vaultdb_consensus::transport::{Connection, Dial, Request};
+use vaultdb_kit::clusters::every_request::every_request;
+use vaultdb_kit::clusters::rough_peer::{ask, RoughPeer};
+use vaultdb_kit::clusters::sockets::Sockets;
+use vaultdb_kit::clusters::{certificates, deadline, eventually, read_at, set, Cluster, Plan, PATIENCE};
 use vaultdb_kv::{unix_ms, ClusterSecrets, Consistency, MemberAddr, Principal};
 
 const SECRET: &str = "the secret of the cluster, long enough";

@@ -2,10 +2,8 @@
 //! and a connected majority makes progress.
 #![allow(clippy::unwrap_used)]
 
-mod support;
-
-use support::{deadline, eventually, set, Cluster};
 use vaultdb_consensus::api::ProposeError;
+use vaultdb_kit::clusters::{deadline, eventually, set, Cluster};
 use vaultdb_kv::ReadError;
 
 /// A write through the leader is readable on every node right after its answer.

@@ -1,10 +1,8 @@
 //! A node stops if its state differs from that of a majority, and no other node does.
 #![allow(clippy::unwrap_used)]
 
-mod support;
-
-use support::{eventually, Cluster, Plan, PATIENCE};
 use vaultdb_consensus::api::AgreementStatus;
+use vaultdb_kit::clusters::{eventually, Cluster, Plan, PATIENCE};
 
 const INTERVAL_MS: u64 = 50;
 

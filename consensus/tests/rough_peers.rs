@@ -1,15 +1,11 @@
 //! Whoever reaches the Raft port can send absurd messages and open many connections. Neither stops a node or an election.
 #![allow(clippy::unwrap_used)]
 
-#[path = "support/rough_peer.rs"]
-mod rough_peer;
-mod support;
-
 use std::time::Duration;
 
-use rough_peer::RoughPeer;
-use support::{eventually, Cluster, Plan};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use vaultdb_kit::clusters::rough_peer::RoughPeer;
+use vaultdb_kit::clusters::{eventually, Cluster, Plan};
 use vaultdb_kv::unix_ms;
 
 /// Positions in the list of requests.

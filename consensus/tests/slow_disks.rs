@@ -2,13 +2,11 @@
 //! that alone cannot apply entries hands over. A disk that fails leaves every write of a batch unknown.
 #![allow(clippy::unwrap_used)]
 
-mod support;
-
 use std::time::{Duration, Instant};
 
-use support::{deadline, eventually, set, Cluster, Plan};
 use vaultdb_consensus::api::ProposeError;
 use vaultdb_consensus::Timing;
+use vaultdb_kit::clusters::{deadline, eventually, set, Cluster, Plan};
 use vaultdb_kv::FaultKind;
 
 const TIMING: Timing =

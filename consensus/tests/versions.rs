@@ -1,13 +1,11 @@
 //! Nodes of two adjacent releases form one cluster, and its version rises once all members support the next one.
 #![allow(clippy::unwrap_used)]
 
-mod support;
-
 use std::time::Duration;
 
-use support::{addr, deadline, eventually, Cluster, Plan, PATIENCE};
 use vaultdb_consensus::api::JoinRequest;
 use vaultdb_consensus::StartError;
+use vaultdb_kit::clusters::{addr, deadline, eventually, Cluster, Plan, PATIENCE};
 use vaultdb_kv::{AdminError, Versions};
 use vaultdb_storage::StorageError;
 

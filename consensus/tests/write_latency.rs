@@ -1,12 +1,10 @@
 //! The metrics count a batch once per stage, however many writes it contains.
 #![allow(clippy::unwrap_used)]
 
-mod support;
-
 use std::time::Instant;
 
-use support::{deadline, eventually, set, Cluster};
 use vaultdb_consensus::write_latency::Stage;
+use vaultdb_kit::clusters::{deadline, eventually, set, Cluster};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_batch_counts_once() {

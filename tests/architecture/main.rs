@@ -48,6 +48,8 @@ const CRATES: &[(&str, &[&str])] = &[
     ("vaultdb-bench", &["vaultdb-kv"]),
     // Runs clusters in one process, for tests: nothing depends on it.
     ("vaultdb-sim", &["vaultdb-actors", "vaultdb-consensus", "vaultdb-storage", "vaultdb-kv"]),
+    // No row names it, so only tests can use it.
+    ("vaultdb-kit", &["vaultdb-actors", "vaultdb-consensus", "vaultdb-storage", "vaultdb-kv"]),
 ];
 
 /// Libraries that only some crates may use.
@@ -140,6 +142,8 @@ fn checker_rejects_bad_arrows() {
         ("vaultdb-actors", "vaultdb-client"),
         ("vaultdb-bench", "vaultdb-config"),
         ("vaultdb-bench", "vaultdb-web"),
+        ("vaultdb-web", "vaultdb-kit"),
+        ("vaultdb-actors", "vaultdb-edge"),
         ("vaultdb-web", "openraft"),
         ("vaultdb-consensus", "actix-rt"),
         ("vaultdb-consensus", "rocksdb"),

@@ -8,12 +8,12 @@ use vaultdb_actors::replica::Replica;
 use vaultdb_actors::tokens;
 use vaultdb_actors::tokens::TokenCheck::{BestEffort, Strict};
 use vaultdb_actors::{ClusterStatus, MemberOrder, NodeInfo, Options, System, WorkerHandle};
+use vaultdb_kit::clusters::{Cluster, Plan};
 use vaultdb_kv::access::token_hash;
 use vaultdb_kv::{
     unix_ms, ClusterSecrets, Grants, Principal, ReadError, Token, TokenOutcome, Tokens, WriteError,
 };
 
-use crate::clusters::{Cluster, Plan};
 use crate::common::{options, until, within, TestNode};
 
 const SECRET: &str = "q3Jx0mV8c1T+Zr5uLw9aHk2dYe7NfB4sGp6iXo/CtUM=";

@@ -2,15 +2,9 @@
 
 #![allow(clippy::unwrap_used)]
 
-#[path = "../common/mod.rs"]
-mod common;
-
-/// Clusters of real nodes.
-#[path = "../../../consensus/tests/support/mod.rs"]
-mod clusters;
-
 mod access;
 mod actix_behavior;
+mod common;
 mod disk_space;
 mod events;
 mod fault_injection;

@@ -5,9 +5,9 @@ use std::time::Duration;
 use serde_json::json;
 use tonic::Code;
 use vaultdb_actors::{ProposeError, LEADERLESS_MAX};
+use vaultdb_kit::fake_node::Reaction;
 
 use crate::client::{Client, A};
-use crate::fake_node::Reaction;
 use crate::server::{run, until, SOON};
 
 const TIMED_OUT: &str = "etcdserver: request timed out";

@@ -7,8 +7,6 @@
 mod access;
 mod client;
 mod failures;
-#[path = "../../../actors/tests/common/fake_node.rs"]
-mod fake_node;
 mod leases;
 mod limits;
 mod server;

@@ -13,10 +13,9 @@ use vaultdb_actors::{HealthOptions, NodeInfo, Options, System};
 use vaultdb_client::tls::provider;
 use vaultdb_edge::{Admission, AuditLog, BrowserGuard, Edge, RateLimits};
 use vaultdb_etcd::{EtcdOptions, EtcdServer};
+use vaultdb_kit::fake_node::FakeNode;
 use vaultdb_kv::access::{token_hash, token_text};
 use vaultdb_kv::{ClusterSecrets, Command, Grants, Key, Limits, Token};
-
-use crate::fake_node::FakeNode;
 
 /// A test that takes longer has failed.
 const TEST_TIME_MAX: Duration = Duration::from_secs(60);

@@ -1,8 +1,8 @@
 //! Writes with `?ack=leader`, and their outcomes.
 
 use vaultdb_actors::ProposeError;
+use vaultdb_kit::fake_node::Reaction;
 
-use crate::fake_node::Reaction;
 use crate::server::TestServer;
 
 /// 202 has the position in the log, and the address of the outcome.

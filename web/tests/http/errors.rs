@@ -4,9 +4,9 @@ use std::io::Write;
 use std::time::{Duration, Instant};
 
 use vaultdb_actors::ProposeError;
+use vaultdb_kit::fake_node::Reaction;
 use vaultdb_kv::{AdminError, Key, ReadError, Shortage};
 
-use crate::fake_node::Reaction;
 use crate::server::TestServer;
 
 #[test]

@@ -6,11 +6,11 @@ use std::time::Duration;
 use serde_json::json;
 
 use vaultdb_actors::{watch_stats, ProposeError};
+use vaultdb_kit::fake_node::Reaction;
 use vaultdb_kv::{Key, ReadError};
 
 use crate::access::grants;
 use crate::client::Conn;
-use crate::fake_node::Reaction;
 use crate::leases::{grant, lease_count, lease_of, TTL};
 use crate::server::{until, TestServer};
 

@@ -13,8 +13,6 @@ mod dashboard;
 mod early_ack;
 mod errors;
 mod events;
-#[path = "../../../actors/tests/common/fake_node.rs"]
-mod fake_node;
 mod faults;
 mod history;
 mod keys;

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use vaultdb_actors::replica::Replica;
 use vaultdb_actors::{IntegrityStatus, ProposeError, Stage};
+use vaultdb_kit::fake_node::Reaction;
 
-use crate::fake_node::Reaction;
 use crate::members::{cluster, store};
 use crate::server::{until, TestServer};
 

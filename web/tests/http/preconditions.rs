@@ -1,9 +1,9 @@
 //! Conditional writes and idempotency keys.
 
 use vaultdb_actors::ProposeError;
+use vaultdb_kit::fake_node::Reaction;
 
 use crate::client::Answer;
-use crate::fake_node::Reaction;
 use crate::server::TestServer;
 
 impl TestServer {

@@ -14,12 +14,12 @@ use vaultdb_actors::replica::Replica;
 use vaultdb_actors::{EventKind, HealthOptions, NodeInfo, Options, System, WorkerHandle};
 use vaultdb_client::tls::provider;
 use vaultdb_edge::{Edge, EdgeOptions};
+use vaultdb_kit::fake_node::FakeNode;
 use vaultdb_kv::access::{token_hash, token_text};
 use vaultdb_kv::{unix_ms, ClusterSecrets, Grants, Token, TokenOutcome, Tokens};
 use vaultdb_web::{serve, ServerHandle, WebOptions, WebSecurity};
 
 use crate::client::{Answer, Conn, Credentials};
-use crate::fake_node::FakeNode;
 
 const WORKERS: usize = 2;
 /// Of secure servers.

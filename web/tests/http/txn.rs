@@ -1,10 +1,10 @@
 //! `POST /v1/txn` and `DELETE /v1/kv?prefix=`.
 
 use serde_json::{json, Value};
+use vaultdb_kit::fake_node::Reaction;
 use vaultdb_kv::{Grants, ReadError};
 
 use crate::client::Answer;
-use crate::fake_node::Reaction;
 use crate::server::TestServer;
 
 fn txn(server: &TestServer, body: Value) -> Answer {

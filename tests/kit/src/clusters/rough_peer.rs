@@ -9,7 +9,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use vaultdb_consensus::transport::{Connection, Dial};
 use vaultdb_kv::{NodeId, Versions};
 
-use crate::support::Cluster;
+use super::Cluster;
 
 const ID: [u8; 8] = [7; 8];
 const FORMAT: [u8; 1] = [1];

@@ -1,9 +1,5 @@
 //! A node with all its actors, whose consensus and store are a [`FakeNode`].
 
-#![allow(dead_code, clippy::unwrap_used)]
-
-pub mod fake_node;
-
 use std::future::Future;
 use std::io;
 use std::path::Path;
@@ -19,7 +15,7 @@ use vaultdb_actors::{
 };
 use vaultdb_kv::{Command, Health, Key};
 
-pub use fake_node::{FakeNode, Reaction, SentBatch};
+pub use vaultdb_kit::fake_node::{FakeNode, Reaction, SentBatch};
 
 /// Process stats and clocks that a test sets.
 #[derive(Debug)]

@@ -1,9 +1,9 @@
 //! Clusters in one process, with stores in memory or on disk, and pipes as the network.
-#![allow(clippy::unwrap_used)]
-#![allow(dead_code)] // Each test file uses a part of it.
 
+pub mod every_request;
 pub mod pipes;
 pub mod reader;
+pub mod rough_peer;
 pub mod sockets;
 
 use std::collections::HashMap;

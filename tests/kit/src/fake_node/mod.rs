@@ -1,0 +1,8 @@
+//! A replica whose store is in memory, and which fails, hangs or loses its leader when a test says so.
+
+mod behavior;
+mod node;
+mod replica;
+
+pub use behavior::{Behavior, Reaction, SentBatch};
+pub use node::FakeNode;

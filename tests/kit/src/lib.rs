@@ -1,0 +1,6 @@
+//! What the tests of several crates share. Nothing that is built into the binary may use it.
+
+#![allow(clippy::unwrap_used)]
+
+pub mod clusters;
+pub mod fake_node;
