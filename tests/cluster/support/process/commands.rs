@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io::{Seek, Write};
 use std::process::{Command, Output};
 
-use super::{access, vaultdb, Cluster};
+use crate::support::{access, vaultdb, Cluster};
 
 /// The variables with which a client reaches all nodes, as an admin.
 pub fn variables(cluster: &Cluster) -> Vec<(&'static str, OsString)> {

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use super::Cluster;
+use crate::support::Cluster;
 
 /// First HTTP port and first Raft port in the documents; node i uses the i-th port after it.
 const PRINTED_HTTP: u16 = 11_000;

@@ -10,9 +10,9 @@ use std::time::{Duration, Instant};
 use super::dice::Dice;
 use super::http::{Client, Failure, Request, Response};
 use super::load::{judge_answer, Outcome};
-use super::operations::{Action, Answer, Histories, Operation};
-use super::violation::{violations, Violation};
-use super::wait::eventually;
+use crate::support::operations::{Action, Answer, Histories, Operation};
+use crate::support::violation::{violations, Violation};
+use crate::support::wait::eventually;
 
 /// How long to wait after a request's own timeout, since a paused node does not respond.
 const ANSWER_GRACE: Duration = Duration::from_secs(1);

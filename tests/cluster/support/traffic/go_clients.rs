@@ -8,9 +8,9 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use serde_json::Value;
 
-use super::etcd_check::{check, Call, Operation};
-use super::etcdctl::{self, Watch};
-use super::{eventually, Cluster, Dice};
+use crate::support::etcd_check::{check, Call, Operation};
+use crate::support::etcdctl::{self, Watch};
+use crate::support::{eventually, Cluster, Dice};
 
 const PREFIX: &str = "go/";
 const KEYS: usize = 4;

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use serde_json::{json, Value};
 use tempfile::TempDir;
 
-use super::wait::{eventually, skip};
+use crate::support::wait::{eventually, skip};
 
 /// Time limit for a response of the browser, including its start.
 const ANSWER_LIMIT: Duration = Duration::from_secs(60);

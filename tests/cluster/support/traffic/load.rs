@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use super::http::{Client, Failure, Request};
-use super::wait::{eventually, eventually_ok};
+use super::http::{Client, Failure, Request, Response};
+use crate::support::wait::{eventually, eventually_ok};
 
 /// Writes to one node before a writer uses the next.
 const STAY_WRITES: u64 = 16;
@@ -167,7 +167,7 @@ fn request(key: &str, value: &str, sequence: u64, timeout: Duration) -> Request 
 }
 
 /// Determines the outcome, and records violations of the documented behaviour.
-pub fn judge_answer(answer: Result<super::Response, Failure>, surprises: &mut Vec<String>) -> Outcome {
+pub fn judge_answer(answer: Result<Response, Failure>, surprises: &mut Vec<String>) -> Outcome {
     let response = match answer {
         Ok(response) => response,
         Err(Failure::NotSent(_)) => return Outcome::NotSent,

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use serde_json::{json, Value};
 
-use super::{dice, Client, Cluster, Dice, Request};
+use crate::support::{dice, Client, Cluster, Dice, Request};
 
 pub const TTL: Duration = Duration::from_secs(2);
 const LOCKS: u64 = 4;

@@ -9,8 +9,8 @@ use futures::future::{join, join_all};
 use tokio::time::{sleep, timeout};
 use vaultdb_client::{Credentials, Event, Item, Options, Revision, Watch, WatchOptions};
 
-use super::watch_check::{check_history, check_watch, Step};
-use super::{access, Cluster};
+use crate::support::watch_check::{check_history, check_watch, Step};
+use crate::support::{access, Cluster};
 
 /// Has the keys of [`write`].
 const PREFIX: &str = "watched/";

@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{kill_process, Pid, Signal};
 
-use super::http::{self, Request};
-use super::wait::{eventually, eventually_ok};
-use super::Status;
+use crate::support::http::{self, Request};
+use crate::support::wait::{eventually, eventually_ok};
+use crate::support::Status;
 
 /// Time limit for a killed process to exit.
 const KILLED_LIMIT: Duration = Duration::from_secs(10);

@@ -6,7 +6,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use super::walk::{fits, has, rewrite_ports, steps, Step};
-use super::{eventually, http, skip, vaultdb, Cluster, Request};
+use crate::support::{eventually, http, skip, vaultdb, Cluster, Request};
 
 /// Time limit for a node to become ready, or to exit.
 const NODE_LIMIT: Duration = Duration::from_secs(30);

@@ -10,10 +10,10 @@ use rustix::process::Signal;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use super::access::{self, Access, CLUSTER_SECRET};
-use super::http::{self, Failure, Request, Response};
-use super::wait::{eventually, eventually_ok};
-use super::{ports, Links, Node, Status, Stopped};
+use crate::support::access::{self, Access, CLUSTER_SECRET};
+use crate::support::http::{self, Failure, Request, Response};
+use crate::support::wait::{eventually, eventually_ok};
+use crate::support::{ports, Links, Node, Status, Stopped};
 
 /// Time limit for nodes to form a cluster, including elections and joins.
 pub const FORM_LIMIT: Duration = Duration::from_secs(40);

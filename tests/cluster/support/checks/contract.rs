@@ -2,7 +2,7 @@
 
 use std::panic::{catch_unwind, AssertUnwindSafe};
 
-use super::{Cluster, Request, Response};
+use crate::support::{Cluster, Request, Response};
 
 /// A request that must fail with a specific error.
 pub struct Refused {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{eventually, Cluster, Dice, Plan, Request};
+use crate::support::{eventually, Cluster, Dice, Plan, Request};
 
 /// Size of each value that [`fill`] writes, in bytes.
 const VALUE_BYTES: usize = 128 * 1024;
