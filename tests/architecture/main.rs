@@ -9,14 +9,14 @@ use std::process::Command;
 
 use serde_json::{json, Value};
 
+mod attributes;
+mod cycles;
+mod file_lengths;
 mod links;
 mod source_graph;
 
-/// Crates that are still to be put in order.
-const UNFINISHED: &[&str] = &[];
-
-/// Longest file and function that pass without being listed, in lines.
-const LINES_MAX: (usize, usize) = (400, 60);
+/// Longest function that passes without being listed.
+const FUNCTION_LINES_MAX: usize = 60;
 
 /// The crates that each crate may use.
 const CRATES: &[(&str, &[&str])] = &[
@@ -159,7 +159,7 @@ fn checker_rejects_bad_arrows() {
 }
 
 /// No files or folders import each other in a circle, no file imports its own `mod.rs`, and methods are
-/// where their type is defined. Lists, without failing, what is longer than it should be.
+/// where their type is defined. Lists, without failing, functions that are longer than they should be.
 #[test]
 fn files_of_a_crate_form_layers() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
@@ -180,10 +180,10 @@ fn files_of_a_crate_form_layers() {
         let src = root.join(name).join("src");
         let file = ["lib.rs", "main.rs"].map(|file| src.join(file)).into_iter().find(|file| file.exists());
         let read = source_graph::Crate::read(&file.expect("a root file"));
-        for line in read.oversized(LINES_MAX.0, LINES_MAX.1) {
+        for line in read.functions_longer_than(FUNCTION_LINES_MAX) {
             println!("long: {name}/src/{line}");
         }
         let found = read.violations();
-        assert_eq!(found.is_empty(), !UNFINISHED.contains(&name), "{name}: {found:#?}");
+        assert!(found.is_empty(), "{name}: {found:#?}");
     }
 }

@@ -9,6 +9,9 @@ use proc_macro2::{TokenStream, TokenTree};
 use syn::spanned::Spanned;
 use syn::visit::{self, Visit};
 
+use crate::attributes::{attributes, is_test};
+use crate::cycles::cycles;
+
 /// `["snapshot", "send"]` for `crate::snapshot::send`.
 type ModulePath = Vec<String>;
 
@@ -30,7 +33,6 @@ pub struct Crate {
 struct SourceFile {
     /// Relative to the crate's `src`.
     name: String,
-    lines: usize,
     /// Paths that appear in the code, each with the module in which it does.
     paths: Vec<(ModulePath, Vec<String>)>,
     /// Types with methods here.
@@ -60,7 +62,6 @@ impl Crate {
         let index = self.files.len();
         self.files.push(SourceFile {
             name: path.strip_prefix(src).expect("below src").display().to_string(),
-            lines: text.lines().count(),
             paths: Vec::new(),
             implemented: BTreeSet::new(),
             functions: Vec::new(),
@@ -206,42 +207,15 @@ impl Crate {
         found
     }
 
-    /// Files and functions that are longer than the style allows.
-    pub fn oversized(&self, file_lines_max: usize, function_lines_max: usize) -> Vec<String> {
+    pub fn functions_longer_than(&self, lines_max: usize) -> Vec<String> {
         let mut found = Vec::new();
         for file in &self.files {
-            if file.lines > file_lines_max {
-                found.push(format!("{}: {} lines", file.name, file.lines));
-            }
-            for (name, lines) in file.functions.iter().filter(|(_, lines)| *lines > function_lines_max) {
+            for (name, lines) in file.functions.iter().filter(|(_, lines)| *lines > lines_max) {
                 found.push(format!("{}: fn {name}: {lines} lines", file.name));
             }
         }
         found
     }
-}
-
-/// The groups of nodes that reach each other.
-fn cycles(edges: &BTreeMap<usize, BTreeSet<usize>>) -> Vec<Vec<usize>> {
-    let reachable = |from: usize| {
-        let mut seen = BTreeSet::new();
-        let mut next: Vec<usize> = edges.get(&from).into_iter().flatten().copied().collect();
-        while let Some(node) = next.pop() {
-            if seen.insert(node) {
-                next.extend(edges.get(&node).into_iter().flatten());
-            }
-        }
-        seen
-    };
-    let reached: BTreeMap<usize, BTreeSet<usize>> =
-        edges.keys().map(|node| (*node, reachable(*node))).collect();
-    let mut found: Vec<Vec<usize>> = Vec::new();
-    for (node, targets) in reached.iter().filter(|(node, targets)| targets.contains(node)) {
-        if !found.iter().any(|cycle| cycle.contains(node)) {
-            found.push(targets.iter().filter(|other| reached[other].contains(node)).copied().collect());
-        }
-    }
-    found
 }
 
 struct FileVisitor<'a> {
@@ -329,26 +303,6 @@ impl FileVisitor<'_> {
             let module = self.module.clone();
             self.file().paths.push((module, path));
         }
-    }
-}
-
-fn is_test(attributes: &[syn::Attribute]) -> bool {
-    attributes.iter().any(|attribute| match &attribute.meta {
-        syn::Meta::Path(path) => path.is_ident("test"),
-        syn::Meta::List(list) => list.path.is_ident("cfg") && list.tokens.to_string() == "test",
-        syn::Meta::NameValue(_) => false,
-    })
-}
-
-fn attributes(item: &syn::Item) -> &[syn::Attribute] {
-    match item {
-        syn::Item::Fn(item) => &item.attrs,
-        syn::Item::Impl(item) => &item.attrs,
-        syn::Item::Mod(item) => &item.attrs,
-        syn::Item::Use(item) => &item.attrs,
-        syn::Item::Struct(item) => &item.attrs,
-        syn::Item::Macro(item) => &item.attrs,
-        _ => &[],
     }
 }
 
