@@ -32,7 +32,8 @@ fn restored(file: &Path) -> Cluster {
 
 /// Checks that the cluster begins after `used` and refuses to resume from it. Returns the last revision of some writes.
 fn continues_after(cluster: &Cluster, used: u64) -> u64 {
-    let start = cluster.status(0).revision();
+    // A linearizable read: the jump of a recovery is a log entry, which a new leader may not have applied yet.
+    let (start, _) = cluster.list(0, "linearizable");
     assert!(used < start && start < 1 << 53, "{start} follows {used}");
     assert_eq!(
         cluster.ask(0, &Request::get(format!("/v1/watch?since={used}&until={start}"))).code(),
