@@ -29,14 +29,17 @@ async fn write_until(cluster: &Cluster, via: &[usize], bytes: usize, pause: Dura
 }
 
 /// The link to a follower is slow, so that it lacks more and more entries, but it answers each append in time.
-async fn check_slow_follower_gets_a_snapshot(tune: fn(&mut RaftOptions), leader_disk_is_full: bool) {
+async fn check_slow_follower_gets_a_snapshot(tune: fn(&mut RaftOptions), disks_are_full: bool) {
     let plan = Plan { snapshot_logs_since_last: 50, tune, ..Plan::default() };
     let cluster = Cluster::start_with(3, plan).await;
     let leader = cluster.leader().await;
     let [slow, fast] = cluster.others(&[leader])[..] else { panic!("two others") };
     let name = |node: usize| cluster.nodes[node].status().node.name;
-    let usage = DiskUsage { free_bytes: 40, total_bytes: 1 << 40, read_only: leader_disk_is_full };
-    cluster.disk_budgets[&name(leader)].record(usage, DiskThresholds { read_only: 80, resume: 100 });
+    let usage = DiskUsage { free_bytes: 40, total_bytes: 1 << 40, read_only: disks_are_full };
+    // On all nodes, or the leader would hand over to one with space.
+    for budget in cluster.disk_budgets.values() {
+        budget.record(usage, DiskThresholds { read_only: 80, resume: 100 });
+    }
     let fault = FaultKind::PeerDelay { peer: Some(name(slow)), delay: Duration::from_millis(100) };
     cluster.faults.inject(fault, Duration::from_secs(60)).unwrap();
     let replaced = eventually("it gets a snapshot instead", || {
