@@ -70,7 +70,8 @@ pub(crate) fn frame(out: &mut Vec<u8>, segment: u64, at: u64, batch: u64, payloa
 /// Checks the sector that was read from `segment` at sector number `at`.
 pub(crate) fn parse(sector: &[u8; SECTOR_BYTES], segment: u64, at: u64) -> Sector<'_> {
     if sector[MARKER_AT] == 0 {
-        return if is_zero(sector) { Sector::Empty } else { Sector::Unfinished };
+        // A `memcmp`, also without optimization: opening a log reads all of its unused space.
+        return if *sector == [0; SECTOR_BYTES] { Sector::Empty } else { Sector::Unfinished };
     }
     let crc = checksum(segment, at, &sector[..CRC_AT]).to_le_bytes();
     if sector[MARKER_AT] != MARKER || sector[CRC_AT..MARKER_AT] != crc {
@@ -99,14 +100,6 @@ fn checksum(segment: u64, at: u64, content: &[u8]) -> u32 {
     position[..8].copy_from_slice(&segment.to_le_bytes());
     position[8..].copy_from_slice(&at.to_le_bytes());
     crc32c::crc32c_append(crc32c::crc32c(&position), content)
-}
-
-fn is_zero(bytes: &[u8]) -> bool {
-    // By words, which the compiler vectorizes: opening a log reads all of its unused space.
-    let words = bytes.chunks_exact(8);
-    let rest = words.remainder();
-    words.map(|word| word.iter().fold(0, |all, byte| all | byte)).all(|all| all == 0)
-        && rest.iter().all(|byte| *byte == 0)
 }
 
 #[cfg(test)]
