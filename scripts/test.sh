@@ -10,6 +10,7 @@ FAILED=()
 DURATIONS=()
 # The binary that the tests have built: a release build takes minutes.
 DEBUG_BINARY="${CARGO_TARGET_DIR:-target}/debug/vaultdb"
+SIMULATION_LOG="${CARGO_TARGET_DIR:-target}/simulation.log"
 
 # step NAME COMMAND...
 step() {
@@ -22,12 +23,23 @@ step() {
 lints() { cargo clippy --workspace --all-targets --locked -- -D warnings; }
 documentation() { RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --locked; }
 
-# Most tests wait more than they compute. This compiles what the last steps need in that idle time. Those steps report the errors.
-compile_ahead() {
+# Most tests wait more than they compute. In that idle time this runs the simulator, whose clock is its own, and compiles what the
+# last steps need. Those steps report the errors.
+run_ahead() {
+    local status=0
     chrt --idle --pid 0 "$BASHPID"
-    cargo build --profile sim --locked -p vaultdb-sim
-    lints
-    documentation
+    scripts/simulate.sh --ci >"$SIMULATION_LOG" 2>&1 || status=$?
+    lints || true
+    documentation || true
+    return "$status"
+}
+
+simulated_clusters() {
+    local status=0
+    wait "$ahead" || status=$?
+    trap - EXIT
+    cat "$SIMULATION_LOG"
+    return "$status"
 }
 
 # skippable NAME: runs scripts/NAME.sh, which says if it was skipped.
@@ -68,7 +80,7 @@ step "previous release" previous_release
 step "build" cargo test --workspace --locked --no-run
 # In a process group of its own, so that it can be ended as a whole.
 set -m
-compile_ahead </dev/null >/dev/null 2>&1 &
+run_ahead </dev/null >/dev/null 2>&1 &
 set +m
 ahead=$!
 trap 'kill -- "-$ahead" 2>/dev/null' EXIT
@@ -82,9 +94,7 @@ step "comparison with etcd" env VAULTDB_BINARY="$DEBUG_BINARY" scripts/etcd-test
 step "demo" demo
 step "containers" skippable compose-test
 step "packages" skippable dist-test
-wait "$ahead" || true
-trap - EXIT
-step "simulated clusters" scripts/simulate.sh --ci
+step "simulated clusters" simulated_clusters
 if cargo clippy --version >/dev/null 2>&1; then
     step "lints" lints
 else

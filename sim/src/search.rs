@@ -8,8 +8,8 @@ use crate::events::VIOLATION;
 use crate::plan::{Overrides, Plan};
 use crate::scenario::Scenario;
 
-/// A run that hangs is a violation, too.
-const RUN_MAX: Duration = Duration::from_secs(120);
+/// A run that hangs is a violation, too. Most take seconds, but `make test` gives them only idle processor time.
+const RUN_MAX: Duration = Duration::from_secs(600);
 /// Time between two checks for finished runs.
 const POLL: Duration = Duration::from_millis(1);
 /// Printed from the end of a failing run.
