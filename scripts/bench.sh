@@ -1,20 +1,20 @@
 #!/usr/bin/env bash
-# Runs a benchmark on this machine: scripts/bench.sh NAME [ARGS...]. Most take --help. docs/benchmarks.md explains the results.
+# Runs a benchmark on this machine: scripts/bench.sh NAME [ARGS...]. Most take --help. docs/benchmarks.md has their durations.
 #
-#   summary    one table of writes, reads and formation, compared with etcd and the limits of the machine (6 min, --fast: 1)
+#   summary    one table of writes, reads and formation, compared with etcd and the limits of the machine
 #   writes     writes per second on five nodes; flags are those of `vaultdb bench`, and --nodes N
-#   reads      reads at each consistency level, compared with etcd and a bare actix-web server (13 min, --fast: 4)
-#   compare    writes compared with etcd (15 min, --fast: 4)
-#   lists      writes while a client lists 100,000 keys of 1 KiB (2 min, --fast: 1)
-#   recovery   time to form a cluster, fail over, restart and join, compared with etcd (10 min, --fast: 3)
-#   spread     reads over five nodes that each have a tenth of a processor (4 min, --fast: 1)
-#   soak       memory of five nodes under load for ten minutes
-#   clients    one node with clients that are slow, wait or do not read (5 min, --fast: 1)
-#   watchers   10,000 watchers of one key, and writes while 1,000 watchers resume (3 min, --fast: 1)
-#   leases     the cost of keepalives, and writes while 100,000 leases expire at once (3 min, --fast: 1)
+#   reads      reads at each consistency level, compared with etcd and a bare actix-web server
+#   compare    writes compared with etcd
+#   lists      writes while a client lists 100,000 keys of 1 KiB
+#   recovery   time to form a cluster, fail over, restart and join, compared with etcd
+#   spread     reads over five nodes that each have a tenth of a processor
+#   soak       memory of five nodes under a long load
+#   clients    one node with clients that are slow, wait or do not read
+#   watchers   10,000 watchers of one key, and writes while 1,000 watchers resume
+#   leases     the cost of keepalives, and writes while 100,000 leases expire at once
 #   profile    where the time of a write goes, by thread and by stage
 #   against    this tree compared with another commit: against COMMIT [--rounds N] [--seconds S]
-#   tls        a secure cluster compared with a plain one (5 min)
+#   tls        a secure cluster compared with a plain one
 #   copy       `vaultdb export | vaultdb import` of a million keys (--keys N): time, memory, equal bytes
 #   log        the Raft log compared with the crate raft-log
 #   cache      hit rate and cost of the cache

@@ -129,7 +129,7 @@ class Comparison:
 
 
 def main():
-    arguments = script.Arguments(__doc__, "etcd", "etcd-load", fast="4 minutes instead of 15")
+    arguments = script.Arguments(__doc__, "etcd", "etcd-load", fast=True)
     arguments.number("rounds", "rounds of each measurement", 3, 1, 100)
     arguments.number("seconds", "length of each measurement", 6.0, 0.1, 3600, fast=1.5)
     arguments.number("warmup", "load before it", 1.5, 0.1, 600, fast=0.5)

@@ -84,7 +84,7 @@ def expire(args, cluster):
 
 
 def main():
-    arguments = script.Arguments(__doc__, fast="1 minute instead of 3")
+    arguments = script.Arguments(__doc__, fast=True)
     arguments.number("rounds", "rounds, each on a fresh cluster", 3, 1, 100, fast=1)
     arguments.number("leases", "leases that expire at once", 100_000, 1000, 200_000)
     args, found, reports = arguments.parse_all(), {}, []

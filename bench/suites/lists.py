@@ -71,7 +71,7 @@ def write_while_listing(args, cluster, list_once):
 
 
 def main():
-    arguments = script.Arguments(__doc__, "etcd", "etcd-load", fast="1 minute instead of 2")
+    arguments = script.Arguments(__doc__, "etcd", "etcd-load", fast=True)
     arguments.number("rounds", "rounds of each measurement", 4, 1, 100, fast=3)
     arguments.number("seconds", "length of each measurement", 3.0, 0.1, 3600, fast=1.5)
     arguments.number("keys", "keys in a list", 100_000, 1, 200_000)

@@ -253,7 +253,7 @@ def cost(reports):
 
 
 def main():
-    arguments = script.Arguments(__doc__, "hello", "etcd", "etcd-load", fast="4 minutes instead of 13")
+    arguments = script.Arguments(__doc__, "hello", "etcd", "etcd-load", fast=True)
     arguments.number("rounds", "rounds of everything", 3, 1, 100, fast=2)
     arguments.number("seconds", "length of each measurement", 2.0, 0.1, 600, fast=0.5)
     arguments.number("warmup", "load before it", 0.5, 0.1, 600, fast=0.2)

@@ -241,7 +241,7 @@ class Recovery:
 
 
 def main():
-    arguments = script.Arguments(__doc__.split("\n\n")[0], "etcd", "etcd-load", fast="3 minutes instead of 10")
+    arguments = script.Arguments(__doc__.split("\n\n")[0], "etcd", "etcd-load", fast=True)
     arguments.number("rounds", "rounds over all systems", 3, 1, 100, fast=2)
     arguments.number("keys", "keys in the cluster when all nodes restart", 1_000_000, 1, 10_000_000, fast=50_000)
     arguments.add_argument(

@@ -104,7 +104,7 @@ class Spread:
 
 
 def main():
-    arguments = script.Arguments(__doc__, fast="one minute instead of four")
+    arguments = script.Arguments(__doc__, fast=True)
     arguments.number("rounds", "rounds of everything", 5, 1, 100, fast=2)
     arguments.number("seconds", "length of each measurement", 4.0, 0.1, 600, fast=1.5)
     arguments.number("warmup", "load before it", 1.0, 0.1, 600)

@@ -107,7 +107,7 @@ def row(rounds, title, load, field):
 
 
 def main():
-    arguments = script.Arguments(__doc__, "etcd", "etcd-load", "hello", "epoll", fast="1 minute instead of 6")
+    arguments = script.Arguments(__doc__, "etcd", "etcd-load", "hello", "epoll", fast=True)
     arguments.number("rounds", "rounds of each measurement", 5, 1, 100, fast=1)
     arguments.number("seconds", "length of each measurement", 1.5, 0.1, 3600)
     args, rounds = arguments.parse_all(), []

@@ -116,7 +116,7 @@ def resume(cluster, args, prefixes):
 
 
 def main():
-    arguments = script.Arguments(__doc__, fast="one minute instead of three")
+    arguments = script.Arguments(__doc__, fast=True)
     arguments.number("rounds", "rounds of everything", 6, 1, 100, fast=2)
     arguments.number("seconds", "duration of each run of writes", 3.0, 0.5, 60.0)
     arguments.number("nodes", "nodes of the cluster", 5, 1, 7)

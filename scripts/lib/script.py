@@ -16,14 +16,14 @@ def say(text):
 class Arguments(argparse.ArgumentParser):
     """The paths that scripts/bench.sh passes, and numbers with a default and a range."""
 
-    def __init__(self, description, *binaries, fast=None):
+    def __init__(self, description, *binaries, fast=False):
         name = os.path.basename(sys.argv[0]).removesuffix(".py")
         super().__init__(prog=f"scripts/bench.sh {name}", description=description, allow_abbrev=False)
         for path in ("vaultdb", "data", *binaries):
             self.add_argument(f"--{path}", required=True, help=argparse.SUPPRESS)
         self.set_defaults(fast=False)
         if fast:
-            self.add_argument("--fast", action="store_true", help=f"shorter runs, about {fast}")
+            self.add_argument("--fast", action="store_true", help="shorter runs")
             self.add_argument("--json", metavar="FILE", help="also write every report to this file")
         self.numbers = []
 

@@ -147,7 +147,7 @@ def settle(cluster, normal):
 
 
 def main():
-    arguments = script.Arguments(__doc__, fast="a minute")
+    arguments = script.Arguments(__doc__, fast=True)
     arguments.number("seconds", "time for each kind of client", 60, 1, 3600, fast=5)
     arguments.number("answer", "longest time until a probe is answered, in seconds", 1.0, 0.01, PROBE_SECONDS_MAX, fast=10.0)
     args = arguments.parse_all()
