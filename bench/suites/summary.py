@@ -22,6 +22,7 @@ CHANNELS = [1, 8]
 LOADS = {
     "get 1": ("get", 1, False), "get 64": ("get", 64, False), "get 64 follower": ("get", 64, True), "grpc get": ("get", 256, False),
     "put 1": ("put", 1, False), "put 64": ("put", 64, False), "put 256": ("put", 256, False), "grpc put": ("put", 256, False),
+    "batch": ("batch", 64, False),
 }
 RATE, CPU = "requests_per_s", "server_cpu_us_per_request"
 # (title, load, field)
@@ -30,6 +31,7 @@ ROWS = [
     ("writes/s, 64 clients", "put 64", RATE),
     ("writes/s, 256 clients", "put 256", RATE),
     ("puts/s over gRPC, 256 in flight", "grpc put", RATE),
+    ("pairs/s in batches of 100, 64 clients", "batch", "pairs_per_s"),
     ("linearizable reads/s, 64 clients, leader", "get 64", RATE),
     ("linearizable reads/s, 64 clients, follower", "get 64 follower", RATE),
     ("linearizable gets/s over gRPC, 256 in flight", "grpc get", RATE),
