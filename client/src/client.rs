@@ -16,6 +16,7 @@ use hyper_util::rt::TokioExecutor;
 use rustls::ClientConfig;
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
+use vaultdb_kv::backup::{BackupFormat, FORMAT_HEADER};
 use vaultdb_kv::{ClusterSecrets, LeaseId, Revision};
 
 use crate::error::{ClientError, ErrorKind};
@@ -236,12 +237,22 @@ impl Client {
         self.begin_download(address, Request::new(Method::GET, path), self.limits.idle_timeout).await
     }
 
-    /// Like [`Client::download`], for one of several addresses: a node that has founded a second cluster refuses.
+    /// Like [`Client::download`], for a backup in the newest format of this release. If `address` is `one_of_several`, a node that
+    /// has founded a second cluster refuses.
     ///
     /// # Errors
     /// [`ClientError`].
-    pub async fn download_unless_second(&self, address: &str, path: &str) -> Result<Download, ClientError> {
-        let request = Request::new(Method::GET, path).header(CLUSTER_HEADER, ANY_CLUSTER);
+    pub async fn download_backup(
+        &self,
+        address: &str,
+        path: &str,
+        one_of_several: bool,
+    ) -> Result<Download, ClientError> {
+        let mut request =
+            Request::new(Method::GET, path).header(FORMAT_HEADER, (BackupFormat::NEWEST as u8).to_string());
+        if one_of_several {
+            request = request.header(CLUSTER_HEADER, ANY_CLUSTER);
+        }
         self.begin_download(address, request, self.limits.idle_timeout).await
     }
 

@@ -28,7 +28,7 @@ pub mod units;
 pub mod version;
 
 pub use access::{Grants, JoinToken, Need, Principal, Token};
-pub use backup::{BackupDamage, BackupDecoder, BackupEncoder, BackupHeader, BackupSummary};
+pub use backup::{BackupDamage, BackupDecoder, BackupEncoder, BackupFormat, BackupHeader, BackupSummary};
 pub use bad_input::BadInput;
 pub use clock::{unix_ms, CLOCK_SKEW_MS_MAX};
 pub use cluster_secret::{ClusterSecret, ClusterSecrets};

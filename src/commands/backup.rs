@@ -150,11 +150,7 @@ async fn download(partial: &Path, from: &[Target], client: &Client) -> Result<()
 async fn begin_download(from: &[Target], client: &Client) -> Result<Download, RequestError> {
     let mut failures = Vec::new();
     for Target { address, path, .. } in from {
-        let begun = match from.len() {
-            1 => client.download(address, path).await,
-            _ => client.download_unless_second(address, path).await,
-        };
-        match begun {
+        match client.download_backup(address, path, from.len() > 1).await {
             Ok(download) => return Ok(download),
             Err(failure) => failures.push(failure),
         }
@@ -170,7 +166,7 @@ fn put_in_place(partial: &Path, file: &Path) -> io::Result<()> {
 
 /// Lines of `name: value`.
 pub fn describe(header: &BackupHeader, summary: &BackupSummary) -> String {
-    let BackupHeader { cluster_id, node, version, revision, created_ms, .. } = header;
+    let BackupHeader { cluster_id, node, version, revision, created_ms, omitted, .. } = header;
     let BackupSummary { keys, bytes, sha256 } = summary;
     let mut lines = String::new();
     let mut line = |name: &str, value: &dyn std::fmt::Display| {
@@ -185,6 +181,9 @@ pub fn describe(header: &BackupHeader, summary: &BackupSummary) -> String {
     line("node", node);
     line("version", version);
     line("created_ms", created_ms);
+    if let Some(omitted) = omitted {
+        line("omitted", omitted);
+    }
     lines
 }
 

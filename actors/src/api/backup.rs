@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures::stream::{iter, Stream, StreamExt, TryStreamExt};
-use vaultdb_kv::backup::{encode_record, BackupEncoder, BackupHeader};
+use vaultdb_kv::backup::{encode_record, BackupEncoder, BackupFormat, BackupHeader};
 use vaultdb_kv::{unix_ms, Freshness, Lease, ListQuery, Overload, Page, ReadError};
 use vaultdb_storage::LogId;
 
@@ -17,6 +17,8 @@ use crate::store::listings::{Listing, BACKUP_STREAMS_RESERVED, STREAMED_LISTINGS
 
 pub struct Backup {
     pub header: BackupHeader,
+    /// Read a moment after the revision.
+    pub has_leases: bool,
     keys: PageStream,
     listing: Listing,
     first: Page,
@@ -30,7 +32,6 @@ pub enum Padding {
 }
 
 enum Part {
-    Header(BackupHeader),
     Leases(Vec<Lease>),
     Keys(Page),
 }
@@ -57,33 +58,45 @@ impl Backup {
             log_index: index,
             cluster_version: cluster.version,
             created_ms: unix_ms(),
+            omitted: None,
         };
-        Ok(Self { header, keys, listing, first })
+        let has_leases = !leases::page(worker, None, 1).is_empty();
+        Ok(Self { header, has_leases, keys, listing, first })
     }
 
-    /// `timeout` applies to each page. The leases are read a moment after the revision: one that is missing has ended since.
+    /// `format`: the newest one that the client reads. `timeout` applies to each page. The leases are read a moment after the
+    /// revision: one that is missing has ended since.
     pub fn stream(
         self,
         worker: &WorkerHandle,
+        format: BackupFormat,
         timeout: Duration,
         padding: Padding,
     ) -> Result<impl Stream<Item = io::Result<Bytes>>, Overload> {
         let keys = self.keys.pages(worker, &self.listing, self.first, timeout)?.map_ok(Part::Keys);
-        let (worker, mut after, mut encoder) = (worker.clone(), None, BackupEncoder::default());
+        let (mut encoder, beginning) = BackupEncoder::begin(&self.header, format, self.has_leases);
+        let holds_leases = encoder.holds_leases();
+        if self.has_leases && !holds_leases {
+            log::warn!(
+                "a backup omits the leases, because its client reads only format {}: use vaultdb 0.3.0 or later",
+                format as u8
+            );
+        }
+        let (worker, mut after) = (worker.clone(), None);
         let leases = from_fn(move || {
             let page = leases::page(&worker, after, leases::PAGE_ITEMS_MAX);
             after = Some(page.last()?.terms.id);
             Some(Part::Leases(page))
         });
-        let parts = iter([Part::Header(self.header)]).chain(iter(leases)).map(Ok).chain(keys);
-        Ok(parts.map_ok(move |part| part.encode(&mut encoder, padding).into()))
+        let parts = iter(leases.take_while(move |_| holds_leases)).map(Ok).chain(keys);
+        Ok(iter([Ok(beginning.into())])
+            .chain(parts.map_ok(move |part| part.encode(&mut encoder, padding).into())))
     }
 }
 
 impl Part {
     fn encode(self, encoder: &mut BackupEncoder, padding: Padding) -> Vec<u8> {
         let page = match self {
-            Part::Header(header) => return encoder.begin(&header),
             Part::Leases(leases) => return encoder.leases(&leases),
             Part::Keys(page) => page,
         };

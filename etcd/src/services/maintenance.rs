@@ -3,7 +3,7 @@
 use futures::stream::{iter, TryStreamExt};
 use tonic::Code;
 use vaultdb_actors::{Backup, NodeStatus, Padding, PageStream, RaftState, STREAMED_LISTINGS_MAX};
-use vaultdb_kv::backup::encode_record;
+use vaultdb_kv::backup::{encode_record, BackupFormat};
 use vaultdb_kv::{Consistency, ListQuery, Revision};
 
 use crate::answer::AnswerBody;
@@ -90,8 +90,9 @@ async fn hash_at(call: &Call, revision: Option<Revision>) -> Result<(u32, Revisi
 pub(crate) async fn snapshot(_: SnapshotRequest, call: &Call) -> Result<AnswerBody, Error> {
     let (node, wire, outbox) = (&call.worker.node, call.wire, call.client.outbox.clone());
     let backup = Backup::begin(node, Consistency::Linearizable.into(), call.deadline).await?;
-    let blocks =
-        backup.stream(node, call.worker.shared.options.request_timeout, Padding::Etcd)?.map_err(aborted);
+    // Its clients cannot ask for a format, so they keep the one with which this port began.
+    let timeout = call.worker.shared.options.request_timeout;
+    let blocks = backup.stream(node, BackupFormat::V2, timeout, Padding::Etcd)?.map_err(aborted);
     let blobs = blocks.map_ok(|block| {
         iter(Vec::from_iter(block.chunks(SNAPSHOT_MESSAGE_BYTES).map(|blob| Ok(block.slice_ref(blob)))))
     });

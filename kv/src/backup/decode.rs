@@ -7,9 +7,9 @@ use sha2::{Digest, Sha256};
 
 use super::encode::etcd_padding;
 use super::format::{
-    hex, magic, BackupSummary, BLOCK, BLOCK_BYTES_MAX, CHECKSUM_BYTES, FORMAT, FRAME_HEAD_BYTES, HAS_LEASE,
-    HAS_VERSION, HEADER, HEADER_BYTES_MAX, LEASES, LEASE_HEAD_BYTES, LEASE_ID_BYTES, MAGIC_BYTES, NAME,
-    RECORD_HEAD_BYTES, TRAILER, TRAILER_BYTES, VERSION_BYTES,
+    hex, magic, BackupFormat, BackupSummary, BLOCK, BLOCK_BYTES_MAX, CHECKSUM_BYTES, FRAME_HEAD_BYTES,
+    HAS_LEASE, HAS_VERSION, HEADER, HEADER_BYTES_MAX, LEASES, LEASE_HEAD_BYTES, LEASE_ID_BYTES, MAGIC_BYTES,
+    NAME, RECORD_HEAD_BYTES, TRAILER, TRAILER_BYTES, VERSION_BYTES,
 };
 use super::header::BackupHeader;
 use crate::key::{Key, Revision, Versioned};
@@ -50,6 +50,8 @@ pub enum DecodeError {
 #[derive(Debug)]
 pub struct BackupDecoder {
     state: State,
+    /// Known after the magic.
+    format: BackupFormat,
     /// Of the next byte.
     offset: u64,
     /// Of all previous frames.
@@ -62,7 +64,10 @@ pub struct BackupDecoder {
 #[derive(Debug)]
 enum State {
     Magic,
-    FrameHead,
+    /// `read`: the bytes of the head that were read with the magic, which is shorter in format 0.
+    FrameHead {
+        read: Vec<u8>,
+    },
     /// `begin`: the offset of the frame. `rest`: the bytes after its head.
     FrameRest {
         head: [u8; FRAME_HEAD_BYTES],
@@ -74,7 +79,15 @@ enum State {
 
 impl Default for BackupDecoder {
     fn default() -> Self {
-        Self { state: State::Magic, offset: 0, hash: Sha256::new(), revision: 0, keys: 0, last_key: None }
+        Self {
+            state: State::Magic,
+            format: BackupFormat::NEWEST,
+            offset: 0,
+            hash: Sha256::new(),
+            revision: 0,
+            keys: 0,
+            last_key: None,
+        }
     }
 }
 
@@ -83,7 +96,7 @@ impl BackupDecoder {
     pub fn wants(&self) -> usize {
         match &self.state {
             State::Magic => MAGIC_BYTES,
-            State::FrameHead => FRAME_HEAD_BYTES,
+            State::FrameHead { read } => FRAME_HEAD_BYTES - read.len(),
             State::FrameRest { rest, .. } => *rest,
             State::Ended => 0,
         }
@@ -101,13 +114,14 @@ impl BackupDecoder {
         self.offset += bytes.len() as u64;
         match std::mem::replace(&mut self.state, State::Ended) {
             State::Magic => {
-                check_magic(bytes)?;
-                self.hash.update(bytes);
-                self.state = State::FrameHead;
+                self.format = format_of(bytes)?;
+                let (magic, read) = bytes.split_at(self.format.magic().len());
+                self.hash.update(magic);
+                self.state = State::FrameHead { read: read.to_vec() };
                 Ok(None)
             }
-            State::FrameHead => {
-                self.state = self.frame_head(bytes, begin)?;
+            State::FrameHead { read } => {
+                self.state = self.frame_head(&[&read, bytes].concat(), begin - read.len() as u64)?;
                 Ok(None)
             }
             State::FrameRest { head, begin, .. } => Ok(Some(self.frame(&head, bytes, begin)?)),
@@ -135,7 +149,7 @@ impl BackupDecoder {
         head.copy_from_slice(bytes);
         let kind = head[0];
         let length = (&head[1..]).get_u32() as usize;
-        let is_first = begin == MAGIC_BYTES as u64;
+        let is_first = begin <= MAGIC_BYTES as u64;
         let lengths = match (is_first, kind) {
             (true, HEADER) => 1..=HEADER_BYTES_MAX,
             (false, LEASES | BLOCK) => 1..=BLOCK_BYTES_MAX,
@@ -165,7 +179,7 @@ impl BackupDecoder {
         }
         let piece = match head[0] {
             HEADER => {
-                let header = BackupHeader::decode(payload).map_err(damaged)?;
+                let header = BackupHeader::decode(payload, self.format).map_err(damaged)?;
                 self.revision = header.revision;
                 Piece::Header(header)
             }
@@ -175,7 +189,7 @@ impl BackupDecoder {
         };
         self.hash.update(head);
         self.hash.update(rest);
-        self.state = if head[0] == TRAILER { State::Ended } else { State::FrameHead };
+        self.state = if head[0] == TRAILER { State::Ended } else { State::FrameHead { read: Vec::new() } };
         Ok(piece)
     }
 
@@ -245,13 +259,18 @@ fn leases(mut payload: &[u8]) -> Option<Vec<Lease>> {
     Some(leases)
 }
 
-fn check_magic(bytes: &[u8]) -> Result<(), DecodeError> {
+fn format_of(bytes: &[u8]) -> Result<BackupFormat, DecodeError> {
+    // The checksum of format 1 begins with 0x90, which differs from this kind of frame in four bits.
+    if bytes.strip_prefix(&*BackupFormat::V0.magic()).is_some_and(|rest| rest[0] == HEADER) {
+        return Ok(BackupFormat::V0);
+    }
+    let known = BackupFormat::NEWEST as u8;
     match bytes[NAME.len()] {
         found if bytes != magic(found) => {
             let reason = "it is not a backup of VaultDB, or its beginning is damaged".into();
             Err(BackupDamage { offset: 0, reason }.into())
         }
-        1..=FORMAT => Ok(()),
-        found => Err(DecodeError::UnknownFormat { found, known: FORMAT }),
+        found if (1..=known).contains(&found) => Ok(BackupFormat::up_to(found)),
+        found => Err(DecodeError::UnknownFormat { found, known }),
     }
 }

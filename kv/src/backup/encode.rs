@@ -1,9 +1,11 @@
 //! Encodes the pages of a listing as a backup.
 
+use bytes::Buf;
 use sha2::{Digest, Sha256};
 
 use super::format::{
-    magic, BLOCK, FORMAT, HAS_LEASE, HAS_VERSION, HEADER, LEASES, RECORD_HEAD_BYTES, TRAILER, TRAILER_BYTES,
+    BackupFormat, BLOCK, HAS_LEASE, HAS_VERSION, HEADER, LEASES, LEASE_ID_BYTES, RECORD_HEAD_BYTES, TRAILER,
+    TRAILER_BYTES, VERSION_BYTES,
 };
 use super::header::BackupHeader;
 use crate::lease::{Lease, LeaseTerms};
@@ -35,23 +37,37 @@ const KEY_FITS: &str = "a key is at most 4 KiB";
 const _: () = assert!(KEY_BYTES_MAX < HAS_LEASE as usize, "{}", KEY_FITS);
 
 /// Encodes a backup in pieces, in constant memory.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct BackupEncoder {
+    format: BackupFormat,
+    has_leases: bool,
     hash: Sha256,
     keys: u64,
     bytes: u64,
 }
 
 impl BackupEncoder {
-    /// Returns the first bytes.
-    pub fn begin(&mut self, header: &BackupHeader) -> Vec<u8> {
-        let mut out = magic(if header.cluster_version < version::HISTORY { 1 } else { FORMAT });
-        push_frame(HEADER, &header.encode(), &mut out);
-        self.count(&out);
-        out
+    /// Also returns the first bytes. `format`: the newest one that the reader knows. `has_leases`: whether the cluster had
+    /// a lease when it was asked, after the revision of the backup.
+    pub fn begin(header: &BackupHeader, format: BackupFormat, has_leases: bool) -> (Self, Vec<u8>) {
+        let (format, text) = match header.cluster_version >= version::HISTORY {
+            true if format < BackupFormat::V2 => (format, header.reduced(has_leases).encode()),
+            true => (format, header.encode()),
+            // The cluster may still go back to release 0.2.0, and has nothing that format 2 adds.
+            false => (format.min(BackupFormat::V1), header.encode()),
+        };
+        let mut out = format.magic();
+        push_frame(HEADER, &text, &mut out);
+        let mut encoder = Self { format, has_leases, hash: Sha256::new(), keys: 0, bytes: 0 };
+        encoder.count(&out);
+        (encoder, out)
     }
 
-    /// Encodes at least one lease. All leases come before the first key.
+    pub fn holds_leases(&self) -> bool {
+        self.format >= BackupFormat::V2
+    }
+
+    /// Encodes at least one lease, in a format that [holds them](Self::holds_leases). All leases come before the first key.
     pub fn leases(&mut self, leases: &[Lease]) -> Vec<u8> {
         let (mut payload, mut out) = (Vec::new(), Vec::new());
         for Lease { terms: LeaseTerms { id, ttl, owner }, granted_ms, .. } in leases {
@@ -69,6 +85,8 @@ impl BackupEncoder {
 
     /// Encodes the next keys in ascending order. `records` is the output of [`encode_record`].
     pub fn block(&mut self, keys: usize, records: &[u8]) -> Vec<u8> {
+        let reduced = (self.format < BackupFormat::V2).then(|| without_flags(records, self.has_leases));
+        let (keys, records) = reduced.as_ref().map_or((keys, records), |(keys, records)| (*keys, records));
         let mut out = Vec::new();
         if keys > 0 {
             push_frame(BLOCK, records, &mut out);
@@ -99,6 +117,28 @@ impl BackupEncoder {
         self.hash.update(written);
         self.bytes += written.len() as u64;
     }
+}
+
+/// The records as formats 0 and 1 have them, and their number. If there are no leases, a key with one has expired since the
+/// revision of the backup. It is left out, as a restore of format 2 would delete it.
+fn without_flags(mut records: &[u8], has_leases: bool) -> (usize, Vec<u8>) {
+    let (mut keys, mut out) = (0, Vec::with_capacity(records.len()));
+    while !records.is_empty() {
+        let (flagged, value_bytes, revision) = (records.get_u16(), records.get_u32(), records.get_u64());
+        let [has_version, is_leased] = [HAS_VERSION, HAS_LEASE].map(|flag| flagged & flag != 0);
+        records.advance(usize::from(has_version) * VERSION_BYTES + usize::from(is_leased) * LEASE_ID_BYTES);
+        let key_bytes = flagged & !(HAS_VERSION | HAS_LEASE);
+        let (key_and_value, rest) = records.split_at(usize::from(key_bytes) + value_bytes as usize);
+        records = rest;
+        if has_leases || !is_leased {
+            out.extend(key_bytes.to_be_bytes());
+            out.extend(value_bytes.to_be_bytes());
+            out.extend(revision.to_be_bytes());
+            out.extend_from_slice(key_and_value);
+            keys += 1;
+        }
+    }
+    (keys, out)
 }
 
 fn push_frame(kind: u8, payload: &[u8], out: &mut Vec<u8>) {

@@ -1,13 +1,45 @@
 //! Constants of the backup format.
 
-/// Every backup begins with this name, the version of the format, and the CRC-32C of both.
+/// Every backup begins with this name and a version, and from format 1 on with the CRC-32C of both.
 pub(super) const NAME: &[u8] = b"VaultDB backup\n";
 pub(super) const MAGIC_BYTES: usize = NAME.len() + 1 + CHECKSUM_BYTES;
-/// Format 2 adds [`HAS_VERSION`] and leases. Clusters without a history write format 1, for the previous release.
-pub(super) const FORMAT: u8 = 2;
 
-pub(super) fn magic(format: u8) -> Vec<u8> {
-    let mut magic = [NAME, &[format]].concat();
+/// The request header in which a client names the newest format that it reads.
+pub const FORMAT_HEADER: &str = "vault-backup-format";
+
+/// Each release reads its own format and all earlier ones.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum BackupFormat {
+    /// Of release 0.1.0. Its version is 1, too, but no checksum follows.
+    V0 = 0,
+    /// Of release 0.2.0.
+    V1 = 1,
+    /// Of release 0.3.0. Adds leases, and the create revision and version of each key.
+    V2 = 2,
+}
+
+impl BackupFormat {
+    pub const NEWEST: Self = Self::V2;
+
+    /// The newest one for a client that reads formats up to this number.
+    pub fn up_to(number: u8) -> Self {
+        match number {
+            0 => Self::V0,
+            1 => Self::V1,
+            _ => Self::NEWEST,
+        }
+    }
+
+    pub(super) fn magic(self) -> Vec<u8> {
+        match self {
+            Self::V0 => [NAME, &[1]].concat(),
+            Self::V1 | Self::V2 => magic(self as u8),
+        }
+    }
+}
+
+pub(super) fn magic(version: u8) -> Vec<u8> {
+    let mut magic = [NAME, &[version]].concat();
     magic.extend(crc32c::crc32c(&magic).to_be_bytes());
     magic
 }

@@ -1,6 +1,8 @@
 //! The header of a backup: lines of `name: value`, readable with `head`.
 
+use super::format::BackupFormat;
 use crate::key::Revision;
+use crate::version;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BackupHeader {
@@ -17,9 +19,23 @@ pub struct BackupHeader {
     pub cluster_version: u32,
     /// Unix time by the node's clock.
     pub created_ms: u64,
+    /// What the cluster had and the format cannot hold, in words.
+    pub omitted: Option<String>,
 }
 
 impl BackupHeader {
+    /// For format 0 or 1, of a cluster that has more than they hold. Releases before 0.3.0 can restore it.
+    pub(super) fn reduced(&self, has_leases: bool) -> Self {
+        let mut header = Self { cluster_version: version::HISTORY - 1, ..self.clone() };
+        let mut omitted = "create revisions and versions of keys".to_owned();
+        if has_leases {
+            omitted.push_str("; leases, so their keys will not expire");
+            // The commands of those releases print this field, and none that they do not know.
+            header.version.push_str(" (leases are omitted: use vaultdb 0.3.0 or later to back them up)");
+        }
+        Self { omitted: Some(omitted), ..header }
+    }
+
     pub(super) fn encode(&self) -> Vec<u8> {
         // A line break would begin another field.
         let one_line = |text: &str| text.replace(['\r', '\n'], " ");
@@ -33,11 +49,12 @@ impl BackupHeader {
             ("cluster_version", self.cluster_version.to_string()),
             ("created_ms", self.created_ms.to_string()),
         ];
-        lines.iter().map(|(name, value)| format!("{name}: {value}\n")).collect::<String>().into_bytes()
+        let lines = lines.into_iter().chain(self.omitted.as_deref().map(|text| ("omitted", one_line(text))));
+        lines.map(|(name, value)| format!("{name}: {value}\n")).collect::<String>().into_bytes()
     }
 
     /// Ignores unknown names, which a later version may add.
-    pub(super) fn decode(bytes: &[u8]) -> Result<Self, String> {
+    pub(super) fn decode(bytes: &[u8], format: BackupFormat) -> Result<Self, String> {
         let text = std::str::from_utf8(bytes).map_err(|error| format!("the header is not text: {error}"))?;
         let find = |name: &str| {
             let value = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(": "));
@@ -54,9 +71,14 @@ impl BackupHeader {
             revision: number("revision")?,
             term: number("term")?,
             log_index: number("log_index")?,
-            cluster_version: u32::try_from(number("cluster_version")?)
-                .map_err(|_| "the cluster_version in the header is not a version")?,
+            cluster_version: match format {
+                // Release 0.1.0 had none.
+                BackupFormat::V0 => version::UNSET,
+                _ => u32::try_from(number("cluster_version")?)
+                    .map_err(|_| "the cluster_version in the header is not a version")?,
+            },
             created_ms: number("created_ms")?,
+            omitted: find("omitted").ok().map(str::to_owned),
         })
     }
 }
@@ -76,20 +98,22 @@ mod tests {
             log_index: 9,
             cluster_version: 1,
             created_ms: u64::MAX,
+            omitted: Some("leases".into()),
         };
+        let decode = |bytes: &[u8]| BackupHeader::decode(bytes, BackupFormat::NEWEST);
         let mut bytes = header.encode();
-        let found = BackupHeader::decode(&bytes).expect("valid");
+        let found = decode(&bytes).expect("valid");
         assert_eq!(found, BackupHeader { node: "n revision: 8".into(), ..header });
         bytes.extend_from_slice(b"colour: red\n");
-        assert_eq!(BackupHeader::decode(&bytes), Ok(found));
+        assert_eq!(decode(&bytes), Ok(found));
         let text = String::from_utf8(bytes).expect("text");
         for (line, expected) in
             [("revision: 7", "no revision"), ("term: 2", "no term"), ("node: ", "no node")]
         {
-            let refused = BackupHeader::decode(text.replace(line, "x: ").as_bytes()).expect_err(line);
+            let refused = decode(text.replace(line, "x: ").as_bytes()).expect_err(line);
             assert!(refused.contains(expected), "{refused}");
         }
-        let refused = BackupHeader::decode(text.replace("term: 2", "term: -2").as_bytes());
+        let refused = decode(text.replace("term: 2", "term: -2").as_bytes());
         assert_eq!(refused, Err("term in the header is \"-2\"".into()));
     }
 }

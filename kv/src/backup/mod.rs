@@ -8,7 +8,7 @@ mod header;
 
 pub use decode::{BackupDamage, BackupDecoder, DecodeError, Piece, Record};
 pub use encode::{encode_record, BackupEncoder};
-pub use format::BackupSummary;
+pub use format::{BackupFormat, BackupSummary, FORMAT_HEADER};
 pub use header::BackupHeader;
 
 #[cfg(test)]

@@ -14,8 +14,9 @@ fn header() -> BackupHeader {
         revision: 9,
         term: 2,
         log_index: 12,
-        cluster_version: 1,
+        cluster_version: 2,
         created_ms: 5,
+        omitted: None,
     }
 }
 
@@ -52,11 +53,15 @@ fn block(records: &[Record]) -> Vec<u8> {
     out
 }
 
-/// With two records in each block.
 fn backup_of(header: &BackupHeader, records: &[Record]) -> Vec<u8> {
-    let mut encoder = BackupEncoder::default();
-    let mut out = encoder.begin(header);
-    if records.iter().any(|(_, found)| found.lease.is_some()) {
+    let has_leases = records.iter().any(|(_, found)| found.lease.is_some());
+    backup_in(BackupFormat::NEWEST, has_leases, header, records)
+}
+
+/// With two records in each block.
+fn backup_in(format: BackupFormat, has_leases: bool, header: &BackupHeader, records: &[Record]) -> Vec<u8> {
+    let (mut encoder, mut out) = BackupEncoder::begin(header, format, has_leases);
+    if has_leases && encoder.holds_leases() {
         out.extend(encoder.leases(&[lease()]));
     }
     for part in records.chunks(2) {
@@ -107,7 +112,7 @@ fn decoding_returns_what_was_encoded() {
 /// Otherwise old backups would be unreadable.
 #[test]
 fn the_format_does_not_change() {
-    let bytes = backup_of(&header(), &records()[1..2]);
+    let bytes = backup_of(&BackupHeader { cluster_version: 1, ..header() }, &records()[1..2]);
     let text =
         "cluster_id: c-1\nnode: node0\nversion: 0.1.0\nrevision: 9\nterm: 2\nlog_index: 12\ncluster_version: 1\ncreated_ms: 5\n";
     assert_eq!(&bytes[..25], b"VaultDB backup\n\x01\x90\x71\x08\x66H\0\0\0\x6e");
@@ -116,11 +121,36 @@ fn the_format_does_not_change() {
     assert_eq!(&block[..21], b"B\0\0\0\x10\0\x01\0\0\0\x01\0\0\0\0\0\0\0\x03a1");
     assert_eq!(&block[25..30], b"T\0\0\0\x30");
 
-    let bytes = backup_of(&BackupHeader { cluster_version: 2, ..header() }, &records()[2..3]);
+    let bytes = backup_of(&header(), &records()[2..3]);
     let record =
         [&b"\x80\x02\0\0\0\x02"[..], [4, 2, 3].map(u64::to_be_bytes).as_flattened(), b"ab\xff\0"].concat();
     assert_eq!((bytes[15], &bytes[25 + text.len() + 9..][..record.len()]), (2, &record[..]));
     assert_eq!(decode(&bytes).expect("valid").1, records()[2..3]);
+}
+
+#[test]
+fn older_formats_keep_every_key_and_name_what_they_omit() {
+    let plain = |(key, stored): Record| {
+        (key, Versioned { created: stored.revision, version: 1, lease: None, ..stored })
+    };
+    let plain: Vec<Record> = records().into_iter().map(plain).collect();
+    for (format, beginning, cluster_version) in [
+        (BackupFormat::V0, &b"VaultDB backup\n\x01H"[..], 0),
+        (BackupFormat::V1, b"VaultDB backup\n\x01\x90", 1),
+    ] {
+        let bytes = backup_in(format, true, &header(), &records());
+        assert!(bytes.starts_with(beginning), "{format:?}");
+        let (found, keys, _) = decode(&bytes).expect("valid");
+        assert_eq!((found.cluster_version, &keys), (cluster_version, &plain));
+        assert!(
+            found.omitted.is_some_and(|text| text.contains("leases")) && found.version.contains("leases")
+        );
+
+        let (found, keys, _) = decode(&backup_in(format, false, &header(), &records())).expect("valid");
+        assert_eq!(keys, plain[..3], "the lease of the last key has ended");
+        assert_eq!(found.omitted.as_deref(), Some("create revisions and versions of keys"));
+        assert_eq!(found.version, header().version);
+    }
 }
 
 #[test]
@@ -131,7 +161,12 @@ fn another_version_is_no_damage() {
 
 #[test]
 fn every_flipped_bit_and_every_truncation_is_detected() {
-    let whole = backup_of(&header(), &records());
+    for format in [BackupFormat::V0, BackupFormat::V1, BackupFormat::V2] {
+        detects_damage(backup_in(format, true, &header(), &records()));
+    }
+}
+
+fn detects_damage(whole: Vec<u8>) {
     for at in 0..whole.len() {
         let refused = decode(&whole[..at]).expect_err("cut off");
         assert_eq!(refused.offset, at as u64, "{refused}");

@@ -1,9 +1,12 @@
-//! `GET /v1/snapshot`: a backup of one revision.
+//! `GET /v1/snapshot`: a backup of one revision, in a format that the client can read.
 
-use actix_web::http::header::{HeaderValue, CONTENT_DISPOSITION};
+use actix_web::http::header::{
+    HeaderMap, HeaderValue, ACCEPT, AUTHORIZATION, CONTENT_DISPOSITION, USER_AGENT,
+};
 use vaultdb_actors::{Backup, Padding};
+use vaultdb_kv::backup::{BackupFormat, FORMAT_HEADER};
 
-use crate::problem::Problem;
+use crate::problem::{Code, Problem};
 use crate::response::reply::{Content, Media, Reply};
 use crate::worker::{Call, Worker};
 
@@ -15,6 +18,7 @@ pub(crate) async fn backup(worker: &Worker, call: Call<'_>, head_only: bool) -> 
         Some(_) => worker.admit_read(&params)?,
     };
     call.check_can_stream()?;
+    let asked = asked_format(call.http.headers())?;
     let deadline = call.deadline(&params, worker.shared.options.request_timeout);
     let freshness = params.freshness(worker.shared.options.read_consistency)?;
     let begun = Backup::begin(&worker.node, freshness, deadline).await;
@@ -23,7 +27,8 @@ pub(crate) async fn backup(worker: &Worker, call: Call<'_>, head_only: bool) -> 
     let content = if head_only {
         Content::Omitted
     } else {
-        let blocks = backup.stream(&worker.node, deadline - call.started, Padding::None);
+        let format = asked.unwrap_or_else(|| implied_format(call.http.headers(), backup.has_leases));
+        let blocks = backup.stream(&worker.node, format, deadline - call.started, Padding::None);
         Content::stream_blocks(
             blocks.map_err(|overload| Problem::from(overload).of_read(freshness.consistency))?,
         )
@@ -32,4 +37,26 @@ pub(crate) async fn backup(worker: &Worker, call: Call<'_>, head_only: bool) -> 
     let disposition = HeaderValue::try_from(disposition).expect("digits are valid");
     let reply = Reply::new(Media::Raw, content).at(revision).of_read(freshness.consistency);
     Ok(reply.with_header(CONTENT_DISPOSITION, disposition))
+}
+
+fn asked_format(headers: &HeaderMap) -> Result<Option<BackupFormat>, Problem> {
+    let Some(value) = headers.get(FORMAT_HEADER) else { return Ok(None) };
+    let number = value.to_str().ok().and_then(|text| text.parse().ok());
+    let detail = "Vault-Backup-Format must be the number of a format, such as 2";
+    number
+        .map(|number| Some(BackupFormat::up_to(number)))
+        .ok_or_else(|| Problem::new(Code::InvalidParameter, detail))
+}
+
+/// For the clients of releases that did not ask. This never returns a format after 2.
+fn implied_format(headers: &HeaderMap, has_leases: bool) -> BackupFormat {
+    match headers.get(USER_AGENT).map_or(&[][..], HeaderValue::as_bytes) {
+        // Tokens came with format 2.
+        _ if headers.contains_key(AUTHORIZATION) => BackupFormat::V2,
+        b"vaultdb" => BackupFormat::V0,
+        // Release 0.3.0 reports this version, too, but sends no `Accept`.
+        b"vaultdb/0.2.0" if headers.contains_key(ACCEPT) => BackupFormat::V1,
+        agent if agent.starts_with(b"vaultdb/") || has_leases => BackupFormat::V2,
+        _ => BackupFormat::V1,
+    }
 }
