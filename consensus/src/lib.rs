@@ -6,7 +6,7 @@
 //!
 //! Each module uses only those before it in this order: `api`, `identity`, `other_clusters`, `log_entry`, `transport`,
 //! `write_latency`, `snapshot`, `raft`, `options`, `context`, `write`, `read_index`, `lease`, `leader_call`, `leadership`, `membership`, `repair`,
-//! `status`, `log_compaction`, `stores`, `offline`, `raft_service`, `start`, `handle`, `bootstrap`.
+//! `status`, `log_compaction`, `migration`, `stores`, `offline`, `raft_service`, `start`, `handle`, `bootstrap`.
 
 pub mod api;
 pub mod bootstrap;
@@ -21,6 +21,7 @@ mod lease;
 mod log_compaction;
 mod log_entry;
 mod membership;
+mod migration;
 pub mod offline;
 mod options;
 mod other_clusters;

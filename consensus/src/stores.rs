@@ -7,6 +7,7 @@ use vaultdb_storage::log::LogStore;
 use vaultdb_storage::{DiskLog, LogOptions, MemLog, StateMachine, StorageError, StoreOptions};
 
 use crate::log_entry::LogPayload;
+use crate::migration;
 use crate::options::NodeOptions;
 use crate::transport::tls::TlsError;
 
@@ -74,7 +75,8 @@ pub(crate) fn open_on_disk(
     log: LogOptions,
     store: StoreOptions,
 ) -> Result<(DiskLog<LogPayload>, StateMachine), StorageError> {
-    // First, since the cluster version tells whether this release knows the formats of the rest.
+    migration::finish(data_dir, &wal_dir(data_dir), &log, &store)?;
+    // Before the log, since the cluster version tells whether this release knows the formats of the rest.
     StateMachine::check_formats(data_dir, &store)?;
     let log = DiskLog::open(&wal_dir(data_dir), log)?;
     Ok((log, StateMachine::open(data_dir, store)?))

@@ -25,8 +25,11 @@ pub const CLOCK_JUMPS: u32 = 3;
 pub const ABILITIES: u32 = 3;
 /// The first version in which each request for a lock writes its key, even if it exists.
 pub const LOCK_CLAIMS: u32 = 3;
+/// The first version with which the state hash begins again if the cluster had no version before. Nodes that ran release 0.1.0
+/// have hashed memberships in another encoding, each as far as it had applied the log.
+pub const HASH_RESTART: u32 = 3;
 
-/// The cluster version of a new cluster until its first leader sets it. Every release supports it.
+/// The cluster version of a new cluster, or one of release 0.1.0, until a leader sets it. Every release supports it.
 pub const UNSET: u32 = 0;
 
 /// The cluster versions that a node supports.

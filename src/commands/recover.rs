@@ -70,11 +70,16 @@ impl Recover {
         let survivor =
             Survivor::open(&config.data_dir, &config.id, store_options(&config), log_options(&config))?;
         let addr = address(&config, survivor.facts());
+        let is_converted = survivor.facts().is_converted;
+        if is_converted {
+            print("The directory is converted, as by the start of a node: release 0.1.0 cannot open it any more.\n")?;
+        }
         print(explain(survivor.facts(), &addr))?;
         if !yes && !confirm("leave the old cluster permanently")? {
-            return Err(Failure::Other(
-                "nothing was changed: answer yes, or pass --yes, to create the new cluster".into(),
-            ));
+            return Err(Failure::Other(format!(
+                "nothing {}was changed: answer yes, or pass --yes, to create the new cluster",
+                if is_converted { "else " } else { "" }
+            )));
         }
         let cluster_id = survivor.force_new_cluster(&addr, bump_revision)?;
         print(format!(

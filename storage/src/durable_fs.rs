@@ -45,7 +45,9 @@ pub fn write_atomic(dir: &Path, name: &str, content: &[u8]) -> Result<(), Storag
         failpoint::reach("pointer-before-rename");
         fs::rename(&temporary, &path)
     };
-    write().map_err(StorageError::io(format!("cannot write {}", path.display())))?;
+    // On a full disk, the part that was written takes the last space.
+    let written = write().inspect_err(|_| drop(fs::remove_file(&temporary)));
+    written.map_err(StorageError::io(format!("cannot write {}", path.display())))?;
     sync(dir)
 }
 

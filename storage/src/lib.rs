@@ -14,6 +14,7 @@ mod durable_fs;
 mod engine;
 mod error;
 mod history;
+pub mod migration;
 mod options;
 mod snapshot;
 mod state;

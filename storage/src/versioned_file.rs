@@ -13,7 +13,7 @@ use crate::durable_fs;
 use crate::error::StorageError;
 
 /// Field with the version of the format.
-const FORMAT: &str = "format";
+pub(crate) const FORMAT: &str = "format";
 /// Field with the CRC-32 of the compact JSON of all other fields, in hexadecimal.
 const CHECKSUM: &str = "crc32";
 
@@ -36,16 +36,23 @@ impl VersionedFile {
     /// Reads the file in `dir`; `None` if there is none.
     pub fn load<T: DeserializeOwned>(&self, dir: &Path) -> Result<Option<T>, StorageError> {
         let path = dir.join(self.name);
-        let Some(bytes) = durable_fs::if_exists(&path, fs::read(&path))? else { return Ok(None) };
+        let Some(mut value) = load_checked(&path)? else { return Ok(None) };
         let path = path.display();
-        let mut value: Value =
-            serde_json::from_slice(&bytes).map_err(|error| StorageError::corrupt(&path, error))?;
-        if remove(&mut value, CHECKSUM) != Some(checksum(&value)) {
-            return Err(StorageError::corrupt(path, "its checksum does not match"));
-        }
         let format = remove(&mut value, FORMAT).and_then(|format| format.as_u64());
         StorageError::check_format(&path, format.unwrap_or_default(), self.format)?;
         serde_json::from_value(value).map(Some).map_err(|error| StorageError::unknown_format(path, error))
+    }
+}
+
+/// All fields but the checksum, which matches; `None` if there is no file.
+pub(crate) fn load_checked(path: &Path) -> Result<Option<Value>, StorageError> {
+    let Some(bytes) = durable_fs::if_exists(path, fs::read(path))? else { return Ok(None) };
+    let path = path.display();
+    let mut value: Value =
+        serde_json::from_slice(&bytes).map_err(|error| StorageError::corrupt(&path, error))?;
+    match remove(&mut value, CHECKSUM) == Some(checksum(&value)) {
+        true => Ok(Some(value)),
+        false => Err(StorageError::corrupt(path, "its checksum does not match")),
     }
 }
 

@@ -6,7 +6,7 @@ mod store;
 
 use proptest::prelude::*;
 use store::{at, key, op, open, refused, set, tiny, transfer, value};
-use vaultdb_kv::{Command, Key};
+use vaultdb_kv::{version, Command, Key};
 use vaultdb_storage::{Checkpoint, Op, StateMachine};
 
 fn now(store: &StateMachine) -> Checkpoint {
@@ -151,4 +151,22 @@ fn state_without_keys_can_be_flipped() {
     store.apply(&[(at(2), Op::Command(Command::Set { pairs }.into()))]).unwrap();
     store.flip_state().unwrap();
     assert_eq!(store.get(&Key::new("empty").unwrap()).unwrap().unwrap().value.len(), 0);
+}
+
+/// Nodes of release 0.1.0 arrive with different hashes. The clusters of releases 0.2.0 and 0.3.0 never begin again.
+#[test]
+fn hash_begins_again_with_the_first_version() {
+    let agree = |versions: &[u32]| {
+        let [a, b] = ["one encoding", "another"].map(|membership| {
+            let store = StateMachine::in_memory(tiny());
+            store.apply(&[(at(1), Op::Membership(membership.into()))]).unwrap();
+            for (index, to) in (2..).zip(versions) {
+                store.apply(&[(at(index), Op::Command(Command::RaiseVersion { to: *to }.into()))]).unwrap();
+            }
+            now(&store)
+        });
+        a == b
+    };
+    assert!(agree(&[version::HASH_RESTART]));
+    assert!(!agree(&[1]) && !agree(&[2]) && !agree(&[2, version::HASH_RESTART]));
 }

@@ -11,7 +11,7 @@ use crate::bootstrap::options::BootOptions;
 use crate::repair::known_members::Members;
 use crate::repair::quarantine::{self, Phase, QuarantineError, Rebuild};
 use crate::transport::{Tcp, TcpAccept};
-use crate::{Consensus, ConsensusConfig};
+use crate::{migration, Consensus, ConsensusConfig};
 
 /// How long a node with corrupt data waits for a majority of the others, which may be starting as well. Its next start asks
 /// again.
@@ -20,6 +20,7 @@ const MAJORITY_WAIT_MAX: Duration = Duration::from_secs(10);
 /// Waits for as long as it takes to join or form a cluster.
 pub async fn boot(options: BootOptions) -> Result<Consensus, BootError> {
     if let Some(dir) = &options.node.data_dir {
+        migration::begin(dir)?;
         // The running node replaces this file.
         Members::load(dir)?;
     }

@@ -14,6 +14,7 @@ use super::error::{durably, OfflineError};
 use super::revision_jump::{revision_jump, OldState};
 use crate::identity::Identity;
 use crate::log_entry::{self, LogPayload, MembershipRecord, SharedCommand};
+use crate::migration;
 use crate::other_clusters::OtherClusters;
 use crate::raft::log_storage::READ_BYTES_MAX;
 use crate::repair::quarantine::{self, Phase, QUARANTINED};
@@ -47,6 +48,8 @@ pub struct SurvivorFacts {
     pub last_log: Option<LogId>,
     /// The new cluster's id, if an earlier command was interrupted after it chose one.
     pub begun: Option<String>,
+    /// Opening the directory has converted it from the format of release 0.1.0.
+    pub is_converted: bool,
 }
 
 fn refused(data_dir: &Path, reason: &str) -> OfflineError {
@@ -66,6 +69,7 @@ impl Survivor {
         log: LogOptions,
     ) -> Result<Self, OfflineError> {
         let refused = |reason: &str| refused(data_dir, reason);
+        let is_converted = migration::begin(data_dir)?;
         // Before the identity, which is a new one after the data were set aside.
         check_quarantine(data_dir)?;
         let identity = Identity::load(data_dir, name)?
@@ -98,6 +102,7 @@ impl Survivor {
             committed: log.committed().max(applied),
             last_log: log.bounds().last.max(applied),
             begun,
+            is_converted,
         };
         Ok(Self { data_dir: data_dir.into(), identity, node_id, log, store, facts, skipped_revisions })
     }

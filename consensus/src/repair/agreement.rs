@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use parking_lot::Mutex;
+use vaultdb_kv::version::UNSET;
 use vaultdb_kv::NodeId;
 use vaultdb_storage::{Checkpoint, StateHash};
 
@@ -44,7 +45,8 @@ pub fn compare(
         .iter()
         .map(|(id, list)| (*id, list.iter().take(CHECKPOINTS_MAX).map(|c| (c.index, *c)).collect()))
         .collect();
-    let mut own: Vec<&Checkpoint> = own.iter().collect();
+    // Until a cluster of release 0.1.0 has a version, equal replicas can have different hashes.
+    let mut own: Vec<&Checkpoint> = own.iter().filter(|checkpoint| checkpoint.version != UNSET).collect();
     own.sort_by_key(|checkpoint| checkpoint.index);
     let is_with_most = |ids: &BTreeSet<NodeId>| {
         let count = |id: &&NodeId| **id == me || answered.contains(id);
@@ -224,6 +226,12 @@ mod tests {
         let other = [Checkpoint { version: 2, ..at(7, 2) }];
         let findings = compared(&[at(7, 1)], &[(2, &other), (3, &other)], &[&[1, 2, 3]]);
         assert_eq!(findings, Findings::default());
+    }
+
+    #[test]
+    fn hashes_without_a_version_are_not_compared() {
+        let [own, other] = [1, 2].map(|hash| [Checkpoint { version: UNSET, ..at(7, hash) }]);
+        assert_eq!(compared(&own, &[(2, &other), (3, &other)], &[&[1, 2, 3]]), Findings::default());
     }
 
     /// Different indexes are not compared; of several indexes the first difference and

@@ -18,15 +18,16 @@ use crate::error::StorageError;
 use crate::types::AppliedState;
 use crate::versioned_file::VersionedFile;
 
-const POINTER: VersionedFile = VersionedFile { name: "CURRENT-GENERATION", format: 1 };
+pub(crate) const ENGINE_DIR: &str = "rocksdb";
+pub(crate) const POINTER: VersionedFile = VersionedFile { name: "CURRENT-GENERATION", format: 1 };
 const FIRST: u64 = 1;
 /// Files that RocksDB never changes once they are written, so that a hard link is a copy.
 pub(crate) const IMMUTABLE_SUFFIX: &str = ".sst";
 
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Pointer {
-    generation: u64,
+pub(crate) struct Pointer {
+    pub(crate) generation: u64,
 }
 
 pub(crate) struct Generations {
@@ -145,12 +146,16 @@ impl Generations {
     }
 
     fn path(&self, number: u64) -> PathBuf {
-        self.dir.join(format!("{number:06}"))
+        path(&self.dir, number)
     }
 
     fn numbers(&self) -> Result<Vec<u64>, StorageError> {
         Ok(durable_fs::names(&self.dir)?.iter().filter_map(|name| name.parse().ok()).collect())
     }
+}
+
+pub(crate) fn path(dir: &Path, generation: u64) -> PathBuf {
+    dir.join(format!("{generation:06}"))
 }
 
 /// Copies a database that is not open, durably.

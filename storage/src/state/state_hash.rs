@@ -24,7 +24,8 @@ const CHECKPOINT_INTERVAL: u64 = 1024;
 /// With the interval above this bounds how far apart nodes may be and still be compared.
 const CHECKPOINTS_MAX: usize = 64;
 
-/// The hash of all entries since the cluster was created or restored from a backup.
+/// The hash of all entries since the cluster was created or restored from a backup, or since the
+/// [`HASH_RESTART`](vaultdb_kv::version::HASH_RESTART).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Default, Serialize, Deserialize)]
 pub struct StateHash(pub u64);
 

@@ -14,7 +14,7 @@ use super::lease_writes::LeaseWrites;
 use crate::error::{ReadFailure, StorageError};
 use crate::state::changes::{Changes, Metadata, Registration};
 use crate::state::idempotency::{IdempotencyChanges, IdempotencyLimits};
-use crate::state::state_hash::{Checkpoint, Checkpoints};
+use crate::state::state_hash::{Checkpoint, Checkpoints, StateHash};
 use crate::state::timeline::Origin;
 use crate::types::{LogId, Op};
 
@@ -144,9 +144,13 @@ impl<'b, 'e> Evaluation<'b, 'e> {
     }
 
     fn raise_version(&mut self, to: u32) -> Result<(), ReadFailure> {
+        let from = self.changes.version.unwrap_or(self.before.applied.version);
         // An earlier leader may have proposed the same.
-        if to > self.changes.version.unwrap_or(self.before.applied.version) {
+        if to > from {
             self.changes.version = Some(to);
+        }
+        if from == version::UNSET && to >= version::HASH_RESTART {
+            self.changes.hash = StateHash::default();
         }
         if to >= version::HISTORY && self.keys.history.is_none() {
             self.keys.begin_history()?;

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 
 use super::store_state::StoreState;
 use crate::durable_fs;
-use crate::engine::generations::Generations;
+use crate::engine::generations::{Generations, ENGINE_DIR};
 use crate::engine::memory::MemoryEngine;
 use crate::engine::rocksdb::settings;
 use crate::engine::write_behind::WriteBehindEngine;
@@ -22,7 +22,6 @@ use crate::snapshot::scrub;
 use crate::state::changes::Metadata;
 use crate::types::Throttle;
 
-const ENGINE_DIR: &str = "rocksdb";
 const SNAPSHOTS_DIR: &str = "snapshots";
 /// The only file of a snapshot of an in-memory node.
 const MEMORY_FILE: &str = "memory-snapshot";

@@ -21,7 +21,7 @@ pub(crate) mod rules;
 mod scrub;
 pub(crate) mod sector;
 mod sector_reader;
-mod segment;
+pub(crate) mod segment;
 mod segment_allocator;
 mod shared;
 pub mod sim_disk;

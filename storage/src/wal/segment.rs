@@ -31,7 +31,7 @@ pub(super) fn name(number: u64) -> String {
     format!("{number:0DIGITS$}{SUFFIX}")
 }
 
-pub(super) fn parse_name(name: &str) -> Option<u64> {
+pub(crate) fn parse_name(name: &str) -> Option<u64> {
     let digits = name.strip_suffix(SUFFIX)?;
     let is_canonical = digits.len() >= DIGITS && digits.bytes().all(|byte| byte.is_ascii_digit());
     digits.parse().ok().filter(|_| is_canonical)

@@ -226,6 +226,12 @@ impl RocksEngine {
         Ok(())
     }
 
+    /// For changes that no log entry repeats after a crash.
+    pub(crate) fn write_durably(&self, batch: WriteBatch) -> Result<(), StorageError> {
+        self.db.write_opt(batch, &self.write_options)?;
+        self.flush()
+    }
+
     /// Everything written so far, unaffected by later writes.
     pub(crate) fn view(&self) -> Result<RocksView<'_>, StorageError> {
         RocksView::new(&self.db)
