@@ -1,13 +1,14 @@
 #!/usr/bin/env bash
-# Builds the last release in scripts/releases.txt for tests/cluster/upgrade.rs, unless that was done before. Prints the reason if it
-# cannot.
+# Usage: scripts/previous-release.sh [VERSION]
+# Builds a release of scripts/releases.txt, unless that was done before: by default the last one, for tests/cluster/upgrade.rs. Prints
+# the reason if it cannot.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/build-env.sh
 
-read -r release commit < <(grep -v '^#' scripts/releases.txt | tail -n 1) || true
+read -r release commit < <(awk -v version="${1:-}" '!/^#/ && (version == "" || $1 == version)' scripts/releases.txt | tail -n 1) || true
 if [ -z "${commit:-}" ]; then
-    echo "scripts/releases.txt names no release yet"
+    echo "scripts/releases.txt names no release ${1:-yet}"
     exit
 fi
 target="${CARGO_TARGET_DIR:-target}"

@@ -28,6 +28,7 @@ mod examples;
 mod failpoints;
 mod faults;
 mod foreign_pages;
+mod frozen_data;
 mod handover;
 mod history;
 mod http_contract;

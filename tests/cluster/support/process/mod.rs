@@ -4,6 +4,7 @@ pub mod browser;
 pub mod cluster;
 pub mod commands;
 pub mod etcdctl;
+pub mod frozen;
 pub mod links;
 pub mod node;
 pub mod page;

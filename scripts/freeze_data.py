@@ -1,0 +1,251 @@
+#!/usr/bin/env python3
+"""Writes the data directories and the backup of a release to tests/releases/VERSION/, with that release's own binary.
+
+Usage: scripts/freeze_data.py VERSION [BINARY]
+
+Without BINARY, scripts/previous-release.sh builds it. tests/releases/README.md describes the files.
+"""
+
+import http.client
+import json
+import os
+import signal
+import ssl
+import subprocess
+import sys
+import tarfile
+import tempfile
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+from urllib.parse import quote
+
+ROOT = Path(__file__).resolve().parent.parent
+# The data keeps these addresses, and the tests reserve them. No other program is likely to use this part of loopback.
+HOST = "127.86.68.1"
+HTTP_PORT, RAFT_PORT = 13860, 13870
+# That of the secure clusters in tests/cluster.
+CLUSTER_SECRET = "0123456789abcdef0123456789abcdef"
+WAIT_SECONDS_MAX = 60
+CENTURY = "876000h"
+SETTINGS = {
+    "VAULTDB_SNAPSHOT_LOGS_SINCE_LAST": "80",
+    "VAULTDB_SNAPSHOT_LOGS_TO_KEEP": "10",
+    "VAULTDB_WAL_SEGMENT_BYTES": "64KiB",
+    "VAULTDB_BALLAST_BYTES": "0",
+}
+
+Json = dict[str, Any]
+
+
+def wait_until(what: str, condition: Callable[[], object]) -> None:
+    deadline = time.monotonic() + WAIT_SECONDS_MAX
+    while time.monotonic() < deadline:
+        try:
+            if condition():
+                return
+        except (OSError, KeyError, RuntimeError):
+            pass  # The node is still starting.
+        time.sleep(0.05)
+    raise SystemExit(f"not within {WAIT_SECONDS_MAX} s: {what}")
+
+
+class Cluster:
+    """Nodes of one release. Requests go to node0."""
+
+    def __init__(self, binary: Path, directory: Path, version: str) -> None:
+        self.binary, self.directory = binary, directory
+        # Release 0.3.0 added the history, leases, tokens and TLS.
+        self.is_recent = [int(part) for part in version.split(".")] >= [0, 3, 0]
+        self.processes: dict[int, subprocess.Popen[bytes]] = {}
+        self.env = dict(SETTINGS)
+        (directory / "secret").write_text(CLUSTER_SECRET)
+        (directory / "secret").chmod(0o600)
+
+    def run(self, *args: str) -> str:
+        return subprocess.check_output([self.binary, *args], cwd=self.directory, env=self.env, text=True).strip()
+
+    def start(self, node: int, *flags: str) -> None:
+        args = ["-id", f"node{node}", "-haddr", f"{HOST}:{HTTP_PORT + node}", "-raddr", f"{HOST}:{RAFT_PORT + node}", *flags]
+        args += ["-join", f"{HOST}:{HTTP_PORT}"] if node else []
+        args += ["--cluster-secret-file", "secret"] if self.is_recent else []
+        # The directory is relative, so that no file has a path of this machine.
+        self.processes[node] = subprocess.Popen([self.binary, *args, f"node{node}"], cwd=self.directory, env=SETTINGS)
+        wait_until(f"node{node} is ready", lambda: self.send("GET", "/readyz", node=node))
+        if self.is_recent and not node:
+            self.env |= {"VAULTDB_TOKEN": self.run("token", "admin", "node0"), "VAULTDB_TLS_CA": "node0/ca.pem"}
+
+    def stop(self, node: int, how: signal.Signals) -> None:
+        process = self.processes.pop(node)
+        process.send_signal(how)
+        process.wait(WAIT_SECONDS_MAX)
+
+    def send(
+        self, method: str, path: str, body: bytes = b"", headers: dict[str, str] | None = None, node: int = 0, status: int = 200
+    ) -> tuple[http.client.HTTPMessage, bytes]:
+        connection = http.client.HTTPConnection(HOST, HTTP_PORT + node, WAIT_SECONDS_MAX)
+        if self.is_recent:
+            context = ssl.create_default_context(cafile=self.directory / "node0/ca.pem")
+            connection = http.client.HTTPSConnection(HOST, HTTP_PORT + node, timeout=WAIT_SECONDS_MAX, context=context)
+        token = {"Authorization": f"Bearer {self.env['VAULTDB_TOKEN']}"} if "VAULTDB_TOKEN" in self.env else {}
+        try:
+            connection.request(method, path, body or None, token | (headers or {}))
+            response = connection.getresponse()
+            answer = response.read()
+        finally:
+            connection.close()
+        if response.status != status:
+            raise RuntimeError(f"{method} {path}: {response.status} {answer!r}")
+        return response.headers, answer
+
+    def call(self, method: str, path: str, body: Json | None = None, node: int = 0) -> Json:
+        answer: Json = json.loads(self.send(method, path, json.dumps(body).encode() if body else b"", node=node)[1])
+        return answer
+
+    def raft(self, field: str) -> list[int]:
+        return [self.call("GET", "/status", node=node)["raft"][field] for node in self.processes]
+
+    def wait_applied(self) -> None:
+        wait_until("all nodes have applied the log", lambda: len({*self.raft("applied"), *self.raft("last_log")}) == 1)
+
+
+@contextmanager
+def running(binary: Path, version: str, voters: int) -> Iterator[Cluster]:
+    with tempfile.TemporaryDirectory() as directory:
+        cluster = Cluster(binary, Path(directory), version)
+        try:
+            for node in range(voters):
+                cluster.start(node)
+            yield cluster
+        finally:
+            for node in list(cluster.processes):
+                cluster.stop(node, signal.SIGKILL)
+
+
+def write_round(cluster: Cluster, name: str, secrets: dict[str, str]) -> None:
+    """Uses each kind of write that the release has."""
+    for key, value in [(b"text", "grün"), (b"empty", ""), (b"deleted", "x"), (b"\xff\x00", "key")]:
+        cluster.send("PUT", f"/v1/kv/{name}/{quote(key)}", value.encode())
+    cluster.send("PUT", f"/v1/kv/{name}/bytes", b"\x00\xfe\xff", {"If-None-Match": "*"})
+    cluster.send("PUT", f"/v1/kv/{name}/bytes", b"refused", {"If-None-Match": "*"}, status=412)
+    cluster.send("PUT", f"/v1/kv/{name}/once", b"once", {"Idempotency-Key": name})
+    cluster.call("POST", "/key", {f"{name}/batch": "1", "overwritten": name})
+    cluster.call("DELETE", f"/v1/kv/{name}/deleted")
+    if cluster.is_recent:
+        cluster.send("PUT", f"/v1/kv/{name}/leased?ttl={CENTURY}", b"leased")
+        cluster.call("DELETE", "/v1/leases/" + cluster.call("PUT", f"/v1/kv/{name}/revoked?ttl=1h")["lease"])
+        cluster.call("DELETE", f"/v1/kv?prefix={name}/batch")
+        for token in [name, f"{name}-revoked"]:
+            secrets[token] = cluster.call("POST", "/v1/tokens", {"name": token, "read": [f"{name}/"]})["token"]
+        cluster.call("DELETE", f"/v1/tokens/{name}-revoked")
+
+
+def fill(cluster: Cluster, secrets: dict[str, str]) -> None:
+    """Leaves a snapshot that has a permanent learner, and a log after it that removes the learner."""
+
+    def add_entry(size: int) -> None:
+        """A write whose condition fails is in the log, but not in the history."""
+        cluster.send("PUT", "/v1/kv/overwritten", b"x" * size, {"If-None-Match": "*"}, status=412)
+
+    learner = len(cluster.processes)
+    cluster.start(learner, "--learner")
+    write_round(cluster, "snapshot", secrets)
+    while cluster.raft("applied")[0] < int(SETTINGS["VAULTDB_SNAPSHOT_LOGS_SINCE_LAST"]):
+        add_entry(1)
+    wait_until("all nodes have purged their logs", lambda: all(cluster.raft("purged")))
+    # The next change of the membership is in another segment.
+    add_entry(40_000)
+    cluster.stop(learner, signal.SIGTERM)
+    cluster.call("DELETE", f"/v1/members/node{learner}")
+    write_round(cluster, "tail", secrets)
+    cluster.wait_applied()
+
+
+def contents(cluster: Cluster, secrets: dict[str, str]) -> Json:
+    listing = cluster.call("GET", "/v1/kv")
+    members = cluster.call("GET", "/v1/members")["members"]
+    found = {
+        "revision": listing["revision"],
+        "members": [{"name": member["name"], "id": member["id"]} for member in members],
+        # With those of the learner.
+        "addresses": [f"{HOST}:{port + node}" for port in [HTTP_PORT, RAFT_PORT] for node in range(len(members) + 1)],
+        "keys": listing["items"],
+    }
+    if not cluster.is_recent:
+        return found
+    lines = cluster.send("GET", f"/v1/watch?since=1&until={listing['revision']}")[1].decode().splitlines()
+    events = [json.loads(line.removeprefix("data: ")) for line in lines if line.startswith("data: ")]
+    leases = cluster.call("GET", "/v1/leases")["leases"]
+    return found | {
+        "events": [event for event in events if "time_ms" in event],
+        "leases": [{field: value for field, value in lease.items() if field != "remaining_ms"} for lease in leases],
+        "tokens": cluster.call("GET", "/v1/tokens")["tokens"],
+        "secrets": secrets,
+    }
+
+
+def save(cluster: Cluster, voters: int, found: Json, path: Path) -> None:
+    def anonymous(entry: tarfile.TarInfo) -> tarfile.TarInfo | None:
+        entry.uid, entry.gid, entry.uname, entry.gname = 0, 0, "", ""
+        # RocksDB's own log describes the machine.
+        return None if Path(entry.name).name.startswith("LOG") else entry
+
+    with tarfile.open(path.with_suffix(".tar.gz"), "w:gz", format=tarfile.GNU_FORMAT) as archive:
+        for node in range(voters):
+            archive.add(cluster.directory / f"node{node}", f"node{node}", filter=anonymous)
+
+    def one_item_per_line(value: object) -> str:
+        return "[\n  " + ",\n  ".join(map(json.dumps, value)) + "\n ]" if isinstance(value, list) else json.dumps(value)
+
+    fields = ",\n".join(f' "{name}": {one_item_per_line(value)}' for name, value in found.items())
+    path.with_suffix(".json").write_text("{\n" + fields + "\n}\n")
+
+
+def freeze_node(binary: Path, version: str, target: Path) -> None:
+    secrets: dict[str, str] = {}
+    with running(binary, version, 1) as cluster:
+        fill(cluster, secrets)
+        found = contents(cluster, secrets)
+        cluster.run("backup", "save", str(target / "node.backup"), "--from", f"{HOST}:{HTTP_PORT}")
+        cluster.stop(0, signal.SIGKILL)
+        save(cluster, 1, found, target / "node")
+
+
+def freeze_cluster(binary: Path, version: str, target: Path) -> None:
+    secrets: dict[str, str] = {}
+    with running(binary, version, 3) as cluster:
+        fill(cluster, secrets)
+        if cluster.call("GET", "/status")["cluster"]["leader"] != "node0":
+            cluster.call("POST", "/v1/leader", {"name": "node0"})
+        cluster.stop(2, signal.SIGKILL)
+        write_round(cluster, "behind", secrets)
+        found = contents(cluster, secrets)
+        cluster.wait_applied()
+        for node in [1, 0]:
+            cluster.stop(node, signal.SIGTERM)
+        save(cluster, 3, found, target / "cluster")
+
+
+def build(version: str) -> Path:
+    reason = subprocess.check_output([ROOT / "scripts/previous-release.sh", version], text=True)
+    if reason:
+        raise SystemExit(reason)
+    commits = dict(line.split() for line in (ROOT / "scripts/releases.txt").read_text().splitlines() if not line.startswith("#"))
+    return ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / "releases" / commits[version] / "vaultdb"
+
+
+def main() -> None:
+    if len(sys.argv) not in (2, 3) or sys.argv[1].startswith("-"):
+        raise SystemExit(__doc__)
+    version = sys.argv[1]
+    binary = Path(sys.argv[2]).resolve() if len(sys.argv) == 3 else build(version)
+    target = ROOT / "tests/releases" / version
+    target.mkdir(parents=True, exist_ok=True)
+    freeze_node(binary, version, target)
+    freeze_cluster(binary, version, target)
+
+
+if __name__ == "__main__":
+    main()
