@@ -17,7 +17,6 @@
 #   tls        a secure cluster compared with a plain one
 #   copy       `vaultdb export | vaultdb import` of a million keys (--keys N): time, memory, equal bytes
 #   log        the Raft log compared with the crate raft-log
-#   cache      hit rate and cost of the cache
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/build-env.sh
@@ -60,7 +59,7 @@ build_commit() {
 }
 
 case "$name" in
-log | cache)
+log)
     scripts/install-deps.sh >&2
     exec cargo bench --locked -p vaultdb-storage --bench "$name" -- "$@"
     ;;

@@ -4,7 +4,7 @@
 //! fetches the old value, a write replaces it, then the reader caches the old value. Therefore a miss returns the
 //! epoch of its shard, every write to the shard increments the epoch, and a fill with an outdated epoch is dropped.
 
-pub(crate) mod segmented_lru;
+mod segmented_lru;
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::{AtomicU64, Ordering};
