@@ -7,7 +7,7 @@
 
 #![allow(clippy::unwrap_used)]
 
-#[path = "../tests/common/raft_log_oracle.rs"]
+#[path = "../tests/storage/common/raft_log_oracle.rs"]
 mod raft_log_oracle;
 
 use std::io;

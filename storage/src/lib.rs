@@ -3,7 +3,7 @@
 //! Does not depend on openraft or actix. Invariant: the data and the id of the last applied log entry change in one
 //! atomic write, so the state after a crash is always that of a prefix of the log.
 
-// For the helpers in `tests/common`, which unit tests use as well.
+// For the helpers in `tests/storage/common`, which unit tests use as well.
 #[cfg(test)]
 extern crate self as vaultdb_storage;
 

@@ -1,4 +1,4 @@
-//! Limits and encoding. `storage/tests/history.rs` compares the effects with a model.
+//! Limits and encoding. `storage/tests/storage/history.rs` compares the effects with a model.
 
 use super::{Compare, Get, Operand, Operation, Relation, Txn};
 use crate::limits::{BATCH_BYTES_MAX, TXN_DEPTH_MAX};

@@ -50,6 +50,13 @@ impl RealDisk {
     }
 }
 
+impl Drop for RealDisk {
+    fn drop(&mut self) {
+        // Closing is not enough while a child process that is starting has a copy of the descriptor.
+        let _ = flock(&self.dir, FlockOperation::Unlock);
+    }
+}
+
 impl Disk for RealDisk {
     fn names(&self) -> io::Result<Vec<String>> {
         Ok(durable_fs::names(&self.path)?)

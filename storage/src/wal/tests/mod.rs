@@ -1,7 +1,7 @@
 //! Tests of the log on a simulated disk: crashes, damage and failing calls.
 #![allow(clippy::unwrap_used)]
 
-#[path = "../../../tests/common/mod.rs"]
+#[path = "../../../tests/storage/common/log.rs"]
 pub(super) mod common;
 mod crash;
 mod damage;

@@ -1,10 +1,4 @@
 //! The history has every state and every event since the last compaction, whatever happens to the store.
-#![allow(clippy::unwrap_used)]
-
-#[path = "common/history_model.rs"]
-mod history_model;
-#[path = "common/store.rs"]
-mod store;
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -13,8 +7,6 @@ use std::sync::Arc;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use history_model::{txn_of, Dice, HistoryModel, State};
-use store::{at, key, open, tiny, transfer};
 use vaultdb_kv::limits::TXN_KEY_BYTES_MAX;
 use vaultdb_kv::transaction::{Attach, Found, Get, OpAnswer, Operation};
 use vaultdb_kv::{
@@ -22,6 +14,9 @@ use vaultdb_kv::{
     ListQuery, PageRequest, Refusal, Revision, Value, Versioned, Write,
 };
 use vaultdb_storage::{Cleanup, Op, ReadFailure, StateMachine};
+
+use crate::common::history_model::{txn_of, Dice, HistoryModel, State};
+use crate::common::store::{at, key, open, tiny, transfer};
 
 const BEGIN: Command = Command::RaiseVersion { to: version::HISTORY };
 const ALL: KeySet = KeySet::Range(KeyBounds { lower: Vec::new(), upper: None });
@@ -236,7 +231,10 @@ fn crash_during_cleanup_loses_nothing() {
     }
     let dir = tempfile::tempdir().unwrap();
     let mut child = std::process::Command::new(std::env::current_exe().unwrap());
-    child.arg("crash_during_cleanup").env(CHILD, dir.path()).env("VAULT_FAILPOINT", "history-half-removed:1");
+    child
+        .args(["history::crash_during_cleanup_loses_nothing", "--exact"])
+        .env(CHILD, dir.path())
+        .env("VAULT_FAILPOINT", "history-half-removed:1");
     assert_eq!(child.output().unwrap().status.code(), None, "it must abort");
     let store = open(dir.path());
     apply(&store, &log[store.applied().log_id.unwrap().index as usize..]);

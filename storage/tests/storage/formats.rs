@@ -1,14 +1,11 @@
 //! Files of another version of VaultDB are neither used nor removed, and never called corrupt.
-#![allow(clippy::unwrap_used)]
-
-#[path = "common/store.rs"]
-mod store;
 
 use std::path::Path;
 
 use serde_json::Value;
-use store::{at, names, open, set, tiny, value};
 use vaultdb_storage::{StateMachine, StorageError, VersionedFile};
+
+use crate::common::store::{at, names, open, set, tiny, value};
 
 fn expect_unknown(what: &str, dir: &Path) {
     let opened = StateMachine::open(dir, tiny());

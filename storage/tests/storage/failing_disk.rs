@@ -1,18 +1,14 @@
 //! A full disk: nothing is retried, every operation reports the failure, and durable entries remain.
-#![allow(clippy::unwrap_used)]
-
-mod common;
-#[path = "common/store.rs"]
-mod store;
 
 use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use common::{all, entry, open, record, Answers, Blob};
-use store::{at, set};
 use vaultdb_storage::log::LogStore;
 use vaultdb_storage::{DiskLog, LogOptions, StorageError, Vote};
+
+use crate::common::log::{self, all, entry, open, record, Answers, Blob};
+use crate::common::store::{self, at, set};
 
 const CHILD: &str = "VAULTDB_TEST_FULL_DISK_DIR";
 /// The file size limit of the child in blocks of 512 bytes, and the size of its segments.
@@ -43,8 +39,8 @@ fn fill(dir: &Path) {
         if failures > 0 {
             assert!(log.read(1..2, 1).is_err());
             assert!(log.truncate_after(None).is_err());
-            assert!(log.purge(common::id(1, 1)).is_err());
-            assert!(log.save_committed(Some(common::id(1, 1))).is_err());
+            assert!(log.purge(log::id(1, 1)).is_err());
+            assert!(log.save_committed(Some(log::id(1, 1))).is_err());
             index += 1;
             assert!(log.save_vote(Vote::default(), record(&answers, index)).is_err());
         }
@@ -70,7 +66,8 @@ fn failed_write_ends_the_log_and_loses_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let wal = dir.path().join("wal");
     // With the signal ignored, a write beyond the limit fails like one on a full disk.
-    let script = format!("trap '' XFSZ; ulimit -f {FILE_BLOCKS_MAX}; exec \"$0\" full_disk --exact");
+    let script =
+        format!("trap '' XFSZ; ulimit -f {FILE_BLOCKS_MAX}; exec \"$0\" failing_disk::full_disk --exact");
     let output = Command::new("sh")
         .args(["-c", &script])
         .arg(std::env::current_exe().unwrap())

@@ -1,5 +1,4 @@
 //! Helpers for tests of the state machine: a model, and commands generated from a seed.
-#![allow(dead_code)]
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -1,19 +1,15 @@
 //! Crashes of the process: nothing that the log acknowledged is lost, and snapshots are installed completely or not at
 //! all.
-#![allow(clippy::unwrap_used)]
-
-mod common;
-#[path = "common/store.rs"]
-mod store;
 
 use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use common::{append, Blob};
-use store::{at, mix, names, op, set, transfer, value, Model};
 use vaultdb_storage::log::LogStore;
 use vaultdb_storage::{DiskLog, LogOptions, StateMachine};
+
+use crate::common::log::{append, Blob};
+use crate::common::store::{self, at, mix, names, op, set, transfer, value, Model};
 
 const CHILD: &str = "VAULTDB_TEST_CRASH_CHILD";
 const ROUNDS: u64 = 8;
@@ -85,7 +81,7 @@ fn crashing_process() {
 /// Runs [`crashing_process`] with a failpoint: its name, and how often it is passed before the crash.
 fn crash(step: &str, dir: &Path, failpoint: &str) {
     let output = Command::new(std::env::current_exe().unwrap())
-        .args(["crashing_process", "--exact", "--test-threads=1"])
+        .args(["crash::crashing_process", "--exact", "--test-threads=1"])
         .env(CHILD, format!("{step}:{}", dir.display()))
         .env("VAULT_FAILPOINT", failpoint)
         .output()

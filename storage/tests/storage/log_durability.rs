@@ -1,16 +1,14 @@
 //! Durability of the Raft log with real files: crashes, damage, and the order of completions.
-#![allow(clippy::unwrap_used)]
-
-mod common;
 
 use std::fs;
 use std::path::Path;
 
-use common::{
-    all, append, copy_dir, entry, id, open, record, segment_files, small_segments, waiter, Answers, Blob,
-};
 use vaultdb_storage::log::{LogBounds, LogStore};
 use vaultdb_storage::{DiskLog, LogOptions, StorageError, Vote};
+
+use crate::common::log::{
+    all, append, copy_dir, entry, id, open, record, segment_files, small_segments, waiter, Answers, Blob,
+};
 
 fn refuses_as_corrupt(dir: &Path) -> bool {
     match DiskLog::<Blob>::open(dir, LogOptions::default()) {

@@ -1,13 +1,10 @@
 //! Replicas at the same index have the same state hash if and only if they applied the same entries to the same state.
-#![allow(clippy::unwrap_used)]
-
-#[path = "common/store.rs"]
-mod store;
 
 use proptest::prelude::*;
-use store::{at, key, op, open, refused, set, tiny, transfer, value};
 use vaultdb_kv::{version, Command, Key};
 use vaultdb_storage::{Checkpoint, Op, StateMachine};
+
+use crate::common::store::{at, key, op, open, refused, set, tiny, transfer, value};
 
 fn now(store: &StateMachine) -> Checkpoint {
     *store.checkpoints().last().unwrap()

@@ -1,14 +1,11 @@
 //! Conditional writes, and requests with an idempotency key.
-#![allow(clippy::unwrap_used)]
-
-#[path = "common/store.rs"]
-mod store;
 
 use std::path::Path;
 
-use store::{key, open, tiny, transfer};
 use vaultdb_kv::{Applied, ApplyResult, Command, Condition, ConditionalWrite, IdempotencyKey, Write};
 use vaultdb_storage::{LogId, Op, StateMachine, StoreOptions};
+
+use crate::common::store::{key, open, tiny, transfer};
 
 /// A store, and the term and clock of the next entry.
 struct Log {

@@ -1,12 +1,9 @@
 //! The state machine behaves like a map.
-#![allow(clippy::unwrap_used)]
-
-#[path = "common/store.rs"]
-mod store;
 
 use proptest::prelude::*;
-use store::{at, key, mix, op, open, tiny, transfer, Model, KEYS};
 use vaultdb_storage::{Lookup, Op, StateMachine};
+
+use crate::common::store::{at, key, mix, op, open, tiny, transfer, Model, KEYS};
 
 #[derive(Debug, Clone)]
 enum Step {

@@ -10,7 +10,7 @@ use vaultdb_kv::{
     Versioned, Write,
 };
 
-use crate::store::{key, mix};
+use super::store::{key, mix};
 
 const KEYS: u64 = 9;
 

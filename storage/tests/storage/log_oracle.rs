@@ -1,15 +1,11 @@
 //! The log on disk behaves like the log in memory and like raft-log.
-#![allow(clippy::unwrap_used)]
 
-mod common;
-#[path = "common/raft_log_oracle.rs"]
-mod raft_log_oracle;
-
-use common::{all, waiter, Blob};
 use proptest::prelude::*;
-use raft_log_oracle::RaftLogOracle;
 use vaultdb_storage::log::{LogBounds, LogStore};
 use vaultdb_storage::{DiskLog, LogId, LogOptions, MemLog, Vote};
+
+use crate::common::log::{all, waiter, Blob};
+use crate::common::raft_log_oracle::RaftLogOracle;
 
 #[derive(Debug, Clone)]
 enum Step {

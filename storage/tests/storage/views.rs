@@ -1,22 +1,18 @@
 //! A view shows the store as of one moment, whatever is written later.
-#![allow(clippy::unwrap_used)]
-
-#[path = "common/store.rs"]
-mod store;
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use parking_lot::{Mutex, MutexGuard};
 use proptest::prelude::*;
-use store::{at, mix, open, tiny, transfer};
 use vaultdb_kv::{Command, EncodeItem, Key, ListQuery, Page, PageRequest, Revision};
 use vaultdb_storage::{Op, StateMachine, View};
 
-/// Lets the test that counts threads run alone.
-static TURN: Mutex<()> = Mutex::new(());
+use crate::common::store::{self, at, mix, open, tiny, transfer};
+
+/// Set in the process that counts threads, so that the views of other tests do not count.
+const ALONE: &str = "VAULTDB_TEST_ALONE";
 
 type Item = (Vec<u8>, Option<Vec<u8>>, Revision);
 
@@ -161,7 +157,6 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 fn run(steps: &[Step], in_memory: bool) {
-    let _turn = TURN.lock();
     let dir = tempfile::tempdir().unwrap();
     let store = if in_memory { StateMachine::in_memory(tiny()) } else { open(dir.path()) };
     let mut model = Model::new();
@@ -216,7 +211,6 @@ proptest! {
 /// A view contains exactly the writes up to its revision.
 #[test]
 fn views_during_writes_are_consistent() {
-    let _turn = TURN.lock();
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
     let entry = |index: u64| {
@@ -258,8 +252,7 @@ fn view_threads() -> usize {
     names.filter(|name| name.trim() == "store-view").count()
 }
 
-/// The caller must hold `TURN`, since views of other tests count as well.
-fn wait_for_threads(count: usize, _turn: &MutexGuard<'_, ()>) {
+fn wait_for_threads(count: usize) {
     let begun = Instant::now();
     while view_threads() != count {
         assert!(begun.elapsed() < Duration::from_secs(10), "{} threads, not {count}", view_threads());
@@ -270,14 +263,20 @@ fn wait_for_threads(count: usize, _turn: &MutexGuard<'_, ()>) {
 /// Its thread ends, and a replaced generation of the data is removed.
 #[test]
 fn dropped_view_releases_everything() {
-    let turn = TURN.lock();
-    wait_for_threads(0, &turn);
+    if std::env::var_os(ALONE).is_none() {
+        let mut child = std::process::Command::new(std::env::current_exe().unwrap());
+        let output =
+            child.args(["views::dropped_view_releases_everything", "--exact"]).env(ALONE, "1").output();
+        let told = String::from_utf8(output.unwrap().stdout).unwrap();
+        assert!(told.contains("1 passed"), "{told}");
+        return;
+    }
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
     let mut model = Model::new();
     write(&store, &mut model, b"k", Some(b"v".to_vec()));
     let views: Vec<View> = (0..5).map(|_| store.view().unwrap()).collect();
-    wait_for_threads(5, &turn);
+    wait_for_threads(5);
     let snapshot = store.build_snapshot().unwrap();
     store.install_snapshot(&transfer(&snapshot, &store, 1 << 20)).unwrap();
     write(&store, &mut model, b"k", Some(b"w".to_vec()));
@@ -290,17 +289,16 @@ fn dropped_view_releases_everything() {
         assert_eq!(all(view), vec![(b"k".to_vec(), Some(b"v".to_vec()), 1)]);
     }
     drop(views);
-    wait_for_threads(0, &turn);
+    wait_for_threads(0);
     assert_eq!(generations(), 1);
     assert_eq!(all(&store.view().unwrap())[0].2, 2);
-    wait_for_threads(0, &turn);
+    wait_for_threads(0);
     drop(store);
     assert_eq!(open(dir.path()).revision(), 2);
 }
 
 #[test]
 fn metadata_is_not_listed() {
-    let _turn = TURN.lock();
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
     assert_eq!((all(&store.view().unwrap()), store.view().unwrap().revision()), (vec![], 0));
@@ -316,7 +314,6 @@ fn metadata_is_not_listed() {
 
 #[test]
 fn listings_do_not_change_the_cache() {
-    let _turn = TURN.lock();
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
     let mut model = Model::new();

@@ -1,7 +1,4 @@
 //! A flipped bit in any file is reported as damage, or has no effect on what is read.
-#![allow(clippy::unwrap_used)]
-
-mod common;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -11,10 +8,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use common::{append, copy_dir, id, small_segments, Blob};
 use vaultdb_kv::{Command, Key};
 use vaultdb_storage::log::LogStore;
 use vaultdb_storage::{DiskLog, LogId, Op, StateMachine, StorageError, StoreOptions};
+
+use crate::common::log::{all, append, copy_dir, id, segment_files, small_segments, Blob};
 
 const ENTRIES: u64 = 400;
 const FLUSHED: u64 = 300;
@@ -138,7 +136,7 @@ fn scrub_finds_damage_in_an_open_log() {
     assert!(log.scrub(&mut |_| true).unwrap());
     assert!(!log.scrub(&mut |_| false).unwrap());
     let mut damaged = 0;
-    for path in common::segment_files(dir.path()) {
+    for path in segment_files(dir.path()) {
         let content = fs::read(&path).unwrap();
         let Some(used) = content.iter().rposition(|byte| *byte != 0) else { continue };
         let mut flipped = content.clone();
@@ -208,7 +206,7 @@ fn scrub_after_an_interrupted_write() {
     // The first one fills a segment, so that the torn batch is the second one of the next.
     append(&log, vec![(id(1, ENTRIES + 2), Blob(vec![1; 3_500]))]);
     append(&log, vec![(id(1, ENTRIES + 3), Blob(vec![1; 30]))]);
-    let last = common::segment_files(&wal(pristine.path()))
+    let last = segment_files(&wal(pristine.path()))
         .into_iter()
         .rfind(|path| fs::read(path).unwrap().iter().any(|byte| *byte != 0))
         .unwrap();
@@ -249,7 +247,7 @@ fn scrub_after_an_interrupted_write() {
         }
         drop(log);
         assert!(scrub(dir.path()).unwrap(), "{what}: opened once more");
-        assert_eq!(common::all(&open(dir.path())).last().unwrap().0, id(2, ENTRIES + 6), "{what}");
+        assert_eq!(all(&open(dir.path())).last().unwrap().0, id(2, ENTRIES + 6), "{what}");
     }
 }
 

@@ -1,5 +1,4 @@
 //! How leases end. `history.rs` compares their keys with a model, across restarts and snapshots.
-#![allow(clippy::unwrap_used)]
 
 use vaultdb_kv::limits::{KEY_BYTES_MAX, LEASED_KEY_BYTES_MAX};
 use vaultdb_kv::{

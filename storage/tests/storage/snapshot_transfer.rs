@@ -1,14 +1,11 @@
 //! Interrupted snapshot transfers.
-#![allow(clippy::unwrap_used)]
-
-#[path = "common/store.rs"]
-mod store;
 
 use std::fs;
 use std::path::Path;
 
-use store::{at, key, names, open, refused, set, transfer, value};
 use vaultdb_storage::{Op, Snapshot, SnapshotReceiver, StateMachine, StorageError};
+
+use crate::common::store::{at, key, names, open, refused, set, transfer, value};
 
 /// Sends what is missing and returns its size.
 fn send(snapshot: &Snapshot, receiver: &mut SnapshotReceiver) -> Result<u64, StorageError> {

@@ -1,18 +1,15 @@
 //! Building, installing and removing snapshots.
-#![allow(clippy::unwrap_used)]
-
-#[path = "common/store.rs"]
-mod store;
 
 use std::fs;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use store::{at, key, names, open, refused, register, set, tiny, transfer, value};
 use vaultdb_kv::Versioned;
 use vaultdb_storage::{
     AppliedState, Checkpoint, LogId, Op, SnapshotFile, StateHash, StateMachine, StorageError,
 };
+
+use crate::common::store::{at, key, names, open, refused, register, set, tiny, transfer, value};
 
 /// Limit for the removal of a replaced state.
 const REMOVED_LIMIT: Duration = Duration::from_secs(10);

@@ -1,0 +1,19 @@
+//! Tests of the log and the store through their public interface, on real files.
+
+#![allow(clippy::unwrap_used)]
+
+mod common;
+mod conditional_writes;
+mod crash;
+mod damage;
+mod failing_disk;
+mod formats;
+mod history;
+mod leases;
+mod log_durability;
+mod log_oracle;
+mod snapshot_transfer;
+mod snapshots;
+mod state_hash;
+mod store_model;
+mod views;
