@@ -148,6 +148,11 @@ impl StoreState {
             evaluated => evaluated.map_err(|failure| self.fail(failure.into()))?,
         };
         drop((headers, leases));
+        debug_assert!(
+            metadata.applied.log_id.is_none_or(|last| changes.log_id.index > last.index),
+            "{:?} is not after the last applied entry",
+            changes.log_id
+        );
         // A new node may apply the whole log, which began with versions that are no longer supported.
         if let Some(version) = changes.version.filter(|version| *version > self.versions.newest) {
             StorageError::check_cluster_version(version, self.versions).map_err(|error| self.fail(error))?;
