@@ -1,6 +1,13 @@
 //! Who belongs to the cluster, and where the members are.
 //!
-//! Only the leader changes the membership, one step at a time.
+//! 1. `join`: the leader adds a node as a learner, under the id that `registration` allots.
+//! 2. `reachability`, `observations`: which members answer, and how far they have caught up.
+//! 3. `autopilot` promotes and removes members by that; `change` does so on request. Both ask `quorum` first.
+//! 4. `version_rise`: the leader raises the cluster version once all members support the next one.
+//! 5. `address_update`: members that have moved find each other.
+//! 6. `removal_check`, `standing`: a node finds out that it was removed, or has founded a second cluster.
+//!
+//! Invariant: only the leader changes the membership, one step at a time, and a node id is never used again.
 
 pub mod address_update;
 pub mod autopilot;

@@ -1,4 +1,12 @@
-//! Writes: proposed on the leader, or forwarded to it.
+//! The way of a batch of writes into the leader's log.
+//!
+//! 1. `forward`: a follower sends the batch to the leader.
+//! 2. `disk_space`: a leader whose disk is nearly full refuses the forwarded writes that add data.
+//! 3. `revision_time`: the leader stamps the batch with its clock.
+//! 4. `propose`: hands it to openraft, and answers each write once it is applied.
+//! 5. `early_ack`: instead of that, for `ack=leader`, answers once the leader's own disk has it.
+//!
+//! Invariant: a write is reported as not applied only if no log can contain it.
 
 pub mod disk_space;
 pub mod early_ack;
