@@ -11,7 +11,6 @@ use mio::{Interest, Registry, Token};
 use crate::access::{Access, Socket};
 use crate::keys::Keys;
 use crate::plan::{Ack, Operation, Plan};
-use crate::random::Rng;
 use crate::request::Request;
 use crate::response::{Decoder, Response};
 use crate::values::{value_text, Values};
@@ -73,7 +72,7 @@ impl Connection {
     ) -> Self {
         let at = number % addresses.len();
         let headers = &access.headers(&plan.endpoints[at]);
-        let value = value_text(&mut Rng::new(plan.keys.seed ^ number as u64), plan.value_bytes);
+        let value = value_text(plan.keys.seed ^ number as u64, plan.value_bytes);
         let ack = match plan.ack {
             Ack::Majority => "",
             Ack::Leader => "?ack=leader",

@@ -1,7 +1,8 @@
 //! The keys of the requests: reproducible from a seed, uniform or by Zipf's law.
 
-use crate::random::Rng;
-use crate::zipf::Zipf;
+use rand::rngs::Xoshiro256PlusPlus;
+use rand::{RngExt, SeedableRng};
+use rand_distr::Zipf;
 
 /// Keys are decimal numbers with leading zeros.
 pub const KEY_BYTES: usize = 16;
@@ -21,27 +22,29 @@ pub struct KeySpace {
 /// The sequence of keys of one connection.
 #[derive(Debug, Clone)]
 pub struct Keys {
-    rng: Rng,
+    rng: Xoshiro256PlusPlus,
     count: u64,
-    zipf: Option<Zipf>,
+    zipf: Option<Zipf<f64>>,
 }
 
 impl Keys {
     /// `stream`: the number of the connection, each of which has its own sequence.
     pub fn new(space: &KeySpace, stream: u64) -> Self {
-        // An extra generator step, so that sequences of neighbouring streams do not overlap.
-        let seed = Rng::new(space.seed ^ stream.wrapping_mul(0xd134_2543_de82_ef95)).next_u64();
+        // The odd factor spreads the streams, so that neighbouring seeds share no sequence.
+        let seed = space.seed ^ stream.wrapping_mul(0xd134_2543_de82_ef95);
+        let zipf = |theta| Zipf::new(space.count as f64, theta).expect("a key and an exponent above 0");
         Self {
-            rng: Rng::new(seed),
+            rng: Xoshiro256PlusPlus::seed_from_u64(seed),
             count: space.count,
-            zipf: space.zipf_theta.map(|theta| Zipf::new(space.count, theta)),
+            zipf: space.zipf_theta.map(zipf),
         }
     }
 
     pub fn draw(&mut self) -> u64 {
         match &self.zipf {
-            Some(zipf) => zipf.draw(&mut self.rng) - 1,
-            None => self.rng.below(self.count),
+            // Ranks begin at 1. Rounding can leave their range.
+            Some(zipf) => (self.rng.sample(zipf) as u64).clamp(1, self.count) - 1,
+            None => self.rng.random_range(0..self.count),
         }
     }
 
@@ -55,7 +58,7 @@ impl Keys {
 
     /// True in `percent` of all calls.
     pub fn chance(&mut self, percent: u8) -> bool {
-        self.rng.below(100) < u64::from(percent)
+        self.rng.random_range(0..100) < percent
     }
 }
 
@@ -97,6 +100,24 @@ mod tests {
             seen[keys.draw() as usize] += 1;
         }
         assert!(seen.iter().all(|count| (800..1_200).contains(count)), "{seen:?}");
+    }
+
+    /// Below, at and above theta = 1.
+    #[test]
+    fn zipf_keys_follow_the_law() {
+        const DRAWS: usize = 100_000;
+        for (count, theta) in [(50, 0.5), (50, 0.99), (50, 1.0), (50, 1.5), (1, 0.99)] {
+            let mut keys = Keys::new(&KeySpace { count, seed: 1, zipf_theta: Some(theta) }, 0);
+            let mut seen = vec![0.0; count as usize];
+            (0..DRAWS).for_each(|_| seen[keys.draw() as usize] += 1.0);
+            let weights: Vec<f64> = (1..=count).map(|rank| (rank as f64).powf(-theta)).collect();
+            for (key, got) in seen.into_iter().enumerate() {
+                let expected = DRAWS as f64 * weights[key] / weights.iter().sum::<f64>();
+                // Five standard deviations of a binomial count.
+                let slack = 5.0 * expected.sqrt();
+                assert!((got - expected).abs() < slack, "theta {theta}, key {key}: {got} for {expected}");
+            }
+        }
     }
 
     /// Also if a request takes all keys.

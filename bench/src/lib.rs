@@ -8,13 +8,11 @@ mod keys;
 mod plan;
 mod prefill;
 mod progress;
-mod random;
 mod report;
 mod request;
 mod response;
 mod stats;
 mod values;
-mod zipf;
 
 use std::io::{self, Write};
 
@@ -23,7 +21,6 @@ use rustix::process::{getrlimit, setrlimit, Resource, Rlimit};
 pub use access::Access;
 pub use keys::{digits, KeySpace, Keys};
 pub use plan::{Ack, Operation, Plan, PAIRS_MAX};
-pub use random::Rng;
 pub use report::{json, Report};
 pub use stats::{cpu_time, Stats, Window};
 pub use values::{value_text, Values};

@@ -3,6 +3,7 @@
 use serde_json::Value;
 
 const HEAD_BYTES_MAX: usize = 16 * 1024;
+const HEADERS_MAX: usize = 64;
 /// The rest of an error's body is ignored. Problem documents are far smaller.
 const ERROR_BODY_BYTES_MAX: usize = 4 * 1024;
 const CODE_BYTES_MAX: usize = 64;
@@ -131,44 +132,20 @@ impl Decoder {
 
 /// The head and its length, or `None` if it is incomplete.
 fn parse_head(bytes: &[u8]) -> Result<Option<(Head, usize)>, Malformed> {
-    let mut status = None;
-    let mut body_bytes = None;
-    let mut closes = false;
-    let mut at = 0;
-    while let Some(length) = bytes[at..].iter().position(|b| *b == b'\n') {
-        let line = bytes[at..at + length].strip_suffix(b"\r").ok_or(Malformed)?;
-        at += length + 1;
-        if status.is_none() {
-            status = Some(parse_status(line)?);
-        } else if line.is_empty() {
-            let status = status.ok_or(Malformed)?;
-            let bodiless = status == 204 || status == 304;
-            let body_bytes = body_bytes.or(bodiless.then_some(0)).ok_or(Malformed)?;
-            return Ok(Some((Head { response: Response { status, closes, wrong: false }, body_bytes }, at)));
-        } else if let Some(value) = header(line, b"content-length") {
-            body_bytes = Some(parse_number(value)?);
-        } else if let Some(value) = header(line, b"connection") {
-            closes = value.eq_ignore_ascii_case(b"close");
-        }
-    }
-    Ok(None)
-}
-
-/// The value, if this line is the header with that name.
-fn header<'a>(line: &'a [u8], name: &[u8]) -> Option<&'a [u8]> {
-    let rest = line.get(name.len()..)?;
-    let named = rest.first() == Some(&b':') && line[..name.len()].eq_ignore_ascii_case(name);
-    named.then(|| rest[1..].trim_ascii())
-}
-
-fn parse_status(line: &[u8]) -> Result<u16, Malformed> {
-    let rest = line.strip_prefix(b"HTTP/1.1 ").ok_or(Malformed)?;
-    match rest {
-        [a @ b'1'..=b'5', b @ b'0'..=b'9', c @ b'0'..=b'9', ..] => {
-            Ok(u16::from(a - b'0') * 100 + u16::from(b - b'0') * 10 + u16::from(c - b'0'))
-        }
-        _ => Err(Malformed),
-    }
+    let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
+    let mut head = httparse::Response::new(&mut headers);
+    let httparse::Status::Complete(length) = head.parse(bytes).map_err(|_| Malformed)? else {
+        return Ok(None);
+    };
+    let (Some(1), Some(status)) = (head.version, head.code) else { return Err(Malformed) };
+    let header = |name| head.headers.iter().find(|header| header.name.eq_ignore_ascii_case(name));
+    let body_bytes = match header("content-length") {
+        Some(header) => parse_number(header.value)?,
+        None if status == 204 || status == 304 => 0,
+        None => return Err(Malformed),
+    };
+    let closes = header("connection").is_some_and(|header| header.value.eq_ignore_ascii_case(b"close"));
+    Ok(Some((Head { response: Response { status, closes, wrong: false }, body_bytes }, length)))
 }
 
 fn parse_number(digits: &[u8]) -> Result<usize, Malformed> {
@@ -213,7 +190,7 @@ mod tests {
         for bytes in [
             &b"SSH-2.0-x\r\n"[..],
             b"HTTP/1.1 2x0 OK\r\n",
-            b"HTTP/1.1 200 OK\n\n",
+            b"HTTP/1.0 200 OK\r\ncontent-length: 0\r\n\r\n",
             b"HTTP/1.1 200 OK\r\n\r\n",
             b"HTTP/1.1 200 OK\r\ncontent-length: -1\r\n\r\n",
             b"HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n",

@@ -1,7 +1,10 @@
 //! The value of every key after a prefill. Reads can be checked without storing the values.
 
+use rand::distr::Alphanumeric;
+use rand::rngs::Xoshiro256PlusPlus;
+use rand::{RngExt, SeedableRng};
+
 use crate::keys::{digits, KEY_BYTES};
-use crate::random::Rng;
 
 /// Number of offsets at which a value may begin in the text that all values share. Neighbouring keys have distant
 /// offsets, so that the store cannot compress their values into each other.
@@ -10,9 +13,8 @@ const OFFSETS: u64 = 64 * 1024;
 const STRIDE: u64 = 7_919;
 
 /// Letters and digits: valid JSON without escaping, and hardly compressible.
-pub fn value_text(rng: &mut Rng, bytes: usize) -> String {
-    const LETTERS: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789";
-    (0..bytes).map(|_| char::from(LETTERS[rng.below(LETTERS.len() as u64) as usize])).collect()
+pub fn value_text(seed: u64, bytes: usize) -> String {
+    Xoshiro256PlusPlus::seed_from_u64(seed).sample_iter(Alphanumeric).take(bytes).map(char::from).collect()
 }
 
 #[derive(Debug, Clone)]
@@ -25,7 +27,7 @@ impl Values {
     /// `bytes`: the size of each value.
     pub fn new(seed: u64, bytes: usize) -> Self {
         let tail = bytes.saturating_sub(KEY_BYTES);
-        Self { text: value_text(&mut Rng::new(seed), OFFSETS as usize + tail).into_bytes(), bytes }
+        Self { text: value_text(seed, OFFSETS as usize + tail).into_bytes(), bytes }
     }
 
     /// Replaces the content of `out` by the key's value: the last digits of the key that fit, then text.
@@ -59,7 +61,7 @@ mod tests {
 
     #[test]
     fn value_text_depends_on_the_seed() {
-        let text = |seed| value_text(&mut Rng::new(seed), 100);
+        let text = |seed| value_text(seed, 100);
         assert_eq!(text(1), text(1));
         assert_ne!(text(1), text(2));
         assert_eq!(text(1).len(), 100);

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use etcd_client::{Client, ConnectOptions, Error, GetOptions, KvClient, Txn, TxnOp};
 use vaultdb_bench::{
-    cpu_time, digits, value_text, Keys, Operation, Plan, Report, Rng, Stats, Values, Window, PAIRS_MAX,
+    cpu_time, digits, value_text, Keys, Operation, Plan, Report, Stats, Values, Window, PAIRS_MAX,
 };
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -44,7 +44,7 @@ pub async fn measure(
     let tasks: Vec<_> = (0..clients)
         .map(|number| {
             let client = channel_clients[number % channels].clone();
-            let value = value_text(&mut Rng::new(plan.keys.seed ^ number as u64), plan.value_bytes);
+            let value = value_text(plan.keys.seed ^ number as u64, plan.value_bytes);
             let load = Load {
                 client,
                 keys: Keys::new(&plan.keys, number as u64),
