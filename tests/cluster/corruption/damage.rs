@@ -1,0 +1,85 @@
+//! Flips bits in the files of a node.
+
+use std::fs;
+use std::os::unix::fs::{FileExt, MetadataExt};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use super::rebuild::{REBUILT_LIMIT, UNFIT};
+use crate::support::{eventually, Cluster};
+
+const FLUSHED_LIMIT: Duration = Duration::from_secs(30);
+const FLIPS_MAX: usize = 10;
+
+/// Whether a file name has this extension, or this prefix before its number.
+fn is_of(name: &str, kind: &str) -> bool {
+    name.ends_with(kind) || name.starts_with(&format!("{kind}-0"))
+}
+
+/// Sorted files of a kind under `dir`, except quarantined files and snapshots.
+fn files(dir: &Path, kind: &str) -> Vec<PathBuf> {
+    let mut found = Vec::new();
+    let mut todo = vec![dir.to_path_buf()];
+    while let Some(next) = todo.pop() {
+        // Files may be deleted while the directory is read.
+        for entry in fs::read_dir(&next).into_iter().flatten().flatten() {
+            let path = entry.path();
+            let name = entry.file_name().to_string_lossy().into_owned();
+            if path.is_dir() && !name.starts_with("quarantined") && name != "snapshots" {
+                todo.push(path);
+            } else if is_of(&name, kind) {
+                found.push(path);
+            }
+        }
+    }
+    found.sort();
+    found
+}
+
+/// Flips a bit near the beginning of a file's content, in place, and returns the file. In a table, the bit must be in
+/// the first data block: damage after the last data block changes no result and is not detected.
+fn flip(path: &Path, content: &[u8], used: usize) -> fs::File {
+    let place = (used / 8).min(if is_of(&path.to_string_lossy(), ".sst") { 40 } else { used });
+    let file = fs::OpenOptions::new().write(true).open(path).unwrap();
+    file.write_all_at(&[content[place] ^ 4], place as u64).unwrap();
+    println!("flipped a bit at byte {place} of {}", path.display());
+    file
+}
+
+/// Waits for a file of a kind, and flips a bit in the newest one that is not empty.
+pub fn flip_one(data: &Path, kind: &str) -> fs::File {
+    let found = eventually(&format!("{} has {kind}", data.display()), FLUSHED_LIMIT, || {
+        let newest = files(data, kind).into_iter().rev().find_map(|path| {
+            let content = fs::read(&path).ok()?;
+            // The rest of a log segment is zeros.
+            let used = content.iter().rposition(|byte| *byte != 0)?;
+            Some((path, content, used))
+        });
+        newest.ok_or_else(|| "none".to_owned())
+    });
+    flip(&found.0, &found.1, found.2)
+}
+
+/// Flips bits until the running node detects one and exits. A compaction can replace a damaged table from the block
+/// cache, which removes the damage; then another file is damaged.
+pub fn flip_until_found(cluster: &mut Cluster, victim: usize, kind: &str) {
+    let data = cluster.nodes[victim].data.clone();
+    for _ in 0..FLIPS_MAX {
+        let flipped = flip_one(&data, kind);
+        let found = eventually(&format!("{kind}: the damage is found, or gone"), REBUILT_LIMIT, || {
+            if let Some(code) = cluster.nodes[victim].exited() {
+                assert_eq!(code, Some(UNFIT), "{kind}:\n{}", cluster.nodes[victim].log_tail());
+                return Ok(true);
+            }
+            match flipped.metadata().unwrap().nlink() {
+                0 => Ok(false),
+                links => Err(format!("the node runs, and the file has {links} names")),
+            }
+        });
+        if found {
+            return;
+        }
+        println!("{kind}: the file is gone, and the damage with it");
+    }
+    panic!("{kind}: {FLIPS_MAX} damaged files went away before anybody read them");
+}
