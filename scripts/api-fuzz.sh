@@ -26,7 +26,7 @@ head -c 32 /dev/urandom | base64 >secret
 trap 'kill "$!"; wait; rm -rf "$directory"' EXIT
 timeout 60 sh -c 'until grep -q "ready: " node.log; do sleep 0.1; done' || { cat node.log; exit 1; }
 
-# By contract, a future revision or a limit of a millisecond is answered with 503 or 504.
+# As documented, a future revision or a limit of a millisecond is answered with 503 or 504.
 # The last two keep watches and long polls from waiting.
 cat >schemathesis.toml <<'END'
 [parameters]

@@ -156,7 +156,7 @@ was_restarted() {
 has_new_leader() { local seen; seen="$(leader_seen_by "$1")"; [ -n "$seen" ] && [ "$seen" != "$2" ]; }
 leader_index() { local seen; seen="$(leader_seen_by "$1")"; printf '%s' "${seen#node}"; }
 
-seed_walk() {
+write_is_read_everywhere() {
     local port
     put "${PORTS[0]}" user1 batman || return 1
     for port in "${PORTS[@]}"; do reads "$port" user1 batman || return 1; done
@@ -191,7 +191,7 @@ check "every node sees five voters" wait_until "$START_SECONDS" all_see_voters 5
 [ "$FAILED" -eq 0 ] || finish
 check "every container passes its health check" wait_until "$START_SECONDS" all_healthy
 check "containers run without root, capabilities or a writable root" is_confined
-check "a write to node0 is read from all five" seed_walk
+check "a write to node0 is read from all five" write_is_read_everywhere
 
 killed="$(leader_index "${PORTS[0]}")"
 other=$(((killed + 1) % 5))

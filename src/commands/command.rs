@@ -177,7 +177,7 @@ mod tests {
         line
     }
 
-    /// The seed's own commands work as it prints them, and as well with two dashes or `=`.
+    /// The README's commands work as it prints them, and as well with two dashes or `=`.
     #[test]
     fn one_dash_and_two_are_one() {
         let one =

@@ -58,7 +58,7 @@ fn reference_examples_print_what_they_show() {
         return;
     }
     let mut cluster = Cluster::start(3);
-    // The first page shows the revisions of a new cluster.
+    // The README shows the revisions of a new cluster.
     for name in ["http", "errors", "metrics", "monitoring", "coming-from", "benchmarks"] {
         walk(&mut cluster, &page(&format!("docs/{name}.md")));
     }

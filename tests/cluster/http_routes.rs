@@ -16,7 +16,7 @@ fn routes() {
         &[
             ("values of any bytes", any_bytes),
             ("keys of any bytes", any_keys),
-            ("routes of the seed", seed_routes),
+            ("the routes under /key", json_routes),
             ("revisions and their headers", revisions),
             ("read your writes on any node", any_node),
             ("redirect", redirect),
@@ -66,7 +66,7 @@ fn any_keys(cluster: &mut Cluster) {
     assert_eq!(json.json(), serde_json::json!({ "a/b": "value of a/b" }));
 }
 
-fn seed_routes(cluster: &mut Cluster) {
+fn json_routes(cluster: &mut Cluster) {
     let body = serde_json::json!({ "s1": "one", "s2": "tw\u{0}o \"ä\"\n", "s3": "" });
     let post = cluster.ask(0, &Request::post("/key", body.to_string()));
     assert_eq!((post.status, post.header("content-type")), (200, Some("application/json")));

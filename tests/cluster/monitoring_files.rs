@@ -12,8 +12,8 @@ use serde_json::Value;
 
 const LIMIT: Duration = Duration::from_secs(20);
 
-/// Documented metrics and their labels.
-const CONTRACT: [(&str, &[&str]); 19] = [
+/// Metrics that were published in 0.2.0, and their labels.
+const PUBLISHED: [(&str, &[&str]); 19] = [
     ("vaultdb_server_has_leader", &[]),
     ("vaultdb_server_is_leader", &[]),
     ("vaultdb_server_leader_changes_total", &[]),
@@ -35,7 +35,8 @@ const CONTRACT: [(&str, &[&str]); 19] = [
     ("vaultdb_component_healthy", &["component"]),
 ];
 /// Counters whose documented names do not end in `_total`.
-const COUNTERS_BY_CONTRACT: [&str; 2] = ["vaultdb_raft_proposals_committed", "vaultdb_raft_proposals_failed"];
+const COUNTERS_WITHOUT_TOTAL: [&str; 2] =
+    ["vaultdb_raft_proposals_committed", "vaultdb_raft_proposals_failed"];
 
 fn file(path: &str) -> String {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(path);
@@ -83,7 +84,7 @@ fn a_live_node_tells_all_that_it_promises() {
             count => Err(format!("of {count} peers")),
         }
     });
-    for (name, labels) in CONTRACT {
+    for (name, labels) in PUBLISHED {
         let family = families.get(name).unwrap_or_else(|| panic!("no {name}"));
         let sample = family.samples.first().unwrap_or_else(|| panic!("{name} has no series"));
         let has: Vec<&str> =
@@ -93,7 +94,7 @@ fn a_live_node_tells_all_that_it_promises() {
     let documented = documented();
     for (name, family) in &families {
         assert!(name.starts_with("vaultdb_"), "{name}");
-        let is_counter = name.ends_with("_total") || COUNTERS_BY_CONTRACT.contains(&name.as_str());
+        let is_counter = name.ends_with("_total") || COUNTERS_WITHOUT_TOTAL.contains(&name.as_str());
         assert_eq!(family.kind == "counter", is_counter, "{name} is a {}", family.kind);
         assert_eq!(documented.get(name), Some(&family.kind), "docs/metrics.md has another {name}, or none");
     }
@@ -143,7 +144,7 @@ fn the_death_of_a_leader_is_told() {
 #[test]
 fn rules_and_board_name_what_there_is() {
     let documented = documented();
-    assert!(documented.len() >= CONTRACT.len(), "the table was found");
+    assert!(documented.len() >= PUBLISHED.len(), "the table was found");
     let board: Value = serde_json::from_str(&file("deploy/monitoring/grafana.json")).unwrap();
     let exprs: Vec<String> = board["panels"].as_array().unwrap().iter().flat_map(targets).collect();
     assert!(exprs.len() > 20);

@@ -1,4 +1,4 @@
-//! The commands printed on the project's first page and in the README work as printed.
+//! The README's commands that start five nodes work as printed, and every node returns a key that was written to one.
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -9,7 +9,7 @@ use std::time::Duration;
 use crate::support::walk::{fits, has, rewrite_ports, steps, Step};
 use crate::support::{eventually, eventually_ok, skip, vaultdb, Cluster, Plan, Request};
 
-/// The commands of the first page, in order.
+/// The commands, in order.
 const FIRST_NODE: &str = "./vaultdb -id node0 ~/node0";
 const FIRST_CURLS: &str = r#"
 curl -XPOST localhost:11000/key -d '{"user1": "batman"}'
@@ -36,7 +36,7 @@ const WALK_LIMIT: Duration = Duration::from_secs(90);
 
 /// Runs the commands with other ports, and sends the requests as curl does.
 #[test]
-fn first_page_with_ports_rewritten() {
+fn commands_work_with_other_ports() {
     let mut cluster = Cluster::prepare(&Plan::nodes(5));
     // The first command uses the default addresses, which are written out here so that the ports can be replaced.
     let first = format!("{FIRST_NODE} -haddr localhost:11000 -raddr localhost:12000");
@@ -91,14 +91,17 @@ fn expect_user1(cluster: &Cluster, i: usize, value: &str) {
 /// Runs the exact commands, with real curl and the default ports, in a separate network namespace where all ports are
 /// free.
 #[test]
-fn first_page_to_the_letter() {
+fn commands_work_to_the_letter() {
     let isolated = ["--map-root-user", "--net", "--pid", "--fork", "--kill-child=KILL"];
     let probe = Command::new("unshare").args(isolated).args(["ip", "link", "set", "lo", "up"]).output();
     if !probe.is_ok_and(|output| output.status.success()) {
-        return skip("the walk to the letter", "unshare and ip cannot make a network namespace here");
+        return skip(
+            "the README's commands to the letter",
+            "unshare and ip cannot make a network namespace here",
+        );
     }
     if !has("curl") {
-        return skip("the walk to the letter", "curl is not installed");
+        return skip("the README's commands to the letter", "curl is not installed");
     }
     // Keeps other tests from running a cluster at the same time.
     let cluster = Cluster::prepare(&Plan::nodes(0));

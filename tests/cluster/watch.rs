@@ -21,7 +21,7 @@ fn cut_off(cluster: &Cluster, node: usize) {
     cluster.links.as_ref().unwrap().cut(&[node], &[(node + 1) % 3, (node + 2) % 3]);
 }
 
-/// etcd #18055.
+/// An etcd member panicked when it received two snapshots in a short time (etcd #18055).
 #[test]
 fn watches_continue_across_two_snapshots_in_a_row() {
     let mut cluster = Cluster::start_plan(&Plan { links: true, ..plan(3, &[]) });
@@ -44,7 +44,7 @@ fn watches_continue_across_two_snapshots_in_a_row() {
     watchers.verify();
 }
 
-/// etcd #15271.
+/// In etcd, a watch repeated old events when its member got a snapshot after a partition (etcd #15271).
 #[test]
 fn a_watch_never_goes_back_in_time_after_a_partition() {
     let mut cluster = Cluster::start_plan(&Plan { links: true, ..Plan::nodes(3) });

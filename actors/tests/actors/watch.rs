@@ -120,7 +120,7 @@ async fn random_watchers_see_exactly_the_history() {
     }
 }
 
-/// etcd #15220.
+/// In etcd, a requested progress could arrive before events that it covered (etcd #15220).
 #[actix_rt::test]
 async fn progress_never_overtakes_events() {
     let node = TestNode::start(options()).await;
@@ -136,7 +136,7 @@ async fn progress_never_overtakes_events() {
     assert_eq!(slow.progress(), Some(last));
 }
 
-/// etcd #17529.
+/// In etcd, slow watchers that shared a stream starved, and lost events without an error (etcd #17529).
 #[actix_rt::test]
 async fn a_watcher_that_is_not_read_holds_no_events_and_loses_none() {
     let node = TestNode::start(options()).await;
@@ -154,7 +154,7 @@ async fn a_watcher_that_is_not_read_holds_no_events_and_loses_none() {
     assert!(shared.iter().all(|event| event.strong_count() == 0));
 }
 
-/// etcd #18089.
+/// In etcd, a compaction at the revision of a delete dropped that event (etcd #18089).
 #[actix_rt::test]
 async fn compacting_at_a_delete_keeps_it_for_a_watcher_that_lags() {
     let node = TestNode::start(options()).await;
@@ -165,7 +165,7 @@ async fn compacting_at_a_delete_keeps_it_for_a_watcher_that_lags() {
     assert_eq!(revisions_until(&mut watch, deleted).await, [deleted]);
 }
 
-/// etcd #19179.
+/// In etcd, a watch that began at the revision of a compaction missed a delete (etcd #19179).
 #[actix_rt::test]
 async fn a_watch_from_the_compaction_revision_has_its_delete() {
     let node = TestNode::start(options()).await;
@@ -177,7 +177,7 @@ async fn a_watch_from_the_compaction_revision_has_its_delete() {
     assert_eq!(events[0].before.as_ref().unwrap().revision, set);
 }
 
-/// etcd #20221.
+/// In etcd, a watch from a future revision could get older events and progress (etcd #20221).
 #[actix_rt::test]
 async fn a_future_start_yields_nothing_earlier() {
     let node = TestNode::start(options()).await;

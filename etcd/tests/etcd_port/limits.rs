@@ -215,7 +215,7 @@ fn unread_events_hold_up_only_their_connection() {
     );
 }
 
-/// etcd #12342.
+/// Many large ranges at once could make etcd run out of memory (etcd #12342).
 #[test]
 fn large_answers_count_until_they_are_sent() {
     run(

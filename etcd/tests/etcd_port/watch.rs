@@ -17,7 +17,7 @@ fn progress(answer: &WatchResponse) -> Option<(i64, i64)> {
     is_progress.then(|| (answer.watch_id, answer.header.unwrap().revision))
 }
 
-/// etcd #15220.
+/// In etcd, a requested progress could arrive before events that it covered (etcd #15220).
 #[test]
 fn requested_progress_follows_the_events_of_all_watches() {
     run(
@@ -74,7 +74,7 @@ fn a_watch_that_catches_up_does_not_hold_back_the_others() {
     );
 }
 
-/// etcd #20221.
+/// In etcd, a watch from a future revision could get older events and progress (etcd #20221).
 #[test]
 fn a_watch_gets_nothing_from_before_its_start() {
     run(

@@ -114,7 +114,7 @@ fn parameters_select_the_events() {
     server.get("/v1/watch?key=").problem(400, "invalid_key");
 }
 
-/// etcd #17247.
+/// In etcd, a watch delivered an event twice (etcd #17247).
 #[test]
 fn repeated_and_failed_writes_cause_no_second_event() {
     let server = TestServer::start();
