@@ -21,6 +21,12 @@ step() {
 }
 
 lints() { cargo clippy --workspace --all-targets --locked -- -D warnings; }
+# The tests with Go clients use the etcdctl in PATH.
+rust_tests() {
+    local etcd
+    etcd="$(scripts/etcd-release.sh)" || FAILED+=("etcdctl")
+    PATH="${etcd:+$etcd:}$PATH" cargo test --workspace --locked --no-fail-fast
+}
 documentation() { RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --locked; }
 
 # Most tests wait more than they compute. In that idle time this runs the simulator, whose clock is its own, and compiles what the
@@ -84,7 +90,7 @@ run_ahead </dev/null >/dev/null 2>&1 &
 set +m
 ahead=$!
 trap 'kill -- "-$ahead" 2>/dev/null' EXIT
-step "tests" cargo test --workspace --locked --no-fail-fast
+step "tests" rust_tests
 step "unit tests of the demo" \
     env PYTHONPATH=scripts/lib:scripts/demo python3 -B -m unittest discover -s scripts/demo/tests
 step "rough clients" env PYTHONPATH=scripts/lib \

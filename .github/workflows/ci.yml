@@ -33,6 +33,13 @@ jobs:
           restore-keys: test-
       - name: Allow tests to create network namespaces
         run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
+      # Ubuntu has no Debian mirror, from which the tests would get it.
+      - name: Download the etcd to compare with
+        env:
+          GH_TOKEN: ${{ github.token }}
+        run: |
+          gh release download v3.5.16 --repo etcd-io/etcd --pattern '*-linux-amd64.tar.gz' --output - | tar -xz -C "$RUNNER_TEMP"
+          echo "COMPARED_ETCD=$RUNNER_TEMP/etcd-v3.5.16-linux-amd64" >>"$GITHUB_ENV"
       - run: .ci/run
 
   # A binary built on the runner needs a newer C library than Debian 12 has, so `test` skips the container tests. They run here.

@@ -1,4 +1,4 @@
-"""Where VaultDB deliberately differs from etcd 3.5.1. docs/etcd.md explains each under the same name."""
+"""Where VaultDB deliberately differs from etcd 3.5.16 and later. docs/etcd.md explains each under the same name."""
 
 import itertools
 
@@ -9,8 +9,10 @@ from generator import Now
 PUT_A, DELETE_A = {"request_put": {"key": b"a"}}, {"request_delete_range": {"key": b"a"}}
 FROM_A = {"key": b"a", "range_end": b"\0"}
 DESCENDING = [("Put", {"key": b"a%02d" % n, "value": b"%d" % (9 - n // 4)}) for n in range(20)]
-# Physical, because etcd still has the event until its cleanup has run.
-COMPACTED_DELETE = [("Put", {"key": b"a"}), ("DeleteRange", {"key": b"a"}), ("Compact", {"revision": Now(0), "physical": True})]
+# Physical, so that the cleanup of etcd has run.
+COMPACT = ("Compact", {"revision": Now(0), "physical": True})
+WATCH_OLDEST = {"key": b"a", "start_revision": Now(0)}
+OVERWRITE = [("Put", {"key": b"a", "value": b"old"}), ("Put", {"key": b"a"})]
 # The name, a case that shows it, and a text that only the answer of VaultDB has.
 EXAMPLES = [
     ("Sizes", [("Put", {"key": b"k" * 4097})], "Error"),
@@ -18,7 +20,7 @@ EXAMPLES = [
     ("Put and delete", [("Txn", {"success": [{"request_txn": {"success": [each]}} for each in (PUT_A, DELETE_A)]})], "duplicate key"),
     ("Sorting with a limit", [*DESCENDING, ("Range", FROM_A | {"sort_target": "VALUE", "limit": 1})], "a16"),
     ("Ties", [*DESCENDING, ("Range", FROM_A | {"sort_target": "VALUE", "sort_order": "ASCEND", "limit": 1})], "a16"),
-    ("Oldest revision", [*COMPACTED_DELETE, ("Watch", {"key": b"a", "start_revision": Now(0)})], "mod_revision: 5"),
+    ("Oldest revision", [*OVERWRITE, COMPACT, ("Watch", WATCH_OLDEST | {"prev_kv": True})], "old"),
     ("Watch ids", [("Watch", {"key": b"a", "start_revision": 1, "watch_id": 7})] * 2, "watch_id: 7"),
     ("Negative revisions", [("Txn", {"success": [PUT_A, {"request_range": {"key": b"a", "revision": -1}}]})], "succeeded"),
 ]
@@ -28,7 +30,8 @@ def applies(request, compacted):
     """Whether the answers may differ. The generator itself avoids "Sizes" and "Ties"."""
     if isinstance(request, rpc.WatchCreateRequest):
         start = request.start_revision
-        return start == compacted or (request.watch_id and 0 != start < compacted)
+        # What etcd does with the first two depends on its version, and with the second also on the timing of its cleanup.
+        return start < 0 or start == compacted or (request.watch_id and 0 != start < compacted)
     if isinstance(request, rpc.TxnRequest):
         return (
             any(read.revision < 0 or limits_before_sorting(read) for read in within(request, rpc.RangeRequest))

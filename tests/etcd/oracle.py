@@ -105,7 +105,7 @@ class Oracle(contextlib.ExitStack):
         self.step("Range", {"key": b"\0", "range_end": b"\0"})
 
     def finish_watches(self):
-        """Gives each watch a last event to wait for. The progress notifications of etcd 3.5.1 can overtake events."""
+        """Gives each watch a last event to wait for. etcd does not always answer a request for progress."""
         if self.watches:
             keys = sorted({request.key or b"\0" for request in self.watches.values()})
             for operation in ("request_put", "request_delete_range", "request_put"):

@@ -10,7 +10,7 @@ import pytest
 import servers
 
 # Debian 12 has 3.4.23.
-both_releases = pytest.mark.parametrize("etcdctl", ["etcdctl", servers.ETCDCTL], ids=["system", "3.5.1"])
+both_releases = pytest.mark.parametrize("etcdctl", ["etcdctl", servers.ETCDCTL], ids=["system", "current"])
 # 3.4 lacks the first two. In the last, it sends a URL as the host name, which VaultDB refuses and etcd does not (docs/etcd.md).
 ONLY_SINCE_3_5 = ["get a --prefix --count-only -w fields", "auth status", "endpoint status --cluster"]
 # What also differs between two installations of etcd. The first pattern selects commands.

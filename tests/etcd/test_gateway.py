@@ -55,7 +55,11 @@ def send(cluster, path, fields):
 
 
 def next_message(response):
-    text = json.dumps(json.loads(response.readline()), sort_keys=True)
+    fields = json.loads(response.readline())
+    # The difference "Errors in JSON" in docs/etcd.md.
+    if "message" in fields and fields.get("error") == fields["message"]:
+        del fields["error"]
+    text = json.dumps(fields, sort_keys=True)
     for pattern, replacement in MASKS:
         text = re.sub(pattern, replacement, text)
     return f"{response.status} {text}"

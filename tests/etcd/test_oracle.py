@@ -6,7 +6,7 @@ import pprint
 import pytest
 
 import servers
-from differences import EXAMPLES
+from differences import COMPACT, EXAMPLES, WATCH_OLDEST
 from generator import Generator
 from oracle import Oracle
 from session import REQUESTS
@@ -51,6 +51,12 @@ def test_new_stores_give_equal_answers():
     reads = [(call, {"key": b"a", field: revision}) for call, field in [("Range", "revision"), ("Watch", "start_revision")] for revision in range(3)]
     with Oracle(strict=True) as oracle:
         mismatch = oracle.mismatch([*reads, ("DeleteRange", {"key": b"a"}), ("Txn", {}), ("Compact", {"revision": 1}), *reads], setup=[])
+    assert not mismatch, mismatch
+
+
+def test_watch_from_the_oldest_revision_gets_its_delete_from_both():
+    with Oracle(strict=True) as oracle:
+        mismatch = oracle.mismatch([("Put", {"key": b"a"}), ("DeleteRange", {"key": b"a"}), COMPACT, ("Watch", WATCH_OLDEST)])
     assert not mismatch, mismatch
 
 
