@@ -1,27 +1,23 @@
-//! Repeatable random numbers for tests: xorshift64*.
+//! Repeatable random numbers for tests.
 
 use std::ops::Range;
 use std::thread;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 #[derive(Debug, Clone)]
-pub struct Dice(u64);
+pub struct Dice(fastrand::Rng);
 
 impl Dice {
     pub fn new(seed: u64) -> Self {
-        // The multiplication makes neighbouring seeds differ immediately. The state must not be zero.
-        Self(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1)
+        Self(fastrand::Rng::with_seed(seed))
     }
 
     pub fn below(&mut self, end: u64) -> u64 {
-        self.0 ^= self.0 >> 12;
-        self.0 ^= self.0 << 25;
-        self.0 ^= self.0 >> 27;
-        (self.0.wrapping_mul(0x2545_f491_4f6c_dd1d) >> 33) % end
+        self.0.u64(..end)
     }
 
     pub fn within(&mut self, range: Range<u64>) -> u64 {
-        range.start + self.below(range.end - range.start)
+        self.0.u64(range)
     }
 
     /// Returns true with a probability of `percent`.
@@ -34,15 +30,14 @@ impl Dice {
     }
 
     pub fn shuffle<T>(&mut self, items: &mut [T]) {
-        for i in (1..items.len()).rev() {
-            items.swap(i, self.below(i as u64 + 1) as usize);
-        }
+        self.0.shuffle(items);
     }
 
     /// Chooses `count` different numbers below `of`.
     pub fn some_of(&mut self, count: usize, of: usize) -> Vec<usize> {
         let mut all: Vec<usize> = (0..of).collect();
-        (0..count).map(|_| all.remove(self.below(all.len() as u64) as usize)).collect()
+        self.shuffle(&mut all);
+        all[..count].to_vec()
     }
 }
 

@@ -8,6 +8,7 @@ use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
+use httparse::Status;
 use serde_json::Value;
 
 use super::access::{self, Access};
@@ -19,6 +20,7 @@ pub const ANSWER_LIMIT: Duration = Duration::from_secs(12);
 const CONNECT_LIMIT: Duration = Duration::from_secs(2);
 /// Maximum size of the response headers, in bytes.
 const HEAD_BYTES_MAX: usize = 64 * 1024;
+const HEADERS_MAX: usize = 64;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Failure {
@@ -286,11 +288,11 @@ fn send_all(stream: &mut Stream, bytes: &[u8], end: Instant) -> io::Result<()> {
 fn read_response(stream: &mut Stream, head_only: bool, end: Instant) -> io::Result<(Response, bool)> {
     let mut reader = Reader { stream, buffer: Vec::new(), at: 0, end };
     loop {
-        let (status, headers) = read_head(&mut reader)?;
+        let mut response = reader.parse(parse_head)?;
+        let status = response.status;
         if (100..200).contains(&status) {
             continue;
         }
-        let mut response = Response { status, headers, body: Vec::new() };
         let close = response.header("connection").is_some_and(|v| v.eq_ignore_ascii_case("close"));
         if head_only || status == 204 || status == 304 {
             return Ok((response, !close));
@@ -308,40 +310,34 @@ fn read_response(stream: &mut Stream, head_only: bool, end: Instant) -> io::Resu
     }
 }
 
-fn read_head(reader: &mut Reader<'_>) -> io::Result<(u16, Vec<(String, String)>)> {
-    let first = reader.line()?;
-    let status = first
-        .strip_prefix("HTTP/1.1 ")
-        .or_else(|| first.strip_prefix("HTTP/1.0 "))
-        .and_then(|rest| rest.get(..3)?.parse().ok())
-        .ok_or_else(|| invalid(format!("status line {first:?}")))?;
-    let mut headers = Vec::new();
-    loop {
-        let line = reader.line()?;
-        if line.is_empty() {
-            return Ok((status, headers));
-        }
-        let (name, value) = line.split_once(':').ok_or_else(|| invalid(format!("header {line:?}")))?;
-        headers.push((name.trim().to_ascii_lowercase(), value.trim().to_owned()));
-    }
+/// A value and the number of its bytes.
+type Parsed<T> = io::Result<Status<(usize, T)>>;
+
+fn parse_head(bytes: &[u8]) -> Parsed<Response> {
+    let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
+    let mut head = httparse::Response::new(&mut headers);
+    let Status::Complete(length) = head.parse(bytes).map_err(invalid)? else { return Ok(Status::Partial) };
+    let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
+    let headers = head.headers.iter().map(|h| (h.name.to_ascii_lowercase(), text(h.value))).collect();
+    Ok(Status::Complete((length, Response { status: head.code.unwrap(), headers, body: Vec::new() })))
 }
 
+/// Nodes send no trailers.
 fn read_chunked(reader: &mut Reader<'_>) -> io::Result<Vec<u8>> {
     let mut body = Vec::new();
     loop {
-        let line = reader.line()?;
-        let size = line.split(';').next().unwrap_or_default().trim();
-        let size = usize::from_str_radix(size, 16).map_err(|_| invalid(format!("chunk size {line:?}")))?;
+        let size = reader.parse(|bytes| httparse::parse_chunk_size(bytes).map_err(invalid))?;
+        body.extend(reader.exactly(size as usize)?);
+        if reader.exactly(2)? != b"\r\n" {
+            return Err(invalid("a chunk without its end"));
+        }
         if size == 0 {
-            while !reader.line()?.is_empty() {}
             return Ok(body);
         }
-        body.extend(reader.exactly(size)?);
-        reader.line()?;
     }
 }
 
-fn invalid(what: String) -> io::Error {
+fn invalid(what: impl fmt::Display) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, format!("not an HTTP answer: {what}"))
 }
 
@@ -367,18 +363,15 @@ impl Reader<'_> {
         Ok(count > 0)
     }
 
-    fn line(&mut self) -> io::Result<String> {
-        let mut searched = self.at;
+    /// Reads until `parse` has enough.
+    fn parse<T>(&mut self, parse: impl Fn(&[u8]) -> Parsed<T>) -> io::Result<T> {
         loop {
-            if let Some(found) = self.buffer[searched..].iter().position(|b| *b == b'\n') {
-                let line = &self.buffer[self.at..searched + found];
-                let line = String::from_utf8_lossy(line).trim_end_matches('\r').to_owned();
-                self.at = searched + found + 1;
-                return Ok(line);
+            if let Status::Complete((length, value)) = parse(&self.buffer[self.at..])? {
+                self.at += length;
+                return Ok(value);
             }
-            searched = self.buffer.len();
-            if searched - self.at > HEAD_BYTES_MAX {
-                return Err(invalid("a line without an end".into()));
+            if self.buffer.len() - self.at > HEAD_BYTES_MAX {
+                return Err(invalid("a head without an end"));
             }
             if !self.fill()? {
                 return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "closed before an answer"));
