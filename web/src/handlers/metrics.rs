@@ -86,7 +86,7 @@ fn write_peers(page: &mut Page, cluster: &ClusterStatus) {
 fn write_totals(page: &mut Page, totals: &ReplicationTotals) {
     let help = "Leader changes that this node saw.";
     page.counter("vaultdb_server_leader_changes_total", help, totals.leader_changes);
-    // The contract's names of these two counters lack `_total`.
+    // These two counters were published in 0.2.0 without `_total`.
     page.counter(
         "vaultdb_raft_proposals_committed",
         "Writes through this node, committed.",

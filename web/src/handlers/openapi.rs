@@ -1,4 +1,4 @@
-//! `GET /openapi.json`: the HTTP contract as OpenAPI 3.1, a file that tests hold against routes, codes and answers.
+//! `GET /openapi.json`: the HTTP API as OpenAPI 3.1, a file that tests hold against routes, codes and answers.
 
 use crate::response::reply::{Media, Reply};
 

@@ -1,4 +1,4 @@
-//! The HTTP contract, tested over real sockets, with real actors and a fake consensus.
+//! The HTTP API, tested over real sockets, with real actors and a fake consensus.
 //!
 //! Requests are written byte by byte, because a client library would normalize paths and headers.
 

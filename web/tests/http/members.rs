@@ -131,7 +131,7 @@ pub fn store() -> StoreStats {
     StoreStats { oldest_revision: 1, keys_estimate: 3, disk_bytes: 4_096, cache, ..StoreStats::default() }
 }
 
-/// The status has exactly the fields of the contract. The OpenAPI test checks those of `health`.
+/// The status has exactly the fields that were published in 0.2.0 or later. The OpenAPI test checks those of `health`.
 #[test]
 fn status() {
     let server = TestServer::start();
