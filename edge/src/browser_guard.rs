@@ -1,9 +1,15 @@
 //! Keeps web pages from using this node through the browser of somebody who can reach it.
 //!
 //! A page can send requests to any address, `localhost` included. Browsers then say that it is of another origin, unless the page's
-//! own name was made to resolve to this node (DNS rebinding). Such a request has that name as its `Host`.
+//! own name was made to resolve to this node (DNS rebinding). Such a request has that name as its `Host`, and the name is one that
+//! public DNS resolves.
 
 use std::net::IpAddr;
+
+/// Domains that public DNS does not delegate: by RFC 6761, RFC 6762 and RFC 8375, by decisions of ICANN (`internal`, `corp`, `home`),
+/// and that of services in Kubernetes. `example` is missing because it stands for public names in documentation.
+const PRIVATE_DOMAINS: [&str; 9] =
+    ["localhost", "test", "invalid", "local", "home.arpa", "internal", "corp", "home", "svc"];
 
 /// Why a request is refused.
 #[derive(Debug)]
@@ -26,42 +32,48 @@ pub struct BrowserGuard {
 impl BrowserGuard {
     /// The names may have ports, which do not matter: a port may be mapped to another one.
     pub fn new(allowed_hosts: &[String]) -> Self {
-        let names = allowed_hosts.iter().map(|host| host_name(host).to_owned());
-        Self { hosts: ["localhost".to_owned()].into_iter().chain(names).collect() }
+        Self { hosts: allowed_hosts.iter().map(|host| relative(host_name(host)).to_owned()).collect() }
     }
 
     /// `authority` is that of an absolute target, which replaces `Host` (RFC 9112, section 3.2.2). `header` returns the values of
-    /// the header with a name.
+    /// the header with a name. `any_name`: a page gains nothing by DNS rebinding, because the node requires tokens, or because the
+    /// request is a probe.
     pub fn check<'a, I: Iterator<Item = &'a [u8]>>(
         &self,
         authority: Option<&'a str>,
         header: impl Fn(&'static str) -> I,
+        any_name: bool,
     ) -> Result<(), Foreign<'a>> {
         let first = |name| header(name).next().map(text);
         // Only HTTP/1.0 allows requests without one.
-        let host = authority.or_else(|| first("host"));
-        if let Some(name) = host.map(host_name).filter(|name| !self.is_own(name)) {
-            return Err(Foreign::Host(name));
+        let host = authority.or_else(|| first("host")).unwrap_or_default();
+        if !any_name && !self.accepts(host_name(host)) {
+            return Err(Foreign::Host(host_name(host)));
         }
-        let host = host.unwrap_or_default();
+        // Pages cannot change these headers (W3C Fetch Metadata).
+        let is_from_other_site = matches!(first("sec-fetch-site"), Some("cross-site" | "same-site"));
         for origin in header("origin") {
-            if !text(origin).split_once("://").is_some_and(|(_, page)| page.eq_ignore_ascii_case(host)) {
+            // A development proxy passes on the origin of its own page. The browser has sent that request to the page's own site.
+            let is_proxied = |page| !is_from_other_site && is_loopback(host_name(page));
+            let page = text(origin).split_once("://").map(|(_, page)| page).filter(|page| !page.is_empty());
+            if !page.is_some_and(|page| page.eq_ignore_ascii_case(host) || is_proxied(page)) {
                 return Err(Foreign::Origin { origin, host });
             }
         }
-        // Images and the like are requested without an `Origin`, but with these headers, which pages cannot change (W3C Fetch
-        // Metadata). Links to the dashboard are allowed.
-        if matches!(first("sec-fetch-site"), Some("cross-site" | "same-site"))
-            && first("sec-fetch-dest") != Some("document")
-        {
+        // Images and the like are requested without an `Origin`. Links to the dashboard are allowed.
+        if is_from_other_site && first("sec-fetch-dest") != Some("document") {
             return Err(Foreign::Site);
         }
         Ok(())
     }
 
-    fn is_own(&self, name: &str) -> bool {
-        // DNS cannot make the IP address of another site lead to this node.
-        self.hosts.iter().any(|own| own.eq_ignore_ascii_case(name)) || name.parse::<IpAddr>().is_ok()
+    fn accepts(&self, name: &str) -> bool {
+        // Not with a final dot: that makes it a top-level domain, and some of those have an address.
+        is_label(name)
+            // DNS cannot make the IP address of another site lead to this node.
+            || relative(name).parse::<IpAddr>().is_ok()
+            || self.hosts.iter().any(|own| own.eq_ignore_ascii_case(relative(name)))
+            || PRIVATE_DOMAINS.iter().any(|domain| is_within(name, domain))
     }
 }
 
@@ -69,12 +81,32 @@ fn text(value: &[u8]) -> &str {
     std::str::from_utf8(value).unwrap_or("?")
 }
 
-/// Without the port, the brackets of an IPv6 address, and the dot that may end a domain name.
+/// Without the port and the brackets of an IPv6 address.
 fn host_name(host: &str) -> &str {
     let name = match host.rsplit_once(':') {
-        Some((name, port)) if !port.ends_with(']') => name,
+        Some((name, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => name,
         _ => host,
     };
-    let name = name.strip_suffix('.').unwrap_or(name);
     name.strip_prefix('[').and_then(|address| address.strip_suffix(']')).unwrap_or(name)
+}
+
+/// Without the dot that may end a domain name.
+fn relative(name: &str) -> &str {
+    name.strip_suffix('.').unwrap_or(name)
+}
+
+/// Containers and the upstreams of proxies may have underscores.
+fn is_label(text: &str) -> bool {
+    text.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_'))
+}
+
+/// Whether `name` is `domain` or a name below it.
+fn is_within(name: &str, domain: &str) -> bool {
+    let mut labels = relative(name).rsplit('.');
+    domain.rsplit('.').all(|wanted| labels.next().is_some_and(|label| label.eq_ignore_ascii_case(wanted)))
+        && labels.all(is_label)
+}
+
+fn is_loopback(name: &str) -> bool {
+    is_within(name, "localhost") || name.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
 }

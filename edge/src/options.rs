@@ -6,7 +6,7 @@ use std::path::PathBuf;
 pub struct EdgeOptions {
     /// Requests per second that this node takes from each token. More are refused with 429.
     pub rate_limit_per_token: Option<u32>,
-    /// Names by which clients may address this node, besides `localhost` and IP addresses. Ports are ignored.
+    /// Names by which clients may address this node, besides IP addresses and names outside public DNS. Ports are ignored.
     pub allowed_hosts: Vec<String>,
     /// The file of the audit log; without one, its lines go to the normal log.
     pub audit_log: Option<PathBuf>,

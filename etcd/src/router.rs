@@ -69,7 +69,8 @@ fn refuse_foreign(worker: &Worker, wire: Wire, request: &Request<Incoming>) -> R
     }
     let authority = request.uri().authority().map(|target| target.as_str());
     let values = |name: &'static str| headers.get_all(name).into_iter().map(HeaderValue::as_bytes);
-    Ok(worker.shared.edge.browser_guard.check(authority, values)?)
+    let any_name = worker.is_secure() || matches!(request.uri().path(), "/health" | "/version");
+    Ok(worker.shared.edge.browser_guard.check(authority, values, any_name)?)
 }
 
 /// A request that requires a leader also ends if the node is cut off after it has begun.

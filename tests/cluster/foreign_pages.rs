@@ -10,8 +10,8 @@ use serde_json::Value;
 use crate::support::browser::{self, Browser};
 use crate::support::{eventually, Cluster, Plan, Request};
 
-/// Names of web sites that lead to this machine.
-const SITES: &str = "--host-resolver-rules=MAP *.example 127.0.0.1";
+/// Names that public DNS could resolve, and that lead to this machine.
+const SITES: &str = "--host-resolver-rules=MAP *.example.com 127.0.0.1";
 const SECRET: &str = "batman";
 /// The smallest picture.
 const GIF: &[u8] = b"GIF89a\x01\0\x01\0\0\0\0,\0\0\0\0\x01\0\x01\0\0\x02\0;";
@@ -86,7 +86,7 @@ fn cannot_use_a_node_on_localhost() {
     let (page, node) = (serve_page(), cluster.port(0));
 
     // Another port of the same host is another origin, too.
-    for (site, refused) in [("localhost", WRITES), ("site.example", 2 * WRITES)] {
+    for (site, refused) in [("localhost", WRITES), ("site.example.com", 2 * WRITES)] {
         open(&mut browser, &format!("http://{site}:{page}"));
         let found = browser.eval(&ATTACK.replace("NODE", &format!("http://localhost:{node}")));
         assert_eq!(found, "", "read by {site}");
@@ -97,7 +97,7 @@ fn cannot_use_a_node_on_localhost() {
     }
 
     // The name of the page leads to the node, so that the browser takes both for one origin (DNS rebinding).
-    open(&mut browser, &format!("http://site.example:{node}"));
+    open(&mut browser, &format!("http://site.example.com:{node}"));
     for request in ["'/key/secret'", r#"'/key', { method: 'POST', body: '{"rebound":"1"}' }"#] {
         let answer: Value = browser.eval(&format!("fetch({request}).then((answer) => answer.json())"));
         assert_eq!(answer["code"], "wrong_host", "{request}: {answer}");

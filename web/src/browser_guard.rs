@@ -2,16 +2,20 @@
 
 use actix_web::http::header::HeaderValue;
 use actix_web::HttpRequest;
-use vaultdb_edge::{BrowserGuard, Foreign};
+use vaultdb_edge::Foreign;
 
 use crate::problem::{Code, Problem};
 use crate::request::key_path::echo;
+use crate::route::Route;
+use crate::worker::Shared;
 
 /// # Errors
-/// 421 `wrong_host` for a name that is not this node's, 403 `forbidden` for a page of another origin.
-pub(crate) fn refuse_foreign(guard: &BrowserGuard, http: &HttpRequest) -> Result<(), Problem> {
+/// 421 `wrong_host` for a name that another site may own, 403 `forbidden` for a page of another origin.
+pub(crate) fn refuse_foreign(shared: &Shared, route: Route, http: &HttpRequest) -> Result<(), Problem> {
     let authority = http.uri().authority().map(|target| target.as_str());
-    let checked = guard.check(authority, |name| http.headers().get_all(name).map(HeaderValue::as_bytes));
+    let any_name = shared.options.security.is_some() || matches!(route, Route::Livez | Route::Readyz);
+    let values = |name| http.headers().get_all(name).map(HeaderValue::as_bytes);
+    let checked = shared.edge.browser_guard.check(authority, values, any_name);
     checked
         .map_err(explain)
         .map_err(|problem| if http.method().is_safe() { problem } else { problem.of_write() })

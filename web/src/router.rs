@@ -32,7 +32,7 @@ use crate::handlers::{
 };
 use crate::problem::{Code, Effect, Problem};
 use crate::request::key_path::echo;
-use crate::request::known_parameters::refuse_unknown;
+use crate::request::known_parameters::Ignored;
 use crate::request::query::find_number;
 use crate::request_counters::WorkerCounters;
 use crate::response::reply::{CommonHeaders, Reply};
@@ -71,8 +71,9 @@ impl Router {
         audited.is_open = caller.is_trusted();
         let over_limit = http.extensions().get::<Overload>().copied();
         let cluster_guard = ClusterGuard::of(&http, &self.worker.node);
+        let mut ignored = Ignored::default();
         let answer = async {
-            refuse_foreign(&self.worker.shared.edge.browser_guard, &http)?;
+            refuse_foreign(&self.worker.shared, route, &http)?;
             let access = route.access(verb).ok_or_else(|| self.refuse(route, &http))?;
             let admit = async {
                 over_limit.filter(|_| !route.is_probe()).map_or(Ok(()), Err)?;
@@ -83,7 +84,7 @@ impl Router {
                 cluster_guard.as_ref().map_or(Ok(()), ClusterGuard::check)?;
                 signed_in?;
                 authorize(&self.worker, &caller, access, raw_key)?;
-                refuse_unknown(route, verb, http.uri().query())
+                Ignored::find(route, verb, http.uri().query()).map(|found| ignored = found)
             };
             admit.await.map_err(|refusal| if verb.is_read() { refusal } else { refusal.of_write() })?;
             let call = Call { http: &http, raw_key, started, caller: &caller };
@@ -108,6 +109,7 @@ impl Router {
         if let Some(guard) = cluster_guard.filter(|_| !caller.is_anonymous()) {
             guard.name_cluster(response.headers_mut());
         }
+        ignored.name_in(response.headers_mut());
         if over_limit.is_some() {
             response.head_mut().set_connection_type(ConnectionType::Close);
         }

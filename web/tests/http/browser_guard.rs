@@ -1,4 +1,4 @@
-//! Only requests to known hosts are served, and none of web pages of other origins.
+//! No request is served that a web page of another site could have sent.
 
 use std::io::Write;
 
@@ -9,7 +9,7 @@ const PAIR: &[u8] = br#"{"k":"v"}"#;
 
 fn server() -> TestServer {
     TestServer::with(|options, _| {
-        options.edge.allowed_hosts = vec!["node1:11000".into(), "DB.example.org".into()];
+        options.edge.allowed_hosts = vec!["node1.example.org:11000".into(), "DB.example.org".into()];
     })
 }
 
@@ -21,7 +21,7 @@ fn send(server: &TestServer, request: &str) -> Answer {
 }
 
 #[test]
-fn known_hosts() {
+fn own_and_private_names_are_accepted() {
     let server = server();
     for host in [
         "localhost",
@@ -31,36 +31,48 @@ fn known_hosts() {
         "10.1.2.3",
         "[::1]",
         "[2001:DB8::1]:11000",
-        "node1:11000",
-        "NODE1",
+        "NODE1.example.org",
         "db.example.org.",
+        "kv",
+        "my_app-db:11000",
+        "vaultdb.internal",
+        "VaultDB.Internal.:80",
+        "vaultdb.default.svc",
+        "vaultdb.default.svc.cluster.local",
+        "nas.home.arpa",
+        "db.localhost",
+        "",
     ] {
-        let answer = send(&server, &format!("GET /livez HTTP/1.1\r\nHost: {host}\r\n\r\n"));
+        let answer = send(&server, &format!("GET /status HTTP/1.1\r\nHost: {host}\r\n\r\n"));
         assert_eq!(answer.status, 200, "{host}: {answer:?}");
     }
     // An absolute target replaces the header, and HTTP/1.0 needs none.
     for request in [
-        "GET http://localhost:11000/livez HTTP/1.1\r\nHost: evil.example",
-        "GET http://node1/livez HTTP/1.0",
-        "GET /livez HTTP/1.0",
+        "GET http://localhost:11000/status HTTP/1.1\r\nHost: evil.example",
+        "GET http://node1/status HTTP/1.0",
+        "GET /status HTTP/1.0",
     ] {
         assert_eq!(send(&server, &format!("{request}\r\n\r\n")).status, 200, "{request}");
     }
 }
 
 #[test]
-fn unknown_hosts() {
+fn names_of_public_dns_are_refused() {
     let server = server();
     for (host, name) in [
         ("evil.example:11000", "evil.example"),
-        ("node2:11000", "node2"),
+        ("ai.:11000", "ai."),
+        ("internal.example.com", "internal.example.com"),
+        ("evil.notlocal", "evil.notlocal"),
+        ("evil.arpa", "evil.arpa"),
+        ("evil.com/.local", "evil.com/.local"),
+        ("kv:80.evil.com", "kv:80.evil.com"),
         ("node1.evil.example", "node1.evil.example"),
         ("127.0.0.1.evil.example", "127.0.0.1.evil.example"),
         ("[::1].evil.example", ""),
         ("localhost@evil.example", "localhost@evil.example"),
-        ("", ""),
     ] {
-        let answer = send(&server, &format!("GET /livez HTTP/1.1\r\nHost: {host}\r\n\r\n"));
+        let answer = send(&server, &format!("GET /status HTTP/1.1\r\nHost: {host}\r\n\r\n"));
         answer.check_common_headers();
         let problem = answer.problem(421, "wrong_host");
         let detail = problem["detail"].as_str().unwrap();
@@ -68,9 +80,24 @@ fn unknown_hosts() {
         let request = format!("DELETE /v1/kv/k HTTP/1.1\r\nHost: {host}\r\n\r\n");
         assert_eq!(send(&server, &request).problem(421, "wrong_host")["applied"], "no");
     }
-    let absolute = "GET http://evil.example/livez HTTP/1.1\r\nHost: localhost\r\n\r\n";
+    let absolute = "GET http://evil.example/status HTTP/1.1\r\nHost: localhost\r\n\r\n";
     send(&server, absolute).problem(421, "wrong_host");
     assert_eq!(server.fake.batches_sent(), 0);
+}
+
+#[test]
+fn probes_accept_any_name() {
+    let server = server();
+    let status = |path| send(&server, &format!("GET {path} HTTP/1.1\r\nHost: lb.example.com\r\n\r\n")).status;
+    assert_eq!(["/livez", "/readyz", "/metrics", "/v1/observation"].map(status), [200, 200, 421, 421]);
+}
+
+#[test]
+fn a_secure_node_accepts_any_name_but_no_foreign_origin() {
+    let server = TestServer::secure(|_, _| ());
+    let target = "https://lb.example.com/status";
+    server.get(target).ok();
+    assert_eq!(server.call("GET", target, "Origin: https://evil.example\r\n", None).status, 403);
 }
 
 /// The headers by which browsers describe who sends a request. The tests' client addresses `localhost`.
@@ -84,8 +111,17 @@ fn web_pages_of_other_origins() {
         ("Origin: https://localhost\r\nSec-Fetch-Site: same-origin\r\n", true),
         ("Sec-Fetch-Site: none\r\nSec-Fetch-Dest: document\r\n", true),
         ("Sec-Fetch-Site: cross-site\r\nSec-Fetch-Dest: document\r\n", true),
-        ("Origin: http://localhost:3000\r\n", false),
-        ("Origin: http://127.0.0.1\r\n", false),
+        // Through a development proxy.
+        ("Origin: http://localhost:3000\r\n", true),
+        ("Origin: http://127.0.0.1\r\nSec-Fetch-Site: same-origin\r\n", true),
+        ("Origin: https://[::1]:5173\r\n", true),
+        ("Origin: http://app.localhost:3000\r\n", true),
+        // A form of such a page that is sent to the node directly.
+        ("Origin: http://localhost:3000\r\nSec-Fetch-Site: same-site\r\nSec-Fetch-Dest: document\r\n", false),
+        ("Origin: http://localhost:3000.evil.example\r\n", false),
+        ("Origin: http://0.0.0.0:3000\r\n", false),
+        ("Origin: http://10.0.0.1\r\n", false),
+        ("Origin: http://app.internal\r\n", false),
         ("Origin: http://localhost.evil.example\r\n", false),
         ("Origin: null\r\n", false),
         ("Origin: localhost\r\n", false),

@@ -3,17 +3,18 @@
 use crate::server::TestServer;
 
 #[test]
-fn unknown_parameters_are_refused() {
+fn parameters_that_must_not_be_ignored_are_refused() {
     let server = TestServer::start();
     server.put("/v1/kv/a", "old").ok();
     for (method, target, expected) in [
         ("PUT", "/v1/kv/a?cas=0", ["\"cas\"", "If-None-Match"]),
         ("PUT", "/v1/kv/a?acquire=", ["\"acquire\"", "for locks, use /v1/locks/{name}"]),
         ("POST", "/key?timeout=1s&%74tl=5s", ["\"ttl\"", "POST /key"]),
-        ("PUT", "/v1/kv/a?min_revision=9", ["\"min_revision\"", "PUT /v1/kv/{key}"]),
+        ("PUT", "/v1/kv/a?x=1&revision=9", ["\"revision\"", "PUT /v1/kv/{key}"]),
+        ("PUT", "/v1/kv/a?prevValue=old", ["\"prevValue\"", "If-Match"]),
         ("DELETE", "/v1/kv/a?recurse", ["\"recurse\"", "?prefix="]),
         ("GET", "/v1/kv?prefx=b", ["\"prefx\"", "accepts prefix"]),
-        ("GET", "/status?pretty", ["\"pretty\"", "GET /status"]),
+        ("DELETE", "/v1/kv?prefix=a&limit=0", ["\"limit\"", "DELETE /v1/kv"]),
     ] {
         let body = matches!(method, "PUT" | "POST").then_some(&br#"{"a":"new"}"#[..]);
         let problem = server.call(method, target, "", body).problem(400, "invalid_parameter");
@@ -22,6 +23,23 @@ fn unknown_parameters_are_refused() {
         assert_eq!(problem["applied"] == "no", method != "GET", "{target}");
     }
     assert_eq!(server.fake.value(b"a").unwrap(), b"old");
+}
+
+#[test]
+fn harmless_parameters_are_ignored_and_named() {
+    let server = TestServer::start();
+    for (method, target, status, named) in [
+        ("PUT", "/v1/kv/a?min_revision=9&consistency=stale", 200, Some("min_revision, consistency")),
+        ("GET", "/key/a?_=1735000000", 200, Some("_")),
+        ("GET", "/key/a?consistency=stale", 200, None),
+        ("GET", "/key/b?ack=leader&limit=x", 404, Some("ack, limit")),
+        ("GET", "/status?x=1&pretty", 200, Some("x, pretty")),
+        ("GET", "/?utm=1", 200, Some("utm")),
+        ("GET", "/metrics?from=balancer", 200, Some("from")),
+    ] {
+        let answer = server.call(method, target, "", (method == "PUT").then_some(&b"v"[..]));
+        assert_eq!((answer.status, answer.header("vault-ignored-parameters")), (status, named), "{target}");
+    }
 }
 
 #[test]
