@@ -25,7 +25,10 @@ use vaultdb_web::ServerHandle;
 
 use crate::data_dir_lock::DataDirLock;
 use crate::failure::Failure;
-use crate::node_options::{actor_options, boot_options, edge_options, etcd_options, node_info, web_options};
+use crate::node_options::{
+    actor_options, boot_options, edge_options, etcd_options, log_options, node_info, store_options,
+    web_options,
+};
 use crate::parent_process::exit_with_parent;
 use crate::repeated_logs::RepeatedLogs;
 use crate::security::{print_first_steps, Mode, Security};
@@ -53,7 +56,7 @@ pub fn run(config: Config) -> Result<(), Failure> {
         true => None,
         false => Some(DataDirLock::acquire(&config.data_dir)?),
     };
-    let mode = Mode::of(&config)?;
+    let mode = Mode::of(&config, store_options(&config), log_options(&config))?;
     // Before anything on disk changes.
     let http = bind("HTTP", &config.haddr)?;
     let raft = bind("Raft", &config.raddr)?;

@@ -99,6 +99,7 @@ pub fn web_options(config: &Config, security: Option<&Security>) -> WebOptions {
         security: security.map(Security::web),
         client: Client::new(vaultdb_client::Limits::default(), credentials),
         metrics_public: config.metrics_public,
+        insecure: security.is_none() && vaultdb_config::public_address(config).is_some(),
         limits: Limits { value_bytes_max: usize_of(config.value_bytes_max) },
         read_consistency: config.read_consistency,
         request_timeout: Duration::from_millis(config.request_timeout_ms),

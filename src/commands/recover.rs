@@ -14,6 +14,7 @@ use crate::commands::output::{confirm, print};
 use crate::data_dir_lock::DataDirLock;
 use crate::failure::Failure;
 use crate::node_options::{log_options, member_addr, store_options};
+use crate::security::{record_age, Mode};
 
 const USAGE: &str = "vaultdb recover --force-new-cluster -id NAME [FLAGS] <data-dir>";
 const ABOUT: &str = "Creates a new cluster from one surviving node";
@@ -67,6 +68,10 @@ impl Recover {
             return Err(Failure::Other(format!("{} is not a directory", config.data_dir.display())));
         }
         let _lock = DataDirLock::acquire(&config.data_dir)?;
+        // Opening the data of release 0.1.0 migrates them, and then nothing tells their age.
+        if Mode::of(&config, store_options(&config), log_options(&config)) == Ok(Mode::Legacy) {
+            record_age(&config, true).map_err(|error| Failure::Other(error.to_string()))?;
+        }
         let survivor =
             Survivor::open(&config.data_dir, &config.id, store_options(&config), log_options(&config))?;
         let addr = address(&config, survivor.facts());

@@ -59,7 +59,7 @@ impl Restore {
     pub fn run(self) -> Result<(), Failure> {
         let Self { file, cluster: NewCluster { bump_revision, config } } = self;
         let _lock = DataDirLock::acquire(&config.data_dir)?;
-        let mode = Mode::of(&config)?;
+        let mode = Mode::of(&config, store_options(&config), log_options(&config))?;
         let plan = RestorePlan {
             backup: file,
             name: config.id.clone(),

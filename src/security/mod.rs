@@ -1,14 +1,17 @@
 //! Encryption and tokens of this node: whether it has them, and everything that it needs for them.
 //!
-//! Invariant: a node that other machines can reach runs without them only if it was told to.
+//! Invariant: a node that other machines can reach runs without them only if it was told to, or if its data are from before
+//! they existed.
 
 mod cluster_secret;
+mod directory_age;
 mod first_steps;
 mod mode;
 mod node_security;
 mod own_certificate;
 
 pub use cluster_secret::admin_credential;
+pub use directory_age::record_age;
 pub use first_steps::print_first_steps;
 pub use mode::Mode;
 pub use node_security::Security;

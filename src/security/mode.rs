@@ -3,13 +3,17 @@
 use vaultdb_config::{public_address, Config};
 use vaultdb_consensus::wal_dir;
 use vaultdb_kv::{ClusterSecret, ClusterSecrets, JoinToken};
+use vaultdb_storage::{LogOptions, StoreOptions};
 
 use crate::failure::Failure;
 use crate::security::cluster_secret::{fetch, is_used_by_a_member, load, store, Loaded};
+use crate::security::directory_age::{predates_security, record_age};
 
 #[derive(Debug, PartialEq, Eq)]
 pub enum Mode {
     Plain,
+    /// Plain on any address, because its data are from before release 0.3.0.
+    Legacy,
     /// Secure, with a secret that this node has or was given.
     Known(Loaded),
     /// Secure, with the secret of the cluster that this token is for.
@@ -19,15 +23,23 @@ pub enum Mode {
 }
 
 impl Mode {
-    /// Changes nothing.
+    /// Stores nothing, but may open the data with these options.
     ///
     /// # Errors
     /// [`Failure::Usage`] if the node must not start like this.
-    pub fn of(config: &Config) -> Result<Self, Failure> {
+    pub fn of(config: &Config, store: StoreOptions, log: LogOptions) -> Result<Self, Failure> {
         // The first start creates the log, and a rebuild of corrupt data moves it.
         let traces = [wal_dir(&config.data_dir), config.data_dir.join("quarantined")];
         let is_member = !config.inmem && traces.iter().any(|path| path.exists());
-        decide(config, load(config, is_member)?, is_member)
+        let secrets = load(config, is_member)?;
+        if is_member
+            && secrets.is_none()
+            && config.join_token.is_none()
+            && predates_security(config, (store, log))
+        {
+            return Ok(Mode::Legacy);
+        }
+        decide(config, secrets, is_member)
     }
 
     /// The cluster secret, stored in the data directory; `None` for a plain node. Waits until a member answers.
@@ -36,7 +48,10 @@ impl Mode {
     /// If the secret cannot be created, fetched or stored.
     pub async fn obtain_secrets(self, config: &Config) -> Result<Option<ClusterSecrets>, Failure> {
         let secrets = match self {
-            Mode::Plain => return Ok(None),
+            Mode::Plain | Mode::Legacy => {
+                keep_plain(config, self == Mode::Legacy);
+                return Ok(None);
+            }
             Mode::Known(Loaded { secrets, verbatim }) => match verbatim {
                 Some(verbatim) if is_used_by_a_member(config, &verbatim).await? => verbatim,
                 _ => secrets?,
@@ -47,8 +62,22 @@ impl Mode {
                 secret.map_err(|error| Failure::Other(format!("no random numbers: {error}")))?.into()
             }
         };
+        record_age(config, false).map_err(|error| Failure::Other(error.to_string()))?;
         store(config, &secrets)?;
         Ok(Some(secrets))
+    }
+}
+
+fn keep_plain(config: &Config, is_legacy: bool) {
+    // A node must also start with a full disk.
+    if let Err(error) = record_age(config, is_legacy) {
+        log::warn!("{error}: a later start on a public address may need --insecure");
+    }
+    if let Some(address) = public_address(config).filter(|_| is_legacy && !config.insecure) {
+        log::warn!(
+            "security is off, because the data directory is from before release 0.3.0: anyone who can connect to this node \
+             ({address}) can read and change all data. See docs/security.md, \"Secure an existing cluster\""
+        );
     }
 }
 

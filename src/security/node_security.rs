@@ -11,11 +11,10 @@ use vaultdb_storage::write_atomic;
 use vaultdb_web::WebSecurity;
 
 use crate::failure::Failure;
+use crate::security::directory_age::AUTHORITY_FILE;
 use crate::security::mode::Mode;
 use crate::security::own_certificate::own_certificate;
 
-/// In the data directory: the authority by which clients verify nodes.
-const AUTHORITY_FILE: &str = "ca.pem";
 /// By these, commands on the same machine reach the node.
 const LOCAL_HOSTS: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 

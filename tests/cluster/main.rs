@@ -45,6 +45,7 @@ mod members;
 mod monitoring_files;
 mod moving;
 mod nemesis;
+mod old_directories;
 mod operations;
 mod out_of_space;
 mod overload;
