@@ -46,6 +46,7 @@ mod monitoring_files;
 mod moving;
 mod nemesis;
 mod old_directories;
+mod old_programs;
 mod operations;
 mod out_of_space;
 mod overload;

@@ -1,0 +1,168 @@
+"""Runs the steps of one file against one binary, in a directory of its own. steps/README.md describes them."""
+
+import json
+import os
+import re
+import shlex
+import socket
+import subprocess
+import threading
+import time
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from string import Template
+
+from answers import TIMEOUT_SECONDS, Answer, Request, of_json_lines, over_grpc, over_http, protobuf
+from facts import Fact, parse_facts, words
+
+NODES = ("n0", "n1", "n2")
+METHODS = ("GET", "HEAD", "PUT", "POST", "DELETE", "PATCH")
+POLL_SECONDS = 0.02
+# Below the kernel's range for outgoing connections.
+FIRST_PORT = 13_000
+# A flag in a help text, with its value if it has one, and its aliases.
+FLAG = re.compile(r"^ +(?:(-\w), )?(--[\w-]+)(\[?[ =]<)?|\[alias(?:es)?: (--[\w-]+)", re.MULTILINE)
+
+
+def until(is_done: Callable[[Answer], bool], attempt: Callable[[], Answer], seconds: float = TIMEOUT_SECONDS) -> Answer:
+    """The first answer that is good, or the last one."""
+    deadline = time.monotonic() + seconds
+    while not is_done(answer := attempt()) and time.monotonic() < deadline:
+        time.sleep(POLL_SECONDS)
+    return answer
+
+
+class Session:
+    def __init__(self, binary: Path, directory: Path) -> None:
+        self.binary, self.directory = binary, directory
+        self.nodes: dict[str, subprocess.Popen[bytes]] = {}
+        # An address of loopback that no other thread or process uses, so that the ports are free.
+        host = socket.inet_ntoa((127 << 24 | 1 << 23 | threading.get_native_id()).to_bytes(4, "big"))
+        names = ["closed", *(node + port for node in NODES for port in ("", "_raft", "_etcd"))]
+        self.variables = {name: f"{host}:{FIRST_PORT + number}" for number, name in enumerate(names)}
+        self.variables |= {"long_key": "k" * 5_000, "large_value": "v" * 2_000, "many_pairs": json.dumps(dict.fromkeys(range(300), ""))}
+        # Nothing listens there, and nothing else can.
+        self.closed = socket.socket()
+        self.closed.bind((host, FIRST_PORT))
+
+    def close(self) -> None:
+        for node in self.nodes.values():
+            node.kill()
+            node.wait()
+        self.closed.close()
+
+    def run(self, step: str) -> Answer:
+        action, *clauses = step.split(" ; ")
+        options = dict(clause.split(" ", 1) for clause in clauses)
+        arguments = [Template(word).safe_substitute(self.variables) for word in shlex.split(action)]
+        awaited = parse_facts(options.get("until", ""))
+        answer = until(lambda answer: awaited <= answer.facts, lambda: self._act(arguments, options))
+        for assignment in options.get("save", "").split():
+            name, path = assignment.split("=")
+            value = answer.value
+            for part in filter(None, path.split(".")):
+                value = value[int(part) if part.isdigit() else part]
+            self.variables[name] = str(value)
+        return answer
+
+    def _act(self, arguments: list[str], options: dict[str, str]) -> Answer:
+        environment = {name: value for name, value in os.environ.items() if not name.startswith("VAULTDB_")}
+        while "=" in arguments[0]:
+            name, _, environment[name] = arguments[0].partition("=")
+            arguments = arguments[1:]
+        match arguments:
+            case [method, target, *rest] if method in METHODS:
+                body = rest.pop().encode("latin-1") if rest and not re.match(r"[\w-]+: ", rest[-1]) else None
+                request = self._request(options, method, target, dict(header.split(": ", 1) for header in rest), body)
+                return over_http(request, int(options["first"]) if "first" in options else None)
+            case ["grpc", target, *fields]:
+                # curl may lose a refusal that arrives before it has sent the whole request.
+                request = self._request(options, "POST", target, {}, protobuf(fields))
+                return until(lambda answer: bool(answer.facts), lambda: over_grpc(request, "first" in options, self.directory))
+            case ["vaultdb", *rest]:
+                return _of_command(self._execute(rest, environment))
+            case ["flags"]:
+                return Answer(set(self._flags([], environment)))
+            case ["set", *assignments]:
+                return self._settings(assignments, environment)
+            case ["write", name, text]:
+                (self.directory / name).write_text(text.replace("\\n", "\n") + "\n")
+                return Answer(set())
+            case ["start", name, *flags]:
+                return self._start(name, flags, environment)
+            case ["stop" | "wait" as verb, name]:
+                if verb == "stop":
+                    self.nodes[name].terminate()
+                return Answer(words(f"exit={self.nodes[name].wait(TIMEOUT_SECONDS)}"))
+        raise ValueError(f"not a step: {arguments}")
+
+    def _request(self, options: dict[str, str], method: str, target: str, headers: dict[str, str], body: bytes | None) -> Request:
+        port = options.get("at", "n0")
+        authority = self.directory / port.partition("_")[0] / "ca.pem"
+        return Request(self.variables[port], method, target, headers, body, authority if authority.exists() else None)
+
+    def _execute(self, arguments: list[str], environment: dict[str, str]) -> subprocess.CompletedProcess[bytes]:
+        command = [str(self.binary), *arguments]
+        return subprocess.run(
+            command, cwd=self.directory, env=environment, stdin=subprocess.DEVNULL, capture_output=True, timeout=TIMEOUT_SECONDS
+        )
+
+    def _start(self, name: str, flags: list[str], environment: dict[str, str]) -> Answer:
+        assert name not in self.nodes or self.nodes[name].poll() is not None, f"{name} runs already"
+        command = [str(self.binary), "-id", name, "-haddr", self.variables[name], "-raddr", self.variables[f"{name}_raft"], *flags]
+        with open(self.directory / f"{name}.log", "ab") as log:
+            node = subprocess.Popen(command, cwd=self.directory, env=environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+        self.nodes[name] = node
+
+        def state() -> Answer:
+            if node.poll() is not None:
+                return Answer(words(f"exit={node.returncode}"))
+            try:
+                answer = over_http(self._request({"at": name}, "GET", "/readyz", {}, None), None)
+            except OSError:
+                return Answer(set())
+            return Answer(words("ready") if words("200") <= answer.facts else set())
+
+        return until(lambda answer: bool(answer.facts), state)
+
+    def _flags(self, command: list[str], environment: dict[str, str]) -> Iterator[Fact]:
+        """Of a command and all below it. A flag that takes a value ends with `=`."""
+        text = self._execute([*command, "--help"], environment).stdout.decode()
+        group = " ".join(["vaultdb", *command])
+        for short, long, value, alias in FLAG.findall(text):
+            yield from ((group, flag + ("=" if value.startswith(" ") else "")) for flag in (short, long, alias) if flag)
+        for name in _subcommands(text, command):
+            yield from self._flags([*command, name], environment)
+
+    def _settings(self, assignments: list[str], environment: dict[str, str]) -> Answer:
+        """Whether a file, and variables, may have these values. Flags are checked last, so an invalid one tells without starting a node."""
+        (self.directory / "settings.toml").write_text("\n".join(assignments))
+        variables = {}
+        for key, _, value in (assignment.partition(" = ") for assignment in assignments):
+            variables[f"VAULTDB_{key.upper()}"] = ",".join(json.loads(value)) if value.startswith("[") else value.strip('"')
+
+        def accepts(flags: list[str], added: dict[str, str]) -> bool:
+            return b"flag --raddr" in self._execute([*flags, "--raddr", "invalid"], environment | added).stderr
+
+        in_file = ["file"] if accepts(["--config", "settings.toml"], {}) else []
+        return Answer(words(*in_file, *(variables if accepts([], variables) else [])))
+
+
+def _subcommands(help_text: str, command: list[str]) -> list[str]:
+    """Release 0.1.0 has those of the top level only in its usage lines."""
+    listed = re.search(r"^Commands:\n((?: .*\n)+)", help_text, re.MULTILINE)
+    names = re.findall(r"^  (\w+)", listed[1], re.MULTILINE) if listed else []
+    if not listed and not command:
+        names = re.findall(r"^ +vaultdb ([a-z]+)", help_text, re.MULTILINE)
+    return [name for name in dict.fromkeys(names) if name != "help"]
+
+
+def _of_command(ended: subprocess.CompletedProcess[bytes]) -> Answer:
+    """Of text, scripts can rely on the labels of lines like `revision: 7`."""
+    text = ended.stdout.decode(errors="replace")
+    if text.startswith(("{", "[")):
+        answer = of_json_lines(text)
+    else:
+        answer = Answer(words(*re.findall(r"^([a-z_]+:) ", text, re.MULTILINE), *(["stdout"] if text else [])), text.strip())
+    answer.facts |= words(f"exit={ended.returncode}")
+    return answer
