@@ -10,6 +10,7 @@ use tokio_rustls::rustls::{ClientConfig, ClientConnection, Stream};
 
 /// A test that waits longer for an answer has failed.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
+const HEADERS_MAX: usize = 64;
 
 #[derive(Debug)]
 pub struct Answer {
@@ -144,16 +145,21 @@ impl Conn {
             self.0.read_exact(&mut byte).unwrap_or_else(|e| panic!("{e} after {}", bytes.escape_ascii()));
             bytes.push(byte[0]);
         }
-        let head = String::from_utf8(bytes).unwrap();
-        let mut lines = head.trim_end().split("\r\n");
-        let status = lines.next().unwrap().split(' ').nth(1).unwrap().parse().unwrap();
+        let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
+        let mut head = httparse::Response::new(&mut headers);
+        assert_eq!(
+            head.parse(&bytes),
+            Ok(httparse::Status::Complete(bytes.len())),
+            "{}",
+            bytes.escape_ascii()
+        );
+        let status = head.code.unwrap();
         if status == 100 {
             return self.read(head_only);
         }
-        let headers = lines
-            .map(|line| line.split_once(": ").unwrap())
-            .map(|(name, value)| (name.to_owned(), value.to_owned()))
-            .collect();
+        let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).unwrap();
+        let headers =
+            head.headers.iter().map(|header| (header.name.to_owned(), text(header.value))).collect();
         let mut answer = Answer { status, headers, body: Vec::new() };
         if head_only || status == 304 {
             return answer;
