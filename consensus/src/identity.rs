@@ -200,6 +200,11 @@ impl Identity {
         Ok(Some(identity))
     }
 
+    /// Whether the directory has an intact identity in a format of this release.
+    pub(crate) fn is_readable(data_dir: &Path) -> bool {
+        matches!(FILE.load::<Identity>(data_dir), Ok(Some(_)))
+    }
+
     /// Replaces the file atomically; durable when this returns.
     pub fn save(&self, data_dir: &Path) -> Result<(), IdentityError> {
         Ok(FILE.save(data_dir, self)?)

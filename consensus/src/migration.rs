@@ -16,6 +16,7 @@ use vaultdb_kv::{failpoint, MemberAddr, NodeId};
 use vaultdb_storage::migration::{add_format, convert_log, convert_store, is_old_store, lacks_format};
 use vaultdb_storage::{sync, write_atomic, LogOptions, StorageError, StoreOptions};
 
+use crate::identity::Identity;
 use crate::log_entry::{decode, encode, LogPayload, MembershipRecord, PeerNode};
 
 const MARKER: &str = "MIGRATING";
@@ -31,7 +32,8 @@ const MEMBERSHIP_WITH_LEARNERS: u8 = 3;
 /// Returns whether the directory is one of release 0.1.0. Otherwise it changes nothing.
 pub fn begin(data_dir: &Path) -> Result<bool, StorageError> {
     if !is_under_way(data_dir)? {
-        let mut is_old = is_old_store(data_dir)?;
+        // An ordinary start must not read the store here: while that hangs, the node could not be stopped.
+        let mut is_old = !Identity::is_readable(data_dir) && is_old_store(data_dir)?;
         for name in JSON_FILES {
             is_old |= lacks_format(data_dir, name)?;
         }
