@@ -68,6 +68,8 @@ async fn leadership_moves_to_the_only_voter_with_space() {
     cluster.disk_budgets.values().for_each(|budget| budget.record(measured(true), LINES));
     let roomy = cluster.join("node2").await;
     eventually("it leads", || cluster.nodes[roomy].leadership().is_local.then_some(())).await;
+    // A new leader refuses writes until a majority has answered it once.
+    cluster.put_among(&[roomy], "first", "1").await;
     let to = cluster.nodes[roomy].status().node.id;
     let answers = cluster.nodes[0].forward(to, vec![set("a", "1")], deadline(20_000)).await;
     assert!(answers[0].is_ok(), "{answers:?}");
