@@ -97,7 +97,8 @@ fn a_secure_node_accepts_any_name_but_no_foreign_origin() {
     let server = TestServer::secure(|_, _| ());
     let target = "https://lb.example.com/status";
     server.get(target).ok();
-    assert_eq!(server.call("GET", target, "Origin: https://evil.example\r\n", None).status, 403);
+    // Refused before its token is read, so without the headers that tell of the cluster.
+    assert_eq!(server.conn().call("GET", target, "Origin: https://evil.example\r\n", None).status, 403);
 }
 
 /// The headers by which browsers describe who sends a request. The tests' client addresses `localhost`.
