@@ -17,6 +17,9 @@ use vaultdb_kv::{Command, Health, Key};
 
 pub use vaultdb_kit::fake_node::{FakeNode, Reaction, SentBatch};
 
+const WAIT_MS_MAX: u64 = 10_000;
+const POLL: Duration = Duration::from_millis(2);
+
 /// Process stats and clocks that a test sets.
 #[derive(Debug)]
 pub struct FakeStats {
@@ -143,6 +146,18 @@ impl TestNode {
         (component.state, component.reason.unwrap_or_default())
     }
 
+    /// If it times out, it shows what the monitor knew.
+    pub async fn until_health(&self, component: &str, wanted: Health) {
+        let deadline = within(WAIT_MS_MAX);
+        while self.health(component).await.0 != wanted {
+            if Instant::now() >= deadline {
+                let report = self.worker.status().await.health;
+                panic!("{component} is not {wanted:?}: {report:#?}\n{:#?}", self.events());
+            }
+            tokio::time::sleep(POLL).await;
+        }
+    }
+
     pub async fn restarts(&self, component: &str) -> u64 {
         let status = self.worker.status().await;
         status.health.components.iter().find(|other| other.name == component).unwrap().restarts
@@ -183,9 +198,9 @@ pub fn within(ms: u64) -> Instant {
 }
 
 pub async fn until<F: Future<Output = bool>>(what: &str, condition: impl Fn() -> F) {
-    let deadline = within(10_000);
+    let deadline = within(WAIT_MS_MAX);
     while !condition().await {
         assert!(Instant::now() < deadline, "timed out: {what}");
-        tokio::time::sleep(Duration::from_millis(2)).await;
+        tokio::time::sleep(POLL).await;
     }
 }

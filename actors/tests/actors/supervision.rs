@@ -56,8 +56,8 @@ async fn a_hung_actor_is_replaced() {
 async fn a_slow_actor_is_degraded_and_not_restarted() {
     let node = TestNode::start(tolerant()).await;
     node.inject("raft", ActorFault::Hang(Duration::from_millis(300))).await;
-    until("it is degraded", || async { node.health("raft").await.0 == Health::Degraded }).await;
-    until("it is healthy", || async { node.health("raft").await.0 == Health::Healthy }).await;
+    node.until_health("raft", Health::Degraded).await;
+    node.until_health("raft", Health::Healthy).await;
     assert!(node.has_event("raft", EventKind::Recovered));
     assert_eq!(node.restarts("raft").await, 0);
 }
@@ -68,11 +68,11 @@ async fn a_slow_actor_recovers_under_another_monitor() {
     let health = HealthOptions { probe_failed: Duration::from_secs(1), ..impatient().health };
     let node = TestNode::start(Options { health, ..options() }).await;
     node.inject("raft", ActorFault::Hang(Duration::from_millis(500))).await;
-    until("it is degraded", || async { node.health("raft").await.0 == Health::Degraded }).await;
+    node.until_health("raft", Health::Degraded).await;
     // Longer than the actor hangs, which is healthy when the next monitor checks it for the first time.
     node.inject("health", ActorFault::Hang(Duration::from_secs(3))).await;
     until("the monitor is replaced", || async { node.restarts("health").await == 1 }).await;
-    until("it is healthy", || async { node.health("raft").await.0 == Health::Healthy }).await;
+    node.until_health("raft", Health::Healthy).await;
 }
 
 /// When the dispatcher panics, waiting writes are reported as not applied, and consensus still answers those it has.
