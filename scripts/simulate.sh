@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Simulates clusters with new seeds for DURATION (default 5m), from SEED on. See docs/testing.md.
-# With --ci: fixed seeds twice, planted bugs, and new seeds for half a minute.
+# With --ci: fixed seeds twice, planted bugs, and 30 new seeds.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/build-env.sh
@@ -21,6 +21,6 @@ sim="${CARGO_TARGET_DIR:-target}/sim/sim"
 if [ "${1:-}" = --ci ]; then
     "$sim" search --count 60 --twice
     "$sim" bugs
-    duration=30
+    exec "$sim" search --seed "$seed" --count 30
 fi
 exec "$sim" search --seed "$seed" --seconds "$duration"
