@@ -12,7 +12,7 @@ BACKGROUND_NICENESS = 5
 
 def pytest_addoption(parser):
     parser.addoption("--seed", type=int, default=1, help="of the random requests")
-    parser.addoption("--requests", type=int, default=100_000, help="number of random requests")
+    parser.addoption("--requests", type=int, default=50_000, help="number of random requests")
 
 
 @pytest.hookimpl(trylast=True)

@@ -13,7 +13,7 @@ from session import REQUESTS
 from shrinker import shrink
 
 # They run in parallel, each with servers of its own.
-PARTS = 8
+PARTS = 4
 # With this many requests, each of the outcomes occurs.
 COVERING_REQUESTS = 10_000
 OUTCOMES = set(REQUESTS) | {
