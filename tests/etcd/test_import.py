@@ -68,7 +68,8 @@ def test_every_byte_is_copied(etcd, vaultdb):
     # After many small values, a page of these exceeds the limit of an answer.
     pairs |= {b"b/%d" % n: bytes([n]) * MIB for n in range(25)}
     fill(etcd, pairs)
-    report = json.loads(copy(servers.url(etcd), vaultdb, "--output", "json"))
+    # It computes for seconds, on processors that it shares with all other tests.
+    report = json.loads(copy(servers.url(etcd), vaultdb, "--output", "json", timeout=5 * servers.WAIT_SECONDS_MAX))
     assert report == {"imported": len(pairs), "skipped": 0, "etcd_revision": len(pairs) + 1}
     assert contents(vaultdb) == pairs
 
