@@ -116,7 +116,11 @@ async fn expired_writes_that_were_not_accepted_are_not_applied() {
     assert_eq!(node.worker.submit(set("a"), within(50)).await, Err(WriteError::NoLeader));
     node.fake.react(None, Reaction::Refuse(ProposeError::NotLeader));
     node.fake.lead(Some(0));
-    assert_eq!(node.worker.submit(set("b"), within(50)).await, Err(WriteError::NoLeader));
+    // If the deadline falls into an attempt, the outcome is rightly unknown.
+    until("a write expires after a refusal", || async {
+        node.worker.submit(set("b"), within(50)).await == Err(WriteError::NoLeader)
+    })
+    .await;
     node.fake.react(None, Reaction::Commit);
     node.write("c").await;
     assert_eq!(node.worker.revision(), 2, "the first two were never applied");
