@@ -116,9 +116,13 @@ async fn expired_writes_that_were_not_accepted_are_not_applied() {
     assert_eq!(node.worker.submit(set("a"), within(50)).await, Err(WriteError::NoLeader));
     node.fake.react(None, Reaction::Refuse(ProposeError::NotLeader));
     node.fake.lead(Some(0));
-    // If the deadline falls into an attempt, the outcome is rightly unknown.
+    // A deadline during an attempt gives an unknown outcome, and one before the first attempt gives `Overloaded`.
     until("a write expires after a refusal", || async {
-        node.worker.submit(set("b"), within(50)).await == Err(WriteError::NoLeader)
+        match node.worker.submit(set("b"), within(50)).await {
+            Err(WriteError::NoLeader) => true,
+            Err(WriteError::Unknown { .. } | WriteError::Overloaded) => false,
+            other => panic!("{other:?}"),
+        }
     })
     .await;
     node.fake.react(None, Reaction::Commit);
