@@ -2,16 +2,14 @@
 
 use std::cell::RefCell;
 use std::rc::Rc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use etcd_client::{Client, ConnectOptions, Error, GetOptions, KvClient, Txn, TxnOp};
+use etcd_client::{Error, GetOptions, KvClient, Txn, TxnOp};
 use vaultdb_bench::{
     cpu_time, digits, value_text, Keys, Operation, Plan, Report, Stats, Values, Window, PAIRS_MAX,
 };
 
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// After a failed request.
-const PAUSE: Duration = Duration::from_millis(10);
+use crate::connection::{connect_all, error_name, PAUSE};
 
 /// `serializable`: the node serves reads without a quorum.
 ///
@@ -23,15 +21,7 @@ pub async fn measure(
     channels: usize,
     serializable: bool,
 ) -> Result<Report, String> {
-    let channels = channels.clamp(1, clients);
-    let endpoint = &plan.endpoints[0];
-    let mut channel_clients = Vec::with_capacity(channels);
-    for _ in 0..channels {
-        let options =
-            ConnectOptions::new().with_connect_timeout(CONNECT_TIMEOUT).with_timeout(plan.request_timeout);
-        let client = Client::connect([endpoint], Some(options)).await;
-        channel_clients.push(client.map_err(|error| format!("{endpoint}: {error}"))?.kv_client());
-    }
+    let mut channel_clients = connect_all(plan, channels.min(clients)).await?;
     let values = Rc::new(Values::new(plan.keys.seed, plan.value_bytes));
     if plan.prefill {
         write_all_keys(&mut channel_clients[0], plan.keys.count, &values)
@@ -43,7 +33,7 @@ pub async fn measure(
     let stats = Rc::new(RefCell::new(Stats::new(window)));
     let tasks: Vec<_> = (0..clients)
         .map(|number| {
-            let client = channel_clients[number % channels].clone();
+            let client = channel_clients[number % channel_clients.len()].clone();
             let value = value_text(plan.keys.seed ^ number as u64, plan.value_bytes);
             let load = Load {
                 client,
@@ -139,12 +129,5 @@ impl Load {
                 put.map(drop).map_err(|error| error_name(&error))
             }
         }
-    }
-}
-
-fn error_name(error: &Error) -> String {
-    match error {
-        Error::GRpcStatus(status) => format!("grpc_{:?}", status.code()).to_lowercase(),
-        _ => "transport".to_owned(),
     }
 }

@@ -1,16 +1,30 @@
-//! Loads etcd in the same way as `vaultdb bench` loads VaultDB, so that the results are comparable: a closed loop of puts,
-//! batches or reads on one thread, over gRPC. Statistics and output are those of vaultdb-bench.
+//! Loads the etcd API of etcd or VaultDB over gRPC, on one thread. Puts, batches and reads are the closed loop of
+//! `vaultdb bench`, so that the results are comparable. Statistics and output are those of vaultdb-bench.
 
+mod connection;
+mod fill;
 mod grpc;
 mod list;
+mod objects;
+mod ranges;
+mod watchers;
 
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Parser, ValueEnum};
+use serde_json::{json, Value};
 use tokio::task::LocalSet;
 use vaultdb_bench::{KeySpace, Operation, Plan};
 use vaultdb_kv::units::{parse_duration, parse_size};
+
+use crate::fill::Fill;
+use crate::ranges::Query;
+
+const DURATION: Duration = Duration::from_secs(10);
+/// For the operations on a prefix, which may have millions of keys.
+const PREFIX_REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -22,6 +36,18 @@ enum OperationName {
     Batch,
     /// A read of a value from --prefill; any other value is the error wrong_value
     Get,
+    /// Conditional updates of objects like those of Kubernetes, with a watch on each endpoint
+    Objects,
+    /// Write --keys keys with random values under --prefix, each once, --pairs in a transaction
+    Fill,
+    /// Count the keys under --prefix, --repeats times
+    Count,
+    /// Read the first --page keys under --prefix and their count, --repeats times
+    Page,
+    /// Take the lock whose keys are under --prefix, --repeats times
+    Lock,
+    /// Delete --prefix. The latencies are those of another client, which writes until --duration after that
+    Delete,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -30,22 +56,23 @@ enum Level {
     Serializable,
 }
 
-/// Loads one etcd node and prints what was measured as JSON.
+/// Loads the etcd API and prints what was measured as JSON.
 #[derive(Debug, Parser)]
 struct Args {
     #[arg(value_enum, default_value = "put")]
     operation: OperationName,
-    /// Client address of the node
-    #[arg(long, value_name = "HOST:PORT", default_value = "localhost:2379")]
-    endpoint: String,
+    /// Client addresses of the nodes, separated by commas
+    #[arg(long, value_name = "HOST:PORT", default_value = "localhost:2379", value_delimiter = ',')]
+    endpoint: Vec<String>,
     /// Clients, each of which sends its next request after the last response
     #[arg(long, value_name = "N", default_value_t = 64)]
     connections: usize,
-    /// HTTP/2 connections that the clients share
+    /// HTTP/2 connections that the clients share, rounded up to the same number for each endpoint
     #[arg(long, value_name = "N", default_value_t = 8)]
     channels: usize,
-    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = parse_duration)]
-    duration: Duration,
+    /// [default: 10s; fill: until all keys are written]
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    duration: Option<Duration>,
     #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = parse_duration)]
     warmup: Duration,
     #[arg(long, value_name = "N", default_value_t = 100_000)]
@@ -65,9 +92,31 @@ struct Args {
     /// Instead of a load, list the keys with this prefix once and print their number
     #[arg(long, value_name = "PREFIX")]
     list: Option<String>,
-    /// Keys in each answer of a list; 0 is all
+    /// Keys in each answer of a list or page; 0 is all
     #[arg(long, value_name = "N", default_value_t = 0)]
     page: i64,
+    /// objects: start this many writes per second, and measure latency from the planned start
+    #[arg(long, value_name = "N")]
+    rate: Option<u64>,
+    /// objects: keeps their revisions between runs. Without that file, all objects are written first
+    #[arg(long, value_name = "FILE")]
+    revisions: Option<PathBuf>,
+    #[arg(long, default_value = "keys/")]
+    prefix: String,
+    /// fill: the number of the first key
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    first: u64,
+    /// fill: sizes are uniform from --value-size to this one. A key always gets the same size
+    #[arg(long, value_name = "SIZE", value_parser = parse_size)]
+    value_size_max: Option<u64>,
+    /// fill: spread consecutive keys over the whole prefix
+    #[arg(long)]
+    scatter: bool,
+    /// count, page: read at this revision; 0 is the current one
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    revision: i64,
+    #[arg(long, value_name = "N", default_value_t = 5)]
+    repeats: usize,
 }
 
 fn main() -> ExitCode {
@@ -88,30 +137,58 @@ fn run(args: &Args) -> Result<bool, String> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| format!("runtime: {error}"))?;
     if let Some(prefix) = &args.list {
-        let count = runtime.block_on(list::list(&args.endpoint, prefix, args.page));
+        let count = runtime.block_on(list::list(&args.endpoint[0], prefix, args.page));
         println!("{}", count.map_err(|error| error.to_string())?);
         return Ok(true);
     }
     let plan = Plan {
         operation: match args.operation {
-            OperationName::Put => Operation::Put,
             OperationName::Batch => Operation::Batch { pairs: args.pairs },
-            OperationName::Get => Operation::Get,
+            OperationName::Get | OperationName::Count | OperationName::Page => Operation::Get,
+            _ => Operation::Put,
         },
-        endpoints: vec![args.endpoint.clone()],
+        endpoints: args.endpoint.clone(),
+        rate_per_s: args.rate,
         connections: vec![args.connections],
         keys: KeySpace { count: args.keys, seed: args.seed, zipf_theta: None },
         value_bytes: usize::try_from(args.value_size).unwrap_or(usize::MAX),
-        duration: args.duration,
+        duration: args.duration.unwrap_or(DURATION),
         warmup: args.warmup,
         prefill: args.prefill,
         ..Plan::default()
     };
     plan.check()?;
-    let serializable = args.consistency == Level::Serializable;
-    let load = grpc::measure(&plan, args.connections, args.channels, serializable);
-    let report = LocalSet::new().block_on(&runtime, load)?;
-    let succeeded = report.successes > 0;
-    println!("{}", vaultdb_bench::json(&[report]));
-    Ok(succeeded)
+    if args.rate.is_some() && args.operation != OperationName::Objects {
+        return Err("--rate works only with objects".to_owned());
+    }
+    let report = LocalSet::new().block_on(&runtime, measure(args, plan))?;
+    println!("{:#}", json!({ "runs": [report] }));
+    Ok(report["successes"] != 0)
+}
+
+async fn measure(args: &Args, plan: Plan) -> Result<Value, String> {
+    let patient = Plan { request_timeout: PREFIX_REQUEST_TIMEOUT, ..plan.clone() };
+    let repeat = |query| ranges::repeat(&patient, &args.prefix, query, args.repeats);
+    match args.operation {
+        OperationName::Put | OperationName::Batch | OperationName::Get => {
+            let serializable = args.consistency == Level::Serializable;
+            Ok(json!(grpc::measure(&plan, args.connections, args.channels, serializable).await?))
+        }
+        OperationName::Objects => objects::measure(&plan, args.channels, args.revisions.as_deref()).await,
+        OperationName::Fill => {
+            let fill = Fill {
+                prefix: args.prefix.clone(),
+                numbers: args.first..args.first.saturating_add(args.keys),
+                value_bytes: args.value_size..=args.value_size_max.unwrap_or(0).max(args.value_size),
+                pairs: args.pairs.max(1),
+                scatter: args.scatter,
+                duration: args.duration,
+            };
+            fill::measure(&patient, args.channels, fill).await
+        }
+        OperationName::Count => repeat(Query::Count { revision: args.revision }).await,
+        OperationName::Page => repeat(Query::Page { revision: args.revision, limit: args.page }).await,
+        OperationName::Lock => repeat(Query::Lock).await,
+        OperationName::Delete => ranges::delete(&patient, &args.prefix).await,
+    }
 }
