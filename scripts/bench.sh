@@ -5,6 +5,9 @@
 #   writes     writes per second on five nodes; flags are those of `vaultdb bench`, and --nodes N
 #   reads      reads at each consistency level, compared with etcd and a bare actix-web server
 #   compare    writes compared with etcd
+#   objects    three nodes under a load like that of Kubernetes, compared with etcd
+#   large      counts, diffs, joins and deletes with up to 2,000,000 keys, compared with etcd
+#   huge       20 GB in a node with 1 GiB of memory; needs Docker
 #   lists      writes while a client lists 100,000 keys of 1 KiB
 #   recovery   time to form a cluster, fail over, restart and join, compared with etcd
 #   spread     reads over five nodes that each have a tenth of a processor
@@ -37,13 +40,18 @@ paths=(--vaultdb "$target/release/vaultdb" --data "$target/bench/$name")
 say() { printf 'bench: %s\n' "$*" >&2; }
 build() { cargo build --release --locked --quiet "$@"; }
 
-# Builds the load generator for etcd and installs etcd.
-prepare_etcd() {
+build_etcd_load() {
     # Not --locked: the driver has a lock file of its own, which follows the dependencies of vaultdb-bench and vaultdb-kv.
     cargo build --release --quiet --manifest-path bench/etcd/Cargo.toml --target-dir "$target/bench/etcd-load"
+    paths+=(--etcd-load "$target/bench/etcd-load/release/etcd-load")
+}
+
+# Builds the load generator for etcd and installs etcd.
+prepare_etcd() {
+    build_etcd_load
     local etcd
     etcd="$(scripts/etcd-release.sh)/etcd"
-    paths+=(--etcd "$etcd" --etcd-load "$target/bench/etcd-load/release/etcd-load")
+    paths+=(--etcd "$etcd")
 }
 
 # Builds another commit in a target directory of its own, so that the next comparison compiles little.
@@ -63,13 +71,14 @@ log)
     scripts/install-deps.sh >&2
     exec cargo bench --locked -p vaultdb-storage --bench "$name" -- "$@"
     ;;
-compare | lists | reads | recovery | summary) scripts/install-deps.sh --compare >&2 ;;
+compare | huge | large | lists | objects | reads | recovery | summary) scripts/install-deps.sh --compare >&2 ;;
 *) scripts/install-deps.sh --bench >&2 ;;
 esac
 
 say "building"
 case "$name" in
-compare | lists | recovery) prepare_etcd ;;
+compare | large | lists | objects | recovery) prepare_etcd ;;
+huge) build_etcd_load ;;
 # copy.py would hide Python's module of that name.
 copy) name=copy_keys ;;
 reads | summary)

@@ -10,6 +10,7 @@ import clusters
 import loads
 import machine
 import script
+import usage
 from tables import table
 
 NODES = 5
@@ -28,15 +29,8 @@ THREADS = {
 def cpu_us(pid):
     """Processor time used by the threads of each row."""
     used = dict.fromkeys(THREADS.values(), 0)
-    for task in os.listdir(f"/proc/{pid}/task"):
-        try:
-            with open(f"/proc/{pid}/task/{task}/stat", encoding="utf-8") as stat:
-                name, fields = re.match(r"\d+ \((.*)\) (.*)", stat.read()).groups()
-        except FileNotFoundError:
-            continue
-        fields = fields.split()
-        row = next(row for prefix, row in THREADS.items() if name.startswith(prefix))
-        used[row] += (int(fields[11]) + int(fields[12])) * 1_000_000 // clusters.TICKS_PER_SECOND
+    for name, seconds in usage.threads(pid).values():
+        used[next(row for prefix, row in THREADS.items() if name.startswith(prefix))] += seconds * 1_000_000
     return used
 
 

@@ -14,7 +14,7 @@ NODES = 5
 # Per node, with the default cache size.
 RESIDENT_MIB_MAX = 300
 # The slope ignores this share of the time at the start, while caches and memtables fill.
-SETTLE_SHARE = 0.2
+SETTLE_SHARE = 0.5
 SLACK_SECONDS = 60
 
 
@@ -86,7 +86,7 @@ def main():
         settled = [each for each in found if each[0] >= SETTLE_SHARE * args.seconds]
         rows.append([
             f"node{node}{' (leader)' if node == leader else ''}", f"{resident[0]:.0f}", f"{resident[-1]:.0f}",
-            f"{max(resident):.0f}", f"{peaks[node]:.0f}", f"{slope_mib_per_minute(settled):+.1f}",
+            f"{max(resident):.0f}", f"{peaks[node]:.0f}", f"{slope_mib_per_minute(settled):+.2f}",
         ])
     print("\n".join(table(["node", "first MiB", "last MiB", "max MiB", "peak MiB", "slope MiB/min"], rows)))
     print(f"\nThe slope ignores the first {SETTLE_SHARE:.0%} of the time. Peak is the kernel's VmHWM.")

@@ -89,6 +89,9 @@ class Cluster:
     def command(self, node):
         raise NotImplementedError
 
+    def etcd_endpoint(self, node):
+        raise NotImplementedError
+
     def leader(self):
         """Number of the leader if all nodes are members and agree on it, else None."""
         raise NotImplementedError
