@@ -84,6 +84,10 @@ class Store:
             raise clusters.Failed(f"the diff does not have one change: {answer[:200]!r}")
         return seconds
 
+    def revision(self, node: int) -> int:
+        status = clusters.wait_until("the status", clusters.START_SECONDS_MAX, lambda: clusters.ask(self.cluster.url(node, "/status")))
+        return int(status["store"]["revision"])
+
     def join(self) -> None:
         cluster = self.cluster
         cluster.wait_idle(usage.IDLE_SECONDS_MAX)
@@ -92,6 +96,8 @@ class Store:
         cluster.nodes = 2
         cluster.processes.append(cluster.spawn(1))
         clusters.wait_until("the new node is a voter", STEP_SECONDS_MAX, cluster.formed, JOIN_POLL_SECONDS)
+        # A voter may still lack thousands of entries, and here each has 100 keys.
+        clusters.wait_until("the new node has all keys", STEP_SECONDS_MAX, lambda: self.revision(1) == self.revision(0), JOIN_POLL_SECONDS)
         seconds = time.monotonic() - begin
         # Only now, because the snapshot for the new node has moved the write buffers into files.
         cluster.wait_idle(usage.IDLE_SECONDS_MAX)
