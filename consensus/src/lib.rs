@@ -5,11 +5,12 @@
 //! if no log can contain the command.
 //!
 //! Each module uses only those before it in this order: `api`, `identity`, `other_clusters`, `log_entry`, `transport`,
-//! `write_latency`, `snapshot`, `raft`, `options`, `context`, `write`, `read_index`, `lease`, `leader_call`, `leadership`, `membership`, `repair`,
-//! `status`, `log_compaction`, `migration`, `stores`, `offline`, `raft_service`, `start`, `handle`, `bootstrap`.
+//! `bulk_pace`, `write_latency`, `snapshot`, `raft`, `options`, `context`, `write`, `read_index`, `lease`, `leader_call`, `leadership`,
+//! `membership`, `repair`, `status`, `log_compaction`, `migration`, `stores`, `offline`, `raft_service`, `start`, `handle`, `bootstrap`.
 
 pub mod api;
 pub mod bootstrap;
+pub mod bulk_pace;
 mod context;
 mod handle;
 mod history_compaction;

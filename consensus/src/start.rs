@@ -50,8 +50,8 @@ use crate::repair::quarantine;
 use crate::repair::rebuild_watch::watch_rebuild;
 use crate::repair::replica_check::compare_replicas;
 use crate::repair::scrub::Scrubber;
-use crate::snapshot::rate_limit::RateLimit;
 use crate::snapshot::receive::Reception;
+use crate::snapshot::send::SendLimit;
 use crate::snapshot::transfers::Transfers;
 use crate::stores::{StartError, Stores};
 use crate::transport::connection_pool::ConnectionPool;
@@ -254,12 +254,12 @@ async fn start_raft(
     let send_rate = config.node.raft.snapshot_bytes_per_second_max;
     let pacing = Arc::new(Pacing::new(config.node.raft.pre_vote));
     let network = Network {
+        appends_in_flight_max: config.node.raft.appends_in_flight_max,
         pacing: pacing.clone(),
         connections: connections.clone(),
         round_trips: stages.round_trips.clone(),
         transfers: transfers.clone(),
-        snapshot_limit: (send_rate > 0)
-            .then(|| Arc::new(Mutex::new(RateLimit::new(send_rate, Duration::ZERO)))),
+        snapshot_limit: SendLimit::new(send_rate, stages),
     };
     let raft = match Raft::new(me.id, raft_config, network, log, machine).await {
         Ok(raft) => raft,

@@ -1,4 +1,4 @@
-//! Measures how long writes spend in each stage, for metrics.
+//! Measures how long writes spend in each stage, for metrics and for the pace of bulk work.
 //!
 //! All stages but the queue are recorded once per batch, so no lock is taken for a single write. Batches that cannot be matched
 //! (after a change of leader or a snapshot, or because they are too old) are not recorded.
@@ -10,6 +10,8 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use vaultdb_kv::histogram::IO_BOUNDS_US;
 use vaultdb_kv::{Histogram, HistogramSnapshot};
+
+use crate::bulk_pace::BulkPace;
 
 /// Most appends that wait to be applied, and most applied batches that wait to be answered. Older ones are dropped.
 const PENDING_MAX: usize = 1024;
@@ -66,6 +68,7 @@ pub struct WriteTimes {
 
 #[derive(Debug)]
 pub struct Stages {
+    pub bulk: BulkPace,
     histograms: [Histogram; Stage::ALL.len()],
     wal_fsync: Option<Arc<Histogram>>,
     pub(crate) round_trips: Arc<Histogram>,
@@ -93,6 +96,7 @@ fn push(ranges: &mut VecDeque<Range>, range: Range) {
 impl Stages {
     pub fn new(wal_fsync: Option<Arc<Histogram>>) -> Self {
         Self {
+            bulk: BulkPace::default(),
             histograms: std::array::from_fn(|_| Histogram::new(BOUNDS_US)),
             wal_fsync,
             round_trips: Arc::new(Histogram::new(IO_BOUNDS_US)),
@@ -124,6 +128,7 @@ impl Stages {
             // Earlier entries were skipped by a snapshot.
             if known.last >= first {
                 self.record(Stage::Quorum, committed.saturating_duration_since(known.at));
+                self.bulk.record_writes(now.saturating_duration_since(known.at), now);
             }
         }
         drop(appended);

@@ -16,6 +16,7 @@ use crate::transport::connection::{answer_within, CallError, PeerConnection};
 use crate::transport::message::{
     Request, Response, SnapshotBegin, SnapshotChunk, SNAPSHOT_CHUNKS_MAX, SNAPSHOT_CHUNK_BYTES,
 };
+use crate::write_latency::Stages;
 
 /// How long one request may take. For the first one the peer checks what it already has, for the last one it opens and
 /// installs the whole snapshot.
@@ -24,8 +25,42 @@ pub const STEP_MAX: Duration = Duration::from_secs(60);
 /// How often a chunk that waits for the limit checks whether the transfer is late by now.
 const TURN_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Shared by all transfers to peers; `None` is no limit. A transfer that is late exceeds it.
-pub type SendLimit = Option<Arc<Mutex<RateLimit>>>;
+/// 8 MiB, so that the transfer goes on while the peer syncs. A peer that queues fewer leaves the rest in the connection.
+const CHUNKS_IN_FLIGHT_MAX: usize = 4 * SNAPSHOT_CHUNKS_MAX;
+/// A transfer runs for this long between two pauses. After a single chunk, a pause would only overlap with the peer's work.
+const BURST: Duration = Duration::from_millis(10);
+
+/// Shared by all transfers to peers. A transfer that is late exceeds it.
+#[derive(Clone)]
+pub enum SendLimit {
+    Fixed(Arc<Mutex<RateLimit>>),
+    /// Pauses only while writes suffer.
+    Adaptive(Arc<Stages>),
+}
+
+impl SendLimit {
+    /// Adaptive if the rate is 0.
+    pub fn new(bytes_per_second_max: u64, stages: &Arc<Stages>) -> Self {
+        match bytes_per_second_max {
+            0 => Self::Adaptive(stages.clone()),
+            rate => Self::Fixed(Arc::new(Mutex::new(RateLimit::new(rate, Duration::ZERO)))),
+        }
+    }
+
+    /// When the next chunk may be sent. `burst_began` is the end of the transfer's last pause.
+    fn turn(&self, bytes: usize, burst_began: &mut Instant, now: Instant) -> Instant {
+        match self {
+            Self::Fixed(limit) => limit.lock().reserve(bytes as u64, now).start,
+            Self::Adaptive(_) if now < *burst_began + BURST => now,
+            Self::Adaptive(stages) => {
+                // Any further time was spent waiting for the peer.
+                stages.bulk.record_work(BURST, now);
+                *burst_began = now + stages.bulk.delay(now);
+                *burst_began
+            }
+        }
+    }
+}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct ChunkRange {
@@ -54,11 +89,14 @@ pub async fn send(
         other => return Err(CallError::unexpected(other)),
     };
     transfer.resume(received.iter().fold(0, |sum, bytes| sum.saturating_add(*bytes)));
-    let parts = (connection.clone(), snapshot.clone(), limit.clone(), transfer.progress.clone());
+    let parts = (connection.clone(), snapshot.clone(), transfer.progress.clone());
+    let (limit, mut burst_began) = (limit.clone(), Instant::now());
     let calls = stream::iter(missing_chunks(meta, &received)).then(move |range| {
-        let (connection, snapshot, limit, progress) = parts.clone();
+        let (connection, snapshot, progress) = parts.clone();
+        let now = Instant::now();
+        let turn = if progress.is_late() { now } else { limit.turn(range.bytes, &mut burst_began, now) };
         async move {
-            wait_turn(&limit, range.bytes, &progress).await;
+            wait_turn(turn, &progress).await;
             let chunk = read(snapshot, range).await?;
             // Queued here, so that the chunks keep their order.
             Ok((range, connection.call(Request::SnapshotChunk(chunk))))
@@ -71,7 +109,7 @@ pub async fn send(
             other => Err(CallError::unexpected(other)),
         }
     });
-    let mut answers = std::pin::pin!(answers.buffered(SNAPSHOT_CHUNKS_MAX));
+    let mut answers = std::pin::pin!(answers.buffered(CHUNKS_IN_FLIGHT_MAX));
     while let Some(bytes) = answers.try_next().await? {
         transfer.advance(bytes);
         failpoint::reach("snapshot-piece-sent");
@@ -82,10 +120,8 @@ pub async fn send(
     }
 }
 
-/// Keeps to the limit unless the transfer is late.
-async fn wait_turn(limit: &SendLimit, bytes: usize, progress: &Progress) {
-    let Some(limit) = limit.as_ref().filter(|_| !progress.is_late()) else { return };
-    let start = limit.lock().reserve(bytes as u64, Instant::now()).start;
+/// Ends early if the transfer becomes late.
+async fn wait_turn(start: Instant, progress: &Progress) {
     while Instant::now() < start && !progress.is_late() {
         sleep_until(start.min(Instant::now() + TURN_CHECK_INTERVAL).into()).await;
     }
@@ -129,6 +165,20 @@ mod tests {
     use vaultdb_storage::{AppliedState, SnapshotFile};
 
     use super::*;
+
+    #[test]
+    fn a_transfer_pauses_between_bursts_only_for_slow_writes_or_a_fixed_rate() {
+        let (stages, start, second) = (Arc::new(Stages::new(None)), Instant::now(), Duration::from_secs(1));
+        let (adaptive, fixed) = (SendLimit::new(0, &stages), SendLimit::new(1_000, &stages));
+        let mut began = start;
+        let mut pause =
+            |limit: &SendLimit, after| limit.turn(1_000, &mut began, start + after) - (start + after);
+        assert_eq!(pause(&adaptive, second), Duration::ZERO);
+        stages.bulk.record_writes(second, start + second);
+        assert_eq!(pause(&adaptive, 2 * second), BURST);
+        assert_eq!(pause(&adaptive, 2 * second + BURST), Duration::ZERO, "the next burst");
+        assert_eq!([(); 2].map(|()| pause(&fixed, 2 * second)), [Duration::ZERO, second]);
+    }
 
     /// Each missing byte is sent once, and no other.
     #[test]

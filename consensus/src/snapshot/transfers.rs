@@ -75,7 +75,7 @@ impl Progress {
         let is_late = self.bytes_done() < self.bytes_due.load(Ordering::Relaxed);
         if is_late && !self.exceeds_limit.swap(true, Ordering::Relaxed) {
             let (verb, peer) = (self.verb(), self.peer);
-            log::warn!("{verb} node {peer}: exceeding snapshot_bytes_per_second_max to keep up with the log");
+            log::warn!("{verb} node {peer}: going at full speed to keep up with the log");
         }
         is_late
     }

@@ -1,11 +1,13 @@
 //! Receives a snapshot from another node in chunks.
 
 use std::fs::{File, OpenOptions};
+use std::num::NonZeroU64;
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
 use crc32fast::Hasher;
 use rocksdb::Options;
+use rustix::fs::{fadvise, Advice};
 
 use super::content::{Snapshot, Source};
 use super::description::{self, SnapshotMeta};
@@ -17,8 +19,8 @@ use crate::engine::rocksdb::database::RocksEngine;
 use crate::error::StorageError;
 use crate::types::AppliedState;
 
-/// Written between two syncs: small enough that syncs of the Raft log on the same disk are hardly delayed.
-const SYNC_BYTES: u64 = 4 << 20;
+/// Written between two syncs. It limits what a sync of the Raft log on the same disk may have to wait for.
+const SYNC_BYTES: u64 = 16 << 20;
 
 /// If it is dropped before [`SnapshotReceiver::finish`], what was received is kept for the next attempt, on disk also
 /// across a restart.
@@ -174,6 +176,8 @@ impl DirectoryTarget {
             }
         };
         open.file.write_all_at(data, offset).map_err(context())?;
+        // Makes Linux begin to write now, so that the disk works while the next chunks arrive. The sync reports any failure.
+        let _ = fadvise(&open.file, offset, NonZeroU64::new(data.len() as u64), Advice::DontNeed);
         open.unsynced_bytes += data.len() as u64;
         if open.unsynced_bytes >= SYNC_BYTES {
             open.file.sync_data().map_err(context())?;
