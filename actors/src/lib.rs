@@ -31,8 +31,9 @@ pub use api::leader_contact::{leader_lost, leaderless, LagCheck, LEADERLESS_BRIE
 pub use api::page_stream::PageStream;
 pub use api::port_status::{certificate_expiry, connection_usage, is_second_cluster, standing};
 pub use api::probes::{liveness, readiness, SECOND_CLUSTER};
+pub use api::range_pages::{ItemFormat, RangePage, RangePages, RangeRest};
 pub use api::transactions::{
-    clean_history, compact, read_history, replicate, transact, Transacted, TxnOptions,
+    clean_history, compact, read_history, replicate, transact, Transacted, TxnOptions, SMALL_ANSWER_BYTES,
 };
 pub use api::watch::{watch, watch_stats, Watch};
 pub use api::{leases, locks, tokens};
@@ -48,6 +49,7 @@ pub use status::{
     CheckResult, ComponentHealth, Event, EventKind, HealthReport, NodeInfo, NodeStatus, ReplicationStatus,
     ReplicationTotals, LINEARIZABLE_READ,
 };
+pub use store::deadline::Deadline;
 pub use store::listings::{
     Listing, ListingId, Listings, BACKUP_STREAMS_RESERVED, LISTING_IDLE_MAX, PAGED_LISTINGS_MAX,
     STREAMED_LISTINGS_MAX,

@@ -65,9 +65,8 @@ pub async fn clean_history(context: Arc<Context>) {
     loop {
         let compacted = span(&context).unwrap_or_default().oldest;
         sleep(CLEANUP_DELAY).await;
-        if compacted > seen
-            && blocking(&context, move |history| history.clean(compacted, Cleanup::IfLarge)).await.is_some()
-        {
+        let clean = move |history: &History<'_>| history.clean(compacted, Cleanup::IfLarge);
+        if compacted > seen && blocking(&context, clean).await == Some(true) {
             seen = compacted;
         }
     }

@@ -10,9 +10,7 @@ use thiserror::Error;
 use crate::bad_input::BadInput;
 use crate::disk_budget::Shortage;
 use crate::key::Revision;
-use crate::limits::{
-    LEASED_KEY_BYTES_MAX, LEASES_MAX, TXN_ANSWER_BYTES_MAX, TXN_KEYS_MAX, TXN_KEY_BYTES_MAX,
-};
+use crate::limits::{LEASED_KEY_BYTES_MAX, LEASES_MAX, TXN_KEYS_MAX, TXN_KEY_BYTES_MAX};
 
 /// A limit is reached, so a request or a connection is refused at once.
 #[derive(Debug, Clone, Copy)]
@@ -82,6 +80,11 @@ pub enum ReadError {
     Store { reason: String },
     #[error(transparent)]
     Refused(#[from] Refusal),
+    /// It has begun, unlike with [`ReadError::Overloaded`].
+    #[error("the read did not finish in time: allow a longer timeout, or read fewer keys")]
+    TimedOut,
+    #[error("the results have more than {bytes_max} bytes: read them in pages, in the order of the keys")]
+    TooLarge { bytes_max: usize },
 }
 
 /// The state does not allow a request. Nothing was changed. Part of the replicated state: add new variants at the end.
@@ -93,9 +96,9 @@ pub enum Refusal {
     FutureRevision { current: Revision },
     #[error("a key that the transaction updates does not exist")]
     KeyNotFound,
-    #[error("the request deletes or compares more than {TXN_KEYS_MAX} keys or {TXN_KEY_BYTES_MAX} bytes: use smaller ranges")]
+    #[error("the request compares more than {TXN_KEYS_MAX} keys or {TXN_KEY_BYTES_MAX} bytes, or deletes that much before cluster version 3: use smaller ranges")]
     TooManyKeys,
-    #[error("the answer has more than {TXN_ANSWER_BYTES_MAX} bytes: read it in pages")]
+    #[error("the answer is too large: read it in pages")]
     AnswerTooLarge,
     #[error("the cluster has no history yet: it begins once all members run this release")]
     NoHistory,

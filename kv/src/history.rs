@@ -3,6 +3,9 @@
 use crate::error::Refusal;
 use crate::key::{Key, Revision, Versioned};
 
+/// About what an event takes besides its key and values, in memory and in an answer.
+const EVENT_OVERHEAD_BYTES: usize = 256;
+
 /// One change of one key. A revision changes each key at most once.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeyEvent {
@@ -14,6 +17,14 @@ pub struct KeyEvent {
     pub before: Option<Versioned>,
     /// `None` if the key was deleted.
     pub after: Option<Versioned>,
+}
+
+impl KeyEvent {
+    /// About its size in memory.
+    pub fn bytes(&self) -> usize {
+        let values = self.before.iter().chain(&self.after).map(|version| version.value.len());
+        EVENT_OVERHEAD_BYTES + self.key.as_bytes().len() + values.sum::<usize>()
+    }
 }
 
 /// What a reader wants of the events of a key.

@@ -49,13 +49,14 @@ pub(crate) enum Code {
     NoLeader,
     TooStale,
     Behind,
+    ReadTimeout,
     Starting,
     OutcomeUnknown,
     OutOfSpace,
 }
 
 /// Status, name and title of each code, in the order of [`Code`]. A code has one title (RFC 9457, section 3.1.3).
-pub(crate) const CODES: [(Code, u16, &str, &str); 39] = [
+pub(crate) const CODES: [(Code, u16, &str, &str); 40] = [
     (Code::InvalidJson, 400, "invalid_json", "The body is not the expected JSON"),
     (Code::InvalidKey, 400, "invalid_key", "The key is malformed"),
     (Code::InvalidParameter, 400, "invalid_parameter", "A parameter is malformed or not supported"),
@@ -92,6 +93,7 @@ pub(crate) const CODES: [(Code, u16, &str, &str); 39] = [
     (Code::NoLeader, 503, "no_leader", "The cluster has no leader"),
     (Code::TooStale, 503, "too_stale", "The node is staler than the read allows"),
     (Code::Behind, 503, "behind", "The node has not reached the requested revision"),
+    (Code::ReadTimeout, 503, "read_timeout", "The read did not finish within its timeout"),
     (Code::Starting, 503, "starting", "The node is starting or stopping"),
     (Code::OutcomeUnknown, 504, "outcome_unknown", "The outcome is unknown"),
     (Code::OutOfSpace, 507, "out_of_space", "The disk is nearly full"),
@@ -312,6 +314,10 @@ impl From<ReadError> for Problem {
             ReadError::Unavailable => (Code::Starting, None),
             ReadError::Store { .. } => (Code::Internal, None),
             ReadError::Refused(refusal) => return (*refusal).into(),
+            ReadError::TimedOut => (Code::ReadTimeout, None),
+            ReadError::TooLarge { bytes_max } => {
+                return Problem::new(Code::BatchTooLarge, error.to_string()).with_limit(*bytes_max as u64)
+            }
         };
         Self { revision, ..Problem::new(code, error.to_string()) }
     }

@@ -8,6 +8,7 @@ pub mod locks;
 pub(crate) mod page_stream;
 pub(crate) mod port_status;
 pub(crate) mod probes;
+pub(crate) mod range_pages;
 pub mod tokens;
 pub(crate) mod transactions;
 pub(crate) mod watch;

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{sleep, timeout_at};
-use vaultdb_kv::limits::TXN_ANSWER_BYTES_MAX;
+use vaultdb_kv::limits::{KEY_BYTES_MAX, TXN_ANSWER_BYTES_MAX};
 use vaultdb_kv::transaction::{Found, Get, OpAnswer, Operation, Txn, TxnAnswer, TxnOutcome};
 use vaultdb_kv::{
     Applied, ApplyResult, Command, ConditionalWrite, Consistency, Freshness, IdempotencyKey, KeySet, Limits,
@@ -16,22 +16,37 @@ use vaultdb_kv::{
 use vaultdb_storage::{Cleanup, History, ReadFailure};
 
 use crate::handle::WorkerHandle;
-use crate::store::blocking;
+use crate::store::blocking::{self, acquire, as_bulk_work, yield_to_writes};
+use crate::store::deadline::Deadline;
 
 /// An answer of this size needs no reservation: the number of requests limits their memory.
-const SMALL_ANSWER_BYTES: usize = 16 << 10;
-/// The size of an answer is unknown until it is read. A read that exceeds its reservation starts again with the next one.
-const RESERVATIONS_BYTES: [usize; 3] = [256 << 10, 8 << 20, TXN_ANSWER_BYTES_MAX];
+pub const SMALL_ANSWER_BYTES: usize = 16 << 10;
+/// The size of an answer is unknown until it is read. A read that exceeds its reservation starts again with a larger one.
+const RESERVATION_BYTES_MIN: usize = 256 << 10;
+const RESERVATION_GROWTH: usize = 8;
+/// What an item takes besides its value, generously.
+const ITEM_BYTES_MAX: usize = 2 * KEY_BYTES_MAX;
 /// Lets reads that began before a compaction finish, if its cleanup is requested.
 const CLEANUP_DELAY: Duration = Duration::from_millis(500);
 
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone)]
 pub struct TxnOptions {
     pub limits: Limits,
     /// Only for a transaction that cannot write.
     pub freshness: Freshness,
     /// Only for one that can.
     pub idempotency_key: Option<IdempotencyKey>,
+    /// Larger results fail with [`ReadError::TooLarge`]. So do those that exceed the node's memory for answers.
+    pub results_bytes_max: usize,
+    /// The memory that the results and their encoding take at most, as a multiple of their size.
+    pub copies: usize,
+}
+
+impl Default for TxnOptions {
+    fn default() -> Self {
+        let (limits, freshness, idempotency_key) = Default::default();
+        Self { limits, freshness, idempotency_key, results_bytes_max: TXN_ANSWER_BYTES_MAX, copies: 1 }
+    }
 }
 
 #[derive(Debug)]
@@ -55,17 +70,17 @@ impl Transacted {
 pub async fn transact(
     worker: &WorkerHandle,
     txn: Txn,
-    options: TxnOptions,
-    deadline: Instant,
+    mut options: TxnOptions,
+    deadline: impl Into<Deadline>,
 ) -> Result<Transacted, TxnError> {
     options.limits.check_txn(&txn)?;
-    let txn = Arc::new(txn);
+    let (txn, deadline) = (Arc::new(txn), deadline.into());
     if txn.is_read_only() {
-        return Ok(read_answer(worker, txn, None, options.freshness, deadline).await?);
+        return Ok(read_answer(worker, txn, None, &options, deadline).await?);
     }
-    let write = ConditionalWrite::new(Write::Txn(txn.clone()), Vec::new(), options.idempotency_key);
+    let write = ConditionalWrite::new(Write::Txn(txn.clone()), Vec::new(), options.idempotency_key.take());
     let Applied { revision, result } =
-        replicate(worker, Command::ConditionalWrite(write.into()), deadline).await?;
+        replicate(worker, Command::ConditionalWrite(write.into()), deadline.at()).await?;
     let ApplyResult::Txn(outcome) = result else {
         return Err(WriteError::unknown(format!("unexpected result of a transaction: {result:?}")).into());
     };
@@ -74,8 +89,8 @@ pub async fn transact(
         return Ok(Transacted { revision, answer, reservation: None });
     }
     let changed = outcome.changed;
-    let applied_here = Freshness { min_revision: Some(revision), ..Consistency::Stale.into() };
-    let read = read_answer(worker, txn, Some((revision, outcome.into())), applied_here, deadline).await;
+    options.freshness = Freshness { min_revision: Some(revision), ..Consistency::Stale.into() };
+    let read = read_answer(worker, txn, Some((revision, outcome.into())), &options, deadline).await;
     read.map_err(
         |cause| if changed { TxnError::ResultsUnavailable { revision, cause } } else { cause.into() },
     )
@@ -96,7 +111,7 @@ pub async fn clean_history(
     revision: Revision,
     deadline: Instant,
 ) -> Result<(), ReadError> {
-    timeout_at(deadline.into(), sleep(CLEANUP_DELAY)).await.map_err(|_| ReadError::Overloaded)?;
+    timeout_at(deadline.into(), sleep(CLEANUP_DELAY)).await.map_err(|_| ReadError::TimedOut)?;
     let clean = move |history: &History<'_>| history.clean(revision, Cleanup::Always).map(drop);
     read_history(worker, Consistency::Linearizable.into(), deadline, clean).await
 }
@@ -106,12 +121,12 @@ pub async fn clean_history(
 pub async fn read_history<T: Send + 'static>(
     worker: &WorkerHandle,
     freshness: Freshness,
-    deadline: Instant,
+    deadline: impl Into<Deadline>,
     read: impl Fn(&History<'_>) -> Result<T, ReadFailure> + Send + 'static,
 ) -> Result<T, ReadError> {
-    let state = worker.state();
-    let replica = state.replica_with_history(deadline).await?;
-    worker.freshen_store(freshness, deadline).await?;
+    let (state, deadline) = (worker.state(), deadline.into());
+    let replica = state.replica_with_history(deadline.at()).await?;
+    worker.freshen_store(freshness, deadline.at()).await?;
     blocking::read_history(replica, &state.history_reads, deadline, read).await
 }
 
@@ -135,42 +150,84 @@ async fn read_answer(
     worker: &WorkerHandle,
     txn: Arc<Txn>,
     applied: Option<(Revision, Arc<TxnOutcome>)>,
-    freshness: Freshness,
-    deadline: Instant,
+    options: &TxnOptions,
+    deadline: Deadline,
 ) -> Result<Transacted, ReadError> {
-    let read = |freshness, bytes_max| {
-        let (txn, applied) = (txn.clone(), applied.clone());
-        read_history(worker, freshness, deadline, move |history| {
-            let revision = applied.as_ref().map_or(history.span().current, |(revision, _)| *revision);
-            let (answer, bytes) = match &applied {
-                Some((_, outcome)) => history.answer(&txn, outcome, revision, bytes_max)?,
-                None => history.answer(&txn, &history.decide(&txn)?, revision, bytes_max)?,
-            };
-            Ok((Transacted { revision, answer, reservation: None }, bytes))
-        })
-    };
-    let mut result = read(freshness, SMALL_ANSWER_BYTES).await.map(|(done, _)| done);
-    let is_range = |operation: &_| matches!(operation, Operation::Get(Get { keys: KeySet::Range(_), .. }));
-    for bytes_max in RESERVATIONS_BYTES {
-        if !matches!(result, Err(ReadError::Refused(Refusal::AnswerTooLarge))) {
-            break;
+    let results = Results { txn, applied };
+    let (small, bytes_max) = (results.clone(), SMALL_ANSWER_BYTES.min(options.results_bytes_max));
+    match read_history(worker, options.freshness, deadline, move |history| small.read(history, bytes_max))
+        .await
+    {
+        Err(ReadError::Refused(Refusal::AnswerTooLarge)) => {
+            Box::pin(read_large_answer(worker, results, options, deadline)).await
         }
-        let is_listing = applied.is_none() && txn.operations().any(is_range);
-        if is_listing && bytes_max == RESERVATIONS_BYTES[1] {
-            Box::pin(worker.state().scan_limit.wait(worker.revision(), deadline)).await;
-        }
-        let reserve = worker.state().answer_bytes.clone().acquire_many_owned(bytes_max as u32);
-        let mut reserved = timeout_at(deadline.into(), reserve)
-            .await
-            .ok()
-            .and_then(Result::ok)
-            .ok_or(ReadError::Overloaded)?;
-        // The first attempt has waited for the store.
-        let done = read(Consistency::Stale.into(), bytes_max).await;
-        if let (Ok((_, bytes)), true) = (&done, is_listing) {
-            worker.state().scan_limit.count(*bytes, worker.revision(), Instant::now());
-        }
-        result = done.map(|(done, bytes)| Transacted { reservation: reserved.split(bytes), ..done });
+        done => done.map(|(done, _)| done),
     }
-    result
+}
+
+/// The store is fresh enough already.
+async fn read_large_answer(
+    worker: &WorkerHandle,
+    results: Results,
+    options: &TxnOptions,
+    deadline: Deadline,
+) -> Result<Transacted, ReadError> {
+    let state = worker.state();
+    let (replica, memory_bytes) =
+        (state.replica().ok_or(ReadError::Unavailable)?, state.options.answer_bytes_max);
+    // One value is always answered. If it exceeds the memory, it takes all of it.
+    let fitting = (memory_bytes / options.copies).max(options.limits.value_bytes_max + ITEM_BYTES_MAX);
+    let (limit, is_listing) = (fitting.min(options.results_bytes_max), results.is_listing());
+    let mut bytes_max = SMALL_ANSWER_BYTES;
+    while bytes_max < limit {
+        bytes_max = (bytes_max * RESERVATION_GROWTH).max(RESERVATION_BYTES_MIN).min(limit);
+        let deadline = deadline.renewed(Instant::now());
+        let is_bulk = is_listing && bytes_max > RESERVATION_BYTES_MIN;
+        if is_bulk {
+            yield_to_writes(&**replica, deadline.at()).await;
+        }
+        let needed = memory_bytes.min(bytes_max * options.copies);
+        let mut reserved = acquire(&state.answer_bytes, needed, deadline.at()).await?;
+        let (results, paced) = (results.clone(), replica.clone());
+        let read = move |history: &History<'_>| match is_bulk {
+            true => as_bulk_work(&*paced, || results.read(history, bytes_max)),
+            false => results.read(history, bytes_max),
+        };
+        match blocking::read_history(replica, &state.history_reads, deadline, read).await {
+            Err(ReadError::Refused(Refusal::AnswerTooLarge)) => {}
+            done => {
+                let (done, bytes) = done?;
+                return Ok(Transacted {
+                    reservation: reserved.split(needed.min(bytes * options.copies)),
+                    ..done
+                });
+            }
+        }
+    }
+    Err(ReadError::TooLarge { bytes_max: limit })
+}
+
+/// What a transaction reads.
+#[derive(Clone)]
+struct Results {
+    txn: Arc<Txn>,
+    applied: Option<(Revision, Arc<TxnOutcome>)>,
+}
+
+impl Results {
+    fn is_listing(&self) -> bool {
+        let is_range =
+            |operation: &_| matches!(operation, Operation::Get(Get { keys: KeySet::Range(_), .. }));
+        self.applied.is_none() && self.txn.operations().any(is_range)
+    }
+
+    /// Returns their size, too.
+    fn read(&self, history: &History<'_>, bytes_max: usize) -> Result<(Transacted, usize), ReadFailure> {
+        let revision = self.applied.as_ref().map_or(history.span().current, |(revision, _)| *revision);
+        let (answer, bytes) = match &self.applied {
+            Some((_, outcome)) => history.answer(&self.txn, outcome, revision, bytes_max)?,
+            None => history.answer(&self.txn, &history.decide(&self.txn)?, revision, bytes_max)?,
+        };
+        Ok((Transacted { revision, answer, reservation: None }, bytes))
+    }
 }

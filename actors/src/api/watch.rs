@@ -1,6 +1,7 @@
 //! Watches, for all front ends: the changes of a set of keys from a revision on.
 //!
-//! Invariant: a watch yields every event once, in order and in whole revisions, or it ends with an error.
+//! Invariant: a watch yields every event once, in order, or it ends with an error. It splits only revisions that are too large for
+//! the memory, and reports no progress inside one.
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -8,11 +9,12 @@ use std::task::{Context, Poll};
 use std::time::Instant;
 
 use tokio::sync::OwnedSemaphorePermit;
-use vaultdb_kv::{Consistency, ReadError, Refusal, Revision};
+use vaultdb_kv::{Consistency, KeyEvent, ReadError, Refusal, Revision};
 
 use crate::handle::WorkerHandle;
 use crate::replica::Replica;
-use crate::watchers::{WatchEvents, WatchRequest, WatchStats, WatcherId, Watchers};
+use crate::store::blocking::scan_history;
+use crate::watchers::{read_deadline, WatchEvents, WatchRequest, WatchStats, WatcherId, Watchers};
 
 /// Begins a watch. The caller checks that its client may read the keys, and drops the watch when the node stops.
 ///
@@ -84,8 +86,15 @@ impl Watch {
         let polled = table.poll(self.id, last, cx.waker());
         match &polled {
             Poll::Ready(Ok(events)) => self.watchers.totals.count_events(events.len()),
-            Poll::Pending if table.has_lagging() => self.watchers.lagging.notify_one(),
-            Poll::Ready(Err(_)) | Poll::Pending => {}
+            Poll::Ready(Err(_)) => {}
+            Poll::Pending => {
+                if table.has_lagging() {
+                    self.watchers.lagging.notify_one();
+                }
+                if table.awaits_part() {
+                    self.watchers.part_wanted.notify_one();
+                }
+            }
         }
         polled
     }
@@ -97,15 +106,32 @@ impl Watch {
         }
     }
 
+    /// The sum of `size` over the events that are left of a revision that is yielded in parts. Yields none of them.
+    pub async fn measure_parts(
+        &self,
+        size: impl Fn(&KeyEvent) -> usize + Send + 'static,
+    ) -> Result<u64, ReadError> {
+        let Some(unread) = self.watchers.table.lock().unread_parts(self.id) else { return Ok(0) };
+        scan_history(&self.replica, &self.watchers.measuring, read_deadline(), move |history| {
+            let mut bytes = 0;
+            let add = |event| {
+                bytes += size(&event) as u64;
+                true
+            };
+            unread.visit(history, add).map(|_| bytes)
+        })
+        .await
+    }
+
     /// Whether its next events have to be read from the history, which may take long. It is woken when that ends.
     pub fn lags(&self) -> bool {
         self.watchers.table.lock().lags(self.id)
     }
 
     /// All events up to this revision have been yielded, and no later one. `None` while this node has not reached the start:
-    /// a client that resumed from the node's revision would get events twice.
+    /// a client that resumed from the node's revision would get events twice. Also `None` between two parts of a revision.
     pub fn progress(&self) -> Option<Revision> {
-        let progress = self.watchers.table.lock().progress(self.id);
+        let progress = self.watchers.table.lock().progress(self.id)?;
         (progress <= self.replica.revision()).then_some(progress)
     }
 }

@@ -1,44 +1,152 @@
 //! Moves reads that need the disk to the blocking pool.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Instant;
 
-use tokio::sync::Semaphore;
-use tokio::time::timeout_at;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::{sleep, timeout_at};
 use vaultdb_kv::ReadError;
-use vaultdb_storage::{History, ReadFailure};
+use vaultdb_storage::{History, ReadFailure, ScanProgress};
 
+use super::deadline::Deadline;
 use crate::replica::Replica;
 
 /// Tries `read` on this thread first.
 pub(crate) async fn read_history<T: Send + 'static>(
     replica: &Arc<dyn Replica>,
     permits: &Arc<Semaphore>,
-    deadline: Instant,
+    deadline: Deadline,
     read: impl Fn(&History<'_>) -> Result<T, ReadFailure> + Send + 'static,
 ) -> Result<T, ReadError> {
     match replica.history(false).and_then(|history| read(&history)) {
         Err(ReadFailure::NeedsDisk) => {}
         done => return Ok(done?),
     }
-    let replica = replica.clone();
-    read_disk(permits.clone(), deadline, move || Ok(read(&replica.history(true)?.until(deadline))?)).await
+    // Boxed, which keeps the futures of quick reads small.
+    Box::pin(scan_history(replica, permits, deadline, read)).await
 }
 
-/// Reads on the blocking pool, when a permit is free.
+/// Reads on the blocking pool. Dropping the future stops the scan.
+pub(crate) async fn scan_history<T: Send + 'static>(
+    replica: &Arc<dyn Replica>,
+    permits: &Arc<Semaphore>,
+    deadline: Deadline,
+    read: impl FnOnce(&History<'_>) -> Result<T, ReadFailure> + Send + 'static,
+) -> Result<T, ReadError> {
+    let permit = acquire(permits, 1, deadline.at()).await?;
+    let progress = StopOnDrop(Arc::default());
+    let (replica, reported) = (replica.clone(), progress.0.clone());
+    let scan = run(permit, move || Ok(read(&replica.history(true)?.reporting(reported))?));
+    while_progressing(scan, || progress.0.steps(), deadline).await
+}
+
+struct StopOnDrop(Arc<ScanProgress>);
+
+impl Drop for StopOnDrop {
+    fn drop(&mut self) {
+        self.0.stop();
+    }
+}
+
+async fn while_progressing<T>(
+    scan: impl std::future::Future<Output = Result<T, ReadError>>,
+    steps: impl Fn() -> u64,
+    deadline: Deadline,
+) -> Result<T, ReadError> {
+    let mut scan = pin!(scan);
+    let (mut until, mut seen) = (deadline.renewed(Instant::now()).at(), 0);
+    loop {
+        if let Ok(done) = timeout_at(until.into(), &mut scan).await {
+            return done;
+        }
+        let now = Instant::now();
+        until = deadline.renewed(now).at();
+        if until <= now || std::mem::replace(&mut seen, steps()) == seen {
+            return Err(ReadError::TimedOut);
+        }
+    }
+}
+
+/// Reads on the blocking pool, when a permit is free. `late` is the error of a read that has begun, but not ended in time.
 pub(super) async fn read_disk<T: Send + 'static>(
     permits: Arc<Semaphore>,
     deadline: Instant,
+    late: ReadError,
     read: impl FnOnce() -> Result<T, ReadError> + Send + 'static,
 ) -> Result<T, ReadError> {
-    let read = async {
-        let permit = permits.acquire_owned().await.map_err(|_| ReadError::Unavailable)?;
-        // Held while the blocking thread is busy, even if the caller has given up, and then until this worker takes the
-        // result, so that results do not pile up while it is busy.
-        match tokio::task::spawn_blocking(move || (read(), permit)).await {
-            Ok((found, _permit)) => found,
-            Err(error) => Err(ReadError::Store { reason: format!("a read did not finish: {error}") }),
-        }
-    };
-    timeout_at(deadline.into(), read).await.unwrap_or(Err(ReadError::Overloaded))
+    let permit = acquire(&permits, 1, deadline).await?;
+    timeout_at(deadline.into(), run(permit, read)).await.unwrap_or(Err(late))
+}
+
+/// `count` must not exceed the size of the semaphore.
+pub(crate) async fn acquire(
+    permits: &Arc<Semaphore>,
+    count: usize,
+    deadline: Instant,
+) -> Result<OwnedSemaphorePermit, ReadError> {
+    let count = u32::try_from(count).expect("reservations are far below 4 GiB");
+    let acquired = timeout_at(deadline.into(), permits.clone().acquire_many_owned(count)).await;
+    acquired.map_err(|_| ReadError::Overloaded)?.map_err(|_| ReadError::Unavailable)
+}
+
+/// The permit is held while the blocking thread is busy, even if the caller has given up, and then until this worker takes the
+/// result, so that results do not pile up while it is busy.
+async fn run<T: Send + 'static>(
+    permit: OwnedSemaphorePermit,
+    read: impl FnOnce() -> Result<T, ReadError> + Send + 'static,
+) -> Result<T, ReadError> {
+    match tokio::task::spawn_blocking(move || (read(), permit)).await {
+        Ok((found, _permit)) => found,
+        Err(error) => Err(ReadError::Store { reason: format!("a read did not finish: {error}") }),
+    }
+}
+
+/// Called before a page that is not the first. Leaves it at least half of its time.
+pub(crate) async fn yield_to_writes(replica: &dyn Replica, deadline: Instant) {
+    let now = Instant::now();
+    let delay = replica.stages().bulk.delay(now).min(deadline.saturating_duration_since(now) / 2);
+    if !delay.is_zero() {
+        sleep(delay).await;
+    }
+}
+
+/// Runs a read that counts as bulk work.
+pub(crate) fn as_bulk_work<T>(replica: &dyn Replica, read: impl FnOnce() -> T) -> T {
+    let began = Instant::now();
+    let done = read();
+    replica.stages().bulk.record_work(began.elapsed(), Instant::now());
+    done
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+    use std::future::{pending, poll_fn};
+    use std::task::Poll;
+    use std::time::Duration;
+
+    use super::*;
+
+    const PATIENCE: Duration = Duration::from_millis(1);
+
+    /// The scan ends after ten looks at its progress, which stops after `steps_max`.
+    async fn scan(steps_max: u64, deadline: Deadline) -> Result<(), ReadError> {
+        let looks = Cell::new(0);
+        let scan = poll_fn(|_| if looks.get() < 10 { Poll::Pending } else { Poll::Ready(Ok(())) });
+        while_progressing(scan, || steps_max.min(looks.replace(looks.get() + 1) + 1), deadline).await
+    }
+
+    #[actix_rt::test]
+    async fn a_scan_outlives_its_timeout_only_while_it_makes_progress() {
+        let open = Deadline::extensible(Instant::now(), PATIENCE, None);
+        assert_eq!(scan(u64::MAX, open).await, Ok(()));
+        assert_eq!(scan(3, open).await, Err(ReadError::TimedOut));
+        assert_eq!(scan(u64::MAX, Instant::now().into()).await, Err(ReadError::TimedOut));
+
+        let steps = Cell::new(0);
+        let own = Deadline::extensible(Instant::now(), PATIENCE, Some(Instant::now() + 5 * PATIENCE));
+        let endless = while_progressing::<()>(pending(), || steps.replace(steps.get() + 1) + 1, own);
+        assert_eq!(endless.await, Err(ReadError::TimedOut));
+    }
 }

@@ -4,9 +4,9 @@
 //! The arbiter never reads the disk and encodes no pages: both is done on the blocking pool, with a limit for each.
 
 pub(crate) mod blocking;
+pub(crate) mod deadline;
 pub(crate) mod listings;
 mod read_batch;
-pub(crate) mod scan_limit;
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use crate::options::Options;
 use crate::replica::Replica;
 use crate::runtime::lifecycle::{impl_supervised, ExitNotice};
 use crate::runtime::while_awaited::WhileAwaited;
-use blocking::read_disk;
+use blocking::{as_bulk_work, read_disk, yield_to_writes};
 use listings::Listing;
 use read_batch::{ReadBatcher, WaitingRead};
 
@@ -167,7 +167,7 @@ impl Reader {
                 let (replica, disk_reads) = (self.replica.clone(), self.disk_reads.clone());
                 actix_rt::spawn(async move {
                     let read = move || replica.get(&key).map(|found| read_answer(before, found));
-                    reply_to(reply, read_disk(disk_reads, deadline, read).await);
+                    reply_to(reply, read_disk(disk_reads, deadline, ReadError::Overloaded, read).await);
                 });
             }
             Err(error) => reply_to(reply, Err(error)),
@@ -242,6 +242,9 @@ impl Handler<Scan> for StoreActor {
             if let Some(fresh) = fresh {
                 fresh.await.unwrap_or(Err(ReadError::Unavailable))?;
             }
+            if matches!(from, ScanFrom::Listing(_)) {
+                yield_to_writes(&*replica, deadline).await;
+            }
             let scan = move || {
                 let listing = match from {
                     // The view must be made after the wait, so that it holds the writes that were waited for.
@@ -252,10 +255,10 @@ impl Handler<Scan> for StoreActor {
                     ),
                     ScanFrom::Listing(listing) => listing,
                 };
-                let page = listing.page(&request)?;
+                let page = as_bulk_work(&*replica, || listing.page(&request))?;
                 Ok((listing, page))
             };
-            read_disk(scans, deadline, scan).await
+            read_disk(scans, deadline, ReadError::TimedOut, scan).await
         };
         WhileAwaited(answer.boxed_local())
     }

@@ -5,25 +5,32 @@ use std::time::{Duration, Instant};
 
 use actix::fut::wrap_future;
 use actix::{Actor, ActorContext, ActorFutureExt, AsyncContext, Context};
-use futures::future::{abortable, join, AbortHandle};
+use futures::future::{abortable, join3, AbortHandle};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore};
 use tokio::task::yield_now;
 use tokio::time::sleep;
-use vaultdb_kv::{Interest, KeyEvents, ReadError, Revision};
+use vaultdb_kv::{Interest, KeyEvent, KeyEvents, ReadError, Revision};
+use vaultdb_storage::{History, HistoryPin, ReadFailure};
 
 use super::table::Table;
 use super::totals::WatchTotals;
+use super::watcher::Unread;
 use crate::replica::Replica;
 use crate::runtime::lifecycle::{impl_supervised, ExitNotice};
 use crate::store::blocking::read_history;
+use crate::store::deadline::Deadline;
 
 /// Least time between two reads of new revisions, so that frequent writes share one. A single write is read at once.
 const FOLLOW_INTERVAL: Duration = Duration::from_millis(1);
-/// If the disk takes longer, the watches that wait for it end.
+/// If a read makes no progress for this long, the watches that wait for it end.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
-/// One for new revisions, one to catch up.
-const DISK_READS_MAX: usize = 2;
+/// One each for new revisions, to catch up, and for parts.
+const DISK_READS_MAX: usize = 3;
+/// A revision is read in parts if its wanted events exceed this share of the worker's memory for events.
+const REVISION_SHARE: usize = 8;
+/// A part ends with the event that reaches this size. Small, because a client that stops reading keeps one in memory.
+const PART_BYTES_MAX: usize = 64 << 10;
 
 /// What the watches of a worker share with its actor.
 pub(crate) struct Watchers {
@@ -31,14 +38,18 @@ pub(crate) struct Watchers {
     pub totals: Arc<WatchTotals>,
     pub added: Notify,
     pub lagging: Notify,
+    pub part_wanted: Notify,
+    /// Watches measure large revisions one at a time.
+    pub measuring: Arc<Semaphore>,
     /// Stops the current actor. One that was replaced because it hung would otherwise go on.
     reading: Mutex<Option<AbortHandle>>,
 }
 
 impl Watchers {
     pub fn new(totals: Arc<WatchTotals>) -> Arc<Self> {
-        let (table, added, lagging, reading) = Default::default();
-        Arc::new(Self { table, totals, added, lagging, reading })
+        let (table, measuring) = (Table::new(totals.bytes_max).into(), Semaphore::new(1).into());
+        let (added, lagging, part_wanted, reading) = Default::default();
+        Arc::new(Self { table, totals, added, lagging, part_wanted, measuring, reading })
     }
 }
 
@@ -55,7 +66,8 @@ impl WatchActor {
     ) -> Self {
         let disk_reads = Arc::new(Semaphore::new(DISK_READS_MAX));
         let reader = Reader { replica, watchers: watchers.clone(), disk_reads };
-        let (reading, handle) = abortable(async move { join(reader.follow(), reader.catch_up()).await });
+        let (reading, handle) =
+            abortable(async move { join3(reader.follow(), reader.catch_up(), reader.read_parts()).await });
         if let Some(replaced) = watchers.reading.lock().replace(handle) {
             replaced.abort();
         }
@@ -74,6 +86,17 @@ struct Reader {
     replica: Arc<dyn Replica>,
     watchers: Arc<Watchers>,
     disk_reads: Arc<Semaphore>,
+}
+
+enum Read {
+    Events(KeyEvents),
+    /// The first revision is too large, and has been surveyed.
+    Large(HistoryPin),
+}
+
+/// For a read that begins now.
+pub(crate) fn read_deadline() -> Deadline {
+    Deadline::extensible(Instant::now() + READ_TIMEOUT, READ_TIMEOUT, None)
 }
 
 impl Reader {
@@ -98,13 +121,16 @@ impl Reader {
     }
 
     async fn read_new(&self, from: Revision, current: Revision) {
-        let watchers = self.watchers.clone();
-        let read = self.read(from, move |key| watchers.table.lock().interest(key)).await;
+        let [asked, told] = [(); 2].map(|()| self.watchers.clone());
+        // The table is locked for one key at a time, so that a large revision delays no watch.
+        let interest = move |key: &[u8]| asked.table.lock().interest(key);
+        let read = self.read(from, interest, move |_, key, _| told.table.lock().survey(from, key)).await;
         let mut table = self.watchers.table.lock();
         // Otherwise all watchers have left meanwhile.
         if table.unread() == Some(from) {
             match read {
-                Ok(read) => table.publish(read),
+                Ok(Read::Events(read)) => table.publish(read),
+                Ok(Read::Large(_)) => table.skip_large(from),
                 // For example, an installed snapshot has a history that begins later.
                 Err(_) => table.skip(current),
             }
@@ -122,9 +148,11 @@ impl Reader {
             };
             self.watchers.totals.count_catch_up_read();
             let (from, catch_up) = (planned.from, Arc::new(Mutex::new(planned)));
-            let shared = catch_up.clone();
-            match self.read(from, move |key| shared.lock().interest(key)).await {
-                Ok(read) => self.watchers.table.lock().offer(&mut catch_up.lock(), read),
+            let [asked, told] = [(); 2].map(|()| catch_up.clone());
+            let survey = move |index, key: &[u8], is_set| told.lock().survey(index, key, is_set);
+            match self.read(from, move |key| asked.lock().interest(key), survey).await {
+                Ok(Read::Events(read)) => self.watchers.table.lock().offer(&mut catch_up.lock(), read),
+                Ok(Read::Large(pin)) => self.watchers.table.lock().offer_large(&mut catch_up.lock(), pin),
                 Err(error) => self.watchers.table.lock().fail(&catch_up.lock(), &error),
             }
             let before = std::mem::replace(&mut revision, self.replica.revision());
@@ -133,17 +161,58 @@ impl Reader {
         }
     }
 
+    /// Serves the watchers of large revisions in turn.
+    async fn read_parts(&self) {
+        loop {
+            let Some(planned) = self.watchers.table.lock().plan_part() else {
+                self.watchers.part_wanted.notified().await;
+                continue;
+            };
+            let (unread, bytes_max) = (planned.clone(), PART_BYTES_MAX.min(self.revision_bytes_max()));
+            let read = move |history: &History<'_>| read_part(history, &unread, bytes_max);
+            let part = read_history(&self.replica, &self.disk_reads, read_deadline(), read).await;
+            self.watchers.table.lock().offer_part(&planned, part);
+            pause(Duration::ZERO).await;
+        }
+    }
+
+    /// `survey` gets the events of the first revision if that is too large.
     async fn read(
         &self,
         from: Revision,
         interest: impl Fn(&[u8]) -> Interest + Send + 'static,
-    ) -> Result<KeyEvents, ReadError> {
-        let deadline = Instant::now() + READ_TIMEOUT;
-        read_history(&self.replica, &self.disk_reads, deadline, move |history| {
-            history.events(from, &interest)
+        survey: impl Fn(u32, &[u8], bool) + Send + 'static,
+    ) -> Result<Read, ReadError> {
+        let bytes_max = self.revision_bytes_max();
+        read_history(&self.replica, &self.disk_reads, read_deadline(), move |history| {
+            let read = history.events_within(from, bytes_max, &interest)?;
+            if read.next > from || from > history.span().current {
+                return Ok(Read::Events(read));
+            }
+            let pin = history.pin(from);
+            history.survey(from, &survey).map(|()| Read::Large(pin))
         })
         .await
     }
+
+    fn revision_bytes_max(&self) -> usize {
+        self.watchers.totals.bytes_max / REVISION_SHARE
+    }
+}
+
+/// Returns the events, and the first index after them.
+fn read_part(
+    history: &History<'_>,
+    unread: &Unread,
+    bytes_max: usize,
+) -> Result<(Vec<KeyEvent>, u32), ReadFailure> {
+    let (mut events, mut bytes) = (Vec::new(), 0);
+    let end = unread.visit(history, |event| {
+        bytes += event.bytes();
+        events.push(event);
+        bytes < bytes_max
+    })?;
+    Ok((events, end))
 }
 
 /// Lets the other tasks of the worker run, even if `time` is zero.

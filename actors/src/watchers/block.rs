@@ -1,32 +1,42 @@
 //! Events in memory, shared by the watchers of one worker.
+//!
+//! Invariant: an event and its encoded copies count towards their ring until the last watcher has dropped the event.
 
 use std::collections::VecDeque;
 use std::ops::{Deref, Range};
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use vaultdb_kv::{KeyEvent, KeyEvents, Revision};
 
-/// About what an event takes besides its key and values, in memory and in an answer.
-const EVENT_OVERHEAD_BYTES: usize = 256;
-/// The newest block stays even if it is larger.
-const RING_BYTES_MAX: usize = 8 << 20;
-
-/// The events of whole revisions, in order: about 16 KiB, or more if the last revision is large.
+/// The events of whole revisions, in order: about 16 KiB, or more if the last revision is large. Or one part of a revision that is
+/// too large for the memory: see [`WatchEvent::is_continued`].
 pub type WatchEvents = Vec<Arc<WatchEvent>>;
 
 /// May have [`KeyEvent::before`] because another watcher asked for it.
 #[derive(Debug)]
 pub struct WatchEvent {
     event: KeyEvent,
+    is_continued: bool,
     /// Without and with the old value.
     encoded: [OnceLock<Bytes>; 2],
+    ring_bytes: Arc<AtomicUsize>,
 }
 
 impl WatchEvent {
-    /// Encodes the event once for all watchers. A worker serves one protocol, so they all pass the same function.
+    /// Whether this is the last event of a part, and the watch yields more events of the same revision next.
+    pub fn is_continued(&self) -> bool {
+        self.is_continued
+    }
+
+    /// Encodes the event once for all watchers. A worker keeps one encoding, so they all pass the same function.
     pub fn encoded(&self, with_before: bool, encode: fn(&KeyEvent, bool) -> Bytes) -> &Bytes {
-        self.encoded[usize::from(with_before)].get_or_init(|| encode(&self.event, with_before))
+        self.encoded[usize::from(with_before)].get_or_init(|| {
+            let encoded = encode(&self.event, with_before);
+            self.ring_bytes.fetch_add(encoded.len(), Relaxed);
+            encoded
+        })
     }
 }
 
@@ -38,72 +48,91 @@ impl Deref for WatchEvent {
     }
 }
 
-pub(super) fn event_bytes(event: &KeyEvent) -> usize {
-    let values = event.before.iter().chain(&event.after).map(|version| version.value.len());
-    EVENT_OVERHEAD_BYTES + event.key.as_bytes().len() + values.sum::<usize>()
+impl Drop for WatchEvent {
+    fn drop(&mut self) {
+        let encoded: usize = self.encoded.iter().filter_map(OnceLock::get).map(Bytes::len).sum();
+        self.ring_bytes.fetch_sub(self.event.bytes() + encoded, Relaxed);
+    }
 }
 
 /// The result of one read. Complete only for the watchers that it was read for.
 pub(super) struct Block {
     pub revisions: Range<Revision>,
     events: WatchEvents,
-    bytes: usize,
 }
 
 impl Block {
-    pub fn new(from: Revision, KeyEvents { events, next }: KeyEvents) -> Arc<Self> {
-        let bytes = events.iter().map(event_bytes).sum();
-        let share = |event| Arc::new(WatchEvent { event, encoded: Default::default() });
-        Arc::new(Self { revisions: from..next, events: events.into_iter().map(share).collect(), bytes })
-    }
-
     pub fn events_from(&self, revision: Revision) -> &[Arc<WatchEvent>] {
         &self.events[self.events.partition_point(|event| event.revision < revision)..]
     }
 }
 
-/// Keeps the latest blocks that have events.
-#[derive(Default)]
+/// Keeps the latest blocks that have events. The newest one stays even if it exceeds the limit.
 pub(super) struct Ring {
     blocks: VecDeque<Arc<Block>>,
-    bytes: usize,
+    bytes: Arc<AtomicUsize>,
+    bytes_max: usize,
 }
 
 impl Ring {
+    pub fn new(bytes_max: usize) -> Self {
+        Self { blocks: VecDeque::new(), bytes: Arc::default(), bytes_max }
+    }
+
+    /// Continue with [`Ring::trim`].
+    pub fn push(
+        &mut self,
+        revisions: Range<Revision>,
+        events: Vec<KeyEvent>,
+        is_continued: bool,
+    ) -> Arc<Block> {
+        self.bytes.fetch_add(events.iter().map(KeyEvent::bytes).sum(), Relaxed);
+        let count = events.len();
+        let share = |(event, number)| {
+            let (is_continued, ring_bytes) = (is_continued && number == count, self.bytes.clone());
+            Arc::new(WatchEvent { event, is_continued, encoded: Default::default(), ring_bytes })
+        };
+        let block = Arc::new(Block { revisions, events: events.into_iter().zip(1..).map(share).collect() });
+        if count > 0 {
+            self.blocks.push_back(block.clone());
+        }
+        block
+    }
+
     /// Returns the end of the last block that was dropped to make room.
-    pub fn push(&mut self, block: Arc<Block>) -> Option<Revision> {
-        if block.events.is_empty() {
-            return None;
-        }
-        self.bytes += block.bytes;
+    pub fn trim(&mut self) -> Option<Revision> {
         let mut dropped_until = None;
-        while self.bytes > RING_BYTES_MAX {
-            let Some(oldest) = self.blocks.pop_front() else { break };
-            self.bytes -= oldest.bytes;
-            dropped_until = Some(oldest.revisions.end);
+        while self.bytes.load(Relaxed) > self.bytes_max && self.blocks.len() > 1 {
+            dropped_until = self.blocks.pop_front().map(|oldest| oldest.revisions.end);
         }
-        self.blocks.push_back(block);
         dropped_until
     }
 }
 
 /// The wanted events of the latest revisions.
-#[derive(Default)]
 pub(super) struct Recent {
     pub revisions: Range<Revision>,
     ring: Ring,
 }
 
 impl Recent {
-    pub fn starting_at(revision: Revision) -> Self {
-        Self { revisions: revision..revision, ring: Ring::default() }
+    pub fn new(bytes_max: usize) -> Self {
+        Self { revisions: 0..0, ring: Ring::new(bytes_max) }
     }
 
-    pub fn push(&mut self, read: KeyEvents) {
-        let from = std::mem::replace(&mut self.revisions.end, read.next);
-        if let Some(dropped_until) = self.ring.push(Block::new(from, read)) {
-            self.revisions.start = dropped_until;
-        }
+    pub fn restart_at(&mut self, revision: Revision) {
+        self.revisions = revision..revision;
+        self.ring.blocks.clear();
+    }
+
+    pub fn push(&mut self, KeyEvents { events, next }: KeyEvents) {
+        let from = std::mem::replace(&mut self.revisions.end, next);
+        self.ring.push(from..next, events, false);
+        self.trim();
+    }
+
+    pub fn trim(&mut self) {
+        self.revisions.start = self.ring.trim().unwrap_or(self.revisions.start);
     }
 
     pub fn events_from(&self, revision: Revision) -> impl Iterator<Item = &Arc<WatchEvent>> {

@@ -1,12 +1,13 @@
 //! One read of the history for all watchers that lag in the same stretch, and the pause that protects writes from such reads.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use vaultdb_kv::{Interest, KeyEvents, Revision};
 
-use super::block::event_bytes;
 use super::key_index::KeyIndex;
-use super::watcher::{Watcher, WatcherId};
+use super::large_revision::Spans;
+use super::watcher::{WatchRequest, Watcher, WatcherId};
 
 /// About as many revisions as one read covers.
 pub(super) const STRETCH_REVISIONS: u64 = 1_000;
@@ -39,6 +40,8 @@ struct Readers {
     ids: Vec<WatcherId>,
     with_before: bool,
     has_events: bool,
+    /// In the first revision, if that is too large.
+    spans: Spans,
 }
 
 impl CatchUp {
@@ -58,6 +61,16 @@ impl CatchUp {
         interest(self.index.containing(key).map(|readers| readers.with_before))
     }
 
+    /// Called for each event if the first revision is too large.
+    pub fn survey(&mut self, index: u32, key: &[u8], is_set: bool) {
+        self.index.containing(key).for_each(|readers| readers.spans.add(index, is_set));
+    }
+
+    /// Where the survey has found the events of a reader.
+    pub fn span(&mut self, request: &WatchRequest) -> Option<Range<u32>> {
+        self.index.entry(&request.keys).spans.of(request.sets, request.deletes)
+    }
+
     /// Shortens `read` to the limit of its output. Returns the readers that have events in it, sorted.
     pub fn distribute(&mut self, read: &mut KeyEvents) -> Vec<WatcherId> {
         let mut receivers = Vec::new();
@@ -66,7 +79,7 @@ impl CatchUp {
                 break;
             }
             for readers in self.index.containing(event.key.as_bytes()) {
-                self.output_bytes += readers.ids.len() * event_bytes(event);
+                self.output_bytes += readers.ids.len() * event.bytes();
                 if !std::mem::replace(&mut readers.has_events, true) {
                     receivers.extend_from_slice(&readers.ids);
                 }
@@ -105,7 +118,6 @@ pub(super) fn interest(with_before: impl Iterator<Item = bool>) -> Interest {
 mod tests {
     use vaultdb_kv::{Key, KeyEvent, KeySet};
 
-    use super::super::watcher::WatchRequest;
     use super::*;
 
     #[test]

@@ -3,6 +3,7 @@
 //! 1. The actor reads each new revision once (`actor`), and keeps the events that any watcher wants (`key_index`).
 //! 2. It wakes the watchers of these keys, which take their events from the recent blocks (`table`).
 //! 3. Watchers that start earlier, or read too slowly, share catch-up reads of the history (`catch_up`).
+//! 4. A revision that is too large for a block is read in parts, for each watcher by itself (`large_revision`).
 //!
 //! The table outlives the actor, so a restart loses nothing.
 
@@ -10,11 +11,12 @@ mod actor;
 mod block;
 mod catch_up;
 mod key_index;
+mod large_revision;
 mod table;
 mod totals;
 mod watcher;
 
-pub(crate) use actor::{WatchActor, Watchers};
+pub(crate) use actor::{read_deadline, WatchActor, Watchers};
 pub use block::{WatchEvent, WatchEvents};
 pub use totals::WatchStats;
 pub(crate) use totals::WatchTotals;

@@ -2,22 +2,25 @@
 //!
 //! Invariant: a write touches only the watchers of its keys that have taken all their earlier events.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::mem::take;
 use std::sync::Arc;
 use std::task::{Poll, Waker};
 
-use vaultdb_kv::{Interest, KeyEvents, ReadError, Refusal, Revision};
+use vaultdb_kv::{Interest, KeyEvent, KeyEvents, ReadError, Refusal, Revision};
+use vaultdb_storage::HistoryPin;
 
-use super::block::{Block, Recent, Ring, WatchEvents};
+use super::block::{Recent, Ring, WatchEvents};
 use super::catch_up::{interest, CatchUp, READERS_MAX, STRETCH_REVISIONS};
 use super::key_index::KeyIndex;
-use super::watcher::{WatchRequest, Watcher, WatcherId};
+use super::large_revision::LargeRevision;
+use super::watcher::{Unread, WatchRequest, Watcher, WatcherId};
 
 const KNOWN: &str = "an id is removed everywhere together with its watcher";
 
-#[derive(Default)]
 pub(crate) struct Table {
+    /// Half of it is for `recent`, a quarter for `offered`, and the rest for reads.
+    bytes_max: usize,
     last_id: WatcherId,
     watchers: HashMap<WatcherId, Watcher>,
     index: KeyIndex<Group>,
@@ -28,6 +31,8 @@ pub(crate) struct Table {
     lagging: BTreeSet<(Revision, WatcherId)>,
     /// Wait for a revision, even if it has no events for them.
     awaiting_progress: BTreeSet<WatcherId>,
+    /// Wait for the next part of a large revision. The first one stays until it has the part. May have ids that were removed.
+    awaiting_part: VecDeque<WatcherId>,
 }
 
 /// The watchers with the same keys.
@@ -37,15 +42,31 @@ struct Group {
     with_before: usize,
     /// Those without [`Watcher::changed_at`].
     quiet: BTreeSet<WatcherId>,
+    /// The latest large revision that has changed one of the keys.
+    changed_by_large: Revision,
 }
 
 /// Called by watches.
 impl Table {
+    pub fn new(bytes_max: usize) -> Self {
+        Self {
+            bytes_max,
+            last_id: 0,
+            watchers: HashMap::new(),
+            index: KeyIndex::default(),
+            recent: Recent::new(bytes_max / 2),
+            offered: Ring::new(bytes_max / 4),
+            lagging: BTreeSet::new(),
+            awaiting_progress: BTreeSet::new(),
+            awaiting_part: VecDeque::new(),
+        }
+    }
+
     /// `current` must be read while the table is locked, so that all reads of later revisions know the watcher.
     pub fn add(&mut self, request: WatchRequest, current: Revision) -> WatcherId {
         let watcher = Watcher::new(request, current + 1);
         if self.watchers.is_empty() {
-            self.recent = Recent::starting_at(watcher.joined);
+            self.recent.restart_at(watcher.joined);
         }
         self.last_id += 1;
         let group = self.index.entry(&watcher.request.keys);
@@ -68,7 +89,7 @@ impl Table {
             self.index.remove(&request.keys);
         }
         if self.watchers.is_empty() {
-            *self = Self { last_id: self.last_id, ..Self::default() };
+            *self = Self { last_id: self.last_id, ..Self::new(self.bytes_max) };
         }
     }
 
@@ -84,6 +105,9 @@ impl Table {
             return Poll::Ready(Err(error.clone()));
         }
         self.lagging.remove(&(watcher.next, id));
+        // Other watchers may have encoded events since.
+        self.recent.trim();
+        self.offered.trim();
         let events = watcher.take(&self.recent, last);
         let unread = self.recent.revisions.end.max(watcher.joined);
         if watcher.next >= unread && watcher.changed_at.take().is_some() {
@@ -93,7 +117,11 @@ impl Table {
         if !events.is_empty() || watcher.next > last {
             return Poll::Ready(Ok(events));
         }
-        if watcher.lags(&self.recent) {
+        if let Some(large) = &mut watcher.large {
+            if !std::mem::replace(&mut large.is_requested, true) {
+                self.awaiting_part.push_back(id);
+            }
+        } else if watcher.lags(&self.recent) {
             self.lagging.insert((watcher.next, id));
         }
         if last < Revision::MAX {
@@ -107,10 +135,23 @@ impl Table {
         let watcher = self.watchers.get_mut(&id).expect(KNOWN);
         self.lagging.remove(&(watcher.next, id));
         watcher.next = to;
+        if let Some(large) = &mut watcher.large {
+            large.put_back();
+        }
     }
 
-    pub fn progress(&self, id: WatcherId) -> Revision {
-        self.watchers.get(&id).expect(KNOWN).after_quiet(&self.recent) - 1
+    /// `None` between two parts of a revision.
+    pub fn progress(&self, id: WatcherId) -> Option<Revision> {
+        let watcher = self.watchers.get(&id).expect(KNOWN);
+        let is_unfinished = watcher.large.as_ref().is_some_and(|large| large.is_unfinished());
+        (!is_unfinished).then(|| watcher.after_quiet(&self.recent) - 1)
+    }
+
+    /// `None` unless the watcher reads a revision in parts.
+    pub fn unread_parts(&self, id: WatcherId) -> Option<Unread> {
+        let watcher = self.watchers.get(&id)?;
+        let LargeRevision { revision, unread, .. } = watcher.large.as_deref()?;
+        Some(Unread { id, request: watcher.request.clone(), revision: *revision, indexes: unread.clone() })
     }
 
     pub fn lags(&self, id: WatcherId) -> bool {
@@ -120,6 +161,10 @@ impl Table {
 
     pub fn has_lagging(&self) -> bool {
         !self.lagging.is_empty()
+    }
+
+    pub fn awaits_part(&self) -> bool {
+        !self.awaiting_part.is_empty()
     }
 }
 
@@ -151,12 +196,29 @@ impl Table {
 
     /// Leaves the revisions up to `current` to catch-up reads, which find out for each watcher whether it can go on.
     pub(super) fn skip(&mut self, current: Revision) {
+        self.skip_for(current, |_| true);
+    }
+
+    /// Called for each event of the first unread revision, if that is too large.
+    pub(super) fn survey(&mut self, revision: Revision, key: &[u8]) {
+        self.index.containing(key).for_each(|group| group.changed_by_large = revision);
+    }
+
+    /// Called after the survey. The watchers of other keys pass the revision.
+    pub(super) fn skip_large(&mut self, revision: Revision) {
+        self.skip_for(revision, |group| group.changed_by_large == revision);
+    }
+
+    fn skip_for(&mut self, last: Revision, may_have_changed: impl Fn(&Group) -> bool) {
         for (id, watcher) in &mut self.watchers {
-            self.index.entry(&watcher.request.keys).quiet.remove(id);
-            watcher.changed_at.get_or_insert(self.recent.revisions.end);
+            let group = self.index.entry(&watcher.request.keys);
+            if may_have_changed(group) {
+                group.quiet.remove(id);
+                watcher.changed_at.get_or_insert(self.recent.revisions.end);
+            }
             watcher.wake();
         }
-        self.recent = Recent::starting_at(current + 1);
+        self.recent.restart_at(last + 1);
     }
 
     /// A read for the watchers that lag most, or for those that lag least.
@@ -171,19 +233,43 @@ impl Table {
         Some(catch_up)
     }
 
-    /// Readers without events in `read` move on without being woken.
     pub(super) fn offer(&mut self, catch_up: &mut CatchUp, mut read: KeyEvents) {
         let receivers = catch_up.distribute(&mut read);
-        let block = Block::new(catch_up.from, read);
-        for &(next, id) in &catch_up.readers {
-            if next >= block.revisions.end || !self.lagging.remove(&(next, id)) {
+        let block = self.offered.push(catch_up.from..read.next, read.events, false);
+        self.offered.trim();
+        self.advance(&catch_up.readers, read.next, |id, watcher| {
+            let has_events = receivers.binary_search(&id).is_ok();
+            if has_events {
+                watcher.offered = Arc::downgrade(&block);
+            }
+            has_events
+        });
+    }
+
+    /// Called after the survey of its first revision.
+    pub(super) fn offer_large(&mut self, catch_up: &mut CatchUp, pin: HistoryPin) {
+        let (revision, pin) = (catch_up.from, Arc::new(pin));
+        self.advance(&take(&mut catch_up.readers), revision + 1, |_, watcher| {
+            let span = catch_up.span(&watcher.request);
+            watcher.large = span.map(|indexes| LargeRevision::new(revision, indexes, pin.clone()).into());
+            watcher.large.is_some()
+        });
+    }
+
+    /// `offer` returns whether a reader has events before revision `end`. The others move on without being woken.
+    fn advance(
+        &mut self,
+        readers: &[(Revision, WatcherId)],
+        end: Revision,
+        mut offer: impl FnMut(WatcherId, &mut Watcher) -> bool,
+    ) {
+        for &(next, id) in readers {
+            if next >= end || !self.lagging.remove(&(next, id)) {
                 continue;
             }
             let watcher = self.watchers.get_mut(&id).expect(KNOWN);
-            if receivers.binary_search(&id).is_ok() {
-                watcher.offered = Arc::downgrade(&block);
-            } else {
-                watcher.next = block.revisions.end;
+            if !offer(id, watcher) {
+                watcher.next = end;
                 watcher.next = watcher.after_quiet(&self.recent);
                 if watcher.lags(&self.recent) && !self.awaiting_progress.contains(&id) {
                     self.lagging.insert((watcher.next, id));
@@ -192,7 +278,32 @@ impl Table {
             }
             watcher.wake();
         }
-        self.offered.push(block);
+    }
+
+    /// For the watcher that has waited longest.
+    pub(super) fn plan_part(&mut self) -> Option<Unread> {
+        loop {
+            if let Some(unread) = self.unread_parts(*self.awaiting_part.front()?) {
+                return Some(unread);
+            }
+            self.awaiting_part.pop_front();
+        }
+    }
+
+    /// `read` has the events, and the first index after them.
+    pub(super) fn offer_part(&mut self, planned: &Unread, read: Result<(Vec<KeyEvent>, u32), ReadError>) {
+        let Unread { id, revision, indexes, .. } = planned;
+        let Some(watcher) = self.watchers.get_mut(id) else { return };
+        self.awaiting_part.pop_front();
+        match (read, &mut watcher.large) {
+            (Ok((events, end)), Some(large)) => {
+                let part = self.offered.push(*revision..revision + 1, events, end < indexes.end);
+                large.offer(&part, indexes.start..end);
+                self.offered.trim();
+            }
+            (read, _) => watcher.error = read.err(),
+        }
+        watcher.wake();
     }
 
     /// Ends the readers that cannot get past the error.

@@ -6,6 +6,8 @@ use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use vaultdb_kv::ReadError;
 
+use crate::options::Options;
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct WatchStats {
     pub watchers: usize,
@@ -19,14 +21,17 @@ pub struct WatchStats {
 pub(crate) struct WatchTotals {
     places: Arc<Semaphore>,
     watchers_max: usize,
+    /// For the events of each worker.
+    pub bytes_max: usize,
     events: AtomicU64,
     catch_up_reads: AtomicU64,
 }
 
 impl WatchTotals {
-    pub fn new(watchers_max: usize) -> Self {
+    pub fn new(options: &Options) -> Self {
+        let (watchers_max, bytes_max) = (options.watchers_max, options.watch_bytes_max);
         let places = Arc::new(Semaphore::new(watchers_max));
-        Self { places, watchers_max, events: 0.into(), catch_up_reads: 0.into() }
+        Self { places, watchers_max, bytes_max, events: 0.into(), catch_up_reads: 0.into() }
     }
 
     pub fn admit(&self) -> Result<OwnedSemaphorePermit, ReadError> {

@@ -1,12 +1,15 @@
 //! One watcher: what it wants, and how far it has come.
 
+use std::ops::Range;
 use std::sync::{Arc, Weak};
 use std::task::Waker;
 
 use vaultdb_kv::limits::KEY_BYTES_MAX;
-use vaultdb_kv::{failpoint, Key, KeyBounds, KeyEvent, KeySet, ReadError, Revision};
+use vaultdb_kv::{failpoint, Interest, Key, KeyBounds, KeyEvent, KeySet, ReadError, Revision};
+use vaultdb_storage::{History, ReadFailure};
 
-use super::block::{event_bytes, Block, Recent, WatchEvent, WatchEvents};
+use super::block::{Block, Recent, WatchEvent, WatchEvents};
+use super::large_revision::LargeRevision;
 
 /// An answer ends with the revision that reaches this size. Small, because a client that stops reading keeps one in memory.
 const ANSWER_BYTES_MAX: usize = 16 << 10;
@@ -31,9 +34,38 @@ impl WatchRequest {
         Self { keys, start, with_before: false, sets: true, deletes: true }
     }
 
+    fn interest(&self, key: &[u8], is_set: bool) -> Interest {
+        let wants_kind = if is_set { self.sets } else { self.deletes };
+        match (wants_kind && self.keys.contains(key), self.with_before) {
+            (false, _) => Interest::None,
+            (true, false) => Interest::Event,
+            (true, true) => Interest::EventAndBefore,
+        }
+    }
+
     fn wants(&self, event: &KeyEvent) -> bool {
-        let wants_kind = if event.after.is_some() { self.sets } else { self.deletes };
-        wants_kind && self.keys.contains(event.key.as_bytes())
+        self.interest(event.key.as_bytes(), event.after.is_some()) != Interest::None
+    }
+}
+
+/// The events of a large revision that one watcher has not got yet.
+#[derive(Clone)]
+pub(crate) struct Unread {
+    pub id: WatcherId,
+    pub request: WatchRequest,
+    pub revision: Revision,
+    pub indexes: Range<u32>,
+}
+
+impl Unread {
+    /// Until `visit` returns `false`. Returns the first index that was not passed.
+    pub fn visit(
+        &self,
+        history: &History<'_>,
+        visit: impl FnMut(KeyEvent) -> bool,
+    ) -> Result<u32, ReadFailure> {
+        let interest = |key: &[u8], is_set| self.request.interest(key, is_set);
+        history.visit_events(self.revision, self.indexes.clone(), interest, visit)
     }
 }
 
@@ -48,6 +80,8 @@ pub(super) struct Watcher {
     pub changed_at: Option<Revision>,
     /// From a catch-up read. Weak, so that a watcher that is not read holds no events.
     pub offered: Weak<Block>,
+    /// Set while it reads a revision in parts. Stays until the next poll, because the last part may be put back.
+    pub large: Option<Box<LargeRevision>>,
     pub error: Option<ReadError>,
     pub waker: Option<Waker>,
 }
@@ -61,6 +95,7 @@ impl Watcher {
             quiet_from: joined,
             changed_at: None,
             offered: Weak::new(),
+            large: None,
             error: None,
             waker: None,
         }
@@ -89,6 +124,12 @@ impl Watcher {
 
     /// The next events up to revision `last` that are in memory.
     pub fn take(&mut self, recent: &Recent, last: Revision) -> WatchEvents {
+        self.large.take_if(|large| large.revision != self.next);
+        if let Some(large) = &mut self.large {
+            let part = if large.revision <= last { large.take() } else { Vec::new() };
+            self.next += u64::from(large.unread.is_empty());
+            return part;
+        }
         if let Some(block) = self.offered.upgrade().filter(|block| block.revisions.contains(&self.next)) {
             let events = self.select(block.events_from(self.next).iter(), block.revisions.end, last);
             if !events.is_empty() {
@@ -117,7 +158,7 @@ impl Watcher {
             }
             if self.request.wants(event) {
                 answer.push(event.clone());
-                bytes += event_bytes(event);
+                bytes += event.bytes();
                 if bytes >= ANSWER_BYTES_MAX {
                     last = event.revision;
                 }

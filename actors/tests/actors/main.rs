@@ -9,6 +9,7 @@ mod disk_space;
 mod events;
 mod fault_injection;
 mod health_monitor;
+mod large_revisions;
 mod reads;
 mod supervision;
 mod watch;

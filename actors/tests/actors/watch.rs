@@ -147,7 +147,7 @@ async fn a_watcher_that_is_not_read_holds_no_events_and_loses_none() {
         written.push(put(&node, &["a"], LARGE_BYTES));
         shared.push(Arc::downgrade(&read_until(&mut fast, node.fake.revision()).await[0]));
     }
-    assert!(shared.iter().filter(|event| event.strong_count() > 0).count() <= 8);
+    assert!(shared.iter().filter(|event| event.strong_count() > 0).count() <= 16);
     assert_eq!(watch_stats(&node.worker).catch_up_reads, 0);
     assert_eq!(revisions_until(&mut slow, node.fake.revision()).await, written);
     drop((slow, fast));

@@ -1,10 +1,12 @@
 //! Reads events in order, and searches them by time and size.
 
+use std::ops::Range;
+
 use vaultdb_kv::{failpoint, Interest, KeyEvent, KeyEvents, Refusal, Revision};
 
 use super::reader::Reader;
 use crate::error::ReadFailure;
-use crate::state::record::{Event, Position, Record};
+use crate::state::record::{Event, Position};
 use crate::state::timeline::{Origin, UnsafeTime};
 
 /// One read ends at the first new revision after it has passed this many events or bytes, wanted or not.
@@ -13,40 +15,104 @@ const READ_BYTES_MAX: usize = 1 << 20;
 /// A larger revision is left to a thread that may wait.
 const QUICK_EVENTS_MAX: usize = 2 * READ_EVENTS_MAX;
 
+/// See [`History::events_within`](crate::History::events_within).
 pub(crate) fn read(
     reader: &Reader,
     from: Revision,
+    bytes_max: usize,
     interest: impl Fn(&[u8]) -> Interest,
 ) -> Result<KeyEvents, ReadFailure> {
     let mut read = KeyEvents { events: Vec::new(), next: from.max(reader.span.current + 1) };
     if from > reader.span.current {
         return Ok(read);
     }
-    let (mut passed, mut bytes) = (0, 0);
+    let (mut passed, mut passed_bytes, mut bytes) = (0, 0, 0);
+    // What was kept before the current revision.
+    let (mut earlier_events, mut earlier_bytes) = (0, 0);
     reader.engine.scan_events(Position::first_of(from), reader.may_wait, &mut |event| {
         let Position { revision, index } = event.position();
-        let is_full = passed >= READ_EVENTS_MAX || bytes >= READ_BYTES_MAX;
+        let is_full =
+            passed >= READ_EVENTS_MAX || passed_bytes.max(bytes) >= READ_BYTES_MAX || bytes >= bytes_max;
         if revision >= read.next || (is_full && index == 0) {
             read.next = read.next.min(revision);
             return Ok(false);
         }
+        if index == 0 {
+            (earlier_events, earlier_bytes) = (read.events.len(), bytes);
+        }
         if passed >= QUICK_EVENTS_MAX {
             reader.check_may_wait()?;
         }
+        reader.advance()?;
         passed += 1;
+        passed_bytes += event.bytes();
+        let Some(event) = load(reader, event, interest(event.key.as_bytes()))? else { return Ok(true) };
         bytes += event.bytes();
-        let before = match interest(event.key.as_bytes()) {
-            Interest::None => return Ok(true),
-            Interest::Event => None,
-            Interest::EventAndBefore => reader.previous(event)?.and_then(Record::into_versioned),
-        };
-        bytes += before.as_ref().map_or(0, |before| before.value.len());
-        let (key, after) = (event.key.clone(), event.record.clone().into_versioned());
-        read.events.push(KeyEvent { key, revision, time_ms: event.time_ms, before, after });
+        if bytes - earlier_bytes > bytes_max && read.events.len() > earlier_events {
+            read.events.truncate(earlier_events);
+            read.next = revision;
+            return Ok(false);
+        }
+        read.events.push(event);
         Ok(true)
     })?;
     let from = if failpoint::is_on("watch-skips-compacted") { read.next } else { from };
     reader.check_intact(from).map(|()| read)
+}
+
+/// See [`History::survey`](crate::History::survey).
+pub(crate) fn survey(
+    reader: &Reader,
+    revision: Revision,
+    mut visit: impl FnMut(u32, &[u8], bool),
+) -> Result<(), ReadFailure> {
+    scan_revision(reader, revision, 0..u32::MAX, |event| {
+        visit(event.position().index, event.key.as_bytes(), event.record.header.exists());
+        Ok(true)
+    })
+}
+
+/// See [`History::visit_events`](crate::History::visit_events).
+pub(crate) fn visit(
+    reader: &Reader,
+    revision: Revision,
+    indexes: Range<u32>,
+    interest: impl Fn(&[u8], bool) -> Interest,
+    mut visit: impl FnMut(KeyEvent) -> bool,
+) -> Result<u32, ReadFailure> {
+    let mut next = indexes.start;
+    scan_revision(reader, revision, indexes, |event| {
+        next = event.position().index + 1;
+        let interest = interest(event.key.as_bytes(), event.record.header.exists());
+        Ok(load(reader, event, interest)?.is_none_or(&mut visit))
+    })?;
+    Ok(next)
+}
+
+fn scan_revision(
+    reader: &Reader,
+    revision: Revision,
+    indexes: Range<u32>,
+    mut visit: impl FnMut(&Event) -> Result<bool, ReadFailure>,
+) -> Result<(), ReadFailure> {
+    reader.check_may_wait()?;
+    let end = Position { revision, index: indexes.end };
+    reader.engine.scan_events(Position { revision, index: indexes.start }, true, &mut |event| {
+        reader.advance()?;
+        Ok(event.position() < end && visit(event)?)
+    })?;
+    reader.check_intact(revision)
+}
+
+/// With the values that are wanted.
+fn load(reader: &Reader, event: &Event, interest: Interest) -> Result<Option<KeyEvent>, ReadFailure> {
+    let before = match interest {
+        Interest::None => return Ok(None),
+        Interest::Event => None,
+        Interest::EventAndBefore => reader.load_previous(event)?,
+    };
+    let (key, after) = (event.key.clone(), reader.load(event.record.clone())?);
+    Ok(Some(KeyEvent { key, revision: event.position().revision, time_ms: event.time_ms, before, after }))
 }
 
 /// The first event at or after a revision, up to the reader's current one.

@@ -1,18 +1,23 @@
 //! The history of the keys, for readers outside this crate.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Instant;
 
-use vaultdb_kv::transaction::{Found, Get, Plan, ReadPoint, Txn, TxnAnswer, TxnOutcome};
-use vaultdb_kv::{failpoint, Difference, HistorySpan, Interest, KeyEvents, KeySet, Refusal, Revision};
+use vaultdb_kv::transaction::{Found, Get, ReadPoint, Txn, TxnAnswer, TxnOutcome};
+use vaultdb_kv::{
+    failpoint, Difference, HistorySpan, Interest, KeyBounds, KeyEvent, KeyEvents, KeySet, Refusal, Revision,
+};
 
-use super::key_writes::KeyBudget;
 use super::store_state::StoreState;
 use crate::error::ReadFailure;
+use crate::history::pins::HistoryPin;
+use crate::history::progress::ScanProgress;
 use crate::history::range::{self, Selection};
 use crate::history::reader::Reader;
-use crate::history::{cleanup, events};
-use crate::state::record::{HistoryState, Record};
+use crate::history::stored_key::StoredKey;
+use crate::history::{cleanup, diff, events};
+use crate::state::record::{Header, HistoryState};
 use crate::state::timeline::{Timeline, UnsafeTime};
 use crate::types::Lookup;
 
@@ -42,14 +47,42 @@ impl<'s> History<'s> {
         Ok(Self { state, reader, written_bytes, latest_ms: time_ms, timeline })
     }
 
-    /// Reads of many keys fail with [`ReadFailure::TimedOut`] from then on.
-    pub fn until(mut self, deadline: Instant) -> Self {
-        self.reader.deadline = Some(deadline);
+    /// Lets another thread follow and stop the reads of many keys or events.
+    pub fn reporting(mut self, progress: Arc<ScanProgress>) -> Self {
+        self.reader.progress = Some(progress);
         self
     }
 
     pub fn span(&self) -> HistorySpan {
         self.reader.span
+    }
+
+    /// Delays the removal of the history from a revision on, if that is compacted later.
+    pub fn pin(&self, revision: Revision) -> HistoryPin {
+        self.state.pins.add(revision)
+    }
+
+    /// The number of keys at a revision, which the caller has checked against the span.
+    pub fn count(&self, bounds: &KeyBounds, revision: Revision) -> Result<u64, ReadFailure> {
+        self.reader.check_may_wait()?;
+        self.state.watched(range::count(&self.reader, bounds, revision.into()))
+    }
+
+    /// Visits the keys at a revision until `visit` returns `false`. Reaches below [`HistorySpan::oldest`] until the cleanup.
+    pub fn scan(
+        &self,
+        bounds: &KeyBounds,
+        revision: Revision,
+        reverse: bool,
+        mut visit: impl FnMut(&StoredKey<'_>) -> Result<bool, ReadFailure>,
+    ) -> Result<(), ReadFailure> {
+        let (reader, keys) = (&self.reader, KeySet::Range(bounds.clone()));
+        self.state.watched(reader.scan_records(
+            &keys,
+            revision.into(),
+            reverse,
+            &mut |key, header, content| visit(&StoredKey { reader, key, header, content }),
+        ))
     }
 
     /// The events from a revision on: about 1,000 or 1 MiB, wanted or not, or one larger revision.
@@ -60,7 +93,36 @@ impl<'s> History<'s> {
         from: Revision,
         interest: impl Fn(&[u8]) -> Interest,
     ) -> Result<KeyEvents, ReadFailure> {
-        self.state.watched(events::read(&self.reader, from, interest))
+        self.events_within(from, usize::MAX, interest)
+    }
+
+    /// Like [`History::events`], but ends before a revision whose wanted events are several and exceed `bytes_max`. If that is the
+    /// first one, [`KeyEvents::next`] is `from`: read it with the next two methods.
+    pub fn events_within(
+        &self,
+        from: Revision,
+        bytes_max: usize,
+        interest: impl Fn(&[u8]) -> Interest,
+    ) -> Result<KeyEvents, ReadFailure> {
+        let _pin = self.reader.may_wait.then(|| self.pin(from));
+        self.state.watched(events::read(&self.reader, from, bytes_max, interest))
+    }
+
+    /// Visits each event of a revision: its index, its key, and whether it sets the key.
+    pub fn survey(&self, revision: Revision, visit: impl FnMut(u32, &[u8], bool)) -> Result<(), ReadFailure> {
+        self.state.watched(events::survey(&self.reader, revision, visit))
+    }
+
+    /// Visits the wanted events among these of a revision, until `visit` returns `false`. Returns the first index that was not
+    /// passed. `interest` gets the key, and whether it is set.
+    pub fn visit_events(
+        &self,
+        revision: Revision,
+        indexes: Range<u32>,
+        interest: impl Fn(&[u8], bool) -> Interest,
+        visit: impl FnMut(KeyEvent) -> bool,
+    ) -> Result<u32, ReadFailure> {
+        self.state.watched(events::visit(&self.reader, revision, indexes, interest, visit))
     }
 
     /// The revision of the state at a time, by the clocks of the leaders. `now_ms` is a reading of this node's clock.
@@ -95,21 +157,12 @@ impl<'s> History<'s> {
         items_max: usize,
     ) -> Result<(Vec<Difference>, bool), ReadFailure> {
         self.span().check(from).and(self.span().check(to))?;
-        self.state.watched(range::diff(&self.reader, keys, [from, to], items_max))
+        self.state.watched(diff::diff(&self.reader, keys, [from, to], items_max))
     }
 
     /// Runs the comparisons of a read-only transaction on the current state.
     pub fn decide(&self, txn: &Txn) -> Result<TxnOutcome, ReadFailure> {
-        let mut budget = KeyBudget::new(self.reader.may_wait);
-        let select = |keys: &KeySet| {
-            let mut items = Vec::new();
-            self.reader.scan(keys, self.span().current.into(), false, &mut |key, header, value| {
-                items.push(budget.take(key, header, value)?);
-                Ok(true)
-            })?;
-            Ok(items)
-        };
-        self.state.watched(Plan::new(txn, self.span(), &|_| false, select).map(|plan| plan.outcome))
+        self.state.watched(super::key_selection::decide(&self.reader, txn))
     }
 
     /// The answer to a transaction that left the state at `revision`, and its size, which is at most `bytes_max`.
@@ -140,15 +193,14 @@ impl<'s> History<'s> {
                 Lookup::Ready(Some(found))
                     if found.revision <= point.revision || failpoint::is_on("txn-reads-newer") =>
                 {
-                    let (mut selection, Record { header, value }) =
-                        (Selection::new(get, bytes_max), found.into());
-                    selection.offer(header, || Ok((key.clone(), header.with_value(value))))?;
+                    let mut selection = Selection::new(get, bytes_max);
+                    selection.offer(Header::from(&found), || Ok((key.clone(), found)))?;
                     return Ok(selection.finish());
                 }
                 Lookup::Ready(_) => {}
             }
         }
-        range::get(&self.reader, &self.state.counts, get, point, bytes_max)
+        range::get(&self.reader, get, point, bytes_max)
     }
 
     /// The uncompressed size of the stored events from a revision on.
@@ -165,16 +217,19 @@ impl<'s> History<'s> {
         self.state.watched(found).map(|revision| revision.min(self.span().current))
     }
 
-    /// Removes the compacted history before a revision from this node. Returns `false` if that is left for later.
+    /// Removes the compacted history before a revision from this node. Returns `false` if any of it is left for later.
     pub fn clean(&self, below: Revision, when: Cleanup) -> Result<bool, ReadFailure> {
         self.reader.check_may_wait()?;
         let _guard = self.state.cleanup_lock.lock();
-        let below = below.min(self.span().oldest);
+        let wanted = below.min(self.span().oldest);
+        let below = self.state.pins.removable_below(wanted, Instant::now());
         let kept = self.bytes_from(below)?;
         match self.bytes_from(0)? - kept {
-            0 => Ok(true),
+            0 => Ok(below == wanted),
             bytes if bytes < kept && when == Cleanup::IfLarge => Ok(false),
-            bytes => self.state.watched(cleanup::remove(&self.reader, below, bytes)).map(|()| true),
+            bytes => {
+                self.state.watched(cleanup::remove(&self.reader, below, bytes)).map(|()| below == wanted)
+            }
         }
     }
 }
