@@ -1,6 +1,6 @@
 //! HTTP responses with one message, a stream of messages, or an error.
 
-use std::convert::Infallible;
+use std::io;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{ready, Context, Poll};
@@ -26,6 +26,8 @@ pub(crate) enum AnswerBody {
     Message(Wire, Unsent),
     /// Ends with its first error.
     Stream(Wire, Rc<Outbox>, LocalBoxStream<'static, Result<Unsent, Error>>),
+    /// One message in pieces. An error aborts it.
+    Pieces(Wire, LocalBoxStream<'static, Result<Unsent, Error>>),
     /// Only the trailers of a successful gRPC call are left.
     Succeeded,
 }
@@ -69,11 +71,24 @@ pub(crate) fn plain(outbox: &Rc<Outbox>, status: StatusCode) -> Answer {
     )
 }
 
+fn trailers(error: Error) -> Frame<Unsent> {
+    let mut trailers = HeaderMap::new();
+    Status::new(error.code, error.text).add_header(&mut trailers).expect("the text is percent-encoded");
+    Frame::trailers(trailers)
+}
+
+/// A gRPC client has got less than the announced length, and then the error. JSON has no such means: the transfer is broken off.
+fn abort(wire: Wire, error: Error) -> io::Result<Frame<Unsent>> {
+    log::warn!("an answer on the etcd port was aborted: {}", error.text);
+    match wire {
+        Wire::Grpc => Ok(trailers(error)),
+        Wire::Json => Err(io::Error::other(error.text)),
+    }
+}
+
 fn end_of_stream(wire: Wire, outbox: &Rc<Outbox>, error: Error) -> Frame<Unsent> {
     if wire == Wire::Grpc {
-        let mut trailers = HeaderMap::new();
-        Status::new(error.code, error.text).add_header(&mut trailers).expect("the text is percent-encoded");
-        return Frame::trailers(trailers);
+        return trailers(error);
     }
     let status = error.gateway_status();
     let line = json!({ "error": {
@@ -96,12 +111,9 @@ impl AnswerBody {
 
 impl Body for AnswerBody {
     type Data = Unsent;
-    type Error = Infallible;
+    type Error = io::Error;
 
-    fn poll_frame(
-        self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Unsent>, Infallible>>> {
+    fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<io::Result<Frame<Unsent>>>> {
         let this = self.get_mut();
         if let AnswerBody::Stream(wire, outbox, messages) = this {
             match ready!(messages.poll_next_unpin(cx)) {
@@ -110,6 +122,17 @@ impl Body for AnswerBody {
                     let last = end_of_stream(*wire, outbox, error);
                     *this = AnswerBody::Ended;
                     return Poll::Ready(Some(Ok(last)));
+                }
+                None => *this = Self::after_last_message(*wire),
+            }
+        }
+        if let AnswerBody::Pieces(wire, pieces) = this {
+            match ready!(pieces.poll_next_unpin(cx)) {
+                Some(Ok(piece)) => return Poll::Ready(Some(Ok(Frame::data(piece)))),
+                Some(Err(error)) => {
+                    let last = abort(*wire, error);
+                    *this = AnswerBody::Ended;
+                    return Poll::Ready(Some(last));
                 }
                 None => *this = Self::after_last_message(*wire),
             }
@@ -123,7 +146,7 @@ impl Body for AnswerBody {
                 let trailers = HeaderMap::from_iter([(Status::GRPC_STATUS, HeaderValue::from_static("0"))]);
                 Some(Ok(Frame::trailers(trailers)))
             }
-            AnswerBody::Ended | AnswerBody::Stream(..) => None,
+            AnswerBody::Ended | AnswerBody::Stream(..) | AnswerBody::Pieces(..) => None,
         })
     }
 

@@ -9,7 +9,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::spawn_blocking;
 use tonic::Code;
 use vaultdb_actors::tokens::TokenCheck;
-use vaultdb_actors::{leaderless, LEADERLESS_BRIEFLY};
+use vaultdb_actors::{leaderless, Deadline, LEADERLESS_BRIEFLY};
 use vaultdb_edge::{audit_name, AuditEntry, Caller};
 use vaultdb_kv::limits::REQUEST_TIMEOUT_MS_MAX;
 use vaultdb_kv::{Need, Principal};
@@ -24,7 +24,7 @@ use crate::worker::{Client, Worker};
 /// The answer leaves this long before the client's timeout, or a tenth of it. Some clients would report "cancelled".
 const ANSWER_LEAD: Duration = Duration::from_millis(50);
 /// Larger messages are encoded on the blocking pool, so that they delay no other requests.
-pub(crate) const INLINE_ENCODING_BYTES_MAX: usize = 256 * 1024;
+const INLINE_ENCODING_BYTES_MAX: usize = 256 * 1024;
 
 /// Goes into the audit log when it is dropped, so also if the client disconnects.
 pub(crate) struct Call {
@@ -33,7 +33,7 @@ pub(crate) struct Call {
     pub(crate) method: Method,
     pub(crate) wire: Wire,
     pub(crate) deadline: Instant,
-    /// The client's, if it has one. Only the wait for a lock may last longer than `deadline`.
+    /// The client's, if it has one. Only a scan and the wait for a lock may last longer than `deadline`.
     pub(crate) own_deadline: Option<Instant>,
     pub(crate) caller: Caller,
     /// Whether the client prefers an error to waiting for a leader.
@@ -81,6 +81,11 @@ impl Call {
         next.caller = self.caller.again();
         next.requires_leader = self.requires_leader;
         next
+    }
+
+    /// Without a deadline of the client, a scan goes on for as long as it makes progress.
+    pub(crate) fn scan_deadline(&self) -> Deadline {
+        Deadline::extensible(self.deadline, self.worker.shared.options.request_timeout, self.own_deadline)
     }
 
     /// Finds out who sends the request, and applies their rate limit. Works without a leader.
@@ -136,10 +141,14 @@ impl Call {
             reservation.as_ref().is_some_and(|bytes| bytes.num_permits() > INLINE_ENCODING_BYTES_MAX);
         let wire = self.wire;
         let encode = move || (wire.encode(&message()), reservation);
-        let (bytes, reservation) = match is_large {
+        let (bytes, mut reservation) = match is_large {
             true => spawn_blocking(encode).await.expect("encoding does not panic"),
             false => encode(),
         };
+        // Only the encoded copy is left.
+        drop(
+            reservation.as_mut().and_then(|held| held.split(held.num_permits().saturating_sub(bytes.len()))),
+        );
         AnswerBody::Message(wire, self.client.outbox.add(bytes, reservation))
     }
 

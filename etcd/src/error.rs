@@ -63,6 +63,12 @@ impl Error {
     pub(crate) const NO_LEADER: Self = Self::fixed(Code::Unavailable, "etcdserver: no leader");
     pub(crate) const STOPPED: Self = Self::fixed(Code::Unavailable, "etcdserver: server stopped");
     pub(crate) const TIMED_OUT: Self = Self::fixed(Code::Unavailable, "etcdserver: request timed out");
+    pub(crate) const READ_TIMED_OUT: Self =
+        Self::fixed(Code::Unavailable, "vaultdb: the read did not finish in time");
+    pub(crate) const MESSAGE_TOO_LARGE: Self = Self::fixed(
+        Code::InvalidArgument,
+        "vaultdb: the answer exceeds the 4 GiB of a gRPC message: read it in pages, with a limit",
+    );
     pub(crate) const AUTH_NOT_ENABLED: Self =
         Self::fixed(Code::FailedPrecondition, "etcdserver: authentication is not enabled");
     pub(crate) const NO_TOKEN: Self = Self::fixed(Code::InvalidArgument, "etcdserver: user name is empty");
@@ -105,6 +111,14 @@ impl Error {
             Self::TIMED_OUT
         } else {
             self
+        }
+    }
+
+    /// For a later part of an answer. The request was admitted, so a wait that ends it is no overload.
+    pub(crate) fn of_later_part(error: ReadError) -> Self {
+        match error {
+            ReadError::Overloaded => Self::READ_TIMED_OUT,
+            other => other.into(),
         }
     }
 
@@ -169,6 +183,8 @@ impl From<ReadError> for Error {
             ReadError::Overloaded => Self::TOO_MANY_REQUESTS,
             ReadError::Store { .. } => Self::new(Code::Internal, error),
             ReadError::Refused(refusal) => refusal.into(),
+            ReadError::TimedOut => Self::READ_TIMED_OUT,
+            ReadError::TooLarge { .. } => Self::invalid(error),
         }
     }
 }

@@ -44,11 +44,11 @@ fn the_table_has_every_error_and_what_the_client_does() {
     let table = table! {
         Always: DEADLINE_EXCEEDED;
         AfterSignIn: NO_TOKEN INVALID_TOKEN;
-        IfRepeatable: NO_LEADER STOPPED TIMED_OUT;
+        IfRepeatable: NO_LEADER STOPPED TIMED_OUT READ_TIMED_OUT;
         Never: EMPTY_KEY KEY_NOT_FOUND VALUE_PROVIDED LEASE_PROVIDED TOO_MANY_OPERATIONS DUPLICATE_KEY INVALID_SORT TOO_LARGE
             LEASE_NOT_FOUND LEASE_EXISTS TTL_TOO_LARGE SESSION_EXPIRED NOT_ELECTED NOBODY_ELECTED NO_LEADER_KEY MEMBER_NOT_FOUND
             NOT_A_LEARNER BAD_TRANSFEREE NODES_JOIN NO_DOWNGRADE COMPACTED FUTURE_REVISION NO_SPACE TOO_MANY_REQUESTS
-            AUTH_NOT_ENABLED AUTH_FAILED PERMISSION_DENIED TRUNCATED;
+            AUTH_NOT_ENABLED AUTH_FAILED PERMISSION_DENIED TRUNCATED MESSAGE_TOO_LARGE;
     };
     for (name, error, expected) in &table {
         assert_eq!(resend(error), *expected, "{name}");
@@ -76,8 +76,17 @@ fn a_write_that_may_be_applied_is_never_sent_again() {
 }
 
 #[test]
+fn a_scan_that_runs_out_of_time_is_repeated_and_no_overload() {
+    for error in [Error::from(ReadError::TimedOut), Error::of_later_part(ReadError::Overloaded)] {
+        assert_eq!(resend(&error), Resend::IfRepeatable);
+        assert_eq!(error.at_deadline(), Error::DEADLINE_EXCEEDED);
+    }
+}
+
+#[test]
 fn only_a_lost_leader_ends_the_watches_of_a_client() {
-    let passing = [ReadError::NoLeader, ReadError::Unavailable, ReadError::Behind { revision: 1 }];
+    let passing =
+        [ReadError::TimedOut, ReadError::NoLeader, ReadError::Unavailable, ReadError::Behind { revision: 1 }];
     for error in passing.map(Error::from).into_iter().chain([Error::STOPPED]) {
         assert!(resumes(&error.clone().resumable()), "{error:?}");
     }

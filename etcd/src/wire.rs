@@ -12,6 +12,8 @@ use crate::error::Error;
 
 /// Before each gRPC message: whether it is compressed, and its length.
 pub(crate) const FRAME_HEAD_BYTES: usize = 5;
+/// Before and after each JSON message of a stream.
+pub(crate) const STREAMED_JSON: [&[u8]; 2] = [br#"{"result":"#, b"}\n"];
 
 pub(crate) trait Message: prost::Message + Default + Serialize + DeserializeOwned + 'static {}
 
@@ -77,20 +79,33 @@ impl Wire {
         }
         let length = message.encoded_len();
         let mut bytes = Vec::with_capacity(FRAME_HEAD_BYTES + length);
-        bytes.push(0);
-        bytes
-            .extend(u32::try_from(length).expect("answers are limited to far less than 4 GiB").to_be_bytes());
+        bytes.extend(frame_head(length as u64).expect("answers in memory have far less than 4 GiB"));
         message.encode(&mut bytes).expect("a vector has room");
         bytes
+    }
+
+    /// The memory that results take while they are encoded, as a multiple of their size.
+    pub(crate) const fn copies(self) -> usize {
+        match self {
+            Wire::Grpc => 2,
+            // Base64, in a vector that doubles.
+            Wire::Json => 4,
+        }
     }
 
     /// One of the messages of a stream.
     pub(crate) fn encode_streamed(self, message: &impl Message) -> Vec<u8> {
         match self {
             Wire::Grpc => self.encode(message),
-            Wire::Json => [br#"{"result":"#, &self.encode(message)[..], b"}\n"].concat(),
+            Wire::Json => [STREAMED_JSON[0], &self.encode(message), STREAMED_JSON[1]].concat(),
         }
     }
+}
+
+/// For an uncompressed message.
+pub(crate) fn frame_head(length: u64) -> Result<[u8; FRAME_HEAD_BYTES], Error> {
+    let [a, b, c, d] = u32::try_from(length).map_err(|_| Error::MESSAGE_TOO_LARGE)?.to_be_bytes();
+    Ok([0, a, b, c, d])
 }
 
 /// The value of `grpc-timeout`: a number and a letter for its unit.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use rustls::ServerConfig;
-use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{sleep, timeout_at};
 use vaultdb_actors::{ConnectionLimit, WorkerHandle};
 use vaultdb_edge::{Edge, MethodCounters, StopSignal};
@@ -46,8 +46,6 @@ pub(crate) struct Shared {
 pub(crate) struct Worker {
     pub(crate) node: WorkerHandle,
     pub(crate) shared: Arc<Shared>,
-    /// Held while large events are encoded.
-    pub(crate) large_events: Mutex<()>,
     /// Of the cluster and of this member.
     ids: OnceCell<(u64, NodeId)>,
 }
@@ -73,7 +71,7 @@ impl Client {
 
 impl Worker {
     pub(crate) fn new(node: WorkerHandle, shared: Arc<Shared>) -> Self {
-        Self { node, shared, large_events: Mutex::default(), ids: OnceCell::new() }
+        Self { node, shared, ids: OnceCell::new() }
     }
 
     pub(crate) fn is_secure(&self) -> bool {

@@ -219,7 +219,7 @@ fn unread_events_hold_up_only_their_connection() {
 #[test]
 fn large_answers_count_until_they_are_sent() {
     run(
-        |_| (),
+        |plan| plan.node.answer_bytes_max = 16 << 20,
         async |server| {
             for key in ["a", "b", "c"] {
                 server.set(&[key], 3 << 20);
@@ -234,7 +234,7 @@ fn large_answers_count_until_they_are_sent() {
             let mut unread = Vec::new();
             while let Some(answer) = all_keys("2S").await {
                 unread.push(answer);
-                assert!(unread.len() * 9 <= 512, "MiB in memory");
+                assert!(unread.len() * 3 <= 16, "MiB in memory");
             }
             drop(unread);
             assert!(all_keys("1M").await.is_some());

@@ -8,6 +8,7 @@ mod access;
 mod browser_guard;
 mod client;
 mod failures;
+mod large_answers;
 mod leases;
 mod limits;
 mod server;

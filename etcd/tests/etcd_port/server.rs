@@ -25,6 +25,7 @@ pub const SOON: Duration = Duration::from_millis(200);
 pub struct Plan {
     pub secure: bool,
     pub options: EtcdOptions,
+    pub node: Options,
     pub admission: Admission,
     pub rate_limit: Option<u32>,
 }
@@ -47,6 +48,9 @@ pub fn run(change: impl FnOnce(&mut Plan), test: impl AsyncFnOnce(&Server)) {
         limits: Limits::default(),
         connections_max: 100,
         streams_max: 100,
+        // Those of the smallest memory budget.
+        connection_streams_max: 2_048,
+        stream_window_bytes: 64 << 10,
         unsent_bytes_max: 128 << 20,
         request_timeout: NEVER,
         handshake_timeout: NEVER,
@@ -56,8 +60,13 @@ pub fn run(change: impl FnOnce(&mut Plan), test: impl AsyncFnOnce(&Server)) {
         shutdown_timeout: NEVER,
         progress_interval: SOON,
     };
-    let mut plan =
-        Plan { secure: false, options, admission: Admission::new(100, 128 << 20), rate_limit: None };
+    let mut plan = Plan {
+        secure: false,
+        options,
+        node: Options::default(),
+        admission: Admission::new(100, 128 << 20),
+        rate_limit: None,
+    };
     change(&mut plan);
     actix_rt::System::new().block_on(async {
         let server = Server::start(plan);
@@ -101,7 +110,7 @@ impl Server {
         };
         let info =
             NodeInfo { name: "node0".into(), haddr: "h:1".into(), raddr: "r:1".into(), version: "test" };
-        let system = System::start(info, Options { health, cluster_secrets, ..Options::default() });
+        let system = System::start(info, Options { health, cluster_secrets, ..plan.node });
         let fake = FakeNode::leading();
         system.attach_replica(fake.clone());
         let audit_file = NamedTempFile::new().unwrap();

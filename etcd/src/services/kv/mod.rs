@@ -1,12 +1,16 @@
 //! The service `KV`. Each request becomes a transaction, except for a plain `Put`, which takes the shorter path of native writes.
 
+mod items;
+mod large_range;
 pub(super) mod request;
 pub(super) mod response;
 mod txn_parts;
 
-use vaultdb_actors::{clean_history, leases, transact, Transacted, TxnOptions};
+use vaultdb_actors::{
+    clean_history, leases, transact, RangePages, Transacted, TxnOptions, SMALL_ANSWER_BYTES,
+};
 use vaultdb_kv::transaction::{Attach, OpAnswer, Operation, Txn, TxnAnswer};
-use vaultdb_kv::{Command, Consistency, Need};
+use vaultdb_kv::{Command, Consistency, Need, ReadError, TxnError};
 
 pub(crate) use txn_parts::check_txn_parts;
 
@@ -19,7 +23,17 @@ use crate::proto::etcdserverpb::{
 
 pub(crate) async fn range(range: RangeRequest, call: &mut Call) -> Result<AnswerBody, Error> {
     let is_serializable = range.serializable;
-    run_one(call, request::range(range)?, is_serializable).await
+    let get = match request::range(range)? {
+        Operation::Get(get) if RangePages::can_read(&get) => get,
+        other => return run_one(call, other, is_serializable).await,
+    };
+    let txn = Operation::Get(get.clone()).into();
+    let options =
+        TxnOptions { results_bytes_max: SMALL_ANSWER_BYTES, ..prepare(call, &txn, is_serializable).await? };
+    match transact(&call.worker.node, txn, options, call.scan_deadline()).await {
+        Err(TxnError::Read(ReadError::TooLarge { .. })) => Box::pin(large_range::answer(call, get)).await,
+        small => Ok(reply_to_one(call, small?).await),
+    }
 }
 
 pub(crate) async fn put(put: PutRequest, call: &mut Call) -> Result<AnswerBody, Error> {
@@ -64,29 +78,39 @@ pub(crate) async fn compact(request: CompactionRequest, call: &Call) -> Result<A
 }
 
 async fn run_one(call: &mut Call, operation: Operation, is_serializable: bool) -> Result<AnswerBody, Error> {
-    let Transacted { revision, answer: TxnAnswer { mut results, .. }, reservation } =
-        run(call, operation.into(), is_serializable).await?;
+    let done = run(call, operation.into(), is_serializable).await?;
+    Ok(reply_to_one(call, done).await)
+}
+
+async fn reply_to_one(call: &Call, done: Transacted) -> AnswerBody {
+    let Transacted { revision, answer: TxnAnswer { mut results, .. }, reservation } = done;
     let header = call.worker.header(revision);
-    Ok(match results.pop().expect("an operation without a condition has run").1 {
+    match results.pop().expect("an operation without a condition has run").1 {
         OpAnswer::Found(found) => call.reply_with(reservation, move || response::range(header, found)).await,
         OpAnswer::Set { before } => call.reply_with(reservation, move || response::put(header, before)).await,
         OpAnswer::Deleted { count, before } => {
             call.reply_with(reservation, move || response::delete_range(header, count, before)).await
         }
         OpAnswer::Txn(answer) => call.reply_with(reservation, move || response::txn(header, answer)).await,
-    })
+    }
 }
 
 pub(super) async fn run(call: &mut Call, txn: Txn, is_serializable: bool) -> Result<Transacted, Error> {
+    let options = prepare(call, &txn, is_serializable).await?;
+    Ok(transact(&call.worker.node, txn, options, call.scan_deadline()).await?)
+}
+
+/// Checks the client's access.
+async fn prepare(call: &mut Call, txn: &Txn, is_serializable: bool) -> Result<TxnOptions, Error> {
     call.authorize(txn.needs())?;
     if !is_serializable {
         call.confirm_token().await?;
     }
     let level = if is_serializable { Consistency::Stale } else { Consistency::Linearizable };
-    let options = TxnOptions {
+    Ok(TxnOptions {
         limits: call.worker.shared.options.limits,
         freshness: level.into(),
-        idempotency_key: None,
-    };
-    Ok(transact(&call.worker.node, txn, options, call.deadline).await?)
+        copies: call.wire.copies(),
+        ..TxnOptions::default()
+    })
 }

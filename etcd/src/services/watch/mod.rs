@@ -3,7 +3,9 @@
 //! 1. `session` answers what the client sends.
 //! 2. `watches` finds the watches that have something to send.
 //! 3. `notice` encodes it.
+//! 4. `large_revision` takes over the stream while a revision comes in parts.
 
+mod large_revision;
 mod notice;
 mod session;
 mod watches;

@@ -1,24 +1,28 @@
 //! A message to a watching client, and its encoding.
 
-use prost::Message;
-use tokio::task::spawn_blocking;
-use vaultdb_actors::WatchEvents;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use prost::encoding::message;
+use vaultdb_actors::{WatchEvent, WatchEvents};
 use vaultdb_kv::{KeyEvent, Revision};
 
-use crate::call::{Call, INLINE_ENCODING_BYTES_MAX};
-use crate::outbox::Unsent;
+use crate::error::Error;
+use crate::pieces;
 use crate::proto::etcdserverpb::WatchResponse;
 use crate::proto::mvccpb::event::EventType;
 use crate::proto::mvccpb::{Event, KeyValue};
 use crate::services::kv::response::key_value;
-use crate::wire::Wire;
+use crate::wire::{Wire, STREAMED_JSON};
 
 /// In answers to progress requests and to refused watches.
 pub(super) const NO_WATCH: i64 = -1;
 /// Events of one fragment, unless it has only one. With their framing they stay below etcd's 2 MiB.
 const FRAGMENT_BYTES_MAX: usize = 1536 * 1024;
-/// What an event costs besides its key and values.
-const EVENT_BYTES: usize = 64;
+/// The number of the field `events`.
+const EVENTS_TAG: u32 = 11;
+/// What a message has besides its events, generously.
+const ENVELOPE_BYTES: usize = 256;
 
 /// How a watch wants its events.
 #[derive(Clone, Copy, Default)]
@@ -29,11 +33,11 @@ pub(super) struct Format {
 
 #[derive(Default)]
 pub(super) struct Notice {
-    /// Without its header and events.
-    response: WatchResponse,
-    revision: Revision,
-    events: WatchEvents,
-    format: Format,
+    /// Without its events. The session adds the header.
+    pub(super) response: WatchResponse,
+    pub(super) revision: Revision,
+    pub(super) events: WatchEvents,
+    pub(super) format: Format,
 }
 
 impl Notice {
@@ -70,59 +74,92 @@ impl Notice {
         Self { events, format, ..Self::progress(watch_id, revision) }
     }
 
-    /// Waits for room first. Until then, the events are shared with other watches.
-    pub(super) async fn send(mut self, call: &Call) -> Unsent {
-        let (outbox, wire) = (&call.client.outbox, call.wire);
-        self.response.header = call.worker.header(self.revision);
-        outbox.wait_for_room().await;
-        if self.events.iter().map(|event| size(event)).sum::<usize>() <= INLINE_ENCODING_BYTES_MAX {
-            return outbox.add(self.encode(wire), None);
+    /// Fragments follow each other directly. If the events are a part of their revision, all messages are fragments.
+    pub(super) fn encode(&self, wire: Wire) -> Vec<u8> {
+        let (mut out, mut rest) = (Vec::new(), &self.events[..]);
+        while !rest.is_empty() {
+            let (count, bytes) = self.first_message(wire, rest);
+            let (events, later) = rest.split_at(count);
+            let fragment = !later.is_empty() || events[count - 1].is_continued();
+            out.reserve_exact(ENVELOPE_BYTES + bytes);
+            open(wire, &WatchResponse { fragment, ..self.response.clone() }, bytes as u64, &mut out)
+                .expect("events in memory have far less than 4 GiB");
+            push_events(wire, events, self.format, true, &mut out);
+            close(wire, &mut out);
+            rest = later;
         }
-        // One at a time, or all watchers of a key would find the same room.
-        let _turn = loop {
-            let turn = call.worker.large_events.lock().await;
-            if outbox.has_room() {
-                break turn;
-            }
-            drop(turn);
-            outbox.wait_for_room().await;
-        };
-        outbox.add(spawn_blocking(move || self.encode(wire)).await.expect("encoding does not panic"), None)
+        if out.is_empty() {
+            return wire.encode_streamed(&self.response);
+        }
+        out
     }
 
-    /// Fragments follow each other directly.
-    fn encode(self, wire: Wire) -> Vec<u8> {
-        let Self { mut response, events, format, .. } = self;
-        let (mut fragments, mut bytes) = (Vec::new(), 0);
-        for event in events.iter().map(|change| event(change, format)) {
-            let length = if format.in_fragments { event.encoded_len() } else { 0 };
-            if bytes > 0 && bytes + length > FRAGMENT_BYTES_MAX {
-                let events = std::mem::take(&mut response.events);
-                fragments.extend(wire.encode_streamed(&WatchResponse {
-                    events,
-                    fragment: true,
-                    ..response.clone()
-                }));
-                bytes = 0;
+    /// The number of its events, and their encoded size.
+    fn first_message(&self, wire: Wire, events: &[Arc<WatchEvent>]) -> (usize, usize) {
+        let (Format { with_before, in_fragments }, mut binary_bytes, mut bytes) = (self.format, 0, 0);
+        for (count, change) in events.iter().enumerate() {
+            binary_bytes += binary_size(change, with_before);
+            if in_fragments && count > 0 && binary_bytes > FRAGMENT_BYTES_MAX {
+                return (count, bytes);
             }
-            bytes += length;
-            response.events.push(event);
+            bytes = match wire {
+                Wire::Grpc => binary_bytes,
+                Wire::Json => bytes + 1 + change.encoded(with_before, json).len(),
+            };
         }
-        let last = wire.encode_streamed(&response);
-        if fragments.is_empty() {
-            return last;
-        }
-        fragments.extend(last);
-        fragments
+        (events.len(), bytes)
     }
 }
 
-fn size(event: &KeyEvent) -> usize {
-    let values = event.before.iter().chain(&event.after).map(|versioned| versioned.value.len());
-    EVENT_BYTES + event.key.as_bytes().len() + values.sum::<usize>()
+/// Begins a message whose events have this size. That matters only for gRPC.
+pub(super) fn open(
+    wire: Wire,
+    response: &WatchResponse,
+    events_bytes: u64,
+    out: &mut Vec<u8>,
+) -> Result<(), Error> {
+    if wire == Wire::Json {
+        out.extend_from_slice(STREAMED_JSON[0]);
+    }
+    pieces::open(wire, response, "events", events_bytes, out)
 }
 
-fn event(KeyEvent { key, revision, before, after, .. }: &KeyEvent, format: Format) -> Event {
+/// JSON is encoded once for all watchers. For gRPC, encoding is one copy of the values, as taking a shared encoding would be.
+pub(super) fn push_events(
+    wire: Wire,
+    events: &[Arc<WatchEvent>],
+    format: Format,
+    are_first: bool,
+    out: &mut Vec<u8>,
+) {
+    for (index, change) in events.iter().enumerate() {
+        match wire {
+            Wire::Grpc => message::encode(EVENTS_TAG, &event(change, format.with_before), out),
+            Wire::Json => {
+                out.extend((index > 0 || !are_first).then_some(b','));
+                out.extend_from_slice(change.encoded(format.with_before, json));
+            }
+        }
+    }
+}
+
+pub(super) fn close(wire: Wire, out: &mut Vec<u8>) {
+    if wire == Wire::Json {
+        pieces::close(wire, &WatchResponse::default(), out);
+        out.extend_from_slice(STREAMED_JSON[1]);
+    }
+}
+
+/// In a gRPC message.
+pub(super) fn binary_size(change: &KeyEvent, with_before: bool) -> usize {
+    message::encoded_len(EVENTS_TAG, &event(change, with_before))
+}
+
+fn json(change: &KeyEvent, with_before: bool) -> Bytes {
+    Wire::Json.encode(&event(change, with_before)).into_boxed_slice().into()
+}
+
+fn event(KeyEvent { key, revision, before, after, .. }: &KeyEvent, with_before: bool) -> Event {
     let (kind, kv) = match after {
         Some(after) => (EventType::Put, key_value((key.clone(), after.clone()))),
         None => (
@@ -131,7 +168,7 @@ fn event(KeyEvent { key, revision, before, after, .. }: &KeyEvent, format: Forma
         ),
     };
     // Another watch of the key may have asked for it.
-    let before = before.as_ref().filter(|_| format.with_before);
+    let before = before.as_ref().filter(|_| with_before);
     Event {
         r#type: kind.into(),
         kv: Some(kv),

@@ -9,6 +9,7 @@ use tokio::time::{interval_at, Instant, Interval, MissedTickBehavior};
 use tonic::Code;
 use vaultdb_kv::{Consistency, KeySet, Need, ReadError, Refusal};
 
+use super::large_revision::LargeRevision;
 use super::notice::{Format, Notice};
 use super::watches::Watches;
 use crate::call::Call;
@@ -25,8 +26,10 @@ pub(super) struct Session {
     requests: Requests,
     watches: Watches,
     progress_timer: Interval,
-    /// Follows the confirmation of a watch whose start is compacted.
+    /// Is sent next, for example after the confirmation of a watch whose start is compacted.
     compacted: Option<Notice>,
+    /// Nothing else is sent until it is complete.
+    large: Option<Box<LargeRevision>>,
 }
 
 impl Session {
@@ -40,26 +43,58 @@ impl Session {
             watches: Watches::default(),
             progress_timer,
             compacted: None,
+            large: None,
         }
     }
 
     /// `None` once no watch is left and the client can create none.
     pub(super) async fn next(&mut self) -> Result<Option<Unsent>, Error> {
-        let mut notice = self.compacted.take();
         loop {
             // A busy stream leaves time to the other connections.
             consume_budget().await;
-            if let Some(notice) = notice {
-                // Nothing that was written after a revocation reaches its token.
-                self.call.caller.recheck(&self.call.worker.node).await?;
-                return Ok(Some(notice.send(&self.call).await));
-            }
-            if self.requests.have_ended && self.watches.is_empty() {
+            if self.requests.have_ended && self.watches.is_empty() && self.compacted.is_none() {
                 return Ok(None);
             }
             self.call.client.outbox.wait_for_room().await;
-            notice = self.step().await?;
+            if let Some(bytes) = self.next_bytes().await? {
+                let unsent = self.call.client.outbox.add(bytes, None);
+                // Nothing that was written after a revocation reaches its token.
+                self.call.caller.recheck(&self.call.worker.node).await?;
+                return Ok(Some(unsent));
+            }
         }
+    }
+
+    /// Events are encoded only if there is room for them. Otherwise they are put back, so that a waiting stream holds none.
+    async fn next_bytes(&mut self) -> Result<Option<Vec<u8>>, Error> {
+        if let Some(large) = &mut self.large {
+            let bytes = Box::pin(large.next(self.watches.get(large.watch_id()), &self.call)).await?;
+            self.large.take_if(|large| large.is_complete());
+            return Ok(bytes);
+        }
+        let notice = match self.compacted.take() {
+            Some(compacted) => Some(compacted),
+            None => self.step().await?,
+        };
+        let Some(mut notice) = notice else { return Ok(None) };
+        notice.response.header = self.call.worker.header(notice.revision);
+        let Some(last) = notice.events.last() else { return Ok(Some(notice.encode(self.call.wire))) };
+        let (id, revision, is_part) = (notice.response.watch_id, last.revision, last.is_continued());
+        if !is_part && self.call.client.outbox.has_room() {
+            return Ok(Some(notice.encode(self.call.wire)));
+        }
+        let watch = self.watches.get(id);
+        watch.put_back(std::mem::take(&mut notice.events));
+        if is_part {
+            match Box::pin(LargeRevision::begin(notice, revision, watch, self.call.wire)).await? {
+                Ok(large) => self.large = Some(large.into()),
+                Err(oldest) => {
+                    self.watches.remove(id);
+                    self.compacted = Some(Notice::compacted(id, oldest));
+                }
+            }
+        }
+        Ok(None)
     }
 
     async fn step(&mut self) -> Result<Option<Notice>, Error> {

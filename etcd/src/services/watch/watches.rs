@@ -114,6 +114,12 @@ impl Watches {
         self.by_id.remove(&id).is_some()
     }
 
+    /// # Panics
+    /// Unless it exists.
+    pub(super) fn get(&mut self, id: i64) -> &mut Watch {
+        &mut self.by_id.get_mut(&id).expect("it has just yielded events").watch
+    }
+
     /// Called periodically.
     pub(super) fn notify_idle(&mut self) {
         for entry in self.by_id.values_mut().filter(|entry| entry.wants_progress) {

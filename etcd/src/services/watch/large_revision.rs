@@ -1,0 +1,77 @@
+//! Sends a revision that a watch yields in parts: as fragments if the client allows them, otherwise as pieces of one message.
+//!
+//! Invariant: after the first part, any error ends the whole stream. The client then drops what it has, and resumes before the
+//! revision.
+
+use vaultdb_actors::Watch;
+use vaultdb_kv::{ReadError, Refusal, Revision};
+
+use super::notice::{self, binary_size, Notice};
+use crate::call::Call;
+use crate::error::Error;
+use crate::wire::Wire;
+
+pub(super) struct LargeRevision {
+    /// Without events between two parts.
+    notice: Notice,
+    /// The beginning of the message, until it is sent.
+    head: Option<Vec<u8>>,
+    is_complete: bool,
+}
+
+impl LargeRevision {
+    /// The inner error is the revision from which the client can watch again, after it has listed its keys.
+    pub(super) async fn begin(
+        notice: Notice,
+        revision: Revision,
+        watch: &Watch,
+        wire: Wire,
+    ) -> Result<Result<Self, Revision>, Error> {
+        let (with_before, mut head, mut events_bytes) = (notice.format.with_before, Vec::new(), 0);
+        if wire == Wire::Grpc && !notice.format.in_fragments {
+            events_bytes = match watch.measure_parts(move |event| binary_size(event, with_before)).await {
+                Err(ReadError::Refused(Refusal::Compacted { oldest })) => return Ok(Err(oldest)),
+                measured => measured.map_err(Error::of_later_part)?,
+            };
+        }
+        Ok(match notice::open(wire, &notice.response, events_bytes, &mut head) {
+            Ok(()) => Ok(Self { notice, head: Some(head), is_complete: false }),
+            // No message can hold it.
+            Err(_) => Err(revision + 1),
+        })
+    }
+
+    pub(super) fn watch_id(&self) -> i64 {
+        self.notice.response.watch_id
+    }
+
+    pub(super) fn is_complete(&self) -> bool {
+        self.is_complete
+    }
+
+    /// `None` if there is no room for the next part.
+    pub(super) async fn next(&mut self, watch: &mut Watch, call: &Call) -> Result<Option<Vec<u8>>, Error> {
+        let events = watch.next().await.map_err(|error| {
+            log::warn!("a watch stream was aborted inside a revision: {error}");
+            Error::READ_TIMED_OUT
+        })?;
+        if !call.client.outbox.has_room() {
+            watch.put_back(events);
+            return Ok(None);
+        }
+        self.is_complete = !events.last().is_some_and(|last| last.is_continued());
+        if self.notice.format.in_fragments {
+            self.notice.events = events;
+            let fragments = self.notice.encode(call.wire);
+            self.notice.events = Vec::new();
+            return Ok(Some(fragments));
+        }
+        let (is_first, mut out) = (self.head.is_some(), self.head.take().unwrap_or_default());
+        notice::push_events(call.wire, &events, self.notice.format, is_first, &mut out);
+        if self.is_complete {
+            notice::close(call.wire, &mut out);
+        }
+        out.shrink_to_fit();
+        Ok(Some(out))
+    }
+}

@@ -1,0 +1,200 @@
+//! Ranges and revisions that do not fit into the node's memory.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::{join_all, FutureExt, LocalBoxFuture};
+use http_body_util::{BodyExt, Full};
+use hyper::body::Incoming;
+use hyper::Response;
+use prost::Message;
+use serde_json::{json, Value};
+use tonic::body::Body;
+use vaultdb_actors::replica::Replica;
+use vaultdb_etcd::proto::etcdserverpb::response_op::Response::ResponseRange;
+use vaultdb_etcd::proto::etcdserverpb::{
+    RangeRequest, RangeResponse, TxnRequest, TxnResponse, WatchResponse,
+};
+use vaultdb_kv::{Command, Key};
+use vaultdb_storage::Cleanup;
+
+use crate::client::{Client, A, B, END};
+use crate::server::{run, until, Plan, Server};
+
+fn little_memory(plan: &mut Plan) {
+    (plan.node.answer_bytes_max, plan.node.watch_bytes_max) = (256 << 10, 64 << 10);
+}
+
+/// Sets long keys that begin with "a", in one revision, which it returns.
+fn fill(server: &Server, numbers: impl Iterator<Item = usize>, value_bytes: usize) -> i64 {
+    let pair = |number: usize| {
+        (Key::new(format!("a{number:0>200}")).unwrap(), vec![number as u8; value_bytes].into())
+    };
+    server.fake.commit(Command::Set { pairs: numbers.map(pair).collect() }).applied.revision as i64
+}
+
+fn all_keys_and(mut fields: Value) -> Value {
+    (fields["key"], fields["range_end"]) = (A.into(), END.into());
+    fields
+}
+
+fn frame(message: &impl Message) -> Vec<u8> {
+    [&[0], &(message.encoded_len() as u32).to_be_bytes()[..], &message.encode_to_vec()].concat()
+}
+
+/// Over gRPC and as JSON. Leaves the bodies unread.
+fn begin_ranges<'a>(client: &'a Client, request: &'a Value) -> [LocalBoxFuture<'a, Response<Incoming>>; 2] {
+    let binary = Bytes::from(frame(&serde_json::from_value::<RangeRequest>(request.clone()).unwrap()));
+    let (grpc, binary) = (client.with("content-type", "application/grpc"), Body::new(Full::new(binary)));
+    [
+        async move { grpc.post("/etcdserverpb.KV/Range", binary).await }.boxed_local(),
+        client.post("/v3/kv/range", Body::new(request.to_string())).boxed_local(),
+    ]
+}
+
+async fn assert_bytes(answer: Response<Incoming>, expected: &RangeResponse, request: &Value) {
+    let is_grpc = answer.headers()["content-type"] == "application/grpc";
+    let body = answer.into_body().collect().await.unwrap();
+    assert!(!is_grpc || body.trailers().unwrap()["grpc-status"] == "0");
+    let expected = if is_grpc { frame(expected) } else { serde_json::to_vec(expected).unwrap() };
+    assert!(body.to_bytes() == expected, "{request}, gRPC: {is_grpc}");
+}
+
+/// A transaction builds its answer in memory.
+async fn unstreamed(client: &Client, request: &Value) -> RangeResponse {
+    let txn: TxnRequest =
+        serde_json::from_value(json!({ "success": [{ "request_range": request }] })).unwrap();
+    let mut answer: TxnResponse = client.unary("KV/Txn", txn).await.unwrap();
+    let Some(ResponseRange(range)) = answer.responses.remove(0).response else { panic!("a range") };
+    RangeResponse { header: answer.header, ..range }
+}
+
+#[test]
+fn a_streamed_range_has_the_bytes_of_a_whole_one() {
+    run(little_memory, async |server| {
+        fill(server, 0..120, 300);
+        let earlier = fill(server, 120..240, 0);
+        let changed = fill(server, (0..360).step_by(3), 500);
+        // It exceeds all memory for answers.
+        fill(server, 100..101, 300 << 10);
+        let client = Client::connect(server).await;
+        for fields in [
+            json!({}),
+            json!({ "limit": 200 }),
+            json!({ "limit": 280 }),
+            json!({ "keys_only": true }),
+            json!({ "revision": earlier, "limit": 239 }),
+            json!({ "min_mod_revision": changed, "limit": 100 }),
+            json!({ "max_create_revision": earlier, "min_mod_revision": earlier, "limit": 160 }),
+            json!({ "min_create_revision": earlier, "max_mod_revision": earlier, "limit": 80 }),
+        ] {
+            for order in ["NONE", "DESCEND"] {
+                let mut request = all_keys_and(fields.clone());
+                request["sort_order"] = order.into();
+                let expected = unstreamed(&client, &request).await;
+                assert!(expected.encoded_len() > 16 << 10, "{request} is not streamed");
+                for answer in begin_ranges(&client, &request) {
+                    assert_bytes(answer.await, &expected, &request).await;
+                }
+            }
+        }
+    });
+}
+
+#[test]
+fn only_the_order_of_the_keys_is_streamed() {
+    run(little_memory, async |server| {
+        fill(server, 0..100, 20_000);
+        let client = Client::connect(server).await;
+        assert_eq!(client.error("KV/Range", &all_keys_and(json!({}))).await, "");
+        let sorted = all_keys_and(json!({ "sort_target": "MOD" }));
+        assert!(client
+            .error("KV/Range", &sorted)
+            .await
+            .contains("more than 1056768 bytes: read them in pages"));
+    });
+}
+
+#[test]
+fn a_range_that_is_being_sent_outlasts_writes_and_a_compaction() {
+    run(little_memory, async |server| {
+        fill(server, 0..100, 8_000);
+        let (client, request) = (Client::connect(server).await, all_keys_and(json!({})));
+        let expected = unstreamed(&client, &request).await;
+        let unread = join_all(begin_ranges(&client, &request)).await;
+        let revision = fill(server, 50..150, 1) as u64;
+        server.fake.commit(Command::Compact { revision });
+        let clean = || server.fake.history(true).unwrap().clean(revision, Cleanup::Always).unwrap();
+        assert!(!clean());
+        for answer in unread {
+            assert_bytes(answer, &expected, &request).await;
+        }
+        until(clean).await;
+    });
+}
+
+#[test]
+fn a_range_that_cannot_be_finished_is_aborted() {
+    run(little_memory, async |server| {
+        fill(server, 0..100, 8_000);
+        let (client, request) = (Client::connect(server).await, all_keys_and(json!({})));
+        let mut timeout_ms = 100;
+        let [grpc, json] = loop {
+            timeout_ms *= 2;
+            let client = client.with("grpc-timeout", &format!("{timeout_ms}m"));
+            let [grpc, json] = begin_ranges(&client, &request);
+            let (grpc, json) = (grpc.await, json.await);
+            if !grpc.headers().contains_key("grpc-status") && json.status() == 200 {
+                break [grpc, json];
+            }
+        };
+        tokio::time::sleep(Duration::from_millis(timeout_ms)).await;
+        let grpc = grpc.into_body().collect().await.unwrap();
+        assert_eq!(grpc.trailers().unwrap()["grpc-status"], "14");
+        let part = grpc.to_bytes();
+        assert!(part.len() - 5 < u32::from_be_bytes(part[1..5].try_into().unwrap()) as usize);
+        assert!(json.into_body().collect().await.is_err());
+    });
+}
+
+#[test]
+fn a_large_revision_arrives_in_one_message_or_in_fragments() {
+    run(little_memory, async |server| {
+        let client = Client::connect(server).await;
+        let start = fill(server, 0..100, 300) + 1;
+        let create = |fragment| json!({ "key": A, "range_end": B, "prev_kv": true, "start_revision": start, "fragment": fragment });
+        let (mut whole, mut fragments) = (client.watch().await.unwrap(), client.watch().await.unwrap());
+        whole.create(create(false)).await;
+        fragments.create(create(true)).await;
+        fill(server, 0..100, 400);
+        let expected = whole.next().await;
+        assert_eq!((expected.header.unwrap().revision, expected.fragment), (start, false));
+        let sizes = expected
+            .events
+            .iter()
+            .map(|event| [&event.prev_kv, &event.kv].map(|kv| kv.as_ref().unwrap().value.len()));
+        assert_eq!(Vec::from_iter(sizes), [[300, 400]; 100]);
+
+        let mut joined = fragments.next().await;
+        assert!(joined.fragment);
+        while joined.fragment {
+            let next = fragments.next().await;
+            joined = WatchResponse { events: [joined.events, next.events].concat(), ..next };
+        }
+        assert!(joined == expected);
+
+        let request = json!({ "create_request": create(false) }).to_string();
+        let (mut body, mut text) =
+            (client.post("/v3/watch", Body::new(request)).await.into_body(), String::new());
+        while text.matches('\n').count() < 2 {
+            text += std::str::from_utf8(body.frame().await.unwrap().unwrap().data_ref().unwrap()).unwrap();
+        }
+        assert!(
+            text.lines().nth(1).unwrap()
+                == format!(r#"{{"result":{}}}"#, serde_json::to_string(&expected).unwrap())
+        );
+
+        server.set(&["a"], 1);
+        assert_eq!([whole.next().await.events.len(), fragments.next().await.events.len()], [1, 1]);
+    });
+}
