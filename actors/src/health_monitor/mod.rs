@@ -271,7 +271,6 @@ impl Actor for HealthMonitor {
 
     fn started(&mut self, ctx: &mut Self::Context) {
         ctx.notify(Tick);
-        ctx.run_interval(self.state.options.health.probe_interval, |_, ctx| ctx.notify(Tick));
     }
 }
 
@@ -306,6 +305,8 @@ impl Handler<Tick> for HealthMonitor {
         self.run_checks();
         self.check_integrity();
         self.report = Arc::new(self.state.health_report());
+        // Not `run_interval`, which makes up for late ticks in a burst. The answers to probes would wait for its end, and count as slow.
+        ctx.notify_later(Tick, self.state.options.health.probe_interval);
     }
 }
 

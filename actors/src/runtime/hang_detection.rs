@@ -1,7 +1,7 @@
 //! Tells an actor that hangs from one on a busy machine.
 //!
 //! Invariant: the silence of an actor counts against it only while its thread neither runs nor waits for a processor. So
-//! an overloaded machine never looks like a hang, however late the answer is.
+//! an overloaded machine never looks like a hang, however late the answer is. Nor does a lock, unless it is never released.
 
 use std::time::Duration;
 
@@ -10,19 +10,24 @@ use crate::runtime::process_stats::ThreadStats;
 /// A thread that has used this much processor time without an answer is in an endless loop. One turn of an event loop
 /// takes far less, whatever its load.
 const COMPUTING_MAX: Duration = Duration::from_secs(10);
+/// A thread that is held up for this long is in a deadlock. A new thread would wait for the same lock, so an earlier restart
+/// would only make the node exit.
+const HELD_UP_MAX: Duration = Duration::from_secs(60);
 
 /// The time since an actor should have answered. All times are running time of the process.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Silence {
     began: Duration,
     still_since: Duration,
+    /// The same, but a thread that is held up counts as moving.
+    stuck_since: Duration,
     /// Processor time that the thread had used when it was first checked, and when it was last checked.
     used: Option<(Duration, Duration)>,
 }
 
 impl Silence {
     pub fn new(now: Duration) -> Self {
-        Self { began: now, still_since: now, used: None }
+        Self { began: now, still_since: now, stuck_since: now, used: None }
     }
 
     pub fn duration(&self, now: Duration) -> Duration {
@@ -33,15 +38,18 @@ impl Silence {
     /// stats the thread counts as standing still.
     pub fn is_hang(&mut self, now: Duration, thread: Option<ThreadStats>, still_max: Duration) -> bool {
         let mut computed = Duration::ZERO;
-        if let Some(ThreadStats { is_runnable, used }) = thread {
+        if let Some(ThreadStats { is_runnable, is_held_up, used }) = thread {
             let (first, last) = self.used.unwrap_or((used, used));
             self.used = Some((first, used));
             computed = used.saturating_sub(first);
             if is_runnable || used > last {
                 self.still_since = now;
             }
+            self.stuck_since = if is_held_up { now } else { self.stuck_since.max(self.still_since) };
         }
-        now.saturating_sub(self.still_since) >= still_max || computed >= COMPUTING_MAX
+        now.saturating_sub(self.stuck_since) >= still_max
+            || now.saturating_sub(self.still_since) >= still_max.max(HELD_UP_MAX)
+            || computed >= COMPUTING_MAX
     }
 }
 
@@ -55,11 +63,11 @@ mod tests {
     fn hang_ms(thread: impl Fn(u64) -> Option<ThreadStats>) -> Option<u64> {
         let mut silence = Silence::new(Duration::ZERO);
         let mut is_hang = |ms| silence.is_hang(Duration::from_millis(ms), thread(ms), STILL_MAX);
-        (100..60_000).step_by(100).find(|ms| is_hang(*ms))
+        (100..100_000).step_by(100).find(|ms| is_hang(*ms))
     }
 
     fn stats(is_runnable: bool, used_ms: u64) -> Option<ThreadStats> {
-        Some(ThreadStats { is_runnable, used: Duration::from_millis(used_ms) })
+        Some(ThreadStats { is_runnable, is_held_up: false, used: Duration::from_millis(used_ms) })
     }
 
     #[test]
@@ -69,6 +77,14 @@ mod tests {
         assert_eq!(hang_ms(|_| stats(true, 5)), None, "waits for a processor");
         assert_eq!(hang_ms(|ms| stats(false, ms / 100)), None, "often waits for a lock, and runs in between");
         assert_eq!(hang_ms(|ms| stats(ms <= 3_000, ms.min(3_000))), Some(3_700), "blocked after a busy time");
+    }
+
+    #[test]
+    fn a_wait_for_a_lock_is_a_hang_only_if_it_does_not_end() {
+        let held_up = |used_ms| stats(false, used_ms).map(|stats| ThreadStats { is_held_up: true, ..stats });
+        assert_eq!(hang_ms(|ms| held_up(ms / 30_000)), None, "gets the lock now and then");
+        assert_eq!(hang_ms(|_| held_up(5)), Some(60_000));
+        assert_eq!(hang_ms(|ms| if ms <= 5_000 { held_up(5) } else { stats(false, 5) }), Some(5_700));
     }
 
     #[test]

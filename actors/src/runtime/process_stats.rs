@@ -7,6 +7,9 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use rustix::process::{getrlimit, Resource};
 
+use super::memory_budget::read_kib;
+pub use super::memory_budget::{MemoryBudget, MemorySource};
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ProcessStats {
     pub open_files: u64,
@@ -30,6 +33,8 @@ pub struct Clocks {
 pub struct ThreadStats {
     /// It runs, or waits for a processor.
     pub is_runnable: bool,
+    /// It waits for a lock, or for the kernel to provide memory or to read its code from the disk.
+    pub is_held_up: bool,
     /// Processor time used since it started.
     pub used: Duration,
 }
@@ -49,13 +54,11 @@ impl SystemStats for LinuxStats {
     fn process(&self) -> io::Result<ProcessStats> {
         // One of the open files is the directory that is being read.
         let open_files = std::fs::read_dir("/proc/self/fd")?.count().saturating_sub(1) as u64;
-        let machine_bytes = read_kib("/proc/meminfo", "MemTotal:")?;
-        let memory_bytes = cgroup_limit_bytes().map_or(machine_bytes, |limit| limit.min(machine_bytes));
         Ok(ProcessStats {
             open_files,
             open_files_max: getrlimit(Resource::Nofile).current,
             resident_bytes: read_kib("/proc/self/status", "VmRSS:")?,
-            memory_bytes,
+            memory_bytes: MemoryBudget::of_system()?.bytes,
         })
     }
 
@@ -71,34 +74,20 @@ impl SystemStats for LinuxStats {
         // Some kernels do not have this file, or only zeros in it. Then the state must do.
         let times = std::fs::read_to_string(thread.join("schedstat")).unwrap_or_default();
         let used_ns = times.split(' ').next().and_then(|ns| ns.parse().ok()).unwrap_or(0);
-        Ok(ThreadStats { is_runnable: state.starts_with('R'), used: Duration::from_nanos(used_ns) })
+        // The function of the kernel in which the thread sleeps. Locks sleep on a futex, event loops do not.
+        let function = std::fs::read_to_string(thread.join("wchan")).unwrap_or_default();
+        let is_held_up = state.starts_with('D') || function.contains("futex");
+        Ok(ThreadStats {
+            is_runnable: state.starts_with('R'),
+            is_held_up,
+            used: Duration::from_nanos(used_ns),
+        })
     }
 }
 
 /// The kernel's directory about the current thread.
 pub(crate) fn current_thread() -> Option<PathBuf> {
     Some(Path::new("/proc").join(std::fs::read_link("/proc/thread-self").ok()?))
-}
-
-/// Finds a line `name   123 kB` and returns its value in bytes.
-fn read_kib(path: &str, name: &str) -> io::Result<u64> {
-    let text = std::fs::read_to_string(path)?;
-    let value =
-        text.lines().find_map(|line| line.strip_prefix(name)?.split_whitespace().next()?.parse().ok());
-    let kib: u64 = value.ok_or_else(|| io::Error::other(format!("{path} has no {name}")))?;
-    Ok(kib.saturating_mul(1024))
-}
-
-fn cgroup_limit_bytes() -> Option<u64> {
-    let groups = std::fs::read_to_string("/proc/self/cgroup").ok()?;
-    let own = groups.lines().find_map(|line| line.strip_prefix("0::/")).unwrap_or_default();
-    let files = [
-        Path::new("/sys/fs/cgroup").join(own).join("memory.max"),
-        // A container may see its own group as the root: version 2, then version 1.
-        "/sys/fs/cgroup/memory.max".into(),
-        "/sys/fs/cgroup/memory/memory.limit_in_bytes".into(),
-    ];
-    files.iter().find_map(|file| std::fs::read_to_string(file).ok()?.trim().parse().ok())
 }
 
 #[cfg(test)]

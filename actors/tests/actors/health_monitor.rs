@@ -1,6 +1,7 @@
 //! The health monitor reports every kind of problem with its reason, and reports when it is over.
 
 use std::io;
+use std::sync::mpsc::channel;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -51,7 +52,7 @@ async fn a_hung_actor_is_detected_in_time() {
 #[actix::test]
 async fn an_actor_on_a_busy_machine_does_not_count_as_hung() {
     let (node, stats) = with_stats(impatient().health).await;
-    let thread = |is_runnable| Some(ThreadStats { is_runnable, used: Duration::ZERO });
+    let thread = |is_runnable| Some(ThreadStats { is_runnable, is_held_up: false, used: Duration::ZERO });
     *stats.thread.lock() = thread(true);
     let long = impatient().health.probe_failed * 4;
     for name in ["health", "supervisor"] {
@@ -64,6 +65,26 @@ async fn an_actor_on_a_busy_machine_does_not_count_as_hung() {
     assert!(!node.events().iter().any(|event| is_restart(event.what)), "{:?}", node.events());
     *stats.thread.lock() = thread(false);
     until("it is replaced", || async { node.restarts("raft").await == 1 }).await;
+}
+
+/// A new actor would wait for the same lock, until the node exits.
+#[actix::test]
+async fn an_actor_that_waits_for_a_lock_does_not_count_as_hung() {
+    let node = TestNode::start(impatient()).await;
+    let (fake, (locked, is_locked), (release, released)) = (node.fake.clone(), channel(), channel::<()>());
+    std::thread::spawn(move || {
+        let _batches = fake.batches.lock();
+        locked.send(()).unwrap();
+        released.recv()
+    });
+    is_locked.recv().unwrap();
+    let wait = async {
+        let long = impatient().health.probe_failed * 4;
+        until("it is late", || async { mailbox_delay(&node, "raft").await >= Some(long) }).await;
+        drop(release);
+    };
+    let (written, ()) = futures::join!(node.worker.submit(set("k"), within(60_000)), wait);
+    assert!(written.is_ok() && !node.has_event("raft", EventKind::Hung), "{:?}", node.events());
 }
 
 async fn mailbox_delay(node: &TestNode, component: &str) -> Option<Duration> {

@@ -62,6 +62,16 @@ async fn a_slow_actor_is_degraded_and_not_restarted() {
     assert_eq!(node.restarts("raft").await, 0);
 }
 
+/// On a busy machine, a check can take longer than the time between two checks.
+#[actix::test]
+async fn a_slow_actor_recovers_under_a_slow_monitor() {
+    let stats = FakeStats::default();
+    *stats.thread_delay.lock() = tolerant().health.probe_interval * 2;
+    let node = TestNode::start(Options { system_stats: Arc::new(stats), ..tolerant() }).await;
+    node.inject("raft", ActorFault::Hang(Duration::from_secs(1))).await;
+    until("it recovers", || async { node.has_event("raft", EventKind::Recovered) }).await;
+}
+
 /// An actor does not stay degraded if the health monitor is replaced before it can report the recovery.
 #[actix::test]
 async fn a_slow_actor_recovers_under_another_monitor() {
