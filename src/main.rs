@@ -4,6 +4,7 @@ mod commands;
 mod data_dir_lock;
 mod failure;
 mod hidden_args;
+mod memory;
 mod node;
 mod node_options;
 mod parent_process;
@@ -22,6 +23,7 @@ use rustix::fs::Mode;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() {
+    memory::tune_allocator();
     let result = Command::parse(std::env::args_os(), std::env::vars_os()).and_then(|command| {
         hide_tokens();
         // Other users of the machine get no access to what the process writes. A user's program keeps the user's mask.

@@ -15,16 +15,17 @@ use tokio::signal::unix::{signal, SignalKind};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use vaultdb_actors::{NodeHandle, System};
-use vaultdb_config::Config;
+use vaultdb_config::{Config, MemoryShares};
 use vaultdb_consensus::bootstrap::{boot, wait_for_leader};
 use vaultdb_consensus::Consensus;
-use vaultdb_edge::Edge;
+use vaultdb_edge::{limit_buffers, Edge};
 use vaultdb_etcd::EtcdServer;
 use vaultdb_kv::{DiskBudget, Faults};
 use vaultdb_web::ServerHandle;
 
 use crate::data_dir_lock::DataDirLock;
 use crate::failure::Failure;
+use crate::memory::Memory;
 use crate::node_options::{
     actor_options, boot_options, edge_options, etcd_options, log_options, node_info, store_options,
     web_options,
@@ -52,17 +53,27 @@ pub fn run(config: Config) -> Result<(), Failure> {
     for warning in vaultdb_config::warnings(&config) {
         log::warn!("{warning}");
     }
+    let memory = Memory::of(&config)?;
+    let shares = &memory.shares;
     let lock = match config.inmem {
         true => None,
         false => Some(DataDirLock::acquire(&config.data_dir)?),
     };
-    let mode = Mode::of(&config, store_options(&config), log_options(&config))?;
+    let mode = Mode::of(&config, store_options(shares), log_options(&config, shares))?;
     // Before anything on disk changes.
     let http = bind("HTTP", &config.haddr)?;
     let raft = bind("Raft", &config.raddr)?;
     let etcd = config.etcd_addr.as_ref().map(|address| bind("etcd", address)).transpose()?;
+    if let Some(bytes) = shares.socket_buffer_bytes {
+        if let Err(error) = etcd.iter().chain([&http]).try_for_each(|listener| limit_buffers(listener, bytes))
+        {
+            log::warn!(
+                "cannot limit the buffers of sockets: {error}; slow clients may exceed the memory budget"
+            );
+        }
+    }
     let runtime = rt::System::new();
-    let result = runtime.block_on(serve(&config, mode, http, raft, etcd));
+    let result = runtime.block_on(serve(&config, &memory, mode, http, raft, etcd));
     // Dropping the runtime would wait for its blocking threads, and one may read from a disk that hangs. Until the
     // process ends they may use the data directory, so it stays locked.
     std::mem::forget((runtime, lock));
@@ -100,6 +111,7 @@ fn cannot_listen(what: &str, addr: &str, error: &io::Error) -> Failure {
 
 async fn serve(
     config: &Config,
+    memory: &Memory,
     mode: Mode,
     http: TcpListener,
     raft: TcpListener,
@@ -113,14 +125,15 @@ async fn serve(
     let security = security.as_ref();
     let faults = Arc::new(Faults::default());
     let disk_budget = Arc::new(DiskBudget::new(&config.id, faults.clone()));
-    let options = actor_options(config, security, faults.clone(), disk_budget.clone());
+    let options = actor_options(config, memory, security, faults.clone(), disk_budget.clone());
     let system = System::start(node_info(config), options);
     // Answers requests while the node waits for others, so that it can be examined.
-    let (servers, server) = start_servers(config, security, http, etcd, system.handle())?;
+    let (servers, server) = start_servers(config, &memory.shares, security, http, etcd, system.handle())?;
     let mut ended = pin!(ended(&system, server, signalled));
 
+    let options = boot_options(config, &memory.shares, security, raft, faults, disk_budget);
     let booted = tokio::select! {
-        booted = boot(boot_options(config, security, raft, faults, disk_budget)) => booted.map_err(Failure::from),
+        booted = boot(options) => booted.map_err(Failure::from),
         outcome = &mut ended => return stop(outcome, &servers, &system, None).await,
     };
     let consensus = match booted {
@@ -157,18 +170,17 @@ impl Servers {
 /// Also returns the task of the HTTP server.
 fn start_servers(
     config: &Config,
+    shares: &MemoryShares,
     security: Option<&Security>,
     http: TcpListener,
     etcd: Option<TcpListener>,
     node: NodeHandle,
 ) -> Result<(Servers, JoinHandle<io::Result<()>>), Failure> {
-    let workers =
-        vaultdb_config::http_workers(config, std::thread::available_parallelism().map_or(1, usize::from));
-    let options = web_options(config, security);
-    let etcd_options = etcd_options(config, &options, workers);
-    let edge =
-        Edge::start(&config.id, &edge_options(config)).map_err(|error| Failure::Other(error.to_string()))?;
-    let (server, http) = vaultdb_web::serve(http, workers, options, edge.clone(), node.clone())
+    let options = web_options(config, shares, security);
+    let etcd_options = etcd_options(config, shares, &options);
+    let edge = Edge::start(&config.id, &edge_options(config, shares))
+        .map_err(|error| Failure::Other(error.to_string()))?;
+    let (server, http) = vaultdb_web::serve(http, shares.workers, options, edge.clone(), node.clone())
         .map_err(|error| Failure::Other(format!("HTTP server: {error}")))?;
     let etcd = etcd.map(|listener| EtcdServer::start(listener, etcd_options, edge, &node));
     let etcd = etcd.transpose().map_err(|error| Failure::Other(format!("etcd server: {error}")))?;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use vaultdb_actors::{connections_max, HealthOptions, NodeInfo, Options, SpaceOptions};
 use vaultdb_client::Client;
-use vaultdb_config::Config;
+use vaultdb_config::{Config, MemoryShares};
 use vaultdb_consensus::bootstrap::{BootOptions, FormOptions};
 use vaultdb_consensus::{Autopilot, HistoryOptions, NodeOptions, RaftOptions, ScrubOptions, Timing};
 use vaultdb_edge::EdgeOptions;
@@ -16,6 +16,7 @@ use vaultdb_kv::{DiskBudget, Faults, Limits, MemberAddr};
 use vaultdb_storage::{LogOptions, StoreOptions};
 use vaultdb_web::WebOptions;
 
+use crate::memory::Memory;
 use crate::security::Security;
 
 pub fn node_info(config: &Config) -> NodeInfo {
@@ -33,6 +34,7 @@ fn usize_of(value: u64) -> usize {
 
 pub fn actor_options(
     config: &Config,
+    Memory { budget, shares }: &Memory,
     security: Option<&Security>,
     faults: Arc<Faults>,
     disk_budget: Arc<DiskBudget>,
@@ -40,6 +42,14 @@ pub fn actor_options(
     let space =
         || SpaceOptions::new(config.data_dir.clone(), config.disk_free_bytes_min, config.ballast_bytes);
     Options {
+        memory: *budget,
+        pending_bytes_max: shares.pending_bytes,
+        disk_reads_max: shares.disk_reads,
+        scans_max: shares.scans,
+        streamed_listings_max: shares.streamed_listings,
+        watchers_max: shares.watchers,
+        watch_bytes_max: shares.watch_bytes,
+        answer_bytes_max: shares.answer_bytes,
         fault_injection: config.enable_fault_injection,
         faults,
         data_dir: data_dir(config),
@@ -72,7 +82,10 @@ fn health_options(config: &Config) -> HealthOptions {
         apply_lag_entries_degraded: config.health_apply_lag_degraded_entries,
         lag_degraded: Duration::from_millis(config.health_lag_degraded_ms),
         open_files_percent_degraded: config.health_open_files_degraded_percent,
-        memory_bytes_max: config.health_memory_max_bytes,
+        memory_bytes_max: match config.health_memory_max_bytes {
+            0 => config.memory_bytes_max,
+            bytes => bytes,
+        },
         memory_percent_degraded: config.health_memory_degraded_percent,
         clock_jump_degraded: Duration::from_millis(config.health_clock_jump_degraded_ms),
         pause_degraded: Duration::from_millis(config.health_pause_degraded_ms),
@@ -80,7 +93,7 @@ fn health_options(config: &Config) -> HealthOptions {
     }
 }
 
-pub fn edge_options(config: &Config) -> EdgeOptions {
+pub fn edge_options(config: &Config, shares: &MemoryShares) -> EdgeOptions {
     let own_hosts = [&config.haddr, &config.advertise_haddr].into_iter();
     let own_hosts = own_hosts.chain(&config.etcd_addr).chain(&config.advertise_etcd_addr);
     EdgeOptions {
@@ -88,12 +101,12 @@ pub fn edge_options(config: &Config) -> EdgeOptions {
         allowed_hosts: own_hosts.chain(&config.allowed_hosts).cloned().collect(),
         audit_log: config.audit_log.clone(),
         audit_writes: config.audit_writes,
-        requests_in_flight_max: usize_of(config.requests_in_flight_max),
-        ..EdgeOptions::default()
+        requests_in_flight_max: shares.requests_in_flight,
+        body_bytes_in_flight_max: shares.body_bytes,
     }
 }
 
-pub fn web_options(config: &Config, security: Option<&Security>) -> WebOptions {
+pub fn web_options(config: &Config, shares: &MemoryShares, security: Option<&Security>) -> WebOptions {
     let credentials = security.map(Security::credentials).unwrap_or_default();
     WebOptions {
         security: security.map(Security::web),
@@ -101,6 +114,8 @@ pub fn web_options(config: &Config, security: Option<&Security>) -> WebOptions {
         metrics_public: config.metrics_public,
         insecure: security.is_none() && vaultdb_config::public_address(config).is_some(),
         limits: Limits { value_bytes_max: usize_of(config.value_bytes_max) },
+        connections_max: shares.connections,
+        unsent_bytes_max: shares.unsent_bytes,
         read_consistency: config.read_consistency,
         request_timeout: Duration::from_millis(config.request_timeout_ms),
         shutdown_timeout: Duration::from_millis(config.shutdown_drain_ms_max),
@@ -109,14 +124,16 @@ pub fn web_options(config: &Config, security: Option<&Security>) -> WebOptions {
 }
 
 /// The etcd port has the limits and the certificate of the HTTP port.
-pub fn etcd_options(config: &Config, web: &WebOptions, workers: usize) -> EtcdOptions {
+pub fn etcd_options(config: &Config, shares: &MemoryShares, web: &WebOptions) -> EtcdOptions {
     EtcdOptions {
         advertised: config.advertise_etcd_addr.clone().unwrap_or_default(),
         tls: web.security.as_ref().map(|security| security.tls.clone()),
-        workers,
+        workers: shares.workers,
         limits: web.limits,
-        connections_max: connections_max(workers),
-        streams_max: EtcdOptions::STREAMS_MAX,
+        connections_max: connections_max(shares.workers).min(web.connections_max),
+        streams_max: shares.streams,
+        connection_streams_max: shares.connection_streams as u32,
+        stream_window_bytes: shares.stream_window_bytes as u32,
         unsent_bytes_max: web.unsent_bytes_max,
         request_timeout: web.request_timeout,
         handshake_timeout: web.request_head_timeout,
@@ -131,7 +148,7 @@ pub fn etcd_options(config: &Config, web: &WebOptions, workers: usize) -> EtcdOp
 /// Without a disk, the history is in memory, and once more in the snapshot.
 const INMEM_HISTORY_BYTES_MAX: u64 = 32 << 20;
 
-fn raft_options(config: &Config) -> RaftOptions {
+fn raft_options(config: &Config, shares: &MemoryShares) -> RaftOptions {
     RaftOptions {
         timing: Timing {
             heartbeat_interval_ms: config.heartbeat_interval_ms,
@@ -145,6 +162,7 @@ fn raft_options(config: &Config) -> RaftOptions {
         snapshot_bytes_to_keep: config.snapshot_bytes_to_keep,
         snapshot_bytes_per_second_max: config.snapshot_bytes_per_second_max,
         append_entries_max: config.append_entries_max,
+        appends_in_flight_max: shares.appends_in_flight,
         autopilot: autopilot(config),
         consistency_check_interval_ms: config.consistency_check_interval_ms,
         history: HistoryOptions {
@@ -184,6 +202,7 @@ fn data_dir(config: &Config) -> Option<PathBuf> {
 
 pub fn boot_options(
     config: &Config,
+    shares: &MemoryShares,
     security: Option<&Security>,
     raft_listener: TcpListener,
     faults: Arc<Faults>,
@@ -191,9 +210,9 @@ pub fn boot_options(
 ) -> BootOptions {
     let node = NodeOptions {
         data_dir: data_dir(config),
-        raft: raft_options(config),
-        store: store_options(config),
-        log: LogOptions { faults: faults.clone(), ..log_options(config) },
+        raft: raft_options(config, shares),
+        store: store_options(shares),
+        log: LogOptions { faults: faults.clone(), ..log_options(config, shares) },
         share_reads: config.read_sharing,
         disk_budget,
         faults,
@@ -213,19 +232,22 @@ pub fn boot_options(
     }
 }
 
-pub fn store_options(config: &Config) -> StoreOptions {
+pub fn store_options(shares: &MemoryShares) -> StoreOptions {
     StoreOptions {
-        cache_bytes: usize_of(config.cache_bytes),
-        block_cache_bytes: usize_of(config.block_cache_bytes),
-        write_buffer_bytes: usize_of(config.write_buffer_bytes),
+        cache_bytes: shares.cache_bytes,
+        block_cache_bytes: shares.block_cache_bytes,
+        write_buffer_bytes: shares.write_buffer_bytes,
+        pending_bytes_max: shares.write_behind_bytes,
+        header_bytes_max: shares.header_bytes,
         ..StoreOptions::default()
     }
 }
 
-pub fn log_options(config: &Config) -> LogOptions {
+pub fn log_options(config: &Config, shares: &MemoryShares) -> LogOptions {
     LogOptions {
         segment_bytes: usize_of(config.wal_segment_bytes),
-        cache_bytes: usize_of(config.wal_cache_bytes),
+        cache_bytes: shares.wal_cache_bytes,
+        queue_bytes_max: shares.wal_queue_bytes,
         ..LogOptions::default()
     }
 }

@@ -33,9 +33,9 @@ const SPARE_TIME_MAX: Duration = Duration::from_secs(5);
 /// While spare places are scarce, a connection that has sent no request loses its place after this time.
 const SPARE_SILENCE_MAX: Duration = Duration::from_millis(250);
 pub(crate) const RAISE_THE_LIMIT: &str =
-    "close connections, or raise the hard limit of open files (ulimit -Hn)";
+    "close connections, or raise the hard limit of open files (ulimit -Hn) or the memory budget";
 
-/// Most connections of a port with this many workers.
+/// Most connections of a port with this many workers, if it has enough memory.
 pub fn connections_max(workers: usize) -> usize {
     let open_files_max = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     (open_files_max / OPEN_FILES_SHARE).clamp(1, WORKER_CONNECTIONS_MAX * workers.max(1) as u64) as usize

@@ -177,25 +177,20 @@ impl WorkerHandle {
         request: PageRequest,
         deadline: Instant,
     ) -> Result<(Listing, Page), ReadError> {
-        if matches!(from, ScanFrom::Listing(_)) {
-            self.state.scan_limit.wait(self.revision(), deadline).await;
-        }
         let scan = Scan { from, request, deadline };
         for _ in 0..READ_ATTEMPTS_MAX {
             let Some(request) = self.registry.request(&self.store, scan.clone(), deadline).await else {
                 break;
             };
             match timeout_at((deadline + ANSWER_GRACE).into(), request).await {
-                Ok(Ok(answer)) => {
-                    let bytes = answer.as_ref().map_or(0, |(_, page)| page.body.len());
-                    self.state.scan_limit.count(bytes, self.revision(), Instant::now());
-                    return answer;
-                }
+                Ok(Ok(answer)) => return answer,
                 Ok(Err(_)) => {}
                 Err(_) => {
                     return Err(match scan.from {
-                        ScanFrom::Now(freshness) => timed_out(freshness),
-                        ScanFrom::Listing(_) => ReadError::Overloaded,
+                        ScanFrom::Now(freshness) if freshness.consistency != Consistency::Stale => {
+                            timed_out(freshness)
+                        }
+                        ScanFrom::Now(_) | ScanFrom::Listing(_) => ReadError::TimedOut,
                     })
                 }
             }
@@ -301,6 +296,7 @@ impl WorkerHandle {
             integrity: replica.map(|replica| replica.integrity()),
             health,
             disk: state.options.disk_budget.usage(),
+            memory: state.options.memory,
         }
     }
 
@@ -314,6 +310,10 @@ impl WorkerHandle {
     /// The latest events of this node.
     pub fn events(&self) -> &EventRing {
         &self.state.events
+    }
+
+    pub fn streamed_listings_max(&self) -> usize {
+        self.state.options.streamed_listings_max
     }
 
     pub fn may_inject_faults(&self) -> bool {

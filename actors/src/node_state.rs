@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 use parking_lot::RwLock;
 use tokio::sync::{watch, Semaphore};
 use tokio::time::timeout_at;
-use vaultdb_kv::limits::TXN_ANSWER_BYTES_MAX;
 use vaultdb_kv::{Consistency, Health, ReadError};
 
 use crate::connection_limit::{ConnectionLimit, ConnectionUsage};
@@ -19,14 +18,11 @@ use crate::runtime::component::{ComponentId, ComponentState, HealthState, STARTI
 use crate::runtime::lifecycle::Component;
 use crate::status::{ComponentHealth, EventKind, HealthReport, NodeInfo};
 use crate::store::listings::Listings;
-use crate::store::scan_limit::ScanLimit;
 
 /// Requests with an unknown access token that may wait for the leader at once.
 const TOKEN_LOOKUPS_MAX: usize = 1_024;
 /// Reads of the history that may run on the blocking pool at once.
 const HISTORY_READS_MAX: usize = 16;
-/// Memory for the answers to transactions that are being read or sent.
-const ANSWER_BYTES_MAX: usize = 2 * TXN_ANSWER_BYTES_MAX;
 /// Longest wait for the history of a new cluster, which begins when all its founders run.
 const HISTORY_WAIT_MAX: Duration = Duration::from_secs(1);
 
@@ -42,9 +38,8 @@ pub(crate) struct NodeState {
     /// Of the ports for clients.
     pub connection_limits: RwLock<Vec<Arc<ConnectionLimit>>>,
     pub listings: Listings,
-    pub scan_limit: ScanLimit,
     pub history_reads: Arc<Semaphore>,
-    /// One permit per byte.
+    /// One permit for each of `options.answer_bytes_max`.
     pub answer_bytes: Arc<Semaphore>,
     /// Taken by requests with a token that this node does not know.
     pub token_lookups: Semaphore,
@@ -78,6 +73,7 @@ impl NodeState {
         let faults = FaultBoard::new(options.faults.clone());
         Arc::new(Self {
             info,
+            answer_bytes: Arc::new(Semaphore::new(options.answer_bytes_max)),
             options,
             started: Instant::now(),
             replica: OnceLock::new(),
@@ -85,9 +81,7 @@ impl NodeState {
             passive,
             connection_limits: RwLock::default(),
             listings: Listings::default(),
-            scan_limit: ScanLimit::new(Instant::now()),
             history_reads: Arc::new(Semaphore::new(HISTORY_READS_MAX)),
-            answer_bytes: Arc::new(Semaphore::new(ANSWER_BYTES_MAX)),
             token_lookups: Semaphore::new(TOKEN_LOOKUPS_MAX),
             token_renewal_failed: RwLock::default(),
             events: EventRing::default(),

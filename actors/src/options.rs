@@ -7,10 +7,13 @@ use std::time::Duration;
 use vaultdb_consensus::tls::Certificates;
 use vaultdb_kv::{ClusterSecrets, DiskBudget, Faults};
 
-use crate::runtime::process_stats::{LinuxStats, SystemStats};
+use crate::runtime::process_stats::{LinuxStats, MemoryBudget, SystemStats};
+use crate::store::listings::STREAMED_LISTINGS_MAX;
 
 #[derive(Debug, Clone)]
 pub struct Options {
+    /// For status and metrics. The limits below are its shares.
+    pub memory: MemoryBudget,
     /// Most writes admitted and not answered yet; another one is refused as overloaded.
     pub pending_commands_max: usize,
     /// Most bytes of keys and values in those writes.
@@ -22,8 +25,14 @@ pub struct Options {
     /// Most pages of listings that one web worker reads and encodes at once. Few, because each takes a processor and
     /// megabytes of memory; the others wait.
     pub scans_max: usize,
+    /// Most listings that are streamed at once.
+    pub streamed_listings_max: usize,
     /// Most watches of the node, over all front ends.
     pub watchers_max: usize,
+    /// Most bytes of events that the watchers of one worker hold in memory, encoded copies included.
+    pub watch_bytes_max: usize,
+    /// Most bytes in all answers to transactions and ranges that are being read or sent, encoded copies included.
+    pub answer_bytes_max: usize,
     /// Whether concurrent reads share one request to the leader.
     pub share_reads: bool,
     pub health: HealthOptions,
@@ -56,12 +65,16 @@ pub struct Options {
 impl Default for Options {
     fn default() -> Self {
         Self {
+            memory: MemoryBudget::default(),
             pending_commands_max: 16 * 1024,
             pending_bytes_max: 64 * 1024 * 1024,
             batch_commands_max: 512,
             disk_reads_max: 64,
             scans_max: 4,
+            streamed_listings_max: STREAMED_LISTINGS_MAX,
             watchers_max: 65_536,
+            watch_bytes_max: 32 * 1024 * 1024,
+            answer_bytes_max: 512 * 1024 * 1024,
             share_reads: true,
             health: HealthOptions::default(),
             system_stats: Arc::new(LinuxStats),

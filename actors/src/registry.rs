@@ -34,7 +34,7 @@ pub(crate) struct Registry {
 impl Registry {
     pub fn new(state: Arc<NodeState>) -> Self {
         let registry = Self {
-            watch_totals: Arc::new(WatchTotals::new(state.options.watchers_max)),
+            watch_totals: Arc::new(WatchTotals::new(&state.options)),
             state,
             supervisor: Mailbox::new(ComponentId::Supervisor),
             raft: Mailbox::new(ComponentId::Raft),

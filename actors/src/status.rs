@@ -8,6 +8,8 @@ use vaultdb_consensus::IntegrityStatus;
 use vaultdb_kv::{DiskUsage, Health};
 use vaultdb_storage::StoreStats;
 
+use crate::runtime::process_stats::MemoryBudget;
+
 /// What is known of a node before it has joined a cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeInfo {
@@ -39,6 +41,7 @@ pub struct NodeStatus {
     pub health: HealthReport,
     /// Space on the filesystem of the data directory; `None` if the node keeps everything in memory.
     pub disk: Option<DiskUsage>,
+    pub memory: MemoryBudget,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]

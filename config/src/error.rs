@@ -51,4 +51,6 @@ pub enum ConfigError {
     Value { place: Place, reason: String },
     #[error("{what} is missing: set {flag}, the variable {variable} or the key {key}")]
     Missing { what: &'static str, flag: &'static str, variable: &'static str, key: &'static str },
+    #[error("a node needs at least {mib_min} MiB of memory, but its budget is {mib} MiB")]
+    Memory { mib: usize, mib_min: usize },
 }

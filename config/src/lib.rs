@@ -5,6 +5,7 @@
 
 mod error;
 mod layers;
+mod memory;
 mod raw;
 #[cfg(test)]
 mod reference_tests;
@@ -13,7 +14,8 @@ mod validate;
 
 pub use error::{ConfigError, Place};
 pub use layers::{load, FileText, FlagValue, Sources};
-pub use schema::{http_workers, Config};
+pub use memory::MemoryShares;
+pub use schema::Config;
 pub use validate::{public_address, warnings};
 
 #[cfg(test)]

@@ -144,6 +144,10 @@ impl Raw {
             .ok_or_else(|| self.wrong(&format!("a whole number from {} to {}", range.start(), range.end())))
     }
 
+    pub(crate) fn optional_number(&self, range: RangeInclusive<u64>) -> Result<Option<u64>, String> {
+        self.number(range).map(Some)
+    }
+
     /// Milliseconds as a number, or a duration such as `10m`.
     pub(crate) fn millis(&self, range: RangeInclusive<u64>) -> Result<u64, String> {
         self.integer(parse_millis).filter(|ms| range.contains(ms)).ok_or_else(|| {
@@ -156,6 +160,10 @@ impl Raw {
         self.integer(|text| parse_size(text).ok()).filter(|size| range.contains(size)).ok_or_else(|| {
             self.wrong(&format!("a size from {} to {} bytes, such as 64MiB", range.start(), range.end()))
         })
+    }
+
+    pub(crate) fn optional_bytes(&self, range: RangeInclusive<u64>) -> Result<Option<u64>, String> {
+        self.bytes(range).map(Some)
     }
 
     pub(crate) fn node_name(&self) -> Result<String, String> {

@@ -126,8 +126,8 @@ settings! {
     /// was briefly away needs no snapshot.
     snapshot_logs_to_keep: u64 = 100_000, number(0..=1_000_000_000);
     snapshot_bytes_to_keep: u64 = 128 * MIB, bytes(0..=TIB);
-    /// Limit for sending snapshots to all peers together; 0: none.
-    snapshot_bytes_per_second_max: u64 = 32 * MIB, bytes(0..=TIB);
+    /// Fixed rate for sending snapshots to all peers together; 0: it follows the machine and the latency of writes.
+    snapshot_bytes_per_second_max: u64 = 0, bytes(0..=TIB);
     /// Time between two comparisons of this node's state with that of the other voters; 0: never.
     consistency_check_interval_ms: u64 = 10_000, millis(0..=DAY_MS);
 
@@ -154,15 +154,18 @@ settings! {
 
     /// Size of a file of the Raft log.
     wal_segment_bytes: u64 = 16 * MIB, bytes(64 * KIB..=GIB);
-    /// Memory for recent log entries.
-    wal_cache_bytes: u64 = 8 * MIB, bytes(64 * KIB..=64 * GIB);
 
+    /// The memory budget; 0: the limit of the control group, or the memory of the machine. Settings that are `None` get their
+    /// [share](crate::MemoryShares) of it.
+    memory_bytes_max: u64 = 0, bytes(0..=TIB);
+    /// Memory for recent log entries.
+    wal_cache_bytes: Option<u64> = None, optional_bytes(64 * KIB..=64 * GIB);
     /// Memory for cached values.
-    cache_bytes: u64 = 64 * MIB, bytes(0..=TIB);
+    cache_bytes: Option<u64> = None, optional_bytes(0..=TIB);
     /// Memory for RocksDB's block cache.
-    block_cache_bytes: u64 = 64 * MIB, bytes(MIB..=TIB);
+    block_cache_bytes: Option<u64> = None, optional_bytes(MIB..=TIB);
     /// Memory for one of RocksDB's write buffers.
-    write_buffer_bytes: u64 = 32 * MIB, bytes(64 * KIB..=4 * GIB);
+    write_buffer_bytes: Option<u64> = None, optional_bytes(64 * KIB..=4 * GIB);
 
     /// With less free space than this, or than a twentieth of the file system if that is less, writes that set
     /// a value are refused until 1.25 times as much is free; 0: never.
@@ -200,7 +203,7 @@ settings! {
     health_lag_degraded_ms: u64 = 1_000, millis(1..=10 * MINUTE_MS);
     /// Open files in percent of the process's limit. At 98 percent the process has failed.
     health_open_files_degraded_percent: u64 = 80, number(1..=98);
-    /// Memory that the process may use; 0: that of its control group or the machine.
+    /// Memory with which the health monitor compares the process; 0: the memory budget.
     health_memory_max_bytes: u64 = 0, bytes(0..=TIB);
     /// Used memory in percent of that; 0: not checked.
     health_memory_degraded_percent: u64 = 90, number(0..=100);
@@ -212,21 +215,15 @@ settings! {
     restarts_max: u64 = 3, number(0..=1_000);
     restart_window_ms: u64 = MINUTE_MS, millis(1_000..=HOUR_MS);
 
-    /// HTTP threads; 0: see [`http_workers`].
+    /// HTTP threads; 0: one for every two processors, as far as the memory budget allows.
     http_workers: u64 = 0, number(0..=256);
     /// With more concurrent requests, new ones get status 429.
-    requests_in_flight_max: u64 = 4_096, number(1..=1_000_000);
+    requests_in_flight_max: Option<u64> = None, optional_number(1..=1_000_000);
+    /// Connections of each port for clients, if the process may open enough files.
+    connections_max: Option<u64> = None, optional_number(1..=1_000_000);
     /// Timeout of requests that do not specify one.
     request_timeout_ms: u64 = REQUEST_TIMEOUT_MS_DEFAULT, millis(1..=REQUEST_TIMEOUT_MS_MAX);
     value_bytes_max: u64 = VALUE_BYTES_MAX_DEFAULT as u64, bytes(1..=VALUE_BYTES_MAX_MAX as u64);
     /// How long a stopping node waits for running requests.
     shutdown_drain_ms_max: u64 = 4_000, millis(0..=SHUTDOWN_DRAIN_MS_MAX_MAX);
-}
-
-/// Unless set, one HTTP thread for every two processors. Consensus and the log need the rest.
-pub fn http_workers(config: &Config, processors: usize) -> usize {
-    match usize::try_from(config.http_workers) {
-        Ok(0) | Err(_) => (processors / 2).max(1),
-        Ok(workers) => workers,
-    }
 }

@@ -308,11 +308,9 @@ fn values_are_read() {
     .unwrap();
     assert_eq!(config.read_consistency, Consistency::Stale);
     assert!(config.inmem);
-    assert_eq!(config.cache_bytes, 2 << 20);
+    assert_eq!(config.cache_bytes, Some(2 << 20));
     assert_eq!(config.log, "warn,openraft=off");
-    assert_eq!(http_workers(&config, 16), 2);
-    assert_eq!(http_workers(&Config::default(), 1), 1);
-    assert_eq!(http_workers(&Config::default(), 16), 8);
+    assert_eq!(config.http_workers, 2);
     for bad in ["inof", "", "openraft=", "=info", "info,,warn"] {
         assert!(from_env(&[("VAULTDB_LOG", bad)]).is_err(), "{bad}");
     }

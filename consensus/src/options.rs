@@ -41,6 +41,8 @@ pub struct RaftOptions {
     pub snapshot_bytes_per_second_max: u64,
     /// Most entries in one append request.
     pub append_entries_max: u64,
+    /// Most append requests in flight to one peer. More than 8 hardly raise the throughput, which the peer's fsync limits.
+    pub appends_in_flight_max: usize,
     pub autopilot: Autopilot,
     /// Time between two comparisons of this node's state with the others', in milliseconds; 0 turns them off.
     pub consistency_check_interval_ms: u64,

@@ -26,7 +26,7 @@ pub use caller::{Caller, Denied};
 pub use options::EdgeOptions;
 pub use rate_limits::{RateExceeded, RateLimits};
 pub use request_body::{collect_body, BodyError};
-pub use socket::{raise_backlog, Socket};
+pub use socket::{limit_buffers, raise_backlog, Socket};
 pub use stop_signal::StopSignal;
 pub use tls::accept_tls;
 

@@ -8,6 +8,7 @@ use std::task::{ready, Context, Poll};
 use std::time::Duration;
 
 use rustix::net::sockopt::{set_socket_keepalive, set_tcp_keepidle, set_tcp_user_timeout};
+use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, Sleep};
@@ -18,6 +19,14 @@ const BACKLOG: i32 = 4_096;
 /// The standard library listens with room for 128. A client beyond that tries again after a second.
 pub fn raise_backlog(listener: &TcpListener) -> io::Result<()> {
     Ok(rustix::net::listen(listener, BACKLOG)?)
+}
+
+/// Limits the kernel's buffers of each connection that the listener will accept, because they count as memory of the control group.
+/// Data that is on its way to the client is not limited, so a long round trip does not slow answers down.
+pub fn limit_buffers(listener: &TcpListener, bytes: usize) -> io::Result<()> {
+    let socket = SockRef::from(listener);
+    socket.set_recv_buffer_size(bytes)?;
+    socket.set_tcp_notsent_lowat(u32::try_from(bytes).unwrap_or(u32::MAX))
 }
 
 pub struct Socket {

@@ -19,20 +19,16 @@ use tokio::time::{sleep, timeout};
 use vaultdb_actors::Spare;
 use vaultdb_edge::{accept_tls, Socket};
 
+use crate::options::EtcdOptions;
 use crate::outbox::Outbox;
 use crate::router;
 use crate::spare_connection;
 use crate::worker::{Client, Worker};
 
-/// Requests and watch streams of one HTTP/2 connection. Clients queue further ones.
-const STREAMS_MAX: u32 = 4_096;
-/// Bytes of requests that a client may send before they are read. h2 also closes a connection that has more than one small
-/// unread frame per 512 bytes of this. So it must allow a burst on all streams, and a stream that is full of the smallest requests.
-const WINDOW_BYTES: u32 = 16 * 1024 * 1024;
-const STREAM_WINDOW_BYTES: u32 = 128 * 1024;
+/// h2 closes a connection that has more than one small unread frame for so many bytes of its window.
+const WINDOW_BYTES_PER_FRAME: u32 = 512;
 /// A keepalive for the lease 1, in a frame of its own.
 const REQUEST_BYTES_MIN: u32 = 7;
-const _: () = assert!(WINDOW_BYTES / 512 >= 2 * STREAMS_MAX + STREAM_WINDOW_BYTES / REQUEST_BYTES_MIN);
 const HEAD_BYTES_MAX: u32 = 16 * 1024;
 /// hyper takes the next message of a stream while less than this is unsent. Also limits the head in HTTP/1.1.
 const BUFFER_BYTES_MAX: usize = 64 * 1024;
@@ -73,18 +69,21 @@ pub(crate) async fn serve(
     Ok(())
 }
 
-fn protocols() -> Builder<LocalExecutor> {
+fn protocols(options: &EtcdOptions) -> Builder<LocalExecutor> {
+    let (streams_max, stream_window_bytes) = (options.connection_streams_max, options.stream_window_bytes);
+    // The window of the connection must allow a burst on all streams, and a stream that is full of the smallest requests.
+    let frames_max = 2 * streams_max + stream_window_bytes / REQUEST_BYTES_MIN;
     let mut builder = Builder::new(LocalExecutor);
     // Without `writev`, hyper copies a whole answer into its own buffer, where nothing counts it.
     builder.http1().writev(true).max_buf_size(BUFFER_BYTES_MAX);
     builder
         .http2()
         .auto_date_header(false)
-        .max_concurrent_streams(STREAMS_MAX)
+        .max_concurrent_streams(streams_max)
         // A client may cancel all its requests at once.
-        .max_pending_accept_reset_streams(STREAMS_MAX as usize)
-        .initial_connection_window_size(WINDOW_BYTES)
-        .initial_stream_window_size(STREAM_WINDOW_BYTES)
+        .max_pending_accept_reset_streams(streams_max as usize)
+        .initial_connection_window_size((frames_max * WINDOW_BYTES_PER_FRAME).next_power_of_two())
+        .initial_stream_window_size(stream_window_bytes)
         .max_header_list_size(HEAD_BYTES_MAX)
         .max_send_buf_size(BUFFER_BYTES_MAX);
     builder
@@ -97,7 +96,7 @@ async fn serve_http(worker: &Rc<Worker>, client: &Client, io: impl AsyncRead + A
         was_used.set(true);
         router::serve(worker.clone(), client.clone(), request).map(Ok::<_, Infallible>)
     });
-    let protocols = protocols();
+    let protocols = protocols(options);
     let mut connection = pin!(protocols.serve_connection(TokioIo::new(io), service));
     let (mut idle_since, mut is_closing) = (Instant::now(), false);
     loop {

@@ -19,6 +19,10 @@ pub struct EtcdOptions {
     pub connections_max: usize,
     /// Of watches, keepalives and elections. Each can have many watches or leases.
     pub streams_max: usize,
+    /// Requests and streams of one HTTP/2 connection. Clients queue further ones.
+    pub connection_streams_max: u32,
+    /// Bytes that a client may send on one of them before they are read. At least 65,535, with which every stream begins.
+    pub stream_window_bytes: u32,
     /// Bytes of events and small answers that clients have not read. Further ones wait.
     pub unsent_bytes_max: usize,
     /// Of requests without a `grpc-timeout`.
@@ -37,6 +41,5 @@ pub struct EtcdOptions {
 }
 
 impl EtcdOptions {
-    pub const STREAMS_MAX: usize = 16_384;
     pub const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 }

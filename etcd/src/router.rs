@@ -94,6 +94,7 @@ async fn dispatch(call: &mut Call, body: Incoming) -> Result<AnswerBody, Error> 
     match call.method {
         Method::Range => kv::range(read(call, body, permit.as_ref()).await?, call).await,
         Method::Put => kv::put(read(call, body, permit.as_ref()).await?, call).await,
+        Method::Txn => kv::txn(read(call, body, permit.as_ref()).await?, call).await,
         // Boxed, which keeps the futures of the most frequent requests small.
         _ => Box::pin(dispatch_other(call, body, permit)).await,
     }
@@ -102,9 +103,8 @@ async fn dispatch(call: &mut Call, body: Incoming) -> Result<AnswerBody, Error> 
 async fn dispatch_other(call: &mut Call, body: Incoming, place: Option<Permit>) -> Result<AnswerBody, Error> {
     let permit = place.as_ref();
     match call.method {
-        Method::Range | Method::Put => unreachable!("`dispatch` serves them"),
+        Method::Range | Method::Put | Method::Txn => unreachable!("`dispatch` serves them"),
         Method::DeleteRange => kv::delete_range(read(call, body, permit).await?, call).await,
-        Method::Txn => kv::txn(read(call, body, permit).await?, call).await,
         Method::Compact => kv::compact(read(call, body, permit).await?, call).await,
         Method::Watch => watch::open(body, call),
         Method::LeaseGrant => lease::grant(read(call, body, permit).await?, call).await,
@@ -157,13 +157,7 @@ async fn admit(call: &mut Call) -> Result<Option<Permit>, Error> {
             call.confirm_token().await?;
             Ok(Some(call.worker.shared.edge.admission.admit_administration()?))
         }
-        Access::Keys => {
-            if !call.client.outbox.has_room() {
-                let room = timeout_at(call.deadline.into(), call.client.outbox.wait_for_room());
-                room.await.map_err(|_| Error::TOO_MANY_REQUESTS)?;
-            }
-            Ok(Some(call.worker.shared.edge.admission.admit()?))
-        }
+        Access::Keys => Ok(Some(call.worker.shared.edge.admission.admit()?)),
     }
 }
 
@@ -176,6 +170,12 @@ async fn read<T: Message>(call: &Call, body: Incoming, permit: Option<&Permit>) 
         _ => SMALL_REQUEST_BYTES_MAX,
     };
     let bytes = collect_body(body.into_data_stream(), bytes_max, permit, Vec::new(), call.deadline).await?;
+    // Only now: the body of a request that waits unread would be counted nowhere.
+    if call.method.access() == Access::Keys && !call.client.outbox.has_room() {
+        permit.map_or(Ok(()), Permit::start_waiting)?;
+        let room = timeout_at(call.deadline.into(), call.client.outbox.wait_for_room());
+        room.await.map_err(|_| Error::TOO_MANY_REQUESTS)?;
+    }
     call.recheck_token().await?;
     if call.method == Method::Txn {
         kv::check_txn_parts(call.wire, &bytes)?;

@@ -324,6 +324,7 @@ impl Start {
             snapshot_bytes_to_keep: u64::MAX,
             snapshot_bytes_per_second_max: 0,
             append_entries_max: 512,
+            appends_in_flight_max: 8,
             autopilot: Autopilot::default(),
             consistency_check_interval_ms: 10_000,
             // Small, so that compactions happen and the frequent snapshots stay cheap.

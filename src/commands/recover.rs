@@ -13,6 +13,7 @@ use crate::commands::new_cluster_args::{NewCluster, NewClusterArgs};
 use crate::commands::output::{confirm, print};
 use crate::data_dir_lock::DataDirLock;
 use crate::failure::Failure;
+use crate::memory::Memory;
 use crate::node_options::{log_options, member_addr, store_options};
 use crate::security::{record_age, Mode};
 
@@ -67,13 +68,18 @@ impl Recover {
             // Taking the lock would create it.
             return Err(Failure::Other(format!("{} is not a directory", config.data_dir.display())));
         }
+        let shares = Memory::of(&config)?.shares;
         let _lock = DataDirLock::acquire(&config.data_dir)?;
         // Opening the data of release 0.1.0 migrates them, and then nothing tells their age.
-        if Mode::of(&config, store_options(&config), log_options(&config)) == Ok(Mode::Legacy) {
+        if Mode::of(&config, store_options(&shares), log_options(&config, &shares)) == Ok(Mode::Legacy) {
             record_age(&config, true).map_err(|error| Failure::Other(error.to_string()))?;
         }
-        let survivor =
-            Survivor::open(&config.data_dir, &config.id, store_options(&config), log_options(&config))?;
+        let survivor = Survivor::open(
+            &config.data_dir,
+            &config.id,
+            store_options(&shares),
+            log_options(&config, &shares),
+        )?;
         let addr = address(&config, survivor.facts());
         let is_converted = survivor.facts().is_converted;
         if is_converted {

@@ -13,6 +13,7 @@ use crate::commands::output::print;
 use crate::commands::progress;
 use crate::data_dir_lock::DataDirLock;
 use crate::failure::Failure;
+use crate::memory::Memory;
 use crate::node_options::{log_options, member_addr, store_options};
 use crate::security::Mode;
 
@@ -58,15 +59,16 @@ impl Restore {
     /// [`Failure`].
     pub fn run(self) -> Result<(), Failure> {
         let Self { file, cluster: NewCluster { bump_revision, config } } = self;
+        let shares = Memory::of(&config)?.shares;
         let _lock = DataDirLock::acquire(&config.data_dir)?;
-        let mode = Mode::of(&config, store_options(&config), log_options(&config))?;
+        let mode = Mode::of(&config, store_options(&shares), log_options(&config, &shares))?;
         let plan = RestorePlan {
             backup: file,
             name: config.id.clone(),
             addr: member_addr(&config),
             bump_revision,
-            store: store_options(&config),
-            log: log_options(&config),
+            store: store_options(&shares),
+            log: log_options(&config, &shares),
             data_dir: config.data_dir.clone(),
         };
         let progress = progress::of_keys("restoring");

@@ -77,7 +77,8 @@ pub fn serve(
 ) -> std::io::Result<(Server, ServerHandle)> {
     let shared = Arc::new(Shared {
         options: options.clone(),
-        connection_limit: node.limit_connections("http", connections_max(workers)),
+        connection_limit: node
+            .limit_connections("http", connections_max(workers).min(options.connections_max)),
         unsent_answers: Arc::new(UnsentAnswers::new(options.unsent_bytes_max)),
         counters: RequestCounters::new(edge.etcd_calls.clone()),
         stop: StopSignal::default(),

@@ -35,6 +35,8 @@ pub struct WebOptions {
     pub read_consistency: Consistency,
     /// Timeout of requests that name none.
     pub request_timeout: Duration,
+    /// Further connections serve one probe. The limit of open files may allow fewer.
+    pub connections_max: usize,
     /// Bytes of large answers that clients have not read, over all workers. More are refused with 429.
     pub unsent_bytes_max: usize,
     /// Time after which an idle connection is closed.
@@ -64,6 +66,7 @@ impl WebOptions {
             limits: Limits::default(),
             read_consistency: Consistency::default(),
             request_timeout: Duration::from_millis(REQUEST_TIMEOUT_MS_DEFAULT),
+            connections_max: usize::MAX,
             unsent_bytes_max: 128 * 1024 * 1024,
             keep_alive: Duration::from_secs(75),
             request_head_timeout: Duration::from_secs(10),

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use actix_web::http::header::ACCEPT;
 use actix_web::http::Version;
 use actix_web::HttpRequest;
-use vaultdb_actors::{ConnectionLimit, WorkerHandle};
+use vaultdb_actors::{ConnectionLimit, Deadline, WorkerHandle};
 use vaultdb_edge::{Caller, Edge, Permit, StopSignal};
 use vaultdb_kv::{LeaseChoice, LeaseId, Ttl};
 
@@ -61,6 +61,12 @@ impl Call<'_> {
 
     pub(crate) fn deadline(&self, params: &Params, default: Duration) -> Instant {
         self.started + params.timeout.unwrap_or(default)
+    }
+
+    /// Unless the client names a timeout, a scan goes on for as long as it makes progress.
+    pub(crate) fn scan_deadline(&self, params: &Params, default: Duration) -> Deadline {
+        let at = self.deadline(params, default);
+        Deadline::extensible(at, default, params.timeout.map(|_| at))
     }
 
     /// Called after a wait that the client controls.

@@ -13,7 +13,7 @@ use vaultdb_storage::LogId;
 use crate::api::leases;
 use crate::api::page_stream::PageStream;
 use crate::handle::WorkerHandle;
-use crate::store::listings::{Listing, BACKUP_STREAMS_RESERVED, STREAMED_LISTINGS_MAX};
+use crate::store::listings::{Listing, BACKUP_STREAMS_RESERVED};
 
 pub struct Backup {
     pub header: BackupHeader,
@@ -42,7 +42,7 @@ impl Backup {
         freshness: Freshness,
         deadline: Instant,
     ) -> Result<Self, ReadError> {
-        let streams_max = STREAMED_LISTINGS_MAX + BACKUP_STREAMS_RESERVED;
+        let streams_max = worker.streamed_listings_max() + BACKUP_STREAMS_RESERVED;
         let keys =
             PageStream { query: ListQuery::default(), items_max: None, streams_max, encode: encode_record };
         let (listing, first) = keys.begin(worker, freshness, deadline).await?;

@@ -38,6 +38,7 @@ fn options(dir: &Path) -> BootOptions {
             snapshot_bytes_to_keep: u64::MAX,
             snapshot_bytes_per_second_max: 0,
             append_entries_max: 512,
+            appends_in_flight_max: 8,
             autopilot: Autopilot::default(),
             consistency_check_interval_ms: 0,
             history: Default::default(),

@@ -29,8 +29,6 @@ use crate::transport::connection::{answer_within, CallError, PeerConnection};
 use crate::transport::connection_pool::{ConnectionPool, Traffic};
 use crate::transport::message::{Append, AppendAnswer, Request, Response, VoteCall};
 
-/// Appends in flight to one peer. More would hardly raise the throughput, which the peer's fsync limits.
-const APPENDS_IN_FLIGHT_MAX: usize = 8;
 /// Heartbeat intervals for the answer to a heartbeat. openraft sends the next one to this peer only then.
 const HEARTBEAT_INTERVALS_MAX: u32 = 3;
 /// Time for a peer to answer a ping before a snapshot is sent to it.
@@ -48,6 +46,7 @@ pub struct Network {
     pub transfers: Arc<Transfers>,
     pub snapshot_limit: SendLimit,
     pub pacing: Arc<Pacing>,
+    pub appends_in_flight_max: usize,
 }
 
 /// openraft's client for one peer and one kind of traffic.
@@ -150,6 +149,7 @@ fn pipeline<'s, S>(
 where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
 {
+    let in_flight_max = network.appends_in_flight_max;
     let answers = paced(input, network.pacing.clone(), to).map(move |Merged { rpc, stands_for_two }| {
         let prev = rpc.prev_log_id;
         let last: Option<RaftLogId> = rpc.entries.last().map(|e| e.log_id).or(prev);
@@ -183,7 +183,7 @@ where
             futures::stream::iter(first.into_iter().chain([answer]))
         }
     });
-    Box::pin(answers.buffered(APPENDS_IN_FLIGHT_MAX).flatten())
+    Box::pin(answers.buffered(in_flight_max).flatten())
 }
 
 fn append_result(

@@ -26,7 +26,7 @@ pub(crate) async fn read_at(
     deadline: Instant,
 ) -> Result<ReadAnswer, Problem> {
     let get = Operation::Get(Get { revision: Some(revision), ..Get::new(KeySet::One(key)) });
-    let options = TxnOptions { freshness, ..TxnOptions::default() };
+    let options = TxnOptions { freshness, limits: worker.shared.options.limits, ..TxnOptions::default() };
     let mut found = transact(&worker.node, get.into(), options, deadline).await?.last_found();
     Ok(ReadAnswer { found: found.items.pop().map(|(_, stored)| stored), revision })
 }
@@ -48,7 +48,7 @@ pub(crate) async fn diff(worker: &Worker, call: Call<'_>) -> Result<Reply, Probl
         }
         Err(doubt) => Ok(Err(doubt)),
     };
-    let deadline = call.deadline(&params, worker.shared.options.request_timeout);
+    let deadline = call.scan_deadline(&params, worker.shared.options.request_timeout);
     let consistency = freshness.consistency;
     let (revisions, times, (differences, has_more)) = read_history(&worker.node, freshness, deadline, read)
         .await

@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use futures::TryStreamExt;
-use vaultdb_actors::{Listing, PageStream, ScanFrom, STREAMED_LISTINGS_MAX};
+use vaultdb_actors::{Listing, PageStream, ScanFrom};
 use vaultdb_edge::Caller;
 use vaultdb_kv::limits::LIST_BYTES_MAX;
 use vaultdb_kv::{Page, PageRequest};
@@ -32,8 +32,8 @@ pub(crate) async fn list(worker: &Worker, call: Call<'_>, head_only: bool) -> Re
         return Err(Problem::parameter("cursor", "cannot be used with a streamed listing"));
     }
     let items_max = if head_only { Some(1) } else { list.limit };
-    let stream =
-        PageStream { query: list.query(), items_max, streams_max: STREAMED_LISTINGS_MAX, encode: push_line };
+    let streams_max = worker.node.streamed_listings_max();
+    let stream = PageStream { query: list.query(), items_max, streams_max, encode: push_line };
     let freshness = params.freshness(worker.shared.options.read_consistency)?;
     let begun = stream.begin(&worker.node, freshness, deadline).await;
     let (listing, first) = begun.map_err(|error| Problem::from(error).of_read(freshness.consistency))?;

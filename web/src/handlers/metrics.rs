@@ -2,7 +2,7 @@
 //!
 //! Invariant: an unknown value is left out, never shown as zero.
 
-use vaultdb_actors::process_stats::{LinuxStats, SystemStats};
+use vaultdb_actors::process_stats::{LinuxStats, MemoryBudget, SystemStats};
 use vaultdb_actors::{
     certificate_expiry, connection_usage, standing, watch_stats, ClusterStatus, ComponentHealth, EventCount,
     IntegrityStatus, NodeStatus, ReplicationStatus, ReplicationTotals, WatchStats, WorkerHandle, WriteTimes,
@@ -37,7 +37,7 @@ pub(crate) async fn metrics(worker: &Worker) -> Reply {
     write_components(&mut page, &status.health.components);
     write_events(&mut page, &worker.node.events().counts());
     write_watches(&mut page, watch_stats(&worker.node));
-    write_process(&mut page);
+    write_process(&mut page, status.memory);
     write_ports(&mut page, &worker.node);
     write_http(&mut page, &worker.shared);
     write_etcd(&mut page, &worker.shared);
@@ -190,7 +190,10 @@ fn write_events(page: &mut Page, counts: &[EventCount]) {
     }
 }
 
-fn write_process(page: &mut Page) {
+fn write_process(page: &mut Page, budget: MemoryBudget) {
+    let help = "Memory that the node may use.";
+    let mut family = page.family("vaultdb_process_memory_budget_bytes", "gauge", help);
+    family.value(&[("source", budget.source.as_str())], budget.bytes);
     if let Ok(process) = LinuxStats.process() {
         let help = "Memory of the process in RAM.";
         page.gauge("vaultdb_process_resident_memory_bytes", help, process.resident_bytes);

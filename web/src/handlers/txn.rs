@@ -10,7 +10,7 @@ use vaultdb_kv::{Consistency, Key, KeyBounds, KeySet, Revision};
 use crate::audit_log::{name_of_keys, note_names};
 use crate::handlers::body::read_body;
 use crate::handlers::keys::{explain_unknown, json_body_limit, redirect_to_leader};
-use crate::problem::{Code, Problem};
+use crate::problem::Problem;
 use crate::request::list_query::ListParams;
 use crate::request::preconditions::Preconditions;
 use crate::request::query::Ack;
@@ -18,8 +18,10 @@ use crate::request::txn_json::parse_txn;
 use crate::response::reply::Reply;
 use crate::worker::{Call, Worker};
 
-/// What one transaction may read: the largest value and a page of a listing. Its JSON can take six times as much.
+/// What one transaction may read: the largest value and a page of a listing.
 const RESULTS_BYTES_MAX: usize = VALUE_BYTES_MAX_MAX + LIST_BYTES_MAX;
+/// The results, and their JSON, which can take six times as much.
+const RESULT_COPIES: usize = 7;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum TxnKind {
@@ -59,14 +61,18 @@ pub(crate) async fn run(
         note_names(call.http, txn.operations().filter_map(written_name).collect());
     }
     let (is_read_only, has_idempotency_key) = (txn.is_read_only(), idempotency_key.is_some());
-    let options = TxnOptions { limits, idempotency_key, ..TxnOptions::default() };
+    let options = TxnOptions {
+        limits,
+        idempotency_key,
+        results_bytes_max: RESULTS_BYTES_MAX,
+        copies: RESULT_COPIES,
+        ..TxnOptions::default()
+    };
+    let deadline = call.scan_deadline(&params, worker.shared.options.request_timeout);
     let done = transact(&worker.node, txn, options, deadline).await;
     let done = done.map_err(|error| explain_unknown(error, has_idempotency_key))?;
-    let revision = done.revision;
-    match is_read_only {
-        true => Ok(reply(done, kind)?.of_read(Consistency::Linearizable)),
-        false => reply(done, kind).map_err(|problem| problem.after_write().at(revision)),
-    }
+    let reply = reply(done, kind);
+    Ok(if is_read_only { reply.of_read(Consistency::Linearizable) } else { reply })
 }
 
 fn prefix_deletion(call: &Call<'_>) -> Result<Txn, Problem> {
@@ -87,12 +93,8 @@ fn written_name(operation: &Operation) -> Option<String> {
     }
 }
 
-fn reply(Transacted { revision, answer, reservation }: Transacted, kind: TxnKind) -> Result<Reply, Problem> {
-    if reservation.as_ref().is_some_and(|bytes| bytes.num_permits() > RESULTS_BYTES_MAX) {
-        let detail =
-            format!("the results have more than {RESULTS_BYTES_MAX} bytes: list the keys with GET /v1/kv");
-        return Err(Problem::new(Code::BatchTooLarge, detail).with_limit(RESULTS_BYTES_MAX as u64));
-    }
+/// The reservation ends after the JSON is made.
+fn reply(Transacted { revision, answer, reservation: _reservation }: Transacted, kind: TxnKind) -> Reply {
     let results = results(answer.results);
     let reply = match (kind, &results[..]) {
         (TxnKind::DeletePrefix, &[OpResult::Delete { deleted }]) => {
@@ -100,7 +102,7 @@ fn reply(Transacted { revision, answer, reservation }: Transacted, kind: TxnKind
         }
         _ => Reply::json(&TxnResponse { succeeded: answer.succeeded, revision, results }),
     };
-    Ok(reply.at(revision))
+    reply.at(revision)
 }
 
 fn results(answers: Vec<(Revision, OpAnswer)>) -> Vec<OpResult> {

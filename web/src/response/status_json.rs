@@ -14,6 +14,7 @@ pub(crate) struct StatusView<'a> {
     cluster: ClusterView<'a>,
     raft: RaftView<'a>,
     store: StoreView,
+    memory: MemoryView,
     health: HealthView<'a>,
 }
 
@@ -89,6 +90,12 @@ struct CacheView {
     bytes: u64,
     hits: u64,
     misses: u64,
+}
+
+#[derive(Serialize)]
+struct MemoryView {
+    budget_bytes: u64,
+    source: &'static str,
 }
 
 /// Comparison of the node's state with the other voters.
@@ -171,6 +178,7 @@ impl<'a> StatusView<'a> {
                     misses: cache.misses,
                 },
             },
+            memory: MemoryView { budget_bytes: status.memory.bytes, source: status.memory.source.as_str() },
             health: HealthView {
                 state: status.health.state,
                 components: status.health.components.iter().map(ComponentView::of).collect(),

@@ -23,7 +23,7 @@ pub(crate) fn changes(events: &WatchEvents, with_before: bool) -> Bytes {
     let mut out = Vec::with_capacity(changes_bytes(events, with_before));
     for (index, event) in events.iter().enumerate() {
         out.extend_from_slice(event.encoded(with_before, change));
-        if events.get(index + 1).is_none_or(|next| next.revision > event.revision) {
+        if events.get(index + 1).map_or(!event.is_continued(), |next| next.revision > event.revision) {
             writeln!(out, "id: {}", event.revision).expect(INFALLIBLE);
         }
         out.push(b'\n');

@@ -265,3 +265,14 @@ fn a_long_poll_notices_that_a_change_was_lost_with_the_old_cluster() {
     let poll = |since| status_and_etag(&server.get(&format!("/v1/kv/a?changed_since={since}&timeout=1s")));
     assert_eq!([poll(3), poll(2)], [(200, 2), (304, 102)]);
 }
+
+#[test]
+fn a_revision_that_comes_in_parts_has_one_id() {
+    let server = TestServer::with(|_, node| node.watch_bytes_max = 16 << 10);
+    let stream = open(server.conn(), "until=2");
+    let pairs = (0..100).map(|number| (Key::new(number.to_string()).unwrap(), "v".into())).collect();
+    server.fake.commit(Command::Set { pairs });
+    let text = rest(stream);
+    let (before, _) = text.split_once("id: 2\n").unwrap();
+    assert_eq!(before.matches("event: set\n").count(), 100);
+}

@@ -96,6 +96,7 @@ impl Plan {
             snapshot_bytes_to_keep: u64::MAX,
             snapshot_bytes_per_second_max: 0,
             append_entries_max: 512,
+            appends_in_flight_max: 8,
             autopilot: Autopilot { stable_ms_min: 100, ..Autopilot::default() },
             consistency_check_interval_ms: self.consistency_check_interval_ms,
             history: Default::default(),
