@@ -100,3 +100,8 @@ compose-down: ## Stop the containers and keep their data (docker compose down -v
 compose-test: ## Test docker-compose.yml: kill, disconnect and restart containers
 	@scripts/install-deps.sh --containers
 	@scripts/compose-test.sh
+
+.PHONY: memory-test
+memory-test: $(if $(VAULTDB_BINARY),,build) ## Put large loads on nodes in containers with 256 and 512 MiB (ARGS=...)
+	@scripts/install-deps.sh --containers
+	@VAULTDB_BINARY="$(or $(VAULTDB_BINARY),$(BINARY))" scripts/memory-test.sh --full $(ARGS)

@@ -1,0 +1,25 @@
+#!/usr/bin/env bash
+# Runs tests/memory_limits: nodes in containers with little memory must survive large loads. docs/testing.md explains the cases.
+# VAULTDB_BINARY=target/debug/vaultdb scripts/memory-test.sh [--full] [--mib N] [CASE...]
+#
+# Exits with 0 and a line that begins with "memory-test: skipped" if Docker is not usable.
+set -euo pipefail
+
+binary="$(realpath -e "${VAULTDB_BINARY:?set it to the binary to test}")"
+cd "$(dirname "$0")/.."
+. scripts/compose-lib.sh
+
+skip() { printf 'memory-test: skipped: %s\n' "$*"; exit 0; }
+
+reason="$(find_engine)" || skip "$reason"
+[ "$(docker info --format '{{.MemoryLimit}}')" = true ] || skip "the docker engine cannot limit memory"
+code=0
+reason="$(runs_in_base "$binary")" || code=$?
+case "$code" in
+0) ;;
+1) skip "$reason" ;;
+*) printf 'memory-test: %s\n' "$reason" >&2; exit 1 ;;
+esac
+
+tools="$(scripts/python-tool.sh h2==4.3.0)"
+PYTHONDONTWRITEBYTECODE=1 exec "$tools/python" tests/memory_limits/main.py --binary "$binary" --image "$BASE_IMAGE" "$@"
