@@ -6,7 +6,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use rustix::fs::{flock, FlockOperation};
+use rustix::fs::{fallocate, flock, FallocateFlags, FlockOperation};
 
 use crate::durable_fs;
 
@@ -30,6 +30,8 @@ pub(crate) trait DiskFile: Send + Sync {
     /// Reads `into.len()` bytes, fewer only at the end of the file.
     fn read_at(&self, into: &mut [u8], at: u64) -> io::Result<usize>;
     fn write_at(&self, bytes: &[u8], at: u64) -> io::Result<()>;
+    /// Gives an empty file this size and the space for it, without writing. It reads as zeros. Not every file system can do that.
+    fn allocate(&self, bytes: u64) -> io::Result<()>;
     /// Makes the content durable, and the size if it grew.
     fn sync(&self) -> io::Result<()>;
 }
@@ -112,6 +114,10 @@ impl DiskFile for RealFile {
 
     fn write_at(&self, bytes: &[u8], at: u64) -> io::Result<()> {
         self.0.write_all_at(bytes, at)
+    }
+
+    fn allocate(&self, bytes: u64) -> io::Result<()> {
+        Ok(fallocate(&self.0, FallocateFlags::empty(), 0, bytes)?)
     }
 
     fn sync(&self) -> io::Result<()> {

@@ -12,7 +12,7 @@ const SEGMENT_BYTES_MAX: usize = 1 << 30;
 
 #[derive(Debug, Clone)]
 pub struct LogOptions {
-    /// Size of one file of the log, at most 1 GiB. Files are filled with zeros in advance and deleted as a whole, so
+    /// Size of one file of the log, at most 1 GiB. Files are created in advance and deleted as a whole, so
     /// larger ones cost more at once and keep purged entries longer.
     pub segment_bytes: usize,
     /// Size of the decoded entries kept in memory, besides those that are not durable yet.

@@ -16,7 +16,7 @@ use super::record::{self, LogState, Record};
 use super::rules;
 use super::sector::{self, Sector, PAYLOAD_BYTES, SECTOR_BYTES};
 use super::sector_reader::SectorReader;
-use super::segment::{self, Segment};
+use super::segment::{self, NewSegment, Segment};
 use super::tail::Tail;
 use crate::error::StorageError;
 use crate::types::LogId;
@@ -57,7 +57,11 @@ pub(crate) fn recover<P: Payload>(
     let io = |what: &str| StorageError::io(format!("cannot {what} in {}", disk.path().display()));
     let sectors = options.segment_sectors();
     if numbers.is_empty() {
-        let created = segment::create(disk, FIRST_SEGMENT, sectors, &AtomicBool::new(false));
+        let created = segment::create(
+            disk,
+            NewSegment { number: FIRST_SEGMENT, sectors, is_filled: true },
+            &AtomicBool::new(false),
+        );
         let active = created.map_err(io("create a segment"))?;
         let mut index = EntryIndex::default();
         index.add_segment(active.number);

@@ -1,8 +1,7 @@
 //! Segment files: their names, and how they are created.
 //!
-//! Segments are filled with zeros, not only allocated: the first write to an allocated extent changes metadata, which
-//! the fdatasync of an append would have to commit as well. Invariant: a file gets its final name once it is durable in
-//! its full size, and is written to only once that name is durable.
+//! Invariant: a file gets its final name once it is durable in its full size and all zeros, and is written to only once that name is
+//! durable.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,6 +14,9 @@ use super::sector::SECTOR_BYTES;
 /// p99 under load doubled.
 const FILL_BYTES: usize = 256 << 10;
 
+/// Batches of this average size cost more to write twice than the metadata of their syncs does.
+const LARGE_BATCH_SECTORS: u64 = 96;
+
 const SUFFIX: &str = ".seg";
 const UNFINISHED_SUFFIX: &str = ".seg.new";
 const DIGITS: usize = 16;
@@ -25,6 +27,26 @@ pub(super) struct Segment {
     pub number: u64,
     pub file: Arc<dyn DiskFile>,
     pub sectors: u64,
+}
+
+/// How a segment is created.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct NewSegment {
+    pub number: u64,
+    pub sectors: u64,
+    /// Whether its zeros are written. Otherwise each append changes metadata, which its fdatasync has to commit as well.
+    pub is_filled: bool,
+}
+
+impl NewSegment {
+    /// The one after `active`, of which `batches` have taken `used_sectors`.
+    pub(super) fn after(active: &Segment, sectors: u64, batches: u64, used_sectors: u64) -> Self {
+        Self {
+            number: active.number + 1,
+            sectors,
+            is_filled: used_sectors < batches.max(1) * LARGE_BATCH_SECTORS,
+        }
+    }
 }
 
 pub(super) fn name(number: u64) -> String {
@@ -44,10 +66,13 @@ pub(super) fn is_unfinished(name: &str) -> bool {
 
 /// Creates a segment durably. Returns [`io::ErrorKind::Interrupted`] if `stop` is set; the next start then removes the
 /// unfinished file.
-pub(super) fn create(disk: &dyn Disk, number: u64, sectors: u64, stop: &AtomicBool) -> io::Result<Segment> {
+pub(super) fn create(disk: &dyn Disk, new: NewSegment, stop: &AtomicBool) -> io::Result<Segment> {
+    let NewSegment { number, sectors, is_filled } = new;
     let unfinished = format!("{number:0DIGITS$}{UNFINISHED_SUFFIX}");
     let file = disk.create(&unfinished)?;
-    if let Err(error) = fill(&*file, 0, sectors, stop) {
+    // Filling meets the cause of a failure again, unless the file system just cannot allocate.
+    let is_allocated = !is_filled && file.allocate(sectors * SECTOR_BYTES as u64).is_ok();
+    if let Err(error) = if is_allocated { file.sync() } else { fill(&*file, 0, sectors, stop) } {
         if error.kind() == io::ErrorKind::StorageFull {
             // Frees the space for others. The first error is the one to report.
             drop(disk.remove(&unfinished));
@@ -78,6 +103,7 @@ pub(super) fn fill(file: &dyn DiskFile, from: u64, sectors: u64, stop: &AtomicBo
 
 #[cfg(test)]
 mod tests {
+    use super::super::disk::RealDisk;
     use super::*;
 
     #[test]
@@ -90,5 +116,24 @@ mod tests {
             assert_eq!(parse_name(other), None, "{other}");
         }
         assert!(is_unfinished("0000000000000007.seg.new"));
+    }
+
+    #[test]
+    fn a_segment_is_all_zeros_whether_it_is_filled_or_allocated() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let (disk, stop) = (RealDisk::lock(dir.path()).expect("not locked"), AtomicBool::new(false));
+        let mut active =
+            create(&disk, NewSegment { number: 1, sectors: 9, is_filled: true }, &stop).expect("space");
+        for (used_sectors, is_filled) in
+            [(2 * LARGE_BATCH_SECTORS - 1, true), (2 * LARGE_BATCH_SECTORS, false)]
+        {
+            let new = NewSegment::after(&active, 9, 2, used_sectors);
+            assert_eq!(new.is_filled, is_filled);
+            active = create(&disk, new, &stop).expect("space");
+            assert_eq!(
+                std::fs::read(dir.path().join(name(active.number))).expect("it exists"),
+                [0; 9 * SECTOR_BYTES]
+            );
+        }
     }
 }

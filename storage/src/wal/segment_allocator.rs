@@ -11,14 +11,14 @@ use std::sync::Arc;
 
 use super::completions::Completions;
 use super::disk::Disk;
-use super::segment::{self, Segment};
+use super::segment::{self, NewSegment, Segment};
 use crate::worker::Worker;
 
 /// Queued jobs: at most one segment to create, and one to remove for each purge.
 const JOBS_MAX: usize = 64;
 
 enum Job {
-    Create { number: u64, sectors: u64, created: SyncSender<io::Result<Segment>> },
+    Create { new: NewSegment, created: SyncSender<io::Result<Segment>> },
     Remove(u64),
     Drop(#[expect(dead_code, reason = "dropping it is the job")] Box<dyn Any + Send>),
 }
@@ -39,16 +39,16 @@ impl SegmentAllocator {
     }
 
     /// Starts to create the next segment, unless that was requested before.
-    pub(super) fn prepare(&mut self, number: u64, sectors: u64) {
+    pub(super) fn prepare(&mut self, new: NewSegment) {
         if self.next.is_none() {
             let (created, next) = sync_channel(1);
-            self.send(Job::Create { number, sectors, created });
+            self.send(Job::Create { new, created });
             self.next = Some(next);
         }
     }
 
     /// Returns the next segment, and creates it now if it was not prepared.
-    pub(super) fn take(&mut self, number: u64, sectors: u64) -> io::Result<Segment> {
+    pub(super) fn take(&mut self, new: NewSegment) -> io::Result<Segment> {
         if let Some(next) = self.next.take() {
             match next.recv() {
                 Ok(Ok(segment)) => return Ok(segment),
@@ -58,7 +58,7 @@ impl SegmentAllocator {
                 Err(_) => return Err(io::Error::other("the thread that creates segments has ended")),
             }
         }
-        segment::create(&*self.disk, number, sectors, &self.stop)
+        segment::create(&*self.disk, new, &self.stop)
     }
 
     pub(super) fn remove(&self, number: u64) {
@@ -86,8 +86,8 @@ impl Drop for SegmentAllocator {
 fn run(disk: &dyn Disk, jobs: &Receiver<Job>, stop: &AtomicBool, completions: &Completions) {
     for job in jobs {
         match job {
-            Job::Create { number, sectors, created } => {
-                let result = segment::create(disk, number, sectors, stop);
+            Job::Create { new, created } => {
+                let (number, result) = (new.number, segment::create(disk, new, stop));
                 match &result {
                     Ok(_) => {}
                     Err(error) if stop.load(Ordering::Relaxed) => log::debug!("segment {number}: {error}"),

@@ -211,6 +211,10 @@ impl DiskFile for SimFile {
         called
     }
 
+    fn allocate(&self, bytes: u64) -> io::Result<()> {
+        self.write_at(&vec![0; bytes as usize], 0)
+    }
+
     fn sync(&self) -> io::Result<()> {
         let mut state = self.disk.state.lock();
         let sync_time = state.sync_time;

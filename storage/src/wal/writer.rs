@@ -16,7 +16,7 @@ use super::entry_index::Offset;
 use super::log_store::Payload;
 use super::record::{self, LogState, Record, STATE_BYTES};
 use super::sector::{self, PAYLOAD_BYTES, SECTOR_BYTES};
-use super::segment::{self, Segment};
+use super::segment::{self, NewSegment, Segment};
 use super::segment_allocator::SegmentAllocator;
 use super::shared::{ActiveSegment, Operation, QueuedOperation, Shared};
 use super::tail::CachedEntry;
@@ -53,6 +53,8 @@ pub(super) struct Writer<P> {
     active: Segment,
     next_sector: u64,
     next_batch: u64,
+    /// The first sector and batch that this process has written to the active segment.
+    first_written: (u64, u64),
     /// The state on disk, and the state after `batch`.
     durable: LogState,
     state: LogState,
@@ -81,6 +83,7 @@ impl<P: Payload> Writer<P> {
             active,
             next_sector,
             next_batch,
+            first_written: (next_sector, next_batch),
             durable: state,
             state,
             committed: state.committed,
@@ -191,9 +194,8 @@ impl<P: Payload> Writer<P> {
         }
         let mut needed = sector::sectors_for(self.batch.records.len());
         if self.next_sector > 0 && self.next_sector + needed > self.active.sectors {
-            let sectors = self.shared.options.segment_sectors();
-            self.active = self.allocator.take(self.active.number + 1, sectors)?;
-            self.next_sector = 0;
+            self.active = self.allocator.take(self.next_segment())?;
+            (self.next_sector, self.first_written) = (0, (0, self.next_batch));
         }
         if self.next_sector == 0 {
             self.batch.prepend_state(self.durable);
@@ -217,9 +219,20 @@ impl<P: Payload> Writer<P> {
         self.next_batch += 1;
         self.durable = self.state;
         if self.next_sector >= self.active.sectors / PREPARE_AT_DIVISOR {
-            self.allocator.prepare(self.active.number + 1, self.shared.options.segment_sectors());
+            self.allocator.prepare(self.next_segment());
         }
         Ok(())
+    }
+
+    fn next_segment(&self) -> NewSegment {
+        let (sectors, (first_sector, first_batch)) =
+            (self.shared.options.segment_sectors(), self.first_written);
+        NewSegment::after(
+            &self.active,
+            sectors,
+            self.next_batch - first_batch,
+            self.next_sector - first_sector,
+        )
     }
 
     /// Syncs the segment, with the injected faults.
