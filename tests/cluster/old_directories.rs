@@ -27,12 +27,10 @@ fn unpack(release: &str, name: &str) -> (Frozen, Cluster) {
 }
 
 fn wait_ready(cluster: &mut Cluster, node: usize) {
-    cluster.nodes[node].wait_answers(FORM_LIMIT);
     eventually(&format!("node{node} is ready, at a cluster version with tokens"), FORM_LIMIT, || {
-        let is_ready = cluster.ask(node, &Request::get("/readyz")).status == 200;
-        (is_ready && cluster.status(node).number("/cluster/version") > 1)
-            .then_some(())
-            .ok_or("not yet".into())
+        let version = cluster.nodes[node].wait_answers(FORM_LIMIT).number("/cluster/version");
+        let is_ready = cluster.send(node, &Request::get("/readyz")).is_ok_and(|answer| answer.status == 200);
+        (is_ready && version > 1).then_some(()).ok_or("not yet".into())
     });
 }
 
@@ -79,7 +77,12 @@ fn an_old_directory_starts_after_a_recovery() {
 #[test]
 fn an_old_directory_starts_after_a_rebuild() {
     let (_frozen, mut cluster) = unpack("0.2.0", "cluster");
-    let corrupt = |node: &Node| fs::write(node.data.join("rocksdb/CURRENT-GENERATION"), "damage").unwrap();
+    // The node may stop before it has noted the new ports of the others. Then only `-join` leads to them.
+    let old_members = fs::read(cluster.nodes[1].data.join("members.json")).unwrap();
+    let corrupt = |node: &Node| {
+        fs::write(node.data.join("members.json"), &old_members).unwrap();
+        fs::write(node.data.join("rocksdb/CURRENT-GENERATION"), "damage").unwrap();
+    };
     let join = [0, 1, 2].map(|node| cluster.join_flag(node)).join(",");
     let names = [0, 1, 2].map(|node| cluster.nodes[node].name.clone());
     cluster.nodes.iter_mut().for_each(make_public);
@@ -92,7 +95,7 @@ fn an_old_directory_starts_after_a_rebuild() {
         if is_corrupt {
             corrupt(&cluster.nodes[1]);
         }
-        cluster.restart(1);
+        cluster.start_node(1, Some(&join));
         wait_ready(&mut cluster, 1);
         cluster.wait_members(&names, FORM_LIMIT);
         assert!(cluster.nodes[1].data.join("quarantined").exists());
