@@ -23,6 +23,10 @@ const CHECK_INTERVAL_MS: u64 = 200;
 const CATCH_UP_FACTOR: u64 = 4;
 /// A snapshot is sent while the log grows by this part of these bytes. The rest is for the time until the member has caught up.
 const TRANSFER_DIVISOR: u64 = 2;
+/// A snapshot keeps files that the store has since removed. It is replaced once it is larger than the store by this part, and by at
+/// least this much.
+const SURPLUS_DIVISOR: u64 = 8;
+const SURPLUS_BYTES_MIN: u64 = 64 << 20;
 
 /// Decides how far the log is purged. All fields are log indexes.
 #[derive(Debug, Clone)]
@@ -50,6 +54,11 @@ impl Bounds {
     }
 }
 
+/// `store_bytes` is 0 for a store in memory.
+fn wastes_space(snapshot_bytes: u64, store_bytes: u64) -> bool {
+    store_bytes > 0 && snapshot_bytes > store_bytes + SURPLUS_BYTES_MIN.max(store_bytes / SURPLUS_DIVISOR)
+}
+
 pub async fn compact_log(
     context: Arc<Context>,
     log: Arc<dyn LogStore<LogPayload>>,
@@ -67,12 +76,14 @@ pub async fn compact_log(
         let version = context.store.applied().version;
         let is_outdated = current.as_ref().is_some_and(|current| current.meta().applied.version < version);
         let unsaved_bytes = since_snapshot.saturating_sub(log.bytes_after(applied));
-        if is_outdated || unsaved_bytes >= options.snapshot_bytes_since_last {
+        let snapshot_bytes = current.map_or(0, |current| current.bytes());
+        let is_wasteful =
+            applied > snapshot && wastes_space(snapshot_bytes, context.store.stats().disk_bytes);
+        if is_outdated || is_wasteful || unsaved_bytes >= options.snapshot_bytes_since_last {
             // Ignored while one is being built. An error means that consensus has stopped, which is reported elsewhere.
             drop(context.raft.trigger().snapshot().await);
         }
         let bytes_to_keep = options.snapshot_bytes_to_keep.saturating_add(since_snapshot);
-        let snapshot_bytes = current.map_or(0, |current| current.bytes());
         let catch_up_bytes =
             snapshot_bytes.max(options.snapshot_bytes_to_keep.saturating_mul(CATCH_UP_FACTOR));
         // When a transfer begins, the log after its snapshot may already have this size.
@@ -140,5 +151,12 @@ mod tests {
         assert_eq!(upto(Bounds { awaited_from: 400, ..needed.clone() }), Some(399), "beyond the limit");
         assert_eq!(upto(Bounds { awaited_from: 5000, ..needed.clone() }), Some(900));
         assert_eq!(upto(Bounds { purged: 300, ..needed }), None);
+    }
+
+    #[test]
+    fn a_snapshot_is_replaced_once_the_store_has_shrunk() {
+        let wastes = |snapshot_mib: u64, store_mib: u64| wastes_space(snapshot_mib << 20, store_mib << 20);
+        assert!(wastes(66, 1) && wastes(9_001, 8_000));
+        assert!(!wastes(65, 1) && !wastes(9_000, 8_000) && !wastes(500, 0));
     }
 }
