@@ -12,10 +12,13 @@ pub const TXN_LIST_MAX: usize = 128;
 /// All comparisons and operations of a transaction, nested ones included.
 pub const TXN_PARTS_MAX: usize = 512;
 pub const TXN_DEPTH_MAX: usize = 16;
-/// Keys that a transaction compares or deletes. Like the next limit, it decides outcomes: a change needs a new cluster version.
+/// Keys that a transaction compares. Like the next two limits, it decides outcomes: a change needs a new cluster version.
+/// Before [`LARGE_DELETES`](crate::version::LARGE_DELETES), those that it deletes count as well.
 pub const TXN_KEYS_MAX: usize = 1_000_000;
 /// The size of these keys and their values.
 pub const TXN_KEY_BYTES_MAX: usize = 256 * 1024 * 1024;
+/// Keys that a transaction deletes. The changes of a revision are numbered with 32 bits.
+pub const DELETE_KEYS_MAX: u32 = 4_000_000_000;
 /// Memory for what a transaction reads.
 pub const TXN_ANSWER_BYTES_MAX: usize = 256 * 1024 * 1024;
 /// As in etcd.

@@ -28,6 +28,10 @@ pub const LOCK_CLAIMS: u32 = 3;
 /// The first version with which the state hash begins again if the cluster had no version before. Nodes that ran release 0.1.0
 /// have hashed memberships in another encoding, each as far as it had applied the log.
 pub const HASH_RESTART: u32 = 3;
+/// The first version in which large values are stored apart from their keys. Snapshots carry that layout to other nodes.
+pub const VALUES_APART: u32 = 3;
+/// The first version in which the keys that a transaction deletes do not count against the limits of those that it compares.
+pub const LARGE_DELETES: u32 = 3;
 
 /// The cluster version of a new cluster, or one of release 0.1.0, until a leader sets it. Every release supports it.
 pub const UNSET: u32 = 0;

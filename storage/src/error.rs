@@ -2,7 +2,7 @@
 
 use std::io;
 
-use vaultdb_kv::{ReadError, Refusal, Versions};
+use vaultdb_kv::{ReadError, Refusal, Revision, Versions};
 
 /// `Refused` changes nothing and leaves the store usable. Every other error on a write is final: nothing is retried, the
 /// store answers [`StorageError::Poisoned`] from then on, and the process must restart.
@@ -63,7 +63,7 @@ impl From<ReadFailure> for ReadError {
     fn from(failure: ReadFailure) -> Self {
         match failure {
             ReadFailure::Refused(refusal) => refusal.into(),
-            ReadFailure::TimedOut => ReadError::Overloaded,
+            ReadFailure::TimedOut => ReadError::TimedOut,
             other => ReadError::Store { reason: other.to_string() },
         }
     }
@@ -77,6 +77,10 @@ impl StorageError {
 
     pub(crate) fn corrupt(what: impl ToString, reason: impl ToString) -> Self {
         StorageError::Corrupt { what: what.to_string(), reason: reason.to_string() }
+    }
+
+    pub(crate) fn missing_value(revision: Revision) -> Self {
+        Self::corrupt(format!("a value of revision {revision}"), "it is missing")
     }
 
     /// Compares the version that was read, after its checksum was verified, with the only one that this code reads.

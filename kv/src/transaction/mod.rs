@@ -11,6 +11,6 @@ mod request;
 mod tests;
 
 pub use answer::{Found, Item, OpAnswer, ReadPoint, TxnAnswer};
-pub use plan::{Plan, TxnOutcome};
+pub use plan::{KeyState, Plan, PlannedWrite, TxnOutcome};
 pub(crate) use request::decode_txn;
 pub use request::{Attach, Compare, Detail, Get, Operand, Operation, Relation, SortBy, Txn};

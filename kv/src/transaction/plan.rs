@@ -2,15 +2,13 @@
 //!
 //! No path of a valid transaction sets a key twice, or sets and deletes it. So all its writes depend only on the state before it.
 
-use std::collections::HashSet;
-
 use serde::{Deserialize, Serialize};
 
-use super::request::{Attach, Operation, Txn};
+use super::request::{Attach, Compare, Operation, Txn};
 use crate::decode;
 use crate::error::Refusal;
 use crate::history::HistorySpan;
-use crate::key::{Key, Value, Versioned};
+use crate::key::{Key, Value};
 use crate::key_set::KeySet;
 use crate::lease::LeaseId;
 use crate::limits::TXN_PARTS_MAX;
@@ -27,32 +25,51 @@ pub struct TxnOutcome {
     pub steps: Vec<u32>,
 }
 
+/// The state before a transaction.
+pub trait KeyState {
+    type Error: From<Refusal>;
+
+    fn holds(&mut self, compare: &Compare) -> Result<bool, Self::Error>;
+    /// Fails with [`Refusal::KeyNotFound`] if the key does not exist.
+    fn lease_of(&mut self, key: &Key) -> Result<Option<LeaseId>, Self::Error>;
+    /// The number of existing keys in the set that none of the `earlier` writes deletes.
+    fn count_deleted(&mut self, keys: &KeySet, earlier: &[PlannedWrite]) -> Result<u32, Self::Error>;
+    fn takes_keys(&self, lease: LeaseId) -> bool;
+}
+
+#[derive(Debug)]
+pub enum PlannedWrite {
+    Set {
+        key: Key,
+        /// `None` keeps the value.
+        value: Option<Value>,
+        lease: Option<LeaseId>,
+    },
+    /// Those of the keys that still exist, in ascending order. There is at least one.
+    Delete(KeySet),
+}
+
+impl PlannedWrite {
+    pub fn deletes(&self, key: &[u8]) -> bool {
+        matches!(self, PlannedWrite::Delete(keys) if keys.contains(key))
+    }
+}
+
+/// Its size does not depend on the number of deleted keys.
 #[derive(Debug, Default)]
 pub struct Plan {
     pub outcome: TxnOutcome,
-    /// In order, each key once. `None` deletes a key that exists.
-    pub writes: Vec<(Key, Option<Value>, Option<LeaseId>)>,
+    /// In order.
+    pub writes: Vec<PlannedWrite>,
 }
 
 impl Plan {
-    /// `select` returns the keys of a set that exist at `span.current`, in ascending order.
+    /// `state` is that at `span.current`.
     ///
     /// # Errors
-    /// Those of `select`, and a [`Refusal`] if an operation that would run is not possible.
-    pub fn new<E: From<Refusal>>(
-        txn: &Txn,
-        span: HistorySpan,
-        has_lease: &dyn Fn(LeaseId) -> bool,
-        select: impl FnMut(&KeySet) -> Result<Vec<(Key, Versioned)>, E>,
-    ) -> Result<Self, E> {
-        let mut planner = Planner {
-            select,
-            has_lease,
-            span,
-            plan: Plan::default(),
-            deleted: HashSet::new(),
-            reads: Ok(()),
-        };
+    /// Those of `state`, and a [`Refusal`] if an operation that would run is not possible.
+    pub fn new<S: KeyState>(txn: &Txn, span: HistorySpan, state: &mut S) -> Result<Self, S::Error> {
+        let mut planner = Planner { state, span, plan: Plan::default(), reads: Ok(()) };
         planner.add_txn(txn)?;
         planner.reads?;
         planner.plan.outcome.changed = !planner.plan.writes.is_empty();
@@ -60,63 +77,53 @@ impl Plan {
     }
 }
 
-struct Planner<'l, S> {
-    select: S,
-    has_lease: &'l dyn Fn(LeaseId) -> bool,
+struct Planner<'s, S> {
+    state: &'s mut S,
     span: HistorySpan,
     plan: Plan,
-    deleted: HashSet<Key>,
     /// The first read that is not possible. Like etcd, report it only if all writes are.
     reads: Result<(), Refusal>,
 }
 
-impl<E: From<Refusal>, S: FnMut(&KeySet) -> Result<Vec<(Key, Versioned)>, E>> Planner<'_, S> {
-    fn add_txn(&mut self, txn: &Txn) -> Result<(), E> {
+impl<S: KeyState> Planner<'_, S> {
+    fn add_txn(&mut self, txn: &Txn) -> Result<(), S::Error> {
         let succeeded = self.holds(txn)?;
         self.plan.outcome.steps.push(u32::from(succeeded));
         let branch = if succeeded { &txn.success } else { &txn.failure };
         branch.iter().try_for_each(|operation| self.add_operation(operation))
     }
 
-    fn holds(&mut self, txn: &Txn) -> Result<bool, E> {
+    fn holds(&mut self, txn: &Txn) -> Result<bool, S::Error> {
         for compare in &txn.compare {
-            let holds = match &(self.select)(&compare.keys)?[..] {
-                [] => compare.holds(None),
-                items => items.iter().all(|(_, found)| compare.holds(Some(found))),
-            };
-            if !holds {
+            if !self.state.holds(compare)? {
                 return Ok(false);
             }
         }
         Ok(true)
     }
 
-    fn add_set(&mut self, key: &Key, mut value: Option<Value>, attach: Attach) -> Result<(), E> {
+    fn add_set(&mut self, key: &Key, value: Option<Value>, attach: Attach) -> Result<(), S::Error> {
         let mut lease = None;
         if value.is_none() || attach == Attach::Unchanged {
-            let (_, found) = (self.select)(&KeySet::One(key.clone()))?.pop().ok_or(Refusal::KeyNotFound)?;
-            (value, lease) = (value.or(Some(found.value)), found.lease);
+            lease = self.state.lease_of(key)?;
         }
         if let Attach::To(wanted) = attach {
             lease = wanted;
         }
-        if !lease.is_none_or(self.has_lease) {
+        if !lease.is_none_or(|id| self.state.takes_keys(id)) {
             return Err(Refusal::LeaseNotFound.into());
         }
-        self.plan.writes.push((key.clone(), value, lease));
+        self.plan.writes.push(PlannedWrite::Set { key: key.clone(), value, lease });
         Ok(())
     }
 
-    fn add_operation(&mut self, operation: &Operation) -> Result<(), E> {
+    fn add_operation(&mut self, operation: &Operation) -> Result<(), S::Error> {
         match operation {
             Operation::Set { key, value, lease, .. } => self.add_set(key, value.clone(), *lease)?,
             Operation::Delete { keys, .. } => {
-                let mut count = 0;
-                for (key, _) in (self.select)(keys)? {
-                    if self.deleted.insert(key.clone()) {
-                        self.plan.writes.push((key, None, None));
-                        count += 1;
-                    }
+                let count = self.state.count_deleted(keys, &self.plan.writes)?;
+                if count > 0 {
+                    self.plan.writes.push(PlannedWrite::Delete(keys.clone()));
                 }
                 self.plan.outcome.steps.push(count);
             }

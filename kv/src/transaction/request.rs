@@ -58,7 +58,8 @@ pub enum Operand {
 }
 
 impl Compare {
-    pub(super) fn holds(&self, found: Option<&Versioned>) -> bool {
+    /// Whether it holds for one key.
+    pub fn holds(&self, found: Option<&Versioned>) -> bool {
         let compare = |field: fn(&Versioned) -> u64, operand: &i64| {
             i128::from(found.map_or(0, field)).cmp(&i128::from(*operand))
         };

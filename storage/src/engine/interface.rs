@@ -1,14 +1,18 @@
 //! The trait that every storage engine implements.
 
-use vaultdb_kv::{Key, KeyBounds, Revision};
+use std::ops::RangeInclusive;
+
+use vaultdb_kv::{Key, KeyBounds, Revision, Value};
 
 use crate::error::{ReadFailure, StorageError};
 use crate::state::changes::{Changes, Metadata};
 use crate::state::leases::Leases;
-use crate::state::record::{Event, Header, Position, Record};
+use crate::state::record::{Content, Event, Header, Position, Record};
+use crate::state::size::Size;
 
-/// Gets key, header and value. Returns whether to go on, and may use the engine.
-pub(crate) type VisitRecord<'f> = &'f mut dyn FnMut(&[u8], Header, &[u8]) -> Result<bool, ReadFailure>;
+/// Gets key, header and content. Returns whether to go on, and may use the engine.
+pub(crate) type VisitRecord<'f> =
+    &'f mut dyn FnMut(&[u8], Header, Content<&[u8]>) -> Result<bool, ReadFailure>;
 pub(crate) type VisitEvent<'f> = &'f mut dyn FnMut(&Event) -> Result<bool, ReadFailure>;
 
 /// Reads see at least what was written before they began. They wait for the disk only if `may_wait`.
@@ -17,13 +21,19 @@ pub(crate) type VisitEvent<'f> = &'f mut dyn FnMut(&Event) -> Result<bool, ReadF
 pub(crate) trait Engine: Send + Sync {
     fn record(&self, key: &[u8], may_wait: bool) -> Result<Option<Record>, ReadFailure>;
     fn event(&self, position: Position, may_wait: bool) -> Result<Option<Event>, ReadFailure>;
-    /// In the order of the keys, tombstones included. May wait.
+    /// One that is stored apart.
+    fn value(&self, position: Position, may_wait: bool) -> Result<Option<Value>, ReadFailure>;
+    /// In the order of the keys, tombstones included. For a reader of these `revisions`: may leave out later changes, and keys that
+    /// existed at none of them. May wait.
     fn scan_records(
         &self,
         bounds: &KeyBounds,
         reverse: bool,
+        revisions: RangeInclusive<Revision>,
         visit: VisitRecord<'_>,
     ) -> Result<(), ReadFailure>;
+    /// The size of a range and the revision at which it had it, or `None` if that takes a scan. May wait.
+    fn measure(&self, bounds: &KeyBounds) -> Result<Option<(Size, Revision)>, ReadFailure>;
     fn scan_events(&self, from: Position, may_wait: bool, visit: VisitEvent<'_>) -> Result<(), ReadFailure>;
     /// `before` is the metadata on which `changes` are based. Unless `may_wait`, returns `false` and changes nothing if it
     /// would have to wait.
@@ -44,6 +54,8 @@ pub(crate) enum CleanupStep {
     Rewrite(Vec<Event>),
     /// Removes the records of those keys that were last changed at the given position.
     RemoveTombstones(Vec<(Key, Position)>),
+    /// Removes values that are stored apart, each with its size.
+    RemoveValues(Vec<(Position, u32)>),
     RemoveEvents {
         below: Revision,
         bytes: u64,

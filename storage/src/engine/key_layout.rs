@@ -5,6 +5,7 @@
 //! 0x00 'a'          applied log id and revision, written with every batch
 //! 0x00 'c'          clock of the idempotency records
 //! 0x00 'e'          etcd addresses of the nodes
+//! 0x00 'f'          bytes of the values that were removed since their space was last reclaimed
 //! 0x00 'g'          state of the history, written with every batch
 //! 0x00 'h'          state hash, written with every batch
 //! 0x00 'i' index    idempotency record of the entry at that log index (u64, big endian)
@@ -16,15 +17,19 @@
 //! 0x00 'r' name     latest registration of a node name
 //! 0x00 's' hash     access token with that SHA-256
 //! 0x00 't' term     first applied index of that term (u64, big endian)
+//! 0x00 'u' key      summary of the range of keys that begins there
 //! 0x00 'v'          cluster version (u32, big endian), without a version byte: every release can read it
+//! 0x00 'w'          log id up to which the summaries were kept, written with every batch
 //! 0x01 key          1, revision (u64, big endian), value: a plain record, which the previous release can read
-//!                   2, header (postcard), value: any other record
+//!                   2, header (postcard), value: any other record with its value
+//!                   3, header and length of the value (postcard): a record whose value is apart
+//! 0x02 position     a value that is apart. All bits of the position are inverted
 //! ```
 //! All other values under 0x00 are a version byte and a postcard encoding. A single key space means a single memtable, so a
 //! flush never persists data without its applied id, or the other way round.
 //!
-//! Events come first, so that the newest ones are next to everything else that is written. A flushed file then does not overlap
-//! the files with older events, and RocksDB's compactions leave those alone.
+//! Events come first, and values last with the newest one first. So the newest of both are next to everything else that is written.
+//! A flushed file then does not overlap the files with older events and values, and RocksDB's compactions leave those alone.
 
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
@@ -32,13 +37,14 @@ use serde::Serialize;
 use vaultdb_kv::{Key, KeyBounds, Revision};
 
 use crate::error::StorageError;
-use crate::state::record::{Header, Position, Record};
+use crate::state::record::{Content, Header, Position, Record};
 
 const EVENT: [u8; 2] = [0x00, b'E'];
 const AFTER_EVENTS: [u8; 2] = [0x00, b'F'];
 pub(crate) const APPLIED: &[u8] = &[0x00, b'a'];
 pub(crate) const CLOCK: &[u8] = &[0x00, b'c'];
 pub(crate) const ETCD_ADDRESSES: &[u8] = &[0x00, b'e'];
+pub(crate) const REMOVED_BYTES: &[u8] = &[0x00, b'f'];
 pub(crate) const HISTORY: &[u8] = &[0x00, b'g'];
 pub(crate) const STATE_HASH: &[u8] = &[0x00, b'h'];
 pub(crate) const IDEMPOTENCY_RECORD: &[u8] = &[0x00, b'i'];
@@ -49,16 +55,21 @@ pub(crate) const TIMELINE: &[u8] = &[0x00, b'o'];
 pub(crate) const REGISTRATION: &[u8] = &[0x00, b'r'];
 pub(crate) const TOKEN: &[u8] = &[0x00, b's'];
 pub(crate) const TERM: &[u8] = &[0x00, b't'];
+pub(crate) const SUMMARY: &[u8] = &[0x00, b'u'];
 pub(crate) const CLUSTER_VERSION: &[u8] = &[0x00, b'v'];
+pub(crate) const SUMMARIZED: &[u8] = &[0x00, b'w'];
 
 pub(crate) const DATA: u8 = 0x01;
+const VALUE: u8 = 0x02;
 /// Sorts after everything under [`DATA`].
-const AFTER_DATA: &[u8] = &[DATA + 1];
+const AFTER_DATA: &[u8] = &[VALUE];
 /// The version byte of metadata and values. Every write contains the applied log id, so that an older version of VaultDB
 /// notices a newer one when it opens the store.
 const FORMAT: u8 = 1;
 const FORMAT_WITH_HEADER: u8 = 2;
+const FORMAT_APART: u8 = 3;
 const EVENT_KEY_BYTES: usize = 2 + 8 + 4;
+const VALUE_KEY_BYTES: usize = 1 + 8 + 4;
 /// Keys up to this length get their prefix on the stack.
 const STACK_KEY_BYTES: usize = 128;
 
@@ -118,32 +129,50 @@ pub(crate) fn event_bounds(from: Position) -> (Vec<u8>, Vec<u8>) {
     (event_key(from).to_vec(), AFTER_EVENTS.to_vec())
 }
 
+pub(crate) fn value_key(position: Position) -> [u8; VALUE_KEY_BYTES] {
+    let mut key = [VALUE; VALUE_KEY_BYTES];
+    key[1..9].copy_from_slice(&(!position.revision).to_be_bytes());
+    key[9..].copy_from_slice(&(!position.index).to_be_bytes());
+    key
+}
+
 /// Replaces the content of `out`.
 pub(crate) fn encode_record(Record { header, value }: &Record, out: &mut Vec<u8>) {
     out.clear();
     let revision = header.position.revision;
-    if *header == Header::plain(revision) {
-        out.push(FORMAT);
-        out.extend_from_slice(&revision.to_be_bytes());
-    } else {
-        out.push(FORMAT_WITH_HEADER);
-        append(header, out);
+    match value {
+        Content::Inline(value) if *header == Header::plain(revision) => {
+            out.push(FORMAT);
+            out.extend_from_slice(&revision.to_be_bytes());
+            out.extend_from_slice(value);
+        }
+        Content::Inline(value) => {
+            out.push(FORMAT_WITH_HEADER);
+            append(header, out);
+            out.extend_from_slice(value);
+        }
+        Content::Apart { bytes } => {
+            out.push(FORMAT_APART);
+            append(&(header, bytes), out);
+        }
     }
-    out.extend_from_slice(value);
 }
 
 pub(crate) fn decode_record(stored: &[u8]) -> Result<Record, StorageError> {
-    split_record(stored).map(|(header, value)| Record { header, value: Bytes::copy_from_slice(value) })
+    split_record(stored).map(|(header, value)| Record { header, value: value.copied() })
 }
 
-pub(crate) fn split_record(stored: &[u8]) -> Result<(Header, &[u8]), StorageError> {
+pub(crate) fn split_record(stored: &[u8]) -> Result<(Header, Content<&[u8]>), StorageError> {
     let split = match stored.split_first() {
-        Some((&FORMAT, rest)) => rest
-            .split_first_chunk()
-            .map(|(revision, value)| (Header::plain(Revision::from_be_bytes(*revision)), value)),
+        Some((&FORMAT, rest)) => rest.split_first_chunk().map(|(revision, value)| {
+            (Header::plain(Revision::from_be_bytes(*revision)), Content::Inline(value))
+        }),
+        Some((&FORMAT_WITH_HEADER, rest)) => {
+            postcard::take_from_bytes(rest).ok().map(|(header, value)| (header, Content::Inline(value)))
+        }
         Some((format, rest)) => {
-            StorageError::check_format("a stored value", *format, FORMAT_WITH_HEADER)?;
-            postcard::take_from_bytes(rest).ok()
+            StorageError::check_format("a stored value", *format, FORMAT_APART)?;
+            postcard::from_bytes(rest).ok().map(|(header, bytes)| (header, Content::Apart { bytes }))
         }
         None => None,
     };
@@ -194,14 +223,20 @@ mod tests {
     fn layout_is_pinned() {
         let mut value = Vec::new();
         let position = Position { revision: 258, index: 3 };
-        let plain = Record { header: Header::plain(258), value: "v".into() };
+        let plain = Record { header: Header::plain(258), value: Content::Inline("v".into()) };
         let record = Record {
             header: Header { position, created: 4, version: 5, lease: vaultdb_kv::LeaseId::new(9) },
             ..plain.clone()
         };
-        for (record, expected) in
-            [(&plain, &[1, 0, 0, 0, 0, 0, 0, 1, 2, b'v'][..]), (&record, &[2, 130, 2, 3, 4, 5, 1, 18, b'v'])]
-        {
+        let apart = Record { value: Content::Apart { bytes: 300 }, ..record.clone() };
+        assert_eq!(encode(&plain), [1, 130, 2, 0, 130, 2, 1, 0, 1, b'v']);
+        assert_eq!(encode(&apart), [1, 130, 2, 3, 4, 5, 2, 1, 18, 172, 2]);
+        assert_eq!(value_key(position), [2, 255, 255, 255, 255, 255, 255, 254, 253, 255, 255, 255, 252]);
+        for (record, expected) in [
+            (&plain, &[1, 0, 0, 0, 0, 0, 0, 1, 2, b'v'][..]),
+            (&record, &[2, 130, 2, 3, 4, 5, 1, 18, b'v']),
+            (&apart, &[3, 130, 2, 3, 4, 5, 1, 18, 172, 2]),
+        ] {
             encode_record(record, &mut value);
             assert_eq!(value, expected);
             assert_eq!(decode_record(&value).expect("just encoded"), *record);
@@ -227,7 +262,7 @@ mod tests {
         for bad in [&[][..], &[1, 0, 0]] {
             assert!(matches!(decode_record(bad), Err(StorageError::Corrupt { .. })), "{bad:?}");
         }
-        let newer = decode_record(&[3, 0, 0, 0, 0, 0, 0, 0, 1, b'v']);
+        let newer = decode_record(&[4, 0, 0, 0, 0, 0, 0, 0, 1, b'v']);
         assert!(matches!(newer, Err(StorageError::UnknownFormat { .. })), "{newer:?}");
         for bad in [&[][..], &[0, b'a'], &[1], &[2, 1]] {
             assert!(matches!(user_key(bad), Err(StorageError::Corrupt { .. })), "{bad:?}");

@@ -1,19 +1,21 @@
-//! A map in memory as the engine, for `-inmem` and tests.
+//! A map in memory as the engine, for `-inmem` and tests. It stores no value apart.
 
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Included, Unbounded};
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::RwLock;
-use vaultdb_kv::{Key, KeyBounds, Lease, Revision, Tokens};
+use vaultdb_kv::{Key, KeyBounds, Lease, Revision, Tokens, Value};
 
 use super::interface::{CleanupStep, Engine, EngineStats, VisitEvent, VisitRecord};
 use super::key_layout;
 use crate::error::{ReadFailure, StorageError};
 use crate::state::changes::{Changes, EtcdAddresses, Metadata};
 use crate::state::leases::Leases;
-use crate::state::record::{Event, Header, HistoryState, Position, Record};
+use crate::state::record::{Content, Event, Header, HistoryState, Position, Record};
+use crate::state::size::Size;
 use crate::types::AppliedState;
 
 /// The part of a snapshot that the previous release can read.
@@ -39,7 +41,10 @@ impl MemoryEngine {
     /// The encoded state, as the content of a snapshot.
     pub(crate) fn dump(&self) -> (AppliedState, Bytes) {
         let State { data, events, leases, metadata } = &*self.state.read();
-        let plain = data.iter().map(|(key, record)| (key, record.header.position.revision, &record.value));
+        let plain = data.iter().map(|(key, Record { header, value })| match value {
+            Content::Inline(value) => (key, header.position.revision, value),
+            Content::Apart { .. } => unreachable!("only an engine on disk is given such records"),
+        });
         let mut dump = key_layout::encode(&(metadata, plain.collect::<Vec<_>>()));
         let Metadata { tokens, etcd_addresses, history, timeline, .. } = metadata;
         if !tokens.is_empty() || history.is_some() {
@@ -69,7 +74,13 @@ impl MemoryEngine {
         };
         let mut headers = headers.into_iter();
         let record = |(key, revision, value)| {
-            (key, Record { header: headers.next().unwrap_or(Header::plain(revision)), value })
+            (
+                key,
+                Record {
+                    header: headers.next().unwrap_or(Header::plain(revision)),
+                    value: Content::Inline(value),
+                },
+            )
         };
         let mut state = State {
             leases: Leases::default(),
@@ -106,7 +117,7 @@ impl MemoryEngine {
 /// Keys and values may be slices that keep a much larger buffer alive.
 fn detach(key: &Key, record: &Record) -> (Key, Record) {
     let key = key_layout::copy_key(key.as_bytes()).expect("it was a key before");
-    (key, Record { header: record.header, value: Bytes::copy_from_slice(&record.value) })
+    (key, Record { header: record.header, value: record.value.copied() })
 }
 
 impl Engine for MemoryEngine {
@@ -118,15 +129,24 @@ impl Engine for MemoryEngine {
         Ok(self.state.read().events.get(&position).cloned())
     }
 
+    fn value(&self, _: Position, _: bool) -> Result<Option<Value>, ReadFailure> {
+        Ok(None)
+    }
+
+    fn measure(&self, _: &KeyBounds) -> Result<Option<(Size, Revision)>, ReadFailure> {
+        Ok(None)
+    }
+
     fn scan_records(
         &self,
         bounds: &KeyBounds,
         reverse: bool,
+        _: RangeInclusive<Revision>,
         visit: VisitRecord<'_>,
     ) -> Result<(), ReadFailure> {
         let mut next = if bounds.is_empty() { None } else { self.next_record(bounds, reverse, None) };
         while let Some((key, Record { header, value })) = next.take() {
-            if visit(key.as_bytes(), header, &value)? {
+            if visit(key.as_bytes(), header, value.borrowed())? {
                 next = self.next_record(bounds, reverse, Some(&key));
             }
         }
@@ -147,8 +167,8 @@ impl Engine for MemoryEngine {
 
     fn write(&self, _: &Metadata, changes: &Changes<'_>, _: bool) -> Result<bool, StorageError> {
         let mut state = self.state.write();
-        for (key, record) in &changes.data {
-            match record {
+        for (key, change) in &changes.data.0 {
+            match &change.record {
                 Some(record) => state.data.extend([detach(key, record)]),
                 None => drop(state.data.remove(key)),
             }
@@ -157,7 +177,8 @@ impl Engine for MemoryEngine {
             let (key, record) = detach(&event.key, &event.record);
             state.events.insert(event.position(), Event { key, record, ..event.clone() });
         }
-        state.leases.apply(&changes.leases);
+        state.leases.replace_leases(&changes.leases);
+        state.leases.move_keys(&changes.leases.keys);
         state.metadata.apply(changes);
         Ok(true)
     }
@@ -175,6 +196,7 @@ impl Engine for MemoryEngine {
                     }
                 }
             }
+            CleanupStep::RemoveValues(_) => {}
             CleanupStep::RemoveEvents { below, .. } => {
                 let kept = state.events.split_off(&Position::first_of(below));
                 let removed = std::mem::replace(&mut state.events, kept);

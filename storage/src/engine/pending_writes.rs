@@ -3,30 +3,23 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use hashbrown::HashMap;
-use vaultdb_kv::{Key, Revision};
+use vaultdb_kv::Revision;
 
-use crate::state::changes::Changes;
+use crate::state::changes::{ChangedKeys, Changes, Values};
 use crate::state::leases::LeaseChanges;
-use crate::state::record::{Event, HistoryState, Position, Record};
+use crate::state::record::{Event, HistoryState, Position};
 use crate::state::state_hash::StateHash;
 use crate::types::LogId;
 
-/// From this size on the table is written to RocksDB.
-const WRITE_BYTES: usize = 6 << 20;
-/// At this size new writes wait until RocksDB has caught up.
-const BYTES_MAX: usize = 24 << 20;
 /// Memory of a change besides its bytes: hash table slot, event, two shared buffers.
 const CHANGE_OVERHEAD_BYTES: usize = 256;
 
-pub(crate) type Table = HashMap<Key, Option<Record>>;
-
 #[derive(Debug, Default)]
 pub(crate) struct PendingWrites {
-    /// See [`Changes::data`].
-    pub(crate) data: Table,
+    pub(crate) data: ChangedKeys,
     /// Those of each batch that has any.
     pub(crate) events: Vec<Arc<[Event]>>,
+    pub(crate) values: Values,
     pub(crate) leases: LeaseChanges,
     pub(crate) bytes: usize,
     /// When the first write was added.
@@ -40,7 +33,7 @@ pub(crate) struct PendingWrites {
 
 impl PendingWrites {
     /// `table` must be empty.
-    pub(crate) fn with_table(table: Table) -> Self {
+    pub(crate) fn with_table(table: ChangedKeys) -> Self {
         Self { data: table, ..Self::default() }
     }
 
@@ -48,6 +41,11 @@ impl PendingWrites {
     pub(crate) fn batches_from(&self, position: Position) -> &[Arc<[Event]>] {
         let is_earlier = |batch: &Arc<[Event]>| batch.last().is_some_and(|last| last.position() < position);
         &self.events[self.events.partition_point(is_earlier)..]
+    }
+
+    /// Whether all its changes of keys are known to come after a revision.
+    pub(crate) fn is_after(&self, revision: Revision) -> bool {
+        self.events.first().map_or(self.data.0.is_empty(), |batch| batch[0].position().revision > revision)
     }
 
     pub(crate) fn event(&self, position: Position) -> Option<&Event> {
@@ -58,11 +56,12 @@ impl PendingWrites {
     pub(crate) fn add(&mut self, changes: &Changes<'_>) {
         self.since.get_or_insert_with(Instant::now);
         let mut record_bytes = 0;
-        for (key, record) in &changes.data {
-            let value_bytes = record.as_ref().map_or(0, |record| record.value.len());
+        for (key, change) in &changes.data.0 {
+            let value_bytes = change.record.as_ref().map_or(0, |record| record.value.len());
             record_bytes += key.as_bytes().len() + value_bytes + CHANGE_OVERHEAD_BYTES;
-            self.data.insert(key.clone(), record.clone());
+            self.data.add(key.clone(), change.clone());
         }
+        self.values.0.extend_from_slice(&changes.values.0);
         // Records share their bytes with their events, if they have any.
         self.bytes +=
             record_bytes.max(changes.events.iter().map(|event| event.bytes() + CHANGE_OVERHEAD_BYTES).sum());
@@ -75,13 +74,5 @@ impl PendingWrites {
         self.log_id = changes.log_id;
         self.revision = changes.revision;
         self.hash = changes.hash;
-    }
-
-    pub(crate) fn should_be_written(&self) -> bool {
-        self.bytes >= WRITE_BYTES
-    }
-
-    pub(crate) fn is_full(&self) -> bool {
-        self.bytes >= BYTES_MAX
     }
 }

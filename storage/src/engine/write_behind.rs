@@ -7,24 +7,30 @@
 //! Invariant: a read looks at the active table, then at the one being written, then at RocksDB. A write moves the same
 //! way and leaves a place only once it is in the next, so no read misses it.
 
+use std::ops::RangeInclusive;
 use std::sync::mpsc::Receiver;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
-use vaultdb_kv::KeyBounds;
+use vaultdb_kv::{KeyBounds, Revision, Value};
 
 use super::interface::{CleanupStep, Engine, EngineStats, VisitEvent, VisitRecord};
-use super::pending_writes::{PendingWrites, Table};
+use super::pending_writes::PendingWrites;
 use super::rocksdb::database::RocksEngine;
+use super::summaries::{for_each_stretch, Summaries};
 use crate::error::{ReadFailure, StorageError};
-use crate::state::changes::{Changes, Metadata};
+use crate::options::StoreOptions;
+use crate::state::changes::{ChangedKeys, Changes, Metadata};
 use crate::state::leases::Leases;
 use crate::state::record::{Event, Position, Record};
+use crate::state::size::Size;
 use crate::worker::Worker;
 
-/// Less removed history than this is left to the compactions that RocksDB starts by itself.
-const RECLAIM_BYTES_MIN: u64 = 1 << 20;
+/// The buffer is written from this part of its limit on, so that writes rarely find it full.
+const WRITE_DIVISOR: usize = 4;
+/// What is surveyed each second, besides what writes pay for. Writes to RocksDB wait meanwhile.
+const SURVEY_BYTES_MAX: u64 = 16 << 20;
 
 #[derive(Default)]
 struct Buffer {
@@ -32,7 +38,7 @@ struct Buffer {
     /// Being written to RocksDB.
     writing: Option<Arc<PendingWrites>>,
     /// An emptied table for reuse: a new one would have to grow and rehash.
-    spare: Table,
+    spare: ChangedKeys,
 }
 
 impl Buffer {
@@ -45,6 +51,8 @@ impl Buffer {
 struct Shared {
     rocks: RocksEngine,
     buffer: RwLock<Buffer>,
+    /// Of what RocksDB has, for holders of `write_lock`. Others may see those of a write in progress.
+    summaries: RwLock<Summaries>,
     /// Held while writing to RocksDB. Locked before `buffer`.
     write_lock: Mutex<()>,
     /// Why writing to RocksDB failed. All later writes fail with it.
@@ -55,11 +63,14 @@ pub(crate) struct WriteBehindEngine {
     shared: Arc<Shared>,
     /// Writes the buffer at each request.
     writer: Worker<()>,
+    /// At this size of the active table, new writes wait until RocksDB has caught up.
+    bytes_max: usize,
 }
 
 impl WriteBehindEngine {
-    pub(crate) fn new(rocks: RocksEngine) -> Result<Self, StorageError> {
+    pub(crate) fn new(rocks: RocksEngine, options: &StoreOptions) -> Result<Self, StorageError> {
         let shared = Arc::new(Shared {
+            summaries: RwLock::new(rocks.load_summaries(options.thresholds.range_bytes_max)?),
             rocks,
             buffer: RwLock::default(),
             write_lock: Mutex::default(),
@@ -75,18 +86,18 @@ impl WriteBehindEngine {
         };
         let writer =
             Worker::start("store-writer", 1, run).map_err(StorageError::io("cannot start a thread"))?;
-        Ok(Self { shared, writer })
+        Ok(Self { shared, writer, bytes_max: options.pending_bytes_max })
     }
 
     /// Returns `false` if the buffer is full.
     fn try_buffer(&self, changes: &Changes<'_>) -> bool {
         let should_be_written = {
             let mut buffer = self.shared.buffer.write();
-            if buffer.active.is_full() {
+            if buffer.active.bytes >= self.bytes_max {
                 return false;
             }
             buffer.active.add(changes);
-            buffer.active.should_be_written()
+            buffer.active.bytes >= self.bytes_max / WRITE_DIVISOR
         };
         if should_be_written {
             // If a request is waiting already, it will include these changes.
@@ -104,6 +115,17 @@ impl WriteBehindEngine {
     /// RocksDB as it is, without the buffered writes.
     pub(crate) fn rocks(&self) -> &RocksEngine {
         &self.shared.rocks
+    }
+
+    /// See [`for_each_stretch`]. RocksDB must have revision `since`.
+    pub(crate) fn for_each_stretch(
+        &self,
+        bounds: &KeyBounds,
+        reverse: bool,
+        since: Revision,
+        scan: impl FnMut(&KeyBounds) -> Result<bool, ReadFailure>,
+    ) -> Result<(), ReadFailure> {
+        for_each_stretch(&self.shared.summaries, bounds, reverse, since, scan)
     }
 
     /// For how long the oldest write has been waiting for RocksDB. Reads only memory.
@@ -134,7 +156,7 @@ impl Shared {
             pending
         };
         let is_idle = pending.since.is_none() && changes.is_none();
-        let written = if is_idle { Ok(()) } else { self.rocks.write(&pending, changes) };
+        let written = if is_idle { Ok(()) } else { self.rocks.write(&pending, changes, &self.summaries) };
         if let Err(error) = written {
             // The table stays readable, so that no read returns an older value.
             self.failure.get_or_init(|| error.to_string());
@@ -142,7 +164,7 @@ impl Shared {
         }
         self.buffer.write().writing = None;
         if let Some(mut written) = Arc::into_inner(pending) {
-            written.data.clear();
+            written.data.0.clear();
             self.buffer.write().spare = written.data;
         }
         Ok(())
@@ -151,8 +173,14 @@ impl Shared {
 
 impl Engine for WriteBehindEngine {
     fn record(&self, key: &[u8], may_wait: bool) -> Result<Option<Record>, ReadFailure> {
-        let buffered =
-            self.shared.buffer.read().tables().rev().find_map(|table| table.data.get(key)).cloned();
+        let buffered = self
+            .shared
+            .buffer
+            .read()
+            .tables()
+            .rev()
+            .find_map(|table| table.data.get(key))
+            .map(Option::<&_>::cloned);
         buffered.map_or_else(|| self.shared.rocks.record(key, may_wait), Ok)
     }
 
@@ -161,14 +189,41 @@ impl Engine for WriteBehindEngine {
         buffered.map_or_else(|| self.shared.rocks.event(position, may_wait), |event| Ok(Some(event)))
     }
 
+    fn value(&self, position: Position, may_wait: bool) -> Result<Option<Value>, ReadFailure> {
+        let buffered =
+            self.shared.buffer.read().tables().find_map(|table| table.values.get(position)).cloned();
+        buffered.map_or_else(|| self.shared.rocks.value(position, may_wait), |value| Ok(Some(value)))
+    }
+
     fn scan_records(
         &self,
         bounds: &KeyBounds,
         reverse: bool,
+        revisions: RangeInclusive<Revision>,
         visit: VisitRecord<'_>,
     ) -> Result<(), ReadFailure> {
         // The buffer has no order. Writing it early costs less than searching all of it for each scan.
-        self.write_buffered()?.scan_records(bounds, reverse, visit)
+        if !self.shared.buffer.read().tables().all(|table| table.is_after(*revisions.end())) {
+            self.write_buffered()?;
+        }
+        let scan = |stretch: &KeyBounds| self.shared.rocks.scan_records(stretch, reverse, visit);
+        self.for_each_stretch(bounds, reverse, *revisions.start(), scan)
+    }
+
+    fn measure(&self, bounds: &KeyBounds) -> Result<Option<(Size, Revision)>, ReadFailure> {
+        let rocks = self.write_buffered()?;
+        let guard = self.shared.write_lock.lock();
+        self.shared.check()?;
+        let (view, summed) = (rocks.view()?, self.shared.summaries.read().measure(bounds));
+        drop(guard);
+        let (mut size, rest) = summed;
+        for bounds in &rest {
+            view.scan_records(bounds, false, &mut |key, header, value| {
+                size += Size::of(key, header.exists().then(|| value.len()));
+                Ok(true)
+            })?;
+        }
+        Ok(Some((size, view.revision)))
     }
 
     fn scan_events(&self, from: Position, may_wait: bool, visit: VisitEvent<'_>) -> Result<(), ReadFailure> {
@@ -203,6 +258,10 @@ impl Engine for WriteBehindEngine {
             return Ok(true);
         }
         if may_wait {
+            if changes.bulk.is_some() {
+                // Its own flush then has little to do, while scans wait for it.
+                self.flush()?;
+            }
             self.shared.write_buffered(Some((before, changes)))?;
         }
         Ok(may_wait)
@@ -215,9 +274,11 @@ impl Engine for WriteBehindEngine {
         let guard = self.shared.write_lock.lock();
         rocks.clean(&step)?;
         drop(guard);
-        if let CleanupStep::RemoveEvents { below, bytes: RECLAIM_BYTES_MIN.. } = step {
-            rocks.reclaim_events(below);
-        }
+        let CleanupStep::RemoveEvents { below, bytes } = step else { return Ok(()) };
+        let (live, _) = self.shared.summaries.read().measure(&KeyBounds::default());
+        rocks.reclaim(below, bytes, live.bytes)?;
+        let _guard = self.shared.write_lock.lock();
+        self.shared.summaries.write().merge(below);
         Ok(())
     }
 
@@ -234,142 +295,15 @@ impl Engine for WriteBehindEngine {
     }
 
     fn stats(&self) -> Result<EngineStats, StorageError> {
-        // Called once a second, so this also writes the buffer of an idle store.
-        self.write_buffered()?.stats()
+        // Called once a second, so this also writes the buffer of an idle store, and surveys its ranges.
+        let rocks = self.write_buffered()?;
+        let stats = rocks.stats()?;
+        let _guard = self.shared.write_lock.lock();
+        self.shared.check()?;
+        rocks.survey(&self.shared.summaries, SURVEY_BYTES_MAX).map(|()| stats)
     }
 }
 
 #[cfg(test)]
-mod tests {
-    #![allow(clippy::unwrap_used)]
-
-    use std::path::Path;
-    use std::sync::atomic::{AtomicU64, Ordering};
-    use std::time::Instant;
-
-    use bytes::Bytes;
-    use vaultdb_kv::{Key, Revision, Versioned};
-
-    use super::*;
-    use crate::engine::rocksdb::settings;
-    use crate::options::StoreOptions;
-    use crate::types::LogId;
-
-    fn engine(dir: &Path) -> WriteBehindEngine {
-        let options = settings::options(&StoreOptions::default());
-        WriteBehindEngine::new(RocksEngine::create(&options, dir).unwrap()).unwrap()
-    }
-
-    /// Sets one key, or deletes it, at the log index that equals the revision.
-    fn changes<'a>(key: &'a Key, value: Option<&'a Bytes>, revision: Revision) -> Changes<'a> {
-        let data = [(key.clone(), value.map(|value| Versioned::new(value.clone(), revision).into()))]
-            .into_iter()
-            .collect();
-        Changes { data, log_id: LogId { term: 1, index: revision }, revision, ..Changes::default() }
-    }
-
-    /// Reads always find the latest write, also while a full buffer makes the writer wait.
-    #[test]
-    fn no_read_misses_a_write() {
-        const KEYS: u64 = 700;
-        let dir = tempfile::tempdir().unwrap();
-        let engine = engine(&dir.path().join("db"));
-        let keys: Vec<Key> = (0..KEYS).map(|i| Key::new(i.to_be_bytes().to_vec()).unwrap()).collect();
-        let latest = AtomicU64::new(0);
-        std::thread::scope(|scope| {
-            scope.spawn(|| {
-                for revision in 1..=60 * KEYS {
-                    let value = Bytes::from(revision.to_be_bytes().repeat(200));
-                    let value = (revision % 5 != 0).then_some(&value);
-                    let changes = changes(&keys[(revision % KEYS) as usize], value, revision);
-                    engine.write(&Metadata::default(), &changes, true).unwrap();
-                    latest.store(revision, Ordering::Release);
-                }
-            });
-            loop {
-                let written = latest.load(Ordering::Acquire);
-                if written >= KEYS {
-                    let key = &keys[(written % KEYS) as usize];
-                    match engine.record(key.as_bytes(), true).unwrap().and_then(Record::into_versioned) {
-                        Some(found) => {
-                            assert!(found.revision >= written, "{found:?} after {written}")
-                        }
-                        _ => assert!(
-                            written.is_multiple_of(5) || latest.load(Ordering::Acquire) >= written + KEYS,
-                            "{written}"
-                        ),
-                    }
-                }
-                if written == 60 * KEYS {
-                    break;
-                }
-            }
-        });
-        engine.flush().unwrap();
-        let metadata = engine.rocks().load_metadata().unwrap();
-        assert_eq!(metadata.applied.revision, 60 * KEYS);
-        assert!(engine.shared.buffer.read().active.data.is_empty());
-    }
-
-    /// The age counts until RocksDB has the write, also while an earlier table is being written.
-    #[test]
-    fn age_of_the_oldest_write() {
-        let dir = tempfile::tempdir().unwrap();
-        let engine = engine(&dir.path().join("db"));
-        assert_eq!(engine.oldest_write_age(), Duration::ZERO);
-        let (key, value) = (Key::new("k").unwrap(), Bytes::from_static(b"v"));
-        let write = |revision| {
-            assert!(engine
-                .write(&Metadata::default(), &changes(&key, Some(&value), revision), false)
-                .unwrap());
-        };
-        write(1);
-        let first = Instant::now();
-        let guard = engine.shared.write_lock.lock();
-        write(2);
-        let (at_least, age) = (first.elapsed(), engine.oldest_write_age());
-        assert!(age >= at_least, "{age:?}");
-        drop(guard);
-        engine.write_buffered().unwrap();
-        assert_eq!(engine.oldest_write_age(), Duration::ZERO);
-    }
-
-    #[test]
-    fn waiting_for_compactions_leaves_nothing_to_do() {
-        use rocksdb::properties::{
-            COMPACTION_PENDING, NUM_ENTRIES_ACTIVE_MEM_TABLE, NUM_RUNNING_COMPACTIONS,
-        };
-        let dir = tempfile::tempdir().unwrap();
-        let engine = engine(&dir.path().join("db"));
-        let value = Bytes::from(b"v".repeat(1 << 20));
-        for revision in 1..=13 {
-            let key = Key::new(format!("k{}", revision % 3)).unwrap();
-            engine.write(&Metadata::default(), &changes(&key, Some(&value), revision), true).unwrap();
-            if revision < 13 {
-                engine.flush().unwrap();
-            }
-        }
-        let rocks = engine.write_buffered().unwrap();
-        rocks.wait_for_compactions(Duration::from_secs(30)).unwrap();
-        for property in [COMPACTION_PENDING, NUM_ENTRIES_ACTIVE_MEM_TABLE, NUM_RUNNING_COMPACTIONS] {
-            assert_eq!(rocks.property(property).unwrap(), 0, "{property:?}");
-        }
-    }
-
-    /// Metadata is written to RocksDB at once, together with everything that was buffered before.
-    #[test]
-    fn metadata_is_written_with_the_buffer() {
-        let dir = tempfile::tempdir().unwrap();
-        let engine = engine(&dir.path().join("db"));
-        let (key, value) = (Key::new("k").unwrap(), Bytes::from_static(b"v"));
-        engine.write(&Metadata::default(), &changes(&key, Some(&value), 1), true).unwrap();
-        assert_eq!(engine.rocks().record(b"k", true).unwrap(), None, "buffered");
-        let log_id = LogId { term: 1, index: 2 };
-        let membership = Some((log_id, Bytes::from_static(b"m")));
-        let changes = Changes { membership, log_id, revision: 1, ..Changes::default() };
-        assert!(!engine.write(&Metadata::default(), &changes, false).unwrap(), "would have to wait");
-        engine.write(&Metadata::default(), &changes, true).unwrap();
-        assert_ne!(engine.rocks().record(b"k", true).unwrap(), None);
-        assert_eq!(engine.rocks().load_metadata().unwrap().applied.log_id, Some(log_id));
-    }
-}
+#[path = "write_behind_tests.rs"]
+mod tests;

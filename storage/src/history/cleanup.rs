@@ -1,4 +1,5 @@
-//! Removes compacted events and their tombstones. Each node does this by itself, beside the application of entries.
+//! Removes compacted events, their tombstones and the values that they replaced. Each node does this by itself,
+//! beside the application of entries.
 //!
 //! Invariant: no readable event points to a removed one, wherever a crash interrupts this. The next cleanup starts over.
 
@@ -10,17 +11,18 @@ use vaultdb_kv::{failpoint, Revision};
 use super::reader::Reader;
 use crate::engine::interface::CleanupStep;
 use crate::error::ReadFailure;
-use crate::state::record::{Event, Position, Previous};
+use crate::state::record::{Content, Event, Position, Previous, Record};
 
 /// Size of one write to the engine, which other writes wait for.
 const STEP_BYTES_MAX: usize = 1 << 20;
 const STEP_TOMBSTONES_MAX: usize = 256;
+const STEP_VALUES_MAX: usize = 4_096;
 
 /// `below` is at most the reader's compaction revision. `bytes` is the size of the events before it.
 pub(crate) fn remove(reader: &Reader, below: Revision, bytes: u64) -> Result<(), ReadFailure> {
     copy_targets(reader, below)?;
-    reader.intact_from.fetch_max(below, Ordering::SeqCst);
-    remove_tombstones(reader, below)?;
+    reader.shared.intact_from.fetch_max(below, Ordering::SeqCst);
+    remove_leftovers(reader, below)?;
     failpoint::reach("history-half-removed");
     Ok(reader.engine.clean(CleanupStep::RemoveEvents { below, bytes })?)
 }
@@ -33,7 +35,7 @@ fn copy_targets(reader: &Reader, below: Revision) -> Result<(), ReadFailure> {
             let previous =
                 reader.previous(event)?.map_or(Previous::None, |record| Previous::Copy(record.into()));
             let event = Event { previous, ..event.clone() };
-            bytes += event.bytes();
+            bytes += event.inline_bytes();
             rewritten.push(event);
         }
         if bytes >= STEP_BYTES_MAX {
@@ -45,8 +47,9 @@ fn copy_targets(reader: &Reader, below: Revision) -> Result<(), ReadFailure> {
     Ok(reader.engine.clean(CleanupStep::Rewrite(rewritten))?)
 }
 
-fn remove_tombstones(reader: &Reader, below: Revision) -> Result<(), ReadFailure> {
-    let mut deleted = Vec::new();
+/// Removes the tombstones of the events before `below`, and the values that those events replaced.
+fn remove_leftovers(reader: &Reader, below: Revision) -> Result<(), ReadFailure> {
+    let (mut deleted, mut values) = (Vec::new(), Vec::new());
     reader.engine.scan_events(Position::first_of(0), true, &mut |event| {
         if event.position().revision >= below {
             return Ok(false);
@@ -57,7 +60,16 @@ fn remove_tombstones(reader: &Reader, below: Revision) -> Result<(), ReadFailure
         if deleted.len() >= STEP_TOMBSTONES_MAX {
             reader.engine.clean(CleanupStep::RemoveTombstones(take(&mut deleted)))?;
         }
+        if let Previous::Copy(replaced) = &event.previous {
+            if let Record { header, value: Content::Apart { bytes } } = **replaced {
+                values.push((header.position, bytes));
+            }
+        }
+        if values.len() >= STEP_VALUES_MAX {
+            reader.engine.clean(CleanupStep::RemoveValues(take(&mut values)))?;
+        }
         Ok(true)
     })?;
+    reader.engine.clean(CleanupStep::RemoveValues(values))?;
     Ok(reader.engine.clean(CleanupStep::RemoveTombstones(deleted))?)
 }

@@ -3,6 +3,11 @@
 //! Nothing here locks out writes or needs a snapshot of the engine: what a later write has changed is found through its event.
 
 pub(crate) mod cleanup;
+pub(crate) mod diff;
 pub(crate) mod events;
+mod page_counts;
+pub(crate) mod pins;
+pub(crate) mod progress;
 pub(crate) mod range;
 pub(crate) mod reader;
+pub(crate) mod stored_key;

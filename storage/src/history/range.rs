@@ -1,31 +1,18 @@
-//! Reads sets of keys at a revision, and their differences between two.
-
-use std::num::NonZeroUsize;
+//! Reads and counts sets of keys at a revision.
 
 use bytes::Bytes;
-use lru::LruCache;
-use parking_lot::Mutex;
-use vaultdb_kv::limits::{KEY_BYTES_MAX, LIST_BYTES_MAX};
 use vaultdb_kv::transaction::{Detail, Found, Get, Item, ReadPoint, SortBy};
-use vaultdb_kv::{Difference, KeyBounds, KeySet, Refusal, Revision, Versioned};
+use vaultdb_kv::{KeyBounds, KeySet, Refusal, Revision};
 
 use super::reader::Reader;
 use crate::engine::key_layout::copy_key;
 use crate::error::ReadFailure;
-use crate::state::record::{Header, Position, Record};
+use crate::state::record::{Header, Position};
 
 /// Memory of an item besides its key and value.
 const ITEM_OVERHEAD_BYTES: usize = 128;
-const COUNTS_MAX: NonZeroUsize = NonZeroUsize::new(256).expect("not zero");
-
-/// The number of keys after each recent page. Without it, every page of a long list would count all that follow.
-pub(crate) struct Counts(Mutex<LruCache<(ReadPoint, KeyBounds), u64>>);
-
-impl Default for Counts {
-    fn default() -> Self {
-        Self(Mutex::new(LruCache::new(COUNTS_MAX)))
-    }
-}
+/// Reading this many events is cheap, however few keys a scan would pass in their place.
+pub(super) const CHEAP_EVENTS: u64 = 1_000;
 
 pub(crate) fn item_bytes((key, found): &Item) -> usize {
     ITEM_OVERHEAD_BYTES + key.as_bytes().len() + found.value.len()
@@ -34,35 +21,79 @@ pub(crate) fn item_bytes((key, found): &Item) -> usize {
 /// Fails if the items would take more than `bytes_max`.
 pub(crate) fn get(
     reader: &Reader,
-    counts: &Counts,
     get: &Get,
     point: ReadPoint,
     bytes_max: usize,
 ) -> Result<Found, ReadFailure> {
+    if let (KeySet::Range(bounds), Detail::CountOnly) = (&get.keys, get.detail) {
+        return Ok(Found { count: count(reader, bounds, point)?, ..Found::default() });
+    }
     let by_key = get.sort_by == SortBy::Key;
-    let paged = match &get.keys {
-        KeySet::Range(bounds) if by_key && !get.descending => Some(bounds),
-        _ => None,
-    };
-    let known = paged.and_then(|bounds| counts.0.lock().get(&(point, bounds.clone())).copied());
     let mut selection = Selection::new(get, bytes_max);
-    reader.scan(&get.keys, point, by_key && get.descending, &mut |key, header, value| {
+    reader.scan_records(&get.keys, point, by_key && get.descending, &mut |key, header, value| {
         selection.offer(header, || {
             let needs_value = get.detail == Detail::Values || get.sort_by == SortBy::Value;
-            let value = if needs_value { Bytes::copy_from_slice(value) } else { Bytes::new() };
+            let value = if needs_value { reader.value(header, value)? } else { Bytes::new() };
             Ok((copy_key(key)?, header.with_value(value)))
         })?;
-        Ok(!(selection.found.more && known.is_some()))
+        Ok(!(by_key && selection.found.more))
     })?;
     let count_at_last = selection.count_at_last;
     let mut found = selection.finish();
-    found.count = known.unwrap_or(found.count);
-    if let (Some(bounds), Some((last, _)), true) = (paged, found.items.last(), found.more) {
-        if bounds.upper.as_ref().is_none_or(|upper| upper.len() <= KEY_BYTES_MAX) {
-            counts.0.lock().put((point, bounds.after(last)), found.count - count_at_last);
+    if let (KeySet::Range(bounds), true) = (&get.keys, by_key && found.more) {
+        found.count = count(reader, bounds, point)?;
+        if let (Some((last, _)), false) = (found.items.last(), get.descending) {
+            reader.shared.counts.put(bounds.after(last), point, found.count - count_at_last);
         }
     }
     Ok(found)
+}
+
+/// The number of keys at `point`.
+pub(crate) fn count(reader: &Reader, bounds: &KeyBounds, point: ReadPoint) -> Result<u64, ReadFailure> {
+    reader.check_may_wait()?;
+    if let Some(known) = reader.shared.counts.get(bounds, point) {
+        return Ok(known);
+    }
+    if let Some((size, revision)) = reader.engine.measure(bounds)? {
+        if let Some(count) = count_back(reader, bounds, size.keys, revision, point)? {
+            return Ok(count);
+        }
+    }
+    let mut count = 0;
+    reader.scan_records(&KeySet::Range(bounds.clone()), point, false, &mut |_, _, _| {
+        count += 1;
+        Ok(true)
+    })?;
+    Ok(count)
+}
+
+/// Corrects the number of keys at `revision` by the events since `point`. `None` if a scan of the keys would be shorter.
+fn count_back(
+    reader: &Reader,
+    bounds: &KeyBounds,
+    keys: u64,
+    revision: Revision,
+    point: ReadPoint,
+) -> Result<Option<u64>, ReadFailure> {
+    let (mut created, mut deleted, mut others_left) = (0, 0, keys + CHEAP_EVENTS);
+    if revision > point.revision {
+        reader.engine.scan_events(Position::after(point), true, &mut |event| {
+            reader.advance()?;
+            if event.position().revision > revision {
+                return Ok(false);
+            }
+            // A scan would have to look up the other two kinds.
+            match bounds.contains(event.key.as_bytes()).then_some(event.record.header.version) {
+                Some(0) => deleted += 1,
+                Some(1) => created += 1,
+                Some(_) | None => others_left -= 1,
+            }
+            Ok(others_left > 0)
+        })?;
+    }
+    reader.check_intact(point.revision)?;
+    Ok((others_left > 0).then(|| keys + deleted - created))
 }
 
 /// Filters, sorts and limits the keys of a [`Get`].
@@ -134,37 +165,4 @@ impl<'g> Selection<'g> {
         }
         self.found
     }
-}
-
-/// One page of the keys whose values differ, in ascending order, and whether there are more.
-pub(crate) fn diff(
-    reader: &Reader,
-    keys: &KeySet,
-    [from, to]: [Revision; 2],
-    items_max: usize,
-) -> Result<(Vec<Difference>, bool), ReadFailure> {
-    let (mut differences, mut bytes, mut more) = (Vec::new(), 0, false);
-    reader.scan_current(keys, false, &mut |key, header, value| {
-        if header.position.revision <= from.min(to) {
-            return Ok(true);
-        }
-        let at = |revision: Revision| -> Result<Option<Versioned>, ReadFailure> {
-            let record = match header.position.revision <= revision {
-                true => Some(Record { header, value: Bytes::copy_from_slice(value) }),
-                false => reader.record_before(header.position, Position::first_of(revision + 1))?,
-            };
-            Ok(record.and_then(Record::into_versioned))
-        };
-        let (before, after) = (at(from)?, at(to)?);
-        let values = [&before, &after].map(|found| found.as_ref().map(|found| &found.value));
-        if values[0] != values[1] {
-            bytes += key.len() + values.into_iter().flatten().map(Bytes::len).sum::<usize>();
-            more = !differences.is_empty() && (differences.len() >= items_max || bytes > LIST_BYTES_MAX);
-            if !more {
-                differences.push(Difference { key: copy_key(key)?, before, after });
-            }
-        }
-        Ok(!more)
-    })?;
-    reader.check_intact(from.min(to)).map(|()| (differences, more))
 }

@@ -2,111 +2,150 @@
 //!
 //! Invariant: a read that overlaps the removal of the history it needs fails; it never returns a part.
 
+use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::Arc;
-use std::time::Instant;
 
 use vaultdb_kv::transaction::ReadPoint;
-use vaultdb_kv::{HistorySpan, KeySet, Refusal, Revision};
+use vaultdb_kv::{HistorySpan, KeySet, Refusal, Revision, Value, Versioned};
 
+use super::page_counts::PageCounts;
+use super::progress::ScanProgress;
 use crate::engine::interface::VisitRecord;
 use crate::engine::EngineHandle;
 use crate::error::ReadFailure;
-use crate::state::record::{Event, Position, Previous, Record};
+use crate::state::record::{Content, Event, Header, Position, Previous, Record};
 
 /// Changes of one key that are followed back on a thread that must not wait.
 const QUICK_STEPS_MAX: u64 = 16;
 /// Scanning this many events costs about as much as looking up one.
 const EVENTS_PER_STEP: u64 = 32;
-/// Keys that a scan passes between two looks at the clock.
-const KEYS_PER_CHECK: u64 = 256;
+
+/// Shared by all readers of one engine.
+pub(crate) struct ReaderState {
+    /// The cleanup has touched nothing from this revision on. It trails the compaction revision, so that reads in progress finish.
+    pub(crate) intact_from: AtomicU64,
+    pub(crate) counts: PageCounts,
+}
 
 /// An engine that has at least the revisions of `span`.
 #[derive(Clone)]
 pub(crate) struct Reader {
     pub(crate) engine: EngineHandle,
     pub(crate) span: HistorySpan,
-    /// The cleanup has touched nothing from this revision on. It trails the compaction revision, so that reads in progress finish.
-    pub(crate) intact_from: Arc<AtomicU64>,
+    pub(crate) shared: Arc<ReaderState>,
     pub(crate) may_wait: bool,
-    /// Ends scans. `None` while entries are applied: their result must be the same on every node.
-    pub(crate) deadline: Option<Instant>,
+    /// Can end scans. `None` while entries are applied: their result must be the same on every node.
+    pub(crate) progress: Option<Arc<ScanProgress>>,
 }
 
 impl Reader {
     /// Call it after reading the state at `revision`, or its events.
     pub(crate) fn check_intact(&self, revision: Revision) -> Result<(), ReadFailure> {
-        match revision < self.intact_from.load(Ordering::SeqCst) {
+        match revision < self.shared.intact_from.load(Ordering::SeqCst) {
             true => Err(self.compacted()),
             false => Ok(()),
         }
     }
 
     fn compacted(&self) -> ReadFailure {
-        Refusal::Compacted { oldest: self.span.oldest.max(self.intact_from.load(Ordering::SeqCst)) }.into()
+        Refusal::Compacted { oldest: self.span.oldest.max(self.shared.intact_from.load(Ordering::SeqCst)) }
+            .into()
     }
 
     pub(crate) fn check_may_wait(&self) -> Result<(), ReadFailure> {
         self.may_wait.then_some(()).ok_or(ReadFailure::NeedsDisk)
     }
 
+    /// Call it for each step of a read whose length has no limit.
+    pub(crate) fn advance(&self) -> Result<(), ReadFailure> {
+        self.progress.as_ref().map_or(Ok(()), |progress| progress.advance())
+    }
+
     /// Visits the keys that existed at `point`, in order.
-    pub(crate) fn scan(
+    pub(crate) fn scan_records(
         &self,
         keys: &KeySet,
         point: ReadPoint,
         reverse: bool,
         visit: VisitRecord<'_>,
     ) -> Result<(), ReadFailure> {
-        let end = Position { revision: point.revision + 1, index: point.changes };
-        self.scan_current(keys, reverse, &mut |key, header, value| {
+        let end = Position::after(point);
+        let revisions = point.revision..=point.revision + u64::from(point.changes > 0);
+        self.scan_latest(keys, reverse, revisions, &mut |key, header, value| {
             if header.position < end {
                 return Ok(!header.exists() || visit(key, header, value)?);
             }
             match self.record_before(header.position, end)? {
-                Some(Record { header, value }) if header.exists() => visit(key, header, &value),
+                Some(Record { header, value }) if header.exists() => visit(key, header, value.borrowed()),
                 _ => Ok(true),
             }
         })?;
         self.check_intact(point.revision)
     }
 
-    /// Visits the latest records, tombstones included.
-    pub(crate) fn scan_current(
+    /// Visits recent records, tombstones included, from which those at these `revisions` can be found.
+    pub(crate) fn scan_latest(
         &self,
         keys: &KeySet,
         reverse: bool,
+        revisions: RangeInclusive<Revision>,
         visit: VisitRecord<'_>,
     ) -> Result<(), ReadFailure> {
         match keys {
             KeySet::One(key) => match self.engine.record(key.as_bytes(), self.may_wait)? {
-                Some(Record { header, value }) => visit(key.as_bytes(), header, &value).map(drop),
+                Some(Record { header, value }) => visit(key.as_bytes(), header, value.borrowed()).map(drop),
                 None => Ok(()),
             },
             KeySet::Range(bounds) => {
                 self.check_may_wait()?;
-                let mut passed = 0;
-                self.engine.scan_records(bounds, reverse, &mut |key, header, value| {
-                    passed += 1;
-                    if passed % KEYS_PER_CHECK == 0 && self.deadline.is_some_and(|end| Instant::now() >= end)
-                    {
-                        return Err(ReadFailure::TimedOut);
-                    }
+                self.engine.scan_records(bounds, reverse, revisions, &mut |key, header, value| {
+                    self.advance()?;
                     visit(key, header, value)
                 })
             }
         }
     }
 
+    pub(crate) fn value(&self, header: Header, content: Content<&[u8]>) -> Result<Value, ReadFailure> {
+        match content {
+            Content::Inline(value) => Ok(Value::copy_from_slice(value)),
+            Content::Apart { .. } => self.value_apart(header.position),
+        }
+    }
+
+    pub(crate) fn value_apart(&self, position: Position) -> Result<Value, ReadFailure> {
+        self.engine.value(position, self.may_wait)?.ok_or_else(|| self.compacted())
+    }
+
+    /// With its value. `None` for a tombstone.
+    pub(crate) fn load(&self, Record { header, value }: Record) -> Result<Option<Versioned>, ReadFailure> {
+        let value = match value {
+            Content::Inline(value) => value,
+            apart => self.value(header, apart.borrowed())?,
+        };
+        Ok(header.exists().then(|| header.with_value(value)))
+    }
+
+    /// The key as it was before an event.
+    pub(crate) fn load_previous(&self, event: &Event) -> Result<Option<Versioned>, ReadFailure> {
+        self.previous(event)?.map_or(Ok(None), |record| self.load(record))
+    }
+
+    /// The record that a key had at a revision, given the position of one of its later changes.
+    pub(crate) fn record_at(
+        &self,
+        change: Position,
+        revision: Revision,
+    ) -> Result<Option<Record>, ReadFailure> {
+        self.record_before(change, Position::first_of(revision + 1))
+    }
+
     /// The record that a key had before `end`, given the position of one of its changes from `end` on.
     ///
     /// Follows the key's changes back. A key that changes all the time has millions, but then its first one after `end` is near.
     /// So a scan from `end` takes turns with the walk, and whichever is shorter decides the cost.
-    pub(crate) fn record_before(
-        &self,
-        change: Position,
-        end: Position,
-    ) -> Result<Option<Record>, ReadFailure> {
+    fn record_before(&self, change: Position, end: Position) -> Result<Option<Record>, ReadFailure> {
         let (mut event, mut unscanned, mut steps) = (self.event(change)?, end, QUICK_STEPS_MAX);
         loop {
             for _ in 0..steps {
@@ -147,7 +186,7 @@ impl Reader {
         }
     }
 
-    fn event(&self, position: Position) -> Result<Event, ReadFailure> {
+    pub(crate) fn event(&self, position: Position) -> Result<Event, ReadFailure> {
         self.engine.event(position, self.may_wait)?.ok_or_else(|| self.compacted())
     }
 }

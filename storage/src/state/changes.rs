@@ -1,19 +1,21 @@
 //! The metadata of the replicated state, and the changes that a batch of entries makes in one atomic write.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use hashbrown::HashMap;
+use hashbrown::hash_map::{Entry, HashMap};
 use serde::{Deserialize, Serialize};
-use vaultdb_kv::{Key, MemberAddr, NodeId, Revision, Tokens};
+use vaultdb_kv::{Key, KeySet, MemberAddr, NodeId, Revision, Tokens, Value};
 
 use super::idempotency::{IdempotencyChanges, IdempotencyRecords};
 use super::leases::LeaseChanges;
-use super::record::{Event, HistoryState, Record};
+use super::record::{Content, Event, HistoryState, Position, Record};
 use super::state_hash::{Checkpoint, StateHash};
 use super::term_history::TermHistory;
 use super::timeline::Timeline;
+use crate::durable_fs::OwnedDir;
 use crate::types::{AppliedState, LogId};
 
 /// Where nodes serve etcd clients, by their names.
@@ -49,13 +51,76 @@ pub(crate) struct Metadata {
     pub(crate) timeline: Arc<Timeline>,
 }
 
+/// What became of one key.
+#[derive(Debug, Clone)]
+pub(crate) struct Change {
+    /// `None` if the key was deleted in a cluster without a history.
+    pub(crate) record: Option<Record>,
+    /// The size of its value before; `None` if it did not exist. Only known in a cluster with a history.
+    pub(crate) replaced_bytes: Option<usize>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct ChangedKeys(pub(crate) HashMap<Key, Change>);
+
+impl ChangedKeys {
+    /// Adds a change that follows those that are here.
+    pub(crate) fn add(&mut self, key: Key, change: Change) {
+        match self.0.entry(key) {
+            Entry::Occupied(earlier) => earlier.into_mut().record = change.record,
+            Entry::Vacant(place) => drop(place.insert(change)),
+        }
+    }
+
+    pub(crate) fn get(&self, key: &[u8]) -> Option<Option<&Record>> {
+        self.0.get(key).map(|change| change.record.as_ref())
+    }
+}
+
+/// Values that are stored apart, in the order of their positions.
+#[derive(Debug, Default)]
+pub(crate) struct Values(pub(crate) Vec<(Position, Value)>);
+
+impl Values {
+    pub(crate) fn get(&self, position: Position) -> Option<&Value> {
+        let index = self.0.binary_search_by_key(&position, |(position, _)| *position).ok()?;
+        Some(&self.0[index].1)
+    }
+
+    /// `None` removes the value.
+    pub(crate) fn set(&mut self, position: Position, value: Option<Value>) {
+        let start = self.0.partition_point(|(known, _)| *known < position);
+        let end = start + usize::from(self.0.get(start).is_some_and(|(known, _)| *known == position));
+        self.0.splice(start..end, value.map(|value| (position, value)));
+    }
+
+    /// The value of a record of the same batch.
+    pub(crate) fn of<'v>(&'v self, record: &'v Record) -> &'v Value {
+        match &record.value {
+            Content::Inline(value) => value,
+            Content::Apart { .. } => self.get(record.header.position).expect("it is written with its record"),
+        }
+    }
+}
+
+/// The records, events and values of a large transaction, in table files that RocksDB can take over.
+#[derive(Debug)]
+pub(crate) struct BulkFiles {
+    pub(crate) dir: OwnedDir,
+    pub(crate) paths: Vec<PathBuf>,
+    /// Single keys that were written, and ranges that were deleted.
+    pub(crate) changed: Vec<KeySet>,
+}
+
 /// The outcome of a batch of entries, written atomically.
 #[derive(Debug, Default)]
 pub(crate) struct Changes<'a> {
-    /// The final record of each changed key; `None` if it was deleted in a cluster without a history.
-    pub(crate) data: HashMap<Key, Option<Record>>,
+    pub(crate) data: ChangedKeys,
     /// In order.
     pub(crate) events: Arc<[Event]>,
+    pub(crate) values: Values,
+    /// In place of the three fields above.
+    pub(crate) bulk: Option<BulkFiles>,
     pub(crate) leases: LeaseChanges,
     pub(crate) history: Option<HistoryState>,
     pub(crate) log_id: LogId,
@@ -80,9 +145,10 @@ pub(crate) struct Changes<'a> {
 }
 
 impl Changes<'_> {
-    /// Whether only keys, their history, leases and the applied log id change.
+    /// Whether only keys, their history, leases and the applied log id change, and all of that is in memory.
     pub(crate) fn is_data_only(&self, before: &Metadata) -> bool {
-        self.membership.is_none()
+        self.bulk.is_none()
+            && self.membership.is_none()
             && self.version.is_none()
             && self.registered.is_empty()
             && self.terms.is_empty()

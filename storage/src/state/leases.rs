@@ -87,7 +87,7 @@ impl Leases {
         }
     }
 
-    pub(crate) fn apply(&mut self, changes: &LeaseChanges) {
+    pub(crate) fn replace_leases(&mut self, changes: &LeaseChanges) {
         for (id, lease) in &changes.leases {
             if let Some(old) = self.by_id.remove(id) {
                 self.stamps.remove(&old.stamp());
@@ -96,7 +96,10 @@ impl Leases {
                 self.insert(lease.clone());
             }
         }
-        for (attachment @ (id, key), exists) in &changes.keys {
+    }
+
+    pub(crate) fn move_keys<'c>(&mut self, keys: impl IntoIterator<Item = (&'c Attachment, &'c bool)>) {
+        for (attachment @ (id, key), exists) in keys {
             if *exists {
                 self.attach(*id, key);
             } else if self.keys.remove(attachment) {

@@ -4,6 +4,7 @@ pub(crate) mod changes;
 pub(crate) mod idempotency;
 pub(crate) mod leases;
 pub(crate) mod record;
+pub(crate) mod size;
 pub(crate) mod state_hash;
 pub(crate) mod term_history;
 pub(crate) mod timeline;

@@ -1,8 +1,11 @@
 //! The records of keys and of their history (ADR 18).
 //!
 //! Each key has a [`Record`] with its current state. Each change has an [`Event`] with the new record and a way to the previous one.
+//! A large value is stored once, apart from both, under the position of its change (ADR 26).
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use vaultdb_kv::transaction::ReadPoint;
 use vaultdb_kv::{Key, LeaseId, ListItem, Revision, Value, Versioned};
 
 /// What an event takes on disk besides keys and values, roughly.
@@ -18,6 +21,11 @@ pub(crate) struct Position {
 impl Position {
     pub(crate) fn first_of(revision: Revision) -> Self {
         Self { revision, index: 0 }
+    }
+
+    /// Of the first change that the state at `point` does not have.
+    pub(crate) fn after(point: ReadPoint) -> Self {
+        Self { revision: point.revision + 1, index: point.changes }
     }
 }
 
@@ -53,23 +61,126 @@ impl Header {
     }
 }
 
+/// For a key that has no history.
+impl From<&Versioned> for Header {
+    fn from(&Versioned { revision, created, version, lease, .. }: &Versioned) -> Self {
+        Self { position: Position::first_of(revision), created, version, lease }
+    }
+}
+
+/// What a record has of its value.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Content<V = Value> {
+    Inline(V),
+    /// The value is stored under the position in the header.
+    Apart {
+        bytes: u32,
+    },
+}
+
+impl<V: AsRef<[u8]>> Content<V> {
+    /// Of the value.
+    pub(crate) fn len(&self) -> usize {
+        match self {
+            Content::Inline(value) => value.as_ref().len(),
+            Content::Apart { bytes } => *bytes as usize,
+        }
+    }
+
+    pub(crate) fn inline_len(&self) -> usize {
+        match self {
+            Content::Inline(value) => value.as_ref().len(),
+            Content::Apart { .. } => 0,
+        }
+    }
+
+    pub(crate) fn borrowed(&self) -> Content<&[u8]> {
+        match self {
+            Content::Inline(value) => Content::Inline(value.as_ref()),
+            Content::Apart { bytes } => Content::Apart { bytes: *bytes },
+        }
+    }
+
+    pub(crate) fn copied(&self) -> Content {
+        match self {
+            Content::Inline(value) => Content::Inline(Bytes::copy_from_slice(value.as_ref())),
+            Content::Apart { bytes } => Content::Apart { bytes: *bytes },
+        }
+    }
+}
+
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "EncodedRecord", into = "EncodedRecord")]
 pub(crate) struct Record {
     pub(crate) header: Header,
-    pub(crate) value: Value,
+    pub(crate) value: Content,
 }
 
 impl Record {
     /// `None` for a tombstone.
-    pub(crate) fn into_versioned(self) -> Option<Versioned> {
-        self.header.exists().then(|| self.header.with_value(self.value))
+    pub(crate) fn value_bytes(&self) -> Option<usize> {
+        self.header.exists().then(|| self.value.len())
     }
 }
 
 /// For a key that has no history.
 impl From<Versioned> for Record {
-    fn from(Versioned { value, revision, created, version, lease }: Versioned) -> Self {
-        Self { header: Header { position: Position::first_of(revision), created, version, lease }, value }
+    fn from(found: Versioned) -> Self {
+        Self { header: Header::from(&found), value: Content::Inline(found.value) }
+    }
+}
+
+/// A record in an event.
+#[derive(Serialize, Deserialize)]
+struct EncodedRecord(Position, Revision, u64, LeaseAndValue);
+
+/// postcard encodes the first two variants like `(Option<LeaseId>, Value)`, which is what cluster version 2 has.
+#[derive(Serialize, Deserialize)]
+enum LeaseAndValue {
+    Inline(Value),
+    Leased(LeaseId, Value),
+    Apart(Option<LeaseId>, u32),
+}
+
+impl From<Record> for EncodedRecord {
+    fn from(Record { header: Header { position, created, version, lease }, value }: Record) -> Self {
+        let rest = match (lease, value) {
+            (None, Content::Inline(value)) => LeaseAndValue::Inline(value),
+            (Some(id), Content::Inline(value)) => LeaseAndValue::Leased(id, value),
+            (lease, Content::Apart { bytes }) => LeaseAndValue::Apart(lease, bytes),
+        };
+        Self(position, created, version, rest)
+    }
+}
+
+impl From<EncodedRecord> for Record {
+    fn from(EncodedRecord(position, created, version, rest): EncodedRecord) -> Self {
+        let (lease, value) = match rest {
+            LeaseAndValue::Inline(value) => (None, Content::Inline(value)),
+            LeaseAndValue::Leased(id, value) => (Some(id), Content::Inline(value)),
+            LeaseAndValue::Apart(lease, bytes) => (lease, Content::Apart { bytes }),
+        };
+        Self { header: Header { position, created, version, lease }, value }
+    }
+}
+
+/// What a write needs of the record that it replaces.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Stub {
+    pub(crate) header: Header,
+    pub(crate) value_bytes: u32,
+    pub(crate) is_apart: bool,
+}
+
+impl Stub {
+    pub(crate) fn new(header: Header, value: Content<&[u8]>) -> Self {
+        Self { header, value_bytes: value.len() as u32, is_apart: matches!(value, Content::Apart { .. }) }
+    }
+}
+
+impl From<&Record> for Stub {
+    fn from(record: &Record) -> Self {
+        Self::new(record.header, record.value.borrowed())
     }
 }
 
@@ -79,7 +190,7 @@ pub(crate) enum Previous {
     None,
     /// That of another event. Saves reading and writing the old value.
     At(Position),
-    /// A copy, because its own event has been compacted.
+    /// A copy, because its own event has been compacted or its value is apart. That value is removed with this event.
     Copy(Box<Record>),
 }
 
@@ -98,9 +209,15 @@ impl Event {
         self.record.header.position
     }
 
+    /// With its own value, wherever that is.
     pub(crate) fn bytes(&self) -> usize {
-        let copied = if let Previous::Copy(previous) = &self.previous { previous.value.len() } else { 0 };
-        EVENT_OVERHEAD_BYTES + self.key.as_bytes().len() + self.record.value.len() + copied
+        self.inline_bytes() - self.record.value.inline_len() + self.record.value.len()
+    }
+
+    /// Without values that are apart.
+    pub(crate) fn inline_bytes(&self) -> usize {
+        let copied = if let Previous::Copy(old) = &self.previous { old.value.inline_len() } else { 0 };
+        EVENT_OVERHEAD_BYTES + self.key.as_bytes().len() + self.record.value.inline_len() + copied
     }
 }
 

@@ -66,16 +66,14 @@ impl StateHash {
         }
     }
 
-    /// Those of the entry that was added last, which had this result.
-    pub(crate) fn add_events(&mut self, events: &[Event], result: &ApplyResult) {
-        for Event { key, record, .. } in events {
-            let Header { created, version, lease, .. } = record.header;
-            self.add_numbers([created, version, lease.map_or(0, |id| id.get().cast_unsigned())]);
-            // The entry has these keys and values, unless they follow from the state.
-            if matches!(result, ApplyResult::Txn(_) | ApplyResult::Revoked { .. } | ApplyResult::None) {
-                self.add(key.as_bytes());
-                self.add(&record.value);
-            }
+    /// One of the entry that was added last, which had this result.
+    pub(crate) fn add_event(&mut self, event: &Event, value: &[u8], result: &ApplyResult) {
+        let Header { created, version, lease, .. } = event.record.header;
+        self.add_numbers([created, version, lease.map_or(0, |id| id.get().cast_unsigned())]);
+        // The entry has these keys and values, unless they follow from the state.
+        if matches!(result, ApplyResult::Txn(_) | ApplyResult::Revoked { .. } | ApplyResult::None) {
+            self.add(event.key.as_bytes());
+            self.add(value);
         }
     }
 

@@ -10,6 +10,7 @@ use vaultdb_kv::{
 };
 
 use super::key_writes::KeyWrites;
+use super::large_txn;
 use super::lease_writes::LeaseWrites;
 use crate::error::{ReadFailure, StorageError};
 use crate::state::changes::{Changes, Metadata, Registration};
@@ -40,7 +41,9 @@ pub(super) fn evaluate<'e>(
     let mut previous = before.applied.log_id;
     let bytes_max = evaluation.keys.written_bytes() + EVENT_BYTES_MAX;
     for (log_id, op) in entries {
-        if evaluation.keys.written_bytes() >= bytes_max {
+        let may_be_large = || matches!(op, Op::Command(command) if large_txn::may_be_large(command));
+        let is_full = evaluation.keys.written_bytes() >= bytes_max || evaluation.changes.bulk.is_some();
+        if is_full || (!answers.is_empty() && may_be_large()) {
             break;
         }
         if previous.is_some_and(|previous| log_id.index <= previous.index || log_id.term < previous.term) {
@@ -56,12 +59,18 @@ pub(super) fn evaluate<'e>(
         }
         let first_event = evaluation.keys.events.len();
         let answer = evaluation.apply(op)?;
-        let Changes { version, idempotency, hash, checkpoints, .. } = &mut evaluation.changes;
-        hash.add_entry(*log_id, op, &answer, evaluation.keys.revision, idempotency.clock.elapsed_ms);
-        hash.add_events(&evaluation.keys.events[first_event..], &answer.result);
+        let (keys, Changes { idempotency, hash, checkpoints, bulk, .. }) =
+            (&mut evaluation.keys, &mut evaluation.changes);
+        hash.add_entry(*log_id, op, &answer, keys.revision, idempotency.clock.elapsed_ms);
+        for event in &keys.events[first_event..] {
+            hash.add_event(event, keys.draft.values.of(&event.record), &answer.result);
+        }
+        if !keys.postponed.is_empty() {
+            let add_to_hash = |event: &_, value: &_| hash.add_event(event, value, &answer.result);
+            *bulk = Some(large_txn::write_postponed(keys, add_to_hash)?);
+        }
         if Checkpoints::is_due(log_id.index) {
-            let version = version.unwrap_or(before.applied.version);
-            checkpoints.push(Checkpoint { index: log_id.index, version, hash: *hash });
+            checkpoints.push(Checkpoint { index: log_id.index, version: keys.version, hash: *hash });
         }
         answers.push(answer);
     }
@@ -144,10 +153,10 @@ impl<'b, 'e> Evaluation<'b, 'e> {
     }
 
     fn raise_version(&mut self, to: u32) -> Result<(), ReadFailure> {
-        let from = self.changes.version.unwrap_or(self.before.applied.version);
+        let from = self.keys.version;
         // An earlier leader may have proposed the same.
         if to > from {
-            self.changes.version = Some(to);
+            (self.changes.version, self.keys.version) = (Some(to), to);
         }
         if from == version::UNSET && to >= version::HASH_RESTART {
             self.changes.hash = StateHash::default();
@@ -162,7 +171,7 @@ impl<'b, 'e> Evaluation<'b, 'e> {
         let Some(history) = &mut self.keys.history else { return };
         // No event tells the time of the revision at which the history of an upgraded store begins.
         let lacks_origin = history.time_ms == 0 && history.compacted > 0;
-        if self.changes.version.unwrap_or(self.before.applied.version) < version::CLOCK_JUMPS {
+        if self.keys.version < version::CLOCK_JUMPS {
             history.time_ms = history.time_ms.max(reading_ms);
         } else {
             let timeline = self.changes.timeline.as_ref().unwrap_or(&self.before.timeline);

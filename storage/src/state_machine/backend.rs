@@ -27,7 +27,7 @@ const SNAPSHOTS_DIR: &str = "snapshots";
 const MEMORY_FILE: &str = "memory-snapshot";
 
 pub(super) enum Backend {
-    Disk { generations: Generations, snapshots: SnapshotDir },
+    Disk { generations: Generations, snapshots: SnapshotDir, options: Box<StoreOptions> },
     Memory { snapshot: Mutex<Option<Snapshot>> },
 }
 
@@ -43,14 +43,14 @@ impl Backend {
         options: &StoreOptions,
     ) -> Result<(Self, EngineHandle, Metadata), StorageError> {
         durable_fs::create_dir(data_dir)?;
-        let versions = options.versions;
-        let options = Arc::new(settings::options(options));
-        let (generations, engine) = Generations::open(data_dir.join(ENGINE_DIR), options.clone())?;
+        let engine_options = Arc::new(settings::options(options));
+        let (generations, engine) = Generations::open(data_dir.join(ENGINE_DIR), engine_options.clone())?;
         let metadata = engine.load_metadata()?;
-        StorageError::check_cluster_version(metadata.applied.version, versions)?;
-        let snapshots = SnapshotDir::open(data_dir.join(SNAPSHOTS_DIR), options, metadata.applied.log_id)?;
-        let engine = EngineHandle::Disk(Arc::new(WriteBehindEngine::new(engine)?));
-        Ok((Self::Disk { generations, snapshots }, engine, metadata))
+        StorageError::check_cluster_version(metadata.applied.version, options.versions)?;
+        let snapshots =
+            SnapshotDir::open(data_dir.join(SNAPSHOTS_DIR), engine_options, metadata.applied.log_id)?;
+        let engine = EngineHandle::Disk(Arc::new(WriteBehindEngine::new(engine, options)?));
+        Ok((Self::Disk { generations, snapshots, options: options.clone().into() }, engine, metadata))
     }
 
     pub(super) fn in_memory() -> (Self, EngineHandle) {
@@ -100,11 +100,11 @@ impl Backend {
     /// Creates an engine with the state of a snapshot. On disk it replaces the data of the current engine.
     pub(super) fn install(&self, snapshot: &Snapshot) -> Result<EngineHandle, StorageError> {
         match (self, &*snapshot.source) {
-            (Backend::Disk { generations, .. }, Source::Directory(dir)) => {
+            (Backend::Disk { generations, options, .. }, Source::Directory(dir)) => {
                 let SnapshotMeta { applied, files, .. } = snapshot.meta();
                 let names: Vec<&str> = files.iter().map(|file| file.name.as_str()).collect();
                 let engine = generations.install(&dir.path(), &names, applied)?;
-                Ok(EngineHandle::Disk(Arc::new(WriteBehindEngine::new(engine)?)))
+                Ok(EngineHandle::Disk(Arc::new(WriteBehindEngine::new(engine, options)?)))
             }
             (Backend::Memory { .. }, Source::Memory(dump)) => {
                 Ok(EngineHandle::Memory(Arc::new(MemoryEngine::from_dump(dump)?)))
@@ -132,7 +132,7 @@ impl Backend {
         install_lock: &Mutex<()>,
         throttle: Throttle<'_>,
     ) -> Result<bool, StorageError> {
-        let Backend::Disk { generations, snapshots } = self else { return Ok(true) };
+        let Backend::Disk { generations, snapshots, .. } = self else { return Ok(true) };
         {
             let _guard = install_lock.lock();
             generations.check_pointer()?;

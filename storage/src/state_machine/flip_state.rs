@@ -4,9 +4,9 @@ use vaultdb_kv::Key;
 
 use super::store_state::StoreState;
 use crate::error::StorageError;
-use crate::state::changes::Changes;
+use crate::state::changes::{Change, ChangedKeys, Changes};
 use crate::state::idempotency::IdempotencyChanges;
-use crate::state::record::Record;
+use crate::state::record::{Content, Record};
 use crate::state::state_hash::StateHash;
 
 /// Flips a bit of the state hash, and one of the value of `key`.
@@ -15,14 +15,18 @@ pub(super) fn flip_state(state: &StoreState, key: Option<&Key>) -> Result<(), St
     let Some(log_id) = metadata.applied.log_id else {
         return Err(StorageError::refused("no entry has been applied yet"));
     };
-    let found = key.map(|key| state.engine().record(key.as_bytes(), true)).transpose()?;
-    let flip = |Record { header, value }| {
-        let mut value = value.to_vec();
-        value.iter_mut().take(1).for_each(|byte| *byte ^= 1);
-        Some(Record { header, value: value.into() })
-    };
+    let (stored, mut data) = (state.published.read().reader(true), ChangedKeys::default());
+    if let Some(key) = key {
+        if let Some(Record { header, value }) = stored.engine.record(key.as_bytes(), true)? {
+            let mut value = stored.value(header, value.borrowed())?.to_vec();
+            value.iter_mut().take(1).for_each(|byte| *byte ^= 1);
+            let replaced_bytes = header.exists().then_some(value.len());
+            let record = Some(Record { header, value: Content::Inline(value.into()) });
+            data.add(key.clone(), Change { record, replaced_bytes });
+        }
+    }
     let changes = Changes {
-        data: key.cloned().zip(found.flatten().map(flip)).into_iter().collect(),
+        data,
         history: metadata.history,
         log_id,
         revision: metadata.applied.revision,

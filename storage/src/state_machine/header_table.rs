@@ -4,37 +4,43 @@
 
 use hashbrown::HashMap;
 
-use crate::state::record::Header;
+use crate::state::record::Stub;
 
-/// About 130,000 short keys.
-const GENERATION_BYTES_MAX: usize = 12 << 20;
 /// Memory of an entry besides its key: a slot in a table that is not full.
-const ENTRY_OVERHEAD_BYTES: usize = 80;
+const ENTRY_OVERHEAD_BYTES: usize = 96;
 
 /// Two generations approximate an LRU cache without its list: when the young one is full, the old one is dropped.
-#[derive(Default)]
 pub(super) struct HeaderTable {
-    young: HashMap<Box<[u8]>, Header>,
-    old: HashMap<Box<[u8]>, Header>,
+    young: HashMap<Box<[u8]>, Stub>,
+    old: HashMap<Box<[u8]>, Stub>,
     young_bytes: usize,
+    bytes_max: usize,
 }
 
 impl HeaderTable {
-    pub(super) fn get(&self, key: &[u8]) -> Option<Header> {
+    pub(super) fn new(bytes_max: usize) -> Self {
+        Self { young: HashMap::new(), old: HashMap::new(), young_bytes: 0, bytes_max }
+    }
+
+    pub(super) fn clear(&mut self) {
+        *self = Self::new(self.bytes_max);
+    }
+
+    pub(super) fn get(&self, key: &[u8]) -> Option<Stub> {
         self.young.get(key).or_else(|| self.old.get(key)).copied()
     }
 
-    pub(super) fn insert(&mut self, key: &[u8], header: Header) {
+    pub(super) fn insert(&mut self, key: &[u8], stub: Stub) {
         if let Some(known) = self.young.get_mut(key) {
-            *known = header;
+            *known = stub;
             return;
         }
-        if self.young_bytes >= GENERATION_BYTES_MAX {
+        if self.young_bytes >= self.bytes_max / 2 {
             std::mem::swap(&mut self.young, &mut self.old);
             self.young.clear();
             self.young_bytes = 0;
         }
-        self.young.insert(key.into(), header);
+        self.young.insert(key.into(), stub);
         self.young_bytes += key.len() + ENTRY_OVERHEAD_BYTES;
     }
 }
@@ -42,19 +48,21 @@ impl HeaderTable {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::state::record::Header;
 
     #[test]
     fn headers_are_current_and_their_memory_is_bounded() {
         let key = |number: u64| number.to_be_bytes().repeat(512);
-        let mut table = HeaderTable::default();
+        let stub = |revision| Stub { header: Header::plain(revision), value_bytes: 1, is_apart: false };
+        let mut table = HeaderTable::new(24 << 20);
         for number in 0..10_000 {
-            table.insert(&key(number), Header::plain(number));
+            table.insert(&key(number), stub(number));
             if number % 1_000 == 0 {
-                table.insert(b"again", Header::plain(number));
+                table.insert(b"again", stub(number));
             }
-            assert_eq!(table.get(b"again"), Some(Header::plain(number - number % 1_000)));
+            assert_eq!(table.get(b"again"), Some(stub(number - number % 1_000)));
         }
-        assert_eq!((table.get(&key(0)), table.get(&key(8_000))), (None, Some(Header::plain(8_000))));
-        assert!((table.young.len() + table.old.len()) * 4096 <= 2 * GENERATION_BYTES_MAX);
+        assert_eq!((table.get(&key(0)), table.get(&key(8_000))), (None, Some(stub(8_000))));
+        assert!((table.young.len() + table.old.len()) * 4096 <= 24 << 20);
     }
 }

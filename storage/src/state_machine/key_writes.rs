@@ -1,61 +1,66 @@
 //! What a batch of entries does to the keys and their history.
 //!
-//! Invariant: the result does not depend on where batches begin, nor on what is in memory.
+//! Invariant: the result does not depend on where batches begin, on what is in memory, nor on the [`Thresholds`].
 
-use bytes::Bytes;
-use hashbrown::HashMap;
-use vaultdb_kv::limits::{TXN_KEYS_MAX, TXN_KEY_BYTES_MAX};
-use vaultdb_kv::transaction::{Item, Plan, Txn, TxnOutcome};
-use vaultdb_kv::{failpoint, HistorySpan, Key, KeyBounds, KeySet, LeaseId, Refusal, Revision, Value};
+use vaultdb_kv::transaction::{Plan, PlannedWrite, Txn, TxnOutcome};
+use vaultdb_kv::{
+    failpoint, version, HistorySpan, Key, KeyBounds, KeySet, LeaseId, Refusal, Revision, Value,
+};
 
-use super::header_table::HeaderTable;
+use super::draft::Draft;
+use super::key_selection::KeySelection;
 use crate::engine::key_layout::copy_key;
+use crate::engine::EngineHandle;
 use crate::error::ReadFailure;
-use crate::history::reader::Reader;
-use crate::state::changes::Changes;
+use crate::options::Thresholds;
+use crate::state::changes::{Change, Changes, Metadata};
 use crate::state::leases::{LeaseDraft, Leases};
-use crate::state::record::{Event, Header, HistoryState, Position, Previous, Record};
+use crate::state::record::{Content, Event, Header, HistoryState, Position, Previous, Record, Stub};
 
 /// When the history begins, more keys than this are estimated: entries wait for the count.
 const COUNTED_KEYS_MAX: u64 = 100_000;
-/// What a transaction may copy on a thread that must not wait.
-const QUICK_BYTES_MAX: usize = 256 << 10;
 
 pub(super) struct KeyWrites<'s> {
-    /// The state before the batch.
-    stored: &'s Reader,
-    headers: &'s HeaderTable,
-    /// See [`Changes::data`].
-    data: HashMap<Key, Option<Record>>,
+    pub(super) draft: Draft<'s>,
     pub(super) events: Vec<Event>,
     pub(super) leases: LeaseDraft<'s>,
     pub(super) revision: Revision,
     pub(super) history: Option<HistoryState>,
+    /// The cluster version.
+    pub(super) version: u32,
+    /// The writes of a transaction that is too large for memory. It has its revision, and ends the batch.
+    pub(super) postponed: Vec<PlannedWrite>,
+    /// Of the last event.
+    last: Option<Position>,
+    /// `None` for an engine in memory.
+    thresholds: Option<Thresholds>,
 }
 
 impl<'s> KeyWrites<'s> {
     pub(super) fn new(
-        stored: &'s Reader,
-        headers: &'s HeaderTable,
+        mut draft: Draft<'s>,
         leases: &'s Leases,
-        history: Option<HistoryState>,
+        before: &Metadata,
+        thresholds: Thresholds,
         entries: usize,
     ) -> Self {
-        let (data, events) = (HashMap::with_capacity(entries), Vec::with_capacity(entries));
+        draft.data.0.reserve(entries);
         Self {
-            stored,
-            headers,
-            data,
-            events,
+            events: Vec::with_capacity(entries),
             leases: LeaseDraft::new(leases),
-            revision: stored.span.current,
-            history,
+            revision: before.applied.revision,
+            history: before.history,
+            version: before.applied.version,
+            postponed: Vec::new(),
+            last: None,
+            thresholds: matches!(draft.stored.engine, EngineHandle::Disk(_)).then_some(thresholds),
+            draft,
         }
     }
 
     pub(super) fn finish(self, changes: Changes<'_>) -> Changes<'_> {
-        let Self { data, events, leases, revision, history, .. } = self;
-        Changes { data, events: events.into(), leases: leases.changes, revision, history, ..changes }
+        let Self { draft: Draft { data, values, .. }, events, leases, revision, history, .. } = self;
+        Changes { data, events: events.into(), values, leases: leases.changes, revision, history, ..changes }
     }
 
     /// The size of all events so far.
@@ -85,15 +90,48 @@ impl<'s> KeyWrites<'s> {
 
     /// A refusal changes nothing.
     pub(super) fn transact(&mut self, txn: &Txn) -> Result<TxnOutcome, ReadFailure> {
-        let mut budget = KeyBudget::new(self.stored.may_wait);
-        let has_lease = |id| self.leases.takes_keys(id);
-        let Plan { outcome, writes } =
-            Plan::new(txn, self.span()?, &has_lease, |keys| self.select(keys, &mut budget))?;
-        let mut leased = writes.iter().filter(|(.., lease)| lease.is_some());
-        leased.try_for_each(|(key, ..)| self.check_room_to_attach(key))?;
+        let limits_deletes = self.version < version::LARGE_DELETES;
+        let mut selection = KeySelection::new(&self.draft, Some(&self.leases), limits_deletes);
+        let Plan { outcome, writes } = Plan::new(txn, self.span()?, &mut selection)?;
+        let is_large = self.thresholds.is_some_and(|limit| selection.copied_bytes > limit.txn_bytes_max);
+        for write in &writes {
+            if let PlannedWrite::Set { key, lease: Some(_), .. } = write {
+                self.check_room_to_attach(key)?;
+            }
+        }
         self.revision += u64::from(outcome.changed);
-        writes.iter().try_for_each(|(key, value, lease)| self.write(key, value.as_ref(), *lease))?;
+        if is_large && self.events.is_empty() {
+            self.draft.stored.check_may_wait()?;
+            self.postponed = writes;
+        } else {
+            writes.into_iter().try_for_each(|write| self.carry_out(write))?;
+        }
         Ok(outcome)
+    }
+
+    fn carry_out(&mut self, write: PlannedWrite) -> Result<(), ReadFailure> {
+        match write {
+            PlannedWrite::Set { key, value, lease } => {
+                let value = value.map_or_else(|| self.current_value(&key), Ok)?;
+                self.write(&key, Some(&value), lease)
+            }
+            PlannedWrite::Delete(KeySet::One(key)) => self.write(&key, None, None),
+            PlannedWrite::Delete(keys) => {
+                let mut deleted = Vec::new();
+                self.draft.for_each(&keys, &mut |key, _, _| {
+                    deleted.push(copy_key(key)?);
+                    Ok(true)
+                })?;
+                deleted.sort_unstable();
+                deleted.iter().try_for_each(|key| self.write(key, None, None))
+            }
+        }
+    }
+
+    /// Of a key that exists.
+    pub(super) fn current_value(&self, key: &Key) -> Result<Value, ReadFailure> {
+        let Record { header, value } = self.draft.record(key)?.expect("the plan has found it");
+        self.draft.value(header, value.borrowed())
     }
 
     /// Keys that have a lease can still be written at the limit.
@@ -122,13 +160,15 @@ impl<'s> KeyWrites<'s> {
 
     /// Takes a revision without events, from which on all are known. This puts an empty store at revision 1.
     pub(super) fn begin_history(&mut self) -> Result<(), ReadFailure> {
-        let mut keys = self.data.values().flatten().count() as u64;
-        self.stored.scan_current(&KeySet::Range(KeyBounds::default()), false, &mut |key, _, _| {
-            keys += u64::from(!self.data.contains_key(key));
+        let Draft { stored, data, .. } = &self.draft;
+        let mut keys = data.0.values().filter(|change| change.record.is_some()).count() as u64;
+        let all = KeySet::Range(KeyBounds::default());
+        stored.scan_records(&all, stored.span.current.into(), false, &mut |key, _, _| {
+            keys += u64::from(data.get(key).is_none());
             Ok(keys < COUNTED_KEYS_MAX)
         })?;
         if keys >= COUNTED_KEYS_MAX {
-            keys = keys.max(self.stored.engine.stats()?.keys_estimate);
+            keys = keys.max(stored.engine.stats()?.keys_estimate);
         }
         self.revision += 1;
         let compacted = if self.revision == 1 { 0 } else { self.revision };
@@ -147,114 +187,93 @@ impl<'s> KeyWrites<'s> {
         value: Option<&Value>,
         lease: Option<LeaseId>,
     ) -> Result<(), ReadFailure> {
-        let revision = self.revision;
-        let Some(mut history) = self.history else {
-            let record = value.map(|value| Record { header: Header::plain(revision), value: value.clone() });
-            self.data.insert(key.clone(), record);
+        if self.history.is_none() {
+            let header = Header::plain(self.revision);
+            let record = value.map(|value| Record { header, value: Content::Inline(value.clone()) });
+            self.draft.data.add(key.clone(), Change { record, replaced_bytes: None });
             return Ok(());
+        }
+        let old = self.draft.stub(key)?;
+        let record = match (old.map(|old| old.header.position), self.last) {
+            // Of several pairs with the same key the last one counts.
+            (Some(first), Some(last)) if first.revision == self.revision => {
+                let (index, content) =
+                    (self.events.len() - 1 - (last.index - first.index) as usize, self.content(value));
+                self.events[index].record.value = content;
+                self.draft.values.set(first, None);
+                self.events[index].record.clone()
+            }
+            _ => {
+                let event = self.next_event(key, value, lease, old, |draft| draft.record(key))?;
+                let record = event.record.clone();
+                self.events.push(event);
+                record
+            }
         };
-        let last = self.events.last().map(Event::position).filter(|last| last.revision == revision);
+        if let Content::Apart { .. } = record.value {
+            self.draft.values.set(record.header.position, value.cloned());
+        }
+        let replaced_bytes = old.filter(|old| old.header.exists()).map(|old| old.value_bytes as usize);
+        self.draft.data.add(key.clone(), Change { record: Some(record), replaced_bytes });
+        Ok(())
+    }
+
+    /// Counts the next change of the current revision in the history and the leases. The caller stores it. `old_record` returns all of
+    /// `old`, and is rarely needed.
+    pub(super) fn next_event(
+        &mut self,
+        key: &Key,
+        value: Option<&Value>,
+        lease: Option<LeaseId>,
+        old: Option<Stub>,
+        old_record: impl FnOnce(&Draft<'_>) -> Result<Option<Record>, ReadFailure>,
+    ) -> Result<Event, ReadFailure> {
+        let (revision, mut history) = (self.revision, self.history.ok_or(Refusal::NoHistory)?);
+        let last = self.last.filter(|last| last.revision == revision);
         let position = Position { revision, index: last.map_or(0, |last| last.index + 1) };
-        let old = self.header(key)?;
-        let existing = old.filter(Header::exists);
+        let existing = old.map(|old| old.header).filter(Header::exists);
         let (created, version) = match (value, existing) {
             (None, _) => (0, 0),
             (Some(_), None) => (revision, 1),
             (Some(_), Some(old)) => (old.created, old.version + 1),
         };
-        let value = value.cloned().unwrap_or_default();
-        let previous = match old.map(|old| old.position) {
+        let is_compacted = |old: &Stub| old.header.position.revision <= history.compacted;
+        let previous = match old {
             None => Previous::None,
-            // Of several pairs with the same key the last one counts.
-            Some(old) if old.revision == revision => {
-                let first = self.events.len() - (position.index - old.index) as usize;
-                self.events[first].record.value = value;
-                self.data.insert(key.clone(), Some(self.events[first].record.clone()));
-                return Ok(());
+            Some(Stub { header, value_bytes: bytes, is_apart: true }) => {
+                Previous::Copy(Record { header, value: Content::Apart { bytes } }.into())
             }
-            Some(old) if old.revision > history.compacted => Previous::At(old),
-            Some(_) => self.record(key)?.map_or(Previous::None, |record| Previous::Copy(record.into())),
+            Some(old) if !is_compacted(&old) => Previous::At(old.header.position),
+            Some(_) => {
+                old_record(&self.draft)?.map_or(Previous::None, |record| Previous::Copy(record.into()))
+            }
         };
-        let record = Record { header: Header { position, created, version, lease }, value };
-        let old_lease = old.and_then(|old| old.lease).filter(|_| !failpoint::is_on("key-keeps-old-lease"));
+        // The history now keeps a value that it does not count yet. If that was copied, it is part of the event.
+        let kept_bytes = old.filter(|old| old.is_apart && is_compacted(old)).map_or(0, |old| old.value_bytes);
+        let record =
+            Record { header: Header { position, created, version, lease }, value: self.content(value) };
+        let old_lease =
+            existing.and_then(|old| old.lease).filter(|_| !failpoint::is_on("key-keeps-old-lease"));
         self.leases.move_key(key, old_lease, lease);
-        self.data.insert(key.clone(), Some(record.clone()));
         let (time_ms, offset_bytes) = (history.time_ms, history.written_bytes);
         let event = Event { key: key.clone(), record, previous, time_ms, offset_bytes };
-        history.written_bytes += event.bytes() as u64;
+        history.written_bytes += event.bytes() as u64 + u64::from(kept_bytes);
         history.keys = (history.keys + u64::from(version > 0)).saturating_sub(u64::from(existing.is_some()));
-        self.history = Some(history);
-        self.events.push(event);
-        Ok(())
+        (self.history, self.last) = (Some(history), Some(position));
+        Ok(event)
+    }
+
+    fn content(&self, value: Option<&Value>) -> Content {
+        let limit = self.thresholds.filter(|_| self.version >= version::VALUES_APART);
+        match value {
+            Some(value) if limit.is_some_and(|limit| value.len() >= limit.apart_bytes_min) => {
+                Content::Apart { bytes: value.len() as u32 }
+            }
+            _ => Content::Inline(value.cloned().unwrap_or_default()),
+        }
     }
 
     fn header(&self, key: &Key) -> Result<Option<Header>, ReadFailure> {
-        if let Some(changed) = self.data.get(key) {
-            return Ok(changed.as_ref().map(|record| record.header));
-        }
-        match self.headers.get(key.as_bytes()) {
-            None => Ok(self.record(key)?.map(|record| record.header)),
-            known => Ok(known),
-        }
-    }
-
-    fn record(&self, key: &Key) -> Result<Option<Record>, ReadFailure> {
-        match self.data.get(key) {
-            Some(changed) => Ok(changed.clone()),
-            None => self.stored.engine.record(key.as_bytes(), self.stored.may_wait),
-        }
-    }
-
-    /// The keys of a set that exist at this point of the batch, in ascending order.
-    fn select(&self, keys: &KeySet, budget: &mut KeyBudget) -> Result<Vec<Item>, ReadFailure> {
-        let mut items = Vec::new();
-        let mut add = |key: &[u8], header: Header, value: &[u8]| -> Result<bool, ReadFailure> {
-            if header.exists() {
-                items.push(budget.take(key, header, value)?);
-            }
-            Ok(true)
-        };
-        if let KeySet::One(key) = keys {
-            if let Some(Record { header, value }) = self.record(key)? {
-                add(key.as_bytes(), header, &value)?;
-            }
-            return Ok(items);
-        }
-        self.stored.scan_current(keys, false, &mut |key, header, value| {
-            Ok(self.data.contains_key(key) || add(key, header, value)?)
-        })?;
-        for (key, changed) in self.data.iter().filter(|(key, _)| keys.contains(key.as_bytes())) {
-            if let Some(Record { header, value }) = changed {
-                add(key.as_bytes(), *header, value)?;
-            }
-        }
-        items.sort_by(|(a, _), (b, _)| a.cmp(b));
-        Ok(items)
-    }
-}
-
-/// Limits the keys that one transaction compares and deletes.
-pub(super) struct KeyBudget {
-    keys: usize,
-    bytes: usize,
-    may_wait: bool,
-}
-
-impl KeyBudget {
-    pub(super) fn new(may_wait: bool) -> Self {
-        Self { keys: 0, bytes: 0, may_wait }
-    }
-
-    /// Counts a key and copies it.
-    pub(super) fn take(&mut self, key: &[u8], header: Header, value: &[u8]) -> Result<Item, ReadFailure> {
-        self.keys += 1;
-        self.bytes += key.len() + value.len();
-        if self.keys > TXN_KEYS_MAX || self.bytes > TXN_KEY_BYTES_MAX {
-            return Err(Refusal::TooManyKeys.into());
-        }
-        if self.bytes > QUICK_BYTES_MAX && !self.may_wait {
-            return Err(ReadFailure::NeedsDisk);
-        }
-        Ok((copy_key(key)?, header.with_value(Bytes::copy_from_slice(value))))
+        Ok(self.draft.stub(key)?.map(|stub| stub.header))
     }
 }

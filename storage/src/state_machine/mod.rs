@@ -4,11 +4,15 @@
 
 mod apply;
 mod backend;
+mod draft;
 mod flip_state;
 mod header_table;
 mod history;
+mod key_selection;
 mod key_writes;
+mod large_txn;
 mod lease_writes;
+mod restore;
 mod stats;
 mod store_state;
 mod view;
@@ -20,8 +24,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use vaultdb_kv::backup::Record;
 use vaultdb_kv::{
-    version, Applied, EncodeItem, Key, Lease, LeaseTerms, ListQuery, MemberAddr, NodeId, PageRequest,
-    Revision, Tokens, Ttl, Versioned, Versions,
+    Applied, EncodeItem, Key, KeyBounds, Lease, ListQuery, MemberAddr, NodeId, PageRequest, Revision, Tokens,
+    Versioned, Versions,
 };
 
 use self::backend::Backend;
@@ -36,12 +40,11 @@ use crate::options::StoreOptions;
 use crate::snapshot::content::Snapshot;
 use crate::snapshot::description::SnapshotMeta;
 use crate::snapshot::receiver::SnapshotReceiver;
-use crate::state::changes::{Changes, Metadata};
-use crate::state::leases::{LeaseChanges, LeasesGuard};
-use crate::state::record::HistoryState;
+use crate::state::changes::Metadata;
+use crate::state::leases::LeasesGuard;
+use crate::state::size::Size;
 use crate::state::state_hash::Checkpoint;
 use crate::state::term_history::EntryFate;
-use crate::state::timeline::{Origin, Timeline};
 use crate::types::{AppliedState, LogId, Lookup, Op, Throttle};
 
 /// Shared as an `Arc`. What an error means for later calls is described at [`StorageError`].
@@ -168,6 +171,12 @@ impl StateMachine {
         History::new(&self.state, may_wait)
     }
 
+    /// The current size of a range of keys, with its revision; `None` for a store in memory. May read the disk.
+    pub fn measure(&self, bounds: &KeyBounds) -> Result<Option<(Size, Revision)>, ReadFailure> {
+        self.state.check()?;
+        self.state.watched(self.state.engine().measure(bounds))
+    }
+
     pub fn leases(&self) -> LeasesGuard<'_> {
         self.state.leases.read()
     }
@@ -189,8 +198,8 @@ impl StateMachine {
 
     /// The latest registration of a node name: id, instance and address.
     pub fn registered(&self, name: &str) -> Option<(NodeId, Option<String>, MemberAddr)> {
-        let metadata = self.state.metadata();
-        let latest = metadata.registrations.get(name)?;
+        let published = self.state.published.read();
+        let latest = published.registrations.get(name)?;
         Some((latest.id, latest.instance.clone(), latest.addr.clone()))
     }
 
@@ -305,63 +314,14 @@ impl StateMachine {
         granted: &[Lease],
         records: &[Record],
     ) -> Result<(), StorageError> {
-        let Some(log_id) = target.log_id else {
-            return Err(StorageError::refused("a restored state needs a log id"));
-        };
-        let data = records.iter().map(|(key, stored)| (key.clone(), Some(stored.clone().into()))).collect();
-        let mut leases = LeaseChanges::default();
-        leases.leases.extend(granted.iter().map(|lease| (lease.terms.id, Some(lease.clone()))));
-        for (id, key) in records.iter().filter_map(|(key, stored)| Some((stored.lease?, key.clone()))) {
-            leases.keys.insert((id, key), true);
-            if self.leases().get(id).is_none() {
-                // It ended while the backup was made.
-                let lease = Lease::new(LeaseTerms { id, ttl: Ttl::MIN, owner: None }, 0, 0);
-                leases.leases.entry(id).or_insert(Some(Lease { is_ending: true, ..lease }));
-            }
-        }
-        self.write_restored(
-            target,
-            Changes { data, leases, log_id, revision: target.revision, ..Changes::default() },
-        )
+        restore::add(&self.state, target, granted, records)
     }
 
     /// Adds the membership and builds the snapshot that other nodes will receive. Everything restored is then durable.
     /// The history begins at the Unix time `time_ms`.
     pub fn finish_restore(&self, target: &AppliedState, time_ms: u64) -> Result<(), StorageError> {
-        let (Some(log_id), Some(membership)) = (target.log_id, target.membership.clone()) else {
-            return Err(StorageError::refused("a restored state needs a membership"));
-        };
-        let timeline = Timeline::default().beginning_at(Origin { revision: target.revision, time_ms });
-        self.write_restored(
-            target,
-            Changes {
-                log_id,
-                revision: target.revision,
-                membership: Some(membership),
-                version: Some(target.version),
-                terms: vec![(log_id.term, log_id.index)],
-                timeline: (target.version >= version::HISTORY).then(|| timeline.into()),
-                ..Changes::default()
-            },
-        )?;
+        restore::finish(&self.state, target, time_ms)?;
         self.build_snapshot().map(drop)
-    }
-
-    fn write_restored(&self, target: &AppliedState, mut changes: Changes<'_>) -> Result<(), StorageError> {
-        self.state.check()?;
-        let mut metadata = self.state.metadata();
-        if metadata.applied.log_id.is_some_and(|applied| applied != changes.log_id) {
-            return Err(StorageError::refused("the store is not empty"));
-        }
-        if target.version >= version::HISTORY {
-            // A backup has no history.
-            let keys = metadata.history.unwrap_or_default().keys + changes.data.len() as u64;
-            let origin = changes.timeline.as_ref().and_then(|timeline| timeline.origin);
-            let time_ms = origin.map_or(0, |origin| origin.time_ms);
-            changes.history =
-                Some(HistoryState { compacted: target.revision, time_ms, keys, written_bytes: 0 });
-        }
-        self.state.write(&self.state.engine(), &mut metadata, &changes, true).map(drop)
     }
 
     /// Flips a bit of the first key's value and one of the state hash, so that this replica differs from all others.

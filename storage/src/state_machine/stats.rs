@@ -82,7 +82,8 @@ fn refresh(state: &StoreState, latest: &Mutex<EngineStats>) -> Result<(), Storag
         other => state.fail(other),
     })?;
     // RocksDB counts these records as keys.
-    stats.keys_estimate = stats.keys_estimate.saturating_sub(state.metadata().idempotency.len() as u64);
+    stats.keys_estimate =
+        stats.keys_estimate.saturating_sub(state.published.read().idempotency_records as u64);
     *latest.lock() = stats;
     Ok(())
 }

@@ -3,29 +3,34 @@
 //! Invariant: a write is published (`revision`, `applied`) only once the engine and the cache have it, so a caller that
 //! waits for an applied id and then reads sees every write up to it.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use parking_lot::{Mutex, MutexGuard, RwLock};
-use vaultdb_kv::{failpoint, version, Applied, HistorySpan, Revision, Tokens, Versions};
+use parking_lot::{Mutex, MutexGuard, RwLock, RwLockWriteGuard};
+use vaultdb_kv::{failpoint, version, Applied, HistorySpan, Revision, Tokens, Versioned, Versions};
 
 use super::apply;
+use super::draft::Draft;
 use super::header_table::HeaderTable;
 use super::key_writes::KeyWrites;
 use crate::cache::{Cache, Found};
 use crate::engine::EngineHandle;
 use crate::error::{ReadFailure, StorageError};
-use crate::history::range::Counts;
-use crate::history::reader::Reader;
-use crate::options::StoreOptions;
-use crate::state::changes::{Changes, EtcdAddresses, Metadata};
+use crate::history::pins::Pins;
+use crate::history::reader::{Reader, ReaderState};
+use crate::options::{StoreOptions, Thresholds};
+use crate::state::changes::{Changes, EtcdAddresses, Metadata, Registration};
 use crate::state::idempotency::IdempotencyLimits;
-use crate::state::leases::Leases;
-use crate::state::record::{HistoryState, Record};
+use crate::state::leases::{LeaseChanges, Leases};
+use crate::state::record::{Content, HistoryState, Record};
 use crate::state::state_hash::{Checkpoint, Checkpoints};
 use crate::state::term_history::TermHistory;
 use crate::state::timeline::Timeline;
 use crate::types::{AppliedState, LogId, Lookup, Op};
+
+/// Attachments that are changed under one lock, which keepalives wait for.
+const LEASE_KEYS_PER_LOCK: usize = 1_000;
 
 pub(crate) struct StoreState {
     engine: RwLock<EngineHandle>,
@@ -35,7 +40,7 @@ pub(crate) struct StoreState {
     /// Locked after `metadata`.
     headers: Mutex<HeaderTable>,
     pub(super) leases: RwLock<Leases>,
-    pub(super) counts: Counts,
+    pub(super) pins: Arc<Pins>,
     /// Held while compacted history is removed.
     pub(super) cleanup_lock: Mutex<()>,
     pub(super) published: RwLock<Published>,
@@ -44,6 +49,7 @@ pub(crate) struct StoreState {
     pub(super) tokens: RwLock<Arc<Tokens>>,
     pub(super) checkpoints: Mutex<Checkpoints>,
     idempotency_limits: IdempotencyLimits,
+    thresholds: Thresholds,
     pub(super) versions: Versions,
     /// Why the store has failed.
     failure: OnceLock<String>,
@@ -58,10 +64,11 @@ pub(super) struct Published {
     pub(super) history: Option<HistoryState>,
     pub(super) timeline: Arc<Timeline>,
     pub(super) etcd_addresses: EtcdAddresses,
+    pub(super) registrations: BTreeMap<String, Registration>,
+    pub(super) idempotency_records: usize,
     /// The engine that has this history. During the installation of a snapshot it is still the old one.
     engine: EngineHandle,
-    /// See [`Reader::intact_from`].
-    intact_from: Arc<AtomicU64>,
+    readers: Arc<ReaderState>,
 }
 
 impl Published {
@@ -72,8 +79,13 @@ impl Published {
             history: metadata.history,
             timeline: metadata.timeline.clone(),
             etcd_addresses: metadata.etcd_addresses.clone(),
+            registrations: metadata.registrations.clone(),
+            idempotency_records: metadata.idempotency.len(),
             engine,
-            intact_from: Arc::new(metadata.history.unwrap_or_default().compacted.into()),
+            readers: Arc::new(ReaderState {
+                intact_from: metadata.history.unwrap_or_default().compacted.into(),
+                counts: Default::default(),
+            }),
         }
     }
 
@@ -82,13 +94,7 @@ impl Published {
             oldest: self.history.unwrap_or_default().compacted,
             current: self.applied.revision,
         };
-        Reader {
-            engine: self.engine.clone(),
-            span,
-            intact_from: self.intact_from.clone(),
-            may_wait,
-            deadline: None,
-        }
+        Reader { engine: self.engine.clone(), span, shared: self.readers.clone(), may_wait, progress: None }
     }
 }
 
@@ -101,9 +107,9 @@ impl StoreState {
     ) -> Self {
         Self {
             engine: RwLock::new(engine.clone()),
-            headers: Mutex::default(),
+            headers: Mutex::new(HeaderTable::new(options.header_bytes_max)),
             leases: RwLock::new(leases),
-            counts: Counts::default(),
+            pins: Arc::default(),
             cleanup_lock: Mutex::default(),
             cache: Cache::new(options.cache_bytes),
             published: RwLock::new(Published::new(engine, &metadata)),
@@ -111,6 +117,7 @@ impl StoreState {
             tokens: RwLock::new(metadata.tokens.clone()),
             checkpoints: Mutex::new(Checkpoints::new(&metadata.applied, metadata.hash)),
             idempotency_limits: options.idempotency,
+            thresholds: options.thresholds,
             versions: options.versions,
             metadata: Mutex::new(metadata),
             failure: OnceLock::new(),
@@ -142,7 +149,8 @@ impl StoreState {
         let Some(mut metadata) = metadata else { return Ok(None) };
         let (stored, headers) = (self.published.read().reader(may_wait), self.headers.lock());
         let (engine, leases) = (&stored.engine, self.leases.read());
-        let keys = KeyWrites::new(&stored, &headers, &leases, metadata.history, entries.len());
+        let draft = Draft::new(&stored, Some(&headers));
+        let keys = KeyWrites::new(draft, &leases, &metadata, self.thresholds, entries.len());
         let (changes, answers) = match apply::evaluate(&metadata, &self.idempotency_limits, entries, keys) {
             Err(ReadFailure::NeedsDisk) => return Ok(None),
             evaluated => evaluated.map_err(|failure| self.fail(failure.into()))?,
@@ -181,32 +189,51 @@ impl StoreState {
         if !engine.write(metadata, changes, may_wait).map_err(|error| self.fail(error))? {
             return Ok(false);
         }
-        for (key, change) in &changes.data {
-            self.cache.update(key.as_bytes(), || change.clone()?.into_versioned());
-        }
         let mut headers = self.headers.lock();
-        changes.events.iter().for_each(|event| headers.insert(event.key.as_bytes(), event.record.header));
+        if changes.bulk.is_some() {
+            self.cache.clear();
+            headers.clear();
+        }
+        for (key, change) in &changes.data.0 {
+            let existing = change.record.as_ref().filter(|record| record.header.exists());
+            let written = |record: &Record| record.header.with_value(changes.values.of(record).clone());
+            self.cache.update(key.as_bytes(), || existing.map(written));
+        }
+        changes.events.iter().for_each(|event| headers.insert(event.key.as_bytes(), (&event.record).into()));
         if changes.leases.len() > 0 {
-            self.leases.write().apply(&changes.leases);
+            self.apply_leases(&changes.leases);
         }
         metadata.apply(changes);
         let version = metadata.applied.version;
         let current = Checkpoint { index: changes.log_id.index, version, hash: changes.hash };
         self.checkpoints.lock().advance(&changes.checkpoints, current);
-        self.publish(metadata, !changes.terms.is_empty());
+        self.publish(metadata, changes);
         Ok(true)
     }
 
-    fn publish(&self, metadata: &Metadata, is_new_term: bool) {
+    fn apply_leases(&self, changes: &LeaseChanges) {
+        let (mut leases, mut keys) = (self.leases.write(), changes.keys.iter());
+        leases.replace_leases(changes);
+        while keys.len() > 0 {
+            leases.move_keys(keys.by_ref().take(LEASE_KEYS_PER_LOCK));
+            RwLockWriteGuard::bump(&mut leases);
+        }
+    }
+
+    fn publish(&self, metadata: &Metadata, changes: &Changes<'_>) {
         if !Arc::ptr_eq(&self.tokens.read(), &metadata.tokens) {
             *self.tokens.write() = metadata.tokens.clone();
         }
         let mut published = self.published.write();
-        if is_new_term {
+        if !changes.terms.is_empty() {
             published.terms = metadata.terms.clone();
         }
+        if !changes.registered.is_empty() {
+            published.registrations = metadata.registrations.clone();
+        }
+        published.idempotency_records = metadata.idempotency.len();
         if let (None, Some(begun)) = (published.history, metadata.history) {
-            published.intact_from.store(begun.compacted, Ordering::SeqCst);
+            published.readers.intact_from.store(begun.compacted, Ordering::SeqCst);
         }
         published.history = metadata.history;
         published.timeline = metadata.timeline.clone();
@@ -228,7 +255,7 @@ impl StoreState {
         if let EngineHandle::Disk(old) = &old {
             old.rocks().remove_on_drop();
         }
-        *self.headers.lock() = HeaderTable::default();
+        self.headers.lock().clear();
         std::mem::swap(&mut *self.leases.write(), &mut leases);
         *metadata = new_metadata;
         *self.checkpoints.lock() = Checkpoints::new(&metadata.applied, metadata.hash);
@@ -247,9 +274,9 @@ impl StoreState {
             Found::Miss(token) => token,
         };
         // After the token was taken, so that a fill from an engine that was replaced is dropped.
-        let answer = match self.watched(self.engine().record(key, may_wait)) {
+        let answer = match self.watched(read_current(&self.engine(), key, may_wait)) {
             Err(ReadFailure::NeedsDisk) => Lookup::NeedsDisk,
-            record => Lookup::Ready(record?.and_then(Record::into_versioned)),
+            found => Lookup::Ready(found?),
         };
         if failpoint::is_on("stale-cache-fill") {
             std::thread::yield_now();
@@ -305,4 +332,24 @@ impl StoreState {
         });
         error
     }
+}
+
+fn read_current(engine: &EngineHandle, key: &[u8], may_wait: bool) -> Result<Option<Versioned>, ReadFailure> {
+    let mut missing = None;
+    // Repeats only if the key is replaced, and that is compacted and cleaned, between its two reads.
+    while let Some(Record { header, value }) =
+        engine.record(key, may_wait)?.filter(|found| found.header.exists())
+    {
+        let value = match value {
+            Content::Inline(value) => Some(value),
+            Content::Apart { .. } => engine.value(header.position, may_wait)?,
+        };
+        if let Some(value) = value {
+            return Ok(Some(header.with_value(value)));
+        }
+        if missing.replace(header.position) == Some(header.position) {
+            return Err(StorageError::missing_value(header.position.revision).into());
+        }
+    }
+    Ok(None)
 }

@@ -7,13 +7,14 @@
 use std::sync::mpsc::{sync_channel, SyncSender};
 use std::sync::{Arc, Weak};
 
-use vaultdb_kv::{KeyBounds, KeySet, Page, PageFiller, PageRequest, Revision};
+use vaultdb_kv::{KeyBounds, KeySet, Page, PageFiller, PageRequest, Revision, Value};
 
 use super::store_state::StoreState;
 use crate::engine::interface::{Engine, VisitRecord};
 use crate::engine::memory::MemoryEngine;
 use crate::engine::write_behind::WriteBehindEngine;
 use crate::error::{ReadFailure, StorageError};
+use crate::state::record::{Content, Position};
 use crate::types::{AppliedState, LogId};
 
 /// Page requests that may wait in a view's channel.
@@ -56,9 +57,16 @@ impl View {
             while let Ok(Request { page, answer }) = requested.recv() {
                 // The caller may have gone away.
                 let read = || {
-                    drop(answer.send(fill_page(&page, |bounds, reverse, visit| {
-                        view.scan_records(&bounds, reverse, visit)
-                    })))
+                    let scan = |bounds, reverse, visit: VisitRecord<'_>| {
+                        let scan = |stretch: &KeyBounds| view.scan_records(stretch, reverse, visit);
+                        engine.for_each_stretch(&bounds, reverse, view.revision, scan)
+                    };
+                    let load = |position: Position| {
+                        Ok(view
+                            .value(position)?
+                            .ok_or_else(|| StorageError::missing_value(position.revision))?)
+                    };
+                    drop(answer.send(fill_page(&page, scan, load)))
                 };
                 // The allocator returns the memory of a thread when that ends, and this one may be idle for long.
                 std::thread::scope(|scope| {
@@ -109,15 +117,23 @@ impl View {
                 requests.send(Request { page: request.clone(), answer }).map_err(|_| thread_ended())?;
                 answered.recv().map_err(|_| thread_ended())?
             }
-            Source::Memory(data) => {
-                fill_page(request, |bounds, reverse, visit| data.scan_records(&bounds, reverse, visit))
-            }
+            Source::Memory(data) => fill_page(
+                request,
+                |bounds, reverse, visit| {
+                    data.scan_records(&bounds, reverse, self.revision..=self.revision, visit)
+                },
+                |position| Err(StorageError::missing_value(position.revision).into()),
+            ),
             Source::History => {
                 let state = state.as_ref().ok_or_else(|| StorageError::refused("the store is closed"))?;
                 let reader = state.published.read().reader(true);
-                fill_page(request, |bounds, reverse, visit| {
-                    reader.scan(&KeySet::Range(bounds), self.revision.into(), reverse, visit)
-                })
+                fill_page(
+                    request,
+                    |bounds, reverse, visit| {
+                        reader.scan_records(&KeySet::Range(bounds), self.revision.into(), reverse, visit)
+                    },
+                    |position| reader.value_apart(position),
+                )
             }
         };
         match state {
@@ -132,15 +148,21 @@ fn thread_ended() -> StorageError {
     StorageError::Poisoned { reason: "the thread of a view ended".into() }
 }
 
-/// `scan` gets the bounds and whether to go in reverse.
+/// `scan` gets the bounds and whether to go in reverse. `load` reads a value that is stored apart.
 fn fill_page(
     request: &PageRequest,
     scan: impl FnOnce(KeyBounds, bool, VisitRecord<'_>) -> Result<(), ReadFailure>,
+    load: impl Fn(Position) -> Result<Value, ReadFailure>,
 ) -> Result<Page, ReadFailure> {
     let Some(bounds) = request.query.bounds(request.after.as_ref()) else { return Ok(Page::empty()) };
     let mut filler = PageFiller::new(request);
     scan(bounds, request.query.reverse, &mut |key, header, value| {
-        Ok(!header.exists() || filler.push(header.list_item(key, value)))
+        Ok(match value {
+            _ if !header.exists() => true,
+            Content::Inline(value) => filler.push(header.list_item(key, value)),
+            Content::Apart { .. } if request.query.keys_only => filler.push(header.list_item(key, &[])),
+            Content::Apart { .. } => filler.push(header.list_item(key, &load(header.position)?)),
+        })
     })?;
     Ok(filler.finish())
 }

@@ -1,67 +1,24 @@
 //! The history has every state and every event since the last compaction, whatever happens to the store.
 
 use std::collections::BTreeSet;
-use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::Arc;
-use std::thread::sleep;
-use std::time::{Duration, Instant};
 
 use vaultdb_kv::limits::TXN_KEY_BYTES_MAX;
-use vaultdb_kv::transaction::{Attach, Found, Get, OpAnswer, Operation};
+use vaultdb_kv::transaction::{Attach, Get, Operation};
 use vaultdb_kv::{
     version, Applied, ApplyResult, Command, Difference, HistorySpan, Interest, KeyBounds, KeyEvent, KeySet,
-    ListQuery, PageRequest, Refusal, Revision, Value, Versioned, Write,
+    ListQuery, PageRequest, Refusal, Revision, Versioned, Write,
 };
-use vaultdb_storage::{Cleanup, Op, ReadFailure, StateMachine};
+use vaultdb_storage::{Cleanup, Op, ReadFailure, ScanProgress, StateMachine};
 
+use crate::common::history::{
+    apply, clean, delete_all, events, get, refusal, reopen, set, ALL, BEGIN, NEWEST,
+};
 use crate::common::history_model::{txn_of, Dice, HistoryModel, State};
 use crate::common::store::{at, key, open, tiny, transfer};
 
-const BEGIN: Command = Command::RaiseVersion { to: version::HISTORY };
-const ALL: KeySet = KeySet::Range(KeyBounds { lower: Vec::new(), upper: None });
 const CHILD: &str = "VAULTDB_TEST_CLEANUP_CHILD";
-
-/// In one batch, as consensus does it.
-fn apply(store: &StateMachine, commands: &[Command]) -> Vec<Applied> {
-    let next = store.applied().log_id.map_or(1, |id| id.index + 1);
-    let entries: Vec<_> = (next..)
-        .zip(commands)
-        .map(|(index, command)| (at(index), Op::Command(command.clone().into())))
-        .collect();
-    store.try_apply(&entries).unwrap().unwrap_or_else(|| store.apply(&entries).unwrap())
-}
-
-fn set(numbers: impl IntoIterator<Item = u64>, value: impl Into<Value>) -> Command {
-    let value = value.into();
-    Command::Set { pairs: numbers.into_iter().map(|number| (key(number), value.clone())).collect() }
-}
-
-fn delete_all() -> Command {
-    Write::Txn(Arc::new(Operation::delete(ALL).into())).into()
-}
-
-/// Waits for the lock of the database, which the thread of the last view may still hold.
-fn reopen(store: StateMachine, dir: &Path) -> StateMachine {
-    store.flush().unwrap();
-    drop(store);
-    let attempt = |_| StateMachine::open(dir, tiny()).inspect_err(|_| sleep(Duration::from_millis(10))).ok();
-    (0..1_000).find_map(attempt).unwrap_or_else(|| open(dir))
-}
-
-fn refusal(failure: ReadFailure) -> Refusal {
-    let ReadFailure::Refused(refusal) = failure else { panic!("{failure}") };
-    refusal
-}
-
-fn get(store: &StateMachine, get: Get, bytes_max: usize) -> Result<Found, Refusal> {
-    let (history, txn) = (store.history(true).map_err(refusal)?, Operation::Get(get).into());
-    let outcome = history.decide(&txn).map_err(refusal)?;
-    let (mut answer, _) =
-        history.answer(&txn, &outcome, history.span().current, bytes_max).map_err(refusal)?;
-    let (_, OpAnswer::Found(found)) = answer.results.remove(0) else { panic!("not found") };
-    Ok(found)
-}
 
 /// Reads pages of four keys, and checks their counts.
 fn state_at(store: &StateMachine, revision: Revision) -> Result<State, Refusal> {
@@ -78,21 +35,6 @@ fn state_at(store: &StateMachine, revision: Revision) -> Result<State, Refusal> 
             return Ok(state);
         }
     }
-}
-
-fn events(store: &StateMachine, mut from: Revision) -> Result<Vec<KeyEvent>, Refusal> {
-    let (mut events, last) = (Vec::new(), store.revision());
-    while from <= last {
-        let read = |may_wait| store.history(may_wait)?.events(from, |_| Interest::EventAndBefore);
-        let read = read(false).or_else(|_| read(true)).map_err(refusal)?;
-        events.extend(read.events);
-        from = read.next;
-    }
-    Ok(events)
-}
-
-fn clean(store: &StateMachine, when: Cleanup) -> bool {
-    store.history(true).unwrap().clean(Revision::MAX, when).unwrap()
 }
 
 fn check(store: &StateMachine, model: &HistoryModel) {
@@ -125,15 +67,11 @@ fn check(store: &StateMachine, model: &HistoryModel) {
         after: None,
         items_max: 99,
         bytes_max: usize::MAX,
-        encode: |item, out| out.push(item.version as u8),
+        encode: |item, out| out.extend([&[item.version as u8], item.value.unwrap()].concat()),
     };
     for (view, state) in [(store.view().unwrap(), now), (store.view_at(middle).unwrap(), new)] {
-        assert!(view
-            .page(&request)
-            .unwrap()
-            .body
-            .into_iter()
-            .eq(state.values().map(|found| found.version as u8)));
+        let expected = state.values().flat_map(|found| [&[found.version as u8], &found.value[..]].concat());
+        assert!(view.page(&request).unwrap().body.into_iter().eq(expected));
     }
     assert_eq!(store.stats().keys_estimate, now.len() as u64);
 }
@@ -181,7 +119,10 @@ fn history_equals_the_model() {
         model.time_ms = 1;
         let begin = [BEGIN, Command::Timed { unix_ms: model.time_ms, command: BEGIN.into() }];
         assert_eq!(apply(&store, &begin), apply(&replica, &begin));
-        for _ in 0..60 {
+        for round in 0..60 {
+            if round == seed * 3 {
+                assert_eq!(apply(&store, &[NEWEST]), apply(&replica, &[NEWEST]));
+            }
             advance(&store, &mut model, &mut dice)
                 .into_iter()
                 .for_each(|command| drop(apply(&replica, &[command])));
@@ -189,6 +130,7 @@ fn history_equals_the_model() {
                 0..4 => assert!(clean(&store, Cleanup::Always)),
                 4..7 => check(&store, &model),
                 7 if on_disk => {
+                    store.flush().unwrap();
                     store = reopen(store, &dirs.path().join(number.to_string()));
                 }
                 8 => {
@@ -205,13 +147,16 @@ fn history_equals_the_model() {
         }
         check(&store, &model);
         assert_eq!(store.checkpoints().last(), replica.checkpoints().last(), "seed {seed}");
+        let [size, replica_size] =
+            [&store, &replica].map(|store| store.history(true).unwrap().bytes_from(model.oldest).unwrap());
+        assert_eq!(size, replica_size, "it decides how leases end");
     }
 }
 
 /// In etcd, the revision differed after a crash (etcd #13766), and fell after a crash during a compaction (etcd #17780).
 #[test]
 fn crash_during_cleanup_loses_nothing() {
-    let (mut model, mut dice, mut log) = (HistoryModel::new(), Dice(1), vec![BEGIN]);
+    let (mut model, mut dice, mut log) = (HistoryModel::new(), Dice(1), vec![NEWEST]);
     for left in (0..400).rev() {
         log.push(match left {
             2 => set(0..9, "last"),
@@ -240,6 +185,7 @@ fn crash_during_cleanup_loses_nothing() {
     apply(&store, &log[store.applied().log_id.unwrap().index as usize..]);
     check(&store, &model);
     assert!(clean(&store, Cleanup::Always));
+    store.flush().unwrap();
     check(&reopen(store, dir.path()), &model);
 }
 
@@ -248,13 +194,18 @@ fn crash_during_cleanup_loses_nothing() {
 fn reads_during_cleanup_are_right_or_refused() {
     let dir = tempfile::tempdir().unwrap();
     let (store, done) = (open(dir.path()), AtomicBool::new(false));
-    apply(&store, &[BEGIN, set(0..9, "v")]);
+    let value = vec![b'v'; 500];
+    apply(&store, &[NEWEST, set(0..9, value.clone())]);
     std::thread::scope(|scope| {
         scope.spawn(|| {
-            for _ in 0..300 {
+            for _ in 0..100 {
                 apply(
                     &store,
-                    &[delete_all(), set(0..9, "v"), Command::Compact { revision: store.revision() }],
+                    &[
+                        delete_all(),
+                        set(0..9, value.clone()),
+                        Command::Compact { revision: store.revision() },
+                    ],
                 );
             }
             done.store(true, Ordering::Relaxed);
@@ -270,7 +221,7 @@ fn reads_during_cleanup_are_right_or_refused() {
                 Ok((state, events)) => {
                     assert_eq!(
                         Vec::from_iter(state.into_values()),
-                        vec![Versioned::new("v".into(), revision); 9]
+                        vec![Versioned::new(value.clone().into(), revision); 9]
                     );
                     assert!(events
                         .iter()
@@ -316,6 +267,7 @@ fn times_of_an_upgraded_store_begin_with_a_reading_of_the_clock() {
     assert!(store.history(true).unwrap().needs_reading(100));
     let mistake = Command::Timed { unix_ms: 200, command: delete_all().into() };
     apply(&store, &[Command::NoteTime { unix_ms: 100 }, mistake]);
+    store.flush().unwrap();
     let store = reopen(store, dir.path());
     let history = store.history(true).unwrap();
     let found = [99, 100, 199, 200].map(|time_ms| history.revision_at(time_ms, 300).map_err(refusal));
@@ -325,9 +277,13 @@ fn times_of_an_upgraded_store_begin_with_a_reading_of_the_clock() {
 
 #[test]
 fn cleanup_frees_the_disk_once_half_of_the_history_is_compacted() {
+    [BEGIN, NEWEST].into_iter().for_each(check_freed_space);
+}
+
+fn check_freed_space(begin: Command) {
     let dir = tempfile::tempdir().unwrap();
     let (store, mut dice) = (open(dir.path()), Dice(2));
-    apply(&store, &[BEGIN]);
+    apply(&store, &[begin]);
     for _ in 0..100 {
         apply(
             &store,
@@ -355,15 +311,18 @@ fn reads_and_deletes_are_limited() {
     assert_eq!(get(&store, Get { limit: Some(1), ..Get::new(ALL) }, 20 << 20).unwrap().count, 17);
     let read = store.history(true).unwrap().events(2, |_| Interest::Event).unwrap();
     assert_eq!((read.events.len(), read.next), (16, 3), "one whole revision");
+    let deleted = apply(&store, &[NEWEST, delete_all()]).remove(1).result;
+    assert!(matches!(deleted, ApplyResult::Txn(outcome) if outcome.steps == [1, 17]));
 }
 
 #[test]
-fn a_scan_ends_at_its_deadline() {
-    let store = StateMachine::in_memory(tiny());
+fn a_scan_reports_progress_and_can_be_stopped() {
+    let (store, progress) = (StateMachine::in_memory(tiny()), Arc::new(ScanProgress::default()));
     apply(&store, &[BEGIN, set(0..1_000, "v")]);
-    let diff = |deadline| store.history(true).unwrap().until(deadline).diff(&ALL, 2, 2, 1);
-    assert!(diff(Instant::now() + Duration::from_secs(600)).is_ok());
-    assert!(matches!(diff(Instant::now()), Err(ReadFailure::TimedOut)));
+    let diff = || store.history(true).unwrap().reporting(progress.clone()).diff(&ALL, 1, 2, 1);
+    assert!(diff().is_ok() && progress.steps() > 0);
+    progress.stop();
+    assert!(matches!(diff(), Err(ReadFailure::TimedOut)));
 }
 
 /// Otherwise a few kilobytes of requests would fill the memory of every node, again after each restart.

@@ -7,19 +7,22 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use parking_lot::RwLock;
 use rocksdb::checkpoint::Checkpoint;
 use rocksdb::{
     properties, ErrorKind, FlushOptions, Options, ReadOptions, ReadTier, WaitForCompactOptions, WriteBatch,
     WriteOptions, DB,
 };
-use vaultdb_kv::{Key, KeyBounds, Revision, Versions};
+use vaultdb_kv::{KeyBounds, Revision, Value, Versions};
 
+use super::bulk::{self, BulkWriter, BULK_DIR};
 use super::view::RocksView;
-use super::{event_blocks, manifest, metadata, scan, settings};
+use super::{batch, cleaning, event_blocks, manifest, metadata, scan, settings, survey};
 use crate::durable_fs::{self, OwnedDir};
 use crate::engine::interface::{CleanupStep, EngineStats, VisitEvent, VisitRecord};
 use crate::engine::key_layout;
 use crate::engine::pending_writes::PendingWrites;
+use crate::engine::summaries::Summaries;
 use crate::error::{ReadFailure, StorageError};
 use crate::state::changes::{Changes, Metadata};
 use crate::state::leases::Leases;
@@ -28,11 +31,14 @@ use crate::types::{AppliedState, Throttle, SCRUB_CHUNK_BYTES};
 
 /// How RocksDB reports a file that does not exist or has an unusable name.
 const MISSING_FILE: [&str; 3] = ["No such file or directory", "Is a directory", "Not a directory"];
+/// A split scans what was added twice, on average. The rest lets the surveys catch up after many ranges became due at once.
+const SURVEY_FACTOR: u64 = 3;
 
 pub(crate) struct RocksEngine {
     // Declared before `dir`, so that the database is closed before its directory is removed.
     db: DB,
     dir: OwnedDir,
+    options: Options,
     write_options: WriteOptions,
     read_options: ReadOptions,
     memory_only: ReadOptions,
@@ -58,11 +64,13 @@ impl RocksEngine {
     pub(crate) fn open(options: &Options, dir: &Path) -> Result<Self, StorageError> {
         manifest::check(dir)?;
         let db = DB::open(options, dir).map_err(|error| open_error(dir, error))?;
+        durable_fs::remove_leftover(&dir.join(BULK_DIR));
         let mut write_options = WriteOptions::default();
         write_options.disable_wal(true);
         Ok(Self {
             db,
             dir: OwnedDir::new(dir.to_path_buf(), true),
+            options: options.clone(),
             write_options,
             read_options: read_options(true),
             memory_only: read_options(false),
@@ -142,12 +150,19 @@ impl RocksEngine {
         Ok(block.into_iter().find(|event| event.position() == position))
     }
 
+    pub(crate) fn value(&self, position: Position, may_wait: bool) -> Result<Option<Value>, ReadFailure> {
+        let options = if may_wait { &self.read_options } else { &self.memory_only };
+        let found = self.db.get_pinned_opt(key_layout::value_key(position), options)?;
+        Ok(found.map(|value| Value::copy_from_slice(&value)))
+    }
+
+    /// Returns `false` if `visit` has ended the scan.
     pub(crate) fn scan_records(
         &self,
         bounds: &KeyBounds,
         reverse: bool,
         visit: VisitRecord<'_>,
-    ) -> Result<(), ReadFailure> {
+    ) -> Result<bool, ReadFailure> {
         scan::records(&self.db, read_options(true), bounds, reverse, visit)
     }
 
@@ -162,68 +177,67 @@ impl RocksEngine {
 
     /// Nothing else may be written meanwhile.
     pub(crate) fn clean(&self, step: &CleanupStep) -> Result<(), StorageError> {
-        let (mut batch, mut encoded) = (WriteBatch::default(), Vec::new());
-        match step {
-            CleanupStep::Rewrite(events) => event_blocks::rewrite(&self.db, &mut batch, events)?,
-            CleanupStep::RemoveTombstones(deleted) => {
-                for (key, position) in deleted {
-                    if self
-                        .record(key.as_bytes(), true)?
-                        .is_some_and(|found| found.header.position == *position)
-                    {
-                        put_record(&mut batch, key, None, &mut encoded);
-                    }
-                }
-            }
-            CleanupStep::RemoveEvents { below, .. } => {
-                event_blocks::remove_before(&self.db, &mut batch, Position::first_of(*below))?
-            }
-        }
+        Ok(self.db.write_opt(cleaning::encode(&self.db, step)?, &self.write_options)?)
+    }
+
+    /// See [`cleaning::reclaim`].
+    pub(crate) fn reclaim(
+        &self,
+        below: Revision,
+        event_bytes: u64,
+        live_bytes: u64,
+    ) -> Result<(), StorageError> {
+        let batch = cleaning::reclaim(&self.db, below, event_bytes, live_bytes)?;
         Ok(self.db.write_opt(batch, &self.write_options)?)
     }
 
-    /// Frees the disk space of removed events. An idle database would keep it. Writes go on meanwhile.
-    pub(crate) fn reclaim_events(&self, below: Revision) {
-        let [first, end] = [0, below].map(|revision| key_layout::event_key(Position::first_of(revision)));
-        self.db.compact_range(Some(first), Some(end));
-    }
-
-    /// Writes `pending`, then `changes` with the metadata on which they are based, in one atomic batch.
+    /// Writes `pending`, then `changes` with the metadata on which they are based, in one atomic step. Nothing else may be written
+    /// meanwhile.
     pub(crate) fn write(
         &self,
         pending: &PendingWrites,
         changes: Option<(&Metadata, &Changes<'_>)>,
+        summaries: &RwLock<Summaries>,
     ) -> Result<(), StorageError> {
-        // Each value is in a record and in an event.
-        let mut batch = WriteBatch::with_capacity_bytes(2 * pending.bytes);
-        let mut data: Vec<_> = pending.data.iter().collect();
-        // Sorted, so that the memtable's skip list finds each position near the previous one.
-        data.sort_unstable_by_key(|(key, _)| *key);
-        let mut encoded = Vec::new();
-        let events = pending.events.iter().chain(changes.map(|(_, changes)| &changes.events));
-        event_blocks::put(&mut batch, events.flat_map(|events| events.iter()));
-        for (key, record) in data {
-            put_record(&mut batch, key, record.as_ref(), &mut encoded);
-        }
-        metadata::put_leases(&mut batch, &pending.leases);
-        let PendingWrites { mut log_id, mut revision, mut hash, mut history, .. } = *pending;
-        let mut data_writes = batch.len();
-        if let Some((before, changes)) = changes {
-            for (key, record) in &changes.data {
-                put_record(&mut batch, key, record.as_ref(), &mut encoded);
+        let batch = batch::encode(pending, changes, summaries);
+        self.writes.fetch_add(batch.writes.len() as u64, Ordering::Relaxed);
+        self.metadata_writes.fetch_add(batch.metadata_writes as u64, Ordering::Relaxed);
+        match changes.and_then(|(_, changes)| changes.bulk.as_ref()) {
+            None => self.db.write_opt(batch.writes, &self.write_options)?,
+            Some(files) => {
+                self.flush()?;
+                bulk::ingest(&self.db, &self.options, files, &batch.writes)?;
             }
-            metadata::put_leases(&mut batch, &changes.leases);
-            metadata::put_idempotency(&mut batch, before, changes);
-            data_writes = batch.len();
-            metadata::put_changes(&mut batch, before, changes);
-            Changes { log_id, revision, hash, history, .. } = *changes;
         }
-        metadata::put_applied(&mut batch, log_id, revision, hash, history);
-        let writes = batch.len();
-        self.db.write_opt(batch, &self.write_options)?;
-        self.writes.fetch_add(writes as u64, Ordering::Relaxed);
-        self.metadata_writes.fetch_add((writes - data_writes) as u64, Ordering::Relaxed);
-        Ok(())
+        // Without a history, writes do not know what they replace.
+        let Some(revision) = batch.revision else { return Ok(()) };
+        Ok(survey::run(&self.db, summaries, revision, batch.scan_bytes * SURVEY_FACTOR)?)
+    }
+
+    pub(crate) fn begin_bulk(&self) -> Result<BulkWriter<'_>, StorageError> {
+        BulkWriter::new(&self.options, &self.dir.path())
+    }
+
+    pub(crate) fn load_summaries(&self, range_bytes_max: u64) -> Result<Summaries, StorageError> {
+        let stored = survey::load(&self.db)?;
+        if stored.is_none() {
+            let mut batch = WriteBatch::default();
+            survey::discard(&mut batch);
+            self.db.write_opt(batch, &self.write_options)?;
+        }
+        Ok(Summaries::new(stored.unwrap_or_default(), range_bytes_max))
+    }
+
+    /// Surveys about `bytes_max` of the ranges that are due, and stores the result. Nothing else may be written meanwhile.
+    pub(crate) fn survey(&self, summaries: &RwLock<Summaries>, bytes_max: u64) -> Result<(), StorageError> {
+        if summaries.read().next_due().is_none() || self.db.get_pinned(key_layout::HISTORY)?.is_none() {
+            return Ok(());
+        }
+        let AppliedState { log_id, revision, .. } = metadata::load_applied(&self.db)?;
+        survey::run(&self.db, summaries, revision, bytes_max)?;
+        let mut batch = WriteBatch::default();
+        survey::put(&mut batch, &mut summaries.write(), log_id.unwrap_or_default());
+        Ok(self.db.write_opt(batch, &self.write_options)?)
     }
 
     /// For changes that no log entry repeats after a crash.
@@ -326,14 +340,4 @@ fn read_options(may_wait: bool) -> ReadOptions {
     let mut options = ReadOptions::default();
     options.set_read_tier(if may_wait { ReadTier::All } else { ReadTier::BlockCache });
     options
-}
-
-fn put_record(batch: &mut WriteBatch, key: &Key, record: Option<&Record>, encoded: &mut Vec<u8>) {
-    match record {
-        Some(record) => {
-            key_layout::encode_record(record, encoded);
-            key_layout::with_data_key(key.as_bytes(), |key| batch.put(key, encoded));
-        }
-        None => key_layout::with_data_key(key.as_bytes(), |key| batch.delete(key)),
-    }
 }

@@ -14,14 +14,22 @@ use crate::state::record::{Event, Position};
 const BLOCK_BYTES_MAX: usize = 4 << 10;
 
 pub(super) fn put<'e>(batch: &mut WriteBatch, events: impl IntoIterator<Item = &'e Event>) {
+    for_each_block(events, |key, block| batch.put(key, block));
+}
+
+/// Calls `f` with the key and the content of each block.
+pub(super) fn for_each_block<'e>(
+    events: impl IntoIterator<Item = &'e Event>,
+    mut f: impl FnMut(&[u8], &[u8]),
+) {
     let mut events = events.into_iter().peekable();
     let (mut block, mut bytes, mut encoded) = (Vec::new(), 0, Vec::new());
     while let Some(event) = events.next() {
         block.push(event);
-        bytes += event.bytes();
-        if events.peek().is_none_or(|next| bytes + next.bytes() > BLOCK_BYTES_MAX) {
+        bytes += event.inline_bytes();
+        if events.peek().is_none_or(|next| bytes + next.inline_bytes() > BLOCK_BYTES_MAX) {
             key_layout::encode_into(&block, &mut encoded);
-            batch.put(key_layout::event_key(event.position()), &encoded);
+            f(&key_layout::event_key(event.position()), &encoded);
             block.clear();
             bytes = 0;
         }
@@ -53,6 +61,7 @@ pub(super) fn visit_from(
         }
         Ok(true)
     })
+    .map(drop)
 }
 
 /// Replaces the stored events at the same positions. `events` are in order.

@@ -172,7 +172,7 @@ pub(super) fn load(db: &DB) -> Result<Metadata, StorageError> {
 }
 
 /// Calls `f` with the key, without `prefix`, and the value of each record under `prefix`, in order.
-fn for_each_under(
+pub(super) fn for_each_under(
     db: &DB,
     prefix: &[u8],
     mut f: impl FnMut(&[u8], &[u8]) -> Result<(), StorageError>,

@@ -7,13 +7,14 @@ use crate::engine::interface::VisitRecord;
 use crate::engine::key_layout;
 use crate::error::ReadFailure;
 
+/// Returns `false` if `visit` has ended the scan.
 pub(super) fn records(
     db: &DB,
     mut options: ReadOptions,
     bounds: &KeyBounds,
     reverse: bool,
     visit: VisitRecord<'_>,
-) -> Result<(), ReadFailure> {
+) -> Result<bool, ReadFailure> {
     // A long scan must not evict the blocks that point reads use.
     options.fill_cache(false);
     scan(db, options, key_layout::data_bounds(bounds), reverse, |key, stored| {
@@ -22,16 +23,16 @@ pub(super) fn records(
     })
 }
 
-/// Visits the entries within the bounds until `visit` returns `false`.
+/// Visits the entries within the bounds until `visit` returns `false`, and returns what it returned last.
 pub(super) fn scan(
     db: &DB,
     mut options: ReadOptions,
     (lower, upper): (Vec<u8>, Vec<u8>),
     reverse: bool,
     mut visit: impl FnMut(&[u8], &[u8]) -> Result<bool, ReadFailure>,
-) -> Result<(), ReadFailure> {
+) -> Result<bool, ReadFailure> {
     if lower >= upper {
-        return Ok(());
+        return Ok(true);
     }
     // RocksDB then skips everything outside, deleted entries included.
     options.set_iterate_lower_bound(lower);
@@ -44,7 +45,7 @@ pub(super) fn scan(
     }
     while let Some((key, stored)) = items.item() {
         if !visit(key, stored)? {
-            return Ok(());
+            return Ok(false);
         }
         if reverse {
             items.prev();
@@ -53,5 +54,6 @@ pub(super) fn scan(
         }
     }
     // The iterator also ends at an error.
-    Ok(items.status()?)
+    items.status()?;
+    Ok(true)
 }

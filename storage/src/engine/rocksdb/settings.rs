@@ -14,8 +14,10 @@ const MEMTABLE_BLOOM_RATIO: f64 = 0.02;
 /// Many systems allow a process 1024 open files; the rest is for sockets and the Raft log.
 const OPEN_FILES_MAX: i32 = 512;
 const MEMTABLES_MAX: i32 = 3;
-/// One flush and one compaction at a time: enough for one node, and five may share a host.
-const BACKGROUND_JOBS: i32 = 2;
+/// One flush and one compaction at a time, since five nodes may share a host. A second compaction runs while writes would stall.
+const BACKGROUND_JOBS: i32 = 3;
+/// Freeing the space of old values takes many compactions of this size. Those of new writes run between them.
+const COMPACTION_BYTES_MAX: u64 = 256 << 20;
 /// RocksDB's own log, for post-mortems.
 const INFO_LOG_FILES_MAX: usize = 2;
 const INFO_LOG_BYTES_MAX: usize = 4 << 20;
@@ -34,6 +36,7 @@ pub(crate) fn options(store: &StoreOptions) -> Options {
     options.set_memtable_prefix_bloom_ratio(MEMTABLE_BLOOM_RATIO);
     options.set_level_compaction_dynamic_level_bytes(true);
     options.set_max_background_jobs(BACKGROUND_JOBS);
+    options.set_max_compaction_bytes(COMPACTION_BYTES_MAX);
     options.set_max_open_files(OPEN_FILES_MAX);
     options.set_bytes_per_sync(BYTES_PER_SYNC);
     options.set_paranoid_checks(true);

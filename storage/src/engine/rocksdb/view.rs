@@ -1,12 +1,13 @@
 //! The database as of one moment.
 
 use rocksdb::{ReadOptions, Snapshot, DB};
-use vaultdb_kv::{KeyBounds, Revision};
+use vaultdb_kv::{KeyBounds, Revision, Value};
 
 use super::{metadata, scan};
 use crate::engine::interface::VisitRecord;
 use crate::engine::key_layout;
 use crate::error::{ReadFailure, StorageError};
+use crate::state::record::Position;
 use crate::types::LogId;
 
 pub(crate) struct RocksView<'e> {
@@ -27,13 +28,20 @@ impl<'e> RocksView<'e> {
         Ok(Self { db, snapshot, log_id, revision })
     }
 
-    /// No iterator is kept between two calls: it would pin memtables and files.
+    pub(crate) fn value(&self, position: Position) -> Result<Option<Value>, ReadFailure> {
+        Ok(self
+            .snapshot
+            .get_pinned(key_layout::value_key(position))?
+            .map(|value| Value::copy_from_slice(&value)))
+    }
+
+    /// Returns `false` if `visit` has ended the scan. No iterator is kept between two calls: it would pin memtables and files.
     pub(crate) fn scan_records(
         &self,
         bounds: &KeyBounds,
         reverse: bool,
         visit: VisitRecord<'_>,
-    ) -> Result<(), ReadFailure> {
+    ) -> Result<bool, ReadFailure> {
         let mut options = ReadOptions::default();
         options.set_snapshot(&self.snapshot);
         scan::records(self.db, options, bounds, reverse, visit)

@@ -11,7 +11,7 @@ use vaultdb_kv::{
 };
 use vaultdb_storage::{
     AppliedState, EntryFate, IdempotencyLimits, LogId, Op, Snapshot, SnapshotMeta, StateMachine,
-    StorageError, StoreOptions,
+    StorageError, StoreOptions, Thresholds,
 };
 
 pub const KEYS: u64 = 24;
@@ -22,13 +22,14 @@ pub fn key(number: u64) -> Key {
     Key::new(format!("key-{number}{padding}")).expect("within the limits")
 }
 
-/// Memtables are flushed and cache entries evicted all the time.
+/// Memtables are flushed, cache entries evicted, ranges split and transactions written to files all the time.
 pub fn tiny() -> StoreOptions {
     StoreOptions {
         cache_bytes: 4 << 10,
         block_cache_bytes: 64 << 10,
         write_buffer_bytes: 64 << 10,
         idempotency: IdempotencyLimits { records_max: 6, retention_ms: 600 },
+        thresholds: Thresholds { apart_bytes_min: 400, range_bytes_max: 1_200, txn_bytes_max: 1_000 },
         ..StoreOptions::default()
     }
 }

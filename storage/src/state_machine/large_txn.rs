@@ -1,0 +1,78 @@
+//! Carries out a transaction that is too large for memory, such as a delete of millions of keys. Its events go straight to files.
+//!
+//! Invariant: they are the same events, in the same order, as [`KeyWrites`] would keep in memory.
+
+use vaultdb_kv::transaction::{Operation, PlannedWrite};
+use vaultdb_kv::{Command, KeySet, Write};
+
+use super::key_writes::KeyWrites;
+use crate::engine::key_layout::copy_key;
+use crate::engine::EngineHandle;
+use crate::error::ReadFailure;
+use crate::state::changes::BulkFiles;
+use crate::state::record::{Event, Record, Stub};
+
+/// A transaction that may copy more stored values than this is treated like the delete of a range.
+const COPIES_MAX: usize = 8;
+
+/// Such a command must begin a batch: only then can it be written to files.
+pub(super) fn may_be_large(command: &Command) -> bool {
+    let copies = |operation: &Operation| match operation {
+        Operation::Delete { keys: KeySet::Range(_), .. } => COPIES_MAX + 1,
+        Operation::Delete { .. } | Operation::Set { value: None, .. } => 1,
+        Operation::Set { .. } | Operation::Get(_) | Operation::Txn(_) => 0,
+    };
+    match command {
+        Command::Timed { command, .. } => may_be_large(command),
+        Command::ConditionalWrite(conditional) => {
+            matches!(&conditional.write, Write::Txn(txn) if txn.operations().map(copies).sum::<usize>() > COPIES_MAX)
+        }
+        _ => false,
+    }
+}
+
+/// Writes [`KeyWrites::postponed`]. `note` gets each event with its value.
+pub(super) fn write_postponed(
+    keys: &mut KeyWrites<'_>,
+    mut note: impl FnMut(&Event, &[u8]),
+) -> Result<BulkFiles, ReadFailure> {
+    let (stored, writes) = (keys.draft.stored, std::mem::take(&mut keys.postponed));
+    let EngineHandle::Disk(engine) = &stored.engine else { unreachable!("nothing is postponed in memory") };
+    let (mut files, mut changed) = (engine.rocks().begin_bulk()?, Vec::new());
+    let mut add = |event: Event, value: &[u8]| {
+        note(&event, value);
+        files.add(event, value)
+    };
+    for (index, write) in writes.iter().enumerate() {
+        match write {
+            PlannedWrite::Set { key, value, lease } => {
+                let (value, old) =
+                    (value.clone().map_or_else(|| keys.current_value(key), Ok)?, keys.draft.stub(key)?);
+                add(keys.next_event(key, Some(&value), *lease, old, |draft| draft.record(key))?, &value)?;
+                changed.push(KeySet::One(key.clone()));
+            }
+            PlannedWrite::Delete(deleted) => {
+                stored.scan_records(
+                    deleted,
+                    stored.span.current.into(),
+                    false,
+                    &mut |key, header, value| {
+                        if !writes[..index].iter().any(|earlier| earlier.deletes(key)) {
+                            let (old, record) =
+                                (Stub::new(header, value), || Record { header, value: value.copied() });
+                            add(
+                                keys.next_event(&copy_key(key)?, None, None, Some(old), |_| {
+                                    Ok(Some(record()))
+                                })?,
+                                &[],
+                            )?;
+                        }
+                        Ok(true)
+                    },
+                )?;
+                changed.push(deleted.clone());
+            }
+        }
+    }
+    Ok(files.finish(changed)?)
+}

@@ -1,0 +1,73 @@
+//! Writes and reads for tests of a store with a history.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::thread::sleep;
+use std::time::Duration;
+
+use vaultdb_kv::transaction::{Found, Get, OpAnswer, Operation};
+use vaultdb_kv::{
+    version, Applied, Command, Interest, KeyBounds, KeyEvent, KeySet, Refusal, Revision, Value, Write,
+};
+use vaultdb_storage::{Cleanup, Op, ReadFailure, StateMachine};
+
+use super::store::{at, key, open, tiny};
+
+pub const NEWEST: Command = Command::RaiseVersion { to: version::VALUES_APART };
+pub const BEGIN: Command = Command::RaiseVersion { to: version::HISTORY };
+pub const ALL: KeySet = KeySet::Range(KeyBounds { lower: Vec::new(), upper: None });
+
+/// In one batch, as consensus does it.
+pub fn apply(store: &StateMachine, commands: &[Command]) -> Vec<Applied> {
+    let next = store.applied().log_id.map_or(1, |id| id.index + 1);
+    let entries: Vec<_> = (next..)
+        .zip(commands)
+        .map(|(index, command)| (at(index), Op::Command(command.clone().into())))
+        .collect();
+    store.try_apply(&entries).unwrap().unwrap_or_else(|| store.apply(&entries).unwrap())
+}
+
+pub fn set(numbers: impl IntoIterator<Item = u64>, value: impl Into<Value>) -> Command {
+    let value = value.into();
+    Command::Set { pairs: numbers.into_iter().map(|number| (key(number), value.clone())).collect() }
+}
+
+pub fn delete_all() -> Command {
+    Write::Txn(Arc::new(Operation::delete(ALL).into())).into()
+}
+
+/// Loses the buffered writes. Waits for the lock of the database, which the thread of the last view may still hold.
+pub fn reopen(store: StateMachine, dir: &Path) -> StateMachine {
+    drop(store);
+    let attempt = |_| StateMachine::open(dir, tiny()).inspect_err(|_| sleep(Duration::from_millis(10))).ok();
+    (0..1_000).find_map(attempt).unwrap_or_else(|| open(dir))
+}
+
+pub fn refusal(failure: ReadFailure) -> Refusal {
+    let ReadFailure::Refused(refusal) = failure else { panic!("{failure}") };
+    refusal
+}
+
+pub fn get(store: &StateMachine, get: Get, bytes_max: usize) -> Result<Found, Refusal> {
+    let (history, txn) = (store.history(true).map_err(refusal)?, Operation::Get(get).into());
+    let outcome = history.decide(&txn).map_err(refusal)?;
+    let (mut answer, _) =
+        history.answer(&txn, &outcome, history.span().current, bytes_max).map_err(refusal)?;
+    let (_, OpAnswer::Found(found)) = answer.results.remove(0) else { panic!("not found") };
+    Ok(found)
+}
+
+pub fn events(store: &StateMachine, mut from: Revision) -> Result<Vec<KeyEvent>, Refusal> {
+    let (mut events, last) = (Vec::new(), store.revision());
+    while from <= last {
+        let read = |may_wait| store.history(may_wait)?.events(from, |_| Interest::EventAndBefore);
+        let read = read(false).or_else(|_| read(true)).map_err(refusal)?;
+        events.extend(read.events);
+        from = read.next;
+    }
+    Ok(events)
+}
+
+pub fn clean(store: &StateMachine, when: Cleanup) -> bool {
+    store.history(true).unwrap().clean(Revision::MAX, when).unwrap()
+}
