@@ -99,6 +99,7 @@ step "generated requests" skippable api-fuzz
 step "comparison with etcd" env VAULTDB_BINARY="$DEBUG_BINARY" scripts/etcd-test.sh
 step "demo" demo
 step "containers" skippable compose-test
+step "memory limits" skippable memory-test
 step "packages" skippable dist-test
 step "simulated clusters" simulated_clusters
 if cargo clippy --version >/dev/null 2>&1; then
