@@ -4,7 +4,7 @@ use std::env;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
-use vaultdb_actors::process_stats::{MemoryBudget, MemorySource};
+use vaultdb_actors::{MemoryBudget, MemorySource};
 use vaultdb_config::{Config, MemoryShares};
 
 use crate::failure::Failure;

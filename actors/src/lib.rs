@@ -12,6 +12,7 @@ mod fault_board;
 mod fault_injection;
 mod handle;
 mod health_monitor;
+mod memory_budget;
 mod node_handle;
 mod node_state;
 mod options;
@@ -41,8 +42,9 @@ pub use connection_limit::{connections_max, ConnectionLimit, ConnectionUsage, Pl
 pub use events::{EventCount, EventPage, EventRing, EVENTS_MAX};
 pub use fault_injection::{DataFile, FaultError, FaultRequest};
 pub use handle::WorkerHandle;
+pub use memory_budget::{MemoryBudget, MemorySource};
 pub use node_handle::NodeHandle;
-pub use options::{HealthOptions, Options, SpaceOptions};
+pub use options::{HealthOptions, Options, SpaceOptions, STREAMED_LISTINGS_MAX};
 pub use runtime::lifecycle::ActorFault;
 pub use runtime::process_stats;
 pub use status::{
@@ -52,7 +54,6 @@ pub use status::{
 pub use store::deadline::Deadline;
 pub use store::listings::{
     Listing, ListingId, Listings, BACKUP_STREAMS_RESERVED, LISTING_IDLE_MAX, PAGED_LISTINGS_MAX,
-    STREAMED_LISTINGS_MAX,
 };
 pub use store::{ReadAnswer, ScanFrom};
 pub use system::System;

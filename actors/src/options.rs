@@ -7,8 +7,11 @@ use std::time::Duration;
 use vaultdb_consensus::tls::Certificates;
 use vaultdb_kv::{ClusterSecrets, DiskBudget, Faults};
 
-use crate::runtime::process_stats::{LinuxStats, MemoryBudget, SystemStats};
-use crate::store::listings::STREAMED_LISTINGS_MAX;
+use crate::memory_budget::MemoryBudget;
+use crate::runtime::process_stats::{LinuxStats, SystemStats};
+
+/// Most listings that are streamed at once.
+pub const STREAMED_LISTINGS_MAX: usize = 64;
 
 #[derive(Debug, Clone)]
 pub struct Options {

@@ -8,7 +8,7 @@ use vaultdb_consensus::IntegrityStatus;
 use vaultdb_kv::{DiskUsage, Health};
 use vaultdb_storage::StoreStats;
 
-use crate::runtime::process_stats::MemoryBudget;
+use crate::memory_budget::MemoryBudget;
 
 /// What is known of a node before it has joined a cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]

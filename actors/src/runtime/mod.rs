@@ -4,7 +4,6 @@ pub(crate) mod component;
 pub(crate) mod hang_detection;
 pub(crate) mod lifecycle;
 pub(crate) mod mailbox;
-mod memory_budget;
 pub mod process_stats;
 pub(crate) mod running_time;
 pub(crate) mod while_awaited;

@@ -7,8 +7,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use rustix::process::{getrlimit, Resource};
 
-use super::memory_budget::read_kib;
-pub use super::memory_budget::{MemoryBudget, MemorySource};
+use crate::memory_budget::{read_kib, MemoryBudget};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ProcessStats {

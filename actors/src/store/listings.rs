@@ -19,8 +19,6 @@ pub const LISTING_IDLE_MAX: Duration = Duration::from_secs(60);
 const LAST_PAGE_IDLE_MAX: Duration = Duration::from_secs(5);
 /// Most listings that wait for a request; the one that ends first makes room for a new one.
 pub const PAGED_LISTINGS_MAX: usize = 64;
-/// Most listings that are streamed at once.
-pub const STREAMED_LISTINGS_MAX: usize = 64;
 /// Backups that may be streamed beyond that limit, so that other streams cannot prevent one.
 pub const BACKUP_STREAMS_RESERVED: usize = 8;
 
@@ -199,6 +197,7 @@ mod tests {
     #![allow(clippy::unwrap_used)]
 
     use super::*;
+    use crate::options::STREAMED_LISTINGS_MAX;
 
     /// Each view holds a clone, so that the live views can be counted.
     struct CountedView {

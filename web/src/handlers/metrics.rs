@@ -2,10 +2,11 @@
 //!
 //! Invariant: an unknown value is left out, never shown as zero.
 
-use vaultdb_actors::process_stats::{LinuxStats, MemoryBudget, SystemStats};
+use vaultdb_actors::process_stats::{LinuxStats, SystemStats};
 use vaultdb_actors::{
     certificate_expiry, connection_usage, standing, watch_stats, ClusterStatus, ComponentHealth, EventCount,
-    IntegrityStatus, NodeStatus, ReplicationStatus, ReplicationTotals, WatchStats, WorkerHandle, WriteTimes,
+    IntegrityStatus, MemoryBudget, NodeStatus, ReplicationStatus, ReplicationTotals, WatchStats,
+    WorkerHandle, WriteTimes,
 };
 use vaultdb_kv::{unix_ms, DiskUsage, Health, MemberRole};
 

@@ -41,7 +41,7 @@ impl MemoryBudget {
 }
 
 /// Finds a line `name   123 kB` and returns its value in bytes.
-pub(super) fn read_kib(path: &str, name: &str) -> io::Result<u64> {
+pub(crate) fn read_kib(path: &str, name: &str) -> io::Result<u64> {
     let text = std::fs::read_to_string(path)?;
     let kib = number_after(&text, name).ok_or_else(|| io::Error::other(format!("{path} has no {name}")))?;
     Ok(kib.saturating_mul(1024))
