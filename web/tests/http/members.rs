@@ -149,6 +149,7 @@ fn status() {
             "snapshot_transfers":[{"peer":"node\"1","direction":"send","bytes_done":10,"bytes_total":30}],
             "agreement":{"compared_index":117,"diverged":[{"peer":"node\"1","index":96,"is_minority":true}]}},
         "store": {"revision":2,"oldest_revision":1,"keys_estimate":3,"disk_bytes":4096,"cache":{"entries":1,"bytes":2,"hits":3,"misses":4}},
+        "memory": {"budget_bytes":0,"source":"machine"},
         "health": status["health"]
     });
     assert_eq!(status, want);
