@@ -96,6 +96,9 @@ struct SearchArguments {
 }
 
 fn main() {
+    if let Err(error) = machine::addresses::fix_addresses() {
+        eprintln!("sim: cannot turn address space randomization off: {error}; a few seeds may not repeat");
+    }
     let result = match Arguments::parse().command {
         Command::Run { run, verbose } => run_seed(run, verbose),
         Command::Search(arguments) => search_seeds(arguments),

@@ -5,6 +5,7 @@
 //! when none can run. Needs Linux on x86-64 with glibc.
 #![allow(unsafe_code)]
 
+pub mod addresses;
 mod calls;
 mod context;
 mod current;
