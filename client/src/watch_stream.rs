@@ -12,7 +12,7 @@ use crate::client::Download;
 use crate::error::ErrorKind;
 use crate::item::{decode_field, encode, Versioned};
 
-/// More than the largest revision, if JSON writes each byte as `\u0000`.
+/// For one revision with 256 MiB of keys and values, if JSON writes each byte as `\u0000`. Only a delete can be larger.
 const REVISION_BYTES_MAX: usize = 7 * TXN_KEY_BYTES_MAX;
 
 /// One change of one key. Its JSON is that of `GET /v1/watch`.

@@ -198,7 +198,7 @@ fn reads_during_cleanup_are_right_or_refused() {
     apply(&store, &[NEWEST, set(0..9, value.clone())]);
     std::thread::scope(|scope| {
         scope.spawn(|| {
-            for _ in 0..100 {
+            for _ in 0..300 {
                 apply(
                     &store,
                     &[
