@@ -139,7 +139,8 @@ async fn progress_never_overtakes_events() {
 /// In etcd, slow watchers that shared a stream starved, and lost events without an error (etcd #17529).
 #[actix_rt::test]
 async fn a_watcher_that_is_not_read_holds_no_events_and_loses_none() {
-    let node = TestNode::start(options()).await;
+    // Half of it is for recent events.
+    let node = TestNode::start(Options { watch_bytes_max: 16 << 20, ..options() }).await;
     let (mut slow, mut fast) = (open(&node, prefix("", None)).await, open(&node, prefix("", None)).await);
     assert!(slow.next().now_or_never().is_none());
     let (mut written, mut shared) = (Vec::new(), Vec::new());
@@ -147,7 +148,7 @@ async fn a_watcher_that_is_not_read_holds_no_events_and_loses_none() {
         written.push(put(&node, &["a"], LARGE_BYTES));
         shared.push(Arc::downgrade(&read_until(&mut fast, node.fake.revision()).await[0]));
     }
-    assert!(shared.iter().filter(|event| event.strong_count() > 0).count() <= 16);
+    assert!(shared.iter().filter(|event| event.strong_count() > 0).count() <= 8);
     assert_eq!(watch_stats(&node.worker).catch_up_reads, 0);
     assert_eq!(revisions_until(&mut slow, node.fake.revision()).await, written);
     drop((slow, fast));
