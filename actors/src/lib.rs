@@ -37,7 +37,7 @@ pub use api::transactions::{
     clean_history, compact, read_history, replicate, transact, Transacted, TxnOptions, SMALL_ANSWER_BYTES,
 };
 pub use api::watch::{watch, watch_stats, Watch};
-pub use api::{leases, locks, tokens};
+pub use api::{leases, locks, tokens, users};
 pub use connection_limit::{connections_max, ConnectionLimit, ConnectionUsage, Place, Spare};
 pub use events::{EventCount, EventPage, EventRing, EVENTS_MAX};
 pub use fault_injection::{DataFile, FaultError, FaultRequest};
@@ -57,6 +57,7 @@ pub use store::listings::{
 };
 pub use store::{ReadAnswer, ScanFrom};
 pub use system::System;
+pub use vaultdb_consensus::tls::{ClientCertificate, ClientTrust, Holder, IssuedCertificate, Unusable};
 pub use watchers::{WatchEvent, WatchEvents, WatchRequest, WatchStats};
 
 // Types of other crates that are part of the API above.

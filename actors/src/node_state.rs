@@ -9,6 +9,7 @@ use tokio::sync::{watch, Semaphore};
 use tokio::time::timeout_at;
 use vaultdb_kv::{Consistency, Health, ReadError};
 
+use crate::api::passwords::Passwords;
 use crate::connection_limit::{ConnectionLimit, ConnectionUsage};
 use crate::events::EventRing;
 use crate::fault_board::FaultBoard;
@@ -45,6 +46,7 @@ pub(crate) struct NodeState {
     pub token_lookups: Semaphore,
     /// When the leader last failed to confirm the tokens of this node.
     pub token_renewal_failed: RwLock<Option<Instant>>,
+    pub passwords: Passwords,
     pub events: EventRing,
     pub faults: FaultBoard,
     /// Uptime at the last tick of the health monitor.
@@ -84,6 +86,7 @@ impl NodeState {
             history_reads: Arc::new(Semaphore::new(HISTORY_READS_MAX)),
             token_lookups: Semaphore::new(TOKEN_LOOKUPS_MAX),
             token_renewal_failed: RwLock::default(),
+            passwords: Passwords::new(),
             events: EventRing::default(),
             faults,
             heartbeat_ms: AtomicU64::new(0),

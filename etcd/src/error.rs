@@ -78,11 +78,20 @@ impl Error {
         Self::fixed(Code::Unauthenticated, "etcdserver: invalid auth token");
     pub(crate) const PERMISSION_DENIED: Self =
         Self::fixed(Code::PermissionDenied, "etcdserver: permission denied");
+    pub(crate) const USER_NOT_FOUND: Self =
+        Self::fixed(Code::FailedPrecondition, "etcdserver: user name not found");
+    pub(crate) const ROLE_NOT_FOUND: Self =
+        Self::fixed(Code::FailedPrecondition, "etcdserver: role name not found");
+    pub(crate) const EMPTY_ROLE: Self = Self::fixed(Code::InvalidArgument, "etcdserver: role name is empty");
+    pub(crate) const NO_PERMISSION: Self =
+        Self::fixed(Code::InvalidArgument, "etcdserver: permission not given");
+    pub(crate) const INVALID_MANAGEMENT: Self =
+        Self::fixed(Code::InvalidArgument, "etcdserver: invalid auth management");
     pub(crate) const DEADLINE_EXCEEDED: Self =
         Self::fixed(Code::DeadlineExceeded, "context deadline exceeded");
     pub(crate) const TRUNCATED: Self = Self::fixed(Code::InvalidArgument, "unexpected EOF");
 
-    const fn fixed(code: Code, text: &'static str) -> Self {
+    pub(crate) const fn fixed(code: Code, text: &'static str) -> Self {
         Self { code, text: Cow::Borrowed(text) }
     }
 
@@ -234,6 +243,7 @@ impl From<Denied> for Error {
             Denied::InvalidToken | Denied::TokenEnded => Self::INVALID_TOKEN,
             Denied::Unchecked(ReadError::Overloaded) | Denied::RateExceeded(_) => Self::TOO_MANY_REQUESTS,
             Denied::Unchecked(_) => Self::NO_LEADER,
+            Denied::Certificate(reason) => Self::new(Code::Unauthenticated, reason),
             Denied::NoGrant(_) => Self::PERMISSION_DENIED,
         }
     }

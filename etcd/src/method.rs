@@ -1,11 +1,14 @@
 //! The methods of the API, their paths, and who may call them.
 
+use vaultdb_kv::Need;
+
 use crate::wire::Wire;
 
 /// In the order of [`METHODS`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Method {
     Range,
+    RangeStream,
     Put,
     DeleteRange,
     Txn,
@@ -38,6 +41,21 @@ pub(crate) enum Method {
     Snapshot,
     MoveLeader,
     Downgrade,
+    AuthEnable,
+    AuthDisable,
+    UserAdd,
+    UserGet,
+    UserList,
+    UserDelete,
+    UserChangePassword,
+    UserGrantRole,
+    UserRevokeRole,
+    RoleAdd,
+    RoleGet,
+    RoleList,
+    RoleDelete,
+    RoleGrantPermission,
+    RoleRevokePermission,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -47,12 +65,14 @@ pub(crate) enum Access {
     Identity,
     /// The service checks the grants for the keys or the lease in the request.
     Keys,
+    /// Administration, which has places of its own and goes into the audit log. [`Method::need`] tells the grant.
     Operator,
 }
 
-/// With the path for gRPC, and that for the gateway after its version.
-pub(crate) const METHODS: [(Method, &str, &str, Access); 33] = [
+/// With the path for gRPC, and that for the gateway after its version: empty if that lacks the method.
+pub(crate) const METHODS: [(Method, &str, &str, Access); 49] = [
     (Method::Range, "/etcdserverpb.KV/Range", "kv/range", Access::Keys),
+    (Method::RangeStream, "/etcdserverpb.KV/RangeStream", "", Access::Keys),
     (Method::Put, "/etcdserverpb.KV/Put", "kv/put", Access::Keys),
     (Method::DeleteRange, "/etcdserverpb.KV/DeleteRange", "kv/deleterange", Access::Keys),
     (Method::Txn, "/etcdserverpb.KV/Txn", "kv/txn", Access::Keys),
@@ -96,6 +116,36 @@ pub(crate) const METHODS: [(Method, &str, &str, Access); 33] = [
         Access::Operator,
     ),
     (Method::Downgrade, "/etcdserverpb.Maintenance/Downgrade", "maintenance/downgrade", Access::Operator),
+    (Method::AuthEnable, "/etcdserverpb.Auth/AuthEnable", "auth/enable", Access::Operator),
+    (Method::AuthDisable, "/etcdserverpb.Auth/AuthDisable", "auth/disable", Access::Operator),
+    (Method::UserAdd, "/etcdserverpb.Auth/UserAdd", "auth/user/add", Access::Operator),
+    (Method::UserGet, "/etcdserverpb.Auth/UserGet", "auth/user/get", Access::Operator),
+    (Method::UserList, "/etcdserverpb.Auth/UserList", "auth/user/list", Access::Operator),
+    (Method::UserDelete, "/etcdserverpb.Auth/UserDelete", "auth/user/delete", Access::Operator),
+    (
+        Method::UserChangePassword,
+        "/etcdserverpb.Auth/UserChangePassword",
+        "auth/user/changepw",
+        Access::Operator,
+    ),
+    (Method::UserGrantRole, "/etcdserverpb.Auth/UserGrantRole", "auth/user/grant", Access::Operator),
+    (Method::UserRevokeRole, "/etcdserverpb.Auth/UserRevokeRole", "auth/user/revoke", Access::Operator),
+    (Method::RoleAdd, "/etcdserverpb.Auth/RoleAdd", "auth/role/add", Access::Operator),
+    (Method::RoleGet, "/etcdserverpb.Auth/RoleGet", "auth/role/get", Access::Operator),
+    (Method::RoleList, "/etcdserverpb.Auth/RoleList", "auth/role/list", Access::Operator),
+    (Method::RoleDelete, "/etcdserverpb.Auth/RoleDelete", "auth/role/delete", Access::Operator),
+    (
+        Method::RoleGrantPermission,
+        "/etcdserverpb.Auth/RoleGrantPermission",
+        "auth/role/grant",
+        Access::Operator,
+    ),
+    (
+        Method::RoleRevokePermission,
+        "/etcdserverpb.Auth/RoleRevokePermission",
+        "auth/role/revoke",
+        Access::Operator,
+    ),
 ];
 
 const GATEWAY_VERSIONS: [&str; 3] = ["/v3/", "/v3beta/", "/v3alpha/"];
@@ -108,7 +158,7 @@ impl Method {
                 let path = GATEWAY_VERSIONS.iter().find_map(|version| path.strip_prefix(version))?;
                 // Older paths of the same methods.
                 let path = path.strip_prefix("kv/").filter(|rest| rest.starts_with("lease/")).unwrap_or(path);
-                METHODS.iter().find(|(_, _, gateway, _)| *gateway == path)
+                METHODS.iter().find(|(_, _, gateway, _)| *gateway == path && !path.is_empty())
             }
         };
         row.map(|(method, ..)| *method)
@@ -124,5 +174,17 @@ impl Method {
 
     pub(crate) fn access(self) -> Access {
         METHODS[self as usize].3
+    }
+
+    /// Of a method with [`Access::Operator`].
+    pub(crate) fn need(self) -> Need<'static> {
+        match self {
+            Method::Compact => Need::Compact,
+            Method::LeaseLeases => Need::ListLeases,
+            // Users may look at themselves and their roles. The service checks the name.
+            Method::UserGet | Method::RoleGet => Need::Identity,
+            _ if self.path().starts_with("/etcdserverpb.Auth/") => Need::Admin,
+            _ => Need::Operator,
+        }
     }
 }

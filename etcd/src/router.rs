@@ -15,13 +15,15 @@ use tonic::Code;
 use vaultdb_actors::{leader_lost, leaderless, LEADERLESS_MAX};
 use vaultdb_edge::{collect_body, Permit};
 use vaultdb_kv::limits::BATCH_BYTES_MAX;
-use vaultdb_kv::Need;
+use vaultdb_kv::users::ROLE_BYTES_MAX;
 
 use crate::answer::{failure, plain, success, Answer, AnswerBody};
 use crate::call::Call;
 use crate::error::Error;
 use crate::method::{Access, Method};
-use crate::services::{auth, cluster, election, keepalives, kv, lease, lock, maintenance, probes, watch};
+use crate::services::{
+    auth, cluster, election, keepalives, kv, lease, lock, maintenance, probes, roles, users, watch,
+};
 use crate::wire::{Message, Wire};
 use crate::worker::{Client, Worker};
 
@@ -34,12 +36,9 @@ pub(crate) async fn serve(worker: Rc<Worker>, client: Client, request: Request<I
     let (wire, outbox) = (Wire::of(&request), client.outbox.clone());
     let checked = refuse_foreign(&worker, wire, &request);
     let Some(method) = Method::find(wire, request.uri().path()) else {
-        let unknown =
-            || Error::new(Code::Unimplemented, format!("{} is not supported", request.uri().path()));
-        return match (checked, wire) {
-            (Err(error), _) => failure(wire, &outbox, error),
-            (Ok(()), Wire::Grpc) => failure(wire, &outbox, unknown()),
-            (Ok(()), Wire::Json) => Box::pin(probes::serve(&worker, &outbox, &request)).await,
+        return match checked {
+            Ok(()) => Box::pin(probes::serve(&worker, &client, request)).await,
+            Err(error) => failure(wire, &outbox, error),
         };
     };
     if request.method() != hyper::Method::POST {
@@ -69,7 +68,7 @@ fn refuse_foreign(worker: &Worker, wire: Wire, request: &Request<Incoming>) -> R
     }
     let authority = request.uri().authority().map(|target| target.as_str());
     let values = |name: &'static str| headers.get_all(name).into_iter().map(HeaderValue::as_bytes);
-    let any_name = worker.is_secure() || matches!(request.uri().path(), "/health" | "/version");
+    let any_name = worker.is_secure() || probes::is_public(request.uri().path());
     Ok(worker.shared.edge.browser_guard.check(authority, values, any_name)?)
 }
 
@@ -104,6 +103,7 @@ async fn dispatch_other(call: &mut Call, body: Incoming, place: Option<Permit>) 
     let permit = place.as_ref();
     match call.method {
         Method::Range | Method::Put | Method::Txn => unreachable!("`dispatch` serves them"),
+        Method::RangeStream => kv::range_stream(read(call, body, permit).await?, call).await,
         Method::DeleteRange => kv::delete_range(read(call, body, permit).await?, call).await,
         Method::Compact => kv::compact(read(call, body, permit).await?, call).await,
         Method::Watch => watch::open(body, call),
@@ -134,6 +134,21 @@ async fn dispatch_other(call: &mut Call, body: Incoming, place: Option<Permit>) 
         Method::Downgrade => Err(Error::NO_DOWNGRADE),
         Method::AuthStatus => Ok(auth::status(read(call, body, permit).await?, call)),
         Method::Authenticate => auth::authenticate(read(call, body, permit).await?, call).await,
+        Method::AuthEnable => auth::enable(read(call, body, permit).await?, call).await,
+        Method::AuthDisable => auth::disable(read(call, body, permit).await?, call),
+        Method::UserAdd => users::add(read(call, body, permit).await?, call).await,
+        Method::UserGet => users::get(read(call, body, permit).await?, call).await,
+        Method::UserList => users::list(read(call, body, permit).await?, call).await,
+        Method::UserDelete => users::delete(read(call, body, permit).await?, call).await,
+        Method::UserChangePassword => users::change_password(read(call, body, permit).await?, call).await,
+        Method::UserGrantRole => users::grant_role(read(call, body, permit).await?, call).await,
+        Method::UserRevokeRole => users::revoke_role(read(call, body, permit).await?, call).await,
+        Method::RoleAdd => roles::add(read(call, body, permit).await?, call).await,
+        Method::RoleGet => roles::get(read(call, body, permit).await?, call).await,
+        Method::RoleList => roles::list(read(call, body, permit).await?, call).await,
+        Method::RoleDelete => roles::delete(read(call, body, permit).await?, call).await,
+        Method::RoleGrantPermission => roles::grant(read(call, body, permit).await?, call).await,
+        Method::RoleRevokePermission => roles::revoke(read(call, body, permit).await?, call).await,
     }
 }
 
@@ -153,7 +168,7 @@ async fn admit(call: &mut Call) -> Result<Option<Permit>, Error> {
     match access {
         Access::Public | Access::Identity => Ok(None),
         Access::Operator => {
-            call.authorize([Need::Operator])?;
+            call.authorize([call.method.need()])?;
             call.confirm_token().await?;
             Ok(Some(call.worker.shared.edge.admission.admit_administration()?))
         }
@@ -167,9 +182,13 @@ async fn read<T: Message>(call: &Call, body: Incoming, permit: Option<&Permit>) 
         (Access::Keys, Wire::Grpc) => payload + ENVELOPE_BYTES_MAX,
         // Base64.
         (Access::Keys, Wire::Json) => payload / 3 * 4 + ENVELOPE_BYTES_MAX,
+        _ if matches!(call.method, Method::RoleGrantPermission | Method::RoleRevokePermission) => {
+            2 * ROLE_BYTES_MAX
+        }
         _ => SMALL_REQUEST_BYTES_MAX,
     };
     let bytes = collect_body(body.into_data_stream(), bytes_max, permit, Vec::new(), call.deadline).await?;
+    call.worker.shared.traffic.count_received(call.wire, bytes.len());
     // Only now: the body of a request that waits unread would be counted nowhere.
     if call.method.access() == Access::Keys && !call.client.outbox.has_room() {
         permit.map_or(Ok(()), Permit::start_waiting)?;

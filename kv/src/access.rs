@@ -1,9 +1,8 @@
-//! Access tokens: what they allow, and what requests need.
+//! Access tokens, what requests need, and whether their sender has it.
 //!
 //! Invariant: a token's secret exists only in the answer that creates it. Everything stored has its hash.
 
 use std::fmt;
-use std::str::FromStr;
 use std::sync::Arc;
 
 use base64::prelude::{Engine, BASE64_URL_SAFE_NO_PAD};
@@ -17,11 +16,10 @@ use crate::key::Key;
 use crate::key_set::{successor, KeyBounds, KeySet};
 use crate::limits::{GRANT_PREFIXES_MAX, GRANT_PREFIX_BYTES_MAX};
 use crate::member::{check_node_name, decode_node_name, NodeId};
+use crate::users::{Account, Rights};
 
 /// How a token begins, so that people and scanners recognise one that leaked.
-const TOKEN_PREFIX: &str = "vdb_";
-
-const JOIN_TOKEN_PREFIX: &str = "vdbj_";
+pub(crate) const TOKEN_PREFIX: &str = "vdb_";
 
 pub type TokenHash = [u8; 32];
 
@@ -108,6 +106,9 @@ pub enum Need<'a> {
     Join,
     /// Nodes that have credentials know it. Whoever gets hold of a credential must not learn it.
     ClusterSecret,
+    Compact,
+    /// Reading the leases of all owners.
+    ListLeases,
 }
 
 impl<'a> Need<'a> {
@@ -137,7 +138,9 @@ impl fmt::Display for Need<'_> {
             Need::WriteKey(key) => write!(f, "writing the key \"{}\"", key.as_bytes().escape_ascii()),
             Need::NewLease => f.write_str("writing any key, which a lease requires"),
             Need::LeaseOf(_) => f.write_str("the leases of other tokens (admin)"),
-            Need::Operator => f.write_str("operating the cluster (operator)"),
+            Need::Operator | Need::Compact | Need::ListLeases => {
+                f.write_str("operating the cluster (operator)")
+            }
             Need::Admin => f.write_str("managing tokens (admin)"),
             Need::Join | Need::ClusterSecret => f.write_str("joining the cluster (join)"),
         }
@@ -156,7 +159,7 @@ impl Grants {
                     self.write.iter().any(|prefix| key.as_bytes().starts_with(prefix.as_bytes()))
                 }
                 Need::WriteRange(bounds) => self.write.iter().any(|prefix| covers(prefix.as_bytes(), bounds)),
-                Need::Operator => self.operator,
+                Need::Operator | Need::Compact | Need::ListLeases => self.operator,
                 Need::NewLease => !self.write.is_empty(),
                 Need::Admin | Need::LeaseOf(_) => false,
                 Need::Join | Need::ClusterSecret => self.join,
@@ -174,6 +177,9 @@ fn covers(prefix: &[u8], bounds: &KeyBounds) -> bool {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Principal {
     Token(Arc<Token>),
+    User(Arc<Account>),
+    /// The holder of a client certificate with this common name, who has what an etcd without users allows its clients.
+    Certificate(Arc<str>),
     /// Somebody who knows the cluster secret, and so controls the cluster.
     Admin,
     /// Another node of the cluster.
@@ -183,19 +189,86 @@ pub enum Principal {
 }
 
 impl Principal {
-    /// The owner of the leases that it creates.
-    pub fn token_name(&self) -> Option<String> {
-        let Principal::Token(token) = self else { return None };
-        Some(token.name.clone())
+    pub fn name(&self) -> Option<&str> {
+        match self {
+            Principal::Token(token) => Some(&token.name),
+            Principal::User(account) => Some(&account.user.name),
+            Principal::Certificate(name) => Some(name),
+            Principal::Admin | Principal::Node(_) | Principal::NewNode => None,
+        }
+    }
+
+    /// The owner of the leases that it creates. Only those who may use all leases have none.
+    pub fn lease_owner(&self) -> Option<String> {
+        match self {
+            Principal::Token(token) => Some(token.name.clone()),
+            Principal::User(account) => Some(account.user.lease_owner()),
+            Principal::Certificate(_) | Principal::Admin | Principal::Node(_) | Principal::NewNode => None,
+        }
+    }
+
+    /// Whether its access depends on the replicated state.
+    pub fn can_be_revoked(&self) -> bool {
+        matches!(self, Principal::Token(_) | Principal::User(_))
+    }
+
+    /// Whether it may go on with what it was allowed as `before`.
+    pub fn continues(&self, before: &Principal) -> bool {
+        match (self, before) {
+            (Principal::User(now), Principal::User(before)) => now.continues(before),
+            // A node learns the members after it has started.
+            (Principal::Node(_), Principal::NewNode) => true,
+            _ => self == before,
+        }
+    }
+
+    /// Equal for all who share a rate limit. Nodes have none.
+    pub fn rate_key(&self) -> Option<TokenHash> {
+        match self {
+            Principal::Token(token) => Some(token.hash),
+            Principal::User(_) | Principal::Certificate(_) => Some(token_hash(&self.to_string())),
+            Principal::Admin => Some([0; 32]),
+            Principal::Node(_) | Principal::NewNode => None,
+        }
     }
 
     pub fn allows(&self, need: &Need<'_>) -> bool {
         match self {
             Principal::Token(token) => *need == Need::LeaseOf(Some(&token.name)) || token.grants.allow(need),
+            Principal::User(account) => account.is_root() || roles_allow(account, need),
+            Principal::Certificate(_) => match need {
+                Need::ReadKey(_) | Need::ReadRange(_) | Need::WriteKey(_) | Need::WriteRange(_) => true,
+                Need::Identity | Need::NewLease | Need::LeaseOf(_) | Need::ListLeases | Need::Compact => true,
+                Need::Operator | Need::Admin | Need::Join | Need::ClusterSecret => false,
+            },
             Principal::Admin => true,
-            Principal::Node(_) => matches!(need, Need::Identity | Need::Operator | Need::Join),
+            Principal::Node(_) => {
+                matches!(
+                    need,
+                    Need::Identity | Need::Operator | Need::Compact | Need::ListLeases | Need::Join
+                )
+            }
             Principal::NewNode => matches!(need, Need::Identity | Need::Join),
         }
+    }
+}
+
+fn roles_allow(account: &Account, need: &Need<'_>) -> bool {
+    match need {
+        Need::Identity => true,
+        Need::ReadKey(key) => account.has_key(Rights::Read, key),
+        Need::WriteKey(key) => account.has_key(Rights::Write, key),
+        Need::ReadRange(bounds) => account.has_range(Rights::Read, bounds),
+        Need::WriteRange(bounds) => account.has_range(Rights::Write, bounds),
+        // etcd's clients open sessions even if they only read.
+        Need::NewLease => account.has_permissions(),
+        Need::LeaseOf(owner) => *owner == Some(&account.user.lease_owner()),
+        Need::Operator
+        | Need::Compact
+        | Need::ListLeases
+        | Need::Admin
+        | Need::Join
+        | Need::ClusterSecret => false,
     }
 }
 
@@ -204,6 +277,8 @@ impl fmt::Display for Principal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Principal::Token(token) => write!(f, "token {}", token.name),
+            Principal::User(account) => write!(f, "user {}", account.user.name),
+            Principal::Certificate(name) => write!(f, "certificate {name}"),
             Principal::Admin => f.write_str("admin"),
             Principal::Node(id) => write!(f, "node {id}"),
             Principal::NewNode => f.write_str("new node"),
@@ -218,47 +293,6 @@ pub fn token_text(secret: &[u8; 32]) -> String {
 
 pub fn token_hash(text: &str) -> TokenHash {
     Sha256::digest(text).into()
-}
-
-/// What a new node is started with: how it recognises the cluster, and how the cluster recognises it.
-#[derive(Clone, PartialEq, Eq)]
-pub struct JoinToken {
-    /// SHA-256 of the public key of the cluster's certificate authority.
-    pub authority_pin: [u8; 32],
-    /// The text of a token with the grant `join`.
-    pub token: String,
-}
-
-/// Never shows the token.
-impl fmt::Debug for JoinToken {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("JoinToken")
-    }
-}
-
-impl fmt::Display for JoinToken {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let secret = self.token.strip_prefix(TOKEN_PREFIX).unwrap_or(&self.token);
-        write!(f, "{JOIN_TOKEN_PREFIX}{}.{secret}", BASE64_URL_SAFE_NO_PAD.encode(self.authority_pin))
-    }
-}
-
-impl FromStr for JoinToken {
-    type Err = BadInput;
-
-    fn from_str(text: &str) -> Result<Self, BadInput> {
-        let parse = || {
-            let (pin, secret) = text
-                .trim_start_matches('\u{feff}')
-                .trim()
-                .strip_prefix(JOIN_TOKEN_PREFIX)?
-                .split_once('.')?;
-            let authority_pin = BASE64_URL_SAFE_NO_PAD.decode(pin).ok()?.try_into().ok()?;
-            Some(JoinToken { authority_pin, token: format!("{TOKEN_PREFIX}{secret}") })
-        };
-        let reason = "it is not complete: `vaultdb token create --join` prints one that begins with vdbj_";
-        parse().ok_or(BadInput::Parameter { name: "the join token", reason: reason.into() })
-    }
 }
 
 #[cfg(test)]
@@ -317,14 +351,5 @@ mod tests {
             }
         }
         assert!(!Principal::NewNode.allows(&Need::Operator));
-    }
-
-    #[test]
-    fn join_tokens_keep_their_parts() {
-        let token = JoinToken { authority_pin: [7; 32], token: token_text(&[9; 32]) };
-        assert_eq!(token.to_string().parse(), Ok(token.clone()));
-        for bad in ["", "vdbj_", &token.token, &token.to_string()[..40]] {
-            assert!(bad.parse::<JoinToken>().is_err(), "{bad}");
-        }
     }
 }

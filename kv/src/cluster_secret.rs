@@ -135,7 +135,7 @@ impl From<ClusterSecret> for ClusterSecrets {
 }
 
 /// Takes the same time wherever the texts differ.
-fn is_equal(a: &str, b: &str) -> bool {
+pub(crate) fn is_equal(a: &str, b: &str) -> bool {
     a.len() == b.len() && a.bytes().zip(b.bytes()).fold(0, |differing, (a, b)| differing | (a ^ b)) == 0
 }
 

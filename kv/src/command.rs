@@ -18,6 +18,7 @@ use crate::limits::{BUMP_REVISION_MAX, LEASE_UPDATES_MAX, VALUE_BYTES_MAX_DEFAUL
 use crate::member::{decode_address, decode_instance, decode_node_name, MemberAddr, NodeId};
 use crate::tokens::TokenOutcome;
 use crate::transaction::{Operation, Txn, TxnOutcome};
+use crate::users::{UserChange, UserOutcome};
 
 /// Cheap to clone, since keys and values share their bytes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -84,6 +85,8 @@ pub enum Command {
     },
     /// A reading of the leader's clock without a write. From the cluster version [`CLOCK_JUMPS`](crate::version::CLOCK_JUMPS) on.
     NoteTime { unix_ms: u64 },
+    /// From the cluster version [`USERS`](crate::version::USERS) on.
+    ChangeUsers(Box<UserChange>),
 }
 
 impl Command {
@@ -109,6 +112,7 @@ impl Command {
             | Command::SetEtcdAddress { .. }
             | Command::RevokeLease { .. }
             | Command::NoteTime { .. }
+            | Command::ChangeUsers(_)
             | Command::UpdateLeases { .. } => false,
         }
     }
@@ -123,6 +127,7 @@ impl Command {
             | Command::RevokeToken { .. }
             | Command::Compact { .. }
             | Command::SetEtcdAddress { .. }
+            | Command::ChangeUsers(_)
             | Command::RevokeLease { .. } => true,
             Command::RegisterNode { .. }
             | Command::AdvanceRevision { .. }
@@ -150,6 +155,7 @@ impl Command {
             Command::RaiseVersion { .. } => size_of::<u32>(),
             Command::CreateToken { token, .. } => token.payload_bytes(),
             Command::RevokeToken { name } => name.len(),
+            Command::ChangeUsers(change) => change.payload_bytes(),
             Command::Timed { command, .. } => command.payload_bytes(),
             Command::SetEtcdAddress { name, address } => name.len() + address.len(),
         }
@@ -242,6 +248,7 @@ pub enum ApplyResult {
         /// Otherwise the lease has more keys.
         is_complete: bool,
     },
+    Users(UserOutcome),
 }
 
 #[cfg(test)]

@@ -1,18 +1,22 @@
-//! The access tokens of a cluster: a part of its replicated state.
+//! The access tokens and the users of a cluster: a part of its replicated state.
+//!
+//! Invariant: a name belongs to at most one token or user.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::access::{Token, TokenHash};
 use crate::decode;
 use crate::limits::TOKENS_MAX;
+use crate::users::{UserChange, UserOutcome, Users};
 
 /// The answer to a command that creates or revokes a token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TokenOutcome {
     Created,
+    /// By a token or a user.
     NameTaken,
     /// There are [`TOKENS_MAX`] that have not expired.
     TooMany,
@@ -20,60 +24,105 @@ pub enum TokenOutcome {
     NotFound,
 }
 
-/// A copy shares the tokens.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct Tokens(
-    #[serde(deserialize_with = "decode::map::<TOKENS_MAX, _, _>")] BTreeMap<TokenHash, Arc<Token>>,
-);
+/// A copy shares the tokens and the users.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Tokens {
+    by_hash: BTreeMap<TokenHash, Arc<Token>>,
+    by_name: BTreeMap<String, Arc<Token>>,
+    users: Arc<Users>,
+}
+
+/// Without the users, which release 0.3.0 does not know. They are encoded separately.
+impl Serialize for Tokens {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.by_hash.serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for Tokens {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let by_hash: BTreeMap<TokenHash, Token> = decode::map::<TOKENS_MAX, _, _>(deserializer)?;
+        Ok(by_hash.into_values().collect())
+    }
+}
 
 impl FromIterator<Token> for Tokens {
     fn from_iter<I: IntoIterator<Item = Token>>(tokens: I) -> Self {
-        Self(tokens.into_iter().map(|token| (token.hash, Arc::new(token))).collect())
+        let mut all = Self::default();
+        tokens.into_iter().for_each(|token| all.insert(token));
+        all
     }
 }
 
 impl Tokens {
+    pub fn with_users(self, users: Users) -> Self {
+        Self { users: users.into(), ..self }
+    }
+
+    pub fn users(&self) -> &Arc<Users> {
+        &self.users
+    }
+
+    /// Whether there is no token, and never was a user or role.
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.by_hash.is_empty() && self.users.revision() == 0
     }
 
     pub fn find(&self, hash: &TokenHash) -> Option<&Arc<Token>> {
-        self.0.get(hash)
+        self.by_hash.get(hash)
+    }
+
+    pub fn named(&self, name: &str) -> Option<&Arc<Token>> {
+        self.by_name.get(name)
     }
 
     /// In the order of their names.
     pub fn list(&self) -> Vec<Arc<Token>> {
-        let mut tokens: Vec<_> = self.0.values().cloned().collect();
-        tokens.sort_by(|a, b| a.name.cmp(&b.name));
-        tokens
+        self.by_name.values().cloned().collect()
     }
 
     /// The tokens that `other` does not have, or has with another content.
     pub fn missing_in<'t>(&'t self, other: &'t Tokens) -> impl Iterator<Item = &'t Token> {
-        self.0.values().filter(move |token| other.0.get(&token.hash) != Some(*token)).map(|token| &**token)
+        self.by_hash
+            .values()
+            .filter(move |token| other.find(&token.hash) != Some(*token))
+            .map(|token| &**token)
     }
 
     /// A token that expired before `now_ms` leaves its name, and if there are too many its place, to the new one.
     pub fn create(&mut self, token: &Token, now_ms: u64) -> TokenOutcome {
-        let is_full = self.0.len() >= TOKENS_MAX;
-        self.0.retain(|_, known| known.is_valid(now_ms) || !(is_full || known.name == token.name));
-        if self.0.values().any(|known| known.name == token.name || known.hash == token.hash) {
+        let is_full = self.by_hash.len() >= TOKENS_MAX;
+        let stays = |known: &Token| known.is_valid(now_ms) || !(is_full || known.name == token.name);
+        self.by_hash.retain(|_, known| stays(known));
+        self.by_name.retain(|_, known| stays(known));
+        let is_user = self.users.users().contains_key(&token.name);
+        if is_user || self.named(&token.name).or(self.find(&token.hash)).is_some() {
             return TokenOutcome::NameTaken;
         }
-        if self.0.len() >= TOKENS_MAX {
+        if self.by_hash.len() >= TOKENS_MAX {
             return TokenOutcome::TooMany;
         }
-        self.0.insert(token.hash, Arc::new(token.clone()));
+        self.insert(token.clone());
         TokenOutcome::Created
     }
 
     pub fn revoke(&mut self, name: &str) -> TokenOutcome {
-        let count = self.0.len();
-        self.0.retain(|_, token| token.name != name);
-        match self.0.len() < count {
-            true => TokenOutcome::Revoked,
-            false => TokenOutcome::NotFound,
+        let Some(token) = self.by_name.remove(name) else { return TokenOutcome::NotFound };
+        self.by_hash.remove(&token.hash);
+        TokenOutcome::Revoked
+    }
+
+    pub fn change_users(&mut self, change: &UserChange) -> UserOutcome {
+        match change {
+            UserChange::AddUser { name, .. } if self.named(name).is_some() => UserOutcome::TokenExists,
+            _ => Arc::make_mut(&mut self.users).apply(change),
         }
+    }
+
+    fn insert(&mut self, token: Token) {
+        let token = Arc::new(token);
+        self.by_name.insert(token.name.clone(), token.clone());
+        self.by_hash.insert(token.hash, token);
     }
 }
 

@@ -32,6 +32,8 @@ pub const HASH_RESTART: u32 = 3;
 pub const VALUES_APART: u32 = 3;
 /// The first version in which the keys that a transaction deletes do not count against the limits of those that it compares.
 pub const LARGE_DELETES: u32 = 3;
+/// The first version with users and roles.
+pub const USERS: u32 = 3;
 
 /// The cluster version of a new cluster, or one of release 0.1.0, until a leader sets it. Every release supports it.
 pub const UNSET: u32 = 0;

@@ -8,10 +8,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tokio::time::{sleep, timeout_at};
+use vaultdb_kv::access::{token_hash, TokenHash};
 use vaultdb_kv::member::check_node_name;
 use vaultdb_kv::{
-    access, unix_ms, version, Applied, ApplyResult, BadInput, Command, Consistency, Freshness, Principal,
-    ReadError, Revision, Token, TokenOutcome, WriteError,
+    unix_ms, version, Applied, ApplyResult, BadInput, Command, Consistency, Freshness, Principal, ReadError,
+    Revision, Session, Token, TokenOutcome, WriteError,
 };
 
 use crate::handle::WorkerHandle;
@@ -37,7 +38,7 @@ pub enum TokenCheck {
     BestEffort,
 }
 
-/// `None` if the token is not valid. Until consensus has started, only those who know the cluster secret are recognised.
+/// `None` if the token or session is not valid. Until consensus has started, only those who know the cluster secret are recognised.
 ///
 /// # Errors
 /// If that is unknown at the deadline.
@@ -47,24 +48,54 @@ pub async fn authenticate(
     check: TokenCheck,
     deadline: Instant,
 ) -> Result<Option<Principal>, ReadError> {
-    let state = worker.state();
+    identify(worker.state(), |state| find(state, bearer), check, deadline).await
+}
+
+/// Like [`authenticate`], for a client that has proved its name: finds the user or the token that has it.
+pub async fn authenticate_name(
+    worker: &WorkerHandle,
+    name: &str,
+    check: TokenCheck,
+    deadline: Instant,
+) -> Result<Option<Principal>, ReadError> {
+    let find = |state: &NodeState| {
+        let tokens = state.replica()?.tokens();
+        let user = tokens.users().account(name).map(|account| Principal::User(account.into()));
+        user.or_else(|| tokens.named(name).cloned().map(Principal::Token))
+    };
+    identify(worker.state(), find, check, deadline).await
+}
+
+/// Like [`authenticate`], for a client that has proved that it stands for the token with this hash.
+pub async fn authenticate_hash(
+    worker: &WorkerHandle,
+    hash: &TokenHash,
+    check: TokenCheck,
+    deadline: Instant,
+) -> Result<Option<Principal>, ReadError> {
+    identify(worker.state(), |state| find_token(state, hash), check, deadline).await
+}
+
+async fn identify(
+    state: &NodeState,
+    find: impl Fn(&NodeState) -> Option<Principal>,
+    check: TokenCheck,
+    deadline: Instant,
+) -> Result<Option<Principal>, ReadError> {
     // Before the lookup, so that the trust covers the tokens that it sees.
     let trusts_tokens = state.replica().is_some_and(|replica| replica.is_fresh(&within_trust()));
-    let found = match find(state, bearer) {
+    let found = match find(state) {
         None => {
-            look_up(state, deadline.min(Instant::now() + LOOKUP_TIMEOUT)).await?;
-            find(state, bearer)
+            look_up(state, deadline).await?;
+            find(state)
         }
-        Some(Principal::Token(_)) if !trusts_tokens => {
+        Some(known) if known.can_be_revoked() && !trusts_tokens => {
             renew_trust(state, check, deadline).await?;
-            find(state, bearer)
+            find(state)
         }
         known => known,
     };
-    Ok(found.filter(|principal| match principal {
-        Principal::Token(token) => token.is_valid(unix_ms()),
-        Principal::Admin | Principal::Node(_) | Principal::NewNode => true,
-    }))
+    Ok(found.filter(|principal| !matches!(principal, Principal::Token(token) if !token.is_valid(unix_ms()))))
 }
 
 fn within_trust() -> Freshness {
@@ -77,9 +108,9 @@ async fn freshen(state: &NodeState, wanted: Freshness, deadline: Instant) -> Res
 }
 
 /// Anyone can send unknown tokens, so their number is limited.
-async fn look_up(state: &NodeState, deadline: Instant) -> Result<(), ReadError> {
+pub(super) async fn look_up(state: &NodeState, deadline: Instant) -> Result<(), ReadError> {
     let _permit = state.token_lookups.try_acquire().map_err(|_| ReadError::Overloaded)?;
-    freshen(state, Consistency::Linearizable.into(), deadline).await
+    freshen(state, Consistency::Linearizable.into(), deadline.min(Instant::now() + LOOKUP_TIMEOUT)).await
 }
 
 async fn renew_trust(state: &NodeState, check: TokenCheck, deadline: Instant) -> Result<(), ReadError> {
@@ -105,8 +136,18 @@ fn find(state: &NodeState, bearer: &str) -> Option<Principal> {
         // A node that has no cluster yet knows no members.
         (Some(Principal::Node(_)), None) => Some(Principal::NewNode),
         (Some(principal), _) => Some(principal),
-        (None, replica) => replica?.tokens().find(&access::token_hash(bearer)).cloned().map(Principal::Token),
+        (None, replica) => match Session::verify(bearer, secrets) {
+            Some(session) => {
+                let account = replica?.tokens().users().account(&session.user)?;
+                (Session::of(&account.user) == Some(session)).then(|| Principal::User(account.into()))
+            }
+            None => find_token(state, &token_hash(bearer)),
+        },
     }
+}
+
+fn find_token(state: &NodeState, hash: &TokenHash) -> Option<Principal> {
+    state.replica()?.tokens().find(hash).cloned().map(Principal::Token)
 }
 
 /// The tokens that this node knows, in the order of their names.
@@ -135,12 +176,13 @@ pub async fn revoke(
     deadline: Instant,
 ) -> Result<(TokenOutcome, Revision), WriteError> {
     let done = change(worker, check_node_name(&name), Command::RevokeToken { name }, deadline).await?;
-    match timeout_at(deadline.into(), sleep(TOKEN_TRUST + TRUST_MARGIN)).await {
-        Ok(()) => Ok(done),
-        Err(_) => {
-            Err(WriteError::unknown("the timeout ended before all nodes were sure to refuse the token"))
-        }
-    }
+    outlast_trust(deadline).await.map(|()| done)
+}
+
+/// Returns once every node has to ask the leader before it accepts a token or user.
+pub(super) async fn outlast_trust(deadline: Instant) -> Result<(), WriteError> {
+    let waited = timeout_at(deadline.into(), sleep(TOKEN_TRUST + TRUST_MARGIN)).await;
+    waited.map_err(|_| WriteError::unknown("the timeout ended before all nodes were sure to know the change"))
 }
 
 async fn change(
@@ -151,7 +193,7 @@ async fn change(
 ) -> Result<(TokenOutcome, Revision), WriteError> {
     // Other nodes could not decode it.
     checked.map_err(|bad| WriteError::Refused { reason: bad.to_string() })?;
-    wait_for_version(worker.state(), deadline).await?;
+    wait_for_version(worker.state(), ("access tokens", version::ACCESS_TOKENS), deadline).await?;
     let Applied { revision, result } = worker.submit(command, deadline).await?.applied;
     match result {
         ApplyResult::Token(outcome) => Ok((outcome, revision)),
@@ -159,15 +201,19 @@ async fn change(
     }
 }
 
-/// Returns once the cluster has a version, if that has access tokens. The first leader of a new cluster sets it.
+/// Returns once the cluster has a version, if that is the one that the feature needs. The first leader of a new cluster sets it.
 ///
 /// # Errors
-/// If the cluster has none by the deadline, or cannot have tokens.
-async fn wait_for_version(state: &NodeState, deadline: Instant) -> Result<(), WriteError> {
+/// If the cluster has none by the deadline, or cannot have the feature.
+pub(super) async fn wait_for_version(
+    state: &NodeState,
+    (feature, needed): (&str, u32),
+    deadline: Instant,
+) -> Result<(), WriteError> {
     let refused = |reason: String| Err(WriteError::Refused { reason });
     let replica = state.replica().ok_or(WriteError::Unavailable)?;
     if state.options.cluster_secrets.is_none() {
-        return refused("this cluster has no security, so it has no access tokens".into());
+        return refused(format!("this cluster has no security, so it has no {feature}"));
     }
     while replica.status().version == version::UNSET {
         if Instant::now() >= deadline {
@@ -175,10 +221,10 @@ async fn wait_for_version(state: &NodeState, deadline: Instant) -> Result<(), Wr
         }
         sleep(VERSION_POLL).await;
     }
-    let (version, needed) = (replica.status().version, version::ACCESS_TOKENS);
+    let version = replica.status().version;
     if version < needed {
         return refused(format!(
-            "access tokens need cluster version {needed}, this cluster has version {version}: upgrade all members"
+            "{feature} need cluster version {needed}, this cluster has version {version}: upgrade all members"
         ));
     }
     Ok(())

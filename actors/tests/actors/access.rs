@@ -16,7 +16,7 @@ use vaultdb_kv::{
 
 use crate::common::{options, until, within, TestNode};
 
-const SECRET: &str = "q3Jx0mV8c1T+Zr5uLw9aHk2dYe7NfB4sGp6iXo/CtUM=";
+pub const SECRET: &str = "q3Jx0mV8c1T+Zr5uLw9aHk2dYe7NfB4sGp6iXo/CtUM=";
 /// Requests that may ask the leader at once.
 const LOOKUPS_MAX: usize = 1_024;
 
@@ -24,7 +24,7 @@ fn secrets() -> Arc<ClusterSecrets> {
     Arc::new(ClusterSecrets::parse(SECRET).unwrap())
 }
 
-fn secure() -> Options {
+pub fn secure() -> Options {
     Options { cluster_secrets: Some(secrets()), ..options() }
 }
 
@@ -143,7 +143,7 @@ async fn impossible_changes_are_refused_with_a_reason() {
     assert_eq!(node.fake.commands_sent(), 0);
 }
 
-fn start() -> (System, WorkerHandle) {
+pub fn start() -> (System, WorkerHandle) {
     let info = NodeInfo { name: "n".into(), haddr: "h:1".into(), raddr: "r:1".into(), version: "test" };
     let system = System::start(info, secure());
     let worker = system.handle().worker();

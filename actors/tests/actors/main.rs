@@ -12,5 +12,6 @@ mod health_monitor;
 mod large_revisions;
 mod reads;
 mod supervision;
+mod users;
 mod watch;
 mod writes;

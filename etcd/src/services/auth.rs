@@ -1,39 +1,95 @@
-//! The service `Auth`. A user is the name of an access token, and the password is the token.
+//! The service `Auth`: signing in. `users.rs` and `roles.rs` have its other methods.
+//!
+//! Invariant: authentication is enabled if and only if the cluster is secure. No request changes that (ADR 30).
 
+use tonic::Code;
+use vaultdb_actors::users;
 use vaultdb_edge::{audit_name, Caller};
+use vaultdb_kv::users::ROOT;
 use vaultdb_kv::Principal;
 
 use crate::answer::AnswerBody;
 use crate::call::Call;
 use crate::error::Error;
 use crate::proto::etcdserverpb::{
-    AuthStatusRequest, AuthStatusResponse, AuthenticateRequest, AuthenticateResponse,
+    AuthDisableRequest, AuthDisableResponse, AuthEnableRequest, AuthEnableResponse, AuthStatusRequest,
+    AuthStatusResponse, AuthenticateRequest, AuthenticateResponse,
 };
 
-/// The user of admin tokens from the cluster secret, which have no name.
-const ADMIN_USER: &str = "root";
+const NOT_SECURE: Error = Error::fixed(
+    Code::FailedPrecondition,
+    "vaultdb: this cluster has no security, so passwords would not protect it: docs/security.md shows how to secure it",
+);
+const ROOT_LACKS_ROLE: Error =
+    Error::fixed(Code::FailedPrecondition, "etcdserver: root user does not have root role");
+const ALWAYS_ENABLED: Error =
+    Error::fixed(Code::FailedPrecondition, "vaultdb: authentication cannot be disabled in a secure cluster");
 
 pub(crate) fn status(_: AuthStatusRequest, call: &Call) -> AnswerBody {
     let header = call.worker.header(call.worker.node.revision());
-    call.reply(&AuthStatusResponse { header, enabled: call.worker.is_secure(), auth_revision: 1 })
+    // etcd counts from 1.
+    let auth_revision = users::known(&call.worker.node).revision() + 1;
+    call.reply(&AuthStatusResponse { header, enabled: call.worker.is_secure(), auth_revision })
 }
 
-/// Returns the password as the token for later requests. So there are no sessions, and it is valid on all nodes.
-pub(crate) async fn authenticate(request: AuthenticateRequest, call: &mut Call) -> Result<AnswerBody, Error> {
+pub(crate) async fn enable(_: AuthEnableRequest, call: &Call) -> Result<AnswerBody, Error> {
+    require_security(call)?;
+    // Scripts for etcd rely on this error: `etcdctl auth enable` answers it by granting the role.
+    let all = users::read(&call.worker.node, call.deadline).await?;
+    if all.users().get(ROOT).is_some_and(|root| !root.roles.contains(ROOT)) {
+        return Err(ROOT_LACKS_ROLE);
+    }
+    Ok(call.reply(&AuthEnableResponse { header: call.worker.header(call.worker.node.revision()) }))
+}
+
+pub(crate) fn disable(_: AuthDisableRequest, call: &Call) -> Result<AnswerBody, Error> {
+    if call.worker.is_secure() {
+        return Err(ALWAYS_ENABLED);
+    }
+    Ok(call.reply(&AuthDisableResponse { header: call.worker.header(call.worker.node.revision()) }))
+}
+
+pub(super) fn require_security(call: &Call) -> Result<(), Error> {
+    call.worker.is_secure().then_some(()).ok_or(NOT_SECURE)
+}
+
+/// The password is that of a user, or the access token of that name. Either way, the answer is valid on all nodes.
+pub(crate) async fn authenticate(
+    AuthenticateRequest { name, password }: AuthenticateRequest,
+    call: &mut Call,
+) -> Result<AnswerBody, Error> {
     if !call.worker.is_secure() {
         return Err(Error::AUTH_NOT_ENABLED);
     }
-    call.names.push(audit_name(request.name.as_bytes()));
-    call.caller = Caller::with_token(Some(&request.password));
-    if let Err(error) = call.admit().await {
-        let is_wrong = [Error::NO_TOKEN, Error::INVALID_TOKEN].contains(&error);
-        return Err(if is_wrong { Error::AUTH_FAILED } else { error });
-    }
-    match call.caller.principal() {
-        Some(Principal::Token(token)) if token.name == request.name => {}
-        Some(Principal::Admin) if request.name == ADMIN_USER => {}
-        _ => return Err(Error::AUTH_FAILED),
-    }
+    call.names.push(audit_name(name.as_bytes()));
+    let token = if is_token_of(&name, &password, call).await? {
+        password
+    } else {
+        let client = call.client.address.ip();
+        let session = users::sign_in(&call.worker.node, client, &name, password, call.deadline).await?;
+        let session = session.ok_or(Error::AUTH_FAILED)?;
+        // The password may have been changed meanwhile.
+        admit(&session, call).await?.then_some(session).ok_or(Error::AUTH_FAILED)?
+    };
     let header = call.worker.header(call.worker.node.revision());
-    Ok(call.reply(&AuthenticateResponse { header, token: request.password }))
+    Ok(call.reply(&AuthenticateResponse { header, token }))
+}
+
+async fn is_token_of(name: &str, password: &str, call: &mut Call) -> Result<bool, Error> {
+    admit(password, call).await?;
+    Ok(match call.caller.principal() {
+        Some(Principal::Token(token)) => token.name == name,
+        // Admin tokens from the cluster secret have no name.
+        Some(Principal::Admin) => name == ROOT,
+        _ => false,
+    })
+}
+
+/// Makes the token that of the call. Returns whether it is valid.
+async fn admit(token: &str, call: &mut Call) -> Result<bool, Error> {
+    call.caller = Caller::with_token(Some(token));
+    match call.admit().await {
+        Err(error) if [Error::NO_TOKEN, Error::INVALID_TOKEN].contains(&error) => Ok(false),
+        admitted => admitted.map(|()| true),
+    }
 }

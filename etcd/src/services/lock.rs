@@ -43,7 +43,8 @@ pub(super) async fn acquire(
     permit: Option<Permit>,
 ) -> Result<(LeaderKey, Revision), Error> {
     let lock = Lock::named(&name);
-    call.authorize([Need::WriteRange(&lock.0)])?;
+    // Waiting for a lock tells who holds it.
+    call.authorize([Need::WriteRange(&lock.0), Need::ReadRange(&lock.0)])?;
     call.confirm_token().await?;
     let lease = match LeaseId::new(lease) {
         Some(id) => LeaseChoice::Existing(id),

@@ -9,4 +9,6 @@ pub(crate) mod lease;
 pub(crate) mod lock;
 pub(crate) mod maintenance;
 pub(crate) mod probes;
+pub(crate) mod roles;
+pub(crate) mod users;
 pub(crate) mod watch;

@@ -15,13 +15,34 @@ use vaultdb_kv::{Command, Grants, Key, LeaseChoice, LeaseId, LeaseTerms, Ttl, Wr
 use crate::client::{Client, A, B, C, END};
 use crate::server::{run, until, Server};
 
-const DENIED: &str = "etcdserver: permission denied";
-const INVALID: &str = "etcdserver: invalid auth token";
-const WRONG_PASSWORD: &str = "etcdserver: authentication failed, invalid user ID or password";
+pub const DENIED: &str = "etcdserver: permission denied";
+pub const INVALID: &str = "etcdserver: invalid auth token";
+pub const WRONG_PASSWORD: &str = "etcdserver: authentication failed, invalid user ID or password";
 const EVERYBODY: &str = "nothing read write operator";
+const NO_USER: &str = "etcdserver: user name not found";
+const NO_ROLE: &str = "etcdserver: role name not found";
 
-/// The method, its path in the gateway, a request, and the tokens that may send it besides an admin.
-fn requests() -> Vec<(&'static str, &'static str, Value, &'static str)> {
+/// The method, its path in the gateway, and its error for an empty request.
+const FOR_ADMINS: [(&str, &str, &str); 15] = [
+    ("Auth/AuthEnable", "auth/enable", ""),
+    ("Auth/AuthDisable", "auth/disable", "vaultdb: authentication cannot be disabled in a secure cluster"),
+    ("Auth/UserAdd", "auth/user/add", "etcdserver: user name is empty"),
+    ("Auth/UserGet", "auth/user/get", NO_USER),
+    ("Auth/UserList", "auth/user/list", ""),
+    ("Auth/UserDelete", "auth/user/delete", NO_USER),
+    ("Auth/UserChangePassword", "auth/user/changepw", NO_USER),
+    ("Auth/UserGrantRole", "auth/user/grant", NO_USER),
+    ("Auth/UserRevokeRole", "auth/user/revoke", NO_USER),
+    ("Auth/RoleAdd", "auth/role/add", "etcdserver: role name is empty"),
+    ("Auth/RoleGet", "auth/role/get", NO_ROLE),
+    ("Auth/RoleList", "auth/role/list", ""),
+    ("Auth/RoleDelete", "auth/role/delete", NO_ROLE),
+    ("Auth/RoleGrantPermission", "auth/role/grant", "etcdserver: permission not given"),
+    ("Auth/RoleRevokePermission", "auth/role/revoke", NO_ROLE),
+];
+
+/// The method, its path in the gateway if it has one, a request, and the tokens that may send it besides an admin.
+pub fn requests() -> Vec<(&'static str, &'static str, Value, &'static str)> {
     let (key, prefix, beyond) =
         (json!({ "key": A }), json!({ "key": A, "range_end": B }), json!({ "key": A, "range_end": C }));
     let nested = json!({ "request_txn": { "failure": [{ "request_range": beyond }] } });
@@ -31,6 +52,8 @@ fn requests() -> Vec<(&'static str, &'static str, Value, &'static str)> {
         ("KV/Range", "kv/range", prefix.clone(), "read write"),
         ("KV/Range", "kv/range", beyond.clone(), ""),
         ("KV/Range", "kv/range", json!({ "key": A, "range_end": END, "count_only": true }), ""),
+        ("KV/RangeStream", "", prefix.clone(), "read write"),
+        ("KV/RangeStream", "", beyond.clone(), ""),
         ("KV/Put", "kv/put", key.clone(), "write"),
         ("KV/Put", "kv/put", json!({ "key": B }), ""),
         ("KV/Put", "kv/put", json!({ "key": A, "prev_kv": true }), "write"),
@@ -66,9 +89,22 @@ fn requests() -> Vec<(&'static str, &'static str, Value, &'static str)> {
         ("Maintenance/Alarm", "maintenance/alarm", json!({}), EVERYBODY),
         ("Auth/AuthStatus", "auth/status", json!({}), EVERYBODY),
     ]
+    .into_iter()
+    .chain(FOR_ADMINS.map(|(method, path, _)| (method, path, json!({}), "")))
+    .collect()
 }
 
-fn grants(name: &str) -> Grants {
+/// The error of a request in [`requests`] that is allowed; empty if it has none.
+pub fn error_if_allowed(method: &str) -> &'static str {
+    match method {
+        "KV/Compact" => "etcdserver: mvcc: required revision has been compacted",
+        "Election/Proclaim" => "election: not leader",
+        "Cluster/MemberPromote" => "etcdserver: can only promote a learner member",
+        _ => FOR_ADMINS.iter().find(|(name, ..)| *name == method).map_or("", |(.., error)| error),
+    }
+}
+
+pub fn grants(name: &str) -> Grants {
     let prefixes = |kind| if name == kind { vec!["a".to_owned()] } else { Vec::new() };
     Grants {
         read: prefixes("read"),
@@ -80,7 +116,7 @@ fn grants(name: &str) -> Grants {
 }
 
 /// The token "write" holds the lock "a" with its lease 1.
-fn hold_lock(server: &Server) {
+pub fn hold_lock(server: &Server) {
     let id = LeaseId::new(1).unwrap();
     server.fake.commit(Command::RevokeLease { id });
     let lease = LeaseChoice::New(LeaseTerms { id, ttl: Ttl::MIN, owner: Some("write".into()) });
@@ -88,6 +124,28 @@ fn hold_lock(server: &Server) {
         pairs: vec![(Key::new("a/1").unwrap(), "".into())],
         lease,
     }));
+}
+
+/// Of a request in [`requests`], with gRPC and through the gateway. Empty after a success.
+pub async fn errors(
+    server: &Server,
+    client: &Client,
+    token: &str,
+    (method, path, request): (&str, &str, &Value),
+) -> Vec<String> {
+    hold_lock(server);
+    let mut errors = vec![client.with("token", token).error(method, request).await];
+    if !path.is_empty() {
+        hold_lock(server);
+        let json = client.with("authorization", token).gateway(path, request).await;
+        errors.push(
+            json["error"].as_str().or(json["result"]["cancel_reason"].as_str()).unwrap_or_default().into(),
+        );
+    }
+    errors
+        .iter()
+        .map(|error| error.trim_start_matches("rpc error: code = PermissionDenied desc = ").into())
+        .collect()
 }
 
 #[test]
@@ -117,23 +175,10 @@ fn every_method_needs_its_grant() {
                         "" => "etcdserver: user name is empty",
                         "unknown" => INVALID,
                         _ if name != "admin" && !allowed.contains(name) => DENIED,
-                        _ if method == "KV/Compact" => {
-                            "etcdserver: mvcc: required revision has been compacted"
-                        }
-                        _ if method == "Election/Proclaim" => "election: not leader",
-                        _ if method == "Cluster/MemberPromote" => {
-                            "etcdserver: can only promote a learner member"
-                        }
-                        _ => "",
+                        _ => error_if_allowed(method),
                     };
                     let sent = server.fake.commands_sent();
-                    hold_lock(server);
-                    let grpc = client.with("token", &token).error(method, &request).await;
-                    hold_lock(server);
-                    let json = client.with("authorization", &token).gateway(path, &request).await;
-                    let json = json["error"].as_str().or(json["result"]["cancel_reason"].as_str());
-                    for error in [&grpc, json.unwrap_or_default()] {
-                        let error = error.trim_start_matches("rpc error: code = PermissionDenied desc = ");
+                    for error in errors(server, &client, &token, (method, path, &request)).await {
                         assert_eq!(error, expected, "{name}: {method} {request}");
                     }
                     assert!(expected != DENIED || server.fake.commands_sent() == sent);

@@ -184,13 +184,17 @@ impl Txn {
 
     /// The grants for all branches.
     pub fn needs(&self) -> impl Iterator<Item = Need<'_>> {
-        let of_operations = self.operations().filter_map(|operation| match operation {
-            Operation::Set { key, .. } => Some(Need::WriteKey(key)),
-            Operation::Delete { keys, .. } => Some(Need::write(keys)),
-            Operation::Get(get) => Some(Need::read(&get.keys)),
-            Operation::Txn(_) => None,
+        let of_operations = self.operations().flat_map(|operation| match operation {
+            Operation::Set { key, with_before, .. } => {
+                [Some(Need::WriteKey(key)), with_before.then_some(Need::ReadKey(key))]
+            }
+            Operation::Delete { keys, with_before } => {
+                [Some(Need::write(keys)), with_before.then_some(Need::read(keys))]
+            }
+            Operation::Get(get) => [Some(Need::read(&get.keys)), None],
+            Operation::Txn(_) => [None, None],
         });
-        self.comparisons().map(|compare| Need::read(&compare.keys)).chain(of_operations)
+        self.comparisons().map(|compare| Need::read(&compare.keys)).chain(of_operations.flatten())
     }
 
     /// Those of all branches, nested ones included, in no particular order.

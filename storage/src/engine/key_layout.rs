@@ -14,12 +14,15 @@
 //! 0x00 'm'          membership and its log id
 //! 0x00 'n'          highest node id assigned so far
 //! 0x00 'o'          origin of the times in the history, and falls of the clock
+//! 0x00 'p' name     user
+//! 0x00 'q' name     role
 //! 0x00 'r' name     latest registration of a node name
 //! 0x00 's' hash     access token with that SHA-256
 //! 0x00 't' term     first applied index of that term (u64, big endian)
 //! 0x00 'u' key      summary of the range of keys that begins there
 //! 0x00 'v'          cluster version (u32, big endian), without a version byte: every release can read it
 //! 0x00 'w'          log id up to which the summaries were kept, written with every batch
+//! 0x00 'x'          revision of the users and roles
 //! 0x01 key          1, revision (u64, big endian), value: a plain record, which the previous release can read
 //!                   2, header (postcard), value: any other record with its value
 //!                   3, header and length of the value (postcard): a record whose value is apart
@@ -52,12 +55,15 @@ pub(crate) const LEASE: &[u8] = &[0x00, b'l'];
 pub(crate) const MEMBERSHIP: &[u8] = &[0x00, b'm'];
 pub(crate) const LAST_NODE_ID: &[u8] = &[0x00, b'n'];
 pub(crate) const TIMELINE: &[u8] = &[0x00, b'o'];
+pub(crate) const USER: &[u8] = &[0x00, b'p'];
+pub(crate) const ROLE: &[u8] = &[0x00, b'q'];
 pub(crate) const REGISTRATION: &[u8] = &[0x00, b'r'];
 pub(crate) const TOKEN: &[u8] = &[0x00, b's'];
 pub(crate) const TERM: &[u8] = &[0x00, b't'];
 pub(crate) const SUMMARY: &[u8] = &[0x00, b'u'];
 pub(crate) const CLUSTER_VERSION: &[u8] = &[0x00, b'v'];
 pub(crate) const SUMMARIZED: &[u8] = &[0x00, b'w'];
+pub(crate) const USERS_REVISION: &[u8] = &[0x00, b'x'];
 
 pub(crate) const DATA: u8 = 0x01;
 const VALUE: u8 = 0x02;

@@ -20,8 +20,9 @@ use crate::types::AppliedState;
 
 /// The part of a snapshot that the previous release can read.
 type Dump = (Metadata, Vec<(Key, Revision, Bytes)>);
-/// Follows it unless it is empty. The headers are those of the keys. The timeline comes last, and release 0.3.0 ignores it.
-type DumpExtension = (Arc<Tokens>, EtcdAddresses, Option<HistoryState>, Vec<Header>, Vec<Event>, Vec<Lease>);
+/// Follows it unless it is empty. The headers are those of the keys. The timeline and the users come last, and release 0.3.0
+/// ignores them.
+type DumpExtension = (Tokens, EtcdAddresses, Option<HistoryState>, Vec<Header>, Vec<Event>, Vec<Lease>);
 
 #[derive(Default)]
 struct State {
@@ -57,7 +58,7 @@ impl MemoryEngine {
                 Vec::from_iter(events.values()),
                 Vec::from_iter(leases.after(None)),
             )));
-            dump.extend(key_layout::encode(timeline));
+            dump.extend(key_layout::encode(&(timeline, tokens.users())));
         }
         (metadata.applied.clone(), dump.into())
     }
@@ -68,10 +69,11 @@ impl MemoryEngine {
             [] => (DumpExtension::default(), rest),
             rest => key_layout::decode_first("the end of the snapshot", rest)?,
         };
-        let timeline = match rest {
-            [] => Arc::default(),
-            rest => key_layout::decode("the timeline of the snapshot", rest)?,
+        let (timeline, users) = match rest {
+            [] => Default::default(),
+            rest => key_layout::decode("the timeline and the users of the snapshot", rest)?,
         };
+        let tokens = Arc::new(tokens.with_users(users));
         let mut headers = headers.into_iter();
         let record = |(key, revision, value)| {
             (
@@ -228,6 +230,7 @@ impl Engine for MemoryEngine {
 
 #[cfg(test)]
 mod tests {
+    use vaultdb_kv::users::UserChange;
     use vaultdb_kv::{Grants, Token};
 
     use super::*;
@@ -253,8 +256,9 @@ mod tests {
     fn tokens_are_at_the_end_of_a_snapshot() {
         let engine = MemoryEngine::default();
         let token = Token { name: "a".into(), hash: [7; 32], grants: Grants::default(), expires_ms: None };
-        for tokens in [vec![], vec![token]] {
-            let tokens = Arc::new(tokens.into_iter().collect::<Tokens>());
+        let mut with_user = Tokens::default();
+        with_user.change_users(&UserChange::AddUser { name: "u".into(), password: None });
+        for tokens in [Tokens::default(), Tokens::from_iter([token]), with_user].map(Arc::new) {
             let changes = Changes { tokens: Some(tokens.clone()), ..Changes::default() };
             assert!(engine.write(&Metadata::default(), &changes, true).expect("in memory"));
             let (_, dump) = engine.dump();

@@ -136,7 +136,7 @@ pub(crate) struct Changes<'a> {
     /// After the last entry.
     pub(crate) hash: StateHash,
     pub(crate) checkpoints: Vec<Checkpoint>,
-    /// All tokens, if any was created or revoked.
+    /// All tokens and users, if a command concerned them.
     pub(crate) tokens: Option<Arc<Tokens>>,
     /// All addresses, if any has changed.
     pub(crate) etcd_addresses: Option<EtcdAddresses>,

@@ -106,6 +106,9 @@ impl StateHash {
                 self.add_token(token);
             }
             Command::RevokeToken { name } => self.add(name.as_bytes()),
+            Command::ChangeUsers(change) => {
+                self.add(&postcard::to_stdvec(change).expect("all lengths are known"))
+            }
             Command::Timed { unix_ms, command } => {
                 self.add(&unix_ms.to_le_bytes());
                 self.add_command(command);
@@ -190,6 +193,7 @@ fn kind_and_count(op: &Op) -> (u64, u64) {
             Command::RevokeLease { .. } => (16, 1),
             Command::UpdateLeases { updates, .. } => (17, updates.len() as u64),
             Command::NoteTime { .. } => (18, 1),
+            Command::ChangeUsers(_) => (19, 1),
         },
     }
 }
@@ -211,6 +215,7 @@ fn result_and_detail(result: &ApplyResult) -> (u64, u64) {
         ApplyResult::Refused(_) => (10, 0),
         ApplyResult::Leased { id } => (11, id.get().cast_unsigned()),
         ApplyResult::Revoked { is_complete } => (12, u64::from(*is_complete)),
+        ApplyResult::Users(outcome) => (13, *outcome as u64),
     }
 }
 

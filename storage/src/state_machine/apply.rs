@@ -123,6 +123,7 @@ impl<'b, 'e> Evaluation<'b, 'e> {
                 ApplyResult::Token(self.tokens().create(token, *now_ms))
             }
             Command::RevokeToken { name } => ApplyResult::Token(self.tokens().revoke(name)),
+            Command::ChangeUsers(change) => ApplyResult::Users(self.tokens().change_users(change)),
             Command::Timed { unix_ms, command } => {
                 self.advance_time(*unix_ms);
                 return self.apply_command(command);

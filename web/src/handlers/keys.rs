@@ -84,6 +84,10 @@ pub(crate) async fn write(
             Write::Delete { key: key(call.raw_key)? }
         }
     };
+    if preconditions.has_conditions() {
+        // The outcome tells the revision of the key.
+        call.caller.check(&Need::ReadKey(&key_from_path(call.raw_key)?))?;
+    }
     if ack == Ack::Leader {
         return early_ack::accept(worker, write, deadline).await;
     }
@@ -184,6 +188,7 @@ async fn submit(
         | ApplyResult::Deleted { .. }
         | ApplyResult::NodeRegistered { .. }
         | ApplyResult::Token(_)
+        | ApplyResult::Users(_)
         | ApplyResult::Txn(_)
         | ApplyResult::Leased { .. }
         | ApplyResult::Revoked { .. }

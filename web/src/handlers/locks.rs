@@ -108,6 +108,7 @@ pub(crate) async fn get(worker: &Worker, call: Call<'_>) -> Result<Reply, Proble
 fn writable_lock(call: &Call<'_>) -> Result<Lock, Problem> {
     let lock = Lock::named(key_from_path(call.raw_key)?.as_bytes());
     call.caller.check(&Need::WriteRange(&lock.0))?;
+    call.caller.check(&Need::ReadRange(&lock.0))?;
     refuse_preconditions(call.http.headers()).map(|()| lock)
 }
 

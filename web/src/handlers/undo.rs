@@ -36,6 +36,7 @@ pub(crate) async fn undo(worker: &Worker, call: Call<'_>, payload: Payload) -> R
         .ok_or_else(|| Problem::parameter("prefix", "is required; an empty one means all keys"))?;
     note_names(call.http, vec![name_of_keys(&range.all_keys())]);
     call.caller.check(&Need::write(&range.all_keys()))?;
+    call.caller.check(&Need::read(&range.all_keys()))?;
     let to = range.to.ok_or_else(|| Problem::parameter("to", "is required, for example to=10m"))?;
     if matches!(to, Moment::Time(time) if time.as_second() <= 0) {
         return Err(Problem::parameter(

@@ -72,6 +72,10 @@ impl Preconditions {
         self.conditions.is_empty() && self.idempotency_key.is_none()
     }
 
+    pub(crate) fn has_conditions(&self) -> bool {
+        !self.conditions.is_empty()
+    }
+
     pub(crate) fn has_idempotency_key(&self) -> bool {
         self.idempotency_key.is_some()
     }

@@ -38,7 +38,7 @@ impl Session {
         let mut progress_timer = interval_at(Instant::now() + period, period);
         progress_timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
         Self {
-            requests: Requests::new(call.wire, body),
+            requests: Requests::new(&call, body),
             call,
             watches: Watches::default(),
             progress_timer,

@@ -1,9 +1,13 @@
 //! Reads and writes the metadata records, see [`key_layout`].
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use rocksdb::{Direction, IteratorMode, WriteBatch, DB};
-use vaultdb_kv::{version, LeaseId, Revision, Token};
+use serde::de::DeserializeOwned;
+use serde::Serialize;
+use vaultdb_kv::users::Users;
+use vaultdb_kv::{version, LeaseId, Revision, Token, Tokens};
 
 use crate::engine::key_layout;
 use crate::error::StorageError;
@@ -37,6 +41,7 @@ pub(super) fn put_changes(batch: &mut WriteBatch, before: &Metadata, changes: &C
         for created in tokens.missing_in(&before.tokens) {
             batch.put(token_key(created), key_layout::encode(created));
         }
+        put_users(batch, before.tokens.users(), tokens.users());
     }
     if let Some(addresses) = &changes.etcd_addresses {
         batch.put(key_layout::ETCD_ADDRESSES, key_layout::encode(addresses));
@@ -53,6 +58,28 @@ pub(super) fn put_changes(batch: &mut WriteBatch, before: &Metadata, changes: &C
 
 fn token_key(token: &Token) -> Vec<u8> {
     [key_layout::TOKEN, &token.hash].concat()
+}
+
+fn put_users(batch: &mut WriteBatch, before: &Users, after: &Users) {
+    if after.revision() != before.revision() {
+        batch.put(key_layout::USERS_REVISION, key_layout::encode(&after.revision()));
+        put_differences(batch, key_layout::USER, before.users(), after.users());
+        put_differences(batch, key_layout::ROLE, before.roles(), after.roles());
+    }
+}
+
+fn put_differences<T: Serialize + Eq>(
+    batch: &mut WriteBatch,
+    prefix: &[u8],
+    before: &BTreeMap<String, Arc<T>>,
+    after: &BTreeMap<String, Arc<T>>,
+) {
+    for name in before.keys().filter(|name| !after.contains_key(*name)) {
+        batch.delete([prefix, name.as_bytes()].concat());
+    }
+    for (name, record) in after.iter().filter(|(name, record)| before.get(*name) != Some(record)) {
+        batch.put([prefix, name.as_bytes()].concat(), key_layout::encode(record));
+    }
 }
 
 pub(super) fn put_idempotency(batch: &mut WriteBatch, before: &Metadata, changes: &Changes<'_>) {
@@ -162,13 +189,23 @@ pub(super) fn load(db: &DB) -> Result<Metadata, StorageError> {
         metadata.registrations.insert(name.to_owned(), key_layout::decode("a registration", stored)?);
         Ok(())
     })?;
-    let mut tokens = Vec::new();
-    for_each_under(db, key_layout::TOKEN, |_, stored| {
-        tokens.push(key_layout::decode::<Token>("an access token", stored)?);
-        Ok(())
-    })?;
-    metadata.tokens = Arc::new(tokens.into_iter().collect());
+    metadata.tokens = Arc::new(load_tokens(db)?);
     Ok(metadata)
+}
+
+fn load_tokens(db: &DB) -> Result<Tokens, StorageError> {
+    let tokens: Tokens = load_all(db, key_layout::TOKEN, "an access token")?.into_iter().collect();
+    let Some(stored) = db.get_pinned(key_layout::USERS_REVISION)? else { return Ok(tokens) };
+    let revision = key_layout::decode("the revision of the users", &stored)?;
+    let (users, roles) =
+        (load_all(db, key_layout::USER, "a user")?, load_all(db, key_layout::ROLE, "a role")?);
+    Ok(tokens.with_users(Users::new(revision, users, roles)))
+}
+
+fn load_all<T: DeserializeOwned>(db: &DB, prefix: &[u8], what: &'static str) -> Result<Vec<T>, StorageError> {
+    let mut all = Vec::new();
+    for_each_under(db, prefix, |_, stored| key_layout::decode(what, stored).map(|record| all.push(record)))?;
+    Ok(all)
 }
 
 /// Calls `f` with the key, without `prefix`, and the value of each record under `prefix`, in order.

@@ -5,6 +5,7 @@ use std::fs;
 use std::path::Path;
 
 use bytes::Bytes;
+use vaultdb_kv::users::{PasswordHash, Permission, Rights, UserChange};
 use vaultdb_kv::{
     access, Applied, ApplyResult, Attempt, Command, Condition, ConditionalWrite, Grants, IdempotencyKey, Key,
     MemberAddr, Revision, Token, Tokens, Versioned, Write,
@@ -86,6 +87,7 @@ impl Model {
             }
             Command::CreateToken { token, now_ms } => ApplyResult::Token(self.tokens.create(token, *now_ms)),
             Command::RevokeToken { name } => ApplyResult::Token(self.tokens.revoke(name)),
+            Command::ChangeUsers(change) => ApplyResult::Users(self.tokens.change_users(change)),
             Command::ConditionalWrite(conditional) => return self.conditional(log_id, conditional),
             _ => panic!("not in this model"),
         };
@@ -178,6 +180,7 @@ pub fn op(seed: u64, index: u64) -> Op {
         0 => Op::Blank,
         1 => Op::Membership(Bytes::from(random.to_le_bytes().to_vec())),
         2 => token(random, index),
+        15 if random >> 40 & 1 == 0 => user(random),
         3..=5 => Op::Command(Command::Delete { key: key((random >> 8) % KEYS) }.into()),
         6..=9 => conditional(random, index),
         kind => {
@@ -186,6 +189,27 @@ pub fn op(seed: u64, index: u64) -> Op {
             Op::Command(Command::Set { pairs }.into())
         }
     }
+}
+
+/// Adds, changes or deletes one of a few users and roles. One name is also that of a token.
+fn user(random: u64) -> Op {
+    let (name, role) = (format!("token-{}", 4 + (random >> 8) % 2), format!("role-{}", (random >> 12) % 2));
+    let password = Some(PasswordHash(random.to_string()));
+    let (key, end) = (vec![b'a' + (random >> 14) as u8 % 2], vec![0]);
+    let change = match (random >> 16) % 12 {
+        0 | 1 => UserChange::AddUser { name, password },
+        2 => UserChange::DeleteUser { name },
+        3 => UserChange::SetPassword { name, password },
+        4 | 5 => UserChange::GrantRole { user: name, role },
+        6 => UserChange::RevokeRole { user: name, role },
+        7 | 8 => UserChange::AddRole { name: role },
+        9 => UserChange::DeleteRole { name: role },
+        10 => {
+            UserChange::GrantPermission { role, permission: Permission { key, end, rights: Rights::Write } }
+        }
+        _ => UserChange::RevokePermission { role, key, end },
+    };
+    Op::Command(Command::ChangeUsers(change.into()).into())
 }
 
 /// Creates or revokes one of a few access tokens. Some expire.

@@ -10,9 +10,10 @@ use tokio::sync::{watch, Semaphore};
 use vaultdb_actors::replica::AdminFuture;
 use vaultdb_actors::{Committed, JoinRequest, Leader, Leadership, LogId, Stages};
 use vaultdb_kv::histogram::IO_BOUNDS_US;
+use vaultdb_kv::users::{UserChange, UserOutcome};
 use vaultdb_kv::{
     unix_ms, version, Applied, ApplyResult, Command, Freshness, Histogram, Key, LeaseId, MemberAddr, NodeId,
-    ReadError, TokenOutcome, Tokens,
+    ReadError, Tokens,
 };
 use vaultdb_storage::{Op, StateMachine, StoreOptions};
 
@@ -131,12 +132,18 @@ impl FakeNode {
         let log_id = LogId { term: 1, index: data.last_index };
         let revision = self.store.revision();
         let applied = match &*command {
-            Command::CreateToken { token, now_ms } => {
-                Applied { revision, result: data.change_tokens(|tokens| tokens.create(token, *now_ms)) }
-            }
-            Command::RevokeToken { name } => {
-                Applied { revision, result: data.change_tokens(|tokens| tokens.revoke(name)) }
-            }
+            Command::CreateToken { token, now_ms } => Applied {
+                revision,
+                result: data.change_tokens(|tokens| ApplyResult::Token(tokens.create(token, *now_ms))),
+            },
+            Command::RevokeToken { name } => Applied {
+                revision,
+                result: data.change_tokens(|tokens| ApplyResult::Token(tokens.revoke(name))),
+            },
+            Command::ChangeUsers(change) => Applied {
+                revision,
+                result: data.change_tokens(|tokens| ApplyResult::Users(tokens.change_users(change))),
+            },
             _ => {
                 let timed =
                     Command::Timed { unix_ms: self.behavior().clock_ms.unwrap_or_else(unix_ms), command };
@@ -146,6 +153,13 @@ impl FakeNode {
         drop(data);
         self.applied_index.send_replace(log_id.index);
         Committed { log_id, applied }
+    }
+
+    pub fn change_users(&self, change: UserChange) -> UserOutcome {
+        match self.commit(Command::ChangeUsers(change.into())).applied.result {
+            ApplyResult::Users(outcome) => outcome,
+            other => unreachable!("{other:?}"),
+        }
     }
 
     /// Replaces the access tokens. The local store has only `known` until a read has been confirmed.
@@ -209,9 +223,9 @@ pub(super) struct Data {
 }
 
 impl Data {
-    fn change_tokens(&mut self, change: impl FnOnce(&mut Tokens) -> TokenOutcome) -> ApplyResult {
-        let outcome = change(Arc::make_mut(&mut self.tokens));
+    fn change_tokens(&mut self, change: impl FnOnce(&mut Tokens) -> ApplyResult) -> ApplyResult {
+        let result = change(Arc::make_mut(&mut self.tokens));
         self.known_tokens = self.tokens.clone();
-        ApplyResult::Token(outcome)
+        result
     }
 }

@@ -146,6 +146,7 @@ impl Replica for FakeNode {
         }
         let member = |id: NodeId| Member { id, name: format!("node{id}"), addr: self.address() };
         let status = |id, reachable, lag_entries, last_contact_ms| MemberStatus {
+            traffic: None,
             member: member(id),
             role: MemberRole::Voter,
             reachable,

@@ -1,0 +1,92 @@
+//! The methods of the service `Auth` for roles.
+
+use vaultdb_actors::users;
+use vaultdb_kv::users::{Permission, Rights, UserChange, ROOT};
+use vaultdb_kv::{Need, Principal};
+
+use super::users::change;
+use crate::answer::AnswerBody;
+use crate::call::Call;
+use crate::error::Error;
+use crate::proto::etcdserverpb::permission::Type;
+use crate::proto::etcdserverpb::{
+    self as proto, AuthRoleAddRequest, AuthRoleAddResponse, AuthRoleDeleteRequest, AuthRoleDeleteResponse,
+    AuthRoleGetRequest, AuthRoleGetResponse, AuthRoleGrantPermissionRequest, AuthRoleGrantPermissionResponse,
+    AuthRoleListRequest, AuthRoleListResponse, AuthRoleRevokePermissionRequest,
+    AuthRoleRevokePermissionResponse,
+};
+
+pub(crate) async fn add(
+    AuthRoleAddRequest { name }: AuthRoleAddRequest,
+    call: &mut Call,
+) -> Result<AnswerBody, Error> {
+    if name.is_empty() {
+        return Err(Error::EMPTY_ROLE);
+    }
+    let header = change(UserChange::AddRole { name }, call).await?;
+    Ok(call.reply(&AuthRoleAddResponse { header }))
+}
+
+pub(crate) async fn get(
+    AuthRoleGetRequest { role }: AuthRoleGetRequest,
+    call: &mut Call,
+) -> Result<AnswerBody, Error> {
+    if !matches!(call.caller.principal(), Some(Principal::User(account)) if account.user.roles.contains(&role))
+    {
+        call.authorize([Need::Admin])?;
+    }
+    let all = users::read(&call.worker.node, call.deadline).await?;
+    let role = all.roles().get(&role).ok_or(Error::ROLE_NOT_FOUND)?;
+    let perm = match role.name == ROOT {
+        true => vec![message(&Permission { key: Vec::new(), end: vec![0], rights: Rights::ReadWrite })],
+        false => role.permissions.iter().map(message).collect(),
+    };
+    Ok(call.reply(&AuthRoleGetResponse { header: call.worker.header(call.worker.node.revision()), perm }))
+}
+
+pub(crate) async fn list(_: AuthRoleListRequest, call: &Call) -> Result<AnswerBody, Error> {
+    let roles = users::read(&call.worker.node, call.deadline).await?.roles().keys().cloned().collect();
+    Ok(call.reply(&AuthRoleListResponse { header: call.worker.header(call.worker.node.revision()), roles }))
+}
+
+pub(crate) async fn delete(request: AuthRoleDeleteRequest, call: &mut Call) -> Result<AnswerBody, Error> {
+    let header = change(UserChange::DeleteRole { name: request.role }, call).await?;
+    Ok(call.reply(&AuthRoleDeleteResponse { header }))
+}
+
+pub(crate) async fn grant(
+    request: AuthRoleGrantPermissionRequest,
+    call: &mut Call,
+) -> Result<AnswerBody, Error> {
+    let proto::Permission { perm_type, key, range_end } = request.perm.ok_or(Error::NO_PERMISSION)?;
+    let rights = match Type::try_from(perm_type).map_err(|_| Error::INVALID_MANAGEMENT)? {
+        Type::Read => Rights::Read,
+        Type::Write => Rights::Write,
+        Type::Readwrite => Rights::ReadWrite,
+    };
+    let permission = Permission { key: key.into(), end: range_end.into(), rights };
+    if !permission.is_valid() {
+        return Err(Error::INVALID_MANAGEMENT);
+    }
+    let header = change(UserChange::GrantPermission { role: request.name, permission }, call).await?;
+    Ok(call.reply(&AuthRoleGrantPermissionResponse { header }))
+}
+
+pub(crate) async fn revoke(
+    request: AuthRoleRevokePermissionRequest,
+    call: &mut Call,
+) -> Result<AnswerBody, Error> {
+    let AuthRoleRevokePermissionRequest { role, key, range_end } = request;
+    let header =
+        change(UserChange::RevokePermission { role, key: key.into(), end: range_end.into() }, call).await?;
+    Ok(call.reply(&AuthRoleRevokePermissionResponse { header }))
+}
+
+fn message(Permission { key, end, rights }: &Permission) -> proto::Permission {
+    let perm_type = match rights {
+        Rights::Read => Type::Read,
+        Rights::Write => Type::Write,
+        Rights::ReadWrite => Type::Readwrite,
+    };
+    proto::Permission { perm_type: perm_type.into(), key: key.clone().into(), range_end: end.clone().into() }
+}

@@ -1,0 +1,63 @@
+//! What a user gets for its password, and sends with later requests.
+//!
+//! A session is signed with the cluster secret, so every node accepts it, and none stores it. It names the password for which it
+//! was made, and ends with that.
+
+use base64::prelude::{Engine, BASE64_URL_SAFE_NO_PAD};
+
+use crate::cluster_secret::{is_equal, ClusterSecret, ClusterSecrets};
+use crate::users::User;
+
+const SESSION_PREFIX: &str = "vdbu_";
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Session {
+    pub user: String,
+    password_stamp: String,
+}
+
+impl Session {
+    /// `None` for a user without a password.
+    pub fn of(user: &User) -> Option<Self> {
+        Some(Self { user: user.name.clone(), password_stamp: user.password_stamp()? })
+    }
+
+    /// `None` unless a node of this cluster has signed it.
+    pub fn verify(text: &str, secrets: &ClusterSecrets) -> Option<Self> {
+        let (user, rest) = text.strip_prefix(SESSION_PREFIX)?.split_once('.')?;
+        let user = String::from_utf8(BASE64_URL_SAFE_NO_PAD.decode(user).ok()?).ok()?;
+        let session = Self { user, password_stamp: rest.split_once('.')?.0.to_owned() };
+        secrets.all().iter().any(|secret| is_equal(&session.sign(secret), text)).then_some(session)
+    }
+
+    pub fn sign(&self, secret: &ClusterSecret) -> String {
+        let claim = format!("{}.{}", BASE64_URL_SAFE_NO_PAD.encode(&self.user), self.password_stamp);
+        let mac = BASE64_URL_SAFE_NO_PAD.encode(secret.derive(&format!("session of {claim}")));
+        format!("{SESSION_PREFIX}{claim}.{mac}")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sessions_prove_the_secret_the_user_and_the_password() {
+        let secrets = |letters: &str| {
+            let lines: Vec<_> = letters.chars().map(|letter| letter.to_string().repeat(32)).collect();
+            ClusterSecrets::parse(&lines.join("\n")).expect("valid")
+        };
+        let session = |user: &str, stamp: &str| Session { user: user.into(), password_stamp: stamp.into() };
+        let (mine, ada) = (secrets("a"), session("ada.l@example.com", "first"));
+        let text = ada.sign(mine.current());
+        assert_eq!(Session::verify(&text, &mine), Some(ada.clone()));
+        assert_eq!(Session::verify(&text, &secrets("ba")), Some(ada.clone()), "while the secret is replaced");
+        assert_eq!(Session::verify(&text, &secrets("b")), None);
+        let (_, mac) = text.rsplit_once('.').expect("three parts");
+        for other in [session("root", "first"), session(&ada.user, "second")] {
+            let other = other.sign(mine.current());
+            let (claim, _) = other.rsplit_once('.').expect("three parts");
+            assert_eq!(Session::verify(&format!("{claim}.{mac}"), &mine), None);
+        }
+    }
+}

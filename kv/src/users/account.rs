@@ -1,0 +1,95 @@
+//! A user, and what the permissions of its roles allow together.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::sync::Arc;
+
+use base64::prelude::{Engine, BASE64_URL_SAFE_NO_PAD};
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+
+use super::role::{cover, Permission, Rights, Role};
+use crate::key::Key;
+use crate::key_set::KeyBounds;
+use crate::member::check_node_name;
+
+/// The role that allows everything, even if it was never added. Also the user who has it by etcd's convention.
+pub const ROOT: &str = "root";
+
+/// In the text form of bcrypt, with cost and salt.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PasswordHash(pub String);
+
+/// Never shows the hash, with which passwords could be guessed.
+impl fmt::Debug for PasswordHash {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("PasswordHash")
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct User {
+    pub name: String,
+    /// Without one, the user signs in only with a certificate.
+    pub password: Option<PasswordHash>,
+    pub roles: BTreeSet<String>,
+    /// The revision of the users at which it was added, or last lost a role or its password.
+    pub(super) narrowed_at: u64,
+}
+
+impl User {
+    /// Differs each time that a password is set, because of the salt. It reveals nothing without that.
+    pub fn password_stamp(&self) -> Option<String> {
+        self.password.as_ref().map(|hash| digest(&hash.0))
+    }
+
+    /// Log entries and backups need an owner in the form of a node name. Other names are replaced by their hash.
+    pub(crate) fn lease_owner(&self) -> String {
+        match check_node_name(&self.name) {
+            Ok(()) => self.name.clone(),
+            Err(_) => format!("user.{}", digest(&self.name)),
+        }
+    }
+}
+
+fn digest(text: &str) -> String {
+    BASE64_URL_SAFE_NO_PAD.encode(Sha256::digest(text))
+}
+
+/// A user with its roles, as they were at one revision of the users.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Account {
+    pub user: Arc<User>,
+    pub(super) roles: Vec<Arc<Role>>,
+    pub(super) revision: u64,
+}
+
+impl Account {
+    pub(crate) fn is_root(&self) -> bool {
+        self.user.roles.contains(ROOT)
+    }
+
+    pub(crate) fn has_permissions(&self) -> bool {
+        self.roles.iter().any(|role| !role.permissions.is_empty())
+    }
+
+    pub(crate) fn has_key(&self, wanted: Rights, key: &Key) -> bool {
+        self.permissions(wanted).any(|permission| permission.contains(key.as_bytes()))
+    }
+
+    pub(crate) fn has_range(&self, wanted: Rights, bounds: &KeyBounds) -> bool {
+        cover(self.permissions(wanted).collect(), bounds)
+    }
+
+    /// Whether it has lost nothing since `before`, not even a right that it gained in between.
+    pub(crate) fn continues(&self, before: &Account) -> bool {
+        let of_roles = self.roles.iter().map(|role| role.narrowed_at);
+        self.user.name == before.user.name
+            && of_roles.chain([self.user.narrowed_at]).all(|narrowed_at| narrowed_at <= before.revision)
+    }
+
+    fn permissions(&self, wanted: Rights) -> impl Iterator<Item = &Permission> {
+        let all = self.roles.iter().flat_map(|role| &role.permissions);
+        all.filter(move |permission| permission.rights.include(wanted))
+    }
+}

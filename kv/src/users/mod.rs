@@ -1,0 +1,17 @@
+//! Users and roles as etcd has them: a part of the replicated state (ADR 30).
+//!
+//! `role.rs` has permissions on keys, `account.rs` what a user may do with them, `change.rs` the commands, and `table.rs` what
+//! these do.
+
+mod account;
+mod change;
+mod role;
+mod table;
+
+pub use account::{Account, PasswordHash, User, ROOT};
+pub use change::{UserChange, UserOutcome, USER_NAME_BYTES_MAX};
+pub use role::{Permission, Rights, Role};
+pub use table::{Users, ROLES_MAX, ROLE_BYTES_MAX, ROLE_PERMISSIONS_MAX, USERS_MAX, USER_ROLES_MAX};
+
+#[cfg(test)]
+mod tests;

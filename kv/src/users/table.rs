@@ -1,0 +1,166 @@
+//! All users and roles of a cluster, and what each command does to them.
+//!
+//! Invariant: a command that fails changes nothing, and each role of a user exists, except for [`ROOT`].
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::account::{Account, PasswordHash, User, ROOT};
+use super::change::{UserChange, UserOutcome};
+use super::role::{Permission, Role};
+
+/// Like the following limits, it decides outcomes: a change needs a new cluster version.
+pub const USERS_MAX: usize = 10_000;
+pub const ROLES_MAX: usize = 10_000;
+/// With the next limit, it bounds the work to check one key.
+pub const USER_ROLES_MAX: usize = 32;
+pub const ROLE_PERMISSIONS_MAX: usize = 128;
+/// The keys in the permissions of one role.
+pub const ROLE_BYTES_MAX: usize = 16 * 1024;
+
+/// A copy shares the users and roles.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Users {
+    revision: u64,
+    users: BTreeMap<String, Arc<User>>,
+    roles: BTreeMap<String, Arc<Role>>,
+}
+
+/// Whether something was changed.
+type Changed = Result<bool, UserOutcome>;
+
+impl Users {
+    pub fn new(revision: u64, users: Vec<User>, roles: Vec<Role>) -> Self {
+        Self {
+            revision,
+            users: users.into_iter().map(|user| (user.name.clone(), user.into())).collect(),
+            roles: roles.into_iter().map(|role| (role.name.clone(), role.into())).collect(),
+        }
+    }
+
+    /// Counts the changes.
+    pub fn revision(&self) -> u64 {
+        self.revision
+    }
+
+    pub fn users(&self) -> &BTreeMap<String, Arc<User>> {
+        &self.users
+    }
+
+    pub fn roles(&self) -> &BTreeMap<String, Arc<Role>> {
+        &self.roles
+    }
+
+    pub fn account(&self, name: &str) -> Option<Account> {
+        let user = self.users.get(name)?.clone();
+        let roles = user.roles.iter().filter_map(|role| self.roles.get(role).cloned()).collect();
+        Some(Account { user, roles, revision: self.revision })
+    }
+
+    pub(crate) fn apply(&mut self, change: &UserChange) -> UserOutcome {
+        let changed = match change {
+            UserChange::AddUser { name, password } => self.add_user(name, password),
+            UserChange::DeleteUser { name } => {
+                self.users.remove(name).map(|_| true).ok_or(UserOutcome::UserNotFound)
+            }
+            UserChange::SetPassword { name, password } => self.set_password(name, password),
+            UserChange::GrantRole { user, role } => self.grant_role(user, role),
+            UserChange::RevokeRole { user, role } => self.revoke_role(user, role),
+            UserChange::AddRole { name } => self.add_role(name),
+            UserChange::DeleteRole { name } => self.delete_role(name),
+            UserChange::GrantPermission { role, permission } => self.grant_permission(role, permission),
+            UserChange::RevokePermission { role, key, end } => self.revoke_permission(role, key, end),
+        };
+        self.revision += u64::from(changed == Ok(true));
+        changed.err().unwrap_or(UserOutcome::Done)
+    }
+
+    fn add_user(&mut self, name: &str, password: &Option<PasswordHash>) -> Changed {
+        require(!self.users.contains_key(name), UserOutcome::UserExists)?;
+        require(self.users.len() < USERS_MAX, UserOutcome::TooManyUsers)?;
+        let (password, narrowed_at) = (password.clone(), self.revision + 1);
+        let user = User { name: name.into(), password, roles: BTreeSet::new(), narrowed_at };
+        self.users.insert(name.into(), user.into());
+        Ok(true)
+    }
+
+    fn set_password(&mut self, name: &str, password: &Option<PasswordHash>) -> Changed {
+        let user = Arc::make_mut(self.users.get_mut(name).ok_or(UserOutcome::UserNotFound)?);
+        (user.password, user.narrowed_at) = (password.clone(), self.revision + 1);
+        Ok(true)
+    }
+
+    fn grant_role(&mut self, user: &str, role: &str) -> Changed {
+        let user = self.users.get_mut(user).ok_or(UserOutcome::UserNotFound)?;
+        require(role == ROOT || self.roles.contains_key(role), UserOutcome::RoleNotFound)?;
+        require(
+            user.roles.len() < USER_ROLES_MAX || user.roles.contains(role),
+            UserOutcome::TooManyRolesOfUser,
+        )?;
+        Ok(Arc::make_mut(user).roles.insert(role.into()))
+    }
+
+    fn revoke_role(&mut self, user: &str, role: &str) -> Changed {
+        let user = self.users.get_mut(user).ok_or(UserOutcome::UserNotFound)?;
+        require(take_role(user, role, self.revision + 1), UserOutcome::RoleNotGranted)?;
+        Ok(true)
+    }
+
+    fn add_role(&mut self, name: &str) -> Changed {
+        require(!self.roles.contains_key(name), UserOutcome::RoleExists)?;
+        require(self.roles.len() < ROLES_MAX, UserOutcome::TooManyRoles)?;
+        let role = Role { name: name.into(), permissions: Vec::new(), narrowed_at: 0 };
+        self.roles.insert(name.into(), role.into());
+        Ok(true)
+    }
+
+    fn delete_role(&mut self, name: &str) -> Changed {
+        self.roles.remove(name).ok_or(UserOutcome::RoleNotFound)?;
+        for user in self.users.values_mut() {
+            take_role(user, name, self.revision + 1);
+        }
+        Ok(true)
+    }
+
+    fn grant_permission(&mut self, role: &str, new: &Permission) -> Changed {
+        let role = Arc::make_mut(self.roles.get_mut(role).ok_or(UserOutcome::RoleNotFound)?);
+        if let Some(old) = role.permissions.iter_mut().find(|old| old.key == new.key && old.end == new.end) {
+            if !new.rights.include(old.rights) {
+                role.narrowed_at = self.revision + 1;
+            }
+            old.rights = new.rights;
+            return Ok(true);
+        }
+        let bytes: usize = role.permissions.iter().chain([new]).map(Permission::bytes).sum();
+        let has_room = role.permissions.len() < ROLE_PERMISSIONS_MAX && bytes <= ROLE_BYTES_MAX;
+        require(has_room, UserOutcome::TooManyPermissions)?;
+        let place = role.permissions.partition_point(|old| old.key <= new.key);
+        role.permissions.insert(place, new.clone());
+        Ok(true)
+    }
+
+    fn revoke_permission(&mut self, role: &str, key: &[u8], end: &[u8]) -> Changed {
+        let role = Arc::make_mut(self.roles.get_mut(role).ok_or(UserOutcome::RoleNotFound)?);
+        let place = role.permissions.iter().position(|old| old.key == key && old.end == end);
+        role.permissions.remove(place.ok_or(UserOutcome::PermissionNotGranted)?);
+        role.narrowed_at = self.revision + 1;
+        Ok(true)
+    }
+}
+
+fn require(holds: bool, otherwise: UserOutcome) -> Result<(), UserOutcome> {
+    holds.then_some(()).ok_or(otherwise)
+}
+
+/// Returns whether the user had it.
+fn take_role(user: &mut Arc<User>, role: &str, revision: u64) -> bool {
+    let had_it = user.roles.contains(role);
+    if had_it {
+        let user = Arc::make_mut(user);
+        user.roles.remove(role);
+        user.narrowed_at = revision;
+    }
+    had_it
+}
