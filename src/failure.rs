@@ -67,6 +67,7 @@ impl From<WriteError> for Failure {
 /// What to change on the command line, as the end of a message.
 fn advice(error: &RequestError) -> &'static str {
     match error.failures.last().map(|failure| &failure.kind) {
+        Some(ErrorKind::Status { message, .. }) if message.contains("the client certificate") => "",
         Some(ErrorKind::Status { status: 401, .. }) => ". Give a valid token with --token or VAULTDB_TOKEN",
         Some(ErrorKind::Unreachable(reason)) if reason.contains("certificate") => ". Check --tls-ca or VAULTDB_TLS_CA",
         _ if error.is_unreachable() => {

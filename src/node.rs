@@ -178,7 +178,7 @@ fn start_servers(
 ) -> Result<(Servers, JoinHandle<io::Result<()>>), Failure> {
     let options = web_options(config, shares, security);
     let etcd_options = etcd_options(config, shares, &options);
-    let edge = Edge::start(&config.id, &edge_options(config, shares))
+    let edge = Edge::start(&config.id, &edge_options(config, shares, security))
         .map_err(|error| Failure::Other(error.to_string()))?;
     let (server, http) = vaultdb_web::serve(http, shares.workers, options, edge.clone(), node.clone())
         .map_err(|error| Failure::Other(format!("HTTP server: {error}")))?;

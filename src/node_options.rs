@@ -93,10 +93,11 @@ fn health_options(config: &Config) -> HealthOptions {
     }
 }
 
-pub fn edge_options(config: &Config, shares: &MemoryShares) -> EdgeOptions {
+pub fn edge_options(config: &Config, shares: &MemoryShares, security: Option<&Security>) -> EdgeOptions {
     let own_hosts = [&config.haddr, &config.advertise_haddr].into_iter();
     let own_hosts = own_hosts.chain(&config.etcd_addr).chain(&config.advertise_etcd_addr);
     EdgeOptions {
+        certificates: security.map(|security| security.client_certificates.clone()),
         rate_limit_per_token: u32::try_from(config.rate_limit_per_token).ok().filter(|limit| *limit > 0),
         allowed_hosts: own_hosts.chain(&config.allowed_hosts).cloned().collect(),
         audit_log: config.audit_log.clone(),
@@ -130,6 +131,7 @@ pub fn etcd_options(config: &Config, shares: &MemoryShares, web: &WebOptions) ->
         tls: web.security.as_ref().map(|security| security.tls.clone()),
         workers: shares.workers,
         limits: web.limits,
+        metrics_public: config.metrics_public,
         connections_max: connections_max(shares.workers).min(web.connections_max),
         streams_max: shares.streams,
         connection_streams_max: shares.connection_streams as u32,

@@ -17,6 +17,7 @@ use rustls::ClientConfig;
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 use vaultdb_kv::backup::{BackupFormat, FORMAT_HEADER};
+use vaultdb_kv::limits::VALUE_BYTES_MAX_DEFAULT;
 use vaultdb_kv::{ClusterSecrets, LeaseId, Revision};
 
 use crate::error::{ClientError, ErrorKind};
@@ -47,7 +48,7 @@ impl Default for Limits {
             connect_timeout: Duration::from_secs(10),
             timeout: Duration::from_secs(10),
             idle_timeout: Duration::from_secs(30),
-            body_bytes_max: 1024 * 1024,
+            body_bytes_max: 2 * VALUE_BYTES_MAX_DEFAULT,
         }
     }
 }

@@ -18,7 +18,7 @@ use crate::history::{Compacted, Diff, Moment, Revisions, Undo};
 use crate::item::Versioned;
 use crate::lease::{Expiry, Lease, LeasedWrite, Lock};
 use crate::listing::Listing;
-use crate::messages::{CreatedToken, Deleted, NewToken, TokenInfo, TokenList, Written};
+use crate::messages::{CertifiedToken, CreatedToken, Deleted, NewToken, TokenInfo, TokenList, Written};
 use crate::request::Request;
 use crate::txn::{DeletedKeys, Txn, TxnResponse};
 use crate::watch::{Watch, WatchOptions};
@@ -293,6 +293,13 @@ impl Cluster {
     pub async fn create_token(&self, token: &NewToken) -> Result<CreatedToken, WriteError> {
         let body = serde_json::to_vec(token).expect("strings are always JSON");
         self.nodes.write_once(Request::json(Method::POST, TOKENS, body)).await
+    }
+
+    /// Like [`Cluster::create_token`], with a client certificate that can be used instead of the token.
+    pub async fn create_certified_token(&self, token: &NewToken) -> Result<CertifiedToken, WriteError> {
+        let mut body = serde_json::to_value(token).expect("strings are always JSON");
+        body["certificate"] = true.into();
+        self.nodes.write_once(Request::json(Method::POST, TOKENS, body.to_string().into_bytes())).await
     }
 
     pub async fn tokens(&self) -> Result<Vec<TokenInfo>, RequestError> {

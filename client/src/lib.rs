@@ -31,7 +31,8 @@ pub use item::{decode_field, Entry, Item, Versioned};
 pub use lease::{Expiry, Lease, LeasedWrite, Lock};
 pub use listing::Listing;
 pub use messages::{
-    ClusterStatus, CreatedToken, Deleted, JoinRequest, JoinResponse, NewToken, NodeStatus, Status, TokenInfo,
+    CertifiedToken, ClientCertificate, ClusterStatus, CreatedToken, Deleted, JoinRequest, JoinResponse,
+    NewToken, NodeStatus, Status, TokenInfo,
 };
 pub use txn::{Compare, DeletedKeys, Keys, OpResult, Operation, Txn, TxnResponse};
 pub use vaultdb_kv::transaction::Relation;

@@ -85,6 +85,24 @@ pub struct CreatedToken {
     pub join_token: Option<String>,
 }
 
+/// The answer if a certificate was asked for, too.
+#[derive(Deserialize)]
+#[non_exhaustive]
+pub struct CertifiedToken {
+    #[serde(flatten)]
+    pub created: CreatedToken,
+    pub certificate: ClientCertificate,
+}
+
+/// What [`crate::tls::trust_authority_as`] takes, in PEM. It stands for one token, and ends with it.
+#[derive(Deserialize)]
+pub struct ClientCertificate {
+    /// By which the client recognises the nodes.
+    pub ca: String,
+    pub cert: String,
+    pub key: String,
+}
+
 /// An access token without its secret.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TokenInfo {

@@ -1,9 +1,9 @@
-//! Which servers a client trusts. Connections to nodes need TLS 1.3.
+//! Which servers a client trusts, and the certificate that it shows them. Connections to nodes need TLS 1.3.
 
 use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::WebPkiServerVerifier;
+use rustls::client::{WantsClientCert, WebPkiServerVerifier};
 use rustls::crypto::{ring, verify_tls12_signature, verify_tls13_signature, CryptoProvider};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
@@ -24,6 +24,14 @@ pub fn trust_authority(pem: &[u8]) -> Result<Arc<ClientConfig>, BadInput> {
     Ok(Arc::new(builder().with_root_certificates(roots(pem)?).with_no_client_auth()))
 }
 
+/// Like [`trust_authority`], and signs in with a client certificate and its key, in PEM. Such a client needs no token.
+///
+/// # Errors
+/// If a certificate or the key is not valid PEM, or they do not belong together.
+pub fn trust_authority_as(pem: &[u8], certificate: &[u8], key: &[u8]) -> Result<Arc<ClientConfig>, BadInput> {
+    identify(builder().with_root_certificates(roots(pem)?), certificate, key)
+}
+
 /// Like [`trust_authority`], for a system to import from. Also allows TLS 1.2, the newest that etcd 3.5.1 has. `identity` is a client
 /// certificate and its key.
 ///
@@ -33,11 +41,24 @@ pub fn trust_other_system(pem: &[u8], identity: Option<&[u8]>) -> Result<Arc<Cli
     let builder = ClientConfig::builder_with_provider(provider()).with_protocol_versions(&[&TLS13, &TLS12]);
     let builder = builder.expect("ring has cipher suites for both").with_root_certificates(roots(pem)?);
     let Some(identity) = identity else { return Ok(Arc::new(builder.with_no_client_auth())) };
+    identify(builder, identity, identity)
+}
+
+fn identify(
+    builder: ConfigBuilder<ClientConfig, WantsClientCert>,
+    certificate: &[u8],
+    key: &[u8],
+) -> Result<Arc<ClientConfig>, BadInput> {
     let invalid = |reason: String| BadInput::Parameter { name: "the client certificate or its key", reason };
-    let chain = CertificateDer::pem_slice_iter(identity).collect::<Result<_, _>>();
+    let chain = CertificateDer::pem_slice_iter(certificate).collect::<Result<_, _>>();
     let chain = chain.map_err(|e| invalid(e.to_string()))?;
-    let key = PrivateKeyDer::from_pem_slice(identity).map_err(|e| invalid(e.to_string()))?;
-    builder.with_client_auth_cert(chain, key).map(Arc::new).map_err(|e| invalid(e.to_string()))
+    let key = PrivateKeyDer::from_pem_slice(key).map_err(|e| invalid(e.to_string()))?;
+    builder.with_client_auth_cert(chain, key).map(Arc::new).map_err(|e| match e.to_string() {
+        reason if reason.contains("UnsupportedCertVersion") => {
+            invalid("X.509 version 1 is not supported: issue it with extendedKeyUsage=clientAuth".into())
+        }
+        reason => invalid(reason),
+    })
 }
 
 fn roots(pem: &[u8]) -> Result<RootCertStore, BadInput> {

@@ -16,7 +16,8 @@ const ENV_CONFIG: &str = "VAULTDB_CONFIG";
 /// Variables that container platforms set for a service called "vaultdb".
 const ENV_SERVICE_LINKS: [&str; 2] = ["VAULTDB_SERVICE_", "VAULTDB_PORT"];
 /// Variables of client commands, which a shell may have set when it starts a node.
-const ENV_CLIENT: [&str; 2] = ["VAULTDB_ENDPOINTS", "VAULTDB_TOKEN"];
+const ENV_CLIENT: [&str; 4] =
+    ["VAULTDB_ENDPOINTS", "VAULTDB_TOKEN", "VAULTDB_CLIENT_CERT", "VAULTDB_CLIENT_KEY"];
 
 #[derive(Debug, Clone, Copy)]
 pub struct FileText<'a> {

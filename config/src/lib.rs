@@ -15,6 +15,7 @@ mod validate;
 pub use error::{ConfigError, Place};
 pub use layers::{load, FileText, FlagValue, Sources};
 pub use memory::MemoryShares;
+pub use raw::ClientCertGrants;
 pub use schema::Config;
 pub use validate::{public_address, warnings};
 

@@ -74,6 +74,15 @@ fn parse_address(text: &str) -> Result<String, String> {
     Ok(address)
 }
 
+/// What the certificates of `tls_client_ca` may do.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ClientCertGrants {
+    /// What the user with their common name may do.
+    User,
+    /// All keys, leases and compaction, whatever their names are.
+    All,
+}
+
 impl Raw {
     fn wrong(&self, expected: &str) -> String {
         let value = match self {
@@ -205,6 +214,14 @@ impl Raw {
 
     pub(crate) fn consistency(&self) -> Result<Consistency, String> {
         self.text()?.parse().map_err(|_| self.wrong("one of linearizable, lease, stale"))
+    }
+
+    pub(crate) fn client_cert_grants(&self) -> Result<ClientCertGrants, String> {
+        match self.text()? {
+            "user" => Ok(ClientCertGrants::User),
+            "all" => Ok(ClientCertGrants::All),
+            _ => Err(self.wrong("user or all")),
+        }
     }
 
     /// `level` or `module=level`, separated by commas. The logger would take a misspelled level for a module.

@@ -7,7 +7,7 @@ use vaultdb_kv::limits::{
 };
 use vaultdb_kv::{Consistency, JoinToken};
 
-use crate::raw::Raw;
+use crate::raw::{ClientCertGrants, Raw};
 
 const KIB: u64 = 1024;
 const MIB: u64 = 1024 * KIB;
@@ -105,6 +105,10 @@ settings! {
     tls_ca: Option<PathBuf> = None, file();
     tls_cert: Option<PathBuf> = None, file();
     tls_key: Option<PathBuf> = None, file();
+    /// PEM file with the authorities whose client certificates count.
+    tls_client_ca: Option<PathBuf> = None, file();
+    /// What these certificates may do.
+    client_cert_grants: ClientCertGrants = ClientCertGrants::User, client_cert_grants();
     /// Whether `/metrics` needs no token.
     metrics_public: bool = false, boolean();
     /// Requests per second that a node accepts with one token; 0: any number.

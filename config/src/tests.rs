@@ -92,7 +92,15 @@ fn every_setting_by_variable() {
         let name = format!("{ENV_PREFIX}{}", key.to_ascii_uppercase());
         // Only a path may have a space.
         let result = load(Sources { env: env(&[(&name, "b a\nd")]), ..Sources::default() });
-        let paths = ["data_dir", "audit_log", "cluster_secret_file", "tls_ca", "tls_cert", "tls_key"];
+        let paths = [
+            "data_dir",
+            "audit_log",
+            "cluster_secret_file",
+            "tls_ca",
+            "tls_cert",
+            "tls_key",
+            "tls_client_ca",
+        ];
         if paths.contains(&key) {
             continue;
         }
@@ -147,6 +155,18 @@ fn secure_and_insecure_settings_exclude_each_other() {
         );
     }
     assert!(from_file("tls_ca = \"a\"").is_err());
+}
+
+#[test]
+fn client_certificates_need_an_authority_and_security() {
+    let (authority, all) = (("VAULTDB_TLS_CLIENT_CA", "ca.pem"), ("VAULTDB_CLIENT_CERT_GRANTS", "all"));
+    let of_commands = [("VAULTDB_CLIENT_CERT", "cert.pem"), ("VAULTDB_CLIENT_KEY", "key.pem")];
+    assert_eq!(from_env(&of_commands).unwrap(), from_env(&[]).unwrap());
+    assert_eq!(from_env(&[authority]).unwrap().client_cert_grants, crate::ClientCertGrants::User);
+    assert_eq!(from_env(&[authority, all]).unwrap().client_cert_grants, crate::ClientCertGrants::All);
+    for refused in [&[all][..], &[authority, ("VAULTDB_INSECURE", "true")]] {
+        assert!(from_env(refused).unwrap_err().to_string().contains("tls_client_ca"), "{refused:?}");
+    }
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use crate::error::{ConfigError, Place, Places};
+use crate::raw::ClientCertGrants;
 use crate::schema::Config;
 
 /// Heartbeats within the shortest election timeout, so that a few lost ones do not start an election.
@@ -73,10 +74,15 @@ fn check_etcd(config: &Config, places: &Places) -> Result<(), ConfigError> {
 }
 
 fn check_security(config: &Config, places: &Places) -> Result<(), ConfigError> {
-    let set =
-        ["cluster_secret_file", "join_token", "tls_cert"].into_iter().find(|key| places.0.contains_key(key));
+    let set = ["cluster_secret_file", "join_token", "tls_cert", "tls_client_ca"]
+        .into_iter()
+        .find(|key| places.0.contains_key(key));
     let reason = format!("cannot be combined with {}: remove one of them", set.unwrap_or_default());
     check(places, !config.insecure || set.is_none(), &["insecure"], reason)?;
+
+    let has_authority = config.client_cert_grants == ClientCertGrants::User || config.tls_client_ca.is_some();
+    let reason = "\"all\" applies to the certificates of tls_client_ca: also set that".into();
+    check(places, has_authority, &["client_cert_grants"], reason)?;
 
     let (ca, cert, key) = (config.tls_ca.is_some(), config.tls_cert.is_some(), config.tls_key.is_some());
     // Client commands have this variable, too.

@@ -77,6 +77,15 @@ impl BrowserGuard {
     }
 }
 
+/// Whether no other site has caused the request. A browser shows its user's certificate also for links and forms of other sites,
+/// and for pages that [`BrowserGuard::check`] takes for a development proxy.
+pub(crate) fn is_own_request<'a>(header: impl Fn(&'static str) -> Option<&'a [u8]>) -> bool {
+    match header("sec-fetch-site") {
+        Some(site) => matches!(site, b"same-origin" | b"none"),
+        None => header("origin").is_none(),
+    }
+}
+
 fn text(value: &[u8]) -> &str {
     std::str::from_utf8(value).unwrap_or("?")
 }

@@ -10,9 +10,12 @@ use std::time::{Duration, Instant};
 use tokio::time::sleep;
 use vaultdb_actors::tokens::{self, TokenCheck};
 use vaultdb_actors::WorkerHandle;
-use vaultdb_kv::{LeaseId, LeaseTerms, ListQuery, Need, Principal, ReadError, Ttl};
+use vaultdb_kv::{LeaseId, LeaseTerms, ListQuery, Need, Principal, Ttl};
 
-use crate::rate_limits::{RateExceeded, RateLimits};
+use crate::browser_guard::is_own_request;
+use crate::denied::Denied;
+use crate::rate_limits::RateLimits;
+use crate::shown_certificate::ShownCertificate;
 
 /// How often a stream checks whether its token is still valid.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -20,43 +23,41 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// or wait for a future revision, until after a revocation.
 const RECHECK_AFTER: Duration = Duration::from_millis(50);
 
-/// Why a caller is refused.
-#[derive(Debug)]
-pub enum Denied {
-    NoToken,
-    /// The token is unknown, was revoked or has expired.
-    InvalidToken,
-    /// The token was valid when the request began.
-    TokenEnded,
-    /// It is unknown whether the token is valid, so the request may be repeated.
-    Unchecked(ReadError),
-    RateExceeded(RateExceeded),
-    /// With the name of the missing grant.
-    NoGrant(String),
-}
-
 /// Not `Debug`, which would print the token.
 #[derive(Clone)]
 pub struct Caller {
     /// `None` in a cluster without security. Empty if the request has no token.
     token: Option<Rc<str>>,
+    /// Takes the place of a missing token.
+    certificate: Option<Rc<ShownCertificate>>,
     principal: Option<Principal>,
 }
 
 impl Caller {
     /// Anybody, in a cluster without security.
     pub const fn trusted() -> Self {
-        Self { token: None, principal: None }
+        Self { token: None, certificate: None, principal: None }
     }
 
     /// A client of a secure cluster, who is not identified yet.
     pub fn with_token(token: Option<&str>) -> Self {
-        Self { token: Some(token.unwrap_or_default().into()), principal: None }
+        Self { token: Some(token.unwrap_or_default().into()), certificate: None, principal: None }
+    }
+
+    /// A token wins over the certificate of the connection. `header` returns the value of the request's header with a name.
+    #[must_use]
+    pub fn or_certificate<'a>(
+        self,
+        certificate: Option<&Rc<ShownCertificate>>,
+        header: impl Fn(&'static str) -> Option<&'a [u8]>,
+    ) -> Self {
+        let certificate = certificate.filter(|_| self.token.as_deref() == Some("") && is_own_request(header));
+        Self { certificate: certificate.cloned(), ..self }
     }
 
     /// The sender of a later request on the same stream, who must be identified again.
     pub fn again(&self) -> Self {
-        Self { token: self.token.clone(), principal: None }
+        Self { token: self.token.clone(), certificate: self.certificate.clone(), principal: None }
     }
 
     pub fn is_trusted(&self) -> bool {
@@ -68,11 +69,27 @@ impl Caller {
         !self.is_trusted() && self.principal.is_none()
     }
 
+    /// Whether it signs in with a certificate.
+    pub fn has_certificate(&self) -> bool {
+        self.certificate.is_some()
+    }
+
     pub fn principal(&self) -> Option<&Principal> {
         self.principal.as_ref()
     }
 
-    /// Finds out whose token it is.
+    /// Who it is, for the audit log.
+    pub fn audit_name(&self) -> Option<String> {
+        match (&self.principal, &self.certificate) {
+            (None, certificate) => Some(format!("certificate {}", certificate.as_ref()?.name()?)),
+            (Some(principal @ Principal::Certificate(_)), _) | (Some(principal), None) => {
+                Some(principal.to_string())
+            }
+            (Some(principal), Some(_)) => Some(format!("certificate of {principal}")),
+        }
+    }
+
+    /// Finds out whose token or certificate it is.
     pub async fn identify(
         &mut self,
         worker: &WorkerHandle,
@@ -108,14 +125,14 @@ impl Caller {
 
     /// A lease that belongs to the caller. Without an id it gets a random one.
     pub fn new_lease(&self, id: Option<LeaseId>, ttl: Ttl) -> LeaseTerms {
-        let owner = self.principal().and_then(Principal::token_name);
+        let owner = self.principal().and_then(Principal::lease_owner);
         LeaseTerms { id: id.unwrap_or_else(LeaseId::random), ttl, owner }
     }
 
     /// For a request that needs a quorum, after [`TokenCheck::BestEffort`]: makes sure that the token was not revoked (ADR 16).
     pub async fn confirm(&self, worker: &WorkerHandle, deadline: Instant) -> Result<(), Denied> {
         if self.can_be_revoked() {
-            self.look_up(worker, TokenCheck::Strict, deadline).await?;
+            self.check_continues(self.look_up(worker, TokenCheck::Strict, deadline).await?.as_ref())?;
         }
         Ok(())
     }
@@ -129,10 +146,14 @@ impl Caller {
         Ok(())
     }
 
-    /// Fails once this node knows that the token is no longer valid.
+    /// Fails once this node knows that the token or the certificate is no longer valid, or allows less.
     pub async fn recheck(&self, worker: &WorkerHandle) -> Result<(), Denied> {
         let found = self.look_up(worker, TokenCheck::BestEffort, Instant::now() + RECHECK_INTERVAL).await;
-        found.map(drop).map_err(|_| Denied::TokenEnded)
+        match found {
+            Ok(found) => self.check_continues(found.as_ref()),
+            Err(explained @ Denied::Certificate(_)) => Err(explained),
+            Err(_) => Err(Denied::TokenEnded),
+        }
     }
 
     /// Resolves soon after the token was revoked or has expired.
@@ -149,7 +170,14 @@ impl Caller {
     }
 
     fn can_be_revoked(&self) -> bool {
-        matches!(self.principal, Some(Principal::Token(_)))
+        self.principal.as_ref().is_some_and(|principal| principal.can_be_revoked() || self.has_certificate())
+    }
+
+    fn check_continues(&self, now: Option<&Principal>) -> Result<(), Denied> {
+        match (now, &self.principal) {
+            (Some(now), Some(before)) if !now.continues(before) => Err(Denied::TokenEnded),
+            _ => Ok(()),
+        }
     }
 
     /// `None` in a cluster without security.
@@ -161,7 +189,10 @@ impl Caller {
     ) -> Result<Option<Principal>, Denied> {
         match self.token.as_deref() {
             None => Ok(None),
-            Some("") => Err(Denied::NoToken),
+            Some("") => match &self.certificate {
+                Some(certificate) => certificate.look_up(worker, check, deadline).await.map(Some),
+                None => Err(Denied::NoToken),
+            },
             Some(token) => match tokens::authenticate(worker, token, check, deadline).await {
                 Ok(found) => found.map(Some).ok_or(Denied::InvalidToken),
                 Err(error) => Err(Denied::Unchecked(error)),

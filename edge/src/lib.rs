@@ -7,10 +7,14 @@ mod audit_log;
 mod browser_guard;
 mod call_counters;
 mod caller;
+mod certificate_request;
+mod denied;
+pub mod exposition;
 mod options;
 pub mod owned_leases;
 mod rate_limits;
 mod request_body;
+mod shown_certificate;
 mod socket;
 mod stop_signal;
 mod tls;
@@ -22,13 +26,15 @@ pub use admission::{Admission, EventStreamPermit, Permit};
 pub use audit_log::{audit_name, AuditEntry, AuditLog};
 pub use browser_guard::{BrowserGuard, Foreign};
 pub use call_counters::{CallCounters, MethodCounters, LATENCY_BOUNDS_US};
-pub use caller::{Caller, Denied};
+pub use caller::Caller;
+pub use denied::Denied;
 pub use options::EdgeOptions;
 pub use rate_limits::{RateExceeded, RateLimits};
 pub use request_body::{collect_body, BodyError};
+pub use shown_certificate::{CertificateRules, ShownCertificate};
 pub use socket::{limit_buffers, raise_backlog, Socket};
 pub use stop_signal::StopSignal;
-pub use tls::accept_tls;
+pub use tls::{accept_client, accept_tls};
 
 /// Exists once per node, so that a client gains nothing by using both ports.
 #[derive(Debug, Clone)]
@@ -38,6 +44,7 @@ pub struct Edge {
     pub browser_guard: Arc<BrowserGuard>,
     pub audit_log: Arc<AuditLog>,
     pub etcd_calls: Arc<CallCounters>,
+    pub certificates: Option<CertificateRules>,
 }
 
 impl Edge {
@@ -51,6 +58,7 @@ impl Edge {
             browser_guard: BrowserGuard::new(&options.allowed_hosts).into(),
             audit_log: AuditLog::start(node_name, options.audit_log.as_deref(), options.audit_writes)?.into(),
             etcd_calls: Arc::default(),
+            certificates: options.certificates.clone(),
         })
     }
 }

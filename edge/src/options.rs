@@ -2,8 +2,12 @@
 
 use std::path::PathBuf;
 
+use crate::shown_certificate::CertificateRules;
+
 #[derive(Debug, Clone)]
 pub struct EdgeOptions {
+    /// Without them, clients are not asked for a certificate.
+    pub certificates: Option<CertificateRules>,
     /// Requests per second that this node takes from each token. More are refused with 429.
     pub rate_limit_per_token: Option<u32>,
     /// Names by which clients may address this node, besides IP addresses and names outside public DNS. Ports are ignored.
@@ -21,6 +25,7 @@ pub struct EdgeOptions {
 impl Default for EdgeOptions {
     fn default() -> Self {
         Self {
+            certificates: None,
             rate_limit_per_token: None,
             allowed_hosts: Vec::new(),
             audit_log: None,

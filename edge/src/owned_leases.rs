@@ -5,7 +5,8 @@ use std::time::Instant;
 use vaultdb_actors::{leases, WorkerHandle};
 use vaultdb_kv::{Lease, LeaseId, LeaseTime, Need, ReadError, Revision, TxnError};
 
-use crate::caller::{Caller, Denied};
+use crate::caller::Caller;
+use crate::denied::Denied;
 
 /// On success the lease lives for at least its TTL after this call began.
 pub async fn keep_alive<E>(
@@ -56,7 +57,7 @@ where
     E: From<Denied> + From<ReadError>,
 {
     let lease = leases::find(worker, id, deadline).await?;
-    if !caller.may(&Need::Operator) {
+    if !caller.may(&Need::ListLeases) {
         check_owner(caller, &lease)?;
     }
     Ok(lease)

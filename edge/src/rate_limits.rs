@@ -1,4 +1,4 @@
-//! Limits how many requests per second this node takes from each token.
+//! Limits how many requests per second this node takes from each token, user and certificate.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
@@ -9,8 +9,6 @@ use vaultdb_kv::limits::TOKENS_MAX;
 
 /// A token that was idle for this long may send the requests of this time at once.
 const BURST: Duration = Duration::from_secs(1);
-/// All who sign in with the cluster secret share the rate limit of one token.
-const ADMINS: TokenHash = [0; 32];
 
 #[derive(Debug, Clone, Copy)]
 pub struct RateExceeded {
@@ -33,11 +31,7 @@ impl RateLimits {
 
     /// Other nodes have no limit.
     pub(crate) fn admit_principal(&self, who: &Principal, now: Instant) -> Result<(), RateExceeded> {
-        match who {
-            Principal::Token(token) => self.admit(&token.hash, now),
-            Principal::Admin => self.admit(&ADMINS, now),
-            Principal::Node(_) | Principal::NewNode => Ok(()),
-        }
+        who.rate_key().map_or(Ok(()), |key| self.admit(&key, now))
     }
 
     fn admit(&self, token: &TokenHash, now: Instant) -> Result<(), RateExceeded> {

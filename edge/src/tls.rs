@@ -1,15 +1,18 @@
 //! Accepts TLS connections, and tells clients that use plain HTTP what is wrong.
 
 use std::io;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::io::{copy, sink, AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
-use tokio_rustls::rustls::{ServerConfig, ServerConnection};
+use tokio_rustls::rustls::{ServerConfig, ServerConnection, SupportedProtocolVersion};
 use tokio_rustls::server::TlsStream;
 use tokio_rustls::TlsAcceptor;
 
+use super::certificate_request::CertificateRequest;
+use super::shown_certificate::{CertificateRules, ShownCertificate};
 use super::socket::Socket;
 
 /// First byte of every TLS connection: the type of a handshake record (RFC 8446, section 5.1).
@@ -21,6 +24,24 @@ const PLAIN_REQUEST_TIME_MAX: Duration = Duration::from_secs(1);
 const PLAIN_REQUEST_BYTES_MAX: u64 = 1024 * 1024;
 /// Answers that a connection holds until its client takes them, besides what the HTTP library buffers.
 const UNSENT_BYTES_MAX: usize = 32 * 1024;
+
+/// Like [`accept_tls`], and asks the client for a certificate if there are `rules`. `versions` are those of `tls`.
+///
+/// # Errors
+/// If the handshake fails. The caller limits its time.
+pub async fn accept_client(
+    socket: Socket,
+    tls: &Arc<ServerConfig>,
+    versions: &[&'static SupportedProtocolVersion],
+    rules: Option<&CertificateRules>,
+) -> io::Result<(TlsStream<Socket>, Option<Rc<ShownCertificate>>)> {
+    let Some(rules) = rules else { return Ok((accept_tls(socket, tls).await?, None)) };
+    let request = CertificateRequest::new(tls, &rules.trust);
+    let stream = accept_tls(socket, &request.config(versions).map_err(io::Error::other)?).await?;
+    let certificate = request.answer(stream.get_ref().1);
+    let shown = certificate.map(|certificate| ShownCertificate::new(certificate, rules));
+    Ok((stream, shown.map(Rc::new)))
+}
 
 /// # Errors
 /// If the handshake fails. The caller limits its time.

@@ -13,11 +13,13 @@ use futures::FutureExt;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use hyper_util::server::conn::auto::Builder;
+use rustls::version::{TLS12, TLS13};
+use rustls::SupportedProtocolVersion;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 use vaultdb_actors::Spare;
-use vaultdb_edge::{accept_tls, Socket};
+use vaultdb_edge::{accept_client, ShownCertificate, Socket};
 
 use crate::options::EtcdOptions;
 use crate::outbox::Outbox;
@@ -25,6 +27,8 @@ use crate::router;
 use crate::spare_connection;
 use crate::worker::{Client, Worker};
 
+/// etcdctl 3.5.1 and the Go client of that release offer nothing newer than TLS 1.2.
+pub(crate) static TLS_VERSIONS: [&SupportedProtocolVersion; 2] = [&TLS13, &TLS12];
 /// h2 closes a connection that has more than one small unread frame for so many bytes of its window.
 const WINDOW_BYTES_PER_FRAME: u32 = 512;
 /// A keepalive for the lease 1, in a frame of its own.
@@ -51,20 +55,26 @@ pub(crate) async fn serve(
     spare: Option<&Arc<Spare>>,
 ) -> io::Result<()> {
     let (shared, options) = (&worker.shared, &worker.shared.options);
-    let outbox = Outbox::new(shared.unsent_bytes.clone(), options.unsent_bytes_max);
-    let client = Client::new(stream.peer_addr()?, outbox);
+    let outbox = Outbox::new(shared.traffic.clone(), options.unsent_bytes_max);
+    let mut client = Client::new(stream.peer_addr()?, outbox);
     let socket = Socket::new(TcpStream::from_std(stream)?, options.stall_timeout, options.tcp_user_timeout);
     if let Some(spare) = spare {
         return Box::pin(spare_connection::serve(worker, &client, socket, spare)).await;
     }
     match &options.tls {
         None => Box::pin(serve_http(worker, &client, socket)).await,
-        Some(tls) => tokio::select! {
-            () = shared.stop.wait() => {}
-            accepted = timeout(options.handshake_timeout, Box::pin(accept_tls(socket, tls))) => {
-                Box::pin(serve_http(worker, &client, accepted??)).await;
+        Some(tls) => {
+            let handshake =
+                Box::pin(accept_client(socket, tls, &TLS_VERSIONS, shared.edge.certificates.as_ref()));
+            tokio::select! {
+                () = shared.stop.wait() => {}
+                accepted = timeout(options.handshake_timeout, handshake) => {
+                    let (stream, certificate) = accepted??;
+                    client.certificate = certificate;
+                    Box::pin(serve_http(worker, &client, stream)).await;
+                }
             }
-        },
+        }
     }
     Ok(())
 }
@@ -114,6 +124,7 @@ async fn serve_http(worker: &Rc<Worker>, client: &Client, io: impl AsyncRead + A
                     idle_since = Instant::now();
                 }
                 idle_since.elapsed() >= options.idle_timeout
+                    || client.certificate.as_deref().is_some_and(ShownCertificate::needs_renewal)
             }
         };
         if should_close {

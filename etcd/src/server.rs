@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix_rt::Arbiter;
-use rustls::version::{TLS12, TLS13};
 use rustls::ServerConfig;
 use tokio::net::TcpListener;
 use tokio::sync::mpsc::{unbounded_channel, UnboundedSender};
@@ -16,7 +15,7 @@ use tokio::time::{sleep, timeout};
 use vaultdb_actors::{NodeHandle, Place};
 use vaultdb_edge::{raise_backlog, Edge, StopSignal};
 
-use crate::connection;
+use crate::connection::{self, TLS_VERSIONS};
 use crate::method::{Access, Method, METHODS};
 use crate::options::EtcdOptions;
 use crate::worker::{Shared, Worker};
@@ -59,7 +58,7 @@ impl EtcdServer {
             spare_tls,
             streams: Arc::new(Semaphore::new(options.streams_max)),
             keepalive_streams: Arc::new(Semaphore::new(options.streams_max)),
-            unsent_bytes: Arc::default(),
+            traffic: Arc::default(),
             stop: StopSignal::default(),
             abort: StopSignal::default(),
             options,
@@ -89,10 +88,10 @@ impl EtcdServer {
     }
 }
 
-/// The same certificate, with these protocols and TLS 1.2: etcdctl 3.5.1 and the Go client of that release offer nothing newer.
+/// The same certificate, with these protocols and the versions of TLS that etcd clients need.
 fn for_etcd_clients(tls: &ServerConfig, protocols: &[&str]) -> Result<Arc<ServerConfig>, rustls::Error> {
     let builder = ServerConfig::builder_with_provider(tls.crypto_provider().clone());
-    let builder = builder.with_protocol_versions(&[&TLS13, &TLS12])?.with_no_client_auth();
+    let builder = builder.with_protocol_versions(&TLS_VERSIONS)?.with_no_client_auth();
     let mut config = builder.with_cert_resolver(tls.cert_resolver.clone());
     config.alpn_protocols = protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
     Ok(config.into())

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
-use vaultdb_client::tls::trust_authority;
+use vaultdb_client::tls::{trust_authority, trust_authority_as};
 use vaultdb_client::{Bearer, Cluster, Credentials, Options};
 use vaultdb_kv::member::check_address;
 use vaultdb_kv::units::parse_duration;
@@ -26,12 +26,19 @@ pub struct ClientArgs {
     /// Use TLS, and trust this authority: ca.pem in a node's data directory [default: VAULTDB_TLS_CA]
     #[arg(long, value_name = "FILE")]
     tls_ca: Option<PathBuf>,
+    /// Sign in with this certificate instead of a token [default: VAULTDB_CLIENT_CERT]
+    #[arg(long, value_name = "FILE")]
+    client_cert: Option<PathBuf>,
+    /// Its private key [default: VAULTDB_CLIENT_KEY]
+    #[arg(long, value_name = "FILE")]
+    client_key: Option<PathBuf>,
 }
 
 impl ClientArgs {
     /// # Errors
     /// One sentence that names the flag or the variable.
     pub fn credentials(self, env: &[(OsString, OsString)]) -> Result<Credentials, String> {
+        let identity = self.identity(env)?;
         let from_variable = || Some(("variable VAULTDB_TLS_CA", variable(env, "VAULTDB_TLS_CA")?.into()));
         // As for the node on the same machine: a plain one has no such file.
         let from_node = || {
@@ -42,7 +49,9 @@ impl ClientArgs {
         let trust = |(place, file): (&str, PathBuf)| {
             let failed = |error: String| format!("{place}: {}: {error}", file.display());
             let pem = fs::read(&file).map_err(|error| failed(error.to_string()))?;
-            trust_authority(&pem).map_err(|error| failed(error.to_string()))
+            let tls = trust_authority(&pem).map_err(|error| failed(error.to_string()))?;
+            let Some([certificate, key]) = &identity else { return Ok(tls) };
+            trust_authority_as(&pem, certificate, key).map_err(|error| error.to_string())
         };
         let tls = given.map(trust).transpose()?;
         let from_variable = || Some(variable(env, "VAULTDB_TOKEN")?.to_string_lossy().into_owned());
@@ -53,10 +62,29 @@ impl ClientArgs {
                 Err("a token is only sent over TLS: give --tls-ca with the file <data-dir>/ca.pem of a node"
                     .into())
             }
+            (None, None) if identity.is_some() => {
+                Err("a client certificate needs TLS: also give --tls-ca".into())
+            }
             (tls, token) => {
                 let bearer = token.map(|token| Arc::new(move || token.clone()) as Bearer);
                 Ok(Credentials { tls, bearer })
             }
+        }
+    }
+
+    /// The client certificate and its key.
+    fn identity(&self, env: &[(OsString, OsString)]) -> Result<Option<[Vec<u8>; 2]>, String> {
+        let read = |given: &Option<PathBuf>, name| {
+            let file =
+                given.clone().or_else(|| Some(variable(env, name).filter(|file| !file.is_empty())?.into()));
+            file.map(|file| fs::read(&file).map_err(|error| format!("{}: {error}", file.display())))
+                .transpose()
+        };
+        match (read(&self.client_cert, "VAULTDB_CLIENT_CERT")?, read(&self.client_key, "VAULTDB_CLIENT_KEY")?)
+        {
+            (Some(certificate), Some(key)) => Ok(Some([certificate, key])),
+            (None, None) => Ok(None),
+            _ => Err("give both --client-cert and --client-key, or both of their variables".into()),
         }
     }
 }

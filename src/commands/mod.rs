@@ -4,6 +4,7 @@ mod arguments;
 mod backup;
 mod bench;
 mod block_on;
+mod certificate_files;
 mod client_args;
 mod client_command;
 mod command;

@@ -88,6 +88,12 @@ pub struct NodeArgs {
     /// The certificate's private key
     #[arg(long, value_name = "FILE")]
     tls_key: Option<OsString>,
+    /// PEM file of the authorities whose client certificates count
+    #[arg(long, value_name = "FILE")]
+    tls_client_ca: Option<OsString>,
+    /// What they may do: user (the grants of their common name) or all (all keys, leases and compaction) [default: user]
+    #[arg(long, value_name = "GRANTS")]
+    client_cert_grants: Option<OsString>,
     /// Additional host names of this node, such as a load balancer's
     #[arg(long, value_name = "NAME[,NAME...]")]
     allowed_host: Vec<OsString>,
@@ -144,6 +150,8 @@ impl NodeArgs {
             ("tls_ca", "flag --tls-ca", self.tls_ca),
             ("tls_cert", "flag --tls-cert", self.tls_cert),
             ("tls_key", "flag --tls-key", self.tls_key),
+            ("tls_client_ca", "flag --tls-client-ca", self.tls_client_ca),
+            ("client_cert_grants", "flag --client-cert-grants", self.client_cert_grants),
             ("allowed_hosts", "flag --allowed-host", list(&self.allowed_host)),
             ("audit_log", "flag --audit-log", self.audit_log),
             ("read_consistency", "flag --read-consistency", self.read_consistency),

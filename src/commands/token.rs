@@ -1,15 +1,16 @@
 //! `vaultdb token`: creates, lists and revokes access tokens.
 
 use std::ffi::OsString;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::{Parser, Subcommand};
 use serde_json::json;
-use vaultdb_client::{Cluster, NewToken, Options, TokenInfo};
+use vaultdb_client::{Cluster, CreatedToken, NewToken, Options, TokenInfo};
 use vaultdb_kv::member::check_node_name;
 use vaultdb_kv::{unix_ms, Grants};
 
 use crate::commands::block_on::block_on;
+use crate::commands::certificate_files;
 use crate::commands::client_args::ClusterArgs;
 use crate::commands::output::{print, to_json, Output};
 use crate::failure::Failure;
@@ -48,6 +49,9 @@ enum What {
         /// How long the token is valid, such as 720h [default: unlimited; with --join 24h]
         #[arg(long, value_name = "DURATION")]
         ttl: Option<String>,
+        /// Also write ca.pem, cert.pem and key.pem into this directory: a client certificate that stands for the token
+        #[arg(long, value_name = "DIR", conflicts_with = "join")]
+        certificate: Option<PathBuf>,
         #[command(flatten)]
         cluster: ClusterArgs,
     },
@@ -72,7 +76,7 @@ enum What {
 
 #[derive(Debug)]
 pub enum Token {
-    Create { token: NewToken, cluster: Cluster, output: Output },
+    Create { token: NewToken, certificate: Option<PathBuf>, cluster: Cluster, output: Output },
     List { cluster: Cluster, output: Output },
     Revoke { name: String, cluster: Cluster, output: Output },
     Admin { data_dir: PathBuf },
@@ -84,11 +88,12 @@ impl TokenArgs {
     pub fn check(self, env: &[(OsString, OsString)]) -> Result<Token, String> {
         let defaults = Options::default();
         Ok(match self.what {
-            What::Create { name, read, write, operator, admin, join, ttl, cluster } => {
+            What::Create { name, read, write, operator, admin, join, ttl, certificate, cluster } => {
                 let name = name.unwrap_or_else(|| format!("join-{}", unix_ms()));
                 let grants = Grants { read, write, operator, admin, join };
                 Token::Create {
                     token: NewToken { name, grants, ttl },
+                    certificate,
                     cluster: cluster.check(env, defaults)?,
                     output: cluster.output,
                 }
@@ -113,8 +118,11 @@ impl Token {
         block_on(async {
             match self {
                 Token::Admin { data_dir } => print(admin_credential(&data_dir)? + "\n"),
-                Token::Create { token, cluster, output } => {
-                    let created = cluster.create_token(&token).await?;
+                Token::Create { token, certificate, cluster, output } => {
+                    let created = match certificate {
+                        Some(dir) => create_with_certificate(&cluster, &token, &dir).await?,
+                        None => cluster.create_token(&token).await?,
+                    };
                     output.print(created.join_token.as_ref().unwrap_or(&created.token), &created)
                 }
                 Token::List { cluster, output } => {
@@ -131,6 +139,24 @@ impl Token {
             }
         })
     }
+}
+
+/// The key is never sent again, so a token whose files cannot be written is revoked.
+async fn create_with_certificate(
+    cluster: &Cluster,
+    token: &NewToken,
+    dir: &Path,
+) -> Result<CreatedToken, Failure> {
+    certificate_files::check_writable(dir)
+        .map_err(|reason| Failure::usage(format!("flag --certificate: {reason}")))?;
+    let certified = cluster.create_certified_token(token).await?;
+    let Err(reason) = certificate_files::write(dir, &certified.certificate) else {
+        return Ok(certified.created);
+    };
+    Err(Failure::Other(match cluster.revoke_token(&token.name).await {
+        Ok(()) => format!("{reason}. The new token was revoked"),
+        Err(_) => format!("{reason}. Run `vaultdb token revoke {}` before you try again", token.name),
+    }))
 }
 
 /// A line with name, grants and expiry.

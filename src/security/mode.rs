@@ -32,14 +32,18 @@ impl Mode {
         let traces = [wal_dir(&config.data_dir), config.data_dir.join("quarantined")];
         let is_member = !config.inmem && traces.iter().any(|path| path.exists());
         let secrets = load(config, is_member)?;
-        if is_member
+        let is_legacy = is_member
             && secrets.is_none()
             && config.join_token.is_none()
-            && predates_security(config, (store, log))
-        {
-            return Ok(Mode::Legacy);
+            && predates_security(config, (store, log));
+        let mode = if is_legacy { Mode::Legacy } else { decide(config, secrets, is_member)? };
+        if config.tls_client_ca.is_some() && matches!(mode, Mode::Plain | Mode::Legacy) {
+            return Err(Failure::usage(
+                "--tls-client-ca needs a secure cluster, and this node would let anyone in without TLS: also give it \
+                 --cluster-secret-file, with a secret from `openssl rand -base64 32`",
+            ));
         }
-        decide(config, secrets, is_member)
+        Ok(mode)
     }
 
     /// The cluster secret, stored in the data directory; `None` for a plain node. Waits until a member answers.

@@ -4,8 +4,9 @@ use std::fs;
 use std::sync::{Arc, OnceLock};
 
 use vaultdb_client::Credentials;
-use vaultdb_config::Config;
-use vaultdb_consensus::tls::Certificates;
+use vaultdb_config::{ClientCertGrants, Config};
+use vaultdb_consensus::tls::{Certificates, ClientTrust};
+use vaultdb_edge::CertificateRules;
 use vaultdb_kv::{unix_ms, ClusterSecrets, NodeId};
 use vaultdb_storage::write_atomic;
 use vaultdb_web::WebSecurity;
@@ -22,6 +23,7 @@ const LOCAL_HOSTS: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 pub struct Security {
     pub cluster_secrets: Arc<ClusterSecrets>,
     pub certificates: Certificates,
+    pub client_certificates: CertificateRules,
     /// Whether this node has just created the cluster secret.
     pub is_founder: bool,
     /// Unknown until the node has joined or created its cluster.
@@ -43,12 +45,22 @@ impl Security {
         };
         let certificates = Certificates::new(&secrets, &hosts(config), own_certificate(config))
             .map_err(|error| Failure::usage(error.to_string()))?;
+        let trust = ClientTrust::open(&secrets, config.tls_client_ca.as_deref())
+            .map_err(|error| Failure::usage(error.to_string()))?;
+        let client_certificates =
+            CertificateRules { trust, grants_all: config.client_cert_grants == ClientCertGrants::All };
         if authority_file.is_some() {
             write_atomic(&config.data_dir, AUTHORITY_FILE, certificates.authority_pem().as_bytes())
                 .map_err(|error| Failure::Other(error.to_string()))?;
         }
         let cluster_secrets = Arc::new(secrets);
-        Ok(Some(Self { cluster_secrets, certificates, is_founder, node_id: Arc::default() }))
+        Ok(Some(Self {
+            cluster_secrets,
+            certificates,
+            client_certificates,
+            is_founder,
+            node_id: Arc::default(),
+        }))
     }
 
     /// For requests to other members.
@@ -69,6 +81,7 @@ impl Security {
             tls: self.certificates.http_server(),
             cluster_secrets: self.cluster_secrets.clone(),
             authority_pin: self.certificates.authority_pin(),
+            authority_pem: self.certificates.authority_pem(),
         }
     }
 }

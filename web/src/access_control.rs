@@ -1,12 +1,12 @@
 //! Applies the rules of [`Caller`] to HTTP: where the token is, what each route needs, and how a refusal is worded.
 //!
-//! Invariant: a request without a token is refused at once, before it takes a place or learns anything.
+//! Invariant: a request without a token or a certificate is refused at once, before it takes a place or learns anything.
 
 use std::rc::Rc;
 use std::time::Instant;
 
-use actix_web::http::header::{HeaderMap, AUTHORIZATION};
-use actix_web::HttpRequest;
+use actix_web::http::header::{HeaderMap, HeaderValue, AUTHORIZATION};
+use actix_web::{HttpMessage, HttpRequest};
 use vaultdb_actors::tokens::TokenCheck;
 use vaultdb_edge::{Caller, Denied, RateExceeded};
 use vaultdb_kv::{Consistency, Freshness, Need, ReadError};
@@ -37,6 +37,7 @@ impl From<Denied> for Problem {
             Denied::Unchecked(_) => {
                 (Code::NoLeader, "the token cannot be checked: this node has no contact with a leader")
             }
+            Denied::Certificate(reason) => return Problem::new(Code::Unauthenticated, reason),
             Denied::NoGrant(need) => {
                 return Problem::new(Code::Forbidden, format!("the token has no grant for {need}"))
             }
@@ -52,7 +53,10 @@ impl From<Denied> for Problem {
 /// Not identified yet.
 pub(crate) fn caller_of(worker: &Worker, http: &HttpRequest) -> Caller {
     match worker.shared.options.security {
-        Some(_) => Caller::with_token(bearer(http.headers())),
+        Some(_) => {
+            let header = |name| http.headers().get(name).map(HeaderValue::as_bytes);
+            Caller::with_token(bearer(http.headers())).or_certificate(http.extensions().get(), header)
+        }
         None => Caller::trusted(),
     }
 }
@@ -120,6 +124,8 @@ pub(crate) fn authorize(
         Access::ReadKey => caller.check(&Need::ReadKey(&key_from_path(raw_key)?)),
         Access::WriteKey => caller.check(&Need::WriteKey(&key_from_path(raw_key)?)),
         Access::Metrics | Access::Operator => caller.check(&Need::Operator),
+        Access::Compact => caller.check(&Need::Compact),
+        Access::ListLeases => caller.check(&Need::ListLeases),
         Access::AnyWrite => caller.check(&Need::NewLease),
         Access::Admin => caller.check(&Need::Admin),
         Access::Join => caller.check(&Need::ClusterSecret),

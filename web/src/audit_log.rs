@@ -2,8 +2,7 @@
 
 use actix_web::http::StatusCode;
 use actix_web::{HttpMessage, HttpRequest};
-use vaultdb_edge::{audit_name, AuditEntry, AuditLog};
-use vaultdb_kv::access::Principal;
+use vaultdb_edge::{audit_name, AuditEntry, AuditLog, Caller};
 use vaultdb_kv::KeySet;
 
 use crate::request::key_path::percent_decode;
@@ -18,7 +17,7 @@ pub(crate) struct Audited<'a> {
     name: &'a str,
     verb: Verb,
     /// Known once the request is authenticated.
-    pub(crate) who: Option<Principal>,
+    pub(crate) who: Option<Caller>,
     /// Whether the cluster has no security, so that nobody is known but everybody may change it.
     pub(crate) is_open: bool,
     status: Option<StatusCode>,
@@ -115,8 +114,9 @@ impl Drop for Audited<'_> {
     fn drop(&mut self) {
         let Self { log, route, verb, .. } = *self;
         let status = self.status.map(|status| status.as_u16());
-        log.record(status, self.has(route, verb), self.is_open || self.who.is_some(), || AuditEntry {
-            who: self.who.as_ref().map(Principal::to_string),
+        let is_admitted = self.is_open || self.who.as_ref().is_some_and(|caller| !caller.is_anonymous());
+        log.record(status, self.has(route, verb), is_admitted, || AuditEntry {
+            who: self.who.as_ref().and_then(Caller::audit_name),
             client: self.http.peer_addr(),
             method: verb.as_str(),
             route: route.pattern(),

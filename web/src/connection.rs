@@ -5,6 +5,7 @@ use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{ready, Context, Poll};
 use std::time::Duration;
@@ -14,8 +15,9 @@ use bytes::Bytes;
 use futures::future::Either;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{sleep, timeout, Instant, Sleep};
+use tokio_rustls::rustls::version::TLS13;
 use vaultdb_actors::{Place, Spare};
-use vaultdb_edge::{accept_tls, Socket};
+use vaultdb_edge::{accept_client, ShownCertificate, Socket};
 
 use crate::pipeline::Pipeline;
 use crate::worker::Shared;
@@ -43,6 +45,7 @@ pub(crate) struct Connection {
     /// Received, but not handed to actix-http yet.
     held_back: Bytes,
     place: Option<Place>,
+    certificate: Option<Rc<ShownCertificate>>,
 }
 
 impl Connection {
@@ -53,26 +56,42 @@ impl Connection {
         let (options, client) = (&shared.options, stream.peer_addr()?);
         let place = shared.connection_limit.admit(client.ip())?;
         let socket = Socket::new(stream, options.stall_timeout, options.tcp_user_timeout);
-        let stream: Box<dyn Transport> = match &options.security {
-            None => Box::new(socket),
+        let (stream, certificate): (Box<dyn Transport>, _) = match &options.security {
+            None => (Box::new(socket), None),
             Some(security) => {
-                let handshake = unless_expired(place.spare().cloned(), accept_tls(socket, &security.tls));
-                tokio::select! {
+                let (versions, rules) = ([&TLS13], shared.edge.certificates.as_ref());
+                let handshake = accept_client(socket, &security.tls, &versions, rules);
+                let handshake = unless_expired(place.spare().cloned(), handshake);
+                let (stream, certificate) = tokio::select! {
                     () = shared.stop.wait() => return Err(io::ErrorKind::ConnectionAborted.into()),
-                    accepted = timeout(options.request_head_timeout, handshake) => Box::new(accepted??),
-                }
+                    accepted = timeout(options.request_head_timeout, handshake) => accepted??,
+                };
+                (Box::new(stream), certificate)
             }
         };
-        Ok(Self { place: Some(place), ..Self::new(Some(client), stream) })
+        Ok(Self { place: Some(place), certificate, ..Self::new(Some(client), stream) })
     }
 
     pub(crate) fn new(client: Option<SocketAddr>, stream: Box<dyn Transport>) -> Self {
         let (pipeline, held_back) = (Pipeline::default(), Bytes::new());
-        Self { client, stream, is_asked: false, half_closed: None, pipeline, held_back, place: None }
+        Self {
+            client,
+            stream,
+            is_asked: false,
+            half_closed: None,
+            pipeline,
+            held_back,
+            place: None,
+            certificate: None,
+        }
     }
 
     pub(crate) fn client(&self) -> Option<SocketAddr> {
         self.client
+    }
+
+    pub(crate) fn certificate(&self) -> Option<Rc<ShownCertificate>> {
+        self.certificate.clone()
     }
 
     /// `None` within the limits of connections.

@@ -33,7 +33,7 @@ use actix_web::rt::net::TcpStream;
 use actix_web::App;
 use futures::FutureExt;
 use vaultdb_actors::{connections_max, NodeHandle, Spare};
-use vaultdb_edge::{raise_backlog, Edge, StopSignal};
+use vaultdb_edge::{raise_backlog, Edge, ShownCertificate, StopSignal};
 
 pub use dashboard::cluster::WATCHERS_MAX;
 pub use options::{WebOptions, WebSecurity};
@@ -143,6 +143,9 @@ fn http_service<F: Future<Output = ServiceResponse> + 'static>(
             if let Some(spare) = request.conn_data::<Arc<Spare>>() {
                 request.extensions_mut().insert(spare.begin_request());
             }
+            if let Some(certificate) = request.conn_data::<Rc<ShownCertificate>>() {
+                request.extensions_mut().insert(Rc::clone(certificate));
+            }
             let served = Pipeline::begin(&mut request);
             let answer = app.call(request);
             async move {
@@ -161,6 +164,9 @@ fn http_service<F: Future<Output = ServiceResponse> + 'static>(
             data.insert(connection.pipeline());
             if let Some(spare) = connection.spare() {
                 data.insert(spare);
+            }
+            if let Some(certificate) = connection.certificate() {
+                data.insert(certificate);
             }
         })
         .h1(app)

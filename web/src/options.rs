@@ -16,6 +16,8 @@ pub struct WebSecurity {
     pub cluster_secrets: Arc<ClusterSecrets>,
     /// By which they recognise the cluster: see [`vaultdb_kv::JoinToken`].
     pub authority_pin: [u8; 32],
+    /// By which clients recognise it. Given to them with a client certificate.
+    pub authority_pem: String,
 }
 
 #[derive(Debug, Clone)]

@@ -59,6 +59,9 @@ pub(crate) enum Access {
     WriteKey,
     /// The keys are in the query or the body, so the handler checks them before it does anything.
     KeysOfRequest,
+    /// Operators, and certificates that have all keys.
+    Compact,
+    ListLeases,
     /// A grant to write any prefix.
     AnyWrite,
     Operator,
@@ -86,8 +89,8 @@ pub(crate) const ROUTES: [(Route, &str, Methods); 36] = [
     (Route::Txn, "/v1/txn", &[(Verb::Post, Access::KeysOfRequest)]),
     (Route::Diff, "/v1/diff", &[(Verb::Get, Access::KeysOfRequest)]),
     (Route::Undo, "/v1/undo", &[(Verb::Post, Access::KeysOfRequest)]),
-    (Route::Compact, "/v1/compact", &[(Verb::Post, Access::Operator)]),
-    (Route::Leases, "/v1/leases", &[(Verb::Get, Access::Operator), (Verb::Post, Access::AnyWrite)]),
+    (Route::Compact, "/v1/compact", &[(Verb::Post, Access::Compact)]),
+    (Route::Leases, "/v1/leases", &[(Verb::Get, Access::ListLeases), (Verb::Post, Access::AnyWrite)]),
     // The handlers check the owner.
     (Route::Lease, "/v1/leases/{id}", &[(Verb::Get, Access::Identity), (Verb::Delete, Access::Identity)]),
     (Route::KeepAlive, "/v1/leases/{id}/keepalive", &[(Verb::Post, Access::Identity)]),

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use actix_web::dev::{Payload, ServiceRequest, ServiceResponse};
-use actix_web::http::ConnectionType;
+use actix_web::http::{ConnectionType, StatusCode};
 use actix_web::{HttpMessage, HttpRequest, HttpResponse};
 use futures::FutureExt;
 use vaultdb_actors::WorkerHandle;
@@ -79,7 +79,7 @@ impl Router {
                 over_limit.filter(|_| !route.is_probe()).map_or(Ok(()), Err)?;
                 let signed_in =
                     authenticate(&self.worker, &http, &mut caller, (route, verb, access), started).await;
-                audited.who = caller.principal().cloned();
+                audited.who = Some(caller.clone());
                 // Comes first: another cluster does not know the token either, and a 401 ends a client's search.
                 cluster_guard.as_ref().map_or(Ok(()), ClusterGuard::check)?;
                 signed_in?;
@@ -110,7 +110,9 @@ impl Router {
             guard.name_cluster(response.headers_mut());
         }
         ignored.name_in(response.headers_mut());
-        if over_limit.is_some() {
+        // On a new connection, the client may show a renewed certificate.
+        if over_limit.is_some() || (caller.has_certificate() && response.status() == StatusCode::UNAUTHORIZED)
+        {
             response.head_mut().set_connection_type(ConnectionType::Close);
         }
         audited.end(response.status());

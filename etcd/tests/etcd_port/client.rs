@@ -1,5 +1,6 @@
 //! One HTTP/2 connection, for gRPC and for the gateway. Messages are written in their JSON form.
 
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use futures::channel::mpsc::{unbounded, UnboundedSender};
@@ -9,6 +10,7 @@ use hyper::body::Incoming;
 use hyper::client::conn::http2::{Builder, SendRequest};
 use hyper::{HeaderMap, Request, Response};
 use hyper_util::rt::{TokioExecutor, TokioIo};
+use rustls::ClientConfig;
 use serde::de::DeserializeOwned;
 use serde_json::{from_value, json, Value};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -56,9 +58,13 @@ impl Service<Request<Body>> for Client {
 
 impl Client {
     pub async fn connect(server: &Server) -> Self {
+        Self::connect_with(server, server.tls.clone()).await
+    }
+
+    pub async fn connect_with(server: &Server, tls: Option<Arc<ClientConfig>>) -> Self {
         let stream = TcpStream::connect(server.address).await.unwrap();
         stream.set_nodelay(true).unwrap();
-        let Some(tls) = server.tls.clone() else { return Self::on(stream).await };
+        let Some(tls) = tls else { return Self::on(stream).await };
         let stream = TlsConnector::from(tls).connect("localhost".try_into().unwrap(), stream).await.unwrap();
         assert_eq!(stream.get_ref().1.alpn_protocol(), Some(&b"h2"[..]));
         Self::on(stream).await
@@ -120,7 +126,7 @@ impl Client {
     /// The text of the error; empty after a success.
     pub async fn error(&self, method: &str, request: &Value) -> String {
         let outcome: Result<(), Status> = match method {
-            "KV/Range" => self.unary(method, message::<RangeRequest>(request)).await,
+            "KV/Range" | "KV/RangeStream" => self.unary(method, message::<RangeRequest>(request)).await,
             "KV/Put" => self.unary(method, message::<PutRequest>(request)).await,
             "KV/DeleteRange" => self.unary(method, message::<DeleteRangeRequest>(request)).await,
             "KV/Txn" => self.unary(method, message::<TxnRequest>(request)).await,

@@ -6,10 +6,14 @@
 
 mod access;
 mod browser_guard;
+mod certificates;
 mod client;
 mod failures;
 mod large_answers;
 mod leases;
 mod limits;
+mod probes;
 mod server;
+mod sizes;
+mod users;
 mod watch;

@@ -11,7 +11,7 @@ use tempfile::NamedTempFile;
 use tokio::time::{sleep, timeout};
 use vaultdb_actors::{HealthOptions, NodeInfo, Options, System};
 use vaultdb_client::tls::provider;
-use vaultdb_edge::{Admission, AuditLog, BrowserGuard, Edge, RateLimits};
+use vaultdb_edge::{Admission, AuditLog, BrowserGuard, CertificateRules, Edge, RateLimits};
 use vaultdb_etcd::{EtcdOptions, EtcdServer};
 use vaultdb_kit::fake_node::FakeNode;
 use vaultdb_kv::access::{token_hash, token_text};
@@ -28,6 +28,7 @@ pub struct Plan {
     pub node: Options,
     pub admission: Admission,
     pub rate_limit: Option<u32>,
+    pub certificates: Option<CertificateRules>,
 }
 
 pub struct Server {
@@ -46,6 +47,7 @@ pub fn run(change: impl FnOnce(&mut Plan), test: impl AsyncFnOnce(&Server)) {
         tls: None,
         workers: 2,
         limits: Limits::default(),
+        metrics_public: false,
         connections_max: 100,
         streams_max: 100,
         // Those of the smallest memory budget.
@@ -66,6 +68,7 @@ pub fn run(change: impl FnOnce(&mut Plan), test: impl AsyncFnOnce(&Server)) {
         node: Options::default(),
         admission: Admission::new(100, 128 << 20),
         rate_limit: None,
+        certificates: None,
     };
     change(&mut plan);
     actix_rt::System::new().block_on(async {
@@ -120,6 +123,7 @@ impl Server {
             browser_guard: BrowserGuard::new(&[]).into(),
             audit_log: AuditLog::start("node0", Some(audit_file.path()), true).unwrap().into(),
             etcd_calls: Arc::default(),
+            certificates: plan.certificates,
         };
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let (address, options) =

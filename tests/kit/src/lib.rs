@@ -2,5 +2,6 @@
 
 #![allow(clippy::unwrap_used)]
 
+pub mod client_certificates;
 pub mod clusters;
 pub mod fake_node;

@@ -71,7 +71,9 @@ mod tests {
             Access::KeysOfRequest if !verb.is_read() => json!([{"token": ["write"]}]),
             Access::ReadKey | Access::KeysOfRequest => json!([{"token": ["read"]}]),
             Access::WriteKey => json!([{"token": ["write"]}]),
-            Access::Metrics | Access::Operator => json!([{"token": ["operator"]}]),
+            Access::Metrics | Access::Operator | Access::Compact | Access::ListLeases => {
+                json!([{"token": ["operator"]}])
+            }
             Access::Admin => json!([{"token": ["admin"]}]),
             Access::Join => json!([{"token": ["join"]}]),
             Access::AnyWrite => json!([{"token": ["write"]}]),

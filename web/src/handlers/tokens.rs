@@ -1,6 +1,6 @@
 //! Access tokens and the cluster secret: `/v1/tokens`, `/v1/cluster-secret`.
 //!
-//! Invariant: the secret of a token is only in the answer that creates it.
+//! Invariant: the secret of a token, and the key of its certificate, are only in the answer that creates it.
 
 use std::time::Duration;
 
@@ -41,6 +41,8 @@ struct TokenBody {
     #[serde(default)]
     join: bool,
     ttl: Option<String>,
+    #[serde(default)]
+    certificate: bool,
 }
 
 #[derive(Serialize)]
@@ -49,8 +51,18 @@ struct Created<'a> {
     token: &'a str,
     #[serde(skip_serializing_if = "Option::is_none")]
     join_token: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    certificate: Option<CertificateView>,
     expires_ms: Option<u64>,
     revision: Revision,
+}
+
+/// In PEM.
+#[derive(Serialize)]
+struct CertificateView {
+    ca: String,
+    cert: String,
+    key: String,
 }
 
 #[derive(Serialize)]
@@ -78,7 +90,11 @@ pub(crate) async fn create(worker: &Worker, call: Call<'_>, payload: Payload) ->
     let request = AdminRequest::read(worker, &call, payload).await?;
     let secret = random_bytes().map_err(|error| Problem::new(Code::Internal, error.to_string()))?;
     let text = token_text(&secret);
-    let token = new_token(parse(&request.body)?, token_hash(&text), unix_ms())?;
+    let body: TokenBody = parse(&request.body)?;
+    let wants_certificate = body.certificate;
+    let token = new_token(body, token_hash(&text), unix_ms())?;
+    // First, so that a failure leaves no token behind.
+    let certificate = wants_certificate.then(|| issue(worker, &token)).transpose()?;
     let Token { name, grants, expires_ms, .. } = token.clone();
     note_names(call.http, vec![name.clone()]);
     let (outcome, revision) =
@@ -92,12 +108,24 @@ pub(crate) async fn create(worker: &Worker, call: Call<'_>, payload: Payload) ->
     check(outcome, &name)?;
     let join_token = JoinToken { authority_pin: *authority_pin, token: text.clone() };
     let join_token = grants.join.then(|| join_token.to_string());
-    let created = Created { name: &name, token: &text, join_token, expires_ms, revision };
+    let created = Created { name: &name, token: &text, join_token, certificate, expires_ms, revision };
     Ok(Reply::json(&created).at(revision))
 }
 
+fn issue(worker: &Worker, token: &Token) -> Result<CertificateView, Problem> {
+    let rules = worker.shared.edge.certificates.as_ref();
+    let rules =
+        rules.ok_or_else(|| Problem::new(Code::Conflict, "this node takes no client certificates"))?;
+    let issued = rules.trust.issue(token).map_err(|error| Problem::new(Code::Internal, error.to_string()))?;
+    Ok(CertificateView {
+        ca: security(worker)?.authority_pem.clone(),
+        cert: issued.certificate,
+        key: issued.key,
+    })
+}
+
 fn new_token(body: TokenBody, hash: TokenHash, now_ms: u64) -> Result<Token, Problem> {
-    let TokenBody { name, read, write, operator, admin, join, ttl } = body;
+    let TokenBody { name, read, write, operator, admin, join, ttl, .. } = body;
     let ttl = ttl.map(|text| parse_duration(&text).map_err(|reason| Problem::parameter("ttl", reason)));
     let ttl = ttl.transpose()?.or(join.then_some(JOIN_TTL_DEFAULT));
     if ttl.is_some_and(|ttl| ttl < Duration::from_secs(1)) {
@@ -139,7 +167,9 @@ fn check(outcome: TokenOutcome, name: &str) -> Result<(), Problem> {
     match outcome {
         TokenOutcome::Created | TokenOutcome::Revoked => Ok(()),
         TokenOutcome::NameTaken => {
-            let detail = format!("the token {name} already exists: revoke it first, or choose another name");
+            let detail = format!(
+                "a token or user {name} already exists: revoke or delete it first, or choose another name"
+            );
             Err(Problem::new(Code::Conflict, detail))
         }
         TokenOutcome::TooMany => {

@@ -10,19 +10,19 @@ use crate::peer::Peer;
 use crate::server::{until, TestServer};
 
 /// Of a key, a member and a token that exist.
-const KNOWN: &str = "node1";
+pub const KNOWN: &str = "node1";
 
 #[derive(Debug)]
-struct Operation {
-    method: String,
+pub struct Operation {
+    pub method: String,
     /// With the names of a path's variable parts.
-    path: String,
+    pub path: String,
     /// Any one of them is enough; `None` if the request needs no token.
-    grants: Option<Vec<String>>,
+    pub grants: Option<Vec<String>>,
 }
 
 impl Operation {
-    fn all(server: &TestServer) -> Vec<Self> {
+    pub fn all(server: &TestServer) -> Vec<Self> {
         let document = server.conn_with("").call("GET", "/openapi.json", "", None).ok();
         let mut all = Vec::new();
         for (path, item) in document["paths"].as_object().unwrap() {
@@ -43,7 +43,7 @@ impl Operation {
     }
 
     /// Sends the request for a key, member or token of this name. Of a stream, only the head is read.
-    fn send(&self, mut conn: Conn, name: &str) -> Answer {
+    pub fn send(&self, mut conn: Conn, name: &str) -> Answer {
         let mut target = self.path.clone();
         for (variable, value) in
             [("{key}", name), ("{name}", name), ("{id}", "1"), ("{term}-{log_index}", "1-1")]
@@ -69,7 +69,7 @@ impl Operation {
     }
 
     /// Whether a token with only this grant is enough.
-    fn allows(&self, grant: &str) -> bool {
+    pub fn allows(&self, grant: &str) -> bool {
         let Some(grants) = &self.grants else { return true };
         let has = |needed: &str| grants.iter().any(|grant| grant == needed);
         grants.is_empty() || grant == "admin" || has(grant) || (grant == "write" && has("read"))

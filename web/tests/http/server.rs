@@ -11,9 +11,9 @@ use tokio::sync::mpsc;
 use tokio_rustls::rustls::version::TLS13;
 use tokio_rustls::rustls::{ClientConfig, RootCertStore, ServerConfig};
 use vaultdb_actors::replica::Replica;
-use vaultdb_actors::{EventKind, HealthOptions, NodeInfo, Options, System, WorkerHandle};
+use vaultdb_actors::{ClientTrust, EventKind, HealthOptions, NodeInfo, Options, System, WorkerHandle};
 use vaultdb_client::tls::provider;
-use vaultdb_edge::{Edge, EdgeOptions};
+use vaultdb_edge::{CertificateRules, Edge, EdgeOptions};
 use vaultdb_kit::fake_node::FakeNode;
 use vaultdb_kv::access::{token_hash, token_text};
 use vaultdb_kv::{unix_ms, ClusterSecrets, Grants, Token, TokenOutcome, Tokens};
@@ -87,9 +87,15 @@ impl TestServer {
         let secrets = Arc::new(ClusterSecrets::parse(CLUSTER_SECRET).unwrap());
         let credentials = Credentials { tls: tls.into(), token: secrets.admin_credential(unix_ms()) };
         let security = |web: &mut PortOptions, node: &mut Options| {
+            let trust = ClientTrust::open(&secrets, None).unwrap();
+            web.edge.certificates = Some(CertificateRules { trust, grants_all: false });
             node.cluster_secrets = Some(secrets.clone());
-            web.security =
-                Some(WebSecurity { tls: server.into(), cluster_secrets: secrets, authority_pin: [7; 32] });
+            web.security = Some(WebSecurity {
+                tls: server.into(),
+                cluster_secrets: secrets,
+                authority_pin: [7; 32],
+                authority_pem: "the authority".into(),
+            });
             change(web, node);
         };
         let server = Self::launch(security, true, Some(credentials));

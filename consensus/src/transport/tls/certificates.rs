@@ -1,7 +1,7 @@
 //! What a node shows and trusts on its two ports.
 //!
-//! On the Raft port, both sides have a certificate of the cluster's own authority. On the HTTP port only the server has one, which
-//! may be the operator's.
+//! On the Raft port, both sides have a certificate of the cluster's own authority. That of the ports for clients may be the
+//! operator's.
 
 use std::fmt;
 use std::sync::Arc;

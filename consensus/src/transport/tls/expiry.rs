@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use der::asn1::{AnyRef, GeneralizedTime, UtcTime};
-use der::{DateTime, Decode, Reader, SliceReader, Tag, Tagged};
+use der::DateTime;
 use rustls::pki_types::CertificateDer;
+
+use super::fields::Fields;
 
 const WARNING_MAX: Duration = Duration::from_secs(30 * 24 * 60 * 60);
 /// The warning takes at most one of this many parts of a certificate's life. Tools renew it when a third is left.
@@ -24,33 +25,19 @@ impl Expiry {
         each.reduce(|a, b| Self { at: a.at.min(b.at), warn_from: a.warn_from.min(b.warn_from) })
     }
 
-    /// RFC 5280, section 4.1.
     fn of(certificate: &[u8]) -> der::Result<Self> {
-        let signed: AnyRef<'_> = SliceReader::new(AnyRef::from_der(certificate)?.value())?.decode()?;
-        let mut fields = SliceReader::new(signed.value())?;
-        // The version is optional. The serial number, the algorithm and the issuer follow.
-        let skipped = 3 + usize::from(fields.peek_tag()?.is_context_specific());
-        for _ in 0..skipped {
-            fields.tlv_bytes()?;
-        }
-        let mut validity = SliceReader::new(fields.decode::<AnyRef<'_>>()?.value())?;
-        // Only a date before 1970 cannot be read.
-        let from = time(validity.decode()?).unwrap_or_default();
-        let at = time(validity.decode()?)?;
+        let Fields { not_before: from, not_after: at, .. } = Fields::of(certificate)?;
         Ok(Self { at, warn_from: at - (at.saturating_sub(from) / WARNING_SHARE).min(WARNING_MAX) })
     }
 
     /// Such as `2030-01-31T12:00:00Z`.
     pub fn date(&self) -> String {
-        DateTime::from_unix_duration(self.at).unwrap_or(DateTime::INFINITY).to_string()
+        date(self.at)
     }
 }
 
-fn time(field: AnyRef<'_>) -> der::Result<Duration> {
-    match field.tag() {
-        Tag::UtcTime => field.decode_as().map(|time: UtcTime| time.to_unix_duration()),
-        _ => field.decode_as().map(|time: GeneralizedTime| time.to_unix_duration()),
-    }
+pub(super) fn date(since_epoch: Duration) -> String {
+    DateTime::from_unix_duration(since_epoch).unwrap_or(DateTime::INFINITY).to_string()
 }
 
 #[cfg(test)]

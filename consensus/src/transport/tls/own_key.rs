@@ -1,11 +1,7 @@
 //! A certificate that the operator provides in files. They are read again while the node runs.
 
-use std::fs::File;
-use std::io::Read;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
-use std::thread;
-use std::time::Duration;
 
 use parking_lot::RwLock;
 use rustls::pki_types::pem::PemObject;
@@ -16,9 +12,7 @@ use vaultdb_client::tls::provider;
 use webpki::EndEntityCert;
 
 use super::error::TlsError;
-
-const CHECK_INTERVAL: Duration = Duration::from_secs(60);
-const FILE_BYTES_MAX: u64 = 1024 * 1024;
+use super::pem_file::{certificates, check_regularly, failed, read};
 
 /// Files in PEM.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -41,19 +35,11 @@ pub struct OwnKey {
 impl OwnKey {
     /// A thread checks the files as long as the key is in use.
     pub fn open(files: OwnCertificate) -> Result<Arc<Self>, TlsError> {
-        let authority_pem = read(&files.authority)?;
+        let authority_pem = only_certificates(&read(&files.authority)?);
         let authorities = certificates(&files.authority, &authority_pem)?;
         let current = RwLock::new(Arc::new(load(&files, &authorities)?));
         let own = Arc::new(Self { files, authority_pem, authorities, current });
-        let weak = Arc::downgrade(&own);
-        let check = move || loop {
-            thread::sleep(CHECK_INTERVAL);
-            match weak.upgrade() {
-                Some(own) => own.check(),
-                None => return,
-            }
-        };
-        thread::Builder::new().name("certificates".into()).spawn(check).map_err(TlsError::Thread)?;
+        check_regularly(&own, Self::check)?;
         Ok(own)
     }
 
@@ -80,22 +66,12 @@ impl ResolvesServerCert for OwnKey {
     }
 }
 
-fn failed(path: &Path, reason: impl ToString) -> TlsError {
-    TlsError::File { path: path.to_owned(), reason: reason.to_string() }
-}
-
-fn read(path: &Path) -> Result<String, TlsError> {
-    let mut text = String::new();
-    let read = File::open(path).and_then(|file| file.take(FILE_BYTES_MAX).read_to_string(&mut text));
-    read.map(|_| text.trim_start_matches('\u{feff}').to_owned()).map_err(|e| failed(path, e))
-}
-
-fn certificates(path: &Path, pem: &str) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem.as_bytes()).collect();
-    match found {
-        Ok(found) if found.is_empty() => Err(failed(path, "it has no certificate in PEM")),
-        found => found.map_err(|e| failed(path, e)),
-    }
+/// Clients get this text, and the file may also have a key.
+fn only_certificates(pem: &str) -> String {
+    let blocks = pem.split_inclusive("-----END CERTIFICATE-----");
+    blocks
+        .filter_map(|block| Some(block[block.rfind("-----BEGIN CERTIFICATE-----")?..].to_owned() + "\n"))
+        .collect()
 }
 
 /// The chain ends with the certificate of its authority: see [`super::authority::Authority::issue`].
@@ -141,7 +117,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let [ca, cert, key] = ["ca", "cert", "key"].map(|name| dir.path().join(name));
         let ((first_cert, first_key), (next_cert, next_key)) = (issue(), issue());
-        fs::write(&ca, authority.pem()).unwrap();
+        fs::write(&ca, first_key.clone() + &authority.pem()).unwrap();
         fs::write(&cert, &first_cert).unwrap();
         fs::write(&key, &next_key).unwrap();
         let files = OwnCertificate { authority: ca, certificate: cert.clone(), key: key.clone() };
@@ -150,6 +126,7 @@ mod tests {
 
         fs::write(&key, &first_key).unwrap();
         let own = OwnKey::open(files).unwrap();
+        assert_eq!(own.authority_pem, authority.pem(), "without the key");
         let first = own.current();
         assert_eq!(first.cert.last(), Some(authority.der()), "clients find the authority by its hash");
         for (path, text) in [(&cert, next_cert.as_str()), (&key, ""), (&key, &first_key)] {

@@ -1,0 +1,21 @@
+//! Why a caller is refused. Each port words it as its clients expect.
+
+use vaultdb_kv::ReadError;
+
+use crate::rate_limits::RateExceeded;
+
+#[derive(Debug)]
+pub enum Denied {
+    NoToken,
+    /// The token is unknown, was revoked or has expired.
+    InvalidToken,
+    /// The token was valid when the request began.
+    TokenEnded,
+    /// The request has no token, and its certificate stands for nobody. With a sentence that names the fix.
+    Certificate(String),
+    /// It is unknown whether the token is valid, so the request may be repeated.
+    Unchecked(ReadError),
+    RateExceeded(RateExceeded),
+    /// With the name of the missing grant.
+    NoGrant(String),
+}

@@ -1,0 +1,84 @@
+//! Who the holder of a client certificate is in this cluster (ADR 31).
+
+use std::cell::Cell;
+use std::sync::Arc;
+use std::time::Instant;
+
+use vaultdb_actors::tokens::{self, TokenCheck};
+use vaultdb_actors::{ClientCertificate, ClientTrust, Holder, WorkerHandle};
+use vaultdb_kv::{unix_ms, Principal};
+
+use crate::denied::Denied;
+
+/// A client is asked to connect again this long before its certificate expires, so that no request has to fail.
+const RENEWAL_LEAD_MS: u64 = 60_000;
+
+/// Which client certificates count on this node, and for what.
+#[derive(Debug, Clone)]
+pub struct CertificateRules {
+    pub trust: Arc<ClientTrust>,
+    /// Whether those of the operator's authorities get all keys, whatever their names are.
+    pub grants_all: bool,
+}
+
+/// The certificate of a connection.
+pub struct ShownCertificate {
+    certificate: ClientCertificate,
+    grants_all: bool,
+    /// Whether a request has depended on it.
+    is_used: Cell<bool>,
+}
+
+impl ShownCertificate {
+    pub(crate) fn new(certificate: ClientCertificate, rules: &CertificateRules) -> Self {
+        Self { certificate, grants_all: rules.grants_all, is_used: Cell::new(false) }
+    }
+
+    /// Whether the client needs another certificate, now or soon. It can show one only on a new connection.
+    pub fn needs_renewal(&self) -> bool {
+        self.is_used.get() && self.certificate.holder(unix_ms() + RENEWAL_LEAD_MS).is_err()
+    }
+
+    pub(crate) async fn look_up(
+        &self,
+        worker: &WorkerHandle,
+        check: TokenCheck,
+        deadline: Instant,
+    ) -> Result<Principal, Denied> {
+        self.is_used.set(true);
+        match self.certificate.holder(unix_ms()).map_err(refused)? {
+            Holder::Token(hash) => {
+                let found = tokens::authenticate_hash(worker, &hash, check, deadline).await;
+                found.map_err(Denied::Unchecked)?.ok_or_else(|| {
+                    refused(
+                        "belongs to a token that was revoked or has expired: get a new one from \
+                         `vaultdb token create NAME --certificate DIR`",
+                    )
+                })
+            }
+            Holder::Name(name) if self.grants_all => Ok(Principal::Certificate(name)),
+            Holder::Name(name) if name.is_empty() => Err(refused(
+                "has no common name: issue it with the name of a user, or start the nodes with --client-cert-grants all",
+            )),
+            Holder::Name(name) => {
+                let found = tokens::authenticate_name(worker, &name, check, deadline).await;
+                found.map_err(Denied::Unchecked)?.ok_or_else(|| {
+                    refused(format_args!(
+                        "is for {name:?}, who is not a user: add a user or a token of that name, or start the nodes with \
+                         --client-cert-grants all"
+                    ))
+                })
+            }
+        }
+    }
+
+    /// The common name, if an authority of the operator vouches for it.
+    pub(crate) fn name(&self) -> Option<Arc<str>> {
+        let Ok(Holder::Name(name)) = self.certificate.holder(unix_ms()) else { return None };
+        Some(name)
+    }
+}
+
+fn refused(reason: impl std::fmt::Display) -> Denied {
+    Denied::Certificate(format!("the client certificate {reason}"))
+}
