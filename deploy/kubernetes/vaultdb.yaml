@@ -1,4 +1,5 @@
 # A cluster of three nodes with TLS and access tokens. It needs the secret "vaultdb" and your image: see docs/kubernetes.md.
+# It equals the defaults of the chart in deploy/helm, which a test checks.
 
 # For clients: only nodes that are ready.
 apiVersion: v1
@@ -10,6 +11,7 @@ spec:
     app.kubernetes.io/name: vaultdb
   ports:
     - {name: https, port: 11000, targetPort: https}
+    - {name: etcd, port: 2379, targetPort: etcd}
 ---
 # Gives each pod a name that stays when its IP address changes.
 apiVersion: v1
@@ -24,6 +26,7 @@ spec:
     app.kubernetes.io/name: vaultdb
   ports:
     - {name: https, port: 11000, targetPort: https}
+    - {name: etcd, port: 2379, targetPort: etcd}
     - {name: raft, port: 12000, targetPort: raft}
 ---
 apiVersion: apps/v1
@@ -59,7 +62,9 @@ spec:
       topologySpreadConstraints:
         - topologyKey: kubernetes.io/hostname
           maxSkew: 1
-          whenUnsatisfiable: ScheduleAnyway
+          whenUnsatisfiable: DoNotSchedule
+          # Machines on which the pods may not run do not count.
+          nodeTaintsPolicy: Honor
           labelSelector:
             matchLabels:
               app.kubernetes.io/name: vaultdb
@@ -70,8 +75,10 @@ spec:
             - --id=$(POD)
             - --haddr=0.0.0.0:11000
             - --raddr=0.0.0.0:12000
+            - --etcd-addr=0.0.0.0:2379
             - --advertise-haddr=$(POD).$(DOMAIN):11000
             - --advertise-raddr=$(POD).$(DOMAIN):12000
+            - --advertise-etcd-addr=$(POD).$(DOMAIN):2379
             # A node with an empty volume joins the cluster of these peers. They form one only if all three are empty.
             - --bootstrap-expect=3
             - --peers=vaultdb-0.$(DOMAIN):11000,vaultdb-1.$(DOMAIN):11000,vaultdb-2.$(DOMAIN):11000
@@ -94,6 +101,7 @@ spec:
               value: /data/node
           ports:
             - {name: https, containerPort: 11000}
+            - {name: etcd, containerPort: 2379}
             - {name: raft, containerPort: 12000}
           # /livez passes while a node waits for the others or has no quorum, so Kubernetes does not restart it then.
           startupProbe:
@@ -111,8 +119,9 @@ spec:
             httpGet: {scheme: HTTPS, port: https, path: /readyz}
             periodSeconds: 3
             timeoutSeconds: 3
+          # A node sizes its caches and queues by the limit, so it requests all of it.
           resources:
-            requests: {cpu: 250m, memory: 512Mi}
+            requests: {cpu: 250m, memory: 1Gi}
             limits: {memory: 1Gi}
           securityContext:
             allowPrivilegeEscalation: false
@@ -157,6 +166,7 @@ spec:
   ingress:
     - ports:
         - port: 11000
+        - port: 2379
     - ports:
         - port: 12000
       from:

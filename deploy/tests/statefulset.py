@@ -52,6 +52,8 @@ def form(pods, replicas):
     pods.start(0)
     wait_until("the pods form a cluster", lambda: all_ready(pods))
     wait_until("a request without a token is refused", lambda: get(pods, 0, "/v1/kv/color", None)[0] == 401)
+    health = {"scheme": "HTTPS", "port": "etcd", "path": "/health"}
+    wait_until("the etcd port is healthy", lambda: all(pods.get(pod, health)[0] == 200 for pod in pods.running))
     token = pods.vaultdb(0, "token", "admin", "/data/node")
 
     def writes():

@@ -1,0 +1,21 @@
+# Only members reach the Raft port.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: {{ include "vaultdb.name" . }}
+  {{- include "vaultdb.metadata" . | nindent 2 }}
+spec:
+  podSelector:
+    matchLabels:
+      {{- include "vaultdb.selector" . | nindent 6 }}
+  policyTypes: [Ingress]
+  ingress:
+    - ports:
+        - port: 11000
+        - port: 2379
+    - ports:
+        - port: 12000
+      from:
+        - podSelector:
+            matchLabels:
+              {{- include "vaultdb.selector" . | nindent 14 }}
