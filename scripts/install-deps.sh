@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Installs the missing build dependencies besides Rust, on Debian and derived systems. Adds those of the tests with --test, of the
-# demo and the packages with --containers, of the benchmarks with --bench, of the comparison with etcd with --compare, and of the
-# lints with --quick.
+# demo and the packages with --containers, of the benchmarks with --bench, of the comparison with etcd with --compare, of the
+# benchmark with Kubernetes with --kubernetes, and of the lints with --quick.
 set -euo pipefail
 
 say() { printf 'install-deps: %s\n' "$*"; }
@@ -10,13 +10,15 @@ with_tests=no
 with_containers=no
 with_python=no
 with_compare=no
+with_network=no
 case "${1:-}" in
 "") ;;
---test) with_tests=yes with_containers=yes with_python=yes ;;
---containers) with_containers=yes with_python=yes ;;
+--test) with_tests=yes with_containers=yes with_python=yes with_network=yes ;;
+--containers) with_containers=yes with_python=yes with_network=yes ;;
+--kubernetes) with_python=yes with_network=yes ;;
 --bench | --quick) with_python=yes ;;
 --compare) with_python=yes with_compare=yes ;;
-*) say "unknown argument \"$1\"; usage: install-deps.sh [--quick | --test | --containers | --bench | --compare]" >&2; exit 2 ;;
+*) say "unknown argument \"$1\"; usage: install-deps.sh [--quick | --test | --containers | --bench | --compare | --kubernetes]" >&2; exit 2 ;;
 esac
 
 have() { command -v "$1" >/dev/null 2>&1; }
@@ -64,10 +66,12 @@ if [ "$with_tests" = yes ]; then
         missing+=(chromium)
     fi
 fi
-if [ "$with_containers" = yes ]; then
-    have curl || missing+=(curl)
+if [ "$with_network" = yes ]; then
     have ip || missing+=(iproute2)
     have openssl || missing+=(openssl)
+fi
+if [ "$with_containers" = yes ]; then
+    have curl || missing+=(curl)
     # To build the Debian package and to check its unit.
     if have apt-get; then
         have dpkg-shlibdeps || missing+=(dpkg-dev)

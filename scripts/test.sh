@@ -97,6 +97,7 @@ step "rough clients" env PYTHONPATH=scripts/lib \
     python3 -B tests/rough_clients/clients.py --vaultdb "$DEBUG_BINARY" --data "${DEBUG_BINARY%/*/*}/bench/clients" --fast
 step "generated requests" skippable api-fuzz
 step "comparison with etcd" env VAULTDB_BINARY="$DEBUG_BINARY" scripts/etcd-test.sh
+step "Kubernetes, Helm and Vault" skippable kubernetes-test
 step "demo" demo
 step "containers" skippable compose-test
 step "memory limits" skippable memory-test

@@ -66,7 +66,7 @@ class Container:
 
 class LimitedVaultDb(clusters.VaultDbAsEtcd):
     def __init__(self, binary: str, directory: str, memory_mib: int) -> None:
-        super().__init__(os.path.realpath(binary), 1, os.path.realpath(directory))  # type: ignore[no-untyped-call]
+        super().__init__(os.path.realpath(binary), 1, os.path.realpath(directory))
         self.limit = f"{memory_mib}m"
         if not docker("images", "--quiet", IMAGE):
             docker("import", "-", IMAGE, stdin=EMPTY_TAR)

@@ -76,7 +76,7 @@ class Cluster:
     client_port = 0
     peer_port = 0
 
-    def __init__(self, binary, nodes, directory, settings=None, shift=0):
+    def __init__(self, binary: str, nodes: int, directory: str, settings: dict[str, str] | None = None, shift: int = 0) -> None:
         """`settings`: environment variables of the nodes. `shift`: added to the ports, so that clusters can run side by side."""
         self.binary = binary
         self.nodes = nodes
@@ -138,13 +138,17 @@ class Cluster:
                 self.command(node), stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=self.environment
             )
 
+    def restart(self, node: int) -> None:
+        """A node that has exited."""
+        self.processes[node] = self.spawn(node)
+
     def formed(self):
         for node, process in enumerate(self.processes):
             if process.poll() is not None:
                 raise Failed(f"node {node} of {self.name} exited with code {process.returncode}")
         return self.leader() is not None
 
-    def wait_leader(self):
+    def wait_leader(self) -> int:
         return wait_until(f"{self.name} has a leader", START_SECONDS_MAX, self.leader)
 
     def log(self, node):

@@ -1,0 +1,33 @@
+#!/usr/bin/env bash
+# Runs tests/kubernetes, which starts Kubernetes, kubeadm, Helm and Vault on VaultDB. docs/testing.md explains the tests.
+# VAULTDB_BINARY=target/debug/vaultdb scripts/kubernetes-test.sh [--store etcd [--record]] [ARGUMENTS OF PYTEST]
+#
+# Without the programs or network namespaces, it prints a line that begins with "kubernetes-test: skipped". With
+# REQUIRE_KUBERNETES=1, it fails instead.
+set -euo pipefail
+
+binary="$(realpath "${VAULTDB_BINARY:?set it to the binary to test}")"
+cd "$(dirname "$0")/.."
+
+# skip OUTPUT: its last line is the reason.
+skip() {
+    if [ -n "${REQUIRE_KUBERNETES:-}" ]; then
+        printf '%s\nkubernetes-test: cannot run, and REQUIRE_KUBERNETES is set\n' "$1" >&2
+        exit 1
+    fi
+    printf 'kubernetes-test: skipped: %s\n' "${1##*$'\n'}"
+    exit 0
+}
+
+output="$(scripts/own-network.sh ip link add type veth 2>&1)" || skip "cannot create a network namespace: $output"
+output="$(scripts/kubernetes-release.sh 2>&1)" || skip "$output"
+programs="${output##*$'\n'}"
+etcd=""
+if [[ " $* " == *" --store"[\ =]"etcd "* ]]; then etcd="$(scripts/etcd-release.sh)/etcd"; fi
+tools="$(scripts/python-tool.sh pytest==9.0.3 PyYAML==6.0.5)"
+
+# They would configure the servers under test, or send requests to a proxy.
+unset "${!VAULTDB_@}" "${!ETCD@}" {http,https,all}_proxy {HTTP,HTTPS,ALL}_PROXY
+cd tests/kubernetes
+TEST_VAULTDB="$binary" TEST_ETCD="$etcd" TEST_PROGRAMS="$programs" PYTHONDONTWRITEBYTECODE=1 \
+    exec ../../scripts/own-network.sh "$tools/pytest" "$@"

@@ -1,0 +1,124 @@
+"""Three nodes of VaultDB or etcd as Kubernetes has them in production: TLS on all ports, and clients that show a certificate."""
+
+import secrets
+import ssl
+import subprocess
+from collections.abc import Iterable, Sequence
+from pathlib import Path
+
+import clusters
+
+NODES = 3
+COMMAND_SECONDS_MAX = 60
+
+
+class Certificates:
+    """An authority in `ca.pem`, and what it has issued: `server.pem` and `client.pem`, each with its `.key`."""
+
+    def __init__(self, directory: Path, addresses: Iterable[str]) -> None:
+        self.directory = directory
+        directory.mkdir(parents=True, exist_ok=True)
+        self.create("ca", "test-ca", "-addext", "keyUsage=keyCertSign")
+        leaf = ["-CA", self.file("ca.pem"), "-CAkey", self.file("ca.key"), "-addext", "basicConstraints=CA:FALSE"]
+        names = ",".join(["DNS:localhost", *(f"IP:{address}" for address in {"127.0.0.1", *addresses})])
+        self.create("server", "server", *leaf, "-addext", f"subjectAltName={names}")
+        self.create("client", "kube-apiserver-etcd-client", *leaf, "-addext", "extendedKeyUsage=clientAuth")
+        self.tls = ssl.create_default_context(cafile=self.file("ca.pem"))
+        self.tls.load_cert_chain(self.file("client.pem"), self.file("client.key"))
+
+    def file(self, name: str) -> str:
+        return str(self.directory / name)
+
+    def create(self, name: str, common_name: str, *flags: str) -> None:
+        command = [
+            "openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", f"/CN={common_name}",
+            "-keyout", self.file(f"{name}.key"), "-out", self.file(f"{name}.pem"), *flags,
+        ]
+        subprocess.run(command, capture_output=True, timeout=COMMAND_SECONDS_MAX, check=True)
+
+
+class Hosts:
+    """Where the nodes run. Here they share the loopback interface."""
+
+    def address(self, node: int) -> str:
+        return "127.0.0.1"
+
+    def enter(self, node: int) -> list[str]:
+        """What precedes a command to run it there."""
+        return []
+
+
+class Store(clusters.Cluster):
+    def __init__(self, binary: str, directory: Path, certificates: Certificates, hosts: Hosts | None = None) -> None:
+        super().__init__(binary, NODES, str(directory))
+        self.certificates = certificates
+        self.hosts = hosts or Hosts()
+
+    def flags(self, node: int) -> list[str]:
+        raise NotImplementedError
+
+    def command(self, node: int) -> list[str]:
+        return [*self.hosts.enter(node), self.binary, *self.flags(node)]
+
+    def address(self, node: int, first_port: int) -> str:
+        return f"{self.hosts.address(node)}:{first_port + node}"
+
+    def etcd_url(self, node: int) -> str:
+        return f"https://{self.address(node, self.client_port)}"
+
+    def etcd_urls(self) -> str:
+        return ",".join(map(self.etcd_url, range(NODES)))
+
+    def leader(self, among: Sequence[int] = range(NODES)) -> int | None:
+        """The one of these nodes that all of them take for the leader."""
+        leaders, nodes = set(), {}
+        for node in among:
+            status = clusters.ask(f"{self.etcd_url(node)}/v3/maintenance/status", {}, tls=self.certificates.tls)
+            if status is None:
+                return None
+            leaders.add(status.get("leader"))
+            nodes[status["header"]["member_id"]] = node
+        return nodes.get(leaders.pop()) if len(leaders) == 1 else None
+
+    def kill(self, node: int) -> None:
+        self.processes[node].kill()
+        self.processes[node].wait()
+
+
+class VaultDb(Store):
+    name = "VaultDB"
+    http_port = 13000
+    peer_port = 14000
+    client_port = 19000
+
+    def flags(self, node: int) -> list[str]:
+        secret, file = Path(self.directory, "cluster-secret"), self.certificates.file
+        if not secret.exists():
+            secret.write_text(secrets.token_hex(32))
+        return [
+            "-id", f"node{node}", "-haddr", self.address(node, self.http_port), "-raddr", self.address(node, self.peer_port),
+            "--etcd-addr", self.address(node, self.client_port), "--cluster-secret-file", str(secret),
+            "--bootstrap-expect", str(NODES), "--peers", ",".join(self.address(peer, self.http_port) for peer in range(NODES)),
+            "--tls-ca", file("ca.pem"), "--tls-cert", file("server.pem"), "--tls-key", file("server.key"),
+            "--tls-client-ca", file("ca.pem"), "--client-cert-grants", "all", f"{self.directory}/node{node}",
+        ]
+
+
+class Etcd(Store):
+    name = "etcd"
+    client_port = 15000
+    peer_port = 16000
+
+    def flags(self, node: int) -> list[str]:
+        peers = [f"https://{self.address(peer, self.peer_port)}" for peer in range(NODES)]
+        files = {"cert-file": "server.pem", "key-file": "server.key", "trusted-ca-file": "ca.pem"}
+        return [
+            "--name", f"node{node}", "--data-dir", f"{self.directory}/node{node}",
+            "--listen-client-urls", self.etcd_url(node), "--advertise-client-urls", self.etcd_url(node),
+            "--listen-peer-urls", peers[node], "--initial-advertise-peer-urls", peers[node],
+            "--initial-cluster", ",".join(f"node{peer}={url}" for peer, url in enumerate(peers)),
+            *(f"--{port}{flag}={self.certificates.file(name)}" for port in ("", "peer-") for flag, name in files.items()),
+            "--client-cert-auth", "--peer-client-cert-auth",
+            # As kubeadm sets it.
+            "--experimental-watch-progress-notify-interval=5s",
+        ]

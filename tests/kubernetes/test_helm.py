@@ -1,0 +1,156 @@
+"""The chart in deploy/helm: what it renders, and what Kubernetes makes of it. deploy/tests runs the pods of the equal manifest."""
+
+import base64
+import contextlib
+import json
+import os
+import ssl
+
+import clusters
+import programs
+import pytest
+import yaml
+
+import objects
+import tools
+
+CHART = tools.ROOT / "deploy/helm/vaultdb"
+HELM = tools.PROGRAMS / "helm"
+LABELS_OF_HELM = {"app.kubernetes.io/instance"}
+EVERY_OPTION = {
+    "image": {"repository": "registry.example/vaultdb", "tag": "1", "pullSecrets": ["pull"]},
+    "replicas": 5, "existingSecret": "own", "clientCertificates": {"caSecret": "clients", "grantAll": True},
+    "cpu": 1, "memory": "256Mi", "storage": {"size": "1Gi", "className": "fast"},
+    "spreadOverHosts": "ScheduleAnyway", "nodeSelector": {"disk": "ssd"}, "tolerations": objects.TOLERATE_ALL,
+    "priorityClassName": "system-cluster-critical", "podAnnotations": {"team": "storage"},
+    "clusterDomain": "example", "allowedHosts": ["db.example"],
+    "settings": {"history_retention": "24h", "history_revisions_min": 1_000_000, "audit_writes": True},
+    "serviceMonitor": {"enabled": True, "secret": "scrape", "interval": "5s", "labels": {"release": "prometheus"}},
+}
+
+
+def by_kind_and_name(text):
+    return {(each["kind"], each["metadata"]["name"]): each for each in yaml.safe_load_all(text) if each}
+
+
+def without_labels_of_helm(value):
+    if isinstance(value, dict):
+        return {key: without_labels_of_helm(each) for key, each in value.items() if key not in LABELS_OF_HELM}
+    return [without_labels_of_helm(each) for each in value] if isinstance(value, list) else value
+
+
+@pytest.fixture
+def every_option(tmp_path):
+    assert EVERY_OPTION.keys() == yaml.safe_load((CHART / "values.yaml").read_text()).keys()
+    (tmp_path / "values.json").write_text(json.dumps(EVERY_OPTION))
+    return f"--values={tmp_path}/values.json"
+
+
+def test_lint_passes(every_option):
+    tools.output(HELM, "lint", "--strict", CHART)
+    tools.output(HELM, "lint", "--strict", CHART, every_option)
+
+
+def test_the_chart_has_the_version_of_the_binary():
+    chart = yaml.safe_load((CHART / "Chart.yaml").read_text())
+    assert chart["version"] == chart["appVersion"] == tools.output(tools.VAULTDB, "--version").split()[1]
+
+
+def test_the_manifest_equals_the_defaults_of_the_chart():
+    rendered = by_kind_and_name(tools.output(HELM, "template", "vaultdb", CHART, "--set=existingSecret=vaultdb,image.tag=local"))
+    manifest = by_kind_and_name((tools.ROOT / "deploy/kubernetes/vaultdb.yaml").read_text())
+    assert {key: without_labels_of_helm(each["spec"]) for key, each in rendered.items()} == {
+        key: each["spec"] for key, each in manifest.items()
+    }
+
+
+@pytest.mark.parametrize("value, named", [
+    ("replicas=4", "replicas"), ("replica=5", "replica"), ("memory=255Mi", "memory"),
+    ("serviceMonitor.enabled=true", "secret"), ("clientCertificates.grantAll=true", "caSecret"),
+])
+def test_a_wrong_value_is_refused_by_name(value, named):
+    done = tools.run(HELM, "template", "vaultdb", CHART, f"--set={value}")
+    assert done.returncode != 0 and "schema" in done.stderr and named in done.stderr
+
+
+def helm(plane, namespace, *arguments):
+    return tools.output(HELM, *arguments, f"--namespace={namespace}", f"--kubeconfig={plane.kubeconfig}")
+
+
+def create_namespace(plane, name):
+    """It admits only pods that meet Kubernetes' strictest standard."""
+    labels = {"pod-security.kubernetes.io/enforce": "restricted"}
+    plane.api.call("POST", "/api/v1/namespaces", {"metadata": {"name": name, "labels": labels}})
+    plane.wait_for(f"/api/v1/namespaces/{name}/serviceaccounts/default")
+
+
+def wait_for_pods(plane, namespace, count, check=lambda pod: True):
+    def found():
+        plane.restart_exited_controllers()
+        pods = plane.api.get(f"/api/v1/namespaces/{namespace}/pods")["items"]
+        return len(pods) == count and all(map(check, pods)) and pods
+
+    return tools.wait_until(f"{count} pods in {namespace}", found)
+
+
+def test_the_pods_are_scheduled_on_different_hosts(plane):
+    nodes = objects.create_nodes(plane.api, 3)
+    for name in nodes:
+        volume = {"capacity": {"storage": "10Gi"}, "accessModes": ["ReadWriteOnce"], "hostPath": {"path": "/none"}}
+        plane.api.call("POST", "/api/v1/persistentvolumes", objects.named(name, spec=volume))
+    create_namespace(plane, "spread")
+    helm(plane, "spread", "install", "shop", CHART, f"--set-json=tolerations={json.dumps(objects.TOLERATE_ALL)}")
+    pods = wait_for_pods(plane, "spread", 3, lambda pod: "nodeName" in pod["spec"])
+    assert sorted(pod["spec"]["nodeName"] for pod in pods) == nodes
+    budget = "/apis/policy/v1/namespaces/spread/poddisruptionbudgets/shop-vaultdb"
+    tools.wait_until("the budget covers the pods", lambda: plane.api.get(budget)["status"]["expectedPods"] == 3)
+
+
+def test_the_cluster_secret_survives_an_upgrade_and_a_new_installation(plane):
+    def secret(name="vaultdb"):
+        return base64.b64decode(plane.api.get(f"/api/v1/namespaces/secret/secrets/{name}")["data"]["cluster-secret"])
+
+    create_namespace(plane, "secret")
+    helm(plane, "secret", "install", "vaultdb", CHART)
+    first = secret()
+    assert len(base64.b64decode(first)) == 32
+    helm(plane, "secret", "upgrade", "vaultdb", CHART, "--set=replicas=5")
+    assert secret() == first
+    helm(plane, "secret", "uninstall", "vaultdb")
+    helm(plane, "secret", "install", "vaultdb", CHART)
+    assert secret() == first
+    helm(plane, "secret", "install", "other", CHART)
+    assert secret("other-vaultdb") != first
+
+
+def test_kubernetes_and_a_node_accept_every_option(plane, certificates, every_option, tmp_path):
+    plane.wait_for(objects.define(plane.api, "monitoring.coreos.com", "ServiceMonitor"))
+    create_namespace(plane, "options")
+    helm(plane, "options", "install", "vaultdb", CHART, every_option)
+    monitor = plane.api.get("/apis/monitoring.coreos.com/v1/namespaces/options/servicemonitors/vaultdb")
+    selector = ",".join(f"{key}={value}" for key, value in monitor["spec"]["selector"]["matchLabels"].items())
+    [service] = plane.api.get(f"/api/v1/namespaces/options/services?labelSelector={selector}")["items"]
+    assert monitor["spec"]["endpoints"][0]["port"] in [port["name"] for port in service["spec"]["ports"]]
+
+    [container] = wait_for_pods(plane, "options", 5)[0]["spec"]["containers"]
+    (tmp_path / "cluster-secret").write_text(base64.b64encode(os.urandom(32)).decode())
+    local = {
+        "$(POD).$(DOMAIN)": "localhost", "$(POD)": "vaultdb-0", "$(DOMAIN)": "localhost", "$(NAMESPACE)": "options",
+        "/etc/vaultdb-clients/ca.crt": certificates.file("ca.pem"), "/etc/vaultdb": str(tmp_path), "/data": str(tmp_path),
+    }
+    variables = {each["name"]: tools.replace(each["value"], local) for each in container["env"] if each["name"].startswith("VAULTDB_")}
+    # The names of the peers exist only in Kubernetes. Without them, the node forms a cluster of its own.
+    flags = [tools.replace(flag, local) for flag in container["args"] if not flag.startswith(("--peers", "--bootstrap-expect"))]
+    node = programs.Server([tools.VAULTDB, *flags], tmp_path / "node.log", variables)
+    try:
+        def writes():
+            assert node.is_running(), node.log_tail()
+            tls = ssl.create_default_context()
+            tls.load_cert_chain(certificates.file("client.pem"), certificates.file("client.key"))
+            with contextlib.suppress(OSError):
+                tls.load_verify_locations(tmp_path / "node/ca.pem")
+            return clusters.ask("https://localhost:2379/v3/kv/put", {"key": "YQ=="}, tls=tls)
+
+        tools.wait_until("a client of the own authority writes", writes)
+    finally:
+        node.kill()

@@ -1,0 +1,96 @@
+"""The commands in docs/kubernetes-store.md succeed and print what the page says."""
+
+import contextlib
+import json
+import os
+import re
+import secrets
+import shlex
+import signal
+import subprocess
+
+import control_plane
+import pages
+import programs
+import pytest
+
+import network
+import tools
+
+SECTIONS = pages.sections(tools.ROOT / "docs/kubernetes-store.md")
+MACHINES = ["10.0.0.1", "10.0.0.2", "10.0.0.3"]
+# Checks of the machine, on which no Kubernetes node is set up.
+NOT_ABOUT_THE_STORE = [
+    "NumCPU", "Mem", "Swap", "CRI", "SystemVerification", "KubeletVersion", "Service-Kubelet",
+    "FileContent--proc-sys-net-ipv4-ip_forward", *(f"FileExisting-{name}" for name in ("losetup", "mount", "cp")),
+]
+
+
+@pytest.fixture
+def home(tmp_path):
+    (tmp_path / "bin").mkdir()
+    (tmp_path / "bin/vaultdb").symlink_to(tools.VAULTDB)
+    for name in ("kube-apiserver", "kubectl"):
+        (tmp_path / "bin" / name).symlink_to(tools.PROGRAMS / name)
+    return tmp_path
+
+
+@contextlib.contextmanager
+def shell(script, home):
+    """Yields the lines that it has printed. What it starts in the background runs until the block ends."""
+    printed = home / "printed"
+    with printed.open("w") as output:
+        process = subprocess.Popen(
+            ["bash", "-e", "-c", script], cwd=home, env=programs.environment(home) | {"PATH": f"{home}/bin:{os.environ['PATH']}"},
+            stdin=subprocess.DEVNULL, stdout=output, stderr=output, start_new_session=True,
+        )
+    try:
+        assert process.wait(control_plane.START_SECONDS_MAX) == 0
+        yield printed.read_text().splitlines()
+    finally:
+        with contextlib.suppress(ProcessLookupError):
+            os.killpg(process.pid, signal.SIGKILL)
+        for log in [*sorted(home.glob("*.log")), printed]:
+            print(f"--- the end of {log}\n{log.read_text()[-programs.LOG_TAIL_BYTES:]}")
+
+
+def test_every_section_with_commands_is_run():
+    assert set(SECTIONS) == {"Try it on one machine", "Set up a cluster with kubeadm"}
+
+
+def test_one_machine(home):
+    script = "".join(re.findall(r"```bash\n(.*?)```", SECTIONS["Try it on one machine"], re.DOTALL))
+    expected = re.findall(r"^# => (.*)", script, re.MULTILINE)
+    with shell(script, home) as printed:
+        assert [line for line in printed if line in expected] == expected
+
+
+def confine_kubeadm(home):
+    """It finds no program of this machine, and no container runtime. Returns the part of its configuration for that."""
+    (home / "bin/kubeadm").write_text(
+        f'#!/bin/sh\nPATH=/nonexistent KUBEADM_INIT_DRYRUN_DIR="$HOME" exec {shlex.quote(str(tools.PROGRAMS / "kubeadm"))} "$@"\n'
+    )
+    (home / "bin/kubeadm").chmod(0o755)
+    return "---\n" + json.dumps({
+        "apiVersion": "kubeadm.k8s.io/v1beta4", "kind": "InitConfiguration",
+        "localAPIEndpoint": {"advertiseAddress": control_plane.ADDRESS},
+        "nodeRegistration": {
+            "name": "localhost", "criSocket": f"unix://{home}/none.sock", "imagePullPolicy": "Never",
+            "ignorePreflightErrors": NOT_ABOUT_THE_STORE,
+        },
+    })
+
+
+def test_kubeadm_accepts_the_cluster(home):
+    section, paths = SECTIONS["Set up a cluster with kubeadm"], {"/etc/kubernetes": f"{home}/kubernetes"}
+    for address in MACHINES:
+        network.ip(f"address replace {address}/32 dev lo")
+    (home / "cluster-secret").write_text(secrets.token_hex(32))
+    (home / "kubeadm.yaml").write_text(pages.code(section, "yaml", paths) + confine_kubeadm(home))
+    with shell(pages.code(section, "bash", paths), home) as printed:
+        assert not [line for line in printed if "ExternalEtcd" in line]
+        # The check of the store is not among those that are ignored.
+        key = home / "kubernetes/pki/vaultdb/key.pem"
+        key.write_text("")
+        refused = tools.run(home / "bin/kubeadm", "init", "phase", "preflight", "--dry-run", "--config=kubeadm.yaml", cwd=home)
+        assert refused.returncode != 0 and "ERROR ExternalEtcdVersion" in refused.stderr
