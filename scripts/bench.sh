@@ -1,25 +1,26 @@
 #!/usr/bin/env bash
 # Runs a benchmark on this machine: scripts/bench.sh NAME [ARGS...]. Most take --help. docs/benchmarks.md has their durations.
 #
-#   summary    one table of writes, reads and formation, compared with etcd and the limits of the machine
-#   writes     writes per second on five nodes; flags are those of `vaultdb bench`, and --nodes N
-#   reads      reads at each consistency level, compared with etcd and a bare actix-web server
-#   compare    writes compared with etcd
-#   objects    three nodes under a load like that of Kubernetes, compared with etcd
-#   large      counts, diffs, joins and deletes with up to 2,000,000 keys, compared with etcd
-#   huge       20 GB in a node with 1 GiB of memory; needs Docker
-#   lists      writes while a client lists 100,000 keys of 1 KiB
-#   recovery   time to form a cluster, fail over, restart and join, compared with etcd
-#   spread     reads over five nodes that each have a tenth of a processor
-#   soak       memory of five nodes under a long load
-#   clients    one node with clients that are slow, wait or do not read
-#   watchers   10,000 watchers of one key, and writes while 1,000 watchers resume
-#   leases     the cost of keepalives, and writes while 100,000 leases expire at once
-#   profile    where the time of a write goes, by thread and by stage
-#   against    this tree compared with another commit: against COMMIT [--rounds N] [--seconds S]
-#   tls        a secure cluster compared with a plain one
-#   copy       `vaultdb export | vaultdb import` of a million keys (--keys N): time, memory, equal bytes
-#   log        the Raft log compared with the crate raft-log
+#   summary     one table of writes, reads and formation, compared with etcd and the limits of the machine
+#   writes      writes per second on five nodes; flags are those of `vaultdb bench`, and --nodes N
+#   reads       reads at each consistency level, compared with etcd and a bare actix-web server
+#   compare     writes compared with etcd
+#   objects     three nodes under a load like that of Kubernetes, compared with etcd
+#   kubernetes  Pods, the loss of the leader and idle time under a real API server, compared with etcd
+#   large       counts, diffs, joins and deletes with up to 2,000,000 keys, compared with etcd
+#   huge        20 GB in a node with 1 GiB of memory; needs Docker
+#   lists       writes while a client lists 100,000 keys of 1 KiB
+#   recovery    time to form a cluster, fail over, restart and join, compared with etcd
+#   spread      reads over five nodes that each have a tenth of a processor
+#   soak        memory of five nodes under a long load
+#   clients     one node with clients that are slow, wait or do not read
+#   watchers    10,000 watchers of one key, and writes while 1,000 watchers resume
+#   leases      the cost of keepalives, and writes while 100,000 leases expire at once
+#   profile     where the time of a write goes, by thread and by stage
+#   against     this tree compared with another commit: against COMMIT [--rounds N] [--seconds S]
+#   tls         a secure cluster compared with a plain one
+#   copy        `vaultdb export | vaultdb import` of a million keys (--keys N): time, memory, equal bytes
+#   log         the Raft log compared with the crate raft-log
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/build-env.sh
@@ -36,6 +37,7 @@ shift
 
 target="$(realpath -m "${CARGO_TARGET_DIR:-target}")"
 paths=(--vaultdb "$target/release/vaultdb" --data "$target/bench/$name")
+python=(python3)
 
 say() { printf 'bench: %s\n' "$*" >&2; }
 build() { cargo build --release --locked --quiet "$@"; }
@@ -72,6 +74,7 @@ log)
     exec cargo bench --locked -p vaultdb-storage --bench "$name" -- "$@"
     ;;
 compare | huge | large | lists | objects | reads | recovery | summary) scripts/install-deps.sh --compare >&2 ;;
+kubernetes) scripts/install-deps.sh --kubernetes >&2 ;;
 *) scripts/install-deps.sh --bench >&2 ;;
 esac
 
@@ -79,6 +82,12 @@ say "building"
 case "$name" in
 compare | large | lists | objects | recovery) prepare_etcd ;;
 huge) build_etcd_load ;;
+kubernetes)
+    etcd="$(scripts/etcd-release.sh)/etcd"
+    programs="$(scripts/kubernetes-release.sh)"
+    paths+=(--etcd "$etcd" --programs "$programs")
+    python=(scripts/own-network.sh python3)
+    ;;
 # copy.py would hide Python's module of that name.
 copy) name=copy_keys ;;
 reads | summary)
@@ -96,4 +105,4 @@ build --bin vaultdb
 suite="bench/suites/$name.py"
 if [ "$name" = clients ]; then suite=tests/rough_clients/clients.py; fi
 # Python stops the nodes that it started, also when it is interrupted.
-PYTHONPATH=scripts/lib exec python3 -B "$suite" "${paths[@]}" "$@"
+PYTHONPATH=scripts/lib exec "${python[@]}" -B "$suite" "${paths[@]}" "$@"
