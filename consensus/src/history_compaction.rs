@@ -1,7 +1,7 @@
 //! Limits the history of the keys: the leader proposes compactions, and each node removes what they discard.
 //!
 //! Age is measured by the monotonic clock, since this process first saw a revision. So history may live longer than the retention,
-//! never shorter, unless it is too large.
+//! never shorter, unless it is too large. While a client compacts regularly, only a lack of disk space limits the history.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
-use vaultdb_kv::{Command, DiskBudget, HistorySpan, Revision};
+use vaultdb_kv::{unix_ms, version, Command, DiskBudget, DiskUsage, HistorySpan, Revision};
 use vaultdb_storage::{Cleanup, History, ReadFailure};
 
 use crate::context::Context;
@@ -23,6 +23,8 @@ const PROPOSE_TIMEOUT: Duration = Duration::from_secs(2);
 const STEPS_PER_RETENTION: u32 = 60;
 /// What stays readable while the leader's disk is nearly full, so that deleting keys frees space.
 const LOW_SPACE_BYTES_MAX: u64 = 2 << 20;
+/// The history that a client keeps may take the free space divided by this. As much again may wait for its cleanup.
+const FREE_SPACE_DIVISOR: u64 = 2;
 /// Lets reads and watches that began before a compaction finish.
 const CLEANUP_DELAY: Duration = Duration::from_secs(3);
 
@@ -37,25 +39,34 @@ pub async fn compact_history(
     let mut checked = None;
     loop {
         sleep(CHECK_INTERVAL).await;
-        let Some(span) = span(&context) else { continue };
-        let expired = ages.advance(Instant::now(), span.current);
-        let is_low = disk.usage().is_some_and(|usage| usage.read_only);
-        let situation = Some((span, expired, is_low));
-        if !context.is_leader() || checked == situation {
+        let Ok(history) = context.store.history(false) else { continue };
+        let (span, by_client) = (history.span(), history.is_compacted_by_client(unix_ms()));
+        drop(history);
+        let limits =
+            Limits::new(options, ages.advance(Instant::now(), span.current), disk.usage(), by_client);
+        if !context.is_leader() || checked == Some((span, limits)) {
             continue;
         }
-        let Some(revision) =
-            blocking(&context, move |history| target(history, options, expired, is_low)).await
-        else {
+        let Some(revision) = blocking(&context, move |history| limits.target(history)).await else {
             continue;
         };
         if revision <= span.oldest {
-            checked = situation;
+            checked = Some((span, limits));
             continue;
         }
-        let command = SharedCommand::new(Arc::new(Command::Compact { revision }));
+        if by_client {
+            log::warn!(
+                "compacting history that a client keeps, because the disk has no space for it: \
+                 enlarge the disk, or let the client compact more often"
+            );
+        }
+        let command = match context.store.applied().version >= version::HISTORY_EXPIRY {
+            true => Command::ExpireHistory { revision },
+            false => Command::Compact { revision },
+        };
         // After a failure, the next check comes to the same conclusion.
-        proposer.propose(std::iter::once(command), Instant::now() + PROPOSE_TIMEOUT).await;
+        let commands = std::iter::once(SharedCommand::new(Arc::new(command)));
+        proposer.propose(commands, Instant::now() + PROPOSE_TIMEOUT).await;
     }
 }
 
@@ -85,24 +96,40 @@ async fn blocking<T: Send + 'static>(
     done.inspect_err(|error| log::warn!("cannot compact the history: {error} (retrying)")).ok()
 }
 
-/// The compaction revision that the limits ask for. `expired` was current a retention time ago.
-fn target(
-    history: &History<'_>,
-    options: HistoryOptions,
+/// What the history may keep at one moment.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Limits {
+    /// Earlier revisions are too old.
     expired: Revision,
-    is_low: bool,
-) -> Result<Revision, ReadFailure> {
-    let HistorySpan { oldest, current } = history.span();
-    let by_count = current.saturating_sub(options.revisions_min);
-    // The other half is for compacted history that waits for its cleanup.
-    let half = options.bytes_max / 2;
-    let (by_age, bytes_max) = if is_low { (current, half.min(LOW_SPACE_BYTES_MAX)) } else { (expired, half) };
-    let by_size = match history.bytes_from(oldest)? > bytes_max {
-        // A fifth more than necessary, so that this does not repeat at each check.
-        true => history.revision_leaving(bytes_max / 5 * 4)?,
-        false => 0,
-    };
-    Ok(by_age.min(by_count).max(by_size))
+    /// Kept whatever their age.
+    revisions_min: u64,
+    /// Wins over both.
+    readable_bytes_max: u64,
+}
+
+impl Limits {
+    /// `expired` was current a retention time ago. `by_client`: a client compacts regularly.
+    fn new(options: HistoryOptions, expired: Revision, disk: Option<DiskUsage>, by_client: bool) -> Self {
+        // The other half is for compacted history that waits for its cleanup.
+        let half = options.bytes_max / 2;
+        let (expired, readable_bytes_max) = match disk {
+            Some(disk) if disk.read_only => (Revision::MAX, half.min(LOW_SPACE_BYTES_MAX)),
+            _ if by_client => (0, half.max(disk.map_or(0, |disk| disk.free_bytes / FREE_SPACE_DIVISOR))),
+            _ => (expired, half),
+        };
+        Self { expired, revisions_min: options.revisions_min, readable_bytes_max }
+    }
+
+    /// The compaction revision that they ask for.
+    fn target(self, history: &History<'_>) -> Result<Revision, ReadFailure> {
+        let HistorySpan { oldest, current } = history.span();
+        let by_size = match history.bytes_from(oldest)? > self.readable_bytes_max {
+            // A fifth more than necessary, so that this does not repeat at each check.
+            true => history.revision_leaving(self.readable_bytes_max / 5 * 4)?,
+            false => 0,
+        };
+        Ok(self.expired.min(current.saturating_sub(self.revisions_min)).max(by_size))
+    }
 }
 
 /// When this process saw which revision.
@@ -132,7 +159,7 @@ impl Ages {
 
 #[cfg(test)]
 mod tests {
-    use vaultdb_kv::{version, Key};
+    use vaultdb_kv::Key;
     use vaultdb_storage::{LogId, Op, StateMachine, StoreOptions};
 
     use super::*;
@@ -147,18 +174,47 @@ mod tests {
         }
     }
 
-    #[test]
-    fn size_wins_over_count_and_count_over_age() {
-        // Revisions 2 to 101, each with an event of 100,000 bytes.
+    /// With the revisions 2 to 101, each with an event of 100,000 bytes.
+    fn store() -> StateMachine {
         let set = Command::Set { pairs: vec![(Key::new("k").expect("short"), vec![0; 99_959].into())] };
         let commands = [Command::RaiseVersion { to: version::HISTORY }].into_iter().chain(vec![set; 100]);
         let entries =
             commands.zip(1..).map(|(command, index)| (LogId { term: 1, index }, Op::Command(command.into())));
         let store = StateMachine::in_memory(StoreOptions::default());
         store.apply(&entries.collect::<Vec<_>>()).expect("in order");
+        store
+    }
+
+    fn disk(free_bytes: u64, read_only: bool) -> Option<DiskUsage> {
+        Some(DiskUsage { free_bytes, total_bytes: 1 << 40, read_only })
+    }
+
+    #[test]
+    fn only_the_disk_limits_what_a_client_keeps() {
+        let (store, options) =
+            (store(), HistoryOptions { revisions_min: 0, bytes_max: 10_000_000, retention_ms: 1 });
+        let target = |disk| {
+            Limits::new(options, 101, disk, true)
+                .target(&store.history(true).expect("begun"))
+                .expect("in memory")
+        };
+        assert_eq!(target(disk(20_000_000, false)), 0);
+        assert_eq!(target(disk(15_000_000, false)), 42);
+        assert_eq!(
+            (target(disk(1_000_000, false)), target(None)),
+            (62, 62),
+            "never less than without a client"
+        );
+        assert_eq!(target(disk(1_000_000, true)), 101);
+    }
+
+    #[test]
+    fn size_wins_over_count_and_count_over_age() {
+        let store = store();
         let target = |revisions_min, bytes_max, expired, is_low| {
             let options = HistoryOptions { revisions_min, bytes_max, ..HistoryOptions::default() };
-            target(&store.history(true).expect("begun"), options, expired, is_low).expect("in memory")
+            let limits = Limits::new(options, expired, disk(1 << 30, is_low), false);
+            limits.target(&store.history(true).expect("begun")).expect("in memory")
         };
         assert_eq!(target(10, 20_000_000, 0, false), 0);
         assert_eq!(target(10, 20_000_000, 50, false), 50);

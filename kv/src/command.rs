@@ -87,6 +87,8 @@ pub enum Command {
     NoteTime { unix_ms: u64 },
     /// From the cluster version [`USERS`](crate::version::USERS) on.
     ChangeUsers(Box<UserChange>),
+    /// Like `Compact`, but decided by the leader. From the cluster version [`HISTORY_EXPIRY`](crate::version::HISTORY_EXPIRY) on.
+    ExpireHistory { revision: Revision },
 }
 
 impl Command {
@@ -111,6 +113,7 @@ impl Command {
             | Command::Compact { .. }
             | Command::SetEtcdAddress { .. }
             | Command::RevokeLease { .. }
+            | Command::ExpireHistory { .. }
             | Command::NoteTime { .. }
             | Command::ChangeUsers(_)
             | Command::UpdateLeases { .. } => false,
@@ -133,6 +136,7 @@ impl Command {
             | Command::AdvanceRevision { .. }
             | Command::RaiseVersion { .. }
             | Command::Timed { .. }
+            | Command::ExpireHistory { .. }
             | Command::NoteTime { .. }
             | Command::UpdateLeases { .. } => false,
         }
@@ -150,6 +154,7 @@ impl Command {
             Command::AdvanceRevision { .. }
             | Command::Compact { .. }
             | Command::RevokeLease { .. }
+            | Command::ExpireHistory { .. }
             | Command::NoteTime { .. } => size_of::<u64>(),
             Command::UpdateLeases { updates, .. } => size_of_val(&updates[..]),
             Command::RaiseVersion { .. } => size_of::<u32>(),

@@ -52,6 +52,7 @@ fn the_encoding_does_not_change() {
     let raise = Command::RaiseVersion { to: 2 };
     assert_eq!(postcard::to_stdvec(&raise).expect("encode"), [5, 2]);
     assert_eq!(postcard::to_stdvec(&Command::NoteTime { unix_ms: 7 }).expect("encode"), [13, 7]);
+    assert_eq!(postcard::to_stdvec(&Command::ExpireHistory { revision: 7 }).expect("encode"), [15, 7]);
 }
 
 #[test]

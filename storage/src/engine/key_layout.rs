@@ -13,7 +13,7 @@
 //! 0x00 'l' id key   empty: the key is attached to the lease
 //! 0x00 'm'          membership and its log id
 //! 0x00 'n'          highest node id assigned so far
-//! 0x00 'o'          origin of the times in the history, and falls of the clock
+//! 0x00 'o'          origin of the times in the history, falls of the clock, and when clients last compacted
 //! 0x00 'p' name     user
 //! 0x00 'q' name     role
 //! 0x00 'r' name     latest registration of a node name

@@ -1,6 +1,7 @@
 //! The replicated state besides the keys, and how entries change it.
 
 pub(crate) mod changes;
+pub(crate) mod client_compactions;
 pub(crate) mod idempotency;
 pub(crate) mod leases;
 pub(crate) mod record;

@@ -114,7 +114,9 @@ impl StateHash {
                 self.add_command(command);
             }
             Command::NoteTime { unix_ms } => self.add(&unix_ms.to_le_bytes()),
-            Command::Compact { revision } => self.add(&revision.to_le_bytes()),
+            Command::Compact { revision } | Command::ExpireHistory { revision } => {
+                self.add(&revision.to_le_bytes())
+            }
             Command::SetEtcdAddress { name, address } => {
                 self.add(name.as_bytes());
                 self.add(address.as_bytes());
@@ -189,6 +191,7 @@ fn kind_and_count(op: &Op) -> (u64, u64) {
             Command::RevokeToken { .. } => (10, 1),
             Command::Timed { command, .. } => kind_and_count(&Op::Command(command.clone())),
             Command::Compact { .. } => (12, 1),
+            Command::ExpireHistory { .. } => (12, 2),
             Command::SetEtcdAddress { .. } => (13, 2),
             Command::RevokeLease { .. } => (16, 1),
             Command::UpdateLeases { updates, .. } => (17, updates.len() as u64),

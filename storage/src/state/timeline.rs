@@ -5,6 +5,8 @@
 use serde::{Deserialize, Serialize};
 use vaultdb_kv::{failpoint, Revision, CLOCK_SKEW_MS_MAX};
 
+use super::client_compactions::ClientCompactions;
+
 /// Beyond this many, the oldest fall is forgotten.
 const FALLS_MAX: usize = 16;
 
@@ -14,6 +16,7 @@ pub(crate) struct Timeline {
     pub(crate) origin: Option<Origin>,
     /// Those that the clock has not made up yet.
     falls: Vec<Fall>,
+    pub(crate) compactions: ClientCompactions,
 }
 
 /// A revision, and a time at which it was the current one.
@@ -41,7 +44,11 @@ pub enum UnsafeTime {
 
 impl Timeline {
     pub(crate) fn beginning_at(&self, origin: Origin) -> Self {
-        Self { origin: Some(origin), falls: self.falls.clone() }
+        Self { origin: Some(origin), ..self.clone() }
+    }
+
+    pub(crate) fn with_compaction(&self, time_ms: u64) -> Self {
+        Self { compactions: self.compactions.with_request(time_ms), ..self.clone() }
     }
 
     /// Whether one of two consecutive readings must be wrong, or may be because of an earlier fall.
@@ -71,7 +78,7 @@ impl Timeline {
             falls.drain(..falls.len().saturating_sub(FALLS_MAX));
         }
         let origin = if is_jump { Some(Origin { revision, time_ms }) } else { self.origin };
-        (time_ms, Some(Self { origin, falls }))
+        (time_ms, Some(Self { origin, falls, ..*self }))
     }
 }
 
@@ -118,7 +125,7 @@ mod tests {
         }
         assert_eq!(readings_s[2..], [101, 1_901, 3_701]);
         let origin = Some(Origin { revision: 2, time_ms: 101_000 });
-        assert_eq!(after(readings_s).0, Timeline { origin, falls: Vec::new() });
+        assert_eq!(after(readings_s).0, Timeline { origin, ..Timeline::default() });
     }
 
     #[test]
@@ -130,7 +137,8 @@ mod tests {
     #[test]
     fn encoding_is_pinned() {
         let origin = Some(Origin { revision: 2, time_ms: 3 });
-        let timeline = Timeline { origin, falls: vec![Fall { from_ms: 4, by_ms: 5 }] };
-        assert_eq!(postcard::to_stdvec(&timeline).expect("encode"), [1, 2, 3, 1, 4, 5]);
+        let timeline = Timeline { origin, falls: vec![Fall { from_ms: 4, by_ms: 5 }], ..Timeline::default() };
+        let encoded = postcard::to_stdvec(&timeline.with_compaction(1_024)).expect("encode");
+        assert_eq!(encoded, [1, 2, 3, 1, 4, 5, 0, 128, 8]);
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use vaultdb_kv::{
     failpoint, version, Applied, ApplyResult, Command, Condition, ConditionalWrite, Key, MemberAddr, NodeId,
-    Tokens, Write,
+    Revision, Tokens, Write,
 };
 
 use super::key_writes::KeyWrites;
@@ -133,8 +133,10 @@ impl<'b, 'e> Evaluation<'b, 'e> {
                 ApplyResult::None
             }
             Command::Compact { revision } => {
-                self.keys.compact(*revision).map_or_else(ApplyResult::Refused, |()| ApplyResult::None)
+                self.note_client_compaction();
+                self.compact(*revision)
             }
+            Command::ExpireHistory { revision } => self.compact(*revision),
             Command::RevokeLease { id } => or_refused(self.leases().revoke(*id))?,
             Command::UpdateLeases { term, .. } if *term != self.changes.log_id.term => ApplyResult::None,
             Command::UpdateLeases { updates, .. } => {
@@ -184,6 +186,17 @@ impl<'b, 'e> Evaluation<'b, 'e> {
         }
         if lacks_origin {
             self.begin_timeline();
+        }
+    }
+
+    fn compact(&mut self, revision: Revision) -> ApplyResult {
+        self.keys.compact(revision).map_or_else(ApplyResult::Refused, |()| ApplyResult::None)
+    }
+
+    fn note_client_compaction(&mut self) {
+        if let Some(history) = self.keys.history.filter(|_| self.keys.version >= version::HISTORY_EXPIRY) {
+            let timeline = self.changes.timeline.as_ref().unwrap_or(&self.before.timeline);
+            self.changes.timeline = Some(timeline.with_compaction(history.time_ms).into());
         }
     }
 

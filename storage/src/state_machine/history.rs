@@ -148,6 +148,11 @@ impl<'s> History<'s> {
         (self.latest_ms == 0 && self.span().oldest > 0) || self.timeline.needs_reading(self.latest_ms, now_ms)
     }
 
+    /// Whether a client is expected to compact the history again soon.
+    pub fn is_compacted_by_client(&self, now_ms: u64) -> bool {
+        self.timeline.compactions.are_regular(now_ms)
+    }
+
     /// The first keys whose values differ between two revisions, up to `items_max` or 4 MiB, and whether there are more.
     pub fn diff(
         &self,
