@@ -1,9 +1,11 @@
 //! What `/livez` and `/readyz` check.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use vaultdb_kv::{Consistency, Health, Key, MemberRole};
+use tokio::time::sleep;
+use vaultdb_kv::{Consistency, Health, Key, MemberRole, ReadError};
 
+use crate::api::leader_contact::leaderless;
 use crate::api::port_status::is_second_cluster;
 use crate::handle::WorkerHandle;
 use crate::health_monitor::PROBE_KEY;
@@ -12,6 +14,9 @@ use crate::status::{CheckResult, LINEARIZABLE_READ};
 
 /// Also for clients without a token, so it names no cluster.
 pub const SECOND_CLUSTER: &str = "this node has founded a second cluster: another one calls it as its member";
+
+/// A transaction that has taken this long is large.
+const LARGE_TXN_AGE_MIN: Duration = Duration::from_millis(50);
 
 /// The checks of `livez`: this process and its store, but not the cluster.
 pub async fn liveness(handle: &WorkerHandle, deadline: Instant) -> Vec<CheckResult> {
@@ -32,9 +37,8 @@ pub async fn readiness(handle: &WorkerHandle, deadline: Instant) -> Vec<CheckRes
         checks.push(check("consensus", Some(STARTING.to_owned())));
         return checks;
     };
-    let linearizable = Consistency::Linearizable.into();
     let (mut checks, read, health) =
-        futures::join!(liveness(handle, deadline), handle.freshen(linearizable, deadline), handle.health());
+        futures::join!(liveness(handle, deadline), serves_reads(handle, deadline), handle.health());
     let failed = health.components.iter().filter(|component| component.state == Health::Failed);
     let failed: Vec<_> = failed.map(|component| format!("{} failed", component.name)).collect();
     let status = replica.status();
@@ -48,6 +52,28 @@ pub async fn readiness(handle: &WorkerHandle, deadline: Instant) -> Vec<CheckRes
     ]);
     checks.extend(is_second_cluster(handle).then(|| check("identity", Some(SECOND_CLUSTER.into()))));
     checks
+}
+
+/// A linearizable read that does not wait for a large delete. All nodes apply that at the same time, so none would be ready.
+///
+/// # Errors
+/// Those of the read.
+pub async fn serves_reads(handle: &WorkerHandle, deadline: Instant) -> Result<(), ReadError> {
+    let is_deleting = || {
+        handle
+            .state()
+            .replica()
+            .is_some_and(|replica| replica.store_stats().large_txn_age >= LARGE_TXN_AGE_MIN)
+    };
+    let deletes_with_leader = async {
+        while !(is_deleting() && leaderless(handle).is_zero()) {
+            sleep(LARGE_TXN_AGE_MIN).await;
+        }
+    };
+    tokio::select! {
+        read = handle.freshen(Consistency::Linearizable.into(), deadline) => read.map(drop),
+        () = deletes_with_leader => Ok(()),
+    }
 }
 
 fn check(name: &'static str, reason: Option<String>) -> CheckResult {

@@ -19,7 +19,7 @@ mod view;
 
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use vaultdb_kv::backup::Record;
@@ -113,7 +113,13 @@ impl StateMachine {
     pub fn apply(&self, entries: &[(LogId, Op)]) -> Result<Vec<Applied>, StorageError> {
         let mut answers = Vec::new();
         loop {
-            answers.extend(self.state.apply(&entries[answers.len()..], true)?.expect("it may wait"));
+            let rest = &entries[answers.len()..];
+            let may_be_large =
+                matches!(rest, [(_, Op::Command(first)), ..] if large_txn::may_be_large(first));
+            *self.stats.large_txn_begun.lock() = may_be_large.then(Instant::now);
+            let applied = self.state.apply(rest, true);
+            *self.stats.large_txn_begun.lock() = None;
+            answers.extend(applied?.expect("it may wait"));
             if answers.len() == entries.len() {
                 return Ok(answers);
             }

@@ -3,7 +3,7 @@
 
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use vaultdb_kv::Revision;
@@ -28,19 +28,22 @@ pub struct StoreStats {
     /// Without snapshots; at most a second old.
     pub disk_bytes: u64,
     pub cache: CacheStats,
+    /// For how long the store has been applying one transaction that may be large; otherwise zero.
+    pub large_txn_age: Duration,
 }
 
 pub(super) struct StatsCollector {
     latest: Arc<Mutex<EngineStats>>,
     /// `None` for an engine in memory, which is asked directly.
     thread: Option<Worker<()>>,
+    pub(super) large_txn_begun: Mutex<Option<Instant>>,
 }
 
 impl StatsCollector {
     pub(super) fn start(state: &Arc<StoreState>) -> Result<Self, StorageError> {
         let latest = Arc::new(Mutex::default());
         if matches!(state.engine(), EngineHandle::Memory(_)) {
-            return Ok(Self { latest, thread: None });
+            return Ok(Self { latest, thread: None, large_txn_begun: Mutex::default() });
         }
         refresh(state, &latest)?;
         let (for_thread, state) = (latest.clone(), Arc::downgrade(state));
@@ -54,7 +57,7 @@ impl StatsCollector {
         };
         let thread =
             Worker::start("store-stats", 0, run).map_err(StorageError::io("cannot start a thread"))?;
-        Ok(Self { latest, thread: Some(thread) })
+        Ok(Self { latest, thread: Some(thread), large_txn_begun: Mutex::default() })
     }
 
     pub(super) fn read(&self, state: &StoreState) -> StoreStats {
@@ -70,6 +73,7 @@ impl StatsCollector {
             leases: state.leases.read().count() as u64,
             disk_bytes,
             cache: state.cache.stats(),
+            large_txn_age: self.large_txn_begun.lock().map_or(Duration::ZERO, |begun| begun.elapsed()),
         }
     }
 }

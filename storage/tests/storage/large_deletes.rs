@@ -96,3 +96,19 @@ fn files_get_the_same_events_as_memory() {
         assert_eq!(files, memory);
     }
 }
+
+#[test]
+fn the_statistics_show_a_delete_while_it_is_applied() {
+    let store = StateMachine::in_memory(tiny());
+    apply(&store, &[NEWEST, set(0..KEYS, "v")]);
+    std::thread::scope(|scope| {
+        let _paused = store.pause_applying();
+        scope.spawn(|| apply(&store, &[delete_all()]));
+        let patience = std::time::Instant::now() + std::time::Duration::from_secs(20);
+        while store.stats().large_txn_age.is_zero() {
+            assert!(std::time::Instant::now() < patience);
+            std::thread::yield_now();
+        }
+    });
+    assert!(store.stats().large_txn_age.is_zero());
+}

@@ -34,6 +34,15 @@ fn probes() {
 }
 
 #[test]
+fn readiness_does_not_wait_for_a_large_delete() {
+    let server = TestServer::start();
+    server.fake.set(|behavior| behavior.reads_hang = true);
+    server.get("/readyz?timeout=200ms").problem(503, "no_leader");
+    server.fake.set(|behavior| behavior.store.large_txn_age = std::time::Duration::from_secs(1));
+    assert_eq!(server.get("/readyz").status, 200);
+}
+
+#[test]
 fn a_node_that_waits_for_others_is_alive_but_not_ready() {
     let server = TestServer::starting();
     assert_eq!(server.get("/livez").status, 200);
