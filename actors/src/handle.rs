@@ -296,6 +296,7 @@ impl WorkerHandle {
             integrity: replica.map(|replica| replica.integrity()),
             health,
             disk: state.options.disk_budget.usage(),
+            disk_room_bytes: state.options.disk_budget.room_bytes(),
             memory: state.options.memory,
         }
     }

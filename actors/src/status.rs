@@ -41,6 +41,8 @@ pub struct NodeStatus {
     pub health: HealthReport,
     /// Space on the filesystem of the data directory; `None` if the node keeps everything in memory.
     pub disk: Option<DiskUsage>,
+    /// What may still be used of it before writes are refused.
+    pub disk_room_bytes: Option<u64>,
     pub memory: MemoryBudget,
 }
 

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use vaultdb_kv::member::{decode_instance, decode_member_addr, decode_node_name};
-use vaultdb_kv::{Applied, MemberAddr, MemberRole, NodeId, Revision, Shortage, Versions};
+use vaultdb_kv::{Applied, HistogramSnapshot, MemberAddr, MemberRole, NodeId, Revision, Shortage, Versions};
 use vaultdb_storage::LogId;
 
 /// A command that is committed and applied.
@@ -82,6 +82,13 @@ pub struct ClusterStatus {
     pub agreement: AgreementStatus,
     /// Set once consensus has stopped for good; the process must then exit with code 70.
     pub fatal: Option<String>,
+}
+
+impl ClusterStatus {
+    /// A leader without a quorum does not count.
+    pub fn has_leader(&self) -> bool {
+        self.leadership.leader.is_some() && !self.leads_alone
+    }
 }
 
 /// How this node's state compares with that of the other voters, by hashes.
@@ -178,6 +185,19 @@ pub struct MemberStatus {
     pub last_contact_ms: Option<u64>,
     /// A learner that is never promoted automatically.
     pub stays_learner: bool,
+    /// `None` for this node, and before the first connection.
+    pub traffic: Option<PeerTotals>,
+}
+
+/// What this node has exchanged with a peer since the process started.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PeerTotals {
+    pub sent_bytes: u64,
+    pub received_bytes: u64,
+    /// Requests that could not be sent, or got no answer.
+    pub failures: u64,
+    /// Of the heartbeats of this node as the leader.
+    pub round_trips: HistogramSnapshot,
 }
 
 /// A node's request to become a member.

@@ -17,6 +17,8 @@ use crate::error::Error;
 use crate::outbox::{Outbox, Unsent};
 use crate::wire::Wire;
 
+pub(crate) const PLAIN_TEXT: &str = "text/plain; charset=utf-8";
+
 pub(crate) type Answer = Response<AnswerBody>;
 
 #[derive(Default)]
@@ -54,21 +56,23 @@ pub(crate) fn failure(wire: Wire, outbox: &Rc<Outbox>, error: Error) -> Answer {
 }
 
 pub(crate) fn document(outbox: &Rc<Outbox>, status: StatusCode, body: &serde_json::Value) -> Answer {
-    respond(
-        status,
-        Wire::Json.media(),
-        AnswerBody::Message(Wire::Json, outbox.add(body.to_string().into(), None)),
-    )
+    text(outbox, status, Wire::Json.media(), body.to_string())
+}
+
+pub(crate) fn text(outbox: &Rc<Outbox>, status: StatusCode, media: &'static str, body: String) -> Answer {
+    respond(status, media, AnswerBody::Message(Wire::Json, outbox.add(body.into(), None)))
 }
 
 /// Has only the name of the status.
 pub(crate) fn plain(outbox: &Rc<Outbox>, status: StatusCode) -> Answer {
-    let text = format!("{}\n", status.canonical_reason().unwrap_or_default());
-    respond(
-        status,
-        "text/plain; charset=utf-8",
-        AnswerBody::Message(Wire::Json, outbox.add(text.into(), None)),
-    )
+    text(outbox, status, PLAIN_TEXT, format!("{}\n", status.canonical_reason().unwrap_or_default()))
+}
+
+fn data(wire: Wire, message: Unsent) -> Frame<Unsent> {
+    if wire == Wire::Grpc {
+        message.count_as_grpc();
+    }
+    Frame::data(message)
 }
 
 fn trailers(error: Error) -> Frame<Unsent> {
@@ -117,7 +121,7 @@ impl Body for AnswerBody {
         let this = self.get_mut();
         if let AnswerBody::Stream(wire, outbox, messages) = this {
             match ready!(messages.poll_next_unpin(cx)) {
-                Some(Ok(message)) => return Poll::Ready(Some(Ok(Frame::data(message)))),
+                Some(Ok(message)) => return Poll::Ready(Some(Ok(data(*wire, message)))),
                 Some(Err(error)) => {
                     let last = end_of_stream(*wire, outbox, error);
                     *this = AnswerBody::Ended;
@@ -128,7 +132,7 @@ impl Body for AnswerBody {
         }
         if let AnswerBody::Pieces(wire, pieces) = this {
             match ready!(pieces.poll_next_unpin(cx)) {
-                Some(Ok(piece)) => return Poll::Ready(Some(Ok(Frame::data(piece)))),
+                Some(Ok(piece)) => return Poll::Ready(Some(Ok(data(*wire, piece)))),
                 Some(Err(error)) => {
                     let last = abort(*wire, error);
                     *this = AnswerBody::Ended;
@@ -140,7 +144,7 @@ impl Body for AnswerBody {
         Poll::Ready(match std::mem::take(this) {
             AnswerBody::Message(wire, message) => {
                 *this = Self::after_last_message(wire);
-                Some(Ok(Frame::data(message)))
+                Some(Ok(data(wire, message)))
             }
             AnswerBody::Succeeded => {
                 let trailers = HeaderMap::from_iter([(Status::GRPC_STATUS, HeaderValue::from_static("0"))]);

@@ -1,5 +1,6 @@
 //! One request: who sends it, what they may do, its deadline, and its line in the audit log.
 
+use std::cell::Cell;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
@@ -12,12 +13,13 @@ use vaultdb_actors::tokens::TokenCheck;
 use vaultdb_actors::{leaderless, Deadline, LEADERLESS_BRIEFLY};
 use vaultdb_edge::{audit_name, AuditEntry, Caller};
 use vaultdb_kv::limits::REQUEST_TIMEOUT_MS_MAX;
-use vaultdb_kv::{Need, Principal};
+use vaultdb_kv::Need;
 
 use crate::answer::AnswerBody;
 use crate::error::Error;
 use crate::method::{Access, Method};
 use crate::outbox::Unsent;
+use crate::traffic::OpenCall;
 use crate::wire::{parse_timeout, Message, Wire};
 use crate::worker::{Client, Worker};
 
@@ -43,10 +45,24 @@ pub(crate) struct Call {
     started: Instant,
     pub(crate) is_write: bool,
     status: Option<StatusCode>,
+    /// `None` for a later request on a stream, and once a stream has taken it.
+    open: Cell<Option<OpenCall>>,
 }
 
 impl Call {
     pub(crate) fn new(
+        worker: Rc<Worker>,
+        client: Client,
+        method: Method,
+        wire: Wire,
+        headers: &HeaderMap,
+    ) -> Self {
+        let call = Self::uncounted(worker, client, method, wire, headers);
+        call.open.set(Some(call.worker.shared.traffic.start_call(method)));
+        call
+    }
+
+    fn uncounted(
         worker: Rc<Worker>,
         client: Client,
         method: Method,
@@ -59,7 +75,7 @@ impl Call {
         let timeout = own_timeout.unwrap_or(worker.shared.options.request_timeout);
         let has_leader = if wire == Wire::Grpc { "hasleader" } else { "grpc-metadata-hasleader" };
         Self {
-            caller: if worker.is_secure() { Caller::with_token(token(headers)) } else { Caller::trusted() },
+            caller: caller_of(&worker, &client, headers),
             worker,
             client,
             method,
@@ -71,16 +87,27 @@ impl Call {
             started,
             is_write: false,
             status: None,
+            open: Cell::new(None),
         }
     }
 
     /// A later request on the stream that this call has opened. It is not admitted yet.
     pub(crate) fn follow_up(&self) -> Self {
-        let mut next =
-            Self::new(self.worker.clone(), self.client.clone(), self.method, self.wire, &HeaderMap::new());
+        let mut next = Self::uncounted(
+            self.worker.clone(),
+            self.client.clone(),
+            self.method,
+            self.wire,
+            &HeaderMap::new(),
+        );
         next.caller = self.caller.again();
         next.requires_leader = self.requires_leader;
         next
+    }
+
+    /// For an answer that outlives this call, and whose end is that of the call for its client.
+    pub(crate) fn take_open(&self) -> Option<OpenCall> {
+        self.open.take()
     }
 
     /// Without a deadline of the client, a scan goes on for as long as it makes progress.
@@ -182,6 +209,9 @@ impl Call {
             log::error!("{}: {text}", self.method.path());
         }
         let code = outcome.as_ref().map_or_else(|error| error.code, |_| Code::Ok);
+        if let Some(open) = self.open.get_mut() {
+            open.code = code;
+        }
         self.worker.shared.counters[self.method as usize].record(
             code as usize,
             self.is_write,
@@ -197,7 +227,7 @@ impl Drop for Call {
         let status = self.status.map(|status| status.as_u16());
         let is_wanted = (self.is_write && log.has_writes()) || self.method.access() == Access::Operator;
         log.record(status, is_wanted, !self.caller.is_anonymous(), || AuditEntry {
-            who: self.caller.principal().map(Principal::to_string),
+            who: self.caller.audit_name(),
             client: Some(self.client.address),
             method: "POST",
             route: self.method.path(),
@@ -205,6 +235,15 @@ impl Drop for Call {
             status,
         });
     }
+}
+
+/// Not identified yet.
+pub(crate) fn caller_of(worker: &Worker, client: &Client, headers: &HeaderMap) -> Caller {
+    if !worker.is_secure() {
+        return Caller::trusted();
+    }
+    let header = |name| headers.get(name).map(|value| value.as_bytes());
+    Caller::with_token(token(headers)).or_certificate(client.certificate.as_ref(), header)
 }
 
 /// gRPC clients send `token`. Those of the gateway send `Authorization`, mostly without a scheme.

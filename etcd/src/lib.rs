@@ -18,6 +18,7 @@ mod server;
 mod services;
 mod spare_connection;
 mod stream;
+mod traffic;
 mod wire;
 mod worker;
 

@@ -15,7 +15,9 @@ pub struct EtcdOptions {
     /// Threads; at least one.
     pub workers: usize,
     pub limits: Limits,
-    /// Further connections serve only `/health` and `/version`.
+    /// Whether `/metrics` needs no token.
+    pub metrics_public: bool,
+    /// Further connections serve only probes and metrics.
     pub connections_max: usize,
     /// Of watches, keepalives and elections. Each can have many watches or leases.
     pub streams_max: usize,

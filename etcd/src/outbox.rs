@@ -5,7 +5,7 @@
 
 use std::cell::Cell;
 use std::rc::Rc;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,9 +13,11 @@ use bytes::Buf;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::sleep;
 
+use crate::traffic::Traffic;
+
 /// One connection gets one of this many unsent bytes of the node.
 const CONNECTION_SHARE: usize = 8;
-/// Unsent answers to keepalives that a connection may have even if the node has no room.
+/// Unsent answers to keepalives and scrapes that a connection may have even if the node has no room.
 const RESERVED_BYTES: usize = 16 * 1024;
 /// A client that reads less of a message in a whole period counts as stalled.
 const PROGRESS_BYTES_MIN: usize = 64 * 1024;
@@ -24,7 +26,7 @@ const ROOM_POLL: Duration = Duration::from_millis(20);
 
 #[derive(Default)]
 pub(crate) struct Outbox {
-    node_bytes: Arc<AtomicUsize>,
+    traffic: Arc<Traffic>,
     node_bytes_max: usize,
     bytes: Cell<usize>,
     /// 0 and 1 in turn.
@@ -44,13 +46,14 @@ pub(crate) struct Unsent {
 }
 
 impl Outbox {
-    pub(crate) fn new(node_bytes: Arc<AtomicUsize>, node_bytes_max: usize) -> Self {
-        Self { node_bytes, node_bytes_max, ..Self::default() }
+    pub(crate) fn new(traffic: Arc<Traffic>, node_bytes_max: usize) -> Self {
+        let (bytes, period, messages) = Default::default();
+        Self { traffic, node_bytes_max, bytes, period, messages }
     }
 
     pub(crate) fn has_room(&self) -> bool {
         self.bytes.get() < self.node_bytes_max / CONNECTION_SHARE
-            && self.node_bytes.load(Relaxed) < self.node_bytes_max
+            && self.traffic.unsent_bytes.load(Relaxed) < self.node_bytes_max
     }
 
     /// Ends because clients either read or are disconnected.
@@ -60,9 +63,13 @@ impl Outbox {
         }
     }
 
-    /// Like [`Outbox::wait_for_room`], but a client that reads its answers does not wait for others that do not.
+    /// Like [`Outbox::has_room`], but a client that reads its answers does not depend on others that do not.
+    pub(crate) fn has_own_room(&self) -> bool {
+        self.has_room() || self.bytes.get() < RESERVED_BYTES
+    }
+
     pub(crate) async fn wait_for_own_room(&self) {
-        while !self.has_room() && self.bytes.get() >= RESERVED_BYTES {
+        while !self.has_own_room() {
             sleep(ROOM_POLL).await;
         }
     }
@@ -70,7 +77,7 @@ impl Outbox {
     pub(crate) fn add(self: &Rc<Self>, bytes: Vec<u8>, reservation: Option<OwnedSemaphorePermit>) -> Unsent {
         if reservation.is_none() {
             self.bytes.update(|unsent| unsent + bytes.len());
-            self.node_bytes.fetch_add(bytes.len(), Relaxed);
+            self.traffic.unsent_bytes.fetch_add(bytes.len(), Relaxed);
         }
         Unsent { outbox: self.clone(), bytes, sent: 0, period: self.enter_period(), reservation }
     }
@@ -88,6 +95,12 @@ impl Outbox {
 
     fn leave_period(&self, period: usize) {
         self.messages[period].update(|count| count - 1);
+    }
+}
+
+impl Unsent {
+    pub(crate) fn count_as_grpc(&self) {
+        self.outbox.traffic.grpc_sent_bytes.fetch_add(self.bytes.len() as u64, Relaxed);
     }
 }
 
@@ -114,7 +127,7 @@ impl Drop for Unsent {
         self.outbox.leave_period(self.period);
         if self.reservation.is_none() {
             self.outbox.bytes.update(|unsent| unsent - self.bytes.len());
-            self.outbox.node_bytes.fetch_sub(self.bytes.len(), Relaxed);
+            self.outbox.traffic.unsent_bytes.fetch_sub(self.bytes.len(), Relaxed);
         }
     }
 }
@@ -140,8 +153,8 @@ mod tests {
 
     #[test]
     fn one_connection_leaves_room_to_others() {
-        let node_bytes = Arc::new(AtomicUsize::new(0));
-        let [one, other] = [(); 2].map(|()| Rc::new(Outbox::new(node_bytes.clone(), 800)));
+        let traffic = Arc::new(Traffic::default());
+        let [one, other] = [(); 2].map(|()| Rc::new(Outbox::new(traffic.clone(), 800)));
         let share = one.add(vec![0; 100], None);
         assert!(!one.has_room() && other.has_room());
         let rest = one.add(vec![0; 700], None);

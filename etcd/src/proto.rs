@@ -21,3 +21,8 @@ pub mod v3lockpb {
     include!(concat!(env!("OUT_DIR"), "/v3lockpb.rs"));
     include!(concat!(env!("OUT_DIR"), "/v3lockpb.serde.rs"));
 }
+
+pub mod health {
+    include!(concat!(env!("OUT_DIR"), "/grpc.health.v1.rs"));
+    include!(concat!(env!("OUT_DIR"), "/grpc.health.v1.serde.rs"));
+}

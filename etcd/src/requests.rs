@@ -1,45 +1,132 @@
 //! The requests that a client sends on a stream.
 
-use bytes::{Buf, Bytes};
+use std::rc::Rc;
+use std::time::Instant;
+
+use bytes::{Buf, Bytes, BytesMut};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
+use tokio::time::timeout_at;
+use vaultdb_edge::Permit;
 use vaultdb_kv::limits::KEY_BYTES_MAX;
 
+use crate::call::Call;
 use crate::error::Error;
+use crate::method::Method;
 use crate::wire::{Message, Wire};
+use crate::worker::Worker;
 
-/// Enough for two of the longest keys in Base64.
-const REQUEST_BYTES_MAX: usize = 3 * KEY_BYTES_MAX;
+/// Enough for two of the longest keys in Base64. Every stream may hold this much.
+const SMALL_BYTES_MAX: usize = 3 * KEY_BYTES_MAX;
+/// Of a request for a watch, whose range may have bounds of any length: the 2 MiB that etcd reads, in Base64.
+const LARGE_BYTES_MAX: usize = 3 << 20;
+/// Each one parses the JSON from its start. A request has two objects, and Base64 has no braces.
+const LARGE_JSON_ATTEMPTS_MAX: usize = 8;
 
 pub(crate) struct Requests {
+    worker: Rc<Worker>,
     wire: Wire,
+    bytes_max: usize,
     body: Incoming,
-    received: Bytes,
+    received: BytesMut,
+    /// Whether `received` may begin with a whole request.
+    may_be_complete: bool,
+    large: Option<Box<LargeRequest>>,
     pub(crate) have_ended: bool,
 }
 
+/// While it arrives, it counts like the slow body of any other request.
+struct LargeRequest {
+    permit: Permit,
+    deadline: Instant,
+    json_attempts: usize,
+}
+
 impl Requests {
-    pub(crate) fn new(wire: Wire, body: Incoming) -> Self {
-        Self { wire, body, received: Bytes::new(), have_ended: false }
+    pub(crate) fn new(call: &Call, body: Incoming) -> Self {
+        Self {
+            worker: call.worker.clone(),
+            wire: call.wire,
+            bytes_max: if call.method == Method::Watch { LARGE_BYTES_MAX } else { SMALL_BYTES_MAX },
+            body,
+            received: BytesMut::new(),
+            may_be_complete: false,
+            large: None,
+            have_ended: false,
+        }
     }
 
     /// `None` once the client has closed its sending side. Dropping the future loses nothing.
     pub(crate) async fn next<T: Message>(&mut self) -> Result<Option<T>, Error> {
         loop {
-            if let Some((request, bytes)) = self.wire.decode_first(&self.received)? {
-                self.received.advance(bytes);
+            if let Some(request) = self.take_first()? {
                 return Ok(Some(request));
             }
-            if self.received.len() > REQUEST_BYTES_MAX {
+            if self.received.len() > self.bytes_max {
                 return Err(Error::TOO_LARGE);
             }
-            let Some(frame) = self.body.frame().await else {
+            if self.received.len() > SMALL_BYTES_MAX && self.large.is_none() {
+                self.large = Some(self.admit_large()?.into());
+            }
+            let frame = match &self.large {
+                None => self.body.frame().await,
+                Some(large) => {
+                    let frame = Box::pin(timeout_at(large.deadline.into(), self.body.frame()));
+                    frame.await.map_err(|_| Error::TIMED_OUT)?
+                }
+            };
+            let Some(frame) = frame else {
                 self.have_ended = true;
                 return if self.received.trim_ascii().is_empty() { Ok(None) } else { Err(Error::TRUNCATED) };
             };
             if let Ok(piece) = frame.map_err(Error::invalid)?.into_data() {
-                self.received = [&self.received[..], &piece].concat().into();
+                self.append(&piece)?;
             }
         }
+    }
+
+    fn take_first<T: Message>(&mut self) -> Result<Option<T>, Error> {
+        if !self.may_be_complete {
+            return Ok(None);
+        }
+        let Some((request, bytes)) = self.wire.decode_first(&self.received)? else {
+            self.may_be_complete = false;
+            return Ok(None);
+        };
+        self.received.advance(bytes);
+        if self.large.take().is_some() || self.received.is_empty() {
+            // Frees the buffer.
+            self.received = self.received[..].into();
+        }
+        Ok(Some(request))
+    }
+
+    fn admit_large(&self) -> Result<LargeRequest, Error> {
+        let shared = &self.worker.shared;
+        let permit = shared.edge.admission.admit()?;
+        permit.start_waiting()?;
+        permit.reserve_body(self.received.len())?;
+        Ok(LargeRequest {
+            permit,
+            deadline: Instant::now() + shared.options.request_timeout,
+            json_attempts: 0,
+        })
+    }
+
+    fn append(&mut self, piece: &Bytes) -> Result<(), Error> {
+        self.worker.shared.traffic.count_received(self.wire, piece.len());
+        self.may_be_complete = true;
+        if let Some(large) = &mut self.large {
+            large.permit.reserve_body(piece.len())?;
+            if self.wire == Wire::Json {
+                self.may_be_complete = piece.contains(&b'}');
+                large.json_attempts += usize::from(self.may_be_complete);
+            }
+            if large.json_attempts > LARGE_JSON_ATTEMPTS_MAX {
+                return Err(Error::TOO_LARGE);
+            }
+        }
+        self.received.extend_from_slice(piece);
+        Ok(())
     }
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures::stream::{unfold, Stream, StreamExt};
 use tokio::time::sleep;
+use tonic::Code;
 use vaultdb_actors::{leader_lost, LagCheck, WorkerHandle, LEADERLESS_BRIEFLY, LEADERLESS_MAX};
 
 use crate::answer::AnswerBody;
@@ -24,14 +25,20 @@ pub(crate) fn answer(
     let places =
         if call.method == Method::LeaseKeepAlive { &shared.keepalive_streams } else { &shared.streams };
     let place = places.clone().try_acquire_owned().map_err(|_| Error::TOO_MANY_REQUESTS)?;
-    let messages = unfold((messages.boxed_local(), Box::pin(ended(call)), place), |mut state| async move {
-        let (messages, ended, _) = &mut state;
+    let state = (messages.boxed_local(), Box::pin(ended(call)), call.take_open(), place);
+    let messages = unfold(state, |mut state| async move {
+        let (messages, ended, open, _) = &mut state;
         let message = tokio::select! {
             biased;
-            error = ended => Err(error),
-            message = messages.next() => message?,
+            error = ended => Some(Err(error)),
+            message = messages.next() => message,
         };
-        Some((message, state))
+        match (open, &message) {
+            (Some(open), Some(Err(error))) => open.code = error.code,
+            (Some(open), None) => open.code = Code::Ok,
+            _ => {}
+        }
+        Some((message?, state))
     });
     Ok(AnswerBody::Stream(call.wire, call.client.outbox.clone(), messages.boxed_local()))
 }

@@ -3,7 +3,6 @@
 use std::cell::OnceCell;
 use std::net::SocketAddr;
 use std::rc::Rc;
-use std::sync::atomic::AtomicUsize;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -11,18 +10,21 @@ use rustls::ServerConfig;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{sleep, timeout_at};
 use vaultdb_actors::{ConnectionLimit, WorkerHandle};
-use vaultdb_edge::{Edge, MethodCounters, StopSignal};
+use vaultdb_edge::{Edge, MethodCounters, ShownCertificate, StopSignal};
 use vaultdb_kv::{NodeId, Revision};
 
 use crate::error::Error;
 use crate::options::EtcdOptions;
 use crate::outbox::Outbox;
 use crate::proto::etcdserverpb::ResponseHeader;
+use crate::traffic::Traffic;
 
 /// Time between two looks for the cluster of a node that starts.
 const START_POLL: Duration = Duration::from_millis(100);
 /// Sign-ins in flight on one connection. Anyone can send them, so a limit for the node would let anyone keep others out.
 const SIGN_INS_MAX: usize = 16;
+/// Checks and watches of the gRPC health service on one connection. Anyone can send them, too.
+const HEALTH_CALLS_MAX: usize = 16;
 
 /// Shared by all workers.
 pub(crate) struct Shared {
@@ -36,7 +38,7 @@ pub(crate) struct Shared {
     pub(crate) spare_tls: Option<Arc<ServerConfig>>,
     pub(crate) streams: Arc<Semaphore>,
     pub(crate) keepalive_streams: Arc<Semaphore>,
-    pub(crate) unsent_bytes: Arc<AtomicUsize>,
+    pub(crate) traffic: Arc<Traffic>,
     /// Takes no new requests.
     pub(crate) stop: StopSignal,
     /// Drops those in flight.
@@ -56,12 +58,24 @@ pub(crate) struct Client {
     pub(crate) address: SocketAddr,
     /// Each request and each unsent message has a reference.
     pub(crate) outbox: Rc<Outbox>,
+    pub(crate) certificate: Option<Rc<ShownCertificate>>,
+    health_calls: Arc<Semaphore>,
     sign_ins: Arc<Semaphore>,
 }
 
 impl Client {
     pub(crate) fn new(address: SocketAddr, outbox: Outbox) -> Self {
-        Self { address, outbox: outbox.into(), sign_ins: Semaphore::new(SIGN_INS_MAX).into() }
+        Self {
+            address,
+            outbox: outbox.into(),
+            certificate: None,
+            health_calls: Semaphore::new(HEALTH_CALLS_MAX).into(),
+            sign_ins: Semaphore::new(SIGN_INS_MAX).into(),
+        }
+    }
+
+    pub(crate) fn admit_health_call(&self) -> Result<OwnedSemaphorePermit, Error> {
+        self.health_calls.clone().try_acquire_owned().map_err(|_| Error::TOO_MANY_REQUESTS)
     }
 
     pub(crate) fn admit_sign_in(&self) -> Result<OwnedSemaphorePermit, Error> {

@@ -100,6 +100,13 @@ impl DiskBudget {
         Some(DiskUsage { free_bytes: self.free_bytes.load(Ordering::Relaxed), total_bytes, read_only })
     }
 
+    /// By the last measurement, the bytes that may still be used before writes are refused.
+    pub fn room_bytes(&self) -> Option<u64> {
+        let DiskUsage { free_bytes, read_only, .. } = self.usage()?;
+        let room = free_bytes.saturating_sub(self.read_only_below.load(Ordering::Relaxed));
+        Some(if read_only { 0 } else { room })
+    }
+
     /// `free_bytes`, or 0 during the fault [`DiskFull`](crate::FaultKind::DiskFull).
     pub fn effective_free_bytes(&self, free_bytes: u64) -> u64 {
         match self.faults.disk_is_full() {

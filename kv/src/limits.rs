@@ -1,7 +1,9 @@
 //! Limits of requests.
 
+/// Earlier releases cannot decode a longer key, and a key must fit into a URL and into 14 bits of a backup (ADR 32).
 pub const KEY_BYTES_MAX: usize = 4 * 1024;
-pub const VALUE_BYTES_MAX_DEFAULT: usize = 1024 * 1024;
+/// The size of a whole request in etcd, so that every value of an etcd with its defaults fits.
+pub const VALUE_BYTES_MAX_DEFAULT: usize = 1536 * 1024;
 /// No node may be configured to accept larger values. They are sent whole between nodes, and delay what follows them.
 pub const VALUE_BYTES_MAX_MAX: usize = 16 * 1024 * 1024;
 pub const BATCH_PAIRS_MAX: usize = 128;

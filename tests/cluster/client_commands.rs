@@ -48,7 +48,11 @@ fn keys_and_values_keep_every_byte() {
             json!({ "key": "k", "value": value, "revision": revision })
         );
     }
-    fails(client(&cluster, &["put", "k", "-"]).stdin(input(vec![0; (1 << 20) + 1])), 1, &["value_too_large"]);
+    fails(
+        client(&cluster, &["put", "k", "-"]).stdin(input(vec![0; (1536 << 10) + 1])),
+        1,
+        &["value_too_large"],
+    );
     fails(&mut client(&cluster, &["del", "k", "--if-revision", "1"]), 1, &["not applied"]);
     fails(client(&cluster, &["ls"]).stdout(File::create("/dev/full").unwrap()), 1, &["cannot write"]);
     for existed in [true, false] {

@@ -9,7 +9,7 @@ use crate::support::contract::{check_headers, check_problem, run, Refused};
 use crate::support::{Cluster, Request};
 
 const KEY_BYTES_MAX: usize = 4 * 1024;
-const VALUE_BYTES_MAX: usize = 1024 * 1024;
+const VALUE_BYTES_MAX: usize = 1536 * 1024;
 const BATCH_PAIRS_MAX: usize = 128;
 const BATCH_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Allowed delay of a response after its timeout, on a busy machine.
@@ -268,7 +268,7 @@ fn limits(cluster: &mut Cluster) {
         ("the longest key, escaped", Request::put(format!("/v1/kv/{}", "%00".repeat(KEY_BYTES_MAX)), "v")),
         ("the largest value", Request::put("/v1/kv/large", value.clone())),
         ("the most pairs", Request::post("/key", pairs(BATCH_PAIRS_MAX, "v"))),
-        ("the most bytes", Request::post("/key", pairs(4, &value[..VALUE_BYTES_MAX - 3]))),
+        ("the most bytes", Request::post("/key", pairs(4, &value[..BATCH_BYTES_MAX / 4 - 3]))),
     ] {
         let answer = cluster.ask(i, &request);
         assert_eq!(answer.status, 200, "{what}: {}", answer.text());

@@ -40,7 +40,8 @@ fn export_piped_to_import_copies_every_byte() {
     let target = Cluster::start_plan(&Plan { beside: true, secure: true, ..Plan::nodes(1) });
     succeeds(client(&source, &["import", "-"]).stdin(input(rows("é"))));
     let all: Vec<u8> = (0..=255).collect();
-    let odd = [(".", all.clone()), ("..", vec![0; 1 << 20]), ("a//b", vec![]), ("%00%FF", all.repeat(4_096))];
+    let odd =
+        [(".", all.clone()), ("..", vec![0; 1536 << 10]), ("a//b", vec![]), ("%00%FF", all.repeat(4_096))];
     for (key, value) in &odd {
         assert_eq!(source.ask(0, &Request::put(format!("/v1/kv/{key}"), value.clone())).status, 200);
     }
@@ -109,7 +110,7 @@ fn an_import_resumes_only_with_the_same_keys_and_cluster() {
     fails(client(&cluster, &["import"]).arg(&file), 1, &[&last_line, "Nothing was imported"]);
     assert_eq!(stream(&cluster), "");
 
-    fs::write(&file, rows("a") + "last," + &"x".repeat((1 << 20) + 1)).unwrap();
+    fs::write(&file, rows("a") + "last," + &"x".repeat((1536 << 10) + 1)).unwrap();
     fails(client(&cluster, &["import"]).arg(&file), 1, &[&last_line, "value_too_large"]);
     let saved = fs::read(&checkpoint).unwrap();
     for (target, value, flags, first_value) in [

@@ -21,6 +21,7 @@ use super::frame_codec::FrameCodec;
 use super::hello::{self, Greeting, Hello, HelloAnswer};
 use super::message::{self, Reader, Request, Response, Writer};
 use super::peer_table::PeerTable;
+use super::peer_traffic::PeerTraffic;
 use super::tcp::{Connection, Dial};
 use super::tls::link::{member_name, Link, Peer};
 
@@ -62,7 +63,13 @@ struct Call {
     /// When an injected delay allows it to be sent; `None` is at once.
     due: Option<StdInstant>,
     request: Request,
+    caller: Caller,
+}
+
+struct Caller {
     answer: oneshot::Sender<Result<Response, CallError>>,
+    /// When it was queued, if the request is a heartbeat. Its round trip also counts if the caller has given up.
+    heartbeat_at: Option<StdInstant>,
 }
 
 /// A handle to the task that owns the connection; the task ends with the last handle.
@@ -91,7 +98,8 @@ impl PeerConnection {
     pub fn open(runtime: &Handle, dialler: Arc<dyn Dial>, route: Route) -> PeerConnection {
         let (calls, queue) = mpsc::channel(QUEUE_MAX);
         let (to, faults) = (route.hello.to, route.faults.clone());
-        let task = ConnectionTask { dialler, route, queue, delayed: None, out: Vec::new() };
+        let traffic = route.peers.traffic(to);
+        let task = ConnectionTask { dialler, route, traffic, queue, delayed: None, out: Vec::new() };
         runtime.spawn(task.run());
         PeerConnection { calls, to, faults }
     }
@@ -103,7 +111,8 @@ impl PeerConnection {
     ) -> impl Future<Output = Result<Response, CallError>> + Send + 'static {
         let (answer, answered) = oneshot::channel();
         let due = self.faults.due(self.to);
-        let queued = self.calls.try_send(Call { due, request, answer });
+        let heartbeat_at = matches!(request, Request::Heartbeat(_)).then(StdInstant::now);
+        let queued = self.calls.try_send(Call { due, request, caller: Caller { answer, heartbeat_at } });
         async move {
             if queued.is_err() {
                 return Err(CallError::NotSent("the queue to the peer is full".into()));
@@ -128,11 +137,12 @@ pub async fn greet(
 }
 
 /// The answers that are awaited, by request id.
-type Waiting = HashMap<u64, oneshot::Sender<Result<Response, CallError>>>;
+type Waiting = HashMap<u64, Caller>;
 
 struct ConnectionTask {
     dialler: Arc<dyn Dial>,
     route: Route,
+    traffic: Arc<PeerTraffic>,
     queue: mpsc::Receiver<Call>,
     /// Taken from the queue, and not due yet.
     delayed: Option<Call>,
@@ -208,8 +218,9 @@ impl ConnectionTask {
         log::warn!("cannot connect to node {}: {error}", self.route.hello.to);
         let mut next = Some(first);
         while let Some(call) = next {
+            self.traffic.count_failures(1);
             // A caller that has given up needs no answer. This holds for every such send below.
-            drop(call.answer.send(Err(CallError::NotSent(error.to_owned()))));
+            drop(call.caller.answer.send(Err(CallError::NotSent(error.to_owned()))));
             next = self.delayed.take().or_else(|| self.queue.try_recv().ok());
         }
     }
@@ -248,14 +259,17 @@ impl ConnectionTask {
                     Err(e) => break e.to_string(),
                 },
                 () = tokio::time::sleep_until(silent_at), if !waiting.is_empty() => {
-                    waiting.retain(|_, answer| !answer.is_closed());
+                    let unanswered = waiting.len();
+                    waiting.retain(|_, caller| !caller.answer.is_closed());
+                    self.traffic.count_failures(unanswered - waiting.len());
                     if !waiting.is_empty() {
                         break format!("silent for {:?}", self.route.silence_max);
                     }
                 }
             }
         };
-        for (_, answer) in waiting {
+        self.traffic.count_failures(waiting.len());
+        for Caller { answer, .. } in waiting.into_values() {
             drop(answer.send(Err(CallError::Lost(reason.clone()))));
         }
     }
@@ -269,8 +283,12 @@ impl ConnectionTask {
         })?;
         self.route.faults.check(self.route.hello.to)?;
         self.route.peers.record_contact(self.route.hello.to);
+        self.traffic.count_received(frame.len());
         let (id, response) = message::parse::<Response>(frame)?;
-        if let Some(answer) = waiting.remove(&id) {
+        if let Some(Caller { answer, heartbeat_at }) = waiting.remove(&id) {
+            if let Some(at) = heartbeat_at {
+                self.traffic.record_round_trip(at.elapsed());
+            }
             drop(answer.send(Ok(response)));
         }
         Ok(())
@@ -285,8 +303,8 @@ impl ConnectionTask {
         writer: &mut Writer,
     ) -> io::Result<()> {
         let mut next = Some(call);
-        while let Some(Call { request, answer, .. }) = next {
-            waiting.insert(*next_id, answer);
+        while let Some(Call { request, caller, .. }) = next {
+            waiting.insert(*next_id, caller);
             message::push_frame(&mut self.out, *next_id, &request)?;
             *next_id += 1;
             next = self.queue.try_recv().ok();
@@ -295,6 +313,7 @@ impl ConnectionTask {
             }
             if next.is_none() || self.out.len() >= message::WRITE_BYTES {
                 self.route.faults.check(self.route.hello.to)?;
+                self.traffic.count_sent(self.out.len());
                 let limit = self.route.silence_max;
                 let written = timeout(limit, message::write_out(writer, &mut self.out)).await;
                 let stuck = || io::Error::new(io::ErrorKind::TimedOut, format!("read nothing for {limit:?}"));

@@ -8,6 +8,7 @@ pub(crate) mod frame_codec;
 pub(crate) mod hello;
 pub(crate) mod message;
 pub(crate) mod peer_table;
+pub(crate) mod peer_traffic;
 pub(crate) mod places;
 pub(crate) mod server;
 pub(crate) mod tcp;

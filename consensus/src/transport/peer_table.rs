@@ -4,12 +4,14 @@
 //! replicated or survives a restart.
 
 use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::RwLock;
 use vaultdb_kv::{NodeId, Versions};
 
-use crate::api::Claim;
+use super::peer_traffic::PeerTraffic;
+use crate::api::{Claim, PeerTotals};
 
 const PEERS_MAX: usize = 64;
 /// Nodes whose last contact is remembered. Anyone can claim an id that no node has.
@@ -30,6 +32,8 @@ pub struct PeerTable {
     other_version: RwLock<Option<(NodeId, u32)>>,
     /// The last entries that each peer made durable for this node as the leader.
     appends: RwLock<HashMap<NodeId, AppendTime>>,
+    /// Of members, and of other nodes until the membership changes after their last connection.
+    traffic: RwLock<HashMap<NodeId, Arc<PeerTraffic>>>,
     /// The last address at which a node of another cluster answered, and the id of that cluster.
     other_cluster: RwLock<Option<(String, String)>>,
 }
@@ -81,6 +85,19 @@ impl PeerTable {
         self.appends.read().get(&peer).copied()
     }
 
+    /// Beyond [`CONTACTS_MAX`] nodes, the counters belong to the caller alone.
+    pub fn traffic(&self, peer: NodeId) -> Arc<PeerTraffic> {
+        let mut traffic = self.traffic.write();
+        if traffic.len() >= CONTACTS_MAX {
+            return traffic.get(&peer).cloned().unwrap_or_default();
+        }
+        traffic.entry(peer).or_default().clone()
+    }
+
+    pub fn totals(&self, peer: NodeId) -> Option<PeerTotals> {
+        self.traffic.read().get(&peer).map(|traffic| traffic.totals())
+    }
+
     pub fn had_any_contact(&self) -> bool {
         !self.contacts.read().is_empty()
     }
@@ -111,6 +128,8 @@ impl PeerTable {
         for (id, addr) in members {
             addresses.entry(id).or_default().member = Some(addr.to_owned());
         }
+        let is_member = |id: &NodeId| addresses.get(id).is_some_and(|known| known.member.is_some());
+        self.traffic.write().retain(|id, traffic| is_member(id) || Arc::strong_count(traffic) > 1);
     }
 
     /// Only with a membership that is applied: another one may be replaced, and come back later.

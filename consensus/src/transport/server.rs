@@ -18,6 +18,7 @@ use super::faults::PeerFaults;
 use super::frame_codec::FrameCodec;
 use super::hello::{self, FormAnswer, Greeting, HelloAnswer};
 use super::message::{self, Append, Reader, Request, Response, SnapshotChunk, Writer, SNAPSHOT_CHUNKS_MAX};
+use super::peer_traffic::PeerTraffic;
 use super::places::{Group, Place, Places};
 use super::tcp::{Accept, Connection};
 use super::tls::link::{is_other_secret, member_name, Link, NEW_NODE};
@@ -172,12 +173,12 @@ async fn serve_connection<S: PeerService>(
     reader.decoder_mut().identify(if is_member { Group::Member(hello.from) } else { Group::Stranger });
     let (answers, queue) = mpsc::channel(REQUESTS_MAX);
     let caller = Caller { node: hello.from, connection: number };
-    let faults = connections.faults.clone();
+    let (faults, traffic) = (connections.faults.clone(), connections.peers.traffic(caller.node));
     let session =
         Session { service, connections, caller, answers, permits: Arc::new(Semaphore::new(REQUESTS_MAX)) };
     tokio::select! {
-        read = session.read_requests(&mut reader) => read,
-        written = write_answers(queue, caller.node, &faults, &mut writer) => written,
+        read = session.read_requests(&mut reader, &traffic) => read,
+        written = write_answers(queue, caller.node, &faults, &traffic, &mut writer) => written,
     }
 }
 
@@ -192,6 +193,7 @@ async fn write_answers(
     mut queue: mpsc::Receiver<Answer>,
     to: NodeId,
     faults: &PeerFaults,
+    traffic: &PeerTraffic,
     writer: &mut Writer,
 ) -> io::Result<()> {
     let mut out = Vec::new();
@@ -212,6 +214,7 @@ async fn write_answers(
             }
         }
         faults.check(to)?;
+        traffic.count_sent(out.len());
         message::write_out(writer, &mut out).await?;
     }
 }
@@ -228,10 +231,12 @@ struct Session<S: PeerService> {
 type Chunk = (u64, SnapshotChunk, OwnedSemaphorePermit);
 
 impl<S: PeerService> Session<S> {
-    async fn read_requests(&self, reader: &mut Reader) -> io::Result<()> {
+    async fn read_requests(&self, reader: &mut Reader, traffic: &PeerTraffic) -> io::Result<()> {
         let mut chunks = None;
         while let Some(frame) = reader.next().await {
-            let (id, request) = message::parse::<Request>(frame?)?;
+            let frame = frame?;
+            traffic.count_received(frame.len());
+            let (id, request) = message::parse::<Request>(frame)?;
             if request.voter().is_some_and(|voter| voter != self.caller.node) {
                 return Err(io::Error::other(format!(
                     "node {} sent the vote of another node",

@@ -37,8 +37,7 @@ type Renewal = LocalBoxFuture<'static, Result<Vec<u8>, Error>>;
 
 pub(crate) async fn open(body: Incoming, call: &Call) -> Result<AnswerBody, Error> {
     let next = async |mut requests: Requests| Ok(requests.next().await?.map(|request| (request, requests)));
-    let batches =
-        try_unfold(Requests::new(call.wire, body), next).ready_chunks(BATCH_MAX).boxed_local().fuse();
+    let batches = try_unfold(Requests::new(call, body), next).ready_chunks(BATCH_MAX).boxed_local().fuse();
     let session = Session { opener: call.follow_up(), batches, late: FuturesUnordered::new() };
     let answers = unfold(session, async |mut session| Some((session.next().await.transpose()?, session)));
     let mut answers = Box::pin(answers.peekable());

@@ -18,8 +18,8 @@ use crate::proto::etcdserverpb::{
 use crate::services::kv::request::positive;
 use crate::stream;
 
-/// Clients choose features by it. Kubernetes requests progress from 3.5.13 on, and 3.6 would promise downgrades.
-pub(super) const SERVER_VERSION: &str = "3.5.21";
+/// Clients choose features by it. kubeadm wants 3.5.24 or later, and 3.6 would promise downgrades (ADR 32).
+pub(super) const SERVER_VERSION: &str = "3.5.30";
 pub(super) const CLUSTER_VERSION: &str = "3.5.0";
 /// Far below the 4 MiB that gRPC clients accept by default.
 const SNAPSHOT_MESSAGE_BYTES: usize = 64 * 1024;
@@ -110,6 +110,9 @@ fn aborted(error: std::io::Error) -> Error {
 
 pub(super) fn alarms(status: &NodeStatus) -> impl Iterator<Item = AlarmType> {
     let is_full = status.disk.as_ref().is_some_and(|disk| disk.read_only);
-    let is_corrupt = status.integrity.as_ref().is_some_and(|integrity| integrity.corruption.is_some());
-    is_full.then_some(AlarmType::Nospace).into_iter().chain(is_corrupt.then_some(AlarmType::Corrupt))
+    is_full.then_some(AlarmType::Nospace).into_iter().chain(is_corrupt(status).then_some(AlarmType::Corrupt))
+}
+
+pub(super) fn is_corrupt(status: &NodeStatus) -> bool {
+    status.integrity.as_ref().is_some_and(|integrity| integrity.corruption.is_some())
 }

@@ -10,10 +10,11 @@ use hyper::Response;
 use prost::Message;
 use serde_json::{json, Value};
 use tonic::body::Body;
+use tonic::{Code, Status, Streaming};
 use vaultdb_actors::replica::Replica;
 use vaultdb_etcd::proto::etcdserverpb::response_op::Response::ResponseRange;
 use vaultdb_etcd::proto::etcdserverpb::{
-    RangeRequest, RangeResponse, TxnRequest, TxnResponse, WatchResponse,
+    RangeRequest, RangeResponse, RangeStreamResponse, TxnRequest, TxnResponse, WatchResponse,
 };
 use vaultdb_kv::{Command, Key};
 use vaultdb_storage::Cleanup;
@@ -69,6 +70,75 @@ async fn unstreamed(client: &Client, request: &Value) -> RangeResponse {
     RangeResponse { header: answer.header, ..range }
 }
 
+async fn range_stream(client: &Client, request: &Value) -> Result<Streaming<RangeStreamResponse>, Status> {
+    let request: RangeRequest = serde_json::from_value(request.clone()).unwrap();
+    client.stream("KV/RangeStream", vec![request]).await
+}
+
+/// Also checks that all chunks but the last one have only keys, and that a large one has only one key.
+async fn merged(mut chunks: Streaming<RangeStreamResponse>) -> RangeResponse {
+    let mut whole = RangeResponse::default();
+    while let Some(chunk) = chunks.message().await.unwrap() {
+        let chunk = chunk.range_response.unwrap();
+        assert_eq!((whole.header, whole.more, whole.count), (None, false, 0));
+        assert!(chunk.encoded_len() <= 64 << 10 || chunk.kvs.len() == 1);
+        whole.merge(&chunk.encode_to_vec()[..]).unwrap();
+    }
+    whole
+}
+
+#[test]
+fn the_chunks_of_a_range_stream_merge_into_the_range() {
+    let plans: [fn(&mut Plan); 2] = [little_memory, |_| ()];
+    for plan in plans {
+        run(plan, async |server| {
+            let earlier = fill(server, 0..120, 2_000);
+            fill(server, 100..101, 1536 << 10);
+            let client = Client::connect(server).await;
+            let ranges = [
+                json!({}),
+                json!({ "limit": 2 }),
+                json!({ "limit": 119, "sort_order": "ASCEND" }),
+                json!({ "limit": 120, "serializable": true }),
+                json!({ "keys_only": true }),
+                json!({ "count_only": true }),
+                json!({ "revision": earlier }),
+            ];
+            server.set(&["b"], 1536 << 10);
+            let others = [json!({ "key": B }), json!({ "key": A }), json!({ "key": END, "range_end": A })];
+            for request in ranges.map(all_keys_and).into_iter().chain(others) {
+                let range: RangeRequest = serde_json::from_value(request.clone()).unwrap();
+                let whole = client.stream::<_, RangeResponse>("KV/Range", vec![range]).await;
+                let whole = whole.unwrap().message().await.unwrap().unwrap();
+                assert!(merged(range_stream(&client, &request).await.unwrap()).await == whole, "{request}");
+            }
+        });
+    }
+}
+
+#[test]
+fn a_range_stream_keeps_its_revision_and_refuses_what_etcd_refuses() {
+    run(little_memory, async |server| {
+        let revision = fill(server, 0..128, 20_000);
+        let client = Client::connect(server).await;
+        let unread = range_stream(&client, &all_keys_and(json!({}))).await.unwrap();
+        fill(server, 120..140, 1);
+        let range = merged(unread).await;
+        assert_eq!((range.header.unwrap().revision, range.count, range.kvs.len()), (revision, 128, 128));
+        assert!(range.kvs.iter().all(|item| item.mod_revision == revision));
+        for (fields, code) in [
+            (json!({ "sort_order": "DESCEND" }), Code::Unimplemented),
+            (json!({ "sort_target": "VALUE", "sort_order": "ASCEND" }), Code::Unimplemented),
+            (json!({ "min_mod_revision": 1 }), Code::Unimplemented),
+            (json!({ "max_create_revision": 1 }), Code::Unimplemented),
+            (json!({ "revision": 99 }), Code::OutOfRange),
+        ] {
+            let request = all_keys_and(fields);
+            assert_eq!(range_stream(&client, &request).await.unwrap_err().code(), code, "{request}");
+        }
+    });
+}
+
 #[test]
 fn a_streamed_range_has_the_bytes_of_a_whole_one() {
     run(little_memory, async |server| {
@@ -111,7 +181,7 @@ fn only_the_order_of_the_keys_is_streamed() {
         assert!(client
             .error("KV/Range", &sorted)
             .await
-            .contains("more than 1056768 bytes: read them in pages"));
+            .contains("more than 1581056 bytes: read them in pages"));
     });
 }
 

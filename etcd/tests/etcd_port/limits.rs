@@ -31,7 +31,7 @@ fn sizes_are_limited() {
         async |server| {
             let client = Client::connect(server).await;
             for (bytes, error) in
-                [(1 << 20, None), ((1 << 20) + 1, Some(TOO_LARGE)), (5 << 20, Some(TOO_LARGE))]
+                [(1536 << 10, None), ((1536 << 10) + 1, Some(TOO_LARGE)), (5 << 20, Some(TOO_LARGE))]
             {
                 let put = PutRequest { key: "a".into(), value: vec![7; bytes].into(), ..Default::default() };
                 assert_eq!(
@@ -42,7 +42,7 @@ fn sizes_are_limited() {
             let range = RangeRequest { key: "a".into(), ..Default::default() };
             assert!(
                 client.unary::<RangeResponse>("KV/Range", range).await.unwrap().kvs[0].value
-                    == vec![7; 1 << 20]
+                    == vec![7; 1536 << 10]
             );
 
             // If these were decoded, the error would be about the empty operations.
@@ -56,7 +56,7 @@ fn sizes_are_limited() {
                 TOO_LARGE
             );
             let mut stream = client.watch().await.unwrap();
-            stream.send(json!({ "create_request": { "key": "YWFh".repeat(10_000) } }));
+            stream.send(json!({ "create_request": { "key": "YWFh".repeat(1_100_000) } }));
             assert_eq!(stream.error().await, TOO_LARGE);
         },
     );

@@ -8,9 +8,9 @@ use vaultdb_actors::{
     IntegrityStatus, MemoryBudget, NodeStatus, ReplicationStatus, ReplicationTotals, WatchStats,
     WorkerHandle, WriteTimes,
 };
+use vaultdb_edge::exposition::{Page, Seconds};
 use vaultdb_kv::{unix_ms, DiskUsage, Health, MemberRole};
 
-use crate::response::exposition::{Page, Seconds};
 use crate::response::reply::{Media, Reply};
 use crate::worker::{Shared, Worker};
 
@@ -47,7 +47,7 @@ pub(crate) async fn metrics(worker: &Worker) -> Reply {
 
 fn write_raft(page: &mut Page, cluster: &ClusterStatus) {
     let leadership = &cluster.leadership;
-    let has_leader = leadership.leader.is_some() && !cluster.leads_alone;
+    let has_leader = cluster.has_leader();
     let is_leader = has_leader && leadership.is_local;
     let (totals, agreement) = (&cluster.transfer_totals, &cluster.agreement);
     let voters = cluster.members.iter().filter(|member| member.role == MemberRole::Voter).count();

@@ -1,6 +1,5 @@
 //! What the server sends.
 
-pub(crate) mod exposition;
 pub(crate) mod list_json;
 pub(crate) mod reply;
 pub(crate) mod status_json;

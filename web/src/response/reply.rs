@@ -59,7 +59,7 @@ impl Media {
             Media::Problem => "application/problem+json",
             Media::Raw => "application/octet-stream",
             Media::Text => "text/plain; charset=utf-8",
-            Media::Metrics => "text/plain; version=0.0.4; charset=utf-8",
+            Media::Metrics => vaultdb_edge::exposition::MEDIA,
             Media::Html => "text/html; charset=utf-8",
         }
     }

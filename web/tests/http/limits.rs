@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::client::Chunks;
 use crate::server::{until, TestServer};
 
-const VALUE_BYTES_MAX: usize = 1024 * 1024;
+const VALUE_BYTES_MAX: usize = 1536 * 1024;
 
 /// The limit is inclusive, with and without `Content-Length`.
 #[test]
@@ -36,7 +36,7 @@ fn value_size() {
 #[test]
 fn announced_length_is_refused_at_once() {
     let server = TestServer::start();
-    for head in ["Content-Length: 99999999999\r\n", "Content-Length: 1048577\r\nExpect: 100-continue\r\n"] {
+    for head in ["Content-Length: 99999999999\r\n", "Content-Length: 1572865\r\nExpect: 100-continue\r\n"] {
         let mut conn = server.conn();
         conn.send("PUT", "/v1/kv/k", head, None);
         conn.read(false).problem(413, "value_too_large");

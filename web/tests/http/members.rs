@@ -93,6 +93,7 @@ pub fn cluster() -> ClusterStatus {
         lag_entries,
         last_contact_ms: lag_entries.map(|_| 12),
         stays_learner: false,
+        traffic: None,
     };
     let leader = Leader { id: 1, name: "node0".into(), addr: addr.clone() };
     ClusterStatus {

@@ -101,7 +101,7 @@ fn mistakes_are_named_and_nothing_is_applied() {
     }
     txn(&server, json!({"then": vec![json!({"delete": {"key": "a"}}); 129]})).problem(413, "batch_too_large");
     txn(&server, json!({"if": vec![json!({}); 9_000]})).problem(413, "batch_too_large");
-    txn(&server, json!({"then": [set("a", &"x".repeat((1 << 20) + 1))]})).problem(413, "value_too_large");
+    txn(&server, json!({"then": [set("a", &"x".repeat((1536 << 10) + 1))]})).problem(413, "value_too_large");
     server.post("/v1/txn?ack=leader", "{}").problem(400, "invalid_parameter");
     server.call("POST", "/v1/txn", "If-Match: *\r\n", Some(b"{}")).problem(400, "invalid_parameter");
     assert_eq!(server.fake.commands_sent(), 0);

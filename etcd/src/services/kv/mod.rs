@@ -2,6 +2,7 @@
 
 mod items;
 mod large_range;
+mod range_stream;
 pub(super) mod request;
 pub(super) mod response;
 mod txn_parts;
@@ -9,7 +10,7 @@ mod txn_parts;
 use vaultdb_actors::{
     clean_history, leases, transact, RangePages, Transacted, TxnOptions, SMALL_ANSWER_BYTES,
 };
-use vaultdb_kv::transaction::{Attach, OpAnswer, Operation, Txn, TxnAnswer};
+use vaultdb_kv::transaction::{Attach, Get, OpAnswer, Operation, Txn, TxnAnswer};
 use vaultdb_kv::{Command, Consistency, Need, ReadError, TxnError};
 
 pub(crate) use txn_parts::check_txn_parts;
@@ -21,18 +22,46 @@ use crate::proto::etcdserverpb::{
     CompactionRequest, CompactionResponse, DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest,
 };
 
+/// The outcome of the first attempt to read a range.
+enum Read {
+    Whole(Transacted),
+    /// Too large for that. The store is fresh enough by now.
+    InPages(Get),
+}
+
 pub(crate) async fn range(range: RangeRequest, call: &mut Call) -> Result<AnswerBody, Error> {
+    match read(range, call).await? {
+        Read::Whole(done) => Ok(reply_to_one(call, done).await),
+        Read::InPages(get) => Box::pin(large_range::answer(call, get)).await,
+    }
+}
+
+/// Only over gRPC.
+pub(crate) async fn range_stream(range: RangeRequest, call: &mut Call) -> Result<AnswerBody, Error> {
+    request::check_streamable(&range)?;
+    let Transacted { revision, mut answer, reservation } = match read(range, call).await? {
+        Read::Whole(done) => done,
+        Read::InPages(get) => return range_stream::answer(call, get).await,
+    };
+    let Some((_, OpAnswer::Found(found))) = answer.results.pop() else {
+        unreachable!("the answer to a read")
+    };
+    let header = call.worker.header(revision);
+    Ok(call.reply_with(reservation, move || range_stream::message(response::range(header, found))).await)
+}
+
+async fn read(range: RangeRequest, call: &mut Call) -> Result<Read, Error> {
     let is_serializable = range.serializable;
     let get = match request::range(range)? {
         Operation::Get(get) if RangePages::can_read(&get) => get,
-        other => return run_one(call, other, is_serializable).await,
+        other => return run(call, other.into(), is_serializable).await.map(Read::Whole),
     };
     let txn = Operation::Get(get.clone()).into();
     let options =
         TxnOptions { results_bytes_max: SMALL_ANSWER_BYTES, ..prepare(call, &txn, is_serializable).await? };
     match transact(&call.worker.node, txn, options, call.scan_deadline()).await {
-        Err(TxnError::Read(ReadError::TooLarge { .. })) => Box::pin(large_range::answer(call, get)).await,
-        small => Ok(reply_to_one(call, small?).await),
+        Err(TxnError::Read(ReadError::TooLarge { .. })) => Ok(Read::InPages(get)),
+        small => Ok(Read::Whole(small?)),
     }
 }
 

@@ -3,6 +3,7 @@
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
+use tonic::Code;
 use vaultdb_kv::limits::{KEY_BYTES_MAX, TXN_LIST_MAX};
 use vaultdb_kv::transaction::{Attach, Compare, Detail, Get, Operand, Operation, Relation, SortBy, Txn};
 use vaultdb_kv::{Key, KeyBounds, KeySet, LeaseId, Revision};
@@ -14,6 +15,11 @@ use crate::proto::etcdserverpb::request_op::Request;
 use crate::proto::etcdserverpb::{self, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest};
 
 pub(crate) fn key_set(key: Bytes, range_end: &[u8]) -> Result<KeySet, Error> {
+    if key.len() > KEY_BYTES_MAX && range_end.is_empty() {
+        // No such key exists, and no other key is in this range.
+        let bound = |last: u8| [&key[..KEY_BYTES_MAX], &[last]].concat();
+        return Ok(KeySet::Range(KeyBounds { lower: bound(0), upper: Some(bound(1)) }));
+    }
     if key.is_empty() || range_end.is_empty() {
         return Ok(KeySet::One(Key::new(key)?));
     }
@@ -53,6 +59,24 @@ pub(super) fn range(range: RangeRequest) -> Result<Operation, Error> {
         changed_in: revisions(range.min_mod_revision, range.max_mod_revision),
         created_in: revisions(range.min_create_revision, range.max_create_revision),
     }))
+}
+
+/// etcd has the same restrictions, and its clients fall back on `Range` after this code.
+pub(super) fn check_streamable(range: &RangeRequest) -> Result<(), Error> {
+    let refuse = |what| Err(Error::new(Code::Unimplemented, format!("RangeStream does not support {what}")));
+    let filters = [
+        range.min_mod_revision,
+        range.max_mod_revision,
+        range.min_create_revision,
+        range.max_create_revision,
+    ];
+    if range.sort_target() != SortTarget::Key || range.sort_order() == SortOrder::Descend {
+        refuse("custom sort orders")
+    } else if filters != [0; 4] {
+        refuse("revision filters")
+    } else {
+        Ok(())
+    }
 }
 
 pub(super) fn put(put: PutRequest) -> Result<Operation, Error> {

@@ -4,34 +4,36 @@ use std::fmt::{Display, Write};
 
 use vaultdb_kv::HistogramSnapshot;
 
+pub const MEDIA: &str = "text/plain; version=0.0.4; charset=utf-8";
+
 #[derive(Default)]
-pub(crate) struct Page {
-    pub(crate) text: String,
+pub struct Page {
+    pub text: String,
 }
 
 /// The series of one metric.
-pub(crate) struct Family<'p> {
+pub struct Family<'p> {
     text: &'p mut String,
     name: &'static str,
 }
 
 impl Page {
-    pub(crate) fn gauge(&mut self, name: &'static str, help: &str, value: impl Display) {
+    pub fn gauge(&mut self, name: &'static str, help: &str, value: impl Display) {
         self.family(name, "gauge", help).value(&[], value);
     }
 
-    pub(crate) fn counter(&mut self, name: &'static str, help: &str, value: impl Display) {
+    pub fn counter(&mut self, name: &'static str, help: &str, value: impl Display) {
         self.family(name, "counter", help).value(&[], value);
     }
 
-    pub(crate) fn family(&mut self, name: &'static str, kind: &str, help: &str) -> Family<'_> {
+    pub fn family(&mut self, name: &'static str, kind: &str, help: &str) -> Family<'_> {
         push(&mut self.text, format_args!("# HELP {name} {help}\n# TYPE {name} {kind}\n"));
         Family { text: &mut self.text, name }
     }
 }
 
 impl Family<'_> {
-    pub(crate) fn value(&mut self, labels: &[(&str, &str)], value: impl Display) {
+    pub fn value(&mut self, labels: &[(&str, &str)], value: impl Display) {
         self.series("", labels, value);
     }
 
@@ -45,7 +47,7 @@ impl Family<'_> {
         push(self.text, format_args!("{end} {value}\n"));
     }
 
-    pub(crate) fn histogram(&mut self, labels: &[(&str, &str)], times: &HistogramSnapshot) {
+    pub fn histogram(&mut self, labels: &[(&str, &str)], times: &HistogramSnapshot) {
         let mut cumulative = 0;
         let bounds = times.bounds_us.iter().map(|us| Seconds(*us).to_string()).chain(["+Inf".to_owned()]);
         for (bound, count) in bounds.zip(&times.counts) {
@@ -63,7 +65,7 @@ fn push(text: &mut String, piece: std::fmt::Arguments<'_>) {
 }
 
 /// Microseconds, displayed as seconds without rounding.
-pub(crate) struct Seconds(pub(crate) u64);
+pub struct Seconds(pub u64);
 
 impl Display for Seconds {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {

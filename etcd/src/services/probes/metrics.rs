@@ -1,0 +1,169 @@
+//! `GET /metrics`: the metrics that etcd's alerts and dashboards use, under etcd's names.
+//!
+//! Each value is chosen so that the alert which uses it keeps its meaning (ADR 32).
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use vaultdb_actors::process_stats::{LinuxStats, SystemStats};
+use vaultdb_actors::{ClusterStatus, NodeStatus, RaftState, Stage, WriteTimes};
+use vaultdb_edge::exposition::Page;
+
+use crate::method::{Method, METHODS};
+use crate::services::maintenance::SERVER_VERSION;
+use crate::traffic::CODES;
+use crate::worker::{Shared, Worker};
+
+/// As Go writes them.
+const CODE_NAMES: [&str; CODES] = [
+    "OK",
+    "Canceled",
+    "Unknown",
+    "InvalidArgument",
+    "DeadlineExceeded",
+    "NotFound",
+    "AlreadyExists",
+    "PermissionDenied",
+    "ResourceExhausted",
+    "FailedPrecondition",
+    "Aborted",
+    "OutOfRange",
+    "Unimplemented",
+    "Internal",
+    "Unavailable",
+    "DataLoss",
+    "Unauthenticated",
+];
+const UNARY: &str = "unary";
+
+pub(super) async fn page(worker: &Worker) -> String {
+    let status = worker.node.status().await;
+    let mut page = Page::default();
+    write_server(&mut page, &status);
+    if let Some(cluster) = &status.cluster {
+        write_raft(&mut page, cluster);
+        write_peers(&mut page, cluster);
+        write_store(&mut page, &status);
+    }
+    if let Some(times) = &status.write_times {
+        write_disk_times(&mut page, times);
+    }
+    write_calls(&mut page, &worker.shared);
+    if let Ok(process) = LinuxStats.process() {
+        page.gauge("process_resident_memory_bytes", "Memory of the process in RAM.", process.resident_bytes);
+        page.gauge("process_open_fds", "Open files and sockets of the process.", process.open_files);
+    }
+    page.text
+}
+
+fn write_server(page: &mut Page, status: &NodeStatus) {
+    let mut family = page.family("etcd_server_version", "gauge", "Always 1. The label has the version.");
+    family.value(&[("server_version", SERVER_VERSION)], 1);
+    let has_leader = status.cluster.as_ref().is_some_and(ClusterStatus::has_leader);
+    page.gauge("etcd_server_has_leader", "Whether this node knows a leader.", u8::from(has_leader));
+    let totals = &status.replication_totals;
+    let help = "Leader changes that this node saw.";
+    page.counter("etcd_server_leader_changes_seen_total", help, totals.leader_changes);
+    let help = "Writes through this node, not acknowledged.";
+    page.counter("etcd_server_proposals_failed_total", help, totals.failed);
+    if let Some(replication) = &status.replication {
+        let help = "Writes through this node without an outcome yet.";
+        page.gauge("etcd_server_proposals_pending", help, replication.pending);
+    }
+}
+
+fn write_raft(page: &mut Page, cluster: &ClusterStatus) {
+    let is_leader = cluster.has_leader() && cluster.leadership.is_local;
+    page.gauge("etcd_server_is_leader", "Whether this node leads with a quorum.", u8::from(is_leader));
+    let is_learner = cluster.state == RaftState::Learner;
+    page.gauge("etcd_server_is_learner", "Whether this node is a learner.", u8::from(is_learner));
+    // Gauges despite their names, as in etcd.
+    page.gauge("etcd_server_proposals_committed_total", "Last committed log entry.", cluster.committed);
+    page.gauge("etcd_server_proposals_applied_total", "Last applied log entry.", cluster.applied);
+}
+
+fn write_peers(page: &mut Page, cluster: &ClusterStatus) {
+    let others = cluster.members.iter().filter(|other| other.member.id != cluster.node.id);
+    // In hexadecimal, as etcdctl shows ids.
+    let peers: Vec<_> =
+        others.filter_map(|peer| Some((format!("{:x}", peer.member.id), peer.traffic.as_ref()?))).collect();
+    let mut family = page.family("etcd_network_peer_sent_bytes_total", "counter", "Bytes sent to a peer.");
+    peers.iter().for_each(|(id, traffic)| family.value(&[("To", id)], traffic.sent_bytes));
+    let help = "Bytes received from a peer.";
+    let mut family = page.family("etcd_network_peer_received_bytes_total", "counter", help);
+    peers.iter().for_each(|(id, traffic)| family.value(&[("From", id)], traffic.received_bytes));
+    let help = "Requests to a peer that could not be sent, or got no answer.";
+    let mut family = page.family("etcd_network_peer_sent_failures_total", "counter", help);
+    peers.iter().for_each(|(id, traffic)| family.value(&[("To", id)], traffic.failures));
+    let help = "Round-trip time of the leader's heartbeats.";
+    let mut family = page.family("etcd_network_peer_round_trip_time_seconds", "histogram", help);
+    peers.iter().for_each(|(id, traffic)| family.histogram(&[("To", id)], &traffic.round_trips));
+}
+
+fn write_store(page: &mut Page, status: &NodeStatus) {
+    let store = &status.store;
+    // Alerts divide by it, and a new store may have no file yet.
+    let size = store.disk_bytes.max(1);
+    page.gauge("etcd_mvcc_db_total_size_in_bytes", "Bytes of the local store on disk.", size);
+    let help = "The same, because there is nothing to defragment.";
+    page.gauge("etcd_mvcc_db_total_size_in_use_in_bytes", help, size);
+    if let Some(room) = status.disk_room_bytes {
+        let help = "Size of the store at which the disk is so full that writes are refused.";
+        page.gauge("etcd_server_quota_backend_bytes", help, size.saturating_add(room));
+    }
+    page.gauge("etcd_debugging_mvcc_keys_total", "Estimated keys in the local store.", store.keys_estimate);
+    page.gauge("etcd_debugging_mvcc_current_revision", "Revision of the local store.", store.revision);
+    let help = "Oldest revision in the history.";
+    page.gauge("etcd_debugging_mvcc_compact_revision", help, store.oldest_revision);
+}
+
+fn write_disk_times(page: &mut Page, times: &WriteTimes) {
+    if let Some(fsync) = &times.wal_fsync {
+        let help = "Syncs of the Raft log.";
+        page.family("etcd_disk_wal_fsync_duration_seconds", "histogram", help).histogram(&[], fsync);
+    }
+    if let Some((_, apply)) = times.stages.iter().find(|(stage, _)| *stage == Stage::Apply) {
+        let help = "Time in which the store applies committed entries, including waits for its disk.";
+        page.family("etcd_disk_backend_commit_duration_seconds", "histogram", help).histogram(&[], apply);
+    }
+}
+
+fn write_calls(page: &mut Page, shared: &Shared) {
+    let (traffic, help) = (&shared.traffic, "Bytes of gRPC messages sent to clients.");
+    page.counter("etcd_network_client_grpc_sent_bytes_total", help, traffic.grpc_sent_bytes.load(Relaxed));
+    let (received, help) =
+        (traffic.grpc_received_bytes.load(Relaxed), "Bytes of gRPC messages from clients.");
+    page.counter("etcd_network_client_grpc_received_bytes_total", help, received);
+    let calls = METHODS.map(|(method, ..)| (method, traffic.totals(method)));
+    let mut family = page.family("grpc_server_started_total", "counter", "Calls that have started.");
+    calls.iter().for_each(|(method, totals)| family.value(&labels(*method), totals.started));
+    let mut family = page.family("grpc_server_handled_total", "counter", "Calls that have ended.");
+    for (method, totals) in &calls {
+        // A rate needs the zero before the first error. A method that was never called has only `OK`.
+        let codes = if totals.started == 0 { 1 } else { CODES };
+        for (code, count) in CODE_NAMES.iter().zip(totals.ended).take(codes) {
+            family.value(&[&[("grpc_code", *code)], &labels(*method)[..]].concat(), count);
+        }
+    }
+    let help = "Time from the request headers to the response, of unary calls.";
+    let mut family = page.family("grpc_server_handling_seconds", "histogram", help);
+    for (method, totals) in calls {
+        // The wait for a lock is no sign of a slow node.
+        let waits = matches!(method, Method::Lock | Method::Campaign);
+        if totals.started > 0 && grpc_type(method) == UNARY && !waits {
+            family.histogram(&labels(method), &shared.counters[method as usize].latency());
+        }
+    }
+}
+
+fn labels(method: Method) -> [(&'static str, &'static str); 3] {
+    let service = method.path().split('/').nth(1).unwrap_or_default();
+    [("grpc_method", method.name()), ("grpc_service", service), ("grpc_type", grpc_type(method))]
+}
+
+fn grpc_type(method: Method) -> &'static str {
+    match method {
+        Method::Watch | Method::LeaseKeepAlive => "bidi_stream",
+        Method::RangeStream | Method::Observe | Method::Snapshot => "server_stream",
+        _ => UNARY,
+    }
+}
