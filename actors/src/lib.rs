@@ -16,6 +16,7 @@ mod memory_budget;
 mod node_handle;
 mod node_state;
 mod options;
+mod passwords;
 mod raft_node;
 mod registry;
 pub mod replica;

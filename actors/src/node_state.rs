@@ -9,11 +9,11 @@ use tokio::sync::{watch, Semaphore};
 use tokio::time::timeout_at;
 use vaultdb_kv::{Consistency, Health, ReadError};
 
-use crate::api::passwords::Passwords;
 use crate::connection_limit::{ConnectionLimit, ConnectionUsage};
 use crate::events::EventRing;
 use crate::fault_board::FaultBoard;
 use crate::options::Options;
+use crate::passwords::Passwords;
 use crate::replica::Replica;
 use crate::runtime::component::{ComponentId, ComponentState, HealthState, STARTING};
 use crate::runtime::lifecycle::Component;

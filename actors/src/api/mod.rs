@@ -6,7 +6,6 @@ pub(crate) mod leader_contact;
 pub mod leases;
 pub mod locks;
 pub(crate) mod page_stream;
-pub(crate) mod passwords;
 pub(crate) mod port_status;
 pub(crate) mod probes;
 pub(crate) mod range_pages;

@@ -11,9 +11,9 @@ use vaultdb_kv::{
     version, Applied, ApplyResult, Command, Consistency, ReadError, Revision, Session, WriteError,
 };
 
-pub use super::passwords::PASSWORD_BYTES_MAX;
 use super::tokens;
 use crate::handle::WorkerHandle;
+pub use crate::passwords::PASSWORD_BYTES_MAX;
 
 /// As far as this node knows.
 pub fn known(worker: &WorkerHandle) -> Arc<Users> {

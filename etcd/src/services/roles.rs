@@ -1,7 +1,7 @@
 //! The methods of the service `Auth` for roles.
 
 use vaultdb_actors::users;
-use vaultdb_kv::users::{Permission, Rights, UserChange, ROOT};
+use vaultdb_kv::users::{Permission, Rights, UserChange};
 use vaultdb_kv::{Need, Principal};
 
 use super::users::change;
@@ -36,11 +36,7 @@ pub(crate) async fn get(
         call.authorize([Need::Admin])?;
     }
     let all = users::read(&call.worker.node, call.deadline).await?;
-    let role = all.roles().get(&role).ok_or(Error::ROLE_NOT_FOUND)?;
-    let perm = match role.name == ROOT {
-        true => vec![message(&Permission { key: Vec::new(), end: vec![0], rights: Rights::ReadWrite })],
-        false => role.permissions.iter().map(message).collect(),
-    };
+    let perm = all.roles().get(&role).ok_or(Error::ROLE_NOT_FOUND)?.permissions.iter().map(message).collect();
     Ok(call.reply(&AuthRoleGetResponse { header: call.worker.header(call.worker.node.revision()), perm }))
 }
 

@@ -58,7 +58,10 @@ impl MemoryEngine {
                 Vec::from_iter(events.values()),
                 Vec::from_iter(leases.after(None)),
             )));
-            dump.extend(key_layout::encode(&(timeline, tokens.users())));
+            dump.extend(key_layout::encode(timeline));
+            if tokens.users().revision() > 0 {
+                dump.extend(key_layout::encode(tokens.users()));
+            }
         }
         (metadata.applied.clone(), dump.into())
     }
@@ -69,11 +72,14 @@ impl MemoryEngine {
             [] => (DumpExtension::default(), rest),
             rest => key_layout::decode_first("the end of the snapshot", rest)?,
         };
-        let (timeline, users) = match rest {
-            [] => Default::default(),
-            rest => key_layout::decode("the timeline and the users of the snapshot", rest)?,
+        let (timeline, rest) = match rest {
+            [] => (Arc::default(), rest),
+            rest => key_layout::decode_first("the timeline of the snapshot", rest)?,
         };
-        let tokens = Arc::new(tokens.with_users(users));
+        let tokens = Arc::new(match rest {
+            [] => tokens,
+            rest => tokens.with_users(key_layout::decode("the users of the snapshot", rest)?),
+        });
         let mut headers = headers.into_iter();
         let record = |(key, revision, value)| {
             (

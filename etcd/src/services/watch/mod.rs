@@ -20,7 +20,10 @@ use crate::error::Error;
 use crate::stream;
 
 pub(crate) fn open(body: Incoming, call: &Call) -> Result<AnswerBody, Error> {
-    let session = Box::new(Session::new(call.follow_up(), body));
+    let mut of_stream = call.follow_up();
+    // Before each message, the stream checks that the caller has lost nothing since now.
+    of_stream.caller = call.caller.clone();
+    let session = Box::new(Session::new(of_stream, body));
     stream::answer(
         call,
         unfold(session, async |mut session| Some((session.next().await.transpose()?, session))),
