@@ -4,8 +4,12 @@ import contextlib
 import fnmatch
 import functools
 import os
+import pathlib
 import signal
+import sys
+import types
 
+import grpc
 import hypothesis
 import pytest
 
@@ -39,6 +43,19 @@ def default_address(request, monkeypatch):
     if etcd3 := getattr(request.module, "etcd3", None):
         host, port = os.environ["PYTHON_ETCD_HTTP_URL"].removeprefix("http://").split(":")
         monkeypatch.setattr(etcd3, "client", functools.partial(etcd3.client, host=host, port=port))
+
+
+@pytest.fixture(autouse=True)
+def secure_channels(monkeypatch):
+    """The tests of signing in use plain text and port 2379, and aetcd has no option for TLS."""
+    if endpoint := os.environ.get("TEST_SECURE_ENDPOINT"):
+        trust = grpc.ssl_channel_credentials(pathlib.Path(os.environ["TEST_AUTHORITY"]).read_bytes())
+        options = [("grpc.enable_http_proxy", 0)]
+        monkeypatch.setattr(grpc, "insecure_channel", lambda *_, **__: grpc.secure_channel(endpoint, trust, options))
+        # The test of etcd3 patches a module of this name, which the client does not use.
+        monkeypatch.setitem(sys.modules, "etcdrpc", types.SimpleNamespace(AuthStub=None))
+        if rpc := sys.modules.get("aetcd.rpc"):
+            monkeypatch.setattr(rpc, "insecure_channel", lambda *_, **__: grpc.aio.secure_channel(endpoint, trust, options))
 
 
 def pytest_collection_modifyitems(items):

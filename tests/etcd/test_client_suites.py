@@ -11,23 +11,31 @@ import pytest
 import servers
 
 SUITE_SECONDS_MAX = 600
-NO_USERS = "it creates a user; VaultDB has tokens"
+NEEDS_SECURITY = "test_sign_in_passes runs it, on a secure node"
 NOT_SUPPORTED = {
     "test_snapshot": "it opens the snapshot as a database file of etcd",
     "test_*_alarm*": "each of them raises an alarm, which clients cannot do",
 }
 # Arguments of pytest, the tests that are left out and why, and the number of those that pass.
 SUITES = {
-    "etcd3": (["tests"], NOT_SUPPORTED | {"test_user_pwd_auth": NO_USERS}, 76),
+    "etcd3": (["tests"], NOT_SUPPORTED | {"test_user_pwd_auth": NEEDS_SECURITY}, 76),
     "aetcd": (
         ["tests", "--with-cluster", "--asyncio-mode=auto", "-p", "asyncio", "-p", "pytest_mock"],
-        NOT_SUPPORTED | {"test_auth": NO_USERS},
+        NOT_SUPPORTED | {"test_auth": NEEDS_SECURITY},
         87,
     ),
     "etcd3gw": (["--pyargs", "etcd3gw.tests"], {}, 39),
     # It skips 24 tests by itself, for features that its etcd driver lacks.
     "tooz": (["--pyargs", "tooz.tests.test_coordination"], {}, 52),
 }
+# The suites expect an etcd in plain text that lets anybody add the first user, and disable authentication afterwards.
+ETCDCTL_AS_ADMIN = """#!/bin/sh
+as_admin() {{ {etcdctl} --endpoints "https://$TEST_SECURE_ENDPOINT" --cacert "$TEST_AUTHORITY" --user "root:{token}" "$@"; }}
+case "$*" in
+*"auth disable") as_admin auth disable 2>&1 | grep "cannot be disabled" ;;
+*) as_admin "$@" ;;
+esac
+"""
 
 
 class NamedAsExpected(clusters.VaultDbAsEtcd):
@@ -66,3 +74,19 @@ def test_suite_passes(package, tmp_path):
             PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION="python",
         )
     assert f"\n{passing} passed" in report, report
+
+
+@pytest.mark.parametrize("package, test", [("etcd3", "tests/test_etcd3.py::TestClient::test_user_pwd_auth"), ("aetcd", "tests/integration/test_auth.py")])
+def test_sign_in_passes(package, test, tmp_path):
+    unpack_tests(package, tmp_path)
+    with servers.vaultdb(servers.Secure) as node:
+        (tmp_path / "etcdctl").write_text(ETCDCTL_AS_ADMIN.format(etcdctl=servers.ETCDCTL, token=node.admin_token()))
+        (tmp_path / "etcdctl").chmod(0o700)
+        report = servers.output(
+            sys.executable, "-m", "pytest", "-q", "--tb=short", "--disable-warnings", "-p", "suite_plugin", test,
+            *SUITES[package][0][1:], cwd=tmp_path, timeout=SUITE_SECONDS_MAX, PYTEST_DISABLE_PLUGIN_AUTOLOAD="1",
+            PATH=f"{tmp_path}:{os.environ['PATH']}", PYTHONPATH=os.path.dirname(__file__), TEST_LEFT_OUT="",
+            TEST_SECURE_ENDPOINT=node.etcd_endpoint(0), TEST_AUTHORITY=node.authority(), PYTHON_ETCD_HTTP_URL=servers.url(node),
+            PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION="python",
+        )
+    assert "\n1 passed" in report, report

@@ -67,6 +67,7 @@ def test_every_byte_is_copied(etcd, vaultdb):
     pairs = {b"\0": b"", b"\0\0": bytes(range(256)), b"\xff\xff": b"last"} | {b"a/%d" % n: b"%d" % n for n in range(300)}
     # After many small values, a page of these exceeds the limit of an answer.
     pairs |= {b"b/%d" % n: bytes([n]) * MIB for n in range(25)}
+    pairs[b"largest"] = b"v" * (3 * MIB // 2 - 100)
     fill(etcd, pairs)
     # It computes for seconds, on processors that it shares with all other tests.
     report = json.loads(copy(servers.url(etcd), vaultdb, "--output", "json", timeout=5 * servers.WAIT_SECONDS_MAX))
@@ -137,6 +138,12 @@ def test_tls_with_a_client_certificate(vaultdb, tmp_path):
     assert contents(vaultdb) == THREE
 
 
+@pytest.fixture
+def smaller_values(monkeypatch):
+    monkeypatch.setitem(servers.CALM_VAULTDB, "VAULTDB_VALUE_BYTES_MAX", "1MiB")
+
+
+@pytest.mark.usefixtures("smaller_values")
 def test_errors_name_their_cause(etcd, vaultdb):
     fill(etcd, {b"k" * 5000: b"", b"large": b"v" * (MIB + 1)})
     good = servers.url(etcd)
