@@ -24,7 +24,7 @@ from tables import table, version
 
 PODS = "/api/v1/namespaces/default/pods"
 MAPS = "/api/v1/namespaces/default/configmaps"
-CLIENTS = 16
+CLIENTS = 32
 # Each step is split into this many turns for each store.
 TURNS = 4
 # As kubectl asks for them.
@@ -43,7 +43,7 @@ STEPS = ["create", "update", "list", "delete"]
 def pod(number: int) -> dict[str, object]:
     container = {
         "name": "app", "image": f"registry.example/app:{number}", "ports": [{"containerPort": 8080}],
-        "env": [{"name": f"SETTING_{index}", "value": f"{hash((number, index)):x}"} for index in range(10)],
+        "env": [{"name": f"SETTING_{index}", "value": f"{hash((number, index)):x}"} for index in range(5)],
         "resources": {"requests": {"cpu": "100m", "memory": "128Mi"}},
     }
     return {"metadata": {"name": f"pod-{number}", "labels": {"app": f"app-{number % 100}"}}, "spec": {"containers": [container]}}
@@ -192,8 +192,8 @@ class Comparison:
 def main() -> None:
     arguments = script.Arguments(__doc__.split("\n\n")[0], "etcd", "programs", fast=True)
     arguments.number("pods", "Pods that are created, updated, listed and deleted", 10_000, TURNS, 100_000, fast=1000)
-    arguments.number("rounds", "times that the leader of each store is killed", 5, 1, 100, fast=2)
-    arguments.number("idle", "seconds of each idle period", 20, 1, 3600, fast=5)
+    arguments.number("rounds", "times that the leader of each store is killed", 3, 1, 100, fast=2)
+    arguments.number("idle", "seconds of each idle period", 15, 1, 3600, fast=5)
     args = arguments.parse_all()
     data, programs = Path(args.data).resolve(), Path(args.programs).resolve()
     lines = [
