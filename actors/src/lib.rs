@@ -32,7 +32,7 @@ pub use api::backup::{Backup, Padding};
 pub use api::leader_contact::{leader_lost, leaderless, LagCheck, LEADERLESS_BRIEFLY, LEADERLESS_MAX};
 pub use api::page_stream::PageStream;
 pub use api::port_status::{certificate_expiry, connection_usage, is_second_cluster, standing};
-pub use api::probes::{liveness, readiness, SECOND_CLUSTER};
+pub use api::probes::{liveness, readiness, serves_reads, SECOND_CLUSTER};
 pub use api::range_pages::{ItemFormat, RangePage, RangePages, RangeRest};
 pub use api::transactions::{
     clean_history, compact, read_history, replicate, transact, Transacted, TxnOptions, SMALL_ANSWER_BYTES,

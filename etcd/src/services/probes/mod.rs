@@ -13,7 +13,7 @@ use hyper::{HeaderMap, Method, Request, StatusCode};
 use serde_json::json;
 use tonic::Code;
 use vaultdb_actors::tokens::TokenCheck;
-use vaultdb_actors::{is_second_cluster, SECOND_CLUSTER};
+use vaultdb_actors::{is_second_cluster, serves_reads, SECOND_CLUSTER};
 use vaultdb_edge::{exposition, AuditEntry, Caller};
 use vaultdb_kv::{Consistency, Need};
 
@@ -83,9 +83,12 @@ async fn check(worker: &Worker, query: &str) -> Result<(), String> {
     {
         return Err(format!("ALARM {}", alarm.as_str_name()));
     }
-    let level = if has("serializable", "true") { Consistency::Stale } else { Consistency::Linearizable };
-    let read = worker.node.freshen(level.into(), Instant::now() + HEALTH_TIMEOUT).await;
-    read.map(drop).map_err(|_| "RAFT NO LEADER".into())
+    let deadline = Instant::now() + HEALTH_TIMEOUT;
+    let read = match has("serializable", "true") {
+        true => worker.node.freshen(Consistency::Stale.into(), deadline).await.map(drop),
+        false => serves_reads(&worker.node, deadline).await,
+    };
+    read.map_err(|_| "RAFT NO LEADER".into())
 }
 
 async fn scrape(worker: &Worker, client: &Client, headers: &HeaderMap) -> Answer {
