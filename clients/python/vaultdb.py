@@ -1,16 +1,22 @@
 """A client for VaultDB, with failover and safe retries. Needs only the standard library of Python 3.10 or later."""
 
 import base64
+import codecs
+import contextlib
 import http.client
 import json
+import os
+import socket
 import ssl
+import threading
 import time
 import uuid
+from collections import deque
 from collections.abc import Iterator, Sequence
 from typing import Any, NamedTuple
 from urllib.parse import quote, urlencode
 
-__all__ = ["Client", "ConditionFailed", "Error", "Item", "Lock", "NotApplied", "OutcomeUnknown"]
+__all__ = ["Client", "ConditionFailed", "Error", "Event", "Item", "Lock", "NotApplied", "OutcomeUnknown", "Watch"]
 
 # A request outlasts two nodes that hang. One attempt may take 60 seconds at most.
 _ATTEMPTS_PER_TIMEOUT = 3
@@ -20,6 +26,11 @@ _GRACE_SECONDS = 1
 _BACKOFF_SECONDS = 0.2
 _RETRIED_STATUSES = (408, 429, 500, 502, 503, 504)
 _ANY_CLUSTER = "any"
+# A watch hears from its node every 3 seconds. It gives up after so many streams in a row that end without progress.
+_SILENCE_SECONDS_MAX = 10
+_BREAKS_MAX = 10
+# Space, and a byte order mark, also one that was read as Windows-1252.
+_PADDING = " \t\r\n\v\f\xa0\ufeff\xef\xbb\xbf"
 
 
 class Error(Exception):
@@ -48,6 +59,12 @@ class Item(NamedTuple):
     revision: int
 
 
+class Event(NamedTuple):
+    key: bytes
+    value: bytes | None  # None if the key was deleted
+    revision: int
+
+
 class Lock(NamedTuple):
     lease: str
     fence: int
@@ -56,11 +73,13 @@ class Lock(NamedTuple):
 class _Answer(NamedTuple):
     endpoint: str
     status: int
-    etag: str
+    etag: str  # of a watch: the revision after which it begins
     body: bytes
     # The id of the node's cluster, and of the one from which that was restored or recovered. Empty if it names none.
     cluster: str
     replaces: str
+    # Of a watch, which closes both.
+    stream: tuple[http.client.HTTPResponse, socket.socket] | None = None
 
 
 class Client:
@@ -82,9 +101,11 @@ class Client:
             raise ValueError(f"timeout must be more than 0 and at most {_TIMEOUT_SECONDS_MAX} seconds")
         if token and not ca_file:
             raise ValueError("a token is only sent over TLS: give ca_file, the file ca.pem of a node")
-        token = (token or "").removeprefix("\ufeff").strip()
+        token = (token or "").strip().strip(_PADDING)
+        if not all("!" <= character <= "~" for character in token):
+            raise ValueError("the token has several lines, a space, or a character that is not ASCII: give only the token")
         self._headers = {"Authorization": f"Bearer {token}"} if token else {}
-        self._tls = ssl.create_default_context(cafile=ca_file) if ca_file else None
+        self._tls = _trust(ca_file) if ca_file else None
         self._timeout = timeout
         self._cluster = _ANY_CLUSTER
 
@@ -132,6 +153,13 @@ class Client:
                 return
             # A cursor is valid only on the node that issued it.
             answer = self._request("GET", "/v1/kv?cursor=" + quote(page["next"]), only=answer.endpoint)
+
+    def watch(self, prefix: str | bytes = "", *, key: str | bytes | None = None, since: int | None = None) -> "Watch":
+        """The changes of the keys that begin with `prefix`, or of one `key`, after revision `since` or else after this call."""
+        if prefix and key is not None:
+            raise ValueError("give either a prefix or a key")
+        keys = {"prefix": prefix} if key is None else {"key": key}
+        return Watch(self, "/v1/watch?" + urlencode(keys, quote_via=quote), since)
 
     def grant_lease(self, ttl: int) -> str:
         """Returns the id of a lease that ends after `ttl` seconds without a `keep_alive`."""
@@ -213,17 +241,110 @@ class Client:
             else http.client.HTTPConnection(endpoint, timeout=seconds + _GRACE_SECONDS)
         )
         failure: type[Error] = NotApplied
+        stream = None
         try:
             connection.connect()
-            failure = OutcomeUnknown
+            failure, link = OutcomeUnknown, connection.sock
             connection.request(method, path, body, headers)
             response = connection.getresponse()
             etag, cluster, replaces = (response.getheader(name, "") for name in ("ETag", "Vault-Cluster", "Vault-Replaces"))
-            return _Answer(endpoint, response.status, etag, response.read(), cluster, replaces)
+            if response.status == 200 and path.startswith("/v1/watch?"):
+                link.settimeout(_SILENCE_SECONDS_MAX)
+                stream, etag = (response, link), response.getheader("Vault-Revision", "")
+            return _Answer(endpoint, response.status, etag, b"" if stream else response.read(), cluster, replaces, stream)
         except (OSError, http.client.HTTPException) as error:
             raise failure(str(error)) from error
         finally:
-            connection.close()
+            if not stream:
+                connection.close()
+
+
+class Watch(Iterator[Event]):
+    """Yields every change once and in order. If its node fails, it continues on another one."""
+
+    def __init__(self, client: Client, path: str, since: int | None) -> None:
+        self._client, self._path, self._is_closed, self._reading = client, path, False, threading.Lock()
+        self._events: deque[Event] = deque()
+        self._answer = client._request("GET", path if since is None else f"{path}&since={since}")
+        self._received = int(self._answer.etag) if since is None else since
+
+    @property
+    def revision(self) -> int:
+        """All changes up to this revision have been yielded. A later watch continues with it as `since`."""
+        return self._events[0].revision - 1 if self._events else self._received
+
+    def __next__(self) -> Event:
+        """After an `Error` another call tries again, unless its code is "compacted": then changes were missed."""
+        with self._reading:
+            breaks = 0
+            while not self._events and not self._is_closed:
+                if self._answer.stream is None:
+                    time.sleep(_BACKOFF_SECONDS)
+                    self._answer = self._client._request("GET", f"{self._path}&since={self._received}")
+                    continue
+                before, began, is_complete = self._received, time.monotonic(), False
+                try:
+                    with contextlib.suppress(OSError, http.client.HTTPException):
+                        is_complete = self._receive(self._answer.stream[0])
+                finally:
+                    # Also after an interrupt, which loses a part of the stream.
+                    if not is_complete:
+                        self._disconnect()
+                        self._client._endpoints = sorted(self._client._endpoints, key=self._answer.endpoint.__eq__)
+                breaks = 0 if self._received > before or time.monotonic() - began > 1 else breaks + (not is_complete)
+                if breaks >= _BREAKS_MAX:
+                    raise NotApplied(f"{self._answer.endpoint}: the watch has ended {breaks} times in a row")
+            if self._is_closed:
+                self._disconnect()
+                raise StopIteration
+            return self._events.popleft()
+
+    def close(self) -> None:
+        """Ends the iteration, also in another thread."""
+        self._is_closed = True
+        if stream := self._answer.stream:
+            with contextlib.suppress(OSError):
+                socket.socket.shutdown(stream[1], socket.SHUT_RDWR)
+        if self._reading.acquire(blocking=False):
+            self._disconnect()
+            self._reading.release()
+
+    def __enter__(self) -> "Watch":
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def _receive(self, response: http.client.HTTPResponse) -> bool:
+        """Reads up to the end of a revision. False if the stream ends first; if the cause is final, the next one is refused."""
+        events, kind = [], b""
+        while (line := response.readline()).endswith(b"\n"):
+            name, _, text = line.rstrip().partition(b": ")
+            if name == b"event":
+                kind = text
+            elif name == b"data" and kind in (b"set", b"delete"):
+                data = json.loads(text)
+                events.append(Event(_field(data, "key"), _field(data, "value") if kind == b"set" else None, data["revision"]))
+            elif name == b"id":
+                self._events, self._received = deque(events), max(self._received, int(text))
+                return True
+        return False
+
+    def _disconnect(self) -> None:
+        stream, self._answer = self._answer.stream, self._answer._replace(stream=None)
+        for part in stream or ():
+            part.close()
+
+
+def _trust(ca_file: str) -> ssl.SSLContext:
+    path = ca_file if os.path.exists(ca_file) else os.path.expanduser(ca_file)
+    with open(path, "rb") as file:
+        data = file.read()
+    if data.startswith(b"-----BEGIN TRUSTED"):  # OpenSSL reads this form only from a file
+        return ssl.create_default_context(cafile=path)
+    text = data.decode("utf-16" if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)) else "ascii", "ignore")
+    # Never empty, which would mean the authorities of the system.
+    return ssl.create_default_context(cadata="\n".join(line.strip() for line in text.splitlines() if line.isascii()) + "\n")
 
 
 def _attempts(endpoints: Sequence[str], seconds: float) -> Iterator[str]:

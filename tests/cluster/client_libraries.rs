@@ -1,5 +1,6 @@
 //! The Rust client with its example, and the tests of the Python client, against real nodes.
 
+use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
@@ -28,7 +29,7 @@ fn python_client_passes_its_tests() {
     for secure in [false, true] {
         let cluster = Cluster::start_plan(&Plan { secure, ..Plan::nodes(1) });
         let output = Command::new("python3")
-            .args(["-B", "-m", "unittest", "test_vaultdb"])
+            .args(["-B", "-m", "unittest", "test_vaultdb", "test_watch"])
             .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/clients/python"))
             .env_remove("VAULTDB_TLS_CA")
             .env_remove("VAULTDB_TOKEN")
@@ -37,6 +38,19 @@ fn python_client_passes_its_tests() {
             .expect("python3 is installed");
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     }
+}
+
+#[test]
+fn python_client_installs_with_pip() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let tools = Command::new(root.join("scripts/python-tool.sh")).arg("hatchling==1.27.0").output().unwrap();
+    assert!(tools.status.success(), "{}", String::from_utf8_lossy(&tools.stderr));
+    let output = Command::new(Path::new(String::from_utf8(tools.stdout).unwrap().trim_end()).join("python"))
+        .args(["-B", "-m", "unittest", "test_install"])
+        .current_dir(root.join("clients/python"))
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }
 
 #[tokio::test]
