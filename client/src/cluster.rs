@@ -14,18 +14,20 @@ use vaultdb_kv::{BadInput, Consistency, LeaseId, Revision};
 use crate::client::{Client, Credentials, Limits, Response};
 use crate::error::{ErrorKind, RequestError, WriteError};
 use crate::failover::{json, Failover, STATUS_PATH};
-use crate::history::{Compacted, Diff, Moment, Revisions, Undo};
+use crate::history::{Compacted, Diff, KeyHistory, Moment, Revisions, Undo};
 use crate::item::Versioned;
 use crate::lease::{Expiry, Lease, LeasedWrite, Lock};
 use crate::listing::Listing;
 use crate::messages::{CertifiedToken, CreatedToken, Deleted, NewToken, TokenInfo, TokenList, Written};
 use crate::request::Request;
 use crate::txn::{DeletedKeys, Txn, TxnResponse};
+use crate::usage::{Usage, UsageQuery};
 use crate::watch::{Watch, WatchOptions};
 
 const KEYS: &str = "/v1/kv";
 const LEASES: &str = "/v1/leases";
 const LOCKS: &str = "/v1/locks";
+const MEMBERS: &str = "/v1/members";
 const TOKENS: &str = "/v1/tokens";
 const WATCH: &str = "/v1/watch";
 /// Half the time for which a cluster remembers an idempotency key.
@@ -193,6 +195,23 @@ impl Cluster {
         Undo::new(&self.nodes, request.query("prefix", prefix))
     }
 
+    /// The latest versions of a key before a revision: at most `limit`, which is up to 1,000.
+    pub async fn history(
+        &self,
+        key: impl AsRef<[u8]>,
+        before: Option<Revision>,
+        limit: usize,
+    ) -> Result<KeyHistory, RequestError> {
+        let path = format!("/v1/history?before={}&limit={limit}", before.unwrap_or(Revision::MAX));
+        let request = self.with_consistency(Request::new(Method::GET, path).query("key", key));
+        Ok(self.nodes.read(request, json).await?.answer)
+    }
+
+    /// What the keys with a prefix take up, for each next part of their paths.
+    pub async fn usage(&self, query: &UsageQuery) -> Result<Usage, RequestError> {
+        Ok(self.nodes.read(self.with_consistency(query.request()), json).await?.answer)
+    }
+
     /// Discards the history before `revision` on all nodes.
     pub async fn compact(&self, revision: Revision) -> Result<Compacted, WriteError> {
         let body = format!("{{\"revision\":{revision}}}").into_bytes();
@@ -248,6 +267,17 @@ impl Cluster {
         none_if("lease_not_found", self.nodes.write_idempotent::<IgnoredAny>(request).await).map(drop)
     }
 
+    /// `GET /v1/leases`: the page after a lease, as a type with the fields that you need.
+    pub async fn leases<T: DeserializeOwned>(&self, after: Option<LeaseId>) -> Result<T, RequestError> {
+        let path = after.map_or(LEASES.to_owned(), |lease| format!("{LEASES}?after={lease}"));
+        Ok(self.nodes.read(Request::new(Method::GET, path), json).await?.answer)
+    }
+
+    /// `GET /v1/leases/{id}`, likewise. Fails with the code `lease_not_found` if it has ended.
+    pub async fn lease<T: DeserializeOwned>(&self, lease: LeaseId) -> Result<T, RequestError> {
+        Ok(self.nodes.read(Request::new(Method::GET, format!("{LEASES}/{lease}")), json).await?.answer)
+    }
+
     /// Sets a key that is deleted when its lease ends. A later [`Cluster::put`] makes it permanent.
     pub async fn put_leased(
         &self,
@@ -287,6 +317,23 @@ impl Cluster {
     /// `GET /status` of the first node that answers, as a [`crate::Status`] or a type with the fields that you need.
     pub async fn status<T: DeserializeOwned>(&self) -> Result<T, RequestError> {
         Ok(self.nodes.read(Request::new(Method::GET, STATUS_PATH), json).await?.answer)
+    }
+
+    /// Is not repeated after an unknown outcome: a new member may have the name by then.
+    pub async fn remove_member<T: DeserializeOwned>(&self, name: &str) -> Result<T, WriteError> {
+        self.nodes.write_once(Request::named(Method::DELETE, MEMBERS, name.as_bytes())).await
+    }
+
+    /// Makes a learner a voter. Also succeeds if it is one.
+    pub async fn promote_member<T: DeserializeOwned>(&self, name: &str) -> Result<T, WriteError> {
+        let path = Request::named(Method::POST, MEMBERS, name.as_bytes()).path + "/promote";
+        self.nodes.write_idempotent(Request::new(Method::POST, path)).await
+    }
+
+    /// Without a name, the leader chooses its successor.
+    pub async fn move_leader<T: DeserializeOwned>(&self, name: Option<&str>) -> Result<T, WriteError> {
+        let body = json!({ "name": name }).to_string().into();
+        self.nodes.write_once(Request::json(Method::POST, "/v1/leader", body)).await
     }
 
     /// After an unknown outcome, revoke the token and create it again.

@@ -1,71 +1,15 @@
 //! Differences between two states, and undoing them. Each answer names the next request, which any node can serve.
 
-use std::fmt;
-use std::str::FromStr;
-use std::time::Duration;
-
 use bytes::Bytes;
 use hyper::Method;
-use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
-use vaultdb_kv::units::parse_duration;
+pub use vaultdb_kv::Moment;
 use vaultdb_kv::Revision;
 
 use crate::error::{RequestError, WriteError};
 use crate::failover::{json, Failover};
 use crate::item::{key_field, Versioned};
 use crate::request::Request;
-
-/// Names a state in the history. As text: `42`, `10m` or `2026-12-24T14:05:00Z`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Moment {
-    Revision(Revision),
-    /// By the clock of the node that receives the request.
-    Ago(Duration),
-    Time(Timestamp),
-}
-
-impl Moment {
-    /// Times beyond the year 9999 become the latest one.
-    pub fn from_unix_ms(unix_ms: u64) -> Self {
-        let time = i64::try_from(unix_ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
-        Self::Time(time.unwrap_or(Timestamp::MAX))
-    }
-
-    /// The Unix time that this means at `now_ms`: 0 if that is before 1970, `None` for a revision.
-    pub fn unix_ms(self, now_ms: u64) -> Option<u64> {
-        match self {
-            Self::Revision(_) => None,
-            Self::Ago(age) => Some(now_ms.saturating_sub(age.as_millis().try_into().unwrap_or(u64::MAX))),
-            Self::Time(time) => Some(time.as_millisecond().try_into().unwrap_or(0)),
-        }
-    }
-}
-
-impl FromStr for Moment {
-    type Err = &'static str;
-
-    fn from_str(text: &str) -> Result<Self, Self::Err> {
-        match (text.parse(), parse_duration(text), text.parse()) {
-            (Ok(revision @ 1..), ..) => Ok(Self::Revision(revision)),
-            (_, Ok(age), _) => Ok(Self::Ago(age)),
-            (.., Ok(time)) => Ok(Self::Time(time)),
-            _ => Err(
-                "must be a revision from 1 on, an age such as 10m, or a time such as 2026-12-24T14:05:00Z",
-            ),
-        }
-    }
-}
-
-impl fmt::Display for Moment {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Revision(revision) => revision.fmt(f),
-            Self::Ago(age) => write!(f, "{}ms", age.as_millis()),
-            Self::Time(time) => time.fmt(f),
-        }
-    }
-}
 
 /// A key with different values in two states. `None` means that it does not exist.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -91,6 +35,27 @@ pub struct DiffPage {
     pub changes: Vec<KeyDiff>,
     /// Path and query of the next page.
     pub next: Option<String>,
+}
+
+/// The answer to `GET /v1/history`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyHistory {
+    /// Newest first.
+    pub versions: Vec<KeyVersion>,
+    /// Path and query of the page with older versions.
+    pub next: Option<String>,
+    /// Versions that were replaced at or before this revision have been discarded.
+    pub oldest_revision: Revision,
+}
+
+/// What one write has made of a key.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyVersion {
+    pub revision: Revision,
+    /// Unix time by the leader's clock. `None` if it is no longer known.
+    pub time_ms: Option<u64>,
+    /// `None` if the key was deleted.
+    pub state: Option<Versioned>,
 }
 
 /// The Unix times in milliseconds that `from` and `to` of a request meant. `None` for a revision, and from nodes of release 0.3.0.

@@ -3,12 +3,14 @@
 //!
 //! Invariant: an answer that was cut off or exceeds a limit is an error, never a shorter answer.
 
+mod changed_words;
 mod client;
 mod cluster;
 mod error;
 mod failover;
 mod history;
 mod item;
+mod json_layout;
 mod lease;
 mod listing;
 mod messages;
@@ -16,6 +18,8 @@ mod own_cluster;
 mod request;
 pub mod tls;
 mod txn;
+mod usage;
+mod value_diff;
 mod watch;
 mod watch_stream;
 
@@ -23,8 +27,8 @@ pub use client::{Bearer, Client, Credentials, Download, Limits, Response};
 pub use cluster::{Cluster, Condition, Options};
 pub use error::{ClientError, ErrorKind, RequestError, WriteError};
 pub use history::{
-    Compacted, Diff, DiffPage, KeyDiff, Moment, PartError, Revisions, Times, Undo, UndoPart, UndoReport,
-    WithTimes,
+    Compacted, Diff, DiffPage, KeyDiff, KeyHistory, KeyVersion, Moment, PartError, Revisions, Times, Undo,
+    UndoPart, UndoReport, WithTimes,
 };
 pub use hyper::Method;
 pub use item::{decode_field, Entry, Item, Versioned};
@@ -35,6 +39,8 @@ pub use messages::{
     NewToken, NodeStatus, Status, TokenInfo,
 };
 pub use txn::{Compare, DeletedKeys, Keys, OpResult, Operation, Txn, TxnResponse};
+pub use usage::{PartUsage, Usage, UsageAmount, UsageOrder, UsageQuery, UsageSize, UsageTotal};
+pub use value_diff::{DiffLine, LineKind, ValueDiff};
 pub use vaultdb_kv::transaction::Relation;
 pub use vaultdb_kv::{BadInput, Consistency, Grants, LeaseId, Revision};
 pub use watch::{Watch, WatchOptions};
