@@ -1,0 +1,50 @@
+//! Follows the changes of one key back, across its deletions.
+//!
+//! Invariant: the result depends only on the readable revisions, not on what this node's cleanup has left of the others.
+
+use vaultdb_kv::limits::LIST_BYTES_MAX;
+use vaultdb_kv::{Key, KeyEvent, Revision};
+
+use super::reader::Reader;
+use crate::error::ReadFailure;
+
+/// See [`History::versions`](crate::History::versions).
+pub(crate) fn read(
+    reader: &Reader,
+    key: &Key,
+    until: Revision,
+    items_max: usize,
+) -> Result<(Vec<KeyEvent>, bool), ReadFailure> {
+    reader.check_may_wait()?;
+    let oldest = reader.span.oldest;
+    let mut next = match reader.engine.record(key.as_bytes(), true)? {
+        Some(latest) if latest.header.position.revision > until => {
+            reader.record_at(latest.header.position, until)?
+        }
+        latest => latest,
+    };
+    let (mut versions, mut bytes) = (Vec::new(), 0);
+    while let Some(record) = next.take() {
+        reader.advance()?;
+        let position = record.header.position;
+        let revision = position.revision;
+        if revision < oldest && !record.header.exists() {
+            break;
+        }
+        bytes += record.value.len();
+        if !versions.is_empty() && (versions.len() >= items_max || bytes > LIST_BYTES_MAX) {
+            return reader.check_intact(revision.max(oldest)).map(|()| (versions, true));
+        }
+        let mut time_ms = 0;
+        if revision > oldest {
+            let event = reader.event(position)?;
+            (time_ms, next) = (event.time_ms, reader.previous(&event)?);
+        } else if revision == oldest {
+            // Where the history begins anew, as after a restore, this revision has no events.
+            time_ms = reader.engine.event(position, true)?.map_or(0, |event| event.time_ms);
+        }
+        let after = reader.load(record)?;
+        versions.push(KeyEvent { key: key.clone(), revision, time_ms, before: None, after });
+    }
+    reader.check_intact(oldest).map(|()| (versions, false))
+}
