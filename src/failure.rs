@@ -6,9 +6,11 @@ use vaultdb_client::{ErrorKind, RequestError, WriteError};
 use vaultdb_consensus::bootstrap::BootError;
 use vaultdb_consensus::identity::IdentityError;
 use vaultdb_consensus::offline::OfflineError;
+use vaultdb_kv::text::without_tokens;
 use vaultdb_storage::StorageError;
 
 use crate::data_dir_lock::LockError;
+use crate::escape::escape_text;
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Failure {
@@ -44,7 +46,7 @@ impl Failure {
             Failure::Unfit(_) => 70,
         };
         // The exit code must be right even if nobody reads the message.
-        let _ = writeln!(io::stderr(), "vaultdb: {self}");
+        let _ = writeln!(io::stderr(), "vaultdb: {}", escape_text(&without_tokens(&self.to_string())));
         code
     }
 }
@@ -68,7 +70,7 @@ impl From<WriteError> for Failure {
 fn advice(error: &RequestError) -> &'static str {
     match error.failures.last().map(|failure| &failure.kind) {
         Some(ErrorKind::Status { message, .. }) if message.contains("the client certificate") => "",
-        Some(ErrorKind::Status { status: 401, .. }) => ". Give a valid token with --token or VAULTDB_TOKEN",
+        Some(ErrorKind::Status { status: 401, .. }) => ". Give a valid token with --token-file, --token or VAULTDB_TOKEN",
         Some(ErrorKind::Unreachable(reason)) if reason.contains("certificate") => ". Check --tls-ca or VAULTDB_TLS_CA",
         _ if error.is_unreachable() => {
             ". Is a node running? Start one with `vaultdb dev`, or give its address with --endpoints or VAULTDB_ENDPOINTS"

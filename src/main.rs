@@ -2,8 +2,11 @@
 
 mod commands;
 mod data_dir_lock;
+mod escape;
 mod failure;
 mod hidden_args;
+mod home_paths;
+mod input_file;
 mod memory;
 mod node;
 mod node_options;

@@ -8,12 +8,17 @@ use vaultdb_client::{Cluster, Consistency, Options};
 
 use crate::commands::block_on::block_on;
 use crate::commands::client_args::ClusterArgs;
+use crate::commands::du::DuArgs;
+use crate::commands::export::ExportArgs;
 use crate::commands::history::{CompactArgs, DiffArgs};
 use crate::commands::import::ImportArgs;
+use crate::commands::key_history::HistoryArgs;
 use crate::commands::keys::{DelArgs, GetArgs, PutArgs};
+use crate::commands::lease::LeaseArgs;
 use crate::commands::listing::ListingArgs;
 use crate::commands::lock::LockArgs;
-use crate::commands::status::{members, status};
+use crate::commands::members::{LeaderArgs, MembersArgs};
+use crate::commands::status::status;
 use crate::commands::txn::TxnArgs;
 use crate::commands::undo::UndoArgs;
 use crate::commands::watch::WatchArgs;
@@ -35,16 +40,21 @@ pub enum ClientCommand {
     /// Lists keys.
     #[command(alias = "list")]
     Ls(ListingArgs),
-    /// Writes keys from an export, a CSV file or etcd to the cluster.
+    Du(DuArgs),
+    /// Writes keys from a file (NDJSON, CSV, JSON, .env, an export of Consul or etcd) or from a running etcd.
     Import(ImportArgs),
-    /// Prints keys and values of one revision, one JSON object per line.
-    Export(ListingArgs),
-    /// Prints the changes of keys as they happen.
+    /// Prints keys and values of one revision, as NDJSON, CSV, .env or JSON.
+    Export(ExportArgs),
+    /// Prints the changes of keys as they happen, or runs a command after them.
     Watch(WatchArgs),
     /// Compares, writes and reads keys in one atomic step.
     Txn(TxnArgs),
     /// Runs a command while it holds a lock.
     Lock(LockArgs),
+    /// Grants, lists, renews and revokes leases.
+    Lease(LeaseArgs),
+    /// Lists the versions of a key, with their times.
+    History(HistoryArgs),
     /// Shows which keys have changed since a time or a revision.
     Diff(DiffArgs),
     /// Takes keys back to their state at a time or a revision.
@@ -53,8 +63,10 @@ pub enum ClientCommand {
     Compact(CompactArgs),
     /// Shows the state of a node and its cluster.
     Status(ClusterArgs),
-    /// Lists the members of the cluster.
-    Members(ClusterArgs),
+    /// Lists, removes and promotes the members of the cluster.
+    Members(MembersArgs),
+    /// Prints the name of the leader, or moves the leadership.
+    Leader(LeaderArgs),
 }
 
 impl ClientCommand {
@@ -65,7 +77,7 @@ impl ClientCommand {
         match self {
             Self::Get(GetArgs { cluster, consistency, .. })
             | Self::Ls(ListingArgs { cluster, consistency, .. })
-            | Self::Export(ListingArgs { cluster, consistency, .. }) => {
+            | Self::Export(ExportArgs { cluster, consistency, .. }) => {
                 cluster.check(env, Options { consistency: *consistency, ..defaults })
             }
             // Whatever the node's default is, "now" must include all acknowledged writes.
@@ -80,8 +92,16 @@ impl ClientCommand {
             | Self::Compact(CompactArgs { cluster, .. })
             | Self::Status(cluster)
             | Self::Watch(WatchArgs { cluster, .. })
-            | Self::Members(cluster) => cluster.check(env, defaults),
+            | Self::Du(DuArgs { cluster, .. })
+            | Self::Lease(LeaseArgs { cluster, .. })
+            | Self::History(HistoryArgs { cluster, .. })
+            | Self::Leader(LeaderArgs { cluster, .. })
+            | Self::Members(MembersArgs { cluster, .. }) => cluster.check(env, defaults),
         }
+    }
+
+    pub fn runs_user_program(&self) -> bool {
+        matches!(self, Self::Lock(_)) || matches!(self, Self::Watch(args) if args.runs_command())
     }
 
     /// The commands block on files and pipes, but never while a request is in flight. A watch resumes.
@@ -91,9 +111,9 @@ impl ClientCommand {
                 Self::Get(args) => args.run(cluster).await,
                 Self::Put(args) => args.run(cluster).await,
                 Self::Del(args) => args.run(cluster).await,
-                Self::Ls(args) => args.list(cluster).await,
+                Self::Ls(args) => args.run(cluster).await,
                 Self::Import(args) => args.run(cluster).await,
-                Self::Export(args) => args.export(cluster).await,
+                Self::Export(args) => args.run(cluster).await,
                 Self::Watch(args) => args.run(cluster).await,
                 Self::Txn(args) => args.run(cluster).await,
                 Self::Lock(args) => args.run(cluster).await,
@@ -101,7 +121,11 @@ impl ClientCommand {
                 Self::Undo(args) => args.run(cluster).await,
                 Self::Compact(args) => args.run(cluster).await,
                 Self::Status(args) => status(cluster, args.output).await,
-                Self::Members(args) => members(cluster, args.output).await,
+                Self::Du(args) => args.run(cluster).await,
+                Self::Lease(args) => args.run(cluster).await,
+                Self::History(args) => args.run(cluster).await,
+                Self::Members(args) => args.run(cluster).await,
+                Self::Leader(args) => args.run(cluster).await,
             }
         })
     }

@@ -13,6 +13,7 @@ use crate::commands::arguments::{move_command_first, refuse_unknown_command, wit
 use crate::commands::backup::{Backup, BackupArgs};
 use crate::commands::bench::{Bench, BenchArgs};
 use crate::commands::client_command::ClientCommand;
+use crate::commands::data_dir_name::{node_in_directory, suggested_commands};
 use crate::commands::dev::Dev;
 use crate::commands::manual::{completions, write_man_pages};
 use crate::commands::node_args::NodeArgs;
@@ -88,7 +89,10 @@ impl Command {
         let env: Vec<_> = env.into_iter().collect();
         let root = CommandLine::command();
         let name = move_command_first(&root, &mut args);
-        refuse_unknown_command(&root, &args, &env)?;
+        if let Some(node) = node_in_directory(&args, &env) {
+            return Ok(Command::RunNode(Box::new(node.config(env)?)));
+        }
+        refuse_unknown_command(&suggested_commands(&root, &env), &args, &env)?;
         match CommandLine::try_parse_from([root.get_name().into()].into_iter().chain(args)) {
             Ok(CommandLine { command: Some(command), .. }) => command.check(env),
             Ok(CommandLine { command: None, node }) => Ok(Command::RunNode(Box::new(node.config(env)?))),
@@ -97,7 +101,7 @@ impl Command {
     }
 
     pub fn runs_user_program(&self) -> bool {
-        matches!(self, Command::Client(_, command) if matches!(**command, ClientCommand::Lock(_)))
+        matches!(self, Command::Client(_, command) if command.runs_user_program())
     }
 
     /// # Errors
@@ -238,6 +242,40 @@ mod tests {
         assert!(matches!(parse_line(&["probe"], &[]), Ok(Command::Probe(_))));
         assert!(matches!(parse_line(&["probe", "--help"], &[]), Ok(Command::Print(_))));
         assert!(matches!(parse_line(&["-id", "n", "./probe"], &[]), Ok(Command::RunNode(_))));
+    }
+
+    #[test]
+    fn a_data_directory_of_release_0_3_0_may_have_the_name_of_a_later_command() {
+        let named = [("VAULTDB_ID", "n")];
+        for dir in ["du", "history", "leader", "lease", "db", "leaders", "leases"] {
+            for (args, env) in
+                [(&["-id", "n", dir][..], &[][..]), (&[dir, "-id", "n"], &[]), (&[dir], &named)]
+            {
+                let parsed = parse_line(args, env);
+                assert!(
+                    matches!(&parsed, Ok(Command::RunNode(config)) if config.data_dir.ends_with(dir)),
+                    "{args:?}"
+                );
+            }
+        }
+        let of_container = [("VAULTDB_ID", "n"), ("VAULTDB_DATA_DIR", "/no/such")];
+        for args in [&["du"][..], &["leader"], &["leader", "move"], &["history", "k"], &["lease", "list"]] {
+            for env in [&[][..], &of_container] {
+                assert!(matches!(parse_line(args, env), Ok(Command::Client(..))), "{args:?}");
+            }
+        }
+        assert!(refused(&["histroy", "k"], &[]).contains("did you mean \"history\"?"));
+    }
+
+    /// A flag that was ignored would send the request to another cluster.
+    #[test]
+    fn client_flags_count_before_and_after_an_action() {
+        for action in [["members", "remove", "n"], ["leader", "move", "n"], ["lease", "revoke", "1"]] {
+            for at in 0..=action.len() {
+                let args = [&action[..at], &["--endpoints", "x"], &action[at..]].concat();
+                assert!(refused(&args, &[]).starts_with("flag --endpoints: "), "{args:?}");
+            }
+        }
     }
 
     #[test]

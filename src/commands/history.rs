@@ -8,12 +8,10 @@ use vaultdb_client::{Cluster, Diff, KeyDiff, Moment, Revisions, Times, WithTimes
 use vaultdb_kv::{unix_ms, Revision};
 
 use crate::commands::client_args::ClusterArgs;
+use crate::commands::key_diff::show_change;
 use crate::commands::moment::{describe_choice, parse_moment, MOMENT_HELP};
-use crate::commands::output::{count_keys, print, print_part, show_key, to_json, Output};
+use crate::commands::output::{count_keys, print, print_painted, print_part, to_json, Output};
 use crate::failure::Failure;
-
-/// Of one value in text output.
-const SHOWN_BYTES_MAX: usize = 1_000;
 
 #[derive(Debug, Args)]
 #[command(after_help = MOMENT_HELP)]
@@ -27,6 +25,9 @@ pub struct DiffArgs {
     /// The new state [default: now]
     #[arg(long, value_name = "WHEN", value_parser = parse_moment)]
     to: Option<Moment>,
+    /// Also in a pipe, show the changed lines of values in place of the values
+    #[arg(long)]
+    lines: bool,
     #[command(flatten)]
     pub cluster: ClusterArgs,
 }
@@ -43,7 +44,7 @@ impl DiffArgs {
     pub async fn run(self, cluster: &Cluster) -> Result<(), Failure> {
         let diff = cluster.diff(self.prefix.as_bytes(), self.from, self.to).await?;
         let times = print_choices(&diff, self.from, self.to, self.cluster.output)?;
-        print_diff(diff, times, self.cluster.output, |_| true).await.map(drop)
+        print_diff(diff, times, self.cluster.output, self.lines, |_| true).await.map(drop)
     }
 }
 
@@ -71,6 +72,7 @@ pub async fn print_diff(
     mut diff: Diff,
     times: Times,
     output: Output,
+    wants_lines: bool,
     is_shown: fn(&KeyDiff) -> bool,
 ) -> Result<u64, Failure> {
     let Revisions { from, to } = diff.revisions();
@@ -79,15 +81,18 @@ pub async fn print_diff(
         print(format!("{},\"changes\":[", head.trim_end_matches('}')))?;
     }
     let (mut count, mut separator) = (0, "");
-    while let Some(mut changes) = diff.next_page().await? {
-        changes.retain(is_shown);
-        count += changes.len() as u64;
-        let parts = changes.iter().map(|change| match output {
-            Output::Json => std::mem::replace(&mut separator, ",").to_owned() + &to_json(change),
-            Output::Text => lines(change),
-        });
-        if !print_part(parts.collect::<String>())? {
-            break;
+    'pages: while let Some(changes) = diff.next_page().await? {
+        for change in changes.into_iter().filter(is_shown) {
+            count += 1;
+            let wants_more = match output {
+                Output::Json => {
+                    print_part(std::mem::replace(&mut separator, ",").to_owned() + &to_json(&change))?
+                }
+                Output::Text => print_painted(&show_change(&change, wants_lines))?,
+            };
+            if !wants_more {
+                break 'pages;
+            }
         }
     }
     match output {
@@ -95,20 +100,6 @@ pub async fn print_diff(
         Output::Text => print(format!("{}, from revision {from} to {to}\n", count_keys(count)))?,
     }
     Ok(count)
-}
-
-fn lines(KeyDiff { key, before, after }: &KeyDiff) -> String {
-    let sides = [('-', before), ('+', after)].into_iter().filter_map(|(sign, found)| {
-        Some(format!("{sign} {} = {}\n", show_key(key), show_value(&found.as_ref()?.value)))
-    });
-    sides.collect()
-}
-
-fn show_value(value: &[u8]) -> String {
-    match value.len() {
-        ..=SHOWN_BYTES_MAX => show_key(value),
-        bytes => format!("{}… ({bytes} bytes)", show_key(&value[..SHOWN_BYTES_MAX])),
-    }
 }
 
 impl CompactArgs {

@@ -1,4 +1,4 @@
-//! `vaultdb get`, `put` and `del`. Keys and values keep every byte.
+//! `vaultdb get`, `put` and `del`. Keys and values keep every byte, except on their way to a terminal.
 
 use std::ffi::OsString;
 use std::io::{self, IsTerminal, Read};
@@ -14,14 +14,21 @@ use vaultdb_kv::units::parse_duration;
 use vaultdb_kv::{Consistency, Key, LeaseId, Revision};
 
 use crate::commands::client_args::ClusterArgs;
-use crate::commands::output::{count_keys, print, remark, show_key, to_json, Output};
+use crate::commands::listing::print_listing;
+use crate::commands::output::{
+    count_keys, for_stdout, is_terminal, print, remark, show_key, to_json, Output,
+};
 use crate::failure::Failure;
+use crate::input_file::take_stdin;
 
 #[derive(Debug, Args)]
 pub struct GetArgs {
     /// The key to read
-    #[arg(value_parser = key_parser(), allow_negative_numbers = true)]
-    key: Key,
+    #[arg(allow_negative_numbers = true)]
+    key: OsString,
+    /// Read all keys that begin with KEY, and print each as KEY = VALUE
+    #[arg(long)]
+    prefix: bool,
     /// Read the state at this revision
     #[arg(long, value_name = "N")]
     revision: Option<Revision>,
@@ -78,16 +85,25 @@ pub fn key_parser() -> impl TypedValueParser<Value = Key> {
 
 impl GetArgs {
     pub async fn run(self, cluster: &Cluster) -> Result<(), Failure> {
-        let key = self.key.as_bytes();
+        let key = self.key.into_vec();
+        if self.prefix {
+            return print_listing(cluster.at(self.revision).list(key).await?, self.cluster.output).await;
+        }
+        let key = Key::new(key).map_err(|error| Failure::usage(format!("invalid <KEY>: {error}")))?;
+        let key = key.as_bytes();
         let Versioned { value, revision, lease, .. } =
             cluster.at(self.revision).get(key).await?.ok_or_else(|| Failure::KeyNotFound(show_key(key)))?;
         match self.cluster.output {
             Output::Json => {
                 print(to_json(&Item { key: key.to_vec().into(), value: Some(value), revision, lease }) + "\n")
             }
-            // The prompt gets a line of its own.
-            Output::Text if io::stdout().is_terminal() && !value.ends_with(b"\n") => {
-                print([&value[..], b"\n"].concat())
+            Output::Text if is_terminal() => {
+                // The prompt gets a line of its own.
+                print([&value[..], if value.ends_with(b"\n") { b"" } else { b"\n" }].concat())?;
+                if *for_stdout(&value) != value {
+                    remark("some characters are shown as escapes; a pipe or a file gets the exact bytes");
+                }
+                Ok(())
             }
             Output::Text => print(value),
         }
@@ -117,7 +133,7 @@ fn read_value() -> Result<Vec<u8>, Failure> {
         remark("type the value, then press Ctrl-D");
     }
     let mut value = Vec::new();
-    match io::stdin().take(VALUE_BYTES_MAX_MAX as u64 + 1).read_to_end(&mut value) {
+    match take_stdin().and_then(|input| input.take(VALUE_BYTES_MAX_MAX as u64 + 1).read_to_end(&mut value)) {
         Ok(..=VALUE_BYTES_MAX_MAX) => Ok(value),
         Ok(_) => Err(Failure::Other(format!(
             "the value is too large: no node accepts over {VALUE_BYTES_MAX_MAX} bytes"

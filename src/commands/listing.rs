@@ -1,29 +1,15 @@
-//! `vaultdb ls` and `vaultdb export`, in constant memory.
-//!
-//! An export has no trailer, so that every line is a key. To let the reader notice an incomplete export anyway, one that fails
-//! ends with an error line, and one that is killed while it writes to a pipe ends in the middle of a line.
+//! `vaultdb ls` and `vaultdb get --prefix`, in constant memory.
 
 use std::ffi::OsString;
-use std::fs::File;
-use std::io::{self, Write};
-use std::os::fd::AsFd;
 use std::os::unix::ffi::OsStrExt;
 
 use clap::Args;
-use indicatif::ProgressBar;
-use serde_json::json;
-use vaultdb_client::Cluster;
+use vaultdb_client::{Cluster, Listing};
 use vaultdb_kv::{Consistency, Revision};
 
 use crate::commands::client_args::ClusterArgs;
 use crate::commands::output::{print, print_part, show_key, to_json, Output};
-use crate::commands::progress;
 use crate::failure::Failure;
-
-/// Of the last line so far, an export holds this back.
-const LINE_END: &str = "}\n";
-/// A pipe takes a write of this size whole or not at all (`PIPE_BUF`).
-const ATOMIC_WRITE_BYTES: usize = 4096;
 
 #[derive(Debug, Args)]
 pub struct ListingArgs {
@@ -41,86 +27,30 @@ pub struct ListingArgs {
 }
 
 impl ListingArgs {
-    pub async fn list(self, cluster: &Cluster) -> Result<(), Failure> {
-        let mut listing = cluster.at(self.revision).list_keys(self.prefix.as_bytes()).await?;
-        let is_json = self.cluster.output == Output::Json;
-        if is_json {
-            print("{\"items\":[")?;
-        }
-        let mut separator = "";
-        while let Some(items) = listing.next_page().await? {
-            let parts = items.iter().map(|item| match is_json {
-                true => std::mem::replace(&mut separator, ",").to_owned() + &to_json(item),
-                false => show_key(&item.key) + "\n",
-            });
-            if !print_part(parts.collect::<String>())? {
-                return Ok(());
-            }
-        }
-        if is_json {
-            print(format!("],\"revision\":{}}}\n", listing.revision()))?;
-        }
-        Ok(())
-    }
-
-    pub async fn export(self, cluster: &Cluster) -> Result<(), Failure> {
-        // `Stdout` would split each write at its last line break.
-        let mut out = File::from(io::stdout().as_fd().try_clone_to_owned().map_err(cannot_write)?);
-        let mut unwritten = String::new();
-        let exported = self.write_pages(cluster, &mut out, &mut unwritten).await;
-        if let Err(failure) = &exported {
-            unwritten += &format!("{}\n", json!({ "error": failure.to_string() }));
-        }
-        let ended = out.write_all(unwritten.as_bytes()).map_err(cannot_write);
-        exported.and(ended).map_err(|failure| Failure::Other(format!("the export is incomplete: {failure}")))
-    }
-
-    async fn write_pages(
-        &self,
-        cluster: &Cluster,
-        out: &mut File,
-        unwritten: &mut String,
-    ) -> Result<(), Failure> {
-        // Otherwise the terminal shows the keys, or the output of the next command in the pipeline.
-        let is_file = out.metadata().is_ok_and(|metadata| metadata.is_file());
-        let progress = if is_file { progress::of_keys("exporting") } else { ProgressBar::hidden() };
-        let mut listing = cluster.at(self.revision).list(self.prefix.as_bytes()).await?;
-        while let Some(items) = listing.next_page().await? {
-            unwritten.extend(items.iter().map(|item| to_json(item) + "\n"));
-            let ready = unwritten.drain(..unwritten.len().saturating_sub(LINE_END.len()));
-            pieces(ready.as_str().as_bytes())
-                .try_for_each(|piece| out.write_all(piece))
-                .map_err(cannot_write)?;
-            progress.inc(items.len() as u64);
-        }
-        Ok(())
+    pub async fn run(self, cluster: &Cluster) -> Result<(), Failure> {
+        let listing = cluster.at(self.revision).list_keys(self.prefix.as_bytes()).await?;
+        print_listing(listing, self.cluster.output).await
     }
 }
 
-/// Splits lines into atomic writes, so that each ends within a line.
-fn pieces(mut lines: &[u8]) -> impl Iterator<Item = &[u8]> {
-    std::iter::from_fn(move || {
-        let around_end = lines.iter().skip(ATOMIC_WRITE_BYTES - 1).take(2);
-        let shorter_by = if around_end.copied().any(|byte| byte == b'\n') { LINE_END.len() } else { 0 };
-        lines.split_off(..lines.len().min(ATOMIC_WRITE_BYTES - shorter_by)).filter(|piece| !piece.is_empty())
-    })
-}
-
-fn cannot_write(error: io::Error) -> Failure {
-    Failure::Other(format!("cannot write to standard output: {}", error.kind()))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn no_write_ends_with_a_complete_line() {
-        for length in 10..300 {
-            let lines = format!("{{{}}}\n", "x".repeat(length)).repeat(1_000) + "{";
-            let pieces: Vec<_> = pieces(lines.as_bytes()).collect();
-            assert_eq!(pieces.concat(), lines.as_bytes());
-            assert!(pieces.iter().all(|piece| matches!(piece, [.., b'x' | b'{'])), "{length}");
+/// A line for each key, with its value if the listing has values.
+pub async fn print_listing(mut listing: Listing, output: Output) -> Result<(), Failure> {
+    if output == Output::Json {
+        print("{\"items\":[")?;
+    }
+    let mut separator = "";
+    while let Some(items) = listing.next_page().await? {
+        let parts = items.iter().map(|item| match (output, &item.value) {
+            (Output::Json, _) => std::mem::replace(&mut separator, ",").to_owned() + &to_json(item),
+            (Output::Text, Some(value)) => format!("{} = {}\n", show_key(&item.key), show_key(value)),
+            (Output::Text, None) => show_key(&item.key) + "\n",
+        });
+        if !print_part(parts.collect::<String>())? {
+            return Ok(());
         }
     }
+    if output == Output::Json {
+        print(format!("],\"revision\":{}}}\n", listing.revision()))?;
+    }
+    Ok(())
 }

@@ -5,7 +5,8 @@
 use std::cell::Cell;
 use std::ffi::OsString;
 use std::fs;
-use std::process::{self, Command};
+use std::io::{self, IsTerminal};
+use std::process::{self, Command, Stdio};
 use std::time::Duration;
 
 use clap::Args;
@@ -18,7 +19,7 @@ use vaultdb_kv::Key;
 use crate::commands::client_args::ClusterArgs;
 use crate::commands::keys::key_parser;
 use crate::commands::output::{remark, show_key};
-use crate::commands::process_group::ProcessGroup;
+use crate::commands::process_group::{ProcessGroup, EXIT_NOT_STARTED};
 use crate::failure::Failure;
 
 /// Shares of the TTL. The last tenth is a margin for slow clocks and late timers.
@@ -31,7 +32,6 @@ const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// As in timeout(1), these are codes that commands rarely use.
 const EXIT_LOCKED: i32 = 124;
 const EXIT_LOST: i32 = 125;
-const EXIT_NOT_STARTED: i32 = 127;
 
 const AFTER_HELP: &str = "\
 The command gets the variables VAULT_FENCE and VAULT_LEASE. If the lock is lost or cannot be renewed,
@@ -109,6 +109,10 @@ impl Holder<'_> {
         let mut command = Command::new(program);
         // Not `VAULTDB_…`: those variables are settings.
         command.args(arguments).env("VAULT_FENCE", self.lock.fence.to_string());
+        // A group in the background is suspended when it reads the terminal.
+        if io::stdin().is_terminal() {
+            command.stdin(Stdio::null());
+        }
         let mut group = match ProcessGroup::start(&mut command, "VAULT_LEASE", &self.lock.lease.to_string()) {
             Ok(group) => group,
             Err(error) => {

@@ -1,11 +1,24 @@
 //! What commands print: results on standard output, remarks on standard error.
+//!
+//! Invariant: a terminal gets no control character from a key, a value or a name. A pipe gets every byte.
 
-use std::io::{self, ErrorKind, Write};
+use std::borrow::Cow;
+use std::io::{self, ErrorKind, IsTerminal, Write};
+use std::sync::LazyLock;
 
+use anstream::{AutoStream, ColorChoice};
+use clap::builder::styling::Style;
 use clap::ValueEnum;
+use jiff::tz::TimeZone;
+use jiff::Timestamp;
 use serde::Serialize;
 
+use crate::escape::{escape_bytes, escape_text, is_misleading};
 use crate::failure::Failure;
+
+static IS_TERMINAL: LazyLock<bool> = LazyLock::new(|| io::stdout().is_terminal());
+/// Only on a terminal, and not with `NO_COLOR`.
+static HAS_COLORS: LazyLock<bool> = LazyLock::new(|| AutoStream::choice(&io::stdout()) != ColorChoice::Never);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Output {
@@ -21,6 +34,14 @@ impl Output {
             Output::Json => print(to_json(json) + "\n"),
         }
     }
+
+    /// As [`Output::print`], with text for [`print_painted`].
+    pub fn print_painted(self, text: &str, json: &impl Serialize) -> Result<(), Failure> {
+        match self {
+            Output::Text => print_painted(&format!("{text}\n")).map(drop),
+            Output::Json => self.print(text, json),
+        }
+    }
 }
 
 pub fn to_json(value: &impl Serialize) -> String {
@@ -34,8 +55,36 @@ pub fn print(bytes: impl AsRef<[u8]>) -> Result<(), Failure> {
 
 /// Like [`print()`], and returns whether the reader wants more.
 pub fn print_part(bytes: impl AsRef<[u8]>) -> Result<bool, Failure> {
+    write(&for_stdout(bytes.as_ref()))
+}
+
+/// Like [`print_part`], but keeps colors. So the caller must escape all that it has not written itself.
+pub fn print_painted(text: &str) -> Result<bool, Failure> {
+    write(text.as_bytes())
+}
+
+pub fn paint(style: Style, text: &str) -> String {
+    match *HAS_COLORS && !text.is_empty() {
+        true => format!("{style}{text}{style:#}"),
+        false => text.to_owned(),
+    }
+}
+
+/// Whether standard output is one.
+pub fn is_terminal() -> bool {
+    *IS_TERMINAL
+}
+
+pub fn for_stdout(bytes: &[u8]) -> Cow<'_, [u8]> {
+    match is_terminal() {
+        true => escape_bytes(bytes).into_bytes().into(),
+        false => bytes.into(),
+    }
+}
+
+fn write(bytes: &[u8]) -> Result<bool, Failure> {
     let mut out = io::stdout().lock();
-    match out.write_all(bytes.as_ref()).and_then(|()| out.flush()) {
+    match out.write_all(bytes).and_then(|()| out.flush()) {
         Ok(()) => Ok(true),
         Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(false),
         Err(error) => Err(Failure::Other(format!("cannot write to standard output: {error}"))),
@@ -44,7 +93,12 @@ pub fn print_part(bytes: impl AsRef<[u8]>) -> Result<bool, Failure> {
 
 pub fn remark(text: &str) {
     // There is nowhere to report this error.
-    let _ = writeln!(io::stderr(), "vaultdb: {text}");
+    let _ = writeln!(io::stderr(), "vaultdb: {}", escape_text(text));
+}
+
+/// Whether somebody can see a question and answer it.
+pub fn can_ask() -> bool {
+    io::stdin().is_terminal() && is_terminal()
 }
 
 /// `action` completes "Type yes to …".
@@ -58,10 +112,17 @@ pub fn count_keys(count: u64) -> String {
     format!("{count} {}", if count == 1 { "key" } else { "keys" })
 }
 
-/// A key as it is, or in quotes with escapes if it could break the line or control the terminal.
+/// In the time zone of this machine, as `--from` and `--to` take it.
+pub fn show_time(unix_ms: u64) -> String {
+    let time = Timestamp::from_millisecond(unix_ms.cast_signed()).unwrap_or(Timestamp::MAX);
+    time.to_zoned(TimeZone::system()).strftime("%F %T").to_string()
+}
+
+/// A key as it is, or in quotes with escapes if it could break the line, or control or mislead a terminal.
 pub fn show_key(key: &[u8]) -> String {
+    let is_unsafe = |character: char| character.is_control() || (is_misleading(character) && is_terminal());
     match std::str::from_utf8(key) {
-        Ok(text) if !text.starts_with('"') && !text.contains(char::is_control) => text.to_owned(),
+        Ok(text) if !text.starts_with('"') && !text.contains(is_unsafe) => text.to_owned(),
         _ => format!("\"{}\"", key.escape_ascii()),
     }
 }

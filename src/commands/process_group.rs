@@ -1,10 +1,10 @@
 //! Runs another program in a process group of its own, and passes signals on to it.
 //!
-//! Invariant: the group does not outlive this process, even if that is killed.
+//! Invariant: unless it is released, the group does not outlive this process, even if that is killed.
 
 use std::fs;
 use std::future::poll_fn;
-use std::io::{self, IsTerminal, Write};
+use std::io::{self, Write};
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::process::{Child, Command, Stdio};
 use std::task::Poll;
@@ -28,35 +28,54 @@ else
     done
 fi"#;
 /// As in shells, the number of a fatal signal is added to it.
-const EXIT_SIGNALLED: i32 = 128;
+pub const EXIT_SIGNALLED: i32 = 128;
+pub const EXIT_NOT_STARTED: i32 = 127;
+
+/// Caught signals. They never have their default effect again.
+pub struct Signals(Vec<(Signal, unix::Signal)>);
+
+impl Signals {
+    pub fn catch(
+        unless_ignored: impl IntoIterator<Item = Signal>,
+        always: impl IntoIterator<Item = Signal>,
+    ) -> io::Result<Self> {
+        let caught = unless_ignored.into_iter().filter(|signal| !is_ignored(*signal)).chain(always);
+        let streams = caught.map(|signal| Ok((signal, unix::signal(SignalKind::from_raw(signal.as_raw()))?)));
+        streams.collect::<io::Result<_>>().map(Self)
+    }
+
+    pub async fn next(&mut self) -> Signal {
+        poll_fn(|context| {
+            let mut streams = self.0.iter_mut();
+            let caught =
+                streams.find_map(|(signal, stream)| stream.poll_recv(context).is_ready().then_some(*signal));
+            caught.map_or(Poll::Pending, Poll::Ready)
+        })
+        .await
+    }
+}
 
 /// Dropping it kills all its processes.
 pub struct ProcessGroup {
     leader: Child,
     watchdog: Child,
-    signals: Vec<(Signal, unix::Signal)>,
+    signals: Signals,
+    is_released: bool,
 }
 
 impl ProcessGroup {
     /// The program gets `variable`, whose value no other process may have.
     pub fn start(command: &mut Command, variable: &str, value: &str) -> io::Result<Self> {
         // Ctrl-Z is caught and dropped: it would suspend only this process.
-        let caught =
-            FORWARDED.into_iter().filter(|signal| !is_ignored(*signal)).chain([Signal::CHILD, Signal::TSTP]);
-        let signals = caught.map(|signal| Ok((signal, unix::signal(SignalKind::from_raw(signal.as_raw()))?)));
-        let signals = signals.collect::<io::Result<_>>()?;
+        let signals = Signals::catch(FORWARDED, [Signal::CHILD, Signal::TSTP])?;
         let watchdog = Command::new("/bin/sh")
             .args(["-c", WATCHDOG, &format!("{variable}={value}")])
             .stdin(Stdio::piped())
             .process_group(0)
             .spawn()
             .map_err(|error| io::Error::other(format!("/bin/sh: {error}")))?;
-        // A group in the background is suspended when it reads the terminal.
-        if io::stdin().is_terminal() {
-            command.stdin(Stdio::null());
-        }
-        let group =
-            Self { leader: command.env(variable, value).process_group(0).spawn()?, watchdog, signals };
+        let leader = command.env(variable, value).process_group(0).spawn()?;
+        let group = Self { leader, watchdog, signals, is_released: false };
         failpoint::stall("group-unannounced");
         writeln!(group.watchdog.stdin.as_ref().expect("it is piped"), "{}", group.leader.id())?;
         Ok(group)
@@ -76,23 +95,24 @@ impl ProcessGroup {
             if let Some(status) = self.leader.try_wait().expect("nothing else waits for this child") {
                 return status.code().unwrap_or(EXIT_SIGNALLED + status.signal().unwrap_or(0));
             }
-            let signal = poll_fn(|context| {
-                let mut signals = self.signals.iter_mut();
-                let caught = signals
-                    .find_map(|(signal, stream)| stream.poll_recv(context).is_ready().then_some(*signal));
-                caught.map_or(Poll::Pending, Poll::Ready)
-            })
-            .await;
+            let signal = self.signals.next().await;
             if FORWARDED.contains(&signal) {
                 self.signal(signal);
             }
         }
     }
+
+    /// Lets the processes go on that the program has left behind.
+    pub fn release(mut self) {
+        self.is_released = true;
+    }
 }
 
 impl Drop for ProcessGroup {
     fn drop(&mut self) {
-        self.signal(Signal::KILL);
+        if !self.is_released {
+            self.signal(Signal::KILL);
+        }
         for child in [&mut self.leader, &mut self.watchdog] {
             let _ = child.kill().and_then(|()| child.wait());
         }

@@ -1,9 +1,5 @@
-//! `vaultdb status` and `vaultdb members`: one node's view of the cluster. Both work without a quorum, and with any token.
+//! One node's view of the cluster, for `status`, `members` and `leader`. It needs no quorum, and any token will do.
 
-use std::io;
-
-use anstream::adapter::strip_str;
-use anstream::{AutoStream, ColorChoice};
 use clap::builder::styling::AnsiColor;
 use serde::Deserialize;
 use serde_json::{json, Value};
@@ -11,7 +7,7 @@ use vaultdb_client::Cluster;
 use vaultdb_kv::units::show_size;
 use vaultdb_kv::{Health, MemberRole, Revision};
 
-use crate::commands::output::Output;
+use crate::commands::output::{paint, show_key, Output};
 use crate::failure::Failure;
 
 /// The parts of `GET /status` that are shown as text.
@@ -36,6 +32,13 @@ struct Membership {
     leader: Option<String>,
     term: u64,
     members: Vec<Member>,
+}
+
+impl Membership {
+    /// A node without a quorum still names the last leader that it knew.
+    fn leader(&self) -> Option<&Member> {
+        self.members.iter().find(|member| self.leader.as_ref() == Some(&member.name))
+    }
 }
 
 #[derive(Deserialize)]
@@ -69,32 +72,53 @@ struct Component {
 
 pub async fn status(cluster: &Cluster, output: Output) -> Result<(), Failure> {
     let status: Value = cluster.status().await?;
-    output.print(&for_stdout(describe(&view(&status)?)), &status)
+    output.print_painted(&describe(&view(&status)?), &status)
 }
 
 pub async fn members(cluster: &Cluster, output: Output) -> Result<(), Failure> {
     let status: Value = cluster.status().await?;
     let table = member_table(&view(&status)?.cluster);
-    output.print(&for_stdout(table), &json!({ "members": status["cluster"]["members"] }))
+    output.print_painted(&table, &json!({ "members": status["cluster"]["members"] }))
+}
+
+pub async fn leader(cluster: &Cluster, output: Output) -> Result<(), Failure> {
+    let View { node, cluster, .. } = view(&cluster.status().await?)?;
+    match cluster.leader().filter(|leader| leader.reachable) {
+        Some(Member { name, haddr, .. }) => {
+            output.print(name, &json!({ "leader": name, "haddr": haddr, "term": cluster.term }))
+        }
+        None => Err(Failure::Other(format!("{} reaches no leader: see vaultdb status", node.name))),
+    }
 }
 
 fn view(status: &Value) -> Result<View, Failure> {
-    View::deserialize(status)
+    View::deserialize(with_safe_strings(status))
         .map_err(|error| Failure::Other(format!("the answer is not the status of a node: {error}")))
 }
 
+fn with_safe_strings(value: &Value) -> Value {
+    match value {
+        Value::String(text) => show_key(text.as_bytes()).into(),
+        Value::Array(items) => items.iter().map(with_safe_strings).collect(),
+        Value::Object(fields) => {
+            fields.iter().map(|(name, field)| (name, with_safe_strings(field))).collect()
+        }
+        other => other.clone(),
+    }
+}
+
 fn describe(View { node, cluster, store, health }: &View) -> String {
-    // A node without a quorum still names the last leader that it knew.
-    let leader = match cluster.members.iter().find(|member| cluster.leader.as_ref() == Some(&member.name)) {
+    let leader = match cluster.leader() {
         Some(leader) if leader.reachable => leader.name.clone(),
-        Some(leader) => paint(AnsiColor::Red, &format!("{} (unreachable)", leader.name)),
-        None => paint(AnsiColor::Red, "none"),
+        Some(leader) => paint(AnsiColor::Red.on_default(), &format!("{} (unreachable)", leader.name)),
+        None => paint(AnsiColor::Red.on_default(), "none"),
     };
     let voters: Vec<&Member> =
         cluster.members.iter().filter(|member| member.role == MemberRole::Voter).collect();
     let reachable = voters.iter().filter(|voter| voter.reachable).count();
     let needed = voters.len() / 2 + 1;
-    let warning = if reachable < needed { paint(AnsiColor::Red, " (no quorum)") } else { String::new() };
+    let warning =
+        if reachable < needed { paint(AnsiColor::Red.on_default(), " (no quorum)") } else { String::new() };
     let mut lines = vec![
         format!("node:     {} ({}) at {}, version {}", node.name, node.state, node.haddr, node.version),
         format!("leader:   {leader}, term {}", cluster.term),
@@ -111,14 +135,14 @@ fn describe(View { node, cluster, store, health }: &View) -> String {
 
 fn show_health(health: Health) -> String {
     match health {
-        Health::Healthy => paint(AnsiColor::Green, "healthy"),
-        Health::Degraded => paint(AnsiColor::Yellow, "degraded"),
-        Health::Failed => paint(AnsiColor::Red, "failed"),
+        Health::Healthy => paint(AnsiColor::Green.on_default(), "healthy"),
+        Health::Degraded => paint(AnsiColor::Yellow.on_default(), "degraded"),
+        Health::Failed => paint(AnsiColor::Red.on_default(), "failed"),
     }
 }
 
 fn member_table(cluster: &Membership) -> String {
-    let (yes, no) = (paint(AnsiColor::Green, "yes"), paint(AnsiColor::Red, "no"));
+    let (yes, no) = (paint(AnsiColor::Green.on_default(), "yes"), paint(AnsiColor::Red.on_default(), "no"));
     let mut rows = vec![["NAME", "ROLE", "HTTP", "RAFT", "REACHABLE"]];
     for Member { name, haddr, raddr, role, reachable } in &cluster.members {
         let role = match role {
@@ -135,17 +159,4 @@ fn member_table(cluster: &Membership) -> String {
         cells.collect::<Vec<_>>().join("  ").trim_end().to_owned()
     });
     lines.collect::<Vec<_>>().join("\n")
-}
-
-fn paint(color: AnsiColor, text: &str) -> String {
-    let style = color.on_default();
-    format!("{style}{text}{style:#}")
-}
-
-/// Keeps colors only for a terminal, and respects `NO_COLOR`.
-fn for_stdout(text: String) -> String {
-    match AutoStream::choice(&io::stdout()) {
-        ColorChoice::Never => strip_str(&text).to_string(),
-        _ => text,
-    }
 }

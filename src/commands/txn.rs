@@ -1,15 +1,18 @@
 //! `vaultdb txn`.
 
 use std::fs::File;
-use std::io::{self, BufReader, IsTerminal, Read};
+use std::io::{self, IsTerminal, Read};
 use std::path::PathBuf;
 
 use clap::Args;
 use vaultdb_client::{Cluster, Txn};
+use vaultdb_kv::text::to_utf8;
 
 use crate::commands::client_args::ClusterArgs;
 use crate::commands::output::{print, remark, to_json};
+use crate::escape::escape_line;
 use crate::failure::Failure;
+use crate::input_file::{is_standard_stream, locate, take_stdin};
 
 /// More than any node accepts.
 const JSON_BYTES_MAX: u64 = 64 << 20;
@@ -30,18 +33,24 @@ pub struct TxnArgs {
 
 impl TxnArgs {
     pub async fn run(self, cluster: &Cluster) -> Result<(), Failure> {
-        let txn =
-            self.read().map_err(|error| Failure::Other(format!("cannot read the transaction: {error}")))?;
+        // The error may quote a name from the file.
+        let txn = self
+            .read()
+            .map_err(|error| Failure::Other(escape_line(&format!("cannot read the transaction: {error}"))))?;
         print(to_json(&cluster.txn(&txn).await?) + "\n")
     }
 
     fn read(&self) -> io::Result<Txn> {
-        let is_stdin = self.file.as_os_str() == "-";
+        let is_stdin = is_standard_stream(&self.file);
         if is_stdin && io::stdin().is_terminal() {
             remark("type the transaction as JSON, then press Ctrl-D");
         }
         let input: Box<dyn Read> =
-            if is_stdin { Box::new(io::stdin()) } else { Box::new(File::open(&self.file)?) };
-        Ok(serde_json::from_reader(BufReader::new(input.take(JSON_BYTES_MAX)))?)
+            if is_stdin { Box::new(take_stdin()?) } else { Box::new(File::open(locate(&self.file)?)?) };
+        let mut json = Vec::new();
+        if input.take(JSON_BYTES_MAX + 1).read_to_end(&mut json)? as u64 > JSON_BYTES_MAX {
+            return Err(io::Error::other(format!("it has more than {JSON_BYTES_MAX} bytes")));
+        }
+        Ok(serde_json::from_slice(&to_utf8(&json).map_err(|error| io::Error::other(error.to_string()))?)?)
     }
 }

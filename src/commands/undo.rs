@@ -3,7 +3,6 @@
 //! Invariant: only the changes that the preview shows are undone, however long the user takes to confirm them.
 
 use std::ffi::OsString;
-use std::io::{self, IsTerminal};
 use std::os::unix::ffi::OsStrExt;
 
 use clap::Args;
@@ -13,7 +12,7 @@ use vaultdb_kv::unix_ms;
 use crate::commands::client_args::ClusterArgs;
 use crate::commands::history::{print_choices, print_diff};
 use crate::commands::moment::{check_clocks, parse_moment, MOMENT_HELP};
-use crate::commands::output::{confirm, count_keys, print, Output};
+use crate::commands::output::{can_ask, confirm, count_keys, print, Output};
 use crate::failure::Failure;
 
 #[derive(Debug, Args)]
@@ -42,10 +41,11 @@ impl UndoArgs {
     pub async fn run(self, cluster: &Cluster) -> Result<(), Failure> {
         let prefix = self.prefix.as_bytes();
         let (back, times) = self.resolve(cluster).await?;
-        if self.dry_run || (!self.yes && io::stdin().is_terminal() && io::stdout().is_terminal()) {
+        if self.dry_run || (!self.yes && can_ask()) {
             let preview = cluster.diff(prefix, Moment::Revision(back.from), Some(Moment::Revision(back.to)));
             let count =
-                print_diff(preview.await?, times, self.cluster.output, |change| !change.is_leased()).await?;
+                print_diff(preview.await?, times, self.cluster.output, false, |change| !change.is_leased())
+                    .await?;
             if self.dry_run {
                 return Ok(());
             }

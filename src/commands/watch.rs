@@ -1,4 +1,4 @@
-//! `vaultdb watch`: prints changes until it is interrupted.
+//! `vaultdb watch`: prints changes, or runs a command after them, until it is interrupted.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
@@ -8,14 +8,23 @@ use vaultdb_client::{Cluster, Event, WatchOptions};
 use vaultdb_kv::Revision;
 
 use crate::commands::client_args::ClusterArgs;
-use crate::commands::output::{print_part, show_key, to_json, Output};
+use crate::commands::output::{is_terminal, print_part, remark, show_key, to_json, Output};
+use crate::commands::watch_command::{next_events, run_on_changes};
 use crate::failure::Failure;
 
+const AFTER_HELP: &str = "\
+With a command, nothing is printed. It runs once after each burst of changes, never twice at a time,
+and again at the next change if it has failed. Its standard input has the changes as lines of JSON.
+VAULT_KEY, VAULT_EVENT (set, delete or start) and VAULT_REVISION describe the last one.
+
+Example:
+  vaultdb watch nginx/ -- systemctl reload nginx";
+
 #[derive(Debug, Args)]
+#[command(after_help = AFTER_HELP)]
 pub struct WatchArgs {
     /// Only keys that begin with this [default: all keys]
-    #[arg(default_value = "", hide_default_value = true)]
-    prefix: OsString,
+    prefix: Option<OsString>,
     /// Only this key
     #[arg(long, conflicts_with = "prefix")]
     key: Option<OsString>,
@@ -28,21 +37,33 @@ pub struct WatchArgs {
     /// Exit after this many revisions
     #[arg(long, value_name = "N")]
     count: Option<u64>,
+    /// Also run the command once at the start, when the watch has begun
+    #[arg(long, requires = "command")]
+    initial: bool,
+    /// The program to run after changes, and its arguments
+    #[arg(last = true)]
+    command: Vec<OsString>,
     #[command(flatten)]
     pub cluster: ClusterArgs,
 }
 
 impl WatchArgs {
+    pub fn runs_command(&self) -> bool {
+        !self.command.is_empty() && (self.prefix.is_some() || self.key.is_some())
+    }
+
     pub async fn run(self, cluster: &Cluster) -> Result<(), Failure> {
         let options = WatchOptions { since: self.since, before: self.before };
         let mut watch = match &self.key {
             Some(key) => cluster.watch_key(key.as_bytes(), options).await?,
-            None => cluster.watch(self.prefix.as_bytes(), options).await?,
+            None => cluster.watch(self.prefix()?, options).await?,
         };
-        for _ in 0..self.count.unwrap_or(u64::MAX) {
-            let events = watch.next().await.map_err(|error| {
-                Failure::Other(format!("the watch ended after revision {}: {error}", watch.revision()))
-            })?;
+        let revisions = self.count.unwrap_or(u64::MAX);
+        if self.runs_command() {
+            return run_on_changes(watch, &self.command, self.initial, revisions).await;
+        }
+        for _ in 0..revisions {
+            let events = next_events(&mut watch).await?;
             let lines = events.iter().map(|event| match self.cluster.output {
                 Output::Text => describe(event),
                 Output::Json => to_json(event) + "\n",
@@ -52,6 +73,22 @@ impl WatchArgs {
             }
         }
         Ok(())
+    }
+
+    /// As for other commands, a single word after `--` is an argument that may begin with a dash.
+    fn prefix(&self) -> Result<&[u8], Failure> {
+        let advice = "to run a command, give a prefix before --, or '' for all keys";
+        match (&self.prefix, &self.command[..]) {
+            (Some(prefix), _) => Ok(prefix.as_bytes()),
+            (None, []) => Ok(&[]),
+            (None, [prefix]) if !self.initial => {
+                if is_terminal() {
+                    remark(&format!("watching the prefix {}; {advice}", show_key(prefix.as_bytes())));
+                }
+                Ok(prefix.as_bytes())
+            }
+            (None, _) => Err(Failure::usage(advice)),
+        }
     }
 }
 

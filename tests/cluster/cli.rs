@@ -84,8 +84,8 @@ fn bad_variables() {
         let output = vaultdb(&["-id", "n", "/nowhere"]).env(name, value).output().expect("start vaultdb");
         assert_usage_error(&output, &[name, value]);
     }
-    let output = vaultdb(&["-id", "n", "/nowhere"]).env("VAULTDB_NO_SUCH", "1").output();
-    assert_usage_error(&output.expect("start vaultdb"), &["VAULTDB_NO_SUCH"]);
+    let output = vaultdb(&["-id", "n", "/nowhere"]).env("VAULTDB_HADR", "1").output();
+    assert_usage_error(&output.expect("start vaultdb"), &["VAULTDB_HADR", "did you mean VAULTDB_HADDR"]);
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! `vaultdb get`, `put`, `del`, `ls`, `status` and `members`, and the commands in docs/cli.md.
+//! `vaultdb get`, `put`, `del`, `ls`, `status`, `members`, `leader` and `lease`, and the commands in docs/cli.md.
 
 use std::ffi::OsStr;
 use std::fs::File;
@@ -59,6 +59,63 @@ fn keys_and_values_keep_every_byte() {
         assert_eq!(json_of(&cluster, &["del", "k"])["deleted"], existed);
     }
     assert_eq!(json_of(&cluster, &["ls"])["items"], json!([]));
+}
+
+#[test]
+fn a_prefix_is_read_with_its_values() {
+    let cluster = Cluster::start(1);
+    let first = cluster.must_put(0, "a/1", "two\nlines");
+    cluster.must_put(0, "b", "other");
+    assert_eq!(
+        succeeds(&mut client(&cluster, &["get", "--prefix", ""])),
+        b"a/1 = \"two\\nlines\"\nb = other\n"
+    );
+    assert_eq!(succeeds(&mut client(&cluster, &["get", "--prefix", "none"])), b"");
+    assert_eq!(
+        json_of(&cluster, &["get", "", "--prefix", "--revision", &first.to_string()]),
+        json!({ "items": [{ "key": "a/1", "value": "two\nlines", "revision": first }], "revision": first })
+    );
+}
+
+#[test]
+fn leases_are_listed_beyond_one_page_and_revoked_with_their_keys() {
+    let cluster = Cluster::start(1);
+    for _ in 0..100 {
+        assert_eq!(cluster.put(0, "other", "", "ttl=1h").status, 200);
+    }
+    let granted = json_of(&cluster, &["lease", "grant", "1h"]);
+    let id = granted["lease"].as_str().unwrap();
+    succeeds(&mut client(&cluster, &["put", "k", "v", "--lease", id]));
+    let listed = json_of(&cluster, &["lease", "list"]);
+    let leases = listed["leases"].as_array().unwrap();
+    let own = leases.iter().find(|lease| lease["lease"] == id).unwrap();
+    assert_eq!((leases.len(), &own["keys"]), (101, &json!([{ "key": "k" }])));
+    assert_eq!(json_of(&cluster, &["lease", "renew", id]), json!({ "lease": id, "ttl_ms": 3_600_000 }));
+    for existed in [true, false] {
+        assert_eq!(json_of(&cluster, &["lease", "revoke", id]), json!({ "revoked": existed }));
+    }
+    assert_eq!(cluster.must_get(0, "k"), None);
+    fails(&mut client(&cluster, &["lease", "renew", id]), 1, &["has ended"]);
+    fails(&mut client(&cluster, &["lease", "show", id]), 1, &["lease_not_found"]);
+    fails(&mut client(&cluster, &["lease", "grant", "60"]), 2, &["unit"]);
+    fails(&mut client(&cluster, &["lease"]), 2, &["grant, list"]);
+}
+
+#[test]
+fn the_leadership_moves_and_a_node_is_removed_through_itself() {
+    let mut cluster = Cluster::start(3);
+    let old = cluster.leader();
+    let at_old = ["--endpoints".to_owned(), cluster.join_flag(old)];
+    let run = |args: &[&str]| String::from_utf8(succeeds(client(&cluster, args).args(&at_old))).unwrap();
+    assert_eq!(run(&["leader"]), format!("node{old}\n"));
+    let moved = run(&["leader", "move"]);
+    assert_eq!(moved, format!("node{} is the leader\n", cluster.wait_for_leader_other_than(old)));
+    let name = format!("node{old}");
+    assert_eq!(run(&["members", "promote", &name]), format!("{name} is already a voter\n"));
+    fails(&mut client(&cluster, &["leader", "move", "nobody"]), 1, &["not applied", "nobody"]);
+    fails(&mut client(&cluster, &["members", "remove", "a/b"]), 2, &["a/b"]);
+    assert_eq!(run(&["members", "remove", &name]), format!("{name} is removed\n"));
+    assert_eq!(cluster.nodes[old].reap(EXIT_LIMIT).code, Some(1));
 }
 
 #[test]
@@ -124,6 +181,7 @@ fn commands_fail_over_and_apply_a_write_once() {
             .then_some(())
             .ok_or(status)
     });
+    fails(&mut client(&cluster, &["leader"]), 1, &["reaches no leader"]);
 }
 
 #[test]

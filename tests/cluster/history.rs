@@ -75,6 +75,46 @@ fn a_large_undo_says_what_it_did_and_can_be_finished() {
     fails(command("txn").stdin(input(r#"{"iff":[]}"#)), 1, &["iff"]);
 }
 
+#[test]
+fn the_history_of_a_key_has_times_and_says_where_it_ends() {
+    let cluster = Cluster::start(1);
+    let command = |line: &str| client(&cluster, &line.split(' ').collect::<Vec<_>>());
+    let json = |line: &str| serde_json::from_slice::<Value>(&succeeds(&mut command(line))).unwrap();
+    let began_ms = vaultdb_kv::unix_ms();
+    // They do not fit into one page.
+    for letter in ["a", "b", "c", "d"] {
+        cluster.must_put(0, "k", &("x".repeat(1_500_000) + letter));
+    }
+    cluster.delete(0, "k", "");
+    let all = json("history k --output json");
+    let versions = all["versions"].as_array().unwrap();
+    assert!(versions.iter().map(|version| version["revision"].as_u64().unwrap()).eq((2..=6).rev()));
+    let times = began_ms..=vaultdb_kv::unix_ms();
+    assert!(versions.iter().all(|version| times.contains(&version["time_ms"].as_u64().unwrap())));
+    assert!(versions[0]["state"].is_null() && all["more"] == false);
+
+    let output = command("history k --before 5 --limit 1 --lines").output().unwrap();
+    let printed = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    let end = format!(
+        "  set\n    - …{0}b\n    + …{0}c\nvaultdb: for older versions, add --before 4\n",
+        "x".repeat(40)
+    );
+    assert!(printed.starts_with("4  2") && printed.ends_with(&end), "{printed}");
+    succeeds(&mut command("compact 5"));
+    fails(&mut command("history k"), 0, &["older versions are discarded: the history begins at revision 5"]);
+    fails(&mut command("history never"), 3, &["key not found: never"]);
+}
+
+#[test]
+fn a_transaction_may_be_saved_as_on_windows() {
+    let cluster = Cluster::start(1);
+    let text = "\u{feff}{\"then\":[{\"set\":{\"key\":\"é\",\"value\":\"1\"}}]}\r\n";
+    for bytes in [text.as_bytes().to_vec(), text.encode_utf16().flat_map(u16::to_le_bytes).collect()] {
+        succeeds(client(&cluster, &["txn"]).stdin(input(bytes)));
+        assert_eq!(cluster.delete(0, "%C3%A9", "").json()["deleted"], true);
+    }
+}
+
 #[tokio::test]
 async fn the_rust_client_builds_transactions() {
     use vaultdb_client::{Compare, Entry, Keys, OpResult, Operation, Options, Relation, Txn};

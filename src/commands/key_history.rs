@@ -1,0 +1,121 @@
+//! `vaultdb history`: the versions of one key, newest first.
+
+use std::num::NonZeroUsize;
+
+use clap::Args;
+use vaultdb_client::{Cluster, KeyHistory, KeyVersion};
+use vaultdb_kv::{Key, Revision};
+
+use crate::commands::client_args::ClusterArgs;
+use crate::commands::key_diff::{show_lines, show_value};
+use crate::commands::keys::key_parser;
+use crate::commands::output::{
+    print, print_painted, print_part, remark, show_key, show_time, to_json, Output,
+};
+use crate::failure::Failure;
+
+/// What a node gives in one answer.
+const PAGE_VERSIONS_MAX: usize = 1_000;
+
+#[derive(Debug, Args)]
+pub struct HistoryArgs {
+    /// The key whose versions are listed
+    #[arg(value_parser = key_parser(), allow_negative_numbers = true)]
+    key: Key,
+    /// Show at most this many versions
+    #[arg(long, value_name = "N", default_value = "20")]
+    limit: NonZeroUsize,
+    /// Begin with the version before this revision [default: the latest]
+    #[arg(long, value_name = "REVISION")]
+    before: Option<Revision>,
+    /// Show the lines that each version has changed
+    #[arg(long)]
+    lines: bool,
+    #[command(flatten)]
+    pub cluster: ClusterArgs,
+}
+
+impl HistoryArgs {
+    pub async fn run(self, cluster: &Cluster) -> Result<(), Failure> {
+        let mut versions = Versions::begin(cluster, &self).await?;
+        let oldest = versions.page.oldest_revision;
+        let Some(mut version) = versions.next().await? else {
+            let since = if oldest > 1 {
+                format!(" (the history begins at revision {oldest})")
+            } else {
+                String::new()
+            };
+            return Err(Failure::KeyNotFound(show_key(self.key.as_bytes()) + &since));
+        };
+        let mut shown = 0;
+        let has_more = loop {
+            let previous = versions.next().await?;
+            let wants_more = match self.cluster.output {
+                Output::Text => print_painted(&self.describe(&version, previous.as_ref()))?,
+                Output::Json => print_part(
+                    if shown == 0 { "{\"versions\":[" } else { "," }.to_owned() + &to_json(&version),
+                )?,
+            };
+            shown += 1;
+            match previous {
+                _ if !wants_more => return Ok(()),
+                Some(previous) if shown < self.limit.get() => version = previous,
+                previous => break previous.is_some(),
+            }
+        };
+        let is_first = version.state.is_some_and(|state| state.version == 1);
+        match self.cluster.output {
+            Output::Json => print(format!("],\"more\":{has_more},\"oldest_revision\":{oldest}}}\n"))?,
+            Output::Text if has_more => {
+                remark(&format!("for older versions, add --before {}", version.revision))
+            }
+            Output::Text if !is_first => {
+                remark(&format!("older versions are discarded: the history begins at revision {oldest}"))
+            }
+            Output::Text => {}
+        }
+        Ok(())
+    }
+
+    fn describe(
+        &self,
+        KeyVersion { revision, time_ms, state }: &KeyVersion,
+        previous: Option<&KeyVersion>,
+    ) -> String {
+        let head = format!("{revision}  {}", time_ms.map_or("time unknown".to_owned(), show_time));
+        match state {
+            None => format!("{head}  delete\n"),
+            Some(state) if self.lines => {
+                let old = previous.and_then(|previous| Some(&previous.state.as_ref()?.value[..]));
+                format!("{head}  set\n{}", show_lines(old, &state.value))
+            }
+            Some(state) => format!("{head}  set {}\n", show_value(&state.value)),
+        }
+    }
+}
+
+/// Reads page by page, and one version beyond the limit: what the last one has replaced.
+struct Versions<'a> {
+    cluster: &'a Cluster,
+    key: &'a Key,
+    page_versions: usize,
+    page: KeyHistory,
+    last: Option<Revision>,
+}
+
+impl<'a> Versions<'a> {
+    async fn begin(cluster: &'a Cluster, args: &'a HistoryArgs) -> Result<Self, Failure> {
+        let page_versions = args.limit.get().saturating_add(1).min(PAGE_VERSIONS_MAX);
+        let page = cluster.history(args.key.as_bytes(), args.before, page_versions).await?;
+        Ok(Self { cluster, key: &args.key, page_versions, page, last: None })
+    }
+
+    async fn next(&mut self) -> Result<Option<KeyVersion>, Failure> {
+        if self.page.versions.is_empty() && self.page.next.is_some() {
+            self.page = self.cluster.history(self.key.as_bytes(), self.last, self.page_versions).await?;
+        }
+        let version = (!self.page.versions.is_empty()).then(|| self.page.versions.remove(0));
+        self.last = version.as_ref().map(|version| version.revision);
+        Ok(version)
+    }
+}
