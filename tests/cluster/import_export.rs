@@ -1,12 +1,13 @@
-//! `vaultdb export` and `vaultdb import`: copies, interruptions and closed pipes.
+//! `vaultdb export` and `vaultdb import`: copies, interruptions, closed pipes, and the commands in docs/import.md.
 
 use std::fs;
 use std::io::Read;
 use std::process::{Child, Stdio};
 
-use serde_json::Value;
+use serde_json::{json, Value};
 
 use crate::support::commands::{client, fails, input, succeeds};
+use crate::support::page::{can_walk, page, walk};
 use crate::support::{Cluster, Plan, Request};
 
 /// Several pages of an export, several chunks of an import, and more than a pipe holds.
@@ -127,4 +128,47 @@ fn an_import_resumes_only_with_the_same_keys_and_cluster() {
         assert_eq!(target.must_get(0, &key(0)).as_deref(), Some(first_value));
         assert_eq!(pairs(target).len(), KEYS + 1);
     }
+}
+
+#[test]
+fn the_import_page_works_to_the_letter() {
+    if can_walk() {
+        let mut cluster = Cluster::start(1);
+        let other = Cluster::start_plan(&Plan { beside: true, ..Plan::nodes(1) });
+        walk(&mut cluster, &page("docs/import.md").replace(":11001", &other.join_flag(0)));
+    }
+}
+
+#[test]
+fn a_faulty_pipe_and_a_dry_run_write_nothing() {
+    let cluster = Cluster::start(1);
+    let import = |flags: &[&str], text: &str| {
+        let mut command = client(&cluster, &["import"]);
+        command.args(flags).stdin(input(text));
+        command
+    };
+    fails(&mut import(&[], &(rows("a") + "malformed")), 1, &["line 5001", "Nothing was imported"]);
+    assert_eq!(stream(&cluster), "");
+
+    // All on one line, so only their order tells which value is the last.
+    succeeds(&mut import(
+        &[],
+        r#"[{"key":"a","value_base64":"/w=="},{"key":"a","value":1},{"key":"b","value":2}]"#,
+    ));
+    let before = stream(&cluster);
+    let printed = succeeds(&mut import(&["--dry-run", "--output=json"], "a=0\nb=0\nc=0\na=1\n"));
+    let report: Value = serde_json::from_slice(&printed).unwrap();
+    assert_eq!(
+        json!(["format", "new", "changed", "equal"].map(|name| &report[name])),
+        json!(["env", 1, 1, 1])
+    );
+    assert_eq!(report["first"][1], json!({ "key": "b", "value": "0" }));
+    assert_eq!(stream(&cluster), before);
+
+    let unchecked = import(&[], "c,3").env("TMPDIR", cluster.dir().join("missing")).output().unwrap();
+    assert!(String::from_utf8_lossy(&unchecked.stderr).contains("not checked first"), "{unchecked:?}");
+    assert_eq!(cluster.must_get(0, "c").as_deref(), Some("3"));
+
+    cluster.must_put(0, "d%FF", "4");
+    fails(&mut client(&cluster, &["export", "--format=csv"]), 1, &[r#"key "d\xff""#, "--format ndjson"]);
 }

@@ -3,7 +3,7 @@
 use std::fmt::Display;
 use std::fs::File;
 use std::io::{self, IsTerminal, Read, Seek};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use clap::Args;
 use indicatif::ProgressBar;
@@ -11,30 +11,35 @@ use serde_json::json;
 use vaultdb_client::{Cluster, Status};
 
 use super::checkpoint::{Checkpoint, CheckpointFile};
+use super::dry_run::DryRun;
+use super::flags::{Format, FormatArgs};
 use super::from_etcd::EtcdArgs;
 use super::record::{BadLine, Record};
-use super::records::{self, FormatArgs};
+use super::records::Records;
+use super::spool::Spooling;
 use super::upload::{stopped_after, upload, Counts, CHUNK_BYTES_MAX, CHUNK_RECORDS_MAX};
 use crate::commands::client_args::ClusterArgs;
 use crate::commands::output::{count_keys, remark};
 use crate::commands::progress;
 use crate::failure::Failure;
-
-const STDIN: &str = "-";
+use crate::input_file::{is_standard_stream, locate, take_stdin};
 
 const AFTER_HELP: &str = "\
 Existing keys are overwritten. If a key appears twice, the last value wins. An import is not atomic.
 Keys with a lease are skipped.
 
-A file is checked before anything is written. If its import is interrupted, run the same command
-again: it resumes from FILE.resume.";
+The input is checked before anything is written. If the import of a file is interrupted, run the
+same command again: it resumes from FILE.resume.";
 
 #[derive(Debug, Args)]
 #[command(after_help = AFTER_HELP)]
 pub struct ImportArgs {
-    /// NDJSON, or CSV with two columns; - is standard input
-    #[arg(default_value = STDIN)]
+    /// NDJSON, CSV, TSV, JSON, .env, or the output of `consul kv export` or `etcdctl get -w json`; - is standard input
+    #[arg(default_value = "-")]
     file: PathBuf,
+    /// Show the format, the first pairs and what would change; write nothing
+    #[arg(long)]
+    dry_run: bool,
     /// Start from the first key, even after an interrupted import
     #[arg(long)]
     restart: bool,
@@ -56,37 +61,82 @@ struct Import<'a> {
 }
 
 impl ImportArgs {
-    pub async fn run(self, cluster: &Cluster) -> Result<(), Failure> {
+    pub async fn run(mut self, cluster: &Cluster) -> Result<(), Failure> {
         if let Some(url) = &self.etcd.from_etcd {
             return self.etcd.import(url, cluster, self.cluster.output).await;
         }
-        if self.file == Path::new(STDIN) {
-            if io::stdin().is_terminal() {
+        if is_standard_stream(&self.file) {
+            let stdin = take_stdin().map_err(|error| Failure::usage(error.to_string()))?;
+            if stdin.is_terminal() {
                 return Err(Failure::usage("give a file or a pipe to import (see vaultdb import --help)"));
             }
-            return self.import_pipe(cluster, io::stdin()).await;
+            return self.read_once(cluster, stdin).await;
         }
+        self.file = locate(&self.file).map_err(|error| self.failure(error))?;
         let file = File::open(&self.file).map_err(|error| self.failure(error))?;
         match file.metadata().map_err(|error| self.failure(error))? {
-            metadata if metadata.is_file() => self.import_file(cluster, file).await,
+            metadata if metadata.is_file() && !self.dry_run => self.import_file(cluster, file).await,
             metadata if metadata.is_dir() => Err(self.failure("it is a directory")),
-            _ => self.import_pipe(cluster, file).await,
+            _ => self.read_once(cluster, file).await,
         }
     }
 
+    async fn read_once(&self, cluster: &Cluster, input: impl Read) -> Result<(), Failure> {
+        match self.dry_run {
+            true => self.compare(cluster, input).await,
+            false => self.import_pipe(cluster, input).await,
+        }
+    }
+
+    async fn compare(&self, cluster: &Cluster, input: impl Read) -> Result<(), Failure> {
+        let mut records = self.records(input)?;
+        let (progress, mut dry_run, mut leased) = (progress::of_keys("comparing"), DryRun::default(), 0);
+        loop {
+            let chunk =
+                read_chunk(without_leased(&mut records, &mut leased)).map_err(|error| self.refusal(error))?;
+            if chunk.is_empty() {
+                break;
+            }
+            dry_run.compare(cluster, &chunk).await?;
+            progress.inc(chunk.len() as u64);
+        }
+        drop(progress);
+        remark_on(&records, leased);
+        dry_run.print(records.format(), leased, self.cluster.output)
+    }
+
     async fn import_pipe(&self, cluster: &Cluster, input: impl Read) -> Result<(), Failure> {
+        // The file has no name, so it is gone however the process ends.
+        let (records, total) = match tempfile::tempfile() {
+            Ok(mut copy) => {
+                let checked = check(self.records(Spooling::new(input, &copy))?, Checkpoint::default(), None);
+                let (total, _) = checked.map_err(|error| self.refusal(error))?;
+                copy.rewind().map_err(|error| self.failure(error))?;
+                (self.records(copy)?, Some(total))
+            }
+            // As in a container whose file system is read-only.
+            Err(error) => {
+                remark(&format!(
+                    "the input is not checked first, for lack of a temporary file (see TMPDIR): {error}"
+                ));
+                (self.records(input)?, None)
+            }
+        };
         let progress = progress::of_keys("importing");
+        if let Some(total) = total {
+            progress::set_total(&progress, total);
+        }
         let import = Import { cluster, done: Checkpoint::default(), checkpoints: None, progress };
-        self.report(import.run(input, self.format).await.map_err(|error| self.failure(error))?, 0)
+        let (counts, format) = import.run(records).await.map_err(|error| self.failure(error))?;
+        self.report(counts, format, 0)
     }
 
     async fn import_file(&self, cluster: &Cluster, mut file: File) -> Result<(), Failure> {
         let start = Checkpoint::start(cluster.status::<Status>().await?.cluster.id);
         let checkpoints = CheckpointFile::beside(&self.file);
         let saved = checkpoints.load().filter(|_| !self.restart);
-        let checked = check(&file, self.format, start, saved.as_ref());
-        let (total, done) =
-            checked.map_err(|error| self.failure(format!("{error}. Nothing was imported")))?;
+        let checked = check(self.records(&file)?, start, saved.as_ref());
+        let (total, done) = checked.map_err(|error| self.refusal(error))?;
         let skipped = done.records;
         if skipped > 0 {
             remark(&format!("resuming after {skipped} of {total} keys (--restart starts from the first)"));
@@ -108,24 +158,38 @@ impl ImportArgs {
         let progress = progress::of_keys("importing").with_position(skipped);
         progress::set_total(&progress, total);
         let import = Import { cluster, done, checkpoints: Some(&checkpoints), progress };
-        let counts = import.run(file, self.format).await.map_err(|error| self.failure(error))?;
+        let (counts, format) = import.run(self.records(file)?).await.map_err(|error| self.failure(error))?;
         forget()?;
-        self.report(counts, skipped)
+        self.report(counts, format, skipped)
     }
 
-    fn report(&self, Counts { imported, skipped }: Counts, resumed_after: u64) -> Result<(), Failure> {
-        if skipped > 0 {
-            remark(&format!("keys with a lease were skipped: {skipped}"));
+    fn records<'a>(&self, input: impl Read + 'a) -> Result<Records<'a>, Failure> {
+        Records::new(input, &self.file, &self.format).map_err(|error| self.refusal(error))
+    }
+
+    fn report(
+        &self,
+        Counts { imported, skipped }: Counts,
+        format: Format,
+        resumed_after: u64,
+    ) -> Result<(), Failure> {
+        let mut text = format!("imported {}", count_keys(imported));
+        // Scripts may compare the whole line for the formats that release 0.3.0 reads.
+        if io::stdout().is_terminal() || !matches!(format, Format::Ndjson | Format::Csv | Format::Tsv) {
+            text += &format!(", read as {format}");
         }
-        let text = format!("imported {}", count_keys(imported));
         self.cluster.output.print(
             &text,
-            &json!({ "imported": imported, "skipped": skipped, "resumed_after": resumed_after }),
+            &json!({ "imported": imported, "skipped": skipped, "resumed_after": resumed_after, "format": format }),
         )
     }
 
+    fn refusal(&self, error: BadLine) -> Failure {
+        self.failure(stopped_after(0, error))
+    }
+
     fn failure(&self, error: impl Display) -> Failure {
-        match self.file == Path::new(STDIN) {
+        match is_standard_stream(&self.file) {
             true => Failure::Other(format!("standard input: {error}")),
             false => Failure::Other(format!("{}: {error}", self.file.display())),
         }
@@ -134,14 +198,13 @@ impl ImportArgs {
 
 /// Reads all records. Returns their number and where to begin: at `saved` if it fits, otherwise at `start`.
 fn check(
-    file: &File,
-    format: FormatArgs,
+    records: Records<'_>,
     start: Checkpoint,
     saved: Option<&Checkpoint>,
 ) -> Result<(u64, Checkpoint), BadLine> {
     let progress = progress::of_keys("checking");
     let (mut read, mut begin) = (start.clone(), start);
-    for record in records::read(file, format)?.filter(|record| !is_leased(record)) {
+    for record in without_leased(records, &mut 0) {
         read.advance(&record?);
         progress.inc(1);
         if saved == Some(&read) {
@@ -153,11 +216,9 @@ fn check(
 
 impl Import<'_> {
     /// The counts include the records that were done before.
-    async fn run(mut self, input: impl Read, format: FormatArgs) -> Result<Counts, String> {
-        let records = records::read(input, format).map_err(|error| error.to_string())?;
+    async fn run(mut self, mut input: Records<'_>) -> Result<(Counts, Format), String> {
         let mut leased = 0;
-        let records = records.inspect(|record| leased += u64::from(is_leased(record)));
-        let mut records = records.filter(|record| !is_leased(record)).skip(self.done.records as usize);
+        let mut records = without_leased(&mut input, &mut leased).skip(self.done.records as usize);
         loop {
             let done = self.done.records;
             let chunk = read_chunk(&mut records).map_err(|error| stopped_after(done, error))?;
@@ -174,7 +235,9 @@ impl Import<'_> {
             self.save_checkpoint();
         }
         drop(records);
-        Ok(Counts { imported: self.done.records, skipped: leased })
+        self.progress.finish_and_clear();
+        remark_on(&input, leased);
+        Ok((Counts { imported: self.done.records, skipped: leased }, input.format()))
     }
 
     fn save_checkpoint(&mut self) {
@@ -187,8 +250,22 @@ impl Import<'_> {
     }
 }
 
-fn is_leased(record: &Result<Record, BadLine>) -> bool {
-    record.as_ref().is_ok_and(|record| record.is_leased)
+fn without_leased<'a>(
+    records: impl Iterator<Item = Result<Record, BadLine>> + 'a,
+    leased: &'a mut u64,
+) -> impl Iterator<Item = Result<Record, BadLine>> + 'a {
+    records.filter(move |record| {
+        let is_leased = record.as_ref().is_ok_and(|record| record.is_leased);
+        *leased += u64::from(is_leased);
+        !is_leased
+    })
+}
+
+fn remark_on(records: &Records<'_>, leased: u64) {
+    records.notes.texts().for_each(remark);
+    if leased > 0 {
+        remark(&format!("keys with a lease were skipped: {leased}"));
+    }
 }
 
 fn read_chunk(records: impl Iterator<Item = Result<Record, BadLine>>) -> Result<Vec<Record>, BadLine> {

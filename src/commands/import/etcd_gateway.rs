@@ -2,15 +2,17 @@
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use std::{env, fs};
+use std::{env, io};
 
 use clap::Args;
 use serde::de::DeserializeOwned;
 use serde::Deserialize;
 use serde_json::{json, Value};
 use vaultdb_client::{tls, Client, Credentials, ErrorKind, Limits, Response};
+use vaultdb_kv::text;
 
 use crate::commands::target::Target;
+use crate::input_file::read_bytes;
 
 const ANSWER_BYTES_MAX: usize = 32 * 1024 * 1024;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
@@ -75,7 +77,10 @@ impl GatewayArgs {
 
     fn credentials(&self) -> Result<Credentials, String> {
         let Some(authority) = &self.etcd_ca else { return Ok(Credentials::default()) };
-        let read = |file: &Path| fs::read(file).map_err(|error| format!("{}: {error}", file.display()));
+        let read = |file: &Path| {
+            let pem = read_bytes(file).and_then(|bytes| text::pem(&bytes).map_err(io::Error::other));
+            pem.map(String::into_bytes).map_err(|error| format!("{}: {error}", file.display()))
+        };
         let identity = match (&self.etcd_cert, &self.etcd_key) {
             (Some(certificate), Some(key)) => Some([read(certificate)?, read(key)?].join(&b'\n')),
             _ => None,

@@ -30,7 +30,7 @@ const UNBOUNDED: &[u8] = &[0];
 #[group(
     args = ["from_etcd", "prefix", "with_leased", "etcd_ca", "etcd_user"],
     requires = "from_etcd",
-    conflicts_with_all = ["file", "restart", "FormatArgs"]
+    conflicts_with_all = ["file", "restart", "dry_run", "FormatArgs"]
 )]
 pub struct EtcdArgs {
     /// Copy from the running etcd that has this client URL

@@ -1,5 +1,6 @@
 //! Numbered lines of UTF-8, of limited length.
 
+use std::fmt::Display;
 use std::io::{BufRead, Read};
 
 use vaultdb_kv::limits::VALUE_BYTES_MAX_MAX;
@@ -7,7 +8,12 @@ use vaultdb_kv::limits::VALUE_BYTES_MAX_MAX;
 use super::record::BadLine;
 
 /// The largest value with each byte written as `\u0000`, and room for the rest.
-const LINE_BYTES_MAX: usize = 7 * VALUE_BYTES_MAX_MAX;
+pub const LINE_BYTES_MAX: usize = 7 * VALUE_BYTES_MAX_MAX;
+pub const LINE_BREAKS: [char; 2] = ['\r', '\n'];
+/// Also begins a later line, if files were joined.
+pub const BYTE_ORDER_MARK: char = '\u{feff}';
+pub const NOT_UTF8: &str = "it is not UTF-8: save the file as UTF-8 (in Excel: \"CSV UTF-8\"), \
+                            or give its encoding, such as --encoding windows-1252";
 
 pub struct Lines<R> {
     input: R,
@@ -17,8 +23,9 @@ pub struct Lines<R> {
 }
 
 impl<R: BufRead> Lines<R> {
-    pub fn new(input: R, terminator: u8) -> Self {
-        Self { input, terminator, number: 0 }
+    /// `skipped` lines came before `input`.
+    pub fn new(input: R, terminator: u8, skipped: u64) -> Self {
+        Self { input, terminator, number: skipped }
     }
 
     /// The next line with its terminator, if it has one.
@@ -30,15 +37,15 @@ impl<R: BufRead> Lines<R> {
             Ok(LINE_BYTES_MAX) => Err(self.error(format!("it is longer than {LINE_BYTES_MAX} bytes"))),
             Ok(_) => {
                 String::from_utf8(line).map(Some).map_err(|error| match error.utf8_error().error_len() {
-                    Some(_) => self.error("it is not UTF-8: save the file with this encoding"),
-                    None => self.error("the input is cut off, or is not UTF-8"),
+                    Some(_) => self.error(NOT_UTF8),
+                    None => self.error(format!("the input is cut off, or {NOT_UTF8}")),
                 })
             }
             Err(error) => Err(self.error(error)),
         }
     }
 
-    pub fn error(&self, reason: impl ToString) -> BadLine {
+    pub fn error(&self, reason: impl Display) -> BadLine {
         BadLine::new(self.number, reason)
     }
 }

@@ -1,7 +1,7 @@
-//! `vaultdb import`, in constant memory.
+//! `vaultdb import`, in bounded memory.
 //!
-//! 1. `records` recognizes the format, and reads `lines` with `ndjson` or `csv`.
-//! 2. `command` checks a whole file first, then reads it again in chunks. A pipe is read once.
+//! 1. `records` recognizes the format in a `sample`, and reads it with `csv`, `env` or `json`. `foreign` names other files.
+//! 2. `command` checks the whole input first, then reads it again in chunks. For that, `spool` copies a pipe.
 //! 3. `upload` writes a chunk. The next one begins when it is complete, so the last value of a key wins.
 //! 4. `checkpoint` notes how much is complete, so that an interrupted import can resume.
 //!
@@ -9,13 +9,23 @@
 
 mod checkpoint;
 mod command;
-mod csv;
+pub mod csv;
+mod decode;
+mod dry_run;
+pub mod env;
 mod etcd_gateway;
+mod expiry;
+pub mod flags;
+mod foreign;
 mod from_etcd;
+mod json;
 mod lines;
-mod ndjson;
 mod record;
-mod records;
+pub mod records;
+mod sample;
+mod spool;
+#[cfg(test)]
+mod tests;
 mod upload;
 
 pub use command::ImportArgs;

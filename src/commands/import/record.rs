@@ -1,7 +1,14 @@
-//! A key and its value from the input, or what is wrong with a line.
+//! What a reader finds in the input: a key and its value, a bad line, or something that the user should know.
+
+use std::fmt::{self, Display};
 
 use vaultdb_kv::limits::VALUE_BYTES_MAX_MAX;
 use vaultdb_kv::{BadInput, Key, Value};
+
+use crate::commands::output::show_key;
+
+/// Of a key, a value or a name that a message repeats.
+const QUOTED_BYTES_MAX: usize = 60;
 
 #[derive(Debug)]
 pub struct Record {
@@ -11,19 +18,6 @@ pub struct Record {
     pub value: Value,
     /// It would never expire if it were imported.
     pub is_leased: bool,
-}
-
-#[derive(Debug, thiserror::Error)]
-#[error("line {line}: {reason}")]
-pub struct BadLine {
-    line: u64,
-    reason: String,
-}
-
-impl BadLine {
-    pub fn new(line: u64, reason: impl ToString) -> Self {
-        Self { line, reason: reason.to_string() }
-    }
 }
 
 impl Record {
@@ -39,5 +33,59 @@ impl Record {
 
     pub fn bytes(&self) -> usize {
         self.key.as_bytes().len() + self.value.len()
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+pub struct BadLine {
+    /// `None` if the fault is in the input as a whole.
+    line: Option<u64>,
+    reason: String,
+}
+
+impl BadLine {
+    pub fn new(line: u64, reason: impl Display) -> Self {
+        Self { line: Some(line), reason: reason.to_string() }
+    }
+
+    pub fn everywhere(reason: impl Display) -> Self {
+        Self { line: None, reason: reason.to_string() }
+    }
+}
+
+impl Display for BadLine {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.line {
+            Some(line) => write!(f, "line {line}: {}", self.reason),
+            None => f.write_str(&self.reason),
+        }
+    }
+}
+
+/// What was left out or taken literally: the first case of each topic, so that the list stays short.
+#[derive(Debug, Default)]
+pub struct Notes(Vec<(&'static str, String)>);
+
+impl Notes {
+    pub fn add(&mut self, topic: &'static str, line: u64, text: impl FnOnce() -> String) {
+        if self.0.iter().all(|(known, _)| *known != topic) {
+            self.0.push((topic, format!("line {line}: {}", text())));
+        }
+    }
+
+    pub fn texts(&self) -> impl Iterator<Item = &str> {
+        self.0.iter().map(|(_, text)| text.as_str())
+    }
+}
+
+/// The start of `text` in quotes, safe for a terminal.
+pub fn quote(text: impl AsRef<[u8]>) -> String {
+    let text = text.as_ref();
+    let is_boundary = |end: &usize| text.get(*end).is_none_or(|byte| byte & 0xc0 != 0x80);
+    let end = (0..=text.len().min(QUOTED_BYTES_MAX)).rev().find(is_boundary).unwrap_or(0);
+    let (shown, cut) = (show_key(&text[..end]), if end < text.len() { "…" } else { "" });
+    match shown.starts_with('"') {
+        true => format!("{shown}{cut}"),
+        false => format!("\"{shown}\"{cut}"),
     }
 }

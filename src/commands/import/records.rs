@@ -1,177 +1,130 @@
 //! Recognizes the encoding and the format of the input, and reads its records.
 
-use std::io::{BufReader, Cursor, Read};
-use std::iter::from_fn;
+use std::io::{self, BufRead, BufReader, Cursor, Read};
+use std::path::Path;
 
-use clap::{Args, ValueEnum};
-use encoding_rs_io::DecodeReaderBytesBuilder;
-
-use super::csv::{detect_delimiter, Csv};
+use super::csv::{self, Csv};
+use super::decode::to_utf8;
+use super::flags::{Format, FormatArgs};
+use super::json::{is_json, Json};
 use super::lines::Lines;
-use super::ndjson;
-use super::record::{BadLine, Record};
+use super::record::{BadLine, Notes, Record};
+use super::sample::{terminator, Sample, SAMPLE_BYTES};
+use super::{env, foreign};
 
-/// The format is recognized from this much of the input.
-const SAMPLE_BYTES: usize = 64 * 1024;
+type Text<'a> = Box<dyn BufRead + 'a>;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-enum Format {
-    Ndjson,
-    Csv,
+enum Reader<'a> {
+    Csv(Csv, Lines<Text<'a>>),
+    Env(Lines<Text<'a>>),
+    Json(Json<Text<'a>>),
 }
 
-#[derive(Debug, Clone, Copy, Default, Args)]
-pub struct FormatArgs {
-    /// Format of the input [default: detected]
-    #[arg(long, value_enum)]
-    format: Option<Format>,
-    /// CSV: the character between key and value [default: comma, semicolon or tab]
-    #[arg(long, value_name = "CHAR")]
-    delimiter: Option<char>,
-    /// CSV: skip the first row [default: only if it is key,value]
-    #[arg(long)]
-    header: bool,
-    /// CSV: import the first row, even if it is key,value
-    #[arg(long, conflicts_with = "header")]
-    no_header: bool,
+/// Must not be read further after an error.
+pub struct Records<'a> {
+    reader: Reader<'a>,
+    pub notes: Notes,
 }
 
-pub fn read(
-    input: impl Read,
-    args: FormatArgs,
-) -> Result<impl Iterator<Item = Result<Record, BadLine>>, BadLine> {
-    // Excel and PowerShell write byte order marks, and UTF-16.
-    let mut input = DecodeReaderBytesBuilder::new().utf8_passthru(true).strip_bom(true).build(input);
-    let mut start = Vec::new();
-    input
-        .by_ref()
-        .take(SAMPLE_BYTES as u64)
-        .read_to_end(&mut start)
-        .map_err(|error| BadLine::new(1, error))?;
-    let sample = String::from_utf8_lossy(&start);
-    let terminator = detect_terminator(&sample);
-    // A part of a line could favor the wrong delimiter.
-    let whole_lines = sample.rsplit_once(char::from(terminator)).filter(|_| start.len() == SAMPLE_BYTES);
-    let sample = whole_lines.map_or(&*sample, |(lines, _)| lines);
-    let mut csv = match args.format.unwrap_or_else(|| detect_format(sample)) {
-        Format::Ndjson => None,
-        Format::Csv => {
-            let delimiter = args.delimiter.map_or_else(|| detect_delimiter(sample, terminator), Ok)?;
-            Some(Csv::new(delimiter, (args.header || args.no_header).then_some(args.header)))
+impl<'a> Records<'a> {
+    /// Of `file`, only the name is used.
+    pub fn new(input: impl Read + 'a, file: &Path, args: &FormatArgs) -> Result<Self, BadLine> {
+        let (start, input) = look_ahead(input).map_err(BadLine::everywhere)?;
+        if let Some(reason) = foreign::binary(&start) {
+            return Err(BadLine::everywhere(reason));
         }
-    };
-    let mut lines = Lines::new(BufReader::new(Cursor::new(start).chain(input)), terminator);
-    let records = from_fn(move || match &mut csv {
-        Some(csv) => csv.read(&mut lines).transpose(),
-        None => ndjson::read(&mut lines).transpose(),
-    });
-    Ok(records.fuse())
-}
-
-/// Excel for Mac can end rows with a carriage return alone.
-fn detect_terminator(sample: &str) -> u8 {
-    let has_unquoted = |c| sample.split('"').step_by(2).any(|part| part.contains(c));
-    if has_unquoted('\r') && !has_unquoted('\n') {
-        b'\r'
-    } else {
-        b'\n'
-    }
-}
-
-/// A key such as `{user}:1` may begin a CSV file. Other JSON than NDJSON gets an error that says what is expected.
-fn detect_format(sample: &str) -> Format {
-    let mut visible = sample.chars().filter(|c| !c.is_whitespace());
-    match (visible.next(), visible.next()) {
-        (Some('{' | '['), Some('"' | '\'' | '{' | '[') | None) => Format::Ndjson,
-        _ => Format::Csv,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// `key=value|key=value`, or the error.
-    fn parse_with(input: &[u8], args: FormatArgs) -> String {
-        let show = |record: Record| {
-            format!("{}={}", record.key.as_bytes().escape_ascii(), record.value.escape_ascii())
+        let text = to_utf8(&start, input, args.encoding).and_then(|text| skip_lines(text, args.skip_lines));
+        let (start, text) = text.and_then(look_ahead).map_err(BadLine::everywhere)?;
+        let (sample, mut notes) = (Sample::new(&start, file, args.skip_lines), Notes::default());
+        let lines = |text| Lines::new(text, sample.terminator, sample.skipped);
+        let reader = match args.format.map_or_else(|| detect(&sample, args), Ok)? {
+            Format::Csv | Format::Tsv => Reader::Csv(Csv::new(&sample, args, &mut notes)?, lines(text)),
+            Format::Env => Reader::Env(lines(text)),
+            Format::Ndjson | Format::Json | Format::Consul | Format::Etcd => {
+                Reader::Json(Json::new(text, &sample, args))
+            }
         };
-        let pairs = read(input, args).and_then(|records| records.map(|record| record.map(show)).collect());
-        pairs.map_or_else(|error| error.to_string(), |pairs: Vec<String>| pairs.join("|"))
+        Ok(Self { reader, notes })
     }
 
-    fn parse(input: impl AsRef<[u8]>) -> String {
-        parse_with(input.as_ref(), FormatArgs::default())
-    }
-
-    #[test]
-    fn the_same_table_is_read_however_it_was_saved() {
-        for text in [
-            "a,\"1,5\"\nb,",
-            "key,value\r\na,\"1,5\"\r\nb,\r\n",
-            "key,value\ra,\"1,5\"\rb,\r",
-            "\"Key\";\"Value\"\n\"a\";\"1,5\"\n\"b\";\"\"\n",
-            "a;1,5\nb;\n",
-            "a\t1,5\nb\t\n",
-            "sep=|\r\na|1,5\r\nb|\r\n",
-            "\n,,\nName,Value,\na,\"1,5\",\n \nb,,\n,,\n",
-            "value,key\n\"1,5\",a\n,b\n",
-            "key , value\na   , \"1,5\" \nb   , \n",
-            "{\"key\":\"a\",\"value\":\"1,5\",\"revision\":3}\r\n\n{\"key_base64\":\"Yg==\",\"value\":\"\"}",
-        ] {
-            let marked = format!("\u{feff}{text}");
-            let utf16: Vec<u8> = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
-            assert_eq!([parse(text), parse(marked), parse(utf16)], ["a=1,5|b="; 3], "{text:?}");
+    /// Final once a record has been read.
+    pub fn format(&self) -> Format {
+        match &self.reader {
+            Reader::Csv(csv, _) => csv.format(),
+            Reader::Env(_) => Format::Env,
+            Reader::Json(json) => json.format(),
         }
     }
+}
 
-    #[test]
-    fn fields_keep_every_character() {
-        assert_eq!(parse("a,\"x\r\n\n\"\"y\"\"\"\n b , 007 \n"), r#"a=x\r\n\n\"y\"| b = 007 "#);
-        assert_eq!(parse("{user}:1,{\"a\":1}\n#b,5\" disk\n"), r#"{user}:1={\"a\":1}|#b=5\" disk"#);
-        assert_eq!(parse("a,b;c\n"), "a=b;c");
-        assert_eq!(parse(""), "");
+impl Iterator for Records<'_> {
+    type Item = Result<Record, BadLine>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        let record = match &mut self.reader {
+            Reader::Csv(csv, lines) => csv.read(lines, &mut self.notes),
+            Reader::Env(lines) => env::read(lines, &mut self.notes),
+            Reader::Json(json) => json.read(&mut self.notes),
+        };
+        record.transpose()
     }
+}
 
-    #[test]
-    fn flags_override_what_is_detected() {
-        let args = FormatArgs::default();
-        assert_eq!(parse_with(b"a;1,5", FormatArgs { delimiter: Some(';'), ..args }), "a=1,5");
-        assert_eq!(parse_with(b"id,text\na,1", FormatArgs { header: true, ..args }), "a=1");
-        assert_eq!(parse_with(b"key,value", FormatArgs { no_header: true, ..args }), "key=value");
-        assert_eq!(parse_with(b"{{a}},1", FormatArgs { format: Some(Format::Csv), ..args }), "{{a}}=1");
-    }
+/// The beginning of the input, and all of it.
+fn look_ahead<'a>(mut input: impl Read + 'a) -> io::Result<(Vec<u8>, Text<'a>)> {
+    let mut start = Vec::new();
+    input.by_ref().take(SAMPLE_BYTES as u64).read_to_end(&mut start)?;
+    Ok((start.clone(), Box::new(BufReader::new(Cursor::new(start).chain(input)))))
+}
 
-    #[test]
-    fn errors_name_the_line() {
-        let cases: &[(&[u8], &str)] = &[
-            (b"a,\"1\r\n2\"\r\n\r\nb\r\n", "line 4: it has one column"),
-            (b"a,1\nb,2,3\n", "line 2: it has more than two columns"),
-            (b"a,1\nb,\"2\nc,3\n", "line 2: a quote is not closed"),
-            (b"a,\"1\"2\n", "line 1: text follows a closing quote"),
-            (b"a,1\n,2\n", "line 2: a key must have at least one byte"),
-            (b"a,1\nb,caf\xe9\n", "line 2: it is not UTF-8"),
-            (b"Title,\nkey,value\n", "line 2: this looks like a header"),
-            (b"a;1,5\n", "line 1: each of [',', ';'] could separate"),
-            (br#"[{"key":"a","value":"1"}]"#, "line 1: each line must be an object"),
-            (b"\n{\"key\":\"a\",\"revision\":1}", "line 2: \"value\" is missing"),
-            (br#"{"items":[],"next":null}"#, "line 1: \"key\" is missing"),
-            (br#"{"key":"a","value":1}"#, "line 1: invalid type: integer `1`, expected a string: each"),
-            (br#"{"key":"a","value_base64":"?"}"#, "line 1: \"value_base64\" is not base64"),
-            (br#"{"key":"a","value":"","value_base64":""}"#, "line 1: both"),
-            (br#"{"error":"no leader"}"#, "line 1: the export is incomplete: no leader"),
-        ];
-        for (input, expected) in cases {
-            assert!(parse(input).starts_with(expected), "{expected}: {}", parse(input));
+fn skip_lines<'a>(text: impl Read + 'a, count: u64) -> io::Result<Text<'a>> {
+    let (start, mut text) = look_ahead(text)?;
+    let terminator = terminator(&start);
+    for _ in 0..count {
+        if text.skip_until(terminator)? == 0 {
+            return Err(io::Error::other(format!("it has fewer lines than --skip-lines {count}")));
         }
     }
+    Ok(text)
+}
 
-    #[test]
-    fn a_line_that_is_cut_off_is_an_error() {
-        let line = r#"{"key":"é","value":"\u0000,","revision":12}"#.as_bytes();
-        for end in 1..line.len() {
-            let error = parse(&line[..end]);
-            assert!(error.starts_with("line 1: the input is cut off"), "{end}: {error}");
-        }
+/// Which reader fits. That reader tells the formats of its family apart.
+fn detect(sample: &Sample, args: &FormatArgs) -> Result<Format, BadLine> {
+    if is_json(sample) {
+        return Ok(Format::Json);
     }
+    if sample.content().next().is_some_and(|line| line.starts_with("```")) && !csv::fits(sample, args) {
+        return Err(BadLine::everywhere("it is a code block of Markdown: remove the lines with ```"));
+    }
+    let has_csv_flags = args.delimiter.is_some_and(|delimiter| delimiter != '=')
+        || args.header
+        || args.no_header
+        || args.has_columns();
+    let is_meant_as_csv = sample.has_extension(&["csv", "tsv"]) || args.delimiter.is_some();
+    let fits_csv = csv::fits(sample, args);
+    if has_csv_flags
+        || (is_meant_as_csv && fits_csv && !sample.is_named_env())
+        || csv::declared_delimiter(sample.text()).is_some()
+    {
+        return Ok(Format::Csv);
+    }
+    if let Some(reason) = foreign::text(sample) {
+        let advice = if fits_csv { ". If it is CSV, give --format csv" } else { "" };
+        return Err(BadLine::everywhere(format!("{reason}{advice}")));
+    }
+    let Some(first) = sample.content().next() else {
+        return Ok(if sample.is_named_env() { Format::Env } else { Format::Csv });
+    };
+    let Some((_, value)) = env::split(first) else {
+        return Ok(if sample.is_named_env() && !fits_csv { Format::Env } else { Format::Csv });
+    };
+    let is_surely_env = first.starts_with("export ") || value.trim_start().starts_with(['"', '\'']);
+    if sample.is_named_env() || is_surely_env || !fits_csv {
+        return Ok(Format::Env);
+    }
+    if sample.content().any(|line| !line.contains('=')) {
+        return Ok(Format::Csv);
+    }
+    let line = sample.skipped + 1 + sample.text().lines().position(|line| line == first).unwrap_or(0) as u64;
+    Err(BadLine::new(line, "this could be KEY=value, or a row of CSV: give --format env or --format csv"))
 }

@@ -8,7 +8,7 @@ use futures::stream::{self, StreamExt, TryStreamExt};
 use vaultdb_client::Cluster;
 use vaultdb_kv::limits::BATCH_PAIRS_MAX;
 
-use super::record::Record;
+use super::record::{quote, Record};
 use crate::failure::Failure;
 
 /// A chunk ends once it reaches one of these.
@@ -35,6 +35,9 @@ pub struct FailedWrite<'a> {
 impl Display for FailedWrite<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match (self.first.line, self.last.line) {
+            (first, _) if std::ptr::eq(self.first, self.last) => {
+                write!(f, "line {first}, key {}: {}", quote(self.first.key.as_bytes()), self.cause)
+            }
             (first, last) if first == last => write!(f, "line {first}: {}", self.cause),
             (first, last) => write!(f, "lines {first} to {last}: {}", self.cause),
         }
@@ -53,10 +56,10 @@ pub fn stopped_after(imported: u64, error: impl Display) -> String {
 /// The first failure. Any other record of the chunk may have been written.
 pub async fn upload<'a>(cluster: &Cluster, chunk: &'a [Record]) -> Result<(), FailedWrite<'a>> {
     // Concurrent requests have no order, so each key is sent once.
-    let last_lines: HashMap<_, _> = chunk.iter().map(|record| (record.key.as_bytes(), record.line)).collect();
+    let last: HashMap<_, _> = chunk.iter().map(|record| (record.key.as_bytes(), record)).collect();
     let (batched, single): (Vec<&Record>, Vec<&Record>) = chunk
         .iter()
-        .filter(|record| last_lines[record.key.as_bytes()] == record.line)
+        .filter(|record| std::ptr::eq(last[record.key.as_bytes()], *record))
         .partition(|record| record.bytes() <= BATCHED_RECORD_BYTES_MAX && as_text(record).is_some());
     let requests = stream::iter(batched.chunks(BATCH_PAIRS_MAX).chain(single.chunks(1)));
     requests

@@ -1,0 +1,99 @@
+//! The flags that say how to read the input.
+
+use std::fmt;
+
+use clap::{Args, ValueEnum};
+use encoding_rs::Encoding;
+use serde::Serialize;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Format {
+    #[value(alias = "jsonl")]
+    Ndjson,
+    Csv,
+    Tsv,
+    Json,
+    #[value(alias = "dotenv")]
+    Env,
+    Consul,
+    #[value(alias = "etcdctl")]
+    Etcd,
+}
+
+impl fmt::Display for Format {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Ndjson => "NDJSON",
+            Self::Csv => "CSV",
+            Self::Tsv => "TSV",
+            Self::Json => "JSON",
+            Self::Env => ".env",
+            Self::Consul => "Consul's JSON",
+            Self::Etcd => "etcd's JSON",
+        })
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum Comments {
+    Skip,
+    Import,
+}
+
+#[derive(Debug, Clone, Default, Args)]
+pub struct FormatArgs {
+    /// Format of the input [default: detected]
+    #[arg(long, value_enum, ignore_case = true)]
+    pub format: Option<Format>,
+    /// Encoding of the input, such as windows-1252 [default: UTF-8 or UTF-16]
+    #[arg(long, value_name = "NAME", value_parser = parse_encoding)]
+    pub encoding: Option<&'static Encoding>,
+    /// Ignore this many lines at the start, such as a title
+    #[arg(long, value_name = "N", default_value_t = 0, hide_default_value = true)]
+    pub skip_lines: u64,
+    /// The CSV column (name, or number from 1) or the JSON field that holds the keys
+    #[arg(long, value_name = "COLUMN")]
+    pub key_column: Option<String>,
+    /// The same for the values
+    #[arg(long, value_name = "COLUMN")]
+    pub value_column: Option<String>,
+    /// Import keys that have a time to live; they will never expire
+    #[arg(long)]
+    pub ignore_ttl: bool,
+    /// CSV: the character between columns [default: comma, semicolon or tab]
+    #[arg(long, value_name = "CHAR", value_parser = parse_delimiter)]
+    pub delimiter: Option<char>,
+    /// CSV: skip the first row [default: only if it names the columns, such as key,value]
+    #[arg(long)]
+    pub header: bool,
+    /// CSV: import the first row, even if it is key,value
+    #[arg(long, conflicts_with = "header")]
+    pub no_header: bool,
+    /// CSV: what to do with lines that begin with #
+    #[arg(long, value_enum, value_name = "ACTION")]
+    pub comments: Option<Comments>,
+    /// JSON: store a value that is an object or an array as its JSON text
+    #[arg(long)]
+    pub nested_as_text: bool,
+}
+
+impl FormatArgs {
+    pub fn has_columns(&self) -> bool {
+        self.key_column.is_some() || self.value_column.is_some()
+    }
+}
+
+fn parse_encoding(name: &str) -> Result<&'static Encoding, &'static str> {
+    let find = |label: &str| Encoding::for_label_no_replacement(label.as_bytes());
+    find(name)
+        .or_else(|| find(&name.replace('-', "")))
+        .ok_or("give a name such as windows-1252, windows-1251, macintosh, shift_jis, gbk or utf-16le")
+}
+
+fn parse_delimiter(text: &str) -> Result<char, &'static str> {
+    match text {
+        "tab" | "\\t" => Ok('\t'),
+        _ => text.parse().map_err(|_| "give one character, or tab"),
+    }
+}

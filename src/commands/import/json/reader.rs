@@ -1,0 +1,133 @@
+//! Walks through the outermost objects and arrays, from one record to the next.
+
+use std::io::BufRead;
+
+use super::fields::{into_text, Fields};
+use super::scanner::Scanner;
+use super::shape::Shape;
+use crate::commands::import::flags::{Format, FormatArgs};
+use crate::commands::import::record::{BadLine, Notes, Record};
+use crate::commands::import::sample::Sample;
+
+#[derive(Clone, Copy)]
+enum Place {
+    Outside,
+    InArray,
+    InObject,
+    InAnswer,
+    AfterObject,
+}
+
+pub struct Json<R> {
+    scanner: Scanner<R>,
+    shape: Shape,
+    args: FormatArgs,
+    place: Place,
+    /// Without `--format`, the first record decides whether all are in Base64.
+    format: Option<Format>,
+    /// Whether any record had a value. `None` before the first.
+    has_values: Option<bool>,
+    /// Whether an object of keys has the names `key` and `value`.
+    has_record_names: [bool; 2],
+}
+
+impl<R: BufRead> Json<R> {
+    pub fn new(input: R, sample: &Sample, args: &FormatArgs) -> Self {
+        let shape = Shape::detect(sample, args);
+        Self {
+            scanner: Scanner::new(input, sample.skipped),
+            shape,
+            args: args.clone(),
+            place: Place::Outside,
+            format: args.format.or((shape == Shape::EtcdAnswer).then_some(Format::Etcd)),
+            has_values: None,
+            has_record_names: [false; 2],
+        }
+    }
+
+    pub fn format(&self) -> Format {
+        self.format.unwrap_or(if self.shape == Shape::Lines { Format::Ndjson } else { Format::Json })
+    }
+
+    pub fn read(&mut self, notes: &mut Notes) -> Result<Option<Record>, BadLine> {
+        loop {
+            self.place = match self.place {
+                Place::Outside | Place::AfterObject if self.scanner.peek()?.is_none() => return self.end(),
+                Place::Outside if self.shape == Shape::Lines => return self.read_record(notes).map(Some),
+                Place::Outside => self.enter()?,
+                Place::InArray if self.scanner.has_more(b']')? => return self.read_record(notes).map(Some),
+                Place::InArray if self.shape == Shape::EtcdAnswer => Place::InAnswer,
+                Place::InArray => Place::Outside,
+                Place::InAnswer => self.read_part_of_answer(notes)?,
+                Place::InObject => match self.scanner.name()? {
+                    Some(name) => return self.read_member(name).map(Some),
+                    None => Place::AfterObject,
+                },
+                Place::AfterObject => {
+                    let reason =
+                        "text follows the object of keys: for one record per line, give --format ndjson";
+                    return Err(self.scanner.unexpected(reason));
+                }
+            };
+        }
+    }
+
+    fn enter(&mut self) -> Result<Place, BadLine> {
+        let (bracket, expected, place) = match self.shape {
+            Shape::Array => (b'[', "expected a JSON array", Place::InArray),
+            Shape::EtcdAnswer => (b'{', "expected an answer of etcd", Place::InAnswer),
+            _ => (b'{', "expected a JSON object or array", Place::InObject),
+        };
+        self.scanner.open(bracket, expected).map(|()| place)
+    }
+
+    fn read_part_of_answer(&mut self, notes: &mut Notes) -> Result<Place, BadLine> {
+        let Some(name) = self.scanner.name()? else { return Ok(Place::Outside) };
+        if name == "kvs" {
+            return self.scanner.open(b'[', "\"kvs\" must be an array").map(|()| Place::InArray);
+        }
+        if self.scanner.value()?.text() == "true" && name == "more" {
+            notes.add("more", self.scanner.line, || "etcd has more keys than this answer holds".into());
+        }
+        Ok(Place::InAnswer)
+    }
+
+    fn read_record(&mut self, notes: &mut Notes) -> Result<Record, BadLine> {
+        let fields = Fields::read(&mut self.scanner, &self.args, notes)?;
+        match (self.has_values, fields.origin()) {
+            (None, origin) => self.format = self.format.or(origin),
+            (Some(_), Some(origin)) if self.args.format.is_none() && origin != self.format() => {
+                let reason =
+                    format!("this record looks like {origin}, but the first does not: give --format");
+                return Err(self.scanner.error(reason));
+            }
+            _ => {}
+        }
+        self.has_values = Some(self.has_values == Some(true) || fields.has_value());
+        fields.into_record(self.format(), &self.args)
+    }
+
+    fn read_member(&mut self, name: String) -> Result<Record, BadLine> {
+        let line = self.scanner.line;
+        for (seen, wanted) in self.has_record_names.iter_mut().zip(["key", "value"]) {
+            *seen |= name.strip_suffix("_base64").unwrap_or(&name).eq_ignore_ascii_case(wanted);
+        }
+        if self.has_record_names == [true; 2] && self.args.format.is_none() {
+            let reason = "an object with \"key\" and \"value\" could be one record (--format ndjson), \
+                          or hold keys with these names (--format json)";
+            return Err(BadLine::new(line, reason));
+        }
+        let value = into_text(&name, self.scanner.value()?, &self.args)
+            .map_err(|reason| BadLine::new(line, reason))?;
+        Record::new(line, name.into(), value.into())
+    }
+
+    fn end(&self) -> Result<Option<Record>, BadLine> {
+        if self.format == Some(Format::Etcd) && self.has_values == Some(false) && self.args.format.is_none() {
+            let reason =
+                "no key has a value, as with `etcdctl get --keys-only`: --format etcd imports them as empty";
+            return Err(BadLine::everywhere(reason));
+        }
+        Ok(None)
+    }
+}

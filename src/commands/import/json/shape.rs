@@ -1,0 +1,89 @@
+//! Recognizes JSON in the sample, and what its outermost values are.
+
+use super::scanner::Scanner;
+use crate::commands::import::flags::{Format, FormatArgs};
+use crate::commands::import::record::BadLine;
+use crate::commands::import::sample::Sample;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Shape {
+    /// Each object is a record.
+    Lines,
+    /// Each array holds records.
+    Array,
+    /// One object, whose names are the keys.
+    Object,
+    /// Each object has records in `kvs`.
+    EtcdAnswer,
+}
+
+/// A key such as `{user}:1` may begin a CSV file.
+pub fn is_json(sample: &Sample) -> bool {
+    let mut visible = sample.text().chars().filter(|c| !c.is_whitespace());
+    let is_named = sample.has_extension(&["json", "jsonl", "ndjson"]);
+    match (visible.next(), visible.next(), visible.next()) {
+        (Some('{' | '['), Some('"' | '\'' | '{' | '[') | None, _) => true,
+        (Some('{'), Some('}'), None) | (Some('['), Some(']'), None) => true,
+        (Some('{' | '[' | '/' | '#'), ..) if is_named => true,
+        _ => matches!(sample.content().next().map(str::trim), Some("{" | "[")),
+    }
+}
+
+impl Shape {
+    pub fn detect(sample: &Sample, args: &FormatArgs) -> Self {
+        let mut first = FirstObject::default();
+        // The sample may end anywhere, and the reader reports what is wrong.
+        let _ = first.scan(Scanner::new(sample.text().as_bytes(), 0));
+        let is_etcd = first.has("kvs", |start| start == b'[') || first.has_etcd_header;
+        match args.format {
+            _ if sample.text().trim_start().starts_with('[') => Self::Array,
+            Some(Format::Json) if !args.has_columns() => Self::Object,
+            None | Some(Format::Etcd) if is_etcd => Self::EtcdAnswer,
+            None if !args.has_columns() && !first.is_record() => Self::Object,
+            _ => Self::Lines,
+        }
+    }
+}
+
+#[derive(Default)]
+struct FirstObject {
+    /// Each name in lower case, with the first byte of its value.
+    members: Vec<(String, u8)>,
+    has_etcd_header: bool,
+    spans_lines: bool,
+    is_followed: bool,
+}
+
+impl FirstObject {
+    fn scan(&mut self, mut scanner: Scanner<&[u8]>) -> Result<(), BadLine> {
+        scanner.open(b'{', "")?;
+        let line = scanner.line;
+        while let Some(name) = scanner.name()? {
+            self.spans_lines |= scanner.line > line;
+            let start = scanner.peek()?.unwrap_or_default();
+            self.members.push((name.to_lowercase(), start));
+            let value = scanner.value()?;
+            self.has_etcd_header |=
+                name == "header" && start == b'{' && value.text().contains("\"cluster_id\"");
+        }
+        self.is_followed = scanner.peek()? == Some(b'{');
+        Ok(())
+    }
+
+    fn has(&self, name: &str, starts_well: impl Fn(u8) -> bool) -> bool {
+        self.members.iter().any(|(member, start)| member == name && starts_well(*start))
+    }
+
+    /// Also if it is a faulty one, which must not pass as an object of keys.
+    fn is_record(&self) -> bool {
+        let has_any = |names: &[&str]| names.iter().any(|name| self.has(name, |_| true));
+        let has_number = |name: &&str| self.has(name, |start| start.is_ascii_digit());
+        let has_key = has_any(&["key", "key_base64"]);
+        if self.is_followed || (has_key && ["revision", "mod_revision", "flags"].iter().any(has_number)) {
+            return true;
+        }
+        let is_failed_export = self.members.len() == 1 && has_any(&["error"]);
+        let is_page = self.has("items", |start| start == b'[') && has_any(&["next", "revision"]);
+        !self.spans_lines && (has_key || has_any(&["value", "value_base64"]) || is_failed_export || is_page)
+    }
+}
