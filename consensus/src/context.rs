@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
 use tokio::sync::watch;
-use tokio::time::timeout;
+use tokio::time::{sleep_until, timeout, Instant, Sleep};
 use vaultdb_kv::NodeId;
 use vaultdb_storage::StateMachine;
 
@@ -39,9 +39,18 @@ pub struct Context {
     /// Why this node may no longer take part: it was removed, or its data belong to another cluster.
     pub dismissed: watch::Sender<Option<String>>,
     pub runtime: tokio::runtime::Handle,
+    /// Ticks are counted from here.
+    pub started: Instant,
 }
 
 impl Context {
+    /// Ends at the next multiple of `interval`. So all regular checks wake the thread together: waking costs more than they do.
+    pub fn tick(&self, interval: Duration) -> Sleep {
+        let elapsed = self.started.elapsed();
+        let beyond = Duration::from_nanos((elapsed.as_nanos() % interval.as_nanos()) as u64);
+        sleep_until(self.started + (elapsed - beyond + interval))
+    }
+
     pub fn leadership(&self) -> Arc<Leadership> {
         self.leadership.borrow().clone()
     }

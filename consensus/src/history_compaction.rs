@@ -38,7 +38,7 @@ pub async fn compact_history(
     let mut ages = Ages::new(Duration::from_millis(options.retention_ms));
     let mut checked = None;
     loop {
-        sleep(CHECK_INTERVAL).await;
+        context.tick(CHECK_INTERVAL).await;
         let Ok(history) = context.store.history(false) else { continue };
         let (span, by_client) = (history.span(), history.is_compacted_by_client(unix_ms()));
         drop(history);

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use tokio::time::sleep;
 use vaultdb_kv::{unix_ms, version, Command, CLOCK_SKEW_MS_MAX};
 
 use crate::context::Context;
@@ -17,7 +16,7 @@ const PROPOSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Runs for as long as consensus does.
 pub async fn note_time(context: Arc<Context>, proposer: Arc<Proposer>) {
     loop {
-        sleep(CHECK_INTERVAL).await;
+        context.tick(CHECK_INTERVAL).await;
         if context.is_leader()
             && context.store.applied().version >= version::CLOCK_JUMPS
             && context.store.history(false).is_ok_and(|history| history.needs_reading(unix_ms()))

@@ -67,7 +67,7 @@ pub async fn compact_log(
     options: RaftOptions,
 ) {
     loop {
-        tokio::time::sleep(Duration::from_millis(CHECK_INTERVAL_MS)).await;
+        context.tick(Duration::from_millis(CHECK_INTERVAL_MS)).await;
         let metrics = context.raft.metrics().borrow_watched().clone();
         let (snapshot, applied) = (index_of(&metrics.snapshot), index_of(&metrics.last_applied));
         let since_snapshot = log.bytes_after(snapshot);

@@ -290,6 +290,7 @@ async fn start_raft(
         fatal: watch::channel(None).0,
         dismissed: watch::channel(None).0,
         runtime,
+        started: tokio::time::Instant::now(),
         raft,
         me,
     })

@@ -20,7 +20,7 @@ const TICK: Duration = Duration::from_millis(100);
 /// Keeps [`Context::leaderless`] up to date for as long as consensus runs. Sends nothing while heartbeats arrive.
 pub async fn watch_contact(context: Arc<Context>, read_index: Arc<ReadIndex>) {
     loop {
-        sleep(TICK).await;
+        context.tick(TICK).await;
         if !has_heartbeats(&context, &read_index) {
             tokio::select! {
                 () = find_leader(&context, &read_index) => {}

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use tokio::sync::Notify;
-use tokio::time::{sleep, sleep_until, timeout};
+use tokio::time::{sleep, timeout};
 use vaultdb_kv::limits::LEASE_UPDATES_MAX;
 use vaultdb_kv::{failpoint, unix_ms, Command, LeaseStamp, LeaseUpdate};
 
@@ -96,7 +96,7 @@ impl LeaseKeeper {
     /// Asks the voters as a keepalive would, so that the clock runs exactly while keepalives can succeed.
     async fn drive_clock(&self) {
         loop {
-            let next = Instant::now() + TICK;
+            let next = self.context.tick(TICK);
             let is_needed = self.context.is_leader() && self.context.store.leases().count() > 0;
             if !is_needed || self.read_index.get_as_leader(Proof::Quorum).await.is_ok() {
                 if let Some(mut state) = self.state() {
@@ -104,7 +104,7 @@ impl LeaseKeeper {
                     self.ticked.notify_one();
                 }
             }
-            sleep_until(next.into()).await;
+            next.await;
         }
     }
 

@@ -7,7 +7,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use tokio::time::sleep;
 use vaultdb_kv::{unix_ms, NodeId};
 
 use super::change::change_member;
@@ -59,7 +58,7 @@ impl AddressUpdate {
                 context.dismissed.send_replace(Some(reason));
                 return;
             }
-            sleep(Duration::from_millis(CHECK_INTERVAL_MS)).await;
+            context.tick(Duration::from_millis(CHECK_INTERVAL_MS)).await;
         }
     }
 

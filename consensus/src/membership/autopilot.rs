@@ -28,7 +28,7 @@ pub async fn run(changes: Arc<MembershipChanges>) {
     loop {
         // Nodes that join together are promoted one right after the other.
         if !make_change(&changes, &mut observations).await {
-            tokio::time::sleep(CHECK_INTERVAL).await;
+            changes.context.tick(CHECK_INTERVAL).await;
         }
     }
 }

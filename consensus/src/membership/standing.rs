@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::RwLock;
-use tokio::time::sleep;
 use uuid::Uuid;
 use vaultdb_kv::Revision;
 
@@ -83,7 +82,7 @@ impl StandingWatch {
     pub async fn run(self: Arc<Self>) {
         let mut remembered = self.remembered.clone();
         loop {
-            sleep(CHECK_INTERVAL).await;
+            self.context.tick(CHECK_INTERVAL).await;
             let callers = self.calls.lasting(Instant::now());
             let own = Own {
                 is_lone_founder: self.founded_alone && self.context.membership().nodes().count() == 1,

@@ -7,7 +7,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use tokio::time::sleep;
 use vaultdb_kv::{version, Command, NodeId, Versions};
 
 use super::quorum::answering;
@@ -25,7 +24,8 @@ pub async fn raise_version(changes: Arc<MembershipChanges>) {
     let context = &*changes.context;
     loop {
         let is_new = context.store.applied().version == version::UNSET;
-        sleep(Duration::from_millis(if is_new { FIRST_CHECK_INTERVAL_MS } else { CHECK_INTERVAL_MS })).await;
+        let interval_ms = if is_new { FIRST_CHECK_INTERVAL_MS } else { CHECK_INTERVAL_MS };
+        context.tick(Duration::from_millis(interval_ms)).await;
         if !context.is_leader() || find_rise(context).is_none() {
             continue;
         }

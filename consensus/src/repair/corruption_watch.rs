@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use vaultdb_storage::StateMachine;
 
 use super::quarantine;
@@ -30,7 +30,7 @@ pub async fn watch_corruption(context: Arc<Context>, data_dir: Option<PathBuf>) 
             return;
         }
         // openraft's metrics change with each write: checking regularly is cheaper than waking up each time.
-        sleep(CHECK_INTERVAL).await;
+        context.tick(CHECK_INTERVAL).await;
     }
 }
 
