@@ -248,8 +248,9 @@ pub(crate) fn caller_of(worker: &Worker, client: &Client, headers: &HeaderMap) -
 
 /// gRPC clients send `token`. Those of the gateway send `Authorization`, mostly without a scheme.
 fn token(headers: &HeaderMap) -> Option<&str> {
-    let text = headers.get("token").or_else(|| headers.get(AUTHORIZATION))?.to_str().ok()?;
-    Some(text.strip_prefix("Bearer ").unwrap_or(text))
+    let text =
+        str::from_utf8(headers.get("token").or_else(|| headers.get(AUTHORIZATION))?.as_bytes()).ok()?;
+    Some(vaultdb_kv::text::trim(text.strip_prefix("Bearer ").unwrap_or(text)))
 }
 
 fn name(need: Need<'_>) -> Option<String> {

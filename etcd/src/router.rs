@@ -4,17 +4,19 @@
 
 use std::panic::AssertUnwindSafe;
 use std::rc::Rc;
+use std::time::{Duration, Instant};
 
 use futures::FutureExt;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
-use hyper::header::{HeaderValue, ORIGIN};
-use hyper::{Request, StatusCode};
+use hyper::header::{HeaderValue, CONNECTION, ORIGIN};
+use hyper::{Request, StatusCode, Version};
 use tokio::time::timeout_at;
 use tonic::Code;
 use vaultdb_actors::{leader_lost, leaderless, LEADERLESS_MAX};
 use vaultdb_edge::{collect_body, Permit};
 use vaultdb_kv::limits::BATCH_BYTES_MAX;
+use vaultdb_kv::text;
 use vaultdb_kv::users::ROLE_BYTES_MAX;
 
 use crate::answer::{failure, plain, success, Answer, AnswerBody};
@@ -31,6 +33,9 @@ use crate::worker::{Client, Worker};
 const SMALL_REQUEST_BYTES_MAX: usize = 1024;
 /// What a request may have besides its keys and values.
 const ENVELOPE_BYTES_MAX: usize = 128 * 1024;
+/// The body of a refused HTTP/1 request is read up to this size and time, so that its connection can go on.
+const REFUSED_BODY_BYTES_MAX: usize = 16 * 1024;
+const REFUSED_BODY_TIME_MAX: Duration = Duration::from_millis(100);
 
 pub(crate) async fn serve(worker: Rc<Worker>, client: Client, request: Request<Incoming>) -> Answer {
     let (wire, outbox) = (Wire::of(&request), client.outbox.clone());
@@ -45,19 +50,33 @@ pub(crate) async fn serve(worker: Rc<Worker>, client: Client, request: Request<I
         return plain(&outbox, StatusCode::METHOD_NOT_ALLOWED);
     }
     let mut call = Call::new(worker, client, method, wire, request.headers());
-    let body = request.into_body();
+    let is_http1 = request.version() < Version::HTTP_2;
+    let mut body = Some(request.into_body());
     let outcome = match checked {
         // Unwind safety: all that outlives the request is released on drop.
-        Ok(()) => AssertUnwindSafe(run(&mut call, body))
+        Ok(()) => AssertUnwindSafe(run(&mut call, &mut body))
             .catch_unwind()
             .await
             .unwrap_or_else(|_| Err(Error::new(Code::Internal, "the request caused a panic in this node"))),
         Err(error) => Err(error),
     };
-    match call.end(outcome) {
-        Ok(body) => success(wire, body),
-        Err(error) => failure(wire, &outbox, error),
+    match (call.end(outcome), body.filter(|_| is_http1)) {
+        (Ok(body), _) => success(wire, body),
+        (Err(error), None) => failure(wire, &outbox, error),
+        (Err(error), Some(unread)) => Box::pin(skip_body(unread, failure(wire, &outbox, error))).await,
     }
+}
+
+/// hyper closes the connection after a body that was not read, and the client's next request would fail.
+async fn skip_body(body: Incoming, mut answer: Answer) -> Answer {
+    let deadline = Instant::now() + REFUSED_BODY_TIME_MAX;
+    if collect_body(body.into_data_stream(), REFUSED_BODY_BYTES_MAX, None, Vec::new(), deadline)
+        .await
+        .is_err()
+    {
+        answer.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+    }
+    answer
 }
 
 /// gRPC clients send any name as the host. Browsers cannot pass for them: they send `Origin` with every POST.
@@ -73,7 +92,7 @@ fn refuse_foreign(worker: &Worker, wire: Wire, request: &Request<Incoming>) -> R
 }
 
 /// A request that requires a leader also ends if the node is cut off after it has begun.
-async fn run(call: &mut Call, body: Incoming) -> Result<AnswerBody, Error> {
+async fn run(call: &mut Call, body: &mut Option<Incoming>) -> Result<AnswerBody, Error> {
     // A request for a lock first tries to leave its queue.
     let gives_up = call.requires_leader && !matches!(call.method, Method::Lock | Method::Campaign);
     let worker = call.worker.clone();
@@ -86,10 +105,12 @@ async fn run(call: &mut Call, body: Incoming) -> Result<AnswerBody, Error> {
     Err(if may_be_applied { Error::TIMED_OUT } else { Error::NO_LEADER })
 }
 
-async fn dispatch(call: &mut Call, body: Incoming) -> Result<AnswerBody, Error> {
+/// Takes the body once the request is admitted.
+async fn dispatch(call: &mut Call, body: &mut Option<Incoming>) -> Result<AnswerBody, Error> {
     let _sign_in =
         (call.method.access() == Access::Public).then(|| call.client.admit_sign_in()).transpose()?;
     let permit = admit(call).await?;
+    let body = body.take().expect("a request is dispatched once");
     match call.method {
         Method::Range => kv::range(read(call, body, permit.as_ref()).await?, call).await,
         Method::Put => kv::put(read(call, body, permit.as_ref()).await?, call).await,
@@ -196,6 +217,10 @@ async fn read<T: Message>(call: &Call, body: Incoming, permit: Option<&Permit>) 
         room.await.map_err(|_| Error::TOO_MANY_REQUESTS)?;
     }
     call.recheck_token().await?;
+    let bytes = match call.wire {
+        Wire::Json => text::to_utf8(&bytes).map_err(Error::invalid)?,
+        Wire::Grpc => bytes[..].into(),
+    };
     if call.method == Method::Txn {
         kv::check_txn_parts(call.wire, &bytes)?;
     }

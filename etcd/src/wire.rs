@@ -56,9 +56,10 @@ impl Wire {
     /// keep the whole request in memory.
     pub(crate) fn decode_first<T: Message>(self, bytes: &[u8]) -> Result<Option<(T, usize)>, Error> {
         if self == Wire::Json {
-            let mut messages = serde_json::Deserializer::from_slice(bytes).into_iter();
+            let json = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes);
+            let mut messages = serde_json::Deserializer::from_slice(json).into_iter();
             return match messages.next() {
-                Some(Ok(message)) => Ok(Some((message, messages.byte_offset()))),
+                Some(Ok(message)) => Ok(Some((message, bytes.len() - json.len() + messages.byte_offset()))),
                 Some(Err(error)) if !error.is_eof() => Err(Error::invalid(error)),
                 _ => Ok(None),
             };

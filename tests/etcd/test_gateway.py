@@ -141,3 +141,12 @@ def test_observer_sees_each_value_and_leader(etcd, vaultdb):
                 yield next_message(stream).partition('"kv"')[2]
 
     assert_equal(answers, etcd, vaultdb)
+
+
+@pytest.mark.parametrize(("path", "encoding"), [("kv/range", "utf-8-sig"), ("kv/txn", "utf-16"), ("lease/keepalive", "utf-8-sig")])
+def test_a_body_may_have_a_byte_order_mark(vaultdb, path, encoding):
+    body = json.dumps({"kv/range": {"key": "YQ=="}, "kv/txn": {"compare": []}, "lease/keepalive": {"ID": 7}}[path]) + "\r\n"
+    with contextlib.closing(http.client.HTTPConnection(vaultdb.etcd_endpoint(0), timeout=servers.WAIT_SECONDS_MAX)) as connection:
+        connection.request("POST", f"/v3/{path}", body.encode(encoding))
+        answer = json.load(connection.getresponse())
+    assert "header" in answer.get("result", answer), answer

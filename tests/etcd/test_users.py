@@ -56,7 +56,6 @@ class Gateway:
 
     def __init__(self, connection: http.client.HTTPConnection, admin_token: str) -> None:
         self.connection, self.tokens = connection, {"": "", "admin": admin_token}
-        connection.connect()
         root = {"name": "root", "password": PASSWORD}
         for path, fields in [
             ("user/add", root), ("role/add", {"name": "root"}), ("user/grant", {"user": "root", "role": "root"}),
@@ -66,12 +65,9 @@ class Gateway:
 
     def call(self, who: str, path: str, fields: Fields) -> Fields:
         body = json.dumps(fields, default=lambda raw: base64.b64encode(raw).decode())
-        token = f"Authorization: {self.tokens[who]}\r\n" if self.tokens[who] else ""
-        head = f"POST /v3/{path} HTTP/1.1\r\nHost: {self.connection.host}\r\n{token}Content-Length: {len(body)}\r\n\r\n"
-        # In one write: a node closes the connection if it refuses a request whose body has not arrived.
-        self.connection.sock.sendall((head + body).encode())
-        response = http.client.HTTPResponse(self.connection.sock)
-        response.begin()
+        # Head and body travel apart, so this also shows that a refusal does not break the connection.
+        self.connection.request("POST", f"/v3/{path}", body, {"Authorization": self.tokens[who]} if self.tokens[who] else {})
+        response = self.connection.getresponse()
         answer: Fields = json.load(response)
         if "token" in answer:
             self.tokens[fields["name"]] = answer.pop("token")
