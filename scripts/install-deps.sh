@@ -46,6 +46,17 @@ install_postgresql() (
     apt_install postgresql
 )
 
+# By default, the package starts a web server, now and at every boot. The tests need only the program.
+install_nginx() (
+    policy=/usr/sbin/policy-rc.d
+    if [ ! -e "$policy" ]; then
+        trap '"${as_root[@]}" rm -f "$policy"' EXIT
+        printf '#!/bin/sh\nexit 101\n' | "${as_root[@]}" install -m 755 /dev/stdin "$policy"
+    fi
+    apt_install nginx
+    "${as_root[@]}" update-rc.d nginx disable
+)
+
 missing=()
 have g++ || missing+=(g++)
 have make || missing+=(make)
@@ -58,6 +69,7 @@ if [ "$with_tests" = yes ]; then
     have etcdctl || missing+=(etcd-client)
     have patroni || missing+=(patroni python3-etcd)
     have_postgresql || missing+=(postgresql)
+    have nginx || [ -x /usr/sbin/nginx ] || missing+=(nginx)
     # For promtool, which checks the alert rules.
     have promtool || missing+=(prometheus)
     # For the tests of the dashboard, which are skipped without it.
@@ -110,6 +122,7 @@ if [ "${#missing[@]}" -gt 0 ]; then
     say "installing with apt-get: ${missing[*]}"
     "${as_root[@]}" apt-get update -q
     if [[ " ${missing[*]} " == *" postgresql "* ]]; then install_postgresql; fi
+    if [[ " ${missing[*]} " == *" nginx "* ]]; then install_nginx; fi
     apt_install "${missing[@]}"
 fi
 

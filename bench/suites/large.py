@@ -1,4 +1,4 @@
-"""Measures what grows with the number of keys, on one node and next to etcd: loading, counts, a diff, a join, a prefix delete."""
+"""Measures what grows with the number of keys, on one node and next to etcd: loading, counts, a diff, du, a join, a prefix delete."""
 
 import argparse
 import contextlib
@@ -18,7 +18,7 @@ from tables import table
 from usage import Report
 
 PREFIX = "keys/"
-PARTS = ["read", "join", "delete"]
+PARTS = ["read", "du", "join", "delete"]
 # The larger store, and the larger delete, as multiples of --keys.
 STORE_FACTOR = 10
 DELETE_FACTOR = 5
@@ -33,6 +33,15 @@ REPEATS = 5
 AFTER_DELETE_SECONDS = 10
 STEP_SECONDS_MAX = 1800
 JOIN_POLL_SECONDS = 0.02
+# The separator decides which shape the same keys have: 16 evenly spread digits after the prefix.
+DU_QUERIES = {
+    "one folder": "prefix=",
+    "large and small folders": f"prefix={PREFIX}&separator=7",
+    "mostly small folders": f"prefix={PREFIX}&separator=77",
+    "no separator": f"prefix={PREFIX}",
+    "no separator, by writes": f"prefix={PREFIX}&sort=writes",
+    "no separator, exact": f"prefix={PREFIX}&exact=true",
+}
 # So that a slow answer becomes a figure, not an error.
 PATIENT = {"VAULTDB_REQUEST_TIMEOUT_MS": "60s"}
 
@@ -74,12 +83,21 @@ class Store:
         if isinstance(self.cluster, clusters.VaultDb):
             self.figures["diff over one revision, ms"] = 1000 * statistics.median(self.diff(last) for _ in range(REPEATS))
 
-    def diff(self, revision: int) -> float:
+    def get(self, target: str) -> tuple[bytes, float]:
+        """The answer, and the seconds that it took."""
         with contextlib.closing(self.cluster.connect(0, STEP_SECONDS_MAX)) as connection:
             begin = time.monotonic()
-            connection.request("GET", f"/v1/diff?prefix={PREFIX}&from={revision - 1}&to={revision}")
-            answer = connection.getresponse().read()
-            seconds = time.monotonic() - begin
+            connection.request("GET", target)
+            return connection.getresponse().read(), time.monotonic() - begin
+
+    def du(self, query: str) -> float:
+        answer, seconds = self.get(f"/v1/usage?{query}")
+        if json.loads(answer).get("total", {}).get("keys") != self.keys:
+            raise clusters.Failed(f"du does not count {self.keys} keys: {answer[:200]!r}")
+        return seconds
+
+    def diff(self, revision: int) -> float:
+        answer, seconds = self.get(f"/v1/diff?prefix={PREFIX}&from={revision - 1}&to={revision}")
         if len(json.loads(answer).get("changes", [])) != 1:
             raise clusters.Failed(f"the diff does not have one change: {answer[:200]!r}")
         return seconds
@@ -116,6 +134,9 @@ class Store:
         report = self.fill(VALUE_BYTES)
         self.figures["loading: CPU per key, µs"] = report["server_cpu_us"]
         self.figures["memory after loading, MiB"] = self.cluster.memory_mib()[0][0]
+        if "du" in self.args.parts and isinstance(self.cluster, clusters.VaultDb):
+            for shape, query in DU_QUERIES.items():
+                self.figures[f"du: {shape}, ms"] = 1000 * statistics.median(self.du(query) for _ in range(REPEATS))
         if "read" in self.args.parts:
             self.read(report["revision"])
         if "join" in self.args.parts and isinstance(self.cluster, clusters.VaultDb):
@@ -182,7 +203,7 @@ def main() -> int:
         f" of {REPEATS} requests",
     ]
     cells: dict[str, dict[str, float]] = {}
-    if {"read", "join"} & set(args.parts):
+    if {"read", "du", "join"} & set(args.parts):
         lines += measure(args, "stored keys", [args.keys, STORE_FACTOR * args.keys], False, cells)
     if "delete" in args.parts:
         lines += measure(args, "deleted keys", [args.keys, DELETE_FACTOR * args.keys], True, cells)

@@ -27,7 +27,7 @@ spec:
       {{- end }}
     spec:
       automountServiceAccountToken: false
-      # A service called vaultdb-x would set variables VAULTDB_X_*, which a node refuses as unknown settings.
+      # A service called vaultdb-x would set variables VAULTDB_X_*, about which a node warns.
       enableServiceLinks: false
       # A node stops within 10 s.
       terminationGracePeriodSeconds: 15
