@@ -5,27 +5,31 @@
 use std::ffi::OsString;
 use std::fmt::Write as _;
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, BufWriter, Write};
+use std::io::{self, BufWriter, IsTerminal, Read, Write};
 use std::path::{Path, PathBuf};
+use std::thread;
 use std::time::Duration;
 
 use clap::{Parser, Subcommand};
+use sha2::{Digest, Sha256};
 use vaultdb_client::{Client, Credentials, Download, Limits, RequestError};
 use vaultdb_kv::units::parse_duration;
 use vaultdb_kv::{BackupHeader, BackupSummary, Consistency};
-use vaultdb_storage::verify_backup;
+use vaultdb_storage::BackupFile;
 
 use crate::commands::block_on::block_on;
 use crate::commands::client_args::{endpoints, ClientArgs};
-use crate::commands::output::print;
+use crate::commands::output::{print, remark};
 use crate::commands::progress;
 use crate::commands::target::Target;
 use crate::failure::Failure;
+use crate::input_file::{is_standard_stream, locate, take_stdin};
 
 /// How much longer than the node itself the client waits for a piece.
 const IDLE_GRACE: Duration = Duration::from_secs(5);
 /// The longest that a node accepts.
 const TIMEOUT_MAX: Duration = Duration::from_secs(60);
+const HASHES: &str = "file_sha256 is what sha256sum prints; sha256 is the checksum inside the file";
 
 /// Takes and verifies backups.
 #[derive(Debug, Parser)]
@@ -39,6 +43,7 @@ pub struct BackupArgs {
 enum What {
     /// Back up a running cluster to FILE; an existing FILE is replaced only after verification
     Save {
+        /// - is standard output
         #[arg(value_name = "FILE")]
         file: PathBuf,
         /// HTTP addresses of nodes; the first that answers is used [default: VAULTDB_ENDPOINTS, or localhost:11000]
@@ -55,6 +60,7 @@ enum What {
     },
     /// Check that FILE is complete and intact; needs no running node
     Verify {
+        /// - is standard input
         #[arg(value_name = "FILE")]
         file: PathBuf,
     },
@@ -70,9 +76,14 @@ impl BackupArgs {
     /// # Errors
     /// One sentence that names the flag.
     pub fn check(self, env: &[(OsString, OsString)]) -> Result<Backup, String> {
+        let locate = |file: &Path| locate(file).map_err(|error| format!("argument <FILE>: {error}"));
         match self.what {
-            What::Verify { file } => Ok(Backup::Verify { file }),
+            What::Verify { file } => Ok(Backup::Verify { file: locate(&file)? }),
             What::Save { file, from, consistency, timeout, client } => {
+                if is_standard_stream(&file) && io::stdout().is_terminal() {
+                    return Err("argument <FILE>: a backup is not text: redirect standard output".into());
+                }
+                let file = locate(&file)?;
                 let credentials = client.credentials(env)?;
                 let is_tls = credentials.tls.is_some();
                 if timeout.is_zero() || timeout > TIMEOUT_MAX {
@@ -95,34 +106,69 @@ impl Backup {
     /// # Errors
     /// One line, which names the place of the damage in a damaged file.
     pub fn run(self) -> Result<(), Failure> {
-        let (file, done, (header, summary)) = match self {
-            Backup::Verify { file } => {
-                let verified = verify(&file)?;
-                (file, "intact", verified)
+        match self {
+            Backup::Verify { file } if is_standard_stream(&file) => {
+                let (name, input) = (Path::new("standard input"), take_stdin().map_err(failed_at(&file))?);
+                print(verify(name, input)?.report(name, "intact"))
             }
+            Backup::Verify { file } => print(verify_file(&file)?.report(&file, "intact")),
             Backup::Save { file, from, credentials, idle_timeout } => {
                 let client = Client::new(Limits { idle_timeout, ..Limits::default() }, credentials);
-                let saved = save(&file, &from, &client)?;
-                (file, "saved", saved)
+                if !is_standard_stream(&file) {
+                    return print(save(&file, &from, &client)?.report(&file, "saved"));
+                }
+                remark(save_to_stdout(&from, &client)?.report(Path::new("the backup"), "saved").trim_end());
+                Ok(())
             }
-        };
-        print(format!("{} is {done}\n{}", file.display(), describe(&header, &summary)))
+        }
     }
 }
 
-fn verify(file: &Path) -> Result<(BackupHeader, BackupSummary), Failure> {
-    let _progress = progress::of_time("verifying");
-    verify_backup(file).map_err(|error| Failure::Other(error.to_string()))
+struct Verified {
+    header: BackupHeader,
+    summary: BackupSummary,
+    file_hash: Sha256,
 }
 
-fn save(file: &Path, from: &[Target], client: &Client) -> Result<(BackupHeader, BackupSummary), Failure> {
+impl Verified {
+    fn report(self, file: &Path, done: &str) -> String {
+        let (content, file_hash) = (describe(&self.header, &self.summary), self.file_hash.finalize());
+        format!("{} is {done}\n{content}file_sha256: {file_hash:x}\nnote: {HASHES}\n", file.display())
+    }
+}
+
+/// Hashes what is read through it.
+struct Hashing<'h, R>(R, &'h mut Sha256);
+
+impl<R: Read> Read for Hashing<'_, R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.0.read(buffer).inspect(|count| self.1.update(&buffer[..*count]))
+    }
+}
+
+fn failed_at(path: &Path) -> impl Fn(io::Error) -> Failure + Copy + '_ {
+    move |error| Failure::Other(format!("{}: {error}", path.display()))
+}
+
+fn verify(name: &Path, source: impl Read) -> Result<Verified, Failure> {
+    let mut file_hash = Sha256::new();
+    let verified = BackupFile::new(name, Hashing(source, &mut file_hash)).verify();
+    let (header, summary) = verified.map_err(|error| Failure::Other(error.to_string()))?;
+    Ok(Verified { header, summary, file_hash })
+}
+
+fn verify_file(file: &Path) -> Result<Verified, Failure> {
+    let _progress = progress::of_time("verifying");
+    verify(file, File::open(file).map_err(failed_at(file))?)
+}
+
+fn save(file: &Path, from: &[Target], client: &Client) -> Result<Verified, Failure> {
     let mut partial = file.as_os_str().to_owned();
     partial.push(format!(".partial-{}", std::process::id()));
     let partial = PathBuf::from(partial);
-    let saved = block_on(download(&partial, from, client)).and_then(|()| {
-        let verified = verify(&partial)?;
-        put_in_place(&partial, file)
-            .map_err(|error| Failure::Other(format!("{}: {error}", file.display())))?;
+    let saved = download_to_file(&partial, from, client).and_then(|()| {
+        let verified = verify_file(&partial)?;
+        put_in_place(&partial, file).map_err(failed_at(file))?;
         Ok(verified)
     });
     if saved.is_err() {
@@ -132,19 +178,44 @@ fn save(file: &Path, from: &[Target], client: &Client) -> Result<(BackupHeader, 
     saved
 }
 
+/// Verifies the backup on its way, so it needs no disk.
+fn save_to_stdout(from: &[Target], client: &Client) -> Result<Verified, Failure> {
+    let failed = failed_at(Path::new("standard output"));
+    let (copy_out, mut copy_in) = io::pipe().map_err(failed)?;
+    thread::scope(|scope| {
+        let verifier = scope.spawn(|| verify(Path::new("the backup"), copy_out));
+        let downloaded = block_on(download(from, client, move |piece| {
+            // If the verifier has stopped reading, it reports why.
+            let _ = copy_in.write_all(piece);
+            io::stdout().write_all(piece).map_err(failed)
+        }));
+        let verified = verifier.join().expect("verifying does not panic");
+        downloaded.and(io::stdout().flush().map_err(failed)).and(verified)
+    })
+}
+
 /// Returns once the file is durable.
-async fn download(partial: &Path, from: &[Target], client: &Client) -> Result<(), Failure> {
-    let failed = |error: io::Error| Failure::Other(format!("{}: {error}", partial.display()));
+fn download_to_file(partial: &Path, from: &[Target], client: &Client) -> Result<(), Failure> {
+    let failed = failed_at(partial);
     let file = OpenOptions::new().write(true).create_new(true).open(partial).map_err(failed)?;
     let mut out = BufWriter::new(file);
+    block_on(download(from, client, |piece| out.write_all(piece).map_err(failed)))?;
+    out.flush().map_err(failed)?;
+    out.get_ref().sync_all().map_err(failed)
+}
+
+async fn download(
+    from: &[Target],
+    client: &Client,
+    mut write: impl FnMut(&[u8]) -> Result<(), Failure>,
+) -> Result<(), Failure> {
     let progress = progress::of_bytes("saving");
     let mut backup = begin_download(from, client).await?;
     while let Some(piece) = backup.next_piece().await.map_err(|error| Failure::Other(error.to_string()))? {
-        out.write_all(&piece).map_err(failed)?;
+        write(&piece)?;
         progress.inc(piece.len() as u64);
     }
-    out.flush().map_err(failed)?;
-    out.get_ref().sync_all().map_err(failed)
+    Ok(())
 }
 
 async fn begin_download(from: &[Target], client: &Client) -> Result<Download, RequestError> {

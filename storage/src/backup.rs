@@ -20,9 +20,9 @@ pub enum BackupError {
 
 /// Reads a backup in pieces, in constant memory.
 #[derive(Debug)]
-pub struct BackupFile {
+pub struct BackupFile<R = File> {
     path: PathBuf,
-    source: BufReader<File>,
+    source: BufReader<R>,
     decoder: BackupDecoder,
     buffer: Vec<u8>,
 }
@@ -30,8 +30,30 @@ pub struct BackupFile {
 impl BackupFile {
     pub fn open(path: &Path) -> Result<Self, BackupError> {
         let file = File::open(path).map_err(|source| BackupError::Io { path: path.into(), source })?;
-        let source = BufReader::new(file);
-        Ok(Self { path: path.into(), source, decoder: BackupDecoder::default(), buffer: Vec::new() })
+        Ok(Self::new(path, file))
+    }
+}
+
+impl<R: Read> BackupFile<R> {
+    /// `path` names the source in errors.
+    pub fn new(path: &Path, source: R) -> Self {
+        let source = BufReader::new(source);
+        Self { path: path.into(), source, decoder: BackupDecoder::default(), buffer: Vec::new() }
+    }
+
+    /// Reads the source to its end and verifies all checksums.
+    pub fn verify(mut self) -> Result<(BackupHeader, BackupSummary), BackupError> {
+        let mut header = None;
+        loop {
+            match self.next_piece()? {
+                Some(Piece::Header(found)) => header = Some(found),
+                Some(Piece::Leases(_) | Piece::Block(_)) => {}
+                Some(Piece::End(summary)) => {
+                    return Ok((header.expect("the header comes before the end"), summary))
+                }
+                None => unreachable!("the end comes before there is nothing more"),
+            }
+        }
     }
 
     /// `None` after the end. Data after the end is an error.
@@ -77,16 +99,5 @@ impl BackupFile {
 
 /// Reads a whole backup and verifies its checksums.
 pub fn verify_backup(path: &Path) -> Result<(BackupHeader, BackupSummary), BackupError> {
-    let mut file = BackupFile::open(path)?;
-    let mut header = None;
-    loop {
-        match file.next_piece()? {
-            Some(Piece::Header(found)) => header = Some(found),
-            Some(Piece::Leases(_) | Piece::Block(_)) => {}
-            Some(Piece::End(summary)) => {
-                return Ok((header.expect("the header comes before the end"), summary))
-            }
-            None => unreachable!("the end comes before there is nothing more"),
-        }
-    }
+    BackupFile::open(path)?.verify()
 }
