@@ -70,5 +70,6 @@ pub use vaultdb_consensus::api::{
 pub use vaultdb_consensus::write_latency::{Stage, Stages, WriteTimes};
 pub use vaultdb_consensus::{IntegrityStatus, Standing};
 pub use vaultdb_storage::{
-    CacheStats, EntryFate, History, LogId, Lookup, ReadFailure, StoreStats, UnsafeTime,
+    CacheStats, EntryFate, History, LogId, Lookup, Measure, ReadFailure, StoreStats, UnsafeTime, UsagePart,
+    UsageReport, UsageRequest, USAGE_SCAN_BYTES,
 };

@@ -76,6 +76,8 @@ impl<'a> Audited<'a> {
             // A backup has all data, and the cluster secret makes a node a member.
             Route::Snapshot | Route::ClusterSecret => verb == Verb::Get,
             Route::Diff
+            | Route::History
+            | Route::Usage
             | Route::KeepAlive
             | Route::Writes
             | Route::Watch

@@ -16,6 +16,8 @@ pub(crate) enum Route {
     Watch,
     Txn,
     Diff,
+    History,
+    Usage,
     Undo,
     Compact,
     Leases,
@@ -74,7 +76,7 @@ pub(crate) enum Access {
 type Methods = &'static [(Verb, Access)];
 
 /// Path of each route and its methods, in the order of [`Route`]. `HEAD` is allowed where `GET` is.
-pub(crate) const ROUTES: [(Route, &str, Methods); 36] = [
+pub(crate) const ROUTES: [(Route, &str, Methods); 38] = [
     (Route::Keys, "/key", &[(Verb::Post, Access::KeysOfRequest)]),
     (Route::Key, "/key/{key}", &[(Verb::Get, Access::ReadKey), (Verb::Delete, Access::WriteKey)]),
     (
@@ -88,6 +90,8 @@ pub(crate) const ROUTES: [(Route, &str, Methods); 36] = [
     (Route::Watch, "/v1/watch", &[(Verb::Get, Access::KeysOfRequest)]),
     (Route::Txn, "/v1/txn", &[(Verb::Post, Access::KeysOfRequest)]),
     (Route::Diff, "/v1/diff", &[(Verb::Get, Access::KeysOfRequest)]),
+    (Route::History, "/v1/history", &[(Verb::Get, Access::KeysOfRequest)]),
+    (Route::Usage, "/v1/usage", &[(Verb::Get, Access::KeysOfRequest)]),
     (Route::Undo, "/v1/undo", &[(Verb::Post, Access::KeysOfRequest)]),
     (Route::Compact, "/v1/compact", &[(Verb::Post, Access::Compact)]),
     (Route::Leases, "/v1/leases", &[(Verb::Get, Access::ListLeases), (Verb::Post, Access::AnyWrite)]),
@@ -180,8 +184,9 @@ impl Route {
 
     /// Whether the request reads replicated state, at a consistency level of the client's choice.
     pub(crate) fn reads_state(self, verb: Verb) -> bool {
-        use Route::{Diff, Key, Kv, List, Snapshot, Tokens, Writes};
-        verb.is_read() && matches!(self, Key | Kv | List | Diff | Snapshot | Writes | Tokens)
+        use Route::{Diff, History, Key, Kv, List, Snapshot, Tokens, Usage, Writes};
+        verb.is_read()
+            && matches!(self, Key | Kv | List | Diff | History | Usage | Snapshot | Writes | Tokens)
     }
 
     /// Whether operators use the route to examine a cluster, also one without a quorum.

@@ -8,8 +8,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Instant;
 
+use actix_web::body::{BodySize, MessageBody};
 use actix_web::dev::{Payload, ServiceRequest, ServiceResponse};
-use actix_web::http::{ConnectionType, StatusCode};
+use actix_web::http::header::{HeaderName, HeaderValue, CONTENT_TYPE};
+use actix_web::http::{ConnectionType, StatusCode, Version};
 use actix_web::{HttpMessage, HttpRequest, HttpResponse};
 use futures::FutureExt;
 use vaultdb_actors::WorkerHandle;
@@ -27,15 +29,15 @@ use crate::handlers::keys::{self, WriteKind};
 use crate::handlers::long_poll::long_poll;
 use crate::handlers::txn::{self, TxnKind};
 use crate::handlers::{
-    backup, early_ack, events, faults, health, history, leases, list, locks, members, metrics, openapi,
-    tokens, undo, watch,
+    backup, early_ack, events, faults, health, history, key_history, leases, list, locks, members, metrics,
+    openapi, tokens, undo, usage, watch,
 };
 use crate::problem::{Code, Effect, Problem};
 use crate::request::key_path::echo;
 use crate::request::known_parameters::Ignored;
 use crate::request::query::find_number;
 use crate::request_counters::WorkerCounters;
-use crate::response::reply::{CommonHeaders, Reply};
+use crate::response::reply::{CommonHeaders, Media, Reply};
 use crate::route::{Route, Verb};
 use crate::worker::{no_such_route, Call, Shared, Worker};
 
@@ -115,6 +117,7 @@ impl Router {
         {
             response.head_mut().set_connection_type(ConnectionType::Close);
         }
+        prepare_for_proxies(&mut response, http.version());
         audited.end(response.status());
         self.counters.record(route, verb, response.status(), started.elapsed());
         ServiceResponse::new(http, response)
@@ -159,6 +162,8 @@ impl Router {
             Route::Writes => early_ack::outcome(worker, call).await,
             Route::Watch => watch::watch(worker, call, head_only).await,
             Route::Diff => history::diff(worker, call).await,
+            Route::History => Box::pin(key_history::key_history(worker, call)).await,
+            Route::Usage => Box::pin(usage::usage(worker, call)).await,
             Route::Leases => Box::pin(leases::list(worker, call)).await,
             Route::Lease => Box::pin(leases::get(worker, call)).await,
             Route::Lock => Box::pin(locks::get(worker, call)).await,
@@ -256,6 +261,21 @@ impl Router {
             detail += &format!("; to set a value, use PUT {}", echo(format!("/v1/kv/{key}").as_bytes()));
         }
         Problem { allow: Some(allow), ..Problem::new(Code::MethodNotAllowed, detail) }
+    }
+}
+
+/// By default, nginx asks with HTTP/1.0, which has no chunks, and holds a response back until its buffer is full.
+fn prepare_for_proxies(response: &mut HttpResponse, version: Version) {
+    if response.body().size() != BodySize::Stream {
+        return;
+    }
+    if response.headers().get(CONTENT_TYPE).is_some_and(|media| media == Media::EventStream.as_str()) {
+        let name = HeaderName::from_static("x-accel-buffering");
+        response.headers_mut().insert(name, HeaderValue::from_static("no"));
+    }
+    if version < Version::HTTP_11 {
+        response.head_mut().no_chunking(true);
+        response.head_mut().set_connection_type(ConnectionType::Close);
     }
 }
 

@@ -49,6 +49,13 @@ pub trait SystemStats: Debug + Send + Sync + 'static {
 #[derive(Debug, Clone, Copy, Default)]
 pub struct LinuxStats;
 
+impl LinuxStats {
+    /// Memory of this process in RAM. Never blocks.
+    pub fn resident_bytes() -> io::Result<u64> {
+        read_kib("/proc/self/status", "VmRSS:")
+    }
+}
+
 impl SystemStats for LinuxStats {
     fn process(&self) -> io::Result<ProcessStats> {
         // One of the open files is the directory that is being read.
@@ -56,7 +63,7 @@ impl SystemStats for LinuxStats {
         Ok(ProcessStats {
             open_files,
             open_files_max: getrlimit(Resource::Nofile).current,
-            resident_bytes: read_kib("/proc/self/status", "VmRSS:")?,
+            resident_bytes: Self::resident_bytes()?,
             memory_bytes: MemoryBudget::of_system()?.bytes,
         })
     }

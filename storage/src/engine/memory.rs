@@ -24,6 +24,9 @@ type Dump = (Metadata, Vec<(Key, Revision, Bytes)>);
 /// ignores them.
 type DumpExtension = (Tokens, EtcdAddresses, Option<HistoryState>, Vec<Header>, Vec<Event>, Vec<Lease>);
 
+/// Writes wait for a scan of sizes for this many records.
+const SIZES_PER_LOCK: usize = 1_024;
+
 #[derive(Default)]
 struct State {
     data: BTreeMap<Key, Record>,
@@ -32,7 +35,7 @@ struct State {
     metadata: Metadata,
 }
 
-/// Scans take the lock for one item at a time, so that writes never wait for them.
+/// Scans take the lock for a few items at a time, so that writes hardly wait for them.
 #[derive(Default)]
 pub(crate) struct MemoryEngine {
     state: RwLock<State>,
@@ -108,6 +111,30 @@ impl MemoryEngine {
         let state = self.state.read();
         let copy = State { data: state.data.clone(), ..State::default() };
         (Self { state: RwLock::new(copy) }, state.metadata.applied.clone())
+    }
+
+    pub(crate) fn revision(&self) -> Revision {
+        self.state.read().metadata.applied.revision
+    }
+
+    /// Visits the records in order until `visit` returns `false`, and returns what it returned last. It must not use the engine.
+    pub(crate) fn scan_sizes(
+        &self,
+        bounds: &KeyBounds,
+        mut visit: impl FnMut(&[u8], Size) -> Result<bool, ReadFailure>,
+    ) -> Result<bool, ReadFailure> {
+        let mut next = (!bounds.is_empty()).then(|| bounds.lower.clone());
+        while let Some(lower) = next {
+            let (state, upper) = (self.state.read(), bounds.upper.as_deref().map_or(Unbounded, Excluded));
+            let mut records = state.data.range::<[u8], _>((Included(&lower[..]), upper));
+            for (key, record) in records.by_ref().take(SIZES_PER_LOCK) {
+                if !visit(key.as_bytes(), Size::of(key.as_bytes(), record.value_bytes()))? {
+                    return Ok(false);
+                }
+            }
+            next = records.next().map(|(key, _)| key.as_bytes().to_vec());
+        }
+        Ok(true)
     }
 
     fn next_record(&self, bounds: &KeyBounds, reverse: bool, last: Option<&Key>) -> Option<(Key, Record)> {

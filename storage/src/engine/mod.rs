@@ -6,7 +6,7 @@ pub(crate) mod key_layout;
 pub(crate) mod memory;
 mod pending_writes;
 pub(crate) mod rocksdb;
-mod summaries;
+pub(crate) mod summaries;
 pub(crate) mod write_behind;
 
 use std::sync::Arc;

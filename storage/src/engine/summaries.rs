@@ -17,7 +17,7 @@ use crate::state::record::Record;
 use crate::state::size::Size;
 
 /// Passing a record takes about as long as reading this many bytes.
-const RECORD_COST_BYTES: u64 = 256;
+pub(crate) const RECORD_COST_BYTES: u64 = 256;
 /// Ranges that one scan of the engine covers. Limits the work under the lock for a scan that ends early.
 const STRETCH_RANGES_MAX: usize = 64;
 
@@ -41,6 +41,15 @@ impl Summary {
         let size = self.size.filter(|_| self.last_delete < below)?;
         Some(Self { scan_bytes: self.scan_bytes.min(size.keys * RECORD_COST_BYTES + size.bytes), ..*self })
     }
+}
+
+/// A range, or the part of one that lies within some bounds.
+#[derive(Debug)]
+pub(crate) struct SummedRange {
+    pub(crate) bounds: KeyBounds,
+    /// `None` if only a scan can tell.
+    pub(crate) size: Option<Size>,
+    pub(crate) scan_bytes: u64,
 }
 
 #[derive(Debug)]
@@ -175,6 +184,16 @@ impl Summaries {
             }
         }
         (total, rest)
+    }
+
+    /// Divides `bounds` along the ranges.
+    pub(crate) fn outline(&self, bounds: &KeyBounds) -> Vec<SummedRange> {
+        let summed = |(start, summary): (&Bytes, &Summary)| SummedRange {
+            bounds: self.clip(start, start, bounds),
+            size: summary.size.filter(|size| size.keys == 0 || self.is_within(start, bounds)),
+            scan_bytes: summary.scan_bytes,
+        };
+        self.overlapping(bounds).map(summed).collect()
     }
 
     /// The first part of `bounds`, or the last one if `reverse`, that may have had keys at revision `since` or later.

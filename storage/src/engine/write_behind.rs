@@ -18,6 +18,7 @@ use vaultdb_kv::{KeyBounds, Revision, Value};
 use super::interface::{CleanupStep, Engine, EngineStats, VisitEvent, VisitRecord};
 use super::pending_writes::PendingWrites;
 use super::rocksdb::database::RocksEngine;
+use super::rocksdb::view::RocksView;
 use super::summaries::{for_each_stretch, Summaries};
 use crate::error::{ReadFailure, StorageError};
 use crate::options::StoreOptions;
@@ -117,6 +118,17 @@ impl WriteBehindEngine {
         &self.shared.rocks
     }
 
+    /// The current state, and what `read` finds in its summaries. Writes to RocksDB wait for `read`.
+    pub(crate) fn summed_view<T>(
+        &self,
+        read: impl FnOnce(&Summaries) -> T,
+    ) -> Result<(RocksView<'_>, T), StorageError> {
+        let rocks = self.write_buffered()?;
+        let _guard = self.shared.write_lock.lock();
+        self.shared.check()?;
+        Ok((rocks.view()?, read(&self.shared.summaries.read())))
+    }
+
     /// See [`for_each_stretch`]. RocksDB must have revision `since`.
     pub(crate) fn for_each_stretch(
         &self,
@@ -211,12 +223,7 @@ impl Engine for WriteBehindEngine {
     }
 
     fn measure(&self, bounds: &KeyBounds) -> Result<Option<(Size, Revision)>, ReadFailure> {
-        let rocks = self.write_buffered()?;
-        let guard = self.shared.write_lock.lock();
-        self.shared.check()?;
-        let (view, summed) = (rocks.view()?, self.shared.summaries.read().measure(bounds));
-        drop(guard);
-        let (mut size, rest) = summed;
+        let (view, (mut size, rest)) = self.summed_view(|summaries| summaries.measure(bounds))?;
         for bounds in &rest {
             view.scan_records(bounds, false, &mut |key, header, value| {
                 size += Size::of(key, header.exists().then(|| value.len()));

@@ -11,3 +11,4 @@ pub(crate) mod progress;
 pub(crate) mod range;
 pub(crate) mod reader;
 pub(crate) mod stored_key;
+pub(crate) mod versions;

@@ -6,7 +6,8 @@ use std::time::Instant;
 
 use vaultdb_kv::transaction::{Found, Get, ReadPoint, Txn, TxnAnswer, TxnOutcome};
 use vaultdb_kv::{
-    failpoint, Difference, HistorySpan, Interest, KeyBounds, KeyEvent, KeyEvents, KeySet, Refusal, Revision,
+    failpoint, Difference, HistorySpan, Interest, Key, KeyBounds, KeyEvent, KeyEvents, KeySet, Refusal,
+    Revision,
 };
 
 use super::store_state::StoreState;
@@ -16,10 +17,13 @@ use crate::history::progress::ScanProgress;
 use crate::history::range::{self, Selection};
 use crate::history::reader::Reader;
 use crate::history::stored_key::StoredKey;
-use crate::history::{cleanup, diff, events};
+use crate::history::{cleanup, diff, events, versions};
 use crate::state::record::{Header, HistoryState};
 use crate::state::timeline::{Timeline, UnsafeTime};
 use crate::types::Lookup;
+use crate::usage::report::{UsageReport, UsageRequest};
+use crate::usage::tally;
+use crate::usage::writes::RecentWrites;
 
 /// The history up to the revision that was applied when this was created. For one request, not to be kept.
 pub struct History<'s> {
@@ -66,6 +70,19 @@ impl<'s> History<'s> {
     pub fn count(&self, bounds: &KeyBounds, revision: Revision) -> Result<u64, ReadFailure> {
         self.reader.check_may_wait()?;
         self.state.watched(range::count(&self.reader, bounds, revision.into()))
+    }
+
+    /// What the keys with a prefix take up now, and how often they were written. `now_ms` is a reading of this node's clock.
+    pub fn usage(&self, request: &UsageRequest, now_ms: u64) -> Result<UsageReport, ReadFailure> {
+        self.reader.check_may_wait()?;
+        // Events have the times of the leader's clock.
+        let is_off = self.timeline.is_jump(self.latest_ms, now_ms);
+        let now_ms = if is_off { self.latest_ms } else { now_ms.max(self.latest_ms) };
+        let pin = self.pin(self.span().oldest);
+        let writes =
+            RecentWrites::count(&self.reader, request, (self.written_bytes, self.timeline.origin), now_ms);
+        drop(pin);
+        self.state.watched(writes.and_then(|writes| tally::measure(&self.reader, request, writes)))
     }
 
     /// Visits the keys at a revision until `visit` returns `false`. Reaches below [`HistorySpan::oldest`] until the cleanup.
@@ -163,6 +180,18 @@ impl<'s> History<'s> {
     ) -> Result<(Vec<Difference>, bool), ReadFailure> {
         self.span().check(from).and(self.span().check(to))?;
         self.state.watched(diff::diff(&self.reader, keys, [from, to], items_max))
+    }
+
+    /// The changes of a key up to a revision, newest first: at most `items_max` or 4 MiB, and whether there are more. The last one
+    /// may be older than the history, and then has the time 0.
+    pub fn versions(
+        &self,
+        key: &Key,
+        until: Revision,
+        items_max: usize,
+    ) -> Result<(Vec<KeyEvent>, bool), ReadFailure> {
+        self.span().check(until)?;
+        self.state.watched(versions::read(&self.reader, key, until, items_max))
     }
 
     /// Runs the comparisons of a read-only transaction on the current state.

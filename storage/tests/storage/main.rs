@@ -18,4 +18,5 @@ mod snapshots;
 mod state_hash;
 mod store_model;
 mod summaries;
+mod usage;
 mod views;

@@ -53,9 +53,16 @@ const OF_OTHER_STORES: &[(&[&str], &str)] = &[
     (&["dc", "ns", "partition", "flags", "dir", "rev", "dryrun"], ""),
 ];
 
+/// Release 0.3.0 ignored these everywhere, so routes that do not have them still do.
+const AFTER_0_3_0: &[&str] = &["separator", "sort", "window", "exact", "lines", "tz"];
+
 static OF_ANY_ROUTE: LazyLock<BTreeSet<&str>> = LazyLock::new(|| {
     let of_route = |route| Verb::ALL.into_iter().flat_map(move |verb| known_parameters(route, verb));
-    ROUTES.into_iter().flat_map(|(route, ..)| of_route(route)).collect()
+    ROUTES
+        .into_iter()
+        .flat_map(|(route, ..)| of_route(route))
+        .filter(|name| !AFTER_0_3_0.contains(name))
+        .collect()
 });
 
 pub(crate) fn known_parameters(route: Route, verb: Verb) -> impl Iterator<Item = &'static str> {
@@ -78,8 +85,10 @@ pub(crate) fn known_parameters(route: Route, verb: Verb) -> impl Iterator<Item =
         ],
         Route::Livez | Route::Readyz => &["verbose"],
         Route::Watch => &["key", "prefix", "start", "end", "since", "until", "before", "kinds"],
-        Route::Diff => &["prefix", "from", "to", "after", "limit"],
-        Route::Undo => &["prefix", "from", "to", "after"],
+        Route::Diff => &["prefix", "from", "to", "after", "limit", "lines", "tz"],
+        Route::History => &["key", "before", "limit"],
+        Route::Usage => &["prefix", "separator", "sort", "limit", "window", "exact"],
+        Route::Undo => &["prefix", "from", "to", "after", "tz"],
         Route::Leases if verb.is_read() => &["after", "limit"],
         Route::Lock if verb == Verb::Delete => &["lease"],
         Route::Events => &["since"],
@@ -145,7 +154,7 @@ fn may_ignore(route: Route, verb: Verb, name: &str) -> bool {
     }
     if SELECTORS_OF_0_2_0.contains(&name) {
         // These are newer than 0.2.0, and would answer about other data than was asked for.
-        return !matches!(route, Route::Watch | Route::Diff | Route::Leases);
+        return !matches!(route, Route::Watch | Route::Diff | Route::History | Route::Usage | Route::Leases);
     }
     if MANNERS_OF_0_2_0.contains(&name) {
         return true;
@@ -154,7 +163,11 @@ fn may_ignore(route: Route, verb: Verb, name: &str) -> bool {
     // Such as `ttl_ms`.
     let has_suffix = |own: &str| name.strip_prefix(own).is_some_and(|suffix| suffix.starts_with('_'));
     advice_for_other_store(&name).is_none()
-        && !OF_ANY_ROUTE.iter().any(|real| resembles(&name, real))
+        && !OF_ANY_ROUTE
+            .iter()
+            .copied()
+            .chain(known_parameters(route, verb))
+            .any(|real| resembles(&name, real))
         && !known_parameters(route, verb).any(has_suffix)
 }
 
@@ -206,7 +219,7 @@ mod tests {
     fn only_harmless_names_are_ignored() {
         let harmless =
             "_ _t t ts v r rnd rand cb nocache timestamp time version utm utm_source pretty format id \
-                        request_id env state consistency min_revision verbose since prefix limit";
+                        request_id env sort tz state consistency min_revision verbose since prefix limit";
         let harmful = "prefx Prefix perfix prefix[] _limit keysOnly keys-only consistancy minrev_ision timout \
                        timeout_ms tll ttls TTL ttl_seconds leas akc revision changed_since from cas CAS acquire \
                        recurse prevValue prev_value dry-run";

@@ -51,8 +51,12 @@ impl Operation {
             target = target.replace(variable, value);
         }
         assert!(!target.contains('{'), "{target}: add a value to the list above");
-        let has_prefix = ["/v1/kv", "/v1/watch", "/v1/diff", "/v1/undo"].contains(&&*self.path);
-        let range = if has_prefix { format!("&prefix={name}") } else { String::new() };
+        let has_prefix = ["/v1/kv", "/v1/watch", "/v1/diff", "/v1/usage", "/v1/undo"].contains(&&*self.path);
+        let range = match &*self.path {
+            "/v1/history" => format!("&key={name}"),
+            _ if has_prefix => format!("&prefix={name}"),
+            _ => String::new(),
+        };
         let body = match &*self.path {
             "/v1/txn" => format!(r#"{{"then":[{{"delete":{{"key":"{name}"}}}}]}}"#),
             "/v1/leases" | "/v1/locks/{name}" => r#"{"ttl":"1h"}"#.to_owned(),
