@@ -91,22 +91,25 @@ impl Call<'_> {
     /// Whether the client asks for this stream. Other accepted media types do not matter.
     ///
     /// # Errors
-    /// 400 `malformed_request` for HTTP/1.0, where the end of a stream looks like a lost connection.
+    /// As [`Call::check_can_stream`], except for server-sent events, whose clients expect them to break off.
     pub(crate) fn wants_stream(&self, media: Media) -> Result<bool, Problem> {
         let values = self.http.headers().get_all(ACCEPT).filter_map(|value| value.to_str().ok());
         let is_wanted = values.flat_map(|value| value.split(',')).any(|range| {
             let range = range.split(';').next().unwrap_or_default();
             range.trim().eq_ignore_ascii_case(media.as_str())
         });
-        if is_wanted {
+        if is_wanted && media != Media::EventStream {
             self.check_can_stream()?;
         }
         Ok(is_wanted)
     }
 
+    /// # Errors
+    /// 400 `malformed_request` for HTTP/1.0, where a lost connection looks like the end of the stream.
     pub(crate) fn check_can_stream(&self) -> Result<(), Problem> {
         if self.http.version() < Version::HTTP_11 {
-            let detail = "streamed responses require HTTP/1.1";
+            let detail =
+                "streamed responses require HTTP/1.1; behind nginx, add the line: proxy_http_version 1.1;";
             return Err(Problem::new(Code::MalformedRequest, detail));
         }
         Ok(())

@@ -36,7 +36,6 @@ pub(crate) async fn watch(worker: &Rc<Worker>, call: Call<'_>, head_only: bool) 
     let request = parse_watch(query, last_id)?;
     let until = find_number(query, "until")?.unwrap_or(Revision::MAX);
     call.caller.check(&Need::read(&request.keys))?;
-    call.check_can_stream()?;
     let _permit = worker.admit_read(&params)?;
     let deadline = call.deadline(&params, worker.shared.options.request_timeout);
     if let Some(start) = request.start {
