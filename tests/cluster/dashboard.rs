@@ -16,7 +16,7 @@ pub const TEXT: &str = "document.body?.innerText.slice(0, 1500)";
 
 /// Elements that can have the keyboard focus, in document order.
 const REACHABLE: &str =
-    "[...document.querySelectorAll('a[href], button, select, summary, ol[tabindex=\"0\"]')]\
+    "[...document.querySelectorAll('a[href], button, select, summary, :is(ol, svg)[tabindex=\"0\"]')]\
      .filter((e) => !e.disabled && e.offsetParent !== null || e.className === 'skip')";
 
 /// Accessibility problems of the page; empty if there are none.
@@ -105,6 +105,8 @@ fn shows_the_cluster() {
     roles(&mut browser, leader);
     looks(&mut browser);
     keyboard(&mut browser);
+    resources(&mut browser);
+    chart_values(&mut browser);
 
     breaks(&mut browser, other);
     cluster.kill9(other);
@@ -152,6 +154,33 @@ fn roles(browser: &mut Browser, leader: usize) {
     assert_eq!(browser.eval(shown), false, "healthy components are collapsed");
 }
 
+fn resources(browser: &mut Browser) {
+    for i in 0..NODES {
+        let facts = format!(".node-card[data-key=node{i}] .facts");
+        browser.wait_text(&format!("{facts} [data-key=Version]"), env!("CARGO_PKG_VERSION"));
+        browser.wait_text(&format!("{facts} [data-key=Memory]"), "MiB of ");
+        browser.wait_text(&format!("{facts} [data-key='Free disk']"), "iB of ");
+    }
+}
+
+/// The time axis has round times, and both the mouse and the keyboard read the values at a time.
+fn chart_values(browser: &mut Browser) {
+    let labels = "[...document.querySelectorAll('#rate .axis')].map((label) => label.textContent).join()";
+    let are_minutes = format!(r"/^((\d\d:\d\d|\w+ \d+)(,|$)){{3,6}}$/.test({labels})");
+    browser.wait("the axis has whole minutes", &are_minutes, labels);
+    browser.point_at("#rate");
+    browser.wait_text("#rate + .cursor", "writes");
+    browser.wait_text("#time + .cursor", "median");
+    flawless(browser, "with the values of a chart");
+    browser.point_at("#verdict");
+    browser.wait("the values go", "document.querySelector('#rate + .cursor').hidden", TEXT);
+    browser.tab_to("#rate");
+    browser.press("ArrowRight");
+    let values = "document.querySelector('#rate + .cursor').textContent";
+    let are_latest = format!(r"/^\d\d:\d\d:\d\dall [\d.]+writes [\d.]+errors 0$/.test({values})");
+    browser.wait("the latest values are shown", &are_latest, values);
+}
+
 /// Checks both colour schemes at desktop and phone size: no horizontal scrolling and no accessibility problems.
 fn looks(browser: &mut Browser) {
     let mut grounds = BTreeSet::new();
@@ -167,6 +196,10 @@ fn looks(browser: &mut Browser) {
     }
     assert_eq!(grounds.len(), 2, "{grounds:?}");
     browser.size(1280, 900);
+}
+
+pub fn has_large_banner(browser: &mut Browser) -> bool {
+    browser.eval("document.querySelector('#verdict-box').offsetHeight > 40") == true
 }
 
 pub fn flawless(browser: &mut Browser, when: &str) {
@@ -243,11 +276,22 @@ fn screenshots() {
     browser.eval("document.querySelector('#range').value = '1m'");
     show_a_key(&mut browser);
     save("dashboard-keys.png", browser.screenshot(1280, 800));
-    browser.eval("location.hash = 'cluster'");
+    browser.activate("#key-history");
+    browser.wait_text("#history-rows ins", "1500");
+    browser.activate("#history-rows li:nth-child(2) summary");
+    browser.wait_text("#history-rows li:nth-child(2) ins", "invoice");
+    browser.eval("document.activeElement.blur()");
+    save("dashboard-history.png", browser.screenshot(1280, 800));
     wait_figures(&cluster, (leader + 1) % NODES, 70);
-    save("dashboard-healthy.png", browser.screenshot(1280, 800));
+    browser.eval("location.hash = 'usage'");
+    browser.wait_text("#usage-map", "users/");
+    save("dashboard-usage.png", browser.screenshot(1280, 800));
+    browser.eval("location.hash = 'cluster'");
+    browser.wait("the charts are drawn", "document.querySelectorAll('#rate .curve').length > 0", TEXT);
+    browser.size(1280, 870);
+    save("dashboard-healthy.png", browser.screenshot(1280, 870));
     browser.scheme("dark");
-    save("dashboard-dark.png", browser.screenshot(1280, 800));
+    save("dashboard-dark.png", browser.screenshot(1280, 870));
     browser.scheme("light");
     cluster.kill9(leader);
     cluster.pause((leader + 2) % NODES);
@@ -256,7 +300,7 @@ fn screenshots() {
     let leads = "document.querySelectorAll('#picture .node[data-role=leader]').length === 1";
     browser.wait("the others elect", leads, TEXT);
     wait_figures(&cluster, (leader + 1) % NODES, 95);
-    save("dashboard-degraded.png", browser.screenshot(1280, 800));
+    save("dashboard-degraded.png", browser.screenshot(1280, 870));
     browser.size(390, 844);
     browser.wait("the charts fit", "document.querySelector('#rate').viewBox.baseVal.width < 390", TEXT);
     save("dashboard-phone.png", browser.screenshot(390, 844));
@@ -266,7 +310,17 @@ fn screenshots() {
 fn store_examples(cluster: &Cluster) {
     let config = json!({"currency": "EUR", "enabled": true, "providers": ["card", "invoice"],
         "retry": {"attempts": 3, "backoff_ms": 250}, "timeout_ms": 1500});
-    cluster.must_put(0, "config/checkout/payments", &config.to_string());
+    let (latest, path) = (config.to_string(), "config/checkout/payments");
+    let earlier = latest.replace("1500", "15000");
+    for version in [earlier.replace(",\"invoice\"", ""), earlier, latest] {
+        cluster.must_put(0, path, &version);
+    }
+    let folders = [("orders", 900, 400), ("sessions", 700, 120), ("images", 12, 18_000), ("jobs", 60, 500)];
+    for (folder, keys, bytes) in folders {
+        for i in 0..keys {
+            cluster.must_put(0, &format!("{folder}/{i}"), &"x".repeat(bytes));
+        }
+    }
     let others = [
         "config/checkout/shipping",
         "config/checkout/tax",

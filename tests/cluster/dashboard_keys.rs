@@ -13,7 +13,7 @@ use crate::support::{Cluster, Plan, Request};
 const ROWS: &str = "[...document.querySelectorAll('#tree button')].map((row) => row.textContent)";
 
 /// Drops the answer to the next write, after the node has applied it.
-const LOSE_AN_ANSWER: &str = "{
+pub const LOSE_AN_ANSWER: &str = "{
   const send = window.fetch;
   window.fetch = async (path, options) => {
     const answer = await send(path, options);
@@ -33,22 +33,22 @@ pub fn start() -> Option<(Browser, Cluster)> {
 }
 
 /// `key` is percent-encoded.
-fn put(cluster: &Cluster, key: &str, value: &[u8]) {
+pub fn put(cluster: &Cluster, key: &str, value: &[u8]) {
     assert_eq!(cluster.ask(0, &Request::put(format!("/v1/kv/{key}"), value)).status, 200);
 }
 
-fn stored(cluster: &Cluster, key: &str) -> Option<Vec<u8>> {
+pub fn stored(cluster: &Cluster, key: &str) -> Option<Vec<u8>> {
     let answer = cluster.ask(0, &Request::get(format!("/v1/kv/{key}")));
     (answer.status != 404).then_some(answer.body)
 }
 
-fn search(browser: &mut Browser, prefix: &str) {
+pub fn search(browser: &mut Browser, prefix: &str) {
     browser.tab_to("#prefix");
     browser.replace_text(prefix);
     browser.press("Enter");
 }
 
-fn wait_rows(browser: &mut Browser, rows: &[&str]) {
+pub fn wait_rows(browser: &mut Browser, rows: &[&str]) {
     browser.wait("the tree has these rows", &format!("{ROWS}.join() === {}.join()", json!(rows)), ROWS);
 }
 
@@ -171,6 +171,7 @@ fn unusual_keys_and_values_keep_every_byte() {
         |(key, name): (&str, &str), (value, shown): (&[u8], &str), (added, typed): (&[u8], &str)| {
             put(&cluster, key, value);
             open_key(&mut browser, name);
+            browser.reload();
             browser.wait_text("#key-value", shown);
             assert_eq!(run_copied(&mut browser, "#key"), value, "{name}");
             append(&mut browser, typed);
@@ -187,6 +188,7 @@ fn unusual_keys_and_values_keep_every_byte() {
         (b"two\r\n", "two\n"),
     );
     check(("%5Cx41", r"\\x41"), (b"mixed\r\n\n\r", "mixed"), (b"A", " 41"));
+    check(("k&key=%3D", "k&key=="), ("a\u{202e}b\u{85}".as_bytes(), "a<U+202E>b<U+0085>"), (b"c", "c"));
     check(("%FF%00", r"\xff\x00"), (b"\x00\xff\r", "00 ff 0d"), (b"\xfe", " fe"));
     assert_eq!(browser.problems, Vec::<String>::new());
 }
@@ -241,6 +243,13 @@ fn token_for_a_prefix_can_browse_it() {
     browser.wait_text("#key-value", "live");
     append(&mut browser, "2");
     browser.wait_text("#editor-result", "Not saved: the token has no grant");
+    browser.eval("location.hash = 'usage'");
+    browser.reload();
+    browser.wait_text("#usage-result", "Enter a prefix");
+    browser.tab_to("#usage-prefix");
+    browser.type_text("app/");
+    browser.press("Enter");
+    browser.wait_text("#usage-total", "2 keys");
 }
 
 #[test]
@@ -300,11 +309,7 @@ fn only_the_changes_that_are_shown_are_undone() {
     browser.activate("#keys-tab");
     search(&mut browser, "app/");
     browser.activate("#key-changes");
-    browser.time_zone("Asia/Tokyo");
-    browser.replace_text("2020-01-02 9:05");
-    browser.press("Enter");
-    browser.wait_text("#changes-result", "2 keys changed from revision 1 (2020-01-02 09:05:00");
-    assert!(browser.requested.iter().any(|url| url.contains("from=2020-01-02T00%3A05")));
+    times_are_read_as_typed(&mut browser);
     browser.replace_text(&good.to_string());
     browser.press("Enter");
     browser.wait_text("#changes-result", "3 keys changed");
@@ -336,4 +341,20 @@ fn only_the_changes_that_are_shown_are_undone() {
     browser.activate("#changes-undo");
     wait_rows(&mut browser, &["color", "new"]);
     assert_eq!(stored(&cluster, "app/color").unwrap(), b"theirs");
+}
+
+fn times_are_read_as_typed(browser: &mut Browser) {
+    browser.time_zone("Asia/Tokyo");
+    browser.replace_text("2020-01-02 9:05");
+    browser.press("Enter");
+    browser.wait_text("#changes-result", "2 keys changed from revision 1 (2020-01-02 09:05:00");
+    assert!(browser.requested.iter().any(|url| url.contains("from=2020-01-02%209%3A05&tz=Asia%2FTokyo")));
+    browser.replace_text("5 minutes ago");
+    browser.press("Enter");
+    browser.wait("an age is read", "/^2 keys changed from revision 1 \\((?!2020)/.test(document.querySelector('#changes-result').textContent)", TEXT);
+    let is_late_in_utc = browser.eval("new Date().getUTCHours() >= 20") == true;
+    browser.time_zone(if is_late_in_utc { "America/Los_Angeles" } else { "UTC" });
+    browser.replace_text("23:59");
+    browser.press("Enter");
+    browser.wait_text("#changes-result", "in the future");
 }

@@ -1,7 +1,7 @@
 //! Leases and locks on the dashboard, in a real browser.
 
 use crate::dashboard::flawless;
-use crate::dashboard_keys::{append, open_key, start};
+use crate::dashboard_keys::{append, open_key, start, LOSE_AN_ANSWER};
 use crate::support::{Client, Request};
 
 #[test]
@@ -27,7 +27,21 @@ fn holders_and_waiters_are_shown() {
         browser.size(width, 800);
         flawless(&mut browser, scheme);
     }
-    cluster.ask(0, &Request::delete(format!("/v1/leases/{}", held["lease"].as_str().unwrap())));
+    let lease = held["lease"].as_str().unwrap();
+    let revoke = format!("[aria-label='Revoke lease {lease}']");
+    browser.activate(&revoke);
+    browser.wait_text("#revoke-keys", "jobs/report/");
+    flawless(&mut browser, "the question");
+    browser.press("Enter");
+    let status = || cluster.ask(0, &Request::get(format!("/v1/leases/{lease}"))).status;
+    assert_eq!(status(), 200, "the default is to cancel");
+    browser.activate(&revoke);
+    browser.eval(LOSE_AN_ANSWER);
+    browser.activate("#revoke-confirm");
+    browser.wait_text("#revoke-result", "Outcome unknown");
+    browser.activate("#revoke-confirm");
+    browser.wait_text("#revoked", "has ended");
+    assert_eq!(status(), 404);
     browser.wait_text("#lock-rows td", "bob");
 
     for _ in 0..100 {
@@ -62,4 +76,9 @@ fn edit_and_undo_keep_the_lease_of_a_key() {
     browser.activate("#editor-save");
     browser.wait_text("#editor-lease", "never expires");
     assert_eq!(cluster.must_get(0, "session"), None);
+
+    browser.reload();
+    browser.activate("#history-rows li:nth-child(2) summary");
+    browser.activate("#history-rows li:nth-child(2) .restore");
+    browser.wait_text("#restore-result", "Cannot restore: this version belonged to lease");
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use vaultdb_kv::unix_ms;
 
-use crate::dashboard::{flawless, TEXT};
+use crate::dashboard::{flawless, has_large_banner, TEXT};
 use crate::support::browser::{self, Browser, PAGE_LIMIT};
 use crate::support::{eventually, Cluster, Request};
 
@@ -47,6 +47,7 @@ fn lost_quorum_is_explained() {
     browser.activate("#keys-tab");
     browser.wait_text("#tree", "color");
     browser.wait_text("#tree-result", "may be out of date");
+    assert!(has_large_banner(&mut browser), "a problem is shown on all tabs");
 
     browser.activate("#cluster-tab");
     cluster.restart(1);
@@ -89,7 +90,7 @@ fn fits_the_first_screen(browser: &mut Browser) {
 }
 
 fn time_range_can_be_chosen(browser: &mut Browser) {
-    let minutes = "(Date.now() - Date.parse(document.querySelector('#rate .axis').textContent)) / 60000";
+    let minutes = "(Date.now() - Date.parse(document.querySelector('#charts-start').textContent)) / 60000";
     browser.wait("the charts show five minutes", &format!("Math.round({minutes}) === 5"), minutes);
     browser.tab_to("#range");
     browser.press("ArrowDown");

@@ -35,6 +35,8 @@ pub(crate) struct Report {
     started_ms: u64,
     fault_injection: bool,
     status: Value,
+    /// Nodes of release 0.3 send none.
+    resources: Option<Value>,
     #[serde(flatten)]
     traffic: Samples,
     events: Vec<Value>,
@@ -70,6 +72,8 @@ pub(crate) struct MemberView {
     fault_injection: bool,
     /// The member's `/status`; `null` while it does not answer.
     status: Option<Value>,
+    /// Its memory and disk; `null` while it does not answer.
+    resources: Option<Value>,
     /// The last `/status` of a member that no longer answers.
     last_status: Option<Value>,
     /// Unix time of its last answer.
@@ -120,7 +124,7 @@ impl MemberReports {
 impl MemberView {
     /// Returns the member with its new samples and events only.
     fn merge(&mut self, report: Report, time_ms: u64) -> MemberView {
-        let Report { started_ms, fault_injection, status, traffic, mut events } = report;
+        let Report { started_ms, fault_injection, status, resources, traffic, mut events } = report;
         let is_restarted = self.started_ms.replace(started_ms).is_some_and(|before| before != started_ms);
         if is_restarted && self.known.seq > 0 {
             // The poll asked for events after a number of the previous run, so the next one asks for all.
@@ -131,6 +135,7 @@ impl MemberView {
         self.known.figures_ms = traffic.last_time_ms().unwrap_or(self.known.figures_ms);
         (self.reachable, self.unreachable_since_ms, self.reason) = (true, None, None);
         (self.status, self.last_status, self.reported_ms) = (Some(status), None, Some(time_ms));
+        self.resources = resources;
         (self.fault_injection, self.never_seen, self.misses) = (fault_injection, false, 0);
         let update = MemberView { traffic, events: events.into(), ..self.without_history() };
         self.traffic.append(&update.traffic);
@@ -149,7 +154,7 @@ impl MemberView {
         if is_outdated || self.misses >= MISSES_UNREACHABLE {
             self.unreachable_since_ms = Some(self.first_miss_ms);
             self.last_status = self.status.take().or(self.last_status.take());
-            (self.reachable, self.reason) = (false, Some(reason));
+            (self.reachable, self.reason, self.resources) = (false, Some(reason), None);
         }
         self.without_history()
     }
@@ -233,7 +238,7 @@ mod tests {
         let events = seqs.map(|seq| json!({"seq": seq, "time_ms": 100 + seq})).collect();
         let figures = json!({"figures": [{"time_ms": 50, "requests": 0, "writes": 0, "errors": 0}]});
         let traffic = serde_json::from_value(figures).expect("samples");
-        Ok(Report { started_ms, fault_injection: true, status, traffic, events })
+        Ok(Report { started_ms, fault_injection: true, status, resources: None, traffic, events })
     }
 
     /// Updates hold what a round brought, the total is bounded, and a restarted node begins anew.

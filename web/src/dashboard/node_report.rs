@@ -1,6 +1,7 @@
 //! `GET /v1/observation`: what a node reports to the node that shows the whole cluster.
 
 use serde::Serialize;
+use vaultdb_actors::process_stats::LinuxStats;
 use vaultdb_actors::{Event, NodeStatus, EVENTS_MAX};
 use vaultdb_kv::unix_ms;
 
@@ -31,9 +32,18 @@ pub(crate) struct NodeReport<'a> {
     time_ms: u64,
     fault_injection: bool,
     status: StatusView<'a>,
+    resources: Resources,
     #[serde(flatten)]
     traffic: Samples,
     events: Vec<EventView<'a>>,
+}
+
+/// `null` where the system does not tell.
+#[derive(Serialize)]
+struct Resources {
+    resident_bytes: Option<u64>,
+    disk_free_bytes: Option<u64>,
+    disk_total_bytes: Option<u64>,
 }
 
 pub(crate) async fn report(
@@ -71,6 +81,11 @@ impl<'a> NodeReport<'a> {
             time_ms: unix_ms(),
             fault_injection: worker.node.may_inject_faults(),
             status: StatusView::of(status),
+            resources: Resources {
+                resident_bytes: LinuxStats::resident_bytes().ok(),
+                disk_free_bytes: status.disk.map(|disk| disk.free_bytes),
+                disk_total_bytes: status.disk.map(|disk| disk.total_bytes),
+            },
             traffic: history.since(known.figures_ms),
             events: latest.iter().map(EventView::of).collect(),
         }

@@ -13,7 +13,8 @@ const HTML: &str = include_str!("index.html");
 const STYLE: &str = concat!(
     include_str!("styles/base.css"),
     include_str!("styles/cluster.css"),
-    include_str!("styles/keys.css")
+    include_str!("styles/keys.css"),
+    include_str!("styles/usage.css")
 );
 /// Each script uses only those before it.
 const SCRIPT: &str = concat!(
@@ -28,19 +29,27 @@ const SCRIPT: &str = concat!(
     include_str!("scripts/node_cards.js"),
     include_str!("scripts/diagram.js"),
     include_str!("scripts/traffic.js"),
+    include_str!("scripts/time_axis.js"),
     include_str!("scripts/charts.js"),
     include_str!("scripts/events.js"),
     include_str!("scripts/faults.js"),
     include_str!("scripts/first_steps.js"),
     include_str!("scripts/runbook.js"),
     include_str!("scripts/bytes.js"),
+    include_str!("scripts/address.js"),
     include_str!("scripts/key_api.js"),
     include_str!("scripts/value_view.js"),
+    include_str!("scripts/diff_view.js"),
     include_str!("scripts/key_editor.js"),
+    include_str!("scripts/key_restore.js"),
+    include_str!("scripts/key_history.js"),
     include_str!("scripts/key_tree.js"),
     include_str!("scripts/key_watch.js"),
     include_str!("scripts/key_changes.js"),
     include_str!("scripts/key_browser.js"),
+    include_str!("scripts/treemap.js"),
+    include_str!("scripts/usage_map.js"),
+    include_str!("scripts/usage.js"),
     include_str!("scripts/leases.js"),
     include_str!("scripts/connection.js"),
     include_str!("scripts/app.js")

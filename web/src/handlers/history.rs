@@ -1,12 +1,12 @@
 //! Earlier states of the keys: `?revision=` of a key, `GET /v1/diff` and `POST /v1/compact`.
 
 use std::num::NonZeroU64;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use actix_web::dev::Payload;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use vaultdb_actors::{read_history, transact, History, ReadAnswer, TxnOptions};
-use vaultdb_client::{Compacted, DiffPage, KeyDiff, WithTimes};
+use vaultdb_client::{Compacted, KeyDiff, ValueDiff, WithTimes};
 use vaultdb_kv::transaction::{Get, Operation};
 use vaultdb_kv::{Difference, Freshness, Key, KeySet, Need, ReadError, Refusal, Revision, TxnError};
 
@@ -15,8 +15,28 @@ use crate::problem::Problem;
 use crate::request::history_query::HistoryParams;
 use crate::request::json::parse;
 use crate::request::list_query::ListParams;
+use crate::request::query::{find, parse_bool};
 use crate::response::reply::Reply;
 use crate::worker::{Call, Worker};
+
+/// For the lines of one page. After this time, they get coarser.
+const LINES_TIME_MAX: Duration = Duration::from_millis(500);
+
+#[derive(Serialize)]
+struct DiffView {
+    from: Revision,
+    to: Revision,
+    changes: Vec<ChangeView>,
+    next: Option<String>,
+}
+
+#[derive(Serialize)]
+struct ChangeView {
+    #[serde(flatten)]
+    change: KeyDiff,
+    #[serde(flatten)]
+    lines: Option<ValueDiff>,
+}
 
 pub(crate) async fn read_at(
     worker: &Worker,
@@ -37,33 +57,45 @@ pub(crate) async fn diff(worker: &Worker, call: Call<'_>) -> Result<Reply, Probl
     call.caller.check(&Need::read(&range.all_keys()))?;
     range.from.ok_or_else(|| Problem::parameter("from", "is required, for example from=10m"))?;
     let limit = ListParams::parse(query)?.page_items_max()?;
+    let with_lines = find(query, "lines", |value| parse_bool("lines", value))?.unwrap_or(false);
     let freshness = params.freshness(worker.shared.options.read_consistency)?;
     let _permit = worker.admit_read(&params)?;
     worker.shared.unsent_answers.check(0, Instant::now())?;
     let wanted = range.clone();
     let read = move |history: &History<'_>| match wanted.resolve(history)? {
         Ok((revisions, times)) => {
-            let found = history.diff(&wanted.remaining_keys(), revisions.from, revisions.to, limit)?;
-            Ok(Ok((revisions, times, found)))
+            // The diff of a range runs on the blocking pool, and so does the search for the lines.
+            let (found, has_more) =
+                history.diff(&wanted.remaining_keys(), revisions.from, revisions.to, limit)?;
+            let last_key = found.last().map(|last| last.key.clone());
+            Ok(Ok((revisions, times, describe(found, with_lines), last_key.filter(|_| has_more))))
         }
         Err(doubt) => Ok(Err(doubt)),
     };
     let deadline = call.scan_deadline(&params, worker.shared.options.request_timeout);
     let consistency = freshness.consistency;
-    let (revisions, times, (differences, has_more)) = read_history(&worker.node, freshness, deadline, read)
+    let (revisions, times, changes, next_after) = read_history(&worker.node, freshness, deadline, read)
         .await
         .map_err(|error| Problem::from(error).of_read(consistency))??;
-    range.after = differences.last().map(|last| last.key.clone());
-    let next = has_more.then(|| {
-        format!("/v1/diff?{}&limit={limit}&consistency={consistency}", range.continuation(revisions))
+    range.after = next_after;
+    let next = range.after.is_some().then(|| {
+        let lines = if with_lines { "&lines=true" } else { "" };
+        format!("/v1/diff?{}&limit={limit}&consistency={consistency}{lines}", range.continuation(revisions))
     });
-    let changes = differences.into_iter().map(|Difference { key, before, after }| KeyDiff {
-        key: key.into(),
-        before: before.map(Into::into),
-        after: after.map(Into::into),
-    });
-    let page = DiffPage { from: revisions.from, to: revisions.to, changes: changes.collect(), next };
+    let page = DiffView { from: revisions.from, to: revisions.to, changes, next };
     Ok(Reply::json(&WithTimes { answer: page, times }).at(revisions.to).of_read(consistency))
+}
+
+fn describe(differences: Vec<Difference>, with_lines: bool) -> Vec<ChangeView> {
+    let deadline = Instant::now() + LINES_TIME_MAX;
+    let view = |Difference { key, before, after }| {
+        let [old, new] = [&before, &after].map(|state| state.as_ref().map(|state| &state.value[..]));
+        let lines = with_lines.then(|| ValueDiff::new(old, new, deadline));
+        let change =
+            KeyDiff { key: key.into(), before: before.map(Into::into), after: after.map(Into::into) };
+        ChangeView { change, lines }
+    };
+    differences.into_iter().map(view).collect()
 }
 
 #[derive(Deserialize)]

@@ -60,6 +60,26 @@ fn page() {
 }
 
 #[test]
+fn diff_has_lines_on_request_on_all_pages() {
+    let server = TestServer::start();
+    server.post("/key", r#"{"a":"one\nold","b":"gone"}"#).ok();
+    server.put("/v1/kv/a", "one\nnew").ok();
+    server.delete("/v1/kv/b").ok();
+    let lines = |page: &Value| -> Vec<String> {
+        let line = |line: &Value| {
+            let parts: Vec<String> = serde_json::from_value(line["parts"].clone()).unwrap();
+            format!("{} {}", line["kind"].as_str().unwrap(), parts.concat())
+        };
+        page["changes"][0]["lines"].as_array().unwrap().iter().map(line).collect()
+    };
+    let first = server.get("/v1/diff?from=2&limit=1&lines=true").ok();
+    assert_eq!(lines(&first), ["same one", "removed old", "added new"]);
+    assert_eq!(lines(&server.get(first["next"].as_str().unwrap()).ok()), ["removed gone"]);
+    assert_eq!(server.get("/v1/diff?from=2").ok()["changes"][0].get("lines"), None);
+    server.get("/v1/diff?from=2&lines=yes").problem(400, "invalid_parameter");
+}
+
+#[test]
 fn node_report() {
     let server = TestServer::start();
     let start = server.get("/v1/observation").ok()["events"].as_array().unwrap().len();
@@ -69,6 +89,7 @@ fn node_report() {
     assert_eq!(all["node"], "node0");
     assert_eq!(all["status"]["cluster"]["members"][1]["name"], "node1");
     assert_eq!(all["fault_injection"], true);
+    assert!(all["resources"]["resident_bytes"].as_u64() > Some(0), "{all}");
     let last = &all["events"][start + 1];
     assert!(last["time_ms"].is_u64(), "{last}");
     let expected = json!({"seq": start + 2, "time_ms": last["time_ms"], "component": "test", "what": "restarted", "detail": "<b>&\"\n"});

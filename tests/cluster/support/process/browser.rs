@@ -248,6 +248,41 @@ impl Browser {
         self.press("Enter");
     }
 
+    /// Waits for the element, and moves the mouse to its center.
+    pub fn point_at(&mut self, selector: &str) {
+        self.use_mouse(selector, &["mouseMoved"]);
+    }
+
+    pub fn click(&mut self, selector: &str) {
+        self.use_mouse(selector, &["mousePressed", "mouseReleased"]);
+    }
+
+    fn use_mouse(&mut self, selector: &str, kinds: &[&str]) {
+        self.wait_text(selector, "");
+        let element = element(selector);
+        let area = self.eval(&format!(
+            "{element}.scrollIntoView({{block: 'nearest'}}); {element}.getBoundingClientRect().toJSON()"
+        ));
+        let center =
+            |start: &str, end: &str| area[start].as_f64().unwrap().midpoint(area[end].as_f64().unwrap());
+        for kind in kinds {
+            let event = json!({"type": kind, "x": center("left", "right"), "y": center("top", "bottom"),
+                "button": if *kind == "mouseMoved" { "none" } else { "left" }, "clickCount": 1});
+            self.call("Input.dispatchMouseEvent", event);
+        }
+    }
+
+    /// Returns once the new document is there.
+    pub fn reload(&mut self) {
+        self.eval("window.isOld = true");
+        self.call("Page.reload", json!({}));
+        self.wait(
+            "the page is loaded again",
+            "!window.isOld && document.readyState === 'complete'",
+            "location.href",
+        );
+    }
+
     pub fn type_text(&mut self, text: &str) {
         self.call("Input.insertText", json!({ "text": text }));
     }

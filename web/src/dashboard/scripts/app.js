@@ -1,42 +1,48 @@
 // Starts the dashboard, chooses the view, and passes each frame from /v1/cluster to the parts of the page.
 (() => {
-  const VIEWS = ['cluster', 'keys', 'leases', 'runbook'];
+  const VIEWS = ['cluster', 'keys', 'usage', 'leases', 'runbook'];
 
   // The views that the token allows.
   let allowed = [];
   let view = null;
 
   function showView() {
-    const before = view;
-    view = [location.hash.slice(1) || VIEWS[0], view, ...allowed].find((name) => allowed.includes(name)) ?? null;
+    const wanted = address.current();
+    view = [wanted.view || VIEWS[0], view, ...allowed].find((name) => allowed.includes(name)) ?? null;
+    const values = view === wanted.view ? wanted.values : {};
+    setAttribute(document.body, 'data-view', view);
     for (const name of VIEWS) {
       $(`${name}-view`).hidden = name !== view;
       $(`${name}-tab`).hidden = !allowed.includes(name);
       setAttribute($(`${name}-tab`), 'aria-current', name === view && 'page');
     }
-    if (view === 'keys' && before !== view) keyBrowser.search();
-    if (view !== 'keys') keyWatch.stop();
+    if (view === 'keys') keyBrowser.follow(values);
+    else keyBrowser.leave();
+    if (view === 'usage') usage.show(values);
+    else usage.clear();
     if (view === 'leases') leases.load();
     else leases.stop();
   }
 
   function onAccess(status) {
+    const before = allowed.join();
     if (status === 401) {
       allowed = [];
       access.ask();
-      keyBrowser.clear();
+      keyChanges.clear();
       summary.showVerdict({ state: 'waiting', title: 'Sign in', advice: 'This cluster requires an access token.' });
     } else if (status === 403) {
-      allowed = ['keys'];
+      allowed = ['keys', 'usage'];
       access.accept();
-      summary.showVerdict({ state: 'waiting', title: 'Keys only', advice: 'This token lacks the grant operator, which the cluster view needs.' });
+      summary.showVerdict({ state: 'waiting', isMinor: true, title: 'Keys only', advice: 'This token lacks the grant operator, which the cluster view needs.' });
     } else {
       allowed = VIEWS;
       access.accept();
       tokens.show();
     }
     $('link').hidden = status !== 200;
-    showView();
+    // A reconnection leaves the view as it is.
+    if (allowed.join() !== before) showView();
   }
 
   const showCharts = () => view === 'cluster' && charts.show(events.failureTimes());
@@ -53,6 +59,11 @@
   }
 
   addEventListener('hashchange', showView);
+  // The address stays the link to what is shown.
+  $('skip').addEventListener('click', (event) => {
+    event.preventDefault();
+    $('main').focus();
+  });
   $('range').addEventListener('change', showCharts);
   new ResizeObserver(showCharts).observe($('rate').parentElement);
   access.start(() => connection.open({ onAccess, onFrame }));

@@ -13,6 +13,8 @@ const bytes = (() => {
   const toHex = (raw) => Array.from(raw, byteToHex).join(' ');
   const escapeAll = (raw) => Array.from(raw, (byte) => `\\x${byteToHex(byte)}`).join('');
   const percentEncode = (raw) => raw.replace(/[^\w.~-]/g, (byte) => `%${byteToHex(byte).toUpperCase()}`);
+  const percentDecode = (text) => fromText(text).replace(/%([\da-f]{2})/gi, (_, digits) => hexToByte(digits));
+  const toQuery = (values) => Object.entries(values).map(([name, value]) => `${name}=${percentEncode(String(value))}`).join('&');
 
   function decode(raw) {
     try {
@@ -40,5 +42,5 @@ const bytes = (() => {
 
   const fromName = (name) => fromText(name).replace(/\\\\|\\x([\da-fA-F]{2})/g, (_, digits) => (digits ? hexToByte(digits) : '\\'));
 
-  return { toArray, fromText, toText, toHex, fromHex, toName, fromName, percentEncode };
+  return { toArray, fromText, toText, toHex, fromHex, toName, fromName, percentEncode, percentDecode, toQuery };
 })();

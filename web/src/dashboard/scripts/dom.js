@@ -1,9 +1,23 @@
 'use strict';
 // Creates and updates elements.
 //
-// Invariant: data is inserted as text, never as HTML.
+// Invariant: data is inserted as text, never as HTML, and its control and direction characters are shown, not obeyed.
 
 const $ = (id) => document.getElementById(id);
+
+// Runs of characters that are invisible, or that change how the text around them looks. Tabs and line ends are not among them.
+const UNSEEN = /((?:(?![\t\n]|\r\n)[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]){1,64})/gu;
+const MARKS_MAX = 1000;
+
+const codeOf = (character) => `<U+${character.codePointAt(0).toString(16).toUpperCase().padStart(4, '0')}>`;
+const visible = (text) => text.replace(UNSEEN, (run) => Array.from(run, codeOf).join(''));
+
+// Children for an element. The codes of unseen characters stand out from text that only looks like one.
+function marked(text) {
+  const pieces = text.split(UNSEEN);
+  if (pieces.length > 2 * MARKS_MAX) return [visible(text)];
+  return pieces.map((piece, i) => (i % 2 ? make('span', { class: 'code-point' }, piece) : piece));
+}
 
 function make(tag, attributes = {}, ...children) {
   return fill(document.createElement(tag), attributes, children);
@@ -15,13 +29,14 @@ function draw(tag, attributes = {}, ...children) {
 
 function fill(element, attributes, children) {
   for (const [name, value] of Object.entries(attributes)) element.setAttribute(name, value);
-  element.append(...children);
+  element.append(...children.map((child) => (typeof child === 'string' ? visible(child) : child)));
   return element;
 }
 
 // Does not touch unchanged text, which a screen reader would announce again.
 function setText(element, text) {
-  if (element.textContent !== text) element.textContent = text;
+  const shown = visible(text);
+  if (element.textContent !== shown) element.textContent = shown;
 }
 
 function setAttribute(element, name, value) {

@@ -27,6 +27,11 @@ const format = (() => {
     return `${n >= 100 || i === 0 ? Math.round(n) : n.toFixed(1)} ${units[i]}`;
   }
 
+  // The `bytes`, `keys` or `writes` of a part of the store. Only the writes are always counted in full.
+  const bound = (measure, part) => (part.exact === false && measure !== 'writes' ? '≥ ' : '');
+  const bareAmount = (measure, part) => bound(measure, part) + (measure === 'bytes' ? size : count)(part[measure]);
+  const amount = (measure, part) => bound(measure, part) + (measure === 'bytes' ? size(part.bytes) : plural(part[measure], measure.slice(0, -1)));
+
   const offsetMinutes = (ms) => -new Date(ms).getTimezoneOffset();
   const localIso = (ms) => new Date(ms + offsetMinutes(ms) * 60000).toISOString();
   const date = (ms) => localIso(ms).slice(0, 10);
@@ -39,7 +44,13 @@ const format = (() => {
     return `UTC${offset < 0 ? '-' : '+'}${hours}${minutes ? `:${minutes}` : ''}`;
   }
 
+  // Such as Europe/Paris, or +01:00 if the browser does not know it.
+  function zoneName() {
+    const name = Intl.DateTimeFormat().resolvedOptions().timeZone;
+    return name && name !== 'Etc/Unknown' ? name : new Date().toTimeString().replace(/.*GMT(...)(..).*/, '$1:$2');
+  }
+
   const dateTime = (ms) => `${date(ms)} ${time(ms)} ${zone(ms)}`;
 
-  return { count, plural, estimate, rate, list, latency, span, size, date, time, zone, dateTime };
+  return { count, plural, estimate, rate, list, latency, span, size, bareAmount, amount, offsetMinutes, date, time, zoneName, dateTime };
 })();

@@ -1,4 +1,4 @@
-// Reads and writes keys through /v1/kv. Keys and values are byte strings: see bytes.js.
+// Reads and writes keys through /v1/kv and /v1/history. Keys and values are byte strings: see bytes.js.
 //
 // Invariant: every write is conditional on the revision that the user saw.
 const keyApi = (() => {
@@ -23,8 +23,7 @@ const keyApi = (() => {
 
   // Asks for a stream, because a page would leave a cursor on the node and could evict that of another client.
   async function list(range, isStale) {
-    const parameters = { ...range, consistency: isStale ? 'stale' : 'linearizable', timeout: READ_TIMEOUT };
-    const query = Object.entries(parameters).map(([name, value]) => `${name}=${bytes.percentEncode(String(value))}`).join('&');
+    const query = bytes.toQuery({ ...range, consistency: isStale ? 'stale' : 'linearizable', timeout: READ_TIMEOUT });
     const parse = (text) => text.split('\n').filter(Boolean).map((line) => JSON.parse(line));
     const { status, body } = await access.request(`/v1/kv?${query}`, { headers: { Accept: 'application/x-ndjson' } }, parse);
     if (status === 200) return { items: body, isStale };
@@ -57,6 +56,22 @@ const keyApi = (() => {
     return { key, value: item ? field(item, 'value') : '', revision: item?.revision ?? null, lease: item?.lease, isStale };
   }
 
+  // A page of versions, newest first. The state of a deletion is null.
+  async function history(key, range) {
+    const { status, body } = await access.request(`/v1/history?${bytes.toQuery({ key, ...range, consistency: 'linearizable' })}`);
+    if (status !== 200) throw new Error(body.detail);
+    const oldest = body.oldest_revision;
+    const versions = body.versions.map(({ revision, time_ms: timeMs, state }) => ({
+      revision,
+      timeMs,
+      state: state && { ...state, value: field(state, 'value') },
+      // The version that was current at a compaction stays readable at that revision.
+      readableAt: Math.max(revision, oldest),
+      isOldest: revision <= Math.max(oldest, 1),
+    }));
+    return { versions, oldest, hasMore: Boolean(body.next) };
+  }
+
   // The last write whose outcome is unknown. A repetition has the same Idempotency-Key, and so learns the outcome.
   let unresolved = null;
 
@@ -76,5 +91,5 @@ const keyApi = (() => {
     return { outcome, detail: answer.body.detail, revision: answer.body.revision };
   }
 
-  return { STALE_WARNING, field, commandFor, list, children, read, write };
+  return { STALE_WARNING, field, commandFor, list, children, read, history, write };
 })();

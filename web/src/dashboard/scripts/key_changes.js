@@ -3,7 +3,6 @@
 // Invariant: an undo names the two revisions of the diff that is shown, so it touches no later change.
 const keyChanges = (() => {
   const ROWS_MAX = 100;
-  const VALUE_CHARS_MAX = 200;
 
   let prefix = '';
   // The request that undoes what is shown, or the rest of it; null if there is nothing to undo.
@@ -15,33 +14,22 @@ const keyChanges = (() => {
 
   const report = (tone, text) => setResult($('changes-result'), tone, text);
 
-  function path(route, parameters) {
-    const query = Object.entries(parameters).map(([name, value]) => `&${name}=${encodeURIComponent(value)}`);
-    return `/v1/${route}?prefix=${bytes.percentEncode(prefix)}${query.join('')}`;
-  }
+  const path = (route, parameters) => `/v1/${route}?${bytes.toQuery({ prefix, ...parameters })}`;
 
-  // The node does not know the browser's time zone.
-  function momentOf(text) {
-    const [, date, time] = text.match(/^(?:(\d{4}-\d\d-\d\d)[ T])?(\d\d?(?::\d\d){1,2})$/) ?? [];
-    return (time && new Date(`${date ?? format.date(Date.now())}T${time.replace(/^\d:/, '0$&')}`).toJSON()) ?? text;
-  }
-
-  function valueCell(found, tone) {
-    if (!found) return make('td', { class: 'hint' }, 'absent');
-    const text = found.value ?? bytes.toName(atob(found.value_base64).slice(0, VALUE_CHARS_MAX + 1));
-    const shown = text.length > VALUE_CHARS_MAX ? `${text.slice(0, VALUE_CHARS_MAX)} …` : text;
-    return text ? make('td', {}, make('code', { 'data-tone': tone }, shown)) : make('td', { class: 'hint' }, 'empty');
+  function createRow({ before, after, lines, ...item }) {
+    const key = keyApi.field(item, 'key');
+    const link = make('a', { class: 'key-name', href: address.of('keys', { prefix, key, show: 'history' }) }, bytes.toName(key));
+    link.addEventListener('click', () => $('changes').close());
+    const what = before && after ? 'Changed' : after ? 'Created' : 'Deleted';
+    const lease = before?.lease || after?.lease ? ' · Has a lease: not undone' : '';
+    return make('li', {}, make('p', { class: 'bar' }, link, make('span', { class: 'hint' }, what + lease)), diffView.create(lines));
   }
 
   function showRows(changes, nextUndoPath) {
     undoPath = nextUndoPath;
     $('changes-undo').disabled = !undoPath;
-    $('changes-table').hidden = changes.length === 0;
-    $('changes-rows').replaceChildren(...changes.map((change) => {
-      const name = make('th', { scope: 'row' }, make('code', {}, bytes.toName(keyApi.field(change, 'key'))));
-      if (change.before?.lease || change.after?.lease) name.append(make('p', { class: 'hint' }, 'Has a lease: not undone'));
-      return make('tr', {}, name, valueCell(change.before, 'bad'), valueCell(change.after, 'good'));
-    }));
+    $('changes-list').hidden = changes.length === 0;
+    $('changes-rows').replaceChildren(...changes.map(createRow));
   }
 
   async function load(range) {
@@ -50,7 +38,7 @@ const keyChanges = (() => {
     $('changes-since').focus();
     $('changes-revert').hidden = true;
     report('plain', 'Loading …');
-    const { status, body } = await access.request(path('diff', { ...range, limit: ROWS_MAX, consistency: 'linearizable' }));
+    const { status, body } = await access.request(path('diff', { ...range, limit: ROWS_MAX, lines: true, consistency: 'linearizable' }));
     if (number !== readNumber) return;
     if (status !== 200) {
       report('bad', `Cannot show the changes: ${body.detail}.`);
@@ -64,7 +52,8 @@ const keyChanges = (() => {
     report(next ? 'warn' : 'plain', next ? `More than ${changed} Undo also affects those that are not shown.` : changed);
   }
 
-  const loadTyped = () => load({ from: momentOf($('changes-since').value.trim()) });
+  // The node reads the time, as it does for all clients.
+  const loadTyped = () => load({ from: bytes.fromText($('changes-since').value.trim()), tz: format.zoneName() });
 
   // Returns the answer if the request failed.
   async function undoNextParts() {
@@ -82,12 +71,12 @@ const keyChanges = (() => {
   async function undo() {
     const done = () => `${format.plural(progress.keys, 'key')} undone${progress.leased ? `, ${format.count(progress.leased)} with a lease left alone` : ''}`;
     let failure = null;
-    $('changes-search').inert = $('changes-revert').hidden = true;
+    $('changes-search').inert = $('changes-list').inert = $('changes-revert').hidden = true;
     while (undoPath && !failure) {
       report('plain', `Waiting for the cluster … ${done()} so far.`);
       failure = await undoNextParts();
     }
-    $('changes-search').inert = false;
+    $('changes-search').inert = $('changes-list').inert = false;
     $('changes-revert').hidden = !progress.revert;
     // If a repetition is refused, the first attempt may still take effect.
     progress.isUncertain ||= Boolean(failure) && access.isUnknown(failure);
@@ -115,5 +104,5 @@ const keyChanges = (() => {
   });
   $('changes-revert').addEventListener('click', () => load({ from: progress.revert.to, to: progress.revert.from }));
 
-  return { open };
+  return { open, clear: () => showRows([], null) };
 })();

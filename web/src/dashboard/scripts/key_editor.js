@@ -8,6 +8,7 @@ const keyEditor = (() => {
     { label: 'Value (lines end with CRLF)', toDraft: bytes.toText, toValue: (draft) => bytes.fromText(draft.replaceAll('\n', '\r\n')) },
     { label: 'Value in hex (binary data or mixed line endings)', toDraft: bytes.toHex, toValue: bytes.fromHex },
   ];
+  const UNSEEN_NAMED_MAX = 8;
 
   // The state of the open dialog. `base` is the stored key that a write replaces.
   let session = null;
@@ -31,14 +32,18 @@ const keyEditor = (() => {
     const original = $('editor-value').value;
     session = { base, done, encoding, original, isJson: valueView.isJson(original) };
     hideConflict();
-    checkJson();
+    checkDraft();
     showLease();
     $('editor').showModal();
     $(isNew ? 'editor-key' : 'editor-value').focus();
   }
 
-  function checkJson() {
-    $('editor-warning').hidden = !session.isJson || valueView.isJson($('editor-value').value);
+  function checkDraft() {
+    const draft = $('editor-value').value;
+    $('editor-warning').hidden = !session.isJson || valueView.isJson(draft);
+    // A text field obeys them.
+    const unseen = [...new Set((draft.match(UNSEEN) ?? []).join(''))].slice(0, UNSEEN_NAMED_MAX).join(' ');
+    setResult($('editor-unseen'), 'warn', unseen && `This field does not show that the value contains ${unseen}.`);
   }
 
   function showLease() {
@@ -53,7 +58,7 @@ const keyEditor = (() => {
     setText($('editor-save'), 'Save');
   }
 
-  // Reports the outcomes that are the same for saving and deleting.
+  // Reports the outcomes that are the same for all writes.
   async function send(change, result, verb) {
     setResult(result, 'plain', 'Waiting for the cluster …');
     const answer = await keyApi.write(change);
@@ -101,7 +106,7 @@ const keyEditor = (() => {
   function confirmDelete(base, done) {
     session = { base, done };
     setText($('delete-key'), bytes.toName(base.key));
-    setText($('delete-hint'), base.lease ? 'The key has a lease, so you cannot undo this.' : 'You can undo this under Changes, until the history is compacted.');
+    setText($('delete-hint'), base.lease ? 'The key has a lease, so you cannot undo this.' : 'You can restore it from its history, until that is compacted.');
     setText($('delete-result'), '');
     $('delete').showModal();
   }
@@ -115,7 +120,7 @@ const keyEditor = (() => {
 
   connectDialog($('editor'), save, () => $('editor-value').value === session.original || confirm('Discard your changes?'));
   connectDialog($('delete'), remove, () => true);
-  $('editor-value').addEventListener('input', checkJson);
+  $('editor-value').addEventListener('input', checkDraft);
   $('editor-key').addEventListener('input', () => {
     session.base = { revision: null };
     session.hadLease = false;
@@ -123,5 +128,5 @@ const keyEditor = (() => {
     hideConflict();
   });
 
-  return { edit, confirmDelete };
+  return { edit, confirmDelete, send };
 })();

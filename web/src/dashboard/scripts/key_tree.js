@@ -5,7 +5,9 @@ const keyTree = (() => {
 
   // The state of each list.
   const levels = new WeakMap();
-  let openKey = null;
+  let listener = null;
+  // The folders on the way to this path open by themselves.
+  let revealed = null;
   let selected = null;
 
   const rows = () => [...$('tree').querySelectorAll('button')];
@@ -18,8 +20,16 @@ const keyTree = (() => {
     const attributes = isFolder
       ? { class: 'folder', 'aria-expanded': false }
       : { class: 'key', 'aria-current': path === selected, 'data-path': bytes.percentEncode(path) };
-    const row = button(label, () => (isFolder ? toggle(row, path) : openKey(path)), { ...attributes, title: bytes.toName(path) });
-    return make('li', {}, row);
+    const row = button(label, () => (isFolder ? choose(row, path, folder) : listener.onKey(path)), { ...attributes, title: bytes.toName(path) });
+    const item = make('li', {}, row);
+    if (isFolder && revealed?.startsWith(path)) toggle(row, path);
+    return item;
+  }
+
+  function choose(row, path, parent) {
+    revealed = null;
+    toggle(row, path);
+    listener.onFolder(row.nextElementSibling ? path : parent);
   }
 
   function toggle(row, path) {
@@ -94,9 +104,9 @@ const keyTree = (() => {
     return item;
   }
 
-  // `open` is called with the key that the user chooses.
-  function show(prefix, open) {
-    openKey = open;
+  // Calls `onKey` with the key that the user chooses, and `onFolder` with the folder that the user is in.
+  function show(prefix, path, nextListener) {
+    [revealed, listener] = [path, nextListener];
     $('tree').replaceChildren();
     addLevel($('tree'), prefix, prefix.slice(0, prefix.lastIndexOf('/') + 1));
   }

@@ -1,4 +1,4 @@
-// The view "Leases": one page of leases, and the locks that they hold or wait for.
+// The view "Leases": one page of leases, the locks that they hold or wait for, and the dialog that revokes one.
 const leases = (() => {
   const REFRESH_MS = 2000;
   const LEASES_MAX = 100;
@@ -12,6 +12,9 @@ const leases = (() => {
   let refresh = null;
   // Of the latest read. Answers to earlier ones are ignored.
   let readNumber = 0;
+  let shown = [];
+  // The lease of the open dialog.
+  let revoking = null;
 
   const keysOf = (lease) => lease.keys.map((item) => keyApi.field(item, 'key'));
   const ageOf = (lease) => format.span(Date.now() - lease.granted_ms);
@@ -42,14 +45,40 @@ const leases = (() => {
     return [bytes.toName(name), nameOf(lock.holder, lock.lease), String(lock.fence), times, await waitersOf(name, lock)];
   }
 
-  function leaseRow(lease) {
-    const keys = [...keysOf(lease).map(bytes.toName), ...(lease.more_keys ? ['…'] : [])];
-    return [lease.lease, lease.owner ?? '–', ageOf(lease), remainderOf(lease), keys.join('\n') || '–'];
+  const keyLines = (lease) => [...keysOf(lease).map(bytes.toName), ...(lease.more_keys ? ['…'] : [])].join('\n');
+  const leaseRow = (lease) => [lease.lease, lease.owner ?? '–', ageOf(lease), remainderOf(lease), keyLines(lease) || '–'];
+  const revokeCell = (id) => make('td', {}, button('Revoke …', () => confirmRevoke(id), { 'aria-label': `Revoke lease ${id}` }));
+
+  function confirmRevoke(id) {
+    const lease = shown.find((each) => each.lease === id);
+    revoking = { id, isUncertain: false };
+    setText($('revoke-title'), `Revoke lease ${id}?`);
+    setText($('revoke-keys'), keyLines(lease));
+    setText($('revoke-result'), '');
+    $('revoke').showModal();
   }
 
-  function showRows(id, rows) {
-    const [, ...columns] = $(id).parentElement.tHead.rows[0].cells;
-    const create = () => make('tr', {}, make('th', { scope: 'row' }), ...columns.map((column) => make('td', { 'data-label': column.textContent })));
+  async function revoke() {
+    setResult($('revoke-result'), 'plain', 'Waiting for the cluster …');
+    const answer = await access.request(`/v1/leases/${revoking.id}`, { method: 'DELETE' });
+    if (answer.status === 200 || answer.body.code === 'lease_not_found') {
+      $('revoke').close();
+      $('leases-title').focus();
+      setResult($('revoked'), 'good', `Lease ${revoking.id} ${answer.status === 200 ? 'is revoked' : 'has ended'}.`);
+      if (!$('leases-view').hidden) load();
+      return;
+    }
+    // If a repetition is refused, the first attempt may still take effect.
+    revoking.isUncertain ||= access.isUnknown(answer);
+    if (revoking.isUncertain) setResult($('revoke-result'), 'warn', 'Outcome unknown: the lease may or may not be revoked. It is safe to try again.');
+    else setResult($('revoke-result'), 'bad', `Not revoked: ${answer.body.detail}.`);
+  }
+
+  // `lastCell` creates the controls of a row from its name.
+  function showRows(id, rows, lastCell) {
+    const [, ...columns] = $(id).parentElement.tHead.querySelectorAll('th');
+    const create = ([name]) => make('tr', {}, make('th', { scope: 'row' }),
+      ...columns.map((column) => make('td', { 'data-label': column.textContent })), lastCell?.(name) ?? '');
     sync($(id), rows, ([name]) => name, create, (row, cells) => cells.forEach((text, i) => setText(row.children[i], text)));
     $(id).parentElement.hidden = rows.length === 0;
   }
@@ -63,7 +92,7 @@ const leases = (() => {
     const locks = (await Promise.all(names.slice(0, LOCKS_MAX).map((name) => lockRow(name, page)))).filter(Boolean);
     if (number !== readNumber) return;
     refresh = setTimeout(load, REFRESH_MS);
-    next = body.next;
+    [shown, next] = [page, body.next];
     const scope = after || next ? ' on this page' : '';
     const lockCount = names.length > LOCKS_MAX ? `${locks.length} of ${names.length} locks` : format.plural(locks.length, 'lock');
     setText($('lock-count'), status === 200 ? lockCount + scope : '');
@@ -72,7 +101,7 @@ const leases = (() => {
     $('leases-first').hidden = !after;
     $('leases-next').hidden = !next;
     showRows('lock-rows', locks);
-    showRows('lease-rows', page.map(leaseRow));
+    showRows('lease-rows', page.map(leaseRow), revokeCell);
   }
 
   // Leaves nothing for the next user who signs in.
@@ -80,6 +109,7 @@ const leases = (() => {
     clearTimeout(refresh);
     readNumber += 1;
     for (const id of ['lock-rows', 'lease-rows']) showRows(id, []);
+    for (const id of ['revoked', 'revoke-keys']) setText($(id), '');
   }
 
   function turnTo(lease) {
@@ -88,6 +118,7 @@ const leases = (() => {
     load();
   }
 
+  connectDialog($('revoke'), revoke, () => true);
   $('leases-first').addEventListener('click', () => turnTo(null));
   $('leases-next').addEventListener('click', () => turnTo(next));
 

@@ -27,7 +27,7 @@ const nodeCards = (() => {
     showParts(healthyParts, healthy);
     if (status) {
       setText(line, `${plural(healthy.length, 'component')} healthy${restarts ? `, ${plural(restarts, 'restart')}` : ''}`);
-      setText(note, `Version ${status.node.version}, term ${count(status.cluster.term)}`);
+      setText(note, `Term ${count(status.cluster.term)}`);
     } else {
       setText(line, last ? 'Last known state' : 'No known state');
       setText(note, `${last ? `Reported ${format.dateTime(report.reported_ms)}. ` : ''}Now: ${report.reason}`);
@@ -40,11 +40,17 @@ const nodeCards = (() => {
     return `Down for ${report.never_seen ? 'at least ' : ''}${span(clusterState.now() - report.unreachable_since_ms)}`;
   }
 
-  function factsOf({ status, report: { haddr, last_status: last } }) {
+  const share = (part, whole) => `${format.size(part)} of ${format.size(whole)}`;
+
+  function factsOf({ status, report: { haddr, last_status: last, resources } }) {
     return [
       ['Address', haddr],
+      last && ['Version', last.node.version],
       last && [status ? 'Applied' : 'Last applied', count(last.raft.applied)],
       last && [status ? 'Store size' : 'Last store size', format.size(last.store.disk_bytes)],
+      // Nodes of release 0.3 do not report their resources.
+      resources?.disk_total_bytes && ['Free disk', share(resources.disk_free_bytes, resources.disk_total_bytes)],
+      resources?.resident_bytes && ['Memory', share(resources.resident_bytes, status.memory.budget_bytes)],
       status && ['Uptime', span(status.node.uptime_ms)],
     ].filter(Boolean);
   }

@@ -1,8 +1,9 @@
 // The headline and the key figures.
 const summary = (() => {
-  function showVerdict({ state, title, advice, hasQuorum }) {
+  function showVerdict({ state, title, advice, hasQuorum, isMinor = false }) {
     const glyph = diagnosis.GLYPHS[state];
     setAttribute($('verdict-box'), 'data-state', state);
+    $('verdict-box').classList.toggle('is-minor', isMinor);
     setText($('verdict-sign'), glyph);
     setText($('verdict'), title);
     setText($('verdict-more'), advice);

@@ -34,7 +34,7 @@ const valueView = (() => {
       if (token === ',') return token + lineBreak(depth);
       if (token === ':') return ': ';
       const kind = tokens[i + 1] === ':' ? 'name' : token.startsWith('"') ? 'string' : 'literal';
-      return make('span', { class: `json-${kind}` }, token);
+      return make('span', { class: `json-${kind}` }, ...marked(token));
     });
     return tokens.length > JSON_TOKENS_MAX ? [...parts, '\n… The value continues. The format Text shows all of it.'] : parts;
   }
@@ -52,7 +52,8 @@ const valueView = (() => {
   function show(element, value, shownAs = formatsOf(value)[0]) {
     setAttribute(element, 'data-format', shownAs);
     if (shownAs === 'JSON') element.replaceChildren(...json(bytes.toText(value)));
-    else element.textContent = shownAs === 'Text' ? bytes.toText(value) : hexDump(value, element.clientWidth < WIDE_MIN ? 8 : 16);
+    else if (shownAs === 'Text') element.replaceChildren(...marked(bytes.toText(value)));
+    else element.textContent = hexDump(value, element.clientWidth < WIDE_MIN ? 8 : 16);
   }
 
   return { isJson, formatsOf, show };
