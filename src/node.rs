@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix_web::rt;
+use env_logger::fmt::{ConfigurableFormat, Formatter, TimestampPrecision};
 use futures::future::OptionFuture;
 use rustix::process::{getrlimit, setrlimit, Resource, Rlimit};
 use rustix::thread::disable_transparent_huge_pages;
@@ -24,6 +25,7 @@ use vaultdb_kv::{DiskBudget, Faults};
 use vaultdb_web::ServerHandle;
 
 use crate::data_dir_lock::DataDirLock;
+use crate::escape::escape_text;
 use crate::failure::Failure;
 use crate::memory::Memory;
 use crate::node_options::{
@@ -89,7 +91,15 @@ fn allow_open_files() {
 
 fn start_logging(filter: &str) {
     let filter = format!("{filter},{QUIET_LOGS}");
-    let logger = env_logger::Builder::new().parse_filters(&filter).format_timestamp_millis().build();
+    let mut format = ConfigurableFormat::default();
+    format.timestamp(Some(TimestampPrecision::Millis));
+    // Lines quote what others have sent, such as the address of a member that an earlier release admitted unchecked.
+    let escaped = move |out: &mut Formatter, record: &log::Record<'_>| {
+        let text = escape_text(&record.args().to_string());
+        let mut line = log::Record::builder();
+        format.format(out, &line.metadata(record.metadata().clone()).args(format_args!("{text}")).build())
+    };
+    let logger = env_logger::Builder::new().parse_filters(&filter).format(escaped).build();
     log::set_max_level(logger.filter());
     RepeatedLogs::install(logger)
         .expect("this is the first logger, and a process that starts has room for a thread");

@@ -18,7 +18,7 @@ use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 use vaultdb_kv::backup::{BackupFormat, FORMAT_HEADER};
 use vaultdb_kv::limits::VALUE_BYTES_MAX_DEFAULT;
-use vaultdb_kv::{ClusterSecrets, LeaseId, Revision};
+use vaultdb_kv::{text, ClusterSecrets, LeaseId, Revision};
 
 use crate::error::{ClientError, ErrorKind};
 use crate::messages::{CreatedToken, JoinRequest, JoinResponse, NewToken, Status};
@@ -53,7 +53,7 @@ impl Default for Limits {
     }
 }
 
-/// Makes the token that a request is sent with.
+/// Makes the token that a request is sent with. Space, line ends and a byte order mark around it are ignored.
 pub type Bearer = Arc<dyn Fn() -> String + Send + Sync>;
 
 /// How a client and the nodes recognise each other. By default they do not.
@@ -282,7 +282,7 @@ impl Client {
             .uri(format!("{scheme}://{address}{path}"))
             .header(USER_AGENT, concat!("vaultdb/", env!("CARGO_PKG_VERSION")));
         if let Some(bearer) = &self.credentials.bearer {
-            head = head.header(AUTHORIZATION, format!("Bearer {}", bearer()));
+            head = head.header(AUTHORIZATION, authorization(&bearer())?);
         }
         if matches!(method, Method::PUT | Method::POST) {
             // hyper leaves it out for an empty body, which proxies refuse.
@@ -299,6 +299,15 @@ impl Client {
         }
         Ok(response)
     }
+}
+
+/// A text that cannot be a token gets the answer that every node would give, so it is neither retried nor taken for an outage.
+fn authorization(token: &str) -> Result<String, ErrorKind> {
+    text::token(token).map(|token| format!("Bearer {token}")).map_err(|reason| ErrorKind::Status {
+        status: 401,
+        code: Some("unauthenticated".into()),
+        message: format!("unauthenticated: {reason}"),
+    })
 }
 
 impl Download {

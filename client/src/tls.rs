@@ -14,7 +14,7 @@ use rustls::{
     SignatureScheme, WantsVerifier,
 };
 use sha2::{Digest, Sha256};
-use vaultdb_kv::BadInput;
+use vaultdb_kv::{text, BadInput};
 
 /// Trusts servers whose certificate is signed by one of these authorities.
 ///
@@ -50,9 +50,11 @@ fn identify(
     key: &[u8],
 ) -> Result<Arc<ClientConfig>, BadInput> {
     let invalid = |reason: String| BadInput::Parameter { name: "the client certificate or its key", reason };
-    let chain = CertificateDer::pem_slice_iter(certificate).collect::<Result<_, _>>();
+    let certificate = text::pem(certificate).map_err(|e| invalid(e.to_string()))?;
+    let key = text::pem(key).map_err(|e| invalid(e.to_string()))?;
+    let chain = CertificateDer::pem_slice_iter(certificate.as_bytes()).collect::<Result<_, _>>();
     let chain = chain.map_err(|e| invalid(e.to_string()))?;
-    let key = PrivateKeyDer::from_pem_slice(key).map_err(|e| invalid(e.to_string()))?;
+    let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).map_err(|e| invalid(e.to_string()))?;
     builder.with_client_auth_cert(chain, key).map(Arc::new).map_err(|e| match e.to_string() {
         reason if reason.contains("UnsupportedCertVersion") => {
             invalid("X.509 version 1 is not supported: issue it with extendedKeyUsage=clientAuth".into())
@@ -64,8 +66,8 @@ fn identify(
 fn roots(pem: &[u8]) -> Result<RootCertStore, BadInput> {
     let invalid = |reason: String| BadInput::Parameter { name: "the certificate authority", reason };
     let mut roots = RootCertStore::empty();
-    let pem = pem.strip_prefix("\u{feff}".as_bytes()).unwrap_or(pem);
-    for certificate in CertificateDer::pem_slice_iter(pem) {
+    let pem = text::pem(pem).map_err(|e| invalid(e.to_string()))?;
+    for certificate in CertificateDer::pem_slice_iter(pem.as_bytes()) {
         let certificate = certificate.map_err(|e| invalid(e.to_string()))?;
         roots.add(certificate).map_err(|e| invalid(e.to_string()))?;
     }

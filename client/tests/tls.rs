@@ -83,6 +83,25 @@ fn a_server_needs_the_right_authority_and_host() {
 }
 
 #[test]
+fn certificates_and_tokens_may_come_from_windows() {
+    let ours = authority();
+    let text = format!("\u{feff}{}", ours.pem().replace('\n', " \r\n"));
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    for pem in [text.clone().into_bytes(), text.encode_utf16().flat_map(u16::to_le_bytes).collect()] {
+        let (address, server) = serve(&ours, "127.0.0.1", &[], &"s".repeat(32));
+        let ask = |token: &str| {
+            let credentials = Credentials::secure(trust_authority(&pem).unwrap(), token);
+            runtime.block_on(Client::new(Limits::default(), credentials).cluster_secret(&address))
+        };
+        let refused = ask("vdb_x\nvdb_y").unwrap_err();
+        assert!(matches!(refused.kind, ErrorKind::Status { status: 401, .. }), "{refused:?}");
+        assert!(refused.to_string().contains("several lines") && !format!("{refused:?}").contains("vdb_x"));
+        ask("\u{feff}vdb_x\r\n").unwrap();
+        assert!(server.join().unwrap().contains("authorization: Bearer vdb_x\r\n"));
+    }
+}
+
+#[test]
 fn a_file_without_certificates_is_an_error() {
     for text in ["", "vdbj_x", "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n"] {
         assert!(trust_authority(text.as_bytes()).is_err(), "{text}");

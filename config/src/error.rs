@@ -44,8 +44,8 @@ pub enum ConfigError {
     Syntax { path: String, line: usize, reason: String },
     #[error("unknown key {key} in {path}")]
     UnknownKey { path: String, key: String },
-    #[error("unknown variable {name}")]
-    UnknownVariable { name: String },
+    #[error("unknown variable {name}: did you mean {meant}?")]
+    UnknownVariable { name: String, meant: String },
     /// A value that is invalid by itself or contradicts another setting.
     #[error("{place}: {reason}")]
     Value { place: Place, reason: String },

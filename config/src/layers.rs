@@ -6,6 +6,7 @@
 use std::ffi::OsString;
 
 use crate::error::{ConfigError, Place, Places};
+use crate::near_miss::similar_key;
 use crate::raw::{one_line, Raw};
 use crate::schema::{Config, SETTINGS};
 use crate::validate::validate;
@@ -16,8 +17,8 @@ const ENV_CONFIG: &str = "VAULTDB_CONFIG";
 /// Variables that container platforms set for a service called "vaultdb".
 const ENV_SERVICE_LINKS: [&str; 2] = ["VAULTDB_SERVICE_", "VAULTDB_PORT"];
 /// Variables of client commands, which a shell may have set when it starts a node.
-const ENV_CLIENT: [&str; 4] =
-    ["VAULTDB_ENDPOINTS", "VAULTDB_TOKEN", "VAULTDB_CLIENT_CERT", "VAULTDB_CLIENT_KEY"];
+const ENV_CLIENT: [&str; 5] =
+    ["VAULTDB_ENDPOINTS", "VAULTDB_TOKEN", "VAULTDB_TOKEN_FILE", "VAULTDB_CLIENT_CERT", "VAULTDB_CLIENT_KEY"];
 
 #[derive(Debug, Clone, Copy)]
 pub struct FileText<'a> {
@@ -79,8 +80,7 @@ impl Layers {
     fn apply(&mut self, key: &str, raw: &Raw, place: Place) -> Result<(), ConfigError> {
         let setting = SETTINGS.iter().find(|setting| setting.key == key).ok_or_else(|| match &place {
             Place::File { path, .. } => ConfigError::UnknownKey { path: path.clone(), key: one_line(key) },
-            Place::Variable { name } => ConfigError::UnknownVariable { name: one_line(name) },
-            Place::Flag { .. } | Place::Default { .. } => {
+            Place::Variable { .. } | Place::Flag { .. } | Place::Default { .. } => {
                 ConfigError::Value { place: place.clone(), reason: "there is no such setting".into() }
             }
         })?;
@@ -93,11 +93,10 @@ impl Layers {
     fn apply_file(&mut self, file: FileText<'_>) -> Result<(), ConfigError> {
         let table: toml::Table = file.text.parse().map_err(|error: toml::de::Error| {
             let offset = error.span().map_or(0, |span| span.start);
-            ConfigError::Syntax {
-                path: one_line(file.path),
-                line: file.text.bytes().take(offset).filter(|b| *b == b'\n').count() + 1,
-                reason: one_line(error.message()),
-            }
+            let line = file.text.bytes().take(offset).filter(|b| *b == b'\n').count() + 1;
+            let reason = one_line(error.message())
+                + &unseen_cause(file.text.lines().nth(line - 1).unwrap_or_default());
+            ConfigError::Syntax { path: one_line(file.path), line, reason }
         })?;
         for (key, value) in table {
             let place = Place::File { path: one_line(file.path), key: one_line(&key) };
@@ -118,11 +117,54 @@ impl Layers {
         variables.sort();
         for (name, value) in variables {
             let suffix = name.strip_prefix(ENV_PREFIX).unwrap_or_default();
-            // VAULTDB_haddr is not a setting.
-            let is_upper_case = !suffix.bytes().any(|b| b.is_ascii_lowercase());
-            let key = if is_upper_case { suffix.to_ascii_lowercase() } else { String::new() };
-            self.apply(&key, &Raw::Os(value), Place::Variable { name: one_line(&name) })?;
+            let name = one_line(&name);
+            if let Some(setting) = SETTINGS.iter().find(|setting| setting.key.to_ascii_uppercase() == suffix)
+            {
+                self.apply(setting.key, &Raw::Os(value), Place::Variable { name })?;
+            } else if let Some(key) = similar_key(suffix) {
+                let meant = format!("{ENV_PREFIX}{}", key.to_ascii_uppercase());
+                return Err(ConfigError::UnknownVariable { name, meant });
+            } else {
+                self.config.notices.push(format!("the variable {name} is no setting, and is ignored"));
+            }
         }
         Ok(())
+    }
+}
+
+/// Text that was copied from a web page or a document looks right, and is no TOML.
+fn unseen_cause(line: &str) -> String {
+    let is_typographic =
+        |c: &char| !c.is_ascii() && (c.is_whitespace() || "\u{200b}\u{feff}“”„‘’".contains(*c));
+    line.chars().find(is_typographic).map_or_else(String::new, |c| {
+        format!("; the line has the character U+{:04X}: type plain spaces and quotes", u32::from(c))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(text: &str) -> Result<Config, String> {
+        let mut layers = Layers::default();
+        layers
+            .apply_file(FileText { path: "v.toml", text })
+            .map(|()| layers.config)
+            .map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn a_number_may_have_quotes() {
+        assert_eq!(read("http_workers = \"3\"").map(|config| config.http_workers), Ok(3));
+    }
+
+    #[test]
+    fn a_typographic_character_is_named() {
+        for (text, named) in [("\nid\u{a0}= \"n\"", "U+00A0"), ("\nid = “n”", "U+201C")] {
+            assert!(
+                read(text).is_err_and(|error| error.contains("line 2") && error.contains(named)),
+                "{text}"
+            );
+        }
     }
 }

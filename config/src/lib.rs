@@ -6,6 +6,7 @@
 mod error;
 mod layers;
 mod memory;
+mod near_miss;
 mod raw;
 #[cfg(test)]
 mod reference_tests;

@@ -6,7 +6,8 @@ use std::ffi::OsString;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
-use vaultdb_kv::member::{check_address, check_node_name};
+use vaultdb_kv::member::{check_address, check_address_form, check_node_name};
+use vaultdb_kv::text::trim;
 use vaultdb_kv::units::{parse_duration, parse_size};
 use vaultdb_kv::{BadInput, Consistency, JoinToken};
 
@@ -94,17 +95,17 @@ impl Raw {
 
     fn text(&self) -> Result<&str, String> {
         match self {
-            Raw::Os(value) => value.to_str().ok_or_else(|| self.wrong("UTF-8 text")),
-            Raw::Toml(toml::Value::String(value)) => Ok(value),
+            Raw::Os(value) => value.to_str().map(trim).ok_or_else(|| self.wrong("UTF-8 text")),
+            Raw::Toml(toml::Value::String(value)) => Ok(trim(value)),
             Raw::Toml(_) => Err(self.wrong("a string")),
         }
     }
 
-    /// A path may have any bytes, except in a file.
+    /// A path may have any bytes, except in a file. Surrounding space stays: only the disk tells whether it is part of the name.
     pub(crate) fn path(&self) -> Result<PathBuf, String> {
         let path = match self {
             Raw::Os(value) => PathBuf::from(value),
-            Raw::Toml(_) => PathBuf::from(self.text()?),
+            Raw::Toml(value) => PathBuf::from(value.as_str().ok_or_else(|| self.wrong("a string"))?),
         };
         if path.as_os_str().is_empty() {
             return Err(self.wrong("a path"));
@@ -125,7 +126,7 @@ impl Raw {
     pub(crate) fn boolean(&self) -> Result<bool, String> {
         let value = match self {
             Raw::Toml(value) => value.as_bool(),
-            Raw::Os(value) => match value.to_str() {
+            Raw::Os(value) => match value.to_str().map(trim) {
                 Some("true" | "1") => Some(true),
                 Some("false" | "0") => Some(false),
                 _ => None,
@@ -137,18 +138,14 @@ impl Raw {
     /// An integer, or text that `parse` understands.
     fn integer(&self, parse: fn(&str) -> Option<u64>) -> Option<u64> {
         match self {
-            Raw::Toml(toml::Value::String(value)) => parse(value),
+            Raw::Toml(toml::Value::String(value)) => parse(trim(value)),
             Raw::Toml(value) => u64::try_from(value.as_integer()?).ok(),
-            Raw::Os(value) => parse(value.to_str()?),
+            Raw::Os(value) => parse(trim(value.to_str()?)),
         }
     }
 
     pub(crate) fn number(&self, range: RangeInclusive<u64>) -> Result<u64, String> {
-        let number = match self {
-            Raw::Toml(toml::Value::String(_)) => None,
-            _ => self.integer(parse_digits),
-        };
-        number
+        self.integer(parse_digits)
             .filter(|number| range.contains(number))
             .ok_or_else(|| self.wrong(&format!("a whole number from {} to {}", range.start(), range.end())))
     }
@@ -193,7 +190,7 @@ impl Raw {
     fn list(&self) -> Result<Vec<&str>, String> {
         match self {
             Raw::Toml(toml::Value::Array(values)) => {
-                let texts = values.iter().map(toml::Value::as_str).collect::<Option<_>>();
+                let texts = values.iter().map(|value| value.as_str().map(trim)).collect::<Option<_>>();
                 texts.ok_or_else(|| self.wrong("a list of strings"))
             }
             _ => Ok(self.text()?.split(',').map(str::trim).collect()),
@@ -201,7 +198,7 @@ impl Raw {
     }
 
     pub(crate) fn host_names(&self) -> Result<Vec<String>, String> {
-        let parse = |text: &str| match check_address(&format!("{text}:1")) {
+        let parse = |text: &str| match check_address_form(&format!("{text}:1")) {
             Ok(()) => Ok(text.to_owned()),
             Err(_) => Err(format!("{} is not a host name without a port", quote(text))),
         };

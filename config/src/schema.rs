@@ -37,11 +37,13 @@ macro_rules! settings {
         #[derive(Debug, Clone, PartialEq, Eq)]
         pub struct Config {
             $($(#[$doc])* pub $field: $type,)*
+            /// No setting: what was noticed while the settings were read. Part of [`crate::warnings`].
+            pub notices: Vec<String>,
         }
 
         impl Default for Config {
             fn default() -> Self {
-                Self { $($field: $default,)* }
+                Self { $($field: $default,)* notices: Vec::new() }
             }
         }
 

@@ -115,9 +115,28 @@ fn every_setting_by_variable() {
 fn unknown_names_are_refused() {
     assert_eq!(from_file("hadr = 1").unwrap_err().to_string(), "unknown key hadr in v.toml");
     assert_eq!(from_file("[http]\nworkers = 1").unwrap_err().to_string(), "unknown key http in v.toml");
-    assert_eq!(from_env(&[("VAULTDB_HADR", "x")]).unwrap_err().to_string(), "unknown variable VAULTDB_HADR");
-    assert_eq!(from_env(&[("VAULTDB_", "x")]).unwrap_err().to_string(), "unknown variable VAULTDB_");
+    assert_eq!(
+        from_env(&[("VAULTDB_HADR", "x")]).unwrap_err().to_string(),
+        "unknown variable VAULTDB_HADR: did you mean VAULTDB_HADDR?"
+    );
     assert!(from_env(&[("VAULTDB_haddr", "h:1")]).is_err());
+}
+
+#[test]
+fn a_variable_that_is_near_no_setting_is_only_reported() {
+    for name in ["VAULTDB_VERSION", "VAULTDB_"] {
+        let warned = warnings(&from_env(&[(name, "secret")]).unwrap());
+        assert_eq!(warned, [format!("the variable {name} is no setting, and is ignored")]);
+    }
+}
+
+#[test]
+fn values_may_have_space_and_line_ends_around_them() {
+    let clean = [("VAULTDB_HADDR", "h:1"), ("VAULTDB_INMEM", "true"), ("VAULTDB_HTTP_WORKERS", "2")];
+    for (name, value) in clean.into_iter().chain([("VAULTDB_CACHE_BYTES", "2MiB"), ("VAULTDB_LOG", "warn")]) {
+        let typed = format!("\u{feff} {value}\r\n");
+        assert_eq!(from_env(&[(name, &typed)]).unwrap(), from_env(&[(name, value)]).unwrap());
+    }
 }
 
 #[test]

@@ -146,7 +146,7 @@ pub fn public_address(config: &Config) -> Option<&str> {
 
 /// Valid settings that are probably mistakes; one log line each.
 pub fn warnings(config: &Config) -> Vec<String> {
-    let mut warnings = Vec::new();
+    let mut warnings = config.notices.clone();
     let etcd = config.advertise_etcd_addr.iter().map(|address| ("advertise_etcd_addr", address));
     for (key, address) in
         [("advertise_haddr", &config.advertise_haddr), ("advertise_raddr", &config.advertise_raddr)]

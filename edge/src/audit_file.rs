@@ -1,11 +1,14 @@
-//! A file of lines that other programs may rename or delete, as log rotation does.
+//! A file of lines that other programs may rename or delete, as log rotation does. `-` is standard output.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
+use std::os::fd::AsFd;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::OFlags;
+
+const STANDARD_OUTPUT: &str = "-";
 
 #[derive(Debug)]
 pub(super) struct AuditFile {
@@ -27,7 +30,7 @@ impl AuditFile {
     /// # Errors
     /// If the line is not complete in the file.
     pub(super) fn append(&mut self, line: &str) -> io::Result<()> {
-        if !self.has_its_name() {
+        if self.path != Path::new(STANDARD_OUTPUT) && !self.has_its_name() {
             self.file = open(&self.path)?;
             self.is_torn = false;
         }
@@ -48,6 +51,9 @@ impl AuditFile {
 
 /// For its owner only. Another user who may write to the directory cannot redirect the lines with a symbolic link.
 fn open(path: &Path) -> io::Result<File> {
+    if path == Path::new(STANDARD_OUTPUT) {
+        return Ok(io::stdout().as_fd().try_clone_to_owned()?.into());
+    }
     let flags = i32::try_from(OFlags::NOFOLLOW.bits()).expect("a flag of the system's open");
     let opened = OpenOptions::new().append(true).create(true).mode(0o600).custom_flags(flags).open(path);
     opened.map_err(|error| {

@@ -31,9 +31,9 @@ pub enum BadInput {
     DuplicateKey { key: String },
     #[error("an idempotency key has 1 to {IDEMPOTENCY_KEY_BYTES_MAX} visible ASCII characters")]
     IdempotencyKey,
-    #[error("\"{name}\" is not a node name: 1 to {NODE_NAME_BYTES_MAX} letters, digits, '-', '_' or '.'")]
+    #[error("\"{}\" is not a node name: 1 to {NODE_NAME_BYTES_MAX} letters, digits, '-', '_' or '.'", name.escape_debug())]
     NodeName { name: String },
-    #[error("\"{address}\" is not an address of the form host:port")]
+    #[error("\"{}\" is not an address of the form host:port", address.escape_debug())]
     Address { address: String },
     #[error("{name}: {reason}")]
     Parameter { name: &'static str, reason: String },

@@ -7,6 +7,7 @@ use base64::prelude::{Engine, BASE64_URL_SAFE_NO_PAD};
 
 use crate::access::TOKEN_PREFIX;
 use crate::bad_input::BadInput;
+use crate::text::token;
 
 const JOIN_TOKEN_PREFIX: &str = "vdbj_";
 
@@ -38,11 +39,7 @@ impl FromStr for JoinToken {
 
     fn from_str(text: &str) -> Result<Self, BadInput> {
         let parse = || {
-            let (pin, secret) = text
-                .trim_start_matches('\u{feff}')
-                .trim()
-                .strip_prefix(JOIN_TOKEN_PREFIX)?
-                .split_once('.')?;
+            let (pin, secret) = token(text).ok()?.strip_prefix(JOIN_TOKEN_PREFIX)?.split_once('.')?;
             let authority_pin = BASE64_URL_SAFE_NO_PAD.decode(pin).ok()?.try_into().ok()?;
             Some(JoinToken { authority_pin, token: format!("{TOKEN_PREFIX}{secret}") })
         };

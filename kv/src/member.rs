@@ -1,5 +1,7 @@
 //! Cluster members.
 
+use std::net::Ipv6Addr;
+
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize};
 
@@ -79,22 +81,34 @@ where
 /// An address at which the node can be reached.
 pub fn decode_member_addr<'de, D: Deserializer<'de>>(deserializer: D) -> Result<MemberAddr, D::Error> {
     let addr = MemberAddr::deserialize(deserializer)?;
-    check_address(&addr.raft).map(|()| addr).map_err(D::Error::custom)
+    check_address_form(&addr.raft).map(|()| addr).map_err(D::Error::custom)
 }
 
 pub(crate) fn decode_address<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
     let address = String::deserialize(deserializer)?;
     if !address.is_empty() {
-        check_address(&address).map_err(D::Error::custom)?;
+        check_address_form(&address).map_err(D::Error::custom)?;
     }
     Ok(address)
 }
 
-/// Checks `host:port`: a non-empty host and a port from 1 to 65535.
+/// Checks `host:port`: a host name, an IPv4 address or an IPv6 address in brackets, and a port from 1 to 65535.
 ///
 /// # Errors
 /// [`BadInput::Address`].
 pub fn check_address(address: &str) -> Result<(), BadInput> {
+    check_address_form(address)?;
+    match address.rsplit_once(':') {
+        Some((host, port)) if is_host(host) && !port.starts_with('+') => Ok(()),
+        _ => Err(not_an_address(address)),
+    }
+}
+
+/// Checks no more than releases before 0.4.0 did. Their logs and members may have any such text, and must still be read.
+///
+/// # Errors
+/// [`BadInput::Address`].
+pub fn check_address_form(address: &str) -> Result<(), BadInput> {
     let ok = address.rsplit_once(':').is_some_and(|(host, port)| {
         !host.is_empty()
             && address.len() <= ADDRESS_BYTES_MAX
@@ -102,10 +116,28 @@ pub fn check_address(address: &str) -> Result<(), BadInput> {
             && (!host.contains(':') || (host.starts_with('[') && host.ends_with(']')))
             && port.parse::<u16>().is_ok_and(|p| p > 0)
     });
-    if ok {
-        Ok(())
-    } else {
-        Err(BadInput::Address { address: address.chars().take(256).collect() })
+    ok.then_some(()).ok_or_else(|| not_an_address(address))
+}
+
+fn not_an_address(address: &str) -> BadInput {
+    BadInput::Address { address: address.chars().take(256).collect() }
+}
+
+fn is_host(host: &str) -> bool {
+    // Docker Compose puts underscores into names.
+    let is_label = |label: &str| {
+        !label.is_empty() && label.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_'))
+    };
+    if let Some(inner) = host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
+        let (ip, interface) = inner.split_once('%').unwrap_or((inner, "0"));
+        return ip.parse::<Ipv6Addr>().is_ok() && interface.split('.').all(is_label);
+    }
+    let labels: Vec<_> = host.strip_suffix('.').unwrap_or(host).split('.').collect();
+    // Resolvers also take shorter numbers, such as 0 and 127.1.
+    let is_dotted_number = labels.len() >= 4 && host.bytes().all(|b| b.is_ascii_digit() || b == b'.');
+    match is_dotted_number {
+        true => labels.len() == 4 && labels.iter().all(|label| label.parse::<u8>().is_ok()),
+        false => !host.starts_with('-') && labels.into_iter().all(is_label),
     }
 }
 
@@ -127,5 +159,36 @@ mod tests {
         for bad in ["", ":1", "h", "h:", "h:0", "h:65536", "::1:80", "a b:1", "http://h:1"] {
             assert!(check_address(bad).is_err(), "{bad:?}");
         }
+    }
+
+    #[test]
+    fn only_hosts_are_hosts_but_stored_addresses_are_still_read() {
+        for host in
+            ["app_db_1", "db.example.", "0", "127.1", "3f2b8c1e7d4a", "[fe80::1%eth0.7]", "[::ffff:10.0.0.1]"]
+        {
+            assert_eq!(check_address(&format!("{host}:1")), Ok(()), "{host}");
+        }
+        let hosts = [
+            "\x1b[2Jh",
+            "a\u{202e}b",
+            "<b>",
+            "u@h",
+            "h?x",
+            "h#",
+            "a,b",
+            "$(id)",
+            "-h",
+            "a..b",
+            "[h]",
+            "[::1%\x07]",
+        ];
+        let texts = hosts.iter().chain(&["10.0.0.256", "1.2.3.4.5"]).map(|host| format!("{host}:1"));
+        for text in texts.chain(["h:+1".to_owned()]) {
+            let refusal = check_address(&text).expect_err(&text).to_string();
+            assert!(refusal.bytes().all(|b| b == b' ' || b.is_ascii_graphic()), "{refusal:?}");
+            let stored = MemberAddr { raft: text.clone(), http: text };
+            assert_eq!(postcard::from_bytes(&postcard::to_stdvec(&stored).expect("encoded")), Ok(stored));
+        }
+        assert!(check_node_name("a\x1b[2J").is_err_and(|error| error.to_string().contains(r"a\u{1b}[2J")));
     }
 }

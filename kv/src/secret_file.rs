@@ -6,8 +6,8 @@ use std::collections::HashSet;
 
 use crate::bad_input::BadInput;
 use crate::limits::CLUSTER_SECRET_BYTES_MIN;
+use crate::text::trim;
 
-const BYTE_ORDER_MARK: char = '\u{feff}';
 /// Of ten million lines of 32 random digits, fewer than one has less.
 const DIFFERENT_CHARS_MIN: usize = 6;
 /// A line that repeats itself after this many bytes is one word, typed until it was long enough.
@@ -21,10 +21,10 @@ pub(crate) fn secret_lines<'t>(text: &'t str, in_use: &'t str) -> Result<Vec<&'t
     let in_use = || in_use.lines().map(str::trim).filter(|known| known.len() >= CLUSTER_SECRET_BYTES_MIN);
     let (mut secrets, mut guessable) = (Vec::new(), None);
     for (number, written) in (1..).zip(text.lines().map(str::trim)) {
-        let line = visible(written);
+        let line = trim(written);
         // An editor adds or moves a byte order mark unseen.
         let same = in_use().find(|known| *known == written);
-        if let Some(known) = same.or_else(|| in_use().find(|known| visible(known) == line)) {
+        if let Some(known) = same.or_else(|| in_use().find(|known| trim(known) == line)) {
             secrets.push(known);
         } else if line.is_empty() || is_comment(line) {
             continue;
@@ -46,17 +46,13 @@ pub(crate) fn secret_lines<'t>(text: &'t str, in_use: &'t str) -> Result<Vec<&'t
     }
 }
 
-fn visible(line: &str) -> &str {
-    line.trim_matches(|c: char| c == BYTE_ORDER_MARK || c.is_whitespace())
-}
-
 fn is_comment(line: &str) -> bool {
     line.starts_with('#')
 }
 
 /// Why a line is plainly not random. This finds mistakes; it does not measure strength.
 pub(crate) fn flaw(line: &str) -> Option<&'static str> {
-    let line = visible(line);
+    let line = trim(line);
     let bytes = line.as_bytes();
     let repeats_after = |period| bytes.iter().zip(bytes.iter().skip(period)).all(|(a, b)| a == b);
     if is_comment(line) {

@@ -2,23 +2,52 @@
 
 use std::time::Duration;
 
-/// A whole number with the unit `us`, `ms`, `s`, `m` or `h`.
+use jiff::fmt::friendly::SpanParser;
+use jiff::SpanRelativeTo;
+
+use crate::text::trim;
+
+pub(crate) const NO_FIXED_LENGTH: &str = "months and years have no fixed length: write 30d or 365d";
+/// Over 500,000 years. Callers may add it to a clock.
+const DURATION_MAX: Duration = Duration::from_micros(u64::MAX);
+
+/// Such as `500ms`, `1h30m`, `1.5h`, `30d` or `2 weeks`. A day has 24 hours.
 ///
 /// # Errors
 /// A sentence for the user.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
-    let (number, unit) = split(text)?;
-    let scale_us: u64 = match unit {
-        "us" => 1,
-        "ms" => 1_000,
-        "s" => 1_000_000,
-        "m" => 60_000_000,
-        "h" => 3_600_000_000,
-        "" => return Err(format!("\"{text}\" has no unit: write it as 500ms or 5s")),
-        _ => return Err(format!("\"{}\" has an unknown unit: use us, ms, s, m or h", text.escape_debug())),
-    };
-    let us = number.checked_mul(scale_us).ok_or_else(|| format!("\"{text}\" is too long"))?;
-    Ok(Duration::from_micros(us))
+    let text = trim(text);
+    read_duration(text).map_err(|reason| format!("\"{}\" {reason}", text.escape_debug()))
+}
+
+fn read_duration(text: &str) -> Result<Duration, String> {
+    let unknown = || "is not a duration such as 500ms, 90s, 1h30m or 30d".to_owned();
+    if text.parse::<f64>().is_ok_and(f64::is_finite) {
+        return Err("has no unit: write it as 500ms or 5s".into());
+    }
+    // The parser would read 14:05:30 as 14 hours, and 1,500ms as 1.5 ms.
+    let has_decimal_comma = text.split(',').skip(1).any(|rest| !rest.starts_with(' '));
+    if !text.starts_with(|c: char| c.is_ascii_digit()) || text.contains(':') || has_decimal_comma {
+        return Err(unknown());
+    }
+    // A single M may mean minutes or months. In a word, the case does not matter.
+    let is_ambiguous = text.split(|c: char| !c.is_ascii_alphabetic()).any(|unit| unit == "M");
+    if is_ambiguous {
+        return Err(unknown());
+    }
+    // The parser takes at most 20 digits.
+    let padding =
+        text.as_bytes().windows(2).take_while(|pair| pair[0] == b'0' && pair[1].is_ascii_digit()).count();
+    let text = text[padding..].to_ascii_lowercase();
+    let parser = SpanParser::new();
+    // Only a span has days, and only a duration has any number of hours.
+    let duration = parser.parse_unsigned_duration(&text).or_else(|_| {
+        let span = parser.parse_span(&text).map_err(|_| unknown())?;
+        let duration = span.to_duration(SpanRelativeTo::days_are_24_hours());
+        let duration = duration.map_err(|_| format!("is not exact, because {NO_FIXED_LENGTH}"))?;
+        Duration::try_from(duration).map_err(|_| unknown())
+    })?;
+    (duration <= DURATION_MAX).then_some(duration).ok_or_else(|| "is too long".into())
 }
 
 /// A whole number of bytes, or with the unit `B`, `KiB`, `MiB` or `GiB`.
@@ -26,7 +55,7 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
 /// # Errors
 /// A sentence for the user.
 pub fn parse_size(text: &str) -> Result<u64, String> {
-    let (number, unit) = split(text)?;
+    let (number, unit) = split(trim(text))?;
     let scale: u64 = match unit {
         "" | "B" => 1,
         "KiB" => 1 << 10,
@@ -55,7 +84,7 @@ fn split(text: &str) -> Result<(u64, &str), String> {
     let number = digits
         .parse()
         .map_err(|_| format!("\"{}\" does not begin with a whole number", text.escape_debug()))?;
-    Ok((number, unit))
+    Ok((number, unit.trim_start()))
 }
 
 #[cfg(test)]
@@ -63,10 +92,57 @@ mod tests {
     use super::*;
 
     #[test]
+    fn durations_are_read_as_people_type_them() {
+        for (ms, texts) in [
+            (1_500, &["1.5s", "1s500ms", "1500000us"][..]),
+            (5_000, &["5 s", "5sec", "5 Seconds", "\u{feff}5s\r\n"]),
+            (5_400_000, &["1h30m", "1h 30m", "1.5H", "90min", "1 hour, 30 minutes"]),
+            (1_209_600_000, &["14d", "2w", "2 weeks", "13d24h"]),
+        ] {
+            for text in texts {
+                assert_eq!(parse_duration(text), Ok(Duration::from_millis(ms)), "{text:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn doubtful_durations_are_refused() {
+        for (text, reason) in [
+            ("1.5", "no unit"),
+            ("1mo", "write 30d"),
+            ("1 year", "365d"),
+            ("5124095577h", "too long"),
+            ("1,500ms", "such as"),
+            ("1:30:00", "such as"),
+            ("1h30", "such as"),
+            ("6M", "such as"),
+            ("+5s", "such as"),
+            ("5m ago", "such as"),
+            ("5\x1b[2Js", r"5\u{1b}[2Js"),
+        ] {
+            assert!(parse_duration(text).is_err_and(|error| error.contains(reason)), "{text:?}");
+        }
+    }
+
+    /// A whole number with one unit, up to the largest that releases before 0.4.0 took.
+    #[test]
+    fn durations_of_earlier_releases_keep_their_meaning() {
+        for (unit, us) in
+            [("us", 1), ("ms", 1_000), ("s", 1_000_000), ("m", 60_000_000), ("h", 3_600_000_000)]
+        {
+            for number in [0, 1, 61, 999_999_999, u64::MAX / us] {
+                for text in [format!("{number}{unit}"), format!("00{number}{unit}")] {
+                    assert_eq!(parse_duration(&text), Ok(Duration::from_micros(number * us)), "{text}");
+                }
+            }
+        }
+    }
+
+    #[test]
     fn durations_and_sizes() {
         assert_eq!(parse_duration("500ms"), Ok(Duration::from_millis(500)));
         assert_eq!(parse_duration("5s"), Ok(Duration::from_secs(5)));
-        for bad in ["", "5", "s", "-1s", "1.5s", "5 s", "5d", "18446744073709551615h"] {
+        for bad in ["", "5", "s", "-1s", "18446744073709551615h"] {
             assert!(parse_duration(bad).is_err(), "{bad:?}");
         }
         assert_eq!(parse_size("1MiB"), Ok(1 << 20));

@@ -18,13 +18,15 @@ from pathlib import Path
 from typing import Any
 
 from answers import TIMEOUT_SECONDS, Answer
-from facts import Fact, essential, parse, render
+from facts import Fact, essential, parse, render, words
 from session import Session, until
 
 ROOT = Path(__file__).resolve().parents[2]
 STEPS = ROOT / "scripts/interface/steps"
 RELEASES = ROOT / "tests/releases"
 EXCEPTIONS = RELEASES / "exceptions.txt"
+# The exception for a command that was refused, and would now run a node without end.
+SKIPPED = words("skipped")
 # A fact is recorded only if it held in each run.
 RUNS = 2
 # Sessions mostly wait.
@@ -133,6 +135,9 @@ class Replay:
         for step, recorded in parse(file.read_text().splitlines()):
             place = f"{file.relative_to(ROOT)}: {step}"
             expected = self.excused.get((version, step), recorded)
+            if expected == SKIPPED:
+                self.unused.discard((version, step))
+                continue
             try:
                 found = self._step(session, step, expected)
             except (OSError, LookupError, TypeError, ValueError, subprocess.TimeoutExpired) as error:

@@ -1,7 +1,6 @@
 //! How client commands find the nodes of a cluster and sign in.
 
 use std::ffi::OsString;
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,11 +9,13 @@ use clap::Args;
 use vaultdb_client::tls::{trust_authority, trust_authority_as};
 use vaultdb_client::{Bearer, Cluster, Credentials, Options};
 use vaultdb_kv::member::check_address;
+use vaultdb_kv::text;
 use vaultdb_kv::units::parse_duration;
 
 use crate::commands::node_args::variable;
 use crate::commands::output::Output;
 use crate::commands::target::Target;
+use crate::input_file::{locate, read_bytes, read_text};
 
 const ENDPOINTS_DEFAULT: &str = ":11000";
 
@@ -23,6 +24,9 @@ pub struct ClientArgs {
     /// Access token; better in the variable VAULTDB_TOKEN
     #[arg(long, value_name = "TOKEN")]
     token: Option<String>,
+    /// File with the access token; - is standard input [default: VAULTDB_TOKEN_FILE]
+    #[arg(long, value_name = "FILE", conflicts_with = "token")]
+    token_file: Option<PathBuf>,
     /// Use TLS, and trust this authority: ca.pem in a node's data directory [default: VAULTDB_TLS_CA]
     #[arg(long, value_name = "FILE")]
     tls_ca: Option<PathBuf>,
@@ -39,25 +43,23 @@ impl ClientArgs {
     /// One sentence that names the flag or the variable.
     pub fn credentials(self, env: &[(OsString, OsString)]) -> Result<Credentials, String> {
         let identity = self.identity(env)?;
-        let from_variable = || Some(("variable VAULTDB_TLS_CA", variable(env, "VAULTDB_TLS_CA")?.into()));
+        let token = self.token(env)?;
+        let from_variable = || Some(("variable VAULTDB_TLS_CA", path_variable(env, "VAULTDB_TLS_CA")?));
         // As for the node on the same machine: a plain one has no such file.
         let from_node = || {
-            let file = Path::new(variable(env, "VAULTDB_DATA_DIR")?).join("ca.pem");
+            let file = locate(&path_variable(env, "VAULTDB_DATA_DIR")?.join("ca.pem")).ok()?;
             file.exists().then_some(("variable VAULTDB_DATA_DIR", file))
         };
         let given = self.tls_ca.map(|file| ("flag --tls-ca", file)).or_else(from_variable).or_else(from_node);
         let trust = |(place, file): (&str, PathBuf)| {
             let failed = |error: String| format!("{place}: {}: {error}", file.display());
-            let pem = fs::read(&file).map_err(|error| failed(error.to_string()))?;
+            let pem = read_bytes(&file).map_err(|error| failed(error.to_string()))?;
             let tls = trust_authority(&pem).map_err(|error| failed(error.to_string()))?;
             let Some([certificate, key]) = &identity else { return Ok(tls) };
             trust_authority_as(&pem, certificate, key).map_err(|error| error.to_string())
         };
         let tls = given.map(trust).transpose()?;
-        let from_variable = || Some(variable(env, "VAULTDB_TOKEN")?.to_string_lossy().into_owned());
-        // It may come from a file.
-        let trim = |token: String| token.trim_start_matches('\u{feff}').trim().to_owned();
-        match (tls, self.token.or_else(from_variable).map(trim).filter(|token| !token.is_empty())) {
+        match (tls, token) {
             (None, Some(_)) => {
                 Err("a token is only sent over TLS: give --tls-ca with the file <data-dir>/ca.pem of a node"
                     .into())
@@ -72,12 +74,28 @@ impl ClientArgs {
         }
     }
 
+    /// Flags come before variables, and a token before a file.
+    fn token(&self, env: &[(OsString, OsString)]) -> Result<Option<String>, String> {
+        let from_variable = variable(env, "VAULTDB_TOKEN").map(|token| token.to_string_lossy());
+        let from_variable = from_variable.filter(|token| !text::trim(token).is_empty());
+        let file_variable = path_variable(env, "VAULTDB_TOKEN_FILE").filter(|file| *file != Path::new(""));
+        let (place, token) = match (&self.token, &self.token_file, &from_variable, &file_variable) {
+            (Some(token), ..) => ("flag --token", token.as_str()),
+            (_, Some(file), ..) => return read_token("flag --token-file", file).map(Some),
+            (.., Some(token), _) => ("variable VAULTDB_TOKEN", &**token),
+            (.., Some(file)) => return read_token("variable VAULTDB_TOKEN_FILE", file).map(Some),
+            _ => return Ok(None),
+        };
+        let token = text::token(token).map_err(|error| format!("{place}: {error}"))?;
+        Ok((!token.is_empty()).then(|| token.to_owned()))
+    }
+
     /// The client certificate and its key.
     fn identity(&self, env: &[(OsString, OsString)]) -> Result<Option<[Vec<u8>; 2]>, String> {
         let read = |given: &Option<PathBuf>, name| {
             let file =
-                given.clone().or_else(|| Some(variable(env, name).filter(|file| !file.is_empty())?.into()));
-            file.map(|file| fs::read(&file).map_err(|error| format!("{}: {error}", file.display())))
+                given.clone().or_else(|| path_variable(env, name).filter(|file| *file != Path::new("")));
+            file.map(|file| read_bytes(&file).map_err(|error| format!("{}: {error}", file.display())))
                 .transpose()
         };
         match (read(&self.client_cert, "VAULTDB_CLIENT_CERT")?, read(&self.client_key, "VAULTDB_CLIENT_KEY")?)
@@ -87,6 +105,24 @@ impl ClientArgs {
             _ => Err("give both --client-cert and --client-key, or both of their variables".into()),
         }
     }
+}
+
+/// Lines that begin with `#` are comments, as in the file of the cluster secret.
+fn read_token(place: &str, file: &Path) -> Result<String, String> {
+    let failed = |reason: String| format!("{place}: {}: {reason}", file.display());
+    let content = read_text(file).map_err(|error| failed(error.to_string()))?;
+    let lines: Vec<_> =
+        content.split(['\r', '\n']).filter(|line| !text::trim(line).starts_with('#')).collect();
+    match text::token(&lines.join("\n")).map_err(|error| failed(error.to_string()))? {
+        "" => Err(failed("it has no token: save the output of `vaultdb token create` in it".into())),
+        token => Ok(token.to_owned()),
+    }
+}
+
+/// Without the line end that a file of variables from Windows leaves.
+fn path_variable(env: &[(OsString, OsString)], name: &str) -> Option<PathBuf> {
+    let value = variable(env, name)?;
+    Some(value.to_str().map_or_else(|| value.into(), |path| text::trim(path).into()))
 }
 
 #[derive(Debug, Args)]
@@ -130,7 +166,7 @@ pub fn endpoints(
         (None, Some(list)) => ("variable VAULTDB_ENDPOINTS", list.to_string_lossy()),
         _ => (flag, given.unwrap_or(ENDPOINTS_DEFAULT).into()),
     };
-    let addresses = list.split(',').map(|text| address(text.trim(), credentials.tls.is_some()));
+    let addresses = list.split(',').map(|text| address(text::trim(text), credentials.tls.is_some()));
     addresses.collect::<Result<_, _>>().map_err(|reason| format!("{place}: {reason}"))
 }
 
@@ -151,5 +187,60 @@ pub fn complete(address: &str) -> String {
     match address.starts_with(':') {
         true => format!("localhost{address}"),
         false => address.to_owned(),
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use std::fs;
+
+    use clap::Parser;
+
+    use super::*;
+
+    #[derive(Parser)]
+    struct Line {
+        #[command(flatten)]
+        client: ClientArgs,
+    }
+
+    fn token(args: &[&str], env: &[(&str, &str)]) -> Result<Option<String>, String> {
+        let env: Vec<_> = env.iter().map(|(name, value)| (name.into(), value.into())).collect();
+        Line::try_parse_from(["vaultdb"].iter().chain(args))
+            .map_err(|error| error.to_string())?
+            .client
+            .token(&env)
+    }
+
+    #[test]
+    fn tokens_come_from_flags_variables_and_files_in_this_order() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let path = file.path().to_str().unwrap();
+        let utf16 = "\u{feff}# for the app\r\nvdb_file\r\n".encode_utf16().flat_map(u16::to_le_bytes);
+        fs::write(path, utf16.collect::<Vec<_>>()).unwrap();
+        let both = [("VAULTDB_TOKEN_FILE", path), ("VAULTDB_TOKEN", "\u{feff}vdb_variable\r\n")];
+        for (args, env, found) in [
+            (&["--token", "vdb_flag\r"][..], &both[..], Some("vdb_flag")),
+            (&["--token-file", path], &both, Some("vdb_file")),
+            (&[], &both, Some("vdb_variable")),
+            (&[], &[both[0], ("VAULTDB_TOKEN", "")], Some("vdb_file")),
+            (&[], &[("VAULTDB_TOKEN_FILE", "")], None),
+        ] {
+            assert_eq!(token(args, env).unwrap().as_deref(), found, "{args:?} {env:?}");
+        }
+        assert!(token(&["--token", "a", "--token-file", path], &[]).is_err());
+    }
+
+    #[test]
+    fn a_file_without_exactly_one_token_is_refused_unseen() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for (content, reason) in
+            [("\n", "no token"), ("vdb_a\nvdb_b", "several lines"), ("Bearer vdb_a", "character 7")]
+        {
+            fs::write(&file, content).unwrap();
+            let refusal = token(&["--token-file", file.path().to_str().unwrap()], &[]).unwrap_err();
+            assert!(refusal.contains(reason) && !refusal.contains("vdb_a"), "{refusal}");
+        }
     }
 }

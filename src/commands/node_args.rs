@@ -1,18 +1,21 @@
 //! The flags that describe a node, for the commands that run, restore or recover one.
 
 use std::ffi::{OsStr, OsString};
-use std::fs;
+use std::path::Path;
 
 use clap::Parser;
 use vaultdb_config::{Config, FileText, FlagValue, Sources};
 
 use crate::failure::Failure;
+use crate::home_paths::resolve_paths;
+use crate::input_file::read_text;
 
 const AFTER_HELP: &str = "\
 Flags take one dash or two, and a space or '=' before the value.
 
 Flags override environment variables (VAULTDB_HADDR), which override the --config file (haddr).
 docs/settings.md lists all settings, including those without a flag.
+A FILE may begin with ~/. Except for certificates and their keys, - is standard input or output.
 
 Examples:
   vaultdb -id node0 ~/node0
@@ -117,6 +120,12 @@ impl NodeArgs {
     /// # Errors
     /// [`Failure::Usage`], which names the place of the mistake.
     pub fn config(self, env: Vec<(OsString, OsString)>) -> Result<Config, Failure> {
+        let home = variable(&env, "HOME").cloned();
+        let mut config = self.load(env)?;
+        resolve_paths(&mut config, home.as_deref()).map(|()| config)
+    }
+
+    fn load(self, env: Vec<(OsString, OsString)>) -> Result<Config, Failure> {
         let file = match (self.config, variable(&env, "VAULTDB_CONFIG")) {
             (Some(path), _) => Some(read_file("flag --config", &path)?),
             (None, Some(path)) => Some(read_file("variable VAULTDB_CONFIG", path)?),
@@ -174,7 +183,7 @@ pub fn variable<'a>(env: &'a [(OsString, OsString)], name: &str) -> Option<&'a O
 /// The file's name, as errors show it, and its content.
 fn read_file(place: &str, path: &OsStr) -> Result<(String, String), Failure> {
     let shown = path.to_string_lossy().into_owned();
-    match fs::read_to_string(path) {
+    match read_text(Path::new(path)) {
         Ok(text) => Ok((shown, text)),
         Err(error) => {
             Err(Failure::usage(format!("{place}: cannot read \"{}\": {error}", shown.escape_debug())))

@@ -7,6 +7,7 @@ use clap::Parser;
 use vaultdb_client::{Client, Credentials, Limits};
 use vaultdb_config::Config;
 use vaultdb_kv::member::check_address;
+use vaultdb_kv::text::trim;
 use vaultdb_kv::units::parse_duration;
 
 use crate::commands::block_on::block_on;
@@ -55,7 +56,7 @@ impl ProbeArgs {
         let target = match (&self.url, variable(env, "VAULTDB_HADDR")) {
             (Some(url), _) => Target::from_url(url, is_tls)
                 .map_err(|reason| Failure::usage(format!("flag --url: {reason}")))?,
-            (None, Some(haddr)) => at_bind_address(&haddr.to_string_lossy(), is_tls)
+            (None, Some(haddr)) => at_bind_address(trim(&haddr.to_string_lossy()), is_tls)
                 .map_err(|reason| Failure::usage(format!("variable VAULTDB_HADDR: {reason}")))?,
             (None, None) => Target { is_tls, address: Config::default().haddr, path: PATH_DEFAULT.into() },
         };

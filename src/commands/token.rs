@@ -1,6 +1,7 @@
 //! `vaultdb token`: creates, lists and revokes access tokens.
 
 use std::ffi::OsString;
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use clap::{Parser, Subcommand};
@@ -14,6 +15,7 @@ use crate::commands::certificate_files;
 use crate::commands::client_args::ClusterArgs;
 use crate::commands::output::{print, to_json, Output};
 use crate::failure::Failure;
+use crate::input_file::{is_standard_stream, locate};
 use crate::security::admin_credential;
 
 /// Manages the access tokens of a secure cluster.
@@ -37,6 +39,9 @@ enum What {
         /// Allow writing and reading keys with this prefix
         #[arg(long, value_name = "PREFIX")]
         write: Vec<String>,
+        /// A * in a prefix is meant as that character: do not warn about it
+        #[arg(long)]
+        literal: bool,
         /// Allow operating the cluster: members, leadership, backups, metrics, events
         #[arg(long)]
         operator: bool,
@@ -46,7 +51,7 @@ enum What {
         /// Allow new nodes to join: prints the value of --join-token
         #[arg(long, conflicts_with_all = ["read", "write", "operator", "admin"])]
         join: bool,
-        /// How long the token is valid, such as 720h [default: unlimited; with --join 24h]
+        /// How long the token is valid, such as 30d [default: unlimited; with --join 24h]
         #[arg(long, value_name = "DURATION")]
         ttl: Option<String>,
         /// Also write ca.pem, cert.pem and key.pem into this directory: a client certificate that stands for the token
@@ -76,10 +81,25 @@ enum What {
 
 #[derive(Debug)]
 pub enum Token {
-    Create { token: NewToken, certificate: Option<PathBuf>, cluster: Cluster, output: Output },
-    List { cluster: Cluster, output: Output },
-    Revoke { name: String, cluster: Cluster, output: Output },
-    Admin { data_dir: PathBuf },
+    Create {
+        token: NewToken,
+        is_literal: bool,
+        certificate: Option<PathBuf>,
+        cluster: Cluster,
+        output: Output,
+    },
+    List {
+        cluster: Cluster,
+        output: Output,
+    },
+    Revoke {
+        name: String,
+        cluster: Cluster,
+        output: Output,
+    },
+    Admin {
+        data_dir: PathBuf,
+    },
 }
 
 impl TokenArgs {
@@ -88,12 +108,13 @@ impl TokenArgs {
     pub fn check(self, env: &[(OsString, OsString)]) -> Result<Token, String> {
         let defaults = Options::default();
         Ok(match self.what {
-            What::Create { name, read, write, operator, admin, join, ttl, certificate, cluster } => {
+            What::Create { name, read, write, literal, operator, admin, join, ttl, certificate, cluster } => {
                 let name = name.unwrap_or_else(|| format!("join-{}", unix_ms()));
                 let grants = Grants { read, write, operator, admin, join };
                 Token::Create {
                     token: NewToken { name, grants, ttl },
-                    certificate,
+                    is_literal: literal,
+                    certificate: certificate.as_deref().map(certificate_dir).transpose()?,
                     cluster: cluster.check(env, defaults)?,
                     output: cluster.output,
                 }
@@ -106,7 +127,9 @@ impl TokenArgs {
                     .map_err(|_| format!("\"{}\" is not the name of a token", name.escape_debug()))?;
                 Token::Revoke { name, cluster: cluster.check(env, defaults)?, output: cluster.output }
             }
-            What::Admin { data_dir } => Token::Admin { data_dir },
+            What::Admin { data_dir } => {
+                Token::Admin { data_dir: locate(&data_dir).map_err(|error| error.to_string())? }
+            }
         })
     }
 }
@@ -118,11 +141,14 @@ impl Token {
         block_on(async {
             match self {
                 Token::Admin { data_dir } => print(admin_credential(&data_dir)? + "\n"),
-                Token::Create { token, certificate, cluster, output } => {
+                Token::Create { token, is_literal, certificate, cluster, output } => {
                     let created = match certificate {
                         Some(dir) => create_with_certificate(&cluster, &token, &dir).await?,
                         None => cluster.create_token(&token).await?,
                     };
+                    if !is_literal {
+                        warn_of_patterns(&token);
+                    }
                     output.print(created.join_token.as_ref().unwrap_or(&created.token), &created)
                 }
                 Token::List { cluster, output } => {
@@ -138,6 +164,21 @@ impl Token {
                 }
             }
         })
+    }
+}
+
+fn certificate_dir(given: &Path) -> Result<PathBuf, String> {
+    if is_standard_stream(given) {
+        return Err("flag --certificate: three files are written, so give a directory".into());
+    }
+    locate(given).map_err(|error| format!("flag --certificate: {error}"))
+}
+
+/// Not an error: keys may contain a `*`, and scripts for earlier releases may grant them.
+fn warn_of_patterns(token: &NewToken) {
+    for warning in token.grants.pattern_warnings() {
+        let fix = format!("Run `vaultdb token revoke {}` and create it again", token.name);
+        let _ = writeln!(io::stderr(), "vaultdb: warning: {warning}. {fix}. If you mean a *, give --literal");
     }
 }
 

@@ -1,6 +1,5 @@
 //! The file with the cluster secret, and how a new node gets it from a member.
 
-use std::fs;
 use std::future::ready;
 use std::io;
 use std::path::Path;
@@ -13,10 +12,12 @@ use vaultdb_client::tls::trust_pin;
 use vaultdb_client::{Client, Credentials, ErrorKind, Limits};
 use vaultdb_config::Config;
 use vaultdb_consensus::tls::Certificates;
-use vaultdb_kv::{unix_ms, ClusterSecrets, JoinToken};
+use vaultdb_kv::limits::CLUSTER_SECRET_BYTES_MIN;
+use vaultdb_kv::{text, unix_ms, ClusterSecrets, JoinToken};
 use vaultdb_storage::write_atomic;
 
 use crate::failure::Failure;
+use crate::input_file::read_bytes;
 use crate::security::own_certificate::own_certificate;
 
 /// In the data directory.
@@ -39,14 +40,13 @@ pub(super) fn load(config: &Config, is_member: bool) -> Result<Option<Loaded>, F
     let own = config.data_dir.join(FILE);
     let stored = if config.inmem { None } else { read(&own)? };
     let (path, text) = match (&config.cluster_secret_file, &stored) {
-        (Some(file), _) => {
-            let missing =
-                || Failure::usage(format!("the cluster secret file {} does not exist", file.display()));
-            (file, read(file)?.ok_or_else(missing)?)
-        }
+        (Some(file), _) => (file, read(file)?.ok_or_else(|| missing_file(file))?),
         (None, Some(stored)) => (&own, stored.clone()),
         (None, None) => return Ok(None),
     };
+    // UTF-16 without a byte order mark is also valid UTF-8, with NULs. Earlier releases made a secret of that.
+    let is_utf16 = text.contains('\0') && !stored.as_ref().is_some_and(|stored| stored.contains('\0'));
+    let text = if is_utf16 { text::decode(text.as_bytes()).unwrap_or(text) } else { text };
     // In any other directory, a person has put the file.
     let in_use = stored.filter(|_| is_member || config.join_token.is_some());
     let secrets = ClusterSecrets::from_file(&text, in_use.as_deref().unwrap_or_default());
@@ -56,18 +56,29 @@ pub(super) fn load(config: &Config, is_member: bool) -> Result<Option<Loaded>, F
     Ok(Some(Loaded { secrets, verbatim }))
 }
 
+/// People also give the secret itself in place of its file.
+fn missing_file(file: &Path) -> Failure {
+    let name = file.to_string_lossy();
+    let is_base64 = name.bytes().all(|b| b.is_ascii_alphanumeric() || b"+/=".contains(&b));
+    let may_be_secret =
+        is_base64 && name.len() >= CLUSTER_SECRET_BYTES_MIN && (name.ends_with('=') || !name.contains('/'));
+    Failure::usage(match may_be_secret {
+        true => "the cluster secret file does not exist, and its name looks like a secret: give a file that contains it".into(),
+        false => format!("the cluster secret file {name} does not exist"),
+    })
+}
+
 /// `None` if there is no such file.
 fn read(path: &Path) -> Result<Option<String>, Failure> {
-    let failed = |reason: String| Err(Failure::usage(format!("cannot read {}: {reason}", path.display())));
-    match fs::read_to_string(path) {
-        Ok(text) => Ok(Some(text)),
-        Err(error) => match error.kind() {
-            io::ErrorKind::NotFound => Ok(None),
-            io::ErrorKind::InvalidData => {
-                failed("it is not text in UTF-8: save it with this encoding".into())
-            }
-            _ => failed(error.to_string()),
-        },
+    let failed = |reason: String| Failure::usage(format!("cannot read {}: {reason}", path.display()));
+    match read_bytes(path) {
+        // UTF-8 stays as it is: a byte order mark may be part of a secret that is in use.
+        Ok(bytes) => String::from_utf8(bytes)
+            .or_else(|other| text::decode(other.as_bytes()))
+            .map(Some)
+            .map_err(|error| failed(error.to_string())),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(failed(error.to_string())),
     }
 }
 
@@ -133,6 +144,8 @@ pub fn admin_credential(data_dir: &Path) -> Result<String, Failure> {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use vaultdb_kv::{ClusterSecret, Principal};
 
     use super::*;
@@ -168,6 +181,33 @@ mod tests {
         fs::write(&file, COMMENT.to_owned() + &new.to_text()).expect("written");
         assert_eq!(loaded(&config, true), Ok(Some(new)));
         assert_eq!(load(&Config { inmem: true, cluster_secret_file: None, ..config }, false), Ok(None));
+    }
+
+    #[test]
+    fn a_file_from_windows_has_the_same_secret() {
+        let root = tempfile::tempdir().expect("temporary directory");
+        let file = root.path().join("secret");
+        let config = Config {
+            data_dir: root.path().into(),
+            cluster_secret_file: Some(file.clone()),
+            ..Config::default()
+        };
+        let secrets = random();
+        let text = format!("\u{feff}{COMMENT}{}", secrets.to_text()).replace('\n', "\r\n");
+        let utf16: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        for bytes in [text.as_bytes(), &utf16, &utf16[2..]] {
+            fs::write(&file, bytes).expect("written");
+            assert_eq!(loaded(&config, false), Ok(Some(secrets.clone())));
+        }
+    }
+
+    #[test]
+    fn a_secret_in_place_of_its_file_is_not_shown() {
+        let refusal = |name: &str| missing_file(Path::new(name)).to_string();
+        for secret in ["q3Jx0mV8c1T+Zr5uLw9aHk2dYe7NfB4sGp6iXo/CtUM=", "9f1c07be5a3d48e2b6c0d7a41e58f923"] {
+            assert!(!refusal(secret).contains(secret), "{secret}");
+        }
+        assert!(refusal("/var/lib/vaultdb/secrets/of/the/cluster").contains("/var/lib/vaultdb"));
     }
 
     #[test]

@@ -9,6 +9,7 @@ use actix_web::http::header::{HeaderMap, HeaderValue, AUTHORIZATION};
 use actix_web::{HttpMessage, HttpRequest};
 use vaultdb_actors::tokens::TokenCheck;
 use vaultdb_edge::{Caller, Denied, RateExceeded};
+use vaultdb_kv::text::trim;
 use vaultdb_kv::{Consistency, Freshness, Need, ReadError};
 
 use crate::problem::{Code, Problem};
@@ -101,8 +102,8 @@ fn token_check(worker: &Worker, route: Route, verb: Verb, params: &Params) -> To
 
 /// The token in `Authorization: Bearer …`.
 fn bearer(headers: &HeaderMap) -> Option<&str> {
-    let (scheme, token) = headers.get(AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
-    scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
+    let (scheme, token) = str::from_utf8(headers.get(AUTHORIZATION)?.as_bytes()).ok()?.split_once(' ')?;
+    scheme.eq_ignore_ascii_case("bearer").then(|| trim(token))
 }
 
 /// `raw_key` is the key in the path, still encoded.

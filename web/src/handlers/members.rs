@@ -10,7 +10,7 @@ use vaultdb_kv::{MemberAddr, MemberRole, NodeId, Revision, Versions};
 use crate::audit_log::note_names;
 use crate::handlers::admin_request::AdminRequest;
 use crate::problem::{Code, Problem};
-use crate::request::json::parse;
+use crate::request::json::{parse, to_utf8};
 use crate::response::reply::Reply;
 use crate::response::status_json::{MembersView, StatusView};
 use crate::worker::{Call, Worker};
@@ -95,9 +95,13 @@ fn join_request(body: JoinBody) -> Result<JoinRequest, Problem> {
     if !http.is_empty() {
         check_address(&http)?;
     }
-    if body.instance.as_ref().is_some_and(|instance| instance.len() > INSTANCE_BYTES_MAX) {
+    let instance = body.instance.as_deref().unwrap_or_default();
+    if instance.len() > INSTANCE_BYTES_MAX {
         let reason = format!("has more than {INSTANCE_BYTES_MAX} bytes");
         return Err(Problem::parameter("instance", reason));
+    }
+    if instance.contains(char::is_control) {
+        return Err(Problem::parameter("instance", "has a control character"));
     }
     let addr = MemberAddr { raft: body.addr, http };
     let JoinBody { id: name, instance, learner: stays_learner, versions, .. } = body;
@@ -111,7 +115,7 @@ pub(crate) async fn transfer_leader(
     payload: Payload,
 ) -> Result<Reply, Problem> {
     let request = AdminRequest::read(worker, &call, payload).await?;
-    let is_empty = request.body.trim_ascii().is_empty();
+    let is_empty = to_utf8(&request.body)?.trim_ascii().is_empty();
     let LeaderBody { name } = if is_empty { LeaderBody::default() } else { parse(&request.body)? };
     if let Some(name) = &name {
         check_node_name(name)?;

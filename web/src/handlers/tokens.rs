@@ -11,6 +11,7 @@ use vaultdb_kv::access::{token_hash, token_text, TokenHash};
 use vaultdb_kv::cluster_secret::random_bytes;
 use vaultdb_kv::limits::TOKENS_MAX;
 use vaultdb_kv::member::check_node_name;
+use vaultdb_kv::text::without_tokens;
 use vaultdb_kv::units::parse_duration;
 use vaultdb_kv::{unix_ms, Grants, JoinToken, Revision, Token, TokenOutcome};
 
@@ -43,6 +44,9 @@ struct TokenBody {
     ttl: Option<String>,
     #[serde(default)]
     certificate: bool,
+    /// A `*` in a prefix is meant as that character.
+    #[serde(default)]
+    literal: bool,
 }
 
 #[derive(Serialize)]
@@ -55,6 +59,8 @@ struct Created<'a> {
     certificate: Option<CertificateView>,
     expires_ms: Option<u64>,
     revision: Revision,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<String>,
 }
 
 /// In PEM.
@@ -91,7 +97,7 @@ pub(crate) async fn create(worker: &Worker, call: Call<'_>, payload: Payload) ->
     let secret = random_bytes().map_err(|error| Problem::new(Code::Internal, error.to_string()))?;
     let text = token_text(&secret);
     let body: TokenBody = parse(&request.body)?;
-    let wants_certificate = body.certificate;
+    let TokenBody { certificate: wants_certificate, literal: is_literal, .. } = body;
     let token = new_token(body, token_hash(&text), unix_ms())?;
     // First, so that a failure leaves no token behind.
     let certificate = wants_certificate.then(|| issue(worker, &token)).transpose()?;
@@ -108,7 +114,9 @@ pub(crate) async fn create(worker: &Worker, call: Call<'_>, payload: Payload) ->
     check(outcome, &name)?;
     let join_token = JoinToken { authority_pin: *authority_pin, token: text.clone() };
     let join_token = grants.join.then(|| join_token.to_string());
-    let created = Created { name: &name, token: &text, join_token, certificate, expires_ms, revision };
+    let warnings = if is_literal { Vec::new() } else { grants.pattern_warnings() };
+    let created =
+        Created { name: &name, token: &text, join_token, certificate, expires_ms, revision, warnings };
     Ok(Reply::json(&created).at(revision))
 }
 
@@ -176,7 +184,9 @@ fn check(outcome: TokenOutcome, name: &str) -> Result<(), Problem> {
             let detail = format!("there are {TOKENS_MAX} tokens: revoke some first");
             Err(Problem::new(Code::Conflict, detail).with_limit(TOKENS_MAX as u64))
         }
-        TokenOutcome::NotFound => Err(Problem::new(Code::TokenNotFound, format!("there is no token {name}"))),
+        TokenOutcome::NotFound => {
+            Err(Problem::new(Code::TokenNotFound, format!("there is no token {}", without_tokens(name))))
+        }
     }
 }
 

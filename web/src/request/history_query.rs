@@ -1,15 +1,18 @@
 //! Query parameters of a diff and of an undo.
 
 use bytes::Bytes;
+use jiff::tz::TimeZone;
+use jiff::Timestamp;
 use percent_encoding::{percent_encode, AsciiSet, NON_ALPHANUMERIC};
 use vaultdb_actors::{History, ReadFailure, UnsafeTime};
-use vaultdb_client::{Moment, Revisions, Times};
+use vaultdb_client::{Revisions, Times};
 use vaultdb_kv::limits::KEY_BYTES_MAX;
-use vaultdb_kv::{unix_ms, BadInput, Key, KeyBounds, KeySet};
+use vaultdb_kv::moment::{parse_time_zone, parse_typed};
+use vaultdb_kv::{unix_ms, BadInput, Key, KeyBounds, KeySet, Moment};
 
 use crate::problem::Problem;
 use crate::request::list_query::parse_bytes;
-use crate::request::query::{decode, pairs, set_once};
+use crate::request::query::{decode, decode_words, find, pairs, set_once};
 
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'/');
 
@@ -26,6 +29,8 @@ impl HistoryParams {
     /// # Errors
     /// 400 `invalid_parameter` for a malformed or repeated parameter, 413 `key_too_large`.
     pub(crate) fn parse(query: Option<&str>) -> Result<Self, Problem> {
+        let zone = find(query, "tz", parse_zone)?;
+        let parse_moment = |name, value| parse_moment(name, value, zone.as_ref());
         let mut params = Self::default();
         for pair in pairs(query) {
             let (name, value) = pair?;
@@ -119,6 +124,23 @@ impl From<Doubt> for Problem {
     }
 }
 
-fn parse_moment(name: &'static str, value: &str) -> Result<Moment, Problem> {
-    decode(value)?.parse().map_err(|reason: &str| Problem::parameter(name, reason))
+fn parse_zone(value: &str) -> Result<TimeZone, Problem> {
+    parse_time_zone(&decode(value)?).ok_or_else(|| {
+        Problem::parameter("tz", "must be a time zone such as Europe/Berlin, or an offset such as -05:00")
+    })
+}
+
+/// Without a zone, a time in the future means the current state, on which programs for release 0.3.0 may rely.
+fn parse_moment(name: &'static str, value: &str, zone: Option<&TimeZone>) -> Result<Moment, Problem> {
+    let in_zone = |text: &str, zone: &TimeZone| parse_typed(text, &Timestamp::now().to_zoned(zone.clone()));
+    // A `+` is the sign of an offset, or else a space.
+    let (exact, words) = (decode(value)?, decode_words(value)?);
+    let text = if exact.parse::<Moment>().is_ok() { exact } else { words };
+    let moment = match zone {
+        Some(zone) => in_zone(&text, zone),
+        None => text
+            .parse()
+            .map_err(|reason| format!("{reason}; a local time also needs tz, such as tz=Europe/Berlin")),
+    };
+    moment.map_err(|reason| Problem::parameter(name, reason))
 }

@@ -1,12 +1,12 @@
 //! JSON bodies. Errors name what is wrong and where.
 
+use std::borrow::Cow;
 use std::fmt;
 
 use bytes::Bytes;
-use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
-use serde::Deserialize;
+use serde::de::{DeserializeOwned, DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use vaultdb_kv::limits::BATCH_PAIRS_MAX;
-use vaultdb_kv::{BadInput, Key, Limits, Value};
+use vaultdb_kv::{text, BadInput, Key, Limits, Value};
 
 use crate::problem::{Code, Problem};
 use crate::request::key_path::echo;
@@ -15,7 +15,20 @@ use crate::request::key_path::echo;
 ///
 /// # Errors
 /// 400 `invalid_json` with line and column.
-pub(crate) fn parse<'a, T: Deserialize<'a>>(body: &'a [u8]) -> Result<T, Problem> {
+pub(crate) fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, Problem> {
+    parse_utf8(&to_utf8(body)?)
+}
+
+/// Windows programs send a byte order mark, or UTF-16.
+///
+/// # Errors
+/// 400 `invalid_json`.
+pub(crate) fn to_utf8(body: &[u8]) -> Result<Cow<'_, [u8]>, Problem> {
+    text::to_utf8(body).map_err(|error| Problem::new(Code::InvalidJson, error.to_string()))
+}
+
+/// As [`parse`], for the result of [`to_utf8`].
+pub(crate) fn parse_utf8<T: DeserializeOwned>(body: &[u8]) -> Result<T, Problem> {
     // serde would also read a struct from an array, field by field.
     if body.trim_ascii_start().first() == Some(&b'[') {
         return Err(Problem::new(Code::InvalidJson, "the body is an array, not an object"));
@@ -28,7 +41,8 @@ pub(crate) fn parse<'a, T: Deserialize<'a>>(body: &'a [u8]) -> Result<T, Problem
 /// # Errors
 /// 400 `invalid_json` or `invalid_key`, 413 with the exceeded limit.
 pub(crate) fn parse_pairs(body: &[u8], limits: &Limits) -> Result<Vec<(Key, Value)>, Problem> {
-    let mut deserializer = serde_json::Deserializer::from_slice(body);
+    let body = to_utf8(body)?;
+    let mut deserializer = serde_json::Deserializer::from_slice(&body);
     let (pairs, count) = deserializer.deserialize_map(PairsVisitor).map_err(invalid)?;
     deserializer.end().map_err(invalid)?;
     let pairs = pairs?;

@@ -51,15 +51,15 @@ impl Params {
                     let level = decode(value)?.parse::<Consistency>()?;
                     set_once(&mut params.consistency, "consistency", level)?;
                 }
-                "timeout" => set_once(&mut params.timeout, "timeout", parse_timeout(&decode(value)?)?)?,
+                "timeout" => set_once(&mut params.timeout, "timeout", parse_timeout(&decode_words(value)?)?)?,
                 "redirect" => set_once(&mut params.redirect, "redirect", parse_bool("redirect", value)?)?,
                 "revision" => set_once(&mut params.revision, "revision", parse_revision(value)?)?,
                 "lease" => set_once(&mut params.lease, "lease", decode(value)?.parse()?)?,
-                "ttl" => set_once(&mut params.ttl, "ttl", decode(value)?.parse()?)?,
+                "ttl" => set_once(&mut params.ttl, "ttl", decode_words(value)?.parse()?)?,
                 "verbose" => params.verbose = true,
                 "ack" => set_once(&mut params.ack, "ack", parse_ack(&decode(value)?)?)?,
                 "max_staleness" => {
-                    let staleness = parse_staleness(&decode(value)?)?;
+                    let staleness = parse_staleness(&decode_words(value)?)?;
                     set_once(&mut params.max_staleness, "max_staleness", staleness)?;
                 }
                 "min_revision" => {
@@ -112,6 +112,14 @@ pub(crate) fn decode(raw: &str) -> Result<Cow<'_, str>, Problem> {
     let text = percent_decode(raw).ok().and_then(|bytes| String::from_utf8(bytes.into()).ok());
     text.map(Cow::Owned)
         .ok_or_else(|| Problem::new(Code::InvalidParameter, "the query has a malformed percent-encoding"))
+}
+
+/// For a duration or a time. Forms, and the HTTP libraries of most languages, send a space as `+`.
+pub(crate) fn decode_words(raw: &str) -> Result<Cow<'_, str>, Problem> {
+    match raw.contains('+') {
+        true => Ok(Cow::Owned(decode(&raw.replace('+', " "))?.into_owned())),
+        false => decode(raw),
+    }
 }
 
 /// Reads a whole number without a sign.

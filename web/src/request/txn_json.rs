@@ -10,7 +10,7 @@ use vaultdb_kv::transaction::{Attach, Compare, Get, Operand, Operation, Relation
 use vaultdb_kv::{BadInput, Key, KeyBounds, KeySet, LeaseId};
 
 use crate::problem::{Code, Problem};
-use crate::request::json::parse;
+use crate::request::json::{parse_utf8, to_utf8};
 
 /// A nested transaction, the largest part, has two objects and three arrays.
 const CONTAINERS_MAX: usize = 5 * (TXN_PARTS_MAX + 1);
@@ -18,11 +18,12 @@ const CONTAINERS_MAX: usize = 5 * (TXN_PARTS_MAX + 1);
 /// # Errors
 /// 400 `invalid_json` or `invalid_key` with the place, 413 with the exceeded limit.
 pub(crate) fn parse_txn(body: &[u8]) -> Result<Txn, Problem> {
+    let body = to_utf8(body)?;
     // Parsed, the three bytes of `{},` take over 200.
-    if count_containers(body) > CONTAINERS_MAX {
+    if count_containers(&body) > CONTAINERS_MAX {
         return Err(BadInput::TooManyOperations.into());
     }
-    parse::<TxnJson>(body)?.convert()
+    parse_utf8::<TxnJson>(&body)?.convert()
 }
 
 /// The number of objects and arrays.

@@ -41,6 +41,10 @@ fn malformed_joins() {
         (r#"{"id":"a b","addr":"h:1"}"#, "invalid_parameter", "a b"),
         (r#"{"id":"n","addr":"h"}"#, "invalid_parameter", "host:port"),
         (r#"{"id":"n","addr":"h:1","http_addr":"x"}"#, "invalid_parameter", "host:port"),
+        (r#"{"id":"n","addr":"\u001b[2Jh:1"}"#, "invalid_parameter", r"\u{1b}[2Jh:1"),
+        (r#"{"id":"n","addr":"h:1","http_addr":"user@h:1"}"#, "invalid_parameter", "host:port"),
+        (r#"{"id":"n\u202e","addr":"h:1"}"#, "invalid_parameter", r"n\u{202e}"),
+        (r#"{"id":"n","addr":"h:1","instance":"\n"}"#, "invalid_parameter", "instance"),
     ] {
         let problem = server.post("/join", body).problem(400, code);
         assert_eq!(problem["applied"], "no");

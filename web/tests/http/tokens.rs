@@ -33,6 +33,8 @@ fn tokens_are_created_and_revoked() {
     assert_eq!(server.delete("/v1/tokens/app").ok()["revoked"], true);
     assert_eq!(status(&server, token, "GET", "/v1/kv/app/a"), 401);
     server.delete("/v1/tokens/app").problem(404, "token_not_found");
+    let by_secret = server.delete(&format!("/v1/tokens/{token}")).problem(404, "token_not_found");
+    assert!(!by_secret["detail"].as_str().unwrap().contains(token), "{by_secret}");
     server.get("/status").ok();
 }
 
@@ -76,7 +78,7 @@ fn invalid_orders() {
         (r#"{"name":"a","read":"x"}"#, "invalid_json", "string"),
         (r#"{"name":"a","read":[],"read":[]}"#, "invalid_json", "read"),
         (r#"{"name":"a/b"}"#, "invalid_parameter", "a/b"),
-        (r#"{"name":"a","ttl":"1d"}"#, "invalid_parameter", "ttl"),
+        (r#"{"name":"a","ttl":"1mo"}"#, "invalid_parameter", "ttl"),
         (r#"{"name":"a","ttl":"1ms"}"#, "invalid_parameter", "ttl"),
         (&many, "invalid_parameter", "read"),
     ] {

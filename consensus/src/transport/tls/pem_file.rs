@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::CertificateDer;
+use vaultdb_kv::text;
 
 use super::error::TlsError;
 
@@ -33,9 +34,10 @@ pub fn failed(path: &Path, reason: impl ToString) -> TlsError {
 }
 
 pub fn read(path: &Path) -> Result<String, TlsError> {
-    let mut text = String::new();
-    let read = File::open(path).and_then(|file| file.take(FILE_BYTES_MAX).read_to_string(&mut text));
-    read.map(|_| text.trim_start_matches('\u{feff}').to_owned()).map_err(|e| failed(path, e))
+    let mut bytes = Vec::new();
+    let read = File::open(path).and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes));
+    read.map_err(|e| failed(path, e))?;
+    text::pem(&bytes).map_err(|e| failed(path, e))
 }
 
 pub fn certificates(path: &Path, pem: &str) -> Result<Vec<CertificateDer<'static>>, TlsError> {
