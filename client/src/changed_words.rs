@@ -9,6 +9,8 @@ use similar::{capture_diff_slices_deadline, Algorithm, DiffTag};
 
 /// If more words lie between the first and the last difference, they count as one change.
 const WORDS_MAX: usize = 50_000;
+/// Up to this much of a word is marked together with a change in it.
+const WORD_REST_BYTES_MAX: usize = 24;
 /// A longer line is cut.
 const WHOLE_LINE_BYTES_MAX: usize = 160;
 /// What stays at each end of a part that is cut.
@@ -40,12 +42,25 @@ pub(crate) fn changed_ranges(old: &str, new: &str, deadline: Instant) -> [Vec<Ra
     ranges
 }
 
-/// Leaves out what both ranges begin and end with.
+/// Leaves out what both ranges begin and end with, but keeps short words whole.
 fn narrow([old, new]: [&str; 2], [old_range, new_range]: [Range<usize>; 2]) -> [Range<usize>; 2] {
     let (old, new) = (&old[old_range.clone()], &new[new_range.clone()]);
     let head = common_bytes(old.chars(), new.chars());
     let tail = common_bytes(old[head..].chars().rev(), new[head..].chars().rev());
+    let changed = [old, new].map(|text| &text[head..text.len() - tail]);
+    let head = head - word_rest(old[..head].chars().rev(), changed.map(|text| text.chars().next()));
+    let tail =
+        tail - word_rest(old[old.len() - tail..].chars(), changed.map(|text| text.chars().next_back()));
     [old_range, new_range].map(|range| range.start + head..range.end - tail)
+}
+
+/// How many bytes of `equal` belong to a short word together with one of the changed characters beside it.
+fn word_rest(equal: impl Iterator<Item = char>, beside: [Option<char>; 2]) -> usize {
+    let bytes = equal.take_while(|c| c.is_alphanumeric()).map(char::len_utf8).sum();
+    match bytes <= WORD_REST_BYTES_MAX && beside.into_iter().flatten().any(char::is_alphanumeric) {
+        true => bytes,
+        false => 0,
+    }
 }
 
 fn common_bytes(old: impl Iterator<Item = char>, new: impl Iterator<Item = char>) -> usize {

@@ -18,7 +18,7 @@ const CONTEXT_LINES: usize = 3;
 const BLOCK_LINES_MAX: usize = 45;
 /// No further change is begun after this many lines, so there are about twice as many at most.
 const LINES_ENOUGH: usize = 100;
-/// Of each value, from the first difference on.
+/// If more lie between the first and the last difference, only the first is shown.
 const COMPARED_LINES_MAX: usize = 200_000;
 
 /// For people to read: its wording and its limits may change.
@@ -96,26 +96,22 @@ impl ValueDiff {
     fn compare(&mut self, old: &str, new: &str, deadline: Instant) {
         let is_same = |(old, new): &(&str, &str)| old == new;
         let counts = [old, new].map(|text| text.split('\n').count());
-        let head = old.split('\n').zip(new.split('\n')).take_while(is_same).count();
-        let tail = old.rsplit('\n').zip(new.rsplit('\n')).take(counts[0].min(counts[1]) - head);
+        let first_change = old.split('\n').zip(new.split('\n')).take_while(is_same).count();
+        let tail = old.rsplit('\n').zip(new.rsplit('\n')).take(counts[0].min(counts[1]) - first_change);
         let [head, tail] =
-            [head, tail.take_while(is_same).count()].map(|equal| equal.saturating_sub(CONTEXT_LINES));
-        let [old, new] = [(old, counts[0]), (new, counts[1])].map(|(text, count)| {
-            text.split('\n').take(count - tail).skip(head).take(COMPARED_LINES_MAX).collect::<Vec<_>>()
-        });
+            [first_change, tail.take_while(is_same).count()].map(|equal| equal.saturating_sub(CONTEXT_LINES));
         let is_complete = counts[0].max(counts[1]) - head - tail <= COMPARED_LINES_MAX;
-        let mut ops = capture_diff_slices_deadline(Algorithm::Myers, &old, &new, Some(deadline));
-        // Lines that have moved beyond the compared ones would look removed or added.
-        if !is_complete && ops.iter().rev().skip(1).any(|op| op.tag() != DiffTag::Equal) {
-            ops.pop_if(|last| last.tag() != DiffTag::Equal);
-        }
+        let [old, new] = [(old, counts[0]), (new, counts[1])].map(|(text, count)| {
+            let end = if is_complete { count - tail } else { first_change + 1 };
+            text.split('\n').take(end).skip(head).collect::<Vec<_>>()
+        });
+        let ops = capture_diff_slices_deadline(Algorithm::Myers, &old, &new, Some(deadline));
         let (mut old, mut new) = (&old[..], &new[..]);
         for (index, op) in ops.iter().enumerate() {
             let (removed, added);
             (removed, old) = old.split_at(op.old_range().len());
             (added, new) = new.split_at(op.new_range().len());
             if op.tag() == DiffTag::Equal {
-                let tail = if is_complete { tail } else { 0 };
                 self.push_equal(
                     removed,
                     (index == 0).then_some(head),
@@ -245,7 +241,7 @@ mod tests {
     #[test]
     fn json_is_formatted_first() {
         let lines = shown(diff(r#"{"a":1,"b":1.0}"#, r#"{"a":1,"b":1.00}"#));
-        assert_eq!(lines.join("|"), r#"#formatted as JSON| {|   "a": 1,|-  "b": 1.0|+  "b": 1.0<0>| }"#);
+        assert_eq!(lines.join("|"), r#"#formatted as JSON| {|   "a": 1,|-  "b": 1.<0>|+  "b": 1.<00>| }"#);
         assert_eq!(shown(diff("[1]", "[ 2]"))[0], "#formatted as JSON; its white space differs, too");
     }
 
@@ -254,8 +250,9 @@ mod tests {
         for (old, new, expected) in [
             (&b"[1,2]"[..], &b"[1, 2]"[..], "#the same JSON with other white space|-[1,2]|+[1,< >2]"),
             (b"a", b"a\n", "#1 equal line|#a line break was added at the end"),
+            (b"on: true", b"on: false", "-on: <true>|+on: <false>"),
             (b"a\n", b"a\r\n", "-a|+a<\r>"),
-            (b"\xfe", b"\xff", r"#not UTF-8: bytes are shown as escapes|-\xf<e>|+\xf<f>"),
+            (b"\xfe", b"\xff", r"#not UTF-8: bytes are shown as escapes|-\<xfe>|+\<xff>"),
             (b"\\xff", b"\xff", r"#not UTF-8: bytes are shown as escapes|-\<\>xff|+\xff"),
         ] {
             assert_eq!(shown(diff(old, new)).join("|"), expected);
@@ -286,7 +283,9 @@ mod tests {
 
     #[test]
     fn the_largest_values_give_a_small_diff_even_without_time() {
-        for (old, new) in [("a\n", "b\n"), ("a\nx\n", "b\nx\n"), ("a ", "b "), ("\n", "b\n")] {
+        for (old, new) in
+            [("a line of text\n", "b line of text\n"), ("a\nx\n", "b\nx\n"), ("a ", "b "), ("\n", "b\n")]
+        {
             let [old, new] = [old, new].map(|unit| unit.repeat(VALUE_BYTES_MAX_DEFAULT / unit.len()));
             let lines = shown(ValueDiff::new(Some(old.as_bytes()), Some(new.as_bytes()), Instant::now()));
             assert!(lines.len() <= 200 && lines.concat().len() < 2_000, "{lines:?}");
@@ -305,7 +304,6 @@ mod tests {
         }
         let filler = "x\n".repeat(COMPARED_LINES_MAX);
         let lines = shown(diff(format!("a\n{filler}a"), format!("b\nb\n{filler}b")));
-        assert_eq!(lines[..3], ["-<a>", "+<b>", "+<b>"]);
-        assert_eq!(lines[7..], ["#the rest is too long to compare"]);
+        assert_eq!(lines, ["-<a>", "+<b>", "#the rest is too long to compare"]);
     }
 }
