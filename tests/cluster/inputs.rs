@@ -64,8 +64,10 @@ fn a_backup_and_a_secret_come_from_standard_input() {
     assert!(succeeds(&mut restore(&backup)).starts_with(b"data is restored from standard input"));
 
     run_node(work.path(), |node| {
-        node.args(["--cluster-secret-file", "-", "data"]).stdin(input(utf16(CLUSTER_SECRET)))
+        node.args(["--cluster-secret-file", "-", "--audit-log", "-", "data"])
+            .stdin(input(utf16(CLUSTER_SECRET)))
     });
+    assert!(!work.path().join("-").exists());
     let stored = fs::read_to_string(work.path().join("data/cluster-secret")).unwrap();
     assert_eq!(stored.trim(), CLUSTER_SECRET.trim());
 }

@@ -19,6 +19,7 @@ fn from_windows(json: &str) -> [Vec<u8>; 3] {
 fn json_bodies_may_have_a_byte_order_mark_or_be_utf16() {
     let server = TestServer::start();
     server.fake.commit(Command::RaiseVersion { to: version::CLOCK_JUMPS });
+    server.fake.set(|behavior| behavior.peer_takes_over = true);
     for (target, json) in [
         ("/key", r#"{"a":"Zoë"}"#),
         ("/v1/txn", r#"{"then":[{"set":{"key":"b","value":"Zoë"}}]}"#),
