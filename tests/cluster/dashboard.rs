@@ -276,23 +276,26 @@ fn screenshots() {
     browser.eval("document.querySelector('#range').value = '1m'");
     show_a_key(&mut browser);
     save("dashboard-keys.png", browser.screenshot(1280, 800));
-    browser.activate("#key-history");
-    browser.wait_text("#history-rows ins", "1500");
-    browser.activate("#history-rows li:nth-child(2) summary");
-    browser.wait_text("#history-rows li:nth-child(2) ins", "invoice");
-    browser.eval("document.activeElement.blur()");
+    show_its_history(&mut browser);
     save("dashboard-history.png", browser.screenshot(1280, 800));
     wait_figures(&cluster, (leader + 1) % NODES, 70);
     browser.eval("location.hash = 'usage'");
     browser.wait_text("#usage-map", "users/");
     save("dashboard-usage.png", browser.screenshot(1280, 800));
     browser.eval("location.hash = 'cluster'");
-    browser.wait("the charts are drawn", "document.querySelectorAll('#rate .curve').length > 0", TEXT);
-    browser.size(1280, 870);
-    save("dashboard-healthy.png", browser.screenshot(1280, 870));
+    // Text makes an image large.
+    browser.eval(&format!("document.querySelector('#filter-node').value = 'node{leader}'"));
+    browser.wait(
+        "only its events are shown",
+        "document.querySelectorAll('#events [data-what=started]').length === 1",
+        TEXT,
+    );
+    browser.size(1280, 856);
+    save("dashboard-healthy.png", browser.screenshot(1280, 856));
     browser.scheme("dark");
-    save("dashboard-dark.png", browser.screenshot(1280, 870));
+    save("dashboard-dark.png", browser.screenshot(1280, 856));
     browser.scheme("light");
+    browser.eval("document.querySelector('#filter-node').value = ''");
     cluster.kill9(leader);
     cluster.pause((leader + 2) % NODES);
     wait_health(&mut browser, leader, "down");
@@ -300,7 +303,7 @@ fn screenshots() {
     let leads = "document.querySelectorAll('#picture .node[data-role=leader]').length === 1";
     browser.wait("the others elect", leads, TEXT);
     wait_figures(&cluster, (leader + 1) % NODES, 95);
-    save("dashboard-degraded.png", browser.screenshot(1280, 870));
+    save("dashboard-degraded.png", browser.screenshot(1280, 480));
     browser.size(390, 844);
     browser.wait("the charts fit", "document.querySelector('#rate').viewBox.baseVal.width < 390", TEXT);
     save("dashboard-phone.png", browser.screenshot(390, 844));
@@ -317,8 +320,10 @@ fn store_examples(cluster: &Cluster) {
     }
     let folders = [("orders", 900, 400), ("sessions", 700, 120), ("images", 12, 18_000), ("jobs", 60, 500)];
     for (folder, keys, bytes) in folders {
-        for i in 0..keys {
-            cluster.must_put(0, &format!("{folder}/{i}"), &"x".repeat(bytes));
+        let pairs: Vec<_> = (0..keys).map(|i| (format!("{folder}/{i}"), json!("x".repeat(bytes)))).collect();
+        for batch in pairs.chunks(100) {
+            let body = Value::Object(batch.iter().cloned().collect()).to_string();
+            assert_eq!(cluster.ask(0, &Request::post("/key", body)).status, 200);
         }
     }
     let others = [
@@ -341,6 +346,14 @@ fn show_a_key(browser: &mut Browser) {
         browser.activate(&format!("#tree [title='{path}']"));
     }
     browser.wait_text("#key-value", "currency");
+}
+
+fn show_its_history(browser: &mut Browser) {
+    browser.activate("#key-history");
+    browser.wait_text("#history-rows ins", "1500");
+    browser.activate("#history-rows li:nth-child(2) summary");
+    browser.wait_text("#history-rows li:nth-child(2) .diff", "invoice");
+    browser.eval("document.activeElement.blur()");
 }
 
 /// Waits until the node has metrics for this many seconds.

@@ -26,7 +26,7 @@ const keyHistory = (() => {
 
   function createRow({ key, restored }, version, isCurrent) {
     const [content, actions] = [make('div'), make('div', { class: 'actions' })];
-    const row = make('details', { 'data-revision': version.revision }, summaryOf(version), make('div', { class: 'stack' }, content, actions));
+    const row = make('details', { 'data-revision': version.revision }, summaryOf(version), make('div', { class: 'stack' }, actions, content));
     let wantsValue = false;
     async function showContent() {
       const wanted = wantsValue;
