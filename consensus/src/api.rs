@@ -70,6 +70,8 @@ pub struct ClusterStatus {
     /// This node leads, but no quorum has answered it for longer than an election takes: another node may lead by now.
     /// Until a quorum answers, nothing is committed here and no linearizable read is answered.
     pub leads_alone: bool,
+    /// This node has looked for a leader with a quorum for longer than an election takes. It still knows the name of its last one.
+    pub is_cut_off: bool,
     pub members: Vec<MemberStatus>,
     pub last_log: u64,
     pub committed: u64,
@@ -85,9 +87,9 @@ pub struct ClusterStatus {
 }
 
 impl ClusterStatus {
-    /// A leader without a quorum does not count.
+    /// A leader without a quorum does not count, nor one that this node has lost.
     pub fn has_leader(&self) -> bool {
-        self.leadership.leader.is_some() && !self.leads_alone
+        self.leadership.leader.is_some() && !self.leads_alone && !self.is_cut_off
     }
 }
 

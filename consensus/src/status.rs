@@ -43,6 +43,7 @@ pub fn cluster_status(context: &Context, transfers: &Transfers, agreement: &Agre
         state: raft_state(metrics.state, role(me.id)),
         leadership,
         leads_alone,
+        is_cut_off: *context.leaderless.borrow() > context.timing.election_timeout_max(),
         members,
         last_log,
         committed,

@@ -154,14 +154,16 @@ fn each_alert_of_etcd_holds_for_its_own_trouble() {
     let changes = |cluster: &Cluster, node| {
         Window::of_writes(cluster, node).value("etcd_server_leader_changes_seen_total")
     };
-    let (left, other) = ((old + 1) % 3, (old + 2) % 3);
-    let changes_before = changes(&cluster, left);
+    let changes_before = changes(&cluster, (old + 1) % 3);
     cluster.kill9(old);
     let leader = cluster.wait_for_leader_other_than(old);
     expect(&cluster, || leader, &["MembersDown"]);
-    assert!(changes(&cluster, left) > changes_before);
-    cluster.kill9(other);
+    assert!(changes(&cluster, (old + 1) % 3) > changes_before);
+    // A follower keeps the name of its last leader.
+    let left = 3 - old - leader;
+    cluster.kill9(leader);
     expect(&cluster, || left, &["NoLeader", "MembersDown", "FailedRequests", "RequestsSlow"]);
+    assert!(cluster.ask(left, &Request::get("/metrics")).text().contains("\nvaultdb_server_has_leader 0\n"));
     for (path, status) in [("/livez", 200), ("/readyz", 503), ("/readyz?exclude=linearizable_read", 200)] {
         let answer = http::send(cluster.etcd_port(left), &Request::get(path)).unwrap();
         assert_eq!(answer.status, status, "{path}: {}", answer.text());

@@ -27,7 +27,7 @@ const SNAPSHOT_MESSAGE_BYTES: usize = 64 * 1024;
 pub(crate) async fn status(_: StatusRequest, call: &Call) -> Result<AnswerBody, Error> {
     let status = call.worker.node.status().await;
     let cluster = status.cluster.as_ref().ok_or(Error::NO_LEADER)?;
-    let leader = cluster.leadership.leader.as_ref().filter(|_| !cluster.leads_alone);
+    let leader = cluster.leadership.leader.as_ref().filter(|_| cluster.has_leader());
     let no_leader = leader.is_none().then(|| Error::NO_LEADER.text.into_owned());
     let alarms =
         alarms(&status).map(|alarm| format!("memberID:{} alarm:{} ", cluster.node.id, alarm.as_str_name()));

@@ -164,6 +164,7 @@ impl Replica for FakeNode {
             state: RaftState::Leader,
             leadership: self.leadership.borrow().as_ref().clone(),
             leads_alone: behavior.leads_without_quorum,
+            is_cut_off: false,
             members: vec![status(0, true, 0, 0), peer],
             last_log: committed,
             committed,
