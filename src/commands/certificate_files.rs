@@ -24,7 +24,7 @@ pub fn write(dir: &Path, certificate: &ClientCertificate) -> Result<(), String> 
 /// Tries it with empty files and removes them again, so that a mistake costs no token.
 ///
 /// # Errors
-/// As [`write`].
+/// As [`write()`].
 pub fn check_writable(dir: &Path) -> Result<(), String> {
     Created::default().add_all(dir, [""; 3])
 }
