@@ -4,8 +4,8 @@ import pathlib
 import re
 
 ON_ETCD = pathlib.Path(__file__).with_name("etcd_errors.txt")
-# Up to the end of the line or of the quoted string.
-REST = r'[^"\\]*'
+# Up to the end of the line, of the quoted string, or of a field in a list such as "err: TEXT, panic-reason: <nil>".
+REST = r'(?:(?!, [\w-]+: )[^"\\])*'
 FROM_THE_STORE = re.compile(rf"(?:etcdserver|vaultdb): {REST}")
 # The words depend on the moment at which a node fails, or at which the API server gives up.
 INTERRUPTED = re.compile(
