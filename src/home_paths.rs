@@ -24,6 +24,7 @@ fn resolve_in(working_dir: &Path, config: &mut Config, home: Option<&OsStr>) -> 
     let paths = [
         ("data_dir", Some(&mut config.data_dir)),
         ("audit_log", config.audit_log.as_mut()),
+        ("backup_to", config.backup_to.as_mut()),
         ("cluster_secret_file", config.cluster_secret_file.as_mut()),
         ("tls_ca", config.tls_ca.as_mut()),
         ("tls_cert", config.tls_cert.as_mut()),
@@ -32,7 +33,7 @@ fn resolve_in(working_dir: &Path, config: &mut Config, home: Option<&OsStr>) -> 
     ];
     for (key, path) in paths.into_iter().filter_map(|(key, path)| Some((key, path?))) {
         let trimmed = path.to_str().map(trim).filter(|text| !text.is_empty()).map_or(&**path, Path::new);
-        let is_stream = key != "data_dir" && is_standard_stream(trimmed);
+        let is_stream = !["data_dir", "backup_to"].contains(&key) && is_standard_stream(trimmed);
         if !is_stream && !trimmed.starts_with("~") && trimmed == *path {
             continue;
         }
@@ -86,6 +87,7 @@ mod tests {
         let with_paths = |path: &str| Config {
             data_dir: path.into(),
             audit_log: Some(path.into()),
+            backup_to: Some(path.into()),
             cluster_secret_file: Some(path.into()),
             tls_ca: Some(path.into()),
             tls_cert: Some(path.into()),

@@ -11,6 +11,8 @@ mod raw;
 #[cfg(test)]
 mod reference_tests;
 mod schema;
+#[cfg(test)]
+mod site_tests;
 mod validate;
 
 pub use error::{ConfigError, Place};

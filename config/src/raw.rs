@@ -178,6 +178,13 @@ impl Raw {
         Ok(name.to_owned())
     }
 
+    pub(crate) fn zone(&self) -> Result<Option<String>, String> {
+        let name = self.text()?;
+        check_node_name(name)
+            .map_err(|_| self.wrong("a zone: use 1 to 64 letters, digits, '-', '_' or '.'"))?;
+        Ok(Some(name.to_owned()))
+    }
+
     pub(crate) fn address(&self) -> Result<String, String> {
         parse_address(self.text()?)
     }
@@ -207,6 +214,16 @@ impl Raw {
 
     pub(crate) fn addresses(&self) -> Result<Vec<String>, String> {
         self.list()?.into_iter().map(parse_address).collect()
+    }
+
+    /// Only their form: the archive decodes them. The error quotes no value, which may be a private key.
+    pub(crate) fn recipients(&self) -> Result<Vec<String>, String> {
+        let is_public =
+            |key: &&str| key.starts_with("age1") && key.bytes().all(|b| b.is_ascii_alphanumeric());
+        let keys = self.list().ok().filter(|keys| keys.iter().all(is_public));
+        let keys =
+            keys.ok_or("not a public key of age, which begins with age1: `age-keygen -y FILE` prints it")?;
+        Ok(keys.into_iter().map(str::to_owned).collect())
     }
 
     pub(crate) fn consistency(&self) -> Result<Consistency, String> {

@@ -20,6 +20,7 @@ const DAY_MS: u64 = 24 * HOUR_MS;
 
 /// More voters make writes slower and hardly safer.
 const BOOTSTRAP_EXPECT_MAX: u64 = 15;
+const LEADER_PRIORITY_MAX: u64 = 100;
 /// A node must stop within 10 s, which includes handing over leadership and flushing.
 const SHUTDOWN_DRAIN_MS_MAX_MAX: u64 = 6_000;
 
@@ -76,6 +77,14 @@ settings! {
     join: Vec<String> = Vec::new(), addresses();
     /// Join without becoming a voter.
     learner: bool = false, boolean();
+    /// The place whose nodes may fail together.
+    zone: Option<String> = None, zone();
+    /// Leadership moves to the healthy voter with the highest priority.
+    leader_priority: u64 = 0, number(0..=LEADER_PRIORITY_MAX);
+    /// How long that voter must have been healthy.
+    leader_priority_delay_ms: u64 = 10_000, millis(1_000..=HOUR_MS);
+    /// A voter that leads only while no other can.
+    tiebreaker: bool = false, boolean();
     /// Number of new nodes that form a cluster together, this one included; 0: none.
     bootstrap_expect: u64 = 0, number(0..=BOOTSTRAP_EXPECT_MAX);
     /// HTTP addresses of these nodes, with or without this one.
@@ -157,6 +166,19 @@ settings! {
     history_revisions_min: u64 = 10_000, number(0..=1_000_000_000);
     /// Wins over both. Half of it is readable.
     history_bytes_max: u64 = 2048 * MIB, bytes(64 * KIB..=TIB);
+
+    /// The archive of the continuous backup: `s3://bucket/prefix`, or a directory. Default: off.
+    backup_to: Option<PathBuf> = None, file();
+    /// Public keys of age, for which the archive is encrypted.
+    backup_recipient: Vec<String> = Vec::new(), recipients();
+    /// Longest time between two full backups, in milliseconds.
+    backup_interval: u64 = DAY_MS, millis(1_000..=366 * DAY_MS);
+    /// Longest time between two uploads of changes, in milliseconds.
+    backup_changes_interval: u64 = 10_000, millis(10..=HOUR_MS);
+    /// How far back the archive can be restored, in milliseconds.
+    backup_retention: u64 = 7 * DAY_MS, millis(1_000..=3_660 * DAY_MS);
+    /// Whether a node without keys for S3 asks the cloud's metadata address for them.
+    backup_machine_credentials: bool = false, boolean();
 
     /// Size of a file of the Raft log.
     wal_segment_bytes: u64 = 16 * MIB, bytes(64 * KIB..=GIB);

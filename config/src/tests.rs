@@ -100,13 +100,14 @@ fn every_setting_by_variable() {
             "tls_cert",
             "tls_key",
             "tls_client_ca",
+            "backup_to",
         ];
         if paths.contains(&key) {
             continue;
         }
         let line = result.unwrap_err().to_string();
         assert!(line.starts_with(&format!("variable {name}: ")), "{line}");
-        assert_eq!(line.contains(r"b a\nd"), key != "join_token", "{line}");
+        assert_eq!(line.contains(r"b a\nd"), !["join_token", "backup_recipient"].contains(&key), "{line}");
         assert!(!line.contains('\n'), "{line}");
     }
 }

@@ -14,6 +14,8 @@ const ELECTIONS_PER_REMOVAL_MIN: u64 = 5;
 pub(crate) fn validate(config: &Config, places: &Places) -> Result<(), ConfigError> {
     check_required(config)?;
     check_cluster(config, places)?;
+    check_site(config, places)?;
+    check_backup(config, places)?;
     check_etcd(config, places)?;
     check_security(config, places)?;
     check_health(config, places)?;
@@ -62,6 +64,25 @@ fn check_cluster(config: &Config, places: &Places) -> Result<(), ConfigError> {
         "bootstrap_expect is {expect}, but peers has {peers} addresses: list all {expect} nodes or the other {others}"
     );
     check(places, peers == expect || peers == others, &["peers", "bootstrap_expect"], reason)
+}
+
+fn check_site(config: &Config, places: &Places) -> Result<(), ConfigError> {
+    let reason = "a tiebreaker votes, and a learner does not: remove tiebreaker or learner".into();
+    check(places, !(config.tiebreaker && config.learner), &["tiebreaker"], reason)?;
+
+    let reason =
+        "a tiebreaker leads only while no other voter can: remove tiebreaker or leader_priority".into();
+    check(places, !config.tiebreaker || config.leader_priority == 0, &["leader_priority"], reason)
+}
+
+fn check_backup(config: &Config, places: &Places) -> Result<(), ConfigError> {
+    let reason = "the continuous backup is off: also set backup_to".into();
+    check(
+        places,
+        config.backup_to.is_some() || config.backup_recipient.is_empty(),
+        &["backup_recipient"],
+        reason,
+    )
 }
 
 fn check_etcd(config: &Config, places: &Places) -> Result<(), ConfigError> {

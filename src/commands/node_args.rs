@@ -46,6 +46,15 @@ pub struct NodeArgs {
     /// Join as a learner that is not promoted automatically
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     learner: Option<OsString>,
+    /// The place whose nodes may fail together, such as a data center
+    #[arg(long, value_name = "NAME")]
+    zone: Option<OsString>,
+    /// Leadership moves to the healthy voter with the highest priority, 0 to 100 [default: 0]
+    #[arg(long, value_name = "N")]
+    leader_priority: Option<OsString>,
+    /// Vote, but lead only while no other voter can
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
+    tiebreaker: Option<OsString>,
     /// Remove members that are unreachable for this long, such as 10m; 0 disables this [default: 0]
     #[arg(long, value_name = "DURATION")]
     dead_member_timeout: Option<OsString>,
@@ -103,6 +112,15 @@ pub struct NodeArgs {
     /// File for refused and administrative requests, as JSON lines [default: the normal log]
     #[arg(long, value_name = "FILE")]
     audit_log: Option<OsString>,
+    /// Back up continuously to s3://bucket/prefix, or to a directory that all nodes share [default: off]
+    #[arg(long, value_name = "URL")]
+    backup_to: Option<OsString>,
+    /// Encrypt the backups for this public key of age
+    #[arg(long, value_name = "KEY[,KEY...]")]
+    backup_recipient: Vec<OsString>,
+    /// Without keys in the AWS_* variables, ask the cloud's metadata address for them
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
+    backup_machine_credentials: Option<OsString>,
     /// TOML file with settings
     #[arg(long, value_name = "FILE")]
     config: Option<OsString>,
@@ -145,6 +163,9 @@ impl NodeArgs {
             ("raddr", "flag --raddr", self.raddr),
             ("join", "flag --join", list(&self.join)),
             ("learner", "flag --learner", self.learner),
+            ("zone", "flag --zone", self.zone),
+            ("leader_priority", "flag --leader-priority", self.leader_priority),
+            ("tiebreaker", "flag --tiebreaker", self.tiebreaker),
             ("dead_member_timeout_ms", "flag --dead-member-timeout", self.dead_member_timeout),
             ("bootstrap_expect", "flag --bootstrap-expect", self.bootstrap_expect),
             ("peers", "flag --peers", list(&self.peers)),
@@ -163,6 +184,13 @@ impl NodeArgs {
             ("client_cert_grants", "flag --client-cert-grants", self.client_cert_grants),
             ("allowed_hosts", "flag --allowed-host", list(&self.allowed_host)),
             ("audit_log", "flag --audit-log", self.audit_log),
+            ("backup_to", "flag --backup-to", self.backup_to),
+            ("backup_recipient", "flag --backup-recipient", list(&self.backup_recipient)),
+            (
+                "backup_machine_credentials",
+                "flag --backup-machine-credentials",
+                self.backup_machine_credentials,
+            ),
             ("read_consistency", "flag --read-consistency", self.read_consistency),
             ("enable_fault_injection", "flag --enable-fault-injection", self.enable_fault_injection),
         ];
