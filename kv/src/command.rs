@@ -12,6 +12,7 @@ use crate::bad_input::BadInput;
 use crate::conditional_write::{check_pairs, decode_pairs, pairs_bytes, ConditionalWrite, Write};
 use crate::decode;
 use crate::error::Refusal;
+use crate::follow::{FollowCommand, FollowOutcome, FollowStep};
 use crate::key::{Key, Revision, Value};
 use crate::lease::{LeaseId, LeaseStamp, LeaseUpdate};
 use crate::limits::{BUMP_REVISION_MAX, LEASE_UPDATES_MAX, VALUE_BYTES_MAX_DEFAULT};
@@ -89,9 +90,38 @@ pub enum Command {
     ChangeUsers(Box<UserChange>),
     /// Like `Compact`, but decided by the leader. From the cluster version [`HISTORY_EXPIRY`](crate::version::HISTORY_EXPIRY) on.
     ExpireHistory { revision: Revision },
+    /// From the cluster version [`FOLLOWING`](crate::version::FOLLOWING) on.
+    Follow(Box<FollowCommand>),
 }
 
 impl Command {
+    pub fn follow(epoch: u64, step: FollowStep) -> Self {
+        Command::Follow(Box::new(FollowCommand { epoch, step }))
+    }
+
+    /// Whether a following cluster answers it with [`Refusal::Following`].
+    pub fn is_refused_while_following(&self) -> bool {
+        match self {
+            Command::Set { .. }
+            | Command::Delete { .. }
+            | Command::ConditionalWrite(_)
+            | Command::Compact { .. }
+            | Command::RevokeLease { .. }
+            | Command::UpdateLeases { .. } => true,
+            Command::Timed { command, .. } => command.is_refused_while_following(),
+            Command::RegisterNode { .. }
+            | Command::AdvanceRevision { .. }
+            | Command::RaiseVersion { .. }
+            | Command::CreateToken { .. }
+            | Command::RevokeToken { .. }
+            | Command::SetEtcdAddress { .. }
+            | Command::NoteTime { .. }
+            | Command::ChangeUsers(_)
+            | Command::ExpireHistory { .. }
+            | Command::Follow(_) => false,
+        }
+    }
+
     /// Whether it may set a value. A node refuses such commands while its disk is nearly full.
     pub fn grows(&self) -> bool {
         match self {
@@ -104,6 +134,7 @@ impl Command {
                 }
             },
             Command::Timed { command, .. } => command.grows(),
+            Command::Follow(command) => command.step.grows(),
             Command::Delete { .. }
             | Command::RegisterNode { .. }
             | Command::AdvanceRevision { .. }
@@ -131,6 +162,7 @@ impl Command {
             | Command::Compact { .. }
             | Command::SetEtcdAddress { .. }
             | Command::ChangeUsers(_)
+            | Command::Follow(_)
             | Command::RevokeLease { .. } => true,
             Command::RegisterNode { .. }
             | Command::AdvanceRevision { .. }
@@ -161,6 +193,7 @@ impl Command {
             Command::CreateToken { token, .. } => token.payload_bytes(),
             Command::RevokeToken { name } => name.len(),
             Command::ChangeUsers(change) => change.payload_bytes(),
+            Command::Follow(command) => command.step.payload_bytes(),
             Command::Timed { command, .. } => command.payload_bytes(),
             Command::SetEtcdAddress { name, address } => name.len() + address.len(),
         }
@@ -254,6 +287,7 @@ pub enum ApplyResult {
         is_complete: bool,
     },
     Users(UserOutcome),
+    Follow(FollowOutcome),
 }
 
 #[cfg(test)]

@@ -40,6 +40,9 @@ pub enum WriteError {
     /// The write may take effect at any time, or never.
     #[error("the outcome of the write is unknown: {reason}")]
     Unknown { reason: String },
+    /// Not applied. The reason names the source.
+    #[error("{reason}")]
+    Following { reason: String },
 }
 
 impl WriteError {
@@ -55,6 +58,7 @@ impl WriteError {
             | WriteError::Overloaded
             | WriteError::Unavailable
             | WriteError::OutOfSpace(_)
+            | WriteError::Following { .. }
             | WriteError::Refused { .. } => true,
         }
     }
@@ -85,6 +89,12 @@ pub enum ReadError {
     TimedOut,
     #[error("the results have more than {bytes_max} bytes: read them in pages, in the order of the keys")]
     TooLarge { bytes_max: usize },
+    /// A following cluster cannot confirm now that it has caught up.
+    #[error("{reason}")]
+    SourceUnavailable { reason: String },
+    /// Following is halted or stopped, so only weaker reads succeed until an operator acts.
+    #[error("{reason}")]
+    FollowingPaused { reason: String },
 }
 
 /// The state does not allow a request. Nothing was changed. Part of the replicated state: add new variants at the end.
@@ -108,6 +118,11 @@ pub enum Refusal {
     LeaseExists,
     #[error("the cluster is at its limit of {LEASES_MAX} leases or {LEASED_KEY_BYTES_MAX} bytes of leased keys: revoke some")]
     TooManyLeases,
+    /// See [`FollowState::write_refusal`](crate::follow::FollowState::write_refusal).
+    #[error("this cluster follows another one and takes no writes: write to its source, or promote it")]
+    Following,
+    #[error("this cluster has not finished the first copy of its source: see `vaultdb follow status`")]
+    NotCopied,
 }
 
 /// Of a transaction, a compaction or the change of a lease. Not applied, unless a variant says otherwise.

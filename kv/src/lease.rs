@@ -124,6 +124,15 @@ pub struct LeaseTerms {
     pub owner: Option<String>,
 }
 
+impl LeaseTerms {
+    /// The owner of the leases that came from a followed cluster. Any client that may write all their keys may use them.
+    pub const SOURCE_OWNER: &str = "follow.source";
+
+    pub fn of_source(id: LeaseId, ttl: Ttl) -> Self {
+        Self { id, ttl, owner: Some(Self::SOURCE_OWNER.into()) }
+    }
+}
+
 fn decode_owner<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
     let owner = Option::<String>::deserialize(deserializer)?;
     owner.as_deref().map(check_node_name).transpose().map_err(D::Error::custom)?;

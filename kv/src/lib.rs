@@ -13,6 +13,7 @@ pub mod disk_budget;
 pub mod error;
 pub mod failpoint;
 pub mod faults;
+pub mod follow;
 pub mod histogram;
 pub mod history;
 mod join_token;

@@ -33,6 +33,17 @@ pub const LEASED_KEY_BYTES_MAX: usize = 256 * 1024 * 1024;
 pub const LEASE_PART_KEYS_MAX: usize = 1_000;
 /// In one log entry.
 pub const LEASE_UPDATES_MAX: usize = 1_000;
+/// Changes of the source's keys in one log entry.
+pub const FOLLOW_CHANGES_MAX: usize = 10_000;
+/// Keys that one copy of the source changes. They take the numbers above [`DELETE_KEYS_MAX`].
+pub const COPY_KEYS_MAX: u32 = 250_000_000;
+pub const SOURCE_URLS_MAX: usize = 16;
+pub const SOURCE_URL_BYTES_MAX: usize = 512;
+/// Certificates, key, user and password together. A system's bundle of authorities fits.
+pub const SOURCE_CREDENTIAL_BYTES_MAX: usize = 512 * 1024;
+/// Clusters that a source follows, directly or not.
+pub const UPSTREAM_CLUSTERS_MAX: usize = 16;
+pub const HALT_REASON_BYTES_MAX: usize = 2 * 1024;
 pub const IDEMPOTENCY_KEY_BYTES_MAX: usize = 128;
 /// Revisions in one `If-Match` or `If-None-Match`.
 pub const CONDITION_TAGS_MAX: usize = 16;

@@ -36,6 +36,10 @@ pub const LARGE_DELETES: u32 = 3;
 pub const USERS: u32 = 3;
 /// The first version in which the leader's own compactions differ from those of clients.
 pub const HISTORY_EXPIRY: u32 = 3;
+/// The first version in which a cluster can follow another one.
+pub const FOLLOWING: u32 = 3;
+/// The first version with zones, leader priorities and tiebreakers.
+pub const SITES: u32 = 3;
 
 /// The cluster version of a new cluster, or one of release 0.1.0, until a leader sets it. Every release supports it.
 pub const UNSET: u32 = 0;

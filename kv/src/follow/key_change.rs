@@ -1,0 +1,88 @@
+//! A key's new record or its delete, with the revisions that it has in another cluster.
+
+use serde::de::Error;
+use serde::{Deserialize, Deserializer, Serialize};
+
+use crate::decode;
+use crate::history::KeyEvent;
+use crate::key::{Key, Revision, Value, Versioned};
+use crate::lease::LeaseId;
+use crate::limits::{BATCH_BYTES_MAX, FOLLOW_CHANGES_MAX, VALUE_BYTES_MAX_MAX};
+
+/// The most that the numbers and lengths of one change take when it is encoded.
+const OVERHEAD_BYTES: usize = 48;
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyChange {
+    pub key: Key,
+    /// Of the put or the delete. A delete in a copy has the revision of the copy.
+    pub revision: Revision,
+    /// `None` deletes the key.
+    pub put: Option<Put>,
+}
+
+/// See [`Versioned`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Put {
+    pub value: Value,
+    pub created: Revision,
+    pub version: u64,
+    pub lease: Option<LeaseId>,
+}
+
+impl KeyChange {
+    pub fn put(key: Key, Versioned { value, revision, created, version, lease }: Versioned) -> Self {
+        Self { key, revision, put: Some(Put { value, created, version, lease }) }
+    }
+
+    pub fn delete(key: Key, revision: Revision) -> Self {
+        Self { key, revision, put: None }
+    }
+
+    /// The key's record after the change.
+    pub fn after(&self) -> Option<Versioned> {
+        let Put { value, created, version, lease } = self.put.clone()?;
+        Some(Versioned { value, revision: self.revision, created, version, lease })
+    }
+
+    pub fn lease(&self) -> Option<LeaseId> {
+        self.put.as_ref()?.lease
+    }
+
+    /// At least its encoded size.
+    pub fn bytes(&self) -> usize {
+        OVERHEAD_BYTES + self.key.as_bytes().len() + self.value_bytes()
+    }
+
+    fn value_bytes(&self) -> usize {
+        self.put.as_ref().map_or(0, |put| put.value.len())
+    }
+}
+
+impl From<KeyEvent> for KeyChange {
+    fn from(KeyEvent { key, revision, after, .. }: KeyEvent) -> Self {
+        match after {
+            Some(record) => Self::put(key, record),
+            None => Self::delete(key, revision),
+        }
+    }
+}
+
+/// How many of the first changes fit into one command: up to [`FOLLOW_CHANGES_MAX`] with up to [`BATCH_BYTES_MAX`], or a single
+/// larger one. None fits whose value is larger than [`VALUE_BYTES_MAX_MAX`].
+pub fn fitting_changes(changes: &[KeyChange]) -> usize {
+    let mut bytes = 0;
+    let fits = |(index, change): &(usize, &KeyChange)| {
+        bytes += change.bytes();
+        bytes <= BATCH_BYTES_MAX || (*index == 0 && change.value_bytes() <= VALUE_BYTES_MAX_MAX)
+    };
+    changes.iter().take(FOLLOW_CHANGES_MAX).enumerate().take_while(fits).count()
+}
+
+pub(super) fn decode_changes<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<KeyChange>, D::Error> {
+    let changes: Vec<KeyChange> = decode::list::<FOLLOW_CHANGES_MAX, _, _>(deserializer)?;
+    match fitting_changes(&changes) == changes.len() {
+        true => Ok(changes),
+        false => Err(D::Error::custom("the changes are too large for one command")),
+    }
+}

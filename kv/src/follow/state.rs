@@ -1,0 +1,147 @@
+//! Whether a cluster follows another one, and how far it has come. Its position is the revision of its store.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use super::source::Source;
+use crate::error::Refusal;
+use crate::key::{Key, Revision};
+
+/// Does not change while small revisions are applied. The numbers outlive a promotion.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct FollowState {
+    /// Rises with each start, halt, stop and promotion.
+    pub epoch: u64,
+    /// Rises with each change of the staging area.
+    pub sequence: u64,
+    /// The revision of the last copy, or 0. The state at it is known, but not its events.
+    pub copied_at: Revision,
+    /// The records of all copies so far. It numbers them in the store.
+    pub copied_records: u64,
+    /// `None` in a cluster that takes writes.
+    pub following: Option<Following>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Following {
+    pub source: Source,
+    /// Whether the first copy is complete.
+    pub has_copy: bool,
+    /// Only a start ends it.
+    pub pause: Option<Pause>,
+    pub staging: Option<Staging>,
+    /// What keeps the leader from going on, although it still tries. A start, a halt and a stop clear it.
+    pub problem: Option<String>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Pause {
+    Halted {
+        reason: String,
+    },
+    /// By an operator. The source has no credentials any more.
+    Stopped,
+}
+
+/// What is in the staging area. No read sees it before the commit.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Staging {
+    pub kind: StagingKind,
+    /// That of the store after the commit.
+    pub revision: Revision,
+    pub parts: u64,
+    pub changes: u64,
+    /// Of the changes. The commit needs as much free disk space again.
+    pub bytes: u64,
+    /// The memory that the keys with a lease will take.
+    pub leased_bytes: u64,
+    /// Where a copy resumes.
+    pub progress: CopyProgress,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum StagingKind {
+    /// The differences between this store and the source, in ascending order of the keys.
+    Copy { source_keys: u64 },
+    /// The events of one revision, in the source's order.
+    Revision,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct CopyProgress {
+    /// All differences up to this key are staged.
+    pub last_key: Option<Key>,
+    /// The keys of the source up to there, staged or not.
+    pub keys: u64,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Phase {
+    #[default]
+    None,
+    /// The first copy, or a later one.
+    Copying,
+    Following,
+    Halted,
+    Stopped,
+}
+
+impl Phase {
+    pub fn name(self) -> &'static str {
+        match self {
+            Phase::None => "none",
+            Phase::Copying => "copying",
+            Phase::Following => "following",
+            Phase::Halted => "halted",
+            Phase::Stopped => "stopped",
+        }
+    }
+}
+
+impl fmt::Display for Phase {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())
+    }
+}
+
+impl FollowState {
+    pub fn phase(&self) -> Phase {
+        match &self.following {
+            None => Phase::None,
+            Some(Following { pause: Some(Pause::Halted { .. }), .. }) => Phase::Halted,
+            Some(Following { pause: Some(Pause::Stopped), .. }) => Phase::Stopped,
+            Some(
+                Following { has_copy: false, .. }
+                | Following { staging: Some(Staging { kind: StagingKind::Copy { .. }, .. }), .. },
+            ) => Phase::Copying,
+            Some(Following { .. }) => Phase::Following,
+        }
+    }
+
+    pub fn staging(&self) -> Option<&Staging> {
+        self.following.as_ref()?.staging.as_ref()
+    }
+
+    /// Whether the keys are those of the source, or the cluster's own.
+    ///
+    /// # Errors
+    /// [`Refusal::NotCopied`].
+    pub fn check_readable(&self) -> Result<(), Refusal> {
+        match self.following {
+            Some(Following { has_copy: false, .. }) => Err(Refusal::NotCopied),
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    /// [`Refusal::Following`] with the address of the source; `None` if the cluster takes writes.
+    pub fn write_refusal(&self) -> Option<String> {
+        self.following.as_ref().map(|Following { source, pause, .. }| match pause {
+            None => format!("this cluster follows {source} and takes no writes: write there, or promote it"),
+            Some(_) => format!(
+                "this cluster is a read-only copy of {source}: write there, or run `vaultdb follow promote --force`"
+            ),
+        })
+    }
+}
