@@ -2,6 +2,7 @@
 
 use std::ops::RangeInclusive;
 
+use bytes::Bytes;
 use vaultdb_kv::{Key, KeyBounds, Revision, Value};
 
 use crate::error::{ReadFailure, StorageError};
@@ -23,6 +24,8 @@ pub(crate) trait Engine: Send + Sync {
     fn event(&self, position: Position, may_wait: bool) -> Result<Option<Event>, ReadFailure>;
     /// One that is stored apart.
     fn value(&self, position: Position, may_wait: bool) -> Result<Option<Value>, ReadFailure>;
+    /// An entry of the staging area. May wait.
+    fn staged(&self, name: &[u8]) -> Result<Option<Bytes>, StorageError>;
     /// In the order of the keys, tombstones included. For a reader of these `revisions`: may leave out later changes, and keys that
     /// existed at none of them. May wait.
     fn scan_records(

@@ -4,6 +4,7 @@
 //! 0x00 'E' position block of events up to that revision (u64) and index (u32), both big endian
 //! 0x00 'a'          applied log id and revision, written with every batch
 //! 0x00 'c'          clock of the idempotency records
+//! 0x00 'd'          whether the cluster follows another one
 //! 0x00 'e'          etcd addresses of the nodes
 //! 0x00 'f'          bytes of the values that were removed since their space was last reclaimed
 //! 0x00 'g'          state of the history, written with every batch
@@ -23,10 +24,12 @@
 //! 0x00 'v'          cluster version (u32, big endian), without a version byte: every release can read it
 //! 0x00 'w'          log id up to which the summaries were kept, written with every batch
 //! 0x00 'x'          revision of the users and roles
+//! 0x00 'y' name     entry of the staging area, without a version byte if it is empty
 //! 0x01 key          1, revision (u64, big endian), value: a plain record, which the previous release can read
 //!                   2, header (postcard), value: any other record with its value
 //!                   3, header and length of the value (postcard): a record whose value is apart
 //! 0x02 position     a value that is apart. All bits of the position are inverted
+//! 0x03 position     the same for a copied record, with the index first and not inverted: in the order of its copy
 //! ```
 //! All other values under 0x00 are a version byte and a postcard encoding. A single key space means a single memtable, so a
 //! flush never persists data without its applied id, or the other way round.
@@ -46,6 +49,7 @@ const EVENT: [u8; 2] = [0x00, b'E'];
 const AFTER_EVENTS: [u8; 2] = [0x00, b'F'];
 pub(crate) const APPLIED: &[u8] = &[0x00, b'a'];
 pub(crate) const CLOCK: &[u8] = &[0x00, b'c'];
+pub(crate) const FOLLOW: &[u8] = &[0x00, b'd'];
 pub(crate) const ETCD_ADDRESSES: &[u8] = &[0x00, b'e'];
 pub(crate) const REMOVED_BYTES: &[u8] = &[0x00, b'f'];
 pub(crate) const HISTORY: &[u8] = &[0x00, b'g'];
@@ -64,9 +68,12 @@ pub(crate) const SUMMARY: &[u8] = &[0x00, b'u'];
 pub(crate) const CLUSTER_VERSION: &[u8] = &[0x00, b'v'];
 pub(crate) const SUMMARIZED: &[u8] = &[0x00, b'w'];
 pub(crate) const USERS_REVISION: &[u8] = &[0x00, b'x'];
+pub(crate) const STAGED: &[u8] = &[0x00, b'y'];
+pub(crate) const AFTER_STAGED: &[u8] = &[0x00, b'z'];
 
 pub(crate) const DATA: u8 = 0x01;
 const VALUE: u8 = 0x02;
+const COPIED_VALUE: u8 = 0x03;
 /// Sorts after everything under [`DATA`].
 const AFTER_DATA: &[u8] = &[VALUE];
 /// The version byte of metadata and values. Every write contains the applied log id, so that an older version of VaultDB
@@ -137,8 +144,14 @@ pub(crate) fn event_bounds(from: Position) -> (Vec<u8>, Vec<u8>) {
 
 pub(crate) fn value_key(position: Position) -> [u8; VALUE_KEY_BYTES] {
     let mut key = [VALUE; VALUE_KEY_BYTES];
-    key[1..9].copy_from_slice(&(!position.revision).to_be_bytes());
-    key[9..].copy_from_slice(&(!position.index).to_be_bytes());
+    if position.is_copied() {
+        key[0] = COPIED_VALUE;
+        key[1..5].copy_from_slice(&position.index.to_be_bytes());
+        key[5..].copy_from_slice(&position.revision.to_be_bytes());
+    } else {
+        key[1..9].copy_from_slice(&(!position.revision).to_be_bytes());
+        key[9..].copy_from_slice(&(!position.index).to_be_bytes());
+    }
     key
 }
 
@@ -238,6 +251,7 @@ mod tests {
         assert_eq!(encode(&plain), [1, 130, 2, 0, 130, 2, 1, 0, 1, b'v']);
         assert_eq!(encode(&apart), [1, 130, 2, 3, 4, 5, 2, 1, 18, 172, 2]);
         assert_eq!(value_key(position), [2, 255, 255, 255, 255, 255, 255, 254, 253, 255, 255, 255, 252]);
+        assert_eq!(value_key(Position::copied(258, 1)), [3, 238, 107, 40, 1, 0, 0, 0, 0, 0, 0, 1, 2]);
         for (record, expected) in [
             (&plain, &[1, 0, 0, 0, 0, 0, 0, 1, 2, b'v'][..]),
             (&record, &[2, 130, 2, 3, 4, 5, 1, 18, b'v']),

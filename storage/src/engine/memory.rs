@@ -20,8 +20,8 @@ use crate::types::AppliedState;
 
 /// The part of a snapshot that the previous release can read.
 type Dump = (Metadata, Vec<(Key, Revision, Bytes)>);
-/// Follows it unless it is empty. The headers are those of the keys. The timeline and the users come last, and release 0.3.0
-/// ignores them.
+/// Follows it unless it is empty. The headers are those of the keys. The timeline, the users and the state of following
+/// come last, and release 0.3.0 ignores them.
 type DumpExtension = (Tokens, EtcdAddresses, Option<HistoryState>, Vec<Header>, Vec<Event>, Vec<Lease>);
 
 /// Writes wait for a scan of sizes for this many records.
@@ -32,6 +32,7 @@ struct State {
     data: BTreeMap<Key, Record>,
     events: BTreeMap<Position, Event>,
     leases: Leases,
+    staged: BTreeMap<Vec<u8>, Bytes>,
     metadata: Metadata,
 }
 
@@ -44,13 +45,13 @@ pub(crate) struct MemoryEngine {
 impl MemoryEngine {
     /// The encoded state, as the content of a snapshot.
     pub(crate) fn dump(&self) -> (AppliedState, Bytes) {
-        let State { data, events, leases, metadata } = &*self.state.read();
+        let State { data, events, leases, staged, metadata } = &*self.state.read();
         let plain = data.iter().map(|(key, Record { header, value })| match value {
             Content::Inline(value) => (key, header.position.revision, value),
             Content::Apart { .. } => unreachable!("only an engine on disk is given such records"),
         });
         let mut dump = key_layout::encode(&(metadata, plain.collect::<Vec<_>>()));
-        let Metadata { tokens, etcd_addresses, history, timeline, .. } = metadata;
+        let Metadata { tokens, etcd_addresses, history, timeline, follow, .. } = metadata;
         if !tokens.is_empty() || history.is_some() {
             let headers: Vec<_> = data.values().map(|record| record.header).collect();
             dump.extend(key_layout::encode(&(
@@ -62,8 +63,8 @@ impl MemoryEngine {
                 Vec::from_iter(leases.after(None)),
             )));
             dump.extend(key_layout::encode(timeline));
-            if tokens.users().revision() > 0 {
-                dump.extend(key_layout::encode(tokens.users()));
+            if tokens.users().revision() > 0 || follow.epoch > 0 {
+                dump.extend(key_layout::encode(&(tokens.users(), follow, staged)));
             }
         }
         (metadata.applied.clone(), dump.into())
@@ -79,10 +80,11 @@ impl MemoryEngine {
             [] => (Arc::default(), rest),
             rest => key_layout::decode_first("the timeline of the snapshot", rest)?,
         };
-        let tokens = Arc::new(match rest {
-            [] => tokens,
-            rest => tokens.with_users(key_layout::decode("the users of the snapshot", rest)?),
-        });
+        let (users, follow, staged) = match rest {
+            [] => Default::default(),
+            rest => key_layout::decode("the users of the snapshot", rest)?,
+        };
+        let tokens = Arc::new(tokens.with_users(users));
         let mut headers = headers.into_iter();
         let record = |(key, revision, value)| {
             (
@@ -95,9 +97,10 @@ impl MemoryEngine {
         };
         let mut state = State {
             leases: Leases::default(),
+            staged,
             data: plain.into_iter().map(record).collect(),
             events: events.into_iter().map(|event| (event.position(), event)).collect(),
-            metadata: Metadata { tokens, etcd_addresses, history, timeline, ..metadata },
+            metadata: Metadata { tokens, etcd_addresses, history, timeline, follow, ..metadata },
         };
         leases.into_iter().for_each(|lease| state.leases.insert(lease));
         for (id, key) in state.data.iter().filter_map(|(key, record)| Some((record.header.lease?, key))) {
@@ -168,6 +171,10 @@ impl Engine for MemoryEngine {
         Ok(None)
     }
 
+    fn staged(&self, name: &[u8]) -> Result<Option<Bytes>, StorageError> {
+        Ok(self.state.read().staged.get(name).cloned())
+    }
+
     fn measure(&self, _: &KeyBounds) -> Result<Option<(Size, Revision)>, ReadFailure> {
         Ok(None)
     }
@@ -214,6 +221,10 @@ impl Engine for MemoryEngine {
         }
         state.leases.replace_leases(&changes.leases);
         state.leases.move_keys(&changes.leases.keys);
+        if changes.staging.discards {
+            state.staged.clear();
+        }
+        state.staged.extend(changes.staging.entries.iter().cloned());
         state.metadata.apply(changes);
         Ok(true)
     }

@@ -137,6 +137,15 @@ impl Summaries {
         }
     }
 
+    /// Counts a revision that may have written or deleted any key within `bounds`.
+    pub(crate) fn forget(&mut self, bounds: &KeyBounds, revision: Revision) {
+        let touched: Vec<_> =
+            self.overlapping(bounds).map(|(start, summary)| (start.clone(), *summary)).collect();
+        for (start, summary) in touched {
+            self.set(start, Summary { size: None, last_delete: revision, ..summary });
+        }
+    }
+
     /// Merges small neighbours, once the tombstones before revision `below` are gone.
     pub(crate) fn merge(&mut self, below: Revision) {
         let ranges: Vec<_> =

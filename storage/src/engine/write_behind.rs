@@ -12,6 +12,7 @@ use std::sync::mpsc::Receiver;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 use vaultdb_kv::{KeyBounds, Revision, Value};
 
@@ -140,6 +141,13 @@ impl WriteBehindEngine {
         for_each_stretch(&self.shared.summaries, bounds, reverse, since, scan)
     }
 
+    /// Surveys about `bytes_max` of the ranges that are due. Writes to RocksDB wait meanwhile.
+    pub(crate) fn survey(&self, bytes_max: u64) -> Result<(), StorageError> {
+        let _guard = self.shared.write_lock.lock();
+        self.shared.check()?;
+        self.shared.rocks.survey(&self.shared.summaries, bytes_max)
+    }
+
     /// For how long the oldest write has been waiting for RocksDB. Reads only memory.
     pub(crate) fn oldest_write_age(&self) -> Duration {
         let buffer = self.shared.buffer.read();
@@ -205,6 +213,10 @@ impl Engine for WriteBehindEngine {
         let buffered =
             self.shared.buffer.read().tables().find_map(|table| table.values.get(position)).cloned();
         buffered.map_or_else(|| self.shared.rocks.value(position, may_wait), |value| Ok(Some(value)))
+    }
+
+    fn staged(&self, name: &[u8]) -> Result<Option<Bytes>, StorageError> {
+        self.shared.rocks.staged(name)
     }
 
     fn scan_records(
@@ -303,11 +315,8 @@ impl Engine for WriteBehindEngine {
 
     fn stats(&self) -> Result<EngineStats, StorageError> {
         // Called once a second, so this also writes the buffer of an idle store, and surveys its ranges.
-        let rocks = self.write_buffered()?;
-        let stats = rocks.stats()?;
-        let _guard = self.shared.write_lock.lock();
-        self.shared.check()?;
-        rocks.survey(&self.shared.summaries, SURVEY_BYTES_MAX).map(|()| stats)
+        let stats = self.write_buffered()?.stats()?;
+        self.survey(SURVEY_BYTES_MAX).map(|()| stats)
     }
 }
 

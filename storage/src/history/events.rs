@@ -57,7 +57,7 @@ pub(crate) fn read(
         Ok(true)
     })?;
     let from = if failpoint::is_on("watch-skips-compacted") { read.next } else { from };
-    reader.check_intact(from).map(|()| read)
+    reader.check_events_intact(from).map(|()| read)
 }
 
 /// See [`History::survey`](crate::History::survey).
@@ -101,7 +101,7 @@ fn scan_revision(
         reader.advance()?;
         Ok(event.position() < end && visit(event)?)
     })?;
-    reader.check_intact(revision)
+    reader.check_events_intact(revision)
 }
 
 /// With the values that are wanted.

@@ -25,7 +25,17 @@ const EVENTS_PER_STEP: u64 = 32;
 pub(crate) struct ReaderState {
     /// The cleanup has touched nothing from this revision on. It trails the compaction revision, so that reads in progress finish.
     pub(crate) intact_from: AtomicU64,
+    /// See [`FollowState::copied_at`](vaultdb_kv::follow::FollowState::copied_at).
+    pub(crate) copied_at: AtomicU64,
     pub(crate) counts: PageCounts,
+}
+
+impl ReaderState {
+    /// Call it before the engine gets a copy at `revision`. No events lead back from there, so reads of earlier revisions fail at once.
+    pub(crate) fn begin_copy(&self, revision: Revision) {
+        self.copied_at.store(revision, Ordering::SeqCst);
+        self.intact_from.fetch_max(revision, Ordering::SeqCst);
+    }
 }
 
 /// An engine that has at least the revisions of `span`.
@@ -45,6 +55,16 @@ impl Reader {
         match revision < self.shared.intact_from.load(Ordering::SeqCst) {
             true => Err(self.compacted()),
             false => Ok(()),
+        }
+    }
+
+    /// Like [`Reader::check_intact`], for a reader that must not miss an event: the source had some at the revision of a copy.
+    pub(crate) fn check_events_intact(&self, revision: Revision) -> Result<(), ReadFailure> {
+        match self.shared.copied_at.load(Ordering::SeqCst) {
+            copied_at @ 1.. if revision <= copied_at => {
+                Err(Refusal::Compacted { oldest: self.span.oldest.max(copied_at + 1) }.into())
+            }
+            _ => self.check_intact(revision),
         }
     }
 

@@ -1,6 +1,6 @@
 //! A key that a scan passes. Its value is read only on request.
 
-use vaultdb_kv::{ListItem, Value};
+use vaultdb_kv::{ListItem, Value, Versioned};
 
 use super::reader::Reader;
 use crate::error::ReadFailure;
@@ -25,5 +25,10 @@ impl<'a> StoredKey<'a> {
 
     pub fn value(&self) -> Result<Value, ReadFailure> {
         self.reader.value(self.header, self.content)
+    }
+
+    /// With the value.
+    pub fn versioned(&self) -> Result<Versioned, ReadFailure> {
+        self.value().map(|value| self.header.with_value(value))
     }
 }

@@ -7,11 +7,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use hashbrown::hash_map::{Entry, HashMap};
 use serde::{Deserialize, Serialize};
-use vaultdb_kv::{Key, KeySet, MemberAddr, NodeId, Revision, Tokens, Value};
+use vaultdb_kv::follow::FollowState;
+use vaultdb_kv::{Key, KeyBounds, KeySet, MemberAddr, NodeId, Revision, Tokens, Value};
 
 use super::idempotency::{IdempotencyChanges, IdempotencyRecords};
 use super::leases::LeaseChanges;
 use super::record::{Content, Event, HistoryState, Position, Record};
+use super::staging::StagingChanges;
 use super::state_hash::{Checkpoint, StateHash};
 use super::term_history::TermHistory;
 use super::timeline::Timeline;
@@ -49,12 +51,14 @@ pub(crate) struct Metadata {
     pub(crate) etcd_addresses: EtcdAddresses,
     #[serde(skip)]
     pub(crate) timeline: Arc<Timeline>,
+    #[serde(skip)]
+    pub(crate) follow: Arc<FollowState>,
 }
 
 /// What became of one key.
 #[derive(Debug, Clone)]
 pub(crate) struct Change {
-    /// `None` if the key was deleted in a cluster without a history.
+    /// `None` if the key was deleted by a copy, or in a cluster without a history.
     pub(crate) record: Option<Record>,
     /// The size of its value before; `None` if it did not exist. Only known in a cluster with a history.
     pub(crate) replaced_bytes: Option<usize>,
@@ -110,6 +114,10 @@ pub(crate) struct BulkFiles {
     pub(crate) paths: Vec<PathBuf>,
     /// Single keys that were written, and ranges that were deleted.
     pub(crate) changed: Vec<KeySet>,
+    /// A range in which any other key may have changed.
+    pub(crate) touched: Option<KeyBounds>,
+    /// Of the values that were stored apart and are removed.
+    pub(crate) removed_bytes: u64,
 }
 
 /// The outcome of a batch of entries, written atomically.
@@ -142,6 +150,9 @@ pub(crate) struct Changes<'a> {
     pub(crate) etcd_addresses: Option<EtcdAddresses>,
     /// If it has changed.
     pub(crate) timeline: Option<Arc<Timeline>>,
+    /// If it has changed, as it does with the staging area.
+    pub(crate) follow: Option<Arc<FollowState>>,
+    pub(crate) staging: StagingChanges,
 }
 
 impl Changes<'_> {
@@ -156,6 +167,7 @@ impl Changes<'_> {
             && self.tokens.is_none()
             && self.etcd_addresses.is_none()
             && self.timeline.is_none()
+            && self.follow.is_none()
     }
 }
 
@@ -174,6 +186,9 @@ impl Metadata {
         }
         if let Some(timeline) = &changes.timeline {
             self.timeline = timeline.clone();
+        }
+        if let Some(follow) = &changes.follow {
+            self.follow = follow.clone();
         }
         self.last_node_id = changes.last_node_id;
         for (name, registration) in &changes.registered {

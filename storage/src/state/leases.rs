@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Included, Unbounded};
 
 use vaultdb_kv::limits::{LEASED_KEY_BYTES_MAX, LEASES_MAX};
-use vaultdb_kv::{Key, Lease, LeaseId, LeaseStamp, Refusal};
+use vaultdb_kv::{Key, Lease, LeaseId, LeaseStamp, LeaseTerms, Refusal, Ttl};
 
 /// Memory of an attached key besides its name.
 const KEY_OVERHEAD_BYTES: usize = 96;
@@ -41,7 +41,8 @@ impl LeaseChanges {
     }
 }
 
-fn key_bytes(key: &Key) -> usize {
+/// The memory that a key takes while it has a lease.
+pub(crate) fn key_bytes(key: &Key) -> usize {
     key.as_bytes().len() + KEY_OVERHEAD_BYTES
 }
 
@@ -134,16 +135,43 @@ impl<'s> LeaseDraft<'s> {
         self.key_bytes < LEASED_KEY_BYTES_MAX
     }
 
+    pub(crate) fn has_room_for(&self, key_bytes: u64) -> bool {
+        key_bytes == 0 || self.key_bytes as u64 + key_bytes <= LEASED_KEY_BYTES_MAX as u64
+    }
+
+    pub(crate) fn has_room_for_leases(&self, count: usize) -> bool {
+        count == 0 || self.count + count <= LEASES_MAX
+    }
+
     pub(crate) fn grant(&mut self, lease: Lease) -> Result<(), Refusal> {
         if self.get(lease.terms.id).is_some() {
             return Err(Refusal::LeaseExists);
         }
-        if self.count >= LEASES_MAX {
+        if !self.has_room_for_leases(1) {
             return Err(Refusal::TooManyLeases);
         }
-        self.count += 1;
-        self.replace(lease);
+        self.put(lease);
         Ok(())
+    }
+
+    /// Adds or replaces a lease, whatever the limit.
+    pub(crate) fn put(&mut self, lease: Lease) {
+        self.count += usize::from(self.get(lease.terms.id).is_none());
+        self.replace(lease);
+    }
+
+    /// A key of the source may name a lease that had ended when the source was asked for it.
+    pub(crate) fn ensure(&mut self, id: Option<LeaseId>) {
+        if let Some(id) = id.filter(|id| self.get(*id).is_none()) {
+            self.put(Lease { is_ending: true, ..Lease::new(LeaseTerms::of_source(id, Ttl::MIN), 0, 0) });
+        }
+    }
+
+    /// No lease has keys.
+    pub(crate) fn clear(&mut self) {
+        self.changes.leases.values_mut().for_each(|lease| *lease = None);
+        self.changes.leases.extend(self.before.by_id.keys().map(|id| (*id, None)));
+        self.count = 0;
     }
 
     pub(crate) fn replace(&mut self, lease: Lease) {
@@ -183,8 +211,6 @@ impl<'s> LeaseDraft<'s> {
 
 #[cfg(test)]
 mod tests {
-    use vaultdb_kv::{LeaseTerms, Ttl};
-
     use super::*;
 
     #[test]

@@ -5,6 +5,7 @@
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use vaultdb_kv::limits::{COPY_KEYS_MAX, DELETE_KEYS_MAX};
 use vaultdb_kv::transaction::ReadPoint;
 use vaultdb_kv::{Key, LeaseId, ListItem, Revision, Value, Versioned};
 
@@ -21,6 +22,15 @@ pub(crate) struct Position {
 impl Position {
     pub(crate) fn first_of(revision: Revision) -> Self {
         Self { revision, index: 0 }
+    }
+
+    /// For record `number` of the copies of a source, which has no event. Its index is above those of events.
+    pub(crate) fn copied(revision: Revision, number: u64) -> Self {
+        Self { revision, index: DELETE_KEYS_MAX + (number % u64::from(COPY_KEYS_MAX)) as u32 }
+    }
+
+    pub(crate) fn is_copied(self) -> bool {
+        self.index >= DELETE_KEYS_MAX
     }
 
     /// Of the first change that the state at `point` does not have.

@@ -7,8 +7,6 @@
 //! Invariant: the hash depends on the meaning of an entry, not on its encoding. How it is computed belongs to the cluster
 //! version: a change takes effect when the cluster version rises.
 
-use std::collections::{BTreeMap, VecDeque};
-
 use serde::{Deserialize, Serialize};
 use vaultdb_kv::{
     Applied, ApplyResult, Command, Grants, Key, LeaseChoice, LeaseTerms, LeaseUpdate, Refusal, Token, Ttl,
@@ -17,12 +15,7 @@ use vaultdb_kv::{
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::record::{Event, Header};
-use crate::types::{AppliedState, LogId, Op};
-
-/// Checkpoints are taken at the multiples of this log index, so that nodes at different indexes have some in common.
-const CHECKPOINT_INTERVAL: u64 = 1024;
-/// With the interval above this bounds how far apart nodes may be and still be compared.
-const CHECKPOINTS_MAX: usize = 64;
+use crate::types::{LogId, Op};
 
 /// The hash of all entries since the cluster was created or restored from a backup, or since the
 /// [`HASH_RESTART`](vaultdb_kv::version::HASH_RESTART).
@@ -68,6 +61,10 @@ impl StateHash {
 
     /// One of the entry that was added last, which had this result.
     pub(crate) fn add_event(&mut self, event: &Event, value: &[u8], result: &ApplyResult) {
+        // The entry has all of it, or those that staged it have.
+        if matches!(result, ApplyResult::Follow(_)) {
+            return;
+        }
         let Header { created, version, lease, .. } = event.record.header;
         self.add_numbers([created, version, lease.map_or(0, |id| id.get().cast_unsigned())]);
         // The entry has these keys and values, unless they follow from the state.
@@ -106,9 +103,8 @@ impl StateHash {
                 self.add_token(token);
             }
             Command::RevokeToken { name } => self.add(name.as_bytes()),
-            Command::ChangeUsers(change) => {
-                self.add(&postcard::to_stdvec(change).expect("all lengths are known"))
-            }
+            Command::ChangeUsers(change) => self.add(&encoded(change)),
+            Command::Follow(command) => self.add(&encoded(command)),
             Command::Timed { unix_ms, command } => {
                 self.add(&unix_ms.to_le_bytes());
                 self.add_command(command);
@@ -168,6 +164,10 @@ impl StateHash {
     }
 }
 
+fn encoded(value: &impl Serialize) -> Vec<u8> {
+    postcard::to_stdvec(value).expect("all lengths are known")
+}
+
 /// The kind of an entry, and the number of items that follow its header.
 fn kind_and_count(op: &Op) -> (u64, u64) {
     let count = |pairs: &[(Key, Value)]| pairs.len() as u64;
@@ -197,6 +197,7 @@ fn kind_and_count(op: &Op) -> (u64, u64) {
             Command::UpdateLeases { updates, .. } => (17, updates.len() as u64),
             Command::NoteTime { .. } => (18, 1),
             Command::ChangeUsers(_) => (19, 1),
+            Command::Follow(_) => (20, 1),
         },
     }
 }
@@ -219,58 +220,8 @@ fn result_and_detail(result: &ApplyResult) -> (u64, u64) {
         ApplyResult::Leased { id } => (11, id.get().cast_unsigned()),
         ApplyResult::Revoked { is_complete } => (12, u64::from(*is_complete)),
         ApplyResult::Users(outcome) => (13, *outcome as u64),
+        ApplyResult::Follow(outcome) => (14, xxh3_64_with_seed(&encoded(outcome), 0)),
     }
-}
-
-/// The checkpoints that other nodes may ask for. In memory: after a restart only the current hash is known.
-#[derive(Debug, Default)]
-pub(crate) struct Checkpoints {
-    periodic: VecDeque<Checkpoint>,
-    /// Those that were sent to other nodes, so that their findings can be checked after this node has moved on.
-    shared: VecDeque<Checkpoint>,
-    current: Option<Checkpoint>,
-}
-
-impl Checkpoints {
-    /// Whether a checkpoint is taken after the entry at `index`.
-    pub(crate) fn is_due(index: u64) -> bool {
-        index.is_multiple_of(CHECKPOINT_INTERVAL)
-    }
-
-    /// For a state that was loaded, not reached by applying entries.
-    pub(crate) fn new(applied: &AppliedState, hash: StateHash) -> Self {
-        let version = applied.version;
-        let current = applied.log_id.map(|LogId { index, .. }| Checkpoint { index, version, hash });
-        Self { current, ..Self::default() }
-    }
-
-    pub(crate) fn advance(&mut self, periodic: &[Checkpoint], current: Checkpoint) {
-        self.periodic.extend(periodic);
-        drop_oldest(&mut self.periodic);
-        self.current = Some(current);
-    }
-
-    /// Like [`Checkpoints::list`], but remembers the current checkpoint.
-    pub(crate) fn share(&mut self) -> Vec<Checkpoint> {
-        if let Some(current) = self.current {
-            self.shared.retain(|checkpoint| checkpoint.index != current.index);
-            self.shared.push_back(current);
-            drop_oldest(&mut self.shared);
-        }
-        self.list()
-    }
-
-    /// In the order of their indexes, one for each.
-    pub(crate) fn list(&self) -> Vec<Checkpoint> {
-        let all = self.periodic.iter().chain(&self.shared).copied().chain(self.current);
-        let by_index: BTreeMap<_, _> = all.map(|checkpoint| (checkpoint.index, checkpoint)).collect();
-        by_index.into_values().collect()
-    }
-}
-
-fn drop_oldest(checkpoints: &mut VecDeque<Checkpoint>) {
-    let surplus = checkpoints.len().saturating_sub(CHECKPOINTS_MAX);
-    checkpoints.drain(..surplus);
 }
 
 #[cfg(test)]
@@ -348,45 +299,5 @@ mod tests {
         ];
         let distinct: std::collections::HashSet<StateHash> = all.iter().copied().collect();
         assert_eq!(distinct.len(), all.len());
-    }
-
-    fn at(index: u64, hash: u64) -> Checkpoint {
-        Checkpoint { index, version: 1, hash: StateHash(hash) }
-    }
-
-    /// The latest checkpoints are kept, and the current state replaces a checkpoint at its index.
-    #[test]
-    fn periodic_checkpoints_are_bounded() {
-        let mut checkpoints = Checkpoints::default();
-        assert_eq!(checkpoints.list(), []);
-        for i in 1..200 {
-            checkpoints.advance(&[at(i * 1024, i)], at(i * 1024 + 7, 0));
-        }
-        let list = checkpoints.list();
-        assert_eq!(list.len(), CHECKPOINTS_MAX + 1);
-        assert_eq!((list[0], list[CHECKPOINTS_MAX]), (at(136 * 1024, 136), at(199 * 1024 + 7, 0)));
-        checkpoints.advance(&[at(200 * 1024, 1)], at(200 * 1024, 2));
-        let last_two = checkpoints.list()[CHECKPOINTS_MAX - 2..].to_vec();
-        assert_eq!(last_two, [at(199 * 1024, 199), at(200 * 1024, 2)]);
-    }
-
-    /// A later checkpoint at the same index replaces a shared one.
-    #[test]
-    fn shared_checkpoints_are_remembered() {
-        let mut checkpoints = Checkpoints::default();
-        assert_eq!(checkpoints.share(), []);
-        checkpoints.advance(&[], at(3, 3));
-        assert_eq!(checkpoints.share(), [at(3, 3)]);
-        checkpoints.advance(&[], at(3, 4));
-        assert_eq!(checkpoints.share(), [at(3, 4)]);
-        checkpoints.advance(&[], at(4, 5));
-        checkpoints.advance(&[at(1024, 6)], at(1025, 7));
-        assert_eq!(checkpoints.list(), [at(3, 4), at(1024, 6), at(1025, 7)]);
-        for i in 1026..2000 {
-            checkpoints.advance(&[], at(i, i));
-            checkpoints.share();
-        }
-        assert_eq!(checkpoints.list().len(), 1 + CHECKPOINTS_MAX);
-        assert_eq!(checkpoints.list()[0], at(1024, 6));
     }
 }

@@ -4,18 +4,21 @@
 
 use std::sync::Arc;
 
+use vaultdb_kv::follow::FollowCommand;
 use vaultdb_kv::{
-    failpoint, version, Applied, ApplyResult, Command, Condition, ConditionalWrite, Key, MemberAddr, NodeId,
-    Revision, Tokens, Write,
+    failpoint, version, Applied, ApplyResult, Command, Condition, ConditionalWrite, Key, Refusal, Revision,
+    Tokens, Write,
 };
 
+use super::follow_writes::FollowWrites;
 use super::key_writes::KeyWrites;
-use super::large_txn;
 use super::lease_writes::LeaseWrites;
+use super::{large_txn, registration};
 use crate::error::{ReadFailure, StorageError};
-use crate::state::changes::{Changes, Metadata, Registration};
+use crate::state::changes::{Changes, Metadata};
+use crate::state::checkpoints::Checkpoints;
 use crate::state::idempotency::{IdempotencyChanges, IdempotencyLimits};
-use crate::state::state_hash::{Checkpoint, Checkpoints, StateHash};
+use crate::state::state_hash::{Checkpoint, StateHash};
 use crate::state::timeline::Origin;
 use crate::types::{LogId, Op};
 
@@ -73,6 +76,9 @@ pub(super) fn evaluate<'e>(
             checkpoints.push(Checkpoint { index: log_id.index, version: keys.version, hash: *hash });
         }
         answers.push(answer);
+        if matches!(op, Op::Command(command) if large_txn::is_alone(command)) {
+            break;
+        }
     }
     Ok((evaluation.keys.finish(evaluation.changes), answers))
 }
@@ -100,6 +106,13 @@ impl<'b, 'e> Evaluation<'b, 'e> {
             Op::Membership(membership) => {
                 self.changes.membership = Some((self.changes.log_id, membership.clone()))
             }
+            Op::Command(command) if self.is_following() && command.is_refused_while_following() => {
+                // Later commands of the leader's batch have this time.
+                if let Command::Timed { unix_ms, .. } = **command {
+                    self.advance_time(unix_ms);
+                }
+                return Ok(self.answer(ApplyResult::Refused(Refusal::Following)));
+            }
             Op::Command(command) => return self.apply_command(command),
         }
         Ok(self.answer(ApplyResult::None))
@@ -109,10 +122,12 @@ impl<'b, 'e> Evaluation<'b, 'e> {
         let result = match command {
             Command::Set { pairs } => self.keys.set(pairs, None).map(|()| ApplyResult::Set)?,
             Command::Delete { key } => ApplyResult::Deleted { existed: self.keys.delete(key)? },
-            Command::RegisterNode { name, instance, addr } => {
-                ApplyResult::NodeRegistered { id: self.register(name, instance, addr) }
-            }
+            Command::RegisterNode { name, instance, addr } => ApplyResult::NodeRegistered {
+                id: registration::register(self.before, &mut self.changes, name, instance, addr),
+            },
             Command::AdvanceRevision { by } => {
+                // The source does not have the next revision.
+                self.follow_writes().stop();
                 self.keys.skip_revisions(*by);
                 self.begin_timeline();
                 ApplyResult::None
@@ -137,22 +152,42 @@ impl<'b, 'e> Evaluation<'b, 'e> {
                 self.compact(*revision)
             }
             Command::ExpireHistory { revision } => self.compact(*revision),
+            Command::Follow(command) => self.follow(command)?,
             Command::RevokeLease { id } => or_refused(self.leases().revoke(*id))?,
             Command::UpdateLeases { term, .. } if *term != self.changes.log_id.term => ApplyResult::None,
             Command::UpdateLeases { updates, .. } => {
                 self.leases().update(updates).map(|()| ApplyResult::None)?
             }
-            Command::SetEtcdAddress { name, address } => {
-                let addresses =
-                    self.changes.etcd_addresses.get_or_insert_with(|| self.before.etcd_addresses.clone());
-                match address.is_empty() {
-                    true => Arc::make_mut(addresses).remove(name),
-                    false => Arc::make_mut(addresses).insert(name.clone(), address.clone()),
-                };
-                ApplyResult::None
-            }
+            Command::SetEtcdAddress { name, address } => self.set_etcd_address(name, address),
         };
         Ok(self.answer(result))
+    }
+
+    fn set_etcd_address(&mut self, name: &str, address: &str) -> ApplyResult {
+        let addresses = self.changes.etcd_addresses.get_or_insert_with(|| self.before.etcd_addresses.clone());
+        match address.is_empty() {
+            true => Arc::make_mut(addresses).remove(name),
+            false => Arc::make_mut(addresses).insert(name.to_owned(), address.to_owned()),
+        };
+        ApplyResult::None
+    }
+
+    fn is_following(&self) -> bool {
+        self.changes.follow.as_ref().unwrap_or(&self.before.follow).following.is_some()
+    }
+
+    fn follow(&mut self, command: &FollowCommand) -> Result<ApplyResult, ReadFailure> {
+        let compacted = |keys: &KeyWrites<'_>| keys.history.map(|history| history.compacted);
+        let old = compacted(&self.keys);
+        let outcome = self.follow_writes().apply(command)?;
+        if compacted(&self.keys) != old {
+            self.begin_timeline();
+        }
+        Ok(ApplyResult::Follow(outcome))
+    }
+
+    fn follow_writes(&mut self) -> FollowWrites<'_, 'b, 'e> {
+        FollowWrites { keys: &mut self.keys, changes: &mut self.changes, before: &self.before.follow }
     }
 
     fn raise_version(&mut self, to: u32) -> Result<(), ReadFailure> {
@@ -279,103 +314,12 @@ impl<'b, 'e> Evaluation<'b, 'e> {
         }
         Ok(None)
     }
-
-    /// A repeated registration gets the same id. A node that lost its disk has a new instance and gets a new id; ids
-    /// are never reused.
-    fn register(&mut self, name: &'e str, instance: &Option<String>, addr: &MemberAddr) -> NodeId {
-        let Changes { registered, last_node_id, .. } = &mut self.changes;
-        let latest = registered.get(name).or_else(|| self.before.registrations.get(name));
-        let is_same_node = |latest: &&Registration| match (&latest.instance, instance) {
-            (Some(known), Some(asking)) => known == asking,
-            // A manual registration has no instance, so only the address can be compared.
-            (None, _) | (_, None) => latest.addr.may_be(addr),
-        };
-        let registration = match latest.filter(is_same_node) {
-            Some(latest) => Registration {
-                id: latest.id,
-                instance: instance.clone().or_else(|| latest.instance.clone()),
-                addr: MemberAddr {
-                    raft: addr.raft.clone(),
-                    http: if addr.http.is_empty() { latest.addr.http.clone() } else { addr.http.clone() },
-                },
-            },
-            None => {
-                *last_node_id += 1;
-                Registration { id: *last_node_id, instance: instance.clone(), addr: addr.clone() }
-            }
-        };
-        let id = registration.id;
-        registered.insert(name, registration);
-        id
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::{StateMachine, StoreOptions};
-
-    fn addr(raft: &str, http: &str) -> MemberAddr {
-        MemberAddr { raft: raft.into(), http: http.into() }
-    }
-
-    fn register(requests: &[(&str, Option<&str>, MemberAddr)], batch_size: usize) -> (Vec<NodeId>, Metadata) {
-        let store = StateMachine::in_memory(StoreOptions::default());
-        let mut ids = Vec::new();
-        let entries: Vec<(LogId, Op)> = requests
-            .iter()
-            .zip(1..)
-            .map(|((name, instance, addr), index)| {
-                let command = Command::RegisterNode {
-                    name: (*name).into(),
-                    instance: instance.map(Into::into),
-                    addr: addr.clone(),
-                };
-                (LogId { term: 1, index }, Op::Command(command.into()))
-            })
-            .collect();
-        for batch in entries.chunks(batch_size) {
-            let answers = store.apply(batch).expect("in order");
-            ids.extend(answers.into_iter().map(|answer| match answer.result {
-                ApplyResult::NodeRegistered { id } => id,
-                other => panic!("not a registration: {other:?}"),
-            }));
-        }
-        let metadata = store.state.metadata().clone();
-        (ids, metadata)
-    }
-
-    /// However the entries are batched.
-    #[test]
-    fn registration_rules() {
-        let (a, b) = (addr("a:1", "a:2"), addr("b:1", "b:2"));
-        let requests = [
-            ("n", Some("x"), a.clone()),  // first: 1
-            ("n", Some("x"), a.clone()),  // repeated: 1
-            ("n", Some("x"), b.clone()),  // moved to another address: 1
-            ("n", None, b.clone()),       // manually, with the same address: 1
-            ("n", None, addr("b:1", "")), // manually, without the HTTP address: 1
-            ("n", Some("y"), b.clone()),  // lost its disk: 2
-            ("n", Some("x"), b.clone()),  // the old instance is another node by now: 3
-            ("m", None, a.clone()),       // another name, manually: 4
-            ("m", None, a.clone()),       // repeated: 4
-            ("m", Some("z"), a.clone()),  // the node itself takes over the id: 4
-            ("m", Some("w"), a.clone()),  // lost its disk: 5
-            ("m", None, b.clone()),       // manually, with another address: 6
-            ("m", Some("w"), a.clone()),  // the latest registration has another address: 7
-            ("m", None, addr("a:1", "")), // manually: what is known is kept: 7
-        ];
-        let expected = [1, 1, 1, 1, 1, 2, 3, 4, 4, 4, 5, 6, 7, 7];
-        for batch_size in [1, 2, 5, requests.len()] {
-            let (ids, metadata) = register(&requests, batch_size);
-            assert_eq!(ids, expected, "batches of {batch_size}");
-            assert_eq!(metadata.last_node_id, 7);
-            for (name, expected) in [("n", (3, Some("x"), &b)), ("m", (7, Some("w"), &a))] {
-                let latest = &metadata.registrations[name];
-                assert_eq!((latest.id, latest.instance.as_deref(), &latest.addr), expected);
-            }
-        }
-    }
 
     #[test]
     fn entries_out_of_order_are_refused() {

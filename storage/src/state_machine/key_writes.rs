@@ -263,7 +263,7 @@ impl<'s> KeyWrites<'s> {
         Ok(event)
     }
 
-    fn content(&self, value: Option<&Value>) -> Content {
+    pub(super) fn content(&self, value: Option<&Value>) -> Content {
         let limit = self.thresholds.filter(|_| self.version >= version::VALUES_APART);
         match value {
             Some(value) if limit.is_some_and(|limit| value.len() >= limit.apart_bytes_min) => {
@@ -273,7 +273,8 @@ impl<'s> KeyWrites<'s> {
         }
     }
 
-    fn header(&self, key: &Key) -> Result<Option<Header>, ReadFailure> {
+    /// May be that of a tombstone.
+    pub(super) fn header(&self, key: &Key) -> Result<Option<Header>, ReadFailure> {
         Ok(self.draft.stub(key)?.map(|stub| stub.header))
     }
 }

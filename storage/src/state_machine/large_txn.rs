@@ -5,6 +5,7 @@
 use vaultdb_kv::transaction::{Operation, PlannedWrite};
 use vaultdb_kv::{Command, KeySet, Write};
 
+use super::follow_writes;
 use super::key_writes::KeyWrites;
 use crate::engine::key_layout::copy_key;
 use crate::engine::EngineHandle;
@@ -27,6 +28,15 @@ pub(super) fn may_be_large(command: &Command) -> bool {
         Command::ConditionalWrite(conditional) => {
             matches!(&conditional.write, Write::Txn(txn) if txn.operations().map(copies).sum::<usize>() > COPIES_MAX)
         }
+        other => is_alone(other),
+    }
+}
+
+/// Such a command also ends its batch.
+pub(super) fn is_alone(command: &Command) -> bool {
+    match command {
+        Command::Timed { command, .. } => is_alone(command),
+        Command::Follow(command) => follow_writes::is_alone(&command.step),
         _ => false,
     }
 }

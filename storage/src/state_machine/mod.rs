@@ -6,13 +6,16 @@ mod apply;
 mod backend;
 mod draft;
 mod flip_state;
+mod follow_writes;
 mod header_table;
 mod history;
 mod key_selection;
 mod key_writes;
 mod large_txn;
 mod lease_writes;
+mod registration;
 mod restore;
+mod source_changes;
 mod stats;
 mod store_state;
 mod view;
@@ -22,9 +25,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use vaultdb_kv::backup::Record;
+use vaultdb_kv::backup::RestoreStep;
+use vaultdb_kv::follow::FollowState;
 use vaultdb_kv::{
-    Applied, EncodeItem, Key, KeyBounds, Lease, ListQuery, MemberAddr, NodeId, PageRequest, Revision, Tokens,
+    Applied, EncodeItem, Key, KeyBounds, ListQuery, MemberAddr, NodeId, PageRequest, Revision, Tokens,
     Versioned, Versions,
 };
 
@@ -187,6 +191,11 @@ impl StateMachine {
         self.state.leases.read()
     }
 
+    /// Whether the cluster follows another one. Not older than a revision that was read before. Cheap enough for each request.
+    pub fn follow(&self) -> Arc<FollowState> {
+        self.state.published.read().follow.clone()
+    }
+
     /// Where the node with this name serves etcd clients.
     pub fn etcd_address(&self, name: &str) -> Option<String> {
         self.state.published.read().etcd_addresses.get(name).cloned()
@@ -312,22 +321,16 @@ impl StateMachine {
         self.backend.make_current(snapshot).map_err(|error| self.state.fail(error))
     }
 
-    /// Adds leases or keys from a backup to an empty store, whose state will be `target`. After all keys call
-    /// [`StateMachine::finish_restore`].
+    /// Fills an empty store, whose state will be `target`, and builds the snapshot that other nodes will receive. Everything is then
+    /// durable. The history begins at the Unix time `time_ms`. Returns the number of keys.
     pub fn restore(
         &self,
         target: &AppliedState,
-        granted: &[Lease],
-        records: &[Record],
-    ) -> Result<(), StorageError> {
-        restore::add(&self.state, target, granted, records)
-    }
-
-    /// Adds the membership and builds the snapshot that other nodes will receive. Everything restored is then durable.
-    /// The history begins at the Unix time `time_ms`.
-    pub fn finish_restore(&self, target: &AppliedState, time_ms: u64) -> Result<(), StorageError> {
-        restore::finish(&self.state, target, time_ms)?;
-        self.build_snapshot().map(drop)
+        steps: impl Iterator<Item = RestoreStep>,
+        time_ms: u64,
+    ) -> Result<u64, StorageError> {
+        let keys = restore::restore(&self.state, target, steps, time_ms)?;
+        self.build_snapshot().map(|_| keys)
     }
 
     /// Flips a bit of the first key's value and one of the state hash, so that this replica differs from all others.

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::{Mutex, MutexGuard, RwLock, RwLockWriteGuard};
+use vaultdb_kv::follow::FollowState;
 use vaultdb_kv::{failpoint, version, Applied, HistorySpan, Revision, Tokens, Versioned, Versions};
 
 use super::apply;
@@ -21,10 +22,11 @@ use crate::history::pins::Pins;
 use crate::history::reader::{Reader, ReaderState};
 use crate::options::{StoreOptions, Thresholds};
 use crate::state::changes::{Changes, EtcdAddresses, Metadata, Registration};
+use crate::state::checkpoints::Checkpoints;
 use crate::state::idempotency::IdempotencyLimits;
 use crate::state::leases::{LeaseChanges, Leases};
 use crate::state::record::{Content, HistoryState, Record};
-use crate::state::state_hash::{Checkpoint, Checkpoints};
+use crate::state::state_hash::Checkpoint;
 use crate::state::term_history::TermHistory;
 use crate::state::timeline::Timeline;
 use crate::types::{AppliedState, LogId, Lookup, Op};
@@ -63,6 +65,7 @@ pub(super) struct Published {
     pub(super) terms: TermHistory,
     pub(super) history: Option<HistoryState>,
     pub(super) timeline: Arc<Timeline>,
+    pub(super) follow: Arc<FollowState>,
     pub(super) etcd_addresses: EtcdAddresses,
     pub(super) registrations: BTreeMap<String, Registration>,
     pub(super) idempotency_records: usize,
@@ -78,12 +81,14 @@ impl Published {
             terms: metadata.terms.clone(),
             history: metadata.history,
             timeline: metadata.timeline.clone(),
+            follow: metadata.follow.clone(),
             etcd_addresses: metadata.etcd_addresses.clone(),
             registrations: metadata.registrations.clone(),
             idempotency_records: metadata.idempotency.len(),
             engine,
             readers: Arc::new(ReaderState {
                 intact_from: metadata.history.unwrap_or_default().compacted.into(),
+                copied_at: metadata.follow.copied_at.into(),
                 counts: Default::default(),
             }),
         }
@@ -186,11 +191,16 @@ impl StoreState {
         changes: &Changes<'_>,
         may_wait: bool,
     ) -> Result<bool, StorageError> {
+        let copied_at = changes.follow.as_ref().map(|follow| follow.copied_at);
+        let copied_at = copied_at.filter(|revision| *revision != metadata.follow.copied_at);
+        if let Some(revision) = copied_at {
+            self.published.read().readers.begin_copy(revision);
+        }
         if !engine.write(metadata, changes, may_wait).map_err(|error| self.fail(error))? {
             return Ok(false);
         }
         let mut headers = self.headers.lock();
-        if changes.bulk.is_some() {
+        if changes.bulk.is_some() || copied_at.is_some() {
             self.cache.clear();
             headers.clear();
         }
@@ -237,6 +247,7 @@ impl StoreState {
         }
         published.history = metadata.history;
         published.timeline = metadata.timeline.clone();
+        published.follow = metadata.follow.clone();
         published.etcd_addresses = metadata.etcd_addresses.clone();
         published.applied = metadata.applied.clone();
         // Under the lock, so that no event in the history is newer than the revision that is read next.

@@ -7,35 +7,18 @@ use std::sync::Arc;
 use vaultdb_kv::limits::TXN_KEY_BYTES_MAX;
 use vaultdb_kv::transaction::{Attach, Get, Operation};
 use vaultdb_kv::{
-    version, Applied, ApplyResult, Command, Difference, HistorySpan, Interest, KeyBounds, KeyEvent, KeySet,
-    ListQuery, PageRequest, Refusal, Revision, Versioned, Write,
+    version, Applied, ApplyResult, Command, Difference, HistorySpan, Interest, KeyEvent, ListQuery,
+    PageRequest, Refusal, Versioned, Write,
 };
 use vaultdb_storage::{Cleanup, Op, ReadFailure, ScanProgress, StateMachine};
 
 use crate::common::history::{
-    apply, clean, delete_all, events, get, refusal, reopen, set, ALL, BEGIN, NEWEST,
+    apply, clean, delete_all, events, get, refusal, reopen, set, state_at, ALL, BEGIN, NEWEST,
 };
-use crate::common::history_model::{txn_of, Dice, HistoryModel, State};
+use crate::common::history_model::{txn_of, Dice, HistoryModel};
 use crate::common::store::{at, key, open, tiny, transfer};
 
 const CHILD: &str = "VAULTDB_TEST_CLEANUP_CHILD";
-
-/// Reads pages of four keys, and checks their counts.
-fn state_at(store: &StateMachine, revision: Revision) -> Result<State, Refusal> {
-    let (mut state, mut totals) = (State::new(), BTreeSet::new());
-    loop {
-        let keys =
-            state.last_key_value().map_or(ALL, |(last, _)| KeySet::Range(KeyBounds::default().after(last)));
-        let page =
-            get(store, Get { revision: Some(revision), limit: Some(4), ..Get::new(keys) }, usize::MAX)?;
-        totals.insert(state.len() + page.count as usize);
-        state.extend(page.items);
-        if !page.more {
-            assert_eq!(totals, [state.len()].into());
-            return Ok(state);
-        }
-    }
-}
 
 fn check(store: &StateMachine, model: &HistoryModel) {
     let (history, oldest, current) = (store.history(true).unwrap(), model.oldest, model.current());

@@ -4,7 +4,7 @@ use parking_lot::RwLock;
 use rocksdb::WriteBatch;
 use vaultdb_kv::{Key, Revision};
 
-use super::{event_blocks, metadata, survey};
+use super::{event_blocks, metadata, staging, survey};
 use crate::engine::key_layout;
 use crate::engine::pending_writes::PendingWrites;
 use crate::engine::summaries::Summaries;
@@ -40,9 +40,13 @@ pub(super) fn encode(
         metadata::put_idempotency(&mut writes, before, changes);
         data_writes = writes.len();
         metadata::put_changes(&mut writes, before, changes);
+        staging::put(&mut writes, &changes.staging);
         Changes { log_id, revision, hash, history, .. } = *changes;
         for changed in changes.bulk.iter().flat_map(|bulk| &bulk.changed) {
             summaries.write().count_bulk(changed, revision);
+        }
+        if let Some(touched) = changes.bulk.as_ref().and_then(|bulk| bulk.touched.as_ref()) {
+            summaries.write().forget(touched, revision);
         }
     }
     metadata::put_applied(&mut writes, log_id, revision, hash, history);

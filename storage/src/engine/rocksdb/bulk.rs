@@ -6,14 +6,14 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use rocksdb::{IngestExternalFileOptions, Options, SstFileWriter, WriteBatch, WriteBatchIterator, DB};
-use vaultdb_kv::{failpoint, KeySet};
+use vaultdb_kv::{failpoint, Key, KeySet};
 
-use super::event_blocks;
+use super::{cleaning, event_blocks};
 use crate::durable_fs::{self, OwnedDir};
 use crate::engine::key_layout;
 use crate::error::StorageError;
 use crate::state::changes::BulkFiles;
-use crate::state::record::{Content, Event};
+use crate::state::record::{Content, Event, Position, Record};
 
 /// Within the directory of the database.
 pub(super) const BULK_DIR: &str = "bulk";
@@ -21,6 +21,9 @@ pub(super) const BULK_DIR: &str = "bulk";
 const FILE_BYTES_MAX: usize = 32 << 20;
 /// Events that are gathered before they are cut into blocks.
 const EVENT_BYTES_MAX: usize = 256 << 10;
+/// Memory for the writes that come out of order.
+const UNSORTED_BYTES_MAX: usize = 8 << 20;
+const UNSORTED_OVERHEAD_BYTES: usize = 96;
 
 pub(crate) struct BulkWriter<'o> {
     event_files: SortedFiles<'o>,
@@ -28,6 +31,7 @@ pub(crate) struct BulkWriter<'o> {
     value_files: SortedFiles<'o>,
     events: Vec<Event>,
     event_bytes: usize,
+    removed_bytes: u64,
     encoded: Vec<u8>,
     dir: OwnedDir,
 }
@@ -43,6 +47,7 @@ impl<'o> BulkWriter<'o> {
             value_files: files("values"),
             events: Vec::new(),
             event_bytes: 0,
+            removed_bytes: 0,
             encoded: Vec::new(),
             dir: OwnedDir::new(dir, false),
         })
@@ -50,12 +55,9 @@ impl<'o> BulkWriter<'o> {
 
     /// Adds the next event with its record and value.
     pub(crate) fn add(&mut self, event: Event, value: &[u8]) -> Result<(), StorageError> {
-        key_layout::encode_record(&event.record, &mut self.encoded);
-        key_layout::with_data_key(event.key.as_bytes(), |key| {
-            self.record_files.add(key, Some(&self.encoded))
-        })?;
+        self.add_record(&event.key, &event.record)?;
         if matches!(event.record.value, Content::Apart { .. }) {
-            self.value_files.add(&key_layout::value_key(event.position()), Some(value))?;
+            self.add_value(event.position(), value)?;
         }
         self.event_bytes += event.inline_bytes();
         self.events.push(event);
@@ -63,6 +65,26 @@ impl<'o> BulkWriter<'o> {
             self.write_events()?;
         }
         Ok(())
+    }
+
+    /// Adds a record that has no event.
+    pub(crate) fn add_record(&mut self, key: &Key, record: &Record) -> Result<(), StorageError> {
+        key_layout::encode_record(record, &mut self.encoded);
+        key_layout::with_data_key(key.as_bytes(), |key| self.record_files.add(key, Some(&self.encoded)))
+    }
+
+    pub(crate) fn remove_record(&mut self, key: &Key) -> Result<(), StorageError> {
+        key_layout::with_data_key(key.as_bytes(), |key| self.record_files.add(key, None))
+    }
+
+    /// One that is stored apart.
+    pub(crate) fn add_value(&mut self, position: Position, value: &[u8]) -> Result<(), StorageError> {
+        self.value_files.add(&key_layout::value_key(position), Some(value))
+    }
+
+    pub(crate) fn remove_value(&mut self, position: Position, bytes: u32) -> Result<(), StorageError> {
+        self.removed_bytes += u64::from(bytes);
+        self.value_files.add(&key_layout::value_key(position), None)
     }
 
     fn write_events(&mut self) -> Result<(), StorageError> {
@@ -78,7 +100,13 @@ impl<'o> BulkWriter<'o> {
     pub(crate) fn finish(mut self, changed: Vec<KeySet>) -> Result<BulkFiles, StorageError> {
         self.write_events()?;
         let paths = [self.event_files.finish()?, self.record_files.finish()?, self.value_files.finish()?];
-        Ok(BulkFiles { dir: self.dir, paths: paths.concat(), changed })
+        Ok(BulkFiles {
+            dir: self.dir,
+            paths: paths.concat(),
+            changed,
+            touched: None,
+            removed_bytes: self.removed_bytes,
+        })
     }
 }
 
@@ -87,8 +115,9 @@ pub(super) fn ingest(
     db: &DB,
     options: &Options,
     bulk: &BulkFiles,
-    rest: &WriteBatch,
+    mut rest: WriteBatch,
 ) -> Result<(), StorageError> {
+    cleaning::count_removed(db, &mut rest, bulk.removed_bytes)?;
     let mut sorted = SortedWrites::default();
     rest.iterate(&mut sorted);
     let mut files = SortedFiles::new(options, bulk.dir.path().join("rest"));
@@ -116,7 +145,7 @@ impl WriteBatchIterator for SortedWrites {
     }
 }
 
-/// A table file takes keys in ascending order. Any other key begins the next file.
+/// A table file takes keys in ascending order. The others are gathered and sorted, so that they do not take a file each.
 struct SortedFiles<'o> {
     options: &'o Options,
     stem: PathBuf,
@@ -124,16 +153,40 @@ struct SortedFiles<'o> {
     file: Option<SstFileWriter<'o>>,
     file_bytes: usize,
     last_key: Vec<u8>,
+    unsorted: SortedWrites,
+    unsorted_bytes: usize,
 }
 
 impl<'o> SortedFiles<'o> {
     fn new(options: &'o Options, stem: PathBuf) -> Self {
-        Self { options, stem, paths: Vec::new(), file: None, file_bytes: 0, last_key: Vec::new() }
+        let (paths, last_key, unsorted) = Default::default();
+        Self { options, stem, paths, file: None, file_bytes: 0, last_key, unsorted, unsorted_bytes: 0 }
     }
 
-    /// `None` deletes.
+    /// `None` deletes. No key may be added twice.
     fn add(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), StorageError> {
-        if *key <= *self.last_key || self.file_bytes >= FILE_BYTES_MAX {
+        if *key > *self.last_key {
+            return self.append(key, value);
+        }
+        self.unsorted.0.insert(key.to_vec(), value.map(<[u8]>::to_vec));
+        self.unsorted_bytes += UNSORTED_OVERHEAD_BYTES + key.len() + value.map_or(0, <[u8]>::len);
+        match self.unsorted_bytes >= UNSORTED_BYTES_MAX {
+            true => self.write_unsorted(),
+            false => Ok(()),
+        }
+    }
+
+    /// Begins the next file with them.
+    fn write_unsorted(&mut self) -> Result<(), StorageError> {
+        self.close()?;
+        self.unsorted_bytes = 0;
+        std::mem::take(&mut self.unsorted.0)
+            .iter()
+            .try_for_each(|(key, value)| self.append(key, value.as_deref()))
+    }
+
+    fn append(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), StorageError> {
+        if self.file_bytes >= FILE_BYTES_MAX {
             self.close()?;
         }
         let file = match &mut self.file {
@@ -163,6 +216,7 @@ impl<'o> SortedFiles<'o> {
     }
 
     fn finish(mut self) -> Result<Vec<PathBuf>, StorageError> {
+        self.write_unsorted()?;
         self.close().map(|()| self.paths)
     }
 }

@@ -30,14 +30,21 @@ pub(super) fn encode(db: &DB, step: &CleanupStep) -> Result<WriteBatch, StorageE
         }
         CleanupStep::RemoveValues(values) => {
             values.iter().for_each(|(position, _)| batch.delete(key_layout::value_key(*position)));
-            let bytes: u64 = values.iter().map(|(_, bytes)| u64::from(*bytes)).sum();
-            batch.put(key_layout::REMOVED_BYTES, key_layout::encode(&(removed_bytes(db)? + bytes)));
+            count_removed(db, &mut batch, values.iter().map(|(_, bytes)| u64::from(*bytes)).sum())?;
         }
         CleanupStep::RemoveEvents { below, .. } => {
             event_blocks::remove_before(db, &mut batch, Position::first_of(*below))?
         }
     }
     Ok(batch)
+}
+
+/// Notes for [`reclaim`] that the batch removes values of this size.
+pub(super) fn count_removed(db: &DB, batch: &mut WriteBatch, bytes: u64) -> Result<(), StorageError> {
+    if bytes > 0 {
+        batch.put(key_layout::REMOVED_BYTES, key_layout::encode(&(removed_bytes(db)? + bytes)));
+    }
+    Ok(())
 }
 
 fn removed_bytes(db: &DB) -> Result<u64, StorageError> {

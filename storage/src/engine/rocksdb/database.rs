@@ -7,6 +7,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use bytes::Bytes;
 use parking_lot::RwLock;
 use rocksdb::checkpoint::Checkpoint;
 use rocksdb::{
@@ -17,7 +18,7 @@ use vaultdb_kv::{KeyBounds, Revision, Value, Versions};
 
 use super::bulk::{self, BulkWriter, BULK_DIR};
 use super::view::RocksView;
-use super::{batch, cleaning, event_blocks, manifest, metadata, scan, settings, survey};
+use super::{batch, cleaning, event_blocks, manifest, metadata, scan, settings, staging, survey};
 use crate::durable_fs::{self, OwnedDir};
 use crate::engine::interface::{CleanupStep, EngineStats, VisitEvent, VisitRecord};
 use crate::engine::key_layout;
@@ -67,6 +68,7 @@ impl RocksEngine {
         durable_fs::remove_leftover(&dir.join(BULK_DIR));
         let mut write_options = WriteOptions::default();
         write_options.disable_wal(true);
+        staging::discard_leftovers(&db, &write_options)?;
         Ok(Self {
             db,
             dir: OwnedDir::new(dir.to_path_buf(), true),
@@ -156,6 +158,10 @@ impl RocksEngine {
         Ok(found.map(|value| Value::copy_from_slice(&value)))
     }
 
+    pub(crate) fn staged(&self, name: &[u8]) -> Result<Option<Bytes>, StorageError> {
+        staging::get(&self.db, name)
+    }
+
     /// Returns `false` if `visit` has ended the scan.
     pub(crate) fn scan_records(
         &self,
@@ -206,8 +212,12 @@ impl RocksEngine {
             None => self.db.write_opt(batch.writes, &self.write_options)?,
             Some(files) => {
                 self.flush()?;
-                bulk::ingest(&self.db, &self.options, files, &batch.writes)?;
+                bulk::ingest(&self.db, &self.options, files, batch.writes)?;
             }
+        }
+        if changes.is_some_and(|(_, changes)| changes.staging.discards) {
+            self.flush()?;
+            staging::discard(&self.db, &self.write_options)?;
         }
         // Without a history, writes do not know what they replace.
         let Some(revision) = batch.revision else { return Ok(()) };

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use rocksdb::{Direction, IteratorMode, WriteBatch, DB};
 use serde::de::DeserializeOwned;
 use serde::Serialize;
+use vaultdb_kv::follow::FollowState;
 use vaultdb_kv::users::Users;
 use vaultdb_kv::{version, LeaseId, Revision, Token, Tokens};
 
@@ -48,6 +49,9 @@ pub(super) fn put_changes(batch: &mut WriteBatch, before: &Metadata, changes: &C
     }
     if let Some(timeline) = &changes.timeline {
         batch.put(key_layout::TIMELINE, key_layout::encode(timeline));
+    }
+    if let Some(follow) = &changes.follow {
+        batch.put(key_layout::FOLLOW, key_layout::encode(follow));
     }
     for (name, registration) in &changes.registered {
         let key = [key_layout::REGISTRATION, name.as_bytes()].concat();
@@ -190,7 +194,13 @@ pub(super) fn load(db: &DB) -> Result<Metadata, StorageError> {
         Ok(())
     })?;
     metadata.tokens = Arc::new(load_tokens(db)?);
+    metadata.follow = Arc::new(load_follow(db)?);
     Ok(metadata)
+}
+
+pub(super) fn load_follow(db: &DB) -> Result<FollowState, StorageError> {
+    let stored = db.get_pinned(key_layout::FOLLOW)?;
+    stored.map_or(Ok(FollowState::default()), |stored| key_layout::decode("the state of following", &stored))
 }
 
 fn load_tokens(db: &DB) -> Result<Tokens, StorageError> {

@@ -9,5 +9,6 @@ mod manifest;
 mod metadata;
 mod scan;
 pub(crate) mod settings;
+mod staging;
 mod survey;
 pub(crate) mod view;

@@ -1,5 +1,6 @@
 //! Writes and reads for tests of a store with a history.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 use std::thread::sleep;
@@ -11,6 +12,7 @@ use vaultdb_kv::{
 };
 use vaultdb_storage::{Cleanup, Op, ReadFailure, StateMachine};
 
+use super::history_model::State;
 use super::store::{at, key, open, tiny};
 
 pub const NEWEST: Command = Command::RaiseVersion { to: version::VALUES_APART };
@@ -55,6 +57,23 @@ pub fn get(store: &StateMachine, get: Get, bytes_max: usize) -> Result<Found, Re
         history.answer(&txn, &outcome, history.span().current, bytes_max).map_err(refusal)?;
     let (_, OpAnswer::Found(found)) = answer.results.remove(0) else { panic!("not found") };
     Ok(found)
+}
+
+/// Reads pages of four keys, and checks their counts.
+pub fn state_at(store: &StateMachine, revision: Revision) -> Result<State, Refusal> {
+    let (mut state, mut totals) = (State::new(), BTreeSet::new());
+    loop {
+        let keys =
+            state.last_key_value().map_or(ALL, |(last, _)| KeySet::Range(KeyBounds::default().after(last)));
+        let page =
+            get(store, Get { revision: Some(revision), limit: Some(4), ..Get::new(keys) }, usize::MAX)?;
+        totals.insert(state.len() + page.count as usize);
+        state.extend(page.items);
+        if !page.more {
+            assert_eq!(totals, [state.len()].into());
+            return Ok(state);
+        }
+    }
 }
 
 pub fn events(store: &StateMachine, mut from: Revision) -> Result<Vec<KeyEvent>, Refusal> {

@@ -1,0 +1,39 @@
+//! Keeps the entries of the staging area, and frees their disk space.
+
+use bytes::Bytes;
+use rocksdb::{ReadOptions, WriteBatch, WriteOptions, DB};
+
+use super::metadata;
+use super::scan::scan;
+use crate::engine::key_layout::{AFTER_STAGED, STAGED};
+use crate::error::StorageError;
+use crate::state::staging::StagingChanges;
+
+pub(super) fn put(batch: &mut WriteBatch, changes: &StagingChanges) {
+    changes.entries.iter().for_each(|(name, entry)| batch.put([STAGED, name].concat(), entry));
+}
+
+pub(super) fn get(db: &DB, name: &[u8]) -> Result<Option<Bytes>, StorageError> {
+    let mut options = ReadOptions::default();
+    // A part has megabytes, and is read once.
+    options.fill_cache(false);
+    Ok(db.get_opt([STAGED, name].concat(), &options)?.map(Bytes::from))
+}
+
+/// Removes all entries. Whole files go at once, so the write that made them unnecessary must be durable.
+pub(super) fn discard(db: &DB, options: &WriteOptions) -> Result<(), StorageError> {
+    db.delete_file_in_range(STAGED, AFTER_STAGED)?;
+    let mut batch = WriteBatch::default();
+    batch.delete_range(STAGED, AFTER_STAGED);
+    Ok(db.write_opt(batch, options)?)
+}
+
+/// Completes a [`discard`] that a crash or a snapshot has missed.
+pub(super) fn discard_leftovers(db: &DB, options: &WriteOptions) -> Result<(), StorageError> {
+    let is_empty =
+        scan(db, ReadOptions::default(), (STAGED.into(), AFTER_STAGED.into()), false, |_, _| Ok(false))?;
+    match is_empty || metadata::load_follow(db)?.staging().is_some() {
+        true => Ok(()),
+        false => discard(db, options),
+    }
+}

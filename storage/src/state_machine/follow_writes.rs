@@ -1,0 +1,344 @@
+//! What the commands of a following cluster do (ADR 33).
+//!
+//! Invariant: while a cluster follows, its revision is one of its source's, and only these commands change keys and leases.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use vaultdb_kv::follow::{
+    CopyProgress, Credentials, FollowCommand, FollowOutcome, FollowState, FollowStep, Following, KeyChange,
+    Pause, Source, SourceLease, Staging, StagingKind,
+};
+use vaultdb_kv::limits::{COPY_KEYS_MAX, DELETE_KEYS_MAX};
+use vaultdb_kv::{version, KeyBounds, KeySet, Lease, LeaseTerms, Revision};
+
+use super::key_writes::KeyWrites;
+use super::source_changes::{self, LargeWrite};
+use crate::engine::key_layout;
+use crate::error::{ReadFailure, StorageError};
+use crate::state::changes::Changes;
+use crate::state::staging::{mark_name, part_name};
+
+/// Leaves room for all later revisions within etcd's signed numbers.
+const REVISION_MAX: Revision = 1 << 62;
+/// That of a store which was never written to, here and in etcd.
+const UNUSED: Revision = 1;
+
+type Outcome = Result<FollowOutcome, ReadFailure>;
+
+/// Such a step reads the engine itself or writes files, so it has a batch of its own.
+pub(super) fn is_alone(step: &FollowStep) -> bool {
+    matches!(
+        step,
+        FollowStep::Start { .. }
+            | FollowStep::BeginStaging { .. }
+            | FollowStep::Stage { .. }
+            | FollowStep::Commit { .. }
+    )
+}
+
+/// The writes of one log entry.
+pub(super) struct FollowWrites<'w, 's, 'e> {
+    pub(super) keys: &'w mut KeyWrites<'s>,
+    pub(super) changes: &'w mut Changes<'e>,
+    /// The state before the batch.
+    pub(super) before: &'w Arc<FollowState>,
+}
+
+impl FollowWrites<'_, '_, '_> {
+    pub(super) fn apply(&mut self, FollowCommand { epoch, step }: &FollowCommand) -> Outcome {
+        if is_alone(step) {
+            self.keys.draft.stored.check_may_wait()?;
+        }
+        let state = self.state().clone();
+        if *epoch != state.epoch || self.keys.version < version::FOLLOWING {
+            return Ok(FollowOutcome::Stale);
+        }
+        if let FollowStep::Start { source, source_revision } = step {
+            return self.start(state.following.as_ref(), source, *source_revision);
+        }
+        let Some(following) = &state.following else { return Ok(FollowOutcome::Stale) };
+        let (current, staged) =
+            (self.keys.revision, |sequence| state.staging().filter(|_| sequence == state.sequence));
+        match *step {
+            FollowStep::Stop => self.stop(),
+            FollowStep::Apply { .. } | FollowStep::Promote { .. } | FollowStep::ForcePromote { .. }
+                if !following.has_copy =>
+            {
+                return Ok(FollowOutcome::NotCopied)
+            }
+            FollowStep::ForcePromote { revision } => return Ok(self.force_promotion(revision)),
+            _ if following.pause.is_some() => return Ok(FollowOutcome::Stale),
+            FollowStep::BeginStaging { sequence, after, revision, kind }
+                if (sequence, after) == (state.sequence, current) =>
+            {
+                return Ok(self.begin_staging(following.has_copy, revision, kind))
+            }
+            FollowStep::Stage { sequence, ref changes, ref progress } => {
+                return staged(sequence)
+                    .map_or(Ok(FollowOutcome::Stale), |old| self.stage(old, changes, progress))
+            }
+            FollowStep::Commit { sequence } => {
+                return staged(sequence).map_or(Ok(FollowOutcome::Stale), |staging| self.commit(staging))
+            }
+            FollowStep::Apply { after, until, ref changes } if after == current => {
+                return self.apply_revisions(until, changes)
+            }
+            FollowStep::SetLeases(ref leases) => return Ok(self.set_leases(leases)),
+            FollowStep::NoteProblem { ref reason } => {
+                self.following().problem = Some(reason.clone()).filter(|reason| !reason.is_empty())
+            }
+            FollowStep::Halt { ref reason } => self.pause(Pause::Halted { reason: reason.clone() }),
+            FollowStep::Promote { after } if after == current => self.begin_epoch(None),
+            FollowStep::Start { .. }
+            | FollowStep::BeginStaging { .. }
+            | FollowStep::Apply { .. }
+            | FollowStep::Promote { .. } => return Ok(FollowOutcome::Stale),
+        }
+        Ok(FollowOutcome::Done)
+    }
+
+    /// Does nothing in a cluster that does not follow.
+    pub(super) fn stop(&mut self) {
+        match self.state().following.as_ref().map(|following| following.has_copy) {
+            None => {}
+            Some(false) => {
+                self.keys.leases.clear();
+                self.begin_epoch(None);
+            }
+            Some(true) => {
+                self.following().source.credentials = Credentials::default();
+                self.pause(Pause::Stopped);
+            }
+        }
+    }
+
+    fn start(&mut self, old: Option<&Following>, source: &Source, source_revision: Revision) -> Outcome {
+        let current = self.keys.revision;
+        let resumed = old.filter(|old| old.source.cluster_id == source.cluster_id);
+        let has_copy = old.is_some_and(|old| old.has_copy);
+        let is_behind = match old {
+            // Otherwise the cluster may have gone on since the source was asked.
+            Some(old) if has_copy => old.pause.is_some() && source_revision < current,
+            Some(_) | None => source_revision <= current && (source_revision, current) != (UNUSED, UNUSED),
+        };
+        if has_copy && resumed.is_none() {
+            return Ok(FollowOutcome::OtherSource);
+        }
+        if old.is_none() && self.has_keys()? {
+            return Ok(FollowOutcome::HasKeys);
+        }
+        if is_behind {
+            return Ok(FollowOutcome::SourceBehind);
+        }
+        if resumed.is_none() {
+            self.keys.leases.clear();
+        }
+        let staging = resumed.and_then(|old| old.staging.clone());
+        self.begin_epoch(Some(Following {
+            source: source.clone(),
+            has_copy,
+            pause: None,
+            staging,
+            problem: None,
+        }));
+        Ok(FollowOutcome::Done)
+    }
+
+    fn force_promotion(&mut self, revision: Revision) -> FollowOutcome {
+        let after = self.keys.revision;
+        if revision <= after || revision > REVISION_MAX {
+            return FollowOutcome::Invalid;
+        }
+        self.keys.skip_revisions(revision - after);
+        self.begin_epoch(None);
+        FollowOutcome::Forced { after }
+    }
+
+    fn has_keys(&self) -> Result<bool, ReadFailure> {
+        let (all, mut has_keys) = (KeySet::Range(KeyBounds::default()), false);
+        self.keys.draft.stored.scan_records(&all, self.keys.revision.into(), false, &mut |_, _, _| {
+            has_keys = true;
+            Ok(false)
+        })?;
+        Ok(has_keys)
+    }
+
+    /// What is staged may be from a source that has changed its history, so it is discarded.
+    fn pause(&mut self, pause: Pause) {
+        let old = self.following().clone();
+        self.begin_epoch(Some(Following { pause: Some(pause), staging: None, problem: None, ..old }));
+    }
+
+    fn begin_epoch(&mut self, following: Option<Following>) {
+        if following.as_ref().is_none_or(|following| following.staging.is_none()) {
+            self.discard();
+        }
+        let state = self.state_mut();
+        (state.epoch, state.following) = (state.epoch + 1, following);
+    }
+
+    fn begin_staging(&mut self, has_copy: bool, revision: Revision, kind: StagingKind) -> FollowOutcome {
+        if kind == StagingKind::Revision && !has_copy {
+            return FollowOutcome::NotCopied;
+        }
+        let is_unused = !has_copy && (revision, self.keys.revision) == (UNUSED, UNUSED);
+        if (revision <= self.keys.revision && !is_unused) || revision > REVISION_MAX {
+            return FollowOutcome::Invalid;
+        }
+        let progress = CopyProgress::default();
+        self.set_staging(Some(Staging {
+            kind,
+            revision,
+            parts: 0,
+            changes: 0,
+            bytes: 0,
+            leased_bytes: 0,
+            progress,
+        }));
+        FollowOutcome::Done
+    }
+
+    /// Checks all that the commit needs, because that cannot fail halfway. No key changes meanwhile.
+    fn stage(&mut self, old: &Staging, changes: &[KeyChange], progress: &CopyProgress) -> Outcome {
+        let (sequence, revision) = (self.state().sequence, old.revision);
+        let staging = Staging {
+            parts: old.parts + 1,
+            changes: old.changes + changes.len() as u64,
+            bytes: old.bytes + changes.iter().map(|change| change.bytes() as u64).sum::<u64>(),
+            leased_bytes: old.leased_bytes + source_changes::newly_leased_bytes(self.keys, changes)?,
+            progress: progress.clone(),
+            ..*old
+        };
+        if !is_next_part(old, &staging, changes) || (revision == self.keys.revision && !changes.is_empty()) {
+            return Ok(FollowOutcome::Invalid);
+        }
+        if !self.keys.leases.has_room_for(staging.leased_bytes) {
+            return Ok(FollowOutcome::TooManyLeases);
+        }
+        let mut entries = vec![(part_name(sequence), Bytes::from(key_layout::encode(&changes)))];
+        if old.kind == StagingKind::Revision {
+            if !source_changes::continue_records(self.keys, changes)? {
+                return Ok(FollowOutcome::Diverged { revision });
+            }
+            for name in changes.iter().map(|change| mark_name(sequence - old.parts, &change.key)) {
+                if self.keys.draft.stored.engine.staged(&name)?.is_some() {
+                    return Ok(FollowOutcome::Diverged { revision });
+                }
+                entries.push((name, Bytes::new()));
+            }
+        }
+        self.set_staging(Some(staging));
+        self.changes.staging.entries = entries;
+        Ok(FollowOutcome::Done)
+    }
+
+    fn commit(&mut self, staging: &Staging) -> Outcome {
+        let FollowState { sequence, mut copied_records, .. } = **self.state();
+        let (stored, revision) = (self.keys.draft.stored, staging.revision);
+        let is_copy = staging.kind != StagingKind::Revision && revision > self.keys.revision;
+        let mut write = LargeWrite::begin(self.keys, revision)?;
+        for name in (sequence - staging.parts..sequence).map(part_name) {
+            let part = stored.engine.staged(&name)?;
+            let part = part.ok_or_else(|| StorageError::corrupt("the staging area", "a part is missing"))?;
+            for change in key_layout::decode::<Vec<KeyChange>>("a staged part", &part)? {
+                match is_copy {
+                    true => write.add_copied(&change, copied_records)?,
+                    false => write.add_event(&change)?,
+                }
+                copied_records += u64::from(is_copy);
+            }
+        }
+        self.changes.bulk = write.finish()?;
+        if is_copy {
+            // Compacts the history.
+            self.keys.skip_revisions(0);
+            let state = self.state_mut();
+            (state.copied_at, state.copied_records) = (revision, copied_records);
+        }
+        self.following().has_copy = true;
+        self.discard();
+        Ok(FollowOutcome::Done)
+    }
+
+    fn apply_revisions(&mut self, until: Revision, changes: &[KeyChange]) -> Outcome {
+        let after = self.keys.revision;
+        let revisions = changes.iter().map(|change| change.revision);
+        if ![after + 1].into_iter().chain(revisions).chain([until, REVISION_MAX]).is_sorted() {
+            return Ok(FollowOutcome::Invalid);
+        }
+        let outcome = source_changes::apply_revisions(self.keys, changes)?;
+        if outcome == FollowOutcome::Done {
+            self.keys.revision = until;
+        }
+        if self.keys.revision > after {
+            self.discard();
+        }
+        Ok(outcome)
+    }
+
+    fn set_leases(&mut self, source_leases: &[SourceLease]) -> FollowOutcome {
+        let (leases, log_index) = (&mut self.keys.leases, self.changes.log_id.index);
+        let time_ms = self.keys.history.map_or(0, |history| history.time_ms);
+        let new = source_leases.iter().filter(|(id, ttl)| ttl.is_some() && leases.get(*id).is_none());
+        if !leases.has_room_for_leases(new.count()) {
+            return FollowOutcome::TooManyLeases;
+        }
+        for &(id, ttl) in source_leases {
+            match (ttl, leases.get(id).cloned()) {
+                (Some(ttl), Some(known)) if known.terms.ttl == ttl && !known.is_ending => {}
+                (Some(ttl), _) => leases.put(Lease::new(LeaseTerms::of_source(id, ttl), time_ms, log_index)),
+                (None, Some(_)) if leases.keys(id, 1).is_empty() => leases.remove(id),
+                (None, Some(known)) => leases.put(Lease { is_ending: true, ..known }),
+                (None, None) => {}
+            }
+        }
+        FollowOutcome::Done
+    }
+
+    fn discard(&mut self) {
+        if self.state().staging().is_some() {
+            self.set_staging(None);
+        }
+    }
+
+    fn set_staging(&mut self, staging: Option<Staging>) {
+        let is_empty = |staging: Option<&Staging>| staging.is_none_or(|staging| staging.parts == 0);
+        self.changes.staging.discards |= is_empty(staging.as_ref()) && !is_empty(self.state().staging());
+        self.following().staging = staging;
+        self.state_mut().sequence += 1;
+    }
+
+    fn state(&self) -> &Arc<FollowState> {
+        self.changes.follow.as_ref().unwrap_or(self.before)
+    }
+
+    /// A batch that calls this cannot be buffered.
+    fn state_mut(&mut self) -> &mut FollowState {
+        Arc::make_mut(self.changes.follow.get_or_insert_with(|| self.before.clone()))
+    }
+
+    fn following(&mut self) -> &mut Following {
+        self.state_mut()
+            .following
+            .as_mut()
+            .expect("only a start is applied in a cluster that does not follow")
+    }
+}
+
+/// Whether `changes` can lead from `old` to `new`, whatever the keys of the store are.
+fn is_next_part(old: &Staging, new: &Staging, changes: &[KeyChange]) -> bool {
+    if old.kind == StagingKind::Revision {
+        return new.changes <= u64::from(DELETE_KEYS_MAX)
+            && changes.iter().all(|change| change.revision == old.revision);
+    }
+    let is_record = |KeyChange { revision, put, .. }: &KeyChange| {
+        let is_possible = |version, created| (1..=REVISION_MAX).contains(&version) && created <= *revision;
+        *revision <= old.revision && put.as_ref().is_none_or(|put| is_possible(put.version, put.created))
+    };
+    let keys = || old.progress.last_key.iter().chain(changes.iter().map(|change| &change.key));
+    new.changes <= u64::from(COPY_KEYS_MAX)
+        && changes.iter().all(is_record)
+        && keys().is_sorted_by(|a, b| a < b)
+        && keys().next_back() <= new.progress.last_key.as_ref()
+}

@@ -1,0 +1,147 @@
+//! Writes the changes of the source's keys under the source's revisions: as events, or as the records of a copy (ADR 33).
+//!
+//! Invariant: an event is written only if it gives its key the same record as in the source.
+
+use std::collections::HashSet;
+
+use vaultdb_kv::follow::{FollowOutcome, KeyChange, Put};
+use vaultdb_kv::{KeyBounds, Revision, Value};
+
+use super::key_writes::KeyWrites;
+use crate::engine::rocksdb::bulk::BulkWriter;
+use crate::engine::EngineHandle;
+use crate::error::ReadFailure;
+use crate::state::changes::{BulkFiles, Change};
+use crate::state::leases::key_bytes;
+use crate::state::record::{Content, Header, Position, Record, Stub};
+
+/// Applies whole revisions, up to the first that cannot be applied.
+pub(super) fn apply_revisions(
+    keys: &mut KeyWrites<'_>,
+    changes: &[KeyChange],
+) -> Result<FollowOutcome, ReadFailure> {
+    for events in changes.chunk_by(|a, b| a.revision == b.revision) {
+        let revision = events[0].revision;
+        if !continue_records(keys, events)? {
+            return Ok(FollowOutcome::Diverged { revision });
+        }
+        if !keys.leases.has_room_for(newly_leased_bytes(keys, events)?) {
+            return Ok(FollowOutcome::TooManyLeases);
+        }
+        keys.revision = revision;
+        events.iter().try_for_each(|event| write_event(keys, event))?;
+    }
+    Ok(FollowOutcome::Done)
+}
+
+/// Whether these events of one revision have different keys, and each follows from the current record of its key.
+pub(super) fn continue_records(keys: &KeyWrites<'_>, events: &[KeyChange]) -> Result<bool, ReadFailure> {
+    let mut seen = HashSet::new();
+    for KeyChange { key, revision, put } in events {
+        let old = keys.header(key)?.filter(Header::exists);
+        let next = old.map_or((*revision, 1), |old| (old.created, old.version + 1));
+        let follows = put.as_ref().map_or(old.is_some(), |put| (put.created, put.version) == next);
+        if !follows || (events.len() > 1 && !seen.insert(key)) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+/// The memory for the keys that get a lease and have none yet.
+pub(super) fn newly_leased_bytes(keys: &KeyWrites<'_>, changes: &[KeyChange]) -> Result<u64, ReadFailure> {
+    let mut bytes = 0;
+    for change in changes.iter().filter(|change| change.lease().is_some()) {
+        if keys.header(&change.key)?.is_none_or(|old| old.lease.is_none()) {
+            bytes += key_bytes(&change.key) as u64;
+        }
+    }
+    Ok(bytes)
+}
+
+fn write_event(keys: &mut KeyWrites<'_>, change: &KeyChange) -> Result<(), ReadFailure> {
+    keys.leases.ensure(change.lease());
+    keys.write(&change.key, value(change), change.lease())
+}
+
+fn value(change: &KeyChange) -> Option<&Value> {
+    change.put.as_ref().map(|put| &put.value)
+}
+
+/// Writes any number of changes of different keys in one atomic step: to files, unless the engine is in memory.
+pub(super) struct LargeWrite<'k, 's> {
+    keys: &'k mut KeyWrites<'s>,
+    files: Option<BulkWriter<'s>>,
+    /// The lowest and the highest key.
+    touched: Option<[Vec<u8>; 2]>,
+}
+
+impl<'k, 's> LargeWrite<'k, 's> {
+    /// It must be the only write of its batch.
+    pub(super) fn begin(keys: &'k mut KeyWrites<'s>, revision: Revision) -> Result<Self, ReadFailure> {
+        let stored = keys.draft.stored;
+        let files = match &stored.engine {
+            EngineHandle::Disk(engine) => Some(engine.rocks().begin_bulk()?),
+            EngineHandle::Memory(_) => None,
+        };
+        keys.revision = revision;
+        Ok(Self { keys, files, touched: None })
+    }
+
+    pub(super) fn add_event(&mut self, change: &KeyChange) -> Result<(), ReadFailure> {
+        self.touch(change);
+        let Some(files) = &mut self.files else { return write_event(self.keys, change) };
+        let (key, value, lease) = (&change.key, value(change), change.lease());
+        self.keys.leases.ensure(lease);
+        let old = self.keys.draft.stub(key)?;
+        let event = self.keys.next_event(key, value, lease, old, |draft| draft.record(key))?;
+        Ok(files.add(event, value.map_or(&[][..], |value| value))?)
+    }
+
+    /// Replaces or removes a record without an event or a tombstone. `number` counts the records of all copies.
+    pub(super) fn add_copied(&mut self, change: &KeyChange, number: u64) -> Result<(), ReadFailure> {
+        self.touch(change);
+        let (keys, key) = (&mut *self.keys, &change.key);
+        let old = keys.draft.stub(key)?.filter(|old| old.header.exists());
+        let record = change.put.as_ref().map(|&Put { ref value, created, version, lease }| Record {
+            header: Header { position: Position::copied(change.revision, number), created, version, lease },
+            value: keys.content(Some(value)),
+        });
+        keys.leases.ensure(change.lease());
+        keys.leases.move_key(key, old.and_then(|old| old.header.lease), change.lease());
+        if let Some(history) = &mut keys.history {
+            history.keys =
+                (history.keys + u64::from(record.is_some())).saturating_sub(u64::from(old.is_some()));
+        }
+        let Some(files) = &mut self.files else {
+            let replaced_bytes = old.map(|old| old.value_bytes as usize);
+            keys.draft.data.add(key.clone(), Change { record, replaced_bytes });
+            return Ok(());
+        };
+        // No event refers to it, so no cleanup would remove it.
+        if let Some(Stub { header, value_bytes, is_apart: true }) = old {
+            files.remove_value(header.position, value_bytes)?;
+        }
+        let Some(record) = record else { return Ok(files.remove_record(key)?) };
+        if let (Content::Apart { .. }, Some(value)) = (&record.value, value(change)) {
+            files.add_value(record.header.position, value)?;
+        }
+        Ok(files.add_record(key, &record)?)
+    }
+
+    fn touch(&mut self, change: &KeyChange) {
+        let key = change.key.as_bytes();
+        let [lowest, highest] = self.touched.get_or_insert_with(|| [key.to_vec(), key.to_vec()]);
+        if key < &lowest[..] {
+            key.clone_into(lowest);
+        } else if key > &highest[..] {
+            key.clone_into(highest);
+        }
+    }
+
+    pub(super) fn finish(self) -> Result<Option<BulkFiles>, ReadFailure> {
+        let Some((files, [lower, highest])) = self.files.zip(self.touched) else { return Ok(None) };
+        let touched = Some(KeyBounds { lower, upper: Some([&highest[..], &[0]].concat()) });
+        Ok(Some(BulkFiles { touched, ..files.finish(Vec::new())? }))
+    }
+}
