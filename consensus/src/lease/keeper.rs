@@ -10,7 +10,7 @@ use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 use vaultdb_kv::limits::LEASE_UPDATES_MAX;
-use vaultdb_kv::{failpoint, unix_ms, Command, LeaseStamp, LeaseUpdate};
+use vaultdb_kv::{failpoint, unix_ms, Command, LeaseStamp, LeaseTime, LeaseUpdate};
 
 use super::clock::LeaseClock;
 use super::expiries::{Expiries, LARGE_KEYS_MIN};
@@ -40,6 +40,10 @@ pub struct LeaseKeeper {
 
 struct TermState {
     term: u64,
+    /// See [`FollowState::epoch`](vaultdb_kv::follow::FollowState::epoch).
+    epoch: u64,
+    /// The leases are those of another cluster, so they have no timers.
+    is_following: bool,
     clock: LeaseClock,
     timers: Timers,
     expiries: Expiries,
@@ -81,6 +85,11 @@ impl LeaseKeeper {
         let (mut state, leases) = (self.state()?, self.context.store.leases());
         let now = state.clock.at(Instant::now());
         let answer = |&LeaseQuestion { id, renew }| match leases.get(id) {
+            _ if state.is_following && renew => LeaseAnswer::AskAgain,
+            Some(lease) if state.is_following && lease.is_ending => LeaseAnswer::Ended,
+            Some(lease) if state.is_following => {
+                LeaseAnswer::Alive(LeaseTime { ttl: lease.terms.ttl, remaining: lease.terms.ttl.duration() })
+            }
             Some(lease) => state.timers.answer(lease, renew, now),
             None if is_current => LeaseAnswer::Ended,
             None => LeaseAnswer::AskAgain,
@@ -135,8 +144,9 @@ impl LeaseKeeper {
     }
 
     fn find_work(&self) -> Option<Work> {
-        let (mut state, leases) = (self.state()?, self.context.store.leases());
-        let TermState { term, clock, timers, expiries, started: last_started } = &mut *state;
+        let (mut state, leases) =
+            (self.state().filter(|state| !state.is_following)?, self.context.store.leases());
+        let TermState { term, clock, timers, expiries, started: last_started, .. } = &mut *state;
         // Read after the leases, so that no timer starts before its grant.
         let now = clock.at(Instant::now()).time;
         let (mut new, mut started) = (leases.stamped_after(*last_started), 0);
@@ -165,15 +175,19 @@ impl LeaseKeeper {
         Some(Work { term: *term, entries: entries.collect(), has_more, started })
     }
 
-    /// `None` unless this node leads and has applied all entries of earlier leaders. Each term begins without timers.
+    /// `None` unless this node leads and has applied all entries of earlier leaders. Each term begins without timers, and so
+    /// does the time after a promotion.
     fn state(&self) -> Option<MappedMutexGuard<'_, TermState>> {
         let (leadership, applied) = (self.context.leadership(), self.context.store.applied().log_id);
         let term = applied.map(|id| id.term).filter(|term| leadership.is_local && leadership.term == *term);
         let mut state = self.state.lock();
-        if state.as_ref().map(|state| state.term) != term {
+        let follow = self.context.store.follow();
+        let (epoch, is_following) = (follow.epoch, follow.following.is_some());
+        if state.as_ref().map(|state| (state.term, state.epoch)) != term.map(|term| (term, epoch)) {
             let (timers, expiries, started) = Default::default();
             let clock = LeaseClock::new(Instant::now());
-            *state = term.map(|term| TermState { term, clock, timers, expiries, started });
+            *state =
+                term.map(|term| TermState { term, epoch, is_following, clock, timers, expiries, started });
         }
         MutexGuard::try_map(state, Option::as_mut).ok()
     }

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::{mpsc, oneshot, Semaphore};
 use tokio::time::{sleep, timeout, timeout_at};
 use vaultdb_kv::{LeaseTime, ReadError, Refusal};
+use vaultdb_storage::StateMachine;
 
 use super::keeper::LeaseKeeper;
 use crate::context::Context;
@@ -24,14 +25,16 @@ pub struct LeaseQuestions {
     queue: mpsc::Sender<Waiter>,
     /// Also held between two attempts.
     places: Semaphore,
+    store: Arc<StateMachine>,
 }
 
 impl LeaseQuestions {
     /// Must be called on the consensus runtime.
     pub fn spawn(context: Arc<Context>, keeper: Arc<LeaseKeeper>) -> Self {
         let (queue, waiting) = mpsc::channel(WAITING_MAX);
+        let store = context.store.clone();
         tokio::spawn(serve(context, keeper, waiting));
-        Self { queue, places: Semaphore::new(WAITING_MAX) }
+        Self { queue, places: Semaphore::new(WAITING_MAX), store }
     }
 
     pub async fn ask(&self, question: LeaseQuestion, deadline: Instant) -> Result<LeaseTime, ReadError> {
@@ -43,6 +46,12 @@ impl LeaseQuestions {
                 match answer.await {
                     Ok(LeaseAnswer::Alive(time)) => return Ok(time),
                     Ok(LeaseAnswer::Ended) => return Err(Refusal::LeaseNotFound.into()),
+                    // Only after the leader has not renewed it: this node may not have applied a promotion yet.
+                    Ok(LeaseAnswer::AskAgain)
+                        if question.renew && self.store.follow().following.is_some() =>
+                    {
+                        return Err(Refusal::Following.into())
+                    }
                     Ok(LeaseAnswer::AskAgain) | Err(_) => sleep(RETRY).await,
                 }
             }

@@ -1,8 +1,8 @@
 //! Writes that are acknowledged once the leader has them on its own disk, before a majority does (`ack=leader`).
 //!
 //! openraft does not report when an entry is appended, so the last command of a batch carries a hook that the log storage calls.
-//! Invariants: a write is never acknowledged before its fdatasync has returned, and at most [`UNSETTLED_KIB_MAX`] of
-//! acknowledged writes wait for their commit.
+//! Invariants: a write is never acknowledged before its fdatasync has returned, nor if it may be refused because the cluster
+//! follows another one. At most [`UNSETTLED_KIB_MAX`] of acknowledged writes wait for their commit.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -12,13 +12,15 @@ use openraft::errors::Fatal;
 use openraft::raft::WriteResult;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::sleep_until;
-use vaultdb_storage::LogId;
+use vaultdb_kv::follow::FollowState;
+use vaultdb_kv::{ApplyResult, Refusal};
+use vaultdb_storage::{LogId, StateMachine};
 
-use super::propose::submitted;
+use super::propose::{submitted, Proposer};
 use super::revision_time::RevisionTime;
 use crate::api::ProposeError;
+use crate::context::Context;
 use crate::log_entry::{DurableHook, SharedCommand};
-use crate::raft::state_machine::Raft;
 use crate::raft::type_config::{log_id, propose_error, TypeConfig};
 
 /// Without this limit, acknowledged writes would pile up on a leader that has lost its majority until its lease ends, and
@@ -26,16 +28,16 @@ use crate::raft::type_config::{log_id, propose_error, TypeConfig};
 const UNSETTLED_KIB_MAX: u32 = 32 * 1024;
 
 pub struct EarlyAck {
-    raft: Raft,
+    context: Arc<Context>,
     time: Arc<RevisionTime>,
-    runtime: tokio::runtime::Handle,
+    proposer: Arc<Proposer>,
     /// One permit per KiB of acknowledged writes that are not committed yet.
     unsettled: Arc<Semaphore>,
 }
 
 impl EarlyAck {
-    pub fn new(raft: Raft, time: Arc<RevisionTime>, runtime: tokio::runtime::Handle) -> Self {
-        Self { raft, time, runtime, unsettled: Arc::new(Semaphore::new(UNSETTLED_KIB_MAX as usize)) }
+    pub fn new(context: Arc<Context>, time: Arc<RevisionTime>, proposer: Arc<Proposer>) -> Self {
+        Self { context, time, proposer, unsettled: Arc::new(Semaphore::new(UNSETTLED_KIB_MAX as usize)) }
     }
 
     /// Appends on this node as the leader. Each answer comes once its command is durable in this log. The first command
@@ -74,23 +76,25 @@ impl EarlyAck {
         let Some(last) = batch.pop() else { return Vec::new() };
         let (hook, durable) = DurableHook::new();
         batch.push(last.with_durable_hook(hook));
+        let (store, before) = (self.context.store.clone(), self.context.store.follow());
         // An error means that openraft never received the batch.
-        let Ok(answers) = self.raft.client_write_many(batch).await else {
+        let Ok(answers) = self.context.raft.client_write_many(batch).await else {
             return vec![Err(ProposeError::Stopping); count];
         };
-        let settled = self.runtime.spawn(async move {
-            let results: Vec<_> = answers.take(count).map(result).collect().await;
+        let settled = self.context.runtime.spawn(async move {
+            let results: Vec<_> = answers.take(count).map(|answer| result(answer, &store)).collect().await;
             drop(permits);
             results
         });
         let unknown = |reason: &str| Err(ProposeError::Unknown { reason: reason.to_owned() });
+        let durable = async { durable.await.ok().filter(|last| self.takes_writes(last.term, &before)) };
         tokio::select! {
             biased;
             // The batch was appended as one, so the log ids are consecutive.
-            Ok(LogId { term, index }) = durable => {
+            Some(LogId { term, index }) = durable => {
                 (0..count as u64).rev().map(|later| Ok(LogId { term, index: index - later })).collect()
             }
-            // Committed by the others first, or not appended, or the fsync failed.
+            // Committed by the others first, or not appended, or the fsync failed, or the outcome was open.
             settled = settled => {
                 let mut results = settled.unwrap_or_default();
                 results.resize(count, unknown("consensus stopped"));
@@ -101,10 +105,27 @@ impl EarlyAck {
             }
         }
     }
+
+    /// Whether the cluster certainly follows no other one where a batch of this term was appended. `before` is older than the batch.
+    fn takes_writes(&self, term: u64, before: &FollowState) -> bool {
+        // In this order: a start that is no longer pending has been applied. The entries of earlier leaders may have one, too.
+        !self.proposer.pending_starts.any()
+            && self.context.store.applied().log_id.is_some_and(|applied| applied.term == term)
+            && self.context.store.follow().epoch == before.epoch
+            && before.following.is_none()
+    }
 }
 
-fn result(answer: Result<WriteResult<TypeConfig>, Fatal<TypeConfig>>) -> Result<LogId, ProposeError> {
+fn result(
+    answer: Result<WriteResult<TypeConfig>, Fatal<TypeConfig>>,
+    store: &StateMachine,
+) -> Result<LogId, ProposeError> {
+    const REFUSED: ApplyResult = ApplyResult::Refused(Refusal::Following);
     match answer {
+        Ok(Ok(written)) if written.response.result == REFUSED => {
+            let reason = store.follow().write_refusal().unwrap_or_else(|| Refusal::Following.to_string());
+            Err(ProposeError::Following { reason })
+        }
         Ok(Ok(written)) => Ok(log_id(&written.log_id)),
         Ok(Err(e)) => Err(propose_error(e)),
         Err(fatal) => Err(ProposeError::Unknown { reason: fatal.to_string() }),

@@ -4,12 +4,14 @@
 //! 2. `disk_space`: a leader whose disk is nearly full refuses the forwarded writes that add data.
 //! 3. `revision_time`: the leader stamps the batch with its clock.
 //! 4. `propose`: hands it to openraft, and answers each write once it is applied.
-//! 5. `early_ack`: instead of that, for `ack=leader`, answers once the leader's own disk has it.
+//! 5. `early_ack`: instead of that, for `ack=leader`, answers once the leader's own disk has it. `pending_starts` tells it when
+//!    the write may still be refused.
 //!
-//! Invariant: a write is reported as not applied only if no log can contain it.
+//! Invariant: a write is reported as not applied only if no log can contain it, or if it was refused when it was applied.
 
 pub mod disk_space;
 pub mod early_ack;
 pub mod forward;
+mod pending_starts;
 pub mod propose;
 pub mod revision_time;

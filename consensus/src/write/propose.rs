@@ -3,10 +3,12 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use futures::StreamExt;
+use futures::{FutureExt, StreamExt};
+use tokio::runtime::Handle;
 use tokio::time::timeout_at;
 use vaultdb_kv::{failpoint, Command};
 
+use super::pending_starts::PendingStarts;
 use super::revision_time::RevisionTime;
 use crate::api::{Committed, ProposeError};
 use crate::log_entry::SharedCommand;
@@ -18,11 +20,14 @@ pub struct Proposer {
     time: Arc<RevisionTime>,
     /// Origin of the clock that this node stamps onto writes as a leader.
     started: Instant,
+    runtime: Handle,
+    pub(super) pending_starts: PendingStarts,
 }
 
 impl Proposer {
+    /// Must be called on the consensus runtime.
     pub fn new(raft: Raft, time: Arc<RevisionTime>, started: Instant) -> Self {
-        Self { raft, time, started }
+        Self { raft, time, started, runtime: Handle::current(), pending_starts: PendingStarts::default() }
     }
 
     /// Each answer comes once its command is applied here.
@@ -37,11 +42,24 @@ impl Proposer {
         let unknown = |reason: &str| ProposeError::Unknown { reason: reason.to_owned() };
         let mut commands: Vec<_> =
             submitted(commands, Instant::now()).map(|command| self.stamp(command)).collect();
+        let start = self.pending_starts.note(&commands);
         self.time.stamp(&mut commands, deadline).await;
         failpoint::reach("write-handed");
         // An error means that openraft never received the batch.
         let Ok(answers) = self.raft.client_write_many(commands).await else {
             return vec![Err(ProposeError::Stopping); count];
+        };
+        let answers = match start {
+            None => answers.left_stream(),
+            // It stays pending even if the caller gives up.
+            Some(start) => {
+                let settled = answers.take(count).collect::<Vec<_>>().inspect(move |_| drop(start));
+                let settled = self.runtime.spawn(settled);
+                settled
+                    .map(|all| futures::stream::iter(all.unwrap_or_default()))
+                    .flatten_stream()
+                    .right_stream()
+            }
         };
         // If openraft stops, the stream ends early.
         let mut answers = answers.fuse();
