@@ -1,9 +1,13 @@
 //! What only the owner of a lease may do with it. `E` is the error of the port.
+//!
+//! A lease that came from a followed cluster belongs to every client that may write all its keys, as it does in etcd.
 
 use std::time::Instant;
 
-use vaultdb_actors::{leases, WorkerHandle};
-use vaultdb_kv::{Lease, LeaseId, LeaseTime, Need, ReadError, Revision, TxnError};
+use tokio::task::yield_now;
+use vaultdb_actors::leases::{self, PAGE_ITEMS_MAX};
+use vaultdb_actors::WorkerHandle;
+use vaultdb_kv::{KeyBounds, Lease, LeaseId, LeaseTerms, LeaseTime, Need, ReadError, Revision, TxnError};
 
 use crate::caller::Caller;
 use crate::denied::Denied;
@@ -21,11 +25,14 @@ where
     if caller.is_trusted() {
         return Ok(leases::keep_alive(worker, id, deadline).await?);
     }
-    let checked = leases::find_stale(worker, id).map(|lease| check_owner(caller, &lease)).transpose()?;
+    let known = leases::find_stale(worker, id);
+    if let Some(lease) = &known {
+        check_owner(worker, caller, lease).await?;
+    }
     // If this node has not applied the grant yet, the lease must not expire while it catches up. Only the answer waits.
     let time = leases::keep_alive(worker, id, deadline).await?;
-    if checked.is_none() {
-        check_owner(caller, &Box::pin(leases::find(worker, id, deadline)).await?)?;
+    if known.is_none() {
+        check_owner(worker, caller, &Box::pin(leases::find(worker, id, deadline)).await?).await?;
     }
     Ok(time)
 }
@@ -41,7 +48,7 @@ where
     E: From<Denied> + From<ReadError> + From<TxnError>,
 {
     if !caller.is_trusted() {
-        check_owner(caller, &leases::find(worker, id, deadline).await?)?;
+        check_owner(worker, caller, &leases::find(worker, id, deadline).await?).await?;
     }
     Ok(leases::revoke(worker, id, deadline).await?)
 }
@@ -58,11 +65,35 @@ where
 {
     let lease = leases::find(worker, id, deadline).await?;
     if !caller.may(&Need::ListLeases) {
-        check_owner(caller, &lease)?;
+        check_owner(worker, caller, &lease).await?;
     }
     Ok(lease)
 }
 
-fn check_owner(caller: &Caller, lease: &Lease) -> Result<(), Denied> {
-    caller.check(&Need::LeaseOf(lease.terms.owner.as_deref()))
+async fn check_owner(worker: &WorkerHandle, caller: &Caller, lease: &Lease) -> Result<(), Denied> {
+    match lease.terms.owner.as_deref() {
+        Some(LeaseTerms::SOURCE_OWNER) => check_keys(worker, caller, lease.terms.id).await,
+        owner => caller.check(&Need::LeaseOf(owner)),
+    }
+}
+
+async fn check_keys(worker: &WorkerHandle, caller: &Caller, id: LeaseId) -> Result<(), Denied> {
+    if caller.may(&Need::WriteRange(&KeyBounds::prefix(&[]))) {
+        return Ok(());
+    }
+    // For a lease without keys.
+    caller.check(&Need::NewLease)?;
+    let mut after = None;
+    loop {
+        let mut keys = leases::keys(worker, id, after, PAGE_ITEMS_MAX);
+        // The error names no key, because the caller may not be allowed to know it.
+        if !keys.iter().all(|key| caller.may(&Need::WriteKey(key))) {
+            return Err(Denied::NoGrant("writing all keys of the lease".into()));
+        }
+        if keys.len() < PAGE_ITEMS_MAX {
+            return Ok(());
+        }
+        after = keys.pop();
+        yield_now().await;
+    }
 }

@@ -65,6 +65,10 @@ impl Error {
     pub(crate) const TIMED_OUT: Self = Self::fixed(Code::Unavailable, "etcdserver: request timed out");
     pub(crate) const READ_TIMED_OUT: Self =
         Self::fixed(Code::Unavailable, "vaultdb: the read did not finish in time");
+    pub(crate) const TIEBREAKER: Self = Self::fixed(
+        Code::Unavailable,
+        "vaultdb: this node is a tiebreaker and serves no keys, leases or locks: use another node",
+    );
     pub(crate) const MESSAGE_TOO_LARGE: Self = Self::fixed(
         Code::InvalidArgument,
         "vaultdb: the answer exceeds the 4 GiB of a gRPC message: read it in pages, with a limit",
@@ -102,6 +106,11 @@ impl Error {
 
     pub(crate) fn invalid(reason: impl Display) -> Self {
         Self::new(Code::InvalidArgument, reason)
+    }
+
+    /// For a linearizable read of a following cluster. The advice comes first, because a long text is cut.
+    fn unconfirmed(code: Code, reason: &str) -> Self {
+        Self::new(code, format!("only serializable reads are possible: {reason}"))
     }
 
     /// For a request that has waited until the client's own deadline. `TIMED_OUT` stays, because it may be that of a write.
@@ -179,7 +188,8 @@ impl From<Refusal> for Error {
             Refusal::LeaseNotFound => Self::LEASE_NOT_FOUND,
             Refusal::LeaseExists => Self::LEASE_EXISTS,
             Refusal::TooManyLeases => Self::new(Code::ResourceExhausted, refusal),
-            Refusal::NoHistory => Self::new(Code::Unavailable, refusal),
+            Refusal::NoHistory | Refusal::NotCopied => Self::new(Code::Unavailable, refusal),
+            Refusal::Following => Self::new(Code::FailedPrecondition, refusal),
         }
     }
 }
@@ -194,6 +204,8 @@ impl From<ReadError> for Error {
             ReadError::Refused(refusal) => refusal.into(),
             ReadError::TimedOut => Self::READ_TIMED_OUT,
             ReadError::TooLarge { .. } => Self::invalid(error),
+            ReadError::SourceUnavailable { reason } => Self::unconfirmed(Code::Unavailable, &reason),
+            ReadError::FollowingPaused { reason } => Self::unconfirmed(Code::FailedPrecondition, &reason),
         }
     }
 }
@@ -204,7 +216,9 @@ impl From<WriteError> for Error {
             WriteError::NoLeader | WriteError::Unavailable => Self::NO_LEADER,
             WriteError::Overloaded => Self::TOO_MANY_REQUESTS,
             WriteError::OutOfSpace(_) => Self::NO_SPACE,
-            WriteError::Refused { reason } => Self::new(Code::FailedPrecondition, reason),
+            WriteError::Refused { reason } | WriteError::Following { reason } => {
+                Self::new(Code::FailedPrecondition, reason)
+            }
             WriteError::Unknown { .. } => Self::TIMED_OUT,
         }
     }

@@ -1,4 +1,4 @@
-//! The etcd v3 API of a node: gRPC and its JSON gateway, on one port.
+//! The etcd v3 API of a node: gRPC and its JSON gateway, on one port. `source` is the client with which a node follows such an API.
 //!
 //! Translates requests into calls of the actors, and has no logic of keys of its own. Invariant: a client can do nothing here
 //! that it may not do on the HTTP port.
@@ -16,11 +16,14 @@ mod requests;
 mod router;
 mod server;
 mod services;
+mod source;
 mod spare_connection;
 mod stream;
 mod traffic;
+mod upstream;
 mod wire;
 mod worker;
 
 pub use options::EtcdOptions;
 pub use server::EtcdServer;
+pub use source::EtcdConnector;

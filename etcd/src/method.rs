@@ -176,6 +176,11 @@ impl Method {
         METHODS[self as usize].3
     }
 
+    /// Whether it is about keys, leases or locks, rather than the node or the cluster.
+    pub(crate) fn is_for_applications(self) -> bool {
+        self.access() == Access::Keys || matches!(self, Method::Watch | Method::LeaseKeepAlive)
+    }
+
     /// Of a method with [`Access::Operator`].
     pub(crate) fn need(self) -> Need<'static> {
         match self {

@@ -17,6 +17,8 @@ pub struct EtcdOptions {
     pub limits: Limits,
     /// Whether `/metrics` needs no token.
     pub metrics_public: bool,
+    /// Serves no keys, leases or locks.
+    pub is_tiebreaker: bool,
     /// Further connections serve only probes and metrics.
     pub connections_max: usize,
     /// Of watches, keepalives and elections. Each can have many watches or leases.

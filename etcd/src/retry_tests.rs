@@ -44,7 +44,7 @@ fn the_table_has_every_error_and_what_the_client_does() {
     let table = table! {
         Always: DEADLINE_EXCEEDED;
         AfterSignIn: NO_TOKEN INVALID_TOKEN;
-        IfRepeatable: NO_LEADER STOPPED TIMED_OUT READ_TIMED_OUT;
+        IfRepeatable: NO_LEADER STOPPED TIMED_OUT READ_TIMED_OUT TIEBREAKER;
         Never: EMPTY_KEY KEY_NOT_FOUND VALUE_PROVIDED LEASE_PROVIDED TOO_MANY_OPERATIONS DUPLICATE_KEY INVALID_SORT TOO_LARGE
             LEASE_NOT_FOUND LEASE_EXISTS TTL_TOO_LARGE SESSION_EXPIRED NOT_ELECTED NOBODY_ELECTED NO_LEADER_KEY MEMBER_NOT_FOUND
             NOT_A_LEARNER BAD_TRANSFEREE NODES_JOIN NO_DOWNGRADE COMPACTED FUTURE_REVISION NO_SPACE TOO_MANY_REQUESTS
@@ -92,4 +92,17 @@ fn only_a_lost_leader_ends_the_watches_of_a_client() {
         assert!(resumes(&error.clone().resumable()), "{error:?}");
     }
     assert!(!resumes(&Error::NO_LEADER));
+}
+
+#[test]
+fn a_following_cluster_is_asked_again_only_if_waiting_helps() {
+    let reason = || "it follows http://source:2379".to_owned();
+    let write = Error::from(WriteError::Following { reason: reason() });
+    assert!(write.text.contains("http://source:2379"));
+    for error in [write, Refusal::Following.into(), ReadError::FollowingPaused { reason: reason() }.into()] {
+        assert_eq!((resend(&error), error.clone().at_deadline()), (Resend::Never, error));
+    }
+    for error in [Error::from(ReadError::SourceUnavailable { reason: reason() }), Refusal::NotCopied.into()] {
+        assert!(resend(&error) == Resend::IfRepeatable && resumes(&error), "{error:?}");
+    }
 }

@@ -13,7 +13,7 @@ use hyper::header::{HeaderValue, CONNECTION, ORIGIN};
 use hyper::{Request, StatusCode, Version};
 use tokio::time::timeout_at;
 use tonic::Code;
-use vaultdb_actors::{leader_lost, leaderless, LEADERLESS_MAX};
+use vaultdb_actors::{follow, leader_lost, leaderless, LEADERLESS_MAX};
 use vaultdb_edge::{collect_body, Permit};
 use vaultdb_kv::limits::BATCH_BYTES_MAX;
 use vaultdb_kv::text;
@@ -26,6 +26,7 @@ use crate::method::{Access, Method};
 use crate::services::{
     auth, cluster, election, keepalives, kv, lease, lock, maintenance, probes, roles, users, watch,
 };
+use crate::upstream;
 use crate::wire::{Message, Wire};
 use crate::worker::{Client, Worker};
 
@@ -50,6 +51,8 @@ pub(crate) async fn serve(worker: Rc<Worker>, client: Client, request: Request<I
         return plain(&outbox, StatusCode::METHOD_NOT_ALLOWED);
     }
     let mut call = Call::new(worker, client, method, wire, request.headers());
+    let wants_upstream = request.headers().contains_key(upstream::HEADER);
+    let upstream = wants_upstream.then(|| upstream::encode(&follow::upstream(&call.worker.node)));
     let is_http1 = request.version() < Version::HTTP_2;
     let mut body = Some(request.into_body());
     let outcome = match checked {
@@ -61,7 +64,13 @@ pub(crate) async fn serve(worker: Rc<Worker>, client: Client, request: Request<I
         Err(error) => Err(error),
     };
     match (call.end(outcome), body.filter(|_| is_http1)) {
-        (Ok(body), _) => success(wire, body),
+        (Ok(body), _) => {
+            let mut answer = success(wire, body);
+            if let Some(ids) = upstream {
+                answer.headers_mut().insert(upstream::HEADER, ids);
+            }
+            answer
+        }
         (Err(error), None) => failure(wire, &outbox, error),
         (Err(error), Some(unread)) => Box::pin(skip_body(unread, failure(wire, &outbox, error))).await,
     }
@@ -177,6 +186,9 @@ async fn admit(call: &mut Call) -> Result<Option<Permit>, Error> {
     let access = call.method.access();
     if access != Access::Public {
         call.admit().await?;
+    }
+    if call.worker.shared.options.is_tiebreaker && call.method.is_for_applications() {
+        return Err(Error::TIEBREAKER);
     }
     call.worker.learn_ids(call.deadline).await?;
     let node = &call.worker.node;

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use rustls::ServerConfig;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{sleep, timeout_at};
+use vaultdb_actors::follow::cluster_number;
 use vaultdb_actors::{ConnectionLimit, WorkerHandle};
 use vaultdb_edge::{Edge, MethodCounters, ShownCertificate, StopSignal};
 use vaultdb_kv::{NodeId, Revision};
@@ -113,12 +114,4 @@ impl Worker {
             raft_term: self.node.leadership().term,
         })
     }
-}
-
-/// The first 64 bits of the cluster's UUID, so that people recognise it.
-fn cluster_number(id: &str) -> u64 {
-    id.chars()
-        .filter_map(|digit| digit.to_digit(16))
-        .take(16)
-        .fold(0, |number, digit| number << 4 | u64::from(digit))
 }

@@ -15,7 +15,7 @@ pub(crate) async fn member_list(request: MemberListRequest, call: &Call) -> Resu
     let (worker, node) = (&call.worker, &call.worker.node);
     if request.linearizable {
         let _permit = worker.shared.edge.admission.admit()?;
-        node.freshen(Consistency::Linearizable.into(), call.deadline).await?;
+        node.freshen_locally(Consistency::Linearizable.into(), call.deadline).await?;
     }
     // etcd names no revision here.
     Ok(call.reply(&MemberListResponse { header: worker.header(0), members: members(call).await? }))
@@ -53,7 +53,7 @@ pub(crate) async fn move_leader(request: MoveLeaderRequest, call: &mut Call) -> 
 
 /// The current members and the position of one of them, whose name goes into the audit log.
 async fn find_member(call: &mut Call, id: NodeId, unknown: Error) -> Result<(Vec<Member>, usize), Error> {
-    call.worker.node.freshen(Consistency::Linearizable.into(), call.deadline).await?;
+    call.worker.node.freshen_locally(Consistency::Linearizable.into(), call.deadline).await?;
     let members = members(call).await?;
     let position = members.iter().position(|member| member.id == id).ok_or(unknown)?;
     call.names = vec![members[position].name.clone()];
@@ -66,11 +66,12 @@ async fn members(call: &Call) -> Result<Vec<Member>, Error> {
     let scheme = if worker.is_secure() { "https" } else { "http" };
     let urls =
         |address: &str| if address.is_empty() { Vec::new() } else { vec![format!("{scheme}://{address}")] };
-    let describe = |MemberStatus { member, role, .. }| Member {
+    let describe = |MemberStatus { member, role, site, .. }| Member {
         id: member.id,
         peer_ur_ls: urls(&member.addr.raft),
-        // Right after its start, this node may not have announced its address.
         client_ur_ls: match member.id == cluster.node.id {
+            _ if site.as_ref().is_some_and(|site| site.is_tiebreaker) => Vec::new(),
+            // Right after its start, this node may not have announced its address.
             true => urls(&worker.shared.options.advertised),
             false => urls(&node.etcd_address(&member.name).unwrap_or_default()),
         },

@@ -145,3 +145,22 @@ fn a_stop_has_a_time_limit() {
         },
     );
 }
+
+#[test]
+fn a_tiebreaker_answers_only_about_itself() {
+    run(
+        |plan| plan.options.is_tiebreaker = true,
+        async |server| {
+            let (client, request) = (Client::connect(server).await, json!({ "key": A }));
+            for method in
+                ["KV/Range", "KV/Put", "Watch/Watch", "Lease/LeaseGrant", "Lease/LeaseKeepAlive", "Lock/Lock"]
+            {
+                assert!(client.error(method, &request).await.contains("tiebreaker"), "{method}");
+            }
+            for method in ["Maintenance/Status", "Cluster/MemberList"] {
+                assert_eq!(client.error(method, &request).await, "", "{method}");
+            }
+            assert_eq!(server.fake.commands_sent(), 0);
+        },
+    );
+}

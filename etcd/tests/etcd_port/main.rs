@@ -15,5 +15,6 @@ mod limits;
 mod probes;
 mod server;
 mod sizes;
+mod source;
 mod users;
 mod watch;

@@ -34,6 +34,8 @@ pub struct Plan {
 pub struct Server {
     pub address: SocketAddr,
     pub tls: Option<Arc<ClientConfig>>,
+    /// In PEM.
+    pub authority: Option<String>,
     pub fake: Arc<FakeNode>,
     pub edge: Edge,
     pub etcd: EtcdServer,
@@ -48,6 +50,7 @@ pub fn run(change: impl FnOnce(&mut Plan), test: impl AsyncFnOnce(&Server)) {
         workers: 2,
         limits: Limits::default(),
         metrics_public: false,
+        is_tiebreaker: false,
         connections_max: 100,
         streams_max: 100,
         // Those of the smallest memory budget.
@@ -86,7 +89,7 @@ pub async fn until(mut condition: impl FnMut() -> bool) {
     }
 }
 
-fn certificate() -> (Arc<ServerConfig>, Arc<ClientConfig>) {
+fn certificate() -> (Arc<ServerConfig>, (Arc<ClientConfig>, String)) {
     let CertifiedKey { cert, signing_key } =
         generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
     let server = ServerConfig::builder_with_provider(provider()).with_protocol_versions(&[&TLS13]).unwrap();
@@ -97,12 +100,13 @@ fn certificate() -> (Arc<ServerConfig>, Arc<ClientConfig>) {
     let client = ClientConfig::builder_with_provider(provider()).with_protocol_versions(&[&TLS12]).unwrap();
     let mut client = client.with_root_certificates(roots).with_no_client_auth();
     client.alpn_protocols = vec![b"h2".to_vec()];
-    (server.unwrap().into(), client.into())
+    (server.unwrap().into(), (client.into(), cert.pem()))
 }
 
 impl Server {
     fn start(plan: Plan) -> Self {
-        let (server_tls, tls) = plan.secure.then(certificate).unzip();
+        let (server_tls, trust) = plan.secure.then(certificate).unzip();
+        let (tls, authority) = trust.unzip();
         let cluster_secrets = plan
             .secure
             .then(|| ClusterSecrets::parse("a secret that all nodes of the cluster know").unwrap().into());
@@ -129,7 +133,7 @@ impl Server {
         let (address, options) =
             (listener.local_addr().unwrap(), EtcdOptions { tls: server_tls, ..plan.options });
         let etcd = EtcdServer::start(listener, options, edge.clone(), &system.handle()).unwrap();
-        Self { address, tls, fake, edge, etcd, audit_file, system }
+        Self { address, tls, authority, fake, edge, etcd, audit_file, system }
     }
 
     /// Sets the keys to values of this size, in one revision, which it returns.

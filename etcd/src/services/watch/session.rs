@@ -124,7 +124,9 @@ impl Session {
                 Ok(self.watches.remove(cancel.watch_id).then(|| Notice::canceled(cancel.watch_id, revision)))
             }
             RequestUnion::ProgressRequest(_) => {
-                let current = call.worker.node.freshen(Consistency::Linearizable.into(), call.deadline).await;
+                // A following cluster reports its own position, also without its source.
+                let current =
+                    call.worker.node.freshen_locally(Consistency::Linearizable.into(), call.deadline).await;
                 // Clients give all their watches up after any error but this one.
                 call.end(current.map_err(|_| Error::NO_LEADER))?;
                 self.watches.request_progress();
@@ -136,7 +138,10 @@ impl Session {
                     // The other watches continue. Clients compare the reason with the text of a Go error.
                     Err(Error {
                         code:
-                            code @ (Code::PermissionDenied | Code::ResourceExhausted | Code::InvalidArgument),
+                            code @ (Code::PermissionDenied
+                            | Code::ResourceExhausted
+                            | Code::InvalidArgument
+                            | Code::FailedPrecondition),
                         text,
                     }) => Ok(Some(Notice::refused(
                         format!("rpc error: code = {code:?} desc = {text}"),

@@ -1,0 +1,76 @@
+//! Sorts the failures of the source by whether a retry may help, and says what to do about them.
+
+use std::fmt::Display;
+use std::iter::successors;
+
+use tonic::{Code, Status};
+use vaultdb_actors::follow::SourceError;
+
+use crate::error::Error;
+
+/// Of a text from the source that an error repeats.
+const QUOTED_CHARS_MAX: usize = 300;
+const CHECK_URL: &str = "Check that the URL is that of the port for etcd clients, and whether it needs https";
+/// etcd's answer to a token from before a change of its users or roles.
+const OLD_TOKEN: &str = "etcdserver: revision of auth store is old";
+/// A part of an error that no retry ends, and what to do about it.
+const ADVICE: [(&str, &str); 5] = [
+    ("user name is empty", "Give --etcd-user"),
+    ("invalid user ID or password", "Check --etcd-user and its password"),
+    (
+        "permission denied",
+        "The user must be able to read all keys. In VaultDB it also needs the grant `operator`",
+    ),
+    ("received fatal alert", "Check --etcd-cert and --etcd-key"),
+    ("invalid peer certificate", "Check the URL and --etcd-ca"),
+];
+
+/// Whether signing in again helps.
+pub(super) fn needs_token(status: &Status) -> bool {
+    [&*Error::NO_TOKEN.text, &*Error::INVALID_TOKEN.text, OLD_TOKEN].contains(&status.message())
+}
+
+pub(super) fn of_status(status: &Status) -> SourceError {
+    match (status.code(), status.message()) {
+        (_, text) if text == Error::COMPACTED.text => SourceError::Compacted,
+        (_, text) if text == Error::FUTURE_REVISION.text => SourceError::FutureRevision,
+        (Code::Unimplemented, text) => not_etcd(text),
+        // A VaultDB explains why it does not accept a certificate.
+        (Code::Unauthenticated, text) if !needs_token(status) => SourceError::Refused { reason: quote(text) },
+        (_, text) => of_text(text),
+    }
+}
+
+pub(super) fn of_text(text: &str) -> SourceError {
+    match ADVICE.iter().find(|(part, _)| text.contains(part)) {
+        Some((_, advice)) => SourceError::Refused { reason: format!("{}. {advice}", quote(text)) },
+        None => SourceError::Unavailable { reason: quote(text) },
+    }
+}
+
+pub(super) fn of_transport(error: &(dyn std::error::Error + 'static)) -> SourceError {
+    let causes: Vec<_> = successors(Some(error), |error| error.source()).map(ToString::to_string).collect();
+    of_text(&causes.join(": "))
+}
+
+/// For a port that accepts connections, but has never answered in gRPC.
+pub(super) fn before_first_answer(error: SourceError) -> SourceError {
+    match error {
+        SourceError::Unavailable { reason } => {
+            SourceError::Unavailable { reason: format!("{reason}. {CHECK_URL}") }
+        }
+        other => other,
+    }
+}
+
+pub(super) fn not_etcd(answer: &str) -> SourceError {
+    SourceError::Refused { reason: format!("the answer is not that of etcd: {}. {CHECK_URL}", quote(answer)) }
+}
+
+pub(super) fn malformed(what: impl Display) -> SourceError {
+    SourceError::Unavailable { reason: format!("the source sent an invalid answer: {what}") }
+}
+
+fn quote(text: &str) -> String {
+    text.chars().filter(|letter| !letter.is_control()).take(QUOTED_CHARS_MAX).collect()
+}

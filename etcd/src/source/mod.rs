@@ -1,0 +1,135 @@
+//! A gRPC client with which this cluster follows an etcd, or the etcd port of another VaultDB.
+//!
+//! 1. `transport` opens an HTTP/2 connection, and `connection` signs in and makes calls on it.
+//! 2. `messages` decodes answers in parts, because etcd limits their number of keys or revisions but not their size.
+//! 3. `pages` reads all keys, in the requests that `key_ranges` plans. `watch` reads all changes.
+//!
+//! Invariant: no error contains a password, a token or a private key.
+
+mod connection;
+mod errors;
+mod key_ranges;
+mod messages;
+mod pages;
+mod records;
+mod transport;
+mod watch;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::FutureExt;
+use vaultdb_actors::follow::{
+    Connector, SourceClient, SourceError, SourceFuture, SourceHead, SourcePage, SourceStream, WatchPart,
+};
+use vaultdb_kv::follow::Credentials;
+use vaultdb_kv::limits::LEASES_MAX;
+use vaultdb_kv::{LeaseId, Revision, Ttl};
+
+use self::connection::Connection;
+use self::records::{unsigned, ALL_KEYS};
+use crate::method::Method;
+use crate::proto::etcdserverpb::{
+    LeaseLeasesRequest, LeaseLeasesResponse, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, RangeRequest,
+    RangeResponse,
+};
+use crate::upstream;
+
+#[derive(Debug)]
+pub struct EtcdConnector;
+
+impl Connector for EtcdConnector {
+    fn connect(&self, url: &str, credentials: &Credentials) -> SourceFuture<Arc<dyn SourceClient>> {
+        let (url, credentials) = (url.to_owned(), credentials.clone());
+        async move {
+            let connection = Arc::new(Connection::open(&url, &credentials).await?);
+            let is_vaultdb = head(connection.clone()).await?.is_vaultdb;
+            check_permissions(&connection, is_vaultdb).await?;
+            Ok(Arc::new(Member { connection, is_vaultdb }) as Arc<dyn SourceClient>)
+        }
+        .boxed()
+    }
+}
+
+struct Member {
+    connection: Arc<Connection>,
+    is_vaultdb: bool,
+}
+
+impl SourceClient for Member {
+    fn head(&self) -> SourceFuture<SourceHead> {
+        head(self.connection.clone()).boxed()
+    }
+
+    fn pages(&self, revision: Revision, from: Bytes) -> SourceStream<SourcePage> {
+        pages::read(self.connection.clone(), revision, &from)
+    }
+
+    fn watch(&self, revision: Revision) -> SourceStream<WatchPart> {
+        watch::read(self.connection.clone(), revision, self.is_vaultdb)
+    }
+
+    fn lease(&self, id: LeaseId) -> SourceFuture<Option<Ttl>> {
+        lease(self.connection.clone(), id).boxed()
+    }
+
+    fn leases(&self) -> SourceFuture<Vec<LeaseId>> {
+        leases(self.connection.clone()).boxed()
+    }
+}
+
+/// Reads one key. `Status` would not do: it is not linearizable, and etcd 3.6.0 allows it only to `root`.
+async fn head(connection: Arc<Connection>) -> Result<SourceHead, SourceError> {
+    let request = RangeRequest { key: ALL_KEYS, count_only: true, ..RangeRequest::default() };
+    let (headers, messages) = connection.call(Method::Range, &request).await?;
+    let header =
+        messages.only::<RangeResponse>().await?.header.ok_or_else(|| errors::malformed("no header"))?;
+    let upstream = headers.get(upstream::HEADER).map(upstream::decode);
+    Ok(SourceHead {
+        cluster_id: header.cluster_id,
+        revision: unsigned(header.revision)?,
+        is_vaultdb: upstream.is_some(),
+        upstream: upstream.unwrap_or(Some(Vec::new())).ok_or_else(|| errors::malformed(upstream::HEADER))?,
+    })
+}
+
+/// So that the operator hears of a missing permission at the start.
+async fn check_permissions(connection: &Connection, is_vaultdb: bool) -> Result<(), SourceError> {
+    // The permission is checked before the revision, so this reads nothing.
+    let request =
+        RangeRequest { key: ALL_KEYS, range_end: ALL_KEYS, revision: i64::MAX, ..RangeRequest::default() };
+    match connection.call(Method::Range, &request).await {
+        Ok(_) | Err(SourceError::FutureRevision) => {}
+        Err(error) => return Err(error),
+    }
+    // etcd shows all leases to whoever may read all keys.
+    if is_vaultdb {
+        connection.call(Method::LeaseLeases, &LeaseLeasesRequest {}).await?;
+    }
+    Ok(())
+}
+
+async fn lease(connection: Arc<Connection>, id: LeaseId) -> Result<Option<Ttl>, SourceError> {
+    let request = LeaseTimeToLiveRequest { id: id.get(), keys: false };
+    let (_, messages) = connection.call(Method::LeaseTimeToLive, &request).await?;
+    // Not the remaining TTL, which is negative while an expired lease still has its keys.
+    let seconds = unsigned(messages.only::<LeaseTimeToLiveResponse>().await?.granted_ttl)?;
+    Ok((seconds > 0).then(|| Ttl::covering(Duration::from_secs(seconds))))
+}
+
+async fn leases(connection: Arc<Connection>) -> Result<Vec<LeaseId>, SourceError> {
+    // etcd lists what the member has applied. After a linearizable read, that includes all acknowledged grants.
+    head(connection.clone()).await?;
+    let (_, mut messages) = connection.call(Method::LeaseLeases, &LeaseLeasesRequest {}).await?;
+    let (mut answer, mut ids, mut is_complete) = (LeaseLeasesResponse::default(), Vec::new(), false);
+    while !is_complete {
+        is_complete = messages.read_part(&mut answer).await?;
+        ids.extend(answer.leases.drain(..).filter_map(|lease| LeaseId::new(lease.id)));
+        if ids.len() > LEASES_MAX {
+            let reason = format!("the source has more than the {LEASES_MAX} leases that a cluster can have");
+            return Err(SourceError::Refused { reason });
+        }
+    }
+    Ok(ids)
+}
