@@ -78,7 +78,7 @@ impl Condition {
 /// Clones share their connections, so use them on one Tokio runtime. If you drop the future of a write, its outcome is unknown.
 #[derive(Debug, Clone)]
 pub struct Cluster {
-    nodes: Failover,
+    pub(crate) nodes: Failover,
     revision: Option<Revision>,
     consistency: Option<Consistency>,
 }

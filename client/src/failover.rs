@@ -297,6 +297,7 @@ fn may_be_applied(kind: &ErrorKind) -> bool {
 fn remedy(kind: &ErrorKind, has_connected: bool) -> Remedy {
     match kind {
         ErrorKind::Unreachable(_) if has_connected => Remedy::Retry,
+        ErrorKind::Status { code: Some(code), .. } if code == "tiebreaker" => Remedy::OtherEndpoint,
         ErrorKind::NoAnswer(_) | ErrorKind::Status { status: 408 | 429 | 500..=504, .. } => Remedy::Retry,
         ErrorKind::Unreachable(_)
         | ErrorKind::Unexpected(_)

@@ -8,6 +8,7 @@ mod client;
 mod cluster;
 mod error;
 mod failover;
+mod follow;
 mod history;
 mod item;
 mod json_layout;
@@ -26,6 +27,7 @@ mod watch_stream;
 pub use client::{Bearer, Client, Credentials, Download, Limits, Response};
 pub use cluster::{Cluster, Condition, Options};
 pub use error::{ClientError, ErrorKind, RequestError, WriteError};
+pub use follow::FollowSource;
 pub use history::{
     Compacted, Diff, DiffPage, KeyDiff, KeyHistory, KeyVersion, Moment, PartError, Revisions, Times, Undo,
     UndoPart, UndoReport, WithTimes,

@@ -18,6 +18,8 @@ const FORBIDDEN: Answer = (403, r#"{"code":"forbidden","detail":""}"#);
 const CHANGED: Answer = (412, r#"{"code":"precondition_failed","detail":""}"#);
 const OVERLOADED: Answer = (429, r#"{"code":"overloaded","detail":""}"#);
 const NO_LEADER: Answer = (503, r#"{"code":"no_leader","detail":""}"#);
+const FOLLOWING: Answer = (409, r#"{"code":"following","detail":""}"#);
+const TIEBREAKER: Answer = (503, r#"{"code":"tiebreaker","detail":""}"#);
 const UNKNOWN: Answer = (504, r#"{"code":"outcome_unknown","detail":""}"#);
 const OF_PROXY: Answer = (503, "upstream reset");
 const DISCONNECT: Answer = (0, "");
@@ -105,6 +107,17 @@ async fn a_write_that_every_node_refused_is_not_applied() {
     let options = Options { timeout: Duration::from_millis(200), ..Options::default() };
     let result = Cluster::new([&node.address], options).unwrap().put("k", "").await;
     assert!(matches!(&result, Err(WriteError::NotApplied(e)) if e.code() == Some("no_leader")), "{result:?}");
+}
+
+#[tokio::test]
+async fn a_tiebreaker_is_skipped_and_a_standby_is_asked_once() {
+    let (tiebreaker, node) = (serve(&[TIEBREAKER]).await, serve(&[DONE]).await);
+    assert_eq!(cluster(&[&tiebreaker.address, &node.address]).put("k", "").await, Ok(7));
+    for (answer, code) in [(TIEBREAKER, "tiebreaker"), (FOLLOWING, "following")] {
+        let node = serve(&[answer, DONE]).await;
+        let result = cluster(&[&node.address]).put("k", "").await;
+        assert!(matches!(&result, Err(WriteError::NotApplied(e)) if e.code() == Some(code)), "{result:?}");
+    }
 }
 
 #[tokio::test]

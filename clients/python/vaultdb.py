@@ -219,6 +219,7 @@ class Client:
             problem = {} if answer.status == 200 else _problem(answer.body)
             code = problem.get("code")
             is_final = answer.status not in _RETRIED_STATUSES and code != "wrong_cluster"
+            is_final |= code == "tiebreaker" and len(endpoints) == 1
             if is_final:
                 self._endpoints = [endpoint, *(other for other in self._endpoints if other != endpoint)]
             if answer.status == 200:
