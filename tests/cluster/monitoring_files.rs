@@ -98,8 +98,12 @@ fn a_live_node_tells_all_that_it_promises() {
         assert_eq!(family.kind == "counter", is_counter, "{name} is a {}", family.kind);
         assert_eq!(documented.get(name), Some(&family.kind), "docs/metrics.md has another {name}, or none");
     }
-    // The first scrub begins a minute after the start, and this node has no certificate.
-    let is_absent = |name: &str| name.contains("_last_scrub_") || name.starts_with("vaultdb_certificate_");
+    // The first scrub begins a minute after the start, and this node has no certificate, source or archive.
+    let is_absent = |name: &str| {
+        ["_last_scrub_", "_certificate_", "_follow_lag_", "_copied_keys", "_source_keys", "_backup_"]
+            .iter()
+            .any(|part| name.contains(part))
+    };
     for name in documented.keys().filter(|name| !is_absent(name)) {
         assert!(families.contains_key(name), "{name} is documented, but the leader does not report it");
     }

@@ -91,7 +91,7 @@ fn token_check(worker: &Worker, route: Route, verb: Verb, params: &Params) -> To
             && wanted.min_revision.is_none_or(|least| least <= worker.node.revision())
     };
     let freshness = params.freshness(worker.shared.options.read_consistency);
-    match route.is_diagnostic()
+    match route.is_diagnostic(verb)
         || route == Route::KeepAlive
         || (route.reads_state(verb) && freshness.is_ok_and(needs_no_leader))
     {

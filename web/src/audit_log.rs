@@ -69,6 +69,8 @@ impl<'a> Audited<'a> {
             | Route::Promote
             | Route::MemberFaults
             | Route::Leader
+            | Route::Follow
+            | Route::FollowPromote
             | Route::Faults
             | Route::Fault
             | Route::Tokens

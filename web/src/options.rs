@@ -32,6 +32,8 @@ pub struct WebOptions {
     pub metrics_public: bool,
     /// Whether others than users of this machine can use this node without a token. The dashboard then warns.
     pub insecure: bool,
+    /// Whether requests for keys, leases and locks are refused.
+    pub is_tiebreaker: bool,
     pub limits: Limits,
     /// Consistency level of reads that name none.
     pub read_consistency: Consistency,
@@ -65,6 +67,7 @@ impl WebOptions {
             client: Client::new(Default::default(), Default::default()),
             metrics_public: false,
             insecure: false,
+            is_tiebreaker: false,
             limits: Limits::default(),
             read_consistency: Consistency::default(),
             request_timeout: Duration::from_millis(REQUEST_TIMEOUT_MS_DEFAULT),

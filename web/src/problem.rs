@@ -32,6 +32,7 @@ pub(crate) enum Code {
     Conflict,
     WouldLoseQuorum,
     Locked,
+    Following,
     CursorExpired,
     Compacted,
     PreconditionFailed,
@@ -43,6 +44,7 @@ pub(crate) enum Code {
     WrongHost,
     WrongCluster,
     IdempotencyKeyReused,
+    BadSource,
     Overloaded,
     RateLimited,
     Internal,
@@ -51,12 +53,14 @@ pub(crate) enum Code {
     Behind,
     ReadTimeout,
     Starting,
+    SourceUnavailable,
+    Tiebreaker,
     OutcomeUnknown,
     OutOfSpace,
 }
 
 /// Status, name and title of each code, in the order of [`Code`]. A code has one title (RFC 9457, section 3.1.3).
-pub(crate) const CODES: [(Code, u16, &str, &str); 40] = [
+pub(crate) const CODES: [(Code, u16, &str, &str); 44] = [
     (Code::InvalidJson, 400, "invalid_json", "The body is not the expected JSON"),
     (Code::InvalidKey, 400, "invalid_key", "The key is malformed"),
     (Code::InvalidParameter, 400, "invalid_parameter", "A parameter is malformed or not supported"),
@@ -76,6 +80,7 @@ pub(crate) const CODES: [(Code, u16, &str, &str); 40] = [
     (Code::Conflict, 409, "conflict", "The request conflicts with the state of the cluster"),
     (Code::WouldLoseQuorum, 409, "would_lose_quorum", "The cluster would lose its quorum"),
     (Code::Locked, 409, "locked", "Another client holds the lock"),
+    (Code::Following, 409, "following", "The cluster is a read-only copy of another one"),
     (Code::CursorExpired, 410, "cursor_expired", "The cursor has expired"),
     (Code::Compacted, 410, "compacted", "The revision is no longer in the history"),
     (Code::PreconditionFailed, 412, "precondition_failed", "The precondition does not hold"),
@@ -87,6 +92,7 @@ pub(crate) const CODES: [(Code, u16, &str, &str); 40] = [
     (Code::WrongHost, 421, "wrong_host", "The host is not a known name of this node"),
     (Code::WrongCluster, 421, "wrong_cluster", "The node belongs to another cluster"),
     (Code::IdempotencyKeyReused, 422, "idempotency_key_reused", "The idempotency key was used before"),
+    (Code::BadSource, 424, "bad_source", "The source is unreachable or cannot be followed"),
     (Code::Overloaded, 429, "overloaded", "Too many requests are in flight"),
     (Code::RateLimited, 429, "rate_limited", "The token sends too many requests"),
     (Code::Internal, 500, "internal", "Internal error"),
@@ -95,6 +101,9 @@ pub(crate) const CODES: [(Code, u16, &str, &str); 40] = [
     (Code::Behind, 503, "behind", "The node has not reached the requested revision"),
     (Code::ReadTimeout, 503, "read_timeout", "The read did not finish within its timeout"),
     (Code::Starting, 503, "starting", "The node is starting or stopping"),
+    (Code::SourceUnavailable, 503, "source_unavailable", "The source cannot confirm the read"),
+    // Not 421, at which the Python client of release 0.3.0 gives up.
+    (Code::Tiebreaker, 503, "tiebreaker", "The node serves no keys"),
     (Code::OutcomeUnknown, 504, "outcome_unknown", "The outcome is unknown"),
     (Code::OutOfSpace, 507, "out_of_space", "The disk is nearly full"),
 ];
@@ -111,10 +120,10 @@ impl Code {
     /// When to retry; `None` if waiting alone does not help.
     pub(crate) fn retry_after_ms(self) -> Option<u64> {
         match self {
-            // About one batch of writes.
-            Code::Overloaded | Code::Behind | Code::TooStale => Some(100),
+            // About one batch of writes. In place of a tiebreaker, a load balancer may then choose another node.
+            Code::Overloaded | Code::Behind | Code::TooStale | Code::Tiebreaker => Some(100),
             // About one election.
-            Code::NoLeader => Some(500),
+            Code::NoLeader | Code::SourceUnavailable => Some(500),
             // By then a token may again send as many at once as in a second.
             Code::Starting | Code::RateLimited => Some(1_000),
             _ => None,
@@ -284,6 +293,8 @@ impl From<Refusal> for Problem {
             Refusal::TooManyKeys | Refusal::AnswerTooLarge => (Code::BatchTooLarge, None),
             Refusal::LeaseNotFound => (Code::LeaseNotFound, None),
             Refusal::NoHistory | Refusal::LeaseExists | Refusal::TooManyLeases => (Code::Conflict, None),
+            Refusal::Following => (Code::Following, None),
+            Refusal::NotCopied => (Code::SourceUnavailable, None),
         };
         Self { limit, ..Problem::new(code, refusal.to_string()) }
     }
@@ -297,6 +308,7 @@ impl From<WriteError> for Problem {
             WriteError::Unavailable => (Code::Starting, None),
             WriteError::OutOfSpace(shortage) => (Code::OutOfSpace, Some(shortage.needed_bytes)),
             WriteError::Refused { .. } => (Code::Conflict, None),
+            WriteError::Following { .. } => (Code::Following, None),
             WriteError::Unknown { .. } => (Code::OutcomeUnknown, None),
         };
         let applied = if error.certainly_not_applied() { Effect::No } else { Effect::Unknown };
@@ -315,12 +327,18 @@ impl From<ReadError> for Problem {
             ReadError::Store { .. } => (Code::Internal, None),
             ReadError::Refused(refusal) => return (*refusal).into(),
             ReadError::TimedOut => (Code::ReadTimeout, None),
+            ReadError::SourceUnavailable { reason } => return needs_source(Code::SourceUnavailable, reason),
+            ReadError::FollowingPaused { reason } => return needs_source(Code::Following, reason),
             ReadError::TooLarge { bytes_max } => {
                 return Problem::new(Code::BatchTooLarge, error.to_string()).with_limit(*bytes_max as u64)
             }
         };
         Self { revision, ..Problem::new(code, error.to_string()) }
     }
+}
+
+fn needs_source(code: Code, reason: &str) -> Problem {
+    Problem::new(code, format!("{reason}; a read with consistency=stale does not need the source"))
 }
 
 impl From<TxnError> for Problem {

@@ -31,6 +31,8 @@ pub(crate) enum Route {
     Promote,
     MemberFaults,
     Leader,
+    Follow,
+    FollowPromote,
     Faults,
     Fault,
     Livez,
@@ -76,7 +78,7 @@ pub(crate) enum Access {
 type Methods = &'static [(Verb, Access)];
 
 /// Path of each route and its methods, in the order of [`Route`]. `HEAD` is allowed where `GET` is.
-pub(crate) const ROUTES: [(Route, &str, Methods); 38] = [
+pub(crate) const ROUTES: [(Route, &str, Methods); 40] = [
     (Route::Keys, "/key", &[(Verb::Post, Access::KeysOfRequest)]),
     (Route::Key, "/key/{key}", &[(Verb::Get, Access::ReadKey), (Verb::Delete, Access::WriteKey)]),
     (
@@ -112,9 +114,11 @@ pub(crate) const ROUTES: [(Route, &str, Methods); 38] = [
     (Route::Members, "/v1/members", &[(Verb::Get, Access::Operator)]),
     (Route::Member, "/v1/members/{name}", &[(Verb::Delete, Access::Operator)]),
     (Route::Promote, "/v1/members/{name}/promote", &[(Verb::Post, Access::Operator)]),
-    (Route::MemberFaults, "/v1/members/{name}/faults", FAULT_METHODS),
+    (Route::MemberFaults, "/v1/members/{name}/faults", OPERATOR_METHODS),
     (Route::Leader, "/v1/leader", &[(Verb::Post, Access::Operator)]),
-    (Route::Faults, "/v1/faults", FAULT_METHODS),
+    (Route::Follow, "/v1/follow", OPERATOR_METHODS),
+    (Route::FollowPromote, "/v1/follow/promote", &[(Verb::Post, Access::Operator)]),
+    (Route::Faults, "/v1/faults", OPERATOR_METHODS),
     (Route::Fault, "/v1/faults/{id}", &[(Verb::Delete, Access::Operator)]),
     (Route::Livez, "/livez", &[(Verb::Get, Access::Public)]),
     (Route::Readyz, "/readyz", &[(Verb::Get, Access::Public)]),
@@ -130,7 +134,7 @@ pub(crate) const ROUTES: [(Route, &str, Methods); 38] = [
     (Route::Unknown, "unknown", &[]),
 ];
 
-const FAULT_METHODS: Methods =
+const OPERATOR_METHODS: Methods =
     &[(Verb::Get, Access::Operator), (Verb::Post, Access::Operator), (Verb::Delete, Access::Operator)];
 
 impl Route {
@@ -189,13 +193,21 @@ impl Route {
             && matches!(self, Key | Kv | List | Diff | History | Usage | Snapshot | Writes | Tokens)
     }
 
-    /// Whether operators use the route to examine a cluster, also one without a quorum.
-    pub(crate) fn is_diagnostic(self) -> bool {
+    /// Whether the route is for keys, leases or locks.
+    pub(crate) fn is_for_applications(self) -> bool {
+        use Route::{Diff, History, KeepAlive, Key, Keys, Kv, Lease, Leases, List, Lock};
+        use Route::{Txn, Undo, Usage, Watch, Writes};
+        matches!(self, Keys | Key | Kv | List | Writes | Watch | Txn | Diff | History | Usage | Undo)
+            || matches!(self, Leases | Lease | KeepAlive | Lock)
+    }
+
+    /// Whether operators use the request to examine a cluster, also one without a quorum.
+    pub(crate) fn is_diagnostic(self, verb: Verb) -> bool {
         use Route::{Cluster, Events, Fault, Faults, MemberFaults, Members, Metrics, Observation, Status};
         matches!(
             self,
             Status | Members | Metrics | Events | Observation | Cluster | Faults | Fault | MemberFaults
-        )
+        ) || (self == Route::Follow && verb.is_read())
     }
 
     /// Whether the request is served above the limit of connections: it is short, and shows what is wrong.

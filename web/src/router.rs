@@ -29,8 +29,8 @@ use crate::handlers::keys::{self, WriteKind};
 use crate::handlers::long_poll::long_poll;
 use crate::handlers::txn::{self, TxnKind};
 use crate::handlers::{
-    backup, early_ack, events, faults, health, history, key_history, leases, list, locks, members, metrics,
-    openapi, tokens, undo, usage, watch,
+    backup, early_ack, events, faults, follow, health, history, key_history, leases, list, locks, members,
+    metrics, openapi, tokens, undo, usage, watch,
 };
 use crate::problem::{Code, Effect, Problem};
 use crate::request::key_path::echo;
@@ -86,6 +86,7 @@ impl Router {
                 cluster_guard.as_ref().map_or(Ok(()), ClusterGuard::check)?;
                 signed_in?;
                 authorize(&self.worker, &caller, access, raw_key)?;
+                self.worker.check_serves(route)?;
                 Ignored::find(route, verb, http.uri().query()).map(|found| ignored = found)
             };
             admit.await.map_err(|refusal| if verb.is_read() { refusal } else { refusal.of_write() })?;
@@ -167,8 +168,9 @@ impl Router {
             Route::Leases => Box::pin(leases::list(worker, call)).await,
             Route::Lease => Box::pin(leases::get(worker, call)).await,
             Route::Lock => Box::pin(locks::get(worker, call)).await,
-            Route::Status => Ok(members::status(worker).await),
+            Route::Status => Ok(members::status(worker, call).await),
             Route::Members => members::members(worker, call).await,
+            Route::Follow => follow::status(worker, call),
             Route::Livez => health::livez(worker, call).await,
             Route::Readyz => health::readyz(worker, call).await,
             Route::Metrics => Ok(metrics::metrics(worker).await),
@@ -190,6 +192,7 @@ impl Router {
             | Route::Member
             | Route::Promote
             | Route::Leader
+            | Route::FollowPromote
             | Route::Fault
             | Route::Token
             | Route::Unknown => Err(self.refuse(route, call.http)),
@@ -225,6 +228,9 @@ impl Router {
             (Route::Leader, Verb::Post) => members::transfer_leader(worker, call, payload).await,
             (Route::Member, Verb::Delete) => members::remove(worker, call, payload).await,
             (Route::Promote, Verb::Post) => members::promote(worker, call, payload).await,
+            (Route::Follow, Verb::Post) => Box::pin(follow::start(worker, call, payload)).await,
+            (Route::Follow, Verb::Delete) => Box::pin(follow::stop(worker, call, payload)).await,
+            (Route::FollowPromote, Verb::Post) => Box::pin(follow::promote(worker, call, payload)).await,
             (Route::MemberFaults, Verb::Post | Verb::Delete) => {
                 faults::forward(worker, call, payload, verb).await
             }

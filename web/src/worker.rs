@@ -17,6 +17,7 @@ use crate::request::query::Params;
 use crate::request_counters::RequestCounters;
 use crate::response::reply::Media;
 use crate::response::unsent_answers::UnsentAnswers;
+use crate::route::Route;
 
 pub(crate) struct Worker {
     pub(crate) node: WorkerHandle,
@@ -31,6 +32,16 @@ impl Worker {
             permit.start_waiting()?;
         }
         Ok(permit)
+    }
+
+    /// # Errors
+    /// 503 `tiebreaker`.
+    pub(crate) fn check_serves(&self, route: Route) -> Result<(), Problem> {
+        if self.shared.options.is_tiebreaker && route.is_for_applications() {
+            let detail = "this node is a tiebreaker and serves no keys, leases or locks: use another node";
+            return Err(Problem::new(Code::Tiebreaker, detail));
+        }
+        Ok(())
     }
 }
 

@@ -27,6 +27,7 @@ const SCRIPT: &str = concat!(
     include_str!("scripts/diagnosis.js"),
     include_str!("scripts/summary.js"),
     include_str!("scripts/node_cards.js"),
+    include_str!("scripts/safeguards.js"),
     include_str!("scripts/diagram.js"),
     include_str!("scripts/traffic.js"),
     include_str!("scripts/time_axis.js"),

@@ -5,7 +5,7 @@ use std::time::Instant;
 use actix_web::dev::Payload;
 use vaultdb_edge::Permit;
 
-use crate::handlers::body::{read_body, SMALL_BODY};
+use crate::handlers::body::{read_body, BodyLimit, SMALL_BODY};
 use crate::problem::Problem;
 use crate::request::preconditions::refuse_preconditions;
 use crate::request::query::Ack;
@@ -20,6 +20,15 @@ pub(crate) struct AdminRequest {
 impl AdminRequest {
     /// Reads the body even if the route ignores it, so that the connection can be reused.
     pub(crate) async fn read(worker: &Worker, call: &Call<'_>, payload: Payload) -> Result<Self, Problem> {
+        Self::read_within(SMALL_BODY, worker, call, payload).await
+    }
+
+    pub(crate) async fn read_within(
+        limit: BodyLimit,
+        worker: &Worker,
+        call: &Call<'_>,
+        payload: Payload,
+    ) -> Result<Self, Problem> {
         let permit = worker.shared.edge.admission.admit_administration()?;
         let params = call.params()?;
         if params.ack == Some(Ack::Leader) {
@@ -27,7 +36,7 @@ impl AdminRequest {
         }
         refuse_preconditions(call.http.headers())?;
         let deadline = call.deadline(&params, worker.shared.options.request_timeout);
-        let body = read_body(worker, call, payload, SMALL_BODY, &permit, deadline).await?;
+        let body = read_body(worker, call, payload, limit, &permit, deadline).await?;
         Ok(Self { body, deadline, _permit: permit })
     }
 }

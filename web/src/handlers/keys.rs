@@ -183,6 +183,7 @@ async fn submit(
             None,
             "this Idempotency-Key was already used for a different request".into(),
         ),
+        ApplyResult::Refused(refusal) => return Err(Problem::from(refusal).of_write()),
         ApplyResult::None
         | ApplyResult::Set
         | ApplyResult::Deleted { .. }
@@ -192,7 +193,7 @@ async fn submit(
         | ApplyResult::Txn(_)
         | ApplyResult::Leased { .. }
         | ApplyResult::Revoked { .. }
-        | ApplyResult::Refused(_) => {
+        | ApplyResult::Follow(_) => {
             failpoint::reach("answer-unwritten");
             return Ok(applied);
         }

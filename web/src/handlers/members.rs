@@ -2,15 +2,15 @@
 
 use actix_web::dev::Payload;
 use serde::{Deserialize, Serialize};
-use vaultdb_actors::{JoinRequest, MemberOrder, MemberReply};
+use vaultdb_actors::{JoinRequest, MemberOrder, MemberReply, NodeStatus};
 use vaultdb_kv::limits::INSTANCE_BYTES_MAX;
 use vaultdb_kv::member::{check_address, check_node_name};
-use vaultdb_kv::{MemberAddr, MemberRole, NodeId, Revision, Versions};
+use vaultdb_kv::{MemberAddr, MemberRole, Need, NodeId, Revision, Versions};
 
 use crate::audit_log::note_names;
 use crate::handlers::admin_request::AdminRequest;
 use crate::problem::{Code, Problem};
-use crate::request::json::{parse, to_utf8};
+use crate::request::json::{parse, parse_optional};
 use crate::response::reply::Reply;
 use crate::response::status_json::{MembersView, StatusView};
 use crate::worker::{Call, Worker};
@@ -61,9 +61,23 @@ struct Promoted<'a> {
 }
 
 /// `GET /status`: answered from memory, so also without a quorum.
-pub(crate) async fn status(worker: &Worker) -> Reply {
-    let status = worker.node.status().await;
+pub(crate) async fn status(worker: &Worker, call: Call<'_>) -> Reply {
+    let mut status = worker.node.status().await;
+    if call.caller.check(&Need::Operator).is_err() {
+        hide_problems(&mut status);
+    }
     Reply::json(&StatusView::of(&status)).at(status.store.revision)
+}
+
+/// Those of following and of the backup may name a key, or quote what the source or the archive has answered.
+fn hide_problems(status: &mut NodeStatus) {
+    let components = status.health.components.iter_mut();
+    let reasons =
+        components.filter(|part| matches!(part.name, "follow" | "backup")).map(|part| &mut part.reason);
+    let of_backup = status.backup.iter_mut().map(|backup| &mut backup.problem);
+    for problem in reasons.chain(of_backup).chain([&mut status.follow.problem]).flatten() {
+        *problem = "the reason is shown only to tokens with the grant operator".into();
+    }
 }
 
 /// `GET /v1/members`
@@ -115,8 +129,7 @@ pub(crate) async fn transfer_leader(
     payload: Payload,
 ) -> Result<Reply, Problem> {
     let request = AdminRequest::read(worker, &call, payload).await?;
-    let is_empty = to_utf8(&request.body)?.trim_ascii().is_empty();
-    let LeaderBody { name } = if is_empty { LeaderBody::default() } else { parse(&request.body)? };
+    let LeaderBody { name } = parse_optional(&request.body)?;
     if let Some(name) = &name {
         check_node_name(name)?;
         note_names(call.http, vec![name.clone()]);

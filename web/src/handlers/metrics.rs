@@ -2,13 +2,15 @@
 //!
 //! Invariant: an unknown value is left out, never shown as zero.
 
+use vaultdb_actors::follow::FollowStatus;
 use vaultdb_actors::process_stats::{LinuxStats, SystemStats};
 use vaultdb_actors::{
-    certificate_expiry, connection_usage, standing, watch_stats, ClusterStatus, ComponentHealth, EventCount,
-    IntegrityStatus, MemoryBudget, NodeStatus, ReplicationStatus, ReplicationTotals, WatchStats,
-    WorkerHandle, WriteTimes,
+    certificate_expiry, connection_usage, standing, watch_stats, BackupStatus, ClusterStatus,
+    ComponentHealth, EventCount, IntegrityStatus, MemoryBudget, NodeStatus, ReplicationStatus,
+    ReplicationTotals, WatchStats, WorkerHandle, WriteTimes,
 };
 use vaultdb_edge::exposition::{Page, Seconds};
+use vaultdb_kv::follow::Phase;
 use vaultdb_kv::{unix_ms, DiskUsage, Health, MemberRole};
 
 use crate::response::reply::{Media, Reply};
@@ -20,6 +22,8 @@ pub(crate) async fn metrics(worker: &Worker) -> Reply {
     if let Some(cluster) = &status.cluster {
         write_raft(&mut page, cluster);
         write_peers(&mut page, cluster);
+        write_zones(&mut page, cluster);
+        write_follow(&mut page, &status.follow);
     }
     write_totals(&mut page, &status.replication_totals);
     if let Some(replication) = &status.replication {
@@ -34,6 +38,9 @@ pub(crate) async fn metrics(worker: &Worker) -> Reply {
     }
     if let Some(integrity) = &status.integrity {
         write_integrity(&mut page, integrity);
+    }
+    if let Some(backup) = &status.backup {
+        write_backup(&mut page, backup);
     }
     write_components(&mut page, &status.health.components);
     write_events(&mut page, &worker.node.events().counts());
@@ -81,6 +88,45 @@ fn write_peers(page: &mut Page, cluster: &ClusterStatus) {
     let mut family = page.family("vaultdb_replication_peer_reachable", "gauge", help);
     for peer in peers() {
         family.value(&[("peer", &peer.member.name)], u8::from(peer.reachable));
+    }
+}
+
+/// The label is not `zone`, which Prometheus often gives to its targets.
+fn write_zones(page: &mut Page, cluster: &ClusterStatus) {
+    let help = "Whether a quorum of reachable voters is outside a zone.";
+    let mut family = page.family("vaultdb_zone_loss_survived", "gauge", help);
+    for zone in cluster.zones() {
+        family.value(&[("lost_zone", &zone.name)], u8::from(zone.survives_loss()));
+    }
+}
+
+fn write_follow(page: &mut Page, follow: &FollowStatus) {
+    let mut family = page.family("vaultdb_follow_phase", "gauge", "1 for the phase of following, else 0.");
+    for phase in [Phase::None, Phase::Copying, Phase::Following, Phase::Halted, Phase::Stopped] {
+        family.value(&[("phase", phase.name())], u8::from(phase == follow.phase));
+    }
+    for (name, help, count) in [
+        (
+            "vaultdb_follow_lag_revisions",
+            "Revisions of the source that this node lacks.",
+            follow.lag_revisions,
+        ),
+        ("vaultdb_follow_copied_keys", "Keys that the running copy has read.", follow.copied_keys),
+        ("vaultdb_follow_source_keys", "Keys that the running copy has to read.", follow.source_keys),
+    ] {
+        count.into_iter().for_each(|count| page.gauge(name, help, count));
+    }
+    if let Some(lag) = follow.lag {
+        let help = "Time since this node last had all revisions of the source.";
+        page.gauge("vaultdb_follow_lag_seconds", help, Seconds(lag.as_micros() as u64));
+    }
+}
+
+fn write_backup(page: &mut Page, backup: &BackupStatus) {
+    let help = "Age of the newest restorable moment. Without one, the time since the node started.";
+    page.gauge("vaultdb_backup_age_seconds", help, Seconds(backup.age.as_micros() as u64));
+    if let Some(revision) = backup.revision {
+        page.gauge("vaultdb_backup_revision", "Newest revision that can be restored.", revision);
     }
 }
 

@@ -6,6 +6,7 @@ mod body;
 pub(crate) mod early_ack;
 pub(crate) mod events;
 pub(crate) mod faults;
+pub(crate) mod follow;
 pub(crate) mod health;
 pub(crate) mod history;
 pub(crate) mod key_history;

@@ -152,7 +152,7 @@ pub(crate) async fn list(worker: &Worker, call: Call<'_>) -> Result<Reply, Probl
     let freshness = params.freshness(worker.shared.options.read_consistency)?;
     let consistency = freshness.consistency;
     let deadline = call.deadline(&params, worker.shared.options.request_timeout);
-    let revision = worker.node.freshen(freshness, deadline).await;
+    let revision = worker.node.freshen_locally(freshness, deadline).await;
     let revision = revision.map_err(|error| Problem::from(error).of_read(consistency))?;
     let tokens = tokens::list(&worker.node);
     let view = TokensView { tokens: tokens.iter().map(|token| TokenView::of(token)).collect() };

@@ -19,6 +19,15 @@ pub(crate) fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, Problem> {
     parse_utf8(&to_utf8(body)?)
 }
 
+/// As [`parse`], for a body that may be left out.
+pub(crate) fn parse_optional<T: DeserializeOwned + Default>(body: &[u8]) -> Result<T, Problem> {
+    let body = to_utf8(body)?;
+    match body.trim_ascii().is_empty() {
+        true => Ok(T::default()),
+        false => parse_utf8(&body),
+    }
+}
+
 /// Windows programs send a byte order mark, or UTF-16.
 ///
 /// # Errors

@@ -148,8 +148,10 @@ impl<'a> Ignored<'a> {
 
 /// `name` is not a parameter of this route.
 fn may_ignore(route: Route, verb: Verb, name: &str) -> bool {
-    // Any parameter may have been meant to narrow what these destroy. No release has ignored one here.
-    if matches!((route, verb), (Route::List, Verb::Delete) | (Route::Undo | Route::Compact, _)) {
+    // Any parameter may have been meant to narrow what these do, which cannot be taken back. No release has ignored one here.
+    if !verb.is_read()
+        && matches!(route, Route::List | Route::Undo | Route::Compact | Route::Follow | Route::FollowPromote)
+    {
         return false;
     }
     if SELECTORS_OF_0_2_0.contains(&name) {

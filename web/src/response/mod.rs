@@ -1,5 +1,6 @@
 //! What the server sends.
 
+pub(crate) mod follow_json;
 pub(crate) mod list_json;
 pub(crate) mod reply;
 pub(crate) mod status_json;

@@ -2,10 +2,12 @@
 
 use serde::Serialize;
 use vaultdb_actors::{
-    AgreementStatus, ClusterStatus, ComponentHealth, Event, MemberStatus, NodeStatus, RaftState,
-    TransferDirection, TransferStatus,
+    AgreementStatus, BackupStatus, ClusterStatus, ComponentHealth, Event, MemberStatus, NodeStatus,
+    RaftState, TransferDirection, TransferStatus, ZoneStatus,
 };
 use vaultdb_kv::{Health, MemberRole, NodeId, Revision};
+
+use crate::response::follow_json::{seconds, FollowView};
 
 /// `GET /status`. Before a node has joined a cluster, its state is `starting` and its id `null`.
 #[derive(Serialize)]
@@ -15,6 +17,9 @@ pub(crate) struct StatusView<'a> {
     raft: RaftView<'a>,
     store: StoreView,
     memory: MemoryView,
+    zones: Vec<ZoneView>,
+    follow: FollowView<'a>,
+    backup: Option<BackupView<'a>>,
     health: HealthView<'a>,
 }
 
@@ -53,6 +58,19 @@ struct MemberView<'a> {
     /// Left out unless the member is a learner that is not promoted automatically.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     stays_learner: bool,
+    zone: Option<&'a str>,
+    /// This and the next are `null` if the member has not told them.
+    leader_priority: Option<u64>,
+    tiebreaker: Option<bool>,
+}
+
+#[derive(Serialize)]
+struct ZoneView {
+    name: String,
+    voters: usize,
+    voters_left: usize,
+    voters_needed: usize,
+    survives_loss: bool,
 }
 
 /// Log indexes: `last_log >= committed >= applied >= snapshot >= purged`.
@@ -96,6 +114,13 @@ struct CacheView {
 struct MemoryView {
     budget_bytes: u64,
     source: &'static str,
+}
+
+#[derive(Serialize)]
+struct BackupView<'a> {
+    age_seconds: f64,
+    revision: Option<Revision>,
+    problem: Option<&'a str>,
 }
 
 /// Comparison of the node's state with the other voters.
@@ -179,6 +204,9 @@ impl<'a> StatusView<'a> {
                 },
             },
             memory: MemoryView { budget_bytes: status.memory.bytes, source: status.memory.source.as_str() },
+            zones: cluster.into_iter().flat_map(ClusterStatus::zones).map(ZoneView::of).collect(),
+            follow: FollowView::of(&status.follow),
+            backup: status.backup.as_ref().map(BackupView::of),
             health: HealthView {
                 state: status.health.state,
                 components: status.health.components.iter().map(ComponentView::of).collect(),
@@ -221,7 +249,24 @@ impl<'a> MemberView<'a> {
             lag_entries: status.lag_entries,
             last_contact_ms: status.last_contact_ms,
             stays_learner: status.stays_learner,
+            zone: status.zone(),
+            leader_priority: status.site.as_ref().map(|site| site.leader_priority),
+            tiebreaker: status.site.as_ref().map(|site| site.is_tiebreaker),
         }
+    }
+}
+
+impl ZoneView {
+    fn of(zone: ZoneStatus) -> Self {
+        let survives_loss = zone.survives_loss();
+        let ZoneStatus { name, voters, voters_left, voters_needed } = zone;
+        ZoneView { name, voters, voters_left, voters_needed, survives_loss }
+    }
+}
+
+impl<'a> BackupView<'a> {
+    fn of(BackupStatus { age, revision, problem, .. }: &'a BackupStatus) -> Self {
+        BackupView { age_seconds: seconds(*age), revision: *revision, problem: problem.as_deref() }
     }
 }
 

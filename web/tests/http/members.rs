@@ -97,6 +97,7 @@ pub fn cluster() -> ClusterStatus {
         lag_entries,
         last_contact_ms: lag_entries.map(|_| 12),
         stays_learner: false,
+        site: None,
         traffic: None,
     };
     let leader = Leader { id: 1, name: "node0".into(), addr: addr.clone() };
@@ -149,13 +150,19 @@ fn status() {
         "node": {"name":"node0","id":1,"haddr":"h:1","raddr":"r:1","state":"leader","version":"test",
             "uptime_ms":status["node"]["uptime_ms"].as_u64().unwrap()},
         "cluster": {"id":"c-1","version":1,"leader":"node0","term":3,"members":[
-            {"name":"node0","id":1,"haddr":"h:1","raddr":"r:1","role":"voter","reachable":true,"lag_entries":null,"last_contact_ms":null},
-            {"name":"node\"1","id":2,"haddr":"h:1","raddr":"r:1","role":"learner","reachable":false,"lag_entries":7,"last_contact_ms":12}]},
+            {"name":"node0","id":1,"haddr":"h:1","raddr":"r:1","role":"voter","reachable":true,"lag_entries":null,"last_contact_ms":null,
+                "zone":null,"leader_priority":null,"tiebreaker":null},
+            {"name":"node\"1","id":2,"haddr":"h:1","raddr":"r:1","role":"learner","reachable":false,"lag_entries":7,"last_contact_ms":12,
+                "zone":null,"leader_priority":null,"tiebreaker":null}]},
         "raft": {"last_log":120,"committed":119,"applied":118,"snapshot":100,"purged":90,
             "snapshot_transfers":[{"peer":"node\"1","direction":"send","bytes_done":10,"bytes_total":30}],
             "agreement":{"compared_index":117,"diverged":[{"peer":"node\"1","index":96,"is_minority":true}]}},
         "store": {"revision":2,"oldest_revision":1,"keys_estimate":3,"disk_bytes":4096,"cache":{"entries":1,"bytes":2,"hits":3,"misses":4}},
         "memory": {"budget_bytes":0,"source":"machine"},
+        "zones": [],
+        "follow": {"phase":"none","source":[],"revision":2,"source_revision":null,"lag_revisions":null,"lag_seconds":null,
+            "copied_keys":null,"source_keys":null,"problem":null},
+        "backup": null,
         "health": status["health"]
     });
     assert_eq!(status, want);

@@ -17,6 +17,7 @@ fn mismatches(document: &Value, schema: &Value, value: &Value, place: &str) -> V
         "array" => value.is_array(),
         "string" => value.is_string(),
         "integer" => value.is_u64(),
+        "number" => value.is_number(),
         "boolean" => value.is_boolean(),
         "null" => value.is_null(),
         other => panic!("{place}: type {other}"),
@@ -31,7 +32,7 @@ fn mismatches(document: &Value, schema: &Value, value: &Value, place: &str) -> V
     if !(typed && one_of && constant) {
         found.push(format!("{place}: {value} is not {schema}"));
     }
-    for name in schema["required"].as_array().into_iter().flatten() {
+    for name in schema["required"].as_array().filter(|_| !value.is_null()).into_iter().flatten() {
         if value.get(name.as_str().unwrap()).is_none() {
             found.push(format!("{place}: no {name}"));
         }
@@ -125,7 +126,7 @@ fn leases_and_locks_are_as_described() {
 }
 
 /// Each call has a method, a target, the path in the document, and a body.
-fn check_answers(server: &TestServer, calls: &[(&str, &str, &str, &str)]) {
+pub fn check_answers(server: &TestServer, calls: &[(&str, &str, &str, &str)]) {
     let document = document(server);
     for &(method, target, path, body) in calls {
         let body = (!body.is_empty()).then_some(body.as_bytes());

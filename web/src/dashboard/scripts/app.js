@@ -53,7 +53,7 @@
     const cluster = diagnosis.of(clusterState.nodes());
     summary.show(cluster, frame.keys, traffic.latest());
     firstSteps.show(cluster, frame.keys);
-    for (const part of [nodeCards, diagram, faults, runbook]) part.show(cluster);
+    for (const part of [nodeCards, safeguards, diagram, faults, runbook]) part.show(cluster);
     events.show();
     showCharts();
   }

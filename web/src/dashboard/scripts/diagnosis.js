@@ -1,6 +1,8 @@
 // Decides from the nodes' reports who leads, which nodes have a problem, and what to tell the operator. Changes nothing.
 const diagnosis = (() => {
   const GLYPHS = { healthy: '✓', degraded: '!', failed: '✕', down: '✕', waiting: '○' };
+  // The trouble of these components is usually not that of the node which reports it.
+  const SHARED_PROBLEMS = { follow: 'The standby is not up to date', backup: 'The continuous backup has a problem' };
   const { list, plural } = format;
 
   const votersOf = (status) => status.cluster.members.filter((member) => member.role === 'voter');
@@ -43,19 +45,22 @@ const diagnosis = (() => {
     const { name, status } = report;
     const isLeader = name === context.leader;
     const parts = report.last_status?.health.components.map((part) => ownPart(part, context)) ?? [];
-    const view = { name, report, status, parts, isLeader, isCutOff: context.absent.includes(name) };
+    const member = memberOf(context.status, name);
+    const view = { name, report, status, member, parts, isLeader, isCutOff: context.absent.includes(name) };
     // Something answers at its address, with another cluster's id or secret.
     if (!status) return { ...view, role: 'down', health: 'down', isForeign: /another cluster/.test(report.reason) };
     const unhealthy = parts.filter((part) => part.state !== 'healthy');
     const isSecond = unhealthy.some((part) => part.name === 'identity' && part.state === 'failed');
+    const isBehind = isLagging(name, context.leaderStatus);
     const problem = (isSecond && 'Has founded a second cluster')
       || (view.isCutOff && 'Cut off from the leader')
       || (unhealthy.length > 0 && `Unhealthy: ${list(names(unhealthy))}`)
-      || (isLagging(name, context.leaderStatus) && 'Far behind the leader');
+      || (isBehind && 'Far behind the leader');
     return {
       ...view,
       problem,
       isSecond,
+      hasOwnProblem: view.isCutOff || isBehind || unhealthy.some((part) => !(part.name in SHARED_PROBLEMS)),
       role: status.node.state === 'leader' && !isLeader ? 'old leader' : status.node.state,
       health: unhealthy.some((part) => part.state === 'failed') ? 'failed' : problem ? 'degraded' : 'healthy',
       lag: memberOf(context.leaderStatus, name)?.lag_entries ?? null,
@@ -79,7 +84,7 @@ const diagnosis = (() => {
 
   function verdictWithLeader({ nodes, spare }) {
     const down = nodes.filter((node) => node.health === 'down');
-    const unhealthy = nodes.filter((node) => node.problem);
+    const unhealthy = nodes.filter((node) => node.hasOwnProblem);
     const margin = spare > 0 ? `The quorum survives the loss of ${plural(spare, 'node')}.` : 'Writes stop if a voter fails.';
     const second = nodes.find((node) => node.isSecond);
     if (second) {
@@ -89,6 +94,10 @@ const diagnosis = (() => {
     const foreign = down.filter((node) => node.isForeign);
     const problems = [[foreign, 'in another cluster'], [down.filter((node) => !node.isForeign), 'down'], [unhealthy, 'unhealthy']]
       .filter(([some]) => some.length).map(([some, state]) => `${subject(some)} ${state}`);
+    const parts = nodes.filter((node) => node.status).flatMap((node) => node.parts);
+    for (const [name, title] of Object.entries(SHARED_PROBLEMS)) {
+      if (parts.some((part) => part.name === name && part.state !== 'healthy')) problems.push(problems.length ? title.toLowerCase() : title);
+    }
     if (problems.length) {
       const advice = `${nodes.length - down.length} of ${nodes.length} nodes are up. ${spare > 0 ? `${spare} more can fail.` : margin}`;
       return { state: 'degraded', title: problems.join('; '), advice: foreign.length ? `${rejoin(foreign)} ${advice}` : advice };
@@ -109,7 +118,7 @@ const diagnosis = (() => {
       .sort((a, b) => absent.indexOf(a.name) - absent.indexOf(b.name));
     // Voters that may still fail; negative if the quorum is lost.
     const spare = voters.length - missing.length - majority(voters);
-    const nodes = reports.map((report) => nodeView(report, { leader, leaderStatus, absent }));
+    const nodes = reports.map((report) => nodeView(report, { leader, leaderStatus, status, absent }));
     const cluster = { nodes, leader, status, voters, missing, spare };
     return { ...cluster, verdict: leader ? verdictWithLeader(cluster) : verdictWithoutLeader(cluster) };
   }

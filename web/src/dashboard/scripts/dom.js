@@ -64,6 +64,12 @@ function sync(parent, items, keyOf, create, update) {
   }
 }
 
+// Fills a description list with pairs of a name and a text.
+function showFacts(list, facts) {
+  sync(list, facts, ([name]) => name, ([name]) => make('div', {}, make('dt', {}, name), make('dd')),
+    (row, [, value]) => setText(row.lastChild, value));
+}
+
 function button(label, act, attributes = {}) {
   const element = make('button', { type: 'button', ...attributes }, label);
   element.addEventListener('click', act);

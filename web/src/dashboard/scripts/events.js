@@ -24,6 +24,7 @@ const events = (() => {
     peer_unreachable: ['Peer lost', 'warn'],
     peer_back: ['Peer back', 'good'],
     leader_changed: ['Leader changed', 'accent'],
+    phase_changed: ['Phase changed', 'accent'],
     fault_injected: ['Fault injected', 'bad'],
     fault_cleared: ['Fault cleared', 'good'],
     unreachable: ['Node down', 'bad'],
@@ -54,7 +55,7 @@ const events = (() => {
   function occurrenceOf({ id, node, what, component, detail }) {
     if (what === 'leader_changed') return detail.match(/term \d+$/)?.[0] ?? id;
     if (what === 'started' || what === 'stopped') return `${what} ${node}`;
-    return component === 'cluster' ? `${what} ${detail.replace(/\d+ ms/, '')}` : id;
+    return component === 'cluster' || what === 'phase_changed' ? `${what} ${detail.replace(/\d+ ms/, '')}` : id;
   }
 
   // Leaves out what "Peer lost" already says, and recoveries from problems that are not shown, such as starting.

@@ -4,6 +4,7 @@ const firstSteps = (() => {
   let isDismissed = false;
 
   function show({ verdict, status }, keys) {
+    const isStandby = Boolean(status.follow) && status.follow.phase !== 'none';
     // A node that has just joined is empty too, but behind the leader.
     if (verdict.state === 'healthy' && keys?.count === 0 && keys.revision === status.store.revision && !isWanted) {
       isWanted = true;
@@ -15,7 +16,7 @@ const firstSteps = (() => {
       $('steps').append(...steps.map(([title, text]) => make('li', {}, make('h3', {}, title), command.block(text))));
     }
     // Problems need the space.
-    $('first-steps').hidden = !isWanted || isDismissed || verdict.state !== 'healthy';
+    $('first-steps').hidden = !isWanted || isDismissed || isStandby || verdict.state !== 'healthy';
   }
 
   $('dismiss-steps').addEventListener('click', () => {

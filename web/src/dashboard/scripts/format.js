@@ -5,7 +5,7 @@ const format = (() => {
   const twoDigits = (n) => n.toLocaleString('en-US', { maximumSignificantDigits: 2 });
   const estimate = (n) => `≈ ${twoDigits(n)}`;
   const rate = (n) => (n === null ? '–' : n < 10 ? twoDigits(n) : count(n));
-  const list = (names) => (names.length < 2 ? names.join('') : `${names.slice(0, -1).join(', ')} and ${names.at(-1)}`);
+  const list = (names, word = 'and') => (names.length < 2 ? names.join('') : `${names.slice(0, -1).join(', ')} ${word} ${names.at(-1)}`);
 
   function latency(ms) {
     if (ms === null) return '–';

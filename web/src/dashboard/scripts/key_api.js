@@ -8,7 +8,7 @@ const keyApi = (() => {
   const REQUESTS_MAX = 20;
   // After this time without a leader, a read falls back to the node's own copy.
   const READ_TIMEOUT = '2s';
-  const STALE_WARNING = "No leader confirmed this read. It shows this node's copy, which may be out of date.";
+  const STALE_WARNING = "This read could not be confirmed. It shows this node's copy, which may be out of date.";
 
   const isDots = (segment) => segment === '.' || segment === '..';
   const field = (item, name) => (name in item ? bytes.fromText(item[name]) : atob(item[`${name}_base64`]));
@@ -27,7 +27,7 @@ const keyApi = (() => {
     const parse = (text) => text.split('\n').filter(Boolean).map((line) => JSON.parse(line));
     const { status, body } = await access.request(`/v1/kv?${query}`, { headers: { Accept: 'application/x-ndjson' } }, parse);
     if (status === 200) return { items: body, isStale };
-    if (status === 503 && !isStale) return list(range, true);
+    if ((status === 503 || body.code === 'following') && !isStale) return list(range, true);
     throw Object.assign(new Error(body.detail), { status });
   }
 

@@ -19,8 +19,7 @@ const nodeCards = (() => {
     setText(role, !status && last ? `was ${last.node.state}` : node.role);
     setText(says, `${diagnosis.GLYPHS[node.health]} ${healthText(node)}`);
     setText(since, status || report.never_seen ? '' : `since ${format.dateTime(report.unreachable_since_ms)}`);
-    sync(facts, factsOf(node), ([name]) => name, ([name]) => make('div', {}, make('dt', {}, name), make('dd')),
-      (row, [, value]) => setText(row.lastChild, value));
+    showFacts(facts, factsOf(node));
     const healthy = parts.filter((part) => part.state === 'healthy');
     const restarts = healthy.reduce((sum, part) => sum + part.restarts, 0);
     showParts(problems, parts.filter((part) => part.state !== 'healthy'));
@@ -42,9 +41,11 @@ const nodeCards = (() => {
 
   const share = (part, whole) => `${format.size(part)} of ${format.size(whole)}`;
 
-  function factsOf({ status, report: { haddr, last_status: last, resources } }) {
+  function factsOf({ status, member, report: { haddr, last_status: last, resources } }) {
     return [
       ['Address', haddr],
+      member?.zone && ['Zone', member.zone],
+      member?.tiebreaker ? ['Priority', 'tiebreaker'] : member?.leader_priority && ['Priority', count(member.leader_priority)],
       last && ['Version', last.node.version],
       last && [status ? 'Applied' : 'Last applied', count(last.raft.applied)],
       last && [status ? 'Store size' : 'Last store size', format.size(last.store.disk_bytes)],

@@ -1,0 +1,130 @@
+//! Following another cluster: `/v1/follow` and `/v1/follow/promote`.
+//!
+//! Invariant: the credentials of the source appear in no answer and in no log.
+
+use std::time::Duration;
+
+use actix_web::dev::Payload;
+use serde::Deserialize;
+use vaultdb_actors::follow::{self, FollowError, FollowStatus};
+use vaultdb_kv::follow::{Credentials, Source};
+use vaultdb_kv::limits::{REQUEST_TIMEOUT_MS_MAX, SOURCE_CREDENTIAL_BYTES_MAX};
+use vaultdb_kv::member::check_address;
+
+use crate::audit_log::note_names;
+use crate::handlers::admin_request::AdminRequest;
+use crate::handlers::body::{BodyLimit, SMALL_BODY};
+use crate::problem::{Code, Problem};
+use crate::request::json::{parse, parse_optional};
+use crate::response::follow_json::{FollowView, PromotionView};
+use crate::response::reply::Reply;
+use crate::worker::{Call, Worker};
+
+/// The default. A promotion reads all keys.
+const PROMOTE_TIMEOUT: Duration = Duration::from_millis(REQUEST_TIMEOUT_MS_MAX);
+const START_BODY: BodyLimit =
+    BodyLimit { bytes_max: SOURCE_CREDENTIAL_BYTES_MAX + SMALL_BODY.bytes_max, ..SMALL_BODY };
+
+/// Body of `POST /v1/follow`.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct StartBody {
+    from: Vec<String>,
+    ca: Option<String>,
+    cert: Option<String>,
+    key: Option<String>,
+    user: Option<String>,
+    password: Option<String>,
+}
+
+/// Body of `POST /v1/follow/promote`.
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct PromoteBody {
+    force: bool,
+}
+
+impl From<FollowError> for Problem {
+    fn from(error: FollowError) -> Self {
+        match error {
+            // Not 503, at which clients would retry: an operator whose source is lost must learn it at once.
+            FollowError::BadSource { .. } | FollowError::SourceUnavailable { .. } => {
+                Problem::new(Code::BadSource, error.to_string())
+            }
+            FollowError::Conflict { reason } => Problem::new(Code::Conflict, reason),
+            FollowError::Read(error) => error.into(),
+            FollowError::Write(error) => error.into(),
+        }
+    }
+}
+
+/// `GET /v1/follow`: answered from memory, so also without a quorum or the source.
+pub(crate) fn status(worker: &Worker, call: Call<'_>) -> Result<Reply, Problem> {
+    call.params()?;
+    // Its state is not loaded yet, and "none" would be a guess.
+    if vaultdb_actors::standing(&worker.node).is_none() {
+        return Err(Problem::new(Code::Starting, "the node has not joined a cluster yet"));
+    }
+    Ok(reply(&follow::status(&worker.node)))
+}
+
+/// `POST /v1/follow`
+pub(crate) async fn start(worker: &Worker, call: Call<'_>, payload: Payload) -> Result<Reply, Problem> {
+    let request = AdminRequest::read_within(START_BODY, worker, &call, payload).await?;
+    let Source { urls, credentials, .. } = source(parse(&request.body)?)?;
+    note_names(call.http, urls.clone());
+    Ok(reply(&follow::start(&worker.node, urls, credentials, request.deadline).await?))
+}
+
+/// `POST /v1/follow/promote`
+pub(crate) async fn promote(worker: &Worker, call: Call<'_>, payload: Payload) -> Result<Reply, Problem> {
+    let request = AdminRequest::read(worker, &call, payload).await?;
+    let PromoteBody { force } = parse_optional(&request.body)?;
+    if force {
+        note_names(call.http, vec!["force".into()]);
+    }
+    let deadline = call.deadline(&call.params()?, PROMOTE_TIMEOUT);
+    let promotion = follow::promote(&worker.node, force, deadline).await?;
+    Ok(Reply::json(&PromotionView::of(&promotion)).at(promotion.revision))
+}
+
+/// `DELETE /v1/follow`
+pub(crate) async fn stop(worker: &Worker, call: Call<'_>, payload: Payload) -> Result<Reply, Problem> {
+    let request = AdminRequest::read(worker, &call, payload).await?;
+    Ok(reply(&follow::stop(&worker.node, request.deadline).await?))
+}
+
+fn reply(status: &FollowStatus) -> Reply {
+    Reply::json(&FollowView::of(status)).at(status.revision)
+}
+
+fn source(StartBody { from, ca, cert, key, user, password }: StartBody) -> Result<Source, Problem> {
+    for (name, is_given, other, has_other) in [
+        ("cert", cert.is_some(), "key", key.is_some()),
+        ("cert", cert.is_some(), "ca", ca.is_some()),
+        ("key", key.is_some(), "cert", cert.is_some()),
+        ("user", user.is_some(), "password", password.is_some()),
+        ("password", password.is_some(), "user", user.is_some()),
+    ] {
+        if is_given && !has_other {
+            return Err(Problem::parameter(name, format!("also needs {other}")));
+        }
+    }
+    let urls = from.iter().map(|url| check_url(url, ca.is_some())).collect::<Result<_, _>>()?;
+    let source =
+        Source { urls, credentials: Credentials { ca, cert, key, user, password }, ..Source::default() };
+    source.check()?;
+    Ok(source)
+}
+
+/// Returns it without a final slash. No error quotes it, because it may have a password.
+fn check_url(url: &str, is_tls: bool) -> Result<String, Problem> {
+    let url = url.strip_suffix('/').unwrap_or(url);
+    let reason = match url.split_once("://") {
+        Some(("http", _)) if is_tls => "must have only https URLs if an authority (ca) is given",
+        Some(("https", _)) if !is_tls => "has an https URL, so give the authority to trust (ca)",
+        Some(("http" | "https", address)) if check_address(address).is_ok() => return Ok(url.to_owned()),
+        _ => "must have URLs of the form http://HOST:PORT or https://HOST:PORT, without a user or a path",
+    };
+    Err(Problem::parameter("from", reason))
+}
