@@ -161,3 +161,46 @@ groups:
           summary: "The certificate of {{ $labels.instance }} must be renewed"
           description: "The certificate of {{ $labels.instance }}, or one of its issuers, is valid until {{ $value | humanizeTimestamp }}."
           runbook: docs/troubleshooting.md#a-certificate-expires
+      # Also while no node knows the lag, unless a copy makes progress.
+      - alert: VaultdbStandbyLags
+        expr: >-
+          max by (job) (vaultdb_follow_phase{phase=~"copying|following"}) == 1
+          unless min by (job) (vaultdb_follow_lag_seconds) <= 30
+          unless max by (job) (changes(vaultdb_follow_copied_keys[2m])) > 0
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The standby {{ $labels.job }} lags behind its source"
+          description: "For 2 minutes, no node of {{ $labels.job }} has been within 30 seconds of the source. A forced promotion would lose the writes since then."
+          runbook: docs/troubleshooting.md#a-standby-lags-behind
+      - alert: VaultdbStandbyHalted
+        expr: max by (job) (vaultdb_follow_phase{phase="halted"}) == 1
+        labels:
+          severity: critical
+        annotations:
+          summary: "The standby {{ $labels.job }} no longer follows its source"
+          description: "Following has halted and does not resume by itself; vaultdb follow status has the reason."
+          runbook: docs/troubleshooting.md#following-has-halted
+      - alert: VaultdbBackupTooOld
+        expr: min by (job) (vaultdb_backup_age_seconds) > 60
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "The continuous backup of {{ $labels.job }} is too old"
+          description: "The last {{ $value | humanizeDuration }} cannot be restored; GET /status on the leader has the reason."
+          runbook: docs/troubleshooting.md#the-continuous-backup-is-too-old
+      # No cluster with fewer than three zones survives the loss of each.
+      - alert: VaultdbZoneLossNotSurvived
+        expr: >-
+          vaultdb_zone_loss_survived == 0
+          and on (job, instance) vaultdb_server_is_leader == 1
+          and on (job, instance) count by (job, instance) (vaultdb_zone_loss_survived) >= 3
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The cluster would not survive the loss of zone {{ $labels.lost_zone }}"
+          description: "For 5 minutes, the reachable voters outside of {{ $labels.lost_zone }} have been no majority."
+          runbook: docs/troubleshooting.md#the-loss-of-a-zone-is-not-survived

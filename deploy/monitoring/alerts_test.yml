@@ -123,3 +123,63 @@ tests:
               summary: "No node leads with a quorum"
               description: "No node of vaultdb has led with a quorum for 10 seconds: writes and linearizable reads fail with no_leader."
               runbook: docs/troubleshooting.md#the-cluster-has-lost-its-quorum
+  # Each job is one case. What is unknown must not pass for healthy.
+  - name: standbys
+    interval: 5s
+    input_series:
+      - {series: 'vaultdb_follow_phase{job="close",instance="node0:11000",phase="following"}', values: '1x240'}
+      - {series: 'vaultdb_follow_phase{job="close",instance="node0:11000",phase="halted"}', values: '0x240'}
+      - {series: 'vaultdb_follow_lag_seconds{job="close",instance="node0:11000"}', values: '0.2x240'}
+      - {series: 'vaultdb_follow_lag_seconds{job="close",instance="node1:11000"}', values: '90x240'}
+      - {series: 'vaultdb_follow_phase{job="behind",instance="node0:11000",phase="following"}', values: '1x240'}
+      - {series: 'vaultdb_follow_lag_seconds{job="behind",instance="node0:11000"}', values: '0+5x240'}
+      - {series: 'vaultdb_follow_phase{job="unknown",instance="node0:11000",phase="following"}', values: '1x240'}
+      - {series: 'vaultdb_follow_phase{job="copying",instance="node0:11000",phase="copying"}', values: '1x240'}
+      - {series: 'vaultdb_follow_copied_keys{job="copying",instance="node0:11000"}', values: '0+1000x240'}
+      - {series: 'vaultdb_follow_phase{job="stuck",instance="node0:11000",phase="copying"}', values: '1x240'}
+      - {series: 'vaultdb_follow_copied_keys{job="stuck",instance="node0:11000"}', values: '1000x240'}
+      - {series: 'vaultdb_follow_phase{job="halted",instance="node0:11000",phase="halted"}', values: '1x240'}
+      - {series: 'vaultdb_follow_phase{job="stopped",instance="node0:11000",phase="stopped"}', values: '1x240'}
+      - {series: 'vaultdb_follow_phase{job="writable",instance="node0:11000",phase="none"}', values: '1x240'}
+    promql_expr_test:
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples:
+          - {labels: '{alertname="VaultdbStandbyHalted",job="halted"}', value: 1}
+          - {labels: '{alertname="VaultdbStandbyLags",job="behind"}', value: 1}
+          - {labels: '{alertname="VaultdbStandbyLags",job="stuck"}', value: 1}
+          - {labels: '{alertname="VaultdbStandbyLags",job="unknown"}', value: 1}
+  - name: backups
+    interval: 5s
+    input_series:
+      - {series: 'vaultdb_backup_age_seconds{job="fresh",instance="node0:11000"}', values: '9x240'}
+      - {series: 'vaultdb_backup_age_seconds{job="fresh",instance="node1:11000"}', values: '0+5x240'}
+      - {series: 'vaultdb_backup_age_seconds{job="old",instance="node0:11000"}', values: '0+5x240'}
+    promql_expr_test:
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples:
+          - {labels: '{alertname="VaultdbBackupTooOld",job="old"}', value: 1}
+  - name: zones
+    interval: 5s
+    input_series:
+      - {series: 'vaultdb_server_is_leader{job="spread",instance="node0:11000"}', values: '1x240'}
+      - {series: 'vaultdb_zone_loss_survived{job="spread",instance="node0:11000",lost_zone="a"}', values: '1x240'}
+      - {series: 'vaultdb_zone_loss_survived{job="spread",instance="node0:11000",lost_zone="b"}', values: '1x240'}
+      - {series: 'vaultdb_zone_loss_survived{job="spread",instance="node0:11000",lost_zone="c"}', values: '1x240'}
+      - {series: 'vaultdb_server_is_leader{job="uneven",instance="node0:11000"}', values: '1x240'}
+      - {series: 'vaultdb_zone_loss_survived{job="uneven",instance="node0:11000",lost_zone="a"}', values: '0x240'}
+      - {series: 'vaultdb_zone_loss_survived{job="uneven",instance="node0:11000",lost_zone="b"}', values: '1x240'}
+      - {series: 'vaultdb_zone_loss_survived{job="uneven",instance="node0:11000",lost_zone="c"}', values: '1x240'}
+      - {series: 'vaultdb_server_is_leader{job="two",instance="node0:11000"}', values: '1x240'}
+      - {series: 'vaultdb_zone_loss_survived{job="two",instance="node0:11000",lost_zone="a"}', values: '0x240'}
+      - {series: 'vaultdb_zone_loss_survived{job="two",instance="node0:11000",lost_zone="b"}', values: '1x240'}
+      - {series: 'vaultdb_server_is_leader{job="follower",instance="node0:11000"}', values: '0x240'}
+      - {series: 'vaultdb_zone_loss_survived{job="follower",instance="node0:11000",lost_zone="a"}', values: '0x240'}
+      - {series: 'vaultdb_zone_loss_survived{job="follower",instance="node0:11000",lost_zone="b"}', values: '0x240'}
+      - {series: 'vaultdb_zone_loss_survived{job="follower",instance="node0:11000",lost_zone="c"}', values: '0x240'}
+    promql_expr_test:
+      - expr: count by (alertname, job, lost_zone) (ALERTS{alertstate="firing",alertname!="VaultdbNoLeader"})
+        eval_time: 15m
+        exp_samples:
+          - {labels: '{alertname="VaultdbZoneLossNotSurvived",job="uneven",lost_zone="a"}', value: 1}
