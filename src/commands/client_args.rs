@@ -130,7 +130,7 @@ pub struct ClusterArgs {
     /// HTTP addresses of nodes; the first that answers is used [default: VAULTDB_ENDPOINTS, or localhost:11000]
     #[arg(long, value_name = "HOST:PORT,...")]
     endpoints: Option<String>,
-    /// For how long a request is retried [default: 10s; import: 30s]
+    /// For how long a request is retried [default: 10s; import, follow start: 30s; follow promote: 3m]
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     timeout: Option<Duration>,
     /// Format of the result

@@ -10,6 +10,7 @@ use crate::commands::block_on::block_on;
 use crate::commands::client_args::ClusterArgs;
 use crate::commands::du::DuArgs;
 use crate::commands::export::ExportArgs;
+use crate::commands::follow::FollowArgs;
 use crate::commands::history::{CompactArgs, DiffArgs};
 use crate::commands::import::ImportArgs;
 use crate::commands::key_history::HistoryArgs;
@@ -67,6 +68,8 @@ pub enum ClientCommand {
     Members(MembersArgs),
     /// Prints the name of the leader, or moves the leadership.
     Leader(LeaderArgs),
+    /// Makes the cluster a live copy of an etcd or of another VaultDB, and promotes it.
+    Follow(FollowArgs),
 }
 
 impl ClientCommand {
@@ -85,6 +88,10 @@ impl ClientCommand {
                 cluster.check(env, Options { consistency: Some(Consistency::Linearizable), ..defaults })
             }
             Self::Import(args) => args.cluster.check(env, Options { timeout: IMPORT_TIMEOUT, ..defaults }),
+            Self::Follow(args) => {
+                let timeout = args.default_timeout().unwrap_or(defaults.timeout);
+                args.cluster.check(env, Options { timeout, ..defaults })
+            }
             Self::Put(PutArgs { cluster, .. })
             | Self::Del(DelArgs { cluster, .. })
             | Self::Txn(TxnArgs { cluster, .. })
@@ -126,6 +133,7 @@ impl ClientCommand {
                 Self::History(args) => args.run(cluster).await,
                 Self::Members(args) => args.run(cluster).await,
                 Self::Leader(args) => args.run(cluster).await,
+                Self::Follow(args) => args.run(cluster).await,
             }
         })
     }

@@ -247,7 +247,7 @@ mod tests {
     #[test]
     fn a_data_directory_of_release_0_3_0_may_have_the_name_of_a_later_command() {
         let named = [("VAULTDB_ID", "n")];
-        for dir in ["du", "history", "leader", "lease", "db", "leaders", "leases"] {
+        for dir in ["du", "follow", "history", "leader", "lease", "db", "leaders", "leases"] {
             for (args, env) in
                 [(&["-id", "n", dir][..], &[][..]), (&[dir, "-id", "n"], &[]), (&[dir], &named)]
             {
@@ -259,7 +259,14 @@ mod tests {
             }
         }
         let of_container = [("VAULTDB_ID", "n"), ("VAULTDB_DATA_DIR", "/no/such")];
-        for args in [&["du"][..], &["leader"], &["leader", "move"], &["history", "k"], &["lease", "list"]] {
+        for args in [
+            &["du"][..],
+            &["leader"],
+            &["leader", "move"],
+            &["history", "k"],
+            &["lease", "list"],
+            &["follow"],
+        ] {
             for env in [&[][..], &of_container] {
                 assert!(matches!(parse_line(args, env), Ok(Command::Client(..))), "{args:?}");
             }
@@ -270,7 +277,12 @@ mod tests {
     /// A flag that was ignored would send the request to another cluster.
     #[test]
     fn client_flags_count_before_and_after_an_action() {
-        for action in [["members", "remove", "n"], ["leader", "move", "n"], ["lease", "revoke", "1"]] {
+        for action in [
+            ["members", "remove", "n"],
+            ["leader", "move", "n"],
+            ["lease", "revoke", "1"],
+            ["follow", "promote", "--force"],
+        ] {
             for at in 0..=action.len() {
                 let args = [&action[..at], &["--endpoints", "x"], &action[at..]].concat();
                 assert!(refused(&args, &[]).starts_with("flag --endpoints: "), "{args:?}");

@@ -9,7 +9,7 @@ use clap::Parser;
 
 use crate::commands::node_args::{variable, NodeArgs};
 
-const LATER_COMMANDS: [&str; 4] = ["du", "history", "leader", "lease"];
+const LATER_COMMANDS: [&str; 5] = ["du", "follow", "history", "leader", "lease"];
 
 #[derive(Parser)]
 struct NodeLine {

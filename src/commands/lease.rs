@@ -10,7 +10,7 @@ use vaultdb_kv::units::parse_duration;
 use vaultdb_kv::LeaseId;
 
 use crate::commands::client_args::ClusterArgs;
-use crate::commands::output::{print, print_part, show_key, to_json, Output};
+use crate::commands::output::{print, print_part, show_duration, show_key, to_json, Output};
 use crate::failure::Failure;
 
 const EXAMPLE: &str = "Example:
@@ -142,27 +142,4 @@ fn describe(lease: &Value) -> Result<String, Failure> {
         &show_key(owner.as_deref().unwrap_or("-").as_bytes()),
         &if keys.is_empty() { "-".to_owned() } else { keys.join(", ") },
     ]))
-}
-
-/// Its two largest units, rounded down: `1h30m`.
-fn show_duration(ms: u64) -> String {
-    let seconds = ms / 1_000;
-    let units =
-        [(seconds / 86_400, 'd'), (seconds / 3_600 % 24, 'h'), (seconds / 60 % 60, 'm'), (seconds % 60, 's')];
-    let largest = units.iter().skip_while(|(count, _)| *count == 0).take(2).filter(|(count, _)| *count > 0);
-    match seconds {
-        0 => "0s".to_owned(),
-        _ => largest.map(|(count, unit)| format!("{count}{unit}")).collect(),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn durations_are_short_and_never_too_long() {
-        let shown = [999, 59_999, 60_000, 5_459_000, 2_592_059_000].map(show_duration);
-        assert_eq!(shown, ["0s", "59s", "1m", "1h30m", "30d"]);
-    }
 }

@@ -11,7 +11,9 @@ use clap::builder::styling::Style;
 use clap::ValueEnum;
 use jiff::tz::TimeZone;
 use jiff::Timestamp;
+use serde::de::DeserializeOwned;
 use serde::Serialize;
+use serde_json::Value;
 
 use crate::escape::{escape_bytes, escape_text, is_misleading};
 use crate::failure::Failure;
@@ -108,8 +110,29 @@ pub fn confirm(action: &str) -> Result<bool, Failure> {
     Ok(io::stdin().read_line(&mut answer).is_ok() && answer.trim() == "yes")
 }
 
-pub fn count_keys(count: u64) -> String {
-    format!("{count} {}", if count == 1 { "key" } else { "keys" })
+/// The fields of a node's answer that are shown as text. Its strings are escaped, so they are fit for [`print_painted`].
+pub fn for_text<T: DeserializeOwned>(answer: &Value) -> Result<T, Failure> {
+    T::deserialize(with_safe_strings(answer))
+        .map_err(|error| Failure::Other(format!("the answer is not the status of a node: {error}")))
+}
+
+fn with_safe_strings(value: &Value) -> Value {
+    match value {
+        Value::String(text) => show_key(text.as_bytes()).into(),
+        Value::Array(items) => items.iter().map(with_safe_strings).collect(),
+        Value::Object(fields) => {
+            fields.iter().map(|(name, field)| (name, with_safe_strings(field))).collect()
+        }
+        other => other.clone(),
+    }
+}
+
+pub fn count(number: u64, noun: &str) -> String {
+    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
+}
+
+pub fn count_keys(keys: u64) -> String {
+    count(keys, "key")
 }
 
 /// In the time zone of this machine, as `--from` and `--to` take it.
@@ -124,5 +147,36 @@ pub fn show_key(key: &[u8]) -> String {
     match std::str::from_utf8(key) {
         Ok(text) if !text.starts_with('"') && !text.contains(is_unsafe) => text.to_owned(),
         _ => format!("\"{}\"", key.escape_ascii()),
+    }
+}
+
+/// Its two largest units, rounded down: `1h30m`.
+pub fn show_duration(ms: u64) -> String {
+    let seconds = ms / 1_000;
+    let units =
+        [(seconds / 86_400, 'd'), (seconds / 3_600 % 24, 'h'), (seconds / 60 % 60, 'm'), (seconds % 60, 's')];
+    let largest = units.iter().skip_while(|(count, _)| *count == 0).take(2).filter(|(count, _)| *count > 0);
+    match seconds {
+        0 => "0s".to_owned(),
+        _ => largest.map(|(count, unit)| format!("{count}{unit}")).collect(),
+    }
+}
+
+/// With tenths while they matter.
+pub fn show_seconds(seconds: f64) -> String {
+    match seconds < 10.0 {
+        true => format!("{seconds:.1}s"),
+        false => show_duration((seconds * 1_000.0) as u64),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn durations_are_short_and_never_too_long() {
+        let shown = [999, 59_999, 60_000, 5_459_000, 2_592_059_000].map(show_duration);
+        assert_eq!(shown, ["0s", "59s", "1m", "1h30m", "30d"]);
     }
 }

@@ -1,5 +1,7 @@
 //! One node's view of the cluster, for `status`, `members` and `leader`. It needs no quorum, and any token will do.
 
+use std::ops::Range;
+
 use clap::builder::styling::AnsiColor;
 use serde::Deserialize;
 use serde_json::{json, Value};
@@ -7,8 +9,12 @@ use vaultdb_client::Cluster;
 use vaultdb_kv::units::show_size;
 use vaultdb_kv::{Health, MemberRole, Revision};
 
-use crate::commands::output::{paint, show_key, Output};
+use crate::commands::follow::Following;
+use crate::commands::output::{count, for_text, paint, show_seconds, Output};
 use crate::failure::Failure;
+
+/// Of the table of members. They are left out unless a member has a zone or a priority.
+const SITE_COLUMNS: Range<usize> = 4..6;
 
 /// The parts of `GET /status` that are shown as text.
 #[derive(Deserialize)]
@@ -16,6 +22,11 @@ struct View {
     node: Node,
     cluster: Membership,
     store: Store,
+    /// Nodes before release 0.4.0 report none of these three.
+    #[serde(default)]
+    zones: Vec<Zone>,
+    follow: Option<Following>,
+    backup: Option<Backup>,
     health: NodeHealth,
 }
 
@@ -48,6 +59,38 @@ struct Member {
     raddr: String,
     role: MemberRole,
     reachable: bool,
+    zone: Option<String>,
+    leader_priority: Option<u64>,
+    tiebreaker: Option<bool>,
+}
+
+impl Member {
+    fn has_site(&self) -> bool {
+        self.zone.is_some() || self.leader_priority > Some(0) || self.tiebreaker == Some(true)
+    }
+
+    fn priority(&self) -> String {
+        match self.leader_priority {
+            _ if self.tiebreaker == Some(true) => "tiebreaker".into(),
+            Some(priority) => priority.to_string(),
+            None => "-".into(),
+        }
+    }
+}
+
+#[derive(Deserialize)]
+struct Zone {
+    name: String,
+    voters: u64,
+    voters_left: u64,
+    voters_needed: u64,
+    survives_loss: bool,
+}
+
+#[derive(Deserialize)]
+struct Backup {
+    age_seconds: f64,
+    revision: Option<Revision>,
 }
 
 #[derive(Deserialize)]
@@ -72,17 +115,17 @@ struct Component {
 
 pub async fn status(cluster: &Cluster, output: Output) -> Result<(), Failure> {
     let status: Value = cluster.status().await?;
-    output.print_painted(&describe(&view(&status)?), &status)
+    output.print_painted(&describe(&for_text(&status)?), &status)
 }
 
 pub async fn members(cluster: &Cluster, output: Output) -> Result<(), Failure> {
     let status: Value = cluster.status().await?;
-    let table = member_table(&view(&status)?.cluster);
+    let table = member_table(&for_text::<View>(&status)?.cluster);
     output.print_painted(&table, &json!({ "members": status["cluster"]["members"] }))
 }
 
 pub async fn leader(cluster: &Cluster, output: Output) -> Result<(), Failure> {
-    let View { node, cluster, .. } = view(&cluster.status().await?)?;
+    let View { node, cluster, .. } = for_text(&cluster.status().await?)?;
     match cluster.leader().filter(|leader| leader.reachable) {
         Some(Member { name, haddr, .. }) => {
             output.print(name, &json!({ "leader": name, "haddr": haddr, "term": cluster.term }))
@@ -91,23 +134,7 @@ pub async fn leader(cluster: &Cluster, output: Output) -> Result<(), Failure> {
     }
 }
 
-fn view(status: &Value) -> Result<View, Failure> {
-    View::deserialize(with_safe_strings(status))
-        .map_err(|error| Failure::Other(format!("the answer is not the status of a node: {error}")))
-}
-
-fn with_safe_strings(value: &Value) -> Value {
-    match value {
-        Value::String(text) => show_key(text.as_bytes()).into(),
-        Value::Array(items) => items.iter().map(with_safe_strings).collect(),
-        Value::Object(fields) => {
-            fields.iter().map(|(name, field)| (name, with_safe_strings(field))).collect()
-        }
-        other => other.clone(),
-    }
-}
-
-fn describe(View { node, cluster, store, health }: &View) -> String {
+fn describe(View { node, cluster, store, zones, follow, backup, health }: &View) -> String {
     let leader = match cluster.leader() {
         Some(leader) if leader.reachable => leader.name.clone(),
         Some(leader) => paint(AnsiColor::Red.on_default(), &format!("{} (unreachable)", leader.name)),
@@ -125,12 +152,33 @@ fn describe(View { node, cluster, store, health }: &View) -> String {
         format!("voters:   {reachable} of {} reachable, {needed} needed{warning}", voters.len()),
         format!("revision: {}", store.revision),
         format!("keys:     {} (estimate), {} on disk", store.keys_estimate, show_size(store.disk_bytes)),
-        format!("health:   {}", show_health(health.state)),
     ];
+    lines.extend(zones.iter().map(|zone| format!("zone:     {}", show_zone(zone))));
+    lines.extend(follow.as_ref().and_then(Following::summary).map(|summary| format!("follows:  {summary}")));
+    lines.extend(backup.iter().map(|backup| format!("backup:   {}", show_backup(backup))));
+    lines.push(format!("health:   {}", show_health(health.state)));
     for Component { name, state, reason } in health.components.iter().filter(|c| c.state != Health::Healthy) {
         lines.push(format!("          {name}: {}", reason.clone().unwrap_or_else(|| show_health(*state))));
     }
     lines.join("\n")
+}
+
+fn show_zone(Zone { name, voters, voters_left, voters_needed, survives_loss }: &Zone) -> String {
+    let verdict = match survives_loss {
+        true => paint(AnsiColor::Green.on_default(), "its loss is survived"),
+        false => paint(AnsiColor::Yellow.on_default(), "its loss is not survived"),
+    };
+    format!("{name}, {}: {verdict} ({voters_left} left, {voters_needed} needed)", count(*voters, "voter"))
+}
+
+/// Its problem is among those of the components.
+fn show_backup(backup: &Backup) -> String {
+    match backup.revision {
+        Some(revision) => {
+            format!("restorable up to revision {revision}, {} old", show_seconds(backup.age_seconds))
+        }
+        None => paint(AnsiColor::Yellow.on_default(), "nothing is known to be restorable"),
+    }
 }
 
 fn show_health(health: Health) -> String {
@@ -143,14 +191,20 @@ fn show_health(health: Health) -> String {
 
 fn member_table(cluster: &Membership) -> String {
     let (yes, no) = (paint(AnsiColor::Green.on_default(), "yes"), paint(AnsiColor::Red.on_default(), "no"));
-    let mut rows = vec![["NAME", "ROLE", "HTTP", "RAFT", "REACHABLE"]];
-    for Member { name, haddr, raddr, role, reachable } in &cluster.members {
+    let priorities: Vec<String> = cluster.members.iter().map(Member::priority).collect();
+    let mut rows = vec![vec!["NAME", "ROLE", "HTTP", "RAFT", "ZONE", "PRIORITY", "REACHABLE"]];
+    for (member, priority) in cluster.members.iter().zip(&priorities) {
+        let Member { name, haddr, raddr, role, reachable, zone, .. } = member;
         let role = match role {
             _ if cluster.leader.as_ref() == Some(name) => "leader",
             MemberRole::Voter => "voter",
             MemberRole::Learner => "learner",
         };
-        rows.push([name, role, haddr, raddr, if *reachable { &yes } else { &no }]);
+        let zone = zone.as_deref().unwrap_or("-");
+        rows.push(vec![name, role, haddr, raddr, zone, priority, if *reachable { &yes } else { &no }]);
+    }
+    if !cluster.members.iter().any(Member::has_site) {
+        rows.iter_mut().for_each(|row| drop(row.drain(SITE_COLUMNS)));
     }
     rows[1..].sort_unstable();
     let width = |column: usize| rows.iter().map(|row| row[column].len()).max().unwrap_or(0);

@@ -14,9 +14,10 @@ use serde_json::json;
 use vaultdb_client::Cluster;
 use vaultdb_kv::{Key, KeyBounds, Revision, Value};
 
-use super::etcd_gateway::{Gateway, GatewayArgs, GatewayError};
+use super::etcd_gateway::{Gateway, GatewayError};
 use super::record::Record;
 use super::upload::{stopped_after, upload, Counts, CHUNK_BYTES_MAX, CHUNK_RECORDS_MAX};
+use crate::commands::etcd_access::EtcdAccess;
 use crate::commands::output::{remark, Output};
 use crate::commands::progress;
 use crate::failure::Failure;
@@ -43,12 +44,12 @@ pub struct EtcdArgs {
     #[arg(long)]
     with_leased: bool,
     #[command(flatten)]
-    gateway: GatewayArgs,
+    access: EtcdAccess,
 }
 
 impl EtcdArgs {
     pub async fn import(&self, url: &str, cluster: &Cluster, output: Output) -> Result<(), Failure> {
-        let gateway = self.gateway.check(url).map_err(Failure::usage)?;
+        let gateway = Gateway::new(url, &self.access).map_err(Failure::usage)?;
         let rest = KeyBounds::prefix(self.prefix.as_deref().unwrap_or_default().as_bytes());
         let mut pages = Pages { gateway, rest, revision: 0, limit: 1 };
         let copied = self.copy(&mut pages, cluster).await;

@@ -1,0 +1,120 @@
+//! The actions of `vaultdb follow`.
+
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use serde_json::Value;
+use vaultdb_client::{Cluster, FollowSource, WriteError};
+use vaultdb_kv::text::trim;
+
+use super::first_copy::wait_for_copy;
+use super::report::{Following, Promotion};
+use crate::commands::client_args::ClusterArgs;
+use crate::commands::etcd_access::EtcdAccess;
+use crate::commands::output::{can_ask, confirm, for_text};
+use crate::commands::progress;
+use crate::failure::Failure;
+
+/// The node may have to try several URLs of the source.
+const START_TIMEOUT: Duration = Duration::from_secs(30);
+/// One attempt gets a third, which is the longest time that a node allows.
+const PROMOTE_TIMEOUT: Duration = Duration::from_secs(180);
+
+#[derive(Debug, Args)]
+#[command(mut_args = |flag| flag.global(true))]
+pub struct FollowArgs {
+    #[command(subcommand)]
+    action: Option<Action>,
+    #[command(flatten)]
+    pub cluster: ClusterArgs,
+}
+
+#[derive(Debug, Subcommand)]
+enum Action {
+    /// Makes an empty cluster follow a source, and waits for the first copy. Also resumes, or changes URLs and credentials.
+    Start {
+        /// Client URLs of an etcd, or of the etcd ports of another VaultDB
+        #[arg(long, value_name = "URL,...", value_delimiter = ',', required = true)]
+        from: Vec<String>,
+        #[command(flatten)]
+        access: EtcdAccess,
+    },
+    /// Shows the source, the phase and the lag; this is the default.
+    Status,
+    /// Catches up, compares all keys with the source, and takes writes. Stop the source's writers first.
+    Promote {
+        /// Do without the source, because it is lost; its last writes may be missing
+        #[arg(long)]
+        force: bool,
+        /// Do not ask before --force, even on a terminal
+        #[arg(long)]
+        yes: bool,
+    },
+    /// Stops following. An incomplete first copy is discarded; a complete one stays read-only.
+    Stop,
+}
+
+impl FollowArgs {
+    /// `None` if the usual one is enough.
+    pub fn default_timeout(&self) -> Option<Duration> {
+        match self.action {
+            Some(Action::Start { .. }) => Some(START_TIMEOUT),
+            Some(Action::Promote { force: false, .. }) => Some(PROMOTE_TIMEOUT),
+            _ => None,
+        }
+    }
+
+    pub async fn run(self, cluster: &Cluster) -> Result<(), Failure> {
+        let (text, answer) = match self.action.unwrap_or(Action::Status) {
+            Action::Start { from, access } => {
+                let source = source(&from, &access).map_err(Failure::usage)?;
+                let started = cluster.start_following(&source).await.map_err(explain)?;
+                let answer = wait_for_copy(cluster, started).await?;
+                (for_text::<Following>(&answer)?.after_start(), answer)
+            }
+            Action::Status => {
+                let answer = cluster.follow_status().await?;
+                (for_text::<Following>(&answer)?.describe(), answer)
+            }
+            Action::Promote { force, yes } => {
+                let answer = promote(cluster, force, yes).await?;
+                (for_text::<Promotion>(&answer)?.describe(), answer)
+            }
+            Action::Stop => {
+                let answer = cluster.stop_following().await.map_err(explain)?;
+                (for_text::<Following>(&answer)?.after_stop(), answer)
+            }
+        };
+        self.cluster.output.print_painted(&text, &answer)
+    }
+}
+
+/// The node checks the rest. No error quotes a URL, which may have a password.
+fn source(urls: &[String], access: &EtcdAccess) -> Result<FollowSource, String> {
+    let from: Vec<String> = urls.iter().map(|url| trim(url).to_owned()).collect();
+    if from.iter().any(|url| url.contains('@')) {
+        return Err("flag --from: a URL must not have a user or a password: give --etcd-user".into());
+    }
+    if !access.is_tls() && from.iter().any(|url| url.starts_with("https://")) {
+        return Err("flag --from: for https, give --etcd-ca".into());
+    }
+    let (user, password) = access.login()?.unzip();
+    let [ca, cert, key] = access.read_files()?;
+    Ok(FollowSource { from, ca, cert, key, user, password })
+}
+
+async fn promote(cluster: &Cluster, force: bool, yes: bool) -> Result<Value, Failure> {
+    let action = "promote without the source, which must never take writes again";
+    if force && !yes && can_ask() && !confirm(action)? {
+        return Err(Failure::Other("not confirmed: nothing was changed".into()));
+    }
+    let _progress = progress::of_time("promoting");
+    cluster.promote_standby(force).await.map_err(explain)
+}
+
+fn explain(error: WriteError) -> Failure {
+    match error {
+        WriteError::Unknown(_) => Failure::Other(format!("{error}. See vaultdb follow status")),
+        error => error.into(),
+    }
+}
