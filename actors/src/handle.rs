@@ -25,10 +25,11 @@ use crate::node_state::NodeState;
 use crate::raft_node::{ChangeMembership, GetStatus, Join, RaftNodeActor, ReadIndex, TransferLeader};
 use crate::registry::Registry;
 use crate::replica::Ack;
-use crate::replication_dispatcher::write::{PendingWrite, Progress, Ticket};
+use crate::replication_dispatcher::write::PendingWrite;
 use crate::replication_dispatcher::write_batcher::WriteBatcher;
 use crate::replication_dispatcher::GetReplicationStatus;
 use crate::runtime::mailbox::{Mailbox, NoActor};
+use crate::source::barrier::Barrier;
 use crate::status::{HealthReport, NodeStatus};
 use crate::store::listings::{Listing, Listings};
 use crate::store::{read_answer, read_memory, Freshen, ReadAnswer, ReadKey, Scan, ScanFrom, StoreActor};
@@ -66,12 +67,16 @@ impl WorkerHandle {
         &self.state
     }
 
+    pub(crate) fn registry(&self) -> &Registry {
+        &self.registry
+    }
+
     /// Replicates one command. Returns once it is committed and applied.
     ///
     /// # Errors
     /// [`WriteError`] says whether the command may still be applied.
     pub async fn submit(&self, command: Command, deadline: Instant) -> Result<Committed, WriteError> {
-        self.write(PendingWrite::new(command, Ack::Majority, deadline)).await
+        self.writes.write(PendingWrite::new(command, Ack::Majority, deadline)).await
     }
 
     /// Like [`WorkerHandle::submit`], but returns the position of the command in the log once it is durable on the
@@ -80,30 +85,8 @@ impl WorkerHandle {
     /// # Errors
     /// [`WriteError`] says whether the command may still be applied.
     pub async fn accept(&self, command: Command, deadline: Instant) -> Result<LogId, WriteError> {
-        let accepted = self.write(PendingWrite::new(command, Ack::Leader, deadline)).await;
+        let accepted = self.writes.write(PendingWrite::new(command, Ack::Leader, deadline)).await;
         accepted.map(|accepted| accepted.log_id)
-    }
-
-    async fn write(&self, write: Arc<PendingWrite>) -> Result<Committed, WriteError> {
-        let deadline = write.deadline;
-        if !self.state.is_serving() {
-            return Err(WriteError::Unavailable);
-        }
-        let ticket = Ticket::new(write.clone());
-        match timeout_at(deadline.into(), self.writes.submit(write)).await {
-            Ok(Ok(result)) => result,
-            // The dispatcher dropped the write without an answer.
-            Ok(Err(_)) => Err(match ticket.give_up() {
-                Progress::NotSent | Progress::Refused => WriteError::Unavailable,
-                Progress::Sent => WriteError::unknown("the replication dispatcher failed"),
-            }),
-            Err(_) => Err(match ticket.give_up() {
-                Progress::Refused => WriteError::NoLeader,
-                Progress::NotSent if self.leadership().leader.is_none() => WriteError::NoLeader,
-                Progress::NotSent => WriteError::Overloaded,
-                Progress::Sent => WriteError::unknown("timed out"),
-            }),
-        }
     }
 
     /// Reads one key.
@@ -122,7 +105,7 @@ impl WorkerHandle {
 
     /// Like [`WorkerHandle::freshen`], but shares the question to the leader with the reads of this worker.
     pub async fn freshen_store(&self, freshness: Freshness, deadline: Instant) -> Result<(), ReadError> {
-        if self.state.replica().is_some_and(|replica| replica.is_fresh(&freshness)) {
+        if self.state.barrier().is_some_and(|barrier| barrier.is_fresh(&freshness)) {
             return Ok(());
         }
         self.ask_store(freshness, deadline, |reply| Freshen { freshness, deadline, reply }).await
@@ -146,10 +129,20 @@ impl WorkerHandle {
             match timeout_at((deadline + ANSWER_GRACE).into(), answer).await {
                 Ok(Ok(answer)) => return answer,
                 Ok(Err(_)) => {}
-                Err(_) => return Err(timed_out(freshness)),
+                Err(_) => return Err(self.timed_out(freshness)),
             }
         }
         Err(ReadError::Unavailable)
+    }
+
+    /// The error of a read without an answer. It may have waited for the leader or the source behind reads with a later deadline.
+    fn timed_out(&self, freshness: Freshness) -> ReadError {
+        match freshness.consistency {
+            Consistency::Linearizable | Consistency::Lease => {
+                self.state.barrier().and_then(Barrier::timed_out).unwrap_or(ReadError::NoLeader)
+            }
+            Consistency::Stale => ReadError::Overloaded,
+        }
     }
 
     /// A read that needs neither to wait nor the disk is answered here, which saves the message and a turn of the event
@@ -159,11 +152,11 @@ impl WorkerHandle {
         key: &Key,
         freshness: &Freshness,
     ) -> Option<Result<ReadAnswer, ReadError>> {
-        let replica = self.state.replica().filter(|_| self.store.has_actor())?;
-        if !replica.is_fresh(freshness) {
+        let barrier = self.state.barrier().filter(|_| self.store.has_actor())?;
+        if !barrier.is_fresh(freshness) {
             return None;
         }
-        match read_memory(&**replica, key) {
+        match read_memory(&*barrier.replica, key) {
             Ok((before, Lookup::Ready(found))) => Some(Ok(read_answer(before, found))),
             Ok((_, Lookup::NeedsDisk)) => None,
             Err(error) => Some(Err(error)),
@@ -188,7 +181,7 @@ impl WorkerHandle {
                 Err(_) => {
                     return Err(match scan.from {
                         ScanFrom::Now(freshness) if freshness.consistency != Consistency::Stale => {
-                            timed_out(freshness)
+                            self.timed_out(freshness)
                         }
                         ScanFrom::Now(_) | ScanFrom::Listing(_) => ReadError::TimedOut,
                     })
@@ -210,13 +203,25 @@ impl WorkerHandle {
         freshness: Freshness,
         deadline: Instant,
     ) -> Result<(EntryFate, Revision), ReadError> {
-        let revision = self.freshen(freshness, deadline).await?;
+        let revision = self.freshen_locally(freshness, deadline).await?;
         let replica = self.state.replica().ok_or(ReadError::Unavailable)?;
         Ok((replica.fate(entry), revision))
     }
 
-    /// Waits until the local state is as fresh as wanted, and returns its revision.
+    /// Waits until the local keys are as fresh as wanted, and returns their revision. A following cluster may have to ask its source.
     pub async fn freshen(&self, freshness: Freshness, deadline: Instant) -> Result<Revision, ReadError> {
+        self.freshen_locally(freshness, deadline).await?;
+        let barrier = self.state.barrier().ok_or(ReadError::Unavailable)?;
+        barrier.wait_for_source(&freshness, deadline).await?;
+        Ok(barrier.replica.revision())
+    }
+
+    /// Like [`WorkerHandle::freshen`], for what must work without the source of a following cluster: tokens, members, probes, backups.
+    pub async fn freshen_locally(
+        &self,
+        freshness: Freshness,
+        deadline: Instant,
+    ) -> Result<Revision, ReadError> {
         let replica = self.state.replica().ok_or(ReadError::Unavailable)?;
         if !replica.is_fresh(&freshness) {
             let message = ReadIndex { freshness, deadline };
@@ -298,6 +303,8 @@ impl WorkerHandle {
             disk: state.options.disk_budget.usage(),
             disk_room_bytes: state.options.disk_budget.room_bytes(),
             memory: state.options.memory,
+            follow: state.follow_status(),
+            backup: state.options.backup.as_ref().map(|backup| backup.status(self.revision())),
         }
     }
 
@@ -342,12 +349,4 @@ async fn answer_soon<T, M>(
     request: Result<impl Future<Output = Result<T, MailboxError>>, NoActor<M>>,
 ) -> Option<T> {
     timeout(STATUS_TIMEOUT, request.ok()?).await.ok()?.ok()
-}
-
-/// The error of a read without an answer. It may have waited for the leader behind reads with a later deadline.
-fn timed_out(freshness: Freshness) -> ReadError {
-    match freshness.consistency {
-        Consistency::Linearizable | Consistency::Lease => ReadError::NoLeader,
-        Consistency::Stale => ReadError::Overloaded,
-    }
 }

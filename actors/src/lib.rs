@@ -6,10 +6,12 @@
 mod api;
 mod batch_fill;
 mod connection_limit;
+mod continuous_backup;
 mod etcd_address;
 mod events;
 mod fault_board;
 mod fault_injection;
+mod follow_actor;
 mod handle;
 mod health_monitor;
 mod memory_budget;
@@ -22,6 +24,7 @@ mod registry;
 pub mod replica;
 mod replication_dispatcher;
 mod runtime;
+mod source;
 mod status;
 mod store;
 mod supervisor;
@@ -38,8 +41,9 @@ pub use api::transactions::{
     clean_history, compact, read_history, replicate, transact, Transacted, TxnOptions, SMALL_ANSWER_BYTES,
 };
 pub use api::watch::{watch, watch_stats, Watch};
-pub use api::{leases, locks, tokens, users};
+pub use api::{follow, leases, locks, tokens, users};
 pub use connection_limit::{connections_max, ConnectionLimit, ConnectionUsage, Place, Spare};
+pub use continuous_backup::{BackupProgress, BackupReport, BackupStatus};
 pub use events::{EventCount, EventPage, EventRing, EVENTS_MAX};
 pub use fault_injection::{DataFile, FaultError, FaultRequest};
 pub use handle::WorkerHandle;
@@ -68,7 +72,7 @@ pub use vaultdb_consensus::api::{
     TransferStatus, TransferTotals,
 };
 pub use vaultdb_consensus::write_latency::{Stage, Stages, WriteTimes};
-pub use vaultdb_consensus::{IntegrityStatus, Standing};
+pub use vaultdb_consensus::{IntegrityStatus, Site, Standing, ZoneStatus};
 pub use vaultdb_storage::{
     CacheStats, EntryFate, History, LogId, Lookup, Measure, ReadFailure, StoreStats, UnsafeTime, UsagePart,
     UsageReport, UsageRequest, USAGE_SCAN_BYTES,

@@ -4,17 +4,19 @@ use std::sync::atomic::Ordering;
 use std::sync::Arc;
 
 use actix::{Actor, Arbiter, Context, Handler};
+use futures::future::LocalBoxFuture;
 use tokio::time::sleep;
 use vaultdb_kv::Health;
 
 use crate::connection_limit::ConnectionLimit;
+use crate::continuous_backup::BackupActor;
 use crate::etcd_address;
 use crate::handle::WorkerHandle;
 use crate::registry::Registry;
-use crate::replica::Replica;
 use crate::runtime::component::ComponentId;
 use crate::runtime::lifecycle::{ActorFault, ExitNotice, Probe};
 use crate::runtime::mailbox::Mailbox;
+use crate::source::barrier::Barrier;
 use crate::store::StoreActor;
 use crate::supervisor::{AddWorkerActor, Child, Place};
 use crate::watchers::{WatchActor, Watchers};
@@ -58,24 +60,44 @@ impl NodeHandle {
     /// # Panics
     /// On a thread without an actix arbiter.
     pub fn worker(&self) -> WorkerHandle {
-        let registry = self.0.clone();
+        let (store, watchers) = self.start_worker_actors();
+        WorkerHandle::new(self.0.clone(), store, watchers)
+    }
+
+    /// Starts a worker with a thread of its own for the continuous backup. `uploader` is called again after each failure.
+    pub fn start_backup(
+        &self,
+        uploader: impl Fn(WorkerHandle) -> LocalBoxFuture<'static, ()> + Clone + Send + 'static,
+    ) {
+        let node = self.clone();
+        Arbiter::new().spawn_fn(move || {
+            let (registry, (store, watchers)) = (node.0.clone(), node.start_worker_actors());
+            node.start_on_worker(ComponentId::BackupUploader, move |ctx, _, exit_notice| {
+                let worker = WorkerHandle::new(registry.clone(), store.clone(), watchers.clone());
+                BackupActor::new(ctx, uploader(worker), exit_notice)
+            });
+        });
+    }
+
+    fn start_worker_actors(&self) -> (Mailbox<StoreActor>, Arc<Watchers>) {
+        let registry = &self.0;
         let state = registry.state.clone();
         let number = registry.workers.fetch_add(1, Ordering::Relaxed);
-        let store = self.start_on_worker(ComponentId::Store(number), move |_, replica, exit_notice| {
-            StoreActor::new(replica, &state.options, exit_notice)
+        let store = self.start_on_worker(ComponentId::Store(number), move |_, barrier, exit_notice| {
+            StoreActor::new(barrier, &state.options, exit_notice)
         });
         let watchers = Watchers::new(registry.watch_totals.clone());
         let served = watchers.clone();
-        self.start_on_worker(ComponentId::Watch(number), move |ctx, replica, exit_notice| {
-            WatchActor::new(ctx, replica, &served, exit_notice)
+        self.start_on_worker(ComponentId::Watch(number), move |ctx, barrier, exit_notice| {
+            WatchActor::new(ctx, barrier.replica, &served, exit_notice)
         });
-        WorkerHandle::new(registry, store, watchers)
+        (store, watchers)
     }
 
     fn start_on_worker<A>(
         &self,
         id: ComponentId,
-        create: impl Fn(&mut Context<A>, Arc<dyn Replica>, ExitNotice) -> A + Clone + Send + 'static,
+        create: impl Fn(&mut Context<A>, Barrier, ExitNotice) -> A + Clone + Send + 'static,
     ) -> Mailbox<A>
     where
         A: Actor<Context = Context<A>> + Handler<Probe> + Handler<ActorFault>,
@@ -85,8 +107,8 @@ impl NodeHandle {
         mailbox.state.set_thread();
         state.add_actor(mailbox.clone());
         let child = Child::new(&mailbox, Place::Worker(Arbiter::current()), move |ctx, exit_notice| {
-            let replica = state.replica().expect("the actors of workers are started after consensus");
-            create(ctx, replica.clone(), exit_notice)
+            let barrier = state.barrier().expect("the actors of workers are started after consensus");
+            create(ctx, barrier.clone(), exit_notice)
         });
         // A supervisor that ended makes the process exit.
         let _ = self.0.supervisor.post(AddWorkerActor(child));

@@ -17,6 +17,9 @@ use crate::passwords::Passwords;
 use crate::replica::Replica;
 use crate::runtime::component::{ComponentId, ComponentState, HealthState, STARTING};
 use crate::runtime::lifecycle::Component;
+use crate::source::barrier::Barrier;
+use crate::source::contact::Contact;
+use crate::source::status::FollowStatus;
 use crate::status::{ComponentHealth, EventKind, HealthReport, NodeInfo};
 use crate::store::listings::Listings;
 
@@ -32,7 +35,7 @@ pub(crate) struct NodeState {
     pub options: Options,
     started: Instant,
     /// Set once, when consensus has started.
-    replica: OnceLock<Arc<dyn Replica>>,
+    barrier: OnceLock<Barrier>,
     actors: RwLock<Vec<Arc<dyn Component>>>,
     /// Components that are no actors: they are checked, and never restarted.
     passive: Vec<Arc<ComponentState>>,
@@ -47,6 +50,7 @@ pub(crate) struct NodeState {
     /// When the leader last failed to confirm the tokens of this node.
     pub token_renewal_failed: RwLock<Option<Instant>>,
     pub passwords: Passwords,
+    pub source_contact: Arc<Contact>,
     pub events: EventRing,
     pub faults: FaultBoard,
     /// Uptime at the last tick of the health monitor.
@@ -72,13 +76,15 @@ impl NodeState {
         ];
         passive.extend(options.space.iter().map(|_| healthy(ComponentId::Disk)));
         passive.extend(options.cluster_secrets.iter().map(|_| healthy(ComponentId::Security)));
+        passive.extend(options.source_connector.iter().map(|_| healthy(ComponentId::Source)));
+        passive.extend(options.backup.iter().map(|_| healthy(ComponentId::Backup)));
         let faults = FaultBoard::new(options.faults.clone());
         Arc::new(Self {
             info,
             answer_bytes: Arc::new(Semaphore::new(options.answer_bytes_max)),
             options,
             started: Instant::now(),
-            replica: OnceLock::new(),
+            barrier: OnceLock::new(),
             actors: RwLock::default(),
             passive,
             connection_limits: RwLock::default(),
@@ -87,6 +93,7 @@ impl NodeState {
             token_lookups: Semaphore::new(TOKEN_LOOKUPS_MAX),
             token_renewal_failed: RwLock::default(),
             passwords: Passwords::new(),
+            source_contact: Arc::default(),
             events: EventRing::default(),
             faults,
             heartbeat_ms: AtomicU64::new(0),
@@ -97,7 +104,18 @@ impl NodeState {
 
     /// `None` until consensus has started.
     pub fn replica(&self) -> Option<&Arc<dyn Replica>> {
-        self.replica.get()
+        self.barrier().map(|barrier| &barrier.replica)
+    }
+
+    /// For reads of keys. `None` until consensus has started.
+    pub fn barrier(&self) -> Option<&Barrier> {
+        self.barrier.get()
+    }
+
+    pub fn follow_status(&self) -> FollowStatus {
+        let status =
+            |replica: &Arc<dyn Replica>| self.source_contact.status(&replica.follow(), replica.revision());
+        self.replica().map(status).unwrap_or_default()
     }
 
     /// Returns the node once it knows that the cluster has a history.
@@ -116,7 +134,7 @@ impl NodeState {
 
     /// Returns `false` after the first call: there is one consensus in the life of a process.
     pub fn set_replica(&self, replica: Arc<dyn Replica>) -> bool {
-        self.replica.set(replica).is_ok()
+        self.barrier.set(Barrier { replica, contact: self.source_contact.clone() }).is_ok()
     }
 
     pub fn connection_usage(&self) -> Vec<ConnectionUsage> {
@@ -148,7 +166,7 @@ impl NodeState {
     }
 
     /// # Panics
-    /// For an actor, and for the disk or the security of a node that has none.
+    /// For an actor, and for a component that this node does not have.
     pub fn passive(&self, id: ComponentId) -> &Arc<ComponentState> {
         self.passive.iter().find(|state| state.id == id).expect("listed in NodeState::new")
     }

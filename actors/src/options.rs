@@ -5,10 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use vaultdb_consensus::tls::Certificates;
-use vaultdb_kv::{ClusterSecrets, DiskBudget, Faults};
+use vaultdb_kv::{ClusterSecrets, DiskBudget, Faults, Limits};
 
+use crate::continuous_backup::BackupProgress;
 use crate::memory_budget::MemoryBudget;
 use crate::runtime::process_stats::{LinuxStats, SystemStats};
+use crate::source::interface::Connector;
 
 /// Most listings that are streamed at once.
 pub const STREAMED_LISTINGS_MAX: usize = 64;
@@ -63,6 +65,12 @@ pub struct Options {
     pub cluster_secrets: Option<Arc<ClusterSecrets>>,
     /// As for `cluster_secrets`.
     pub certificates: Option<Certificates>,
+    /// Reaches the source of a following cluster. Without one, the node has no actor for that.
+    pub source_connector: Option<Arc<dyn Connector>>,
+    /// For the keys of the source. The ports check those of their clients.
+    pub limits: Limits,
+    /// `None` without a continuous backup.
+    pub backup: Option<Arc<BackupProgress>>,
 }
 
 impl Default for Options {
@@ -93,6 +101,9 @@ impl Default for Options {
             data_dir: None,
             cluster_secrets: None,
             certificates: None,
+            source_connector: None,
+            limits: Limits::default(),
+            backup: None,
         }
     }
 }
@@ -131,6 +142,8 @@ pub struct HealthOptions {
     pub apply_lag_entries_degraded: u64,
     /// How long a lag must last before it is reported.
     pub lag_degraded: Duration,
+    /// Time that a following cluster is behind its source.
+    pub follow_lag_degraded: Duration,
     /// Open files, in percent of the limit.
     pub open_files_percent_degraded: u64,
     /// Memory available to the process, in bytes; 0: the limit of its control group or the memory of the machine.
@@ -163,6 +176,7 @@ impl Default for HealthOptions {
             peer_lag_entries_degraded: 10_000,
             apply_lag_entries_degraded: 10_000,
             lag_degraded: Duration::from_secs(1),
+            follow_lag_degraded: Duration::from_secs(10),
             open_files_percent_degraded: 80,
             memory_bytes_max: 0,
             memory_percent_degraded: 90,

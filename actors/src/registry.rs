@@ -8,6 +8,7 @@ use actix::dev::{Request, ToEnvelope};
 use actix::{Actor, Handler, Message};
 use tokio::time::sleep;
 
+use crate::follow_actor::FollowActor;
 use crate::health_monitor::HealthMonitor;
 use crate::node_state::NodeState;
 use crate::raft_node::RaftNodeActor;
@@ -25,6 +26,8 @@ pub(crate) struct Registry {
     pub raft: Mailbox<RaftNodeActor>,
     pub dispatcher: Mailbox<ReplicationDispatcher>,
     pub health: Mailbox<HealthMonitor>,
+    /// Has no actor on a node without a connector.
+    pub follow: Mailbox<FollowActor>,
     pub counters: Arc<Counters>,
     pub watch_totals: Arc<WatchTotals>,
     /// Number of web workers that have started. Each has its own actors, with a number that is not used again.
@@ -40,6 +43,7 @@ impl Registry {
             raft: Mailbox::new(ComponentId::Raft),
             dispatcher: Mailbox::new(ComponentId::Dispatcher),
             health: Mailbox::new(ComponentId::Health),
+            follow: Mailbox::new(ComponentId::Follow),
             counters: Arc::default(),
             workers: AtomicU32::new(0),
         };
@@ -47,6 +51,9 @@ impl Registry {
         registry.state.add_actor(registry.raft.clone());
         registry.state.add_actor(registry.dispatcher.clone());
         registry.state.add_actor(registry.health.clone());
+        if registry.state.options.source_connector.is_some() {
+            registry.state.add_actor(registry.follow.clone());
+        }
         registry
     }
 

@@ -8,7 +8,9 @@ use vaultdb_consensus::IntegrityStatus;
 use vaultdb_kv::{DiskUsage, Health};
 use vaultdb_storage::StoreStats;
 
+use crate::continuous_backup::BackupStatus;
 use crate::memory_budget::MemoryBudget;
+use crate::source::status::FollowStatus;
 
 /// What is known of a node before it has joined a cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -44,6 +46,9 @@ pub struct NodeStatus {
     /// What may still be used of it before writes are refused.
     pub disk_room_bytes: Option<u64>,
     pub memory: MemoryBudget,
+    pub follow: FollowStatus,
+    /// `None` without a continuous backup.
+    pub backup: Option<BackupStatus>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -137,6 +142,8 @@ pub enum EventKind {
     Quarantined,
     /// The node is a full member again, with data from its peers.
     Rebuilt,
+    /// Of following another cluster.
+    PhaseChanged,
 }
 
 impl EventKind {
@@ -160,6 +167,7 @@ impl EventKind {
             EventKind::PeerBack => "peer_back",
             EventKind::Quarantined => "quarantined",
             EventKind::Rebuilt => "rebuilt",
+            EventKind::PhaseChanged => "phase_changed",
         }
     }
 }

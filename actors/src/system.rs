@@ -7,6 +7,7 @@ use actix::Arbiter;
 use tokio::time::{sleep, timeout};
 use vaultdb_consensus::Consensus;
 
+use crate::follow_actor::FollowActor;
 use crate::health_monitor::cluster_events::ClusterEvents;
 use crate::health_monitor::disk_space::DiskSpaceWatch;
 use crate::health_monitor::HealthMonitor;
@@ -76,12 +77,29 @@ impl System {
                 RaftNodeActor::new(replica.clone(), exit_notice)
             })
         };
+        let follow = self.follow_actor(&replica);
         let (state, raft, counters) = (state.clone(), raft.clone(), counters.clone());
         let dispatcher = Child::new(dispatcher, Place::Own(Thread::Writes), move |ctx, exit_notice| {
             ReplicationDispatcher::new(ctx, &replica, &raft, &state.options, counters.clone(), exit_notice)
         });
         // A supervisor that ended makes the process exit.
-        let _ = supervisor.post(ConsensusStarted(vec![raft_node, dispatcher]));
+        let _ =
+            supervisor.post(ConsensusStarted([raft_node, dispatcher].into_iter().chain(follow).collect()));
+    }
+
+    fn follow_actor(&self, replica: &Arc<dyn Replica>) -> Option<Child> {
+        let Registry { state, dispatcher, follow, .. } = &*self.registry;
+        let connector = state.options.source_connector.clone()?;
+        let (state, replica, dispatcher) = (state.clone(), replica.clone(), dispatcher.clone());
+        Some(Child::new(follow, Place::Own(Thread::Follow), move |_, exit_notice| {
+            FollowActor::new(
+                state.clone(),
+                replica.clone(),
+                connector.clone(),
+                dispatcher.clone(),
+                exit_notice,
+            )
+        }))
     }
 
     /// Resolves with the reason when the node cannot recover and the process must exit with code 70.

@@ -2,6 +2,7 @@
 //! thread of its caller.
 
 pub(crate) mod backup;
+pub mod follow;
 pub(crate) mod leader_contact;
 pub mod leases;
 pub mod locks;

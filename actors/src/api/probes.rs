@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use tokio::time::sleep;
-use vaultdb_kv::{Consistency, Health, Key, MemberRole, ReadError};
+use vaultdb_kv::{Consistency, Health, Key, MemberRole, ReadError, Refusal};
 
 use crate::api::leader_contact::leaderless;
 use crate::api::port_status::is_second_cluster;
@@ -25,7 +25,8 @@ pub async fn liveness(handle: &WorkerHandle, deadline: Instant) -> Vec<CheckResu
     if handle.state().replica().is_some() {
         let key = Key::new(PROBE_KEY).expect("a valid key");
         let read = handle.read(key, Consistency::Stale.into(), deadline).await;
-        checks.push(check("store", read.err().map(|error| error.to_string())));
+        let failure = read.err().filter(|error| *error != Refusal::NotCopied.into());
+        checks.push(check("store", failure.map(|error| error.to_string())));
     }
     checks
 }
@@ -54,7 +55,8 @@ pub async fn readiness(handle: &WorkerHandle, deadline: Instant) -> Vec<CheckRes
     checks
 }
 
-/// A linearizable read that does not wait for a large delete. All nodes apply that at the same time, so none would be ready.
+/// A linearizable read that waits neither for the source of a following cluster nor for a large delete. That would make all nodes
+/// unready at the same time.
 ///
 /// # Errors
 /// Those of the read.
@@ -71,7 +73,7 @@ pub async fn serves_reads(handle: &WorkerHandle, deadline: Instant) -> Result<()
         }
     };
     tokio::select! {
-        read = handle.freshen(Consistency::Linearizable.into(), deadline) => read.map(drop),
+        read = handle.freshen_locally(Consistency::Linearizable.into(), deadline) => read.map(drop),
         () = deletes_with_leader => Ok(()),
     }
 }

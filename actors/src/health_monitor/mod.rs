@@ -227,6 +227,7 @@ impl HealthMonitor {
         if let Some(status) = &status {
             self.cluster_events.update(status, Instant::now(), &state.events);
         }
+        let follow = state.options.source_connector.as_ref().map(|_| state.follow_status());
         let observed = Observation {
             now: self.time.get(),
             clocks: state.options.system_stats.clocks(),
@@ -235,6 +236,8 @@ impl HealthMonitor {
             connections: &state.connection_usage(),
             secrets: state.options.cluster_secrets.as_deref(),
             expiry: state.options.certificates.as_ref().and_then(Certificates::own_expiry),
+            follow: follow.as_ref(),
+            backup: state.options.backup.as_deref(),
             options: &state.options.health,
         };
         let checks = self.checks.iter_mut();

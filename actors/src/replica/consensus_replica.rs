@@ -11,6 +11,7 @@ use vaultdb_consensus::api::{
 };
 use vaultdb_consensus::write_latency::Stages;
 use vaultdb_consensus::{Consensus, IntegrityStatus, Standing};
+use vaultdb_kv::follow::FollowState;
 use vaultdb_kv::{
     Applied, ApplyResult, Freshness, Key, LeaseId, LeaseTime, Page, PageRequest, ReadError, Revision, Tokens,
     Versioned,
@@ -138,6 +139,10 @@ impl Replica for ConsensusReplica {
 
     fn tokens(&self) -> Arc<Tokens> {
         self.store.tokens()
+    }
+
+    fn follow(&self) -> Arc<FollowState> {
+        self.store.follow()
     }
 
     fn try_get(&self, key: &Key) -> Result<Lookup, ReadError> {

@@ -13,6 +13,7 @@ use vaultdb_consensus::api::{
 };
 use vaultdb_consensus::write_latency::Stages;
 use vaultdb_consensus::{IntegrityStatus, Standing};
+use vaultdb_kv::follow::FollowState;
 use vaultdb_kv::{
     AdminError, Command, Freshness, Key, LeaseId, LeaseTime, NodeId, Page, PageRequest, ReadError, Revision,
     Tokens, Versioned,
@@ -87,6 +88,8 @@ pub trait Replica: Send + Sync + 'static {
     fn revision(&self) -> Revision;
     /// The access tokens of the local store. Cheap enough for each request.
     fn tokens(&self) -> Arc<Tokens>;
+    /// Whether the cluster follows another one. Cheap enough for each read, and never older than [`Replica::revision`].
+    fn follow(&self) -> Arc<FollowState>;
     fn try_get(&self, key: &Key) -> Result<Lookup, ReadError>;
     /// May read the disk: call it on a blocking thread.
     fn get(&self, key: &Key) -> Result<Option<Versioned>, ReadError>;

@@ -9,7 +9,7 @@ use actix::{Message, WeakRecipient};
 use tokio::sync::Notify;
 use tokio::time::{timeout, timeout_at};
 use vaultdb_consensus::api::{Leadership, ProposeError};
-use vaultdb_kv::WriteError;
+use vaultdb_kv::{ApplyResult, Refusal, WriteError};
 
 use super::queue::Queue;
 use super::write::QueuedWrite;
@@ -162,7 +162,13 @@ fn settle(sender: &Rc<Sender>, is_leader: bool, writes: Vec<QueuedWrite>, outcom
         let result = match outcomes.next() {
             Some(Ok(committed)) => {
                 last_index = last_index.max(Some(committed.log_id.index));
-                Ok(committed)
+                match committed.applied.result {
+                    ApplyResult::Refused(refusal @ Refusal::Following) => {
+                        let reason = queue.replica.follow().write_refusal();
+                        Err(WriteError::Following { reason: reason.unwrap_or_else(|| refusal.to_string()) })
+                    }
+                    _ => Ok(committed),
+                }
             }
             Some(Err(ProposeError::NotLeader | ProposeError::Unreachable { .. })) => {
                 refused.push(queued);
@@ -172,6 +178,7 @@ fn settle(sender: &Rc<Sender>, is_leader: bool, writes: Vec<QueuedWrite>, outcom
             Some(Err(ProposeError::Overloaded)) => Err(WriteError::Overloaded),
             Some(Err(ProposeError::OutOfSpace(shortage))) => Err(WriteError::OutOfSpace(shortage)),
             Some(Err(ProposeError::Stopping)) => Err(WriteError::Unavailable),
+            Some(Err(ProposeError::Following { reason })) => Err(WriteError::Following { reason }),
             None => Err(WriteError::unknown("consensus did not respond")),
         };
         queue.answer(queued, result);

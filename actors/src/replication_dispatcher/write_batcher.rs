@@ -1,4 +1,4 @@
-//! Collects the writes of one web worker.
+//! Collects the writes of one web worker, or of another thread that writes.
 //!
 //! The writes that a worker's requests submit in one turn of its event loop are sent to the dispatcher as one message,
 //! and the worker is woken once for all answers of a batch: a change of threads for each write would cost more than the
@@ -10,10 +10,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tokio::sync::{oneshot, Notify};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout_at};
+use vaultdb_kv::WriteError;
 
 use super::actor::{ReplicationDispatcher, Submit};
-use super::write::{PendingWrite, QueuedWrite, WorkerResults, WriteResult};
+use super::write::{PendingWrite, Progress, QueuedWrite, Ticket, WorkerResults, WriteResult};
 use crate::node_state::NodeState;
 use crate::runtime::mailbox::{Mailbox, NoActor};
 
@@ -21,6 +22,7 @@ use crate::runtime::mailbox::{Mailbox, NoActor};
 pub(crate) const RESTART_POLL: Duration = Duration::from_millis(5);
 
 pub(crate) struct WriteBatcher {
+    state: Arc<NodeState>,
     /// Submitted in this turn of the event loop.
     next: RefCell<Vec<QueuedWrite>>,
     has_writes: Rc<Notify>,
@@ -30,16 +32,47 @@ pub(crate) struct WriteBatcher {
 impl WriteBatcher {
     /// Called on the worker's thread, whose arbiter runs the two tasks of the batcher.
     pub fn start(dispatcher: Mailbox<ReplicationDispatcher>, state: Arc<NodeState>) -> Rc<Self> {
-        let batcher =
-            Rc::new(Self { next: RefCell::default(), has_writes: Rc::default(), results: Arc::default() });
+        let batcher = Rc::new(Self {
+            state: state.clone(),
+            next: RefCell::default(),
+            has_writes: Rc::default(),
+            results: Arc::default(),
+        });
         let (weak, has_writes) = (Rc::downgrade(&batcher), batcher.has_writes.clone());
         actix_rt::spawn(send_batches(weak.clone(), has_writes, dispatcher, state));
         actix_rt::spawn(deliver_results(weak, batcher.results.clone()));
         batcher
     }
 
+    /// Replicates one command, and tells from the state of the write what an error means.
+    pub async fn write(&self, write: Arc<PendingWrite>) -> WriteResult {
+        let deadline = write.deadline;
+        if !self.state.is_serving() {
+            return Err(WriteError::Unavailable);
+        }
+        let ticket = Ticket::new(write.clone());
+        match timeout_at(deadline.into(), self.submit(write)).await {
+            Ok(Ok(result)) => result,
+            // The dispatcher dropped the write without an answer.
+            Ok(Err(_)) => Err(match ticket.give_up() {
+                Progress::NotSent | Progress::Refused => WriteError::Unavailable,
+                Progress::Sent => WriteError::unknown("the replication dispatcher failed"),
+            }),
+            Err(_) => Err(match ticket.give_up() {
+                Progress::Refused => WriteError::NoLeader,
+                Progress::NotSent if !self.knows_leader() => WriteError::NoLeader,
+                Progress::NotSent => WriteError::Overloaded,
+                Progress::Sent => WriteError::unknown("timed out"),
+            }),
+        }
+    }
+
+    fn knows_leader(&self) -> bool {
+        self.state.replica().is_some_and(|replica| replica.leadership().leader.is_some())
+    }
+
     /// The receiver fails if the write was dropped without an answer. Its state then says what that means.
-    pub fn submit(&self, write: Arc<PendingWrite>) -> oneshot::Receiver<WriteResult> {
+    fn submit(&self, write: Arc<PendingWrite>) -> oneshot::Receiver<WriteResult> {
         let (caller, result) = oneshot::channel();
         let mut next = self.next.borrow_mut();
         next.push(QueuedWrite { write, caller, results: self.results.clone() });

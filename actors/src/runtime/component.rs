@@ -38,6 +38,14 @@ pub(crate) enum ComponentId {
     Clock,
     Integrity,
     Disk,
+    /// The `FollowActor`.
+    Follow,
+    /// Whether a following cluster keeps up with its source.
+    Source,
+    /// The age of the continuous backup.
+    Backup,
+    /// Its uploader.
+    BackupUploader,
 }
 
 impl ComponentId {
@@ -59,6 +67,8 @@ impl ComponentId {
             ComponentId::Clock => "clock",
             ComponentId::Integrity => "integrity",
             ComponentId::Disk => "disk",
+            ComponentId::Follow | ComponentId::Source => "follow",
+            ComponentId::Backup | ComponentId::BackupUploader => "backup",
         }
     }
 }

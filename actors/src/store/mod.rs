@@ -22,6 +22,7 @@ use crate::options::Options;
 use crate::replica::Replica;
 use crate::runtime::lifecycle::{impl_supervised, ExitNotice};
 use crate::runtime::while_awaited::WhileAwaited;
+use crate::source::barrier::Barrier;
 use blocking::{as_bulk_work, read_disk, yield_to_writes};
 use listings::Listing;
 use read_batch::{ReadBatcher, WaitingRead};
@@ -71,6 +72,7 @@ pub enum ScanFrom {
 }
 
 pub(crate) struct StoreActor {
+    barrier: Barrier,
     reader: Rc<Reader>,
     /// `None` if each read sends a request of its own.
     batchers: Option<Batchers>,
@@ -97,15 +99,16 @@ enum Waiting {
 
 impl StoreActor {
     /// Called on the worker's thread.
-    pub fn new(replica: Arc<dyn Replica>, options: &Options, exit_notice: ExitNotice) -> Self {
-        let batcher = |level| ReadBatcher::new(replica.clone(), level);
+    pub fn new(barrier: Barrier, options: &Options, exit_notice: ExitNotice) -> Self {
+        let batcher = |level| ReadBatcher::new(barrier.clone(), level);
         let batchers = options.share_reads.then(|| Batchers {
             linearizable: batcher(Consistency::Linearizable),
             lease: batcher(Consistency::Lease),
         });
         let disk_reads = Arc::new(Semaphore::new(options.disk_reads_max));
         let scans = Arc::new(Semaphore::new(options.scans_max));
-        Self { reader: Rc::new(Reader { replica, disk_reads, scans }), batchers, _exit_notice: exit_notice }
+        let reader = Rc::new(Reader { replica: barrier.replica.clone(), disk_reads, scans });
+        Self { barrier, reader, batchers, _exit_notice: exit_notice }
     }
 
     /// Finishes `read` once the local store is fresh enough.
@@ -118,10 +121,10 @@ impl StoreActor {
         match batcher {
             Some(batcher) if wanted.min_revision.is_none() => batcher.join(read, deadline),
             _ => {
-                let (replica, mut read) = (self.reader.replica.clone(), read);
+                let (barrier, mut read) = (self.barrier.clone(), read);
                 actix_rt::spawn(async move {
                     tokio::select! {
-                        fresh = replica.freshen(wanted, deadline) => read.finish(&fresh),
+                        fresh = barrier.freshen(wanted, deadline) => read.finish(&fresh),
                         () = read.abandoned() => {}
                     }
                 });
@@ -206,7 +209,7 @@ impl Handler<ReadKey> for StoreActor {
             return reply_to(read.reply, Err(ReadError::Overloaded));
         }
         let (freshness, deadline) = (read.freshness, read.deadline);
-        if self.reader.replica.is_fresh(&freshness) {
+        if self.barrier.is_fresh(&freshness) {
             return self.reader.read(read);
         }
         self.freshen(Waiting::Key(self.reader.clone(), read), freshness, deadline);
@@ -231,7 +234,7 @@ impl Handler<Scan> for StoreActor {
         }
         let (replica, scans) = (self.reader.replica.clone(), self.reader.scans.clone());
         let fresh = match &from {
-            ScanFrom::Now(freshness) if !replica.is_fresh(freshness) => {
+            ScanFrom::Now(freshness) if !self.barrier.is_fresh(freshness) => {
                 let (scan, fresh) = oneshot::channel();
                 self.freshen(Waiting::Caller(scan), *freshness, deadline);
                 Some(fresh)

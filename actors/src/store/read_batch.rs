@@ -4,13 +4,12 @@
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
-use std::sync::Arc;
 use std::time::Instant;
 
 use vaultdb_kv::{Consistency, ReadError};
 
 use crate::batch_fill::BatchFill;
-use crate::replica::Replica;
+use crate::source::barrier::Barrier;
 
 pub(crate) trait WaitingRead: 'static {
     /// Whether the caller went away.
@@ -24,7 +23,7 @@ pub(crate) trait WaitingRead: 'static {
 pub(crate) struct ReadBatcher<R>(Rc<Inner<R>>);
 
 struct Inner<R> {
-    replica: Arc<dyn Replica>,
+    barrier: Barrier,
     level: Consistency,
     next: RefCell<Batch<R>>,
     fill: BatchFill,
@@ -47,9 +46,9 @@ impl<R> Default for Batch<R> {
 
 impl<R: WaitingRead> ReadBatcher<R> {
     /// Called on the worker's thread, whose arbiter runs the requests.
-    pub fn new(replica: Arc<dyn Replica>, level: Consistency) -> Self {
+    pub fn new(barrier: Barrier, level: Consistency) -> Self {
         Self(Rc::new(Inner {
-            replica,
+            barrier,
             level,
             next: RefCell::default(),
             fill: BatchFill::default(),
@@ -80,7 +79,7 @@ impl<R: WaitingRead> Inner<R> {
             if reads.is_empty() {
                 break;
             }
-            let fresh = self.replica.freshen(self.level.into(), deadline).await;
+            let fresh = self.barrier.freshen(self.level.into(), deadline).await;
             let (answered, waiting) = (reads.len(), self.next.borrow().reads.len());
             for read in reads {
                 read.finish(&fresh);

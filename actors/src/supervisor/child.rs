@@ -17,6 +17,8 @@ pub(crate) enum Thread {
     Writes,
     /// `HealthMonitor` has its own, so that it runs while any other actor hangs.
     Health,
+    /// `FollowActor` decodes all that the source sends.
+    Follow,
 }
 
 pub(crate) enum Place {

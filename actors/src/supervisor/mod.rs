@@ -58,6 +58,8 @@ pub(crate) struct Supervisor {
     children: Vec<Child>,
     writes: Arbiter,
     health: Arbiter,
+    /// Started when it is needed.
+    follow: Option<Arbiter>,
     /// Threads that were replaced because an actor blocked them.
     abandoned: Vec<ArbiterHandle>,
     is_exiting: bool,
@@ -86,6 +88,7 @@ impl Supervisor {
             children: vec![health_monitor],
             writes: Arbiter::new(),
             health: Arbiter::new(),
+            follow: None,
             abandoned: Vec::new(),
             is_exiting: false,
             time: RunningTime::new(Instant::now(), WATCH_INTERVAL * 2),
@@ -98,6 +101,7 @@ impl Supervisor {
         match thread {
             Thread::Writes => &mut self.writes,
             Thread::Health => &mut self.health,
+            Thread::Follow => self.follow.get_or_insert_with(Arbiter::new),
         }
     }
 
@@ -330,6 +334,9 @@ impl Handler<Stop> for Supervisor {
         }
         self.writes.stop();
         self.health.stop();
+        if let Some(follow) = &self.follow {
+            follow.stop();
+        }
         self.state.events.push(ComponentId::Supervisor, EventKind::Stopped, "");
         ctx.stop();
     }

@@ -7,10 +7,12 @@ use vaultdb_consensus::tls::Expiry;
 use vaultdb_kv::ClusterSecrets;
 
 use crate::connection_limit::ConnectionUsage;
+use crate::continuous_backup::BackupProgress;
 use crate::options::HealthOptions;
 use crate::replica::Replica;
 use crate::runtime::component::HealthState;
 use crate::runtime::process_stats::{Clocks, ProcessStats};
+use crate::source::status::FollowStatus;
 
 /// What all checks of one tick are based on.
 pub(crate) struct Observation<'a> {
@@ -26,6 +28,9 @@ pub(crate) struct Observation<'a> {
     pub secrets: Option<&'a ClusterSecrets>,
     /// Of the operator's certificate.
     pub expiry: Option<Expiry>,
+    /// `None` if the node cannot follow.
+    pub follow: Option<&'a FollowStatus>,
+    pub backup: Option<&'a BackupProgress>,
     pub options: &'a HealthOptions,
 }
 

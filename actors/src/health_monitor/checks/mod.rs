@@ -2,9 +2,11 @@
 //!
 //! To check another component, implement [`Check`] and add a line to [`all`].
 
+mod backup;
 mod check;
 mod cluster;
 mod connections;
+mod follow;
 mod identity;
 mod process;
 mod security;
@@ -24,5 +26,7 @@ pub(crate) fn all() -> Vec<(ComponentId, Box<dyn Check>)> {
         (ComponentId::Connections, Box::<connections::Connections>::default()),
         (ComponentId::Security, Box::<security::Security>::default()),
         (ComponentId::Clock, Box::<process::WallClock>::default()),
+        (ComponentId::Source, Box::new(follow::Following)),
+        (ComponentId::Backup, Box::new(backup::ContinuousBackup)),
     ]
 }

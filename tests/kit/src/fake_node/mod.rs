@@ -3,6 +3,8 @@
 mod behavior;
 mod node;
 mod replica;
+mod source;
 
 pub use behavior::{Behavior, Reaction, SentBatch};
 pub use node::FakeNode;
+pub use source::{FakeSource, SourceBehavior};

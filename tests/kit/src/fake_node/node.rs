@@ -92,6 +92,11 @@ impl FakeNode {
         })
     }
 
+    /// Raises the cluster version of the store.
+    pub fn enable_following(&self) {
+        self.commit(Command::RaiseVersion { to: version::FOLLOWING });
+    }
+
     pub fn set(&self, change: impl FnOnce(&mut Behavior)) {
         change(&mut self.behavior.lock().unwrap());
     }

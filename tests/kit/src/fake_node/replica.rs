@@ -13,6 +13,7 @@ use vaultdb_actors::{
     AgreementStatus, ClusterStatus, EntryFate, IntegrityStatus, JoinReply, JoinRequest, Leadership, LogId,
     Lookup, Member, MemberOrder, MemberReply, MemberStatus, ProposeError, RaftState, Stages, StoreStats,
 };
+use vaultdb_kv::follow::FollowState;
 use vaultdb_kv::{
     version, AdminError, Consistency, Freshness, Key, LeaseId, LeaseTime, MemberRole, NodeId, Page,
     PageRequest, ReadError, Refusal, Revision, Tokens, Versioned,
@@ -153,6 +154,7 @@ impl Replica for FakeNode {
             lag_entries: Some(lag_entries),
             last_contact_ms: Some(last_contact_ms),
             stays_learner: false,
+            site: None,
         };
         let peer = status(1, !behavior.peer_unreachable, behavior.peer_lag_entries, behavior.peer_silent_ms);
         let applied = self.applied.fetch_add(u64::from(behavior.applies), SeqCst);
@@ -189,6 +191,10 @@ impl Replica for FakeNode {
 
     fn tokens(&self) -> Arc<Tokens> {
         self.data.lock().unwrap().known_tokens.clone()
+    }
+
+    fn follow(&self) -> Arc<FollowState> {
+        self.store.follow()
     }
 
     fn try_get(&self, key: &Key) -> Result<Lookup, ReadError> {

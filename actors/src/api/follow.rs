@@ -1,0 +1,219 @@
+//! Starts, promotes and stops the following of another cluster, for all front ends. Each works on any node.
+//!
+//! Invariant: a status, a stop and a forced promotion need neither the source nor the actor that talks to it.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use actix::{Handler, Message};
+use tokio::time::timeout_at;
+use vaultdb_kv::follow::{Credentials, FollowOutcome, FollowState, FollowStep, Following, Phase, Source};
+use vaultdb_kv::limits::BUMP_REVISION_MAX;
+use vaultdb_kv::{unix_ms, version, ApplyResult, Command, Consistency, ReadError, Revision, WriteError};
+
+pub use crate::follow_actor::cluster_number;
+use crate::follow_actor::{FollowActor, InspectSource, Verified, VerifyCopy};
+use crate::handle::WorkerHandle;
+use crate::replica::Replica;
+pub use crate::source::interface::{
+    Connector, SourceClient, SourceError, SourceEvent, SourceFuture, SourceHead, SourcePage, SourceStream,
+    WatchPart,
+};
+pub use crate::source::status::{FollowError, FollowStatus, Promotion};
+
+const REVISIONS_PER_MS: u64 = 1_000;
+
+/// As far as this node knows.
+pub fn status(worker: &WorkerHandle) -> FollowStatus {
+    worker.state().follow_status()
+}
+
+/// The ids of the clusters that this one follows, directly or through others.
+pub fn upstream(worker: &WorkerHandle) -> Vec<u64> {
+    let state = worker.state();
+    let Some(follow) = state.replica().map(|replica| replica.follow()) else { return Vec::new() };
+    follow
+        .following
+        .as_ref()
+        .map(|following| state.source_contact.upstream(&following.source))
+        .unwrap_or_default()
+}
+
+/// Returns before the first copy. With the same source again, it resumes with these URLs and credentials.
+pub async fn start(
+    worker: &WorkerHandle,
+    urls: Vec<String>,
+    credentials: Credentials,
+    deadline: Instant,
+) -> Result<FollowStatus, FollowError> {
+    let source = Source { urls, credentials, ..Source::default() };
+    check_source(&source)?;
+    let (replica, state) = current(worker, deadline).await?;
+    let (version, needed) = (replica.status().version, version::FOLLOWING);
+    if version < needed {
+        return Err(conflict(format!(
+            "following needs cluster version {needed}, this cluster has version {version}: upgrade all members"
+        )));
+    }
+    let late = FollowError::SourceUnavailable { reason: format!("{source}: no answer in time") };
+    let head = ask(worker, InspectSource(source.clone()), deadline, late).await?;
+    let source = Source { cluster_id: head.cluster_id, upstream: head.upstream, ..source };
+    check_source(&source)?;
+    propose(worker, state.epoch, FollowStep::Start { source, source_revision: head.revision }, deadline)
+        .await?;
+    Ok(status(worker))
+}
+
+/// Makes the cluster take writes. Without `force`, only if the source stands still and has the same keys.
+pub async fn promote(
+    worker: &WorkerHandle,
+    force: bool,
+    deadline: Instant,
+) -> Result<Promotion, FollowError> {
+    let (replica, state) = current(worker, deadline).await?;
+    let following = following(&state)?;
+    state.check_readable().map_err(|refusal| conflict(refusal.to_string()))?;
+    if force {
+        return promote_by_force(worker, &**replica, &state, deadline).await;
+    }
+    if following.pause.is_some() {
+        return Err(conflict(format!(
+            "following is {}: resume it with `vaultdb follow start`, or promote with --force",
+            state.phase()
+        )));
+    }
+    let verify = VerifyCopy { source: following.source.clone(), epoch: state.epoch };
+    let late = conflict("catching up and comparing the keys did not end in time: allow a longer timeout");
+    let Verified { revision, keys } = ask(worker, verify, deadline, late).await?;
+    propose(worker, state.epoch, FollowStep::Promote { after: revision }, deadline).await?;
+    Ok(Promotion {
+        revision,
+        followed_revision: revision,
+        source_revision: Some(revision),
+        lag: Some(Default::default()),
+        compared_keys: Some(keys),
+        leases: replica.leases().count() as u64,
+    })
+}
+
+/// Before the first copy is complete, this leaves an empty cluster that takes writes. Later the keys stay read-only.
+pub async fn stop(worker: &WorkerHandle, deadline: Instant) -> Result<FollowStatus, FollowError> {
+    let (_, state) = current(worker, deadline).await?;
+    following(&state)?;
+    if state.phase() != Phase::Stopped {
+        propose(worker, state.epoch, FollowStep::Stop, deadline).await?;
+    }
+    Ok(status(worker))
+}
+
+async fn promote_by_force(
+    worker: &WorkerHandle,
+    replica: &dyn Replica,
+    state: &FollowState,
+    deadline: Instant,
+) -> Result<Promotion, FollowError> {
+    let before = status(worker);
+    let source_revision = before.source_revision.max(state.staging().map(|staging| staging.revision));
+    let revision = first_unused(source_revision.unwrap_or(before.revision), unix_ms())?;
+    // Revisions may have been applied until the last moment.
+    let FollowOutcome::Forced { after } =
+        propose(worker, state.epoch, FollowStep::ForcePromote { revision }, deadline).await?
+    else {
+        return Err(WriteError::unknown("unexpected result of a forced promotion").into());
+    };
+    Ok(Promotion {
+        revision,
+        followed_revision: after,
+        source_revision: source_revision.map(|known| known.max(after)),
+        lag: before.lag,
+        compared_keys: None,
+        leases: replica.leases().count() as u64,
+    })
+}
+
+/// No cluster takes a revision per microsecond, so the source cannot have reached the clock (ADR 24).
+fn first_unused(known: Revision, now_ms: u64) -> Result<Revision, FollowError> {
+    let revision = now_ms.saturating_mul(REVISIONS_PER_MS);
+    match known < revision && revision < BUMP_REVISION_MAX {
+        true => Ok(revision),
+        false => Err(conflict(format!(
+            "this node's clock gives revision {revision}, which must be between {known} and {BUMP_REVISION_MAX}: set \
+             the clock"
+        ))),
+    }
+}
+
+fn check_source(source: &Source) -> Result<(), FollowError> {
+    source.check().map_err(|bad| FollowError::BadSource { reason: bad.to_string() })?;
+    match source.urls.iter().any(|url| url.contains('@')) {
+        // Every client is shown the URLs.
+        true => Err(FollowError::BadSource { reason: "a URL must not contain a user or a password".into() }),
+        false => Ok(()),
+    }
+}
+
+fn conflict(reason: impl Into<String>) -> FollowError {
+    FollowError::Conflict { reason: reason.into() }
+}
+
+fn following(state: &FollowState) -> Result<&Following, FollowError> {
+    state.following.as_ref().ok_or_else(|| conflict("this cluster follows no other, and takes writes"))
+}
+
+async fn current(
+    worker: &WorkerHandle,
+    deadline: Instant,
+) -> Result<(&Arc<dyn Replica>, Arc<FollowState>), ReadError> {
+    let replica = worker.state().replica_with_history(deadline).await?;
+    worker.freshen_locally(Consistency::Linearizable.into(), deadline).await?;
+    Ok((replica, replica.follow()))
+}
+
+async fn ask<M, T>(
+    worker: &WorkerHandle,
+    message: M,
+    deadline: Instant,
+    late: FollowError,
+) -> Result<T, FollowError>
+where
+    M: Message<Result = Result<T, FollowError>> + Send + Unpin + 'static,
+    T: Send + 'static,
+    FollowActor: Handler<M>,
+{
+    let registry = worker.registry();
+    let request =
+        registry.request(&registry.follow, message, deadline).await.ok_or(ReadError::Unavailable)?;
+    timeout_at(deadline.into(), request).await.map_err(|_| late)?.map_err(|_| ReadError::Unavailable)?
+}
+
+/// Also waits until this node's status shows the change.
+async fn propose(
+    worker: &WorkerHandle,
+    epoch: u64,
+    step: FollowStep,
+    deadline: Instant,
+) -> Result<FollowOutcome, FollowError> {
+    let mut applied = worker.state().replica().ok_or(WriteError::Unavailable)?.subscribe_applied();
+    let committed = worker.submit(Command::follow(epoch, step), deadline).await?;
+    match committed.applied.result {
+        ApplyResult::Follow(done @ (FollowOutcome::Done | FollowOutcome::Forced { .. })) => {
+            drop(
+                timeout_at(deadline.into(), applied.wait_for(|index| *index >= committed.log_id.index)).await,
+            );
+            Ok(done)
+        }
+        ApplyResult::Follow(refused) => Err(conflict(refused.to_string())),
+        other => Err(WriteError::unknown(format!("unexpected result of following: {other:?}")).into()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_wrong_clock_never_repeats_a_revision() {
+        assert_eq!(first_unused(4_999, 5), Ok(5_000));
+        assert!(first_unused(5_000, 5).is_err() && first_unused(5_000, u64::MAX).is_err());
+    }
+}

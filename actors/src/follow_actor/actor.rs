@@ -1,0 +1,154 @@
+//! Runs the tasks of following for as long as the replicated state asks for them, and answers the questions of operators.
+
+use std::convert::Infallible;
+use std::future::pending;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use actix::fut::wrap_future;
+use actix::{Actor, AsyncContext, Context, Handler, Message};
+use futures::FutureExt;
+use tokio::sync::Semaphore;
+use tokio::time::sleep;
+use vaultdb_kv::follow::{FollowState, Phase, Source};
+
+use super::replication::replicate;
+use super::revision_poll::poll_revision;
+use super::session::Session;
+use super::standby::Standby;
+use super::verification::{inspect, verify, Verified};
+use crate::node_state::NodeState;
+use crate::replica::Replica;
+use crate::replication_dispatcher::write_batcher::WriteBatcher;
+use crate::replication_dispatcher::ReplicationDispatcher;
+use crate::runtime::component::ComponentId;
+use crate::runtime::lifecycle::{impl_supervised, ExitNotice};
+use crate::runtime::mailbox::Mailbox;
+use crate::runtime::while_awaited::WhileAwaited;
+use crate::source::interface::{Connector, SourceHead};
+use crate::source::status::FollowError;
+use crate::status::EventKind;
+
+/// Polled, because a wake-up for each applied entry would slow down all clusters that do not follow.
+const STATE_POLL: Duration = Duration::from_millis(100);
+
+/// Whether this cluster can follow the source, whose cluster id is not known yet.
+#[derive(Message)]
+#[rtype(result = "Result<SourceHead, FollowError>")]
+pub(crate) struct InspectSource(pub Source);
+
+/// Whether this cluster has all that the source has. Updates the leases.
+#[derive(Message)]
+#[rtype(result = "Result<Verified, FollowError>")]
+pub(crate) struct VerifyCopy {
+    pub source: Source,
+    pub epoch: u64,
+}
+
+pub(crate) struct FollowActor {
+    standby: Rc<Standby>,
+    /// One at a time, because each reads all keys.
+    verifications: Rc<Semaphore>,
+    _exit_notice: ExitNotice,
+}
+
+impl FollowActor {
+    /// Called on the actor's thread.
+    pub fn new(
+        state: Arc<NodeState>,
+        replica: Arc<dyn Replica>,
+        connector: Arc<dyn Connector>,
+        dispatcher: Mailbox<ReplicationDispatcher>,
+        exit_notice: ExitNotice,
+    ) -> Self {
+        let writes = WriteBatcher::start(dispatcher, state.clone());
+        let standby = Rc::new(Standby { state, replica, connector, writes });
+        Self { standby, verifications: Rc::new(Semaphore::new(1)), _exit_notice: exit_notice }
+    }
+}
+
+impl Actor for FollowActor {
+    type Context = Context<Self>;
+
+    fn started(&mut self, ctx: &mut Context<Self>) {
+        // In the context, so that a panic ends the actor and the supervisor restarts it.
+        ctx.spawn(wrap_future(run(self.standby.clone())));
+    }
+}
+
+impl_supervised!(FollowActor);
+
+impl Handler<InspectSource> for FollowActor {
+    type Result = WhileAwaited<Result<SourceHead, FollowError>>;
+
+    fn handle(&mut self, InspectSource(source): InspectSource, _: &mut Context<Self>) -> Self::Result {
+        let standby = self.standby.clone();
+        WhileAwaited(async move { inspect(&standby, &source).await }.boxed_local())
+    }
+}
+
+impl Handler<VerifyCopy> for FollowActor {
+    type Result = WhileAwaited<Result<Verified, FollowError>>;
+
+    fn handle(&mut self, VerifyCopy { source, epoch }: VerifyCopy, _: &mut Context<Self>) -> Self::Result {
+        let (standby, verifications) = (self.standby.clone(), self.verifications.clone());
+        let verified = async move {
+            let _turn = verifications.acquire().await;
+            verify(&Session::new(&standby, &source, epoch)).await
+        };
+        WhileAwaited(verified.boxed_local())
+    }
+}
+
+async fn run(standby: Rc<Standby>) {
+    let mut phase = Phase::None;
+    loop {
+        let state = standby.replica.follow();
+        tokio::select! {
+            never = follow(&standby, &state) => match never {},
+            () = report_phases(&standby, state.epoch, &mut phase) => {}
+        }
+    }
+}
+
+/// Returns when the epoch has ended.
+async fn report_phases(standby: &Standby, epoch: u64, phase: &mut Phase) {
+    loop {
+        let state = standby.replica.follow();
+        if std::mem::replace(phase, state.phase()) != state.phase() {
+            let detail = match &state.following {
+                Some(following) => format!("{phase}, source {}", following.source),
+                None => format!("{phase}, the cluster takes writes"),
+            };
+            standby.state.events.push(ComponentId::Follow, EventKind::PhaseChanged, detail);
+        }
+        if state.epoch != epoch {
+            return;
+        }
+        sleep(STATE_POLL).await;
+    }
+}
+
+async fn follow(standby: &Standby, state: &FollowState) -> Infallible {
+    let Some(following) = state.following.as_ref().filter(|following| following.pause.is_none()) else {
+        return pending().await;
+    };
+    tokio::select! {
+        never = poll_revision(standby, &following.source) => never,
+        never = replicate_while_leading(standby, &following.source, state.epoch) => never,
+    }
+}
+
+async fn replicate_while_leading(standby: &Standby, source: &Source, epoch: u64) -> Infallible {
+    let mut leadership = standby.replica.subscribe_leadership();
+    while let Ok(term) = leadership.wait_for(|now| now.is_local).await.map(|now| now.term) {
+        let ended = leadership.wait_for(|now| !now.is_local || now.term != term).map(|ended| ended.is_ok());
+        tokio::select! {
+            never = replicate(Session::new(standby, source, epoch)) => match never {},
+            true = ended => {}
+        }
+    }
+    // The node stops.
+    pending().await
+}

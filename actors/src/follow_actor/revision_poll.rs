@@ -1,0 +1,56 @@
+//! Asks the source for its revision: regularly, and at once when a read waits. One question at a time, which all reads share.
+//!
+//! It has a connection of its own, so that no answer waits behind a page or a large revision.
+
+use std::cell::Cell;
+use std::convert::Infallible;
+use std::time::Duration;
+
+use tokio::time::{sleep, timeout};
+use vaultdb_kv::follow::Source;
+
+use super::connection::{check_not_behind, Connection};
+use super::failure::Failure;
+use super::standby::Standby;
+use crate::source::interface::SourceHead;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// Doubles with each failure. Reads wait meanwhile.
+const BACKOFF_FIRST: Duration = Duration::from_millis(50);
+const BACKOFF_MAX: Duration = Duration::from_secs(1);
+
+pub(super) async fn poll_revision(standby: &Standby, source: &Source) -> Infallible {
+    let contact = &standby.state.source_contact;
+    let (mut connection, turn, mut backoff) = (None, Cell::new(0), BACKOFF_FIRST);
+    contact.forget_problem();
+    loop {
+        let (position, question) = (standby.replica.revision(), contact.begin_question());
+        let head = ask(standby, source, &mut connection, &turn).await;
+        let head = head.and_then(|head| check_not_behind(&head, position).map(|()| head));
+        let is_answered = head.is_ok();
+        contact.record(source, &question, position, head.map_err(|failure| failure.to_string()));
+        if is_answered {
+            backoff = BACKOFF_FIRST;
+            drop(timeout(POLL_INTERVAL, contact.wanted.notified()).await);
+        } else {
+            sleep(backoff).await;
+            backoff = BACKOFF_MAX.min(backoff * 2);
+        }
+    }
+}
+
+/// Fails only if a new connection does not help.
+async fn ask(
+    standby: &Standby,
+    source: &Source,
+    connection: &mut Option<Connection>,
+    turn: &Cell<usize>,
+) -> Result<SourceHead, Failure> {
+    if let Some(open) = connection {
+        if let Ok(head) = open.head().await {
+            return Ok(head);
+        }
+    }
+    *connection = None;
+    Ok(connection.insert(standby.dial(source, turn).await?).first_head.clone())
+}

@@ -1,0 +1,79 @@
+//! What one leader keeps from one attempt to follow to the next.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use tokio::time::sleep;
+use vaultdb_kv::follow::{FollowStep, Source};
+
+use super::connection::CALL_TIMEOUT;
+use super::failure::Failure;
+use super::standby::Standby;
+
+/// A slow link or a huge revision looks like a dead connection. So each silence doubles the patience, up to this.
+const PATIENCE_MAX: Duration = Duration::from_secs(96);
+const SPACE_POLL: Duration = Duration::from_millis(250);
+
+pub(super) struct Session<'a> {
+    pub standby: &'a Standby,
+    pub source: &'a Source,
+    pub epoch: u64,
+    /// Since the last progress.
+    pub failures: Cell<u32>,
+    patience: Cell<Duration>,
+}
+
+impl<'a> Session<'a> {
+    pub fn new(standby: &'a Standby, source: &'a Source, epoch: u64) -> Self {
+        Self { standby, source, epoch, failures: Cell::new(0), patience: Cell::new(CALL_TIMEOUT) }
+    }
+
+    pub async fn propose(&self, step: FollowStep) -> Result<(), Failure> {
+        self.standby.propose(self.epoch, step).await
+    }
+
+    /// A commit writes all that is staged a second time, and a disk that fills up meanwhile stops the node. So it waits for room.
+    pub async fn commit(&self, sequence: u64) -> Result<(), Failure> {
+        let (state, follow) = (&self.standby.state, self.standby.replica.follow());
+        let bytes = follow.staging().map_or(0, |staging| staging.bytes);
+        while state.options.disk_budget.room_bytes().is_some_and(|room| room < bytes) {
+            let name = &state.info.name;
+            let problem = format!(
+                "{name} needs {bytes} free bytes to commit what it has received: free space on all nodes"
+            );
+            self.note_problem(Some(&problem)).await?;
+            sleep(SPACE_POLL).await;
+        }
+        self.propose(FollowStep::Commit { sequence }).await
+    }
+
+    /// How long the source may take for a page, or for events that it is known to have.
+    pub fn patience(&self) -> Duration {
+        self.patience.get()
+    }
+
+    pub fn grow_patience(&self) {
+        self.patience.set(PATIENCE_MAX.min(self.patience() * 2));
+    }
+
+    /// Tells all nodes, unless they know.
+    pub async fn note_problem(&self, problem: Option<&str>) -> Result<(), Failure> {
+        let state = self.standby.replica.follow();
+        let noted = state.following.as_ref().and_then(|following| following.problem.as_deref());
+        let step = FollowStep::note_problem(problem);
+        match step == FollowStep::note_problem(noted) {
+            true => Ok(()),
+            false => self.propose(step).await,
+        }
+    }
+
+    pub async fn note_progress(&self) -> Result<(), Failure> {
+        self.failures.set(0);
+        self.note_problem(None).await
+    }
+
+    pub async fn note_caught_up(&self) -> Result<(), Failure> {
+        self.patience.set(CALL_TIMEOUT);
+        self.note_progress().await
+    }
+}

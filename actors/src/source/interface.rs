@@ -1,0 +1,92 @@
+//! What following needs of the source, an etcd or the etcd port of another VaultDB, as object-safe traits.
+//!
+//! The caller limits the time of each call by dropping it, and decides about retries. After an error or a timeout it drops the
+//! [`SourceClient`] and opens another one, so an implementation need not reconnect.
+
+use std::fmt;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use futures::stream::BoxStream;
+use thiserror::Error;
+use vaultdb_kv::follow::Credentials;
+use vaultdb_kv::{LeaseId, Revision, Ttl, Versioned};
+
+pub type SourceFuture<T> = BoxFuture<'static, Result<T, SourceError>>;
+/// Ends after its first error. Reads only a limited amount ahead.
+pub type SourceStream<T> = BoxStream<'static, Result<T, SourceError>>;
+
+pub trait Connector: fmt::Debug + Send + Sync + 'static {
+    /// Connects to the member at `url`, and logs in.
+    fn connect(&self, url: &str, credentials: &Credentials) -> SourceFuture<Arc<dyn SourceClient>>;
+}
+
+/// One connection to one member of the source. Calls may overlap.
+pub trait SourceClient: Send + Sync + 'static {
+    /// A linearizable read.
+    fn head(&self) -> SourceFuture<SourceHead>;
+    /// The keys from `from` on, in order, as they were at `revision`. `from` is empty for all keys. There is at least one page.
+    fn pages(&self, revision: Revision, from: Bytes) -> SourceStream<SourcePage>;
+    /// All changes of all keys from `revision` on. Never ends without an error; fails if the member loses its leader.
+    fn watch(&self, revision: Revision) -> SourceStream<WatchPart>;
+    /// The TTL with which the lease was granted; `None` if it has ended.
+    fn lease(&self, id: LeaseId) -> SourceFuture<Option<Ttl>>;
+    /// All leases, in any order.
+    fn leases(&self) -> SourceFuture<Vec<LeaseId>>;
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SourceHead {
+    /// As in the header of etcd's answers.
+    pub cluster_id: u64,
+    pub revision: Revision,
+    /// The clusters that the source follows, directly or through others.
+    pub upstream: Vec<u64>,
+    /// VaultDB has revisions without events, and its progress notices can be trusted. Neither is true of etcd.
+    pub is_vaultdb: bool,
+}
+
+/// A few megabytes at most, unless one value is larger.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SourcePage {
+    /// The keys may be beyond this cluster's limits.
+    pub records: Vec<(Bytes, Versioned)>,
+    /// The number of keys from the first one of this page to the end of all keys. Only that of the first page is used.
+    pub remaining: u64,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SourceEvent {
+    /// May be beyond this cluster's limits.
+    pub key: Bytes,
+    pub revision: Revision,
+    /// `None` if the key was deleted.
+    pub after: Option<Versioned>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum WatchPart {
+    /// In the order of the source, and a few megabytes at most, unless one value is larger.
+    Events {
+        events: Vec<SourceEvent>,
+        /// The next part may have further events of the last revision.
+        is_fragment: bool,
+    },
+    /// All events up to this revision were sent. A VaultDB is asked for it whenever the watch has been silent for a moment.
+    Progress(Revision),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
+pub enum SourceError {
+    /// A retry, or another member, may help. Never contains credentials.
+    #[error("{reason}")]
+    Unavailable { reason: String },
+    /// A retry does not help: wrong credentials, missing permissions, unusable certificates. Never contains credentials.
+    #[error("{reason}")]
+    Refused { reason: String },
+    #[error("the source has compacted a revision that is needed")]
+    Compacted,
+    #[error("the source has not reached a revision that is needed")]
+    FutureRevision,
+}

@@ -1,0 +1,63 @@
+//! What operators are told about following: its state, the result of a promotion, and errors.
+
+use std::time::Duration;
+
+use thiserror::Error;
+use vaultdb_kv::follow::Phase;
+use vaultdb_kv::{ReadError, Revision, WriteError};
+
+/// One node's view, from memory. Has no credentials.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct FollowStatus {
+    pub phase: Phase,
+    /// The URLs of the source.
+    pub source: Vec<String>,
+    /// Of this node's store.
+    pub revision: Revision,
+    /// The latest that this node has heard of; `None` if it has not reached the source since it started.
+    pub source_revision: Option<Revision>,
+    /// `None` if unknown: this node does not reach the source.
+    pub lag_revisions: Option<u64>,
+    /// This node has all that the source wrote longer ago. Grows while the source is unreachable. `None` if unknown.
+    pub lag: Option<Duration>,
+    /// While copying.
+    pub copied_keys: Option<u64>,
+    /// While copying.
+    pub source_keys: Option<u64>,
+    /// What keeps this cluster from following.
+    pub problem: Option<String>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Promotion {
+    /// Of the cluster after the promotion.
+    pub revision: Revision,
+    /// The last revision that came from the source.
+    pub followed_revision: Revision,
+    /// The latest revision of the source that this node has heard of. If it is above `followed_revision`, those between are
+    /// missing. After a forced promotion, later ones may be missing, too.
+    pub source_revision: Option<Revision>,
+    /// [`FollowStatus::lag`] at a forced promotion; zero otherwise.
+    pub lag: Option<Duration>,
+    /// `None` if the promotion was forced.
+    pub compared_keys: Option<u64>,
+    pub leases: u64,
+}
+
+/// Nothing was changed, unless a [`WriteError`] says otherwise.
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
+pub enum FollowError {
+    /// The request is wrong: the source refuses the credentials, is this cluster, or follows it.
+    #[error("{reason}")]
+    BadSource { reason: String },
+    /// The state of this cluster or of the source does not allow it. The reason names what has to change first.
+    #[error("{reason}")]
+    Conflict { reason: String },
+    /// A retry may help.
+    #[error("the source is unavailable: {reason}")]
+    SourceUnavailable { reason: String },
+    #[error(transparent)]
+    Read(#[from] ReadError),
+    #[error(transparent)]
+    Write(#[from] WriteError),
+}
