@@ -7,6 +7,7 @@ use std::path::Path;
 
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize};
+use vaultdb_kv::backup::descendant_id;
 use vaultdb_kv::member::{decode_instance, decode_member_addr, decode_node_name};
 use vaultdb_kv::{MemberAddr, NodeId, Versions};
 use vaultdb_storage::{StorageError, VersionedFile};
@@ -157,8 +158,14 @@ impl Identity {
 
     /// Begins a recovery: this member gets a new cluster id, and its data are still to be changed.
     pub fn renew_cluster(&mut self) {
-        self.recovering_from = self.cluster_id.replace(uuid::Uuid::new_v4().to_string());
+        let new_id = Self::id_after(self.cluster_id.as_deref().unwrap_or_default());
+        self.recovering_from = self.cluster_id.replace(new_id);
         self.founders.clear();
+    }
+
+    /// A new id for a cluster that continues another one, and may write to its archive.
+    pub(crate) fn id_after(ancestor: &str) -> String {
+        descendant_id(ancestor, &uuid::Uuid::new_v4().to_string())
     }
 
     /// Makes this node a founder of the planned cluster. Returns false if the plan does not contain it.

@@ -5,15 +5,13 @@ use std::path::PathBuf;
 use std::sync::mpsc::sync_channel;
 
 use vaultdb_storage::log::OnDurable;
-use vaultdb_storage::{BackupError, StorageError};
+use vaultdb_storage::StorageError;
 
 use crate::identity::IdentityError;
 
 /// Why a data directory was not changed, or only in part.
 #[derive(Debug, thiserror::Error)]
 pub enum OfflineError {
-    #[error(transparent)]
-    Backup(#[from] BackupError),
     /// The directory cannot be trusted or written.
     #[error(transparent)]
     Storage(#[from] StorageError),

@@ -8,3 +8,4 @@ mod revision_jump;
 pub use error::OfflineError;
 pub use force_new_cluster::{Survivor, SurvivorFacts};
 pub use restore::{restore, RestorePlan, Restored};
+pub use revision_jump::OldState;

@@ -5,11 +5,15 @@ mod decode;
 mod encode;
 mod format;
 mod header;
+mod lineage;
+mod restore_step;
 
 pub use decode::{BackupDamage, BackupDecoder, DecodeError, Piece, Record};
 pub use encode::{encode_record, BackupEncoder};
 pub use format::{BackupFormat, BackupSummary, FORMAT_HEADER};
 pub use header::BackupHeader;
+pub use lineage::{are_related, descendant_id};
+pub use restore_step::RestoreStep;
 
 #[cfg(test)]
 mod tests;

@@ -10,6 +10,7 @@ use vaultdb_storage::{
 };
 
 use crate::common::store::{at, key, names, open, refused, register, set, tiny, transfer, value};
+use crate::restore::steps;
 
 /// Limit for the removal of a replaced state.
 const REMOVED_LIMIT: Duration = Duration::from_secs(10);
@@ -294,9 +295,8 @@ fn restored_state_is_durable() {
     let membership = Some((log_id, b"m".as_ref().into()));
     let target = AppliedState { log_id: Some(log_id), membership, revision: 70, version: 1 };
     let store = open(dir.path());
-    store.restore(&target, &[], &[record(1, 7), record(2, 9)]).unwrap();
-    store.restore(&target, &[], &[record(3, 8)]).unwrap();
-    store.finish_restore(&target, 1).unwrap();
+    let blocks = vec![vec![record(1, 7), record(2, 9)], vec![record(3, 8)]];
+    assert_eq!(store.restore(&target, steps(blocks, vec![]), 1).unwrap(), 3);
     drop(store);
     let store = open(dir.path());
     assert_eq!(store.applied(), target);
@@ -306,6 +306,6 @@ fn restored_state_is_durable() {
         assert_eq!(store.get(&key(number)).unwrap(), Some(record(number, revision).1));
     }
     let other = AppliedState { log_id: Some(LogId { term: 3, index: 101 }), ..target };
-    assert!(refused(store.restore(&other, &[], &[record(4, 1)])));
+    assert!(refused(store.restore(&other, steps(vec![vec![record(4, 1)]], vec![]), 1)));
     assert_eq!(value(&store, 4), None);
 }
