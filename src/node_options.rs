@@ -9,9 +9,9 @@ use vaultdb_actors::{connections_max, HealthOptions, NodeInfo, Options, SpaceOpt
 use vaultdb_client::Client;
 use vaultdb_config::{Config, MemoryShares};
 use vaultdb_consensus::bootstrap::{BootOptions, FormOptions};
-use vaultdb_consensus::{Autopilot, HistoryOptions, NodeOptions, RaftOptions, ScrubOptions, Timing};
+use vaultdb_consensus::{Autopilot, HistoryOptions, NodeOptions, RaftOptions, ScrubOptions, Site, Timing};
 use vaultdb_edge::EdgeOptions;
-use vaultdb_etcd::EtcdOptions;
+use vaultdb_etcd::{EtcdConnector, EtcdOptions};
 use vaultdb_kv::{DiskBudget, Faults, Limits, MemberAddr};
 use vaultdb_storage::{LogOptions, StoreOptions};
 use vaultdb_web::WebOptions;
@@ -30,6 +30,10 @@ pub fn node_info(config: &Config) -> NodeInfo {
 
 fn usize_of(value: u64) -> usize {
     usize::try_from(value).unwrap_or(usize::MAX)
+}
+
+fn limits(config: &Config) -> Limits {
+    Limits { value_bytes_max: usize_of(config.value_bytes_max) }
 }
 
 pub fn actor_options(
@@ -61,6 +65,8 @@ pub fn actor_options(
         restart_window: Duration::from_millis(config.restart_window_ms),
         cluster_secrets: security.map(|security| security.cluster_secrets.clone()),
         certificates: security.map(|security| security.certificates.clone()),
+        source_connector: Some(Arc::new(EtcdConnector)),
+        limits: limits(config),
         ..Options::default()
     }
 }
@@ -113,8 +119,9 @@ pub fn web_options(config: &Config, shares: &MemoryShares, security: Option<&Sec
         security: security.map(Security::web),
         client: Client::new(vaultdb_client::Limits::default(), credentials),
         metrics_public: config.metrics_public,
+        is_tiebreaker: config.tiebreaker,
         insecure: security.is_none() && vaultdb_config::public_address(config).is_some(),
-        limits: Limits { value_bytes_max: usize_of(config.value_bytes_max) },
+        limits: limits(config),
         connections_max: shares.connections,
         unsent_bytes_max: shares.unsent_bytes,
         read_consistency: config.read_consistency,
@@ -132,6 +139,7 @@ pub fn etcd_options(config: &Config, shares: &MemoryShares, web: &WebOptions) ->
         workers: shares.workers,
         limits: web.limits,
         metrics_public: config.metrics_public,
+        is_tiebreaker: config.tiebreaker,
         connections_max: connections_max(shares.workers).min(web.connections_max),
         streams_max: shares.streams,
         connection_streams_max: shares.connection_streams as u32,
@@ -166,6 +174,7 @@ fn raft_options(config: &Config, shares: &MemoryShares) -> RaftOptions {
         append_entries_max: config.append_entries_max,
         appends_in_flight_max: shares.appends_in_flight,
         autopilot: autopilot(config),
+        priority_delay_ms: config.leader_priority_delay_ms,
         consistency_check_interval_ms: config.consistency_check_interval_ms,
         history: HistoryOptions {
             retention_ms: config.history_retention,
@@ -212,6 +221,11 @@ pub fn boot_options(
 ) -> BootOptions {
     let node = NodeOptions {
         data_dir: data_dir(config),
+        site: Site {
+            zone: config.zone.clone(),
+            leader_priority: config.leader_priority,
+            is_tiebreaker: config.tiebreaker,
+        },
         raft: raft_options(config, shares),
         store: store_options(shares),
         log: LogOptions { faults: faults.clone(), ..log_options(config, shares) },

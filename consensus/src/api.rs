@@ -5,6 +5,9 @@ use vaultdb_kv::member::{decode_instance, decode_member_addr, decode_node_name};
 use vaultdb_kv::{Applied, HistogramSnapshot, MemberAddr, MemberRole, NodeId, Revision, Shortage, Versions};
 use vaultdb_storage::LogId;
 
+use crate::site::Site;
+use crate::zones::{zones_of, Placement, ZoneStatus};
+
 /// A command that is committed and applied.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Committed {
@@ -30,6 +33,9 @@ pub enum ProposeError {
     /// It sets a value, and the leader's disk is nearly full.
     #[error("{0}")]
     OutOfSpace(Shortage),
+    /// Only of writes with an early acknowledgement. It may be in the log, but is never applied.
+    #[error("{reason}")]
+    Following { reason: String },
 }
 
 /// Who leads, as seen by this node.
@@ -90,6 +96,16 @@ impl ClusterStatus {
     /// A leader without a quorum does not count, nor one that this node has lost.
     pub fn has_leader(&self) -> bool {
         self.leadership.leader.is_some() && !self.leads_alone && !self.is_cut_off
+    }
+
+    /// The zones of all members, by name. Empty if no member has one.
+    pub fn zones(&self) -> Vec<ZoneStatus> {
+        let members = self.members.iter().map(|member| Placement {
+            zone: member.zone(),
+            is_voter: member.role == MemberRole::Voter,
+            is_reachable: member.reachable,
+        });
+        zones_of(&members.collect::<Vec<_>>())
     }
 }
 
@@ -189,6 +205,15 @@ pub struct MemberStatus {
     pub stays_learner: bool,
     /// `None` for this node, and before the first connection.
     pub traffic: Option<PeerTotals>,
+    /// As it last told, even if it is down now. `None` if it never did, like a node of a release before 0.4.0.
+    pub site: Option<Site>,
+}
+
+impl MemberStatus {
+    /// `None` if it has none, or if its site is not known.
+    pub fn zone(&self) -> Option<&str> {
+        self.site.as_ref()?.zone.as_deref()
+    }
 }
 
 /// What this node has exchanged with a peer since the process started.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{sleep_until, timeout, Instant, Sleep};
 use vaultdb_kv::NodeId;
@@ -16,6 +17,8 @@ use crate::options::Timing;
 use crate::raft::pacing::Pacing;
 use crate::raft::state_machine::Raft;
 use crate::raft::type_config::{decode_membership, Membership, StoredMembership};
+use crate::site::SiteClaim;
+use crate::site_table::SiteTable;
 use crate::transport::connection::PeerConnection;
 use crate::transport::connection_pool::{ConnectionPool, Traffic};
 use crate::transport::message::{Request, Response};
@@ -28,10 +31,15 @@ pub struct Context {
     pub store: Arc<StateMachine>,
     pub connections: Arc<ConnectionPool>,
     pub peers: Arc<PeerTable>,
+    pub sites: SiteTable,
     pub pacing: Arc<Pacing>,
     /// Index of the last applied entry, published once its effect is readable.
     pub applied: watch::Receiver<u64>,
     pub leadership: watch::Sender<Arc<Leadership>>,
+    /// The last term in which this node began to hand leadership over, and when.
+    pub handed_over: Mutex<Option<(u64, Instant)>>,
+    /// The last term for which an operator has chosen this node as the leader, and the processes that were known then.
+    pub chosen: Mutex<Option<(u64, Vec<SiteClaim>)>>,
     /// For how long this node has looked for a leader with a majority; zero while it has one.
     pub leaderless: watch::Sender<Duration>,
     /// Why consensus stopped for good.

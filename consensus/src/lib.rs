@@ -4,9 +4,10 @@
 //! Invariant: a write is acknowledged only once it is applied here or on the leader, and a failure is reported as definite only
 //! if no log can contain the command.
 //!
-//! Each module uses only those before it in this order: `api`, `identity`, `other_clusters`, `log_entry`, `transport`,
-//! `bulk_pace`, `write_latency`, `snapshot`, `raft`, `options`, `context`, `write`, `read_index`, `lease`, `leader_call`, `leadership`,
-//! `membership`, `repair`, `status`, `log_compaction`, `migration`, `stores`, `offline`, `raft_service`, `start`, `handle`, `bootstrap`.
+//! Each module uses only those before it in this order: `site`, `site_table`, `zones`, `api`, `identity`, `other_clusters`,
+//! `log_entry`, `transport`, `bulk_pace`, `write_latency`, `snapshot`, `raft`, `options`, `context`, `write`, `read_index`, `lease`,
+//! `leader_call`, `leadership`, `membership`, `repair`, `status`, `log_compaction`, `migration`, `stores`, `offline`, `raft_service`,
+//! `start`, `handle`, `bootstrap`.
 
 pub mod api;
 pub mod bootstrap;
@@ -30,6 +31,8 @@ mod raft;
 mod raft_service;
 mod read_index;
 mod repair;
+mod site;
+mod site_table;
 mod snapshot;
 mod start;
 mod status;
@@ -37,13 +40,16 @@ mod stores;
 pub mod transport;
 mod write;
 pub mod write_latency;
+mod zones;
 
 pub use api::IntegrityStatus;
 pub use handle::Consensus;
 pub use log_entry::LogPayload;
 pub use membership::standing::Standing;
 pub use options::{Autopilot, HistoryOptions, NodeOptions, RaftOptions, ScrubOptions, Timing};
+pub use site::Site;
 pub use start::ConsensusConfig;
 pub use stores::{create_log, wal_dir, StartError, Stores};
 pub use transport::foreign_calls::ForeignCaller;
 pub use transport::tls;
+pub use zones::ZoneStatus;

@@ -7,11 +7,14 @@ use std::time::Duration;
 use vaultdb_kv::{DiskBudget, Faults};
 use vaultdb_storage::{LogOptions, StoreOptions};
 
+use crate::site::Site;
+
 /// What a node needs whether it is new or a member.
 #[derive(Debug, Clone)]
 pub struct NodeOptions {
     /// Exists and is locked. `None` keeps everything in memory.
     pub data_dir: Option<PathBuf>,
+    pub site: Site,
     pub raft: RaftOptions,
     pub store: StoreOptions,
     pub log: LogOptions,
@@ -44,6 +47,8 @@ pub struct RaftOptions {
     /// Most append requests in flight to one peer. More than 8 hardly raise the throughput, which the peer's fsync limits.
     pub appends_in_flight_max: usize,
     pub autopilot: Autopilot,
+    /// How long a voter of higher priority must have been fit to lead before leadership moves to it, in milliseconds.
+    pub priority_delay_ms: u64,
     /// Time between two comparisons of this node's state with the others', in milliseconds; 0 turns them off.
     pub consistency_check_interval_ms: u64,
     pub scrub: ScrubOptions,

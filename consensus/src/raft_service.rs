@@ -19,8 +19,9 @@ use vaultdb_storage::LogId;
 use crate::context::Context;
 use crate::identity::{Member, Plan};
 use crate::leadership::election_timer::ElectionClock;
+use crate::leadership::fitness::check_fitness;
 use crate::leadership::handicap::ability;
-use crate::leadership::transfer::move_leader;
+use crate::leadership::transfer::{hold, move_leader};
 use crate::lease::keeper::LeaseKeeper;
 use crate::lease::questions::LeaseQuestions;
 use crate::membership::address_update::AddressUpdate;
@@ -28,6 +29,7 @@ use crate::membership::change::change_member;
 use crate::membership::join::join;
 use crate::membership::registration::MembershipChanges;
 use crate::membership::removal_check::is_member;
+use crate::membership::site_exchange::exchange_sites;
 use crate::membership::standing::StandingWatch;
 use crate::raft::log_progress::LogProgress;
 use crate::raft::state_machine::raft_snapshot;
@@ -188,7 +190,12 @@ impl PeerService for Running {
                 let answers = self.lease_keeper.answer(&questions).await;
                 answers.map_or_else(|| Response::Refused("not a confirmed leader".into()), Response::Leases)
             }
-            Request::GetAbility => Response::Ability(ability(&self.context, &self.disk_budget)),
+            Request::GetAbility | Request::CanLead(_) | Request::HoldLeadership { .. } => {
+                self.prepare_hand_over(request).await
+            }
+            Request::ExchangeSites(claims) => {
+                Response::Sites(exchange_sites(&self.context, caller.node, claims))
+            }
             Request::Ping => Response::Done,
             Request::Append(_) | Request::SnapshotChunk(_) => Response::Refused("unexpected request".into()),
         }
@@ -248,6 +255,23 @@ impl Running {
             return Response::Refused("this node is saving a vote".into());
         }
         vote_answer(self.context.raft.pre_vote(vote_request(call)).await)
+    }
+
+    /// Requests of a leader that looks for a successor.
+    async fn prepare_hand_over(&self, request: Request) -> Response {
+        let Self { context, disk_budget, log_progress, .. } = self;
+        match request {
+            Request::GetAbility => Response::Ability(ability(context, disk_budget)),
+            Request::CanLead(offer) => {
+                let fitness = check_fitness(context, disk_budget, log_progress, offer).await;
+                fitness.map_or_else(|objection| Response::Refused(objection.into()), |()| Response::Done)
+            }
+            Request::HoldLeadership { term } => {
+                hold(context, term);
+                Response::Done
+            }
+            _ => Response::Refused("unexpected request".into()),
+        }
     }
 
     async fn take_leadership(&self, request: TransferLeaderRequest<TypeConfig>) -> Response {

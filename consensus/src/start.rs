@@ -13,6 +13,7 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::{Config, SnapshotPolicy};
 use parking_lot::Mutex;
 use tokio::sync::watch;
+use vaultdb_kv::unix_ms;
 use vaultdb_storage::log::LogStore;
 use vaultdb_storage::StateMachine;
 
@@ -24,6 +25,7 @@ use crate::leadership::contact::watch_contact;
 use crate::leadership::disk_watchdog::watch_disk;
 use crate::leadership::election_timer::{ElectionClock, ElectionTimer};
 use crate::leadership::handicap::watch_handicaps;
+use crate::leadership::priority::Priorities;
 use crate::leadership::timeout_check::check_timeouts;
 use crate::leadership::watch::{self as leadership, watch_leadership};
 use crate::lease::keeper::LeaseKeeper;
@@ -34,6 +36,7 @@ use crate::membership::address_update::AddressUpdate;
 use crate::membership::autopilot;
 use crate::membership::reachability::ping_peers;
 use crate::membership::registration::MembershipChanges;
+use crate::membership::site_exchange::{keep_sites, load_sites, share_sites};
 use crate::membership::standing::StandingWatch;
 use crate::membership::version_rise::raise_version;
 use crate::options::{NodeOptions, RaftOptions};
@@ -50,6 +53,8 @@ use crate::repair::quarantine;
 use crate::repair::rebuild_watch::watch_rebuild;
 use crate::repair::replica_check::compare_replicas;
 use crate::repair::scrub::Scrubber;
+use crate::site::SiteClaim;
+use crate::site_table::SiteTable;
 use crate::snapshot::receive::Reception;
 use crate::snapshot::send::SendLimit;
 use crate::snapshot::transfers::Transfers;
@@ -137,6 +142,7 @@ async fn start_node(
     // A node that never saved a vote never heard from a leader. One that did was another process, which ended before `begun`.
     let votes_from = stores.log.vote().map_or(begun, |_| begun + config.node.raft.timing.vote_pause());
     let context = Arc::new(start_raft(&mut config, &stores, &stages, &transfers, log).await?);
+    config.node.data_dir.iter().for_each(|data_dir| load_sites(&context, data_dir));
     config.listener.start().map_err(StartError::Thread)?;
 
     let (read_index, confirmations) = ReadIndex::new(context.clone(), stores.log.clone());
@@ -155,7 +161,7 @@ async fn start_node(
     let lease_keeper = Arc::new(LeaseKeeper::new(context.clone(), read_index.clone()));
     let running = Arc::new(Running {
         data_dir: config.node.data_dir,
-        early_ack: EarlyAck::new(context.raft.clone(), time, context.runtime.clone()),
+        early_ack: EarlyAck::new(context.clone(), time, proposer.clone()),
         disk_budget: config.node.disk_budget,
         reads: ReadBarrier::spawn(&context, &read_index, started, config.node.share_reads),
         lease_questions: LeaseQuestions::spawn(context.clone(), lease_keeper.clone()),
@@ -209,6 +215,9 @@ fn spawn_tasks(running: &Running, log: Arc<dyn LogStore<LogPayload>>, options: R
     spawn_until_stopped(context, running.addresses.clone().run());
     spawn_until_stopped(context, watch_disk(context.clone(), running.log_progress.clone()));
     spawn_until_stopped(context, watch_handicaps(context.clone(), running.disk_budget.clone()));
+    spawn_until_stopped(context, share_sites(context.clone()));
+    let priority_delay = Duration::from_millis(options.priority_delay_ms);
+    spawn_until_stopped(context, Priorities::new(context.clone(), priority_delay).run());
     spawn_until_stopped(context, watch_contact(context.clone(), running.read_index.clone()));
     spawn_until_stopped(context, check_timeouts(context.clone(), running.stages.clone()));
     spawn_until_stopped(context, changes.clone().register_founders_early());
@@ -219,6 +228,7 @@ fn spawn_tasks(running: &Running, log: Arc<dyn LogStore<LogPayload>>, options: R
     if let Some(data_dir) = data_dir {
         spawn_until_stopped(context, watch_rebuild(context.clone(), integrity.clone(), data_dir.clone()));
         spawn_until_stopped(context, keep_members(context.clone(), data_dir.clone()));
+        spawn_until_stopped(context, keep_sites(context.clone(), data_dir.clone()));
     }
 }
 
@@ -272,20 +282,18 @@ async fn start_raft(
         let voters = founders.map(|f| (f.id, PeerNode::voter(f.name, f.addr)));
         raft.initialize(voters.collect::<BTreeMap<_, _>>()).await.map_err(|e| failed(e.to_string()))?;
     }
-    let names = raft.clone();
-    connections.faults.set_names(move |id| {
-        let metrics = names.server_metrics();
-        let metrics = metrics.borrow_watched();
-        metrics.membership_config.get_node(&id).map(|node| node.name.clone())
-    });
+    name_peers(&connections.faults, raft.clone());
     Ok(Context {
         timing: config.node.raft.timing,
         store: stores.store.clone(),
         peers: connections.peers.clone(),
+        sites: SiteTable::new(SiteClaim { id: me.id, site: config.node.site.clone(), since_ms: unix_ms() }),
         connections,
         pacing,
         applied,
         leadership: watch::channel(Arc::new(leadership::current(&raft, me.id))).0,
+        handed_over: Mutex::default(),
+        chosen: Mutex::default(),
         leaderless: watch::Sender::default(),
         fatal: watch::channel(None).0,
         dismissed: watch::channel(None).0,
@@ -294,6 +302,15 @@ async fn start_raft(
         raft,
         me,
     })
+}
+
+/// Injected faults select peers by name.
+fn name_peers(faults: &PeerFaults, raft: Raft) {
+    faults.set_names(move |id| {
+        let metrics = raft.server_metrics();
+        let metrics = metrics.borrow_watched();
+        metrics.membership_config.get_node(&id).map(|node| node.name.clone())
+    });
 }
 
 fn raft_config(config: &ConsensusConfig) -> Result<Arc<Config>, StartError> {

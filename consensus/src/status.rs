@@ -91,6 +91,7 @@ fn member(
         last_contact_ms: last_contact.map(|ago| u64::try_from(ago.as_millis()).unwrap_or(u64::MAX)),
         stays_learner: role == MemberRole::Learner && node.stays_learner,
         traffic: context.peers.totals(id),
+        site: context.sites.site(id),
     }
 }
 

@@ -273,7 +273,7 @@ async fn new_nodes_form_a_secure_cluster() {
         let name = format!("node{i}");
         tokio::spawn(serve_status(http, name.clone(), addr.clone()));
         boot(BootOptions {
-            node: Plan::default().node_options(None, Arc::default(), Arc::default()),
+            node: Plan::default().node_options("node0", None, Arc::default(), Arc::default()),
             name,
             addr,
             join: Vec::new(),

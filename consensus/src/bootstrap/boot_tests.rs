@@ -25,6 +25,7 @@ fn options(dir: &Path) -> BootOptions {
     let raft = raft_listener.local_addr().unwrap().to_string();
     let node = NodeOptions {
         data_dir: Some(dir.to_owned()),
+        site: Default::default(),
         raft: RaftOptions {
             timing: Timing {
                 heartbeat_interval_ms: 50,
@@ -40,6 +41,7 @@ fn options(dir: &Path) -> BootOptions {
             append_entries_max: 512,
             appends_in_flight_max: 8,
             autopilot: Autopilot::default(),
+            priority_delay_ms: 10_000,
             consistency_check_interval_ms: 0,
             history: Default::default(),
             scrub: ScrubOptions { interval_ms: 0, bytes_per_second_max: 1 },

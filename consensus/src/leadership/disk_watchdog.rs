@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::transfer::{best_successor, hand_over};
+use super::transfer::{hand_over, successors};
 use crate::context::Context;
 use crate::raft::log_progress::LogProgress;
 use crate::transport::peer_table::AppendTime;
@@ -25,10 +25,9 @@ pub async fn watch_disk(context: Arc<Context>, progress: Arc<LogProgress>) {
         if standstill <= longest || !context.is_leader() {
             continue;
         }
-        let Some(successor) = best_successor(&context) else { continue };
-        if !context.peers.last_append(successor).is_some_and(|append| is_faster(append, standstill)) {
-            continue;
-        }
+        let can_help =
+            |id: &_| context.peers.last_append(*id).is_some_and(|append| is_faster(append, standstill));
+        let Some(successor) = successors(&context).into_iter().find(can_help) else { continue };
         log::warn!("the disk of the Raft log has stalled for {standstill:?}: transferring leadership");
         if let Err(e) = hand_over(&context, successor, Instant::now() + timeout * HANDOVER_TIMEOUTS_MAX).await
         {

@@ -10,11 +10,13 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use tokio::time::sleep_until;
+use vaultdb_kv::failpoint;
 
 use crate::context::Context;
 use crate::options::Timing;
 use crate::raft::log_progress::LogProgress;
 use crate::raft::pacing::PAUSE;
+use crate::site::Rank;
 
 /// Pause between the elections of a node that founds a cluster and waits for the others to listen.
 const FOUNDING_RETRY: Duration = Duration::from_millis(50);
@@ -95,6 +97,16 @@ fn wait_after(
     }
 }
 
+/// How much longer a tiebreaker waits, so that all other voters have tried first. Not without pre-vote: their lost elections would
+/// then restart its timer for ever, even if only the tiebreaker can win.
+fn head_start_of_others(rank: Rank, pre_vote: bool, timing: &Timing) -> Duration {
+    match rank {
+        Rank::Tiebreaker if failpoint::is_on("tiebreaker-never-campaigns") => Duration::from_secs(3_600),
+        Rank::Tiebreaker if pre_vote => timing.election_timeout_max(),
+        Rank::Tiebreaker | Rank::Priority(_) => Duration::ZERO,
+    }
+}
+
 pub struct ElectionTimer {
     pub context: Arc<Context>,
     pub clock: Arc<ElectionClock>,
@@ -108,13 +120,16 @@ impl ElectionTimer {
         if founding || self.is_only_voter() {
             self.first_election().await;
         }
+        let head_start =
+            head_start_of_others(self.context.sites.own_rank(), self.pre_vote, &self.context.timing);
         let mut asked = None;
         loop {
             let timing = &self.context.timing;
             let timeout = election_timeout(timing);
             loop {
                 let since = self.since();
-                let due = since + wait_after(since, asked, timing, self.clock.adjust(timeout, timing));
+                let due =
+                    since + head_start + wait_after(since, asked, timing, self.clock.adjust(timeout, timing));
                 if due <= Instant::now() {
                     break;
                 }
@@ -216,6 +231,15 @@ mod tests {
         assert_eq!(wait(asked, None), timeout);
         assert_eq!(wait(voted, Some(asked)), timeout);
         assert!(wait(asked, Some(asked)) < timeout);
+    }
+
+    #[test]
+    fn a_tiebreaker_campaigns_after_all_others() {
+        let head_start = |rank, pre_vote| head_start_of_others(rank, pre_vote, &TIMING);
+        assert!(head_start(Rank::Tiebreaker, true) >= TIMING.election_timeout_max());
+        assert!(
+            head_start(Rank::Tiebreaker, false).is_zero() && head_start(Rank::Priority(0), true).is_zero()
+        );
     }
 
     #[test]

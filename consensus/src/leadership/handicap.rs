@@ -14,6 +14,7 @@ use vaultdb_kv::{version, DiskBudget, NodeId};
 use super::transfer::hand_over;
 use crate::context::Context;
 use crate::raft::type_config::index_of;
+use crate::site::Rank;
 use crate::transport::message::{Ability, Request, Response};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -63,7 +64,9 @@ pub async fn watch_handicaps(context: Arc<Context>, disk_budget: Arc<DiskBudget>
             _ if !own.has_space => (Need { space: true, applied: before }, "the disk is nearly full"),
             _ => continue,
         };
-        let Some(successor) = choose(need, ask_voters(&context).await) else { continue };
+        let Some(successor) = choose(need, ask_voters(&context).await, |id| context.sites.rank(id)) else {
+            continue;
+        };
         log::warn!("{reason}: transferring leadership");
         if let Err(e) = hand_over(&context, successor, Instant::now() + HANDOVER_TIMEOUT).await {
             log::warn!("cannot transfer leadership: {e}");
@@ -84,11 +87,11 @@ async fn ask_voters(context: &Context) -> Vec<(NodeId, Ability)> {
     join_all(voters.into_iter().map(ask)).await.into_iter().flatten().collect()
 }
 
-fn choose(need: Need, voters: Vec<(NodeId, Ability)>) -> Option<NodeId> {
+fn choose(need: Need, voters: Vec<(NodeId, Ability)>, rank: impl Fn(NodeId) -> Rank) -> Option<NodeId> {
     let able = voters
         .into_iter()
         .filter(|(_, voter)| voter.applied >= need.applied && (voter.has_space || !need.space));
-    able.max_by_key(|(_, voter)| (voter.has_space, voter.applied)).map(|(id, _)| id)
+    able.max_by_key(|(id, voter)| (voter.has_space, rank(*id), voter.applied)).map(|(id, _)| id)
 }
 
 #[cfg(test)]
@@ -103,11 +106,14 @@ mod tests {
                 (1..)
                     .zip(voters.iter().map(|&(has_space, applied)| Ability { has_space, applied }))
                     .collect(),
+                |id| if id == 4 { Rank::Tiebreaker } else { Rank::Priority(0) },
             )
         };
         let (full, stalled) = (Need { space: true, applied: 10 }, Need { space: false, applied: 11 });
         assert_eq!(chosen(full, &[(false, 12), (true, 9)]), None);
         assert_eq!(chosen(full, &[(false, 12), (true, 10), (true, 11)]), Some(3));
+        assert_eq!(chosen(full, &[(false, 12), (true, 9), (true, 10), (true, 12)]), Some(3));
+        assert_eq!(chosen(full, &[(false, 12), (true, 9), (true, 9), (true, 12)]), Some(4));
         assert_eq!(chosen(stalled, &[(true, 10), (true, 9)]), None, "the entry is slow on all nodes");
         assert_eq!(chosen(stalled, &[(false, 12), (true, 10)]), Some(1));
         assert_eq!(chosen(stalled, &[(false, 12), (true, 11)]), Some(2));

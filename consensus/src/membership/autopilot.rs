@@ -2,7 +2,7 @@
 //! an earlier leader, and removes learners that cannot return and, if configured, dead members.
 //!
 //! Invariants: a node that lost its disk takes over the vote of its old id in one change of the membership, and only once it
-//! has caught up. After a promotion, any one voter may fail.
+//! has caught up. After a promotion, any one voter may fail. The loss of a whole zone removes nobody.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
 use openraft::{ChangeMembers, Precondition};
-use vaultdb_kv::NodeId;
+use vaultdb_kv::{failpoint, NodeId};
 
 use super::observations::Observations;
 use super::quorum::{answering, check_quorum_without};
@@ -92,7 +92,8 @@ fn find_change(
         matched.is_some_and(|m| m + rules.trailing_entries_max >= last)
     };
     let ready = membership.learner_ids().filter(|id| alive(*id) && caught_up(*id)).collect();
-    observations.update(membership.nodes().map(|(id, _)| *id).collect(), ready);
+    let members = membership.nodes().map(|(id, _)| *id);
+    observations.update(members.filter(|id| !is_in_lost_zone(changes, *id)).collect(), ready);
     // openraft makes one change at a time: wait until the last one is committed.
     if metrics.membership_config.log_id() != metrics.committed_membership_config.log_id() {
         return None;
@@ -119,6 +120,16 @@ fn find_change(
     let change = change?;
     let last_membership_log_id = *metrics.membership_config.log_id();
     Some((change, Precondition::LastMembershipLogId { last_membership_log_id }))
+}
+
+/// The silence of such a member does not count, and begins anew when its zone returns. Without it, the cluster would not survive
+/// the loss of another zone.
+fn is_in_lost_zone(MembershipChanges { context, rules, .. }: &MembershipChanges, id: NodeId) -> bool {
+    let Some(timeout_ms) = rules.dead_member_timeout_ms else { return false };
+    // The zone must count as lost before its first member counts as dead.
+    let limit = Duration::from_millis(rules.contact_ms_max.min(timeout_ms / 2));
+    let is_alive = |id| id == context.me.id || context.peers.had_contact_within(id, limit);
+    context.sites.is_in_lost_zone(id, is_alive) && !failpoint::is_on("lost-zone-removed")
 }
 
 /// What the leader knows of the members, as input of [`next_change`].

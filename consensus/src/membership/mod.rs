@@ -4,7 +4,7 @@
 //! 2. `reachability`, `observations`: which members answer, and how far they have caught up.
 //! 3. `autopilot` promotes and removes members by that; `change` does so on request. Both ask `quorum` first.
 //! 4. `version_rise`: the leader raises the cluster version once all members support the next one.
-//! 5. `address_update`: members that have moved find each other.
+//! 5. `address_update`: members that have moved find each other. `site_exchange`: they learn each other's zones and priorities.
 //! 6. `removal_check`, `standing`: a node finds out that it was removed, or has founded a second cluster.
 //!
 //! Invariant: only the leader changes the membership, one step at a time, and a node id is never used again.
@@ -18,5 +18,6 @@ pub mod quorum;
 pub mod reachability;
 pub mod registration;
 pub mod removal_check;
+pub mod site_exchange;
 pub mod standing;
 pub mod version_rise;

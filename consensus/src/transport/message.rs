@@ -19,6 +19,7 @@ use super::frame_codec::{FrameCodec, FRAME_BYTES_MAX, LENGTH_BYTES};
 use super::votes;
 use crate::api::{Claim, Committed, JoinReply, JoinRequest, MemberOrder, MemberReply, ProposeError};
 use crate::log_entry::{self, LogPayload, SharedCommand};
+use crate::site::{Rank, SiteClaim};
 
 pub const SNAPSHOT_CHUNK_BYTES: usize = 512 * 1024;
 /// Chunks of a snapshot in flight: enough that neither end waits for the other's disk.
@@ -115,6 +116,15 @@ pub struct Ability {
     pub applied: u64,
 }
 
+/// What a voter must match to take over from a leader because of its rank.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Offer {
+    /// Of the leader.
+    pub rank: Rank,
+    /// A recent commit index of the leader.
+    pub committed: u64,
+}
+
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Request {
     Ping,
@@ -171,6 +181,14 @@ pub enum Request {
     Leases(#[serde(deserialize_with = "decode_items")] Vec<LeaseQuestion>),
     /// From the cluster version [`ABILITIES`](vaultdb_kv::version::ABILITIES) on.
     GetAbility,
+    /// The sites that the caller knows. From the cluster version [`SITES`](vaultdb_kv::version::SITES) on, like the next two.
+    ExchangeSites(#[serde(deserialize_with = "decode_items")] Vec<SiteClaim>),
+    /// Answered with `Done`, or with `Refused` and the reason.
+    CanLead(Offer),
+    /// An operator has chosen the receiver as the leader of this term, whatever its priority.
+    HoldLeadership {
+        term: u64,
+    },
 }
 
 impl Request {
@@ -195,7 +213,10 @@ impl Request {
             | Request::GetMembership
             | Request::ExchangeCheckpoints(_)
             | Request::Leases(_)
-            | Request::GetAbility => None,
+            | Request::GetAbility
+            | Request::ExchangeSites(_)
+            | Request::CanLead(_)
+            | Request::HoldLeadership { .. } => None,
         }
     }
 }
@@ -248,6 +269,7 @@ pub enum Response {
     Checkpoints(#[serde(deserialize_with = "decode_items")] Vec<Checkpoint>),
     Leases(#[serde(deserialize_with = "decode_items")] Vec<LeaseAnswer>),
     Ability(Ability),
+    Sites(#[serde(deserialize_with = "decode_items")] Vec<SiteClaim>),
 }
 
 pub type Reader = FramedRead<Box<dyn AsyncRead + Send + Unpin>, FrameCodec>;

@@ -43,6 +43,9 @@ pub fn every_request(from: NodeId) -> Vec<Request> {
         Request::Heartbeat(fields(&append)),
         Request::Leases(Vec::new()),
         Request::GetAbility,
+        Request::ExchangeSites(Vec::new()),
+        Request::CanLead(fields([0_u8; 2])),
+        Request::HoldLeadership { term },
     ];
     // The first byte is the kind. Of a known kind, only the fields can be missing.
     let is_known =

@@ -20,8 +20,8 @@ use vaultdb_consensus::identity::Identity;
 use vaultdb_consensus::tls::Certificates;
 use vaultdb_consensus::transport::Dial;
 use vaultdb_consensus::{
-    create_log, Autopilot, Consensus, ConsensusConfig, NodeOptions, RaftOptions, ScrubOptions, StartError,
-    Timing,
+    create_log, Autopilot, Consensus, ConsensusConfig, NodeOptions, RaftOptions, ScrubOptions, Site,
+    StartError, Timing,
 };
 use vaultdb_kv::{
     ClusterSecrets, Command, Consistency, DiskBudget, Faults, Freshness, Key, MemberAddr, MemberRole,
@@ -31,6 +31,8 @@ use vaultdb_storage::{LogOptions, StoreOptions};
 
 /// How long a test waits for any one condition.
 pub const PATIENCE: Duration = Duration::from_secs(20);
+
+pub const PRIORITY_DELAY: Duration = Duration::from_millis(500);
 
 pub const TIMING: Timing =
     Timing { heartbeat_interval_ms: 50, election_timeout_ms_min: 250, election_timeout_ms_max: 500 };
@@ -62,6 +64,8 @@ pub struct Plan {
     pub versions: Versions,
     /// Of a secure cluster.
     pub secret: Option<&'static str>,
+    /// Of the node with this name.
+    pub site: fn(&str) -> Site,
     /// Changes any other option.
     pub tune: fn(&mut RaftOptions),
 }
@@ -75,6 +79,7 @@ impl Default for Plan {
             consistency_check_interval_ms: 0,
             versions: Versions::of_this_build(),
             secret: None,
+            site: |_| Site::default(),
             tune: |_| {},
         }
     }
@@ -83,6 +88,7 @@ impl Default for Plan {
 impl Plan {
     pub fn node_options(
         &self,
+        name: &str,
         data_dir: Option<PathBuf>,
         disk_budget: Arc<DiskBudget>,
         faults: Arc<Faults>,
@@ -98,12 +104,14 @@ impl Plan {
             append_entries_max: 512,
             appends_in_flight_max: 8,
             autopilot: Autopilot { stable_ms_min: 100, ..Autopilot::default() },
+            priority_delay_ms: PRIORITY_DELAY.as_millis() as u64,
             consistency_check_interval_ms: self.consistency_check_interval_ms,
             history: Default::default(),
             scrub: ScrubOptions { interval_ms: 0, bytes_per_second_max: 1 << 30 },
         };
         (self.tune)(&mut raft);
         NodeOptions {
+            site: (self.site)(name),
             data_dir,
             raft,
             store: StoreOptions { versions: self.versions, ..StoreOptions::default() },
@@ -213,7 +221,7 @@ impl Cluster {
         };
         let disk_budget = self.disk_budgets[&identity.name].clone();
         let config = ConsensusConfig {
-            node: self.plan.node_options(data_dir, disk_budget, self.faults.clone()),
+            node: self.plan.node_options(&identity.name, data_dir, disk_budget, self.faults.clone()),
             bootstrap: identity.bootstrap,
             founders: identity.founders.clone(),
             founding: false,

@@ -1,0 +1,100 @@
+//! Zones, priorities and the tiebreaker. The simulator has the faults of whole sites.
+#![allow(clippy::unwrap_used)]
+
+use vaultdb_consensus::{Consensus, Site};
+use vaultdb_kit::clusters::{deadline, eventually, Cluster, Plan, PRIORITY_DELAY};
+use vaultdb_kv::{AdminError, DiskThresholds, DiskUsage, Versions};
+
+/// node0 is the tiebreaker and founds the cluster. node2 is preferred. Each has a zone of its own.
+fn site(name: &str) -> Site {
+    Site {
+        zone: Some(name.into()),
+        leader_priority: u64::from(name == "node2"),
+        is_tiebreaker: name == "node0",
+    }
+}
+
+async fn start(plan: Plan) -> Cluster {
+    let cluster = Cluster::start_with(3, Plan { site, ..plan }).await;
+    wait_until_leads(&cluster, 2).await;
+    cluster
+}
+
+async fn wait_until_leads(cluster: &Cluster, node: usize) {
+    let name = &cluster.nodes[node].status().node.name;
+    let follows =
+        |other: &Consensus| other.leadership().leader.as_ref().is_some_and(|leader| leader.name == *name);
+    eventually(&format!("{name} leads"), || cluster.nodes.iter().all(follows).then_some(())).await;
+}
+
+/// Writes for longer than a preferred voter declines after its own hand-over, and then must wait.
+async fn assert_keeps_leading(cluster: &Cluster, node: usize) {
+    let term = cluster.nodes[node].leadership().term;
+    for _ in 0..15 {
+        tokio::time::sleep(PRIORITY_DELAY).await;
+        cluster.put(node, "k", "v", 10_000).await.unwrap();
+    }
+    assert_eq!(cluster.nodes[node].leadership().term, term);
+}
+
+fn known_sites(cluster: &Cluster, node: usize) -> Vec<Option<Site>> {
+    cluster.nodes[node].status().members.into_iter().map(|member| member.site).collect()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_choice_of_an_operator_holds_until_the_preferred_voter_has_restarted() {
+    let mut cluster = start(Plan { on_disk: true, ..Plan::default() }).await;
+    let refused = cluster.nodes[1].transfer_leader(Some("node0".into()), deadline(10_000)).await;
+    assert!(
+        matches!(&refused, Err(AdminError::Conflict { reason }) if reason.contains("tiebreaker")),
+        "{refused:?}"
+    );
+
+    assert_eq!(cluster.nodes[0].transfer_leader(None, deadline(10_000)).await.unwrap(), "node1");
+    assert_keeps_leading(&cluster, 1).await;
+    cluster.restart(2).await;
+    wait_until_leads(&cluster, 2).await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn leadership_does_not_return_to_a_full_disk() {
+    let cluster = start(Plan::default()).await;
+    let measure = |free_bytes| {
+        let usage = DiskUsage { free_bytes, total_bytes: 1 << 40, read_only: free_bytes < 80 };
+        cluster.disk_budgets["node2"].record(usage, DiskThresholds { read_only: 80, resume: 100 });
+    };
+    measure(40);
+    wait_until_leads(&cluster, 1).await;
+    assert_keeps_leading(&cluster, 1).await;
+    measure(1 << 30);
+    wait_until_leads(&cluster, 2).await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn sites_are_known_of_members_that_are_down() {
+    let mut cluster = start(Plan { on_disk: true, ..Plan::default() }).await;
+    let sites = |count| Vec::from_iter((0..count).map(|node| Some(site(&format!("node{node}")))));
+    eventually("node1 knows all sites", || (known_sites(&cluster, 1) == sites(3)).then_some(())).await;
+    cluster.nodes.remove(0).shutdown().await;
+
+    let joined = cluster.join("node3").await;
+    eventually("a new node has heard of node0", || (known_sites(&cluster, joined) == sites(4)).then_some(()))
+        .await;
+
+    cluster.plan.site = |_| Site::default();
+    cluster.restart(joined).await;
+    let changed = [sites(3), vec![Some(Site::default())]].concat();
+    eventually("the new site is known", || (known_sites(&cluster, 0) == changed).then_some(())).await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn sites_wait_for_the_cluster_version() {
+    let versions = Versions { oldest: 1, newest: vaultdb_kv::version::SITES - 1 };
+    let cluster = Cluster::start_with(3, Plan { site, versions, ..Plan::default() }).await;
+    assert_keeps_leading(&cluster, 0).await;
+    assert_eq!(known_sites(&cluster, 0), [Some(site("node0")), None, None]);
+    cluster.stop().await;
+}
