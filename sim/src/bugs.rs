@@ -30,6 +30,12 @@ const BUGS: &[(&str, &str, &str)] = &[
     ("key-keeps-old-lease", "keepalives", "a key that has a new lease is deleted with the old one"),
     ("lock-out-of-turn", "locks", "a waiter takes the lock when the waiter before it leaves"),
     ("lock-cleanup-unconditional", "locks", "a request is removed by the cleanup of its first attempt"),
+    ("priority-without-delay", "zones", "leadership returns to a zone as soon as it is up"),
+    ("priority-without-backoff", "flapping", "leadership keeps returning to a zone that keeps failing"),
+    ("priority-without-majority", "flapping", "leadership goes to a voter that reaches no majority"),
+    ("tiebreaker-never-campaigns", "zones", "a tiebreaker does not lead even if no other voter can"),
+    ("tiebreaker-keeps-leading", "zones", "a tiebreaker does not hand over"),
+    ("lost-zone-removed", "zones", "the members of a lost zone are removed as dead"),
 ];
 
 /// Plants every bug, or only one, and runs seeds until it is found.

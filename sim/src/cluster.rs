@@ -10,7 +10,7 @@ use tokio::time::sleep;
 use vaultdb_consensus::api::{ClusterStatus, JoinRequest, MemberOrder};
 use vaultdb_consensus::identity::{Founder, Member};
 use vaultdb_consensus::Consensus;
-use vaultdb_kv::{failpoint, MemberAddr, MemberRole};
+use vaultdb_kv::{failpoint, MemberAddr, MemberRole, NodeId};
 use vaultdb_storage::{Checkpoint, LogId};
 
 use crate::commits::Commits;
@@ -84,6 +84,8 @@ impl Cluster {
             cache_bytes: scenario.cache_bytes,
             time_scale: scenario.time_scale,
             commits: (!scenario.services.is_empty()).then(|| commits.clone()),
+            sites: founders.iter().map(|founder| founder.name.clone()).zip(scenario.sites.clone()).collect(),
+            dead_member_timeout_ms: scenario.dead_member_timeout_ms,
             exits,
         };
         let cluster = Cluster {
@@ -105,6 +107,10 @@ impl Cluster {
 
     pub fn name(&self, node: usize) -> String {
         self.nodes.borrow()[node].member.name.clone()
+    }
+
+    pub fn id(&self, node: usize) -> NodeId {
+        self.nodes.borrow()[node].member.id
     }
 
     pub fn addr(&self, node: usize) -> String {

@@ -47,6 +47,22 @@ pub enum Kind {
     ClockJump,
 }
 
+/// A fault of a whole site, with what must hold meanwhile.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Trial {
+    /// Each zone in turn loses its power or its network. The others serve, and leadership returns, but not at once.
+    ZoneLoss,
+    /// The preferred zone is lost when only the tiebreaker has its last write. The tiebreaker leads, then hands over.
+    LoneTiebreaker,
+    /// The preferred zone returns, but each of its nodes reaches only the leader. Leadership stays where it is.
+    NoMajority,
+    /// The disks of the preferred zone are slow. Leadership leaves it for as long as they are.
+    SlowZone,
+    /// The preferred zone loses its network whenever it leads. Leadership returns ever more rarely.
+    Flicker,
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Target {
     /// The leader when the fault begins, or this node if there is none.

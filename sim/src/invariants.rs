@@ -37,6 +37,11 @@ impl Invariants {
         self.0.lock().leaders.last_key_value().map_or(0, |(term, _)| *term)
     }
 
+    /// The first leader of a later term.
+    pub fn leader_after(&self, term: u64) -> Option<NodeId> {
+        self.0.lock().leaders.range(term + 1..).next().map(|(_, leader)| *leader)
+    }
+
     /// A node begins to save a vote.
     pub fn voting(&self, node: NodeId, vote: Vote) -> Result<(), String> {
         let mut facts = self.0.lock();

@@ -23,6 +23,7 @@ mod run;
 mod scenario;
 mod search;
 mod services;
+mod trials;
 mod wall_clocks;
 
 use std::time::{Duration, Instant};

@@ -1,5 +1,6 @@
 //! One node: its disk, and a process with the real consensus crate and, for services, the real actors.
 
+use std::collections::BTreeMap;
 use std::future::{pending, Future};
 use std::rc::Rc;
 use std::sync::{Arc, OnceLock};
@@ -11,7 +12,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use vaultdb_actors::WorkerHandle;
 use vaultdb_consensus::identity::{Founder, Member};
 use vaultdb_consensus::{
-    Autopilot, Consensus, ConsensusConfig, HistoryOptions, NodeOptions, RaftOptions, ScrubOptions,
+    Autopilot, Consensus, ConsensusConfig, HistoryOptions, NodeOptions, RaftOptions, ScrubOptions, Site,
     StartError, Stores, Timing,
 };
 use vaultdb_kv::faults::FAULT_DURATION_MAX;
@@ -29,6 +30,7 @@ use crate::network::Network;
 
 /// Small, so that a short run creates and deletes many segments.
 const SEGMENT_BYTES: usize = 64 << 10;
+pub const PRIORITY_DELAY: Duration = Duration::from_secs(1);
 
 /// Shared by all nodes of a run.
 #[derive(Clone)]
@@ -40,6 +42,9 @@ pub struct Settings {
     pub time_scale: u64,
     /// `None` in a scenario without services, whose nodes run no actors.
     pub commits: Option<Arc<Commits>>,
+    /// By node name.
+    pub sites: BTreeMap<String, Site>,
+    pub dead_member_timeout_ms: Option<u64>,
     pub exits: mpsc::UnboundedSender<Exit>,
 }
 
@@ -301,6 +306,7 @@ impl Start {
     fn consensus(self) -> Result<Consensus, StartError> {
         let Start { founding, member, founders, disk, snapshot, faults, settings, .. } = self;
         let Settings { network, invariants, snapshot_every, cache_bytes, time_scale, commits, .. } = settings;
+        let site = settings.sites.get(&member.name).cloned().unwrap_or_default();
         let log =
             LogOptions { segment_bytes: SEGMENT_BYTES, faults: faults.clone(), ..LogOptions::default() };
         let store = StoreOptions { cache_bytes, ..StoreOptions::default() };
@@ -325,7 +331,11 @@ impl Start {
             snapshot_bytes_per_second_max: 0,
             append_entries_max: 512,
             appends_in_flight_max: 8,
-            autopilot: Autopilot::default(),
+            autopilot: Autopilot {
+                dead_member_timeout_ms: settings.dead_member_timeout_ms,
+                ..Autopilot::default()
+            },
+            priority_delay_ms: PRIORITY_DELAY.as_millis() as u64 * time_scale,
             consistency_check_interval_ms: 10_000,
             // Small, so that compactions happen and the frequent snapshots stay cheap.
             history: HistoryOptions { bytes_max: 64 << 10, ..HistoryOptions::default() },
@@ -333,7 +343,16 @@ impl Start {
         };
         let disk_budget = Arc::new(DiskBudget::new(member.name.clone(), Arc::default()));
         Consensus::start(ConsensusConfig {
-            node: NodeOptions { data_dir: None, raft, store, log, share_reads: true, disk_budget, faults },
+            node: NodeOptions {
+                data_dir: None,
+                site,
+                raft,
+                store,
+                log,
+                share_reads: true,
+                disk_budget,
+                faults,
+            },
             bootstrap: !founders.is_empty(),
             founding,
             founders,

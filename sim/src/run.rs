@@ -1,5 +1,6 @@
 //! One run: clients work while faults are injected, then the cluster must recover.
 
+use std::rc::Rc;
 use std::time::Duration;
 
 use tokio::time::{sleep, sleep_until, Instant};
@@ -12,6 +13,7 @@ use crate::plan::Plan;
 use crate::random::Random;
 use crate::scenario::Scenario;
 use crate::services::Services;
+use crate::trials::Trials;
 
 const COMPARE_EVERY: Duration = Duration::from_millis(100);
 /// After the last fault. An interrupted snapshot transfer keeps the log for a minute.
@@ -34,13 +36,8 @@ pub async fn run(scenario: &Scenario, seed: u64, plan: Plan) {
     for client in 0..key_clients {
         tokio::task::spawn_local(clients.clone().run(Random::new(seed ^ client << 32, "client")));
     }
-    let (comparing, scale) = (cluster.clone(), scenario.time_scale as u32);
-    tokio::task::spawn_local(async move {
-        loop {
-            sleep(COMPARE_EVERY * scale).await;
-            comparing.compare().await;
-        }
-    });
+    let scale = scenario.time_scale as u32;
+    tokio::task::spawn_local(keep_comparing(cluster.clone(), COMPARE_EVERY * scale));
     let faults = plan.faults.into_iter().map(|fault| {
         let cluster = cluster.clone();
         tokio::task::spawn_local(async move {
@@ -59,6 +56,11 @@ pub async fn run(scenario: &Scenario, seed: u64, plan: Plan) {
     if tokio::time::timeout(RECOVERY_MAX * scale, ended).await.is_err() {
         fail("a node that lost its disk has not become a voter again");
     }
+    // `--nodes` may have changed their number.
+    if scenario.sites.len() == plan.nodes {
+        let trials = Trials { cluster: &cluster, sites: &scenario.sites };
+        trials.run(&scenario.trials, Random::new(seed, "trials")).await;
+    }
     record("all faults are over");
     clients.stop();
     let summary = match services {
@@ -75,6 +77,13 @@ pub async fn run(scenario: &Scenario, seed: u64, plan: Plan) {
         fail(&format!("there were elections up to term {term} without faults"));
     }
     record(&format!("{summary}; {} terms with a leader", cluster.invariants.terms()));
+}
+
+async fn keep_comparing(cluster: Rc<Cluster>, interval: Duration) {
+    loop {
+        sleep(interval).await;
+        cluster.compare().await;
+    }
 }
 
 /// Waits until the cluster is healthy and every node returns the newest values.

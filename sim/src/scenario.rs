@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
+use vaultdb_consensus::Site;
 
-use crate::faults::Kind;
+use crate::faults::{Kind, Trial};
 
 /// A kind of client that uses the actors of the nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
@@ -54,6 +55,11 @@ pub struct Scenario {
     pub fault_pause_ms: [u64; 2],
     /// Relative frequencies.
     pub faults: BTreeMap<Kind, u64>,
+    /// By node, zone after zone. With them, a voter of the highest priority must lead in the end, and stay the leader.
+    pub sites: Vec<Site>,
+    /// They follow the faults.
+    pub trials: Vec<Trial>,
+    pub dead_member_timeout_ms: Option<u64>,
 }
 
 impl Default for Scenario {
@@ -79,6 +85,9 @@ impl Default for Scenario {
             last_term_max: None,
             fault_pause_ms: [0, 0],
             faults: BTreeMap::new(),
+            sites: Vec::new(),
+            trials: Vec::new(),
+            dead_member_timeout_ms: None,
         }
     }
 }
@@ -92,6 +101,7 @@ macro_rules! scenarios {
 const SCENARIOS: &[(&str, &str)] = scenarios![
     "chaos",
     "clocks",
+    "flapping",
     "formation",
     "history",
     "keepalives",
@@ -102,6 +112,7 @@ const SCENARIOS: &[(&str, &str)] = scenarios![
     "overload",
     "partitions",
     "power",
+    "priorities",
     "quiet",
     "regions",
     "services",
@@ -110,6 +121,7 @@ const SCENARIOS: &[(&str, &str)] = scenarios![
     "transactions",
     "upgrade",
     "wiped",
+    "zones",
 ];
 
 pub fn names() -> impl Iterator<Item = &'static str> {
@@ -155,6 +167,7 @@ mod tests {
             ];
             assert!(ranges.iter().all(|[least, greatest]| least <= greatest), "{name}");
             assert!(scenario.clients[0] >= scenario.services.len() as u64, "{name}");
+            assert!(scenario.sites.is_empty() || scenario.nodes == [scenario.sites.len()], "{name}");
             assert_eq!(scenario.faults.is_empty(), scenario.fault_pause_ms == [0, 0], "{name}");
         }
         assert!(Scenario::find("none").is_err());

@@ -1,0 +1,236 @@
+//! Faults of whole sites, one at a time, each with what must hold meanwhile. The zone of the first node is the preferred one.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use tokio::time::sleep;
+use vaultdb_consensus::{Consensus, Site};
+use vaultdb_kv::{Command, Key, Write};
+
+use crate::cluster::{Cluster, REQUEST_MAX};
+use crate::events::{fail, record};
+use crate::faults::Trial;
+use crate::node::PRIORITY_DELAY;
+use crate::random::Random;
+
+const POLL: Duration = Duration::from_millis(100);
+/// Until a leader takes writes after a fault, and until a tiebreaker has handed over.
+const FAILOVER_MAX: Duration = Duration::from_secs(5);
+/// More than the longest backoff.
+const RETURN_MAX: Duration = Duration::from_secs(90);
+/// How long a fault lasts, and how long a leader must stay.
+const WATCHED: Duration = Duration::from_secs(5);
+/// Long enough for an election.
+const OUTAGE: Duration = Duration::from_secs(1);
+const FLICKERING: Duration = Duration::from_secs(20);
+/// With waits of 1, 2, 4 and 8 s, the fifth is not over within [`FLICKERING`].
+const RETURNS_MAX: usize = 4;
+/// Longer than a leader's disk may stand still.
+const SLOW_FSYNC: Duration = Duration::from_millis(900);
+
+pub struct Trials<'a> {
+    pub cluster: &'a Cluster,
+    /// By node.
+    pub sites: &'a [Site],
+}
+
+impl Trials<'_> {
+    /// Begins and ends with a leader of the highest priority.
+    pub async fn run(&self, trials: &[Trial], mut random: Random) {
+        for trial in trials {
+            self.wait_for_preferred().await;
+            record(&format!("trial {trial:?}"));
+            match trial {
+                Trial::ZoneLoss => self.lose_each_zone(&mut random).await,
+                Trial::LoneTiebreaker => self.leave_tiebreaker_ahead().await,
+                Trial::NoMajority => self.return_without_majority().await,
+                Trial::SlowZone => self.slow_preferred_zone().await,
+                Trial::Flicker => self.flicker().await,
+            }
+        }
+        self.wait_for_preferred().await;
+        self.expect_no_election(WATCHED, "the preferred voter leads, and nothing has failed").await;
+    }
+
+    async fn lose_each_zone(&self, random: &mut Random) {
+        let mut zones: Vec<Vec<usize>> = self.all().into_iter().map(|node| self.zone_of(node)).collect();
+        zones.dedup();
+        for zone in zones {
+            self.wait_for_preferred().await;
+            let (others, loses_power) = (self.others(&zone), random.one_in(2));
+            record(&format!(
+                "the nodes {zone:?} lose their {}",
+                if loses_power { "power" } else { "network" }
+            ));
+            match loses_power {
+                true => zone.iter().for_each(|node| self.cluster.kill(*node, Some(random))),
+                false => self.cut(&zone, &others),
+            }
+            self.wait_for_regular_leader(&others).await;
+            sleep(WATCHED).await;
+            self.wait_for_best_leader(&others).await;
+            zone.iter().for_each(|node| self.cluster.start(*node));
+            self.heal();
+            self.expect_no_election(PRIORITY_DELAY * 9 / 10, "the zone has only just returned").await;
+        }
+    }
+
+    async fn leave_tiebreaker_ahead(&self) {
+        let preferred = self.zone_of(0);
+        let (tiebreakers, behind): (Vec<usize>, Vec<usize>) =
+            self.others(&preferred).into_iter().partition(|node| self.sites[*node].is_tiebreaker);
+        self.cut(&preferred, &behind);
+        // This commits an entry that they lack.
+        self.wait_for_regular_leader(&preferred).await;
+        let term = self.cluster.invariants.last_term();
+        preferred.iter().for_each(|node| self.cluster.kill(*node, None));
+        self.wait_for_regular_leader(&behind).await;
+        let first = self.cluster.invariants.leader_after(term);
+        if !tiebreakers.iter().any(|node| Some(self.cluster.id(*node)) == first) {
+            fail(&format!("node {first:?} has led first, but only the tiebreaker had all committed entries"));
+        }
+        self.heal();
+        preferred.iter().for_each(|node| self.cluster.start(*node));
+    }
+
+    async fn return_without_majority(&self) {
+        let (preferred, others) = (self.zone_of(0), self.others(&self.zone_of(0)));
+        preferred.iter().for_each(|node| self.cut(&[*node], &self.others(&[*node])));
+        let leader = self.wait_for_best_leader(&others).await;
+        self.each_direction(&preferred, &[leader], |from, to| self.cluster.network.unblock(from, to));
+        self.expect_no_election(WATCHED, "no preferred voter reaches a majority").await;
+        if !self.write_at(leader).await {
+            fail("the leader takes no writes while no preferred voter reaches a majority");
+        }
+        self.heal();
+    }
+
+    async fn slow_preferred_zone(&self) {
+        let preferred = self.zone_of(0);
+        let slow_down =
+            |fsync| preferred.iter().for_each(|node| self.cluster.with(*node, |node| node.slow_disk(fsync)));
+        slow_down(Some(SLOW_FSYNC));
+        self.wait_for_best_leader(&self.others(&preferred)).await;
+        self.expect_no_election(2 * WATCHED, "the disks of the preferred voters are slow").await;
+        slow_down(None);
+    }
+
+    async fn flicker(&self) {
+        let (preferred, end) = (self.zone_of(0), Instant::now() + FLICKERING);
+        let mut outages = 0;
+        while Instant::now() < end {
+            if self.cluster.leader().await.is_some_and(|leader| preferred.contains(&leader)) {
+                outages += 1;
+                self.cut(&preferred, &self.others(&preferred));
+                sleep(OUTAGE).await;
+                self.wait_for_regular_leader(&self.others(&preferred)).await;
+                self.heal();
+            }
+            sleep(POLL).await;
+        }
+        if outages > 1 + RETURNS_MAX {
+            fail(&format!(
+                "leadership flaps: it has left the preferred zone {outages} times in {FLICKERING:?}"
+            ));
+        }
+    }
+
+    async fn wait_for_preferred(&self) {
+        self.wait_for_best_leader(&self.all()).await;
+        let end = Instant::now() + FAILOVER_MAX;
+        while !self.knows_all_sites().await {
+            if Instant::now() > end {
+                fail("not every node reaches all members and knows their sites");
+            }
+            sleep(POLL).await;
+        }
+    }
+
+    async fn knows_all_sites(&self) -> bool {
+        for node in self.all() {
+            let Some(report) = self.cluster.report(node).await else { return false };
+            let is_known = |other: usize| {
+                let mut members = report.status.members.iter().filter(|member| member.reachable);
+                members.any(|m| {
+                    m.member.id == self.cluster.id(other) && m.site.as_ref() == Some(&self.sites[other])
+                })
+            };
+            if !self.all().into_iter().all(is_known) {
+                return false;
+            }
+        }
+        true
+    }
+
+    async fn wait_for_best_leader(&self, among: &[usize]) -> usize {
+        let priority = |node: &usize| self.sites[*node].leader_priority;
+        let highest = among.iter().map(priority).max();
+        let best: Vec<usize> = among.iter().copied().filter(|node| Some(priority(node)) == highest).collect();
+        self.wait_for_leader(&best, RETURN_MAX, "of the highest priority").await
+    }
+
+    /// One that is no tiebreaker.
+    async fn wait_for_regular_leader(&self, among: &[usize]) -> usize {
+        let regular: Vec<usize> =
+            among.iter().copied().filter(|node| !self.sites[*node].is_tiebreaker).collect();
+        self.wait_for_leader(&regular, FAILOVER_MAX, "that remains and is no tiebreaker").await
+    }
+
+    /// Returns once one of these nodes leads and has committed a write.
+    async fn wait_for_leader(&self, among: &[usize], limit: Duration, described: &str) -> usize {
+        let end = Instant::now() + limit;
+        while Instant::now() < end {
+            match self.cluster.leader().await {
+                Some(leader) if among.contains(&leader) && self.write_at(leader).await => return leader,
+                _ => sleep(POLL).await,
+            }
+        }
+        fail(&format!("no voter {described} has led and taken a write within {limit:?}"))
+    }
+
+    async fn write_at(&self, node: usize) -> bool {
+        let Some(client) = self.cluster.client(node) else { return false };
+        let write = Write::Set { pairs: vec![(Key::new("trial").expect("short"), String::new().into())] };
+        let propose = async move |node: Consensus| {
+            let now = Instant::now();
+            node.propose(vec![Arc::new(Command::from(write))], now, now + REQUEST_MAX).await
+        };
+        matches!(client.ask(propose).await.as_deref(), Some([Ok(_)]))
+    }
+
+    async fn expect_no_election(&self, within: Duration, although: &str) {
+        let term = self.cluster.invariants.last_term();
+        sleep(within).await;
+        if let Some(leader) = self.cluster.invariants.leader_after(term) {
+            fail(&format!("leadership has moved to node {leader}, although {although}"));
+        }
+    }
+
+    fn all(&self) -> Vec<usize> {
+        (0..self.sites.len()).collect()
+    }
+
+    fn zone_of(&self, node: usize) -> Vec<usize> {
+        self.all().into_iter().filter(|other| self.sites[*other].zone == self.sites[node].zone).collect()
+    }
+
+    fn others(&self, than: &[usize]) -> Vec<usize> {
+        self.all().into_iter().filter(|node| !than.contains(node)).collect()
+    }
+
+    fn cut(&self, left: &[usize], right: &[usize]) {
+        self.each_direction(left, right, |from, to| self.cluster.network.block(from, to));
+    }
+
+    fn heal(&self) {
+        self.each_direction(&self.all(), &self.all(), |from, to| self.cluster.network.unblock(from, to));
+    }
+
+    fn each_direction(&self, left: &[usize], right: &[usize], change: impl Fn(&str, &str)) {
+        for (a, b) in left.iter().flat_map(|a| right.iter().map(move |b| (*a, *b))) {
+            let (a, b) = (self.cluster.addr(a), self.cluster.addr(b));
+            change(&a, &b);
+            change(&b, &a);
+        }
+    }
+}
