@@ -24,6 +24,7 @@ use vaultdb_etcd::EtcdServer;
 use vaultdb_kv::{DiskBudget, Faults};
 use vaultdb_web::ServerHandle;
 
+use crate::archive_options::ContinuousBackup;
 use crate::data_dir_lock::DataDirLock;
 use crate::escape::escape_text;
 use crate::failure::Failure;
@@ -57,6 +58,7 @@ pub fn run(config: Config) -> Result<(), Failure> {
     }
     let memory = Memory::of(&config)?;
     let shares = &memory.shares;
+    let backup = ContinuousBackup::of(&config)?;
     let lock = match config.inmem {
         true => None,
         false => Some(DataDirLock::acquire(&config.data_dir)?),
@@ -75,7 +77,7 @@ pub fn run(config: Config) -> Result<(), Failure> {
         }
     }
     let runtime = rt::System::new();
-    let result = runtime.block_on(serve(&config, &memory, mode, http, raft, etcd));
+    let result = runtime.block_on(serve(&config, &memory, mode, backup, http, raft, etcd));
     // Dropping the runtime would wait for its blocking threads, and one may read from a disk that hangs. Until the
     // process ends they may use the data directory, so it stays locked.
     std::mem::forget((runtime, lock));
@@ -123,6 +125,7 @@ async fn serve(
     config: &Config,
     memory: &Memory,
     mode: Mode,
+    backup: Option<ContinuousBackup>,
     http: TcpListener,
     raft: TcpListener,
     etcd: Option<TcpListener>,
@@ -135,8 +138,12 @@ async fn serve(
     let security = security.as_ref();
     let faults = Arc::new(Faults::default());
     let disk_budget = Arc::new(DiskBudget::new(&config.id, faults.clone()));
-    let options = actor_options(config, memory, security, faults.clone(), disk_budget.clone());
+    let mut options = actor_options(config, memory, security, faults.clone(), disk_budget.clone());
+    options.backup = backup.as_ref().map(|backup| backup.progress.clone());
     let system = System::start(node_info(config), options);
+    if let Some(backup) = backup {
+        backup.start(&system.handle());
+    }
     // Answers requests while the node waits for others, so that it can be examined.
     let (servers, server) = start_servers(config, &memory.shares, security, http, etcd, system.handle())?;
     let mut ended = pin!(ended(&system, server, signalled));

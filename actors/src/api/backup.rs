@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use futures::stream::{iter, Stream, StreamExt, TryStreamExt};
 use vaultdb_kv::backup::{encode_record, BackupEncoder, BackupFormat, BackupHeader};
-use vaultdb_kv::{unix_ms, Freshness, Lease, ListQuery, Overload, Page, ReadError};
+use vaultdb_kv::{unix_ms, Consistency, Freshness, Lease, ListQuery, Overload, Page, ReadError};
 use vaultdb_storage::LogId;
 
 use crate::api::leases;
@@ -45,7 +45,9 @@ impl Backup {
         let streams_max = worker.streamed_listings_max() + BACKUP_STREAMS_RESERVED;
         let keys =
             PageStream { query: ListQuery::default(), items_max: None, streams_max, encode: encode_record };
-        let (listing, first) = keys.begin(worker, freshness, deadline).await?;
+        // A standby can be backed up without its source.
+        worker.freshen_locally(freshness, deadline).await?;
+        let (listing, first) = keys.begin(worker, Consistency::Stale.into(), deadline).await?;
         let status = worker.status().await;
         let cluster = status.cluster.ok_or(ReadError::Unavailable)?;
         let LogId { term, index } = listing.log_id().unwrap_or_default();

@@ -1,0 +1,8 @@
+//! Tells from the names of a cluster's objects what can be restored, and from which objects. No I/O.
+
+mod spans;
+
+pub use spans::{Catalog, Gap, Located, Plan, Point, Span, Unrestorable};
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,24 @@
+//! Why the archive cannot be read or written. No message contains a credential.
+
+/// `object` is a URL or a path.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum ArchiveError {
+    /// A setting, a key or the environment is wrong. Nothing was sent.
+    #[error("{0}")]
+    Setting(String),
+    /// A write or a delete may have happened all the same.
+    #[error("cannot {action} {location}: {cause}")]
+    Store { action: &'static str, location: String, cause: String },
+    #[error("{location} is the archive of another cluster, {owner}: restore from it, or back up to another location")]
+    OtherCluster { location: String, owner: String },
+    #[error("{object} is missing")]
+    Missing { object: String },
+    #[error("{object} is damaged: {reason}")]
+    Damaged { object: String, reason: String },
+    #[error("{object} has format {found}, and this release reads only format {known}: use a newer release")]
+    UnknownFormat { object: String, found: u8, known: u8 },
+    #[error("{object} is encrypted: name the file with its private key in --identity")]
+    NeedsKey { object: String },
+    #[error("{object} is encrypted for another key than those in --identity")]
+    WrongKey { object: String },
+}

@@ -1,0 +1,20 @@
+//! The archive of a continuous backup: full backups and segments of changes, in S3 or a directory (ADR 35).
+//!
+//! Invariant: objects never change, and their names alone tell what can be restored.
+
+mod catalog;
+mod encryption;
+mod error;
+mod object;
+pub mod read;
+mod segment;
+mod store;
+mod upload;
+
+pub use catalog::{Catalog, Gap, Located, Plan, Point, Span, Unrestorable};
+pub use encryption::{Identities, Recipients};
+pub use error::ArchiveError;
+pub use object::{Kind, Object};
+pub use segment::{Changes, SegmentEncoder, SegmentReader};
+pub use store::{Access, Archive, Location, ObjectReader, ObjectWriter};
+pub use upload::{upload, UploadOptions};

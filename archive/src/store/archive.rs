@@ -1,0 +1,209 @@
+//! An opened archive: its clusters and their objects.
+
+use std::future::{ready, Future};
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::stream::{BoxStream, Stream, StreamExt, TryStreamExt};
+use object_store::path::Path;
+use object_store::prefix::PrefixStore;
+use object_store::{ObjectStore, ObjectStoreExt};
+use tokio::task::spawn_blocking;
+use tokio::time::timeout;
+use vaultdb_kv::backup::are_related;
+use vaultdb_kv::Revision;
+
+use super::cause::cause;
+use super::location::{Access, Location};
+use super::{directory, s3};
+use crate::catalog::Catalog;
+use crate::error::ArchiveError;
+use crate::object::{Folder, Object};
+
+/// Longest wait for one step of the store, with its retries. Only a directory that hangs gets here.
+pub(super) const STEP_TIMEOUT: Duration = Duration::from_secs(300);
+/// Objects in one listing: a year with a segment every 10 s. They take 48 bytes of memory each.
+const OBJECTS_MAX: usize = 4_000_000;
+/// Written and deleted again to check the permissions.
+const WRITE_CHECK: &str = "vaultdb-write-check";
+
+/// Cheap to clone.
+#[derive(Debug, Clone)]
+pub struct Archive {
+    pub(super) store: Arc<dyn ObjectStore>,
+    location: Arc<Location>,
+}
+
+impl Archive {
+    /// Sends no request. Blocks while it opens a directory or reads the system's certificates.
+    ///
+    /// # Errors
+    /// [`ArchiveError`].
+    pub fn open(location: &Location, access: Access) -> Result<Self, ArchiveError> {
+        let store: Arc<dyn ObjectStore> = match location {
+            Location::S3 { bucket, prefix } => {
+                Arc::new(PrefixStore::new(s3::connect(bucket, access.machine_credentials)?, prefix.clone()))
+            }
+            Location::Directory(path) => Arc::new(
+                directory::open(path, access.creates)
+                    .map_err(|error| failed("open", location, cause(&error)))?,
+            ),
+        };
+        Ok(Self::in_store(store, location.clone()))
+    }
+
+    /// An archive that has all of `store`.
+    pub fn in_store(store: Arc<dyn ObjectStore>, location: Location) -> Self {
+        Self { store, location: Arc::new(location) }
+    }
+
+    pub fn location(&self) -> &Location {
+        &self.location
+    }
+
+    /// For people.
+    pub fn url(&self, cluster_id: &str, object: &Object) -> String {
+        format!("{}/{cluster_id}/{object}", self.location.to_string().trim_end_matches('/'))
+    }
+
+    /// The ids of the clusters that have a folder here, which may be empty.
+    pub(crate) async fn cluster_folders(&self) -> Result<Vec<String>, ArchiveError> {
+        let listed = self.step("list", self.store.list_with_delimiter(None)).await?;
+        let names = listed.common_prefixes.iter().map(Path::to_string);
+        Ok(names.filter(|name| is_cluster_id(name)).collect())
+    }
+
+    /// Checks that a cluster may write here. A new, empty cluster must not pass for the newest state of the one that was lost.
+    ///
+    /// # Errors
+    /// [`ArchiveError::OtherCluster`], [`ArchiveError::Store`].
+    pub async fn check_owner(&self, cluster_id: &str) -> Result<(), ArchiveError> {
+        let mut owner = None;
+        for id in self.cluster_folders().await? {
+            if self.step("list", self.names(&id, Folder::Full, 0).try_next()).await?.is_some() {
+                if are_related(&id, cluster_id) {
+                    return Ok(());
+                }
+                owner = Some(id);
+            }
+        }
+        owner.map_or(Ok(()), |owner| {
+            Err(ArchiveError::OtherCluster { location: self.location.to_string(), owner })
+        })
+    }
+
+    /// Lists all objects of a cluster.
+    ///
+    /// # Errors
+    /// [`ArchiveError::Store`].
+    pub async fn catalog(&self, cluster_id: &str) -> Result<Catalog, ArchiveError> {
+        // In this order, a full backup that is listed has its segments, even if the cluster writes meanwhile.
+        let fulls = self.list(cluster_id, Folder::Full, 0).await?;
+        Ok(Catalog::new(fulls.into_iter().chain(self.list(cluster_id, Folder::Changes, 0).await?)))
+    }
+
+    /// The objects that end at a revision or later, in order. S3 skips the earlier ones.
+    pub(crate) async fn list(
+        &self,
+        cluster_id: &str,
+        folder: Folder,
+        from: Revision,
+    ) -> Result<Vec<Object>, ArchiveError> {
+        let (mut names, mut objects) = (self.names(cluster_id, folder, from), Vec::new());
+        while let Some(object) = self.step("list", names.try_next()).await? {
+            if objects.len() == OBJECTS_MAX {
+                return Err(self.failed("list", format!("it has more than {OBJECTS_MAX} objects")));
+            }
+            objects.push(object);
+        }
+        objects.sort_unstable();
+        Ok(objects)
+    }
+
+    /// In any order.
+    pub(crate) fn names(
+        &self,
+        cluster_id: &str,
+        folder: Folder,
+        from: Revision,
+    ) -> BoxStream<'static, object_store::Result<Object>> {
+        let (prefix, cluster) = (path(cluster_id, folder.name()), format!("{cluster_id}/"));
+        let listed = self.store.list_with_offset(Some(&prefix), &path(cluster_id, folder.offset(from)));
+        let parsed = listed.try_filter_map(move |found| {
+            let name = found.location.as_ref().strip_prefix(&cluster);
+            ready(Ok(name.and_then(|name| Object::parse(name, found.size))))
+        });
+        parsed.boxed()
+    }
+
+    /// Returns how many. An object that is gone already counts as deleted.
+    pub(crate) async fn delete(
+        &self,
+        cluster_id: &str,
+        objects: impl Stream<Item = object_store::Result<Object>> + Send + 'static,
+    ) -> Result<usize, ArchiveError> {
+        let cluster_id = cluster_id.to_owned();
+        let paths = objects.map_ok(move |object| path(&cluster_id, object));
+        let mut deleted = self.store.delete_stream(paths.boxed()).map(|deleted| match deleted {
+            Ok(_) | Err(object_store::Error::NotFound { .. }) => Ok(()),
+            Err(error) => Err(error),
+        });
+        let mut count = 0;
+        while self.step("delete from", deleted.try_next()).await?.is_some() {
+            count += 1;
+        }
+        Ok(count)
+    }
+
+    /// Removes unfinished files from a directory. In S3, a lifecycle rule of the bucket does that.
+    pub(crate) async fn remove_abandoned(&self, cluster_id: &str) -> Result<(), ArchiveError> {
+        let Location::Directory(root) = &*self.location else { return Ok(()) };
+        for folder in [Folder::Full, Folder::Changes] {
+            let cluster = root.join(cluster_id);
+            let removal = spawn_blocking(move || match directory::remove_abandoned(&cluster, folder) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+                done => done,
+            });
+            self.step("delete from", async { removal.await? }).await?;
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn check_writable(&self) -> Result<(), ArchiveError> {
+        let path = Path::from(WRITE_CHECK);
+        self.step("write to", self.store.put(&path, WRITE_CHECK.into())).await?;
+        // Backups work without the right to delete. Retention reports if it is missing.
+        let _ = self.step("delete from", self.store.delete(&path)).await;
+        Ok(())
+    }
+
+    pub(super) async fn step<T, E: std::error::Error + 'static>(
+        &self,
+        action: &'static str,
+        step: impl Future<Output = Result<T, E>>,
+    ) -> Result<T, ArchiveError> {
+        match timeout(STEP_TIMEOUT, step).await {
+            Ok(done) => done.map_err(|error| self.failed(action, cause(&error))),
+            Err(_) => Err(self.failed(action, format!("no answer within {STEP_TIMEOUT:?}"))),
+        }
+    }
+
+    pub(super) fn failed(&self, action: &'static str, cause: String) -> ArchiveError {
+        failed(action, &self.location, cause)
+    }
+}
+
+fn failed(action: &'static str, location: &Location, cause: String) -> ArchiveError {
+    ArchiveError::Store { action, location: location.to_string(), cause }
+}
+
+pub(super) fn path(cluster_id: &str, name: impl std::fmt::Display) -> Path {
+    Path::from(format!("{cluster_id}/{name}"))
+}
+
+/// A UUID.
+fn is_cluster_id(name: &str) -> bool {
+    name.split('-').map(str::len).eq([8, 4, 4, 4, 12])
+        && name.chars().all(|c| c == '-' || c.is_ascii_hexdigit())
+}

@@ -1,0 +1,100 @@
+//! Reads one object as a stream, and decrypts it.
+
+use std::io;
+
+use age::{DecryptError, Decryptor};
+use futures::io::{AsyncRead, AsyncReadExt};
+use futures::TryStreamExt;
+use object_store::ObjectStoreExt;
+use tokio::time::timeout;
+
+use super::archive::{path, Archive, STEP_TIMEOUT};
+use super::cause::cause;
+use crate::encryption::Identities;
+use crate::error::ArchiveError;
+use crate::object::Object;
+
+pub struct ObjectReader {
+    input: Box<dyn AsyncRead + Send + Unpin>,
+    url: String,
+}
+
+impl ObjectReader {
+    /// # Errors
+    /// [`ArchiveError`].
+    pub async fn open(
+        archive: &Archive,
+        cluster_id: &str,
+        object: &Object,
+        identities: &Identities,
+    ) -> Result<Self, ArchiveError> {
+        let url = archive.url(cluster_id, object);
+        if object.is_encrypted && identities.0.is_empty() {
+            return Err(ArchiveError::NeedsKey { object: url });
+        }
+        let open = async {
+            let found = archive.store.get(&path(cluster_id, object)).await;
+            let stream = found.map_err(|error| not_read(&url, &error))?.into_stream();
+            let named = url.clone();
+            let input =
+                stream.map_err(move |error| io::Error::other(not_read(&named, &error))).into_async_read();
+            if !object.is_encrypted {
+                return Ok(Box::new(input) as Box<dyn AsyncRead + Send + Unpin>);
+            }
+            let keys = || identities.0.iter().map(|key| &**key as &dyn age::Identity);
+            match Decryptor::new_async_buffered(input).await.and_then(|header| header.decrypt_async(keys())) {
+                Ok(plain) => Ok(Box::new(plain) as _),
+                Err(DecryptError::NoMatchingKeys) => Err(ArchiveError::WrongKey { object: url.clone() }),
+                Err(DecryptError::Io(error)) => Err(of_stream(&url, error)),
+                Err(_) => Err(damaged(&url, "the header of its encryption is invalid")),
+            }
+        };
+        let input = timeout(STEP_TIMEOUT, open).await.map_err(|late| not_read(&url, &late))??;
+        Ok(Self { input, url })
+    }
+
+    /// The next bytes: as many as wanted, and fewer only at the end.
+    ///
+    /// # Errors
+    /// [`ArchiveError`]. The reader is unusable afterwards.
+    pub async fn read(&mut self, wanted: usize) -> Result<Vec<u8>, ArchiveError> {
+        let (mut bytes, mut filled) = (vec![0; wanted], 0);
+        while filled < wanted {
+            let read = timeout(STEP_TIMEOUT, self.input.read(&mut bytes[filled..])).await;
+            match read
+                .map_err(|late| not_read(&self.url, &late))?
+                .map_err(|error| of_stream(&self.url, error))?
+            {
+                0 => break,
+                count => filled += count,
+            }
+        }
+        bytes.truncate(filled);
+        Ok(bytes)
+    }
+
+    pub fn url(&self) -> &str {
+        &self.url
+    }
+
+    /// The error for content that is invalid.
+    pub fn damaged(&self, reason: impl Into<String>) -> ArchiveError {
+        damaged(&self.url, reason)
+    }
+}
+
+fn damaged(url: &str, reason: impl Into<String>) -> ArchiveError {
+    ArchiveError::Damaged { object: url.to_owned(), reason: reason.into() }
+}
+
+fn not_read(url: &str, error: &(dyn std::error::Error + 'static)) -> ArchiveError {
+    match error.downcast_ref() {
+        Some(object_store::Error::NotFound { .. }) => ArchiveError::Missing { object: url.to_owned() },
+        _ => ArchiveError::Store { action: "read", location: url.to_owned(), cause: cause(error) },
+    }
+}
+
+/// An error that does not come from the store comes from age.
+fn of_stream(url: &str, error: io::Error) -> ArchiveError {
+    error.downcast().unwrap_or_else(|error| damaged(url, format!("it cannot be decrypted: {error}")))
+}

@@ -1,0 +1,167 @@
+//! Uploads the history as segments.
+//!
+//! Invariant: a segment has whole revisions, and their times do not fall. Memory holds one segment, or a page of a larger revision.
+
+use std::collections::HashSet;
+
+use vaultdb_actors::leases;
+use vaultdb_kv::{Interest, KeyEvent, KeyEvents, LeaseId, ReadError, Refusal, Revision};
+
+use super::target::{Setback, Target};
+use crate::error::ArchiveError;
+use crate::object::{Kind, Object};
+use crate::segment::SegmentEncoder;
+
+/// A segment ends with the page that makes it this large, so that it usually takes one request.
+const SEGMENT_BYTES: usize = 6 << 20;
+/// Of the events that are read at once. A larger revision gets a segment of its own.
+const PAGE_BYTES: usize = 1 << 20;
+/// Beyond this many leases, a segment may repeat one.
+const KNOWN_LEASES_MAX: usize = 100_000;
+
+pub(super) enum NotUploaded {
+    /// The history no longer has the changes.
+    Compacted,
+    Failed(Setback),
+}
+
+impl From<ReadError> for NotUploaded {
+    fn from(error: ReadError) -> Self {
+        match error {
+            ReadError::Refused(Refusal::Compacted { .. }) => Self::Compacted,
+            error => Self::Failed(error.into()),
+        }
+    }
+}
+
+impl From<ArchiveError> for NotUploaded {
+    fn from(error: ArchiveError) -> Self {
+        Self::Failed(error.into())
+    }
+}
+
+/// Whether the changes after a revision fill a segment, or were compacted and are about to be removed.
+pub(super) async fn are_urgent(target: &Target, after: Revision) -> bool {
+    let are_urgent = target.history(move |history| {
+        Ok(history.span().oldest > after + 1 || history.bytes_from(after + 1)? >= SEGMENT_BYTES as u64)
+    });
+    are_urgent.await.unwrap_or(false)
+}
+
+/// Uploads one segment that begins after a revision. It reaches `until`, which the store has, if that fits.
+pub(super) async fn upload(target: &Target, after: Revision, until: Revision) -> Result<Object, NotUploaded> {
+    let mut segment = Segment::begin(target, after);
+    let (mut reached, mut latest_ms) = (after, 0);
+    'pages: while reached < until && segment.encoder.bytes() < SEGMENT_BYTES {
+        let page = target.history(move |history| {
+            // Or an empty page would be taken for a large revision.
+            let current = history.span().current;
+            if current <= reached {
+                return Err(Refusal::FutureRevision { current }.into());
+            }
+            Ok((history.events_within(reached + 1, PAGE_BYTES, |_| Interest::Event)?, history.latest_ms()))
+        });
+        let (KeyEvents { events, next }, now_ms) = page.await?;
+        latest_ms = now_ms;
+        match next - 1 {
+            last if last > reached => reached = last,
+            _ if reached == after => return upload_large(segment, after).await,
+            _ => break,
+        }
+        for event in events {
+            if segment
+                .last
+                .is_some_and(|(revision, time_ms)| event.revision > revision && event.time_ms < time_ms)
+            {
+                reached = event.revision - 1;
+                break 'pages;
+            }
+            segment.push(event);
+        }
+    }
+    // Some revisions change no key.
+    let mut writer = target.writer(segment.object(after, reached, latest_ms));
+    writer.write(segment.encoder.end(reached)).await?;
+    Ok(writer.finish().await?)
+}
+
+/// Streams the one revision that follows `after`.
+async fn upload_large(mut segment: Segment<'_>, after: Revision) -> Result<Object, NotUploaded> {
+    let (target, revision) = (segment.target, after + 1);
+    // Its size may get it compacted. Pinning what is compacted already would let a slow archive fill the disk.
+    let pin =
+        target.history(move |history| Ok((history.span().oldest <= revision).then(|| history.pin(revision))));
+    let _pin = pin.await?;
+    let (mut index, mut writer) = (0, None);
+    loop {
+        let (events, next) = page_of_revision(target, revision, index).await?;
+        index = next;
+        let is_last = events.is_empty();
+        events.into_iter().for_each(|event| segment.push(event));
+        let mut open = writer.unwrap_or_else(|| target.writer(segment.object(after, revision, 0)));
+        if is_last {
+            open.write(segment.encoder.end(revision)).await?;
+            return Ok(open.finish().await?);
+        }
+        open.write(segment.encoder.take()).await?;
+        writer = Some(open);
+    }
+}
+
+/// The events from an index on, and the index after them.
+async fn page_of_revision(
+    target: &Target,
+    revision: Revision,
+    index: u32,
+) -> Result<(Vec<KeyEvent>, u32), ReadError> {
+    let page = target.history(move |history| {
+        let (mut events, mut bytes) = (Vec::new(), 0);
+        let keep = |event: KeyEvent| {
+            bytes += event.bytes();
+            events.push(event);
+            bytes < PAGE_BYTES
+        };
+        let next = history.visit_events(revision, index..u32::MAX, |_, _| Interest::Event, keep)?;
+        Ok((events, next))
+    });
+    page.await
+}
+
+struct Segment<'t> {
+    target: &'t Target,
+    encoder: SegmentEncoder,
+    known_leases: HashSet<LeaseId>,
+    first_ms: Option<u64>,
+    /// The latest revision with a change, and its time.
+    last: Option<(Revision, u64)>,
+}
+
+impl<'t> Segment<'t> {
+    fn begin(target: &'t Target, after: Revision) -> Self {
+        let encoder = SegmentEncoder::begin(&target.cluster_id, after);
+        Self { target, encoder, known_leases: HashSet::new(), first_ms: None, last: None }
+    }
+
+    fn push(&mut self, event: KeyEvent) {
+        if self.known_leases.len() >= KNOWN_LEASES_MAX {
+            self.known_leases.clear();
+        }
+        let new_lease =
+            event.after.as_ref().and_then(|put| put.lease).filter(|id| self.known_leases.insert(*id));
+        if let Some(lease) = new_lease.and_then(|id| leases::find_stale(&self.target.worker, id)) {
+            self.encoder.lease(lease);
+        }
+        if self.last.is_none_or(|(revision, _)| revision < event.revision) {
+            self.first_ms.get_or_insert(event.time_ms);
+            self.last = Some((event.revision, event.time_ms));
+        }
+        self.encoder.change(event);
+    }
+
+    /// `default_ms`: its time if it has no change.
+    fn object(&self, after: Revision, revision: Revision, default_ms: u64) -> Object {
+        let kind = Kind::Segment { after, first_ms: self.first_ms.unwrap_or(default_ms) };
+        let time_ms = self.last.map_or(default_ms, |(_, time_ms)| time_ms);
+        Object { revision, time_ms, kind, is_encrypted: false, bytes: 0 }
+    }
+}

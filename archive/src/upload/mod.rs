@@ -1,0 +1,20 @@
+//! Keeps the archive up to date. Every node runs this, and only the leader writes.
+//!
+//! 1. `tip.rs` learns from the names in the archive how far it reaches.
+//! 2. `changes.rs` uploads the next segment from the history. That is the only buffer, so writes never wait.
+//! 3. `full.rs` uploads a full backup meanwhile, if one is due or the history no longer reaches back to the archive.
+//! 4. `retention.rs` deletes what has expired.
+//!
+//! `uploader.rs` decides when. Invariant: nothing is remembered that the archive cannot tell, so any step may be cut off.
+
+mod age;
+mod changes;
+mod full;
+mod job;
+mod retention;
+mod target;
+mod tip;
+mod uploader;
+
+pub use target::UploadOptions;
+pub use uploader::upload;

@@ -1,0 +1,292 @@
+//! Decides when to list, upload and delete, and reports the outcome.
+//!
+//! Invariant: only this loop changes what the node knows of the archive, and after any failure it lists before it writes.
+
+use std::panic::resume_unwind;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use tokio::task::spawn_blocking;
+use tokio::time::{sleep, sleep_until};
+use vaultdb_actors::{BackupProgress, BackupReport, WorkerHandle};
+use vaultdb_kv::{unix_ms, Revision};
+
+use super::age::Age;
+use super::changes::{self, NotUploaded};
+use super::job::Job;
+use super::target::{Setback, Target, UploadOptions};
+use super::tip::Tip;
+use super::{full, retention};
+use crate::error::ArchiveError;
+use crate::object::Object;
+use crate::store::Archive;
+
+/// Longest time until a new leader, a compaction or the end of a job is noticed.
+const TICK: Duration = Duration::from_millis(250);
+/// After a failure. It doubles with each further one, up to the interval of the changes.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// Longest time between two listings that trust nothing known, and so find objects that were lost.
+const SURVEY_INTERVAL_MAX: Duration = Duration::from_secs(600);
+/// Longest time between two searches for expired objects.
+const RETENTION_INTERVAL_MAX: Duration = Duration::from_secs(3_600);
+
+/// Keeps the archive up to date while this node leads, and `progress` on every node. Never returns, and may be dropped at any time.
+///
+/// `open` may block, and is repeated until it succeeds.
+pub async fn upload(
+    worker: WorkerHandle,
+    open: impl Fn() -> Result<Archive, ArchiveError> + Clone + Send + 'static,
+    options: UploadOptions,
+    progress: Arc<BackupProgress>,
+) {
+    let mut reporter = Reporter { progress, problem: None };
+    let pause = RETRY_PAUSE.min(options.changes_interval);
+    let target = loop {
+        match (spawn_blocking(open.clone()).await, worker.status().await.cluster) {
+            (Ok(Ok(archive)), Some(cluster)) => {
+                break Target { worker, archive, cluster_id: cluster.cluster_id, options }
+            }
+            (Ok(Err(error)), _) => reporter.report(None, Some(error.to_string())),
+            (Err(error), _) if error.is_panic() => resume_unwind(error.into_panic()),
+            _ => {}
+        }
+        sleep(pause).await;
+    };
+    let (mut uploader, mut age) = (Uploader::new(target, pause), Age::default());
+    loop {
+        uploader.step().await;
+        let by_name = |last: Object| Duration::from_millis(unix_ms().saturating_sub(last.time_ms));
+        let archived = uploader.tip.filter(|_| uploader.diverged.is_none());
+        let archived = archived.map(|tip| (tip.last.revision, by_name(tip.last)));
+        let archived = age.update(archived, uploader.target.worker.revision(), Instant::now());
+        reporter.report(archived, uploader.problem());
+        sleep_until(uploader.round_at.min(Instant::now() + TICK).into()).await;
+    }
+}
+
+struct Reporter {
+    progress: Arc<BackupProgress>,
+    problem: Option<String>,
+}
+
+impl Reporter {
+    fn report(&mut self, archived: Option<(Revision, Instant)>, problem: Option<String>) {
+        match &problem {
+            same if *same == self.problem => {}
+            Some(problem) => log::warn!("continuous backup: {problem} (retrying)"),
+            None => log::info!("continuous backup: the problem has ended"),
+        }
+        self.problem.clone_from(&problem);
+        self.progress.report(BackupReport { archived, problem });
+    }
+}
+
+struct Uploader {
+    target: Target,
+    pause: Duration,
+    leads: bool,
+    tip: Option<Tip>,
+    /// Whether the archive may have more than `tip`, even if this node leads.
+    must_list: bool,
+    /// The newest object of an archive that has other revisions than this cluster.
+    diverged: Option<Object>,
+    /// Where the next segment begins. Beyond the tip while the full backup that it needs is not finished, and before the tip
+    /// if a full backup has overtaken the segments.
+    position: Option<Revision>,
+    is_writable: bool,
+    /// Of the last round, with the number of rounds that have failed in a row.
+    setback: Option<(Setback, u32)>,
+    full: Job,
+    retention: Job,
+    round_at: Instant,
+    survey_at: Instant,
+    full_at: Instant,
+    retention_at: Instant,
+}
+
+impl Uploader {
+    fn new(target: Target, pause: Duration) -> Self {
+        let now = Instant::now();
+        Self {
+            target,
+            pause,
+            leads: false,
+            tip: None,
+            must_list: true,
+            diverged: None,
+            position: None,
+            is_writable: false,
+            setback: None,
+            full: Job::new(pause),
+            retention: Job::new(pause),
+            round_at: now,
+            survey_at: now,
+            full_at: now,
+            retention_at: now,
+        }
+    }
+
+    fn problem(&self) -> Option<String> {
+        let of_jobs = [&self.full, &self.retention].map(|job| job.setback.as_ref().filter(|_| self.leads));
+        let of_round = self.setback.as_ref().map(|(setback, _)| setback);
+        of_round.into_iter().chain(of_jobs.into_iter().flatten()).find_map(|setback| match setback {
+            Setback::Problem(problem) => Some(problem.clone()),
+            Setback::NotReady => None,
+        })
+    }
+
+    async fn step(&mut self) {
+        let began = Instant::now();
+        if !self.is_due().await {
+            return;
+        }
+        let interval = self.target.options.changes_interval;
+        self.round_at = began + interval;
+        let outcome = self.round().await;
+        let failures = self.setback.take().map_or(0, |(_, failures)| failures);
+        if let Err(setback) = outcome {
+            self.round_at =
+                Instant::now() + self.pause.saturating_mul(2u32.saturating_pow(failures)).min(interval);
+            (self.setback, self.must_list) = (Some((setback, failures.saturating_add(1))), true);
+        }
+    }
+
+    /// Takes note of what has happened since the last step.
+    async fn is_due(&mut self) -> bool {
+        let now = Instant::now();
+        let leads = self.target.worker.leadership().is_local;
+        if leads != self.leads {
+            // A full backup that is under way goes on: it is as good as the next leader's.
+            (self.leads, self.position, self.survey_at, self.round_at) = (leads, None, now, now);
+        }
+        if let Some(began) = self.full.take_ended() {
+            // Even one that failed may have arrived.
+            (self.must_list, self.round_at) = (true, now);
+            if self.full.setback.is_none() {
+                self.full_at = began + self.target.options.full_interval;
+            }
+        }
+        if self.retention.take_ended().is_some() && self.retention.setback.is_some() {
+            self.retention_at = now;
+        }
+        let behind = self.position.filter(|position| *position < self.target.worker.revision());
+        match behind.filter(|_| self.setback.is_none() && now < self.round_at) {
+            Some(position) => changes::are_urgent(&self.target, position).await,
+            None => now >= self.round_at,
+        }
+    }
+
+    async fn round(&mut self) -> Result<(), Setback> {
+        self.find_tip().await?;
+        // Before any write: it may make room in an archive that is full.
+        if self.leads
+            && self.tip.is_some()
+            && Instant::now() >= self.retention_at
+            && self.retention.may_start()
+        {
+            self.retention_at =
+                Instant::now() + RETENTION_INTERVAL_MAX.min(self.target.options.full_interval);
+            self.retention.start(retention::delete_expired(self.target.clone()));
+        }
+        if !self.is_writable {
+            self.target.archive.check_writable().await?;
+            self.is_writable = true;
+        }
+        if self.leads {
+            self.upload_changes().await?;
+            self.begin_full().await?;
+        }
+        Ok(())
+    }
+
+    async fn find_tip(&mut self) -> Result<(), Setback> {
+        let (Target { archive, cluster_id, worker, options }, now) = (&self.target, Instant::now());
+        let surveys = now >= self.survey_at;
+        let is_behind = self.tip.is_none_or(|tip| tip.last.revision < worker.revision());
+        if !(surveys || self.must_list || (is_behind && !self.leads)) {
+            return Ok(());
+        }
+        let tip = Tip::find(&self.target, self.tip.filter(|_| !surveys)).await?;
+        if let Some(tip) = tip.filter(|tip| self.tip.is_none_or(|known| known.full != tip.full)) {
+            self.full_at = now + tip.next_full_in(options, unix_ms());
+        }
+        self.tip = tip;
+        if surveys {
+            self.survey_at = now + SURVEY_INTERVAL_MAX.min(options.full_interval);
+        }
+        // It stays diverged when the cluster has passed that revision.
+        self.diverged = match tip {
+            Some(tip) if self.diverged == Some(tip.last) || tip.has_diverged(&self.target).await? => {
+                Some(tip.last)
+            }
+            Some(_) | None => None,
+        };
+        if let Some(Object { revision, .. }) = self.diverged {
+            return Err(Setback::Problem(format!(
+                "{} has a revision {revision} that is not this cluster's, whose disks must have been set back or copied: \
+                 back up to another location",
+                archive.location()
+            )));
+        }
+        if tip.is_none() {
+            archive.check_owner(cluster_id).await?;
+        }
+        self.must_list = false;
+        Ok(())
+    }
+
+    /// Leaves no position if the segments cannot go on without a full backup.
+    async fn upload_changes(&mut self) -> Result<(), Setback> {
+        if let Some(tip) = self.tip {
+            let (begins, reached) = (tip.last.beginning().0, tip.last.revision);
+            self.position = Some(match self.position {
+                None => tip.end_of_segments(&self.target).await?,
+                // Another leader's upload, or one whose outcome was unknown.
+                Some(position) if (begins..reached).contains(&position) => reached,
+                // Objects were lost, or a full backup has failed. The history may still have what is missing.
+                Some(position) if position > reached && self.full.may_start() => reached,
+                Some(position) => position,
+            });
+        }
+        let until = self.target.worker.revision();
+        let Some(after) = self.position.filter(|after| *after < until) else { return Ok(()) };
+        match changes::upload(&self.target, after, until).await {
+            Ok(segment) => {
+                self.position = Some(segment.revision);
+                self.tip.iter_mut().for_each(|tip| tip.extend(segment));
+                if segment.revision < until {
+                    self.round_at = Instant::now();
+                }
+            }
+            Err(NotUploaded::Compacted) => {
+                self.position = self.tip.map(|tip| tip.last.revision).filter(|archived| *archived > after);
+                if self.position.is_some() {
+                    self.round_at = Instant::now();
+                }
+            }
+            Err(NotUploaded::Failed(setback)) => return Err(setback),
+        }
+        Ok(())
+    }
+
+    async fn begin_full(&mut self) -> Result<(), Setback> {
+        let suffices =
+            |(tip, position): (Tip, Revision)| position <= tip.last.revision && !tip.is_outweighed();
+        if self.tip.zip(self.position).is_some_and(suffices) && Instant::now() < self.full_at {
+            self.full.setback = None;
+        } else if self.full.may_start() {
+            let backup = full::begin(&self.target).await?;
+            if let (Some(tip), None) = (self.tip, self.position) {
+                log::warn!(
+                    "the history no longer has the changes that the archive needs: a full backup follows, and the revisions \
+                     between {} and {} may not be restorable",
+                    tip.last.revision,
+                    backup.header.revision
+                );
+            }
+            self.position.get_or_insert(backup.header.revision);
+            self.full.start(full::upload(self.target.clone(), backup));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,9 @@
+//! The uploader in a node, with a store that fails. What it leaves is checked with the reader of a restore.
+
+#![allow(clippy::unwrap_used)]
+
+mod contents;
+mod faults;
+mod faulty_store;
+mod leaders;
+mod node;
