@@ -22,8 +22,7 @@ skip() {
 output="$(scripts/own-network.sh ip link add type veth 2>&1)" || skip "cannot create a network namespace: $output"
 output="$(scripts/kubernetes-release.sh 2>&1)" || skip "$output"
 programs="${output##*$'\n'}"
-etcd=""
-if [[ " $* " == *" --store"[\ =]"etcd "* ]]; then etcd="$(scripts/etcd-release.sh)/etcd"; fi
+etcd="$(scripts/etcd-release.sh)/etcd"
 tools="$(scripts/python-tool.sh pytest==9.0.3 PyYAML==6.0.5)"
 
 # They would configure the servers under test, or send requests to a proxy.
