@@ -1,32 +1,22 @@
-"""Runs five nodes as in docker-compose.yml, with fault injection. Docker restarts nodes that exit; killed ones are restarted here.
+"""Runs five nodes as in docker-compose.yml, with fault injection and a continuous backup. Docker restarts nodes that exit; killed ones
+are restarted here.
 
 Everything has this run's project name and is removed at the end. See scripts/demo-stack.sh.
 """
 
+import json
 import os
 import subprocess
 import threading
 import time
 
 import clusters
-from processes import NODES, RESTART_CODE, free_shift
+from processes import NODES, RESTART_CODE, RESTORE_SECONDS_MAX, execute, free_shift
 
 UP_SECONDS_MAX = 600
 DOWN_SECONDS_MAX = 120
 COMMAND_SECONDS_MAX = 60
 POLL_SECONDS = 0.05
-
-
-def execute(command, seconds, environment=None):
-    try:
-        done = subprocess.run(
-            command, capture_output=True, text=True, timeout=seconds, check=False, env=environment, stdin=subprocess.DEVNULL
-        )
-    except subprocess.TimeoutExpired:
-        raise clusters.Failed(f"{' '.join(command)}: not done within {seconds} s") from None
-    if done.returncode != 0:
-        raise clusters.Failed(f"{' '.join(command)}: exit code {done.returncode}\n{done.stderr[-clusters.LOG_TAIL_BYTES:]}")
-    return done.stdout
 
 
 class Containers:
@@ -142,6 +132,13 @@ class Containers:
              self.environment["COMPOSE_IMAGE"], "/data", "-mindepth", "1", "-delete"],
             COMMAND_SECONDS_MAX,
         )
+
+    def restore(self):
+        flags = json.loads(execute(["docker", "inspect", "--format", "{{json .Args}}", self.ids[0]], COMMAND_SECONDS_MAX))
+        printed = execute([self.stack, "restore", *flags], RESTORE_SECONDS_MAX, self.environment)
+        with self.lock:
+            self.restarts = dict.fromkeys(range(self.nodes), 0.0)
+        return printed
 
     def run(self):
         while not self.stopped.wait(POLL_SECONDS):

@@ -1,7 +1,8 @@
 """Injects one fault after another into five nodes under load, waits until each is repaired, and checks every acknowledged write
-at the end. Started by scripts/demo.sh; docs/demo.md explains the output.
+at the end. Then all nodes lose their disks, and are restored from the continuous backup. Started by scripts/demo.sh; docs/demo.md explains the output.
 
-Exit code 0: no acknowledged write was lost and every fault was repaired. 1: otherwise. 2: usage.
+Exit code 0: no acknowledged write was lost, every fault was repaired, and the restore lacks only the newest writes.
+1: otherwise. 2: usage.
 """
 
 import argparse
@@ -16,6 +17,7 @@ import time
 import api
 import clusters
 import history
+import last_act
 import load
 import machine
 import status_lines
@@ -41,6 +43,7 @@ EDGE_SECONDS = 2.0
 HEALTHY_SECONDS_MAX = 60
 MINUTES_MAX = 24 * 60
 LOG_FILE = "target/demo.log"
+STEPS = [*steps.STEPS, last_act.NAME]
 
 
 class Demo:
@@ -58,8 +61,8 @@ class Demo:
 
     def plan(self):
         """(step, turn) in order. The turn counts earlier runs of the same step."""
-        names = self.args.steps
-        if self.args.minutes:
+        names = [name for name in self.args.steps if name != last_act.NAME]
+        if self.args.minutes and names:
             count = max(1, round(self.args.minutes * 60 / INTERVAL_SECONDS))
         else:
             count = len(names) * (1 if self.args.fast else CYCLES)
@@ -87,6 +90,8 @@ class Demo:
                     load.Load(cluster.ports, CLIENTS, self.args.rate, self.token) as self.load:
                 with self.terminal:
                     found = self.run_steps(cluster)
+                    if found.passed and last_act.NAME in self.args.steps:
+                        found.loss = self.run_last_act(cluster, [*found.requests, *found.probes])
                 self.report(found)
                 return found
 
@@ -125,6 +130,11 @@ class Demo:
         return verdict.Verdict(
             requests, experiment.probes, slots, contents, self.results, len(plan), self.failures + failures
         )
+
+    def run_last_act(self, cluster, earlier):
+        with load.Load(cluster.ports, CLIENTS, self.args.rate, self.token, last_act.PREFIX) as self.load:
+            self.experiment.load = self.load
+            return last_act.play(self.experiment, earlier)
 
     def inject_all(self, experiment, plan):
         begin = time.monotonic()
@@ -165,8 +175,8 @@ class Demo:
 def step_names(text):
     names = text.split(",")
     for name in names:
-        if name not in steps.STEPS:
-            raise argparse.ArgumentTypeError(f'unknown step "{name}"; choose from {", ".join(steps.STEPS)}')
+        if name not in STEPS:
+            raise argparse.ArgumentTypeError(f'unknown step "{name}"; choose from {", ".join(STEPS)}')
     return names
 
 
@@ -175,10 +185,9 @@ def parse():
     parser.add_argument("--binary", required=True, help=argparse.SUPPRESS)
     parser.add_argument("--compose", action="store_true", help="run the nodes as containers (default if Docker works)")
     parser.add_argument("--processes", action="store_true", help="run the nodes as processes")
-    parser.add_argument("--fast", action="store_true", help="every fault once, without pauses: under two minutes instead of five")
+    parser.add_argument("--fast", action="store_true", help="every fault once, without pauses: two minutes instead of five")
     parser.add_argument("--minutes", type=float, metavar="N", help=f"duration, with a fault every {INTERVAL_SECONDS} s")
-    every = list(steps.STEPS)
-    parser.add_argument("--steps", type=step_names, default=every, metavar="A,B", help=f"some of {','.join(every)}")
+    parser.add_argument("--steps", type=step_names, default=STEPS, metavar="A,B", help=f"some of {','.join(STEPS)}")
     parser.add_argument("--rate", type=int, default=RATE, metavar="N", help=f"writes per second (default {RATE})")
     parser.add_argument("--json", metavar="FILE", help="also write the results to this file")
     parser.add_argument("--log", default=LOG_FILE, metavar="FILE", help=f"file for events and details (default {LOG_FILE})")

@@ -91,6 +91,7 @@ class Experiment:
         self.result = Result(title, time.monotonic() - self.terminal.start, lasts)
         self.terminal.log("fault", title)
         self.moment, self.unix_moment = time.monotonic(), time.time()
+        return self.result
 
     def inject(self, node, kind, **fields):
         body = json.dumps({"kind": kind, **fields}).encode()

@@ -71,7 +71,7 @@ class Client(threading.Thread):
     def run(self):
         due, sent = self.load.begin + self.number * self.load.interval / len(self.load.clients), 0
         while not self.load.stopped.wait(max(0.0, due - time.monotonic())):
-            self.done.append(self.write(f"{PREFIX}{self.number}/{sent}", due))
+            self.done.append(self.write(f"{self.load.prefix}{self.number}/{sent}", due))
             due, sent = due + self.load.interval, sent + 1
         for connection in self.connections.values():
             connection.close()
@@ -85,7 +85,7 @@ class Client(threading.Thread):
             if state == history.ACKNOWLEDGED:
                 return history.Request(key, due, now, state, attempts)
             maybe_applied |= state == history.UNKNOWN
-            if now - begin >= GIVE_UP_SECONDS:
+            if now - begin >= GIVE_UP_SECONDS or not self.load.retry:
                 state = history.UNKNOWN if maybe_applied else history.REFUSED
                 return history.Request(key, due, now, state, attempts)
             time.sleep(RETRY_SECONDS)
@@ -122,8 +122,10 @@ class Client(threading.Thread):
 class Load:
     """A context manager. The clients run from start() to stop(), at most until the end of the block."""
 
-    def __init__(self, ports, clients, rate, token):
+    def __init__(self, ports, clients, rate, token, prefix=PREFIX):
         self.ports = ports
+        self.prefix = prefix
+        self.retry = True
         # Requests per second of all clients together.
         self.rate = rate
         # Seconds between two requests of one client.
@@ -145,8 +147,9 @@ class Load:
         for client in self.clients:
             client.start()
 
-    def stop(self):
-        """Waits until every request in flight has its outcome."""
+    def stop(self, retry=True):
+        """Waits until every request in flight has its outcome. Without `retry`, that is the outcome of its current attempt."""
+        self.retry = retry
         self.end = time.monotonic()
         self.stopped.set()
         for client in self.clients:

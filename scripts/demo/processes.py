@@ -3,6 +3,7 @@
 import os
 import random
 import shutil
+import subprocess
 import threading
 import time
 
@@ -21,6 +22,19 @@ SETTLED_SECONDS = 10.0
 # Keeps all ports below those that the kernel uses for outgoing connections.
 SHIFT_MAX = 18_000
 SHIFT_TRIES_MAX = 100
+RESTORE_SECONDS_MAX = 600
+
+
+def execute(command, seconds, environment=None):
+    try:
+        done = subprocess.run(
+            command, capture_output=True, text=True, timeout=seconds, check=False, env=environment, stdin=subprocess.DEVNULL
+        )
+    except subprocess.TimeoutExpired:
+        raise clusters.Failed(f"{' '.join(command)}: not done within {seconds} s") from None
+    if done.returncode != 0:
+        raise clusters.Failed(f"{' '.join(command)}: exit code {done.returncode}\n{done.stderr[-clusters.LOG_TAIL_BYTES:]}")
+    return done.stdout
 
 
 def free_shift(*first_ports):
@@ -38,7 +52,10 @@ class Processes(clusters.BootstrappedVaultDb):
     kind = "processes"
 
     def __init__(self, binary, directory, note):
-        settings = {"VAULTDB_ENABLE_FAULT_INJECTION": "true", "VAULTDB_SCRUB_INTERVAL_MS": SCRUB_INTERVAL}
+        self.archive = os.path.join(directory, "archive")
+        settings = {
+            "VAULTDB_ENABLE_FAULT_INJECTION": "true", "VAULTDB_SCRUB_INTERVAL_MS": SCRUB_INTERVAL, "VAULTDB_BACKUP_TO": self.archive,
+        }
         shift = free_shift(self.client_port, self.peer_port)
         super().__init__(binary, NODES, os.path.join(directory, "nodes"), settings, shift)
         self.note = note
@@ -88,6 +105,17 @@ class Processes(clusters.BootstrappedVaultDb):
                 self.processes[node].kill()
         for node in nodes:
             self.note(node, "killed (SIGKILL)" + (", data deleted" if wiped else ""))
+
+    def restore(self):
+        """After all nodes were killed for good: restores node0 from the archive, and starts all. Returns what the command printed."""
+        for node, process in enumerate(self.processes):
+            process.wait(timeout=clusters.STOP_SECONDS_MAX)
+            shutil.rmtree(self.data(node))
+        binary, *flags = clusters.VaultDb.command(self, 0)
+        printed = execute([binary, "restore", self.archive, *flags], RESTORE_SECONDS_MAX, self.environment)
+        with self.lock:
+            self.restarts = dict.fromkeys(range(self.nodes), (0.0, False))
+        return printed
 
     def run(self):
         while not self.stopped.wait(POLL_SECONDS):

@@ -10,6 +10,13 @@ MINUTE_SECONDS = 60
 TILE_TEXT_WIDTH = 11
 
 
+def short(revision):
+    """At most 7 characters. After a restore, a revision has 16 digits, of which the last ones change."""
+    if revision < 1e6:
+        return f"{revision:,}"
+    return f"{revision / 1e6:.1f} M" if revision < 1e9 else f"…{revision % 10**6:06}"
+
+
 def describe(status):
     """The rows of a node's tile, and its style."""
     if status is None:
@@ -18,8 +25,7 @@ def describe(status):
     if role == "starting":
         return (role, "", ""), "warn"
     style = {"healthy": "head" if role == "leader" else "good", "degraded": "warn"}.get(health, "bad")
-    revision = status["store"]["revision"]
-    return (role, health, f"rev {revision:,}" if revision < 1e6 else f"rev {revision / 1e6:.1f} M"), style
+    return (role, health, f"rev {short(status['store']['revision'])}"), style
 
 
 def tile(node, status):

@@ -28,6 +28,8 @@ class Verdict:
     results: list
     steps_planned: int
     failures: list = field(default_factory=list)
+    # last_act.Loss, if that act ran. All other fields describe the time before it.
+    loss: object = None
 
     def count(self, state):
         return sum(request.state == state for request in [*self.requests, *self.probes])
@@ -70,6 +72,8 @@ class Verdict:
         found += [f"{result.title}: {result.failure}" for result in self.results if result.failure]
         if len(self.results) < self.steps_planned:
             found.append(f"{self.steps_planned - len(self.results)} steps did not run")
+        if self.loss:
+            found += [f"restore: {reason}" for reason in self.loss.reasons]
         return found
 
     @property
@@ -103,6 +107,8 @@ class Verdict:
                 f"actors: {len(actors)} panicked or hung: detected within {duration(detected)}, replaced within"
                 f" {1000 * replaced:.0f} ms after that"
             )
+        if self.loss and not self.loss.reasons:
+            yield f"restore: the last {self.loss.writes:,} acknowledged writes were lost, and all earlier ones are on every node"
 
     def lines(self):
         """(text, style) of each line on the screen."""
@@ -122,6 +128,8 @@ class Verdict:
             for reason in self.reasons():
                 yield from ((line, "bad") for line in textwrap.wrap(reason, WIDTH, subsequent_indent="  "))
             yield f"failed: {checked}", "bad"
+        if self.loss:
+            yield self.loss.line()
 
     def to_json(self):
         return {
@@ -132,6 +140,7 @@ class Verdict:
             "slots_with_acknowledged_write": self.slots.covered, "available_percent": self.available_percent,
             "longest_gap_s": self.slots.gap, "slowest_recovery_s": self.slowest.recovery if self.slowest else None,
             "slowest_recovery_of": self.slowest.title if self.slowest else None,
+            "restore": {"lost": self.loss.writes, "lost_s": self.loss.seconds} if self.loss and not self.loss.reasons else None,
             "steps": [
                 {"title": each.title, "at_s": each.at, "lasts_s": each.lasts, "detected_s": each.detected,
                  "noticed": each.detected_by, "actor_rebuilt_s": each.replaced, "back_s": each.serving, "whole_s": each.healthy,

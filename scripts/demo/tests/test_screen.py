@@ -19,7 +19,8 @@ def text(line):
 
 class ScreenTest(unittest.TestCase):
     def test_five_tiles_fill_a_line_in_every_state(self):
-        statuses = [status("leader"), None, status("candidate", "degraded", 172_800_000), status("starting"), status("follower")]
+        restored = status("leader", revision=1_798_000_000_000_042)
+        statuses = [restored, None, status("candidate", "degraded", 172_800_000), status("starting"), status("follower")]
         lines = status_lines.tiles(statuses)
         self.assertEqual({len(text(line)) for line in lines}, {79})
         self.assertRegex(text(lines[1]), "leader.*down.*candidate.*starting.*follower")
