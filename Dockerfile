@@ -1,13 +1,15 @@
 # To build VaultDB from source: docker build .
 #
-# To use an existing binary instead, set the build arguments BUILD_IMAGE=debian:bookworm-slim and PREBUILT=<path in the build
-# context>, as scripts/compose-test.sh does. This is an `if` instead of a separate stage because Docker's legacy builder runs
+# To use an existing binary instead, set the build arguments BUILD_IMAGE=debian:bookworm-slim, and PREBUILT and AUTHORITIES to paths
+# in the build context, as scripts/dist.sh does. This is an `if` instead of a separate stage because Docker's legacy builder runs
 # every stage.
 
 ARG BUILD_IMAGE=rust:1-bookworm
 
 FROM ${BUILD_IMAGE} AS build
 ARG PREBUILT=
+# The certificates that an https endpoint of --backup-to is checked against.
+ARG AUTHORITIES=/etc/ssl/certs/ca-certificates.crt
 # bindgen needs libclang. The Rust image already has g++ and make.
 RUN if [ -z "$PREBUILT" ]; then \
         apt-get update && \
@@ -19,11 +21,14 @@ COPY . .
 RUN if [ -z "$PREBUILT" ]; then \
         cargo build --release --locked --bin vaultdb && PREBUILT=target/release/vaultdb; \
     fi && \
-    install -D -m 0755 "$PREBUILT" /out/vaultdb
+    install -D -m 0755 "$PREBUILT" /out/vaultdb && \
+    install -m 0644 "$AUTHORITIES" /out/ca-certificates.crt
 
 FROM debian:bookworm-slim AS runtime
-# A numeric user id lets Kubernetes verify that the container does not run as root.
-RUN install -d -o 10001 -g 10001 -m 0700 /data
+# A numeric user id lets Kubernetes verify that the container does not run as root. A new volume at /archive, for --backup-to, takes
+# its owner from this directory.
+RUN install -d -o 10001 -g 10001 -m 0700 /data /archive
+COPY --from=build /out/ca-certificates.crt /etc/ssl/certs/
 COPY --from=build /out/vaultdb /usr/local/bin/vaultdb
 USER 10001:10001
 # Also tells `vaultdb probe` whether the node uses TLS.

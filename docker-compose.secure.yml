@@ -21,6 +21,12 @@ x-node: &node
     VAULTDB_BOOTSTRAP_EXPECT: "3"
     VAULTDB_PEERS: node0:11000,node1:11000,node2:11000
     VAULTDB_CLUSTER_SECRET_FILE: /run/secrets/cluster_secret
+    # For a continuous backup (docs/continuous-backup.md), enable these lines, and set the variables in the file .env.
+    #VAULTDB_BACKUP_TO: s3://bucket/prefix
+    #VAULTDB_BACKUP_RECIPIENT: ${BACKUP_RECIPIENT:?a public key of age}
+    #AWS_REGION: ${AWS_REGION:?}
+    #AWS_ACCESS_KEY_ID: ${AWS_ACCESS_KEY_ID:?}
+    #AWS_SECRET_ACCESS_KEY: ${AWS_SECRET_ACCESS_KEY:?}
   secrets:
     - cluster_secret
   user: "10001:10001"

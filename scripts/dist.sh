@@ -57,8 +57,11 @@ image_bytes() { docker history --human=false --format '{{.Size}}' "$1" | awk '{ 
 
 build_image() {
     local added_mb
+    # Not this machine's own bundle, to which its administrator may have added authorities.
+    cat /usr/share/ca-certificates/mozilla/*.crt >"$FILES/authorities.pem" || die "install the package ca-certificates"
     docker build --quiet --file Dockerfile --build-arg BUILD_IMAGE="$BASE_IMAGE" --build-arg PREBUILT=vaultdb \
-        --tag "$IMAGE" "$FILES" >"$WORK/build.log" 2>&1 || die "docker build failed: $(cat "$WORK/build.log")"
+        --build-arg AUTHORITIES=authorities.pem --tag "$IMAGE" "$FILES" >"$WORK/build.log" 2>&1 ||
+        die "docker build failed: $(cat "$WORK/build.log")"
     added_mb=$((($(image_bytes "$IMAGE") - $(image_bytes "$BASE_IMAGE")) / 1000000))
     say "$IMAGE adds $added_mb MB to $BASE_IMAGE"
     [ "$added_mb" -lt "$IMAGE_MB_MAX" ] || die "the image must add less than $IMAGE_MB_MAX MB"

@@ -4,6 +4,7 @@ import base64
 import contextlib
 import json
 import os
+import socket
 import ssl
 
 import clusters
@@ -17,9 +18,11 @@ import tools
 CHART = tools.ROOT / "deploy/helm/vaultdb"
 HELM = tools.PROGRAMS / "helm"
 LABELS_OF_HELM = {"app.kubernetes.io/instance"}
+RECIPIENT = "age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p"
 EVERY_OPTION = {
     "image": {"repository": "registry.example/vaultdb", "tag": "1", "pullSecrets": ["pull"]},
     "replicas": 5, "existingSecret": "own", "clientCertificates": {"caSecret": "clients", "grantAll": True},
+    "backup": {"to": "s3://backups/shop", "secret": "s3", "recipients": [RECIPIENT]},
     "cpu": 1, "memory": "256Mi", "storage": {"size": "1Gi", "className": "fast"},
     "spreadOverHosts": "ScheduleAnyway", "nodeSelector": {"disk": "ssd"}, "tolerations": objects.TOLERATE_ALL,
     "priorityClassName": "system-cluster-critical", "podAnnotations": {"team": "storage"},
@@ -46,6 +49,13 @@ def every_option(tmp_path):
     return f"--values={tmp_path}/values.json"
 
 
+@pytest.fixture
+def closed_endpoint():
+    with socket.socket() as reserved:
+        reserved.bind(("127.0.0.1", 0))
+        yield f"https://127.0.0.1:{reserved.getsockname()[1]}"
+
+
 def test_lint_passes(every_option):
     tools.output(HELM, "lint", "--strict", CHART)
     tools.output(HELM, "lint", "--strict", CHART, every_option)
@@ -67,6 +77,8 @@ def test_the_manifest_equals_the_defaults_of_the_chart():
 @pytest.mark.parametrize("value, named", [
     ("replicas=4", "replicas"), ("replica=5", "replica"), ("memory=255Mi", "memory"),
     ("serviceMonitor.enabled=true", "secret"), ("clientCertificates.grantAll=true", "caSecret"),
+    ("backup.to=s3://backups", "backup/secret"), ("backup.to=/data/archive,backup.secret=s3", "backup/to"),
+    ("backup.secret=s3", "backup/secret"), ("backup.to=s3://backups,backup.secret=s3,backup.recipients={key}", "backup/recipients"),
 ])
 def test_a_wrong_value_is_refused_by_name(value, named):
     done = tools.run(HELM, "template", "vaultdb", CHART, f"--set={value}")
@@ -123,7 +135,7 @@ def test_the_cluster_secret_survives_an_upgrade_and_a_new_installation(plane):
     assert secret("other-vaultdb") != first
 
 
-def test_kubernetes_and_a_node_accept_every_option(plane, certificates, every_option, tmp_path):
+def test_kubernetes_and_a_node_accept_every_option(plane, certificates, every_option, closed_endpoint, tmp_path):
     plane.wait_for(objects.define(plane.api, "monitoring.coreos.com", "ServiceMonitor"))
     create_namespace(plane, "options")
     helm(plane, "options", "install", "vaultdb", CHART, every_option)
@@ -139,6 +151,9 @@ def test_kubernetes_and_a_node_accept_every_option(plane, certificates, every_op
         "/etc/vaultdb-clients/ca.crt": certificates.file("ca.pem"), "/etc/vaultdb": str(tmp_path), "/data": str(tmp_path),
     }
     variables = {each["name"]: tools.replace(each["value"], local) for each in container["env"] if each["name"].startswith("VAULTDB_")}
+    assert container["envFrom"] == [{"secretRef": {"name": "s3"}}]
+    assert {"--backup-to=s3://backups/shop", f"--backup-recipient={RECIPIENT}"} <= set(container["args"])
+    variables |= {"AWS_ENDPOINT_URL": closed_endpoint, "AWS_REGION": "test", "AWS_ACCESS_KEY_ID": "id", "AWS_SECRET_ACCESS_KEY": "key"}
     # The names of the peers exist only in Kubernetes. Without them, the node forms a cluster of its own.
     flags = [tools.replace(flag, local) for flag in container["args"] if not flag.startswith(("--peers", "--bootstrap-expect"))]
     node = programs.Server([tools.VAULTDB, *flags], tmp_path / "node.log", variables)

@@ -21,6 +21,15 @@ clientCertificates:
   # Whether each of these certificates may use all keys, as in an etcd without users.
   grantAll: false
 
+# The continuous backup (docs/continuous-backup.md). `settings` takes backup_interval and backup_retention.
+backup:
+  # s3://bucket/prefix. Empty: off.
+  to: ""
+  # The name of a Secret whose keys become variables: AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION, AWS_ENDPOINT_URL.
+  secret: ""
+  # Public keys of age, for which the archive is encrypted. Empty: no encryption.
+  recipients: []
+
 # The request for each node.
 cpu: 250m
 # The request and the limit for each node, at least 256Mi. A node sizes its caches and queues to fit (docs/limits.md).

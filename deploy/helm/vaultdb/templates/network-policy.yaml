@@ -1,4 +1,4 @@
-# Only members reach the Raft port.
+# Only members reach the Raft port. Outgoing connections, such as those to the archive, are not limited.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

@@ -92,6 +92,16 @@ spec:
             {{- if .Values.clientCertificates.grantAll }}
             - --client-cert-grants=all
             {{- end }}
+            {{- with .Values.backup.to }}
+            - {{ printf "--backup-to=%s" . | quote }}
+            {{- end }}
+            {{- range .Values.backup.recipients }}
+            - --backup-recipient={{ . }}
+            {{- end }}
+          {{- with .Values.backup.secret }}
+          envFrom:
+            - secretRef: {name: {{ quote . }}}
+          {{- end }}
           env:
             - name: POD
               valueFrom:
