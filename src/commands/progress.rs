@@ -21,6 +21,12 @@ pub fn of_bytes(activity: &str) -> ProgressBar {
     start(activity, "{spinner} {prefix}: {bytes}, {bytes_per_sec}")
 }
 
+pub fn of_total_bytes(activity: &str, bytes: u64) -> ProgressBar {
+    let progress = start(activity, "{prefix} [{bar:24}] {bytes} of {total_bytes}, {eta} left");
+    progress.set_length(bytes);
+    progress
+}
+
 pub fn of_time(activity: &str) -> ProgressBar {
     start(activity, "{spinner} {prefix}: {elapsed}")
 }

@@ -1,27 +1,41 @@
-//! `vaultdb restore`: a new data directory from a backup.
+//! `vaultdb restore`: a new data directory from a backup file or an archive.
+//!
+//! The backup is read once. This thread reads and verifies it while another one writes, and removes what it wrote after an error.
 
 use std::ffi::OsString;
 use std::fs::File;
-use std::io::{self, IsTerminal};
-use std::os::fd::AsRawFd;
+use std::io::{IsTerminal, Read};
+use std::iter::from_fn;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::thread;
 
 use clap::Parser;
-use vaultdb_consensus::offline::{restore, RestorePlan};
+use tokio::sync::mpsc::{channel, Sender};
+use vaultdb_archive::read::{RestoreError, Source, Target};
+use vaultdb_archive::{Access, Archive, Identities};
+use vaultdb_consensus::offline::{restore, OfflineError, OldState, RestorePlan, Restored};
+use vaultdb_kv::backup::{BackupSummary, Piece, RestoreStep};
+use vaultdb_kv::{unix_ms, Moment};
+use vaultdb_storage::{BackupError, BackupFile};
 
-use crate::commands::backup::describe;
+use crate::commands::backup::{describe, read_identities, Place};
 use crate::commands::block_on::block_on;
+use crate::commands::moment::{parse_moment, MOMENT_HELP};
 use crate::commands::new_cluster_args::{NewCluster, NewClusterArgs};
-use crate::commands::output::print;
+use crate::commands::output::{print, remark};
 use crate::commands::progress;
 use crate::data_dir_lock::DataDirLock;
 use crate::failure::Failure;
-use crate::input_file::{is_standard_stream, locate, take_stdin};
+use crate::input_file::{is_standard_stream, take_stdin};
 use crate::memory::Memory;
 use crate::node_options::{log_options, member_addr, store_options};
 use crate::security::Mode;
 
-const USAGE: &str = "vaultdb restore <FILE> -id NAME [FLAGS] <data-dir>";
+/// Steps that wait for the writer. One can have the largest value.
+const STEPS_MAX: usize = 2;
+const USAGE: &str = "vaultdb restore <FILE> -id NAME [FLAGS] <data-dir>
+       vaultdb restore <URL> [--to WHEN] [--identity FILE] -id NAME [FLAGS] <data-dir>";
 const ABOUT: &str = "Restores a backup as the first node of a new cluster";
 const AFTER_HELP: &str = "\
 Pass the name and addresses that the first node will use. Then start that node, and start the others
@@ -33,11 +47,20 @@ microseconds, so this machine's clock must be right.
 Exit codes: 0 restored, 2 usage or configuration, 70 the restored data is unreadable, 1 anything else.";
 
 #[derive(Debug, Parser)]
-#[command(about = ABOUT, override_usage = USAGE, after_help = AFTER_HELP)]
+#[command(about = ABOUT, override_usage = USAGE, after_help = format!("{MOMENT_HELP}.\n\n{AFTER_HELP}"))]
 pub struct RestoreArgs {
-    /// The backup; - is standard input
-    #[arg(value_name = "FILE")]
-    file: PathBuf,
+    /// A backup file, - for standard input, or an archive: s3://BUCKET/PREFIX or a directory
+    #[arg(value_name = "FILE|URL")]
+    place: PathBuf,
+    /// The moment to restore from an archive [default: the newest]
+    #[arg(long, value_name = "WHEN", value_parser = parse_moment)]
+    to: Option<Moment>,
+    /// The private key of an encrypted archive, as age-keygen writes it; - is standard input
+    #[arg(long, value_name = "FILE")]
+    identity: Option<PathBuf>,
+    /// The cluster to restore, if several in the archive have that moment
+    #[arg(long = "cluster", value_name = "ID")]
+    cluster_id: Option<String>,
     #[command(flatten)]
     cluster: NewClusterArgs,
 }
@@ -46,14 +69,28 @@ impl RestoreArgs {
     /// # Errors
     /// [`Failure::Usage`].
     pub fn check(self, env: Vec<(OsString, OsString)>) -> Result<Restore, Failure> {
-        let file = locate(&self.file).map_err(|error| Failure::usage(error.to_string()))?;
-        Ok(Restore { file, cluster: self.cluster.check(env)? })
+        let Self { place, to, identity, cluster_id, cluster } = self;
+        let flags =
+            [("--to", to.is_some()), ("--identity", identity.is_some()), ("--cluster", cluster_id.is_some())];
+        let place = Place::parse(&place, &flags).map_err(Failure::usage)?;
+        let target = match to {
+            Some(Moment::Revision(revision)) => Target::Revision(revision),
+            _ => to
+                .and_then(|to| to.unix_ms(unix_ms()))
+                .map_or(Target::Newest, |unix_ms| Target::Time { unix_ms }),
+        };
+        let cluster = cluster.check(env)?;
+        let identities = read_identities(identity.as_deref()).map_err(Failure::usage)?;
+        Ok(Restore { place, target, identities, cluster_id, cluster })
     }
 }
 
 #[derive(Debug)]
 pub struct Restore {
-    file: PathBuf,
+    place: Place,
+    target: Target,
+    identities: Identities,
+    cluster_id: Option<String>,
     cluster: NewCluster,
 }
 
@@ -63,43 +100,38 @@ impl Restore {
     /// # Errors
     /// [`Failure`].
     pub fn run(self) -> Result<(), Failure> {
-        let Self { file, cluster: NewCluster { bump_revision, config } } = self;
+        let Self { place, target, identities, cluster_id, cluster: NewCluster { bump_revision, config } } =
+            self;
         let shares = Memory::of(&config)?.shares;
         let _lock = DataDirLock::acquire(&config.data_dir)?;
         let mode = Mode::of(&config, store_options(&shares), log_options(&config, &shares))?;
-        let copy = is_standard_stream(&file).then(|| copy_stdin(&config.data_dir)).transpose()?;
-        let (backup, source) = match &copy {
-            Some(copy) => (format!("/proc/self/fd/{}", copy.as_raw_fd()).into(), "standard input".to_owned()),
-            None => (file.clone(), file.display().to_string()),
-        };
-        let plan = RestorePlan {
-            backup,
+        let plan = Arc::new(RestorePlan {
             name: config.id.clone(),
             addr: member_addr(&config),
             bump_revision,
             store: store_options(&shares),
             log: log_options(&config, &shares),
             data_dir: config.data_dir.clone(),
-        };
-        let progress = progress::of_keys("restoring");
-        let restored = restore(&plan, move |keys, total| match keys {
-            0 => progress::set_total(&progress, total),
-            _ => progress.set_position(keys),
         });
-        let restored = restored.map_err(|error| match Failure::from(error) {
-            Failure::Other(reason) => {
-                Failure::Other(reason.replace(&*plan.backup.to_string_lossy(), &source))
-            }
-            failure => failure,
-        })?;
+        let (restored, origin) = match place {
+            Place::File(file) => from_file(&plan, &file)?,
+            Place::Archive(location) => block_on(async {
+                let access =
+                    Access { creates: false, machine_credentials: config.backup_machine_credentials };
+                let (archive, listing) = (Archive::open(&location, access)?, progress::of_time("listing"));
+                let source = Source::choose(archive, identities, cluster_id.as_deref(), target).await?;
+                drop(listing);
+                let (restored, content) = from_archive(&plan, source).await?;
+                Ok((restored, format!("{location}\n{content}")))
+            })?,
+        };
         // The node would refuse to start on a public address: it belongs to a cluster now, and that had no security.
         let secrets = mode.obtain_secrets(&config);
         let secrets =
             block_on(async { secrets.await.map_err(|failure| Failure::Other(failure.to_string())) })?;
         print(format!(
-            "{} is restored from {source}\n{}new cluster_id: {}\nrevisions continue from: {}\n",
+            "{} is restored from {origin}new cluster_id: {}\nrevisions continue from: {}\n",
             plan.data_dir.display(),
-            describe(&restored.header, &restored.summary),
             restored.cluster_id,
             restored.revision
         ))?;
@@ -110,15 +142,91 @@ impl Restore {
     }
 }
 
-/// A backup is read twice, to verify it first. The copy has no name, so even a crash leaves the directory empty.
-fn copy_stdin(data_dir: &Path) -> Result<File, Failure> {
-    let mut stdin = take_stdin().map_err(|error| Failure::usage(error.to_string()))?;
-    if stdin.is_terminal() {
-        return Err(Failure::usage("standard input is a terminal: pipe a backup into it, or give its file"));
+/// Starts the writer. The function waits for it, so the sender must be dropped before.
+fn start_writer(
+    plan: &Arc<RestorePlan>,
+    latest: Option<OldState>,
+) -> (Sender<RestoreStep>, impl FnOnce() -> Result<Restored, OfflineError>) {
+    let (plan, (sender, mut steps)) = (plan.clone(), channel(STEPS_MAX));
+    let writer = thread::spawn(move || restore(&plan, latest, from_fn(|| steps.blocking_recv())));
+    (sender, || writer.join().expect("restoring does not panic"))
+}
+
+/// Also returns the name of the backup and lines that describe it.
+fn from_file(plan: &Arc<RestorePlan>, file: &Path) -> Result<(Restored, String), Failure> {
+    let (name, input, bytes): (_, Box<dyn Read>, _) = if is_standard_stream(file) {
+        let stdin = take_stdin().map_err(|error| Failure::usage(error.to_string()))?;
+        if stdin.is_terminal() {
+            return Err(Failure::usage(
+                "standard input is a terminal: pipe a backup into it, or give its file",
+            ));
+        }
+        (Path::new("standard input"), Box::new(stdin), 0)
+    } else {
+        let opened =
+            File::open(file).map_err(|error| Failure::Other(format!("{}: {error}", file.display())))?;
+        let bytes = opened.metadata().map_or(0, |found| found.len());
+        (file, Box::new(opened), bytes)
+    };
+    let progress = match bytes {
+        0 => progress::of_bytes("restoring"),
+        _ => progress::of_total_bytes("restoring", bytes),
+    };
+    let (steps, written) = start_writer(plan, None);
+    let (sent, written) = (send_file(BackupFile::new(name, progress.wrap_read(input)), steps), written());
+    let (summary, restored) = (sent.map_err(|error| Failure::Other(error.to_string()))?, written?);
+    let content = describe(&restored.header, &summary.expect("the writer has got the end"));
+    Ok((restored, format!("{}\n{content}", name.display())))
+}
+
+/// `None` if the writer has failed before the end.
+fn send_file(
+    mut backup: BackupFile<impl Read>,
+    steps: Sender<RestoreStep>,
+) -> Result<Option<BackupSummary>, BackupError> {
+    let mut summary = None;
+    while let Some(piece) = backup.next_piece()? {
+        if let Piece::End(found) = &piece {
+            summary = Some(found.clone());
+        }
+        if steps.blocking_send(RestoreStep::Backup(piece)).is_err() {
+            return Ok(None);
+        }
     }
-    let copy =
-        tempfile::tempfile_in(data_dir).and_then(|mut copy| io::copy(&mut stdin, &mut copy).map(|_| copy));
-    copy.map_err(|error| {
-        Failure::Other(format!("cannot copy standard input to {}: {error}", data_dir.display()))
-    })
+    Ok(steps.blocking_send(RestoreStep::Complete).ok().and(summary))
+}
+
+/// Begins again without an object that is damaged, as long as others lead to the same moment.
+async fn from_archive(plan: &Arc<RestorePlan>, mut source: Source) -> Result<(Restored, String), Failure> {
+    loop {
+        match attempt(plan, &mut source).await {
+            Err(RestoreError::Unreadable { object, cause }) => {
+                let damage = cause.to_string();
+                source.avoid(&object, cause)?;
+                remark(&format!("{damage}. Other objects lead to the same moment: trying those"));
+            }
+            done => return Ok(done??),
+        }
+    }
+}
+
+/// The outer error is that of the archive.
+async fn attempt(
+    plan: &Arc<RestorePlan>,
+    source: &mut Source,
+) -> Result<Result<(Restored, String), OfflineError>, RestoreError> {
+    let (objects, end) = (source.plan().await?, source.end());
+    let bytes = objects.segments.iter().chain([&objects.full]).map(|object| object.bytes).sum();
+    let progress = progress::of_total_bytes("restoring", bytes);
+    let (steps, written) =
+        start_writer(plan, Some(OldState { revision: end.revision, time_ms: end.time_ms }));
+    let (sent, written) = (source.send(&objects, steps, |bytes| progress.inc(bytes)).await, written());
+    let moment = sent?;
+    Ok(written.map(|restored| {
+        let (moment, Restored { keys, header, .. }) =
+            (moment.expect("the writer has got the end"), &restored);
+        let (revision, time, cluster_id) = (moment.revision, moment.local_time(), &header.cluster_id);
+        let content = format!("revision: {revision}\ntime: {time}\nkeys: {keys}\ncluster_id: {cluster_id}\n");
+        (restored, content)
+    }))
 }

@@ -1,0 +1,20 @@
+//! Reads an archive: chooses a cluster and a moment, and streams that state or verifies all of them.
+//!
+//! Invariant: a restore gets the moment that was asked for or an error, never an earlier one.
+
+mod choice;
+mod error;
+mod objects;
+mod save;
+mod source;
+mod verify;
+mod words;
+
+pub use choice::{list_clusters, ArchivedCluster};
+pub use error::{RestoreError, Target};
+pub use save::{Saved, Saving};
+pub use source::Source;
+pub use verify::{verify, Verified};
+
+#[cfg(test)]
+mod tests;

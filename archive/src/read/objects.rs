@@ -1,0 +1,108 @@
+//! Opens the full backups and segments of one cluster.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use tokio::task::JoinHandle;
+use vaultdb_kv::backup::{BackupDecoder, DecodeError, Piece};
+
+use crate::encryption::Identities;
+use crate::error::ArchiveError;
+use crate::object::Object;
+use crate::segment::SegmentReader;
+use crate::store::{Archive, ObjectReader};
+
+/// A day has thousands of segments, and S3 takes tens of milliseconds to begin each answer.
+const PREFETCHED_MAX: usize = 32;
+/// A larger segment would stall its connection until its turn comes.
+const PREFETCHED_BYTES_MAX: u64 = 1 << 20;
+
+#[derive(Debug)]
+pub(super) struct Objects {
+    pub archive: Archive,
+    pub cluster_id: String,
+    pub identities: Identities,
+}
+
+impl Objects {
+    async fn open(&self, object: &Object) -> Result<ObjectReader, ArchiveError> {
+        ObjectReader::open(&self.archive, &self.cluster_id, object, &self.identities).await
+    }
+
+    pub async fn full(&self, object: Object) -> Result<FullReader<'_>, ArchiveError> {
+        let (input, decoder) = (self.open(&object).await?, BackupDecoder::default());
+        Ok(FullReader { input, decoder, cluster_id: &self.cluster_id, object })
+    }
+
+    pub async fn segment(self: Arc<Self>, object: Object) -> Result<SegmentReader, ArchiveError> {
+        SegmentReader::begin(self.open(&object).await?, &self.cluster_id, object).await
+    }
+}
+
+pub(super) struct FullReader<'o> {
+    input: ObjectReader,
+    decoder: BackupDecoder,
+    cluster_id: &'o str,
+    object: Object,
+}
+
+impl FullReader<'_> {
+    /// `None` once the backup is known to be complete. `progress` gets the number of bytes that were read.
+    pub async fn next(&mut self, progress: &impl Fn(u64)) -> Result<Option<Piece>, ArchiveError> {
+        while self.decoder.wants() > 0 {
+            let bytes = self.input.read(self.decoder.wants()).await?;
+            progress(bytes.len() as u64);
+            match self.decoder.take(&bytes).map_err(|error| not_decoded(self.input.url(), error))? {
+                Some(Piece::Header(header))
+                    if (&*header.cluster_id, header.revision) != (self.cluster_id, self.object.revision) =>
+                {
+                    let (id, revision) = (header.cluster_id.escape_debug(), header.revision);
+                    return Err(self.input.damaged(format!("it has revision {revision} of cluster {id}")));
+                }
+                Some(piece) => return Ok(Some(piece)),
+                None => {}
+            }
+        }
+        match self.input.read(1).await?.is_empty() {
+            true => Ok(None),
+            false => Err(not_decoded(self.input.url(), self.decoder.cut_off(0).into())),
+        }
+    }
+}
+
+pub(super) fn not_decoded(object: &str, error: DecodeError) -> ArchiveError {
+    let object = object.to_owned();
+    match error {
+        DecodeError::Damaged(damage) => {
+            ArchiveError::Damaged { object, reason: format!("at byte {}, {}", damage.offset, damage.reason) }
+        }
+        DecodeError::UnknownFormat { found, known } => ArchiveError::UnknownFormat { object, found, known },
+    }
+}
+
+type Opened = Result<SegmentReader, ArchiveError>;
+
+/// Opens segments ahead of their turn.
+pub(super) struct Prefetch<'o> {
+    objects: &'o Arc<Objects>,
+    later: std::slice::Iter<'o, Object>,
+    next: VecDeque<(Object, Option<JoinHandle<Opened>>)>,
+}
+
+impl<'o> Prefetch<'o> {
+    pub fn new(objects: &'o Arc<Objects>, segments: &'o [Object]) -> Self {
+        Self { objects, later: segments.iter(), next: VecDeque::new() }
+    }
+
+    pub async fn next(&mut self) -> Option<(Object, Opened)> {
+        for &object in self.later.by_ref().take(PREFETCHED_MAX - self.next.len()) {
+            let is_small = object.bytes <= PREFETCHED_BYTES_MAX;
+            self.next
+                .push_back((object, is_small.then(|| tokio::spawn(self.objects.clone().segment(object)))));
+        }
+        Some(match self.next.pop_front()? {
+            (object, Some(opening)) => (object, opening.await.expect("opening a segment does not panic")),
+            (object, None) => (object, self.objects.clone().segment(object).await),
+        })
+    }
+}

@@ -1,0 +1,98 @@
+//! Adds a backup that a client downloads to an archive, as a full backup like those of the leader.
+//!
+//! Invariant: the object appears only if all of it was verified.
+
+use bytes::{Bytes, BytesMut};
+use vaultdb_kv::backup::{BackupDecoder, BackupHeader, BackupSummary, DecodeError, Piece};
+
+use super::objects::not_decoded;
+use crate::encryption::Recipients;
+use crate::error::ArchiveError;
+use crate::object::{Folder, Kind, Object};
+use crate::store::{Access, Archive, Location, ObjectWriter};
+
+#[derive(Debug)]
+pub struct Saved {
+    pub url: String,
+    pub header: BackupHeader,
+    pub summary: BackupSummary,
+}
+
+pub struct Saving {
+    location: Location,
+    access: Access,
+    recipients: Recipients,
+    decoder: BackupDecoder,
+    undecoded: BytesMut,
+    /// Decoded, but not written: the name of the object is in the header.
+    unwritten: Vec<Bytes>,
+    upload: Option<(Archive, BackupHeader, ObjectWriter)>,
+    summary: Option<BackupSummary>,
+}
+
+impl Saving {
+    /// Touches the archive only when the header has come.
+    pub fn new(location: Location, access: Access, recipients: Recipients) -> Self {
+        let (decoder, undecoded, unwritten, upload, summary) = Default::default();
+        Self { location, access, recipients, decoder, undecoded, unwritten, upload, summary }
+    }
+
+    /// Takes the next bytes of the backup.
+    ///
+    /// # Errors
+    /// [`ArchiveError`]; also for the archive of another cluster.
+    pub async fn write(&mut self, bytes: &[u8]) -> Result<(), ArchiveError> {
+        self.undecoded.extend_from_slice(bytes);
+        while (1..=self.undecoded.len()).contains(&self.decoder.wants()) {
+            let part = self.undecoded.split_to(self.decoder.wants()).freeze();
+            match self.decoder.take(&part).map_err(damaged)? {
+                Some(Piece::Header(header)) => self.upload = Some(self.begin(header).await?),
+                Some(Piece::End(summary)) => self.summary = Some(summary),
+                _ => {}
+            }
+            self.unwritten.push(part);
+            if let Some((.., writer)) = &mut self.upload {
+                writer.write(self.unwritten.drain(..)).await?;
+            }
+        }
+        match self.summary.is_some() && !self.undecoded.is_empty() {
+            true => Err(damaged(self.decoder.cut_off(0).into())),
+            false => Ok(()),
+        }
+    }
+
+    async fn begin(
+        &mut self,
+        header: BackupHeader,
+    ) -> Result<(Archive, BackupHeader, ObjectWriter), ArchiveError> {
+        let archive = Archive::open(&self.location, self.access)?;
+        archive.check_owner(&header.cluster_id).await?;
+        let mut newest = None;
+        for id in archive.cluster_folders().await? {
+            newest = newest.max(archive.list(&id, Folder::Full, 0).await?.pop());
+        }
+        if self.recipients.is_empty() && newest.is_some_and(|full| full.is_encrypted) {
+            return Err(ArchiveError::Setting(format!(
+                "the backups in {} are encrypted: give the public key with --backup-recipient",
+                self.location
+            )));
+        }
+        let BackupHeader { revision, created_ms: time_ms, .. } = header;
+        let object = Object { revision, time_ms, kind: Kind::Full, is_encrypted: false, bytes: 0 };
+        let writer = ObjectWriter::begin(&archive, &header.cluster_id, object, &self.recipients);
+        Ok((archive, header, writer))
+    }
+
+    /// # Errors
+    /// [`ArchiveError`]; also if the backup is incomplete.
+    pub async fn finish(self) -> Result<Saved, ArchiveError> {
+        let (Some((archive, header, writer)), Some(summary)) = (self.upload, self.summary) else {
+            return Err(damaged(self.decoder.cut_off(self.undecoded.len()).into()));
+        };
+        Ok(Saved { url: archive.url(&header.cluster_id, &writer.finish().await?), header, summary })
+    }
+}
+
+fn damaged(error: DecodeError) -> ArchiveError {
+    not_decoded("the node's backup", error)
+}

@@ -1,0 +1,161 @@
+//! The state at one moment, as the steps of a restore: a full backup, then the changes up to that moment.
+//!
+//! Invariant: [`RestoreStep::Complete`] is sent only after the last change of the revision, and after no later one.
+
+use std::sync::Arc;
+
+use tokio::sync::mpsc::Sender;
+use vaultdb_kv::backup::{are_related, RestoreStep};
+use vaultdb_kv::Revision;
+
+use super::choice::{choose, list_clusters, select, ArchivedCluster};
+use super::error::{RestoreError, Target};
+use super::objects::{Objects, Prefetch};
+use crate::catalog::{Located, Plan, Point, Unrestorable};
+use crate::encryption::Identities;
+use crate::error::ArchiveError;
+use crate::object::Object;
+use crate::store::Archive;
+
+/// After each one, the restore begins again.
+const AVOIDED_MAX: usize = 16;
+
+#[derive(Debug)]
+pub struct Source {
+    objects: Arc<Objects>,
+    cluster: ArchivedCluster,
+    /// A revision as soon as that is known, so that no other one takes its place when objects are avoided.
+    target: Target,
+    end: Point,
+    avoided: usize,
+}
+
+impl Source {
+    /// Reads only names. `cluster_id` is needed if several clusters have the target.
+    ///
+    /// # Errors
+    /// [`RestoreError`].
+    pub async fn choose(
+        archive: Archive,
+        identities: Identities,
+        cluster_id: Option<&str>,
+        target: Target,
+    ) -> Result<Self, RestoreError> {
+        let clusters = list_clusters(&archive, None).await?;
+        let ends: Vec<_> =
+            clusters.iter().filter_map(|found| Some((found.id.clone(), found.end()?))).collect();
+        let cluster = choose(&select(clusters, cluster_id)?, target)?.clone();
+        let related = ends.into_iter().filter(|(id, _)| are_related(id, &cluster.id)).map(|(_, end)| end);
+        let end = related.max_by_key(|end| end.revision).expect("a cluster is related to itself");
+        let objects = Arc::new(Objects { archive, cluster_id: cluster.id.clone(), identities });
+        Ok(Self { objects, cluster, target, end, avoided: 0 })
+    }
+
+    /// The highest revision that the cluster, its ancestors or its descendants are known to have used.
+    pub fn end(&self) -> Point {
+        self.end
+    }
+
+    /// May read one segment, to find the revision of a time.
+    ///
+    /// # Errors
+    /// [`RestoreError`].
+    pub async fn plan(&mut self) -> Result<Plan, RestoreError> {
+        let (catalog, outside) = (&self.cluster.catalog, self.cluster.outside(self.target));
+        let revision = match self.target {
+            Target::Newest => catalog.newest().ok_or(Unrestorable::Empty).map_err(&outside)?.revision,
+            Target::Revision(revision) => revision,
+            Target::Time { unix_ms } => match catalog.locate(unix_ms).map_err(&outside)? {
+                Located::At(revision) => revision,
+                Located::Within { segment, at_least } => {
+                    self.revision_at(segment, unix_ms).await.map_err(RestoreError::of(segment))?.max(at_least)
+                }
+            },
+        };
+        self.target = Target::Revision(revision);
+        catalog.plan(revision).map_err(outside)
+    }
+
+    async fn revision_at(&self, segment: Object, unix_ms: u64) -> Result<Revision, ArchiveError> {
+        let mut reader = self.objects.clone().segment(segment).await?;
+        while let Some(changes) = reader.next().await? {
+            if let Some(later) = changes.events.iter().find(|event| event.time_ms > unix_ms) {
+                return Ok(later.revision - 1);
+            }
+        }
+        Ok(segment.revision)
+    }
+
+    /// Makes the next plan do without an object that is [`RestoreError::Unreadable`].
+    ///
+    /// # Errors
+    /// [`RestoreError::Lost`], if no other objects lead to the moment.
+    pub fn avoid(&mut self, object: &Object, cause: ArchiveError) -> Result<(), RestoreError> {
+        self.cluster.catalog = self.cluster.catalog.without(object);
+        self.avoided += 1;
+        match self.cluster.check(self.target) {
+            Err(rest) => Err(RestoreError::Lost { cause, rest }),
+            Ok(()) if self.avoided > AVOIDED_MAX => Err(cause.into()),
+            Ok(()) => Ok(()),
+        }
+    }
+
+    /// Returns the moment, or `None` if `steps` was closed before. `progress` gets numbers of bytes, which add up to about those of
+    /// the plan's objects.
+    ///
+    /// # Errors
+    /// [`RestoreError`].
+    pub async fn send(
+        &self,
+        plan: &Plan,
+        steps: Sender<RestoreStep>,
+        progress: impl Fn(u64),
+    ) -> Result<Option<Point>, RestoreError> {
+        let send_all = async {
+            let send = async |step| drop(steps.send(step).await);
+            let failed = RestoreError::of(plan.full);
+            let mut full = self.objects.full(plan.full).await.map_err(failed)?;
+            while let Some(piece) = full.next(&progress).await.map_err(failed)? {
+                send(RestoreStep::Backup(piece)).await;
+            }
+            let time_ms = self.send_changes(plan, &send, &progress).await?;
+            Ok(Some(Point { revision: plan.revision, time_ms }))
+        };
+        let sent: Result<_, RestoreError> = tokio::select! {
+            biased;
+            () = steps.closed() => Ok(None),
+            sent = send_all => sent,
+        };
+        let Some(moment) = sent? else { return Ok(None) };
+        Ok(steps.send(RestoreStep::Complete).await.ok().map(|()| moment))
+    }
+
+    /// Returns the time of the last change, or else that of the full backup.
+    async fn send_changes(
+        &self,
+        plan: &Plan,
+        send: &impl AsyncFn(RestoreStep),
+        progress: &impl Fn(u64),
+    ) -> Result<u64, RestoreError> {
+        let (mut reached, mut time_ms) = (plan.full.revision, plan.full.time_ms);
+        let mut segments = Prefetch::new(&self.objects, &plan.segments);
+        while let Some((segment, opened)) = segments.next().await {
+            let failed = RestoreError::of(segment);
+            let mut reader = opened.map_err(failed)?;
+            while let Some(mut changes) = reader.next().await.map_err(failed)? {
+                let is_past = changes.events.last().is_some_and(|last| last.revision > plan.revision);
+                changes.events.retain(|event| (reached + 1..=plan.revision).contains(&event.revision));
+                time_ms = changes.events.last().map_or(time_ms, |last| last.time_ms);
+                send(RestoreStep::Leases(changes.leases)).await;
+                send(RestoreStep::Changes(changes.events.into_iter().map(Into::into).collect())).await;
+                if is_past {
+                    break;
+                }
+            }
+            send(RestoreStep::SegmentEnd).await;
+            reached = segment.revision;
+            progress(segment.bytes);
+        }
+        Ok(time_ms)
+    }
+}

@@ -1,0 +1,83 @@
+//! Saves a backup into an archive, and lists and verifies archives.
+
+use vaultdb_archive::read::{list_clusters, verify, ArchivedCluster, RestoreError, Saved, Saving, Target};
+use vaultdb_archive::{Access, Archive, ArchiveError, Identities, Location, Recipients};
+
+use super::download::Nodes;
+use super::file::describe;
+use super::listing;
+use crate::commands::output::{print, remark, Output};
+use crate::commands::progress;
+use crate::failure::Failure;
+
+/// An archive, or one of its clusters.
+#[derive(Debug)]
+pub struct Selection {
+    pub location: Location,
+    pub access: Access,
+    pub cluster_id: Option<String>,
+}
+
+impl Selection {
+    async fn list(&self) -> Result<(Archive, Vec<ArchivedCluster>), Failure> {
+        let _progress = progress::of_time("listing");
+        let archive = Archive::open(&self.location, self.access)?;
+        let clusters = list_clusters(&archive, self.cluster_id.as_deref()).await?;
+        Ok((archive, clusters))
+    }
+}
+
+pub async fn save(
+    location: Location,
+    access: Access,
+    recipients: Recipients,
+    nodes: &Nodes,
+) -> Result<(), Failure> {
+    let mut saving = Saving::new(location, access, recipients);
+    nodes.download(async |piece| Ok(saving.write(piece).await?)).await?;
+    let Saved { url, header, summary } = saving.finish().await?;
+    print(format!("{url} is saved\n{}", describe(&header, &summary)))
+}
+
+pub async fn list(selection: &Selection, output: Output) -> Result<(), Failure> {
+    let (archive, clusters) = selection.list().await?;
+    output.print(&listing::text(&clusters), &listing::json(&archive, &clusters))
+}
+
+/// A gap that a full backup has closed is no failure: an outage of the store leaves one, and nothing can fill it.
+pub async fn check(selection: &Selection, identities: &Identities) -> Result<(), Failure> {
+    let (archive, listed) = selection.list().await?;
+    let objects = listed.iter().flat_map(|cluster| cluster.catalog.objects());
+    let progress = progress::of_total_bytes("verifying", objects.map(|object| object.bytes).sum());
+    let (mut clusters, mut damage) = (Vec::new(), Vec::new());
+    for cluster in listed {
+        let verified = verify(&archive, identities, cluster, |bytes| progress.inc(bytes)).await?;
+        clusters.push(verified.cluster);
+        damage.extend(verified.damage);
+    }
+    drop(progress);
+    let (location, listing) = (&selection.location, listing::text(&clusters));
+    let failure = match clusters.last().and_then(|youngest| youngest.require(Target::Newest).err()) {
+        Some(error) => error.to_string(),
+        None if damage.is_empty() => return print(format!("{location} is intact\n{listing}\n")),
+        None => format!("{location} is damaged: the list shows what can still be restored"),
+    };
+    print(format!("{listing}\n"))?;
+    damage.iter().for_each(|error| remark(&error.to_string()));
+    Err(Failure::Other(failure))
+}
+
+impl From<ArchiveError> for Failure {
+    fn from(error: ArchiveError) -> Self {
+        match error {
+            ArchiveError::Setting(reason) => Failure::usage(reason),
+            _ => Failure::Other(error.to_string()),
+        }
+    }
+}
+
+impl From<RestoreError> for Failure {
+    fn from(error: RestoreError) -> Self {
+        Failure::Other(error.to_string())
+    }
+}

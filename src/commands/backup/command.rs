@@ -1,0 +1,239 @@
+//! The arguments of `vaultdb backup`.
+
+use std::ffi::OsString;
+use std::io::{self, IsTerminal};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::{Args, Parser, Subcommand};
+use vaultdb_archive::{Access, Identities, Location, Recipients};
+use vaultdb_kv::units::parse_duration;
+use vaultdb_kv::Consistency;
+
+use super::archive::{self, Selection};
+use super::download::Nodes;
+use super::file;
+use super::place::{read_identities, Place};
+use crate::commands::block_on::block_on;
+use crate::commands::client_args::{endpoints, ClientArgs};
+use crate::commands::output::Output;
+use crate::commands::target::Target;
+use crate::failure::Failure;
+use crate::input_file::is_standard_stream;
+
+/// How much longer than the node itself the client waits for a piece.
+const IDLE_GRACE: Duration = Duration::from_secs(5);
+/// The longest that a node accepts.
+const TIMEOUT_MAX: Duration = Duration::from_secs(60);
+
+/// Takes, verifies and lists backups.
+#[derive(Debug, Parser)]
+#[command(arg_required_else_help = false)]
+pub struct BackupArgs {
+    #[command(subcommand)]
+    what: What,
+}
+
+#[derive(Debug, Subcommand)]
+enum What {
+    /// Back up a running cluster to a file or an archive; an existing file is replaced only after verification
+    Save(Box<SaveArgs>),
+    /// Check that a file, or everything in an archive, is complete and intact; needs no running node
+    Verify {
+        /// A file, - for standard input, or an archive: s3://BUCKET/PREFIX or a directory
+        #[arg(value_name = "FILE|URL")]
+        place: PathBuf,
+        /// The private key of an encrypted archive, as age-keygen writes it; - is standard input
+        #[arg(long, value_name = "FILE")]
+        identity: Option<PathBuf>,
+        #[command(flatten)]
+        archive: ArchiveArgs,
+    },
+    /// Show the times and revisions that can be restored from an archive; needs no private key
+    List {
+        /// s3://BUCKET/PREFIX or a directory
+        #[arg(value_name = "URL")]
+        place: PathBuf,
+        #[arg(long, value_name = "FORMAT", default_value = "text")]
+        output: Output,
+        /// The same as --output json
+        #[arg(long, conflicts_with = "output")]
+        json: bool,
+        #[command(flatten)]
+        archive: ArchiveArgs,
+    },
+}
+
+#[derive(Debug, Args)]
+struct SaveArgs {
+    /// A file, - for standard output, or an archive: s3://BUCKET/PREFIX or a directory
+    #[arg(value_name = "FILE|URL")]
+    place: PathBuf,
+    /// HTTP addresses of nodes; the first that answers is used [default: VAULTDB_ENDPOINTS, or localhost:11000]
+    #[arg(long, visible_alias = "endpoints", value_name = "HOST:PORT,...")]
+    from: Option<String>,
+    /// Consistency level [default: the node's]
+    #[arg(long, value_name = "LEVEL")]
+    consistency: Option<Consistency>,
+    /// Maximum wait for the next data from the node; at most 60s
+    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = parse_duration)]
+    timeout: Duration,
+    /// In an archive, encrypt the backup for this public key of age
+    #[arg(long, visible_alias = "recipient", value_name = "KEY[,KEY...]")]
+    backup_recipient: Vec<String>,
+    #[command(flatten)]
+    keys: KeyArgs,
+    #[command(flatten)]
+    client: ClientArgs,
+}
+
+#[derive(Debug, Args)]
+struct ArchiveArgs {
+    /// Only this cluster of the archive [default: all]
+    #[arg(long, value_name = "ID")]
+    cluster: Option<String>,
+    #[command(flatten)]
+    keys: KeyArgs,
+}
+
+#[derive(Debug, Args)]
+struct KeyArgs {
+    /// Without AWS_* keys, ask the cloud's metadata address for those of this machine's role
+    #[arg(long)]
+    backup_machine_credentials: bool,
+}
+
+#[derive(Debug)]
+pub enum Backup {
+    SaveFile { file: PathBuf, nodes: Nodes },
+    SaveToArchive { location: Location, access: Access, recipients: Recipients, nodes: Nodes },
+    VerifyFile(PathBuf),
+    VerifyArchive(Selection, Identities),
+    List(Selection, Output),
+}
+
+impl BackupArgs {
+    /// # Errors
+    /// One sentence that names the flag.
+    pub fn check(self, env: &[(OsString, OsString)]) -> Result<Backup, String> {
+        match self.what {
+            What::Save(args) => args.check(env),
+            What::Verify { place, identity, archive } => {
+                let flags = [("--identity", identity.is_some()), ("--cluster", archive.cluster.is_some())];
+                match Place::parse(&place, &flags)? {
+                    Place::File(file) => Ok(Backup::VerifyFile(file)),
+                    Place::Archive(location) => {
+                        Ok(Backup::VerifyArchive(archive.at(location), read_identities(identity.as_deref())?))
+                    }
+                }
+            }
+            What::List { place, output, json, archive } => match Place::parse(&place, &[])? {
+                Place::File(file) => Err(Place::no_archive("backup list", &file)),
+                Place::Archive(location) => {
+                    Ok(Backup::List(archive.at(location), if json { Output::Json } else { output }))
+                }
+            },
+        }
+    }
+}
+
+impl ArchiveArgs {
+    fn at(self, location: Location) -> Selection {
+        let access = Access { creates: false, machine_credentials: self.keys.backup_machine_credentials };
+        Selection { location, access, cluster_id: self.cluster }
+    }
+}
+
+impl SaveArgs {
+    fn check(self, env: &[(OsString, OsString)]) -> Result<Backup, String> {
+        let Self { place, from, consistency, timeout, backup_recipient, keys, client } = self;
+        if is_standard_stream(&place) && io::stdout().is_terminal() {
+            return Err("argument <FILE>: a backup is not text: redirect standard output".into());
+        }
+        let place = Place::parse(&place, &[("--backup-recipient", !backup_recipient.is_empty())])?;
+        let credentials = client.credentials(env)?;
+        let is_tls = credentials.tls.is_some();
+        if timeout.is_zero() || timeout > TIMEOUT_MAX {
+            return Err("flag --timeout: it must be more than 0 and at most 60s".into());
+        }
+        let level = consistency.map_or(String::new(), |level| format!("&consistency={level}"));
+        let path = format!("/v1/snapshot?timeout={}ms{level}", timeout.as_millis());
+        let from = endpoints("flag --from", from.as_deref(), env, &credentials)?;
+        let targets =
+            from.into_iter().map(|address| Target { is_tls, address, path: path.clone() }).collect();
+        let nodes = Nodes { targets, credentials, idle_timeout: timeout + IDLE_GRACE };
+        let location = match place {
+            Place::File(file) => return Ok(Backup::SaveFile { file, nodes }),
+            Place::Archive(location) => location,
+        };
+        let recipients = match backup_recipient.is_empty() {
+            true => Recipients::default(),
+            false => Recipients::parse(&backup_recipient.join(",")).map_err(|error| error.to_string())?,
+        };
+        let access = Access { creates: true, machine_credentials: keys.backup_machine_credentials };
+        Ok(Backup::SaveToArchive { location, access, recipients, nodes })
+    }
+}
+
+impl Backup {
+    /// Prints what the backup or the archive contains.
+    ///
+    /// # Errors
+    /// One line, which names the damage if there is any.
+    pub fn run(self) -> Result<(), Failure> {
+        match self {
+            Backup::SaveFile { file, nodes } => file::save(&file, &nodes),
+            Backup::SaveToArchive { location, access, recipients, nodes } => {
+                block_on(archive::save(location, access, recipients, &nodes))
+            }
+            Backup::VerifyFile(file) => file::check(&file),
+            Backup::VerifyArchive(selection, identities) => block_on(archive::check(&selection, &identities)),
+            Backup::List(selection, output) => block_on(archive::list(&selection, output)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn checked(args: &[&str]) -> Result<Backup, String> {
+        let args = ["backup"].iter().chain(args);
+        BackupArgs::try_parse_from(args).map_err(|error| error.to_string())?.check(&[])
+    }
+
+    #[test]
+    fn where_a_backup_comes_from() {
+        for (from, url) in [
+            (":11001", "http://localhost:11001"),
+            ("h:1", "http://h:1"),
+            ("http://h:1/", "http://h:1"),
+            ("http://[::1]:1", "http://[::1]:1"),
+        ] {
+            let Ok(Backup::SaveFile { nodes: Nodes { targets, idle_timeout, .. }, .. }) =
+                checked(&["save", "f", "--from", from, "--timeout", "2s", "--consistency", "stale"])
+            else {
+                panic!("{from} is refused")
+            };
+            let expected = format!("{url}/v1/snapshot?timeout=2000ms&consistency=stale");
+            assert_eq!((targets[0].to_string(), idle_timeout.as_secs()), (expected, 7));
+        }
+        assert!(matches!(checked(&["verify", "f"]), Ok(Backup::VerifyFile(_))));
+        for (args, named) in [
+            (&["save", "f", "--from", "https://h:1"][..], "--from"),
+            (&["save", "f", "--from", "h:x"], "--from"),
+            (&["save", "f", "--timeout", "61s"], "--timeout"),
+            (&["save", "f", "--consistency", "x"], "--consistency"),
+            (&["save"], "FILE"),
+            (&["save", "f", "--backup-recipient", "age1"], "is a file"),
+            (&["save", "s3://b/p", "--backup-recipient", "age1"], "age-keygen"),
+            (&["save", "https://b/p"], "AWS_ENDPOINT_URL"),
+            (&["verify", "f", "--cluster", "c"], "--cluster needs an archive"),
+            (&["list", "f"], "needs an archive"),
+            (&["erase", "f"], "erase"),
+        ] {
+            let refused = checked(args).expect_err("must be refused");
+            assert!(refused.contains(named), "{refused}");
+        }
+    }
+}

@@ -1,0 +1,148 @@
+//! Saves and verifies backup files.
+//!
+//! Invariant: a file with the name that was given is a complete backup.
+
+use std::fmt::Write as _;
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, BufWriter, Read, Write};
+use std::path::{Path, PathBuf};
+use std::thread;
+
+use sha2::{Digest, Sha256};
+use vaultdb_kv::{BackupHeader, BackupSummary};
+use vaultdb_storage::BackupFile;
+
+use super::download::Nodes;
+use crate::commands::block_on::block_on;
+use crate::commands::output::{print, remark};
+use crate::commands::progress;
+use crate::failure::Failure;
+use crate::input_file::{is_standard_stream, take_stdin};
+
+const HASHES: &str = "file_sha256 is what sha256sum prints; sha256 is the checksum inside the file";
+
+pub fn save(file: &Path, nodes: &Nodes) -> Result<(), Failure> {
+    if !is_standard_stream(file) {
+        return print(save_to_file(file, nodes)?.report(file, "saved"));
+    }
+    remark(save_to_stdout(nodes)?.report(Path::new("the backup"), "saved").trim_end());
+    Ok(())
+}
+
+/// The error names the place of the damage.
+pub fn check(file: &Path) -> Result<(), Failure> {
+    if !is_standard_stream(file) {
+        return print(verify_file(file)?.report(file, "intact"));
+    }
+    let (name, input) = (Path::new("standard input"), take_stdin().map_err(failed_at(file))?);
+    print(verify(name, input)?.report(name, "intact"))
+}
+
+struct Verified {
+    header: BackupHeader,
+    summary: BackupSummary,
+    file_hash: Sha256,
+}
+
+impl Verified {
+    fn report(self, file: &Path, done: &str) -> String {
+        let (content, file_hash) = (describe(&self.header, &self.summary), self.file_hash.finalize());
+        format!("{} is {done}\n{content}file_sha256: {file_hash:x}\nnote: {HASHES}\n", file.display())
+    }
+}
+
+/// Hashes what is read through it.
+struct Hashing<'h, R>(R, &'h mut Sha256);
+
+impl<R: Read> Read for Hashing<'_, R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.0.read(buffer).inspect(|count| self.1.update(&buffer[..*count]))
+    }
+}
+
+fn failed_at(path: &Path) -> impl Fn(io::Error) -> Failure + Copy + '_ {
+    move |error| Failure::Other(format!("{}: {error}", path.display()))
+}
+
+fn verify(name: &Path, source: impl Read) -> Result<Verified, Failure> {
+    let mut file_hash = Sha256::new();
+    let verified = BackupFile::new(name, Hashing(source, &mut file_hash)).verify();
+    let (header, summary) = verified.map_err(|error| Failure::Other(error.to_string()))?;
+    Ok(Verified { header, summary, file_hash })
+}
+
+fn verify_file(file: &Path) -> Result<Verified, Failure> {
+    let _progress = progress::of_time("verifying");
+    verify(file, File::open(file).map_err(failed_at(file))?)
+}
+
+fn save_to_file(file: &Path, nodes: &Nodes) -> Result<Verified, Failure> {
+    let mut partial = file.as_os_str().to_owned();
+    partial.push(format!(".partial-{}", std::process::id()));
+    let partial = PathBuf::from(partial);
+    let saved = download_to_file(&partial, nodes).and_then(|()| {
+        let verified = verify_file(&partial)?;
+        put_in_place(&partial, file).map_err(failed_at(file))?;
+        Ok(verified)
+    });
+    if saved.is_err() {
+        // It may not exist.
+        let _ = fs::remove_file(&partial);
+    }
+    saved
+}
+
+/// Verifies the backup on its way, so it needs no disk.
+fn save_to_stdout(nodes: &Nodes) -> Result<Verified, Failure> {
+    let failed = failed_at(Path::new("standard output"));
+    let (copy_out, mut copy_in) = io::pipe().map_err(failed)?;
+    thread::scope(|scope| {
+        let verifier = scope.spawn(|| verify(Path::new("the backup"), copy_out));
+        let downloaded = block_on(nodes.download(async move |piece| {
+            // If the verifier has stopped reading, it reports why.
+            let _ = copy_in.write_all(piece);
+            io::stdout().write_all(piece).map_err(failed)
+        }));
+        let verified = verifier.join().expect("verifying does not panic");
+        downloaded.and(io::stdout().flush().map_err(failed)).and(verified)
+    })
+}
+
+/// Returns once the file is durable.
+fn download_to_file(partial: &Path, nodes: &Nodes) -> Result<(), Failure> {
+    let failed = failed_at(partial);
+    let file = OpenOptions::new().write(true).create_new(true).open(partial).map_err(failed)?;
+    let mut out = BufWriter::new(file);
+    block_on(nodes.download(async |piece| out.write_all(piece).map_err(failed)))?;
+    out.flush().map_err(failed)?;
+    out.get_ref().sync_all().map_err(failed)
+}
+
+fn put_in_place(partial: &Path, file: &Path) -> io::Result<()> {
+    fs::rename(partial, file)?;
+    let parent = file.parent().filter(|parent| !parent.as_os_str().is_empty());
+    File::open(parent.unwrap_or(Path::new(".")))?.sync_all()
+}
+
+/// Lines of `name: value`.
+pub fn describe(header: &BackupHeader, summary: &BackupSummary) -> String {
+    let BackupHeader { cluster_id, node, version, revision, created_ms, omitted, .. } = header;
+    let BackupSummary { keys, bytes, sha256 } = summary;
+    let mut lines = String::new();
+    let mut line = |name: &str, value: &dyn std::fmt::Display| {
+        // Writing to a string cannot fail.
+        let _ = writeln!(lines, "{name}: {value}");
+    };
+    line("revision", revision);
+    line("keys", keys);
+    line("bytes", bytes);
+    line("sha256", sha256);
+    line("cluster_id", cluster_id);
+    line("node", node);
+    line("version", version);
+    line("created_ms", created_ms);
+    if let Some(omitted) = omitted {
+        line("omitted", omitted);
+    }
+    lines
+}

@@ -1,0 +1,12 @@
+//! `vaultdb backup`: saves, verifies and lists backups, in files and in archives.
+
+mod archive;
+mod command;
+mod download;
+mod file;
+mod listing;
+mod place;
+
+pub use command::{Backup, BackupArgs};
+pub use file::describe;
+pub use place::{read_identities, Place};

@@ -1,0 +1,51 @@
+//! Tells a backup file from an archive, and reads the private keys of one.
+
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+
+use vaultdb_archive::{Identities, Location};
+
+use crate::input_file::{is_standard_stream, locate, read_text};
+
+#[derive(Debug)]
+pub enum Place {
+    /// May be `-`.
+    File(PathBuf),
+    Archive(Location),
+}
+
+impl Place {
+    /// `archive_flags`: the flags that a file does not take, each with whether it was given.
+    pub fn parse(argument: &Path, archive_flags: &[(&str, bool)]) -> Result<Self, String> {
+        let path = locate(argument).map_err(|error| format!("argument <FILE>: {error}"))?;
+        let is_url = |text: &&str| text.contains("://") || text.to_lowercase().starts_with("s3:");
+        if let Some(url) = path.to_str().filter(is_url).filter(|_| !path.exists()) {
+            return Location::parse(url).map(Self::Archive).map_err(|error| error.to_string());
+        }
+        if !is_standard_stream(&path) && (path.is_dir() || argument.as_os_str().as_bytes().ends_with(b"/")) {
+            return Ok(Self::Archive(Location::Directory(path)));
+        }
+        match archive_flags.iter().find(|(_, is_given)| *is_given) {
+            Some((flag, _)) => Err(Self::no_archive(flag, &path)),
+            None => Ok(Self::File(path)),
+        }
+    }
+
+    pub fn no_archive(what: &str, file: &Path) -> String {
+        format!(
+            "{what} needs an archive, but \"{}\" is a file or does not exist: give s3://BUCKET/PREFIX or a directory",
+            file.display()
+        )
+    }
+}
+
+/// None without a file.
+pub fn read_identities(file: Option<&Path>) -> Result<Identities, String> {
+    let Some(file) = file else { return Ok(Identities::default()) };
+    if file.to_string_lossy().to_uppercase().contains("AGE-SECRET-KEY-") {
+        return Err("flag --identity: give the name of the file that has the key, not the key".into());
+    }
+    let text = read_text(file).map_err(|error| error.to_string());
+    let identities = text.and_then(|text| Identities::parse(&text).map_err(|error| error.to_string()));
+    identities.map_err(|reason| format!("flag --identity: {}: {reason}", file.display()))
+}
