@@ -1,14 +1,15 @@
 #!/usr/bin/env python3
-"""Writes the data directories and the backup of a release to tests/releases/VERSION/, with that release's own binary.
+"""Writes the data directories, the backup and the archives of a release to tests/releases/VERSION/, with that release's own binary.
 
-Usage: scripts/freeze_data.py VERSION [BINARY]
+Usage: scripts/freeze_data.py [--archives] VERSION [BINARY]
 
-Without BINARY, scripts/previous-release.sh builds it. tests/releases/README.md describes the files.
+--archives writes only those. Without BINARY, scripts/previous-release.sh builds it. tests/releases/README.md describes the files.
 """
 
 import http.client
 import json
 import os
+import shutil
 import signal
 import ssl
 import subprocess
@@ -30,6 +31,7 @@ HTTP_PORT, RAFT_PORT = 13860, 13870
 CLUSTER_SECRET = "0123456789abcdef0123456789abcdef"
 WAIT_SECONDS_MAX = 60
 CENTURY = "876000h"
+ARCHIVE_KEY = ROOT / "tests/releases/archive.key"
 SETTINGS = {
     "VAULTDB_SNAPSHOT_LOGS_SINCE_LAST": "80",
     "VAULTDB_SNAPSHOT_LOGS_TO_KEEP": "10",
@@ -38,6 +40,10 @@ SETTINGS = {
 }
 
 Json = dict[str, Any]
+
+
+def is_at_least(version: str, *oldest: int) -> bool:
+    return tuple(int(part) for part in version.split(".")) >= oldest
 
 
 def wait_until(what: str, condition: Callable[[], object]) -> None:
@@ -58,7 +64,7 @@ class Cluster:
     def __init__(self, binary: Path, directory: Path, version: str) -> None:
         self.binary, self.directory = binary, directory
         # Release 0.3.0 added the history, leases, tokens and TLS.
-        self.is_recent = [int(part) for part in version.split(".")] >= [0, 3, 0]
+        self.is_recent = is_at_least(version, 0, 3)
         self.processes: dict[int, subprocess.Popen[bytes]] = {}
         self.env = dict(SETTINGS)
         (directory / "secret").write_text(CLUSTER_SECRET)
@@ -163,6 +169,11 @@ def fill(cluster: Cluster, secrets: dict[str, str]) -> None:
     cluster.wait_applied()
 
 
+def leases(cluster: Cluster) -> list[Json]:
+    found = cluster.call("GET", "/v1/leases")["leases"]
+    return [{field: value for field, value in lease.items() if field != "remaining_ms"} for lease in found]
+
+
 def contents(cluster: Cluster, secrets: dict[str, str]) -> Json:
     listing = cluster.call("GET", "/v1/kv")
     members = cluster.call("GET", "/v1/members")["members"]
@@ -177,13 +188,20 @@ def contents(cluster: Cluster, secrets: dict[str, str]) -> Json:
         return found
     lines = cluster.send("GET", f"/v1/watch?since=1&until={listing['revision']}")[1].decode().splitlines()
     events = [json.loads(line.removeprefix("data: ")) for line in lines if line.startswith("data: ")]
-    leases = cluster.call("GET", "/v1/leases")["leases"]
     return found | {
         "events": [event for event in events if "time_ms" in event],
-        "leases": [{field: value for field, value in lease.items() if field != "remaining_ms"} for lease in leases],
+        "leases": leases(cluster),
         "tokens": cluster.call("GET", "/v1/tokens")["tokens"],
         "secrets": secrets,
     }
+
+
+def write_json(found: Json, path: Path) -> None:
+    def one_item_per_line(value: object) -> str:
+        return "[\n  " + ",\n  ".join(map(json.dumps, value)) + "\n ]" if isinstance(value, list) else json.dumps(value)
+
+    fields = ",\n".join(f' "{name}": {one_item_per_line(value)}' for name, value in found.items())
+    path.with_suffix(".json").write_text("{\n" + fields + "\n}\n")
 
 
 def save(cluster: Cluster, voters: int, found: Json, path: Path) -> None:
@@ -195,12 +213,7 @@ def save(cluster: Cluster, voters: int, found: Json, path: Path) -> None:
     with tarfile.open(path.with_suffix(".tar.gz"), "w:gz", format=tarfile.GNU_FORMAT) as archive:
         for node in range(voters):
             archive.add(cluster.directory / f"node{node}", f"node{node}", filter=anonymous)
-
-    def one_item_per_line(value: object) -> str:
-        return "[\n  " + ",\n  ".join(map(json.dumps, value)) + "\n ]" if isinstance(value, list) else json.dumps(value)
-
-    fields = ",\n".join(f' "{name}": {one_item_per_line(value)}' for name, value in found.items())
-    path.with_suffix(".json").write_text("{\n" + fields + "\n}\n")
+    write_json(found, path)
 
 
 def freeze_node(binary: Path, version: str, target: Path) -> None:
@@ -228,6 +241,35 @@ def freeze_cluster(binary: Path, version: str, target: Path) -> None:
         save(cluster, 3, found, target / "cluster")
 
 
+def freeze_archive(binary: Path, version: str, target: Path, *flags: str) -> None:
+    """The first round of writes is in the full backup, and the others are in segments."""
+    moments: list[Json] = []
+    with running(binary, version, 1) as cluster:
+
+        def note_moment() -> None:
+            listing = cluster.call("GET", "/v1/kv")
+            moments.append({"revision": listing["revision"], "keys": listing["items"], "leases": leases(cluster)})
+            wait_until("it is archived", lambda: cluster.call("GET", "/status")["backup"]["revision"] == listing["revision"])
+
+        write_round(cluster, "full", {})
+        cluster.stop(0, signal.SIGTERM)
+        cluster.start(0, "--backup-to", "archive", *flags)
+        note_moment()
+        for name in ["first", "second"]:
+            write_round(cluster, name, {})
+            note_moment()
+        cluster.stop(0, signal.SIGTERM)
+        shutil.copytree(cluster.directory / "archive", target, copy_function=shutil.copyfile)
+    write_json({"moments": moments}, target)
+
+
+def freeze_archives(binary: Path, version: str, target: Path) -> None:
+    recipient = ARCHIVE_KEY.read_text().partition("# public key: ")[2].split()[0]
+    for name, flags in [("plain", []), ("encrypted", ["--backup-recipient", recipient])]:
+        if not (target / name).exists():
+            freeze_archive(binary, version, target / name, *flags)
+
+
 def build(version: str) -> Path:
     reason = subprocess.check_output([ROOT / "scripts/previous-release.sh", version], text=True)
     if reason:
@@ -237,14 +279,18 @@ def build(version: str) -> Path:
 
 
 def main() -> None:
-    if len(sys.argv) not in (2, 3) or sys.argv[1].startswith("-"):
+    args = [arg for arg in sys.argv[1:] if arg != "--archives"]
+    if len(args) not in (1, 2) or args[0].startswith("-"):
         raise SystemExit(__doc__)
-    version = sys.argv[1]
-    binary = Path(sys.argv[2]).resolve() if len(sys.argv) == 3 else build(version)
+    version = args[0]
+    binary = Path(args[1]).resolve() if len(args) == 2 else build(version)
     target = ROOT / "tests/releases" / version
     target.mkdir(parents=True, exist_ok=True)
-    freeze_node(binary, version, target)
-    freeze_cluster(binary, version, target)
+    if "--archives" not in sys.argv:
+        freeze_node(binary, version, target)
+        freeze_cluster(binary, version, target)
+    if is_at_least(version, 0, 4):
+        freeze_archives(binary, version, target / "archive")
 
 
 if __name__ == "__main__":

@@ -1,14 +1,15 @@
-//! The data directories and backups of every release open in this one, whole. `tests/releases/README.md` describes them.
+//! The data directories, backups and archives of every release open in this one, whole. `tests/releases/README.md` describes them.
 
 use std::path::Path;
 use std::process::Command;
 
 use serde_json::{json, Value};
 
+use crate::archive_commands::KEY_FILE;
 use crate::support::cluster::{CONVERGE_LIMIT, FORM_LIMIT};
 use crate::support::commands::{fails, succeeds};
 use crate::support::frozen::{releases, Frozen};
-use crate::support::{access, eventually, skip, vaultdb, Cluster, Request, SmallDisk};
+use crate::support::{access, eventually, skip, vaultdb, Cluster, Plan, Request, SmallDisk};
 
 /// More than a migration has.
 const STEPS_MAX: usize = 20;
@@ -205,6 +206,34 @@ fn backup_of_each_release_is_verified_and_restored() {
         cluster.restart(0);
         wait_upgraded(&mut cluster);
         check_keys(&cluster, 0, &frozen);
+    }
+}
+
+/// An archive is frozen before its release is, so the folders tell which exist.
+#[test]
+fn archives_of_each_release_are_verified_and_restored_at_each_moment() {
+    let releases = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/releases").read_dir().unwrap();
+    let folders = releases.map(|entry| entry.unwrap().path().join("archive")).filter(|path| path.is_dir());
+    let archives: Vec<_> =
+        folders.flat_map(|folder| [folder.join("plain"), folder.join("encrypted")]).collect();
+    assert!(!archives.is_empty());
+    let env = vec![("VAULTDB_BALLAST_BYTES", "0".to_owned())];
+    let mut cluster = Cluster::prepare(&Plan { env, ..Plan::nodes(1) });
+    for archive in archives {
+        let expected = std::fs::read(archive.with_extension("json")).unwrap();
+        let (expected, archive) =
+            (serde_json::from_slice::<Value>(&expected).unwrap(), archive.to_str().unwrap());
+        succeeds(vaultdb().args(["backup", "verify", archive, "--identity", KEY_FILE]));
+        for moment in expected["moments"].as_array().unwrap() {
+            let to = moment["revision"].to_string();
+            succeeds(&mut offline(&cluster, &["restore", archive, "--to", &to, "--identity", KEY_FILE]));
+            cluster.restart(0);
+            for (what, target, field) in [("keys", "/v1/kv", "items"), ("leases", "/v1/leases", "leases")] {
+                assert_same(what, &list(&cluster, 0, target, field), moment[what].as_array().unwrap());
+            }
+            cluster.kill9(0);
+            cluster.wipe(0);
+        }
     }
 }
 
