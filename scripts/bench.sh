@@ -20,6 +20,8 @@
 #   against     this tree compared with another commit: against COMMIT [--rounds N] [--seconds S]
 #   tls         a secure cluster compared with a plain one
 #   copy        `vaultdb export | vaultdb import` of a million keys (--keys N): time, memory, equal bytes
+#   follow      the first copy from etcd compared with make-mirror, the promotion, and the lag of a standby
+#   archive     the continuous backup: its cost, the seconds lost with all nodes, and a restore compared with etcd
 #   log         the Raft log compared with the crate raft-log
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -73,15 +75,19 @@ log)
     scripts/install-deps.sh >&2
     exec cargo bench --locked -p vaultdb-storage --bench "$name" -- "$@"
     ;;
-compare | huge | large | lists | objects | reads | recovery | summary) scripts/install-deps.sh --compare >&2 ;;
+archive | compare | huge | large | lists | objects | reads | recovery | summary) scripts/install-deps.sh --compare >&2 ;;
 kubernetes) scripts/install-deps.sh --kubernetes >&2 ;;
 *) scripts/install-deps.sh --bench >&2 ;;
 esac
 
 say "building"
 case "$name" in
-compare | large | lists | objects | recovery) prepare_etcd ;;
+archive | compare | large | lists | objects | recovery) prepare_etcd ;;
 huge) build_etcd_load ;;
+follow)
+    etcd="$(scripts/etcd-release.sh)/etcd"
+    paths+=(--etcd "$etcd")
+    ;;
 kubernetes)
     etcd="$(scripts/etcd-release.sh)/etcd"
     programs="$(scripts/kubernetes-release.sh)"

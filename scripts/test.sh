@@ -76,6 +76,11 @@ previous_release() {
     if [ -n "$reason" ]; then SKIPPED+=("upgrade from the previous release ($reason)"); fi
 }
 
+s3_server() {
+    local said
+    said="$(scripts/seaweedfs-release.sh 2>&1)" || SKIPPED+=("tests with an S3 server (${said##*$'\n'})")
+}
+
 if cargo fmt --version >/dev/null 2>&1; then
     step "formatting" cargo fmt --all --check
 else
@@ -83,6 +88,7 @@ else
 fi
 step "lints of Python and shell" scripts/lint.sh
 step "previous release" previous_release
+step "S3 server" s3_server
 step "build" cargo test --workspace --locked --no-run
 # In a process group of its own, so that it can be ended as a whole.
 set -m

@@ -4,6 +4,8 @@
 
 #![allow(clippy::unwrap_used)]
 
+mod archive_commands;
+mod archive_faults;
 mod backup;
 mod backup_streams;
 mod bench;
@@ -23,6 +25,7 @@ mod dashboard_keys;
 mod dashboard_leases;
 mod dashboard_outage;
 mod dashboard_sign_in;
+mod dashboard_sites;
 mod dev;
 mod du;
 mod early_ack;
@@ -69,9 +72,11 @@ mod rolling_restart;
 mod second_cluster;
 mod security;
 mod security_docs;
+mod sites;
 mod snapshot_install;
 mod snapshot_transfer;
 mod snapshots;
+mod standby;
 mod support;
 mod terminal;
 mod transactions;
