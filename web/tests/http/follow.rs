@@ -84,7 +84,9 @@ fn the_empty_state_during_the_first_copy_is_not_served() {
     let (server, source) = standby(|_| ());
     source.set(|behavior| behavior.pages_hang = true);
     assert_eq!(start(&server).ok()["phase"], "copying");
-    for target in ["/v1/kv/a", "/v1/kv/a?consistency=stale", "/v1/kv", "/v1/kv?consistency=stale"] {
+    for target in
+        ["/v1/kv/a", "/v1/kv/a?consistency=stale", "/v1/kv", "/v1/kv?consistency=stale", "/v1/watch?since=1"]
+    {
         assert_names(&server.get(target).problem(503, "source_unavailable"), "first copy");
     }
     assert_eq!(server.get("/v1/tokens").status, 200);
@@ -103,7 +105,13 @@ fn without_the_source_only_stale_reads_and_administration_work() {
         &server.get("/v1/kv/a?timeout=200ms").problem(503, "source_unavailable"),
         "consistency=stale",
     );
-    for target in ["/v1/kv/a?consistency=stale", "/v1/tokens", "/readyz", "/v1/snapshot?consistency=stale"] {
+    for target in [
+        "/v1/kv/a?consistency=stale",
+        "/v1/watch?since=2",
+        "/v1/tokens",
+        "/readyz",
+        "/v1/snapshot?consistency=stale",
+    ] {
         assert_eq!(server.conn().call("HEAD", target, "", None).status, 200, "{target}");
     }
     assert_eq!(server.post("/v1/follow/promote", "{}").problem(424, "bad_source")["applied"], "no");

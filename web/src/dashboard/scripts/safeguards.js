@@ -42,7 +42,7 @@ const safeguards = (() => {
     const { age_seconds: age, revision, problem } = status.backup;
     const isWell = revision !== null && !problem && component(status, 'backup')?.state !== 'degraded';
     const says = isWell ? 'Up to date' : revision === null ? 'Nothing is known to be restorable' : 'Not up to date';
-    const facts = [['Newest restorable moment', known(revision, () => `${time(age)} ago`)], ['Its revision', known(revision, count)]];
+    const facts = [['Newest restorable moment', known(revision, () => (age === 0 ? 'now' : `${time(age)} ago`))], ['Its revision', known(revision, count)]];
     return { state: isWell ? 'healthy' : 'degraded', says, facts, problem };
   }
 
