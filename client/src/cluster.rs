@@ -14,6 +14,7 @@ use vaultdb_kv::{BadInput, Consistency, LeaseId, Revision};
 use crate::client::{Client, Credentials, Limits, Response};
 use crate::error::{ErrorKind, RequestError, WriteError};
 use crate::failover::{json, Failover, STATUS_PATH};
+use crate::follow::Follow;
 use crate::history::{Compacted, Diff, KeyHistory, Moment, Revisions, Undo};
 use crate::item::Versioned;
 use crate::lease::{Expiry, Lease, LeasedWrite, Lock};
@@ -78,7 +79,7 @@ impl Condition {
 /// Clones share their connections, so use them on one Tokio runtime. If you drop the future of a write, its outcome is unknown.
 #[derive(Debug, Clone)]
 pub struct Cluster {
-    pub(crate) nodes: Failover,
+    nodes: Failover,
     revision: Option<Revision>,
     consistency: Option<Consistency>,
 }
@@ -334,6 +335,11 @@ impl Cluster {
     pub async fn move_leader<T: DeserializeOwned>(&self, name: Option<&str>) -> Result<T, WriteError> {
         let body = json!({ "name": name }).to_string().into();
         self.nodes.write_once(Request::json(Method::POST, "/v1/leader", body)).await
+    }
+
+    /// Starts, shows and ends the following of another cluster.
+    pub fn follow(&self) -> Follow {
+        Follow::new(&self.nodes)
     }
 
     /// After an unknown outcome, revoke the token and create it again.

@@ -1,13 +1,12 @@
-//! What operators can ask of a cluster that follows another one. Each answer is a type with the fields that you need.
+//! What operators can ask of a cluster that follows another one.
 
 use hyper::Method;
 use serde::de::DeserializeOwned;
 use serde::Serialize;
 use serde_json::json;
 
-use crate::cluster::Cluster;
 use crate::error::{RequestError, WriteError};
-use crate::failover::json;
+use crate::failover::{json, Failover};
 use crate::request::Request;
 
 const FOLLOW: &str = "/v1/follow";
@@ -27,26 +26,36 @@ pub struct FollowSource {
     pub password: Option<String>,
 }
 
-impl Cluster {
+/// From [`crate::Cluster::follow`]. Each answer is a type with the fields that you need.
+#[derive(Debug, Clone)]
+pub struct Follow {
+    nodes: Failover,
+}
+
+impl Follow {
+    pub(crate) fn new(nodes: &Failover) -> Self {
+        Self { nodes: nodes.clone() }
+    }
+
     /// Begins or resumes following, or changes the URLs and credentials. Returns before the first copy is complete.
-    pub async fn start_following<T: DeserializeOwned>(&self, source: &FollowSource) -> Result<T, WriteError> {
+    pub async fn start<T: DeserializeOwned>(&self, source: &FollowSource) -> Result<T, WriteError> {
         let body = serde_json::to_vec(source).expect("strings are always JSON");
         self.nodes.write_idempotent(Request::json(Method::POST, FOLLOW, body)).await
     }
 
     /// `GET /v1/follow` of the first node that answers.
-    pub async fn follow_status<T: DeserializeOwned>(&self) -> Result<T, RequestError> {
+    pub async fn status<T: DeserializeOwned>(&self) -> Result<T, RequestError> {
         Ok(self.nodes.read(Request::new(Method::GET, FOLLOW), json).await?.answer)
     }
 
     /// Makes the cluster take writes. Without `force`, it compares all keys with the source, so allow a long timeout.
-    pub async fn promote_standby<T: DeserializeOwned>(&self, force: bool) -> Result<T, WriteError> {
+    pub async fn promote<T: DeserializeOwned>(&self, force: bool) -> Result<T, WriteError> {
         let body = json!({ "force": force }).to_string().into();
         self.nodes.write_once(Request::json(Method::POST, "/v1/follow/promote", body)).await
     }
 
     /// Discards an incomplete first copy. A complete one stays read-only.
-    pub async fn stop_following<T: DeserializeOwned>(&self) -> Result<T, WriteError> {
+    pub async fn stop<T: DeserializeOwned>(&self) -> Result<T, WriteError> {
         self.nodes.write_once(Request::new(Method::DELETE, FOLLOW)).await
     }
 }

@@ -27,7 +27,7 @@ mod watch_stream;
 pub use client::{Bearer, Client, Credentials, Download, Limits, Response};
 pub use cluster::{Cluster, Condition, Options};
 pub use error::{ClientError, ErrorKind, RequestError, WriteError};
-pub use follow::FollowSource;
+pub use follow::{Follow, FollowSource};
 pub use history::{
     Compacted, Diff, DiffPage, KeyDiff, KeyHistory, KeyVersion, Moment, PartError, Revisions, Times, Undo,
     UndoPart, UndoReport, WithTimes,

@@ -103,7 +103,7 @@ fn commands_report_the_standby_and_skip_its_tiebreaker() {
     skips_the_tiebreaker(&standby);
 
     source.kill9(0);
-    refused(&["follow", "promote"], 1, &["not applied", "424 bad_source"]);
+    refused(&["follow", "promote"], 1, &["not applied", "424 bad_source", "give --force"]);
     let promoted = printed(&standby, &["follow", "promote", "--force"]);
     assert!(promoted.contains("history up to revision 4; later revisions may be missing"), "{promoted}");
     assert!(!printed(&standby, &["status"]).contains("follows:"));

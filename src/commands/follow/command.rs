@@ -68,12 +68,12 @@ impl FollowArgs {
         let (text, answer) = match self.action.unwrap_or(Action::Status) {
             Action::Start { from, access } => {
                 let source = source(&from, &access).map_err(Failure::usage)?;
-                let started = cluster.start_following(&source).await.map_err(explain)?;
+                let started = cluster.follow().start(&source).await.map_err(explain)?;
                 let answer = wait_for_copy(cluster, started).await?;
                 (for_text::<Following>(&answer)?.after_start(), answer)
             }
             Action::Status => {
-                let answer = cluster.follow_status().await?;
+                let answer = cluster.follow().status().await?;
                 (for_text::<Following>(&answer)?.describe(), answer)
             }
             Action::Promote { force, yes } => {
@@ -81,7 +81,7 @@ impl FollowArgs {
                 (for_text::<Promotion>(&answer)?.describe(), answer)
             }
             Action::Stop => {
-                let answer = cluster.stop_following().await.map_err(explain)?;
+                let answer = cluster.follow().stop().await.map_err(explain)?;
                 (for_text::<Following>(&answer)?.after_stop(), answer)
             }
         };
@@ -109,7 +109,12 @@ async fn promote(cluster: &Cluster, force: bool, yes: bool) -> Result<Value, Fai
         return Err(Failure::Other("not confirmed: nothing was changed".into()));
     }
     let _progress = progress::of_time("promoting");
-    cluster.promote_standby(force).await.map_err(explain)
+    cluster.follow().promote(force).await.map_err(|error| match &error {
+        WriteError::NotApplied(cause) if cause.code() == Some("bad_source") => {
+            Failure::Other(format!("{error}. If the source is lost for good, give --force"))
+        }
+        _ => explain(error),
+    })
 }
 
 fn explain(error: WriteError) -> Failure {

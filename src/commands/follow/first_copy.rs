@@ -56,7 +56,7 @@ async fn poll(cluster: &Cluster, mut answer: Value) -> Result<Value, Failure> {
         }
         bar.set_position(copied_keys.unwrap_or(0));
         sleep(POLL_INTERVAL).await;
-        let polled = cluster.follow_status().await;
+        let polled = cluster.follow().status().await;
         answer = polled.map_err(|error| Failure::Other(format!("{error}; {GOES_ON}")))?;
     }
 }
