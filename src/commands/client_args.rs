@@ -28,7 +28,8 @@ pub struct ClientArgs {
     #[arg(long, value_name = "FILE", conflicts_with = "token")]
     token_file: Option<PathBuf>,
     /// Use TLS, and trust this authority: ca.pem in a node's data directory [default: VAULTDB_TLS_CA]
-    #[arg(long, value_name = "FILE")]
+    // An id of its own: clap passes global flags up to the flags of a node, which have one of this name.
+    #[arg(id = "client_tls_ca", long = "tls-ca", value_name = "FILE")]
     tls_ca: Option<PathBuf>,
     /// Sign in with this certificate instead of a token [default: VAULTDB_CLIENT_CERT]
     #[arg(long, value_name = "FILE")]

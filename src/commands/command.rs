@@ -284,8 +284,10 @@ mod tests {
             ["follow", "promote", "--force"],
         ] {
             for at in 0..=action.len() {
-                let args = [&action[..at], &["--endpoints", "x"], &action[at..]].concat();
-                assert!(refused(&args, &[]).starts_with("flag --endpoints: "), "{args:?}");
+                for flag in ["--endpoints", "--tls-ca", "--token-file"] {
+                    let args = [&action[..at], &[flag, "x"], &action[at..]].concat();
+                    assert!(refused(&args, &[]).starts_with(&format!("flag {flag}: ")), "{args:?}");
+                }
             }
         }
     }
