@@ -117,9 +117,17 @@ pub fn tolerant() -> Options {
 
 pub struct TestNode {
     pub fake: Arc<FakeNode>,
-    pub system: System,
+    pub system: Arc<System>,
     /// Its thread is that of the test.
     pub worker: WorkerHandle,
+}
+
+/// Otherwise the actors of each finished test would go on probing each other, and slow down all later tests.
+impl Drop for TestNode {
+    fn drop(&mut self) {
+        let system = self.system.clone();
+        std::thread::spawn(move || actix_rt::Runtime::new().unwrap().block_on(system.shutdown()));
+    }
 }
 
 impl TestNode {
@@ -129,7 +137,7 @@ impl TestNode {
         let fake = FakeNode::leading();
         let info =
             NodeInfo { name: "node0".into(), haddr: "h:1".into(), raddr: "r:1".into(), version: "test" };
-        let system = System::start(info, options);
+        let system = Arc::new(System::start(info, options));
         let worker = system.handle().worker();
         system.attach_replica(fake.clone());
         let node = Self { fake, system, worker };

@@ -8,6 +8,7 @@ mod common;
 mod disk_space;
 mod events;
 mod fault_injection;
+mod follow;
 mod health_monitor;
 mod large_revisions;
 mod reads;

@@ -1,0 +1,135 @@
+//! The first copy, and later ones.
+
+use std::sync::Arc;
+
+use vaultdb_actors::replica::Replica;
+use vaultdb_actors::{watch, ActorFault, EventKind, Options, WatchRequest};
+use vaultdb_kv::follow::Phase;
+use vaultdb_kv::limits::KEY_BYTES_MAX;
+use vaultdb_kv::{DiskBudget, DiskThresholds, DiskUsage, Health, KeyBounds, KeySet, ReadError, Refusal};
+
+use super::standby::{lease, numbered, Standby, VALUE_BYTES_MAX};
+use crate::common::{options, until, within};
+
+/// Has staged the first of three pages.
+async fn half_copied() -> Standby {
+    let standby = Standby::new().await;
+    standby.source.write(numbered(0..2_500, Some("old")), None);
+    standby.source.set(|behavior| behavior.pages_max = Some(1));
+    standby.start().await.unwrap();
+    let progress = (Some(1_000), Some(2_500));
+    standby
+        .until_status("a page is staged", |status| (status.copied_keys, status.source_keys) == progress)
+        .await;
+    assert_eq!((standby.status().phase, standby.keys().len()), (Phase::Copying, 0));
+    standby
+}
+
+#[actix_rt::test]
+async fn keys_keep_their_revisions_versions_and_leases() {
+    let (standby, (id, ttl)) = (Standby::new().await, lease(5, 60));
+    standby.source.set(|behavior| behavior.leases = [(id, ttl)].into());
+    standby.source.put("a", "1");
+    standby.source.put("gone", "1");
+    standby.source.write([("a".into(), Some("2".into()))], Some(id));
+    standby.source.delete("gone");
+    standby.start().await.unwrap();
+    standby.until_equal().await;
+    assert_eq!(standby.leases(), [(id, ttl)].into());
+    until("an event tells it", || async { standby.node.has_event("follow", EventKind::PhaseChanged) }).await;
+}
+
+#[actix_rt::test]
+async fn an_unused_source_can_be_followed() {
+    let standby = Standby::new().await;
+    standby.start().await.unwrap();
+    standby.until_equal().await;
+    standby.source.put("a", "1");
+    standby.until_equal().await;
+}
+
+#[actix_rt::test]
+async fn a_restarted_actor_resumes_the_copy_at_its_revision() {
+    let standby = half_copied().await;
+    standby.source.put("later", "1");
+    standby.node.inject("follow", ActorFault::Panic).await;
+    until("it is restarted", || async { standby.node.restarts("follow").await == 1 }).await;
+    standby.source.set(|behavior| behavior.pages_max = None);
+    standby.until_equal().await;
+    assert_eq!(standby.source.pages_sent(), ["k00000", "k01000", "k02000"].map(|first| (2, first.into())));
+}
+
+#[actix_rt::test]
+async fn a_copy_whose_revision_is_compacted_begins_again() {
+    let standby = half_copied().await;
+    standby.source.write(numbered(0..10, None), None);
+    standby.source.compact();
+    standby.source.set(|behavior| behavior.pages_max = None);
+    standby.until_equal().await;
+}
+
+#[actix_rt::test]
+async fn after_a_compaction_the_old_keys_are_served_until_the_new_copy_is_complete() {
+    let standby = Standby::new().await;
+    standby.source.write(numbered((0..9_000).step_by(2), Some("old")), None);
+    standby.start().await.unwrap();
+    standby.until_equal().await;
+    let (old, copied) = (standby.keys(), standby.node.fake.follow().copied_records);
+    let all_keys = WatchRequest::new(KeySet::Range(KeyBounds::default()), None);
+    let mut watch = watch(&standby.node.worker, all_keys, within(5_000)).await.unwrap();
+    standby
+        .while_cut_off(|source| {
+            // More deletes in a row than an entry holds, also after the last key of the source.
+            source.write(numbered((2_000..6_200).chain(8_900..9_000).step_by(2), None), None);
+            source.write(numbered(1_000..2_000, Some("new")), None);
+            source.compact();
+            let sent = source.pages_sent().len();
+            source.set(|behavior| behavior.pages_max = Some(sent + 1));
+        })
+        .await;
+    standby.until_status("a page is staged", |status| status.copied_keys == Some(1_000)).await;
+    assert_eq!((standby.status().phase, standby.keys()), (Phase::Copying, old));
+    standby.source.set(|behavior| behavior.pages_max = None);
+    standby.until_equal().await;
+    assert_eq!(standby.node.fake.follow().copied_records - copied, 2_100 + 50 + 1_000, "only differences");
+    assert!(
+        matches!(watch.next().await, Err(ReadError::Refused(Refusal::Compacted { .. }))),
+        "it missed events"
+    );
+}
+
+#[actix_rt::test]
+async fn a_key_beyond_the_limits_is_named_until_it_is_gone() {
+    let (standby, long_key) = (Standby::new().await, "k".repeat(KEY_BYTES_MAX + 1));
+    standby.source.put(&long_key, "1");
+    standby.start().await.unwrap();
+    standby.until_problem(Phase::Copying, "kk…\" of the source has 4097 bytes").await;
+    standby.node.until_health("follow", Health::Degraded).await;
+    standby.source.delete(&long_key);
+    standby.until_equal().await;
+
+    let before = standby.source.put("small", "1");
+    standby.source.put("large", &"v".repeat(VALUE_BYTES_MAX + 1));
+    standby.source.put("after", "1");
+    standby.until_problem(Phase::Following, "\"large\" of the source has a value of 1001 bytes").await;
+    assert_eq!(standby.status().revision, before);
+    standby.source.put("large", &"v".repeat(VALUE_BYTES_MAX));
+    standby.until_equal().await;
+    standby.node.until_health("follow", Health::Healthy).await;
+}
+
+#[actix_rt::test]
+async fn a_copy_is_committed_only_if_the_disk_has_room_for_it() {
+    let budget = Arc::<DiskBudget>::default();
+    let standby = Standby::with(Options { disk_budget: budget.clone(), ..options() }).await;
+    let measure = |free_bytes| {
+        let usage = DiskUsage { free_bytes, total_bytes: 1 << 30, read_only: false };
+        budget.record(usage, DiskThresholds { read_only: 0, resume: 0 });
+    };
+    measure(1_000);
+    standby.source.write(numbered(0..100, Some("v")), None);
+    standby.start().await.unwrap();
+    standby.until_problem(Phase::Copying, "free bytes to commit").await;
+    measure(1 << 20);
+    standby.until_equal().await;
+}

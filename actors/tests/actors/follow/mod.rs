@@ -1,0 +1,7 @@
+//! A node that follows a source in memory.
+
+mod control;
+mod copy;
+mod reads;
+mod standby;
+mod stream;
