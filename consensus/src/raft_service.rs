@@ -29,7 +29,7 @@ use crate::membership::change::change_member;
 use crate::membership::join::join;
 use crate::membership::registration::MembershipChanges;
 use crate::membership::removal_check::is_member;
-use crate::membership::site_exchange::exchange_sites;
+use crate::membership::site_exchange::learn_sites;
 use crate::membership::standing::StandingWatch;
 use crate::raft::log_progress::LogProgress;
 use crate::raft::state_machine::raft_snapshot;
@@ -193,9 +193,7 @@ impl PeerService for Running {
             Request::GetAbility | Request::CanLead(_) | Request::HoldLeadership { .. } => {
                 self.prepare_hand_over(request).await
             }
-            Request::ExchangeSites(claims) => {
-                Response::Sites(exchange_sites(&self.context, caller.node, claims))
-            }
+            Request::ExchangeSites(sites) => Response::Sites(learn_sites(&self.context, caller.node, sites)),
             Request::Ping => Response::Done,
             Request::Append(_) | Request::SnapshotChunk(_) => Response::Refused("unexpected request".into()),
         }

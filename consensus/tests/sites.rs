@@ -1,7 +1,9 @@
 //! Zones, priorities and the tiebreaker. The simulator has the faults of whole sites.
 #![allow(clippy::unwrap_used)]
 
-use vaultdb_consensus::{Consensus, Site};
+use std::time::Duration;
+
+use vaultdb_consensus::{Consensus, Site, Timing};
 use vaultdb_kit::clusters::{deadline, eventually, Cluster, Plan, PRIORITY_DELAY};
 use vaultdb_kv::{AdminError, DiskThresholds, DiskUsage, Versions};
 
@@ -50,7 +52,7 @@ async fn the_choice_of_an_operator_holds_until_the_preferred_voter_has_restarted
         "{refused:?}"
     );
 
-    assert_eq!(cluster.nodes[0].transfer_leader(None, deadline(10_000)).await.unwrap(), "node1");
+    cluster.nodes[0].transfer_leader(Some("node1".into()), deadline(10_000)).await.unwrap();
     assert_keeps_leading(&cluster, 1).await;
     cluster.restart(2).await;
     wait_until_leads(&cluster, 2).await;
@@ -96,5 +98,32 @@ async fn sites_wait_for_the_cluster_version() {
     let cluster = Cluster::start_with(3, Plan { site, versions, ..Plan::default() }).await;
     assert_keeps_leading(&cluster, 0).await;
     assert_eq!(known_sites(&cluster, 0), [Some(site("node0")), None, None]);
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_tiebreaker_that_has_answered_first_is_not_the_successor() {
+    let timing = Timing {
+        heartbeat_interval_ms: 50,
+        election_timeout_ms_min: 10_000,
+        election_timeout_ms_max: 15_000,
+    };
+    let site = |name: &str| Site { is_tiebreaker: name == "node2", ..Site::default() };
+    let cluster = Cluster::start_with(3, Plan { site, timing, ..Plan::default() }).await;
+    eventually("node0 knows all sites", || {
+        known_sites(&cluster, 0).iter().all(Option::is_some).then_some(())
+    })
+    .await;
+    cluster.mute(1, 0);
+    // From then on, node1 does not count as receiving entries.
+    let silence = Duration::from_millis(2 * timing.heartbeat_interval_ms);
+    tokio::time::sleep(silence).await;
+    cluster.put(0, "k", "v", 10_000).await.unwrap();
+    let answer_late = async {
+        tokio::time::sleep(silence).await;
+        cluster.unmute(1, 0);
+    };
+    let (successor, ()) = tokio::join!(cluster.nodes[0].transfer_leader(None, deadline(20_000)), answer_late);
+    assert_eq!(successor.unwrap(), "node1");
     cluster.stop().await;
 }

@@ -33,6 +33,7 @@ const BUGS: &[(&str, &str, &str)] = &[
     ("priority-without-delay", "zones", "leadership returns to a zone as soon as it is up"),
     ("priority-without-backoff", "flapping", "leadership keeps returning to a zone that keeps failing"),
     ("priority-without-majority", "flapping", "leadership goes to a voter that reaches no majority"),
+    ("priority-without-health", "flapping", "leadership returns to a voter whose disk is slow"),
     ("tiebreaker-never-campaigns", "zones", "a tiebreaker does not lead even if no other voter can"),
     ("tiebreaker-keeps-leading", "zones", "a tiebreaker does not hand over"),
     ("lost-zone-removed", "zones", "the members of a lost zone are removed as dead"),

@@ -31,7 +31,8 @@ pub async fn check_fitness(
         (log.standstill() > context.timing.vote_pause(), "its disk is slow"),
         (own.applied < offer.committed, "it has not caught up"),
     ];
-    if let Some((_, objection)) = objections.into_iter().find(|(applies, _)| *applies) {
+    let found = objections.into_iter().find(|(applies, _)| *applies);
+    if let Some((_, objection)) = found.filter(|_| !failpoint::is_on("priority-without-health")) {
         return Err(objection);
     }
     let can_win = failpoint::is_on("priority-without-majority") || reaches_majority(context).await;

@@ -11,7 +11,7 @@ use openraft::async_runtime::WatchReceiver;
 use vaultdb_kv::{failpoint, version, NodeId};
 
 use super::preference::Preference;
-use super::transfer::{hand_over, is_held, preferred_voters, recent_hand_over};
+use super::transfer::{hand_over, is_held, is_in_contact, preferred_voters, recent_hand_over};
 use crate::context::Context;
 use crate::raft::type_config::log_id;
 use crate::site::Rank;
@@ -78,12 +78,9 @@ impl Priorities {
         let context = &*self.context;
         let limit_ms = context.timing.election_timeout_ms_max * ANSWER_TIMEOUTS_MAX;
         let ask = |id| async move { (id, context.call_peer(id, Request::CanLead(offer), limit_ms).await) };
-        let is_in_contact =
-            |id: &NodeId| context.peers.had_contact_within(*id, context.timing.election_timeout_max());
+        let voters = preferred_voters(context).into_iter().filter(|id| is_in_contact(context, *id));
         let mut fit = Vec::new();
-        for (id, answer) in
-            join_all(preferred_voters(context).into_iter().filter(is_in_contact).map(ask)).await
-        {
+        for (id, answer) in join_all(voters.map(ask)).await {
             match answer {
                 Some(Response::Done) => fit.push((id, context.sites.rank(id))),
                 Some(Response::Refused(objection)) if self.objections.get(&id) != Some(&objection) => {

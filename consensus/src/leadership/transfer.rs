@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use openraft::async_runtime::WatchReceiver;
 use tokio::sync::watch;
-use tokio::time::{timeout, timeout_at};
+use tokio::time::{sleep, timeout, timeout_at};
 use vaultdb_kv::{version, AdminError, NodeId};
 
 use crate::api::Leadership;
@@ -20,6 +20,7 @@ use crate::transport::message::{Request, Response};
 const SILENCE_TIMEOUTS_MAX: u32 = 10;
 /// A voter that is receiving entries and lacks no more than these catches up during a hand-over.
 const LAG_ENTRIES_MAX: u64 = 1_024;
+const CATCH_UP_POLL: Duration = Duration::from_millis(5);
 
 pub async fn move_leader(
     context: &Context,
@@ -53,7 +54,7 @@ async fn move_leader_here(context: &Context, to: Option<&str>, deadline: Instant
             }
             id
         }
-        None => best_successor(context).ok_or_else(|| conflict("there is no other voter".into()))?,
+        None => best_successor(context).await.ok_or_else(|| conflict("there is no other voter".into()))?,
     };
     hold_on(context, target).await;
     if target != context.me.id {
@@ -102,8 +103,22 @@ pub fn recent_hand_over(context: &Context) -> Option<u64> {
     context.handed_over.lock().filter(|(_, begun)| begun.elapsed() < longest).map(|(term, _)| term)
 }
 
-pub fn best_successor(context: &Context) -> Option<NodeId> {
-    successors(context).first().copied()
+/// Waits for about two round trips if a voter of higher rank is behind: its answer to the last write may be on its way.
+pub async fn best_successor(context: &Context) -> Option<NodeId> {
+    let end = Instant::now() + context.timing.vote_pause() / 2;
+    loop {
+        let best = *successors(context).first()?;
+        let is_better = |id| context.sites.rank(id) > context.sites.rank(best) && is_in_contact(context, id);
+        if Instant::now() >= end || !context.membership().voter_ids().any(is_better) {
+            return Some(best);
+        }
+        sleep(CATCH_UP_POLL).await;
+    }
+}
+
+/// Whether it is another node, and was heard within an election timeout.
+pub fn is_in_contact(context: &Context, id: NodeId) -> bool {
+    id != context.me.id && context.peers.had_contact_within(id, context.timing.election_timeout_max())
 }
 
 /// The other voters that had a recent contact and are up to date, the best first.
@@ -113,17 +128,16 @@ pub fn successors(context: &Context) -> Vec<NodeId> {
     let metrics = metrics.borrow_watched();
     let voters: BTreeSet<NodeId> = metrics.membership_config.voter_ids().collect();
     let replication = metrics.replication.iter().flatten();
-    let candidates = replication
-        .filter(|(id, _)| **id != context.me.id && voters.contains(id))
-        .filter(|(id, _)| peers.had_contact_within(**id, timing.election_timeout_max()))
-        .map(|(id, matched)| Candidate {
+    let candidates = replication.filter(|(id, _)| voters.contains(id) && is_in_contact(context, **id)).map(
+        |(id, matched)| Candidate {
             rank: context.sites.rank(*id),
             matched: index_of(matched),
             id: *id,
             is_receiving: peers.last_append(*id).is_some_and(|append| {
                 append.answered.elapsed() < Duration::from_millis(timing.heartbeat_interval_ms)
             }),
-        });
+        },
+    );
     order(candidates.collect(), index_of(&metrics.local_committed))
 }
 
@@ -170,7 +184,7 @@ pub async fn try_hand_over(context: &Context, deadline: Instant) {
     if !context.is_leader() {
         return;
     }
-    if let Some(successor) = best_successor(context) {
+    if let Some(successor) = best_successor(context).await {
         if let Err(e) = hand_over(context, successor, deadline).await {
             log::warn!("cannot transfer leadership: {e}");
         }

@@ -92,7 +92,7 @@ async fn remove(
 
 /// A leader that is to be removed first hands leadership over; its successor removes it.
 async fn resign(context: &Context, deadline: Instant) -> Result<MemberReply, NotDone> {
-    let successor = best_successor(context).ok_or_else(|| AdminError::WouldLoseQuorum {
+    let successor = best_successor(context).await.ok_or_else(|| AdminError::WouldLoseQuorum {
         reason: "no other voter can take over as leader".into(),
     })?;
     match hand_over(context, successor, deadline).await {

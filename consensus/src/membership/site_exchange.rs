@@ -39,7 +39,7 @@ pub fn load_sites(context: &Context, data_dir: &Path) {
 }
 
 /// Takes over the sites that a peer knows, and returns those that this node knows.
-pub fn exchange_sites(context: &Context, from: NodeId, claims: Vec<SiteClaim>) -> Vec<SiteClaim> {
+pub fn learn_sites(context: &Context, from: NodeId, claims: Vec<SiteClaim>) -> Vec<SiteClaim> {
     let membership = context.membership();
     for claim in claims.into_iter().filter(|claim| membership.get_node(&claim.id).is_some()) {
         let witness = match claim.id {
@@ -78,7 +78,7 @@ async fn tell(context: &Context, peer: NodeId) -> Option<NodeId> {
     let Response::Sites(claims) = context.call_peer(peer, request, EXCHANGE_MS_MAX).await? else {
         return None;
     };
-    exchange_sites(context, peer, claims);
+    learn_sites(context, peer, claims);
     Some(peer)
 }
 
