@@ -1,5 +1,6 @@
 //! The `vaultdb` process: a node, or a command for nodes and their data.
 
+mod archive_options;
 mod commands;
 mod data_dir_lock;
 mod escape;

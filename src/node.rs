@@ -40,8 +40,8 @@ use crate::security::{print_first_steps, Mode, Security};
 /// Longest shutdown.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(9_500);
 
-/// Libraries that log each heartbeat or vote request that a peer misses, or each invalid HTTP request.
-const QUIET_LOGS: &str = "openraft=warn,openraft::replication=error,openraft::core::heartbeat=error,openraft::core::raft_core=error,tracing::span=warn,actix_http=off,actix_server=warn";
+/// Libraries that log each heartbeat or vote request that a peer misses, each invalid HTTP request, or each retry.
+const QUIET_LOGS: &str = "openraft=warn,openraft::replication=error,openraft::core::heartbeat=error,openraft::core::raft_core=error,tracing::span=warn,actix_http=off,actix_server=warn,object_store=warn";
 
 /// Runs until a signal or a failure. The process must end then: the data directory stays locked.
 ///

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as ConfigKey};
-use object_store::{BackoffConfig, ClientOptions, RetryConfig};
+use object_store::{BackoffConfig, ClientConfigKey, ClientOptions, RetryConfig};
 use reqwest::Url;
 
 use super::cause::cause;
@@ -67,7 +67,11 @@ fn configure(
     let url = Url::parse(&endpoint).ok().filter(|url| url.username().is_empty() && url.password().is_none());
     match url.as_ref().map(Url::scheme) {
         Some("https") => Ok(builder),
-        Some("http") => Ok(builder.with_allow_http(true)),
+        Some("http") => {
+            // A system without certificates would be an error. Only a role needs them here, to get its keys.
+            let no_certificates = ConfigKey::Client(ClientConfigKey::NoSystemCertificates);
+            Ok(builder.with_allow_http(true).with_config(no_certificates, has_keys.to_string()))
+        }
         _ => Err("AWS_ENDPOINT_URL must be https://HOST[:PORT] or http://HOST[:PORT], without a user".into()),
     }
 }
@@ -79,8 +83,6 @@ fn is_sent_in_header(key: ConfigKey) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use object_store::ClientConfigKey;
-
     use super::*;
 
     const KEYS: &str = "AWS_ACCESS_KEY_ID=a AWS_SECRET_ACCESS_KEY=b\n";

@@ -5,7 +5,7 @@
 use std::collections::HashSet;
 
 use vaultdb_actors::leases;
-use vaultdb_kv::{Interest, KeyEvent, KeyEvents, LeaseId, ReadError, Refusal, Revision};
+use vaultdb_kv::{unix_ms, Interest, KeyEvent, KeyEvents, LeaseId, ReadError, Refusal, Revision};
 
 use super::target::{Setback, Target};
 use crate::error::ArchiveError;
@@ -51,7 +51,7 @@ pub(super) async fn are_urgent(target: &Target, after: Revision) -> bool {
 /// Uploads one segment that begins after a revision. It reaches `until`, which the store has, if that fits.
 pub(super) async fn upload(target: &Target, after: Revision, until: Revision) -> Result<Object, NotUploaded> {
     let mut segment = Segment::begin(target, after);
-    let (mut reached, mut latest_ms) = (after, 0);
+    let mut reached = after;
     'pages: while reached < until && segment.encoder.bytes() < SEGMENT_BYTES {
         let page = target.history(move |history| {
             // Or an empty page would be taken for a large revision.
@@ -59,13 +59,12 @@ pub(super) async fn upload(target: &Target, after: Revision, until: Revision) ->
             if current <= reached {
                 return Err(Refusal::FutureRevision { current }.into());
             }
-            Ok((history.events_within(reached + 1, PAGE_BYTES, |_| Interest::Event)?, history.latest_ms()))
+            history.events_within(reached + 1, PAGE_BYTES, |_| Interest::Event)
         });
-        let (KeyEvents { events, next }, now_ms) = page.await?;
-        latest_ms = now_ms;
+        let KeyEvents { events, next } = page.await?;
         match next - 1 {
             last if last > reached => reached = last,
-            _ if reached == after => return upload_large(segment, after).await,
+            _ if segment.last.is_none() => return upload_large(segment, after, next).await,
             _ => break,
         }
         for event in events {
@@ -79,15 +78,18 @@ pub(super) async fn upload(target: &Target, after: Revision, until: Revision) ->
             segment.push(event);
         }
     }
-    // Some revisions change no key.
-    let mut writer = target.writer(segment.object(after, reached, latest_ms));
+    let mut writer = target.writer(segment.object(after, reached));
     writer.write(segment.encoder.end(reached)).await?;
     Ok(writer.finish().await?)
 }
 
-/// Streams the one revision that follows `after`.
-async fn upload_large(mut segment: Segment<'_>, after: Revision) -> Result<Object, NotUploaded> {
-    let (target, revision) = (segment.target, after + 1);
+/// Streams one revision, the first with changes since `after`.
+async fn upload_large(
+    mut segment: Segment<'_>,
+    after: Revision,
+    revision: Revision,
+) -> Result<Object, NotUploaded> {
+    let target = segment.target;
     // Its size may get it compacted. Pinning what is compacted already would let a slow archive fill the disk.
     let pin =
         target.history(move |history| Ok((history.span().oldest <= revision).then(|| history.pin(revision))));
@@ -98,7 +100,7 @@ async fn upload_large(mut segment: Segment<'_>, after: Revision) -> Result<Objec
         index = next;
         let is_last = events.is_empty();
         events.into_iter().for_each(|event| segment.push(event));
-        let mut open = writer.unwrap_or_else(|| target.writer(segment.object(after, revision, 0)));
+        let mut open = writer.unwrap_or_else(|| target.writer(segment.object(after, revision)));
         if is_last {
             open.write(segment.encoder.end(revision)).await?;
             return Ok(open.finish().await?);
@@ -158,10 +160,10 @@ impl<'t> Segment<'t> {
         self.encoder.change(event);
     }
 
-    /// `default_ms`: its time if it has no change.
-    fn object(&self, after: Revision, revision: Revision, default_ms: u64) -> Object {
-        let kind = Kind::Segment { after, first_ms: self.first_ms.unwrap_or(default_ms) };
-        let time_ms = self.last.map_or(default_ms, |(_, time_ms)| time_ms);
+    fn object(&self, after: Revision, revision: Revision) -> Object {
+        // Some revisions change no key. A segment with only those ends at the current one.
+        let time_ms = self.last.map_or_else(unix_ms, |(_, time_ms)| time_ms);
+        let kind = Kind::Segment { after, first_ms: self.first_ms.unwrap_or(time_ms) };
         Object { revision, time_ms, kind, is_encrypted: false, bytes: 0 }
     }
 }

@@ -13,6 +13,10 @@ use crate::object::{Kind, Object};
 
 /// Fixes the revision.
 pub(super) async fn begin(target: &Target) -> Result<Backup, Setback> {
+    // A cluster is at 0 only while it is being founded.
+    if target.worker.revision() == 0 {
+        return Err(Setback::NotReady);
+    }
     Ok(Backup::begin(&target.worker, Consistency::Stale.into(), Instant::now() + READ_TIMEOUT).await?)
 }
 

@@ -143,7 +143,9 @@ async fn a_store_that_is_full_still_loses_what_has_expired() {
     let uploader = node.upload(store.archive(), expiring());
     assert_eq!(uploader.wait_problem("full").await, "cannot write to memory: full");
     eventually("it deletes", || (count(&store, Request::Delete, ".backup") > 0).then_some(())).await;
-    assert!(node.verify(&store.intact()).await.newest().is_some());
+    // It goes on deleting, so a copy is verified.
+    let copy = store.moments().pop().unwrap();
+    assert!(node.verify(&copy.intact()).await.newest().is_some());
 }
 
 #[actix_rt::test]

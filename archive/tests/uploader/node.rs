@@ -92,7 +92,7 @@ impl Node {
         let (fake, system) = (FakeNode::leading(), start_system(options));
         let status = ClusterStatus { cluster_id: cluster_id.into(), ..fake.status() };
         fake.set(|behavior| behavior.cluster = Some(status));
-        fake.commit(Command::RaiseVersion { to: version::NEWEST });
+        fake.commit(Command::RaiseVersion { to: version::CLOCK_JUMPS });
         system.attach_replica(fake.clone());
         let (worker, states) = (system.handle().worker(), [(fake.revision(), Keys::new())].into());
         Self { fake, system, worker, states, identities: Identities::default() }
