@@ -27,7 +27,7 @@ const ROUNDS_UNTIL_SEEN_MAX: usize = 20;
 const RESUME_LIMIT: Duration = Duration::from_secs(25);
 
 /// Five nodes with frequent snapshots and small caches.
-fn plan() -> Plan {
+pub fn plan() -> Plan {
     let small = [
         ("VAULTDB_SNAPSHOT_LOGS_SINCE_LAST", "300".to_owned()),
         ("VAULTDB_SNAPSHOT_LOGS_TO_KEEP", "50".to_owned()),
@@ -37,11 +37,11 @@ fn plan() -> Plan {
 }
 
 /// Injects random failures one after the other, then checks that the cluster recovers.
-fn torment(
+pub fn torment(
     cluster: &mut Cluster,
     dice: &mut Dice,
     seconds_default: u64,
-    trouble: fn(&mut Cluster, &mut Dice),
+    mut trouble: impl FnMut(&mut Cluster, &mut Dice),
 ) {
     let seconds = number_from_env("VAULTDB_TEST_SECONDS").unwrap_or(seconds_default);
     let end = Instant::now() + Duration::from_secs(seconds);
@@ -117,7 +117,7 @@ fn slow_disks(cluster: &Cluster, dice: &mut Dice) {
 }
 
 /// Injects one failure and repairs it.
-fn trouble(cluster: &mut Cluster, dice: &mut Dice) {
+pub fn trouble(cluster: &mut Cluster, dice: &mut Dice) {
     let links = cluster.links.clone().unwrap();
     let some = 1 + dice.below(2) as usize;
     match dice.below(10) {

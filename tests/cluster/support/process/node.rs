@@ -26,7 +26,7 @@ const LOG_TAIL_BYTES: usize = 6_000;
 const LOG_PANIC_BYTES: usize = 800;
 const BINARY: &str = env!("CARGO_BIN_EXE_vaultdb");
 
-/// The binary under test, without `VAULTDB_*` variables of the environment.
+/// The binary under test, without the environment's settings, cloud credentials and proxies.
 pub fn vaultdb() -> Command {
     release(Path::new(BINARY))
 }
@@ -34,7 +34,8 @@ pub fn vaultdb() -> Command {
 fn release(binary: &Path) -> Command {
     let mut command = Command::new(binary);
     for (name, _) in std::env::vars_os() {
-        if name.to_string_lossy().starts_with("VAULTDB_") {
+        let upper = name.to_string_lossy().to_uppercase();
+        if upper.starts_with("VAULTDB_") || upper.starts_with("AWS_") || upper.ends_with("_PROXY") {
             command.env_remove(name);
         }
     }

@@ -5,6 +5,7 @@ pub mod contention;
 pub mod dice;
 pub mod go_clients;
 pub mod http;
+pub mod ledger;
 pub mod load;
 pub mod lock_holders;
 pub mod stream;
