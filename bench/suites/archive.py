@@ -1,0 +1,216 @@
+"""Measures the continuous backup to a directory: what it costs writes, what is lost with all nodes, and a restore compared with
+that of etcd."""
+
+import argparse
+import contextlib
+import os
+import random
+import re
+import shutil
+import subprocess
+import time
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+
+import against
+import clusters
+import loads
+import machine
+import recovery
+import script
+import usage
+from tables import errors, latency_ms, median, rate, ratio, spread, table, version
+
+NODES = 3
+LOAD = "put-64"
+VALUE_BYTES = 1024
+# The nodes are killed at a random moment of the load's second interval between uploads.
+KILL_SECONDS = (10.0, 20.0)
+# With the default of 10 s, a short run would end before most of its changes are uploaded.
+SHORT_INTERVAL = "1s"
+STEP_SECONDS_MAX = 600
+POLL_SECONDS = 0.005
+# Part of the keys, so that memory that grows with the data shows.
+SMALL_SHARE = 0.25
+
+Reports = dict[str, list[usage.Report]]
+
+
+@contextlib.contextmanager
+def backed_up(args: argparse.Namespace, nodes: int, changes_interval: str = "10s") -> Iterator[clusters.VaultDbAsEtcd]:
+    """A running cluster with a new archive."""
+    shutil.rmtree(args.archive, ignore_errors=True)
+    settings = usage.SETTINGS | {"VAULTDB_BACKUP_TO": args.archive, "VAULTDB_BACKUP_CHANGES_INTERVAL": changes_interval}
+    try:
+        with clusters.VaultDbAsEtcd(args.vaultdb, nodes, os.path.join(args.data, "backed-up"), settings) as cluster:
+            yield cluster
+    finally:
+        shutil.rmtree(args.archive, ignore_errors=True)
+
+
+def wait_archived(cluster: clusters.VaultDb) -> None:
+    leader = cluster.wait_leader()
+
+    def archived() -> bool:
+        status = cluster.status(leader)
+        return bool(status and status["backup"]["revision"] == status["store"]["revision"])
+
+    clusters.wait_until("the archive has all writes", STEP_SECONDS_MAX, archived)
+
+
+def execute(command: Sequence[str], environment: dict[str, str]) -> float:
+    """Returns the peak memory of the command in MiB. getrusage would include the memory of this script."""
+    peak_kib = 0
+    with subprocess.Popen(command, env=environment, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True) as process:
+        def ended() -> bool:
+            nonlocal peak_kib
+            if found := re.search(r"VmHWM:\s+(\d+) kB", Path(f"/proc/{process.pid}/status").read_text()):
+                peak_kib = int(found[1])
+            return process.poll() is not None
+
+        try:
+            clusters.wait_until(f"{' '.join(command)} ends", STEP_SECONDS_MAX, ended, POLL_SECONDS)
+        finally:
+            process.kill()
+        if process.returncode != 0:
+            raise clusters.Failed(f"{' '.join(command)}: exit code {process.returncode}: {process.communicate()[1]}")
+    return peak_kib / 1024
+
+
+def destroy(cluster: clusters.Cluster) -> None:
+    for process in cluster.processes:
+        process.kill()
+    for node, process in enumerate(cluster.processes):
+        process.wait(timeout=clusters.STOP_SECONDS_MAX)
+        shutil.rmtree(os.path.join(cluster.directory, f"node{node}"))
+
+
+def restore(args: argparse.Namespace, cluster: clusters.Cluster) -> float:
+    """Restores and starts the first node. Returns the peak memory of the restore."""
+    binary, *flags = cluster.command(0)
+    if isinstance(cluster, clusters.Etcd):
+        wanted = ("--name", "--data-dir", "--initial-cluster", "--initial-advertise-peer-urls")
+        flags = [f"{name}={flags[flags.index(name) + 1]}" for name in wanted]
+        command = [f"{binary}utl", "snapshot", "restore", os.path.join(cluster.directory, "snapshot"), *flags]
+    else:
+        command = [binary, "restore", args.archive, *flags]
+    peak_mib = execute(command, cluster.environment)
+    cluster.restart(0)
+    return peak_mib
+
+
+def count_keys(cluster: clusters.Cluster) -> int:
+    """Waits until the first node answers a linearizable count of all keys."""
+    url, every_key = f"http://{cluster.etcd_endpoint(0)}/v3/kv/range", {"key": "AA==", "range_end": "AA==", "count_only": True}
+    answer = clusters.wait_until(f"{cluster.name} serves", STEP_SECONDS_MAX, lambda: clusters.ask(url, every_key), POLL_SECONDS)
+    return int(answer.get("count", 0))
+
+
+def write_cost(args: argparse.Namespace) -> list[str]:
+    reports: Reports = {"with": [], "without": []}
+    plain = clusters.VaultDb(args.vaultdb, NODES, os.path.join(args.data, "plain"), usage.SETTINGS, against.PORT_SHIFT)
+    with backed_up(args, NODES, SHORT_INTERVAL) as cluster, plain:
+        both = [("with", cluster), ("without", plain)]
+        for number in range(args.rounds):
+            for name, each in both if number % 2 == 0 else reversed(both):
+                reports[name].append(against.measure(args, each, LOAD, number + 1))
+                script.say(f"  {name} the backup: {reports[name][-1]['requests_per_s']:.0f}/s")
+                wait_archived(cluster)
+    rows = [
+        [name, rate(each), ratio(each, reports["without"]), latency_ms(each), errors(each)] for name, each in reports.items()
+    ]
+    lines: list[str] = table(["backup", "writes/s", "ratio", "p50 / p99, ms", "errors"], rows)
+    return lines
+
+
+class Clock(recovery.VaultDb):
+    """Lets a `recovery.Writer` write the time to one key of a running cluster."""
+
+    def request(self, _: str) -> tuple[str, str, str]:
+        return "PUT", "/v1/kv/clock", str(time.monotonic())
+
+
+def seconds_lost(args: argparse.Namespace) -> float:
+    """From the sending of the last restored write to the last acknowledgement, under the full load."""
+    with backed_up(args, NODES) as cluster:
+        operation, clients, keys, _ = against.LOADS[LOAD]
+        leader = cluster.wait_leader()
+        command = [args.vaultdb, "bench", operation, "--endpoints", cluster.endpoint(leader), "--connections", str(clients)]
+        command += ["--keys", str(keys), "--duration", f"{STEP_SECONDS_MAX}s"]
+        with recovery.Writer(Clock(args.vaultdb, NODES, cluster.directory), [leader]) as writer:
+            writer.first_after(0.0)
+            first = cluster.status(leader)["store"]["revision"]
+            clusters.wait_until("an upload", STEP_SECONDS_MAX, lambda: (cluster.status(leader)["backup"]["revision"] or 0) >= first)
+            with subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as load:
+                try:
+                    time.sleep(random.uniform(*KILL_SECONDS))
+                    destroy(cluster)
+                finally:
+                    load.kill()
+        restore(args, cluster)
+        count_keys(cluster)
+        lost: float = writer.acknowledged[-1][1] - float(clusters.ask(cluster.url(0, "/key/clock"))["clock"])
+    script.say(f"  all nodes killed: {lost:.1f} s lost")
+    return lost
+
+
+def restore_times(args: argparse.Namespace, keys: int) -> list[str]:
+    """The archive is that of a cluster that had its backup from the start: full backups, and the changes since the last one."""
+    reports: Reports = {}
+    with backed_up(args, 1) as ours, clusters.Etcd(args.etcd, 1, os.path.join(args.data, "etcd"), usage.SETTINGS) as etcd:
+        both = [ours, etcd]
+        for cluster in both:
+            flags = [f"--endpoint={cluster.etcd_endpoint(0)}", f"--keys={keys}", f"--value-size={VALUE_BYTES}"]
+            loads.run([args.etcd_load, "fill", *flags, "--connections=16", "--scatter"], STEP_SECONDS_MAX)
+        wait_archived(ours)
+        save = ["snapshot", "save", os.path.join(etcd.directory, "snapshot")]
+        execute([f"{args.etcd}ctl", f"--endpoints={etcd.endpoint(0)}", *save], etcd.environment)
+        # Otherwise each restored node would add to the archive that the next round reads.
+        del ours.environment["VAULTDB_BACKUP_TO"]
+        for number in range(args.restores):
+            for cluster in both if number % 2 == 0 else reversed(both):
+                destroy(cluster)
+                os.sync()
+                began = time.monotonic()
+                peak_mib = restore(args, cluster)
+                if (found := count_keys(cluster)) != keys:
+                    raise clusters.Failed(f"{cluster.name} has {found:,} of {keys:,} keys after the restore")
+                reports.setdefault(cluster.name, []).append({"seconds": time.monotonic() - began, "peak_mib": peak_mib})
+                script.say(f"  {cluster.name}, {keys:,} keys: {reports[cluster.name][-1]['seconds']:.2f} s")
+                # It must not disturb the other's run.
+                cluster.processes[0].kill()
+    pair = [reports[cluster.name] for cluster in both]
+    return [
+        f"{keys:,}", *(f"{median(each, 'seconds'):.2f}" for each in pair), ratio(pair[0], pair[1], "seconds"),
+        *(f"{max(report['peak_mib'] for report in each):.0f}" for each in pair),
+    ]
+
+
+def main() -> None:
+    arguments = script.Arguments(__doc__, "etcd", "etcd-load")
+    arguments.number("rounds", "runs of the write load with the backup, and without", 10, 1, 100)
+    arguments.number("seconds", "length of each run", 5.0, 0.1, 3600)
+    arguments.number("kills", "how often all nodes are killed", 3, 1, 100)
+    arguments.number("restores", "restores of each system at each size", 3, 1, 100)
+    arguments.number("keys", f"keys of {VALUE_BYTES:,} bytes in the larger restore", 400_000, 100, 100_000_000)
+    args = arguments.parse_all()
+    args.archive = os.path.join(args.data, "archive")
+    cost = write_cost(args)
+    lost = [seconds_lost(args) for _ in range(args.kills)]
+    restores = [restore_times(args, keys) for keys in (round(args.keys * SMALL_SHARE), args.keys)]
+    head = ["keys", "VaultDB, s", "etcd, s", "ratio", "peak memory of vaultdb restore, MiB", "of etcdutl"]
+    print("\n".join([
+        *machine.describe(args.data),
+        f"- {version(args.vaultdb)}; {version(args.etcd)}; the archive is a directory on the nodes' disk, without encryption",
+        f"- writes: {NODES} nodes, {against.LOADS[LOAD][1]} connections, {args.rounds} alternating rounds of {args.seconds:g} s;"
+        f" an upload every {SHORT_INTERVAL}",
+        f"- restores: one node, values of {VALUE_BYTES:,} bytes, until it answers a count of all keys; {args.restores} alternating rounds",
+        "- medians; ratios compare the two runs of a round: median (min–max)",
+        "", *cost,
+        "", f"Seconds of writes lost when all nodes are killed under this load, in {args.kills} runs: {spread(lost)}",
+        "", *table(head, restores),
+    ]))
+
+
+if __name__ == "__main__":
+    script.run(main)
