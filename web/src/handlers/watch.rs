@@ -41,10 +41,9 @@ pub(crate) async fn watch(worker: &Rc<Worker>, call: Call<'_>, head_only: bool) 
     if let Some(start) = request.start {
         // Otherwise a client could resume on a node that is cut off.
         let revision = worker.node.freshen_locally(Consistency::Linearizable.into(), deadline).await?;
-        // A following cluster needs its source only for a revision that it has not reached.
-        if start - 1 > revision {
-            worker.node.freshen_store(Consistency::Linearizable.into(), deadline).await?;
-        }
+        // A following cluster needs its source only for a revision that it has not reached. Both levels fail during the first copy.
+        let level = if start - 1 > revision { Consistency::Linearizable } else { Consistency::Stale };
+        worker.node.freshen_store(level.into(), deadline).await?;
         refuse_foreign(start - 1, last_id.is_some(), worker.node.revision())?;
     }
     let with_before = request.with_before;
