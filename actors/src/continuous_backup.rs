@@ -1,15 +1,11 @@
-//! The place of the continuous backup in a node: the actor that runs the uploader, and what that reports.
+//! What the uploader of the continuous backup reports, for status and health.
 //!
 //! Invariant: the age is computed when it is read, so it also grows while the uploader hangs.
 
 use std::time::{Duration, Instant};
 
-use actix::{Actor, AsyncContext, Context, WrapFuture};
-use futures::future::LocalBoxFuture;
 use parking_lot::Mutex;
 use vaultdb_kv::Revision;
-
-use crate::runtime::lifecycle::{impl_supervised, ExitNotice};
 
 /// The continuous backup as this node sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -62,26 +58,3 @@ impl BackupProgress {
         BackupStatus { revision: archived.map(|(revision, _)| revision), age, age_max: self.age_max, problem }
     }
 }
-
-/// Runs the uploader, which ends with it.
-pub(crate) struct BackupActor {
-    _exit_notice: ExitNotice,
-}
-
-impl BackupActor {
-    pub fn new(
-        ctx: &mut Context<Self>,
-        uploader: LocalBoxFuture<'static, ()>,
-        exit_notice: ExitNotice,
-    ) -> Self {
-        let actor = Self { _exit_notice: exit_notice };
-        ctx.spawn(uploader.into_actor(&actor));
-        actor
-    }
-}
-
-impl Actor for BackupActor {
-    type Context = Context<Self>;
-}
-
-impl_supervised!(BackupActor);

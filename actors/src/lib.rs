@@ -4,6 +4,7 @@
 //! every caller gets an answer by its deadline, and "not applied" is never said of a write that may be in a log.
 
 mod api;
+mod backup_actor;
 mod batch_fill;
 mod connection_limit;
 mod continuous_backup;

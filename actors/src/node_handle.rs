@@ -8,8 +8,8 @@ use futures::future::LocalBoxFuture;
 use tokio::time::sleep;
 use vaultdb_kv::Health;
 
+use crate::backup_actor::BackupActor;
 use crate::connection_limit::ConnectionLimit;
-use crate::continuous_backup::BackupActor;
 use crate::etcd_address;
 use crate::handle::WorkerHandle;
 use crate::registry::Registry;
