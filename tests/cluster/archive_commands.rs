@@ -71,7 +71,8 @@ fn text(command: &mut Command) -> String {
 }
 
 fn list(cluster: &Cluster) -> Vec<Value> {
-    let listed: Value = serde_json::from_slice(&succeeds(&mut backup(cluster, "list", &["--json"]))).unwrap();
+    let listed: Value =
+        serde_json::from_slice(&succeeds(&mut backup(cluster, "list", &["--output=json"]))).unwrap();
     listed["clusters"].as_array().unwrap().clone()
 }
 

@@ -13,8 +13,9 @@ pub struct ArchivedCluster {
 }
 
 impl ArchivedCluster {
+    /// That of its oldest full backup, if it has one: the segments of a recovered cluster may have changes from before it began.
     fn first_ms(&self) -> Option<u64> {
-        self.catalog.objects().map(|object| object.time_ms).min()
+        self.catalog.objects().next().map(|object| object.time_ms)
     }
 
     /// The highest revision that it is known to have reached, whether that can be restored or not.

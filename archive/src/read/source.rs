@@ -5,8 +5,8 @@
 use std::sync::Arc;
 
 use tokio::sync::mpsc::Sender;
-use vaultdb_kv::backup::{are_related, RestoreStep};
-use vaultdb_kv::Revision;
+use vaultdb_kv::backup::{are_related, Piece, RestoreStep};
+use vaultdb_kv::{version, Revision};
 
 use super::choice::{choose, list_clusters, select, ArchivedCluster};
 use super::error::{RestoreError, Target};
@@ -115,7 +115,11 @@ impl Source {
             let send = async |step| drop(steps.send(step).await);
             let failed = RestoreError::of(plan.full);
             let mut full = self.objects.full(plan.full).await.map_err(failed)?;
-            while let Some(piece) = full.next(&progress).await.map_err(failed)? {
+            while let Some(mut piece) = full.next(&progress).await.map_err(failed)? {
+                if let (Piece::Header(header), false) = (&mut piece, plan.segments.is_empty()) {
+                    // The history may have begun right after the backup, and with it leases and the versions of keys.
+                    header.cluster_version = header.cluster_version.max(version::HISTORY);
+                }
                 send(RestoreStep::Backup(piece)).await;
             }
             let time_ms = self.send_changes(plan, &send, &progress).await?;

@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 use tempfile::TempDir;
 use tokio::sync::mpsc::channel;
 use vaultdb_kv::backup::{descendant_id, BackupEncoder, BackupFormat, BackupHeader, Piece, RestoreStep};
-use vaultdb_kv::{Key, KeyEvent, Revision, Versioned};
+use vaultdb_kv::{version, Key, KeyEvent, Revision, Versioned};
 
 use super::{list_clusters, verify, RestoreError, Saving, Source, Target};
 use crate::{Access, Archive, Identities, Kind, Location, Object, ObjectWriter, Recipients, SegmentEncoder};
@@ -36,7 +36,7 @@ fn backup(cluster_id: &str, revision: Revision) -> Vec<u8> {
         revision,
         term: 1,
         log_index: revision,
-        cluster_version: 3,
+        cluster_version: version::HISTORY - 1,
         created_ms: revision * 1_000,
         omitted: None,
     };
@@ -103,6 +103,7 @@ async fn read(source: &mut Source) -> Result<(Revision, Revision), RestoreError>
     assert_eq!(steps.last() == Some(&RestoreStep::Complete), sent.is_ok());
     let moment = sent?.unwrap();
     let Some(RestoreStep::Backup(Piece::Header(header))) = steps.first() else { panic!("no header") };
+    assert_eq!(header.cluster_version >= version::HISTORY, moment.revision > header.revision);
     let changes = steps.iter().flat_map(|step| match step {
         RestoreStep::Changes(changes) => changes.clone(),
         _ => Vec::new(),
@@ -182,6 +183,7 @@ async fn the_youngest_cluster_is_taken_only_if_the_others_had_ended() {
     sample.segment(&child, 21..=22).await;
     assert_refused(sample.restore(None, Target::Newest).await, &[&child, "no full backup"]);
     sample.full(&child, 20).await;
+    sample.segment(&child, 4..=5).await;
     assert_eq!(sample.restore(None, Target::Newest).await, Ok((20, 22)));
     assert_eq!(sample.restore(None, Target::Time { unix_ms: 3_000 }).await, Ok((1, 3)));
     assert_eq!(sample.source(Some(ID), Target::Newest).await.unwrap().end().revision, 22);

@@ -54,11 +54,9 @@ enum What {
         /// s3://BUCKET/PREFIX or a directory
         #[arg(value_name = "URL")]
         place: PathBuf,
+        /// Format of the result
         #[arg(long, value_name = "FORMAT", default_value = "text")]
         output: Output,
-        /// The same as --output json
-        #[arg(long, conflicts_with = "output")]
-        json: bool,
         #[command(flatten)]
         archive: ArchiveArgs,
     },
@@ -127,11 +125,9 @@ impl BackupArgs {
                     }
                 }
             }
-            What::List { place, output, json, archive } => match Place::parse(&place, &[])? {
+            What::List { place, output, archive } => match Place::parse(&place, &[])? {
                 Place::File(file) => Err(Place::no_archive("backup list", &file)),
-                Place::Archive(location) => {
-                    Ok(Backup::List(archive.at(location), if json { Output::Json } else { output }))
-                }
+                Place::Archive(location) => Ok(Backup::List(archive.at(location), output)),
             },
         }
     }
