@@ -26,6 +26,7 @@ const CRATES: &[(&str, &[&str])] = &[
         &[
             "vaultdb-web",
             "vaultdb-etcd",
+            "vaultdb-archive",
             "vaultdb-edge",
             "vaultdb-actors",
             "vaultdb-consensus",
@@ -38,6 +39,7 @@ const CRATES: &[(&str, &[&str])] = &[
     ),
     ("vaultdb-web", &["vaultdb-edge", "vaultdb-actors", "vaultdb-client", "vaultdb-kv"]),
     ("vaultdb-etcd", &["vaultdb-edge", "vaultdb-actors", "vaultdb-client", "vaultdb-kv"]),
+    ("vaultdb-archive", &["vaultdb-actors", "vaultdb-kv"]),
     ("vaultdb-edge", &["vaultdb-actors", "vaultdb-kv"]),
     ("vaultdb-actors", &["vaultdb-consensus", "vaultdb-storage", "vaultdb-kv"]),
     ("vaultdb-consensus", &["vaultdb-storage", "vaultdb-client", "vaultdb-kv"]),
@@ -59,7 +61,8 @@ const LIBRARIES: &[(&str, &[&str])] = &[
     ("hyper", &["vaultdb-client", "vaultdb-etcd"]),
     ("hyper-util", &["vaultdb-client", "vaultdb-etcd"]),
     ("tonic", &["vaultdb-etcd"]),
-    ("reqwest", &[]),
+    ("object_store", &["vaultdb-archive"]),
+    ("reqwest", &["vaultdb-archive"]),
     ("libc", &["vaultdb-sim"]),
     // The oracle of the log's tests: nothing that is built in.
     ("raft-log", &[]),
