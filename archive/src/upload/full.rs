@@ -11,13 +11,13 @@ use vaultdb_kv::{BackupFormat, Consistency};
 use super::target::{Setback, Target, READ_TIMEOUT};
 use crate::object::{Kind, Object};
 
-/// Fixes the revision.
+/// Fixes the revision. It must be the current one at the time in its name, also on a leader that is still applying its log.
 pub(super) async fn begin(target: &Target) -> Result<Backup, Setback> {
     // A cluster is at 0 only while it is being founded.
     if target.worker.revision() == 0 {
         return Err(Setback::NotReady);
     }
-    Ok(Backup::begin(&target.worker, Consistency::Stale.into(), Instant::now() + READ_TIMEOUT).await?)
+    Ok(Backup::begin(&target.worker, Consistency::Linearizable.into(), Instant::now() + READ_TIMEOUT).await?)
 }
 
 pub(super) async fn upload(target: Target, backup: Backup) -> Result<(), Setback> {
