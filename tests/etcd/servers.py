@@ -35,6 +35,16 @@ class Secure(clusters.VaultDbAsEtcd, clusters.SecureVaultDb):
     pass
 
 
+class EtcdWithTls(clusters.Etcd):
+    """Has a second port for clients, with TLS."""
+
+    def tls_url(self):
+        return f"https://{self.endpoint(1)}"
+
+    def command(self, node):
+        return [*super().command(node), "--listen-client-urls", f"{url(self)},{self.tls_url()}"]
+
+
 @contextlib.contextmanager
 def start(kind, binary, nodes, settings):
     with tempfile.TemporaryDirectory(prefix="vaultdb-test.", dir=DATA_ROOT) as directory:
@@ -44,6 +54,12 @@ def start(kind, binary, nodes, settings):
 
 def etcd(kind=clusters.Etcd, **settings):
     return start(kind, str(ETCD_RELEASE / "etcd"), 1, QUICK_ETCD | settings)
+
+
+def three_etcds():
+    """Their members can be killed."""
+    careful = {"ETCD_UNSAFE_NO_FSYNC": "false", "ETCD_HEARTBEAT_INTERVAL": "50", "ETCD_ELECTION_TIMEOUT": "500"}
+    return start(clusters.Etcd, str(ETCD_RELEASE / "etcd"), NODES_MAX, QUICK_ETCD | careful)
 
 
 def vaultdb(kind=clusters.VaultDbAsEtcd, nodes=1):
@@ -59,10 +75,10 @@ def member_id(cluster, node):
     return status["header"]["member_id"]
 
 
-def connect(cluster):
+def connect(cluster, node=0):
     # A shared connection would remember that an earlier server on this port is down.
     options = {"grpc.use_local_subchannel_pool": 1, "grpc.enable_http_proxy": 0, "grpc.max_receive_message_length": -1}
-    return grpc.insecure_channel(cluster.etcd_endpoint(0), list(options.items()))
+    return grpc.insecure_channel(cluster.etcd_endpoint(node), list(options.items()))
 
 
 def run(*command, stdin="", cwd=None, timeout=WAIT_SECONDS_MAX, **variables):

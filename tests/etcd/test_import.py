@@ -5,7 +5,6 @@ import http.server
 import json
 import threading
 
-import clusters
 import pytest
 from aetcd import rpc
 
@@ -110,23 +109,13 @@ def test_user_signs_in_again_when_the_token_ends(etcd, vaultdb):
     assert contents(vaultdb) == THREE
 
 
-class EtcdWithTls(clusters.Etcd):
-    """Has a second port for clients, with TLS."""
-
-    def tls_url(self):
-        return f"https://{self.endpoint(1)}"
-
-    def command(self, node):
-        return [*super().command(node), "--listen-client-urls", f"{servers.url(self)},{self.tls_url()}"]
-
-
 def test_tls_with_a_client_certificate(vaultdb, tmp_path):
     signed = "-CA ca.pem -CAkey ca.key -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=CA:FALSE"
     for name, flags in {"ca": "", "other": "", "server": signed, "client": signed}.items():
         create = f"req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /O={name} -keyout {name}.key -out {name}.pem"
         servers.output("openssl", *create.split(), *flags.split(), cwd=tmp_path)
     files = {"ETCD_CERT_FILE": "server.pem", "ETCD_KEY_FILE": "server.key", "ETCD_TRUSTED_CA_FILE": "ca.pem"}
-    with servers.etcd(EtcdWithTls, **{name: str(tmp_path / file) for name, file in files.items()}) as etcd:
+    with servers.etcd(servers.EtcdWithTls, **{name: str(tmp_path / file) for name, file in files.items()}) as etcd:
         fill(etcd, THREE)
         for flags, code, text in [
             ("--etcd-ca other.pem", 1, "Check the URL and --etcd-ca"),

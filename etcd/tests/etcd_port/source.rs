@@ -65,7 +65,7 @@ fn a_large_revision_comes_in_parts_and_progress_follows() {
                     parts.push((events.len(), is_fragment));
                 }
             }
-            assert_eq!(parts, [(2, true), (2, true), (1, false)]);
+            assert_eq!(parts, [(1, true), (1, true), (1, true), (1, true), (1, false)]);
             assert_eq!(watch.try_next().await, Ok(Some(WatchPart::Progress(revision))));
         },
     );
