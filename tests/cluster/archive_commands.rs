@@ -157,6 +157,33 @@ fn a_moment_is_restored_with_its_leases_and_the_new_cluster_continues_the_archiv
 }
 
 #[test]
+fn a_standby_is_backed_up_without_its_source_and_across_a_forced_promotion() {
+    let mut standby = prepare();
+    let mut source = Cluster::start_plan(&Plan { etcd: true, beside: true, ..Plan::nodes(1) });
+    start_archiving(&mut standby, &[]);
+    source.must_put(0, "copied", "1");
+    succeeds(&mut client(
+        &standby,
+        &["follow", "start", &format!("--from=http://127.0.0.1:{}", source.etcd_port(0))],
+    ));
+    wait_archived(&standby);
+    source.must_put(0, "followed", "1");
+    let (followed, state) = standby.list(0, "linearizable");
+    source.kill9(0);
+    wait_archived(&standby);
+    succeeds(&mut backup(&standby, "save", &[]));
+    succeeds(&mut client(&standby, &["follow", "promote", "--force", "--yes"]));
+    put_archived(&standby, "own", "1");
+    standby.kill9(0);
+
+    assert!(text(&mut restore(&standby, &[])).contains("\nkeys: 3\n"));
+    succeeds(&mut restore(&standby, &["--to", &followed.to_string()]));
+    start(&mut standby);
+    assert_eq!(standby.list(0, "linearizable").1, state);
+    assert_eq!(standby.put(0, "own", "2", "").status, 200, "a restored cluster follows nothing");
+}
+
+#[test]
 fn damage_and_gaps_are_named_with_what_can_still_be_restored() {
     let mut cluster = prepare();
     start_archiving(&mut cluster, &[]);
