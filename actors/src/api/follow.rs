@@ -83,7 +83,8 @@ pub async fn promote(
         )));
     }
     let verify = VerifyCopy { source: following.source.clone(), epoch: state.epoch };
-    let late = conflict("catching up and comparing the keys did not end in time: allow a longer timeout");
+    let late =
+        conflict("catching up and comparing the keys did not end in time: ask this node again to go on");
     let Verified { revision, keys } = ask(worker, verify, deadline, late).await?;
     propose(worker, state.epoch, FollowStep::Promote { after: revision }, deadline).await?;
     Ok(Promotion {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use actix::fut::wrap_future;
 use actix::{Actor, AsyncContext, Context, Handler, Message};
 use futures::FutureExt;
-use tokio::sync::Semaphore;
+use tokio::sync::Mutex;
 use tokio::time::sleep;
 use vaultdb_kv::follow::{FollowState, Phase, Source};
 
@@ -17,7 +17,7 @@ use super::replication::replicate;
 use super::revision_poll::poll_revision;
 use super::session::Session;
 use super::standby::Standby;
-use super::verification::{inspect, verify, Verified};
+use super::verification::{inspect, verify, Compared, Verified};
 use crate::node_state::NodeState;
 use crate::replica::Replica;
 use crate::replication_dispatcher::write_batcher::WriteBatcher;
@@ -48,8 +48,8 @@ pub(crate) struct VerifyCopy {
 
 pub(crate) struct FollowActor {
     standby: Rc<Standby>,
-    /// One at a time, because each reads all keys.
-    verifications: Rc<Semaphore>,
+    /// Held by one verification at a time, because each reads all keys.
+    compared: Rc<Mutex<Compared>>,
     _exit_notice: ExitNotice,
 }
 
@@ -64,7 +64,7 @@ impl FollowActor {
     ) -> Self {
         let writes = WriteBatcher::start(dispatcher, state.clone());
         let standby = Rc::new(Standby { state, replica, connector, writes });
-        Self { standby, verifications: Rc::new(Semaphore::new(1)), _exit_notice: exit_notice }
+        Self { standby, compared: Rc::default(), _exit_notice: exit_notice }
     }
 }
 
@@ -92,10 +92,10 @@ impl Handler<VerifyCopy> for FollowActor {
     type Result = WhileAwaited<Result<Verified, FollowError>>;
 
     fn handle(&mut self, VerifyCopy { source, epoch }: VerifyCopy, _: &mut Context<Self>) -> Self::Result {
-        let (standby, verifications) = (self.standby.clone(), self.verifications.clone());
+        let (standby, compared) = (self.standby.clone(), self.compared.clone());
         let verified = async move {
-            let _turn = verifications.acquire().await;
-            verify(&Session::new(&standby, &source, epoch)).await
+            let mut compared = compared.lock().await;
+            verify(&Session::new(&standby, &source, epoch), &mut compared).await
         };
         WhileAwaited(verified.boxed_local())
     }

@@ -9,7 +9,7 @@ use futures::future::{join_all, try_join};
 use futures::FutureExt;
 use tokio::time::sleep;
 use vaultdb_kv::follow::Source;
-use vaultdb_kv::{ReadError, Revision};
+use vaultdb_kv::{Key, ReadError, Revision};
 
 use super::comparison::{Comparison, Revisions};
 use super::connection::{check_not_behind, Connection};
@@ -28,6 +28,15 @@ const STANDSTILL_POLL: Duration = Duration::from_millis(100);
 pub(crate) struct Verified {
     pub revision: Revision,
     pub keys: u64,
+}
+
+/// How far the copy was found equal to the source. One request may be too short for all keys, so the next goes on from here.
+#[derive(Default)]
+pub(super) struct Compared {
+    epoch: u64,
+    revision: Revision,
+    last_key: Option<Key>,
+    keys: u64,
 }
 
 /// Asks all members. Some may be down, but none may refuse or belong to another cluster.
@@ -59,18 +68,21 @@ pub(super) async fn inspect(standby: &Standby, source: &Source) -> Result<Source
     Ok(head.clone())
 }
 
-pub(super) async fn verify(session: &Session<'_>) -> Result<Verified, FollowError> {
+pub(super) async fn verify(session: &Session<'_>, compared: &mut Compared) -> Result<Verified, FollowError> {
     let Session { standby, source, .. } = session;
     let position = standby.replica.revision();
     let connection = standby.dial(source, &Cell::new(0)).await?;
     check_not_behind(&connection.first_head, position)?;
-    let compared = try_join(compare(session, &connection), sleep(STANDSTILL_MIN).map(Ok));
-    let (keys, ()) = tokio::select! {
+    let (epoch, revision) = (session.epoch, connection.first_head.revision);
+    if (compared.epoch, compared.revision) != (epoch, revision) {
+        *compared = Compared { epoch, revision, ..Compared::default() };
+    }
+    tokio::select! {
         Err(moved) = watch_standstill(&connection) => return Err(moved),
-        compared = compared => compared?,
+        equal = try_join(compare(session, &connection, compared), sleep(STANDSTILL_MIN).map(Ok)) => equal?,
     };
     check_standstill(&connection).await?;
-    Ok(Verified { revision: connection.first_head.revision, keys })
+    Ok(Verified { revision, keys: compared.keys })
 }
 
 async fn watch_standstill(connection: &Connection) -> Result<Infallible, FollowError> {
@@ -93,14 +105,18 @@ async fn check_standstill(connection: &Connection) -> Result<(), FollowError> {
     }
 }
 
-/// Returns the number of keys.
-async fn compare(session: &Session<'_>, connection: &Connection) -> Result<u64, FollowError> {
+async fn compare(
+    session: &Session<'_>,
+    connection: &Connection,
+    compared: &mut Compared,
+) -> Result<(), FollowError> {
     let (standby, revision) = (session.standby, connection.first_head.revision);
     catch_up(standby, revision).await?;
     let keys = async {
         let revisions = Revisions { local: revision, source: revision };
-        let mut comparison = Comparison::begin(standby, connection, revisions, None, STEP_TIMEOUT).await?;
-        let mut keys = 0;
+        let mut comparison =
+            Comparison::begin(standby, connection, revisions, compared.last_key.as_ref(), STEP_TIMEOUT)
+                .await?;
         while let Some(stretch) = comparison.next().await? {
             if let Some(change) = stretch.changes.first() {
                 let key = quoted(change.key.as_bytes());
@@ -108,9 +124,9 @@ async fn compare(session: &Session<'_>, connection: &Connection) -> Result<u64, 
                     "at revision {revision} its key {key} differs from the copy"
                 )));
             }
-            keys += stretch.source_keys;
+            (compared.last_key, compared.keys) = (stretch.last_key, compared.keys + stretch.source_keys);
         }
-        Ok(keys)
+        Ok(())
     };
     Ok(try_join(keys, leases::update_all(session, connection)).await?.0)
 }

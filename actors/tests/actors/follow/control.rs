@@ -116,6 +116,27 @@ async fn a_promotion_catches_up_and_takes_all_leases() {
 }
 
 #[actix_rt::test]
+async fn a_comparison_that_runs_out_of_time_goes_on_unless_the_source_has_changed() {
+    let standby = Standby::following().await;
+    for value in ["old", "new"] {
+        standby.source.write(numbered(0..3_500, Some(value)), None);
+        standby.until_equal().await;
+        let sent = standby.source.pages_sent().len();
+        while standby.source.pages_sent()[sent..].iter().all(|(_, first)| first == "a") {
+            let pages_max = Some(standby.source.pages_sent().len() + 2);
+            standby.source.set(|behavior| behavior.pages_max = pages_max);
+            let late = follow::promote(&standby.node.worker, false, within(1_000)).await;
+            assert_conflict(&late, "ask this node again");
+        }
+        assert_eq!(standby.source.pages_sent()[sent].1, "a", "each revision is compared from its first key");
+    }
+    let sent = standby.source.pages_sent().len();
+    standby.source.set(|behavior| behavior.pages_max = None);
+    assert_eq!(promote(&standby, false).await.unwrap().compared_keys, Some(3_502));
+    assert_ne!(standby.source.pages_sent()[sent].1, "a");
+}
+
+#[actix_rt::test]
 async fn a_promotion_is_refused_unless_the_source_stands_still_with_the_same_keys() {
     let standby = Standby::following().await;
     let write = async {
