@@ -1,7 +1,5 @@
 //! gRPC calls to one member of the source. Signs in again when the token has ended.
 
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-
 use bytes::Bytes;
 use futures::stream::{iter, BoxStream, StreamExt};
 use hyper::body::Frame;
@@ -12,7 +10,7 @@ use tonic::{Code, Status};
 use vaultdb_actors::follow::SourceError;
 use vaultdb_kv::follow::Credentials;
 
-use super::errors::{self, before_first_answer, malformed};
+use super::errors::{self, malformed};
 use super::messages::Messages;
 use super::transport::{Frames, Transport};
 use crate::error::Error;
@@ -27,7 +25,6 @@ pub(super) struct Connection {
     login: Option<AuthenticateRequest>,
     /// Locked during a sign-in, so that overlapping calls share it. The source takes long to check a password.
     token: Mutex<Option<HeaderValue>>,
-    has_answered: AtomicBool,
 }
 
 /// The headers and the messages of an answer, or the error with which the source has refused the call.
@@ -40,8 +37,7 @@ impl Connection {
             password: credentials.password.clone().unwrap_or_default(),
         });
         let transport = Transport::open(url, credentials).await?;
-        let connection =
-            Self { transport, login, token: Mutex::default(), has_answered: AtomicBool::new(false) };
+        let connection = Self { transport, login, token: Mutex::default() };
         connection.renew_token(None).await?;
         Ok(connection)
     }
@@ -106,12 +102,7 @@ impl Connection {
         if let Some(token) = token {
             headers.insert("token", token);
         }
-        let (head, body) = match self.transport.post(method.path(), headers, body).await {
-            Ok(answer) => answer.into_parts(),
-            Err(error) if self.has_answered.load(Relaxed) => return Err(error),
-            Err(error) => return Err(before_first_answer(error)),
-        };
-        self.has_answered.store(true, Relaxed);
+        let (head, body) = self.transport.post(method.path(), headers, body).await?.into_parts();
         let media = head.headers.get(CONTENT_TYPE).map_or(&[][..], HeaderValue::as_bytes);
         match Status::from_header_map(&head.headers) {
             Some(status) if status.code() != Code::Ok => Ok(Err(status)),

@@ -10,7 +10,11 @@ use crate::error::Error;
 
 /// Of a text from the source that an error repeats.
 const QUOTED_CHARS_MAX: usize = 300;
-const CHECK_URL: &str = "Check that the URL is that of the port for etcd clients, and whether it needs https";
+pub(super) const CHECK_URL: &str =
+    "Check that the URL is that of the port for etcd clients, and whether it needs https";
+/// In TLS 1.3 the source checks the client after the handshake, and its alert can be lost when it closes the connection.
+pub(super) const CHECK_CERTIFICATE: &str =
+    "The source may want another client certificate: check --etcd-cert and --etcd-key";
 /// etcd's answer to a token from before a change of its users or roles.
 const OLD_TOKEN: &str = "etcdserver: revision of auth store is old";
 /// A part of an error that no retry ends, and what to do about it.
@@ -54,10 +58,10 @@ pub(super) fn of_transport(error: &(dyn std::error::Error + 'static)) -> SourceE
 }
 
 /// For a port that accepts connections, but has never answered in gRPC.
-pub(super) fn before_first_answer(error: SourceError) -> SourceError {
+pub(super) fn before_first_answer(error: SourceError, advice: &str) -> SourceError {
     match error {
         SourceError::Unavailable { reason } => {
-            SourceError::Unavailable { reason: format!("{reason}. {CHECK_URL}") }
+            SourceError::Unavailable { reason: format!("{reason}. {advice}") }
         }
         other => other,
     }

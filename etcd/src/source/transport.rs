@@ -2,6 +2,7 @@
 
 use std::convert::Infallible;
 use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -22,7 +23,7 @@ use vaultdb_actors::follow::SourceError;
 use vaultdb_client::tls::trust_other_system;
 use vaultdb_kv::follow::Credentials;
 
-use super::errors::{before_first_answer, of_transport};
+use super::errors::{before_first_answer, of_transport, CHECK_CERTIFICATE, CHECK_URL};
 
 /// etcd drops clients that ping more often than every 5 s, or without an open call.
 const PING_INTERVAL: Duration = Duration::from_secs(10);
@@ -41,6 +42,9 @@ pub(super) struct Transport {
     sender: SendRequest<StreamBody<Frames>>,
     /// Why the connection has ended. Later requests only fail as cancelled.
     failure: Arc<OnceLock<SourceError>>,
+    has_answered: AtomicBool,
+    /// For a failure before the first answer.
+    advice: &'static str,
 }
 
 impl Transport {
@@ -51,17 +55,18 @@ impl Transport {
         let port = authority.port_u16().unwrap_or(if is_tls { 443 } else { 80 });
         let socket = TcpStream::connect((host, port)).await.map_err(|error| of_transport(&error))?;
         socket.set_nodelay(true).map_err(|error| of_transport(&error))?;
-        let Some(tls) = tls else { return Self::on(socket, format!("http://{authority}")).await };
+        let Some(tls) = tls else { return Self::on(socket, format!("http://{authority}"), CHECK_URL).await };
         let name =
             ServerName::try_from(host.to_owned()).map_err(|error| refused(format!("{host}: {error}")))?;
         let socket = TlsConnector::from(tls).connect(name, socket).await;
-        let socket = socket.map_err(|error| before_first_answer(of_transport(&error)))?;
-        Self::on(socket, format!("https://{authority}")).await
+        let socket = socket.map_err(|error| before_first_answer(of_transport(&error), CHECK_URL))?;
+        Self::on(socket, format!("https://{authority}"), CHECK_CERTIFICATE).await
     }
 
     async fn on(
         socket: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
         origin: String,
+        advice: &'static str,
     ) -> Result<Self, SourceError> {
         let mut builder = Builder::new(TokioExecutor::new());
         builder
@@ -71,7 +76,8 @@ impl Transport {
             .initial_stream_window_size(STREAM_WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES);
         let opened = builder.handshake(TokioIo::new(socket)).await;
-        let (sender, connection) = opened.map_err(|error| before_first_answer(of_transport(&error)))?;
+        let (sender, connection) =
+            opened.map_err(|error| before_first_answer(of_transport(&error), advice))?;
         let failure = Arc::new(OnceLock::new());
         let cause = failure.clone();
         tokio::spawn(async move {
@@ -80,7 +86,7 @@ impl Transport {
                 cause.get_or_init(|| of_transport(&error));
             }
         });
-        Ok(Self { origin, sender, failure })
+        Ok(Self { origin, sender, failure, has_answered: AtomicBool::new(false), advice })
     }
 
     pub(super) async fn post(
@@ -93,7 +99,11 @@ impl Transport {
         let mut request = request.expect("the origin is that of a valid URL");
         *request.headers_mut() = headers;
         let answer = self.sender.clone().send_request(request).await;
-        answer.map_err(|error| self.failure.get().cloned().unwrap_or_else(|| of_transport(&error)))
+        let has_answered = self.has_answered.fetch_or(answer.is_ok(), Relaxed);
+        answer.map_err(|error| match self.failure.get().cloned().unwrap_or_else(|| of_transport(&error)) {
+            error if has_answered => error,
+            error => before_first_answer(error, self.advice),
+        })
     }
 }
 
