@@ -1,15 +1,16 @@
 # To build VaultDB from source: docker build .
 #
-# To use an existing binary instead, set the build arguments BUILD_IMAGE=debian:bookworm-slim, and PREBUILT and AUTHORITIES to paths
-# in the build context, as scripts/dist.sh does. This is an `if` instead of a separate stage because Docker's legacy builder runs
+# To use an existing binary instead, set the build arguments BUILD_IMAGE=debian:bookworm-slim and PREBUILT=<path in the build
+# context>, as scripts/compose-test.sh does. This is an `if` instead of a separate stage because Docker's legacy builder runs
 # every stage.
 
 ARG BUILD_IMAGE=rust:1-bookworm
 
 FROM ${BUILD_IMAGE} AS build
 ARG PREBUILT=
-# The certificates that an https endpoint of --backup-to is checked against.
-ARG AUTHORITIES=/etc/ssl/certs/ca-certificates.crt
+# The certificates that an https endpoint of --backup-to is checked against: a path in the build context. By default those of the
+# build image, if it has any.
+ARG AUTHORITIES=
 # bindgen needs libclang. The Rust image already has g++ and make.
 RUN if [ -z "$PREBUILT" ]; then \
         apt-get update && \
@@ -22,7 +23,8 @@ RUN if [ -z "$PREBUILT" ]; then \
         cargo build --release --locked --bin vaultdb && PREBUILT=target/release/vaultdb; \
     fi && \
     install -D -m 0755 "$PREBUILT" /out/vaultdb && \
-    install -m 0644 "$AUTHORITIES" /out/ca-certificates.crt
+    own=/etc/ssl/certs/ca-certificates.crt && { [ -e "$own" ] || own=/dev/null; } && \
+    install -m 0644 "${AUTHORITIES:-$own}" /out/ca-certificates.crt
 
 FROM debian:bookworm-slim AS runtime
 # A numeric user id lets Kubernetes verify that the container does not run as root. A new volume at /archive, for --backup-to, takes

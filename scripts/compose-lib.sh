@@ -48,7 +48,6 @@ services:
       args:
         BUILD_IMAGE: $BASE_IMAGE
         PREBUILT: vaultdb
-        AUTHORITIES: /dev/null
 YAML
     untagged_images >"$COMPOSE_WORK/untagged-before"
 }
