@@ -128,7 +128,8 @@ async fn compare(
         }
         Ok(())
     };
-    Ok(try_join(keys, leases::update_all(session, connection)).await?.0)
+    try_join(keys, leases::update_all(session, connection)).await?;
+    Ok(())
 }
 
 /// Fails while a problem keeps the leader from going on.
