@@ -29,6 +29,8 @@ WORK="$(mktemp -d "${TMPDIR:-/tmp}/vaultdb-dist-test.XXXXXX")"
 export DIST_DIR="$WORK/dist" DIST_IMAGE="vaultdb:dist-test-$$"
 untagged_images >"$WORK/untagged-before"
 trap 'remove_image "$DIST_IMAGE" "$WORK/untagged-before"; rm -rf "$WORK"' EXIT
+# The limit is meant for a release. A debug build is about twice as large.
+if [[ "$BINARY" == */debug/* ]]; then export DIST_IMAGE_MB_MAX=90; fi
 scripts/dist.sh
 [ "$(cd "$DIST_DIR" && sha256sum --check SHA256SUMS | grep -c ': OK$')" = 3 ]
 pass "three packages match their checksums"

@@ -8,7 +8,7 @@ umask 022
 
 CARGO_DEB_VERSION=3.8.0
 # The image must add less than this to its base.
-IMAGE_MB_MAX=60
+IMAGE_MB_MAX="${DIST_IMAGE_MB_MAX:-60}"
 BINARY="${VAULTDB_BINARY:-${CARGO_TARGET_DIR:-target}/release/vaultdb}"
 DIST_DIR="${DIST_DIR:-dist}"
 
