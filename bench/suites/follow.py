@@ -23,7 +23,7 @@ import tables
 Report = dict[str, Any]
 
 PORT_SHIFT = 100
-LARGER_FACTOR = 10
+LARGER_FACTOR = 3
 VALUE_BYTES = 500
 KEYS_PER_TXN = 100
 CLIENTS = 64
