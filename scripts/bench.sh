@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs a benchmark on this machine: scripts/bench.sh NAME [ARGS...]. Most take --help. docs/benchmarks.md has their durations.
+# Runs a benchmark on this machine: scripts/bench.sh NAME [ARGS...]. Most take --help. docs/internals/benchmarks.md has their durations.
 #
 #   summary     one table of writes, reads and formation, compared with etcd and the limits of the machine
 #   writes      writes per second on five nodes; flags are those of `vaultdb bench`, and --nodes N

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs tests/etcd, which compares VaultDB with etcd and uses etcd's clients. docs/testing.md explains the tests.
+# Runs tests/etcd, which compares VaultDB with etcd and uses etcd's clients. docs/internals/testing.md explains the tests.
 # VAULTDB_BINARY=target/debug/vaultdb scripts/etcd-test.sh [--seed N] [--requests N] [ARGUMENTS OF PYTEST]
 set -euo pipefail
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs tests/kubernetes, which starts Kubernetes, kubeadm, Helm and Vault on VaultDB. docs/testing.md explains the tests.
+# Runs tests/kubernetes, which starts Kubernetes, kubeadm, Helm and Vault on VaultDB. docs/internals/testing.md explains the tests.
 # VAULTDB_BINARY=target/debug/vaultdb scripts/kubernetes-test.sh [--store etcd [--record]] [ARGUMENTS OF PYTEST]
 #
 # Without the programs or network namespaces, it prints a line that begins with "kubernetes-test: skipped". With

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs tests/memory_limits: nodes in containers with little memory must survive large loads. docs/testing.md explains the cases.
+# Runs tests/memory_limits: nodes in containers with little memory must survive large loads. docs/internals/testing.md explains the cases.
 # VAULTDB_BINARY=target/debug/vaultdb scripts/memory-test.sh [--full] [--mib N] [CASE...]
 #
 # Exits with 0 and a line that begins with "memory-test: skipped" if Docker is not usable.

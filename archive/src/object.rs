@@ -1,4 +1,4 @@
-//! The names of objects (docs/archive-format.md). They are all that a node knows of its archive, since it has no private key.
+//! The names of objects (docs/internals/archive-format.md). They are all that a node knows of its archive, since it has no private key.
 //!
 //! Invariant: within a folder, names sort by revision, and a name is accepted only if this code would write exactly it.
 

@@ -1,4 +1,4 @@
-//! Deterministic simulation of whole VaultDB clusters. See docs/testing.md.
+//! Deterministic simulation of whole VaultDB clusters. See docs/internals/testing.md.
 
 #[cfg(not(all(target_os = "linux", target_arch = "x86_64", target_env = "gnu")))]
 compile_error!("the simulator needs Linux on x86-64 with glibc");

@@ -17,7 +17,7 @@ Closed loop (without --rate): each connection sends its next request after the p
 Open loop (--rate): requests are due at fixed times. Latency counts from the due time, so stalls show.
 
 Latencies include only successful requests. Reading a missing key is an error, so use --prefill.
-docs/benchmarks.md explains how errors are counted and describes the JSON output.
+docs/internals/benchmarks.md explains how errors are counted and describes the JSON output.
 
 Examples:
   vaultdb bench

@@ -87,7 +87,7 @@ fn losing_the_quorum() {
     cluster.kill9_all(&[0, 1, 2]);
     [0, 1, 2].iter().for_each(|lost| cluster.wipe(*lost));
     [3, 4].iter().for_each(|left| assert_eq!(cluster.terminate(*left).code, Some(0)));
-    walk(&mut cluster, &section("docs/operations.md", "The quorum is lost permanently"));
+    walk(&mut cluster, &section("docs/recovery.md", "The quorum is lost permanently"));
     cluster.wait_members(&["node3", "node4"].map(str::to_owned), READY_LIMIT);
 }
 
@@ -166,7 +166,7 @@ fn corrupt_majority_and_one_that_is_whole() {
     assert!(refused.status.code() == Some(1) && told.contains("remove quarantine.json"), "{told}");
 
     let (old_id, (_, held)) = (cluster.status(3).cluster_id(), cluster.list(3, "stale"));
-    walk(&mut cluster, &section("docs/operations.md", "One node is intact"));
+    walk(&mut cluster, &section("docs/recovery.md", "One node is intact"));
     cluster.wait_formed();
     cluster.wait_converged();
     assert_ne!(cluster.status(3).cluster_id(), old_id);
@@ -201,7 +201,7 @@ fn corrupt_majority_of_snapshots() {
     damage(&mut cluster, &[(0, "snapshot"), (1, "snapshot")]);
     start_without_a_majority(&mut cluster, &[0, 1]);
     assert_eq!(cluster.terminate(2).code, Some(0));
-    walk(&mut cluster, &section("docs/operations.md", "Only a snapshot is damaged"));
+    walk(&mut cluster, &section("docs/recovery.md", "Only a snapshot is damaged"));
     cluster.wait_formed();
     cluster.wait_converged();
     settled.verify(&cluster.ports());

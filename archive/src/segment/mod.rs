@@ -1,4 +1,4 @@
-//! Encodes and decodes segments, which docs/archive-format.md describes: the changes of consecutive revisions in frames with
+//! Encodes and decodes segments, which docs/internals/archive-format.md describes: the changes of consecutive revisions in frames with
 //! checksums.
 
 mod decode;

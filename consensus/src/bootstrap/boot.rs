@@ -54,7 +54,7 @@ async fn set_aside(options: &BootOptions) -> Result<Option<Rebuild>, BootError> 
         None | Some((Phase::Rebuilding | Phase::Over, _)) => return Ok(None),
         Some((Phase::Found, reason)) if !options.rebuild_after_corruption => {
             return Err(BootError::Unfit(format!(
-                "{reason}; rebuild_after_corruption is off: see docs/operations.md, \"Corrupt data\""
+                "{reason}; rebuild_after_corruption is off: see docs/recovery.md, \"Corrupt data\""
             )));
         }
         Some((Phase::Found, reason)) => {
@@ -64,7 +64,7 @@ async fn set_aside(options: &BootOptions) -> Result<Option<Rebuild>, BootError> 
             wait_for_majority(&client, &target, MAJORITY_WAIT_MAX).await.map_err(|answers| {
                 BootError::Unfit(format!(
                     "{reason}; no majority is running ({answers}), so nothing was moved. Start the other nodes. If they are \
-                     corrupt, too, see docs/operations.md, \"More than half of the nodes are corrupt\""
+                     corrupt, too, see docs/recovery.md, \"More than half of the nodes are corrupt\""
                 ))
             })?;
         }

@@ -82,7 +82,7 @@ pub(super) async fn rejoin(options: &BootOptions, dir: &Path, rebuild: Rebuild) 
         identity.save(dir)?;
         log::warn!(
             "rebuilding this node from {}; it was node {} of cluster {}, and its old data is in {}/. This needs a \
-             leader: if more than half of the nodes are corrupt, see docs/operations.md, \"Corrupt data\"",
+             leader: if more than half of the nodes are corrupt, see docs/recovery.md, \"Corrupt data\"",
             rebuild.peers.join(", "),
             rebuild.former_id.map_or("?".into(), |id| id.to_string()),
             rebuild.cluster_id,

@@ -174,7 +174,7 @@ fn check_quarantine(data_dir: &Path) -> Result<(), OfflineError> {
         Some((Phase::Moving | Phase::Joining, reason)) => Err(refused(
             data_dir,
             &format!(
-                "{reason}, and the data was moved to {QUARANTINED}/: see docs/operations.md, \"Corrupt data\""
+                "{reason}, and the data was moved to {QUARANTINED}/: see docs/recovery.md, \"Corrupt data\""
             ),
         )),
         Some((Phase::Rebuilding | Phase::Over, _)) | None => Ok(()),

@@ -223,7 +223,7 @@ fn begin(
 ) -> Result<Record, QuarantineError> {
     let refused = |what: &str| {
         QuarantineError::Refused(format!(
-            "{}; {what}, so nothing was moved: see docs/operations.md, \"Corrupt data\"",
+            "{}; {what}, so nothing was moved: see docs/recovery.md, \"Corrupt data\"",
             marked.reason
         ))
     };

@@ -1,4 +1,4 @@
-//! Encodes and decodes the backup format, which docs/backup-format.md describes: the keys of one revision in frames with
+//! Encodes and decodes the backup format, which docs/internals/backup-format.md describes: the keys of one revision in frames with
 //! checksums.
 
 mod decode;
