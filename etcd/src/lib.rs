@@ -1,4 +1,4 @@
-//! The etcd v3 API of a node: gRPC and its JSON gateway, on one port. `source` is the client with which a node follows such an API.
+//! The etcd v3 API of a node: gRPC and its JSON gateway, on one port. `source` is the client that follows or imports from such an API.
 //!
 //! Translates requests into calls of the actors, and has no logic of keys of its own. Invariant: a client can do nothing here
 //! that it may not do on the HTTP port.
@@ -26,4 +26,4 @@ mod worker;
 
 pub use options::EtcdOptions;
 pub use server::EtcdServer;
-pub use source::EtcdConnector;
+pub use source::{EtcdConnector, EtcdRange};

@@ -2,10 +2,11 @@
 //!
 //! Invariant: the password is never an argument, which other users of the machine could read.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::{env, io};
 
 use clap::Args;
+use vaultdb_kv::follow::Credentials;
 use vaultdb_kv::text;
 
 use crate::input_file::read_bytes;
@@ -33,27 +34,27 @@ impl EtcdAccess {
         self.etcd_ca.is_some()
     }
 
-    /// The name and the password.
+    /// Reads the password and the files.
     ///
     /// # Errors
-    /// One sentence that names the flag.
-    pub fn login(&self) -> Result<Option<(String, String)>, String> {
-        let missing = |_| format!("flag --etcd-user: put the password into {PASSWORD_VARIABLE}");
-        let with_password = |name: &String| Ok((name.clone(), env::var(PASSWORD_VARIABLE).map_err(missing)?));
-        self.etcd_user.as_ref().map(with_password).transpose()
+    /// One sentence that names the flag or the file.
+    pub fn credentials(&self) -> Result<Credentials, String> {
+        Ok(Credentials {
+            user: self.etcd_user.clone(),
+            password: self.etcd_user.is_some().then(read_password).transpose()?,
+            ca: self.etcd_ca.as_deref().map(read_pem).transpose()?,
+            cert: self.etcd_cert.as_deref().map(read_pem).transpose()?,
+            key: self.etcd_key.as_deref().map(read_pem).transpose()?,
+        })
     }
+}
 
-    /// The authority, the certificate and its key, in PEM.
-    ///
-    /// # Errors
-    /// One sentence that names the file.
-    pub fn read_files(&self) -> Result<[Option<String>; 3], String> {
-        let read = |file: &PathBuf| {
-            let pem = read_bytes(file).and_then(|bytes| text::pem(&bytes).map_err(io::Error::other));
-            pem.map_err(|error| format!("{}: {error}", file.display()))
-        };
-        let [ca, cert, key] =
-            [&self.etcd_ca, &self.etcd_cert, &self.etcd_key].map(|file| file.as_ref().map(read).transpose());
-        Ok([ca?, cert?, key?])
-    }
+fn read_password() -> Result<String, String> {
+    env::var(PASSWORD_VARIABLE)
+        .map_err(|_| format!("flag --etcd-user: put the password into {PASSWORD_VARIABLE}"))
+}
+
+fn read_pem(file: &Path) -> Result<String, String> {
+    let pem = read_bytes(file).and_then(|bytes| text::pem(&bytes).map_err(io::Error::other));
+    pem.map_err(|error| format!("{}: {error}", file.display()))
 }

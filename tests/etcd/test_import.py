@@ -1,10 +1,10 @@
 """`vaultdb import --from-etcd` copies one revision of a real etcd, or says why it cannot."""
 
+import concurrent.futures
 import contextlib
-import http.server
 import json
-import threading
 
+import grpc
 import pytest
 from aetcd import rpc
 
@@ -41,24 +41,43 @@ def after_first_page(etcd, *commands):
     """The URL of a proxy that runs these commands of etcdctl before it passes the first page on."""
     waiting = list(commands)
 
-    class Proxy(http.server.BaseHTTPRequestHandler):
-        def do_POST(self):
-            with contextlib.closing(etcd.connect(0, servers.WAIT_SECONDS_MAX)) as connection:
-                connection.request("POST", self.path, self.rfile.read(int(self.headers["Content-Length"])), self.headers)
-                answer = connection.getresponse()
-                body = answer.read()
-            while waiting and b'"kvs"' in body:
-                etcdctl(etcd, waiting.pop(0))
-            self.send_response(answer.status)
-            self.end_headers()
-            self.wfile.write(body)
+    class Proxy(grpc.GenericRpcHandler):
+        def service(self, call):
+            def forward(request, context):
+                token = [(name, value) for name, value in call.invocation_metadata if name == "token"]
+                try:
+                    answer = channel.unary_unary(call.method)(request, metadata=token)
+                except grpc.RpcError as error:
+                    context.abort(error.code(), error.details())
+                while waiting and call.method.endswith("/Range") and rpc.RangeResponse.FromString(answer).kvs:
+                    etcdctl(etcd, waiting.pop(0))
+                return answer
 
-    with http.server.HTTPServer(("127.0.0.1", 0), Proxy) as proxy:
-        threading.Thread(target=proxy.serve_forever).start()
+            return grpc.unary_unary_rpc_method_handler(forward)
+
+    with servers.connect(etcd) as channel, concurrent.futures.ThreadPoolExecutor(1) as threads:
+        proxy = grpc.server(threads, [Proxy()])
+        port = proxy.add_insecure_port("127.0.0.1:0")
+        proxy.start()
         try:
-            yield f"http://127.0.0.1:{proxy.server_port}"
+            yield f"http://127.0.0.1:{port}"
         finally:
-            proxy.shutdown()
+            proxy.stop(None).wait()
+    assert not waiting
+
+
+@contextlib.contextmanager
+def etcd_with_tls(folder, client_subject="/O=client"):
+    """Creates the certificates ca, other, server and client in the folder, and starts an etcd that trusts ca."""
+    signed = "-CA ca.pem -CAkey ca.key -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=CA:FALSE"
+    for name, flags in {"ca": "", "other": "", "server": signed, "client": signed}.items():
+        subject = client_subject if name == "client" else f"/O={name}"
+        create = f"req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj {subject} -keyout {name}.key -out {name}.pem"
+        servers.output("openssl", *create.split(), *flags.split(), cwd=folder)
+    files = {"ETCD_CERT_FILE": "server.pem", "ETCD_KEY_FILE": "server.key", "ETCD_TRUSTED_CA_FILE": "ca.pem"}
+    paths = {name: str(folder / file) for name, file in files.items()}
+    with servers.etcd(servers.EtcdWithTls, ETCD_CLIENT_CERT_AUTH="true", **paths) as etcd:
+        yield etcd
 
 
 def test_every_byte_is_copied(etcd, vaultdb):
@@ -110,12 +129,7 @@ def test_user_signs_in_again_when_the_token_ends(etcd, vaultdb):
 
 
 def test_tls_with_a_client_certificate(vaultdb, tmp_path):
-    signed = "-CA ca.pem -CAkey ca.key -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=CA:FALSE"
-    for name, flags in {"ca": "", "other": "", "server": signed, "client": signed}.items():
-        create = f"req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /O={name} -keyout {name}.key -out {name}.pem"
-        servers.output("openssl", *create.split(), *flags.split(), cwd=tmp_path)
-    files = {"ETCD_CERT_FILE": "server.pem", "ETCD_KEY_FILE": "server.key", "ETCD_TRUSTED_CA_FILE": "ca.pem"}
-    with servers.etcd(servers.EtcdWithTls, **{name: str(tmp_path / file) for name, file in files.items()}) as etcd:
+    with etcd_with_tls(tmp_path) as etcd:
         fill(etcd, THREE)
         for flags, code, text in [
             ("--etcd-ca other.pem", 1, "Check the URL and --etcd-ca"),
@@ -125,6 +139,22 @@ def test_tls_with_a_client_certificate(vaultdb, tmp_path):
         ]:
             assert text in copy(etcd.tls_url(), vaultdb, *flags.split(), code=code, cwd=tmp_path)
     assert contents(vaultdb) == THREE
+
+
+def test_common_name_is_a_user_who_needs_only_the_prefix(vaultdb, tmp_path):
+    # With so many keys, the prefix is read in several ranges.
+    allowed = {b"app/%d" % n: b"1" for n in range(200)}
+    with etcd_with_tls(tmp_path, "/CN=app") as etcd:
+        fill(etcd, allowed | {b"app": b"", b"app0": b""})
+        for line in [
+            "user add root:secret", "user add app --no-password", "role add app",
+            "role grant-permission app read app/ --prefix", "user grant-role app app", "auth enable",
+        ]:
+            etcdctl(etcd, line)
+        flags = ["--etcd-ca", "ca.pem", "--etcd-cert", "client.pem", "--etcd-key", "client.key"]
+        assert "Give a --prefix that the user may read" in copy(etcd.tls_url(), vaultdb, *flags, code=1, cwd=tmp_path)
+        copy(etcd.tls_url(), vaultdb, *flags, "--prefix", "app/", cwd=tmp_path)
+    assert contents(vaultdb) == allowed
 
 
 @pytest.fixture

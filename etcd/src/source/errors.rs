@@ -15,16 +15,15 @@ pub(super) const CHECK_URL: &str =
 /// In TLS 1.3 the source checks the client after the handshake, and its alert can be lost when it closes the connection.
 pub(super) const CHECK_CERTIFICATE: &str =
     "The source may want another client certificate: check --etcd-cert and --etcd-key";
+const READ_ALL_KEYS: &str =
+    "The user must be able to read all keys. In VaultDB it also needs the grant `operator`";
 /// etcd's answer to a token from before a change of its users or roles.
 const OLD_TOKEN: &str = "etcdserver: revision of auth store is old";
 /// A part of an error that no retry ends, and what to do about it.
 const ADVICE: [(&str, &str); 5] = [
     ("user name is empty", "Give --etcd-user"),
     ("invalid user ID or password", "Check --etcd-user and its password"),
-    (
-        "permission denied",
-        "The user must be able to read all keys. In VaultDB it also needs the grant `operator`",
-    ),
+    ("permission denied", READ_ALL_KEYS),
     ("received fatal alert", "Check --etcd-cert and --etcd-key"),
     ("invalid peer certificate", "Check the URL and --etcd-ca"),
 ];
@@ -65,6 +64,17 @@ pub(super) fn before_first_answer(error: SourceError, advice: &str) -> SourceErr
         }
         other => other,
     }
+}
+
+/// The advice above is for following. An import has other remedies.
+pub(super) fn for_import(error: SourceError) -> String {
+    if error == SourceError::Compacted {
+        return format!("{}. Pause etcd's compaction, or import from a snapshot", Error::COMPACTED.text);
+    }
+    error
+        .to_string()
+        .replace(READ_ALL_KEYS, "Give a --prefix that the user may read")
+        .replace(CHECK_URL, "Give the client URL of etcd, and check whether it needs https")
 }
 
 pub(super) fn not_etcd(answer: &str) -> SourceError {

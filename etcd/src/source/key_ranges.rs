@@ -1,10 +1,10 @@
-//! Plans the ranges in which all keys are read.
+//! Plans the ranges in which keys are read.
 //!
 //! For each page, etcd counts all keys up to the end of the range, and writes wait meanwhile. Without ends, n keys would cost it
 //! n² steps. So the keys are treated as a binary trie: while much of a range is left, the next page ends with the smallest
 //! subtree that contains the last one. Once a subtree is read, the one around it goes on.
 //!
-//! Invariant: the ranges cover all keys from the start on, without gaps.
+//! Invariant: the ranges cover the given bounds without gaps, and no other key.
 
 use vaultdb_kv::KeyBounds;
 
@@ -18,6 +18,8 @@ pub(super) struct KeyRanges {
     start: Option<Vec<u8>>,
     /// Of the subtrees around `start`, the innermost one last.
     ends: Vec<Vec<u8>>,
+    /// No range goes beyond this.
+    upper: Option<Vec<u8>>,
     last_key: Vec<u8>,
 }
 
@@ -31,13 +33,18 @@ pub(super) struct Found<'a> {
 }
 
 impl KeyRanges {
-    pub(super) fn starting_at(start: &[u8]) -> Self {
-        Self { start: Some(start.to_vec()), ends: Vec::new(), last_key: Vec::new() }
+    pub(super) fn within(KeyBounds { lower, upper }: KeyBounds) -> Self {
+        // etcd refuses an empty key, so the smallest one is a zero byte.
+        Self { start: Some(lower.max(vec![0])), ends: Vec::new(), upper, last_key: Vec::new() }
     }
 
-    /// The first one has no end.
+    /// The first one covers the whole bounds.
     pub(super) fn current(&self) -> Option<KeyBounds> {
-        Some(KeyBounds { lower: self.start.clone()?, upper: self.ends.last().cloned() })
+        Some(KeyBounds { lower: self.start.clone()?, upper: self.end().cloned() })
+    }
+
+    fn end(&self) -> Option<&Vec<u8>> {
+        self.ends.last().or(self.upper.as_ref())
     }
 
     pub(super) fn advance(&mut self, found: Option<Found<'_>>) {
@@ -55,7 +62,7 @@ impl KeyRanges {
     }
 
     fn narrow(&mut self, end: Option<Vec<u8>>) {
-        let is_inside = |end: &Vec<u8>| self.ends.last().is_none_or(|outer| end < outer);
+        let is_inside = |end: &Vec<u8>| self.end().is_none_or(|outer| end < outer);
         let end = end.filter(|end| is_inside(end) && self.ends.len() < ENDS_MAX);
         self.ends.extend(end);
     }
@@ -79,7 +86,8 @@ mod tests {
         keys.sort();
         keys.dedup();
         let position = |bound: Vec<u8>| keys.partition_point(|key| *key < bound);
-        let (mut ranges, mut read, mut requests, mut counted) = (KeyRanges::starting_at(&[0]), 0, 0, 0);
+        let (mut ranges, mut read, mut requests, mut counted) =
+            (KeyRanges::within(KeyBounds::prefix(b"")), 0, 0, 0);
         while let Some(KeyBounds { lower, upper }) = ranges.current() {
             assert!(upper.as_ref().is_none_or(|upper| lower < *upper));
             assert_eq!(position(lower), read, "no key is skipped or repeated");
@@ -112,6 +120,17 @@ mod tests {
             read_all(keys.iter().step_by(step).cloned().collect(), limit);
         }
         assert_eq!(read_all(Vec::new(), 1), (1, 0));
+    }
+
+    #[test]
+    fn no_range_leaves_the_bounds() {
+        let bounds = KeyBounds { lower: b"a".to_vec(), upper: Some(b"c".to_vec()) };
+        let mut ranges = KeyRanges::within(bounds.clone());
+        // The subtree of these two keys ends at "d".
+        ranges.advance(Some(Found { first_key: b"a", last_key: b"b", keys: 2, count: 100 }));
+        assert_eq!(ranges.current(), Some(KeyBounds { lower: b"b\0".to_vec(), ..bounds }));
+        ranges.advance(None);
+        assert_eq!(ranges.current(), None);
     }
 
     /// Without ends, each key would be counted 500 times on average.

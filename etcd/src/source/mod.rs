@@ -1,13 +1,16 @@
-//! A gRPC client with which this cluster follows an etcd, or the etcd port of another VaultDB.
+//! A gRPC client with which this cluster follows an etcd, or the etcd port of another VaultDB, or imports its keys.
 //!
 //! 1. `transport` opens an HTTP/2 connection, and `connection` signs in and makes calls on it.
 //! 2. `messages` decodes answers in parts, because etcd limits their number of keys or revisions but not their size.
-//! 3. `pages` reads all keys, in the requests that `key_ranges` plans. `watch` reads all changes.
+//! 3. `head` reads the revision. `pages` reads the keys, in the requests that `key_ranges` plans. `watch` reads all changes.
+//! 4. This file offers them to following, and `import` to `vaultdb import`.
 //!
 //! Invariant: no error contains a password, a token or a private key.
 
 mod connection;
 mod errors;
+mod head;
+mod import;
 mod key_ranges;
 mod messages;
 mod pages;
@@ -25,16 +28,15 @@ use vaultdb_actors::follow::{
 };
 use vaultdb_kv::follow::Credentials;
 use vaultdb_kv::limits::LEASES_MAX;
-use vaultdb_kv::{LeaseId, Revision, Ttl};
+use vaultdb_kv::{KeyBounds, LeaseId, Revision, Ttl};
 
 use self::connection::Connection;
+pub use self::import::EtcdRange;
 use self::records::{unsigned, ALL_KEYS};
 use crate::method::Method;
 use crate::proto::etcdserverpb::{
     LeaseLeasesRequest, LeaseLeasesResponse, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, RangeRequest,
-    RangeResponse,
 };
-use crate::upstream;
 
 #[derive(Debug)]
 pub struct EtcdConnector;
@@ -44,7 +46,7 @@ impl Connector for EtcdConnector {
         let (url, credentials) = (url.to_owned(), credentials.clone());
         async move {
             let connection = Arc::new(Connection::open(&url, &credentials).await?);
-            let is_vaultdb = head(connection.clone()).await?.is_vaultdb;
+            let is_vaultdb = head::read(connection.clone(), ALL_KEYS).await?.is_vaultdb;
             check_permissions(&connection, is_vaultdb).await?;
             Ok(Arc::new(Member { connection, is_vaultdb }) as Arc<dyn SourceClient>)
         }
@@ -59,11 +61,11 @@ struct Member {
 
 impl SourceClient for Member {
     fn head(&self) -> SourceFuture<SourceHead> {
-        head(self.connection.clone()).boxed()
+        head::read(self.connection.clone(), ALL_KEYS).boxed()
     }
 
     fn pages(&self, revision: Revision, from: Bytes) -> SourceStream<SourcePage> {
-        pages::read(self.connection.clone(), revision, &from)
+        pages::read(self.connection.clone(), revision, KeyBounds { lower: from.into(), upper: None })
     }
 
     fn watch(&self, revision: Revision) -> SourceStream<WatchPart> {
@@ -77,21 +79,6 @@ impl SourceClient for Member {
     fn leases(&self) -> SourceFuture<Vec<LeaseId>> {
         leases(self.connection.clone()).boxed()
     }
-}
-
-/// Reads one key. `Status` would not do: it is not linearizable, and etcd 3.6.0 allows it only to `root`.
-async fn head(connection: Arc<Connection>) -> Result<SourceHead, SourceError> {
-    let request = RangeRequest { key: ALL_KEYS, count_only: true, ..RangeRequest::default() };
-    let (headers, messages) = connection.call(Method::Range, &request).await?;
-    let header =
-        messages.only::<RangeResponse>().await?.header.ok_or_else(|| errors::malformed("no header"))?;
-    let upstream = headers.get(upstream::HEADER).map(upstream::decode);
-    Ok(SourceHead {
-        cluster_id: header.cluster_id,
-        revision: unsigned(header.revision)?,
-        is_vaultdb: upstream.is_some(),
-        upstream: upstream.unwrap_or(Some(Vec::new())).ok_or_else(|| errors::malformed(upstream::HEADER))?,
-    })
 }
 
 /// So that the operator hears of a missing permission at the start.
@@ -120,7 +107,7 @@ async fn lease(connection: Arc<Connection>, id: LeaseId) -> Result<Option<Ttl>, 
 
 async fn leases(connection: Arc<Connection>) -> Result<Vec<LeaseId>, SourceError> {
     // etcd lists what the member has applied. After a linearizable read, that includes all acknowledged grants.
-    head(connection.clone()).await?;
+    head::read(connection.clone(), ALL_KEYS).await?;
     let (_, mut messages) = connection.call(Method::LeaseLeases, &LeaseLeasesRequest {}).await?;
     let (mut answer, mut ids, mut is_complete) = (LeaseLeasesResponse::default(), Vec::new(), false);
     while !is_complete {

@@ -1,4 +1,4 @@
-//! Reads all keys of the source at one revision.
+//! Reads a range of keys of the source at one revision.
 
 use std::sync::Arc;
 
@@ -22,8 +22,12 @@ const ANSWER_KEYS_MAX: u64 = 1_024;
 /// From one request to the next.
 const GROWTH_MAX: u64 = 8;
 
-pub(super) fn read(connection: Arc<Connection>, revision: Revision, from: &[u8]) -> SourceStream<SourcePage> {
-    let ranges = KeyRanges::starting_at(if from.is_empty() { &[0] } else { from });
+pub(super) fn read(
+    connection: Arc<Connection>,
+    revision: Revision,
+    bounds: KeyBounds,
+) -> SourceStream<SourcePage> {
+    let ranges = KeyRanges::within(bounds);
     // The count follows the keys of an answer. With one key, it is in the first part.
     let pages = Pages { connection, revision, ranges, limit: 1, answer: None, remaining: None };
     try_unfold(pages, |mut pages| async move { Ok(pages.next().await?.map(|page| (page, pages))) }).boxed()

@@ -1,6 +1,7 @@
 //! Opens an HTTP/2 connection to one URL, with or without TLS.
 
 use std::convert::Infallible;
+use std::io::ErrorKind;
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
@@ -23,7 +24,7 @@ use vaultdb_actors::follow::SourceError;
 use vaultdb_client::tls::trust_other_system;
 use vaultdb_kv::follow::Credentials;
 
-use super::errors::{before_first_answer, of_transport, CHECK_CERTIFICATE, CHECK_URL};
+use super::errors::{before_first_answer, of_text, of_transport, CHECK_CERTIFICATE, CHECK_URL};
 
 /// etcd drops clients that ping more often than every 5 s, or without an open call.
 const PING_INTERVAL: Duration = Duration::from_secs(10);
@@ -53,7 +54,10 @@ impl Transport {
         let tls = tls_config(is_tls, credentials)?;
         let host = authority.host().trim_matches(['[', ']']);
         let port = authority.port_u16().unwrap_or(if is_tls { 443 } else { 80 });
-        let socket = TcpStream::connect((host, port)).await.map_err(|error| of_transport(&error))?;
+        let socket = TcpStream::connect((host, port)).await.map_err(|error| match error.kind() {
+            ErrorKind::ConnectionRefused => of_text("connection refused"),
+            _ => of_transport(&error),
+        })?;
         socket.set_nodelay(true).map_err(|error| of_transport(&error))?;
         let Some(tls) = tls else { return Self::on(socket, format!("http://{authority}"), CHECK_URL).await };
         let name =
@@ -105,6 +109,12 @@ impl Transport {
             error => before_first_answer(error, self.advice),
         })
     }
+}
+
+/// Fails as [`Transport::open`] does before it connects.
+pub(super) fn check(url: &str, credentials: &Credentials) -> Result<(), SourceError> {
+    let (is_tls, _) = parse(url)?;
+    tls_config(is_tls, credentials).map(drop)
 }
 
 /// Whether it is `https`, and its host and port. The error does not repeat the URL, which may have a password.

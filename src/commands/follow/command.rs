@@ -5,6 +5,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use serde_json::Value;
 use vaultdb_client::{Cluster, FollowSource, WriteError};
+use vaultdb_kv::follow::Credentials;
 use vaultdb_kv::text::trim;
 
 use super::first_copy::wait_for_copy;
@@ -98,8 +99,7 @@ fn source(urls: &[String], access: &EtcdAccess) -> Result<FollowSource, String> 
     if !access.is_tls() && from.iter().any(|url| url.starts_with("https://")) {
         return Err("flag --from: for https, give --etcd-ca".into());
     }
-    let (user, password) = access.login()?.unzip();
-    let [ca, cert, key] = access.read_files()?;
+    let Credentials { ca, cert, key, user, password } = access.credentials()?;
     Ok(FollowSource { from, ca, cert, key, user, password })
 }
 

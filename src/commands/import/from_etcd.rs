@@ -1,31 +1,25 @@
-//! Copies the keys of a running etcd, page by page.
-//!
-//! Invariant: all pages are read at the revision of the first one.
+//! Copies the keys that a running etcd has at one revision, page by page.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 
-use base64::engine::general_purpose::STANDARD;
-use base64::Engine;
 use clap::Args;
-use serde::de::Error;
-use serde::{Deserialize, Deserializer};
 use serde_json::json;
 use vaultdb_client::Cluster;
-use vaultdb_kv::{Key, KeyBounds, Revision, Value};
+use vaultdb_etcd::EtcdRange;
+use vaultdb_kv::follow::Credentials;
+use vaultdb_kv::{Key, KeyBounds, Value, Versioned};
 
-use super::etcd_gateway::{Gateway, GatewayError};
 use super::record::Record;
-use super::upload::{stopped_after, upload, Counts, CHUNK_BYTES_MAX, CHUNK_RECORDS_MAX};
+use super::upload::{stopped_after, upload, Counts};
 use crate::commands::etcd_access::EtcdAccess;
 use crate::commands::output::{remark, Output};
 use crate::commands::progress;
+use crate::commands::target::Target;
 use crate::failure::Failure;
 
-/// Of a key that an error names.
+/// An error shows this much of a key.
 const QUOTED_BYTES_MAX: usize = 200;
-/// As the start of a range, the smallest key. As its end, no end.
-const UNBOUNDED: &[u8] = &[0];
 
 #[derive(Debug, Args)]
 #[group(
@@ -49,31 +43,48 @@ pub struct EtcdArgs {
 
 impl EtcdArgs {
     pub async fn import(&self, url: &str, cluster: &Cluster, output: Output) -> Result<(), Failure> {
-        let gateway = Gateway::new(url, &self.access).map_err(Failure::usage)?;
-        let rest = KeyBounds::prefix(self.prefix.as_deref().unwrap_or_default().as_bytes());
-        let mut pages = Pages { gateway, rest, revision: 0, limit: 1 };
-        let copied = self.copy(&mut pages, cluster).await;
-        let Counts { imported, skipped } =
-            copied.map_err(|error| Failure::Other(format!("{url}: {error}")))?;
+        let credentials = self.check_flags(url).map_err(Failure::usage)?;
+        let bounds = KeyBounds::prefix(self.prefix.as_deref().unwrap_or_default().as_bytes());
+        let failed = |error: String| Failure::Other(format!("{url}: {error}"));
+        let opened = EtcdRange::open(url, &credentials, bounds).await;
+        let mut range = opened.map_err(|error| failed(stopped_after(0, error)))?;
+        let Counts { imported, skipped } = self.copy(&mut range, cluster).await.map_err(failed)?;
         if skipped > 0 {
             remark(&format!("keys with a lease were skipped: {skipped} (--with-leased copies them)"));
         }
-        let (keys, revision) = (if imported == 1 { "key" } else { "keys" }, pages.revision);
+        let keys = if imported == 1 { "key" } else { "keys" };
         output.print(
-            &format!("imported {imported} {keys} from revision {revision} of etcd"),
-            &json!({ "imported": imported, "skipped": skipped, "etcd_revision": revision }),
+            &format!("imported {imported} {keys} from revision {} of etcd", range.revision),
+            &json!({ "imported": imported, "skipped": skipped, "etcd_revision": range.revision }),
         )
     }
 
-    async fn copy(&self, pages: &mut Pages, cluster: &Cluster) -> Result<Counts, String> {
-        let (progress, mut counts) = (progress::of_keys("importing"), Counts::default());
+    /// An error is one sentence that names the flag or the file.
+    fn check_flags(&self, url: &str) -> Result<Credentials, String> {
+        let is_tls = self.access.is_tls();
+        if url.starts_with("https://") && !is_tls {
+            return Err("flag --from-etcd: for https, give --etcd-ca".into());
+        }
+        let target = Target::from_url(url, is_tls).map_err(|error| format!("flag --from-etcd: {error}"))?;
+        if target.path != "/" {
+            return Err("flag --from-etcd: give one URL, without a path; --prefix selects keys".into());
+        }
+        let credentials = self.access.credentials()?;
+        EtcdRange::check(url, &credentials)?;
+        Ok(credentials)
+    }
+
+    async fn copy(&self, range: &mut EtcdRange, cluster: &Cluster) -> Result<Counts, String> {
+        let progress = progress::of_keys("importing");
+        let mut counts = Counts::default();
         loop {
             let done = counts.imported;
             let stopped = |error: String| stopped_after(done, error);
-            let page = pages.read().await.map_err(|error| stopped(error.to_string()))?;
+            let Some(page) = range.next_page().await.map_err(stopped)? else { return Ok(counts) };
             let (wanted, skipped): (Vec<_>, Vec<_>) =
-                page.kvs.into_iter().partition(|pair| self.with_leased || pair.lease == 0);
-            let chunk = wanted.into_iter().zip(done + 1..).map(|(pair, number)| pair.into_record(number));
+                page.records.into_iter().partition(|(_, stored)| self.with_leased || stored.lease.is_none());
+            let chunk =
+                wanted.into_iter().zip(done + 1..).map(|((key, stored), number)| record(key, stored, number));
             let chunk = chunk.collect::<Result<Vec<_>, _>>().map_err(stopped)?;
             upload(cluster, &chunk).await.map_err(|failed| {
                 let key = quote(failed.first.key.as_bytes());
@@ -82,97 +93,16 @@ impl EtcdArgs {
             counts.imported += chunk.len() as u64;
             counts.skipped += skipped.len() as u64;
             progress.set_position(counts.imported);
-            if !page.more {
-                return Ok(counts);
-            }
         }
     }
 }
 
-struct Pages {
-    gateway: Gateway,
-    rest: KeyBounds,
-    /// 0 before the first page, which etcd reads as its current revision.
-    revision: Revision,
-    /// etcd limits a page by keys, not by bytes. So this follows the size of the last page.
-    limit: usize,
-}
-
-impl Pages {
-    async fn read(&mut self) -> Result<Page, GatewayError> {
-        let page = match self.request().await {
-            Err(GatewayError::TooLong) => {
-                self.limit = 1;
-                self.request().await?
-            }
-            result => result?,
-        };
-        if self.revision == 0 {
-            self.revision = page.header.revision.unsigned_abs();
-        }
-        match page.kvs.last() {
-            Some(last) if self.rest.contains(&last.key) => self.rest.lower = [&last.key[..], &[0]].concat(),
-            None if !page.more => {}
-            _ => return Err(GatewayError::Other("a page does not continue the one before".into())),
-        }
-        let bytes: usize = page.kvs.iter().map(|pair| pair.key.len() + pair.value.len()).sum();
-        let limit = if bytes < CHUNK_BYTES_MAX { self.limit * 2 } else { self.limit / 2 };
-        self.limit = limit.clamp(1, CHUNK_RECORDS_MAX);
-        Ok(page)
-    }
-
-    async fn request(&mut self) -> Result<Page, GatewayError> {
-        let range = json!({
-            "key": STANDARD.encode(self.rest.lower.as_slice().max(UNBOUNDED)),
-            "range_end": STANDARD.encode(self.rest.upper.as_deref().unwrap_or(UNBOUNDED)),
-            "revision": self.revision.to_string(),
-            "limit": self.limit,
-        });
-        self.gateway.call("/v3/kv/range", &range).await
-    }
-}
-
-#[derive(Deserialize)]
-struct Page {
-    header: Header,
-    #[serde(default)]
-    kvs: Vec<Pair>,
-    #[serde(default)]
-    more: bool,
-}
-
-#[derive(Deserialize)]
-struct Header {
-    #[serde(deserialize_with = "from_digits")]
-    revision: i64,
-}
-
-#[derive(Deserialize)]
-struct Pair {
-    #[serde(deserialize_with = "from_base64")]
-    key: Value,
-    #[serde(default, deserialize_with = "from_base64")]
-    value: Value,
-    #[serde(default, deserialize_with = "from_digits")]
-    lease: i64,
-}
-
-impl Pair {
-    fn into_record(self, number: u64) -> Result<Record, String> {
-        let key = Key::new(self.key.clone()).map_err(|error| format!("{}: {error}", quote(&self.key)))?;
-        Ok(Record { line: number, key, value: self.value, is_leased: self.lease != 0 })
-    }
+fn record(key: Value, stored: Versioned, number: u64) -> Result<Record, String> {
+    let key = Key::new(key.clone()).map_err(|error| format!("{}: {error}", quote(&key)))?;
+    Ok(Record { line: number, key, value: stored.value, is_leased: stored.lease.is_some() })
 }
 
 fn quote(key: &[u8]) -> String {
     let cut = if key.len() > QUOTED_BYTES_MAX { "…" } else { "" };
     format!("key \"{}{cut}\"", key[..key.len().min(QUOTED_BYTES_MAX)].escape_ascii())
-}
-
-fn from_digits<'de, D: Deserializer<'de>>(deserializer: D) -> Result<i64, D::Error> {
-    String::deserialize(deserializer)?.parse().map_err(D::Error::custom)
-}
-
-fn from_base64<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Value, D::Error> {
-    STANDARD.decode(String::deserialize(deserializer)?).map(Value::from).map_err(D::Error::custom)
 }

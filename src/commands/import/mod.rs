@@ -5,7 +5,7 @@
 //! 3. `upload` writes a chunk. The next one begins when it is complete, so the last value of a key wins.
 //! 4. `checkpoint` notes how much is complete, so that an interrupted import can resume.
 //!
-//! With `--from-etcd`, `from_etcd` reads the chunks through `etcd_gateway` instead, and there are no checkpoints.
+//! With `--from-etcd`, `from_etcd` reads the chunks from a running etcd instead, and there are no checkpoints.
 
 mod checkpoint;
 mod command;
@@ -13,7 +13,6 @@ pub mod csv;
 mod decode;
 mod dry_run;
 pub mod env;
-mod etcd_gateway;
 mod expiry;
 pub mod flags;
 mod foreign;
