@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use crate::support::stream::certificate_of;
+use crate::support::http::certificate_of;
 use crate::support::{eventually, ports, vaultdb, Cluster, Node, Plan, Request};
 
 const READY_LIMIT: Duration = Duration::from_secs(60);

@@ -5,3 +5,4 @@
 pub mod client_certificates;
 pub mod clusters;
 pub mod fake_node;
+pub mod http;

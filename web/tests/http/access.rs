@@ -266,7 +266,7 @@ fn requests_that_wait_end_with_their_token() {
     server.delete("/v1/tokens/app").ok();
     server.put("/v1/kv/a", "new").ok();
     server.fake.read_permits.add_permits(1_000);
-    write.0.write_all(b"stolen").unwrap();
+    write.write_all(b"stolen").unwrap();
     read.read(false).problem(401, "unauthenticated");
     assert_eq!(write.read(false).problem(401, "unauthenticated")["applied"], "no");
     assert_eq!(server.get("/v1/kv/a").text(), "new");

@@ -16,7 +16,7 @@ fn server() -> TestServer {
 /// Sends a request as it is.
 fn send(server: &TestServer, request: &str) -> Answer {
     let mut conn = server.conn();
-    conn.0.write_all(request.as_bytes()).unwrap();
+    conn.write_all(request.as_bytes()).unwrap();
     conn.read(false)
 }
 

@@ -270,7 +270,7 @@ fn slow_bodies_end_at_the_timeout() {
     let server = TestServer::start();
     let mut conn = server.conn();
     conn.send("PUT", "/v1/kv/a?timeout=100ms", "Content-Length: 10\r\n", None);
-    conn.0.write_all(b"12345").unwrap();
+    conn.write_all(b"12345").unwrap();
     assert_eq!(conn.read(false).problem(408, "request_timeout")["applied"], "no");
     assert_eq!(server.fake.value(b"a"), None);
 }

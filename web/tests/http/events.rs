@@ -164,7 +164,7 @@ fn streams_are_bounded_and_cost_requests_nothing() {
 fn stalled_streams_are_dropped() {
     for server in TestServer::both(|options, _| options.tcp_user_timeout = Duration::from_millis(300)) {
         let following = |count: u32| {
-            let metrics = server.get("/metrics").text().to_owned();
+            let metrics = server.get("/metrics").text();
             metrics.contains(&format!("\nvaultdb_events_streams {count}\n"))
         };
         let _stalled = Follower::open(&server, "/v1/events", "");

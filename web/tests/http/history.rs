@@ -21,7 +21,7 @@ fn keys_and_listings_are_read_at_a_revision() {
         let answer = server.get(target);
         let found =
             ["vault-revision", "etag", "vault-created", "vault-version"].map(|name| answer.header(name));
-        assert_eq!((answer.text(), found), (value, headers.map(Some)));
+        assert_eq!((&*answer.text(), found), (value, headers.map(Some)));
     }
     server.get("/v1/kv/a?revision=4").problem(404, "key_not_found");
     let first = server.get("/v1/kv?revision=3&limit=1").ok();

@@ -22,9 +22,9 @@ fn value_size() {
 
     let mut conn = server.conn();
     conn.send("PUT", "/v1/kv/over", "Transfer-Encoding: chunked\r\n", None);
-    conn.0.write_all(format!("{:x}\r\n", VALUE_BYTES_MAX + 1).as_bytes()).unwrap();
-    conn.0.write_all(&vec![b'v'; VALUE_BYTES_MAX + 1]).unwrap();
-    conn.0.write_all(b"\r\n0\r\n\r\n").unwrap();
+    conn.write_all(format!("{:x}\r\n", VALUE_BYTES_MAX + 1).as_bytes()).unwrap();
+    conn.write_all(&vec![b'v'; VALUE_BYTES_MAX + 1]).unwrap();
+    conn.write_all(b"\r\n0\r\n\r\n").unwrap();
     assert_eq!(conn.read(false).problem(413, "value_too_large")["limit"], VALUE_BYTES_MAX);
     assert_eq!(server.fake.value(b"over"), None);
 
@@ -172,7 +172,7 @@ fn slow_bodies() {
     let begin = || {
         let mut conn = server.conn();
         conn.send("PUT", "/v1/kv/a?timeout=60s", "Content-Length: 901\r\n", None);
-        conn.0.write_all(&[b'a'; 900]).unwrap();
+        conn.write_all(&[b'a'; 900]).unwrap();
         conn
     };
     let mut slow = [begin(), begin(), begin(), begin()];
@@ -253,7 +253,7 @@ fn abandoned_bodies() {
     for _ in 0..2 {
         let mut conn = server.conn();
         conn.send("PUT", "/v1/kv/a", "Content-Length: 10\r\n", None);
-        conn.0.write_all(b"123").unwrap();
+        conn.write_all(b"123").unwrap();
         drop(conn);
         while server.put("/v1/kv/b", "1").status == 429 {
             std::thread::sleep(Duration::from_millis(1));
@@ -273,13 +273,13 @@ fn unfinished_requests_after_the_first() {
     assert_eq!(waiting.call("GET", "/status", "", None).status, 200);
     waiting.send("GET", "/v1/kv/a?timeout=60s", "", None);
     server.until_in_flight(1);
-    waiting.0.write_all(b"GET /sta").unwrap();
+    waiting.write_all(b"GET /sta").unwrap();
 
     let parts = [("", "GET /sta"), ("", "\r\n"), ("Transfer-Encoding: chunked\r\n", "")];
     let unfinished = parts.map(|(head, rest)| {
         let mut conn = server.conn();
         assert_eq!(conn.call("GET", "/status", head, None).status, 200);
-        conn.0.write_all(rest.as_bytes()).unwrap();
+        conn.write_all(rest.as_bytes()).unwrap();
         conn
     });
     for (mut conn, part) in unfinished.into_iter().zip(parts) {

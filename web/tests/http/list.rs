@@ -282,7 +282,7 @@ fn streams() {
     let rest = page["next"].as_str().unwrap();
     assert_eq!(keys(&server.get(&format!("/v1/kv?cursor={rest}")).ok()).len(), 99);
     let mut old = server.conn();
-    old.0.write_all(format!("GET /v1/kv HTTP/1.0\r\n{NDJSON}\r\n").as_bytes()).unwrap();
+    old.write_all(format!("GET /v1/kv HTTP/1.0\r\n{NDJSON}\r\n").as_bytes()).unwrap();
     old.read(false).problem(400, "malformed_request");
 }
 

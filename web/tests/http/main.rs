@@ -9,7 +9,6 @@ mod audit_log;
 mod backup;
 mod browser_guard;
 mod certificates;
-mod client;
 mod dashboard;
 mod early_ack;
 mod errors;
@@ -42,3 +41,8 @@ mod usage;
 mod users;
 mod values;
 mod watch;
+
+mod client {
+    pub use vaultdb_kit::http::access::Access as Credentials;
+    pub use vaultdb_kit::http::{Chunks, Conn, Response as Answer};
+}

@@ -15,7 +15,7 @@ fn probes() {
     let server = TestServer::start();
     for target in ["/livez", "/readyz"] {
         let answer = server.get(target);
-        assert_eq!((answer.status, answer.text()), (200, "ok\n"));
+        assert_eq!((answer.status, &*answer.text()), (200, "ok\n"));
     }
     assert_eq!(server.get("/livez?verbose").text(), "[+]process ok\n[+]store ok\n");
     assert!(server.get("/readyz?verbose").text().contains("\n[+]linearizable_read ok\n"));
@@ -142,7 +142,7 @@ fn metrics_while_the_dispatcher_hangs() {
     let server = TestServer::start();
     server.put("/v1/kv/a", "1").ok();
     server.post("/v1/faults", r#"{"kind":"actor_hang","component":"dispatcher","duration":"2s"}"#).ok();
-    let metrics = || server.get("/metrics").text().to_owned();
+    let metrics = || server.get("/metrics").text();
     until("the dispatcher hangs", || !metrics().contains("vaultdb_raft_proposals_pending"));
     let text = metrics();
     for line in ["vaultdb_raft_proposals_committed 1", "vaultdb_raft_proposals_failed 0"] {

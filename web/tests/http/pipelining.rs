@@ -16,7 +16,7 @@ fn send(conn: &mut Conn, requests: &[&str]) {
     let heads = requests
         .iter()
         .map(|request| format!("{request} HTTP/1.1\r\nHost: localhost\r\nContent-Length: 0\r\n\r\n"));
-    conn.0.write_all(heads.collect::<String>().as_bytes()).unwrap();
+    conn.write_all(heads.collect::<String>().as_bytes()).unwrap();
 }
 
 fn count_confirmations(server: &TestServer) -> usize {

@@ -27,7 +27,7 @@ fn unfinished_handshakes_end() {
         let server =
             TestServer::secure(|options, _| options.request_head_timeout = Duration::from_millis(200));
         let mut silent = Conn::open(server.addr, None);
-        silent.0.write_all(start).unwrap();
+        silent.write_all(start).unwrap();
         assert!(silent.is_closed(), "{start:?}");
     }
     let server = TestServer::secure(|options, _| {
@@ -35,7 +35,7 @@ fn unfinished_handshakes_end() {
         options.shutdown_timeout = Duration::from_secs(60);
     });
     let mut silent = Conn::open(server.addr, None);
-    silent.0.write_all(&[22]).unwrap();
+    silent.write_all(&[22]).unwrap();
     // The server has accepted the connection before this one.
     server.get("/status").ok();
     let begun = Instant::now();

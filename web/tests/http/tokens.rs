@@ -52,7 +52,7 @@ fn join_tokens() {
         assert_eq!(join.authority_pin, [7; 32]);
         assert_eq!(Some(&*join.token), created["token"].as_str());
         let secret = server.conn_with(&join.token).call("GET", "/v1/cluster-secret", "", None);
-        assert_eq!((secret.status, secret.text()), (200, CLUSTER_SECRET));
+        assert_eq!((secret.status, &*secret.text()), (200, CLUSTER_SECRET));
     }
 }
 

@@ -33,8 +33,8 @@ fn malformed_requests() {
     ];
     for request in requests {
         let mut conn = server.conn();
-        conn.0.write_all(request).unwrap();
-        conn.0.write_all(b"\r\n\r\n").unwrap();
+        conn.write_all(request).unwrap();
+        conn.write_all(b"\r\n\r\n").unwrap();
         assert_refused(&mut conn, 400);
     }
 }
@@ -45,8 +45,8 @@ fn malformed_after_valid() {
     let server = TestServer::start();
     server.put("/v1/kv/a", "1").ok();
     let mut conn = server.conn();
-    conn.0.write_all(b"GET /v1/kv/a HTTP/1.1\r\nHost: localhost\r\n\r\n".repeat(2).as_slice()).unwrap();
-    conn.0.write_all(b"GET\r\n\r\n").unwrap();
+    conn.write_all(b"GET /v1/kv/a HTTP/1.1\r\nHost: localhost\r\n\r\n".repeat(2).as_slice()).unwrap();
+    conn.write_all(b"GET\r\n\r\n").unwrap();
     assert_eq!(conn.read(false).body, b"1");
     assert_eq!(conn.read(false).body, b"1");
     assert_refused(&mut conn, 400);
@@ -58,7 +58,7 @@ fn broken_chunks() {
     let server = TestServer::start();
     let mut conn = server.conn();
     conn.send("PUT", "/v1/kv/a", "Transfer-Encoding: chunked\r\n", None);
-    conn.0.write_all(b"3\r\nabc\r\nzz\r\n").unwrap();
+    conn.write_all(b"3\r\nabc\r\nzz\r\n").unwrap();
     let answer = conn.read(false);
     assert_eq!(answer.problem(400, "invalid_parameter")["applied"], "no");
     assert_eq!(server.fake.value(b"a"), None);
@@ -68,11 +68,11 @@ fn broken_chunks() {
 fn heads_too_large_or_too_slow() {
     let server = TestServer::with(|options, _| options.request_head_timeout = Duration::from_millis(200));
     let mut conn = server.conn();
-    conn.0.write_all(b"GET / HTTP/1.1\r\nx: ").unwrap();
-    conn.0.write_all(&[b'x'; 140_000]).unwrap();
+    conn.write_all(b"GET / HTTP/1.1\r\nx: ").unwrap();
+    conn.write_all(&[b'x'; 140_000]).unwrap();
     assert_eq!(conn.read(false).status, 431);
 
     let mut slow = server.conn();
-    slow.0.write_all(b"GET / HT").unwrap();
+    slow.write_all(b"GET / HT").unwrap();
     assert_refused(&mut slow, 408);
 }

@@ -140,7 +140,7 @@ fn chunked_bodies() {
     let mut conn = server.conn();
     conn.send("PUT", "/v1/kv/c", "Transfer-Encoding: chunked\r\n", None);
     use std::io::Write;
-    conn.0.write_all(b"3\r\nabc\r\n2\r\nde\r\n0\r\n\r\n").unwrap();
+    conn.write_all(b"3\r\nabc\r\n2\r\nde\r\n0\r\n\r\n").unwrap();
     assert_eq!(conn.read(false).ok()["revision"], 2);
     assert_eq!(conn.call("GET", "/v1/kv/c", "", None).body, b"abcde");
 }
@@ -211,7 +211,7 @@ fn small_pipelined_requests() {
     server.put("/v1/kv/p", "1").ok();
     let mut conn = server.conn();
     let requests = "GET /v1/kv/p HTTP/1.1\nHost: localhost\n\nGET /none HTTP/1.1\r\nHost: localhost\r\n\r\n";
-    conn.0.write_all(requests.repeat(ROUNDS).as_bytes()).unwrap();
+    conn.write_all(requests.repeat(ROUNDS).as_bytes()).unwrap();
     for _ in 0..ROUNDS {
         assert_eq!(conn.read(false).body, b"1");
         conn.read(false).problem(404, "no_such_route");

@@ -14,6 +14,7 @@ static PORTS: RwLock<BTreeMap<u16, Access>> = RwLock::new(BTreeMap::new());
 #[derive(Clone)]
 pub struct Access {
     pub tls: Arc<ClientConfig>,
+    /// It is sent with each request, unless it is empty.
     pub token: String,
 }
 
