@@ -10,7 +10,7 @@ use std::time::Duration;
 use serde_json::{json, Value};
 
 use crate::support::commands::{client, fails, input, succeeds, variables};
-use crate::support::walk::{fits, rewrite_ports, steps, Step};
+use crate::support::page::{fits, rewrite_ports, steps, Step};
 use crate::support::{eventually, ports, vaultdb, Cluster, Plan};
 
 const NOTICE_LIMIT: Duration = Duration::from_secs(30);

@@ -5,7 +5,7 @@ use std::process::Command;
 use serde_json::Value;
 
 use crate::support::commands::{client, input, succeeds, variables};
-use crate::support::walk::has;
+use crate::support::page::has;
 use crate::support::{skip, Cluster};
 
 /// Sets the title, clears the screen with a C1 control, and reverses what follows.

@@ -13,4 +13,3 @@ pub mod seaweedfs;
 pub mod small_disk;
 pub mod snapshots;
 pub mod status;
-pub mod walk;
