@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use mio::net::TcpStream;
 use mio::{Interest, Registry, Token};
+use vaultdb_kv::Backoff;
 
 use crate::access::{Access, Socket};
 use crate::keys::Keys;
@@ -16,9 +17,8 @@ use crate::response::{Decoder, Response};
 use crate::values::{value_text, Values};
 
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Pause after an error, doubled after each further one in a row.
-const BACKOFF_MIN: Duration = Duration::from_millis(10);
-const BACKOFF_MAX: Duration = Duration::from_millis(500);
+/// A pause follows each error, and doubles with further ones in a row.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(500));
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum State {
@@ -58,8 +58,7 @@ pub struct Connection {
     is_reading: bool,
     /// Bytes of the request that the kernel has accepted.
     sent: usize,
-    /// Errors in a row that caused a pause.
-    errors: u32,
+    backoff: Backoff,
 }
 
 impl Connection {
@@ -96,7 +95,7 @@ impl Connection {
             read: Request::get(headers, &consistency),
             is_reading: false,
             sent: 0,
-            errors: 0,
+            backoff: BACKOFF,
         }
     }
 
@@ -205,26 +204,20 @@ impl Connection {
     }
 
     pub fn reset_backoff(&mut self) {
-        self.errors = 0;
+        self.backoff.reset();
     }
 
     /// Sends nothing for a while.
     pub fn pause(&mut self, now: Instant) {
-        self.state = State::Paused { until: now + self.backoff() };
+        self.state = State::Paused { until: now + self.backoff.next_pause() };
     }
 
     /// Connects again after a pause, or immediately if the end was `expected`.
     pub fn disconnect(&mut self, now: Instant, expected: bool) {
         self.stream = None;
         self.decoder.reset();
-        let pause = if expected { Duration::ZERO } else { self.backoff() };
+        let pause = if expected { Duration::ZERO } else { self.backoff.next_pause() };
         self.state = State::Disconnected { until: now + pause };
-    }
-
-    fn backoff(&mut self) -> Duration {
-        let pause = BACKOFF_MIN.saturating_mul(1 << self.errors.min(16)).min(BACKOFF_MAX);
-        self.errors = self.errors.saturating_add(1);
-        pause
     }
 }
 

@@ -1,6 +1,7 @@
 //! Types that all crates share: keys, values, commands, revisions, consistency levels, errors and limits. No I/O.
 
 pub mod access;
+mod backoff;
 pub mod backup;
 mod bad_input;
 pub mod clock;
@@ -34,6 +35,7 @@ pub mod users;
 pub mod version;
 
 pub use access::{Grants, Need, Principal, Token};
+pub use backoff::Backoff;
 pub use backup::{BackupDamage, BackupDecoder, BackupEncoder, BackupFormat, BackupHeader, BackupSummary};
 pub use bad_input::BadInput;
 pub use clock::{unix_ms, CLOCK_SKEW_MS_MAX};

@@ -13,7 +13,7 @@ use vaultdb_client::{Client, Credentials, ErrorKind, Limits};
 use vaultdb_config::Config;
 use vaultdb_consensus::tls::Certificates;
 use vaultdb_kv::limits::CLUSTER_SECRET_BYTES_MIN;
-use vaultdb_kv::{text, unix_ms, ClusterSecrets, JoinToken};
+use vaultdb_kv::{text, unix_ms, Backoff, ClusterSecrets, JoinToken};
 use vaultdb_storage::write_atomic;
 
 use crate::failure::Failure;
@@ -22,8 +22,8 @@ use crate::security::own_certificate::own_certificate;
 
 /// In the data directory.
 const FILE: &str = "cluster-secret";
-/// Wait after all members refused: first and longest.
-const BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
+/// A pause follows each round in which all members refused.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
 /// For members to say which secrets they have. Nodes that start together wait this long for each other.
 const ASK_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -112,7 +112,7 @@ pub(super) async fn fetch(members: &[String], token: &JoinToken) -> Result<Clust
         bearer: Some(Arc::new(move || bearer.clone())),
     };
     let client = Client::new(Limits::default(), credentials);
-    let (mut backoff, backoff_max) = BACKOFF;
+    let mut backoff = BACKOFF;
     loop {
         for member in members {
             match client.cluster_secret(member).await {
@@ -125,8 +125,7 @@ pub(super) async fn fetch(members: &[String], token: &JoinToken) -> Result<Clust
                 Err(error) => log::info!("waiting to join through {error} (retrying)"),
             }
         }
-        sleep(backoff).await;
-        backoff = (backoff * 2).min(backoff_max);
+        sleep(backoff.next_pause()).await;
     }
 }
 

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures::TryStreamExt;
 use tokio::time::sleep;
 use vaultdb_kv::follow::{FollowOutcome, FollowStep, Phase};
-use vaultdb_kv::{Consistency, WriteError};
+use vaultdb_kv::{Backoff, Consistency, WriteError};
 
 use super::connection::{check_not_behind, Connection};
 use super::copy::Copy;
@@ -18,9 +18,8 @@ use super::session::Session;
 use super::standby::STEP_TIMEOUT;
 use super::stream;
 
-/// Doubles with each failure since the last progress.
-const BACKOFF_FIRST: Duration = Duration::from_millis(50);
-const BACKOFF_MAX: Duration = Duration::from_secs(2);
+/// The pause doubles with each failure since the last progress.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
 /// One lost connection is no problem: members of the source restart.
 const UNREPORTED_FAILURES_MAX: u32 = 1;
 
@@ -33,7 +32,7 @@ pub(super) async fn replicate(session: Session<'_>) -> Infallible {
         if let Err(unreported) = replication.react(failure).await {
             log::debug!("cannot report a failure of following: {unreported}");
         }
-        sleep(BACKOFF_MAX.min(BACKOFF_FIRST.saturating_mul(2_u32.saturating_pow(failures)))).await;
+        sleep(BACKOFF.pause_after(failures)).await;
     }
 }
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 use vaultdb_kv::follow::Source;
+use vaultdb_kv::Backoff;
 
 use super::connection::{check_not_behind, Connection};
 use super::failure::Failure;
@@ -15,13 +16,14 @@ use super::standby::Standby;
 use crate::source::interface::SourceHead;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// Doubles with each failure. Reads wait meanwhile.
-const BACKOFF_FIRST: Duration = Duration::from_millis(50);
-const BACKOFF_MAX: Duration = Duration::from_secs(1);
+/// Reads wait during these pauses.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
 
 pub(super) async fn poll_revision(standby: &Standby, source: &Source) -> Infallible {
     let contact = &standby.state.source_contact;
-    let (mut connection, turn, mut backoff) = (None, Cell::new(0), BACKOFF_FIRST);
+    let mut connection = None;
+    let turn = Cell::new(0);
+    let mut backoff = BACKOFF;
     contact.forget_problem();
     loop {
         let (position, question) = (standby.replica.revision(), contact.begin_question());
@@ -30,11 +32,10 @@ pub(super) async fn poll_revision(standby: &Standby, source: &Source) -> Infalli
         let is_answered = head.is_ok();
         contact.record(source, &question, position, head.map_err(|failure| failure.to_string()));
         if is_answered {
-            backoff = BACKOFF_FIRST;
+            backoff.reset();
             drop(timeout(POLL_INTERVAL, contact.wanted.notified()).await);
         } else {
-            sleep(backoff).await;
-            backoff = BACKOFF_MAX.min(backoff * 2);
+            sleep(backoff.next_pause()).await;
         }
     }
 }

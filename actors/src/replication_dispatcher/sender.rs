@@ -9,7 +9,7 @@ use actix::{Message, WeakRecipient};
 use tokio::sync::Notify;
 use tokio::time::{timeout, timeout_at};
 use vaultdb_consensus::api::{Leadership, ProposeError};
-use vaultdb_kv::{ApplyResult, Refusal, WriteError};
+use vaultdb_kv::{ApplyResult, Backoff, Refusal, WriteError};
 
 use super::queue::Queue;
 use super::write::QueuedWrite;
@@ -22,9 +22,8 @@ use crate::runtime::mailbox::Mailbox;
 const BATCH_STALLED: Duration = Duration::from_millis(250);
 /// Consensus answers a batch by its deadline. After this additional time the sender no longer relies on that.
 const BATCH_GRACE: Duration = Duration::from_millis(500);
-/// Delay after a definite refusal. Doubles up to [`BACKOFF_MAX`], and ends when leadership changes.
-const BACKOFF_FIRST: Duration = Duration::from_millis(5);
-const BACKOFF_MAX: Duration = Duration::from_millis(160);
+/// A pause follows a definite refusal, and ends when leadership changes.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(160));
 
 /// A sender ended before its queue was empty: it panicked.
 #[derive(Debug, Message)]
@@ -89,19 +88,18 @@ impl Sender {
 
 async fn run(running: Running) {
     let sender = &running.0;
-    let mut backoff = BACKOFF_FIRST;
+    let mut backoff = BACKOFF;
     while sender.queue.has_work() {
         // Created before leadership is read, so that no change is missed in between.
         let changed = sender.leader_changed.notified();
         if !send_next(sender, &sender.queue.replica.leadership()).await {
-            backoff = BACKOFF_FIRST;
+            backoff.reset();
             continue;
         }
         // A new leader may refuse until it has a quorum, which takes milliseconds.
-        backoff = match timeout(backoff, changed).await {
-            Ok(()) => BACKOFF_FIRST,
-            Err(_) => (backoff * 2).min(BACKOFF_MAX),
-        };
+        if timeout(backoff.next_pause(), changed).await.is_ok() {
+            backoff.reset();
+        }
         sender.queue.sweep(Instant::now());
     }
 }

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use actix::{Actor, ActorContext, Arbiter, ArbiterHandle, AsyncContext, Context, Handler, Message};
 use tokio::time::timeout;
+use vaultdb_kv::Backoff;
 
 use crate::node_state::NodeState;
 use crate::runtime::component::{ComponentId, HealthState};
@@ -27,8 +28,6 @@ const WATCH_INTERVAL: Duration = Duration::from_millis(100);
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 /// Delay of an injected fault, because the actor may run on the thread that still has to answer the request.
 const FAULT_DELAY: Duration = Duration::from_millis(20);
-/// Growth of the restart delay within a window. The sum stays below 100 ms, in which a component is to be back.
-const BACKOFF_FACTOR: u32 = 2;
 
 /// Starts these actors, and the actors of web workers that waited for consensus.
 #[derive(Message)]
@@ -168,8 +167,9 @@ impl Supervisor {
             return self
                 .exit_node(id, format!("{id} {cause} after {restarts_max} restarts within {window_s} s"));
         }
-        let factor = BACKOFF_FACTOR.saturating_pow(u32::try_from(restarts).unwrap_or(u32::MAX));
-        let delay = options.restart_backoff.saturating_mul(factor);
+        // The sum of the delays within a window stays below 100 ms, in which a component is to be back.
+        let backoff = Backoff::new(options.restart_backoff, Duration::MAX);
+        let delay = backoff.pause_after(u32::try_from(restarts).unwrap_or(u32::MAX));
         child.recent_restarts.push_back(now);
         child.restart_pending = true;
         let detail = format!("{cause}; restarted after {} ms", delay.as_millis());

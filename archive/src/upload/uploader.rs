@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, sleep_until};
 use vaultdb_actors::{BackupProgress, BackupReport, WorkerHandle};
-use vaultdb_kv::{unix_ms, Revision};
+use vaultdb_kv::{unix_ms, Backoff, Revision};
 
 use super::age::Age;
 use super::changes::{self, NotUploaded};
@@ -145,8 +145,7 @@ impl Uploader {
         let outcome = self.round().await;
         let failures = self.setback.take().map_or(0, |(_, failures)| failures);
         if let Err(setback) = outcome {
-            self.round_at =
-                Instant::now() + self.pause.saturating_mul(2u32.saturating_pow(failures)).min(interval);
+            self.round_at = Instant::now() + Backoff::new(self.pause, interval).pause_after(failures);
             (self.setback, self.must_list) = (Some((setback, failures.saturating_add(1))), true);
         }
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use tokio::time::timeout;
 use vaultdb_client::Client;
-use vaultdb_kv::Versions;
+use vaultdb_kv::{Backoff, Versions};
 
 use crate::bootstrap::error::BootError;
 use crate::bootstrap::formation::{ask, Formation};
@@ -16,8 +16,8 @@ use crate::identity::{Identity, Newcomer, Plan};
 use crate::transport::hello::{FormAnswer, FormCall};
 use crate::transport::tls::link::Link;
 
-/// Wait between two rounds over all peers: first and longest. A peer that starts ends it.
-const BACKOFF: (Duration, Duration) = (Duration::from_millis(25), Duration::from_millis(500));
+/// A pause separates two rounds over all peers. A peer that starts ends it.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(25), Duration::from_millis(500));
 /// Shortest wait between two rounds, so that two peers do not wake each other without end.
 const ROUND_INTERVAL_MIN: Duration = Duration::from_millis(5);
 /// The status comes from memory.
@@ -69,7 +69,7 @@ type Answers<'a> = Vec<(&'a String, Result<FormAnswer, String>)>;
 
 impl<'a> Search<'a> {
     async fn run(&mut self) -> Discovered {
-        let (mut backoff, backoff_max) = BACKOFF;
+        let mut backoff = BACKOFF;
         let mut last_reason = String::new();
         loop {
             let answers = self.ask_peers().await;
@@ -90,12 +90,11 @@ impl<'a> Search<'a> {
             log::info!("waiting to form a cluster: {reason} (retrying)");
             if reason != last_reason {
                 last_reason = reason;
-                backoff = BACKOFF.0;
+                backoff.reset();
             }
             tokio::time::sleep(ROUND_INTERVAL_MIN).await;
             // Either way it is time for the next round.
-            drop(timeout(backoff, self.formation.called()).await);
-            backoff = (backoff * 2).min(backoff_max);
+            drop(timeout(backoff.next_pause(), self.formation.called()).await);
         }
     }
 

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use tokio::time::sleep;
 use vaultdb_client::{Client, ClusterStatus, ErrorKind, JoinRequest, JoinResponse, Method};
+use vaultdb_kv::Backoff;
 
 use crate::bootstrap::error::BootError;
 use crate::bootstrap::options::BootOptions;
@@ -16,8 +17,9 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) const READY_TIMEOUT: Duration = Duration::from_secs(3);
 /// Its check that says whether there is a majority.
 const READ_CHECK: &str = "linearizable_read";
-/// Wait after all members refused: first and longest.
-const BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
+/// A pause follows each round in which all members refused.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), PAUSE_MAX);
+const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// How long a conflict may last. A node that lost its disk has one until the leader misses its former process, after 2 s.
 const CONFLICT_WAIT_MAX: Duration = Duration::from_secs(5);
@@ -47,7 +49,7 @@ pub(super) async fn join_cluster(
     request: &JoinRequest,
 ) -> Result<JoinResponse, BootError> {
     let client = options.client(JOIN_TIMEOUT, None);
-    let (mut backoff, backoff_max) = BACKOFF;
+    let mut backoff = BACKOFF;
     let mut conflict_since = None;
     loop {
         let (asked, earlier_conflict) = (Instant::now(), conflict_since.take());
@@ -66,8 +68,7 @@ pub(super) async fn join_cluster(
             };
             log::info!("waiting to join through {member}: {reason} (retrying)");
         }
-        sleep(backoff).await;
-        backoff = (backoff * 2).min(backoff_max);
+        sleep(backoff.next_pause()).await;
     }
 }
 
@@ -94,7 +95,7 @@ pub(super) async fn wait_for_majority(
             return Err(answers);
         }
         log::info!("waiting for a majority before quarantining corrupt data: {answers} (retrying)");
-        sleep(BACKOFF.1).await;
+        sleep(PAUSE_MAX).await;
     }
 }
 

@@ -7,13 +7,13 @@ use std::time::{Duration, Instant};
 use futures::{Stream, StreamExt};
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
-use openraft::network::{Backoff, RPCOption};
+use openraft::network::RPCOption;
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError, StreamAppendResult,
     TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{OptionalSend, RaftNetworkFactory, RaftNetworkV2};
-use vaultdb_kv::{Histogram, NodeId};
+use vaultdb_kv::{Backoff, Histogram, NodeId};
 use vaultdb_storage::{Snapshot, Vote};
 
 use super::append_stream::{is_current, paced, Merged};
@@ -33,8 +33,8 @@ use crate::transport::message::{Append, AppendAnswer, Request, Response, VoteCal
 const HEARTBEAT_INTERVALS_MAX: u32 = 3;
 /// Time for a peer to answer a ping before a snapshot is sent to it.
 const PING_MS_MAX: u64 = 1_000;
-/// The first and the longest pause between attempts to reach a peer, in milliseconds.
-const BACKOFF_MS: (u64, u64) = (20, 500);
+/// These pauses separate the attempts to reach a peer.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_millis(500));
 
 type Rpc<T> = Result<T, RPCError<TypeConfig>>;
 
@@ -333,10 +333,9 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         }
     }
 
-    fn backoff(&self) -> Option<Backoff> {
-        let (first, longest) = BACKOFF_MS;
-        let delays = std::iter::successors(Some(first), move |ms| Some((ms * 2).min(longest)));
-        Some(Backoff::new(delays.map(Duration::from_millis)))
+    fn backoff(&self) -> Option<openraft::network::Backoff> {
+        let mut backoff = BACKOFF;
+        Some(openraft::network::Backoff::new(std::iter::repeat_with(move || backoff.next_pause())))
     }
 }
 
