@@ -15,7 +15,7 @@ use tokio::time::sleep;
 
 use crate::traffic::Traffic;
 
-/// One connection gets one of this many unsent bytes of the node.
+/// One connection may hold an eighth of the unsent bytes that the node allows.
 const CONNECTION_SHARE: usize = 8;
 /// Unsent answers to keepalives and scrapes that a connection may have even if the node has no room.
 const RESERVED_BYTES: usize = 16 * 1024;

@@ -34,8 +34,11 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Transport for T {}
 
 pub(crate) struct Connection {
     client: Option<SocketAddr>,
-    /// A [`Socket`], or TLS on one. So a client that takes no data is noticed below TLS, which buffers some; one that asks and
-    /// closes its sending side above it, where the messages of TLS itself do not count.
+    /// This is a [`Socket`], or TLS on top of one.
+    ///
+    /// The socket notices a client that stops reading. It does so below TLS, whose buffer would hide the stall.
+    /// The connection notices a client that sends a request and then closes its sending side. It does so above TLS, so that the
+    /// messages of TLS itself count neither as a request nor as an answer.
     stream: Box<dyn Transport>,
     /// Whether data was received since the last was sent.
     is_asked: bool,

@@ -121,10 +121,12 @@ impl Reader {
     }
 
     async fn read_new(&self, from: Revision, current: Revision) {
-        let [asked, told] = [(); 2].map(|()| self.watchers.clone());
-        // The table is locked for one key at a time, so that a large revision delays no watch.
-        let interest = move |key: &[u8]| asked.table.lock().interest(key);
-        let read = self.read(from, interest, move |_, key, _| told.table.lock().survey(from, key)).await;
+        // Both closures lock the table for one key at a time, so that a large revision delays no watch.
+        let watchers = self.watchers.clone();
+        let interest = move |key: &[u8]| watchers.table.lock().interest(key);
+        let watchers = self.watchers.clone();
+        let survey = move |_, key: &[u8], _| watchers.table.lock().survey(from, key);
+        let read = self.read(from, interest, survey).await;
         let mut table = self.watchers.table.lock();
         // Otherwise all watchers have left meanwhile.
         if table.unread() == Some(from) {

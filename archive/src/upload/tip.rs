@@ -63,12 +63,13 @@ impl Tip {
 
     /// A full backup that is dated far in the future does not put the next one off.
     pub fn next_full_in(&self, options: &UploadOptions, now_ms: u64) -> Duration {
-        match self.full.is_encrypted == options.recipients.is_empty() {
-            true => Duration::ZERO,
-            false => options
-                .full_interval
-                .saturating_sub(Duration::from_millis(now_ms.abs_diff(self.full.time_ms))),
+        let wants_encryption = !options.recipients.is_empty();
+        if self.full.is_encrypted != wants_encryption {
+            // Encryption was switched on or off, so a full backup is due now.
+            return Duration::ZERO;
         }
+        let age = Duration::from_millis(now_ms.abs_diff(self.full.time_ms));
+        options.full_interval.saturating_sub(age)
     }
 
     /// Whether the archive has a revision that this cluster has not, as after its disks were set back to snapshots.

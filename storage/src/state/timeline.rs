@@ -14,7 +14,7 @@ const FALLS_MAX: usize = 16;
 pub(crate) struct Timeline {
     /// Earlier times cannot be resolved. `None` if the events alone tell all times.
     pub(crate) origin: Option<Origin>,
-    /// Those that the clock has not made up yet.
+    /// The clock has jumped back at these points. A fall is dropped once the clock again reaches the time from which it fell.
     falls: Vec<Fall>,
     pub(crate) compactions: ClientCompactions,
 }
