@@ -1,5 +1,4 @@
 //! Nodes of two adjacent releases form one cluster, and its version rises once all members support the next one.
-#![allow(clippy::unwrap_used)]
 
 use std::time::Duration;
 

@@ -1,5 +1,4 @@
 //! A node stops if its state differs from that of a majority, and no other node does.
-#![allow(clippy::unwrap_used)]
 
 use vaultdb_consensus::api::AgreementStatus;
 use vaultdb_kit::clusters::{eventually, Cluster, Plan, PATIENCE};

@@ -1,6 +1,5 @@
 //! After a write is acknowledged, no `linearizable` or `lease` read on any node returns an older value. Each test creates one of
 //! the situations in which that is hardest.
-#![allow(clippy::unwrap_used)]
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

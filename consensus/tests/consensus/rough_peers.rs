@@ -1,5 +1,4 @@
 //! Whoever reaches the Raft port can send absurd messages and open many connections. Neither stops a node or an election.
-#![allow(clippy::unwrap_used)]
 
 use std::time::Duration;
 

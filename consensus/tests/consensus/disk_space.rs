@@ -1,6 +1,5 @@
 //! A leader whose disk is nearly full hands over to a voter with space. Without one, it refuses forwarded writes that add data,
 //! names the node with the full disk, and accepts everything else.
-#![allow(clippy::unwrap_used)]
 
 use std::sync::Arc;
 

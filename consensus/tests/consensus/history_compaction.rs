@@ -1,5 +1,4 @@
 //! The leader leaves the history to a client that compacts it regularly, as long as the disk has space.
-#![allow(clippy::unwrap_used)]
 
 use std::sync::Arc;
 

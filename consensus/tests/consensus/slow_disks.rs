@@ -1,6 +1,5 @@
 //! A cluster whose disks need longer for an fsync than an election timeout elects a leader, keeps it and accepts writes. A leader
 //! that alone cannot apply entries hands over. A disk that fails leaves every write of a batch unknown.
-#![allow(clippy::unwrap_used)]
 
 use std::time::{Duration, Instant};
 

@@ -1,6 +1,5 @@
 //! Every node reports correctly whether a write with an early acknowledgement was committed or lost, and the number of such
 //! writes is limited.
-#![allow(clippy::unwrap_used)]
 
 use std::sync::Arc;
 

@@ -1,6 +1,5 @@
 //! Under any partition, only a majority acknowledges writes, no acknowledged write is lost, linearizable reads are never stale,
 //! and a connected majority makes progress.
-#![allow(clippy::unwrap_used)]
 
 use vaultdb_consensus::api::ProposeError;
 use vaultdb_kit::clusters::{deadline, eventually, set, Cluster};

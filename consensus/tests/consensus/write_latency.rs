@@ -1,5 +1,4 @@
 //! The metrics count a batch once per stage, however many writes it contains.
-#![allow(clippy::unwrap_used)]
 
 use std::time::Instant;
 

@@ -1,5 +1,4 @@
 //! A cluster that follows another one expires no lease and acknowledges no write.
-#![allow(clippy::unwrap_used)]
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

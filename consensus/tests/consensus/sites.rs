@@ -1,5 +1,4 @@
 //! Zones, priorities and the tiebreaker. The simulator has the faults of whole sites.
-#![allow(clippy::unwrap_used)]
 
 use std::time::Duration;
 

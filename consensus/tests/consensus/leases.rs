@@ -1,5 +1,4 @@
 //! Keepalives and expiry across changes of the leader, outages and slow applies.
-#![allow(clippy::unwrap_used)]
 
 use std::sync::Arc;
 use std::time::Instant;

@@ -1,5 +1,4 @@
 //! Members that are slow or new catch up, however fast the log grows, and the log stays short.
-#![allow(clippy::unwrap_used)]
 
 use std::convert::Infallible;
 use std::future::Future;

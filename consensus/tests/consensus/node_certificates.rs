@@ -1,5 +1,4 @@
 //! A secure cluster on real sockets. Only its members can say anything on the Raft port.
-#![allow(clippy::unwrap_used)]
 
 use std::collections::VecDeque;
 use std::io;

@@ -1,5 +1,4 @@
 //! Which servers a client trusts.
-#![allow(clippy::unwrap_used)]
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;

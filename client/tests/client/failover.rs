@@ -1,7 +1,5 @@
 //! Failover, retries and outcomes, with servers that give scripted answers.
 
-#![allow(clippy::unwrap_used)]
-
 use std::sync::Arc;
 use std::time::Duration;
 

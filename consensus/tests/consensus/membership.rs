@@ -1,5 +1,4 @@
 //! Node ids are never reused, joining is idempotent, and a node that lost its disk gets its vote back under a new id.
-#![allow(clippy::unwrap_used)]
 
 use vaultdb_consensus::api::{JoinRequest, MemberOrder, MemberReply, ProposeError};
 use vaultdb_consensus::Timing;
