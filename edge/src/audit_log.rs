@@ -237,6 +237,14 @@ mod tests {
         (requests as u64, lines.iter().filter_map(|line| line[missing].as_u64()).sum())
     }
 
+    fn wait_until(what: &str, condition: impl Fn() -> bool) {
+        let deadline = Instant::now() + Duration::from_secs(30);
+        while !condition() {
+            assert!(Instant::now() < deadline, "timed out: {what}");
+            thread::yield_now();
+        }
+    }
+
     #[test]
     fn failed_requests_are_limited_and_counted() {
         let dir = tempfile::tempdir().expect("a directory");
@@ -248,9 +256,7 @@ mod tests {
         add(&log, vec!["important".into()], false);
         let writer = Arc::downgrade(&log.counters);
         drop(log);
-        while writer.strong_count() > 0 {
-            thread::yield_now();
-        }
+        wait_until("the writer has ended", || writer.strong_count() == 0);
         let text = fs::read_to_string(&path).expect("readable");
         assert!(text.len() < FAILED_BYTES_MAX + 1_000, "{} bytes", text.len());
         assert!(text.contains("important"), "others are not limited");
@@ -285,8 +291,7 @@ mod tests {
     fn lines_that_a_full_disk_refuses_are_counted() {
         let log = start(Path::new("/dev/full"));
         add(&log, Vec::new(), false);
-        while log.lost() == 0 {
-            thread::yield_now();
-        }
+        wait_until("the line is counted as lost", || log.lost() > 0);
+        assert_eq!(log.lost(), 1);
     }
 }

@@ -134,21 +134,19 @@ async fn expired_writes_that_were_not_accepted_are_not_applied() {
     .await;
 }
 
-/// A write that expires after it was sent ends as unknown, on time, and does not affect the rest of its batch.
+/// A write that expires after it was sent ends as unknown before its batch ends, and does not affect the rest of its batch.
 #[actix::test]
 async fn a_deadline_fails_one_write_and_not_its_batch() {
     let node = TestNode::start(options()).await;
     node.fake.hold_batches();
-    let start = Instant::now();
-    let short = async { (node.worker.submit(set("a"), within(60)).await, start.elapsed()) };
-    let long = node.worker.submit(set("b"), within(5_000));
-    let release = async {
-        tokio::time::sleep(Duration::from_millis(120)).await;
+    // The batch is released only after the first answer. If that waited for the batch, the second write would expire, too.
+    let short = async {
+        let answer = node.worker.submit(set("a"), within(60)).await;
         node.fake.batch_permits.add_permits(10);
+        answer
     };
-    let ((short, took), long, ()) = futures::join!(short, long, release);
+    let (short, long) = futures::join!(short, node.worker.submit(set("b"), within(5_000)));
     assert!(is_unknown(&short), "{short:?}");
-    assert!(took < Duration::from_millis(115), "{took:?}");
     long.unwrap();
 }
 

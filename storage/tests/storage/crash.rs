@@ -60,10 +60,10 @@ fn write_and_apply(dir: &Path, round: u64) {
     }
 }
 
-/// A process that crashes, started by a test below. Does nothing in a normal test run.
 #[test]
+#[ignore = "no test, but the process that the tests below start"]
 fn crashing_process() {
-    let Ok(arguments) = std::env::var(CHILD) else { return };
+    let arguments = std::env::var(CHILD).unwrap();
     let (step, dir) = arguments.split_once(':').unwrap();
     let dir = Path::new(dir);
     match step {
@@ -81,7 +81,7 @@ fn crashing_process() {
 /// Runs [`crashing_process`] with a failpoint: its name, and how often it is passed before the crash.
 fn crash(step: &str, dir: &Path, failpoint: &str) {
     let output = Command::new(std::env::current_exe().unwrap())
-        .args(["crash::crashing_process", "--exact", "--test-threads=1"])
+        .args(["crash::crashing_process", "--exact", "--ignored", "--test-threads=1"])
         .env(CHILD, format!("{step}:{}", dir.display()))
         .env("VAULT_FAILPOINT", failpoint)
         .output()

@@ -53,12 +53,10 @@ fn fill(dir: &Path) {
     fs::write(dir.with_extension("durable"), durable.to_string()).unwrap();
 }
 
-/// The process whose disk is full, started by the test below. Does nothing in a normal test run.
 #[test]
+#[ignore = "no test, but the process that the test below starts"]
 fn full_disk() {
-    if let Ok(dir) = std::env::var(CHILD) {
-        fill(Path::new(&dir));
-    }
+    fill(Path::new(&std::env::var(CHILD).unwrap()));
 }
 
 #[test]
@@ -66,8 +64,9 @@ fn failed_write_ends_the_log_and_loses_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let wal = dir.path().join("wal");
     // With the signal ignored, a write beyond the limit fails like one on a full disk.
-    let script =
-        format!("trap '' XFSZ; ulimit -f {FILE_BLOCKS_MAX}; exec \"$0\" failing_disk::full_disk --exact");
+    let script = format!(
+        "trap '' XFSZ; ulimit -f {FILE_BLOCKS_MAX}; exec \"$0\" failing_disk::full_disk --exact --ignored"
+    );
     let output = Command::new("sh")
         .args(["-c", &script])
         .arg(std::env::current_exe().unwrap())
