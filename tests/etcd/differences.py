@@ -1,4 +1,5 @@
-"""Where VaultDB deliberately differs from etcd 3.5.16 and later. docs/etcd.md explains each under the same name."""
+"""Where VaultDB deliberately differs from etcd 3.5.16 and later. docs/etcd.md or docs/internals/etcd-compatibility.md
+explains each under the same name."""
 
 import itertools
 

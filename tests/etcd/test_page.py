@@ -1,4 +1,4 @@
-"""The commands in docs/etcd.md succeed and print what the page says, with other addresses."""
+"""The commands in docs/etcd.md and the imports in docs/move-from-etcd.md print what the pages say, with other addresses."""
 
 import contextlib
 import os
@@ -10,7 +10,9 @@ import clusters
 import pages
 import servers
 
-SECTIONS = pages.sections(servers.PAGE)
+MOVE = pages.sections(servers.PAGE.with_name("move-from-etcd.md"))
+# tests/kubernetes/test_move.py runs the other sections of that page.
+SECTIONS = pages.sections(servers.PAGE) | {title: MOVE[title] for title in ("From a running etcd", "From a snapshot")}
 
 
 def walk(title, home, addresses, is_ready=None):
