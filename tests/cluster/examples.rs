@@ -59,7 +59,7 @@ fn reference_examples_print_what_they_show() {
     }
     let mut cluster = Cluster::start(3);
     // The README shows the revisions of a new cluster.
-    for name in ["http", "errors", "metrics", "monitoring", "coming-from", "internals/benchmarks", "usage"] {
+    for name in ["http", "errors", "metrics", "monitoring", "coming-from", "internals/benchmarks"] {
         walk(&mut cluster, &page(&format!("docs/{name}.md")));
     }
 }

@@ -42,7 +42,9 @@ fn forming_growing_and_shrinking() {
         return;
     }
     let mut cluster = Cluster::prepare(&Plan::nodes(5));
-    walk(&mut cluster, &page("docs/cluster.md"));
+    let text = page("docs/cluster.md");
+    let (before_replacing, _) = text.split_once("## Replace a node\n").unwrap();
+    walk(&mut cluster, before_replacing);
     assert_eq!(cluster.nodes[3].reap(READY_LIMIT).code, Some(1), "a removed node says so and ends");
     cluster.wait_members(&["node0", "node1", "node2", "node4"].map(str::to_owned), READY_LIMIT);
 }
@@ -56,7 +58,7 @@ fn upgrading_and_replacing() {
     walk(&mut cluster, &section("docs/cluster.md", "Create a cluster"));
     write_user1(&cluster);
     walk(&mut cluster, &page("docs/upgrade.md"));
-    walk(&mut cluster, &page("docs/replace-a-node.md"));
+    walk(&mut cluster, page("docs/cluster.md").split_once("## Replace a node\n").unwrap().1);
     assert_eq!(cluster.nodes[1].reap(READY_LIMIT).code, Some(1));
     cluster.wait_members(&["node0", "node2", "node3"].map(str::to_owned), READY_LIMIT);
     cluster.wait_converged();
