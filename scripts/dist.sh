@@ -16,7 +16,7 @@ say() { printf 'dist: %s\n' "$*" >&2; }
 die() { say "$*"; exit 1; }
 
 [ -x "$BINARY" ] || die "$BINARY is missing: run make build"
-reason="$(runs_in_base "$BINARY")" || die "$reason; see docs/install.md"
+reason="$(runs_in_base "$BINARY")" || die "$reason; see docs/internals/packaging.md"
 VERSION="$("$BINARY" --version | cut -d ' ' -f 2)"
 NAME="vaultdb-$VERSION-linux-$(uname -m)"
 IMAGE="${DIST_IMAGE:-vaultdb:$VERSION}"
