@@ -4,8 +4,9 @@ SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
 
-CARGO := . scripts/build-env.sh && cargo
-BINARY := $(or $(CARGO_TARGET_DIR),target)/release/vaultdb
+# The development build is shared with the tests, plain cargo and editors. The release is for production and for measurements.
+BINARY := $(or $(CARGO_TARGET_DIR),target)/debug/vaultdb
+RELEASE_BINARY := $(or $(CARGO_TARGET_DIR),target)/release/vaultdb
 COMPOSE := $(shell docker compose version >/dev/null 2>&1 && echo docker compose || echo docker-compose)
 
 # For `make run`.
@@ -21,39 +22,46 @@ install-deps: ## Install missing build dependencies (clang, g++, ...)
 	@scripts/install-deps.sh
 
 .PHONY: build
-build: install-deps ## Build the release binary
-	@$(CARGO) build --release --locked --bin vaultdb
+build: install-deps ## Build the fully optimized binary, target/release/vaultdb
+	@cargo build --release --locked --bin vaultdb
+
+.PHONY: build-dev
+build-dev: install-deps
+	@cargo build --locked --bin vaultdb
 
 .PHONY: run
-run: build ## Build and start one node (NODE_ID=node0 DATA_DIR=./data/node0 FLAGS=...)
+run: build-dev ## Build and start one node (NODE_ID=node0 DATA_DIR=./data/node0 FLAGS=...)
 	@exec "$(BINARY)" -id "$(NODE_ID)" $(FLAGS) "$(DATA_DIR)"
 
 .PHONY: dev
-dev: build ## Build and start five nodes with temporary data (NODES=5)
+dev: build-dev ## Build and start five nodes with temporary data (NODES=5)
 	@exec "$(BINARY)" dev --nodes $(or $(NODES),5)
 
 .PHONY: demo
-demo: build ## Inject faults into five nodes under load and check that no write is lost, 5 minutes (ARGS=--fast: 2)
+demo: build-dev ## Inject faults into five nodes under load and check that no write is lost, 5 minutes (ARGS=--fast: 2)
 	@scripts/install-deps.sh --containers
 	@scripts/demo.sh $(ARGS)
 
 .PHONY: quick
 quick: ## Check formatting and lints, run the unit tests: before every commit
 	@scripts/install-deps.sh --quick
-	@$(CARGO) fmt --all --check
+	@cargo fmt --all --check
 	@scripts/lint.sh
-	@$(CARGO) clippy --workspace --all-targets --locked -- -D warnings
-	@$(CARGO) test --workspace --locked --lib --bins
+	@cargo clippy --workspace --all-targets --locked -- -D warnings
+	@cargo test --workspace --locked --lib --bins
+
+.PHONY: check
+check: install-deps ## Run all Rust tests
+	@scripts/test.sh --rust
 
 .PHONY: test
-test: ## Run every check and test that this machine supports
-	@scripts/install-deps.sh --test
+test: install-deps ## Run every check and test that this machine supports
 	@scripts/test.sh
 
 .PHONY: fix
 fix: install-deps ## Format the code and apply clippy's suggestions
-	@$(CARGO) clippy --workspace --all-targets --fix --allow-dirty --allow-staged
-	@$(CARGO) fmt --all
+	@cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged
+	@cargo fmt --all
 
 .PHONY: bench
 bench: NAME := summary
@@ -74,7 +82,7 @@ screenshots: install-deps ## Create the screenshots in docs/images from a real c
 	@scripts/screenshots.sh
 
 .PHONY: demo-svg
-demo-svg: $(if $(VAULTDB_BINARY),,build) ## Record a run of the demo as docs/images/demo.svg, 2 minutes
+demo-svg: $(if $(VAULTDB_BINARY),,build-dev) ## Record a run of the demo as docs/images/demo.svg, 2 minutes
 	@scripts/install-deps.sh --containers
 	@scripts/demo-svg.sh $(ARGS)
 
@@ -104,4 +112,4 @@ compose-test: ## Test docker-compose.yml: kill, disconnect and restart container
 .PHONY: memory-test
 memory-test: $(if $(VAULTDB_BINARY),,build) ## Put large loads on nodes in containers with 256 and 512 MiB (ARGS=...)
 	@scripts/install-deps.sh --containers
-	@VAULTDB_BINARY="$(or $(VAULTDB_BINARY),$(BINARY))" scripts/memory-test.sh --full $(ARGS)
+	@VAULTDB_BINARY="$(or $(VAULTDB_BINARY),$(RELEASE_BINARY))" scripts/memory-test.sh --full $(ARGS)

@@ -25,7 +25,6 @@
 #   log         the Raft log compared with the crate raft-log
 set -euo pipefail
 cd "$(dirname "$0")/.."
-. scripts/build-env.sh
 
 list() { sed -n 's/^#   /  /p' scripts/bench.sh; }
 

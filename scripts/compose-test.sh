@@ -27,7 +27,7 @@ find_engine
 
 BINARY="${VAULTDB_BINARY:-}"
 if [ -z "$BINARY" ]; then
-    (. scripts/build-env.sh && cargo build --release --locked --bin vaultdb) || die "the release build failed"
+    cargo build --release --locked --bin vaultdb || die "the release build failed"
     BINARY="${CARGO_TARGET_DIR:-target}/release/vaultdb"
 fi
 [ -x "$BINARY" ] || die "$BINARY is missing"

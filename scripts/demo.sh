@@ -1,16 +1,16 @@
 #!/usr/bin/env bash
 # Injects seven kinds of faults into five nodes under load, then restores them from their backup. See --help and docs/demo.md.
 #
-# The nodes run as containers if Docker can run the binary, else as processes. VAULTDB_BINARY replaces the release build.
+# The nodes run as containers if Docker can run the binary, else as processes. VAULTDB_BINARY replaces the development build.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-BINARY="${VAULTDB_BINARY:-${CARGO_TARGET_DIR:-target}/release/vaultdb}"
+BINARY="${VAULTDB_BINARY:-${CARGO_TARGET_DIR:-target}/debug/vaultdb}"
 # A node rejects unknown VAULTDB_* variables.
 unset VAULTDB_BINARY
 export BINARY
 
-[ -x "$BINARY" ] || { echo "demo: $BINARY is missing: run make build" >&2; exit 1; }
+[ -x "$BINARY" ] || { echo "demo: $BINARY is missing: run make demo" >&2; exit 1; }
 
 runner=()
 case " $* " in

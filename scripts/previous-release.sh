@@ -4,7 +4,6 @@
 # the reason if it cannot.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-. scripts/build-env.sh
 
 read -r release commit < <(awk -v version="${1:-}" '!/^#/ && (version == "" || $1 == version)' scripts/releases.txt | tail -n 1) || true
 if [ -z "${commit:-}" ]; then
@@ -22,9 +21,9 @@ source="$directory/source"
 rm -rf "$source"
 mkdir -p "$source"
 git archive "$commit" | tar -x -C "$source"
-# Its dependencies have other features than those of this tree, so they are compiled again: without optimization, which is much
-# quicker. RocksDB keeps its flags and comes from ccache.
-CARGO_PROFILE_DEV_DEBUG=0 CARGO_INCREMENTAL=0 cargo build --locked --bin vaultdb --config 'profile.dev.package."*".opt-level=0' \
+# With the build directory and the optimization of this tree, it reuses the dependencies that both have. Its own crates are not
+# incremental, so they never take the place of ours.
+CARGO_BUILD_BUILD_DIR="$(realpath "$target")" CARGO_PROFILE_DEV_OPT_LEVEL=1 CARGO_INCREMENTAL=0 cargo build --locked --bin vaultdb \
     --manifest-path "$source/Cargo.toml" --target-dir "$source/target" >&2
 cp "$source/target/debug/vaultdb" "$directory/vaultdb"
 rm -rf "$source"

@@ -3,7 +3,6 @@
 # The page uses the font Inter if it is installed (Debian: fonts-inter).
 set -euo pipefail
 cd "$(dirname "$0")/.."
-. scripts/build-env.sh
 
 have() { command -v "$1" >/dev/null 2>&1; }
 have chromium || have chromium-browser || have google-chrome ||

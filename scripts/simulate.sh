@@ -3,7 +3,6 @@
 # With --ci: fixed seeds twice, planted bugs, and 30 new seeds.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-. scripts/build-env.sh
 
 seconds() {
     case "$1" in

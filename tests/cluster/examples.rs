@@ -12,7 +12,7 @@ const READY_LIMIT: Duration = Duration::from_secs(90);
 /// Runs the command of `make dev` on free ports, as the process of node 0. Returns the process ID of the real node0.
 fn make_dev(cluster: &mut Cluster) -> String {
     let recipe = Command::new("make")
-        .args(["--dry-run", "--no-print-directory", "--assume-old=build", "dev"])
+        .args(["--dry-run", "--no-print-directory", "--assume-old=build-dev", "dev"])
         .arg(concat!("BINARY=", env!("CARGO_BIN_EXE_vaultdb")))
         .current_dir(env!("CARGO_MANIFEST_DIR"))
         .output()

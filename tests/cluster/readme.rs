@@ -163,7 +163,7 @@ fn logs(dir: &Path) -> String {
 
 #[test]
 fn the_readme_starts_its_nodes_with_these_commands() {
-    let commands = format!("{FIRST_NODE}{MORE_NODES}").replace("./", "./target/release/");
+    let commands = format!("{FIRST_NODE}{MORE_NODES}").replace("./", "./target/debug/");
     assert!(include_str!("../../README.md").contains(&commands), "{commands}");
 }
 
