@@ -2,8 +2,7 @@
 # Runs tests/kubernetes, which starts Kubernetes, kubeadm, Helm and Vault on VaultDB. docs/internals/testing.md explains the tests.
 # VAULTDB_BINARY=target/debug/vaultdb scripts/kubernetes-test.sh [--store etcd [--record]] [ARGUMENTS OF PYTEST]
 #
-# Without the programs or network namespaces, it prints a line that begins with "kubernetes-test: skipped". With
-# REQUIRE_KUBERNETES=1, it fails instead.
+# Without the programs or network namespaces, it prints a line that begins with "kubernetes-test: skipped".
 set -euo pipefail
 
 binary="$(realpath "${VAULTDB_BINARY:?set it to the binary to test}")"
@@ -11,10 +10,6 @@ cd "$(dirname "$0")/.."
 
 # skip OUTPUT: its last line is the reason.
 skip() {
-    if [ -n "${REQUIRE_KUBERNETES:-}" ]; then
-        printf '%s\nkubernetes-test: cannot run, and REQUIRE_KUBERNETES is set\n' "$1" >&2
-        exit 1
-    fi
     printf 'kubernetes-test: skipped: %s\n' "${1##*$'\n'}"
     exit 0
 }

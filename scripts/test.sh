@@ -1,67 +1,68 @@
 #!/usr/bin/env bash
-# Runs every check and test that this machine supports. Continues after a failure; the last lines list what failed, and what was
-# skipped and why.
+# Runs every check and test that this machine supports, or with --rust only the tests of cargo. Continues after a failure. The last
+# lines list the duration of each step, each test that was skipped, and the steps that failed.
+#
+# If EXPECTED_SKIPS is set, even to nothing, a skip fails the run unless a line of that variable is its name.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-. scripts/build-env.sh
 
-SKIPPED=()
-FAILED=()
-DURATIONS=()
-# The binary that the tests have built: a release build takes minutes.
-DEBUG_BINARY="${CARGO_TARGET_DIR:-target}/debug/vaultdb"
-SIMULATION_LOG="${CARGO_TARGET_DIR:-target}/simulation.log"
+TARGET="$(realpath -m "${CARGO_TARGET_DIR:-target}")"
+BINARY="$TARGET/debug/vaultdb"
+RESULTS="$TARGET/test-results"
+# Each test that cannot run here appends a line "NAME: REASON" to this file.
+export SKIPPED_TESTS="$RESULTS/skipped"
+# Most tests wait more than they compute, so more of them run at once than a small machine has processors.
+export RUST_TEST_THREADS="${RUST_TEST_THREADS:-$(($(nproc) + 2))}"
 
-# step NAME COMMAND...
-step() {
-    local began=$SECONDS
+skip() { echo "$1: $2" >>"$SKIPPED_TESTS"; }
+
+# step NAME COMMAND...: runs in a subshell, so that steps can also run in the background.
+step() (
+    began=$SECONDS
     printf '\n== %s\n' "$1"
-    "${@:2}" || FAILED+=("$1")
-    DURATIONS+=("$(printf '%5d s  %s' $((SECONDS - began)) "$1")")
-}
+    "${@:2}" || echo "$1" >>"$RESULTS/failed"
+    printf '%5d s  %s\n' $((SECONDS - began)) "$1" >>"$RESULTS/durations"
+)
 
-lints() { cargo clippy --workspace --all-targets --locked -- -D warnings; }
-# The tests with Go clients use the etcdctl in PATH.
-rust_tests() {
-    local etcd
-    etcd="$(scripts/etcd-release.sh)" || FAILED+=("etcdctl")
-    PATH="${etcd:+$etcd:}$PATH" cargo test --workspace --locked --no-fail-fast
+# start FUNCTION: runs steps in the background, in a process group that can be ended as a whole. `finish FUNCTION` shows their output.
+declare -A running
+trap 'for group in "${running[@]}"; do kill -- "-$group" 2>/dev/null; done' EXIT
+start() {
+    set -m
+    "$1" </dev/null >"$RESULTS/$1.log" 2>&1 &
+    set +m
+    running[$1]=$!
 }
-documentation() { RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --locked; }
-
-# Most tests wait more than they compute. In that idle time this runs the simulator, whose clock is its own, and compiles what the
-# last steps need. Those steps report the errors.
-run_ahead() {
-    local status=0
-    chrt --idle --pid 0 "$BASHPID"
-    scripts/simulate.sh --ci >"$SIMULATION_LOG" 2>&1 || status=$?
-    lints || true
-    documentation || true
-    return "$status"
-}
-
-simulated_clusters() {
-    local status=0
-    wait "$ahead" || status=$?
-    trap - EXIT
-    cat "$SIMULATION_LOG"
-    return "$status"
+finish() {
+    wait "${running[$1]}" || echo "$1" >>"$RESULTS/failed"
+    unset "running[$1]"
+    cat "$RESULTS/$1.log"
 }
 
 # skippable NAME: runs scripts/NAME.sh, which says if it was skipped.
 skippable() {
-    local log reason status=0
-    log="$(mktemp "${TMPDIR:-/tmp}/vaultdb-test.XXXXXX")"
-    VAULTDB_BINARY="$DEBUG_BINARY" "scripts/$1.sh" | tee "$log" || status=$?
-    reason="$(sed -n "s/^$1: skipped: //p" "$log")"
-    rm -f "$log"
-    if [ -n "$reason" ]; then SKIPPED+=("$1 ($reason)"); fi
+    local log="$RESULTS/$1.log" status=0
+    VAULTDB_BINARY="$BINARY" "scripts/$1.sh" | tee "$log" || status=$?
+    sed -n "s/^$1: skipped: /$1: /p" "$log" >>"$SKIPPED_TESTS"
+    return "$status"
+}
+
+# if_installed TOOL ARGUMENTS...: runs a command of cargo that rustup may not have installed.
+if_installed() {
+    if cargo "$1" --version >/dev/null 2>&1; then cargo "$@"; else skip "cargo $1" "it is not installed"; fi
+}
+
+# The tests with Go clients use the etcdctl in PATH.
+rust_tests() {
+    local etcd status=0
+    etcd="$(scripts/etcd-release.sh)" || status=1
+    PATH="${etcd:+$etcd:}$PATH" cargo test --locked --no-fail-fast || status=1
     return "$status"
 }
 
 demo() {
     local screen status=0
-    screen="$(VAULTDB_BINARY="$DEBUG_BINARY" scripts/demo.sh --fast --processes --rate 50)" || status=$?
+    screen="$(VAULTDB_BINARY="$BINARY" scripts/demo.sh --fast --processes --rate 50)" || status=$?
     if [ "$status" -ne 0 ]; then cat target/demo.log; return "$status"; fi
     echo "$screen"
     if LC_ALL=C.UTF-8 grep -E '.{80}|Corruption|\.sst' <<<"$screen"; then
@@ -70,62 +71,71 @@ demo() {
     fi
 }
 
-previous_release() {
-    local reason
-    reason="$(scripts/previous-release.sh)" || return
-    if [ -n "$reason" ]; then SKIPPED+=("upgrade from the previous release ($reason)"); fi
+# The tests that need one of these programs report why it is missing.
+download() {
+    scripts/seaweedfs-release.sh || true
+    scripts/kubernetes-release.sh || true
 }
 
-s3_server() {
-    local said
-    said="$(scripts/seaweedfs-release.sh 2>&1)" || SKIPPED+=("tests with an S3 server (${said##*$'\n'})")
+# These steps mostly wait for the network, so they run beside the build.
+preparations() {
+    step "system packages" scripts/install-deps.sh --test
+    step "downloads" download
+    step "formatting" if_installed fmt --all --check
+    step "lints of Python and shell" scripts/lint.sh
 }
 
-if cargo fmt --version >/dev/null 2>&1; then
-    step "formatting" cargo fmt --all --check
-else
-    SKIPPED+=("formatting (rustfmt is not installed)")
-fi
-step "lints of Python and shell" scripts/lint.sh
-step "previous release" previous_release
-step "S3 server" s3_server
-step "build" cargo test --workspace --locked --no-run
-# In a process group of its own, so that it can be ended as a whole.
-set -m
-run_ahead </dev/null >/dev/null 2>&1 &
-set +m
-ahead=$!
-trap 'kill -- "-$ahead" 2>/dev/null' EXIT
-step "tests" rust_tests
-step "unit tests of the demo" \
-    env PYTHONPATH=scripts/lib:scripts/demo python3 -B -m unittest discover -s scripts/demo/tests
-step "rough clients" env PYTHONPATH=scripts/lib \
-    python3 -B tests/rough_clients/clients.py --vaultdb "$DEBUG_BINARY" --data "${DEBUG_BINARY%/*/*}/bench/clients" --fast
-step "generated requests" skippable api-fuzz
-step "comparison with etcd" env VAULTDB_BINARY="$DEBUG_BINARY" scripts/etcd-test.sh
-step "Kubernetes, Helm and Vault" skippable kubernetes-test
-step "demo" demo
-step "containers" skippable compose-test
-step "memory limits" skippable memory-test
-step "packages" skippable dist-test
-step "simulated clusters" simulated_clusters
-if cargo clippy --version >/dev/null 2>&1; then
-    step "lints" lints
-else
-    SKIPPED+=("lints (clippy is not installed)")
-fi
-step "documentation" documentation
-printf '\n%s' "${DURATIONS[@]}"
-printf '\n%5d s  in total\n' "$SECONDS"
+# These steps have no time limits, so they use only the processor time that the others leave.
+idle_steps() {
+    chrt --idle --pid 0 "$BASHPID"
+    step "simulated clusters" scripts/simulate.sh --ci
+    step "lints" if_installed clippy --all-targets --locked -- -D warnings
+    step "documentation" env RUSTDOCFLAGS="-D warnings" cargo doc --no-deps --locked
+}
 
-list() { printf '; %s' "$@"; }
-skipped="nothing was skipped"
-if [ "${#SKIPPED[@]}" -gt 0 ]; then
-    skipped="skipped: $(list "${SKIPPED[@]}" | cut -c 3-)"
-fi
-echo
-if [ "${#FAILED[@]}" -gt 0 ]; then
-    echo "failed: $(list "${FAILED[@]}" | cut -c 3-); $skipped"
-    exit 1
-fi
-echo "all passed; $skipped"
+all_steps() {
+    start preparations
+    step "build" cargo test --locked --no-run
+    step "previous release" scripts/previous-release.sh
+    finish preparations
+    start idle_steps
+    step "Rust tests" rust_tests
+    step "unit tests of the demo" env PYTHONPATH=scripts/lib:scripts/demo python3 -B -m unittest discover -s scripts/demo/tests
+    step "rough clients" env PYTHONPATH=scripts/lib \
+        python3 -B tests/rough_clients/clients.py --vaultdb "$BINARY" --data "$TARGET/bench/clients" --fast
+    step "generated requests" skippable api-fuzz
+    step "comparison with etcd" env VAULTDB_BINARY="$BINARY" scripts/etcd-test.sh
+    step "Kubernetes, Helm and Vault" skippable kubernetes-test
+    step "demo" demo
+    step "containers" skippable compose-test
+    step "memory limits" skippable memory-test
+    step "packages" skippable dist-test
+    finish idle_steps
+}
+
+report() {
+    local name reason
+    printf '\n%s\n%5d s  in total\n\n' "$(cat "$RESULTS/durations")" "$SECONDS"
+    while IFS=: read -r name reason; do
+        echo "skipped: $name:$reason"
+        if [ -n "${EXPECTED_SKIPS+is set}" ] && ! grep -qxF -- "$name" <<<"$EXPECTED_SKIPS"; then
+            echo "the skip of $name is not expected" >>"$RESULTS/failed"
+        fi
+    done < <(sort -u "$SKIPPED_TESTS")
+    [ -s "$SKIPPED_TESTS" ] || echo "nothing was skipped"
+    if [ -s "$RESULTS/failed" ]; then
+        sed 's/^/failed: /' "$RESULTS/failed"
+        exit 1
+    fi
+    echo "all passed"
+}
+
+rm -rf "$RESULTS"
+mkdir -p "$RESULTS"
+touch "$SKIPPED_TESTS"
+case "$*" in
+"") all_steps ;;
+--rust) step "Rust tests" cargo test --locked --no-fail-fast ;;
+*) echo "usage: test.sh [--rust]" >&2; exit 2 ;;
+esac
+report

@@ -41,6 +41,15 @@ jobs:
           gh release download v3.5.16 --repo etcd-io/etcd --pattern '*-linux-amd64.tar.gz' --output - | tar -xz -C "$RUNNER_TEMP"
           echo "COMPARED_ETCD=$RUNNER_TEMP/etcd-v3.5.16-linux-amd64" >>"$GITHUB_ENV"
       - run: .ci/run
+        env:
+          # The runner's user cannot mount a file system, and its binary does not start in the image of Debian 12.
+          EXPECTED_SKIPS: |
+            nodes on small disks
+            an archive on a full disk
+            a migration on a full disk
+            compose-test
+            memory-test
+            dist-test
 
   # A binary built on the runner needs a newer C library than Debian 12 has, so `test` skips the container tests. They run here.
   packages:

@@ -1,5 +1,7 @@
 //! Waiting for conditions, and reporting skipped tests.
 
+use std::fs::File;
+use std::io::Write;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -29,7 +31,13 @@ pub fn eventually_ok<T>(limit: Duration, mut check: impl FnMut() -> Result<T, St
     }
 }
 
-/// Reports a test that this machine cannot run.
+/// Reports a test that this machine cannot run. Cargo hides the output of a test that passes, so `scripts/test.sh` names a file for
+/// these lines.
 pub fn skip(what: &str, why: &str) {
-    eprintln!("SKIPPED: {what}: {why}");
+    let line = format!("{what}: {}\n", why.replace('\n', " "));
+    eprint!("skipped: {line}");
+    if let Some(path) = std::env::var_os("SKIPPED_TESTS") {
+        let mut file = File::options().append(true).open(path).expect("the list of skipped tests");
+        file.write_all(line.as_bytes()).expect("a line in the list of skipped tests");
+    }
 }
