@@ -11,7 +11,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::failpoint;
 
-/// What this build supports. Release 0.2.0 supports version 1, and release 0.3.0 versions 1 and 2.
+/// What this build supports. The newest version of release 0.2.0 is 1, that of 0.3.0 is 2, and that of 0.4.0 is 3.
+/// So the next new entry, message or format needs version 4.
 const OLDEST: u32 = 1;
 const NEWEST: u32 = 3;
 
