@@ -159,7 +159,7 @@ fn a_moment_is_restored_with_its_leases_and_the_new_cluster_continues_the_archiv
 #[test]
 fn a_standby_is_backed_up_without_its_source_and_across_a_forced_promotion() {
     let mut standby = prepare();
-    let mut source = Cluster::start_plan(&Plan { etcd: true, beside: true, ..Plan::nodes(1) });
+    let mut source = Cluster::start_plan(&Plan { etcd: true, ..Plan::nodes(1) });
     start_archiving(&mut standby, &[]);
     source.must_put(0, "copied", "1");
     succeeds(&mut client(

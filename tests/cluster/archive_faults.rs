@@ -304,7 +304,7 @@ fn directory_is_continued_by_a_restored_cluster_and_by_no_other() {
             .collect::<BTreeSet<_>>()
     };
     let before = names();
-    let unrelated = Cluster::start_plan(&Plan { beside: true, ..archive.one_node() });
+    let unrelated = Cluster::start_plan(&archive.one_node());
     unrelated.must_put(0, "unrelated", "value");
     wait_problem(&unrelated, "cluster");
     drop(unrelated);

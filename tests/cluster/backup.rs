@@ -192,7 +192,7 @@ fn backup_under_load_restores_to_exactly_one_revision() {
 
     // Restore the first backup, taken from a follower, into a cluster of three.
     let (revision, expected) = (revisions[0], state_at(&mut events, revisions[0]));
-    let mut restored = Cluster::prepare(&Plan { beside: true, ..Plan::nodes(3) });
+    let mut restored = Cluster::prepare(&Plan::nodes(3));
     let output = restore(&restored, 0, &files[0]);
     assert_eq!(output.status.code(), Some(0), "{}", told(&output));
     restored.start_node(0, None);
@@ -241,7 +241,7 @@ fn damage_is_refused_and_changes_nothing() {
     let path = file.to_str().unwrap();
     assert_eq!(save(&cluster, 0, &file), 21);
     let whole = fs::read(&file).unwrap();
-    let restored = Cluster::prepare(&Plan { beside: true, ..Plan::nodes(1) });
+    let restored = Cluster::prepare(&Plan::nodes(1));
     let refused = |bytes: &[u8], what: &str| {
         fs::write(&file, bytes).unwrap();
         let output = run(&["backup", "verify", path]);

@@ -144,7 +144,7 @@ fn a_secure_cluster_needs_its_authority_and_a_grant() {
     assert_eq!(succeeds(&mut get), b"v");
     fails(get.env_remove("VAULTDB_TOKEN"), 1, &["unauthenticated", "--token"]);
     fails(get.env_remove("VAULTDB_TLS_CA"), 1, &["https", "--tls-ca"]);
-    let plain = Cluster::start_plan(&Plan { beside: true, ..Plan::nodes(1) });
+    let plain = Cluster::start_plan(&Plan::nodes(1));
     fails(
         &mut client(&cluster, &["ls", "--endpoints", &plain.join_flag(0)]),
         1,
@@ -187,7 +187,7 @@ fn commands_fail_over_and_apply_a_write_once() {
 #[test]
 fn the_cli_page_works_to_the_letter() {
     let cluster = Cluster::start(1);
-    let other = Cluster::start_plan(&Plan { beside: true, ..Plan::nodes(1) });
+    let other = Cluster::start_plan(&Plan::nodes(1));
     let page =
         rewrite_ports(include_str!("../../docs/cli.md"), &cluster).replace(":11001", &other.join_flag(0));
     let binaries = Path::new(env!("CARGO_BIN_EXE_vaultdb")).parent().unwrap();

@@ -17,7 +17,7 @@ fn clusters() -> (Cluster, String, Cluster) {
     let source = Cluster::start_plan(&Plan { etcd: true, ..Plan::nodes(1) });
     source.must_put(0, "color", "blue");
     let env = vec![("VAULTDB_VALUE_BYTES_MAX", VALUE_BYTES_MAX.to_string())];
-    let mut standby = Cluster::prepare(&Plan { beside: true, env, ..Plan::nodes(3) });
+    let mut standby = Cluster::prepare(&Plan { env, ..Plan::nodes(3) });
     let (archive, join) = (standby.dir().join("archive"), standby.join_flag(0));
     for (i, site) in
         ["--zone=east --leader-priority=5", "--zone=west", "--zone=cloud --tiebreaker"].iter().enumerate()

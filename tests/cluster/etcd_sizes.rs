@@ -31,7 +31,7 @@ fn the_largest_value_of_etcd_is_read_watched_exported_and_restored() {
 
     let file = source.dir().join("backup");
     succeeds(client(&source, &["backup", "save"]).arg(&file));
-    let mut target = Cluster::prepare(&Plan { nodes: 1, beside: true, ..plan });
+    let mut target = Cluster::prepare(&Plan { nodes: 1, ..plan });
     assert!(restore(&target, 0, &file).status.success());
     target.start_node(0, None);
     target.wait_formed();

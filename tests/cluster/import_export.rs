@@ -38,7 +38,7 @@ fn spawn(cluster: &Cluster, args: &[&str]) -> Child {
 #[test]
 fn export_piped_to_import_copies_every_byte() {
     let source = Cluster::start(1);
-    let target = Cluster::start_plan(&Plan { beside: true, secure: true, ..Plan::nodes(1) });
+    let target = Cluster::start_plan(&Plan { secure: true, ..Plan::nodes(1) });
     succeeds(client(&source, &["import", "-"]).stdin(input(rows("é"))));
     let all: Vec<u8> = (0..=255).collect();
     let odd =
@@ -104,7 +104,7 @@ fn an_export_that_is_cut_off_fails_and_so_does_its_import() {
 #[test]
 fn an_import_resumes_only_with_the_same_keys_and_cluster() {
     let cluster = Cluster::start(1);
-    let other = Cluster::start_plan(&Plan { beside: true, ..Plan::nodes(1) });
+    let other = Cluster::start_plan(&Plan::nodes(1));
     let (file, checkpoint) = (cluster.dir().join("keys.csv"), cluster.dir().join("keys.csv.resume"));
     let last_line = format!("line {}", KEYS + 1);
     fs::write(&file, rows("a") + "malformed").unwrap();
@@ -134,7 +134,7 @@ fn an_import_resumes_only_with_the_same_keys_and_cluster() {
 fn the_import_page_works_to_the_letter() {
     if can_walk() {
         let mut cluster = Cluster::start(1);
-        let other = Cluster::start_plan(&Plan { beside: true, ..Plan::nodes(1) });
+        let other = Cluster::start_plan(&Plan::nodes(1));
         walk(&mut cluster, &page("docs/import.md").replace(":11001", &other.join_flag(0)));
     }
 }

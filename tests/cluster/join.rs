@@ -202,7 +202,7 @@ fn wait_for_log(node: &Node, text: &str) -> String {
 #[test]
 fn other_cluster_is_refused() {
     let mut a = Cluster::start(1);
-    let mut b = Cluster::start_plan(&Plan { beside: true, ..Plan::nodes(1) });
+    let mut b = Cluster::start_plan(&Plan::nodes(1));
     let (a_id, b_id) = (a.status(0).cluster_id().unwrap(), b.status(0).cluster_id().unwrap());
     assert_ne!(a_id, b_id);
     a.must_put(0, "whose", "a");

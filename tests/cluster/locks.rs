@@ -107,7 +107,7 @@ fn the_check_finds_each_kind_of_violation() {
 fn leases_survive_restart_and_restore_and_then_expire() {
     const SHORT_TTL: Duration = Duration::from_secs(4);
     let mut cluster = Cluster::start(3);
-    let mut restored = Cluster::prepare(&Plan { beside: true, ..Plan::nodes(1) });
+    let mut restored = Cluster::prepare(&Plan::nodes(1));
     let long = cluster.put(0, "long", "", "ttl=1h").json()["lease"].take();
     let granted = Instant::now();
     assert_eq!(cluster.put(0, "short", "", &format!("ttl={SHORT_TTL:?}")).status, 200);

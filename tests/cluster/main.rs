@@ -1,6 +1,6 @@
 //! Tests of real node processes on loopback, which are used over HTTP, killed, paused and disconnected.
 //!
-//! `support` starts the nodes, one cluster at a time.
+//! `support` starts the nodes. Several tests run at once, unless one asks for `Turn::alone`.
 
 #![allow(clippy::unwrap_used)]
 

@@ -267,7 +267,7 @@ fn the_dead_are_removed_after_their_time() {
 #[test]
 fn the_data_of_another_cluster_is_refused() {
     let mut a = Cluster::start(3);
-    let mut b = Cluster::start_plan(&Plan { beside: true, ..Plan::nodes(3) });
+    let mut b = Cluster::start_plan(&Plan::nodes(3));
     a.must_put(0, "whose", "a");
     b.kill9_all(&[0, 1, 2]);
     let join = a.join_flag(0);

@@ -9,7 +9,7 @@ use crate::support::commands::{fails, succeeds};
 use crate::support::{vaultdb, Cluster, Plan, Request};
 
 fn empty() -> Cluster {
-    Cluster::prepare(&Plan { beside: true, ..Plan::nodes(1) })
+    Cluster::prepare(&Plan::nodes(1))
 }
 
 fn restore(cluster: &Cluster, file: &Path) -> Command {

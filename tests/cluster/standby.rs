@@ -13,7 +13,7 @@ fn first_cluster() -> Cluster {
 }
 
 fn further_cluster(nodes: usize) -> Cluster {
-    Cluster::start_plan(&Plan { etcd: true, beside: true, ..Plan::nodes(nodes) })
+    Cluster::start_plan(&Plan { etcd: true, ..Plan::nodes(nodes) })
 }
 
 fn post(cluster: &Cluster, node: usize, target: &str, body: &Value) -> Response {

@@ -90,7 +90,7 @@ fn the_first_write_after_a_restore_or_recovery_can_be_undone() {
     old.must_put(0, "app/mode", "good");
     let file = old.dir().join("backup");
     save(&old, 0, &file);
-    let mut cluster = Cluster::prepare(&Plan { beside: true, ..Plan::nodes(1) });
+    let mut cluster = Cluster::prepare(&Plan::nodes(1));
     assert!(restore(&cluster, 0, &file).status.success());
     cluster.start_node(0, None);
     assert_first_write_is_undone(&cluster);

@@ -66,7 +66,7 @@ impl Archive {
     }
 
     pub fn restore(&self, plan: Plan, flags: &[&str]) -> Cluster {
-        let mut cluster = Cluster::prepare(&Plan { beside: true, ..plan });
+        let mut cluster = Cluster::prepare(&plan);
         printed(&mut self.restore_command(&cluster, flags));
         cluster.start_node(0, None);
         cluster.wait_formed();
@@ -78,7 +78,7 @@ impl Archive {
     }
 
     pub fn restore_fails(&self, flags: &[&str], named: &[&str]) {
-        let cluster = Cluster::prepare(&Plan { beside: true, ..Plan::nodes(1) });
+        let cluster = Cluster::prepare(&Plan::nodes(1));
         fails(&mut self.restore_command(&cluster, flags), 1, named);
         for file in fs::read_dir(&cluster.nodes[0].data).into_iter().flatten() {
             assert_eq!(file.unwrap().file_name(), "LOCK", "a restore that is refused writes nothing");

@@ -117,7 +117,7 @@ fn refused_where_it_may_not() {
     assert!(data.join("identity.json").exists() && !data.join("quarantined").exists());
 
     // The other cluster would accept the node, but the node must not ask it.
-    let beside = Cluster::start_plan(&Plan { beside: true, ..Plan::nodes(1) });
+    let beside = Cluster::start_plan(&Plan::nodes(1));
     cluster.nodes[victim].env.retain(|(name, _)| *name != "VAULTDB_REBUILD_AFTER_CORRUPTION");
     let members = data.join("members.json");
     fs::remove_file(&members).unwrap();

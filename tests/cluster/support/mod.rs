@@ -22,4 +22,5 @@ pub use load::{History, Load, LoadPlan, Outcome};
 pub use node::{vaultdb, Node, Stopped};
 pub use small_disk::SmallDisk;
 pub use status::Status;
+pub use turn::Turn;
 pub use wait::{eventually, eventually_ok, skip};

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::PathBuf;
-use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use rustix::process::Signal;
@@ -13,7 +12,7 @@ use tempfile::TempDir;
 use crate::support::access::{self, Access, CLUSTER_SECRET};
 use crate::support::http::{self, Failure, Request, Response};
 use crate::support::wait::{eventually, eventually_ok};
-use crate::support::{ports, Links, Node, Status, Stopped};
+use crate::support::{ports, Links, Node, Status, Stopped, Turn};
 
 /// Time limit for nodes to form a cluster, including elections and joins.
 pub const FORM_LIMIT: Duration = Duration::from_secs(40);
@@ -25,9 +24,6 @@ pub const CONVERGE_LIMIT: Duration = Duration::from_secs(20);
 const LIST_LIMIT: Duration = Duration::from_secs(60);
 /// Attempts with new ports, if another program takes a port before the node does.
 const PORT_ATTEMPTS_MAX: usize = 3;
-
-/// Limits each process to one cluster at a time.
-static TURN: Mutex<()> = Mutex::new(());
 
 #[derive(Clone, Default)]
 pub struct Plan {
@@ -44,8 +40,6 @@ pub struct Plan {
     pub env: Vec<(&'static str, String)>,
     /// Of another release; `None`: the one under test.
     pub binary: Option<PathBuf>,
-    /// For a second cluster in the same test: do not wait for the first one to end.
-    pub beside: bool,
 }
 
 impl Plan {
@@ -58,7 +52,7 @@ pub struct Cluster {
     pub nodes: Vec<Node>,
     pub links: Option<Links>,
     dir: Option<TempDir>,
-    _turn: Option<MutexGuard<'static, ()>>,
+    _turn: Turn,
 }
 
 impl Cluster {
@@ -85,7 +79,7 @@ impl Cluster {
 
     /// Chooses ports and directories, but starts nothing.
     pub fn prepare(plan: &Plan) -> Self {
-        let turn = (!plan.beside).then(|| TURN.lock().unwrap_or_else(|poisoned| poisoned.into_inner()));
+        let turn = Turn::shared();
         let dir = tempfile::Builder::new().prefix("vaultdb-test-").tempdir().expect("a temporary directory");
         let mut nodes: Vec<Node> = (0..plan.nodes)
             .map(|i| Node::new(&format!("node{i}"), dir.path(), ports::free(), ports::free()))

@@ -13,4 +13,5 @@ pub mod seaweedfs;
 pub mod small_disk;
 pub mod snapshots;
 pub mod status;
+pub mod turn;
 pub mod walk;
