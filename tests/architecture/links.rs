@@ -1,4 +1,5 @@
-//! Relative links in Markdown files, and the pages that code and configuration name, lead to a file and a heading.
+//! Relative links in Markdown files, and the pages that code and configuration name, lead to a file and a heading. The source
+//! files that Markdown files name exist.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -47,6 +48,14 @@ fn mentions(text: &str) -> Vec<String> {
     text.match_indices("docs/").filter_map(mention).collect()
 }
 
+/// The source files that a page names in backticks. A path may leave out its first folders.
+fn source_paths(page: &str) -> Vec<String> {
+    let quoted = prose(page).flat_map(|part| part.split('`').skip(1).step_by(2));
+    let is_path = |text: &&str| text.chars().all(|c| c.is_alphanumeric() || "/-_.".contains(c));
+    let is_source = |text: &&str| [".rs", ".py", ".sh", ".js"].iter().any(|suffix| text.ends_with(suffix));
+    quoted.filter(is_path).filter(is_source).map(str::to_owned).collect()
+}
+
 /// Whether a link in the file `from` resolves.
 fn resolves(from: &Path, target: &str) -> bool {
     let (path, wanted) = target.split_once('#').unwrap_or((target, ""));
@@ -75,13 +84,32 @@ fn all_links_resolve() {
     assert!(broken.is_empty(), "{broken:#?}");
 }
 
+/// The changelog describes earlier trees, and `docs/upstream` those of other projects.
+#[test]
+fn paths_in_backticks_exist() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let all = files(root);
+    let mut missing = Vec::new();
+    for file in all.iter().filter(|file| file.extension().is_some_and(|extension| extension == "md")) {
+        if file.ends_with("CHANGELOG.md") || file.starts_with(root.join("docs/upstream")) {
+            continue;
+        }
+        let mut paths = source_paths(&fs::read_to_string(file).unwrap());
+        paths.retain(|path| !all.iter().any(|file| file.ends_with(path.trim_start_matches("../"))));
+        missing.extend(paths.iter().map(|path| format!("{}: {path}", file.display())));
+    }
+    assert!(missing.is_empty(), "{missing:#?}");
+}
+
 #[test]
 fn the_index_lists_every_page() {
     let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs");
     let listed = links(&fs::read_to_string(docs.join("README.md")).unwrap());
-    for entry in fs::read_dir(docs).unwrap() {
-        let name = entry.unwrap().file_name().into_string().unwrap();
-        assert!(!name.ends_with(".md") || name == "README.md" || listed.contains(&name), "{name}");
+    for folder in ["", "internals/"] {
+        for entry in fs::read_dir(docs.join(folder)).unwrap() {
+            let name = format!("{folder}{}", entry.unwrap().file_name().display());
+            assert!(!name.ends_with(".md") || name == "README.md" || listed.contains(&name), "{name}");
+        }
     }
 }
 
@@ -90,6 +118,7 @@ fn checker_finds_links_and_rejects_broken_ones() {
     assert_eq!(links("[a](a.md#b) [c](https://c.org)\n```\n[d](d)\n```\n![e](e.png)"), ["a.md#b", "e.png"]);
     let found = mentions(r#"See docs/http.md. Or docs/errors.md, \"Exit codes\""#);
     assert_eq!(found, ["docs/http.md", "docs/errors.md#exit-codes"]);
+    assert_eq!(source_paths("`a/b.rs` and c.rs, `make d.sh`, `wal/`"), ["a/b.rs"]);
     let readme = Path::new(env!("CARGO_MANIFEST_DIR")).join("README.md");
     assert!(resolves(&readme, "#license") && resolves(&readme, "LICENSE"));
     assert!(!resolves(&readme, "#missing") && !resolves(&readme, "missing.md"));
