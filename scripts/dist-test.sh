@@ -52,4 +52,4 @@ pass "the Debian package is installed, started, reinstalled and removed"
 docker image rm "$DIST_IMAGE" >/dev/null
 docker load --quiet --input "$DIST_DIR"/*-image.tar.gz
 # This Python has PyYAML.
-"$tools/python" -B deploy/tests/statefulset.py deploy/kubernetes/vaultdb.yaml "$DIST_IMAGE"
+PYTHONPATH=scripts/lib "$tools/python" -B deploy/tests/statefulset.py deploy/kubernetes/vaultdb.yaml "$DIST_IMAGE"

@@ -1,4 +1,4 @@
-#!/usr/bin/env python3
+#!/usr/bin/env -S python3 -B
 """Writes the data directories, the backup and the archives of a release to tests/releases/VERSION/, with that release's own binary.
 
 Usage: scripts/freeze_data.py [--archives] VERSION [BINARY]
@@ -16,12 +16,15 @@ import subprocess
 import sys
 import tarfile
 import tempfile
-import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 from urllib.parse import quote
+
+sys.path.append(str(Path(__file__).resolve().parent / "lib"))
+
+import clusters
 
 ROOT = Path(__file__).resolve().parent.parent
 # The data keeps these addresses, and the tests reserve them. No other program is likely to use this part of loopback.
@@ -46,16 +49,11 @@ def is_at_least(version: str, *oldest: int) -> bool:
     return tuple(int(part) for part in version.split(".")) >= oldest
 
 
-def wait_until(what: str, condition: Callable[[], object]) -> None:
-    deadline = time.monotonic() + WAIT_SECONDS_MAX
-    while time.monotonic() < deadline:
-        try:
-            if condition():
-                return
-        except (OSError, KeyError, RuntimeError):
-            pass  # The node is still starting.
-        time.sleep(0.05)
-    raise SystemExit(f"not within {WAIT_SECONDS_MAX} s: {what}")
+def holds(condition: Callable[[], object]) -> bool:
+    try:
+        return bool(condition())
+    except (OSError, KeyError, RuntimeError):
+        return False  # The node is still starting.
 
 
 class Cluster:
@@ -74,12 +72,16 @@ class Cluster:
         return subprocess.check_output([self.binary, *args], cwd=self.directory, env=self.env, text=True).strip()
 
     def start(self, node: int, *flags: str) -> None:
-        args = ["-id", f"node{node}", "-haddr", f"{HOST}:{HTTP_PORT + node}", "-raddr", f"{HOST}:{RAFT_PORT + node}", *flags]
-        args += ["-join", f"{HOST}:{HTTP_PORT}"] if node else []
+        addresses = (f"{HOST}:{HTTP_PORT + node}", f"{HOST}:{RAFT_PORT + node}")
+        args = [*flags, "-join", f"{HOST}:{HTTP_PORT}"] if node else [*flags]
         args += ["--cluster-secret-file", "secret"] if self.is_recent else []
         # The directory is relative, so that no file has a path of this machine.
-        self.processes[node] = subprocess.Popen([self.binary, *args, f"node{node}"], cwd=self.directory, env=SETTINGS)
-        wait_until(f"node{node} is ready", lambda: self.send("GET", "/readyz", node=node))
+        self.processes[node] = clusters.start_node(
+            self.binary, f"node{node}", addresses, [*args, f"node{node}"], self.directory, SETTINGS,
+            is_ready=lambda: holds(lambda: self.send("GET", "/readyz", node=node)), seconds=WAIT_SECONDS_MAX,
+        )
+        if self.processes[node].returncode is not None:
+            raise clusters.Failed(f"node{node} exited with code {self.processes[node].returncode}")
         if self.is_recent and not node:
             self.env |= {"VAULTDB_TOKEN": self.run("token", "admin", "node0"), "VAULTDB_TLS_CA": "node0/ca.pem"}
 
@@ -113,8 +115,11 @@ class Cluster:
     def raft(self, field: str) -> list[int]:
         return [self.call("GET", "/status", node=node)["raft"][field] for node in self.processes]
 
+    def wait_for(self, what: str, condition: Callable[[], object]) -> None:
+        clusters.wait_until(what, WAIT_SECONDS_MAX, lambda: holds(condition))
+
     def wait_applied(self) -> None:
-        wait_until("all nodes have applied the log", lambda: len({*self.raft("applied"), *self.raft("last_log")}) == 1)
+        self.wait_for("all nodes have applied the log", lambda: len({*self.raft("applied"), *self.raft("last_log")}) == 1)
 
 
 @contextmanager
@@ -125,6 +130,9 @@ def running(binary: Path, version: str, voters: int) -> Iterator[Cluster]:
             for node in range(voters):
                 cluster.start(node)
             yield cluster
+        except Exception:
+            print(*map(clusters.log_tail, cluster.directory.glob("*.log")), sep="\n", file=sys.stderr)
+            raise
         finally:
             for node in list(cluster.processes):
                 cluster.stop(node, signal.SIGKILL)
@@ -160,7 +168,7 @@ def fill(cluster: Cluster, secrets: dict[str, str]) -> None:
     write_round(cluster, "snapshot", secrets)
     while cluster.raft("applied")[0] < int(SETTINGS["VAULTDB_SNAPSHOT_LOGS_SINCE_LAST"]):
         add_entry(1)
-    wait_until("all nodes have purged their logs", lambda: all(cluster.raft("purged")))
+    cluster.wait_for("all nodes have purged their logs", lambda: all(cluster.raft("purged")))
     # The next change of the membership is in another segment.
     add_entry(40_000)
     cluster.stop(learner, signal.SIGTERM)
@@ -249,7 +257,7 @@ def freeze_archive(binary: Path, version: str, target: Path, *flags: str) -> Non
         def note_moment() -> None:
             listing = cluster.call("GET", "/v1/kv")
             moments.append({"revision": listing["revision"], "keys": listing["items"], "leases": leases(cluster)})
-            wait_until("it is archived", lambda: cluster.call("GET", "/status")["backup"]["revision"] == listing["revision"])
+            cluster.wait_for("it is archived", lambda: cluster.call("GET", "/status")["backup"]["revision"] == listing["revision"])
 
         write_round(cluster, "full", {})
         cluster.stop(0, signal.SIGTERM)

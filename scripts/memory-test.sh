@@ -22,4 +22,4 @@ case "$code" in
 esac
 
 tools="$(scripts/python-tool.sh h2==4.3.0)"
-PYTHONDONTWRITEBYTECODE=1 exec "$tools/python" tests/memory_limits/main.py --binary "$binary" --image "$BASE_IMAGE" "$@"
+PYTHONPATH=scripts/lib exec "$tools/python" -B tests/memory_limits/main.py --binary "$binary" --image "$BASE_IMAGE" "$@"

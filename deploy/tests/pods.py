@@ -1,25 +1,15 @@
 """Runs the pods of a StatefulSet as Docker containers, with the manifest's arguments, variables, names, user and probes."""
 
 import http.client
-import json
 import os
 import re
 import secrets
 import ssl
-import subprocess
 import sys
 
+import docker_cli
+
 NAMESPACE = "test"
-COMMAND_SECONDS_MAX = 120
-
-
-def docker(*args, check=True):
-    """With `check`, prints Docker's messages only if it fails. Without, always."""
-    errors = subprocess.PIPE if check else None
-    done = subprocess.run(["docker", *args], stdout=subprocess.PIPE, stderr=errors, text=True, timeout=COMMAND_SECONDS_MAX)
-    if check and done.returncode:
-        raise RuntimeError(f"docker {args[0]} failed: {done.stderr}")
-    return done.stdout.strip()
 
 
 def expand(text, variables):
@@ -42,17 +32,16 @@ class Pods:
         self.running = {}
 
     def __enter__(self):
-        docker("network", "create", self.network)
+        docker_cli.call("network", "create", self.network)
         return self
 
     def __exit__(self, error, *_):
         for pod in list(self.running):
             if error:
-                print(f"--- the end of the log of pod {pod}", file=sys.stderr, flush=True)
-                docker("logs", "--tail=30", self.running[pod]["Id"], check=False)
+                print(f"--- the end of the log of pod {pod}\n{docker_cli.log_tail(self.running[pod]['Id'])}", file=sys.stderr)
             self.delete(pod)
-        docker("volume", "rm", *self.volumes, check=False)
-        docker("network", "rm", self.network, check=False)
+        docker_cli.call("volume", "rm", *self.volumes, check=False, stderr=None)
+        docker_cli.call("network", "rm", self.network, check=False, stderr=None)
 
     def volume(self, name, fill):
         """Creates a volume unless it exists. As in Kubernetes, it belongs to root and to the group `fsGroup`."""
@@ -60,7 +49,8 @@ class Pods:
         if volume not in self.volumes:
             self.volumes.add(volume)
             script = f"cd /mnt && chgrp {self.spec['securityContext']['fsGroup']} . && chmod 2775 . && {fill}"
-            docker("run", "--rm", "--network=none", "--user=0", f"--volume={volume}:/mnt", "--entrypoint=sh", self.image, "-c", script)
+            flags = ["--rm", "--network=none", "--user=0", f"--volume={volume}:/mnt", "--entrypoint=sh"]
+            docker_cli.call("run", *flags, self.image, "-c", script)
         return volume
 
     def mounts(self, pod):
@@ -78,7 +68,7 @@ class Pods:
 
     def start(self, pod):
         variables, security = self.variables(pod), {**self.spec["securityContext"], **self.container["securityContext"]}
-        container = docker(
+        container = docker_cli.call(
             "run", "--detach", "--no-healthcheck", f"--network={self.network}",
             f"--network-alias={self.name}-{pod}.{self.domain}", f"--network-alias={self.name}.{NAMESPACE}.svc",
             # Unknown names are not looked up outside of the container.
@@ -91,19 +81,19 @@ class Pods:
             *(f"--env={name}={value}" for name, value in variables.items()),
             *self.mounts(pod), self.image, *(expand(arg, variables) for arg in self.container["args"]),
         )
-        [self.running[pod]] = json.loads(docker("inspect", container))
+        self.running[pod] = docker_cli.inspect(container)
 
     def delete(self, pod):
-        docker("rm", "--force", self.running.pop(pod)["Id"])
+        docker_cli.remove(self.running.pop(pod)["Id"])
 
     def delete_volume(self, pod):
-        self.volumes.remove(docker("volume", "rm", f"{self.network}-{pod}"))
+        self.volumes.remove(docker_cli.call("volume", "rm", f"{self.network}-{pod}"))
 
     def address(self, pod):
         return self.running[pod]["NetworkSettings"]["Networks"][self.network]["IPAddress"]
 
     def vaultdb(self, pod, *args):
-        return docker("exec", self.running[pod]["Id"], "vaultdb", *args, check=False)
+        return docker_cli.call("exec", self.running[pod]["Id"], "vaultdb", *args, check=False, stderr=None)
 
     def get(self, pod, target, headers=None, seconds=5):
         """Returns (status, body); status 0 without a response. Like the kubelet, it uses the pod's IP address as the host and

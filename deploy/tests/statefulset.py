@@ -3,8 +3,8 @@
 import ipaddress
 import json
 import sys
-import time
 
+import clusters
 import yaml
 
 from pods import NAMESPACE, Pods
@@ -13,11 +13,8 @@ WAIT_SECONDS_MAX = 90
 POLL_SECONDS = 0.2
 
 
-def wait_until(what, check):
-    deadline = time.monotonic() + WAIT_SECONDS_MAX
-    while not check():
-        assert time.monotonic() < deadline, f"not within {WAIT_SECONDS_MAX} s: {what}"
-        time.sleep(POLL_SECONDS)
+def expect_soon(what, check):
+    clusters.wait_until(what, WAIT_SECONDS_MAX, check, POLL_SECONDS)
     print(f"ok    {what}", flush=True)
 
 
@@ -48,19 +45,19 @@ def form(pods, replicas):
     """Returns an admin token."""
     for pod in range(1, replicas):
         pods.start(pod)
-    wait_until("pods that wait for another one are alive and get no traffic", lambda: all_wait(pods))
+    expect_soon("pods that wait for another one are alive and get no traffic", lambda: all_wait(pods))
     pods.start(0)
-    wait_until("the pods form a cluster", lambda: all_ready(pods))
-    wait_until("a request without a token is refused", lambda: get(pods, 0, "/v1/kv/color", None)[0] == 401)
+    expect_soon("the pods form a cluster", lambda: all_ready(pods))
+    expect_soon("a request without a token is refused", lambda: get(pods, 0, "/v1/kv/color", None)[0] == 401)
     health = {"scheme": "HTTPS", "port": "etcd", "path": "/health"}
-    wait_until("the etcd port is healthy", lambda: all(pods.get(pod, health)[0] == 200 for pod in pods.running))
+    expect_soon("the etcd port is healthy", lambda: all(pods.get(pod, health)[0] == 200 for pod in pods.running))
     token = pods.vaultdb(0, "token", "admin", "/data/node")
 
     def writes():
         pods.vaultdb(0, "put", "color", "blue", f"--endpoints=vaultdb.{NAMESPACE}.svc:11000", f"--token={token}")
         return all_serve(pods, token)
 
-    wait_until("a client verifies the name of the service and writes", writes)
+    expect_soon("a client verifies the name of the service and writes", writes)
     return token
 
 
@@ -68,7 +65,7 @@ def lose_volume(pods, token):
     pods.delete(0)
     pods.delete_volume(0)
     pods.start(0)
-    wait_until("the first pod rejoins after it lost its volume", lambda: all_serve(pods, token))
+    expect_soon("the first pod rejoins after it lost its volume", lambda: all_serve(pods, token))
 
 
 def change_addresses(pods, token, moved):
@@ -76,13 +73,13 @@ def change_addresses(pods, token, moved):
     for pod in moved:
         pods.delete(pod)
     if pods.running:
-        wait_until("a pod without a quorum is alive and gets no traffic", lambda: all_wait(pods))
+        expect_soon("a pod without a quorum is alive and gets no traffic", lambda: all_wait(pods))
     # Docker assigns the lowest free address, so each pod gets that of another one.
     first, *others = sorted(moved, key=before.get)
     for pod in [*others, first]:
         pods.start(pod)
         assert pods.address(pod) != str(before[pod]), f"pod {pod} kept its address"
-    wait_until(f"{len(moved)} pods rejoin with other IP addresses", lambda: all_serve(pods, token))
+    expect_soon(f"{len(moved)} pods rejoin with other IP addresses", lambda: all_serve(pods, token))
 
 
 def main(manifest, image):
@@ -100,7 +97,7 @@ def main(manifest, image):
         change_addresses(pods, token, [1, 2])
         change_addresses(pods, token, list(pods.running))
         pods.start(spec["replicas"])
-        wait_until("an additional pod joins", lambda: all_serve(pods, token))
+        expect_soon("an additional pod joins", lambda: all_serve(pods, token))
 
 
 if __name__ == "__main__":

@@ -4,18 +4,17 @@ are restarted here.
 Everything has this run's project name and is removed at the end. See scripts/demo-stack.sh.
 """
 
-import json
 import os
 import subprocess
 import threading
 import time
 
 import clusters
+import docker_cli
 from processes import NODES, RESTART_CODE, RESTORE_SECONDS_MAX, execute, free_shift
 
 UP_SECONDS_MAX = 600
 DOWN_SECONDS_MAX = 120
-COMMAND_SECONDS_MAX = 60
 POLL_SECONDS = 0.05
 
 
@@ -73,7 +72,7 @@ class Containers:
             self.exits.kill()
             self.exits.wait()
         if self.restarter.is_alive():
-            self.restarter.join(timeout=COMMAND_SECONDS_MAX)
+            self.restarter.join(timeout=clusters.START_SECONDS_MAX)
         self.down()
 
     def watch_exits(self):
@@ -107,17 +106,11 @@ class Containers:
         return len(leaders) == 1 and None not in leaders and voters == [self.nodes] * self.nodes
 
     def log_tails(self):
-        tails = []
-        for node, name in enumerate(self.ids):
-            done = subprocess.run(
-                ["docker", "logs", "--tail", "15", name], capture_output=True, text=True, check=False, timeout=COMMAND_SECONDS_MAX
-            )
-            tails.append(f"--- the end of node{node}'s log\n{done.stdout}{done.stderr}")
-        return "\n".join(tails)
+        return "\n".join(f"--- the end of node{node}'s log\n{docker_cli.log_tail(name)}" for node, name in enumerate(self.ids))
 
     def kill(self, nodes, away, wiped=False):
         """Sends SIGKILL. The nodes restart after `away` seconds, with empty volumes if `wiped`."""
-        execute(["docker", "kill", *(self.ids[node] for node in nodes)], COMMAND_SECONDS_MAX)
+        docker_cli.call("kill", *(self.ids[node] for node in nodes))
         when = time.monotonic() + away
         for node in nodes:
             self.note(node, "killed (docker kill)" + (", data deleted" if wiped else ""))
@@ -127,14 +120,13 @@ class Containers:
                 self.restarts[node] = when
 
     def delete_data(self, node):
-        execute(
-            ["docker", "run", "--rm", "--network", "none", "--volumes-from", self.ids[node], "--entrypoint", "find",
-             self.environment["COMPOSE_IMAGE"], "/data", "-mindepth", "1", "-delete"],
-            COMMAND_SECONDS_MAX,
+        docker_cli.call(
+            "run", "--rm", "--network", "none", "--volumes-from", self.ids[node], "--entrypoint", "find",
+            self.environment["COMPOSE_IMAGE"], "/data", "-mindepth", "1", "-delete",
         )
 
     def restore(self):
-        flags = json.loads(execute(["docker", "inspect", "--format", "{{json .Args}}", self.ids[0]], COMMAND_SECONDS_MAX))
+        flags = docker_cli.inspect(self.ids[0])["Args"]
         printed = execute([self.stack, "restore", *flags], RESTORE_SECONDS_MAX, self.environment)
         with self.lock:
             self.restarts = dict.fromkeys(range(self.nodes), 0.0)
@@ -148,7 +140,7 @@ class Containers:
                     del self.restarts[node]
             for node in due:
                 try:
-                    execute(["docker", "start", self.ids[node]], COMMAND_SECONDS_MAX)
+                    docker_cli.call("start", self.ids[node])
                 except clusters.Failed as error:
                     self.broken = str(error)
                     return

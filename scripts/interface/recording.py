@@ -17,6 +17,9 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Any
 
+sys.path.append(str(Path(__file__).resolve().parents[1] / "lib"))
+
+import clusters
 from answers import TIMEOUT_SECONDS, Answer
 from facts import Fact, essential, parse, render, words
 from session import Session, until
@@ -140,8 +143,8 @@ class Replay:
                 continue
             try:
                 found = self._step(session, step, expected)
-            except (OSError, LookupError, TypeError, ValueError, subprocess.TimeoutExpired) as error:
-                logs = "".join(log.read_text()[-2_000:] for log in session.directory.glob("*.log"))
+            except (OSError, LookupError, TypeError, ValueError, subprocess.TimeoutExpired, clusters.Failed) as error:
+                logs = "\n".join(map(clusters.log_tail, session.directory.glob("*.log")))
                 self.failures.append(f"{place}: {error!r}\n{logs}")
                 return
             if recorded - found:

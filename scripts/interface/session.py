@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from string import Template
 
+import clusters
 from answers import TIMEOUT_SECONDS, Answer, Request, of_json_lines, over_grpc, over_http, protobuf
 from facts import Fact, parse_facts, words
 
@@ -109,21 +110,17 @@ class Session:
 
     def _start(self, name: str, flags: list[str], environment: dict[str, str]) -> Answer:
         assert name not in self.nodes or self.nodes[name].poll() is not None, f"{name} runs already"
-        command = [str(self.binary), "-id", name, "-haddr", self.variables[name], "-raddr", self.variables[f"{name}_raft"], *flags]
-        with open(self.directory / f"{name}.log", "ab") as log:
-            node = subprocess.Popen(command, cwd=self.directory, env=environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
-        self.nodes[name] = node
 
-        def state() -> Answer:
-            if node.poll() is not None:
-                return Answer(words(f"exit={node.returncode}"))
+        def is_ready() -> bool:
             try:
-                answer = over_http(self._request({"at": name}, "GET", "/readyz", {}, None), None)
+                return words("200") <= over_http(self._request({"at": name}, "GET", "/readyz", {}, None), None).facts
             except OSError:
-                return Answer(set())
-            return Answer(words("ready") if words("200") <= answer.facts else set())
+                return False
 
-        return until(lambda answer: bool(answer.facts), state)
+        addresses = (self.variables[name], self.variables[f"{name}_raft"])
+        self.nodes[name] = clusters.start_node(self.binary, name, addresses, flags, self.directory, environment, is_ready, TIMEOUT_SECONDS)
+        code = self.nodes[name].returncode
+        return Answer(words("ready" if code is None else f"exit={code}"))
 
     def _flags(self, command: list[str], environment: dict[str, str]) -> Iterator[Fact]:
         """Of a command and all below it. A flag that takes a value ends with `=`."""

@@ -58,6 +58,30 @@ def wait_until(what, seconds, check, poll_seconds=POLL_SECONDS):
         time.sleep(poll_seconds)
 
 
+def spawn(command, log, environment, directory=None) -> subprocess.Popen[bytes]:
+    """Starts a server that appends its output to the file `log`."""
+    with open(log, "ab") as file:
+        return subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=file, stderr=file, env=environment, cwd=directory)
+
+
+def start_node(binary, name, addresses, flags, directory, environment, is_ready, seconds) -> subprocess.Popen[bytes]:
+    """Starts a node of any release in `directory`, where it logs to NAME.log. Returns when it is ready or has exited."""
+    command = [binary, "-id", name, "-haddr", addresses[0], "-raddr", addresses[1], *flags]
+    node = spawn(command, os.path.join(directory, f"{name}.log"), environment, directory)
+    try:
+        wait_until(f"{name} is ready", seconds, lambda: node.poll() is not None or is_ready(), FORMED_POLL_SECONDS)
+    except BaseException:
+        node.kill()
+        raise
+    return node
+
+
+def log_tail(path) -> str:
+    with open(path, "rb") as log:
+        log.seek(max(0, os.path.getsize(path) - LOG_TAIL_BYTES))
+        return f"--- the end of {path}\n{log.read().decode(errors='replace')}"
+
+
 def port_is_free(port):
     with socket.socket() as probe:
         probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
@@ -133,10 +157,7 @@ class Cluster:
         self.stop()
 
     def spawn(self, node):
-        with open(self.log(node), "ab") as log:
-            return subprocess.Popen(
-                self.command(node), stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=self.environment
-            )
+        return spawn(self.command(node), self.log(node), self.environment)
 
     def restart(self, node: int) -> None:
         """A node that has exited."""
@@ -155,13 +176,7 @@ class Cluster:
         return os.path.join(self.directory, f"node{node}.log")
 
     def log_tails(self):
-        tails = []
-        for node in range(self.nodes):
-            if os.path.exists(self.log(node)):
-                with open(self.log(node), "rb") as log:
-                    log.seek(max(0, os.path.getsize(self.log(node)) - LOG_TAIL_BYTES))
-                    tails.append(f"--- the end of {self.log(node)}\n{log.read().decode(errors='replace')}")
-        return "\n".join(tails)
+        return "\n".join(log_tail(self.log(node)) for node in range(self.nodes) if os.path.exists(self.log(node)))
 
     def memory_mib(self):
         """(resident, peak resident) of each node."""

@@ -4,7 +4,8 @@ import subprocess
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-LOG_TAIL_BYTES = 3000
+import clusters
+
 # No update checks, no look-ups of cloud credentials, and no session bus, which a library in Vault would start.
 QUIET = {"CHECKPOINT_DISABLE": "1", "AWS_EC2_METADATA_DISABLED": "true", "DBUS_SESSION_BUS_ADDRESS": "disabled:"}
 
@@ -24,8 +25,7 @@ class Server:
         self.process = self.spawn()
 
     def spawn(self) -> subprocess.Popen[bytes]:
-        with self.log.open("ab") as log:
-            return subprocess.Popen(self.command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, cwd=self.log.parent, env=self.variables)
+        return clusters.spawn(self.command, self.log, self.variables, self.log.parent)
 
     def is_running(self) -> bool:
         return self.process.poll() is None
@@ -39,4 +39,4 @@ class Server:
         self.process.wait()
 
     def log_tail(self) -> str:
-        return f"--- the end of {self.log}\n{self.log.read_bytes()[-LOG_TAIL_BYTES:].decode(errors='replace')}"
+        return clusters.log_tail(self.log)

@@ -9,6 +9,7 @@ import shlex
 import signal
 import subprocess
 
+import clusters
 import control_plane
 import pages
 import programs
@@ -51,7 +52,7 @@ def shell(script, home):
         with contextlib.suppress(ProcessLookupError):
             os.killpg(process.pid, signal.SIGKILL)
         for log in [*sorted(home.glob("*.log")), printed]:
-            print(f"--- the end of {log}\n{log.read_text()[-programs.LOG_TAIL_BYTES:]}")
+            print(clusters.log_tail(log))
 
 
 def test_every_section_with_commands_is_run():

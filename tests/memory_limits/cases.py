@@ -72,7 +72,7 @@ def load(node: Node, prefix: str, keys: int, value_bytes: int) -> None:
     def write(first: int) -> None:
         pairs = {f"{prefix}{key:012}": os.urandom(value_bytes // 2).hex() for key in range(first, min(first + BATCH_PAIRS, keys))}
         body = json.dumps(pairs).encode()
-        node.wait_until("a batch is written", lambda: is_served(*node.request("POST", "/key?timeout=60s", body)))
+        node.expect_soon("a batch is written", lambda: is_served(*node.request("POST", "/key?timeout=60s", body)))
 
     in_parallel(LOADERS, write, range(0, keys, BATCH_PAIRS))
 
@@ -181,7 +181,7 @@ def watchers(node: Node, size: Size) -> str:
         on_grpc = [each for number in connections for each in watch_over_grpc(node, stack, WATCHERS_PER_CONNECTION if number % 2 else 1)]
         on_http = [watch_over_http(node, stack) for _ in range(size.watchers)]
         written = [write(value_bytes) for _ in range(size.watched_mib // 2) for value_bytes in [16 * KIB] * 64 + [MIB]]
-    node.wait_until("the watchers are gone", lambda: b"\nvaultdb_watch_watchers 0\n" in node.request("GET", "/metrics")[1])
+    node.expect_soon("the watchers are gone", lambda: b"\nvaultdb_watch_watchers 0\n" in node.request("GET", "/metrics")[1])
     return f"{tally(on_http)}; {tally(on_grpc)}; writes: {tally(written)}"
 
 
@@ -210,7 +210,7 @@ def killed_delete(node: Node, size: Size) -> str:
     before = node.json("GET", "/status")["raft"]["last_log"]
     with node.connect(node.http) as connection:
         connection.request("DELETE", "/v1/kv?prefix=killed/&timeout=60s")
-        node.wait_until("the delete is committed", lambda: node.json("GET", "/status")["raft"]["committed"] > before)
+        node.expect_soon("the delete is committed", lambda: node.json("GET", "/status")["raft"]["committed"] > before)
         node.expect_running()
         node.kill()
     node.start()

@@ -5,13 +5,13 @@ import http.client
 import json
 import re
 import socket
-import subprocess
 import threading
-import time
-import uuid
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
+
+import clusters
+import docker_cli
 
 HOST = "127.0.0.1"
 WAIT_SECONDS_MAX = 300
@@ -19,19 +19,9 @@ POLL_SECONDS = 0.05
 SAMPLE_SECONDS = 0.01
 
 
-class Failed(Exception):
-    pass
-
-
 def expect(condition: object, text: str) -> None:
     if not condition:
-        raise Failed(text)
-
-
-def docker(*arguments: str) -> str:
-    done = subprocess.run(["docker", *arguments], capture_output=True, text=True, timeout=WAIT_SECONDS_MAX, check=False)
-    expect(done.returncode == 0, f"docker {arguments[0]}: {done.stderr.strip()}")
-    return (done.stdout + (done.stderr if arguments[0] == "logs" else "")).strip()
+        raise clusters.Failed(text)
 
 
 def free_ports(count: int) -> list[int]:
@@ -42,14 +32,13 @@ def free_ports(count: int) -> list[int]:
 class Node:
     def __init__(self, image: str, binary: str, limit_mib: int, *flags: str) -> None:
         self.image, self.binary, self.limit_mib = image, binary, limit_mib
-        self.name = f"vaultdb-memory-{uuid.uuid4().hex[:12]}"
         self.http, raft, self.etcd = free_ports(3)
         self.pid, self.peak_mib = 0, 0
         self.removed = threading.Event()
         addresses = ["-haddr", f"{HOST}:{self.http}", "-raddr", f"{HOST}:{raft}", "--etcd-addr", f"{HOST}:{self.etcd}"]
         # The data is in a volume: files in a tmpfs would count as memory.
-        docker("create", "--name", self.name, "--network", "host", "--memory", f"{limit_mib}m", "--memory-swap", f"{limit_mib}m",
-               "-v", f"{binary}:/vaultdb:ro", "-v", "/data", image, "/vaultdb", "-id", self.name, *addresses, *flags, "/data")
+        command = ["/vaultdb", "-id", f"node{self.http}", *addresses, *flags, "/data"]
+        self.name = docker_cli.create_limited("memory", limit_mib, "-v", f"{binary}:/vaultdb:ro", "-v", "/data", image, *command)
         threading.Thread(target=self.sample, daemon=True).start()
 
     def __enter__(self) -> "Node":
@@ -57,7 +46,7 @@ class Node:
 
     def __exit__(self, *_: object) -> None:
         self.removed.set()
-        docker("rm", "--force", "--volumes", self.name)
+        docker_cli.remove(self.name)
 
     def sample(self) -> None:
         """Leaves out the pages of files, which the kernel takes back before it kills."""
@@ -67,31 +56,32 @@ class Node:
                     self.peak_mib = max(self.peak_mib, int(found[1]) >> 10)
 
     def state(self) -> dict[str, Any]:
-        return json.loads(docker("inspect", "--format", "{{json .State}}", self.name))
+        return docker_cli.inspect(self.name)["State"]
 
     def log(self) -> str:
-        return docker("logs", "--tail", "30", self.name)
+        return docker_cli.log_tail(self.name)
 
     def start(self) -> None:
-        docker("start", self.name)
+        docker_cli.call("start", self.name)
         self.pid = self.state()["Pid"]
-        self.wait_until("the node is ready", self.is_ready)
+        self.expect_soon("the node is ready", self.is_ready)
 
     def kill(self) -> None:
-        docker("kill", self.name)
-        docker("wait", self.name)
+        docker_cli.call("kill", self.name)
+        docker_cli.call("wait", self.name)
 
     def expect_running(self) -> None:
         state = self.state()
         expect(state["Running"], "the node ran out of memory" if state["OOMKilled"] else f"the node exited with {state['ExitCode']}")
 
-    def wait_until(self, what: str, condition: Callable[[], object]) -> None:
-        deadline = time.monotonic() + WAIT_SECONDS_MAX
-        while not condition():
+    def expect_soon(self, what: str, condition: Callable[[], bool]) -> None:
+        """Fails at once if the node dies."""
+        def check() -> bool:
             if not Path(f"/proc/{self.pid}").exists():
                 self.expect_running()
-            expect(time.monotonic() < deadline, f"timed out: {what}")
-            time.sleep(POLL_SECONDS)
+            return condition()
+
+        clusters.wait_until(what, WAIT_SECONDS_MAX, check, POLL_SECONDS)
 
     def connect(self, port: int) -> contextlib.closing[http.client.HTTPConnection]:
         return contextlib.closing(http.client.HTTPConnection(HOST, port, timeout=WAIT_SECONDS_MAX))

@@ -7,8 +7,11 @@ import signal
 import sys
 import time
 
+import docker_cli
+from clusters import Failed
+
 from cases import CASES, Size
-from container import Failed, Node, docker, expect
+from container import Node, expect
 
 LIMIT_MIB_MIN = 256
 FULL = Size(uploads_per_client=10, range_mib=500, deleted_keys=2_000_000, deleted_value_bytes=250, watchers=10_000, watched_mib=200)
@@ -18,8 +21,9 @@ SMALL = Size(uploads_per_client=1, range_mib=32, deleted_keys=50_000, deleted_va
 
 def check_minimum(image: str, binary: str) -> None:
     with Node(image, binary, LIMIT_MIB_MIN // 2) as node:
-        docker("start", node.name)
-        expect(docker("wait", node.name) == "2" and f"at least {LIMIT_MIB_MIN} MiB" in node.log(), f"below the minimum: {node.log()}")
+        docker_cli.call("start", node.name)
+        code = docker_cli.call("wait", node.name)
+        expect(code == "2" and f"at least {LIMIT_MIB_MIN} MiB" in node.log(), f"below the minimum: {node.log()}")
 
 
 def run_case(node: Node, name: str, size: Size) -> bool:
@@ -43,7 +47,7 @@ def run_cases(node: Node, names: list[str], size: Size) -> list[bool]:
     node.start()
     budget = node.json("GET", "/status")["memory"]
     expect(budget == {"budget_bytes": node.limit_mib << 20, "source": "cgroup"}, f"the budget is {budget}")
-    expect("MIMALLOC_PURGE_DELAY=0" in docker("exec", node.name, "cat", "/proc/1/environ"), "the allocator keeps freed memory")
+    expect("MIMALLOC_PURGE_DELAY=0" in docker_cli.call("exec", node.name, "cat", "/proc/1/environ"), "the allocator keeps freed memory")
     outcomes = []
     for name in names:
         if not node.state()["Running"]:
