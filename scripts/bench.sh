@@ -94,8 +94,6 @@ kubernetes)
     paths+=(--etcd "$etcd" --programs "$programs")
     python=(scripts/own-network.sh python3)
     ;;
-# copy.py would hide Python's module of that name.
-copy) name=copy_keys ;;
 reads | summary)
     prepare_etcd
     build -p vaultdb-bench --examples
@@ -108,7 +106,12 @@ against)
     ;;
 esac
 build --bin vaultdb
-suite="bench/suites/$name.py"
-if [ "$name" = clients ]; then suite=tests/rough_clients/clients.py; fi
+case "$name" in
+summary | writes | reads | compare) suite=(bench/suites/throughput.py --rows "$name") ;;
+# copy.py would hide Python's module of that name.
+copy) suite=(bench/suites/copy_keys.py) ;;
+clients) suite=(tests/rough_clients/clients.py) ;;
+*) suite=("bench/suites/$name.py") ;;
+esac
 # Python stops the nodes that it started, also when it is interrupted.
-PYTHONPATH=scripts/lib exec "${python[@]}" -B "$suite" "${paths[@]}" "$@"
+PYTHONPATH=scripts/lib exec "${python[@]}" -B "${suite[@]}" "${paths[@]}" "$@"

@@ -73,8 +73,7 @@ def stored(cluster):
 
 
 def main():
-    arguments = script.Arguments(__doc__)
-    arguments.prog = "scripts/bench.sh copy"
+    arguments = script.Arguments(__doc__, name="copy")
     arguments.number("keys", "keys to copy", 1_000_000, 1, 100_000_000)
     arguments.number("bytes", "size of each value", 100, 0, 1024 * 1024)
     arguments.number("binary", "percentage of pairs that are not UTF-8", 10, 0, 100)

@@ -16,8 +16,8 @@ def say(text):
 class Arguments(argparse.ArgumentParser):
     """The paths that scripts/bench.sh passes, and numbers with a default and a range."""
 
-    def __init__(self, description, *binaries, fast=False):
-        name = os.path.basename(sys.argv[0]).removesuffix(".py")
+    def __init__(self, description, *binaries, fast=False, name=None):
+        name = name or os.path.basename(sys.argv[0]).removesuffix(".py")
         super().__init__(prog=f"scripts/bench.sh {name}", description=description, allow_abbrev=False)
         for path in ("vaultdb", "data", *binaries):
             self.add_argument(f"--{path}", required=True, help=argparse.SUPPRESS)

@@ -34,6 +34,15 @@ def ratio(ours, theirs, field="pairs_per_s"):
     return spread(ratios(ours, theirs, field))
 
 
+def versus(first, second, latency, inverse=False) -> list[str]:
+    """Both rates, their ratio, and both latencies."""
+    return [rate(first), rate(second), ratio(second, first) if inverse else ratio(first, second), latency(first), latency(second)]
+
+
+def cpu_us(field, *sides) -> str:
+    return " / ".join(f"{median(reports, field):.1f}" for reports in sides)
+
+
 def errors(reports):
     codes = {}
     for report in reports:
@@ -48,6 +57,11 @@ def errors(reports):
 
 def table(head, rows):
     return ["| " + " | ".join(head) + " |", "|" + "---|" * len(head), *("| " + " | ".join(row) + " |" for row in rows)]
+
+
+def section(title, head, rows) -> list[str]:
+    """A table with a title. `head` has the names of the columns, separated by " | "."""
+    return ["", f"{title}:", "", *table(head.split(" | "), (map(str, row) for row in rows))]
 
 
 def version(binary):
