@@ -10,6 +10,7 @@ import tempfile
 
 import clusters
 import grpc
+import pages
 
 VAULTDB = os.environ["TEST_VAULTDB"]
 ETCD_RELEASE = pathlib.Path(os.environ["TEST_ETCD_RELEASE"])
@@ -86,6 +87,14 @@ def run(*command, stdin="", cwd=None, timeout=WAIT_SECONDS_MAX, **variables):
         command, input=stdin, cwd=cwd, env=os.environ | variables, timeout=timeout,
         capture_output=True, errors="backslashreplace", check=False,
     )
+
+
+def run_examples(section, addresses, home, ready_url=""):
+    """Returns the output that the page does not show."""
+    (home / "vaultdb").symlink_to(VAULTDB)
+    environment = os.environ | {"HOME": str(home), "PATH": f"{home}:{ETCD_RELEASE}:{os.environ['PATH']}"}
+    with pages.run(section, addresses, home, environment, WAIT_SECONDS_MAX, ready_url) as printed:
+        return printed
 
 
 def output(*command, **options):

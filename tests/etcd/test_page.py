@@ -1,31 +1,17 @@
 """The commands in docs/etcd.md succeed and print what the page says, with other addresses."""
 
-import contextlib
-import os
 import shutil
-import subprocess
 
 import clusters
-
 import pages
+
 import servers
 
 SECTIONS = pages.sections(servers.PAGE)
 
 
-def walk(title, home, addresses, is_ready=None):
-    """A command that starts a server keeps running, and the next one waits for `is_ready`."""
-    (home / "vaultdb").symlink_to(servers.VAULTDB)
-    variables = {"HOME": str(home), "PATH": f"{home}:{servers.ETCD_RELEASE}:{os.environ['PATH']}"}
-    with contextlib.ExitStack() as running:
-        for command, expected in pages.commands(SECTIONS[title], addresses):
-            if command.startswith(("vaultdb -id ", "etcd ")):
-                server = subprocess.Popen(["bash", "-c", f"exec {command.removesuffix('&')}"], cwd=home, env=os.environ | variables)
-                running.callback(running.enter_context(server).kill)
-                clusters.wait_until(command, servers.WAIT_SECONDS_MAX, is_ready)
-                continue
-            printed = servers.output("bash", "-c", command.replace("curl ", "curl --fail "), cwd=home, **variables)
-            assert not expected or printed.splitlines() == expected, command
+def walk(title, home, addresses, ready_url=""):
+    servers.run_examples(SECTIONS[title], addresses, home, ready_url)
 
 
 def test_every_section_with_commands_has_a_test():
@@ -36,7 +22,7 @@ def test_open_the_port(tmp_path, monkeypatch):
     node = clusters.VaultDbAsEtcd(None, 1, None, shift=next(servers.SHIFTS))
     monkeypatch.setenv("VAULTDB_HADDR", node.endpoint(0))
     monkeypatch.setenv("VAULTDB_RADDR", f"localhost:{node.peer_port}")
-    walk("Open the port", tmp_path, {"localhost:2379": node.etcd_endpoint(0), "localhost:11000": node.endpoint(0)}, node.leader)
+    walk("Open the port", tmp_path, {"localhost:2379": node.etcd_endpoint(0), "localhost:11000": node.endpoint(0)}, node.url(0, "/readyz"))
 
 
 def test_sign_in(tmp_path):
@@ -53,7 +39,7 @@ def test_move_from_a_running_etcd(tmp_path, etcd, vaultdb):
 def test_move_from_a_snapshot(tmp_path, etcd, vaultdb):
     restored = clusters.Etcd(None, 1, None, shift=next(servers.SHIFTS))
     addresses = {"localhost:3379": restored.endpoint(0), "localhost:3380": f"localhost:{restored.peer_port}"}
-    walk("From a snapshot", tmp_path, prepare_move(etcd, vaultdb) | addresses, restored.leader)
+    walk("From a snapshot", tmp_path, prepare_move(etcd, vaultdb) | addresses, restored.url(0, "/health"))
 
 
 def prepare_move(etcd, vaultdb):

@@ -5,7 +5,6 @@ import collections
 import contextlib
 import http.client
 import json
-import os
 import pathlib
 import random
 import ssl
@@ -14,7 +13,6 @@ from typing import Any
 
 import pytest
 
-import pages
 import servers
 
 Fields = dict[str, Any]
@@ -130,11 +128,6 @@ def test_random_permissions_allow_the_same(gateways: tuple[Gateway, Gateway], py
 
 
 def test_commands_of_the_page_work(tmp_path: pathlib.Path) -> None:
-    (tmp_path / "vaultdb").symlink_to(servers.VAULTDB)
     with servers.vaultdb(servers.Secure) as node:
         (tmp_path / "node0").symlink_to(pathlib.Path(node.authority()).parent)
-        commands = pages.commands(PAGE.read_text(), {"10.0.0.1:2379": node.etcd_endpoint(0)})
-        script = "\n".join(command for command, _ in commands)
-        search_path = f"{tmp_path}:{servers.ETCD_RELEASE}:{os.environ['PATH']}"
-        printed = servers.output("bash", "-ec", script, HOME=str(tmp_path), PATH=search_path)
-    assert printed.splitlines() == [line for _, expected in commands for line in expected]
+        assert servers.run_examples(PAGE.read_text(), {"10.0.0.1:2379": node.etcd_endpoint(0)}, tmp_path) == []

@@ -8,6 +8,7 @@ import socket
 import ssl
 
 import clusters
+import pages
 import programs
 import pytest
 import yaml
@@ -150,12 +151,12 @@ def test_kubernetes_and_a_node_accept_every_option(plane, certificates, every_op
         "$(POD).$(DOMAIN)": "localhost", "$(POD)": "vaultdb-0", "$(DOMAIN)": "localhost", "$(NAMESPACE)": "options",
         "/etc/vaultdb-clients/ca.crt": certificates.file("ca.pem"), "/etc/vaultdb": str(tmp_path), "/data": str(tmp_path),
     }
-    variables = {each["name"]: tools.replace(each["value"], local) for each in container["env"] if each["name"].startswith("VAULTDB_")}
+    variables = {each["name"]: pages.replace(each["value"], local) for each in container["env"] if each["name"].startswith("VAULTDB_")}
     assert container["envFrom"] == [{"secretRef": {"name": "s3"}}]
     assert {"--backup-to=s3://backups/shop", f"--backup-recipient={RECIPIENT}"} <= set(container["args"])
     variables |= {"AWS_ENDPOINT_URL": closed_endpoint, "AWS_REGION": "test", "AWS_ACCESS_KEY_ID": "id", "AWS_SECRET_ACCESS_KEY": "key"}
     # The names of the peers exist only in Kubernetes. Without them, the node forms a cluster of its own.
-    flags = [tools.replace(flag, local) for flag in container["args"] if not flag.startswith(("--peers", "--bootstrap-expect"))]
+    flags = [pages.replace(flag, local) for flag in container["args"] if not flag.startswith(("--peers", "--bootstrap-expect"))]
     node = programs.Server([tools.VAULTDB, *flags], tmp_path / "node.log", variables)
     try:
         def writes():

@@ -1,15 +1,10 @@
 """The commands in docs/kubernetes-store.md succeed and print what the page says."""
 
-import contextlib
 import json
 import os
-import re
 import secrets
 import shlex
-import signal
-import subprocess
 
-import clusters
 import control_plane
 import pages
 import programs
@@ -36,23 +31,9 @@ def home(tmp_path):
     return tmp_path
 
 
-@contextlib.contextmanager
-def shell(script, home):
-    """Yields the lines that it has printed. What it starts in the background runs until the block ends."""
-    printed = home / "printed"
-    with printed.open("w") as output:
-        process = subprocess.Popen(
-            ["bash", "-e", "-c", script], cwd=home, env=programs.environment(home) | {"PATH": f"{home}/bin:{os.environ['PATH']}"},
-            stdin=subprocess.DEVNULL, stdout=output, stderr=output, start_new_session=True,
-        )
-    try:
-        assert process.wait(control_plane.START_SECONDS_MAX) == 0
-        yield printed.read_text().splitlines()
-    finally:
-        with contextlib.suppress(ProcessLookupError):
-            os.killpg(process.pid, signal.SIGKILL)
-        for log in [*sorted(home.glob("*.log")), printed]:
-            print(clusters.log_tail(log))
+def shell(section, paths, home):
+    environment = programs.environment(home) | {"PATH": f"{home}/bin:{os.environ['PATH']}"}
+    return pages.run(section, paths, home, environment, control_plane.START_SECONDS_MAX)
 
 
 def test_every_section_with_commands_is_run():
@@ -60,10 +41,8 @@ def test_every_section_with_commands_is_run():
 
 
 def test_one_machine(home):
-    script = "".join(re.findall(r"```bash\n(.*?)```", SECTIONS["Try it on one machine"], re.DOTALL))
-    expected = re.findall(r"^# => (.*)", script, re.MULTILINE)
-    with shell(script, home) as printed:
-        assert [line for line in printed if line in expected] == expected
+    with shell(SECTIONS["Try it on one machine"], {}, home):
+        pass
 
 
 def confine_kubeadm(home):
@@ -88,7 +67,7 @@ def test_kubeadm_accepts_the_cluster(home):
         network.ip(f"address replace {address}/32 dev lo")
     (home / "cluster-secret").write_text(secrets.token_hex(32))
     (home / "kubeadm.yaml").write_text(pages.code(section, "yaml", paths) + confine_kubeadm(home))
-    with shell(pages.code(section, "bash", paths), home) as printed:
+    with shell(section, paths, home) as printed:
         assert not [line for line in printed if "ExternalEtcd" in line]
         # The check of the store is not among those that are ignored.
         key = home / "kubernetes/pki/vaultdb/key.pem"

@@ -2,7 +2,6 @@
 
 import os
 import pathlib
-import re
 import subprocess
 import tempfile
 
@@ -36,8 +35,3 @@ def output(*command, **options):
     done = run(*command, **options)
     assert done.returncode == 0, f"{command}\n{done.stdout}{done.stderr}"
     return done.stdout
-
-
-def replace(text, replacements):
-    """Of several that match at one place, the first wins."""
-    return re.sub("|".join(map(re.escape, replacements)), lambda found: replacements[found[0]], text)
