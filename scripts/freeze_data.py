@@ -6,6 +6,7 @@ Usage: scripts/freeze_data.py [--archives] VERSION [BINARY]
 --archives writes only those. Without BINARY, scripts/previous-release.sh builds it. tests/releases/README.md describes the files.
 """
 
+import base64
 import http.client
 import json
 import os
@@ -29,7 +30,9 @@ import clusters
 ROOT = Path(__file__).resolve().parent.parent
 # The data keeps these addresses, and the tests reserve them. No other program is likely to use this part of loopback.
 HOST = "127.86.68.1"
-HTTP_PORT, RAFT_PORT = 13860, 13870
+HTTP_PORT, RAFT_PORT, ETCD_PORT = 13860, 13870, 13880
+# The number of the node that a standby follows. It is a cluster of its own.
+SOURCE = 9
 # That of the secure clusters in tests/cluster.
 CLUSTER_SECRET = "0123456789abcdef0123456789abcdef"
 WAIT_SECONDS_MAX = 60
@@ -57,12 +60,15 @@ def holds(condition: Callable[[], object]) -> bool:
 
 
 class Cluster:
-    """Nodes of one release. Requests go to node0."""
+    """Nodes of one release. Requests go to the node with the number `first`."""
 
-    def __init__(self, binary: Path, directory: Path, version: str) -> None:
+    def __init__(self, binary: Path, directory: Path, version: str, first: int) -> None:
         self.binary, self.directory = binary, directory
         # Release 0.3.0 added the history, leases, tokens and TLS.
         self.is_recent = is_at_least(version, 0, 3)
+        # Release 0.4.0 added users, zones, following, and another layout for large values.
+        self.has_users = is_at_least(version, 0, 4)
+        self.first = first
         self.processes: dict[int, subprocess.Popen[bytes]] = {}
         self.env = dict(SETTINGS)
         (directory / "secret").write_text(CLUSTER_SECRET)
@@ -73,17 +79,18 @@ class Cluster:
 
     def start(self, node: int, *flags: str) -> None:
         addresses = (f"{HOST}:{HTTP_PORT + node}", f"{HOST}:{RAFT_PORT + node}")
-        args = [*flags, "-join", f"{HOST}:{HTTP_PORT}"] if node else [*flags]
+        args = [*flags, "-join", f"{HOST}:{HTTP_PORT + self.first}"] if node != self.first else [*flags]
+        args += ["--etcd-addr", f"{HOST}:{ETCD_PORT + node}", "--zone", f"zone{node}"] if self.has_users else []
         args += ["--cluster-secret-file", "secret"] if self.is_recent else []
         # The directory is relative, so that no file has a path of this machine.
         self.processes[node] = clusters.start_node(
             self.binary, f"node{node}", addresses, [*args, f"node{node}"], self.directory, SETTINGS,
-            is_ready=lambda: holds(lambda: self.send("GET", "/readyz", node=node)), seconds=WAIT_SECONDS_MAX,
+            is_ready=lambda: holds(lambda: self.send("GET", "/readyz", port=HTTP_PORT + node)), seconds=WAIT_SECONDS_MAX,
         )
         if self.processes[node].returncode is not None:
             raise clusters.Failed(f"node{node} exited with code {self.processes[node].returncode}")
-        if self.is_recent and not node:
-            self.env |= {"VAULTDB_TOKEN": self.run("token", "admin", "node0"), "VAULTDB_TLS_CA": "node0/ca.pem"}
+        if self.is_recent and node == self.first:
+            self.env |= {"VAULTDB_TOKEN": self.run("token", "admin", f"node{node}"), "VAULTDB_TLS_CA": f"node{node}/ca.pem"}
 
     def stop(self, node: int, how: signal.Signals) -> None:
         process = self.processes.pop(node)
@@ -91,12 +98,13 @@ class Cluster:
         process.wait(WAIT_SECONDS_MAX)
 
     def send(
-        self, method: str, path: str, body: bytes = b"", headers: dict[str, str] | None = None, node: int = 0, status: int = 200
+        self, method: str, path: str, body: bytes = b"", headers: dict[str, str] | None = None, port: int = 0, status: int = 200
     ) -> tuple[http.client.HTTPMessage, bytes]:
-        connection = http.client.HTTPConnection(HOST, HTTP_PORT + node, WAIT_SECONDS_MAX)
+        port = port or HTTP_PORT + self.first
+        connection = http.client.HTTPConnection(HOST, port, WAIT_SECONDS_MAX)
         if self.is_recent:
-            context = ssl.create_default_context(cafile=self.directory / "node0/ca.pem")
-            connection = http.client.HTTPSConnection(HOST, HTTP_PORT + node, timeout=WAIT_SECONDS_MAX, context=context)
+            context = ssl.create_default_context(cafile=self.directory / f"node{self.first}/ca.pem")
+            connection = http.client.HTTPSConnection(HOST, port, timeout=WAIT_SECONDS_MAX, context=context)
         token = {"Authorization": f"Bearer {self.env['VAULTDB_TOKEN']}"} if "VAULTDB_TOKEN" in self.env else {}
         try:
             connection.request(method, path, body or None, token | (headers or {}))
@@ -108,12 +116,12 @@ class Cluster:
             raise RuntimeError(f"{method} {path}: {response.status} {answer!r}")
         return response.headers, answer
 
-    def call(self, method: str, path: str, body: Json | None = None, node: int = 0) -> Json:
-        answer: Json = json.loads(self.send(method, path, json.dumps(body).encode() if body else b"", node=node)[1])
+    def call(self, method: str, path: str, body: Json | None = None, port: int = 0) -> Json:
+        answer: Json = json.loads(self.send(method, path, json.dumps(body).encode() if body else b"", port=port)[1])
         return answer
 
     def raft(self, field: str) -> list[int]:
-        return [self.call("GET", "/status", node=node)["raft"][field] for node in self.processes]
+        return [self.call("GET", "/status", port=HTTP_PORT + node)["raft"][field] for node in self.processes]
 
     def wait_for(self, what: str, condition: Callable[[], object]) -> None:
         clusters.wait_until(what, WAIT_SECONDS_MAX, lambda: holds(condition))
@@ -123,11 +131,11 @@ class Cluster:
 
 
 @contextmanager
-def running(binary: Path, version: str, voters: int) -> Iterator[Cluster]:
+def running(binary: Path, version: str, voters: int, first: int = 0) -> Iterator[Cluster]:
     with tempfile.TemporaryDirectory() as directory:
-        cluster = Cluster(binary, Path(directory), version)
+        cluster = Cluster(binary, Path(directory), version, first)
         try:
-            for node in range(voters):
+            for node in range(first, first + voters):
                 cluster.start(node)
             yield cluster
         except Exception:
@@ -154,6 +162,22 @@ def write_round(cluster: Cluster, name: str, secrets: dict[str, str]) -> None:
         for token in [name, f"{name}-revoked"]:
             secrets[token] = cluster.call("POST", "/v1/tokens", {"name": token, "read": [f"{name}/"]})["token"]
         cluster.call("DELETE", f"/v1/tokens/{name}-revoked")
+    if cluster.has_users:
+        cluster.send("PUT", f"/v1/kv/{name}/large", b"large " * 50)
+        add_user(cluster, name)
+
+
+def add_user(cluster: Cluster, name: str) -> None:
+    """The user NAME-user has the password NAME, and may read the keys under NAME/."""
+    first, end = (base64.b64encode(f"{name}{last}".encode()).decode() for last in "/0")
+    calls: dict[str, Json] = {
+        "role/add": {"name": name},
+        "role/grant": {"name": name, "perm": {"key": first, "range_end": end}},
+        "user/add": {"name": f"{name}-user", "password": name},
+        "user/grant": {"user": f"{name}-user", "role": name},
+    }
+    for method, body in calls.items():
+        cluster.call("POST", f"/v3/auth/{method}", body, ETCD_PORT + cluster.first)
 
 
 def fill(cluster: Cluster, secrets: dict[str, str]) -> None:
@@ -201,6 +225,7 @@ def contents(cluster: Cluster, secrets: dict[str, str]) -> Json:
         "leases": leases(cluster),
         "tokens": cluster.call("GET", "/v1/tokens")["tokens"],
         "secrets": secrets,
+        "users": cluster.call("POST", "/v3/auth/user/list", port=ETCD_PORT).get("users", []) if cluster.has_users else [],
     }
 
 
@@ -247,6 +272,21 @@ def freeze_cluster(binary: Path, version: str, target: Path) -> None:
         for node in [1, 0]:
             cluster.stop(node, signal.SIGTERM)
         save(cluster, 3, found, target / "cluster")
+
+
+def freeze_standby(binary: Path, version: str, target: Path) -> None:
+    """The first round of writes arrives as a copy, and the second as events."""
+    with running(binary, version, 1, SOURCE) as source, running(binary, version, 1) as standby:
+        write_round(source, "copied", {})
+        token = source.call("POST", "/v1/tokens", {"name": "standby", "read": [""], "operator": True})["token"]
+        address, authority = f"{HOST}:{ETCD_PORT + SOURCE}", (source.directory / source.env["VAULTDB_TLS_CA"]).read_text()
+        standby.call("POST", "/v1/follow", {"from": [f"https://{address}"], "ca": authority, "user": "standby", "password": token})
+        standby.wait_for("the copy is complete", lambda: standby.call("GET", "/v1/kv"))
+        write_round(source, "followed", {})
+        listing = standby.call("GET", "/v1/kv")
+        found = {"revision": listing["revision"], "members": [{"name": "node0"}], "addresses": [address], "keys": listing["items"]}
+        standby.stop(0, signal.SIGKILL)
+        save(standby, 1, found | {"secure": True}, target / "standby")
 
 
 def freeze_archive(binary: Path, version: str, target: Path, *flags: str) -> None:
@@ -297,6 +337,8 @@ def main() -> None:
     if "--archives" not in sys.argv:
         freeze_node(binary, version, target)
         freeze_cluster(binary, version, target)
+        if is_at_least(version, 0, 4):
+            freeze_standby(binary, version, target)
     if is_at_least(version, 0, 4):
         freeze_archives(binary, version, target / "archive")
 

@@ -9,7 +9,7 @@ use crate::archive_commands::KEY_FILE;
 use crate::support::cluster::{CONVERGE_LIMIT, FORM_LIMIT};
 use crate::support::commands::{fails, succeeds};
 use crate::support::frozen::{releases, Frozen};
-use crate::support::{access, eventually, skip, vaultdb, Cluster, Plan, Request, SmallDisk};
+use crate::support::{access, eventually, http, skip, vaultdb, Cluster, Plan, Request, SmallDisk};
 
 /// More than a migration has.
 const STEPS_MAX: usize = 20;
@@ -70,16 +70,34 @@ fn check_history(cluster: &Cluster, node: usize, frozen: &Frozen) {
 fn check_tokens(cluster: &Cluster, node: usize, frozen: &Frozen) {
     let Some(secrets) = frozen.expected["secrets"].as_object() else { return };
     assert_same("tokens", &list(cluster, node, "/v1/tokens", "tokens"), frozen.list("tokens"));
-    let admin = access::of_port(cluster.port(node)).unwrap();
     for (name, secret) in secrets {
-        access::set(
-            cluster.port(node),
-            access::Access { token: secret.as_str().unwrap().into(), ..admin.clone() },
-        );
-        let statuses = [&format!("{name}/text"), "overwritten"].map(|key| cluster.get(node, key, "").status);
-        assert_eq!(statuses, if name.ends_with("-revoked") { [401, 401] } else { [200, 403] }, "{name}");
+        let expected = if name.ends_with("-revoked") { [401, 401] } else { [200, 403] };
+        assert_eq!(read_statuses(cluster, node, secret.as_str().unwrap(), name), expected, "{name}");
     }
+}
+
+/// The statuses of reads with `token`: of a key in `folder`, and of one outside it.
+fn read_statuses(cluster: &Cluster, node: usize, token: &str, folder: &str) -> [u16; 2] {
+    let admin = access::of_port(cluster.port(node)).unwrap();
+    access::set(cluster.port(node), access::Access { token: token.into(), ..admin.clone() });
+    let statuses = [&format!("{folder}/text"), "overwritten"].map(|key| cluster.get(node, key, "").status);
     access::set(cluster.port(node), admin);
+    statuses
+}
+
+/// The user NAME-user has the password NAME, and may read the keys under NAME/.
+fn check_users(cluster: &Cluster, node: usize, frozen: &Frozen) {
+    for user in frozen.list("users") {
+        let name = user.as_str().unwrap().strip_suffix("-user").unwrap();
+        let sign_in =
+            Request::post("/v3/auth/authenticate", json!({"name": user, "password": name}).to_string());
+        let session = http::send(cluster.etcd_port(node), &sign_in).unwrap().json();
+        assert_eq!(
+            read_statuses(cluster, node, session["token"].as_str().unwrap(), name),
+            [200, 403],
+            "{name}"
+        );
+    }
 }
 
 fn check_everything(cluster: &Cluster, frozen: &Frozen) {
@@ -87,6 +105,7 @@ fn check_everything(cluster: &Cluster, frozen: &Frozen) {
         check_keys(cluster, node, frozen);
         check_history(cluster, node, frozen);
         check_tokens(cluster, node, frozen);
+        check_users(cluster, node, frozen);
         for key in ["snapshot", "tail"] {
             let first = frozen.list("keys").iter().find(|item| item["key"] == format!("{key}/once")).unwrap();
             let repeated = Request::put(format!("/v1/kv/{key}/once"), "once").header("Idempotency-Key", key);
@@ -175,6 +194,23 @@ fn cluster_of_each_release_opens_with_a_killed_node() {
         wait_upgraded(&mut cluster);
         check_everything(&cluster, &frozen);
         check_writes_and_restart(&mut cluster, &frozen);
+    }
+}
+
+/// Its source is gone, so it is promoted by force.
+#[test]
+fn killed_standby_of_each_release_opens_and_is_promoted() {
+    for release in releases().skip_while(|release| *release != "0.4.0") {
+        let frozen = Frozen::of(release, "standby");
+        let mut cluster = frozen.prepare();
+        frozen.unpack(&cluster.dir());
+        cluster.restart(0);
+        wait_upgraded(&mut cluster);
+        assert_eq!(cluster.put(0, "~new", "1", "").code(), "following");
+        let promoted = cluster.ask(0, &Request::post("/v1/follow/promote", r#"{"force":true}"#));
+        assert_eq!(promoted.json()["followed_revision"], frozen.expected["revision"], "{}", promoted.text());
+        check_keys(&cluster, 0, &frozen);
+        cluster.must_put(0, "~new", "1");
     }
 }
 

@@ -35,7 +35,7 @@ pub struct Frozen {
 }
 
 impl Frozen {
-    /// `name` is `node` or `cluster`.
+    /// `name` is `node`, `cluster` or `standby`.
     pub fn of(release: &str, name: &str) -> Self {
         eprintln!("the {name} of release {release}");
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/releases").join(release).join(name);
@@ -60,8 +60,9 @@ impl Frozen {
     /// Stopped nodes without data, on new ports. There is one more than the data has, which can join.
     pub fn prepare(&self) -> Cluster {
         let env = SETTINGS.map(|(name, value)| (name, value.to_owned())).to_vec();
-        let secure = !self.list("tokens").is_empty();
-        Cluster::prepare(&Plan { secure, env, ..Plan::nodes(self.list("members").len() + 1) })
+        let secure = !self.list("tokens").is_empty() || self.expected["secure"] == true;
+        let etcd = !self.list("users").is_empty();
+        Cluster::prepare(&Plan { secure, etcd, env, ..Plan::nodes(self.list("members").len() + 1) })
     }
 
     /// Creates the data directories of the nodes in `dir`.
