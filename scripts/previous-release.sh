@@ -21,9 +21,10 @@ source="$directory/source"
 rm -rf "$source"
 mkdir -p "$source"
 git archive "$commit" | tar -x -C "$source"
-# With the build directory and the optimization of this tree, it reuses the dependencies that both have. Its own crates are not
+# With the build directory and the profile of this tree, it reuses the dependencies that both have. Its own crates are not
 # incremental, so they never take the place of ours.
-CARGO_BUILD_BUILD_DIR="$(realpath "$target")" CARGO_PROFILE_DEV_OPT_LEVEL=1 CARGO_INCREMENTAL=0 cargo build --locked --bin vaultdb \
+sed -n '/^\[profile\.dev\]/,/^\[profile\.release\]/p' Cargo.toml >"$source/profile.toml"
+CARGO_BUILD_BUILD_DIR="$(realpath "$target")" CARGO_INCREMENTAL=0 cargo build --locked --bin vaultdb --config "$source/profile.toml" \
     --manifest-path "$source/Cargo.toml" --target-dir "$source/target" >&2
 cp "$source/target/debug/vaultdb" "$directory/vaultdb"
 rm -rf "$source"

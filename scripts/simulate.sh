@@ -15,11 +15,13 @@ seconds() {
 
 duration="$(seconds "${DURATION:-5m}")"
 seed="${SEED:-$(date +%s)000}"
-cargo build --profile sim --locked --quiet -p vaultdb-sim
-sim="${CARGO_TARGET_DIR:-target}/sim/sim"
 if [ "${1:-}" = --ci ]; then
+    # For so few seeds, a build of its own would take longer than it saves.
+    cargo build --locked --quiet --bin sim
+    sim="${CARGO_TARGET_DIR:-target}/debug/sim"
     "$sim" search --count 60 --twice
     "$sim" bugs
     exec "$sim" search --seed "$seed" --count 30
 fi
-exec "$sim" search --seed "$seed" --seconds "$duration"
+cargo build --profile sim --locked --quiet -p vaultdb-sim
+exec "${CARGO_TARGET_DIR:-target}/sim/sim" search --seed "$seed" --seconds "$duration"
