@@ -94,9 +94,8 @@ fn commands_work_to_the_letter() {
 
 #[test]
 fn the_readme_starts_its_nodes_with_these_commands() {
-    let commands = format!("{FIRST_NODE}{MORE_NODES}");
-    let is_printed = |folder| include_str!("../../README.md").contains(&commands.replace("./", folder));
-    assert!(is_printed("./target/debug/") || is_printed("./target/release/"), "{commands}");
+    let commands = format!("{FIRST_NODE}{MORE_NODES}").replace("./", "./target/debug/");
+    assert!(include_str!("../../README.md").contains(&commands), "{commands}");
 }
 
 /// Tests the functions that read the README's commands and compare their output.

@@ -13,3 +13,4 @@ pub mod seaweedfs;
 pub mod small_disk;
 pub mod snapshots;
 pub mod status;
+pub mod turn;
