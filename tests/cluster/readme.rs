@@ -85,7 +85,7 @@ fn commands_work_to_the_letter() {
     if !has("curl") {
         return skip(what, "curl is not installed");
     }
-    // Keeps other tests from running a cluster at the same time.
+    // The script starts the nodes. This gives them a directory and a turn.
     let cluster = Cluster::prepare(&Plan::nodes(0));
     let page = as_page(&[FIRST_NODE, FIRST_CURLS, MORE_NODES, FIVE_CURLS].concat());
     // Without a terminal, curl would print its progress.

@@ -28,7 +28,7 @@ fn the_security_page_works_to_the_letter() {
     if !has("curl") || Command::new("openssl").arg("version").output().is_err() {
         return skip("the security page", "curl or openssl is not installed");
     }
-    // Keeps other tests from running a cluster at the same time.
+    // The script starts the nodes. This gives them a directory and a turn.
     let cluster = Cluster::prepare(&Plan::nodes(0));
     walk_isolated(&cluster.dir(), SETUP, include_str!("../../docs/security.md"), WALK_LIMIT);
 }
