@@ -4,7 +4,7 @@
 //! applied again after a crash.
 
 use std::path::Path;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -46,6 +46,8 @@ pub(crate) struct RocksEngine {
     /// Writes since the database was opened, and those of them that are metadata: see `keys_estimate`.
     writes: AtomicU64,
     metadata_writes: AtomicU64,
+    /// Whether a staging area was discarded since the last `reclaim`.
+    has_discarded_staging: AtomicBool,
 }
 
 impl RocksEngine {
@@ -78,6 +80,7 @@ impl RocksEngine {
             memory_only: read_options(false),
             writes: AtomicU64::new(0),
             metadata_writes: AtomicU64::new(0),
+            has_discarded_staging: AtomicBool::new(false),
         })
     }
 
@@ -193,6 +196,9 @@ impl RocksEngine {
         event_bytes: u64,
         live_bytes: u64,
     ) -> Result<(), StorageError> {
+        if self.has_discarded_staging.swap(false, Ordering::Relaxed) {
+            staging::reclaim(&self.db);
+        }
         let batch = cleaning::reclaim(&self.db, below, event_bytes, live_bytes)?;
         Ok(self.db.write_opt(batch, &self.write_options)?)
     }
@@ -218,6 +224,7 @@ impl RocksEngine {
         if changes.is_some_and(|(_, changes)| changes.staging.discards) {
             self.flush()?;
             staging::discard(&self.db, &self.write_options)?;
+            self.has_discarded_staging.store(true, Ordering::Relaxed);
         }
         // Without a history, writes do not know what they replace.
         let Some(revision) = batch.revision else { return Ok(()) };

@@ -37,3 +37,9 @@ pub(super) fn discard_leftovers(db: &DB, options: &WriteOptions) -> Result<(), S
         false => discard(db, options),
     }
 }
+
+/// Frees what [`discard`] has left in files that also have other keys, or that were being compacted. An idle database would keep that.
+/// Writes go on meanwhile.
+pub(super) fn reclaim(db: &DB) {
+    db.compact_range(Some(STAGED), Some(AFTER_STAGED));
+}
