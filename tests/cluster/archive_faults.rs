@@ -30,12 +30,13 @@ const PAGE_OBJECTS: usize = 1_000;
 const LARGE_VALUES: usize = 20;
 const LARGE_VALUE_BYTES: usize = 1 << 20;
 
-/// Waits until the leader says that the archive has its current revision, and returns that.
+/// Waits until the leader says that the archive has its current revision. Returns the newest archived one, since the first full
+/// backup may begin later.
 fn wait_archived(cluster: &Cluster) -> u64 {
     let revision = cluster.status(cluster.leader()).revision();
     eventually(&format!("revision {revision} is archived"), ARCHIVED_LIMIT, || {
         let backup = &cluster.nodes[cluster.leader()].status()?.0["backup"];
-        (backup["revision"].as_u64() >= Some(revision)).then_some(revision).ok_or_else(|| backup.to_string())
+        backup["revision"].as_u64().filter(|archived| *archived >= revision).ok_or_else(|| backup.to_string())
     })
 }
 

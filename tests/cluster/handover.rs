@@ -5,7 +5,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::support::{eventually, Cluster, Load, LoadPlan, Outcome, Request};
+use crate::support::{eventually, Cluster, Load, LoadPlan, Outcome, Request, Turn};
 
 const MOVES: usize = 20;
 const MOVE_LIMIT: Duration = Duration::from_secs(10);
@@ -24,6 +24,7 @@ fn move_leader(cluster: &Cluster, to: usize) -> Duration {
 /// Leadership moves to each node in turn, under load.
 #[test]
 fn planned_handovers_fail_no_request() {
+    let _alone = Turn::alone();
     let cluster = Cluster::start(3);
     let load = Load::start(&cluster.ports(), &LoadPlan::new("moves", 8));
     load.wait_acked(50, MOVE_LIMIT);

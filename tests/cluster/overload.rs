@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use crate::support::{eventually, Client, Cluster, Plan, Request};
+use crate::support::{eventually, Client, Cluster, Plan, Request, Turn};
 
 const IN_FLIGHT_MAX: usize = 64;
 const CLIENTS: usize = 200;
@@ -50,6 +50,7 @@ fn wave(cluster: &Cluster, leader: usize) -> usize {
 
 #[test]
 fn overload_is_refused_bounded_and_passes() {
+    let _alone = Turn::alone();
     // Small caches, so that memory could only grow because of waiting requests.
     let env = vec![
         ("VAULTDB_REQUESTS_IN_FLIGHT_MAX", IN_FLIGHT_MAX.to_string()),

@@ -5,7 +5,7 @@
 use std::time::{Duration, Instant};
 
 use crate::support::load::judge_answer;
-use crate::support::{eventually, Cluster, History, Load, LoadPlan, Plan, Request};
+use crate::support::{eventually, Cluster, History, Load, LoadPlan, Plan, Request, Turn};
 
 const RESUME_LIMIT: Duration = Duration::from_secs(25);
 const CUT: Duration = Duration::from_secs(3);
@@ -97,6 +97,7 @@ fn bridge_node_does_not_block_a_majority() {
 /// Pre-vote keeps a disconnected follower from raising its term, so its return causes no election.
 #[test]
 fn returning_follower_disturbs_nobody() {
+    let _alone = Turn::alone();
     let mut cluster = Cluster::start_plan(&Plan { links: true, ..Plan::nodes(3) });
     let links = cluster.links.clone().unwrap();
     let leader = cluster.leader();

@@ -45,7 +45,10 @@ fn two_sites_and_a_tiebreaker_survive_the_loss_of_each() {
     let mut cluster = Cluster::prepare(&Plan { env, ..Plan::nodes(5) });
     walk(&mut cluster, &section(PAGE, "Start the nodes"));
     cluster.wait_formed();
-    wait_survivable(&cluster, 0, &["cloud", "east", "west"]);
+    // A node learns a zone only from nodes that run, so none is killed before all know the layout.
+    for node in 0..5 {
+        wait_survivable(&cluster, node, &["cloud", "east", "west"]);
+    }
     walk(&mut cluster, &section(PAGE, "Check the layout"));
 
     let ports = cluster.ports()[..4].to_vec();

@@ -6,7 +6,7 @@ use std::sync::{Arc, Weak};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// The most tests that run nodes at once, however many threads the test program has. They all sync to one disk.
-const PLACES: u32 = 4;
+const PLACES: u32 = 3;
 
 static FREE_PLACES: Semaphore = Semaphore::const_new(PLACES as usize);
 

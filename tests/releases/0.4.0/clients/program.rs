@@ -11,7 +11,7 @@ use serde::Serialize;
 use serde_json::Value;
 use vaultdb_client::{
     tls, CertifiedToken, Client, ClientCertificate, Cluster, Credentials, DiffLine, Follow, FollowSource,
-    KeyHistory, KeyVersion, Limits, LineKind, Moment, NewToken, Options, PartUsage, Times, Usage,
+    Grants, KeyHistory, KeyVersion, Limits, LineKind, Moment, NewToken, Options, PartUsage, Times, Usage,
     UsageAmount, UsageOrder, UsageQuery, UsageSize, UsageTotal, ValueDiff, WithTimes,
 };
 
@@ -94,7 +94,7 @@ async fn administration(db: &Cluster) -> Outcome {
     assert!(db.remove_member::<Value>("nobody").await.is_err());
     assert!(db.promote_member::<Value>("nobody").await.is_err());
     assert!(db.move_leader::<Value>(Some("nobody")).await.is_err());
-    let grants = serde_json::from_str(r#"{"read":["new/"]}"#)?;
+    let grants = Grants { read: vec!["new/".into()], ..Grants::default() };
     let order = NewToken { name: "certified".into(), grants, ttl: None };
     let CertifiedToken { created: _, certificate, .. } = db.create_certified_token(&order).await?;
     let ClientCertificate { ca, cert, key } = certificate;
