@@ -71,10 +71,11 @@ demo() {
     fi
 }
 
-# The tests that need one of these programs report why it is missing.
+# The tests that need one of these report why it is missing.
 download() {
     scripts/seaweedfs-release.sh || true
     scripts/kubernetes-release.sh || true
+    scripts/runtime-base.sh || true
 }
 
 # These steps mostly wait for the network, so they run beside the build.
