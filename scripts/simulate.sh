@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Simulates clusters with new seeds for DURATION (default 5m), from SEED on. See docs/internals/testing.md.
+# Simulates clusters with new seeds for DURATION (default 5m), from SEED on. See docs/testing.md.
 # With --ci: fixed seeds twice, planted bugs, and 30 new seeds.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -15,13 +15,11 @@ seconds() {
 
 duration="$(seconds "${DURATION:-5m}")"
 seed="${SEED:-$(date +%s)000}"
+cargo build --profile sim --locked --quiet -p vaultdb-sim
+sim="${CARGO_TARGET_DIR:-target}/sim/sim"
 if [ "${1:-}" = --ci ]; then
-    # For so few seeds, a build of its own would take longer than it saves.
-    cargo build --locked --quiet --bin sim
-    sim="${CARGO_TARGET_DIR:-target}/debug/sim"
     "$sim" search --count 60 --twice
     "$sim" bugs
     exec "$sim" search --seed "$seed" --count 30
 fi
-cargo build --profile sim --locked --quiet -p vaultdb-sim
-exec "${CARGO_TARGET_DIR:-target}/sim/sim" search --seed "$seed" --seconds "$duration"
+exec "$sim" search --seed "$seed" --seconds "$duration"
