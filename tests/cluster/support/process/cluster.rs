@@ -238,7 +238,7 @@ impl Cluster {
     }
 
     pub fn pause(&mut self, i: usize) {
-        self.nodes[i].signal(Signal::STOP);
+        self.nodes[i].pause();
     }
 
     pub fn resume(&mut self, i: usize) {

@@ -5,13 +5,13 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use rustix::process::{kill_process, Pid, Signal};
+use rustix::process::{kill_process, waitid, Pid, Signal, WaitId, WaitIdOptions};
 
 use crate::support::http::{self, Request};
 use crate::support::wait::{eventually, eventually_ok};
 use crate::support::Status;
 
-/// Time limit for a killed process to exit.
+/// Time limit for a killed process to exit, or a paused one to stop.
 const KILLED_LIMIT: Duration = Duration::from_secs(10);
 /// Time limit for a process to exit after SIGTERM. Longer than documented, so that the actual duration of a slow
 /// shutdown is reported.
@@ -137,6 +137,17 @@ impl Node {
         // The process has not been reaped, so its pid cannot have been reused.
         let pid = Pid::from_raw(i32::try_from(child.id()).expect("a pid")).expect("a pid");
         kill_process(pid, signal).unwrap_or_else(|error| panic!("signal to {}: {error}", self.name));
+    }
+
+    /// Returns once all threads have stopped. On a busy machine, they can still acknowledge a write after SIGSTOP was sent.
+    pub fn pause(&mut self) {
+        self.signal(Signal::STOP);
+        let pid = Pid::from_child(self.child.as_ref().expect("it got the signal"));
+        let options = WaitIdOptions::STOPPED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+        eventually(&format!("{} is paused", self.name), KILLED_LIMIT, || {
+            let stopped = waitid(WaitId::Pid(pid), options).map_err(|error| error.to_string())?;
+            stopped.map(drop).ok_or("it still runs".to_owned())
+        });
     }
 
     /// Sends SIGKILL without waiting for the exit.
