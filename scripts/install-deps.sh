@@ -62,7 +62,7 @@ have g++ || missing+=(g++)
 have make || missing+=(make)
 have clang || missing+=(clang)
 have_libclang || missing+=(libclang-dev)
-# Optional. With it, all profiles and checkouts share one compilation of RocksDB, which takes about five minutes on one core.
+# Optional. With it, all profiles and checkouts share one compilation of RocksDB, which takes three to five minutes on one core.
 have ccache || missing+=(ccache)
 if [ "$with_tests" = yes ]; then
     have jq || missing+=(jq)

@@ -34,7 +34,8 @@ pub fn eventually_ok<T>(limit: Duration, mut check: impl FnMut() -> Result<T, St
 /// Reports a test that this machine cannot run. Cargo hides the output of a test that passes, so `scripts/test.sh` names a file for
 /// these lines.
 pub fn skip(what: &str, why: &str) {
-    let line = format!("{what}: {}\n", why.replace('\n', " "));
+    let test = thread::current().name().unwrap_or_default().to_owned();
+    let line = format!("{what}: {} ({test})\n", why.replace('\n', " "));
     eprint!("skipped: {line}");
     if let Some(path) = std::env::var_os("SKIPPED_TESTS") {
         let mut file = File::options().append(true).open(path).expect("the list of skipped tests");
