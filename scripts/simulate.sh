@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Simulates clusters with new seeds for DURATION (default 5m), from SEED on. See docs/testing.md.
+# Simulates clusters with new seeds for DURATION (default 5m), from SEED on. See docs/internals/testing.md.
 # With --ci: fixed seeds twice, planted bugs, and 30 new seeds.
 set -euo pipefail
 cd "$(dirname "$0")/.."
