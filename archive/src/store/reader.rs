@@ -3,7 +3,7 @@
 use std::io;
 
 use age::{DecryptError, Decryptor};
-use futures::io::{AsyncRead, AsyncReadExt};
+use futures::io::{AsyncBufRead, AsyncRead, AsyncReadExt, Cursor};
 use futures::TryStreamExt;
 use object_store::ObjectStoreExt;
 use tokio::time::timeout;
@@ -13,6 +13,9 @@ use super::cause::cause;
 use crate::encryption::Identities;
 use crate::error::ArchiveError;
 use crate::object::Object;
+
+/// age reads a header of any length into memory. One for the most recipients, all post-quantum, has 26 KB.
+const HEADER_BYTES_MAX: u64 = 64 << 10;
 
 pub struct ObjectReader {
     input: Box<dyn AsyncRead + Send + Unpin>,
@@ -42,7 +45,7 @@ impl ObjectReader {
                 return Ok(Box::new(input) as Box<dyn AsyncRead + Send + Unpin>);
             }
             let keys = || identities.0.iter().map(|key| &**key as &dyn age::Identity);
-            match Decryptor::new_async_buffered(input).await.and_then(|header| header.decrypt_async(keys())) {
+            match read_header(input).await.and_then(|header| header.decrypt_async(keys())) {
                 Ok(plain) => Ok(Box::new(plain) as _),
                 Err(DecryptError::NoMatchingKeys) => Err(ArchiveError::WrongKey { object: url.clone() }),
                 Err(DecryptError::Io(error)) => Err(of_stream(&url, error)),
@@ -83,6 +86,16 @@ impl ObjectReader {
     }
 }
 
+async fn read_header(
+    mut input: impl AsyncBufRead + Unpin,
+) -> Result<Decryptor<impl AsyncBufRead + Unpin>, DecryptError> {
+    let mut beginning = Vec::new();
+    (&mut input).take(HEADER_BYTES_MAX).read_to_end(&mut beginning).await?;
+    // A decryptor keeps its input, so a limit cannot be lifted after the header. The first one only shows that the header ends.
+    Decryptor::new_async_buffered(&beginning[..]).await.map_err(|_| DecryptError::InvalidHeader)?;
+    Decryptor::new_async_buffered(Cursor::new(beginning).chain(input)).await
+}
+
 fn damaged(url: &str, reason: impl Into<String>) -> ArchiveError {
     ArchiveError::Damaged { object: url.to_owned(), reason: reason.into() }
 }
@@ -97,4 +110,22 @@ fn not_read(url: &str, error: &(dyn std::error::Error + 'static)) -> ArchiveErro
 /// An error that does not come from the store comes from age.
 fn of_stream(url: &str, error: io::Error) -> ArchiveError {
     error.downcast().unwrap_or_else(|error| damaged(url, format!("it cannot be decrypted: {error}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::io::{repeat, BufReader};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_header_without_an_end_is_not_read_to_the_end() {
+        const BYTES: u64 = 16 * HEADER_BYTES_MAX;
+        for (beginning, filler) in [("", 0), ("age-encryption.org/v1\n-> ", b'a')] {
+            let mut rest = BufReader::new(repeat(filler)).take(BYTES);
+            let refused = read_header(Cursor::new(beginning).chain(&mut rest)).await.err();
+            assert!(matches!(refused, Some(DecryptError::InvalidHeader)), "{refused:?}");
+            assert!(BYTES - rest.limit() <= HEADER_BYTES_MAX);
+        }
+    }
 }

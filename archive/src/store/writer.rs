@@ -9,10 +9,12 @@ use futures::TryStreamExt;
 use object_store::path::Path;
 use object_store::{Error, MultipartUpload, ObjectStoreExt, PutMode, PutPayload};
 use tokio::runtime::Handle;
+use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use super::archive::{path, Archive, STEP_TIMEOUT};
 use super::cause::cause;
+use super::location::Location;
 use crate::encryption::{Encryption, Recipients};
 use crate::error::ArchiveError;
 use crate::object::Object;
@@ -100,7 +102,7 @@ impl Upload {
         let (payload, path) = (self.take(bytes), self.path());
         let multipart = match &mut self.multipart {
             Some(multipart) => multipart,
-            none => none.insert(self.archive.step(WRITE, self.archive.store.put_multipart(&path)).await?),
+            none => none.insert(self.archive.step(WRITE, begin_multipart(&self.archive, path)).await?),
         };
         self.parts += 1;
         self.archive.step(WRITE, multipart.put_part(payload)).await
@@ -147,9 +149,23 @@ impl Upload {
 impl Drop for Upload {
     fn drop(&mut self) {
         if let (Some(mut multipart), Ok(runtime)) = (self.multipart.take(), Handle::try_current()) {
-            // If this fails, too, the parts stay until the bucket's lifecycle rule removes them.
-            runtime.spawn(async move { drop(timeout(STEP_TIMEOUT, multipart.abort()).await) });
+            runtime.spawn(async move {
+                // If this fails, too, the parts stay until the bucket's lifecycle rule removes them.
+                drop(timeout(STEP_TIMEOUT, multipart.abort()).await);
+                // Closing a file may wait for its disk.
+                spawn_blocking(move || drop(multipart));
+            });
         }
+    }
+}
+
+/// For a directory, object_store creates the file on the thread that asks, unlike in its other calls.
+async fn begin_multipart(archive: &Archive, path: Path) -> Result<Box<dyn MultipartUpload>, Error> {
+    let store = archive.store.clone();
+    let begin = async move { store.put_multipart(&path).await };
+    match archive.location() {
+        Location::S3 { .. } => begin.await,
+        Location::Directory(_) => spawn_blocking(move || Handle::current().block_on(begin)).await?,
     }
 }
 

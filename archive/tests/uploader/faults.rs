@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use object_store::ObjectStoreExt;
 use vaultdb_actors::{readiness, BackupProgress, Options};
-use vaultdb_archive::{upload, Kind, Object, UploadOptions};
+use vaultdb_archive::{upload, Kind, Object, ObjectWriter, Recipients, UploadOptions};
 use vaultdb_kit::clusters::{deadline, eventually, PATIENCE};
 use vaultdb_kv::Health;
 
@@ -193,4 +193,13 @@ async fn segments_that_are_lost_are_uploaded_again() {
     eventually("it is uploaded again", || (count(&store, Request::Create, ".segment") > 1).then_some(()))
         .await;
     assert_eq!(node.spans(&store.intact()).await, [[1, last]]);
+}
+
+#[actix_rt::test]
+async fn a_large_file_is_not_created_on_the_thread_of_the_uploader() {
+    let store = FaultyStore::default();
+    let object = Object { revision: 1, time_ms: 0, kind: Kind::Full, is_encrypted: false, bytes: 0 };
+    let mut writer = ObjectWriter::begin(&store.archive(), CLUSTER, object, &Recipients::default());
+    writer.write([vec![0; 8 << 20].into()]).await.unwrap();
+    assert_ne!(store.multipart_thread().unwrap(), std::thread::current().id());
 }

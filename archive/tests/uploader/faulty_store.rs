@@ -3,6 +3,7 @@
 use std::fmt;
 use std::future::Future;
 use std::sync::Arc;
+use std::thread::{self, ThreadId};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -49,6 +50,7 @@ struct State {
     rule: Option<Rule>,
     requests: Vec<(Request, String)>,
     moments: Vec<InMemory>,
+    multipart_thread: Option<ThreadId>,
 }
 
 #[derive(Clone, Default)]
@@ -91,6 +93,11 @@ impl FaultyStore {
     pub fn moments(&self) -> Vec<Self> {
         let moments = std::mem::take(&mut self.state.lock().moments);
         moments.into_iter().map(|objects| Self { objects: Arc::new(objects), ..Self::default() }).collect()
+    }
+
+    /// Where the last upload in parts began. A directory blocks that thread.
+    pub fn multipart_thread(&self) -> Option<ThreadId> {
+        self.state.lock().multipart_thread
     }
 
     async fn serve<T>(
@@ -146,6 +153,7 @@ impl ObjectStore for FaultyStore {
         path: &Path,
         _: PutMultipartOptions,
     ) -> Result<Box<dyn MultipartUpload>> {
+        self.state.lock().multipart_thread = Some(thread::current().id());
         let upload = self.objects.put_multipart(path).await?;
         Ok(Box::new(FaultyUpload { store: self.clone(), path: path.clone(), upload }))
     }
