@@ -4,10 +4,12 @@ use std::io;
 use std::sync::mpsc::{sync_channel, Receiver, SyncSender};
 use std::thread::{Builder, JoinHandle};
 
+use parking_lot::Mutex;
+
 /// When it is dropped, its channel is closed, and the thread is joined, since it may use files.
 pub(crate) struct Worker<T> {
     requests: Option<SyncSender<T>>,
-    thread: Option<JoinHandle<()>>,
+    thread: Mutex<Option<JoinHandle<()>>>,
 }
 
 impl<T: Send + 'static> Worker<T> {
@@ -19,18 +21,23 @@ impl<T: Send + 'static> Worker<T> {
     ) -> io::Result<Self> {
         let (requests, requested) = sync_channel(requests_max);
         let thread = Builder::new().name(name.into()).spawn(move || run(requested))?;
-        Ok(Self { requests: Some(requests), thread: Some(thread) })
+        Ok(Self { requests: Some(requests), thread: Mutex::new(Some(thread)) })
     }
 
     pub(crate) fn requests(&self) -> &SyncSender<T> {
         self.requests.as_ref().expect("it is not being dropped")
+    }
+
+    /// The thread will not be joined.
+    pub(crate) fn detach(&self) {
+        self.thread.lock().take();
     }
 }
 
 impl<T> Drop for Worker<T> {
     fn drop(&mut self) {
         self.requests = None;
-        let Some(thread) = self.thread.take() else { return };
+        let Some(thread) = self.thread.get_mut().take() else { return };
         let name = thread.thread().name().unwrap_or_default().to_owned();
         if thread.join().is_err() {
             log::error!("the thread {name} panicked");

@@ -62,6 +62,7 @@ struct Shared {
 }
 
 pub(crate) struct WriteBehindEngine {
+    // Declared before `writer`, whose thread thus has the last reference and closes the database.
     shared: Arc<Shared>,
     /// Writes the buffer at each request.
     writer: Worker<()>,
@@ -89,6 +90,14 @@ impl WriteBehindEngine {
         let writer =
             Worker::start("store-writer", 1, run).map_err(StorageError::io("cannot start a thread"))?;
         Ok(Self { shared, writer, bytes_max: options.pending_bytes_max })
+    }
+
+    /// Removes the database once nobody uses it. The last user may be a thread that must not wait for that.
+    pub(crate) fn retire(self: Arc<Self>) {
+        self.shared.rocks.remove_on_drop();
+        if let Err(in_use) = Arc::try_unwrap(self) {
+            in_use.writer.detach();
+        }
     }
 
     /// Returns `false` if the buffer is full.

@@ -149,3 +149,20 @@ fn summaries_that_an_older_release_left_behind_are_not_used() {
     let measured = WriteBehindEngine::new(rocks, &options).unwrap().measure(&KeyBounds::default()).unwrap();
     assert_eq!(measured, Some((Size::default(), 2)));
 }
+
+#[test]
+fn the_last_reader_of_a_retired_engine_does_not_wait_for_the_disk() {
+    let dir = tempfile::tempdir().unwrap();
+    let reader = Arc::new(engine(&dir.path().join("db")));
+    let shared = reader.shared.clone();
+    let slow_write = shared.write_lock.lock();
+    reader.writer.requests().send(()).unwrap();
+    reader.clone().retire();
+    let (dropped, is_dropped) = std::sync::mpsc::channel();
+    std::thread::spawn(move || {
+        drop(reader);
+        dropped.send(())
+    });
+    is_dropped.recv_timeout(Duration::from_secs(30)).unwrap();
+    drop(slow_write);
+}

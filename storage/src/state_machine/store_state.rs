@@ -263,9 +263,6 @@ impl StoreState {
         if !failpoint::is_on("cache-outlives-install") {
             self.cache.clear();
         }
-        if let EngineHandle::Disk(old) = &old {
-            old.rocks().remove_on_drop();
-        }
         self.headers.lock().clear();
         std::mem::swap(&mut *self.leases.write(), &mut leases);
         *metadata = new_metadata;
@@ -274,6 +271,10 @@ impl StoreState {
         let mut published = self.published.write();
         *published = Published::new(engine, metadata);
         self.revision.store(metadata.applied.revision, Ordering::Release);
+        drop(published);
+        if let EngineHandle::Disk(old) = old {
+            old.retire();
+        }
         Ok(())
     }
 
