@@ -1,13 +1,21 @@
 //! Ensures that only one process uses a data directory, by a lock on `<data-dir>/LOCK`. The kernel releases it when
 //! the process ends, so it is never stale and the file is never removed.
+//!
+//! Invariant: the process uses only the directory that it has locked, even if that is moved (ADR 36).
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Read, Seek, Write};
+use std::os::fd::AsRawFd;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
 
 use rustix::fs::{flock, FlockOperation, OFlags};
 use rustix::io::Errno;
+use tokio::task::spawn_blocking;
+use tokio::time::sleep;
+use vaultdb_kv::pinned_path;
 
 const LOCK_FILE: &str = "LOCK";
 const DIRECTORY_MODE: u32 = 0o700;
@@ -15,11 +23,14 @@ const DIRECTORY_MODE: u32 = 0o700;
 const OTHERS: u32 = 0o077;
 /// Longest process id in the file, in bytes.
 const PID_BYTES_MAX: u64 = 20;
+const MOVE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Holds the directory until it is dropped.
 #[derive(Debug)]
 pub struct DataDirLock {
     _file: File,
+    directory: Arc<File>,
+    given: PathBuf,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -30,6 +41,12 @@ pub enum LockError {
     Lock { path: PathBuf, source: io::Error },
     #[error("the data directory \"{}\" is in use by another vaultdb{}", path.display(), holder(*pid))]
     InUse { path: PathBuf, pid: Option<u32> },
+    #[error(
+        "the data directory \"{}\" was moved, replaced or removed while the node ran: start the node with the path \
+         that has its data now",
+        path.display()
+    )]
+    Moved { path: PathBuf },
 }
 
 fn holder(pid: Option<u32>) -> String {
@@ -37,17 +54,38 @@ fn holder(pid: Option<u32>) -> String {
 }
 
 impl DataDirLock {
-    /// Creates the directory if it is missing, and takes its lock without waiting.
+    /// Creates the directory if it is missing, and takes its lock without waiting. Replaces `data_dir` with a path that leads to
+    /// this directory for as long as the lock exists.
     ///
     /// # Errors
     /// [`LockError`], which names the directory.
-    pub fn acquire(data_dir: &Path) -> Result<Self, LockError> {
+    pub fn pin(data_dir: &mut PathBuf) -> Result<Self, LockError> {
+        let lock = Self::acquire(data_dir)?;
+        *data_dir = pinned(&lock.directory, data_dir);
+        pinned_path::register(data_dir, &lock.given);
+        Ok(lock)
+    }
+
+    /// Resolves once the given path no longer leads to the directory.
+    pub async fn moved(&self) -> LockError {
+        loop {
+            sleep(MOVE_CHECK_INTERVAL).await;
+            let (directory, given) = (self.directory.clone(), self.given.clone());
+            // A disk that fails or hangs says nothing about the path.
+            if let Ok(Ok(false)) = spawn_blocking(move || leads_to(&given, &directory)).await {
+                return LockError::Moved { path: self.given.clone() };
+            }
+        }
+    }
+
+    fn acquire(data_dir: &Path) -> Result<Self, LockError> {
         let mode = create(data_dir).map_err(|source| LockError::Create { path: data_dir.into(), source })?;
         if mode & OTHERS != 0 {
             let path = data_dir.display();
             log::warn!("other users can access the data directory \"{path}\": run chmod -R go= \"{path}\"");
         }
         let failed = |source| LockError::Lock { path: data_dir.into(), source };
+        let directory = File::open(data_dir).map_err(failed)?;
         let mut file = OpenOptions::new()
             .read(true)
             .write(true)
@@ -55,7 +93,7 @@ impl DataDirLock {
             .truncate(false)
             // Another user may have put a link to a file there that would be overwritten.
             .custom_flags(OFlags::NOFOLLOW.bits() as i32)
-            .open(data_dir.join(LOCK_FILE))
+            .open(pinned(&directory, data_dir).join(LOCK_FILE))
             .map_err(failed)?;
         match flock(&file, FlockOperation::NonBlockingLockExclusive) {
             Ok(()) => {}
@@ -68,7 +106,27 @@ impl DataDirLock {
         if let Err(error) = write_pid(&mut file) {
             log::warn!("cannot write the process id to {}: {error}", data_dir.join(LOCK_FILE).display());
         }
-        Ok(Self { _file: file })
+        Ok(Self { _file: file, directory: Arc::new(directory), given: data_dir.into() })
+    }
+}
+
+/// The given path if there is no `/proc`.
+fn pinned(directory: &File, given: &Path) -> PathBuf {
+    let path = PathBuf::from(format!("/proc/self/fd/{}", directory.as_raw_fd()));
+    match leads_to(&path, directory) {
+        Ok(true) => path,
+        Ok(false) | Err(_) => given.into(),
+    }
+}
+
+fn leads_to(path: &Path, directory: &File) -> io::Result<bool> {
+    let own = directory.metadata()?;
+    match fs::metadata(path) {
+        Ok(found) => Ok((found.dev(), found.ino()) == (own.dev(), own.ino())),
+        Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
+            Ok(false)
+        }
+        Err(error) => Err(error),
     }
 }
 

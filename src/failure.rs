@@ -1,16 +1,18 @@
 //! Why the process ends, and its exit code.
 
-use std::io::{self, Write};
+use std::io::Write;
 
 use vaultdb_client::{ErrorKind, RequestError, WriteError};
 use vaultdb_consensus::bootstrap::BootError;
 use vaultdb_consensus::identity::IdentityError;
 use vaultdb_consensus::offline::OfflineError;
+use vaultdb_kv::pinned_path::as_given;
 use vaultdb_kv::text::without_tokens;
 use vaultdb_storage::StorageError;
 
 use crate::data_dir_lock::LockError;
 use crate::escape::escape_text;
+use crate::stderr_queue::QueuedStderr;
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Failure {
@@ -45,8 +47,9 @@ impl Failure {
             Failure::KeyNotFound(_) => 3,
             Failure::Unfit(_) => 70,
         };
+        let line = format!("vaultdb: {}\n", escape_text(&without_tokens(&as_given(self))));
         // The exit code must be right even if nobody reads the message.
-        let _ = writeln!(io::stderr(), "vaultdb: {}", escape_text(&without_tokens(&self.to_string())));
+        let _ = QueuedStderr.write_all(line.as_bytes());
         code
     }
 }

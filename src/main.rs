@@ -8,12 +8,14 @@ mod failure;
 mod hidden_args;
 mod home_paths;
 mod input_file;
+mod logging;
 mod memory;
 mod node;
 mod node_options;
 mod parent_process;
 mod repeated_logs;
 mod security;
+mod stderr_queue;
 
 use std::io::Write;
 
@@ -36,7 +38,10 @@ fn main() {
         }
         command.run()
     });
+    // Before the reason of a failure as well, for which a full queue has no room.
+    stderr_queue::drain();
     let code = result.map_or_else(|failure| failure.report(), |()| 0);
+    stderr_queue::drain();
     // Without exit handlers: a thread may still wait for a disk that hangs, and RocksDB's handlers abort the
     // process if one uses it.
     let _ = std::io::stdout().flush();

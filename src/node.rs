@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix_web::rt;
-use env_logger::fmt::{ConfigurableFormat, Formatter, TimestampPrecision};
 use futures::future::OptionFuture;
 use rustix::process::{getrlimit, setrlimit, Resource, Rlimit};
 use rustix::thread::disable_transparent_huge_pages;
@@ -26,28 +25,24 @@ use vaultdb_web::ServerHandle;
 
 use crate::archive_options::ContinuousBackup;
 use crate::data_dir_lock::DataDirLock;
-use crate::escape::escape_text;
 use crate::failure::Failure;
+use crate::logging::start_logging;
 use crate::memory::Memory;
 use crate::node_options::{
     actor_options, boot_options, edge_options, etcd_options, log_options, node_info, store_options,
     web_options,
 };
 use crate::parent_process::exit_with_parent;
-use crate::repeated_logs::RepeatedLogs;
 use crate::security::{print_first_steps, Mode, Security};
 
 /// Longest shutdown.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(9_500);
 
-/// Libraries that log each heartbeat or vote request that a peer misses, each invalid HTTP request, or each retry.
-const QUIET_LOGS: &str = "openraft=warn,openraft::replication=error,openraft::core::heartbeat=error,openraft::core::raft_core=error,tracing::span=warn,actix_http=off,actix_server=warn,object_store=warn";
-
 /// Runs until a signal or a failure. The process must end then: the data directory stays locked.
 ///
 /// # Errors
 /// [`Failure`].
-pub fn run(config: Config) -> Result<(), Failure> {
+pub fn run(mut config: Config) -> Result<(), Failure> {
     exit_with_parent()?;
     start_logging(&config.log);
     allow_open_files();
@@ -61,7 +56,7 @@ pub fn run(config: Config) -> Result<(), Failure> {
     let backup = ContinuousBackup::of(&config)?;
     let lock = match config.inmem {
         true => None,
-        false => Some(DataDirLock::acquire(&config.data_dir)?),
+        false => Some(DataDirLock::pin(&mut config.data_dir)?),
     };
     let mode = Mode::of(&config, store_options(shares), log_options(&config, shares))?;
     // Before anything on disk changes.
@@ -77,10 +72,17 @@ pub fn run(config: Config) -> Result<(), Failure> {
         }
     }
     let runtime = rt::System::new();
-    let result = runtime.block_on(serve(&config, &memory, mode, backup, http, raft, etcd));
+    let mut serving = Box::pin(serve(&config, &memory, mode, backup, http, raft, etcd));
+    let result = runtime.block_on(async {
+        tokio::select! {
+            result = &mut serving => result,
+            // Without an orderly stop, which would write to the successor if the path is not pinned.
+            Some(moved) = OptionFuture::from(lock.as_ref().map(DataDirLock::moved)) => Err(moved.into()),
+        }
+    });
     // Dropping the runtime would wait for its blocking threads, and one may read from a disk that hangs. Until the
     // process ends they may use the data directory, so it stays locked.
-    std::mem::forget((runtime, lock));
+    std::mem::forget((serving, runtime, lock));
     result
 }
 
@@ -89,22 +91,6 @@ fn allow_open_files() {
     let limit = getrlimit(Resource::Nofile);
     // With fewer files, the node serves fewer connections.
     let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
-}
-
-fn start_logging(filter: &str) {
-    let filter = format!("{filter},{QUIET_LOGS}");
-    let mut format = ConfigurableFormat::default();
-    format.timestamp(Some(TimestampPrecision::Millis));
-    // Lines quote what others have sent, such as the address of a member that an earlier release admitted unchecked.
-    let escaped = move |out: &mut Formatter, record: &log::Record<'_>| {
-        let text = escape_text(&record.args().to_string());
-        let mut line = log::Record::builder();
-        format.format(out, &line.metadata(record.metadata().clone()).args(format_args!("{text}")).build())
-    };
-    let logger = env_logger::Builder::new().parse_filters(&filter).format(escaped).build();
-    log::set_max_level(logger.filter());
-    RepeatedLogs::install(logger)
-        .expect("this is the first logger, and a process that starts has room for a thread");
 }
 
 /// Binds the first address of the name, IPv4 before IPv6.

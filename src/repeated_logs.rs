@@ -15,8 +15,9 @@ const REPEAT_INTERVAL: Duration = Duration::from_secs(10);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Different lines that are remembered. Further ones are all written.
 const CONDITIONS_MAX: usize = 256;
+pub const AUDIT: &str = "vaultdb::audit";
 /// Each line about an event or a request is news, even if the same happened before.
-const EVENTS: [&str; 2] = ["vaultdb_actors::events", "vaultdb::audit"];
+const EVENTS: [&str; 2] = ["vaultdb_actors::events", AUDIT];
 
 pub struct RepeatedLogs<L> {
     logger: L,

@@ -25,6 +25,7 @@ pub mod limits;
 pub mod listing;
 pub mod member;
 pub mod moment;
+pub mod pinned_path;
 mod secret_file;
 mod session;
 pub mod text;

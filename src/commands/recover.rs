@@ -63,13 +63,13 @@ impl Recover {
     /// # Errors
     /// [`Failure`].
     pub fn run(self) -> Result<(), Failure> {
-        let Self { yes, cluster: NewCluster { bump_revision, config } } = self;
+        let Self { yes, cluster: NewCluster { bump_revision, mut config } } = self;
         if !config.data_dir.is_dir() {
             // Taking the lock would create it.
             return Err(Failure::Other(format!("{} is not a directory", config.data_dir.display())));
         }
         let shares = Memory::of(&config)?.shares;
-        let _lock = DataDirLock::acquire(&config.data_dir)?;
+        let _lock = DataDirLock::pin(&mut config.data_dir)?;
         // Opening the data of release 0.1.0 migrates them, and then nothing tells their age.
         if Mode::of(&config, store_options(&shares), log_options(&config, &shares)) == Ok(Mode::Legacy) {
             record_age(&config, true).map_err(|error| Failure::Other(error.to_string()))?;

@@ -100,10 +100,11 @@ impl Restore {
     /// # Errors
     /// [`Failure`].
     pub fn run(self) -> Result<(), Failure> {
-        let Self { place, target, identities, cluster_id, cluster: NewCluster { bump_revision, config } } =
+        let Self { place, target, identities, cluster_id, cluster: NewCluster { bump_revision, mut config } } =
             self;
         let shares = Memory::of(&config)?.shares;
-        let _lock = DataDirLock::acquire(&config.data_dir)?;
+        let given = config.data_dir.clone();
+        let _lock = DataDirLock::pin(&mut config.data_dir)?;
         let mode = Mode::of(&config, store_options(&shares), log_options(&config, &shares))?;
         let plan = Arc::new(RestorePlan {
             name: config.id.clone(),
@@ -131,12 +132,12 @@ impl Restore {
             block_on(async { secrets.await.map_err(|failure| Failure::Other(failure.to_string())) })?;
         print(format!(
             "{} is restored from {origin}new cluster_id: {}\nrevisions continue from: {}\n",
-            plan.data_dir.display(),
+            given.display(),
             restored.cluster_id,
             restored.revision
         ))?;
         if secrets.is_some() {
-            print(format!("an admin token: vaultdb token admin {}\n", plan.data_dir.display()))?;
+            print(format!("an admin token: vaultdb token admin {}\n", given.display()))?;
         }
         Ok(())
     }

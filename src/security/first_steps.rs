@@ -9,6 +9,7 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 use vaultdb_client::{Client, Credentials, Limits, NewToken};
 use vaultdb_config::Config;
+use vaultdb_kv::pinned_path::as_given;
 use vaultdb_kv::{unix_ms, Grants};
 
 use crate::security::node_security::Security;
@@ -50,7 +51,7 @@ pub async fn print_first_steps(config: &Config, security: &Security) {
 fn text(config: &Config, admin_credential: &str, join_token: Option<&str>) -> String {
     let port = |address: &str| address.rsplit_once(':').map_or(String::new(), |(_, port)| port.to_owned());
     let (haddr, raddr) = (port(&config.haddr), port(&config.raddr));
-    let (data_dir, address) = (config.data_dir.display(), &config.advertise_haddr);
+    let (data_dir, address) = (as_given(config.data_dir.display()), &config.advertise_haddr);
     let when = match join_token {
         Some(_) => "within 24 hours",
         None => "with a TOKEN from `vaultdb token create --join`",

@@ -2,6 +2,7 @@
 
 use std::io;
 
+use vaultdb_kv::pinned_path::as_given;
 use vaultdb_kv::{ReadError, Refusal, Revision, Versions};
 
 /// `Refused` changes nothing and leaves the store usable. Every other error on a write is final: nothing is retried, the
@@ -9,15 +10,15 @@ use vaultdb_kv::{ReadError, Refusal, Revision, Versions};
 #[derive(Debug, thiserror::Error)]
 pub enum StorageError {
     /// The operation may have been done in part.
-    #[error("{context}: {source}")]
+    #[error("{}", as_given(format_args!("{context}: {source}")))]
     Io { context: String, source: io::Error },
     /// Stored data differs from what was written. Never served, never repaired in place.
-    #[error("{what} is corrupt: {reason}")]
+    #[error("{}", as_given(format_args!("{what} is corrupt: {reason}")))]
     Corrupt { what: String, reason: String },
     /// Written by another version of VaultDB. It is not damaged, since its checksum matches.
-    #[error("{what}: VaultDB {} cannot read it ({reason}): start the version that wrote it", env!("CARGO_PKG_VERSION"))]
+    #[error("{}: VaultDB {} cannot read it ({reason}): start the version that wrote it", as_given(what), env!("CARGO_PKG_VERSION"))]
     UnknownFormat { what: String, reason: String },
-    #[error("RocksDB: {0}")]
+    #[error("RocksDB: {}", as_given(.0))]
     Rocks(rocksdb::Error),
     /// An earlier write failed, so memory and disk may differ.
     #[error("the store has failed and must be restarted: {reason}")]

@@ -78,6 +78,7 @@ mod snapshot_transfer;
 mod snapshots;
 mod standby;
 mod support;
+mod surroundings;
 mod terminal;
 mod transactions;
 mod undo_by_time;

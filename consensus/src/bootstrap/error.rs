@@ -1,5 +1,6 @@
 //! Why a node did not start.
 
+use vaultdb_kv::pinned_path::as_given;
 use vaultdb_storage::StorageError;
 
 use crate::identity::IdentityError;
@@ -43,7 +44,7 @@ impl From<StartError> for BootError {
     fn from(e: StartError) -> Self {
         match e {
             StartError::Storage(e) => e.into(),
-            StartError::LogMissing(_) => BootError::Corrupt(e.to_string()),
+            StartError::LogMissing(_) => BootError::Corrupt(as_given(e)),
             // The stores may still be open, so only the next process can set the data aside.
             StartError::Corrupt(_) => BootError::Unfit(e.to_string()),
             StartError::Certificates(_) | StartError::Raft(_) | StartError::Thread(_) => {

@@ -5,6 +5,7 @@
 use std::path::Path;
 
 use vaultdb_client::JoinRequest;
+use vaultdb_kv::pinned_path::as_given;
 
 use crate::bootstrap::discover::{discover, tell_founders, Discovered};
 use crate::bootstrap::error::BootError;
@@ -167,6 +168,6 @@ fn refuse_orphaned_data(dir: &Path) -> Result<(), BootError> {
 fn orphaned(dir: &Path, name: &str) -> BootError {
     BootError::Corrupt(format!(
         "{} contains {name}/ but no identity.json: restore the file, or empty the directory to join as a new node",
-        dir.display()
+        as_given(dir.display())
     ))
 }
