@@ -181,6 +181,17 @@ mod tests {
     }
 
     #[test]
+    fn the_pinned_path_follows_a_moved_directory() {
+        let root = tempfile::tempdir().expect("temporary directory");
+        let (given, moved) = (root.path().join("given"), root.path().join("moved"));
+        let mut path = given.clone();
+        let _lock = DataDirLock::pin(&mut path).expect("free");
+        fs::rename(&given, &moved).and_then(|()| fs::create_dir(&given)).expect("replaced");
+        fs::write(path.join("file"), "").expect("write");
+        assert!(moved.join("file").exists() && !given.join("file").exists());
+    }
+
+    #[test]
     fn links_are_not_followed() {
         let root = tempfile::tempdir().expect("temporary directory");
         let other = root.path().join("other");
