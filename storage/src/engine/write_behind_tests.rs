@@ -7,12 +7,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 use bytes::Bytes;
-use vaultdb_kv::{Key, Versioned};
+use vaultdb_kv::Key;
 
 use super::*;
 use crate::engine::key_layout;
 use crate::engine::rocksdb::settings;
 use crate::state::changes::Change;
+use crate::state::record::{Content, Header};
 use crate::types::LogId;
 
 fn engine(dir: &Path) -> WriteBehindEngine {
@@ -22,7 +23,8 @@ fn engine(dir: &Path) -> WriteBehindEngine {
 
 /// Sets one key, or deletes it, at the log index that equals the revision.
 fn changes<'a>(key: &'a Key, value: Option<&'a Bytes>, revision: Revision) -> Changes<'a> {
-    let record = value.map(|value| Versioned::new(value.clone(), revision).into());
+    let record =
+        value.map(|value| Record { header: Header::plain(revision), value: Content::Inline(value.clone()) });
     let data = ChangedKeys([(key.clone(), Change { record, replaced_bytes: None })].into());
     Changes { data, log_id: LogId { term: 1, index: revision }, revision, ..Changes::default() }
 }
