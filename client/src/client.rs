@@ -24,6 +24,7 @@ use crate::error::{ClientError, ErrorKind};
 use crate::messages::{CreatedToken, JoinRequest, JoinResponse, NewToken, Status};
 use crate::own_cluster::{Named, ANY_CLUSTER, CLUSTER_HEADER};
 use crate::request::Request;
+use crate::resolver::Lookup;
 use crate::tls::trust_nobody;
 
 /// Well below the 75 s after which a node closes an idle connection.
@@ -82,7 +83,7 @@ impl fmt::Debug for Credentials {
 /// Sends requests to any node; an address is `host:port`. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Client {
-    http: legacy::Client<HttpsConnector<HttpConnector>, Full<Bytes>>,
+    http: legacy::Client<HttpsConnector<HttpConnector<Lookup>>, Full<Bytes>>,
     limits: Limits,
     credentials: Credentials,
 }
@@ -114,9 +115,19 @@ impl Client {
         Self::pooled(limits, credentials, 0)
     }
 
+    /// Like [`Client::new`], with the addresses that [`crate::resolver`] remembers.
+    #[doc(hidden)]
+    pub fn of_node(limits: Limits, credentials: Credentials) -> Self {
+        Self::build(limits, credentials, 0, Lookup::Remembered)
+    }
+
     pub(crate) fn pooled(limits: Limits, credentials: Credentials, idle_connections_max: usize) -> Self {
+        Self::build(limits, credentials, idle_connections_max, Lookup::Fresh)
+    }
+
+    fn build(limits: Limits, credentials: Credentials, idle_connections_max: usize, lookup: Lookup) -> Self {
         let tls = credentials.tls.as_deref().cloned().unwrap_or_else(trust_nobody);
-        let mut tcp = HttpConnector::new();
+        let mut tcp = HttpConnector::new_with_resolver(lookup);
         tcp.enforce_http(false);
         tcp.set_nodelay(true);
         tcp.set_connect_timeout(Some(limits.connect_timeout));

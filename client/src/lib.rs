@@ -17,6 +17,9 @@ mod listing;
 mod messages;
 mod own_cluster;
 mod request;
+/// For nodes only. It may change in any release.
+#[doc(hidden)]
+pub mod resolver;
 pub mod tls;
 mod txn;
 mod usage;

@@ -16,6 +16,7 @@ use crate::leadership::transfer::{move_leader, try_hand_over};
 use crate::log_entry::SharedCommand;
 use crate::membership::change::change_member;
 use crate::membership::join::join;
+use crate::membership::reachability::awaits_calls;
 use crate::membership::standing::Standing;
 use crate::raft_service::Running;
 use crate::repair::corruption_watch::mark_corruption;
@@ -222,6 +223,11 @@ impl Consensus {
     /// Cheap enough for each request.
     pub fn standing(&self) -> Arc<Standing> {
         self.running.standing.current()
+    }
+
+    /// Whether a member must still reach this node before it is ready. From memory.
+    pub fn awaits_calls(&self) -> bool {
+        awaits_calls(&self.running.context)
     }
 
     pub fn stages(&self) -> &Stages {

@@ -9,14 +9,16 @@ use crate::api::leader_contact::leaderless;
 use crate::api::port_status::is_second_cluster;
 use crate::handle::WorkerHandle;
 use crate::health_monitor::PROBE_KEY;
+use crate::replica::Replica;
 use crate::runtime::component::STARTING;
-use crate::status::{CheckResult, LINEARIZABLE_READ};
+use crate::status::{CheckResult, ComponentHealth, LINEARIZABLE_READ};
 
 /// Also for clients without a token, so it names no cluster.
 pub const SECOND_CLUSTER: &str = "this node has founded a second cluster: another one calls it as its member";
 
 /// A transaction that has taken this long is large.
 const LARGE_TXN_AGE_MIN: Duration = Duration::from_millis(50);
+const CALLERS_POLL: Duration = Duration::from_millis(20);
 
 /// The checks of `livez`: this process and its store, but not the cluster.
 pub async fn liveness(handle: &WorkerHandle, deadline: Instant) -> Vec<CheckResult> {
@@ -31,7 +33,7 @@ pub async fn liveness(handle: &WorkerHandle, deadline: Instant) -> Vec<CheckResu
     checks
 }
 
-/// The checks of `readyz`: in addition, a linearizable read succeeds and the node is a voter.
+/// The checks of `readyz`: in addition, a linearizable read succeeds, the node is a voter, and its peers have reached it.
 pub async fn readiness(handle: &WorkerHandle, deadline: Instant) -> Vec<CheckResult> {
     let Some(replica) = handle.state().replica() else {
         let mut checks = liveness(handle, deadline).await;
@@ -40,8 +42,10 @@ pub async fn readiness(handle: &WorkerHandle, deadline: Instant) -> Vec<CheckRes
     };
     let (mut checks, read, health) =
         futures::join!(liveness(handle, deadline), serves_reads(handle, deadline), handle.health());
+    // After the read, by which the node has found its leader.
+    let unreached = await_callers(&**replica, deadline).await;
     let failed = health.components.iter().filter(|component| component.state == Health::Failed);
-    let failed: Vec<_> = failed.map(|component| format!("{} failed", component.name)).collect();
+    let failed: Vec<_> = failed.map(describe_failure).collect();
     let status = replica.status();
     let own = status.members.iter().find(|other| other.member.id == status.node.id);
     // A node that is configured as a learner never becomes a voter.
@@ -50,9 +54,30 @@ pub async fn readiness(handle: &WorkerHandle, deadline: Instant) -> Vec<CheckRes
         check("components", (!failed.is_empty()).then(|| failed.join(", "))),
         check(LINEARIZABLE_READ, read.err().map(|error| error.to_string())),
         check("voter", (!is_voter).then(|| "the node is not a voter yet".into())),
+        check("reachable", unreached),
     ]);
     checks.extend(is_second_cluster(handle).then(|| check("identity", Some(SECOND_CLUSTER.into()))));
     checks
+}
+
+/// A component counts as failed until its first check.
+fn describe_failure(component: &ComponentHealth) -> String {
+    let state = if component.reason.as_deref() == Some(STARTING) { "is starting" } else { "failed" };
+    format!("{} {state}", component.name)
+}
+
+/// Returns what is wrong if a peer has not reached this node by the deadline. A rolling restart would then take away a node that
+/// the cluster needs. The reason names no member, since clients without a token see it.
+async fn await_callers(replica: &dyn Replica, deadline: Instant) -> Option<String> {
+    while replica.awaits_calls() {
+        if Instant::now() >= deadline {
+            return Some(
+                "a peer has not reached this node since its start: check its advertised Raft address".into(),
+            );
+        }
+        sleep(CALLERS_POLL).await;
+    }
+    None
 }
 
 /// A linearizable read that waits neither for the source of a following cluster nor for a large delete. That would make all nodes

@@ -39,7 +39,7 @@ impl ConsensusReplica {
 }
 
 fn store_error(error: StorageError) -> ReadError {
-    ReadError::Store { reason: error.to_string() }
+    ReadFailure::from(error).into()
 }
 
 /// A write that is durable on the leader, but not applied yet.
@@ -208,6 +208,10 @@ impl Replica for ConsensusReplica {
 
     fn integrity(&self) -> IntegrityStatus {
         self.consensus.integrity()
+    }
+
+    fn awaits_calls(&self) -> bool {
+        self.consensus.awaits_calls()
     }
 
     fn standing(&self) -> Arc<Standing> {

@@ -127,6 +127,10 @@ pub trait Replica: Send + Sync + 'static {
     fn integrity(&self) -> IntegrityStatus {
         IntegrityStatus::default()
     }
+    /// Whether a member must still reach this node before it is ready.
+    fn awaits_calls(&self) -> bool {
+        false
+    }
     /// Cheap enough for each request.
     fn standing(&self) -> Arc<Standing> {
         Arc::default()

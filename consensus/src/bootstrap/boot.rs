@@ -91,7 +91,7 @@ async fn start(options: &BootOptions, rebuild: Option<Rebuild>) -> Result<Consen
         founders: identity.founders,
         founding,
         listener: Box::new(TcpAccept::new(listener)),
-        dialler: Arc::new(Tcp),
+        dialler: Arc::new(Tcp { listen_ip: options.raft_listener.local_addr().ok().map(|addr| addr.ip()) }),
         certificates: options.certificates.clone(),
         stores,
     };

@@ -142,7 +142,8 @@ impl Formation {
 
 /// Of the node that answers, only that it belongs to the same cluster secret is known: it may be new or a member.
 pub async fn ask(link: &Link, raft_addr: &str, call: FormCall) -> Result<FormAnswer, String> {
-    let greeted = greet(&Tcp, link, raft_addr, Greeting::Form(call));
+    let dialler = Tcp::default();
+    let greeted = greet(&dialler, link, raft_addr, Greeting::Form(call));
     match timeout(Duration::from_millis(CALL_MS_MAX), greeted).await {
         Ok(Ok((HelloAnswer::Form(answer), ..))) => Ok(answer),
         Ok(Ok((other, ..))) => Err(format!("unexpected answer {other:?}")),

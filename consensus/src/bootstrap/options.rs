@@ -48,7 +48,7 @@ impl BootOptions {
             bearer
         });
         let tls = self.certificates.as_ref().map(Certificates::http_client);
-        Client::new(Limits { timeout, ..Limits::default() }, Credentials { tls, bearer })
+        Client::of_node(Limits { timeout, ..Limits::default() }, Credentials { tls, bearer })
     }
 
     /// HTTP addresses of other nodes, as given at the start.

@@ -4,7 +4,8 @@
 //! 2. `reachability`, `observations`: which members answer, and how far they have caught up.
 //! 3. `autopilot` promotes and removes members by that; `change` does so on request. Both ask `quorum` first.
 //! 4. `version_rise`: the leader raises the cluster version once all members support the next one.
-//! 5. `address_update`: members that have moved find each other. `site_exchange`: they learn each other's zones and priorities.
+//! 5. `address_update`: members that have moved find each other. `known_addresses`: they do so without a name server.
+//!    `site_exchange`: they learn each other's zones and priorities.
 //! 6. `removal_check`, `standing`: a node finds out that it was removed, or has founded a second cluster.
 //!
 //! Invariant: only the leader changes the membership, one step at a time, and a node id is never used again.
@@ -13,6 +14,7 @@ pub mod address_update;
 pub mod autopilot;
 pub mod change;
 pub mod join;
+pub mod known_addresses;
 pub mod observations;
 pub mod quorum;
 pub mod reachability;

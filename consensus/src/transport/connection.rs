@@ -127,9 +127,13 @@ pub async fn greet(
     dialler: &dyn Dial,
     link: &Link,
     addr: &str,
-    greeting: Greeting,
+    mut greeting: Greeting,
 ) -> io::Result<(HelloAnswer, Peer, Reader, Writer)> {
-    let (Connection { read, mut write }, peer) = link.connect(dialler.dial(addr).await?).await?;
+    let (connection, own_ip) = dialler.dial_with_own_ip(addr).await?;
+    if let Greeting::Hello(hello) = &mut greeting {
+        hello.ip = own_ip;
+    }
+    let (Connection { read, mut write }, peer) = link.connect(connection).await?;
     let mut reader = FramedRead::new(read, FrameCodec::outgoing());
     hello::send(&mut write, &greeting).await?;
     let frame = reader.next().await.ok_or(io::ErrorKind::UnexpectedEof)??;

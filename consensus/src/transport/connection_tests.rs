@@ -33,7 +33,7 @@ async fn connected(faults: &Arc<Faults>, silence_max: Duration) -> (PeerConnecti
     peers.set_names(|id| Some(format!("node{id}")));
     let versions = Versions::of_this_build();
     let route = Route {
-        hello: Hello { versions, cluster_version: 1, cluster_id: "c".into(), from: 1, to: 2 },
+        hello: Hello { versions, cluster_version: 1, cluster_id: "c".into(), from: 1, to: 2, ip: None },
         store: Arc::new(StateMachine::in_memory(StoreOptions::default())),
         addr: "there".into(),
         link: Link::Plain,

@@ -4,6 +4,7 @@
 //! ignore unknown ones. All later messages have the version on which both have agreed.
 
 use std::io;
+use std::net::IpAddr;
 
 use bytes::BytesMut;
 use serde::de::DeserializeOwned;
@@ -44,6 +45,9 @@ pub struct Hello {
     pub cluster_id: String,
     pub from: NodeId,
     pub to: NodeId,
+    /// Where the caller listens, whatever the name server says. Releases before 0.5.0 do not tell.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ip: Option<IpAddr>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -80,7 +84,7 @@ pub enum FormAnswer {
 
 impl Hello {
     pub fn new(me: &Member, to: NodeId, versions: Versions, cluster_version: u32) -> Self {
-        Hello { versions, cluster_version, cluster_id: me.cluster_id.clone(), from: me.id, to }
+        Hello { versions, cluster_version, cluster_id: me.cluster_id.clone(), from: me.id, to, ip: None }
     }
 
     /// The answer of node `me`, which supports `versions`.

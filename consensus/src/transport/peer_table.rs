@@ -1,16 +1,19 @@
 //! What this node knows of each peer: the addresses to try, and when it was last in contact.
 //!
 //! Addresses are only hints: the hello makes sure that the node that answers is the one that was meant. Nothing here is
-//! replicated or survives a restart.
+//! replicated.
 
 use std::collections::{HashMap, HashSet};
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::RwLock;
+use vaultdb_client::resolver;
 use vaultdb_kv::{NodeId, Versions};
 
 use super::peer_traffic::PeerTraffic;
+use super::tcp::{needs_name_server, split_address};
 use crate::api::{Claim, PeerTotals};
 
 const PEERS_MAX: usize = 64;
@@ -52,6 +55,18 @@ struct Addresses {
     claim: Option<Claim>,
     /// Of the last successful connection.
     connected: Option<String>,
+    /// From its last hello.
+    ip: Option<IpAddr>,
+}
+
+impl Addresses {
+    /// Where the peer says that it listens, if its name is not known to lead there.
+    fn beside_name(&self) -> Option<String> {
+        let addr = self.claim.as_ref().map(|claim| &claim.addr.raft).or(self.member.as_ref())?;
+        let (ip, (host, port)) = (self.ip?, split_address(addr)?);
+        let is_news = needs_name_server(host) && !resolver::known(host).contains(&ip);
+        is_news.then(|| SocketAddr::new(ip, port).to_string())
+    }
 }
 
 impl PeerTable {
@@ -107,9 +122,9 @@ impl PeerTable {
         let addresses = self.addresses.read();
         let known = addresses.get(&id).into_iter().flat_map(|known| {
             let claimed = known.claim.as_ref().map(|claim| claim.addr.raft.clone());
-            [known.connected.clone(), claimed, known.member.clone()]
+            [known.connected.clone(), known.beside_name(), claimed, known.member.clone()]
         });
-        let mut candidates: Vec<String> = Vec::with_capacity(4);
+        let mut candidates: Vec<String> = Vec::with_capacity(5);
         for addr in known.flatten().chain([fallback.to_owned()]) {
             if !candidates.contains(&addr) {
                 candidates.push(addr);
@@ -120,6 +135,24 @@ impl PeerTable {
 
     pub fn record_connected(&self, id: NodeId, addr: &str) {
         self.update(id, |known| known.connected = Some(addr.to_owned()));
+    }
+
+    /// Only from the peer itself, after its hello was accepted.
+    pub fn record_ip(&self, id: NodeId, ip: IpAddr) {
+        self.update(id, |known| {
+            if known.ip.replace(ip).is_some_and(|former| former != ip) {
+                known.connected = None;
+            }
+        });
+    }
+
+    pub fn ip(&self, id: NodeId) -> Option<IpAddr> {
+        self.addresses.read().get(&id)?.ip
+    }
+
+    /// Whether the peer has reached this node since the process started.
+    pub fn has_called(&self, peer: NodeId) -> bool {
+        self.traffic.read().get(&peer).is_some_and(|traffic| traffic.has_called())
     }
 
     pub fn set_members<'a>(&self, members: impl Iterator<Item = (NodeId, &'a str)>) {
@@ -200,6 +233,7 @@ impl PeerTable {
 
 #[cfg(test)]
 mod tests {
+    use vaultdb_client::resolver;
     use vaultdb_kv::MemberAddr;
 
     use super::*;
@@ -216,6 +250,21 @@ mod tests {
         peers.remember_members([1].into_iter());
         peers.set_members(std::iter::empty());
         assert_eq!([1, 2].map(|id| peers.was_member(id)), [true, false]);
+    }
+
+    /// Behind a NAT, the address that a peer tells is of no use. It must not delay every connection.
+    #[test]
+    fn a_told_address_comes_first_only_while_it_is_new() {
+        let peers = PeerTable::default();
+        peers.set_members([(1, "name.test:1"), (2, "127.0.0.2:1")].into_iter());
+        peers.record_ip(1, [127, 0, 0, 8].into());
+        peers.record_connected(1, "name.test:1");
+        peers.record_ip(1, [127, 0, 0, 8].into());
+        assert_eq!(peers.candidates(1, "name.test:1"), ["name.test:1", "127.0.0.8:1"]);
+        peers.record_ip(1, [127, 0, 0, 9].into());
+        assert_eq!(peers.candidates(1, "name.test:1"), ["127.0.0.9:1", "name.test:1"]);
+        peers.record_ip(2, [127, 0, 0, 9].into());
+        assert_eq!(peers.candidates(2, "127.0.0.2:1"), ["127.0.0.2:1"]);
     }
 
     /// Every known address is tried once, and hearsay never hides what a node said itself.

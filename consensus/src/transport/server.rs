@@ -170,6 +170,10 @@ async fn serve_connection<S: PeerService>(
         return Err(io::Error::other("the caller claims to be this node"));
     }
     let is_member = service.is_member(hello.from);
+    // A node that has just joined knows no members yet.
+    if is_member || !service.is_member(service.me().id) {
+        hello.ip.into_iter().for_each(|ip| connections.peers.record_ip(hello.from, ip));
+    }
     reader.decoder_mut().identify(if is_member { Group::Member(hello.from) } else { Group::Stranger });
     let (answers, queue) = mpsc::channel(REQUESTS_MAX);
     let caller = Caller { node: hello.from, connection: number };
@@ -245,6 +249,7 @@ impl<S: PeerService> Session<S> {
             }
             self.connections.faults.check(self.caller.node)?;
             self.connections.peers.record_contact(self.caller.node);
+            traffic.record_call();
             let permit = self.permits.clone().acquire_owned().await.expect("the semaphore is never closed");
             // The connection stays open, so that the node learns why, and gets the answer to its own removal.
             if !matches!(request, Request::GetMembership) && self.service.was_removed(self.caller.node) {

@@ -1,18 +1,38 @@
 //! The byte streams between nodes: TCP, or whatever a test puts in its place.
 
 use std::io;
+use std::net::IpAddr;
 
 use futures::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
+use vaultdb_client::resolver;
 
 pub struct Connection {
     pub read: Box<dyn AsyncRead + Send + Unpin>,
     pub write: Box<dyn AsyncWrite + Send + Unpin>,
 }
 
+/// The host, without the brackets of an IPv6 address, and the port.
+pub(crate) fn split_address(addr: &str) -> Option<(&str, u16)> {
+    let (host, port) = addr.rsplit_once(':')?;
+    Some((host.trim_matches(['[', ']']), port.parse().ok()?))
+}
+
+pub(crate) fn needs_name_server(host: &str) -> bool {
+    host != "localhost" && host.parse::<IpAddr>().is_err()
+}
+
 pub trait Dial: Send + Sync + 'static {
     fn dial<'a>(&'a self, addr: &'a str) -> BoxFuture<'a, io::Result<Connection>>;
+
+    /// Also returns the IP address at which the other end can call this node, if the network has such addresses.
+    fn dial_with_own_ip<'a>(
+        &'a self,
+        addr: &'a str,
+    ) -> BoxFuture<'a, io::Result<(Connection, Option<IpAddr>)>> {
+        Box::pin(async move { Ok((self.dial(addr).await?, None)) })
+    }
 }
 
 pub trait Accept: Send + 'static {
@@ -28,11 +48,36 @@ fn halves(stream: TcpStream) -> io::Result<Connection> {
     Ok(Connection { read: Box::new(read), write: Box::new(write) })
 }
 
-pub struct Tcp;
+async fn connect(addr: &str) -> io::Result<TcpStream> {
+    let invalid = || io::Error::new(io::ErrorKind::InvalidInput, "not an address of the form host:port");
+    let (host, port) = split_address(addr).ok_or_else(invalid)?;
+    resolver::connect(host, port).await
+}
+
+#[derive(Default)]
+pub struct Tcp {
+    /// Of this node's Raft port; `None` if it is not to be told.
+    pub listen_ip: Option<IpAddr>,
+}
 
 impl Dial for Tcp {
     fn dial<'a>(&'a self, addr: &'a str) -> BoxFuture<'a, io::Result<Connection>> {
-        Box::pin(async move { halves(TcpStream::connect(addr).await?) })
+        Box::pin(async move { halves(connect(addr).await?) })
+    }
+
+    fn dial_with_own_ip<'a>(
+        &'a self,
+        addr: &'a str,
+    ) -> BoxFuture<'a, io::Result<(Connection, Option<IpAddr>)>> {
+        Box::pin(async move {
+            let stream = connect(addr).await?;
+            let own_ip = match self.listen_ip {
+                // Of all interfaces, the one that leads to the peer.
+                Some(ip) if ip.is_unspecified() => Some(stream.local_addr()?.ip()),
+                ip => ip,
+            };
+            Ok((halves(stream)?, own_ip))
+        })
     }
 }
 

@@ -18,9 +18,9 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use rustls::pki_types::ServerName;
 use rustls::ClientConfig;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use vaultdb_actors::follow::SourceError;
+use vaultdb_client::resolver;
 use vaultdb_client::tls::trust_other_system;
 use vaultdb_kv::follow::Credentials;
 
@@ -54,7 +54,7 @@ impl Transport {
         let tls = tls_config(is_tls, credentials)?;
         let host = authority.host().trim_matches(['[', ']']);
         let port = authority.port_u16().unwrap_or(if is_tls { 443 } else { 80 });
-        let socket = TcpStream::connect((host, port)).await.map_err(|error| match error.kind() {
+        let socket = resolver::connect(host, port).await.map_err(|error| match error.kind() {
             ErrorKind::ConnectionRefused => of_text("connection refused"),
             _ => of_transport(&error),
         })?;

@@ -27,6 +27,7 @@ const READY: &[Check] = &[
     ("non_learner", "voter"),
     ("components", "components"),
     ("identity", "identity"),
+    ("reachable", "reachable"),
 ];
 
 pub(super) struct Probe {
@@ -81,7 +82,7 @@ impl Probe {
         let mut results = if wants(LINEARIZABLE_READ) {
             readiness(node, now + CHECK_TIMEOUT).await
         } else {
-            // Such a probe must not wait for a leader. Only the two reads use the deadline.
+            // Such a probe must not wait for a leader. Only the two reads and `reachable` use the deadline.
             [liveness(node, now + CHECK_TIMEOUT).await, readiness(node, now).await].concat()
         };
         if wants(DATA_CORRUPTION) && is_corrupt(&node.status().await) {

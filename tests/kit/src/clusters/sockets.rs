@@ -25,6 +25,6 @@ impl Sockets {
 
 impl Dial for Sockets {
     fn dial<'a>(&'a self, name: &'a str) -> BoxFuture<'a, io::Result<Connection>> {
-        Box::pin(async move { Tcp.dial(&self.resolve(name)?.to_string()).await })
+        Box::pin(async move { Tcp::default().dial(&self.resolve(name)?.to_string()).await })
     }
 }
