@@ -54,6 +54,7 @@ pub fn actor_options(
         watchers_max: shares.watchers,
         watch_bytes_max: shares.watch_bytes,
         answer_bytes_max: shares.answer_bytes,
+        leases_max: shares.leases,
         fault_injection: config.enable_fault_injection,
         faults,
         data_dir: data_dir(config),
@@ -117,7 +118,7 @@ pub fn web_options(config: &Config, shares: &MemoryShares, security: Option<&Sec
     let credentials = security.map(Security::credentials).unwrap_or_default();
     WebOptions {
         security: security.map(Security::web),
-        client: Client::new(vaultdb_client::Limits::default(), credentials),
+        client: Client::of_node(vaultdb_client::Limits::default(), credentials),
         metrics_public: config.metrics_public,
         is_tiebreaker: config.tiebreaker,
         insecure: security.is_none() && vaultdb_config::public_address(config).is_some(),

@@ -20,6 +20,10 @@ const FREE_SOCKETS_BYTES_MIN: usize = 4096 * MIB;
 const CONNECTION_BYTES: usize = 80 * KIB;
 /// Of each port, even if settings leave no memory for them.
 const CONNECTIONS_MIN: usize = 256;
+/// On the leader, with its timer and the longest name of an owner.
+const LEASE_BYTES: usize = 512;
+/// Leases may take this part of the budget. It is not set aside, since most clusters have few.
+const LEASE_DIVISOR: usize = 4;
 /// Slow bodies get a quarter of the memory for bodies, and the largest value must fit into that.
 const VALUES_IN_FLIGHT_MIN: usize = 4;
 
@@ -53,6 +57,7 @@ pub struct MemoryShares {
     pub answer_bytes: usize,
     pub streamed_listings: usize,
     pub watchers: usize,
+    pub leases: usize,
 
     /// Of each worker, like the next two.
     pub watch_bytes: usize,
@@ -89,6 +94,7 @@ impl MemoryShares {
         let left = room.saturating_sub(shares.bytes()) / CONNECTION_BYTES / shares.ports;
         Ok(Self {
             is_overdrawn: shares.bytes() > room,
+            leases: budget / LEASE_DIVISOR / LEASE_BYTES,
             connections: config.connections_max.map_or(left.max(CONNECTIONS_MIN), usize_of),
             socket_buffer_bytes: shares.socket_buffer_bytes.filter(|_| budget < FREE_SOCKETS_BYTES_MIN),
             ..shares
@@ -126,6 +132,7 @@ impl MemoryShares {
             answer_bytes: share(16 * MIB, 512 * MIB),
             streamed_listings: share(8, 64),
             watchers: share(12_288, 65_536),
+            leases: 0,
             watch_bytes: of_worker(4 * MIB, 32 * MIB),
             disk_reads: of_worker(8, 64),
             scans: of_worker(1, 4),
@@ -167,7 +174,7 @@ fn usize_of(value: u64) -> usize {
 mod tests {
     #![allow(clippy::unwrap_used)]
 
-    use vaultdb_kv::limits::VALUE_BYTES_MAX_MAX;
+    use vaultdb_kv::limits::{LEASES_MAX, VALUE_BYTES_MAX_MAX};
 
     use super::*;
 
@@ -204,11 +211,21 @@ mod tests {
     fn much_memory_limits_nothing() {
         let ample = shares(&both_ports(), 8 << 10, 8);
         assert_eq!(
-            MemoryShares { connections: ample.connections, ..shares(&both_ports(), 1 << 20, 8) },
+            MemoryShares {
+                connections: ample.connections,
+                leases: ample.leases,
+                ..shares(&both_ports(), 1 << 20, 8)
+            },
             ample
         );
         assert_eq!((ample.workers, ample.cache_bytes, ample.socket_buffer_bytes), (4, 64 * MIB, None));
         assert!(ample.connections >= 25_600, "{ample:?}");
+    }
+
+    #[test]
+    fn two_gib_hold_all_leases_of_a_cluster() {
+        assert_eq!(shares(&both_ports(), 256, 2).leases, 131_072);
+        assert!(shares(&both_ports(), 2 << 10, 2).leases >= LEASES_MAX);
     }
 
     #[test]

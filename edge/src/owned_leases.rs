@@ -27,12 +27,13 @@ where
     }
     let known = leases::find_stale(worker, id);
     if let Some(lease) = &known {
-        check_owner(worker, caller, lease).await?;
+        check_owner::<E>(worker, caller, lease, deadline).await?;
     }
     // If this node has not applied the grant yet, the lease must not expire while it catches up. Only the answer waits.
     let time = leases::keep_alive(worker, id, deadline).await?;
     if known.is_none() {
-        check_owner(worker, caller, &Box::pin(leases::find(worker, id, deadline)).await?).await?;
+        let lease = Box::pin(leases::find(worker, id, deadline)).await?;
+        check_owner::<E>(worker, caller, &lease, deadline).await?;
     }
     Ok(time)
 }
@@ -48,7 +49,7 @@ where
     E: From<Denied> + From<ReadError> + From<TxnError>,
 {
     if !caller.is_trusted() {
-        check_owner(worker, caller, &leases::find(worker, id, deadline).await?).await?;
+        check_owner::<E>(worker, caller, &leases::find(worker, id, deadline).await?, deadline).await?;
     }
     Ok(leases::revoke(worker, id, deadline).await?)
 }
@@ -65,19 +66,37 @@ where
 {
     let lease = leases::find(worker, id, deadline).await?;
     if !caller.may(&Need::ListLeases) {
-        check_owner(worker, caller, &lease).await?;
+        check_owner::<E>(worker, caller, &lease, deadline).await?;
     }
     Ok(lease)
 }
 
-async fn check_owner(worker: &WorkerHandle, caller: &Caller, lease: &Lease) -> Result<(), Denied> {
+async fn check_owner<E>(
+    worker: &WorkerHandle,
+    caller: &Caller,
+    lease: &Lease,
+    deadline: Instant,
+) -> Result<(), E>
+where
+    E: From<Denied> + From<ReadError>,
+{
     match lease.terms.owner.as_deref() {
-        Some(LeaseTerms::SOURCE_OWNER) => check_keys(worker, caller, lease.terms.id).await,
-        owner => caller.check(&Need::LeaseOf(owner)),
+        Some(LeaseTerms::SOURCE_OWNER) => {
+            Box::pin(check_keys(worker, caller, lease.terms.id, deadline)).await
+        }
+        owner => Ok(caller.check(&Need::LeaseOf(owner))?),
     }
 }
 
-async fn check_keys(worker: &WorkerHandle, caller: &Caller, id: LeaseId) -> Result<(), Denied> {
+async fn check_keys<E>(
+    worker: &WorkerHandle,
+    caller: &Caller,
+    id: LeaseId,
+    deadline: Instant,
+) -> Result<(), E>
+where
+    E: From<Denied> + From<ReadError>,
+{
     if caller.may(&Need::WriteRange(&KeyBounds::prefix(&[]))) {
         return Ok(());
     }
@@ -85,10 +104,10 @@ async fn check_keys(worker: &WorkerHandle, caller: &Caller, id: LeaseId) -> Resu
     caller.check(&Need::NewLease)?;
     let mut after = None;
     loop {
-        let mut keys = leases::keys(worker, id, after, PAGE_ITEMS_MAX);
+        let mut keys = leases::keys(worker, id, after, PAGE_ITEMS_MAX, deadline).await?;
         // The error names no key, because the caller may not be allowed to know it.
         if !keys.iter().all(|key| caller.may(&Need::WriteKey(key))) {
-            return Err(Denied::NoGrant("writing all keys of the lease".into()));
+            return Err(Denied::NoGrant("writing all keys of the lease".into()).into());
         }
         if keys.len() < PAGE_ITEMS_MAX {
             return Ok(());

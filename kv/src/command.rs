@@ -14,7 +14,7 @@ use crate::decode;
 use crate::error::Refusal;
 use crate::follow::{FollowCommand, FollowOutcome, FollowStep};
 use crate::key::{Key, Revision, Value};
-use crate::lease::{LeaseId, LeaseStamp, LeaseUpdate};
+use crate::lease::{LeaseChoice, LeaseId, LeaseStamp, LeaseUpdate};
 use crate::limits::{BUMP_REVISION_MAX, LEASE_UPDATES_MAX, VALUE_BYTES_MAX_DEFAULT};
 use crate::member::{decode_address, decode_instance, decode_node_name, MemberAddr, NodeId};
 use crate::tokens::TokenOutcome;
@@ -148,6 +148,25 @@ impl Command {
             | Command::NoteTime { .. }
             | Command::ChangeUsers(_)
             | Command::UpdateLeases { .. } => false,
+        }
+    }
+
+    /// Whether it may grant a lease that is not known yet.
+    pub fn adds_lease(&self, is_known: impl Fn(LeaseId) -> bool) -> bool {
+        match self {
+            Command::ConditionalWrite(conditional) => match &conditional.write {
+                Write::GrantLease(terms) | Write::SetLeased { lease: LeaseChoice::New(terms), .. } => {
+                    !is_known(terms.id)
+                }
+                _ => false,
+            },
+            Command::Follow(command) => match &command.step {
+                FollowStep::SetLeases(leases) => {
+                    leases.iter().any(|(id, ttl)| ttl.is_some() && !is_known(*id))
+                }
+                _ => false,
+            },
+            _ => false,
         }
     }
 

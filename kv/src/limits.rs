@@ -27,7 +27,7 @@ pub const TXN_ANSWER_BYTES_MAX: usize = 256 * 1024 * 1024;
 pub const TTL_SECONDS_MAX: u64 = 9_000_000_000;
 /// Like the next two limits, it decides outcomes: a change needs a new cluster version.
 pub const LEASES_MAX: usize = 1_000_000;
-/// Memory for the names of all keys that have a lease.
+/// The names of all keys that have a lease, with 96 bytes more for each.
 pub const LEASED_KEY_BYTES_MAX: usize = 256 * 1024 * 1024;
 /// A lease with more keys, or with more than [`BATCH_BYTES_MAX`], ends in several revisions.
 pub const LEASE_PART_KEYS_MAX: usize = 1_000;

@@ -6,11 +6,13 @@ use vaultdb_kv::{
     Applied, ApplyResult, Command, ConditionalWrite, Consistency, IdempotencyKey, Key, Lease, LeaseId,
     LeaseTerms, LeaseTime, ReadError, Refusal, Revision, TxnError, Write, WriteError,
 };
+use vaultdb_storage::History;
 
 use crate::api::transactions::replicate;
 use crate::handle::WorkerHandle;
+use crate::store::blocking;
 
-/// Leases or keys that are read at once. Log entries wait meanwhile.
+/// Leases or keys that are read at once. Log entries wait while leases are read.
 pub const PAGE_ITEMS_MAX: usize = 1_000;
 
 /// A repeated request gets the id of its first attempt. Also returns the revision, which this does not change.
@@ -75,7 +77,14 @@ pub fn page(worker: &WorkerHandle, after: Option<LeaseId>, items_max: usize) -> 
 }
 
 /// The next keys of a lease in the local store, in ascending order.
-pub fn keys(worker: &WorkerHandle, id: LeaseId, after: Option<Key>, items_max: usize) -> Vec<Key> {
-    let Some(replica) = worker.state().replica() else { return Vec::new() };
-    replica.leases().keys(id, after).take(items_max).cloned().collect()
+pub async fn keys(
+    worker: &WorkerHandle,
+    id: LeaseId,
+    after: Option<Key>,
+    items_max: usize,
+    deadline: Instant,
+) -> Result<Vec<Key>, ReadError> {
+    let replica = worker.state().replica_with_history(deadline).await?;
+    let read = move |history: &History<'_>| history.lease_keys(id, after.as_ref(), items_max);
+    blocking::read_history(replica, &worker.state().history_reads, deadline.into(), read).await
 }

@@ -36,10 +36,12 @@ pub(super) async fn add_new(
 pub(super) async fn sweep(session: &Session<'_>, connection: &Connection) -> Infallible {
     loop {
         let swept = async {
-            let (mut ids, listed) = list(session, connection).await?;
-            ids.extend(&listed);
-            ids.retain(|id| !listed.contains(id) || local_ttl(session, *id).is_none());
-            update(session, connection, ids).await
+            let (mut ended, mut listed) = list(session, connection).await?;
+            // First, since new leases may be refused until there is room for them.
+            ended.retain(|id| !listed.contains(id));
+            update(session, connection, ended).await?;
+            listed.retain(|id| local_ttl(session, *id).is_none());
+            update(session, connection, listed).await
         };
         if let Err(failure) = swept.await {
             log::warn!("cannot compare the leases with those of the source: {failure} (retrying)");

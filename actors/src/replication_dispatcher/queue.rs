@@ -73,9 +73,25 @@ impl Queue {
         if is_full {
             return Err(WriteError::Overloaded);
         }
+        self.check_room_for_lease(&write.command)?;
         let adds_data = write.command.grows();
         let shortage = adds_data.then(|| self.options.disk_budget.reserve(write.bytes as u64)).flatten();
         shortage.map_or(Ok(()), |shortage| Err(WriteError::OutOfSpace(shortage)))
+    }
+
+    /// Grants that are on their way are not counted. They are few, since the pending writes are limited.
+    fn check_room_for_lease(&self, command: &Command) -> Result<(), WriteError> {
+        let leases_max = self.options.leases_max;
+        if command.adds_lease(|id| self.replica.leases().get(id).is_some())
+            && self.replica.leases().count() >= leases_max
+        {
+            let reason = format!(
+                "this node is at its limit of {leases_max} leases for a memory budget of {} MiB: revoke some, or give all nodes more memory (memory_bytes_max)",
+                self.options.memory.bytes >> 20
+            );
+            return Err(WriteError::Refused { reason });
+        }
+        Ok(())
     }
 
     fn reply(&self, queued: QueuedWrite, result: WriteResult) {

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use vaultdb_actors::{NodeInfo, Options, ProposeError, System};
-use vaultdb_kv::{ApplyResult, Command, WriteError};
+use vaultdb_kv::{ApplyResult, Command, LeaseChoice, LeaseId, LeaseTerms, Ttl, Write, WriteError};
 
 use crate::common::{key, options, set, until, within, Reaction, SentBatch, TestNode};
 
@@ -187,6 +187,23 @@ async fn pending_writes_are_limited_in_number_and_bytes() {
         assert_eq!(refused, Err(WriteError::Overloaded));
         assert_eq!(node.worker.revision(), 3);
     }
+}
+
+#[actix::test]
+async fn leases_beyond_the_memory_budget_reach_no_log() {
+    let node = TestNode::start(Options { leases_max: 1, ..options() }).await;
+    let [first, second] = [(); 2].map(|()| LeaseTerms { id: LeaseId::random(), ttl: Ttl::MIN, owner: None });
+    let submit = |write: Write| node.worker.submit(write.into(), within(5_000));
+    let leased = |lease| Write::SetLeased { pairs: vec![(key("k"), "v".into())], lease };
+    submit(Write::GrantLease(first.clone())).await.unwrap();
+    for write in [Write::GrantLease(second.clone()), leased(LeaseChoice::New(second.clone()))] {
+        let Err(WriteError::Refused { reason }) = submit(write).await else { panic!("not refused") };
+        assert!(reason.contains("limit of 1 leases") && reason.contains("memory_bytes_max"), "{reason}");
+    }
+    assert_eq!(node.fake.commands_sent(), 1);
+    submit(leased(LeaseChoice::Existing(first.id))).await.unwrap();
+    node.worker.submit(Command::RevokeLease { id: first.id }, within(5_000)).await.unwrap();
+    submit(Write::GrantLease(second)).await.unwrap();
 }
 
 #[actix::test]

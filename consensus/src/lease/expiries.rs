@@ -7,9 +7,7 @@ use vaultdb_kv::limits::{LEASE_PART_KEYS_MAX, LEASE_UPDATES_MAX};
 use vaultdb_kv::LeaseStamp;
 
 /// The fewest keys of a lease in each queue. The first one also has the leases without keys.
-const SIZES: [usize; 3] = [1, 10, LARGE_KEYS_MIN];
-/// Keys need not be counted further.
-pub const LARGE_KEYS_MIN: usize = 100;
+const SIZES: [usize; 3] = [1, 10, 100];
 
 #[derive(Default)]
 pub struct Expiries([VecDeque<LeaseStamp>; SIZES.len()]);

@@ -13,7 +13,7 @@ use vaultdb_kv::limits::LEASE_UPDATES_MAX;
 use vaultdb_kv::{failpoint, unix_ms, Command, LeaseStamp, LeaseTime, LeaseUpdate};
 
 use super::clock::LeaseClock;
-use super::expiries::{Expiries, LARGE_KEYS_MIN};
+use super::expiries::Expiries;
 use super::timers::Timers;
 use crate::context::Context;
 use crate::log_entry::SharedCommand;
@@ -156,11 +156,12 @@ impl LeaseKeeper {
             started += 1;
         }
         let find = |stamp: LeaseStamp| leases.get(stamp.id).filter(|lease| lease.stamp() == stamp);
+        timers.drop_revoked(leases.count(), |stamp| find(stamp).is_some());
         let due = timers.take_due(clock.confirmed(), |stamp| find(stamp).map(|lease| lease.terms.ttl));
         let (expired, saves): (Vec<_>, Vec<_>) =
             due.into_iter().partition(|(_, update)| *update == LeaseUpdate::Expire);
         for (stamp, _) in expired {
-            expiries.push(stamp, leases.keys(stamp.id, None).take(LARGE_KEYS_MIN).count());
+            expiries.push(stamp, leases.key_count(stamp.id));
         }
         let ending = expiries.next(|stamp| {
             let exists = find(stamp).is_some();

@@ -3,6 +3,7 @@
 //! Invariant: a keepalive succeeds only while no entry of the log can shorten its lease.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound::{Excluded, Unbounded};
 use std::time::Duration;
 
 use vaultdb_kv::limits::LEASE_UPDATES_MAX;
@@ -18,10 +19,15 @@ const SAVED_TTL_MIN: Duration = Duration::from_secs(600);
 const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(30);
 /// After an outage, a client has its TTL to send the next keepalive, or this long if that is less.
 const GRACE_MAX: Duration = Duration::from_secs(60);
+/// Timers that one search for revoked leases looks at. Several times as many as the keeper starts meanwhile.
+const SWEEP_TIMERS_MAX: usize = 8 * LEASE_UPDATES_MAX;
 
 #[derive(Default)]
 pub struct Timers {
-    timers: BTreeMap<LeaseStamp, Timer>,
+    /// Boxed, since half of the slots of a tree that grows at its end are empty.
+    timers: BTreeMap<LeaseStamp, Box<Timer>>,
+    /// Where the search for revoked leases goes on.
+    swept: Option<LeaseStamp>,
     /// One for each timer that has not expired. A keepalive does not move it: a check that comes too early only schedules the next one.
     checks: BTreeSet<(Duration, LeaseStamp)>,
 }
@@ -56,13 +62,13 @@ impl Timers {
             };
             let check_at = now + remaining.min(CHECK_INTERVAL_MAX);
             self.checks.insert((check_at, lease.stamp()));
-            Timer {
+            Box::new(Timer {
                 deadline: now + remaining,
                 save_at: now + SAVE_INTERVAL,
                 check_at,
                 phase,
                 renewed: Some(now),
-            }
+            })
         });
     }
 
@@ -117,6 +123,21 @@ impl Timers {
             }
         }
         updates
+    }
+
+    /// Keeps the number of timers near that of the leases, also if clients grant and revoke many between two checks.
+    pub fn drop_revoked(&mut self, leases: usize, exists: impl Fn(LeaseStamp) -> bool) {
+        if self.timers.len() < leases + SWEEP_TIMERS_MAX {
+            return;
+        }
+        let next = self.timers.range((self.swept.map_or(Unbounded, Excluded), Unbounded));
+        let checks: Vec<_> =
+            next.take(SWEEP_TIMERS_MAX).map(|(stamp, timer)| (timer.check_at, *stamp)).collect();
+        self.swept = checks.get(SWEEP_TIMERS_MAX - 1).map(|(_, stamp)| *stamp);
+        for check @ (_, stamp) in checks.iter().filter(|(_, stamp)| !exists(*stamp)) {
+            self.checks.remove(check);
+            self.timers.remove(stamp);
+        }
     }
 
     /// An expired lease is gone from the state.
@@ -207,6 +228,18 @@ mod tests {
         assert_eq!([10, 18, 19].map(|at| scene.due(at)), [None, None, Some(LeaseUpdate::Expire)]);
         scene.resumed = Some(19);
         assert!(!scene.renews(19));
+    }
+
+    #[test]
+    fn timers_of_revoked_leases_do_not_pile_up() {
+        let mut scene = Scene::new(10, None);
+        for log_index in 2..3 * SWEEP_TIMERS_MAX as u64 {
+            scene.timers.start(&Lease { log_index, ..scene.lease.clone() }, Duration::ZERO);
+            scene.timers.drop_revoked(1, |stamp| stamp == scene.lease.stamp());
+        }
+        assert!(scene.timers.checks.len() <= SWEEP_TIMERS_MAX + 1);
+        assert_eq!(scene.due(10), Some(LeaseUpdate::Expire));
+        assert!(!scene.renews(10));
     }
 
     #[test]

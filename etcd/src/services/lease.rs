@@ -50,7 +50,7 @@ pub(crate) async fn time_to_live(request: LeaseTimeToLiveRequest, call: &Call) -
                 .await?
                 .terms;
         let remaining = leases::time_left(node, id, call.deadline).await?.remaining;
-        let keys = if request.keys { readable_keys(call, id)? } else { Vec::new() };
+        let keys = if request.keys { readable_keys(call, id).await? } else { Vec::new() };
         Ok((remaining.as_secs().cast_signed(), ttl.seconds().cast_signed(), keys))
     };
     let (ttl, granted_ttl, keys) = if_alive(describe.await)?.unwrap_or((-1, 0, Vec::new()));
@@ -58,13 +58,13 @@ pub(crate) async fn time_to_live(request: LeaseTimeToLiveRequest, call: &Call) -
     Ok(call.reply(&LeaseTimeToLiveResponse { header, id: request.id, ttl, granted_ttl, keys }))
 }
 
-fn readable_keys(call: &Call, id: LeaseId) -> Result<Vec<Bytes>, Error> {
+async fn readable_keys(call: &Call, id: LeaseId) -> Result<Vec<Bytes>, Error> {
     if !call.client.outbox.has_room() {
         return Err(Error::TOO_MANY_REQUESTS);
     }
     let (mut keys, mut bytes, mut after) = (Vec::new(), 0, None);
     while bytes <= LIST_BYTES_MAX {
-        let page = leases::keys(&call.worker.node, id, after, PAGE_ITEMS_MAX);
+        let page = leases::keys(&call.worker.node, id, after, PAGE_ITEMS_MAX, call.deadline).await?;
         let Some(last) = page.last() else { return Ok(keys) };
         after = Some(last.clone());
         bytes += page.iter().map(|key| key.as_bytes().len()).sum::<usize>();

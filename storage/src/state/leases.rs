@@ -1,14 +1,15 @@
-//! The leases and the names of their keys. All are in memory, so that ending a lease needs no scan of the engine.
+//! The leases, which are in memory. Of their keys only the numbers are: the engine has the names.
 //!
 //! Invariant: a key is attached to a lease exactly if its record names that lease.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Included, Unbounded};
+use std::ops::RangeBounds;
 
 use vaultdb_kv::limits::{LEASED_KEY_BYTES_MAX, LEASES_MAX};
 use vaultdb_kv::{Key, Lease, LeaseId, LeaseStamp, LeaseTerms, Refusal, Ttl};
 
-/// Memory of an attached key besides its name.
+/// What a key counts against [`LEASED_KEY_BYTES_MAX`] besides its name.
 const KEY_OVERHEAD_BYTES: usize = 96;
 
 /// Entries that change leases wait for it, so read a few thousand items at most.
@@ -17,37 +18,96 @@ pub(crate) type Attachment = (LeaseId, Key);
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Leases {
-    by_id: BTreeMap<LeaseId, Lease>,
+    /// Boxed, since up to half of the slots of a tree are empty.
+    by_id: BTreeMap<LeaseId, Box<Lease>>,
     stamps: BTreeSet<LeaseStamp>,
-    keys: BTreeSet<Attachment>,
+    /// Of the leases that have keys.
+    key_counts: BTreeMap<LeaseId, usize>,
     key_bytes: usize,
+    /// The last deleted key of leases that end in parts. Without it, each part would step over the remains of all earlier ones.
+    /// No result depends on it, so it is not stored.
+    deleted_until: BTreeMap<LeaseId, Key>,
 }
 
-/// The last state of each changed lease, and whether each changed attachment exists.
 #[derive(Debug, Default)]
 pub(crate) struct LeaseChanges {
+    /// The last state of each changed lease.
     pub(crate) leases: BTreeMap<LeaseId, Option<Lease>>,
+    /// Whether each changed attachment exists. Without those that were written to files.
     pub(crate) keys: BTreeMap<Attachment, bool>,
+    /// What is added to the fields of these names in [`Leases`].
+    pub(crate) key_counts: BTreeMap<LeaseId, isize>,
+    key_bytes: isize,
+    deleted_until: BTreeMap<LeaseId, Key>,
 }
 
 impl LeaseChanges {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.leases.is_empty() && self.key_counts.is_empty()
+    }
+
+    /// The number of writes to the engine.
     pub(crate) fn len(&self) -> usize {
         self.leases.len() + self.keys.len()
     }
 
+    /// Takes only what the engine stores.
     pub(crate) fn extend(&mut self, later: &Self) {
         self.leases.extend(later.leases.iter().map(|(id, lease)| (*id, lease.clone())));
         self.keys.extend(later.keys.iter().map(|(key, exists)| (key.clone(), *exists)));
     }
+
+    pub(crate) fn move_key(&mut self, key: &Key, from: Option<LeaseId>, to: Option<LeaseId>) {
+        if from == to {
+            return;
+        }
+        for (id, added) in from.map(|id| (id, -1)).into_iter().chain(to.map(|id| (id, 1))) {
+            *self.key_counts.entry(id).or_default() += added;
+            self.key_bytes += added * key_bytes(key.as_bytes()).cast_signed();
+            self.keys.insert((id, key.clone()), added > 0);
+        }
+    }
+
+    /// The changed keys of a range, and whether each is attached.
+    pub(crate) fn within(&self, range: LeaseKeyRange<'_>) -> Vec<(Key, bool)> {
+        let of_lease = self.keys.range(range.onwards()).take_while(|((id, _), _)| *id == range.id);
+        of_lease.map(|((_, key), exists)| (key.clone(), *exists)).collect()
+    }
 }
 
-/// The memory that a key takes while it has a lease.
-pub(crate) fn key_bytes(key: &Key) -> usize {
-    key.as_bytes().len() + KEY_OVERHEAD_BYTES
+/// The first keys of a lease after a key, in ascending order.
+#[derive(Clone, Copy)]
+pub(crate) struct LeaseKeyRange<'k> {
+    pub(crate) id: LeaseId,
+    pub(crate) after: Option<&'k Key>,
+    /// At least 1.
+    pub(crate) keys_max: usize,
 }
 
-fn first_attachment(id: LeaseId) -> Attachment {
-    (id, Key::new(&b"\0"[..]).expect("the lowest key"))
+impl LeaseKeyRange<'_> {
+    /// Includes the keys of later leases.
+    pub(crate) fn onwards(self) -> impl RangeBounds<Attachment> {
+        let lowest = || Included((self.id, Key::new(&b"\0"[..]).expect("the lowest key")));
+        (self.after.map_or_else(lowest, |key| Excluded((self.id, key.clone()))), Unbounded)
+    }
+
+    /// The keys that `read` finds, with later changes on top, oldest first.
+    pub(crate) fn overlay<E>(
+        self,
+        changed: Vec<(Key, bool)>,
+        read: impl FnOnce(Self) -> Result<Vec<Key>, E>,
+    ) -> Result<Vec<Key>, E> {
+        let removed = changed.iter().filter(|(_, exists)| !exists).count();
+        let stored = read(Self { keys_max: self.keys_max.saturating_add(removed), ..self })?;
+        let mut keys: BTreeMap<_, _> = stored.into_iter().map(|key| (key, true)).collect();
+        keys.extend(changed);
+        Ok(keys.into_iter().filter_map(|(key, exists)| exists.then_some(key)).take(self.keys_max).collect())
+    }
+}
+
+/// What a key counts against [`LEASED_KEY_BYTES_MAX`] while it has a lease.
+pub(crate) fn key_bytes(key: &[u8]) -> usize {
+    key.len() + KEY_OVERHEAD_BYTES
 }
 
 impl Leases {
@@ -56,57 +116,54 @@ impl Leases {
     }
 
     pub fn get(&self, id: LeaseId) -> Option<&Lease> {
-        self.by_id.get(&id)
+        self.by_id.get(&id).map(Box::as_ref)
     }
 
     /// In the order of their ids.
     pub fn after(&self, id: Option<LeaseId>) -> impl Iterator<Item = &Lease> {
-        self.by_id.range((id.map_or(Unbounded, Excluded), Unbounded)).map(|(_, lease)| lease)
+        self.by_id.range((id.map_or(Unbounded, Excluded), Unbounded)).map(|(_, lease)| &**lease)
     }
 
     /// In the order of their stamps.
     pub fn stamped_after(&self, stamp: Option<LeaseStamp>) -> impl Iterator<Item = &Lease> {
-        self.stamps.range((stamp.map_or(Unbounded, Excluded), Unbounded)).map(|stamp| &self.by_id[&stamp.id])
+        self.stamps.range((stamp.map_or(Unbounded, Excluded), Unbounded)).map(|stamp| &*self.by_id[&stamp.id])
     }
 
-    /// In ascending order.
-    pub fn keys(&self, id: LeaseId, after: Option<Key>) -> impl Iterator<Item = &Key> {
-        let first = after.map_or_else(|| Included(first_attachment(id)), |key| Excluded((id, key)));
-        self.keys.range((first, Unbounded)).map_while(move |(lease, key)| (*lease == id).then_some(key))
+    pub fn key_count(&self, id: LeaseId) -> usize {
+        self.key_counts.get(&id).copied().unwrap_or(0)
     }
 
     pub(crate) fn insert(&mut self, lease: Lease) {
         self.stamps.insert(lease.stamp());
-        self.by_id.insert(lease.terms.id, lease);
+        self.by_id.insert(lease.terms.id, lease.into());
     }
 
-    pub(crate) fn attach(&mut self, id: LeaseId, key: &Key) {
-        // The original may be a slice that keeps a much larger buffer alive.
-        let copy = Key::new(key.as_bytes().to_vec()).expect("it was a key before");
-        if self.keys.insert((id, copy)) {
-            self.key_bytes += key_bytes(key);
-        }
+    /// For each attached key while the leases are loaded.
+    pub(crate) fn count_key(&mut self, id: LeaseId, key: &[u8]) {
+        self.add_to_count(id, 1);
+        self.key_bytes += key_bytes(key);
     }
 
+    /// Applies all but [`LeaseChanges::key_counts`].
     pub(crate) fn replace_leases(&mut self, changes: &LeaseChanges) {
         for (id, lease) in &changes.leases {
             if let Some(old) = self.by_id.remove(id) {
                 self.stamps.remove(&old.stamp());
+                self.deleted_until.remove(id);
             }
             if let Some(lease) = lease {
                 self.insert(lease.clone());
             }
         }
+        self.deleted_until.extend(changes.deleted_until.clone());
+        self.key_bytes = self.key_bytes.saturating_add_signed(changes.key_bytes);
     }
 
-    pub(crate) fn move_keys<'c>(&mut self, keys: impl IntoIterator<Item = (&'c Attachment, &'c bool)>) {
-        for (attachment @ (id, key), exists) in keys {
-            if *exists {
-                self.attach(*id, key);
-            } else if self.keys.remove(attachment) {
-                self.key_bytes -= key_bytes(key);
-            }
-        }
+    pub(crate) fn add_to_count(&mut self, id: LeaseId, added: isize) {
+        match self.key_count(id).saturating_add_signed(added) {
+            0 => self.key_counts.remove(&id),
+            count => self.key_counts.insert(id, count),
+        };
     }
 }
 
@@ -115,12 +172,11 @@ pub(crate) struct LeaseDraft<'s> {
     before: &'s Leases,
     pub(crate) changes: LeaseChanges,
     count: usize,
-    key_bytes: usize,
 }
 
 impl<'s> LeaseDraft<'s> {
     pub(crate) fn new(before: &'s Leases) -> Self {
-        Self { before, changes: LeaseChanges::default(), count: before.count(), key_bytes: before.key_bytes }
+        Self { before, changes: LeaseChanges::default(), count: before.count() }
     }
 
     pub(crate) fn get(&self, id: LeaseId) -> Option<&Lease> {
@@ -131,12 +187,22 @@ impl<'s> LeaseDraft<'s> {
         self.get(id).is_some_and(|lease| !lease.is_ending)
     }
 
+    pub(crate) fn key_count(&self, id: LeaseId) -> usize {
+        self.before
+            .key_count(id)
+            .saturating_add_signed(self.changes.key_counts.get(&id).copied().unwrap_or(0))
+    }
+
+    fn key_bytes(&self) -> usize {
+        self.before.key_bytes.saturating_add_signed(self.changes.key_bytes)
+    }
+
     pub(crate) fn has_room_for_keys(&self) -> bool {
-        self.key_bytes < LEASED_KEY_BYTES_MAX
+        self.key_bytes() < LEASED_KEY_BYTES_MAX
     }
 
     pub(crate) fn has_room_for(&self, key_bytes: u64) -> bool {
-        key_bytes == 0 || self.key_bytes as u64 + key_bytes <= LEASED_KEY_BYTES_MAX as u64
+        key_bytes == 0 || self.key_bytes() as u64 + key_bytes <= LEASED_KEY_BYTES_MAX as u64
     }
 
     pub(crate) fn has_room_for_leases(&self, count: usize) -> bool {
@@ -182,30 +248,35 @@ impl<'s> LeaseDraft<'s> {
     pub(crate) fn remove(&mut self, id: LeaseId) {
         self.count -= 1;
         self.changes.leases.insert(id, None);
+        self.changes.deleted_until.remove(&id);
     }
 
     pub(crate) fn move_key(&mut self, key: &Key, from: Option<LeaseId>, to: Option<LeaseId>) {
-        if let Some(id) = from.filter(|_| from != to) {
-            self.key_bytes -= key_bytes(key);
-            self.changes.keys.insert((id, key.clone()), false);
-        }
-        if let Some(id) = to.filter(|_| from != to) {
-            self.key_bytes += key_bytes(key);
-            self.changes.keys.insert((id, key.clone()), true);
-        }
+        self.changes.move_key(key, from, to);
     }
 
-    /// The first keys of a lease, in ascending order.
-    pub(crate) fn keys(&self, id: LeaseId, keys_max: usize) -> Vec<Key> {
-        let changed =
-            self.changes.keys.range(first_attachment(id)..).take_while(|((lease, _), _)| *lease == id);
-        let added = changed.filter_map(|((_, key), exists)| exists.then_some(key));
-        let kept =
-            self.before.keys(id, None).filter(|key| !self.changes.keys.contains_key(&(id, (*key).clone())));
-        let mut keys: Vec<_> = kept.take(keys_max).chain(added.take(keys_max)).cloned().collect();
-        keys.sort();
-        keys.truncate(keys_max);
-        keys
+    /// The keys of the lease up to `last` are deleted, and it takes no new ones.
+    pub(crate) fn end_partly(&mut self, lease: Lease, last: Key) {
+        self.changes.deleted_until.insert(lease.terms.id, last);
+        self.replace(Lease { is_ending: true, ..lease });
+    }
+
+    /// The first keys of a lease, in ascending order. `read` finds those before the batch.
+    pub(crate) fn keys<E>(
+        &self,
+        id: LeaseId,
+        keys_max: usize,
+        read: impl FnOnce(LeaseKeyRange<'_>) -> Result<Vec<Key>, E>,
+    ) -> Result<Vec<Key>, E> {
+        let mut range = LeaseKeyRange { id, after: None, keys_max: keys_max.min(self.key_count(id)) };
+        if range.keys_max == 0 {
+            return Ok(Vec::new());
+        }
+        // Otherwise the batch may have ended an earlier lease with this id.
+        if !self.takes_keys(id) {
+            range.after = self.changes.deleted_until.get(&id).or_else(|| self.before.deleted_until.get(&id));
+        }
+        range.overlay(self.changes.within(range), read)
     }
 }
 

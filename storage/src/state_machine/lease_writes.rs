@@ -6,7 +6,9 @@ use vaultdb_kv::{
 };
 
 use super::key_writes::KeyWrites;
+use crate::engine::key_layout::copy_key;
 use crate::error::ReadFailure;
+use crate::state::leases::LeaseKeyRange;
 
 /// The writes of one log entry.
 pub(super) struct LeaseWrites<'k, 's> {
@@ -40,14 +42,18 @@ impl LeaseWrites<'_, '_> {
     /// Takes a revision if the lease has keys.
     pub(super) fn revoke(&mut self, id: LeaseId) -> Result<ApplyResult, ReadFailure> {
         let lease = self.keys.leases.get(id).ok_or(Refusal::LeaseNotFound)?.clone();
-        let (keys, part) = (self.keys.leases.keys(id, LEASE_PART_KEYS_MAX + 1), Part::begin(self.keys));
+        let (stored, part) = (self.keys.draft.stored, Part::begin(self.keys));
+        let read = |range: LeaseKeyRange<'_>| stored.engine.lease_keys(range, stored.may_wait);
+        let keys = self.keys.leases.keys(id, LEASE_PART_KEYS_MAX + 1, read)?;
         self.keys.revision += u64::from(!keys.is_empty());
-        for key in &keys {
-            if part.is_full(self.keys) {
-                self.keys.leases.replace(Lease { is_ending: true, log_index: self.log_index, ..lease });
+        for (index, key) in keys.iter().enumerate() {
+            self.keys.write(key, None, None)?;
+            if index + 1 < keys.len() && part.is_full(self.keys) {
+                // The original may be a slice that keeps a much larger buffer alive.
+                let last = copy_key(key.as_bytes())?;
+                self.keys.leases.end_partly(Lease { log_index: self.log_index, ..lease }, last);
                 return Ok(ApplyResult::Revoked { is_complete: false });
             }
-            self.keys.write(key, None, None)?;
         }
         self.keys.leases.remove(id);
         Ok(ApplyResult::Revoked { is_complete: true })

@@ -161,9 +161,12 @@ fn check(store: &StateMachine, source: &HistoryModel) {
     }
     assert_eq!(history.diff(&ALL, oldest, current, 99).unwrap(), (differences, false));
     let leases = store.leases();
-    let attached = leases.after(None).map(|lease| lease.terms.id);
-    let attached = attached.flat_map(|id| leases.keys(id, None).map(move |key| (id, key)));
-    let leased = now.iter().filter_map(|(key, record)| Some((record.lease?, key)));
+    let attached = leases.after(None).map(|lease| lease.terms.id).flat_map(|id| {
+        let keys = history.lease_keys(id, None, usize::MAX).unwrap();
+        assert_eq!(keys.len(), leases.key_count(id));
+        keys.into_iter().map(move |key| (id, key))
+    });
+    let leased = now.iter().filter_map(|(key, record)| Some((record.lease?, key.clone())));
     assert_eq!(BTreeSet::from_iter(attached), BTreeSet::from_iter(leased));
     drop(leases);
     assert_eq!(store.stats().keys_estimate, now.len() as u64);

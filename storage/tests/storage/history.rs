@@ -24,7 +24,10 @@ fn check(store: &StateMachine, model: &HistoryModel) {
     let (history, oldest, current) = (store.history(true).unwrap(), model.oldest, model.current());
     assert_eq!(history.span(), HistorySpan { oldest, current });
     assert!(store.leases().after(None).map(|lease| &lease.terms.id).eq(&model.leases));
-    assert!(model.leases.iter().all(|id| store.leases().keys(*id, None).eq(model.keys_of(*id))));
+    for id in &model.leases {
+        let keys = history.lease_keys(*id, None, usize::MAX).unwrap();
+        assert!(keys.iter().eq(model.keys_of(*id)) && store.leases().key_count(*id) == keys.len());
+    }
     let readable: Vec<_> = model.events.iter().filter(|event| event.revision >= oldest).cloned().collect();
     assert_eq!(events(store, oldest).unwrap(), readable);
     for revision in oldest.saturating_sub(1)..=current + 1 {
@@ -125,6 +128,7 @@ fn history_equals_the_model() {
                         .unwrap();
                     store = peer;
                 }
+                9..15 => drop(store.convert_values().unwrap()),
                 _ => {}
             }
         }

@@ -7,6 +7,9 @@ use vaultdb_kv::{
 };
 use vaultdb_storage::{LogId, Op, StateMachine, StoreOptions};
 
+use crate::common::history::{apply, reopen, NEWEST};
+use crate::common::store::{key, open};
+
 const TERM: u64 = 3;
 
 struct Store(StateMachine);
@@ -79,6 +82,39 @@ fn one_entry_deletes_a_limited_number_of_keys() {
     assert_eq!(store.leases_and_keys(), (2, 1_001));
     store.apply(store.expiry(TERM, &[small, large]));
     assert_eq!((store.leases_and_keys(), store.0.revision()), ((0, 0), revision + 4));
+}
+
+/// Each batch finds the keys in RocksDB, in the write buffer, in its own changes, or in all of them.
+#[test]
+fn a_revocation_finds_its_keys_wherever_they_are() {
+    // The highest id on disk.
+    let terms = LeaseTerms { id: LeaseId::new(-1).unwrap(), ..terms() };
+    let (id, grant) = (terms.id, Command::from(Write::GrantLease(terms)));
+    let attach = |numbers: std::ops::Range<u64>| {
+        let pairs = numbers.map(|number| (key(number), Value::new())).collect();
+        Command::from(Write::SetLeased { pairs, lease: LeaseChoice::Existing(id) })
+    };
+    let (detach, revoke) = (|number| Command::Delete { key: key(number) }, Command::RevokeLease { id });
+    let (dir, expected) = (tempfile::tempdir().unwrap(), StateMachine::in_memory(StoreOptions::default()));
+    let check = |store: &StateMachine, batch: &[Command], left: usize| {
+        let one_by_one = batch.chunks(1).flat_map(|command| apply(&expected, command));
+        assert_eq!(apply(store, batch), Vec::from_iter(one_by_one));
+        assert_eq!(store.checkpoints().last(), expected.checkpoints().last());
+        let keys = store.history(true).unwrap().lease_keys(id, None, usize::MAX).unwrap();
+        assert_eq!(
+            (keys.len(), store.leases().key_count(id), store.stats().keys_estimate),
+            (left, left, left as u64)
+        );
+    };
+    let store = open(dir.path());
+    check(&store, &[NEWEST, grant.clone(), attach(1_000..4_000)], 3_000);
+    store.flush().unwrap();
+    check(&store, &[attach(100..600), detach(1_001)], 3_499);
+    check(&store, &[attach(10..20), detach(100), detach(1_002), revoke.clone()], 2_507);
+    store.flush().unwrap();
+    let store = reopen(store, dir.path());
+    check(&store, std::slice::from_ref(&revoke), 1_507);
+    check(&store, &[revoke.clone(), revoke.clone(), grant, attach(10..20), revoke], 0);
 }
 
 #[test]

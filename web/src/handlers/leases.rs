@@ -117,7 +117,7 @@ async fn describe(
     deadline: Instant,
 ) -> Result<LeaseView, ReadError> {
     let time = leases::time_left(&worker.node, terms.id, deadline).await?;
-    let keys = leases::keys(&worker.node, terms.id, None, keys_max + 1);
+    let keys = leases::keys(&worker.node, terms.id, None, keys_max + 1, deadline).await?;
     let readable = keys.iter().take(keys_max).filter(|key| caller.may(&Need::ReadKey(key)));
     Ok(LeaseView {
         lease: terms.id,

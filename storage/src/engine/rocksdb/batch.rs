@@ -4,7 +4,7 @@ use parking_lot::RwLock;
 use rocksdb::WriteBatch;
 use vaultdb_kv::{Key, Revision};
 
-use super::{event_blocks, metadata, staging, survey};
+use super::{event_blocks, leases, metadata, staging, survey};
 use crate::engine::key_layout;
 use crate::engine::pending_writes::PendingWrites;
 use crate::engine::summaries::Summaries;
@@ -31,12 +31,12 @@ pub(super) fn encode(
     let events = pending.events.iter().chain(changes.map(|(_, changes)| &changes.events));
     event_blocks::put(&mut writes, events.flat_map(|events| events.iter()));
     let mut scan_bytes = put_keys(&mut writes, &pending.data, &pending.values, summaries);
-    metadata::put_leases(&mut writes, &pending.leases);
+    leases::put(&mut writes, &pending.leases);
     let PendingWrites { mut log_id, mut revision, mut hash, mut history, .. } = *pending;
     let mut data_writes = writes.len();
     if let Some((before, changes)) = changes {
         scan_bytes += put_keys(&mut writes, &changes.data, &changes.values, summaries);
-        metadata::put_leases(&mut writes, &changes.leases);
+        leases::put(&mut writes, &changes.leases);
         metadata::put_idempotency(&mut writes, before, changes);
         data_writes = writes.len();
         metadata::put_changes(&mut writes, before, changes);

@@ -8,12 +8,11 @@ use serde::de::DeserializeOwned;
 use serde::Serialize;
 use vaultdb_kv::follow::FollowState;
 use vaultdb_kv::users::Users;
-use vaultdb_kv::{version, LeaseId, Revision, Token, Tokens};
+use vaultdb_kv::{version, Revision, Token, Tokens};
 
 use crate::engine::key_layout;
 use crate::error::StorageError;
 use crate::state::changes::{Changes, Metadata};
-use crate::state::leases::{LeaseChanges, Leases};
 use crate::state::record::HistoryState;
 use crate::state::state_hash::StateHash;
 use crate::types::{AppliedState, LogId};
@@ -94,31 +93,6 @@ pub(super) fn put_idempotency(batch: &mut WriteBatch, before: &Metadata, changes
     for index in changes.idempotency.deleted(&before.idempotency) {
         batch.delete(key(index));
     }
-}
-
-pub(super) fn put_leases(batch: &mut WriteBatch, changes: &LeaseChanges) {
-    let mut put = |id: &LeaseId, key: &[u8], value: Option<Vec<u8>>| {
-        let key = [key_layout::LEASE, &id.get().to_be_bytes(), key].concat();
-        match value {
-            Some(value) => batch.put(key, value),
-            None => batch.delete(key),
-        }
-    };
-    changes.leases.iter().for_each(|(id, lease)| put(id, &[], lease.as_ref().map(key_layout::encode)));
-    changes.keys.iter().for_each(|((id, key), exists)| put(id, key.as_bytes(), exists.then(Vec::new)));
-}
-
-pub(super) fn load_leases(db: &DB) -> Result<Leases, StorageError> {
-    let mut leases = Leases::default();
-    for_each_under(db, key_layout::LEASE, |id_and_key, stored| {
-        match id_and_key.split_first_chunk().map(|(id, key)| (LeaseId::new(i64::from_be_bytes(*id)), key)) {
-            Some((Some(_), [])) => leases.insert(key_layout::decode("a lease", stored)?),
-            Some((Some(id), key)) => leases.attach(id, &key_layout::copy_key(key)?),
-            _ => return Err(StorageError::corrupt("a lease", "it has no id")),
-        }
-        Ok(())
-    })?;
-    Ok(leases)
 }
 
 /// Adds the records that every batch changes.
