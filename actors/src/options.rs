@@ -38,6 +38,8 @@ pub struct Options {
     pub watch_bytes_max: usize,
     /// Most bytes in all answers to transactions and ranges that are being read or sent, encoded copies included.
     pub answer_bytes_max: usize,
+    /// Most leases; a further grant is refused before it reaches the log.
+    pub leases_max: usize,
     /// Whether concurrent reads share one request to the leader.
     pub share_reads: bool,
     pub health: HealthOptions,
@@ -86,6 +88,7 @@ impl Default for Options {
             watchers_max: 65_536,
             watch_bytes_max: 32 * 1024 * 1024,
             answer_bytes_max: 512 * 1024 * 1024,
+            leases_max: usize::MAX,
             share_reads: true,
             health: HealthOptions::default(),
             system_stats: Arc::new(LinuxStats),
@@ -192,10 +195,10 @@ impl Default for HealthOptions {
 pub struct SpaceOptions {
     /// Must exist.
     pub data_dir: PathBuf,
-    /// With less free space than this, or than a twentieth of the filesystem if that is less, writes that set a value
-    /// are refused. 0 disables both this and the ballast.
+    /// With less free space than this, or than a twentieth of the filesystem if that is less, besides what the store needs
+    /// for its compactions, writes that set a value are refused. 0 disables both this and the ballast.
     pub free_bytes_min: u64,
-    /// Size of the ballast file, at most half of the threshold above; 0: none.
+    /// Largest size of the ballast file; 0: none.
     pub ballast_bytes: u64,
     /// Longest time between two measurements; a burst of writes triggers one earlier.
     pub interval: Duration,

@@ -195,12 +195,11 @@ settings! {
     /// Memory for one of RocksDB's write buffers.
     write_buffer_bytes: Option<u64> = None, optional_bytes(64 * KIB..=4 * GIB);
 
-    /// With less free space than this, or than a twentieth of the file system if that is less, writes that set
-    /// a value are refused until 1.25 times as much is free; 0: never.
+    /// With less free space than this, or than a twentieth of the file system if that is less, besides what compactions
+    /// need, writes that set a value are refused; 0: never.
     disk_free_bytes_min: u64 = 256 * MIB, bytes(0..=TIB);
-    /// Size of a file that reserves space for essential writes on a full disk, at most half of
-    /// `disk_free_bytes_min`; 0: none.
-    ballast_bytes: u64 = 32 * MIB, bytes(0..=TIB);
+    /// Largest size of a file that reserves space for essential writes on a full disk; 0: none.
+    ballast_bytes: u64 = 512 * MIB, bytes(0..=TIB);
 
     /// Time between two checks of the health monitor.
     health_probe_interval_ms: u64 = 100, millis(10..=10_000);

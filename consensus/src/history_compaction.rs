@@ -9,7 +9,8 @@ use std::time::{Duration, Instant};
 
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
-use vaultdb_kv::{unix_ms, version, Command, DiskBudget, DiskUsage, HistorySpan, Revision};
+use vaultdb_kv::follow::Phase;
+use vaultdb_kv::{unix_ms, version, Command, DiskBudget, HistorySpan, Revision};
 use vaultdb_storage::{Cleanup, History, ReadFailure};
 
 use crate::context::Context;
@@ -21,8 +22,10 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Compactions by age during one retention time: one a minute by default.
 const STEPS_PER_RETENTION: u32 = 60;
-/// What stays readable while the leader's disk is nearly full, so that deleting keys frees space.
+/// What the history may hold while new values are refused, so that deleting keys frees space.
 const LOW_SPACE_BYTES_MAX: u64 = 2 << 20;
+/// Unless a client keeps it, the readable history takes at most this part of the room on the disk.
+const ROOM_DIVISOR: u64 = 2;
 /// The history that a client keeps may take the free space divided by this. As much again may wait for its cleanup.
 const FREE_SPACE_DIVISOR: u64 = 2;
 /// Lets reads and watches that began before a compaction finish.
@@ -42,13 +45,17 @@ pub async fn compact_history(
         let Ok(history) = context.store.history(false) else { continue };
         let (span, by_client) = (history.span(), history.is_compacted_by_client(unix_ms()));
         drop(history);
-        let limits =
-            Limits::new(options, ages.advance(Instant::now(), span.current), disk.usage(), by_client);
+        let limits = Limits::new(options, ages.advance(Instant::now(), span.current), &disk, by_client);
         if !context.is_leader() || checked == Some((span, limits)) {
             continue;
         }
         let Some(revision) = blocking(&context, move |history| limits.target(history)).await else {
             continue;
+        };
+        // The revisions of a standby are those of its source.
+        let revision = match context.store.follow().phase() {
+            Phase::None => revision,
+            _ => revision.min(span.current),
         };
         if revision <= span.oldest {
             checked = Some((span, limits));
@@ -60,13 +67,21 @@ pub async fn compact_history(
                  enlarge the disk, or let the client compact more often"
             );
         }
-        let command = match context.store.applied().version >= version::HISTORY_EXPIRY {
-            true => Command::ExpireHistory { revision },
-            false => Command::Compact { revision },
-        };
+        let command = compaction(revision, span, context.store.applied().version);
         // After a failure, the next check comes to the same conclusion.
         let commands = std::iter::once(SharedCommand::new(Arc::new(command)));
         proposer.propose(commands, Instant::now() + PROPOSE_TIMEOUT).await;
+    }
+}
+
+fn compaction(revision: Revision, span: HistorySpan, cluster_version: u32) -> Command {
+    if revision > span.current {
+        // The events of the current revision cannot be compacted, so a revision without events follows it.
+        Command::AdvanceRevision { by: 1 }
+    } else if cluster_version >= version::HISTORY_EXPIRY {
+        Command::ExpireHistory { revision }
+    } else {
+        Command::Compact { revision }
     }
 }
 
@@ -79,6 +94,9 @@ pub async fn clean_history(context: Arc<Context>) {
         let clean = move |history: &History<'_>| history.clean(compacted, Cleanup::IfLarge);
         if compacted > seen && blocking(&context, clean).await == Some(true) {
             seen = compacted;
+        }
+        if seen > 0 {
+            blocking(&context, |history| history.reclaim()).await;
         }
     }
 }
@@ -105,24 +123,33 @@ struct Limits {
     revisions_min: u64,
     /// Wins over both.
     readable_bytes_max: u64,
+    /// New values are refused. The values that events have replaced then count as well.
+    is_disk_full: bool,
 }
 
 impl Limits {
     /// `expired` was current a retention time ago. `by_client`: a client compacts regularly.
-    fn new(options: HistoryOptions, expired: Revision, disk: Option<DiskUsage>, by_client: bool) -> Self {
+    fn new(options: HistoryOptions, expired: Revision, disk: &DiskBudget, by_client: bool) -> Self {
         // The other half is for compacted history that waits for its cleanup.
         let half = options.bytes_max / 2;
-        let (expired, readable_bytes_max) = match disk {
-            Some(disk) if disk.read_only => (Revision::MAX, half.min(LOW_SPACE_BYTES_MAX)),
-            _ if by_client => (0, half.max(disk.map_or(0, |disk| disk.free_bytes / FREE_SPACE_DIVISOR))),
-            _ => (expired, half),
+        let is_disk_full = disk.refuses_values();
+        let own_bytes_max = half.min(disk.share_of_room(ROOM_DIVISOR));
+        let (expired, readable_bytes_max) = if is_disk_full {
+            (Revision::MAX, half.min(LOW_SPACE_BYTES_MAX))
+        } else if by_client {
+            (0, own_bytes_max.max(disk.usage().map_or(0, |usage| usage.free_bytes / FREE_SPACE_DIVISOR)))
+        } else {
+            (expired, own_bytes_max)
         };
-        Self { expired, revisions_min: options.revisions_min, readable_bytes_max }
+        Self { expired, revisions_min: options.revisions_min, readable_bytes_max, is_disk_full }
     }
 
-    /// The compaction revision that they ask for.
+    /// The compaction revision that they ask for. It may be the next revision.
     fn target(self, history: &History<'_>) -> Result<Revision, ReadFailure> {
         let HistorySpan { oldest, current } = history.span();
+        if self.is_disk_full && history.holds_more(oldest, LOW_SPACE_BYTES_MAX)? {
+            return Ok(current + u64::from(history.holds_more(current, LOW_SPACE_BYTES_MAX)?));
+        }
         let by_size = match history.bytes_from(oldest)? > self.readable_bytes_max {
             // A fifth more than necessary, so that this does not repeat at each check.
             true => history.revision_leaving(self.readable_bytes_max / 5 * 4)?,
@@ -159,7 +186,7 @@ impl Ages {
 
 #[cfg(test)]
 mod tests {
-    use vaultdb_kv::Key;
+    use vaultdb_kv::{DiskThresholds, DiskUsage, Key};
     use vaultdb_storage::{LogId, Op, StateMachine, StoreOptions};
 
     use super::*;
@@ -185,8 +212,11 @@ mod tests {
         store
     }
 
-    fn disk(free_bytes: u64, read_only: bool) -> Option<DiskUsage> {
-        Some(DiskUsage { free_bytes, total_bytes: 1 << 40, read_only })
+    fn disk(free_bytes: u64, read_only: bool) -> DiskBudget {
+        let disk = DiskBudget::default();
+        let usage = DiskUsage { free_bytes, total_bytes: 1 << 40, read_only };
+        disk.record(usage, DiskThresholds { read_only: 0, resume: 0 });
+        disk
     }
 
     #[test]
@@ -194,17 +224,14 @@ mod tests {
         let (store, options) =
             (store(), HistoryOptions { revisions_min: 0, bytes_max: 10_000_000, retention_ms: 1 });
         let target = |disk| {
-            Limits::new(options, 101, disk, true)
+            Limits::new(options, 101, &disk, true)
                 .target(&store.history(true).expect("begun"))
                 .expect("in memory")
         };
         assert_eq!(target(disk(20_000_000, false)), 0);
         assert_eq!(target(disk(15_000_000, false)), 42);
-        assert_eq!(
-            (target(disk(1_000_000, false)), target(None)),
-            (62, 62),
-            "never less than without a client"
-        );
+        assert_eq!(target(DiskBudget::default()), 62, "never less than without a client");
+        assert_eq!(target(disk(1_000_000, false)), 86);
         assert_eq!(target(disk(1_000_000, true)), 101);
     }
 
@@ -213,7 +240,7 @@ mod tests {
         let store = store();
         let target = |revisions_min, bytes_max, expired, is_low| {
             let options = HistoryOptions { revisions_min, bytes_max, ..HistoryOptions::default() };
-            let limits = Limits::new(options, expired, disk(1 << 30, is_low), false);
+            let limits = Limits::new(options, expired, &disk(1 << 30, is_low), false);
             limits.target(&store.history(true).expect("begun")).expect("in memory")
         };
         assert_eq!(target(10, 20_000_000, 0, false), 0);
@@ -221,6 +248,6 @@ mod tests {
         assert_eq!(target(70, 20_000_000, 50, false), 31);
         assert_eq!(target(70, 10_000_000, 50, false), 62);
         assert_eq!(target(70, 1, 50, false), 101);
-        assert_eq!((target(10, 20_000_000, 0, true), target(70, 20_000_000, 0, true)), (91, 86));
+        assert_eq!(target(70, 20_000_000, 0, true), 101);
     }
 }

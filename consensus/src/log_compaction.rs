@@ -1,7 +1,7 @@
 //! Keeps the Raft log short: triggers snapshots as it grows, and purges the entries that they contain.
 //!
 //! Invariants: openraft purges only entries that a durable snapshot contains, and entries that a member needs to catch up are
-//! kept up to a limit.
+//! kept up to a limit. All limits shrink with the free disk space.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,10 +23,14 @@ const CHECK_INTERVAL_MS: u64 = 200;
 const CATCH_UP_FACTOR: u64 = 4;
 /// A snapshot is sent while the log grows by this part of these bytes. The rest is for the time until the member has caught up.
 const TRANSFER_DIVISOR: u64 = 2;
-/// A snapshot keeps files that the store has since removed. It is replaced once it is larger than the store by this part, and by at
+/// A snapshot keeps files that the store has since removed. It gives them up once it is larger than the store by this part, and by at
 /// least this much.
 const SURPLUS_DIVISOR: u64 = 8;
 const SURPLUS_BYTES_MIN: u64 = 64 << 20;
+/// The entries after the snapshot, and those that are kept from before it, each take at most this part of the free space.
+const FREE_DIVISOR: u64 = 16;
+/// The same for the entries that are kept while a member catches up.
+const CATCH_UP_FREE_DIVISOR: u64 = 4;
 
 /// Decides how far the log is purged. All fields are log indexes.
 #[derive(Debug, Clone)]
@@ -76,30 +80,32 @@ pub async fn compact_log(
         let version = context.store.applied().version;
         let is_outdated = current.as_ref().is_some_and(|current| current.meta().applied.version < version);
         let unsaved_bytes = since_snapshot.saturating_sub(log.bytes_after(applied));
-        let snapshot_bytes = current.map_or(0, |current| current.bytes());
-        let is_wasteful =
-            applied > snapshot && wastes_space(snapshot_bytes, context.store.stats().disk_bytes);
-        if is_outdated || is_wasteful || unsaved_bytes >= options.snapshot_bytes_since_last {
+        let since_last_bytes = options.snapshot_bytes_since_last.min(disk_budget.share_of_free(FREE_DIVISOR));
+        let to_keep_bytes = options.snapshot_bytes_to_keep.min(disk_budget.share_of_free(FREE_DIVISOR));
+        let lacks_files =
+            transfers.need_files() && current.as_ref().is_some_and(|current| !current.has_files());
+        let (snapshot_bytes, store_bytes) =
+            (current.map_or(0, |current| current.bytes()), context.store.stats().disk_bytes);
+        let is_wasteful = wastes_space(snapshot_bytes, store_bytes) || !disk_budget.has_room_for_copy();
+        if is_wasteful && !transfers.need_files() {
+            context.store.release_snapshot();
+        }
+        if is_outdated || lacks_files || unsaved_bytes >= since_last_bytes {
             // Ignored while one is being built. An error means that consensus has stopped, which is reported elsewhere.
             drop(context.raft.trigger().snapshot().await);
         }
-        let bytes_to_keep = options.snapshot_bytes_to_keep.saturating_add(since_snapshot);
         let catch_up_bytes =
-            snapshot_bytes.max(options.snapshot_bytes_to_keep.saturating_mul(CATCH_UP_FACTOR));
-        // When a transfer begins, the log after its snapshot may already have this size.
-        let since_last_bytes = options.snapshot_bytes_since_last;
+            snapshot_bytes.max(store_bytes).max(to_keep_bytes.saturating_mul(CATCH_UP_FACTOR));
+        let catch_up_bytes = catch_up_bytes.min(disk_budget.share_of_free(CATCH_UP_FREE_DIVISOR));
+        // When a transfer begins, the log after its snapshot may already have grown by `since_last_bytes`.
         let grown = |index| log.bytes_after(index).saturating_sub(since_last_bytes);
         transfers.keep_pace(grown, catch_up_bytes / TRANSFER_DIVISOR);
         let bounds = Bounds {
             snapshot,
             purged: index_of(&metrics.purged),
             by_count: (snapshot + 1).saturating_sub(options.snapshot_logs_to_keep),
-            by_bytes: log.first_index_within(bytes_to_keep),
-            // On a full disk, writes need the space more than members that can get a snapshot instead.
-            awaited: match disk_budget.usage().is_some_and(|usage| usage.read_only) {
-                true => Vec::new(),
-                false => awaited(&context, &transfers, &metrics),
-            },
+            by_bytes: log.first_index_within(to_keep_bytes.saturating_add(since_snapshot)),
+            awaited: awaited(&context, &transfers, &metrics),
             awaited_from: log.first_index_within(catch_up_bytes.saturating_add(since_last_bytes)),
         };
         if let Some(upto) = bounds.purge_upto() {
@@ -154,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_is_replaced_once_the_store_has_shrunk() {
+    fn a_snapshot_is_released_once_the_store_has_shrunk() {
         let wastes = |snapshot_mib: u64, store_mib: u64| wastes_space(snapshot_mib << 20, store_mib << 20);
         assert!(wastes(66, 1) && wastes(9_001, 8_000));
         assert!(!wastes(65, 1) && !wastes(9_000, 8_000) && !wastes(500, 0));

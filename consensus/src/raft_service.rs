@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures::future::{ready, Either};
 use futures::FutureExt;
 use openraft::entry::RaftEntry;
 use openraft::raft::{
@@ -39,6 +40,7 @@ use crate::read_index::confirmation::ReadIndex;
 use crate::repair::agreement::Agreement;
 use crate::repair::scrub::Integrity;
 use crate::snapshot::receive::{Received, Reception};
+use crate::snapshot::room::may_vacate_for;
 use crate::snapshot::transfers::Transfers;
 use crate::transport::hello::FormAnswer;
 use crate::transport::message::{
@@ -47,6 +49,7 @@ use crate::transport::message::{
 use crate::transport::server::{Caller, PeerService};
 use crate::write::disk_space::admit;
 use crate::write::early_ack::EarlyAck;
+use crate::write::follower_space::FollowerSpace;
 use crate::write::propose::Proposer;
 use crate::write_latency::Stages;
 
@@ -60,6 +63,7 @@ pub struct Running {
     pub proposer: Arc<Proposer>,
     pub early_ack: EarlyAck,
     pub disk_budget: Arc<DiskBudget>,
+    pub follower_space: FollowerSpace,
     pub read_index: Arc<ReadIndex>,
     pub reads: ReadBarrier,
     pub lease_keeper: Arc<LeaseKeeper>,
@@ -106,6 +110,9 @@ impl PeerService for Running {
         append: Append,
     ) -> io::Result<impl Future<Output = Response> + Send + 'static> {
         let (term, arrived) = (append.vote.term, Instant::now());
+        if !self.follower_space.takes(&self.disk_budget, &append, arrived) {
+            return Ok(Either::Left(ready(Response::Refused("the disk is full".into()))));
+        }
         if !append.entries.is_empty() {
             self.election_clock.note_entries(arrived, append.prev < append.leader_commit);
         }
@@ -115,7 +122,7 @@ impl PeerService for Running {
         // The first poll puts the request into openraft's queue, which has room for far more than all connections may
         // have in progress.
         let first = (&mut call).now_or_never();
-        Ok(async move {
+        Ok(Either::Right(async move {
             let result = match first {
                 Some(result) => result,
                 None => call.await,
@@ -130,7 +137,7 @@ impl PeerService for Running {
                 }
                 Err(e) => Response::Refused(e.to_string()),
             }
-        })
+        }))
     }
 
     async fn write_chunk(self: Arc<Self>, caller: Caller, chunk: SnapshotChunk) -> Response {
@@ -167,7 +174,12 @@ impl PeerService for Running {
                 self.administer(request).await
             }
             Request::SnapshotBegin(begin) => {
-                let begun = self.reception.clone().begin(caller, begin).await;
+                let may_vacate_for = may_vacate_for(&self.context, &begin);
+                let begun = self
+                    .reception
+                    .clone()
+                    .begin(caller, begin, self.disk_budget.clone(), may_vacate_for)
+                    .await;
                 begun.map_or_else(Response::Refused, Response::SnapshotResume)
             }
             Request::SnapshotEnd => {

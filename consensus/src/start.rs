@@ -25,6 +25,7 @@ use crate::leadership::contact::watch_contact;
 use crate::leadership::disk_watchdog::watch_disk;
 use crate::leadership::election_timer::{ElectionClock, ElectionTimer};
 use crate::leadership::handicap::watch_handicaps;
+use crate::leadership::majority_space::watch_majority_space;
 use crate::leadership::priority::Priorities;
 use crate::leadership::timeout_check::check_timeouts;
 use crate::leadership::watch::{self as leadership, watch_leadership};
@@ -34,6 +35,7 @@ use crate::log_compaction::compact_log;
 use crate::log_entry::{LogPayload, PeerNode};
 use crate::membership::address_update::AddressUpdate;
 use crate::membership::autopilot;
+use crate::membership::known_addresses::KnownAddresses;
 use crate::membership::reachability::ping_peers;
 use crate::membership::registration::MembershipChanges;
 use crate::membership::site_exchange::{keep_sites, load_sites, share_sites};
@@ -65,6 +67,7 @@ use crate::transport::server;
 use crate::transport::tls::link::{member_name, Link};
 use crate::transport::tls::Certificates;
 use crate::transport::{Accept, Dial};
+use crate::value_conversion::convert_values;
 use crate::write::early_ack::EarlyAck;
 use crate::write::propose::Proposer;
 use crate::write::revision_time::RevisionTime;
@@ -142,7 +145,7 @@ async fn start_node(
     // A node that never saved a vote never heard from a leader. One that did was another process, which ended before `begun`.
     let votes_from = stores.log.vote().map_or(begun, |_| begun + config.node.raft.timing.vote_pause());
     let context = Arc::new(start_raft(&mut config, &stores, &stages, &transfers, log).await?);
-    config.node.data_dir.iter().for_each(|data_dir| load_sites(&context, data_dir));
+    config.node.data_dir.iter().for_each(|data_dir| load_hints(&context, data_dir));
     config.listener.start().map_err(StartError::Thread)?;
 
     let (read_index, confirmations) = ReadIndex::new(context.clone(), stores.log.clone());
@@ -163,6 +166,7 @@ async fn start_node(
         data_dir: config.node.data_dir,
         early_ack: EarlyAck::new(context.clone(), time, proposer.clone()),
         disk_budget: config.node.disk_budget,
+        follower_space: Default::default(),
         reads: ReadBarrier::spawn(&context, &read_index, started, config.node.share_reads),
         lease_questions: LeaseQuestions::spawn(context.clone(), lease_keeper.clone()),
         lease_keeper,
@@ -187,6 +191,13 @@ async fn start_node(
     Ok(running)
 }
 
+/// Before the first call of a peer, which knows better.
+fn load_hints(context: &Arc<Context>, data_dir: &Path) {
+    load_sites(context, data_dir);
+    let addresses = KnownAddresses::restore(context, data_dir);
+    spawn_until_stopped(context, addresses.keep(context.clone(), data_dir.to_owned()));
+}
+
 fn spawn_tasks(running: &Running, log: Arc<dyn LogStore<LogPayload>>, options: RaftOptions, founding: bool) {
     let Running { context, data_dir, changes, agreement, integrity, .. } = running;
     tokio::spawn(watch_leadership(context.clone()));
@@ -198,6 +209,7 @@ fn spawn_tasks(running: &Running, log: Arc<dyn LogStore<LogPayload>>, options: R
         log: log.clone(),
         data_dir: data_dir.clone(),
         integrity: integrity.clone(),
+        disk: running.disk_budget.clone(),
     };
     spawn_until_stopped(context, scrubber.run(options.scrub));
     spawn_until_stopped(context, ping_peers(context.clone()));
@@ -215,6 +227,7 @@ fn spawn_tasks(running: &Running, log: Arc<dyn LogStore<LogPayload>>, options: R
     spawn_until_stopped(context, running.addresses.clone().run());
     spawn_until_stopped(context, watch_disk(context.clone(), running.log_progress.clone()));
     spawn_until_stopped(context, watch_handicaps(context.clone(), running.disk_budget.clone()));
+    spawn_until_stopped(context, watch_majority_space(context.clone(), running.disk_budget.clone()));
     spawn_until_stopped(context, share_sites(context.clone()));
     let priority_delay = Duration::from_millis(options.priority_delay_ms);
     spawn_until_stopped(context, Priorities::new(context.clone(), priority_delay).run());
@@ -228,6 +241,7 @@ fn spawn_tasks(running: &Running, log: Arc<dyn LogStore<LogPayload>>, options: R
     if let Some(data_dir) = data_dir {
         spawn_until_stopped(context, watch_rebuild(context.clone(), integrity.clone(), data_dir.clone()));
         spawn_until_stopped(context, keep_members(context.clone(), data_dir.clone()));
+        spawn_until_stopped(context, convert_values(context.clone(), running.disk_budget.clone()));
         spawn_until_stopped(context, keep_sites(context.clone(), data_dir.clone()));
     }
 }

@@ -47,7 +47,8 @@ pub enum StartError {
 
 impl Stores {
     pub(crate) fn open(options: &NodeOptions) -> Result<Stores, StartError> {
-        let (store, log) = (options.store.clone(), options.log.clone());
+        let store = StoreOptions { disk: options.disk_budget.clone(), ..options.store.clone() };
+        let log = LogOptions { disk: options.disk_budget.clone(), ..options.log.clone() };
         let Some(dir) = options.data_dir.as_deref() else {
             let log: Arc<dyn LogStore<LogPayload>> = Arc::new(MemLog::new());
             return Ok(Stores { log, store: Arc::new(StateMachine::in_memory(store)) });
@@ -106,7 +107,7 @@ fn renew_snapshot(log: &dyn LogStore<LogPayload>, store: &StateMachine) -> Resul
     let reaches = store.current_snapshot().and_then(|snapshot| snapshot.meta().applied.log_id);
     if reaches < purged {
         log::info!("building a snapshot up to {applied:?}: the last one reaches {reaches:?}");
-        store.build_snapshot()?;
+        store.renew_snapshot()?;
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Whether a node has enough free disk space for more data.
+//! Whether a node has enough free disk space for more data, and how much it may spend on what it could do without (ADR 38).
 //!
 //! One component measures the free space. All others reserve bytes of a [`DiskBudget`] before each write, which costs a few
 //! atomic loads. Reservations since the last measurement count, so that a burst of writes cannot fill the disk.
@@ -6,8 +6,9 @@
 
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 use std::thread::Thread;
+use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 
@@ -17,6 +18,10 @@ use crate::faults::Faults;
 const DISK_BYTES_PER_BYTE: u64 = 3;
 /// Until the next measurement, reservations may bring the free space down to this part of the read-only threshold.
 const THRESHOLD_DIVISOR: u64 = 2;
+/// With smaller shares, a node on a full disk would do little else than free them.
+pub const SHARE_BYTES_MIN: u64 = 2 << 20;
+/// A leader repeats its offer of a snapshot within this time, for as long as the snapshot is needed.
+const MISSING_KEPT_MAX: Duration = Duration::from_secs(20);
 
 /// Why a node refuses writes that set a value.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,17 +29,18 @@ pub struct Shortage {
     /// The name of the node whose disk is nearly full.
     pub node: String,
     pub free_bytes: u64,
-    /// Free space at which it accepts writes again.
+    /// Free space at which it accepts the write. Both numbers are 0 if they are unknown.
     pub needed_bytes: u64,
 }
 
 impl fmt::Display for Shortage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { node, free_bytes, needed_bytes } = self;
-        write!(
-            f,
-            "the disk of {node} is nearly full: {free_bytes} bytes are free, {needed_bytes} are needed for writes"
-        )
+        write!(f, "the disk of {node} is nearly full")?;
+        if *needed_bytes > 0 {
+            write!(f, ": {free_bytes} bytes are free, {needed_bytes} are needed for writes")?;
+        }
+        Ok(())
     }
 }
 
@@ -56,6 +62,17 @@ pub struct DiskThresholds {
     pub resume: u64,
 }
 
+/// What the store has on disk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct StoreSpace {
+    /// Includes what waits in memory to be flushed.
+    pub bytes: u64,
+    /// The part that holds the records of keys. Deleting a key takes space in proportion to its record.
+    pub record_bytes: u64,
+    /// What its flushes and compactions may take in addition, before they free anything.
+    pub headroom_bytes: u64,
+}
+
 /// The free space of one node. Unlimited until the first measurement.
 #[derive(Debug, Default)]
 pub struct DiskBudget {
@@ -69,6 +86,12 @@ pub struct DiskBudget {
     read_only: AtomicBool,
     /// Since the last measurement.
     reserved_bytes: AtomicU64,
+    is_exhausted: AtomicBool,
+    store: RwLock<StoreSpace>,
+    /// What a snapshot from the leader lacked, and when.
+    missing: RwLock<Option<(u64, Instant)>>,
+    /// Set on a leader: the name of a voter without which no majority has space.
+    full_voter: RwLock<Option<String>>,
     /// The thread that measures.
     watcher: OnceLock<Thread>,
 }
@@ -107,6 +130,68 @@ impl DiskBudget {
         Some(if read_only { 0 } else { room })
     }
 
+    /// Whether the store would fit a second time.
+    pub fn has_room_for_copy(&self) -> bool {
+        self.room_bytes().is_none_or(|room| self.store().bytes < room)
+    }
+
+    /// A part of the room, for data that only waits to be removed. It shrinks to nearly nothing before writes are refused.
+    pub fn share_of_room(&self, divisor: u64) -> u64 {
+        self.room_bytes().map_or(u64::MAX, |room| SHARE_BYTES_MIN.max(room / divisor))
+    }
+
+    /// A part of the free space, for data that a node needs also while it refuses writes.
+    pub fn share_of_free(&self, divisor: u64) -> u64 {
+        match self.usage() {
+            None => u64::MAX,
+            Some(_) if self.missing_bytes().is_some() => SHARE_BYTES_MIN,
+            Some(usage) => SHARE_BYTES_MIN.max(usage.free_bytes / divisor),
+        }
+    }
+
+    /// Whether so little is free that the node must not store any value, even if its leader has no majority without it.
+    pub fn is_exhausted(&self) -> bool {
+        self.is_exhausted.load(Ordering::Relaxed)
+    }
+
+    pub fn set_exhausted(&self, is_exhausted: bool) {
+        self.is_exhausted.store(is_exhausted, Ordering::Relaxed);
+    }
+
+    pub fn store(&self) -> StoreSpace {
+        read(&self.store)
+    }
+
+    pub fn set_store(&self, space: StoreSpace) {
+        write(&self.store, space);
+    }
+
+    /// The bytes that this node lacks to receive the snapshot that it needs.
+    pub fn missing_bytes(&self) -> Option<u64> {
+        let (bytes, since) = read(&self.missing)?;
+        (since.elapsed() < MISSING_KEPT_MAX).then_some(bytes)
+    }
+
+    pub fn set_missing_bytes(&self, bytes: Option<u64>) {
+        write(&self.missing, bytes.map(|bytes| (bytes, Instant::now())));
+    }
+
+    pub fn set_full_voter(&self, name: Option<String>) {
+        write(&self.full_voter, name);
+    }
+
+    /// Whether this node refuses writes that set a value, for its own sake or for that of a majority.
+    pub fn refuses_values(&self) -> bool {
+        self.read_only.load(Ordering::Acquire) || read(&self.full_voter).is_some()
+    }
+
+    /// Has the free space measured again at once.
+    pub fn wake_watcher(&self) {
+        if let Some(watcher) = self.watcher.get() {
+            watcher.unpark();
+        }
+    }
+
     /// `free_bytes`, or 0 during the fault [`DiskFull`](crate::FaultKind::DiskFull).
     pub fn effective_free_bytes(&self, free_bytes: u64) -> u64 {
         match self.faults.disk_is_full() {
@@ -128,15 +213,35 @@ impl DiskBudget {
         if self.read_only.load(Ordering::Acquire) {
             return Some(self.shortage(free_bytes));
         }
+        if let Some(node) = read(&self.full_voter) {
+            return Some(Shortage { node, free_bytes: 0, needed_bytes: 0 });
+        }
         let reserved = self.reserved_bytes.fetch_add(bytes, Ordering::Relaxed).saturating_add(bytes);
         let left = free_bytes.saturating_sub(reserved.saturating_mul(DISK_BYTES_PER_BYTE));
         if left >= threshold {
             return None;
         }
-        if let Some(watcher) = self.watcher.get() {
-            watcher.unpark();
-        }
+        self.wake_watcher();
         (left < threshold / THRESHOLD_DIVISOR).then(|| self.shortage(left))
+    }
+
+    /// Reserves space for values that the leader has accepted already. They are taken for longer than those of clients.
+    pub fn reserve_replicated(&self, bytes: u64) -> bool {
+        let threshold = self.read_only_below.load(Ordering::Relaxed);
+        let earlier = self.reserved_bytes.fetch_add(bytes, Ordering::Relaxed);
+        let free_bytes = self.free_bytes.load(Ordering::Relaxed);
+        let left = free_bytes.saturating_sub(earlier.saturating_mul(DISK_BYTES_PER_BYTE));
+        if left < threshold {
+            self.wake_watcher();
+        }
+        left >= threshold / THRESHOLD_DIVISOR || self.faults.disk_is_full()
+    }
+
+    /// Returns why a delete must be refused that takes `bytes` before it frees any.
+    pub fn check_delete(&self, bytes: u64) -> Option<Shortage> {
+        let free_bytes = self.usage()?.free_bytes;
+        let is_too_large = bytes > free_bytes.max(SHARE_BYTES_MIN);
+        is_too_large.then(|| Shortage { node: self.node.clone(), free_bytes, needed_bytes: bytes })
     }
 
     fn shortage(&self, free_bytes: u64) -> Shortage {
@@ -145,10 +250,16 @@ impl DiskBudget {
     }
 }
 
+fn read<T: Clone>(lock: &RwLock<T>) -> T {
+    lock.read().unwrap_or_else(PoisonError::into_inner).clone()
+}
+
+fn write<T>(lock: &RwLock<T>, value: T) {
+    *lock.write().unwrap_or_else(PoisonError::into_inner) = value;
+}
+
 #[cfg(test)]
 mod tests {
-    use std::time::{Duration, Instant};
-
     use super::*;
     use crate::faults::FaultKind;
 

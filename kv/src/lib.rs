@@ -44,7 +44,7 @@ pub use cluster_secret::{ClusterSecret, ClusterSecrets};
 pub use command::{Applied, ApplyResult, Command, Limits};
 pub use conditional_write::{Attempt, Condition, ConditionalWrite, Fingerprint, IdempotencyKey, Write};
 pub use consistency::{Consistency, Freshness};
-pub use disk_budget::{DiskBudget, DiskThresholds, DiskUsage, Shortage};
+pub use disk_budget::{DiskBudget, DiskThresholds, DiskUsage, Shortage, StoreSpace};
 pub use error::{AdminError, Overload, ReadError, Refusal, TxnError, WriteError};
 pub use faults::{ActiveFault, FaultKind, Faults};
 pub use histogram::{Histogram, HistogramSnapshot};

@@ -1,16 +1,51 @@
-//! Free space of the data directory's filesystem, and the ballast: a file that reserves space to be released when the
-//! disk fills up. The caller decides how much is enough.
+//! Free space of the data directory's filesystem, waiting for it, and the ballast: a file that reserves space to be released
+//! when the disk fills up. The caller decides how much is enough.
 
-use std::fs::{self, File, OpenOptions};
+use std::fmt::Display;
+use std::fs::{self, OpenOptions};
 use std::io;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
 use rustix::fs::{fallocate, statvfs, FallocateFlags, OFlags};
+use vaultdb_kv::DiskBudget;
 
 use crate::durable_fs;
 
 const BALLAST_FILE: &str = "ballast";
+/// The text of `ENOSPC`. RocksDB reports nothing else that identifies it.
+const NO_SPACE: &str = "No space left on device";
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+/// After that the write fails, and the node exits.
+const SPACE_WAIT_MAX: Duration = Duration::from_secs(3_600);
+
+pub(crate) fn is_disk_full(error: &impl Display) -> bool {
+    error.to_string().contains(NO_SPACE)
+}
+
+/// Repeats a write that may start over, until the disk has space for it. Only a running node waits, since it frees space by itself.
+pub(crate) fn retry_while_full<T, E: Display>(
+    disk: &DiskBudget,
+    mut write: impl FnMut() -> Result<T, E>,
+) -> Result<T, E> {
+    let mut deadline = None;
+    loop {
+        let error = match write() {
+            Err(error) if is_disk_full(&error) && disk.usage().is_some() => error,
+            done => return done,
+        };
+        let deadline = *deadline.get_or_insert_with(|| {
+            log::warn!("{error} (waiting for disk space)");
+            Instant::now() + SPACE_WAIT_MAX
+        });
+        if Instant::now() >= deadline {
+            return Err(error);
+        }
+        disk.wake_watcher();
+        std::thread::sleep(RETRY_PAUSE);
+    }
+}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DiskSpace {
@@ -45,20 +80,24 @@ impl Ballast {
         Ok(found.map_or(0, |file| file.len()))
     }
 
-    /// Creates or resizes the file. If that fails, no ballast is left.
+    /// Creates or resizes the file. If that fails, it keeps its size.
     pub fn make(&self, bytes: u64) -> io::Result<()> {
-        let made = OpenOptions::new()
+        let file = OpenOptions::new()
             .write(true)
             .create(true)
             .truncate(false)
             // Another user may have put a link to a file there that would be resized.
             .custom_flags(OFlags::NOFOLLOW.bits() as i32)
-            .open(&self.path)
-            .and_then(|file| allocate(&file, bytes));
-        if made.is_err() {
-            self.remove()?;
+            .open(&self.path)?;
+        let before = file.metadata()?.len();
+        if bytes <= before {
+            return file.set_len(bytes);
         }
-        made
+        fallocate(&file, FallocateFlags::empty(), 0, bytes).or_else(|error| {
+            // A part may have been allocated.
+            file.set_len(before)?;
+            Err(error.into())
+        })
     }
 
     pub fn remove(&self) -> io::Result<()> {
@@ -67,13 +106,6 @@ impl Ballast {
             Ok(()) | Err(_) => Ok(()),
         }
     }
-}
-
-fn allocate(file: &File, bytes: u64) -> io::Result<()> {
-    if file.metadata()?.len() > bytes {
-        file.set_len(bytes)?;
-    }
-    Ok(fallocate(file, FallocateFlags::empty(), 0, bytes)?)
 }
 
 #[cfg(test)]
@@ -86,7 +118,7 @@ mod tests {
     const BLOCK_BYTES: u64 = 512;
 
     #[test]
-    fn ballast_takes_real_blocks_and_leaves_nothing_when_it_fails() {
+    fn ballast_takes_real_blocks_and_keeps_them_when_it_cannot_grow() {
         let dir = tempfile::tempdir().expect("a directory");
         let ballast = Ballast::of(dir.path());
         assert_eq!(ballast.bytes().expect("none"), 0);
@@ -97,8 +129,7 @@ mod tests {
             assert!(file.blocks() * BLOCK_BYTES >= bytes, "{} blocks for {bytes}", file.blocks());
         }
         assert!(ballast.make(i64::MAX as u64).is_err());
-        assert_eq!(ballast.bytes().expect("none"), 0);
-        ballast.make(4_096).expect("room");
+        assert_eq!(ballast.bytes().expect("kept"), 2 << 20);
         ballast.remove().expect("there");
         ballast.remove().expect("gone already");
         assert_eq!(ballast.bytes().expect("none"), 0);

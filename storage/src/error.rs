@@ -5,7 +5,7 @@ use std::io;
 use vaultdb_kv::pinned_path::as_given;
 use vaultdb_kv::{ReadError, Refusal, Revision, Versions};
 
-/// `Refused` changes nothing and leaves the store usable. Every other error on a write is final: nothing is retried, the
+/// `Refused` and `Vacant` change nothing and leave the store usable. Every other error on a write is final: nothing is retried, the
 /// store answers [`StorageError::Poisoned`] from then on, and the process must restart.
 #[derive(Debug, thiserror::Error)]
 pub enum StorageError {
@@ -26,6 +26,8 @@ pub enum StorageError {
     /// The arguments are invalid; nothing was changed.
     #[error("refused: {reason}")]
     Refused { reason: String },
+    #[error("this node has removed its outdated data to make room for a snapshot")]
+    Vacant,
 }
 
 /// Why a read has no result.
@@ -65,6 +67,7 @@ impl From<ReadFailure> for ReadError {
         match failure {
             ReadFailure::Refused(refusal) => refusal.into(),
             ReadFailure::TimedOut => ReadError::TimedOut,
+            ReadFailure::Storage(StorageError::Vacant) => ReadError::Unavailable,
             other => ReadError::Store { reason: other.to_string() },
         }
     }
@@ -135,7 +138,9 @@ impl From<StorageError> for io::Error {
             StorageError::Corrupt { .. } => io::ErrorKind::InvalidData,
             StorageError::UnknownFormat { .. } => io::ErrorKind::Unsupported,
             StorageError::Refused { .. } => io::ErrorKind::InvalidInput,
-            StorageError::Rocks(_) | StorageError::Poisoned { .. } => io::ErrorKind::Other,
+            StorageError::Rocks(_) | StorageError::Poisoned { .. } | StorageError::Vacant => {
+                io::ErrorKind::Other
+            }
         };
         io::Error::new(kind, error)
     }

@@ -36,6 +36,7 @@ pub use history::stored_key::StoredKey;
 pub use options::{StoreOptions, Thresholds};
 pub use snapshot::content::Snapshot;
 pub use snapshot::description::{SnapshotFile, SnapshotMeta};
+pub use snapshot::directory::remove_incoming_snapshots;
 pub use snapshot::receiver::SnapshotReceiver;
 pub use state::idempotency::IdempotencyLimits;
 pub use state::leases::{Leases, LeasesGuard};

@@ -1,6 +1,8 @@
 //! Options of the state machine.
 
-use vaultdb_kv::Versions;
+use std::sync::Arc;
+
+use vaultdb_kv::{DiskBudget, Versions};
 
 use crate::state::idempotency::IdempotencyLimits;
 
@@ -22,6 +24,8 @@ pub struct StoreOptions {
     pub thresholds: Thresholds,
     /// The cluster versions that this node supports. Only tests change it.
     pub versions: Versions,
+    /// Limits the sizes of files and of garbage, and learns what the store needs.
+    pub disk: Arc<DiskBudget>,
 }
 
 impl Default for StoreOptions {
@@ -35,6 +39,7 @@ impl Default for StoreOptions {
             idempotency: IdempotencyLimits::default(),
             thresholds: Thresholds::default(),
             versions: Versions::of_this_build(),
+            disk: Arc::default(),
         }
     }
 }
@@ -46,7 +51,7 @@ pub struct Thresholds {
     pub apart_bytes_min: usize,
     /// A range of keys is split when a scan of it would read more.
     pub range_bytes_max: u64,
-    /// A transaction that deletes or copies more is written to files instead of memory.
+    /// An entry that deletes or copies more is written to files instead of memory.
     pub txn_bytes_max: usize,
 }
 

@@ -1,6 +1,5 @@
 //! A node whose disk is nearly full refuses writes that set a value with 507. Reads, deletes and membership changes
-//! continue, and writes resume once there is space. If the disk is completely full, the node exits without losing
-//! acknowledged writes.
+//! continue, and writes resume once there is space. See `own_data_fills_disk.rs` for a disk without a free byte.
 //!
 //! Uses small in-memory file systems where this machine allows mounting them, otherwise fault injection.
 
@@ -13,14 +12,10 @@ use tempfile::TempDir;
 const DISK_MIB: u32 = 96;
 /// Between the lower limit (1.2 MiB) and the limit for writes.
 const LOW_BYTES: u64 = 3 * 1024 * 1024;
-/// Free space for a node that fills its disk itself.
-const ROOM_BYTES: u64 = 24 * 1024 * 1024;
 /// Time limit for a node to check its disk, which it does once a second.
 const LOOK_LIMIT: Duration = Duration::from_secs(15);
 /// Time limit for a node to exit.
 const END_LIMIT: Duration = Duration::from_secs(30);
-/// Maximum number of writes until a disk is full.
-const WRITES_MAX: usize = 10_000;
 
 /// The disks of a test.
 struct Disks {
@@ -58,11 +53,8 @@ impl Disks {
     }
 }
 
-/// Settings that keep a node from filling a small disk by itself.
 fn plan(nodes: usize) -> Plan {
-    let env = [("VAULTDB_WAL_SEGMENT_BYTES", "64KiB"), ("VAULTDB_WRITE_BUFFER_BYTES", "1MiB")];
-    let env = env.into_iter().map(|(name, value)| (name, value.to_owned())).collect();
-    Plan { env, flags: vec!["--enable-fault-injection".into()], ..Plan::nodes(nodes) }
+    Plan { flags: vec!["--enable-fault-injection".into()], ..Plan::nodes(nodes) }
 }
 
 /// Starts nodes on the small disks, and any further nodes on the normal disk.
@@ -196,11 +188,23 @@ fn growth_ends_on_a_full_disk_and_the_rest_goes_on() {
         wait_taken(&cluster, i);
     }
 
+    // A leader that has space refuses what no majority could store.
+    let successor = cluster.leader();
+    let last = follower + other - successor;
+    disks.fill(&cluster, last);
+    eventually("the leader refuses for its followers", LOOK_LIMIT, || {
+        let response = cluster.put(successor, "tried", "v", "");
+        if response.status == 507 {
+            Ok(())
+        } else {
+            Err(response.text())
+        }
+    });
+    assert_eq!(disk_state(&cluster, successor), "healthy");
+
     // If all disks are full, only growth ends.
-    for i in [follower, other] {
-        disks.fill(&cluster, i);
-        wait_says_low(&cluster, i);
-    }
+    disks.fill(&cluster, successor);
+    wait_says_low(&cluster, successor);
     for i in 0..3 {
         wait_refused(&cluster, i, &format!("node{i}"));
     }
@@ -235,105 +239,4 @@ fn join_and_leave(cluster: &mut Cluster, leader: usize) {
     cluster.nodes[3].reap(END_LIMIT);
     cluster.nodes.pop();
     cluster.wait_formed();
-}
-
-/// A node that fills its disk with its own writes refuses further ones in time, and no acknowledged write is lost.
-#[test]
-fn a_node_that_fills_its_disk_refuses_before_it_breaks() {
-    let disks = Disks::new(1);
-    let Some(disk) = disks.mounted.first() else { return };
-    let cluster = start(&disks, 1);
-    // The node counts its own writes between two checks, but not what others write to the disk.
-    disk.leave(ROOM_BYTES);
-    eventually("the node sees what is left", LOOK_LIMIT, || {
-        match metric(&cluster, 0, "vaultdb_disk_free_bytes") {
-            free if free <= ROOM_BYTES => Ok(()),
-            free => Err(format!("{free} bytes")),
-        }
-    });
-    let value = "v".repeat(64 * 1024);
-    let mut acked = Vec::new();
-    let refused = (0..WRITES_MAX).find(|n| {
-        let key = format!("k{n}");
-        let response = cluster.put(0, &key, &value, "");
-        match response.status {
-            200 => acked.push(key),
-            507 => return true,
-            other => panic!("{other}: {}", response.text()),
-        }
-        false
-    });
-    println!("refused after {} writes with {} bytes free", acked.len(), disk.free_bytes());
-    assert!(refused.is_some() && acked.len() > 10, "{} writes", acked.len());
-    for key in &acked {
-        assert_eq!(cluster.must_get(0, key).map(|found| found.len()), Some(value.len()), "{key}");
-    }
-    for key in &acked[..10] {
-        assert_eq!(cluster.delete(0, key, "").status, 200);
-    }
-    disk.clear();
-    wait_taken(&cluster, 0);
-    assert_eq!(cluster.must_get(0, &acked[0]), None);
-}
-
-/// With no free space the node deletes its ballast, then exits with 70 and logs the reason. It recovers once there is
-/// space.
-#[test]
-fn a_disk_without_a_byte_ends_the_node_and_loses_nothing() {
-    let disks = Disks::new(1);
-    let Some(disk) = disks.mounted.first() else { return };
-    let mut cluster = start(&disks, 1);
-    let ballast = cluster.nodes[0].data.join("ballast");
-    eventually("there is a ballast", LOOK_LIMIT, || match ballast.exists() {
-        true => Ok(()),
-        false => Err(format!("{} bytes free", disk.free_bytes())),
-    });
-    for key in ["kept", "gone"] {
-        cluster.must_put(0, key, "v");
-    }
-    disk.leave(0);
-    // The space becomes free shortly after the file is deleted.
-    eventually("the ballast makes room", LOOK_LIMIT, || match (ballast.exists(), disk.free_bytes()) {
-        (false, 1..) => Ok(()),
-        (exists, free) => Err(format!("{free} bytes free, there is a ballast: {exists}")),
-    });
-    wait_says_low(&cluster, 0);
-    reads_and_deletes(&cluster, 0, "gone");
-
-    // With no space left, the preallocated part of the log is used up eventually.
-    let mut deletes = 0;
-    let code = eventually("the node ends by itself", END_LIMIT, || {
-        disk.leave(0);
-        if let Some(code) = cluster.nodes[0].exited() {
-            return Ok(code);
-        }
-        // Each delete adds a log entry. The last request may fail because the node exits.
-        for _ in 0..16 {
-            deletes += usize::from(cluster.send(0, &Request::delete("/v1/kv/none")).is_ok());
-        }
-        Err(format!("{deletes} deletes"))
-    });
-    assert_eq!(code, Some(70), "{}", cluster.nodes[0].log_tail());
-    let said = cluster.nodes[0].log_text();
-    assert!(said.contains("No space left on device"), "{said}");
-    println!("the node took {deletes} deletes on a full disk and stopped");
-
-    cluster.restart(0);
-    let refused =
-        eventually("the node says what is wrong, or runs", END_LIMIT, || match cluster.nodes[0].exited() {
-            Some(code) => Ok(Some(code)),
-            None => cluster.nodes[0].status()?.leader().map(|_| None).ok_or_else(|| "no leader".into()),
-        });
-    if let Some(code) = refused {
-        assert_eq!(code, Some(70), "{}", cluster.nodes[0].log_tail());
-        let again = cluster.nodes[0].log_text()[said.len()..].to_owned();
-        assert!(again.contains("No space left on device"), "{again}");
-        disk.clear();
-        cluster.restart(0);
-    }
-    disk.clear();
-    cluster.wait_formed();
-    wait_taken(&cluster, 0);
-    assert_eq!(cluster.must_get(0, "kept").as_deref(), Some("v"));
-    assert_eq!(cluster.must_get(0, "gone"), None);
 }

@@ -3,6 +3,7 @@
 
 pub(crate) mod backup;
 pub mod follow;
+mod large_delete;
 pub(crate) mod leader_contact;
 pub mod leases;
 pub mod locks;

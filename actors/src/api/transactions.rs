@@ -15,6 +15,7 @@ use vaultdb_kv::{
 };
 use vaultdb_storage::{Cleanup, History, ReadFailure};
 
+use super::large_delete;
 use crate::handle::WorkerHandle;
 use crate::store::blocking::{self, acquire, as_bulk_work, yield_to_writes};
 use crate::store::deadline::Deadline;
@@ -78,6 +79,7 @@ pub async fn transact(
     if txn.is_read_only() {
         return Ok(read_answer(worker, txn, None, &options, deadline).await?);
     }
+    large_delete::check_space(worker, &txn, deadline.at()).await?;
     let write = ConditionalWrite::new(Write::Txn(txn.clone()), Vec::new(), options.idempotency_key.take());
     let Applied { revision, result } =
         replicate(worker, Command::ConditionalWrite(write.into()), deadline.at()).await?;

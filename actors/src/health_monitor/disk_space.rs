@@ -1,9 +1,9 @@
 //! Measures the free space of the data directory's filesystem, and refuses data while it is low.
 //!
 //! Below the first threshold writes that set a value are refused (see [`DiskBudget`]). Below a second one the ballast
-//! file is deleted, so that deletes, compaction, elections and membership changes can still write. Both states end by
-//! themselves. Runs on its own thread, because measuring can wait for the disk. Invariant: neither creating nor
-//! deleting the ballast crosses the first threshold.
+//! file is released, so that deletes, compaction, elections and membership changes can still write. Both states end by
+//! themselves. Runs on its own thread, because measuring can wait for the disk. Invariant: the space of the ballast is never
+//! used for new values.
 
 use std::io;
 use std::path::PathBuf;
@@ -13,7 +13,7 @@ use std::thread::{park_timeout, sleep, JoinHandle};
 use std::time::Duration;
 
 use vaultdb_kv::units::show_size;
-use vaultdb_kv::{DiskBudget, DiskThresholds, DiskUsage};
+use vaultdb_kv::{DiskBudget, DiskThresholds, DiskUsage, StoreSpace};
 use vaultdb_storage::{Ballast, DiskSpace};
 
 use crate::node_state::NodeState;
@@ -21,26 +21,32 @@ use crate::options::SpaceOptions;
 use crate::runtime::component::{ComponentId, HealthState};
 use crate::status::EventKind;
 
-/// The read-only threshold is at most this part of the filesystem, so that a small one can be used at all.
-const TOTAL_PER_READ_ONLY: u64 = 20;
-/// A state ends when this part of its threshold is free in addition.
+/// The reserve is at most this part of the filesystem, so that a small one can be used at all.
+const TOTAL_PER_RESERVE: u64 = 20;
+/// A state ends when this part of the reserve, or of the critical threshold, is free in addition.
 const THRESHOLD_PER_HYSTERESIS: u64 = 4;
-/// The critical threshold is this part of the read-only one.
-const READ_ONLY_PER_CRITICAL: u64 = 4;
-/// The ballast is at most this part of the read-only threshold, so that deleting it does not end that state.
-const READ_ONLY_PER_BALLAST: u64 = 2;
-/// The ballast is created if so many read-only thresholds remain free.
-const READ_ONLY_BESIDE_BALLAST: u64 = 2;
+/// The critical threshold is this part of the reserve.
+const RESERVE_PER_CRITICAL: u64 = 4;
+/// The ballast grows with the store from this size on. It is at most the larger of the next two parts.
+const BALLAST_BYTES_MIN: u64 = 32 << 20;
+const RESERVE_PER_BALLAST_MAX: u64 = 2;
+const TOTAL_PER_BALLAST_MAX: u64 = 80;
+/// A running node keeps this part of its ballast for its next starts, since another program may take all that is released.
+const BALLAST_PER_KEPT: u64 = 8;
+/// Opening the store writes a few small files. With less free space, a start releases half of the ballast that is left.
+const START_BYTES: u64 = 1 << 20;
 
 /// Shortest time between two measurements, however much is written.
 const PAUSE_MIN: Duration = Duration::from_millis(5);
+/// While the store could not be rewritten in the room that is left, measurements come this many times as often.
+const HURRY_FACTOR: u32 = 5;
 
 trait Disk: Send + 'static {
     fn space(&self) -> io::Result<DiskSpace>;
     /// 0 if there is none.
     fn ballast_bytes(&self) -> io::Result<u64>;
-    fn create_ballast(&self, bytes: u64) -> io::Result<()>;
-    fn delete_ballast(&self) -> io::Result<()>;
+    /// 0 deletes it.
+    fn resize_ballast(&self, bytes: u64) -> io::Result<()>;
 }
 
 struct DataDir {
@@ -57,12 +63,11 @@ impl Disk for DataDir {
         self.ballast.bytes()
     }
 
-    fn create_ballast(&self, bytes: u64) -> io::Result<()> {
-        self.ballast.make(bytes)
-    }
-
-    fn delete_ballast(&self) -> io::Result<()> {
-        self.ballast.remove()
+    fn resize_ballast(&self, bytes: u64) -> io::Result<()> {
+        match bytes {
+            0 => self.ballast.remove(),
+            _ => self.ballast.make(bytes),
+        }
     }
 }
 
@@ -71,40 +76,50 @@ enum Level {
     Normal,
     /// Writes that set a value are refused.
     ReadOnly,
-    /// In addition, the ballast is deleted.
+    /// In addition, the ballast is released.
     Critical,
 }
 
-/// In free bytes.
+/// In bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Thresholds {
+    /// The first two apply to what would be free with the whole ballast.
     read_only: u64,
+    resume: u64,
+    /// Applies to what is free.
     critical: u64,
     ballast: u64,
 }
 
-/// Free bytes at which a state ends that began below `threshold`.
-fn end_of(threshold: u64) -> u64 {
-    threshold.saturating_add(threshold / THRESHOLD_PER_HYSTERESIS)
-}
-
 impl Thresholds {
-    fn new(options: &SpaceOptions, total_bytes: u64) -> Self {
-        let read_only = options.free_bytes_min.min(total_bytes / TOTAL_PER_READ_ONLY);
+    fn new(options: &SpaceOptions, total_bytes: u64, store: StoreSpace, ballast: u64) -> Self {
+        let reserve = options.free_bytes_min.min(total_bytes / TOTAL_PER_RESERVE);
+        if reserve == 0 {
+            return Self { read_only: 0, resume: 0, critical: 0, ballast: 0 };
+        }
+        let read_only = reserve + store.headroom_bytes;
+        let ballast_max = (reserve / RESERVE_PER_BALLAST_MAX).max(total_bytes / TOTAL_PER_BALLAST_MAX);
+        // It stays as it is until the store is open, and then changes in steps.
+        let ballast = if store.bytes == 0 { ballast } else { store.bytes.next_power_of_two() };
+        let ballast = ballast.max(BALLAST_BYTES_MIN).min(ballast_max);
         Self {
             read_only,
-            critical: read_only / READ_ONLY_PER_CRITICAL,
-            ballast: options.ballast_bytes.min(read_only / READ_ONLY_PER_BALLAST),
+            resume: read_only + reserve / THRESHOLD_PER_HYSTERESIS,
+            critical: reserve / RESERVE_PER_CRITICAL,
+            ballast: ballast.min(options.ballast_bytes),
         }
     }
 
-    fn level(&self, current: Level, free: u64) -> Level {
-        let is_in = |level: Level, threshold: u64| {
-            free < if current >= level { end_of(threshold) } else { threshold }
+    /// `released` bytes of `free` belong to the ballast.
+    fn level(&self, current: Level, free: u64, released: u64) -> Level {
+        let (read_only, critical) = match current {
+            Level::Normal => (self.read_only, self.critical),
+            Level::ReadOnly => (self.resume, self.critical),
+            Level::Critical => (self.resume, self.critical + self.critical / THRESHOLD_PER_HYSTERESIS),
         };
-        if is_in(Level::Critical, self.critical) {
+        if free < critical {
             Level::Critical
-        } else if is_in(Level::ReadOnly, self.read_only) {
+        } else if free.saturating_sub(released) < read_only {
             Level::ReadOnly
         } else {
             Level::Normal
@@ -112,12 +127,11 @@ impl Thresholds {
     }
 
     /// The wanted size of the ballast, which has `current` bytes.
-    fn ballast_at(&self, level: Level, free: u64, current: u64) -> u64 {
-        let ample = self.read_only.saturating_mul(READ_ONLY_BESIDE_BALLAST).saturating_add(self.ballast);
+    fn ballast_at(&self, level: Level, current: u64) -> u64 {
         match level {
-            Level::Critical => 0,
-            Level::Normal if free.saturating_add(current) >= ample => self.ballast,
-            Level::Normal | Level::ReadOnly => current.min(self.ballast),
+            Level::Normal => self.ballast,
+            Level::ReadOnly => current,
+            Level::Critical => current.min(self.ballast / BALLAST_PER_KEPT),
         }
     }
 }
@@ -134,9 +148,16 @@ impl Change {
         Self { events: vec![(EventKind::Degraded, reason.clone())], state: HealthState::degraded(reason) }
     }
 
-    fn of_level(old: Level, new: Level, thresholds: &Thresholds, usage: &DiskUsage) -> Self {
+    fn of_snapshot(missing_mib: u64) -> Self {
+        let reason = format!(
+            "this node cannot catch up: {missing_mib} MiB are missing for a snapshot; free that much, or enlarge the disk"
+        );
+        Self { events: vec![(EventKind::Failed, reason.clone())], state: HealthState::failed(reason) }
+    }
+
+    fn of_level(old: Level, new: Level, resume_bytes: u64, usage: &DiskUsage) -> Self {
         let free = format!("{} of {} are free", show_size(usage.free_bytes), show_size(usage.total_bytes));
-        let resume = show_size(end_of(thresholds.read_only));
+        let resume = show_size(resume_bytes);
         let refused = format!("writes that set a value are refused until {resume} are free");
         let read_only = (EventKind::ReadOnly, format!("{free}: {refused}"));
         match new {
@@ -149,7 +170,7 @@ impl Change {
             }
             Level::ReadOnly => Self::degraded(read_only.1),
             Level::Critical => {
-                let reason = format!("only {free}: the ballast is deleted, and {refused}");
+                let reason = format!("only {free}: the ballast is released, and {refused}");
                 let mut events = vec![(EventKind::Failed, reason.clone())];
                 if old == Level::Normal {
                     events.insert(0, read_only);
@@ -168,56 +189,82 @@ struct Watch<D> {
     is_unreadable: bool,
     /// The ballast could not be changed, which is logged once and not tried again until the level changes.
     ballast_failed: bool,
+    /// What a snapshot lacked at the last report, in MiB.
+    missing_mib: Option<u64>,
 }
 
 impl<D: Disk> Watch<D> {
     fn new(disk: D, options: SpaceOptions, disk_budget: Arc<DiskBudget>) -> Self {
-        Self { disk, options, disk_budget, level: Level::Normal, is_unreadable: false, ballast_failed: false }
+        Self {
+            disk,
+            options,
+            disk_budget,
+            level: Level::Normal,
+            is_unreadable: false,
+            ballast_failed: false,
+            missing_mib: None,
+        }
+    }
+
+    /// Called before the store is opened.
+    fn make_room_to_start(&self) -> io::Result<()> {
+        match self.disk.space()?.free_bytes {
+            ..START_BYTES => self.disk.resize_ballast(self.disk.ballast_bytes()? / 2),
+            _ => Ok(()),
+        }
     }
 
     fn measure(&mut self) -> Option<Change> {
-        let space = match self.disk.space() {
-            Ok(space) => space,
-            Err(error) => {
-                // The last level stays in force.
-                let is_known = std::mem::replace(&mut self.is_unreadable, true);
-                let reason = format!("cannot measure the free space of the data directory: {error}");
-                return (!is_known).then(|| Change::degraded(reason));
-            }
-        };
-        let thresholds = Thresholds::new(&self.options, space.total_bytes);
+        let (space, ballast) =
+            match self.disk.space().and_then(|space| Ok((space, self.disk.ballast_bytes()?))) {
+                Ok(measured) => measured,
+                Err(error) => {
+                    // The last level stays in force.
+                    let is_known = std::mem::replace(&mut self.is_unreadable, true);
+                    let reason = format!("cannot measure the free space of the data directory: {error}");
+                    return (!is_known).then(|| Change::degraded(reason));
+                }
+            };
+        let thresholds = Thresholds::new(&self.options, space.total_bytes, self.disk_budget.store(), ballast);
         let free_bytes = self.disk_budget.effective_free_bytes(space.free_bytes);
-        let old = self.level;
-        self.level = thresholds.level(old, free_bytes);
-        let read_only = self.level >= Level::ReadOnly;
-        let usage = DiskUsage { free_bytes, total_bytes: space.total_bytes, read_only };
-        let resume = end_of(thresholds.read_only);
-        self.disk_budget.record(usage, DiskThresholds { read_only: thresholds.read_only, resume });
+        let (old, released) = (self.level, thresholds.ballast.saturating_sub(ballast));
+        self.level = thresholds.level(old, free_bytes, released);
+        let usage = DiskUsage {
+            free_bytes,
+            total_bytes: space.total_bytes,
+            read_only: self.level >= Level::ReadOnly,
+        };
+        let limits = DiskThresholds {
+            read_only: thresholds.read_only + released,
+            resume: thresholds.resume + released,
+        };
+        self.disk_budget.record(usage, limits);
+        self.disk_budget.set_exhausted(space.free_bytes < thresholds.critical);
         self.ballast_failed &= self.level == old;
-        if let Err(error) = self.update_ballast(&thresholds, free_bytes) {
-            if !std::mem::replace(&mut self.ballast_failed, true) {
-                log::warn!("disk: cannot change the ballast file: {error}");
-            }
-        }
+        self.update_ballast(ballast, thresholds.ballast_at(self.level, ballast));
+
         let was_unreadable = std::mem::take(&mut self.is_unreadable);
-        let has_changed = self.level != old || was_unreadable;
-        has_changed.then(|| Change::of_level(old, self.level, &thresholds, &usage))
+        let missing_mib = self.disk_budget.missing_bytes().map(|bytes| bytes.div_ceil(1 << 20));
+        let has_missing_changed = std::mem::replace(&mut self.missing_mib, missing_mib) != missing_mib;
+        match missing_mib {
+            Some(mib) => has_missing_changed.then(|| Change::of_snapshot(mib)),
+            None if self.level == old && !was_unreadable && !has_missing_changed => None,
+            None => Some(Change::of_level(old, self.level, limits.resume, &usage)),
+        }
     }
 
-    fn update_ballast(&self, thresholds: &Thresholds, free: u64) -> io::Result<()> {
-        let current = self.disk.ballast_bytes()?;
-        let wanted = thresholds.ballast_at(self.level, free, current);
-        if wanted == current {
-            return Ok(());
+    fn update_ballast(&mut self, current: u64, wanted: u64) {
+        if wanted == current || (wanted > current && self.ballast_failed) {
+            return;
         }
-        if wanted == 0 {
-            self.disk.delete_ballast()?;
-            log::info!("disk: ballast file deleted");
-        } else if !self.ballast_failed {
-            self.disk.create_ballast(wanted)?;
-            log::info!("disk: ballast file of {} created", show_size(wanted));
+        match self.disk.resize_ballast(wanted) {
+            Ok(()) => log::info!("disk: the ballast file has {} now", show_size(wanted)),
+            Err(error) if !self.ballast_failed => {
+                log::warn!("disk: cannot change the ballast file: {error}");
+                self.ballast_failed = true;
+            }
+            Err(_) => {}
         }
-        Ok(())
     }
 }
 
@@ -235,12 +282,19 @@ impl DiskSpaceWatch {
         let interval = options.interval;
         let disk = DataDir { path: options.data_dir.clone(), ballast: Ballast::of(&options.data_dir) };
         let mut watch = Watch::new(disk, options, state.options.disk_budget.clone());
+        if let Err(error) = watch.make_room_to_start() {
+            log::warn!("disk: cannot release a part of the ballast file: {error}");
+        }
         report(state, watch.measure());
         let stop = Arc::new(AtomicBool::new(false));
         let (own_state, stopped) = (state.clone(), stop.clone());
         let run = move || loop {
             // A burst of writes ends the wait early.
-            park_timeout(interval);
+            park_timeout(if watch.disk_budget.has_room_for_copy() {
+                interval
+            } else {
+                interval / HURRY_FACTOR
+            });
             if stopped.load(Ordering::Acquire) {
                 return;
             }

@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 use actix::fut::{wrap_future, ActorFutureExt};
 use actix::{Actor, ActorContext, AsyncContext, Context, Handler, Message, MessageResult};
 use vaultdb_consensus::tls::Certificates;
-use vaultdb_kv::{Health, Key};
+use vaultdb_kv::{Health, Key, ReadError};
 
 use crate::node_state::NodeState;
 use crate::runtime::component::{ComponentId, ComponentState, HealthState, STARTING};
@@ -193,6 +193,9 @@ impl HealthMonitor {
                 Ok(Ok(_)) => {
                     this.store_errors = 0;
                     return this.report(&component, HealthState::healthy());
+                }
+                Ok(Err(ReadError::Unavailable)) => {
+                    return this.report(&component, HealthState::failed("the store waits for a snapshot"));
                 }
                 Ok(Err(error)) => error.to_string(),
                 Err(error) => error.to_string(),

@@ -20,7 +20,7 @@ async fn data_is_refused_while_the_disk_is_full() {
     let faults = Arc::new(Faults::default());
     let disk_budget = Arc::new(DiskBudget::new("node0", faults.clone()));
     // The threshold is so low that only the fault reaches it.
-    let space = SpaceOptions::new(dir.path().to_owned(), 2 * BALLAST_BYTES, BALLAST_BYTES);
+    let space = SpaceOptions::new(dir.path().to_owned(), 8 * BALLAST_BYTES, BALLAST_BYTES);
     let space = Some(SpaceOptions { interval: Duration::from_millis(5), ..space });
     let node = TestNode::start(Options { space, disk_budget, ..options() }).await;
     assert_eq!(ballast_bytes(), Some(BALLAST_BYTES));
@@ -28,7 +28,7 @@ async fn data_is_refused_while_the_disk_is_full() {
     let sent = node.fake.batches_sent();
 
     let fault = faults.inject(FaultKind::DiskFull, LONG);
-    let needed_bytes = 2 * BALLAST_BYTES / 4 * 5;
+    let needed_bytes = 8 * BALLAST_BYTES / 4 * 5;
     let refusal = WriteError::OutOfSpace(Shortage { node: "node0".into(), free_bytes: 0, needed_bytes });
     assert_eq!(node.worker.submit(set("k"), within(5_000)).await, Err(refusal.clone()));
     assert_eq!(node.worker.accept(set("k"), within(5_000)).await, Err(refusal));
@@ -47,12 +47,12 @@ async fn data_is_refused_while_the_disk_is_full() {
     };
     node.worker.join(new_node, within(5_000)).await.unwrap();
 
-    until("the ballast is deleted", || async {
-        node.health("disk").await.0 == Health::Failed && ballast_bytes().is_none()
+    until("the ballast is released", || async {
+        node.health("disk").await.0 == Health::Failed && ballast_bytes() == Some(BALLAST_BYTES / 8)
     })
     .await;
     let (_, reason) = node.health("disk").await;
-    assert!(reason.contains("writes that set a value are refused until 160.0 KiB are free"), "{reason}");
+    assert!(reason.contains("writes that set a value are refused until 640.0 KiB are free"), "{reason}");
     assert!(node.worker.status().await.disk.unwrap().read_only);
 
     faults.clear(fault);

@@ -75,7 +75,7 @@ pub async fn watch_handicaps(context: Arc<Context>, disk_budget: Arc<DiskBudget>
 }
 
 /// The other voters that answer.
-async fn ask_voters(context: &Context) -> Vec<(NodeId, Ability)> {
+pub(super) async fn ask_voters(context: &Context) -> Vec<(NodeId, Ability)> {
     if context.store.applied().version < version::ABILITIES {
         return Vec::new();
     }

@@ -22,6 +22,7 @@ pub mod disk_watchdog;
 pub mod election_timer;
 pub mod fitness;
 pub mod handicap;
+pub mod majority_space;
 mod preference;
 pub mod priority;
 pub mod timeout_check;

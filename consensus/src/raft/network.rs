@@ -23,6 +23,7 @@ use super::type_config::{
     index_of, log_id, raft_log_id, raft_vote, vote, RaftLogId, RaftSnapshot, RaftVote, TypeConfig,
 };
 use crate::log_entry::{LogPayload, PeerNode};
+use crate::snapshot::room::LACKS_SPACE;
 use crate::snapshot::send::{self, SendLimit, STEP_MAX};
 use crate::snapshot::transfers::Transfers;
 use crate::transport::connection::{answer_within, CallError, PeerConnection};
@@ -31,6 +32,8 @@ use crate::transport::message::{Append, AppendAnswer, Request, Response, VoteCal
 
 /// Heartbeat intervals for the answer to a heartbeat. openraft sends the next one to this peer only then.
 const HEARTBEAT_INTERVALS_MAX: u32 = 3;
+/// Time until a snapshot is offered again to a peer that has no space for it.
+const NO_SPACE_PAUSE: Duration = Duration::from_secs(5);
 /// Time for a peer to answer a ping before a snapshot is sent to it.
 const PING_MS_MAX: u64 = 1_000;
 /// These pauses separate the attempts to reach a peer.
@@ -228,12 +231,23 @@ impl Peer {
         // An unreachable peer is noticed without opening a new connection each time.
         within(Duration::from_millis(PING_MS_MAX), self.call_control(Request::Ping)).await?;
         let Network { connections, transfers, snapshot_limit, .. } = &self.network;
+        if !snapshot.has_files() {
+            transfers.note_missing_files();
+            return Err(rpc_error(CallError::Lost("the snapshot is being built".into())));
+        }
         let connection = connections.open(self.to, &self.addr, STEP_MAX);
         let transfer = transfers.begin_send(self.to, &snapshot);
         let vote = send::send(&connection, leader, &snapshot, snapshot_limit, &transfer).await;
-        let vote = vote.map_err(rpc_error)?;
-        transfer.complete();
-        Ok(vote)
+        match &vote {
+            Ok(_) => transfer.complete(),
+            Err(error) if error.to_string().contains(LACKS_SPACE) => {
+                log::warn!("node {}: {error}", self.to);
+                transfer.give_up();
+                tokio::time::sleep(NO_SPACE_PAUSE).await;
+            }
+            Err(_) => {}
+        }
+        vote.map_err(rpc_error)
     }
 
     async fn ask_vote(

@@ -4,7 +4,7 @@
 
 use std::io;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use futures::{Stream, StreamExt};
 use openraft::storage::{EntryResponder, RaftStateMachine};
@@ -27,6 +27,7 @@ pub type Raft = openraft::Raft<TypeConfig, StateMachineAdapter>;
 
 const RUN_ENTRIES_MAX: usize = 1024;
 const RUN_BYTES_MAX: usize = 4 * 1024 * 1024;
+const VACANT_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Clone)]
 pub struct StateMachineAdapter {
@@ -121,9 +122,23 @@ impl RaftSnapshotBuilder<TypeConfig> for StateMachineAdapter {
 
     async fn build_snapshot(&mut self) -> Result<RaftSnapshot, io::Error> {
         let began = Instant::now();
-        let snapshot = self.blocking(StateMachine::build_snapshot).await?;
+        let build = if self.transfers.need_files() {
+            StateMachine::build_snapshot
+        } else {
+            StateMachine::renew_snapshot
+        };
+        let snapshot = loop {
+            let store = self.store.clone();
+            match spawn_blocking(move || build(&store)).await.map_err(io::Error::other)? {
+                // An error would stop openraft. The store either gets its snapshot from the leader, or fails.
+                Err(StorageError::Vacant) => tokio::time::sleep(VACANT_CHECK_INTERVAL).await,
+                built => break built.map_err(io::Error::other)?,
+            }
+        };
         let (id, bytes, took_ms) = (&snapshot.meta().id, snapshot.bytes(), began.elapsed().as_millis());
-        log::info!("built snapshot {id} of {bytes} bytes in {took_ms} ms");
+        if snapshot.has_files() {
+            log::info!("built snapshot {id} of {bytes} bytes in {took_ms} ms");
+        }
         raft_snapshot(snapshot)
     }
 }

@@ -16,7 +16,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use vaultdb_kv::{failpoint, unix_ms, NodeId};
-use vaultdb_storage::{create_dir, sync, StorageError, VersionedFile};
+use vaultdb_storage::{create_dir, remove_incoming_snapshots, sync, StorageError, VersionedFile};
 
 use super::known_members::Members;
 use crate::identity::{Identity, IdentityError};
@@ -198,6 +198,8 @@ fn step(
         Phase::Moving => {
             let aside = data_dir.join(QUARANTINED);
             create_dir(&aside)?;
+            // They tell nothing about the damage, and the rebuild needs their space.
+            remove_incoming_snapshots(&data_dir.join("snapshots"));
             if let Some(part) = PARTS.iter().find(|part| data_dir.join(part).exists()) {
                 let (from, to) = (data_dir.join(part), aside.join(part));
                 rename(&from, &to)?;

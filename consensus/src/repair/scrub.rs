@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use vaultdb_kv::unix_ms;
+use vaultdb_kv::{unix_ms, DiskBudget};
 use vaultdb_storage::log::LogStore;
 use vaultdb_storage::{StateMachine, StorageError};
 
@@ -23,6 +23,9 @@ const FIRST_SCRUB_MS_MAX: u64 = 60_000;
 const STOP_CHECK: Duration = Duration::from_millis(50);
 /// Unused time, for example while waiting for a lock, that a verification may make up for by reading faster.
 const CREDIT_MAX: Duration = Duration::from_secs(1);
+/// A verification keeps the files that it reads, also after the store has replaced them. It starts over later if only this part
+/// of the room on the disk is left.
+const ROOM_DIVISOR: u64 = 2;
 
 /// The condition of this node's data, except for a corruption that the store knows.
 #[derive(Debug, Default)]
@@ -54,6 +57,7 @@ pub struct Scrubber {
     /// `None` when everything is in memory.
     pub data_dir: Option<PathBuf>,
     pub integrity: Arc<Integrity>,
+    pub disk: Arc<DiskBudget>,
 }
 
 impl Scrubber {
@@ -67,11 +71,16 @@ impl Scrubber {
                 integrity: integrity.clone(),
                 stopped: scrubber.context.fatal.subscribe(),
                 limit: RateLimit::new(options.bytes_per_second_max, CREDIT_MAX),
+                room_bytes_min: scrubber.disk.room_bytes().map_or(0, |room| room / ROOM_DIVISOR),
+                disk: scrubber.disk.clone(),
             };
             let running = scrubber.clone();
             match tokio::task::spawn_blocking(move || running.verify_all(&mut pace)).await {
                 Ok(Ok(true)) => integrity.0.lock().last_scrub_ms = Some(unix_ms()),
-                Ok(Ok(false)) => return,
+                Ok(Ok(false) | Err(StorageError::Vacant)) => {
+                    wait_ms = options.interval_ms.min(FIRST_SCRUB_MS_MAX);
+                    continue;
+                }
                 // The store reports the corruption.
                 Ok(Err(StorageError::Corrupt { .. } | StorageError::Poisoned { .. })) => return,
                 Ok(Err(e)) => {
@@ -84,7 +93,7 @@ impl Scrubber {
         }
     }
 
-    /// Returns false if the node is stopping.
+    /// Returns false if it was interrupted.
     fn verify_all(&self, pace: &mut Pace) -> Result<bool, StorageError> {
         let store = &self.context.store;
         let scrubbed = self.verify_identity().and_then(|()| self.log.scrub(&mut |bytes| pace.read(bytes)));
@@ -114,15 +123,19 @@ struct Pace {
     integrity: Arc<Integrity>,
     stopped: watch::Receiver<Option<String>>,
     limit: RateLimit,
+    room_bytes_min: u64,
+    disk: Arc<DiskBudget>,
 }
 
 impl Pace {
-    /// Called after each read; waits until the next one is allowed. Returns false once the node is stopping.
+    /// Called after each read; waits until the next one is allowed. Returns false once the node is stopping, or
+    /// needs the disk space.
     fn read(&mut self, bytes: u64) -> bool {
         self.integrity.0.lock().scrubbed_bytes += bytes;
         let due = self.limit.reserve(bytes, Instant::now()).end;
         loop {
-            if self.stopped.borrow().is_some() || self.stopped.has_changed().is_err() {
+            let lacks_room = self.disk.room_bytes().is_some_and(|room| room <= self.room_bytes_min);
+            if lacks_room || self.stopped.borrow().is_some() || self.stopped.has_changed().is_err() {
                 return false;
             }
             let left = due.saturating_duration_since(Instant::now());

@@ -5,5 +5,6 @@
 
 pub mod rate_limit;
 pub mod receive;
+pub mod room;
 pub mod send;
 pub mod transfers;

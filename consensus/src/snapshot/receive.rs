@@ -6,9 +6,10 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use tokio::task::spawn_blocking;
-use vaultdb_kv::failpoint;
+use vaultdb_kv::{failpoint, DiskBudget};
 use vaultdb_storage::{LogId, Snapshot, SnapshotReceiver, StateMachine, Vote};
 
+use super::room::make_room;
 use super::transfers::{Transfer, Transfers};
 use crate::transport::message::{SnapshotBegin, SnapshotChunk};
 use crate::transport::server::Caller;
@@ -45,8 +46,14 @@ impl Reception {
     }
 
     /// Begins a new reception. It replaces one in progress, whose connection must have broken or whose leader is
-    /// outdated. Returns how many bytes of each file are already here.
-    pub async fn begin(self: Arc<Self>, caller: Caller, begin: SnapshotBegin) -> Result<Vec<u64>, String> {
+    /// outdated. Returns how many bytes of each file are already here. See [`make_room`] for the last two arguments.
+    pub async fn begin(
+        self: Arc<Self>,
+        caller: Caller,
+        begin: SnapshotBegin,
+        disk: Arc<DiskBudget>,
+        may_vacate_for: Option<u64>,
+    ) -> Result<Vec<u64>, String> {
         blocking(move || {
             let mut current = self.current.lock();
             if let Some(other) = current.as_ref().filter(|other| other.leader.term > begin.vote.term) {
@@ -67,8 +74,10 @@ impl Reception {
             drop(current.take());
             let receiver = self.store.receive_snapshot(begin.meta).map_err(|e| e.to_string())?;
             let received = receiver.received();
+            let received_bytes = received.iter().sum();
+            make_room(&self.store, &disk, receiver.meta().bytes() - received_bytes, may_vacate_for)?;
             let transfer = self.transfers.begin_receive(caller.node, receiver.meta());
-            transfer.resume(received.iter().sum());
+            transfer.resume(received_bytes);
             *current =
                 Some(Receiving { connection: caller.connection, leader: begin.vote, receiver, transfer });
             failpoint::reach("snapshot-begun");

@@ -16,6 +16,8 @@ use crate::api::{TransferDirection, TransferTotals};
 const KEPT_MS_MAX: u64 = 60_000;
 /// How long the log after a snapshot is kept once the peer has it: until openraft sends the peer these entries.
 const LINGERS_MS: u64 = 2_000;
+/// How long a snapshot keeps its files on a nearly full disk after a peer has needed them: until openraft tries the peer again.
+const FILES_KEPT: Duration = Duration::from_secs(5);
 /// Time between two log lines about the progress of one transfer.
 const LOG_INTERVAL_MS: u64 = 10_000;
 
@@ -28,6 +30,8 @@ pub struct Transfers {
     totals: Mutex<TransferTotals>,
     /// The log is purged up to this index as soon as no append needs it.
     purge_upto: AtomicU64,
+    /// When a snapshot could not be sent because it had no files.
+    files_missed: Mutex<Option<Instant>>,
 }
 
 pub struct Progress {
@@ -121,6 +125,15 @@ impl Transfers {
         Transfer { all: self.clone(), progress, snapshot: None, is_complete: false }
     }
 
+    pub fn note_missing_files(&self) {
+        *self.files_missed.lock() = Some(Instant::now());
+    }
+
+    /// Whether a peer waits for a snapshot with files, however full the disk is.
+    pub fn need_files(&self) -> bool {
+        self.files_missed.lock().is_some_and(|at| at.elapsed() < FILES_KEPT)
+    }
+
     pub fn active(&self) -> Vec<Arc<Progress>> {
         self.active.lock().clone()
     }
@@ -205,6 +218,12 @@ impl Transfer {
             let percent = u128::from(done) * 100 / u128::from(progress.bytes_total.max(1));
             log::info!("{} node {}: {percent} %, {}", progress.verb(), progress.peer, self.rate());
         }
+    }
+
+    /// The receiver does not take this snapshot, so the next attempt offers the newest one.
+    pub fn give_up(mut self) {
+        self.snapshot = None;
+        self.all.sent.lock().retain(|sent| sent.peer != self.progress.peer);
     }
 
     /// The receiver has installed the snapshot.

@@ -11,6 +11,7 @@
 
 pub mod disk_space;
 pub mod early_ack;
+pub mod follower_space;
 pub mod forward;
 mod pending_starts;
 pub mod propose;

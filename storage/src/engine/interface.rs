@@ -3,11 +3,11 @@
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
-use vaultdb_kv::{Key, KeyBounds, Revision, Value};
+use vaultdb_kv::{Key, KeyBounds, Revision, StoreSpace, Value};
 
 use crate::error::{ReadFailure, StorageError};
 use crate::state::changes::{Changes, Metadata};
-use crate::state::leases::Leases;
+use crate::state::leases::{LeaseKeyRange, Leases};
 use crate::state::record::{Content, Event, Header, Position, Record};
 use crate::state::size::Size;
 
@@ -15,6 +15,7 @@ use crate::state::size::Size;
 pub(crate) type VisitRecord<'f> =
     &'f mut dyn FnMut(&[u8], Header, Content<&[u8]>) -> Result<bool, ReadFailure>;
 pub(crate) type VisitEvent<'f> = &'f mut dyn FnMut(&Event) -> Result<bool, ReadFailure>;
+pub(crate) type FindEvent<'e> = Box<dyn FnMut(Position) -> Result<Option<Event>, ReadFailure> + 'e>;
 
 /// Reads see at least what was written before they began. They wait for the disk only if `may_wait`.
 ///
@@ -22,8 +23,13 @@ pub(crate) type VisitEvent<'f> = &'f mut dyn FnMut(&Event) -> Result<bool, ReadF
 pub(crate) trait Engine: Send + Sync {
     fn record(&self, key: &[u8], may_wait: bool) -> Result<Option<Record>, ReadFailure>;
     fn event(&self, position: Position, may_wait: bool) -> Result<Option<Event>, ReadFailure>;
+    /// Like [`Engine::event`], for many lookups. Until one misses, it may return events that a cleanup has changed or removed meanwhile.
+    fn event_finder(&self, may_wait: bool) -> FindEvent<'_> {
+        Box::new(move |position| self.event(position, may_wait))
+    }
     /// One that is stored apart.
     fn value(&self, position: Position, may_wait: bool) -> Result<Option<Value>, ReadFailure>;
+    fn lease_keys(&self, range: LeaseKeyRange<'_>, may_wait: bool) -> Result<Vec<Key>, ReadFailure>;
     /// An entry of the staging area. May wait.
     fn staged(&self, name: &[u8]) -> Result<Option<Bytes>, StorageError>;
     /// In the order of the keys, tombstones included. For a reader of these `revisions`: may leave out later changes, and keys that
@@ -70,4 +76,5 @@ pub(crate) struct EngineStats {
     /// Only meaningful without a history, whose records would count as keys.
     pub(crate) keys_estimate: u64,
     pub(crate) disk_bytes: u64,
+    pub(crate) space: StoreSpace,
 }

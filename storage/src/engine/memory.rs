@@ -1,19 +1,19 @@
 //! A map in memory as the engine, for `-inmem` and tests. It stores no value apart.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::RwLock;
-use vaultdb_kv::{Key, KeyBounds, Lease, Revision, Tokens, Value};
+use vaultdb_kv::{Key, KeyBounds, Lease, LeaseId, Revision, Tokens, Value};
 
 use super::interface::{CleanupStep, Engine, EngineStats, VisitEvent, VisitRecord};
 use super::key_layout;
 use crate::error::{ReadFailure, StorageError};
 use crate::state::changes::{Changes, EtcdAddresses, Metadata};
-use crate::state::leases::Leases;
+use crate::state::leases::{Attachment, LeaseKeyRange, Leases};
 use crate::state::record::{Content, Event, Header, HistoryState, Position, Record};
 use crate::state::size::Size;
 use crate::types::AppliedState;
@@ -31,7 +31,8 @@ const SIZES_PER_LOCK: usize = 1_024;
 struct State {
     data: BTreeMap<Key, Record>,
     events: BTreeMap<Position, Event>,
-    leases: Leases,
+    leases: BTreeMap<LeaseId, Lease>,
+    leased_keys: BTreeSet<Attachment>,
     staged: BTreeMap<Vec<u8>, Bytes>,
     metadata: Metadata,
 }
@@ -45,7 +46,7 @@ pub(crate) struct MemoryEngine {
 impl MemoryEngine {
     /// The encoded state, as the content of a snapshot.
     pub(crate) fn dump(&self) -> (AppliedState, Bytes) {
-        let State { data, events, leases, staged, metadata } = &*self.state.read();
+        let State { data, events, leases, staged, metadata, .. } = &*self.state.read();
         let plain = data.iter().map(|(key, Record { header, value })| match value {
             Content::Inline(value) => (key, header.position.revision, value),
             Content::Apart { .. } => unreachable!("only an engine on disk is given such records"),
@@ -60,7 +61,7 @@ impl MemoryEngine {
                 history,
                 headers,
                 Vec::from_iter(events.values()),
-                Vec::from_iter(leases.after(None)),
+                Vec::from_iter(leases.values()),
             )));
             dump.extend(key_layout::encode(timeline));
             if tokens.users().revision() > 0 || follow.epoch > 0 {
@@ -96,16 +97,15 @@ impl MemoryEngine {
             )
         };
         let mut state = State {
-            leases: Leases::default(),
+            leases: leases.into_iter().map(|lease| (lease.terms.id, lease)).collect(),
+            leased_keys: BTreeSet::new(),
             staged,
             data: plain.into_iter().map(record).collect(),
             events: events.into_iter().map(|event| (event.position(), event)).collect(),
             metadata: Metadata { tokens, etcd_addresses, history, timeline, follow, ..metadata },
         };
-        leases.into_iter().for_each(|lease| state.leases.insert(lease));
-        for (id, key) in state.data.iter().filter_map(|(key, record)| Some((record.header.lease?, key))) {
-            state.leases.attach(id, key);
-        }
+        let leased = state.data.iter().filter_map(|(key, record)| Some((record.header.lease?, key.clone())));
+        state.leased_keys = leased.collect();
         Ok(Self { state: RwLock::new(state) })
     }
 
@@ -171,6 +171,12 @@ impl Engine for MemoryEngine {
         Ok(None)
     }
 
+    fn lease_keys(&self, range: LeaseKeyRange<'_>, _: bool) -> Result<Vec<Key>, ReadFailure> {
+        let state = self.state.read();
+        let of_lease = state.leased_keys.range(range.onwards()).take_while(|(id, _)| *id == range.id);
+        Ok(of_lease.take(range.keys_max).map(|(_, key)| key.clone()).collect())
+    }
+
     fn staged(&self, name: &[u8]) -> Result<Option<Bytes>, StorageError> {
         Ok(self.state.read().staged.get(name).cloned())
     }
@@ -219,8 +225,19 @@ impl Engine for MemoryEngine {
             let (key, record) = detach(&event.key, &event.record);
             state.events.insert(event.position(), Event { key, record, ..event.clone() });
         }
-        state.leases.replace_leases(&changes.leases);
-        state.leases.move_keys(&changes.leases.keys);
+        for (id, lease) in &changes.leases.leases {
+            match lease {
+                Some(lease) => state.leases.insert(*id, lease.clone()),
+                None => state.leases.remove(id),
+            };
+        }
+        for (attachment @ (id, key), exists) in &changes.leases.keys {
+            if *exists {
+                state.leased_keys.insert((*id, key_layout::copy_key(key.as_bytes())?));
+            } else {
+                state.leased_keys.remove(attachment);
+            }
+        }
         if changes.staging.discards {
             state.staged.clear();
         }
@@ -259,7 +276,10 @@ impl Engine for MemoryEngine {
     }
 
     fn load_leases(&self) -> Result<Leases, StorageError> {
-        Ok(self.state.read().leases.clone())
+        let (state, mut leases) = (self.state.read(), Leases::default());
+        state.leases.values().for_each(|lease| leases.insert(lease.clone()));
+        state.leased_keys.iter().for_each(|(id, key)| leases.count_key(*id, key.as_bytes()));
+        Ok(leases)
     }
 
     fn flush(&self) -> Result<(), StorageError> {
@@ -268,7 +288,7 @@ impl Engine for MemoryEngine {
 
     fn stats(&self) -> Result<EngineStats, StorageError> {
         let keys_estimate = self.state.read().data.len() as u64;
-        Ok(EngineStats { keys_estimate, disk_bytes: 0 })
+        Ok(EngineStats { keys_estimate, ..EngineStats::default() })
     }
 }
 

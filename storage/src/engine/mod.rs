@@ -7,18 +7,21 @@ pub(crate) mod memory;
 mod pending_writes;
 pub(crate) mod rocksdb;
 pub(crate) mod summaries;
+pub(crate) mod vacant;
 pub(crate) mod write_behind;
 
 use std::sync::Arc;
 
 use self::interface::Engine;
 use self::memory::MemoryEngine;
+use self::vacant::VacantEngine;
 use self::write_behind::WriteBehindEngine;
 
 #[derive(Clone)]
 pub(crate) enum EngineHandle {
     Disk(Arc<WriteBehindEngine>),
     Memory(Arc<MemoryEngine>),
+    Vacant(VacantEngine),
 }
 
 impl std::ops::Deref for EngineHandle {
@@ -28,6 +31,7 @@ impl std::ops::Deref for EngineHandle {
         match self {
             EngineHandle::Disk(engine) => engine.as_ref(),
             EngineHandle::Memory(engine) => engine.as_ref(),
+            EngineHandle::Vacant(engine) => engine,
         }
     }
 }

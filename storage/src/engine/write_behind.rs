@@ -14,9 +14,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
-use vaultdb_kv::{KeyBounds, Revision, Value};
+use vaultdb_kv::{Key, KeyBounds, Revision, Value};
 
-use super::interface::{CleanupStep, Engine, EngineStats, VisitEvent, VisitRecord};
+use super::interface::{CleanupStep, Engine, EngineStats, FindEvent, VisitEvent, VisitRecord};
 use super::pending_writes::PendingWrites;
 use super::rocksdb::database::RocksEngine;
 use super::rocksdb::view::RocksView;
@@ -24,7 +24,7 @@ use super::summaries::{for_each_stretch, Summaries};
 use crate::error::{ReadFailure, StorageError};
 use crate::options::StoreOptions;
 use crate::state::changes::{ChangedKeys, Changes, Metadata};
-use crate::state::leases::Leases;
+use crate::state::leases::{LeaseKeyRange, Leases};
 use crate::state::record::{Event, Position, Record};
 use crate::state::size::Size;
 use crate::worker::Worker;
@@ -72,6 +72,7 @@ pub(crate) struct WriteBehindEngine {
 
 impl WriteBehindEngine {
     pub(crate) fn new(rocks: RocksEngine, options: &StoreOptions) -> Result<Self, StorageError> {
+        let rocks = rocks.within(options.disk.clone());
         let shared = Arc::new(Shared {
             summaries: RwLock::new(rocks.load_summaries(options.thresholds.range_bytes_max)?),
             rocks,
@@ -157,6 +158,12 @@ impl WriteBehindEngine {
         self.shared.rocks.survey(&self.shared.summaries, bytes_max)
     }
 
+    /// See [`RocksEngine::reclaim`].
+    pub(crate) fn reclaim(&self, below: Revision) -> Result<(), StorageError> {
+        let (live, _) = self.shared.summaries.read().measure(&KeyBounds::default());
+        self.shared.rocks.reclaim(below, live.bytes)
+    }
+
     /// For how long the oldest write has been waiting for RocksDB. Reads only memory.
     pub(crate) fn oldest_write_age(&self) -> Duration {
         let buffer = self.shared.buffer.read();
@@ -214,14 +221,28 @@ impl Engine for WriteBehindEngine {
     }
 
     fn event(&self, position: Position, may_wait: bool) -> Result<Option<Event>, ReadFailure> {
-        let buffered = self.shared.buffer.read().tables().find_map(|table| table.event(position)).cloned();
-        buffered.map_or_else(|| self.shared.rocks.event(position, may_wait), |event| Ok(Some(event)))
+        self.event_finder(may_wait)(position)
+    }
+
+    fn event_finder(&self, may_wait: bool) -> FindEvent<'_> {
+        let mut stored = self.shared.rocks.event_cursor(may_wait);
+        Box::new(move |position| {
+            let buffered =
+                self.shared.buffer.read().tables().find_map(|table| table.event(position)).cloned();
+            buffered.map_or_else(|| stored.find(position), |event| Ok(Some(event)))
+        })
     }
 
     fn value(&self, position: Position, may_wait: bool) -> Result<Option<Value>, ReadFailure> {
         let buffered =
             self.shared.buffer.read().tables().find_map(|table| table.values.get(position)).cloned();
         buffered.map_or_else(|| self.shared.rocks.value(position, may_wait), |value| Ok(Some(value)))
+    }
+
+    fn lease_keys(&self, range: LeaseKeyRange<'_>, may_wait: bool) -> Result<Vec<Key>, ReadFailure> {
+        let buffered =
+            self.shared.buffer.read().tables().flat_map(|table| table.leases.within(range)).collect();
+        range.overlay(buffered, |range| self.shared.rocks.lease_keys(range, may_wait))
     }
 
     fn staged(&self, name: &[u8]) -> Result<Option<Bytes>, StorageError> {
@@ -302,9 +323,8 @@ impl Engine for WriteBehindEngine {
         let guard = self.shared.write_lock.lock();
         rocks.clean(&step)?;
         drop(guard);
-        let CleanupStep::RemoveEvents { below, bytes } = step else { return Ok(()) };
-        let (live, _) = self.shared.summaries.read().measure(&KeyBounds::default());
-        rocks.reclaim(below, bytes, live.bytes)?;
+        let CleanupStep::RemoveEvents { below, .. } = step else { return Ok(()) };
+        self.reclaim(below)?;
         let _guard = self.shared.write_lock.lock();
         self.shared.summaries.write().merge(below);
         Ok(())

@@ -27,13 +27,30 @@ pub(crate) fn remove(reader: &Reader, below: Revision, bytes: u64) -> Result<(),
     Ok(reader.engine.clean(CleanupStep::RemoveEvents { below, bytes })?)
 }
 
+/// What removing the events from a revision on would free. Counting ends above `bytes_max`.
+pub(crate) fn freed_bytes(reader: &Reader, from: Revision, bytes_max: u64) -> Result<u64, ReadFailure> {
+    let mut bytes = 0;
+    reader.engine.scan_events(Position::first_of(from), reader.may_wait, &mut |event| {
+        bytes += event.inline_bytes() as u64 + replaced_value(event).map_or(0, |(_, bytes)| u64::from(bytes));
+        Ok(bytes <= bytes_max)
+    })?;
+    Ok(bytes)
+}
+
+/// The position and size of a value that is stored apart, and removed with this event.
+fn replaced_value(event: &Event) -> Option<(Position, u32)> {
+    let Previous::Copy(replaced) = &event.previous else { return None };
+    let Record { header, value: Content::Apart { bytes } } = **replaced else { return None };
+    Some((header.position, bytes))
+}
+
 /// Replaces the pointers to events that are about to go. Events after the compaction have no such pointers.
 fn copy_targets(reader: &Reader, below: Revision) -> Result<(), ReadFailure> {
-    let (mut rewritten, mut bytes) = (Vec::new(), 0);
+    let (mut rewritten, mut bytes, mut lookup) = (Vec::new(), 0, reader.lookup());
     reader.engine.scan_events(Position::first_of(below), true, &mut |event| {
         if matches!(event.previous, Previous::At(target) if target.revision < below) {
             let previous =
-                reader.previous(event)?.map_or(Previous::None, |record| Previous::Copy(record.into()));
+                lookup.previous(event)?.map_or(Previous::None, |record| Previous::Copy(record.into()));
             let event = Event { previous, ..event.clone() };
             bytes += event.inline_bytes();
             rewritten.push(event);
@@ -60,11 +77,7 @@ fn remove_leftovers(reader: &Reader, below: Revision) -> Result<(), ReadFailure>
         if deleted.len() >= STEP_TOMBSTONES_MAX {
             reader.engine.clean(CleanupStep::RemoveTombstones(take(&mut deleted)))?;
         }
-        if let Previous::Copy(replaced) = &event.previous {
-            if let Record { header, value: Content::Apart { bytes } } = **replaced {
-                values.push((header.position, bytes));
-            }
-        }
+        values.extend(replaced_value(event));
         if values.len() >= STEP_VALUES_MAX {
             reader.engine.clean(CleanupStep::RemoveValues(take(&mut values)))?;
         }

@@ -24,6 +24,17 @@ pub(crate) enum Source {
     Directory(OwnedDir),
     /// The only file.
     Memory(Bytes),
+    /// The disk has no room to keep the files. The engine has this state durably, or a later one.
+    None,
+}
+
+/// openraft drops its clones on the thread `raft`.
+impl Drop for Source {
+    fn drop(&mut self) {
+        if let Source::Directory(dir) = self {
+            dir.remove_in_background();
+        }
+    }
 }
 
 impl Snapshot {
@@ -33,6 +44,11 @@ impl Snapshot {
 
     pub fn meta(&self) -> &SnapshotMeta {
         &self.meta
+    }
+
+    /// Without files it cannot be sent. It only tells how far the log may be purged.
+    pub fn has_files(&self) -> bool {
+        !matches!(*self.source, Source::None)
     }
 
     pub fn bytes(&self) -> u64 {
@@ -49,6 +65,7 @@ impl Snapshot {
             return Ok(Bytes::new());
         }
         match &*self.source {
+            Source::None => Err(no_file()),
             Source::Memory(content) => {
                 let start = usize::try_from(offset).expect("within a file that is in memory");
                 Ok(content.slice(start..start + len))

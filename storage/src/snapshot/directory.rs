@@ -23,6 +23,7 @@ use super::content::{Snapshot, Source};
 use super::description::{self, SnapshotMeta};
 use super::partial::{self, PartialSlot, PartialSnapshot};
 use super::receiver::SnapshotReceiver;
+use crate::disk_space::DiskSpace;
 use crate::durable_fs::{self, OwnedDir};
 use crate::engine::rocksdb::database::RocksEngine;
 use crate::engine::write_behind::WriteBehindEngine;
@@ -155,8 +156,7 @@ impl SnapshotDir {
         let Source::Directory(dir) = &*snapshot.source else {
             return Err(StorageError::refused("the snapshot is from an in-memory node"));
         };
-        let mut current = self.current.lock();
-        if current.as_ref().is_some_and(|current| Arc::ptr_eq(&current.source, &snapshot.source)) {
+        if self.current().is_some_and(|current| Arc::ptr_eq(&current.source, &snapshot.source)) {
             return Ok(());
         }
         dir.rename(self.final_name(&snapshot.meta().id))?;
@@ -166,12 +166,30 @@ impl SnapshotDir {
         let applied = snapshot.meta().applied.log_id;
         let outdated = self.partial.lock().take_if(|partial| partial.meta.applied.log_id <= applied);
         outdated.into_iter().for_each(PartialSnapshot::discard);
-        if let Some(before) = current.replace(snapshot.clone()) {
-            if let Source::Directory(before) = &*before.source {
-                before.set_keep(false);
-            }
-        }
+        self.replace_current(snapshot.clone());
         Ok(())
+    }
+
+    /// Makes a snapshot without files the current one. The engine must have that state durably.
+    pub(crate) fn keep_only(&self, applied: AppliedState) -> Snapshot {
+        let meta = SnapshotMeta { id: new_id(&applied), applied, files: Vec::new() };
+        let snapshot = Snapshot::new(meta, Source::None);
+        self.replace_current(snapshot.clone());
+        snapshot
+    }
+
+    fn replace_current(&self, snapshot: Snapshot) {
+        // `raft` waits for this lock, so no file is touched under it.
+        let before = self.current.lock().replace(snapshot);
+        if let Some(Source::Directory(before)) = before.as_ref().map(|before| &*before.source) {
+            before.set_keep(false);
+        }
+    }
+
+    /// Of the file system.
+    pub(crate) fn free_bytes(&self) -> Result<u64, StorageError> {
+        let space = DiskSpace::of(&self.dir).map_err(StorageError::io("cannot measure the free space"))?;
+        Ok(space.free_bytes)
     }
 
     /// The same snapshot may have been received before.
@@ -185,6 +203,15 @@ impl SnapshotDir {
 
     fn temporary(&self, prefix: &str) -> PathBuf {
         self.dir.join(format!("{prefix}{}", self.next.fetch_add(1, Ordering::Relaxed)))
+    }
+}
+
+/// Removes what was received of snapshots from a directory that is not open.
+pub fn remove_incoming_snapshots(dir: &Path) {
+    for name in durable_fs::names(dir).unwrap_or_default() {
+        if name.starts_with(INCOMING) {
+            durable_fs::remove_leftover(&dir.join(name));
+        }
     }
 }
 

@@ -77,6 +77,7 @@ impl Backend {
                 self.make_current(&snapshot)?;
                 Ok(snapshot)
             }
+            (_, EngineHandle::Vacant(_)) => Err(StorageError::Vacant),
             (Backend::Disk { .. }, EngineHandle::Memory(_))
             | (Backend::Memory { .. }, EngineHandle::Disk(_)) => {
                 unreachable!("backend and engine are created together")
@@ -109,9 +110,7 @@ impl Backend {
             (Backend::Memory { .. }, Source::Memory(dump)) => {
                 Ok(EngineHandle::Memory(Arc::new(MemoryEngine::from_dump(dump)?)))
             }
-            (Backend::Disk { .. }, Source::Memory(_)) | (Backend::Memory { .. }, Source::Directory(_)) => {
-                Err(StorageError::refused("the snapshot is of another kind of store"))
-            }
+            _ => Err(StorageError::refused("the snapshot is of another kind of store")),
         }
     }
 
@@ -144,7 +143,7 @@ impl Backend {
         }
         match state.engine() {
             EngineHandle::Disk(engine) => snapshots.scrub_engine(engine, throttle),
-            EngineHandle::Memory(_) => Ok(true),
+            EngineHandle::Memory(_) | EngineHandle::Vacant(_) => Ok(true),
         }
     }
 }

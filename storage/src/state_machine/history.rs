@@ -6,11 +6,12 @@ use std::time::Instant;
 
 use vaultdb_kv::transaction::{Found, Get, ReadPoint, Txn, TxnAnswer, TxnOutcome};
 use vaultdb_kv::{
-    failpoint, Difference, HistorySpan, Interest, Key, KeyBounds, KeyEvent, KeyEvents, KeySet, Refusal,
-    Revision,
+    failpoint, Difference, HistorySpan, Interest, Key, KeyBounds, KeyEvent, KeyEvents, KeySet, LeaseId,
+    Refusal, Revision, Versioned,
 };
 
 use super::store_state::StoreState;
+use crate::engine::EngineHandle;
 use crate::error::ReadFailure;
 use crate::history::pins::HistoryPin;
 use crate::history::progress::ScanProgress;
@@ -18,6 +19,7 @@ use crate::history::range::{self, Selection};
 use crate::history::reader::Reader;
 use crate::history::stored_key::StoredKey;
 use crate::history::{cleanup, diff, events, versions};
+use crate::state::leases::LeaseKeyRange;
 use crate::state::record::{Header, HistoryState};
 use crate::state::timeline::{Timeline, UnsafeTime};
 use crate::types::Lookup;
@@ -37,7 +39,8 @@ pub struct History<'s> {
 /// When compacted history is removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Cleanup {
-    /// If it is at least as large as the rest, which has to be read. This keeps the work per write constant.
+    /// If it is at least as large as the rest, which has to be read. This keeps the work per write constant. Also if the disk
+    /// is short of room, because small events may keep large values that they have replaced.
     IfLarge,
     Always,
 }
@@ -72,6 +75,17 @@ impl<'s> History<'s> {
         self.state.watched(range::count(&self.reader, bounds, revision.into()))
     }
 
+    /// The next keys of a lease, in ascending order. They may be newer than the span. `keys_max` is at least 1.
+    pub fn lease_keys(
+        &self,
+        id: LeaseId,
+        after: Option<&Key>,
+        keys_max: usize,
+    ) -> Result<Vec<Key>, ReadFailure> {
+        let range = LeaseKeyRange { id, after, keys_max };
+        self.state.watched(self.reader.engine.lease_keys(range, self.reader.may_wait))
+    }
+
     /// What the keys with a prefix take up now, and how often they were written. `now_ms` is a reading of this node's clock.
     pub fn usage(&self, request: &UsageRequest, now_ms: u64) -> Result<UsageReport, ReadFailure> {
         self.reader.check_may_wait()?;
@@ -83,6 +97,16 @@ impl<'s> History<'s> {
             RecentWrites::count(&self.reader, request, (self.written_bytes, self.timeline.origin), now_ms);
         drop(pin);
         self.state.watched(writes.and_then(|writes| tally::measure(&self.reader, request, writes)))
+    }
+
+    /// A key at a revision. Reaches below [`HistorySpan::oldest`] until the cleanup.
+    pub fn key_at(&self, key: &Key, revision: Revision) -> Result<Option<Versioned>, ReadFailure> {
+        let (reader, keys, mut found) = (&self.reader, KeySet::One(key.clone()), None);
+        let read = reader.scan_records(&keys, revision.into(), false, &mut |_, header, content| {
+            found = Some(header.with_value(reader.value(header, content)?));
+            Ok(false)
+        });
+        self.state.watched(read).map(|()| found)
     }
 
     /// Visits the keys at a revision until `visit` returns `false`. Reaches below [`HistorySpan::oldest`] until the cleanup.
@@ -243,6 +267,18 @@ impl<'s> History<'s> {
         Ok(first.map_or(0, |first| self.written_bytes - first.offset_bytes))
     }
 
+    /// Whether the removal of the history from a revision on would free more than `bytes`. Reads at most that much.
+    pub fn holds_more(&self, from: Revision, bytes: u64) -> Result<bool, ReadFailure> {
+        self.state.watched(cleanup::freed_bytes(&self.reader, from, bytes)).map(|freed| freed > bytes)
+    }
+
+    /// An estimate of what the records of these keys take on disk.
+    pub fn record_bytes(&self, bounds: &KeyBounds) -> Result<u64, ReadFailure> {
+        self.reader.check_may_wait()?;
+        let EngineHandle::Disk(engine) = &self.reader.engine else { return Ok(0) };
+        Ok(engine.rocks().record_bytes(bounds))
+    }
+
     /// The compaction revision that leaves at most `bytes` of events, or else only the current revision.
     pub fn revision_leaving(&self, bytes: u64) -> Result<Revision, ReadFailure> {
         let found = events::bisect(&self.reader, self.span().oldest, |event| {
@@ -260,10 +296,20 @@ impl<'s> History<'s> {
         let kept = self.bytes_from(below)?;
         match self.bytes_from(0)? - kept {
             0 => Ok(below == wanted),
-            bytes if bytes < kept && when == Cleanup::IfLarge => Ok(false),
+            bytes if bytes < kept && when == Cleanup::IfLarge && self.state.disk.has_room_for_copy() => {
+                Ok(false)
+            }
             bytes => {
                 self.state.watched(cleanup::remove(&self.reader, below, bytes)).map(|()| below == wanted)
             }
         }
+    }
+
+    /// Frees the disk space of removed data, if the disk has come to need it or an earlier attempt has failed.
+    pub fn reclaim(&self) -> Result<(), ReadFailure> {
+        self.reader.check_may_wait()?;
+        let EngineHandle::Disk(engine) = &self.reader.engine else { return Ok(()) };
+        let _guard = self.state.cleanup_lock.lock();
+        Ok(engine.reclaim(self.span().oldest)?)
     }
 }

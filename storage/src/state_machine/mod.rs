@@ -4,6 +4,7 @@
 
 mod apply;
 mod backend;
+mod conversion;
 mod draft;
 mod flip_state;
 mod follow_writes;
@@ -15,6 +16,7 @@ mod large_txn;
 mod lease_writes;
 mod registration;
 mod restore;
+mod snapshots;
 mod source_changes;
 mod stats;
 mod store_state;
@@ -41,9 +43,6 @@ pub use self::view::View;
 use crate::engine::EngineHandle;
 use crate::error::{ReadFailure, StorageError};
 use crate::options::StoreOptions;
-use crate::snapshot::content::Snapshot;
-use crate::snapshot::description::SnapshotMeta;
-use crate::snapshot::receiver::SnapshotReceiver;
 use crate::state::changes::Metadata;
 use crate::state::leases::LeasesGuard;
 use crate::state::size::Size;
@@ -167,6 +166,7 @@ impl StateMachine {
                 let (data, applied) = engine.copy();
                 Ok(View::in_memory(data, &applied, state))
             }
+            EngineHandle::Vacant(_) => Err(StorageError::Vacant),
         }
     }
 
@@ -249,7 +249,7 @@ impl StateMachine {
     pub fn oldest_write_age(&self) -> Duration {
         match self.state.engine() {
             EngineHandle::Disk(engine) => engine.oldest_write_age(),
-            EngineHandle::Memory(_) => Duration::ZERO,
+            EngineHandle::Memory(_) | EngineHandle::Vacant(_) => Duration::ZERO,
         }
     }
 
@@ -259,33 +259,19 @@ impl StateMachine {
         self.state.engine().flush().map_err(|error| self.state.fail(error))
     }
 
+    /// Does the next step of moving the large values of earlier releases out of their records. Returns `false` if there is none.
+    pub fn convert_values(&self) -> Result<bool, StorageError> {
+        self.state.check()?;
+        conversion::step(&self.state).map_err(|error| self.state.fail_read(error))
+    }
+
     /// Flushes, then waits until no compaction is running or due. A timeout is an error that leaves the store usable.
     pub fn wait_for_compactions(&self, timeout: Duration) -> Result<(), StorageError> {
         self.state.check()?;
         match self.state.engine() {
             EngineHandle::Disk(engine) => engine.write_buffered()?.wait_for_compactions(timeout),
-            EngineHandle::Memory(_) => Ok(()),
+            EngineHandle::Memory(_) | EngineHandle::Vacant(_) => Ok(()),
         }
-    }
-
-    /// Builds a snapshot of the applied state and makes it the current one. Entries may be applied meanwhile.
-    ///
-    /// The state is then durable twice, in the snapshot and in the engine, so the log may be purged up to the
-    /// snapshot's applied id.
-    pub fn build_snapshot(&self) -> Result<Snapshot, StorageError> {
-        self.state.check()?;
-        let _guard = self.snapshot_lock.lock();
-        if let Some(current) = self.current_snapshot() {
-            if current.meta().applied == self.applied() {
-                return Ok(current);
-            }
-        }
-        self.backend.build_snapshot(&self.state.engine()).map_err(|error| self.state.fail(error))
-    }
-
-    /// The last snapshot that was built or installed.
-    pub fn current_snapshot(&self) -> Option<Snapshot> {
-        self.backend.current_snapshot()
     }
 
     /// Reads everything on disk and verifies its checksums.
@@ -293,32 +279,6 @@ impl StateMachine {
         self.state.check()?;
         let scrubbed = self.backend.scrub(&self.state, &self.snapshot_lock, throttle);
         scrubbed.map_err(|error| self.state.fail_read(error))
-    }
-
-    /// Starts to receive a snapshot from another node, or resumes an interrupted transfer: see
-    /// [`SnapshotReceiver::received`]. Only one transfer can be resumed. May read everything received so far.
-    pub fn receive_snapshot(&self, meta: SnapshotMeta) -> Result<SnapshotReceiver, StorageError> {
-        self.state.check()?;
-        StorageError::check_cluster_version(meta.applied.version, self.state.versions)?;
-        self.backend.receive_snapshot(meta)
-    }
-
-    /// Replaces the whole state by that of a snapshot, which becomes the current one. A crash leaves the old state or
-    /// the new one. A snapshot that is older than the applied state is refused.
-    pub fn install_snapshot(&self, snapshot: &Snapshot) -> Result<(), StorageError> {
-        self.state.check()?;
-        let _guard = self.snapshot_lock.lock();
-        let mut metadata = self.state.metadata();
-        let target = snapshot.meta();
-        if target.applied.log_id < metadata.applied.log_id {
-            return Err(StorageError::refused(format!(
-                "snapshot {} is at {:?}, but {:?} is already applied",
-                target.id, target.applied.log_id, metadata.applied.log_id
-            )));
-        }
-        let engine = self.backend.install(snapshot).map_err(|error| self.state.fail(error))?;
-        self.state.replace(&mut metadata, engine)?;
-        self.backend.make_current(snapshot).map_err(|error| self.state.fail(error))
     }
 
     /// Fills an empty store, whose state will be `target`, and builds the snapshot that other nodes will receive. Everything is then

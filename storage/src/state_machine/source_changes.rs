@@ -5,15 +5,22 @@
 use std::collections::HashSet;
 
 use vaultdb_kv::follow::{FollowOutcome, KeyChange, Put};
-use vaultdb_kv::{KeyBounds, Revision, Value};
+use vaultdb_kv::{KeyBounds, KeySet, Revision, Value};
 
 use super::key_writes::KeyWrites;
 use crate::engine::rocksdb::bulk::BulkWriter;
 use crate::engine::EngineHandle;
 use crate::error::ReadFailure;
+use crate::history::reader::Reader;
 use crate::state::changes::{BulkFiles, Change};
 use crate::state::leases::key_bytes;
 use crate::state::record::{Content, Header, Position, Record, Stub};
+
+/// Passing this many records in a scan costs about as much as looking up one.
+const RECORDS_PER_LOOKUP: usize = 8;
+
+/// The record of a key, if a scan has passed it. Otherwise it has to be looked up.
+type Scanned<'v> = Option<(Header, Content<&'v [u8]>)>;
 
 /// Applies whole revisions, up to the first that cannot be applied.
 pub(super) fn apply_revisions(
@@ -35,25 +42,69 @@ pub(super) fn apply_revisions(
 }
 
 /// Whether these events of one revision have different keys, and each follows from the current record of its key.
-pub(super) fn continue_records(keys: &KeyWrites<'_>, events: &[KeyChange]) -> Result<bool, ReadFailure> {
+fn continue_records(keys: &KeyWrites<'_>, events: &[KeyChange]) -> Result<bool, ReadFailure> {
     let mut seen = HashSet::new();
-    for KeyChange { key, revision, put } in events {
-        let old = keys.header(key)?.filter(Header::exists);
-        let next = old.map_or((*revision, 1), |old| (old.created, old.version + 1));
-        let follows = put.as_ref().map_or(old.is_some(), |put| (put.created, put.version) == next);
-        if !follows || (events.len() > 1 && !seen.insert(key)) {
+    for event in events {
+        if !follows(event, keys.header(&event.key)?) || (events.len() > 1 && !seen.insert(&event.key)) {
             return Ok(false);
         }
     }
     Ok(true)
 }
 
-/// The memory for the keys that get a lease and have none yet.
+/// Whether each of these events follows from the record of its key, in a batch that has changed none.
+pub(super) fn continue_stored_records(
+    keys: &KeyWrites<'_>,
+    events: &[KeyChange],
+) -> Result<bool, ReadFailure> {
+    let mut all_follow = true;
+    scan_along(keys.draft.stored, events, |event, scanned| {
+        let old = scanned.map_or_else(|| keys.header(&event.key), |(header, _)| Ok(Some(header)))?;
+        all_follow &= follows(event, old);
+        Ok(())
+    })?;
+    Ok(all_follow)
+}
+
+fn follows(KeyChange { revision, put, .. }: &KeyChange, old: Option<Header>) -> bool {
+    let old = old.filter(Header::exists);
+    let next = old.map_or((*revision, 1), |old| (old.created, old.version + 1));
+    put.as_ref().map_or(old.is_some(), |put| (put.created, put.version) == next)
+}
+
+/// Visits all changes in their order. While their keys are neighbours, as in the delete of a range, one scan finds their records.
+fn scan_along(
+    stored: &Reader,
+    changes: &[KeyChange],
+    mut visit: impl FnMut(&KeyChange, Scanned<'_>) -> Result<(), ReadFailure>,
+) -> Result<(), ReadFailure> {
+    let (Some(first), Some(last)) = (changes.first(), changes.last()) else { return Ok(()) };
+    let upper = Some(KeyBounds::default().after(&last.key).lower);
+    let keys = KeySet::Range(KeyBounds { lower: first.key.as_bytes().to_vec(), upper });
+    let (mut changes, mut records_left) = (changes.iter().peekable(), RECORDS_PER_LOOKUP);
+    stored.scan_latest(
+        &keys,
+        false,
+        stored.span.current..=stored.span.current,
+        &mut |key, header, value| {
+            while let Some(change) = changes.next_if(|change| change.key.as_bytes() <= key) {
+                let scanned = (change.key.as_bytes() == key).then_some((header, value));
+                records_left += scanned.map_or(0, |_| RECORDS_PER_LOOKUP);
+                visit(change, scanned)?;
+            }
+            records_left -= 1;
+            Ok(records_left > 0)
+        },
+    )?;
+    changes.try_for_each(|change| visit(change, None))
+}
+
+/// What the keys that get a lease, and have none yet, count against the limit.
 pub(super) fn newly_leased_bytes(keys: &KeyWrites<'_>, changes: &[KeyChange]) -> Result<u64, ReadFailure> {
     let mut bytes = 0;
     for change in changes.iter().filter(|change| change.lease().is_some()) {
         if keys.header(&change.key)?.is_none_or(|old| old.lease.is_none()) {
-            bytes += key_bytes(&change.key) as u64;
+            bytes += key_bytes(change.key.as_bytes()) as u64;
         }
     }
     Ok(bytes)
@@ -82,19 +133,33 @@ impl<'k, 's> LargeWrite<'k, 's> {
         let stored = keys.draft.stored;
         let files = match &stored.engine {
             EngineHandle::Disk(engine) => Some(engine.rocks().begin_bulk()?),
-            EngineHandle::Memory(_) => None,
+            EngineHandle::Memory(_) | EngineHandle::Vacant(_) => None,
         };
         keys.revision = revision;
         Ok(Self { keys, files, touched: None })
     }
 
-    pub(super) fn add_event(&mut self, change: &KeyChange) -> Result<(), ReadFailure> {
+    pub(super) fn add_events(&mut self, changes: &[KeyChange]) -> Result<(), ReadFailure> {
+        scan_along(self.keys.draft.stored, changes, |change, scanned| self.add_event(change, scanned))
+    }
+
+    fn add_event(&mut self, change: &KeyChange, scanned: Scanned<'_>) -> Result<(), ReadFailure> {
         self.touch(change);
         let Some(files) = &mut self.files else { return write_event(self.keys, change) };
         let (key, value, lease) = (&change.key, value(change), change.lease());
         self.keys.leases.ensure(lease);
-        let old = self.keys.draft.stub(key)?;
-        let event = self.keys.next_event(key, value, lease, old, |draft| draft.record(key))?;
+        let event = match scanned {
+            Some((header, old)) => {
+                let record = || Record { header, value: old.copied() };
+                self.keys
+                    .next_event(key, value, lease, Some(Stub::new(header, old)), |_| Ok(Some(record())))?
+            }
+            None => {
+                let old = self.keys.draft.stub(key)?;
+                self.keys.next_event(key, value, lease, old, |draft| draft.record(key))?
+            }
+        };
+        files.take_leased_keys(&mut self.keys.leases.changes)?;
         Ok(files.add(event, value.map_or(&[][..], |value| value))?)
     }
 
@@ -118,6 +183,7 @@ impl<'k, 's> LargeWrite<'k, 's> {
             keys.draft.data.add(key.clone(), Change { record, replaced_bytes });
             return Ok(());
         };
+        files.take_leased_keys(&mut keys.leases.changes)?;
         // No event refers to it, so no cleanup would remove it.
         if let Some(Stub { header, value_bytes, is_apart: true }) = old {
             files.remove_value(header.position, value_bytes)?;

@@ -61,7 +61,7 @@ impl StatsCollector {
     }
 
     pub(super) fn read(&self, state: &StoreState) -> StoreStats {
-        let EngineStats { keys_estimate, disk_bytes } = match &self.thread {
+        let EngineStats { keys_estimate, disk_bytes, .. } = match &self.thread {
             Some(_) => *self.latest.lock(),
             None => state.engine().stats().unwrap_or_default(),
         };
@@ -88,6 +88,7 @@ fn refresh(state: &StoreState, latest: &Mutex<EngineStats>) -> Result<(), Storag
     // RocksDB counts these records as keys.
     stats.keys_estimate =
         stats.keys_estimate.saturating_sub(state.published.read().idempotency_records as u64);
+    state.disk.set_store(stats.space);
     *latest.lock() = stats;
     Ok(())
 }

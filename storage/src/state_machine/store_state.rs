@@ -9,13 +9,17 @@ use std::sync::{Arc, OnceLock};
 
 use parking_lot::{Mutex, MutexGuard, RwLock, RwLockWriteGuard};
 use vaultdb_kv::follow::FollowState;
-use vaultdb_kv::{failpoint, version, Applied, HistorySpan, Revision, Tokens, Versioned, Versions};
+use vaultdb_kv::{
+    failpoint, version, Applied, ApplyResult, DiskBudget, HistorySpan, Revision, Tokens, Versioned, Versions,
+};
 
 use super::apply;
 use super::draft::Draft;
 use super::header_table::HeaderTable;
 use super::key_writes::KeyWrites;
 use crate::cache::{Cache, Found};
+use crate::disk_space::retry_while_full;
+use crate::engine::vacant::VacantEngine;
 use crate::engine::EngineHandle;
 use crate::error::{ReadFailure, StorageError};
 use crate::history::pins::Pins;
@@ -31,8 +35,8 @@ use crate::state::term_history::TermHistory;
 use crate::state::timeline::Timeline;
 use crate::types::{AppliedState, LogId, Lookup, Op};
 
-/// Attachments that are changed under one lock, which keepalives wait for.
-const LEASE_KEYS_PER_LOCK: usize = 1_000;
+/// Counts of keys that are changed under one lock, which keepalives wait for.
+const KEY_COUNTS_PER_LOCK: usize = 1_000;
 
 pub(crate) struct StoreState {
     engine: RwLock<EngineHandle>,
@@ -40,10 +44,10 @@ pub(crate) struct StoreState {
     /// As of the last applied entry. Locked while entries are applied.
     metadata: Mutex<Metadata>,
     /// Locked after `metadata`.
-    headers: Mutex<HeaderTable>,
+    pub(super) headers: Mutex<HeaderTable>,
     pub(super) leases: RwLock<Leases>,
     pub(super) pins: Arc<Pins>,
-    /// Held while compacted history is removed.
+    /// Held while compacted history is removed, or values are converted.
     pub(super) cleanup_lock: Mutex<()>,
     pub(super) published: RwLock<Published>,
     pub(super) revision: AtomicU64,
@@ -51,8 +55,9 @@ pub(crate) struct StoreState {
     pub(super) tokens: RwLock<Arc<Tokens>>,
     pub(super) checkpoints: Mutex<Checkpoints>,
     idempotency_limits: IdempotencyLimits,
-    thresholds: Thresholds,
+    pub(super) thresholds: Thresholds,
     pub(super) versions: Versions,
+    pub(super) disk: Arc<DiskBudget>,
     /// Why the store has failed.
     failure: OnceLock<String>,
     /// What was found corrupt, here or by another part of the node.
@@ -124,6 +129,7 @@ impl StoreState {
             idempotency_limits: options.idempotency,
             thresholds: options.thresholds,
             versions: options.versions,
+            disk: options.disk.clone(),
             metadata: Mutex::new(metadata),
             failure: OnceLock::new(),
             corruption: OnceLock::new(),
@@ -154,9 +160,16 @@ impl StoreState {
         let Some(mut metadata) = metadata else { return Ok(None) };
         let (stored, headers) = (self.published.read().reader(may_wait), self.headers.lock());
         let (engine, leases) = (&stored.engine, self.leases.read());
-        let draft = Draft::new(&stored, Some(&headers));
-        let keys = KeyWrites::new(draft, &leases, &metadata, self.thresholds, entries.len());
-        let (changes, answers) = match apply::evaluate(&metadata, &self.idempotency_limits, entries, keys) {
+        if let EngineHandle::Vacant(vacant) = engine {
+            return self.pass_over(entries, vacant).map(Some);
+        }
+        // It changes nothing, but a large transaction writes files.
+        let evaluated = retry_while_full(&self.disk, || {
+            let draft = Draft::new(&stored, Some(&headers));
+            let keys = KeyWrites::new(draft, &leases, &metadata, self.thresholds, entries.len());
+            apply::evaluate(&metadata, &self.idempotency_limits, entries, keys)
+        });
+        let (changes, answers) = match evaluated {
             Err(ReadFailure::NeedsDisk) => return Ok(None),
             evaluated => evaluated.map_err(|failure| self.fail(failure.into()))?,
         };
@@ -181,6 +194,19 @@ impl StoreState {
             engine.flush().map_err(|error| self.fail(error))?;
         }
         Ok(is_written.then_some(answers))
+    }
+
+    /// Entries before the awaited snapshot need not be applied. With a later one, no leader will send that snapshot any more.
+    fn pass_over(
+        &self,
+        entries: &[(LogId, Op)],
+        vacant: &VacantEngine,
+    ) -> Result<Vec<Applied>, StorageError> {
+        if entries.iter().any(|(id, _)| id.index >= vacant.awaited_index) {
+            let reason = "it was removed to make room for a snapshot that has not arrived";
+            return Err(self.fail(StorageError::corrupt("the state under rocksdb/", reason)));
+        }
+        Ok(vec![Applied { revision: self.revision(), result: ApplyResult::None }; entries.len()])
     }
 
     /// Unless `may_wait`, returns `false` and changes nothing if it would have to wait.
@@ -210,7 +236,7 @@ impl StoreState {
             self.cache.update(key.as_bytes(), || existing.map(written));
         }
         changes.events.iter().for_each(|event| headers.insert(event.key.as_bytes(), (&event.record).into()));
-        if changes.leases.len() > 0 {
+        if !changes.leases.is_empty() {
             self.apply_leases(&changes.leases);
         }
         metadata.apply(changes);
@@ -222,10 +248,13 @@ impl StoreState {
     }
 
     fn apply_leases(&self, changes: &LeaseChanges) {
-        let (mut leases, mut keys) = (self.leases.write(), changes.keys.iter());
+        let (mut leases, mut counts) = (self.leases.write(), changes.key_counts.iter());
         leases.replace_leases(changes);
-        while keys.len() > 0 {
-            leases.move_keys(keys.by_ref().take(LEASE_KEYS_PER_LOCK));
+        while counts.len() > 0 {
+            counts
+                .by_ref()
+                .take(KEY_COUNTS_PER_LOCK)
+                .for_each(|(id, added)| leases.add_to_count(*id, *added));
             RwLockWriteGuard::bump(&mut leases);
         }
     }
@@ -252,6 +281,18 @@ impl StoreState {
         published.applied = metadata.applied.clone();
         // Under the lock, so that no event in the history is newer than the revision that is read next.
         self.revision.store(metadata.applied.revision, Ordering::Release);
+    }
+
+    /// Gives up the keys and their history. Their files are removed with their last reader.
+    pub(super) fn vacate(&self, awaited_index: u64) {
+        let _guard = self.metadata.lock();
+        let vacant = EngineHandle::Vacant(VacantEngine { awaited_index });
+        let old = std::mem::replace(&mut *self.engine.write(), vacant.clone());
+        self.published.write().engine = vacant;
+        self.cache.clear();
+        if let EngineHandle::Disk(old) = &old {
+            old.rocks().remove_on_drop();
+        }
     }
 
     /// Replaces the whole state by that of another engine.
@@ -331,7 +372,7 @@ impl StoreState {
 
     /// Marks the store as failed, unless the operation was refused.
     pub(super) fn fail(&self, error: StorageError) -> StorageError {
-        if matches!(error, StorageError::Refused { .. }) {
+        if matches!(error, StorageError::Refused { .. } | StorageError::Vacant) {
             return error;
         }
         log::error!("the store has failed: {error}");

@@ -6,7 +6,7 @@ use crate::engine::memory::MemoryEngine;
 use crate::engine::rocksdb::view::RocksView;
 use crate::engine::summaries::{SummedRange, RECORD_COST_BYTES};
 use crate::engine::EngineHandle;
-use crate::error::ReadFailure;
+use crate::error::{ReadFailure, StorageError};
 use crate::state::size::Size;
 
 /// Passing a record in memory takes about as long as reading this many bytes from RocksDB.
@@ -33,6 +33,7 @@ impl<'e> Outline<'e> {
                 let (view, ranges) = engine.summed_view(|summaries| summaries.outline(bounds))?;
                 Self { ranges, revision: view.revision, source: Source::Disk(view) }
             }
+            EngineHandle::Vacant(_) => return Err(StorageError::Vacant.into()),
             EngineHandle::Memory(engine) => Self {
                 ranges: vec![SummedRange { bounds: bounds.clone(), size: None, scan_bytes: 0 }],
                 revision: engine.revision(),

@@ -3,12 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use vaultdb_kv::Faults;
+use vaultdb_kv::{DiskBudget, Faults};
 
 use super::sector::SECTOR_BYTES;
 
 /// Offsets in a segment have 32 bits.
-const SEGMENT_BYTES_MAX: usize = 1 << 30;
+const SEGMENT_BYTES_MAX: u64 = 1 << 30;
+/// A new segment takes at most this part of the free space.
+const FREE_DIVISOR: u64 = 32;
+const SEGMENT_BYTES_MIN: u64 = 16 << 10;
 
 #[derive(Debug, Clone)]
 pub struct LogOptions {
@@ -23,11 +26,15 @@ pub struct LogOptions {
     pub queue_wait_max: Duration,
     /// Injected disk faults.
     pub faults: Arc<Faults>,
+    /// Segments are smaller while the disk is nearly full.
+    pub disk: Arc<DiskBudget>,
 }
 
 impl LogOptions {
     pub(super) fn segment_sectors(&self) -> u64 {
-        self.segment_bytes.min(SEGMENT_BYTES_MAX).div_ceil(SECTOR_BYTES) as u64
+        let fitting = self.disk.usage().map_or(u64::MAX, |usage| usage.free_bytes / FREE_DIVISOR);
+        let bytes_max = fitting.clamp(SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX);
+        bytes_max.min(self.segment_bytes as u64).div_ceil(SECTOR_BYTES as u64)
     }
 }
 
@@ -39,6 +46,7 @@ impl Default for LogOptions {
             queue_bytes_max: 48 << 20,
             queue_wait_max: Duration::from_secs(10),
             faults: Arc::default(),
+            disk: Arc::default(),
         }
     }
 }

@@ -2,7 +2,7 @@
 //! them.
 //!
 //! There is no timer: while a batch is being written, the next operations queue up. Invariant: a batch is written only
-//! once the previous one is durable, which recovery relies on. After a failure nothing more is written.
+//! once the previous one is durable, which recovery relies on. It waits for disk space. After any other failure nothing more is written.
 
 use std::collections::VecDeque;
 use std::io;
@@ -20,6 +20,7 @@ use super::segment::{self, NewSegment, Segment};
 use super::segment_allocator::SegmentAllocator;
 use super::shared::{ActiveSegment, Operation, QueuedOperation, Shared};
 use super::tail::CachedEntry;
+use crate::disk_space::retry_while_full;
 use crate::types::LogId;
 
 /// A larger batch saves nothing, and its first operations would wait longer.
@@ -194,7 +195,8 @@ impl<P: Payload> Writer<P> {
         }
         let mut needed = sector::sectors_for(self.batch.records.len());
         if self.next_sector > 0 && self.next_sector + needed > self.active.sectors {
-            self.active = self.allocator.take(self.next_segment())?;
+            let disk = self.shared.options.disk.clone();
+            self.active = retry_while_full(&disk, || self.allocator.take(self.next_segment()))?;
             (self.next_sector, self.first_written) = (0, (0, self.next_batch));
         }
         if self.next_sector == 0 {
@@ -202,7 +204,8 @@ impl<P: Payload> Writer<P> {
             needed = sector::sectors_for(self.batch.records.len());
             if needed > self.active.sectors {
                 let from = self.active.sectors * SECTOR_BYTES as u64;
-                segment::fill(&*self.active.file, from, needed, &AtomicBool::new(false))?;
+                let fill = || segment::fill(&*self.active.file, from, needed, &AtomicBool::new(false));
+                retry_while_full(&self.shared.options.disk, fill)?;
                 self.active.sectors = needed;
             }
         }

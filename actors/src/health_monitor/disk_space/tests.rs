@@ -40,17 +40,12 @@ impl Disk for Arc<FakeDisk> {
         Ok(self.ballast.load(Ordering::Relaxed))
     }
 
-    fn create_ballast(&self, bytes: u64) -> io::Result<()> {
+    fn resize_ballast(&self, bytes: u64) -> io::Result<()> {
         self.attempts.fetch_add(1, Ordering::Relaxed);
         if self.ballast_unsupported.load(Ordering::Relaxed) {
             return Err(io::ErrorKind::Unsupported.into());
         }
         self.ballast.store(bytes, Ordering::Relaxed);
-        Ok(())
-    }
-
-    fn delete_ballast(&self) -> io::Result<()> {
-        self.ballast.store(0, Ordering::Relaxed);
         Ok(())
     }
 }
@@ -67,6 +62,7 @@ fn setup(free_bytes_min: u64, ballast_bytes: u64) -> Setup {
     let faults = Arc::new(Faults::default());
     let disk_budget = Arc::new(DiskBudget::new("node0", faults.clone()));
     let options = SpaceOptions::new("/nowhere".into(), free_bytes_min, ballast_bytes);
+    disk_budget.set_store(StoreSpace { bytes: 500 * MIB, ..StoreSpace::default() });
     let watch = Watch::new(disk.clone(), options, disk_budget.clone());
     Setup { disk, faults, disk_budget, watch }
 }
@@ -112,53 +108,54 @@ fn read_only_with_hysteresis() {
     assert_eq!(setup.measure(100 * MIB), None);
 }
 
-/// The ballast is deleted below the critical threshold and created again when there is space. Deleting it does not end
-/// the read-only state.
 #[test]
-fn ballast_is_deleted_and_created_again() {
+fn the_threshold_leaves_room_for_compactions() {
+    let mut setup = setup(100 * MIB, 0);
+    setup.disk_budget.set_store(StoreSpace { headroom_bytes: 50 * MIB, ..setup.disk_budget.store() });
+    assert_eq!(setup.measure(150 * MIB), None);
+    assert_eq!(setup.measure(149 * MIB), Some((Health::Degraded, vec![EventKind::ReadOnly])));
+    assert_eq!(setup.measure(174 * MIB), None);
+    assert_eq!(setup.measure(175 * MIB), Some((Health::Healthy, vec![EventKind::Recovered])));
+}
+
+#[test]
+fn the_space_of_the_ballast_is_not_for_new_values() {
     let mut setup = setup(100 * MIB, 32 * MIB);
-    assert_eq!(setup.measure(232 * MIB - 1), None);
-    assert_eq!(setup.ballast(), 0, "would soon be in the way");
-    assert_eq!(setup.measure(232 * MIB), None);
-    assert_eq!(setup.ballast(), 32 * MIB);
-    assert_eq!(setup.measure(200 * MIB), None);
+    assert_eq!(setup.measure(132 * MIB), None);
     assert_eq!(setup.ballast(), 32 * MIB);
 
     assert_eq!(setup.measure(60 * MIB), Some((Health::Degraded, vec![EventKind::ReadOnly])));
     assert_eq!(setup.ballast(), 32 * MIB, "28 MiB are free besides");
-    assert_eq!(setup.measure(56 * MIB), Some((Health::Failed, vec![EventKind::Failed])));
-    assert_eq!(setup.ballast(), 0);
-    assert_eq!(setup.measure(56 * MIB), Some((Health::Degraded, vec![EventKind::Degraded])));
-    assert!(setup.refuses(), "the space of the ballast is not for new data");
-    assert_eq!(setup.measure(20 * MIB), Some((Health::Failed, vec![EventKind::Failed])));
-    assert_eq!(setup.measure(31 * MIB), None, "the critical threshold has a hysteresis, too");
+    assert_eq!(setup.measure(40 * MIB), Some((Health::Failed, vec![EventKind::Failed])));
+    assert_eq!((setup.ballast(), setup.disk_budget.is_exhausted()), (4 * MIB, true));
+    assert_eq!(setup.measure(35 * MIB), None, "the critical threshold has a hysteresis, too");
+    assert_eq!(setup.measure(40 * MIB), Some((Health::Degraded, vec![EventKind::Degraded])));
+    assert!(!setup.disk_budget.is_exhausted());
 
-    assert_eq!(setup.measure(150 * MIB), Some((Health::Healthy, vec![EventKind::Recovered])));
-    assert_eq!(setup.ballast(), 0);
-    assert_eq!(setup.measure(400 * MIB), None);
+    assert_eq!(setup.measure(156 * MIB), None);
+    assert!(setup.refuses());
+    assert_eq!(setup.measure(157 * MIB), Some((Health::Healthy, vec![EventKind::Recovered])));
     assert_eq!(setup.ballast(), 32 * MIB);
 }
 
-/// With any options, neither deleting nor creating the ballast crosses the read-only threshold.
 #[test]
-fn ballast_never_crosses_the_read_only_threshold() {
-    for free_bytes_min in [0, 1, MIB, 99 * MIB, 256 * MIB, u64::MAX] {
-        for ballast_bytes in [0, 1, 32 * MIB, u64::MAX] {
-            for total in [0, 19, 64 * MIB, TOTAL, u64::MAX] {
-                let options = SpaceOptions::new("/nowhere".into(), free_bytes_min, ballast_bytes);
-                let thresholds = Thresholds::new(&options, total);
-                assert!(thresholds.critical + thresholds.ballast <= thresholds.read_only, "{thresholds:?}");
-                assert!(
-                    thresholds.read_only <= total / 20 && thresholds.read_only <= free_bytes_min,
-                    "{thresholds:?}"
-                );
-                if thresholds.ballast > 0 {
-                    let least = thresholds.read_only * 2 + thresholds.ballast;
-                    assert_eq!(thresholds.ballast_at(Level::Normal, least, 0), thresholds.ballast);
-                    assert_eq!(thresholds.ballast_at(Level::Normal, least - 1, 0), 0);
-                }
-            }
-        }
+fn the_ballast_grows_with_the_store() {
+    let mut setup = setup(80 * MIB, u64::MAX);
+    for (store_mib, ballast_mib) in [(0, 32), (900, 40), (0, 40), (1, 32)] {
+        setup.disk_budget.set_store(StoreSpace { bytes: store_mib * MIB, ..StoreSpace::default() });
+        assert_eq!(setup.measure(TOTAL), None);
+        assert_eq!(setup.ballast(), ballast_mib * MIB, "a store of {store_mib} MiB");
+    }
+}
+
+#[test]
+fn each_start_on_a_full_disk_releases_half_of_what_is_left() {
+    let setup = setup(100 * MIB, 32 * MIB);
+    setup.disk.ballast.store(4 * MIB, Ordering::Relaxed);
+    for (free_mib, left_mib) in [(4, 2), (4, 2), (2, 1)] {
+        setup.disk.set_free(free_mib * MIB);
+        setup.watch.make_room_to_start().expect("measured");
+        assert_eq!(setup.ballast(), left_mib * MIB);
     }
 }
 
@@ -184,7 +181,8 @@ fn full_by_fault() {
     assert!(setup.refuses(), "before the next measurement");
     let both = vec![EventKind::ReadOnly, EventKind::Failed];
     assert_eq!(setup.measure(TOTAL), Some((Health::Failed, both)));
-    assert_eq!((setup.disk_budget.usage().map(|m| m.free_bytes), setup.ballast()), (Some(0), 0));
+    assert_eq!((setup.disk_budget.usage().map(|m| m.free_bytes), setup.ballast()), (Some(0), 4 * MIB));
+    assert!(!setup.disk_budget.is_exhausted(), "the node still replicates");
     setup.faults.clear(fault);
     assert!(setup.refuses(), "until the next measurement");
     assert_eq!(setup.measure(TOTAL), Some((Health::Healthy, vec![EventKind::Recovered])));

@@ -8,11 +8,12 @@ use std::path::{Path, PathBuf};
 use rocksdb::{IngestExternalFileOptions, Options, SstFileWriter, WriteBatch, WriteBatchIterator, DB};
 use vaultdb_kv::{failpoint, Key, KeySet};
 
-use super::{cleaning, event_blocks};
+use super::{cleaning, event_blocks, leases};
 use crate::durable_fs::{self, OwnedDir};
 use crate::engine::key_layout;
 use crate::error::StorageError;
 use crate::state::changes::BulkFiles;
+use crate::state::leases::LeaseChanges;
 use crate::state::record::{Content, Event, Position, Record};
 
 /// Within the directory of the database.
@@ -27,6 +28,7 @@ const UNSORTED_OVERHEAD_BYTES: usize = 96;
 
 pub(crate) struct BulkWriter<'o> {
     event_files: SortedFiles<'o>,
+    lease_files: SortedFiles<'o>,
     record_files: SortedFiles<'o>,
     value_files: SortedFiles<'o>,
     events: Vec<Event>,
@@ -43,6 +45,7 @@ impl<'o> BulkWriter<'o> {
         let files = |name| SortedFiles::new(options, dir.join(name));
         Ok(Self {
             event_files: files("events"),
+            lease_files: files("leases"),
             record_files: files("records"),
             value_files: files("values"),
             events: Vec::new(),
@@ -59,6 +62,11 @@ impl<'o> BulkWriter<'o> {
         if matches!(event.record.value, Content::Apart { .. }) {
             self.add_value(event.position(), value)?;
         }
+        self.add_event(event)
+    }
+
+    /// Adds the next event alone.
+    pub(crate) fn add_event(&mut self, event: Event) -> Result<(), StorageError> {
         self.event_bytes += event.inline_bytes();
         self.events.push(event);
         if self.event_bytes >= EVENT_BYTES_MAX {
@@ -87,6 +95,14 @@ impl<'o> BulkWriter<'o> {
         self.value_files.add(&key_layout::value_key(position), None)
     }
 
+    /// Moves the changed attachments to the files. Only their numbers stay in `changes`.
+    pub(crate) fn take_leased_keys(&mut self, changes: &mut LeaseChanges) -> Result<(), StorageError> {
+        while let Some(((id, key), exists)) = changes.keys.pop_first() {
+            self.lease_files.add(&leases::engine_key(id, key.as_bytes()), exists.then_some(&[][..]))?;
+        }
+        Ok(())
+    }
+
     fn write_events(&mut self) -> Result<(), StorageError> {
         let mut failure = None;
         event_blocks::for_each_block(&self.events, |key, block| {
@@ -99,7 +115,12 @@ impl<'o> BulkWriter<'o> {
 
     pub(crate) fn finish(mut self, changed: Vec<KeySet>) -> Result<BulkFiles, StorageError> {
         self.write_events()?;
-        let paths = [self.event_files.finish()?, self.record_files.finish()?, self.value_files.finish()?];
+        let paths = [
+            self.event_files.finish()?,
+            self.lease_files.finish()?,
+            self.record_files.finish()?,
+            self.value_files.finish()?,
+        ];
         Ok(BulkFiles {
             dir: self.dir,
             paths: paths.concat(),

@@ -1,8 +1,12 @@
 //! Removes compacted history from the database, and frees its disk space.
 
-use rocksdb::{WriteBatch, DB};
-use vaultdb_kv::Revision;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use rocksdb::{WriteBatch, DB};
+use vaultdb_kv::disk_budget::SHARE_BYTES_MIN;
+use vaultdb_kv::{KeyBounds, Revision};
+
+use super::database::RocksEngine;
 use super::event_blocks;
 use crate::engine::interface::CleanupStep;
 use crate::engine::key_layout;
@@ -13,9 +17,66 @@ use crate::state::record::Position;
 const RECLAIM_BYTES_MIN: u64 = 1 << 20;
 /// Freeing the space of values rewrites those between them. It waits until they are at most this many times as large.
 const REWRITE_FACTOR_MAX: u64 = 3;
+/// Whatever that costs, removed data takes at most this part of the room on the disk.
+const ROOM_DIVISOR: u64 = 2;
 
-/// Nothing else may be written until the batch is.
-pub(super) fn encode(db: &DB, step: &CleanupStep) -> Result<WriteBatch, StorageError> {
+/// What was removed but may still take disk space. The size of removed values is in the database.
+pub(super) struct Garbage {
+    pub(super) has_staging: AtomicBool,
+    event_bytes: AtomicU64,
+    /// The records that removed events have replaced are about as large as the events.
+    record_bytes: AtomicU64,
+}
+
+impl Default for Garbage {
+    /// What an earlier process has left is unknown. It counts as just enough to be freed on a full disk.
+    fn default() -> Self {
+        Self { has_staging: false.into(), event_bytes: 0.into(), record_bytes: SHARE_BYTES_MIN.into() }
+    }
+}
+
+impl RocksEngine {
+    /// Nothing else may be written meanwhile.
+    pub(crate) fn clean(&self, step: &CleanupStep) -> Result<(), StorageError> {
+        self.write_batch(&encode(&self.db, step)?)?;
+        if let CleanupStep::RemoveEvents { bytes, .. } = step {
+            self.garbage.event_bytes.fetch_add(*bytes, Ordering::Relaxed);
+            self.garbage.record_bytes.fetch_add(*bytes, Ordering::Relaxed);
+        }
+        Ok(())
+    }
+
+    /// Frees the disk space of removed data, which an idle database would keep. Its history is all before revision `below`. What
+    /// fails is tried again by the next call. Writes go on meanwhile, but no cleanup.
+    pub(crate) fn reclaim(&self, below: Revision, live_bytes: u64) -> Result<(), StorageError> {
+        let Garbage { has_staging, event_bytes, record_bytes } = &self.garbage;
+        let garbage_bytes_max = self.disk.share_of_room(ROOM_DIVISOR);
+        let compact = |first: &[u8], end: &[u8]| self.compact(Some(first), Some(end));
+        if has_staging.swap(false, Ordering::Relaxed)
+            && !compact(key_layout::STAGED, key_layout::AFTER_STAGED)?
+        {
+            has_staging.store(true, Ordering::Relaxed);
+        }
+        let [first, end] = [0, below].map(|revision| key_layout::event_key(Position::first_of(revision)));
+        if event_bytes.load(Ordering::Relaxed) >= RECLAIM_BYTES_MIN && compact(&first, &end)? {
+            event_bytes.store(0, Ordering::Relaxed);
+        }
+        let value_bytes_max = (live_bytes / REWRITE_FACTOR_MAX).clamp(RECLAIM_BYTES_MIN, garbage_bytes_max);
+        let newest = key_layout::value_key(Position::first_of(below));
+        if removed_bytes(&self.db)? >= value_bytes_max && self.compact(Some(&newest), None)? {
+            let mut batch = WriteBatch::default();
+            batch.delete(key_layout::REMOVED_BYTES);
+            self.write_batch(&batch)?;
+        }
+        let (first, end) = key_layout::data_bounds(&KeyBounds::default());
+        if record_bytes.load(Ordering::Relaxed) >= garbage_bytes_max && compact(&first, &end)? {
+            record_bytes.store(0, Ordering::Relaxed);
+        }
+        Ok(())
+    }
+}
+
+fn encode(db: &DB, step: &CleanupStep) -> Result<WriteBatch, StorageError> {
     let mut batch = WriteBatch::default();
     match step {
         CleanupStep::Rewrite(events) => event_blocks::rewrite(db, &mut batch, events)?,
@@ -39,7 +100,7 @@ pub(super) fn encode(db: &DB, step: &CleanupStep) -> Result<WriteBatch, StorageE
     Ok(batch)
 }
 
-/// Notes for [`reclaim`] that the batch removes values of this size.
+/// Notes for [`RocksEngine::reclaim`] that the batch removes values of this size.
 pub(super) fn count_removed(db: &DB, batch: &mut WriteBatch, bytes: u64) -> Result<(), StorageError> {
     if bytes > 0 {
         batch.put(key_layout::REMOVED_BYTES, key_layout::encode(&(removed_bytes(db)? + bytes)));
@@ -50,26 +111,4 @@ pub(super) fn count_removed(db: &DB, batch: &mut WriteBatch, bytes: u64) -> Resu
 fn removed_bytes(db: &DB) -> Result<u64, StorageError> {
     let stored = db.get_pinned(key_layout::REMOVED_BYTES)?;
     stored.map_or(Ok(0), |stored| key_layout::decode("the size of removed values", &stored))
-}
-
-/// Frees the disk space of `event_bytes` of history before revision `below`. An idle database would keep it. Writes go on meanwhile.
-///
-/// Returns a batch that records this.
-pub(super) fn reclaim(
-    db: &DB,
-    below: Revision,
-    event_bytes: u64,
-    live_bytes: u64,
-) -> Result<WriteBatch, StorageError> {
-    let mut batch = WriteBatch::default();
-    if event_bytes >= RECLAIM_BYTES_MIN {
-        let [first, end] = [0, below].map(|revision| key_layout::event_key(Position::first_of(revision)));
-        db.compact_range(Some(first), Some(end));
-    }
-    if removed_bytes(db)? >= RECLAIM_BYTES_MIN.max(live_bytes / REWRITE_FACTOR_MAX) {
-        let newest = key_layout::value_key(Position::first_of(below));
-        db.compact_range(Some(newest), None::<&[u8]>);
-        batch.delete(key_layout::REMOVED_BYTES);
-    }
-    Ok(batch)
 }

@@ -4,30 +4,34 @@
 //! applied again after a crash.
 
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::RwLock;
 use rocksdb::checkpoint::Checkpoint;
 use rocksdb::{
-    properties, ErrorKind, FlushOptions, Options, ReadOptions, ReadTier, WaitForCompactOptions, WriteBatch,
-    WriteOptions, DB,
+    properties, ErrorKind, Options, ReadOptions, WaitForCompactOptions, WriteBatch, WriteOptions, DB,
 };
-use vaultdb_kv::{KeyBounds, Revision, Value, Versions};
+use vaultdb_kv::{DiskBudget, Key, KeyBounds, Value, Versions};
 
 use super::bulk::{self, BulkWriter, BULK_DIR};
+use super::cleaning::Garbage;
+use super::event_cursor::EventCursor;
+use super::scan::read_options;
 use super::view::RocksView;
-use super::{batch, cleaning, event_blocks, manifest, metadata, scan, settings, staging, survey};
+use super::{batch, event_blocks, leases, manifest, metadata, scan, settings, staging, survey};
+use crate::disk_space::retry_while_full;
 use crate::durable_fs::{self, OwnedDir};
-use crate::engine::interface::{CleanupStep, EngineStats, VisitEvent, VisitRecord};
+use crate::engine::interface::{EngineStats, VisitEvent, VisitRecord};
 use crate::engine::key_layout;
 use crate::engine::pending_writes::PendingWrites;
 use crate::engine::summaries::Summaries;
 use crate::error::{ReadFailure, StorageError};
 use crate::state::changes::{Changes, Metadata};
-use crate::state::leases::Leases;
-use crate::state::record::{Event, Position, Record};
+use crate::state::leases::{LeaseKeyRange, Leases};
+use crate::state::record::{Position, Record};
 use crate::types::{AppliedState, Throttle, SCRUB_CHUNK_BYTES};
 
 /// How RocksDB reports a file that does not exist or has an unusable name.
@@ -37,17 +41,18 @@ const SURVEY_FACTOR: u64 = 3;
 
 pub(crate) struct RocksEngine {
     // Declared before `dir`, so that the database is closed before its directory is removed.
-    db: DB,
+    pub(super) db: DB,
     dir: OwnedDir,
     options: Options,
-    write_options: WriteOptions,
+    pub(super) write_options: WriteOptions,
     read_options: ReadOptions,
     memory_only: ReadOptions,
     /// Writes since the database was opened, and those of them that are metadata: see `keys_estimate`.
     writes: AtomicU64,
     metadata_writes: AtomicU64,
-    /// Whether a staging area was discarded since the last `reclaim`.
-    has_discarded_staging: AtomicBool,
+    pub(super) garbage: Garbage,
+    /// Unlimited until [`RocksEngine::within`] is called.
+    pub(super) disk: Arc<DiskBudget>,
 }
 
 impl RocksEngine {
@@ -80,8 +85,13 @@ impl RocksEngine {
             memory_only: read_options(false),
             writes: AtomicU64::new(0),
             metadata_writes: AtomicU64::new(0),
-            has_discarded_staging: AtomicBool::new(false),
+            garbage: Garbage::default(),
+            disk: Arc::default(),
         })
+    }
+
+    pub(crate) fn within(self, disk: Arc<DiskBudget>) -> Self {
+        Self { disk, ..self }
     }
 
     /// Reads the applied state of a database that is not open, without changing it.
@@ -150,9 +160,16 @@ impl RocksEngine {
         Ok(found.map(|stored| key_layout::decode_record(&stored)).transpose()?)
     }
 
-    pub(crate) fn event(&self, position: Position, may_wait: bool) -> Result<Option<Event>, ReadFailure> {
-        let block = event_blocks::find(&self.db, read_options(may_wait), position)?;
-        Ok(block.into_iter().find(|event| event.position() == position))
+    pub(crate) fn event_cursor(&self, may_wait: bool) -> EventCursor<'_> {
+        EventCursor::new(&self.db, may_wait)
+    }
+
+    pub(crate) fn lease_keys(
+        &self,
+        range: LeaseKeyRange<'_>,
+        may_wait: bool,
+    ) -> Result<Vec<Key>, ReadFailure> {
+        leases::keys(&self.db, read_options(may_wait), range, may_wait)
     }
 
     pub(crate) fn value(&self, position: Position, may_wait: bool) -> Result<Option<Value>, ReadFailure> {
@@ -184,25 +201,6 @@ impl RocksEngine {
         event_blocks::visit_from(&self.db, read_options(may_wait), from, visit)
     }
 
-    /// Nothing else may be written meanwhile.
-    pub(crate) fn clean(&self, step: &CleanupStep) -> Result<(), StorageError> {
-        Ok(self.db.write_opt(cleaning::encode(&self.db, step)?, &self.write_options)?)
-    }
-
-    /// See [`cleaning::reclaim`].
-    pub(crate) fn reclaim(
-        &self,
-        below: Revision,
-        event_bytes: u64,
-        live_bytes: u64,
-    ) -> Result<(), StorageError> {
-        if self.has_discarded_staging.swap(false, Ordering::Relaxed) {
-            staging::reclaim(&self.db);
-        }
-        let batch = cleaning::reclaim(&self.db, below, event_bytes, live_bytes)?;
-        Ok(self.db.write_opt(batch, &self.write_options)?)
-    }
-
     /// Writes `pending`, then `changes` with the metadata on which they are based, in one atomic step. Nothing else may be written
     /// meanwhile.
     pub(crate) fn write(
@@ -215,16 +213,17 @@ impl RocksEngine {
         self.writes.fetch_add(batch.writes.len() as u64, Ordering::Relaxed);
         self.metadata_writes.fetch_add(batch.metadata_writes as u64, Ordering::Relaxed);
         match changes.and_then(|(_, changes)| changes.bulk.as_ref()) {
-            None => self.db.write_opt(batch.writes, &self.write_options)?,
+            None => self.write_batch(&batch.writes)?,
             Some(files) => {
                 self.flush()?;
-                bulk::ingest(&self.db, &self.options, files, batch.writes)?;
+                let rest = || WriteBatch::from_data(batch.writes.data());
+                retry_while_full(&self.disk, || bulk::ingest(&self.db, &self.options, files, rest()))?;
             }
         }
         if changes.is_some_and(|(_, changes)| changes.staging.discards) {
             self.flush()?;
-            staging::discard(&self.db, &self.write_options)?;
-            self.has_discarded_staging.store(true, Ordering::Relaxed);
+            retry_while_full(&self.disk, || staging::discard(&self.db, &self.write_options))?;
+            self.garbage.has_staging.store(true, Ordering::Relaxed);
         }
         // Without a history, writes do not know what they replace.
         let Some(revision) = batch.revision else { return Ok(()) };
@@ -240,7 +239,7 @@ impl RocksEngine {
         if stored.is_none() {
             let mut batch = WriteBatch::default();
             survey::discard(&mut batch);
-            self.db.write_opt(batch, &self.write_options)?;
+            self.write_batch(&batch)?;
         }
         Ok(Summaries::new(stored.unwrap_or_default(), range_bytes_max))
     }
@@ -254,12 +253,12 @@ impl RocksEngine {
         survey::run(&self.db, summaries, revision, bytes_max)?;
         let mut batch = WriteBatch::default();
         survey::put(&mut batch, &mut summaries.write(), log_id.unwrap_or_default());
-        Ok(self.db.write_opt(batch, &self.write_options)?)
+        self.write_batch(&batch)
     }
 
     /// For changes that no log entry repeats after a crash.
     pub(crate) fn write_durably(&self, batch: WriteBatch) -> Result<(), StorageError> {
-        self.db.write_opt(batch, &self.write_options)?;
+        self.write_batch(&batch)?;
         self.flush()
     }
 
@@ -273,13 +272,7 @@ impl RocksEngine {
     }
 
     pub(crate) fn load_leases(&self) -> Result<Leases, StorageError> {
-        metadata::load_leases(&self.db)
-    }
-
-    pub(crate) fn flush(&self) -> Result<(), StorageError> {
-        let mut options = FlushOptions::default();
-        options.set_wait(true);
-        Ok(self.db.flush_opt(&options)?)
+        leases::load(&self.db)
     }
 
     /// Flushes, then waits until no compaction is running or due.
@@ -291,15 +284,14 @@ impl RocksEngine {
     }
 
     pub(crate) fn stats(&self) -> Result<EngineStats, StorageError> {
-        if self.property(properties::BACKGROUND_ERRORS)? > 0 {
-            return Err(self.background_error());
-        }
+        self.check_background_work()?;
         let dir = self.dir.path();
         // A compaction may have removed the file since it was listed.
         let size = |name: &String| std::fs::metadata(dir.join(name)).map_or(0, |file| file.len());
         Ok(EngineStats {
             keys_estimate: self.keys_estimate()?,
             disk_bytes: durable_fs::names(&dir)?.iter().map(size).sum(),
+            space: self.space()?,
         })
     }
 
@@ -317,20 +309,6 @@ impl RocksEngine {
 
     pub(crate) fn property(&self, name: &properties::PropName) -> Result<u64, StorageError> {
         Ok(self.db.property_int_value(name)?.unwrap_or(0))
-    }
-
-    /// After a failed flush or compaction RocksDB refuses writes with the cause, so an empty write returns it. Never
-    /// waits.
-    fn background_error(&self) -> StorageError {
-        let mut options = WriteOptions::default();
-        options.disable_wal(true);
-        options.set_no_slowdown(true);
-        match self.db.write_opt(WriteBatch::default(), &options) {
-            Err(error) if error.kind() != ErrorKind::Incomplete => error.into(),
-            Ok(()) | Err(_) => {
-                StorageError::Poisoned { reason: "a flush or compaction of RocksDB failed".into() }
-            }
-        }
     }
 }
 
@@ -351,10 +329,4 @@ fn open_error(dir: &Path, error: rocksdb::Error) -> StorageError {
         true => StorageError::corrupt(dir.display(), error),
         false => StorageError::Rocks(error),
     }
-}
-
-fn read_options(may_wait: bool) -> ReadOptions {
-    let mut options = ReadOptions::default();
-    options.set_read_tier(if may_wait { ReadTier::All } else { ReadTier::BlockCache });
-    options
 }

@@ -1,6 +1,7 @@
 //! How RocksDB is configured.
 
 use rocksdb::{BlockBasedIndexType, BlockBasedOptions, Cache, DBCompressionType, LogLevel, Options};
+use vaultdb_kv::DiskBudget;
 
 use crate::options::StoreOptions;
 
@@ -18,6 +19,13 @@ const MEMTABLES_MAX: i32 = 3;
 const BACKGROUND_JOBS: i32 = 3;
 /// Freeing the space of old values takes many compactions of this size. Those of new writes run between them.
 const COMPACTION_BYTES_MAX: u64 = 256 << 20;
+/// A compaction needs space for its result before it frees any, so it is at most this part of the disk.
+const DISK_PER_COMPACTION: u64 = 80;
+const COMPACTION_BYTES_MIN: u64 = 1 << 20;
+/// The ratio of RocksDB's defaults. It also limits the memtables, each of which becomes a file.
+const FILES_PER_COMPACTION: u64 = 4;
+/// Each start and each snapshot writes a copy of the manifest, also on a full disk.
+const MANIFEST_PREALLOCATION_BYTES: usize = 64 << 10;
 /// RocksDB's own log, for post-mortems.
 const INFO_LOG_FILES_MAX: usize = 2;
 const INFO_LOG_BYTES_MAX: usize = 4 << 20;
@@ -25,18 +33,31 @@ const BYTES_PER_SYNC: u64 = 1 << 20;
 /// While everything is read once, only indexes are worth caching.
 const SCRUB_CACHE_BYTES: usize = 4 << 20;
 
+pub(super) fn compaction_bytes(disk: &DiskBudget) -> u64 {
+    let fitting = disk.usage().map_or(u64::MAX, |usage| usage.total_bytes / DISK_PER_COMPACTION);
+    fitting.clamp(COMPACTION_BYTES_MIN, COMPACTION_BYTES_MAX)
+}
+
 /// For all databases of a node: copies share the block cache.
 pub(crate) fn options(store: &StoreOptions) -> Options {
+    let compaction_bytes = compaction_bytes(&store.disk);
+    let file_bytes = compaction_bytes / FILES_PER_COMPACTION;
     let mut options = Options::default();
     options.set_block_based_table_factory(&table(store.block_cache_bytes));
     options.set_compression_type(DBCompressionType::Lz4);
-    options.set_write_buffer_size(store.write_buffer_bytes);
+    options.set_write_buffer_size(match compaction_bytes {
+        COMPACTION_BYTES_MAX => store.write_buffer_bytes,
+        _ => store.write_buffer_bytes.min(file_bytes as usize),
+    });
     options.set_max_write_buffer_number(MEMTABLES_MAX);
     options.set_memtable_whole_key_filtering(true);
     options.set_memtable_prefix_bloom_ratio(MEMTABLE_BLOOM_RATIO);
     options.set_level_compaction_dynamic_level_bytes(true);
     options.set_max_background_jobs(BACKGROUND_JOBS);
-    options.set_max_compaction_bytes(COMPACTION_BYTES_MAX);
+    options.set_max_compaction_bytes(compaction_bytes);
+    options.set_max_bytes_for_level_base(compaction_bytes);
+    options.set_target_file_size_base(file_bytes);
+    options.set_manifest_preallocation_size(MANIFEST_PREALLOCATION_BYTES);
     options.set_max_open_files(OPEN_FILES_MAX);
     options.set_bytes_per_sync(BYTES_PER_SYNC);
     options.set_paranoid_checks(true);

@@ -20,7 +20,8 @@ pub(super) fn get(db: &DB, name: &[u8]) -> Result<Option<Bytes>, StorageError> {
     Ok(db.get_opt([STAGED, name].concat(), &options)?.map(Bytes::from))
 }
 
-/// Removes all entries. Whole files go at once, so the write that made them unnecessary must be durable.
+/// Removes all entries. Whole files go at once, so the write that made them unnecessary must be durable. Files that also have other
+/// keys, or that are being compacted, keep their part until the next compaction.
 pub(super) fn discard(db: &DB, options: &WriteOptions) -> Result<(), StorageError> {
     db.delete_file_in_range(STAGED, AFTER_STAGED)?;
     let mut batch = WriteBatch::default();
@@ -36,10 +37,4 @@ pub(super) fn discard_leftovers(db: &DB, options: &WriteOptions) -> Result<(), S
         true => Ok(()),
         false => discard(db, options),
     }
-}
-
-/// Frees what [`discard`] has left in files that also have other keys, or that were being compacted. An idle database would keep that.
-/// Writes go on meanwhile.
-pub(super) fn reclaim(db: &DB) {
-    db.compact_range(Some(STAGED), Some(AFTER_STAGED));
 }

@@ -1,0 +1,74 @@
+//! Makes room on the disk for a snapshot from the leader, if necessary by removing the state that it replaces (ADR 38).
+//!
+//! Invariant: the state is removed only if this node's log lacks committed entries. It cannot be elected then, and a majority has
+//! everything that it has. Its log and its vote stay.
+
+use std::time::Duration;
+
+use openraft::async_runtime::WatchReceiver;
+use vaultdb_kv::DiskBudget;
+use vaultdb_storage::{StateMachine, StorageError};
+
+use crate::context::Context;
+use crate::transport::message::SnapshotBegin;
+
+/// Begins the refusal, by which the leader knows that it should pause.
+pub const LACKS_SPACE: &str = "the disk lacks";
+/// Besides the snapshot, the log and the installation need this part of its size, within the next two limits.
+const MARGIN_DIVISOR: u64 = 100;
+const MARGIN_BYTES_MIN: u64 = 1 << 20;
+const MARGIN_BYTES_MAX: u64 = 64 << 20;
+/// Files are removed with their last reader, so their space comes a moment later.
+const FREED_CHECKS_MAX: u32 = 20;
+const FREED_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The last index of the snapshot, if the invariant allows to remove the state for it and its sender may still lead.
+pub fn may_vacate_for(context: &Context, begin: &SnapshotBegin) -> Option<u64> {
+    let metrics = context.raft.metrics().borrow_watched().clone();
+    let index = begin.meta.applied.log_id?.index;
+    (begin.vote.term >= metrics.current_term && metrics.last_log_index < Some(index)).then_some(index)
+}
+
+/// Blocks. `bytes` are still to be received.
+pub fn make_room(
+    store: &StateMachine,
+    disk: &DiskBudget,
+    bytes: u64,
+    may_vacate_for: Option<u64>,
+) -> Result<(), String> {
+    let needed = bytes.saturating_add((bytes / MARGIN_DIVISOR).clamp(MARGIN_BYTES_MIN, MARGIN_BYTES_MAX));
+    let missing = free_up(store, needed, may_vacate_for).map_err(|error| error.to_string())?;
+    disk.set_missing_bytes((missing > 0).then_some(missing));
+    match missing {
+        0 => Ok(()),
+        _ => Err(format!("{LACKS_SPACE} {missing} bytes for the snapshot")),
+    }
+}
+
+/// Returns the bytes that are still missing.
+fn free_up(store: &StateMachine, needed: u64, may_vacate_for: Option<u64>) -> Result<u64, StorageError> {
+    let missing_now = || store.free_bytes().map(|free| needed.saturating_sub(free.unwrap_or(u64::MAX)));
+    let missing_soon = || {
+        for _ in 0..FREED_CHECKS_MAX {
+            if missing_now()? == 0 {
+                break;
+            }
+            std::thread::sleep(FREED_CHECK_INTERVAL);
+        }
+        missing_now()
+    };
+    if missing_now()? == 0 {
+        return Ok(0);
+    }
+    store.release_snapshot();
+    let (missing, store_bytes) = (missing_soon()?, store.stats().disk_bytes);
+    match may_vacate_for {
+        Some(index) if (1..=store_bytes).contains(&missing) => {
+            log::warn!("the snapshot does not fit beside the outdated data of this node: removing that");
+            store.vacate(index);
+            missing_soon()
+        }
+        Some(_) => Ok(missing.saturating_sub(store_bytes)),
+        None => Ok(missing),
+    }
+}

@@ -1,0 +1,85 @@
+//! What the database takes on disk, and its writes while the disk is full.
+//!
+//! After a flush has failed for lack of space, RocksDB refuses all writes. It recovers by itself once there is space.
+
+use rocksdb::{properties, ErrorKind, FlushOptions, Range, WriteBatch, WriteOptions};
+use vaultdb_kv::{KeyBounds, StoreSpace};
+
+use super::database::RocksEngine;
+use super::settings;
+use crate::disk_space::{is_disk_full, retry_while_full};
+use crate::engine::key_layout;
+use crate::error::StorageError;
+
+impl RocksEngine {
+    pub(super) fn write_batch(&self, batch: &WriteBatch) -> Result<(), StorageError> {
+        // A write consumes its batch, even if it fails.
+        let write = || self.db.write_opt(WriteBatch::from_data(batch.data()), &self.write_options);
+        Ok(retry_while_full(&self.disk, write)?)
+    }
+
+    pub(crate) fn flush(&self) -> Result<(), StorageError> {
+        let mut options = FlushOptions::default();
+        options.set_wait(true);
+        Ok(retry_while_full(&self.disk, || self.db.flush_opt(&options))?)
+    }
+
+    /// Compacts a range of the engine's keys. Returns `false` if that may have failed, usually for lack of space.
+    pub(super) fn compact(&self, first: Option<&[u8]>, last: Option<&[u8]>) -> Result<bool, StorageError> {
+        let errors = self.property(properties::BACKGROUND_ERRORS)?;
+        self.db.compact_range(first, last);
+        // A database that refuses writes also refuses to compact, and does not count that.
+        Ok(self.property(properties::BACKGROUND_ERRORS)? == errors && self.write_nothing().is_ok())
+    }
+
+    /// Fails if a flush or compaction has failed for any other reason than a full disk. Never waits.
+    pub(super) fn check_background_work(&self) -> Result<(), StorageError> {
+        if self.property(properties::BACKGROUND_ERRORS)? == 0 {
+            return Ok(());
+        }
+        match self.write_nothing() {
+            Err(error) if !is_disk_full(&error) => Err(error.into()),
+            Ok(()) | Err(_) => Ok(()),
+        }
+    }
+
+    /// Returns the reason for which RocksDB refuses writes.
+    fn write_nothing(&self) -> Result<(), rocksdb::Error> {
+        let mut options = WriteOptions::default();
+        options.disable_wal(true);
+        options.set_no_slowdown(true);
+        match self.db.write_opt(WriteBatch::default(), &options) {
+            Err(stalled) if stalled.kind() == ErrorKind::Incomplete => Ok(()),
+            written => written,
+        }
+    }
+
+    pub(super) fn space(&self) -> Result<StoreSpace, StorageError> {
+        let (mut file_bytes, mut level_0_bytes, mut largest_bytes) = (0, 0, 0);
+        for file in self.db.live_files()? {
+            let bytes = file.size as u64;
+            file_bytes += bytes;
+            largest_bytes = bytes.max(largest_bytes);
+            if file.level == 0 {
+                level_0_bytes += bytes;
+            }
+        }
+        // Level 0 is compacted as a whole. A restore or a node with a larger disk may have written larger files than this one does.
+        let compaction_bytes = level_0_bytes + settings::compaction_bytes(&self.disk).max(2 * largest_bytes);
+        let memtable_bytes = self.property(properties::CUR_SIZE_ALL_MEM_TABLES)?;
+        Ok(StoreSpace {
+            bytes: memtable_bytes + file_bytes,
+            record_bytes: self.record_bytes(&KeyBounds::default()),
+            headroom_bytes: memtable_bytes + compaction_bytes.min(file_bytes),
+        })
+    }
+
+    /// An estimate of what the records of these keys take in files.
+    pub(crate) fn record_bytes(&self, bounds: &KeyBounds) -> u64 {
+        let (lower, upper) = key_layout::data_bounds(bounds);
+        if lower >= upper {
+            return 0;
+        }
+        self.db.get_approximate_sizes(&[Range::new(&lower, &upper)]).into_iter().sum()
+    }
+}

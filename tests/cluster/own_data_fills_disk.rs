@@ -1,0 +1,169 @@
+//! Nodes with default settings whose own data fills their disks: they never exit, and need no operator.
+
+use std::time::Duration;
+
+use tempfile::TempDir;
+
+use crate::support::{eventually, skip, Cluster, Plan, Request, SmallDisk, Turn};
+
+const MIB: u64 = 1 << 20;
+const DISK_MIB: u64 = 192;
+const VALUE_BYTES: usize = 256 << 10;
+const LIMIT: Duration = Duration::from_secs(60);
+
+/// The nodes are declared first, so that they end before their disks are unmounted.
+struct Nodes {
+    cluster: Cluster,
+    disks: Vec<SmallDisk>,
+    _dir: TempDir,
+}
+
+impl Nodes {
+    /// `None` if this machine does not allow mounting.
+    fn start(disks_mib: &[u64]) -> Option<Self> {
+        let dir = tempfile::Builder::new().prefix("vaultdb-disks-").tempdir().unwrap();
+        let mount = |(i, mib): (usize, &u64)| SmallDisk::mount(&dir.path().join(i.to_string()), *mib as u32);
+        let disks: Result<Vec<_>, _> = disks_mib.iter().enumerate().map(mount).collect();
+        let disks = disks.inspect_err(|why| skip("nodes that fill their disks", why)).ok()?;
+        let mut cluster = Cluster::prepare(&Plan::nodes(disks.len()));
+        for (node, disk) in cluster.nodes.iter_mut().zip(&disks) {
+            node.data = disk.path.join("data");
+        }
+        cluster.start_node(0, None);
+        let join = cluster.join_flag(0);
+        (1..disks.len()).for_each(|i| cluster.start_node(i, Some(&join)));
+        cluster.wait_formed();
+        Some(Self { cluster, disks, _dir: dir })
+    }
+
+    /// Through the first node. Returns whether it had space.
+    fn put(&self, key: &str, seed: u64) -> bool {
+        let response = self.cluster.ask(0, &Request::put(format!("/v1/kv/{key}"), value(seed)));
+        assert!(matches!(response.status, 200 | 507), "{}", response.text());
+        response.status == 200
+    }
+
+    /// Writes `mib` MiB under two prefixes in turn. Refusals must end by themselves.
+    fn write(&self, mib: u64, round: u64) {
+        for number in 0..mib * MIB / VALUE_BYTES as u64 {
+            eventually("there is space", LIMIT, || {
+                self.put(&key(number), round + number).then_some(()).ok_or_else(|| format!("value {number}"))
+            });
+        }
+    }
+
+    fn check(&self, node: usize, number: u64, round: u64) {
+        eventually("the value is readable", LIMIT, || {
+            let request = Request::get(format!("/v1/kv/{}", key(number)));
+            let response = self.cluster.send(node, &request).map_err(|error| format!("{error:?}"))?;
+            (response.body == value(round + number)).then_some(()).ok_or(response.status.to_string())
+        });
+    }
+
+    fn delete(&self, prefix: &str) {
+        let response = self.cluster.ask(0, &Request::delete(format!("/v1/kv?prefix={prefix}")));
+        assert_eq!(response.status, 200, "{}", response.text());
+    }
+
+    fn assert_running(&mut self) {
+        for node in &mut self.cluster.nodes {
+            assert_eq!(node.exited(), None, "{}", node.log_tail());
+        }
+    }
+}
+
+fn key(number: u64) -> String {
+    format!("{}/{number}", ["even", "odd"][number as usize % 2])
+}
+
+/// It cannot be compressed.
+fn value(seed: u64) -> Vec<u8> {
+    let mut value = vec![0; VALUE_BYTES];
+    fastrand::Rng::with_seed(seed).fill(&mut value);
+    value
+}
+
+#[test]
+fn most_of_the_disk_is_usable_and_one_delete_frees_it() {
+    let _turn = Turn::alone();
+    let Some(mut nodes) = Nodes::start(&[DISK_MIB]) else { return };
+    nodes.write(DISK_MIB * 7 / 10, 0);
+    let is_refused = (0..1_000).any(|number| !nodes.put(&format!("odd/more{number}"), number));
+    assert!(is_refused);
+
+    // Every file keeps half of its values, so all of them have to be rewritten.
+    nodes.delete("odd/");
+    for number in 0..DISK_MIB / 4 * MIB / VALUE_BYTES as u64 {
+        eventually("the space is free", LIMIT, || {
+            nodes.put(&format!("new/{number}"), number).then_some(()).ok_or_else(|| format!("value {number}"))
+        });
+    }
+    nodes.check(0, 2, 0);
+    nodes.assert_running();
+}
+
+#[test]
+fn a_node_without_a_free_byte_starts_reads_deletes_and_recovers() {
+    let Some(mut nodes) = Nodes::start(&[DISK_MIB]) else { return };
+    nodes.write(40, 0);
+    // Another program takes the last byte, and then what the running node releases.
+    let ballast = nodes.cluster.nodes[0].data.join("ballast");
+    let before = ballast.metadata().unwrap().len();
+    eventually("the ballast is released", LIMIT, || {
+        if ballast.metadata().unwrap().len() < before {
+            return Ok(());
+        }
+        nodes.disks[0].leave(0);
+        Err("it is whole".into())
+    });
+    assert!(!nodes.put("refused", 0));
+    nodes.assert_running();
+    nodes.cluster.kill9(0);
+    nodes.disks[0].leave(0);
+
+    nodes.cluster.restart(0);
+    nodes.check(0, 159, 0);
+    nodes.delete("odd/");
+    nodes.delete("even/");
+    nodes.write(1, 1);
+    nodes.assert_running();
+}
+
+#[test]
+fn a_snapshot_arrives_although_the_old_data_takes_most_of_the_disk() {
+    let _turn = Turn::alone();
+    let Some(mut nodes) = Nodes::start(&[DISK_MIB; 3]) else { return };
+    let mib = DISK_MIB * 6 / 10;
+    nodes.write(mib, 0);
+    nodes.check(2, 4 * mib - 1, 0);
+    let id = nodes.cluster.status(2).id();
+    nodes.cluster.terminate(2);
+    nodes.write(mib / 2, 1);
+
+    nodes.cluster.restart(2);
+    nodes.check(2, 0, 1);
+    nodes.check(2, 4 * mib - 1, 0);
+    assert!(nodes.cluster.nodes[2].log_text().contains("does not fit beside the outdated data"));
+    assert_eq!(nodes.cluster.status(2).id(), id);
+    nodes.assert_running();
+}
+
+#[test]
+fn a_follower_with_a_smaller_disk_names_what_it_lacks_and_catches_up_after_a_delete() {
+    let _turn = Turn::alone();
+    let Some(mut nodes) = Nodes::start(&[DISK_MIB, DISK_MIB, DISK_MIB / 3]) else { return };
+    nodes.write(DISK_MIB * 6 / 10, 0);
+    eventually("health names the missing bytes", LIMIT, || match nodes.cluster.status(2).component("disk") {
+        (_, reason) if reason.contains("MiB are missing for a snapshot") => Ok(()),
+        (_, reason) => Err(reason),
+    });
+    nodes.assert_running();
+
+    nodes.delete("odd/");
+    nodes.delete("even/");
+    nodes.write(1, 1);
+    let compaction = format!(r#"{{"revision":{}}}"#, nodes.cluster.status(0).revision());
+    assert_eq!(nodes.cluster.ask(0, &Request::post("/v1/compact", compaction)).status, 200);
+    nodes.check(2, 0, 1);
+    nodes.assert_running();
+}
