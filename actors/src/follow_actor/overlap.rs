@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use vaultdb_kv::{Key, KeyBounds, Revision, Versioned};
+use vaultdb_kv::{Key, Revision, Versioned};
 use vaultdb_storage::{History, ReadFailure};
 
 use super::failure::{quoted, Failure};
@@ -47,7 +47,7 @@ impl Overlap {
         has_events: bool,
     ) -> Result<Option<Bytes>, ReadFailure> {
         for (key, record) in &self.records {
-            let local = Key::new(key.clone()).map_or(Ok(None), |key| read(history, &key, position))?;
+            let local = Key::new(key.clone()).map_or(Ok(None), |key| history.key_at(&key, position))?;
             if local != *record {
                 return Ok(Some(key.clone()));
             }
@@ -58,15 +58,4 @@ impl Overlap {
         history.survey(position, |_, key, _| drop(self.records.remove(key)))?;
         Ok(self.records.into_keys().next())
     }
-}
-
-fn read(history: &History<'_>, key: &Key, revision: Revision) -> Result<Option<Versioned>, ReadFailure> {
-    let bounds =
-        KeyBounds { lower: key.as_bytes().to_vec(), upper: Some(KeyBounds::default().after(key).lower) };
-    let mut found = None;
-    history.scan(&bounds, revision, false, |stored| {
-        found = Some(stored.versioned()?);
-        Ok(false)
-    })?;
-    Ok(found)
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 use vaultdb_kv::follow::{FollowStep, Source};
+use vaultdb_kv::Revision;
 
 use super::connection::CALL_TIMEOUT;
 use super::failure::Failure;
@@ -20,12 +21,21 @@ pub(super) struct Session<'a> {
     pub epoch: u64,
     /// Since the last progress.
     pub failures: Cell<u32>,
+    /// A large revision whose keys ascend only in its first parts.
+    pub unsorted: Cell<Option<Revision>>,
     patience: Cell<Duration>,
 }
 
 impl<'a> Session<'a> {
     pub fn new(standby: &'a Standby, source: &'a Source, epoch: u64) -> Self {
-        Self { standby, source, epoch, failures: Cell::new(0), patience: Cell::new(CALL_TIMEOUT) }
+        Self {
+            standby,
+            source,
+            epoch,
+            failures: Cell::new(0),
+            unsorted: Cell::new(None),
+            patience: Cell::new(CALL_TIMEOUT),
+        }
     }
 
     pub async fn propose(&self, step: FollowStep) -> Result<(), Failure> {

@@ -45,7 +45,7 @@ pub(super) async fn apply(
         overlap: Some(Overlap::default()),
         failure: None,
     };
-    let mut proposer = Proposer { session, connection, position, sequence: None };
+    let mut proposer = Proposer { session, connection, position, staged: None };
     loop {
         let entry = receiver.next_entry().await?;
         let mut proposing = pin!(proposer.propose(entry));
@@ -173,8 +173,15 @@ struct Proposer<'a> {
     session: &'a Session<'a>,
     connection: &'a Connection,
     position: Revision,
-    /// Of the next part, while a large revision is staged.
-    sequence: Option<u64>,
+    /// While a large revision is staged.
+    staged: Option<Staged>,
+}
+
+struct Staged {
+    /// Of the next part.
+    sequence: u64,
+    /// `None` unless the keys ascend, which saves every node from noting each of them.
+    sorted: Option<CopyProgress>,
 }
 
 impl Proposer<'_> {
@@ -187,34 +194,43 @@ impl Proposer<'_> {
                 until
             }
             Entry::Part { revision, changes, is_last } => {
-                let sequence = self.stage(revision, changes).await?;
+                let staged = self.stage(revision, changes).await?;
                 if !is_last {
-                    self.sequence = Some(sequence);
+                    self.staged = Some(staged);
                     return Ok(());
                 }
-                self.session.commit(sequence).await?;
+                self.session.commit(staged.sequence).await?;
                 revision
             }
         };
         self.session.note_progress().await
     }
 
-    /// Returns the next sequence number.
-    async fn stage(&mut self, revision: Revision, changes: Vec<KeyChange>) -> Result<u64, Failure> {
-        let sequence = match self.sequence.take() {
-            Some(sequence) => sequence,
+    async fn stage(&mut self, revision: Revision, changes: Vec<KeyChange>) -> Result<Staged, Failure> {
+        let session = self.session;
+        let (sequence, sorted) = match self.staged.take() {
             None => {
-                let (sequence, kind) =
-                    (self.session.standby.replica.follow().sequence, StagingKind::Revision);
-                self.session
+                let (sequence, kind) = (session.standby.replica.follow().sequence, StagingKind::Revision);
+                session
                     .propose(FollowStep::BeginStaging { sequence, after: self.position, revision, kind })
                     .await?;
-                sequence + 1
+                let first = (session.unsorted.get() != Some(revision)).then(CopyProgress::default);
+                (sequence + 1, first.and_then(|first| first.after_ascending(&changes)))
+            }
+            Some(Staged { sequence, sorted: None }) => (sequence, None),
+            Some(Staged { sequence, sorted: Some(earlier) }) => {
+                let Some(sorted) = earlier.after_ascending(&changes) else {
+                    // The keys of the earlier parts were not noted, so a repeated one would not be found.
+                    session.unsorted.set(Some(revision));
+                    return Err(Failure::Unavailable(format!(
+                        "revision {revision} is not sorted, and is read again"
+                    )));
+                };
+                (sequence, Some(sorted))
             }
         };
-        self.session
-            .propose(FollowStep::Stage { sequence, changes, progress: CopyProgress::default() })
-            .await?;
-        Ok(sequence + 1)
+        let progress = sorted.clone().unwrap_or_default();
+        session.propose(FollowStep::Stage { sequence, changes, progress }).await?;
+        Ok(Staged { sequence: sequence + 1, sorted })
     }
 }

@@ -43,7 +43,7 @@ pub enum FollowStep {
         sequence: u64,
         #[serde(deserialize_with = "decode_changes")]
         changes: Vec<KeyChange>,
-        /// Of a copy, with this part.
+        /// With this part: see [`Staging::progress`](super::Staging::progress).
         progress: CopyProgress,
     },
     /// Makes all that is staged visible at once.

@@ -4,6 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use super::key_change::KeyChange;
 use super::source::Source;
 use crate::error::Refusal;
 use crate::key::{Key, Revision};
@@ -56,7 +57,7 @@ pub struct Staging {
     pub bytes: u64,
     /// The memory that the keys with a lease will take.
     pub leased_bytes: u64,
-    /// Where a copy resumes.
+    /// Where a copy resumes. For a revision it is empty, or says that all keys ascend: see [`CopyProgress::after_ascending`].
     pub progress: CopyProgress,
 }
 
@@ -74,6 +75,17 @@ pub struct CopyProgress {
     pub last_key: Option<Key>,
     /// The keys of the source up to there, staged or not.
     pub keys: u64,
+}
+
+impl CopyProgress {
+    /// The progress of a staged revision with these further changes, or `None` unless their keys go on ascending.
+    ///
+    /// Either all parts of a revision carry it or none. Release 0.4.0 ignores it and sends none.
+    pub fn after_ascending(&self, changes: &[KeyChange]) -> Option<Self> {
+        let keys = self.last_key.iter().chain(changes.iter().map(|change| &change.key));
+        let last_key = keys.clone().next_back().cloned();
+        keys.is_sorted_by(|a, b| a < b).then(|| Self { last_key, keys: self.keys + changes.len() as u64 })
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use vaultdb_kv::{failpoint, Interest, KeyEvent, KeyEvents, Refusal, Revision};
 
-use super::reader::Reader;
+use super::reader::{EventLookup, Reader};
 use crate::error::ReadFailure;
 use crate::state::record::{Event, Position};
 use crate::state::timeline::{Origin, UnsafeTime};
@@ -29,6 +29,7 @@ pub(crate) fn read(
     let (mut passed, mut passed_bytes, mut bytes) = (0, 0, 0);
     // What was kept before the current revision.
     let (mut earlier_events, mut earlier_bytes) = (0, 0);
+    let mut lookup = reader.lookup();
     reader.engine.scan_events(Position::first_of(from), reader.may_wait, &mut |event| {
         let Position { revision, index } = event.position();
         let is_full =
@@ -46,7 +47,9 @@ pub(crate) fn read(
         reader.advance()?;
         passed += 1;
         passed_bytes += event.bytes();
-        let Some(event) = load(reader, event, interest(event.key.as_bytes()))? else { return Ok(true) };
+        let Some(event) = load(reader, &mut lookup, event, interest(event.key.as_bytes()))? else {
+            return Ok(true);
+        };
         bytes += event.bytes();
         if bytes - earlier_bytes > bytes_max && read.events.len() > earlier_events {
             read.events.truncate(earlier_events);
@@ -80,11 +83,11 @@ pub(crate) fn visit(
     interest: impl Fn(&[u8], bool) -> Interest,
     mut visit: impl FnMut(KeyEvent) -> bool,
 ) -> Result<u32, ReadFailure> {
-    let mut next = indexes.start;
+    let (mut next, mut lookup) = (indexes.start, reader.lookup());
     scan_revision(reader, revision, indexes, |event| {
         next = event.position().index + 1;
         let interest = interest(event.key.as_bytes(), event.record.header.exists());
-        Ok(load(reader, event, interest)?.is_none_or(&mut visit))
+        Ok(load(reader, &mut lookup, event, interest)?.is_none_or(&mut visit))
     })?;
     Ok(next)
 }
@@ -105,11 +108,16 @@ fn scan_revision(
 }
 
 /// With the values that are wanted.
-fn load(reader: &Reader, event: &Event, interest: Interest) -> Result<Option<KeyEvent>, ReadFailure> {
+fn load(
+    reader: &Reader,
+    lookup: &mut EventLookup<'_>,
+    event: &Event,
+    interest: Interest,
+) -> Result<Option<KeyEvent>, ReadFailure> {
     let before = match interest {
         Interest::None => return Ok(None),
         Interest::Event => None,
-        Interest::EventAndBefore => reader.load_previous(event)?,
+        Interest::EventAndBefore => lookup.load_previous(event)?,
     };
     let (key, after) = (event.key.clone(), reader.load(event.record.clone())?);
     Ok(Some(KeyEvent { key, revision: event.position().revision, time_ms: event.time_ms, before, after }))

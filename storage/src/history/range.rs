@@ -12,7 +12,7 @@ use crate::state::record::{Header, Position};
 /// Memory of an item besides its key and value.
 const ITEM_OVERHEAD_BYTES: usize = 128;
 /// Reading this many events is cheap, however few keys a scan would pass in their place.
-pub(super) const CHEAP_EVENTS: u64 = 1_000;
+const CHEAP_EVENTS: u64 = 1_000;
 
 pub(crate) fn item_bytes((key, found): &Item) -> usize {
     ITEM_OVERHEAD_BYTES + key.as_bytes().len() + found.value.len()

@@ -11,7 +11,7 @@ use vaultdb_kv::{HistorySpan, KeySet, Refusal, Revision, Value, Versioned};
 
 use super::page_counts::PageCounts;
 use super::progress::ScanProgress;
-use crate::engine::interface::VisitRecord;
+use crate::engine::interface::{FindEvent, VisitRecord};
 use crate::engine::EngineHandle;
 use crate::error::ReadFailure;
 use crate::state::record::{Content, Event, Header, Position, Previous, Record};
@@ -92,11 +92,12 @@ impl Reader {
     ) -> Result<(), ReadFailure> {
         let end = Position::after(point);
         let revisions = point.revision..=point.revision + u64::from(point.changes > 0);
+        let mut lookup = self.lookup();
         self.scan_latest(keys, reverse, revisions, &mut |key, header, value| {
             if header.position < end {
                 return Ok(!header.exists() || visit(key, header, value)?);
             }
-            match self.record_before(header.position, end)? {
+            match lookup.record_before(header.position, end)? {
                 Some(Record { header, value }) if header.exists() => visit(key, header, value.borrowed()),
                 _ => Ok(true),
             }
@@ -147,14 +148,26 @@ impl Reader {
         Ok(header.exists().then(|| header.with_value(value)))
     }
 
+    pub(crate) fn lookup(&self) -> EventLookup<'_> {
+        EventLookup { reader: self, find: self.engine.event_finder(self.may_wait) }
+    }
+}
+
+/// Follows the changes of keys back. Use one for all keys of a read: it remembers where it has found the last events.
+pub(crate) struct EventLookup<'r> {
+    reader: &'r Reader,
+    find: FindEvent<'r>,
+}
+
+impl EventLookup<'_> {
     /// The key as it was before an event.
-    pub(crate) fn load_previous(&self, event: &Event) -> Result<Option<Versioned>, ReadFailure> {
-        self.previous(event)?.map_or(Ok(None), |record| self.load(record))
+    pub(crate) fn load_previous(&mut self, event: &Event) -> Result<Option<Versioned>, ReadFailure> {
+        self.previous(event)?.map_or(Ok(None), |record| self.reader.load(record))
     }
 
     /// The record that a key had at a revision, given the position of one of its later changes.
     pub(crate) fn record_at(
-        &self,
+        &mut self,
         change: Position,
         revision: Revision,
     ) -> Result<Option<Record>, ReadFailure> {
@@ -165,7 +178,7 @@ impl Reader {
     ///
     /// Follows the key's changes back. A key that changes all the time has millions, but then its first one after `end` is near.
     /// So a scan from `end` takes turns with the walk, and whichever is shorter decides the cost.
-    fn record_before(&self, change: Position, end: Position) -> Result<Option<Record>, ReadFailure> {
+    fn record_before(&mut self, change: Position, end: Position) -> Result<Option<Record>, ReadFailure> {
         let (mut event, mut unscanned, mut steps) = (self.event(change)?, end, QUICK_STEPS_MAX);
         loop {
             for _ in 0..steps {
@@ -177,9 +190,9 @@ impl Reader {
                     _ => return self.previous(&event),
                 };
             }
-            self.check_may_wait()?;
+            self.reader.check_may_wait()?;
             let mut left = steps * EVENTS_PER_STEP;
-            self.engine.scan_events(unscanned, true, &mut |next| {
+            self.reader.engine.scan_events(unscanned, true, &mut |next| {
                 (unscanned, left) = (next.position(), left - 1);
                 if next.key == event.key {
                     (event, left) = (next.clone(), 0);
@@ -191,22 +204,22 @@ impl Reader {
     }
 
     /// The record that an event replaced.
-    pub(crate) fn previous(&self, event: &Event) -> Result<Option<Record>, ReadFailure> {
+    pub(crate) fn previous(&mut self, event: &Event) -> Result<Option<Record>, ReadFailure> {
         match &event.previous {
             Previous::None => Ok(None),
             Previous::Copy(record) => Ok(Some((**record).clone())),
-            Previous::At(position) => match self.engine.event(*position, self.may_wait)? {
+            Previous::At(position) => match (self.find)(*position)? {
                 Some(target) => Ok(Some(target.record)),
                 // The cleanup replaces a pointer with a copy before it removes the target.
                 None => match self.event(event.position())?.previous {
                     Previous::Copy(record) => Ok(Some(*record)),
-                    Previous::None | Previous::At(_) => Err(self.compacted()),
+                    Previous::None | Previous::At(_) => Err(self.reader.compacted()),
                 },
             },
         }
     }
 
-    pub(crate) fn event(&self, position: Position) -> Result<Event, ReadFailure> {
-        self.engine.event(position, self.may_wait)?.ok_or_else(|| self.compacted())
+    pub(crate) fn event(&mut self, position: Position) -> Result<Event, ReadFailure> {
+        (self.find)(position)?.ok_or_else(|| self.reader.compacted())
     }
 }

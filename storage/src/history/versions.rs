@@ -16,10 +16,10 @@ pub(crate) fn read(
     items_max: usize,
 ) -> Result<(Vec<KeyEvent>, bool), ReadFailure> {
     reader.check_may_wait()?;
-    let oldest = reader.span.oldest;
+    let (oldest, mut lookup) = (reader.span.oldest, reader.lookup());
     let mut next = match reader.engine.record(key.as_bytes(), true)? {
         Some(latest) if latest.header.position.revision > until => {
-            reader.record_at(latest.header.position, until)?
+            lookup.record_at(latest.header.position, until)?
         }
         latest => latest,
     };
@@ -37,8 +37,8 @@ pub(crate) fn read(
         }
         let mut time_ms = 0;
         if revision > oldest {
-            let event = reader.event(position)?;
-            (time_ms, next) = (event.time_ms, reader.previous(&event)?);
+            let event = lookup.event(position)?;
+            (time_ms, next) = (event.time_ms, lookup.previous(&event)?);
         } else if revision == oldest {
             // Where the history begins anew, as after a restore, this revision has no events.
             time_ms = reader.engine.event(position, true)?.map_or(0, |event| event.time_ms);

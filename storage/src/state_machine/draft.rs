@@ -41,7 +41,7 @@ impl<'s> Draft<'s> {
         }
         match self.stored.engine.record(key.as_bytes(), self.stored.may_wait)? {
             Some(Record { header, .. }) if header.position.revision > self.stored.span.current => {
-                self.stored.record_at(header.position, self.stored.span.current)
+                self.stored.lookup().record_at(header.position, self.stored.span.current)
             }
             found => Ok(found),
         }

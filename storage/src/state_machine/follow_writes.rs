@@ -2,6 +2,7 @@
 //!
 //! Invariant: while a cluster follows, its revision is one of its source's, and only these commands change keys and leases.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -218,14 +219,18 @@ impl FollowWrites<'_, '_, '_> {
         }
         let mut entries = vec![(part_name(sequence), Bytes::from(key_layout::encode(&changes)))];
         if old.kind == StagingKind::Revision {
-            if !source_changes::continue_records(self.keys, changes)? {
+            if !source_changes::continue_stored_records(self.keys, changes)? {
                 return Ok(FollowOutcome::Diverged { revision });
             }
-            for name in changes.iter().map(|change| mark_name(sequence - old.parts, &change.key)) {
-                if self.keys.draft.stored.engine.staged(&name)?.is_some() {
-                    return Ok(FollowOutcome::Diverged { revision });
+            // Keys that ascend cannot repeat. Any others are marked.
+            if progress.keys == 0 {
+                let mut marks = BTreeSet::new();
+                for name in changes.iter().map(|change| mark_name(sequence - old.parts, &change.key)) {
+                    if self.keys.draft.stored.engine.staged(&name)?.is_some() || !marks.insert(name) {
+                        return Ok(FollowOutcome::Diverged { revision });
+                    }
                 }
-                entries.push((name, Bytes::new()));
+                entries.extend(marks.into_iter().map(|name| (name, Bytes::new())));
             }
         }
         self.set_staging(Some(staging));
@@ -241,12 +246,14 @@ impl FollowWrites<'_, '_, '_> {
         for name in (sequence - staging.parts..sequence).map(part_name) {
             let part = stored.engine.staged(&name)?;
             let part = part.ok_or_else(|| StorageError::corrupt("the staging area", "a part is missing"))?;
-            for change in key_layout::decode::<Vec<KeyChange>>("a staged part", &part)? {
-                match is_copy {
-                    true => write.add_copied(&change, copied_records)?,
-                    false => write.add_event(&change)?,
+            let part: Vec<KeyChange> = key_layout::decode("a staged part", &part)?;
+            if is_copy {
+                for change in &part {
+                    write.add_copied(change, copied_records)?;
+                    copied_records += 1;
                 }
-                copied_records += u64::from(is_copy);
+            } else {
+                write.add_events(&part)?;
             }
         }
         self.changes.bulk = write.finish()?;
@@ -288,7 +295,7 @@ impl FollowWrites<'_, '_, '_> {
             match (ttl, leases.get(id).cloned()) {
                 (Some(ttl), Some(known)) if known.terms.ttl == ttl && !known.is_ending => {}
                 (Some(ttl), _) => leases.put(Lease::new(LeaseTerms::of_source(id, ttl), time_ms, log_index)),
-                (None, Some(_)) if leases.keys(id, 1).is_empty() => leases.remove(id),
+                (None, Some(_)) if leases.key_count(id) == 0 => leases.remove(id),
                 (None, Some(known)) => leases.put(Lease { is_ending: true, ..known }),
                 (None, None) => {}
             }
@@ -329,7 +336,14 @@ impl FollowWrites<'_, '_, '_> {
 /// Whether `changes` can lead from `old` to `new`, whatever the keys of the store are.
 fn is_next_part(old: &Staging, new: &Staging, changes: &[KeyChange]) -> bool {
     if old.kind == StagingKind::Revision {
-        return new.changes <= u64::from(DELETE_KEYS_MAX)
+        let keeps_order = match new.progress.keys {
+            0 => old.progress.keys == 0,
+            keys => {
+                keys == new.changes && old.progress.after_ascending(changes).as_ref() == Some(&new.progress)
+            }
+        };
+        return keeps_order
+            && new.changes <= u64::from(DELETE_KEYS_MAX)
             && changes.iter().all(|change| change.revision == old.revision);
     }
     let is_record = |KeyChange { revision, put, .. }: &KeyChange| {

@@ -9,7 +9,7 @@ use vaultdb_kv::{
 };
 use vaultdb_storage::StateMachine;
 
-use crate::common::follow::{attempt, begin, commit, copy, put, run, stage, start, COPY};
+use crate::common::follow::{attempt, begin, commit, copy, put, run, stage, stage_sorted, start, COPY};
 use crate::common::history::{apply, delete_all, events, refusal, set, state_at, BEGIN, NEWEST};
 use crate::common::store::{key, tiny};
 
@@ -184,6 +184,23 @@ fn events_must_continue_the_records() {
     refuses(&store, stage(&store, &[put(2, 11, "")]), Diverged { revision: 11 });
     assert_eq!(attempt(&store, apply(12, &[put(2, 11, ""), put(2, 12, "")])), Diverged { revision: 12 });
     assert_eq!((store.revision(), store.follow().staging()), (11, None));
+}
+
+#[test]
+fn a_revision_is_sorted_in_all_its_parts_or_in_none() {
+    let (store, puts) = (following(), [2, 3, 4].map(|number| put(number, 11, "")));
+    run(&store, begin(&store, 11, StagingKind::Revision));
+    run(&store, stage(&store, &puts[..1]));
+    refuses(&store, stage_sorted(&store, &puts[1..]), Invalid);
+    run(&store, begin(&store, 11, StagingKind::Revision));
+    refuses(&store, stage_sorted(&store, &[put(3, 11, ""), put(3, 11, "")]), Invalid);
+    refuses(&store, stage_sorted(&store, &[put(1, 11, "")]), Diverged { revision: 11 });
+    run(&store, stage_sorted(&store, &puts[..2]));
+    refuses(&store, stage_sorted(&store, &puts[1..]), Invalid);
+    refuses(&store, stage(&store, &puts[1..]), Invalid);
+    run(&store, stage_sorted(&store, &puts[2..]));
+    run(&store, commit(&store));
+    assert!(events(&store, 11).unwrap().into_iter().map(KeyChange::from).eq(puts));
 }
 
 #[test]

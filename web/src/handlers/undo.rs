@@ -184,14 +184,13 @@ impl Part {
                 part.leased += 1;
                 continue;
             }
-            let (mut until_now, _) =
-                history.diff(&KeySet::One(key.clone()), to, history.span().current, 1)?;
-            match until_now.pop() {
-                None => part.already_undone += 1,
-                Some(now) if now.after == after => {
-                    part.add(key, before, after.map_or(0, |seen| seen.revision))
-                }
-                Some(_) => return Ok(Self { conflict: Some(key), ..part }),
+            let now = history.key_at(&key, history.span().current)?;
+            if now == after {
+                part.add(key, before, after.map_or(0, |seen| seen.revision));
+            } else if now.map(|now| now.value) == before.map(|old| old.value) {
+                part.already_undone += 1;
+            } else {
+                return Ok(Self { conflict: Some(key), ..part });
             }
         }
         Ok(part)

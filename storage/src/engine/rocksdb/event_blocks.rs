@@ -10,7 +10,7 @@ use crate::engine::key_layout;
 use crate::error::ReadFailure;
 use crate::state::record::{Event, Position};
 
-/// A larger event has a block of its own. Looking up one event decodes its whole block.
+/// A larger event has a block of its own. Looking up one event passes those before it in its block.
 const BLOCK_BYTES_MAX: usize = 4 << 10;
 
 pub(super) fn put<'e>(batch: &mut WriteBatch, events: impl IntoIterator<Item = &'e Event>) {
@@ -37,9 +37,9 @@ pub(super) fn for_each_block<'e>(
 }
 
 /// The block with the first event at or after a position; empty if there is none.
-pub(super) fn find(db: &DB, options: ReadOptions, position: Position) -> Result<Vec<Event>, ReadFailure> {
+fn find(db: &DB, position: Position) -> Result<Vec<Event>, ReadFailure> {
     let mut block = Vec::new();
-    scan(db, options, key_layout::event_bounds(position), false, |_, stored| {
+    scan(db, ReadOptions::default(), key_layout::event_bounds(position), false, |_, stored| {
         block = decode(stored)?;
         Ok(false)
     })?;
@@ -74,7 +74,7 @@ pub(super) fn rewrite(db: &DB, batch: &mut WriteBatch, events: &[Event]) -> Resu
     let mut done = None;
     for position in events.iter().map(Event::position) {
         if Some(position) > done {
-            let block: Vec<_> = find(db, ReadOptions::default(), position)?.into_iter().map(latest).collect();
+            let block: Vec<_> = find(db, position)?.into_iter().map(latest).collect();
             put(batch, &block);
             done = block.last().map(Event::position);
         }
@@ -84,7 +84,7 @@ pub(super) fn rewrite(db: &DB, batch: &mut WriteBatch, events: &[Event]) -> Resu
 
 pub(super) fn remove_before(db: &DB, batch: &mut WriteBatch, end: Position) -> Result<(), ReadFailure> {
     batch.delete_range(key_layout::event_key(Position::first_of(0)), key_layout::event_key(end));
-    put(batch, find(db, ReadOptions::default(), end)?.iter().filter(|event| event.position() >= end));
+    put(batch, find(db, end)?.iter().filter(|event| event.position() >= end));
     Ok(())
 }
 

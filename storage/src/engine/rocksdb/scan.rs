@@ -1,11 +1,17 @@
 //! Reads ranges of entries.
 
-use rocksdb::{ReadOptions, DB};
+use rocksdb::{ReadOptions, ReadTier, DB};
 use vaultdb_kv::KeyBounds;
 
 use crate::engine::interface::VisitRecord;
 use crate::engine::key_layout;
 use crate::error::ReadFailure;
+
+pub(super) fn read_options(may_wait: bool) -> ReadOptions {
+    let mut options = ReadOptions::default();
+    options.set_read_tier(if may_wait { ReadTier::All } else { ReadTier::BlockCache });
+    options
+}
 
 /// Returns `false` if `visit` has ended the scan.
 pub(super) fn records(

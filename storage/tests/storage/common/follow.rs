@@ -31,6 +31,14 @@ pub fn stage(store: &StateMachine, changes: &[KeyChange]) -> FollowStep {
     FollowStep::Stage { sequence: store.follow().sequence, changes: changes.to_vec(), progress }
 }
 
+/// A part of a revision that claims that its keys ascend.
+pub fn stage_sorted(store: &StateMachine, changes: &[KeyChange]) -> FollowStep {
+    let state = store.follow();
+    let keys = state.staging().unwrap().changes + changes.len() as u64;
+    let progress = CopyProgress { last_key: changes.last().map(|change| change.key.clone()), keys };
+    FollowStep::Stage { sequence: state.sequence, changes: changes.to_vec(), progress }
+}
+
 pub fn commit(store: &StateMachine) -> FollowStep {
     FollowStep::Commit { sequence: store.follow().sequence }
 }

@@ -1,0 +1,141 @@
+//! Reads of the history and large revisions of a source cost in proportion to their keys. The tests count work, not time.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use rocksdb::perf::{set_perf_stats, PerfContext, PerfMetric, PerfStatsLevel};
+use vaultdb_kv::follow::{KeyChange, StagingKind};
+use vaultdb_kv::{Key, KeyBounds, KeySet, Revision};
+use vaultdb_storage::{ScanProgress, StateMachine, StoreOptions};
+
+use crate::common::follow::{begin, commit, copy, put, run, stage_sorted, start};
+use crate::common::history::{apply, delete_all, events, set, ALL, NEWEST};
+use crate::common::store::{key, tiny};
+
+const KEYS: u64 = 20_000;
+
+fn open(dir: &Path) -> StateMachine {
+    let store = StateMachine::open(dir, StoreOptions::default()).unwrap();
+    apply(&store, &[NEWEST]);
+    store
+}
+
+/// In the order of their keys.
+fn numbers() -> Vec<u64> {
+    let mut numbers: Vec<_> = (0..KEYS).collect();
+    numbers.sort_by_cached_key(|number| key(*number));
+    numbers
+}
+
+/// How often this thread asks RocksDB for a block of a file, or searches a memtable.
+fn accesses(store: &StateMachine, work: impl FnOnce()) -> u64 {
+    use PerfMetric::*;
+    store.flush().unwrap();
+    set_perf_stats(PerfStatsLevel::EnableCount);
+    let mut context = PerfContext::default();
+    context.reset();
+    work();
+    [BlockReadCount, BlockCacheHitCount, GetFromMemtableCount, SeekOnMemtableCount]
+        .map(|id| context.metric(id))
+        .iter()
+        .sum()
+}
+
+#[test]
+fn a_listing_before_a_delete_reads_each_block_of_events_once() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path());
+    apply(&store, &[set(numbers(), "v"), delete_all()]);
+    for reverse in [false, true] {
+        let mut listed = 0;
+        let accesses = accesses(&store, || {
+            let history = store.history(true).unwrap();
+            let scanned = history.scan(&KeyBounds::default(), 2, reverse, |stored| {
+                listed += u64::from(stored.value()? == "v");
+                Ok(true)
+            });
+            scanned.unwrap();
+        });
+        assert_eq!(listed, KEYS);
+        assert!((1..KEYS / 4).contains(&accesses), "{accesses} accesses");
+    }
+}
+
+#[test]
+fn a_listing_finds_the_events_that_are_written_meanwhile() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = StateMachine::open(dir.path(), tiny()).unwrap();
+    apply(&store, &[NEWEST, set(0..1_000, "old"), set(0..1_000, "new")]);
+    let (history, mut listed) = (store.history(true).unwrap(), 0);
+    store.flush().unwrap();
+    // The scan opens an iterator for every few hundred keys, so its later ones find changes that are newer than its first lookup.
+    let scanned = history.scan(&KeyBounds::default(), 2, false, |stored| {
+        if listed == 0 {
+            apply(&store, &[set(0..1_000, "newer")]);
+            store.flush().unwrap();
+        }
+        listed += u64::from(stored.value()? == "old");
+        Ok(true)
+    });
+    scanned.unwrap();
+    assert_eq!(listed, 1_000);
+}
+
+/// The keys of all pages, as an undo reads them, and the records and events that were passed.
+fn diff_in_pages(store: &StateMachine, from: Revision, to: Revision) -> (Vec<Key>, u64) {
+    let (progress, mut keys) = (Arc::new(ScanProgress::default()), Vec::new());
+    let history = store.history(true).unwrap().reporting(progress.clone());
+    loop {
+        let rest = keys.last().map_or(ALL, |last| KeySet::Range(KeyBounds::default().after(last)));
+        let (page, more) = history.diff(&rest, from, to, 128).unwrap();
+        keys.extend(page.into_iter().map(|difference| difference.key));
+        if !more {
+            return (keys, progress.steps());
+        }
+    }
+}
+
+#[test]
+fn all_pages_of_a_diff_cost_a_few_scans_of_its_keys() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path());
+    apply(&store, &[set(numbers(), "v")]);
+    for step in [1, 7, 30, 5_000] {
+        let (from, changed) = (store.revision(), Vec::from_iter(numbers().into_iter().step_by(step)));
+        let writes = changed.chunks(128).map(|part| set(part.to_vec(), format!("{step}")));
+        apply(&store, &Vec::from_iter(writes));
+        let (keys, steps) = diff_in_pages(&store, from, store.revision());
+        assert!(keys.into_iter().eq(changed.into_iter().map(key)));
+        assert!(steps < 4 * KEYS, "{steps} steps for every {step}th key");
+    }
+    apply(&store, &[delete_all()]);
+    let (keys, steps) = diff_in_pages(&store, store.revision() - 1, store.revision());
+    assert!(keys.len() as u64 == KEYS && steps < 4 * KEYS, "{steps} steps after the delete");
+}
+
+#[test]
+fn a_standby_deletes_a_range_without_looking_up_its_keys() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path());
+    run(&store, start(7, 10));
+    copy(&store, 10, (0..KEYS).map(|number| put(number, 10, "v")).collect());
+    // The scan has to pass the keys that stay, and gives up at a large gap.
+    let is_deleted = |(index, _): &(usize, u64)| {
+        !index.is_multiple_of(5) && !(KEYS - 1_000..KEYS - 10).contains(&(*index as u64))
+    };
+    let deleted = numbers().into_iter().enumerate().filter(is_deleted);
+    let deletes: Vec<_> = deleted.map(|(_, number)| KeyChange::delete(key(number), 11)).collect();
+    let accesses = accesses(&store, || {
+        run(&store, begin(&store, 11, StagingKind::Revision));
+        deletes.chunks(2_000).for_each(|part| run(&store, stage_sorted(&store, part)));
+        run(&store, commit(&store));
+    });
+    assert!((1..KEYS / 4).contains(&accesses), "{accesses} accesses");
+    let events = events(&store, 11).unwrap();
+    assert!(events.iter().all(|event| event.before.as_ref().is_some_and(|old| old.value == "v")));
+    assert_eq!(
+        store.history(true).unwrap().count(&KeyBounds::default(), 11).unwrap(),
+        KEYS - deletes.len() as u64
+    );
+    assert!(events.into_iter().map(KeyChange::from).eq(deletes));
+}
