@@ -38,6 +38,7 @@ mod start;
 mod status;
 mod stores;
 pub mod transport;
+mod value_conversion;
 mod write;
 pub mod write_latency;
 mod zones;

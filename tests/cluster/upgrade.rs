@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use vaultdb_kv::Versions;
 
+use crate::backup::restore;
 use crate::support::cluster::FORM_LIMIT;
 use crate::support::commands::succeeds;
-use crate::support::{eventually, skip, Cluster, Load, LoadPlan, Plan};
+use crate::support::{eventually, skip, Cluster, Load, LoadPlan, Plan, Request};
 
 const LOAD_LIMIT: Duration = Duration::from_secs(20);
 const EXIT_LIMIT: Duration = Duration::from_secs(20);
@@ -120,4 +121,21 @@ fn upgrade_from_the_previous_release() {
     }
     let old = Release { binary, env: Vec::new() };
     upgrade_loses_nothing(&old, &this, Versions::of_this_build().newest);
+}
+
+/// A backup in the format of release 0.2.0 has its cluster version, so the restore leaves the values in their records.
+#[test]
+fn a_node_converts_the_values_of_an_earlier_release() {
+    let (source, value) = (Cluster::start(1), "v".repeat(5_000));
+    source.must_put(0, "large", &value);
+    let backup = source.ask(0, &Request::get("/v1/snapshot").header("Vault-Backup-Format", "1"));
+    let mut cluster = Cluster::prepare(&Plan::nodes(1));
+    let file = cluster.dir().join("backup");
+    std::fs::write(&file, backup.body).unwrap();
+    assert!(restore(&cluster, 0, &file).status.success());
+    cluster.restart(0);
+    eventually("the value is converted", FORM_LIMIT, || {
+        cluster.nodes[0].log_text().contains("converted 5000 bytes").then_some(()).ok_or("not yet".into())
+    });
+    assert_eq!(cluster.must_get(0, "large"), Some(value));
 }

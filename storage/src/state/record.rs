@@ -29,6 +29,11 @@ impl Position {
         Self { revision, index: DELETE_KEYS_MAX + (number % u64::from(COPY_KEYS_MAX)) as u32 }
     }
 
+    /// For value `number` of those that a node has moved out of records without events. Its index is above those of copies.
+    pub(crate) fn converted(revision: Revision, number: u32) -> Option<Self> {
+        Some(Self { revision, index: (DELETE_KEYS_MAX + COPY_KEYS_MAX).checked_add(number)? })
+    }
+
     pub(crate) fn is_copied(self) -> bool {
         self.index >= DELETE_KEYS_MAX
     }
@@ -133,22 +138,15 @@ impl Record {
     }
 }
 
-/// For a key that has no history.
-impl From<Versioned> for Record {
-    fn from(found: Versioned) -> Self {
-        Self { header: Header::from(&found), value: Content::Inline(found.value) }
-    }
-}
-
 /// A record in an event.
 #[derive(Serialize, Deserialize)]
-struct EncodedRecord(Position, Revision, u64, LeaseAndValue);
+struct EncodedRecord<V = Value>(Position, Revision, u64, LeaseAndValue<V>);
 
 /// postcard encodes the first two variants like `(Option<LeaseId>, Value)`, which is what cluster version 2 has.
 #[derive(Serialize, Deserialize)]
-enum LeaseAndValue {
-    Inline(Value),
-    Leased(LeaseId, Value),
+enum LeaseAndValue<V> {
+    Inline(V),
+    Leased(LeaseId, V),
     Apart(Option<LeaseId>, u32),
 }
 
@@ -196,12 +194,12 @@ impl From<&Record> for Stub {
 
 /// The record that an event replaced.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Previous {
+pub(crate) enum Previous<R = Box<Record>> {
     None,
     /// That of another event. Saves reading and writing the old value.
     At(Position),
     /// A copy, because its own event has been compacted or its value is apart. That value is removed with this event.
-    Copy(Box<Record>),
+    Copy(R),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -215,6 +213,14 @@ pub(crate) struct Event {
 }
 
 impl Event {
+    /// The position of an encoded event, and what follows it. Unlike decoding, this allocates nothing.
+    pub(crate) fn skim(encoded: &[u8]) -> postcard::Result<(Position, &[u8])> {
+        type Borrowed<'e> = (&'e [u8], EncodedRecord<&'e [u8]>, Previous<EncodedRecord<&'e [u8]>>, u64, u64);
+        let ((_, EncodedRecord(position, ..), ..), rest) =
+            postcard::take_from_bytes::<Borrowed<'_>>(encoded)?;
+        Ok((position, rest))
+    }
+
     pub(crate) fn position(&self) -> Position {
         self.record.header.position
     }

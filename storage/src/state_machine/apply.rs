@@ -61,6 +61,7 @@ pub(super) fn evaluate<'e>(
             evaluation.changes.terms.push((log_id.term, log_id.index));
         }
         let first_event = evaluation.keys.events.len();
+        evaluation.keys.copied_bytes = 0;
         let answer = evaluation.apply(op)?;
         let (keys, Changes { idempotency, hash, checkpoints, bulk, .. }) =
             (&mut evaluation.keys, &mut evaluation.changes);
@@ -71,6 +72,8 @@ pub(super) fn evaluate<'e>(
         if !keys.postponed.is_empty() {
             let add_to_hash = |event: &_, value: &_| hash.add_event(event, value, &answer.result);
             *bulk = Some(large_txn::write_postponed(keys, add_to_hash)?);
+        } else if !keys.incomplete.is_empty() {
+            *bulk = Some(keys.write_events()?);
         }
         if Checkpoints::is_due(log_id.index) {
             checkpoints.push(Checkpoint { index: log_id.index, version: keys.version, hash: *hash });

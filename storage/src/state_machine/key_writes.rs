@@ -2,6 +2,8 @@
 //!
 //! Invariant: the result does not depend on where batches begin, on what is in memory, nor on the [`Thresholds`].
 
+use std::mem::take;
+
 use vaultdb_kv::transaction::{Plan, PlannedWrite, Txn, TxnOutcome};
 use vaultdb_kv::{
     failpoint, version, HistorySpan, Key, KeyBounds, KeySet, LeaseId, Refusal, Revision, Value,
@@ -9,11 +11,12 @@ use vaultdb_kv::{
 
 use super::draft::Draft;
 use super::key_selection::KeySelection;
+use crate::engine::interface::Engine;
 use crate::engine::key_layout::copy_key;
 use crate::engine::EngineHandle;
 use crate::error::ReadFailure;
 use crate::options::Thresholds;
-use crate::state::changes::{Change, Changes, Metadata};
+use crate::state::changes::{BulkFiles, Change, Changes, Metadata};
 use crate::state::leases::{LeaseDraft, Leases};
 use crate::state::record::{Content, Event, Header, HistoryState, Position, Previous, Record, Stub};
 
@@ -30,6 +33,10 @@ pub(super) struct KeyWrites<'s> {
     pub(super) version: u32,
     /// The writes of a transaction that is too large for memory. It has its revision, and ends the batch.
     pub(super) postponed: Vec<PlannedWrite>,
+    /// Of the replaced values that the events of the current entry have copied.
+    pub(super) copied_bytes: usize,
+    /// The indexes of the events whose copy did not fit into memory. They lack it until they are written to files, which ends the batch.
+    pub(super) incomplete: Vec<usize>,
     /// Of the last event.
     last: Option<Position>,
     /// `None` for an engine in memory.
@@ -52,6 +59,8 @@ impl<'s> KeyWrites<'s> {
             history: before.history,
             version: before.applied.version,
             postponed: Vec::new(),
+            copied_bytes: 0,
+            incomplete: Vec::new(),
             last: None,
             thresholds: matches!(draft.stored.engine, EngineHandle::Disk(_)).then_some(thresholds),
             draft,
@@ -204,7 +213,8 @@ impl<'s> KeyWrites<'s> {
                 self.events[index].record.clone()
             }
             _ => {
-                let event = self.next_event(key, value, lease, old, |draft| draft.record(key))?;
+                let mut event = self.next_event(key, value, lease, old, |draft| draft.record(key))?;
+                self.limit_copy(&mut event)?;
                 let record = event.record.clone();
                 self.events.push(event);
                 record
@@ -216,6 +226,37 @@ impl<'s> KeyWrites<'s> {
         let replaced_bytes = old.filter(|old| old.header.exists()).map(|old| old.value_bytes as usize);
         self.draft.data.add(key.clone(), Change { record: Some(record), replaced_bytes });
         Ok(())
+    }
+
+    /// A small write can replace many large values, and its events copy those that are not stored apart.
+    fn limit_copy(&mut self, event: &mut Event) -> Result<(), ReadFailure> {
+        let Previous::Copy(old) = &event.previous else { return Ok(()) };
+        self.copied_bytes += old.value.inline_len();
+        let is_full = self.thresholds.is_some_and(|limit| self.copied_bytes > limit.txn_bytes_max);
+        // A record of this batch is in memory anyway, and cannot be read again.
+        if is_full && self.draft.data.get(event.key.as_bytes()).is_none() {
+            self.draft.stored.check_may_wait()?;
+            self.incomplete.push(self.events.len());
+            event.previous = Previous::None;
+        }
+        Ok(())
+    }
+
+    /// Writes all events of the batch to files, the incomplete ones with their copies. Their records stay in memory.
+    pub(super) fn write_events(&mut self) -> Result<BulkFiles, ReadFailure> {
+        let EngineHandle::Disk(engine) = &self.draft.stored.engine else {
+            unreachable!("no event is incomplete in memory")
+        };
+        let mut files = engine.rocks().begin_bulk()?;
+        let mut incomplete = take(&mut self.incomplete).into_iter().peekable();
+        for (index, mut event) in take(&mut self.events).into_iter().enumerate() {
+            if incomplete.next_if_eq(&index).is_some() {
+                let old = engine.record(event.key.as_bytes(), true)?;
+                event.previous = old.map_or(Previous::None, |record| Previous::Copy(record.into()));
+            }
+            files.add_event(event)?;
+        }
+        Ok(files.finish(Vec::new())?)
     }
 
     /// Counts the next change of the current revision in the history and the leases. The caller stores it. `old_record` returns all of

@@ -1,31 +1,42 @@
-//! Writes a backup, and the changes after it, into an empty store. Values stay in their records: they have no events, and so no
-//! unique positions.
+//! Writes a backup, and the changes after it, into an empty store, in the way in which a standby writes the copy of its source.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::iter::Peekable;
+use std::mem::take;
+use std::sync::Arc;
 use std::time::Duration;
 
-use vaultdb_kv::backup::{self, Piece, RestoreStep};
-use vaultdb_kv::follow::KeyChange;
-use vaultdb_kv::{version, KeySet, Lease, LeaseId, LeaseTerms, Ttl};
+use vaultdb_kv::backup::{Piece, RestoreStep};
+use vaultdb_kv::follow::{FollowState, KeyChange};
+use vaultdb_kv::limits::COPY_KEYS_MAX;
+use vaultdb_kv::{version, Key, Lease, LeaseId, LeaseTerms, Ttl};
 
+use super::draft::Draft;
+use super::key_writes::KeyWrites;
+use super::source_changes::LargeWrite;
 use super::store_state::StoreState;
-use crate::engine::key_layout::copy_key;
 use crate::engine::EngineHandle;
 use crate::error::StorageError;
-use crate::state::changes::{Change, ChangedKeys, Changes};
+use crate::state::changes::Changes;
 use crate::state::leases::LeaseChanges;
-use crate::state::record::{HistoryState, Record};
+use crate::state::record::HistoryState;
 use crate::state::timeline::{Origin, Timeline};
 use crate::types::AppliedState;
 
 /// For a lease that a change names, but that had ended when the change was archived. Time for its holder to find the new cluster.
 const UNKNOWN_LEASE_TTL: Duration = Duration::from_secs(60);
+/// Changes are gathered up to this size, because each write creates and syncs files.
+const GATHERED_BYTES_MAX: usize = 16 << 20;
+/// Memory of a gathered change besides its bytes.
+const CHANGE_OVERHEAD_BYTES: usize = 160;
+/// With fewer leases that may be unused, the end of a segment is not worth a write.
+const MAYBE_UNUSED_MAX: usize = 10_000;
 
 /// Returns the number of keys.
 pub(super) fn restore(
     state: &StoreState,
     target: &AppliedState,
-    mut steps: impl Iterator<Item = RestoreStep>,
+    steps: impl Iterator<Item = RestoreStep>,
     time_ms: u64,
 ) -> Result<u64, StorageError> {
     if target.log_id.is_none() || target.membership.is_none() {
@@ -34,17 +45,23 @@ pub(super) fn restore(
     if state.metadata().applied.log_id.is_some() {
         return Err(StorageError::refused("the store is not empty"));
     }
-    let mut restoration = Restoration { state, target, keys: 0, maybe_unused: BTreeSet::new() };
+    let EngineHandle::Disk(engine) = state.engine() else {
+        return Err(StorageError::refused("a store in memory cannot be restored"));
+    };
+    let (mut restoration, mut steps) = (Restoration::begin(state, target, time_ms)?, steps.peekable());
     restoration.load(&mut steps)?;
     loop {
         match steps.next() {
             Some(RestoreStep::Leases(granted)) => restoration.grant(granted)?,
-            Some(RestoreStep::Changes(changes)) => restoration.change(&changes)?,
+            Some(RestoreStep::Changes(changes)) => restoration.gather(changes)?,
+            Some(RestoreStep::SegmentEnd) if restoration.maybe_unused.len() < MAYBE_UNUSED_MAX => {}
             Some(RestoreStep::SegmentEnd) => restoration.drop_unused_leases()?,
-            Some(RestoreStep::Complete) => return restoration.finish(time_ms),
+            Some(RestoreStep::Complete) => break,
             Some(RestoreStep::Backup(_)) | None => return Err(incomplete()),
         }
     }
+    restoration.drop_unused_leases()?;
+    engine.survey(u64::MAX).map(|()| restoration.history.keys)
 }
 
 fn incomplete() -> StorageError {
@@ -54,135 +71,147 @@ fn incomplete() -> StorageError {
 struct Restoration<'s> {
     state: &'s StoreState,
     target: &'s AppliedState,
-    keys: u64,
-    /// Leases that came with the current segment, or lost a key by it.
+    /// Counts the keys, also if the cluster version has no history.
+    history: HistoryState,
+    /// The large values so far. They need positions of their own.
+    numbered: u64,
+    /// The last change of each key, if that is not written yet.
+    gathered: BTreeMap<Key, KeyChange>,
+    gathered_bytes: usize,
+    /// Leases that came with a segment, or lost a key by it.
     maybe_unused: BTreeSet<LeaseId>,
 }
 
-impl Restoration<'_> {
-    /// The keys of a backup are sorted, so they go straight into table files, which RocksDB need not compact.
-    fn load(&mut self, steps: &mut impl Iterator<Item = RestoreStep>) -> Result<(), StorageError> {
-        let EngineHandle::Disk(engine) = self.state.engine() else {
-            return Err(StorageError::refused("a store in memory cannot be restored"));
-        };
-        let (mut files, mut any_key) = (engine.rocks().begin_bulk()?, None);
-        loop {
-            let Some(RestoreStep::Backup(piece)) = steps.next() else { return Err(incomplete()) };
-            match piece {
-                Piece::Leases(granted) => {
-                    let leases = granted.into_iter().map(|lease| (lease.terms.id, Some(lease))).collect();
-                    let leases = LeaseChanges { leases, ..LeaseChanges::default() };
-                    self.write(Changes { leases, ..Changes::default() })?;
-                }
-                Piece::Block(records) => {
-                    self.attach(&records)?;
-                    self.keys += records.len() as u64;
-                    for (key, stored) in records {
-                        files.add_record(&key, &stored.into())?;
-                        any_key = Some(key);
-                    }
-                }
-                Piece::Header(_) => {}
-                Piece::End(_) => break,
-            }
-        }
-        // The store has one range so far. A changed key makes it due for a survey.
-        let bulk = files.finish(any_key.into_iter().map(KeySet::One).collect())?;
-        self.write(Changes { bulk: Some(bulk), ..Changes::default() })?;
-        engine.survey(u64::MAX)
-    }
-
-    fn attach(&self, records: &[backup::Record]) -> Result<(), StorageError> {
-        let mut leases = LeaseChanges::default();
-        for (id, key) in records.iter().filter_map(|(key, stored)| Some((stored.lease?, key))) {
-            // A slice would keep its whole block in memory.
-            leases.keys.insert((id, copy_key(key.as_bytes())?), true);
-            if self.state.leases.read().get(id).is_none() {
-                // It ended while the backup was made.
-                leases.leases.insert(id, Some(Lease { is_ending: true, ..unknown_lease(id, Ttl::MIN) }));
-            }
-        }
-        match leases.keys.is_empty() {
-            true => Ok(()),
-            false => self.write(Changes { leases, ..Changes::default() }),
-        }
-    }
-
-    fn grant(&mut self, granted: Vec<Lease>) -> Result<(), StorageError> {
-        let mut leases = LeaseChanges::default();
-        for lease in granted {
-            if self.state.leases.read().get(lease.terms.id).is_none() {
-                self.maybe_unused.insert(lease.terms.id);
-            }
-            leases.leases.insert(lease.terms.id, Some(lease));
-        }
-        self.write(Changes { leases, ..Changes::default() })
-    }
-
-    /// Only the last change of each key counts.
-    fn change(&mut self, changes: &[KeyChange]) -> Result<(), StorageError> {
-        let (engine, mut data, mut leases) =
-            (self.state.engine(), ChangedKeys::default(), LeaseChanges::default());
-        for change in changes.iter().rev() {
-            let key = &change.key;
-            if data.get(key.as_bytes()).is_some() {
-                continue;
-            }
-            let (old, record) = (engine.record(key.as_bytes(), true)?, change.after().map(Record::from));
-            self.keys = self.keys + u64::from(record.is_some()) - u64::from(old.is_some());
-            let (from, to) = (old.as_ref().and_then(|old| old.header.lease), change.lease());
-            if let Some(id) = from.filter(|_| from != to) {
-                leases.keys.insert((id, key.clone()), false);
-                self.maybe_unused.insert(id);
-            }
-            if let Some(id) = to.filter(|_| from != to) {
-                leases.keys.insert((id, key.clone()), true);
-                if self.state.leases.read().get(id).is_none() {
-                    leases.leases.insert(id, Some(unknown_lease(id, Ttl::covering(UNKNOWN_LEASE_TTL))));
-                }
-            }
-            data.add(key.clone(), Change { record, replaced_bytes: old.and_then(|old| old.value_bytes()) });
-        }
-        self.write(Changes { data, leases, ..Changes::default() })
-    }
-
-    /// Changes do not tell when a lease has ended, only that its keys are gone.
-    fn drop_unused_leases(&mut self) -> Result<(), StorageError> {
-        let mut unused = std::mem::take(&mut self.maybe_unused);
-        unused.retain(|id| self.state.leases.read().keys(*id, None).next().is_none());
-        let leases = unused.into_iter().map(|id| (id, None)).collect();
-        self.write(Changes {
-            leases: LeaseChanges { leases, ..LeaseChanges::default() },
-            ..Changes::default()
-        })
-    }
-
-    fn finish(self, time_ms: u64) -> Result<u64, StorageError> {
-        let target = self.target;
+impl<'s> Restoration<'s> {
+    /// The cluster version comes first, because it decides how values are stored.
+    fn begin(state: &'s StoreState, target: &'s AppliedState, time_ms: u64) -> Result<Self, StorageError> {
+        // A backup has no history.
+        let history = HistoryState { compacted: target.revision, time_ms, keys: 0, written_bytes: 0 };
+        let (gathered, maybe_unused) = Default::default();
+        let restoration =
+            Self { state, target, history, numbered: 0, gathered, gathered_bytes: 0, maybe_unused };
         let timeline = Timeline::default().beginning_at(Origin { revision: target.revision, time_ms });
-        self.write(Changes {
+        restoration.write(Changes {
             membership: target.membership.clone(),
             version: Some(target.version),
             terms: target.log_id.iter().map(|id| (id.term, id.index)).collect(),
             timeline: (target.version >= version::HISTORY).then(|| timeline.into()),
             ..Changes::default()
         })?;
-        Ok(self.keys)
+        Ok(restoration)
+    }
+
+    /// The keys of a backup are sorted, so RocksDB need not compact their files.
+    fn load(&mut self, steps: &mut Peekable<impl Iterator<Item = RestoreStep>>) -> Result<(), StorageError> {
+        let is_block = |step: &RestoreStep| matches!(step, RestoreStep::Backup(Piece::Block(_)));
+        let records =
+            |step| if let RestoreStep::Backup(Piece::Block(records)) = step { records } else { Vec::new() };
+        loop {
+            match steps.next() {
+                Some(RestoreStep::Backup(Piece::Header(_))) => {}
+                Some(RestoreStep::Backup(Piece::Leases(granted))) => self.put_leases(granted)?,
+                Some(RestoreStep::Backup(Piece::Block(first))) => {
+                    let all = first
+                        .into_iter()
+                        .chain(std::iter::from_fn(|| steps.next_if(is_block)).flat_map(records));
+                    self.copy(all.map(|(key, stored)| KeyChange::put(key, stored)))?;
+                }
+                Some(RestoreStep::Backup(Piece::End(_))) => break,
+                Some(_) | None => return Err(incomplete()),
+            }
+        }
+        // The numbers then begin again. Those of later changes may, because they belong to other revisions.
+        if self.numbered > u64::from(COPY_KEYS_MAX) {
+            return Err(StorageError::refused(format!(
+                "the backup has more than {COPY_KEYS_MAX} large values"
+            )));
+        }
+        Ok(())
+    }
+
+    fn grant(&mut self, granted: Vec<Lease>) -> Result<(), StorageError> {
+        let ids = granted.iter().map(|lease| lease.terms.id);
+        self.maybe_unused.extend(ids.filter(|id| self.state.leases.read().get(*id).is_none()));
+        self.put_leases(granted)
+    }
+
+    fn gather(&mut self, changes: Vec<KeyChange>) -> Result<(), StorageError> {
+        let ttl = Ttl::covering(UNKNOWN_LEASE_TTL);
+        let named = changes.iter().filter_map(KeyChange::lease);
+        let unknown = named.filter(|id| self.state.leases.read().get(*id).is_none());
+        let unknown = unknown.map(|id| Lease::new(LeaseTerms { id, ttl, owner: None }, 0, 0)).collect();
+        self.grant(unknown)?;
+        let engine = self.state.engine();
+        for change in changes {
+            let from = match self.gathered.get(&change.key) {
+                Some(earlier) => earlier.lease(),
+                None => engine.record(change.key.as_bytes(), true)?.and_then(|old| old.header.lease),
+            };
+            self.maybe_unused.extend(from.filter(|id| Some(*id) != change.lease()));
+            self.gathered_bytes += change.bytes() + CHANGE_OVERHEAD_BYTES;
+            self.gathered.insert(change.key.clone(), change);
+        }
+        match self.gathered_bytes >= GATHERED_BYTES_MAX {
+            true => self.write_gathered(),
+            false => Ok(()),
+        }
+    }
+
+    fn write_gathered(&mut self) -> Result<(), StorageError> {
+        self.gathered_bytes = 0;
+        let gathered = take(&mut self.gathered);
+        self.copy(gathered.into_values())
+    }
+
+    /// Changes do not tell when a lease has ended, only that its keys are gone.
+    fn drop_unused_leases(&mut self) -> Result<(), StorageError> {
+        self.write_gathered()?;
+        let mut unused = take(&mut self.maybe_unused);
+        unused.retain(|id| self.state.leases.read().key_count(*id) == 0);
+        self.write_leases(unused.into_iter().map(|id| (id, None)))
+    }
+
+    /// The changes have different keys. A lease that is unknown has ended while the backup was made.
+    fn copy(&mut self, changes: impl Iterator<Item = KeyChange>) -> Result<(), StorageError> {
+        let state = self.state;
+        let (stored, leases) = (state.published.read().reader(true), state.leases.read());
+        let mut keys =
+            KeyWrites::new(Draft::new(&stored, None), &leases, &state.metadata(), state.thresholds, 0);
+        keys.history = Some(self.history);
+        let mut write = LargeWrite::begin(&mut keys, self.target.revision)?;
+        for change in changes {
+            write.add_copied(&change, self.numbered)?;
+            let is_large = change.put.is_some_and(|put| put.value.len() >= state.thresholds.apart_bytes_min);
+            self.numbered += u64::from(is_large);
+        }
+        // Should this cluster ever follow another one, the positions of its copy must differ from these.
+        let follow = Arc::new(FollowState { copied_records: self.numbered, ..FollowState::default() });
+        let follow = (self.target.version >= version::FOLLOWING).then_some(follow);
+        let bulk = write.finish()?;
+        let changes = keys.finish(Changes { bulk, follow, ..Changes::default() });
+        drop(leases);
+        self.history = changes.history.unwrap_or(self.history);
+        self.write(changes)
+    }
+
+    fn put_leases(&self, leases: Vec<Lease>) -> Result<(), StorageError> {
+        self.write_leases(leases.into_iter().map(|lease| (lease.terms.id, Some(lease))))
+    }
+
+    fn write_leases(
+        &self,
+        changed: impl Iterator<Item = (LeaseId, Option<Lease>)>,
+    ) -> Result<(), StorageError> {
+        let mut leases = LeaseChanges::default();
+        leases.leases.extend(changed);
+        self.write(Changes { leases, ..Changes::default() })
     }
 
     fn write(&self, changes: Changes<'_>) -> Result<(), StorageError> {
         self.state.check()?;
         let AppliedState { log_id, revision, version, .. } = *self.target;
-        let origin = changes.timeline.as_ref().and_then(|timeline| timeline.origin);
-        let time_ms = origin.map_or(0, |origin| origin.time_ms);
-        // A backup has no history.
-        let history = HistoryState { compacted: revision, time_ms, keys: self.keys, written_bytes: 0 };
-        let history = (version >= version::HISTORY).then_some(history);
+        let history = (version >= version::HISTORY).then_some(self.history);
         let changes = Changes { log_id: log_id.unwrap_or_default(), revision, history, ..changes };
         self.state.write(&self.state.engine(), &mut self.state.metadata(), &changes, true).map(drop)
     }
-}
-
-fn unknown_lease(id: LeaseId, ttl: Ttl) -> Lease {
-    Lease::new(LeaseTerms { id, ttl, owner: None }, 0, 0)
 }

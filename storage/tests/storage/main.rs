@@ -4,6 +4,7 @@
 
 mod common;
 mod conditional_writes;
+mod cost;
 mod crash;
 mod damage;
 mod failing_disk;
@@ -12,6 +13,7 @@ mod follow_model;
 mod follow_staging;
 mod formats;
 mod history;
+mod inline_values;
 mod large_deletes;
 mod leases;
 mod log_durability;

@@ -1,11 +1,15 @@
 //! A backup and the changes after it become the state of an empty store.
 
+use std::collections::BTreeMap;
+
 use vaultdb_kv::backup::{BackupSummary, Piece, Record, RestoreStep};
 use vaultdb_kv::follow::KeyChange;
 use vaultdb_kv::{KeyBounds, Lease, LeaseId, LeaseTerms, Ttl, Versioned, Versions};
 use vaultdb_storage::{AppliedState, Size};
 
+use crate::common::history::state_at;
 use crate::common::store::{at, key, open, refused};
+use crate::inline_values::{listing_bytes, noise};
 
 /// A backup with these blocks, and what follows it.
 pub fn steps(blocks: Vec<Vec<Record>>, later: Vec<RestoreStep>) -> impl Iterator<Item = RestoreStep> {
@@ -52,6 +56,23 @@ fn changes_keep_counts_and_sizes_exact() {
     assert_eq!(store.measure(&KeyBounds::default()).unwrap(), Some((size, 1_000)));
 }
 
+/// All values have one revision, so only their numbers tell them apart.
+#[test]
+fn large_values_are_stored_apart() {
+    let dir = tempfile::tempdir().unwrap();
+    let large = |number, seed| (key(number), Versioned::new(noise(seed, 8_000), 5));
+    let mut expected: BTreeMap<_, _> = (0..200).map(|number| large(number, number)).collect();
+    let blocks = vec![expected.clone().into_iter().collect()];
+    let changed: Vec<_> = (150..300).map(|number| large(number, 1_000 + number)).collect();
+    expected.extend(changed.clone());
+    let changes = changed.into_iter().map(|(key, stored)| KeyChange::put(key, stored)).collect();
+    let store = open(dir.path());
+    store.restore(&target(), steps(blocks, vec![RestoreStep::Changes(changes)]), 1).unwrap();
+    assert!(listing_bytes(&store) < 100_000);
+    assert_eq!(state_at(&store, 1_000), Ok(expected));
+    assert_eq!(store.follow().copied_records, 350);
+}
+
 #[test]
 fn leases_follow_their_keys() {
     let dir = tempfile::tempdir().unwrap();
@@ -67,7 +88,7 @@ fn leases_follow_their_keys() {
     let store = open(dir.path());
     let known = store.leases();
     let describe = |lease: &Lease| {
-        let keys = known.keys(lease.terms.id, None).cloned().collect::<Vec<_>>();
+        let keys = store.history(true).unwrap().lease_keys(lease.terms.id, None, usize::MAX).unwrap();
         (lease.terms.id.get(), lease.terms.ttl.seconds(), lease.is_ending, keys)
     };
     let expected = [
