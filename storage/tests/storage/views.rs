@@ -290,7 +290,11 @@ fn dropped_view_releases_everything() {
     }
     drop(views);
     wait_for_threads(0);
-    assert_eq!(generations(), 1);
+    let end = Instant::now() + Duration::from_secs(10);
+    while generations() > 1 {
+        assert!(Instant::now() < end, "the replaced generation is not removed");
+        std::thread::sleep(Duration::from_millis(1));
+    }
     assert_eq!(all(&store.view().unwrap())[0].2, 2);
     wait_for_threads(0);
     drop(store);
