@@ -20,7 +20,7 @@ const FREE_SOCKETS_BYTES_MIN: usize = 4096 * MIB;
 const CONNECTION_BYTES: usize = 80 * KIB;
 /// Of each port, even if settings leave no memory for them.
 const CONNECTIONS_MIN: usize = 256;
-/// On the leader, with its timer and the longest name of an owner.
+/// Typical on the leader: 450 bytes with its timer, and the name of its owner.
 const LEASE_BYTES: usize = 512;
 /// Leases may take this part of the budget. It is not set aside, since most clusters have few.
 const LEASE_DIVISOR: usize = 4;
