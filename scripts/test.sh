@@ -110,6 +110,7 @@ all_steps() {
     step "demo" demo
     step "containers" skippable compose-test
     step "memory limits" skippable memory-test
+    step "combined faults" skippable combined-test
     step "packages" skippable dist-test
     finish idle_steps
 }

@@ -49,6 +49,7 @@ jobs:
             a migration on a full disk
             compose-test
             memory-test
+            combined-test
             dist-test
 
   # A binary built on the runner needs a newer C library than Debian 12 has, so `test` skips the container tests. They run here.
