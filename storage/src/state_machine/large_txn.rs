@@ -49,8 +49,9 @@ pub(super) fn write_postponed(
     let (stored, writes) = (keys.draft.stored, std::mem::take(&mut keys.postponed));
     let EngineHandle::Disk(engine) = &stored.engine else { unreachable!("nothing is postponed in memory") };
     let (mut files, mut changed) = (engine.rocks().begin_bulk()?, Vec::new());
-    let mut add = |event: Event, value: &[u8]| {
+    let mut add = |keys: &mut KeyWrites<'_>, event: Event, value: &[u8]| {
         note(&event, value);
+        files.take_leased_keys(&mut keys.leases.changes)?;
         files.add(event, value)
     };
     for (index, write) in writes.iter().enumerate() {
@@ -58,7 +59,8 @@ pub(super) fn write_postponed(
             PlannedWrite::Set { key, value, lease } => {
                 let (value, old) =
                     (value.clone().map_or_else(|| keys.current_value(key), Ok)?, keys.draft.stub(key)?);
-                add(keys.next_event(key, Some(&value), *lease, old, |draft| draft.record(key))?, &value)?;
+                let event = keys.next_event(key, Some(&value), *lease, old, |draft| draft.record(key))?;
+                add(keys, event, &value)?;
                 changed.push(KeySet::One(key.clone()));
             }
             PlannedWrite::Delete(deleted) => {
@@ -70,12 +72,9 @@ pub(super) fn write_postponed(
                         if !writes[..index].iter().any(|earlier| earlier.deletes(key)) {
                             let (old, record) =
                                 (Stub::new(header, value), || Record { header, value: value.copied() });
-                            add(
-                                keys.next_event(&copy_key(key)?, None, None, Some(old), |_| {
-                                    Ok(Some(record()))
-                                })?,
-                                &[],
-                            )?;
+                            let event = keys
+                                .next_event(&copy_key(key)?, None, None, Some(old), |_| Ok(Some(record())))?;
+                            add(keys, event, &[])?;
                         }
                         Ok(true)
                     },
