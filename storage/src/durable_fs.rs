@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::RwLock;
+use tokio::runtime::Handle;
 use vaultdb_kv::failpoint;
 
 use crate::error::StorageError;
@@ -106,6 +107,15 @@ impl OwnedDir {
 
     pub(crate) fn set_keep(&self, keep: bool) {
         self.keep.store(keep, Ordering::Release);
+    }
+
+    /// Called before it is dropped: a thread of a runtime, such as `raft`, leaves the removal to its blocking pool.
+    pub(crate) fn remove_in_background(&mut self) {
+        let Ok(runtime) = Handle::try_current() else { return };
+        if !self.keep.swap(true, Ordering::AcqRel) {
+            let removed = Self::new(self.path(), false);
+            runtime.spawn_blocking(move || drop(removed));
+        }
     }
 
     /// Renames the directory within its parent, durably.

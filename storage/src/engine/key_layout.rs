@@ -3,6 +3,7 @@
 //! ```text
 //! 0x00 'E' position block of events up to that revision (u64) and index (u32), both big endian
 //! 0x00 'a'          applied log id and revision, written with every batch
+//! 0x00 'b'          how far this node has moved large values out of their records
 //! 0x00 'c'          clock of the idempotency records
 //! 0x00 'd'          whether the cluster follows another one
 //! 0x00 'e'          etcd addresses of the nodes
@@ -29,7 +30,7 @@
 //!                   2, header (postcard), value: any other record with its value
 //!                   3, header and length of the value (postcard): a record whose value is apart
 //! 0x02 position     a value that is apart. All bits of the position are inverted
-//! 0x03 position     the same for a copied record, with the index first and not inverted: in the order of its copy
+//! 0x03 position     the same for a record without an event, with the index first and not inverted: in the order of the keys
 //! ```
 //! All other values under 0x00 are a version byte and a postcard encoding. A single key space means a single memtable, so a
 //! flush never persists data without its applied id, or the other way round.
@@ -48,6 +49,7 @@ use crate::state::record::{Content, Header, Position, Record};
 const EVENT: [u8; 2] = [0x00, b'E'];
 const AFTER_EVENTS: [u8; 2] = [0x00, b'F'];
 pub(crate) const APPLIED: &[u8] = &[0x00, b'a'];
+pub(crate) const CONVERSION: &[u8] = &[0x00, b'b'];
 pub(crate) const CLOCK: &[u8] = &[0x00, b'c'];
 pub(crate) const FOLLOW: &[u8] = &[0x00, b'd'];
 pub(crate) const ETCD_ADDRESSES: &[u8] = &[0x00, b'e'];

@@ -127,7 +127,7 @@ pub(crate) struct Changes<'a> {
     /// In order.
     pub(crate) events: Arc<[Event]>,
     pub(crate) values: Values,
-    /// In place of the three fields above.
+    /// In place of the three fields above, or only of the events.
     pub(crate) bulk: Option<BulkFiles>,
     pub(crate) leases: LeaseChanges,
     pub(crate) history: Option<HistoryState>,

@@ -309,3 +309,21 @@ fn restored_state_is_durable() {
     assert!(refused(store.restore(&other, steps(vec![vec![record(4, 1)]], vec![]), 1)));
     assert_eq!(value(&store, 4), None);
 }
+
+#[test]
+fn a_thread_of_a_runtime_leaves_the_removal_of_a_snapshot_to_its_pool() {
+    let dir = tempfile::tempdir().unwrap();
+    let (store, snapshots) = (open(dir.path()), dir.path().join("snapshots"));
+    let [old, _] = [1, 2].map(|index| {
+        store.apply(&[(at(index), set(&[(1, "one")]))]).unwrap();
+        store.build_snapshot().unwrap()
+    });
+    let runtime = tokio::runtime::Builder::new_current_thread().max_blocking_threads(1).build().unwrap();
+    let (occupies_pool, released) = std::sync::mpsc::channel::<()>();
+    runtime.spawn_blocking(move || released.recv());
+    runtime.block_on(async { drop(old) });
+    assert_eq!(names(&snapshots).len(), 2);
+    drop(occupies_pool);
+    runtime.block_on(runtime.spawn_blocking(|| ())).unwrap();
+    assert_eq!(names(&snapshots).len(), 1);
+}
