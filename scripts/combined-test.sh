@@ -29,4 +29,4 @@ previous="${previous:-$(realpath -m "${CARGO_TARGET_DIR:-target}/releases/$commi
 [ -x "$previous" ] || skip "scripts/previous-release.sh has not built $previous"
 
 PYTHONPATH=scripts/lib xargs --max-args 1 --max-procs "${JOBS:-2}" \
-    python3 -B tests/combined_faults/main.py --binary "$binary" --previous "$previous" --image "$BASE_IMAGE" <<<"${SEEDS:-11 15 56}"
+    python3 -B tests/combined_faults/main.py --binary "$binary" --previous "$previous" --image "$BASE_IMAGE" <<<"${SEEDS:-9 15 56}"

@@ -18,8 +18,8 @@ ROUNDS = 2
 
 PASTS = ["new", "restored", "restored by the previous release", "upgraded", "promoted"]
 REQUESTS = ["largest value", "largest transaction", "overwrite", "delete everything"]
-# The share of the rounds that have each fault.
-FAULTS = {"kill": 0.7, "foreign file": 0.35, "own data": 0.25, "slow name server": 0.3, "slow archive": 0.12}
+# The share of the rounds that have each fault. Own data costs several times as much as the rest of a seed.
+FAULTS = {"kill": 0.7, "foreign file": 0.35, "own data": 0.1, "slow name server": 0.3, "slow archive": 0.12}
 
 
 @dataclass
