@@ -130,6 +130,35 @@ fn a_node_without_a_free_byte_starts_reads_deletes_and_recovers() {
 }
 
 #[test]
+fn a_flush_that_finds_the_disk_full_goes_on_once_there_is_space() {
+    let Some(mut nodes) = Nodes::start(&[DISK_MIB]) else { return };
+    let mut numbers = 0..;
+    eventually("RocksDB finds the disk full", LIMIT, || {
+        if nodes.cluster.nodes[0].log_text().contains(".sst: No space left on device (waiting") {
+            return Ok(());
+        }
+        // The node flushes these values within a second.
+        nodes.disks[0].clear();
+        nodes.write(1, numbers.next().unwrap());
+        for _ in 0..150 {
+            nodes.disks[0].leave(0);
+            std::thread::sleep(Duration::from_millis(10));
+        }
+        Err("not yet".into())
+    });
+    nodes.disks[0].clear();
+    nodes.write(10, 100);
+    // A listing needs all writes in RocksDB.
+    eventually("the keys are listed", LIMIT, || {
+        match nodes.cluster.ask(0, &Request::get("/v1/kv?limit=1")) {
+            response if response.status == 200 => Ok(()),
+            response => Err(response.text()),
+        }
+    });
+    nodes.assert_running();
+}
+
+#[test]
 fn a_snapshot_arrives_although_the_old_data_takes_most_of_the_disk() {
     let _turn = Turn::alone();
     let Some(mut nodes) = Nodes::start(&[DISK_MIB; 3]) else { return };

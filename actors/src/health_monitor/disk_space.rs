@@ -100,7 +100,8 @@ impl Thresholds {
         let read_only = reserve + store.headroom_bytes;
         let ballast_max = (reserve / RESERVE_PER_BALLAST_MAX).max(total_bytes / TOTAL_PER_BALLAST_MAX);
         // It stays as it is until the store is open, and then changes in steps.
-        let ballast = if store.bytes == 0 { ballast } else { store.bytes.next_power_of_two() };
+        let stays = store.bytes == 0 || (store.bytes..4 * store.bytes).contains(&ballast);
+        let ballast = if stays { ballast } else { store.bytes.next_power_of_two() };
         let ballast = ballast.max(BALLAST_BYTES_MIN).min(ballast_max);
         Self {
             read_only,

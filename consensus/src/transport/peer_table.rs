@@ -233,7 +233,6 @@ impl PeerTable {
 
 #[cfg(test)]
 mod tests {
-    use vaultdb_client::resolver;
     use vaultdb_kv::MemberAddr;
 
     use super::*;

@@ -71,8 +71,8 @@ pub(crate) struct WriteBehindEngine {
 }
 
 impl WriteBehindEngine {
-    pub(crate) fn new(rocks: RocksEngine, options: &StoreOptions) -> Result<Self, StorageError> {
-        let rocks = rocks.within(options.disk.clone());
+    pub(crate) fn new(mut rocks: RocksEngine, options: &StoreOptions) -> Result<Self, StorageError> {
+        rocks.set_budget(options.disk.clone());
         let shared = Arc::new(Shared {
             summaries: RwLock::new(rocks.load_summaries(options.thresholds.range_bytes_max)?),
             rocks,
@@ -158,10 +158,11 @@ impl WriteBehindEngine {
         self.shared.rocks.survey(&self.shared.summaries, bytes_max)
     }
 
-    /// See [`RocksEngine::reclaim`].
+    /// Frees the disk space of removed data. Its history is all before revision `below`.
     pub(crate) fn reclaim(&self, below: Revision) -> Result<(), StorageError> {
         let (live, _) = self.shared.summaries.read().measure(&KeyBounds::default());
-        self.shared.rocks.reclaim(below, live.bytes)
+        let RocksEngine { db, garbage, .. } = &self.shared.rocks;
+        garbage.reclaim(db, below, live.bytes)
     }
 
     /// For how long the oldest write has been waiting for RocksDB. Reads only memory.
@@ -321,7 +322,7 @@ impl Engine for WriteBehindEngine {
         let rocks = self.write_buffered()?;
         // No write may come between the check of a tombstone and its removal.
         let guard = self.shared.write_lock.lock();
-        rocks.clean(&step)?;
+        rocks.garbage.clean(&rocks.db, &step)?;
         drop(guard);
         let CleanupStep::RemoveEvents { below, .. } = step else { return Ok(()) };
         self.reclaim(below)?;
@@ -339,7 +340,7 @@ impl Engine for WriteBehindEngine {
     }
 
     fn flush(&self) -> Result<(), StorageError> {
-        self.write_buffered()?.flush()
+        self.write_buffered()?.db.flush()
     }
 
     fn stats(&self) -> Result<EngineStats, StorageError> {

@@ -109,7 +109,7 @@ fn waiting_for_compactions_leaves_nothing_to_do() {
     let rocks = engine.write_buffered().unwrap();
     rocks.wait_for_compactions(Duration::from_secs(30)).unwrap();
     for property in [COMPACTION_PENDING, NUM_ENTRIES_ACTIVE_MEM_TABLE, NUM_RUNNING_COMPACTIONS] {
-        assert_eq!(rocks.property(property).unwrap(), 0, "{property:?}");
+        assert_eq!(rocks.db.property(property).unwrap(), 0, "{property:?}");
     }
 }
 

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use vaultdb_kv::version;
 
 use super::store_state::StoreState;
+use crate::engine::rocksdb::conversion;
 use crate::engine::EngineHandle;
 use crate::error::StorageError;
 
@@ -22,16 +23,18 @@ pub(super) fn step(state: &StoreState) -> Result<bool, StorageError> {
     if cluster_version < version::VALUES_APART {
         return Ok(false);
     }
-    let progress = engine.rocks().conversion_progress()?;
+    let db = &engine.rocks().db;
+    let progress = conversion::progress(db)?;
     if progress.is_complete() {
         return Ok(false);
     }
     if progress.needs_compaction() {
-        return engine.rocks().compact_converted(progress).map(|()| true);
+        return conversion::compact(db, progress).map(|()| true);
     }
     let events_from = reader.shared.intact_from.load(Ordering::SeqCst);
     let plan = || {
-        engine.write_buffered()?.plan_conversion(
+        conversion::plan(
+            &engine.write_buffered()?.db,
             progress.clone(),
             state.thresholds.apart_bytes_min,
             events_from,
@@ -40,7 +43,7 @@ pub(super) fn step(state: &StoreState) -> Result<bool, StorageError> {
     // Entries do not wait for this first scan, which does all that may take long.
     let step = plan()?;
     if step.converted.is_empty() {
-        return engine.rocks().convert(step).map(|()| true);
+        return conversion::convert(db, step).map(|()| true);
     }
     let _paused = state.metadata();
     if !matches!(state.engine(), EngineHandle::Disk(current) if Arc::ptr_eq(&current, engine)) {
@@ -48,7 +51,7 @@ pub(super) fn step(state: &StoreState) -> Result<bool, StorageError> {
     }
     let mut step = plan()?;
     let converted = std::mem::take(&mut step.converted);
-    engine.rocks().convert(step)?;
+    conversion::convert(db, step)?;
     let mut headers = state.headers.lock();
     for (key, stub) in converted {
         if headers.get(&key).is_some() {

@@ -276,7 +276,7 @@ impl<'s> History<'s> {
     pub fn record_bytes(&self, bounds: &KeyBounds) -> Result<u64, ReadFailure> {
         self.reader.check_may_wait()?;
         let EngineHandle::Disk(engine) = &self.reader.engine else { return Ok(0) };
-        Ok(engine.rocks().record_bytes(bounds))
+        Ok(engine.rocks().db.record_bytes(bounds))
     }
 
     /// The compaction revision that leaves at most `bytes` of events, or else only the current revision.

@@ -3,37 +3,33 @@
 //! Invariant: a write is published (`revision`, `applied`) only once the engine and the cache have it, so a caller that
 //! waits for an applied id and then reads sees every write up to it.
 
-use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::{Mutex, MutexGuard, RwLock, RwLockWriteGuard};
-use vaultdb_kv::follow::FollowState;
 use vaultdb_kv::{
-    failpoint, version, Applied, ApplyResult, DiskBudget, HistorySpan, Revision, Tokens, Versioned, Versions,
+    failpoint, version, Applied, ApplyResult, DiskBudget, Revision, Tokens, Versioned, Versions,
 };
 
 use super::apply;
 use super::draft::Draft;
 use super::header_table::HeaderTable;
 use super::key_writes::KeyWrites;
+use super::published::Published;
 use crate::cache::{Cache, Found};
 use crate::disk_space::retry_while_full;
 use crate::engine::vacant::VacantEngine;
 use crate::engine::EngineHandle;
 use crate::error::{ReadFailure, StorageError};
 use crate::history::pins::Pins;
-use crate::history::reader::{Reader, ReaderState};
 use crate::options::{StoreOptions, Thresholds};
-use crate::state::changes::{Changes, EtcdAddresses, Metadata, Registration};
+use crate::state::changes::{Changes, Metadata};
 use crate::state::checkpoints::Checkpoints;
 use crate::state::idempotency::IdempotencyLimits;
 use crate::state::leases::{LeaseChanges, Leases};
-use crate::state::record::{Content, HistoryState, Record};
+use crate::state::record::{Content, Record};
 use crate::state::state_hash::Checkpoint;
-use crate::state::term_history::TermHistory;
-use crate::state::timeline::Timeline;
-use crate::types::{AppliedState, LogId, Lookup, Op};
+use crate::types::{LogId, Lookup, Op};
 
 /// Counts of keys that are changed under one lock, which keepalives wait for.
 const KEY_COUNTS_PER_LOCK: usize = 1_000;
@@ -62,50 +58,6 @@ pub(crate) struct StoreState {
     failure: OnceLock<String>,
     /// What was found corrupt, here or by another part of the node.
     pub(super) corruption: OnceLock<String>,
-}
-
-/// What may be read while entries are applied.
-pub(super) struct Published {
-    pub(super) applied: AppliedState,
-    pub(super) terms: TermHistory,
-    pub(super) history: Option<HistoryState>,
-    pub(super) timeline: Arc<Timeline>,
-    pub(super) follow: Arc<FollowState>,
-    pub(super) etcd_addresses: EtcdAddresses,
-    pub(super) registrations: BTreeMap<String, Registration>,
-    pub(super) idempotency_records: usize,
-    /// The engine that has this history. During the installation of a snapshot it is still the old one.
-    engine: EngineHandle,
-    readers: Arc<ReaderState>,
-}
-
-impl Published {
-    fn new(engine: EngineHandle, metadata: &Metadata) -> Self {
-        Self {
-            applied: metadata.applied.clone(),
-            terms: metadata.terms.clone(),
-            history: metadata.history,
-            timeline: metadata.timeline.clone(),
-            follow: metadata.follow.clone(),
-            etcd_addresses: metadata.etcd_addresses.clone(),
-            registrations: metadata.registrations.clone(),
-            idempotency_records: metadata.idempotency.len(),
-            engine,
-            readers: Arc::new(ReaderState {
-                intact_from: metadata.history.unwrap_or_default().compacted.into(),
-                copied_at: metadata.follow.copied_at.into(),
-                counts: Default::default(),
-            }),
-        }
-    }
-
-    pub(super) fn reader(&self, may_wait: bool) -> Reader {
-        let span = HistorySpan {
-            oldest: self.history.unwrap_or_default().compacted,
-            current: self.applied.revision,
-        };
-        Reader { engine: self.engine.clone(), span, shared: self.readers.clone(), may_wait, progress: None }
-    }
 }
 
 impl StoreState {

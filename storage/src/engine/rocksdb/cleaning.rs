@@ -6,7 +6,7 @@ use rocksdb::{WriteBatch, DB};
 use vaultdb_kv::disk_budget::SHARE_BYTES_MIN;
 use vaultdb_kv::{KeyBounds, Revision};
 
-use super::database::RocksEngine;
+use super::budgeted::BudgetedDb;
 use super::event_blocks;
 use crate::engine::interface::CleanupStep;
 use crate::engine::key_layout;
@@ -21,7 +21,7 @@ const REWRITE_FACTOR_MAX: u64 = 3;
 const ROOM_DIVISOR: u64 = 2;
 
 /// What was removed but may still take disk space. The size of removed values is in the database.
-pub(super) struct Garbage {
+pub(crate) struct Garbage {
     pub(super) has_staging: AtomicBool,
     event_bytes: AtomicU64,
     /// The records that removed events have replaced are about as large as the events.
@@ -35,23 +35,28 @@ impl Default for Garbage {
     }
 }
 
-impl RocksEngine {
+impl Garbage {
     /// Nothing else may be written meanwhile.
-    pub(crate) fn clean(&self, step: &CleanupStep) -> Result<(), StorageError> {
-        self.write_batch(&encode(&self.db, step)?)?;
+    pub(crate) fn clean(&self, db: &BudgetedDb, step: &CleanupStep) -> Result<(), StorageError> {
+        db.write_batch(&encode(db, step)?)?;
         if let CleanupStep::RemoveEvents { bytes, .. } = step {
-            self.garbage.event_bytes.fetch_add(*bytes, Ordering::Relaxed);
-            self.garbage.record_bytes.fetch_add(*bytes, Ordering::Relaxed);
+            self.event_bytes.fetch_add(*bytes, Ordering::Relaxed);
+            self.record_bytes.fetch_add(*bytes, Ordering::Relaxed);
         }
         Ok(())
     }
 
     /// Frees the disk space of removed data, which an idle database would keep. Its history is all before revision `below`. What
     /// fails is tried again by the next call. Writes go on meanwhile, but no cleanup.
-    pub(crate) fn reclaim(&self, below: Revision, live_bytes: u64) -> Result<(), StorageError> {
-        let Garbage { has_staging, event_bytes, record_bytes } = &self.garbage;
-        let garbage_bytes_max = self.disk.share_of_room(ROOM_DIVISOR);
-        let compact = |first: &[u8], end: &[u8]| self.compact(Some(first), Some(end));
+    pub(crate) fn reclaim(
+        &self,
+        db: &BudgetedDb,
+        below: Revision,
+        live_bytes: u64,
+    ) -> Result<(), StorageError> {
+        let Garbage { has_staging, event_bytes, record_bytes } = self;
+        let garbage_bytes_max = db.disk.share_of_room(ROOM_DIVISOR);
+        let compact = |first: &[u8], end: &[u8]| db.compact(Some(first), Some(end));
         if has_staging.swap(false, Ordering::Relaxed)
             && !compact(key_layout::STAGED, key_layout::AFTER_STAGED)?
         {
@@ -63,10 +68,10 @@ impl RocksEngine {
         }
         let value_bytes_max = (live_bytes / REWRITE_FACTOR_MAX).clamp(RECLAIM_BYTES_MIN, garbage_bytes_max);
         let newest = key_layout::value_key(Position::first_of(below));
-        if removed_bytes(&self.db)? >= value_bytes_max && self.compact(Some(&newest), None)? {
+        if removed_bytes(db)? >= value_bytes_max && db.compact(Some(&newest), None)? {
             let mut batch = WriteBatch::default();
             batch.delete(key_layout::REMOVED_BYTES);
-            self.write_batch(&batch)?;
+            db.write_batch(&batch)?;
         }
         let (first, end) = key_layout::data_bounds(&KeyBounds::default());
         if record_bytes.load(Ordering::Relaxed) >= garbage_bytes_max && compact(&first, &end)? {
@@ -100,7 +105,7 @@ fn encode(db: &DB, step: &CleanupStep) -> Result<WriteBatch, StorageError> {
     Ok(batch)
 }
 
-/// Notes for [`RocksEngine::reclaim`] that the batch removes values of this size.
+/// Notes for [`Garbage::reclaim`] that the batch removes values of this size.
 pub(super) fn count_removed(db: &DB, batch: &mut WriteBatch, bytes: u64) -> Result<(), StorageError> {
     if bytes > 0 {
         batch.put(key_layout::REMOVED_BYTES, key_layout::encode(&(removed_bytes(db)? + bytes)));

@@ -6,7 +6,7 @@ use rocksdb::{ReadOptions, WriteBatch};
 use serde::{Deserialize, Serialize};
 use vaultdb_kv::{KeyBounds, Revision};
 
-use super::database::RocksEngine;
+use super::budgeted::BudgetedDb;
 use super::scan;
 use crate::engine::key_layout;
 use crate::engine::summaries::RECORD_COST_BYTES;
@@ -55,70 +55,62 @@ pub(crate) struct Step {
     pub(crate) converted: Vec<(Vec<u8>, Stub)>,
 }
 
-impl RocksEngine {
-    pub(crate) fn conversion_progress(&self) -> Result<Progress, StorageError> {
-        let stored = self.db.get_pinned(key_layout::CONVERSION)?;
-        stored
-            .map_or(Ok(Progress::default()), |stored| key_layout::decode("the state of conversion", &stored))
-    }
+pub(crate) fn progress(db: &BudgetedDb) -> Result<Progress, StorageError> {
+    let stored = db.get_pinned(key_layout::CONVERSION)?;
+    stored.map_or(Ok(Progress::default()), |stored| key_layout::decode("the state of conversion", &stored))
+}
 
-    /// Changes nothing. No reader needs an event before revision `events_from`.
-    pub(crate) fn plan_conversion(
-        &self,
-        mut progress: Progress,
-        apart_bytes_min: usize,
-        events_from: Revision,
-    ) -> Result<Step, StorageError> {
-        let mut step = Step { batch: WriteBatch::default(), converted: Vec::new() };
-        let (mut scanned_bytes, mut encoded) = (0, Vec::new());
-        let rest = KeyBounds { lower: [&progress.last_key[..], &[0]].concat(), upper: None };
-        let is_scanned =
-            scan::records(&self.db, ReadOptions::default(), &rest, false, &mut |key, header, value| {
-                key.clone_into(&mut progress.last_key);
-                scanned_bytes += RECORD_COST_BYTES + (key.len() + value.inline_len()) as u64;
-                let goes_on = scanned_bytes < STEP_BYTES_MAX;
-                let value = match value {
-                    Content::Inline(value) if value.len() >= apart_bytes_min => value,
-                    Content::Inline(_) | Content::Apart { .. } => return Ok(goes_on),
-                };
-                let Some(position) = progress.position_for(header.position, events_from) else {
-                    return Ok(goes_on);
-                };
-                let bytes = value.len() as u32;
-                let record =
-                    Record { header: Header { position, ..header }, value: Content::Apart { bytes } };
-                key_layout::encode_record(&record, &mut encoded);
-                key_layout::with_data_key(key, |key| step.batch.put(key, &encoded));
-                step.batch.put(key_layout::value_key(position), value);
-                step.converted.push((key.to_vec(), Stub::from(&record)));
-                if progress.replaced_bytes == 0 {
-                    key.clone_into(&mut progress.first_replaced);
-                }
-                progress.replaced_bytes += u64::from(bytes);
-                Ok(goes_on)
-            })?;
-        step.batch.put(key_layout::CONVERSION, key_layout::encode(&Progress { is_scanned, ..progress }));
-        Ok(step)
-    }
-
-    /// No key of the step may have been written since it was planned.
-    pub(crate) fn convert(&self, step: Step) -> Result<(), StorageError> {
-        self.write_batch(&step.batch)
-    }
-
-    /// Frees the space of the replaced records. An idle database would keep it. Writes go on meanwhile.
-    pub(crate) fn compact_converted(&self, progress: Progress) -> Result<(), StorageError> {
-        let [first, last] = [&progress.first_replaced, &progress.last_key]
-            .map(|key| key_layout::with_data_key(key, <[u8]>::to_vec));
-        if !self.compact(Some(&first), Some(&last))? {
-            return Err(StorageError::refused("the replaced records could not be compacted"));
+/// Changes nothing. No reader needs an event before revision `events_from`.
+pub(crate) fn plan(
+    db: &BudgetedDb,
+    mut progress: Progress,
+    apart_bytes_min: usize,
+    events_from: Revision,
+) -> Result<Step, StorageError> {
+    let mut step = Step { batch: WriteBatch::default(), converted: Vec::new() };
+    let (mut scanned_bytes, mut encoded) = (0, Vec::new());
+    let rest = KeyBounds { lower: [&progress.last_key[..], &[0]].concat(), upper: None };
+    let is_scanned = scan::records(db, ReadOptions::default(), &rest, false, &mut |key, header, value| {
+        key.clone_into(&mut progress.last_key);
+        scanned_bytes += RECORD_COST_BYTES + (key.len() + value.inline_len()) as u64;
+        let goes_on = scanned_bytes < STEP_BYTES_MAX;
+        let value = match value {
+            Content::Inline(value) if value.len() >= apart_bytes_min => value,
+            Content::Inline(_) | Content::Apart { .. } => return Ok(goes_on),
+        };
+        let Some(position) = progress.position_for(header.position, events_from) else {
+            return Ok(goes_on);
+        };
+        let bytes = value.len() as u32;
+        let record = Record { header: Header { position, ..header }, value: Content::Apart { bytes } };
+        key_layout::encode_record(&record, &mut encoded);
+        key_layout::with_data_key(key, |key| step.batch.put(key, &encoded));
+        step.batch.put(key_layout::value_key(position), value);
+        step.converted.push((key.to_vec(), Stub::from(&record)));
+        if progress.replaced_bytes == 0 {
+            key.clone_into(&mut progress.first_replaced);
         }
-        log::info!(
-            "converted {} bytes of values that an earlier release had stored",
-            progress.replaced_bytes
-        );
-        let mut batch = WriteBatch::default();
-        batch.put(key_layout::CONVERSION, key_layout::encode(&Progress { replaced_bytes: 0, ..progress }));
-        self.write_batch(&batch)
+        progress.replaced_bytes += u64::from(bytes);
+        Ok(goes_on)
+    })?;
+    step.batch.put(key_layout::CONVERSION, key_layout::encode(&Progress { is_scanned, ..progress }));
+    Ok(step)
+}
+
+/// No key of the step may have been written since it was planned.
+pub(crate) fn convert(db: &BudgetedDb, step: Step) -> Result<(), StorageError> {
+    db.write_batch(&step.batch)
+}
+
+/// Frees the space of the replaced records. An idle database would keep it. Writes go on meanwhile.
+pub(crate) fn compact(db: &BudgetedDb, progress: Progress) -> Result<(), StorageError> {
+    let [first, last] = [&progress.first_replaced, &progress.last_key]
+        .map(|key| key_layout::with_data_key(key, <[u8]>::to_vec));
+    if !db.compact(Some(&first), Some(&last))? {
+        return Err(StorageError::refused("the replaced records could not be compacted"));
     }
+    log::info!("converted {} bytes of values that an earlier release had stored", progress.replaced_bytes);
+    let mut batch = WriteBatch::default();
+    batch.put(key_layout::CONVERSION, key_layout::encode(&Progress { replaced_bytes: 0, ..progress }));
+    db.write_batch(&batch)
 }

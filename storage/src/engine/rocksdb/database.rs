@@ -11,11 +11,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::RwLock;
 use rocksdb::checkpoint::Checkpoint;
-use rocksdb::{
-    properties, ErrorKind, Options, ReadOptions, WaitForCompactOptions, WriteBatch, WriteOptions, DB,
-};
+use rocksdb::{properties, ErrorKind, Options, ReadOptions, WaitForCompactOptions, WriteBatch, DB};
 use vaultdb_kv::{DiskBudget, Key, KeyBounds, Value, Versions};
 
+use super::budgeted::BudgetedDb;
 use super::bulk::{self, BulkWriter, BULK_DIR};
 use super::cleaning::Garbage;
 use super::event_cursor::EventCursor;
@@ -41,18 +40,15 @@ const SURVEY_FACTOR: u64 = 3;
 
 pub(crate) struct RocksEngine {
     // Declared before `dir`, so that the database is closed before its directory is removed.
-    pub(super) db: DB,
+    pub(crate) db: BudgetedDb,
     dir: OwnedDir,
     options: Options,
-    pub(super) write_options: WriteOptions,
     read_options: ReadOptions,
     memory_only: ReadOptions,
     /// Writes since the database was opened, and those of them that are metadata: see `keys_estimate`.
     writes: AtomicU64,
     metadata_writes: AtomicU64,
-    pub(super) garbage: Garbage,
-    /// Unlimited until [`RocksEngine::within`] is called.
-    pub(super) disk: Arc<DiskBudget>,
+    pub(crate) garbage: Garbage,
 }
 
 impl RocksEngine {
@@ -71,27 +67,23 @@ impl RocksEngine {
 
     pub(crate) fn open(options: &Options, dir: &Path) -> Result<Self, StorageError> {
         manifest::check(dir)?;
-        let db = DB::open(options, dir).map_err(|error| open_error(dir, error))?;
+        let db = BudgetedDb::new(DB::open(options, dir).map_err(|error| open_error(dir, error))?);
         durable_fs::remove_leftover(&dir.join(BULK_DIR));
-        let mut write_options = WriteOptions::default();
-        write_options.disable_wal(true);
-        staging::discard_leftovers(&db, &write_options)?;
+        staging::discard_leftovers(&db, &db.write_options)?;
         Ok(Self {
             db,
             dir: OwnedDir::new(dir.to_path_buf(), true),
             options: options.clone(),
-            write_options,
             read_options: read_options(true),
             memory_only: read_options(false),
             writes: AtomicU64::new(0),
             metadata_writes: AtomicU64::new(0),
             garbage: Garbage::default(),
-            disk: Arc::default(),
         })
     }
 
-    pub(crate) fn within(self, disk: Arc<DiskBudget>) -> Self {
-        Self { disk, ..self }
+    pub(crate) fn set_budget(&mut self, disk: Arc<DiskBudget>) {
+        self.db.disk = disk;
     }
 
     /// Reads the applied state of a database that is not open, without changing it.
@@ -144,8 +136,8 @@ impl RocksEngine {
 
     /// Flushes, then copies the database into `target`, which must not exist, with hard links for immutable files.
     pub(crate) fn checkpoint(&self, target: &Path) -> Result<(), StorageError> {
-        self.flush()?;
-        Checkpoint::new(&self.db)?.create_checkpoint(target)?;
+        self.db.flush()?;
+        Checkpoint::new(&*self.db)?.create_checkpoint(target)?;
         Ok(())
     }
 
@@ -213,16 +205,16 @@ impl RocksEngine {
         self.writes.fetch_add(batch.writes.len() as u64, Ordering::Relaxed);
         self.metadata_writes.fetch_add(batch.metadata_writes as u64, Ordering::Relaxed);
         match changes.and_then(|(_, changes)| changes.bulk.as_ref()) {
-            None => self.write_batch(&batch.writes)?,
+            None => self.db.write_batch(&batch.writes)?,
             Some(files) => {
-                self.flush()?;
+                self.db.flush()?;
                 let rest = || WriteBatch::from_data(batch.writes.data());
-                retry_while_full(&self.disk, || bulk::ingest(&self.db, &self.options, files, rest()))?;
+                retry_while_full(&self.db.disk, || bulk::ingest(&self.db, &self.options, files, rest()))?;
             }
         }
         if changes.is_some_and(|(_, changes)| changes.staging.discards) {
-            self.flush()?;
-            retry_while_full(&self.disk, || staging::discard(&self.db, &self.write_options))?;
+            self.db.flush()?;
+            retry_while_full(&self.db.disk, || staging::discard(&self.db, &self.db.write_options))?;
             self.garbage.has_staging.store(true, Ordering::Relaxed);
         }
         // Without a history, writes do not know what they replace.
@@ -239,7 +231,7 @@ impl RocksEngine {
         if stored.is_none() {
             let mut batch = WriteBatch::default();
             survey::discard(&mut batch);
-            self.write_batch(&batch)?;
+            self.db.write_batch(&batch)?;
         }
         Ok(Summaries::new(stored.unwrap_or_default(), range_bytes_max))
     }
@@ -253,13 +245,13 @@ impl RocksEngine {
         survey::run(&self.db, summaries, revision, bytes_max)?;
         let mut batch = WriteBatch::default();
         survey::put(&mut batch, &mut summaries.write(), log_id.unwrap_or_default());
-        self.write_batch(&batch)
+        self.db.write_batch(&batch)
     }
 
     /// For changes that no log entry repeats after a crash.
     pub(crate) fn write_durably(&self, batch: WriteBatch) -> Result<(), StorageError> {
-        self.write_batch(&batch)?;
-        self.flush()
+        self.db.write_batch(&batch)?;
+        self.db.flush()
     }
 
     /// Everything written so far, unaffected by later writes.
@@ -284,31 +276,27 @@ impl RocksEngine {
     }
 
     pub(crate) fn stats(&self) -> Result<EngineStats, StorageError> {
-        self.check_background_work()?;
+        self.db.check_background_work()?;
         let dir = self.dir.path();
         // A compaction may have removed the file since it was listed.
         let size = |name: &String| std::fs::metadata(dir.join(name)).map_or(0, |file| file.len());
         Ok(EngineStats {
             keys_estimate: self.keys_estimate()?,
             disk_bytes: durable_fs::names(&dir)?.iter().map(size).sum(),
-            space: self.space()?,
+            space: self.db.space()?,
         })
     }
 
     /// RocksDB counts every write in a memtable as a key. The applied id is written with every batch and would
     /// dominate a small store, so metadata is subtracted in proportion to its share of all writes.
     fn keys_estimate(&self) -> Result<u64, StorageError> {
-        let in_memtables = self.property(properties::NUM_ENTRIES_ACTIVE_MEM_TABLE)?
-            + self.property(properties::NUM_ENTRIES_IMM_MEM_TABLES)?;
+        let in_memtables = self.db.property(properties::NUM_ENTRIES_ACTIVE_MEM_TABLE)?
+            + self.db.property(properties::NUM_ENTRIES_IMM_MEM_TABLES)?;
         let writes = self.writes.load(Ordering::Relaxed).max(1);
         let metadata_writes = self.metadata_writes.load(Ordering::Relaxed);
         let metadata = (u128::from(in_memtables) * u128::from(metadata_writes)).div_ceil(u128::from(writes));
         let metadata = u64::try_from(metadata).unwrap_or(u64::MAX);
-        Ok(self.property(properties::ESTIMATE_NUM_KEYS)?.saturating_sub(metadata))
-    }
-
-    pub(crate) fn property(&self, name: &properties::PropName) -> Result<u64, StorageError> {
-        Ok(self.db.property_int_value(name)?.unwrap_or(0))
+        Ok(self.db.property(properties::ESTIMATE_NUM_KEYS)?.saturating_sub(metadata))
     }
 }
 

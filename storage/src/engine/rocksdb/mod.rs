@@ -1,9 +1,10 @@
 //! RocksDB as the engine.
 
 mod batch;
+pub(crate) mod budgeted;
 pub(crate) mod bulk;
 mod cleaning;
-mod conversion;
+pub(crate) mod conversion;
 pub(crate) mod database;
 mod event_blocks;
 mod event_cursor;
@@ -12,7 +13,6 @@ mod manifest;
 mod metadata;
 mod scan;
 pub(crate) mod settings;
-mod space;
 mod staging;
 mod survey;
 pub(crate) mod view;

@@ -1,17 +1,40 @@
-//! What the database takes on disk, and its writes while the disk is full.
+//! A database on a disk that may be full: what it takes, and writes that wait for space.
 //!
-//! After a flush has failed for lack of space, RocksDB refuses all writes. It recovers by itself once there is space.
+//! After a flush has failed for lack of space, RocksDB refuses all writes. It recovers by itself once there is space and no flush is
+//! queued. So no flush may be requested meanwhile, not even by a compaction.
 
-use rocksdb::{properties, ErrorKind, FlushOptions, Range, WriteBatch, WriteOptions};
-use vaultdb_kv::{KeyBounds, StoreSpace};
+use std::sync::Arc;
 
-use super::database::RocksEngine;
+use rocksdb::{properties, ErrorKind, FlushOptions, Range, WriteBatch, WriteOptions, DB};
+use vaultdb_kv::{DiskBudget, KeyBounds, StoreSpace};
+
 use super::settings;
 use crate::disk_space::{is_disk_full, retry_while_full};
 use crate::engine::key_layout;
 use crate::error::StorageError;
 
-impl RocksEngine {
+pub(crate) struct BudgetedDb {
+    db: DB,
+    pub(super) write_options: WriteOptions,
+    pub(super) disk: Arc<DiskBudget>,
+}
+
+impl std::ops::Deref for BudgetedDb {
+    type Target = DB;
+
+    fn deref(&self) -> &DB {
+        &self.db
+    }
+}
+
+impl BudgetedDb {
+    /// Its budget is unlimited at first.
+    pub(super) fn new(db: DB) -> Self {
+        let mut write_options = WriteOptions::default();
+        write_options.disable_wal(true);
+        Self { db, write_options, disk: Arc::default() }
+    }
+
     pub(super) fn write_batch(&self, batch: &WriteBatch) -> Result<(), StorageError> {
         // A write consumes its batch, even if it fails.
         let write = || self.db.write_opt(WriteBatch::from_data(batch.data()), &self.write_options);
@@ -21,15 +44,20 @@ impl RocksEngine {
     pub(crate) fn flush(&self) -> Result<(), StorageError> {
         let mut options = FlushOptions::default();
         options.set_wait(true);
-        Ok(retry_while_full(&self.disk, || self.db.flush_opt(&options))?)
+        Ok(retry_while_full(&self.disk, || self.write_nothing().and_then(|()| self.db.flush_opt(&options)))?)
     }
 
     /// Compacts a range of the engine's keys. Returns `false` if that may have failed, usually for lack of space.
     pub(super) fn compact(&self, first: Option<&[u8]>, last: Option<&[u8]>) -> Result<bool, StorageError> {
+        self.flush()?;
         let errors = self.property(properties::BACKGROUND_ERRORS)?;
         self.db.compact_range(first, last);
         // A database that refuses writes also refuses to compact, and does not count that.
         Ok(self.property(properties::BACKGROUND_ERRORS)? == errors && self.write_nothing().is_ok())
+    }
+
+    pub(crate) fn property(&self, name: &properties::PropName) -> Result<u64, StorageError> {
+        Ok(self.db.property_int_value(name)?.unwrap_or(0))
     }
 
     /// Fails if a flush or compaction has failed for any other reason than a full disk. Never waits.
