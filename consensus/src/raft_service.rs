@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use futures::future::{ready, Either};
 use futures::FutureExt;
+use openraft::async_runtime::WatchReceiver;
 use openraft::entry::RaftEntry;
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest, VoteResponse,
@@ -40,11 +41,10 @@ use crate::read_index::confirmation::ReadIndex;
 use crate::repair::agreement::Agreement;
 use crate::repair::scrub::Integrity;
 use crate::snapshot::receive::{Received, Reception};
-use crate::snapshot::room::may_vacate_for;
 use crate::snapshot::transfers::Transfers;
 use crate::transport::hello::FormAnswer;
 use crate::transport::message::{
-    Append, AppendAnswer, Request, Response, SnapshotChunk, VoteAnswer, VoteCall,
+    Append, AppendAnswer, Request, Response, SnapshotBegin, SnapshotChunk, VoteAnswer, VoteCall,
 };
 use crate::transport::server::{Caller, PeerService};
 use crate::write::disk_space::admit;
@@ -328,6 +328,13 @@ impl Running {
         transfer.complete();
         Ok(vote(&answer.vote))
     }
+}
+
+/// The last index of the snapshot, if that is beyond this node's log and its sender may still lead.
+fn may_vacate_for(context: &Context, begin: &SnapshotBegin) -> Option<u64> {
+    let metrics = context.raft.metrics().borrow_watched().clone();
+    let index = begin.meta.applied.log_id?.index;
+    (begin.vote.term >= metrics.current_term && metrics.last_log_index < Some(index)).then_some(index)
 }
 
 fn deadline(ms: u64) -> Instant {

@@ -50,13 +50,20 @@ impl StateMachineAdapter {
         Self { store, applied: Arc::new(applied), stages, log, transfers }
     }
 
+    /// An error stops openraft. So work that meets a vacated store is repeated, until that has its snapshot or has failed.
     async fn blocking<T, F>(&self, work: F) -> io::Result<T>
     where
         T: Send + 'static,
-        F: FnOnce(&StateMachine) -> Result<T, StorageError> + Send + 'static,
+        F: Fn(&StateMachine) -> Result<T, StorageError> + Send + Sync + 'static,
     {
-        let store = self.store.clone();
-        spawn_blocking(move || work(&store)).await.map_err(io::Error::other)?.map_err(io::Error::other)
+        let work = Arc::new(work);
+        loop {
+            let (store, work) = (self.store.clone(), work.clone());
+            match spawn_blocking(move || work(&store)).await.map_err(io::Error::other)? {
+                Err(StorageError::Vacant) => tokio::time::sleep(VACANT_CHECK_INTERVAL).await,
+                done => return done.map_err(io::Error::other),
+            }
+        }
     }
 
     /// `committed`: when openraft passed the entries on.
@@ -67,9 +74,10 @@ impl StateMachineAdapter {
         let (first, last) = (first.index, last.index);
         let entries = std::mem::take(&mut run.entries);
         failpoint::reach("committed-unapplied");
-        let answers = match self.store.try_apply(&entries).map_err(io::Error::other)? {
-            Some(answers) => answers,
-            None => self.blocking(move |store| store.apply(&entries)).await?,
+        let answers = match self.store.try_apply(&entries) {
+            Ok(Some(answers)) => answers,
+            Ok(None) | Err(StorageError::Vacant) => self.blocking(move |store| store.apply(&entries)).await?,
+            Err(error) => return Err(io::Error::other(error)),
         };
         self.applied.send_replace(last);
         // Before the answers, whose latency counts from here.
@@ -127,14 +135,7 @@ impl RaftSnapshotBuilder<TypeConfig> for StateMachineAdapter {
         } else {
             StateMachine::renew_snapshot
         };
-        let snapshot = loop {
-            let store = self.store.clone();
-            match spawn_blocking(move || build(&store)).await.map_err(io::Error::other)? {
-                // An error would stop openraft. The store either gets its snapshot from the leader, or fails.
-                Err(StorageError::Vacant) => tokio::time::sleep(VACANT_CHECK_INTERVAL).await,
-                built => break built.map_err(io::Error::other)?,
-            }
-        };
+        let snapshot = self.blocking(build).await?;
         let (id, bytes, took_ms) = (&snapshot.meta().id, snapshot.bytes(), began.elapsed().as_millis());
         if snapshot.has_files() {
             log::info!("built snapshot {id} of {bytes} bytes in {took_ms} ms");

@@ -5,12 +5,8 @@
 
 use std::time::Duration;
 
-use openraft::async_runtime::WatchReceiver;
 use vaultdb_kv::DiskBudget;
 use vaultdb_storage::{StateMachine, StorageError};
-
-use crate::context::Context;
-use crate::transport::message::SnapshotBegin;
 
 /// Begins the refusal, by which the leader knows that it should pause.
 pub const LACKS_SPACE: &str = "the disk lacks";
@@ -22,14 +18,7 @@ const MARGIN_BYTES_MAX: u64 = 64 << 20;
 const FREED_CHECKS_MAX: u32 = 20;
 const FREED_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The last index of the snapshot, if the invariant allows to remove the state for it and its sender may still lead.
-pub fn may_vacate_for(context: &Context, begin: &SnapshotBegin) -> Option<u64> {
-    let metrics = context.raft.metrics().borrow_watched().clone();
-    let index = begin.meta.applied.log_id?.index;
-    (begin.vote.term >= metrics.current_term && metrics.last_log_index < Some(index)).then_some(index)
-}
-
-/// Blocks. `bytes` are still to be received.
+/// Blocks. `bytes` are still to be received. `may_vacate_for` is the last index of the snapshot, if the invariant holds.
 pub fn make_room(
     store: &StateMachine,
     disk: &DiskBudget,
@@ -37,7 +26,7 @@ pub fn make_room(
     may_vacate_for: Option<u64>,
 ) -> Result<(), String> {
     let needed = bytes.saturating_add((bytes / MARGIN_DIVISOR).clamp(MARGIN_BYTES_MIN, MARGIN_BYTES_MAX));
-    let missing = free_up(store, needed, may_vacate_for).map_err(|error| error.to_string())?;
+    let missing = free_up(store, disk, needed, may_vacate_for).map_err(|error| error.to_string())?;
     disk.set_missing_bytes((missing > 0).then_some(missing));
     match missing {
         0 => Ok(()),
@@ -46,7 +35,12 @@ pub fn make_room(
 }
 
 /// Returns the bytes that are still missing.
-fn free_up(store: &StateMachine, needed: u64, may_vacate_for: Option<u64>) -> Result<u64, StorageError> {
+fn free_up(
+    store: &StateMachine,
+    disk: &DiskBudget,
+    needed: u64,
+    may_vacate_for: Option<u64>,
+) -> Result<u64, StorageError> {
     let missing_now = || store.free_bytes().map(|free| needed.saturating_sub(free.unwrap_or(u64::MAX)));
     let missing_soon = || {
         for _ in 0..FREED_CHECKS_MAX {
@@ -57,18 +51,20 @@ fn free_up(store: &StateMachine, needed: u64, may_vacate_for: Option<u64>) -> Re
         }
         missing_now()
     };
-    if missing_now()? == 0 {
+    // Such a store may be waiting for space, and the installation would wait for it.
+    let is_full = disk.usage().is_some_and(|usage| usage.read_only);
+    if missing_now()? == 0 && !is_full {
         return Ok(0);
     }
     store.release_snapshot();
     let (missing, store_bytes) = (missing_soon()?, store.stats().disk_bytes);
     match may_vacate_for {
-        Some(index) if (1..=store_bytes).contains(&missing) => {
+        Some(_) if missing > store_bytes => Ok(missing - store_bytes),
+        Some(index) if missing > 0 || is_full => {
             log::warn!("the snapshot does not fit beside the outdated data of this node: removing that");
             store.vacate(index);
             missing_soon()
         }
-        Some(_) => Ok(missing.saturating_sub(store_bytes)),
-        None => Ok(missing),
+        _ => Ok(missing),
     }
 }

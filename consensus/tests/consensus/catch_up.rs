@@ -34,7 +34,8 @@ async fn check_slow_follower_gets_a_snapshot(tune: fn(&mut RaftOptions), disks_a
     let leader = cluster.leader().await;
     let [slow, fast] = cluster.others(&[leader])[..] else { panic!("two others") };
     let name = |node: usize| cluster.nodes[node].status().node.name;
-    let usage = DiskUsage { free_bytes: 40, total_bytes: 1 << 40, read_only: disks_are_full };
+    let free_bytes = if disks_are_full { 40 } else { 1 << 39 };
+    let usage = DiskUsage { free_bytes, total_bytes: 1 << 40, read_only: disks_are_full };
     // On all nodes, or the leader would hand over to one with space.
     for budget in cluster.disk_budgets.values() {
         budget.record(usage, DiskThresholds { read_only: 80, resume: 100 });
@@ -44,7 +45,7 @@ async fn check_slow_follower_gets_a_snapshot(tune: fn(&mut RaftOptions), disks_a
     let replaced = eventually("it gets a snapshot instead", || {
         (cluster.nodes[slow].status().transfer_totals.installed > 0).then_some(())
     });
-    write_until(&cluster, &[leader, fast], 1000, Duration::ZERO, replaced).await;
+    write_until(&cluster, &[leader, fast], 16_000, Duration::ZERO, replaced).await;
     cluster.faults.clear(None);
     cluster.put_among(&[leader, fast], "last", "v").await;
     assert_eq!(cluster.read(slow, "last", 5_000).await.unwrap().as_deref(), Some("v"));
@@ -62,7 +63,7 @@ async fn log_is_purged_past_a_slow_follower() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn full_disk_keeps_no_log_for_a_slow_follower() {
+async fn full_disk_keeps_little_log_for_a_slow_follower() {
     check_slow_follower_gets_a_snapshot(|raft| raft.append_entries_max = 1, true).await;
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use vaultdb_consensus::api::ProposeError;
 use vaultdb_kit::clusters::{deadline, eventually, set, Cluster};
-use vaultdb_kv::{ApplyResult, Command, DiskThresholds, DiskUsage, Key};
+use vaultdb_kv::{ApplyResult, Command, DiskThresholds, DiskUsage, Key, Shortage};
 
 const LINES: DiskThresholds = DiskThresholds { read_only: 80, resume: 100 };
 
@@ -51,7 +51,10 @@ async fn leader_with_a_full_disk_refuses_forwarded_sets() {
     let answers = cluster.nodes[follower].forward(other_id, vec![set("d", "4")], deadline(5_000)).await;
     assert_eq!(answers, [Err(ProposeError::NotLeader)]);
 
-    cluster.disk_budgets[&name].record(measured(false), LINES);
+    cluster.disk_budgets.values().for_each(|budget| budget.record(measured(false), LINES));
+    eventually("the leader knows", || (!cluster.disk_budgets[&name].refuses_values()).then_some(())).await;
+    let leader = cluster.leader().await;
+    let (follower, to) = ((leader + 1) % 3, cluster.nodes[leader].status().node.id);
     let answers = cluster.nodes[follower].forward(to, vec![set("e", "5")], deadline(5_000)).await;
     assert!(answers[0].is_ok(), "{answers:?}");
     for (key, value) in [("a", None), ("b", None), ("c", None), ("d", None), ("old", None), ("e", Some("5"))]
@@ -66,11 +69,16 @@ async fn leadership_moves_to_the_only_voter_with_space() {
     let mut cluster = Cluster::start(2).await;
     cluster.disk_budgets.values().for_each(|budget| budget.record(measured(true), LINES));
     let roomy = cluster.join("node2").await;
+    cluster.disk_budgets["node2"].record(measured(false), LINES);
     eventually("it leads", || cluster.nodes[roomy].leadership().is_local.then_some(())).await;
-    // A new leader refuses writes until a majority has answered it once.
-    cluster.put_among(&[roomy], "first", "1").await;
+    eventually("no majority has space", || cluster.disk_budgets["node2"].refuses_values().then_some(()))
+        .await;
     let to = cluster.nodes[roomy].status().node.id;
-    let answers = cluster.nodes[0].forward(to, vec![set("a", "1")], deadline(20_000)).await;
-    assert!(answers[0].is_ok(), "{answers:?}");
+    let answers = cluster.nodes[0].forward(to, vec![set("a", "1"), delete("a")], deadline(20_000)).await;
+    let is_named = |why: &Shortage| why.node != "node2";
+    assert!(
+        matches!(&answers[..], [Err(ProposeError::OutOfSpace(why)), Ok(_)] if is_named(why)),
+        "{answers:?}"
+    );
     cluster.stop().await;
 }

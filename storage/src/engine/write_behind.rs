@@ -19,6 +19,7 @@ use vaultdb_kv::{Key, KeyBounds, Revision, Value};
 use super::interface::{CleanupStep, Engine, EngineStats, FindEvent, VisitEvent, VisitRecord};
 use super::pending_writes::PendingWrites;
 use super::rocksdb::database::RocksEngine;
+use super::rocksdb::settings;
 use super::rocksdb::view::RocksView;
 use super::summaries::{for_each_stretch, Summaries};
 use crate::error::{ReadFailure, StorageError};
@@ -83,14 +84,17 @@ impl WriteBehindEngine {
         let for_thread = shared.clone();
         let run = move |requested: Receiver<()>| {
             for () in requested {
-                if let Err(error) = for_thread.write_buffered(None) {
-                    log::error!("cannot write to RocksDB: {error}");
+                match for_thread.write_buffered(None) {
+                    Ok(()) | Err(StorageError::Vacant) => {}
+                    Err(error) => log::error!("cannot write to RocksDB: {error}"),
                 }
             }
         };
         let writer =
             Worker::start("store-writer", 1, run).map_err(StorageError::io("cannot start a thread"))?;
-        Ok(Self { shared, writer, bytes_max: options.pending_bytes_max })
+        // The buffer becomes files, too, which a small disk must have room for.
+        let bytes_max = options.pending_bytes_max.min(settings::compaction_bytes(&options.disk) as usize);
+        Ok(Self { shared, writer, bytes_max })
     }
 
     /// Removes the database once nobody uses it. The last user may be a thread that must not wait for that.
@@ -175,6 +179,7 @@ impl WriteBehindEngine {
 
 impl Shared {
     fn check(&self) -> Result<(), StorageError> {
+        self.rocks.db.check_in_use()?;
         match self.failure.get() {
             None => Ok(()),
             Some(reason) => Err(StorageError::Poisoned { reason: reason.clone() }),

@@ -340,8 +340,7 @@ impl StateMachine {
     /// Removes the keys and their history to make room for a snapshot up to this log index. Reads fail with
     /// [`StorageError::Vacant`] until one is installed. After a crash before that, the store is corrupt.
     pub fn vacate(&self, awaited_index: u64) {
-        let _guard = self.snapshot_lock.lock();
-        self.state.vacate(awaited_index);
+        self.state.vacate(awaited_index, &self.snapshot_lock);
     }
 
     /// Starts to receive a snapshot from another node, or resumes an interrupted transfer: see

@@ -236,14 +236,18 @@ impl StoreState {
     }
 
     /// Gives up the keys and their history. Their files are removed with their last reader.
-    pub(super) fn vacate(&self, awaited_index: u64) {
-        let _guard = self.metadata.lock();
+    pub(super) fn vacate(&self, awaited_index: u64, snapshot_lock: &Mutex<()>) {
+        // Whoever holds the locks may be waiting for the space that this will free.
+        if let EngineHandle::Disk(engine) = self.engine() {
+            engine.rocks().db.abandon();
+        }
+        let _guards = (snapshot_lock.lock(), self.metadata.lock());
         let vacant = EngineHandle::Vacant(VacantEngine { awaited_index });
         let old = std::mem::replace(&mut *self.engine.write(), vacant.clone());
         self.published.write().engine = vacant;
         self.cache.clear();
-        if let EngineHandle::Disk(old) = &old {
-            old.rocks().remove_on_drop();
+        if let EngineHandle::Disk(old) = old {
+            old.retire();
         }
     }
 

@@ -3,6 +3,7 @@
 //! After a flush has failed for lack of space, RocksDB refuses all writes. It recovers by itself once there is space and no flush is
 //! queued. So no flush may be requested meanwhile, not even by a compaction.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::Arc;
 
 use rocksdb::{properties, ErrorKind, FlushOptions, Range, WriteBatch, WriteOptions, DB};
@@ -17,6 +18,7 @@ pub(crate) struct BudgetedDb {
     db: DB,
     pub(super) write_options: WriteOptions,
     pub(super) disk: Arc<DiskBudget>,
+    is_abandoned: AtomicBool,
 }
 
 impl std::ops::Deref for BudgetedDb {
@@ -32,19 +34,38 @@ impl BudgetedDb {
     pub(super) fn new(db: DB) -> Self {
         let mut write_options = WriteOptions::default();
         write_options.disable_wal(true);
-        Self { db, write_options, disk: Arc::default() }
+        Self { db, write_options, disk: Arc::default(), is_abandoned: false.into() }
+    }
+
+    /// Ends all writes with [`StorageError::Vacant`], also those that wait for space.
+    pub(crate) fn abandon(&self) {
+        self.is_abandoned.store(true, Ordering::Release);
+    }
+
+    pub(crate) fn check_in_use(&self) -> Result<(), StorageError> {
+        if self.is_abandoned.load(Ordering::Acquire) {
+            return Err(StorageError::Vacant);
+        }
+        Ok(())
+    }
+
+    /// See [`retry_while_full`].
+    pub(super) fn retry<E: Into<StorageError>>(
+        &self,
+        mut write: impl FnMut() -> Result<(), E>,
+    ) -> Result<(), StorageError> {
+        retry_while_full(&self.disk, || self.check_in_use().and_then(|()| write().map_err(Into::into)))
     }
 
     pub(super) fn write_batch(&self, batch: &WriteBatch) -> Result<(), StorageError> {
         // A write consumes its batch, even if it fails.
-        let write = || self.db.write_opt(WriteBatch::from_data(batch.data()), &self.write_options);
-        Ok(retry_while_full(&self.disk, write)?)
+        self.retry(|| self.db.write_opt(WriteBatch::from_data(batch.data()), &self.write_options))
     }
 
     pub(crate) fn flush(&self) -> Result<(), StorageError> {
         let mut options = FlushOptions::default();
         options.set_wait(true);
-        Ok(retry_while_full(&self.disk, || self.write_nothing().and_then(|()| self.db.flush_opt(&options)))?)
+        self.retry(|| self.write_nothing().and_then(|()| self.db.flush_opt(&options)))
     }
 
     /// Compacts a range of the engine's keys. Returns `false` if that may have failed, usually for lack of space.

@@ -21,7 +21,6 @@ use super::event_cursor::EventCursor;
 use super::scan::read_options;
 use super::view::RocksView;
 use super::{batch, event_blocks, leases, manifest, metadata, scan, settings, staging, survey};
-use crate::disk_space::retry_while_full;
 use crate::durable_fs::{self, OwnedDir};
 use crate::engine::interface::{EngineStats, VisitEvent, VisitRecord};
 use crate::engine::key_layout;
@@ -209,12 +208,12 @@ impl RocksEngine {
             Some(files) => {
                 self.db.flush()?;
                 let rest = || WriteBatch::from_data(batch.writes.data());
-                retry_while_full(&self.db.disk, || bulk::ingest(&self.db, &self.options, files, rest()))?;
+                self.db.retry(|| bulk::ingest(&self.db, &self.options, files, rest()))?;
             }
         }
         if changes.is_some_and(|(_, changes)| changes.staging.discards) {
             self.db.flush()?;
-            retry_while_full(&self.db.disk, || staging::discard(&self.db, &self.db.write_options))?;
+            self.db.retry(|| staging::discard(&self.db, &self.db.write_options))?;
             self.garbage.has_staging.store(true, Ordering::Relaxed);
         }
         // Without a history, writes do not know what they replace.
@@ -223,6 +222,7 @@ impl RocksEngine {
     }
 
     pub(crate) fn begin_bulk(&self) -> Result<BulkWriter<'_>, StorageError> {
+        self.db.check_in_use()?;
         BulkWriter::new(&self.options, &self.dir.path())
     }
 

@@ -33,7 +33,7 @@ const BYTES_PER_SYNC: u64 = 1 << 20;
 /// While everything is read once, only indexes are worth caching.
 const SCRUB_CACHE_BYTES: usize = 4 << 20;
 
-pub(super) fn compaction_bytes(disk: &DiskBudget) -> u64 {
+pub(crate) fn compaction_bytes(disk: &DiskBudget) -> u64 {
     let fitting = disk.usage().map_or(u64::MAX, |usage| usage.total_bytes / DISK_PER_COMPACTION);
     fitting.clamp(COMPACTION_BYTES_MIN, COMPACTION_BYTES_MAX)
 }

@@ -11,7 +11,7 @@ use std::net::{Ipv4Addr, Shutdown, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::ports;
 
@@ -155,8 +155,14 @@ impl Shared {
 /// Inode of the loopback socket from port `local` to port `remote`.
 fn inode_of(local: u16, remote: u16) -> Option<String> {
     let addresses = format!("0100007F:{local:04X} 0100007F:{remote:04X}");
-    let table = fs::read_to_string("/proc/net/tcp").ok()?;
-    // Splitting each of thousands of lines is so slow that nodes give up and connect again.
+    // Reading the table takes long, so all connections that wait share one read. Otherwise nodes give up and connect again.
+    static TABLE: Mutex<Option<(Instant, String)>> = Mutex::new(None);
+    let asked = Instant::now();
+    let mut latest = lock(&TABLE);
+    if latest.as_ref().is_none_or(|(begun, _)| *begun < asked) {
+        *latest = Some((Instant::now(), fs::read_to_string("/proc/net/tcp").ok()?));
+    }
+    let (_, table) = latest.as_ref()?;
     table.split_once(&addresses)?.1.split_whitespace().nth(6).map(str::to_owned)
 }
 
