@@ -15,15 +15,7 @@ skip() { printf 'combined-test: skipped: %s\n' "$*"; exit 0; }
 
 [[ -w /dev/loop-control && "$EUID" -eq 0 ]] || skip "it needs root and loop devices"
 command -v mkfs.ext4 >/dev/null || skip "mkfs.ext4 is not installed"
-reason="$(find_engine)" || skip "$reason"
-[ "$(docker info --format '{{.MemoryLimit}}')" = true ] || skip "the docker engine cannot limit memory"
-code=0
-reason="$(runs_in_base "$binary")" || code=$?
-case "$code" in
-0) ;;
-1) skip "$reason" ;;
-*) printf 'combined-test: %s\n' "$reason" >&2; exit 1 ;;
-esac
+need_memory_limits "$binary"
 commit="$(tail -n 1 scripts/releases.txt | cut -d ' ' -f 2)"
 previous="${previous:-$(realpath -m "${CARGO_TARGET_DIR:-target}/releases/$commit/vaultdb")}"
 [ -x "$previous" ] || skip "scripts/previous-release.sh has not built $previous"

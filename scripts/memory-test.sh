@@ -11,15 +11,7 @@ cd "$(dirname "$0")/.."
 
 skip() { printf 'memory-test: skipped: %s\n' "$*"; exit 0; }
 
-reason="$(find_engine)" || skip "$reason"
-[ "$(docker info --format '{{.MemoryLimit}}')" = true ] || skip "the docker engine cannot limit memory"
-code=0
-reason="$(runs_in_base "$binary")" || code=$?
-case "$code" in
-0) ;;
-1) skip "$reason" ;;
-*) printf 'memory-test: %s\n' "$reason" >&2; exit 1 ;;
-esac
+need_memory_limits "$binary"
 
 tools="$(scripts/python-tool.sh h2==4.3.0)"
 PYTHONPATH=scripts/lib exec "$tools/python" -B tests/memory_limits/main.py --binary "$binary" --image "$BASE_IMAGE" "$@"

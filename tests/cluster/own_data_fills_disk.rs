@@ -159,21 +159,64 @@ fn a_flush_that_finds_the_disk_full_goes_on_once_there_is_space() {
 }
 
 #[test]
-fn a_snapshot_arrives_although_the_old_data_takes_most_of_the_disk() {
-    let _turn = Turn::alone();
-    let Some(mut nodes) = Nodes::start(&[DISK_MIB; 3]) else { return };
+fn a_delete_whose_events_do_not_fit_is_refused_and_its_parts_are_not() {
+    let Some(mut nodes) = Nodes::start(&[DISK_MIB]) else { return };
+    let mut dice = fastrand::Rng::with_seed(1);
+    for number in 0..2_500 {
+        let name: String = std::iter::repeat_with(|| dice.alphanumeric()).take(4_000).collect();
+        nodes.cluster.must_put(0, &format!("long/{}/{name}", number % 10), "v");
+    }
+    eventually("the node sees what is left", LIMIT, || {
+        nodes.disks[0].leave(12 * MIB);
+        if nodes.put("refused", 0) {
+            Err("it takes values".into())
+        } else {
+            Ok(())
+        }
+    });
+    let response = nodes.cluster.ask(0, &Request::delete("/v1/kv?prefix=long/"));
+    assert_eq!((response.status, response.applied().as_str()), (507, "no"), "{}", response.text());
+    nodes.delete("long/0/");
+    nodes.assert_running();
+}
+
+/// The last node is stopped with data that takes 60 % of its disk, and needs a snapshot of as much. Also returns its id.
+fn with_outdated_follower() -> Option<(Nodes, Option<u64>)> {
+    let mut nodes = Nodes::start(&[DISK_MIB; 3])?;
     let mib = DISK_MIB * 6 / 10;
     nodes.write(mib, 0);
     nodes.check(2, 4 * mib - 1, 0);
     let id = nodes.cluster.status(2).id();
     nodes.cluster.terminate(2);
-    nodes.write(mib / 2, 1);
+    nodes.write(mib / 4, 1);
+    Some((nodes, id))
+}
+
+#[test]
+fn a_snapshot_arrives_although_the_old_data_takes_most_of_the_disk() {
+    let _turn = Turn::alone();
+    let Some((mut nodes, id)) = with_outdated_follower() else { return };
+    nodes.cluster.restart(2);
+    nodes.check(2, 0, 1);
+    nodes.check(2, 400, 0);
+    assert!(nodes.cluster.nodes[2].log_text().contains("does not fit beside the outdated data"));
+    assert_eq!(nodes.cluster.status(2).id(), id);
+    nodes.assert_running();
+}
+
+#[test]
+fn a_follower_that_dies_after_it_has_removed_its_data_is_rebuilt() {
+    let _turn = Turn::alone();
+    let Some((mut nodes, id)) = with_outdated_follower() else { return };
+    nodes.cluster.nodes[2].env.push(("VAULT_FAILPOINT", "snapshot-received:1".into()));
+    nodes.cluster.restart(2);
+    nodes.cluster.nodes[2].env.pop();
+    eventually("it dies", LIMIT, || nodes.cluster.nodes[2].exited().ok_or("it runs".into()));
 
     nodes.cluster.restart(2);
     nodes.check(2, 0, 1);
-    nodes.check(2, 4 * mib - 1, 0);
-    assert!(nodes.cluster.nodes[2].log_text().contains("does not fit beside the outdated data"));
-    assert_eq!(nodes.cluster.status(2).id(), id);
+    nodes.check(2, 400, 0);
+    assert_ne!(nodes.cluster.status(2).id(), id);
     nodes.assert_running();
 }
 
