@@ -174,7 +174,7 @@ impl PeerService for Running {
                 self.administer(request).await
             }
             Request::SnapshotBegin(begin) => {
-                let may_vacate_for = may_vacate_for(&self.context, &begin);
+                let may_vacate_for = may_vacate_for(self.context.clone(), &begin);
                 let begun = self
                     .reception
                     .clone()
@@ -330,11 +330,13 @@ impl Running {
     }
 }
 
-/// The last index of the snapshot, if that is beyond this node's log and its sender may still lead.
-fn may_vacate_for(context: &Context, begin: &SnapshotBegin) -> Option<u64> {
-    let metrics = context.raft.metrics().borrow_watched().clone();
-    let index = begin.meta.applied.log_id?.index;
-    (begin.vote.term >= metrics.current_term && metrics.last_log_index < Some(index)).then_some(index)
+/// Returns a check for the last index of the snapshot, if that is beyond this node's log and its sender may still lead.
+fn may_vacate_for(context: Arc<Context>, begin: &SnapshotBegin) -> impl Fn() -> Option<u64> + use<> {
+    let (term, index) = (begin.vote.term, begin.meta.applied.log_id.map(|id| id.index));
+    move || {
+        let metrics = context.raft.metrics().borrow_watched().clone();
+        index.filter(|index| term >= metrics.current_term && metrics.last_log_index < Some(*index))
+    }
 }
 
 fn deadline(ms: u64) -> Instant {

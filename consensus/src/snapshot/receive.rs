@@ -52,7 +52,7 @@ impl Reception {
         caller: Caller,
         begin: SnapshotBegin,
         disk: Arc<DiskBudget>,
-        may_vacate_for: Option<u64>,
+        may_vacate_for: impl Fn() -> Option<u64> + Send + 'static,
     ) -> Result<Vec<u64>, String> {
         blocking(move || {
             let mut current = self.current.lock();

@@ -18,12 +18,12 @@ const MARGIN_BYTES_MAX: u64 = 64 << 20;
 const FREED_CHECKS_MAX: u32 = 20;
 const FREED_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Blocks. `bytes` are still to be received. `may_vacate_for` is the last index of the snapshot, if the invariant holds.
+/// Blocks. `bytes` are still to be received. `may_vacate_for` returns the last index of the snapshot while the invariant holds.
 pub fn make_room(
     store: &StateMachine,
     disk: &DiskBudget,
     bytes: u64,
-    may_vacate_for: Option<u64>,
+    may_vacate_for: impl Fn() -> Option<u64>,
 ) -> Result<(), String> {
     let needed = bytes.saturating_add((bytes / MARGIN_DIVISOR).clamp(MARGIN_BYTES_MIN, MARGIN_BYTES_MAX));
     let missing = free_up(store, disk, needed, may_vacate_for).map_err(|error| error.to_string())?;
@@ -39,7 +39,7 @@ fn free_up(
     store: &StateMachine,
     disk: &DiskBudget,
     needed: u64,
-    may_vacate_for: Option<u64>,
+    may_vacate_for: impl Fn() -> Option<u64>,
 ) -> Result<u64, StorageError> {
     let missing_now = || store.free_bytes().map(|free| needed.saturating_sub(free.unwrap_or(u64::MAX)));
     let missing_soon = || {
@@ -58,8 +58,11 @@ fn free_up(
     }
     store.release_snapshot();
     let (missing, store_bytes) = (missing_soon()?, store.stats().disk_bytes);
-    match may_vacate_for {
+    // It is asked only now, because another leader may have sent the missing entries meanwhile.
+    match may_vacate_for() {
         Some(_) if missing > store_bytes => Ok(missing - store_bytes),
+        // Leadership often moves among nearly full disks, and the next leader may still have the log. So the first offer is refused.
+        Some(_) if missing > 0 && disk.missing_bytes().is_none() => Ok(missing),
         Some(index) if missing > 0 || is_full => {
             log::warn!("the snapshot does not fit beside the outdated data of this node: removing that");
             store.vacate(index);

@@ -155,10 +155,14 @@ impl StoreState {
         vacant: &VacantEngine,
     ) -> Result<Vec<Applied>, StorageError> {
         if entries.iter().any(|(id, _)| id.index >= vacant.awaited_index) {
-            let reason = "it was removed to make room for a snapshot that has not arrived";
-            return Err(self.fail(StorageError::corrupt("the state under rocksdb/", reason)));
+            return Err(self.miss_snapshot());
         }
         Ok(vec![Applied { revision: self.revision(), result: ApplyResult::None }; entries.len()])
+    }
+
+    fn miss_snapshot(&self) -> StorageError {
+        let reason = "it was removed to make room for a snapshot that has not arrived";
+        self.fail(StorageError::corrupt("the state under rocksdb/", reason))
     }
 
     /// Unless `may_wait`, returns `false` and changes nothing if it would have to wait.
@@ -241,7 +245,10 @@ impl StoreState {
         if let EngineHandle::Disk(engine) = self.engine() {
             engine.rocks().db.abandon();
         }
-        let _guards = (snapshot_lock.lock(), self.metadata.lock());
+        let (_guard, metadata) = (snapshot_lock.lock(), self.metadata.lock());
+        if metadata.applied.log_id.is_some_and(|id| id.index >= awaited_index) {
+            self.miss_snapshot();
+        }
         let vacant = EngineHandle::Vacant(VacantEngine { awaited_index });
         let old = std::mem::replace(&mut *self.engine.write(), vacant.clone());
         self.published.write().engine = vacant;
