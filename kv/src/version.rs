@@ -12,9 +12,9 @@ use serde::{Deserialize, Serialize};
 use crate::failpoint;
 
 /// What this build supports. The newest version of release 0.2.0 is 1, that of 0.3.0 is 2, and that of 0.4.0 is 3.
-/// So the next new entry, message or format needs version 4.
+/// Version 4 is not released yet, so new entries, messages and formats may still be added to it.
 const OLDEST: u32 = 1;
-const NEWEST: u32 = 3;
+const NEWEST: u32 = 4;
 
 /// The first version with access tokens.
 pub const ACCESS_TOKENS: u32 = 2;
@@ -41,6 +41,8 @@ pub const HISTORY_EXPIRY: u32 = 3;
 pub const FOLLOWING: u32 = 3;
 /// The first version with zones, leader priorities and tiebreakers.
 pub const SITES: u32 = 3;
+/// The first version in which the settings of backups and of the history are replicated.
+pub const SETTINGS: u32 = 4;
 
 /// The cluster version of a new cluster, or one of release 0.1.0, until a leader sets it. Every release supports it.
 pub const UNSET: u32 = 0;
