@@ -15,6 +15,11 @@ pub enum ArchiveError {
     Missing { object: String },
     #[error("{object} is damaged: {reason}")]
     Damaged { object: String, reason: String },
+    #[error(
+        "{first} and {second} belong to two histories, which differ at revision {revision}, because the cluster's disks were set back \
+         or copied: move the object that you do not want out of the archive"
+    )]
+    TwoHistories { first: String, second: String, revision: vaultdb_kv::Revision },
     #[error("{object} has format {found}, and this release reads only format {known}: use a newer release")]
     UnknownFormat { object: String, found: u8, known: u8 },
     #[error("{object} is encrypted: name the file with its private key in --identity")]

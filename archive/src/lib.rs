@@ -5,6 +5,7 @@
 mod catalog;
 mod encryption;
 mod error;
+mod line;
 mod object;
 pub mod read;
 mod segment;
@@ -14,6 +15,7 @@ mod upload;
 pub use catalog::{Catalog, Gap, Located, Plan, Point, Span, Unrestorable};
 pub use encryption::{Identities, Recipients};
 pub use error::ArchiveError;
+pub use line::{cluster_of, line_of};
 pub use object::{Kind, Object};
 pub use segment::{Changes, SegmentEncoder, SegmentReader};
 pub use store::{Access, Archive, Location, ObjectReader, ObjectWriter};

@@ -149,10 +149,51 @@ fn a_moment_is_restored_with_its_leases_and_the_new_cluster_continues_the_archiv
     assert_eq!(clusters.len(), 3);
     assert!(text(&mut backup(&cluster, "verify", &[])).contains(" is intact\n"));
     let time = Moment::from_unix_ms(clusters[0]["spans"][0]["last"]["time_ms"].as_u64().unwrap()).to_string();
-    let first = clusters[0]["cluster_id"].as_str().unwrap();
-    for (flags, revision) in [(&[][..], newest), (&["--to", &time], last), (&["--cluster", first], last)] {
-        let told = text(&mut restore(&cluster, flags));
+    let [first, third] = [0, 2].map(|index| clusters[index]["cluster_id"].as_str().unwrap());
+    restore_fails(&cluster, &[], &["several", first, third]);
+    for (flags, revision) in
+        [(["--cluster", third], newest), (["--to", &time], last), (["--cluster", first], last)]
+    {
+        let told = text(&mut restore(&cluster, &flags));
         assert!(told.contains(&format!("\nrevision: {revision}\n")), "{flags:?}: {told}");
+    }
+}
+
+#[test]
+fn a_node_whose_disk_was_set_back_goes_on_in_a_line_of_its_own() {
+    let mut cluster = prepare();
+    start_archiving(&mut cluster, &[]);
+    put_archived(&cluster, "base", "v");
+    cluster.terminate(0);
+    let (data, snapshot) = (cluster.nodes[0].data.clone(), cluster.dir().join("snapshot"));
+    succeeds(Command::new("cp").arg("-a").arg(&data).arg(&snapshot));
+    start(&mut cluster);
+    put_archived(&cluster, "abandoned", "v");
+    succeeds(&mut backup(&cluster, "save", &[]));
+    cluster.kill9(0);
+    fs::remove_dir_all(&data).unwrap();
+    fs::rename(&snapshot, &data).unwrap();
+
+    // It passes the archive's revision while it cannot see the archive.
+    let away = cluster.dir().join("away");
+    fs::rename(archive(&cluster), &away).unwrap();
+    fs::write(archive(&cluster), "").unwrap();
+    start(&mut cluster);
+    ["a", "b"].into_iter().for_each(|key| _ = cluster.must_put(0, key, "v"));
+    cluster.terminate(0);
+    fs::remove_file(archive(&cluster)).unwrap();
+    fs::rename(&away, archive(&cluster)).unwrap();
+    start_archiving(&mut cluster, &[]);
+    put_archived(&cluster, "c", "v");
+    assert!(text(&mut backup(&cluster, "save", &[])).contains(".2/full/"));
+    cluster.kill9(0);
+
+    let id = list(&cluster)[0]["cluster_id"].as_str().unwrap().to_owned();
+    let [abandoned, real] = [1, 2].map(|line| format!("{id}.{line}"));
+    assert!(text(&mut backup(&cluster, "verify", &[])).contains(&format!("\nline: {real}, ")));
+    restore_fails(&cluster, &["--cluster", &id], &["several", &abandoned, &real]);
+    for (line, keys) in [(abandoned, 2), (real, 4)] {
+        assert!(text(&mut restore(&cluster, &["--cluster", &line])).contains(&format!("\nkeys: {keys}\n")));
     }
 }
 

@@ -312,14 +312,18 @@ fn directory_is_continued_by_a_restored_cluster_and_by_no_other() {
     assert_eq!(names(), before);
 
     let mut expected = ledger.state_at(ledger.last_revision());
+    let mut cluster_ids = Vec::new();
     for generation in ["second", "third"] {
-        let restored = archive.restore(archive.one_node(), &[]);
+        let flags = cluster_ids.last().map_or(Vec::new(), |id: &String| vec!["--cluster", id]);
+        let restored = archive.restore(archive.one_node(), &flags);
+        cluster_ids.push(restored.status(0).0["cluster"]["id"].as_str().unwrap().to_owned());
         assert_eq!(read_state(restored.port(0)), expected, "the {generation} cluster");
         restored.must_put(0, generation, "value");
         expected = read_state(restored.port(0));
         wait_recovered(&restored);
     }
-    assert_eq!(archive.restored_state(&[]), expected);
+    archive.restore_fails(&[], &["several", &cluster_ids[0], &cluster_ids[1]]);
+    assert_eq!(archive.restored_state(&["--cluster", &cluster_ids[1]]), expected);
     assert!(names().is_superset(&before));
     archive.check_revision(&ledger, early);
 }

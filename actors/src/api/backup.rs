@@ -7,11 +7,12 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use futures::stream::{iter, Stream, StreamExt, TryStreamExt};
 use vaultdb_kv::backup::{encode_record, BackupEncoder, BackupFormat, BackupHeader};
-use vaultdb_kv::{unix_ms, Consistency, Freshness, Lease, ListQuery, Overload, Page, ReadError};
+use vaultdb_kv::{unix_ms, version, Consistency, Freshness, Lease, ListQuery, Overload, Page, ReadError};
 use vaultdb_storage::LogId;
 
 use crate::api::leases;
 use crate::api::page_stream::PageStream;
+use crate::api::transactions::read_history;
 use crate::handle::WorkerHandle;
 use crate::store::listings::{Listing, BACKUP_STREAMS_RESERVED};
 
@@ -48,18 +49,24 @@ impl Backup {
         // A standby can be backed up without its source.
         worker.freshen_locally(freshness, deadline).await?;
         let (listing, first) = keys.begin(worker, Consistency::Stale.into(), deadline).await?;
+        let (revision, created_ms) = (listing.revision(), unix_ms());
         let status = worker.status().await;
         let cluster = status.cluster.ok_or(ReadError::Unavailable)?;
         let LogId { term, index } = listing.log_id().unwrap_or_default();
+        let mark =
+            read_history(worker, Consistency::Stale.into(), deadline, move |history| history.mark(revision));
+        // A backup without a mark is better than none.
+        let mark = if cluster.version >= version::HISTORY { mark.await.ok().flatten() } else { None };
         let header = BackupHeader {
             cluster_id: cluster.cluster_id,
             node: status.node.name,
             version: status.node.version.to_owned(),
-            revision: listing.revision(),
+            revision,
             term,
             log_index: index,
             cluster_version: cluster.version,
-            created_ms: unix_ms(),
+            created_ms,
+            mark,
             omitted: None,
         };
         let has_leases = !leases::page(worker, None, 1).is_empty();

@@ -7,7 +7,8 @@ use std::iter::from_fn;
 
 use vaultdb_kv::{Revision, CLOCK_SKEW_MS_MAX};
 
-use crate::object::{Kind, Object};
+use super::clock::Readings;
+use crate::object::Object;
 
 /// A revision, and a Unix time at which it was the current one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -55,6 +56,15 @@ pub enum Located {
     },
 }
 
+impl Located {
+    fn revision_max(self) -> Revision {
+        match self {
+            Self::At(revision) => revision,
+            Self::Within { segment, .. } => segment.revision,
+        }
+    }
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Unrestorable {
     /// There is no full backup.
@@ -64,7 +74,7 @@ pub enum Unrestorable {
     /// After this, the newest point.
     TooNew(Point),
     InGap(Gap),
-    /// The leader's clock was set back, so it showed the time twice: at about these revisions.
+    /// The leader's clock was set back, so it may have been wrong. It tells about these revisions, which may be the same.
     Ambiguous([Revision; 2]),
 }
 
@@ -87,8 +97,7 @@ struct Link {
 
 impl Catalog {
     pub fn new(objects: impl IntoIterator<Item = Object>) -> Self {
-        let (mut fulls, mut segments): (Vec<_>, Vec<_>) =
-            objects.into_iter().partition(|object| object.kind == Kind::Full);
+        let (mut fulls, mut segments): (Vec<_>, Vec<_>) = objects.into_iter().partition(Object::is_full);
         fulls.sort_unstable();
         segments.sort_unstable_by_key(|segment| (segment.beginning(), *segment));
         Self { fulls, segments }
@@ -154,22 +163,40 @@ impl Catalog {
     /// # Errors
     /// [`Unrestorable`].
     pub fn locate(&self, time_ms: u64) -> Result<Located, Unrestorable> {
-        let mut found = Vec::new();
+        let readings = Readings::of(self.objects());
+        match self.by_clock(&readings, time_ms) {
+            None => Err(self.outside(|point| point.time_ms < time_ms)),
+            Some([first, last]) if first == last && !readings.cast_doubt_on(time_ms) => Ok(first),
+            Some(both) => Err(Unrestorable::Ambiguous(both.map(Located::revision_max))),
+        }
+    }
+
+    /// What a time that is [`Unrestorable::Ambiguous`] stands for if the clock was right before it fell, and if it was right after.
+    pub(crate) fn candidates(&self, time_ms: u64) -> Option<[Located; 2]> {
+        self.by_clock(&Readings::of(self.objects()), time_ms)
+    }
+
+    fn by_clock(&self, readings: &Readings, time_ms: u64) -> Option<[Located; 2]> {
+        let (mut first, mut last) = (None, None);
         for links in self.chains() {
-            for (index, link) in links.iter().enumerate() {
+            for (index, link) in links.iter().enumerate().filter(|(_, link)| link.first_ms <= time_ms) {
+                last = Some(match link.object {
+                    segment if time_ms < segment.time_ms => {
+                        Located::Within { segment, at_least: link.reached }
+                    }
+                    object => Located::At(object.revision),
+                });
                 // A revision stays current until the next change, unless the clock fell in between.
                 let next_ms = links.get(index + 1).map(|next| next.first_ms).filter(|ms| *ms >= link.last_ms);
-                if link.first_ms <= time_ms && next_ms.map_or(time_ms <= link.last_ms, |ms| time_ms < ms) {
-                    found.push((link.object, link.reached));
+                if next_ms.map_or(time_ms <= link.last_ms, |ms| time_ms < ms) {
+                    first = first.or(last);
                 }
             }
         }
-        match found[..] {
-            [] => Err(self.outside(|point| point.time_ms < time_ms)),
-            [(segment, at_least)] if time_ms < segment.time_ms => Ok(Located::Within { segment, at_least }),
-            [(object, _)] => Ok(Located::At(object.revision)),
-            [(first, _), .., (last, _)] => Err(Unrestorable::Ambiguous([first.revision, last.revision])),
-        }
+        let (first, last) = first.zip(last)?;
+        // A full backup may be all that tells of a fall.
+        let later = readings.last_until(time_ms).filter(|revision| *revision > last.revision_max());
+        Some([first, later.filter(|_| readings.cast_doubt_on(time_ms)).map_or(last, Located::At)])
     }
 
     /// Explains why a target is in no span.

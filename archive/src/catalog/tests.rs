@@ -42,13 +42,37 @@ fn gaps_and_the_edges_of_spans_are_named() {
 }
 
 #[test]
-fn a_time_that_the_clock_showed_twice_is_refused() {
-    let [before, after] = [segment([1, 5], [10_000, 50_000]), segment([5, 9], [30_000, 90_000])];
-    let catalog = Catalog::new([full(1, 0), before, after]);
-    assert_eq!(catalog.locate(29_999), Ok(Located::Within { segment: before, at_least: 1 }));
-    assert_eq!(catalog.locate(40_000), Err(Unrestorable::Ambiguous([5, 9])));
-    assert_eq!(catalog.locate(50_001), Ok(Located::Within { segment: after, at_least: 5 }));
-    assert_eq!(catalog.plan(9).map(|plan| plan.segments), Ok(vec![before, after]));
+fn the_times_around_a_small_correction_of_the_clock_are_refused() {
+    let early = segment([1, 3], [5_000, 10_000]);
+    let [before, after] = [segment([3, 5], [40_000, 50_000]), segment([5, 9], [30_000, 90_000])];
+    let catalog = Catalog::new([full(1, 0), early, before, after]);
+    assert_eq!(catalog.locate(9_999), Ok(Located::Within { segment: early, at_least: 1 }));
+    for (time_ms, revisions) in [(29_999, [3, 3]), (35_000, [3, 9]), (40_000, [5, 9]), (50_001, [9, 9])] {
+        assert_eq!(catalog.locate(time_ms), Err(Unrestorable::Ambiguous(revisions)), "{time_ms}");
+    }
+    assert_eq!(catalog.locate(90_000), Ok(Located::At(9)));
+    assert_eq!(catalog.plan(9).map(|plan| plan.segments), Ok(vec![early, before, after]));
+}
+
+#[test]
+fn after_a_large_fall_times_are_refused_until_the_clock_has_made_it_up() {
+    const HOUR: u64 = 3_600_000;
+    let ahead = [full(1, 0), segment([1, 3], [1_000, 2_000]), segment([3, 4], [8 * HOUR; 2])];
+    for (what, corrected, last) in [
+        ("a write", segment([4, 9], [4_000, 5_000]), 9),
+        ("an idle cluster", full(4, 4_000), 4),
+        ("a gap", full(20, 4_000), 20),
+    ] {
+        let later = segment([last, 30], [9 * HOUR, 10 * HOUR]);
+        let catalog = Catalog::new(ahead.into_iter().chain([corrected, later]));
+        assert_eq!(catalog.locate(6_000), Err(Unrestorable::Ambiguous([3, last])), "{what}");
+        assert_eq!(catalog.locate(1_500), Err(Unrestorable::Ambiguous([3, 3])), "{what}");
+        assert_eq!(
+            catalog.locate(9 * HOUR),
+            Ok(Located::Within { segment: later, at_least: last }),
+            "{what}"
+        );
+    }
 }
 
 /// Of a cluster that writes revision `n` at the time `10 n`.

@@ -1,21 +1,68 @@
-//! Chooses among the clusters of an archive. It has several after a restore or a recovery.
-
-use vaultdb_kv::backup::are_related;
+//! Chooses among the lines of history of an archive. It has several after a restore, a recovery, or a rollback of disks.
+//!
+//! Invariant: a line is chosen only if no other one can have the target. Names do not tell the real cluster from a trial.
 
 use super::error::{RestoreError, Target};
 use crate::catalog::{Catalog, Point, Unrestorable};
+use crate::line::{cluster_of, line_of};
 use crate::store::Archive;
 
+/// One line of history.
 #[derive(Debug, Clone)]
 pub struct ArchivedCluster {
+    /// Its folder: see [`cluster_of`] and [`line_of`].
     pub id: String,
     pub catalog: Catalog,
 }
 
 impl ArchivedCluster {
-    /// That of its oldest full backup, if it has one: the segments of a recovered cluster may have changes from before it began.
-    fn first_ms(&self) -> Option<u64> {
-        self.catalog.objects().next().map(|object| object.time_ms)
+    /// What `--cluster` takes for this line among `all`. The id alone stands for every line of its cluster.
+    pub fn name(&self, all: &[Self]) -> String {
+        match all.iter().any(|other| other.id != self.id && self.has_cluster_of(other)) {
+            true => self.numbered(),
+            false => self.id.clone(),
+        }
+    }
+
+    fn numbered(&self) -> String {
+        format!("{}.{}", cluster_of(&self.id), line_of(&self.id))
+    }
+
+    fn has_cluster_of(&self, other: &Self) -> bool {
+        cluster_of(&self.id) == cluster_of(&other.id)
+    }
+
+    /// Its oldest full backup, if it has one: the segments of a recovered cluster may have changes from before it began.
+    fn first(&self) -> Option<Point> {
+        self.catalog.objects().next().map(|first| Point { revision: first.revision, time_ms: first.time_ms })
+    }
+
+    /// Whether it came after the other one, by what no clock can change.
+    fn is_younger_than(&self, other: &Self) -> bool {
+        match self.has_cluster_of(other) {
+            true => line_of(&self.id) > line_of(&other.id),
+            false => self.first().map(|first| first.revision) > other.first().map(|first| first.revision),
+        }
+    }
+
+    /// Whether the target may be a state of this line, even one that it cannot restore.
+    fn may_have(&self, target: Target, all: &[Self]) -> bool {
+        match target {
+            Target::Newest => true,
+            // It has had all revisions of its cluster, also those before its first backup.
+            Target::Revision(revision) => {
+                let mut firsts =
+                    all.iter().filter(|other| self.has_cluster_of(other)).filter_map(Self::first);
+                firsts.any(|first| first.revision <= revision)
+                    && self.end().is_some_and(|end| revision <= end.revision)
+            }
+            // After its last change it may have been idle, and before its first backup the retention may have removed the time.
+            Target::Time { unix_ms } => {
+                let has_begun =
+                    |line: &Self| line.catalog.objects().any(|object| object.beginning().1 <= unix_ms);
+                has_begun(self) || all.iter().any(|other| has_begun(other) && !self.is_younger_than(other))
+            }
+        }
     }
 
     /// The highest revision that it is known to have reached, whether that can be restored or not.
@@ -46,7 +93,7 @@ impl ArchivedCluster {
     }
 }
 
-/// All clusters or the one that is named, the oldest first. There is at least one.
+/// All lines or those that are named, the oldest first. There is at least one.
 ///
 /// # Errors
 /// [`RestoreError`].
@@ -59,7 +106,7 @@ pub async fn list_clusters(
         clusters.push(ArchivedCluster { catalog: archive.catalog(&id).await?, id });
     }
     clusters.retain(|cluster| cluster.end().is_some());
-    clusters.sort_by_cached_key(ArchivedCluster::first_ms);
+    clusters.sort_by_cached_key(|cluster| cluster.first().map(|first| (first.time_ms, line_of(&cluster.id))));
     match clusters.is_empty() {
         true => Err(RestoreError::Empty { location: archive.location().to_string() }),
         false => select(clusters, only),
@@ -71,35 +118,40 @@ pub(super) fn select(
     only: Option<&str>,
 ) -> Result<Vec<ArchivedCluster>, RestoreError> {
     let Some(asked) = only else { return Ok(clusters) };
-    match clusters.iter().position(|cluster| cluster.id.eq_ignore_ascii_case(asked)) {
-        Some(index) => Ok(vec![clusters.swap_remove(index)]),
-        None => Err(RestoreError::OtherCluster { asked: asked.to_owned(), found: ids(&clusters) }),
+    let is_asked = |line: &ArchivedCluster| {
+        [cluster_of(&line.id), &line.numbered()].iter().any(|name| name.eq_ignore_ascii_case(asked))
+    };
+    if !clusters.iter().any(is_asked) {
+        let found = clusters.iter().map(|line| line.name(&clusters)).collect();
+        return Err(RestoreError::OtherCluster { asked: asked.to_owned(), found });
+    }
+    clusters.retain(is_asked);
+    Ok(clusters)
+}
+
+/// `all` are those of [`list_clusters`].
+pub(super) fn choose(all: &[ArchivedCluster], target: Target) -> Result<&ArchivedCluster, RestoreError> {
+    let has_begun = |line: &&ArchivedCluster| !matches!(line.check(target), Err(Unrestorable::TooOld(_)));
+    let chosen = match all.iter().filter(|line| line.may_have(target, all)).collect::<Vec<_>>()[..] {
+        // The nearest one explains the refusal.
+        [] => all.iter().rfind(has_begun).unwrap_or(&all[0]),
+        [only] => only,
+        ref several => {
+            let found = several.iter().map(|line| describe(line, all)).collect();
+            return Err(RestoreError::SeveralClusters { target, found });
+        }
+    };
+    match chosen.check(target) {
+        // The plan refuses an ambiguous time, once it has read the exact revisions.
+        Ok(()) | Err(Unrestorable::Ambiguous(_)) => Ok(chosen),
+        Err(reason) => Err(chosen.outside(target)(reason)),
     }
 }
 
-/// `clusters` are those of [`list_clusters`].
-pub(super) fn choose(clusters: &[ArchivedCluster], target: Target) -> Result<&ArchivedCluster, RestoreError> {
-    let youngest = clusters.last().expect("an archive without clusters is refused");
-    let is_candidate = |cluster: &&ArchivedCluster| match target {
-        // One that went on after the youngest began may be the real one, and the youngest only a trial.
-        Target::Newest => {
-            !are_related(&cluster.id, &youngest.id)
-                || cluster.end().map(|end| end.time_ms) >= youngest.first_ms()
-        }
-        _ => cluster.check(target).is_ok(),
-    };
-    let has_begun =
-        |cluster: &&ArchivedCluster| !matches!(cluster.check(target), Err(Unrestorable::TooOld(_)));
-    let chosen = match clusters.iter().filter(is_candidate).collect::<Vec<_>>()[..] {
-        [] => clusters.iter().rfind(has_begun).unwrap_or(&clusters[0]),
-        [only] => only,
-        ref several => {
-            return Err(RestoreError::SeveralClusters { target, found: ids(several.iter().copied()) })
-        }
-    };
-    chosen.require(target).map(|()| chosen)
-}
-
-fn ids<'c>(clusters: impl IntoIterator<Item = &'c ArchivedCluster>) -> Vec<String> {
-    clusters.into_iter().map(|cluster| cluster.id.clone()).collect()
+fn describe(line: &ArchivedCluster, all: &[ArchivedCluster]) -> String {
+    let (name, spans) = (line.name(all), line.catalog.spans());
+    match spans.first().zip(spans.last()) {
+        Some((oldest, newest)) => format!("  --cluster {name}: {} to {}", oldest.first, newest.last),
+        None => format!("  --cluster {name}: no full backup"),
+    }
 }

@@ -23,7 +23,7 @@ pub enum RestoreError {
     Empty { location: String },
     #[error("the archive has nothing of cluster {asked}, only of {}", found.join(", "))]
     OtherCluster { asked: String, found: Vec<String> },
-    #[error("several clusters have {target}: see `vaultdb backup list`, and pass --cluster {}", found.join(" or --cluster "))]
+    #[error("several lines of history may have {target}, and the archive does not tell which one you mean. Pass one of:\n{}", found.join("\n"))]
     SeveralClusters { target: Target, found: Vec<String> },
     #[error("cannot restore {target} of cluster {cluster_id}: {}", explain(reason))]
     Outside { target: Target, cluster_id: String, reason: Unrestorable },
@@ -61,7 +61,9 @@ fn explain(reason: &Unrestorable) -> String {
         Unrestorable::TooOld(_) => "that is outside the retention, or before the first full backup".into(),
         Unrestorable::TooNew(_) => "no later change is archived".into(),
         Unrestorable::InGap(gap) => format!("there is a gap {gap}"),
-        Unrestorable::Ambiguous(_) => "the leader's clock was set back".into(),
+        Unrestorable::Ambiguous(_) => {
+            "the leader's clock was set back, so it may have been wrong at that time".into()
+        }
     };
     format!("{cause}. {}", suggest(reason))
 }
@@ -70,9 +72,8 @@ fn suggest(reason: &Unrestorable) -> String {
     let (which, point) = match reason {
         Unrestorable::Empty => return "There is no other full backup".into(),
         Unrestorable::Ambiguous([first, last]) => {
-            return format!(
-                "The clock showed that time near revisions {first} and {last}: pass --to REVISION"
-            )
+            let other = if first == last { String::new() } else { format!(" or --to {last}") };
+            return format!("To go by that clock all the same, pass --to {first}{other}");
         }
         Unrestorable::TooOld(oldest) => ("oldest moment", oldest),
         Unrestorable::TooNew(newest) => ("latest moment", newest),

@@ -1,9 +1,10 @@
-//! Reads an archive: chooses a cluster and a moment, and streams that state or verifies all of them.
+//! Reads an archive: chooses a line of history and a moment, and streams that state or verifies all of them.
 //!
 //! Invariant: a restore gets the moment that was asked for or an error, never an earlier one.
 
 mod choice;
 mod error;
+mod joints;
 mod objects;
 mod save;
 mod source;

@@ -8,6 +8,7 @@ use vaultdb_kv::backup::{BackupDecoder, DecodeError, Piece};
 
 use crate::encryption::Identities;
 use crate::error::ArchiveError;
+use crate::line::cluster_of;
 use crate::object::Object;
 use crate::segment::SegmentReader;
 use crate::store::{Archive, ObjectReader};
@@ -20,6 +21,7 @@ const PREFETCHED_BYTES_MAX: u64 = 1 << 20;
 #[derive(Debug)]
 pub(super) struct Objects {
     pub archive: Archive,
+    /// The folder of the line.
     pub cluster_id: String,
     pub identities: Identities,
 }
@@ -31,11 +33,11 @@ impl Objects {
 
     pub async fn full(&self, object: Object) -> Result<FullReader<'_>, ArchiveError> {
         let (input, decoder) = (self.open(&object).await?, BackupDecoder::default());
-        Ok(FullReader { input, decoder, cluster_id: &self.cluster_id, object })
+        Ok(FullReader { input, decoder, cluster_id: cluster_of(&self.cluster_id), object })
     }
 
     pub async fn segment(self: Arc<Self>, object: Object) -> Result<SegmentReader, ArchiveError> {
-        SegmentReader::begin(self.open(&object).await?, &self.cluster_id, object).await
+        SegmentReader::begin(self.open(&object).await?, cluster_of(&self.cluster_id), object).await
     }
 }
 

@@ -8,7 +8,8 @@ use vaultdb_kv::backup::{BackupDecoder, BackupHeader, BackupSummary, DecodeError
 use super::objects::not_decoded;
 use crate::encryption::Recipients;
 use crate::error::ArchiveError;
-use crate::object::{Folder, Kind, Object};
+use crate::line::{folder_of, lines_among};
+use crate::object::{Folder, Object};
 use crate::store::{Access, Archive, Location, ObjectWriter};
 
 #[derive(Debug)]
@@ -16,6 +17,13 @@ pub struct Saved {
     pub url: String,
     pub header: BackupHeader,
     pub summary: BackupSummary,
+}
+
+struct Upload {
+    archive: Archive,
+    folder: String,
+    header: BackupHeader,
+    writer: ObjectWriter,
 }
 
 pub struct Saving {
@@ -26,7 +34,7 @@ pub struct Saving {
     undecoded: BytesMut,
     /// Decoded, but not written: the name of the object is in the header.
     unwritten: Vec<Bytes>,
-    upload: Option<(Archive, BackupHeader, ObjectWriter)>,
+    upload: Option<Upload>,
     summary: Option<BackupSummary>,
 }
 
@@ -51,7 +59,7 @@ impl Saving {
                 _ => {}
             }
             self.unwritten.push(part);
-            if let Some((.., writer)) = &mut self.upload {
+            if let Some(Upload { writer, .. }) = &mut self.upload {
                 writer.write(self.unwritten.drain(..)).await?;
             }
         }
@@ -61,15 +69,12 @@ impl Saving {
         }
     }
 
-    async fn begin(
-        &mut self,
-        header: BackupHeader,
-    ) -> Result<(Archive, BackupHeader, ObjectWriter), ArchiveError> {
+    async fn begin(&mut self, header: BackupHeader) -> Result<Upload, ArchiveError> {
         let archive = Archive::open(&self.location, self.access)?;
         archive.check_owner(&header.cluster_id).await?;
-        let mut newest = None;
-        for id in archive.cluster_folders().await? {
-            newest = newest.max(archive.list(&id, Folder::Full, 0).await?.pop());
+        let (folders, mut newest) = (archive.cluster_folders().await?, None);
+        for id in &folders {
+            newest = newest.max(archive.list(id, Folder::Full, 0).await?.pop());
         }
         if self.recipients.is_empty() && newest.is_some_and(|full| full.is_encrypted) {
             return Err(ArchiveError::Setting(format!(
@@ -77,20 +82,42 @@ impl Saving {
                 self.location
             )));
         }
-        let BackupHeader { revision, created_ms: time_ms, .. } = header;
-        let object = Object { revision, time_ms, kind: Kind::Full, is_encrypted: false, bytes: 0 };
-        let writer = ObjectWriter::begin(&archive, &header.cluster_id, object, &self.recipients);
-        Ok((archive, header, writer))
+        let folder = folder_for(&archive, &folders, &header).await?;
+        let writer = ObjectWriter::begin(&archive, &folder, Object::of_backup(&header), &self.recipients);
+        Ok(Upload { archive, folder, header, writer })
     }
 
     /// # Errors
     /// [`ArchiveError`]; also if the backup is incomplete.
     pub async fn finish(self) -> Result<Saved, ArchiveError> {
-        let (Some((archive, header, writer)), Some(summary)) = (self.upload, self.summary) else {
+        let (Some(Upload { archive, folder, header, writer }), Some(summary)) = (self.upload, self.summary)
+        else {
             return Err(damaged(self.decoder.cut_off(self.undecoded.len()).into()));
         };
-        Ok(Saved { url: archive.url(&header.cluster_id, &writer.finish().await?), header, summary })
+        Ok(Saved { url: archive.url(&folder, &writer.finish().await?), header, summary })
     }
+}
+
+/// That of the cluster's last line, or of a new one if the backup shows that the cluster has left it.
+async fn folder_for(
+    archive: &Archive,
+    folders: &[String],
+    header: &BackupHeader,
+) -> Result<String, ArchiveError> {
+    let line = lines_among(folders, &header.cluster_id).pop().unwrap_or(1);
+    let folder = folder_of(&header.cluster_id, line);
+    let Some(mark @ 1..) = header.mark else { return Ok(folder) };
+    // A later revision alone tells nothing: the backup may be from a node that lags.
+    let contradicts = |object: &Object| match object.mark().filter(|other| *other > 0) {
+        Some(other) if object.revision == header.revision => other != mark,
+        other => other.unwrap_or(object.time_ms) < mark,
+    };
+    for kind in [Folder::Full, Folder::Changes] {
+        if archive.list(&folder, kind, header.revision).await?.iter().any(contradicts) {
+            return Ok(folder_of(&header.cluster_id, line + 1));
+        }
+    }
+    Ok(folder)
 }
 
 fn damaged(error: DecodeError) -> ArchiveError {

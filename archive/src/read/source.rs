@@ -6,14 +6,16 @@ use std::sync::Arc;
 
 use tokio::sync::mpsc::Sender;
 use vaultdb_kv::backup::{are_related, Piece, RestoreStep};
-use vaultdb_kv::{version, Revision};
+use vaultdb_kv::{version, Lease, Revision, Ttl};
 
 use super::choice::{choose, list_clusters, select, ArchivedCluster};
 use super::error::{RestoreError, Target};
+use super::joints::Joints;
 use super::objects::{Objects, Prefetch};
 use crate::catalog::{Located, Plan, Point, Unrestorable};
 use crate::encryption::Identities;
 use crate::error::ArchiveError;
+use crate::line::cluster_of;
 use crate::object::Object;
 use crate::store::Archive;
 
@@ -24,6 +26,7 @@ const AVOIDED_MAX: usize = 16;
 pub struct Source {
     objects: Arc<Objects>,
     cluster: ArchivedCluster,
+    asked: Target,
     /// A revision as soon as that is known, so that no other one takes its place when objects are avoided.
     target: Target,
     end: Point,
@@ -31,7 +34,7 @@ pub struct Source {
 }
 
 impl Source {
-    /// Reads only names. `cluster_id` is needed if several clusters have the target.
+    /// Reads only names. `cluster_id` is needed if several lines of history may have the target.
     ///
     /// # Errors
     /// [`RestoreError`].
@@ -45,10 +48,13 @@ impl Source {
         let ends: Vec<_> =
             clusters.iter().filter_map(|found| Some((found.id.clone(), found.end()?))).collect();
         let cluster = choose(&select(clusters, cluster_id)?, target)?.clone();
-        let related = ends.into_iter().filter(|(id, _)| are_related(id, &cluster.id)).map(|(_, end)| end);
+        let related = ends
+            .into_iter()
+            .filter(|(id, _)| are_related(cluster_of(id), cluster_of(&cluster.id)))
+            .map(|(_, end)| end);
         let end = related.max_by_key(|end| end.revision).expect("a cluster is related to itself");
         let objects = Arc::new(Objects { archive, cluster_id: cluster.id.clone(), identities });
-        Ok(Self { objects, cluster, target, end, avoided: 0 })
+        Ok(Self { objects, cluster, asked: target, target, end, avoided: 0 })
     }
 
     /// The highest revision that the cluster, its ancestors or its descendants are known to have used.
@@ -56,31 +62,39 @@ impl Source {
         self.end
     }
 
-    /// May read one segment, to find the revision of a time.
+    /// May read segments, to find the revision of a time.
     ///
     /// # Errors
     /// [`RestoreError`].
     pub async fn plan(&mut self) -> Result<Plan, RestoreError> {
-        let (catalog, outside) = (&self.cluster.catalog, self.cluster.outside(self.target));
+        let (catalog, outside) = (&self.cluster.catalog, self.cluster.outside(self.asked));
         let revision = match self.target {
             Target::Newest => catalog.newest().ok_or(Unrestorable::Empty).map_err(&outside)?.revision,
             Target::Revision(revision) => revision,
-            Target::Time { unix_ms } => match catalog.locate(unix_ms).map_err(&outside)? {
-                Located::At(revision) => revision,
-                Located::Within { segment, at_least } => {
-                    self.revision_at(segment, unix_ms).await.map_err(RestoreError::of(segment))?.max(at_least)
+            Target::Time { unix_ms } => match (catalog.locate(unix_ms), catalog.candidates(unix_ms)) {
+                (Ok(located), _) => self.revision_at(located, unix_ms).await?,
+                (Err(Unrestorable::Ambiguous(_)), Some([first, last])) => {
+                    let exact =
+                        [self.revision_at(first, unix_ms).await?, self.revision_at(last, unix_ms).await?];
+                    return Err(outside(Unrestorable::Ambiguous(exact)));
                 }
+                (Err(reason), _) => return Err(outside(reason)),
             },
         };
         self.target = Target::Revision(revision);
         catalog.plan(revision).map_err(outside)
     }
 
-    async fn revision_at(&self, segment: Object, unix_ms: u64) -> Result<Revision, ArchiveError> {
-        let mut reader = self.objects.clone().segment(segment).await?;
-        while let Some(changes) = reader.next().await? {
+    async fn revision_at(&self, located: Located, unix_ms: u64) -> Result<Revision, RestoreError> {
+        let (segment, at_least) = match located {
+            Located::At(revision) => return Ok(revision),
+            Located::Within { segment, at_least } => (segment, at_least),
+        };
+        let failed = RestoreError::of(segment);
+        let mut reader = self.objects.clone().segment(segment).await.map_err(failed)?;
+        while let Some(changes) = reader.next().await.map_err(failed)? {
             if let Some(later) = changes.events.iter().find(|event| event.time_ms > unix_ms) {
-                return Ok(later.revision - 1);
+                return Ok(at_least.max(later.revision - 1));
             }
         }
         Ok(segment.revision)
@@ -114,15 +128,17 @@ impl Source {
         let send_all = async {
             let send = async |step| drop(steps.send(step).await);
             let failed = RestoreError::of(plan.full);
+            let mut joints = Joints::between(&self.objects, plan.segments.iter().chain([&plan.full]));
             let mut full = self.objects.full(plan.full).await.map_err(failed)?;
             while let Some(mut piece) = full.next(&progress).await.map_err(failed)? {
+                joints.piece(plan.full, &piece)?;
                 if let (Piece::Header(header), false) = (&mut piece, plan.segments.is_empty()) {
                     // The history may have begun right after the backup, and with it leases and the versions of keys.
                     header.cluster_version = header.cluster_version.max(version::HISTORY);
                 }
                 send(RestoreStep::Backup(piece)).await;
             }
-            let time_ms = self.send_changes(plan, &send, &progress).await?;
+            let time_ms = self.send_changes(plan, joints, &send, &progress).await?;
             Ok(Some(Point { revision: plan.revision, time_ms }))
         };
         let sent: Result<_, RestoreError> = tokio::select! {
@@ -138,6 +154,7 @@ impl Source {
     async fn send_changes(
         &self,
         plan: &Plan,
+        mut joints: Joints<'_>,
         send: &impl AsyncFn(RestoreStep),
         progress: &impl Fn(u64),
     ) -> Result<u64, RestoreError> {
@@ -146,10 +163,16 @@ impl Source {
         while let Some((segment, opened)) = segments.next().await {
             let failed = RestoreError::of(segment);
             let mut reader = opened.map_err(failed)?;
-            while let Some(mut changes) = reader.next().await.map_err(failed)? {
+            joints.begin(segment);
+            loop {
+                let Some(mut changes) = reader.next().await.map_err(failed)? else {
+                    break joints.end(segment)?;
+                };
+                joints.changes(segment, &changes)?;
                 let is_past = changes.events.last().is_some_and(|last| last.revision > plan.revision);
                 changes.events.retain(|event| (reached + 1..=plan.revision).contains(&event.revision));
                 time_ms = changes.events.last().map_or(time_ms, |last| last.time_ms);
+                changes.leases.retain(|lease| !is_stand_in(lease));
                 send(RestoreStep::Leases(changes.leases)).await;
                 send(RestoreStep::Changes(changes.events.into_iter().map(Into::into).collect())).await;
                 if is_past {
@@ -162,4 +185,9 @@ impl Source {
         }
         Ok(time_ms)
     }
+}
+
+/// A standby makes one up for a lease that had ended at its source. Its TTL says nothing, and must not replace one that is known.
+fn is_stand_in(lease: &Lease) -> bool {
+    lease.granted_ms == 0 && lease.terms.ttl == Ttl::MIN
 }

@@ -9,6 +9,7 @@ use vaultdb_kv::backup::{descendant_id, BackupEncoder, BackupFormat, BackupHeade
 use vaultdb_kv::{version, Key, KeyEvent, Revision, Versioned};
 
 use super::{list_clusters, verify, RestoreError, Saving, Source, Target};
+use crate::line::cluster_of;
 use crate::{Access, Archive, Identities, Kind, Location, Object, ObjectWriter, Recipients, SegmentEncoder};
 
 const ID: &str = "11111111-1111-4111-8111-111111111111";
@@ -29,6 +30,10 @@ fn events(revision: Revision) -> impl Iterator<Item = KeyEvent> {
 }
 
 fn backup(cluster_id: &str, revision: Revision) -> Vec<u8> {
+    marked_backup(cluster_id, revision, revision * 1_000)
+}
+
+fn marked_backup(cluster_id: &str, revision: Revision, mark: u64) -> Vec<u8> {
     let header = BackupHeader {
         cluster_id: cluster_id.into(),
         node: "n".into(),
@@ -38,6 +43,7 @@ fn backup(cluster_id: &str, revision: Revision) -> Vec<u8> {
         log_index: revision,
         cluster_version: version::HISTORY - 1,
         created_ms: revision * 1_000,
+        mark: Some(mark),
         omitted: None,
     };
     let (mut encoder, beginning) = BackupEncoder::begin(&header, BackupFormat::NEWEST, false);
@@ -65,12 +71,13 @@ impl Sample {
     }
 
     async fn full(&self, id: &str, revision: Revision) -> String {
-        self.store(id, revision, Kind::Full, vec![backup(id, revision).into()]).await
+        self.store(id, revision, Kind::Full { mark: None }, vec![backup(cluster_of(id), revision).into()])
+            .await
     }
 
     async fn segment(&self, id: &str, revisions: RangeInclusive<Revision>) -> String {
         let (first, last) = (*revisions.start(), *revisions.end());
-        let mut encoder = SegmentEncoder::begin(id, first - 1);
+        let mut encoder = SegmentEncoder::begin(cluster_of(id), first - 1, Some((first - 1) * 1_000));
         revisions.flat_map(events).for_each(|event| encoder.change(event));
         self.store(id, last, Kind::Segment { after: first - 1, first_ms: first * 1_000 }, encoder.end(last))
             .await
@@ -176,25 +183,79 @@ async fn an_object_that_is_deleted_after_the_listing_is_named() {
 }
 
 #[tokio::test]
-async fn the_youngest_cluster_is_taken_only_if_the_others_had_ended() {
+async fn a_cluster_is_chosen_only_if_no_other_one_can_have_the_target() {
     let (sample, child) = (Sample::new(), descendant_id(ID, OTHER_ID));
     sample.full(ID, 1).await;
     sample.segment(ID, 2..=5).await;
     sample.segment(&child, 21..=22).await;
-    assert_refused(sample.restore(None, Target::Newest).await, &[&child, "no full backup"]);
+    assert_refused(sample.restore(None, Target::Newest).await, &[ID, &child, "no full backup"]);
     sample.full(&child, 20).await;
     sample.segment(&child, 4..=5).await;
-    assert_eq!(sample.restore(None, Target::Newest).await, Ok((20, 22)));
-    assert_eq!(sample.restore(None, Target::Time { unix_ms: 3_000 }).await, Ok((1, 3)));
+    // The first cluster may be the real one and idle, and its child only a trial.
+    for target in [Target::Newest, Target::Time { unix_ms: 20_500 }] {
+        let choices = [format!("--cluster {ID}: revision 1 ("), format!("--cluster {child}: revision 20 (")];
+        assert_refused(sample.restore(None, target).await, &["several", &choices[0], &choices[1]]);
+    }
+    assert_eq!(sample.restore(None, Target::Time { unix_ms: 2_500 }).await, Ok((1, 2)));
+    assert_eq!(sample.restore(None, Target::Revision(21)).await, Ok((20, 21)));
+    assert_eq!(sample.restore(Some(&child), Target::Newest).await, Ok((20, 22)));
     assert_eq!(sample.source(Some(ID), Target::Newest).await.unwrap().end().revision, 22);
     assert_refused(sample.restore(None, Target::Revision(10)).await, &[ID, "--to 5"]);
-
-    sample.segment(ID, 6..=21).await;
-    for target in [Target::Newest, Target::Time { unix_ms: 20_500 }] {
-        assert_refused(sample.restore(None, target).await, &["several", ID, &child]);
-    }
-    assert_eq!(sample.restore(Some(ID), Target::Newest).await, Ok((1, 21)));
     assert_refused(sample.restore(Some(OTHER_ID), Target::Newest).await, &[OTHER_ID, ID]);
+}
+
+#[tokio::test]
+async fn a_trial_does_not_stand_in_for_a_time_that_has_expired() {
+    let (sample, trial) = (Sample::new(), descendant_id(ID, OTHER_ID));
+    sample.full(ID, 30).await;
+    let early =
+        Object { revision: 90, time_ms: 5, kind: Kind::Full { mark: None }, is_encrypted: false, bytes: 0 };
+    ObjectWriter::begin(&sample.archive, &trial, early, &Recipients::default()).finish().await.unwrap();
+    assert_refused(sample.restore(None, Target::Time { unix_ms: 5 }).await, &["several", ID, &trial]);
+}
+
+#[tokio::test]
+async fn the_id_of_a_cluster_does_not_choose_among_its_lines() {
+    let (sample, [first, second]) = (Sample::new(), [1, 2].map(|line| format!("{ID}.{line}")));
+    sample.full(ID, 1).await;
+    sample.segment(ID, 2..=5).await;
+    sample.full(&second, 4).await;
+    sample.segment(&second, 5..=6).await;
+    for target in [Target::Newest, Target::Revision(3), Target::Revision(5)] {
+        assert_refused(sample.restore(Some(ID), target).await, &["several", &first, &second]);
+    }
+    assert_eq!(sample.restore(None, Target::Revision(6)).await, Ok((4, 6)));
+    assert_eq!(sample.restore(Some(&first), Target::Newest).await, Ok((1, 5)));
+    assert_eq!(sample.restore(Some(&second), Target::Newest).await, Ok((4, 6)));
+}
+
+#[tokio::test]
+async fn objects_of_two_histories_in_one_line_are_neither_joined_nor_intact() {
+    // The other history has a full backup at the beginning of a segment, or within it.
+    for revision in [3, 4] {
+        let (sample, other) = (Sample::new(), marked_backup(ID, revision, 7));
+        let full = sample.store(ID, revision, Kind::Full { mark: None }, vec![other.into()]).await;
+        let segment = sample.segment(ID, 4..=6).await;
+        let named = [&full, &segment, "two histories"];
+        assert_refused(sample.restore(None, Target::Newest).await, &named);
+        let line = list_clusters(&sample.archive, None).await.unwrap().remove(0);
+        let verified = verify(&sample.archive, &Identities::default(), line, drop).await.unwrap();
+        assert_refused(verified.damage.first().map_or(Ok(()), |error| Err(error.to_string())), &named);
+    }
+}
+
+#[tokio::test]
+async fn a_saved_backup_begins_a_line_only_if_it_contradicts_the_last_one() {
+    let sample = Sample::new();
+    sample.full(ID, 1).await;
+    sample.segment(ID, 2..=5).await;
+    for (revision, mark, folder) in [(3, 3_000, ""), (5, 5_000, ""), (4, 8_000, ".2"), (9, 9_000, ".2")] {
+        let mut saving =
+            Saving::new(sample.archive.location().clone(), Access::default(), Recipients::default());
+        saving.write(&marked_backup(ID, revision, mark)).await.unwrap();
+        let url = saving.finish().await.unwrap().url;
+        assert!(url.contains(&format!("{ID}{folder}/full/")), "{url}");
+    }
 }
 
 #[tokio::test]

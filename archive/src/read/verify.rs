@@ -1,13 +1,14 @@
-//! Reads every object that a restore of any moment could need.
+//! Reads every object that a restore of any moment could need, and checks that they belong to one history.
 
 use std::sync::Arc;
 
 use super::choice::ArchivedCluster;
+use super::joints::Joints;
 use super::objects::{Objects, Prefetch};
 use crate::catalog::Catalog;
 use crate::encryption::Identities;
 use crate::error::ArchiveError;
-use crate::object::{Kind, Object};
+use crate::object::Object;
 use crate::segment::SegmentReader;
 use crate::store::Archive;
 
@@ -34,24 +35,26 @@ pub async fn verify(
         cluster_id: id.clone(),
         identities: identities.clone(),
     });
-    let (fulls, segments): (Vec<Object>, Vec<_>) =
-        catalog.objects().partition(|found| found.kind == Kind::Full);
+    let (fulls, segments): (Vec<Object>, Vec<_>) = catalog.objects().partition(|found| found.is_full());
     let (mut intact, mut damage, mut has_lost_any) = (Vec::new(), Vec::new(), false);
     let mut note = |object, read| {
         match read {
             Ok(()) => intact.push(object),
             Err(ArchiveError::Missing { .. }) => has_lost_any = true,
-            Err(error @ ArchiveError::Damaged { .. }) => damage.push(error),
+            Err(error @ (ArchiveError::Damaged { .. } | ArchiveError::TwoHistories { .. })) => {
+                damage.push(error)
+            }
             Err(error) => return Err(error),
         }
         Ok(())
     };
+    let mut joints = Joints::between(&objects, catalog.objects());
     for full in fulls {
-        note(full, read_full(&objects, full, &progress).await)?;
+        note(full, read_full(&objects, full, &mut joints, &progress).await)?;
     }
     let mut segments = Prefetch::new(&objects, &segments);
     while let Some((segment, opened)) = segments.next().await {
-        note(segment, read_segment(opened).await)?;
+        note(segment, read_segment(segment, opened, &mut joints).await)?;
         progress(segment.bytes);
     }
     if has_lost_any {
@@ -63,14 +66,28 @@ pub async fn verify(
     Ok(Verified { cluster: ArchivedCluster { id, catalog: Catalog::new(intact) }, damage })
 }
 
-async fn read_full(objects: &Objects, full: Object, progress: &impl Fn(u64)) -> Result<(), ArchiveError> {
+async fn read_full(
+    objects: &Objects,
+    full: Object,
+    joints: &mut Joints<'_>,
+    progress: &impl Fn(u64),
+) -> Result<(), ArchiveError> {
     let mut reader = objects.full(full).await?;
-    while reader.next(progress).await?.is_some() {}
+    while let Some(piece) = reader.next(progress).await? {
+        joints.piece(full, &piece)?;
+    }
     Ok(())
 }
 
-async fn read_segment(opened: Result<SegmentReader, ArchiveError>) -> Result<(), ArchiveError> {
+async fn read_segment(
+    segment: Object,
+    opened: Result<SegmentReader, ArchiveError>,
+    joints: &mut Joints<'_>,
+) -> Result<(), ArchiveError> {
     let mut reader = opened?;
-    while reader.next().await?.is_some() {}
-    Ok(())
+    joints.begin(segment);
+    while let Some(changes) = reader.next().await? {
+        joints.changes(segment, &changes)?;
+    }
+    joints.end(segment)
 }

@@ -4,7 +4,9 @@
 
 use vaultdb_kv::{KeyEvent, Lease, Revision, Versioned};
 
-use super::format::{checksum, magic, Entry, CHECKSUM_BYTES, FRAME_BYTES_MAX, LENGTH_BYTES, NAME, VERSION};
+use super::format::{
+    checksum, magic, Entry, CHECKSUM_BYTES, FRAME_BYTES_MAX, LENGTH_BYTES, NAME, UNMARKED_VERSION, VERSION,
+};
 use crate::error::ArchiveError;
 use crate::object::Object;
 use crate::store::ObjectReader;
@@ -12,6 +14,8 @@ use crate::store::ObjectReader;
 /// The content of one frame. A revision may continue in the next one.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Changes {
+    /// The mark of the revision after which the segment begins. Only the first frame can have it.
+    pub follows: Option<u64>,
     /// Those of keys in this frame or a later one. A lease that had ended when the segment was written is missing.
     pub leases: Vec<Lease>,
     /// In the order of the history, without [`KeyEvent::before`].
@@ -46,7 +50,7 @@ impl SegmentReader {
     ) -> Result<Self, ArchiveError> {
         let expected = magic(VERSION);
         let bytes = input.read(expected.len()).await?;
-        if bytes != expected {
+        if bytes != expected && bytes != magic(UNMARKED_VERSION) {
             return Err(match bytes.get(NAME.len()) {
                 Some(&found) if bytes == magic(found) => {
                     ArchiveError::UnknownFormat { object: input.url().to_owned(), found, known: VERSION }
@@ -108,6 +112,10 @@ impl SegmentReader {
             }
             Entry::Begin { after, .. } if self.state == State::Unread && after == reached => {
                 return Ok(State::Begun)
+            }
+            Entry::Follows { mark } if self.state == State::Begun => {
+                changes.follows = Some(mark);
+                return Ok(self.state);
             }
             Entry::Revision { revision, time_ms }
                 if is_open

@@ -5,7 +5,7 @@ use std::mem::take;
 use bytes::Bytes;
 use vaultdb_kv::{KeyEvent, Lease, Revision, Versioned};
 
-use super::format::{checksum, magic, Entry, FRAME_BYTES, VERSION};
+use super::format::{checksum, magic, Entry, FRAME_BYTES, UNMARKED_VERSION, VERSION};
 
 #[derive(Debug)]
 pub struct SegmentEncoder {
@@ -20,11 +20,14 @@ pub struct SegmentEncoder {
 }
 
 impl SegmentEncoder {
-    /// For the changes after a revision.
-    pub fn begin(cluster_id: &str, after: Revision) -> Self {
-        let output = vec![magic(VERSION).into()];
+    /// For the changes after a revision. Without the mark of that revision, release 0.4.0 can read the segment.
+    pub fn begin(cluster_id: &str, after: Revision, mark: Option<u64>) -> Self {
+        let output = vec![magic(mark.map_or(UNMARKED_VERSION, |_| VERSION)).into()];
         let mut encoder = Self { entries: Vec::new(), output, checksum: 0, revision: after, framed_bytes: 0 };
         encoder.push(&Entry::Begin { cluster_id: cluster_id.to_owned(), after });
+        if let Some(mark) = mark {
+            encoder.push(&Entry::Follows { mark });
+        }
         encoder
     }
 

@@ -6,7 +6,9 @@ use vaultdb_kv::{Key, LeaseId, LeaseTerms, Revision, Value};
 
 /// A segment begins with this name, the version, and the CRC-32C of both.
 pub(super) const NAME: &[u8] = b"VaultDB changes\n";
-pub(super) const VERSION: u8 = 1;
+pub(super) const VERSION: u8 = 2;
+/// Lacks [`Entry::Follows`].
+pub(super) const UNMARKED_VERSION: u8 = 1;
 pub(super) const LENGTH_BYTES: usize = 4;
 pub(super) const CHECKSUM_BYTES: usize = 4;
 /// A frame ends with the entry that makes it this large.
@@ -51,5 +53,9 @@ pub(super) enum Entry {
     },
     End {
         revision: Revision,
+    },
+    /// The mark of the revision after which the segment begins.
+    Follows {
+        mark: u64,
     },
 }

@@ -19,11 +19,11 @@ fn sample() -> (Object, Changes) {
     let terms = LeaseTerms { id: LeaseId::new(-2).expect("not 0"), ttl: Ttl::MIN, owner: Some("o".into()) };
     let put = Versioned { value: "v".into(), revision: 3, created: 2, version: 7, lease: Some(terms.id) };
     let events = vec![event("a", 3, Some(put)), event("b", 3, None), event("a", 5, None)];
-    (segment([2, 6], [30, 50]), Changes { leases: vec![Lease::new(terms, 9, 0)], events })
+    (segment([2, 6], [30, 50]), Changes { follows: Some(20), leases: vec![Lease::new(terms, 9, 0)], events })
 }
 
-fn encode(Changes { leases, events }: Changes) -> Vec<bytes::Bytes> {
-    let mut encoder = SegmentEncoder::begin("c", 2);
+fn encode(Changes { follows, leases, events }: Changes) -> Vec<bytes::Bytes> {
+    let mut encoder = SegmentEncoder::begin("c", 2, follows);
     leases.into_iter().for_each(|lease| encoder.lease(lease));
     events.into_iter().for_each(|event| encoder.change(event));
     encoder.end(6)
@@ -45,6 +45,7 @@ async fn decode(
     let input = ObjectReader::open(&archive, cluster, &object, keys).await?;
     let (mut reader, mut all) = (SegmentReader::begin(input, cluster, object).await?, Changes::default());
     while let Some(changes) = reader.next().await? {
+        all.follows = all.follows.or(changes.follows);
         all.leases.extend(changes.leases);
         all.events.extend(changes.events);
     }
@@ -68,12 +69,14 @@ fn key_pair() -> (Recipients, Identities) {
 /// A change of these bytes would make existing archives unreadable.
 #[test]
 fn encoding_is_pinned() {
-    let bytes = encode(sample().1).concat();
-    let entries = b"\0\x01c\x02\x04\x03\x01\x01\x01o\x09\x01\x03\x1e\x02\x01a\x01v\x02\x07\x01\x03\x03\x01b\
-                    \x01\x05\x32\x03\x01a\x05\x06";
-    let [magic, frame] = [b"VaultDB changes\n\x01".to_vec(), [&[0, 0, 0, 34][..], entries].concat()]
-        .map(|part| [&part[..], &crc32c::crc32c(&part).to_be_bytes()].concat());
-    assert_eq!(bytes, [magic, frame].concat());
+    let rest = b"\x04\x03\x01\x01\x01o\x09\x01\x03\x1e\x02\x01a\x01v\x02\x07\x01\x03\x03\x01b\x01\x05\x32\x03\x01a\x05\x06";
+    for (follows, version, beginning) in
+        [(None, 1, &b"\0\0\0\x22\0\x01c\x02"[..]), (Some(20), 2, &b"\0\0\0\x24\0\x01c\x02\x06\x14"[..])]
+    {
+        let [magic, frame] = [[&b"VaultDB changes\n"[..], &[version]].concat(), [beginning, rest].concat()]
+            .map(|part| [&part[..], &crc32c::crc32c(&part).to_be_bytes()].concat());
+        assert_eq!(encode(Changes { follows, ..sample().1 }).concat(), [magic, frame].concat());
+    }
 }
 
 #[tokio::test]
@@ -113,7 +116,7 @@ async fn every_flipped_bit_and_every_truncation_is_detected() {
 #[tokio::test]
 async fn a_frame_that_is_missing_is_detected() {
     let large = |key| event(key, 3, Some(Versioned::new(vec![0; FRAME_BYTES].into(), 3)));
-    let mut frames = encode(Changes { leases: Vec::new(), events: ["a", "b", "c"].map(large).into() });
+    let mut frames = encode(Changes { events: ["a", "b", "c"].map(large).into(), ..Changes::default() });
     assert_eq!(frames.len(), 5, "the magic, one for each key, and the end");
     frames.remove(2);
     assert!(damage(&frames.concat(), "c", sample().0).await.contains("checksum"));
@@ -130,5 +133,5 @@ async fn a_segment_is_only_valid_under_its_own_name() {
         assert!(damage(&bytes, "c", segment(revisions, times)).await.contains("do not fit its name"));
     }
     let newer = decode(&magic(VERSION + 1), "c", object, &Identities::default()).await;
-    assert!(matches!(newer, Err(ArchiveError::UnknownFormat { found: 2, known: 1, .. })), "{newer:?}");
+    assert!(matches!(newer, Err(ArchiveError::UnknownFormat { found: 3, known: 2, .. })), "{newer:?}");
 }

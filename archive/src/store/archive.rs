@@ -19,6 +19,7 @@ use super::location::{Access, Location};
 use super::{directory, s3};
 use crate::catalog::Catalog;
 use crate::error::ArchiveError;
+use crate::line::cluster_of;
 use crate::object::{Folder, Object};
 
 /// Longest wait for one step of the store, with its retries. Only a directory that hangs gets here.
@@ -67,11 +68,11 @@ impl Archive {
         format!("{}/{cluster_id}/{object}", self.location.to_string().trim_end_matches('/'))
     }
 
-    /// The ids of the clusters that have a folder here, which may be empty.
+    /// The folders of all lines of history, which may be empty. The `cluster_id` of the other methods is such a folder.
     pub(crate) async fn cluster_folders(&self) -> Result<Vec<String>, ArchiveError> {
         let listed = self.step("list", self.store.list_with_delimiter(None)).await?;
         let names = listed.common_prefixes.iter().map(Path::to_string);
-        Ok(names.filter(|name| is_cluster_id(name)).collect())
+        Ok(names.filter(|name| is_cluster_id(cluster_of(name))).collect())
     }
 
     /// Checks that a cluster may write here. A new, empty cluster must not pass for the newest state of the one that was lost.
@@ -82,7 +83,7 @@ impl Archive {
         let mut owner = None;
         for id in self.cluster_folders().await? {
             if self.step("list", self.names(&id, Folder::Full, 0).try_next()).await?.is_some() {
-                if are_related(&id, cluster_id) {
+                if are_related(cluster_of(&id), cluster_of(cluster_id)) {
                     return Ok(());
                 }
                 owner = Some(id);

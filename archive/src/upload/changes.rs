@@ -5,10 +5,11 @@
 use std::collections::HashSet;
 
 use vaultdb_actors::leases;
-use vaultdb_kv::{unix_ms, Interest, KeyEvent, KeyEvents, LeaseId, ReadError, Refusal, Revision};
+use vaultdb_kv::{unix_ms, version, Interest, KeyEvent, KeyEvents, LeaseId, ReadError, Refusal, Revision};
 
 use super::target::{Setback, Target};
 use crate::error::ArchiveError;
+use crate::line::cluster_of;
 use crate::object::{Kind, Object};
 use crate::segment::SegmentEncoder;
 
@@ -50,7 +51,7 @@ pub(super) async fn are_urgent(target: &Target, after: Revision) -> bool {
 
 /// Uploads one segment that begins after a revision. It reaches `until`, which the store has, if that fits.
 pub(super) async fn upload(target: &Target, after: Revision, until: Revision) -> Result<Object, NotUploaded> {
-    let mut segment = Segment::begin(target, after);
+    let mut segment = Segment::begin(target, after).await?;
     let mut reached = after;
     'pages: while reached < until && segment.encoder.bytes() < SEGMENT_BYTES {
         let page = target.history(move |history| {
@@ -139,9 +140,12 @@ struct Segment<'t> {
 }
 
 impl<'t> Segment<'t> {
-    fn begin(target: &'t Target, after: Revision) -> Self {
-        let encoder = SegmentEncoder::begin(&target.cluster_id, after);
-        Self { target, encoder, known_leases: HashSet::new(), first_ms: None, last: None }
+    async fn begin(target: &'t Target, after: Revision) -> Result<Self, ReadError> {
+        let cluster = target.worker.status().await.cluster.ok_or(ReadError::Unavailable)?;
+        let mark = target.history(move |history| history.mark(after)).await?;
+        let mark = mark.filter(|_| cluster.version >= version::ARCHIVE_MARKS);
+        let encoder = SegmentEncoder::begin(cluster_of(&target.cluster_id), after, mark);
+        Ok(Self { target, encoder, known_leases: HashSet::new(), first_ms: None, last: None })
     }
 
     fn push(&mut self, event: KeyEvent) {

@@ -9,7 +9,7 @@ use vaultdb_actors::{Backup, Padding};
 use vaultdb_kv::{BackupFormat, Consistency};
 
 use super::target::{Setback, Target, READ_TIMEOUT};
-use crate::object::{Kind, Object};
+use crate::object::Object;
 
 /// Fixes the revision. It must be the current one at the time in its name, also on a leader that is still applying its log.
 pub(super) async fn begin(target: &Target) -> Result<Backup, Setback> {
@@ -21,9 +21,7 @@ pub(super) async fn begin(target: &Target) -> Result<Backup, Setback> {
 }
 
 pub(super) async fn upload(target: Target, backup: Backup) -> Result<(), Setback> {
-    let (revision, time_ms) = (backup.header.revision, backup.header.created_ms);
-    let mut writer =
-        target.writer(Object { revision, time_ms, kind: Kind::Full, is_encrypted: false, bytes: 0 });
+    let (revision, mut writer) = (backup.header.revision, target.writer(Object::of_backup(&backup.header)));
     let pieces = backup.stream(&target.worker, BackupFormat::NEWEST, READ_TIMEOUT, Padding::None);
     let mut pieces = pin!(pieces.map_err(|_| Setback::NotReady)?);
     while let Some(piece) = pieces.try_next().await.map_err(not_read)? {

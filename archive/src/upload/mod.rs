@@ -1,6 +1,6 @@
 //! Keeps the archive up to date. Every node runs this, and only the leader writes.
 //!
-//! 1. `tip.rs` learns from the names in the archive how far it reaches.
+//! 1. `own_line.rs` finds this cluster's line of history, and `tip.rs` how far it reaches. `evidence.rs` tells both what is its own.
 //! 2. `changes.rs` uploads the next segment from the history. That is the only buffer, so writes never wait.
 //! 3. `full.rs` uploads a full backup meanwhile, if one is due or the history no longer reaches back to the archive.
 //! 4. `retention.rs` deletes what has expired.
@@ -9,8 +9,10 @@
 
 mod age;
 mod changes;
+mod evidence;
 mod full;
 mod job;
+mod own_line;
 mod retention;
 mod target;
 mod tip;

@@ -1,14 +1,16 @@
-//! The end of the archive: its newest full backup, and how far segments lead from there.
+//! The end of a line of the archive: its newest full backup, and how far segments lead from there.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use vaultdb_kv::{Consistency, Interest, KeyEvent, ReadError, Refusal, Revision};
+use vaultdb_kv::{unix_ms, Revision};
 
-use super::target::{Setback, Target, UploadOptions, READ_TIMEOUT};
-use crate::catalog::Catalog;
-use crate::error::ArchiveError;
-use crate::object::{Folder, Kind, Object};
+use super::evidence::{judge, Verdict};
+use super::target::{Setback, Target, UploadOptions};
+use crate::catalog::{Catalog, CORRECTION_MS_MAX};
+use crate::object::{Folder, Object};
 
+/// Of each kind in one listing. Earlier objects can be foreign only if two clusters wrote at once, and a restore notices that.
+const JUDGED_MAX: usize = 32;
 /// Fewer changes take a restore only seconds, however small the full backup is.
 const OUTWEIGHING_BYTES_MIN: u64 = 64 << 20;
 
@@ -17,42 +19,69 @@ pub(super) struct Tip {
     pub full: Object,
     /// Has the newest revision that can be restored.
     pub last: Object,
+    /// Whether `last` is known to be this cluster's, so that segments may continue it.
+    pub is_proven: bool,
     /// Of the segments after `full`.
     changes_bytes: u64,
 }
 
 impl Tip {
     fn at(full: Object) -> Self {
-        Self { full, last: full, changes_bytes: 0 }
+        Self { full, last: full, is_proven: false, changes_bytes: 0 }
     }
 
-    /// Lists only what is newer than `known`, or else the segments after the newest full backup. `None` if there is none.
-    pub async fn find(target: &Target, known: Option<Self>) -> Result<Option<Self>, ArchiveError> {
-        let Target { archive, cluster_id, .. } = target;
+    /// Lists only what is not older than `known`, or else than the newest full backup. `None` if there is none. The verdict is that of
+    /// the line.
+    pub async fn find(target: &Target, known: Option<Self>) -> Result<(Option<Self>, Verdict), Setback> {
+        let Target { archive, cluster_id, worker, .. } = target;
         let fulls = archive.list(cluster_id, Folder::Full, known.map_or(0, |tip| tip.full.revision)).await?;
-        let Some(&full) = fulls.last() else { return Ok(None) };
-        let mut tip = known.filter(|tip| tip.full == full).unwrap_or(Self::at(full));
-        let segments = archive.list(cluster_id, Folder::Changes, tip.last.revision + 1).await?;
-        Catalog::new(segments).chain(tip.last.revision).for_each(|segment| tip.extend(segment));
-        Ok(Some(tip))
+        let mut tip =
+            fulls.last().map(|&full| known.filter(|tip| tip.full == full).unwrap_or(Self::at(full)));
+        let from = tip.map_or(worker.revision(), |tip| tip.last.revision);
+        let segments = archive.list(cluster_id, Folder::Changes, from).await?;
+        let mut judged = Vec::from_iter(
+            [&fulls, &segments].into_iter().flat_map(|all| all.iter().rev().take(JUDGED_MAX)).copied(),
+        );
+        if let Some(tip) = &mut tip {
+            Catalog::new(segments).chain(from).for_each(|segment| tip.extend(segment));
+            judged.push(tip.last);
+        }
+        judged.retain(|object| known.is_none_or(|known| ![known.full, known.last].contains(object)));
+        let verdicts = judge(target, judged).await?;
+        if let Some(tip) = &mut tip {
+            let unchanged = known.filter(|known| known.last == tip.last);
+            let is_own = verdicts.last() == Some(&Verdict::Own);
+            tip.is_proven = unchanged.map_or(is_own, |known| known.is_proven);
+        }
+        let foreign = verdicts.iter().find(|verdict| **verdict == Verdict::Foreign);
+        Ok((tip, *foreign.or(verdicts.iter().max()).unwrap_or(&Verdict::Unknown)))
     }
 
-    /// Where the next segment begins. If that is before the newest full backup, the revisions in between would be a gap.
-    pub async fn end_of_segments(&self, target: &Target) -> Result<Revision, ArchiveError> {
+    /// The revision of `last`, if segments may continue it.
+    pub fn proven(&self) -> Option<Revision> {
+        self.is_proven.then_some(self.last.revision)
+    }
+
+    /// Where the next segment can begin. If that is before the newest full backup, the revisions in between would be a gap.
+    pub async fn end_of_segments(&self, target: &Target) -> Result<Option<Revision>, Setback> {
         let (Target { archive, cluster_id, .. }, newest) = (target, self.last.revision);
-        if self.last.kind != Kind::Full {
-            return Ok(newest);
+        if !self.last.is_full() || !self.is_proven {
+            return Ok(self.proven());
         }
         let fulls = archive.list(cluster_id, Folder::Full, 0).await?;
-        let Some(earlier) = fulls.iter().rfind(|full| full.revision < newest) else { return Ok(newest) };
+        let Some(earlier) = fulls.iter().rfind(|full| full.revision < newest) else {
+            return Ok(Some(newest));
+        };
         let segments = Catalog::new(archive.list(cluster_id, Folder::Changes, earlier.revision + 1).await?);
-        Ok(segments.chain(earlier.revision).last().unwrap_or(*earlier).revision)
+        let end = segments.chain(earlier.revision).last().unwrap_or(*earlier);
+        let is_own = judge(target, vec![end]).await? == [Verdict::Own];
+        Ok(Some(if is_own { end.revision } else { newest }))
     }
 
-    /// Ignores a segment that does not lead on from here.
+    /// Takes the segment for this cluster's. Ignores one that does not lead on from here.
     pub fn extend(&mut self, segment: Object) {
         if (segment.beginning().0..segment.revision).contains(&self.last.revision) {
-            self.last = segment;
+            (self.last, self.is_proven) = (segment, true);
             self.changes_bytes = self.changes_bytes.saturating_add(segment.bytes);
         }
     }
@@ -72,29 +101,13 @@ impl Tip {
         options.full_interval.saturating_sub(age)
     }
 
-    /// Whether the archive has a revision that this cluster has not, as after its disks were set back to snapshots.
-    pub async fn has_diverged(&self, target: &Target) -> Result<bool, Setback> {
-        let Object { revision, time_ms, kind, .. } = self.last;
-        if revision > target.worker.revision() {
-            let deadline = Instant::now() + READ_TIMEOUT;
-            target.worker.freshen_locally(Consistency::Linearizable.into(), deadline).await?;
-        }
-        if revision > target.worker.revision() || kind == Kind::Full {
-            return Ok(revision > target.worker.revision());
-        }
-        let differs = target.history(move |history| {
-            let mut differs = false;
-            let compare = |event: KeyEvent| {
-                differs = event.time_ms != time_ms;
-                false
-            };
-            history.visit_events(revision, 0..1, |_, _| Interest::Event, compare)?;
-            Ok(differs)
-        });
-        match differs.await {
-            Err(ReadError::Refused(Refusal::Compacted { .. })) => Ok(false),
-            differs => Ok(differs?),
-        }
+    /// Whether the clock of an idle cluster was set back, and no name shows that. A restore would trust the times before the fall.
+    pub async fn hides_fall(&self, target: &Target) -> Result<bool, Setback> {
+        let has_fallen = |now_ms: u64| self.last.time_ms.saturating_sub(now_ms) > CORRECTION_MS_MAX;
+        let is_last = !self.last.is_full() && self.last.revision == target.worker.revision();
+        Ok(is_last
+            && has_fallen(unix_ms())
+            && has_fallen(target.history(|history| Ok(history.latest_ms())).await?))
     }
 }
 

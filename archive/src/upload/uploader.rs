@@ -13,11 +13,13 @@ use vaultdb_kv::{unix_ms, Backoff, Revision};
 
 use super::age::Age;
 use super::changes::{self, NotUploaded};
+use super::evidence::Verdict;
 use super::job::Job;
 use super::target::{Setback, Target, UploadOptions};
 use super::tip::Tip;
-use super::{full, retention};
+use super::{full, own_line, retention};
 use crate::error::ArchiveError;
+use crate::line::line_of;
 use crate::object::Object;
 use crate::store::Archive;
 
@@ -56,8 +58,7 @@ pub async fn upload(
     loop {
         uploader.step().await;
         let by_name = |last: Object| Duration::from_millis(unix_ms().saturating_sub(last.time_ms));
-        let archived = uploader.tip.filter(|_| uploader.diverged.is_none());
-        let archived = archived.map(|tip| (tip.last.revision, by_name(tip.last)));
+        let archived = uploader.tip.map(|tip| (tip.last.revision, by_name(tip.last)));
         let archived = age.update(archived, uploader.target.worker.revision(), Instant::now());
         reporter.report(archived, uploader.problem());
         sleep_until(uploader.round_at.min(Instant::now() + TICK).into()).await;
@@ -88,8 +89,6 @@ struct Uploader {
     tip: Option<Tip>,
     /// Whether the archive may have more than `tip`, even if this node leads.
     must_list: bool,
-    /// The newest object of an archive that has other revisions than this cluster.
-    diverged: Option<Object>,
     /// Where the next segment begins. Beyond the tip while the full backup that it needs is not finished, and before the tip
     /// if a full backup has overtaken the segments.
     position: Option<Revision>,
@@ -99,6 +98,7 @@ struct Uploader {
     full: Job,
     retention: Job,
     round_at: Instant,
+    list_at: Instant,
     survey_at: Instant,
     full_at: Instant,
     retention_at: Instant,
@@ -113,13 +113,13 @@ impl Uploader {
             leads: false,
             tip: None,
             must_list: true,
-            diverged: None,
             position: None,
             is_writable: false,
             setback: None,
             full: Job::new(pause),
             retention: Job::new(pause),
             round_at: now,
+            list_at: now,
             survey_at: now,
             full_at: now,
             retention_at: now,
@@ -199,33 +199,29 @@ impl Uploader {
     }
 
     async fn find_tip(&mut self) -> Result<(), Setback> {
-        let (Target { archive, cluster_id, worker, options }, now) = (&self.target, Instant::now());
+        let now = Instant::now();
         let surveys = now >= self.survey_at;
-        let is_behind = self.tip.is_none_or(|tip| tip.last.revision < worker.revision());
-        if !(surveys || self.must_list || (is_behind && !self.leads)) {
+        let is_behind = self.tip.is_none_or(|tip| tip.last.revision < self.target.worker.revision());
+        // The leader lists, too: a copy of this cluster may be writing, or its machine was set back while it ran.
+        if !(surveys || self.must_list || (is_behind && now >= self.list_at)) {
             return Ok(());
         }
-        let tip = Tip::find(&self.target, self.tip.filter(|_| !surveys)).await?;
+        let followed = match self.tip.filter(|_| !surveys) {
+            Some(known) => Some(Tip::find(&self.target, Some(known)).await?),
+            None => None,
+        };
+        let tip = match followed {
+            Some((Some(tip), verdict)) if verdict != Verdict::Foreign => Some(tip),
+            Some(_) | None => self.find_line().await?,
+        };
+        let Target { archive, cluster_id, options, .. } = &self.target;
         if let Some(tip) = tip.filter(|tip| self.tip.is_none_or(|known| known.full != tip.full)) {
             self.full_at = now + tip.next_full_in(options, unix_ms());
         }
-        self.tip = tip;
+        // Each regular round lists, but not each of those that work off a backlog.
+        (self.tip, self.list_at) = (tip, now + options.changes_interval / 2);
         if surveys {
             self.survey_at = now + SURVEY_INTERVAL_MAX.min(options.full_interval);
-        }
-        // It stays diverged when the cluster has passed that revision.
-        self.diverged = match tip {
-            Some(tip) if self.diverged == Some(tip.last) || tip.has_diverged(&self.target).await? => {
-                Some(tip.last)
-            }
-            Some(_) | None => None,
-        };
-        if let Some(Object { revision, .. }) = self.diverged {
-            return Err(Setback::Problem(format!(
-                "{} has a revision {revision} that is not this cluster's, whose disks must have been set back or copied: \
-                 back up to another location",
-                archive.location()
-            )));
         }
         if tip.is_none() {
             archive.check_owner(cluster_id).await?;
@@ -234,18 +230,37 @@ impl Uploader {
         Ok(())
     }
 
+    /// Ends all work on a line that the cluster leaves.
+    async fn find_line(&mut self) -> Result<Option<Tip>, Setback> {
+        let (folder, tip) = own_line::find(&self.target).await?;
+        if folder != self.target.cluster_id {
+            if tip.is_none() {
+                log::warn!(
+                    "{} has revisions that are not this cluster's, whose disks must have been set back or copied: the backup goes on \
+                     in line {}, and a restore needs --cluster {folder}",
+                    self.target.archive.location(),
+                    line_of(&folder)
+                );
+            }
+            (self.target.cluster_id, self.tip, self.position) = (folder, None, None);
+            (self.full, self.retention) = (Job::new(self.pause), Job::new(self.pause));
+        }
+        Ok(tip)
+    }
+
     /// Leaves no position if the segments cannot go on without a full backup.
     async fn upload_changes(&mut self) -> Result<(), Setback> {
         if let Some(tip) = self.tip {
             let (begins, reached) = (tip.last.beginning().0, tip.last.revision);
-            self.position = Some(match self.position {
+            self.position = match self.position {
                 None => tip.end_of_segments(&self.target).await?,
+                Some(position) if !tip.is_proven => Some(position),
                 // Another leader's upload, or one whose outcome was unknown.
-                Some(position) if (begins..reached).contains(&position) => reached,
+                Some(position) if (begins..reached).contains(&position) => Some(reached),
                 // Objects were lost, or a full backup has failed. The history may still have what is missing.
-                Some(position) if position > reached && self.full.may_start() => reached,
-                Some(position) => position,
-            });
+                Some(position) if position > reached && self.full.may_start() => Some(reached),
+                Some(position) => Some(position),
+            };
         }
         let until = self.target.worker.revision();
         let Some(after) = self.position.filter(|after| *after < until) else { return Ok(()) };
@@ -258,7 +273,7 @@ impl Uploader {
                 }
             }
             Err(NotUploaded::Compacted) => {
-                self.position = self.tip.map(|tip| tip.last.revision).filter(|archived| *archived > after);
+                self.position = self.tip.and_then(|tip| tip.proven()).filter(|archived| *archived > after);
                 if self.position.is_some() {
                     self.round_at = Instant::now();
                 }
@@ -269,9 +284,13 @@ impl Uploader {
     }
 
     async fn begin_full(&mut self) -> Result<(), Setback> {
-        let suffices =
-            |(tip, position): (Tip, Revision)| position <= tip.last.revision && !tip.is_outweighed();
-        if self.tip.zip(self.position).is_some_and(suffices) && Instant::now() < self.full_at {
+        let suffices = match self.tip.zip(self.position) {
+            Some((tip, position)) => {
+                position <= tip.last.revision && !tip.is_outweighed() && !tip.hides_fall(&self.target).await?
+            }
+            None => false,
+        };
+        if suffices && Instant::now() < self.full_at {
             self.full.setback = None;
         } else if self.full.may_start() {
             let backup = full::begin(&self.target).await?;

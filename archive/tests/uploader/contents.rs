@@ -1,16 +1,21 @@
 //! What gets into the archive.
 
+use std::time::Duration;
+
 use age::secrecy::ExposeSecret;
 use vaultdb_actors::clean_history;
 use vaultdb_actors::replica::Replica;
-use vaultdb_archive::read::Target;
-use vaultdb_archive::{Access, Archive, Identities, Kind, Location, Recipients, Unrestorable, UploadOptions};
+use vaultdb_archive::read::{RestoreError, Target};
+use vaultdb_archive::{Access, Archive, Identities, Location, Recipients, Unrestorable, UploadOptions};
 use vaultdb_kit::clusters::{deadline, eventually};
+use vaultdb_kv::follow::{FollowOutcome, FollowStep, KeyChange, Source, StagingKind};
 use vaultdb_kv::transaction::{Attach, Operation, Txn};
-use vaultdb_kv::{unix_ms, Command, KeyBounds, KeySet, LeaseId, LeaseTerms, Ttl, Write};
+use vaultdb_kv::{
+    unix_ms, ApplyResult, Command, KeyBounds, KeySet, LeaseId, LeaseTerms, Ttl, Versioned, Write,
+};
 
 use crate::faulty_store::{Fault, FaultyStore, Request};
-use crate::node::{key, options, Node, CLUSTER};
+use crate::node::{key, options, restore, Node, CLUSTER};
 
 fn txn(success: Vec<Operation>) -> Write {
     Write::Txn(Txn { success, ..Txn::default() }.into())
@@ -118,17 +123,65 @@ async fn a_clock_that_is_set_back_ends_a_segment() {
     let uploader = node.upload(store.archive(), options());
     uploader.wait_current().await;
     let start_ms = unix_ms() + 60_000;
-    let [first, ahead, _, last] = [0, 50_000, 20_000, 70_000].map(|offset_ms| {
+    let [first, _, _, last] = [0, 50_000, 20_000, 70_000].map(|offset_ms| {
         node.fake.set(|behavior| behavior.clock_ms = Some(start_ms + offset_ms));
         node.write()
     });
     uploader.wait_current().await;
 
     let catalog = node.verify(&store.intact()).await;
-    assert_eq!(catalog.objects().filter(|object| object.kind != Kind::Full).count(), 2);
-    assert_eq!(catalog.locate(start_ms + 30_000), Err(Unrestorable::Ambiguous([ahead, last])));
-    for (offset_ms, expected) in [(10_000, first), (60_000, last - 1), (70_000, node.fake.revision())] {
+    assert_eq!(catalog.objects().filter(|object| !object.is_full()).count(), 2);
+    for (offset_ms, revisions) in [(10_000, [first, first]), (30_000, [first, last - 1])] {
         let target = Target::Time { unix_ms: start_ms + offset_ms };
-        assert_eq!(node.restore(&store.intact(), target).await.0, expected);
+        let refused = restore(&store.intact(), &node.identities, None, target).await.unwrap_err();
+        assert!(
+            matches!(refused, RestoreError::Outside { reason: Unrestorable::Ambiguous(found), .. } if found == revisions),
+            "{refused}"
+        );
     }
+    assert_eq!(node.restore(&store.intact(), Target::Time { unix_ms: start_ms + 70_000 }).await.0, last);
+}
+
+#[actix_rt::test]
+async fn a_lease_that_had_ended_at_the_source_of_a_standby_gets_no_made_up_ttl() {
+    let (node, store) = (Node::start(), FaultyStore::default());
+    let follow = |step| node.fake.commit(Command::follow(node.fake.follow().epoch, step)).applied.result;
+    let (sequence, done) = (|| node.fake.follow().sequence, ApplyResult::Follow(FollowOutcome::Done));
+    let source =
+        Source { urls: Vec::new(), cluster_id: 1, upstream: Vec::new(), credentials: Default::default() };
+    assert_eq!(follow(FollowStep::Start { source, source_revision: 5 }), done);
+    assert_eq!(
+        follow(FollowStep::BeginStaging {
+            sequence: sequence(),
+            after: 1,
+            revision: 5,
+            kind: StagingKind::Copy { source_keys: 0 }
+        }),
+        done
+    );
+    assert_eq!(follow(FollowStep::Commit { sequence: sequence() }), done);
+    let uploader = node.upload(store.archive(), options());
+    uploader.wait_current().await;
+
+    let ([known, ended], hour) =
+        ([7, 8].map(|id| LeaseId::new(id).unwrap()), Ttl::covering(Duration::from_secs(3_600)));
+    assert_eq!(follow(FollowStep::SetLeases(vec![(known, Some(hour))])), done);
+    let put = |(name, id)| {
+        KeyChange::put(key(name), Versioned { lease: Some(id), ..Versioned::new("v".into(), 6) })
+    };
+    assert_eq!(
+        follow(FollowStep::Apply {
+            after: 5,
+            until: 6,
+            changes: [("a", known), ("b", ended)].map(put).into()
+        }),
+        done
+    );
+    assert_eq!(follow(FollowStep::SetLeases(vec![(known, None)])), done);
+    uploader.wait_current().await;
+    let (_, keys, leases) = node.restore(&store.intact(), Target::Newest).await;
+    assert_eq!(
+        (keys.len(), Vec::from_iter(leases.iter().map(|lease| (lease.terms.id, lease.terms.ttl)))),
+        (2, vec![(known, hour)])
+    );
 }

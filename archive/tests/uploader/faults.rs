@@ -36,7 +36,8 @@ fn count(store: &FaultyStore, request: Request, part: &str) -> usize {
 #[actix_rt::test]
 async fn a_kill_at_any_step_leaves_an_archive_that_verifies_and_is_continued() {
     let (mut node, store) = (Node::start(), FaultyStore::default());
-    let other = Object { revision: 1, time_ms: 0, kind: Kind::Full, is_encrypted: false, bytes: 0 };
+    let other =
+        Object { revision: 1, time_ms: 0, kind: Kind::Full { mark: None }, is_encrypted: false, bytes: 0 };
     let foreign =
         [format!("{CLUSTER}/full/notes"), format!("{CLUSTER}/changes/1-1.segment"), format!("copy/{other}")];
     for name in &foreign {
@@ -198,7 +199,8 @@ async fn segments_that_are_lost_are_uploaded_again() {
 #[actix_rt::test]
 async fn a_large_file_is_not_created_on_the_thread_of_the_uploader() {
     let store = FaultyStore::default();
-    let object = Object { revision: 1, time_ms: 0, kind: Kind::Full, is_encrypted: false, bytes: 0 };
+    let object =
+        Object { revision: 1, time_ms: 0, kind: Kind::Full { mark: None }, is_encrypted: false, bytes: 0 };
     let mut writer = ObjectWriter::begin(&store.archive(), CLUSTER, object, &Recipients::default());
     writer.write([vec![0; 8 << 20].into()]).await.unwrap();
     assert_ne!(store.multipart_thread().unwrap(), std::thread::current().id());

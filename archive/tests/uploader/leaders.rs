@@ -4,13 +4,14 @@ use std::time::Duration;
 
 use vaultdb_actors::replica::Replica;
 use vaultdb_actors::Options;
+use vaultdb_archive::read::Target;
 use vaultdb_archive::{Kind, UploadOptions};
 use vaultdb_kit::clusters::{eventually, Cluster};
 use vaultdb_kv::backup::descendant_id;
 use vaultdb_kv::unix_ms;
 
 use crate::faulty_store::{Fault, FaultyStore, Request};
-use crate::node::{options, start_system, Node, Uploader, CLUSTER};
+use crate::node::{options, restore, start_system, Node, Uploader, CLUSTER};
 
 const OTHER_CLUSTER: &str = "22222222-2222-4222-8222-222222222222";
 
@@ -34,7 +35,7 @@ async fn two_leaders_at_once_leave_an_archive_that_verifies() {
     assert_eq!((catalog.gaps(), catalog.newest().unwrap().revision), (Vec::new(), node.fake.revision()));
     let covered = catalog.objects().map(|object| match object.kind {
         Kind::Segment { after, .. } => object.revision - after,
-        Kind::Full => 0,
+        _ => 0,
     });
     assert!(covered.sum::<u64>() > node.fake.revision(), "no segments overlap");
 }
@@ -85,7 +86,7 @@ async fn a_follower_only_checks_that_it_can_write_and_lists_only_what_is_new() {
         follower.wait_current().await;
     }
     assert_eq!(seen.requests("write-check"), [Request::Overwrite, Request::Delete]);
-    assert!(seen.requests(CLUSTER).iter().all(|request| matches!(request, Request::List(0 | 1))));
+    assert!(seen.requests(CLUSTER).iter().all(|request| matches!(request, Request::List(0..=2))));
 }
 
 #[actix_rt::test]
@@ -107,19 +108,24 @@ async fn only_a_descendant_writes_to_the_archive_of_another_cluster_and_deletes_
 }
 
 #[actix_rt::test]
-async fn a_cluster_whose_disks_were_set_back_does_not_mix_its_revisions_with_the_archived_ones() {
-    let (mut node, store) = (Node::start(), FaultyStore::default());
-    let uploader = node.upload(store.archive(), options());
-    uploader.wait_current().await;
-    node.write();
-    uploader.wait_current().await;
-    drop((uploader, store.moments()));
-
-    let mut set_back = Node::start();
-    set_back.upload(store.archive(), options()).wait_problem("revision 2 that is not this cluster's").await;
-    set_back.fake.set(|behavior| behavior.clock_ms = Some(unix_ms() + 1));
-    set_back.write();
-    set_back.write();
-    set_back.upload(store.archive(), options()).wait_problem("revision 2 that is not this cluster's").await;
-    assert_eq!(store.moments().len(), 0);
+async fn a_copy_of_a_cluster_that_writes_at_the_same_time_takes_a_line_of_its_own() {
+    let (mut nodes, store) = ([Node::start(), Node::start()], FaultyStore::default());
+    let mut uploaders = Vec::new();
+    for node in &nodes {
+        uploaders.push(node.upload(store.archive(), options()));
+        uploaders.last().unwrap().wait_current().await;
+    }
+    let start_ms = unix_ms();
+    for (number, turn) in (0..).zip([0, 1, 1, 0, 0, 1]) {
+        nodes[turn].fake.set(|behavior| behavior.clock_ms = Some(start_ms + number));
+        nodes[turn].put("a", number.to_string());
+        uploaders[turn].wait_current().await;
+    }
+    for (node, line) in nodes.iter().zip(1..) {
+        let restored =
+            restore(&store.intact(), &node.identities, Some(&format!("{CLUSTER}.{line}")), Target::Newest)
+                .await;
+        let (revision, keys, _) = restored.unwrap();
+        assert_eq!(Some((&revision, &keys)), node.states.last_key_value(), "line {line}");
+    }
 }

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use tokio::task::JoinHandle;
 use vaultdb_actors::replica::Replica;
 use vaultdb_actors::{BackupProgress, BackupStatus, ClusterStatus, NodeInfo, Options, System, WorkerHandle};
-use vaultdb_archive::read::{list_clusters, verify, Source, Target};
+use vaultdb_archive::read::{list_clusters, verify, RestoreError, Source, Target};
 use vaultdb_archive::{upload, Archive, Catalog, Identities, Recipients, UploadOptions};
 use vaultdb_kit::clusters::eventually;
 use vaultdb_kit::fake_node::FakeNode;
@@ -90,7 +90,8 @@ impl Node {
 
     pub fn start_as(cluster_id: &str, options: Options) -> Self {
         let (fake, system) = (FakeNode::leading(), start_system(options));
-        let status = ClusterStatus { cluster_id: cluster_id.into(), ..fake.status() };
+        let status =
+            ClusterStatus { cluster_id: cluster_id.into(), version: version::ARCHIVE_MARKS, ..fake.status() };
         fake.set(|behavior| behavior.cluster = Some(status));
         fake.commit(Command::RaiseVersion { to: version::CLOCK_JUMPS });
         system.attach_replica(fake.clone());
@@ -122,29 +123,8 @@ impl Node {
         self.put(number % 5, number.to_string())
     }
 
-    /// The revision, keys and leases that a restore gets.
-    pub async fn restore(&self, archive: &Archive, target: Target) -> (Revision, Keys, Vec<Lease>) {
-        let source = Source::choose(archive.clone(), self.identities.clone(), Some(CLUSTER), target).await;
-        let (mut source, (sender, mut steps)) = (source.unwrap(), tokio::sync::mpsc::channel(1));
-        let (plan, mut keys, mut leases) = (source.plan().await.unwrap(), Keys::new(), Vec::new());
-        let apply = async {
-            while let Some(step) = steps.recv().await {
-                match step {
-                    RestoreStep::Backup(Piece::Block(records)) => keys.extend(records),
-                    RestoreStep::Backup(Piece::Leases(more)) | RestoreStep::Leases(more) => {
-                        leases.extend(more)
-                    }
-                    RestoreStep::Changes(changes) => {
-                        changes
-                            .into_iter()
-                            .for_each(|change| set(&mut keys, change.key.clone(), change.after()));
-                    }
-                    _ => {}
-                }
-            }
-        };
-        let (moment, ()) = futures::join!(source.send(&plan, sender, |_| {}), apply);
-        (moment.unwrap().unwrap().revision, keys, leases)
+    pub async fn restore(&self, archive: &Archive, target: Target) -> Restored {
+        restore(archive, &self.identities, Some(CLUSTER), target).await.unwrap()
     }
 
     /// Checks that every object is intact, and that every revision that the archive offers has the keys that this node had.
@@ -166,6 +146,44 @@ impl Node {
         let spans = self.verify(archive).await.spans();
         spans.iter().map(|span| [span.first.revision, span.last.revision]).collect()
     }
+}
+
+/// The revision, keys and leases that a restore gets.
+pub type Restored = (Revision, Keys, Vec<Lease>);
+
+/// Avoids objects that it cannot read, as the command does.
+pub async fn restore(
+    archive: &Archive,
+    identities: &Identities,
+    line: Option<&str>,
+    target: Target,
+) -> Result<Restored, RestoreError> {
+    let mut source = Source::choose(archive.clone(), identities.clone(), line, target).await?;
+    loop {
+        match read(&mut source).await {
+            Err(RestoreError::Unreadable { object, cause }) => source.avoid(&object, cause)?,
+            done => return done,
+        }
+    }
+}
+
+async fn read(source: &mut Source) -> Result<Restored, RestoreError> {
+    let (plan, (sender, mut steps)) = (source.plan().await?, tokio::sync::mpsc::channel(1));
+    let (mut keys, mut leases) = (Keys::new(), Vec::new());
+    let apply = async {
+        while let Some(step) = steps.recv().await {
+            match step {
+                RestoreStep::Backup(Piece::Block(records)) => keys.extend(records),
+                RestoreStep::Backup(Piece::Leases(more)) | RestoreStep::Leases(more) => leases.extend(more),
+                RestoreStep::Changes(changes) => {
+                    changes.into_iter().for_each(|change| set(&mut keys, change.key.clone(), change.after()));
+                }
+                _ => {}
+            }
+        }
+    };
+    let (moment, ()) = futures::join!(source.send(&plan, sender, |_| {}), apply);
+    Ok((moment?.unwrap().revision, keys, leases))
 }
 
 fn set(keys: &mut Keys, key: Key, after: Option<Versioned>) {

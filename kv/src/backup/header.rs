@@ -19,6 +19,8 @@ pub struct BackupHeader {
     pub cluster_version: u32,
     /// Unix time by the node's clock.
     pub created_ms: u64,
+    /// Tells the revision from one of the same number in another history: the Unix time of its changes, or 0 if it has none.
+    pub mark: Option<u64>,
     /// What the cluster had and the format cannot hold, in words.
     pub omitted: Option<String>,
 }
@@ -50,6 +52,7 @@ impl BackupHeader {
             ("created_ms", self.created_ms.to_string()),
         ];
         let lines = lines.into_iter().chain(self.omitted.as_deref().map(|text| ("omitted", one_line(text))));
+        let lines = lines.chain(self.mark.map(|mark| ("mark", mark.to_string())));
         lines.map(|(name, value)| format!("{name}: {value}\n")).collect::<String>().into_bytes()
     }
 
@@ -78,6 +81,7 @@ impl BackupHeader {
                     .map_err(|_| "the cluster_version in the header is not a version")?,
             },
             created_ms: number("created_ms")?,
+            mark: find("mark").ok().map(|_| number("mark")).transpose()?,
             omitted: find("omitted").ok().map(str::to_owned),
         })
     }
@@ -98,6 +102,7 @@ mod tests {
             log_index: 9,
             cluster_version: 1,
             created_ms: u64::MAX,
+            mark: Some(3),
             omitted: Some("leases".into()),
         };
         let decode = |bytes: &[u8]| BackupHeader::decode(bytes, BackupFormat::NEWEST);

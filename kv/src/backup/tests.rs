@@ -16,6 +16,7 @@ fn header() -> BackupHeader {
         log_index: 12,
         cluster_version: 2,
         created_ms: 5,
+        mark: None,
         omitted: None,
     }
 }

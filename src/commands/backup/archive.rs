@@ -57,7 +57,7 @@ pub async fn check(selection: &Selection, identities: &Identities) -> Result<(),
     }
     drop(progress);
     let (location, listing) = (&selection.location, listing::text(&clusters));
-    let failure = match clusters.last().and_then(|youngest| youngest.require(Target::Newest).err()) {
+    let failure = match clusters.iter().rev().find_map(|line| line.require(Target::Newest).err()) {
         Some(error) => error.to_string(),
         None if damage.is_empty() => return print(format!("{location} is intact\n{listing}\n")),
         None => format!("{location} is damaged: the list shows what can still be restored"),

@@ -2,14 +2,15 @@
 
 use serde_json::{json, Value};
 use vaultdb_archive::read::ArchivedCluster;
-use vaultdb_archive::{Archive, Catalog, Gap, Kind, Object, Point, Span};
+use vaultdb_archive::{cluster_of, line_of, Archive, Catalog, Gap, Object, Point, Span};
 use vaultdb_kv::units::show_size;
 
 pub fn text(clusters: &[ArchivedCluster]) -> String {
-    clusters.iter().map(cluster_text).collect::<Vec<_>>().join("\n\n")
+    clusters.iter().map(|line| line_text(line, clusters)).collect::<Vec<_>>().join("\n\n")
 }
 
-fn cluster_text(ArchivedCluster { id, catalog }: &ArchivedCluster) -> String {
+fn line_text(line: &ArchivedCluster, all: &[ArchivedCluster]) -> String {
+    let (cluster_id, name, catalog) = (cluster_of(&line.id), line.name(all), &line.catalog);
     let Totals { fulls, segments, bytes, encrypted } = Totals::of(catalog);
     let encryption = match encrypted {
         0 => "not encrypted",
@@ -17,9 +18,15 @@ fn cluster_text(ArchivedCluster { id, catalog }: &ArchivedCluster) -> String {
         _ => "partly encrypted",
     };
     let mut lines = vec![
-        format!("cluster_id: {id}"),
+        format!("cluster_id: {cluster_id}"),
         format!("objects: {fulls} full, {segments} with changes, {}, {encryption}", show_size(bytes)),
     ];
+    if name != cluster_id {
+        lines.insert(
+            1,
+            format!("line: {name}, one of several histories: the cluster's disks were set back or copied"),
+        );
+    }
     let mut gaps = catalog.gaps().into_iter();
     for Span { first, last } in catalog.spans() {
         lines.push(format!("restorable: {first} to {last}"));
@@ -40,10 +47,11 @@ pub fn json(archive: &Archive, clusters: &[ArchivedCluster]) -> Value {
         let Totals { fulls, segments, bytes, encrypted } = Totals::of(catalog);
         let full = |found @ &Object { revision, time_ms, bytes, .. }| json!({ "revision": revision, "time_ms": time_ms, "bytes": bytes, "url": archive.url(id, found) });
         json!({
-            "cluster_id": id,
+            "cluster_id": cluster_of(id),
+            "line": line_of(id),
             "spans": catalog.spans().into_iter().map(span).collect::<Value>(),
             "gaps": catalog.gaps().into_iter().map(gap).collect::<Value>(),
-            "full_backups": catalog.objects().filter(|found| found.kind == Kind::Full).map(full).collect::<Value>(),
+            "full_backups": catalog.objects().filter(|found| found.is_full()).map(full).collect::<Value>(),
             "segments": segments,
             "bytes": bytes,
             "encrypted": encrypted == fulls + segments,
@@ -63,8 +71,8 @@ impl Totals {
     fn of(catalog: &Catalog) -> Self {
         let count = |is_counted: fn(&&Object) -> bool| catalog.objects().filter(is_counted).count();
         Self {
-            fulls: count(|object| object.kind == Kind::Full),
-            segments: count(|object| object.kind != Kind::Full),
+            fulls: count(|object| object.is_full()),
+            segments: count(|object| !object.is_full()),
             bytes: catalog.objects().map(|object| object.bytes).sum(),
             encrypted: count(|object| object.is_encrypted),
         }

@@ -179,6 +179,14 @@ impl<'s> History<'s> {
         self.state.watched(events::revision_at(&self.reader, self.timeline.origin, unix_ms))
     }
 
+    /// The Unix time of the changes of a revision, or 0 if it has none. `None` if the history does not have that revision.
+    pub fn mark(&self, revision: Revision) -> Result<Option<u64>, ReadFailure> {
+        let first = self.state.watched(events::first_from(&self.reader, revision))?;
+        let is_known = revision <= self.span().current && self.reader.check_intact(revision).is_ok();
+        let own = first.filter(|event| event.position().revision == revision);
+        Ok(is_known.then(|| own.map_or(0, |event| event.time_ms)))
+    }
+
     /// The latest Unix time that the log has told; 0 if none.
     pub fn latest_ms(&self) -> u64 {
         self.latest_ms
