@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
+use serde_json::Value;
 use vaultdb_kv::Versions;
 
 use crate::backup::restore;
@@ -37,9 +38,34 @@ fn wait_version(cluster: &Cluster, min: u64) -> u64 {
     })
 }
 
+fn env_of(release: &Release) -> Vec<(&'static str, String)> {
+    release.env.iter().cloned().chain([("VAULTDB_BACKUP_CHANGES_INTERVAL", "100ms".into())]).collect()
+}
+
+/// Lets the node lead until it has archived the current revision.
+fn archive_by(cluster: &Cluster, node: usize) {
+    let revision = cluster.must_put(node, "archived", "v");
+    eventually(&format!("node{node} has archived revision {revision}"), FORM_LIMIT, || {
+        let led = cluster.ask(node, &Request::post("/v1/leader", format!(r#"{{"name":"node{node}"}}"#)));
+        let backup = cluster.status(node).0["backup"].clone();
+        (led.status == 200 && backup["revision"].as_u64() >= Some(revision))
+            .then_some(())
+            .ok_or(backup.to_string())
+    });
+}
+
+fn assert_one_whole_line(reader: &Release, archive: &Path) {
+    let backup =
+        |words: &[&str]| succeeds(Command::new(&reader.binary).arg("backup").args(words).arg(archive));
+    backup(&["verify"]);
+    let listed: Value = serde_json::from_slice(&backup(&["list", "--output=json"])).unwrap();
+    let lines = listed["clusters"].as_array().unwrap();
+    assert!(lines.len() == 1 && lines[0]["gaps"][0].is_null(), "{listed}");
+}
+
 fn start(cluster: &mut Cluster, node: usize, release: &Release) {
     cluster.nodes[node].binary.clone_from(&release.binary);
-    cluster.nodes[node].env.clone_from(&release.env);
+    cluster.nodes[node].env = env_of(release);
     cluster.restart(node);
 }
 
@@ -48,12 +74,15 @@ fn exchange(cluster: &mut Cluster, node: usize, release: &Release, load: &Load) 
     load.wait_acked(50, LOAD_LIMIT);
     start(cluster, node, release);
     cluster.wait_formed();
+    archive_by(cluster, node);
     load.wait_acked(50, LOAD_LIMIT);
 }
 
 /// `newest`: the newest cluster version that the new release supports.
 fn upgrade_loses_nothing(old: &Release, new: &Release, newest: u32) {
-    let plan = Plan { binary: Some(old.binary.clone()), env: old.env.clone(), ..Plan::nodes(3) };
+    let archive = tempfile::tempdir().unwrap();
+    let flags = vec![format!("--backup-to={}", archive.path().display())];
+    let plan = Plan { binary: Some(old.binary.clone()), env: env_of(old), flags, ..Plan::nodes(3) };
     let mut cluster = Cluster::start_plan(&plan);
     // A new cluster begins with the newest version that its release supports.
     let (before, newest) = (wait_version(&cluster, 1), u64::from(newest));
@@ -64,6 +93,7 @@ fn upgrade_loses_nothing(old: &Release, new: &Release, newest: u32) {
         exchange(&mut cluster, node, release, &load);
     }
     assert_eq!(wait_version(&cluster, before), before, "node1 still has the old release");
+    assert_one_whole_line(old, archive.path());
     exchange(&mut cluster, 1, new, &load);
     assert_eq!(wait_version(&cluster, newest), newest);
     if newest > before {
@@ -92,6 +122,8 @@ fn upgrade_loses_nothing(old: &Release, new: &Release, newest: u32) {
     );
     let history = load.stop();
     println!("upgrade: {}", history.summary());
+    archive_by(&cluster, 0);
+    assert_one_whole_line(new, archive.path());
     cluster.wait_converged();
     history.verify(&cluster.ports());
     history.verify_same(&cluster.ports());

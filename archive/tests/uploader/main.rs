@@ -5,5 +5,7 @@
 mod contents;
 mod faults;
 mod faulty_store;
+mod histories;
 mod leaders;
 mod node;
+mod past;

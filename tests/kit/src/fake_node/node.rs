@@ -15,7 +15,7 @@ use vaultdb_kv::{
     unix_ms, version, Applied, ApplyResult, Command, Freshness, Histogram, Key, LeaseId, MemberAddr, NodeId,
     ReadError, Tokens,
 };
-use vaultdb_storage::{Op, StateMachine, StoreOptions};
+use vaultdb_storage::{Cleanup, Op, StateMachine, StoreOptions};
 
 use super::behavior::{Behavior, Reaction, SentBatch};
 
@@ -158,6 +158,13 @@ impl FakeNode {
         drop(data);
         self.applied_index.send_replace(log_id.index);
         Committed { log_id, applied }
+    }
+
+    /// Discards the history before the current revision, and removes it at once.
+    pub fn compact(&self) {
+        let revision = self.store.revision();
+        self.commit(Command::Compact { revision });
+        self.store.history(true).unwrap().clean(revision, Cleanup::Always).unwrap();
     }
 
     pub fn change_users(&self, change: UserChange) -> UserOutcome {
