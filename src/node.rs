@@ -16,7 +16,7 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use vaultdb_actors::{NodeHandle, System};
 use vaultdb_config::{Config, MemoryShares};
-use vaultdb_consensus::bootstrap::{boot, wait_for_leader};
+use vaultdb_consensus::bootstrap::{boot, wait_for_leader, Restorer};
 use vaultdb_consensus::Consensus;
 use vaultdb_edge::{limit_buffers, Edge};
 use vaultdb_etcd::EtcdServer;
@@ -42,7 +42,7 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(9_500);
 ///
 /// # Errors
 /// [`Failure`].
-pub fn run(mut config: Config) -> Result<(), Failure> {
+pub fn run(restorer: Option<Arc<dyn Restorer>>, mut config: Config) -> Result<(), Failure> {
     exit_with_parent()?;
     start_logging(&config.log);
     allow_open_files();
@@ -72,7 +72,8 @@ pub fn run(mut config: Config) -> Result<(), Failure> {
         }
     }
     let runtime = rt::System::new();
-    let mut serving = Box::pin(serve(&config, &memory, mode, backup, http, raft, etcd));
+    let mut serving =
+        Box::pin(serve(&config, &memory, mode, backup, restorer, Listeners { http, raft, etcd }));
     let result = runtime.block_on(async {
         tokio::select! {
             result = &mut serving => result,
@@ -107,14 +108,19 @@ fn cannot_listen(what: &str, addr: &str, error: &io::Error) -> Failure {
     Failure::Other(format!("cannot listen on {what} address {addr}: {error}"))
 }
 
+struct Listeners {
+    http: TcpListener,
+    raft: TcpListener,
+    etcd: Option<TcpListener>,
+}
+
 async fn serve(
     config: &Config,
     memory: &Memory,
     mode: Mode,
     backup: Option<ContinuousBackup>,
-    http: TcpListener,
-    raft: TcpListener,
-    etcd: Option<TcpListener>,
+    restorer: Option<Arc<dyn Restorer>>,
+    Listeners { http, raft, etcd }: Listeners,
 ) -> Result<(), Failure> {
     let mut signalled = pin!(signalled()?);
     let security = tokio::select! {
@@ -134,7 +140,7 @@ async fn serve(
     let (servers, server) = start_servers(config, &memory.shares, security, http, etcd, system.handle())?;
     let mut ended = pin!(ended(&system, server, signalled));
 
-    let options = boot_options(config, &memory.shares, security, raft, faults, disk_budget);
+    let options = boot_options(config, &memory.shares, security, restorer, raft, faults, disk_budget);
     let booted = tokio::select! {
         booted = boot(options) => booted.map_err(Failure::from),
         outcome = &mut ended => return stop(outcome, &servers, &system, None).await,

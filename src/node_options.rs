@@ -8,7 +8,7 @@ use std::time::Duration;
 use vaultdb_actors::{connections_max, HealthOptions, NodeInfo, Options, SpaceOptions};
 use vaultdb_client::Client;
 use vaultdb_config::{Config, MemoryShares};
-use vaultdb_consensus::bootstrap::{BootOptions, FormOptions};
+use vaultdb_consensus::bootstrap::{BootOptions, FormOptions, Restorer};
 use vaultdb_consensus::{Autopilot, HistoryOptions, NodeOptions, RaftOptions, ScrubOptions, Site, Timing};
 use vaultdb_edge::EdgeOptions;
 use vaultdb_etcd::{EtcdConnector, EtcdOptions};
@@ -216,6 +216,7 @@ pub fn boot_options(
     config: &Config,
     shares: &MemoryShares,
     security: Option<&Security>,
+    restorer: Option<Arc<dyn Restorer>>,
     raft_listener: TcpListener,
     faults: Arc<Faults>,
     disk_budget: Arc<DiskBudget>,
@@ -240,8 +241,11 @@ pub fn boot_options(
         addr: member_addr(config),
         join: config.join.clone(),
         learner: config.learner,
-        form: (config.bootstrap_expect > 1)
-            .then(|| FormOptions { expect: usize_of(config.bootstrap_expect), peers: config.peers.clone() }),
+        form: (config.bootstrap_expect > 1).then(|| FormOptions {
+            expect: usize_of(config.bootstrap_expect),
+            peers: config.peers.clone(),
+            restorer,
+        }),
         raft_listener,
         rebuild_after_corruption: config.rebuild_after_corruption,
         cluster_secrets: security.map(|security| security.cluster_secrets.clone()),

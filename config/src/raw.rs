@@ -118,6 +118,16 @@ impl Raw {
         self.path().map(Some)
     }
 
+    /// Text that is parsed when it is used. A file may have it as a number or a date.
+    pub(crate) fn line(&self) -> Result<Option<String>, String> {
+        let text = match self {
+            Raw::Toml(value) if value.is_integer() || value.is_datetime() => shown(value),
+            _ => self.text()?.to_owned(),
+        };
+        let is_line = !text.is_empty() && !text.contains(char::is_control);
+        is_line.then_some(Some(text)).ok_or_else(|| self.wrong("one line of text"))
+    }
+
     /// The error does not quote the value, which is a secret.
     pub(crate) fn join_token(&self) -> Result<Option<JoinToken>, String> {
         self.text().unwrap_or_default().parse().map(Some).map_err(|error: BadInput| error.to_string())

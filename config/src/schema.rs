@@ -89,6 +89,12 @@ settings! {
     bootstrap_expect: u64 = 0, number(0..=BOOTSTRAP_EXPECT_MAX);
     /// HTTP addresses of these nodes, with or without this one.
     peers: Vec<String> = Vec::new(), addresses();
+    /// A backup file or an archive, which the cluster of `bootstrap_expect` begins with.
+    restore_from: Option<PathBuf> = None, file();
+    /// As `--identity`, `--to` and `--cluster` of `vaultdb restore`.
+    restore_identity: Option<PathBuf> = None, file();
+    restore_to: Option<String> = None, line();
+    restore_cluster: Option<String> = None, line();
     /// Keep everything in memory, for tests.
     inmem: bool = false, boolean();
     /// Names by which clients may address this node, besides `localhost`, IP addresses and those above.

@@ -101,6 +101,8 @@ fn every_setting_by_variable() {
             "tls_key",
             "tls_client_ca",
             "backup_to",
+            "restore_from",
+            "restore_identity",
         ];
         if paths.contains(&key) {
             continue;

@@ -14,6 +14,7 @@ const ELECTIONS_PER_REMOVAL_MIN: u64 = 5;
 pub(crate) fn validate(config: &Config, places: &Places) -> Result<(), ConfigError> {
     check_required(config)?;
     check_cluster(config, places)?;
+    check_restore(config, places)?;
     check_site(config, places)?;
     check_backup(config, places)?;
     check_etcd(config, places)?;
@@ -64,6 +65,19 @@ fn check_cluster(config: &Config, places: &Places) -> Result<(), ConfigError> {
         "bootstrap_expect is {expect}, but peers has {peers} addresses: list all {expect} nodes or the other {others}"
     );
     check(places, peers == expect || peers == others, &["peers", "bootstrap_expect"], reason)
+}
+
+fn check_restore(config: &Config, places: &Places) -> Result<(), ConfigError> {
+    if config.restore_from.is_none() {
+        let keys = ["restore_identity", "restore_to", "restore_cluster"];
+        let reason = "nothing is restored: remove it, or also set restore_from".into();
+        return check(places, !keys.iter().any(|key| places.0.contains_key(key)), &keys, reason);
+    }
+    // Only its peers can tell a node that has lost its disk from one whose cluster is gone.
+    let reason =
+        "needs a data directory, and bootstrap_expect and peers of at least 2 nodes: for a single node, use \
+                  `vaultdb restore`";
+    check(places, config.bootstrap_expect > 1 && !config.inmem, &["restore_from"], reason.into())
 }
 
 fn check_site(config: &Config, places: &Places) -> Result<(), ConfigError> {

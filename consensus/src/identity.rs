@@ -12,7 +12,7 @@ use vaultdb_kv::member::{decode_instance, decode_member_addr, decode_node_name};
 use vaultdb_kv::{MemberAddr, NodeId, Versions};
 use vaultdb_storage::{StorageError, VersionedFile};
 
-const FILE: VersionedFile = VersionedFile { name: "identity.json", format: 1 };
+pub(crate) const FILE: VersionedFile = VersionedFile { name: "identity.json", format: 1 };
 pub const FIRST_NODE_ID: NodeId = 1;
 
 /// This node as a member of its cluster.
@@ -47,6 +47,9 @@ pub struct Newcomer {
     pub addr: MemberAddr,
     /// What it supports.
     pub versions: Versions,
+    /// It was told to restore a backup if all nodes are new.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub restores: bool,
 }
 
 /// One of the first voters of a cluster that several nodes formed together.

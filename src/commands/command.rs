@@ -21,6 +21,7 @@ use crate::commands::output::print;
 use crate::commands::probe::{Probe, ProbeArgs};
 use crate::commands::recover::{Recover, RecoverArgs};
 use crate::commands::restore::{Restore, RestoreArgs};
+use crate::commands::restore_at_start::restorer;
 use crate::commands::token::{Token, TokenArgs};
 use crate::failure::Failure;
 use crate::node;
@@ -108,7 +109,7 @@ impl Command {
     /// [`Failure`].
     pub fn run(self) -> Result<(), Failure> {
         match self {
-            Command::RunNode(config) => node::run(*config),
+            Command::RunNode(config) => node::run(restorer(&config), *config),
             Command::Dev(dev) => dev.run(),
             Command::Client(cluster, command) => command.run(&cluster),
             Command::Probe(probe) => probe.run(),

@@ -33,6 +33,7 @@ mod process_group;
 mod progress;
 mod recover;
 mod restore;
+mod restore_at_start;
 mod status;
 mod target;
 mod token;

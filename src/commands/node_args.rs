@@ -64,6 +64,18 @@ pub struct NodeArgs {
     /// HTTP addresses of the nodes that form the cluster, with or without this one
     #[arg(long, value_name = "ADDR[,ADDR...]")]
     peers: Vec<OsString>,
+    /// If all nodes of --bootstrap-expect are empty, restore this archive or backup file
+    #[arg(long, value_name = "URL|FILE")]
+    restore_from: Option<OsString>,
+    /// The private key of that archive
+    #[arg(long, value_name = "FILE")]
+    restore_identity: Option<OsString>,
+    /// The revision or time to restore [default: the newest]
+    #[arg(long, value_name = "WHEN")]
+    restore_to: Option<OsString>,
+    /// The cluster to restore, if the archive has several
+    #[arg(long, value_name = "ID")]
+    restore_cluster: Option<OsString>,
     /// Keep everything in memory (testing)
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     inmem: Option<OsString>,
@@ -169,6 +181,10 @@ impl NodeArgs {
             ("dead_member_timeout_ms", "flag --dead-member-timeout", self.dead_member_timeout),
             ("bootstrap_expect", "flag --bootstrap-expect", self.bootstrap_expect),
             ("peers", "flag --peers", list(&self.peers)),
+            ("restore_from", "flag --restore-from", self.restore_from),
+            ("restore_identity", "flag --restore-identity", self.restore_identity),
+            ("restore_to", "flag --restore-to", self.restore_to),
+            ("restore_cluster", "flag --restore-cluster", self.restore_cluster),
             ("inmem", "flag --inmem", self.inmem),
             ("advertise_haddr", "flag --advertise-haddr", self.advertise_haddr),
             ("advertise_raddr", "flag --advertise-raddr", self.advertise_raddr),

@@ -14,6 +14,7 @@ use clap::Parser;
 use tokio::sync::mpsc::{channel, Sender};
 use vaultdb_archive::read::{RestoreError, Source, Target};
 use vaultdb_archive::{Access, Archive, Identities};
+use vaultdb_config::Config;
 use vaultdb_consensus::offline::{restore, OfflineError, OldState, RestorePlan, Restored};
 use vaultdb_kv::backup::{BackupSummary, Piece, RestoreStep};
 use vaultdb_kv::{unix_ms, Moment};
@@ -39,7 +40,7 @@ const USAGE: &str = "vaultdb restore <FILE> -id NAME [FLAGS] <data-dir>
 const ABOUT: &str = "Restores a backup as the first node of a new cluster";
 const AFTER_HELP: &str = "\
 Pass the name and addresses that the first node will use. Then start that node, and start the others
-with -join.
+with -join. A node with --restore-from does both steps: see docs/restore.md.
 
 The data directory must be empty. Keys keep their revisions. New revisions start at the Unix time in
 microseconds, so this machine's clock must be right.
@@ -49,48 +50,61 @@ Exit codes: 0 restored, 2 usage or configuration, 70 the restored data is unread
 #[derive(Debug, Parser)]
 #[command(about = ABOUT, override_usage = USAGE, after_help = format!("{MOMENT_HELP}.\n\n{AFTER_HELP}"))]
 pub struct RestoreArgs {
-    /// A backup file, - for standard input, or an archive: s3://BUCKET/PREFIX or a directory
-    #[arg(value_name = "FILE|URL")]
-    place: PathBuf,
-    /// The moment to restore from an archive [default: the newest]
-    #[arg(long, value_name = "WHEN", value_parser = parse_moment)]
-    to: Option<Moment>,
-    /// The private key of an encrypted archive, as age-keygen writes it; - is standard input
-    #[arg(long, value_name = "FILE")]
-    identity: Option<PathBuf>,
-    /// The cluster to restore, if several in the archive have that moment
-    #[arg(long = "cluster", value_name = "ID")]
-    cluster_id: Option<String>,
+    #[command(flatten)]
+    state: StateArgs,
     #[command(flatten)]
     cluster: NewClusterArgs,
+}
+
+// The arguments that say what to restore.
+#[derive(Debug, Parser)]
+pub struct StateArgs {
+    /// A backup file, - for standard input, or an archive: s3://BUCKET/PREFIX or a directory
+    #[arg(value_name = "FILE|URL")]
+    pub place: PathBuf,
+    /// The moment to restore from an archive [default: the newest]
+    #[arg(long, value_name = "WHEN", value_parser = parse_moment)]
+    pub to: Option<Moment>,
+    /// The private key of an encrypted archive, as age-keygen writes it; - is standard input
+    #[arg(long, value_name = "FILE")]
+    pub identity: Option<PathBuf>,
+    /// The cluster to restore, if several in the archive have that moment
+    #[arg(long = "cluster", value_name = "ID")]
+    pub cluster_id: Option<String>,
 }
 
 impl RestoreArgs {
     /// # Errors
     /// [`Failure::Usage`].
     pub fn check(self, env: Vec<(OsString, OsString)>) -> Result<Restore, Failure> {
-        let Self { place, to, identity, cluster_id, cluster } = self;
+        Ok(Restore { state: self.state.check(unix_ms())?, cluster: self.cluster.check(env)? })
+    }
+}
+
+impl StateArgs {
+    /// An age counts back from `now_ms`.
+    ///
+    /// # Errors
+    /// [`Failure::Usage`].
+    pub fn check(self, now_ms: u64) -> Result<WantedState, Failure> {
+        let Self { place, to, identity, cluster_id } = self;
         let flags =
             [("--to", to.is_some()), ("--identity", identity.is_some()), ("--cluster", cluster_id.is_some())];
         let place = Place::parse(&place, &flags).map_err(Failure::usage)?;
         let target = match to {
             Some(Moment::Revision(revision)) => Target::Revision(revision),
             _ => to
-                .and_then(|to| to.unix_ms(unix_ms()))
+                .and_then(|to| to.unix_ms(now_ms))
                 .map_or(Target::Newest, |unix_ms| Target::Time { unix_ms }),
         };
-        let cluster = cluster.check(env)?;
         let identities = read_identities(identity.as_deref()).map_err(Failure::usage)?;
-        Ok(Restore { place, target, identities, cluster_id, cluster })
+        Ok(WantedState { place, target, identities, cluster_id })
     }
 }
 
 #[derive(Debug)]
 pub struct Restore {
-    place: Place,
-    target: Target,
-    identities: Identities,
-    cluster_id: Option<String>,
+    state: WantedState,
     cluster: NewCluster,
 }
 
@@ -100,18 +114,46 @@ impl Restore {
     /// # Errors
     /// [`Failure`].
     pub fn run(self) -> Result<(), Failure> {
-        let Self { place, target, identities, cluster_id, cluster: NewCluster { bump_revision, mut config } } =
-            self;
+        let Self { state, cluster: NewCluster { bump_revision, mut config } } = self;
         let shares = Memory::of(&config)?.shares;
         let given = config.data_dir.clone();
         let _lock = DataDirLock::pin(&mut config.data_dir)?;
         let mode = Mode::of(&config, store_options(&shares), log_options(&config, &shares))?;
+        let report = state.write(&config, bump_revision)?;
+        // The node would refuse to start on a public address: it belongs to a cluster now, and that had no security.
+        let secrets = mode.obtain_secrets(&config);
+        let secrets =
+            block_on(async { secrets.await.map_err(|failure| Failure::Other(failure.to_string())) })?;
+        print(format!("{} is restored from {report}", given.display()))?;
+        if secrets.is_some() {
+            print(format!("an admin token: vaultdb token admin {}\n", given.display()))?;
+        }
+        Ok(())
+    }
+}
+
+#[derive(Debug)]
+pub struct WantedState {
+    place: Place,
+    target: Target,
+    identities: Identities,
+    cluster_id: Option<String>,
+}
+
+impl WantedState {
+    /// Fills the empty data directory of `config`. Returns the name of the backup, and lines that describe the result.
+    ///
+    /// # Errors
+    /// [`Failure`].
+    pub fn write(self, config: &Config, bump_revision: Option<u64>) -> Result<String, Failure> {
+        let Self { place, target, identities, cluster_id } = self;
+        let shares = Memory::of(config)?.shares;
         let plan = Arc::new(RestorePlan {
             name: config.id.clone(),
-            addr: member_addr(&config),
+            addr: member_addr(config),
             bump_revision,
             store: store_options(&shares),
-            log: log_options(&config, &shares),
+            log: log_options(config, &shares),
             data_dir: config.data_dir.clone(),
         });
         let (restored, origin) = match place {
@@ -126,20 +168,8 @@ impl Restore {
                 Ok((restored, format!("{location}\n{content}")))
             })?,
         };
-        // The node would refuse to start on a public address: it belongs to a cluster now, and that had no security.
-        let secrets = mode.obtain_secrets(&config);
-        let secrets =
-            block_on(async { secrets.await.map_err(|failure| Failure::Other(failure.to_string())) })?;
-        print(format!(
-            "{} is restored from {origin}new cluster_id: {}\nrevisions continue from: {}\n",
-            given.display(),
-            restored.cluster_id,
-            restored.revision
-        ))?;
-        if secrets.is_some() {
-            print(format!("an admin token: vaultdb token admin {}\n", given.display()))?;
-        }
-        Ok(())
+        let Restored { cluster_id, revision, .. } = restored;
+        Ok(format!("{origin}new cluster_id: {cluster_id}\nrevisions continue from: {revision}\n"))
     }
 }
 

@@ -16,7 +16,7 @@ use crate::support::{eventually, vaultdb, Cluster, Plan, Request};
 pub const KEY_FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/releases/archive.key");
 const OTHER_KEY: &str = "AGE-SECRET-KEY-1NHV4K7W52G53EFZA67URH3PPD0P8ZF6C3DQQFCLNW3TJ6RFPUG5Q3SRTEF";
 
-fn recipient() -> String {
+pub fn recipient() -> String {
     let text = fs::read_to_string(KEY_FILE).unwrap();
     text.lines().find_map(|line| line.strip_prefix("# public key: ")).unwrap().to_owned()
 }

@@ -70,6 +70,8 @@ mod readme;
 mod recover;
 mod restart_identity;
 mod restart_reads;
+mod restore_at_start;
+mod restore_page;
 mod revisions;
 mod rolling_restart;
 mod second_cluster;

@@ -73,13 +73,10 @@ fn troubleshooting_works_without_a_quorum() {
 }
 
 #[test]
-fn backing_up_and_restoring() {
+fn backing_up() {
     let Some(mut cluster) = with_user1() else { return };
     walk(&mut cluster, &section("docs/backup.md", "Take a backup"));
     walk(&mut cluster, &section("docs/backup.md", "Verify a backup"));
-    cluster.kill9_all(&[0, 1, 2, 3, 4]);
-    walk(&mut cluster, &section("docs/backup.md", "Restore a backup"));
-    cluster.wait_members(&["node0", "node1", "node2"].map(str::to_owned), READY_LIMIT);
 }
 
 #[test]

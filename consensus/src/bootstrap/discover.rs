@@ -10,8 +10,9 @@ use vaultdb_client::Client;
 use vaultdb_kv::{Backoff, Versions};
 
 use crate::bootstrap::error::BootError;
-use crate::bootstrap::formation::{ask, Formation};
+use crate::bootstrap::formation::{ask, proposer, Formation};
 use crate::bootstrap::options::{BootOptions, FormOptions};
+use crate::bootstrap::staged_restore::restore;
 use crate::identity::{Identity, Newcomer, Plan};
 use crate::transport::hello::{FormAnswer, FormCall};
 use crate::transport::tls::link::Link;
@@ -28,6 +29,8 @@ pub(super) enum Discovered {
     Existing,
     /// A new cluster with this node as a founder. Its proposer has to tell the others.
     New { plan: Plan, is_proposer: bool },
+    /// This node has restored a backup, and its data directory has another identity.
+    Restored,
 }
 
 /// Until this returns, the node answers the others on its Raft port.
@@ -43,14 +46,26 @@ pub(super) async fn discover(
         instance: identity.instance.clone(),
         addr: options.addr.clone(),
         versions: options.node.store.versions,
+        restores: form.restorer.is_some(),
     });
     let serve = formation.clone().serve(link.clone(), options.raft_listener.try_clone().map_err(failed)?);
     let client = options.client(STATUS_TIMEOUT, None);
     let mut search =
         Search { options: form, formation: &formation, client, link, raft_addrs: HashMap::new() };
+    let discovering = async {
+        match (search.run().await, &form.restorer, &options.node.data_dir) {
+            // Meanwhile this node goes on answering, so that the others can say what they wait for.
+            (Discovered::New { is_proposer: true, .. }, Some(restorer), Some(dir)) => {
+                restore(restorer.clone(), dir.clone(), options.cluster_secrets.clone())
+                    .await
+                    .map(|()| Discovered::Restored)
+            }
+            (discovered, ..) => Ok(discovered),
+        }
+    };
     // Consensus uses the port next: the server ends with this future.
     tokio::select! {
-        discovered = search.run() => Ok(discovered),
+        discovered = discovering => discovered,
         served = serve => Err(failed(served.err().unwrap_or_else(|| std::io::ErrorKind::Other.into()))),
     }
 }
@@ -80,11 +95,14 @@ impl<'a> Search<'a> {
                 return existing;
             }
             let reason = match self.found_all(&answers) {
-                Ok(all) if all[0] == *self.formation.me() => match self.propose(&all).await {
-                    Ok(plan) => return Discovered::New { plan, is_proposer: true },
-                    Err(reason) => reason,
+                Ok(all) => match proposer(&all).filter(|node| *node != self.formation.me()) {
+                    Some(other) if other.restores => format!("\"{}\" restores it", other.name),
+                    Some(other) => format!("\"{}\" proposes it", other.name),
+                    None => match self.propose(&all).await {
+                        Ok(plan) => return Discovered::New { plan, is_proposer: true },
+                        Err(reason) => reason,
+                    },
                 },
-                Ok(all) => format!("\"{}\" proposes it", all[0].name),
                 Err(reason) => reason,
             };
             log::info!("waiting to form a cluster: {reason} (retrying)");

@@ -4,6 +4,9 @@
 //! cluster after every other node has answered that it holds this plan. A node holds one plan at a time, only one of
 //! exactly the nodes that it has found itself, and may drop it at any time.
 //!
+//! If some nodes were told to restore a backup, the first of those proposes, and holds no other plan. Once its plan is begun, it
+//! restores instead of founding that cluster, and the others join it.
+//!
 //! Invariant: at most one plan is ever begun. Assume that P and Q are. The proposer of P held P from before it asked
 //! the others and ever after, so it can have held Q only before that. The same is true the other way round, and both
 //! cannot have come first. Only a begun plan must survive a crash: it is in the node's identity.
@@ -26,6 +29,11 @@ use crate::transport::{server, Accept, Connection, Tcp, TcpAccept};
 
 /// Timeout of a call, which is answered from memory.
 const CALL_MS_MAX: u64 = 1_000;
+
+/// Which of all nodes, in the order of their names, proposes the plan.
+pub fn proposer(all: &[Newcomer]) -> Option<&Newcomer> {
+    all.iter().find(|node| node.restores).or(all.first())
+}
 
 /// This node's part in forming a cluster. Shared with the task that answers the others.
 pub struct Formation {
@@ -98,7 +106,9 @@ impl Formation {
                 }
             }
             FormCall::Hold(plan) => {
-                if state.begun.is_none() && plan.is_of(&state.seen) {
+                // Release 0.4.0 knows of no restores, and proposes an empty cluster.
+                let restores = self.me.restores && proposer(&state.seen) == Some(&self.me);
+                if state.begun.is_none() && plan.is_of(&state.seen) && !restores {
                     state.held = Some(plan);
                     return FormAnswer::Held;
                 }
@@ -162,7 +172,7 @@ mod tests {
         let at = |port| format!("{name}:{port}");
         let addr = MemberAddr { raft: at(1), http: at(2) };
         let versions = Versions { oldest: 1, newest: 2 };
-        Newcomer { name: name.into(), instance: instance.into(), addr, versions }
+        Newcomer { name: name.into(), instance: instance.into(), addr, versions, restores: false }
     }
 
     fn three() -> (Vec<Newcomer>, Vec<Arc<Formation>>) {
@@ -212,6 +222,20 @@ mod tests {
             begun_in += begun;
         }
         assert!(begun_in > 0, "some order lets one of them begin");
+    }
+
+    #[test]
+    fn the_first_node_that_restores_proposes_and_holds_no_other_plan() {
+        let (mut nodes, _) = three();
+        assert_eq!(proposer(&nodes), Some(&nodes[0]));
+        (nodes[1].restores, nodes[2].restores) = (true, true);
+        assert_eq!(proposer(&nodes), Some(&nodes[1]));
+        let holds = |node: &Newcomer| {
+            let formation = Formation::new(node.clone());
+            formation.see(nodes.clone());
+            formation.answer(FormCall::Hold(Plan::new(&nodes))) == FormAnswer::Held
+        };
+        assert_eq!(nodes.iter().map(holds).collect::<Vec<_>>(), [true, false, true]);
     }
 
     /// A node holds no plan of other nodes than it sees, among them one whose disk was wiped meanwhile.

@@ -10,9 +10,11 @@ mod formation;
 mod join_cluster;
 mod obtain_identity;
 mod options;
+mod staged_restore;
 mod wait_for_leader;
 
 pub use boot::boot;
 pub use error::BootError;
 pub use options::{BootOptions, FormOptions};
+pub use staged_restore::Restorer;
 pub use wait_for_leader::wait_for_leader;

@@ -11,6 +11,7 @@ use crate::bootstrap::discover::{discover, tell_founders, Discovered};
 use crate::bootstrap::error::BootError;
 use crate::bootstrap::join_cluster::{join_cluster, Target};
 use crate::bootstrap::options::{BootOptions, FormOptions};
+use crate::bootstrap::staged_restore;
 use crate::identity::Identity;
 use crate::repair::quarantine::{self, Rebuild};
 use crate::transport::tls::link::{Link, NEW_NODE};
@@ -33,13 +34,17 @@ impl From<Identity> for Origin {
 /// The identity on disk. A new node first founds, forms or joins a cluster.
 pub(super) async fn obtain_identity(options: &BootOptions) -> Result<Origin, BootError> {
     let dir = options.node.data_dir.as_deref();
+    dir.map_or(Ok(()), staged_restore::clean_up)?;
     let mut identity = match dir.map(|dir| Identity::load(dir, &options.name)).transpose()?.flatten() {
         Some(known) if known.recovering_from.is_some() => {
             return Err(BootError::Failed(
                 "vaultdb recover did not finish: run vaultdb recover again".into(),
             ));
         }
-        Some(known) if known.node_id.is_some() => return Ok(known.into()),
+        Some(known) if known.node_id.is_some() => {
+            note_unused_restore(options, "this node has its data");
+            return Ok(known.into());
+        }
         // The node was restarted before it had joined, and asks again as the same instance.
         Some(known) if !options.join.is_empty() || options.form.is_some() => known,
         Some(_) => {
@@ -104,10 +109,18 @@ async fn form_cluster(
     mut identity: Identity,
 ) -> Result<Origin, BootError> {
     let node = options.node.clone();
-    let opening = tokio::task::spawn_blocking(move || Stores::open(&node));
+    // A restore replaces the stores.
+    let opening = form.restorer.is_none().then(|| tokio::task::spawn_blocking(move || Stores::open(&node)));
     let link = Link::new(options.certificates.as_ref(), NEW_NODE.to_owned())?;
     let founding = match discover(options, form, &identity, &link).await? {
+        Discovered::Restored => {
+            let dir = options.node.data_dir.as_deref();
+            let restored = dir.map(|dir| Identity::load(dir, &options.name)).transpose()?.flatten();
+            identity = restored.ok_or_else(|| BootError::Unfit("the restore left no identity".into()))?;
+            false
+        }
         Discovered::Existing => {
+            note_unused_restore(options, "a peer belongs to a cluster, which this node joins");
             join(&mut identity, options, Target { members: form.peers.clone(), cluster_id: None }).await?;
             save(&identity, options)?;
             false
@@ -123,8 +136,17 @@ async fn form_cluster(
             is_proposer
         }
     };
-    let stores = opening.await.map_err(|e| BootError::Failed(e.to_string()))??;
-    Ok(Origin { identity, founding, stores: Some(stores) })
+    let stores = match opening {
+        Some(opening) => Some(opening.await.map_err(|e| BootError::Failed(e.to_string()))??),
+        None => None,
+    };
+    Ok(Origin { identity, founding, stores })
+}
+
+fn note_unused_restore(options: &BootOptions, reason: &str) {
+    if options.form.as_ref().is_some_and(|form| form.restorer.is_some()) {
+        log::warn!("not restoring: {reason}. A restore needs all nodes empty; after one, remove the restore_* settings");
+    }
 }
 
 async fn join(identity: &mut Identity, options: &BootOptions, target: Target) -> Result<(), BootError> {

@@ -7,6 +7,7 @@ use std::time::Duration;
 use vaultdb_client::{Bearer, Client, Credentials, Limits};
 use vaultdb_kv::{unix_ms, ClusterSecrets, MemberAddr, NodeId};
 
+use crate::bootstrap::staged_restore::Restorer;
 use crate::tls::Certificates;
 use crate::NodeOptions;
 
@@ -38,6 +39,8 @@ pub struct FormOptions {
     pub expect: usize,
     /// HTTP addresses of all founders, or of all others.
     pub peers: Vec<String>,
+    /// With it, the new cluster is restored from a backup, and never empty. Needs a data directory.
+    pub restorer: Option<Arc<dyn Restorer>>,
 }
 
 impl BootOptions {

@@ -178,7 +178,7 @@ mod tests {
         });
         assert_eq!(text(&refused), r#"{"refused":{"reason":"r","cluster_id":"c","cluster_version":2}}"#);
         let (addr, versions) = (MemberAddr { raft: "r".into(), http: "h".into() }, release(1));
-        let newcomer = Newcomer { name: "n".into(), instance: "i".into(), addr, versions };
+        let newcomer = Newcomer { name: "n".into(), instance: "i".into(), addr, versions, restores: false };
         let newcomer = HelloAnswer::Form(FormAnswer::Newcomer(newcomer));
         assert_eq!(
             text(&newcomer),

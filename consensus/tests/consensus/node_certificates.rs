@@ -276,7 +276,7 @@ async fn new_nodes_form_a_secure_cluster() {
             name,
             addr,
             join: Vec::new(),
-            form: Some(FormOptions { expect: 3, peers: peers.clone() }),
+            form: Some(FormOptions { expect: 3, peers: peers.clone(), restorer: None }),
             learner: false,
             raft_listener,
             rebuild_after_corruption: true,

@@ -32,7 +32,7 @@ pub struct Step {
     pub expected: Vec<String>,
 }
 
-/// The commands of every ```bash block after a `<!-- walk -->` line.
+/// The commands of every ```bash block after a `<!-- walk -->` line. A backslash continues a command.
 pub fn steps(document: &str) -> Vec<Step> {
     let mut steps: Vec<Step> = Vec::new();
     let (mut marked, mut inside) = (false, false);
@@ -43,6 +43,9 @@ pub fn steps(document: &str) -> Vec<Step> {
             } else if let Some(expected) = line.strip_prefix("# =>") {
                 let step = steps.last_mut().expect("a command stands before what it prints");
                 step.expected.push(expected.trim().to_owned());
+            } else if let Some(step) = steps.last_mut().filter(|step| step.command.ends_with('\\')) {
+                step.command.pop();
+                step.command += line;
             } else if !line.is_empty() && !line.starts_with('#') {
                 steps.push(Step { command: line.to_owned(), expected: Vec::new() });
             }
@@ -108,7 +111,10 @@ pub fn page(path: &str) -> String {
     let steps = steps(&text);
     for line in text.lines().map(str::trim) {
         let is_command = line.starts_with("curl ") || line.starts_with("vaultdb ");
-        assert!(!is_command || steps.iter().any(|step| step.command == line), "{path}: not run: {line}");
+        let is_of = |step: &Step| {
+            line.strip_suffix('\\').map_or(step.command == line, |first| step.command.starts_with(first))
+        };
+        assert!(!is_command || steps.iter().any(is_of), "{path}: not run: {line}");
     }
     text
 }

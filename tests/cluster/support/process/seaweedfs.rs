@@ -136,6 +136,11 @@ impl SeaweedFs {
         self.gateway = None;
     }
 
+    /// The gateway also listens here, for programs in another network namespace.
+    pub fn socket(&self) -> PathBuf {
+        self.dir.path().join("s3.sock")
+    }
+
     pub fn url(&self, prefix: &str) -> String {
         format!("s3://{BUCKET}/{prefix}")
     }
