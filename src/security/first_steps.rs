@@ -60,6 +60,7 @@ fn text(config: &Config, admin_credential: &str, join_token: Option<&str>) -> St
     format!(
         "This node has created a secure cluster. Sign in with this admin token within 24 hours; \
          `vaultdb token admin {data_dir}` prints a new one:\n\n  {admin_credential}\n\n\
+         Keep a copy of {data_dir}/cluster-secret outside the cluster: after a restore, clients work only with it.\n\n\
          Clients also need the file ca.pem. To try it on this machine:\n\n  \
          export VAULTDB_ENDPOINTS={address} VAULTDB_TLS_CA={data_dir}/ca.pem\n  \
          export VAULTDB_TOKEN=\"$(vaultdb token admin {data_dir})\"\n  \
