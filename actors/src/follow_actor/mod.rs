@@ -16,6 +16,7 @@ mod copy;
 mod failure;
 mod leases;
 mod overlap;
+mod receiver;
 mod replication;
 mod revision_poll;
 mod session;

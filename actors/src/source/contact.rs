@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use tokio::sync::{watch, Notify};
-use vaultdb_kv::follow::{FollowState, Following, Pause, Source, StagingKind};
+use vaultdb_kv::follow::{FollowState, Following, Pause, Source};
 use vaultdb_kv::limits::UPSTREAM_CLUSTERS_MAX;
 use vaultdb_kv::Revision;
 
@@ -136,9 +136,10 @@ impl Contact {
         let Some(Following { source, pause, staging, problem, has_copy }) = &state.following else {
             return FollowStatus { revision, ..FollowStatus::default() };
         };
-        let copy = staging.as_ref().and_then(|staging| match staging.kind {
-            StagingKind::Copy { source_keys } => Some((staging.progress.keys, source_keys)),
-            StagingKind::Revision => None,
+        let copy = staging.as_ref().and_then(|staging| {
+            // The source may have got more keys since the copy began.
+            let copied = staging.progress.keys;
+            Some((copied, staging.kind.source_keys()?.max(copied)))
         });
         self.with_heard(source, |heard| {
             let source_revision = heard.latest.map(|latest| latest.max(revision));

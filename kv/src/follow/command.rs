@@ -73,6 +73,14 @@ pub enum FollowStep {
         #[serde(deserialize_with = "decode_reason")]
         reason: String,
     },
+    /// Adds the next events of the source to a staged copy, which then has all of them up to `until`. Later ones are the first part of
+    /// a revision. From the cluster version [`AMENDED_COPIES`](crate::version::AMENDED_COPIES) on.
+    Amend {
+        sequence: u64,
+        until: Revision,
+        #[serde(deserialize_with = "decode_changes")]
+        changes: Vec<KeyChange>,
+    },
 }
 
 impl FollowStep {
@@ -88,7 +96,7 @@ impl FollowStep {
 
     pub(crate) fn grows(&self) -> bool {
         match self {
-            FollowStep::Stage { .. } | FollowStep::Commit { .. } => true,
+            FollowStep::Stage { .. } | FollowStep::Amend { .. } | FollowStep::Commit { .. } => true,
             FollowStep::Apply { changes, .. } => changes.iter().any(|change| change.put.is_some()),
             FollowStep::SetLeases(leases) => leases.iter().any(|(_, ttl)| ttl.is_some()),
             FollowStep::Start { .. }
@@ -104,9 +112,9 @@ impl FollowStep {
     pub(crate) fn payload_bytes(&self) -> usize {
         match self {
             FollowStep::Start { source, .. } => source.payload_bytes(),
-            FollowStep::Stage { changes, .. } | FollowStep::Apply { changes, .. } => {
-                changes.iter().map(KeyChange::bytes).sum()
-            }
+            FollowStep::Stage { changes, .. }
+            | FollowStep::Amend { changes, .. }
+            | FollowStep::Apply { changes, .. } => changes.iter().map(KeyChange::bytes).sum(),
             FollowStep::SetLeases(leases) => size_of_val(&leases[..]),
             FollowStep::Halt { reason } | FollowStep::NoteProblem { reason } => reason.len(),
             FollowStep::BeginStaging { .. }

@@ -68,6 +68,12 @@ impl From<KeyEvent> for KeyChange {
     }
 }
 
+/// Tells one event from another, without its size. `value` is `None` for a delete.
+pub fn fingerprint(key: &[u8], value: Option<&Value>) -> u32 {
+    let of_key = crc32c::crc32c(key);
+    value.map_or(of_key, |value| crc32c::crc32c_append(!of_key, value))
+}
+
 /// How many of the first changes fit into one command: up to [`FOLLOW_CHANGES_MAX`] with up to [`BATCH_BYTES_MAX`], or a single
 /// larger one. None fits whose value is larger than [`VALUE_BYTES_MAX_MAX`].
 pub fn fitting_changes(changes: &[KeyChange]) -> usize {

@@ -8,9 +8,9 @@ mod source;
 mod state;
 
 pub use command::{FollowCommand, FollowOutcome, FollowStep, SourceLease};
-pub use key_change::{fitting_changes, KeyChange, Put};
+pub use key_change::{fingerprint, fitting_changes, KeyChange, Put};
 pub use source::{Credentials, Source};
-pub use state::{CopyProgress, FollowState, Following, Pause, Phase, Staging, StagingKind};
+pub use state::{Amended, CopyProgress, FollowState, Following, Pause, Phase, Staging, StagingKind};
 
 #[cfg(test)]
 mod tests;

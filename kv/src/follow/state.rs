@@ -67,6 +67,46 @@ pub enum StagingKind {
     Copy { source_keys: u64 },
     /// The events of one revision, in the source's order.
     Revision,
+    /// A copy during which the source has changed. The last event of a key replaces what was staged for it, earlier or later.
+    AmendedCopy { source_keys: u64, amended: Amended },
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Amended {
+    /// The latest revision of which any event is staged.
+    pub latest: Revision,
+    /// The [`fingerprint`](super::fingerprint) of the last event of [`Staging::revision`], if that has any.
+    pub last_event: Option<u32>,
+}
+
+impl Staging {
+    /// While [`Staging::revision`] is below it, only a part of a revision is staged, so nothing can be committed.
+    pub fn needed_revision(&self) -> Revision {
+        match self.kind {
+            StagingKind::AmendedCopy { amended, .. } => amended.latest,
+            StagingKind::Copy { .. } | StagingKind::Revision => self.revision,
+        }
+    }
+}
+
+impl StagingKind {
+    /// Those that the source had when the copy began. `None` for a revision.
+    pub fn source_keys(self) -> Option<u64> {
+        match self {
+            StagingKind::Copy { source_keys } | StagingKind::AmendedCopy { source_keys, .. } => {
+                Some(source_keys)
+            }
+            StagingKind::Revision => None,
+        }
+    }
+
+    /// See [`Amended::last_event`].
+    pub fn last_event(self) -> Option<u32> {
+        match self {
+            StagingKind::AmendedCopy { amended, .. } => amended.last_event,
+            StagingKind::Copy { .. } | StagingKind::Revision => None,
+        }
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -124,10 +164,10 @@ impl FollowState {
             None => Phase::None,
             Some(Following { pause: Some(Pause::Halted { .. }), .. }) => Phase::Halted,
             Some(Following { pause: Some(Pause::Stopped), .. }) => Phase::Stopped,
-            Some(
-                Following { has_copy: false, .. }
-                | Following { staging: Some(Staging { kind: StagingKind::Copy { .. }, .. }), .. },
-            ) => Phase::Copying,
+            Some(Following { has_copy: false, .. }) => Phase::Copying,
+            Some(Following { staging: Some(staging), .. }) if staging.kind != StagingKind::Revision => {
+                Phase::Copying
+            }
             Some(Following { .. }) => Phase::Following,
         }
     }

@@ -2,26 +2,20 @@
 //!
 //! Invariant: while a cluster follows, its revision is one of its source's, and only these commands change keys and leases.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use vaultdb_kv::follow::{
     CopyProgress, Credentials, FollowCommand, FollowOutcome, FollowState, FollowStep, Following, KeyChange,
     Pause, Source, SourceLease, Staging, StagingKind,
 };
-use vaultdb_kv::limits::{COPY_KEYS_MAX, DELETE_KEYS_MAX};
 use vaultdb_kv::{version, KeyBounds, KeySet, Lease, LeaseTerms, Revision};
 
 use super::key_writes::KeyWrites;
 use super::source_changes::{self, LargeWrite};
-use crate::engine::key_layout;
-use crate::error::{ReadFailure, StorageError};
+use super::staged_parts::{Checked, Extended, StagedParts, REVISION_MAX};
+use crate::error::ReadFailure;
 use crate::state::changes::Changes;
-use crate::state::staging::{mark_name, part_name};
 
-/// Leaves room for all later revisions within etcd's signed numbers.
-const REVISION_MAX: Revision = 1 << 62;
 /// That of a store which was never written to, here and in etcd.
 const UNUSED: Revision = 1;
 
@@ -34,6 +28,7 @@ pub(super) fn is_alone(step: &FollowStep) -> bool {
         FollowStep::Start { .. }
             | FollowStep::BeginStaging { .. }
             | FollowStep::Stage { .. }
+            | FollowStep::Amend { .. }
             | FollowStep::Commit { .. }
     )
 }
@@ -59,8 +54,13 @@ impl FollowWrites<'_, '_, '_> {
             return self.start(state.following.as_ref(), source, *source_revision);
         }
         let Some(following) = &state.following else { return Ok(FollowOutcome::Stale) };
-        let (current, staged) =
-            (self.keys.revision, |sequence| state.staging().filter(|_| sequence == state.sequence));
+        let current = self.keys.revision;
+        let staged = |sequence| {
+            state
+                .staging()
+                .filter(|_| sequence == state.sequence)
+                .map(|staging| StagedParts { staging, sequence })
+        };
         match *step {
             FollowStep::Stop => self.stop(),
             FollowStep::Apply { .. } | FollowStep::Promote { .. } | FollowStep::ForcePromote { .. }
@@ -76,11 +76,13 @@ impl FollowWrites<'_, '_, '_> {
                 return Ok(self.begin_staging(following.has_copy, revision, kind))
             }
             FollowStep::Stage { sequence, ref changes, ref progress } => {
-                return staged(sequence)
-                    .map_or(Ok(FollowOutcome::Stale), |old| self.stage(old, changes, progress))
+                return self.extend(staged(sequence).map(|parts| parts.stage(self.keys, changes, progress)))
+            }
+            FollowStep::Amend { sequence, until, ref changes } => {
+                return self.extend(staged(sequence).map(|parts| parts.amend(self.keys, until, changes)))
             }
             FollowStep::Commit { sequence } => {
-                return staged(sequence).map_or(Ok(FollowOutcome::Stale), |staging| self.commit(staging))
+                return staged(sequence).map_or(Ok(FollowOutcome::Stale), |parts| self.commit(&parts))
             }
             FollowStep::Apply { after, until, ref changes } if after == current => {
                 return self.apply_revisions(until, changes)
@@ -200,62 +202,37 @@ impl FollowWrites<'_, '_, '_> {
         FollowOutcome::Done
     }
 
-    /// Checks all that the commit needs, because that cannot fail halfway. No key changes meanwhile.
-    fn stage(&mut self, old: &Staging, changes: &[KeyChange], progress: &CopyProgress) -> Outcome {
-        let (sequence, revision) = (self.state().sequence, old.revision);
-        let staging = Staging {
-            parts: old.parts + 1,
-            changes: old.changes + changes.len() as u64,
-            bytes: old.bytes + changes.iter().map(|change| change.bytes() as u64).sum::<u64>(),
-            leased_bytes: old.leased_bytes + source_changes::newly_leased_bytes(self.keys, changes)?,
-            progress: progress.clone(),
-            ..*old
-        };
-        if !is_next_part(old, &staging, changes) || (revision == self.keys.revision && !changes.is_empty()) {
-            return Ok(FollowOutcome::Invalid);
-        }
-        if !self.keys.leases.has_room_for(staging.leased_bytes) {
-            return Ok(FollowOutcome::TooManyLeases);
-        }
-        let mut entries = vec![(part_name(sequence), Bytes::from(key_layout::encode(&changes)))];
-        if old.kind == StagingKind::Revision {
-            if !source_changes::continue_stored_records(self.keys, changes)? {
-                return Ok(FollowOutcome::Diverged { revision });
+    /// `None` if the command expects another staging area.
+    fn extend(&mut self, checked: Option<Checked>) -> Outcome {
+        Ok(match checked.transpose()? {
+            None => FollowOutcome::Stale,
+            Some(Err(refused)) => refused,
+            Some(Ok(Extended { staging, entries })) => {
+                self.set_staging(Some(staging));
+                self.changes.staging.entries = entries;
+                FollowOutcome::Done
             }
-            // Keys that ascend cannot repeat. Any others are marked.
-            if progress.keys == 0 {
-                let mut marks = BTreeSet::new();
-                for name in changes.iter().map(|change| mark_name(sequence - old.parts, &change.key)) {
-                    if self.keys.draft.stored.engine.staged(&name)?.is_some() || !marks.insert(name) {
-                        return Ok(FollowOutcome::Diverged { revision });
-                    }
-                }
-                entries.extend(marks.into_iter().map(|name| (name, Bytes::new())));
-            }
-        }
-        self.set_staging(Some(staging));
-        self.changes.staging.entries = entries;
-        Ok(FollowOutcome::Done)
+        })
     }
 
-    fn commit(&mut self, staging: &Staging) -> Outcome {
-        let FollowState { sequence, mut copied_records, .. } = **self.state();
+    fn commit(&mut self, parts: &StagedParts<'_>) -> Outcome {
+        let (staging, mut copied_records) = (parts.staging, self.state().copied_records);
         let (stored, revision) = (self.keys.draft.stored, staging.revision);
+        if revision < staging.needed_revision() {
+            return Ok(FollowOutcome::Invalid);
+        }
         let is_copy = staging.kind != StagingKind::Revision && revision > self.keys.revision;
         let mut write = LargeWrite::begin(self.keys, revision)?;
-        for name in (sequence - staging.parts..sequence).map(part_name) {
-            let part = stored.engine.staged(&name)?;
-            let part = part.ok_or_else(|| StorageError::corrupt("the staging area", "a part is missing"))?;
-            let part: Vec<KeyChange> = key_layout::decode("a staged part", &part)?;
-            if is_copy {
-                for change in &part {
-                    write.add_copied(change, copied_records)?;
-                    copied_records += 1;
-                }
-            } else {
-                write.add_events(&part)?;
+        parts.read(stored, |part| {
+            if !is_copy {
+                return write.add_events(part);
             }
-        }
+            for change in part {
+                write.add_copied(change, copied_records)?;
+                copied_records += 1;
+            }
+            Ok(())
+        })?;
         self.changes.bulk = write.finish()?;
         if is_copy {
             // Compacts the history.
@@ -331,28 +308,4 @@ impl FollowWrites<'_, '_, '_> {
             .as_mut()
             .expect("only a start is applied in a cluster that does not follow")
     }
-}
-
-/// Whether `changes` can lead from `old` to `new`, whatever the keys of the store are.
-fn is_next_part(old: &Staging, new: &Staging, changes: &[KeyChange]) -> bool {
-    if old.kind == StagingKind::Revision {
-        let keeps_order = match new.progress.keys {
-            0 => old.progress.keys == 0,
-            keys => {
-                keys == new.changes && old.progress.after_ascending(changes).as_ref() == Some(&new.progress)
-            }
-        };
-        return keeps_order
-            && new.changes <= u64::from(DELETE_KEYS_MAX)
-            && changes.iter().all(|change| change.revision == old.revision);
-    }
-    let is_record = |KeyChange { revision, put, .. }: &KeyChange| {
-        let is_possible = |version, created| (1..=REVISION_MAX).contains(&version) && created <= *revision;
-        *revision <= old.revision && put.as_ref().is_none_or(|put| is_possible(put.version, put.created))
-    };
-    let keys = || old.progress.last_key.iter().chain(changes.iter().map(|change| &change.key));
-    new.changes <= u64::from(COPY_KEYS_MAX)
-        && changes.iter().all(is_record)
-        && keys().is_sorted_by(|a, b| a < b)
-        && keys().next_back() <= new.progress.last_key.as_ref()
 }

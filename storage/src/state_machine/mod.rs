@@ -18,6 +18,7 @@ mod published;
 mod registration;
 mod restore;
 mod source_changes;
+mod staged_parts;
 mod stats;
 mod store_state;
 mod view;

@@ -1,14 +1,15 @@
 //! The commit of the staging area is atomic at any size, for readers and across a crash, and leaves nothing on the disk.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use vaultdb_kv::follow::{fitting_changes, FollowStep, KeyChange, StagingKind};
+use vaultdb_kv::follow::{fitting_changes, FollowOutcome, FollowStep, KeyChange, StagingKind};
 use vaultdb_kv::limits::{FOLLOW_CHANGES_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX_MAX};
 use vaultdb_kv::transaction::Get;
 use vaultdb_kv::{Command, Key, KeyBounds, ListQuery, PageRequest, Refusal, Revision, Value, Versioned};
 use vaultdb_storage::{Cleanup, StateMachine, StoreOptions, View};
 
-use crate::common::follow::{commit, copy, put, run, stage_all, start, COPY};
+use crate::common::follow::{attempt, begin, commit, copy, put, run, stage, stage_all, start, COPY};
 use crate::common::history::{apply, clean, events, get, refusal, ALL, NEWEST};
 use crate::common::history_model::Dice;
 use crate::common::store::{key, mix, open};
@@ -132,6 +133,62 @@ fn neither_staged_parts_nor_replaced_values_stay_on_the_disk() {
     assert!(clean(&store, Cleanup::Always));
     let bytes = store.build_snapshot().unwrap().bytes();
     assert!(bytes < KEYS * 8_000 * 3 / 2, "{bytes} bytes");
+}
+
+fn amend(store: &StateMachine, until: Revision, changes: Vec<KeyChange>) -> FollowStep {
+    FollowStep::Amend { sequence: store.follow().sequence, until, changes }
+}
+
+#[test]
+fn the_last_event_of_a_key_replaces_what_is_staged_before_or_after_it() {
+    let dir = tempfile::tempdir().unwrap();
+    for store in [open(dir.path()), StateMachine::in_memory(StoreOptions::default())].map(started) {
+        let (mut dice, mut source, mut revision) = (Dice(1), BTreeMap::<Key, KeyChange>::new(), 10);
+        let mut all: Vec<_> = (0..KEYS).map(key).collect();
+        all.sort();
+        // The second copy replaces and deletes keys of the first.
+        for _ in 0..2 {
+            revision += 1;
+            run(&store, begin(&store, revision, COPY));
+            for keys in all.chunks(30) {
+                run(
+                    &store,
+                    stage(&store, &Vec::from_iter(keys.iter().filter_map(|key| source.get(key).cloned()))),
+                );
+                let mut event = |_| {
+                    revision += 1;
+                    match (dice.below(KEYS), dice.below(4)) {
+                        (number, 0) => KeyChange::delete(key(number), revision),
+                        (number, size) => {
+                            put(number, revision, vec![revision as u8; 10usize.pow(size as u32)])
+                        }
+                    }
+                };
+                let events: Vec<_> = (0..50).map(&mut event).collect();
+                source.extend(events.iter().map(|event| (event.key.clone(), event.clone())));
+                run(&store, amend(&store, revision, events));
+            }
+            run(&store, commit(&store));
+            assert!(all
+                .iter()
+                .all(|key| store.get(key).unwrap() == source.get(key).and_then(KeyChange::after)));
+            let keys = source.values().filter(|change| change.put.is_some()).count() as u64;
+            assert_eq!((store.revision(), store.stats().keys_estimate), (revision, keys));
+        }
+    }
+}
+
+#[test]
+fn a_copy_with_a_part_of_a_revision_is_not_committed() {
+    let store = started(StateMachine::in_memory(StoreOptions::default()));
+    stage_all(&store, 10, COPY, vec![put(1, 10, "a")]);
+    assert_eq!(attempt(&store, amend(&store, 11, vec![put(2, 10, "old")])), FollowOutcome::Invalid);
+    run(&store, amend(&store, 10, vec![put(2, 12, "b")]));
+    run(&store, amend(&store, 11, Vec::new()));
+    assert_eq!(attempt(&store, commit(&store)), FollowOutcome::Invalid);
+    run(&store, amend(&store, 12, vec![put(3, 12, "c")]));
+    run(&store, commit(&store));
+    assert_eq!((store.revision(), store.stats().keys_estimate), (12, 3));
 }
 
 #[test]

@@ -6,14 +6,17 @@ use vaultdb_actors::replica::Replica;
 use vaultdb_actors::{watch, ActorFault, EventKind, Options, WatchRequest};
 use vaultdb_kv::follow::Phase;
 use vaultdb_kv::limits::KEY_BYTES_MAX;
-use vaultdb_kv::{DiskBudget, DiskThresholds, DiskUsage, Health, KeyBounds, KeySet, ReadError, Refusal};
+use vaultdb_kv::{
+    version, Command, DiskBudget, DiskThresholds, DiskUsage, Health, KeyBounds, KeySet, ReadError, Refusal,
+};
 
 use super::standby::{lease, numbered, Standby, VALUE_BYTES_MAX};
 use crate::common::{options, until, within};
 
 /// Has staged the first of three pages.
-async fn half_copied() -> Standby {
+async fn half_copied(version: u32) -> Standby {
     let standby = Standby::new().await;
+    standby.node.fake.commit(Command::RaiseVersion { to: version });
     standby.source.write(numbered(0..2_500, Some("old")), None);
     standby.source.set(|behavior| behavior.pages_max = Some(1));
     standby.start().await.unwrap();
@@ -23,6 +26,11 @@ async fn half_copied() -> Standby {
         .await;
     assert_eq!((standby.status().phase, standby.keys().len()), (Phase::Copying, 0));
     standby
+}
+
+async fn until_amended(standby: &Standby) {
+    let revision = || standby.node.fake.follow().staging().map(|staging| staging.revision);
+    until("the events are staged", || async { revision() == Some(standby.source.revision()) }).await;
 }
 
 #[actix_rt::test]
@@ -50,7 +58,7 @@ async fn an_unused_source_can_be_followed() {
 
 #[actix_rt::test]
 async fn a_restarted_actor_resumes_the_copy_at_its_revision() {
-    let standby = half_copied().await;
+    let standby = half_copied(version::FOLLOWING).await;
     standby.source.put("later", "1");
     standby.node.inject("follow", ActorFault::Panic).await;
     until("it is restarted", || async { standby.node.restarts("follow").await == 1 }).await;
@@ -60,8 +68,49 @@ async fn a_restarted_actor_resumes_the_copy_at_its_revision() {
 }
 
 #[actix_rt::test]
+async fn a_copy_outlasts_compactions_and_restarts_and_reads_no_key_twice() {
+    let (standby, (id, ttl)) = (half_copied(version::AMENDED_COPIES).await, lease(5, 60));
+    standby.source.set(|behavior| behavior.leases = [(id, ttl)].into());
+    // More than an entry holds, on both sides of the last key that was read.
+    standby.source.write(numbered(10..2_400, Some("new")), None);
+    standby.source.write(numbered((5..15).chain(2_490..2_500), None), None);
+    standby.source.write(numbered([7, 20, 2_600].into_iter(), Some("leased")), Some(id));
+    until_amended(&standby).await;
+    standby.source.compact();
+    standby.source.set(|behavior| behavior.pages_max = Some(2));
+    standby.until_status("the next page is staged", |status| status.copied_keys == Some(2_000)).await;
+    standby.source.delete("k00020");
+    until_amended(&standby).await;
+    standby.source.compact();
+    standby.node.inject("follow", ActorFault::Panic).await;
+    until("it is restarted", || async { standby.node.restarts("follow").await == 1 }).await;
+    standby.source.put("k01500", "after the restart");
+    standby.source.set(|behavior| behavior.pages_max = None);
+    standby.until_equal().await;
+    assert_eq!(standby.leases(), [(id, ttl)].into());
+    let first_keys: Vec<_> = standby.source.pages_sent().into_iter().map(|(_, key)| key).collect();
+    assert_eq!(first_keys, ["k00000", "k01000", "k02000"]);
+}
+
+#[actix_rt::test]
+async fn a_copy_is_not_continued_with_another_history() {
+    let standby = half_copied(version::AMENDED_COPIES).await;
+    standby.source.put("k00001", "lost");
+    until_amended(&standby).await;
+    standby
+        .while_cut_off(|source| {
+            source.restore(2);
+            source.put("k00002", "instead");
+            source.put("later", "1");
+            source.set(|behavior| behavior.pages_max = None);
+        })
+        .await;
+    standby.until_equal().await;
+}
+
+#[actix_rt::test]
 async fn a_copy_whose_revision_is_compacted_begins_again() {
-    let standby = half_copied().await;
+    let standby = half_copied(version::FOLLOWING).await;
     standby.source.write(numbered(0..10, None), None);
     standby.source.compact();
     standby.source.set(|behavior| behavior.pages_max = None);
@@ -71,6 +120,7 @@ async fn a_copy_whose_revision_is_compacted_begins_again() {
 #[actix_rt::test]
 async fn after_a_compaction_the_old_keys_are_served_until_the_new_copy_is_complete() {
     let standby = Standby::new().await;
+    standby.node.fake.commit(Command::RaiseVersion { to: version::AMENDED_COPIES });
     standby.source.write(numbered((0..9_000).step_by(2), Some("old")), None);
     standby.start().await.unwrap();
     standby.until_equal().await;

@@ -7,7 +7,7 @@ use super::metadata;
 use super::scan::scan;
 use crate::engine::key_layout::{AFTER_STAGED, STAGED};
 use crate::error::StorageError;
-use crate::state::staging::StagingChanges;
+use crate::state::staging::{is_mark, StagingChanges};
 
 pub(super) fn put(batch: &mut WriteBatch, changes: &StagingChanges) {
     changes.entries.iter().for_each(|(name, entry)| batch.put([STAGED, name].concat(), entry));
@@ -15,8 +15,8 @@ pub(super) fn put(batch: &mut WriteBatch, changes: &StagingChanges) {
 
 pub(super) fn get(db: &DB, name: &[u8]) -> Result<Option<Bytes>, StorageError> {
     let mut options = ReadOptions::default();
-    // A part has megabytes, and is read once.
-    options.fill_cache(false);
+    // A part has megabytes, and is read once. Marks are looked up for every key, through the same blocks.
+    options.fill_cache(is_mark(name));
     Ok(db.get_opt([STAGED, name].concat(), &options)?.map(Bytes::from))
 }
 

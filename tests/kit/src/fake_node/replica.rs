@@ -161,7 +161,7 @@ impl Replica for FakeNode {
         let committed = applied + behavior.apply_lag;
         ClusterStatus {
             cluster_id: "c".into(),
-            version: version::LOCK_CLAIMS,
+            version: version::LOCK_CLAIMS.max(self.store.applied().version),
             node: member(0),
             state: RaftState::Leader,
             leadership: self.leadership.borrow().as_ref().clone(),
