@@ -56,7 +56,7 @@ if_installed() {
 rust_tests() {
     local etcd status=0
     etcd="$(scripts/etcd-release.sh)" || status=1
-    PATH="${etcd:+$etcd:}$PATH" cargo test --locked --no-fail-fast || status=1
+    PATH="${etcd:+$etcd:}$PATH" cargo test --locked --no-fail-fast | tee "$RESULTS/rust.log" || status=1
     return "$status"
 }
 
@@ -126,6 +126,8 @@ report() {
     done < <(sort -u "$SKIPPED_TESTS")
     [ -s "$SKIPPED_TESTS" ] || echo "nothing was skipped"
     if [ -s "$RESULTS/failed" ]; then
+        # A CI service may keep only the end of the output, so the reasons of failed Rust tests are repeated here.
+        grep -sh -A 12 "^thread .* panicked at" "$RESULTS/rust.log" | cut -c -300 | head -n 60 || true
         sed 's/^/failed: /' "$RESULTS/failed"
         exit 1
     fi
