@@ -46,6 +46,11 @@ impl ClusterSecret {
         mac.finalize().into_bytes().into()
     }
 
+    /// Tells secrets apart. It reveals no more than the public key of the certificate authority does.
+    pub fn mark(&self) -> [u8; 8] {
+        *self.derive("mark of the secret").first_chunk().expect("there are 32 bytes")
+    }
+
     fn credential(&self, holder: &str, made_ms: &str) -> String {
         let mac = BASE64_URL_SAFE_NO_PAD.encode(self.derive(&format!("credential of {holder} at {made_ms}")));
         format!("{CREDENTIAL_PREFIX}{holder}.{made_ms}.{mac}")

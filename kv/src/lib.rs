@@ -9,6 +9,7 @@ pub mod cluster_secret;
 pub mod command;
 pub mod conditional_write;
 pub mod consistency;
+pub mod credentials;
 pub mod decode;
 pub mod disk_budget;
 pub mod error;

@@ -68,6 +68,11 @@ impl Tokens {
         self.by_hash.is_empty() && self.users.revision() == 0
     }
 
+    /// Of the tokens, the users and the roles.
+    pub fn counts(&self) -> [usize; 3] {
+        [self.by_hash.len(), self.users.users().len(), self.users.roles().len()]
+    }
+
     pub fn find(&self, hash: &TokenHash) -> Option<&Arc<Token>> {
         self.by_hash.get(hash)
     }
@@ -95,6 +100,11 @@ impl Tokens {
         let stays = |known: &Token| known.is_valid(now_ms) || !(is_full || known.name == token.name);
         self.by_hash.retain(|_, known| stays(known));
         self.by_name.retain(|_, known| stays(known));
+        self.add(token)
+    }
+
+    /// Like [`Tokens::create`], but no token makes room.
+    pub(crate) fn add(&mut self, token: &Token) -> TokenOutcome {
         let is_user = self.users.users().contains_key(&token.name);
         if is_user || self.named(&token.name).or(self.find(&token.hash)).is_some() {
             return TokenOutcome::NameTaken;
