@@ -3,6 +3,7 @@
 import concurrent.futures
 import contextlib
 import json
+import pathlib
 
 import grpc
 import pytest
@@ -138,6 +139,15 @@ def test_tls_with_a_client_certificate(vaultdb, tmp_path):
             ("--etcd-ca ca.pem --etcd-cert client.pem --etcd-key client.key", 0, "imported 3 keys"),
         ]:
             assert text in copy(etcd.tls_url(), vaultdb, *flags.split(), code=code, cwd=tmp_path)
+    assert contents(vaultdb) == THREE
+
+
+def test_the_certificate_of_auto_tls_is_its_own_authority(vaultdb):
+    """Its curve is P-521."""
+    with servers.etcd(servers.EtcdWithTls, ETCD_AUTO_TLS="true") as etcd:
+        fill(etcd, THREE)
+        [certificate] = pathlib.Path(etcd.directory).glob("**/fixtures/client/cert.pem")
+        copy(etcd.tls_url(), vaultdb, "--etcd-ca", str(certificate))
     assert contents(vaultdb) == THREE
 
 

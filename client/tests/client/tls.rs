@@ -5,10 +5,10 @@ use std::net::TcpListener;
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 
-use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
+use rcgen::{date_time_ymd, BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 use rustls::pki_types::CertificateDer;
 use rustls::{ClientConfig, ServerConfig, ServerConnection, StreamOwned};
-use vaultdb_client::tls::{pin_of, provider, trust_authority, trust_pin};
+use vaultdb_client::tls::{pin_of, provider, trust_authority, trust_other_system, trust_pin};
 use vaultdb_client::{Client, ClientError, Credentials, ErrorKind, Limits};
 use vaultdb_kv::ClusterSecrets;
 
@@ -28,6 +28,14 @@ fn serve(issuer: &Authority, host: &str, sent: &[&Authority], body: &str) -> (St
     let authorities = sent.iter().map(|authority| authority.der().clone());
     let chain: Vec<CertificateDer<'static>> =
         [certificate.der().clone()].into_iter().chain(authorities).collect();
+    serve_chain(chain, key, body)
+}
+
+fn serve_chain(
+    chain: Vec<CertificateDer<'static>>,
+    key: KeyPair,
+    body: &str,
+) -> (String, JoinHandle<String>) {
     let config = ServerConfig::builder_with_provider(provider());
     let config = config.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
     let config = Arc::new(config.with_single_cert(chain, key.into()).unwrap());
@@ -79,6 +87,42 @@ fn a_server_needs_the_right_authority_and_host() {
     let refused = ask(&address, by_pin).unwrap_err().to_string();
     assert!(refused.ends_with("not from the authority that was expected"), "{refused}");
     assert_eq!(server.join().unwrap(), "", "the token was sent");
+}
+
+#[test]
+fn a_self_signed_server_needs_to_be_named_and_to_have_the_right_host_and_dates() {
+    for is_ca in [IsCa::Ca(BasicConstraints::Unconstrained), IsCa::ExplicitNoCa] {
+        for (host, years, is_named, refusal) in [
+            ("127.0.0.1", (2000, 3000), true, None),
+            ("127.0.0.2", (2000, 3000), true, Some("127.0.0.2")),
+            ("127.0.0.1", (2000, 2001), true, Some("expired")),
+            ("127.0.0.1", (2999, 3000), true, Some("not valid yet")),
+            ("127.0.0.1", (2000, 3000), false, Some("not from the authority")),
+        ] {
+            let (mut params, key) =
+                (CertificateParams::new([host.into()]).unwrap(), KeyPair::generate().unwrap());
+            (params.not_before, params.not_after) =
+                (date_time_ymd(years.0, 1, 1), date_time_ymd(years.1, 1, 1));
+            params.is_ca = is_ca;
+            let [own, other] =
+                [&key, &KeyPair::generate().unwrap()].map(|key| params.self_signed(key).unwrap());
+            let named = if is_named { &own } else { &other };
+            for tls in [
+                trust_authority(named.pem().as_bytes()).unwrap(),
+                trust_other_system(named.pem().as_bytes(), None).unwrap(),
+                trust_pin(pin_of(named.der()).unwrap()),
+            ] {
+                let key = KeyPair::from_pem(&key.serialize_pem()).unwrap();
+                let (address, server) = serve_chain(vec![own.der().clone()], key, &"s".repeat(32));
+                match (ask(&address, tls), refusal) {
+                    (Ok(_), None) => {}
+                    (Err(error), Some(words)) if error.to_string().contains(words) => {}
+                    (asked, _) => panic!("{is_ca:?}, expected {refusal:?}: {:?}", asked.err()),
+                }
+                assert_eq!(server.join().unwrap().is_empty(), refusal.is_some());
+            }
+        }
+    }
 }
 
 #[test]

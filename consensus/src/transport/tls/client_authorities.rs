@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use rustls::pki_types::{CertificateDer, TrustAnchor, UnixTime};
 use rustls::{DistinguishedName, RootCertStore};
-use vaultdb_client::tls::provider;
+use vaultdb_client::tls::{is_authority, provider};
 use vaultdb_kv::access::TokenHash;
 use webpki::{EndEntityCert, KeyUsage};
 
@@ -40,7 +40,9 @@ pub enum Unusable {
     OtherAuthority,
     #[error("is not for clients: issue it with the extended key usage clientAuth")]
     NotForClients,
-    #[error("is that of an authority: issue one with basicConstraints=CA:FALSE")]
+    #[error(
+        "is that of an authority: add it to --tls-client-ca, or issue one with basicConstraints=CA:FALSE"
+    )]
     OfAuthority,
     #[error(
         "has X.509 version 1, which is not supported: issue it with an extension such as extendedKeyUsage=clientAuth, which \
@@ -88,7 +90,10 @@ impl ClientAuthorities {
             let unit = fields.attribute(ORGANIZATIONAL_UNIT).ok().flatten();
             return unit.as_deref().and_then(hash_of_unit).map(Holder::Token).ok_or(Unusable::Name);
         }
-        verify(&self.foreign.roots, issuers).map_err(explain)?;
+        match verify(&self.foreign.roots, issuers) {
+            Err(webpki::Error::CaUsedAsEndEntity) if is_authority(first, &self.foreign) => {}
+            verified => verified.map_err(explain)?,
+        }
         match fields.attribute(COMMON_NAME).map(Option::unwrap_or_default) {
             Ok(name) if name.len() <= NAME_BYTES_MAX => Ok(Holder::Name(name.into())),
             _ => Err(Unusable::Name),

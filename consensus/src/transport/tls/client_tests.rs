@@ -89,6 +89,16 @@ fn other_authorities_name_users_and_never_tokens() {
 }
 
 #[test]
+fn a_self_signed_certificate_counts_if_it_is_in_the_file_and_valid() {
+    let (named, other) = (authority(), authority());
+    let (trust, _file) = trusting(&named.pem());
+    let holder = |pem: String, now_ms| shown(&trust, &pem).holder(now_ms);
+    assert_eq!(holder(named.pem(), unix_ms()), Ok(Holder::Name("rcgen self signed cert".into())));
+    assert!(matches!(holder(named.pem(), 0), Err(Unusable::NotYetValid(_))));
+    assert_eq!(holder(other.pem(), unix_ms()), Err(Unusable::OfAuthority));
+}
+
+#[test]
 fn a_changed_file_is_used_once_it_is_complete() {
     let (old, new) = (authority(), authority());
     let (trust, file) = trusting(&old.pem());
