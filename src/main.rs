@@ -1,7 +1,8 @@
 //! The `vaultdb` process: a node, or a command for nodes and their data.
 
-mod archive_options;
+mod cluster_settings;
 mod commands;
+mod continuous_backup;
 mod data_dir_lock;
 mod escape;
 mod failure;

@@ -14,7 +14,7 @@ use rustix::thread::disable_transparent_huge_pages;
 use tokio::signal::unix::{signal, SignalKind};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
-use vaultdb_actors::{NodeHandle, System};
+use vaultdb_actors::{LocalSettings, NodeHandle, System};
 use vaultdb_config::{Config, MemoryShares};
 use vaultdb_consensus::bootstrap::{boot, wait_for_leader, Restorer};
 use vaultdb_consensus::Consensus;
@@ -23,7 +23,8 @@ use vaultdb_etcd::EtcdServer;
 use vaultdb_kv::{DiskBudget, Faults};
 use vaultdb_web::ServerHandle;
 
-use crate::archive_options::ContinuousBackup;
+use crate::cluster_settings::local_settings;
+use crate::continuous_backup::ContinuousBackup;
 use crate::data_dir_lock::DataDirLock;
 use crate::failure::Failure;
 use crate::logging::start_logging;
@@ -53,7 +54,7 @@ pub fn run(restorer: Option<Arc<dyn Restorer>>, mut config: Config) -> Result<()
     }
     let memory = Memory::of(&config)?;
     let shares = &memory.shares;
-    let backup = ContinuousBackup::of(&config)?;
+    let settings = local_settings(&config)?;
     let lock = match config.inmem {
         true => None,
         false => Some(DataDirLock::pin(&mut config.data_dir)?),
@@ -73,7 +74,7 @@ pub fn run(restorer: Option<Arc<dyn Restorer>>, mut config: Config) -> Result<()
     }
     let runtime = rt::System::new();
     let mut serving =
-        Box::pin(serve(&config, &memory, mode, backup, restorer, Listeners { http, raft, etcd }));
+        Box::pin(serve(&config, &memory, mode, settings, restorer, Listeners { http, raft, etcd }));
     let result = runtime.block_on(async {
         tokio::select! {
             result = &mut serving => result,
@@ -118,7 +119,7 @@ async fn serve(
     config: &Config,
     memory: &Memory,
     mode: Mode,
-    backup: Option<ContinuousBackup>,
+    settings: LocalSettings,
     restorer: Option<Arc<dyn Restorer>>,
     Listeners { http, raft, etcd }: Listeners,
 ) -> Result<(), Failure> {
@@ -131,11 +132,10 @@ async fn serve(
     let faults = Arc::new(Faults::default());
     let disk_budget = Arc::new(DiskBudget::new(&config.id, faults.clone()));
     let mut options = actor_options(config, memory, security, faults.clone(), disk_budget.clone());
-    options.backup = backup.as_ref().map(|backup| backup.progress.clone());
+    let backup = ContinuousBackup::new(config, &settings);
+    (options.backup, options.settings) = (backup.progress.clone(), settings);
     let system = System::start(node_info(config), options);
-    if let Some(backup) = backup {
-        backup.start(&system.handle());
-    }
+    rt::spawn(backup.start(system.handle()));
     // Answers requests while the node waits for others, so that it can be examined.
     let (servers, server) = start_servers(config, &memory.shares, security, http, etcd, system.handle())?;
     let mut ended = pin!(ended(&system, server, signalled));
@@ -154,6 +154,7 @@ async fn serve(
     }
     system.attach(consensus.clone());
     rt::spawn(system.handle().announce_etcd_address(config.advertise_etcd_addr.clone().unwrap_or_default()));
+    rt::spawn(system.handle().announce_flags());
     rt::spawn(announce_ready(consensus.clone(), system.handle(), config.clone(), security.cloned()));
     let outcome = tokio::select! {
         reason = consensus.failed() => Err(Failure::Unfit(reason)),

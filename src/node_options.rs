@@ -180,11 +180,8 @@ fn raft_options(config: &Config, shares: &MemoryShares) -> RaftOptions {
         history: HistoryOptions {
             retention_ms: config.history_retention,
             revisions_min: config.history_revisions_min,
-            bytes_max: config.history_bytes_max.min(if config.inmem {
-                INMEM_HISTORY_BYTES_MAX
-            } else {
-                u64::MAX
-            }),
+            bytes_max: config.history_bytes_max,
+            capacity_bytes: if config.inmem { INMEM_HISTORY_BYTES_MAX } else { u64::MAX },
         },
         scrub: ScrubOptions {
             interval_ms: config.scrub_interval_ms,

@@ -12,8 +12,8 @@ use vaultdb_kv::Revision;
 pub struct BackupStatus {
     /// The newest revision that can be restored; `None` until the node knows of one.
     pub revision: Option<Revision>,
-    /// At most this long ago, that revision was still the current one; zero if it is. Without a revision, the time since the node
-    /// started.
+    /// At most this long ago, that revision was still the current one; zero if it is. Without a revision, the time since the
+    /// uploader started.
     pub age: Duration,
     /// Beyond this age, health is degraded.
     pub age_max: Duration,
@@ -30,31 +30,48 @@ pub struct BackupReport {
     pub problem: Option<String>,
 }
 
-/// Written by the uploader, read by status and health.
-#[derive(Debug)]
-pub struct BackupProgress {
+/// Written by the uploader, read by status and health. The backup is off at first.
+#[derive(Debug, Default)]
+pub struct BackupProgress(Mutex<Option<Run>>);
+
+#[derive(Debug, Clone)]
+struct Run {
     age_max: Duration,
     started: Instant,
-    report: Mutex<BackupReport>,
+    report: BackupReport,
 }
 
 impl BackupProgress {
     pub fn new(age_max: Duration) -> Self {
-        Self { age_max, started: Instant::now(), report: Mutex::default() }
+        let progress = Self::default();
+        progress.begin(Some(age_max));
+        progress
+    }
+
+    /// Forgets what was reported, which may be about another archive. `None` turns the backup off.
+    pub fn begin(&self, age_max: Option<Duration>) {
+        *self.0.lock() =
+            age_max.map(|age_max| Run { age_max, started: Instant::now(), report: BackupReport::default() });
+    }
+
+    pub fn is_on(&self) -> bool {
+        self.0.lock().is_some()
     }
 
     pub fn report(&self, report: BackupReport) {
-        *self.report.lock() = report;
+        if let Some(run) = &mut *self.0.lock() {
+            run.report = report;
+        }
     }
 
-    /// `current`: the revision of the local store.
-    pub fn status(&self, current: Revision) -> BackupStatus {
-        let BackupReport { archived, problem } = self.report.lock().clone();
+    /// `current`: the revision of the local store. `None` if the backup is off.
+    pub fn status(&self, current: Revision) -> Option<BackupStatus> {
+        let Run { age_max, started, report: BackupReport { archived, problem } } = self.0.lock().clone()?;
         let age = match archived {
             Some((revision, _)) if revision >= current => Duration::ZERO,
             Some((_, at)) => at.elapsed(),
-            None => self.started.elapsed(),
+            None => started.elapsed(),
         };
-        BackupStatus { revision: archived.map(|(revision, _)| revision), age, age_max: self.age_max, problem }
+        Some(BackupStatus { revision: archived.map(|(revision, _)| revision), age, age_max, problem })
     }
 }

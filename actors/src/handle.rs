@@ -304,7 +304,8 @@ impl WorkerHandle {
             disk_room_bytes: state.options.disk_budget.room_bytes(),
             memory: state.options.memory,
             follow: state.follow_status(),
-            backup: state.options.backup.as_ref().map(|backup| backup.status(self.revision())),
+            backup: state.options.backup.status(self.revision()),
+            settings: state.settings().into(),
         }
     }
 

@@ -6,12 +6,14 @@
 mod api;
 mod backup_actor;
 mod batch_fill;
+mod cluster_settings;
 mod connection_limit;
 mod continuous_backup;
 mod etcd_address;
 mod events;
 mod fault_board;
 mod fault_injection;
+mod flag_announcement;
 mod follow_actor;
 mod handle;
 mod health_monitor;
@@ -42,7 +44,8 @@ pub use api::transactions::{
     clean_history, compact, read_history, replicate, transact, Transacted, TxnOptions, SMALL_ANSWER_BYTES,
 };
 pub use api::watch::{watch, watch_stats, Watch};
-pub use api::{follow, leases, locks, tokens, users};
+pub use api::{follow, leases, locks, settings, tokens, users};
+pub use cluster_settings::{LocalSettings, SettingStatus};
 pub use connection_limit::{connections_max, ConnectionLimit, ConnectionUsage, Place, Spare};
 pub use continuous_backup::{BackupProgress, BackupReport, BackupStatus};
 pub use events::{EventCount, EventPage, EventRing, EVENTS_MAX};

@@ -6,11 +6,14 @@ use std::sync::Arc;
 use actix::{Actor, Arbiter, Context, Handler};
 use futures::future::LocalBoxFuture;
 use tokio::time::sleep;
+use vaultdb_kv::settings::Setting;
 use vaultdb_kv::Health;
 
 use crate::backup_actor::BackupActor;
+use crate::cluster_settings::SettingStatus;
 use crate::connection_limit::ConnectionLimit;
 use crate::etcd_address;
+use crate::flag_announcement;
 use crate::handle::WorkerHandle;
 use crate::registry::Registry;
 use crate::runtime::component::ComponentId;
@@ -46,6 +49,16 @@ impl NodeHandle {
     /// Returns once the cluster knows where this node serves etcd clients. `address` is empty if it does not.
     pub async fn announce_etcd_address(self, address: String) {
         etcd_address::announce(&self.0.state, &address).await;
+    }
+
+    /// Keeps the cluster informed of this node's flags. Never returns.
+    pub async fn announce_flags(self) {
+        flag_announcement::announce(&self.0.state).await;
+    }
+
+    /// Those of the cluster, as far as this node knows.
+    pub fn settings(&self) -> [SettingStatus; Setting::ALL.len()] {
+        self.0.state.settings()
     }
 
     /// Called once for each port. Health and metrics report its connections under this name.

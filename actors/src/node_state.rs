@@ -7,8 +7,10 @@ use std::time::{Duration, Instant};
 use parking_lot::RwLock;
 use tokio::sync::{watch, Semaphore};
 use tokio::time::timeout_at;
+use vaultdb_kv::settings::Setting;
 use vaultdb_kv::{Consistency, Health, ReadError};
 
+use crate::cluster_settings::SettingStatus;
 use crate::connection_limit::{ConnectionLimit, ConnectionUsage};
 use crate::events::EventRing;
 use crate::fault_board::FaultBoard;
@@ -73,11 +75,12 @@ impl NodeState {
             healthy(ComponentId::Connections),
             healthy(ComponentId::Clock),
             healthy(ComponentId::Integrity),
+            healthy(ComponentId::Backup),
         ];
         passive.extend(options.space.iter().map(|_| healthy(ComponentId::Disk)));
         passive.extend(options.cluster_secrets.iter().map(|_| healthy(ComponentId::Security)));
         passive.extend(options.source_connector.iter().map(|_| healthy(ComponentId::Source)));
-        passive.extend(options.backup.iter().map(|_| healthy(ComponentId::Backup)));
+        passive.extend((!options.settings.flags.is_empty()).then(|| healthy(ComponentId::Settings)));
         let faults = FaultBoard::new(options.faults.clone());
         Arc::new(Self {
             info,
@@ -116,6 +119,11 @@ impl NodeState {
         let status =
             |replica: &Arc<dyn Replica>| self.source_contact.status(&replica.follow(), replica.revision());
         self.replica().map(status).unwrap_or_default()
+    }
+
+    /// In the order of [`Setting::ALL`].
+    pub fn settings(&self) -> [SettingStatus; Setting::ALL.len()] {
+        self.options.settings.status(&self.replica().map(|replica| replica.settings()).unwrap_or_default())
     }
 
     /// Returns the node once it knows that the cluster has a history.
@@ -175,6 +183,7 @@ impl NodeState {
     pub fn health_report(&self) -> HealthReport {
         let actors = self.actors();
         let mut states: Vec<_> = actors.iter().map(|actor| actor.state()).chain(&self.passive).collect();
+        states.retain(|state| state.id != ComponentId::Backup || self.options.backup.is_on());
         states.sort_by_key(|state| state.id);
         let components: Vec<_> =
             states.chunk_by(|one, next| one.id.name() == next.id.name()).map(merge_health).collect();

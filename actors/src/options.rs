@@ -7,6 +7,7 @@ use std::time::Duration;
 use vaultdb_consensus::tls::Certificates;
 use vaultdb_kv::{ClusterSecrets, DiskBudget, Faults, Limits};
 
+use crate::cluster_settings::LocalSettings;
 use crate::continuous_backup::BackupProgress;
 use crate::memory_budget::MemoryBudget;
 use crate::runtime::process_stats::{LinuxStats, SystemStats};
@@ -71,8 +72,8 @@ pub struct Options {
     pub source_connector: Option<Arc<dyn Connector>>,
     /// For the keys of the source. The ports check those of their clients.
     pub limits: Limits,
-    /// `None` without a continuous backup.
-    pub backup: Option<Arc<BackupProgress>>,
+    pub backup: Arc<BackupProgress>,
+    pub settings: LocalSettings,
 }
 
 impl Default for Options {
@@ -106,7 +107,8 @@ impl Default for Options {
             certificates: None,
             source_connector: None,
             limits: Limits::default(),
-            backup: None,
+            backup: Arc::default(),
+            settings: LocalSettings::default(),
         }
     }
 }

@@ -8,6 +8,7 @@ use vaultdb_consensus::IntegrityStatus;
 use vaultdb_kv::{DiskUsage, Health};
 use vaultdb_storage::StoreStats;
 
+use crate::cluster_settings::SettingStatus;
 use crate::continuous_backup::BackupStatus;
 use crate::memory_budget::MemoryBudget;
 use crate::source::status::FollowStatus;
@@ -49,6 +50,7 @@ pub struct NodeStatus {
     pub follow: FollowStatus,
     /// `None` without a continuous backup.
     pub backup: Option<BackupStatus>,
+    pub settings: Vec<SettingStatus>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -21,6 +21,7 @@ use crate::lease::{Expiry, Lease, LeasedWrite, Lock};
 use crate::listing::Listing;
 use crate::messages::{CertifiedToken, CreatedToken, Deleted, NewToken, TokenInfo, TokenList, Written};
 use crate::request::Request;
+use crate::settings::Settings;
 use crate::txn::{DeletedKeys, Txn, TxnResponse};
 use crate::usage::{Usage, UsageQuery};
 use crate::watch::{Watch, WatchOptions};
@@ -340,6 +341,11 @@ impl Cluster {
     /// Starts, shows and ends the following of another cluster.
     pub fn follow(&self) -> Follow {
         Follow::new(&self.nodes)
+    }
+
+    /// Shows and changes the settings of the cluster.
+    pub fn settings(&self) -> Settings {
+        Settings(self.nodes.clone())
     }
 
     /// After an unknown outcome, revoke the token and create it again.

@@ -20,6 +20,7 @@ mod request;
 /// For nodes only. It may change in any release.
 #[doc(hidden)]
 pub mod resolver;
+mod settings;
 pub mod tls;
 mod txn;
 mod usage;
@@ -43,6 +44,7 @@ pub use messages::{
     CertifiedToken, ClientCertificate, ClusterStatus, CreatedToken, Deleted, JoinRequest, JoinResponse,
     NewToken, NodeStatus, Status, TokenInfo,
 };
+pub use settings::Settings;
 pub use txn::{Compare, DeletedKeys, Keys, OpResult, Operation, Txn, TxnResponse};
 pub use usage::{PartUsage, Usage, UsageAmount, UsageOrder, UsageQuery, UsageSize, UsageTotal};
 pub use value_diff::{DiffLine, LineKind, ValueDiff};

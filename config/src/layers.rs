@@ -5,6 +5,8 @@
 
 use std::ffi::OsString;
 
+use vaultdb_kv::settings::Setting;
+
 use crate::error::{ConfigError, Place, Places};
 use crate::near_miss::similar_key;
 use crate::raw::{one_line, Raw};
@@ -66,6 +68,9 @@ pub fn load(sources: Sources<'_>) -> Result<Config, ConfigError> {
     if config.advertise_etcd_addr.is_none() {
         config.advertise_etcd_addr.clone_from(&config.etcd_addr);
     }
+    config
+        .cluster_flags
+        .extend(Setting::ALL.into_iter().filter(|setting| places.0.contains_key(setting.name())));
     validate(&config, &places)?;
     Ok(config)
 }

@@ -3,6 +3,7 @@
 //! A setting has the same name everywhere: `cache_bytes` is `VAULTDB_CACHE_BYTES` in the environment. This crate
 //! reads no file, environment or clock: the caller passes everything in.
 
+mod cluster_settings;
 mod error;
 mod layers;
 mod memory;
@@ -15,6 +16,7 @@ mod schema;
 mod site_tests;
 mod validate;
 
+pub use cluster_settings::{cluster_setting, parse_cluster_setting};
 pub use error::{ConfigError, Place};
 pub use layers::{load, FileText, FlagValue, Sources};
 pub use memory::MemoryShares;

@@ -40,11 +40,13 @@ macro_rules! settings {
             $($(#[$doc])* pub $field: $type,)*
             /// No setting: what was noticed while the settings were read. Part of [`crate::warnings`].
             pub notices: Vec<String>,
+            /// No setting: those settings of the cluster that were given.
+            pub cluster_flags: Vec<vaultdb_kv::settings::Setting>,
         }
 
         impl Default for Config {
             fn default() -> Self {
-                Self { $($field: $default,)* notices: Vec::new() }
+                Self { $($field: $default,)* notices: Vec::new(), cluster_flags: Vec::new() }
             }
         }
 

@@ -38,14 +38,16 @@ pub async fn compact_history(
     disk: Arc<DiskBudget>,
     options: HistoryOptions,
 ) {
-    let mut ages = Ages::new(Duration::from_millis(options.retention_ms));
+    let mut ages = Ages::default();
     let mut checked = None;
     loop {
         context.tick(CHECK_INTERVAL).await;
         let Ok(history) = context.store.history(false) else { continue };
         let (span, by_client) = (history.span(), history.is_compacted_by_client(unix_ms()));
         drop(history);
-        let limits = Limits::new(options, ages.advance(Instant::now(), span.current), &disk, by_client);
+        let options = options.with(&context.store.settings());
+        let expired = ages.advance(Instant::now(), span.current, Duration::from_millis(options.retention_ms));
+        let limits = Limits::new(options, expired, &disk, by_client);
         if !context.is_leader() || checked == Some((span, limits)) {
             continue;
         }
@@ -160,27 +162,23 @@ impl Limits {
 }
 
 /// When this process saw which revision.
+#[derive(Default)]
 struct Ages {
-    retention: Duration,
+    /// Only the first one may be older than the retention.
     seen: VecDeque<(Instant, Revision)>,
-    expired: Revision,
 }
 
 impl Ages {
-    fn new(retention: Duration) -> Self {
-        Self { retention, seen: VecDeque::new(), expired: 0 }
-    }
-
-    /// Returns the last revision that is known to be older than the retention.
-    fn advance(&mut self, now: Instant, current: Revision) -> Revision {
-        if self.seen.back().is_none_or(|(at, _)| now - *at >= self.retention / STEPS_PER_RETENTION) {
+    /// Returns the last revision that is known to be older than the retention, which may differ from call to call.
+    fn advance(&mut self, now: Instant, current: Revision, retention: Duration) -> Revision {
+        if self.seen.back().is_none_or(|(at, _)| now - *at >= retention / STEPS_PER_RETENTION) {
             self.seen.push_back((now, current));
         }
-        while let Some((_, revision)) = self.seen.front().filter(|(at, _)| now - *at >= self.retention) {
-            self.expired = *revision;
+        let is_expired = |(at, _): &&(Instant, Revision)| now - *at >= retention;
+        while self.seen.get(1).filter(is_expired).is_some() {
             self.seen.pop_front();
         }
-        self.expired
+        self.seen.front().filter(is_expired).map_or(0, |(_, revision)| *revision)
     }
 }
 
@@ -193,12 +191,15 @@ mod tests {
 
     #[test]
     fn revisions_expire_late_never_early() {
-        let (start, mut ages) = (Instant::now(), Ages::new(Duration::from_secs(3_600)));
+        let (start, mut ages, hour) = (Instant::now(), Ages::default(), Duration::from_secs(3_600));
         for second in 0..10_000_u64 {
-            let expired = ages.advance(start + Duration::from_secs(second), second);
+            let expired = ages.advance(start + Duration::from_secs(second), second, hour);
             assert_eq!(expired, second.saturating_sub(3_600) / 60 * 60);
-            assert!(ages.seen.len() <= 60);
+            assert!(ages.seen.len() <= 61);
         }
+        let now = start + Duration::from_secs(10_000);
+        assert_eq!(ages.advance(now, 10_000, 2 * hour), 0, "a longer retention holds at once");
+        assert_eq!(ages.advance(now, 10_000, hour / 2), 8_160);
     }
 
     /// With the revisions 2 to 101, each with an event of 100,000 bytes.
@@ -221,8 +222,10 @@ mod tests {
 
     #[test]
     fn only_the_disk_limits_what_a_client_keeps() {
-        let (store, options) =
-            (store(), HistoryOptions { revisions_min: 0, bytes_max: 10_000_000, retention_ms: 1 });
+        let (store, options) = (
+            store(),
+            HistoryOptions { revisions_min: 0, bytes_max: 10_000_000, ..HistoryOptions::default() },
+        );
         let target = |disk| {
             Limits::new(options, 101, &disk, true)
                 .target(&store.history(true).expect("begun"))

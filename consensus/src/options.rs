@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use vaultdb_kv::settings::{Setting, Settings};
 use vaultdb_kv::{DiskBudget, Faults};
 use vaultdb_storage::{LogOptions, StoreOptions};
 
@@ -55,7 +56,7 @@ pub struct RaftOptions {
     pub history: HistoryOptions,
 }
 
-/// How much history of the keys the leader keeps.
+/// How much history of the keys the leader keeps, unless the cluster has these settings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct HistoryOptions {
     pub retention_ms: u64,
@@ -63,11 +64,26 @@ pub struct HistoryOptions {
     pub revisions_min: u64,
     /// Wins over both. Half of it is readable.
     pub bytes_max: u64,
+    /// What this node can hold, whatever the settings allow.
+    pub capacity_bytes: u64,
+}
+
+impl HistoryOptions {
+    pub(crate) fn with(self, settings: &Settings) -> Self {
+        let number =
+            |setting, own| settings.get(setting).and_then(|(value, _)| value.number()).unwrap_or(own);
+        Self {
+            retention_ms: number(Setting::HistoryRetention, self.retention_ms),
+            revisions_min: number(Setting::HistoryRevisionsMin, self.revisions_min),
+            bytes_max: number(Setting::HistoryBytesMax, self.bytes_max).min(self.capacity_bytes),
+            ..self
+        }
+    }
 }
 
 impl Default for HistoryOptions {
     fn default() -> Self {
-        Self { retention_ms: 3_600_000, revisions_min: 10_000, bytes_max: 2 << 30 }
+        Self { retention_ms: 3_600_000, revisions_min: 10_000, bytes_max: 2 << 30, capacity_bytes: u64::MAX }
     }
 }
 

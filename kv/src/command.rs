@@ -17,6 +17,7 @@ use crate::key::{Key, Revision, Value};
 use crate::lease::{LeaseChoice, LeaseId, LeaseStamp, LeaseUpdate};
 use crate::limits::{BUMP_REVISION_MAX, LEASE_UPDATES_MAX, VALUE_BYTES_MAX_DEFAULT};
 use crate::member::{decode_address, decode_instance, decode_node_name, MemberAddr, NodeId};
+use crate::settings::SettingsChange;
 use crate::tokens::TokenOutcome;
 use crate::transaction::{Operation, Txn, TxnOutcome};
 use crate::users::{UserChange, UserOutcome};
@@ -92,6 +93,8 @@ pub enum Command {
     ExpireHistory { revision: Revision },
     /// From the cluster version [`FOLLOWING`](crate::version::FOLLOWING) on.
     Follow(Box<FollowCommand>),
+    /// From the cluster version [`SETTINGS`](crate::version::SETTINGS) on.
+    ChangeSettings(Box<SettingsChange>),
 }
 
 impl Command {
@@ -117,6 +120,7 @@ impl Command {
             | Command::SetEtcdAddress { .. }
             | Command::NoteTime { .. }
             | Command::ChangeUsers(_)
+            | Command::ChangeSettings(_)
             | Command::ExpireHistory { .. }
             | Command::Follow(_) => false,
         }
@@ -147,6 +151,7 @@ impl Command {
             | Command::ExpireHistory { .. }
             | Command::NoteTime { .. }
             | Command::ChangeUsers(_)
+            | Command::ChangeSettings(_)
             | Command::UpdateLeases { .. } => false,
         }
     }
@@ -181,6 +186,7 @@ impl Command {
             | Command::Compact { .. }
             | Command::SetEtcdAddress { .. }
             | Command::ChangeUsers(_)
+            | Command::ChangeSettings(_)
             | Command::Follow(_)
             | Command::RevokeLease { .. } => true,
             Command::RegisterNode { .. }
@@ -212,6 +218,7 @@ impl Command {
             Command::CreateToken { token, .. } => token.payload_bytes(),
             Command::RevokeToken { name } => name.len(),
             Command::ChangeUsers(change) => change.payload_bytes(),
+            Command::ChangeSettings(change) => change.payload_bytes(),
             Command::Follow(command) => command.step.payload_bytes(),
             Command::Timed { command, .. } => command.payload_bytes(),
             Command::SetEtcdAddress { name, address } => name.len() + address.len(),

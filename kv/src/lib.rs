@@ -29,6 +29,7 @@ pub mod moment;
 pub mod pinned_path;
 mod secret_file;
 mod session;
+pub mod settings;
 pub mod text;
 pub mod tokens;
 pub mod transaction;
@@ -58,5 +59,6 @@ pub use listing::{EncodeItem, ListItem, ListQuery, Page, PageFiller, PageRequest
 pub use member::{Health, MemberAddr, MemberRole, NodeId};
 pub use moment::Moment;
 pub use session::Session;
+pub use settings::Settings;
 pub use tokens::{TokenOutcome, Tokens};
 pub use version::Versions;

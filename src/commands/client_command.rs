@@ -8,6 +8,7 @@ use vaultdb_client::{Cluster, Consistency, Options};
 
 use crate::commands::block_on::block_on;
 use crate::commands::client_args::ClusterArgs;
+use crate::commands::config::ConfigArgs;
 use crate::commands::du::DuArgs;
 use crate::commands::export::ExportArgs;
 use crate::commands::follow::FollowArgs;
@@ -68,6 +69,8 @@ pub enum ClientCommand {
     Members(MembersArgs),
     /// Prints the name of the leader, or moves the leadership.
     Leader(LeaderArgs),
+    /// Shows and changes the settings of the cluster: its archive, and the retention of backups and history.
+    Config(ConfigArgs),
     /// Makes the cluster a live copy of an etcd or of another VaultDB, and promotes it.
     Follow(FollowArgs),
 }
@@ -102,6 +105,7 @@ impl ClientCommand {
             | Self::Du(DuArgs { cluster, .. })
             | Self::Lease(LeaseArgs { cluster, .. })
             | Self::History(HistoryArgs { cluster, .. })
+            | Self::Config(ConfigArgs { cluster, .. })
             | Self::Leader(LeaderArgs { cluster, .. })
             | Self::Members(MembersArgs { cluster, .. }) => cluster.check(env, defaults),
         }
@@ -133,6 +137,7 @@ impl ClientCommand {
                 Self::History(args) => args.run(cluster).await,
                 Self::Members(args) => args.run(cluster).await,
                 Self::Leader(args) => args.run(cluster).await,
+                Self::Config(args) => args.run(cluster).await,
                 Self::Follow(args) => args.run(cluster).await,
             }
         })

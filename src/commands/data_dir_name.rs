@@ -1,6 +1,6 @@
 //! Tells a command from a data directory of the same name.
 //!
-//! Invariant: a command line that started a node in release 0.3.0 still does, although later commands have taken more names.
+//! Invariant: a command line that started a node in release 0.3.0 or later still does, although later commands have taken more names.
 
 use std::ffi::OsString;
 use std::path::Path;
@@ -9,7 +9,7 @@ use clap::Parser;
 
 use crate::commands::node_args::{variable, NodeArgs};
 
-const LATER_COMMANDS: [&str; 5] = ["du", "follow", "history", "leader", "lease"];
+const LATER_COMMANDS: [&str; 6] = ["config", "du", "follow", "history", "leader", "lease"];
 
 #[derive(Parser)]
 struct NodeLine {

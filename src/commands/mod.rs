@@ -8,6 +8,7 @@ mod certificate_files;
 mod client_args;
 mod client_command;
 mod command;
+mod config;
 mod data_dir_name;
 mod dev;
 mod du;

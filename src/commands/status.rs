@@ -9,6 +9,7 @@ use vaultdb_client::Cluster;
 use vaultdb_kv::units::show_size;
 use vaultdb_kv::{Health, MemberRole, Revision};
 
+use crate::commands::config::SettingView;
 use crate::commands::follow::Following;
 use crate::commands::output::{count, for_text, paint, show_seconds, Output};
 use crate::failure::Failure;
@@ -27,6 +28,8 @@ struct View {
     zones: Vec<Zone>,
     follow: Option<Following>,
     backup: Option<Backup>,
+    #[serde(default)]
+    settings: Vec<SettingView>,
     health: NodeHealth,
 }
 
@@ -134,7 +137,7 @@ pub async fn leader(cluster: &Cluster, output: Output) -> Result<(), Failure> {
     }
 }
 
-fn describe(View { node, cluster, store, zones, follow, backup, health }: &View) -> String {
+fn describe(View { node, cluster, store, zones, follow, backup, settings, health }: &View) -> String {
     let leader = match cluster.leader() {
         Some(leader) if leader.reachable => leader.name.clone(),
         Some(leader) => paint(AnsiColor::Red.on_default(), &format!("{} (unreachable)", leader.name)),
@@ -156,6 +159,7 @@ fn describe(View { node, cluster, store, zones, follow, backup, health }: &View)
     lines.extend(zones.iter().map(|zone| format!("zone:     {}", show_zone(zone))));
     lines.extend(follow.as_ref().and_then(Following::summary).map(|summary| format!("follows:  {summary}")));
     lines.extend(backup.iter().map(|backup| format!("backup:   {}", show_backup(backup))));
+    lines.extend(settings.iter().flat_map(SettingView::differences).map(|line| format!("flag:     {line}")));
     lines.push(format!("health:   {}", show_health(health.state)));
     for Component { name, state, reason } in health.components.iter().filter(|c| c.state != Health::Healthy) {
         lines.push(format!("          {name}: {}", reason.clone().unwrap_or_else(|| show_health(*state))));

@@ -15,6 +15,7 @@ mod cli;
 mod client_commands;
 mod client_libraries;
 mod cluster_secret;
+mod cluster_settings;
 mod conditions;
 mod connection_limit;
 mod corruption;

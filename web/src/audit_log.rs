@@ -71,6 +71,7 @@ impl<'a> Audited<'a> {
             | Route::Leader
             | Route::Follow
             | Route::FollowPromote
+            | Route::Config
             | Route::Faults
             | Route::Fault
             | Route::Tokens

@@ -77,6 +77,7 @@ pub fn serve(
 ) -> std::io::Result<(Server, ServerHandle)> {
     let shared = Arc::new(Shared {
         options: options.clone(),
+        own_address: listener.local_addr()?,
         connection_limit: node
             .limit_connections("http", connections_max(workers).min(options.connections_max)),
         unsent_answers: Arc::new(UnsentAnswers::new(options.unsent_bytes_max)),

@@ -33,6 +33,7 @@ pub(crate) enum Route {
     Leader,
     Follow,
     FollowPromote,
+    Config,
     Faults,
     Fault,
     Livez,
@@ -78,7 +79,7 @@ pub(crate) enum Access {
 type Methods = &'static [(Verb, Access)];
 
 /// Path of each route and its methods, in the order of [`Route`]. `HEAD` is allowed where `GET` is.
-pub(crate) const ROUTES: [(Route, &str, Methods); 40] = [
+pub(crate) const ROUTES: [(Route, &str, Methods); 41] = [
     (Route::Keys, "/key", &[(Verb::Post, Access::KeysOfRequest)]),
     (Route::Key, "/key/{key}", &[(Verb::Get, Access::ReadKey), (Verb::Delete, Access::WriteKey)]),
     (
@@ -118,6 +119,7 @@ pub(crate) const ROUTES: [(Route, &str, Methods); 40] = [
     (Route::Leader, "/v1/leader", &[(Verb::Post, Access::Operator)]),
     (Route::Follow, "/v1/follow", OPERATOR_METHODS),
     (Route::FollowPromote, "/v1/follow/promote", &[(Verb::Post, Access::Operator)]),
+    (Route::Config, "/v1/config", &[(Verb::Get, Access::Operator), (Verb::Post, Access::Admin)]),
     (Route::Faults, "/v1/faults", OPERATOR_METHODS),
     (Route::Fault, "/v1/faults/{id}", &[(Verb::Delete, Access::Operator)]),
     (Route::Livez, "/livez", &[(Verb::Get, Access::Public)]),
@@ -188,9 +190,9 @@ impl Route {
 
     /// Whether the request reads replicated state, at a consistency level of the client's choice.
     pub(crate) fn reads_state(self, verb: Verb) -> bool {
-        use Route::{Diff, History, Key, Kv, List, Snapshot, Tokens, Usage, Writes};
+        use Route::{Config, Diff, History, Key, Kv, List, Snapshot, Tokens, Usage, Writes};
         verb.is_read()
-            && matches!(self, Key | Kv | List | Diff | History | Usage | Snapshot | Writes | Tokens)
+            && matches!(self, Key | Kv | List | Diff | History | Usage | Snapshot | Writes | Tokens | Config)
     }
 
     /// Whether the route is for keys, leases or locks.

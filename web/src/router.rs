@@ -30,7 +30,7 @@ use crate::handlers::long_poll::long_poll;
 use crate::handlers::txn::{self, TxnKind};
 use crate::handlers::{
     backup, early_ack, events, faults, follow, health, history, key_history, leases, list, locks, members,
-    metrics, openapi, tokens, undo, usage, watch,
+    metrics, openapi, settings, tokens, undo, usage, watch,
 };
 use crate::problem::{Code, Effect, Problem};
 use crate::request::key_path::echo;
@@ -181,6 +181,7 @@ impl Router {
             Route::Home => Ok(page::page(&worker.shared.options)),
             Route::Faults => faults::list(worker, call),
             Route::MemberFaults => faults::forward(worker, call, Payload::None, verb).await,
+            Route::Config => Box::pin(settings::list(worker, call)).await,
             Route::Tokens => tokens::list(worker, call).await,
             Route::ClusterSecret => tokens::cluster_secret(worker),
             Route::Keys
@@ -234,6 +235,7 @@ impl Router {
             (Route::MemberFaults, Verb::Post | Verb::Delete) => {
                 faults::forward(worker, call, payload, verb).await
             }
+            (Route::Config, Verb::Post) => Box::pin(settings::change(worker, call, payload)).await,
             (Route::Tokens, Verb::Post) => tokens::create(worker, call, payload).await,
             (Route::Token, Verb::Delete) => tokens::revoke(worker, call, payload).await,
             // Faults are not writes: their errors have no `applied`.

@@ -1,5 +1,6 @@
 //! What handlers work with: one web worker's access to the node, and the request.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -48,6 +49,8 @@ impl Worker {
 /// Shared by all web workers.
 pub(crate) struct Shared {
     pub(crate) options: WebOptions,
+    /// Where this port listens.
+    pub(crate) own_address: SocketAddr,
     pub(crate) edge: Edge,
     pub(crate) connection_limit: Arc<ConnectionLimit>,
     pub(crate) unsent_answers: Arc<UnsentAnswers>,

@@ -11,6 +11,7 @@ pub(crate) mod page_stream;
 pub(crate) mod port_status;
 pub(crate) mod probes;
 pub(crate) mod range_pages;
+pub mod settings;
 pub mod tokens;
 pub(crate) mod transactions;
 pub mod users;

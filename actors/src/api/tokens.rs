@@ -201,20 +201,31 @@ async fn change(
     }
 }
 
+/// Like [`require_version`], for a feature that also needs security.
+pub(super) async fn wait_for_version(
+    state: &NodeState,
+    (feature, needed): (&str, u32),
+    deadline: Instant,
+) -> Result<(), WriteError> {
+    if state.replica().is_some() && state.options.cluster_secrets.is_none() {
+        return Err(WriteError::Refused {
+            reason: format!("this cluster has no security, so it has no {feature}"),
+        });
+    }
+    require_version(state, (feature, needed), deadline).await
+}
+
 /// Returns once the cluster has a version, if that is the one that the feature needs. The first leader of a new cluster sets it.
 ///
 /// # Errors
 /// If the cluster has none by the deadline, or cannot have the feature.
-pub(super) async fn wait_for_version(
+pub(super) async fn require_version(
     state: &NodeState,
     (feature, needed): (&str, u32),
     deadline: Instant,
 ) -> Result<(), WriteError> {
     let refused = |reason: String| Err(WriteError::Refused { reason });
     let replica = state.replica().ok_or(WriteError::Unavailable)?;
-    if state.options.cluster_secrets.is_none() {
-        return refused(format!("this cluster has no security, so it has no {feature}"));
-    }
     while replica.status().version == version::UNSET {
         if Instant::now() >= deadline {
             return Err(WriteError::NoLeader);

@@ -240,7 +240,8 @@ impl HealthMonitor {
             secrets: state.options.cluster_secrets.as_deref(),
             expiry: state.options.certificates.as_ref().and_then(Certificates::own_expiry),
             follow: follow.as_ref(),
-            backup: state.options.backup.as_deref(),
+            backup: &state.options.backup,
+            has_flags: !state.options.settings.flags.is_empty(),
             options: &state.options.health,
         };
         let checks = self.checks.iter_mut();

@@ -13,8 +13,8 @@ use vaultdb_consensus::write_latency::Stages;
 use vaultdb_consensus::{Consensus, IntegrityStatus, Standing};
 use vaultdb_kv::follow::FollowState;
 use vaultdb_kv::{
-    Applied, ApplyResult, Freshness, Key, LeaseId, LeaseTime, Page, PageRequest, ReadError, Revision, Tokens,
-    Versioned,
+    Applied, ApplyResult, Freshness, Key, LeaseId, LeaseTime, Page, PageRequest, ReadError, Revision,
+    Settings, Tokens, Versioned,
 };
 use vaultdb_storage::{
     EntryFate, History, LeasesGuard, LogId, Lookup, ReadFailure, StateMachine, StorageError, StoreStats,
@@ -180,6 +180,10 @@ impl Replica for ConsensusReplica {
 
     fn subscribe_applied(&self) -> watch::Receiver<u64> {
         self.consensus.subscribe_applied()
+    }
+
+    fn settings(&self) -> Arc<Settings> {
+        self.store.settings()
     }
 
     fn etcd_address(&self, name: &str) -> Option<String> {

@@ -16,7 +16,7 @@ use vaultdb_consensus::{IntegrityStatus, Standing};
 use vaultdb_kv::follow::FollowState;
 use vaultdb_kv::{
     AdminError, Command, Freshness, Key, LeaseId, LeaseTime, NodeId, Page, PageRequest, ReadError, Revision,
-    Tokens, Versioned,
+    Settings, Tokens, Versioned,
 };
 use vaultdb_storage::{EntryFate, History, LeasesGuard, LogId, Lookup, ReadFailure, StoreStats};
 
@@ -90,6 +90,8 @@ pub trait Replica: Send + Sync + 'static {
     fn tokens(&self) -> Arc<Tokens>;
     /// Whether the cluster follows another one. Cheap enough for each read, and never older than [`Replica::revision`].
     fn follow(&self) -> Arc<FollowState>;
+    /// Of the cluster. Never older than [`Replica::revision`].
+    fn settings(&self) -> Arc<Settings>;
     fn try_get(&self, key: &Key) -> Result<Lookup, ReadError>;
     /// May read the disk: call it on a blocking thread.
     fn get(&self, key: &Key) -> Result<Option<Versioned>, ReadError>;

@@ -46,6 +46,8 @@ pub(crate) enum ComponentId {
     Backup,
     /// Its uploader.
     BackupUploader,
+    /// Whether the cluster follows the flags of this node.
+    Settings,
 }
 
 impl ComponentId {
@@ -69,6 +71,7 @@ impl ComponentId {
             ComponentId::Disk => "disk",
             ComponentId::Follow | ComponentId::Source => "follow",
             ComponentId::Backup | ComponentId::BackupUploader => "backup",
+            ComponentId::Settings => "settings",
         }
     }
 }

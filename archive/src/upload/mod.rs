@@ -1,6 +1,7 @@
 //! Keeps the archive up to date. Every node runs this, and only the leader writes.
 //!
 //! 1. `own_line.rs` finds this cluster's line of history, and `tip.rs` how far it reaches. `evidence.rs` tells both what is its own.
+//!    `plain_text.rs` stops here if the encryption would end.
 //! 2. `changes.rs` uploads the next segment from the history. That is the only buffer, so writes never wait.
 //! 3. `full.rs` uploads a full backup meanwhile, if one is due or the history no longer reaches back to the archive.
 //! 4. `retention.rs` deletes what has expired.
@@ -13,6 +14,7 @@ mod evidence;
 mod full;
 mod job;
 mod own_line;
+mod plain_text;
 mod retention;
 mod target;
 mod tip;

@@ -19,6 +19,8 @@ const AGE_MAX_MIN: Duration = Duration::from_secs(3);
 #[derive(Debug, Clone)]
 pub struct UploadOptions {
     pub recipients: Recipients,
+    /// Whether an operator has allowed plain text in an archive that is encrypted.
+    pub may_end_encryption: bool,
     /// Longest time between two segments, if anything changes.
     pub changes_interval: Duration,
     /// Longest time between two full backups.
@@ -28,8 +30,8 @@ pub struct UploadOptions {
 
 impl UploadOptions {
     /// An archive that is further behind is not healthy.
-    pub fn age_max(&self) -> Duration {
-        AGE_MAX_MIN.max(self.changes_interval * INTERVALS_BEHIND_MAX)
+    pub fn age_max(changes_interval: Duration) -> Duration {
+        AGE_MAX_MIN.max(changes_interval * INTERVALS_BEHIND_MAX)
     }
 }
 

@@ -134,6 +134,7 @@ mod tests {
         let (interval, recipients) = (Duration::from_millis(100), Recipients::default());
         let options = UploadOptions {
             recipients,
+            may_end_encryption: false,
             changes_interval: interval,
             full_interval: interval,
             retention: interval,

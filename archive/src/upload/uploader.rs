@@ -17,7 +17,7 @@ use super::evidence::Verdict;
 use super::job::Job;
 use super::target::{Setback, Target, UploadOptions};
 use super::tip::Tip;
-use super::{full, own_line, retention};
+use super::{full, own_line, plain_text, retention};
 use crate::error::ArchiveError;
 use crate::line::line_of;
 use crate::object::Object;
@@ -177,6 +177,7 @@ impl Uploader {
 
     async fn round(&mut self) -> Result<(), Setback> {
         self.find_tip().await?;
+        plain_text::check(&self.target, self.tip).await?;
         // Before any write: it may make room in an archive that is full.
         if self.leads
             && self.tip.is_some()

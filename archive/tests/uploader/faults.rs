@@ -152,7 +152,7 @@ async fn a_store_that_is_full_still_loses_what_has_expired() {
 #[actix_rt::test]
 async fn a_failing_backup_degrades_health_but_not_readiness_and_a_panic_restarts_it() {
     let (progress, store) = (Arc::new(BackupProgress::new(PATIENCE)), FaultyStore::default());
-    let mut node = Node::start_as(CLUSTER, Options { backup: Some(progress.clone()), ..Options::default() });
+    let mut node = Node::start_as(CLUSTER, Options { backup: progress.clone(), ..Options::default() });
     store.fail(|request, _| (request == Request::Overwrite).then_some(Fault::Fails("access denied")));
     let archive = store.archive();
     let open = move || Ok(archive.clone());

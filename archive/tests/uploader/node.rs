@@ -23,7 +23,13 @@ pub type Keys = BTreeMap<Key, Versioned>;
 pub fn options() -> UploadOptions {
     let day = Duration::from_secs(24 * 60 * 60);
     let (recipients, changes_interval) = (Recipients::default(), Duration::from_millis(5));
-    UploadOptions { recipients, changes_interval, full_interval: day, retention: day }
+    UploadOptions {
+        recipients,
+        may_end_encryption: false,
+        changes_interval,
+        full_interval: day,
+        retention: day,
+    }
 }
 
 pub fn key(name: impl ToString) -> Key {
@@ -44,14 +50,14 @@ pub struct Uploader {
 
 impl Uploader {
     pub fn start(worker: &WorkerHandle, archive: Archive, options: UploadOptions) -> Self {
-        let progress = Arc::new(BackupProgress::new(options.age_max()));
+        let progress = Arc::new(BackupProgress::new(UploadOptions::age_max(options.changes_interval)));
         let task =
             actix_rt::spawn(upload(worker.clone(), move || Ok(archive.clone()), options, progress.clone()));
         Self { task, progress, worker: worker.clone() }
     }
 
     pub fn status(&self) -> BackupStatus {
-        self.progress.status(self.worker.revision())
+        self.progress.status(self.worker.revision()).unwrap()
     }
 
     pub async fn wait_current(&self) {

@@ -20,7 +20,10 @@ fn measure(cluster: &Cluster, free_bytes: u64) {
 async fn a_regular_client_keeps_its_history_across_restarts_until_the_disk_needs_the_space() {
     let plan = Plan {
         on_disk: true,
-        tune: |raft| raft.history = HistoryOptions { retention_ms: 0, revisions_min: 0, bytes_max: 1 << 16 },
+        tune: |raft| {
+            raft.history =
+                HistoryOptions { retention_ms: 0, revisions_min: 0, bytes_max: 1 << 16, ..raft.history }
+        },
         ..Plan::default()
     };
     let mut cluster = Cluster::start_with(3, plan).await;

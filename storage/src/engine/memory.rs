@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::RwLock;
-use vaultdb_kv::{Key, KeyBounds, Lease, LeaseId, Revision, Tokens, Value};
+use vaultdb_kv::{version, Key, KeyBounds, Lease, LeaseId, Revision, Tokens, Value};
 
 use super::interface::{CleanupStep, Engine, EngineStats, VisitEvent, VisitRecord};
 use super::key_layout;
@@ -20,8 +20,8 @@ use crate::types::AppliedState;
 
 /// The part of a snapshot that the previous release can read.
 type Dump = (Metadata, Vec<(Key, Revision, Bytes)>);
-/// Follows it unless it is empty. The headers are those of the keys. The timeline, the users and the state of following
-/// come last, and release 0.3.0 ignores them.
+/// Follows it unless it is empty. The headers are those of the keys. The timeline, the users, the state of following and
+/// the settings come last, and release 0.3.0 ignores them.
 type DumpExtension = (Tokens, EtcdAddresses, Option<HistoryState>, Vec<Header>, Vec<Event>, Vec<Lease>);
 
 /// Writes wait for a scan of sizes for this many records.
@@ -52,7 +52,7 @@ impl MemoryEngine {
             Content::Apart { .. } => unreachable!("only an engine on disk is given such records"),
         });
         let mut dump = key_layout::encode(&(metadata, plain.collect::<Vec<_>>()));
-        let Metadata { tokens, etcd_addresses, history, timeline, follow, .. } = metadata;
+        let Metadata { tokens, etcd_addresses, history, timeline, follow, settings, .. } = metadata;
         if !tokens.is_empty() || history.is_some() {
             let headers: Vec<_> = data.values().map(|record| record.header).collect();
             dump.extend(key_layout::encode(&(
@@ -64,8 +64,12 @@ impl MemoryEngine {
                 Vec::from_iter(leases.values()),
             )));
             dump.extend(key_layout::encode(timeline));
-            if tokens.users().revision() > 0 || follow.epoch > 0 {
+            let has_settings = metadata.applied.version >= version::SETTINGS;
+            if tokens.users().revision() > 0 || follow.epoch > 0 || has_settings {
                 dump.extend(key_layout::encode(&(tokens.users(), follow, staged)));
+            }
+            if has_settings {
+                dump.extend(key_layout::encode(settings));
             }
         }
         (metadata.applied.clone(), dump.into())
@@ -81,9 +85,13 @@ impl MemoryEngine {
             [] => (Arc::default(), rest),
             rest => key_layout::decode_first("the timeline of the snapshot", rest)?,
         };
-        let (users, follow, staged) = match rest {
-            [] => Default::default(),
-            rest => key_layout::decode("the users of the snapshot", rest)?,
+        let ((users, follow, staged), rest) = match rest {
+            [] => (Default::default(), rest),
+            rest => key_layout::decode_first("the users of the snapshot", rest)?,
+        };
+        let settings = match rest {
+            [] => Arc::default(),
+            rest => key_layout::decode("the settings of the snapshot", rest)?,
         };
         let tokens = Arc::new(tokens.with_users(users));
         let mut headers = headers.into_iter();
@@ -102,7 +110,7 @@ impl MemoryEngine {
             staged,
             data: plain.into_iter().map(record).collect(),
             events: events.into_iter().map(|event| (event.position(), event)).collect(),
-            metadata: Metadata { tokens, etcd_addresses, history, timeline, follow, ..metadata },
+            metadata: Metadata { tokens, etcd_addresses, history, timeline, follow, settings, ..metadata },
         };
         let leased = state.data.iter().filter_map(|(key, record)| Some((record.header.lease?, key.clone())));
         state.leased_keys = leased.collect();

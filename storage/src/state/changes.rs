@@ -8,7 +8,7 @@ use bytes::Bytes;
 use hashbrown::hash_map::{Entry, HashMap};
 use serde::{Deserialize, Serialize};
 use vaultdb_kv::follow::FollowState;
-use vaultdb_kv::{Key, KeyBounds, KeySet, MemberAddr, NodeId, Revision, Tokens, Value};
+use vaultdb_kv::{Key, KeyBounds, KeySet, MemberAddr, NodeId, Revision, Settings, Tokens, Value};
 
 use super::idempotency::{IdempotencyChanges, IdempotencyRecords};
 use super::leases::LeaseChanges;
@@ -53,6 +53,8 @@ pub(crate) struct Metadata {
     pub(crate) timeline: Arc<Timeline>,
     #[serde(skip)]
     pub(crate) follow: Arc<FollowState>,
+    #[serde(skip)]
+    pub(crate) settings: Arc<Settings>,
 }
 
 /// What became of one key.
@@ -152,6 +154,8 @@ pub(crate) struct Changes<'a> {
     pub(crate) timeline: Option<Arc<Timeline>>,
     /// If it has changed, as it does with the staging area.
     pub(crate) follow: Option<Arc<FollowState>>,
+    /// If a command concerned them.
+    pub(crate) settings: Option<Arc<Settings>>,
     pub(crate) staging: StagingChanges,
 }
 
@@ -168,6 +172,7 @@ impl Changes<'_> {
             && self.etcd_addresses.is_none()
             && self.timeline.is_none()
             && self.follow.is_none()
+            && self.settings.is_none()
     }
 }
 
@@ -189,6 +194,9 @@ impl Metadata {
         }
         if let Some(follow) = &changes.follow {
             self.follow = follow.clone();
+        }
+        if let Some(settings) = &changes.settings {
+            self.settings = settings.clone();
         }
         self.last_node_id = changes.last_node_id;
         for (name, registration) in &changes.registered {

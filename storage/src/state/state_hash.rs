@@ -105,6 +105,7 @@ impl StateHash {
             Command::RevokeToken { name } => self.add(name.as_bytes()),
             Command::ChangeUsers(change) => self.add(&encoded(change)),
             Command::Follow(command) => self.add(&encoded(command)),
+            Command::ChangeSettings(change) => self.add(&encoded(change)),
             Command::Timed { unix_ms, command } => {
                 self.add(&unix_ms.to_le_bytes());
                 self.add_command(command);
@@ -198,6 +199,7 @@ fn kind_and_count(op: &Op) -> (u64, u64) {
             Command::NoteTime { .. } => (18, 1),
             Command::ChangeUsers(_) => (19, 1),
             Command::Follow(_) => (20, 1),
+            Command::ChangeSettings(_) => (21, 1),
         },
     }
 }

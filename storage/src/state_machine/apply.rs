@@ -162,6 +162,11 @@ impl<'b, 'e> Evaluation<'b, 'e> {
                 self.leases().update(updates).map(|()| ApplyResult::None)?
             }
             Command::SetEtcdAddress { name, address } => self.set_etcd_address(name, address),
+            Command::ChangeSettings(change) => {
+                let settings = self.changes.settings.get_or_insert_with(|| self.before.settings.clone());
+                Arc::make_mut(settings).apply(change);
+                ApplyResult::None
+            }
         };
         Ok(self.answer(result))
     }

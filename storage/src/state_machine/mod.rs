@@ -31,8 +31,8 @@ use parking_lot::Mutex;
 use vaultdb_kv::backup::RestoreStep;
 use vaultdb_kv::follow::FollowState;
 use vaultdb_kv::{
-    Applied, EncodeItem, Key, KeyBounds, ListQuery, MemberAddr, NodeId, PageRequest, Revision, Tokens,
-    Versioned, Versions,
+    Applied, EncodeItem, Key, KeyBounds, ListQuery, MemberAddr, NodeId, PageRequest, Revision, Settings,
+    Tokens, Versioned, Versions,
 };
 
 use self::backend::Backend;
@@ -199,6 +199,11 @@ impl StateMachine {
     /// Whether the cluster follows another one. Not older than a revision that was read before. Cheap enough for each request.
     pub fn follow(&self) -> Arc<FollowState> {
         self.state.published.read().follow.clone()
+    }
+
+    /// Not older than a revision that was read before.
+    pub fn settings(&self) -> Arc<Settings> {
+        self.state.published.read().settings.clone()
     }
 
     /// Where the node with this name serves etcd clients.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use vaultdb_kv::follow::FollowState;
-use vaultdb_kv::HistorySpan;
+use vaultdb_kv::{HistorySpan, Settings};
 
 use crate::engine::EngineHandle;
 use crate::history::reader::{Reader, ReaderState};
@@ -20,6 +20,7 @@ pub(super) struct Published {
     pub(super) history: Option<HistoryState>,
     pub(super) timeline: Arc<Timeline>,
     pub(super) follow: Arc<FollowState>,
+    pub(super) settings: Arc<Settings>,
     pub(super) etcd_addresses: EtcdAddresses,
     pub(super) registrations: BTreeMap<String, Registration>,
     pub(super) idempotency_records: usize,
@@ -36,6 +37,7 @@ impl Published {
             history: metadata.history,
             timeline: metadata.timeline.clone(),
             follow: metadata.follow.clone(),
+            settings: metadata.settings.clone(),
             etcd_addresses: metadata.etcd_addresses.clone(),
             registrations: metadata.registrations.clone(),
             idempotency_records: metadata.idempotency.len(),

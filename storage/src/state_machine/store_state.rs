@@ -233,6 +233,7 @@ impl StoreState {
         published.history = metadata.history;
         published.timeline = metadata.timeline.clone();
         published.follow = metadata.follow.clone();
+        published.settings = metadata.settings.clone();
         published.etcd_addresses = metadata.etcd_addresses.clone();
         published.applied = metadata.applied.clone();
         // Under the lock, so that no event in the history is newer than the revision that is read next.

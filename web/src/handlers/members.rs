@@ -69,11 +69,14 @@ pub(crate) async fn status(worker: &Worker, call: Call<'_>) -> Reply {
     Reply::json(&StatusView::of(&status)).at(status.store.revision)
 }
 
-/// Those of following and of the backup may name a key, or quote what the source or the archive has answered.
+/// Those of following and of the backup may name a key, or quote what the source or the archive has answered. The settings
+/// name the archive.
 fn hide_problems(status: &mut NodeStatus) {
+    status.settings.clear();
     let components = status.health.components.iter_mut();
-    let reasons =
-        components.filter(|part| matches!(part.name, "follow" | "backup")).map(|part| &mut part.reason);
+    let reasons = components
+        .filter(|part| matches!(part.name, "follow" | "backup" | "settings"))
+        .map(|part| &mut part.reason);
     let of_backup = status.backup.iter_mut().map(|backup| &mut backup.problem);
     for problem in reasons.chain(of_backup).chain([&mut status.follow.problem]).flatten() {
         *problem = "the reason is shown only to tokens with the grant operator".into();

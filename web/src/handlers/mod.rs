@@ -18,6 +18,7 @@ pub(crate) mod long_poll;
 pub(crate) mod members;
 pub(crate) mod metrics;
 pub(crate) mod openapi;
+pub(crate) mod settings;
 pub(crate) mod tokens;
 pub(crate) mod txn;
 pub(crate) mod undo;

@@ -150,7 +150,10 @@ impl<'a> Ignored<'a> {
 fn may_ignore(route: Route, verb: Verb, name: &str) -> bool {
     // Any parameter may have been meant to narrow what these do, which cannot be taken back. No release has ignored one here.
     if !verb.is_read()
-        && matches!(route, Route::List | Route::Undo | Route::Compact | Route::Follow | Route::FollowPromote)
+        && matches!(
+            route,
+            Route::List | Route::Undo | Route::Compact | Route::Follow | Route::FollowPromote | Route::Config
+        )
     {
         return false;
     }

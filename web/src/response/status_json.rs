@@ -5,9 +5,11 @@ use vaultdb_actors::{
     AgreementStatus, BackupStatus, ClusterStatus, ComponentHealth, Event, MemberStatus, NodeStatus,
     RaftState, TransferDirection, TransferStatus, ZoneStatus,
 };
+use vaultdb_kv::settings::SettingValue;
 use vaultdb_kv::{Health, MemberRole, NodeId, Revision};
 
 use crate::response::follow_json::{seconds, FollowView};
+use crate::response::settings_json::SettingView;
 
 /// `GET /status`. Before a node has joined a cluster, its state is `starting` and its id `null`.
 #[derive(Serialize)]
@@ -20,6 +22,9 @@ pub(crate) struct StatusView<'a> {
     zones: Vec<ZoneView>,
     follow: FollowView<'a>,
     backup: Option<BackupView<'a>>,
+    /// Without the defaults.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    settings: Vec<SettingView<'a>>,
     health: HealthView<'a>,
 }
 
@@ -207,6 +212,9 @@ impl<'a> StatusView<'a> {
             zones: cluster.into_iter().flat_map(ClusterStatus::zones).map(ZoneView::of).collect(),
             follow: FollowView::of(&status.follow),
             backup: status.backup.as_ref().map(BackupView::of),
+            settings: (status.settings.iter().filter(|setting| setting.origin.is_some()))
+                .map(|setting| SettingView::of(setting, SettingValue::brief))
+                .collect(),
             health: HealthView {
                 state: status.health.state,
                 components: status.health.components.iter().map(ComponentView::of).collect(),

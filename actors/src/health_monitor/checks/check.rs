@@ -30,7 +30,9 @@ pub(crate) struct Observation<'a> {
     pub expiry: Option<Expiry>,
     /// `None` if the node cannot follow.
     pub follow: Option<&'a FollowStatus>,
-    pub backup: Option<&'a BackupProgress>,
+    pub backup: &'a BackupProgress,
+    /// Whether the node was started with any setting of the cluster.
+    pub has_flags: bool,
     pub options: &'a HealthOptions,
 }
 

@@ -10,6 +10,7 @@ mod follow;
 mod identity;
 mod process;
 mod security;
+mod settings;
 mod storage;
 
 use crate::runtime::component::ComponentId;
@@ -28,5 +29,6 @@ pub(crate) fn all() -> Vec<(ComponentId, Box<dyn Check>)> {
         (ComponentId::Clock, Box::<process::WallClock>::default()),
         (ComponentId::Source, Box::new(follow::Following)),
         (ComponentId::Backup, Box::new(backup::ContinuousBackup)),
+        (ComponentId::Settings, Box::new(settings::Flags)),
     ]
 }

@@ -52,6 +52,9 @@ pub(super) fn put_changes(batch: &mut WriteBatch, before: &Metadata, changes: &C
     if let Some(follow) = &changes.follow {
         batch.put(key_layout::FOLLOW, key_layout::encode(follow));
     }
+    if let Some(settings) = &changes.settings {
+        batch.put(key_layout::SETTINGS, key_layout::encode(settings));
+    }
     for (name, registration) in &changes.registered {
         let key = [key_layout::REGISTRATION, name.as_bytes()].concat();
         batch.put(key, key_layout::encode(registration));
@@ -147,6 +150,9 @@ pub(super) fn load(db: &DB) -> Result<Metadata, StorageError> {
     }
     if let Some(stored) = db.get_pinned(key_layout::TIMELINE)? {
         metadata.timeline = key_layout::decode("the timeline", &stored)?;
+    }
+    if let Some(stored) = db.get_pinned(key_layout::SETTINGS)? {
+        metadata.settings = key_layout::decode("the settings", &stored)?;
     }
     if let Some(stored) = db.get_pinned(key_layout::CLOCK)? {
         metadata.idempotency.clock = key_layout::decode("the clock of idempotency records", &stored)?;

@@ -16,7 +16,7 @@ use vaultdb_actors::{
 use vaultdb_kv::follow::FollowState;
 use vaultdb_kv::{
     version, AdminError, Consistency, Freshness, Key, LeaseId, LeaseTime, MemberRole, NodeId, Page,
-    PageRequest, ReadError, Refusal, Revision, Tokens, Versioned,
+    PageRequest, ReadError, Refusal, Revision, Settings, Tokens, Versioned,
 };
 use vaultdb_storage::{History, LeasesGuard, ReadFailure};
 
@@ -248,6 +248,10 @@ impl Replica for FakeNode {
 
     fn subscribe_applied(&self) -> watch::Receiver<u64> {
         self.applied_index.subscribe()
+    }
+
+    fn settings(&self) -> Arc<Settings> {
+        self.store.settings()
     }
 
     fn etcd_address(&self, name: &str) -> Option<String> {

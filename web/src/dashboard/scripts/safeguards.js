@@ -1,4 +1,4 @@
-// What protects the data beyond the quorum: following, zones and the continuous backup. A panel is hidden unless it is in use.
+// What protects the data beyond the quorum: following, zones, the continuous backup and its settings. A panel is hidden unless it is in use.
 const safeguards = (() => {
   const { count, plural, list } = format;
 
@@ -6,7 +6,7 @@ const safeguards = (() => {
   const known = (value, show) => (value === null ? 'unknown' : show(value));
   const component = (status, name) => status.health.components.find((part) => part.name === name);
 
-  // Each of these three describes a panel, or returns null. Nodes of release 0.3 report none of it.
+  // Each of these four describes a panel, or returns null. Nodes of earlier releases do not report all of it.
   function following(status) {
     const { follow } = status;
     if (!follow || follow.phase === 'none') return null;
@@ -46,6 +46,16 @@ const safeguards = (() => {
     return { state: isWell ? 'healthy' : 'degraded', says, facts, problem };
   }
 
+  // The status omits those that have their default.
+  function settings({ settings: all = [] }) {
+    if (all.length === 0) return null;
+    const facts = all.map(({ name, value }) => [name, value]);
+    const differences = all.flatMap(({ name, differing_flags: flags }) => (
+      flags.map(({ node, value }) => `${node} was started with ${name} = ${value}.`)));
+    if (differences.length === 0) return { state: 'healthy', says: 'The same on all nodes', facts };
+    return { state: 'degraded', says: 'A flag has no effect', facts, problem: differences.join(' ') };
+  }
+
   function showPanel(panel, content) {
     panel.hidden = !content;
     if (!content) return;
@@ -58,7 +68,7 @@ const safeguards = (() => {
 
   // `status` is that of the leader, if there is one.
   function show({ status }) {
-    for (const [id, describe] of Object.entries({ following, zones, backup })) showPanel($(id), describe(status));
+    for (const [id, describe] of Object.entries({ following, zones, backup, settings })) showPanel($(id), describe(status));
     $('safeguards').hidden = [...$('safeguards').children].every((panel) => panel.hidden);
   }
 

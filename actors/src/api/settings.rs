@@ -1,0 +1,47 @@
+//! Reads and changes the settings of the cluster.
+
+use std::collections::BTreeMap;
+use std::time::Instant;
+
+use vaultdb_kv::settings::{Setting, SettingValue, SettingsChange};
+use vaultdb_kv::{version, Command, Consistency, Revision, WriteError};
+
+use super::tokens;
+use crate::cluster_settings::SettingStatus;
+use crate::handle::WorkerHandle;
+
+/// As far as this node knows, in the order of [`Setting::ALL`]. Never older than a revision that was read before.
+pub fn known(worker: &WorkerHandle) -> [SettingStatus; Setting::ALL.len()] {
+    worker.state().settings()
+}
+
+/// Like [`known`], but `None` while a new flag of this node may still change them.
+pub fn settled(worker: &WorkerHandle) -> Option<[SettingStatus; Setting::ALL.len()]> {
+    let state = worker.state();
+    let (local, cluster) = (&state.options.settings, state.replica()?.settings());
+    (!local.is_unsettled(&cluster, &state.info.name)).then(|| local.status(&cluster))
+}
+
+/// # Errors
+/// What is wrong with the text.
+pub fn parse(worker: &WorkerHandle, setting: Setting, text: &str) -> Result<SettingValue, String> {
+    (worker.state().options.settings.parse)(setting, text)
+}
+
+/// Changes all of them or none. `None` leaves a setting to the flags again. Returns the revision of the keys, which this does not
+/// change, once [`known`] has the new values.
+///
+/// # Errors
+/// [`WriteError::Refused`] before all members support it.
+pub async fn change(
+    worker: &WorkerHandle,
+    values: BTreeMap<Setting, Option<SettingValue>>,
+    deadline: Instant,
+) -> Result<Revision, WriteError> {
+    tokens::require_version(worker.state(), ("settings of the cluster", version::SETTINGS), deadline).await?;
+    let committed =
+        worker.submit(Command::ChangeSettings(SettingsChange::Set(values).into()), deadline).await?;
+    let applied = worker.freshen_locally(Consistency::Linearizable.into(), deadline).await;
+    applied.map_err(|_| WriteError::unknown("the timeout ended before this node had the new settings"))?;
+    Ok(committed.applied.revision)
+}
