@@ -28,6 +28,8 @@ pub type Raft = openraft::Raft<TypeConfig, StateMachineAdapter>;
 const RUN_ENTRIES_MAX: usize = 1024;
 const RUN_BYTES_MAX: usize = 4 * 1024 * 1024;
 const VACANT_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// Removing the state waits for the entry that is being applied, and for a snapshot that is being built.
+const VACANT_WAIT_MAX: Duration = Duration::from_secs(600);
 
 #[derive(Clone)]
 pub struct StateMachineAdapter {
@@ -50,17 +52,20 @@ impl StateMachineAdapter {
         Self { store, applied: Arc::new(applied), stages, log, transfers }
     }
 
-    /// An error stops openraft. So work that meets a vacated store is repeated, until that has its snapshot or has failed.
+    /// An error stops openraft. So work is repeated if it meets a state that is just being removed. Afterwards the store passes
+    /// over entries.
     async fn blocking<T, F>(&self, work: F) -> io::Result<T>
     where
         T: Send + 'static,
         F: Fn(&StateMachine) -> Result<T, StorageError> + Send + Sync + 'static,
     {
-        let work = Arc::new(work);
+        let (work, began) = (Arc::new(work), Instant::now());
         loop {
             let (store, work) = (self.store.clone(), work.clone());
             match spawn_blocking(move || work(&store)).await.map_err(io::Error::other)? {
-                Err(StorageError::Vacant) => tokio::time::sleep(VACANT_CHECK_INTERVAL).await,
+                Err(StorageError::Vacant) if began.elapsed() < VACANT_WAIT_MAX => {
+                    tokio::time::sleep(VACANT_CHECK_INTERVAL).await
+                }
                 done => return done.map_err(io::Error::other),
             }
         }
@@ -135,6 +140,11 @@ impl RaftSnapshotBuilder<TypeConfig> for StateMachineAdapter {
         } else {
             StateMachine::renew_snapshot
         };
+        let build = move |store: &StateMachine| match build(store) {
+            // The leader's snapshot may take any time to arrive. openraft ignores one that is not newer than its last.
+            Err(StorageError::Vacant) => Ok(Snapshot::empty()),
+            built => built,
+        };
         let snapshot = self.blocking(build).await?;
         let (id, bytes, took_ms) = (&snapshot.meta().id, snapshot.bytes(), began.elapsed().as_millis());
         if snapshot.has_files() {
@@ -192,5 +202,23 @@ impl RaftStateMachine<TypeConfig> for StateMachineAdapter {
         let interrupted =
             self.transfers.interrupted(purged).filter(|snapshot| snapshot.meta().applied.version == version);
         interrupted.or_else(|| self.store.current_snapshot()).map(raft_snapshot).transpose()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use vaultdb_storage::{MemLog, StoreOptions};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_node_without_its_state_does_not_wait_to_build_a_snapshot() {
+        let store = Arc::new(StateMachine::in_memory(StoreOptions::default()));
+        store.apply(&[(LogId { term: 1, index: 1 }, Op::Blank)]).expect("in order");
+        store.vacate(9);
+        let (log, stages) = (Arc::new(MemLog::<LogPayload>::new()), Arc::new(Stages::new(None)));
+        let mut adapter = StateMachineAdapter::new(log, store, stages, Arc::default());
+        let built = tokio::time::timeout(VACANT_WAIT_MAX / 10, adapter.build_snapshot()).await;
+        assert_eq!(built.expect("no wait").expect("no error").meta.last_log_id, None);
     }
 }

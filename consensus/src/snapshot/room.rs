@@ -71,3 +71,39 @@ fn free_up(
         _ => Ok(missing),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use vaultdb_kv::{DiskThresholds, DiskUsage};
+    use vaultdb_storage::{LogId, Op, StoreOptions};
+
+    use super::*;
+
+    const APPLIED: u64 = 5;
+
+    /// Offers a snapshot to a node that refuses values and has a snapshot of its own. Returns what a read then finds.
+    fn offer(may_vacate_for: impl Fn(&StateMachine) -> Option<u64>) -> Result<(), StorageError> {
+        let (dir, disk) = (tempfile::tempdir().expect("a directory"), DiskBudget::default());
+        let store = StateMachine::open(dir.path(), StoreOptions::default())?;
+        store.apply(&[(LogId { term: 1, index: APPLIED }, Op::Blank)])?;
+        store.build_snapshot()?;
+        let usage = DiskUsage { free_bytes: 0, total_bytes: 1, read_only: true };
+        disk.record(usage, DiskThresholds { read_only: 1, resume: 1 });
+        make_room(&store, &disk, 0, || may_vacate_for(&store)).expect("the real disk has room");
+        store.view().map(drop)
+    }
+
+    #[test]
+    fn the_state_stays_if_the_log_catches_up_while_room_is_made() {
+        assert!(matches!(offer(|_| Some(APPLIED + 1)), Err(StorageError::Vacant)));
+        let until_released =
+            |store: &StateMachine| store.current_snapshot()?.has_files().then_some(APPLIED + 1);
+        offer(until_released).expect("the state is there");
+    }
+
+    /// No leader would send the snapshot, so the node must be rebuilt.
+    #[test]
+    fn the_store_fails_if_the_log_catches_up_after_the_last_check() {
+        assert!(matches!(offer(|_| Some(APPLIED)), Err(StorageError::Poisoned { .. })));
+    }
+}

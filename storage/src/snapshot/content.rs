@@ -42,6 +42,11 @@ impl Snapshot {
         Self { meta: Arc::new(meta), source: Arc::new(source) }
     }
 
+    /// Of the state before the first entry.
+    pub fn empty() -> Self {
+        Self::new(SnapshotMeta::default(), Source::None)
+    }
+
     pub fn meta(&self) -> &SnapshotMeta {
         &self.meta
     }
