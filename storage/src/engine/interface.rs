@@ -8,7 +8,7 @@ use vaultdb_kv::{Key, KeyBounds, Revision, StoreSpace, Value};
 use crate::error::{ReadFailure, StorageError};
 use crate::state::changes::{Changes, Metadata};
 use crate::state::leases::{LeaseKeyRange, Leases};
-use crate::state::record::{Content, Event, Header, Position, Record};
+use crate::state::record::{Content, Event, Header, Position, Record, Stub};
 use crate::state::size::Size;
 
 /// Gets key, header and content. Returns whether to go on, and may use the engine.
@@ -22,6 +22,10 @@ pub(crate) type FindEvent<'e> = Box<dyn FnMut(Position) -> Result<Option<Event>,
 /// Invariant: writes are atomic and stay in order, also across a crash.
 pub(crate) trait Engine: Send + Sync {
     fn record(&self, key: &[u8], may_wait: bool) -> Result<Option<Record>, ReadFailure>;
+    /// Like [`Engine::record`] for the first of these ascending keys, as far as one scan finds them faster than lookups would.
+    fn neighbours(&self, _: &[&Key], _may_wait: bool) -> Result<Vec<Option<Stub>>, ReadFailure> {
+        Ok(Vec::new())
+    }
     fn event(&self, position: Position, may_wait: bool) -> Result<Option<Event>, ReadFailure>;
     /// Like [`Engine::event`], for many lookups. Until one misses, it may return events that a cleanup has changed or removed meanwhile.
     fn event_finder(&self, may_wait: bool) -> FindEvent<'_> {

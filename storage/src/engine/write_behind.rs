@@ -19,14 +19,14 @@ use vaultdb_kv::{Key, KeyBounds, Revision, Value};
 use super::interface::{CleanupStep, Engine, EngineStats, FindEvent, VisitEvent, VisitRecord};
 use super::pending_writes::PendingWrites;
 use super::rocksdb::database::RocksEngine;
-use super::rocksdb::settings;
 use super::rocksdb::view::RocksView;
+use super::rocksdb::{scan, settings};
 use super::summaries::{for_each_stretch, Summaries};
 use crate::error::{ReadFailure, StorageError};
 use crate::options::StoreOptions;
 use crate::state::changes::{ChangedKeys, Changes, Metadata};
 use crate::state::leases::{LeaseKeyRange, Leases};
-use crate::state::record::{Event, Position, Record};
+use crate::state::record::{Event, Position, Record, Stub};
 use crate::state::size::Size;
 use crate::worker::Worker;
 
@@ -224,6 +224,16 @@ impl Engine for WriteBehindEngine {
             .find_map(|table| table.data.get(key))
             .map(Option::<&_>::cloned);
         buffered.map_or_else(|| self.shared.rocks.record(key, may_wait), Ok)
+    }
+
+    fn neighbours(&self, keys: &[&Key], may_wait: bool) -> Result<Vec<Option<Stub>>, ReadFailure> {
+        let buffer = self.shared.buffer.read();
+        let find = |key: &&Key| buffer.tables().rev().find_map(|table| table.data.get(key.as_bytes()));
+        let buffered: Vec<_> =
+            keys.iter().map(|key| find(key).map(|record| record.map(Stub::from))).collect();
+        drop(buffer);
+        let stored = scan::neighbours(&self.shared.rocks.db, keys, may_wait)?;
+        Ok(buffered.into_iter().zip(stored).map(|(buffered, stored)| buffered.unwrap_or(stored)).collect())
     }
 
     fn event(&self, position: Position, may_wait: bool) -> Result<Option<Event>, ReadFailure> {

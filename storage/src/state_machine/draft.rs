@@ -1,5 +1,6 @@
 //! The keys at some point of a batch of entries: the stored ones, and above them what the batch has changed so far.
 
+use vaultdb_kv::transaction::Compare;
 use vaultdb_kv::{Key, KeySet, Value};
 
 use super::header_table::HeaderTable;
@@ -9,24 +10,61 @@ use crate::history::reader::Reader;
 use crate::state::changes::{ChangedKeys, Values};
 use crate::state::record::{Content, Header, Record, Stub};
 
+/// A scan for fewer keys would not make up for its start.
+const SCANNED_KEYS_MIN: usize = 16;
+
 pub(super) struct Draft<'s> {
     /// The state before the batch.
     pub(super) stored: &'s Reader,
     /// `None` for a reader beside the application of entries, whose state may be older than the table.
     headers: Option<&'s HeaderTable>,
+    /// The stored state of keys that the current transaction compares, in their order.
+    compared: Vec<(Key, Option<Stub>)>,
     pub(super) data: ChangedKeys,
     pub(super) values: Values,
 }
 
 impl<'s> Draft<'s> {
     pub(super) fn new(stored: &'s Reader, headers: Option<&'s HeaderTable>) -> Self {
-        Self { stored, headers, data: ChangedKeys::default(), values: Values::default() }
+        Self {
+            stored,
+            headers,
+            compared: Vec::new(),
+            data: ChangedKeys::default(),
+            values: Values::default(),
+        }
+    }
+
+    /// Reads the compared keys that are not in memory, since a transaction usually writes them as well. Neighbours take one scan.
+    /// Only while entries are applied, when the engine has nothing newer than the stored state.
+    pub(super) fn read_ahead(&mut self, comparisons: &[Compare]) -> Result<(), ReadFailure> {
+        let is_unknown = |key: &[u8]| {
+            self.headers.is_some_and(|headers| headers.get(key).is_none()) && self.data.get(key).is_none()
+        };
+        let single = comparisons.iter().filter_map(|compare| match &compare.keys {
+            KeySet::One(key) if is_unknown(key.as_bytes()) => Some(key),
+            KeySet::One(_) | KeySet::Range(_) => None,
+        });
+        let mut keys: Vec<&Key> = single.collect();
+        keys.sort_unstable();
+        let mut stubs = match keys.len() {
+            SCANNED_KEYS_MIN.. => self.stored.engine.neighbours(&keys, self.stored.may_wait)?,
+            _ => Vec::new(),
+        };
+        for key in &keys[stubs.len()..] {
+            stubs.push(self.record(key)?.as_ref().map(Stub::from));
+        }
+        self.compared = keys.into_iter().cloned().zip(stubs).collect();
+        Ok(())
     }
 
     /// May be a tombstone.
     pub(super) fn stub(&self, key: &Key) -> Result<Option<Stub>, ReadFailure> {
         if let Some(changed) = self.data.get(key.as_bytes()) {
             return Ok(changed.map(Stub::from));
+        }
+        if let Ok(index) = self.compared.binary_search_by(|(compared, _)| compared.cmp(key)) {
+            return Ok(self.compared[index].1);
         }
         match self.headers.and_then(|headers| headers.get(key.as_bytes())) {
             None => Ok(self.record(key)?.as_ref().map(Stub::from)),

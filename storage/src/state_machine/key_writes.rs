@@ -99,6 +99,7 @@ impl<'s> KeyWrites<'s> {
 
     /// A refusal changes nothing.
     pub(super) fn transact(&mut self, txn: &Txn) -> Result<TxnOutcome, ReadFailure> {
+        self.draft.read_ahead(&txn.compare)?;
         let limits_deletes = self.version < version::LARGE_DELETES;
         let mut selection = KeySelection::new(&self.draft, Some(&self.leases), limits_deletes);
         let Plan { outcome, writes } = Plan::new(txn, self.span()?, &mut selection)?;

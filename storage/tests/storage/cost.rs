@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use rocksdb::perf::{set_perf_stats, PerfContext, PerfMetric, PerfStatsLevel};
 use vaultdb_kv::follow::{KeyChange, StagingKind};
-use vaultdb_kv::{Key, KeyBounds, KeySet, Revision};
+use vaultdb_kv::transaction::{Compare, Operand, Operation, Relation, Txn};
+use vaultdb_kv::{Command, Key, KeyBounds, KeySet, Revision, Write};
 use vaultdb_storage::{ScanProgress, StateMachine, StoreOptions};
 
 use crate::common::follow::{begin, commit, copy, put, run, stage_sorted, start};
@@ -111,6 +112,40 @@ fn all_pages_of_a_diff_cost_a_few_scans_of_its_keys() {
     apply(&store, &[delete_all()]);
     let (keys, steps) = diff_in_pages(&store, store.revision() - 1, store.revision());
     assert!(keys.len() as u64 == KEYS && steps < 4 * KEYS, "{steps} steps after the delete");
+}
+
+/// Sets each key if all have the revisions given with them.
+fn compare_and_set(expected: &[(u64, Revision)]) -> Command {
+    let mut txn = Txn::default();
+    for &(number, revision) in expected {
+        let (keys, operand) = (KeySet::One(key(number)), Operand::Revision(revision.cast_signed()));
+        txn.compare.push(Compare { keys, relation: Relation::Equal, operand });
+        txn.success.push(Operation::set(key(number), "new".into()));
+    }
+    Write::Txn(Arc::new(txn)).into()
+}
+
+#[test]
+fn a_transaction_reads_the_neighbours_that_it_compares_with_one_scan() {
+    // Every third key is missing, and every fifth has a newer record in the write buffer.
+    let is_stored = |number: &u64| !number.is_multiple_of(3);
+    let revision = |number: u64| if number.is_multiple_of(5) { 3 } else { 2 * u64::from(is_stored(&number)) };
+    for step in [1, 3, 100] {
+        let dir = tempfile::tempdir().unwrap();
+        let store =
+            StateMachine::open(dir.path(), StoreOptions { header_bytes_max: 0, ..StoreOptions::default() })
+                .unwrap();
+        apply(&store, &[NEWEST, set((0..KEYS).filter(is_stored), "v")]);
+        let expected =
+            Vec::from_iter(numbers().into_iter().step_by(step).map(|number| (number, revision(number))));
+        let accesses = accesses(&store, || {
+            apply(&store, &[set((0..KEYS).step_by(5), "w")]);
+            PerfContext::default().reset();
+            expected.chunks(128).for_each(|part| drop(apply(&store, &[compare_and_set(part)])));
+        });
+        assert_eq!(store.revision(), 3 + expected.chunks(128).len() as u64, "all comparisons hold");
+        assert!(accesses < KEYS / 4, "{accesses} accesses for every {step}th key");
+    }
 }
 
 #[test]

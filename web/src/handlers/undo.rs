@@ -22,7 +22,7 @@ use crate::response::reply::Reply;
 use crate::worker::{Call, Worker};
 
 /// A part whose comparisons fail is planned again, which finds the key that changed, or that another attempt has restored it.
-const PART_ATTEMPTS_MAX: usize = 3;
+const PART_ATTEMPTS_MAX: usize = 4;
 /// A body such as `{"dry_run":true}` must not be ignored.
 const NO_BODY: BodyLimit = BodyLimit { bytes_max: 0, code: Code::BodyTooLarge, noun: "the body of an undo" };
 
@@ -60,7 +60,7 @@ pub(crate) async fn undo(worker: &Worker, call: Call<'_>, payload: Payload) -> R
         ));
     }
     let report = UndoReport { from, to, ..UndoReport::default() };
-    Undo { worker, call, deadline, range, revisions, report, reached: from }.run(times).await
+    Undo { worker, call, deadline, range, revisions, report, reached: from, looks_up: true }.run(times).await
 }
 
 struct Undo<'a> {
@@ -72,6 +72,8 @@ struct Undo<'a> {
     report: UndoReport,
     /// A revision that includes all parts so far.
     reached: Revision,
+    /// Whether the plan of a part reads its keys as they are now. After a part without changed keys, that is left to the comparisons.
+    looks_up: bool,
 }
 
 impl Undo<'_> {
@@ -117,14 +119,15 @@ impl Undo<'_> {
     async fn apply_part(&mut self) -> Result<(), Problem> {
         let (node, revisions) = (&self.worker.node, self.revisions);
         for _ in 0..PART_ATTEMPTS_MAX {
-            let keys = self.range.remaining_keys();
-            let plan = move |history: &History<'_>| Part::plan(history, &keys, revisions);
+            let (keys, looks_up) = (self.range.remaining_keys(), self.looks_up);
+            let plan = move |history: &History<'_>| Part::plan(history, &keys, revisions, looks_up);
             let part = read_history(node, Consistency::Linearizable.into(), self.deadline, plan).await?;
             if let Some(key) = part.conflict {
                 return Err(conflict(&format!("the key {}", echo(key.as_bytes())), revisions));
             }
             let options = TxnOptions { limits: self.worker.shared.options.limits, ..TxnOptions::default() };
             let done = transact(node, part.txn, options, self.deadline).await?;
+            self.looks_up = !done.answer.succeeded || part.already_undone > 0;
             if !done.answer.succeeded {
                 continue;
             }
@@ -169,6 +172,7 @@ impl Part {
         history: &History<'_>,
         keys: &KeySet,
         Revisions { from, to }: Revisions,
+        looks_up: bool,
     ) -> Result<Self, ReadFailure> {
         let (differences, has_more) = history.diff(keys, to, from, TXN_LIST_MAX)?;
         let (mut part, mut bytes) = (Self { has_more, ..Self::default() }, 0);
@@ -184,7 +188,7 @@ impl Part {
                 part.leased += 1;
                 continue;
             }
-            let now = history.key_at(&key, history.span().current)?;
+            let now = if looks_up { history.key_at(&key, history.span().current)? } else { after.clone() };
             if now == after {
                 part.add(key, before, after.map_or(0, |seen| seen.revision));
             } else if now.map(|now| now.value) == before.map(|old| old.value) {

@@ -94,6 +94,19 @@ fn a_large_undo_reports_where_it_stopped_and_continues_there() {
 }
 
 #[test]
+fn earlier_changes_of_a_later_part_are_found() {
+    let server = with_deleted_keys(TestServer::start(), 600);
+    server.fake.commit(set(200, "old"));
+    server.fake.commit(set(599, "theirs"));
+    let report = server.post(UNDO, "").ok();
+    assert!(
+        report["already_undone"] == 1 && report["error"]["detail"].as_str().unwrap().contains("k599"),
+        "{report}"
+    );
+    assert_eq!(server.fake.keys(), 4 * 128 + 1);
+}
+
+#[test]
 fn a_part_with_an_unknown_outcome_is_reported_as_such() {
     let server = with_deleted_keys(TestServer::start(), 129);
     server.fake.hold_batches();

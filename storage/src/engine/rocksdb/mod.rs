@@ -11,7 +11,7 @@ mod event_cursor;
 mod leases;
 mod manifest;
 mod metadata;
-mod scan;
+pub(crate) mod scan;
 pub(crate) mod settings;
 mod staging;
 mod survey;

@@ -1,11 +1,17 @@
 //! Reads ranges of entries.
 
 use rocksdb::{ReadOptions, ReadTier, DB};
-use vaultdb_kv::KeyBounds;
+use vaultdb_kv::{Key, KeyBounds};
 
 use crate::engine::interface::VisitRecord;
 use crate::engine::key_layout;
 use crate::error::ReadFailure;
+use crate::state::record::Stub;
+
+/// A lookup costs more than passing this many records.
+const PASSED_PER_KEY_MAX: usize = 4;
+/// Removed and replaced entries in a row, at which a scan for some keys gives up.
+const SKIPS_MAX: u64 = 64;
 
 pub(super) fn read_options(may_wait: bool) -> ReadOptions {
     let mut options = ReadOptions::default();
@@ -27,6 +33,29 @@ pub(super) fn records(
         let (header, value) = key_layout::split_record(stored)?;
         visit(key_layout::user_key(key)?, header, value)
     })
+}
+
+/// See [`Engine::neighbours`](crate::engine::interface::Engine::neighbours).
+pub(crate) fn neighbours(db: &DB, keys: &[&Key], may_wait: bool) -> Result<Vec<Option<Stub>>, ReadFailure> {
+    let (Some(first), Some(last)) = (keys.first(), keys.last()) else { return Ok(Vec::new()) };
+    let bounds =
+        KeyBounds { lower: first.as_bytes().to_vec(), upper: Some([last.as_bytes(), &[0]].concat()) };
+    let (mut found, mut passed, mut options) = (Vec::with_capacity(keys.len()), 0, read_options(may_wait));
+    options.set_max_skippable_internal_keys(SKIPS_MAX);
+    let scanned = records(db, options, &bounds, false, &mut |key, header, value| {
+        while let Some(wanted) = keys.get(found.len()).filter(|wanted| wanted.as_bytes() <= key) {
+            found.push((wanted.as_bytes() == key).then(|| Stub::new(header, value)));
+        }
+        passed += 1;
+        Ok(found.len() < keys.len() && passed <= found.len() * PASSED_PER_KEY_MAX)
+    });
+    match scanned {
+        Ok(true) => found.resize(keys.len(), None),
+        // A lookup of the next key tells whether the disk is needed.
+        Ok(false) | Err(ReadFailure::NeedsDisk) => {}
+        Err(failure) => return Err(failure),
+    }
+    Ok(found)
 }
 
 /// Visits the entries within the bounds until `visit` returns `false`, and returns what it returned last.
