@@ -20,6 +20,8 @@ const DISK_BYTES_PER_BYTE: u64 = 3;
 const THRESHOLD_DIVISOR: u64 = 2;
 /// With smaller shares, a node on a full disk would do little else than free them.
 pub const SHARE_BYTES_MIN: u64 = 2 << 20;
+/// The ballast follows the leases at once, each time that their need passes a multiple of this.
+const LEASE_STEP_BYTES: u64 = 1 << 20;
 /// A leader repeats its offer of a snapshot within this time, for as long as the snapshot is needed.
 const MISSING_KEPT_MAX: Duration = Duration::from_secs(20);
 
@@ -88,6 +90,7 @@ pub struct DiskBudget {
     reserved_bytes: AtomicU64,
     is_exhausted: AtomicBool,
     store: RwLock<StoreSpace>,
+    lease_bytes: AtomicU64,
     /// What a snapshot from the leader lacked, and when.
     missing: RwLock<Option<(u64, Instant)>>,
     /// Set on a leader: the name of a voter without which no majority has space.
@@ -164,6 +167,17 @@ impl DiskBudget {
 
     pub fn set_store(&self, space: StoreSpace) {
         write(&self.store, space);
+    }
+
+    /// What the end of all leases may write before it frees anything. A state that waits to be replaced ends no leases.
+    pub fn lease_bytes(&self) -> u64 {
+        self.missing_bytes().map_or(self.lease_bytes.load(Ordering::Relaxed), |_| 0)
+    }
+
+    pub fn set_lease_bytes(&self, bytes: u64) {
+        if bytes / LEASE_STEP_BYTES > self.lease_bytes.swap(bytes, Ordering::Relaxed) / LEASE_STEP_BYTES {
+            self.wake_watcher();
+        }
     }
 
     /// The bytes that this node lacks to receive the snapshot that it needs.

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use rustix::fs::{fallocate, statvfs, FallocateFlags, OFlags};
-use vaultdb_kv::DiskBudget;
+use vaultdb_kv::{failpoint, DiskBudget};
 
 use crate::durable_fs;
 
@@ -18,7 +18,7 @@ const BALLAST_FILE: &str = "ballast";
 const NO_SPACE: &str = "No space left on device";
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// After that the write fails, and the node exits.
-const SPACE_WAIT_MAX: Duration = Duration::from_secs(3_600);
+const SPACE_WAIT_MS_MAX: u64 = 3_600_000;
 
 pub(crate) fn is_disk_full(error: &impl Display) -> bool {
     error.to_string().contains(NO_SPACE)
@@ -37,7 +37,7 @@ pub(crate) fn retry_while_full<T, E: Display>(
         };
         let deadline = *deadline.get_or_insert_with(|| {
             log::warn!("{error} (waiting for disk space)");
-            Instant::now() + SPACE_WAIT_MAX
+            Instant::now() + Duration::from_millis(failpoint::value_or("space-wait-ms", SPACE_WAIT_MS_MAX))
         });
         if Instant::now() >= deadline {
             return Err(error);

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use serde_json::json;
 use tempfile::TempDir;
 
 use crate::support::{eventually, skip, Cluster, Plan, Request, SmallDisk, Turn};
@@ -21,6 +22,10 @@ struct Nodes {
 impl Nodes {
     /// `None` if this machine does not allow mounting.
     fn start(disks_mib: &[u64]) -> Option<Self> {
+        Self::start_with(disks_mib, &[])
+    }
+
+    fn start_with(disks_mib: &[u64], env: &[(&'static str, &str)]) -> Option<Self> {
         let dir = tempfile::Builder::new().prefix("vaultdb-disks-").tempdir().unwrap();
         let mount = |(i, mib): (usize, &u64)| SmallDisk::mount(&dir.path().join(i.to_string()), *mib as u32);
         let disks: Result<Vec<_>, _> = disks_mib.iter().enumerate().map(mount).collect();
@@ -28,6 +33,7 @@ impl Nodes {
         let mut cluster = Cluster::prepare(&Plan::nodes(disks.len()));
         for (node, disk) in cluster.nodes.iter_mut().zip(&disks) {
             node.data = disk.path.join("data");
+            node.env.extend(env.iter().map(|&(name, value)| (name, value.into())));
         }
         cluster.start_node(0, None);
         let join = cluster.join_flag(0);
@@ -49,6 +55,17 @@ impl Nodes {
             eventually("there is space", LIMIT, || {
                 self.put(&key(number), round + number).then_some(()).ok_or_else(|| format!("value {number}"))
             });
+        }
+    }
+
+    /// Writes 10 MB of names that cannot be compressed, under ten prefixes.
+    fn write_long_names(&self, query: &str) {
+        let mut dice = fastrand::Rng::with_seed(1);
+        for number in 0..2_500 {
+            let name: String = std::iter::repeat_with(|| dice.alphanumeric()).take(4_000).collect();
+            let response =
+                self.cluster.ask(0, &Request::put(format!("/v1/kv/long/{}/{name}{query}", number % 10), "v"));
+            assert_eq!(response.status, 200, "{}", response.text());
         }
     }
 
@@ -130,22 +147,57 @@ fn a_node_without_a_free_byte_starts_reads_deletes_and_recovers() {
 }
 
 #[test]
-fn a_flush_that_finds_the_disk_full_goes_on_once_there_is_space() {
+fn a_large_lease_ends_on_a_disk_that_another_program_has_filled() {
     let Some(mut nodes) = Nodes::start(&[DISK_MIB]) else { return };
-    let mut numbers = 0..;
-    eventually("RocksDB finds the disk full", LIMIT, || {
-        if nodes.cluster.nodes[0].log_text().contains(".sst: No space left on device (waiting") {
-            return Ok(());
+    let granted = nodes.cluster.ask(0, &Request::post("/v1/leases", r#"{"ttl":"1h"}"#)).json();
+    let lease = granted["lease"].as_str().unwrap();
+    nodes.write_long_names(&format!("?lease={lease}"));
+    nodes.disks[0].leave(0);
+
+    eventually("the lease has ended", LIMIT, || {
+        match nodes.cluster.ask(0, &Request::delete(format!("/v1/leases/{lease}"))) {
+            response if matches!(response.status, 200 | 404) => Ok(()),
+            response => Err(response.text()),
         }
-        // The node flushes these values within a second.
-        nodes.disks[0].clear();
-        nodes.write(1, numbers.next().unwrap());
-        for _ in 0..150 {
-            nodes.disks[0].leave(0);
-            std::thread::sleep(Duration::from_millis(10));
-        }
-        Err("not yet".into())
     });
+    nodes.write(1, 0);
+    assert_eq!(nodes.cluster.ask(0, &Request::get("/v1/kv?prefix=long/")).json()["items"], json!([]));
+    nodes.assert_running();
+}
+
+/// A node that has no ballast to release, and whose flush has found the disk full.
+fn with_waiting_flush(env: &[(&'static str, &str)]) -> Option<Nodes> {
+    let nodes = Nodes::start_with(&[DISK_MIB], &[&[("VAULTDB_BALLAST_BYTES", "0")], env].concat())?;
+    // This is more log than a full disk may keep, so the node will flush to purge it.
+    nodes.write(3, 0);
+    nodes.cluster.must_put(0, "unflushed", "v");
+    eventually("RocksDB finds the disk full", LIMIT, || {
+        nodes.disks[0].leave(0);
+        let node = &nodes.cluster.nodes[0];
+        node.log_text()
+            .contains(".sst: No space left on device (waiting")
+            .then_some(())
+            .ok_or_else(|| node.log_tail())
+    });
+    Some(nodes)
+}
+
+#[test]
+fn a_node_exits_when_it_has_waited_too_long_for_space() {
+    let Some(mut nodes) = with_waiting_flush(&[("VAULT_FAILPOINT", "space-wait-ms:500")]) else { return };
+    let exit = eventually("it exits", LIMIT, || {
+        nodes.disks[0].leave(0);
+        nodes.cluster.nodes[0].exited().ok_or("it runs".into())
+    });
+    assert_eq!(exit, Some(70), "{}", nodes.cluster.nodes[0].log_tail());
+    nodes.disks[0].clear();
+    nodes.cluster.restart(0);
+    nodes.check(0, 11, 0);
+}
+
+#[test]
+fn a_flush_that_finds_the_disk_full_goes_on_once_there_is_space() {
+    let Some(mut nodes) = with_waiting_flush(&[]) else { return };
     nodes.disks[0].clear();
     nodes.write(10, 100);
     // A listing needs all writes in RocksDB.
@@ -161,11 +213,7 @@ fn a_flush_that_finds_the_disk_full_goes_on_once_there_is_space() {
 #[test]
 fn a_delete_whose_events_do_not_fit_is_refused_and_its_parts_are_not() {
     let Some(mut nodes) = Nodes::start(&[DISK_MIB]) else { return };
-    let mut dice = fastrand::Rng::with_seed(1);
-    for number in 0..2_500 {
-        let name: String = std::iter::repeat_with(|| dice.alphanumeric()).take(4_000).collect();
-        nodes.cluster.must_put(0, &format!("long/{}/{name}", number % 10), "v");
-    }
+    nodes.write_long_names("");
     eventually("the node sees what is left", LIMIT, || {
         nodes.disks[0].leave(12 * MIB);
         if nodes.put("refused", 0) {

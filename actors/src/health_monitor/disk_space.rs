@@ -1,8 +1,8 @@
 //! Measures the free space of the data directory's filesystem, and refuses data while it is low.
 //!
 //! Below the first threshold writes that set a value are refused (see [`DiskBudget`]). Below a second one the ballast
-//! file is released, so that deletes, compaction, elections and membership changes can still write. Both states end by
-//! themselves. Runs on its own thread, because measuring can wait for the disk. Invariant: the space of the ballast is never
+//! file is released, so that deletes, the end of leases, compaction, elections and membership changes can still write. Both states
+//! end by themselves. Runs on its own thread, because measuring can wait for the disk. Invariant: the space of the ballast is never
 //! used for new values.
 
 use std::io;
@@ -13,7 +13,7 @@ use std::thread::{park_timeout, sleep, JoinHandle};
 use std::time::Duration;
 
 use vaultdb_kv::units::show_size;
-use vaultdb_kv::{DiskBudget, DiskThresholds, DiskUsage, StoreSpace};
+use vaultdb_kv::{DiskBudget, DiskThresholds, DiskUsage};
 use vaultdb_storage::{Ballast, DiskSpace};
 
 use crate::node_state::NodeState;
@@ -31,7 +31,10 @@ const RESERVE_PER_CRITICAL: u64 = 4;
 const BALLAST_BYTES_MIN: u64 = 32 << 20;
 const RESERVE_PER_BALLAST_MAX: u64 = 2;
 const TOTAL_PER_BALLAST_MAX: u64 = 80;
-/// A running node keeps this part of its ballast for its next starts, since another program may take all that is released.
+/// What the leases need comes on top, with a margin of this part and at least this size, so that the file is seldom resized.
+const LEASES_PER_MARGIN: u64 = 8;
+const LEASE_MARGIN_BYTES_MIN: u64 = 1 << 20;
+/// A running node keeps this part of the rest for its next starts, since another program may take all that is released.
 const BALLAST_PER_KEPT: u64 = 8;
 /// Opening the store writes a few small files. With less free space, a start releases half of the ballast that is left.
 const START_BYTES: u64 = 1 << 20;
@@ -89,25 +92,42 @@ struct Thresholds {
     /// Applies to what is free.
     critical: u64,
     ballast: u64,
+    /// The part of the ballast that is for the end of leases.
+    for_leases: u64,
 }
 
 impl Thresholds {
-    fn new(options: &SpaceOptions, total_bytes: u64, store: StoreSpace, ballast: u64) -> Self {
+    /// The file has `ballast` bytes. `for_leases` is that field of the last thresholds.
+    fn new(
+        options: &SpaceOptions,
+        total_bytes: u64,
+        budget: &DiskBudget,
+        ballast: u64,
+        for_leases: u64,
+    ) -> Self {
         let reserve = options.free_bytes_min.min(total_bytes / TOTAL_PER_RESERVE);
         if reserve == 0 {
-            return Self { read_only: 0, resume: 0, critical: 0, ballast: 0 };
+            return Self { read_only: 0, resume: 0, critical: 0, ballast: 0, for_leases: 0 };
         }
+        let store = budget.store();
         let read_only = reserve + store.headroom_bytes;
         let ballast_max = (reserve / RESERVE_PER_BALLAST_MAX).max(total_bytes / TOTAL_PER_BALLAST_MAX);
         // It stays as it is until the store is open, and then changes in steps.
-        let stays = store.bytes == 0 || (store.bytes..4 * store.bytes).contains(&ballast);
-        let ballast = if stays { ballast } else { store.bytes.next_power_of_two() };
-        let ballast = ballast.max(BALLAST_BYTES_MIN).min(ballast_max);
+        let for_leases = match (store.bytes, budget.lease_bytes()) {
+            (0, 0) => ballast.saturating_sub(ballast_max),
+            (_, needed) => lease_share(for_leases, needed),
+        };
+        let base = ballast.saturating_sub(for_leases);
+        let stays = store.bytes == 0 || (store.bytes..4 * store.bytes).contains(&base);
+        let base = if stays { base } else { store.bytes.next_power_of_two() };
+        let base = base.max(BALLAST_BYTES_MIN).min(ballast_max).min(options.ballast_bytes);
+        let for_leases = for_leases.min(options.ballast_bytes - base);
         Self {
             read_only,
             resume: read_only + reserve / THRESHOLD_PER_HYSTERESIS,
             critical: reserve / RESERVE_PER_CRITICAL,
-            ballast: ballast.min(options.ballast_bytes),
+            ballast: base + for_leases,
+            for_leases,
         }
     }
 
@@ -131,9 +151,19 @@ impl Thresholds {
     fn ballast_at(&self, level: Level, current: u64) -> u64 {
         match level {
             Level::Normal => self.ballast,
-            Level::ReadOnly => current,
-            Level::Critical => current.min(self.ballast / BALLAST_PER_KEPT),
+            Level::ReadOnly => current.min(self.ballast),
+            Level::Critical => current.min((self.ballast - self.for_leases) / BALLAST_PER_KEPT),
         }
+    }
+}
+
+/// At least `needed`. It stays at `current` unless that is too much by two margins.
+fn lease_share(current: u64, needed: u64) -> u64 {
+    let margin = LEASE_MARGIN_BYTES_MIN.max(needed / LEASES_PER_MARGIN);
+    if (needed..=needed + 2 * margin).contains(&current) {
+        current
+    } else {
+        needed + margin
     }
 }
 
@@ -187,6 +217,8 @@ struct Watch<D> {
     options: SpaceOptions,
     disk_budget: Arc<DiskBudget>,
     level: Level,
+    /// See [`Thresholds::for_leases`].
+    for_leases: u64,
     is_unreadable: bool,
     /// The ballast could not be changed, which is logged once and not tried again until the level changes.
     ballast_failed: bool,
@@ -201,6 +233,7 @@ impl<D: Disk> Watch<D> {
             options,
             disk_budget,
             level: Level::Normal,
+            for_leases: 0,
             is_unreadable: false,
             ballast_failed: false,
             missing_mib: None,
@@ -226,7 +259,9 @@ impl<D: Disk> Watch<D> {
                     return (!is_known).then(|| Change::degraded(reason));
                 }
             };
-        let thresholds = Thresholds::new(&self.options, space.total_bytes, self.disk_budget.store(), ballast);
+        let thresholds =
+            Thresholds::new(&self.options, space.total_bytes, &self.disk_budget, ballast, self.for_leases);
+        self.for_leases = thresholds.for_leases;
         let free_bytes = self.disk_budget.effective_free_bytes(space.free_bytes);
         let (old, released) = (self.level, thresholds.ballast.saturating_sub(ballast));
         self.level = thresholds.level(old, free_bytes, released);

@@ -11,6 +11,9 @@ use vaultdb_kv::{Key, Lease, LeaseId, LeaseStamp, LeaseTerms, Refusal, Ttl};
 
 /// What a key counts against [`LEASED_KEY_BYTES_MAX`] besides its name.
 const KEY_OVERHEAD_BYTES: usize = 96;
+/// The end of a lease writes each name this often: to detach it, in its event, in its tombstone, and to remove that. As many times the
+/// overhead covers the headers, and the event's copy of a value that is not stored apart.
+const WRITES_PER_ENDED_KEY: u64 = 4;
 
 /// Entries that change leases wait for it, so read a few thousand items at most.
 pub type LeasesGuard<'s> = parking_lot::RwLockReadGuard<'s, Leases>;
@@ -131,6 +134,11 @@ impl Leases {
 
     pub fn key_count(&self, id: LeaseId) -> usize {
         self.key_counts.get(&id).copied().unwrap_or(0)
+    }
+
+    /// The most disk space that the end of all leases takes before it frees any.
+    pub(crate) fn ending_bytes(&self) -> u64 {
+        self.key_bytes as u64 * WRITES_PER_ENDED_KEY
     }
 
     pub(crate) fn insert(&mut self, lease: Lease) {

@@ -67,6 +67,7 @@ impl StoreState {
         leases: Leases,
         options: &StoreOptions,
     ) -> Self {
+        options.disk.set_lease_bytes(leases.ending_bytes());
         Self {
             engine: RwLock::new(engine.clone()),
             headers: Mutex::new(HeaderTable::new(options.header_bytes_max)),
@@ -206,6 +207,7 @@ impl StoreState {
     fn apply_leases(&self, changes: &LeaseChanges) {
         let (mut leases, mut counts) = (self.leases.write(), changes.key_counts.iter());
         leases.replace_leases(changes);
+        self.disk.set_lease_bytes(leases.ending_bytes());
         while counts.len() > 0 {
             counts
                 .by_ref()
@@ -253,6 +255,7 @@ impl StoreState {
         let vacant = EngineHandle::Vacant(VacantEngine { awaited_index });
         let old = std::mem::replace(&mut *self.engine.write(), vacant.clone());
         self.published.write().engine = vacant;
+        self.disk.set_lease_bytes(0);
         self.cache.clear();
         if let EngineHandle::Disk(old) = old {
             old.retire();
@@ -269,6 +272,7 @@ impl StoreState {
             self.cache.clear();
         }
         self.headers.lock().clear();
+        self.disk.set_lease_bytes(leases.ending_bytes());
         std::mem::swap(&mut *self.leases.write(), &mut leases);
         *metadata = new_metadata;
         *self.checkpoints.lock() = Checkpoints::new(&metadata.applied, metadata.hash);

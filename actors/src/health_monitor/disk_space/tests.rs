@@ -2,7 +2,7 @@
 
 use std::sync::atomic::AtomicU64;
 
-use vaultdb_kv::{FaultKind, Faults, Health};
+use vaultdb_kv::{FaultKind, Faults, Health, StoreSpace};
 
 use super::*;
 
@@ -146,6 +146,29 @@ fn the_ballast_grows_with_the_store() {
         assert_eq!(setup.measure(TOTAL), None);
         assert_eq!(setup.ballast(), ballast_mib * MIB, "a store of {store_mib} MiB");
     }
+}
+
+#[test]
+fn the_ballast_holds_what_the_end_of_leases_needs() {
+    let mut setup = setup(100 * MIB, 500 * MIB);
+    let mut ballast_mib = |lease_mib: u64, free_mib: u64| {
+        setup.disk_budget.set_lease_bytes(lease_mib * MIB);
+        setup.measure(free_mib * MIB);
+        (setup.ballast() / MIB, setup.refuses())
+    };
+    assert_eq!(ballast_mib(0, 1_000), (50, false));
+    assert_eq!(ballast_mib(80, 1_000), (140, false));
+    assert_eq!(ballast_mib(85, 1_000), (140, false), "within the margin");
+    assert_eq!(ballast_mib(800, 1_000), (500, false), "the setting is the limit");
+    assert_eq!(ballast_mib(400, 550), (500, true), "values do not get that space");
+    assert_eq!(ballast_mib(80, 550), (140, true), "it shrinks as leases end");
+    assert_eq!(ballast_mib(80, 550), (140, false));
+    assert_eq!(ballast_mib(80, 140), (6, true), "all of their part is released");
+    assert_eq!(ballast_mib(80, 1_000), (140, false));
+
+    let restarted = DiskBudget::new("node0", Arc::default());
+    Watch::new(setup.disk.clone(), setup.watch.options.clone(), restarted.into()).measure();
+    assert_eq!(setup.ballast(), 140 * MIB, "the leases are not known yet");
 }
 
 #[test]
