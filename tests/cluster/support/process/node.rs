@@ -179,6 +179,12 @@ impl Node {
 
     /// Sends SIGTERM and waits until the process has exited.
     pub fn terminate(&mut self) -> Stopped {
+        // In its first moments, a process has no handler yet and would die without an exit code.
+        eventually(&format!("{} handles SIGTERM", self.name), STOPPED_LIMIT, || match self.exited() {
+            Some(code) => panic!("{} ended by itself with {code:?}:\n{}", self.name, self.log_tail()),
+            None if self.pid().is_none_or(catches_sigterm) => Ok(()),
+            None => Err("it has no handler".to_owned()),
+        });
         self.signal(Signal::TERM);
         self.reap(STOPPED_LIMIT)
     }
@@ -238,6 +244,13 @@ impl Node {
         });
         panic.unwrap_or_default() + &text[tail..]
     }
+}
+
+fn catches_sigterm(pid: u32) -> bool {
+    let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
+    let caught =
+        status.lines().find_map(|line| u64::from_str_radix(line.strip_prefix("SigCgt:\t")?, 16).ok());
+    caught.is_some_and(|mask| mask & (1 << (Signal::TERM.as_raw() - 1)) != 0)
 }
 
 /// The last character boundary up to `at`.
