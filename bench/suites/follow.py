@@ -29,6 +29,8 @@ KEYS_PER_TXN = 100
 CLIENTS = 64
 WARMUP_SECONDS = 1
 MIRROR_SECONDS = 5
+# What a promotion asks of the source by default.
+SILENCE_SECONDS = 11
 SAMPLE_SECONDS = 0.02
 STEP_SECONDS_MAX = 1800
 ALL_KEYS = {"key": "AA==", "range_end": "AA=="}
@@ -91,29 +93,45 @@ def mirror_rate(args: argparse.Namespace, source: clusters.Cluster) -> float:
                 mirror.kill()
 
 
+def wait_for_comparison(standby: clusters.Cluster) -> float:
+    """The seconds that it took. Also lets the time pass in which a promotion would wait for a writer."""
+    began = time.monotonic()
+    status = standby.url(0, "/v1/follow")
+    clusters.wait_until("all keys are compared", STEP_SECONDS_MAX, lambda: (clusters.ask(status) or {}).get("compared"))
+    seconds = time.monotonic() - began
+    time.sleep(max(0, SILENCE_SECONDS - seconds))
+    return seconds
+
+
 def move(args: argparse.Namespace, source: clusters.Cluster, keys: int) -> Report:
     mirrored = mirror_rate(args, source)
     with new_standby(args) as standby:
         rate = keys / follow(standby, "start", "--from", f"http://{source.endpoint(0)}")
         peak_mib = standby.memory_mib()[0][1]
+        comparison_seconds = wait_for_comparison(standby)
         promotion_seconds = follow(standby, "promote")
         if count(standby) != keys:
             raise clusters.Failed(f"the copy has {count(standby):,} keys instead of {keys:,}")
-    return {"rate": rate, "ratio": rate / mirrored, "peak_mib": peak_mib, "promotion_seconds": promotion_seconds}
+    return {
+        "rate": rate, "ratio": rate / mirrored, "peak_mib": peak_mib,
+        "comparison_seconds": comparison_seconds, "promotion_seconds": promotion_seconds,
+    }
 
 
 def moves(args: argparse.Namespace) -> list[str]:
     rows, filled = [], 0
     with clusters.Etcd(args.etcd, 1, f"{args.data}/source", {"ETCD_QUOTA_BACKEND_BYTES": str(64 << 30)}) as source:
-        for keys in (args.keys, args.keys * LARGER_FACTOR):
+        for keys in (args.keys, args.keys * LARGER_FACTOR)[:args.sizes]:
             script.say(f"moving {keys:,} keys")
             fill(source, range(filled, keys))
             filled, rounds = keys, [move(args, source, keys) for _ in range(args.rounds)]
             rows.append([
                 f"{keys:,}", f"{tables.median(rounds, 'rate'):,.0f}", tables.spread([each["ratio"] for each in rounds]),
-                f"{tables.median(rounds, 'peak_mib'):.0f} MiB", f"{tables.median(rounds, 'promotion_seconds'):.2f} s",
+                f"{tables.median(rounds, 'peak_mib'):.0f} MiB", f"{tables.median(rounds, 'comparison_seconds'):.0f} s",
+                f"{tables.median(rounds, 'promotion_seconds'):.2f} s",
             ])
-    return list(tables.table(["keys in etcd", "first copy, keys/s", "to make-mirror", "peak memory", "promotion"], rows))
+    head = ["keys in etcd", "first copy, keys/s", "to make-mirror", "peak memory", "comparison in the background", "promotion"]
+    return list(tables.table(head, rows))
 
 
 @contextlib.contextmanager
@@ -185,6 +203,7 @@ def standbys(args: argparse.Namespace) -> list[str]:
 def main() -> None:
     arguments = script.Arguments(__doc__, "etcd")
     arguments.number("keys", f"keys in etcd; a second run has {LARGER_FACTOR} times as many", 100_000, 20_000, 10_000_000)
+    arguments.number("sizes", "1 leaves out that second run", 2, 1, 2)
     arguments.number("rounds", "rounds of each measurement", 3, 1, 100)
     arguments.number("seconds", "length of each load", 8, 1, 600)
     arguments.add_argument("--only", choices=["move", "standby"], help="run one part")

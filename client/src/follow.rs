@@ -1,5 +1,7 @@
 //! What operators can ask of a cluster that follows another one.
 
+use std::time::Duration;
+
 use hyper::Method;
 use serde::de::DeserializeOwned;
 use serde::Serialize;
@@ -10,6 +12,7 @@ use crate::failover::{json, Failover};
 use crate::request::Request;
 
 const FOLLOW: &str = "/v1/follow";
+const PROMOTE: &str = "/v1/follow/promote";
 
 /// An etcd, or the etcd port of another VaultDB. Not `Debug`, because it has secrets.
 #[derive(Clone, Default, Serialize)]
@@ -48,10 +51,16 @@ impl Follow {
         Ok(self.nodes.read(Request::new(Method::GET, FOLLOW), json).await?.answer)
     }
 
-    /// Makes the cluster take writes. Without `force`, it compares all keys with the source, so allow a long timeout.
+    /// Makes the cluster take writes. Without `force`, it waits for the source's writers and compares all keys, so allow a long timeout.
     pub async fn promote<T: DeserializeOwned>(&self, force: bool) -> Result<T, WriteError> {
         let body = json!({ "force": force }).to_string().into();
-        self.nodes.write_once(Request::json(Method::POST, "/v1/follow/promote", body)).await
+        self.nodes.write_once(Request::json(Method::POST, PROMOTE, body)).await
+    }
+
+    /// Promotes without `force`, once no client has written to the source for longer than `writer_period` instead of 10 s.
+    pub async fn promote_after<T: DeserializeOwned>(&self, writer_period: Duration) -> Result<T, WriteError> {
+        let body = json!({ "writer_period": format!("{}ms", writer_period.as_millis()) }).to_string().into();
+        self.nodes.write_once(Request::json(Method::POST, PROMOTE, body)).await
     }
 
     /// Discards an incomplete first copy. A complete one stays read-only.

@@ -103,6 +103,7 @@ fn a_standby_that_is_promoted_by_force_has_a_prefix_of_the_history_and_higher_fe
     // The old site goes on, unaware of the promotion.
     unlock(&source, &held);
     let old_fence = lock(&source)["fence"].as_u64();
+    wait_status(&standby, 0, "its writes are reported", |status| status["problem"].is_string());
     assert_ne!(
         post(&standby, 0, "/v1/locks/job?timeout=100ms", &json!({ "ttl": "10m" })).status,
         200,
@@ -159,7 +160,8 @@ fn following_survives_a_cut_network_and_the_loss_of_its_leader() {
     standby.wait_formed();
     assert_never_stale(&source, &standby);
 
-    let promotion = ok(&post(&standby, (standby.leader() + 1) % 3, "/v1/follow/promote", &json!({})));
+    let order = json!({ "writer_period": "0s" });
+    let promotion = ok(&post(&standby, (standby.leader() + 1) % 3, "/v1/follow/promote", &order));
     let last = source.status(0).revision();
     assert_eq!(promotion["revision"], last);
     let expected = (source.list(0, "linearizable"), events(&source, 0, copied, last));

@@ -48,7 +48,7 @@ def follow_and_promote(cluster: Cluster, client: Client) -> None:
     first = cluster.voters[0]
     client.send("POST", "/v1/follow", json.dumps({"from": [f"http://source.test:{cluster.source.etcd_port}"]}))
     cluster.wait_until("the first copy is complete", lambda: first.get("/v1/follow").get("phase") == "following")
-    client.send("POST", "/v1/follow/promote")
+    client.send("POST", "/v1/follow/promote", json.dumps({"writer_period": "0s"}))
     cluster.source.stop()
 
 

@@ -22,6 +22,7 @@ MIB = 1024 * 1024
 KEY_BYTES_MAX = 4096
 VALUE_BYTES_MAX = 3 * MIB // 2
 PASSWORD = "a password of the source"
+PROMOTE = ("promote", "--writer-period", "0s")
 
 
 @pytest.fixture
@@ -119,7 +120,7 @@ def test_compaction_past_the_position_causes_a_new_copy(etcd, standby):
     assert following.events(standby, 5, compacted) == [], "watchers learn that they have missed events"
     last = put(etcd, b"e")
     assert following.events(standby, last, last) == following.events(etcd, last, last)
-    assert "compared 4 keys, renewed 1 lease" in follow(standby, "promote")
+    assert "compared 4 keys, renewed 1 lease" in follow(standby, *PROMOTE)
 
 
 def test_a_delete_at_the_compaction_revision_is_not_lost(etcd, standby):
@@ -187,7 +188,7 @@ def test_promotion_waits_for_the_writers_and_then_leases_expire(etcd, standby):
     put(etcd, b"short", lease=9)
     with repeating(keep_alive, etcd, 9):
         expected = read(etcd)
-        assert "compared 5 keys, renewed 2 leases" in follow(standby, "promote")
+        assert "compared 5 keys, renewed 2 leases" in follow(standby, *PROMOTE)
     revision = expected.header.revision
     assert read(standby, revision=revision).kvs == expected.kvs
     [expiry] = following.events(standby, revision + 1, revision + 1)
@@ -196,8 +197,11 @@ def test_promotion_waits_for_the_writers_and_then_leases_expire(etcd, standby):
     assert put(standby, b"d", lease=7) == revision + 2
 
 
-@pytest.mark.parametrize(("token", "later_writes"), [("etcd-cluster", 0), ("etcd-cluster", 2), ("etcd-cluster", 5), ("another", 2)])
-def test_a_source_that_was_restored_halts_following(etcd, standby, tmp_path, token, later_writes):
+@pytest.mark.parametrize(("token", "later_writes", "bump"), [
+    ("etcd-cluster", 0, 0), ("etcd-cluster", 2, 0), ("etcd-cluster", 5, 0), ("another", 2, 0),
+    ("etcd-cluster", 0, 1_000_000_000), ("etcd-cluster", 2, 100),
+])
+def test_a_source_that_was_restored_halts_following(etcd, standby, tmp_path, token, later_writes, bump):
     """With the same token, it has the same cluster id. Its revision is then below, at or above that of the standby."""
     etcdctl(etcd, "snapshot", "save", str(tmp_path / "etcd.db"))
     put(etcd, b"lost")
@@ -208,13 +212,14 @@ def test_a_source_that_was_restored_halts_following(etcd, standby, tmp_path, tok
     data, peer = pathlib.Path(etcd.directory, "node0"), f"http://127.0.0.1:{etcd.peer_port}"
     shutil.rmtree(data)
     flags = f"--name node0 --initial-cluster node0={peer} --initial-advertise-peer-urls {peer} --initial-cluster-token {token}"
+    flags += f" --bump-revision {bump} --mark-compacted" if bump else ""
     servers.output(servers.ETCD_RELEASE / "etcdutl", "snapshot", "restore", tmp_path / "etcd.db", "--data-dir", data, *flags.split())
     following.restart(etcd)
     for _ in range(later_writes):
         put(etcd, b"new")
     following.restart(standby)
     halted = following.wait_for(standby, "following halts", lambda status: status["phase"] == "halted")
-    assert ("belongs to cluster" if token == "another" else "was restored") in halted["problem"]
+    assert ("belongs to cluster" if token == "another" else "restored") in halted["problem"]
     assert read(standby, serializable=True) == expected
     assert failure(call, standby, "Range", rpc.RangeRequest(key=b"a"))[0] == grpc.StatusCode.FAILED_PRECONDITION
     follow(standby, "promote", code=1)
@@ -237,7 +242,7 @@ def test_a_key_or_value_beyond_the_limits_is_named(vaultdb, key, value_bytes, is
         delete(etcd, key)
         follow(vaultdb, *start)
         assert_equal(etcd, vaultdb)
-        assert "compared 1 key" in follow(vaultdb, "promote")
+        assert "compared 1 key" in follow(vaultdb, *PROMOTE)
 
 
 def test_urls_that_are_wrong_change_nothing(etcd, vaultdb):
@@ -288,7 +293,7 @@ def test_credentials_are_checked_and_never_shown(vaultdb, tmp_path):
         shown += follow(vaultdb, "status") + json.dumps(vaultdb.status(0))
         shown += servers.output("curl", "--fail", "--noproxy", "*", *(vaultdb.url(0, path) for path in ("/metrics", "/v1/events")))
         servers.output(servers.VAULTDB, "backup", "save", tmp_path / "backup", "--from", vaultdb.endpoint(0))
-        assert "compared 2 keys, renewed 1 lease" in follow(vaultdb, "promote")
+        assert "compared 2 keys, renewed 1 lease" in follow(vaultdb, *PROMOTE)
     for file in (tmp_path / "backup", vaultdb.log(0), f"/proc/{vaultdb.processes[0].pid}/cmdline"):
         shown += pathlib.Path(file).read_text(errors="replace")
     assert PASSWORD not in shown and pathlib.Path(ours.file("client.key")).read_text().splitlines()[5] not in shown
@@ -309,7 +314,7 @@ def test_a_secure_vaultdb_is_followed_with_a_token(vaultdb):
         start("standby", "--read", "", "--operator", code=0)
         source.as_admin("put", "a", "1", "--ttl", "600s")
         assert [found.key for found in read(vaultdb).kvs] == [b"a"]
-        assert "compared 1 key, renewed 1 lease" in follow(vaultdb, "promote")
+        assert "compared 1 key, renewed 1 lease" in follow(vaultdb, *PROMOTE)
 
 
 def test_a_lease_of_the_source_belongs_to_all_who_may_write_its_keys(etcd):
@@ -320,7 +325,7 @@ def test_a_lease_of_the_source_belongs_to_all_who_may_write_its_keys(etcd):
     with servers.vaultdb(servers.Secure) as node:
         tokens = {name: node.as_admin("token", "create", name, f"--{name}", "app/") for name in ("read", "write")}
         node.as_admin("follow", "start", "--from", servers.url(etcd))
-        node.as_admin("follow", "promote")
+        node.as_admin("follow", *PROMOTE)
         own = secure_etcdctl(node, "root", node.admin_token(), "lease", "grant", "600").stdout.split()[1]
         for name, lease, is_allowed in [("read", "1", False), ("read", "3", False), ("write", "2", False), ("write", own, False),
                                         ("write", "1", True), ("write", "3", True)]:

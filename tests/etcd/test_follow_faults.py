@@ -200,7 +200,7 @@ def test_answers_and_events_are_equal_while_nodes_are_killed(request):
         following.assert_equal(etcd, standby)
         for node in range(NODES):
             assert_same_events(following.patiently(following.events, standby, copied + 1, history[-1].kv.mod_revision, node), history)
-        following.follow(standby, "promote")
+        following.follow(standby, "promote", "--writer-period", "0s")
         for lease in LEASES:
             ask = rpc.LeaseTimeToLiveRequest(ID=lease, keys=True)
             assert comparable(following.call(standby, "LeaseTimeToLive", ask)) == comparable(following.call(etcd, "LeaseTimeToLive", ask))

@@ -18,7 +18,7 @@ from objects import DEFAULT
 SECTIONS = pages.sections(tools.ROOT / "docs/move-from-etcd.md")
 EVENTS, MAPS = f"{DEFAULT}/events", f"{DEFAULT}/configmaps"
 # Longer than the move takes on a busy machine, so that the event ends on VaultDB.
-EVENT_TTL = "--event-ttl=30s"
+EVENT_TTL = "--event-ttl=40s"
 
 
 @pytest.fixture
@@ -102,8 +102,7 @@ def test_a_control_plane_moves_with_its_versions_watches_and_events(stores, tmp_
         first = create(api, EVENTS, objects.event("first"))
         last = create(api, EVENTS, objects.event("before"))
         plane.stop(control_plane.API_SERVER)
-        # Leases of the API server may still run out.
-        tools.wait_until("the cluster is promoted", lambda: run_section("Switch", etcd, vaultdb).returncode == 0)
+        succeed("Switch")
         event = {"key": base64.b64encode(b"/registry/events/default/before").decode()}
         assert clusters.ask(f"{etcd.etcd_url(0)}/v3/kv/range", event, tls=etcd.certificates.tls)["count"] == "1"
         etcd.stop()

@@ -3,7 +3,7 @@
 //! Invariant: a status, a stop and a forced promotion need neither the source nor the actor that talks to it.
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use actix::{Handler, Message};
 use tokio::time::timeout_at;
@@ -12,14 +12,14 @@ use vaultdb_kv::limits::BUMP_REVISION_MAX;
 use vaultdb_kv::{unix_ms, version, ApplyResult, Command, Consistency, ReadError, Revision, WriteError};
 
 pub use crate::follow_actor::cluster_number;
-use crate::follow_actor::{FollowActor, InspectSource, Verified, VerifyCopy};
+use crate::follow_actor::{FollowActor, InspectSource, Promoted, Scope, Verified, VerifyCopy};
 use crate::handle::WorkerHandle;
 use crate::replica::Replica;
 pub use crate::source::interface::{
     Connector, SourceClient, SourceError, SourceEvent, SourceFuture, SourceHead, SourcePage, SourceStream,
     WatchPart,
 };
-pub use crate::source::status::{FollowError, FollowStatus, Promotion};
+pub use crate::source::status::{FollowError, FollowStatus, Promotion, WRITER_PERIOD, WRITER_PERIOD_MAX};
 
 const REVISIONS_PER_MS: u64 = 1_000;
 
@@ -64,37 +64,25 @@ pub async fn start(
     Ok(status(worker))
 }
 
-/// Makes the cluster take writes. Without `force`, only if the source stands still and has the same keys.
+/// Makes the cluster take writes. Without `force`, only if the source has the same keys, and no client has written to it for longer
+/// than `writer_period`.
 pub async fn promote(
     worker: &WorkerHandle,
     force: bool,
+    writer_period: Duration,
     deadline: Instant,
 ) -> Result<Promotion, FollowError> {
     let (replica, state) = current(worker, deadline).await?;
-    let following = following(&state)?;
+    let source = following(&state)?.source.clone();
     state.check_readable().map_err(|refusal| conflict(refusal.to_string()))?;
-    if force {
-        return promote_by_force(worker, &**replica, &state, deadline).await;
-    }
-    if following.pause.is_some() {
-        return Err(conflict(format!(
-            "following is {}: resume it with `vaultdb follow start`, or promote with --force",
-            state.phase()
-        )));
-    }
-    let verify = VerifyCopy { source: following.source.clone(), epoch: state.epoch };
-    let late =
-        conflict("catching up and comparing the keys did not end in time: ask this node again to go on");
-    let Verified { revision, keys } = ask(worker, verify, deadline, late).await?;
-    propose(worker, state.epoch, FollowStep::Promote { after: revision }, deadline).await?;
-    Ok(Promotion {
-        revision,
-        followed_revision: revision,
-        source_revision: Some(revision),
-        lag: Some(Default::default()),
-        compared_keys: Some(keys),
-        leases: replica.leases().count() as u64,
-    })
+    let promotion = match force {
+        true => promote_by_force(worker, &**replica, &state, deadline).await?,
+        false => promote_verified(worker, &**replica, &state, writer_period, deadline).await?,
+    };
+    let source_revision = promotion.source_revision.unwrap_or(promotion.followed_revision);
+    // The promotion holds even if the actor is down.
+    drop(worker.registry().follow.post(Promoted { source, source_revision, revision: promotion.revision }));
+    Ok(promotion)
 }
 
 /// Before the first copy is complete, this leaves an empty cluster that takes writes. Later the keys stay read-only.
@@ -105,6 +93,46 @@ pub async fn stop(worker: &WorkerHandle, deadline: Instant) -> Result<FollowStat
         propose(worker, state.epoch, FollowStep::Stop, deadline).await?;
     }
     Ok(status(worker))
+}
+
+async fn promote_verified(
+    worker: &WorkerHandle,
+    replica: &dyn Replica,
+    state: &FollowState,
+    writer_period: Duration,
+    deadline: Instant,
+) -> Result<Promotion, FollowError> {
+    let (Following { source, pause, .. }, epoch) = (following(state)?, state.epoch);
+    if pause.is_some() {
+        return Err(conflict(format!(
+            "following is {}: resume it with `vaultdb follow start`, or promote with --force",
+            state.phase()
+        )));
+    }
+    let verify = |scope| {
+        let late =
+            "waiting for the source's writers, catching up and comparing the keys did not end in time: ask \
+                    this node again to go on";
+        ask(worker, VerifyCopy { source: source.clone(), epoch, scope }, deadline, conflict(late))
+    };
+    let mut verified = verify(Scope::All { writer_period }).await?;
+    loop {
+        let Verified { revision, keys } = verified;
+        match propose(worker, epoch, FollowStep::Promote { after: revision }, deadline).await {
+            // A later revision of the source came first, probably with an expiry. The deadline ends the attempts.
+            Err(FollowError::Conflict { .. }) => verified = verify(Scope::After(revision)).await?,
+            promoted => {
+                return promoted.map(|_| Promotion {
+                    revision,
+                    followed_revision: revision,
+                    source_revision: Some(revision),
+                    lag: Some(Duration::ZERO),
+                    compared_keys: Some(keys),
+                    leases: replica.leases().count() as u64,
+                })
+            }
+        }
+    }
 }
 
 async fn promote_by_force(

@@ -7,17 +7,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::fut::wrap_future;
-use actix::{Actor, AsyncContext, Context, Handler, Message};
+use actix::{Actor, AsyncContext, Context, Handler, Message, SpawnHandle};
 use futures::FutureExt;
-use tokio::sync::Mutex;
 use tokio::time::sleep;
 use vaultdb_kv::follow::{FollowState, Phase, Source};
+use vaultdb_kv::Revision;
 
+use super::audit::Audit;
 use super::replication::replicate;
 use super::revision_poll::poll_revision;
 use super::session::Session;
 use super::standby::Standby;
-use super::verification::{inspect, verify, Compared, Verified};
+use super::stray_writes;
+use super::verification::{inspect, verify, Scope, Verified};
 use crate::node_state::NodeState;
 use crate::replica::Replica;
 use crate::replication_dispatcher::write_batcher::WriteBatcher;
@@ -44,12 +46,24 @@ pub(crate) struct InspectSource(pub Source);
 pub(crate) struct VerifyCopy {
     pub source: Source,
     pub epoch: u64,
+    pub scope: Scope,
+}
+
+/// This node has promoted the cluster.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(crate) struct Promoted {
+    pub source: Source,
+    /// The last one of the source that the promotion knew of.
+    pub source_revision: Revision,
+    pub revision: Revision,
 }
 
 pub(crate) struct FollowActor {
     standby: Rc<Standby>,
-    /// Held by one verification at a time, because each reads all keys.
-    compared: Rc<Mutex<Compared>>,
+    audit: Rc<Audit>,
+    /// Of the source before the last promotion.
+    watch: Option<SpawnHandle>,
     _exit_notice: ExitNotice,
 }
 
@@ -63,8 +77,8 @@ impl FollowActor {
         exit_notice: ExitNotice,
     ) -> Self {
         let writes = WriteBatcher::start(dispatcher, state.clone());
-        let standby = Rc::new(Standby { state, replica, connector, writes });
-        Self { standby, compared: Rc::default(), _exit_notice: exit_notice }
+        let standby = Rc::new(Standby { state, replica, connector, writes, arrivals: Default::default() });
+        Self { standby, audit: Rc::default(), watch: None, _exit_notice: exit_notice }
     }
 }
 
@@ -73,7 +87,7 @@ impl Actor for FollowActor {
 
     fn started(&mut self, ctx: &mut Context<Self>) {
         // In the context, so that a panic ends the actor and the supervisor restarts it.
-        ctx.spawn(wrap_future(run(self.standby.clone())));
+        ctx.spawn(wrap_future(run(self.standby.clone(), self.audit.clone())));
     }
 }
 
@@ -91,22 +105,35 @@ impl Handler<InspectSource> for FollowActor {
 impl Handler<VerifyCopy> for FollowActor {
     type Result = WhileAwaited<Result<Verified, FollowError>>;
 
-    fn handle(&mut self, VerifyCopy { source, epoch }: VerifyCopy, _: &mut Context<Self>) -> Self::Result {
-        let (standby, compared) = (self.standby.clone(), self.compared.clone());
-        let verified = async move {
-            let mut compared = compared.lock().await;
-            verify(&Session::new(&standby, &source, epoch), &mut compared).await
-        };
+    fn handle(
+        &mut self,
+        VerifyCopy { source, epoch, scope }: VerifyCopy,
+        _: &mut Context<Self>,
+    ) -> Self::Result {
+        let (standby, audit) = (self.standby.clone(), self.audit.clone());
+        let verified = async move { verify(&Session::new(&standby, &source, epoch), &audit, scope).await };
         WhileAwaited(verified.boxed_local())
     }
 }
 
-async fn run(standby: Rc<Standby>) {
+impl Handler<Promoted> for FollowActor {
+    type Result = ();
+
+    fn handle(&mut self, Promoted { source, source_revision, revision }: Promoted, ctx: &mut Context<Self>) {
+        let standby = self.standby.clone();
+        let watch = async move { stray_writes::watch(&standby, &source, source_revision, revision).await };
+        if let Some(earlier) = self.watch.replace(ctx.spawn(wrap_future(watch))) {
+            ctx.cancel_future(earlier);
+        }
+    }
+}
+
+async fn run(standby: Rc<Standby>, audit: Rc<Audit>) {
     let mut phase = Phase::None;
     loop {
         let state = standby.replica.follow();
         tokio::select! {
-            never = follow(&standby, &state) => match never {},
+            never = follow(&standby, &audit, &state) => match never {},
             () = report_phases(&standby, state.epoch, &mut phase) => {}
         }
     }
@@ -130,12 +157,13 @@ async fn report_phases(standby: &Standby, epoch: u64, phase: &mut Phase) {
     }
 }
 
-async fn follow(standby: &Standby, state: &FollowState) -> Infallible {
+async fn follow(standby: &Standby, audit: &Audit, state: &FollowState) -> Infallible {
     let Some(following) = state.following.as_ref().filter(|following| following.pause.is_none()) else {
         return pending().await;
     };
     tokio::select! {
         never = poll_revision(standby, &following.source) => never,
+        never = audit.run(Session::new(standby, &following.source, state.epoch)) => never,
         never = replicate_while_leading(standby, &following.source, state.epoch) => never,
     }
 }

@@ -39,6 +39,8 @@ pub(super) struct Stretch {
     pub changes: Vec<KeyChange>,
     pub last_key: Option<Key>,
     pub source_keys: u64,
+    /// The highest revision of the records that are equal on both sides.
+    pub newest_equal: Revision,
     keys: usize,
     bytes: usize,
     is_full: bool,
@@ -110,7 +112,10 @@ impl Cursor {
             let key = stored.item().key;
             self.add_missing(&mut stretch, Some(key));
             let change = match self.records.front().filter(|(next, _)| next.as_bytes() == key) {
-                Some((_, record)) if *record == stored.versioned()? => None,
+                Some((_, record)) if *record == stored.versioned()? => {
+                    stretch.newest_equal = stretch.newest_equal.max(record.revision);
+                    None
+                }
                 Some((key, record)) => Some(KeyChange::put(key.clone(), record.clone())),
                 None => Some(KeyChange::delete(
                     Key::new(key.to_vec()).expect("a stored key"),

@@ -23,7 +23,7 @@ const DIAL_DELAY: Duration = Duration::from_millis(250);
 pub(super) struct Connection {
     pub url: String,
     pub client: Arc<dyn SourceClient>,
-    /// From when it was opened.
+    /// From when it was opened, or from when a copy begins.
     pub first_head: SourceHead,
 }
 
@@ -68,7 +68,11 @@ impl Connection {
     }
 
     pub async fn head(&self) -> Result<SourceHead, Failure> {
-        let head = self.call(CALL_TIMEOUT, self.client.head()).await?;
+        self.head_within(CALL_TIMEOUT).await
+    }
+
+    pub async fn head_within(&self, limit: Duration) -> Result<SourceHead, Failure> {
+        let head = self.call(limit, self.client.head()).await?;
         self.check_cluster(&head, self.first_head.cluster_id).map(|()| head)
     }
 

@@ -22,6 +22,9 @@ pub(super) enum Failure {
     /// Only a new copy helps.
     #[error("{0}")]
     Gap(String),
+    /// This cluster has to catch up first.
+    #[error("{0}")]
+    Behind(String),
     /// A new copy helps once the key is gone.
     #[error("{reason}")]
     Oversized { key: Bytes, reason: String },
@@ -62,6 +65,7 @@ impl From<Failure> for FollowError {
             Failure::Unavailable(_) | Failure::Silent(_) => FollowError::SourceUnavailable { reason },
             Failure::Refused(_) => FollowError::BadSource { reason },
             Failure::Gap(_)
+            | Failure::Behind(_)
             | Failure::Oversized { .. }
             | Failure::Incompatible(_)
             | Failure::NotApplied(_) => FollowError::Conflict { reason },

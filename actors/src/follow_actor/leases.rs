@@ -8,7 +8,7 @@ use futures::{stream, StreamExt, TryStreamExt};
 use tokio::task::yield_now;
 use tokio::time::sleep;
 use vaultdb_kv::follow::{FollowStep, KeyChange, SourceLease};
-use vaultdb_kv::limits::LEASE_UPDATES_MAX;
+use vaultdb_kv::limits::{LEASE_UPDATES_MAX, TTL_SECONDS_MAX};
 use vaultdb_kv::{LeaseId, Ttl};
 
 use super::connection::{Connection, CALL_TIMEOUT};
@@ -39,9 +39,11 @@ pub(super) async fn sweep(session: &Session<'_>, connection: &Connection) -> Inf
             let (mut ended, mut listed) = list(session, connection).await?;
             // First, since new leases may be refused until there is room for them.
             ended.retain(|id| !listed.contains(id));
-            update(session, connection, ended).await?;
-            listed.retain(|id| local_ttl(session, *id).is_none());
-            update(session, connection, listed).await
+            update(session, connection, ended.clone()).await?;
+            // The id of an orphan may be granted again.
+            listed.retain(|id| local_ttl(session, *id).is_none_or(|ttl| ttl == forever()));
+            update(session, connection, listed).await?;
+            keep_orphans(session, connection, ended).await
         };
         if let Err(failure) = swept.await {
             log::warn!("cannot compare the leases with those of the source: {failure} (retrying)");
@@ -54,7 +56,41 @@ pub(super) async fn sweep(session: &Session<'_>, connection: &Connection) -> Inf
 pub(super) async fn update_all(session: &Session<'_>, connection: &Connection) -> Result<(), Failure> {
     let (mut ids, mut listed) = list(session, connection).await?;
     ids.append(&mut listed);
-    update(session, connection, ids).await
+    update(session, connection, ids.clone()).await?;
+    keep_orphans(session, connection, ids).await
+}
+
+/// What the source says about these leases, in any order.
+pub(super) async fn look_up(
+    connection: &Connection,
+    ids: impl Iterator<Item = LeaseId>,
+) -> Result<Vec<SourceLease>, Failure> {
+    let ask = |id| async move {
+        connection.call(CALL_TIMEOUT, connection.client.lease(id)).await.map(|ttl| (id, ttl))
+    };
+    stream::iter(ids).map(ask).buffer_unordered(LOOKUPS_MAX).try_collect().await
+}
+
+/// etcd can forget a lease and keep its keys for ever; 3.4 does so with negative ids when it restarts. A promotion would delete
+/// the keys of an ended lease, so such a lease gets the longest TTL. A VaultDB deletes them in parts, but always does.
+async fn keep_orphans(
+    session: &Session<'_>,
+    connection: &Connection,
+    mut ids: BTreeSet<LeaseId>,
+) -> Result<(), Failure> {
+    let is_orphan = |id: &LeaseId| local_ttl(session, *id).is_none() && has_keys(session, *id);
+    ids.retain(is_orphan);
+    if ids.is_empty() || connection.first_head.is_vaultdb {
+        return Ok(());
+    }
+    // etcd ends a lease and deletes its keys in one step, so this revision has the deletes if there are any.
+    session.standby.catch_up(connection.head().await?.revision).await?;
+    let orphans: Vec<_> = ids.into_iter().filter(is_orphan).map(|id| (id, Some(forever()))).collect();
+    for leases in orphans.chunks(LEASE_UPDATES_MAX) {
+        session.propose(FollowStep::SetLeases(leases.to_vec())).await?;
+        log::warn!("the source has lost the lease {} but keeps its keys: they will not expire", leases[0].0);
+    }
+    Ok(())
 }
 
 /// The local leases, and those of the source.
@@ -82,15 +118,12 @@ async fn update(
     connection: &Connection,
     ids: BTreeSet<LeaseId>,
 ) -> Result<(), Failure> {
-    let look_up = |id| async move {
-        connection.call(CALL_TIMEOUT, connection.client.lease(id)).await.map(|ttl| (id, ttl))
-    };
     // No question is open while an entry is replicated: its time limit would pass.
     for ids in Vec::from_iter(ids).chunks(LEASE_UPDATES_MAX) {
-        let answers = stream::iter(ids.iter().copied()).map(look_up).buffer_unordered(LOOKUPS_MAX);
-        let mut leases: Vec<SourceLease> = answers.try_collect().await?;
+        let mut leases = look_up(connection, ids.iter().copied()).await?;
         leases.retain(|(id, ttl)| match ttl {
             Some(_) => local_ttl(session, *id) != *ttl,
+            None if local_ttl(session, *id) == Some(forever()) => !has_keys(session, *id),
             None => session.standby.replica.leases().get(*id).is_some(),
         });
         if !leases.is_empty() {
@@ -98,6 +131,14 @@ async fn update(
         }
     }
     Ok(())
+}
+
+fn forever() -> Ttl {
+    Ttl::covering(Duration::from_secs(TTL_SECONDS_MAX))
+}
+
+fn has_keys(session: &Session<'_>, id: LeaseId) -> bool {
+    session.standby.replica.leases().key_count(id) > 0
 }
 
 /// `None` if the lease is unknown or has ended.

@@ -1,29 +1,36 @@
 //! The actor that talks to the source of a following cluster (ADR 33).
 //!
-//! - On every node, `revision_poll.rs` asks for the source's revision, for the lag and for linearizable reads.
+//! - On every node, `revision_poll.rs` asks for the source's revision, for the lag and for linearizable reads, and `audit.rs`
+//!   compares all keys with the source.
 //! - On the leader, `replication.rs` takes a `copy.rs` of the keys, applies the `stream.rs` of later revisions, and decides what
-//!   follows a failure. `leases.rs` adds what watches do not show.
-//! - On the node that an operator asks, `verification.rs` examines the source before a start or a promotion.
+//!   follows a failure. `leases.rs` adds what watches do not show, and `lineage.rs` keeps a new copy from destroying data.
+//! - On the node that an operator asks, `verification.rs` examines the source before a start or a promotion. `writers.rs`
+//!   and `arrivals.rs` tell it when a client last wrote there, and `stray_writes.rs` reports those that write afterwards.
 //!
 //! Invariant: all progress is in the replicated state and each command names the state that it expects, so any of this may be
 //! dropped at any time.
 
 mod actor;
+mod arrivals;
+mod audit;
 mod backlog;
 mod comparison;
 mod connection;
 mod copy;
 mod failure;
 mod leases;
+mod lineage;
 mod overlap;
 mod receiver;
 mod replication;
 mod revision_poll;
 mod session;
 mod standby;
+mod stray_writes;
 mod stream;
 mod verification;
+mod writers;
 
-pub(crate) use actor::{FollowActor, InspectSource, VerifyCopy};
+pub(crate) use actor::{FollowActor, InspectSource, Promoted, VerifyCopy};
 pub use standby::cluster_number;
-pub(crate) use verification::Verified;
+pub(crate) use verification::{Scope, Verified};

@@ -13,10 +13,9 @@ use vaultdb_kv::{Backoff, Consistency, WriteError};
 use super::connection::{check_not_behind, Connection};
 use super::copy::Copy;
 use super::failure::Failure;
-use super::leases;
 use super::session::Session;
 use super::standby::STEP_TIMEOUT;
-use super::stream;
+use super::{leases, lineage, stream};
 
 /// The pause doubles with each failure since the last progress.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
@@ -51,13 +50,18 @@ impl Replication<'_> {
         // A new leader may not have applied all that the last one proposed.
         standby.replica.freshen(Consistency::Linearizable.into(), Instant::now() + STEP_TIMEOUT).await?;
         let (position, state) = (standby.replica.revision(), standby.replica.follow());
-        let connection = standby.dial(source, &self.turn).await?;
+        let mut connection = standby.dial(source, &self.turn).await?;
         let head = &connection.first_head;
         if let Some(reason) = standby.find_loop(head) {
             return Err(Failure::Incompatible(reason));
         }
         check_not_behind(head, state.staging().map_or(position, |staging| staging.revision))?;
         self.check_oversized(&connection).await?;
+        if self.needs_new_copy && state.check_readable().is_ok() {
+            lineage::check(&self.session, &connection, position).await?;
+            // The source may have compacted the first one meanwhile.
+            connection.first_head = connection.head().await?;
+        }
         if self.needs_new_copy || state.phase() == Phase::Copying {
             let copy = Copy::open(&self.session, &connection, &state, position, !self.needs_new_copy).await?;
             self.needs_new_copy = false;
@@ -110,7 +114,9 @@ impl Replication<'_> {
             }
             Failure::NotApplied(FollowOutcome::Stale) => false,
             Failure::Refused(_) | Failure::NotApplied(_) | Failure::Write(WriteError::OutOfSpace(_)) => true,
-            Failure::Unavailable(_) | Failure::Read(_) | Failure::Write(_) => is_repeated,
+            Failure::Unavailable(_) | Failure::Behind(_) | Failure::Read(_) | Failure::Write(_) => {
+                is_repeated
+            }
         };
         if !is_problem {
             log::debug!("following is interrupted: {reason} (retrying)");

@@ -4,7 +4,7 @@
 
 use std::cell::Cell;
 use std::convert::Infallible;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tokio::time::{sleep, timeout};
 use vaultdb_kv::follow::Source;
@@ -25,11 +25,16 @@ pub(super) async fn poll_revision(standby: &Standby, source: &Source) -> Infalli
     let turn = Cell::new(0);
     let mut backoff = BACKOFF;
     contact.forget_problem();
+    // After a stop, another source or an earlier state of this one may be followed.
+    standby.arrivals.take();
     loop {
         let (position, question) = (standby.replica.revision(), contact.begin_question());
         let head = ask(standby, source, &mut connection, &turn).await;
         let head = head.and_then(|head| check_not_behind(&head, position).map(|()| head));
         let is_answered = head.is_ok();
+        if let Ok(head) = &head {
+            standby.arrivals.borrow_mut().note(head.revision, Instant::now());
+        }
         contact.record(source, &question, position, head.map_err(|failure| failure.to_string()));
         if is_answered {
             backoff.reset();

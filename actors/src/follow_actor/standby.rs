@@ -1,6 +1,6 @@
 //! The following cluster, as the tasks of the actor use it: its store, its log and its limits.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -8,9 +8,10 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use vaultdb_kv::follow::{FollowOutcome, FollowStep, Source};
 use vaultdb_kv::limits::KEY_BYTES_MAX;
-use vaultdb_kv::{ApplyResult, Command, Key, Versioned, WriteError};
+use vaultdb_kv::{ApplyResult, Command, Key, ReadError, Revision, Versioned, WriteError};
 use vaultdb_storage::{History, ReadFailure};
 
+use super::arrivals::Arrivals;
 use super::connection::Connection;
 use super::failure::{quoted, Failure};
 use crate::node_state::NodeState;
@@ -31,6 +32,7 @@ pub(super) struct Standby {
     pub replica: Arc<dyn Replica>,
     pub connector: Arc<dyn Connector>,
     pub writes: Rc<WriteBatcher>,
+    pub arrivals: RefCell<Arrivals>,
 }
 
 impl Standby {
@@ -50,6 +52,18 @@ impl Standby {
             ApplyResult::Follow(outcome) => Err(Failure::NotApplied(outcome)),
             other => Err(WriteError::unknown(format!("unexpected result of following: {other:?}")).into()),
         }
+    }
+
+    /// Waits until this node has a revision of the source. Fails while a problem keeps the leader from going on.
+    pub async fn catch_up(&self, revision: Revision) -> Result<(), Failure> {
+        let mut applied = self.replica.subscribe_applied();
+        while self.replica.revision() < revision {
+            if let Some(problem) = self.state.follow_status().problem {
+                return Err(Failure::Behind(format!("this cluster cannot catch up: {problem}")));
+            }
+            applied.changed().await.map_err(|_| ReadError::Unavailable)?;
+        }
+        Ok(())
     }
 
     /// Runs `read` on the blocking pool.

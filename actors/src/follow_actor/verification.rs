@@ -1,42 +1,41 @@
 //! Examines the source for an operator: before a start, whether it can be followed; before a promotion, whether this cluster has
-//! all that it has.
+//! all that it has, and whether its clients have stopped writing.
 
 use std::cell::Cell;
 use std::convert::Infallible;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use futures::future::{join_all, try_join};
-use futures::FutureExt;
-use tokio::time::sleep;
-use vaultdb_kv::follow::Source;
-use vaultdb_kv::{Key, ReadError, Revision};
+use futures::future::join_all;
+use tokio::time::{sleep, sleep_until};
+use vaultdb_kv::follow::{FollowOutcome, Pause, Source};
+use vaultdb_kv::{KeyBounds, Revision};
 
-use super::comparison::{Comparison, Revisions};
+use super::audit::Audit;
 use super::connection::{check_not_behind, Connection};
-use super::failure::{quoted, Failure};
-use super::leases;
+use super::failure::Failure;
 use super::session::Session;
-use super::standby::{Standby, STEP_TIMEOUT};
+use super::standby::Standby;
+use super::{leases, writers};
 use crate::source::interface::SourceHead;
 use crate::source::status::FollowError;
 
-/// A source whose revision has not changed for this time counts as no longer written to.
-const STANDSTILL_MIN: Duration = Duration::from_secs(1);
-const STANDSTILL_POLL: Duration = Duration::from_millis(100);
+/// A writer may be this much later than its period.
+const WRITER_DELAY_MAX: Duration = Duration::from_secs(1);
+const POLL: Duration = Duration::from_millis(100);
 
-/// This cluster and the source have the same keys and leases at `revision`, which is still that of the source.
+/// This cluster has the keys and leases that the source has at `revision`. That was its latest one, and only leases still end there.
+#[derive(Clone, Copy)]
 pub(crate) struct Verified {
     pub revision: Revision,
     pub keys: u64,
 }
 
-/// How far the copy was found equal to the source. One request may be too short for all keys, so the next goes on from here.
-#[derive(Default)]
-pub(super) struct Compared {
-    epoch: u64,
-    revision: Revision,
-    last_key: Option<Key>,
-    keys: u64,
+#[derive(Clone, Copy)]
+pub(crate) enum Scope {
+    /// Finds every client that writes at least once in this period.
+    All { writer_period: Duration },
+    /// Only the revisions after one that was just verified.
+    After(Revision),
 }
 
 /// Asks all members. Some may be down, but none may refuse or belong to another cluster.
@@ -68,80 +67,102 @@ pub(super) async fn inspect(standby: &Standby, source: &Source) -> Result<Source
     Ok(head.clone())
 }
 
-pub(super) async fn verify(session: &Session<'_>, compared: &mut Compared) -> Result<Verified, FollowError> {
-    let Session { standby, source, .. } = session;
-    let position = standby.replica.revision();
-    let connection = standby.dial(source, &Cell::new(0)).await?;
-    check_not_behind(&connection.first_head, position)?;
-    let (epoch, revision) = (session.epoch, connection.first_head.revision);
-    if (compared.epoch, compared.revision) != (epoch, revision) {
-        *compared = Compared { epoch, revision, ..Compared::default() };
-    }
-    tokio::select! {
-        Err(moved) = watch_standstill(&connection) => return Err(moved),
-        equal = try_join(compare(session, &connection, compared), sleep(STANDSTILL_MIN).map(Ok)) => equal?,
+pub(super) async fn verify(
+    session: &Session<'_>,
+    audit: &Audit,
+    scope: Scope,
+) -> Result<Verified, FollowError> {
+    let verified = async {
+        let standby = session.standby;
+        let position = standby.replica.revision();
+        let connection = standby.dial(session.source, &Cell::new(0)).await?;
+        check_not_behind(&connection.first_head, position)?;
+        let checked = match scope {
+            Scope::All { writer_period } => verify_all(session, &connection, audit, writer_period).await?,
+            Scope::After(revision) => revision,
+        };
+        let revision = check_unwritten(standby, &connection, checked).await?;
+        let keys = standby.read(move |history| history.count(&KeyBounds::default(), revision)).await?;
+        Ok::<_, FollowError>(Verified { revision, keys })
     };
-    check_standstill(&connection).await?;
-    Ok(Verified { revision, keys: compared.keys })
-}
-
-async fn watch_standstill(connection: &Connection) -> Result<Infallible, FollowError> {
-    loop {
-        sleep(STANDSTILL_POLL).await;
-        check_standstill(connection).await?;
+    tokio::select! {
+        verified = verified => verified,
+        reason = end_of_epoch(session) => Err(FollowError::Conflict { reason }),
     }
 }
 
-async fn check_standstill(connection: &Connection) -> Result<(), FollowError> {
-    let (before, now) = (connection.first_head.revision, connection.head().await?.revision);
-    match now == before {
-        true => Ok(()),
-        false => Err(FollowError::Conflict {
-            reason: format!(
-                "the source is still written to: its revision went from {before} to {now}. Stop its writers and try \
-                 again; leases that expire there count as writes"
-            ),
-        }),
-    }
-}
-
-async fn compare(
+/// Returns the revision up to which no client has written since the call.
+async fn verify_all(
     session: &Session<'_>,
     connection: &Connection,
-    compared: &mut Compared,
-) -> Result<(), FollowError> {
-    let (standby, revision) = (session.standby, connection.first_head.revision);
-    catch_up(standby, revision).await?;
-    let keys = async {
-        let revisions = Revisions { local: revision, source: revision };
-        let mut comparison =
-            Comparison::begin(standby, connection, revisions, compared.last_key.as_ref(), STEP_TIMEOUT)
-                .await?;
-        while let Some(stretch) = comparison.next().await? {
-            if let Some(change) = stretch.changes.first() {
-                let key = quoted(change.key.as_bytes());
-                return Err(Failure::restored(&format!(
-                    "at revision {revision} its key {key} differs from the copy"
-                )));
-            }
-            (compared.last_key, compared.keys) = (stretch.last_key, compared.keys + stretch.source_keys);
-        }
-        Ok(())
+    audit: &Audit,
+    writer_period: Duration,
+) -> Result<Revision, FollowError> {
+    let (standby, checked) = (session.standby, Cell::new(connection.first_head.revision));
+    let quiet_at = end_of_silence(standby, connection, writer_period + WRITER_DELAY_MAX).await?;
+    let compare = async {
+        audit.finish(session.epoch).await?;
+        sleep_until(quiet_at.into()).await;
+        // Last, because grants have no events.
+        Ok::<_, FollowError>(leases::update_all(session, connection).await?)
     };
-    try_join(keys, leases::update_all(session, connection)).await?;
-    Ok(())
+    tokio::select! {
+        Err(written) = watch_writers(standby, connection, &checked) => Err(written),
+        compared = compare => compared.map(|()| checked.get()),
+    }
 }
 
-/// Fails while a problem keeps the leader from going on.
-async fn catch_up(standby: &Standby, revision: Revision) -> Result<(), FollowError> {
-    let mut applied = standby.replica.subscribe_applied();
-    while standby.replica.revision() < revision {
-        let status =
-            standby.state.source_contact.status(&standby.replica.follow(), standby.replica.revision());
-        if let Some(problem) = status.problem {
-            return Err(FollowError::Conflict { reason: format!("this cluster cannot catch up: {problem}") });
-        }
-        applied.changed().await.map_err(|_| ReadError::Unavailable)?;
+/// When the source will have gone without a client's write for `silence`. What it wrote before this node listened counts as new.
+async fn end_of_silence(
+    standby: &Standby,
+    connection: &Connection,
+    silence: Duration,
+) -> Result<Instant, Failure> {
+    let (latest, now) = (connection.first_head.revision, Instant::now());
+    standby.arrivals.borrow_mut().note(latest, now);
+    let old = standby.arrivals.borrow().older_than(silence, now).unwrap_or(latest);
+    standby.catch_up(latest).await?;
+    let written = writers::last_write(standby, connection, old + 1..=latest).await?.unwrap_or(old);
+    Ok(standby.arrivals.borrow().heard(written).unwrap_or(now) + silence)
+}
+
+async fn watch_writers(
+    standby: &Standby,
+    connection: &Connection,
+    checked: &Cell<Revision>,
+) -> Result<Infallible, FollowError> {
+    loop {
+        sleep(POLL).await;
+        checked.set(check_unwritten(standby, connection, checked.get()).await?);
     }
-    Ok(())
+}
+
+/// Catches up with the source, and returns its revision unless a client has written after `checked`.
+async fn check_unwritten(
+    standby: &Standby,
+    connection: &Connection,
+    checked: Revision,
+) -> Result<Revision, FollowError> {
+    let head = connection.head().await?;
+    check_not_behind(&head, checked)?;
+    standby.catch_up(head.revision).await?;
+    let Some(written) = writers::last_write(standby, connection, checked + 1..=head.revision).await? else {
+        return Ok(head.revision);
+    };
+    let sign = writers::describe(standby, written).await;
+    Err(FollowError::Conflict {
+        reason: format!("the source is still written to: {sign}. Stop its writers and try again"),
+    })
+}
+
+/// Returns the reason.
+async fn end_of_epoch(session: &Session<'_>) -> String {
+    loop {
+        let state = session.standby.replica.follow();
+        match state.following.as_ref().and_then(|following| following.pause.as_ref()) {
+            _ if state.epoch == session.epoch => sleep(POLL).await,
+            Some(Pause::Halted { reason }) => return reason.clone(),
+            Some(Pause::Stopped) | None => return FollowOutcome::Stale.to_string(),
+        }
+    }
 }

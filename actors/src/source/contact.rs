@@ -20,6 +20,8 @@ use super::status::FollowStatus;
 const SAMPLES_MAX: usize = 4_096;
 /// A node that has the revision of an answer this recent reports no lag.
 const RECENT: Duration = Duration::from_secs(1);
+/// A write to the former source is reported for this time.
+const STRAY_WRITE_SHOWN: Duration = Duration::from_secs(600);
 
 #[derive(Default)]
 pub(crate) struct Contact {
@@ -28,6 +30,10 @@ pub(crate) struct Contact {
     pub wanted: Notify,
     answer: watch::Sender<Option<Answer>>,
     heard: Mutex<Heard>,
+    /// The epoch in which all keys were found equal to those of the source.
+    compared: Mutex<Option<u64>>,
+    /// The first write to the former source that is reported, and the time of the last one.
+    stray_write: Mutex<Option<(String, Instant)>>,
 }
 
 pub(crate) struct Question {
@@ -109,6 +115,23 @@ impl Contact {
         self.heard.lock().problem = None;
     }
 
+    pub fn set_compared(&self, epoch: Option<u64>) {
+        *self.compared.lock() = epoch;
+    }
+
+    /// Returns whether it is the first. Otherwise the text stays, because each new one is an event.
+    pub fn note_stray_write(&self, problem: &str) -> bool {
+        let reported = self.stray_write();
+        let is_first = reported.is_none();
+        *self.stray_write.lock() = Some((reported.unwrap_or_else(|| problem.into()), Instant::now()));
+        is_first
+    }
+
+    fn stray_write(&self) -> Option<String> {
+        let (problem, last) = self.stray_write.lock().clone()?;
+        (last.elapsed() < STRAY_WRITE_SHOWN).then_some(problem)
+    }
+
     /// Requests a question. Returns the lowest number that it can have.
     pub(super) fn request(&self) -> (u64, watch::Receiver<Option<Answer>>) {
         let next = self.questions.load(Ordering::SeqCst) + 1;
@@ -134,7 +157,7 @@ impl Contact {
 
     pub fn status(&self, state: &FollowState, revision: Revision) -> FollowStatus {
         let Some(Following { source, pause, staging, problem, has_copy }) = &state.following else {
-            return FollowStatus { revision, ..FollowStatus::default() };
+            return FollowStatus { revision, problem: self.stray_write(), ..FollowStatus::default() };
         };
         let copy = staging.as_ref().and_then(|staging| {
             // The source may have got more keys since the copy began.
@@ -153,6 +176,7 @@ impl Contact {
                 lag: heard.lag(revision, Instant::now()).filter(|_| *has_copy),
                 copied_keys: copy.map(|(copied, _)| copied),
                 source_keys: copy.map(|(_, all)| all),
+                compared: *self.compared.lock() == Some(state.epoch),
                 problem: match pause {
                     Some(Pause::Halted { reason }) => Some(reason.clone()),
                     Some(Pause::Stopped) => None,

@@ -6,6 +6,12 @@ use thiserror::Error;
 use vaultdb_kv::follow::Phase;
 use vaultdb_kv::{ReadError, Revision, WriteError};
 
+/// A promotion notices a client that writes to the source this often, unless it is told another period. Kubernetes renews the
+/// leases of its nodes at this rate.
+pub const WRITER_PERIOD: Duration = Duration::from_secs(10);
+/// The wait has to fit into one request.
+pub const WRITER_PERIOD_MAX: Duration = Duration::from_secs(50);
+
 /// One node's view, from memory. Has no credentials.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct FollowStatus {
@@ -24,7 +30,9 @@ pub struct FollowStatus {
     pub copied_keys: Option<u64>,
     /// While copying.
     pub source_keys: Option<u64>,
-    /// What keeps this cluster from following.
+    /// Whether this node has compared all keys with the source, so that a promotion on it need not.
+    pub compared: bool,
+    /// What keeps this cluster from following. After a promotion: that the former source is still written to.
     pub problem: Option<String>,
 }
 

@@ -7,6 +7,7 @@ use serde_json::Value;
 use vaultdb_client::{Cluster, FollowSource, WriteError};
 use vaultdb_kv::follow::Credentials;
 use vaultdb_kv::text::trim;
+use vaultdb_kv::units::parse_duration;
 
 use super::first_copy::wait_for_copy;
 use super::report::{Following, Promotion};
@@ -50,6 +51,9 @@ enum Action {
         /// Do not ask before --force, even on a terminal
         #[arg(long)]
         yes: bool,
+        /// Wait until no client has written to the source for longer than this; at most 50s [default: 10s]
+        #[arg(long, value_name = "DURATION", value_parser = parse_duration, conflicts_with = "force")]
+        writer_period: Option<Duration>,
     },
     /// Stops following. An incomplete first copy is discarded; a complete one stays read-only.
     Stop,
@@ -77,8 +81,8 @@ impl FollowArgs {
                 let answer = cluster.follow().status().await?;
                 (for_text::<Following>(&answer)?.describe(), answer)
             }
-            Action::Promote { force, yes } => {
-                let answer = promote(cluster, force, yes).await?;
+            Action::Promote { force, yes, writer_period } => {
+                let answer = promote(cluster, force, yes, writer_period).await?;
                 (for_text::<Promotion>(&answer)?.describe(), answer)
             }
             Action::Stop => {
@@ -103,13 +107,22 @@ fn source(urls: &[String], access: &EtcdAccess) -> Result<FollowSource, String> 
     Ok(FollowSource { from, ca, cert, key, user, password })
 }
 
-async fn promote(cluster: &Cluster, force: bool, yes: bool) -> Result<Value, Failure> {
+async fn promote(
+    cluster: &Cluster,
+    force: bool,
+    yes: bool,
+    writer_period: Option<Duration>,
+) -> Result<Value, Failure> {
     let action = "promote without the source, which must never take writes again";
     if force && !yes && can_ask() && !confirm(action)? {
         return Err(Failure::Other("not confirmed: nothing was changed".into()));
     }
     let _progress = progress::of_time("promoting");
-    cluster.follow().promote(force).await.map_err(|error| match &error {
+    let promoted = match writer_period {
+        Some(period) => cluster.follow().promote_after(period).await,
+        None => cluster.follow().promote(force).await,
+    };
+    promoted.map_err(|error| match &error {
         WriteError::NotApplied(cause) if cause.code() == Some("bad_source") => {
             Failure::Other(format!("{error}. If the source is lost for good, give --force"))
         }

@@ -18,21 +18,27 @@ pub struct Following {
     lag_seconds: Option<f64>,
     pub copied_keys: Option<u64>,
     pub source_keys: Option<u64>,
+    /// Release 0.4.0 does not send it.
+    compared: Option<bool>,
     pub problem: Option<String>,
 }
 
 impl Following {
     pub fn describe(&self) -> String {
         let mut lines = vec![format!("phase:    {}", self.show_phase())];
+        let problem = self.problem.iter().map(|problem| format!("problem:  {problem}"));
         if self.phase == Phase::None {
-            return lines.remove(0);
+            lines.extend(problem);
+            return lines.join("\n");
         }
         let of_source = self.source_revision.map_or("unknown".into(), |revision| revision.to_string());
         lines.push(format!("source:   {}", self.source.join(",")));
         lines.push(format!("revision: {} (source: {of_source})", self.revision));
         lines.extend(self.copied().map(|copied| format!("copied:   {copied}")));
         lines.push(format!("lag:      {}", self.lag()));
-        lines.extend(self.problem.iter().map(|problem| format!("problem:  {problem}")));
+        let compared = self.compared.filter(|_| self.phase == Phase::Following);
+        lines.extend(compared.map(|all| format!("compared: {}", if all { "all keys" } else { "not yet" })));
+        lines.extend(problem);
         lines.join("\n")
     }
 

@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use actix_web::dev::Payload;
 use serde::Deserialize;
-use vaultdb_actors::follow::{self, FollowError, FollowStatus};
+use vaultdb_actors::follow::{self, FollowError, FollowStatus, WRITER_PERIOD, WRITER_PERIOD_MAX};
 use vaultdb_kv::follow::{Credentials, Source};
 use vaultdb_kv::limits::{REQUEST_TIMEOUT_MS_MAX, SOURCE_CREDENTIAL_BYTES_MAX};
 use vaultdb_kv::member::check_address;
+use vaultdb_kv::units::parse_duration;
 
 use crate::audit_log::note_names;
 use crate::handlers::admin_request::AdminRequest;
@@ -20,7 +21,7 @@ use crate::response::follow_json::{FollowView, PromotionView};
 use crate::response::reply::Reply;
 use crate::worker::{Call, Worker};
 
-/// The default. A promotion reads all keys.
+/// The default. A promotion waits for writers, and may have to read all keys.
 const PROMOTE_TIMEOUT: Duration = Duration::from_millis(REQUEST_TIMEOUT_MS_MAX);
 const START_BODY: BodyLimit =
     BodyLimit { bytes_max: SOURCE_CREDENTIAL_BYTES_MAX + SMALL_BODY.bytes_max, ..SMALL_BODY };
@@ -42,6 +43,7 @@ struct StartBody {
 #[serde(default, deny_unknown_fields)]
 struct PromoteBody {
     force: bool,
+    writer_period: Option<String>,
 }
 
 impl From<FollowError> for Problem {
@@ -79,12 +81,13 @@ pub(crate) async fn start(worker: &Worker, call: Call<'_>, payload: Payload) -> 
 /// `POST /v1/follow/promote`
 pub(crate) async fn promote(worker: &Worker, call: Call<'_>, payload: Payload) -> Result<Reply, Problem> {
     let request = AdminRequest::read(worker, &call, payload).await?;
-    let PromoteBody { force } = parse_optional(&request.body)?;
+    let PromoteBody { force, writer_period } = parse_optional(&request.body)?;
+    let writer_period = writer_period.as_deref().map_or(Ok(WRITER_PERIOD), parse_writer_period)?;
     if force {
         note_names(call.http, vec!["force".into()]);
     }
     let deadline = call.deadline(&call.params()?, PROMOTE_TIMEOUT);
-    let promotion = follow::promote(&worker.node, force, deadline).await?;
+    let promotion = follow::promote(&worker.node, force, writer_period, deadline).await?;
     Ok(Reply::json(&PromotionView::of(&promotion)).at(promotion.revision))
 }
 
@@ -96,6 +99,13 @@ pub(crate) async fn stop(worker: &Worker, call: Call<'_>, payload: Payload) -> R
 
 fn reply(status: &FollowStatus) -> Reply {
     Reply::json(&FollowView::of(status)).at(status.revision)
+}
+
+fn parse_writer_period(text: &str) -> Result<Duration, Problem> {
+    let too_long = || format!("must be at most {}s", WRITER_PERIOD_MAX.as_secs());
+    parse_duration(text)
+        .and_then(|period| (period <= WRITER_PERIOD_MAX).then_some(period).ok_or_else(too_long))
+        .map_err(|reason| Problem::parameter("writer_period", reason))
 }
 
 fn source(StartBody { from, ca, cert, key, user, password }: StartBody) -> Result<Source, Problem> {

@@ -18,6 +18,7 @@ pub(crate) struct FollowView<'a> {
     lag_seconds: Option<f64>,
     copied_keys: Option<u64>,
     source_keys: Option<u64>,
+    compared: bool,
     problem: Option<&'a str>,
 }
 
@@ -32,6 +33,7 @@ impl<'a> FollowView<'a> {
             lag_seconds: status.lag.map(seconds),
             copied_keys: status.copied_keys,
             source_keys: status.source_keys,
+            compared: status.compared,
             problem: status.problem.as_deref(),
         }
     }

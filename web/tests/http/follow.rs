@@ -72,11 +72,11 @@ fn a_standby_serves_reads_and_refuses_writes_until_it_is_promoted() {
         assert!(metrics.text().contains(&format!("\nvaultdb_follow_{series}")), "{series}");
     }
 
-    let promotion = server.call("POST", "/v1/follow/promote", "", None).ok();
+    let promotion = server.post("/v1/follow/promote", r#"{"writer_period":"0s"}"#).ok();
     assert_eq!((&promotion["revision"], &promotion["compared_keys"]), (&json!(revision), &json!(1)));
     assert_eq!(server.put("/v1/kv/a", "3").ok()["revision"], revision + 1);
     assert!(!server.get("/metrics").text().contains("vaultdb_follow_lag"));
-    assert_eq!(server.post("/v1/follow/promote", "{}").problem(409, "conflict")["applied"], "no");
+    assert_eq!(server.call("POST", "/v1/follow/promote", "", None).problem(409, "conflict")["applied"], "no");
 }
 
 #[test]
@@ -155,6 +155,10 @@ fn a_bad_request_changes_nothing() {
     }
     server.post("/v1/follow/promote?force=true", "").problem(400, "invalid_parameter");
     server.post("/v1/follow/promote", r#"{"forced":true}"#).problem(400, "invalid_json");
+    for (period, named) in [("51s", "at most 50s"), ("10", "no unit")] {
+        let body = json!({ "writer_period": period }).to_string();
+        assert_names(&server.post("/v1/follow/promote", body).problem(400, "invalid_parameter"), named);
+    }
     let body = json!({"from": [URL]}).to_string();
     let from_page =
         server.conn().call("POST", "/v1/follow", "Origin: http://evil.example\r\n", Some(body.as_bytes()));

@@ -161,7 +161,7 @@ fn status() {
         "memory": {"budget_bytes":0,"source":"machine"},
         "zones": [],
         "follow": {"phase":"none","source":[],"revision":2,"source_revision":null,"lag_revisions":null,"lag_seconds":null,
-            "copied_keys":null,"source_keys":null,"problem":null},
+            "copied_keys":null,"source_keys":null,"compared":false,"problem":null},
         "backup": null,
         "health": status["health"]
     });

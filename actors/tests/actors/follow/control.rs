@@ -10,12 +10,12 @@ use vaultdb_kv::{unix_ms, Health};
 use super::standby::{lease, numbered, unreachable, Standby, URL};
 use crate::common::within;
 
-async fn promote(standby: &Standby, force: bool) -> Result<Promotion, FollowError> {
-    follow::promote(&standby.node.worker, force, within(20_000)).await
+pub async fn promote(standby: &Standby, force: bool) -> Result<Promotion, FollowError> {
+    follow::promote(&standby.node.worker, force, Duration::ZERO, within(20_000)).await
 }
 
 #[track_caller]
-fn assert_conflict<T: std::fmt::Debug>(result: &Result<T, FollowError>, text: &str) {
+pub fn assert_conflict<T: std::fmt::Debug>(result: &Result<T, FollowError>, text: &str) {
     assert!(matches!(result, Err(FollowError::Conflict { reason }) if reason.contains(text)), "{result:?}");
 }
 
@@ -116,46 +116,8 @@ async fn a_promotion_catches_up_and_takes_all_leases() {
 }
 
 #[actix_rt::test]
-async fn a_comparison_that_runs_out_of_time_goes_on_unless_the_source_has_changed() {
+async fn a_promotion_needs_the_source() {
     let standby = Standby::following().await;
-    for value in ["old", "new"] {
-        standby.source.write(numbered(0..3_500, Some(value)), None);
-        standby.until_equal().await;
-        let sent = standby.source.pages_sent().len();
-        while standby.source.pages_sent()[sent..].iter().all(|(_, first)| first == "a") {
-            let pages_max = Some(standby.source.pages_sent().len() + 2);
-            standby.source.set(|behavior| behavior.pages_max = pages_max);
-            let late = follow::promote(&standby.node.worker, false, within(1_000)).await;
-            assert_conflict(&late, "ask this node again");
-        }
-        assert_eq!(standby.source.pages_sent()[sent].1, "a", "each revision is compared from its first key");
-    }
-    let sent = standby.source.pages_sent().len();
-    standby.source.set(|behavior| behavior.pages_max = None);
-    assert_eq!(promote(&standby, false).await.unwrap().compared_keys, Some(3_502));
-    assert_ne!(standby.source.pages_sent()[sent].1, "a");
-}
-
-#[actix_rt::test]
-async fn a_promotion_is_refused_unless_the_source_stands_still_with_the_same_keys() {
-    let standby = Standby::following().await;
-    let write = async {
-        loop {
-            standby.source.put("a", "more");
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    };
-    tokio::select! {
-        refused = promote(&standby, false) => assert_conflict(&refused, "still written to"),
-        () = write => {}
-    }
-    standby.source.put("c", "1");
-    standby.until_equal().await;
-    // The open watch does not notice this.
-    standby.source.set(|behavior| behavior.watches_hang = true);
-    standby.source.restore(standby.source.revision() - 1);
-    standby.source.put("c", "other");
-    assert_conflict(&promote(&standby, false).await, "key \"c\" differs");
     standby.source.set(|behavior| behavior.failure = Some(unreachable()));
     assert!(matches!(promote(&standby, false).await, Err(FollowError::SourceUnavailable { .. })));
     assert_ne!(standby.status().phase, Phase::None);

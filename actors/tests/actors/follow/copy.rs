@@ -133,8 +133,9 @@ async fn after_a_compaction_the_old_keys_are_served_until_the_new_copy_is_comple
             source.write(numbered((2_000..6_200).chain(8_900..9_000).step_by(2), None), None);
             source.write(numbered(1_000..2_000, Some("new")), None);
             source.compact();
+            // The first page shows that the source was not restored.
             let sent = source.pages_sent().len();
-            source.set(|behavior| behavior.pages_max = Some(sent + 1));
+            source.set(|behavior| behavior.pages_max = Some(sent + 2));
         })
         .await;
     standby.until_status("a page is staged", |status| status.copied_keys == Some(1_000)).await;

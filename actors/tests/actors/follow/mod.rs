@@ -2,6 +2,8 @@
 
 mod control;
 mod copy;
+mod promotion;
 mod reads;
+mod restored;
 mod standby;
 mod stream;

@@ -179,7 +179,7 @@ async fn leases_come_and_go_with_those_of_the_source() {
     standby.source.write([("c".into(), Some("1".into()))], Some(used.0));
     standby.source.write([("d".into(), Some("1".into()))], Some(ended.0));
     standby.until_equal().await;
-    assert_eq!(standby.leases(), [used].into());
+    assert_eq!(standby.leases().get(&used.0), Some(&used.1));
     standby.source.write([("c".into(), None), ("d".into(), None)], None);
     standby.until_equal().await;
     standby.while_cut_off(|source| source.set(|behavior| behavior.leases = [unused].into())).await;
