@@ -1,17 +1,20 @@
 //! Connections between nodes on one host that can be cut individually.
 //!
 //! Each node advertises the port of a proxy instead of its own. The proxy identifies the connecting node by the owner
-//! of the socket (`/proc/net/tcp` gives the inode, `/proc/<pid>/fd` the process). A cut link holds data back without
+//! of the socket (the kernel gives the inode, `/proc/<pid>/fd` the process). A cut link holds data back without
 //! closing connections, like a lost route, and delivers them once it is restored.
 
 use std::collections::HashSet;
-use std::fs;
+use std::fs::{self, File};
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, Shutdown, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use rustix::net::netlink::SOCK_DIAG;
+use rustix::net::{socket_with, AddressFamily, SocketFlags, SocketType};
 
 use super::ports;
 
@@ -152,18 +155,39 @@ impl Shared {
     }
 }
 
-/// Inode of the loopback socket from port `local` to port `remote`.
-fn inode_of(local: u16, remote: u16) -> Option<String> {
-    let addresses = format!("0100007F:{local:04X} 0100007F:{remote:04X}");
-    // Reading the table takes long, so all connections that wait share one read. Otherwise nodes give up and connect again.
-    static TABLE: Mutex<Option<(Instant, String)>> = Mutex::new(None);
-    let asked = Instant::now();
-    let mut latest = lock(&TABLE);
-    if latest.as_ref().is_none_or(|(begun, _)| *begun < asked) {
-        *latest = Some((Instant::now(), fs::read_to_string("/proc/net/tcp").ok()?));
-    }
-    let (_, table) = latest.as_ref()?;
-    table.split_once(&addresses)?.1.split_whitespace().nth(6).map(str::to_owned)
+/// Inode of the loopback socket from port `local` to port `remote`, by `sock_diag(7)`.
+///
+/// `/proc/net/tcp` has it too, but takes 10 ms to read. On a busy machine, nodes would give up and connect again, which adds more reads.
+fn inode_of(local: u16, remote: u16) -> Option<u32> {
+    const SOCK_DIAG_BY_FAMILY: u16 = 20;
+    const NLM_F_REQUEST: u16 = 1;
+    const REQUEST_BYTES: u32 = 72;
+    const AF_INET: u8 = 2;
+    const IPPROTO_TCP: u8 = 6;
+    const INODE_OFFSET: usize = 84;
+    let address = [&Ipv4Addr::LOCALHOST.octets()[..], &[0; 12]].concat();
+    let (sequence_and_sender, all_states, any_interface, no_cookie) = ([0; 8], [0xff; 4], [0; 4], [0xff; 8]);
+    let request: [&[u8]; 12] = [
+        &REQUEST_BYTES.to_ne_bytes(),
+        &SOCK_DIAG_BY_FAMILY.to_ne_bytes(),
+        &NLM_F_REQUEST.to_ne_bytes(),
+        &sequence_and_sender,
+        &[AF_INET, IPPROTO_TCP, 0, 0],
+        &all_states,
+        &local.to_be_bytes(),
+        &remote.to_be_bytes(),
+        &address,
+        &address,
+        &any_interface,
+        &no_cookie,
+    ];
+    let kernel =
+        socket_with(AddressFamily::NETLINK, SocketType::DGRAM, SocketFlags::CLOEXEC, Some(SOCK_DIAG));
+    let (mut kernel, mut answer) = (File::from(kernel.expect("the kernel has sock_diag")), [0; 256]);
+    kernel.write_all(&request.concat()).and_then(|()| kernel.read(&mut answer)).ok()?;
+    // The answer is an error if the node has closed the socket already.
+    let is_found = answer[4..6] == SOCK_DIAG_BY_FAMILY.to_ne_bytes();
+    answer[INODE_OFFSET..].first_chunk().filter(|_| is_found).map(|inode| u32::from_ne_bytes(*inode))
 }
 
 impl Links {
