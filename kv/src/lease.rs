@@ -15,6 +15,9 @@ use crate::limits::TTL_SECONDS_MAX;
 use crate::member::check_node_name;
 use crate::units::parse_duration;
 
+/// Time for the holder of a restored lease to find the new cluster.
+const UNKNOWN_TTL: Duration = Duration::from_secs(60);
+
 /// Signed, and hexadecimal in text and JSON, as in etcd.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LeaseId(NonZeroI64);
@@ -170,6 +173,11 @@ pub struct Lease {
 impl Lease {
     pub fn new(terms: LeaseTerms, granted_ms: u64, log_index: u64) -> Self {
         Self { terms, granted_ms, log_index, saved_remaining: None, is_ending: false }
+    }
+
+    /// For a lease that an archived key names, but that had ended when the key was archived.
+    pub fn of_unknown_terms(id: LeaseId) -> Self {
+        Self::new(LeaseTerms { id, ttl: Ttl::covering(UNKNOWN_TTL), owner: None }, 0, 0)
     }
 
     pub fn stamp(&self) -> LeaseStamp {

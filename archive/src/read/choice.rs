@@ -67,7 +67,10 @@ impl ArchivedCluster {
 
     /// The highest revision that it is known to have reached, whether that can be restored or not.
     pub(super) fn end(&self) -> Option<Point> {
-        self.catalog.objects().max().map(|last| Point { revision: last.revision, time_ms: last.time_ms })
+        // A full backup comes after the changes of its revision, whatever the clock has shown.
+        let last =
+            self.catalog.objects().max_by_key(|object| (object.revision, object.is_full(), object.time_ms));
+        last.map(|last| Point { revision: last.revision, time_ms: last.time_ms })
     }
 
     /// Whether the names of its objects lead to the target.

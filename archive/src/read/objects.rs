@@ -1,10 +1,11 @@
 //! Opens the full backups and segments of one cluster.
 
-use std::collections::VecDeque;
+use std::collections::{HashSet, VecDeque};
 use std::sync::Arc;
 
 use tokio::task::JoinHandle;
 use vaultdb_kv::backup::{BackupDecoder, DecodeError, Piece};
+use vaultdb_kv::{Lease, LeaseId};
 
 use crate::encryption::Identities;
 use crate::error::ArchiveError;
@@ -33,7 +34,8 @@ impl Objects {
 
     pub async fn full(&self, object: Object) -> Result<FullReader<'_>, ArchiveError> {
         let (input, decoder) = (self.open(&object).await?, BackupDecoder::default());
-        Ok(FullReader { input, decoder, cluster_id: cluster_of(&self.cluster_id), object })
+        let cluster_id = cluster_of(&self.cluster_id);
+        Ok(FullReader { input, decoder, cluster_id, object, leases: HashSet::new(), postponed: None })
     }
 
     pub async fn segment(self: Arc<Self>, object: Object) -> Result<SegmentReader, ArchiveError> {
@@ -46,11 +48,17 @@ pub(super) struct FullReader<'o> {
     decoder: BackupDecoder,
     cluster_id: &'o str,
     object: Object,
+    /// Those that were returned.
+    leases: HashSet<LeaseId>,
+    postponed: Option<Piece>,
 }
 
 impl FullReader<'_> {
     /// `None` once the backup is known to be complete. `progress` gets the number of bytes that were read.
     pub async fn next(&mut self, progress: &impl Fn(u64)) -> Result<Option<Piece>, ArchiveError> {
+        if self.postponed.is_some() {
+            return Ok(self.postponed.take());
+        }
         while self.decoder.wants() > 0 {
             let bytes = self.input.read(self.decoder.wants()).await?;
             progress(bytes.len() as u64);
@@ -61,7 +69,7 @@ impl FullReader<'_> {
                     let (id, revision) = (header.cluster_id.escape_debug(), header.revision);
                     return Err(self.input.damaged(format!("it has revision {revision} of cluster {id}")));
                 }
-                Some(piece) => return Ok(Some(piece)),
+                Some(piece) => return Ok(Some(self.after_its_leases(piece))),
                 None => {}
             }
         }
@@ -69,6 +77,25 @@ impl FullReader<'_> {
             true => Ok(None),
             false => Err(not_decoded(self.input.url(), self.decoder.cut_off(0).into())),
         }
+    }
+
+    /// A backup lacks the leases that had ended when it was written, which at a standby can be long after its revision. Their keys
+    /// belong to the moment all the same, so such leases are returned first.
+    fn after_its_leases(&mut self, piece: Piece) -> Piece {
+        match &piece {
+            Piece::Leases(leases) => self.leases.extend(leases.iter().map(|lease| lease.terms.id)),
+            Piece::Block(records) => {
+                let ids = records.iter().filter_map(|(_, record)| record.lease);
+                let missing =
+                    Vec::from_iter(ids.filter(|id| self.leases.insert(*id)).map(Lease::of_unknown_terms));
+                if !missing.is_empty() {
+                    self.postponed = Some(piece);
+                    return Piece::Leases(missing);
+                }
+            }
+            _ => {}
+        }
+        piece
     }
 }
 

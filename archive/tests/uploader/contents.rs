@@ -11,7 +11,7 @@ use vaultdb_kit::clusters::{deadline, eventually};
 use vaultdb_kv::follow::{FollowOutcome, FollowStep, KeyChange, Source, StagingKind};
 use vaultdb_kv::transaction::{Attach, Operation, Txn};
 use vaultdb_kv::{
-    unix_ms, ApplyResult, Command, KeyBounds, KeySet, LeaseId, LeaseTerms, Ttl, Versioned, Write,
+    unix_ms, ApplyResult, Command, KeyBounds, KeySet, Lease, LeaseId, LeaseTerms, Ttl, Versioned, Write,
 };
 
 use crate::faulty_store::{Fault, FaultyStore, Request};
@@ -183,5 +183,13 @@ async fn a_lease_that_had_ended_at_the_source_of_a_standby_gets_no_made_up_ttl()
     assert_eq!(
         (keys.len(), Vec::from_iter(leases.iter().map(|lease| (lease.terms.id, lease.terms.ttl)))),
         (2, vec![(known, hour)])
+    );
+
+    // A full backup has no lease that is ending.
+    let other = FaultyStore::default();
+    node.upload(other.archive(), options()).wait_current().await;
+    assert_eq!(
+        node.restore(&other.intact(), Target::Newest).await.2,
+        [known, ended].map(Lease::of_unknown_terms)
     );
 }
