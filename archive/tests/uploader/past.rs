@@ -198,6 +198,8 @@ impl Past {
     async fn restart(&mut self, lost_writes: u8) {
         self.stop().await;
         self.node = Node::start_as(&self.cluster_id, Options::default());
+        // The store would take the readings of the log for skew, and give its revisions the time of this start.
+        self.node.fake.commit(Command::NoteTime { unix_ms: 1 });
         let mut log = std::mem::take(&mut self.log);
         log.truncate(log.len().saturating_sub(lost_writes.into()).max(self.fixed));
         for (command, clock_ms) in log {
