@@ -15,10 +15,23 @@ pub fn local_settings(config: &Config) -> Result<LocalSettings, Failure> {
     if config.backup_to.as_ref().is_some_and(|location| location.to_str().is_none()) {
         return Err(Failure::usage("backup_to is not valid UTF-8"));
     }
+    check_not_bucket(config)?;
     let flag = |&setting: &Setting| Ok((setting, normalize(setting, cluster_setting(config, setting))?));
     let flags: Result<SettingValues, String> = config.cluster_flags.iter().map(flag).collect();
     let defaults = Setting::ALL.map(|setting| (setting, cluster_setting(&Config::default(), setting)));
     Ok(LocalSettings { flags: flags.map_err(Failure::usage)?, defaults: defaults.into(), parse })
+}
+
+fn check_not_bucket(config: &Config) -> Result<(), Failure> {
+    let text = config.backup_to.as_ref().and_then(|location| location.to_str());
+    let Some(Ok(location)) = text.map(Location::parse) else { return Ok(()) };
+    // A folder that also has the data directory is about to exist.
+    if !matches!(&location, Location::Directory(path) if path.iter().next() == config.data_dir.iter().next())
+    {
+        location.check_not_bucket().map_err(|error| Failure::usage(format!("backup_to: {error}")))?;
+        location.creation_notice().iter().for_each(|notice| log::warn!("backup_to: {notice}"));
+    }
+    Ok(())
 }
 
 fn parse(setting: Setting, text: &str) -> Result<SettingValue, String> {
@@ -62,6 +75,19 @@ fn normalize(setting: Setting, value: SettingValue) -> Result<SettingValue, Stri
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_node_does_not_start_with_a_bucket_that_lacks_its_scheme() {
+        let starts = |archive: &str, data_dir: &str| {
+            let config =
+                Config { backup_to: Some(archive.into()), data_dir: data_dir.into(), ..Config::default() };
+            local_settings(&config).is_ok()
+        };
+        assert!(!starts("my-bucket/x", "node0"));
+        assert!(
+            starts("s3://my-bucket/x", "node0") && starts("archive", "node0") && starts("new/x", "new/node0")
+        );
+    }
 
     #[test]
     fn an_operator_names_a_bucket_or_an_absolute_path_and_no_secret() {

@@ -131,8 +131,10 @@ impl ContinuousBackup {
         );
         // On another node, a missing directory means that the share is not mounted. And no request may create one.
         let creates = self.flag.as_ref() == Some(&order.location);
-        let (access, data_dir) =
-            (Access { creates, machine_credentials: self.machine_credentials }, self.data_dir.clone());
+        let (access, data_dir) = (
+            Access { creates, machine_credentials: self.machine_credentials, patience: None },
+            self.data_dir.clone(),
+        );
         let open = move || {
             if let (false, Location::Directory(path), Some(data_dir)) = (creates, &location, &data_dir) {
                 if matches!((path.canonicalize(), data_dir.canonicalize()), (Ok(path), Ok(data)) if path.starts_with(&data))

@@ -13,14 +13,14 @@ use std::thread;
 use clap::Parser;
 use tokio::sync::mpsc::{channel, Sender};
 use vaultdb_archive::read::{RestoreError, Source, Target};
-use vaultdb_archive::{Access, Archive, Identities};
+use vaultdb_archive::{Archive, Identities};
 use vaultdb_config::Config;
 use vaultdb_consensus::offline::{restore, OfflineError, OldState, RestorePlan, Restored};
 use vaultdb_kv::backup::{BackupSummary, Piece, RestoreStep};
 use vaultdb_kv::{unix_ms, Moment};
 use vaultdb_storage::{BackupError, BackupFile};
 
-use crate::commands::backup::{describe, read_identities, Place};
+use crate::commands::backup::{archive_access, describe, read_identities, Place};
 use crate::commands::block_on::block_on;
 use crate::commands::moment::{parse_moment, MOMENT_HELP};
 use crate::commands::new_cluster_args::{NewCluster, NewClusterArgs};
@@ -159,8 +159,7 @@ impl WantedState {
         let (restored, origin) = match place {
             Place::File(file) => from_file(&plan, &file)?,
             Place::Archive(location) => block_on(async {
-                let access =
-                    Access { creates: false, machine_credentials: config.backup_machine_credentials };
+                let access = archive_access(false, config.backup_machine_credentials);
                 let (archive, listing) = (Archive::open(&location, access)?, progress::of_time("listing"));
                 let source = Source::choose(archive, identities, cluster_id.as_deref(), target).await?;
                 drop(listing);

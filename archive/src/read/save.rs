@@ -30,6 +30,7 @@ pub struct Saving {
     location: Location,
     access: Access,
     recipients: Recipients,
+    expected_bytes: u64,
     decoder: BackupDecoder,
     undecoded: BytesMut,
     /// Decoded, but not written: the name of the object is in the header.
@@ -39,10 +40,10 @@ pub struct Saving {
 }
 
 impl Saving {
-    /// Touches the archive only when the header has come.
-    pub fn new(location: Location, access: Access, recipients: Recipients) -> Self {
+    /// Touches the archive only when the header has come. `expected_bytes` may be 0, unless the backup has tens of gigabytes.
+    pub fn new(location: Location, access: Access, recipients: Recipients, expected_bytes: u64) -> Self {
         let (decoder, undecoded, unwritten, upload, summary) = Default::default();
-        Self { location, access, recipients, decoder, undecoded, unwritten, upload, summary }
+        Self { location, access, recipients, expected_bytes, decoder, undecoded, unwritten, upload, summary }
     }
 
     /// Takes the next bytes of the backup.
@@ -83,7 +84,8 @@ impl Saving {
             )));
         }
         let folder = folder_for(&archive, &folders, &header).await?;
-        let writer = ObjectWriter::begin(&archive, &folder, Object::of_backup(&header), &self.recipients);
+        let object = Object { bytes: self.expected_bytes, ..Object::of_backup(&header) };
+        let writer = ObjectWriter::begin(&archive, &folder, object, &self.recipients);
         Ok(Upload { archive, folder, header, writer })
     }
 

@@ -251,7 +251,7 @@ async fn a_saved_backup_begins_a_line_only_if_it_contradicts_the_last_one() {
     sample.segment(ID, 2..=5).await;
     for (revision, mark, folder) in [(3, 3_000, ""), (5, 5_000, ""), (4, 8_000, ".2"), (9, 9_000, ".2")] {
         let mut saving =
-            Saving::new(sample.archive.location().clone(), Access::default(), Recipients::default());
+            Saving::new(sample.archive.location().clone(), Access::default(), Recipients::default(), 0);
         saving.write(&marked_backup(ID, revision, mark)).await.unwrap();
         let url = saving.finish().await.unwrap().url;
         assert!(url.contains(&format!("{ID}{folder}/full/")), "{url}");
@@ -298,7 +298,7 @@ async fn only_a_whole_backup_is_saved() {
     let (sample, whole) = (Sample::new(), backup(ID, 5));
     let save = async |bytes: &[u8]| {
         let mut saving =
-            Saving::new(sample.archive.location().clone(), Access::default(), Recipients::default());
+            Saving::new(sample.archive.location().clone(), Access::default(), Recipients::default(), 0);
         for piece in bytes.chunks(7) {
             saving.write(piece).await.map_err(|error| error.to_string())?;
         }

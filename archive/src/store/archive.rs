@@ -12,9 +12,9 @@ use object_store::{ObjectStore, ObjectStoreExt};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use vaultdb_kv::backup::are_related;
-use vaultdb_kv::Revision;
+use vaultdb_kv::{unix_ms, Revision};
 
-use super::cause::cause;
+use super::cause::{cause, is_locked};
 use super::location::{Access, Location};
 use super::{directory, s3};
 use crate::catalog::Catalog;
@@ -22,11 +22,11 @@ use crate::error::ArchiveError;
 use crate::line::cluster_of;
 use crate::object::{Folder, Object};
 
-/// Longest wait for one step of the store, with its retries. Only a directory that hangs gets here.
+/// Longest wait for one step of the store, with its retries and without patience. Only a directory that hangs gets here.
 pub(super) const STEP_TIMEOUT: Duration = Duration::from_secs(300);
 /// Objects in one listing: a year with a segment every 10 s. They take 48 bytes of memory each.
 const OBJECTS_MAX: usize = 4_000_000;
-/// Written and deleted again to check the permissions.
+/// Written and deleted again to check the permissions. The time is appended, because a locked object cannot be replaced.
 const WRITE_CHECK: &str = "vaultdb-write-check";
 
 /// Cheap to clone.
@@ -34,6 +34,15 @@ const WRITE_CHECK: &str = "vaultdb-write-check";
 pub struct Archive {
     pub(super) store: Arc<dyn ObjectStore>,
     location: Arc<Location>,
+    pub(super) step_timeout: Duration,
+}
+
+/// Numbers of objects.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Deletion {
+    pub deleted: usize,
+    /// The store keeps them until a date.
+    pub locked: usize,
 }
 
 impl Archive {
@@ -42,21 +51,31 @@ impl Archive {
     /// # Errors
     /// [`ArchiveError`].
     pub fn open(location: &Location, access: Access) -> Result<Self, ArchiveError> {
+        Self::open_with(location, access, &s3::environment())
+    }
+
+    pub(super) fn open_with(
+        location: &Location,
+        access: Access,
+        variables: &s3::Variables,
+    ) -> Result<Self, ArchiveError> {
         let store: Arc<dyn ObjectStore> = match location {
             Location::S3 { bucket, prefix } => {
-                Arc::new(PrefixStore::new(s3::connect(bucket, access.machine_credentials)?, prefix.clone()))
+                Arc::new(PrefixStore::new(s3::connect(bucket, variables, access)?, prefix.clone()))
             }
-            Location::Directory(path) => Arc::new(
-                directory::open(path, access.creates)
-                    .map_err(|error| failed("open", location, cause(&error)))?,
-            ),
+            Location::Directory(path) => {
+                let opened = directory::open(path, access.creates);
+                Arc::new(opened.map_err(|error| failed("open", location, cause(&error)))?)
+            }
         };
-        Ok(Self::in_store(store, location.clone()))
+        let step_timeout =
+            STEP_TIMEOUT + access.patience.map_or(Duration::ZERO, |patience| patience.time_max);
+        Ok(Self { step_timeout, ..Self::in_store(store, location.clone()) })
     }
 
     /// An archive that has all of `store`.
     pub fn in_store(store: Arc<dyn ObjectStore>, location: Location) -> Self {
-        Self { store, location: Arc::new(location) }
+        Self { store, location: Arc::new(location), step_timeout: STEP_TIMEOUT }
     }
 
     pub fn location(&self) -> &Location {
@@ -138,23 +157,27 @@ impl Archive {
         parsed.boxed()
     }
 
-    /// Returns how many. An object that is gone already counts as deleted.
+    /// An object that is gone already counts as deleted. So does one that a bucket with versioning only hides behind a marker.
     pub(crate) async fn delete(
         &self,
         cluster_id: &str,
         objects: impl Stream<Item = object_store::Result<Object>> + Send + 'static,
-    ) -> Result<usize, ArchiveError> {
+    ) -> Result<Deletion, ArchiveError> {
         let cluster_id = cluster_id.to_owned();
         let paths = objects.map_ok(move |object| path(&cluster_id, object));
-        let mut deleted = self.store.delete_stream(paths.boxed()).map(|deleted| match deleted {
-            Ok(_) | Err(object_store::Error::NotFound { .. }) => Ok(()),
+        let mut outcomes = self.store.delete_stream(paths.boxed()).map(|outcome| match outcome {
+            Ok(_) | Err(object_store::Error::NotFound { .. }) => Ok(true),
+            Err(error) if is_locked(&cause(&error)) => Ok(false),
             Err(error) => Err(error),
         });
-        let mut count = 0;
-        while self.step("delete from", deleted.try_next()).await?.is_some() {
-            count += 1;
+        let mut deletion = Deletion::default();
+        while let Some(is_deleted) = self.step("delete from", outcomes.try_next()).await? {
+            match is_deleted {
+                true => deletion.deleted += 1,
+                false => deletion.locked += 1,
+            }
         }
-        Ok(count)
+        Ok(deletion)
     }
 
     /// Removes unfinished files from a directory. In S3, a lifecycle rule of the bucket does that.
@@ -172,7 +195,7 @@ impl Archive {
     }
 
     pub(crate) async fn check_writable(&self) -> Result<(), ArchiveError> {
-        let path = Path::from(WRITE_CHECK);
+        let path = Path::from(format!("{WRITE_CHECK}-{}", unix_ms()));
         self.step("write to", self.store.put(&path, WRITE_CHECK.into())).await?;
         // Backups work without the right to delete. Retention reports if it is missing.
         let _ = self.step("delete from", self.store.delete(&path)).await;
@@ -184,9 +207,9 @@ impl Archive {
         action: &'static str,
         step: impl Future<Output = Result<T, E>>,
     ) -> Result<T, ArchiveError> {
-        match timeout(STEP_TIMEOUT, step).await {
+        match timeout(self.step_timeout, step).await {
             Ok(done) => done.map_err(|error| self.failed(action, cause(&error))),
-            Err(_) => Err(self.failed(action, format!("no answer within {STEP_TIMEOUT:?}"))),
+            Err(_) => Err(self.failed(action, format!("no answer within {:?}", self.step_timeout))),
         }
     }
 

@@ -8,16 +8,30 @@ const CAUSE_CHARS_MAX: usize = 300;
 /// The outer errors have durations and names of objects. An answer of S3 has request ids, and may repeat the signed request
 /// with its token.
 pub(super) fn cause(error: &(dyn Error + 'static)) -> String {
-    let text = successors(Some(error), |&error| error.source()).last().unwrap_or(error).to_string();
-    let element = |name: &str| {
-        let (_, rest) = text.split_once(&format!("<{name}>"))?;
-        Some(rest.split_once('<')?.0)
-    };
-    let cause = match element("Code") {
-        Some(code) => format!("{code}: {}", element("Message").unwrap_or("no message")),
+    summary(&successors(Some(error), |&error| error.source()).last().unwrap_or(error).to_string())
+}
+
+/// Of a text that may end with an answer of S3.
+pub(super) fn summary(text: &str) -> String {
+    let cause = match element(text, "Code") {
+        Some(code) => format!("{code}: {}", element(text, "Message").unwrap_or("no message")),
         None => text.split(['<', '\n']).next().unwrap_or_default().to_owned(),
     };
     cause.trim_end_matches([':', ' ']).chars().take(CAUSE_CHARS_MAX).collect()
+}
+
+/// The text in the first element of XML with this name.
+pub(super) fn element<'x>(xml: &'x str, name: &str) -> Option<&'x str> {
+    let rest = xml.split(&format!("<{name}")).skip(1).find(|rest| rest.starts_with(['>', ' ', '/']))?;
+    Some(rest.split_once('>')?.1.split_once('<')?.0.trim())
+}
+
+/// Whether a delete was refused because the object may not be deleted yet. Stores have no common code for that.
+pub(super) fn is_locked(cause: &str) -> bool {
+    let cause = cause.to_lowercase();
+    ["object lock", "objectlock", "worm protected", "retention policy", "retentionpolicy", "legal hold"]
+        .iter()
+        .any(|words| cause.contains(words))
 }
 
 #[cfg(test)]

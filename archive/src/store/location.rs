@@ -1,10 +1,11 @@
 //! Where an archive is.
 
 use std::fmt;
-use std::path::PathBuf;
+use std::path::{Component, PathBuf};
 
 use object_store::path::Path;
 
+use super::patience::Patience;
 use crate::error::ArchiveError;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -14,12 +15,13 @@ pub enum Location {
 }
 
 /// How an archive is opened.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Copy, Default)]
 pub struct Access {
     /// Creates a directory that is missing.
     pub creates: bool,
     /// Without keys in the environment, asks the cloud's metadata address for those of this machine or container.
     pub machine_credentials: bool,
+    pub patience: Option<Patience>,
 }
 
 impl Location {
@@ -45,6 +47,35 @@ impl Location {
             "the location of the archive {reason}; expected s3://BUCKET/PREFIX or a directory"
         )))
     }
+
+    /// Refuses `my-bucket/vault` if there is no folder `my-bucket`: backups would go to the very disk that they are to outlive.
+    ///
+    /// # Errors
+    /// [`ArchiveError::Setting`].
+    pub fn check_not_bucket(&self) -> Result<(), ArchiveError> {
+        match (self, self.missing_bucket()) {
+            (Self::Directory(path), Some(name)) if path.components().count() > 1 => {
+                Err(ArchiveError::Setting(format!(
+                    "there is no folder \"{name}\" here: for a bucket write s3://{self}, for a local path ./{self}"
+                )))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// For a new directory that passes that check, but could be meant as a bucket, too: `my-bucket`.
+    pub fn creation_notice(&self) -> Option<String> {
+        let name = self.missing_bucket()?;
+        Some(format!("the archive will be the new local directory ./{self}; for a bucket write s3://{name}"))
+    }
+
+    /// The beginning of a relative path, if it does not exist and could be the name of a bucket or its server.
+    fn missing_bucket(&self) -> Option<&str> {
+        let Self::Directory(path) = self else { return None };
+        let Component::Normal(first) = path.components().next()? else { return None };
+        let name = first.to_str().filter(|name| name.split(':').next().is_some_and(is_bucket_name))?;
+        std::fs::symlink_metadata(name).is_err().then_some(name)
+    }
 }
 
 fn parse_s3(text: &str) -> Result<Location, &'static str> {
@@ -52,12 +83,16 @@ fn parse_s3(text: &str) -> Result<Location, &'static str> {
         return Err("cannot have keys or options: put them into the AWS_* variables");
     }
     let (bucket, prefix) = text.split_once('/').unwrap_or((text, ""));
-    let is_allowed = |c: char| c.is_ascii_alphanumeric() || ".-_".contains(c);
-    if !bucket.starts_with(|c: char| c.is_ascii_alphanumeric()) || !bucket.chars().all(is_allowed) {
+    if !is_bucket_name(bucket) {
         return Err("needs the name of a bucket, of letters, digits, dots and hyphens");
     }
     let prefix = Path::parse(prefix).map_err(|_| "has a prefix with //, . or .., or a control character")?;
     Ok(Location::S3 { bucket: bucket.to_owned(), prefix })
+}
+
+fn is_bucket_name(name: &str) -> bool {
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || ".-_".contains(c);
+    name.starts_with(|c: char| c.is_ascii_alphanumeric()) && name.chars().all(is_allowed)
 }
 
 impl fmt::Display for Location {
@@ -73,6 +108,19 @@ impl fmt::Display for Location {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Tests run in the folder of their crate, which has `src`.
+    #[test]
+    fn a_bucket_without_its_scheme_is_not_taken_for_a_new_directory() {
+        let check = |path: &str| Location::Directory(path.into()).check_not_bucket();
+        for path in ["my-bucket/x", "my.bucket/x/y/", "localhost:9000/bucket"] {
+            assert!(check(path).is_err_and(|error| error.to_string().contains("./")), "{path}");
+        }
+        for path in ["src/x", "./my-bucket/x", "../my-bucket/x", "/my-bucket/x", ".hidden/x", "archive/"] {
+            assert_eq!(check(path), Ok(()), "{path}");
+            assert_eq!(Location::Directory(path.into()).creation_notice().is_some(), path == "archive/");
+        }
+    }
 
     #[test]
     fn locations_are_parsed_or_refused_with_a_reason() {

@@ -3,14 +3,23 @@
 //! Invariant: an object appears whole or not at all, and memory does not grow with its size.
 
 mod archive;
+mod authorities;
 mod cause;
 mod directory;
+mod download;
+#[cfg(test)]
+mod fake_s3;
 mod location;
+mod patience;
 mod reader;
 mod s3;
+#[cfg(test)]
+mod tests;
+mod transport;
 mod writer;
 
 pub use archive::Archive;
 pub use location::{Access, Location};
+pub use patience::Patience;
 pub use reader::ObjectReader;
-pub use writer::ObjectWriter;
+pub use writer::{estimate_bytes, ObjectWriter};

@@ -1,15 +1,16 @@
 //! Reads one object as a stream, and decrypts it.
 
 use std::io;
+use std::time::Duration;
 
 use age::{DecryptError, Decryptor};
 use futures::io::{AsyncBufRead, AsyncRead, AsyncReadExt, Cursor};
 use futures::TryStreamExt;
-use object_store::ObjectStoreExt;
 use tokio::time::timeout;
 
-use super::archive::{path, Archive, STEP_TIMEOUT};
+use super::archive::{path, Archive};
 use super::cause::cause;
+use super::download::download;
 use crate::encryption::Identities;
 use crate::error::ArchiveError;
 use crate::object::Object;
@@ -20,6 +21,7 @@ const HEADER_BYTES_MAX: u64 = 64 << 10;
 pub struct ObjectReader {
     input: Box<dyn AsyncRead + Send + Unpin>,
     url: String,
+    step_timeout: Duration,
 }
 
 impl ObjectReader {
@@ -36,8 +38,8 @@ impl ObjectReader {
             return Err(ArchiveError::NeedsKey { object: url });
         }
         let open = async {
-            let found = archive.store.get(&path(cluster_id, object)).await;
-            let stream = found.map_err(|error| not_read(&url, &error))?.into_stream();
+            let found = download(archive.store.clone(), path(cluster_id, object)).await;
+            let stream = found.map_err(|error| not_read(&url, &error))?;
             let named = url.clone();
             let input =
                 stream.map_err(move |error| io::Error::other(not_read(&named, &error))).into_async_read();
@@ -52,8 +54,9 @@ impl ObjectReader {
                 Err(_) => Err(damaged(&url, "the header of its encryption is invalid")),
             }
         };
-        let input = timeout(STEP_TIMEOUT, open).await.map_err(|late| not_read(&url, &late))??;
-        Ok(Self { input, url })
+        let step_timeout = archive.step_timeout;
+        let input = timeout(step_timeout, open).await.map_err(|late| not_read(&url, &late))??;
+        Ok(Self { input, url, step_timeout })
     }
 
     /// The next bytes: as many as wanted, and fewer only at the end.
@@ -63,7 +66,7 @@ impl ObjectReader {
     pub async fn read(&mut self, wanted: usize) -> Result<Vec<u8>, ArchiveError> {
         let (mut bytes, mut filled) = (vec![0; wanted], 0);
         while filled < wanted {
-            let read = timeout(STEP_TIMEOUT, self.input.read(&mut bytes[filled..])).await;
+            let read = timeout(self.step_timeout, self.input.read(&mut bytes[filled..])).await;
             match read
                 .map_err(|late| not_read(&self.url, &late))?
                 .map_err(|error| of_stream(&self.url, error))?

@@ -2,33 +2,68 @@
 //!
 //! Invariant: no request goes to a cloud's metadata address unless the operator has asked for that.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as ConfigKey};
 use object_store::{BackoffConfig, ClientConfigKey, ClientOptions, RetryConfig};
 use reqwest::Url;
 
+use super::authorities::Authorities;
 use super::cause::cause;
+use super::location::Access;
+use super::transport::Connector;
 use crate::error::ArchiveError;
 
 /// Longest wait for an answer or its next bytes. It includes sending the request, which may have a part of 8 MiB.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
-/// Few, so that a failure shows soon. The uploader begins again by itself.
+/// Few, so that a failure shows soon. The uploader begins again by itself, and commands have their patience.
 const RETRIES_MAX: usize = 4;
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(2);
-/// No retry begins later than this after the request. That includes resuming a download that broke off.
+/// No retry begins later than this after the request.
 const RETRY_TIME_MAX: Duration = Duration::from_secs(180);
 
+pub(super) type Variables = BTreeMap<String, String>;
+
+pub(super) fn environment() -> Variables {
+    std::env::vars_os()
+        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
+        .collect()
+}
+
 /// Sends nothing.
-pub(super) fn connect(bucket: &str, machine_credentials: bool) -> Result<AmazonS3, ArchiveError> {
-    let variables = std::env::vars_os()
-        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
-    let builder = configure(variables, machine_credentials).map_err(ArchiveError::Setting)?;
+pub(super) fn connect(bucket: &str, variables: &Variables, access: Access) -> Result<AmazonS3, ArchiveError> {
+    let builder = configure(variables.clone().into_iter(), access.machine_credentials)
+        .map_err(ArchiveError::Setting)?;
+    let authorities = authorities(variables, &builder).map_err(ArchiveError::Setting)?;
+    let builder = builder.with_http_connector(Connector { authorities, patience: access.patience });
     // Fails only if the process has one already.
     #[expect(deprecated, reason = "only for its lack of algorithms against quantum computers")]
     let _ = rustls::crypto::ring::default_provider().install_default();
     let built = builder.with_bucket_name(bucket).build();
     built.map_err(|error| ArchiveError::Setting(format!("cannot set up the S3 client: {}", cause(&error))))
+}
+
+/// `AWS_CA_BUNDLE` replaces the authorities of the system, as in Amazon's tools. So does `SSL_CERT_FILE`.
+fn authorities(variables: &Variables, builder: &AmazonS3Builder) -> Result<Option<Authorities>, String> {
+    let is_on = |key| builder.get_config_value(&ConfigKey::Client(key)).is_some_and(|value| value != "false");
+    let needs_none = is_on(ClientConfigKey::AllowHttp) && is_on(ClientConfigKey::NoSystemCertificates);
+    if needs_none || is_on(ClientConfigKey::AllowInvalidCertificates) {
+        return Ok(None);
+    }
+    if let Some(path) = variables.get("AWS_CA_BUNDLE").map(|path| path.trim()).filter(|path| !path.is_empty())
+    {
+        return match path.contains("-----BEGIN") {
+            true => Err("AWS_CA_BUNDLE must be the name of a file, not its content".into()),
+            false => {
+                Authorities::read(path).map(Some).map_err(|error| format!("AWS_CA_BUNDLE: {path}: {error}"))
+            }
+        };
+    }
+    // The client of object_store reads these, too. It is left with what it alone can add or skip.
+    let has_more =
+        ["SSL_CERT_DIR", "AWS_PROXY_CA_CERTIFICATE"].iter().any(|name| variables.contains_key(*name));
+    Ok(variables.get("SSL_CERT_FILE").filter(|_| !has_more).and_then(|path| Authorities::read(path).ok()))
 }
 
 fn configure(

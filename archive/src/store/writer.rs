@@ -20,12 +20,15 @@ use crate::error::ArchiveError;
 use crate::object::Object;
 
 const WRITE: &str = "write to";
-/// S3 takes at most 10,000 parts, of 5 MiB to 5 GiB each, except for the last.
+/// S3 takes no more. Cloudflare's R2 also demands that all but the last have the same size.
+const PARTS_MAX: u64 = 10_000;
 const PART_BYTES_MIN: u64 = 8 << 20;
-const PART_BYTES_MAX: u64 = 5 << 30;
-/// The size of the object is not known in advance. So after this many parts, they double every [`PARTS_PER_SIZE`].
-const SMALLEST_PARTS: u32 = 5_000;
-const PARTS_PER_SIZE: u32 = 500;
+/// One part is in memory. This allows objects of 625 GiB.
+const PART_BYTES_MAX: u64 = 64 << 20;
+/// An object may be this many times as large as expected.
+const ESTIMATE_MARGIN: u64 = 2;
+/// Lengths, revisions, version and lease of a key in a backup, rounded up.
+const RECORD_OVERHEAD_BYTES: u64 = 40;
 
 pub struct ObjectWriter {
     encryption: Encryption,
@@ -39,11 +42,13 @@ struct Upload {
     unsent: VecDeque<Bytes>,
     unsent_bytes: u64,
     multipart: Option<Box<dyn MultipartUpload>>,
-    parts: u32,
+    parts: u64,
+    part_bytes: u64,
 }
 
 impl ObjectWriter {
-    /// Sets [`Object::is_encrypted`] and [`Object::bytes`] by itself.
+    /// Sets [`Object::is_encrypted`] and [`Object::bytes`] by itself. The `bytes` that are given are an estimate, which matters only
+    /// for an object of tens of gigabytes.
     pub fn begin(archive: &Archive, cluster_id: &str, object: Object, recipients: &Recipients) -> Self {
         let upload = Upload {
             archive: archive.clone(),
@@ -53,6 +58,10 @@ impl ObjectWriter {
             unsent_bytes: 0,
             multipart: None,
             parts: 0,
+            part_bytes: match archive.location() {
+                Location::S3 { .. } => part_bytes(object.bytes),
+                Location::Directory(_) => PART_BYTES_MIN,
+            },
         };
         Self { encryption: Encryption::begin(recipients), upload }
     }
@@ -91,14 +100,19 @@ impl Upload {
         self.unsent.extend(pieces);
         self.unsent_bytes += bytes;
         self.object.bytes += bytes;
-        while self.unsent_bytes >= part_bytes(self.parts) {
-            self.send_part(part_bytes(self.parts)).await?;
+        while self.unsent_bytes >= self.part_bytes {
+            self.send_part(self.part_bytes).await?;
         }
         Ok(())
     }
 
-    /// Exactly this many bytes: some stores accept only parts of one size.
     async fn send_part(&mut self, bytes: u64) -> Result<(), ArchiveError> {
+        if self.parts == PARTS_MAX && matches!(self.archive.location(), Location::S3 { .. }) {
+            let mebibytes = self.part_bytes >> 20;
+            let cause =
+                format!("the backup exceeds {PARTS_MAX} parts of {mebibytes} MiB: back up to a directory");
+            return Err(self.archive.failed(WRITE, cause));
+        }
         let (payload, path) = (self.take(bytes), self.path());
         let multipart = match &mut self.multipart {
             Some(multipart) => multipart,
@@ -184,10 +198,15 @@ fn lacks_conditions(error: &Error) -> bool {
         .any(|words| cause.contains(words))
 }
 
-/// The size of the part that follows this many.
-fn part_bytes(parts: u32) -> u64 {
-    let doublings = parts.checked_sub(SMALLEST_PARTS).map_or(0, |later| later / PARTS_PER_SIZE + 1);
-    PART_BYTES_MIN.saturating_mul(2u64.saturating_pow(doublings)).min(PART_BYTES_MAX)
+/// The size of a full backup of this many keys, which have this many bytes with their values.
+pub fn estimate_bytes(keys: u64, bytes: u64) -> u64 {
+    keys.saturating_mul(RECORD_OVERHEAD_BYTES).saturating_add(bytes)
+}
+
+fn part_bytes(expected_bytes: u64) -> u64 {
+    (expected_bytes / PARTS_MAX * ESTIMATE_MARGIN)
+        .next_multiple_of(1 << 20)
+        .clamp(PART_BYTES_MIN, PART_BYTES_MAX)
 }
 
 #[cfg(test)]
@@ -195,9 +214,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn parts_are_within_the_limits_of_s3_and_hold_five_tebibytes() {
-        let sizes = || (0..10_000).map(part_bytes);
-        assert!(sizes().all(|bytes| (5 << 20..=5 << 30).contains(&bytes)));
-        assert!(sizes().sum::<u64>() >= 5 << 40);
+    fn parts_are_small_unless_the_object_needs_larger_ones() {
+        let mebibytes = [0, 39 << 30, 100 << 30, 312 << 30, u64::MAX].map(|bytes| part_bytes(bytes) >> 20);
+        assert_eq!(mebibytes, [8, 8, 21, 64, 64]);
     }
 }

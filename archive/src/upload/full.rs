@@ -5,11 +5,12 @@ use std::pin::pin;
 use std::time::Instant;
 
 use futures::TryStreamExt;
-use vaultdb_actors::{Backup, Padding};
-use vaultdb_kv::{BackupFormat, Consistency};
+use vaultdb_actors::{Backup, Measure, Padding, UsageRequest};
+use vaultdb_kv::{unix_ms, BackupFormat, Consistency};
 
 use super::target::{Setback, Target, READ_TIMEOUT};
 use crate::object::Object;
+use crate::store::estimate_bytes;
 
 /// Fixes the revision. It must be the current one at the time in its name, also on a leader that is still applying its log.
 pub(super) async fn begin(target: &Target) -> Result<Backup, Setback> {
@@ -21,7 +22,8 @@ pub(super) async fn begin(target: &Target) -> Result<Backup, Setback> {
 }
 
 pub(super) async fn upload(target: Target, backup: Backup) -> Result<(), Setback> {
-    let (revision, mut writer) = (backup.header.revision, target.writer(Object::of_backup(&backup.header)));
+    let object = Object { bytes: expected_bytes(&target).await, ..Object::of_backup(&backup.header) };
+    let (revision, mut writer) = (object.revision, target.writer(object));
     let pieces = backup.stream(&target.worker, BackupFormat::NEWEST, READ_TIMEOUT, Padding::None);
     let mut pieces = pin!(pieces.map_err(|_| Setback::NotReady)?);
     while let Some(piece) = pieces.try_next().await.map_err(not_read)? {
@@ -31,6 +33,21 @@ pub(super) async fn upload(target: Target, backup: Backup) -> Result<(), Setback
     let url = target.archive.url(&target.cluster_id, &object);
     log::info!("full backup of revision {revision} written: {url} ({} bytes)", object.bytes);
     Ok(())
+}
+
+/// From the sums that the store keeps, without a scan.
+async fn expected_bytes(target: &Target) -> u64 {
+    let (prefix, separator) = Default::default();
+    let request = UsageRequest {
+        prefix,
+        separator,
+        largest_by: Measure::Bytes,
+        parts_max: 1,
+        window_ms: 0,
+        scan_bytes_max: 0,
+    };
+    let report = target.history(move |history| history.usage(&request, unix_ms())).await;
+    report.map_or(0, |report| estimate_bytes(report.size.keys, report.size.bytes))
 }
 
 fn not_read(error: io::Error) -> Setback {

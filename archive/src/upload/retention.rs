@@ -6,7 +6,7 @@
 use std::future::ready;
 use std::time::Duration;
 
-use futures::stream::{iter, StreamExt, TryStreamExt};
+use futures::stream::{iter, TryStreamExt};
 use vaultdb_kv::unix_ms;
 
 use super::target::{Setback, Target};
@@ -19,13 +19,20 @@ pub(super) async fn delete_expired(target: Target) -> Result<(), Setback> {
     let Target { archive, cluster_id, options, .. } = &target;
     let fulls = archive.list(cluster_id, Folder::Full, 0).await?;
     let expired = count_expired(&fulls, unix_ms(), options.retention, options.full_interval);
-    // Listing all segments is not cheap. Those that an earlier attempt has left go with the next full backup that expires.
-    if expired > 0 {
-        let oldest = fulls[expired].revision;
-        archive.delete(cluster_id, iter(fulls).take(expired).map(Ok)).await?;
+    // One at a time: what follows a full backup that is locked stays with it.
+    let mut deleted = 0;
+    while deleted < expired && archive.delete(cluster_id, iter([Ok(fulls[deleted])])).await?.locked == 0 {
+        deleted += 1;
+    }
+    if deleted < expired {
+        log::info!("{} has expired, but is still locked", archive.url(cluster_id, &fulls[deleted]));
+    }
+    // Listing all segments is not cheap. Those that are locked, or that an earlier attempt has left, go with the next full backup.
+    if deleted > 0 {
+        let oldest = fulls[deleted].revision;
         let segments = archive.names(cluster_id, Folder::Changes, 0);
         let segments = segments.try_filter(move |segment| ready(segment.revision <= oldest));
-        let count = expired + archive.delete(cluster_id, segments).await?;
+        let count = deleted + archive.delete(cluster_id, segments).await?.deleted;
         log::info!("deleted {count} expired objects: the archive now begins at revision {oldest}");
     }
     Ok(archive.remove_abandoned(cluster_id).await?)

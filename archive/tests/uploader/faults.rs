@@ -150,6 +150,30 @@ async fn a_store_that_is_full_still_loses_what_has_expired() {
 }
 
 #[actix_rt::test]
+async fn a_locked_full_backup_stays_with_its_segments_and_is_no_problem() {
+    let (mut node, store) = (Node::start(), FaultyStore::default());
+    // Only the first full backup is past its lock.
+    let mut first = None;
+    store.fail(move |request, path| {
+        let is_deleted = request == Request::Delete && path.ends_with(".backup");
+        let is_locked = is_deleted && first.get_or_insert_with(|| path.to_owned()).as_str() != path;
+        is_locked.then_some(Fault::Fails("Object is WORM protected"))
+    });
+    let uploader = node.upload(store.archive(), expiring());
+    uploader.wait_current().await;
+    write_until(&mut node, || {
+        assert_eq!(uploader.status().problem, None);
+        count(&store, Request::Delete, ".backup") > 4
+    })
+    .await;
+    uploader.wait_current().await;
+    let catalog = node.verify(&store.intact()).await;
+    let oldest = catalog.objects().find(|object| object.is_full()).unwrap().revision;
+    assert!(catalog.objects().all(|object| object.is_full() || object.revision > oldest));
+    assert!(catalog.gaps().is_empty());
+}
+
+#[actix_rt::test]
 async fn a_failing_backup_degrades_health_but_not_readiness_and_a_panic_restarts_it() {
     let (progress, store) = (Arc::new(BackupProgress::new(PATIENCE)), FaultyStore::default());
     let mut node = Node::start_as(CLUSTER, Options { backup: progress.clone(), ..Options::default() });

@@ -1,5 +1,7 @@
 //! Saves a backup into an archive, and lists and verifies archives.
 
+use std::time::{Duration, Instant};
+
 use vaultdb_archive::read::{list_clusters, verify, ArchivedCluster, RestoreError, Saved, Saving, Target};
 use vaultdb_archive::{Access, Archive, ArchiveError, Identities, Location, Recipients};
 
@@ -9,6 +11,10 @@ use super::listing;
 use crate::commands::output::{print, remark, Output};
 use crate::commands::progress;
 use crate::failure::Failure;
+
+/// A node may end a download that is not read for this long.
+const STALL: Duration = Duration::from_secs(5);
+const DOWNLOADS_MAX: u32 = 3;
 
 /// An archive, or one of its clusters.
 #[derive(Debug)]
@@ -33,8 +39,30 @@ pub async fn save(
     recipients: Recipients,
     nodes: &Nodes,
 ) -> Result<(), Failure> {
-    let mut saving = Saving::new(location, access, recipients);
-    nodes.download(async |piece| Ok(saving.write(piece).await?)).await?;
+    location.creation_notice().iter().for_each(|notice| remark(notice));
+    let data_bytes = match location {
+        Location::S3 { .. } => nodes.data_bytes().await,
+        Location::Directory(_) => 0,
+    };
+    let mut downloads = 1;
+    let saving = loop {
+        let mut saving = Saving::new(location.clone(), access, recipients.clone(), data_bytes);
+        let mut has_stalled = false;
+        let downloaded = nodes.download(async |piece| {
+            let began = Instant::now();
+            let written = saving.write(piece).await;
+            has_stalled = written.is_ok() && (has_stalled || began.elapsed() >= STALL);
+            Ok(written?)
+        });
+        match downloaded.await {
+            Ok(()) => break saving,
+            Err(_) if has_stalled && downloads < DOWNLOADS_MAX => {
+                remark("the node has ended the download, which had to wait for the archive: beginning again");
+                downloads += 1;
+            }
+            Err(failure) => return Err(failure),
+        }
+    };
     let Saved { url, header, summary } = saving.finish().await?;
     print(format!("{url} is saved\n{}", describe(&header, &summary)))
 }

@@ -13,7 +13,7 @@ use vaultdb_kv::Consistency;
 use super::archive::{self, Selection};
 use super::download::Nodes;
 use super::file;
-use super::place::{read_identities, Place};
+use super::place::{archive_access, read_identities, Place};
 use crate::commands::block_on::block_on;
 use crate::commands::client_args::{endpoints, ClientArgs};
 use crate::commands::output::Output;
@@ -135,7 +135,7 @@ impl BackupArgs {
 
 impl ArchiveArgs {
     fn at(self, location: Location) -> Selection {
-        let access = Access { creates: false, machine_credentials: self.keys.backup_machine_credentials };
+        let access = archive_access(false, self.keys.backup_machine_credentials);
         Selection { location, access, cluster_id: self.cluster }
     }
 }
@@ -166,7 +166,7 @@ impl SaveArgs {
             true => Recipients::default(),
             false => Recipients::parse(&backup_recipient.join(",")).map_err(|error| error.to_string())?,
         };
-        let access = Access { creates: true, machine_credentials: keys.backup_machine_credentials };
+        let access = archive_access(true, keys.backup_machine_credentials);
         Ok(Backup::SaveToArchive { location, access, recipients, nodes })
     }
 }
@@ -223,6 +223,8 @@ mod tests {
             (&["save"], "FILE"),
             (&["save", "f", "--backup-recipient", "age1"], "is a file"),
             (&["save", "s3://b/p", "--backup-recipient", "age1"], "age-keygen"),
+            (&["save", "my-bucket/x/"], "s3://my-bucket/x"),
+            (&["list", "my-bucket/x"], "s3://my-bucket/x"),
             (&["save", "https://b/p"], "AWS_ENDPOINT_URL"),
             (&["verify", "f", "--cluster", "c"], "--cluster needs an archive"),
             (&["list", "f"], "needs an archive"),

@@ -2,11 +2,14 @@
 
 use std::time::Duration;
 
-use vaultdb_client::{Client, Credentials, Download, Limits, RequestError};
+use vaultdb_archive::estimate_bytes;
+use vaultdb_client::{Client, Credentials, Download, Limits, RequestError, Usage};
 
 use crate::commands::progress;
 use crate::commands::target::Target;
 use crate::failure::Failure;
+
+const ESTIMATE_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
 pub struct Nodes {
@@ -31,6 +34,19 @@ impl Nodes {
             progress.inc(piece.len() as u64);
         }
         Ok(())
+    }
+
+    /// About how large a backup will be. 0 if no node tells.
+    pub async fn data_bytes(&self) -> u64 {
+        let client =
+            Client::new(Limits { timeout: ESTIMATE_TIMEOUT, ..Limits::default() }, self.credentials.clone());
+        for Target { address, .. } in &self.targets {
+            let answer = client.get(address, "/v1/usage?limit=1&consistency=stale").await;
+            if let Ok(Usage { total, .. }) = serde_json::from_slice(&answer.unwrap_or_default()) {
+                return estimate_bytes(total.amount.keys, total.amount.bytes);
+            }
+        }
+        0
     }
 
     async fn begin(&self, client: &Client) -> Result<Download, RequestError> {

@@ -9,4 +9,4 @@ mod place;
 
 pub use command::{Backup, BackupArgs};
 pub use file::describe;
-pub use place::{read_identities, Place};
+pub use place::{archive_access, read_identities, Place};

@@ -3,8 +3,9 @@
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use vaultdb_archive::{Identities, Location};
+use vaultdb_archive::{Access, Identities, Location, Patience};
 
+use crate::commands::output::remark;
 use crate::input_file::{is_standard_stream, locate, read_text};
 
 #[derive(Debug)]
@@ -22,6 +23,7 @@ impl Place {
         if let Some(url) = path.to_str().filter(is_url).filter(|_| !path.exists()) {
             return Location::parse(url).map(Self::Archive).map_err(|error| error.to_string());
         }
+        Location::Directory(path.clone()).check_not_bucket().map_err(|error| error.to_string())?;
         if !is_standard_stream(&path) && (path.is_dir() || argument.as_os_str().as_bytes().ends_with(b"/")) {
             return Ok(Self::Archive(Location::Directory(path)));
         }
@@ -37,6 +39,11 @@ impl Place {
             file.display()
         )
     }
+}
+
+/// A command waits for a store that is busy, and says so.
+pub fn archive_access(creates: bool, machine_credentials: bool) -> Access {
+    Access { creates, machine_credentials, patience: Some(Patience::telling(remark)) }
 }
 
 /// None without a file.
