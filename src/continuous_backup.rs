@@ -125,6 +125,10 @@ impl ContinuousBackup {
                     .report(BackupReport { problem: Some(error.to_string()), ..BackupReport::default() })
             }
         };
+        if order.recipients.is_none() && !order.may_end_encryption {
+            // When all nodes start at once, another one may be about to name a recipient.
+            settings::await_flags(&worker).await;
+        }
         log::info!(
             "continuous backup to {location}; a restore needs this URL with its keys, the private key if it is encrypted, \
              and the cluster secret: keep copies outside the cluster"

@@ -10,7 +10,7 @@ use crate::node_state::NodeState;
 use crate::replica::{Ack, Batch, Replica};
 
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
-const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Runs for as long as the node does: the cluster version may rise later, and the flags may agree once a member is removed.
 pub(crate) async fn announce(state: &NodeState) {
@@ -36,7 +36,7 @@ async fn attempt(state: &NodeState, deadline: Instant) -> Option<()> {
     Some(())
 }
 
-/// `None` if it would have no effect. So a cluster without flags writes nothing to its log.
+/// `None` if it would have no effect. So a cluster without flags and archive writes nothing to its log.
 fn needed_change(state: &NodeState, replica: &dyn Replica) -> Option<SettingsChange> {
     let (status, node, settings) = (replica.status(), state.info.name.clone(), replica.settings());
     let members: Vec<String> = status.members.into_iter().map(|status| status.member.name).collect();

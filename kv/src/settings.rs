@@ -170,13 +170,18 @@ impl SettingsChange {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Settings {
     values: BTreeMap<Setting, (SettingValue, Origin)>,
-    /// By the names of the members that have any.
+    /// By the names of the members. Those without flags are listed only in a cluster with an archive.
     flags: BTreeMap<String, SettingValues>,
 }
 
 impl Settings {
     pub fn get(&self, setting: Setting) -> Option<&(SettingValue, Origin)> {
         self.values.get(&setting)
+    }
+
+    /// Only meaningful in a cluster with an archive.
+    pub fn has_flags_of(&self, node: &str) -> bool {
+        self.flags.contains_key(node)
     }
 
     /// As the node last announced it.
@@ -203,7 +208,8 @@ impl Settings {
             }
             SettingsChange::Announce { node, flags, members } => {
                 self.flags.insert(node.clone(), flags.clone());
-                self.flags.retain(|node, flags| members.contains(node) && !flags.is_empty());
+                let has_archive = self.values.contains_key(&Setting::BackupTo);
+                self.flags.retain(|node, flags| members.contains(node) && (has_archive || !flags.is_empty()));
                 for (setting, flag) in flags {
                     let is_unanimous = members.iter().all(|node| self.flag_of(node, *setting) == Some(flag));
                     match self.values.get_mut(setting) {

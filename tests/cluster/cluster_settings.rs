@@ -100,6 +100,20 @@ fn a_leader_without_flags_goes_on_with_the_encrypted_backup() {
 }
 
 #[test]
+fn the_first_upload_waits_for_the_recipient_of_any_node() {
+    let ((mut cluster, archive), key) = (prepare(3), recipient());
+    (0..3).for_each(|node| start(&mut cluster, node, &[]));
+    cluster.wait_formed();
+    snapshots::put(&cluster, 0, "key", SECRET);
+    cluster.terminate(2);
+    start(&mut cluster, 0, &["--backup-to", &archive]);
+    wait_printed(&cluster, &["config", "get", "backup_to"], &archive);
+    start(&mut cluster, 2, &["--backup-to", &archive, "--backup-recipient", &key]);
+    put_archived(&cluster, 0, SECRET);
+    assert!(!has_plain_text(&archive));
+}
+
+#[test]
 fn a_change_holds_for_the_very_next_write() {
     let (mut cluster, archive) = prepare(1);
     start(&mut cluster, 0, &[]);

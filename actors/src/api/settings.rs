@@ -1,14 +1,19 @@
 //! Reads and changes the settings of the cluster.
 
 use std::collections::BTreeMap;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
+use tokio::time::sleep;
 use vaultdb_kv::settings::{Setting, SettingValue, SettingsChange};
 use vaultdb_kv::{version, Command, Consistency, Revision, WriteError};
 
 use super::tokens;
 use crate::cluster_settings::SettingStatus;
 use crate::handle::WorkerHandle;
+
+/// A member that is down, or a cluster version without settings, must not prevent the backup.
+const FLAGS_WAIT_MAX: Duration = Duration::from_secs(10);
+const FLAGS_POLL: Duration = Duration::from_millis(50);
 
 /// As far as this node knows, in the order of [`Setting::ALL`]. Never older than a revision that was read before.
 pub fn known(worker: &WorkerHandle) -> [SettingStatus; Setting::ALL.len()] {
@@ -20,6 +25,21 @@ pub fn settled(worker: &WorkerHandle) -> Option<[SettingStatus; Setting::ALL.len
     let state = worker.state();
     let (local, cluster) = (&state.options.settings, state.replica()?.settings());
     (!local.is_unsettled(&cluster, &state.info.name)).then(|| local.status(&cluster))
+}
+
+/// Returns once a cluster with an archive has the flags of all members, or has had a leader for long enough.
+pub async fn await_flags(worker: &WorkerHandle) {
+    let mut waited = Duration::ZERO;
+    while let Some(replica) = worker.state().replica().filter(|_| waited < FLAGS_WAIT_MAX) {
+        let (settings, members) = (replica.settings(), replica.status().members);
+        if !members.is_empty() && members.iter().all(|status| settings.has_flags_of(&status.member.name)) {
+            return;
+        }
+        sleep(FLAGS_POLL).await;
+        if replica.leadership().leader.is_some() {
+            waited += FLAGS_POLL;
+        }
+    }
 }
 
 /// # Errors
