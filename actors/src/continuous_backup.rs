@@ -5,6 +5,7 @@
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use vaultdb_kv::credentials::RecentCredentials;
 use vaultdb_kv::Revision;
 
 /// The continuous backup as this node sees it.
@@ -39,6 +40,8 @@ struct Run {
     age_max: Duration,
     started: Instant,
     report: BackupReport,
+    /// The log index of the newest archived tokens and users, and when they were still the current ones.
+    credentials: Option<(u64, Instant)>,
 }
 
 impl BackupProgress {
@@ -50,8 +53,12 @@ impl BackupProgress {
 
     /// Forgets what was reported, which may be about another archive. `None` turns the backup off.
     pub fn begin(&self, age_max: Option<Duration>) {
-        *self.0.lock() =
-            age_max.map(|age_max| Run { age_max, started: Instant::now(), report: BackupReport::default() });
+        *self.0.lock() = age_max.map(|age_max| Run {
+            age_max,
+            started: Instant::now(),
+            report: BackupReport::default(),
+            credentials: None,
+        });
     }
 
     pub fn is_on(&self) -> bool {
@@ -64,9 +71,32 @@ impl BackupProgress {
         }
     }
 
+    /// The archive has the current tokens and users, which began at this log index.
+    pub fn report_credentials(&self, log_index: u64) {
+        if let Some(run) = &mut *self.0.lock() {
+            run.credentials = Some((log_index, Instant::now()));
+        }
+    }
+
+    /// Like [`BackupProgress::status`], but the age also counts tokens and users that are not archived: they have no revision.
+    pub fn status_with(
+        &self,
+        current: Revision,
+        credentials: Option<&RecentCredentials>,
+    ) -> Option<BackupStatus> {
+        let (status, run) = (self.status(current)?, self.0.lock().clone()?);
+        let age = match (credentials.map(|recent| recent.current().log_index), run.credentials) {
+            (None, _) => Duration::ZERO,
+            (Some(current), Some((archived, _))) if archived == current => Duration::ZERO,
+            (Some(_), archived) => archived.map_or(run.started, |(_, at)| at).elapsed(),
+        };
+        Some(BackupStatus { age: age.max(status.age), ..status })
+    }
+
     /// `current`: the revision of the local store. `None` if the backup is off.
     pub fn status(&self, current: Revision) -> Option<BackupStatus> {
-        let Run { age_max, started, report: BackupReport { archived, problem } } = self.0.lock().clone()?;
+        let Run { age_max, started, report: BackupReport { archived, problem }, .. } =
+            self.0.lock().clone()?;
         let age = match archived {
             Some((revision, _)) if revision >= current => Duration::ZERO,
             Some((_, at)) => at.elapsed(),

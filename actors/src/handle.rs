@@ -12,9 +12,10 @@ use actix::{Handler, MailboxError, Message};
 use tokio::sync::oneshot;
 use tokio::time::{timeout, timeout_at};
 use vaultdb_consensus::api::{Committed, JoinReply, JoinRequest, Leadership, MemberOrder, MemberReply};
+use vaultdb_kv::credentials::RecentCredentials;
 use vaultdb_kv::{
-    ActiveFault, AdminError, Command, Consistency, Freshness, Key, Page, PageRequest, ReadError, Revision,
-    WriteError,
+    version, ActiveFault, AdminError, ClusterSecret, Command, Consistency, Freshness, Key, Page, PageRequest,
+    ReadError, Revision, WriteError,
 };
 use vaultdb_storage::{EntryFate, LogId, Lookup};
 
@@ -216,6 +217,14 @@ impl WorkerHandle {
         Ok(barrier.replica.revision())
     }
 
+    /// The tokens, users and roles that backups take from the local store, with their secret. `None` in a cluster without
+    /// security, or before all its members can read such backups.
+    pub fn saved_credentials(&self) -> Option<(RecentCredentials, ClusterSecret)> {
+        let (secrets, replica) = (self.state().options.cluster_secrets.as_ref()?, self.state().replica()?);
+        let recent = replica.history(false).ok()?.credentials();
+        (replica.status().version >= version::SAVED_CREDENTIALS).then(|| (recent, secrets.current().clone()))
+    }
+
     /// Like [`WorkerHandle::freshen`], for what must work without the source of a following cluster: tokens, members, probes, backups.
     pub async fn freshen_locally(
         &self,
@@ -304,7 +313,10 @@ impl WorkerHandle {
             disk_room_bytes: state.options.disk_budget.room_bytes(),
             memory: state.options.memory,
             follow: state.follow_status(),
-            backup: state.options.backup.status(self.revision()),
+            backup: state
+                .options
+                .backup
+                .status_with(self.revision(), self.saved_credentials().unzip().0.as_ref()),
             settings: state.settings().into(),
         }
     }

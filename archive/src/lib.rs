@@ -3,6 +3,7 @@
 //! Invariant: objects never change, and their names alone tell what can be restored.
 
 mod catalog;
+mod credential_states;
 mod encryption;
 mod error;
 mod line;

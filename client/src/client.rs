@@ -260,8 +260,21 @@ impl Client {
         path: &str,
         one_of_several: bool,
     ) -> Result<Download, ClientError> {
-        let mut request =
-            Request::new(Method::GET, path).header(FORMAT_HEADER, (BackupFormat::NEWEST as u8).to_string());
+        self.download_backup_as(BackupFormat::NEWEST, address, path, one_of_several).await
+    }
+
+    /// Like [`Client::download_backup`], in a format up to this one.
+    ///
+    /// # Errors
+    /// [`ClientError`].
+    pub async fn download_backup_as(
+        &self,
+        format: BackupFormat,
+        address: &str,
+        path: &str,
+        one_of_several: bool,
+    ) -> Result<Download, ClientError> {
+        let mut request = Request::new(Method::GET, path).header(FORMAT_HEADER, (format as u8).to_string());
         if one_of_several {
             request = request.header(CLUSTER_HEADER, ANY_CLUSTER);
         }

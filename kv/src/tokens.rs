@@ -3,6 +3,7 @@
 //! Invariant: a name belongs to at most one token or user.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::sync::Arc;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -43,6 +44,14 @@ impl<'de> Deserialize<'de> for Tokens {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let by_hash: BTreeMap<TokenHash, Token> = decode::map::<TOKENS_MAX, _, _>(deserializer)?;
         Ok(by_hash.into_values().collect())
+    }
+}
+
+/// How many there are.
+impl fmt::Display for Tokens {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let [tokens, users, roles] = self.counts().map(|count| (count, if count == 1 { "" } else { "s" }));
+        write!(f, "{} token{}, {} user{}, {} role{}", tokens.0, tokens.1, users.0, users.1, roles.0, roles.1)
     }
 }
 

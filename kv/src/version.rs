@@ -47,6 +47,8 @@ pub const SETTINGS: u32 = 4;
 pub const ARCHIVE_MARKS: u32 = 4;
 /// The first version in which the events of a source amend a copy of its keys.
 pub const AMENDED_COPIES: u32 = 4;
+/// The first version in which backups and archives have the tokens, users and roles.
+pub const SAVED_CREDENTIALS: u32 = 4;
 
 /// The cluster version of a new cluster, or one of release 0.1.0, until a leader sets it. Every release supports it.
 pub const UNSET: u32 = 0;

@@ -35,6 +35,7 @@ mod progress;
 mod recover;
 mod restore;
 mod restore_at_start;
+mod restored_credentials;
 mod status;
 mod target;
 mod token;

@@ -17,8 +17,8 @@ use vaultdb_archive::{Archive, Identities};
 use vaultdb_config::Config;
 use vaultdb_consensus::offline::{restore, OfflineError, OldState, RestorePlan, Restored};
 use vaultdb_kv::backup::{BackupSummary, Piece, RestoreStep};
-use vaultdb_kv::{unix_ms, Moment};
-use vaultdb_storage::{BackupError, BackupFile};
+use vaultdb_kv::{unix_ms, ClusterSecrets, Moment, Tokens};
+use vaultdb_storage::BackupFile;
 
 use crate::commands::backup::{archive_access, describe, read_identities, Place};
 use crate::commands::block_on::block_on;
@@ -26,12 +26,13 @@ use crate::commands::moment::{parse_moment, MOMENT_HELP};
 use crate::commands::new_cluster_args::{NewCluster, NewClusterArgs};
 use crate::commands::output::{print, remark};
 use crate::commands::progress;
+use crate::commands::restored_credentials::{CredentialArgs, CredentialChoice};
 use crate::data_dir_lock::DataDirLock;
 use crate::failure::Failure;
 use crate::input_file::{is_standard_stream, take_stdin};
 use crate::memory::Memory;
 use crate::node_options::{log_options, member_addr, store_options};
-use crate::security::Mode;
+use crate::security::{keep_secrets, Mode};
 
 /// Steps that wait for the writer. One can have the largest value.
 const STEPS_MAX: usize = 2;
@@ -71,6 +72,8 @@ pub struct StateArgs {
     /// The cluster to restore, if several in the archive have that moment
     #[arg(long = "cluster", value_name = "ID")]
     pub cluster_id: Option<String>,
+    #[command(flatten)]
+    pub credentials: CredentialArgs,
 }
 
 impl RestoreArgs {
@@ -87,9 +90,13 @@ impl StateArgs {
     /// # Errors
     /// [`Failure::Usage`].
     pub fn check(self, now_ms: u64) -> Result<WantedState, Failure> {
-        let Self { place, to, identity, cluster_id } = self;
-        let flags =
-            [("--to", to.is_some()), ("--identity", identity.is_some()), ("--cluster", cluster_id.is_some())];
+        let Self { place, to, identity, cluster_id, credentials } = self;
+        let flags = [
+            ("--to", to.is_some()),
+            ("--identity", identity.is_some()),
+            ("--cluster", cluster_id.is_some()),
+            ("--newest-credentials", credentials.newest_credentials),
+        ];
         let place = Place::parse(&place, &flags).map_err(Failure::usage)?;
         let target = match to {
             Some(Moment::Revision(revision)) => Target::Revision(revision),
@@ -98,7 +105,7 @@ impl StateArgs {
                 .map_or(Target::Newest, |unix_ms| Target::Time { unix_ms }),
         };
         let identities = read_identities(identity.as_deref()).map_err(Failure::usage)?;
-        Ok(WantedState { place, target, identities, cluster_id })
+        Ok(WantedState { place, target, identities, cluster_id, credentials })
     }
 }
 
@@ -119,11 +126,11 @@ impl Restore {
         let given = config.data_dir.clone();
         let _lock = DataDirLock::pin(&mut config.data_dir)?;
         let mode = Mode::of(&config, store_options(&shares), log_options(&config, &shares))?;
-        let report = state.write(&config, bump_revision)?;
+        let other = |failure: Failure| Failure::Other(failure.to_string());
+        let secrets = block_on(async { mode.find_secrets(&config).await.map_err(other) })?;
+        let report = state.write(&config, bump_revision, secrets.as_ref())?;
         // The node would refuse to start on a public address: it belongs to a cluster now, and that had no security.
-        let secrets = mode.obtain_secrets(&config);
-        let secrets =
-            block_on(async { secrets.await.map_err(|failure| Failure::Other(failure.to_string())) })?;
+        keep_secrets(&config, secrets.as_ref()).map_err(other)?;
         print(format!("{} is restored from {report}", given.display()))?;
         if secrets.is_some() {
             print(format!("an admin token: vaultdb token admin {}\n", given.display()))?;
@@ -138,6 +145,7 @@ pub struct WantedState {
     target: Target,
     identities: Identities,
     cluster_id: Option<String>,
+    credentials: CredentialArgs,
 }
 
 impl WantedState {
@@ -145,8 +153,16 @@ impl WantedState {
     ///
     /// # Errors
     /// [`Failure`].
-    pub fn write(self, config: &Config, bump_revision: Option<u64>) -> Result<String, Failure> {
-        let Self { place, target, identities, cluster_id } = self;
+    pub fn write(
+        self,
+        config: &Config,
+        bump_revision: Option<u64>,
+        secrets: Option<&ClusterSecrets>,
+    ) -> Result<String, Failure> {
+        let Self { place, target, identities, cluster_id, credentials: args } = self;
+        let are_newest =
+            matches!(place, Place::Archive(_)) && (target == Target::Newest || args.newest_credentials);
+        let choice = CredentialChoice { args, secrets, are_newest };
         let shares = Memory::of(config)?.shares;
         let plan = Arc::new(RestorePlan {
             name: config.id.clone(),
@@ -157,13 +173,13 @@ impl WantedState {
             data_dir: config.data_dir.clone(),
         });
         let (restored, origin) = match place {
-            Place::File(file) => from_file(&plan, &file)?,
+            Place::File(file) => from_file(&plan, &file, choice)?,
             Place::Archive(location) => block_on(async {
                 let access = archive_access(false, config.backup_machine_credentials);
                 let (archive, listing) = (Archive::open(&location, access)?, progress::of_time("listing"));
                 let source = Source::choose(archive, identities, cluster_id.as_deref(), target).await?;
                 drop(listing);
-                let (restored, content) = from_archive(&plan, source).await?;
+                let (restored, content) = from_archive(&plan, source, choice).await?;
                 Ok((restored, format!("{location}\n{content}")))
             })?,
         };
@@ -176,14 +192,22 @@ impl WantedState {
 fn start_writer(
     plan: &Arc<RestorePlan>,
     latest: Option<OldState>,
+    tokens: Option<Arc<Tokens>>,
 ) -> (Sender<RestoreStep>, impl FnOnce() -> Result<Restored, OfflineError>) {
     let (plan, (sender, mut steps)) = (plan.clone(), channel(STEPS_MAX));
-    let writer = thread::spawn(move || restore(&plan, latest, from_fn(|| steps.blocking_recv())));
+    let writer = thread::spawn(move || {
+        let beginning = steps.blocking_recv().into_iter().chain(tokens.map(RestoreStep::Credentials));
+        restore(&plan, latest, beginning.chain(from_fn(|| steps.blocking_recv())))
+    });
     (sender, || writer.join().expect("restoring does not panic"))
 }
 
 /// Also returns the name of the backup and lines that describe it.
-fn from_file(plan: &Arc<RestorePlan>, file: &Path) -> Result<(Restored, String), Failure> {
+fn from_file(
+    plan: &Arc<RestorePlan>,
+    file: &Path,
+    choice: CredentialChoice<'_>,
+) -> Result<(Restored, String), Failure> {
     let (name, input, bytes): (_, Box<dyn Read>, _) = if is_standard_stream(file) {
         let stdin = take_stdin().map_err(|error| Failure::usage(error.to_string()))?;
         if stdin.is_terminal() {
@@ -202,20 +226,29 @@ fn from_file(plan: &Arc<RestorePlan>, file: &Path) -> Result<(Restored, String),
         0 => progress::of_bytes("restoring"),
         _ => progress::of_total_bytes("restoring", bytes),
     };
-    let (steps, written) = start_writer(plan, None);
-    let (sent, written) = (send_file(BackupFile::new(name, progress.wrap_read(input)), steps), written());
-    let (summary, restored) = (sent.map_err(|error| Failure::Other(error.to_string()))?, written?);
+    let mut backup = BackupFile::new(name, progress.wrap_read(input));
+    let mut pieces =
+        from_fn(|| backup.next_piece().map_err(|error| Failure::Other(error.to_string())).transpose());
+    let beginning: Vec<Piece> = pieces.by_ref().take(2).collect::<Result<_, _>>()?;
+    let saved = if let [_, Piece::Credentials(saved)] = &beginning[..] { Some(saved) } else { None };
+    let opened = choice.open(saved);
+    let (tokens, credentials) =
+        opened.map_err(|reason| Failure::Other(format!("{}: {reason}", name.display())))?;
+    let (steps, written) = start_writer(plan, None, tokens);
+    let (sent, written) = (send_file(beginning.into_iter().map(Ok).chain(pieces), steps), written());
+    let (summary, restored) = (sent?, written?);
     let content = describe(&restored.header, &summary.expect("the writer has got the end"));
-    Ok((restored, format!("{}\n{content}", name.display())))
+    Ok((restored, format!("{}\n{content}{credentials}", name.display())))
 }
 
 /// `None` if the writer has failed before the end.
 fn send_file(
-    mut backup: BackupFile<impl Read>,
+    pieces: impl Iterator<Item = Result<Piece, Failure>>,
     steps: Sender<RestoreStep>,
-) -> Result<Option<BackupSummary>, BackupError> {
+) -> Result<Option<BackupSummary>, Failure> {
     let mut summary = None;
-    while let Some(piece) = backup.next_piece()? {
+    for piece in pieces {
+        let piece = piece?;
         if let Piece::End(found) = &piece {
             summary = Some(found.clone());
         }
@@ -227,9 +260,13 @@ fn send_file(
 }
 
 /// Begins again without an object that is damaged, as long as others lead to the same moment.
-async fn from_archive(plan: &Arc<RestorePlan>, mut source: Source) -> Result<(Restored, String), Failure> {
+async fn from_archive(
+    plan: &Arc<RestorePlan>,
+    mut source: Source,
+    choice: CredentialChoice<'_>,
+) -> Result<(Restored, String), Failure> {
     loop {
-        match attempt(plan, &mut source).await {
+        match attempt(plan, &mut source, choice).await {
             Err(RestoreError::Unreadable { object, cause }) => {
                 let damage = cause.to_string();
                 source.avoid(&object, cause)?;
@@ -244,12 +281,19 @@ async fn from_archive(plan: &Arc<RestorePlan>, mut source: Source) -> Result<(Re
 async fn attempt(
     plan: &Arc<RestorePlan>,
     source: &mut Source,
+    choice: CredentialChoice<'_>,
 ) -> Result<Result<(Restored, String), OfflineError>, RestoreError> {
     let (objects, end) = (source.plan().await?, source.end());
+    let saved = match source.credentials(&objects, choice.args.newest_credentials).await {
+        // They would only have told whether the secret is the same.
+        Err(_) if choice.args.without_credentials => None,
+        saved => saved?,
+    };
+    let (tokens, credentials) = choice.open(saved.as_ref()).map_err(RestoreError::Credentials)?;
     let bytes = objects.segments.iter().chain([&objects.full]).map(|object| object.bytes).sum();
     let progress = progress::of_total_bytes("restoring", bytes);
     let (steps, written) =
-        start_writer(plan, Some(OldState { revision: end.revision, time_ms: end.time_ms }));
+        start_writer(plan, Some(OldState { revision: end.revision, time_ms: end.time_ms }), tokens);
     let (sent, written) = (source.send(&objects, steps, |bytes| progress.inc(bytes)).await, written());
     let moment = sent?;
     Ok(written.map(|restored| {
@@ -257,6 +301,6 @@ async fn attempt(
             (moment.expect("the writer has got the end"), &restored);
         let (revision, time, cluster_id) = (moment.revision, moment.local_time(), &header.cluster_id);
         let content = format!("revision: {revision}\ntime: {time}\nkeys: {keys}\ncluster_id: {cluster_id}\n");
-        (restored, content)
+        (restored, content + &credentials)
     }))
 }

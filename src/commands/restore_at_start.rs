@@ -12,6 +12,7 @@ use vaultdb_kv::moment::parse_typed;
 use vaultdb_kv::ClusterSecrets;
 
 use crate::commands::restore::StateArgs;
+use crate::commands::restored_credentials::CredentialArgs;
 use crate::failure::Failure;
 
 /// Follows errors that name a flag of `vaultdb restore`.
@@ -32,7 +33,7 @@ pub fn restorer(config: &Config) -> Option<Arc<dyn Restorer>> {
 }
 
 impl RestoreAtStart {
-    fn write(&self, dir: &Path) -> Result<String, Failure> {
+    fn write(&self, dir: &Path, secrets: Option<&ClusterSecrets>) -> Result<String, Failure> {
         let config = Config { data_dir: dir.into(), ..self.config.clone() };
         let to = config.restore_to.as_deref().map(|text| parse_typed(text, &self.started)).transpose();
         let state = StateArgs {
@@ -40,16 +41,17 @@ impl RestoreAtStart {
             to: to.map_err(|reason| Failure::usage(format!("flag --to: {reason}")))?,
             identity: config.restore_identity.clone(),
             cluster_id: config.restore_cluster.clone(),
+            credentials: CredentialArgs::default(),
         };
         let started_ms = self.started.timestamp().as_millisecond().cast_unsigned();
-        state.check(started_ms)?.write(&config, None)
+        state.check(started_ms)?.write(&config, None, secrets)
     }
 }
 
 impl Restorer for RestoreAtStart {
-    fn restore(&self, dir: &Path, _secrets: Option<&ClusterSecrets>) -> Result<(), String> {
+    fn restore(&self, dir: &Path, secrets: Option<&ClusterSecrets>) -> Result<(), String> {
         log::info!("all nodes are empty: restoring");
-        let report = self.write(dir).map_err(|failure| {
+        let report = self.write(dir, secrets).map_err(|failure| {
             let hint = if failure.to_string().contains(" --") { FLAGS_OF_A_NODE } else { "" };
             format!("cannot restore: {failure}{hint}")
         })?;

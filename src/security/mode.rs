@@ -51,11 +51,21 @@ impl Mode {
     /// # Errors
     /// If the secret cannot be created, fetched or stored.
     pub async fn obtain_secrets(self, config: &Config) -> Result<Option<ClusterSecrets>, Failure> {
-        let secrets = match self {
-            Mode::Plain | Mode::Legacy => {
-                keep_plain(config, self == Mode::Legacy);
-                return Ok(None);
-            }
+        if self == Mode::Legacy {
+            keep_plain(config, true);
+            return Ok(None);
+        }
+        let secrets = self.find_secrets(config).await?;
+        keep_secrets(config, secrets.as_ref()).map(|()| secrets)
+    }
+
+    /// Like [`Mode::obtain_secrets`], but leaves the data directory alone: [`keep_secrets`] must follow.
+    ///
+    /// # Errors
+    /// If the secret cannot be created or fetched.
+    pub async fn find_secrets(self, config: &Config) -> Result<Option<ClusterSecrets>, Failure> {
+        Ok(Some(match self {
+            Mode::Plain | Mode::Legacy => return Ok(None),
             Mode::Known(Loaded { secrets, verbatim }) => match verbatim {
                 Some(verbatim) if is_used_by_a_member(config, &verbatim).await? => verbatim,
                 _ => secrets?,
@@ -65,11 +75,21 @@ impl Mode {
                 let secret = ClusterSecret::random();
                 secret.map_err(|error| Failure::Other(format!("no random numbers: {error}")))?.into()
             }
-        };
-        record_age(config, false).map_err(|error| Failure::Other(error.to_string()))?;
-        store(config, &secrets)?;
-        Ok(Some(secrets))
+        }))
     }
+}
+
+/// Stores the secrets in the data directory, or that the node is plain.
+///
+/// # Errors
+/// If the secrets cannot be stored.
+pub fn keep_secrets(config: &Config, secrets: Option<&ClusterSecrets>) -> Result<(), Failure> {
+    let Some(secrets) = secrets else {
+        keep_plain(config, false);
+        return Ok(());
+    };
+    record_age(config, false).map_err(|error| Failure::Other(error.to_string()))?;
+    store(config, secrets)
 }
 
 fn keep_plain(config: &Config, is_legacy: bool) {

@@ -47,7 +47,7 @@ impl<R: Read> BackupFile<R> {
         loop {
             match self.next_piece()? {
                 Some(Piece::Header(found)) => header = Some(found),
-                Some(Piece::Leases(_) | Piece::Block(_)) => {}
+                Some(Piece::Credentials(_) | Piece::Leases(_) | Piece::Block(_)) => {}
                 Some(Piece::End(summary)) => {
                     return Ok((header.expect("the header comes before the end"), summary))
                 }

@@ -9,9 +9,8 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use crate::support::commands::{client, succeeds};
-use crate::support::{eventually, http, vaultdb, Client, Cluster, Plan, Request};
-use serde_json::{json, Value};
+use crate::support::{eventually, vaultdb, Client, Cluster, Plan, Request};
+use serde_json::Value;
 
 const BATCH_PAIRS: usize = 128;
 /// About twenty chunks of a stream.
@@ -282,36 +281,6 @@ fn damage_is_refused_and_changes_nothing() {
     assert!(told(&output).contains("not empty"), "{}", told(&output));
     let output = run(&["restore", path]);
     assert_eq!(output.status.code(), Some(2), "{}", told(&output));
-}
-
-/// What was revoked after a backup must not return with it.
-#[test]
-fn backup_of_a_cluster_with_users_is_restored_without_them() {
-    let mut cluster = Cluster::start_plan(&Plan { secure: true, etcd: true, ..Plan::nodes(1) });
-    let auth = |cluster: &Cluster, method: &str, body: Value| {
-        let request = Request::post(format!("/v3/auth/{method}"), body.to_string());
-        let answer = http::send(cluster.etcd_port(0), &request).unwrap();
-        assert_eq!(answer.status, 200, "{method}: {}", answer.text());
-        answer.json()
-    };
-    auth(&cluster, "role/add", json!({ "name": "app" }));
-    auth(&cluster, "user/add", json!({ "name": "ada", "options": { "no_password": true } }));
-    auth(&cluster, "user/grant", json!({ "user": "ada", "role": "app" }));
-    let names = |cluster: &Cluster| {
-        let lists = [("user/list", "users", "ada"), ("role/list", "roles", "app")];
-        lists.map(|(method, field, name)| auth(cluster, method, json!({}))[field].to_string().contains(name))
-    };
-    assert_eq!(names(&cluster), [true, true]);
-    cluster.must_put(0, "k", "v");
-    let file = cluster.dir().join("users.backup");
-    succeeds(client(&cluster, &["backup", "save"]).arg(&file));
-    cluster.kill9(0);
-    cluster.wipe(0);
-    succeeds(vaultdb().args(restore_args(&cluster, 0, &file)).args(&cluster.nodes[0].flags));
-    cluster.restart(0);
-    cluster.wait_formed();
-    assert_eq!(cluster.must_get(0, "k").as_deref(), Some("v"));
-    assert_eq!(names(&cluster), [false, false]);
 }
 
 /// Every node serves backups at the requested consistency level, stale ones also without a quorum.

@@ -73,6 +73,7 @@ mod restart_identity;
 mod restart_reads;
 mod restore_at_start;
 mod restore_page;
+mod restored_credentials;
 mod revisions;
 mod rolling_restart;
 mod second_cluster;

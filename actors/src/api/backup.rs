@@ -2,12 +2,18 @@
 
 use std::io;
 use std::iter::from_fn;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures::stream::{iter, Stream, StreamExt, TryStreamExt};
-use vaultdb_kv::backup::{encode_record, BackupEncoder, BackupFormat, BackupHeader};
-use vaultdb_kv::{unix_ms, version, Consistency, Freshness, Lease, ListQuery, Overload, Page, ReadError};
+use vaultdb_kv::backup::{
+    credential_frames, encode_record, BackupEncoder, BackupFormat, BackupHeader, CredentialFrame, Protection,
+};
+use vaultdb_kv::{
+    unix_ms, version, ClusterSecret, Consistency, Freshness, Lease, ListQuery, Overload, Page, ReadError,
+    Tokens,
+};
 use vaultdb_storage::LogId;
 
 use crate::api::leases;
@@ -20,6 +26,9 @@ pub struct Backup {
     pub header: BackupHeader,
     /// Read a moment after the revision.
     pub has_leases: bool,
+    /// Read a moment after the revision, too.
+    credentials: Option<(Arc<Tokens>, ClusterSecret)>,
+    protection: Protection,
     keys: PageStream,
     listing: Listing,
     first: Page,
@@ -33,6 +42,7 @@ pub enum Padding {
 }
 
 enum Part {
+    Credentials(CredentialFrame),
     Leases(Vec<Lease>),
     Keys(Page),
 }
@@ -70,19 +80,34 @@ impl Backup {
             omitted: None,
         };
         let has_leases = !leases::page(worker, None, 1).is_empty();
-        Ok(Self { header, has_leases, keys, listing, first })
+        let credentials =
+            worker.saved_credentials().filter(|_| header.cluster_version >= version::SAVED_CREDENTIALS);
+        let credentials = credentials.map(|(recent, secret)| (recent.current().tokens.clone(), secret));
+        Ok(Self { header, has_leases, credentials, protection: Protection::Sealed, keys, listing, first })
+    }
+
+    /// Without this, they are sealed.
+    pub fn with_credentials(self, protection: Protection) -> Self {
+        Self { protection, ..self }
     }
 
     /// `format`: the newest one that the client reads. `timeout` applies to each page. The leases are read a moment after the
     /// revision: one that is missing has ended since.
     pub fn stream(
-        self,
+        mut self,
         worker: &WorkerHandle,
         format: BackupFormat,
         timeout: Duration,
         padding: Padding,
     ) -> Result<impl Stream<Item = io::Result<Bytes>>, Overload> {
         let keys = self.keys.pages(worker, &self.listing, self.first, timeout)?.map_ok(Part::Keys);
+        let credentials = self.credentials.filter(|_| format >= BackupFormat::V3);
+        let format = if credentials.is_some() { format } else { format.min(BackupFormat::V2) };
+        if credentials.is_none() && worker.state().options.cluster_secrets.is_some() {
+            self.header.omitted = Some("tokens, users and roles, which need format 3".into());
+        }
+        let credentials =
+            credentials.map(|(tokens, secret)| credential_frames(&tokens, &secret, self.protection));
         let (mut encoder, beginning) = BackupEncoder::begin(&self.header, format, self.has_leases);
         let holds_leases = encoder.holds_leases();
         if self.has_leases && !holds_leases {
@@ -97,7 +122,8 @@ impl Backup {
             after = Some(page.last()?.terms.id);
             Some(Part::Leases(page))
         });
-        let parts = iter(leases.take_while(move |_| holds_leases)).map(Ok).chain(keys);
+        let credentials = credentials.into_iter().flatten().map(Part::Credentials);
+        let parts = iter(credentials.chain(leases.take_while(move |_| holds_leases))).map(Ok).chain(keys);
         Ok(iter([Ok(beginning.into())])
             .chain(parts.map_ok(move |part| part.encode(&mut encoder, padding).into())))
     }
@@ -106,6 +132,7 @@ impl Backup {
 impl Part {
     fn encode(self, encoder: &mut BackupEncoder, padding: Padding) -> Vec<u8> {
         let page = match self {
+            Part::Credentials(frame) => return encoder.credentials(&frame),
             Part::Leases(leases) => return encoder.leases(&leases),
             Part::Keys(page) => page,
         };

@@ -33,6 +33,11 @@ pub enum RestoreError {
     /// `rest` tells what remains without the object.
     #[error("{cause}. {}", suggest(rest))]
     Lost { cause: ArchiveError, rest: Unrestorable },
+    #[error(
+        "cannot restore the tokens, users and roles of that moment: {0}. Choose another moment, or run `vaultdb restore` with \
+         --newest-credentials or --without-credentials"
+    )]
+    Credentials(String),
 }
 
 impl RestoreError {

@@ -3,6 +3,7 @@
 //! Invariant: a restore gets the moment that was asked for or an error, never an earlier one.
 
 mod choice;
+mod credentials;
 mod error;
 mod joints;
 mod objects;

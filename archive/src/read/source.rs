@@ -5,10 +5,11 @@
 use std::sync::Arc;
 
 use tokio::sync::mpsc::Sender;
-use vaultdb_kv::backup::{are_related, Piece, RestoreStep};
+use vaultdb_kv::backup::{are_related, Piece, RestoreStep, SavedCredentials};
 use vaultdb_kv::{version, Lease, Revision, Ttl};
 
 use super::choice::{choose, list_clusters, select, ArchivedCluster};
+use super::credentials;
 use super::error::{RestoreError, Target};
 use super::joints::Joints;
 use super::objects::{Objects, Prefetch};
@@ -98,6 +99,19 @@ impl Source {
             }
         }
         Ok(segment.revision)
+    }
+
+    /// The tokens, users and roles of the plan's moment, or else the `newest` ones. `None` if the archive has none.
+    ///
+    /// # Errors
+    /// [`RestoreError`].
+    pub async fn credentials(
+        &self,
+        plan: &Plan,
+        newest: bool,
+    ) -> Result<Option<SavedCredentials>, RestoreError> {
+        let asked = if newest { Target::Newest } else { self.asked };
+        credentials::find(&self.objects, &self.cluster.catalog, asked, plan.revision).await
     }
 
     /// Makes the next plan do without an object that is [`RestoreError::Unreadable`].

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::choice::ArchivedCluster;
+use super::credentials;
 use super::joints::Joints;
 use super::objects::{Objects, Prefetch};
 use crate::catalog::Catalog;
@@ -57,6 +58,7 @@ pub async fn verify(
         note(segment, read_segment(segment, opened, &mut joints).await)?;
         progress(segment.bytes);
     }
+    damage.extend(credentials::verify(&objects).await?);
     if has_lost_any {
         // Retention has run since the listing. What it has removed after it was read must not look like the beginning of a gap.
         let mut remaining: Vec<Object> = archive.catalog(&id).await?.objects().copied().collect();

@@ -3,6 +3,7 @@
 //! 1. `own_line.rs` finds this cluster's line of history, and `tip.rs` how far it reaches. `evidence.rs` tells both what is its own.
 //!    `plain_text.rs` stops here if the encryption would end.
 //! 2. `changes.rs` uploads the next segment from the history. That is the only buffer, so writes never wait.
+//!    Before it, `credentials.rs` uploads the tokens and users if they have changed.
 //! 3. `full.rs` uploads a full backup meanwhile, if one is due or the history no longer reaches back to the archive.
 //! 4. `retention.rs` deletes what has expired.
 //!
@@ -10,6 +11,7 @@
 
 mod age;
 mod changes;
+mod credentials;
 mod evidence;
 mod full;
 mod job;

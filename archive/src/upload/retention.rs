@@ -9,6 +9,7 @@ use std::time::Duration;
 use futures::stream::{iter, TryStreamExt};
 use vaultdb_kv::unix_ms;
 
+use super::credentials;
 use super::target::{Setback, Target};
 use crate::object::{Folder, Object};
 
@@ -29,6 +30,7 @@ pub(super) async fn delete_expired(target: Target) -> Result<(), Setback> {
     }
     // Listing all segments is not cheap. Those that are locked, or that an earlier attempt has left, go with the next full backup.
     if deleted > 0 {
+        credentials::delete_before(&target, &fulls[deleted]).await?;
         let oldest = fulls[deleted].revision;
         let segments = archive.names(cluster_id, Folder::Changes, 0);
         let segments = segments.try_filter(move |segment| ready(segment.revision <= oldest));

@@ -13,6 +13,7 @@ use vaultdb_kv::{unix_ms, Backoff, Revision};
 
 use super::age::Age;
 use super::changes::{self, NotUploaded};
+use super::credentials::Credentials;
 use super::evidence::Verdict;
 use super::job::Job;
 use super::target::{Setback, Target, UploadOptions};
@@ -60,6 +61,9 @@ pub async fn upload(
         let by_name = |last: Object| Duration::from_millis(unix_ms().saturating_sub(last.time_ms));
         let archived = uploader.tip.map(|tip| (tip.last.revision, by_name(tip.last)));
         let archived = age.update(archived, uploader.target.worker.revision(), Instant::now());
+        if let Some(log_index) = uploader.credentials.current_if_archived(&uploader.target) {
+            reporter.progress.report_credentials(log_index);
+        }
         reporter.report(archived, uploader.problem());
         sleep_until(uploader.round_at.min(Instant::now() + TICK).into()).await;
     }
@@ -92,6 +96,7 @@ struct Uploader {
     /// Where the next segment begins. Beyond the tip while the full backup that it needs is not finished, and before the tip
     /// if a full backup has overtaken the segments.
     position: Option<Revision>,
+    credentials: Credentials,
     is_writable: bool,
     /// Of the last round, with the number of rounds that have failed in a row.
     setback: Option<(Setback, u32)>,
@@ -114,6 +119,7 @@ impl Uploader {
             tip: None,
             must_list: true,
             position: None,
+            credentials: Credentials::default(),
             is_writable: false,
             setback: None,
             full: Job::new(pause),
@@ -163,10 +169,14 @@ impl Uploader {
             (self.must_list, self.round_at) = (true, now);
             if self.full.setback.is_none() {
                 self.full_at = began + self.target.options.full_interval;
+                self.credentials.renew();
             }
         }
         if self.retention.take_ended().is_some() && self.retention.setback.is_some() {
             self.retention_at = now;
+        }
+        if self.leads && self.setback.is_none() && self.credentials.is_due(&self.target) {
+            return true;
         }
         let behind = self.position.filter(|position| *position < self.target.worker.revision());
         match behind.filter(|_| self.setback.is_none() && now < self.round_at) {
@@ -192,6 +202,7 @@ impl Uploader {
             self.target.archive.check_writable().await?;
             self.is_writable = true;
         }
+        self.credentials.update(&self.target, self.leads).await?;
         if self.leads {
             self.upload_changes().await?;
             self.begin_full().await?;
@@ -223,6 +234,7 @@ impl Uploader {
         (self.tip, self.list_at) = (tip, now + options.changes_interval / 2);
         if surveys {
             self.survey_at = now + SURVEY_INTERVAL_MAX.min(options.full_interval);
+            self.credentials.forget();
         }
         if tip.is_none() {
             archive.check_owner(cluster_id).await?;
@@ -244,6 +256,7 @@ impl Uploader {
                 );
             }
             (self.target.cluster_id, self.tip, self.position) = (folder, None, None);
+            self.credentials = Credentials::default();
             (self.full, self.retention) = (Job::new(self.pause), Job::new(self.pause));
         }
         Ok(tip)

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod contents;
+mod credentials;
 mod faults;
 mod faulty_store;
 mod histories;

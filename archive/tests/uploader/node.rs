@@ -57,7 +57,9 @@ impl Uploader {
     }
 
     pub fn status(&self) -> BackupStatus {
-        self.progress.status(self.worker.revision()).unwrap()
+        self.progress
+            .status_with(self.worker.revision(), self.worker.saved_credentials().unzip().0.as_ref())
+            .unwrap()
     }
 
     pub async fn wait_current(&self) {

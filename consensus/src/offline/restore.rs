@@ -7,7 +7,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use vaultdb_kv::backup::{BackupHeader, Piece, RestoreStep};
-use vaultdb_kv::{unix_ms, MemberAddr, Revision, Versions};
+use vaultdb_kv::{unix_ms, version, MemberAddr, Revision, Versions};
 use vaultdb_storage::log::LogStore;
 use vaultdb_storage::{
     AppliedState, DiskLog, LogId, LogOptions, StateMachine, StorageError, StoreOptions, Vote,
@@ -81,7 +81,14 @@ fn create(
     old: OldState,
     steps: impl Iterator<Item = RestoreStep>,
 ) -> Result<Restored, OfflineError> {
-    let version = restored_version(header.cluster_version, plan.store.versions)?;
+    let mut steps = steps.peekable();
+    // An archive may have credentials from after an upgrade, and a full backup from before it.
+    let needed = if matches!(steps.peek(), Some(RestoreStep::Credentials(_))) {
+        version::USERS
+    } else {
+        version::UNSET
+    };
+    let version = restored_version(header.cluster_version.max(needed), plan.store.versions)?;
     let now_ms = unix_ms();
     // The history begins at this revision, so it must be one without events.
     let revision = old.revision + revision_jump(old, plan.bump_revision, now_ms)?.max(1);

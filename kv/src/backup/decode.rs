@@ -2,14 +2,18 @@
 //!
 //! Invariant: the content of a frame is returned only after its checksum was verified.
 
+use std::mem::take;
+
 use bytes::{Buf, Bytes};
 use sha2::{Digest, Sha256};
 
+use super::credentials::SavedCredentials;
 use super::encode::etcd_padding;
 use super::format::{
-    hex, magic, BackupFormat, BackupSummary, BLOCK, BLOCK_BYTES_MAX, CHECKSUM_BYTES, FRAME_HEAD_BYTES,
-    HAS_LEASE, HAS_VERSION, HEADER, HEADER_BYTES_MAX, LEASES, LEASE_HEAD_BYTES, LEASE_ID_BYTES, MAGIC_BYTES,
-    NAME, RECORD_HEAD_BYTES, TRAILER, TRAILER_BYTES, VERSION_BYTES,
+    hex, magic, BackupFormat, BackupSummary, BLOCK, BLOCK_BYTES_MAX, CHECKSUM_BYTES, CREDENTIALS,
+    CREDENTIAL_BYTES_MAX, FRAME_HEAD_BYTES, HAS_LEASE, HAS_VERSION, HEADER, HEADER_BYTES_MAX, LEASES,
+    LEASE_HEAD_BYTES, LEASE_ID_BYTES, MAGIC_BYTES, NAME, RECORD_HEAD_BYTES, SECURITY, TRAILER, TRAILER_BYTES,
+    VERSION_BYTES,
 };
 use super::header::BackupHeader;
 use crate::key::{Key, Revision, Versioned};
@@ -21,6 +25,8 @@ pub type Record = (Key, Versioned);
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Piece {
     Header(BackupHeader),
+    /// Only right after the header.
+    Credentials(SavedCredentials),
     Leases(Vec<Lease>),
     /// The next keys, in ascending order.
     Block(Vec<Record>),
@@ -59,6 +65,12 @@ pub struct BackupDecoder {
     revision: Revision,
     keys: u64,
     last_key: Option<Key>,
+    /// The kind of the previous frame.
+    previous: Option<u8>,
+    /// Until the frame that ends them.
+    credential_parts: Vec<Vec<u8>>,
+    /// For the summary.
+    credentials: Option<String>,
 }
 
 #[derive(Debug)]
@@ -87,6 +99,9 @@ impl Default for BackupDecoder {
             revision: 0,
             keys: 0,
             last_key: None,
+            previous: None,
+            credential_parts: Vec::new(),
+            credentials: None,
         }
     }
 }
@@ -124,7 +139,7 @@ impl BackupDecoder {
                 self.state = self.frame_head(&[&read, bytes].concat(), begin - read.len() as u64)?;
                 Ok(None)
             }
-            State::FrameRest { head, begin, .. } => Ok(Some(self.frame(&head, bytes, begin)?)),
+            State::FrameRest { head, begin, .. } => Ok(self.frame(&head, bytes, begin)?),
             State::Ended => Ok(None),
         }
     }
@@ -149,11 +164,12 @@ impl BackupDecoder {
         head.copy_from_slice(bytes);
         let kind = head[0];
         let length = (&head[1..]).get_u32() as usize;
-        let is_first = begin <= MAGIC_BYTES as u64;
-        let lengths = match (is_first, kind) {
-            (true, HEADER) => 1..=HEADER_BYTES_MAX,
-            (false, LEASES | BLOCK) => 1..=BLOCK_BYTES_MAX,
-            (false, TRAILER) => TRAILER_BYTES..=TRAILER_BYTES,
+        let takes_credentials = self.format >= BackupFormat::V3 && begin <= CREDENTIAL_BYTES_MAX;
+        let lengths = match (self.previous, kind) {
+            (None, HEADER) => 1..=HEADER_BYTES_MAX,
+            (Some(HEADER | CREDENTIALS), CREDENTIALS | SECURITY) if takes_credentials => 1..=BLOCK_BYTES_MAX,
+            (Some(HEADER | SECURITY | LEASES | BLOCK), LEASES | BLOCK) => 1..=BLOCK_BYTES_MAX,
+            (Some(HEADER | SECURITY | LEASES | BLOCK), TRAILER) => TRAILER_BYTES..=TRAILER_BYTES,
             _ => return Err(damaged(format!("a frame of kind {kind:#04x} is not allowed here"))),
         };
         if !lengths.contains(&length) {
@@ -167,7 +183,7 @@ impl BackupDecoder {
         head: &[u8; FRAME_HEAD_BYTES],
         rest: &[u8],
         begin: u64,
-    ) -> Result<Piece, BackupDamage> {
+    ) -> Result<Option<Piece>, BackupDamage> {
         let damaged = |reason: String| BackupDamage { offset: begin, reason };
         let (payload, checksum) = rest
             .split_last_chunk::<CHECKSUM_BYTES>()
@@ -177,20 +193,34 @@ impl BackupDecoder {
         if actual != expected {
             return Err(damaged(format!("the checksum of the frame is {actual:08x}, not {expected:08x}")));
         }
-        let piece = match head[0] {
-            HEADER => {
-                let header = BackupHeader::decode(payload, self.format).map_err(damaged)?;
-                self.revision = header.revision;
-                Piece::Header(header)
-            }
-            BLOCK => Piece::Block(self.records(Bytes::copy_from_slice(payload)).map_err(damaged)?),
-            LEASES => Piece::Leases(leases(payload).ok_or_else(|| damaged("a lease is malformed".into()))?),
-            _ => self.trailer(payload, begin).map_err(damaged)?,
-        };
+        let piece = self.piece(head[0], payload, begin).map_err(damaged)?;
+        self.previous = Some(head[0]);
         self.hash.update(head);
         self.hash.update(rest);
         self.state = if head[0] == TRAILER { State::Ended } else { State::FrameHead { read: Vec::new() } };
         Ok(piece)
+    }
+
+    fn piece(&mut self, kind: u8, payload: &[u8], begin: u64) -> Result<Option<Piece>, String> {
+        Ok(Some(match kind {
+            HEADER => {
+                let header = BackupHeader::decode(payload, self.format)?;
+                self.revision = header.revision;
+                Piece::Header(header)
+            }
+            CREDENTIALS => {
+                self.credential_parts.push(payload.to_vec());
+                return Ok(None);
+            }
+            SECURITY => {
+                let saved = SavedCredentials::decode(take(&mut self.credential_parts), payload)?;
+                self.credentials = Some(saved.to_string());
+                Piece::Credentials(saved)
+            }
+            BLOCK => Piece::Block(self.records(Bytes::copy_from_slice(payload))?),
+            LEASES => Piece::Leases(leases(payload).ok_or("a lease is malformed")?),
+            _ => self.trailer(payload, begin)?,
+        }))
     }
 
     fn records(&mut self, mut block: Bytes) -> Result<Vec<Record>, String> {
@@ -240,7 +270,8 @@ impl BackupDecoder {
         if payload != hash.as_slice() {
             return Err(format!("the SHA-256 of the backup is {}, not {}", hex(&hash), hex(payload)));
         }
-        Ok(Piece::End(BackupSummary { keys, bytes: self.offset, sha256: hex(payload) }))
+        let credentials = self.credentials.clone();
+        Ok(Piece::End(BackupSummary { keys, bytes: self.offset, sha256: hex(payload), credentials }))
     }
 }
 

@@ -3,6 +3,7 @@
 use bytes::Buf;
 use sha2::{Digest, Sha256};
 
+use super::credentials::CredentialFrame;
 use super::format::{
     BackupFormat, BLOCK, HAS_LEASE, HAS_VERSION, HEADER, LEASES, LEASE_ID_BYTES, RECORD_HEAD_BYTES, TRAILER,
     TRAILER_BYTES, VERSION_BYTES,
@@ -52,6 +53,10 @@ impl BackupEncoder {
     pub fn begin(header: &BackupHeader, format: BackupFormat, has_leases: bool) -> (Self, Vec<u8>) {
         let (format, text) = match header.cluster_version >= version::HISTORY {
             true if format < BackupFormat::V2 => (format, header.reduced(has_leases).encode()),
+            // The cluster may still go back to release 0.4.0.
+            true if header.cluster_version < version::SAVED_CREDENTIALS => {
+                (BackupFormat::V2, header.encode())
+            }
             true => (format, header.encode()),
             // The cluster may still go back to release 0.2.0, and has nothing that format 2 adds.
             false => (format.min(BackupFormat::V1), header.encode()),
@@ -61,6 +66,15 @@ impl BackupEncoder {
         let mut encoder = Self { format, has_leases, hash: Sha256::new(), keys: 0, bytes: 0 };
         encoder.count(&out);
         (encoder, out)
+    }
+
+    /// Encodes the next frame of the credentials, right after the beginning. They need format 3, and the cluster version
+    /// [`version::SAVED_CREDENTIALS`].
+    pub fn credentials(&mut self, frame: &CredentialFrame) -> Vec<u8> {
+        let mut out = Vec::new();
+        push_frame(frame.kind, &frame.payload, &mut out);
+        self.count(&out);
+        out
     }
 
     pub fn holds_leases(&self) -> bool {

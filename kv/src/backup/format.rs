@@ -16,16 +16,19 @@ pub enum BackupFormat {
     V1 = 1,
     /// Of release 0.3.0. Adds leases, and the create revision and version of each key.
     V2 = 2,
+    /// Of release 0.5.0. Adds the tokens, users and roles of a secure cluster.
+    V3 = 3,
 }
 
 impl BackupFormat {
-    pub const NEWEST: Self = Self::V2;
+    pub const NEWEST: Self = Self::V3;
 
     /// The newest one for a client that reads formats up to this number.
     pub fn up_to(number: u8) -> Self {
         match number {
             0 => Self::V0,
             1 => Self::V1,
+            2 => Self::V2,
             _ => Self::NEWEST,
         }
     }
@@ -33,7 +36,7 @@ impl BackupFormat {
     pub(super) fn magic(self) -> Vec<u8> {
         match self {
             Self::V0 => [NAME, &[1]].concat(),
-            Self::V1 | Self::V2 => magic(self as u8),
+            Self::V1 | Self::V2 | Self::V3 => magic(self as u8),
         }
     }
 }
@@ -44,8 +47,11 @@ pub(super) fn magic(version: u8) -> Vec<u8> {
     magic
 }
 
-/// The kinds of frames. A backup has a header, any number of leases and blocks, and a trailer.
+/// The kinds of frames. A backup has a header, perhaps credentials, any number of leases and blocks, and a trailer.
 pub(super) const HEADER: u8 = b'H';
+pub(super) const CREDENTIALS: u8 = b'C';
+/// Ends the credentials.
+pub(super) const SECURITY: u8 = b'S';
 pub(super) const LEASES: u8 = b'L';
 pub(super) const BLOCK: u8 = b'B';
 pub(super) const TRAILER: u8 = b'T';
@@ -56,6 +62,8 @@ pub(super) const CHECKSUM_BYTES: usize = 4;
 pub(super) const HEADER_BYTES_MAX: usize = 64 * 1024;
 /// A block has one item with a value of the largest configurable size, or several smaller ones.
 pub(super) const BLOCK_BYTES_MAX: usize = 17 << 20;
+/// Of all frames with credentials. The most tokens, users and roles that a cluster can have take 400 MB.
+pub(super) const CREDENTIAL_BYTES_MAX: u64 = 512 << 20;
 /// Lengths of key and value, and revision.
 pub(super) const RECORD_HEAD_BYTES: usize = 2 + 4 + 8;
 /// Set in the length of the key if the create revision and the version follow the head. Otherwise the key has its first version.
@@ -77,6 +85,8 @@ pub struct BackupSummary {
     pub bytes: u64,
     /// Of everything before the trailer, in hexadecimal.
     pub sha256: String,
+    /// In words, if it has any.
+    pub credentials: Option<String>,
 }
 
 pub(super) fn hex(bytes: &[u8]) -> String {

@@ -35,6 +35,7 @@ impl BackupHeader {
             // The commands of those releases print this field, and none that they do not know.
             header.version.push_str(" (leases are omitted: use vaultdb 0.3.0 or later to back them up)");
         }
+        omitted.extend(self.omitted.iter().map(|also| format!("; {also}")));
         Self { omitted: Some(omitted), ..header }
     }
 

@@ -1,6 +1,7 @@
 //! Encodes and decodes the backup format, which docs/internals/backup-format.md describes: the keys of one revision in frames with
 //! checksums.
 
+mod credentials;
 mod decode;
 mod encode;
 mod format;
@@ -8,6 +9,7 @@ mod header;
 mod lineage;
 mod restore_step;
 
+pub use credentials::{credential_frames, CredentialFrame, Protection, SavedCredentials};
 pub use decode::{BackupDamage, BackupDecoder, DecodeError, Piece, Record};
 pub use encode::{encode_record, BackupEncoder};
 pub use format::{BackupFormat, BackupSummary, FORMAT_HEADER};

@@ -2,9 +2,13 @@ use bytes::Bytes;
 
 use super::format::*;
 use super::*;
+use crate::cluster_secret::ClusterSecrets;
 use crate::key::{Key, Versioned};
 use crate::lease::{Lease, LeaseId, LeaseTerms, Ttl};
 use crate::listing::ListItem;
+use crate::tokens::Tokens;
+use crate::users::UserChange;
+use crate::version;
 
 fn header() -> BackupHeader {
     BackupHeader {
@@ -24,6 +28,12 @@ fn header() -> BackupHeader {
 fn lease() -> Lease {
     let id = LeaseId::new(-7).expect("not 0");
     Lease::new(LeaseTerms { id, ttl: Ttl::MIN, owner: Some("app".into()) }, 5, 0)
+}
+
+fn tokens() -> Tokens {
+    let mut tokens = Tokens::default();
+    tokens.change_users(&UserChange::AddRole { name: "r".into() });
+    tokens
 }
 
 fn records() -> Vec<Record> {
@@ -62,6 +72,12 @@ fn backup_of(header: &BackupHeader, records: &[Record]) -> Vec<u8> {
 /// With two records in each block.
 fn backup_in(format: BackupFormat, has_leases: bool, header: &BackupHeader, records: &[Record]) -> Vec<u8> {
     let (mut encoder, mut out) = BackupEncoder::begin(header, format, has_leases);
+    if out[NAME.len()] == 3 {
+        let secrets = ClusterSecrets::parse(&"s".repeat(32)).expect("valid");
+        for frame in credential_frames(&tokens(), secrets.current(), Protection::Open) {
+            out.extend(encoder.credentials(&frame));
+        }
+    }
     if has_leases && encoder.holds_leases() {
         out.extend(encoder.leases(&[lease()]));
     }
@@ -86,6 +102,7 @@ fn decode(mut bytes: &[u8]) -> Result<(BackupHeader, Vec<Record>, BackupSummary)
         match taken? {
             None => {}
             Some(Piece::Header(found)) => header = Some(found),
+            Some(Piece::Credentials(found)) => assert_eq!(found.open(None), Ok(Some(tokens().into()))),
             Some(Piece::Leases(found)) => assert_eq!(found, [lease()]),
             Some(Piece::Block(found)) => records.extend(found),
             Some(Piece::End(summary)) if bytes.is_empty() => {
@@ -156,8 +173,8 @@ fn older_formats_keep_every_key_and_name_what_they_omit() {
 
 #[test]
 fn another_version_is_no_damage() {
-    let refused = BackupDecoder::default().take(&magic(3));
-    assert_eq!(refused, Err(DecodeError::UnknownFormat { found: 3, known: 2 }));
+    let refused = BackupDecoder::default().take(&magic(4));
+    assert_eq!(refused, Err(DecodeError::UnknownFormat { found: 4, known: 3 }));
 }
 
 #[test]
@@ -165,6 +182,17 @@ fn every_flipped_bit_and_every_truncation_is_detected() {
     for format in [BackupFormat::V0, BackupFormat::V1, BackupFormat::V2] {
         detects_damage(backup_in(format, true, &header(), &records()));
     }
+}
+
+#[test]
+fn format_3_has_the_credentials_once_the_cluster_is_upgraded() {
+    let at = |cluster_version| backup_of(&BackupHeader { cluster_version, ..header() }, &records());
+    assert_eq!(at(version::SAVED_CREDENTIALS - 1)[NAME.len()], 2);
+    let bytes = at(version::SAVED_CREDENTIALS);
+    assert!(bytes.windows(9).any(|frame| frame == b"C\0\0\0\x04\x01\x01r\0"));
+    let (_, keys, summary) = decode(&bytes).expect("valid");
+    assert_eq!((keys, summary.credentials.as_deref()), (records(), Some("0 tokens, 0 users, 1 role")));
+    detects_damage(bytes);
 }
 
 fn detects_damage(whole: Vec<u8>) {

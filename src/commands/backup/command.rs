@@ -8,7 +8,7 @@ use std::time::Duration;
 use clap::{Args, Parser, Subcommand};
 use vaultdb_archive::{Access, Identities, Location, Recipients};
 use vaultdb_kv::units::parse_duration;
-use vaultdb_kv::Consistency;
+use vaultdb_kv::{BackupFormat, Consistency};
 
 use super::archive::{self, Selection};
 use super::download::Nodes;
@@ -79,6 +79,9 @@ struct SaveArgs {
     /// In an archive, encrypt the backup for this public key of age
     #[arg(long, visible_alias = "recipient", value_name = "KEY[,KEY...]")]
     backup_recipient: Vec<String>,
+    /// Leave out all tokens, users and roles
+    #[arg(long)]
+    without_credentials: bool,
     #[command(flatten)]
     keys: KeyArgs,
     #[command(flatten)]
@@ -142,7 +145,8 @@ impl ArchiveArgs {
 
 impl SaveArgs {
     fn check(self, env: &[(OsString, OsString)]) -> Result<Backup, String> {
-        let Self { place, from, consistency, timeout, backup_recipient, keys, client } = self;
+        let Self { place, from, consistency, timeout, backup_recipient, without_credentials, keys, client } =
+            self;
         if is_standard_stream(&place) && io::stdout().is_terminal() {
             return Err("argument <FILE>: a backup is not text: redirect standard output".into());
         }
@@ -157,7 +161,8 @@ impl SaveArgs {
         let from = endpoints("flag --from", from.as_deref(), env, &credentials)?;
         let targets =
             from.into_iter().map(|address| Target { is_tls, address, path: path.clone() }).collect();
-        let nodes = Nodes { targets, credentials, idle_timeout: timeout + IDLE_GRACE };
+        let format = if without_credentials { BackupFormat::V2 } else { BackupFormat::NEWEST };
+        let nodes = Nodes { targets, credentials, idle_timeout: timeout + IDLE_GRACE, format };
         let location = match place {
             Place::File(file) => return Ok(Backup::SaveFile { file, nodes }),
             Place::Archive(location) => location,

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use vaultdb_archive::estimate_bytes;
 use vaultdb_client::{Client, Credentials, Download, Limits, RequestError, Usage};
+use vaultdb_kv::BackupFormat;
 
 use crate::commands::progress;
 use crate::commands::target::Target;
@@ -16,6 +17,8 @@ pub struct Nodes {
     pub targets: Vec<Target>,
     pub credentials: Credentials,
     pub idle_timeout: Duration,
+    /// The newest one that they may send.
+    pub format: BackupFormat,
 }
 
 impl Nodes {
@@ -52,7 +55,7 @@ impl Nodes {
     async fn begin(&self, client: &Client) -> Result<Download, RequestError> {
         let mut failures = Vec::new();
         for Target { address, path, .. } in &self.targets {
-            match client.download_backup(address, path, self.targets.len() > 1).await {
+            match client.download_backup_as(self.format, address, path, self.targets.len() > 1).await {
                 Ok(download) => return Ok(download),
                 Err(failure) => failures.push(failure),
             }

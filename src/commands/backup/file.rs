@@ -127,7 +127,7 @@ fn put_in_place(partial: &Path, file: &Path) -> io::Result<()> {
 /// Lines of `name: value`.
 pub fn describe(header: &BackupHeader, summary: &BackupSummary) -> String {
     let BackupHeader { cluster_id, node, version, revision, created_ms, omitted, .. } = header;
-    let BackupSummary { keys, bytes, sha256 } = summary;
+    let BackupSummary { keys, bytes, sha256, credentials } = summary;
     let mut lines = String::new();
     let mut line = |name: &str, value: &dyn std::fmt::Display| {
         // Writing to a string cannot fail.
@@ -141,6 +141,9 @@ pub fn describe(header: &BackupHeader, summary: &BackupSummary) -> String {
     line("node", node);
     line("version", version);
     line("created_ms", created_ms);
+    if let Some(credentials) = credentials {
+        line("credentials", credentials);
+    }
     if let Some(omitted) = omitted {
         line("omitted", omitted);
     }

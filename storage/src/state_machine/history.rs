@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Instant;
 
+use vaultdb_kv::credentials::RecentCredentials;
 use vaultdb_kv::transaction::{Found, Get, ReadPoint, Txn, TxnAnswer, TxnOutcome};
 use vaultdb_kv::{
     failpoint, Difference, HistorySpan, Interest, Key, KeyBounds, KeyEvent, KeyEvents, KeySet, LeaseId,
@@ -62,6 +63,11 @@ impl<'s> History<'s> {
 
     pub fn span(&self) -> HistorySpan {
         self.reader.span
+    }
+
+    /// The tokens, users and roles as they are now, and as they were before.
+    pub fn credentials(&self) -> RecentCredentials {
+        self.state.credentials.read().clone()
     }
 
     /// Delays the removal of the history from a revision on, if that is compacted later.

@@ -230,7 +230,7 @@ impl StateMachine {
 
     /// The access tokens. Cheap enough for each request.
     pub fn tokens(&self) -> Arc<Tokens> {
-        self.state.tokens.read().clone()
+        self.state.credentials.read().current().tokens.clone()
     }
 
     /// What became of an entry that a leader had in its log, as far as this node has applied.

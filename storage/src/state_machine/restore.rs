@@ -57,7 +57,7 @@ pub(super) fn restore(
             Some(RestoreStep::SegmentEnd) if restoration.maybe_unused.len() < MAYBE_UNUSED_MAX => {}
             Some(RestoreStep::SegmentEnd) => restoration.drop_unused_leases()?,
             Some(RestoreStep::Complete) => break,
-            Some(RestoreStep::Backup(_)) | None => return Err(incomplete()),
+            Some(RestoreStep::Backup(_) | RestoreStep::Credentials(_)) | None => return Err(incomplete()),
         }
     }
     restoration.drop_unused_leases()?;
@@ -108,7 +108,10 @@ impl<'s> Restoration<'s> {
             |step| if let RestoreStep::Backup(Piece::Block(records)) = step { records } else { Vec::new() };
         loop {
             match steps.next() {
-                Some(RestoreStep::Backup(Piece::Header(_))) => {}
+                Some(RestoreStep::Backup(Piece::Header(_) | Piece::Credentials(_))) => {}
+                Some(RestoreStep::Credentials(tokens)) => {
+                    self.write(Changes { tokens: Some(tokens), ..Changes::default() })?;
+                }
                 Some(RestoreStep::Backup(Piece::Leases(granted))) => self.put_leases(granted)?,
                 Some(RestoreStep::Backup(Piece::Block(first))) => {
                     let all = first

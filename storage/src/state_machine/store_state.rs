@@ -7,9 +7,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::{Mutex, MutexGuard, RwLock, RwLockWriteGuard};
-use vaultdb_kv::{
-    failpoint, version, Applied, ApplyResult, DiskBudget, Revision, Tokens, Versioned, Versions,
-};
+use vaultdb_kv::credentials::{CredentialsAt, RecentCredentials};
+use vaultdb_kv::{failpoint, version, Applied, ApplyResult, DiskBudget, Revision, Versioned, Versions};
 
 use super::apply;
 use super::draft::Draft;
@@ -48,7 +47,7 @@ pub(crate) struct StoreState {
     pub(super) published: RwLock<Published>,
     pub(super) revision: AtomicU64,
     /// Apart from `published`, so that requests look up their tokens without waiting for writes.
-    pub(super) tokens: RwLock<Arc<Tokens>>,
+    pub(super) credentials: RwLock<RecentCredentials>,
     pub(super) checkpoints: Mutex<Checkpoints>,
     idempotency_limits: IdempotencyLimits,
     pub(super) thresholds: Thresholds,
@@ -77,7 +76,7 @@ impl StoreState {
             cache: Cache::new(options.cache_bytes),
             published: RwLock::new(Published::new(engine, &metadata)),
             revision: AtomicU64::new(metadata.applied.revision),
-            tokens: RwLock::new(metadata.tokens.clone()),
+            credentials: RwLock::new(RecentCredentials::new(credentials_of(&metadata))),
             checkpoints: Mutex::new(Checkpoints::new(&metadata.applied, metadata.hash)),
             idempotency_limits: options.idempotency,
             thresholds: options.thresholds,
@@ -218,8 +217,9 @@ impl StoreState {
     }
 
     fn publish(&self, metadata: &Metadata, changes: &Changes<'_>) {
-        if !Arc::ptr_eq(&self.tokens.read(), &metadata.tokens) {
-            *self.tokens.write() = metadata.tokens.clone();
+        // A command that was refused leaves an equal copy.
+        if changes.tokens.is_some() && self.credentials.read().current().tokens != metadata.tokens {
+            self.credentials.write().push(credentials_of(metadata));
         }
         let mut published = self.published.write();
         if !changes.terms.is_empty() {
@@ -276,7 +276,7 @@ impl StoreState {
         std::mem::swap(&mut *self.leases.write(), &mut leases);
         *metadata = new_metadata;
         *self.checkpoints.lock() = Checkpoints::new(&metadata.applied, metadata.hash);
-        *self.tokens.write() = metadata.tokens.clone();
+        *self.credentials.write() = RecentCredentials::new(credentials_of(metadata));
         let mut published = self.published.write();
         *published = Published::new(engine, metadata);
         self.revision.store(metadata.applied.revision, Ordering::Release);
@@ -353,6 +353,12 @@ impl StoreState {
         });
         error
     }
+}
+
+fn credentials_of(Metadata { tokens, applied, history, .. }: &Metadata) -> CredentialsAt {
+    let (time_ms, log_index) =
+        (history.unwrap_or_default().time_ms, applied.log_id.unwrap_or_default().index);
+    CredentialsAt { tokens: tokens.clone(), revision: applied.revision, time_ms, log_index }
 }
 
 fn read_current(engine: &EngineHandle, key: &[u8], may_wait: bool) -> Result<Option<Versioned>, ReadFailure> {

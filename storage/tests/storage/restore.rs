@@ -13,7 +13,7 @@ use crate::inline_values::{listing_bytes, noise};
 
 /// A backup with these blocks, and what follows it.
 pub fn steps(blocks: Vec<Vec<Record>>, later: Vec<RestoreStep>) -> impl Iterator<Item = RestoreStep> {
-    let end = Piece::End(BackupSummary { keys: 0, bytes: 0, sha256: String::new() });
+    let end = Piece::End(BackupSummary { keys: 0, bytes: 0, sha256: String::new(), credentials: None });
     let backup = blocks.into_iter().map(Piece::Block).chain([end]).map(RestoreStep::Backup);
     backup.chain(later).chain([RestoreStep::Complete])
 }

@@ -4,7 +4,8 @@ use actix_web::http::header::{
     HeaderMap, HeaderValue, ACCEPT, AUTHORIZATION, CONTENT_DISPOSITION, USER_AGENT,
 };
 use vaultdb_actors::{Backup, Padding};
-use vaultdb_kv::backup::{BackupFormat, FORMAT_HEADER};
+use vaultdb_kv::backup::{BackupFormat, Protection, FORMAT_HEADER};
+use vaultdb_kv::Need;
 
 use crate::problem::{Code, Problem};
 use crate::response::reply::{Content, Media, Reply};
@@ -28,7 +29,14 @@ pub(crate) async fn backup(worker: &Worker, call: Call<'_>, head_only: bool) -> 
         Content::Omitted
     } else {
         let format = asked.unwrap_or_else(|| implied_format(call.http.headers(), backup.has_leases));
-        let blocks = backup.stream(&worker.node, format, deadline - call.started, Padding::None);
+        // With the hash of an admin's password, an operator could guess it.
+        let protection = if call.caller.may(&Need::Admin) { Protection::Open } else { Protection::Sealed };
+        let blocks = backup.with_credentials(protection).stream(
+            &worker.node,
+            format,
+            deadline - call.started,
+            Padding::None,
+        );
         Content::stream_blocks(
             blocks.map_err(|overload| Problem::from(overload).of_read(freshness.consistency))?,
         )
@@ -42,7 +50,7 @@ pub(crate) async fn backup(worker: &Worker, call: Call<'_>, head_only: bool) -> 
 fn asked_format(headers: &HeaderMap) -> Result<Option<BackupFormat>, Problem> {
     let Some(value) = headers.get(FORMAT_HEADER) else { return Ok(None) };
     let number = value.to_str().ok().and_then(|text| text.parse().ok());
-    let detail = "Vault-Backup-Format must be the number of a format, such as 2";
+    let detail = "Vault-Backup-Format must be the number of a format, such as 3";
     number
         .map(|number| Some(BackupFormat::up_to(number)))
         .ok_or_else(|| Problem::new(Code::InvalidParameter, detail))

@@ -41,7 +41,7 @@ fn decode(mut bytes: &[u8]) -> Result<(BackupHeader, usize), String> {
         match decoder.take(next).map_err(|damage| damage.to_string())? {
             None => {}
             Some(Piece::Header(found)) => header = Some(found),
-            Some(Piece::Leases(_)) => {}
+            Some(Piece::Credentials(_) | Piece::Leases(_)) => {}
             Some(Piece::Block(records)) => keys += records.len(),
             Some(Piece::End(_)) => return Ok((header.unwrap(), keys)),
         }

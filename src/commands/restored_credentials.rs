@@ -1,0 +1,63 @@
+//! Which tokens, users and roles a restored cluster gets, and what that means for its clients (ADR 39).
+
+use std::sync::Arc;
+
+use clap::Args;
+use vaultdb_kv::backup::SavedCredentials;
+use vaultdb_kv::{ClusterSecrets, Tokens};
+
+const REVIVED: &str =
+    "tokens, users, passwords and rights that were revoked after this moment are valid again: \
+                       revoke them before clients connect";
+const SECURITY_OFF: &str = "the old cluster was secure, but this one has no cluster secret, so it has no TLS and lets \
+                            anyone in: to keep it secure, restore with --cluster-secret-file and the old secret";
+const OTHER_SECRET: &str = "this is not the cluster secret that the old cluster had then, so clients need the new ca.pem, \
+                            issued certificates must be created again, and users must sign in again: to avoid that, \
+                            restore with --cluster-secret-file and the old secret";
+
+#[derive(Debug, Clone, Copy, Default, Args)]
+pub struct CredentialArgs {
+    /// Leave out all tokens, users and roles
+    #[arg(long)]
+    pub without_credentials: bool,
+    /// Take the newest tokens, users and roles of an archive, whatever --to says
+    #[arg(long, conflicts_with = "without_credentials")]
+    pub newest_credentials: bool,
+}
+
+/// What the restore knows besides the backup.
+#[derive(Debug, Clone, Copy)]
+pub struct CredentialChoice<'s> {
+    pub args: CredentialArgs,
+    /// Of the new cluster.
+    pub secrets: Option<&'s ClusterSecrets>,
+    /// Whether nothing is known to have been revoked since.
+    pub are_newest: bool,
+}
+
+impl CredentialChoice<'_> {
+    /// Also returns lines for the report.
+    ///
+    /// # Errors
+    /// If sealed credentials were altered.
+    pub fn open(&self, saved: Option<&SavedCredentials>) -> Result<(Option<Arc<Tokens>>, String), String> {
+        let wanted = saved.filter(|_| !self.args.without_credentials);
+        let tokens = wanted.map(|saved| saved.open(self.secrets)).transpose()?.flatten();
+        let restored = match (&tokens, wanted) {
+            (Some(tokens), _) => Some(tokens.to_string()),
+            (None, Some(_)) => Some("none, because they are sealed with the old cluster secret".into()),
+            (None, None) if self.args.without_credentials => Some("none, as asked".into()),
+            (None, None) => {
+                self.secrets.map(|_| "none, because the backup has none: create them again".into())
+            }
+        };
+        let of_secret = saved.and_then(|saved| match self.secrets {
+            None => Some(SECURITY_OFF),
+            Some(secrets) => (!saved.belong_to(secrets.current())).then_some(OTHER_SECRET),
+        });
+        let revives = !self.are_newest && tokens.as_ref().is_some_and(|tokens| !tokens.is_empty());
+        let warnings = of_secret.into_iter().chain(revives.then_some(REVIVED));
+        let lines = restored.map(|restored| format!("restored credentials: {restored}\n"));
+        Ok((tokens, lines.into_iter().chain(warnings.map(|text| format!("warning: {text}\n"))).collect()))
+    }
+}
