@@ -4,12 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::iter::Peekable;
 use std::mem::take;
 use std::sync::Arc;
-use std::time::Duration;
 
 use vaultdb_kv::backup::{Piece, RestoreStep};
 use vaultdb_kv::follow::{FollowState, KeyChange};
 use vaultdb_kv::limits::COPY_KEYS_MAX;
-use vaultdb_kv::{version, Key, Lease, LeaseId, LeaseTerms, Ttl};
+use vaultdb_kv::{version, Key, Lease, LeaseId};
 
 use super::draft::Draft;
 use super::key_writes::KeyWrites;
@@ -23,8 +22,6 @@ use crate::state::record::HistoryState;
 use crate::state::timeline::{Origin, Timeline};
 use crate::types::AppliedState;
 
-/// For a lease that a change names, but that had ended when the change was archived. Time for its holder to find the new cluster.
-const UNKNOWN_LEASE_TTL: Duration = Duration::from_secs(60);
 /// Changes are gathered up to this size, because each write creates and syncs files.
 const GATHERED_BYTES_MAX: usize = 16 << 20;
 /// Memory of a gathered change besides its bytes.
@@ -139,10 +136,9 @@ impl<'s> Restoration<'s> {
     }
 
     fn gather(&mut self, changes: Vec<KeyChange>) -> Result<(), StorageError> {
-        let ttl = Ttl::covering(UNKNOWN_LEASE_TTL);
         let named = changes.iter().filter_map(KeyChange::lease);
         let unknown = named.filter(|id| self.state.leases.read().get(*id).is_none());
-        let unknown = unknown.map(|id| Lease::new(LeaseTerms { id, ttl, owner: None }, 0, 0)).collect();
+        let unknown = unknown.map(Lease::of_unknown_terms).collect();
         self.grant(unknown)?;
         let engine = self.state.engine();
         for change in changes {
