@@ -5,6 +5,7 @@
 use std::collections::VecDeque;
 
 use vaultdb_kv::follow::KeyChange;
+use vaultdb_kv::limits::FOLLOW_CHANGES_MAX;
 use vaultdb_kv::Revision;
 
 use super::standby::{ENTRY_BYTES_MAX, ENTRY_CHANGES_MAX};
@@ -50,7 +51,7 @@ impl Backlog {
 
     /// Then [`Backlog::take`] has an entry.
     pub fn is_full(&self) -> bool {
-        self.changes.len() > ENTRY_CHANGES_MAX || (self.bytes > ENTRY_BYTES_MAX && self.changes.len() > 1)
+        self.changes.len() > self.changes_max() || (self.bytes > ENTRY_BYTES_MAX && self.changes.len() > 1)
     }
 
     /// Its revision must be the one after [`Backlog::complete`].
@@ -70,7 +71,7 @@ impl Backlog {
             bytes += change.bytes();
             *index == 0 || bytes <= ENTRY_BYTES_MAX
         };
-        let fitting = self.changes.iter().take(ENTRY_CHANGES_MAX).enumerate().take_while(fits).count();
+        let fitting = self.changes.iter().take(self.changes_max()).enumerate().take_while(fits).count();
         let first_left = self.changes.get(fitting).map(|change| change.revision);
         let until = first_left.map_or(self.complete, |left| self.complete.min(left - 1));
         if let Some(revision) = self.changes.front().map(|first| first.revision) {
@@ -87,6 +88,15 @@ impl Backlog {
         }
         self.taken = until;
         Some(Entry::Whole { until, changes: self.drain(self.count_to(until)) })
+    }
+
+    /// Parts are applied on the blocking pool, where no heartbeat waits for them, and each costs two writes to the disk.
+    fn changes_max(&self) -> usize {
+        if self.is_split {
+            FOLLOW_CHANGES_MAX
+        } else {
+            ENTRY_CHANGES_MAX
+        }
     }
 
     fn count_to(&self, revision: Revision) -> usize {
@@ -151,8 +161,8 @@ mod tests {
         push(&mut backlog, 4, ENTRY_CHANGES_MAX + 1, 0);
         let full = ENTRY_CHANGES_MAX;
         assert_eq!(entries(&mut backlog), [("whole", 2, 1), ("whole", 3, full), ("part", 4, full)]);
-        push(&mut backlog, 4, 1, 0);
-        assert_eq!(entries(&mut backlog), []);
+        push(&mut backlog, 4, FOLLOW_CHANGES_MAX + 1, 0);
+        assert_eq!(entries(&mut backlog), [("part", 4, FOLLOW_CHANGES_MAX)]);
         push(&mut backlog, 5, 1, 2 * ENTRY_BYTES_MAX);
         assert_eq!(entries(&mut backlog), [("last", 4, 2)]);
         push(&mut backlog, 6, 2, ENTRY_BYTES_MAX / 2);

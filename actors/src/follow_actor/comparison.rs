@@ -95,7 +95,7 @@ impl<'a> Comparison<'a> {
             return Ok(0);
         };
         for (key, record) in page.records {
-            let (key, record) = self.standby.admit(&key, Some(record))?;
+            let (key, record) = self.standby.admit(key, Some(record))?;
             self.cursor.records.extend(record.map(|record| (key, record)));
         }
         Ok(page.remaining)

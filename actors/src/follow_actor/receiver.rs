@@ -173,7 +173,7 @@ impl<'a> Receiver<'a> {
                 return Err(Failure::Gap(format!("{url}: the watch skipped revision {}", received + 1)));
             }
             self.backlog.complete_to(revision - 1);
-            self.backlog.push(match self.session.standby.admit(&key, after)? {
+            self.backlog.push(match self.session.standby.admit(key, after)? {
                 (key, Some(record)) => KeyChange::put(key, record),
                 (key, None) => KeyChange::delete(key, revision),
             });

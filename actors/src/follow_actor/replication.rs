@@ -88,7 +88,7 @@ impl Replication<'_> {
         let mut pages = connection.client.pages(connection.first_head.revision, key.clone());
         let page = connection.call(self.session.patience(), pages.try_next()).await?;
         if let Some((first, record)) = page.and_then(|page| page.records.into_iter().next()) {
-            self.session.standby.admit(&first, Some(record))?;
+            self.session.standby.admit(first, Some(record))?;
         }
         self.oversized = None;
         Ok(())

@@ -75,15 +75,18 @@ impl Standby {
         Ok(scan_history(&self.replica, &self.state.history_reads, deadline, read).await?)
     }
 
-    /// Checks a key of the source against this node's limits. Copies the bytes: a cached slice would keep its whole message alive.
-    pub fn admit(&self, key: &Bytes, record: Option<Versioned>) -> Result<(Key, Option<Versioned>), Failure> {
+    /// Checks a key of the source against this node's limits.
+    pub fn admit(&self, key: Bytes, record: Option<Versioned>) -> Result<(Key, Option<Versioned>), Failure> {
         let oversized = |problem: String| Failure::Oversized {
-            key: Bytes::copy_from_slice(key),
-            reason: format!("the key {} of the source {problem}", quoted(key)),
+            key: key.clone(),
+            reason: format!("the key {} of the source {problem}", quoted(&key)),
         };
-        let own_key = Key::new(Bytes::copy_from_slice(key)).map_err(|_| {
-            oversized(format!("has {} bytes, the limit is {KEY_BYTES_MAX}: delete it there", key.len()))
-        })?;
+        if key.is_empty() || key.len() > KEY_BYTES_MAX {
+            return Err(oversized(format!(
+                "has {} bytes, the limit is {KEY_BYTES_MAX}: delete it there",
+                key.len()
+            )));
+        }
         let limit = self.state.options.limits.value_bytes_max;
         if let Some(bytes) = record.as_ref().map(|record| record.value.len()).filter(|bytes| *bytes > limit) {
             return Err(oversized(format!(
@@ -91,10 +94,7 @@ impl Standby {
                  setting value_bytes_max"
             )));
         }
-        Ok((
-            own_key,
-            record.map(|record| Versioned { value: Bytes::copy_from_slice(&record.value), ..record }),
-        ))
+        Ok((Key::new(key).expect("its length is checked"), record))
     }
 
     /// The reason if following this source would close a loop.

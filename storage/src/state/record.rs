@@ -124,8 +124,8 @@ impl<V: AsRef<[u8]>> Content<V> {
     }
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(from = "EncodedRecord", into = "EncodedRecord")]
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[serde(from = "EncodedRecord")]
 pub(crate) struct Record {
     pub(crate) header: Header,
     pub(crate) value: Content,
@@ -150,14 +150,16 @@ enum LeaseAndValue<V> {
     Apart(Option<LeaseId>, u32),
 }
 
-impl From<Record> for EncodedRecord {
-    fn from(Record { header: Header { position, created, version, lease }, value }: Record) -> Self {
-        let rest = match (lease, value) {
+/// By reference, because the first clone of a value allocates.
+impl Serialize for Record {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let Header { position, created, version, lease } = self.header;
+        let rest = match (lease, &self.value) {
             (None, Content::Inline(value)) => LeaseAndValue::Inline(value),
             (Some(id), Content::Inline(value)) => LeaseAndValue::Leased(id, value),
-            (lease, Content::Apart { bytes }) => LeaseAndValue::Apart(lease, bytes),
+            (lease, Content::Apart { bytes }) => LeaseAndValue::Apart(lease, *bytes),
         };
-        Self(position, created, version, rest)
+        EncodedRecord(position, created, version, rest).serialize(serializer)
     }
 }
 
