@@ -2,10 +2,11 @@
 
 use prost::Message;
 
-const SERVICES: [&str; 9] = [
+const SERVICES: [&str; 10] = [
     "auth.proto",
     "cluster.proto",
     "election.proto",
+    "following.proto",
     "health.proto",
     "kv.proto",
     "lease.proto",
@@ -21,6 +22,6 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .register_descriptors(&files.encode_to_vec())?
         .preserve_proto_field_names()
         .ignore_unknown_fields()
-        .build(&[".etcdserverpb", ".grpc.health.v1", ".mvccpb", ".v3electionpb", ".v3lockpb"])?;
+        .build(&[".etcdserverpb", ".grpc.health.v1", ".mvccpb", ".v3electionpb", ".v3lockpb", ".vaultdb"])?;
     Ok(tonic_prost_build::Config::new().bytes(["."]).compile_fds(files)?)
 }

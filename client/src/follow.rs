@@ -46,6 +46,16 @@ impl Follow {
         self.nodes.write_idempotent(Request::json(Method::POST, FOLLOW, body)).await
     }
 
+    /// Like [`Follow::start`], and also takes the tokens, users and roles of the source. Needs the grant `admin`.
+    pub async fn start_with_credentials<T: DeserializeOwned>(
+        &self,
+        source: &FollowSource,
+    ) -> Result<T, WriteError> {
+        let mut body = json!(source);
+        body["with_credentials"] = true.into();
+        self.nodes.write_idempotent(Request::json(Method::POST, FOLLOW, body.to_string().into())).await
+    }
+
     /// `GET /v1/follow` of the first node that answers.
     pub async fn status<T: DeserializeOwned>(&self) -> Result<T, RequestError> {
         Ok(self.nodes.read(Request::new(Method::GET, FOLLOW), json).await?.answer)

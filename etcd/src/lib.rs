@@ -10,6 +10,7 @@ mod error;
 mod method;
 mod options;
 mod outbox;
+mod permission;
 mod pieces;
 pub mod proto;
 mod requests;

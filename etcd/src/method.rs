@@ -56,6 +56,7 @@ pub(crate) enum Method {
     RoleDelete,
     RoleGrantPermission,
     RoleRevokePermission,
+    Credentials,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -70,7 +71,7 @@ pub(crate) enum Access {
 }
 
 /// With the path for gRPC, and that for the gateway after its version: empty if that lacks the method.
-pub(crate) const METHODS: [(Method, &str, &str, Access); 49] = [
+pub(crate) const METHODS: [(Method, &str, &str, Access); 50] = [
     (Method::Range, "/etcdserverpb.KV/Range", "kv/range", Access::Keys),
     (Method::RangeStream, "/etcdserverpb.KV/RangeStream", "", Access::Keys),
     (Method::Put, "/etcdserverpb.KV/Put", "kv/put", Access::Keys),
@@ -146,6 +147,7 @@ pub(crate) const METHODS: [(Method, &str, &str, Access); 49] = [
         "auth/role/revoke",
         Access::Operator,
     ),
+    (Method::Credentials, "/vaultdb.Following/Credentials", "", Access::Operator),
 ];
 
 const GATEWAY_VERSIONS: [&str; 3] = ["/v3/", "/v3beta/", "/v3alpha/"];
@@ -188,6 +190,7 @@ impl Method {
             Method::LeaseLeases => Need::ListLeases,
             // Users may look at themselves and their roles. The service checks the name.
             Method::UserGet | Method::RoleGet => Need::Identity,
+            Method::Credentials => Need::Admin,
             _ if self.path().starts_with("/etcdserverpb.Auth/") => Need::Admin,
             _ => Need::Operator,
         }

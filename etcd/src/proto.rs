@@ -22,6 +22,11 @@ pub mod v3lockpb {
     include!(concat!(env!("OUT_DIR"), "/v3lockpb.serde.rs"));
 }
 
+pub mod vaultdb {
+    include!(concat!(env!("OUT_DIR"), "/vaultdb.rs"));
+    include!(concat!(env!("OUT_DIR"), "/vaultdb.serde.rs"));
+}
+
 pub mod health {
     include!(concat!(env!("OUT_DIR"), "/grpc.health.v1.rs"));
     include!(concat!(env!("OUT_DIR"), "/grpc.health.v1.serde.rs"));

@@ -24,7 +24,7 @@ use crate::call::Call;
 use crate::error::Error;
 use crate::method::{Access, Method};
 use crate::services::{
-    auth, cluster, election, keepalives, kv, lease, lock, maintenance, probes, roles, users, watch,
+    auth, cluster, election, following, keepalives, kv, lease, lock, maintenance, probes, roles, users, watch,
 };
 use crate::upstream;
 use crate::wire::{Message, Wire};
@@ -179,6 +179,7 @@ async fn dispatch_other(call: &mut Call, body: Incoming, place: Option<Permit>) 
         Method::RoleDelete => roles::delete(read(call, body, permit).await?, call).await,
         Method::RoleGrantPermission => roles::grant(read(call, body, permit).await?, call).await,
         Method::RoleRevokePermission => roles::revoke(read(call, body, permit).await?, call).await,
+        Method::Credentials => following::credentials(read(call, body, permit).await?, call).await,
     }
 }
 

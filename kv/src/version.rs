@@ -49,6 +49,8 @@ pub const ARCHIVE_MARKS: u32 = 4;
 pub const AMENDED_COPIES: u32 = 4;
 /// The first version in which backups and archives have the tokens, users and roles.
 pub const SAVED_CREDENTIALS: u32 = 4;
+/// The first version in which a following cluster can take the credentials of its source.
+pub const TAKEN_CREDENTIALS: u32 = 4;
 
 /// The cluster version of a new cluster, or one of release 0.1.0, until a leader sets it. Every release supports it.
 pub const UNSET: u32 = 0;

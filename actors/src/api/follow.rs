@@ -9,15 +9,20 @@ use actix::{Handler, Message};
 use tokio::time::timeout_at;
 use vaultdb_kv::follow::{Credentials, FollowOutcome, FollowState, FollowStep, Following, Phase, Source};
 use vaultdb_kv::limits::BUMP_REVISION_MAX;
-use vaultdb_kv::{unix_ms, version, ApplyResult, Command, Consistency, ReadError, Revision, WriteError};
+use vaultdb_kv::{
+    unix_ms, version, ApplyResult, Command, Consistency, ReadError, Revision, Tokens, WriteError,
+};
 
+use super::tokens;
 pub use crate::follow_actor::cluster_number;
-use crate::follow_actor::{FollowActor, InspectSource, Promoted, Scope, Verified, VerifyCopy};
+use crate::follow_actor::{
+    CheckCredentials, FollowActor, InspectSource, Promoted, Scope, TakeCredentials, Verified, VerifyCopy,
+};
 use crate::handle::WorkerHandle;
 use crate::replica::Replica;
 pub use crate::source::interface::{
-    Connector, SourceClient, SourceError, SourceEvent, SourceFuture, SourceHead, SourcePage, SourceStream,
-    WatchPart,
+    Connector, SourceClient, SourceCredentials, SourceError, SourceEvent, SourceFuture, SourceHead,
+    SourcePage, SourceStream, WatchPart,
 };
 pub use crate::source::status::{FollowError, FollowStatus, Promotion, WRITER_PERIOD, WRITER_PERIOD_MAX};
 
@@ -40,10 +45,14 @@ pub fn upstream(worker: &WorkerHandle) -> Vec<u64> {
 }
 
 /// Returns before the first copy. With the same source again, it resumes with these URLs and credentials.
+///
+/// `with_credentials` also takes the tokens, users and roles of the source. Only an admin may ask for that, since the source decides
+/// who is an admin here.
 pub async fn start(
     worker: &WorkerHandle,
     urls: Vec<String>,
     credentials: Credentials,
+    with_credentials: bool,
     deadline: Instant,
 ) -> Result<FollowStatus, FollowError> {
     let source = Source { urls, credentials, ..Source::default() };
@@ -55,12 +64,23 @@ pub async fn start(
             "following needs cluster version {needed}, this cluster has version {version}: upgrade all members"
         )));
     }
+    if with_credentials {
+        let needed = ("tokens and users of a source", version::TAKEN_CREDENTIALS);
+        tokens::wait_for_version(worker.state(), needed, deadline).await?;
+    }
+    check_taking(&state, &replica.tokens(), with_credentials)?;
     let late = FollowError::SourceUnavailable { reason: format!("{source}: no answer in time") };
-    let head = ask(worker, InspectSource(source.clone()), deadline, late).await?;
+    let head = ask(worker, InspectSource(source.clone()), deadline, late.clone()).await?;
     let source = Source { cluster_id: head.cluster_id, upstream: head.upstream, ..source };
     check_source(&source)?;
-    propose(worker, state.epoch, FollowStep::Start { source, source_revision: head.revision }, deadline)
-        .await?;
+    let source_revision = head.revision;
+    let step = if with_credentials {
+        ask(worker, CheckCredentials(source.clone()), deadline, late).await?;
+        FollowStep::StartWithCredentials { source, source_revision, has_passwords: head.is_vaultdb }
+    } else {
+        FollowStep::Start { source, source_revision }
+    };
+    propose(worker, state.epoch, step, deadline).await?;
     Ok(status(worker))
 }
 
@@ -108,6 +128,10 @@ async fn promote_verified(
             "following is {}: resume it with `vaultdb follow start`, or promote with --force",
             state.phase()
         )));
+    }
+    if state.taken().is_some() {
+        let late = conflict("taking the credentials of the source did not end in time: try again");
+        ask(worker, TakeCredentials { source: source.clone(), epoch }, deadline, late).await?;
     }
     let verify = |scope| {
         let late =
@@ -178,6 +202,20 @@ fn check_source(source: &Source) -> Result<(), FollowError> {
         // Every client is shown the URLs.
         true => Err(FollowError::BadSource { reason: "a URL must not contain a user or a password".into() }),
         false => Ok(()),
+    }
+}
+
+fn check_taking(state: &FollowState, local: &Tokens, with_credentials: bool) -> Result<(), FollowError> {
+    let [_, users, roles] = local.counts();
+    match (state.taken(), with_credentials) {
+        // Otherwise an operator could name a source that makes them an admin.
+        (Some(_), false) => Err(conflict(
+            "this cluster takes the credentials of its source until it is promoted: give --with-credentials, as an admin",
+        )),
+        (None, true) if users + roles > 0 => Err(conflict(
+            "this cluster has users or roles of its own, which those of the source would replace: delete them first",
+        )),
+        _ => Ok(()),
     }
 }
 

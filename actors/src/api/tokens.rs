@@ -9,10 +9,11 @@ use std::time::{Duration, Instant};
 
 use tokio::time::{sleep, timeout_at};
 use vaultdb_kv::access::{token_hash, TokenHash};
+use vaultdb_kv::follow::{Following, TakenCredentials};
 use vaultdb_kv::member::check_node_name;
 use vaultdb_kv::{
     unix_ms, version, Applied, ApplyResult, BadInput, Command, Consistency, Freshness, Principal, ReadError,
-    Revision, Session, Token, TokenOutcome, WriteError,
+    Revision, Session, Token, TokenOutcome, Tokens, WriteError,
 };
 
 use crate::handle::WorkerHandle;
@@ -155,6 +156,20 @@ pub fn list(worker: &WorkerHandle) -> Vec<Arc<Token>> {
     worker.state().replica().map(|replica| replica.tokens().list()).unwrap_or_default()
 }
 
+/// A linearizable read of all tokens, users and roles.
+///
+/// # Errors
+/// If no leader confirms it by the deadline.
+pub async fn read(worker: &WorkerHandle, deadline: Instant) -> Result<Arc<Tokens>, ReadError> {
+    worker.freshen_locally(Consistency::Linearizable.into(), deadline).await?;
+    Ok(worker.state().replica().ok_or(ReadError::Unavailable)?.tokens())
+}
+
+/// Of the cluster secret; `None` in a cluster without security.
+pub fn secret_mark(worker: &WorkerHandle) -> Option<[u8; 8]> {
+    worker.state().options.cluster_secrets.as_ref().map(|secrets| secrets.current().mark())
+}
+
 /// Returns the outcome, and the revision of the state, which this does not change.
 ///
 /// # Errors
@@ -175,8 +190,27 @@ pub async fn revoke(
     name: String,
     deadline: Instant,
 ) -> Result<(TokenOutcome, Revision), WriteError> {
+    let hash =
+        worker.state().replica().and_then(|replica| replica.tokens().named(&name).map(|token| token.hash));
+    check_own(worker.state(), |taken| hash.is_some_and(|hash| taken.tokens.contains(&hash)))?;
     let done = change(worker, check_node_name(&name), Command::RevokeToken { name }, deadline).await?;
     outlast_trust(deadline).await.map(|()| done)
+}
+
+/// Refuses a change that following would undo within seconds.
+pub(super) fn check_own(
+    state: &NodeState,
+    is_taken: impl Fn(&TakenCredentials) -> bool,
+) -> Result<(), WriteError> {
+    let follow = state.replica().map(|replica| replica.follow()).unwrap_or_default();
+    match &follow.following {
+        Some(Following { source, pause: None, taken: Some(taken), .. }) if is_taken(taken) => Err(WriteError::Following {
+            reason: format!(
+                "this cluster takes its credentials from {source}: change them there, or run `vaultdb follow stop` first"
+            ),
+        }),
+        _ => Ok(()),
+    }
 }
 
 /// Returns once every node has to ask the leader before it accepts a token or user.

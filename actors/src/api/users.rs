@@ -42,6 +42,9 @@ pub async fn change(
     change.check().map_err(|bad| WriteError::Refused { reason: bad.to_string() })?;
     let state = worker.state();
     tokens::wait_for_version(state, ("users", version::USERS), deadline).await?;
+    tokens::check_own(state, |taken| {
+        taken.has_passwords || !matches!(change, UserChange::SetPassword { .. })
+    })?;
     // A node asks the leader about a user that it does not know, and nobody has a new role.
     let is_new = matches!(change, UserChange::AddUser { .. } | UserChange::AddRole { .. });
     let Applied { revision, result } =

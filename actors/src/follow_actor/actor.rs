@@ -14,6 +14,7 @@ use vaultdb_kv::follow::{FollowState, Phase, Source};
 use vaultdb_kv::Revision;
 
 use super::audit::Audit;
+use super::credentials;
 use super::replication::replicate;
 use super::revision_poll::poll_revision;
 use super::session::Session;
@@ -39,6 +40,19 @@ const STATE_POLL: Duration = Duration::from_millis(100);
 #[derive(Message)]
 #[rtype(result = "Result<SourceHead, FollowError>")]
 pub(crate) struct InspectSource(pub Source);
+
+/// Whether the source hands out its tokens, users and roles.
+#[derive(Message)]
+#[rtype(result = "Result<(), FollowError>")]
+pub(crate) struct CheckCredentials(pub Source);
+
+/// Takes their latest state.
+#[derive(Message)]
+#[rtype(result = "Result<(), FollowError>")]
+pub(crate) struct TakeCredentials {
+    pub source: Source,
+    pub epoch: u64,
+}
 
 /// Whether this cluster has all that the source has. Updates the leases.
 #[derive(Message)]
@@ -99,6 +113,30 @@ impl Handler<InspectSource> for FollowActor {
     fn handle(&mut self, InspectSource(source): InspectSource, _: &mut Context<Self>) -> Self::Result {
         let standby = self.standby.clone();
         WhileAwaited(async move { inspect(&standby, &source).await }.boxed_local())
+    }
+}
+
+impl Handler<CheckCredentials> for FollowActor {
+    type Result = WhileAwaited<Result<(), FollowError>>;
+
+    fn handle(&mut self, CheckCredentials(source): CheckCredentials, _: &mut Context<Self>) -> Self::Result {
+        let standby = self.standby.clone();
+        WhileAwaited(async move { Ok(credentials::check_readable(&standby, &source).await?) }.boxed_local())
+    }
+}
+
+impl Handler<TakeCredentials> for FollowActor {
+    type Result = WhileAwaited<Result<(), FollowError>>;
+
+    fn handle(
+        &mut self,
+        TakeCredentials { source, epoch }: TakeCredentials,
+        _: &mut Context<Self>,
+    ) -> Self::Result {
+        let standby = self.standby.clone();
+        let taken =
+            async move { Ok(credentials::take_latest(&Session::new(&standby, &source, epoch)).await?) };
+        WhileAwaited(taken.boxed_local())
     }
 }
 
@@ -174,6 +212,7 @@ async fn replicate_while_leading(standby: &Standby, source: &Source, epoch: u64)
         let ended = leadership.wait_for(|now| !now.is_local || now.term != term).map(|ended| ended.is_ok());
         tokio::select! {
             never = replicate(Session::new(standby, source, epoch)) => match never {},
+            never = credentials::keep_equal(Session::new(standby, source, epoch)) => match never {},
             true = ended => {}
         }
     }

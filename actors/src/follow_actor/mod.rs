@@ -4,6 +4,7 @@
 //!   compares all keys with the source.
 //! - On the leader, `replication.rs` takes a `copy.rs` of the keys, applies the `stream.rs` of later revisions, and decides what
 //!   follows a failure. `leases.rs` adds what watches do not show, and `lineage.rs` keeps a new copy from destroying data.
+//!   `credentials.rs` takes the tokens, users and roles.
 //! - On the node that an operator asks, `verification.rs` examines the source before a start or a promotion. `writers.rs`
 //!   and `arrivals.rs` tell it when a client last wrote there, and `stray_writes.rs` reports those that write afterwards.
 //!
@@ -17,6 +18,7 @@ mod backlog;
 mod comparison;
 mod connection;
 mod copy;
+mod credentials;
 mod failure;
 mod leases;
 mod lineage;
@@ -31,6 +33,6 @@ mod stream;
 mod verification;
 mod writers;
 
-pub(crate) use actor::{FollowActor, InspectSource, Promoted, VerifyCopy};
+pub(crate) use actor::{CheckCredentials, FollowActor, InspectSource, Promoted, TakeCredentials, VerifyCopy};
 pub use standby::cluster_number;
 pub(crate) use verification::{Scope, Verified};

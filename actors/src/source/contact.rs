@@ -156,7 +156,7 @@ impl Contact {
     }
 
     pub fn status(&self, state: &FollowState, revision: Revision) -> FollowStatus {
-        let Some(Following { source, pause, staging, problem, has_copy }) = &state.following else {
+        let Some(Following { source, pause, staging, problem, has_copy, taken }) = &state.following else {
             return FollowStatus { revision, problem: self.stray_write(), ..FollowStatus::default() };
         };
         let copy = staging.as_ref().and_then(|staging| {
@@ -177,10 +177,14 @@ impl Contact {
                 copied_keys: copy.map(|(copied, _)| copied),
                 source_keys: copy.map(|(_, all)| all),
                 compared: *self.compared.lock() == Some(state.epoch),
+                credentials: taken.as_ref().map(|taken| taken.report.clone()),
                 problem: match pause {
                     Some(Pause::Halted { reason }) => Some(reason.clone()),
                     Some(Pause::Stopped) => None,
-                    None => problem.clone().or_else(|| heard.problem.clone()),
+                    None => problem
+                        .clone()
+                        .or_else(|| heard.problem.clone())
+                        .or_else(|| taken.as_ref()?.report.problem.clone()),
                 },
             }
         })

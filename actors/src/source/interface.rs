@@ -11,7 +11,7 @@ use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use thiserror::Error;
 use vaultdb_kv::follow::Credentials;
-use vaultdb_kv::{LeaseId, Revision, Ttl, Versioned};
+use vaultdb_kv::{LeaseId, Revision, Tokens, Ttl, Versioned};
 
 pub type SourceFuture<T> = BoxFuture<'static, Result<T, SourceError>>;
 /// Ends after its first error. Reads only a limited amount ahead.
@@ -23,6 +23,8 @@ pub trait Connector: fmt::Debug + Send + Sync + 'static {
 }
 
 /// One connection to one member of the source. Calls may overlap.
+///
+/// Each key and value has its own allocation: in a cache, a slice would keep its whole message alive.
 pub trait SourceClient: Send + Sync + 'static {
     /// A linearizable read.
     fn head(&self) -> SourceFuture<SourceHead>;
@@ -34,6 +36,20 @@ pub trait SourceClient: Send + Sync + 'static {
     fn lease(&self, id: LeaseId) -> SourceFuture<Option<Ttl>>;
     /// All leases, in any order.
     fn leases(&self) -> SourceFuture<Vec<LeaseId>>;
+    /// A linearizable read. `None` if they still have this [version](SourceCredentials::version).
+    fn credentials(&self, known_version: Option<u64>) -> SourceFuture<Option<SourceCredentials>>;
+}
+
+#[derive(Debug, Clone, Default)]
+pub struct SourceCredentials {
+    /// An etcd has no tokens, and hands out no passwords.
+    pub all: Tokens,
+    /// Changes with them. `None` if the source has no such number.
+    pub version: Option<u64>,
+    /// The names of users and roles that are beyond this cluster's limits.
+    pub too_large: Vec<String>,
+    /// Of the cluster secret of a VaultDB.
+    pub secret_mark: Option<[u8; 8]>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]

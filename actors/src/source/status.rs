@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use thiserror::Error;
-use vaultdb_kv::follow::Phase;
+use vaultdb_kv::follow::{CredentialReport, Phase};
 use vaultdb_kv::{ReadError, Revision, WriteError};
 
 /// A promotion notices a client that writes to the source this often, unless it is told another period. Kubernetes renews the
@@ -32,6 +32,8 @@ pub struct FollowStatus {
     pub source_keys: Option<u64>,
     /// Whether this node has compared all keys with the source, so that a promotion on it need not.
     pub compared: bool,
+    /// If this cluster takes the tokens, users and roles of the source.
+    pub credentials: Option<CredentialReport>,
     /// What keeps this cluster from following. After a promotion: that the former source is still written to.
     pub problem: Option<String>,
 }

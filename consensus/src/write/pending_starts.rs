@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use vaultdb_kv::follow::FollowStep;
 use vaultdb_kv::Command;
 
 use crate::log_entry::SharedCommand;
@@ -13,7 +12,7 @@ pub struct PendingStarts(Arc<()>);
 impl PendingStarts {
     /// If the batch has a start, that is pending until the result is dropped.
     pub fn note(&self, batch: &[SharedCommand]) -> Option<impl Send + 'static> {
-        let is_start = |command: &SharedCommand| matches!(&*command.inner, Command::Follow(follow) if matches!(follow.step, FollowStep::Start { .. }));
+        let is_start = |command: &SharedCommand| matches!(&*command.inner, Command::Follow(follow) if follow.step.is_start());
         batch.iter().any(is_start).then(|| self.0.clone())
     }
 

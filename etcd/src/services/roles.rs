@@ -1,16 +1,16 @@
 //! The methods of the service `Auth` for roles.
 
 use vaultdb_actors::users;
-use vaultdb_kv::users::{Permission, Rights, UserChange};
+use vaultdb_kv::users::UserChange;
 use vaultdb_kv::{Need, Principal};
 
 use super::users::change;
 use crate::answer::AnswerBody;
 use crate::call::Call;
 use crate::error::Error;
-use crate::proto::etcdserverpb::permission::Type;
+use crate::permission;
 use crate::proto::etcdserverpb::{
-    self as proto, AuthRoleAddRequest, AuthRoleAddResponse, AuthRoleDeleteRequest, AuthRoleDeleteResponse,
+    AuthRoleAddRequest, AuthRoleAddResponse, AuthRoleDeleteRequest, AuthRoleDeleteResponse,
     AuthRoleGetRequest, AuthRoleGetResponse, AuthRoleGrantPermissionRequest, AuthRoleGrantPermissionResponse,
     AuthRoleListRequest, AuthRoleListResponse, AuthRoleRevokePermissionRequest,
     AuthRoleRevokePermissionResponse,
@@ -36,7 +36,14 @@ pub(crate) async fn get(
         call.authorize([Need::Admin])?;
     }
     let all = users::read(&call.worker.node, call.deadline).await?;
-    let perm = all.roles().get(&role).ok_or(Error::ROLE_NOT_FOUND)?.permissions.iter().map(message).collect();
+    let perm = all
+        .roles()
+        .get(&role)
+        .ok_or(Error::ROLE_NOT_FOUND)?
+        .permissions
+        .iter()
+        .map(permission::encode)
+        .collect();
     Ok(call.reply(&AuthRoleGetResponse { header: call.worker.header(call.worker.node.revision()), perm }))
 }
 
@@ -54,16 +61,8 @@ pub(crate) async fn grant(
     request: AuthRoleGrantPermissionRequest,
     call: &mut Call,
 ) -> Result<AnswerBody, Error> {
-    let proto::Permission { perm_type, key, range_end } = request.perm.ok_or(Error::NO_PERMISSION)?;
-    let rights = match Type::try_from(perm_type).map_err(|_| Error::INVALID_MANAGEMENT)? {
-        Type::Read => Rights::Read,
-        Type::Write => Rights::Write,
-        Type::Readwrite => Rights::ReadWrite,
-    };
-    let permission = Permission { key: key.into(), end: range_end.into(), rights };
-    if !permission.is_valid() {
-        return Err(Error::INVALID_MANAGEMENT);
-    }
+    let permission = request.perm.ok_or(Error::NO_PERMISSION)?;
+    let permission = permission::decode(permission).ok_or(Error::INVALID_MANAGEMENT)?;
     let header = change(UserChange::GrantPermission { role: request.name, permission }, call).await?;
     Ok(call.reply(&AuthRoleGrantPermissionResponse { header }))
 }
@@ -76,13 +75,4 @@ pub(crate) async fn revoke(
     let header =
         change(UserChange::RevokePermission { role, key: key.into(), end: range_end.into() }, call).await?;
     Ok(call.reply(&AuthRoleRevokePermissionResponse { header }))
-}
-
-fn message(Permission { key, end, rights }: &Permission) -> proto::Permission {
-    let perm_type = match rights {
-        Rights::Read => Type::Read,
-        Rights::Write => Type::Write,
-        Rights::ReadWrite => Type::Readwrite,
-    };
-    proto::Permission { perm_type: perm_type.into(), key: key.clone().into(), range_end: end.clone().into() }
 }

@@ -77,6 +77,17 @@ pub(super) fn for_import(error: SourceError) -> String {
         .replace(CHECK_URL, "Give the client URL of etcd, and check whether it needs https")
 }
 
+/// Reading credentials needs more than reading keys.
+pub(super) fn for_credentials(error: SourceError) -> SourceError {
+    let SourceError::Refused { reason } = error else { return error };
+    let reason = match reason.contains(CHECK_URL) {
+        true => "the source hands out no credentials: a VaultDB needs release 0.5.0 or later".into(),
+        false => reason
+            .replace(READ_ALL_KEYS, "To take credentials, sign in with the role `root` or an admin token"),
+    };
+    SourceError::Refused { reason }
+}
+
 pub(super) fn not_etcd(answer: &str) -> SourceError {
     SourceError::Refused { reason: format!("the answer is not that of etcd: {}. {CHECK_URL}", quote(answer)) }
 }

@@ -2,12 +2,14 @@
 //!
 //! 1. `transport` opens an HTTP/2 connection, and `connection` signs in and makes calls on it.
 //! 2. `messages` decodes answers in parts, because etcd limits their number of keys or revisions but not their size.
-//! 3. `head` reads the revision. `pages` reads the keys, in the requests that `key_ranges` plans. `watch` reads all changes.
+//! 3. `head` reads the revision. `pages` reads the keys, in the requests that `key_ranges` plans. `watch` reads all changes,
+//!    and `credentials` the tokens, users and roles.
 //! 4. This file offers them to following, and `import` to `vaultdb import`.
 //!
 //! Invariant: no error contains a password, a token or a private key.
 
 mod connection;
+mod credentials;
 mod errors;
 mod head;
 mod import;
@@ -24,7 +26,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::FutureExt;
 use vaultdb_actors::follow::{
-    Connector, SourceClient, SourceError, SourceFuture, SourceHead, SourcePage, SourceStream, WatchPart,
+    Connector, SourceClient, SourceCredentials, SourceError, SourceFuture, SourceHead, SourcePage,
+    SourceStream, WatchPart,
 };
 use vaultdb_kv::follow::Credentials;
 use vaultdb_kv::limits::LEASES_MAX;
@@ -78,6 +81,10 @@ impl SourceClient for Member {
 
     fn leases(&self) -> SourceFuture<Vec<LeaseId>> {
         leases(self.connection.clone()).boxed()
+    }
+
+    fn credentials(&self, known_version: Option<u64>) -> SourceFuture<Option<SourceCredentials>> {
+        credentials::read(self.connection.clone(), self.is_vaultdb, known_version).boxed()
     }
 }
 

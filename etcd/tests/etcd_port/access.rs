@@ -23,7 +23,7 @@ const NO_USER: &str = "etcdserver: user name not found";
 const NO_ROLE: &str = "etcdserver: role name not found";
 
 /// The method, its path in the gateway, and its error for an empty request.
-const FOR_ADMINS: [(&str, &str, &str); 15] = [
+const FOR_ADMINS: [(&str, &str, &str); 16] = [
     ("Auth/AuthEnable", "auth/enable", ""),
     ("Auth/AuthDisable", "auth/disable", "vaultdb: authentication cannot be disabled in a secure cluster"),
     ("Auth/UserAdd", "auth/user/add", "etcdserver: user name is empty"),
@@ -39,6 +39,7 @@ const FOR_ADMINS: [(&str, &str, &str); 15] = [
     ("Auth/RoleDelete", "auth/role/delete", NO_ROLE),
     ("Auth/RoleGrantPermission", "auth/role/grant", "etcdserver: permission not given"),
     ("Auth/RoleRevokePermission", "auth/role/revoke", NO_ROLE),
+    ("Following/Credentials", "", ""),
 ];
 
 /// The method, its path in the gateway if it has one, a request, and the tokens that may send it besides an admin.

@@ -168,6 +168,7 @@ fn path(method: &str) -> hyper::http::uri::PathAndQuery {
     let package = match method.split('/').next() {
         Some("Lock") => "v3lockpb",
         Some("Election") => "v3electionpb",
+        Some("Following") => "vaultdb",
         _ => "etcdserverpb",
     };
     format!("/{package}.{method}").parse().unwrap()

@@ -10,6 +10,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use super::key_change::{decode_changes, KeyChange};
 use super::source::{decode_source, Source};
 use super::state::{CopyProgress, StagingKind};
+use super::taken::{CredentialChange, CredentialReport, CREDENTIAL_CHANGES_MAX};
 use crate::decode;
 use crate::error::Refusal;
 use crate::key::Revision;
@@ -81,6 +82,23 @@ pub enum FollowStep {
         #[serde(deserialize_with = "decode_changes")]
         changes: Vec<KeyChange>,
     },
+    /// Like `Start`. The cluster also takes the credentials of the source, until it is promoted. From the cluster version
+    /// [`TAKEN_CREDENTIALS`](crate::version::TAKEN_CREDENTIALS) on, like the next one.
+    StartWithCredentials {
+        #[serde(deserialize_with = "decode_source")]
+        source: Source,
+        source_revision: Revision,
+        /// See [`TakenCredentials::has_passwords`](super::TakenCredentials::has_passwords).
+        has_passwords: bool,
+    },
+    TakeCredentials {
+        /// The expected [`TakenCredentials::sequence`](super::TakenCredentials::sequence).
+        sequence: u64,
+        #[serde(deserialize_with = "decode::list::<CREDENTIAL_CHANGES_MAX, _, _>")]
+        changes: Vec<CredentialChange>,
+        /// `None` keeps the last one.
+        report: Option<CredentialReport>,
+    },
 }
 
 impl FollowStep {
@@ -94,12 +112,18 @@ impl FollowStep {
         FollowStep::NoteProblem { reason: shortened(problem.unwrap_or_default()) }
     }
 
+    pub fn is_start(&self) -> bool {
+        matches!(self, FollowStep::Start { .. } | FollowStep::StartWithCredentials { .. })
+    }
+
     pub(crate) fn grows(&self) -> bool {
         match self {
             FollowStep::Stage { .. } | FollowStep::Amend { .. } | FollowStep::Commit { .. } => true,
             FollowStep::Apply { changes, .. } => changes.iter().any(|change| change.put.is_some()),
             FollowStep::SetLeases(leases) => leases.iter().any(|(_, ttl)| ttl.is_some()),
             FollowStep::Start { .. }
+            | FollowStep::StartWithCredentials { .. }
+            | FollowStep::TakeCredentials { .. }
             | FollowStep::BeginStaging { .. }
             | FollowStep::Halt { .. }
             | FollowStep::Promote { .. }
@@ -111,7 +135,12 @@ impl FollowStep {
 
     pub(crate) fn payload_bytes(&self) -> usize {
         match self {
-            FollowStep::Start { source, .. } => source.payload_bytes(),
+            FollowStep::Start { source, .. } | FollowStep::StartWithCredentials { source, .. } => {
+                source.payload_bytes()
+            }
+            FollowStep::TakeCredentials { changes, .. } => {
+                changes.iter().map(CredentialChange::payload_bytes).sum()
+            }
             FollowStep::Stage { changes, .. }
             | FollowStep::Amend { changes, .. }
             | FollowStep::Apply { changes, .. } => changes.iter().map(KeyChange::bytes).sum(),

@@ -1,11 +1,13 @@
 //! Whether a cluster follows another one, and how far it has come. Its position is the revision of its store.
 
 use std::fmt;
+use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::key_change::KeyChange;
 use super::source::Source;
+use super::taken::TakenCredentials;
 use crate::error::Refusal;
 use crate::key::{Key, Revision};
 
@@ -21,7 +23,32 @@ pub struct FollowState {
     /// The records of all copies so far. It numbers them in the store.
     pub copied_records: u64,
     /// `None` in a cluster that takes writes.
+    #[serde(serialize_with = "encode_following", deserialize_with = "decode_following")]
     pub following: Option<Following>,
+}
+
+/// The first two variants are encoded like an `Option`, which is what release 0.4.0 reads and writes.
+#[derive(Serialize, Deserialize)]
+enum Encoded<F> {
+    None,
+    Plain(F),
+    WithCredentials(F, Arc<TakenCredentials>),
+}
+
+fn encode_following<S: Serializer>(following: &Option<Following>, serializer: S) -> Result<S::Ok, S::Error> {
+    let encoded = following.as_ref().map_or(Encoded::None, |following| match following.taken.clone() {
+        None => Encoded::Plain(following),
+        Some(taken) => Encoded::WithCredentials(following, taken),
+    });
+    encoded.serialize(serializer)
+}
+
+fn decode_following<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Following>, D::Error> {
+    Ok(match Encoded::deserialize(deserializer)? {
+        Encoded::None => None,
+        Encoded::Plain(following) => Some(following),
+        Encoded::WithCredentials(following, taken) => Some(Following { taken: Some(taken), ..following }),
+    })
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,6 +61,9 @@ pub struct Following {
     pub staging: Option<Staging>,
     /// What keeps the leader from going on, although it still tries. A start, a halt and a stop clear it.
     pub problem: Option<String>,
+    /// If the cluster takes the credentials of the source. [`FollowState`] encodes it.
+    #[serde(skip)]
+    pub taken: Option<Arc<TakenCredentials>>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -174,6 +204,10 @@ impl FollowState {
 
     pub fn staging(&self) -> Option<&Staging> {
         self.following.as_ref()?.staging.as_ref()
+    }
+
+    pub fn taken(&self) -> Option<&Arc<TakenCredentials>> {
+        self.following.as_ref()?.taken.as_ref()
     }
 
     /// Whether the keys are those of the source, or the cluster's own.

@@ -71,3 +71,22 @@ fn encoding_is_pinned() {
     assert_eq!(apply, [16, 1, 4, 1, 3, 1, 1, b'k', 2, 1, 1, 0, 2, 1, 0]);
     assert_eq!(encode(FollowStep::Stop), [16, 1, 9]);
 }
+
+#[test]
+fn the_state_has_its_old_encoding_unless_credentials_are_taken() {
+    let plain = Following {
+        source: source(),
+        has_copy: true,
+        pause: None,
+        staging: None,
+        problem: None,
+        taken: None,
+    };
+    let state = |following| FollowState { following, ..FollowState::default() };
+    for following in [None, Some(plain.clone())] {
+        let old = postcard::to_stdvec(&([0u64; 4], &following)).expect("encode");
+        assert_eq!(postcard::to_stdvec(&state(following)).expect("encode"), old);
+    }
+    let taking = state(Some(Following { taken: Some(Default::default()), ..plain }));
+    assert_eq!(postcard::from_bytes(&postcard::to_stdvec(&taking).expect("encode")), Ok(taking));
+}

@@ -38,6 +38,9 @@ enum Action {
         /// Client URLs of an etcd, or of the etcd ports of another VaultDB
         #[arg(long, value_name = "URL,...", value_delimiter = ',', required = true)]
         from: Vec<String>,
+        /// Also take the tokens, users and roles of the source; needs an admin in both clusters
+        #[arg(long)]
+        with_credentials: bool,
         #[command(flatten)]
         access: EtcdAccess,
     },
@@ -71,10 +74,13 @@ impl FollowArgs {
 
     pub async fn run(self, cluster: &Cluster) -> Result<(), Failure> {
         let (text, answer) = match self.action.unwrap_or(Action::Status) {
-            Action::Start { from, access } => {
+            Action::Start { from, with_credentials, access } => {
                 let source = source(&from, &access).map_err(Failure::usage)?;
-                let started = cluster.follow().start(&source).await.map_err(explain)?;
-                let answer = wait_for_copy(cluster, started).await?;
+                let started = match with_credentials {
+                    true => cluster.follow().start_with_credentials(&source).await,
+                    false => cluster.follow().start(&source).await,
+                };
+                let answer = wait_for_copy(cluster, started.map_err(explain)?).await?;
                 (for_text::<Following>(&answer)?.after_start(), answer)
             }
             Action::Status => {

@@ -42,7 +42,7 @@ async fn poll(cluster: &Cluster, mut answer: Value) -> Result<Value, Failure> {
     loop {
         let status: Following = for_text(&answer)?;
         let is_copying = status.phase == Phase::Copying;
-        if status.phase == Phase::Following {
+        if status.phase == Phase::Following && !status.awaits_credentials() {
             return Ok(answer);
         }
         if is_copying && (status.problem.is_none() || status.copied_keys != copied_keys) {
@@ -65,7 +65,7 @@ async fn poll(cluster: &Cluster, mut answer: Value) -> Result<Value, Failure> {
 fn reason_to_give_up(status: &Following, stalled: Duration) -> Option<String> {
     let problem = status.problem.as_deref().unwrap_or("see vaultdb follow status");
     match status.phase {
-        Phase::Copying if stalled >= STALL_MAX => {
+        Phase::Copying | Phase::Following if stalled >= STALL_MAX => {
             Some(format!("the copy makes no progress: {problem}; {GOES_ON}"))
         }
         Phase::Halted if stalled >= OLD_PHASE_MAX => Some(format!("following has halted: {problem}")),

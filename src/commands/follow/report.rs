@@ -21,6 +21,14 @@ pub struct Following {
     /// Release 0.4.0 does not send it.
     compared: Option<bool>,
     pub problem: Option<String>,
+    credentials: Option<Credentials>,
+}
+
+/// Those of the source, if the cluster takes them.
+#[derive(Deserialize)]
+struct Credentials {
+    taken: bool,
+    missing: Vec<String>,
 }
 
 impl Following {
@@ -38,8 +46,14 @@ impl Following {
         lines.push(format!("lag:      {}", self.lag()));
         let compared = self.compared.filter(|_| self.phase == Phase::Following);
         lines.extend(compared.map(|all| format!("compared: {}", if all { "all keys" } else { "not yet" })));
-        lines.extend(problem);
+        let taken =
+            |it: &Credentials| format!("credentials: {}", if it.taken { "taken" } else { "not taken yet" });
+        lines.extend(self.credentials.iter().map(taken).chain(self.missing()).chain(problem));
         lines.join("\n")
+    }
+
+    pub fn awaits_credentials(&self) -> bool {
+        self.credentials.as_ref().is_some_and(|credentials| !credentials.taken)
     }
 
     /// One line, or `None` if the cluster does not follow.
@@ -50,7 +64,8 @@ impl Following {
     }
 
     pub fn after_start(&self) -> String {
-        format!("following {} at revision {}", self.source.join(","), self.revision)
+        let first = format!("following {} at revision {}", self.source.join(","), self.revision);
+        Vec::from_iter([first].into_iter().chain(self.missing())).join("\n")
     }
 
     pub fn after_stop(&self) -> String {
@@ -61,6 +76,10 @@ impl Following {
                 self.revision
             ),
         }
+    }
+
+    fn missing(&self) -> impl Iterator<Item = String> + '_ {
+        self.credentials.iter().flat_map(|it| &it.missing).map(|missing| format!("missing:  {missing}"))
     }
 
     fn show_phase(&self) -> String {

@@ -195,7 +195,7 @@ impl<'b, 'e> Evaluation<'b, 'e> {
     }
 
     fn follow_writes(&mut self) -> FollowWrites<'_, 'b, 'e> {
-        FollowWrites { keys: &mut self.keys, changes: &mut self.changes, before: &self.before.follow }
+        FollowWrites { keys: &mut self.keys, changes: &mut self.changes, before: self.before }
     }
 
     fn raise_version(&mut self, to: u32) -> Result<(), ReadFailure> {

@@ -5,8 +5,8 @@
 use std::sync::Arc;
 
 use vaultdb_kv::follow::{
-    CopyProgress, Credentials, FollowCommand, FollowOutcome, FollowState, FollowStep, Following, KeyChange,
-    Pause, Source, SourceLease, Staging, StagingKind,
+    CopyProgress, CredentialChange, CredentialReport, Credentials, FollowCommand, FollowOutcome, FollowState,
+    FollowStep, Following, KeyChange, Pause, Source, SourceLease, Staging, StagingKind, TakenCredentials,
 };
 use vaultdb_kv::{version, KeyBounds, KeySet, Lease, LeaseTerms, Revision};
 
@@ -14,7 +14,7 @@ use super::key_writes::KeyWrites;
 use super::source_changes::{self, LargeWrite};
 use super::staged_parts::{Checked, Extended, StagedParts, REVISION_MAX};
 use crate::error::ReadFailure;
-use crate::state::changes::Changes;
+use crate::state::changes::{Changes, Metadata};
 
 /// That of a store which was never written to, here and in etcd.
 const UNUSED: Revision = 1;
@@ -26,6 +26,7 @@ pub(super) fn is_alone(step: &FollowStep) -> bool {
     matches!(
         step,
         FollowStep::Start { .. }
+            | FollowStep::StartWithCredentials { .. }
             | FollowStep::BeginStaging { .. }
             | FollowStep::Stage { .. }
             | FollowStep::Amend { .. }
@@ -38,7 +39,7 @@ pub(super) struct FollowWrites<'w, 's, 'e> {
     pub(super) keys: &'w mut KeyWrites<'s>,
     pub(super) changes: &'w mut Changes<'e>,
     /// The state before the batch.
-    pub(super) before: &'w Arc<FollowState>,
+    pub(super) before: &'w Metadata,
 }
 
 impl FollowWrites<'_, '_, '_> {
@@ -50,10 +51,18 @@ impl FollowWrites<'_, '_, '_> {
         if *epoch != state.epoch || self.keys.version < version::FOLLOWING {
             return Ok(FollowOutcome::Stale);
         }
-        if let FollowStep::Start { source, source_revision } = step {
-            return self.start(state.following.as_ref(), source, *source_revision);
+        if let FollowStep::Start { source, source_revision }
+        | FollowStep::StartWithCredentials { source, source_revision, .. } = step
+        {
+            return self.start(state.following.as_ref(), source, *source_revision, taken_after(step, &state));
         }
-        let Some(following) = &state.following else { return Ok(FollowOutcome::Stale) };
+        match &state.following {
+            Some(following) => self.go_on(&state, following, step),
+            None => Ok(FollowOutcome::Stale),
+        }
+    }
+
+    fn go_on(&mut self, state: &FollowState, following: &Following, step: &FollowStep) -> Outcome {
         let current = self.keys.revision;
         let staged = |sequence| {
             state
@@ -88,12 +97,16 @@ impl FollowWrites<'_, '_, '_> {
                 return self.apply_revisions(until, changes)
             }
             FollowStep::SetLeases(ref leases) => return Ok(self.set_leases(leases)),
+            FollowStep::TakeCredentials { sequence, ref changes, ref report } => {
+                return Ok(self.take_credentials(sequence, changes, report.as_ref()))
+            }
             FollowStep::NoteProblem { ref reason } => {
                 self.following().problem = Some(reason.clone()).filter(|reason| !reason.is_empty())
             }
             FollowStep::Halt { ref reason } => self.pause(Pause::Halted { reason: reason.clone() }),
             FollowStep::Promote { after } if after == current => self.begin_epoch(None),
             FollowStep::Start { .. }
+            | FollowStep::StartWithCredentials { .. }
             | FollowStep::BeginStaging { .. }
             | FollowStep::Apply { .. }
             | FollowStep::Promote { .. } => return Ok(FollowOutcome::Stale),
@@ -116,7 +129,13 @@ impl FollowWrites<'_, '_, '_> {
         }
     }
 
-    fn start(&mut self, old: Option<&Following>, source: &Source, source_revision: Revision) -> Outcome {
+    fn start(
+        &mut self,
+        old: Option<&Following>,
+        source: &Source,
+        source_revision: Revision,
+        taken: Option<Arc<TakenCredentials>>,
+    ) -> Outcome {
         let current = self.keys.revision;
         let resumed = old.filter(|old| old.source.cluster_id == source.cluster_id);
         let has_copy = old.is_some_and(|old| old.has_copy);
@@ -144,6 +163,7 @@ impl FollowWrites<'_, '_, '_> {
             pause: None,
             staging,
             problem: None,
+            taken,
         }));
         Ok(FollowOutcome::Done)
     }
@@ -280,6 +300,30 @@ impl FollowWrites<'_, '_, '_> {
         FollowOutcome::Done
     }
 
+    fn take_credentials(
+        &mut self,
+        sequence: u64,
+        changes: &[CredentialChange],
+        report: Option<&CredentialReport>,
+    ) -> FollowOutcome {
+        let Some(mut taken) = self.state().taken().filter(|taken| taken.sequence == sequence).cloned() else {
+            return FollowOutcome::Stale;
+        };
+        let new = Arc::make_mut(&mut taken);
+        if !changes.is_empty() {
+            new.apply(
+                changes,
+                Arc::make_mut(self.changes.tokens.get_or_insert_with(|| self.before.tokens.clone())),
+            );
+        }
+        new.sequence += 1;
+        if let Some(report) = report {
+            new.report = report.clone();
+        }
+        self.following().taken = Some(taken);
+        FollowOutcome::Done
+    }
+
     fn discard(&mut self) {
         if self.state().staging().is_some() {
             self.set_staging(None);
@@ -294,12 +338,12 @@ impl FollowWrites<'_, '_, '_> {
     }
 
     fn state(&self) -> &Arc<FollowState> {
-        self.changes.follow.as_ref().unwrap_or(self.before)
+        self.changes.follow.as_ref().unwrap_or(&self.before.follow)
     }
 
     /// A batch that calls this cannot be buffered.
     fn state_mut(&mut self) -> &mut FollowState {
-        Arc::make_mut(self.changes.follow.get_or_insert_with(|| self.before.clone()))
+        Arc::make_mut(self.changes.follow.get_or_insert_with(|| self.before.follow.clone()))
     }
 
     fn following(&mut self) -> &mut Following {
@@ -308,4 +352,13 @@ impl FollowWrites<'_, '_, '_> {
             .as_mut()
             .expect("only a start is applied in a cluster that does not follow")
     }
+}
+
+/// After a start. The tokens that were taken before it still count as taken.
+fn taken_after(start: &FollowStep, state: &FollowState) -> Option<Arc<TakenCredentials>> {
+    let FollowStep::StartWithCredentials { has_passwords, .. } = *start else {
+        return state.taken().cloned();
+    };
+    let tokens = state.taken().map(|taken| taken.tokens.clone()).unwrap_or_default();
+    Some(TakenCredentials { has_passwords, tokens, ..TakenCredentials::default() }.into())
 }

@@ -11,6 +11,7 @@ use vaultdb_kv::follow::{Credentials, Source};
 use vaultdb_kv::limits::{REQUEST_TIMEOUT_MS_MAX, SOURCE_CREDENTIAL_BYTES_MAX};
 use vaultdb_kv::member::check_address;
 use vaultdb_kv::units::parse_duration;
+use vaultdb_kv::Need;
 
 use crate::audit_log::note_names;
 use crate::handlers::admin_request::AdminRequest;
@@ -36,6 +37,8 @@ struct StartBody {
     key: Option<String>,
     user: Option<String>,
     password: Option<String>,
+    #[serde(default)]
+    with_credentials: bool,
 }
 
 /// Body of `POST /v1/follow/promote`.
@@ -73,9 +76,17 @@ pub(crate) fn status(worker: &Worker, call: Call<'_>) -> Result<Reply, Problem> 
 /// `POST /v1/follow`
 pub(crate) async fn start(worker: &Worker, call: Call<'_>, payload: Payload) -> Result<Reply, Problem> {
     let request = AdminRequest::read_within(START_BODY, worker, &call, payload).await?;
-    let Source { urls, credentials, .. } = source(parse(&request.body)?)?;
-    note_names(call.http, urls.clone());
-    Ok(reply(&follow::start(&worker.node, urls, credentials, request.deadline).await?))
+    let body: StartBody = parse(&request.body)?;
+    let with_credentials = body.with_credentials;
+    let Source { urls, credentials, .. } = source(body)?;
+    note_names(
+        call.http,
+        urls.iter().cloned().chain(with_credentials.then(|| "with_credentials".into())).collect(),
+    );
+    if with_credentials {
+        call.caller.check(&Need::Admin)?;
+    }
+    Ok(reply(&follow::start(&worker.node, urls, credentials, with_credentials, request.deadline).await?))
 }
 
 /// `POST /v1/follow/promote`
@@ -98,7 +109,7 @@ pub(crate) async fn stop(worker: &Worker, call: Call<'_>, payload: Payload) -> R
 }
 
 fn reply(status: &FollowStatus) -> Reply {
-    Reply::json(&FollowView::of(status)).at(status.revision)
+    Reply::json(&FollowView::for_operator(status)).at(status.revision)
 }
 
 fn parse_writer_period(text: &str) -> Result<Duration, Problem> {
@@ -108,7 +119,7 @@ fn parse_writer_period(text: &str) -> Result<Duration, Problem> {
         .map_err(|reason| Problem::parameter("writer_period", reason))
 }
 
-fn source(StartBody { from, ca, cert, key, user, password }: StartBody) -> Result<Source, Problem> {
+fn source(StartBody { from, ca, cert, key, user, password, .. }: StartBody) -> Result<Source, Problem> {
     for (name, is_given, other, has_other) in [
         ("cert", cert.is_some(), "key", key.is_some()),
         ("cert", cert.is_some(), "ca", ca.is_some()),

@@ -20,6 +20,14 @@ pub(crate) struct FollowView<'a> {
     source_keys: Option<u64>,
     compared: bool,
     problem: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    credentials: Option<CredentialsView<'a>>,
+}
+
+#[derive(Serialize)]
+struct CredentialsView<'a> {
+    taken: bool,
+    missing: &'a [String],
 }
 
 impl<'a> FollowView<'a> {
@@ -35,7 +43,17 @@ impl<'a> FollowView<'a> {
             source_keys: status.source_keys,
             compared: status.compared,
             problem: status.problem.as_deref(),
+            credentials: None,
         }
+    }
+
+    /// It may name users and tokens.
+    pub(crate) fn for_operator(status: &'a FollowStatus) -> Self {
+        let credentials = status
+            .credentials
+            .as_ref()
+            .map(|report| CredentialsView { taken: report.is_complete, missing: &report.missing });
+        Self { credentials, ..Self::of(status) }
     }
 }
 

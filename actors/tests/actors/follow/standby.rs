@@ -52,7 +52,7 @@ impl Standby {
 
     pub async fn start_from(&self, urls: &[&str]) -> Result<FollowStatus, FollowError> {
         let urls = urls.iter().map(|url| (*url).to_owned()).collect();
-        follow::start(&self.node.worker, urls, Credentials::default(), within(10_000)).await
+        follow::start(&self.node.worker, urls, Credentials::default(), false, within(10_000)).await
     }
 
     pub fn status(&self) -> FollowStatus {

@@ -7,8 +7,8 @@ use futures::future::ready;
 use futures::{stream, FutureExt, StreamExt};
 use tokio::sync::watch;
 use vaultdb_actors::follow::{
-    Connector, SourceClient, SourceError, SourceEvent, SourceFuture, SourceHead, SourcePage, SourceStream,
-    WatchPart,
+    Connector, SourceClient, SourceCredentials, SourceError, SourceEvent, SourceFuture, SourceHead,
+    SourcePage, SourceStream, WatchPart,
 };
 use vaultdb_kv::follow::Credentials;
 use vaultdb_kv::{LeaseId, Revision, Ttl, Value, Versioned};
@@ -230,5 +230,9 @@ impl SourceClient for FakeSource {
 
     fn leases(&self) -> SourceFuture<Vec<LeaseId>> {
         self.answer(|state| state.behavior.leases.keys().copied().collect())
+    }
+
+    fn credentials(&self, _: Option<u64>) -> SourceFuture<Option<SourceCredentials>> {
+        self.answer(|_| Some(SourceCredentials::default()))
     }
 }
