@@ -11,6 +11,7 @@ use crate::catalog::{Catalog, Point};
 use crate::credential_states::{list_states, State};
 use crate::error::ArchiveError;
 use crate::object::Object;
+use crate::store::Archive;
 
 /// The last ones while `revision` was current, and not after the time that was `asked`. `None` if the cluster saved none then.
 pub(super) async fn find(
@@ -50,6 +51,18 @@ pub(super) async fn find(
         },
         (None, _) => Ok(newer),
     }
+}
+
+/// Whether a change of the credentials shows that a revision was still current at the time that was `asked`.
+pub(super) async fn show_current(
+    archive: &Archive,
+    cluster_id: &str,
+    revision: Revision,
+    asked: Target,
+) -> Result<bool, ArchiveError> {
+    let Target::Time { unix_ms } = asked else { return Ok(false) };
+    let states = list_states(archive, cluster_id).await?;
+    Ok(states.iter().any(|state| state.object.revision == revision && state.object.time_ms >= unix_ms))
 }
 
 /// Returns one error for each object that is damaged.

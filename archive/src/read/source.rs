@@ -48,14 +48,23 @@ impl Source {
         let clusters = list_clusters(&archive, None).await?;
         let ends: Vec<_> =
             clusters.iter().filter_map(|found| Some((found.id.clone(), found.end()?))).collect();
-        let cluster = choose(&select(clusters, cluster_id)?, target)?.clone();
+        let (lines, asked) = (select(clusters, cluster_id)?, target);
+        let (cluster, target) = match choose(&lines, asked) {
+            Err(RestoreError::Outside {
+                cluster_id: ref id, reason: Unrestorable::TooNew(newest), ..
+            }) if credentials::show_current(&archive, id, newest.revision, asked).await? => {
+                let line = lines.iter().find(|line| line.id == *id).expect("the error names one of them");
+                (line.clone(), Target::Revision(newest.revision))
+            }
+            chosen => (chosen?.clone(), asked),
+        };
         let related = ends
             .into_iter()
             .filter(|(id, _)| are_related(cluster_of(id), cluster_of(&cluster.id)))
             .map(|(_, end)| end);
         let end = related.max_by_key(|end| end.revision).expect("a cluster is related to itself");
         let objects = Arc::new(Objects { archive, cluster_id: cluster.id.clone(), identities });
-        Ok(Self { objects, cluster, asked: target, target, end, avoided: 0 })
+        Ok(Self { objects, cluster, asked, target, end, avoided: 0 })
     }
 
     /// The highest revision that the cluster, its ancestors or its descendants are known to have used.

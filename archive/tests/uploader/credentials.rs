@@ -103,8 +103,6 @@ async fn an_idle_cluster_archives_its_tokens_and_times_tell_them_apart() {
         uploader.wait_current().await;
         assert_eq!(restored(&store, Target::Newest, false).await.as_deref(), Ok(names));
     }
-    at(40, "write");
-    uploader.wait_current().await;
     for (ms, names) in [(9, ""), (10, "a"), (29, "ab"), (30, "b")] {
         let target = Target::Time { unix_ms: start_ms + ms };
         assert_eq!(restored(&store, target, false).await.as_deref(), Ok(names), "{ms}");
