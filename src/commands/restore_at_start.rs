@@ -55,7 +55,10 @@ impl Restorer for RestoreAtStart {
             let hint = if failure.to_string().contains(" --") { FLAGS_OF_A_NODE } else { "" };
             format!("cannot restore: {failure}{hint}")
         })?;
-        log::info!("restored from {}", report.lines().collect::<Vec<_>>().join(", "));
+        let (warnings, facts): (Vec<_>, Vec<_>) =
+            report.lines().partition(|line| line.starts_with("warning: "));
+        log::info!("restored from {}", facts.join(", "));
+        warnings.iter().for_each(|warning| log::warn!("{warning}"));
         Ok(())
     }
 }

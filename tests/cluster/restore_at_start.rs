@@ -10,14 +10,17 @@ use crate::support::{eventually, vaultdb, Cluster, Plan};
 
 const ALL: [usize; 3] = [0, 1, 2];
 
-/// Three empty nodes that expect each other, and the backup of their lost cluster. `restoring` are told to restore it.
+/// Three empty nodes that expect each other, an archive of their lost cluster, and its backup file, which `restoring` restore.
 fn after_a_disaster(restoring: &[usize]) -> (Cluster, PathBuf) {
     let env = vec![("VAULTDB_BALLAST_BYTES", "0".into())];
     let mut cluster = Cluster::prepare(&Plan { env, ..Plan::nodes(ALL.len()) });
     let file = cluster.dir().join("vault.backup");
     cluster.restart(0);
     cluster.wait_members(&["node0".into()], FORM_LIMIT);
-    cluster.must_put(0, "k", "saved");
+    for value in ["earlier", "saved"] {
+        cluster.must_put(0, "k", value);
+        save(&cluster, 0, &cluster.dir().join("archive/"));
+    }
     save(&cluster, 0, &file);
     cluster.kill9(0);
     cluster.wipe(0);
@@ -59,6 +62,17 @@ fn one_node_restores_whichever_have_the_flag() {
         let restored = ALL.into_iter().filter(|i| cluster.nodes[*i].log_text().contains("restored from"));
         assert_eq!(restored.collect::<Vec<_>>(), restoring[..1]);
     }
+}
+
+#[test]
+fn the_moment_may_come_from_a_file_of_settings() {
+    let (mut cluster, _) = after_a_disaster(&[]);
+    let (settings, archive) = (cluster.dir().join("vaultdb.toml"), cluster.dir().join("archive"));
+    // The first write of a cluster has revision 2.
+    fs::write(&settings, format!("restore_from = {archive:?}\nrestore_to = 2")).unwrap();
+    cluster.nodes[0].flags.push(format!("--config={}", settings.display()));
+    ALL.into_iter().for_each(|i| cluster.restart(i));
+    assert_one_cluster_with(&mut cluster, "earlier");
 }
 
 #[test]
