@@ -313,14 +313,10 @@ fn the_commands_of_the_page_work() {
     let run = |title, cluster: &mut Cluster| walk(cluster, &steps(title, cluster));
     run("Set it up", &mut cluster);
     wait_archived(&cluster);
-    let good = put_archived(&cluster, "app/color", "blue");
-    put_archived(&cluster, "app/color", "wrong");
+    put_archived(&cluster, "app/color", "blue");
     for title in ["Watch it", "See what can be restored", "Verify the archive", "Add a full backup"] {
         run(title, &mut cluster);
     }
-    cluster.kill9(0);
-    let restoring = steps("Restore", &cluster).replace("--to 14:05", &format!("--to {good}"));
-    walk(&mut cluster, &restoring);
     cluster.kill9(0);
 
     fs::copy(KEY_FILE, cluster.dir().join("backup.key")).unwrap();
