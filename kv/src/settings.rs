@@ -2,7 +2,7 @@
 //!
 //! Invariant: once the cluster has a value, only an operator or the flags of all members change it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
@@ -170,8 +170,10 @@ impl SettingsChange {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Settings {
     values: BTreeMap<Setting, (SettingValue, Origin)>,
-    /// By the names of the members. Those without flags are listed only in a cluster with an archive.
+    /// By the names of the members that have any.
     flags: BTreeMap<String, SettingValues>,
+    /// The members that have announced their flags since the cluster has its archive.
+    announced: BTreeSet<String>,
 }
 
 impl Settings {
@@ -179,9 +181,9 @@ impl Settings {
         self.values.get(&setting)
     }
 
-    /// Only meaningful in a cluster with an archive.
+    /// Whether the node has announced its flags since the cluster has its archive. Earlier ones may be from before a restart.
     pub fn has_flags_of(&self, node: &str) -> bool {
-        self.flags.contains_key(node)
+        self.announced.contains(node)
     }
 
     /// As the node last announced it.
@@ -196,7 +198,12 @@ impl Settings {
         flags.filter(move |(_, flag)| Some(*flag) != value)
     }
 
+    fn archive(&self) -> Option<Arc<str>> {
+        self.get(Setting::BackupTo)?.0.text().cloned()
+    }
+
     pub fn apply(&mut self, change: &SettingsChange) {
+        let archive = self.archive();
         match change {
             SettingsChange::Set(values) => {
                 for (setting, value) in values {
@@ -208,8 +215,9 @@ impl Settings {
             }
             SettingsChange::Announce { node, flags, members } => {
                 self.flags.insert(node.clone(), flags.clone());
-                let has_archive = self.values.contains_key(&Setting::BackupTo);
-                self.flags.retain(|node, flags| members.contains(node) && (has_archive || !flags.is_empty()));
+                self.announced.insert(node.clone());
+                self.flags.retain(|node, flags| members.contains(node) && !flags.is_empty());
+                self.announced.retain(|node| members.contains(node));
                 for (setting, flag) in flags {
                     let is_unanimous = members.iter().all(|node| self.flag_of(node, *setting) == Some(flag));
                     match self.values.get_mut(setting) {
@@ -222,6 +230,9 @@ impl Settings {
         // In the same entry as a reset, so that no moment is without the recipients that a flag names.
         for (setting, flag) in self.flags.values().flatten() {
             self.values.entry(*setting).or_insert_with(|| (flag.clone(), Origin::Flag));
+        }
+        if archive.is_none() || archive != self.archive() {
+            self.announced.clear();
         }
     }
 }

@@ -65,6 +65,8 @@ fn wait_degraded(cluster: &Cluster, node: usize, component: &str, part: &str) {
 
 fn put_archived(cluster: &Cluster, node: usize, value: &str) {
     snapshots::put(cluster, node, "key", value);
+    // A follower may answer a write before it has applied it.
+    cluster.must_get(node, "key");
     eventually("the archive has the write", FORM_LIMIT, || {
         let status = cluster.status(node);
         (status.0["backup"]["revision"] == status.revision())

@@ -10,16 +10,11 @@ pub(super) struct ContinuousBackup;
 
 impl Check for ContinuousBackup {
     fn check(&mut self, observed: &Observation<'_>) -> Option<HealthState> {
-        let replica = observed.replica.map(|(replica, _)| replica);
-        let leadership =
-            replica.map(|replica| replica.leadership()).filter(|leadership| !leadership.is_local);
-        let leader = leadership.as_ref().and_then(|leadership| leadership.leader.as_ref());
-        let status = observed.backup.status(replica.map_or(0, |replica| replica.revision()));
-        Some(
-            status.map_or_else(HealthState::healthy, |status| {
-                health(status, leader.map(|leader| &*leader.name))
-            }),
-        )
+        let revision = observed.replica.map_or(0, |(replica, _)| replica.revision());
+        let Some(status) = observed.backup.status(revision) else { return Some(HealthState::healthy()) };
+        let leadership = observed.replica.map(|(_, cluster)| &cluster.leadership);
+        let leader = leadership.filter(|known| !known.is_local).and_then(|known| known.leader.as_ref());
+        Some(health(status, leader.map(|leader| &*leader.name)))
     }
 }
 
