@@ -5,7 +5,7 @@ use std::time::Duration;
 use vaultdb_actors::replica::Replica;
 use vaultdb_actors::Options;
 use vaultdb_archive::read::Target;
-use vaultdb_archive::{Kind, UploadOptions};
+use vaultdb_archive::{Kind, Object, UploadOptions};
 use vaultdb_kit::clusters::{eventually, Cluster};
 use vaultdb_kv::backup::descendant_id;
 use vaultdb_kv::unix_ms;
@@ -18,6 +18,19 @@ const OTHER_CLUSTER: &str = "22222222-2222-4222-8222-222222222222";
 #[actix_rt::test]
 async fn two_leaders_at_once_leave_an_archive_that_verifies() {
     let (mut node, store) = (Node::start(), FaultyStore::default());
+    // Each leader lists before it writes, so segments overlap only if one is slow to arrive.
+    let slow = store.client();
+    let deposed = node.upload(slow.archive(), options());
+    deposed.wait_current().await;
+    slow.fail(|request, _| (request == Request::Create).then_some(Fault::Hangs));
+    let after = node.write() - 1;
+    eventually("its segment is under way", || slow.requests(".segment").pop()).await;
+    node.write();
+    node.upload(store.archive(), options()).wait_current().await;
+    slow.heal();
+    deposed.wait_current().await;
+    drop(deposed);
+
     let uploaders = [7, 11].map(|ms| {
         let (changes_interval, full_interval) = (Duration::from_millis(ms), Duration::from_millis(ms * 10));
         node.upload(store.archive(), UploadOptions { changes_interval, full_interval, ..options() })
@@ -33,11 +46,9 @@ async fn two_leaders_at_once_leave_an_archive_that_verifies() {
 
     let catalog = node.verify(&store.intact()).await;
     assert_eq!((catalog.gaps(), catalog.newest().unwrap().revision), (Vec::new(), node.fake.revision()));
-    let covered = catalog.objects().map(|object| match object.kind {
-        Kind::Segment { after, .. } => object.revision - after,
-        _ => 0,
-    });
-    assert!(covered.sum::<u64>() > node.fake.revision(), "no segments overlap");
+    let begins_there =
+        |object: &&Object| matches!(object.kind, Kind::Segment { after: own, .. } if own == after);
+    assert_eq!(catalog.objects().filter(begins_there).count(), 2, "no segments overlap");
 }
 
 #[actix_rt::test]
