@@ -39,7 +39,7 @@ const CRATES: &[(&str, &[&str])] = &[
     ),
     ("vaultdb-web", &["vaultdb-edge", "vaultdb-actors", "vaultdb-client", "vaultdb-kv"]),
     ("vaultdb-etcd", &["vaultdb-edge", "vaultdb-actors", "vaultdb-client", "vaultdb-kv"]),
-    ("vaultdb-archive", &["vaultdb-actors", "vaultdb-kv"]),
+    ("vaultdb-archive", &["vaultdb-actors", "vaultdb-client", "vaultdb-kv"]),
     ("vaultdb-edge", &["vaultdb-actors", "vaultdb-kv"]),
     ("vaultdb-actors", &["vaultdb-consensus", "vaultdb-storage", "vaultdb-kv"]),
     ("vaultdb-consensus", &["vaultdb-storage", "vaultdb-client", "vaultdb-kv"]),

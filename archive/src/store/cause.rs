@@ -8,7 +8,13 @@ const CAUSE_CHARS_MAX: usize = 300;
 /// The outer errors have durations and names of objects. An answer of S3 has request ids, and may repeat the signed request
 /// with its token.
 pub(super) fn cause(error: &(dyn Error + 'static)) -> String {
-    summary(&successors(Some(error), |&error| error.source()).last().unwrap_or(error).to_string())
+    let cause =
+        summary(&successors(Some(error), |&error| error.source()).last().unwrap_or(error).to_string());
+    // As rustls calls them.
+    match ["UnknownIssuer", "CaUsedAsEndEntity"].iter().any(|name| cause.contains(name)) {
+        true => "its certificate is not from a trusted authority: name that in AWS_CA_BUNDLE".into(),
+        false => cause,
+    }
 }
 
 /// Of a text that may end with an answer of S3.
@@ -45,6 +51,10 @@ mod tests {
                 "403 Forbidden: <?xml?>\n<Error><Code>SignatureDoesNotMatch</Code><Message>Check your key.</Message>\
                  <CanonicalRequest>x-amz-security-token:abc</CanonicalRequest></Error>",
                 "SignatureDoesNotMatch: Check your key.",
+            ),
+            (
+                "invalid peer certificate: UnknownIssuer",
+                "its certificate is not from a trusted authority: name that in AWS_CA_BUNDLE",
             ),
             ("502 Bad Gateway: <html>", "502 Bad Gateway"),
         ] {
