@@ -165,7 +165,12 @@ fn corrupt_majority_and_one_that_is_whole() {
     assert!(refused.status.code() == Some(1) && told.contains("remove quarantine.json"), "{told}");
 
     let (old_id, (_, held)) = (cluster.status(3).cluster_id(), cluster.list(3, "stale"));
-    walk(&mut cluster, &section("docs/recovery.md", "One node is intact"));
+    [3, 4].iter().for_each(|left| assert_eq!(cluster.terminate(*left).code, Some(0)));
+    walk(&mut cluster, &section("docs/recovery.md", "The quorum is lost permanently"));
+    for node in corrupt {
+        cluster.wipe(node);
+        cluster.start_node(node, Some(&cluster.join_flag(3)));
+    }
     cluster.wait_formed();
     cluster.wait_converged();
     assert_ne!(cluster.status(3).cluster_id(), old_id);
