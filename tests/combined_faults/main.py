@@ -20,8 +20,8 @@ from plan import Plan, Round, Shape, draw
 BACKUP = "/shared/backup"
 
 
-def load_source(cluster: Cluster, client: Client, shape: Shape) -> None:
-    cluster.source.start()
+def load_source(cluster: Cluster, client: Client, shape: Shape, binary: str = THIS_BUILD) -> None:
+    cluster.source.start(binary)
     cluster.wait_ready([cluster.source])
     client.targets = itertools.repeat(cluster.source)
     client.load(shape)
@@ -29,7 +29,7 @@ def load_source(cluster: Cluster, client: Client, shape: Shape) -> None:
 
 
 def restore(cluster: Cluster, binary: str) -> None:
-    cluster.source.run(THIS_BUILD, "backup", "save", BACKUP, "--from", cluster.source.address)
+    cluster.source.run(binary, "backup", "save", BACKUP, "--from", cluster.source.address)
     cluster.source.stop()
     first = cluster.voters[0]
     first.run(binary, "restore", BACKUP, *first.identity, DATA)
@@ -64,8 +64,10 @@ def create_past(cluster: Cluster, client: Client, plan: Plan) -> None:
         load_source(cluster, client, plan.shape)
         follow_and_promote(cluster, client)
     else:
-        load_source(cluster, client, plan.shape)
-        restore(cluster, THIS_BUILD if plan.past == "restored" else PREVIOUS_RELEASE)
+        # The previous release cannot restore a backup of a later cluster version.
+        binary = THIS_BUILD if plan.past == "restored" else PREVIOUS_RELEASE
+        load_source(cluster, client, plan.shape, binary)
+        restore(cluster, binary)
 
 
 def run_round(cluster: Cluster, client: Client, faults: Faults, planned: Round, steps: list[str]) -> None:
