@@ -64,10 +64,10 @@ async fn a_large_revision_appears_at_once_with_its_events_in_order() {
 async fn a_large_revision_is_staged_as_sorted_until_its_order_breaks() {
     let standby = Standby::following().await;
     standby.node.fake.hold_batches();
-    standby.source.write(numbered((1..4_500).chain([0]), Some("v")), None);
+    standby.source.write(numbered((1..12_500).chain([0]), Some("v")), None);
     standby.node.fake.batch_permits.add_permits(3);
     until("two sorted parts are staged", || async {
-        standby.node.fake.follow().staging().is_some_and(|it| it.progress.keys == 4_000)
+        standby.node.fake.follow().staging().is_some_and(|it| it.progress.keys == 12_000)
     })
     .await;
     standby.node.fake.batch_permits.add_permits(1_000);
