@@ -39,7 +39,7 @@ impl Nodes {
         Ok(())
     }
 
-    /// About how large a backup will be. 0 if no node tells.
+    /// About how large a backup will be. If no node tells, it may have any size.
     pub async fn data_bytes(&self) -> u64 {
         let client =
             Client::new(Limits { timeout: ESTIMATE_TIMEOUT, ..Limits::default() }, self.credentials.clone());
@@ -49,7 +49,7 @@ impl Nodes {
                 return estimate_bytes(total.amount.keys, total.amount.bytes);
             }
         }
-        0
+        u64::MAX
     }
 
     async fn begin(&self, client: &Client) -> Result<Download, RequestError> {
