@@ -48,22 +48,24 @@ fn sample_equals_defaults() {
     }
 }
 
-/// Lines that are commented out in the sample are valid, too.
+/// Lines that are commented out in the sample are valid, too. A node that joins cannot also restore.
 #[test]
 fn sample_examples_are_valid() {
-    let text: String = SAMPLE
-        .lines()
-        .map(|line| match line.strip_prefix('#') {
-            Some(rest) if rest.starts_with(|c: char| c.is_ascii_lowercase()) => format!("{rest}\n"),
-            _ => format!("{line}\n"),
-        })
-        .collect();
-    let config =
-        load(Sources { file: Some(FileText { path: "v.toml", text: &text }), ..Sources::default() }).unwrap();
+    let load_without = |left_out: &str, env| {
+        let is_example =
+            |rest: &&str| rest.starts_with(|c: char| c.is_ascii_lowercase()) && !rest.starts_with(left_out);
+        let lines = SAMPLE.lines().map(|line| line.strip_prefix('#').filter(is_example).unwrap_or(line));
+        let text = lines.collect::<Vec<_>>().join("\n");
+        load(Sources { file: Some(FileText { path: "v.toml", text: &text }), env, ..Sources::default() })
+            .unwrap()
+    };
+    let config = load_without("restore_", Vec::new());
     assert_eq!(config.id, "node0");
     assert_eq!(config.data_dir, PathBuf::from("/var/lib/vaultdb"));
     assert_eq!(config.advertise_raddr, "node0.example.org:12000");
     assert_eq!(config.join, ["node0.example.org:11000", "localhost:11000"]);
+    let config = load_without("join", env(&[("VAULTDB_BOOTSTRAP_EXPECT", "2"), ("VAULTDB_PEERS", "b:1")]));
+    assert_eq!(config.restore_from, Some("s3://bucket/prefix".into()));
 }
 
 #[test]

@@ -58,7 +58,7 @@ mod tests {
         assert_eq!(arrivals.heard(50_000), Some(time(50_000)));
 
         let now = time(50_000);
-        let age = now - time(arrivals.older_than(WRITER_PERIOD_MAX, now).unwrap());
+        let age = now - time(arrivals.older_than(WRITER_PERIOD_MAX, now).expect("there are samples"));
         assert!((WRITER_PERIOD_MAX..=WRITER_PERIOD_MAX + 2 * SPACING).contains(&age), "{age:?}");
     }
 }
