@@ -107,7 +107,8 @@ def test_users_and_roles_of_an_etcd_are_taken_and_their_passwords_are_set_here(e
         at_etcd("user delete bob")
 
         def lacks_only_root():
-            return json.loads(standby.as_admin("follow", "status", "--output", "json"))["credentials"]["missing"][1].endswith(": root") or None
+            status = json.loads(standby.as_admin("follow", "status", "--output", "json"))
+            return status["credentials"]["missing"][1].endswith(": root") or None
 
         clusters.wait_until("the next look at the source", servers.WAIT_SECONDS_MAX, lacks_only_root)
         standby.as_admin("follow", "promote")
