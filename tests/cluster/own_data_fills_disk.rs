@@ -224,7 +224,12 @@ fn a_delete_whose_events_do_not_fit_is_refused_and_its_parts_are_not() {
     });
     let response = nodes.cluster.ask(0, &Request::delete("/v1/kv?prefix=long/"));
     assert_eq!((response.status, response.applied().as_str()), (507, "no"), "{}", response.text());
-    nodes.delete("long/0/");
+    // A compaction that began before the disk was filled may hold the rest of the space until it ends or fails.
+    eventually("a tenth is deleted", LIMIT, || {
+        let response = nodes.cluster.ask(0, &Request::delete("/v1/kv?prefix=long/0/"));
+        assert!(matches!(response.status, 200 | 507), "{}", response.text());
+        (response.status == 200).then_some(()).ok_or_else(|| response.text())
+    });
     nodes.assert_running();
 }
 
