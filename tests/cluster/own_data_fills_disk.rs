@@ -160,8 +160,12 @@ fn a_large_lease_ends_on_a_disk_that_another_program_has_filled() {
             response => Err(response.text()),
         }
     });
-    nodes.write(1, 0);
-    assert_eq!(nodes.cluster.ask(0, &Request::get("/v1/kv?prefix=long/")).json()["items"], json!([]));
+    // The lease ends in parts. Meanwhile a flush may wait for space, and requests with it.
+    eventually("its keys are gone, and their space takes a value", LIMIT, || {
+        let listed = nodes.cluster.ask(0, &Request::get("/v1/kv?prefix=long/&limit=1")).json();
+        let written = nodes.cluster.put(0, "later", "v", "");
+        (listed["items"] == json!([]) && written.status == 200).then_some(()).ok_or_else(|| written.text())
+    });
     nodes.assert_running();
 }
 

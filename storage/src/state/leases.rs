@@ -14,6 +14,8 @@ const KEY_OVERHEAD_BYTES: usize = 96;
 /// The end of a lease writes each name this often: to detach it, in its event, in its tombstone, and to remove that. As many times the
 /// overhead covers the headers, and the event's copy of a value that is not stored apart.
 const WRITES_PER_ENDED_KEY: u64 = 4;
+/// Only a compaction frees that space, and it may write all of it again first.
+const COPIES_DURING_COMPACTION: u64 = 2;
 
 /// Entries that change leases wait for it, so read a few thousand items at most.
 pub type LeasesGuard<'s> = parking_lot::RwLockReadGuard<'s, Leases>;
@@ -138,7 +140,7 @@ impl Leases {
 
     /// The most disk space that the end of all leases takes before it frees any.
     pub(crate) fn ending_bytes(&self) -> u64 {
-        self.key_bytes as u64 * WRITES_PER_ENDED_KEY
+        self.key_bytes as u64 * WRITES_PER_ENDED_KEY * COPIES_DURING_COMPACTION
     }
 
     pub(crate) fn insert(&mut self, lease: Lease) {
