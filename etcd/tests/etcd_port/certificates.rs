@@ -67,8 +67,9 @@ fn every_method_needs_the_grant_of_the_certificate() {
             server.token("write", grants("write"));
             let client = connect(server, &authority.issue(name)).await;
             for (method, path, request, allowed) in requests() {
-                let is_about_keys =
-                    !["Cluster/", "Maintenance/", "Auth/"].iter().any(|of| method.starts_with(of));
+                let is_about_keys = !["Cluster/", "Maintenance/", "Auth/", "Following/"]
+                    .iter()
+                    .any(|of| method.starts_with(of));
                 let is_allowed = allowed.contains("nothing")
                     || (grants_all && is_about_keys)
                     || (name == "write" && allowed.contains("write"))
