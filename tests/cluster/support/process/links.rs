@@ -157,7 +157,7 @@ impl Shared {
 
 /// Inode of the loopback socket from port `local` to port `remote`, by `sock_diag(7)`.
 ///
-/// `/proc/net/tcp` has it too, but takes 10 ms to read. On a busy machine, nodes would give up and connect again, which adds more reads.
+/// `/proc/net/tcp` has it too, but takes 10 ms of processor time to read.
 fn inode_of(local: u16, remote: u16) -> Option<u32> {
     const SOCK_DIAG_BY_FAMILY: u16 = 20;
     const NLM_F_REQUEST: u16 = 1;
