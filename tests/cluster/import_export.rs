@@ -131,6 +131,19 @@ fn an_import_resumes_only_with_the_same_keys_and_cluster() {
 }
 
 #[test]
+fn an_added_prefix_counts_as_part_of_the_key() {
+    let cluster = Cluster::start(1);
+    let import = |prefix: &str| {
+        let mut command = client(&cluster, &["import", "--add-prefix", prefix]);
+        command.stdin(input("a=1\nbb=2\n"));
+        command
+    };
+    fails(&mut import(&"p".repeat(4_095)), 1, &["line 2", "Nothing was imported"]);
+    succeeds(&mut import("app/"));
+    assert_eq!(pairs(&cluster), [r#"{"key":"app/a","value":"1""#, r#"{"key":"app/bb","value":"2""#]);
+}
+
+#[test]
 fn the_import_page_works_to_the_letter() {
     if can_walk() {
         let mut cluster = Cluster::start(1);

@@ -101,6 +101,8 @@ def test_prefix_and_leases_select_keys(etcd, vaultdb):
     assert contents(vaultdb) == {b"a/": b"1"}
     copy(servers.url(etcd), vaultdb, "--prefix", "a/", "--with-leased")
     assert contents(vaultdb) == {b"a/": b"1", b"a/lock": b"2"}
+    copy(servers.url(etcd), vaultdb, "--prefix", "a/", "--add-prefix", "old/")
+    assert contents(vaultdb) == {b"a/": b"1", b"a/lock": b"2", b"old/a/": b"1"}
 
 
 def test_writes_during_the_copy_are_not_in_it(etcd, vaultdb):

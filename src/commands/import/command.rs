@@ -1,8 +1,10 @@
 //! The flags and the steps of an import.
 
+use std::ffi::OsString;
 use std::fmt::Display;
 use std::fs::File;
 use std::io::{self, IsTerminal, Read, Seek};
+use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 
 use clap::Args;
@@ -34,9 +36,12 @@ same command again: it resumes from FILE.resume.";
 #[derive(Debug, Args)]
 #[command(after_help = AFTER_HELP)]
 pub struct ImportArgs {
-    /// NDJSON, CSV, TSV, JSON, .env, or the output of `consul kv export` or `etcdctl get -w json`; - is standard input
+    /// NDJSON, CSV, TSV, JSON, .env, .properties, a ConfigMap, or the JSON of Consul, etcd or Vault; - is standard input
     #[arg(default_value = "-")]
     file: PathBuf,
+    /// Put this before every key, such as app/
+    #[arg(long, value_name = "PREFIX")]
+    add_prefix: Option<OsString>,
     /// Show the format, the first pairs and what would change; write nothing
     #[arg(long)]
     dry_run: bool,
@@ -63,7 +68,7 @@ struct Import<'a> {
 impl ImportArgs {
     pub async fn run(mut self, cluster: &Cluster) -> Result<(), Failure> {
         if let Some(url) = &self.etcd.from_etcd {
-            return self.etcd.import(url, cluster, self.cluster.output).await;
+            return self.etcd.import(url, self.added_prefix(), cluster, self.cluster.output).await;
         }
         if is_standard_stream(&self.file) {
             let stdin = take_stdin().map_err(|error| Failure::usage(error.to_string()))?;
@@ -164,7 +169,12 @@ impl ImportArgs {
     }
 
     fn records<'a>(&self, input: impl Read + 'a) -> Result<Records<'a>, Failure> {
-        Records::new(input, &self.file, &self.format).map_err(|error| self.refusal(error))
+        let records = Records::new(input, &self.file, &self.format).map_err(|error| self.refusal(error))?;
+        Ok(records.with_prefix(self.added_prefix()))
+    }
+
+    fn added_prefix(&self) -> &[u8] {
+        self.add_prefix.as_deref().unwrap_or_default().as_bytes()
     }
 
     fn report(

@@ -16,6 +16,13 @@ pub enum Format {
     Json,
     #[value(alias = "dotenv")]
     Env,
+    #[value(alias = "sh")]
+    Shell,
+    Docker,
+    Properties,
+    #[value(alias = "configmap")]
+    Kubernetes,
+    Vault,
     Consul,
     #[value(alias = "etcdctl")]
     Etcd,
@@ -29,6 +36,11 @@ impl fmt::Display for Format {
             Self::Tsv => "TSV",
             Self::Json => "JSON",
             Self::Env => ".env",
+            Self::Shell => "shell assignments",
+            Self::Docker => "Docker's env file",
+            Self::Properties => ".properties",
+            Self::Kubernetes => "objects of Kubernetes",
+            Self::Vault => "Vault's JSON",
             Self::Consul => "Consul's JSON",
             Self::Etcd => "etcd's JSON",
         })
@@ -76,6 +88,9 @@ pub struct FormatArgs {
     /// JSON: store a value that is an object or an array as its JSON text
     #[arg(long)]
     pub nested_as_text: bool,
+    /// Kubernetes: put the name of each ConfigMap or Secret and a slash before its keys
+    #[arg(long)]
+    pub with_names: bool,
 }
 
 impl FormatArgs {

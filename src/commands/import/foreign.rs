@@ -3,7 +3,8 @@
 use super::sample::Sample;
 
 const WORKBOOK: &str = "it is a workbook: save it as CSV (in Excel: \"CSV UTF-8\")";
-const YAML: &str = "YAML is not supported: convert it to JSON, for example with `yq -o json`";
+const YAML: &str =
+    "YAML is not supported, apart from ConfigMaps and Secrets: convert it to JSON, as with `yq -o json`";
 const BACKUP: &str = "it is a backup of VaultDB: use `vaultdb restore`";
 const UTF32: &str = "it is UTF-32: save the file as UTF-8";
 /// The offset of a signature, its bytes, and the message.
@@ -55,7 +56,7 @@ pub fn text(sample: &Sample) -> Option<&'static str> {
     }
 }
 
-fn is_yaml_entry(line: &str) -> bool {
+pub fn is_yaml_entry(line: &str) -> bool {
     let line = line.strip_prefix("- ").unwrap_or(line).trim_end();
     let name = line.split_once(": ").map(|(name, _)| name).or(line.strip_suffix(':'));
     name.is_some_and(|name| !name.is_empty() && !name.contains([',', ';', '\t', '=']))

@@ -31,7 +31,7 @@ pub struct EtcdArgs {
     /// Copy from the running etcd that has this client URL
     #[arg(long, value_name = "URL")]
     pub from_etcd: Option<String>,
-    /// etcd: copy only the keys that begin with this
+    /// etcd: copy only the keys that begin with this (see also --add-prefix)
     #[arg(long)]
     prefix: Option<OsString>,
     /// etcd: also copy keys that have a lease; they will never expire
@@ -42,13 +42,20 @@ pub struct EtcdArgs {
 }
 
 impl EtcdArgs {
-    pub async fn import(&self, url: &str, cluster: &Cluster, output: Output) -> Result<(), Failure> {
+    pub async fn import(
+        &self,
+        url: &str,
+        added_prefix: &[u8],
+        cluster: &Cluster,
+        output: Output,
+    ) -> Result<(), Failure> {
         let credentials = self.check_flags(url).map_err(Failure::usage)?;
         let bounds = KeyBounds::prefix(self.prefix.as_deref().unwrap_or_default().as_bytes());
         let failed = |error: String| Failure::Other(format!("{url}: {error}"));
         let opened = EtcdRange::open(url, &credentials, bounds).await;
         let mut range = opened.map_err(|error| failed(stopped_after(0, error)))?;
-        let Counts { imported, skipped } = self.copy(&mut range, cluster).await.map_err(failed)?;
+        let Counts { imported, skipped } =
+            self.copy(&mut range, added_prefix, cluster).await.map_err(failed)?;
         if skipped > 0 {
             remark(&format!("keys with a lease were skipped: {skipped} (--with-leased copies them)"));
         }
@@ -74,7 +81,12 @@ impl EtcdArgs {
         Ok(credentials)
     }
 
-    async fn copy(&self, range: &mut EtcdRange, cluster: &Cluster) -> Result<Counts, String> {
+    async fn copy(
+        &self,
+        range: &mut EtcdRange,
+        added_prefix: &[u8],
+        cluster: &Cluster,
+    ) -> Result<Counts, String> {
         let progress = progress::of_keys("importing");
         let mut counts = Counts::default();
         loop {
@@ -83,8 +95,10 @@ impl EtcdArgs {
             let Some(page) = range.next_page().await.map_err(stopped)? else { return Ok(counts) };
             let (wanted, skipped): (Vec<_>, Vec<_>) =
                 page.records.into_iter().partition(|(_, stored)| self.with_leased || stored.lease.is_none());
-            let chunk =
-                wanted.into_iter().zip(done + 1..).map(|((key, stored), number)| record(key, stored, number));
+            let chunk = wanted
+                .into_iter()
+                .zip(done + 1..)
+                .map(|((key, stored), number)| record(added_prefix, key, stored, number));
             let chunk = chunk.collect::<Result<Vec<_>, _>>().map_err(stopped)?;
             upload(cluster, &chunk).await.map_err(|failed| {
                 let key = quote(failed.first.key.as_bytes());
@@ -97,8 +111,8 @@ impl EtcdArgs {
     }
 }
 
-fn record(key: Value, stored: Versioned, number: u64) -> Result<Record, String> {
-    let key = Key::new(key.clone()).map_err(|error| format!("{}: {error}", quote(&key)))?;
+fn record(prefix: &[u8], key: Value, stored: Versioned, number: u64) -> Result<Record, String> {
+    let key = Key::new([prefix, &key].concat()).map_err(|error| format!("{}: {error}", quote(&key)))?;
     Ok(Record { line: number, key, value: stored.value, is_leased: stored.lease.is_some() })
 }
 

@@ -30,17 +30,20 @@ impl<R: BufRead> Lines<R> {
 
     /// The next line with its terminator, if it has one.
     pub fn read(&mut self) -> Result<Option<String>, BadLine> {
+        let Some(line) = self.read_bytes()? else { return Ok(None) };
+        String::from_utf8(line).map(Some).map_err(|error| match error.utf8_error().error_len() {
+            Some(_) => self.error(NOT_UTF8),
+            None => self.error(format!("the input is cut off, or {NOT_UTF8}")),
+        })
+    }
+
+    pub fn read_bytes(&mut self) -> Result<Option<Vec<u8>>, BadLine> {
         self.number += 1;
         let mut line = Vec::new();
         match self.input.by_ref().take(LINE_BYTES_MAX as u64).read_until(self.terminator, &mut line) {
             Ok(0) => Ok(None),
             Ok(LINE_BYTES_MAX) => Err(self.error(format!("it is longer than {LINE_BYTES_MAX} bytes"))),
-            Ok(_) => {
-                String::from_utf8(line).map(Some).map_err(|error| match error.utf8_error().error_len() {
-                    Some(_) => self.error(NOT_UTF8),
-                    None => self.error(format!("the input is cut off, or {NOT_UTF8}")),
-                })
-            }
+            Ok(_) => Ok(Some(line)),
             Err(error) => Err(self.error(error)),
         }
     }

@@ -1,6 +1,7 @@
 //! `vaultdb import`, in bounded memory.
 //!
-//! 1. `records` recognizes the format in a `sample`, and reads it with `csv`, `env` or `json`. `foreign` names other files.
+//! 1. `records` recognizes the format in a `sample`, and reads it with `csv`, `json`, `env`, `shell`, `docker`,
+//!    `properties` or `kubernetes`. `foreign` names other files.
 //! 2. `command` checks the whole input first, then reads it again in chunks. For that, `spool` copies a pipe.
 //! 3. `upload` writes a chunk. The next one begins when it is complete, so the last value of a key wins.
 //! 4. `checkpoint` notes how much is complete, so that an interrupted import can resume.
@@ -11,6 +12,7 @@ mod checkpoint;
 mod command;
 pub mod csv;
 mod decode;
+mod docker;
 mod dry_run;
 pub mod env;
 mod expiry;
@@ -18,13 +20,19 @@ pub mod flags;
 mod foreign;
 mod from_etcd;
 mod json;
+mod kubernetes;
 mod lines;
+#[cfg(test)]
+mod program_tests;
+mod properties;
 mod record;
 pub mod records;
 mod sample;
+mod shell;
 mod spool;
 #[cfg(test)]
 mod tests;
 mod upload;
 
 pub use command::ImportArgs;
+pub use kubernetes::{from_yaml, Content, Node};

@@ -31,6 +31,11 @@ impl Record {
         Ok(Self { line, key: Key::new(key).map_err(|bad| BadLine::new(line, bad))?, value, is_leased: false })
     }
 
+    pub fn with_prefix(self, prefix: &[u8]) -> Result<Self, BadLine> {
+        let key = Key::new([prefix, self.key.as_bytes()].concat());
+        Ok(Self { key: key.map_err(|bad| BadLine::new(self.line, bad))?, ..self })
+    }
+
     pub fn bytes(&self) -> usize {
         self.key.as_bytes().len() + self.value.len()
     }
@@ -71,6 +76,12 @@ impl Notes {
         if self.0.iter().all(|(known, _)| *known != topic) {
             self.0.push((topic, format!("line {line}: {}", text())));
         }
+    }
+
+    pub fn add_variable(&mut self, line: u64) {
+        self.add("variable", line, || {
+            "variables such as $NAME and ${NAME} are stored as they are written".into()
+        });
     }
 
     pub fn texts(&self) -> impl Iterator<Item = &str> {

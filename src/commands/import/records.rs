@@ -5,24 +5,30 @@ use std::path::Path;
 
 use super::csv::{self, Csv};
 use super::decode::to_utf8;
+use super::env::{self, Env};
 use super::flags::{Format, FormatArgs};
-use super::json::{is_json, Json};
+use super::json::{self, is_json, Json};
 use super::lines::Lines;
+use super::properties::Properties;
 use super::record::{BadLine, Notes, Record};
 use super::sample::{terminator, Sample, SAMPLE_BYTES};
-use super::{env, foreign};
+use super::{docker, foreign, kubernetes};
 
 type Text<'a> = Box<dyn BufRead + 'a>;
 
 enum Reader<'a> {
     Csv(Csv, Lines<Text<'a>>),
-    Env(Lines<Text<'a>>),
+    Env(Env, Lines<Text<'a>>),
+    Docker(Lines<Text<'a>>),
+    Properties(Properties, Lines<Text<'a>>),
+    Kubernetes(std::vec::IntoIter<Record>),
     Json(Json<Text<'a>>),
 }
 
 /// Must not be read further after an error.
 pub struct Records<'a> {
     reader: Reader<'a>,
+    prefix: Vec<u8>,
     pub notes: Notes,
 }
 
@@ -39,19 +45,40 @@ impl<'a> Records<'a> {
         let lines = |text| Lines::new(text, sample.terminator, sample.skipped);
         let reader = match args.format.map_or_else(|| detect(&sample, args), Ok)? {
             Format::Csv | Format::Tsv => Reader::Csv(Csv::new(&sample, args, &mut notes)?, lines(text)),
-            Format::Env => Reader::Env(lines(text)),
+            format @ (Format::Env | Format::Shell) => {
+                Reader::Env(Env::new(format, &sample, args), lines(text))
+            }
+            Format::Docker => Reader::Docker(lines(text)),
+            Format::Properties => {
+                Reader::Properties(Properties { may_be_latin1: args.encoding.is_none() }, lines(text))
+            }
+            Format::Kubernetes => {
+                Reader::Kubernetes(kubernetes::read(text, &sample, args, &mut notes)?.into_iter())
+            }
+            Format::Vault => {
+                let (secret, skipped) = json::vault::secret(text, sample.skipped, args)?;
+                Reader::Json(Json::of_secret(Box::new(Cursor::new(secret)), skipped, args))
+            }
             Format::Ndjson | Format::Json | Format::Consul | Format::Etcd => {
                 Reader::Json(Json::new(text, &sample, args))
             }
         };
-        Ok(Self { reader, notes })
+        Ok(Self { reader, prefix: Vec::new(), notes })
+    }
+
+    /// Puts `prefix` before every key.
+    pub fn with_prefix(self, prefix: &[u8]) -> Self {
+        Self { prefix: prefix.to_vec(), ..self }
     }
 
     /// Final once a record has been read.
     pub fn format(&self) -> Format {
         match &self.reader {
             Reader::Csv(csv, _) => csv.format(),
-            Reader::Env(_) => Format::Env,
+            Reader::Env(env, _) => env.format,
+            Reader::Docker(_) => Format::Docker,
+            Reader::Properties(..) => Format::Properties,
+            Reader::Kubernetes(_) => Format::Kubernetes,
             Reader::Json(json) => json.format(),
         }
     }
@@ -63,10 +90,13 @@ impl Iterator for Records<'_> {
     fn next(&mut self) -> Option<Self::Item> {
         let record = match &mut self.reader {
             Reader::Csv(csv, lines) => csv.read(lines, &mut self.notes),
-            Reader::Env(lines) => env::read(lines, &mut self.notes),
+            Reader::Env(env, lines) => env.read(lines, &mut self.notes),
+            Reader::Docker(lines) => docker::read(lines),
+            Reader::Properties(properties, lines) => properties.read(lines, &mut self.notes),
+            Reader::Kubernetes(records) => Ok(records.next()),
             Reader::Json(json) => json.read(&mut self.notes),
         };
-        record.transpose()
+        Some(record.transpose()?.and_then(|record| record.with_prefix(&self.prefix)))
     }
 }
 
@@ -91,7 +121,7 @@ fn skip_lines<'a>(text: impl Read + 'a, count: u64) -> io::Result<Text<'a>> {
 /// Which reader fits. That reader tells the formats of its family apart.
 fn detect(sample: &Sample, args: &FormatArgs) -> Result<Format, BadLine> {
     if is_json(sample) {
-        return Ok(Format::Json);
+        return Ok(json::wrapper(sample, args).unwrap_or(Format::Json));
     }
     if sample.content().next().is_some_and(|line| line.starts_with("```")) && !csv::fits(sample, args) {
         return Err(BadLine::everywhere("it is a code block of Markdown: remove the lines with ```"));
@@ -100,6 +130,9 @@ fn detect(sample: &Sample, args: &FormatArgs) -> Result<Format, BadLine> {
         || args.header
         || args.no_header
         || args.has_columns();
+    if let Some(format) = declared_format(sample).filter(|_| !has_csv_flags) {
+        return Ok(format);
+    }
     let is_meant_as_csv = sample.has_extension(&["csv", "tsv"]) || args.delimiter.is_some();
     let fits_csv = csv::fits(sample, args);
     if has_csv_flags
@@ -116,6 +149,12 @@ fn detect(sample: &Sample, args: &FormatArgs) -> Result<Format, BadLine> {
         return Ok(if sample.is_named_env() { Format::Env } else { Format::Csv });
     };
     let Some((_, value)) = env::split(first) else {
+        // Such as `peers[0]=x,y`.
+        if sample.content().all(|line| env::split(&line.replace(['[', ']'], "")).is_some()) {
+            let reason =
+                "this could be a property, or a row of CSV: give --format properties or --format csv";
+            return Err(BadLine::new(sample.first_content_line(), reason));
+        }
         return Ok(if sample.is_named_env() && !fits_csv { Format::Env } else { Format::Csv });
     };
     let is_surely_env = first.starts_with("export ") || value.trim_start().starts_with(['"', '\'']);
@@ -125,6 +164,28 @@ fn detect(sample: &Sample, args: &FormatArgs) -> Result<Format, BadLine> {
     if sample.content().any(|line| !line.contains('=')) {
         return Ok(Format::Csv);
     }
-    let line = sample.skipped + 1 + sample.text().lines().position(|line| line == first).unwrap_or(0) as u64;
-    Err(BadLine::new(line, "this could be KEY=value, or a row of CSV: give --format env or --format csv"))
+    let reason = "this could be KEY=value, or a row of CSV: give --format env or --format csv";
+    Err(BadLine::new(sample.first_content_line(), reason))
+}
+
+/// The format that the name of the file or its first lines state.
+fn declared_format(sample: &Sample) -> Option<Format> {
+    let first_line = sample.text().lines().next()?.trim_end();
+    let first = sample.content().next()?;
+    if sample.has_extension(&["properties"]) {
+        Some(Format::Properties)
+    } else if sample.has_extension(&["sh", "bash", "envrc"])
+        || (first_line.starts_with("#!/") && first_line.ends_with("sh"))
+    {
+        Some(Format::Shell)
+    } else if sample.name() == "env.list" {
+        // The name in Docker's manual.
+        Some(Format::Docker)
+    } else if (first.starts_with("---") || foreign::is_yaml_entry(first))
+        && sample.content().any(|line| line.starts_with("apiVersion: "))
+    {
+        Some(Format::Kubernetes)
+    } else {
+        None
+    }
 }

@@ -49,6 +49,16 @@ impl Sample {
         lines.filter(|line| !line.trim().is_empty() && !line.trim_start().starts_with('#'))
     }
 
+    /// The number of the first line that is neither empty nor a comment.
+    pub fn first_content_line(&self) -> u64 {
+        let first = self.content().next();
+        self.skipped + 1 + self.text.lines().position(|line| Some(line) == first).unwrap_or(0) as u64
+    }
+
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
     pub fn has_extension(&self, extensions: &[&str]) -> bool {
         self.name.rsplit_once('.').is_some_and(|(_, extension)| extensions.contains(&extension))
     }

@@ -17,7 +17,7 @@ struct CommandLine {
 }
 
 /// `key=value|key=value`, the format and the notes.
-fn read(input: &[u8], args: &str) -> Result<(String, String, String), BadLine> {
+pub fn read(input: &[u8], args: &str) -> Result<(String, String, String), BadLine> {
     let CommandLine { file, format } =
         CommandLine::parse_from(["import"].into_iter().chain(args.split_whitespace()));
     let show = |Record { key, value, is_leased, .. }| {
@@ -34,11 +34,11 @@ fn read(input: &[u8], args: &str) -> Result<(String, String, String), BadLine> {
 }
 
 /// The pairs, or the error.
-fn parse_with(input: impl AsRef<[u8]>, args: &str) -> String {
+pub fn parse_with(input: impl AsRef<[u8]>, args: &str) -> String {
     read(input.as_ref(), args).map_or_else(|error| error.to_string(), |(pairs, ..)| pairs)
 }
 
-fn parse(input: impl AsRef<[u8]>) -> String {
+pub fn parse(input: impl AsRef<[u8]>) -> String {
     parse_with(input, "")
 }
 
@@ -291,11 +291,16 @@ fn the_largest_value_is_read_in_each_format() {
 
 #[test]
 fn no_input_makes_a_reader_panic() {
-    const BYTES: &[u8] = b"\"'\\,;\t\r\n={}[]:# \0\xff\xc3\xa9a1";
-    const ARGS: [&str; 9] = [
+    const BYTES: &[u8] = b"\"'\\,;\t\r\n={}[]:#|$- \0\xff\xc3\xa9a1";
+    const ARGS: [&str; 14] = [
         "",
         "--format csv",
         "--format env",
+        "--format shell",
+        "--format docker",
+        "--format properties",
+        "--format kubernetes",
+        "--format vault",
         "--format json",
         "--format etcd",
         "--delimiter é",

@@ -8,7 +8,7 @@ const VALUE_WORDS: &str = "value values val wert valeur valor valore waarde wart
 const OTHER_WORDS: &str =
     "data text content contents string description item entry env environment current new default";
 /// Longer cells are data.
-const NAME_BYTES_MAX: usize = 64;
+pub const NAME_BYTES_MAX: usize = 64;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Name {

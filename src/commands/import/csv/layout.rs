@@ -2,6 +2,7 @@
 
 use std::iter::from_fn;
 
+use super::first_row::check_is_data;
 use super::header::{self, classify, Name};
 use super::rows::{declared_delimiter, Dialect, Row};
 use crate::commands::import::flags::{Comments, Format, FormatArgs};
@@ -31,18 +32,22 @@ impl Layout {
         let given = args.delimiter.or((args.format == Some(Format::Tsv)).then_some('\t'));
         let given = given.or_else(|| declared_delimiter(sample.text()));
         let candidates = given.map_or([&DELIMITERS[..], &[RARE_DELIMITER]].concat(), |given| vec![given]);
-        let found = candidates.into_iter().find_map(|c| Some((c, find_header(sample, c, args)?)));
-        let (delimiter, header) = match found {
-            Some((delimiter, header)) => (delimiter, Some(header)),
-            None => (given.map_or_else(|| detect_delimiter(sample), Ok)?, None),
+        let table = find_markdown_header(sample, args).filter(|_| given.is_none_or(|given| given == '|'));
+        let found = table.or_else(|| {
+            candidates.into_iter().find_map(|c| Some((dialect(c, args), find_header(sample, c, args)?)))
+        });
+        let (mut dialect, header) = match found {
+            Some((dialect, header)) => (dialect, Some(header)),
+            None => (dialect(given.map_or_else(|| detect_delimiter(sample), Ok)?, args), None),
         };
-        let mut dialect = dialect(delimiter, args);
         let mut layout = Self { dialect, header: None, key: 0, value: 1, width: 2 };
         let Some(first) = rows(sample, dialect).next() else { return Ok(layout) };
         let Some(header) = header.or_else(|| rows(sample, dialect).next().filter(|_| args.header)) else {
             layout.choose_columns(&first, false, args)?;
             if !args.no_header {
-                check_is_data(&first, args, notes)?;
+                let (later, has_more_columns) =
+                    (rows(sample, dialect).skip(1), args.has_columns() && first.width() > 2);
+                check_is_data(&first, later, [layout.key, layout.value], has_more_columns, notes)?;
             }
             return Ok(layout);
         };
@@ -53,6 +58,17 @@ impl Layout {
         }
         dialect.is_padded = header.cells.get(1).is_some_and(|cell| cell.starts_with(' '));
         layout.choose_columns(&header, true, args)?;
+        let [key, value] =
+            [layout.key, layout.value].map(|at| header.cells.get(at).map_or("", String::as_str));
+        let is_certain = args.header || args.has_columns() || dialect.is_markdown || layout.width > 2;
+        if !(is_certain || (header::is(key, "key") && header::is(value, "value"))) {
+            notes.add("header", header.line, || {
+                let names = format!("{} and {}", quote(key), quote(value));
+                format!(
+                    "{names} are read as names of columns (--no-header imports them, --header confirms it)"
+                )
+            });
+        }
         Ok(Self { dialect, header: Some(header), ..layout })
     }
 
@@ -101,7 +117,12 @@ pub fn fits(sample: &Sample, args: &FormatArgs) -> bool {
 }
 
 fn dialect(delimiter: char, args: &FormatArgs) -> Dialect {
-    Dialect { delimiter, is_padded: false, skips_comments: args.comments == Some(Comments::Skip) }
+    Dialect {
+        delimiter,
+        is_padded: false,
+        skips_comments: args.comments == Some(Comments::Skip),
+        is_markdown: false,
+    }
 }
 
 /// Up to the first error, which the reader will report.
@@ -162,41 +183,21 @@ fn find_header(sample: &Sample, delimiter: char, args: &FormatArgs) -> Option<Ro
     None
 }
 
-/// For a first row that is not known as a header, but may be one.
-fn check_is_data(row: &Row, args: &FormatArgs, notes: &mut Notes) -> Result<(), BadLine> {
-    let [first, second, ..] = &row.cells[..] else { return Ok(()) };
-    let is_label = |cell: &str| {
-        cell.starts_with(char::is_uppercase) && cell.chars().all(|c| c.is_alphabetic() || c == ' ')
-    };
-    let is_doubtful = match (classify(first), classify(second)) {
-        (Some(Name::Key), Some(_)) => true,
-        (_, Some(Name::Value)) => is_label(first.trim()) && is_label(second.trim()),
-        _ => header::is(first, "key") && is_label(first.trim()) && is_label(second.trim()),
-    };
-    let names = format!("{} and {}", quote(first), quote(second));
-    if is_doubtful || (args.has_columns() && row.width() > 2) {
-        let reason = format!(
-            "{names} could be names of columns: give --header to skip this line, or --no-header to import it"
-        );
-        return Err(BadLine::new(row.line, reason));
-    }
-    let may_be_title = second.is_empty() && (first.contains(' ') || is_label(first));
-    if may_be_title || classify(second) == Some(Name::Value) || (is_label(first) && is_label(second.trim())) {
-        notes.add("header", row.line, || {
-            format!("{names} are read as a key and its value (--header skips them)")
-        });
-    } else if second.starts_with(' ') {
-        notes.add("space", row.line, || {
-            "a space after the delimiter is part of the value, unless a header has one too".into()
-        });
-    }
-    Ok(())
+/// The row above a rule such as `|---|---|`, whatever its words are.
+fn find_markdown_header(sample: &Sample, args: &FormatArgs) -> Option<(Dialect, Row)> {
+    let dialect = Dialect { is_markdown: true, ..dialect('|', args) };
+    // After an open quote, the table is a value of a CSV file.
+    let has_no_open_quote = |row: &Row| row.cells.concat().matches('"').count().is_multiple_of(2);
+    let mut rows = rows(sample, dialect).take(TITLE_ROWS_MAX).take_while(has_no_open_quote);
+    let (header, rule) = (rows.find(|row| row.cells.len() > 1)?, rows.next()?);
+    (rule.is_rule() && rule.width() > 1 && rule.line == header.line + 1).then_some((dialect, header))
 }
 
 /// The delimiter that gives two columns for the most rows.
 fn detect_delimiter(sample: &Sample) -> Result<char, BadLine> {
     let pairs = |delimiter| {
-        let rows = rows(sample, Dialect { delimiter, is_padded: false, skips_comments: false });
+        let rows =
+            rows(sample, Dialect { delimiter, is_padded: false, skips_comments: false, is_markdown: false });
         rows.filter(|row| !row.has_hash || is_pair(row)).take_while(is_pair).count()
     };
     let most = DELIMITERS.into_iter().map(pairs).max().unwrap_or(0);

@@ -55,7 +55,8 @@ impl Csv {
     ) -> Result<Option<Record>, BadLine> {
         let header_line = self.layout.header.as_ref().map_or(0, |header| header.line);
         while let Some(mut row) = self.layout.dialect.read(lines)? {
-            if row.line <= header_line {
+            let is_underline = header_line > 0 && row.line == header_line + 1 && row.is_rule();
+            if row.line <= header_line || (is_underline && self.layout.dialect.delimiter == '|') {
                 continue;
             }
             self.check_comment(&row, notes)?;

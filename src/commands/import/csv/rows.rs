@@ -1,4 +1,4 @@
-//! Splits lines into cells (RFC 4180).
+//! Splits lines into cells (RFC 4180), or into those of a Markdown table.
 //!
 //! The csv crate accepts any quoting. With it, one stray quote would silently turn the rest of a file into a value.
 
@@ -23,6 +23,12 @@ impl Row {
     pub fn width(&self) -> usize {
         self.cells.iter().rposition(|cell| !cell.is_empty()).map_or(0, |last| last + 1)
     }
+
+    /// Such as `|---|:-:|`, which underlines a header.
+    pub fn is_rule(&self) -> bool {
+        let is_dashes = |cell: &str| cell.contains('-') && cell.chars().all(|c| "-: ".contains(c));
+        self.cells.iter().all(|cell| cell.is_empty() || is_dashes(cell))
+    }
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -32,6 +38,7 @@ pub struct Dialect {
     pub is_padded: bool,
     /// All lines that begin with `#`. Otherwise only those without a delimiter.
     pub skips_comments: bool,
+    pub is_markdown: bool,
 }
 
 impl Dialect {
@@ -46,7 +53,8 @@ impl Dialect {
             if text.trim().is_empty() || is_comment || is_directive {
                 continue;
             }
-            let row = Row { line, cells: self.split(text, lines)?, has_hash };
+            let cells = if self.is_markdown { split_markdown(&text) } else { self.split(text, lines)? };
+            let row = Row { line, cells, has_hash };
             if row.width() > 0 {
                 return Ok(Some(row));
             }
@@ -81,6 +89,18 @@ impl Dialect {
         }
         Err(lines.error(format!("it has more than {COLUMNS_MAX} columns or {LINE_BYTES_MAX} bytes")))
     }
+}
+
+/// Quotes are text, `\|` is a bar, and a cell may be written as code.
+fn split_markdown(line: &str) -> Vec<String> {
+    let (line, mut previous) = (line.trim(), ' ');
+    let is_bar = |c| std::mem::replace(&mut previous, c) != '\\' && c == '|';
+    let cells = line.strip_prefix('|').unwrap_or(line).splitn(COLUMNS_MAX, is_bar).map(str::trim);
+    let unwrap = |cell: &str| {
+        let code = cell.strip_prefix('`').and_then(|cell| cell.strip_suffix('`'));
+        code.filter(|code| !code.contains('`')).unwrap_or(cell).replace("\\|", "|")
+    };
+    cells.map(unwrap).collect()
 }
 
 /// `at` follows an opening quote, and afterwards the closing one. If the cell spans lines, `text` becomes the last of them.

@@ -3,11 +3,14 @@
 //! 1. `shape` tells these apart in the sample.
 //! 2. `reader` walks through the input with `scanner`, which holds one value at a time.
 //! 3. `fields` makes a record of an object, and decodes the Base64 of etcd and Consul.
+//! 4. `vault` unwraps the object of keys in an answer of Vault.
 
 mod fields;
 mod reader;
 mod scanner;
 mod shape;
+pub mod vault;
 
 pub use reader::Json;
-pub use shape::is_json;
+pub use scanner::{Scalar, Scanner};
+pub use shape::{is_json, wrapper};

@@ -33,9 +33,18 @@ pub struct Json<R> {
 
 impl<R: BufRead> Json<R> {
     pub fn new(input: R, sample: &Sample, args: &FormatArgs) -> Self {
-        let shape = Shape::detect(sample, args);
+        Self::of_shape(Scanner::new(input, sample.skipped), Shape::detect(sample, args), args)
+    }
+
+    /// For the object of keys from an answer of Vault, which has `skipped` lines before it.
+    pub fn of_secret(input: R, skipped: u64, args: &FormatArgs) -> Self {
+        let args = FormatArgs { format: Some(Format::Vault), ..args.clone() };
+        Self::of_shape(Scanner::new(input, skipped), Shape::Object, &args)
+    }
+
+    fn of_shape(scanner: Scanner<R>, shape: Shape, args: &FormatArgs) -> Self {
         Self {
-            scanner: Scanner::new(input, sample.skipped),
+            scanner,
             shape,
             args: args.clone(),
             place: Place::Outside,

@@ -29,6 +29,27 @@ pub fn is_json(sample: &Sample) -> bool {
     }
 }
 
+/// The system that has wrapped the keys in an object of its own, if any.
+pub fn wrapper(sample: &Sample, args: &FormatArgs) -> Option<Format> {
+    let mut first = FirstObject::default();
+    let is_cut_off = first.scan(Scanner::new(sample.text().as_bytes(), 0)).is_err();
+    let has = |name| first.has(name, |_| true);
+    let has_parts = ["data", "binarydata", "stringdata", "items"]
+        .iter()
+        .any(|name| first.has(name, |start| matches!(start, b'{' | b'[')));
+    // kubectl writes the kind after the data, and so perhaps after the sample.
+    let has_keys = first.kind.as_deref().map_or(is_cut_off, |kind| {
+        matches!(kind, "ConfigMap" | "Secret" | "List" | "ConfigMapList" | "SecretList")
+    });
+    if args.has_columns() {
+        None
+    } else if has("apiversion") && has_keys && (has_parts || first.has("metadata", |start| start == b'{')) {
+        Some(Format::Kubernetes)
+    } else {
+        (has("request_id") && has("lease_duration") && has("data")).then_some(Format::Vault)
+    }
+}
+
 impl Shape {
     pub fn detect(sample: &Sample, args: &FormatArgs) -> Self {
         let mut first = FirstObject::default();
@@ -50,6 +71,7 @@ struct FirstObject {
     /// Each name in lower case, with the first byte of its value.
     members: Vec<(String, u8)>,
     has_etcd_header: bool,
+    kind: Option<String>,
     spans_lines: bool,
     is_followed: bool,
 }
@@ -65,6 +87,9 @@ impl FirstObject {
             let value = scanner.value()?;
             self.has_etcd_header |=
                 name == "header" && start == b'{' && value.text().contains("\"cluster_id\"");
+            if name == "kind" {
+                self.kind = Some(value.text().to_owned());
+            }
         }
         self.is_followed = scanner.peek()? == Some(b'{');
         Ok(())
