@@ -11,6 +11,7 @@
 //! 0x00 'g'          state of the history, written with every batch
 //! 0x00 'h'          state hash, written with every batch
 //! 0x00 'i' index    idempotency record of the entry at that log index (u64, big endian)
+//! 0x00 'j'          present while etcd's authentication is enabled
 //! 0x00 'k'          settings of the cluster
 //! 0x00 'l' id       lease (i64, big endian)
 //! 0x00 'l' id key   empty: the key is attached to the lease
@@ -58,6 +59,7 @@ pub(crate) const REMOVED_BYTES: &[u8] = &[0x00, b'f'];
 pub(crate) const HISTORY: &[u8] = &[0x00, b'g'];
 pub(crate) const STATE_HASH: &[u8] = &[0x00, b'h'];
 pub(crate) const IDEMPOTENCY_RECORD: &[u8] = &[0x00, b'i'];
+pub(crate) const AUTH_ENABLED: &[u8] = &[0x00, b'j'];
 pub(crate) const SETTINGS: &[u8] = &[0x00, b'k'];
 pub(crate) const LEASE: &[u8] = &[0x00, b'l'];
 pub(crate) const MEMBERSHIP: &[u8] = &[0x00, b'm'];

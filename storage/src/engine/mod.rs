@@ -5,6 +5,7 @@ pub(crate) mod interface;
 pub(crate) mod key_layout;
 pub(crate) mod memory;
 mod pending_writes;
+mod recent_values;
 pub(crate) mod rocksdb;
 pub(crate) mod summaries;
 pub(crate) mod vacant;

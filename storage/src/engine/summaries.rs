@@ -177,8 +177,9 @@ impl Summaries {
     }
 
     /// `None` for a range that no longer exists.
-    pub(crate) fn take_unsaved(&mut self) -> impl Iterator<Item = (Bytes, Option<&Summary>)> {
-        std::mem::take(&mut self.unsaved).into_iter().map(|start| (start.clone(), self.ranges.get(&start)))
+    pub(crate) fn take_unsaved(&mut self) -> Vec<(Bytes, Option<Summary>)> {
+        let unsaved = std::mem::take(&mut self.unsaved).into_iter();
+        unsaved.map(|start| (start.clone(), self.ranges.get(&start).copied())).collect()
     }
 
     /// The size of the ranges that lie within `bounds`, and the parts of `bounds` that have to be scanned.
@@ -318,7 +319,7 @@ mod tests {
         assert_eq!(summaries.ranges.len(), 6);
         summaries.merge(11);
         assert!(summaries.ranges.keys().eq(["", "d", "e"]));
-        let removed = summaries.take_unsaved().filter(|(_, summary)| summary.is_none());
+        let removed = summaries.take_unsaved().into_iter().filter(|(_, summary)| summary.is_none());
         assert!(removed.map(|(start, _)| start).eq(["b", "c", "f"]));
     }
 }

@@ -18,6 +18,7 @@ use vaultdb_kv::{Key, KeyBounds, Revision, Value};
 
 use super::interface::{CleanupStep, Engine, EngineStats, FindEvent, VisitEvent, VisitRecord};
 use super::pending_writes::PendingWrites;
+use super::recent_values::RecentValues;
 use super::rocksdb::database::RocksEngine;
 use super::rocksdb::view::RocksView;
 use super::rocksdb::{scan, settings};
@@ -54,6 +55,10 @@ impl Buffer {
 struct Shared {
     rocks: RocksEngine,
     buffer: RwLock<Buffer>,
+    /// At this size of the active table, new writes wait until RocksDB has caught up.
+    bytes_max: usize,
+    /// Takes what the table being written leaves of `bytes_max`.
+    recent: RecentValues,
     /// Of what RocksDB has, for holders of `write_lock`. Others may see those of a write in progress.
     summaries: RwLock<Summaries>,
     /// Held while writing to RocksDB. Locked before `buffer`.
@@ -67,8 +72,6 @@ pub(crate) struct WriteBehindEngine {
     shared: Arc<Shared>,
     /// Writes the buffer at each request.
     writer: Worker<()>,
-    /// At this size of the active table, new writes wait until RocksDB has caught up.
-    bytes_max: usize,
 }
 
 impl WriteBehindEngine {
@@ -78,6 +81,9 @@ impl WriteBehindEngine {
             summaries: RwLock::new(rocks.load_summaries(options.thresholds.range_bytes_max)?),
             rocks,
             buffer: RwLock::default(),
+            // The buffer becomes files, too, which a small disk must have room for.
+            bytes_max: options.pending_bytes_max.min(settings::compaction_bytes(&options.disk) as usize),
+            recent: RecentValues::default(),
             write_lock: Mutex::default(),
             failure: OnceLock::new(),
         });
@@ -92,9 +98,7 @@ impl WriteBehindEngine {
         };
         let writer =
             Worker::start("store-writer", 1, run).map_err(StorageError::io("cannot start a thread"))?;
-        // The buffer becomes files, too, which a small disk must have room for.
-        let bytes_max = options.pending_bytes_max.min(settings::compaction_bytes(&options.disk) as usize);
-        Ok(Self { shared, writer, bytes_max })
+        Ok(Self { shared, writer })
     }
 
     /// Removes the database once nobody uses it. The last user may be a thread that must not wait for that.
@@ -109,11 +113,11 @@ impl WriteBehindEngine {
     fn try_buffer(&self, changes: &Changes<'_>) -> bool {
         let should_be_written = {
             let mut buffer = self.shared.buffer.write();
-            if buffer.active.bytes >= self.bytes_max {
+            if buffer.active.bytes >= self.shared.bytes_max {
                 return false;
             }
             buffer.active.add(changes);
-            buffer.active.bytes >= self.bytes_max / WRITE_DIVISOR
+            buffer.active.bytes >= self.shared.bytes_max / WRITE_DIVISOR
         };
         if should_be_written {
             // If a request is waiting already, it will include these changes.
@@ -197,12 +201,21 @@ impl Shared {
             buffer.writing = Some(pending.clone());
             pending
         };
+        // Only buffered writes are sure to leave the values at earlier positions alone: a standby may replace them with a copy.
+        self.recent.shrink_to(if changes.is_none() {
+            self.bytes_max.saturating_sub(pending.bytes)
+        } else {
+            0
+        });
         let is_idle = pending.since.is_none() && changes.is_none();
         let written = if is_idle { Ok(()) } else { self.rocks.write(&pending, changes, &self.summaries) };
         if let Err(error) = written {
             // The table stays readable, so that no read returns an older value.
             self.failure.get_or_init(|| error.to_string());
             return Err(error);
+        }
+        if changes.is_none() {
+            self.recent.add(&pending);
         }
         self.buffer.write().writing = None;
         if let Some(mut written) = Arc::into_inner(pending) {
@@ -252,7 +265,8 @@ impl Engine for WriteBehindEngine {
     fn value(&self, position: Position, may_wait: bool) -> Result<Option<Value>, ReadFailure> {
         let buffered =
             self.shared.buffer.read().tables().find_map(|table| table.values.get(position)).cloned();
-        buffered.map_or_else(|| self.shared.rocks.value(position, may_wait), |value| Ok(Some(value)))
+        let in_memory = buffered.or_else(|| self.shared.recent.get(position));
+        in_memory.map_or_else(|| self.shared.rocks.value(position, may_wait), |value| Ok(Some(value)))
     }
 
     fn lease_keys(&self, range: LeaseKeyRange<'_>, may_wait: bool) -> Result<Vec<Key>, ReadFailure> {

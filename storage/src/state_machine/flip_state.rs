@@ -1,16 +1,18 @@
 //! Flips bits of the state on purpose, to test that other replicas notice.
 
-use vaultdb_kv::Key;
+use vaultdb_kv::{EncodeItem, Key, ListQuery, PageRequest};
 
 use super::store_state::StoreState;
+use super::view::View;
 use crate::error::StorageError;
 use crate::state::changes::{Change, ChangedKeys, Changes};
 use crate::state::idempotency::IdempotencyChanges;
 use crate::state::record::{Content, Record};
 use crate::state::state_hash::StateHash;
 
-/// Flips a bit of the state hash, and one of the value of `key`.
-pub(super) fn flip_state(state: &StoreState, key: Option<&Key>) -> Result<(), StorageError> {
+/// Flips a bit of the state hash, and one of the value of the first key in `view`.
+pub(super) fn flip_state(state: &StoreState, view: View) -> Result<(), StorageError> {
+    let key = first_key(view)?;
     let mut metadata = state.metadata();
     let Some(log_id) = metadata.applied.log_id else {
         return Err(StorageError::refused("no entry has been applied yet"));
@@ -22,7 +24,7 @@ pub(super) fn flip_state(state: &StoreState, key: Option<&Key>) -> Result<(), St
             value.iter_mut().take(1).for_each(|byte| *byte ^= 1);
             let replaced_bytes = header.exists().then_some(value.len());
             let record = Some(Record { header, value: Content::Inline(value.into()) });
-            data.add(key.clone(), Change { record, replaced_bytes });
+            data.add(key, Change { record, replaced_bytes });
         }
     }
     let changes = Changes {
@@ -36,4 +38,11 @@ pub(super) fn flip_state(state: &StoreState, key: Option<&Key>) -> Result<(), St
         ..Changes::default()
     };
     state.write(&state.engine(), &mut metadata, &changes, true).map(drop)
+}
+
+fn first_key(view: View) -> Result<Option<Key>, StorageError> {
+    let query = ListQuery { keys_only: true, ..ListQuery::default() };
+    let encode: EncodeItem = |item, out| out.extend_from_slice(item.key);
+    let request = PageRequest { query, after: None, items_max: 1, bytes_max: 1, encode };
+    Ok(Key::new(view.page(&request)?.body).ok())
 }

@@ -22,6 +22,7 @@ mod staged_parts;
 mod stats;
 mod store_state;
 mod view;
+mod write_counts;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -31,8 +32,7 @@ use parking_lot::Mutex;
 use vaultdb_kv::backup::RestoreStep;
 use vaultdb_kv::follow::FollowState;
 use vaultdb_kv::{
-    Applied, EncodeItem, Key, KeyBounds, ListQuery, MemberAddr, NodeId, PageRequest, Revision, Settings,
-    Tokens, Versioned, Versions,
+    Applied, Key, KeyBounds, MemberAddr, NodeId, Revision, Settings, Tokens, Versioned, Versions,
 };
 
 use self::backend::Backend;
@@ -391,10 +391,6 @@ impl StateMachine {
     /// Flips a bit of the first key's value and one of the state hash, so that this replica differs from all others.
     /// For tests.
     pub fn flip_state(&self) -> Result<(), StorageError> {
-        let query = ListQuery { keys_only: true, ..ListQuery::default() };
-        let encode: EncodeItem = |item, out| out.extend_from_slice(item.key);
-        let request = PageRequest { query, after: None, items_max: 1, bytes_max: 1, encode };
-        let first = self.view()?.page(&request)?.body;
-        flip_state::flip_state(&self.state, Key::new(first).ok().as_ref())
+        flip_state::flip_state(&self.state, self.view()?)
     }
 }

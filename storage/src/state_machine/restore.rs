@@ -8,7 +8,7 @@ use std::sync::Arc;
 use vaultdb_kv::backup::{Piece, RestoreStep};
 use vaultdb_kv::follow::{FollowState, KeyChange};
 use vaultdb_kv::limits::COPY_KEYS_MAX;
-use vaultdb_kv::{version, Key, Lease, LeaseId};
+use vaultdb_kv::{version, Key, Lease, LeaseId, Revision};
 
 use super::draft::Draft;
 use super::key_writes::KeyWrites;
@@ -72,6 +72,8 @@ struct Restoration<'s> {
     history: HistoryState,
     /// The large values so far. They need positions of their own.
     numbered: u64,
+    /// The revision of the backup if no other follows it, else 0. Its events are missing, so no watch may begin there.
+    copied_at: Revision,
     /// The last change of each key, if that is not written yet.
     gathered: BTreeMap<Key, KeyChange>,
     gathered_bytes: usize,
@@ -85,8 +87,16 @@ impl<'s> Restoration<'s> {
         // A backup has no history.
         let history = HistoryState { compacted: target.revision, time_ms, keys: 0, written_bytes: 0 };
         let (gathered, maybe_unused) = Default::default();
-        let restoration =
-            Self { state, target, history, numbered: 0, gathered, gathered_bytes: 0, maybe_unused };
+        let restoration = Self {
+            state,
+            target,
+            history,
+            numbered: 0,
+            copied_at: 0,
+            gathered,
+            gathered_bytes: 0,
+            maybe_unused,
+        };
         let timeline = Timeline::default().beginning_at(Origin { revision: target.revision, time_ms });
         restoration.write(Changes {
             membership: target.membership.clone(),
@@ -105,6 +115,11 @@ impl<'s> Restoration<'s> {
             |step| if let RestoreStep::Backup(Piece::Block(records)) = step { records } else { Vec::new() };
         loop {
             match steps.next() {
+                Some(RestoreStep::Backup(Piece::Header(header)))
+                    if header.revision == self.target.revision =>
+                {
+                    self.copied_at = header.revision;
+                }
                 Some(RestoreStep::Backup(Piece::Header(_) | Piece::Credentials(_))) => {}
                 Some(RestoreStep::Credentials(tokens)) => {
                     self.write(Changes { tokens: Some(tokens), ..Changes::default() })?;
@@ -184,7 +199,8 @@ impl<'s> Restoration<'s> {
             self.numbered += u64::from(is_large);
         }
         // Should this cluster ever follow another one, the positions of its copy must differ from these.
-        let follow = Arc::new(FollowState { copied_records: self.numbered, ..FollowState::default() });
+        let (copied_records, copied_at) = (self.numbered, self.copied_at);
+        let follow = Arc::new(FollowState { copied_records, copied_at, ..FollowState::default() });
         let follow = (self.target.version >= version::FOLLOWING).then_some(follow);
         let bulk = write.finish()?;
         let changes = keys.finish(Changes { bulk, follow, ..Changes::default() });

@@ -1,6 +1,7 @@
 //! Statistics of the store. A thread refreshes those that need the disk once a second, and detects failures of
 //! RocksDB's background threads.
 
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -25,6 +26,9 @@ pub struct StoreStats {
     /// Exact, unless the cluster had many keys before its history began.
     pub keys_estimate: u64,
     pub leases: u64,
+    /// Keys that were set and deleted since the store was opened.
+    pub sets: u64,
+    pub deletes: u64,
     /// Without snapshots; at most a second old.
     pub disk_bytes: u64,
     pub cache: CacheStats,
@@ -71,6 +75,8 @@ impl StatsCollector {
             oldest_revision: history.map_or(0, |history| history.compacted),
             keys_estimate: history.map_or(keys_estimate, |history| history.keys),
             leases: state.leases.read().count() as u64,
+            sets: state.writes.sets.load(Relaxed),
+            deletes: state.writes.deletes.load(Relaxed),
             disk_bytes,
             cache: state.cache.stats(),
             large_txn_age: self.large_txn_begun.lock().map_or(Duration::ZERO, |begun| begun.elapsed()),

@@ -15,6 +15,7 @@ use super::draft::Draft;
 use super::header_table::HeaderTable;
 use super::key_writes::KeyWrites;
 use super::published::Published;
+use super::write_counts::WriteCounts;
 use crate::cache::{Cache, Found};
 use crate::disk_space::retry_while_full;
 use crate::engine::vacant::VacantEngine;
@@ -46,6 +47,7 @@ pub(crate) struct StoreState {
     pub(super) cleanup_lock: Mutex<()>,
     pub(super) published: RwLock<Published>,
     pub(super) revision: AtomicU64,
+    pub(super) writes: WriteCounts,
     /// Apart from `published`, so that requests look up their tokens without waiting for writes.
     pub(super) credentials: RwLock<RecentCredentials>,
     pub(super) checkpoints: Mutex<Checkpoints>,
@@ -76,6 +78,7 @@ impl StoreState {
             cache: Cache::new(options.cache_bytes),
             published: RwLock::new(Published::new(engine, &metadata)),
             revision: AtomicU64::new(metadata.applied.revision),
+            writes: WriteCounts::default(),
             credentials: RwLock::new(RecentCredentials::new(credentials_of(&metadata))),
             checkpoints: Mutex::new(Checkpoints::new(&metadata.applied, metadata.hash)),
             idempotency_limits: options.idempotency,
@@ -195,6 +198,7 @@ impl StoreState {
         if !changes.leases.is_empty() {
             self.apply_leases(&changes.leases);
         }
+        self.writes.add(metadata, changes);
         metadata.apply(changes);
         let version = metadata.applied.version;
         let current = Checkpoint { index: changes.log_id.index, version, hash: changes.hash };

@@ -1,17 +1,19 @@
-//! Reads of the history and large revisions of a source cost in proportion to their keys. The tests count work, not time.
+//! Reads of the history and large revisions of a source cost in proportion to their keys, and compactions leave old values alone.
+//! The tests count work, not time.
 
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use rocksdb::perf::{set_perf_stats, PerfContext, PerfMetric, PerfStatsLevel};
 use vaultdb_kv::follow::{KeyChange, StagingKind};
 use vaultdb_kv::transaction::{Compare, Operand, Operation, Relation, Txn};
-use vaultdb_kv::{Command, Key, KeyBounds, KeySet, Revision, Write};
+use vaultdb_kv::{Command, Interest, Key, KeyBounds, KeySet, Revision, Write};
 use vaultdb_storage::{ScanProgress, StateMachine, StoreOptions};
 
 use crate::common::follow::{begin, commit, copy, put, run, stage_sorted, start};
 use crate::common::history::{apply, delete_all, events, set, ALL, NEWEST};
-use crate::common::store::{key, tiny};
+use crate::common::store::{key, names, tiny, value};
 
 const KEYS: u64 = 20_000;
 
@@ -173,4 +175,80 @@ fn a_standby_deletes_a_range_without_looking_up_its_keys() {
         KEYS - deletes.len() as u64
     );
     assert!(events.into_iter().map(KeyChange::from).eq(deletes));
+}
+
+/// Writes four new values, and lets RocksDB compact them. Returns the sizes and names of all table files, the largest last.
+fn write_and_compact(store: &StateMachine, dir: &Path, round: u64, value: &str) -> Vec<(u64, String)> {
+    for number in 4 * round..4 * (round + 1) {
+        apply(store, &[set([number], value.to_owned())]);
+        store.flush().unwrap();
+    }
+    store.wait_for_compactions(Duration::from_secs(60)).unwrap();
+    tables(dir)
+}
+
+fn tables(dir: &Path) -> Vec<(u64, String)> {
+    let dir = dir.join("rocksdb/000001");
+    let tables = names(&dir).into_iter().filter(|name| name.ends_with(".sst"));
+    let mut tables =
+        Vec::from_iter(tables.filter_map(|name| Some((dir.join(&name).metadata().ok()?.len(), name))));
+    tables.sort();
+    tables
+}
+
+#[test]
+fn values_are_compressed_by_their_first_compaction_and_left_alone_by_later_ones() {
+    let dir = tempfile::tempdir().unwrap();
+    let (store, large) = (open(dir.path()), "v".repeat(1_000_000));
+    let values = write_and_compact(&store, dir.path(), 0, &large).pop().unwrap();
+    assert!((10_000..100_000).contains(&values.0), "{values:?}");
+    for round in 1..3 {
+        assert!(write_and_compact(&store, dir.path(), round, &large).contains(&values));
+    }
+    apply(&store, &[set([0], large)]);
+    store.flush().unwrap();
+    assert!(tables(dir.path()).pop().unwrap().0 > 1_000_000, "a flush does not compress");
+}
+
+#[test]
+fn rare_large_values_do_not_pile_up_small_files() {
+    let dir = tempfile::tempdir().unwrap();
+    let (store, large) = (open(dir.path()), "v".repeat(1_000));
+    let counts = (0..24).map(|round| {
+        store.history(true).unwrap().reclaim().unwrap();
+        write_and_compact(&store, dir.path(), round, &large).len()
+    });
+    assert!(counts.max() < Some(20));
+    assert!((0..4 * 24).all(|number| value(&store, number).as_ref() == Some(&large)));
+}
+
+#[test]
+fn previous_values_of_busy_keys_come_from_memory_up_to_a_limit() {
+    let dir = tempfile::tempdir().unwrap();
+    let options = StoreOptions { pending_bytes_max: 100_000, ..StoreOptions::default() };
+    let store = StateMachine::open(dir.path(), options).unwrap();
+    let replace = |number, old: &[u8]| {
+        store.flush().unwrap();
+        apply(&store, &[set([number], "new")]);
+        // The event is in the write buffer, and nothing has read the old value from its file.
+        let read = |may_wait| store.history(may_wait)?.events(store.revision(), |_| Interest::EventAndBefore);
+        let is_in_memory = read(false).is_ok();
+        assert_eq!(read(true).unwrap().events[0].before.as_ref().unwrap().value, old);
+        is_in_memory
+    };
+    apply(&store, &[NEWEST]);
+    apply(&store, &[set(0..3, "first")]);
+    apply(&store, &[set([0], vec![0; 1_000]), set([1], vec![1; 1_000])]);
+    assert!(replace(0, &[0; 1_000]));
+    for (number, bytes) in [(2, 3_000), (3, 1_000)] {
+        apply(&store, &[set([number], vec![2; bytes])]);
+        assert!(!replace(number, &vec![2; bytes]), "large values and those of new keys are not kept");
+    }
+    apply(&store, &[set([1], vec![1; 1_000])]);
+    for _ in 0..10 {
+        apply(&store, &vec![set([0], vec![3; 1_000]); 10]);
+        store.flush().unwrap();
+    }
+    assert!(!replace(1, &[1; 1_000]));
+    assert!(replace(0, &[3; 1_000]));
 }

@@ -41,6 +41,17 @@ fn a_crash_leaves_all_keys_or_none() {
 }
 
 #[test]
+fn the_keys_of_small_and_large_writes_are_counted() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path());
+    apply(
+        &store,
+        &[NEWEST, set(0..1, "v"), set(0..1, "w"), delete_all(), set(0..KEYS, vec![1; 500]), delete_all()],
+    );
+    assert_eq!((store.stats().sets, store.stats().deletes), (KEYS + 2, KEYS + 1));
+}
+
+#[test]
 fn no_reader_sees_a_part() {
     let dir = tempfile::tempdir().unwrap();
     let (store, done) = (open(dir.path()), AtomicBool::new(false));

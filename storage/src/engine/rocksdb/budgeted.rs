@@ -6,13 +6,19 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::Arc;
 
-use rocksdb::{properties, ErrorKind, FlushOptions, Range, WriteBatch, WriteOptions, DB};
+use rocksdb::{
+    properties, BottommostLevelCompaction, CompactOptions, ErrorKind, FlushOptions, Range, WriteBatch,
+    WriteOptions, DB,
+};
 use vaultdb_kv::{DiskBudget, KeyBounds, StoreSpace};
 
 use super::settings;
 use crate::disk_space::{is_disk_full, retry_while_full};
 use crate::engine::key_layout;
 use crate::error::StorageError;
+
+/// This many neighbouring files are merged if each has less than its share of one compaction.
+const MERGED_FILES: usize = 16;
 
 pub(crate) struct BudgetedDb {
     db: DB,
@@ -75,6 +81,23 @@ impl BudgetedDb {
         self.db.compact_range(first, last);
         // A database that refuses writes also refuses to compact, and does not count that.
         Ok(self.property(properties::BACKGROUND_ERRORS)? == errors && self.write_nothing().is_ok())
+    }
+
+    /// Merges one run of small files, if there is any. RocksDB merges only files that overlap, so rare large values would add a file
+    /// with each compaction of level 0, for ever. What fails is tried again by the next call.
+    pub(super) fn merge_small_files(&self) -> Result<(), StorageError> {
+        let small_bytes = settings::compaction_bytes(&self.disk) as usize / MERGED_FILES;
+        let mut files = self.db.live_files()?;
+        files.retain(|file| file.level > 0);
+        files.sort_unstable_by(|a, b| a.start_key.cmp(&b.start_key));
+        let run = files.windows(MERGED_FILES).find(|run| run.iter().all(|file| file.size < small_bytes));
+        if let Some([first, .., last]) = run.filter(|_| !self.disk.refuses_values()) {
+            let mut options = CompactOptions::default();
+            options.set_bottommost_level_compaction(BottommostLevelCompaction::Force);
+            self.flush()?;
+            self.db.compact_range_opt(first.start_key.as_ref(), last.start_key.as_ref(), &options);
+        }
+        Ok(())
     }
 
     pub(crate) fn property(&self, name: &properties::PropName) -> Result<u64, StorageError> {

@@ -77,7 +77,7 @@ impl Garbage {
         if record_bytes.load(Ordering::Relaxed) >= garbage_bytes_max && compact(&first, &end)? {
             record_bytes.store(0, Ordering::Relaxed);
         }
-        Ok(())
+        db.merge_small_files()
     }
 }
 

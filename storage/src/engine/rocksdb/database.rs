@@ -14,13 +14,14 @@ use rocksdb::checkpoint::Checkpoint;
 use rocksdb::{properties, ErrorKind, Options, ReadOptions, WaitForCompactOptions, WriteBatch, DB};
 use vaultdb_kv::{DiskBudget, Key, KeyBounds, Value, Versions};
 
+use super::batch::Batch;
 use super::budgeted::BudgetedDb;
 use super::bulk::{self, BulkWriter, BULK_DIR};
 use super::cleaning::Garbage;
 use super::event_cursor::EventCursor;
 use super::scan::read_options;
 use super::view::RocksView;
-use super::{batch, event_blocks, leases, manifest, metadata, scan, settings, staging, survey};
+use super::{event_blocks, leases, manifest, metadata, scan, settings, staging, survey};
 use crate::durable_fs::{self, OwnedDir};
 use crate::engine::interface::{EngineStats, VisitEvent, VisitRecord};
 use crate::engine::key_layout;
@@ -200,15 +201,18 @@ impl RocksEngine {
         changes: Option<(&Metadata, &Changes<'_>)>,
         summaries: &RwLock<Summaries>,
     ) -> Result<(), StorageError> {
-        let batch = batch::encode(pending, changes, summaries);
-        self.writes.fetch_add(batch.writes.len() as u64, Ordering::Relaxed);
-        self.metadata_writes.fetch_add(batch.metadata_writes as u64, Ordering::Relaxed);
+        let batch = Batch::count(pending, changes, summaries);
+        let encode = || {
+            let (writes, metadata_writes) = batch.encode();
+            self.writes.fetch_add(writes.len() as u64, Ordering::Relaxed);
+            self.metadata_writes.fetch_add(metadata_writes as u64, Ordering::Relaxed);
+            writes
+        };
         match changes.and_then(|(_, changes)| changes.bulk.as_ref()) {
-            None => self.db.write_batch(&batch.writes)?,
+            None => self.db.retry(|| self.db.write_opt(encode(), &self.db.write_options))?,
             Some(files) => {
                 self.db.flush()?;
-                let rest = || WriteBatch::from_data(batch.writes.data());
-                self.db.retry(|| bulk::ingest(&self.db, &self.options, files, rest()))?;
+                self.db.retry(|| bulk::ingest(&self.db, &self.options, files, encode()))?;
             }
         }
         if changes.is_some_and(|(_, changes)| changes.staging.discards) {
@@ -244,7 +248,7 @@ impl RocksEngine {
         let AppliedState { log_id, revision, .. } = metadata::load_applied(&self.db)?;
         survey::run(&self.db, summaries, revision, bytes_max)?;
         let mut batch = WriteBatch::default();
-        survey::put(&mut batch, &mut summaries.write(), log_id.unwrap_or_default());
+        survey::put(&mut batch, &summaries.write().take_unsaved(), log_id.unwrap_or_default());
         self.db.write_batch(&batch)
     }
 

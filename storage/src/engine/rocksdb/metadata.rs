@@ -72,6 +72,11 @@ fn put_users(batch: &mut WriteBatch, before: &Users, after: &Users) {
         put_differences(batch, key_layout::USER, before.users(), after.users());
         put_differences(batch, key_layout::ROLE, before.roles(), after.roles());
     }
+    match (before.is_auth_enabled(), after.is_auth_enabled()) {
+        (false, true) => batch.put(key_layout::AUTH_ENABLED, key_layout::encode(&())),
+        (true, false) => batch.delete(key_layout::AUTH_ENABLED),
+        _ => {}
+    }
 }
 
 fn put_differences<T: Serialize + Eq>(
@@ -189,7 +194,8 @@ fn load_tokens(db: &DB) -> Result<Tokens, StorageError> {
     let revision = key_layout::decode("the revision of the users", &stored)?;
     let (users, roles) =
         (load_all(db, key_layout::USER, "a user")?, load_all(db, key_layout::ROLE, "a role")?);
-    Ok(tokens.with_users(Users::new(revision, users, roles)))
+    let is_auth_enabled = db.get_pinned(key_layout::AUTH_ENABLED)?.is_some();
+    Ok(tokens.with_users(Users::new(revision, users, roles).with_auth_enabled(is_auth_enabled)))
 }
 
 fn load_all<T: DeserializeOwned>(db: &DB, prefix: &[u8], what: &'static str) -> Result<Vec<T>, StorageError> {

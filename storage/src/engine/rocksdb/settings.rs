@@ -24,6 +24,11 @@ const DISK_PER_COMPACTION: u64 = 80;
 const COMPACTION_BYTES_MIN: u64 = 1 << 20;
 /// The ratio of RocksDB's defaults. It also limits the memtables, each of which becomes a file.
 const FILES_PER_COMPACTION: u64 = 4;
+/// A compaction rewrites each file that level 0 overlaps. Older values stay out of it only if they share no file with records, so
+/// files end where the first byte of the keys changes. The crate has no function for this option.
+const FILES_OF_ONE_KIND: &str = "sst_partitioner_factory={id=SstPartitionerFixedPrefixFactory;length=1}";
+/// Level 0, and all others. A flushed file is soon rewritten, so compressing it would be wasted.
+const COMPRESSION_PER_LEVEL: [DBCompressionType; 2] = [DBCompressionType::None, DBCompressionType::Lz4];
 /// Each start and each snapshot writes a copy of the manifest, also on a full disk.
 const MANIFEST_PREALLOCATION_BYTES: usize = 64 << 10;
 /// RocksDB's own log, for post-mortems.
@@ -42,9 +47,10 @@ pub(crate) fn compaction_bytes(disk: &DiskBudget) -> u64 {
 pub(crate) fn options(store: &StoreOptions) -> Options {
     let compaction_bytes = compaction_bytes(&store.disk);
     let file_bytes = compaction_bytes / FILES_PER_COMPACTION;
-    let mut options = Options::default();
+    let mut options =
+        Options::default().get_options_from_string(FILES_OF_ONE_KIND).expect("RocksDB has this option");
     options.set_block_based_table_factory(&table(store.block_cache_bytes));
-    options.set_compression_type(DBCompressionType::Lz4);
+    options.set_compression_per_level(&COMPRESSION_PER_LEVEL);
     options.set_write_buffer_size(match compaction_bytes {
         COMPACTION_BYTES_MAX => store.write_buffer_bytes,
         _ => store.write_buffer_bytes.min(file_bytes as usize),

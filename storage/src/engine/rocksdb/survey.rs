@@ -33,9 +33,9 @@ pub(super) fn discard(batch: &mut WriteBatch) {
 }
 
 /// Adds the summaries that have changed. They are those of the state at `log_id`.
-pub(super) fn put(batch: &mut WriteBatch, summaries: &mut Summaries, log_id: LogId) {
-    for (start, summary) in summaries.take_unsaved() {
-        let key = [key_layout::SUMMARY, &start].concat();
+pub(super) fn put(batch: &mut WriteBatch, unsaved: &[(Bytes, Option<Summary>)], log_id: LogId) {
+    for (start, summary) in unsaved {
+        let key = [key_layout::SUMMARY, &start[..]].concat();
         match summary {
             Some(summary) => batch.put(key, key_layout::encode(summary)),
             None => batch.delete(key),
