@@ -1,0 +1,101 @@
+//! etcd's state in one file: a snapshot, or `member/snap/db` of a data directory. A snapshot only adds its SHA-256.
+
+use std::fs::File;
+use std::io::BufRead;
+use std::path::Path;
+use std::sync::Arc;
+
+use rustix::fs::{flock, FlockOperation};
+use rustix::io::Errno;
+use sha2::{Digest, Sha256};
+use vaultdb_kv::backup::Piece;
+use vaultdb_kv::users::Users;
+use vaultdb_kv::{Revision, Tokens};
+
+use crate::auth::read_users;
+use crate::bbolt::BoltFile;
+use crate::error::{damaged, refused, Result};
+use crate::records;
+use crate::schema::{Position, AUTH, AUTH_ENABLED, COMPACTIONS, CONSISTENT_INDEX, KEYS, META};
+use crate::section::{read_bytes, Section};
+
+const SECTOR_BYTES: u64 = 512;
+const SHA256_BYTES: u64 = 32;
+const BUFFER_BYTES: usize = 64 << 10;
+
+/// No etcd can use the file while this exists.
+#[derive(Debug)]
+pub struct Database {
+    pub revision: Revision,
+    /// Of the last entry of etcd's log that it contains.
+    pub consistent_index: u64,
+    pub is_auth_enabled: bool,
+    pub(crate) file: BoltFile,
+}
+
+impl Database {
+    /// Verifies the SHA-256, if there is one.
+    ///
+    /// # Errors
+    /// Also if an etcd has the file open.
+    pub fn open(file: File) -> Result<Self> {
+        // Any other error means that the file system has no locks, and then no etcd runs on it.
+        if flock(&file, FlockOperation::NonBlockingLockShared) == Err(Errno::WOULDBLOCK) {
+            return Err(refused("an etcd is still running on it: stop that first"));
+        }
+        let file = Arc::new(file);
+        let file = BoltFile::open(file.clone(), verified_bytes(&file)?)?;
+        // A compaction may have removed the last change. An empty store is at revision 1.
+        let mut positions = Vec::from_iter(file.last_key(KEYS)?);
+        for name in COMPACTIONS {
+            positions.extend(file.get(META, name)?.map(Vec::from));
+        }
+        let revision = positions.iter().try_fold(1, |highest: Revision, position| {
+            Position::decode(position).map(|position| highest.max(position.revision))
+        })?;
+        let index = file.get(META, CONSISTENT_INDEX)?.map_or(Ok([0; 8]), |index| index[..].try_into());
+        let consistent_index = u64::from_be_bytes(index.map_err(|_| damaged("its log index is malformed"))?);
+        let is_auth_enabled = file.get(AUTH, AUTH_ENABLED)?.is_some_and(|flag| flag[..] != [0]);
+        Ok(Self { revision, consistent_index, is_auth_enabled, file })
+    }
+
+    /// The users and roles, and whether authentication is enabled.
+    ///
+    /// # Errors
+    /// Also if one exceeds the limits of VaultDB.
+    pub fn credentials(&self) -> Result<Tokens> {
+        let all = read_users(&self.file)?;
+        let users = Users::clone(all.users()).with_auth_enabled(self.is_auth_enabled);
+        Ok(all.with_users(users))
+    }
+
+    /// The leases and the current keys, as a backup has them. They are sorted first, in a temporary file of about the same size.
+    ///
+    /// # Errors
+    /// Also if a key exceeds the limits of VaultDB. No piece may be used after an error.
+    pub fn pieces(&self, scratch_dir: &Path) -> Result<impl Iterator<Item = Result<Piece>>> {
+        records::pieces(&self.file, scratch_dir)
+    }
+}
+
+/// The size without the SHA-256.
+fn verified_bytes(file: &Arc<File>) -> Result<u64> {
+    let all = file.metadata()?.len();
+    let bytes = all - all % SECTOR_BYTES;
+    match all - bytes {
+        0 => return Ok(bytes),
+        SHA256_BYTES => {}
+        _ => return Err(damaged(format!("it ends within a page, after {all} bytes"))),
+    }
+    let mut hash = Sha256::new();
+    let mut pages = Section::open(file, 0..bytes, BUFFER_BYTES);
+    while let chunk @ [_, ..] = pages.fill_buf()? {
+        let count = chunk.len();
+        hash.update(chunk);
+        pages.consume(count);
+    }
+    match hash.finalize()[..] == read_bytes(&mut Section::open(file, bytes..all, 0), SHA256_BYTES as usize)? {
+        true => Ok(bytes),
+        false => Err(damaged("its content does not match the SHA-256 at its end")),
+    }
+}

@@ -1,0 +1,22 @@
+//! Converts etcd's snapshots and data directories into the pieces of a backup, and a backup into a snapshot (ADR 47).
+//!
+//! Invariant: etcd's files are only read, and neither their size nor their damage decides how much memory that takes.
+
+mod auth;
+mod bbolt;
+mod database;
+mod directory;
+mod error;
+mod records;
+mod schema;
+mod section;
+mod snapshot_writer;
+mod sort;
+mod wal;
+
+pub use auth::Auth;
+pub use bbolt::{is_database, MAGIC_END};
+pub use database::Database;
+pub use directory::{is_data_directory, DataDirectory, Member};
+pub use error::EtcdDataError;
+pub use snapshot_writer::{SnapshotWriter, Written};

@@ -1,0 +1,121 @@
+//! Finds the current keys and the leases in etcd's history.
+
+use std::io;
+use std::iter::{from_fn, Peekable};
+use std::path::Path;
+use std::time::Duration;
+
+use bytes::Bytes;
+use sha2::{Digest, Sha256};
+use vaultdb_kv::backup::{Piece, Record};
+use vaultdb_kv::limits::{KEY_BYTES_MAX, LEASES_MAX, VALUE_BYTES_MAX_MAX};
+use vaultdb_kv::{Key, Lease, LeaseId, LeaseTerms, Ttl, Versioned};
+
+use crate::bbolt::BoltFile;
+use crate::error::{damaged, quoted, refused, Result};
+use crate::schema::{decode, KeyValue, Position, StoredLease, KEYS, LEASES};
+use crate::sort::{Entry, Sorted, Sorter};
+
+/// A piece ends with the record that makes it this large.
+const PIECE_BYTES: usize = 256 << 10;
+/// Of a record in memory, besides its key and value.
+const RECORD_OVERHEAD_BYTES: usize = 128;
+const PIECE_LEASES_MAX: usize = 1_000;
+
+pub(crate) fn pieces(file: &BoltFile, scratch_dir: &Path) -> Result<impl Iterator<Item = Result<Piece>>> {
+    let leases = read_leases(file)?;
+    let mut changes = sort_changes(file, scratch_dir)?.entries()?.peekable();
+    let mut sent_leases = 0;
+    Ok(from_fn(move || {
+        if let Some(next) = leases[sent_leases..].chunks(PIECE_LEASES_MAX).next() {
+            sent_leases += next.len();
+            return Some(Ok(Piece::Leases(next.iter().filter_map(lease).collect())));
+        }
+        changes.peek()?;
+        Some(next_block(&mut changes, &leases).map(Piece::Block))
+    }))
+}
+
+/// In the order of their ids.
+fn read_leases(file: &BoltFile) -> Result<Vec<StoredLease>> {
+    let mut leases = Vec::new();
+    file.scan(LEASES, |key, value| {
+        let lease: StoredLease = decode("a lease", value)?;
+        if key != lease.id.to_be_bytes() || lease.id == 0 {
+            return Err(damaged(format!("the lease {:x} is stored under another id", lease.id)));
+        }
+        if leases.len() == LEASES_MAX {
+            return Err(refused(format!("it has more than the {LEASES_MAX} leases that VaultDB can hold")));
+        }
+        leases.push(lease);
+        Ok(())
+    })?;
+    leases.sort_unstable_by_key(|lease| lease.id);
+    Ok(leases)
+}
+
+fn lease(stored: &StoredLease) -> Option<Lease> {
+    let ttl = |seconds: i64| Ttl::covering(Duration::from_secs(seconds.max(0).cast_unsigned()));
+    let terms = LeaseTerms::of_source(LeaseId::new(stored.id)?, ttl(stored.ttl_s));
+    let saved_remaining = (stored.remaining_s > 0).then(|| ttl(stored.remaining_s));
+    Some(Lease { saved_remaining, ..Lease::new(terms, 0, 0) })
+}
+
+/// By key, and then by revision. A delete has no value.
+fn sort_changes(file: &BoltFile, scratch_dir: &Path) -> Result<Sorted> {
+    let mut sorter = Sorter::new(scratch_dir, u64::MAX)?;
+    file.scan(KEYS, |position, stored| {
+        let Position { revision, is_delete, .. } = Position::decode(position)?;
+        // `etcdutl snapshot restore --bump-revision` marks its revision like this.
+        if stored.is_empty() {
+            return Ok(());
+        }
+        let change: KeyValue = decode("a key", stored.clone())?;
+        let is_first = change.version == 1 && change.created == revision;
+        let is_later = change.version > 1 && change.created < revision;
+        if change.key.is_empty() || !(is_delete || (change.revision == revision && (is_first || is_later))) {
+            return Err(damaged(format!(
+                "the key {} at revision {revision} is invalid",
+                quoted(&change.key)
+            )));
+        }
+        // Such a key is refused unless it was deleted. Meanwhile it must not take more memory than others.
+        let shortened =
+            change.key.get(..=KEY_BYTES_MAX).map(|start| [start, &Sha256::digest(&change.key)].concat());
+        Ok(sorter.add(shortened.as_deref().unwrap_or(&change.key), if is_delete { &[] } else { &stored })?)
+    })?;
+    Ok(sorter.finish()?)
+}
+
+fn next_block(
+    changes: &mut Peekable<impl Iterator<Item = io::Result<Entry>>>,
+    leases: &[StoredLease],
+) -> Result<Vec<Record>> {
+    let (mut records, mut bytes) = (Vec::new(), 0);
+    while let Some((key, stored)) = changes.next_if(|_| bytes < PIECE_BYTES).transpose()? {
+        let is_replaced = matches!(changes.peek(), Some(Ok((next, _))) if *next == key);
+        if !is_replaced && !stored.is_empty() {
+            bytes += stored.len() + RECORD_OVERHEAD_BYTES;
+            records.push(record(decode("a key", Bytes::from(stored))?, leases)?);
+        }
+    }
+    Ok(records)
+}
+
+fn record(stored: KeyValue, leases: &[StoredLease]) -> Result<Record> {
+    let KeyValue { key, created, revision, version, value, lease } = stored;
+    // etcd, too, keeps a key whose lease is missing, and it never expires.
+    let lease = LeaseId::new(lease).filter(|_| leases.binary_search_by_key(&lease, |known| known.id).is_ok());
+    match Key::new(key.clone()) {
+        Ok(key) if value.len() <= VALUE_BYTES_MAX_MAX => {
+            Ok((key, Versioned { value, revision, created, version, lease }))
+        }
+        _ => Err(refused(format!(
+            "the key {} has {} bytes and its value {}, but the limits are {KEY_BYTES_MAX} and \
+             {VALUE_BYTES_MAX_MAX}: delete it in etcd",
+            quoted(&key),
+            key.len(),
+            value.len()
+        ))),
+    }
+}
