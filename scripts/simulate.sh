@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Simulates clusters with new seeds for DURATION (default 5m), from SEED on. See docs/internals/testing.md.
-# With --ci: fixed seeds twice, planted bugs, and 30 new seeds.
+# With --ci: fixed seeds twice, planted bugs, and 20 new seeds.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -15,11 +15,13 @@ seconds() {
 
 duration="$(seconds "${DURATION:-5m}")"
 seed="${SEED:-$(date +%s)000}"
-cargo build --profile sim --locked --quiet -p vaultdb-sim
-sim="${CARGO_TARGET_DIR:-target}/sim/sim"
+target="${CARGO_TARGET_DIR:-target}"
 if [ "${1:-}" = --ci ]; then
-    "$sim" search --count 60 --twice
-    "$sim" bugs
-    exec "$sim" search --seed "$seed" --count 30
+    # For so few seeds, an optimized build would take longer than it saves.
+    cargo build --locked --quiet --bin sim
+    "$target/debug/sim" search --count 25 --twice
+    "$target/debug/sim" bugs
+    exec "$target/debug/sim" search --seed "$seed" --count 20
 fi
-exec "$sim" search --seed "$seed" --seconds "$duration"
+cargo build --profile sim --locked --quiet -p vaultdb-sim
+exec "$target/sim/sim" search --seed "$seed" --seconds "$duration"

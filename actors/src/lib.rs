@@ -5,7 +5,7 @@
 
 mod api;
 mod backup_actor;
-mod batch_fill;
+mod cadence;
 mod cluster_settings;
 mod connection_limit;
 mod continuous_backup;
@@ -44,7 +44,7 @@ pub use api::transactions::{
     clean_history, compact, read_history, replicate, transact, Transacted, TxnOptions, SMALL_ANSWER_BYTES,
 };
 pub use api::watch::{watch, watch_stats, Watch};
-pub use api::{follow, leases, locks, settings, tokens, users};
+pub use api::{etcd_members, follow, leases, locks, settings, tokens, users};
 pub use cluster_settings::{LocalSettings, SettingStatus};
 pub use connection_limit::{connections_max, ConnectionLimit, ConnectionUsage, Place, Spare};
 pub use continuous_backup::{BackupProgress, BackupReport, BackupStatus};

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use actix::{Actor, Arbiter, Context, Handler};
 use futures::future::LocalBoxFuture;
 use tokio::time::sleep;
+use vaultdb_kv::etcd_member::EtcdMember;
 use vaultdb_kv::settings::Setting;
 use vaultdb_kv::Health;
 
@@ -49,6 +50,11 @@ impl NodeHandle {
     /// Returns once the cluster knows where this node serves etcd clients. `address` is empty if it does not.
     pub async fn announce_etcd_address(self, address: String) {
         etcd_address::announce(&self.0.state, &address).await;
+    }
+
+    /// Returns once the cluster knows the name and the URLs of this node, which runs in etcd's place.
+    pub async fn announce_etcd_member(&self, member: EtcdMember) {
+        etcd_address::announce_member(&self.0.state, member).await;
     }
 
     /// Keeps the cluster informed of this node's flags. Never returns.

@@ -68,6 +68,8 @@ pub struct Options {
     pub cluster_secrets: Option<Arc<ClusterSecrets>>,
     /// As for `cluster_secrets`.
     pub certificates: Option<Certificates>,
+    /// Whether the node runs in etcd's place. It then has no cluster secret, and `etcdctl auth enable` decides about access.
+    pub replaces_etcd: bool,
     /// Reaches the source of a following cluster. Without one, the node has no actor for that.
     pub source_connector: Option<Arc<dyn Connector>>,
     /// For the keys of the source. The ports check those of their clients.
@@ -105,6 +107,7 @@ impl Default for Options {
             data_dir: None,
             cluster_secrets: None,
             certificates: None,
+            replaces_etcd: false,
             source_connector: None,
             limits: Limits::default(),
             backup: Arc::default(),
@@ -202,6 +205,8 @@ pub struct SpaceOptions {
     pub free_bytes_min: u64,
     /// Largest size of the ballast file; 0: none.
     pub ballast_bytes: u64,
+    /// While the store is larger, writes that set a value are refused.
+    pub quota_bytes: Option<u64>,
     /// Longest time between two measurements; a burst of writes triggers one earlier.
     pub interval: Duration,
 }
@@ -209,6 +214,6 @@ pub struct SpaceOptions {
 impl SpaceOptions {
     /// Measures at least once a second.
     pub fn new(data_dir: PathBuf, free_bytes_min: u64, ballast_bytes: u64) -> Self {
-        Self { data_dir, free_bytes_min, ballast_bytes, interval: Duration::from_secs(1) }
+        Self { data_dir, free_bytes_min, ballast_bytes, quota_bytes: None, interval: Duration::from_secs(1) }
     }
 }

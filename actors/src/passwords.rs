@@ -1,17 +1,21 @@
 //! Hashes and checks passwords with bcrypt, which takes tens of milliseconds by design.
 //!
 //! Invariant: it runs on the blocking pool, one password at a time for the whole node, so that sign-ins take at most one core.
+//! Outcomes are remembered, because clients repeat their passwords: the Go client for each stream, and one with an old password for ever.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
 use std::net::{IpAddr, Ipv6Addr};
+use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use lru::LruCache;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout_at;
+use vaultdb_kv::access::{token_hash, TokenHash};
 use vaultdb_kv::cluster_secret::random_bytes;
 use vaultdb_kv::users::PasswordHash;
 use vaultdb_kv::ReadError;
@@ -22,11 +26,13 @@ pub const PASSWORD_BYTES_MAX: usize = 72;
 const COST: u32 = 10;
 /// Passwords that wait for their turn.
 const WAITING_MAX: usize = 256;
-/// Wrong passwords from one address: for one name, and for all. So a client with an old password does not lock out its neighbors.
+/// Different wrong passwords from one address: for one name, and for all.
 const FAILURES_OF_NAME: Allowance = Allowance { burst: 10, interval: Duration::from_secs(1) };
 const FAILURES_OF_ADDRESS: Allowance = Allowance { burst: 50, interval: Duration::from_millis(250) };
 /// With more buckets, the full ones are forgotten. Each failure takes a turn, so far fewer can be in use.
 const BUCKETS_MAX: usize = 10_000;
+/// Right passwords that are remembered, and as many wrong ones.
+const REMEMBERED_MAX: NonZeroUsize = NonZeroUsize::new(10_000).expect("it is not zero");
 
 /// Of a token bucket.
 #[derive(Clone, Copy)]
@@ -39,14 +45,24 @@ pub(crate) struct Passwords {
     turn: Arc<Semaphore>,
     waiting: Semaphore,
     failures: Arc<Failures>,
+    outcomes: Arc<Outcomes>,
+}
+
+/// Digests of earlier attempts. Each covers the stored hash with its salt, so a new password makes all of them worthless.
+struct Outcomes {
+    right: Mutex<LruCache<TokenHash, ()>>,
+    /// Apart from the right ones, so that guesses do not push those out.
+    wrong: Mutex<LruCache<TokenHash, ()>>,
 }
 
 impl Passwords {
     pub(crate) fn new() -> Self {
+        let remembered = || Mutex::new(LruCache::sparse(REMEMBERED_MAX));
         Self {
             turn: Semaphore::new(1).into(),
             waiting: Semaphore::new(WAITING_MAX),
             failures: Arc::default(),
+            outcomes: Arc::new(Outcomes { right: remembered(), wrong: remembered() }),
         }
     }
 
@@ -69,10 +85,27 @@ impl Passwords {
         deadline: Instant,
     ) -> Result<bool, ReadError> {
         let (failures, buckets) = (self.failures.clone(), self.failures.buckets(client, name));
+        let outcomes = self.outcomes.clone();
+        let attempt = format!("{:?}", (name, hash.as_ref().map(|hash| &hash.0), &password));
+        // With the address, so that nobody learns what others have tried.
+        let mistake = token_hash(&format!("{client}{attempt}"));
+        let attempt = token_hash(&attempt);
+        // To repeat a wrong password is no guess. So a client with an old one does not lock out its neighbors.
+        let is_repeated = || outcomes.wrong.lock().get(&mistake).is_some();
+        if is_repeated() {
+            return Ok(false);
+        }
         failures.check(&buckets, Instant::now())?;
         let turn = self.wait_for_turn(deadline).await?;
-        // Those before it in the queue may have used the allowance up.
+        // Those before it in the queue may have made the same mistake, or used the allowance up.
+        if is_repeated() {
+            return Ok(false);
+        }
         failures.check(&buckets, Instant::now())?;
+        // Only in its turn: a guess that is not found here must be counted before the next one is looked up.
+        if outcomes.right.lock().get(&attempt).is_some() {
+            return Ok(true);
+        }
         let verify = move || {
             let is_right = match hash {
                 Some(hash) => bcrypt::verify(&password, &hash.0).unwrap_or(false),
@@ -82,8 +115,11 @@ impl Passwords {
                 }
             } && password.len() <= PASSWORD_BYTES_MAX;
             // Here, so that it also counts if the client has left.
-            if !is_right {
+            if is_right {
+                outcomes.right.lock().put(attempt, ());
+            } else {
                 failures.count(&buckets, Instant::now());
+                outcomes.wrong.lock().put(mistake, ());
             }
             is_right
         };
@@ -214,9 +250,36 @@ mod tests {
     #[tokio::test]
     async fn guesses_that_wait_obey_the_limit() {
         let (passwords, client) = (Passwords::new(), IpAddr::from([127, 0, 0, 1]));
-        let guesses = (0..WAITING_MAX).map(|_| passwords.verify((client, "a"), "guess".into(), None, far()));
+        let guesses =
+            (0..WAITING_MAX).map(|guess| passwords.verify((client, "a"), guess.to_string(), None, far()));
         let outcomes = join_all(guesses).await;
         assert_eq!(outcomes[..10], vec![Ok(false); 10]);
         assert!(outcomes.contains(&Err(ReadError::Overloaded)));
+    }
+
+    #[tokio::test]
+    async fn an_old_password_does_not_lock_out_the_new_one() {
+        let (passwords, client) = (Passwords::new(), IpAddr::from([127, 0, 0, 1]));
+        let hash = async |password: &str| passwords.hash(password.into(), far()).await.ok();
+        let (old, new) = (hash("old").await, hash("new").await);
+        let verify = |password: &str, hash: &Option<_>| {
+            passwords.verify((client, "a"), password.into(), hash.clone(), far())
+        };
+        assert_eq!((verify("old", &old).await, verify("new", &old).await), (Ok(true), Ok(false)));
+        assert_eq!(join_all((0..200).map(|_| verify("old", &new))).await, vec![Ok(false); 200]);
+        assert_eq!(verify("new", &new).await, Ok(true));
+    }
+
+    /// Otherwise a client beyond its limit could go on guessing, and tell the right password by its success.
+    #[tokio::test]
+    async fn a_remembered_password_needs_no_hashing_but_obeys_the_limit() {
+        let (passwords, client) = (Passwords::new(), IpAddr::from([127, 0, 0, 1]));
+        let hash = passwords.hash("right".into(), far()).await.ok();
+        let verify = || passwords.verify((client, "a"), "right".into(), hash.clone(), far());
+        assert_eq!(verify().await, Ok(true));
+        assert_eq!(verify().now_or_never(), Some(Ok(true)));
+        let buckets = passwords.failures.buckets(client, "a");
+        (0..100).for_each(|_| passwords.failures.count(&buckets, Instant::now()));
+        assert_eq!(verify().await, Err(ReadError::Overloaded));
     }
 }

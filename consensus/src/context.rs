@@ -44,8 +44,7 @@ pub struct Context {
     pub leaderless: watch::Sender<Duration>,
     /// Why consensus stopped for good.
     pub fatal: watch::Sender<Option<String>>,
-    /// Why this node may no longer take part: it was removed, or its data belong to another cluster.
-    pub dismissed: watch::Sender<Option<String>>,
+    pub dismissed: watch::Sender<Option<Dismissal>>,
     pub runtime: tokio::runtime::Handle,
     /// Ticks are counted from here.
     pub started: Instant,
@@ -121,4 +120,12 @@ impl Context {
         let call = self.connections.get(id, &addr, Traffic::Control).call(request);
         timeout(Duration::from_millis(limit_ms), call).await.ok()?.ok()
     }
+}
+
+/// Why a node may no longer take part in its cluster.
+#[derive(Debug, Clone)]
+pub struct Dismissal {
+    pub reason: String,
+    /// A removal is final. Otherwise the node has reached another cluster, or peers of a release that it cannot work with.
+    pub is_removed: bool,
 }

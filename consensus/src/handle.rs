@@ -192,9 +192,8 @@ impl Consensus {
         self.running.context.is_running()
     }
 
-    /// Resolves with the reason once this node may no longer take part: it was removed, or its data belong to another
-    /// cluster.
-    pub async fn dismissed(&self) -> String {
+    /// Resolves once this node may no longer take part.
+    pub async fn dismissed(&self) -> crate::context::Dismissal {
         let mut dismissed = self.running.context.dismissed.subscribe();
         match dismissed.wait_for(Option::is_some).await.ok().and_then(|reason| reason.clone()) {
             Some(reason) => reason,

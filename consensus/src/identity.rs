@@ -50,6 +50,13 @@ pub struct Newcomer {
     /// It was told to restore a backup if all nodes are new.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub restores: bool,
+    /// Of nodes that would restore different states, the one with the highest rank has the newest.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub restore_rank: u64,
+}
+
+fn is_zero(number: &u64) -> bool {
+    *number == 0
 }
 
 /// One of the first voters of a cluster that several nodes formed together.
@@ -208,6 +215,11 @@ impl Identity {
             return Err(IdentityError::OtherName { found: identity.name, asked: name.to_owned() });
         }
         Ok(Some(identity))
+    }
+
+    /// The name of the member whose data are in this directory, if its identity is intact.
+    pub fn member_in(data_dir: &Path) -> Option<String> {
+        FILE.load::<Identity>(data_dir).ok()??.member(MemberAddr::default()).map(|member| member.name)
     }
 
     /// Whether the directory has an intact identity in a format of this release.

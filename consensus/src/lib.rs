@@ -44,6 +44,7 @@ pub mod write_latency;
 mod zones;
 
 pub use api::IntegrityStatus;
+pub use context::Dismissal;
 pub use handle::Consensus;
 pub use log_entry::LogPayload;
 pub use membership::standing::Standing;

@@ -45,7 +45,7 @@ pub struct RaftOptions {
     pub snapshot_bytes_per_second_max: u64,
     /// Most entries in one append request.
     pub append_entries_max: u64,
-    /// Most append requests in flight to one peer. More than 8 hardly raise the throughput, which the peer's fsync limits.
+    /// The bytes in flight to one peer are limited to those of this many appends of the largest size.
     pub appends_in_flight_max: usize,
     pub autopilot: Autopilot,
     /// How long a voter of higher priority must have been fit to lead before leadership moves to it, in milliseconds.
@@ -130,7 +130,7 @@ impl Default for Autopilot {
     fn default() -> Self {
         Self {
             contact_ms_max: 2_000,
-            // What may be in flight to a follower that keeps up: eight messages of 512 entries.
+            // A follower that keeps up lacks the entries of one round trip: 80 ms of 50,000 writes per second.
             trailing_entries_max: 4_096,
             stable_ms_min: 0,
             dead_member_timeout_ms: None,

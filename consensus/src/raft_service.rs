@@ -19,7 +19,7 @@ use vaultdb_kv::{DiskBudget, NodeId};
 use vaultdb_storage::LogId;
 
 use crate::context::Context;
-use crate::identity::{Member, Plan};
+use crate::identity::Member;
 use crate::leadership::election_timer::ElectionClock;
 use crate::leadership::fitness::check_fitness;
 use crate::leadership::handicap::ability;
@@ -29,6 +29,7 @@ use crate::lease::questions::LeaseQuestions;
 use crate::membership::address_update::AddressUpdate;
 use crate::membership::change::change_member;
 use crate::membership::join::join;
+use crate::membership::newcomers;
 use crate::membership::registration::MembershipChanges;
 use crate::membership::removal_check::is_member;
 use crate::membership::site_exchange::learn_sites;
@@ -37,12 +38,12 @@ use crate::raft::log_progress::LogProgress;
 use crate::raft::state_machine::raft_snapshot;
 use crate::raft::type_config::{log_id, raft_log_id, raft_vote, vote, Entry, TypeConfig};
 use crate::read_index::barrier::ReadBarrier;
-use crate::read_index::confirmation::ReadIndex;
+use crate::read_index::confirmation::{index_answer, ReadIndex};
 use crate::repair::agreement::Agreement;
 use crate::repair::scrub::Integrity;
 use crate::snapshot::receive::{Received, Reception};
 use crate::snapshot::transfers::Transfers;
-use crate::transport::hello::FormAnswer;
+use crate::transport::hello::{FormAnswer, FormCall};
 use crate::transport::message::{
     Append, AppendAnswer, Request, Response, SnapshotBegin, SnapshotChunk, VoteAnswer, VoteCall,
 };
@@ -99,10 +100,8 @@ impl PeerService for Running {
         self.standing.record_call(cluster_id, is_proven);
     }
 
-    fn describe_cluster(&self) -> FormAnswer {
-        let cluster_id = self.context.me.cluster_id.clone();
-        let cluster = Plan { cluster_id, founders: self.changes.founders.clone() };
-        FormAnswer::Member { cluster, has_leader: self.context.leadership().leader.is_some() }
+    async fn answer_newcomer(&self, call: FormCall) -> FormAnswer {
+        newcomers::answer(&self.changes, call).await
     }
 
     fn append(
@@ -146,7 +145,7 @@ impl PeerService for Running {
     }
 
     async fn answer(self: Arc<Self>, caller: Caller, request: Request) -> Response {
-        if matches!(request, Request::ReadIndex(_) | Request::Propose { .. }) {
+        if matches!(request, Request::ReadIndex(_) | Request::CommitIndex(_) | Request::Propose { .. }) {
             self.context.pacing.hurry(caller.node);
         }
         match request {
@@ -157,10 +156,8 @@ impl PeerService for Running {
                 let last = last.map(raft_log_id);
                 self.take_leadership(TransferLeaderRequest::new(raft_vote(from), to, last)).await
             }
-            Request::ReadIndex(proof) => {
-                let index = self.read_index.get_as_leader(proof).await;
-                index.map_or_else(Response::Refused, Response::ReadIndex)
-            }
+            Request::ReadIndex(proof) => index_answer(self.read_index.get_as_leader(proof).await),
+            Request::CommitIndex(view) => index_answer(self.read_index.get_for_reader(view).await),
             Request::ConfirmLeader { term } => self.read_index.confirm_leader(term),
             Request::Propose { commands, deadline_ms } => {
                 let propose = |admitted| self.proposer.propose(admitted, deadline(deadline_ms));
@@ -261,8 +258,8 @@ impl Running {
     async fn pre_vote(&self, call: VoteCall) -> Response {
         self.wait_to_vote(&call).await;
         // openraft would answer once the vote is durable, and perhaps help a second candidate against the one that gets it.
-        if self.log_progress.is_saving_vote() {
-            return Response::Refused("this node is saving a vote".into());
+        if self.log_progress.is_saving_vote() || self.election_clock.goes_before(&call, &self.context) {
+            return Response::Refused("another election is in progress".into());
         }
         vote_answer(self.context.raft.pre_vote(vote_request(call)).await)
     }

@@ -65,7 +65,7 @@ use crate::transport::connection_pool::ConnectionPool;
 use crate::transport::faults::PeerFaults;
 use crate::transport::server;
 use crate::transport::tls::link::{member_name, Link};
-use crate::transport::tls::Certificates;
+use crate::transport::tls::{Certificates, PeerCertificate};
 use crate::transport::{Accept, Dial};
 use crate::value_conversion::convert_values;
 use crate::write::early_ack::EarlyAck;
@@ -89,6 +89,8 @@ pub struct ConsensusConfig {
     pub dialler: Arc<dyn Dial>,
     /// With them, all connections between nodes use TLS.
     pub certificates: Option<Certificates>,
+    /// Takes their place in a node that runs in etcd's place.
+    pub peer_certificate: Option<PeerCertificate>,
     /// If they were opened earlier, with the same directory and options.
     pub stores: Option<Stores>,
 }
@@ -272,13 +274,17 @@ async fn start_raft(
         StateMachineAdapter::new(log_store.clone(), store.clone(), stages.clone(), transfers.clone());
     let applied = machine.applied.subscribe();
     let (faults, dialler) = (PeerFaults::new(config.node.faults.clone()), config.dialler.clone());
-    let link = Link::new(config.certificates.as_ref(), member_name(&me.cluster_id, me.id))?;
+    let link = match config.peer_certificate.clone() {
+        Some(certificate) => Link::of_operator(certificate),
+        None => Link::new(config.certificates.as_ref(), member_name(&me.cluster_id, me.id))?,
+    };
     let connections = ConnectionPool::new(&me, store.clone(), dialler, link, faults, runtime.clone());
     let connections = Arc::new(connections);
     let send_rate = config.node.raft.snapshot_bytes_per_second_max;
     let pacing = Arc::new(Pacing::new(config.node.raft.pre_vote));
     let network = Network {
         appends_in_flight_max: config.node.raft.appends_in_flight_max,
+        log: log.clone(),
         pacing: pacing.clone(),
         connections: connections.clone(),
         round_trips: stages.round_trips.clone(),

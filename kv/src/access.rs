@@ -184,19 +184,34 @@ fn covers(prefix: &[u8], bounds: &KeyBounds) -> bool {
         && successor(prefix).is_none_or(|end| bounds.upper.as_ref().is_some_and(|upper| *upper <= end))
 }
 
+/// What the client certificates of the operator's authorities may do. Each allows more than the one before.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ClientCertGrants {
+    /// What the user with their common name may do.
+    User,
+    /// All keys, leases and compaction, whatever their names are.
+    All,
+    /// Also what a token with [`Grants::operator`] may do.
+    Operator,
+    /// Everything, as in an etcd without users.
+    Admin,
+}
+
 /// Who sends a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Principal {
     Token(Arc<Token>),
     User(Arc<Account>),
-    /// The holder of a client certificate with this common name, who has what an etcd without users allows its clients.
-    Certificate(Arc<str>),
+    /// The holder of a client certificate with this common name, who is not looked up among the users.
+    Certificate(Arc<str>, ClientCertGrants),
     /// Somebody who knows the cluster secret, and so controls the cluster.
     Admin,
     /// Another node of the cluster.
     Node(NodeId),
     /// A node that has no id yet.
     NewNode,
+    /// Any client of a node in etcd's place, while authentication is disabled.
+    Anyone,
 }
 
 impl Principal {
@@ -204,8 +219,8 @@ impl Principal {
         match self {
             Principal::Token(token) => Some(&token.name),
             Principal::User(account) => Some(&account.user.name),
-            Principal::Certificate(name) => Some(name),
-            Principal::Admin | Principal::Node(_) | Principal::NewNode => None,
+            Principal::Certificate(name, _) => Some(name),
+            Principal::Admin | Principal::Node(_) | Principal::NewNode | Principal::Anyone => None,
         }
     }
 
@@ -214,13 +229,13 @@ impl Principal {
         match self {
             Principal::Token(token) => Some(token.name.clone()),
             Principal::User(account) => Some(account.user.lease_owner()),
-            Principal::Certificate(_) | Principal::Admin | Principal::Node(_) | Principal::NewNode => None,
+            _ => None,
         }
     }
 
     /// Whether its access depends on the replicated state.
     pub fn can_be_revoked(&self) -> bool {
-        matches!(self, Principal::Token(_) | Principal::User(_))
+        matches!(self, Principal::Token(_) | Principal::User(_) | Principal::Anyone)
     }
 
     /// Whether it may go on with what it was allowed as `before`.
@@ -228,7 +243,7 @@ impl Principal {
         match (self, before) {
             (Principal::User(now), Principal::User(before)) => now.continues(before),
             // A node learns the members after it has started.
-            (Principal::Node(_), Principal::NewNode) => true,
+            (Principal::Node(_), Principal::NewNode) | (Principal::Anyone, _) => true,
             _ => self == before,
         }
     }
@@ -237,9 +252,9 @@ impl Principal {
     pub fn rate_key(&self) -> Option<TokenHash> {
         match self {
             Principal::Token(token) => Some(token.hash),
-            Principal::User(_) | Principal::Certificate(_) => Some(token_hash(&self.to_string())),
+            Principal::User(_) | Principal::Certificate(..) => Some(token_hash(&self.to_string())),
             Principal::Admin => Some([0; 32]),
-            Principal::Node(_) | Principal::NewNode => None,
+            Principal::Node(_) | Principal::NewNode | Principal::Anyone => None,
         }
     }
 
@@ -247,12 +262,13 @@ impl Principal {
         match self {
             Principal::Token(token) => *need == Need::LeaseOf(Some(&token.name)) || token.grants.allow(need),
             Principal::User(account) => account.is_root() || roles_allow(account, need),
-            Principal::Certificate(_) => match need {
+            Principal::Certificate(_, grants) => match need {
                 Need::ReadKey(_) | Need::ReadRange(_) | Need::WriteKey(_) | Need::WriteRange(_) => true,
                 Need::Identity | Need::NewLease | Need::LeaseOf(_) | Need::ListLeases | Need::Compact => true,
-                Need::Operator | Need::Admin | Need::Join | Need::ClusterSecret => false,
+                Need::Operator => *grants >= ClientCertGrants::Operator,
+                Need::Admin | Need::Join | Need::ClusterSecret => *grants == ClientCertGrants::Admin,
             },
-            Principal::Admin => true,
+            Principal::Admin | Principal::Anyone => true,
             Principal::Node(_) => {
                 matches!(
                     need,
@@ -289,10 +305,11 @@ impl fmt::Display for Principal {
         match self {
             Principal::Token(token) => write!(f, "token {}", token.name),
             Principal::User(account) => write!(f, "user {}", account.user.name),
-            Principal::Certificate(name) => write!(f, "certificate {name}"),
+            Principal::Certificate(name, _) => write!(f, "certificate {name}"),
             Principal::Admin => f.write_str("admin"),
             Principal::Node(id) => write!(f, "node {id}"),
             Principal::NewNode => f.write_str("new node"),
+            Principal::Anyone => f.write_str("anyone"),
         }
     }
 }

@@ -122,7 +122,7 @@ impl FromStr for Ttl {
 pub struct LeaseTerms {
     pub id: LeaseId,
     pub ttl: Ttl,
-    /// The name of the token that created it.
+    /// The name of the token or user that created it.
     #[serde(deserialize_with = "decode_owner")]
     pub owner: Option<String>,
 }

@@ -13,6 +13,7 @@ pub mod credentials;
 pub mod decode;
 pub mod disk_budget;
 pub mod error;
+pub mod etcd_member;
 pub mod failpoint;
 pub mod faults;
 pub mod follow;
@@ -37,7 +38,7 @@ pub mod units;
 pub mod users;
 pub mod version;
 
-pub use access::{Grants, Need, Principal, Token};
+pub use access::{ClientCertGrants, Grants, Need, Principal, Token};
 pub use backoff::Backoff;
 pub use backup::{BackupDamage, BackupDecoder, BackupEncoder, BackupFormat, BackupHeader, BackupSummary};
 pub use bad_input::BadInput;

@@ -1,7 +1,7 @@
 //! What a user gets for its password, and sends with later requests.
 //!
 //! A session is signed with the cluster secret, so every node accepts it, and none stores it. It names the password for which it
-//! was made, and ends with that.
+//! was made, and ends with that. Nodes in etcd's place have no cluster secret, and sign with [`Session::secret_of`] the user.
 
 use base64::prelude::{Engine, BASE64_URL_SAFE_NO_PAD};
 
@@ -22,11 +22,23 @@ impl Session {
         Some(Self { user: user.name.clone(), password_stamp: user.password_stamp()? })
     }
 
-    /// `None` unless a node of this cluster has signed it.
-    pub fn verify(text: &str, secrets: &ClusterSecrets) -> Option<Self> {
+    /// The salted hash of the password, which only the nodes know. The words before it keep the secret apart from the stamp, which
+    /// every session shows.
+    pub fn secret_of(user: &User) -> Option<ClusterSecrets> {
+        let hash = BASE64_URL_SAFE_NO_PAD.encode(&user.password.as_ref()?.0);
+        ClusterSecrets::parse(&format!("sessions for the password with the hash {hash}")).ok()
+    }
+
+    /// What the text claims to be.
+    pub fn unverified(text: &str) -> Option<Self> {
         let (user, rest) = text.strip_prefix(SESSION_PREFIX)?.split_once('.')?;
         let user = String::from_utf8(BASE64_URL_SAFE_NO_PAD.decode(user).ok()?).ok()?;
-        let session = Self { user, password_stamp: rest.split_once('.')?.0.to_owned() };
+        Some(Self { user, password_stamp: rest.split_once('.')?.0.to_owned() })
+    }
+
+    /// `None` unless a node of this cluster has signed it.
+    pub fn verify(text: &str, secrets: &ClusterSecrets) -> Option<Self> {
+        let session = Self::unverified(text)?;
         secrets.all().iter().any(|secret| is_equal(&session.sign(secret), text)).then_some(session)
     }
 

@@ -10,6 +10,7 @@ use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::decode;
+use crate::etcd_member::{EtcdMember, MemberEvent};
 use crate::member::decode_node_name;
 
 /// The longest list of recipients fits: 16 post-quantum keys.
@@ -151,6 +152,13 @@ pub enum SettingsChange {
         #[serde(deserialize_with = "decode::list::<MEMBERS_MAX, _, _>")]
         members: Vec<String>,
     },
+    /// What etcd's clients are told about a node.
+    DescribeMember {
+        #[serde(deserialize_with = "decode_node_name")]
+        node: String,
+        event: MemberEvent,
+        member: EtcdMember,
+    },
 }
 
 impl SettingsChange {
@@ -162,6 +170,7 @@ impl SettingsChange {
             Self::Announce { flags, members, .. } => {
                 flags.values().map(bytes).chain(members.iter().map(String::len)).sum()
             }
+            Self::DescribeMember { member, .. } => member.bytes(),
         }
     }
 }
@@ -174,9 +183,15 @@ pub struct Settings {
     flags: BTreeMap<String, SettingValues>,
     /// The members that have announced their flags since the cluster has its archive.
     announced: BTreeSet<String>,
+    /// By the names of the nodes. Like their registrations, these stay after a removal.
+    etcd_members: BTreeMap<String, EtcdMember>,
 }
 
 impl Settings {
+    pub fn etcd_member(&self, node: &str) -> Option<&EtcdMember> {
+        self.etcd_members.get(node)
+    }
+
     pub fn get(&self, setting: Setting) -> Option<&(SettingValue, Origin)> {
         self.values.get(&setting)
     }
@@ -205,6 +220,10 @@ impl Settings {
     pub fn apply(&mut self, change: &SettingsChange) {
         let archive = self.archive();
         match change {
+            SettingsChange::DescribeMember { node, event, member } => {
+                let known = self.etcd_members.remove(node).unwrap_or_default();
+                self.etcd_members.insert(node.clone(), event.apply(known, member.clone()));
+            }
             SettingsChange::Set(values) => {
                 for (setting, value) in values {
                     match value {

@@ -82,6 +82,12 @@ impl Tokens {
         [self.by_hash.len(), self.users.users().len(), self.users.roles().len()]
     }
 
+    /// Whether the owner of a lease stands for a user.
+    pub fn is_user(&self, owner: &str) -> bool {
+        self.users().users().contains_key(owner)
+            || (owner.starts_with(crate::users::HASHED_OWNER) && self.named(owner).is_none())
+    }
+
     pub fn find(&self, hash: &TokenHash) -> Option<&Arc<Token>> {
         self.by_hash.get(hash)
     }

@@ -51,6 +51,10 @@ pub const AMENDED_COPIES: u32 = 4;
 pub const SAVED_CREDENTIALS: u32 = 4;
 /// The first version in which a following cluster can take the credentials of its source.
 pub const TAKEN_CREDENTIALS: u32 = 4;
+/// The first version in which a follower that reads asks the voters itself.
+pub const READER_MAJORITY: u32 = 4;
+/// The first version whose nodes can run in etcd's place.
+pub const ETCD_MODE: u32 = 4;
 
 /// The cluster version of a new cluster, or one of release 0.1.0, until a leader sets it. Every release supports it.
 pub const UNSET: u32 = 0;

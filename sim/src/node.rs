@@ -286,7 +286,7 @@ impl Start {
             let mut ended = std::pin::pin!(async {
                 tokio::select! {
                     reason = node.failed() => reason,
-                    reason = node.dismissed() => reason,
+                    dismissal = node.dismissed() => dismissal.reason,
                     reason = escalated(parts.actors.as_deref()) => reason,
                 }
             });
@@ -359,6 +359,7 @@ impl Start {
             listener: network.listen(&member.addr.raft),
             dialler: network.dialler(&member.addr.raft),
             certificates: None,
+            peer_certificate: None,
             stores: Some(stores),
             me: member,
         })

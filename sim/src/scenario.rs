@@ -99,6 +99,7 @@ macro_rules! scenarios {
 }
 
 const SCENARIOS: &[(&str, &str)] = scenarios![
+    "busy",
     "chaos",
     "clocks",
     "flapping",
@@ -109,6 +110,7 @@ const SCENARIOS: &[(&str, &str)] = scenarios![
     "locks",
     "long_leases",
     "members",
+    "minorities",
     "overload",
     "partitions",
     "power",

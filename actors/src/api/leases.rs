@@ -70,6 +70,16 @@ pub fn find_stale(worker: &WorkerHandle, id: LeaseId) -> Option<Lease> {
     worker.state().replica()?.leases().get(id).cloned()
 }
 
+/// Whether a user has granted the lease, or a client of a followed cluster. Such a lease goes by etcd's rule: its keys say who may use it.
+pub fn is_of_user(worker: &WorkerHandle, lease: &Lease) -> bool {
+    // In etcd's place there are no tokens, and leases from before `auth enable` have no owner.
+    worker.state().options.replaces_etcd
+        || lease.terms.owner.as_deref().is_some_and(|owner| {
+            owner == LeaseTerms::SOURCE_OWNER
+                || worker.state().replica().is_some_and(|replica| replica.tokens().is_user(owner))
+        })
+}
+
 /// The next leases of the local store, in the order of their ids, without those that are ending.
 pub fn page(worker: &WorkerHandle, after: Option<LeaseId>, items_max: usize) -> Vec<Lease> {
     let Some(replica) = worker.state().replica() else { return Vec::new() };

@@ -2,6 +2,7 @@
 //! thread of its caller.
 
 pub(crate) mod backup;
+pub mod etcd_members;
 pub mod follow;
 mod large_delete;
 pub(crate) mod leader_contact;

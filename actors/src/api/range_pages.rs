@@ -125,6 +125,11 @@ impl RangePages {
         Ok(None)
     }
 
+    /// Whether the last page was read. The range may also end with keys that yield no further page.
+    pub fn is_complete(&self) -> bool {
+        self.cursor.unread.is_none()
+    }
+
     /// Whether the limit has left out any key. Known after the last page.
     pub fn more(&self) -> bool {
         self.cursor.more

@@ -77,6 +77,25 @@ pub async fn authenticate_hash(
     identify(worker.state(), |state| find_token(state, hash), check, deadline).await
 }
 
+/// Whether anyone may do anything, because the node runs in etcd's place and authentication is disabled. That is trusted for as
+/// long as a token is.
+///
+/// # Errors
+/// If that is unknown at the deadline.
+pub async fn is_open(worker: &WorkerHandle, check: TokenCheck, deadline: Instant) -> Result<bool, ReadError> {
+    let state = worker.state();
+    if !state.options.replaces_etcd {
+        return Ok(false);
+    }
+    let replica = state.replica().ok_or(ReadError::Unavailable)?;
+    if !replica.is_fresh(&within_trust()) {
+        // A node that has just joined has no state that it could trust.
+        let has_state = replica.settings().etcd_member(&state.info.name).is_some();
+        renew_trust(state, if has_state { check } else { TokenCheck::Strict }, deadline).await?;
+    }
+    Ok(!replica.tokens().users().is_auth_enabled())
+}
+
 async fn identify(
     state: &NodeState,
     find: impl Fn(&NodeState) -> Option<Principal>,
@@ -128,6 +147,11 @@ async fn renew_trust(state: &NodeState, check: TokenCheck, deadline: Instant) ->
 
 /// As far as this node knows. The token may have expired.
 fn find(state: &NodeState, bearer: &str) -> Option<Principal> {
+    if state.options.replaces_etcd {
+        let account = state.replica()?.tokens().users().account(&Session::unverified(bearer)?.user)?;
+        let session = Session::verify(bearer, &Session::secret_of(&account.user)?);
+        return session.map(|_| Principal::User(account.into()));
+    }
     let secrets = state.options.cluster_secrets.as_ref()?;
     match (secrets.verify_credential(bearer, unix_ms()), state.replica()) {
         (Some(Principal::Node(id)), Some(replica)) => {
@@ -241,7 +265,7 @@ pub(super) async fn wait_for_version(
     (feature, needed): (&str, u32),
     deadline: Instant,
 ) -> Result<(), WriteError> {
-    if state.replica().is_some() && state.options.cluster_secrets.is_none() {
+    if state.replica().is_some() && state.options.cluster_secrets.is_none() && !state.options.replaces_etcd {
         return Err(WriteError::Refused {
             reason: format!("this cluster has no security, so it has no {feature}"),
         });

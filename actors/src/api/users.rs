@@ -13,6 +13,7 @@ use vaultdb_kv::{
 
 use super::tokens;
 use crate::handle::WorkerHandle;
+use crate::options::Options;
 pub use crate::passwords::PASSWORD_BYTES_MAX;
 
 /// As far as this node knows.
@@ -41,7 +42,8 @@ pub async fn change(
     // Other nodes could not decode it.
     change.check().map_err(|bad| WriteError::Refused { reason: bad.to_string() })?;
     let state = worker.state();
-    tokens::wait_for_version(state, ("users", version::USERS), deadline).await?;
+    let needed = if state.options.replaces_etcd { version::ETCD_MODE } else { version::USERS };
+    tokens::wait_for_version(state, ("users", needed), deadline).await?;
     tokens::check_own(state, |taken| {
         taken.has_passwords || !matches!(change, UserChange::SetPassword { .. })
     })?;
@@ -81,12 +83,17 @@ pub async fn sign_in(
     deadline: Instant,
 ) -> Result<Option<String>, ReadError> {
     let state = worker.state();
-    let Some(secrets) = &state.options.cluster_secrets else { return Ok(None) };
+    let Options { cluster_secrets, replaces_etcd, .. } = &state.options;
+    if cluster_secrets.is_none() && !replaces_etcd {
+        return Ok(None);
+    }
     // Also for a known name, so that its answer does not differ from that for an unknown one.
     tokens::look_up(state, deadline).await?;
     let user = known(worker).users().get(name).cloned();
     let hash = user.as_ref().and_then(|user| user.password.clone());
     let is_right = state.passwords.verify((client, name), password, hash, deadline).await?;
-    let session = user.filter(|_| is_right).and_then(|user| Session::of(&user));
-    Ok(session.map(|session| session.sign(secrets.current())))
+    Ok(user.filter(|_| is_right).and_then(|user| {
+        let secrets = cluster_secrets.as_deref().cloned().or_else(|| Session::secret_of(&user))?;
+        Some(Session::of(&user)?.sign(secrets.current()))
+    }))
 }

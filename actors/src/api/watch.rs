@@ -64,6 +64,10 @@ impl Watch {
         self.created_at
     }
 
+    pub fn store_revision(&self) -> Revision {
+        self.replica.revision()
+    }
+
     /// Waits for the next events.
     pub async fn next(&mut self) -> Result<WatchEvents, ReadError> {
         self.next_until(Revision::MAX).await

@@ -186,6 +186,13 @@ impl Change {
         Self { events: vec![(EventKind::Failed, reason.clone())], state: HealthState::failed(reason) }
     }
 
+    fn of_quota(quota_bytes: u64) -> Self {
+        let quota = show_size(quota_bytes);
+        let reason =
+            format!("the store exceeds its quota of {quota}: delete keys and compact, or raise the quota");
+        Self { state: HealthState::degraded(&reason), events: vec![(EventKind::ReadOnly, reason)] }
+    }
+
     fn of_level(old: Level, new: Level, resume_bytes: u64, usage: &DiskUsage) -> Self {
         let free = format!("{} of {} are free", show_size(usage.free_bytes), show_size(usage.total_bytes));
         let resume = show_size(resume_bytes);
@@ -224,6 +231,8 @@ struct Watch<D> {
     ballast_failed: bool,
     /// What a snapshot lacked at the last report, in MiB.
     missing_mib: Option<u64>,
+    /// The quota, while the store is larger.
+    exceeded: Option<u64>,
 }
 
 impl<D: Disk> Watch<D> {
@@ -237,6 +246,7 @@ impl<D: Disk> Watch<D> {
             is_unreadable: false,
             ballast_failed: false,
             missing_mib: None,
+            exceeded: None,
         }
     }
 
@@ -265,11 +275,10 @@ impl<D: Disk> Watch<D> {
         let free_bytes = self.disk_budget.effective_free_bytes(space.free_bytes);
         let (old, released) = (self.level, thresholds.ballast.saturating_sub(ballast));
         self.level = thresholds.level(old, free_bytes, released);
-        let usage = DiskUsage {
-            free_bytes,
-            total_bytes: space.total_bytes,
-            read_only: self.level >= Level::ReadOnly,
-        };
+        let exceeded = self.options.quota_bytes.filter(|quota| self.disk_budget.store().bytes > *quota);
+        let has_quota_changed = std::mem::replace(&mut self.exceeded, exceeded) != exceeded;
+        let read_only = self.level >= Level::ReadOnly || exceeded.is_some();
+        let usage = DiskUsage { free_bytes, total_bytes: space.total_bytes, read_only };
         let limits = DiskThresholds {
             read_only: thresholds.read_only + released,
             resume: thresholds.resume + released,
@@ -284,7 +293,10 @@ impl<D: Disk> Watch<D> {
         let has_missing_changed = std::mem::replace(&mut self.missing_mib, missing_mib) != missing_mib;
         match missing_mib {
             Some(mib) => has_missing_changed.then(|| Change::of_snapshot(mib)),
-            None if self.level == old && !was_unreadable && !has_missing_changed => None,
+            None if self.level == old && !was_unreadable && !has_missing_changed && !has_quota_changed => {
+                None
+            }
+            None if self.level == Level::Normal && exceeded.is_some() => exceeded.map(Change::of_quota),
             None => Some(Change::of_level(old, self.level, limits.resume, &usage)),
         }
     }

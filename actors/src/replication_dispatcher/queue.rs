@@ -2,6 +2,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -10,7 +11,7 @@ use vaultdb_kv::{failpoint, Command, WriteError};
 
 use super::counters::Counters;
 use super::write::{PendingWrite, QueuedWrite, WorkerResults, WriteResult};
-use crate::batch_fill::BatchFill;
+use crate::cadence::Cadence;
 use crate::options::Options;
 use crate::replica::{Ack, Replica};
 use crate::status::ReplicationStatus;
@@ -22,9 +23,9 @@ const BATCH_BYTES_MAX: usize = 4 * 1024 * 1024;
 pub(crate) struct Queue {
     pub ack: Ack,
     pub replica: Arc<dyn Replica>,
+    pub cadence: Rc<Cadence>,
     options: Options,
     waiting: RefCell<VecDeque<QueuedWrite>>,
-    fill: BatchFill,
     /// Writes admitted and not answered yet, whether they wait or were sent.
     pending: Cell<usize>,
     pending_bytes: Cell<usize>,
@@ -41,7 +42,7 @@ impl Queue {
             replica,
             options,
             waiting: RefCell::default(),
-            fill: BatchFill::default(),
+            cadence: Rc::default(),
             pending: Cell::default(),
             pending_bytes: Cell::default(),
             answered: RefCell::default(),
@@ -62,7 +63,7 @@ impl Queue {
             self.pending_bytes.set(self.pending_bytes.get() + queued.write.bytes);
             self.waiting.borrow_mut().push_back(queued);
         }
-        self.fill.grown_to(self.waiting.borrow().len());
+        self.tell_cadence(self.waiting.borrow().len());
         failpoint::reach("write-queued");
         self.wake_workers();
     }
@@ -123,12 +124,10 @@ impl Queue {
         !self.is_closed.get() && self.waiting.try_borrow().is_ok_and(|waiting| !waiting.is_empty())
     }
 
-    /// See [`BatchFill::wait`].
-    pub async fn fill(&self, answered: usize) {
-        let waiting = self.waiting.borrow().len();
-        if waiting < self.options.batch_commands_max && self.pending_bytes.get() < BATCH_BYTES_MAX {
-            self.fill.wait(answered, waiting).await;
-        }
+    fn tell_cadence(&self, waiting: usize) {
+        let is_full =
+            waiting >= self.options.batch_commands_max || self.pending_bytes.get() >= BATCH_BYTES_MAX;
+        self.cadence.set_waiting(waiting, is_full);
     }
 
     /// Takes the waiting writes, up to the limits of a batch, and marks each as sent. Expired and abandoned writes are
@@ -160,6 +159,7 @@ impl Queue {
                 self.forget(&queued.write);
             }
         }
+        self.tell_cadence(waiting.len());
         self.wake_workers();
         (batch, commands)
     }
@@ -179,7 +179,7 @@ impl Queue {
         self.wake_workers();
     }
 
-    /// Puts definitely refused writes back to the front, in their order.
+    /// Puts definitely refused writes back, in the order of their arrival: those of an earlier batch may be back already.
     pub fn put_back(&self, refused: Vec<QueuedWrite>) {
         let mut waiting = self.waiting.borrow_mut();
         for queued in refused.into_iter().rev() {
@@ -189,6 +189,7 @@ impl Queue {
                 self.forget(&queued.write);
             }
         }
+        waiting.make_contiguous().sort_by_key(|queued| queued.write.arrived);
     }
 
     /// [`Queue::wake_workers`] must be called after the last answer of a batch.

@@ -1,14 +1,14 @@
 //! Sends the writes of one queue in batches, and sees each batch to its end: committed, refused (and queued again), or
-//! unknown.
+//! unknown. Several batches may be in flight. They reach consensus in the order in which their writes arrived.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use actix::{Message, WeakRecipient};
 use tokio::sync::Notify;
 use tokio::time::{timeout, timeout_at};
-use vaultdb_consensus::api::{Leadership, ProposeError};
+use vaultdb_consensus::api::ProposeError;
 use vaultdb_kv::{ApplyResult, Backoff, Refusal, WriteError};
 
 use super::queue::Queue;
@@ -17,9 +17,6 @@ use crate::raft_node::{Delivered, Propose, RaftNodeActor};
 use crate::replica::{Ack, Batch, Outcomes};
 use crate::runtime::mailbox::Mailbox;
 
-/// After this time the next batch is sent without waiting for the current one: the quorum of that may be gone, and
-/// later writes must be in the leader's log when the quorum returns.
-const BATCH_STALLED: Duration = Duration::from_millis(250);
 /// Consensus answers a batch by its deadline. After this additional time the sender no longer relies on that.
 const BATCH_GRACE: Duration = Duration::from_millis(500);
 /// A pause follows a definite refusal, and ends when leadership changes.
@@ -34,9 +31,13 @@ pub(crate) struct Sender {
     pub queue: Queue,
     raft: Mailbox<RaftNodeActor>,
     dispatcher: WeakRecipient<SenderStopped>,
-    /// At most one task takes batches from the queue. While a batch is sent the next one grows, and few large batches
-    /// cost less than many small ones.
+    /// At most one task takes batches from the queue.
     is_running: Cell<bool>,
+    /// The present leader has refused a batch, and no pause has followed yet.
+    must_pause: Cell<bool>,
+    backoff: RefCell<Backoff>,
+    /// Of the leader that batches were last sent to.
+    term: Cell<u64>,
     leader_changed: Notify,
 }
 
@@ -62,7 +63,16 @@ impl Sender {
         raft: Mailbox<RaftNodeActor>,
         dispatcher: WeakRecipient<SenderStopped>,
     ) -> Rc<Self> {
-        Rc::new(Self { queue, raft, dispatcher, is_running: Cell::default(), leader_changed: Notify::new() })
+        Rc::new(Self {
+            queue,
+            raft,
+            dispatcher,
+            is_running: Cell::default(),
+            must_pause: Cell::default(),
+            backoff: RefCell::new(BACKOFF),
+            term: Cell::default(),
+            leader_changed: Notify::new(),
+        })
     }
 
     /// Starts the task unless it runs. It takes its first batch after the dispatcher has handled its mailbox, so that
@@ -75,6 +85,8 @@ impl Sender {
     }
 
     pub fn leader_changed(self: &Rc<Self>) {
+        self.must_pause.set(false);
+        self.backoff.borrow_mut().reset();
         self.leader_changed.notify_waiters();
         self.start();
     }
@@ -88,49 +100,53 @@ impl Sender {
 
 async fn run(running: Running) {
     let sender = &running.0;
-    let mut backoff = BACKOFF;
     while sender.queue.has_work() {
-        // Created before leadership is read, so that no change is missed in between.
-        let changed = sender.leader_changed.notified();
-        if !send_next(sender, &sender.queue.replica.leadership()).await {
-            backoff.reset();
+        sender.queue.cadence.due().await;
+        if !sender.must_pause.take() && send_next(sender) {
             continue;
         }
         // A new leader may refuse until it has a quorum, which takes milliseconds.
-        if timeout(backoff.next_pause(), changed).await.is_ok() {
-            backoff.reset();
-        }
+        let pause = sender.backoff.borrow_mut().next_pause();
+        drop(timeout(pause, sender.leader_changed.notified()).await);
         sender.queue.sweep(Instant::now());
     }
 }
 
-/// Sends the next batch, and leaves it to a task of its own if it stalls. Returns whether the sender must back off:
-/// there is no leader, or writes were refused.
-async fn send_next(sender: &Rc<Sender>, leadership: &Leadership) -> bool {
-    let Some(leader) = &leadership.leader else { return true };
+/// Sends the next batch, unless it is empty or the leader is new. Returns whether there is a leader.
+fn send_next(sender: &Rc<Sender>) -> bool {
+    let leadership = sender.queue.replica.leadership();
+    let Some(leader) = &leadership.leader else { return false };
+    let cadence = &sender.queue.cadence;
+    if sender.term.replace(leadership.term) != leadership.term {
+        // The old leader may still refuse earlier writes, which later ones must not overtake.
+        cadence.forget_latency();
+        return true;
+    }
     let since = Instant::now();
     let (writes, commands) = sender.queue.take_batch(since);
-    let Some(deadline) = writes.iter().map(|queued| queued.write.deadline).max() else { return false };
+    let Some(deadline) = writes.iter().map(|queued| queued.write.deadline).max() else { return true };
     let leader = (!leadership.is_local).then_some(leader.id);
     let batch = Batch { commands, ack: sender.queue.ack, leader, since, deadline };
-    let (queue, count, sender) = (&sender.queue, writes.len(), sender.clone());
-    let mut sending = Box::pin(async move {
+    let bytes = writes.iter().map(|queued| queued.write.bytes).sum();
+    let sender = sender.clone();
+    cadence.send(writes.len(), bytes, async move {
         let outcomes = timeout_at((deadline + BATCH_GRACE).into(), send(&sender, batch)).await;
         let timed_out = |_| vec![Err(ProposeError::Unknown { reason: "timed out".into() }); writes.len()];
         let outcomes = outcomes.unwrap_or_else(timed_out);
-        settle(&sender, leader.is_none(), writes, outcomes)
+        let any_accepted = outcomes.iter().any(Result::is_ok);
+        let refused = settle(&sender.queue, leader.is_none(), writes, outcomes);
+        if refused.is_empty() {
+            sender.backoff.borrow_mut().reset();
+            return any_accepted;
+        }
+        if sender.queue.replica.leadership() == leadership {
+            sender.must_pause.set(true);
+        }
+        sender.queue.put_back(refused);
+        sender.start();
+        false
     });
-    match timeout(BATCH_STALLED, &mut sending).await {
-        Ok(true) => true,
-        Ok(false) => {
-            queue.fill(count).await;
-            false
-        }
-        Err(_) => {
-            actix_rt::spawn(sending);
-            false
-        }
-    }
+    true
 }
 
 async fn send(sender: &Sender, batch: Batch) -> Outcomes {
@@ -150,9 +166,8 @@ async fn send(sender: &Sender, batch: Batch) -> Outcomes {
     vec![Err(error); count]
 }
 
-/// Answers each write or queues it again. Returns whether any was refused.
-fn settle(sender: &Rc<Sender>, is_leader: bool, writes: Vec<QueuedWrite>, outcomes: Outcomes) -> bool {
-    let queue = &sender.queue;
+/// Answers the writes, except for those that were refused and may be sent again.
+fn settle(queue: &Queue, is_leader: bool, writes: Vec<QueuedWrite>, outcomes: Outcomes) -> Vec<QueuedWrite> {
     let mut refused = Vec::new();
     let mut last_index = None;
     let mut outcomes = outcomes.into_iter();
@@ -186,9 +201,5 @@ fn settle(sender: &Rc<Sender>, is_leader: bool, writes: Vec<QueuedWrite>, outcom
         queue.replica.stages().answered(index);
     }
     queue.wake_workers();
-    let any_refused = !refused.is_empty();
-    queue.put_back(refused);
-    // The task may have ended while this batch was stalled.
-    sender.start();
-    any_refused
+    refused
 }

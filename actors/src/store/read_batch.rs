@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use vaultdb_kv::{Consistency, ReadError};
 
-use crate::batch_fill::BatchFill;
+use crate::cadence::Cadence;
 use crate::source::barrier::Barrier;
 
 pub(crate) trait WaitingRead: 'static {
@@ -26,8 +26,8 @@ struct Inner<R> {
     barrier: Barrier,
     level: Consistency,
     next: RefCell<Batch<R>>,
-    fill: BatchFill,
-    /// Whether a task runs [`Inner::send_all`].
+    cadence: Rc<Cadence>,
+    /// Whether a task runs [`Inner::send_next`].
     is_sending: Cell<bool>,
 }
 
@@ -51,7 +51,7 @@ impl<R: WaitingRead> ReadBatcher<R> {
             barrier,
             level,
             next: RefCell::default(),
-            fill: BatchFill::default(),
+            cadence: Rc::default(),
             is_sending: Cell::new(false),
         }))
     }
@@ -63,29 +63,29 @@ impl<R: WaitingRead> ReadBatcher<R> {
         }
         next.reads.push(read);
         next.deadline = next.deadline.max(Some(deadline));
-        self.0.fill.grown_to(next.reads.len());
+        self.0.cadence.set_waiting(next.reads.len(), false);
         if !self.0.is_sending.replace(true) {
             // It runs after the reads that are ready now have joined.
-            actix_rt::spawn(self.0.clone().send_all());
+            actix_rt::spawn(self.0.clone().send_next());
         }
     }
 }
 
 impl<R: WaitingRead> Inner<R> {
-    /// Sends one request at a time, until no read waits.
-    async fn send_all(self: Rc<Self>) {
-        while let Batch { mut reads, deadline: Some(deadline) } = self.next.take() {
-            reads.retain(|read| !read.is_abandoned());
-            if reads.is_empty() {
-                break;
-            }
+    /// Sends one request for the reads that have joined until it is due.
+    async fn send_next(self: Rc<Self>) {
+        self.cadence.due().await;
+        let Batch { mut reads, deadline } = self.next.take();
+        self.cadence.set_waiting(0, false);
+        self.is_sending.set(false);
+        reads.retain(|read| !read.is_abandoned());
+        let Some(deadline) = deadline.filter(|_| !reads.is_empty()) else { return };
+        self.cadence.clone().send(reads.len(), 0, async move {
             let fresh = self.barrier.freshen(self.level.into(), deadline).await;
-            let (answered, waiting) = (reads.len(), self.next.borrow().reads.len());
             for read in reads {
                 read.finish(&fresh);
             }
-            self.fill.wait(answered, waiting).await;
-        }
-        self.is_sending.set(false);
+            fresh.is_ok()
+        });
     }
 }

@@ -53,6 +53,36 @@ async fn concurrent_writes_share_batches() {
     assert!(sizes.len() <= 4, "{sizes:?}");
 }
 
+/// A first write shows that the leader is far away. Then each write is sent although none is answered, and all keep their order,
+/// also if that leader refuses them. One batch at a time would let the later writes expire.
+#[actix::test]
+async fn batches_overlap_and_stay_in_order() {
+    const WRITES: usize = 48;
+    for reaction in [Reaction::Commit, Reaction::Refuse(ProposeError::NotLeader)] {
+        let node = TestNode::start(options()).await;
+        node.fake.lead(Some(1));
+        node.fake.hold_batches();
+        let round_trip = async {
+            until("the first write is sent", || async { node.fake.batches_sent() == 1 }).await;
+            tokio::time::sleep(Duration::from_millis(20)).await;
+            node.fake.batch_permits.add_permits(1);
+        };
+        futures::join!(node.write("first"), round_trip);
+        node.fake.react(Some(1), reaction);
+        let (deadline, mut writes) = (within(10_000), Vec::new());
+        for i in 0..WRITES {
+            let worker = node.worker.clone();
+            writes.push(actix_rt::spawn(async move { worker.submit(set("k"), deadline).await }));
+            until("it is sent", || async { node.fake.batches_sent() == i + 2 }).await;
+        }
+        node.fake.lead(Some(2));
+        node.fake.batch_permits.add_permits(1_000);
+        let written = join_all(writes).await.into_iter().map(|write| write.unwrap().unwrap());
+        let revisions: Vec<_> = written.map(|written| written.applied.revision).collect();
+        assert_eq!(revisions, Vec::from_iter(3..3 + WRITES as u64));
+    }
+}
+
 #[actix::test]
 async fn a_follower_forwards_to_the_leader() {
     let node = TestNode::start(options()).await;

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use crate::bootstrap::error::BootError;
 use crate::bootstrap::find_peers::{find_peers, STATUS_TIMEOUT};
-use crate::bootstrap::join_cluster::{wait_for_majority, Target, READY_TIMEOUT};
+use crate::bootstrap::join_cluster::{wait_for_majority, Port, Target, READY_TIMEOUT};
 use crate::bootstrap::obtain_identity::{obtain_identity, rejoin, Origin};
 use crate::bootstrap::options::BootOptions;
 use crate::repair::known_members::Members;
 use crate::repair::quarantine::{self, Phase, QuarantineError, Rebuild};
-use crate::transport::{Tcp, TcpAccept};
+use crate::transport::Tcp;
 use crate::{migration, Consensus, ConsensusConfig};
 
 /// How long a node with corrupt data waits for a majority of the others, which may be starting as well. Its next start asks
@@ -39,7 +39,7 @@ pub async fn boot(options: BootOptions) -> Result<Consensus, BootError> {
         started => started?,
     };
     let known = options.known_peers();
-    if !known.is_empty() {
+    if !known.is_empty() && options.addr.has_http_port() {
         let client = options.client(STATUS_TIMEOUT, Some(consensus.status().node.id));
         tokio::spawn(find_peers(consensus.clone(), client, known));
     }
@@ -60,8 +60,8 @@ async fn set_aside(options: &BootOptions) -> Result<Option<Rebuild>, BootError> 
         Some((Phase::Found, reason)) => {
             let Rebuild { cluster_id, peers, .. } = quarantine::plan(dir, name, &others)?;
             let target = Target { members: peers, cluster_id: Some(cluster_id) };
-            let client = options.client(READY_TIMEOUT, None);
-            wait_for_majority(&client, &target, MAJORITY_WAIT_MAX).await.map_err(|answers| {
+            let port = Port::of(options, READY_TIMEOUT)?;
+            wait_for_majority(&port, &target, MAJORITY_WAIT_MAX).await.map_err(|answers| {
                 BootError::Unfit(format!(
                     "{reason}; no majority is running ({answers}), so nothing was moved. Start the other nodes. If they are \
                      corrupt, too, see docs/recovery.md, \"More than half of the nodes are corrupt\""
@@ -79,8 +79,7 @@ async fn start(options: &BootOptions, rebuild: Option<Rebuild>) -> Result<Consen
         _ => obtain_identity(options).await,
     };
     let Origin { identity, founding, stores } = origin?;
-    let listener = options.raft_listener.try_clone();
-    let listener = listener.map_err(|e| BootError::Failed(format!("the Raft port: {e}")))?;
+    let listener = options.raft_port().map_err(|e| BootError::Failed(format!("the Raft port: {e}")))?;
     let incomplete = || BootError::Unfit("the identity is incomplete".into());
     let me = identity.member(options.addr.clone()).ok_or_else(incomplete)?;
     log::info!("node {} \"{}\" of cluster {}", me.id, me.name, me.cluster_id);
@@ -90,9 +89,10 @@ async fn start(options: &BootOptions, rebuild: Option<Rebuild>) -> Result<Consen
         bootstrap: identity.bootstrap,
         founders: identity.founders,
         founding,
-        listener: Box::new(TcpAccept::new(listener)),
-        dialler: Arc::new(Tcp { listen_ip: options.raft_listener.local_addr().ok().map(|addr| addr.ip()) }),
+        listener: Box::new(listener),
+        dialler: Arc::new(Tcp { listen_ip: options.listen_ip() }),
         certificates: options.certificates.clone(),
+        peer_certificate: options.peer_certificate.clone(),
         stores,
     };
     // Opening the stores reads the disk and replays the log.

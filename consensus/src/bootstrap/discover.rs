@@ -14,6 +14,7 @@ use crate::bootstrap::formation::{ask, proposer, Formation};
 use crate::bootstrap::options::{BootOptions, FormOptions};
 use crate::bootstrap::staged_restore::restore;
 use crate::identity::{Identity, Newcomer, Plan};
+use crate::transport::etcd_peer::{is_etcd, NO_MIXING};
 use crate::transport::hello::{FormAnswer, FormCall};
 use crate::transport::tls::link::Link;
 
@@ -47,9 +48,10 @@ pub(super) async fn discover(
         addr: options.addr.clone(),
         versions: options.node.store.versions,
         restores: form.restorer.is_some(),
+        restore_rank: form.restorer.as_ref().map_or(0, |restorer| restorer.rank()),
     });
-    let serve = formation.clone().serve(link.clone(), options.raft_listener.try_clone().map_err(failed)?);
-    let client = options.client(STATUS_TIMEOUT, None);
+    let serve = formation.clone().serve(link.clone(), options.raft_port().map_err(failed)?);
+    let client = options.addr.has_http_port().then(|| options.client(STATUS_TIMEOUT, None));
     let mut search =
         Search { options: form, formation: &formation, client, link, raft_addrs: HashMap::new() };
     let discovering = async {
@@ -73,7 +75,8 @@ pub(super) async fn discover(
 struct Search<'a> {
     options: &'a FormOptions,
     formation: &'a Formation,
-    client: Client,
+    /// `None` if the peers are given by their Raft addresses.
+    client: Option<Client>,
     link: &'a Link,
     /// Raft addresses by HTTP address, for peers that answered last time.
     raft_addrs: HashMap<String, String>,
@@ -120,15 +123,19 @@ impl<'a> Search<'a> {
     async fn ask_peers(&mut self) -> Answers<'a> {
         let this = &*self;
         let calls = this.options.peers.iter().map(|peer| async move {
-            let raft = match this.raft_addrs.get(peer) {
-                Some(raft) => raft.clone(),
-                None => match this.client.status(peer).await {
+            let raft = match (this.raft_addrs.get(peer), &this.client) {
+                (Some(raft), _) => raft.clone(),
+                (None, None) => peer.clone(),
+                (None, Some(client)) => match client.status(peer).await {
                     Ok(status) => status.node.raddr,
                     Err(error) => return (peer, None, Err(error.kind.to_string())),
                 },
             };
             let look = FormCall::Look { instance: this.formation.me().instance.clone() };
-            let answer = ask(this.link, &raft, look).await;
+            let mut answer = ask(this.link, &raft, look).await;
+            if answer.is_err() && this.client.is_none() && is_etcd(this.link, &raft).await {
+                answer = Err(format!("it is etcd: {NO_MIXING}"));
+            }
             (peer, answer.is_ok().then_some(raft), answer)
         });
         let answers = join_all(calls).await;
@@ -161,9 +168,7 @@ impl<'a> Search<'a> {
         for (peer, answer) in answers {
             match answer {
                 Ok(FormAnswer::Newcomer(node)) => all.push(node.clone()),
-                Ok(FormAnswer::Held | FormAnswer::Member { .. }) => {
-                    missing.push(format!("{peer}: not a new node"))
-                }
+                Ok(_) => missing.push(format!("{peer}: not a new node")),
                 Err(reason) => missing.push(format!("{peer}: {reason}")),
             }
         }

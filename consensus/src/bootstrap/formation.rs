@@ -4,15 +4,15 @@
 //! cluster after every other node has answered that it holds this plan. A node holds one plan at a time, only one of
 //! exactly the nodes that it has found itself, and may drop it at any time.
 //!
-//! If some nodes were told to restore a backup, the first of those proposes, and holds no other plan. Once its plan is begun, it
+//! If some nodes were told to restore a backup, the first of those with the highest rank proposes, and holds no other plan. Once its plan is begun, it
 //! restores instead of founding that cluster, and the others join it.
 //!
 //! Invariant: at most one plan is ever begun. Assume that P and Q are. The proposer of P held P from before it asked
 //! the others and ever after, so it can have held Q only before that. The same is true the other way round, and both
 //! cannot have come first. Only a begun plan must survive a crash: it is in the node's identity.
 
+use std::cmp::Reverse;
 use std::io;
-use std::net::TcpListener;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -32,7 +32,7 @@ const CALL_MS_MAX: u64 = 1_000;
 
 /// Which of all nodes, in the order of their names, proposes the plan.
 pub fn proposer(all: &[Newcomer]) -> Option<&Newcomer> {
-    all.iter().find(|node| node.restores).or(all.first())
+    all.iter().min_by_key(|node| Reverse((node.restores, node.restore_rank)))
 }
 
 /// This node's part in forming a cluster. Shared with the task that answers the others.
@@ -120,13 +120,13 @@ impl Formation {
                     self.changed.notify_one();
                 }
             }
+            FormCall::Join(_) | FormCall::ConfirmLeader => {}
         }
         FormAnswer::Newcomer(self.me.clone())
     }
 
     /// Answers calls on the Raft port until the future is dropped. Later connections wait for consensus.
-    pub async fn serve(self: Arc<Self>, link: Link, listener: TcpListener) -> io::Result<()> {
-        let mut listener = TcpAccept::new(listener);
+    pub async fn serve(self: Arc<Self>, link: Link, mut listener: TcpAccept) -> io::Result<()> {
         listener.start()?;
         let serve = |place, stream| {
             let (formation, link) = (self.clone(), link.clone());
@@ -152,13 +152,22 @@ impl Formation {
 
 /// Of the node that answers, only that it belongs to the same cluster secret is known: it may be new or a member.
 pub async fn ask(link: &Link, raft_addr: &str, call: FormCall) -> Result<FormAnswer, String> {
+    ask_within(Duration::from_millis(CALL_MS_MAX), link, raft_addr, call).await
+}
+
+pub async fn ask_within(
+    limit: Duration,
+    link: &Link,
+    raft_addr: &str,
+    call: FormCall,
+) -> Result<FormAnswer, String> {
     let dialler = Tcp::default();
     let greeted = greet(&dialler, link, raft_addr, Greeting::Form(call));
-    match timeout(Duration::from_millis(CALL_MS_MAX), greeted).await {
+    match timeout(limit, greeted).await {
         Ok(Ok((HelloAnswer::Form(answer), ..))) => Ok(answer),
         Ok(Ok((other, ..))) => Err(format!("unexpected answer {other:?}")),
         Ok(Err(e)) => Err(e.to_string()),
-        Err(_) => Err(format!("no answer within {CALL_MS_MAX} ms")),
+        Err(_) => Err(format!("no answer within {} ms", limit.as_millis())),
     }
 }
 
@@ -172,7 +181,14 @@ mod tests {
         let at = |port| format!("{name}:{port}");
         let addr = MemberAddr { raft: at(1), http: at(2) };
         let versions = Versions { oldest: 1, newest: 2 };
-        Newcomer { name: name.into(), instance: instance.into(), addr, versions, restores: false }
+        Newcomer {
+            name: name.into(),
+            instance: instance.into(),
+            addr,
+            versions,
+            restores: false,
+            restore_rank: 0,
+        }
     }
 
     fn three() -> (Vec<Newcomer>, Vec<Arc<Formation>>) {
@@ -236,6 +252,8 @@ mod tests {
             formation.answer(FormCall::Hold(Plan::new(&nodes))) == FormAnswer::Held
         };
         assert_eq!(nodes.iter().map(holds).collect::<Vec<_>>(), [true, false, true]);
+        let newest = Newcomer { restore_rank: 1, ..nodes[2].clone() };
+        assert_eq!(proposer(&[&nodes[..2], std::slice::from_ref(&newest)].concat()), Some(&newest));
     }
 
     /// A node holds no plan of other nodes than it sees, among them one whose disk was wiped meanwhile.

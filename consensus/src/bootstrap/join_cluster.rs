@@ -3,11 +3,16 @@
 use std::time::{Duration, Instant};
 
 use tokio::time::sleep;
-use vaultdb_client::{Client, ClusterStatus, ErrorKind, JoinRequest, JoinResponse, Method};
-use vaultdb_kv::Backoff;
+use vaultdb_client::{Client, ClusterStatus, ErrorKind, JoinRequest, Method};
+use vaultdb_kv::{Backoff, NodeId};
 
+use crate::api::{self, JoinReply};
 use crate::bootstrap::error::BootError;
+use crate::bootstrap::formation::ask_within;
 use crate::bootstrap::options::BootOptions;
+use crate::transport::etcd_peer::{is_etcd, NO_MIXING};
+use crate::transport::hello::{FormAnswer, FormCall, JoinRefusal as Refusal, PeerJoin};
+use crate::transport::tls::link::Link;
 
 /// The member may have to wait for an election.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -24,22 +29,29 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// How long a conflict may last. A node that lost its disk has one until the leader misses its former process, after 2 s.
 const CONFLICT_WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// Why a member did not let this node join.
-enum Refusal {
-    Temporary(String),
-    /// Usually another member has this name.
-    Conflict(String),
-    Permanent(String),
+/// Where members are asked.
+pub(super) enum Port {
+    Http(Box<Client>),
+    Raft(Link, Duration),
+}
+
+impl Port {
+    pub(super) fn of(options: &BootOptions, timeout: Duration) -> Result<Self, BootError> {
+        Ok(match options.addr.has_http_port() {
+            true => Port::Http(options.client(timeout, None).into()),
+            false => Port::Raft(options.newcomer_link()?, timeout),
+        })
+    }
 }
 
 pub(super) struct Target {
-    /// HTTP addresses of members.
+    /// Addresses of members, for their [`Port`].
     pub members: Vec<String>,
     /// The only cluster to join; `None` for any.
     pub cluster_id: Option<String>,
 }
 
-/// Retries with back-off until a member lets this node join.
+/// Retries with back-off until a member lets this node join. Returns the ids of the cluster and of this node.
 ///
 /// # Errors
 /// If this node does not support the cluster version, or a running member has its name.
@@ -47,15 +59,21 @@ pub(super) async fn join_cluster(
     options: &BootOptions,
     target: &Target,
     request: &JoinRequest,
-) -> Result<JoinResponse, BootError> {
-    let client = options.client(JOIN_TIMEOUT, None);
+) -> Result<(String, NodeId), BootError> {
+    let port = Port::of(options, JOIN_TIMEOUT)?;
     let mut backoff = BACKOFF;
     let mut conflict_since = None;
     loop {
         let (asked, earlier_conflict) = (Instant::now(), conflict_since.take());
         for member in &target.members {
             let since = earlier_conflict.unwrap_or(asked);
-            let reason = match target.join_through(&client, member, request).await {
+            let joined = match &port {
+                Port::Http(client) => target.join_through(client, member, request).await,
+                Port::Raft(link, limit) => {
+                    target.join_as_peer(options, (link, *limit), member, request).await
+                }
+            };
+            let reason = match joined {
                 Ok(joined) => return Ok(joined),
                 Err(Refusal::Temporary(reason)) => reason,
                 Err(Refusal::Conflict(reason)) if asked - since < CONFLICT_WAIT_MAX => {
@@ -77,7 +95,7 @@ pub(super) async fn join_cluster(
 /// # Errors
 /// What each member answered last, after `wait_max`.
 pub(super) async fn wait_for_majority(
-    client: &Client,
+    port: &Port,
     target: &Target,
     wait_max: Duration,
 ) -> Result<(), String> {
@@ -85,7 +103,7 @@ pub(super) async fn wait_for_majority(
     loop {
         let mut answers = Vec::new();
         for member in &target.members {
-            match target.has_majority(client, member).await {
+            match target.has_majority(port, member).await {
                 Ok(()) => return Ok(()),
                 Err(reason) => answers.push(format!("{member}: {reason}")),
             }
@@ -100,7 +118,16 @@ pub(super) async fn wait_for_majority(
 }
 
 impl Target {
-    async fn has_majority(&self, client: &Client, member: &str) -> Result<(), String> {
+    async fn has_majority(&self, port: &Port, member: &str) -> Result<(), String> {
+        let client = match port {
+            Port::Http(client) => client,
+            Port::Raft(link, limit) => {
+                return match ask_within(*limit, link, member, FormCall::ConfirmLeader).await? {
+                    FormAnswer::Member { cluster, has_leader: true } => self.check(&cluster.cluster_id),
+                    _ => Err("it has no leader".into()),
+                };
+            }
+        };
         self.ask_cluster(client, member).await?;
         let answer = client.send(member, Method::GET, "/readyz?verbose", Vec::new()).await;
         let answer = answer.map_err(|e| e.kind.to_string())?;
@@ -118,7 +145,7 @@ impl Target {
         client: &Client,
         member: &str,
         request: &JoinRequest,
-    ) -> Result<JoinResponse, Refusal> {
+    ) -> Result<(String, NodeId), Refusal> {
         // Before a cluster registers this node.
         let version = self.ask_cluster(client, member).await.map_err(Refusal::Temporary)?.version;
         if !request.versions.support(version) {
@@ -134,7 +161,35 @@ impl Target {
         })?;
         // Another node may listen there by now.
         self.check(&joined.cluster_id).map_err(Refusal::Temporary)?;
-        Ok(joined)
+        Ok((joined.cluster_id, joined.id))
+    }
+
+    async fn join_as_peer(
+        &self,
+        options: &BootOptions,
+        (link, limit): (&Link, Duration),
+        member: &str,
+        request: &JoinRequest,
+    ) -> Result<(String, NodeId), Refusal> {
+        let request = api::JoinRequest {
+            name: request.name.clone(),
+            addr: options.addr.clone(),
+            instance: request.instance.clone(),
+            stays_learner: request.learner,
+            versions: Some(request.versions),
+        };
+        // Only a learner in the data of etcd is told to be one.
+        let is_founder = options.form.is_some() || options.learner;
+        let call = FormCall::Join(PeerJoin { request, cluster_id: self.cluster_id.clone(), is_founder });
+        match ask_within(limit, link, member, call).await {
+            Ok(FormAnswer::Joined(JoinReply { cluster_id, id, .. })) => Ok((cluster_id, id)),
+            Ok(FormAnswer::NotJoined(refusal)) => Err(refusal),
+            Ok(_) => Err(Refusal::Temporary("it belongs to no cluster yet".into())),
+            Err(_) if is_etcd(link, member).await => {
+                Err(Refusal::Permanent(format!("it is etcd: {NO_MIXING}")))
+            }
+            Err(reason) => Err(Refusal::Temporary(reason)),
+        }
     }
 
     /// The cluster of a member, if this node may join it.
@@ -194,7 +249,7 @@ mod tests {
     /// A member may not be ready for other reasons.
     #[tokio::test]
     async fn a_linearizable_read_proves_a_majority() {
-        let client = Client::new(Limits::default(), Credentials::default());
+        let client = Port::Http(Client::new(Limits::default(), Credentials::default()).into());
         let learner = member("[+]linearizable_read ok\n[-]voter the node is not a voter yet\n").await;
         wait_for_majority(&client, &learner, Duration::ZERO).await.unwrap();
         let alone = member("[+]components ok\n[-]linearizable_read no leader\n").await;

@@ -14,7 +14,6 @@ use crate::bootstrap::options::{BootOptions, FormOptions};
 use crate::bootstrap::staged_restore;
 use crate::identity::Identity;
 use crate::repair::quarantine::{self, Rebuild};
-use crate::transport::tls::link::{Link, NEW_NODE};
 use crate::{create_log, Stores};
 
 pub(super) struct Origin {
@@ -111,7 +110,7 @@ async fn form_cluster(
     let node = options.node.clone();
     // A restore replaces the stores.
     let opening = form.restorer.is_none().then(|| tokio::task::spawn_blocking(move || Stores::open(&node)));
-    let link = Link::new(options.certificates.as_ref(), NEW_NODE.to_owned())?;
+    let link = options.newcomer_link()?;
     let founding = match discover(options, form, &identity, &link).await? {
         Discovered::Restored => {
             let dir = options.node.data_dir.as_deref();
@@ -144,7 +143,8 @@ async fn form_cluster(
 }
 
 fn note_unused_restore(options: &BootOptions, reason: &str) {
-    if options.form.as_ref().is_some_and(|form| form.restorer.is_some()) {
+    // In etcd's place, each node has the same data, and only one of them restores it.
+    if options.addr.has_http_port() && options.form.as_ref().is_some_and(|form| form.restorer.is_some()) {
         log::warn!("not restoring: {reason}. A restore needs all nodes empty; after one, remove the restore_* settings");
     }
 }
@@ -158,9 +158,8 @@ async fn join(identity: &mut Identity, options: &BootOptions, target: Target) ->
         learner: options.learner,
         versions: options.node.store.versions,
     };
-    let joined = join_cluster(options, &target, &request).await?;
-    identity.cluster_id = Some(joined.cluster_id);
-    identity.node_id = Some(joined.id);
+    let (cluster_id, node_id) = join_cluster(options, &target, &request).await?;
+    (identity.cluster_id, identity.node_id) = (Some(cluster_id), Some(node_id));
     Ok(())
 }
 

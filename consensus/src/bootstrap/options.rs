@@ -1,6 +1,7 @@
 //! What a node is started with.
 
-use std::net::TcpListener;
+use std::io;
+use std::net::{IpAddr, TcpListener};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,14 +9,16 @@ use vaultdb_client::{Bearer, Client, Credentials, Limits};
 use vaultdb_kv::{unix_ms, ClusterSecrets, MemberAddr, NodeId};
 
 use crate::bootstrap::staged_restore::Restorer;
-use crate::tls::Certificates;
+use crate::tls::{Certificates, PeerCertificate, TlsError};
+use crate::transport::tls::link::{Link, NEW_NODE};
+use crate::transport::TcpAccept;
 use crate::NodeOptions;
 
 #[derive(Debug)]
 pub struct BootOptions {
     pub node: NodeOptions,
     pub name: String,
-    /// The addresses that other nodes dial.
+    /// The addresses that other nodes dial. If this node has no HTTP port, `join` and `form` have Raft addresses.
     pub addr: MemberAddr,
     /// HTTP addresses of members. A new node joins through them; a member asks them for peers that moved.
     /// A new node without `join` and `form` founds a cluster of its own.
@@ -23,13 +26,15 @@ pub struct BootOptions {
     pub form: Option<FormOptions>,
     /// Whether a node that joins stays a learner.
     pub learner: bool,
-    /// The Raft port, already bound.
-    pub raft_listener: TcpListener,
+    /// The Raft port, already bound to each of its addresses.
+    pub raft_listeners: Vec<TcpListener>,
     /// Whether corrupt data is set aside and the node rebuilt from its peers. Otherwise it does not start.
     pub rebuild_after_corruption: bool,
     /// `None` for a cluster without security, as for `certificates`.
     pub cluster_secrets: Option<Arc<ClusterSecrets>>,
     pub certificates: Option<Certificates>,
+    /// Takes their place in a node that runs in etcd's place.
+    pub peer_certificate: Option<PeerCertificate>,
 }
 
 /// The nodes with which a new node forms a cluster.
@@ -54,7 +59,26 @@ impl BootOptions {
         Client::of_node(Limits { timeout, ..Limits::default() }, Credentials { tls, bearer })
     }
 
-    /// HTTP addresses of other nodes, as given at the start.
+    /// For the Raft port of this node while it belongs to no cluster.
+    pub(super) fn newcomer_link(&self) -> Result<Link, TlsError> {
+        match self.peer_certificate.clone() {
+            Some(certificate) => Ok(Link::of_operator(certificate)),
+            None => Link::new(self.certificates.as_ref(), NEW_NODE.to_owned()),
+        }
+    }
+
+    pub(super) fn raft_port(&self) -> io::Result<TcpAccept> {
+        let listeners = self.raft_listeners.iter().map(TcpListener::try_clone);
+        listeners.collect::<io::Result<Vec<_>>>().map(TcpAccept::new)
+    }
+
+    /// Of the Raft port. Loopback is the last choice.
+    pub(super) fn listen_ip(&self) -> Option<IpAddr> {
+        let addresses = self.raft_listeners.iter().filter_map(|listener| listener.local_addr().ok());
+        addresses.map(|address| address.ip()).min_by_key(IpAddr::is_loopback)
+    }
+
+    /// Addresses of other nodes, as given at the start.
     pub(super) fn known_peers(&self) -> Vec<String> {
         let formed = self.form.iter().flat_map(|form| &form.peers);
         self.join.iter().chain(formed).filter(|address| **address != self.addr.http).cloned().collect()

@@ -23,6 +23,11 @@ pub trait Restorer: Debug + Send + Sync {
     /// # Errors
     /// A sentence for the operator.
     fn restore(&self, dir: &Path, secrets: Option<&ClusterSecrets>) -> Result<(), String>;
+
+    /// Higher for a newer state, if the nodes have different ones.
+    fn rank(&self) -> u64 {
+        0
+    }
 }
 
 /// Replaces the log, the state and the identity of a node that has joined no cluster. Nothing may have them open.

@@ -8,6 +8,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
 use tokio::time::sleep_until;
 use vaultdb_kv::failpoint;
@@ -17,6 +18,7 @@ use crate::options::Timing;
 use crate::raft::log_progress::LogProgress;
 use crate::raft::pacing::PAUSE;
 use crate::site::Rank;
+use crate::transport::message::VoteCall;
 
 /// Pause between the elections of a node that founds a cluster and waits for the others to listen.
 const FOUNDING_RETRY: Duration = Duration::from_millis(50);
@@ -27,6 +29,8 @@ pub struct ElectionClock {
     since: Mutex<Instant>,
     /// When the last entries arrived, and whether some were committed without this node.
     entries: Mutex<Option<(Instant, bool)>>,
+    /// When this node asked for pre-votes, unless it has had to repeat that.
+    first_asked: Mutex<Option<Instant>>,
 }
 
 impl ElectionClock {
@@ -35,7 +39,8 @@ impl ElectionClock {
     pub fn new(begun: Instant, timing: &Timing) -> Self {
         let now = Instant::now();
         let counts = now.saturating_duration_since(begun).min(timing.vote_pause());
-        Self { since: Mutex::new(now.checked_sub(counts).unwrap_or(now)), entries: Mutex::default() }
+        let since = Mutex::new(now.checked_sub(counts).unwrap_or(now));
+        Self { since, entries: Mutex::default(), first_asked: Mutex::default() }
     }
 
     /// Restarts the timer at `at`, unless it was restarted later.
@@ -46,6 +51,14 @@ impl ElectionClock {
 
     pub fn note_entries(&self, at: Instant, trails: bool) {
         *self.entries.lock() = Some((at, trails));
+    }
+
+    /// Whether to refuse a pre-vote that has crossed this node's own. If both were granted, each node would vote for itself, which is
+    /// likely on a slow network. Of two equal logs, the lower id goes first, but only in its first attempt: it may be unable to win.
+    pub fn goes_before(&self, rival: &VoteCall, context: &Context) -> bool {
+        self.first_asked.lock().is_some_and(|at| at.elapsed() < context.timing.vote_pause() / 2)
+            && context.me.id < rival.vote.node_id
+            && context.raft.metrics().borrow_watched().last_log_index == rival.last.map(|last| last.index)
     }
 
     /// If the leader fails during writes, only the followers of its quorum can win (see [`crate::raft::pacing`]). They take the
@@ -137,9 +150,11 @@ impl ElectionTimer {
             }
             // The next wait begins here, whatever the outcome.
             let now = Instant::now();
+            let is_retry = asked.is_some_and(|asked| self.since() <= asked);
             self.clock.reset(now);
             let campaigns = !self.context.is_leader();
             asked = (campaigns && self.pre_vote).then_some(now);
+            *self.clock.first_asked.lock() = asked.filter(|_| !is_retry);
             if campaigns {
                 self.campaign().await;
             }

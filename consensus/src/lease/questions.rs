@@ -10,13 +10,14 @@ use vaultdb_storage::StateMachine;
 
 use super::keeper::LeaseKeeper;
 use crate::context::Context;
+use crate::read_index::batches::{serve_batches, Batching};
 use crate::transport::message::{LeaseAnswer, LeaseQuestion, Request, Response};
 
 const WAITING_MAX: usize = 65_536;
-const MESSAGE_QUESTIONS_MAX: usize = 4_096;
 const RETRY: Duration = Duration::from_millis(25);
 /// After a message with several questions, so that the next one is fuller. Short against the shortest TTL.
 const PAUSE: Duration = Duration::from_millis(5);
+const MESSAGES: Batching = Batching { batch_max: 4_096, eager_max: 1, spacing: PAUSE, in_flight_max: 32 };
 
 type Waiter = (LeaseQuestion, oneshot::Sender<LeaseAnswer>);
 
@@ -33,7 +34,9 @@ impl LeaseQuestions {
     pub fn spawn(context: Arc<Context>, keeper: Arc<LeaseKeeper>) -> Self {
         let (queue, waiting) = mpsc::channel(WAITING_MAX);
         let store = context.store.clone();
-        tokio::spawn(serve(context, keeper, waiting));
+        tokio::spawn(serve_batches(waiting, MESSAGES, move |batch| {
+            serve(context.clone(), keeper.clone(), batch)
+        }));
         Self { queue, places: Semaphore::new(WAITING_MAX), store }
     }
 
@@ -60,23 +63,20 @@ impl LeaseQuestions {
     }
 }
 
-async fn serve(context: Arc<Context>, keeper: Arc<LeaseKeeper>, mut queue: mpsc::Receiver<Waiter>) {
-    let mut batch = Vec::new();
-    while queue.recv_many(&mut batch, MESSAGE_QUESTIONS_MAX).await > 0 {
-        let (questions, waiters): (Vec<_>, Vec<_>) = batch.drain(..).unzip();
-        let (is_busy, mut leadership) = (questions.len() > 1, context.leadership.subscribe());
-        let asked = timeout(context.timing.election_timeout_max(), ask_leader(&context, &keeper, questions));
-        let answers = tokio::select! {
-            answers = asked => answers.ok().flatten(),
-            _ = leadership.changed() => None,
-        };
-        for (waiter, answer) in waiters.into_iter().zip(answers.unwrap_or_default()) {
-            // A caller that has given up needs no answer.
-            waiter.send(answer).ok();
-        }
-        if is_busy {
-            sleep(PAUSE).await;
-        }
+async fn serve(context: Arc<Context>, keeper: Arc<LeaseKeeper>, batch: Vec<Waiter>) {
+    let (questions, waiters): (Vec<_>, Vec<_>) = batch.into_iter().unzip();
+    let (is_busy, mut leadership) = (questions.len() > 1, context.leadership.subscribe());
+    let asked = timeout(context.timing.election_timeout_max(), ask_leader(&context, &keeper, questions));
+    let answers = tokio::select! {
+        answers = asked => answers.ok().flatten(),
+        _ = leadership.changed() => None,
+    };
+    for (waiter, answer) in waiters.into_iter().zip(answers.unwrap_or_default()) {
+        // A caller that has given up needs no answer.
+        waiter.send(answer).ok();
+    }
+    if is_busy {
+        sleep(PAUSE).await;
     }
 }
 

@@ -7,7 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use vaultdb_kv::{unix_ms, NodeId};
+use vaultdb_kv::etcd_member::EtcdMember;
+use vaultdb_kv::{unix_ms, MemberAddr, NodeId};
 
 use super::change::change_member;
 use super::registration::MembershipChanges;
@@ -50,16 +51,24 @@ impl AddressUpdate {
             let known = membership.get_node(&context.me.id);
             if is_searching {
                 self.announce(&membership).await;
-            } else if known.is_some_and(|known| known.addr != context.me.addr) {
+            } else if known.is_some_and(|known| known.addr != self.wanted_addr()) {
                 self.update_membership().await;
             }
-            if let Some(reason) = check_removal(context, &membership, leaderless, &mut asked).await {
-                log::error!("{reason}");
-                context.dismissed.send_replace(Some(reason));
+            if let Some(dismissal) = check_removal(context, &membership, leaderless, &mut asked).await {
+                log::error!("{}", dismissal.reason);
+                context.dismissed.send_replace(Some(dismissal));
                 return;
             }
             context.tick(Duration::from_millis(CHECK_INTERVAL_MS)).await;
         }
+    }
+
+    /// In etcd's place, the flag of a node gives only its first address. Later ones come from `MemberUpdate`.
+    fn wanted_addr(&self) -> MemberAddr {
+        let (me, settings) = (&self.context.me, self.context.store.settings());
+        let listed = settings.etcd_member(&me.name).filter(|_| !me.addr.has_http_port());
+        let raft = listed.and_then(EtcdMember::peer_address).unwrap_or_else(|| me.addr.raft.clone());
+        MemberAddr { raft, http: me.addr.http.clone() }
     }
 
     /// Time since this node last heard from a leader or, if it never did, since the start.
@@ -101,10 +110,10 @@ impl AddressUpdate {
     }
 
     async fn update_membership(&self) {
-        let me = &self.context.me;
+        let (me, addr) = (&self.context.me, self.wanted_addr());
         let member = JoinRequest {
             name: me.name.clone(),
-            addr: me.addr.clone(),
+            addr: addr.clone(),
             instance: Some(me.instance.clone()),
             stays_learner: false,
             versions: None,
@@ -112,7 +121,7 @@ impl AddressUpdate {
         let order = MemberOrder::Move { id: me.id, member };
         let deadline = Instant::now() + Duration::from_millis(MOVE_MS_MAX);
         if let Err(e) = change_member(&self.changes, order, deadline).await {
-            log::info!("cannot register the new address {}: {e} (retrying)", me.addr.raft);
+            log::info!("cannot register the new address {}: {e} (retrying)", addr.raft);
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Who belongs to the cluster, and where the members are.
 //!
-//! 1. `join`: the leader adds a node as a learner, under the id that `registration` allots.
+//! 1. `join`: the leader adds a node as a learner, under the id that `registration` allots. `newcomers`: a node without an HTTP
+//!    port asks for that on the Raft port.
 //! 2. `reachability`, `observations`: which members answer, and how far they have caught up.
 //! 3. `autopilot` promotes and removes members by that; `change` does so on request. Both ask `quorum` first.
 //! 4. `version_rise`: the leader raises the cluster version once all members support the next one.
@@ -15,6 +16,7 @@ pub mod autopilot;
 pub mod change;
 pub mod join;
 pub mod known_addresses;
+pub mod newcomers;
 pub mod observations;
 pub mod quorum;
 pub mod reachability;

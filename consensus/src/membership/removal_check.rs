@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 use tokio::time::timeout;
 use vaultdb_kv::NodeId;
 
-use crate::context::Context;
-use crate::raft::type_config::StoredMembership;
+use crate::context::{Context, Dismissal};
+use crate::raft::type_config::{Membership, StoredMembership};
 use crate::read_index::confirmation::ReadIndex;
 use crate::transport::message::{Proof, Request, Response};
 
@@ -31,7 +31,7 @@ pub async fn check_removal(
     membership: &StoredMembership,
     leaderless: Duration,
     asked: &mut Option<Instant>,
-) -> Option<String> {
+) -> Option<Dismissal> {
     let me = &context.me;
     let seems_removed =
         !context.is_leader() && membership.log_id().is_some() && membership.get_node(&me.id).is_none();
@@ -43,13 +43,15 @@ pub async fn check_removal(
         let answers = futures::future::join_all(context.known_peers(membership).into_iter().map(ask)).await;
         *asked = Some(Instant::now());
         if answers.into_iter().flatten().any(|answer| matches!(answer, Response::IsMember(false))) {
-            return Some(format!(
+            let reason = format!(
                 "node {} \"{}\" was removed from cluster {}: empty its data directory to join again",
                 me.id, me.name, me.cluster_id
-            ));
+            );
+            return Some(Dismissal { reason, is_removed: true });
         }
     }
-    other_version(context, leaderless).or_else(|| wrong_cluster(context, leaderless))
+    let reason = other_version(context, leaderless).or_else(|| wrong_cluster(context, leaderless))?;
+    Some(Dismissal { reason, is_removed: false })
 }
 
 fn other_version(context: &Context, leaderless: Duration) -> Option<String> {
@@ -79,6 +81,11 @@ fn wrong_cluster(context: &Context, leaderless: Duration) -> Option<String> {
 
 /// Whether a node is a member, confirmed by a quorum after the call began.
 pub async fn is_member(context: &Context, read_index: &ReadIndex, id: NodeId) -> Result<bool, String> {
+    Ok(confirmed_membership(context, read_index).await?.get_node(&id).is_some())
+}
+
+/// Has every change that was committed before the call began.
+pub async fn confirmed_membership(context: &Context, read_index: &ReadIndex) -> Result<Membership, String> {
     let index = read_index.get(Proof::Quorum).await?;
     let mut applied = context.applied.clone();
     let reached = applied.wait_for(|applied| *applied >= index);
@@ -87,5 +94,5 @@ pub async fn is_member(context: &Context, read_index: &ReadIndex, id: NodeId) ->
         Ok(Err(_)) => return Err("consensus stopped".into()),
         Err(_) => return Err("this node lags behind".into()),
     }
-    Ok(context.applied_membership()?.get_node(&id).is_some())
+    context.applied_membership()
 }

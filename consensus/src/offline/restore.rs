@@ -4,6 +4,7 @@
 
 use std::fs::{self, DirEntry};
 use std::io;
+use std::iter::once;
 use std::path::{Path, PathBuf};
 
 use vaultdb_kv::backup::{BackupHeader, Piece, RestoreStep};
@@ -66,8 +67,7 @@ pub fn restore(
     let Some(RestoreStep::Backup(Piece::Header(header))) = steps.next() else {
         return Err(OfflineError::Refused("the backup has no header".into()));
     };
-    let old = latest.unwrap_or(OldState { revision: header.revision, time_ms: header.created_ms });
-    create(plan, header, old, steps).inspect_err(|_| {
+    create(plan, header, latest, steps).inspect_err(|_| {
         // The first error is the one to report. The next restore names what is left.
         for entry in contents(&plan.data_dir).unwrap_or_default() {
             let _ = fs::remove_file(entry.path()).or_else(|_| fs::remove_dir_all(entry.path()));
@@ -78,7 +78,7 @@ pub fn restore(
 fn create(
     plan: &RestorePlan,
     header: BackupHeader,
-    old: OldState,
+    latest: Option<OldState>,
     steps: impl Iterator<Item = RestoreStep>,
 ) -> Result<Restored, OfflineError> {
     let mut steps = steps.peekable();
@@ -90,14 +90,17 @@ fn create(
     };
     let version = restored_version(header.cluster_version.max(needed), plan.store.versions)?;
     let now_ms = unix_ms();
-    // The history begins at this revision, so it must be one without events.
-    let revision = old.revision + revision_jump(old, plan.bump_revision, now_ms)?.max(1);
+    let old = latest.unwrap_or(OldState { revision: header.revision, time_ms: header.created_ms });
+    // The latest revision of an archive may mean another state. Earlier versions cannot record that a revision lacks its events.
+    let jump_min = u64::from(latest.is_some() || version < version::FOLLOWING);
+    let revision = old.revision + revision_jump(old, plan.bump_revision, now_ms)?.max(jump_min);
     // After all entries of the old cluster that the backup contains, so that no log id of it is ever used again.
     let log_id = LogId { term: header.term.saturating_add(1), index: header.log_index.saturating_add(1) };
     let membership = MembershipRecord::single(FIRST_NODE_ID, &plan.name, &plan.addr);
     let membership = log_entry::encode(&membership).into();
     let target =
         AppliedState { log_id: Some(log_id), membership: Some((log_id, membership)), revision, version };
+    let steps = once(RestoreStep::Backup(Piece::Header(header.clone()))).chain(steps);
     let keys = StateMachine::open(&plan.data_dir, plan.store.clone())?.restore(&target, steps, now_ms)?;
     begin_log(plan, log_id).map_err(|source| OfflineError::Io { path: wal_dir(&plan.data_dir), source })?;
     OtherClusters::replacing(&header.cluster_id).save(&plan.data_dir)?;

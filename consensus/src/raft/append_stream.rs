@@ -1,13 +1,17 @@
 //! Decides when the next append to a follower is taken from openraft, which puts all entries up to that moment into it.
+//!
+//! Invariant: no append waits for the answer to an earlier one, unless the window of bytes in flight is full.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::stream::{unfold, Stream, StreamExt};
 use openraft::raft::AppendEntriesRequest;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 use vaultdb_kv::NodeId;
 
+use super::log_storage::READ_BYTES_MAX;
 use super::pacing::Pacing;
 use super::type_config::TypeConfig;
 
@@ -27,23 +31,29 @@ pub fn is_current(rpc: &Append) -> bool {
     rpc.entries.last().map(|entry| entry.log_id).or(rpc.prev_log_id) >= rpc.leader_commit
 }
 
+/// Each append comes with room for [`READ_BYTES_MAX`] in a window of `full_appends_max` times as much. The caller keeps what the
+/// append needs until its answer.
 pub fn paced(
     input: impl Stream<Item = Append> + Unpin,
     pacing: Arc<Pacing>,
     to: NodeId,
-) -> impl Stream<Item = Merged> {
+    full_appends_max: usize,
+) -> impl Stream<Item = (Merged, OwnedSemaphorePermit)> {
     pacing.forget(to);
-    unfold((input.fuse(), pacing, None, false), move |(mut input, pacing, pending, may_pause)| async move {
+    let window = Arc::new(Semaphore::new(full_appends_max * READ_BYTES_MAX));
+    let start = (input.fuse(), pacing, window, None, false);
+    unfold(start, move |(mut input, pacing, window, pending, may_pause)| async move {
         if may_pause {
             pacing.pause(to).await;
         }
+        let room = window.clone().acquire_many_owned(READ_BYTES_MAX as u32).await.ok()?;
         let rpc = match pending {
             Some(pending) => pending,
             None => input.next().await?,
         };
         let (merged, pending) = merge_commit(rpc, &mut input).await;
         let may_pause = is_current(&merged.rpc) && !merged.rpc.entries.is_empty();
-        Some((merged, (input, pacing, pending, may_pause)))
+        Some(((merged, room), (input, pacing, window, pending, may_pause)))
     })
 }
 
@@ -88,13 +98,26 @@ mod tests {
         }
     }
 
+    #[tokio::test]
+    async fn the_window_counts_bytes() {
+        for (bytes, expected) in [(READ_BYTES_MAX, 2), (READ_BYTES_MAX / 16, 17)] {
+            let input = futures::stream::iter((1..99).map(|index| append(index, 0)));
+            let mut appends = Box::pin(paced(input, Arc::new(Pacing::new(true)), 1, 2));
+            let mut send = || appends.next().now_or_never()??.1.split(bytes);
+            let mut in_flight: Vec<_> = std::iter::from_fn(&mut send).collect();
+            assert_eq!(in_flight.len(), expected);
+            in_flight.pop();
+            assert!(send().is_some(), "an answer makes room");
+        }
+    }
+
     /// The test never yields, so no pause ends.
     #[tokio::test]
     async fn a_slow_follower_pauses_only_once_it_has_caught_up() {
         let (pacing, now) = (Arc::new(Pacing::new(true)), Instant::now());
         pacing.set_voters(0, &[(0..3).collect()]);
         let input = futures::stream::iter((1..9).map(|index| append(index, 3)));
-        let mut appends = Box::pin(paced(input, pacing.clone(), 2));
+        let mut appends = Box::pin(paced(input, pacing.clone(), 2, 1));
         for (follower, latency_ms) in [(1, 1), (2, 9)] {
             pacing.sent(follower, now);
             pacing.answered(follower, true, now + Duration::from_millis(latency_ms));

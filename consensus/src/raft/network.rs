@@ -4,32 +4,38 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures::{Stream, StreamExt};
+use futures::{stream, Stream, StreamExt, TryFutureExt};
 use openraft::base::{BoxFuture, BoxStream};
-use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
+use openraft::errors::{ReplicationClosed, StreamingError};
 use openraft::network::RPCOption;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError, StreamAppendResult,
-    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 use vaultdb_kv::{Backoff, Histogram, NodeId};
+use vaultdb_storage::log::Payload;
 use vaultdb_storage::{Snapshot, Vote};
 
 use super::append_stream::{is_current, paced, Merged};
+use super::known_prefix::{KnownPrefix, DISTANCE_ENTRIES};
+use super::log_storage::{LogAdapter, READ_BYTES_MAX};
 use super::pacing::Pacing;
+use super::rpc::{append, append_answer, append_result, rpc_error, streaming_error, unexpected, within, Rpc};
 use super::runtime::DISK_MS_MAX;
 use super::type_config::{
     index_of, log_id, raft_log_id, raft_vote, vote, RaftLogId, RaftSnapshot, RaftVote, TypeConfig,
 };
-use crate::log_entry::{LogPayload, PeerNode};
+use crate::log_entry::PeerNode;
 use crate::snapshot::room::LACKS_SPACE;
 use crate::snapshot::send::{self, SendLimit, STEP_MAX};
 use crate::snapshot::transfers::Transfers;
-use crate::transport::connection::{answer_within, CallError, PeerConnection};
+use crate::transport::connection::{CallError, PeerConnection};
 use crate::transport::connection_pool::{ConnectionPool, Traffic};
 use crate::transport::message::{Append, AppendAnswer, Request, Response, VoteCall};
 
+/// Appends in flight to a peer, however small. It processes 256 requests of a connection at once.
+const SMALL_APPENDS_MAX: usize = 192;
 /// Heartbeat intervals for the answer to a heartbeat. openraft sends the next one to this peer only then.
 const HEARTBEAT_INTERVALS_MAX: u32 = 3;
 /// Time until a snapshot is offered again to a peer that has no space for it.
@@ -39,8 +45,6 @@ const PING_MS_MAX: u64 = 1_000;
 /// These pauses separate the attempts to reach a peer.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_millis(500));
 
-type Rpc<T> = Result<T, RPCError<TypeConfig>>;
-
 #[derive(Clone)]
 pub struct Network {
     pub connections: Arc<ConnectionPool>,
@@ -48,6 +52,7 @@ pub struct Network {
     pub round_trips: Arc<Histogram>,
     pub transfers: Arc<Transfers>,
     pub snapshot_limit: SendLimit,
+    pub log: LogAdapter,
     pub pacing: Arc<Pacing>,
     pub appends_in_flight_max: usize,
 }
@@ -59,6 +64,8 @@ pub struct Peer {
     traffic: Traffic,
     to: NodeId,
     addr: String,
+    /// From the first stream of entries on.
+    prefix: Option<KnownPrefix>,
 }
 
 impl Network {
@@ -70,6 +77,7 @@ impl Network {
             traffic,
             to,
             addr,
+            prefix: None,
         }
     }
 }
@@ -83,41 +91,6 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 
     async fn new_heartbeat_client(&mut self, target: NodeId, node: &PeerNode) -> Peer {
         self.peer(target, node, Traffic::Control)
-    }
-}
-
-fn rpc_error(e: CallError) -> RPCError<TypeConfig> {
-    match e {
-        CallError::NotSent(_) => RPCError::Unreachable(Unreachable::new(&e)),
-        CallError::Lost(_) => RPCError::Network(NetworkError::new(&e)),
-    }
-}
-
-fn unexpected(response: Response) -> RPCError<TypeConfig> {
-    rpc_error(CallError::unexpected(response))
-}
-
-async fn within(limit: Duration, call: impl Future<Output = Result<Response, CallError>>) -> Rpc<Response> {
-    answer_within(limit, call).await.map_err(rpc_error)
-}
-
-fn append(rpc: AppendEntriesRequest<TypeConfig>) -> Append {
-    let entries = rpc.entries.into_iter().map(|e| (log_id(&e.log_id), LogPayload::from(e.payload))).collect();
-    Append {
-        vote: vote(&rpc.vote),
-        prev: rpc.prev_log_id.as_ref().map(log_id),
-        entries,
-        leader_commit: rpc.leader_commit.as_ref().map(log_id),
-    }
-}
-
-async fn append_answer(
-    limit: Duration,
-    call: impl Future<Output = Result<Response, CallError>>,
-) -> Rpc<AppendAnswer> {
-    match within(limit, call).await? {
-        Response::Append(answer) => Ok(answer),
-        other => Err(unexpected(other)),
     }
 }
 
@@ -152,8 +125,8 @@ fn pipeline<'s, S>(
 where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
 {
-    let in_flight_max = network.appends_in_flight_max;
-    let answers = paced(input, network.pacing.clone(), to).map(move |Merged { rpc, stands_for_two }| {
+    let appends = paced(input, network.pacing.clone(), to, network.appends_in_flight_max);
+    let answers = appends.map(move |(Merged { rpc, stands_for_two }, mut room)| {
         let prev = rpc.prev_log_id;
         let last: Option<RaftLogId> = rpc.entries.last().map(|e| e.log_id).or(prev);
         let transfers = (!rpc.entries.is_empty()).then(|| network.transfers.clone());
@@ -163,9 +136,13 @@ where
         let pacing =
             (!rpc.entries.is_empty()).then(|| network.pacing.clone()).inspect(|pacing| pacing.sent(to, sent));
         let is_current = is_current(&rpc);
-        let call = connection.call(Request::Append(append(rpc)));
+        let append = append(rpc);
+        let bytes: usize = append.entries.iter().map(|(_, payload)| payload.weight()).sum();
+        let room = room.split(bytes.min(READ_BYTES_MAX));
+        let call = connection.call(Request::Append(append));
         async move {
             let answer = append_answer(Duration::from_millis(DISK_MS_MAX), call).await;
+            drop(room);
             let has_succeeded = matches!(answer, Ok(AppendAnswer::Success));
             if let Some(pacing) = pacing {
                 pacing.answered(to, is_current && has_succeeded, Instant::now());
@@ -183,27 +160,10 @@ where
                 Ok(Ok(_)) => Ok(Ok(prev)),
                 other => other.clone(),
             });
-            futures::stream::iter(first.into_iter().chain([answer]))
+            stream::iter(first.into_iter().chain([answer]))
         }
     });
-    Box::pin(answers.buffered(in_flight_max).flatten())
-}
-
-fn append_result(
-    answer: AppendAnswer,
-    prev: Option<RaftLogId>,
-    last: Option<RaftLogId>,
-) -> Rpc<StreamAppendResult<TypeConfig>> {
-    Ok(match answer {
-        AppendAnswer::Success => Ok(last),
-        AppendAnswer::Partial(matching) => Ok(matching.map(raft_log_id)),
-        AppendAnswer::HigherVote(higher) => Err(StreamAppendError::HigherVote(raft_vote(higher))),
-        AppendAnswer::Conflict => match prev {
-            Some(prev) => Err(StreamAppendError::Conflict(prev)),
-            // Nothing comes before the first entry, so nothing can conflict with it.
-            None => return Err(rpc_error(CallError::Lost("conflict before the first entry".into()))),
-        },
-    })
+    Box::pin(answers.buffered(SMALL_APPENDS_MAX).flatten())
 }
 
 /// Ends the stream to a peer that is too far behind for the log. openraft then purges the log and sends a snapshot.
@@ -225,6 +185,27 @@ impl Peer {
     /// Not the connection for entries, whichever client this is.
     fn call_control(&self, request: Request) -> impl Future<Output = Result<Response, CallError>> {
         self.network.connections.get(self.to, &self.addr, Traffic::Control).call(request)
+    }
+
+    /// Each step of openraft's search for the end of the peer's log is a stream of one append.
+    async fn replicate<'s>(
+        &mut self,
+        mut input: impl Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
+    ) -> Rpc<BoxStream<'s, Rpc<StreamAppendResult<TypeConfig>>>> {
+        let guess = || KnownPrefix::new(self.network.log.id_before_last(DISTANCE_ENTRIES));
+        let prefix = self.prefix.get_or_insert_with(guess);
+        let Some(first) = input.next().await else { return Ok(Box::pin(stream::empty())) };
+        let (connection, vote) = (self.connection.clone(), vote(&first.vote));
+        let ask = |prev| {
+            let empty = Append { vote, prev: Some(prev), entries: Vec::new(), leader_commit: None };
+            append_answer(Duration::from_millis(DISK_MS_MAX), connection.call(Request::Append(empty)))
+        };
+        if let Some((prev, last)) = first.prev_log_id.zip(first.entries.last().map(|entry| entry.log_id)) {
+            if prefix.skips(log_id(&prev), log_id(&last), ask).await? {
+                return Ok(Box::pin(stream::iter([Ok(Ok(Some(prev)))])));
+            }
+        }
+        Ok(pipeline(connection, self.network.clone(), self.to, stream::iter([first]).chain(input)))
     }
 
     async fn send_snapshot(&self, leader: Vote, snapshot: Snapshot) -> Rpc<Vote> {
@@ -261,6 +242,8 @@ impl Peer {
             last: rpc.last_log_id.as_ref().map(log_id),
             leadership_transfer: rpc.leadership_transfer,
         });
+        // The winner needs the connection for entries next, and dialling takes up to three round trips.
+        drop(self.connection.call(Request::Ping));
         match within(limit, self.call_control(request)).await? {
             Response::Vote(v) => Ok(VoteResponse::new(raft_vote(v.vote), v.last.map(raft_log_id), v.granted)),
             other => Err(unexpected(other)),
@@ -293,12 +276,11 @@ impl RaftNetworkV2<TypeConfig> for Peer {
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
-        let connection = self.connection.clone();
-        let stream = match self.traffic {
-            Traffic::Entries => pipeline(connection, self.network.clone(), self.to, input),
+        let stream: BoxStream<'s, _> = match self.traffic {
+            Traffic::Entries => Box::pin(self.replicate(input).try_flatten_stream()),
             Traffic::Control => {
                 let limit = option.hard_ttl() * HEARTBEAT_INTERVALS_MAX;
-                heartbeats(connection, self.network.round_trips.clone(), limit, input)
+                heartbeats(self.connection.clone(), self.network.round_trips.clone(), limit, input)
             }
         };
         Box::pin(async move { Ok(stream) })
@@ -350,14 +332,5 @@ impl RaftNetworkV2<TypeConfig> for Peer {
     fn backoff(&self) -> Option<openraft::network::Backoff> {
         let mut backoff = BACKOFF;
         Some(openraft::network::Backoff::new(std::iter::repeat_with(move || backoff.next_pause())))
-    }
-}
-
-fn streaming_error(e: RPCError<TypeConfig>) -> StreamingError<TypeConfig> {
-    match e {
-        RPCError::Unreachable(e) => StreamingError::Unreachable(e),
-        RPCError::Timeout(e) => StreamingError::Timeout(e),
-        RPCError::Network(e) => StreamingError::Network(e),
-        RPCError::RemoteError(e) => match e.source {},
     }
 }

@@ -15,8 +15,9 @@ use vaultdb_kv::NodeId;
 pub const PAUSE: Duration = Duration::from_millis(10);
 /// A follower whose clients have needed the current state gets no pauses for this long.
 const HURRY: Duration = Duration::from_millis(50);
-/// A follower replaces one of the quorum if it is this many times as fast.
+/// A follower replaces one of the quorum if it is this many times as fast, or faster by [`LEAD_MIN`]. Less is noise.
 const ADVANTAGE_MIN: u32 = 2;
+const LEAD_MIN: Duration = Duration::from_millis(2);
 /// The latest append counts as one of this many in the average.
 const SMOOTHING: u32 = 8;
 
@@ -42,8 +43,12 @@ impl Follower {
     /// Lower is better. One that has stopped answering gets worse with time.
     fn rank(&self, now: Instant) -> Duration {
         let silence = self.unanswered.front().map_or(Duration::ZERO, |sent| now - *sent);
-        let divisor = if self.is_in_quorum { ADVANTAGE_MIN } else { 1 };
-        self.latency.map_or(Duration::MAX, |latency| latency.max(silence) / divisor)
+        match self.latency.map(|latency| latency.max(silence)) {
+            Some(latency) if self.is_in_quorum => {
+                (latency / ADVANTAGE_MIN).max(latency.saturating_sub(LEAD_MIN))
+            }
+            latency => latency.unwrap_or(Duration::MAX),
+        }
     }
 
     fn is_hurried(&self, now: Instant) -> bool {
@@ -163,6 +168,21 @@ mod tests {
             fault(&pacing);
             assert!(pacing.decide(4, now + PAUSE).is_some());
             assert!(woken.now_or_never().is_some());
+        }
+    }
+
+    #[test]
+    fn a_nearer_follower_that_returns_takes_the_place_of_a_farther_one() {
+        for (near_ms, far_ms, expected) in [(1, 30, 2), (12, 20, 2), (77, 80, 2), (19, 20, 1), (2, 3, 1)] {
+            let (pacing, now) = (Pacing::new(true), Instant::now());
+            pacing.set_voters(0, &[(0..3).collect()]);
+            let answer = |id, ms| {
+                pacing.sent(id, now);
+                pacing.answered(id, true, now + MS * ms);
+                paused(&pacing, now)
+            };
+            assert!(answer(2, far_ms).is_empty());
+            assert_eq!(answer(1, near_ms), [expected], "{near_ms} and {far_ms} ms");
         }
     }
 

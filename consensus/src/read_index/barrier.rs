@@ -13,15 +13,13 @@ use tokio::time::{timeout, timeout_at};
 use vaultdb_kv::{failpoint, Consistency, Freshness, ReadError};
 use vaultdb_storage::StateMachine;
 
-use super::batches::serve_batches;
+use super::batches::{serve_batches, Batching, ROUNDS};
 use super::confirmation::ReadIndex;
 use crate::context::Context;
 use crate::transport::message::Proof;
 
 /// Reads that may wait for each kind of proof.
 const WAITING_MAX: usize = 65_536;
-/// Rounds in progress at once: a second one begins while the answer to the first is on its way.
-const ROUNDS_IN_FLIGHT_MAX: usize = 2;
 /// Pause before a failed round is repeated, unless leadership changes sooner.
 const RETRY: Duration = Duration::from_millis(25);
 /// Longest wait of a read with bounded staleness for a round.
@@ -72,13 +70,13 @@ impl ReadBarrier {
     /// Must be called on the consensus runtime. `share`: whether reads share rounds; off only in benchmarks.
     pub fn spawn(context: &Arc<Context>, read_index: &Arc<ReadIndex>, started: Instant, share: bool) -> Self {
         let last_round = Arc::new(LastRound { origin: started, begun: AtomicU64::new(0) });
-        let (batch_max, in_flight_max) = if share { (WAITING_MAX, ROUNDS_IN_FLIGHT_MAX) } else { (1, 1) };
+        let batching = if share { ROUNDS } else { Batching { batch_max: 1, in_flight_max: 1, ..ROUNDS } };
         let queue = |proof| {
             let (context, read_index, last_round) = (context.clone(), read_index.clone(), last_round.clone());
             let (waiters, queue) = mpsc::channel(WAITING_MAX);
             let rounds = Arc::new(Rounds { context, read_index, last_round, proof });
             let serve = move |waiters| rounds.clone().serve(waiters);
-            tokio::spawn(serve_batches(queue, batch_max, in_flight_max, serve));
+            tokio::spawn(serve_batches(queue, batching, serve));
             waiters
         };
         Self {
@@ -169,7 +167,7 @@ impl Rounds {
             // A leader that hangs must not block the round beyond the next election.
             let longest = context.timing.election_timeout_max();
             let index = tokio::select! {
-                index = timeout(longest, self.read_index.get(self.proof)) => {
+                index = timeout(longest, self.read_index.get_quickly(self.proof)) => {
                     index.map_err(|_| "no answer".to_owned()).and_then(|index| index)
                 }
                 _ = leadership.changed() => Err("leadership changed".to_owned()),

@@ -1,29 +1,47 @@
-//! Callers that wait at the same time share one request.
+//! Callers that wait at the same time share one request, and no request waits for the round trip of an earlier one.
 
 use std::future::Future;
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::sync::{mpsc, Semaphore};
+use tokio::time::{timeout_at, Instant};
 
-/// Passes all that wait in the queue to `serve` together, at most `batch_max` of them. At most `in_flight_max` batches are
-/// served at once. Runs for as long as the runtime lives.
+#[derive(Clone, Copy)]
+pub struct Batching {
+    pub batch_max: usize,
+    /// So many batches begin without a wait. That is enough while the time goes into computing, and keeps them large.
+    pub eager_max: usize,
+    /// A further one begins this long after the one before it.
+    pub spacing: Duration,
+    pub in_flight_max: usize,
+}
+
+/// For rounds of reads, and for confirmations of the leader.
+pub const ROUNDS: Batching =
+    Batching { batch_max: 65_536, eager_max: 2, spacing: Duration::from_micros(500), in_flight_max: 64 };
+
+/// Passes all that wait in the queue to `serve` together. Runs for as long as the runtime lives.
 pub async fn serve_batches<T: Send + 'static, F: Future<Output = ()> + Send + 'static>(
     mut queue: mpsc::Receiver<T>,
-    batch_max: usize,
-    in_flight_max: usize,
+    batching: Batching,
     serve: impl Fn(Vec<T>) -> F,
 ) {
-    let permits = Arc::new(Semaphore::new(in_flight_max));
-    loop {
-        let permit = permits.clone().acquire_owned().await.expect("the semaphore is never closed");
-        let mut batch = Vec::new();
-        if queue.recv_many(&mut batch, batch_max).await == 0 {
-            return;
-        }
-        let served = serve(batch);
+    let [all, eager] = [batching.in_flight_max, batching.eager_max].map(|max| Arc::new(Semaphore::new(max)));
+    let mut due = Instant::now();
+    while let Some(first) = queue.recv().await {
+        let permit = all.clone().acquire_owned().await;
+        // A timer would round a time that has just passed up to the next millisecond.
+        let eager_permit = match Instant::now() < due {
+            true => timeout_at(due, eager.clone().acquire_owned()).await.ok().and_then(Result::ok),
+            false => eager.clone().try_acquire_owned().ok(),
+        };
+        due = Instant::now() + batching.spacing;
+        let waiting = std::iter::once(first).chain(std::iter::from_fn(|| queue.try_recv().ok()));
+        let served = serve(waiting.take(batching.batch_max).collect());
         tokio::spawn(async move {
             served.await;
-            drop(permit);
+            drop((permit, eager_permit));
         });
     }
 }

@@ -1,38 +1,35 @@
-//! The leader asks the voters over its own connections whether it still leads, before it returns a read index.
+//! Finds read indexes. The leader returns its commit index, and the voters are asked whether it still leads: by the leader
+//! (ADR 12), or at the same time by the node that reads (ADR 44).
 //!
 //! openraft's clock of acknowledgements is not enough: a late answer to an old request moves it past heartbeats that
-//! nobody has answered yet (docs/adr/0012-leadership-confirmation.md).
+//! nobody has answered yet.
 //!
-//! Invariant: the leader of a term is confirmed only if a majority of the voters said, after the confirmation began, that
-//! they have voted in no later term.
+//! Invariant: unless a lease covers it, an index is used only if a majority of its leader's voters said, after the index was
+//! asked for, that they have voted in no later term.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures::stream::FuturesUnordered;
-use futures::{FutureExt, StreamExt};
 use openraft::raft::linearizable_read::LinearizerOption;
 use openraft::ServerState;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::{timeout, timeout_at};
-use vaultdb_kv::{failpoint, NodeId};
+use tokio::time::timeout;
+use vaultdb_kv::{failpoint, version};
 use vaultdb_storage::log::LogStore;
 
-use super::batches::serve_batches;
+use super::batches::{serve_batches, ROUNDS};
+use super::majority::{Majority, SURVEY_INTERVAL};
+use crate::api::Leader;
 use crate::context::Context;
-use crate::log_entry::{LogPayload, PeerNode};
+use crate::log_entry::LogPayload;
 use crate::raft::type_config::{log_id, StoredMembership};
-use crate::transport::connection_pool::Traffic;
-use crate::transport::message::{Proof, Request, Response};
+use crate::transport::connection::CallError;
+use crate::transport::message::{Proof, ReaderView, Request, Response};
 
-/// Callers that may wait for a confirmation. Each node makes only a few calls at once, see [`super::barrier`].
+/// Callers that may wait for a confirmation. Each node has a limited number of rounds in flight.
 const CALLERS_MAX: usize = 4096;
-/// Confirmations in progress at once: a second one begins while the answers to the first are on their way.
-const CONFIRMATIONS_MAX: usize = 2;
-/// After this time without a majority, the remaining voters are asked, too.
-const HEDGE: Duration = Duration::from_millis(2);
 
 /// Waits for the read index of a confirmation that begins after the call.
 type Caller = oneshot::Sender<Result<u64, String>>;
@@ -42,8 +39,9 @@ pub struct ReadIndex {
     context: Arc<Context>,
     log: Arc<dyn LogStore<LogPayload>>,
     callers: mpsc::Sender<Caller>,
-    /// The last majority that confirmed this leader. It is asked first.
-    quickest: Mutex<BTreeSet<NodeId>>,
+    majority: Majority,
+    /// Until then the leader asks the voters for this node, which did not reach them itself.
+    detour_until: Mutex<Option<Instant>>,
     pub leases: Leases,
 }
 
@@ -81,6 +79,8 @@ impl Leases {
 struct LeaderState {
     term: u64,
     read_index: u64,
+    /// Whether an entry of its own term is committed.
+    is_established: bool,
     membership: Arc<StoredMembership>,
 }
 
@@ -91,15 +91,13 @@ impl ReadIndex {
         log: Arc<dyn LogStore<LogPayload>>,
     ) -> (Arc<Self>, mpsc::Receiver<Caller>) {
         let (callers, queue) = mpsc::channel(CALLERS_MAX);
-        (
-            Arc::new(Self { context, log, callers, quickest: Mutex::default(), leases: Leases::default() }),
-            queue,
-        )
+        let (majority, detour_until) = (Majority::new(context.clone()), Mutex::default());
+        (Arc::new(Self { context, log, callers, majority, detour_until, leases: Leases::default() }), queue)
     }
 
     /// Confirms once for all callers that wait, for as long as the runtime lives.
     pub async fn run(self: Arc<Self>, queue: mpsc::Receiver<Caller>) {
-        serve_batches(queue, CALLERS_MAX, CONFIRMATIONS_MAX, |callers: Vec<Caller>| {
+        serve_batches(queue, ROUNDS, |callers: Vec<Caller>| {
             let read_index = self.clone();
             async move {
                 let answer = read_index.confirmed().await;
@@ -112,19 +110,64 @@ impl ReadIndex {
         .await;
     }
 
-    /// The read index from the current leader, with one request at most.
+    /// The read index by the quickest way. Unlike [`ReadIndex::get`], it does not show that the leader reaches a majority.
+    pub async fn get_quickly(&self, proof: Proof) -> Result<u64, String> {
+        let leadership = self.context.leadership();
+        let asks_voters = proof == Proof::Quorum
+            && !leadership.is_local
+            && self.context.store.applied().version >= version::READER_MAJORITY
+            && self.detour_until.lock().is_none_or(|until| until <= Instant::now());
+        match &leadership.leader {
+            Some(leader) if asks_voters => self.get_as_reader(leader, leadership.term).await,
+            _ => self.get(proof).await,
+        }
+    }
+
+    /// Asks the leader and the voters at the same time.
+    async fn get_as_reader(&self, leader: &Leader, term: u64) -> Result<u64, String> {
+        let membership = self.context.membership();
+        let view = ReaderView { term, membership: membership.log_id().as_ref().map(log_id) };
+        let answer = self.context.leader_connection(leader).call(Request::CommitIndex(view));
+        if failpoint::is_on("reader-unconfirmed") {
+            return index_in(answer.await);
+        }
+        // The leader's answer is its confirmation.
+        let both = [leader.id, self.context.me.id];
+        let given = if self.later_vote(term).is_none() { &both[..] } else { &both[..1] };
+        let mut confirmation = pin!(self.majority.confirm(term, &membership, given));
+        let early = timeout(self.majority.hedge() * 2, &mut confirmation).await;
+        if !matches!(early, Ok(Ok(_))) {
+            // The leader may reach voters that this node does not.
+            tokio::select! {
+                biased;
+                Ok(_) = confirmation, if early.is_err() => {}
+                index = self.get(Proof::Quorum) => {
+                    return index.inspect(|_| *self.detour_until.lock() = Some(Instant::now() + SURVEY_INTERVAL));
+                }
+            }
+        }
+        index_in(answer.await)
+    }
+
+    /// The read index for a node that asks the voters of `view` itself. If they prove nothing, this leader asks its own.
+    pub async fn get_for_reader(&self, view: ReaderView) -> Result<u64, String> {
+        let leader = self.leader_state().await?;
+        let own =
+            ReaderView { term: leader.term, membership: leader.membership.log_id().as_ref().map(log_id) };
+        match leader.is_established && view == own {
+            true => Ok(leader.read_index),
+            false => self.get_as_leader(Proof::Quorum).await,
+        }
+    }
+
+    /// The read index from the current leader, which has made sure that it still leads.
     pub async fn get(&self, proof: Proof) -> Result<u64, String> {
         let leadership = self.context.leadership();
         let Some(leader) = &leadership.leader else { return Err("no leader is known".into()) };
         if leadership.is_local {
             return self.get_as_leader(proof).await;
         }
-        match self.context.leader_connection(leader).call(Request::ReadIndex(proof)).await {
-            Ok(Response::ReadIndex(index)) => Ok(index),
-            Ok(Response::Refused(reason)) => Err(reason),
-            Ok(other) => Err(format!("unexpected answer {other:?}")),
-            Err(e) => Err(e.to_string()),
-        }
+        index_in(self.context.leader_connection(leader).call(Request::ReadIndex(proof)).await)
     }
 
     /// The read index if this node leads.
@@ -164,10 +207,11 @@ impl ReadIndex {
             let leads = state.server_state == ServerState::Leader && vote.leader_id.voted_for == me;
             let term = vote.leader_id.term;
             // What was committed before this leader's first entry may lack writes that its predecessor acknowledged.
-            let committed = state.local_committed().filter(|id| log_id(id).term == term);
+            let is_own = |term_of| term_of == term || failpoint::is_on("commit-index-inherited");
+            let committed = state.local_committed().filter(|id| is_own(log_id(id).term));
             let read_index = committed.or(state.log_ids.last())?.index();
             let membership = state.membership_state.effective().clone();
-            leads.then_some(LeaderState { term, read_index, membership })
+            leads.then_some(LeaderState { term, read_index, is_established: committed.is_some(), membership })
         });
         state.await.map_err(|e| e.to_string())?.ok_or_else(|| "this node is not the leader".to_owned())
     }
@@ -177,45 +221,10 @@ impl ReadIndex {
         if failpoint::is_on("leader-unconfirmed") {
             return Ok(());
         }
-        let me = self.context.me.id;
-        let voters = leader.membership.get_joint_config();
-        let (asked, lease) = (Instant::now(), self.context.timing.read_lease());
         // While openraft says that this node leads, it has voted for no other.
-        let mut supported_until = BTreeMap::from([(me, asked + lease)]);
-        let peers = leader
-            .membership
-            .nodes()
-            .filter(|(id, _)| **id != me && voters.iter().any(|set| set.contains(id)));
-        let (first, mut others): (Vec<_>, Vec<_>) =
-            peers.partition(|(id, _)| self.quickest.lock().contains(id));
-        let ask = |(&id, node): (&NodeId, &PeerNode)| {
-            let connection = self.context.connections.get(id, &node.addr.raft, Traffic::Control);
-            connection.call(Request::ConfirmLeader { term: leader.term }).map(move |answer| (id, answer))
-        };
-        let mut answers: FuturesUnordered<_> = first.into_iter().map(ask).collect();
-        loop {
-            if let Some(until) = reached_by_majorities(voters, &supported_until) {
-                self.leases.hold(leader.term, until);
-                *self.quickest.lock() = supported_until.into_keys().collect();
-                return Ok(());
-            }
-            let next = match others.is_empty() {
-                true => answers.next().await,
-                false => timeout_at((asked + HEDGE).into(), answers.next()).await.unwrap_or_default(),
-            };
-            match next {
-                // The voter got the request after `asked`, so it last heard the leader no earlier than this.
-                Some((id, Ok(Response::Confirmed { heard_us_ago }))) => {
-                    let heard = heard_us_ago.and_then(|us| asked.checked_sub(Duration::from_micros(us)));
-                    supported_until.insert(id, heard.map_or(asked, |heard| heard + lease));
-                }
-                Some((id, answer)) => {
-                    log::debug!("node {id} does not confirm term {}: {answer:?}", leader.term)
-                }
-                None if !others.is_empty() => answers.extend(others.drain(..).map(ask)),
-                None => return Err(format!("no majority confirms the leader of term {}", leader.term)),
-            }
-        }
+        let until = self.majority.confirm(leader.term, &leader.membership, &[self.context.me.id]).await?;
+        self.leases.hold(leader.term, until);
+        Ok(())
     }
 
     /// Time since openraft last accepted an append; `None` if it never did.
@@ -225,54 +234,37 @@ impl ReadIndex {
 
     /// Answers, as a voter, whether this node still supports the leader of `term`.
     pub fn confirm_leader(&self, term: u64) -> Response {
-        // The log has a vote in a later term before openraft gives it.
-        match self.log.vote() {
-            Some(vote) if vote.term > term => Response::Refused(format!("voted in term {}", vote.term)),
-            _ => {
+        match self.later_vote(term) {
+            Some(later) => Response::Refused(format!("voted in term {later}")),
+            None => {
                 let heard = self.leases.granted_ago(term);
                 Response::Confirmed { heard_us_ago: heard.and_then(|ago| ago.as_micros().try_into().ok()) }
             }
         }
     }
+
+    /// The log has a vote in a later term before openraft gives it.
+    fn later_vote(&self, term: u64) -> Option<u64> {
+        self.log.vote().map(|vote| vote.term).filter(|voted| *voted > term)
+    }
 }
 
-/// The latest moment that a majority of each set of voters has reached; `None` while one lacks a majority.
-fn reached_by_majorities(
-    voters: &[BTreeSet<NodeId>],
-    reached: &BTreeMap<NodeId, Instant>,
-) -> Option<Instant> {
-    let missing = usize::from(failpoint::is_on("quorum-too-small"));
-    let majority = |set: &BTreeSet<NodeId>| {
-        let mut moments: Vec<Instant> = set.iter().filter_map(|id| reached.get(id).copied()).collect();
-        moments.sort_unstable();
-        moments.into_iter().rev().nth(set.len() / 2 - missing)
-    };
-    voters.iter().map(majority).min().flatten()
+pub fn index_answer(index: Result<u64, String>) -> Response {
+    index.map_or_else(Response::Refused, Response::ReadIndex)
+}
+
+fn index_in(answer: Result<Response, CallError>) -> Result<u64, String> {
+    match answer {
+        Ok(Response::ReadIndex(index)) => Ok(index),
+        Ok(Response::Refused(reason)) => Err(reason),
+        Ok(other) => Err(format!("unexpected answer {other:?}")),
+        Err(e) => Err(e.to_string()),
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    /// Each set needs a majority of its own, and of the fastest majority the slowest member counts.
-    #[test]
-    fn majorities_of_all_sets_count() {
-        let start = Instant::now();
-        let at = |ms| start + Duration::from_millis(ms);
-        let reached = |sets: &[&[NodeId]], answers: &[(NodeId, u64)]| {
-            let sets: Vec<BTreeSet<NodeId>> = sets.iter().map(|set| set.iter().copied().collect()).collect();
-            reached_by_majorities(&sets, &answers.iter().map(|(id, ms)| (*id, at(*ms))).collect())
-        };
-        assert_eq!(reached(&[&[1]], &[(1, 5)]), Some(at(5)));
-        assert_eq!(reached(&[&[1, 2]], &[(1, 5)]), None);
-        assert_eq!(reached(&[&[1, 2, 3]], &[(1, 5), (3, 2)]), Some(at(2)));
-        assert_eq!(reached(&[&[1, 2, 3]], &[(1, 5), (2, 3), (3, 2)]), Some(at(3)));
-        assert_eq!(reached(&[&[1, 2, 3, 4]], &[(1, 5), (2, 3)]), None);
-        assert_eq!(reached(&[&[1, 2, 3]], &[(1, 5), (4, 9)]), None, "a learner does not count");
-        assert_eq!(reached(&[&[1, 2, 3], &[3, 4, 5]], &[(1, 5), (2, 4), (3, 3)]), None);
-        assert_eq!(reached(&[&[1, 2, 3], &[3, 4, 5]], &[(1, 5), (3, 3), (4, 1)]), Some(at(1)));
-        assert_eq!(reached(&[], &[]), None);
-    }
 
     /// A lease expires, and the lease of one term is never used for another.
     #[test]

@@ -11,6 +11,7 @@ use vaultdb_kv::NodeId;
 use vaultdb_storage::{StorageError, VersionedFile};
 
 use crate::context::Context;
+use crate::log_entry::PeerNode;
 use crate::raft::type_config::StoredMembership;
 
 const FILE: VersionedFile = VersionedFile { name: "members.json", format: 1 };
@@ -30,6 +31,7 @@ pub struct Members {
 struct Entry {
     id: NodeId,
     name: String,
+    /// Where it is asked to let a node join. That is the Raft port if the nodes have no HTTP port.
     http: String,
 }
 
@@ -45,18 +47,19 @@ impl Members {
         }
     }
 
-    /// HTTP addresses of the other members.
+    /// The addresses at which the other members let a node join.
     pub fn peers(&self) -> Vec<String> {
         let others = self.members.iter().filter(|member| member.name != self.name);
         others.map(|member| member.http.clone()).filter(|http| !http.is_empty()).collect()
     }
 
     fn of(context: &Context, membership: &StoredMembership) -> Self {
-        let members = membership
-            .nodes()
-            .map(|(id, node)| Entry { id: *id, name: node.name.clone(), http: node.addr.http.clone() })
-            .collect();
         let me = &context.me;
+        let entry = |(id, PeerNode { name, addr, .. }): (&NodeId, &PeerNode)| {
+            let http = if me.addr.has_http_port() { &addr.http } else { &addr.raft };
+            Entry { id: *id, name: name.clone(), http: http.clone() }
+        };
+        let members = membership.nodes().map(entry).collect();
         Self { cluster_id: me.cluster_id.clone(), name: me.name.clone(), node_id: me.id, members }
     }
 }

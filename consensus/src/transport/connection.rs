@@ -239,12 +239,13 @@ impl ConnectionTask {
         let mut last_answer = Instant::now();
         let reason = loop {
             if let Some(call) = next.take() {
+                let was_idle = waiting.is_empty();
                 if self.is_delayed(&call) {
                     self.delayed = Some(call);
                 } else if let Err(e) = self.write(call, &mut next_id, &mut waiting, &mut writer).await {
                     break e.to_string();
                 }
-                if waiting.len() == 1 {
+                if was_idle {
                     last_answer = Instant::now();
                 }
             }

@@ -85,6 +85,17 @@ async fn peer_that_reads_nothing_is_given_up() {
     drop(far);
 }
 
+/// The time in which no answer was due is no silence, however many calls end it.
+#[tokio::test]
+async fn calls_after_an_idle_time_are_not_given_up() {
+    let silence_max = Duration::from_millis(500);
+    let (peer, _far) = connected(&Arc::default(), silence_max).await;
+    tokio::time::sleep(silence_max).await;
+    let [first, _second] = [peer.call(Request::Ping), peer.call(Request::Ping)];
+    let ended = timeout(silence_max / 10, first).await;
+    assert!(ended.is_err(), "still awaited, not {ended:?}");
+}
+
 /// While a peer's traffic is dropped, nothing is sent to it and answers that arrive nevertheless are ignored.
 #[tokio::test]
 async fn dropped_peer_gets_and_sends_nothing() {

@@ -51,6 +51,9 @@ impl Decoder for FrameCodec {
 
     fn decode(&mut self, buffer: &mut BytesMut) -> io::Result<Option<BytesMut>> {
         if let Some(length) = buffer.first_chunk::<LENGTH_BYTES>() {
+            if self.frame_bytes_max == HELLO_BYTES_MAX && matches!(length, b"GET " | b"POST") {
+                return Err(io::Error::new(io::ErrorKind::Unsupported, "it speaks HTTP"));
+            }
             let length = usize::try_from(u32::from_be_bytes(*length)).unwrap_or(usize::MAX);
             if length > self.frame_bytes_max {
                 let reason = format!("a frame of {length} bytes, the limit is {}", self.frame_bytes_max);

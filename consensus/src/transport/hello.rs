@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use vaultdb_kv::{version, NodeId, Versions};
 
 use super::message::{write_out, Writer};
+use crate::api::{JoinReply, JoinRequest};
 use crate::identity::{Member, Newcomer, Plan};
 
 /// From the node that connects.
@@ -69,6 +70,19 @@ pub enum FormCall {
     Hold(Plan),
     /// The plan is begun. Only its proposer says so, and only once its own identity is durable.
     Begun(Plan),
+    /// From a node without an HTTP port, like the next one.
+    Join(PeerJoin),
+    /// Like `Look`, but a member claims a leader only if a majority confirms one now.
+    ConfirmLeader,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PeerJoin {
+    pub request: JoinRequest,
+    /// The only cluster to join; `None` for any.
+    pub cluster_id: Option<String>,
+    /// It is among the first members, so nobody had to add it.
+    pub is_founder: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -79,7 +93,22 @@ pub enum FormAnswer {
     /// Holds the plan that it was asked to.
     Held,
     /// Belongs to a cluster. Its founders are listed if there were several.
-    Member { cluster: Plan, has_leader: bool },
+    Member {
+        cluster: Plan,
+        has_leader: bool,
+    },
+    Joined(JoinReply),
+    NotJoined(JoinRefusal),
+}
+
+/// Why a member did not let a node join.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum JoinRefusal {
+    Temporary(String),
+    /// Usually another member has this name.
+    Conflict(String),
+    Permanent(String),
 }
 
 impl Hello {
@@ -178,7 +207,14 @@ mod tests {
         });
         assert_eq!(text(&refused), r#"{"refused":{"reason":"r","cluster_id":"c","cluster_version":2}}"#);
         let (addr, versions) = (MemberAddr { raft: "r".into(), http: "h".into() }, release(1));
-        let newcomer = Newcomer { name: "n".into(), instance: "i".into(), addr, versions, restores: false };
+        let newcomer = Newcomer {
+            name: "n".into(),
+            instance: "i".into(),
+            addr,
+            versions,
+            restores: false,
+            restore_rank: 0,
+        };
         let newcomer = HelloAnswer::Form(FormAnswer::Newcomer(newcomer));
         assert_eq!(
             text(&newcomer),

@@ -93,6 +93,14 @@ pub enum Proof {
     Lease,
 }
 
+/// What a node that asks the voters itself assumes of the leader.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReaderView {
+    pub term: u64,
+    /// The entry that names the voters.
+    pub membership: Option<LogId>,
+}
+
 /// Asks for the remaining time of a lease. With `renew`, it is a keepalive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaseQuestion {
@@ -189,6 +197,9 @@ pub enum Request {
     HoldLeadership {
         term: u64,
     },
+    /// Answered with a read index that holds once the voters of the view confirm its term. From the cluster version
+    /// [`READER_MAJORITY`](vaultdb_kv::version::READER_MAJORITY) on.
+    CommitIndex(ReaderView),
 }
 
 impl Request {
@@ -201,6 +212,7 @@ impl Request {
             Request::SnapshotBegin(begin) => Some(begin.vote.node_id),
             Request::Ping
             | Request::ReadIndex(_)
+            | Request::CommitIndex(_)
             | Request::ConfirmLeader { .. }
             | Request::Propose { .. }
             | Request::Accept { .. }

@@ -1,6 +1,7 @@
 //! Accepts connections on the Raft port, checks who calls, and passes requests to a [`PeerService`].
 //!
-//! Invariant: the appends of a connection reach the service in the order of arrival, and so do its snapshot chunks.
+//! Invariant: the appends of a connection reach the service in the order of arrival, and so do its snapshot chunks. Other
+//! requests begin in that order, because the runtime has one thread. That keeps forwarded writes in order.
 
 use std::future::{ready, Future};
 use std::io;
@@ -14,9 +15,10 @@ use tokio_util::codec::FramedRead;
 use vaultdb_kv::NodeId;
 
 use super::connection_pool::ConnectionPool;
+use super::etcd_peer::NO_MIXING;
 use super::faults::PeerFaults;
 use super::frame_codec::FrameCodec;
-use super::hello::{self, FormAnswer, Greeting, HelloAnswer};
+use super::hello::{self, FormAnswer, FormCall, Greeting, HelloAnswer};
 use super::message::{self, Append, Reader, Request, Response, SnapshotChunk, Writer, SNAPSHOT_CHUNKS_MAX};
 use super::peer_traffic::PeerTraffic;
 use super::places::{Group, Place, Places};
@@ -46,8 +48,8 @@ pub trait PeerService: Send + Sync + 'static {
     /// A node of another cluster takes this one for its member. `cluster_id`: `None` if it has another cluster secret.
     fn called_by_other(&self, cluster_id: Option<&str>, is_proven: bool);
 
-    /// The answer to a node that wants to form a new cluster.
-    fn describe_cluster(&self) -> FormAnswer;
+    /// The answer to a node that belongs to no cluster.
+    fn answer_newcomer(&self, call: FormCall) -> impl Future<Output = FormAnswer> + Send;
 
     /// Has begun the append when it returns; the future only waits for the result.
     fn append(self: Arc<Self>, append: Append)
@@ -96,8 +98,12 @@ pub async fn accept<F: Future<Output = io::Result<()>> + Send + 'static>(
                         ended = served => ended,
                         _ = displaced => Err(io::Error::other("closed to make room for new connections")),
                     };
-                    if let Err(e) = ended {
-                        log::debug!("a connection to the Raft port ended: {e}");
+                    match ended {
+                        Err(e) if e.kind() == io::ErrorKind::Unsupported => log::warn!(
+                            "refused an HTTP request on the Raft port. If it comes from etcd: {NO_MIXING}"
+                        ),
+                        Err(e) => log::debug!("a connection to the Raft port ended: {e}"),
+                        Ok(()) => {}
                     }
                 });
                 // It may have said hello already: then a crowd behind it cannot displace it.
@@ -145,14 +151,14 @@ async fn serve_connection<S: PeerService>(
     let (greeting, mut reader, mut writer) = greeted?;
     let hello = match greeting {
         Greeting::Hello(hello) => hello,
-        Greeting::Form(_) => {
-            return hello::send(&mut writer, &HelloAnswer::Form(service.describe_cluster())).await;
+        Greeting::Form(call) => {
+            return hello::send(&mut writer, &HelloAnswer::Form(service.answer_newcomer(call).await)).await;
         }
     };
     connections.faults.check(hello.from)?;
     // With the id 0, it only asks who is here.
     if hello.cluster_id != service.me().cluster_id && hello.to != 0 {
-        service.called_by_other(Some(&hello.cluster_id), matches!(connections.link, Link::Tls(..)));
+        service.called_by_other(Some(&hello.cluster_id), !matches!(connections.link, Link::Plain));
     }
     let store = &connections.store;
     let answer = hello.answer(service.me(), store.versions(), store.applied().version);

@@ -3,7 +3,7 @@
 use std::io;
 use std::net::IpAddr;
 
-use futures::future::BoxFuture;
+use futures::future::{select_all, BoxFuture};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use vaultdb_client::resolver;
@@ -83,29 +83,33 @@ impl Dial for Tcp {
 
 /// Bound before consensus starts, so that an address in use is reported first.
 pub struct TcpAccept {
-    bound: Option<std::net::TcpListener>,
-    listener: Option<TcpListener>,
+    bound: Vec<std::net::TcpListener>,
+    listeners: Vec<TcpListener>,
 }
 
 impl TcpAccept {
-    pub fn new(bound: std::net::TcpListener) -> Self {
-        Self { bound: Some(bound), listener: None }
+    pub fn new(bound: impl IntoIterator<Item = std::net::TcpListener>) -> Self {
+        Self { bound: bound.into_iter().collect(), listeners: Vec::new() }
     }
 }
 
 impl Accept for TcpAccept {
     fn start(&mut self) -> io::Result<()> {
-        if let Some(bound) = self.bound.take() {
+        for bound in self.bound.drain(..) {
             bound.set_nonblocking(true)?;
-            self.listener = Some(TcpListener::from_std(bound)?);
+            self.listeners.push(TcpListener::from_std(bound)?);
         }
         Ok(())
     }
 
     fn accept(&mut self) -> BoxFuture<'_, io::Result<Connection>> {
         Box::pin(async move {
-            let listener = self.listener.as_ref().ok_or(io::ErrorKind::NotConnected)?;
-            halves(listener.accept().await?.0)
+            if self.listeners.is_empty() {
+                return Err(io::ErrorKind::NotConnected.into());
+            }
+            let (accepted, ..) =
+                select_all(self.listeners.iter().map(|listener| Box::pin(listener.accept()))).await;
+            halves(accepted?.0)
         })
     }
 }

@@ -3,6 +3,7 @@
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
+use tokio::sync::Mutex;
 use tokio::time::timeout_at;
 use vaultdb_kv::{unix_ms, version, Command};
 
@@ -16,16 +17,19 @@ pub struct RevisionTime {
     context: Arc<Context>,
     /// Until then, writes wait for the version of a new cluster.
     version_deadline: OnceLock<Instant>,
+    /// Is fair, so batches that wait for the version go on in the order of their arrival.
+    turn: Mutex<()>,
 }
 
 impl RevisionTime {
     pub fn new(context: Arc<Context>) -> Self {
-        Self { context, version_deadline: OnceLock::new() }
+        Self { context, version_deadline: OnceLock::new(), turn: Mutex::default() }
     }
 
     /// Stamps the first command. The first writes of a new cluster wait here until its history begins.
     pub async fn stamp(&self, batch: &mut [SharedCommand], deadline: Instant) {
         let Some(command) = batch.first_mut().filter(|first| first.inner.is_client_write()) else { return };
+        let _turn = self.turn.lock().await;
         let version = || self.context.store.applied().version;
         if version() == version::UNSET && self.context.is_leader() {
             let until = *self.version_deadline.get_or_init(|| Instant::now() + VERSION_WAIT_MAX);

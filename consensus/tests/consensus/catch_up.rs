@@ -27,6 +27,10 @@ async fn write_until(cluster: &Cluster, via: &[usize], bytes: usize, pause: Dura
     }
 }
 
+fn send_one_by_one(raft: &mut RaftOptions) {
+    (raft.append_entries_max, raft.appends_in_flight_max) = (1, 1);
+}
+
 /// The link to a follower is slow, so that it lacks more and more entries, but it answers each append in time.
 async fn check_slow_follower_gets_a_snapshot(tune: fn(&mut RaftOptions), disks_are_full: bool) {
     let plan = Plan { snapshot_logs_since_last: 50, tune, ..Plan::default() };
@@ -55,7 +59,7 @@ async fn check_slow_follower_gets_a_snapshot(tune: fn(&mut RaftOptions), disks_a
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn log_is_purged_past_a_slow_follower() {
     let tune = |raft: &mut RaftOptions| {
-        raft.append_entries_max = 1;
+        send_one_by_one(raft);
         raft.snapshot_bytes_since_last = 64 << 10;
         raft.snapshot_bytes_to_keep = 16 << 10;
     };
@@ -64,7 +68,7 @@ async fn log_is_purged_past_a_slow_follower() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn full_disk_keeps_little_log_for_a_slow_follower() {
-    check_slow_follower_gets_a_snapshot(|raft| raft.append_entries_max = 1, true).await;
+    check_slow_follower_gets_a_snapshot(send_one_by_one, true).await;
 }
 
 /// At the configured rate, the log after the snapshot would be gone before the snapshot is there, again and again.

@@ -4,6 +4,7 @@
 
 mod catch_up;
 mod disk_space;
+mod distance;
 mod early_ack;
 mod following;
 mod fresh_reads;
@@ -12,6 +13,7 @@ mod leases;
 mod membership;
 mod node_certificates;
 mod partitions;
+mod reader_majority;
 mod replica_check;
 mod rough_peers;
 mod sites;

@@ -110,8 +110,8 @@ async fn removed_member_learns_of_its_removal() {
     let early = tokio::time::timeout(std::time::Duration::from_secs(4), &mut dismissed).await;
     assert!(early.is_err(), "nobody can tell it: {early:?}");
     cluster.heal();
-    let reason = tokio::time::timeout(PATIENCE, dismissed).await.unwrap();
-    assert!(reason.contains("was removed"), "{reason}");
+    let dismissal = tokio::time::timeout(PATIENCE, dismissed).await.unwrap();
+    assert!(dismissal.is_removed && dismissal.reason.contains("was removed"), "{dismissal:?}");
     for node in rest {
         assert!(cluster.nodes[node].runs(), "node {node} stopped as well");
     }

@@ -80,7 +80,7 @@ async fn older_release_is_refused_after_the_rise() {
 
     // A node that joined by request of a person finds out from its peers.
     let old = cluster.join("node3").await;
-    let reason = tokio::time::timeout(PATIENCE, cluster.nodes[old].dismissed()).await.unwrap();
+    let reason = tokio::time::timeout(PATIENCE, cluster.nodes[old].dismissed()).await.unwrap().reason;
     assert!(reason.contains("version 2") && reason.contains("versions 1 to 1"), "{reason}");
     cluster.put_among(&[0, 1], "k", "the others go on").await;
 

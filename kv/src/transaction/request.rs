@@ -197,6 +197,14 @@ impl Txn {
         self.comparisons().map(|compare| Need::read(&compare.keys)).chain(of_operations.flatten())
     }
 
+    /// The leases to which any branch attaches a key.
+    pub fn attached_leases(&self) -> impl Iterator<Item = LeaseId> + '_ {
+        self.operations().filter_map(|operation| match operation {
+            Operation::Set { lease: Attach::To(id), .. } => *id,
+            _ => None,
+        })
+    }
+
     /// Those of all branches, nested ones included, in no particular order.
     pub fn operations(&self) -> impl Iterator<Item = &Operation> {
         self.all().flat_map(Txn::branches)

@@ -47,10 +47,13 @@ impl User {
     pub(crate) fn lease_owner(&self) -> String {
         match check_node_name(&self.name) {
             Ok(()) => self.name.clone(),
-            Err(_) => format!("user.{}", digest(&self.name)),
+            Err(_) => format!("{HASHED_OWNER}{}", digest(&self.name)),
         }
     }
 }
+
+/// Begins the owner of a lease whose user has a name that no node could have.
+pub(crate) const HASHED_OWNER: &str = "user.";
 
 fn digest(text: &str) -> String {
     BASE64_URL_SAFE_NO_PAD.encode(Sha256::digest(text))

@@ -3,7 +3,7 @@
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize};
 
-use super::account::PasswordHash;
+use super::account::{PasswordHash, ROOT};
 use super::role::Permission;
 use crate::bad_input::BadInput;
 
@@ -50,6 +50,10 @@ pub enum UserChange {
         key: Vec<u8>,
         end: Vec<u8>,
     },
+    /// From the cluster version [`ETCD_MODE`](crate::version::ETCD_MODE) on.
+    SwitchAuth {
+        is_enabled: bool,
+    },
 }
 
 /// All but `Done` mean that nothing was changed.
@@ -68,6 +72,8 @@ pub enum UserOutcome {
     TooManyRoles,
     TooManyRolesOfUser,
     TooManyPermissions,
+    /// Authentication would be enabled without a user root who has the role root.
+    RootNeeded,
 }
 
 impl UserChange {
@@ -93,6 +99,16 @@ impl UserChange {
             | UserChange::GrantPermission { role: name, .. }
             | UserChange::RevokePermission { role: name, .. } => vec![name],
             UserChange::GrantRole { user, role } | UserChange::RevokeRole { user, role } => vec![user, role],
+            UserChange::SwitchAuth { .. } => Vec::new(),
+        }
+    }
+
+    /// Whether the user root would no longer have the role root.
+    pub fn removes_root(&self) -> bool {
+        match self {
+            UserChange::DeleteUser { name } | UserChange::DeleteRole { name } => name == ROOT,
+            UserChange::RevokeRole { user, role } => user == ROOT && role == ROOT,
+            _ => false,
         }
     }
 

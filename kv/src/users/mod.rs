@@ -8,6 +8,7 @@ mod change;
 mod role;
 mod table;
 
+pub(crate) use account::HASHED_OWNER;
 pub use account::{Account, PasswordHash, User, ROOT};
 pub use change::{UserChange, UserOutcome, USER_NAME_BYTES_MAX};
 pub use role::{Permission, Rights, Role};

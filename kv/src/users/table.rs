@@ -26,6 +26,9 @@ pub struct Users {
     revision: u64,
     users: BTreeMap<String, Arc<User>>,
     roles: BTreeMap<String, Arc<Role>>,
+    /// No part of a backup of VaultDB, whose cluster has a secret instead.
+    #[serde(skip)]
+    is_auth_enabled: bool,
 }
 
 /// Whether something was changed.
@@ -37,7 +40,18 @@ impl Users {
             revision,
             users: users.into_iter().map(|user| (user.name.clone(), user.into())).collect(),
             roles: roles.into_iter().map(|role| (role.name.clone(), role.into())).collect(),
+            is_auth_enabled: false,
         }
+    }
+
+    #[must_use]
+    pub fn with_auth_enabled(self, is_auth_enabled: bool) -> Self {
+        Self { is_auth_enabled, ..self }
+    }
+
+    /// The switch of `etcdctl auth enable`. Only nodes that run in etcd's place obey it (ADR 48).
+    pub fn is_auth_enabled(&self) -> bool {
+        self.is_auth_enabled
     }
 
     /// Counts the changes.
@@ -61,6 +75,8 @@ impl Users {
 
     pub(crate) fn apply(&mut self, change: &UserChange) -> UserOutcome {
         let changed = match change {
+            _ if self.is_auth_enabled && change.removes_root() => Err(UserOutcome::RootNeeded),
+            UserChange::SwitchAuth { is_enabled } => self.switch_auth(*is_enabled),
             UserChange::AddUser { name, password } => self.add_user(name, password),
             UserChange::DeleteUser { name } => {
                 self.users.remove(name).map(|_| true).ok_or(UserOutcome::UserNotFound)
@@ -75,6 +91,13 @@ impl Users {
         };
         self.revision += u64::from(changed == Ok(true));
         changed.err().unwrap_or(UserOutcome::Done)
+    }
+
+    /// Without the user root, nobody could switch it off again.
+    fn switch_auth(&mut self, is_enabled: bool) -> Changed {
+        let has_root = self.users.get(ROOT).is_some_and(|root| root.roles.contains(ROOT));
+        require(has_root || !is_enabled, UserOutcome::RootNeeded)?;
+        Ok(std::mem::replace(&mut self.is_auth_enabled, is_enabled) != is_enabled)
     }
 
     fn add_user(&mut self, name: &str, password: &Option<PasswordHash>) -> Changed {

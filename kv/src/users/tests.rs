@@ -91,7 +91,7 @@ fn only_the_role_root_allows_more_than_keys_and_own_leases() {
     for need in [Need::WriteRange(&all_keys), Need::NewLease, Need::LeaseOf(Some("ada"))] {
         assert!(ada.allows(&need) && !root.allows(&need), "{need}");
     }
-    let certificate = Principal::Certificate("ada".into());
+    let certificate = Principal::Certificate("ada".into(), crate::ClientCertGrants::All);
     for need in [Need::Compact, Need::ListLeases, Need::LeaseOf(None), Need::LeaseOf(Some("root"))] {
         assert!(bob.allows(&need) && certificate.allows(&need) && !ada.allows(&need), "{need}");
     }

@@ -14,6 +14,7 @@ use vaultdb_kv::NodeId;
 
 use super::certificates::Certificates;
 use super::error::TlsError;
+use super::etcd_certificates::PeerCertificate;
 use crate::transport::tcp::Connection;
 
 /// In the certificates of all nodes for the Raft port. No other certificate of the cluster is valid there.
@@ -35,6 +36,8 @@ pub fn member_name(cluster_id: &str, id: NodeId) -> String {
 pub enum Link {
     Plain,
     Tls(TlsAcceptor, TlsConnector),
+    /// With the operator's certificates, which prove that a node is a peer, but not which one.
+    OfOperator(TlsAcceptor, TlsConnector),
 }
 
 /// The node at the other end.
@@ -51,22 +54,30 @@ impl Link {
         Ok(Link::Tls(server.into(), client.into()))
     }
 
+    pub fn of_operator(PeerCertificate { server, client }: PeerCertificate) -> Self {
+        Link::OfOperator(server.into(), client.into())
+    }
+
     /// Secures a connection that another node has opened.
     pub async fn accept(&self, connection: Connection) -> io::Result<(Connection, Peer)> {
         match self {
             Link::Plain => Ok((connection, Peer::Unproven)),
             Link::Tls(acceptor, _) => secured(acceptor.accept(plain(connection)).await?.into()),
+            Link::OfOperator(acceptor, _) => unnamed(acceptor.accept(plain(connection)).await?.into()),
         }
     }
 
     /// Secures a connection that this node has opened. The caller checks the name once the other one has answered: a node that was
     /// not meant says why it refuses.
     pub async fn connect(&self, connection: Connection) -> io::Result<(Connection, Peer)> {
+        let name = || ServerName::try_from(ANY_NODE).expect("a valid name");
         match self {
             Link::Plain => Ok((connection, Peer::Unproven)),
             Link::Tls(_, connector) => {
-                let name = ServerName::try_from(ANY_NODE).expect("a valid name");
-                secured(connector.connect(name, plain(connection)).await.map_err(explained)?.into())
+                secured(connector.connect(name(), plain(connection)).await.map_err(explained)?.into())
+            }
+            Link::OfOperator(_, connector) => {
+                unnamed(connector.connect(name(), plain(connection)).await?.into())
             }
         }
     }
@@ -100,6 +111,10 @@ fn secured(stream: TlsStream<Plain>) -> io::Result<(Connection, Peer)> {
     let peer = Peer::Certified(certificate.ok_or_else(|| io::Error::other("no certificate"))?);
     let (read, write) = split(stream);
     Ok((Connection { read: Box::new(read), write: Box::new(write) }, peer))
+}
+
+fn unnamed(stream: TlsStream<Plain>) -> io::Result<(Connection, Peer)> {
+    secured(stream).map(|(connection, _)| (connection, Peer::Unproven))
 }
 
 impl Peer {

@@ -4,10 +4,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use parking_lot::RwLock;
+use rustls::client::ResolvesClientCert;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
+use rustls::SignatureScheme;
 use vaultdb_client::tls::provider;
 use webpki::EndEntityCert;
 
@@ -37,6 +39,19 @@ impl OwnKey {
     pub fn open(files: OwnCertificate) -> Result<Arc<Self>, TlsError> {
         let authority_pem = only_certificates(&read(&files.authority)?);
         let authorities = certificates(&files.authority, &authority_pem)?;
+        Self::start(files, authority_pem, authorities)
+    }
+
+    /// Like [`OwnKey::open`], but it shows the certificates of the file as they are, whoever has issued them.
+    pub fn open_pair(certificate: PathBuf, key: PathBuf) -> Result<Arc<Self>, TlsError> {
+        Self::start(OwnCertificate { authority: PathBuf::new(), certificate, key }, String::new(), Vec::new())
+    }
+
+    fn start(
+        files: OwnCertificate,
+        authority_pem: String,
+        authorities: Vec<CertificateDer<'static>>,
+    ) -> Result<Arc<Self>, TlsError> {
         let current = RwLock::new(Arc::new(load(&files, &authorities)?));
         let own = Arc::new(Self { files, authority_pem, authorities, current });
         check_regularly(&own, Self::check)?;
@@ -66,6 +81,16 @@ impl ResolvesServerCert for OwnKey {
     }
 }
 
+impl ResolvesClientCert for OwnKey {
+    fn resolve(&self, _: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
+        Some(self.current())
+    }
+
+    fn has_certs(&self) -> bool {
+        true
+    }
+}
+
 /// Clients get this text, and the file may also have a key.
 fn only_certificates(pem: &str) -> String {
     let blocks = pem.split_inclusive("-----END CERTIFICATE-----");
@@ -80,7 +105,7 @@ fn load(files: &OwnCertificate, authorities: &[CertificateDer<'static>]) -> Resu
     let key = PrivateKeyDer::from_pem_slice(read(&files.key)?.as_bytes());
     let key = key.map_err(|e| failed(&files.key, e))?;
     let last = chain.last().expect("there is a certificate");
-    if !authorities.contains(last) {
+    if !authorities.is_empty() && !authorities.contains(last) {
         let parsed = EndEntityCert::try_from(last).map_err(|e| failed(&files.certificate, e))?;
         let issuer = parsed.issuer().to_vec();
         let issued = |authority: &&CertificateDer<'static>| {

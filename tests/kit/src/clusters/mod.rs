@@ -228,6 +228,7 @@ impl Cluster {
             listener,
             dialler,
             certificates,
+            peer_certificate: None,
             me,
             stores: None,
         };

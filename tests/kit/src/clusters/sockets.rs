@@ -15,7 +15,7 @@ impl Sockets {
     pub fn listen(&self, name: &str) -> Box<dyn Accept> {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         self.0.lock().unwrap().insert(name.to_owned(), listener.local_addr().unwrap());
-        Box::new(TcpAccept::new(listener))
+        Box::new(TcpAccept::new([listener]))
     }
 
     pub fn resolve(&self, name: &str) -> io::Result<SocketAddr> {

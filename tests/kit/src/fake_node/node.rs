@@ -32,7 +32,7 @@ pub struct FakeNode {
     pub(super) applied_index: watch::Sender<u64>,
     pub(super) applied: AtomicU64,
     pub batches: Mutex<Vec<SentBatch>>,
-    /// Each batch takes a permit before it is committed.
+    /// Each batch takes a permit before it is committed or refused.
     pub batch_permits: Semaphore,
     /// Requests for a leader's confirmation of reads. Each takes a permit before it is answered.
     pub read_requests: AtomicUsize,

@@ -65,7 +65,10 @@ impl Replica for FakeNode {
                     }
                     return outcomes;
                 }
-                Reaction::Refuse(error) => error,
+                Reaction::Refuse(error) => {
+                    this.batch_permits.acquire().await.unwrap().forget();
+                    error
+                }
                 Reaction::LoseAnswer => {
                     commands.iter().for_each(|command| drop(this.commit(command.clone())));
                     ProposeError::Unknown { reason: "connection lost".into() }

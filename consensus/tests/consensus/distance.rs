@@ -1,0 +1,65 @@
+//! Replication does not wait for round trips that it can do without.
+
+use std::time::{Duration, Instant};
+
+use futures::future::join_all;
+use vaultdb_consensus::Timing;
+use vaultdb_kit::clusters::{deadline, eventually, set, Cluster, Plan};
+use vaultdb_kv::FaultKind;
+
+/// Nobody starts an election while a test holds answers back.
+const PATIENT: Timing =
+    Timing { heartbeat_interval_ms: 50, election_timeout_ms_min: 30_000, election_timeout_ms_max: 40_000 };
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn appends_do_not_wait_for_earlier_answers() {
+    let cluster = Cluster::start_with(3, Plan { timing: PATIENT, ..Plan::default() }).await;
+    let arrives = async |value: String| {
+        cluster.put(0, "k", &value, 10_000).await.unwrap();
+        eventually("it arrives", || (cluster.read_stale(2, "k").as_ref() == Some(&value)).then_some(()))
+            .await;
+    };
+    arrives("first".into()).await;
+    cluster.mute(2, 0);
+    for value in 0..32 {
+        arrives(value.to_string()).await;
+    }
+    cluster.unmute(2, 0);
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn forwarded_batches_enter_the_log_in_the_order_sent() {
+    let cluster = Cluster::start_with(2, Plan { timing: PATIENT, ..Plan::default() }).await;
+    let leader = cluster.nodes[cluster.leader().await].status().node.id;
+    let forward = |_| cluster.nodes[1].forward(leader, vec![set("k", "v")], deadline(20_000));
+    // Beyond 30 futures, `join_all` does not promise the order in which they begin.
+    for _ in 0..4 {
+        let answers = join_all((0..30).map(forward)).await;
+        let indexes =
+            Vec::from_iter(answers.into_iter().flatten().map(|answer| answer.unwrap().log_id.index));
+        assert!(indexes.is_sorted(), "{indexes:?}");
+    }
+    cluster.stop().await;
+}
+
+/// One follower has the whole log, and the other one lacks more than the new leader guesses.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_leader_finds_the_end_of_each_log() {
+    let tune = |raft: &mut vaultdb_consensus::RaftOptions| raft.append_entries_max = 16;
+    let cluster = Cluster::start_with(3, Plan { timing: PATIENT, tune, ..Plan::default() }).await;
+    let write = async |value| {
+        let answers =
+            cluster.nodes[0].propose(vec![set("k", value); 1_000], Instant::now(), deadline(20_000)).await;
+        assert!(answers.iter().all(Result::is_ok));
+    };
+    write("early").await;
+    let cut = FaultKind::PeerDrop { peer: Some("node2".into()) };
+    cluster.faults.inject(cut, Duration::from_secs(60)).unwrap();
+    write("late").await;
+    cluster.nodes[0].transfer_leader(Some("node1".into()), deadline(20_000)).await.unwrap();
+    cluster.put_among(&[1], "other", "v").await;
+    cluster.faults.clear(None);
+    assert_eq!(cluster.read(2, "k", 20_000).await.unwrap().as_deref(), Some("late"));
+    cluster.stop().await;
+}
