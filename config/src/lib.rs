@@ -20,7 +20,6 @@ pub use cluster_settings::{cluster_setting, parse_cluster_setting};
 pub use error::{ConfigError, Place};
 pub use layers::{load, FileText, FlagValue, Sources};
 pub use memory::MemoryShares;
-pub use raw::ClientCertGrants;
 pub use schema::Config;
 pub use validate::{public_address, warnings};
 

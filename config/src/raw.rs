@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use vaultdb_kv::member::{check_address, check_address_form, check_node_name};
 use vaultdb_kv::text::trim;
 use vaultdb_kv::units::{parse_duration, parse_size};
-use vaultdb_kv::{BadInput, Consistency, JoinToken};
+use vaultdb_kv::{BadInput, ClientCertGrants, Consistency, JoinToken};
 
 /// Longest part of a value that an error quotes.
 const QUOTED_CHARS_MAX: usize = 80;
@@ -73,15 +73,6 @@ fn parse_address(text: &str) -> Result<String, String> {
     let address = if text.starts_with(':') { format!("localhost{text}") } else { text.to_owned() };
     check_address(&address).map_err(|error| error.to_string())?;
     Ok(address)
-}
-
-/// What the certificates of `tls_client_ca` may do.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ClientCertGrants {
-    /// What the user with their common name may do.
-    User,
-    /// All keys, leases and compaction, whatever their names are.
-    All,
 }
 
 impl Raw {
@@ -244,7 +235,9 @@ impl Raw {
         match self.text()? {
             "user" => Ok(ClientCertGrants::User),
             "all" => Ok(ClientCertGrants::All),
-            _ => Err(self.wrong("user or all")),
+            "operator" => Ok(ClientCertGrants::Operator),
+            "admin" => Ok(ClientCertGrants::Admin),
+            _ => Err(self.wrong("one of user, all, operator, admin")),
         }
     }
 

@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use vaultdb_kv::limits::{
     REQUEST_TIMEOUT_MS_DEFAULT, REQUEST_TIMEOUT_MS_MAX, VALUE_BYTES_MAX_DEFAULT, VALUE_BYTES_MAX_MAX,
 };
-use vaultdb_kv::{Consistency, JoinToken};
+use vaultdb_kv::{ClientCertGrants, Consistency, JoinToken};
 
-use crate::raw::{ClientCertGrants, Raw};
+use crate::raw::Raw;
 
 const KIB: u64 = 1024;
 const MIB: u64 = 1024 * KIB;
@@ -161,6 +161,8 @@ settings! {
     promotion_stable_ms_min: u64 = 0, millis(0..=10 * MINUTE_MS);
     /// Members without contact for this long are removed while a quorum and three voters remain; 0: never.
     dead_member_timeout_ms: u64 = 0, millis(0..=30 * DAY_MS);
+    /// With 0, a service manager does not restart a node that was removed from its cluster.
+    exit_code_when_removed: u64 = 1, number(0..=125);
 
     /// Whether a node with corrupt data is rebuilt from its peers under a new id. Off, it refuses to start.
     rebuild_after_corruption: bool = true, boolean();
@@ -258,6 +260,8 @@ settings! {
     connections_max: Option<u64> = None, optional_number(1..=1_000_000);
     /// Timeout of requests that do not specify one.
     request_timeout_ms: u64 = REQUEST_TIMEOUT_MS_DEFAULT, millis(1..=REQUEST_TIMEOUT_MS_MAX);
+    /// Time without events after which a watch on the etcd port reports its revision, if it has asked for that.
+    watch_progress_interval_ms: u64 = 5_000, millis(100..=HOUR_MS);
     value_bytes_max: u64 = VALUE_BYTES_MAX_DEFAULT as u64, bytes(1..=VALUE_BYTES_MAX_MAX as u64);
     /// How long a stopping node waits for running requests.
     shutdown_drain_ms_max: u64 = 4_000, millis(0..=SHUTDOWN_DRAIN_MS_MAX_MAX);

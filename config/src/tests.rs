@@ -186,8 +186,8 @@ fn client_certificates_need_an_authority_and_security() {
     let (authority, all) = (("VAULTDB_TLS_CLIENT_CA", "ca.pem"), ("VAULTDB_CLIENT_CERT_GRANTS", "all"));
     let of_commands = [("VAULTDB_CLIENT_CERT", "cert.pem"), ("VAULTDB_CLIENT_KEY", "key.pem")];
     assert_eq!(from_env(&of_commands).unwrap(), from_env(&[]).unwrap());
-    assert_eq!(from_env(&[authority]).unwrap().client_cert_grants, crate::ClientCertGrants::User);
-    assert_eq!(from_env(&[authority, all]).unwrap().client_cert_grants, crate::ClientCertGrants::All);
+    assert_eq!(from_env(&[authority]).unwrap().client_cert_grants, vaultdb_kv::ClientCertGrants::User);
+    assert_eq!(from_env(&[authority, all]).unwrap().client_cert_grants, vaultdb_kv::ClientCertGrants::All);
     for refused in [&[all][..], &[authority, ("VAULTDB_INSECURE", "true")]] {
         assert!(from_env(refused).unwrap_err().to_string().contains("tls_client_ca"), "{refused:?}");
     }

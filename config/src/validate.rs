@@ -3,7 +3,6 @@
 use std::net::IpAddr;
 
 use crate::error::{ConfigError, Place, Places};
-use crate::raw::ClientCertGrants;
 use crate::schema::Config;
 
 /// Heartbeats within the shortest election timeout, so that a few lost ones do not start an election.
@@ -115,7 +114,8 @@ fn check_security(config: &Config, places: &Places) -> Result<(), ConfigError> {
     let reason = format!("cannot be combined with {}: remove one of them", set.unwrap_or_default());
     check(places, !config.insecure || set.is_none(), &["insecure"], reason)?;
 
-    let has_authority = config.client_cert_grants == ClientCertGrants::User || config.tls_client_ca.is_some();
+    let has_authority =
+        config.client_cert_grants == vaultdb_kv::ClientCertGrants::User || config.tls_client_ca.is_some();
     let reason = "\"all\" applies to the certificates of tls_client_ca: also set that".into();
     check(places, has_authority, &["client_cert_grants"], reason)?;
 

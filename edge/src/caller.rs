@@ -3,14 +3,16 @@
 //!
 //! Invariant: in a secure cluster, a caller may do nothing until [`Caller::identify`] has succeeded.
 
+use std::cell::{OnceCell, RefCell};
 use std::future::pending;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use tokio::time::sleep;
+use vaultdb_actors::locks::Lock;
 use vaultdb_actors::tokens::{self, TokenCheck};
 use vaultdb_actors::WorkerHandle;
-use vaultdb_kv::{LeaseId, LeaseTerms, ListQuery, Need, Principal, Ttl};
+use vaultdb_kv::{KeySet, LeaseId, LeaseTerms, ListQuery, Need, Principal, Ttl};
 
 use crate::browser_guard::is_own_request;
 use crate::denied::Denied;
@@ -31,17 +33,38 @@ pub struct Caller {
     /// Takes the place of a missing token.
     certificate: Option<Rc<ShownCertificate>>,
     principal: Option<Principal>,
+    dependence: OnceCell<Rc<Dependence>>,
+}
+
+/// The permissions that a long request of a user needs.
+struct Dependence {
+    is_allowed: Box<dyn Fn(&Principal) -> bool>,
+    /// The user when it last had them. They are checked again only after a further loss.
+    checked: RefCell<Principal>,
+}
+
+impl Dependence {
+    fn holds(&self, now: &Principal) -> bool {
+        if now.continues(&self.checked.borrow()) {
+            return true;
+        }
+        let holds = (self.is_allowed)(now);
+        if holds {
+            self.checked.replace(now.clone());
+        }
+        holds
+    }
 }
 
 impl Caller {
     /// Anybody, in a cluster without security.
     pub const fn trusted() -> Self {
-        Self { token: None, certificate: None, principal: None }
+        Self { token: None, certificate: None, principal: None, dependence: OnceCell::new() }
     }
 
     /// A client of a secure cluster, who is not identified yet.
     pub fn with_token(token: Option<&str>) -> Self {
-        Self { token: Some(token.unwrap_or_default().into()), certificate: None, principal: None }
+        Self { token: Some(token.unwrap_or_default().into()), ..Self::trusted() }
     }
 
     /// A token wins over the certificate of the connection. `header` returns the value of the request's header with a name.
@@ -57,11 +80,16 @@ impl Caller {
 
     /// The sender of a later request on the same stream, who must be identified again.
     pub fn again(&self) -> Self {
-        Self { token: self.token.clone(), certificate: self.certificate.clone(), principal: None }
+        Self { token: self.token.clone(), certificate: self.certificate.clone(), ..Self::trusted() }
     }
 
     pub fn is_trusted(&self) -> bool {
         self.token.is_none()
+    }
+
+    /// Whether no rules of access apply to it, at least for now.
+    pub fn is_unchecked(&self) -> bool {
+        self.is_trusted() || self.principal == Some(Principal::Anyone)
     }
 
     /// Whether the cluster is secure, and the caller not identified.
@@ -78,11 +106,15 @@ impl Caller {
         self.principal.as_ref()
     }
 
+    pub fn is_user(&self) -> bool {
+        matches!(self.principal, Some(Principal::User(_)))
+    }
+
     /// Who it is, for the audit log.
     pub fn audit_name(&self) -> Option<String> {
         match (&self.principal, &self.certificate) {
             (None, certificate) => Some(format!("certificate {}", certificate.as_ref()?.name()?)),
-            (Some(principal @ Principal::Certificate(_)), _) | (Some(principal), None) => {
+            (Some(principal @ Principal::Certificate(..)), _) | (Some(principal), None) => {
                 Some(principal.to_string())
             }
             (Some(principal), Some(_)) => Some(format!("certificate of {principal}")),
@@ -129,6 +161,26 @@ impl Caller {
         LeaseTerms { id: id.unwrap_or_else(LeaseId::random), ttl, owner }
     }
 
+    /// Lets a long request go on for as long as `is_allowed` holds, which it must now. Without this, the request ends when its user
+    /// loses any permission. It applies to later clones, too. The grants of tokens never change.
+    pub fn depend_on(&self, is_allowed: impl Fn(&Principal) -> bool + 'static) {
+        if let Some(user @ Principal::User(_)) = &self.principal {
+            let checked = user.clone().into();
+            self.dependence.get_or_init(|| Dependence { is_allowed: Box::new(is_allowed), checked }.into());
+        }
+    }
+
+    pub fn depend_on_reading(&self, keys: KeySet) {
+        self.depend_on(move |user| user.allows(&Need::read(&keys)));
+    }
+
+    /// Waiting for a lock writes a key with its prefix, and tells who holds it.
+    pub fn depend_on_lock(&self, Lock(keys): Lock) {
+        self.depend_on(move |user| {
+            user.allows(&Need::WriteRange(&keys)) && user.allows(&Need::ReadRange(&keys))
+        });
+    }
+
     /// For a request that needs a quorum, after [`TokenCheck::BestEffort`]: makes sure that the token was not revoked (ADR 16).
     pub async fn confirm(&self, worker: &WorkerHandle, deadline: Instant) -> Result<(), Denied> {
         if self.can_be_revoked() {
@@ -146,7 +198,7 @@ impl Caller {
         Ok(())
     }
 
-    /// Fails once this node knows that the token or the certificate is no longer valid, or allows less.
+    /// Fails once this node knows that the token or the certificate is no longer valid, or allows too little.
     pub async fn recheck(&self, worker: &WorkerHandle) -> Result<(), Denied> {
         let found = self.look_up(worker, TokenCheck::BestEffort, Instant::now() + RECHECK_INTERVAL).await;
         match found {
@@ -174,10 +226,12 @@ impl Caller {
     }
 
     fn check_continues(&self, now: Option<&Principal>) -> Result<(), Denied> {
-        match (now, &self.principal) {
-            (Some(now), Some(before)) if !now.continues(before) => Err(Denied::TokenEnded),
-            _ => Ok(()),
-        }
+        let continues = match (now, &self.principal, self.dependence.get()) {
+            (Some(now), _, Some(dependence)) => dependence.holds(now),
+            (Some(now), Some(before), None) => now.continues(before),
+            _ => true,
+        };
+        continues.then_some(()).ok_or(Denied::TokenEnded)
     }
 
     /// `None` in a cluster without security.
@@ -189,6 +243,10 @@ impl Caller {
     ) -> Result<Option<Principal>, Denied> {
         match self.token.as_deref() {
             None => Ok(None),
+            // Like etcd, it then ignores a token.
+            _ if tokens::is_open(worker, check, deadline).await.map_err(Denied::Unchecked)? => {
+                Ok(Some(Principal::Anyone))
+            }
             Some("") => match &self.certificate {
                 Some(certificate) => certificate.look_up(worker, check, deadline).await.map(Some),
                 None => Err(Denied::NoToken),

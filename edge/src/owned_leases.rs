@@ -1,13 +1,15 @@
-//! What only the owner of a lease may do with it. `E` is the error of the port.
+//! Who may use a lease. `E` is the error of the port.
 //!
-//! A lease that came from a followed cluster belongs to every client that may write all its keys, as it does in etcd.
+//! Its owner always may. The lease of a user, or of a followed cluster, also belongs to every client that may write all its keys, as it
+//! does in etcd. Nobody else may attach a key to it, because that would take it away from those clients.
 
+use std::collections::BTreeSet;
 use std::time::Instant;
 
 use tokio::task::yield_now;
 use vaultdb_actors::leases::{self, PAGE_ITEMS_MAX};
 use vaultdb_actors::WorkerHandle;
-use vaultdb_kv::{KeyBounds, Lease, LeaseId, LeaseTerms, LeaseTime, Need, ReadError, Revision, TxnError};
+use vaultdb_kv::{KeyBounds, Lease, LeaseId, LeaseTime, Need, ReadError, Refusal, Revision, TxnError};
 
 use crate::caller::Caller;
 use crate::denied::Denied;
@@ -22,7 +24,7 @@ pub async fn keep_alive<E>(
 where
     E: From<Denied> + From<ReadError>,
 {
-    if caller.is_trusted() {
+    if caller.is_unchecked() {
         return Ok(leases::keep_alive(worker, id, deadline).await?);
     }
     let known = leases::find_stale(worker, id);
@@ -48,27 +50,62 @@ pub async fn revoke<E>(
 where
     E: From<Denied> + From<ReadError> + From<TxnError>,
 {
-    if !caller.is_trusted() {
+    if !caller.is_unchecked() {
         check_owner::<E>(worker, caller, &leases::find(worker, id, deadline).await?, deadline).await?;
     }
     Ok(leases::revoke(worker, id, deadline).await?)
 }
 
-/// A linearizable read. Operators may read the leases of others.
-pub async fn find<E>(
+/// Operators may read the leases of others.
+pub async fn check_reader<E>(
     worker: &WorkerHandle,
     caller: &Caller,
-    id: LeaseId,
+    lease: &Lease,
     deadline: Instant,
-) -> Result<Lease, E>
+) -> Result<(), E>
 where
     E: From<Denied> + From<ReadError>,
 {
-    let lease = leases::find(worker, id, deadline).await?;
-    if !caller.may(&Need::ListLeases) {
-        check_owner::<E>(worker, caller, &lease, deadline).await?;
+    if caller.may(&Need::ListLeases) {
+        return Ok(());
     }
-    Ok(lease)
+    check_owner(worker, caller, lease, deadline).await
+}
+
+/// Called before a write that attaches keys to these leases. That write reports a lease that does not exist.
+pub async fn check_attach<E>(
+    worker: &WorkerHandle,
+    caller: &Caller,
+    ids: impl IntoIterator<Item = LeaseId>,
+    deadline: Instant,
+) -> Result<(), E>
+where
+    E: From<Denied> + From<ReadError>,
+{
+    if caller.is_unchecked() {
+        return Ok(());
+    }
+    let is_open = |lease: &Lease| is_owner(caller, lease) || !leases::is_of_user(worker, lease);
+    for id in BTreeSet::from_iter(ids) {
+        // The owner of a lease never changes, but its keys do. So only they need a linearizable read.
+        if writes_all_keys(caller) || leases::find_stale(worker, id).is_some_and(|lease| is_open(&lease)) {
+            continue;
+        }
+        match Box::pin(leases::find(worker, id, deadline)).await {
+            Ok(lease) if !is_open(&lease) => Box::pin(check_keys::<E>(worker, caller, id, deadline)).await?,
+            Ok(_) | Err(ReadError::Refused(Refusal::LeaseNotFound)) => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Ok(())
+}
+
+fn is_owner(caller: &Caller, lease: &Lease) -> bool {
+    caller.may(&Need::LeaseOf(lease.terms.owner.as_deref()))
+}
+
+fn writes_all_keys(caller: &Caller) -> bool {
+    caller.may(&Need::WriteRange(&KeyBounds::prefix(&[])))
 }
 
 async fn check_owner<E>(
@@ -80,12 +117,10 @@ async fn check_owner<E>(
 where
     E: From<Denied> + From<ReadError>,
 {
-    match lease.terms.owner.as_deref() {
-        Some(LeaseTerms::SOURCE_OWNER) => {
-            Box::pin(check_keys(worker, caller, lease.terms.id, deadline)).await
-        }
-        owner => Ok(caller.check(&Need::LeaseOf(owner))?),
+    if !is_owner(caller, lease) && leases::is_of_user(worker, lease) {
+        return Box::pin(check_keys(worker, caller, lease.terms.id, deadline)).await;
     }
+    Ok(caller.check(&Need::LeaseOf(lease.terms.owner.as_deref()))?)
 }
 
 async fn check_keys<E>(
@@ -97,7 +132,7 @@ async fn check_keys<E>(
 where
     E: From<Denied> + From<ReadError>,
 {
-    if caller.may(&Need::WriteRange(&KeyBounds::prefix(&[]))) {
+    if writes_all_keys(caller) {
         return Ok(());
     }
     // For a lease without keys.

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use vaultdb_actors::tokens::{self, TokenCheck};
-use vaultdb_actors::{ClientCertificate, ClientTrust, Holder, WorkerHandle};
-use vaultdb_kv::{unix_ms, Principal};
+use vaultdb_actors::{ClientCertificate, ClientTrust, Holder, Unusable, WorkerHandle};
+use vaultdb_kv::{unix_ms, ClientCertGrants, Principal};
 
 use crate::denied::Denied;
 
@@ -17,21 +17,28 @@ const RENEWAL_LEAD_MS: u64 = 60_000;
 #[derive(Debug, Clone)]
 pub struct CertificateRules {
     pub trust: Arc<ClientTrust>,
-    /// Whether those of the operator's authorities get all keys, whatever their names are.
-    pub grants_all: bool,
+    /// What those of the operator's authorities may do.
+    pub grants: ClientCertGrants,
 }
 
 /// The certificate of a connection.
 pub struct ShownCertificate {
     certificate: ClientCertificate,
-    grants_all: bool,
+    grants: ClientCertGrants,
     /// Whether a request has depended on it.
     is_used: Cell<bool>,
 }
 
 impl ShownCertificate {
     pub(crate) fn new(certificate: ClientCertificate, rules: &CertificateRules) -> Self {
-        Self { certificate, grants_all: rules.grants_all, is_used: Cell::new(false) }
+        Self { certificate, grants: rules.grants, is_used: Cell::new(false) }
+    }
+
+    /// # Errors
+    /// Why the certificate counts for nothing at this moment.
+    pub fn verify(&self) -> Result<(), Unusable> {
+        self.is_used.set(true);
+        self.certificate.holder(unix_ms()).map(drop)
     }
 
     /// Whether the client needs another certificate, now or soon. It can show one only on a new connection.
@@ -56,7 +63,7 @@ impl ShownCertificate {
                     )
                 })
             }
-            Holder::Name(name) if self.grants_all => Ok(Principal::Certificate(name)),
+            Holder::Name(name) if self.grants != ClientCertGrants::User => Ok(Principal::Certificate(name, self.grants)),
             Holder::Name(name) if name.is_empty() => Err(refused(
                 "has no common name: issue it with the name of a user, or start the nodes with --client-cert-grants all",
             )),

@@ -2,7 +2,7 @@
 
 use std::future::Future;
 use std::io::{self, IoSlice};
-use std::net::TcpListener;
+use std::net::{IpAddr, TcpListener};
 use std::pin::Pin;
 use std::task::{ready, Context, Poll};
 use std::time::Duration;
@@ -47,6 +47,11 @@ impl Socket {
         // Small answers must not wait for the acknowledgement of earlier ones.
         let _ = stream.set_nodelay(true);
         Self { stream, stall_timeout, stall: None }
+    }
+
+    /// The local port and the client's address.
+    pub fn ends(&self) -> io::Result<(u16, IpAddr)> {
+        Ok((self.stream.local_addr()?.port(), self.stream.peer_addr()?.ip()))
     }
 
     fn limit_stall(

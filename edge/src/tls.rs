@@ -12,6 +12,7 @@ use tokio_rustls::server::TlsStream;
 use tokio_rustls::TlsAcceptor;
 
 use super::certificate_request::CertificateRequest;
+use super::refusal_log::log_refusal;
 use super::shown_certificate::{CertificateRules, ShownCertificate};
 use super::socket::Socket;
 
@@ -45,7 +46,18 @@ pub async fn accept_client(
 
 /// # Errors
 /// If the handshake fails. The caller limits its time.
-pub async fn accept_tls(mut socket: Socket, tls: &Arc<ServerConfig>) -> io::Result<TlsStream<Socket>> {
+pub async fn accept_tls(socket: Socket, tls: &Arc<ServerConfig>) -> io::Result<TlsStream<Socket>> {
+    let (port, client) = socket.ends()?;
+    let accepted = shake_hands(socket, tls).await;
+    // Other errors mean that the client has left, as the probes of load balancers do.
+    accepted.inspect_err(|error| {
+        if error.kind() == io::ErrorKind::InvalidData {
+            log_refusal(port, client, format_args!("TLS: {error}"));
+        }
+    })
+}
+
+async fn shake_hands(mut socket: Socket, tls: &Arc<ServerConfig>) -> io::Result<TlsStream<Socket>> {
     match socket.peek().await? {
         Some(HANDSHAKE_RECORD) => {}
         Some(_) => {
@@ -59,7 +71,7 @@ pub async fn accept_tls(mut socket: Socket, tls: &Arc<ServerConfig>) -> io::Resu
             let mut rest = socket.take(PLAIN_REQUEST_BYTES_MAX);
             // The answer is sent, whatever else the client does.
             let _ = timeout(PLAIN_REQUEST_TIME_MAX, copy(&mut rest, &mut sink())).await;
-            return Err(io::Error::new(io::ErrorKind::InvalidData, "not TLS"));
+            return Err(io::Error::new(io::ErrorKind::InvalidData, "the client does not use https"));
         }
         None => return Err(io::ErrorKind::UnexpectedEof.into()),
     }

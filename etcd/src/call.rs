@@ -11,9 +11,9 @@ use tokio::task::spawn_blocking;
 use tonic::Code;
 use vaultdb_actors::tokens::TokenCheck;
 use vaultdb_actors::{leaderless, Deadline, LEADERLESS_BRIEFLY};
-use vaultdb_edge::{audit_name, AuditEntry, Caller};
+use vaultdb_edge::{audit_name, owned_leases, AuditEntry, Caller};
 use vaultdb_kv::limits::REQUEST_TIMEOUT_MS_MAX;
-use vaultdb_kv::Need;
+use vaultdb_kv::{LeaseId, Need};
 
 use crate::answer::AnswerBody;
 use crate::error::Error;
@@ -148,6 +148,11 @@ impl Call {
         Ok(())
     }
 
+    /// Called before a write that attaches keys to these leases.
+    pub(crate) async fn check_attach(&self, ids: impl IntoIterator<Item = LeaseId>) -> Result<(), Error> {
+        owned_leases::check_attach(&self.worker.node, &self.caller, ids, self.deadline).await
+    }
+
     pub(crate) fn reply(&self, message: &impl Message) -> AnswerBody {
         AnswerBody::Message(self.wire, self.client.outbox.add(self.wire.encode(message), None))
     }
@@ -186,17 +191,13 @@ impl Call {
 
     /// The error after which the client does the right thing.
     pub(crate) fn for_client(&self, error: Error) -> Error {
-        let should_resume = match self.method {
-            Method::Watch => !(self.requires_leader && self.is_cut_off()),
-            Method::LeaseKeepAlive => self.requires_leader && !self.is_cut_off(),
-            _ => false,
-        };
-        if should_resume {
-            error.resumable()
-        } else if self.own_deadline.is_some() && Instant::now() >= self.deadline {
-            error.at_deadline()
-        } else {
-            error
+        let wants_no_leader = self.requires_leader && self.is_cut_off();
+        match self.method {
+            Method::Watch if !wants_no_leader => error.resumable(),
+            Method::LeaseKeepAlive if self.requires_leader && !wants_no_leader => error.resumable(),
+            _ if self.own_deadline.is_some() && Instant::now() >= self.deadline => error.at_deadline(),
+            Method::Authenticate if self.wire == Wire::Grpc && !wants_no_leader => error.of_sign_in(),
+            _ => error,
         }
     }
 

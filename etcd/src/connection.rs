@@ -2,6 +2,7 @@
 
 use std::cell::Cell;
 use std::convert::Infallible;
+use std::error::Error;
 use std::future::Future;
 use std::io;
 use std::pin::pin;
@@ -13,22 +14,20 @@ use futures::FutureExt;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use hyper_util::server::conn::auto::Builder;
-use rustls::version::{TLS12, TLS13};
-use rustls::SupportedProtocolVersion;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 use vaultdb_actors::Spare;
-use vaultdb_edge::{accept_client, ShownCertificate, Socket};
+use vaultdb_edge::{accept_client, log_refusal, ShownCertificate, Socket};
 
+use crate::any_authority::AnyAuthority;
 use crate::options::EtcdOptions;
 use crate::outbox::Outbox;
+use crate::port::{ClientCertificates, OpenPort};
 use crate::router;
 use crate::spare_connection;
 use crate::worker::{Client, Worker};
 
-/// etcdctl 3.5.1 and the Go client of that release offer nothing newer than TLS 1.2.
-pub(crate) static TLS_VERSIONS: [&SupportedProtocolVersion; 2] = [&TLS13, &TLS12];
 /// h2 closes a connection that has more than one small unread frame for so many bytes of its window.
 const WINDOW_BYTES_PER_FRAME: u32 = 512;
 /// A keepalive for the lease 1, in a frame of its own.
@@ -52,31 +51,62 @@ impl<F: Future + 'static> hyper::rt::Executor<F> for LocalExecutor {
 pub(crate) async fn serve(
     worker: &Rc<Worker>,
     stream: std::net::TcpStream,
+    OpenPort { port: rules, tls, spare_tls }: &OpenPort,
     spare: Option<&Arc<Spare>>,
 ) -> io::Result<()> {
     let (shared, options) = (&worker.shared, &worker.shared.options);
     let outbox = Outbox::new(shared.traffic.clone(), options.unsent_bytes_max);
     let mut client = Client::new(stream.peer_addr()?, outbox);
+    client.is_for_metrics = rules.is_for_metrics;
     let socket = Socket::new(TcpStream::from_std(stream)?, options.stall_timeout, options.tcp_user_timeout);
     if let Some(spare) = spare {
-        return Box::pin(spare_connection::serve(worker, &client, socket, spare)).await;
+        // Such a connection is not asked for a certificate.
+        if rules.requires_certificate() {
+            return Ok(());
+        }
+        return Box::pin(spare_connection::serve(worker, &client, socket, spare_tls.as_ref(), spare)).await;
     }
-    match &options.tls {
+    let (port, address) = socket.ends()?;
+    let served = match tls {
         None => Box::pin(serve_http(worker, &client, socket)).await,
         Some(tls) => {
             let handshake =
-                Box::pin(accept_client(socket, tls, &TLS_VERSIONS, shared.edge.certificates.as_ref()));
+                Box::pin(accept_client(socket, tls, rules.tls_versions(), shared.edge.certificates.as_ref()));
             tokio::select! {
-                () = shared.stop.wait() => {}
+                () = shared.stop.wait() => Ok(()),
                 accepted = timeout(options.handshake_timeout, handshake) => {
                     let (stream, certificate) = accepted??;
-                    client.certificate = certificate;
-                    Box::pin(serve_http(worker, &client, stream)).await;
+                    if let Some(reason) = rules.requires_certificate().then(|| refusal(certificate.as_deref())).flatten() {
+                        log_refusal(port, address, reason);
+                        return Ok(());
+                    }
+                    client.certificate = certificate.filter(|_| rules.client_certificates != ClientCertificates::Admit);
+                    Box::pin(serve_http(worker, &client, stream)).await
                 }
             }
         }
+    };
+    if let Some(reason) = served.err().and_then(|error| protocol_violation(&*error)) {
+        log_refusal(port, address, reason);
     }
     Ok(())
+}
+
+/// Why a port that requires a certificate closes the connection.
+fn refusal(certificate: Option<&ShownCertificate>) -> Option<String> {
+    match certificate {
+        None => Some("the client has shown no certificate".into()),
+        Some(shown) => shown.verify().err().map(|reason| format!("the client certificate {reason}")),
+    }
+}
+
+/// `None` if the connection has merely broken.
+fn protocol_violation(error: &(dyn Error + 'static)) -> Option<String> {
+    let error = error.downcast_ref::<hyper::Error>()?;
+    match error.source() {
+        Some(cause) if !error.is_user() && !cause.is::<io::Error>() => Some(format!("{error}: {cause}")),
+        _ => error.is_parse().then(|| format!("{error}; this may be TLS on a port without it")),
+    }
 }
 
 fn protocols(options: &EtcdOptions) -> Builder<LocalExecutor> {
@@ -99,7 +129,11 @@ fn protocols(options: &EtcdOptions) -> Builder<LocalExecutor> {
     builder
 }
 
-async fn serve_http(worker: &Rc<Worker>, client: &Client, io: impl AsyncRead + AsyncWrite + Unpin + 'static) {
+async fn serve_http(
+    worker: &Rc<Worker>,
+    client: &Client,
+    io: impl AsyncRead + AsyncWrite + Unpin + 'static,
+) -> Result<(), Box<dyn Error + Send + Sync>> {
     let (shared, options) = (&worker.shared, &worker.shared.options);
     let was_used = Cell::new(false);
     let service = service_fn(|request| {
@@ -107,18 +141,18 @@ async fn serve_http(worker: &Rc<Worker>, client: &Client, io: impl AsyncRead + A
         router::serve(worker.clone(), client.clone(), request).map(Ok::<_, Infallible>)
     });
     let protocols = protocols(options);
-    let mut connection = pin!(protocols.serve_connection(TokioIo::new(io), service));
+    let mut connection = pin!(protocols.serve_connection(TokioIo::new(AnyAuthority::new(io)), service));
     let (mut idle_since, mut is_closing) = (Instant::now(), false);
     loop {
         let should_close = tokio::select! {
             biased;
-            _ = &mut connection => return,
-            () = shared.abort.wait(), if is_closing => return,
+            served = &mut connection => return served,
+            () = shared.abort.wait(), if is_closing => return Ok(()),
             () = shared.stop.wait(), if !is_closing => true,
             () = sleep(options.stall_timeout) => {
                 let is_used = was_used.take() || Rc::strong_count(&client.outbox) > 1;
                 if client.outbox.check_stalled() || (is_closing && !is_used) {
-                    return;
+                    return Ok(());
                 }
                 if is_used {
                     idle_since = Instant::now();

@@ -80,6 +80,10 @@ impl Error {
         Self::fixed(Code::InvalidArgument, "etcdserver: authentication failed, invalid user ID or password");
     pub(crate) const INVALID_TOKEN: Self =
         Self::fixed(Code::Unauthenticated, "etcdserver: invalid auth token");
+    pub(crate) const ACCESS_CHANGED: Self = Self::fixed(
+        Code::Unavailable,
+        "vaultdb: the password or the permissions of the user have changed: sign in and watch again",
+    );
     pub(crate) const PERMISSION_DENIED: Self =
         Self::fixed(Code::PermissionDenied, "etcdserver: permission denied");
     pub(crate) const USER_NOT_FOUND: Self =
@@ -129,6 +133,16 @@ impl Error {
             Self::TIMED_OUT
         } else {
             self
+        }
+    }
+
+    /// The Go client signs in for each stream. It gives its watches up if that fails with any error of etcd, even one that passes.
+    pub(crate) fn of_sign_in(self) -> Self {
+        match self.code {
+            Code::Unavailable | Code::ResourceExhausted => {
+                Self::new(Code::Unavailable, format_args!("cannot sign in now: {}", self.text))
+            }
+            _ => self,
         }
     }
 

@@ -4,6 +4,7 @@
 //! that it may not do on the HTTP port.
 
 mod answer;
+mod any_authority;
 mod call;
 mod connection;
 mod error;
@@ -12,6 +13,7 @@ mod options;
 mod outbox;
 mod permission;
 mod pieces;
+mod port;
 pub mod proto;
 mod requests;
 mod router;
@@ -26,5 +28,7 @@ mod wire;
 mod worker;
 
 pub use options::EtcdOptions;
+pub use port::{ClientCertificates, Port};
 pub use server::EtcdServer;
+pub use services::maintenance::SERVER_VERSION;
 pub use source::{EtcdConnector, EtcdRange};

@@ -1,5 +1,6 @@
 //! Security, limits and timeouts of the etcd port.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use vaultdb_kv::Limits;
 pub struct EtcdOptions {
     /// The `host:port` at which clients reach this node.
     pub advertised: String,
-    /// Provides the certificate. Without it, there is neither TLS nor a need for tokens.
+    /// Provides the certificate of a secure cluster. In etcd's place, each [`Port`](crate::Port) has its own.
     pub tls: Option<Arc<ServerConfig>>,
     /// Threads; at least one.
     pub workers: usize,
@@ -42,8 +43,8 @@ pub struct EtcdOptions {
     pub shutdown_timeout: Duration,
     /// Time without events after which a watch with `progress_notify` reports its revision.
     pub progress_interval: Duration,
-}
-
-impl EtcdOptions {
-    pub const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
+    /// Whether `Snapshot` sends a file for etcd's tools instead of a backup.
+    pub snapshots_in_etcd_format: bool,
+    /// For the temporary file of such a snapshot, which is as large as the data.
+    pub scratch_dir: PathBuf,
 }

@@ -24,7 +24,8 @@ use crate::call::Call;
 use crate::error::Error;
 use crate::method::{Access, Method};
 use crate::services::{
-    auth, cluster, election, following, keepalives, kv, lease, lock, maintenance, probes, roles, users, watch,
+    auth, cluster, election, following, keepalives, kv, lease, lock, maintenance, probes, roles, snapshot,
+    users, watch,
 };
 use crate::upstream;
 use crate::wire::{Message, Wire};
@@ -41,7 +42,7 @@ const REFUSED_BODY_TIME_MAX: Duration = Duration::from_millis(100);
 pub(crate) async fn serve(worker: Rc<Worker>, client: Client, request: Request<Incoming>) -> Answer {
     let (wire, outbox) = (Wire::of(&request), client.outbox.clone());
     let checked = refuse_foreign(&worker, wire, &request);
-    let Some(method) = Method::find(wire, request.uri().path()) else {
+    let Some(method) = Method::find(wire, request.uri().path()).filter(|_| !client.is_for_metrics) else {
         return match checked {
             Ok(()) => Box::pin(probes::serve(&worker, &client, request)).await,
             Err(error) => failure(wire, &outbox, error),
@@ -150,7 +151,9 @@ async fn dispatch_other(call: &mut Call, body: Incoming, place: Option<Permit>) 
         Method::Observe => election::observe(read(call, body, permit).await?, call).await,
         Method::Resign => election::resign(read(call, body, permit).await?, call).await,
         Method::MemberList => cluster::member_list(read(call, body, permit).await?, call).await,
-        Method::MemberAdd | Method::MemberUpdate => Err(Error::NODES_JOIN),
+        Method::MemberAdd | Method::MemberUpdate if !call.worker.replaces_etcd() => Err(Error::NODES_JOIN),
+        Method::MemberAdd => cluster::add_member(read(call, body, permit).await?, call).await,
+        Method::MemberUpdate => cluster::update_member(read(call, body, permit).await?, call).await,
         Method::MemberRemove | Method::MemberPromote => {
             cluster::change_member(read(call, body, permit).await?, call).await
         }
@@ -160,12 +163,12 @@ async fn dispatch_other(call: &mut Call, body: Incoming, place: Option<Permit>) 
         Method::Defragment => Ok(maintenance::defragment(read(call, body, permit).await?, call)),
         Method::Hash => maintenance::hash(read(call, body, permit).await?, call).await,
         Method::HashKv => maintenance::hash_kv(read(call, body, permit).await?, call).await,
-        Method::Snapshot => maintenance::snapshot(read(call, body, permit).await?, call).await,
+        Method::Snapshot => snapshot::snapshot(read(call, body, permit).await?, call).await,
         Method::Downgrade => Err(Error::NO_DOWNGRADE),
         Method::AuthStatus => Ok(auth::status(read(call, body, permit).await?, call)),
         Method::Authenticate => auth::authenticate(read(call, body, permit).await?, call).await,
         Method::AuthEnable => auth::enable(read(call, body, permit).await?, call).await,
-        Method::AuthDisable => auth::disable(read(call, body, permit).await?, call),
+        Method::AuthDisable => auth::disable(read(call, body, permit).await?, call).await,
         Method::UserAdd => users::add(read(call, body, permit).await?, call).await,
         Method::UserGet => users::get(read(call, body, permit).await?, call).await,
         Method::UserList => users::list(read(call, body, permit).await?, call).await,
@@ -185,6 +188,10 @@ async fn dispatch_other(call: &mut Call, body: Incoming, place: Option<Permit>) 
 
 async fn admit(call: &mut Call) -> Result<Option<Permit>, Error> {
     let access = call.method.access();
+    if call.worker.replaces_etcd() {
+        // Only the cluster knows whether authentication is enabled.
+        call.worker.learn_ids(call.deadline).await?;
+    }
     if access != Access::Public {
         call.admit().await?;
     }

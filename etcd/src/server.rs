@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix_rt::Arbiter;
-use rustls::ServerConfig;
+use futures::future::select_all;
 use tokio::net::TcpListener;
 use tokio::sync::mpsc::{unbounded_channel, UnboundedSender};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -15,16 +15,17 @@ use tokio::time::{sleep, timeout};
 use vaultdb_actors::{NodeHandle, Place};
 use vaultdb_edge::{raise_backlog, Edge, StopSignal};
 
-use crate::connection::{self, TLS_VERSIONS};
+use crate::connection;
 use crate::method::{Access, Method, METHODS};
 use crate::options::EtcdOptions;
+use crate::port::{OpenPort, Port};
 use crate::worker::{Shared, Worker};
 
 /// After a failure to accept, mostly for lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// A connection, with its permit and its place. They also bound the queues of the workers.
-type Accepted = (TcpStream, (OwnedSemaphorePermit, Place));
+/// A connection, with its port, its permit and its place. The last two also bound the queues of the workers.
+type Accepted = (TcpStream, Arc<OpenPort>, (OwnedSemaphorePermit, Place));
 
 pub struct EtcdServer(Arc<Shared>);
 
@@ -35,16 +36,30 @@ impl EtcdServer {
     /// If the listener cannot be used.
     pub fn start(
         listener: std::net::TcpListener,
-        mut options: EtcdOptions,
+        options: EtcdOptions,
         edge: Edge,
         node: &NodeHandle,
     ) -> io::Result<Self> {
-        raise_backlog(&listener)?;
-        listener.set_nonblocking(true)?;
-        let listener = TcpListener::from_std(listener)?;
-        let with = |protocols| options.tls.as_deref().map(|tls| for_etcd_clients(tls, protocols)).transpose();
-        let spare_tls = with(&["http/1.1"]).map_err(io::Error::other)?;
-        options.tls = with(&["h2", "http/1.1"]).map_err(io::Error::other)?;
+        let port = Port { tls: options.tls.clone(), ..Port::default() };
+        Self::start_on(vec![(listener, port)], options, edge, node)
+    }
+
+    /// Like [`EtcdServer::start`], for at least one port. All of them share the workers and the limits.
+    ///
+    /// # Errors
+    /// If a listener cannot be used.
+    pub fn start_on(
+        ports: Vec<(std::net::TcpListener, Port)>,
+        options: EtcdOptions,
+        edge: Edge,
+        node: &NodeHandle,
+    ) -> io::Result<Self> {
+        let open = |(listener, port): (std::net::TcpListener, Port)| {
+            raise_backlog(&listener)?;
+            listener.set_nonblocking(true)?;
+            Ok((TcpListener::from_std(listener)?, port.open().map_err(io::Error::other)?.into()))
+        };
+        let ports = ports.into_iter().map(open).collect::<io::Result<_>>()?;
         let connection_limit = node.limit_connections("etcd", options.connections_max);
         let counters = METHODS.map(|(method, .., access)| {
             // The wait for a lock says nothing about the latency of this node.
@@ -55,9 +70,9 @@ impl EtcdServer {
             counters: counters.into(),
             connections: Arc::new(Semaphore::new(connection_limit.places())),
             connection_limit,
-            spare_tls,
             streams: Arc::new(Semaphore::new(options.streams_max)),
             keepalive_streams: Arc::new(Semaphore::new(options.streams_max)),
+            snapshot_turn: Arc::default(),
             traffic: Arc::default(),
             stop: StopSignal::default(),
             abort: StopSignal::default(),
@@ -70,7 +85,7 @@ impl EtcdServer {
         actix_rt::spawn(async move {
             tokio::select! {
                 () = shared.stop.wait() => {}
-                () = accept(&listener, &shared, &workers) => {}
+                () = accept(ports, &shared, &workers) => {}
             }
         });
         Ok(server)
@@ -88,25 +103,24 @@ impl EtcdServer {
     }
 }
 
-/// The same certificate, with these protocols and the versions of TLS that etcd clients need.
-fn for_etcd_clients(tls: &ServerConfig, protocols: &[&str]) -> Result<Arc<ServerConfig>, rustls::Error> {
-    let builder = ServerConfig::builder_with_provider(tls.crypto_provider().clone());
-    let builder = builder.with_protocol_versions(&TLS_VERSIONS)?.with_no_client_auth();
-    let mut config = builder.with_cert_resolver(tls.cert_resolver.clone());
-    config.alpn_protocols = protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
-    Ok(config.into())
-}
-
-async fn accept(listener: &TcpListener, shared: &Shared, workers: &[UnboundedSender<Accepted>]) {
+async fn accept(
+    mut ports: Vec<(TcpListener, Arc<OpenPort>)>,
+    shared: &Shared,
+    workers: &[UnboundedSender<Accepted>],
+) {
     for worker in workers.iter().cycle() {
         let permit = shared.connections.clone().acquire_owned().await.expect("it is never closed");
-        match listener.accept().await {
+        // Each port comes first in its turn, so that a crowd at one cannot keep the probes of another waiting.
+        ports.rotate_left(1);
+        let (accepted, at, _) =
+            select_all(ports.iter().map(|(listener, _)| Box::pin(listener.accept()))).await;
+        match accepted {
             Ok((stream, client)) => {
                 if let (Ok(stream), Ok(place)) =
                     (stream.into_std(), shared.connection_limit.admit(client.ip()))
                 {
                     // Workers end only with the process.
-                    let _ = worker.send((stream, (permit, place)));
+                    let _ = worker.send((stream, ports[at].1.clone(), (permit, place)));
                 }
             }
             Err(error) => {
@@ -122,10 +136,10 @@ fn start_worker(node: NodeHandle, shared: Arc<Shared>) -> UnboundedSender<Accept
     Arbiter::new().spawn_fn(move || {
         let worker = Rc::new(Worker::new(node.worker(), shared));
         actix_rt::spawn(async move {
-            while let Some((stream, places)) = accepted.recv().await {
+            while let Some((stream, port, places)) = accepted.recv().await {
                 let worker = worker.clone();
                 actix_rt::spawn(async move {
-                    if let Err(error) = connection::serve(&worker, stream, places.1.spare()).await {
+                    if let Err(error) = connection::serve(&worker, stream, &port, places.1.spare()).await {
                         log::debug!("cannot set up a connection on the etcd port: {error}");
                     }
                     drop(places);

@@ -5,12 +5,14 @@
 use std::convert::Infallible;
 use std::io;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use hyper::body::Incoming;
 use hyper::server::conn::http1::Builder;
 use hyper::service::service_fn;
 use hyper::{Method, Request};
 use hyper_util::rt::TokioIo;
+use rustls::ServerConfig;
 use tokio::io::{AsyncRead, AsyncWrite};
 use vaultdb_actors::Spare;
 use vaultdb_edge::{accept_tls, Socket};
@@ -28,10 +30,11 @@ pub(crate) async fn serve(
     worker: &Rc<Worker>,
     client: &Client,
     socket: Socket,
+    tls: Option<&Arc<ServerConfig>>,
     spare: &Spare,
 ) -> io::Result<()> {
     let served = async {
-        match &worker.shared.spare_tls {
+        match tls {
             None => serve_request(worker, client, socket, spare).await,
             Some(tls) => serve_request(worker, client, accept_tls(socket, tls).await?, spare).await,
         }

@@ -6,13 +6,14 @@ use std::time::Duration;
 use futures::stream::{unfold, Stream, StreamExt};
 use tokio::time::sleep;
 use tonic::Code;
-use vaultdb_actors::{leader_lost, LagCheck, WorkerHandle, LEADERLESS_BRIEFLY, LEADERLESS_MAX};
+use vaultdb_actors::{leader_lost, LagCheck, WorkerHandle, LEADERLESS_MAX};
 
 use crate::answer::AnswerBody;
 use crate::call::Call;
 use crate::error::Error;
 use crate::method::Method;
 use crate::outbox::Unsent;
+use crate::wire::Wire;
 
 const LAG_CHECK_INTERVAL: Duration = Duration::from_secs(3);
 
@@ -26,12 +27,20 @@ pub(crate) fn answer(
         if call.method == Method::LeaseKeepAlive { &shared.keepalive_streams } else { &shared.streams };
     let place = places.clone().try_acquire_owned().map_err(|_| Error::TOO_MANY_REQUESTS)?;
     let state = (messages.boxed_local(), Box::pin(ended(call)), call.take_open(), place);
-    let messages = unfold(state, |mut state| async move {
+    // The client then signs in again, and resumes the watches that it still may have. After `INVALID_TOKEN` it would give up all of them.
+    let user_resumes = call.method == Method::Watch && call.wire == Wire::Grpc && call.caller.is_user();
+    let messages = unfold(state, move |mut state| async move {
         let (messages, ended, open, _) = &mut state;
         let message = tokio::select! {
             biased;
             error = ended => Some(Err(error)),
             message = messages.next() => message,
+        };
+        let message = match message {
+            Some(Err(error)) if user_resumes && error == Error::INVALID_TOKEN => {
+                Some(Err(Error::ACCESS_CHANGED))
+            }
+            other => other,
         };
         match (open, &message) {
             (Some(open), Some(Err(error))) => open.code = error.code,
@@ -46,16 +55,11 @@ pub(crate) fn answer(
 pub(crate) fn ended(call: &Call) -> impl Future<Output = Error> + 'static {
     let (worker, caller, requires_leader) = (call.worker.clone(), call.caller.clone(), call.requires_leader);
     let is_watch = matches!(call.method, Method::Watch | Method::Observe);
-    let (patience, leaderless) = match call.method {
-        // The client has to find another node before its leases expire.
-        Method::LeaseKeepAlive => (LEADERLESS_BRIEFLY, Error::TIMED_OUT),
-        _ => (LEADERLESS_MAX, Error::NO_LEADER),
-    };
     async move {
         tokio::select! {
             () = worker.shared.stop.wait() => Error::STOPPED,
             () = caller.ended(&worker.node) => Error::INVALID_TOKEN,
-            () = leader_lost(&worker.node, patience), if requires_leader => leaderless,
+            () = leader_lost(&worker.node, LEADERLESS_MAX), if requires_leader => Error::NO_LEADER,
             // Clients resume after this error, on their next endpoint.
             () = fell_behind(&worker.node), if is_watch => Error::TIMED_OUT,
         }

@@ -6,11 +6,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use rustls::ServerConfig;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
 use tokio::time::{sleep, timeout_at};
 use vaultdb_actors::follow::cluster_number;
-use vaultdb_actors::{ConnectionLimit, WorkerHandle};
+use vaultdb_actors::{etcd_members, users, ConnectionLimit, WorkerHandle};
 use vaultdb_edge::{Edge, MethodCounters, ShownCertificate, StopSignal};
 use vaultdb_kv::{NodeId, Revision};
 
@@ -35,10 +34,10 @@ pub(crate) struct Shared {
     pub(crate) counters: Vec<Arc<MethodCounters>>,
     pub(crate) connections: Arc<Semaphore>,
     pub(crate) connection_limit: Arc<ConnectionLimit>,
-    /// For connections above the limit: without HTTP/2.
-    pub(crate) spare_tls: Option<Arc<ServerConfig>>,
     pub(crate) streams: Arc<Semaphore>,
     pub(crate) keepalive_streams: Arc<Semaphore>,
+    /// One snapshot at a time is converted into etcd's format, which bounds the memory and the disk space for that.
+    pub(crate) snapshot_turn: Arc<Mutex<()>>,
     pub(crate) traffic: Arc<Traffic>,
     /// Takes no new requests.
     pub(crate) stop: StopSignal,
@@ -60,6 +59,8 @@ pub(crate) struct Client {
     /// Each request and each unsent message has a reference.
     pub(crate) outbox: Rc<Outbox>,
     pub(crate) certificate: Option<Rc<ShownCertificate>>,
+    /// Whether its port serves only probes and metrics.
+    pub(crate) is_for_metrics: bool,
     health_calls: Arc<Semaphore>,
     sign_ins: Arc<Semaphore>,
 }
@@ -70,6 +71,7 @@ impl Client {
             address,
             outbox: outbox.into(),
             certificate: None,
+            is_for_metrics: false,
             health_calls: Semaphore::new(HEALTH_CALLS_MAX).into(),
             sign_ins: Semaphore::new(SIGN_INS_MAX).into(),
         }
@@ -89,8 +91,19 @@ impl Worker {
         Self { node, shared, ids: OnceCell::new() }
     }
 
+    /// Whether it has rules of access. In etcd's place, they apply only while authentication is enabled.
     pub(crate) fn is_secure(&self) -> bool {
+        self.shared.options.tls.is_some() || self.replaces_etcd()
+    }
+
+    pub(crate) fn replaces_etcd(&self) -> bool {
+        etcd_members::replaces_etcd(&self.node)
+    }
+
+    /// As far as this node knows.
+    pub(crate) fn is_auth_enabled(&self) -> bool {
         self.shared.options.tls.is_some()
+            || (self.replaces_etcd() && users::known(&self.node).is_auth_enabled())
     }
 
     /// Must succeed once before [`Worker::header`] is used. Waits while the node has no cluster.

@@ -1,11 +1,13 @@
 //! The service `Auth`: signing in. `users.rs` and `roles.rs` have its other methods.
 //!
-//! Invariant: authentication is enabled if and only if the cluster is secure. No request changes that (ADR 30).
+//! Invariant: authentication is enabled if and only if the cluster is secure. No request changes that (ADR 30), except in
+//! etcd's place (ADR 48).
 
 use tonic::Code;
+use vaultdb_actors::tokens::{self, TokenCheck};
 use vaultdb_actors::users;
 use vaultdb_edge::{audit_name, Caller};
-use vaultdb_kv::users::ROOT;
+use vaultdb_kv::users::{UserChange, UserOutcome, ROOT};
 use vaultdb_kv::Principal;
 
 use crate::answer::AnswerBody;
@@ -22,6 +24,7 @@ const NOT_SECURE: Error = Error::fixed(
 );
 const ROOT_LACKS_ROLE: Error =
     Error::fixed(Code::FailedPrecondition, "etcdserver: root user does not have root role");
+const ROOT_IS_MISSING: Error = Error::fixed(Code::FailedPrecondition, "etcdserver: root user does not exist");
 const ALWAYS_ENABLED: Error =
     Error::fixed(Code::FailedPrecondition, "vaultdb: authentication cannot be disabled in a secure cluster");
 
@@ -29,24 +32,34 @@ pub(crate) fn status(_: AuthStatusRequest, call: &Call) -> AnswerBody {
     let header = call.worker.header(call.worker.node.revision());
     // etcd counts from 1.
     let auth_revision = users::known(&call.worker.node).revision() + 1;
-    call.reply(&AuthStatusResponse { header, enabled: call.worker.is_secure(), auth_revision })
+    call.reply(&AuthStatusResponse { header, enabled: call.worker.is_auth_enabled(), auth_revision })
 }
 
 pub(crate) async fn enable(_: AuthEnableRequest, call: &Call) -> Result<AnswerBody, Error> {
     require_security(call)?;
     // Scripts for etcd rely on this error: `etcdctl auth enable` answers it by granting the role.
     let all = users::read(&call.worker.node, call.deadline).await?;
-    if all.users().get(ROOT).is_some_and(|root| !root.roles.contains(ROOT)) {
-        return Err(ROOT_LACKS_ROLE);
+    match all.users().get(ROOT) {
+        Some(root) if !root.roles.contains(ROOT) => return Err(ROOT_LACKS_ROLE),
+        _ if call.worker.replaces_etcd() => switch(true, call).await?,
+        _ => {}
     }
     Ok(call.reply(&AuthEnableResponse { header: call.worker.header(call.worker.node.revision()) }))
 }
 
-pub(crate) fn disable(_: AuthDisableRequest, call: &Call) -> Result<AnswerBody, Error> {
-    if call.worker.is_secure() {
+pub(crate) async fn disable(_: AuthDisableRequest, call: &Call) -> Result<AnswerBody, Error> {
+    if call.worker.replaces_etcd() {
+        switch(false, call).await?;
+    } else if call.worker.is_secure() {
         return Err(ALWAYS_ENABLED);
     }
     Ok(call.reply(&AuthDisableResponse { header: call.worker.header(call.worker.node.revision()) }))
+}
+
+async fn switch(is_enabled: bool, call: &Call) -> Result<(), Error> {
+    let (outcome, _) =
+        users::change(&call.worker.node, UserChange::SwitchAuth { is_enabled }, call.deadline).await?;
+    (outcome == UserOutcome::Done).then_some(()).ok_or(ROOT_IS_MISSING)
 }
 
 pub(super) fn require_security(call: &Call) -> Result<(), Error> {
@@ -58,7 +71,8 @@ pub(crate) async fn authenticate(
     AuthenticateRequest { name, password }: AuthenticateRequest,
     call: &mut Call,
 ) -> Result<AnswerBody, Error> {
-    if !call.worker.is_secure() {
+    let is_open = tokens::is_open(&call.worker.node, TokenCheck::BestEffort, call.deadline).await?;
+    if is_open || !call.worker.is_secure() {
         return Err(Error::AUTH_NOT_ENABLED);
     }
     call.names.push(audit_name(name.as_bytes()));

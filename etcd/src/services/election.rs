@@ -73,6 +73,7 @@ pub(crate) async fn leader(request: LeaderRequest, call: &mut Call) -> Result<An
 pub(crate) async fn observe(request: LeaderRequest, call: &mut Call) -> Result<AnswerBody, Error> {
     let lock = Lock::named(Key::new(request.name)?.as_bytes());
     call.authorize([Need::ReadRange(&lock.0)])?;
+    call.caller.depend_on_reading(KeySet::Range(lock.0.clone()));
     let watch =
         watch(&call.worker.node, WatchRequest::new(KeySet::Range(lock.0.clone()), None), call.deadline)
             .await?;

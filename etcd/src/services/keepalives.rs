@@ -11,6 +11,7 @@ use futures::stream::{try_unfold, unfold, Fuse, FuturesUnordered, LocalBoxStream
 use futures::{FutureExt, StreamExt};
 use hyper::body::Incoming;
 use tokio::time::timeout;
+use vaultdb_actors::{leader_lost, LEADERLESS_BRIEFLY};
 use vaultdb_edge::owned_leases;
 use vaultdb_kv::LeaseTime;
 
@@ -36,6 +37,8 @@ type Batch = Vec<Result<LeaseKeepAliveRequest, Error>>;
 type Renewal = LocalBoxFuture<'static, Result<Vec<u8>, Error>>;
 
 pub(crate) async fn open(body: Incoming, call: &Call) -> Result<AnswerBody, Error> {
+    // Each keepalive is checked by itself.
+    call.caller.depend_on(|_| true);
     let next = async |mut requests: Requests| Ok(requests.next().await?.map(|request| (request, requests)));
     let batches = try_unfold(Requests::new(call, body), next).ready_chunks(BATCH_MAX).boxed_local().fuse();
     let session = Session { opener: call.follow_up(), batches, late: FuturesUnordered::new() };
@@ -61,10 +64,13 @@ impl Session {
     /// `None` once the client has closed its sending side and has all answers.
     async fn next(&mut self) -> Result<Option<Unsent>, Error> {
         loop {
+            let should_move = self.opener.requires_leader && !self.late.is_empty();
             let answers = tokio::select! {
                 biased;
                 Some(answer) = self.late.next() => self.with_other_late(answer),
                 Some(batch) = self.batches.next(), if self.late.len() < LATE_MAX => self.renew_all(batch).await,
+                // The client has to find another node before its leases expire. After "no leader" it would give them up.
+                () = leader_lost(&self.opener.worker.node, LEADERLESS_BRIEFLY), if should_move => return Err(Error::TIMED_OUT),
                 else => return Ok(None),
             };
             let answers = answers.map_err(|error| self.opener.for_client(error))?.concat();

@@ -1,11 +1,14 @@
 //! The service `Lease`, without its stream of `keepalives`.
 
+use std::time::{Duration, Instant};
+
 use bytes::Bytes;
+use futures::future::join_all;
 use tokio::task::yield_now;
 use vaultdb_actors::leases::{self, PAGE_ITEMS_MAX};
 use vaultdb_edge::owned_leases;
 use vaultdb_kv::limits::LIST_BYTES_MAX;
-use vaultdb_kv::{Consistency, LeaseId, LeaseTerms, Need, Ttl};
+use vaultdb_kv::{Consistency, Key, LeaseId, LeaseTerms, Need, Ttl};
 
 use crate::answer::AnswerBody;
 use crate::call::Call;
@@ -17,6 +20,9 @@ use crate::proto::etcdserverpb::{
 
 /// etcd raises shorter TTLs to this one with its default timeouts, and its clients renew at most twice a second.
 const TTL_SECONDS_MIN: i64 = 2;
+/// More leases are listed in the order of their ids, because each would cost a question to the leader.
+const SORTED_LEASES_MAX: usize = 1_000;
+const SORT_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// With the id 0, the lease gets a random one.
 pub(super) fn terms(call: &Call, id: i64, seconds: i64) -> Result<LeaseTerms, Error> {
@@ -45,12 +51,21 @@ pub(crate) async fn time_to_live(request: LeaseTimeToLiveRequest, call: &Call) -
     call.confirm_token().await?;
     let node = &call.worker.node;
     let describe = async {
-        let LeaseTerms { id, ttl, .. } =
-            owned_leases::find::<Error>(node, &call.caller, lease_id(request.id)?, call.deadline)
-                .await?
-                .terms;
+        let lease = leases::find(node, lease_id(request.id)?, call.deadline).await?;
+        // Among users, etcd tells everybody the time, and the keys only to those who may read all of them.
+        let is_among_users = call.caller.is_user() && leases::is_of_user(node, &lease);
+        if !is_among_users {
+            owned_leases::check_reader::<Error>(node, &call.caller, &lease, call.deadline).await?;
+        }
+        let LeaseTerms { id, ttl, .. } = lease.terms;
         let remaining = leases::time_left(node, id, call.deadline).await?.remaining;
-        let keys = if request.keys { readable_keys(call, id).await? } else { Vec::new() };
+        let mut keys = if request.keys { keys(call, id).await? } else { Vec::new() };
+        let count = keys.len();
+        keys.retain(|key| call.caller.may(&Need::ReadKey(key)));
+        if is_among_users && keys.len() < count {
+            return Err(Error::PERMISSION_DENIED);
+        }
+        let keys = keys.into_iter().map(Bytes::from).collect();
         Ok((remaining.as_secs().cast_signed(), ttl.seconds().cast_signed(), keys))
     };
     let (ttl, granted_ttl, keys) = if_alive(describe.await)?.unwrap_or((-1, 0, Vec::new()));
@@ -58,7 +73,7 @@ pub(crate) async fn time_to_live(request: LeaseTimeToLiveRequest, call: &Call) -
     Ok(call.reply(&LeaseTimeToLiveResponse { header, id: request.id, ttl, granted_ttl, keys }))
 }
 
-async fn readable_keys(call: &Call, id: LeaseId) -> Result<Vec<Bytes>, Error> {
+async fn keys(call: &Call, id: LeaseId) -> Result<Vec<Key>, Error> {
     if !call.client.outbox.has_room() {
         return Err(Error::TOO_MANY_REQUESTS);
     }
@@ -68,7 +83,7 @@ async fn readable_keys(call: &Call, id: LeaseId) -> Result<Vec<Bytes>, Error> {
         let Some(last) = page.last() else { return Ok(keys) };
         after = Some(last.clone());
         bytes += page.iter().map(|key| key.as_bytes().len()).sum::<usize>();
-        keys.extend(page.into_iter().filter(|key| call.caller.may(&Need::ReadKey(key))).map(Bytes::from));
+        keys.extend(page);
     }
     Err(Error::invalid(format!(
         "the keys of the lease have more than {LIST_BYTES_MAX} bytes: ask without keys"
@@ -79,12 +94,29 @@ pub(crate) async fn list(_: LeaseLeasesRequest, call: &Call) -> Result<AnswerBod
     let revision = call.worker.node.freshen(Consistency::Linearizable.into(), call.deadline).await?;
     let (mut all, mut after) = (Vec::new(), None);
     while let page @ [.., last] = &leases::page(&call.worker.node, after, PAGE_ITEMS_MAX)[..] {
-        all.extend(page.iter().map(|lease| LeaseStatus { id: lease.terms.id.get() }));
+        all.extend(page.iter().map(|lease| lease.terms.id));
         after = Some(last.terms.id);
         yield_now().await;
     }
+    if all.len() <= SORTED_LEASES_MAX {
+        all = by_expiry(call, all).await;
+    }
     call.client.outbox.wait_for_room().await;
-    Ok(call.reply(&LeaseLeasesResponse { header: call.worker.header(revision), leases: all }))
+    let leases = all.into_iter().map(|id| LeaseStatus { id: id.get() }).collect();
+    Ok(call.reply(&LeaseLeasesResponse { header: call.worker.header(revision), leases }))
+}
+
+/// Only the leader knows when a lease expires. One for which it names no time is about to end, and comes first.
+async fn by_expiry(call: &Call, ids: Vec<LeaseId>) -> Vec<LeaseId> {
+    let now = Instant::now();
+    let deadline = now + (call.deadline.saturating_duration_since(now) / 2).min(SORT_TIME_MAX);
+    let expiry = async |id| {
+        let time = leases::time_left(&call.worker.node, id, deadline).await;
+        (time.ok().map(|time| now.elapsed() + time.remaining), id)
+    };
+    let mut expiries = join_all(ids.into_iter().map(expiry)).await;
+    expiries.sort_unstable();
+    expiries.into_iter().map(|(_, id)| id).collect()
 }
 
 async fn begin_write(call: &mut Call, id: LeaseId) -> Result<(), Error> {

@@ -46,6 +46,8 @@ pub(super) async fn acquire(
     // Waiting for a lock tells who holds it.
     call.authorize([Need::WriteRange(&lock.0), Need::ReadRange(&lock.0)])?;
     call.confirm_token().await?;
+    call.check_attach(LeaseId::new(lease)).await?;
+    call.caller.depend_on_lock(lock.clone());
     let lease = match LeaseId::new(lease) {
         Some(id) => LeaseChoice::Existing(id),
         None => LeaseChoice::New(lease::terms(call, 0, TTL_SECONDS_DEFAULT)?),

@@ -1,9 +1,9 @@
-//! The service `Maintenance`: the status, the alarms, the hash and a backup of this node.
+//! The service `Maintenance`: the status, the alarms and the hash of this node. `snapshot.rs` has its backup.
 
-use futures::stream::{iter, TryStreamExt};
+use futures::stream::TryStreamExt;
 use tonic::Code;
-use vaultdb_actors::{Backup, NodeStatus, Padding, PageStream, RaftState, STREAMED_LISTINGS_MAX};
-use vaultdb_kv::backup::{encode_record, BackupFormat};
+use vaultdb_actors::{NodeStatus, PageStream, RaftState, STREAMED_LISTINGS_MAX};
+use vaultdb_kv::backup::encode_record;
 use vaultdb_kv::{Consistency, ListQuery, Revision};
 
 use crate::answer::AnswerBody;
@@ -12,17 +12,13 @@ use crate::error::Error;
 use crate::proto::etcdserverpb::alarm_request::AlarmAction;
 use crate::proto::etcdserverpb::{
     AlarmMember, AlarmRequest, AlarmResponse, AlarmType, DefragmentRequest, DefragmentResponse,
-    HashKvRequest, HashKvResponse, HashRequest, HashResponse, SnapshotRequest, SnapshotResponse,
-    StatusRequest, StatusResponse,
+    HashKvRequest, HashKvResponse, HashRequest, HashResponse, StatusRequest, StatusResponse,
 };
 use crate::services::kv::request::positive;
-use crate::stream;
 
 /// Clients choose features by it. kubeadm wants 3.5.24 or later, and 3.6 would promise downgrades (ADR 32).
-pub(super) const SERVER_VERSION: &str = "3.5.30";
+pub const SERVER_VERSION: &str = "3.5.30";
 pub(super) const CLUSTER_VERSION: &str = "3.5.0";
-/// Far below the 4 MiB that gRPC clients accept by default.
-const SNAPSHOT_MESSAGE_BYTES: usize = 64 * 1024;
 
 pub(crate) async fn status(_: StatusRequest, call: &Call) -> Result<AnswerBody, Error> {
     let status = call.worker.node.status().await;
@@ -84,28 +80,8 @@ async fn hash_at(call: &Call, revision: Option<Revision>) -> Result<(u32, Revisi
     let (listing, first) = keys.begin(node, Consistency::Stale.into(), call.deadline).await?;
     let pages = keys.pages(node, &listing, first, call.worker.shared.options.request_timeout)?;
     let hash = pages.try_fold(0, async |hash, page| Ok(crc32c::crc32c_append(hash, &page.body))).await;
-    Ok((hash.map_err(aborted)?, listing.revision()))
-}
-
-pub(crate) async fn snapshot(_: SnapshotRequest, call: &Call) -> Result<AnswerBody, Error> {
-    let (node, wire, outbox) = (&call.worker.node, call.wire, call.client.outbox.clone());
-    let backup = Backup::begin(node, Consistency::Linearizable.into(), call.deadline).await?;
-    // Its clients cannot ask for a format, so they keep the one with which this port began.
-    let timeout = call.worker.shared.options.request_timeout;
-    let blocks = backup.stream(node, BackupFormat::V2, timeout, Padding::Etcd)?.map_err(aborted);
-    let blobs = blocks.map_ok(|block| {
-        iter(Vec::from_iter(block.chunks(SNAPSHOT_MESSAGE_BYTES).map(|blob| Ok(block.slice_ref(blob)))))
-    });
-    stream::answer(
-        call,
-        blobs
-            .try_flatten()
-            .map_ok(move |blob| outbox.add(wire.encode_streamed(&SnapshotResponse { blob }), None)),
-    )
-}
-
-fn aborted(error: std::io::Error) -> Error {
-    Error::new(Code::Unavailable, error)
+    // JSON leaves a zero out, and that is the hash of an empty store.
+    Ok((hash.map_err(|error| Error::new(Code::Unavailable, error))?.max(1), listing.revision()))
 }
 
 pub(super) fn alarms(status: &NodeStatus) -> impl Iterator<Item = AlarmType> {

@@ -11,5 +11,6 @@ pub(crate) mod lock;
 pub(crate) mod maintenance;
 pub(crate) mod probes;
 pub(crate) mod roles;
+pub(crate) mod snapshot;
 pub(crate) mod users;
 pub(crate) mod watch;

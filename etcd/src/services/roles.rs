@@ -1,8 +1,8 @@
 //! The methods of the service `Auth` for roles.
 
 use vaultdb_actors::users;
+use vaultdb_edge::user_rules;
 use vaultdb_kv::users::UserChange;
-use vaultdb_kv::{Need, Principal};
 
 use super::users::change;
 use crate::answer::AnswerBody;
@@ -31,10 +31,7 @@ pub(crate) async fn get(
     AuthRoleGetRequest { role }: AuthRoleGetRequest,
     call: &mut Call,
 ) -> Result<AnswerBody, Error> {
-    if !matches!(call.caller.principal(), Some(Principal::User(account)) if account.user.roles.contains(&role))
-    {
-        call.authorize([Need::Admin])?;
-    }
+    call.authorize([user_rules::need_to_see_role(&call.caller, &role)])?;
     let all = users::read(&call.worker.node, call.deadline).await?;
     let perm = all
         .roles()

@@ -1,13 +1,9 @@
 //! The methods of the service `Auth` for users.
 
 use tonic::Code;
-use vaultdb_actors::users::{self, PASSWORD_BYTES_MAX};
-use vaultdb_edge::audit_name;
-use vaultdb_kv::users::{
-    PasswordHash, UserChange, UserOutcome, ROLES_MAX, ROLE_BYTES_MAX, ROLE_PERMISSIONS_MAX, ROOT, USERS_MAX,
-    USER_ROLES_MAX,
-};
-use vaultdb_kv::{Need, Principal};
+use vaultdb_actors::users;
+use vaultdb_edge::user_rules;
+use vaultdb_kv::users::{PasswordHash, UserChange, UserOutcome};
 
 use super::auth::require_security;
 use crate::answer::AnswerBody;
@@ -38,9 +34,7 @@ pub(crate) async fn get(
     AuthUserGetRequest { name }: AuthUserGetRequest,
     call: &mut Call,
 ) -> Result<AnswerBody, Error> {
-    if !matches!(call.caller.principal(), Some(Principal::User(account)) if account.user.name == name) {
-        call.authorize([Need::Admin])?;
-    }
+    call.authorize([user_rules::need_to_see_user(&call.caller, &name)])?;
     let all = users::read(&call.worker.node, call.deadline).await?;
     let roles = all.users().get(&name).ok_or(Error::USER_NOT_FOUND)?.roles.iter().cloned().collect();
     Ok(call.reply(&AuthUserGetResponse { header: call.worker.header(call.worker.node.revision()), roles }))
@@ -88,56 +82,35 @@ async fn hash(password: String, hashed: &str, call: &Call) -> Result<Option<Pass
         // Its cost could be hours for each sign-in.
         return Err(Error::invalid("hashedPassword is not supported: send the password"));
     }
-    match password.len() {
-        0 => Ok(None),
-        1..=PASSWORD_BYTES_MAX => {
-            let hash = users::hash_password(&call.worker.node, password, call.deadline).await?;
-            call.recheck_token().await.map(|()| Some(hash))
-        }
-        bytes => {
-            Err(Error::invalid(format!("the password has {bytes} bytes, the limit is {PASSWORD_BYTES_MAX}")))
-        }
+    if password.is_empty() {
+        return Ok(None);
     }
+    let hash = user_rules::hash_password::<Error>(&call.worker.node, password, call.deadline).await?;
+    call.recheck_token().await.map(|()| Some(hash))
 }
 
 /// Of a user or a role. Returns the header of the answer.
 pub(super) async fn change(change: UserChange, call: &mut Call) -> Result<Option<ResponseHeader>, Error> {
-    call.names = change.names().into_iter().map(|name| audit_name(name.as_bytes())).collect();
+    call.names = user_rules::audit_names(&change);
     require_security(call)?;
     change.check()?;
-    // Whoever has the cluster secret cannot be locked out.
-    if removes_root(&change) && call.caller.principal() != Some(&Principal::Admin) {
+    if user_rules::risks_lockout(&call.caller, &change) {
         return Err(Error::INVALID_MANAGEMENT);
     }
     let (outcome, revision) = users::change(&call.worker.node, change, call.deadline).await?;
     refusal(outcome).map_or(Ok(call.worker.header(revision)), Err)
 }
 
-fn removes_root(change: &UserChange) -> bool {
-    match change {
-        UserChange::DeleteUser { name } | UserChange::DeleteRole { name } => name == ROOT,
-        UserChange::RevokeRole { user, role } => user == ROOT && role == ROOT,
-        _ => false,
-    }
-}
-
 fn refusal(outcome: UserOutcome) -> Option<Error> {
     let of_etcd = |text| Error::fixed(Code::FailedPrecondition, text);
-    let own = |reason: String| Error::new(Code::FailedPrecondition, reason);
     Some(match outcome {
-        UserOutcome::Done => return None,
         UserOutcome::UserExists => of_etcd("etcdserver: user name already exists"),
         UserOutcome::UserNotFound => Error::USER_NOT_FOUND,
         UserOutcome::RoleExists => of_etcd("etcdserver: role name already exists"),
         UserOutcome::RoleNotFound => Error::ROLE_NOT_FOUND,
         UserOutcome::RoleNotGranted => of_etcd("etcdserver: role is not granted to the user"),
         UserOutcome::PermissionNotGranted => of_etcd("etcdserver: permission is not granted to the role"),
-        UserOutcome::TokenExists => own("an access token has this name: choose another, or revoke the token".into()),
-        UserOutcome::TooManyUsers => own(format!("a cluster has at most {USERS_MAX} users: delete one")),
-        UserOutcome::TooManyRoles => own(format!("a cluster has at most {ROLES_MAX} roles: delete one")),
-        UserOutcome::TooManyRolesOfUser => own(format!("a user has at most {USER_ROLES_MAX} roles: revoke one")),
-        UserOutcome::TooManyPermissions => own(format!(
-            "a role has at most {ROLE_PERMISSIONS_MAX} permissions with {ROLE_BYTES_MAX} bytes of keys: use a second role"
-        )),
+        UserOutcome::RootNeeded => Error::INVALID_MANAGEMENT,
+        _ => Error::new(Code::FailedPrecondition, user_rules::refusal(outcome)?),
     })
 }

@@ -5,14 +5,15 @@ use std::time::{Duration, SystemTime};
 use serde_json::json;
 use vaultdb_edge::CertificateRules;
 use vaultdb_kit::client_certificates::{add_user, delete_user, ClientCa, Identity};
+use vaultdb_kv::ClientCertGrants::{self, Admin, All, Operator, User};
 
 use crate::access::{error_if_allowed, errors, grants, requests, DENIED};
 use crate::client::{Client, A};
 use crate::server::{run, until, Server, SOON};
 
-fn run_with(grants_all: bool, rate_limit: Option<u32>, test: impl AsyncFnOnce(&Server, &ClientCa)) {
+fn run_with(level: ClientCertGrants, rate_limit: Option<u32>, test: impl AsyncFnOnce(&Server, &ClientCa)) {
     let authority = ClientCa::default();
-    let rules = CertificateRules { trust: authority.trust.clone(), grants_all };
+    let rules = CertificateRules { trust: authority.trust.clone(), grants: level };
     run(
         |plan| (plan.secure, plan.certificates, plan.rate_limit) = (true, Some(rules), rate_limit),
         async |server| test(server, &authority).await,
@@ -29,13 +30,13 @@ async fn read(client: &Client) -> String {
 
 #[test]
 fn no_method_takes_a_certificate_that_stands_for_nobody() {
-    for grants_all in [false, true] {
-        run_with(grants_all, None, async |server, authority| {
+    for level in [User, All] {
+        run_with(level, None, async |server, authority| {
             add_user(&server.fake, "app", "a", "b");
             add_user(&server.fake, "deleted", "a", "b");
             delete_user(&server.fake, "deleted");
             let mut refused = authority.unusable("app");
-            if !grants_all {
+            if level == User {
                 refused.extend(
                     ["unknown", "deleted"].map(|name| (authority.issue(name), "--client-cert-grants all")),
                 );
@@ -61,8 +62,16 @@ fn no_method_takes_a_certificate_that_stands_for_nobody() {
 /// "write" is the token of that name in the table, "other" a user with a role for another range.
 #[test]
 fn every_method_needs_the_grant_of_the_certificate() {
-    for (name, grants_all) in [("write", false), ("other", false), ("other", true), ("unknown", true)] {
-        run_with(grants_all, None, async |server, authority| {
+    let cases = [
+        ("write", User),
+        ("other", User),
+        ("other", All),
+        ("unknown", All),
+        ("unknown", Operator),
+        ("unknown", Admin),
+    ];
+    for (name, level) in cases {
+        run_with(level, None, async |server, authority| {
             add_user(&server.fake, "other", "x", "y");
             server.token("write", grants("write"));
             let client = connect(server, &authority.issue(name)).await;
@@ -71,12 +80,18 @@ fn every_method_needs_the_grant_of_the_certificate() {
                     .iter()
                     .any(|of| method.starts_with(of));
                 let is_allowed = allowed.contains("nothing")
-                    || (grants_all && is_about_keys)
+                    || (level >= All && is_about_keys)
+                    || (level == Operator && allowed.contains("operator"))
+                    || level == Admin
                     || (name == "write" && allowed.contains("write"))
                     || method == "Lease/LeaseGrant";
+                // Each would wait until all nodes know of it.
+                if level == Admin && error_if_allowed(method).ends_with("name not found") {
+                    continue;
+                }
                 for error in errors(server, &client, "", (method, path, &request)).await {
                     let expected = if is_allowed { error_if_allowed(method) } else { DENIED };
-                    assert_eq!(error, expected, "{name}, {grants_all}: {method} {request}");
+                    assert_eq!(error, expected, "{name}, {level:?}: {method} {request}");
                 }
             }
         });
@@ -85,19 +100,21 @@ fn every_method_needs_the_grant_of_the_certificate() {
 
 #[test]
 fn open_connections_and_watches_lose_their_access() {
-    for grants_all in [false, true] {
-        run_with(grants_all, None, async |server, authority| {
+    for level in [User, All] {
+        run_with(level, None, async |server, authority| {
             add_user(&server.fake, "app", "a", "b");
             let client = connect(server, &authority.issue("app")).await;
             let mut stream = client.watch().await.unwrap();
             stream.create(json!({ "key": A })).await;
             delete_user(&server.fake, "app");
-            if grants_all {
+            if level == All {
                 assert_eq!(read(&client).await, "", "users do not matter");
                 authority.replace_by(&ClientCa::default());
             }
             assert!(read(&client).await.starts_with("vaultdb: the client certificate "));
-            assert_eq!(stream.error().await, "etcdserver: invalid auth token");
+            let ending =
+                if level == User { "sign in and watch again" } else { "etcdserver: invalid auth token" };
+            assert!(stream.error().await.ends_with(ending));
         });
     }
 }
@@ -106,7 +123,7 @@ fn open_connections_and_watches_lose_their_access() {
 #[test]
 fn a_connection_is_closed_before_its_certificate_expires() {
     let authority = ClientCa::default();
-    let rules = Some(CertificateRules { trust: authority.trust.clone(), grants_all: true });
+    let rules = Some(CertificateRules { trust: authority.trust.clone(), grants: All });
     run(
         |plan| (plan.secure, plan.certificates, plan.options.stall_timeout) = (true, rules, SOON),
         async |server| {
@@ -132,7 +149,7 @@ fn a_connection_is_closed_before_its_certificate_expires() {
 
 #[test]
 fn each_name_has_a_rate_limit_and_is_in_the_audit_log() {
-    run_with(true, Some(1), async |server, authority| {
+    run_with(All, Some(1), async |server, authority| {
         let busy = connect(server, &authority.issue("busy")).await;
         while read(&busy).await != "etcdserver: too many requests" {}
         let other = connect(server, &authority.issue("other")).await;

@@ -81,7 +81,9 @@ async fn merged(mut chunks: Streaming<RangeStreamResponse>) -> RangeResponse {
     while let Some(chunk) = chunks.message().await.unwrap() {
         let chunk = chunk.range_response.unwrap();
         assert_eq!((whole.header, whole.more, whole.count), (None, false, 0));
-        assert!(chunk.encoded_len() <= 64 << 10 || chunk.kvs.len() == 1);
+        let items = RangeResponse { kvs: chunk.kvs.clone(), ..RangeResponse::default() };
+        assert!(items.encoded_len() <= 64 << 10 || chunk.kvs.len() == 1);
+        assert!(!chunk.kvs.is_empty() || whole.kvs.is_empty(), "only an empty range has an empty chunk");
         whole.merge(&chunk.encode_to_vec()[..]).unwrap();
     }
     whole

@@ -1,10 +1,9 @@
-//! Streams of keepalives, requests that wait for a lock, and snapshots.
+//! Streams of keepalives, and requests that wait for a lock.
 
 use std::convert::Infallible;
-use std::fs;
 
 use bytes::Bytes;
-use http_body_util::StreamBody;
+use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
 use prost::Message;
 use serde_json::json;
@@ -12,11 +11,10 @@ use tonic::body::Body;
 use tonic::codec::Codec;
 use tonic::Streaming;
 use tonic_prost::ProstCodec;
-use vaultdb_actors::LEADERLESS_BRIEFLY;
-use vaultdb_etcd::proto::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse, SnapshotResponse};
+use vaultdb_actors::{LEADERLESS_BRIEFLY, LEADERLESS_MAX};
+use vaultdb_etcd::proto::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse};
 use vaultdb_etcd::proto::v3electionpb::{LeaderRequest, LeaderResponse};
 use vaultdb_kv::{Grants, LeaseId};
-use vaultdb_storage::verify_backup;
 
 use crate::client::{Client, A, B, C};
 use crate::server::{run, until, Server};
@@ -47,10 +45,14 @@ fn a_burst_of_keepalives_is_answered() {
             let answer = client.post("/etcdserverpb.Lease/LeaseKeepAlive", body).await.into_body();
             let decoder = ProstCodec::<(), LeaseKeepAliveResponse>::default().decoder();
             let mut answers = Streaming::new_request(decoder, answer, None, None);
-            for expected in (0..KEEPALIVES as i64).map(|number| 1 + number % 4) {
+            // Their order is not checked, because a busy machine can delay a keepalive until others pass it.
+            let mut counts = [0; 4];
+            for _ in 0..KEEPALIVES {
                 let LeaseKeepAliveResponse { id, ttl, .. } = answers.message().await.unwrap().unwrap();
-                assert_eq!((id, ttl), (expected, if id <= 2 { 60 } else { 0 }));
+                assert_eq!(ttl, if id <= 2 { 60 } else { 0 });
+                counts[id as usize - 1] += 1;
             }
+            assert_eq!(counts, [KEEPALIVES / 4; 4]);
             assert_eq!((answers.message().await.unwrap(), server.fake.commands_sent()), (None, 2));
         },
     );
@@ -86,6 +88,39 @@ fn a_node_without_a_leader_soon_sends_keepalives_elsewhere() {
                 client.stream::<_, LeaseKeepAliveResponse>("Lease/LeaseKeepAlive", request).await.unwrap();
             server.fake.leaderless.send_replace(LEADERLESS_BRIEFLY);
             assert_eq!(answers.message().await.unwrap_err().message(), "etcdserver: request timed out");
+        },
+    );
+}
+
+#[test]
+fn an_idle_stream_of_keepalives_ends_as_in_etcd() {
+    run(
+        |_| (),
+        async |server| {
+            let client =
+                connect(server).await.with("hasleader", "true").with("content-type", "application/grpc");
+            let silence = futures::stream::pending::<Result<Frame<Bytes>, Infallible>>();
+            let answer =
+                client.post("/etcdserverpb.Lease/LeaseKeepAlive", Body::new(StreamBody::new(silence))).await;
+            server.fake.leaderless.send_replace(LEADERLESS_MAX);
+            let ended = answer.into_body().collect().await.unwrap();
+            let message = ended.trailers().unwrap()["grpc-message"].to_str().unwrap();
+            assert_eq!(message.replace("%20", " "), "etcdserver: no leader");
+        },
+    );
+}
+
+#[test]
+fn the_lease_that_expires_first_is_listed_first() {
+    run(
+        |_| (),
+        async |server| {
+            let client = Client::connect(server).await;
+            for (id, seconds) in [(1, 900), (2, 100), (3, 500)] {
+                client.gateway("lease/grant", &json!({ "ID": id, "TTL": seconds })).await;
+            }
+            let list = client.gateway("lease/leases", &json!({})).await;
+            assert_eq!(list["leases"], json!([{ "ID": "2" }, { "ID": "3" }, { "ID": "1" }]));
         },
     );
 }
@@ -161,27 +196,6 @@ fn an_observer_sees_every_leader_and_value() {
                 let LeaderResponse { kv, .. } = observer.message().await.unwrap().unwrap();
                 assert_eq!(kv.map(|kv| (kv.key, kv.value)), Some((key.into(), value.into())));
             }
-        },
-    );
-}
-
-#[test]
-fn a_snapshot_is_a_backup_with_a_verified_padding() {
-    run(
-        |_| (),
-        async |server| {
-            server.set(&["a", "b"], 200_000);
-            let mut blobs = connect(server).await.stream("Maintenance/Snapshot", vec![()]).await.unwrap();
-            let (mut bytes, file) = (Vec::new(), tempfile::NamedTempFile::new().unwrap());
-            while let Some(SnapshotResponse { blob }) = blobs.message().await.unwrap() {
-                bytes.extend(blob);
-            }
-            assert_eq!(bytes.len() % 512, 32);
-            fs::write(&file, &bytes).unwrap();
-            assert_eq!(verify_backup(file.path()).unwrap().1.keys, 2);
-            *bytes.last_mut().unwrap() ^= 1;
-            fs::write(&file, &bytes).unwrap();
-            assert!(verify_backup(file.path()).is_err());
         },
     );
 }

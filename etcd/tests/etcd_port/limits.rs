@@ -119,8 +119,12 @@ fn unfinished_sign_ins_are_limited_for_each_connection() {
             let mut sign_ins: FuturesUnordered<_> =
                 (0..17).map(|_| client.post("/v3/auth/authenticate", unfinished("{"))).collect();
             assert_eq!(sign_ins.next().await.unwrap().status(), 429);
-            assert_eq!(client.error("Auth/Authenticate", &json!({})).await, TOO_MANY);
-            assert_ne!(Client::connect(server).await.error("Auth/Authenticate", &json!({})).await, TOO_MANY);
+            assert!(client.error("Auth/Authenticate", &json!({})).await.ends_with(TOO_MANY));
+            assert!(!Client::connect(server)
+                .await
+                .error("Auth/Authenticate", &json!({}))
+                .await
+                .ends_with(TOO_MANY));
         },
     );
 }

@@ -5,6 +5,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod access;
+mod authority;
 mod browser_guard;
 mod certificates;
 mod client;
@@ -15,6 +16,8 @@ mod limits;
 mod probes;
 mod server;
 mod sizes;
+mod snapshots;
 mod source;
+mod user_leases;
 mod users;
 mod watch;

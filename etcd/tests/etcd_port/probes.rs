@@ -58,6 +58,32 @@ fn the_version_is_one_that_kubeadm_accepts() {
 }
 
 #[test]
+fn counters_have_the_names_of_etcd_and_an_empty_store_has_a_hash() {
+    run(
+        |_| (),
+        async |server| {
+            let client = Client::connect(server).await;
+            for path in ["maintenance/hash", "maintenance/hashkv"] {
+                assert_eq!(client.gateway(path, &json!({})).await["hash"], 1);
+            }
+            let mut stream = client.watch().await.unwrap();
+            stream.create(json!({ "key": "YQ==" })).await;
+            server.fake.set(|behavior| (behavior.store.sets, behavior.store.deletes) = (7, 5));
+            for (series, value) in [
+                ("etcd_mvcc_put_total", 7),
+                ("etcd_mvcc_delete_total", 5),
+                ("etcd_debugging_mvcc_watcher_total", 1),
+                (r#"etcd_server_client_requests_total{client_api_version="unknown",type="unary"}"#, 2),
+                (r#"etcd_server_client_requests_total{client_api_version="unknown",type="stream"}"#, 1),
+                (r#"etcd_cluster_version{cluster_version="3.5"}"#, 1),
+            ] {
+                assert_eq!(metric(&client, series).await, value, "{series}");
+            }
+        },
+    );
+}
+
+#[test]
 fn probes_need_no_token_and_answer_like_those_of_etcd() {
     run(
         |plan| plan.secure = true,

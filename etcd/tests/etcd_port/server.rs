@@ -64,6 +64,8 @@ pub fn run(change: impl FnOnce(&mut Plan), test: impl AsyncFnOnce(&Server)) {
         tcp_user_timeout: NEVER,
         shutdown_timeout: NEVER,
         progress_interval: SOON,
+        snapshots_in_etcd_format: false,
+        scratch_dir: std::env::temp_dir(),
     };
     let mut plan = Plan {
         secure: false,

@@ -1,7 +1,9 @@
 //! Users, roles and passwords. tests/etcd/test_users.py compares their answers with those of etcd.
 
-use futures::future::join_all;
+use futures::future::{join_all, select_all};
 use serde_json::{json, Value};
+use tonic::Code;
+use vaultdb_etcd::proto::etcdserverpb::AuthenticateRequest;
 use vaultdb_kv::users::{Permission, Rights, UserChange, UserOutcome, ROLE_BYTES_MAX};
 
 use crate::access::{error_if_allowed, errors, grants, requests, DENIED, INVALID, WRONG_PASSWORD};
@@ -9,8 +11,10 @@ use crate::client::{Client, A, B};
 use crate::server::{run, until, Server};
 
 const PASSWORD: &str = "correct horse";
+const ACCESS_CHANGED: &str =
+    "vaultdb: the password or the permissions of the user have changed: sign in and watch again";
 
-async fn admin(server: &Server) -> Client {
+pub async fn admin(server: &Server) -> Client {
     Client::connect(server).await.with("token", &server.token("admin", grants("admin")))
 }
 
@@ -24,14 +28,14 @@ async fn sign_in(client: &Client, name: &str, password: &str) -> Result<String, 
     answer["token"].as_str().map(Into::into).ok_or_else(|| answer["error"].as_str().unwrap().into())
 }
 
-fn grant(server: &Server, role: &str, rights: Rights, key: &str, end: &str) {
+pub fn grant(server: &Server, role: &str, rights: Rights, key: &str, end: &str) {
     let permission = Permission { key: key.into(), end: end.into(), rights };
     let change = UserChange::GrantPermission { role: role.into(), permission };
     assert_eq!(server.fake.change_users(change), UserOutcome::Done);
 }
 
 /// Adds a user with a role of the same name, which has these rights for the prefix "a". Returns its session.
-async fn user(server: &Server, admin: &Client, name: &str, rights: Option<Rights>) -> String {
+pub async fn user(server: &Server, admin: &Client, name: &str, rights: Option<Rights>) -> String {
     assert_eq!(manage(admin, "user/add", json!({ "name": name, "password": PASSWORD })).await, "");
     server.fake.change_users(UserChange::AddRole { name: name.into() });
     server.fake.change_users(UserChange::GrantRole { user: name.into(), role: name.into() });
@@ -61,6 +65,10 @@ fn every_method_needs_its_permission() {
                 for (method, path, request, allowed) in requests() {
                     let is_allowed = match (name, method) {
                         ("root", _) | ("read" | "blind", "Lease/LeaseGrant") => true,
+                        // The lease is that of the user "write" by now, and "blind" may write its key.
+                        ("blind", "Lease/LeaseKeepAlive" | "Lease/LeaseTimeToLive" | "Lease/LeaseRevoke") => {
+                            true
+                        }
                         ("blind", "KV/Put" | "KV/DeleteRange" | "KV/Txn" | "Lock/Unlock") => {
                             allowed == "write" && request["prev_kv"].is_null()
                         }
@@ -118,7 +126,7 @@ fn a_new_password_or_a_deletion_ends_sessions_and_streams() {
                 manage(&admin, "user/add", same).await;
                 server.set(&["a"], 1);
                 assert_eq!(signed_in.error("Maintenance/Status", &json!({})).await, INVALID);
-                assert_eq!(stream.error().await, INVALID);
+                assert_eq!(stream.error().await, ACCESS_CHANGED);
                 let again = client.with("token", &sign_in(&client, name, PASSWORD).await.unwrap());
                 assert_eq!(again.error("Maintenance/Status", &json!({})).await, "");
             }
@@ -145,9 +153,57 @@ fn changed_roles_hold_for_existing_sessions_and_streams() {
                 end: vec![],
             });
             server.set(&["b"], 1);
-            assert_eq!(stream.error().await, INVALID);
+            assert_eq!(stream.error().await, ACCESS_CHANGED);
             assert_eq!(client.error("KV/Range", &b).await, DENIED);
             assert_eq!(client.error("KV/Range", &json!({ "key": A })).await, "");
+        },
+    );
+}
+
+#[test]
+fn streams_outlive_the_loss_of_permissions_that_they_do_not_need() {
+    run(
+        |plan| plan.secure = true,
+        async |server| {
+            let session = user(server, &admin(server).await, "ada", Some(Rights::Read)).await;
+            let client = Client::connect(server).await.with("token", &session);
+            let revoke = |key: &str, end: &str| {
+                let change =
+                    UserChange::RevokePermission { role: "ada".into(), key: key.into(), end: end.into() };
+                assert_eq!(server.fake.change_users(change), UserOutcome::Done);
+            };
+            grant(server, "ada", Rights::Read, "b", "");
+            let mut stream = client.watch().await.unwrap();
+            let ended = stream.create(json!({ "key": B })).await;
+            stream.create(json!({ "key": A })).await;
+            assert!(stream.ask(json!({ "cancel_request": { "watch_id": ended } })).await.canceled);
+            for (key, end) in [("b", ""), ("a/0", "b")] {
+                revoke(key, end);
+                server.set(&["a"], 1);
+                assert_eq!(stream.next().await.events.len(), 1, "{key}");
+            }
+            revoke("a", "a/0");
+            server.set(&["a"], 1);
+            assert_eq!(stream.error().await, ACCESS_CHANGED);
+        },
+    );
+}
+
+/// After a restart, the Go client signs in for all its streams at once. It gives them up after any error of etcd.
+#[test]
+fn a_sign_in_that_may_succeed_later_is_one_that_clients_repeat() {
+    run(
+        |plan| plan.secure = true,
+        async |server| {
+            user(server, &admin(server).await, "ada", None).await;
+            let client = Client::connect(server).await;
+            server.fake.set(|behavior| behavior.reads_hang = true);
+            let request = AuthenticateRequest { name: "ada".into(), password: PASSWORD.into() };
+            let sign_ins =
+                (0..17).map(|_| Box::pin(client.unary::<()>("Auth/Authenticate", request.clone())));
+            let refusal = select_all(sign_ins).await.0.unwrap_err();
+            let expected = (Code::Unavailable, "vaultdb: cannot sign in now: etcdserver: too many requests");
+            assert_eq!((refusal.code(), refusal.message()), expected);
         },
     );
 }
@@ -168,7 +224,13 @@ fn wrong_passwords_are_limited_and_tell_no_names() {
             }
             let token = server.token("app", grants("read"));
             let too_many = Err("etcdserver: too many requests".into());
-            while sign_in(&client, "app", "guess").await != too_many {}
+            let mut guess = 0;
+            while sign_in(&client, "app", &guess.to_string()).await != too_many {
+                guess += 1;
+            }
+            for _ in 0..100 {
+                assert_eq!(sign_in(&client, "ada", "wrong").await, Err(WRONG_PASSWORD.into()));
+            }
             let others = join_all([sign_in(&client, "ada", PASSWORD), sign_in(&client, "app", &token)]).await;
             assert!(others.iter().all(Result::is_ok), "{others:?}");
         },

@@ -42,6 +42,28 @@ fn requested_progress_follows_the_events_of_all_watches() {
     );
 }
 
+#[test]
+fn a_watch_that_catches_up_is_told_the_revision_of_the_store() {
+    run(
+        |_| (),
+        async |server| {
+            let last = (0..2_000).map(|_| server.set(&["a"], 4_000)).max().unwrap();
+            let current = server.set(&["b"], 1);
+            let mut stream = Client::connect(server).await.watch().await.unwrap();
+            stream.create(json!({ "key": A, "start_revision": 1 })).await;
+            let mut headers = Vec::new();
+            loop {
+                let answer = stream.next().await;
+                headers.push(answer.header.unwrap().revision);
+                if revisions(&answer).contains(&last) {
+                    break;
+                }
+            }
+            assert!(headers.len() > 1 && headers.iter().all(|revision| *revision == current), "{headers:?}");
+        },
+    );
+}
+
 /// Kubernetes requests progress all the time.
 #[test]
 fn a_watch_that_catches_up_does_not_hold_back_the_others() {

@@ -135,6 +135,7 @@ async fn prepare(call: &mut Call, txn: &Txn, is_serializable: bool) -> Result<Tx
     if !is_serializable {
         call.confirm_token().await?;
     }
+    call.check_attach(txn.attached_leases()).await?;
     let level = if is_serializable { Consistency::Stale } else { Consistency::Linearizable };
     Ok(TxnOptions {
         limits: call.worker.shared.options.limits,

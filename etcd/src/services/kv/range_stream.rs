@@ -1,9 +1,10 @@
 //! Sends a large answer to `RangeStream` as many small messages, page by page as its client reads.
 //!
-//! Invariant: the message with the header is the last one, and is sent only if all keys were.
+//! Invariant: the message with the header is the last one, and is sent only if all keys were read.
 
 use futures::stream::try_unfold;
 use prost::encoding::{decode_key, decode_varint, encode_key, encode_varint, encoded_len_varint, WireType};
+use prost::Message;
 use vaultdb_actors::{RangePage, RangePages};
 use vaultdb_kv::transaction::Get;
 use vaultdb_kv::Consistency;
@@ -22,6 +23,7 @@ const RANGE_RESPONSE_TAG: u32 = 1;
 
 /// The store is fresh enough already.
 pub(super) async fn answer(call: &Call, get: Get) -> Result<AnswerBody, Error> {
+    call.caller.depend_on_reading(get.keys.clone());
     let (format, fresh) = (items::format(Wire::Grpc), Consistency::Stale.into());
     let pages = RangePages::begin(&call.worker.node, get, format, fresh, call.scan_deadline()).await?;
     let (header, outbox) = (call.worker.header(pages.current), call.client.outbox.clone());
@@ -52,16 +54,26 @@ impl Chunks {
         if self.page.is_none() {
             self.page = self.pages.next().await.map_err(Error::of_later_part)?.map(|page| (page, 0));
         }
-        let Some((page, sent)) = self.page.take() else {
-            self.is_complete = true;
-            let (header, more, count) = (self.header, self.pages.more(), self.pages.count as i64);
-            let last = RangeResponse { header, more, count, kvs: Vec::new() };
-            return Ok(Some(Wire::Grpc.encode(&message(last))));
-        };
+        let Some((page, sent)) = self.page.take() else { return self.last_chunk(&[]).map(Some) };
         let items = first_items(&page.body[sent..]);
-        let (chunk, end) = (encode_chunk(items)?, sent + items.len());
+        let end = sent + items.len();
+        if end == page.body.len() && self.pages.is_complete() {
+            return self.last_chunk(items).map(Some);
+        }
+        let chunk = encode_chunk(items, &[])?;
         self.page = (end < page.body.len()).then_some((page, end));
         Ok(Some(chunk))
+    }
+
+    fn last_chunk(&mut self, items: &[u8]) -> Result<Vec<u8>, Error> {
+        self.is_complete = true;
+        let summary = RangeResponse {
+            header: self.header,
+            more: self.pages.more(),
+            count: self.pages.count as i64,
+            kvs: Vec::new(),
+        };
+        encode_chunk(items, &summary.encode_to_vec())
     }
 }
 
@@ -80,12 +92,15 @@ fn first_items(encoded: &[u8]) -> &[u8] {
     &encoded[..end]
 }
 
-fn encode_chunk(items: &[u8]) -> Result<Vec<u8>, Error> {
-    let length = 1 + encoded_len_varint(items.len() as u64) + items.len();
+/// Both parts are encoded fields of a `RangeResponse`.
+fn encode_chunk(items: &[u8], summary: &[u8]) -> Result<Vec<u8>, Error> {
+    let range_bytes = items.len() + summary.len();
+    let length = 1 + encoded_len_varint(range_bytes as u64) + range_bytes;
     let mut chunk = Vec::with_capacity(FRAME_HEAD_BYTES + length);
     chunk.extend(frame_head(length as u64)?);
     encode_key(RANGE_RESPONSE_TAG, WireType::LengthDelimited, &mut chunk);
-    encode_varint(items.len() as u64, &mut chunk);
+    encode_varint(range_bytes as u64, &mut chunk);
     chunk.extend_from_slice(items);
+    chunk.extend_from_slice(summary);
     Ok(chunk)
 }

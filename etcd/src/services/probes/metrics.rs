@@ -5,11 +5,11 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use vaultdb_actors::process_stats::{LinuxStats, SystemStats};
-use vaultdb_actors::{ClusterStatus, NodeStatus, RaftState, Stage, WriteTimes};
+use vaultdb_actors::{watch_stats, ClusterStatus, NodeStatus, RaftState, Stage, WriteTimes};
 use vaultdb_edge::exposition::Page;
 
 use crate::method::{Method, METHODS};
-use crate::services::maintenance::SERVER_VERSION;
+use crate::services::maintenance::{CLUSTER_VERSION, SERVER_VERSION};
 use crate::traffic::CODES;
 use crate::worker::{Shared, Worker};
 
@@ -47,6 +47,8 @@ pub(super) async fn page(worker: &Worker) -> String {
     if let Some(times) = &status.write_times {
         write_disk_times(&mut page, times);
     }
+    let watchers = watch_stats(&worker.node).watchers;
+    page.gauge("etcd_debugging_mvcc_watcher_total", "Open watches of this node, on both ports.", watchers);
     write_calls(&mut page, &worker.shared);
     if let Ok(process) = LinuxStats.process() {
         page.gauge("process_resident_memory_bytes", "Memory of the process in RAM.", process.resident_bytes);
@@ -58,6 +60,8 @@ pub(super) async fn page(worker: &Worker) -> String {
 fn write_server(page: &mut Page, status: &NodeStatus) {
     let mut family = page.family("etcd_server_version", "gauge", "Always 1. The label has the version.");
     family.value(&[("server_version", SERVER_VERSION)], 1);
+    let mut family = page.family("etcd_cluster_version", "gauge", "Always 1. The label has the version.");
+    family.value(&[("cluster_version", CLUSTER_VERSION.trim_end_matches(".0"))], 1);
     let has_leader = status.cluster.as_ref().is_some_and(ClusterStatus::has_leader);
     page.gauge("etcd_server_has_leader", "Whether this node knows a leader.", u8::from(has_leader));
     let totals = &status.replication_totals;
@@ -110,6 +114,8 @@ fn write_store(page: &mut Page, status: &NodeStatus) {
         let help = "Size of the store at which the disk is so full that writes are refused.";
         page.gauge("etcd_server_quota_backend_bytes", help, size.saturating_add(room));
     }
+    page.counter("etcd_mvcc_put_total", "Keys that the local store has set.", store.sets);
+    page.counter("etcd_mvcc_delete_total", "Keys that the local store has deleted.", store.deletes);
     page.gauge("etcd_debugging_mvcc_keys_total", "Estimated keys in the local store.", store.keys_estimate);
     page.gauge("etcd_debugging_mvcc_current_revision", "Revision of the local store.", store.revision);
     let help = "Oldest revision in the history.";
@@ -134,6 +140,12 @@ fn write_calls(page: &mut Page, shared: &Shared) {
         (traffic.grpc_received_bytes.load(Relaxed), "Bytes of gRPC messages from clients.");
     page.counter("etcd_network_client_grpc_received_bytes_total", help, received);
     let calls = METHODS.map(|(method, ..)| (method, traffic.totals(method)));
+    let mut family = page.family("etcd_server_client_requests_total", "counter", "Calls that have started.");
+    for (kind, is_unary) in [(UNARY, true), ("stream", false)] {
+        let of_kind = calls.iter().filter(|(method, _)| (grpc_type(*method) == UNARY) == is_unary);
+        let started: u64 = of_kind.map(|(_, totals)| totals.started).sum();
+        family.value(&[("client_api_version", "unknown"), ("type", kind)], started);
+    }
     let mut family = page.family("grpc_server_started_total", "counter", "Calls that have started.");
     calls.iter().for_each(|(method, totals)| family.value(&labels(*method), totals.started));
     let mut family = page.family("grpc_server_handled_total", "counter", "Calls that have ended.");

@@ -14,16 +14,19 @@ use futures::stream::unfold;
 use hyper::body::Incoming;
 
 use self::session::Session;
+use self::watches::Watches;
 use crate::answer::AnswerBody;
 use crate::call::Call;
 use crate::error::Error;
 use crate::stream;
 
 pub(crate) fn open(body: Incoming, call: &Call) -> Result<AnswerBody, Error> {
+    let watches = Watches::default();
+    call.caller.depend_on(watches.access_check());
     let mut of_stream = call.follow_up();
-    // Before each message, the stream checks that the caller has lost nothing since now.
+    // Before each message, the stream checks that the caller may still read the keys of all its watches.
     of_stream.caller = call.caller.clone();
-    let session = Box::new(Session::new(of_stream, body));
+    let session = Box::new(Session::new(of_stream, watches, body));
     stream::answer(
         call,
         unfold(session, async |mut session| Some((session.next().await.transpose()?, session))),

@@ -69,7 +69,6 @@ impl Notice {
         Self::new(revision, WatchResponse { watch_id, ..Default::default() })
     }
 
-    /// With these, the client has all events up to `revision`.
     pub(super) fn events(watch_id: i64, revision: Revision, events: WatchEvents, format: Format) -> Self {
         Self { events, format, ..Self::progress(watch_id, revision) }
     }

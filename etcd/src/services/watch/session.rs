@@ -33,14 +33,14 @@ pub(super) struct Session {
 }
 
 impl Session {
-    pub(super) fn new(call: Call, body: Incoming) -> Self {
+    pub(super) fn new(call: Call, watches: Watches, body: Incoming) -> Self {
         let period = call.worker.shared.options.progress_interval;
         let mut progress_timer = interval_at(Instant::now() + period, period);
         progress_timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
         Self {
             requests: Requests::new(&call, body),
             call,
-            watches: Watches::default(),
+            watches,
             progress_timer,
             compacted: None,
             large: None,
@@ -171,7 +171,7 @@ impl Session {
         };
         let start = (create.start_revision != 0).then(|| positive(create.start_revision).unwrap_or(1));
         let request = vaultdb_actors::WatchRequest {
-            keys,
+            keys: keys.clone(),
             start,
             with_before: create.prev_kv,
             sets: !create.filters.contains(&FilterType::Noput.into()),
@@ -186,7 +186,9 @@ impl Session {
         };
         let created = Notice::created(id, watch.created_at());
         let format = Format { with_before: create.prev_kv, in_fragments: create.fragment };
-        self.watches.add(id, watch, start.unwrap_or(0), format, create.progress_notify);
+        self.watches.add(id, watch, keys, start.unwrap_or(0), format, create.progress_notify);
+        // The stream checks these keys from now on. This covers the time since the request was admitted.
+        call.caller.recheck(node).await?;
         Ok(created)
     }
 }

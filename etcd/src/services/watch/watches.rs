@@ -3,7 +3,9 @@
 //! Invariant: progress up to a revision is reported after all events up to it, and before any later one. All watches of
 //! the stream stop at that revision meanwhile, so it is chosen only once none of them has to read the history.
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
+use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, Ordering::AcqRel};
 use std::sync::Arc;
 use std::task::{Context, Poll, Wake, Waker};
@@ -11,7 +13,7 @@ use std::task::{Context, Poll, Wake, Waker};
 use futures::task::AtomicWaker;
 use parking_lot::Mutex;
 use vaultdb_actors::{Watch, WatchEvents};
-use vaultdb_kv::{ReadError, Refusal, Revision};
+use vaultdb_kv::{KeySet, Need, Principal, ReadError, Refusal, Revision};
 
 use super::notice::{Format, Notice, NO_WATCH};
 use crate::error::Error;
@@ -19,6 +21,8 @@ use crate::error::Error;
 #[derive(Default)]
 pub(super) struct Watches {
     by_id: BTreeMap<i64, Entry>,
+    /// The keys of each watch, which the stream's check of access shares.
+    keys: Rc<RefCell<BTreeMap<i64, KeySet>>>,
     next_id: i64,
     woken: Arc<Woken>,
     progress: Option<Progress>,
@@ -47,6 +51,8 @@ struct Entry {
     /// Since the last periodic progress.
     had_events: bool,
     owes_progress: bool,
+    /// The revision in its last header. Those of a watch never decrease.
+    announced: Revision,
 }
 
 #[derive(Default)]
@@ -82,6 +88,12 @@ impl Watches {
         self.by_id.is_empty()
     }
 
+    /// Tells whether somebody may read the keys of all watches that the stream has at that time.
+    pub(super) fn access_check(&self) -> impl Fn(&Principal) -> bool + 'static {
+        let keys = self.keys.clone();
+        move |principal| keys.borrow().values().all(|keys| principal.allows(&Need::read(keys)))
+    }
+
     /// The id that the client wants, or for 0 the next free one. `None` if it is taken.
     pub(super) fn choose_id(&mut self, wanted: i64) -> Option<i64> {
         let is_free = |id: &i64| *id != NO_WATCH && !self.by_id.contains_key(id);
@@ -97,20 +109,32 @@ impl Watches {
         &mut self,
         id: i64,
         watch: Watch,
+        keys: KeySet,
         start: Revision,
         format: Format,
         wants_progress: bool,
     ) {
         let waker = Arc::new(WatchWaker { id, is_queued: AtomicBool::new(false), woken: self.woken.clone() });
         waker.wake_by_ref();
+        self.keys.borrow_mut().insert(id, keys);
         self.by_id.insert(
             id,
-            Entry { watch, start, waker, format, wants_progress, had_events: false, owes_progress: false },
+            Entry {
+                watch,
+                start,
+                waker,
+                format,
+                wants_progress,
+                had_events: false,
+                owes_progress: false,
+                announced: 0,
+            },
         );
     }
 
     /// Returns whether it existed.
     pub(super) fn remove(&mut self, id: i64) -> bool {
+        self.keys.borrow_mut().remove(&id);
         self.by_id.remove(&id).is_some()
     }
 
@@ -186,9 +210,8 @@ impl Watches {
                 waker.wake();
                 return Poll::Ready(self.notice(id, events).map(Some));
             }
-            if let Some(revision) =
-                std::mem::take(&mut entry.owes_progress).then(|| entry.watch.progress()).flatten()
-            {
+            let progress = std::mem::take(&mut entry.owes_progress).then(|| entry.watch.progress()).flatten();
+            if let Some(revision) = progress.filter(|revision| *revision >= entry.announced) {
                 return Poll::Ready(Ok(Some(Notice::progress(id, revision))));
             }
         }
@@ -206,11 +229,15 @@ impl Watches {
         let (events, entry) = (events?, self.by_id.get_mut(&id).expect("it was just polled"));
         entry.had_events = true;
         let last = events.last().map_or(0, |event| event.revision);
-        // The revisions in the headers of a watch never decrease.
+        let reached = entry.watch.progress().unwrap_or(last);
+        // As in etcd, a watch that catches up learns how far behind it is.
+        let is_behind = reached < entry.watch.created_at() || entry.watch.lags();
+        let revision = if is_behind { entry.watch.store_revision() } else { reached };
         let limit = match self.progress {
             Some(Progress::Reporting { revision, .. }) => revision,
             _ => Revision::MAX,
         };
-        Ok(Notice::events(id, entry.watch.progress().unwrap_or(last).min(limit), events, entry.format))
+        entry.announced = entry.announced.max(revision.min(limit));
+        Ok(Notice::events(id, entry.announced, events, entry.format))
     }
 }

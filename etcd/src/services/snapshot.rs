@@ -1,0 +1,106 @@
+//! The method `Snapshot`: a backup of this node, in VaultDB's format or in etcd's (ADR 47).
+
+use std::io::{self, Write};
+use std::pin::pin;
+
+use bytes::Bytes;
+use futures::stream::{iter, once, poll_fn, Stream, StreamExt, TryStreamExt};
+use tokio::sync::mpsc::{channel, Sender};
+use tokio::task::spawn_blocking;
+use tokio::time::timeout_at;
+use tonic::Code;
+use vaultdb_actors::{users, Backup, Padding};
+use vaultdb_etcd_data::{Auth, SnapshotWriter};
+use vaultdb_kv::backup::BackupFormat;
+use vaultdb_kv::{Consistency, Need};
+
+use crate::answer::AnswerBody;
+use crate::call::Call;
+use crate::error::Error;
+use crate::proto::etcdserverpb::{SnapshotRequest, SnapshotResponse};
+use crate::stream;
+
+/// Far below the 4 MiB that gRPC clients accept by default.
+const MESSAGE_BYTES: usize = 64 * 1024;
+/// Messages that wait for the client.
+const MESSAGES_MAX: usize = 16;
+/// The temporary file may take this part of the disk space that is left for writes.
+const ROOM_DIVISOR: u64 = 2;
+
+pub(crate) async fn snapshot(_: SnapshotRequest, call: &Call) -> Result<AnswerBody, Error> {
+    let blocks = match call.worker.shared.options.snapshots_in_etcd_format {
+        true => in_etcd_format(call).await?.boxed_local(),
+        false => backup(call, Padding::Etcd).await?.boxed_local(),
+    };
+    let blobs = blocks.map_ok(|block| {
+        iter(Vec::from_iter(block.chunks(MESSAGE_BYTES).map(|blob| Ok(block.slice_ref(blob)))))
+    });
+    let (wire, outbox) = (call.wire, call.client.outbox.clone());
+    let message = move |blob| outbox.add(wire.encode_streamed(&SnapshotResponse { blob }), None);
+    stream::answer(call, blobs.try_flatten().map_ok(message))
+}
+
+async fn backup(call: &Call, padding: Padding) -> Result<impl Stream<Item = Result<Bytes, Error>>, Error> {
+    let (node, timeout) = (&call.worker.node, call.worker.shared.options.request_timeout);
+    let backup = Backup::begin(node, Consistency::Linearizable.into(), call.deadline).await?;
+    // Its clients cannot ask for a format, so they keep the one with which this port began.
+    let blocks = backup.stream(node, BackupFormat::V2, timeout, padding)?;
+    Ok(blocks.map_err(|error| Error::new(Code::Unavailable, error)))
+}
+
+/// The first message follows once the whole backup is sorted.
+async fn in_etcd_format(call: &Call) -> Result<impl Stream<Item = Result<Bytes, Error>>, Error> {
+    let (node, shared) = (&call.worker.node, &call.worker.shared);
+    let turn = timeout_at(call.deadline.into(), shared.snapshot_turn.clone().lock_owned()).await;
+    let turn = turn.map_err(|_| Error::TOO_MANY_REQUESTS)?;
+    let backup = backup(call, Padding::None).await?;
+    let auth = Auth::new(users::known(node), call.worker.is_auth_enabled());
+    if !auth.users.users().is_empty() {
+        // The file has the hashes of their passwords.
+        call.caller.check(&Need::Admin)?;
+    }
+    let room = node.status().await.disk_room_bytes.map_or(u64::MAX, |bytes| bytes / ROOM_DIVISOR);
+    let scratch_dir = shared.options.scratch_dir.clone();
+    let (blocks_in, mut blocks) = channel::<Result<Bytes, Error>>(1);
+    let (blobs_in, mut blobs) = channel(MESSAGES_MAX);
+    // It ends soon after the client has gone, because that closes both channels.
+    spawn_blocking(move || {
+        let _turn = turn;
+        let convert = || {
+            let failed = |error| Error::new(Code::FailedPrecondition, error);
+            let mut writer = SnapshotWriter::new(&scratch_dir, room, auth).map_err(failed)?;
+            while let Some(block) = blocks.blocking_recv() {
+                writer.add(&block?).map_err(failed)?;
+            }
+            writer.finish(Blobs(&blobs_in)).map_err(failed)
+        };
+        if let Err(error) = convert() {
+            // The client may have gone.
+            let _ = blobs_in.blocking_send(Err(error));
+        }
+    });
+    let feeding = async move {
+        let mut backup = pin!(backup);
+        while let Some(block) = backup.next().await {
+            if blocks_in.send(block).await.is_err() {
+                break;
+            }
+        }
+        poll_fn(move |context| blobs.poll_recv(context))
+    };
+    Ok(once(feeding).flatten())
+}
+
+struct Blobs<'s>(&'s Sender<Result<Bytes, Error>>);
+
+impl Write for Blobs<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let blob = &bytes[..bytes.len().min(MESSAGE_BYTES)];
+        let sent = self.0.blocking_send(Ok(Bytes::copy_from_slice(blob)));
+        sent.map(|()| blob.len()).map_err(|_| io::ErrorKind::BrokenPipe.into())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
