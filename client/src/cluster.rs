@@ -12,7 +12,7 @@ use vaultdb_kv::member::check_address;
 use vaultdb_kv::{BadInput, Consistency, LeaseId, Revision};
 
 use crate::client::{Client, Credentials, Limits, Response};
-use crate::error::{ErrorKind, RequestError, WriteError};
+use crate::error::{none_if, ErrorKind, RequestError, WriteError};
 use crate::failover::{json, Failover, STATUS_PATH};
 use crate::follow::Follow;
 use crate::history::{Compacted, Diff, KeyHistory, Moment, Revisions, Undo};
@@ -24,6 +24,7 @@ use crate::request::Request;
 use crate::settings::Settings;
 use crate::txn::{DeletedKeys, Txn, TxnResponse};
 use crate::usage::{Usage, UsageQuery};
+use crate::users::Users;
 use crate::watch::{Watch, WatchOptions};
 
 const KEYS: &str = "/v1/kv";
@@ -348,6 +349,11 @@ impl Cluster {
         Settings(self.nodes.clone())
     }
 
+    /// Signs users in, and manages them and their roles.
+    pub fn users(&self) -> Users {
+        Users(self.nodes.clone())
+    }
+
     /// After an unknown outcome, revoke the token and create it again.
     pub async fn create_token(&self, token: &NewToken) -> Result<CreatedToken, WriteError> {
         let body = serde_json::to_vec(token).expect("strings are always JSON");
@@ -386,14 +392,5 @@ impl Cluster {
             Some(level) => request.query("consistency", level.to_string()),
             None => request,
         }
-    }
-}
-
-fn none_if<T>(code: &str, result: Result<T, WriteError>) -> Result<Option<T>, WriteError> {
-    match result {
-        Err(WriteError::NotApplied(error) | WriteError::Unknown(error)) if error.code() == Some(code) => {
-            Ok(None)
-        }
-        result => result.map(Some),
     }
 }

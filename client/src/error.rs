@@ -146,3 +146,13 @@ fn root_cause(mut cause: &(dyn Error + 'static)) -> String {
         },
     }
 }
+
+/// For a write at which the error with this code is an ordinary result.
+pub(crate) fn none_if<T>(code: &str, result: Result<T, WriteError>) -> Result<Option<T>, WriteError> {
+    match result {
+        Err(WriteError::NotApplied(error) | WriteError::Unknown(error)) if error.code() == Some(code) => {
+            Ok(None)
+        }
+        result => result.map(Some),
+    }
+}

@@ -16,6 +16,7 @@ mod lease;
 mod listing;
 mod messages;
 mod own_cluster;
+mod permission;
 mod request;
 /// For nodes only. It may change in any release.
 #[doc(hidden)]
@@ -24,6 +25,7 @@ mod settings;
 pub mod tls;
 mod txn;
 mod usage;
+mod users;
 mod value_diff;
 mod watch;
 mod watch_stream;
@@ -44,11 +46,14 @@ pub use messages::{
     CertifiedToken, ClientCertificate, ClusterStatus, CreatedToken, Deleted, JoinRequest, JoinResponse,
     NewToken, NodeStatus, Status, TokenInfo,
 };
+pub use permission::{Permission, Scope};
 pub use settings::Settings;
 pub use txn::{Compare, DeletedKeys, Keys, OpResult, Operation, Txn, TxnResponse};
 pub use usage::{PartUsage, Usage, UsageAmount, UsageOrder, UsageQuery, UsageSize, UsageTotal};
+pub use users::{RoleInfo, UserInfo, Users};
 pub use value_diff::{DiffLine, LineKind, ValueDiff};
 pub use vaultdb_kv::transaction::Relation;
+pub use vaultdb_kv::users::Rights;
 pub use vaultdb_kv::{BadInput, Consistency, Grants, LeaseId, Revision};
 pub use watch::{Watch, WatchOptions};
 pub use watch_stream::Event;

@@ -82,6 +82,13 @@ class AnyNode(unittest.TestCase):
             client(NODE).put("k" * 5000, "v")
         self.assertEqual(refused.exception.code, "key_too_large")
 
+    def test_only_text_and_bytes_are_values(self):
+        db = client(NODE)
+        db.put("typed", bytearray(b"1"))
+        for value in (None, 0, [], {}):
+            self.assertRaises(TypeError, db.put, "typed", value)
+        self.assertEqual(db.get("typed").value, b"1")
+
     def test_a_token_is_not_sent_in_plain_text(self):
         self.assertRaises(ValueError, vaultdb.Client, NODE, token="secret")
 

@@ -389,7 +389,7 @@ def _problem(body: bytes) -> dict[str, Any]:
 
 
 def _bytes(text: str | bytes) -> bytes:
-    return text.encode() if isinstance(text, str) else text
+    return text.encode() if isinstance(text, str) else memoryview(text).tobytes()  # None raises TypeError.
 
 
 def _path(key: str | bytes) -> str:

@@ -121,7 +121,9 @@ pub(crate) fn authorize(
     }
     caller.admit(&worker.shared.edge.rate_limits)?;
     Ok(match access {
-        Access::Public | Access::Identity | Access::KeysOfRequest => caller.check(&Need::Identity),
+        Access::Public | Access::Identity | Access::KeysOfRequest | Access::AdminOrOwn => {
+            caller.check(&Need::Identity)
+        }
         Access::ReadKey => caller.check(&Need::ReadKey(&key_from_path(raw_key)?)),
         Access::WriteKey => caller.check(&Need::WriteKey(&key_from_path(raw_key)?)),
         Access::Metrics | Access::Operator => caller.check(&Need::Operator),

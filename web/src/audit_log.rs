@@ -78,6 +78,16 @@ impl<'a> Audited<'a> {
             | Route::Token => is_change,
             // A backup has all data, and the cluster secret makes a node a member.
             Route::Snapshot | Route::ClusterSecret => verb == Verb::Get,
+            // Also reads, as on the etcd port.
+            Route::Users
+            | Route::User
+            | Route::Roles
+            | Route::Role
+            | Route::UserPassword
+            | Route::UserGrant
+            | Route::UserRevoke
+            | Route::RoleGrant
+            | Route::RoleRevoke => true,
             Route::Diff
             | Route::History
             | Route::Usage
@@ -94,6 +104,7 @@ impl<'a> Audited<'a> {
             | Route::Cluster
             | Route::OpenApi
             | Route::Home
+            | Route::Sessions
             | Route::Unknown => false,
         }
     }

@@ -25,6 +25,8 @@ pub(crate) enum Code {
     NoSuchMember,
     WriteNotKnown,
     TokenNotFound,
+    UserNotFound,
+    RoleNotFound,
     LeaseNotFound,
     MethodNotAllowed,
     NotText,
@@ -60,7 +62,7 @@ pub(crate) enum Code {
 }
 
 /// Status, name and title of each code, in the order of [`Code`]. A code has one title (RFC 9457, section 3.1.3).
-pub(crate) const CODES: [(Code, u16, &str, &str); 44] = [
+pub(crate) const CODES: [(Code, u16, &str, &str); 46] = [
     (Code::InvalidJson, 400, "invalid_json", "The body is not the expected JSON"),
     (Code::InvalidKey, 400, "invalid_key", "The key is malformed"),
     (Code::InvalidParameter, 400, "invalid_parameter", "A parameter is malformed or not supported"),
@@ -73,6 +75,8 @@ pub(crate) const CODES: [(Code, u16, &str, &str); 44] = [
     (Code::NoSuchMember, 404, "no_such_member", "The member does not exist"),
     (Code::WriteNotKnown, 404, "write_not_known", "The outcome of the write is no longer stored"),
     (Code::TokenNotFound, 404, "token_not_found", "The token does not exist"),
+    (Code::UserNotFound, 404, "user_not_found", "The user does not exist"),
+    (Code::RoleNotFound, 404, "role_not_found", "The role does not exist"),
     (Code::LeaseNotFound, 404, "lease_not_found", "The lease does not exist"),
     (Code::MethodNotAllowed, 405, "method_not_allowed", "The route does not support this method"),
     (Code::NotText, 406, "not_text", "The value is not UTF-8 text"),

@@ -46,6 +46,16 @@ pub(crate) enum Route {
     Home,
     Tokens,
     Token,
+    Sessions,
+    Users,
+    User,
+    UserPassword,
+    UserGrant,
+    UserRevoke,
+    Roles,
+    Role,
+    RoleGrant,
+    RoleRevoke,
     ClusterSecret,
     Unknown,
 }
@@ -71,6 +81,8 @@ pub(crate) enum Access {
     AnyWrite,
     Operator,
     Admin,
+    /// Admins, and users for themselves and their roles. The handler checks the name.
+    AdminOrOwn,
     Join,
     JoinOrOperator,
 }
@@ -79,7 +91,7 @@ pub(crate) enum Access {
 type Methods = &'static [(Verb, Access)];
 
 /// Path of each route and its methods, in the order of [`Route`]. `HEAD` is allowed where `GET` is.
-pub(crate) const ROUTES: [(Route, &str, Methods); 41] = [
+pub(crate) const ROUTES: [(Route, &str, Methods); 51] = [
     (Route::Keys, "/key", &[(Verb::Post, Access::KeysOfRequest)]),
     (Route::Key, "/key/{key}", &[(Verb::Get, Access::ReadKey), (Verb::Delete, Access::WriteKey)]),
     (
@@ -132,6 +144,16 @@ pub(crate) const ROUTES: [(Route, &str, Methods); 41] = [
     (Route::Home, "/", &[(Verb::Get, Access::Public)]),
     (Route::Tokens, "/v1/tokens", &[(Verb::Get, Access::Admin), (Verb::Post, Access::Admin)]),
     (Route::Token, "/v1/tokens/{name}", &[(Verb::Delete, Access::Admin)]),
+    (Route::Sessions, "/v1/sessions", &[(Verb::Post, Access::Public)]),
+    (Route::Users, "/v1/users", &[(Verb::Get, Access::Admin), (Verb::Post, Access::Admin)]),
+    (Route::User, "/v1/users/{name}", &[(Verb::Get, Access::AdminOrOwn), (Verb::Delete, Access::Admin)]),
+    (Route::UserPassword, "/v1/users/{name}/password", &[(Verb::Post, Access::Admin)]),
+    (Route::UserGrant, "/v1/users/{name}/grant", &[(Verb::Post, Access::Admin)]),
+    (Route::UserRevoke, "/v1/users/{name}/revoke", &[(Verb::Post, Access::Admin)]),
+    (Route::Roles, "/v1/roles", &[(Verb::Get, Access::Admin), (Verb::Post, Access::Admin)]),
+    (Route::Role, "/v1/roles/{name}", &[(Verb::Get, Access::AdminOrOwn), (Verb::Delete, Access::Admin)]),
+    (Route::RoleGrant, "/v1/roles/{name}/grant", &[(Verb::Post, Access::Admin)]),
+    (Route::RoleRevoke, "/v1/roles/{name}/revoke", &[(Verb::Post, Access::Admin)]),
     (Route::ClusterSecret, "/v1/cluster-secret", &[(Verb::Get, Access::Join)]),
     (Route::Unknown, "unknown", &[]),
 ];
@@ -172,8 +194,17 @@ impl Route {
         if let Some(name) = path.strip_prefix("/v1/tokens/") {
             return (Route::Token, name);
         }
-        let found = ROUTES.iter().find(|(_, pattern, _)| *pattern == path);
-        (found.map_or(Route::Unknown, |(route, ..)| *route), "")
+        for group in ["/v1/users/", "/v1/roles/"] {
+            if let Some(rest) = path.strip_prefix(group) {
+                let (name, action) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+                return (Route::with_pattern(&format!("{group}{{name}}{action}")), name);
+            }
+        }
+        (Route::with_pattern(path), "")
+    }
+
+    fn with_pattern(wanted: &str) -> Route {
+        ROUTES.iter().find(|(_, pattern, _)| *pattern == wanted).map_or(Route::Unknown, |(route, ..)| *route)
     }
 
     /// The route's name in documentation and metrics.
@@ -201,6 +232,15 @@ impl Route {
         use Route::{Txn, Undo, Usage, Watch, Writes};
         matches!(self, Keys | Key | Kv | List | Writes | Watch | Txn | Diff | History | Usage | Undo)
             || matches!(self, Leases | Lease | KeepAlive | Lock)
+    }
+
+    /// Whether the route shows or changes users or roles.
+    pub(crate) fn is_for_users(self) -> bool {
+        use Route::{Role, RoleGrant, RoleRevoke, Roles, User, UserGrant, UserPassword, UserRevoke, Users};
+        matches!(
+            self,
+            Users | User | UserPassword | UserGrant | UserRevoke | Roles | Role | RoleGrant | RoleRevoke
+        )
     }
 
     /// Whether operators use the request to examine a cluster, also one without a quorum.
@@ -283,6 +323,9 @@ mod tests {
         assert_eq!(Route::find("/v1/faults"), (Route::Faults, ""));
         assert_eq!(Route::find("/v1/faults/7"), (Route::Fault, "7"));
         assert_eq!(Route::find("/v1/tokens/app"), (Route::Token, "app"));
+        assert_eq!(Route::find("/v1/users/grant"), (Route::User, "grant"));
+        assert_eq!(Route::find("/v1/roles/a%2Fb/grant"), (Route::RoleGrant, "a%2Fb"));
+        assert_eq!(Route::find("/v1/users/a/b").0, Route::Unknown);
         assert_eq!(Route::find("/v1/writes/3-17"), (Route::Writes, "3-17"));
         assert_eq!(Route::find("/v1/members/n.1"), (Route::Member, "n.1"));
         assert_eq!(Route::find("/v1/members/promote"), (Route::Member, "promote"));

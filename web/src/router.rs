@@ -30,7 +30,7 @@ use crate::handlers::long_poll::long_poll;
 use crate::handlers::txn::{self, TxnKind};
 use crate::handlers::{
     backup, early_ack, events, faults, follow, health, history, key_history, leases, list, locks, members,
-    metrics, openapi, settings, tokens, undo, usage, watch,
+    metrics, openapi, settings, tokens, undo, usage, users, watch,
 };
 use crate::problem::{Code, Effect, Problem};
 use crate::request::key_path::echo;
@@ -183,6 +183,9 @@ impl Router {
             Route::MemberFaults => faults::forward(worker, call, Payload::None, verb).await,
             Route::Config => Box::pin(settings::list(worker, call)).await,
             Route::Tokens => tokens::list(worker, call).await,
+            Route::Users | Route::Roles => Box::pin(users::list(worker, call, route)).await,
+            Route::User => Box::pin(users::user(worker, call)).await,
+            Route::Role => Box::pin(users::role(worker, call)).await,
             Route::ClusterSecret => tokens::cluster_secret(worker),
             Route::Keys
             | Route::Txn
@@ -196,6 +199,12 @@ impl Router {
             | Route::FollowPromote
             | Route::Fault
             | Route::Token
+            | Route::Sessions
+            | Route::UserPassword
+            | Route::UserGrant
+            | Route::UserRevoke
+            | Route::RoleGrant
+            | Route::RoleRevoke
             | Route::Unknown => Err(self.refuse(route, call.http)),
         }
     }
@@ -238,7 +247,9 @@ impl Router {
             (Route::Config, Verb::Post) => Box::pin(settings::change(worker, call, payload)).await,
             (Route::Tokens, Verb::Post) => tokens::create(worker, call, payload).await,
             (Route::Token, Verb::Delete) => tokens::revoke(worker, call, payload).await,
-            // Faults are not writes: their errors have no `applied`.
+            _ if route.is_for_users() => Box::pin(users::change(worker, call, payload, route)).await,
+            // Signing in and faults are not writes: their errors have no `applied`.
+            (Route::Sessions, Verb::Post) => return Box::pin(users::sign_in(worker, call, payload)).await,
             (Route::Faults, Verb::Post) => return faults::inject(worker, call, payload).await,
             (Route::Faults, Verb::Delete) => return faults::clear_all(worker, call, payload).await,
             (Route::Fault, Verb::Delete) => return faults::clear_one(worker, call, payload).await,

@@ -8,7 +8,7 @@ use actix_web::http::header::ACCEPT;
 use actix_web::http::Version;
 use actix_web::HttpRequest;
 use vaultdb_actors::{ConnectionLimit, Deadline, WorkerHandle};
-use vaultdb_edge::{Caller, Edge, Permit, StopSignal};
+use vaultdb_edge::{owned_leases, Caller, Edge, Permit, StopSignal};
 use vaultdb_kv::{LeaseChoice, LeaseId, Ttl};
 
 use crate::options::WebOptions;
@@ -100,6 +100,16 @@ impl Call<'_> {
             (None, Some(ttl)) => Ok(Some(LeaseChoice::New(self.caller.new_lease(None, ttl)))),
             (id, None) => Ok(id.map(LeaseChoice::Existing)),
         }
+    }
+
+    /// Called before a write that attaches keys to these leases.
+    pub(crate) async fn check_attach(
+        &self,
+        worker: &Worker,
+        ids: impl IntoIterator<Item = LeaseId>,
+        deadline: Instant,
+    ) -> Result<(), Problem> {
+        owned_leases::check_attach(&worker.node, self.caller, ids, deadline).await.map_err(Problem::of_write)
     }
 
     /// Whether the client asks for this stream. Other accepted media types do not matter.

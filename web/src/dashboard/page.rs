@@ -14,7 +14,8 @@ const STYLE: &str = concat!(
     include_str!("styles/base.css"),
     include_str!("styles/cluster.css"),
     include_str!("styles/keys.css"),
-    include_str!("styles/usage.css")
+    include_str!("styles/usage.css"),
+    include_str!("styles/users.css")
 );
 /// Each script uses only those before it.
 const SCRIPT: &str = concat!(
@@ -52,6 +53,8 @@ const SCRIPT: &str = concat!(
     include_str!("scripts/usage_map.js"),
     include_str!("scripts/usage.js"),
     include_str!("scripts/leases.js"),
+    include_str!("scripts/user_dialog.js"),
+    include_str!("scripts/users.js"),
     include_str!("scripts/connection.js"),
     include_str!("scripts/app.js")
 );

@@ -46,7 +46,7 @@ pub(crate) async fn read_body(
     call: &Call<'_>,
     payload: Payload,
     limit: BodyLimit,
-    permit: &Permit,
+    permit: impl Into<Option<&Permit>>,
     deadline: Instant,
 ) -> Result<Vec<u8>, Problem> {
     let headers = call.http.headers();
@@ -62,7 +62,7 @@ pub(crate) async fn read_body(
     }
     let preallocate = announced.map_or(0, |bytes| bytes.min(PREALLOCATE_BYTES_MAX as u64) as usize);
     let body =
-        collect_body(payload, limit.bytes_max, Some(permit), Vec::with_capacity(preallocate), deadline);
+        collect_body(payload, limit.bytes_max, permit.into(), Vec::with_capacity(preallocate), deadline);
     let body = body.await.map_err(|error| match error {
         BodyError::Broken(error) => {
             Problem::new(Code::InvalidParameter, format!("the body could not be read: {error}"))

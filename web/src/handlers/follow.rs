@@ -17,7 +17,7 @@ use crate::audit_log::note_names;
 use crate::handlers::admin_request::AdminRequest;
 use crate::handlers::body::{BodyLimit, SMALL_BODY};
 use crate::problem::{Code, Problem};
-use crate::request::json::{parse, parse_optional};
+use crate::request::json::{parse, parse_optional, DurationText};
 use crate::response::follow_json::{FollowView, PromotionView};
 use crate::response::reply::Reply;
 use crate::worker::{Call, Worker};
@@ -46,7 +46,7 @@ struct StartBody {
 #[serde(default, deny_unknown_fields)]
 struct PromoteBody {
     force: bool,
-    writer_period: Option<String>,
+    writer_period: Option<DurationText>,
 }
 
 impl From<FollowError> for Problem {
@@ -93,7 +93,7 @@ pub(crate) async fn start(worker: &Worker, call: Call<'_>, payload: Payload) -> 
 pub(crate) async fn promote(worker: &Worker, call: Call<'_>, payload: Payload) -> Result<Reply, Problem> {
     let request = AdminRequest::read(worker, &call, payload).await?;
     let PromoteBody { force, writer_period } = parse_optional(&request.body)?;
-    let writer_period = writer_period.as_deref().map_or(Ok(WRITER_PERIOD), parse_writer_period)?;
+    let writer_period = writer_period.map_or(Ok(WRITER_PERIOD), |text| parse_writer_period(&text.0))?;
     if force {
         note_names(call.http, vec!["force".into()]);
     }

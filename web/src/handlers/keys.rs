@@ -88,6 +88,9 @@ pub(crate) async fn write(
         // The outcome tells the revision of the key.
         call.caller.check(&Need::ReadKey(&key_from_path(call.raw_key)?))?;
     }
+    if let Write::SetLeased { lease: LeaseChoice::Existing(id), .. } = write {
+        call.check_attach(worker, [id], deadline).await?;
+    }
     if ack == Ack::Leader {
         return early_ack::accept(worker, write, deadline).await;
     }

@@ -15,7 +15,7 @@ use crate::audit_log::note_names;
 use crate::handlers::body::{read_body, SMALL_BODY};
 use crate::handlers::keys::explain_unknown;
 use crate::problem::Problem;
-use crate::request::json::parse;
+use crate::request::json::{parse, DurationText};
 use crate::request::preconditions::{refuse_preconditions, Preconditions};
 use crate::request::query::{find, find_number};
 use crate::response::reply::Reply;
@@ -27,7 +27,7 @@ const LISTED_KEYS_MAX: usize = 8;
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct GrantBody {
-    ttl: String,
+    ttl: DurationText,
 }
 
 #[derive(Serialize)]
@@ -52,7 +52,7 @@ pub(crate) async fn grant(worker: &Worker, call: Call<'_>, payload: Payload) -> 
     let (deadline, headers) = (deadline(worker, &call)?, call.http.headers());
     let idempotency_key = Preconditions::read(headers)?.into_idempotency_key()?;
     let body = read_body(worker, &call, payload, SMALL_BODY, &permit, deadline).await?;
-    let ttl = parse::<GrantBody>(&body)?.ttl.parse()?;
+    let ttl = parse::<GrantBody>(&body)?.ttl.0.parse()?;
     let is_repeatable = idempotency_key.is_some();
     let granted =
         leases::grant(&worker.node, call.caller.new_lease(None, ttl), idempotency_key, deadline).await;
@@ -80,7 +80,8 @@ pub(crate) async fn revoke(worker: &Worker, call: Call<'_>) -> Result<Reply, Pro
 pub(crate) async fn get(worker: &Worker, call: Call<'_>) -> Result<Reply, Problem> {
     let _permit = worker.shared.edge.admission.admit()?;
     let (id, deadline) = (call.raw_key.parse()?, deadline(worker, &call)?);
-    let lease = owned_leases::find::<Problem>(&worker.node, call.caller, id, deadline).await?;
+    let lease = leases::find(&worker.node, id, deadline).await?;
+    owned_leases::check_reader::<Problem>(&worker.node, call.caller, &lease, deadline).await?;
     let view = describe(worker, call.caller, lease, PAGE_ITEMS_MAX, deadline).await?;
     Ok(Reply::json(&view).of_read(Consistency::Linearizable))
 }

@@ -9,12 +9,12 @@ use tokio::time::sleep_until;
 use vaultdb_actors::locks::{self, Lock, LockOutcome, LockRequest};
 use vaultdb_actors::{transact, Transacted, TxnOptions};
 use vaultdb_kv::transaction::{OpAnswer, Operation};
-use vaultdb_kv::{Consistency, KeySet, LeaseId, Need, Revision};
+use vaultdb_kv::{Consistency, KeySet, LeaseChoice, LeaseId, Need, Revision};
 
 use crate::handlers::body::{read_body, SMALL_BODY};
 use crate::handlers::leases::deadline;
 use crate::problem::{Code, Problem};
-use crate::request::json::parse;
+use crate::request::json::{parse, DurationText};
 use crate::request::key_path::{echo, key_from_path};
 use crate::request::preconditions::refuse_preconditions;
 use crate::response::reply::Reply;
@@ -23,7 +23,7 @@ use crate::worker::{Call, Worker};
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct LockBody {
-    ttl: Option<String>,
+    ttl: Option<DurationText>,
     lease: Option<LeaseId>,
     #[serde(default)]
     holder: String,
@@ -53,9 +53,13 @@ pub(crate) async fn acquire(worker: &Rc<Worker>, call: Call<'_>, payload: Payloa
         (deadline(worker, &call)?, worker.shared.options.limits, worker.shared.options.request_timeout);
     let body = read_body(worker, &call, payload, SMALL_BODY, &permit, call.started + step_timeout).await;
     let LockBody { ttl, lease, holder } = body.and_then(|body| parse(&body))?;
-    let lease = call.choose_lease(lease, ttl.map(|text| text.parse()).transpose()?)?;
+    let lease = call.choose_lease(lease, ttl.map(|text| text.0.parse()).transpose()?)?;
     let lease = lease
         .ok_or_else(|| Problem::new(Code::InvalidJson, r#"give a ttl or a lease, as in {"ttl":"30s"}"#))?;
+    if let LeaseChoice::Existing(id) = lease {
+        call.check_attach(worker, [id], call.started + step_timeout).await?;
+    }
+    call.caller.depend_on_lock(lock.clone());
     let (id, held_by) = (lease.id(), format!("another key with the prefix {}", echo(&lock.0.lower)));
     let (waiter, caller) = (worker.clone(), call.caller.clone());
     let give_up = async move {

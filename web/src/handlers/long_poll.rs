@@ -60,6 +60,7 @@ async fn wait(
     let deadline = call.deadline(&params, options.request_timeout);
     let keys = watched_keys(route, call)?;
     call.caller.check(&Need::read(&keys))?;
+    call.caller.depend_on_reading(keys.clone());
     let permit = worker.admit_read(&params)?;
     let begun = begin(worker, keys, since, freshness, deadline).await;
     drop(permit);

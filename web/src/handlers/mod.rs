@@ -23,4 +23,5 @@ pub(crate) mod tokens;
 pub(crate) mod txn;
 pub(crate) mod undo;
 pub(crate) mod usage;
+pub(crate) mod users;
 pub(crate) mod watch;

@@ -74,7 +74,7 @@ mod tests {
             Access::Metrics | Access::Operator | Access::Compact | Access::ListLeases => {
                 json!([{"token": ["operator"]}])
             }
-            Access::Admin => json!([{"token": ["admin"]}]),
+            Access::Admin | Access::AdminOrOwn => json!([{"token": ["admin"]}]),
             Access::Join => json!([{"token": ["join"]}]),
             Access::AnyWrite => json!([{"token": ["write"]}]),
             Access::JoinOrOperator => json!([{"token": ["join"]}, {"token": ["operator"]}]),

@@ -19,7 +19,7 @@ use crate::audit_log::note_names;
 use crate::handlers::admin_request::AdminRequest;
 use crate::options::WebSecurity;
 use crate::problem::{Code, Effect, Problem};
-use crate::request::json::parse;
+use crate::request::json::{parse, DurationText};
 use crate::response::reply::{Media, Reply};
 use crate::worker::{Call, Worker};
 
@@ -41,7 +41,7 @@ struct TokenBody {
     admin: bool,
     #[serde(default)]
     join: bool,
-    ttl: Option<String>,
+    ttl: Option<DurationText>,
     #[serde(default)]
     certificate: bool,
     /// A `*` in a prefix is meant as that character.
@@ -134,7 +134,7 @@ fn issue(worker: &Worker, token: &Token) -> Result<CertificateView, Problem> {
 
 fn new_token(body: TokenBody, hash: TokenHash, now_ms: u64) -> Result<Token, Problem> {
     let TokenBody { name, read, write, operator, admin, join, ttl, .. } = body;
-    let ttl = ttl.map(|text| parse_duration(&text).map_err(|reason| Problem::parameter("ttl", reason)));
+    let ttl = ttl.map(|text| parse_duration(&text.0).map_err(|reason| Problem::parameter("ttl", reason)));
     let ttl = ttl.transpose()?.or(join.then_some(JOIN_TTL_DEFAULT));
     if ttl.is_some_and(|ttl| ttl < Duration::from_secs(1)) {
         return Err(Problem::parameter("ttl", "must be at least 1s"));

@@ -57,6 +57,7 @@ pub(crate) async fn run(
     };
     drop(body);
     txn.needs().try_for_each(|need| call.caller.check(&need))?;
+    call.check_attach(worker, txn.attached_leases(), deadline).await?;
     if worker.shared.edge.audit_log.has_writes() {
         note_names(call.http, txn.operations().filter_map(written_name).collect());
     }

@@ -36,6 +36,7 @@ pub(crate) async fn watch(worker: &Rc<Worker>, call: Call<'_>, head_only: bool) 
     let request = parse_watch(query, last_id)?;
     let until = find_number(query, "until")?.unwrap_or(Revision::MAX);
     call.caller.check(&Need::read(&request.keys))?;
+    call.caller.depend_on_reading(request.keys.clone());
     let _permit = worker.admit_read(&params)?;
     let deadline = call.deadline(&params, worker.shared.options.request_timeout);
     if let Some(start) = request.start {

@@ -4,7 +4,10 @@ use std::borrow::Cow;
 use std::fmt;
 
 use bytes::Bytes;
-use serde::de::{DeserializeOwned, DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
+use serde::de::{
+    self, Deserialize, DeserializeOwned, DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess,
+    Visitor,
+};
 use vaultdb_kv::limits::BATCH_PAIRS_MAX;
 use vaultdb_kv::{text, BadInput, Key, Limits, Value};
 
@@ -64,6 +67,22 @@ pub(crate) fn parse_pairs(body: &[u8], limits: &Limits) -> Result<Vec<(Key, Valu
 
 fn invalid(error: serde_json::Error) -> Problem {
     Problem::new(Code::InvalidJson, error.to_string())
+}
+
+/// A duration, not yet parsed. The error for a number shows how to write it.
+#[derive(Debug)]
+pub(crate) struct DurationText(pub(crate) String);
+
+impl<'de> Deserialize<'de> for DurationText {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        match serde_json::Value::deserialize(deserializer)? {
+            serde_json::Value::String(text) => Ok(Self(text)),
+            other => Err(de::Error::custom(format!(
+                "a duration is a string with a unit: write it as \"{}s\"",
+                other.as_f64().filter(|seconds| (1.0..1e12).contains(seconds)).unwrap_or(60.0)
+            ))),
+        }
+    }
 }
 
 /// Returns the pairs or the first that is invalid, and the number of all. Pairs beyond [`BATCH_PAIRS_MAX`] are

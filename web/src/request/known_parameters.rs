@@ -90,6 +90,7 @@ pub(crate) fn known_parameters(route: Route, verb: Verb) -> impl Iterator<Item =
         Route::Usage => &["prefix", "separator", "sort", "limit", "window", "exact"],
         Route::Undo => &["prefix", "from", "to", "after", "tz"],
         Route::Leases if verb.is_read() => &["after", "limit"],
+        Route::Users | Route::Roles if verb.is_read() => &["after"],
         Route::Lock if verb == Verb::Delete => &["lease"],
         Route::Events => &["since"],
         Route::Observation => &["since", "figures_since_ms"],
@@ -149,12 +150,11 @@ impl<'a> Ignored<'a> {
 /// `name` is not a parameter of this route.
 fn may_ignore(route: Route, verb: Verb, name: &str) -> bool {
     // Any parameter may have been meant to narrow what these do, which cannot be taken back. No release has ignored one here.
-    if !verb.is_read()
-        && matches!(
-            route,
-            Route::List | Route::Undo | Route::Compact | Route::Follow | Route::FollowPromote | Route::Config
-        )
-    {
+    let is_final = matches!(
+        route,
+        Route::List | Route::Undo | Route::Compact | Route::Follow | Route::FollowPromote | Route::Config
+    );
+    if !verb.is_read() && (is_final || route.is_for_users()) {
         return false;
     }
     if SELECTORS_OF_0_2_0.contains(&name) {

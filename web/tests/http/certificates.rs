@@ -6,6 +6,7 @@ use serde_json::{json, Value};
 use tempfile::NamedTempFile;
 use vaultdb_edge::CertificateRules;
 use vaultdb_kit::client_certificates::{add_user, delete_user, ClientCa, Identity};
+use vaultdb_kv::ClientCertGrants;
 
 use crate::access::{grants, Operation, KNOWN};
 use crate::client::{Answer, Chunks, Conn, Credentials};
@@ -13,8 +14,9 @@ use crate::server::{until, PortOptions, TestServer};
 
 fn start(grants_all: bool, change: impl FnOnce(&mut PortOptions)) -> (TestServer, ClientCa) {
     let authority = ClientCa::default();
+    let grants = if grants_all { ClientCertGrants::All } else { ClientCertGrants::User };
     let server = TestServer::secure(|options, _| {
-        options.edge.certificates = Some(CertificateRules { trust: authority.trust.clone(), grants_all });
+        options.edge.certificates = Some(CertificateRules { trust: authority.trust.clone(), grants });
         change(options);
     });
     server.put(&format!("/v1/kv/{KNOWN}"), "the value").ok();

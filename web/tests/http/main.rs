@@ -38,6 +38,7 @@ mod typed_input;
 mod undo;
 mod unreadable;
 mod usage;
+mod user_routes;
 mod users;
 mod values;
 mod watch;

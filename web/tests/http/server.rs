@@ -88,7 +88,8 @@ impl TestServer {
         let credentials = Credentials { tls: tls.into(), token: secrets.admin_credential(unix_ms()) };
         let security = |web: &mut PortOptions, node: &mut Options| {
             let trust = ClientTrust::open(&secrets, None).unwrap();
-            web.edge.certificates = Some(CertificateRules { trust, grants_all: false });
+            web.edge.certificates =
+                Some(CertificateRules { trust, grants: vaultdb_kv::ClientCertGrants::User });
             node.cluster_secrets = Some(secrets.clone());
             web.security = Some(WebSecurity {
                 tls: server.into(),

@@ -61,6 +61,19 @@ fn durations_have_days_and_several_units() {
 }
 
 #[test]
+fn a_ttl_without_a_unit_is_answered_with_its_spelling() {
+    let server = TestServer::secure(|_, _| ());
+    for (target, body, spelling) in [
+        ("/v1/leases", r#"{"ttl": 60}"#, r#""60s""#),
+        ("/v1/locks/a", r#"{"ttl": 1.5}"#, r#""1.5s""#),
+        ("/v1/tokens", r#"{"name": "app", "ttl": 3600}"#, r#""3600s""#),
+    ] {
+        let problem = server.post(target, body).problem(400, "invalid_json");
+        assert!(problem["detail"].as_str().unwrap().contains(spelling), "{problem}");
+    }
+}
+
+#[test]
 fn times_are_local_to_the_given_zone() {
     let server = TestServer::start();
     server.fake.set(|behavior| behavior.clock_ms = Some(unix_ms() - 3 * DAY_MS));

@@ -1,11 +1,14 @@
-// Signs in and out, and sends requests with the access token.
+// Signs in and out, and sends requests with the access token, or with the session of a user in its place.
 //
-// Invariant: the token stays in this tab, and is sent only to the node that served the page.
+// Invariant: the token stays in this tab, and is sent only to the node that served the page. A password is not kept.
 const access = (() => {
   const STORED_AS = 'vaultdb-token';
+  const USER_STORED_AS = 'vaultdb-user';
   const REQUEST_TIMEOUT_MS = 15000;
 
   let token = stored((storage) => storage.getItem(STORED_AS));
+  // Null with an access token.
+  let user = stored((storage) => storage.getItem(USER_STORED_AS));
 
   // Browsers may forbid pages to store anything. Then a reload ends the session.
   function stored(use) {
@@ -16,9 +19,11 @@ const access = (() => {
     }
   }
 
-  function keep(next) {
-    token = next;
-    stored((storage) => (next ? storage.setItem(STORED_AS, next) : storage.removeItem(STORED_AS)));
+  function keep(nextToken, nextUser = null) {
+    [token, user] = [nextToken, nextUser];
+    for (const [name, value] of [[STORED_AS, token], [USER_STORED_AS, user]]) {
+      stored((storage) => (value ? storage.setItem(name, value) : storage.removeItem(name)));
+    }
   }
 
   // `fetch` with the token.
@@ -44,18 +49,35 @@ const access = (() => {
     document.body.classList.toggle('is-secure', isLocked || Boolean(token));
     $('sign-in').hidden = !isLocked;
     $('sign-out').hidden = isLocked || !token;
+    setText($('sign-out'), user ? `Sign out ${user}` : 'Sign out');
   }
 
   // Shows the form after a request was refused with 401.
   function ask() {
-    setText($('sign-in-result'), token ? 'This token is not valid: it is unknown, was revoked or has expired.' : '');
+    const reason = user ? 'Your session has ended. Sign in again.' : 'This token is not valid: it is unknown, was revoked or has expired.';
+    const field = $(user ? 'user-name' : 'token');
+    setText($('sign-in-result'), token ? reason : '');
     keep(null);
     lock(true);
-    $('token').focus();
+    field.focus();
+  }
+
+  async function signInWithPassword(open) {
+    const [name, password] = [$('user-name').value, $('user-password').value];
+    $('user-password').value = '';
+    setText($('sign-in-result'), '');
+    const { status, body } = await request('/v1/sessions', { method: 'POST', body: JSON.stringify({ name, password }) });
+    if (status !== 200) return setText($('sign-in-result'), `Not signed in: ${body.detail}.`);
+    keep(body.token, name);
+    return open();
   }
 
   function start(open) {
-    $('sign-in').addEventListener('submit', (event) => {
+    $('with-password').addEventListener('submit', (event) => {
+      event.preventDefault();
+      signInWithPassword(open);
+    });
+    $('with-token').addEventListener('submit', (event) => {
       event.preventDefault();
       keep($('token').value.trim());
       $('token').value = '';
@@ -69,5 +91,5 @@ const access = (() => {
     open();
   }
 
-  return { send, request, isUnknown, ask, start, accept: () => lock(false), isSignedIn: () => Boolean(token) };
+  return { send, request, isUnknown, ask, start, accept: () => lock(false), isSignedIn: () => Boolean(token), isUser: () => Boolean(user) };
 })();

@@ -1,6 +1,6 @@
 // Starts the dashboard, chooses the view, and passes each frame from /v1/cluster to the parts of the page.
 (() => {
-  const VIEWS = ['cluster', 'keys', 'usage', 'leases', 'runbook'];
+  const VIEWS = ['cluster', 'keys', 'usage', 'leases', 'users', 'runbook'];
 
   // The views that the token allows.
   let allowed = [];
@@ -22,6 +22,8 @@
     else usage.clear();
     if (view === 'leases') leases.load();
     else leases.stop();
+    if (view === 'users') users.load();
+    else users.stop();
   }
 
   function onAccess(status) {
@@ -30,13 +32,14 @@
       allowed = [];
       access.ask();
       keyChanges.clear();
-      summary.showVerdict({ state: 'waiting', title: 'Sign in', advice: 'This cluster requires an access token.' });
+      summary.showVerdict({ state: 'waiting', title: 'Sign in', advice: 'This cluster requires an access token, or a user and a password.' });
     } else if (status === 403) {
       allowed = ['keys', 'usage'];
       access.accept();
-      summary.showVerdict({ state: 'waiting', isMinor: true, title: 'Keys only', advice: 'This token lacks the grant operator, which the cluster view needs.' });
+      const lack = access.isUser() ? 'This user lacks the role root' : 'This token lacks the grant operator';
+      summary.showVerdict({ state: 'waiting', isMinor: true, title: 'Keys only', advice: `${lack}, which the cluster view needs.` });
     } else {
-      allowed = VIEWS;
+      allowed = VIEWS.filter((name) => name !== 'users' || access.isSignedIn());
       access.accept();
       tokens.show();
     }

@@ -1,0 +1,137 @@
+//! What admins can ask about users and roles, and how a user signs in.
+
+use hyper::Method;
+use serde::de::{DeserializeOwned, IgnoredAny};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use crate::error::{RequestError, WriteError};
+use crate::failover::{json, Failover};
+use crate::permission::{Permission, Scope};
+use crate::request::Request;
+
+const USERS: &str = "/v1/users";
+const ROLES: &str = "/v1/roles";
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UserInfo {
+    pub name: String,
+    pub roles: Vec<String>,
+    /// Without one, the user signs in only with a certificate.
+    pub has_password: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RoleInfo {
+    pub name: String,
+    pub permissions: Vec<Permission>,
+}
+
+#[derive(Deserialize)]
+struct Page<T> {
+    #[serde(alias = "users", alias = "roles")]
+    items: Vec<T>,
+    next: Option<String>,
+}
+
+#[derive(Deserialize)]
+struct Session {
+    token: String,
+}
+
+/// From [`crate::Cluster::users`]. A change is not repeated after an unknown outcome, because it could undo a later one.
+#[derive(Debug, Clone)]
+pub struct Users(pub(crate) Failover);
+
+impl Users {
+    /// Returns a session, which takes the place of a token in [`crate::Credentials`].
+    pub async fn sign_in(&self, name: &str, password: &str) -> Result<String, RequestError> {
+        let request = post("/v1/sessions", &json!({ "name": name, "password": password }));
+        Ok(self.0.read(request, json::<Session>).await?.answer.token)
+    }
+
+    pub async fn list(&self) -> Result<Vec<UserInfo>, RequestError> {
+        self.all_pages(USERS).await
+    }
+
+    pub async fn get(&self, name: &str) -> Result<UserInfo, RequestError> {
+        Ok(self.0.read(Request::named(Method::GET, USERS, name.as_bytes()), json).await?.answer)
+    }
+
+    pub async fn add(&self, name: &str, password: Option<&str>) -> Result<(), WriteError> {
+        self.change(post(USERS, &json!({ "name": name, "password": password }))).await
+    }
+
+    pub async fn remove(&self, name: &str) -> Result<(), WriteError> {
+        self.change(Request::named(Method::DELETE, USERS, name.as_bytes())).await
+    }
+
+    /// Ends the sessions of the user.
+    pub async fn set_password(&self, name: &str, password: Option<&str>) -> Result<(), WriteError> {
+        self.act(USERS, name, "password", &json!({ "password": password })).await
+    }
+
+    pub async fn grant_role(&self, user: &str, role: &str) -> Result<(), WriteError> {
+        self.act(USERS, user, "grant", &json!({ "role": role })).await
+    }
+
+    pub async fn revoke_role(&self, user: &str, role: &str) -> Result<(), WriteError> {
+        self.act(USERS, user, "revoke", &json!({ "role": role })).await
+    }
+
+    pub async fn roles(&self) -> Result<Vec<RoleInfo>, RequestError> {
+        self.all_pages(ROLES).await
+    }
+
+    pub async fn role(&self, name: &str) -> Result<RoleInfo, RequestError> {
+        Ok(self.0.read(Request::named(Method::GET, ROLES, name.as_bytes()), json).await?.answer)
+    }
+
+    pub async fn add_role(&self, name: &str) -> Result<(), WriteError> {
+        self.change(post(ROLES, &json!({ "name": name }))).await
+    }
+
+    /// Also takes it from all users.
+    pub async fn remove_role(&self, name: &str) -> Result<(), WriteError> {
+        self.change(Request::named(Method::DELETE, ROLES, name.as_bytes())).await
+    }
+
+    /// Replaces the permission for the same keys.
+    pub async fn grant_permission(&self, role: &str, permission: &Permission) -> Result<(), WriteError> {
+        self.act(ROLES, role, "grant", permission).await
+    }
+
+    pub async fn revoke_permission(&self, role: &str, scope: &Scope) -> Result<(), WriteError> {
+        self.act(ROLES, role, "revoke", scope).await
+    }
+
+    async fn all_pages<T: DeserializeOwned>(&self, route: &str) -> Result<Vec<T>, RequestError> {
+        let (mut all, mut next) = (Vec::new(), Some(String::new()));
+        while let Some(after) = next {
+            let request = Request::new(Method::GET, route).query("after", after);
+            let page: Page<T> = self.0.read(request, json).await?.answer;
+            all.extend(page.items);
+            next = page.next;
+        }
+        Ok(all)
+    }
+
+    async fn act(
+        &self,
+        route: &str,
+        name: &str,
+        action: &str,
+        body: &impl Serialize,
+    ) -> Result<(), WriteError> {
+        let path = Request::named(Method::POST, route, name.as_bytes()).path;
+        self.change(post(&format!("{path}/{action}"), body)).await
+    }
+
+    async fn change(&self, request: Request) -> Result<(), WriteError> {
+        self.0.write_once::<IgnoredAny>(request).await.map(drop)
+    }
+}
+
+fn post(path: &str, body: &impl Serialize) -> Request {
+    Request::json(Method::POST, path, serde_json::to_vec(body).expect("strings are always JSON"))
+}
