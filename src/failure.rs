@@ -22,6 +22,9 @@ pub enum Failure {
     /// What runs the process must start it again.
     #[error("fatal error: {0}")]
     Unfit(String),
+    /// The node was removed from its cluster, so no restart helps.
+    #[error("{reason}")]
+    Removed { reason: String, code: i32 },
     #[error("key not found: {0}")]
     KeyNotFound(String),
     #[error("{0}")]
@@ -42,6 +45,7 @@ impl Failure {
     pub fn report(&self) -> i32 {
         let code = match self {
             Failure::Exit(code) => return *code,
+            Failure::Removed { code, .. } => *code,
             Failure::Other(_) => 1,
             Failure::Usage(_) => 2,
             Failure::KeyNotFound(_) => 3,
@@ -73,6 +77,7 @@ impl From<WriteError> for Failure {
 fn advice(error: &RequestError) -> &'static str {
     match error.failures.last().map(|failure| &failure.kind) {
         Some(ErrorKind::Status { message, .. }) if message.contains("the client certificate") => "",
+        Some(ErrorKind::Status { message, .. }) if message.contains("the password is wrong") => "",
         Some(ErrorKind::Status { status: 401, .. }) => ". Give a valid token with --token-file, --token or VAULTDB_TOKEN",
         Some(ErrorKind::Unreachable(reason)) if reason.contains("certificate") => ". Check --tls-ca or VAULTDB_TLS_CA",
         _ if error.is_unreachable() => {

@@ -2,7 +2,7 @@
 
 use std::future::Future;
 use std::io;
-use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
+use std::net::TcpListener;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,16 +17,19 @@ use tokio::time::timeout;
 use vaultdb_actors::{LocalSettings, NodeHandle, System};
 use vaultdb_config::{Config, MemoryShares};
 use vaultdb_consensus::bootstrap::{boot, wait_for_leader, Restorer};
-use vaultdb_consensus::Consensus;
-use vaultdb_edge::{limit_buffers, Edge};
+use vaultdb_consensus::{Consensus, Dismissal};
+use vaultdb_edge::{Edge, EdgeOptions};
 use vaultdb_etcd::EtcdServer;
+use vaultdb_kv::etcd_member::EtcdMember;
 use vaultdb_kv::{DiskBudget, Faults};
 use vaultdb_web::ServerHandle;
 
 use crate::cluster_settings::local_settings;
 use crate::continuous_backup::ContinuousBackup;
 use crate::data_dir_lock::DataDirLock;
+use crate::etcd_mode::{refuse_directory_of_etcd, EtcdMode};
 use crate::failure::Failure;
+use crate::listeners::Listeners;
 use crate::logging::start_logging;
 use crate::memory::Memory;
 use crate::node_options::{
@@ -35,6 +38,7 @@ use crate::node_options::{
 };
 use crate::parent_process::exit_with_parent;
 use crate::security::{print_first_steps, Mode, Security};
+use crate::service_manager::report_ready;
 
 /// Longest shutdown.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(9_500);
@@ -43,15 +47,39 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(9_500);
 ///
 /// # Errors
 /// [`Failure`].
-pub fn run(restorer: Option<Arc<dyn Restorer>>, mut config: Config) -> Result<(), Failure> {
+pub fn run(restorer: Option<Arc<dyn Restorer>>, config: Config) -> Result<(), Failure> {
+    prepare_process(&config)?;
+    if !config.inmem {
+        refuse_directory_of_etcd(&config.data_dir)?;
+    }
+    run_prepared(restorer, config, None)
+}
+
+/// From here on, the process has a log.
+///
+/// # Errors
+/// [`Failure`].
+pub fn prepare_process(config: &Config) -> Result<(), Failure> {
     exit_with_parent()?;
     start_logging(&config.log);
     allow_open_files();
     // The kernel clears 2 MiB for the first byte of each huge page. That doubles the time to start and takes half as much memory again.
     let _ = disable_transparent_huge_pages(true);
-    for warning in vaultdb_config::warnings(&config) {
+    for warning in vaultdb_config::warnings(config) {
         log::warn!("{warning}");
     }
+    Ok(())
+}
+
+/// The rest of [`run`], after [`prepare_process`].
+///
+/// # Errors
+/// [`Failure`].
+pub fn run_prepared(
+    restorer: Option<Arc<dyn Restorer>>,
+    mut config: Config,
+    etcd_mode: Option<&EtcdMode>,
+) -> Result<(), Failure> {
     let memory = Memory::of(&config)?;
     let shares = &memory.shares;
     let settings = local_settings(&config)?;
@@ -59,22 +87,14 @@ pub fn run(restorer: Option<Arc<dyn Restorer>>, mut config: Config) -> Result<()
         true => None,
         false => Some(DataDirLock::pin(&mut config.data_dir)?),
     };
-    let mode = Mode::of(&config, store_options(shares), log_options(&config, shares))?;
-    // Before anything on disk changes.
-    let http = bind("HTTP", &config.haddr)?;
-    let raft = bind("Raft", &config.raddr)?;
-    let etcd = config.etcd_addr.as_ref().map(|address| bind("etcd", address)).transpose()?;
-    if let Some(bytes) = shares.socket_buffer_bytes {
-        if let Err(error) = etcd.iter().chain([&http]).try_for_each(|listener| limit_buffers(listener, bytes))
-        {
-            log::warn!(
-                "cannot limit the buffers of sockets: {error}; slow clients may exceed the memory budget"
-            );
-        }
-    }
+    let mode = match etcd_mode {
+        Some(_) => Mode::Plain,
+        None => Mode::of(&config, store_options(shares), log_options(&config, shares))?,
+    };
+    let listeners = Listeners::bind(&config, etcd_mode)?;
+    shares.socket_buffer_bytes.into_iter().for_each(|bytes| listeners.limit_buffers(bytes));
     let runtime = rt::System::new();
-    let mut serving =
-        Box::pin(serve(&config, &memory, mode, settings, restorer, Listeners { http, raft, etcd }));
+    let mut serving = Box::pin(serve((&config, etcd_mode), &memory, mode, settings, restorer, listeners));
     let result = runtime.block_on(async {
         tokio::select! {
             result = &mut serving => result,
@@ -95,28 +115,8 @@ fn allow_open_files() {
     let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
 }
 
-/// Binds the first address of the name, IPv4 before IPv6.
-fn bind(what: &str, addr: &str) -> Result<TcpListener, Failure> {
-    let bind = || -> io::Result<TcpListener> {
-        let mut resolved: Vec<SocketAddr> = addr.to_socket_addrs()?.collect();
-        resolved.sort_by_key(SocketAddr::is_ipv6);
-        TcpListener::bind(&resolved[..])
-    };
-    bind().map_err(|e| cannot_listen(what, addr, &e))
-}
-
-fn cannot_listen(what: &str, addr: &str, error: &io::Error) -> Failure {
-    Failure::Other(format!("cannot listen on {what} address {addr}: {error}"))
-}
-
-struct Listeners {
-    http: TcpListener,
-    raft: TcpListener,
-    etcd: Option<TcpListener>,
-}
-
 async fn serve(
-    config: &Config,
+    (config, etcd_mode): (&Config, Option<&EtcdMode>),
     memory: &Memory,
     mode: Mode,
     settings: LocalSettings,
@@ -134,13 +134,27 @@ async fn serve(
     let mut options = actor_options(config, memory, security, faults.clone(), disk_budget.clone());
     let backup = ContinuousBackup::new(config, &settings);
     (options.backup, options.settings) = (backup.progress.clone(), settings);
+    options.replaces_etcd = etcd_mode.is_some();
+    options
+        .space
+        .iter_mut()
+        .for_each(|space| space.quota_bytes = etcd_mode.and_then(|mode| mode.quota_bytes));
     let system = System::start(node_info(config), options);
     rt::spawn(backup.start(system.handle()));
     // Answers requests while the node waits for others, so that it can be examined.
-    let (servers, server) = start_servers(config, &memory.shares, security, http, etcd, system.handle())?;
+    let (servers, server) = match (etcd_mode, http) {
+        (Some(mode), _) => (start_etcd_ports(config, &memory.shares, mode, etcd, &system.handle())?, None),
+        (None, http) => {
+            let (http, etcd) = (http.expect("only a node in etcd's place has none"), etcd.into_iter().next());
+            let (servers, server) =
+                start_servers(config, &memory.shares, security, http, etcd, system.handle())?;
+            (servers, Some(server))
+        }
+    };
     let mut ended = pin!(ended(&system, server, signalled));
 
-    let options = boot_options(config, &memory.shares, security, restorer, raft, faults, disk_budget);
+    let mut options = boot_options(config, &memory.shares, security, restorer, raft, faults, disk_budget);
+    options.peer_certificate = etcd_mode.and_then(|mode| mode.peer_certificate.clone());
     let booted = tokio::select! {
         booted = boot(options) => booted.map_err(Failure::from),
         outcome = &mut ended => return stop(outcome, &servers, &system, None).await,
@@ -153,12 +167,22 @@ async fn serve(
         security.set_node_id(consensus.status().node.id);
     }
     system.attach(consensus.clone());
-    rt::spawn(system.handle().announce_etcd_address(config.advertise_etcd_addr.clone().unwrap_or_default()));
     rt::spawn(system.handle().announce_flags());
-    rt::spawn(announce_ready(consensus.clone(), system.handle(), config.clone(), security.cloned()));
+    if let Some(mode) = etcd_mode {
+        rt::spawn(announce_member(system.handle(), mode.member.clone()));
+    } else {
+        rt::spawn(
+            system.handle().announce_etcd_address(config.advertise_etcd_addr.clone().unwrap_or_default()),
+        );
+        rt::spawn(announce_ready(consensus.clone(), system.handle(), config.clone(), security.cloned()));
+    }
     let outcome = tokio::select! {
         reason = consensus.failed() => Err(Failure::Unfit(reason)),
-        reason = consensus.dismissed() => Err(Failure::Other(reason)),
+        Dismissal { reason, is_removed } = consensus.dismissed() => Err(if is_removed {
+            Failure::Removed { reason, code: config.exit_code_when_removed as i32 }
+        } else {
+            Failure::Other(reason)
+        }),
         outcome = ended => outcome,
     };
     stop(outcome, &servers, &system, Some(&consensus)).await
@@ -166,14 +190,14 @@ async fn serve(
 
 /// The ports for clients.
 struct Servers {
-    http: ServerHandle,
+    http: Option<ServerHandle>,
     etcd: Option<EtcdServer>,
 }
 
 impl Servers {
     async fn stop(&self, graceful: bool) {
         let etcd = OptionFuture::from(self.etcd.as_ref().map(|etcd| etcd.stop(graceful)));
-        tokio::join!(self.http.stop(graceful), etcd);
+        tokio::join!(OptionFuture::from(self.http.as_ref().map(|http| http.stop(graceful))), etcd);
     }
 }
 
@@ -194,7 +218,27 @@ fn start_servers(
         .map_err(|error| Failure::Other(format!("HTTP server: {error}")))?;
     let etcd = etcd.map(|listener| EtcdServer::start(listener, etcd_options, edge, &node));
     let etcd = etcd.transpose().map_err(|error| Failure::Other(format!("etcd server: {error}")))?;
-    Ok((Servers { http, etcd }, rt::spawn(server)))
+    Ok((Servers { http: Some(http), etcd }, rt::spawn(server)))
+}
+
+fn start_etcd_ports(
+    config: &Config,
+    shares: &MemoryShares,
+    mode: &EtcdMode,
+    listeners: Vec<TcpListener>,
+    node: &NodeHandle,
+) -> Result<Servers, Failure> {
+    let certificates = mode.client_certificates.clone();
+    let edge = Edge::start(&config.id, &EdgeOptions { certificates, ..edge_options(config, shares, None) })
+        .map_err(|error| Failure::Other(error.to_string()))?;
+    let mut options = etcd_options(config, shares, &web_options(config, shares, None));
+    options.snapshots_in_etcd_format = true;
+    let ports = listeners.into_iter().zip(mode.ports.iter().map(|(_, port)| port.clone())).collect();
+    let etcd = EtcdServer::start_on(ports, options, edge, node);
+    Ok(Servers {
+        http: None,
+        etcd: Some(etcd.map_err(|error| Failure::Other(format!("etcd server: {error}")))?),
+    })
 }
 
 /// Resolves with the first signal to stop, and logs it.
@@ -218,18 +262,28 @@ async fn announce_ready(consensus: Consensus, node: NodeHandle, config: Config, 
     }
     let scheme = if security.is_some() { "https" } else { "http" };
     log::info!("ready: {scheme}://{}", config.advertise_haddr);
+    report_ready();
+}
+
+/// Scripts that start etcd wait for these words.
+async fn announce_member(node: NodeHandle, member: EtcdMember) {
+    let urls = member.client_urls.join(",");
+    node.announce_etcd_member(member).await;
+    node.wait_started().await;
+    log::info!("ready to serve client requests: {urls}");
+    report_ready();
 }
 
 /// Returns when the node has to stop, unless consensus is the reason.
 async fn ended(
     system: &System,
-    server: JoinHandle<io::Result<()>>,
+    server: Option<JoinHandle<io::Result<()>>>,
     signalled: impl Future<Output = ()>,
 ) -> Result<(), Failure> {
     tokio::select! {
         () = signalled => Ok(()),
         reason = system.escalated() => Err(Failure::Unfit(reason)),
-        ended = server => {
+        Some(ended) = OptionFuture::from(server) => {
             let error = ended.map_err(io::Error::from).and_then(|ended| ended).err();
             let reason = error.map_or("it stopped".into(), |e| e.to_string());
             Err(Failure::Other(format!("HTTP server: {reason}")))

@@ -152,7 +152,9 @@ pub fn etcd_options(config: &Config, shares: &MemoryShares, web: &WebOptions) ->
         stall_timeout: web.stall_timeout,
         tcp_user_timeout: web.tcp_user_timeout,
         shutdown_timeout: web.shutdown_timeout,
-        progress_interval: EtcdOptions::PROGRESS_INTERVAL,
+        progress_interval: Duration::from_millis(config.watch_progress_interval_ms),
+        snapshots_in_etcd_format: false,
+        scratch_dir: if config.inmem { std::env::temp_dir() } else { config.data_dir.clone() },
     }
 }
 
@@ -214,7 +216,7 @@ pub fn boot_options(
     shares: &MemoryShares,
     security: Option<&Security>,
     restorer: Option<Arc<dyn Restorer>>,
-    raft_listener: TcpListener,
+    raft_listeners: Vec<TcpListener>,
     faults: Arc<Faults>,
     disk_budget: Arc<DiskBudget>,
 ) -> BootOptions {
@@ -238,12 +240,13 @@ pub fn boot_options(
         addr: member_addr(config),
         join: config.join.clone(),
         learner: config.learner,
-        form: (config.bootstrap_expect > 1).then(|| FormOptions {
+        form: (config.bootstrap_expect > 1 || restorer.is_some()).then(|| FormOptions {
             expect: usize_of(config.bootstrap_expect),
             peers: config.peers.clone(),
             restorer,
         }),
-        raft_listener,
+        raft_listeners,
+        peer_certificate: None,
         rebuild_after_corruption: config.rebuild_after_corruption,
         cluster_secrets: security.map(|security| security.cluster_secrets.clone()),
         certificates: security.map(|security| security.certificates.clone()),

@@ -8,8 +8,16 @@ use crate::commands::node_args::variable;
 use crate::failure::Failure;
 
 /// Flags of client commands that may also come before the command. Each takes a value.
-const CLIENT_FLAGS: [&str; 6] =
-    ["--endpoints", "--token", "--token-file", "--tls-ca", "--output", "--timeout"];
+const CLIENT_FLAGS: [&str; 8] = [
+    "--endpoints",
+    "--token",
+    "--token-file",
+    "--user",
+    "--password-file",
+    "--tls-ca",
+    "--output",
+    "--timeout",
+];
 /// A word is a misspelt command if it has at most one typo for this many letters of the command.
 const LETTERS_PER_TYPO: usize = 4;
 

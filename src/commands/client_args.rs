@@ -12,9 +12,12 @@ use vaultdb_kv::member::check_address;
 use vaultdb_kv::text;
 use vaultdb_kv::units::parse_duration;
 
+use crate::commands::block_on::block_on;
 use crate::commands::node_args::variable;
 use crate::commands::output::Output;
+use crate::commands::password::current_password;
 use crate::commands::target::Target;
+use crate::failure::Failure;
 use crate::input_file::{locate, read_bytes, read_text};
 
 const ENDPOINTS_DEFAULT: &str = ":11000";
@@ -137,20 +140,71 @@ pub struct ClusterArgs {
     /// Format of the result
     #[arg(long, value_enum, value_name = "FORMAT", default_value = "text")]
     pub output: Output,
+    /// Sign in as this user instead of with a token; asks for the password
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["token", "token_file"])]
+    user: Option<String>,
+    /// File with the password for signing in; - is standard input
+    #[arg(long, value_name = "FILE")]
+    password_file: Option<PathBuf>,
     #[command(flatten)]
     client: ClientArgs,
 }
 
 impl ClusterArgs {
+    /// With `--user`, this signs in.
+    ///
     /// # Errors
-    /// One sentence that names the flag or the variable.
-    pub fn check(&self, env: &[(OsString, OsString)], defaults: Options) -> Result<Cluster, String> {
+    /// [`Failure::Usage`] with the flag or the variable, or why the sign-in failed.
+    pub fn check(&self, env: &[(OsString, OsString)], defaults: Options) -> Result<Cluster, Failure> {
+        let (endpoints, mut options) = self.options(env, defaults).map_err(Failure::usage)?;
+        if let Some(user) = &self.user {
+            let session = self.sign_in(user, &endpoints, &options)?;
+            options.credentials.bearer = Some(Arc::new(move || session.clone()));
+        } else if self.password_file.is_some() {
+            return Err(Failure::usage(
+                "flag --password-file: it is for signing in, so also give --user. A new password goes into --new-password-file",
+            ));
+        }
+        cluster(&endpoints, options)
+    }
+
+    /// Signs in, and returns the session.
+    ///
+    /// # Errors
+    /// As [`ClusterArgs::check`].
+    pub fn session(&self, user: &str, env: &[(OsString, OsString)]) -> Result<String, Failure> {
+        let (endpoints, options) = self.options(env, Options::default()).map_err(Failure::usage)?;
+        self.sign_in(user, &endpoints, &options)
+    }
+
+    fn options(
+        &self,
+        env: &[(OsString, OsString)],
+        defaults: Options,
+    ) -> Result<(Vec<String>, Options), String> {
         let credentials = self.client.clone().credentials(env)?;
         let endpoints = endpoints("flag --endpoints", self.endpoints.as_deref(), env, &credentials)?;
-        let options = Options { credentials, timeout: self.timeout.unwrap_or(defaults.timeout), ..defaults };
-        // The error begins with the name of the option, which is also that of the flag.
-        Cluster::new(endpoints, options).map_err(|error| format!("flag --{error}"))
+        Ok((
+            endpoints,
+            Options { credentials, timeout: self.timeout.unwrap_or(defaults.timeout), ..defaults },
+        ))
     }
+
+    fn sign_in(&self, user: &str, endpoints: &[String], options: &Options) -> Result<String, Failure> {
+        if options.credentials.tls.is_none() {
+            return Err(Failure::usage(
+                "a password is only sent over TLS: give --tls-ca with the file <data-dir>/ca.pem of a node",
+            ));
+        }
+        let users = cluster(endpoints, options.clone())?.users();
+        let password = current_password(user, self.password_file.as_deref())?;
+        block_on(async { Ok(users.sign_in(user, &password).await?) })
+    }
+}
+
+fn cluster(endpoints: &[String], options: Options) -> Result<Cluster, Failure> {
+    // The error begins with the name of the option, which is also that of the flag.
+    Cluster::new(endpoints, options).map_err(|error| Failure::usage(format!("flag --{error}")))
 }
 
 /// The addresses that were `given` with `flag`, or else those of the variable, as `host:port`.

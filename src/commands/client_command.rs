@@ -20,9 +20,11 @@ use crate::commands::lease::LeaseArgs;
 use crate::commands::listing::ListingArgs;
 use crate::commands::lock::LockArgs;
 use crate::commands::members::{LeaderArgs, MembersArgs};
+use crate::commands::role::RoleArgs;
 use crate::commands::status::status;
 use crate::commands::txn::TxnArgs;
 use crate::commands::undo::UndoArgs;
+use crate::commands::user::UserArgs;
 use crate::commands::watch::WatchArgs;
 use crate::failure::Failure;
 
@@ -73,12 +75,16 @@ pub enum ClientCommand {
     Config(ConfigArgs),
     /// Makes the cluster a live copy of an etcd or of another VaultDB, and promotes it.
     Follow(FollowArgs),
+    /// Manages the users of a secure cluster: their passwords and roles.
+    User(UserArgs),
+    /// Manages the roles of a secure cluster, and their permissions.
+    Role(RoleArgs),
 }
 
 impl ClientCommand {
     /// # Errors
-    /// One sentence that names the flag or the variable.
-    pub fn cluster(&self, env: &[(OsString, OsString)]) -> Result<Cluster, String> {
+    /// As [`ClusterArgs::check`].
+    pub fn cluster(&self, env: &[(OsString, OsString)]) -> Result<Cluster, Failure> {
         let defaults = Options::default();
         match self {
             Self::Get(GetArgs { cluster, consistency, .. })
@@ -106,6 +112,8 @@ impl ClientCommand {
             | Self::Lease(LeaseArgs { cluster, .. })
             | Self::History(HistoryArgs { cluster, .. })
             | Self::Config(ConfigArgs { cluster, .. })
+            | Self::User(UserArgs { cluster, .. })
+            | Self::Role(RoleArgs { cluster, .. })
             | Self::Leader(LeaderArgs { cluster, .. })
             | Self::Members(MembersArgs { cluster, .. }) => cluster.check(env, defaults),
         }
@@ -139,6 +147,8 @@ impl ClientCommand {
                 Self::Leader(args) => args.run(cluster).await,
                 Self::Config(args) => args.run(cluster).await,
                 Self::Follow(args) => args.run(cluster).await,
+                Self::User(args) => args.run(cluster).await,
+                Self::Role(args) => args.run(cluster).await,
             }
         })
     }

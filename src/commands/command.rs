@@ -1,7 +1,7 @@
 //! From the command line to one command.
 
 use std::ffi::OsString;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::error::{ContextKind, ErrorKind};
 use clap::{CommandFactory, Parser, Subcommand};
@@ -15,6 +15,7 @@ use crate::commands::bench::{Bench, BenchArgs};
 use crate::commands::client_command::ClientCommand;
 use crate::commands::data_dir_name::{node_in_directory, suggested_commands};
 use crate::commands::dev::Dev;
+use crate::commands::etcd::{Etcd, EtcdArgs};
 use crate::commands::manual::{completions, write_man_pages};
 use crate::commands::node_args::NodeArgs;
 use crate::commands::output::print;
@@ -49,6 +50,7 @@ enum CommandArgs {
     Backup(BackupArgs),
     Restore(RestoreArgs),
     Recover(RecoverArgs),
+    Etcd(EtcdArgs),
     Probe(ProbeArgs),
     Bench(BenchArgs),
     /// Prints the completion script for a shell.
@@ -64,6 +66,7 @@ enum CommandArgs {
 #[derive(Debug)]
 pub enum Command {
     RunNode(Box<Config>),
+    Etcd(Box<Etcd>),
     Dev(Dev),
     Client(Cluster, Box<ClientCommand>),
     Probe(Probe),
@@ -78,16 +81,19 @@ pub enum Command {
 }
 
 impl Command {
-    /// Reads the command line, of which the first argument is the program, and checks it. Starts nothing.
+    /// Reads the command line, of which the first argument is the program, and checks it. Starts nothing, but signs a `--user` in.
     ///
     /// # Errors
-    /// [`Failure::Usage`].
+    /// [`Failure::Usage`], or why the sign-in failed.
     pub fn parse(
         args: impl IntoIterator<Item = OsString>,
         env: impl IntoIterator<Item = (OsString, OsString)>,
     ) -> Result<Self, Failure> {
-        let mut args = with_two_dashes(args.into_iter().skip(1));
-        let env: Vec<_> = env.into_iter().collect();
+        let (mut args, env): (_, Vec<_>) = (args.into_iter(), env.into_iter().collect());
+        if args.next().is_some_and(|program| Path::new(&program).ends_with("etcd")) {
+            return CommandArgs::Etcd(EtcdArgs { flags: args.collect() }).check(env);
+        }
+        let mut args = with_two_dashes(args);
         let root = CommandLine::command();
         let name = move_command_first(&root, &mut args);
         if let Some(node) = node_in_directory(&args, &env) {
@@ -109,7 +115,8 @@ impl Command {
     /// [`Failure`].
     pub fn run(self) -> Result<(), Failure> {
         match self {
-            Command::RunNode(config) => node::run(restorer(&config), *config),
+            Command::RunNode(config) => node::run(restorer(&config, None), *config),
+            Command::Etcd(etcd) => etcd.run(),
             Command::Dev(dev) => dev.run(),
             Command::Client(cluster, command) => command.run(&cluster),
             Command::Probe(probe) => probe.run(),
@@ -128,13 +135,15 @@ impl CommandArgs {
     fn check(self, env: Vec<(OsString, OsString)>) -> Result<Command, Failure> {
         Ok(match self {
             Self::Dev(dev) => Command::Dev(dev),
-            Self::Client(command) => {
-                Command::Client(command.cluster(&env).map_err(Failure::usage)?, Box::new(command))
-            }
-            Self::Token(args) => Command::Token(args.check(&env).map_err(Failure::usage)?),
+            Self::Client(command) => Command::Client(command.cluster(&env)?, Box::new(command)),
+            Self::Token(args) => Command::Token(args.check(&env)?),
             Self::Backup(args) => Command::Backup(args.check(&env).map_err(Failure::usage)?),
             Self::Restore(args) => Command::Restore(Box::new(args.check(env)?)),
             Self::Recover(args) => Command::Recover(Box::new(args.check(env)?)),
+            Self::Etcd(EtcdArgs { flags }) => match Etcd::text(&flags) {
+                Some(text) => Command::Print(text),
+                None => Command::Etcd(Box::new(Etcd::parse(&flags, &env)?)),
+            },
             Self::Probe(args) => Command::Probe(args.check(&env)?),
             Self::Bench(args) => Command::Bench(Box::new(args.plan(&env).map_err(Failure::usage)?)),
             Self::Completions { shell } => Command::Print(completions(CommandLine::command(), shell)),

@@ -9,7 +9,8 @@ use clap::Parser;
 
 use crate::commands::node_args::{variable, NodeArgs};
 
-const LATER_COMMANDS: [&str; 6] = ["config", "du", "follow", "history", "leader", "lease"];
+const LATER_COMMANDS: [&str; 9] =
+    ["config", "du", "etcd", "follow", "history", "leader", "lease", "role", "user"];
 
 #[derive(Parser)]
 struct NodeLine {

@@ -7,7 +7,7 @@ use vaultdb_kv::member::check_node_name;
 use vaultdb_kv::BadInput;
 
 use crate::commands::client_args::ClusterArgs;
-use crate::commands::output::{can_ask, confirm, show_key};
+use crate::commands::output::{confirm_unless, show_key};
 use crate::commands::status;
 use crate::failure::Failure;
 
@@ -74,9 +74,7 @@ impl MembersArgs {
             MembersAction::Remove { name, yes } => {
                 let action =
                     format!("remove {name}, which can then return only with an empty data directory");
-                if !yes && can_ask() && !confirm(&action)? {
-                    return Err(Failure::Other("not confirmed: nothing was changed".into()));
-                }
+                confirm_unless(yes, &action)?;
                 let answer: Value = cluster.remove_member(&name).await?;
                 output.print(&format!("{name} is removed"), &answer)
             }

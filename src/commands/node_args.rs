@@ -115,7 +115,8 @@ pub struct NodeArgs {
     /// PEM file of the authorities whose client certificates count
     #[arg(long, value_name = "FILE")]
     tls_client_ca: Option<OsString>,
-    /// What they may do: user (the grants of their common name) or all (all keys, leases and compaction) [default: user]
+    /// What they may do: user (the grants of their common name), all (all keys, leases and compaction), operator (also backups and
+    /// members) or admin (everything) [default: user]
     #[arg(long, value_name = "GRANTS")]
     client_cert_grants: Option<OsString>,
     /// Additional host names of this node, such as a load balancer's

@@ -37,6 +37,18 @@ impl Output {
         }
     }
 
+    /// As [`Output::print`], with any number of lines.
+    pub fn print_lines(
+        self,
+        lines: impl Iterator<Item = String>,
+        json: &impl Serialize,
+    ) -> Result<(), Failure> {
+        match self {
+            Output::Text => print(lines.map(|line| line + "\n").collect::<String>()),
+            Output::Json => self.print("", json),
+        }
+    }
+
     /// As [`Output::print`], with text for [`print_painted`].
     pub fn print_painted(self, text: &str, json: &impl Serialize) -> Result<(), Failure> {
         match self {
@@ -108,6 +120,14 @@ pub fn confirm(action: &str) -> Result<bool, Failure> {
     print(format!("Type yes to {action}: "))?;
     let mut answer = String::new();
     Ok(io::stdin().read_line(&mut answer).is_ok() && answer.trim() == "yes")
+}
+
+/// Asks on a terminal, unless `--yes` was given.
+pub fn confirm_unless(yes: bool, action: &str) -> Result<(), Failure> {
+    match yes || !can_ask() || confirm(action)? {
+        true => Ok(()),
+        false => Err(Failure::Other("not confirmed: nothing was changed".into())),
+    }
 }
 
 /// The fields of a node's answer that are shown as text. Its strings are escaped, so they are fit for [`print_painted`].

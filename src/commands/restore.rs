@@ -1,4 +1,4 @@
-//! `vaultdb restore`: a new data directory from a backup file or an archive.
+//! `vaultdb restore`: a new data directory from a backup file, an archive or the data of etcd.
 //!
 //! The backup is read once. This thread reads and verifies it while another one writes, and removes what it wrote after an error.
 
@@ -13,15 +13,17 @@ use std::thread;
 use clap::Parser;
 use tokio::sync::mpsc::{channel, Sender};
 use vaultdb_archive::read::{RestoreError, Source, Target};
-use vaultdb_archive::{Archive, Identities};
+use vaultdb_archive::{Archive, Identities, Location};
 use vaultdb_config::Config;
 use vaultdb_consensus::offline::{restore, OfflineError, OldState, RestorePlan, Restored};
+use vaultdb_etcd_data::{is_data_directory, is_database, DataDirectory, Database, MAGIC_END};
 use vaultdb_kv::backup::{BackupSummary, Piece, RestoreStep};
 use vaultdb_kv::{unix_ms, ClusterSecrets, Moment, Tokens};
 use vaultdb_storage::BackupFile;
 
-use crate::commands::backup::{archive_access, describe, read_identities, Place};
+use crate::commands::backup::{archive_access, describe, failed_at, read_identities, Place};
 use crate::commands::block_on::block_on;
+use crate::commands::etcd_source;
 use crate::commands::moment::{parse_moment, MOMENT_HELP};
 use crate::commands::new_cluster_args::{NewCluster, NewClusterArgs};
 use crate::commands::output::{print, remark};
@@ -60,7 +62,7 @@ pub struct RestoreArgs {
 // The arguments that say what to restore.
 #[derive(Debug, Parser)]
 pub struct StateArgs {
-    /// A backup file, - for standard input, or an archive: s3://BUCKET/PREFIX or a directory
+    /// A backup file, a snapshot or data directory of etcd, - for standard input, or an archive: s3://BUCKET/PREFIX or a directory
     #[arg(value_name = "FILE|URL")]
     pub place: PathBuf,
     /// The moment to restore from an archive [default: the newest]
@@ -97,7 +99,17 @@ impl StateArgs {
             ("--cluster", cluster_id.is_some()),
             ("--newest-credentials", credentials.newest_credentials),
         ];
-        let place = Place::parse(&place, &flags).map_err(Failure::usage)?;
+        let place = match Place::parse(&place, &flags).map_err(Failure::usage)? {
+            Place::Archive(Location::Directory(dir)) if is_data_directory(&dir) => {
+                if let Some((flag, _)) = flags.iter().find(|(_, is_given)| *is_given) {
+                    return Err(Failure::usage(format!(
+                        "{flag} needs an archive, not a data directory of etcd"
+                    )));
+                }
+                Place::File(dir)
+            }
+            place => place,
+        };
         let target = match to {
             Some(Moment::Revision(revision)) => Target::Revision(revision),
             _ => to
@@ -173,6 +185,9 @@ impl WantedState {
             data_dir: config.data_dir.clone(),
         });
         let (restored, origin) = match place {
+            Place::File(dir) if is_data_directory(&dir) => {
+                from_etcd(&plan, &dir, &DataDirectory::open(&dir).map_err(failed_at(&dir))?.database, choice)?
+            }
             Place::File(file) => from_file(&plan, &file, choice)?,
             Place::Archive(location) => block_on(async {
                 let access = archive_access(false, config.backup_machine_credentials);
@@ -208,7 +223,7 @@ fn from_file(
     file: &Path,
     choice: CredentialChoice<'_>,
 ) -> Result<(Restored, String), Failure> {
-    let (name, input, bytes): (_, Box<dyn Read>, _) = if is_standard_stream(file) {
+    let (name, mut input, bytes): (_, Box<dyn Read>, _) = if is_standard_stream(file) {
         let stdin = take_stdin().map_err(|error| Failure::usage(error.to_string()))?;
         if stdin.is_terminal() {
             return Err(Failure::usage(
@@ -217,11 +232,19 @@ fn from_file(
         }
         (Path::new("standard input"), Box::new(stdin), 0)
     } else {
-        let opened =
-            File::open(file).map_err(|error| Failure::Other(format!("{}: {error}", file.display())))?;
+        let opened = File::open(file).map_err(failed_at(file))?;
         let bytes = opened.metadata().map_or(0, |found| found.len());
         (file, Box::new(opened), bytes)
     };
+    let mut magic = Vec::new();
+    input.by_ref().take(MAGIC_END as u64).read_to_end(&mut magic).map_err(failed_at(name))?;
+    let input = magic.as_slice().chain(input);
+    if is_database(&magic) {
+        let opened =
+            if bytes > 0 { File::open(file) } else { etcd_source::copy_of_pipe(input, &plan.data_dir) };
+        let database = Database::open(opened.map_err(failed_at(name))?).map_err(failed_at(name))?;
+        return from_etcd(plan, name, &database, choice);
+    }
     let progress = match bytes {
         0 => progress::of_bytes("restoring"),
         _ => progress::of_total_bytes("restoring", bytes),
@@ -231,13 +254,27 @@ fn from_file(
         from_fn(|| backup.next_piece().map_err(|error| Failure::Other(error.to_string())).transpose());
     let beginning: Vec<Piece> = pieces.by_ref().take(2).collect::<Result<_, _>>()?;
     let saved = if let [_, Piece::Credentials(saved)] = &beginning[..] { Some(saved) } else { None };
-    let opened = choice.open(saved);
-    let (tokens, credentials) =
-        opened.map_err(|reason| Failure::Other(format!("{}: {reason}", name.display())))?;
+    let (tokens, credentials) = choice.open(saved).map_err(failed_at(name))?;
     let (steps, written) = start_writer(plan, None, tokens);
     let (sent, written) = (send_file(beginning.into_iter().map(Ok).chain(pieces), steps), written());
     let (summary, restored) = (sent?, written?);
     let content = describe(&restored.header, &summary.expect("the writer has got the end"));
+    Ok((restored, format!("{}\n{content}{credentials}", name.display())))
+}
+
+fn from_etcd(
+    plan: &Arc<RestorePlan>,
+    name: &Path,
+    database: &Database,
+    choice: CredentialChoice<'_>,
+) -> Result<(Restored, String), Failure> {
+    let (_progress, failed) = (progress::of_time("restoring"), failed_at(name));
+    let (tokens, credentials) = etcd_source::credentials(database, plan, choice).map_err(failed)?;
+    let pieces = etcd_source::pieces(database, plan).map_err(failed)?;
+    let (steps, written) = start_writer(plan, None, tokens);
+    let (sent, written) = (send_file(pieces.map(|piece| piece.map_err(failed)), steps), written());
+    let (_, restored) = (sent?, written?);
+    let content = format!("revision: {}\nkeys: {}\n", database.revision, restored.keys);
     Ok((restored, format!("{}\n{content}{credentials}", name.display())))
 }
 

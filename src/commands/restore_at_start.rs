@@ -22,14 +22,15 @@ const FLAGS_OF_A_NODE: &str = " (for a node: --restore-identity, --restore-to, -
 struct RestoreAtStart {
     place: PathBuf,
     config: Config,
+    bump_revision: Option<u64>,
     /// `90m` counts from here, however long the node waits for the others.
     started: Zoned,
 }
 
-/// `None` without `restore_from`.
-pub fn restorer(config: &Config) -> Option<Arc<dyn Restorer>> {
+/// `None` without `restore_from`. `bump_revision` is that of `vaultdb restore`.
+pub fn restorer(config: &Config, bump_revision: Option<u64>) -> Option<Arc<dyn Restorer>> {
     let place = config.restore_from.clone()?;
-    Some(Arc::new(RestoreAtStart { place, config: config.clone(), started: Zoned::now() }))
+    Some(Arc::new(RestoreAtStart { place, config: config.clone(), bump_revision, started: Zoned::now() }))
 }
 
 impl RestoreAtStart {
@@ -44,7 +45,7 @@ impl RestoreAtStart {
             credentials: CredentialArgs::default(),
         };
         let started_ms = self.started.timestamp().as_millisecond().cast_unsigned();
-        state.check(started_ms)?.write(&config, None, secrets)
+        state.check(started_ms)?.write(&config, self.bump_revision, secrets)
     }
 }
 

@@ -77,6 +77,13 @@ enum What {
         #[arg(value_name = "data-dir")]
         data_dir: PathBuf,
     },
+    /// Sign in as a user, and print a session, which works like a token until the password is set again
+    User {
+        #[arg(value_name = "NAME", conflicts_with = "user")]
+        name: String,
+        #[command(flatten)]
+        cluster: ClusterArgs,
+    },
 }
 
 #[derive(Debug)]
@@ -100,12 +107,16 @@ pub enum Token {
     Admin {
         data_dir: PathBuf,
     },
+    Session {
+        token: String,
+        output: Output,
+    },
 }
 
 impl TokenArgs {
     /// # Errors
-    /// One sentence that names the flag.
-    pub fn check(self, env: &[(OsString, OsString)]) -> Result<Token, String> {
+    /// As [`ClusterArgs::check`].
+    pub fn check(self, env: &[(OsString, OsString)]) -> Result<Token, Failure> {
         let defaults = Options::default();
         Ok(match self.what {
             What::Create { name, read, write, literal, operator, admin, join, ttl, certificate, cluster } => {
@@ -114,7 +125,11 @@ impl TokenArgs {
                 Token::Create {
                     token: NewToken { name, grants, ttl },
                     is_literal: literal,
-                    certificate: certificate.as_deref().map(certificate_dir).transpose()?,
+                    certificate: certificate
+                        .as_deref()
+                        .map(certificate_dir)
+                        .transpose()
+                        .map_err(Failure::usage)?,
                     cluster: cluster.check(env, defaults)?,
                     output: cluster.output,
                 }
@@ -123,12 +138,16 @@ impl TokenArgs {
                 Token::List { cluster: cluster.check(env, defaults)?, output: cluster.output }
             }
             What::Revoke { name, cluster } => {
-                check_node_name(&name)
-                    .map_err(|_| format!("\"{}\" is not the name of a token", name.escape_debug()))?;
+                check_node_name(&name).map_err(|_| {
+                    Failure::usage(format!("\"{}\" is not the name of a token", name.escape_debug()))
+                })?;
                 Token::Revoke { name, cluster: cluster.check(env, defaults)?, output: cluster.output }
             }
-            What::Admin { data_dir } => {
-                Token::Admin { data_dir: locate(&data_dir).map_err(|error| error.to_string())? }
+            What::Admin { data_dir } => Token::Admin {
+                data_dir: locate(&data_dir).map_err(|error| Failure::usage(error.to_string()))?,
+            },
+            What::User { name, cluster } => {
+                Token::Session { token: cluster.session(&name, env)?, output: cluster.output }
             }
         })
     }
@@ -141,6 +160,7 @@ impl Token {
         block_on(async {
             match self {
                 Token::Admin { data_dir } => print(admin_credential(&data_dir)? + "\n"),
+                Token::Session { token, output } => output.print(&token, &json!({ "token": token })),
                 Token::Create { token, is_literal, certificate, cluster, output } => {
                     let created = match certificate {
                         Some(dir) => create_with_certificate(&cluster, &token, &dir).await?,
@@ -226,9 +246,9 @@ fn describe(token: &TokenInfo, now_ms: u64) -> String {
 mod tests {
     use super::*;
 
-    fn checked(args: &[&str]) -> Result<Token, String> {
+    fn checked(args: &[&str]) -> Result<Token, Failure> {
         let args = ["token"].iter().chain(args);
-        TokenArgs::try_parse_from(args).map_err(|error| error.to_string())?.check(&[])
+        TokenArgs::try_parse_from(args).map_err(|error| Failure::usage(error.to_string()))?.check(&[])
     }
 
     #[test]

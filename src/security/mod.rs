@@ -13,5 +13,5 @@ mod own_certificate;
 pub use cluster_secret::admin_credential;
 pub use directory_age::record_age;
 pub use first_steps::print_first_steps;
-pub use mode::{keep_secrets, Mode};
+pub use mode::{keep_secrets, was_started, Mode};
 pub use node_security::Security;

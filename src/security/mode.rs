@@ -1,5 +1,7 @@
 //! Decides whether a node runs with encryption and tokens.
 
+use std::path::Path;
+
 use vaultdb_config::{public_address, Config};
 use vaultdb_consensus::wal_dir;
 use vaultdb_kv::{ClusterSecret, ClusterSecrets, JoinToken};
@@ -28,9 +30,7 @@ impl Mode {
     /// # Errors
     /// [`Failure::Usage`] if the node must not start like this.
     pub fn of(config: &Config, store: StoreOptions, log: LogOptions) -> Result<Self, Failure> {
-        // The first start creates the log, and a rebuild of corrupt data moves it.
-        let traces = [wal_dir(&config.data_dir), config.data_dir.join("quarantined")];
-        let is_member = !config.inmem && traces.iter().any(|path| path.exists());
+        let is_member = !config.inmem && was_started(&config.data_dir);
         let secrets = load(config, is_member)?;
         let is_legacy = is_member
             && secrets.is_none()
@@ -77,6 +77,12 @@ impl Mode {
             }
         }))
     }
+}
+
+/// Whether a node has run on this data directory.
+pub fn was_started(data_dir: &Path) -> bool {
+    // The first start creates the log, and a rebuild of corrupt data moves it.
+    [wal_dir(data_dir), data_dir.join("quarantined")].iter().any(|path| path.exists())
 }
 
 /// Stores the secrets in the data directory, or that the node is plain.

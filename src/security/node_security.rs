@@ -4,7 +4,7 @@ use std::fs;
 use std::sync::{Arc, OnceLock};
 
 use vaultdb_client::Credentials;
-use vaultdb_config::{ClientCertGrants, Config};
+use vaultdb_config::Config;
 use vaultdb_consensus::tls::{Certificates, ClientTrust};
 use vaultdb_edge::CertificateRules;
 use vaultdb_kv::{unix_ms, ClusterSecrets, NodeId};
@@ -47,8 +47,7 @@ impl Security {
             .map_err(|error| Failure::usage(error.to_string()))?;
         let trust = ClientTrust::open(&secrets, config.tls_client_ca.as_deref())
             .map_err(|error| Failure::usage(error.to_string()))?;
-        let client_certificates =
-            CertificateRules { trust, grants_all: config.client_cert_grants == ClientCertGrants::All };
+        let client_certificates = CertificateRules { trust, grants: config.client_cert_grants };
         if authority_file.is_some() {
             write_atomic(&config.data_dir, AUTHORITY_FILE, certificates.authority_pem().as_bytes())
                 .map_err(|error| Failure::Other(error.to_string()))?;

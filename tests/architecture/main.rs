@@ -26,6 +26,7 @@ const CRATES: &[(&str, &[&str])] = &[
         &[
             "vaultdb-web",
             "vaultdb-etcd",
+            "vaultdb-etcd-data",
             "vaultdb-archive",
             "vaultdb-edge",
             "vaultdb-actors",
@@ -38,7 +39,11 @@ const CRATES: &[(&str, &[&str])] = &[
         ],
     ),
     ("vaultdb-web", &["vaultdb-edge", "vaultdb-actors", "vaultdb-client", "vaultdb-kv"]),
-    ("vaultdb-etcd", &["vaultdb-edge", "vaultdb-actors", "vaultdb-client", "vaultdb-kv"]),
+    (
+        "vaultdb-etcd",
+        &["vaultdb-etcd-data", "vaultdb-edge", "vaultdb-actors", "vaultdb-client", "vaultdb-kv"],
+    ),
+    ("vaultdb-etcd-data", &["vaultdb-kv"]),
     ("vaultdb-archive", &["vaultdb-actors", "vaultdb-client", "vaultdb-kv"]),
     ("vaultdb-edge", &["vaultdb-actors", "vaultdb-kv"]),
     ("vaultdb-actors", &["vaultdb-consensus", "vaultdb-storage", "vaultdb-kv"]),

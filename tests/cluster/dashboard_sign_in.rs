@@ -43,7 +43,7 @@ fn sign_in(browser: &mut Browser, token: &str) {
 }
 
 /// Checks both colour schemes at the width of a desktop and of a small phone.
-fn looks(browser: &mut Browser, what: &str) {
+pub fn looks(browser: &mut Browser, what: &str) {
     for (scheme, width) in [("dark", 1280), ("light", 320)] {
         browser.scheme(scheme);
         browser.size(width, 900);

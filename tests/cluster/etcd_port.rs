@@ -1,5 +1,7 @@
 //! The etcd port of real nodes: certificates, the addresses in the member list, probes and metrics.
 
+use std::io::Write;
+use std::net::TcpStream;
 use std::time::Duration;
 
 use serde_json::{json, Value};
@@ -46,4 +48,33 @@ fn a_secure_cluster_serves_and_announces_its_etcd_ports() {
     cluster.nodes[1].etcd = None;
     cluster.restart(1);
     wait_for_addresses(&cluster);
+}
+
+#[test]
+fn a_refused_connection_is_logged_with_its_reason() {
+    let settings_of_a_stream = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\x01";
+    let start_of_tls = b"\x16\x03\x01\0\x04\x01\0\0\0";
+    let secure: &[(&[u8], &str)] =
+        &[(b"GET / HTTP/1.1\r\n\r\n", "does not use https"), (start_of_tls, "TLS: received corrupt")];
+    let plain: &[(&[u8], &str)] =
+        &[(settings_of_a_stream, "http2 error"), (start_of_tls, "TLS on a port without it")];
+    for (secure, cases) in [(true, secure), (false, plain)] {
+        let cluster = Cluster::start_plan(&Plan { etcd: true, secure, ..Plan::nodes(1) });
+        let port = cluster.etcd_port(0);
+        for (bytes, reason) in cases {
+            let mut connections = Vec::new();
+            eventually(reason, LIMIT, || {
+                let mut connection = TcpStream::connect(("127.0.0.1", port)).unwrap();
+                connection.write_all(bytes).unwrap();
+                connection.shutdown(std::net::Shutdown::Write).unwrap();
+                connections.push(connection);
+                let log = cluster.nodes[0].log_text();
+                let start = format!("refused a connection from 127.0.0.1 to port {port}: ");
+                log.lines()
+                    .any(|line| line.contains(&start) && line.contains(reason))
+                    .then_some(())
+                    .ok_or(log)
+            });
+        }
+    }
 }

@@ -166,6 +166,13 @@ fn a_removed_node_stays_out_until_it_joins_anew() {
 
     cluster.restart(gone);
     ends_removed(&mut cluster, gone);
+    // The service of the Debian package would restart it for ever after a failure.
+    let unit = include_str!("../../deploy/debian/vaultdb.service");
+    let (variable, value) =
+        unit.lines().find_map(|line| line.strip_prefix("Environment=")?.split_once('=')).unwrap();
+    cluster.nodes[gone].env.push((variable, value.into()));
+    cluster.restart(gone);
+    assert_eq!(cluster.nodes[gone].reap(END_LIMIT).code, Some(0));
     cluster.wipe(gone);
     let join = cluster.join_flag(leader);
     cluster.start_node(gone, Some(&join));

@@ -5,6 +5,7 @@ import os
 
 import pytest
 
+import launcher
 import servers
 
 BACKGROUND_NICENESS = 5
@@ -45,3 +46,9 @@ def etcd():
 def vaultdb():
     with servers.vaultdb() as cluster:
         yield cluster
+
+
+@pytest.fixture
+def site(tmp_path):
+    with launcher.launch(tmp_path) as started:
+        yield started

@@ -11,8 +11,7 @@ import servers
 
 # Debian 12 has 3.4.23.
 both_releases = pytest.mark.parametrize("etcdctl", ["etcdctl", servers.ETCDCTL], ids=["system", "current"])
-# 3.4 lacks the first two. In the last, it sends a URL as the host name, which VaultDB refuses and etcd does not (docs/etcd.md).
-ONLY_SINCE_3_5 = ["get a --prefix --count-only -w fields", "auth status", "endpoint status --cluster"]
+ONLY_SINCE_3_5 = ["get a --prefix --count-only -w fields", "auth status"]
 # What also differs between two installations of etcd. The first pattern selects commands.
 MASKS = [
     ("", r'(?m)^\{"level":.*\n', ""),

@@ -39,9 +39,7 @@ def test_move_from_a_running_etcd(tmp_path, etcd, vaultdb):
 
 
 def test_move_from_a_snapshot(tmp_path, etcd, vaultdb):
-    restored = clusters.Etcd(None, 1, None, shift=next(servers.SHIFTS))
-    addresses = {"localhost:3379": restored.endpoint(0), "localhost:3380": f"localhost:{restored.peer_port}"}
-    walk("From a snapshot", tmp_path, prepare_move(etcd, vaultdb) | addresses, restored.url(0, "/health"))
+    walk("From a snapshot", tmp_path, prepare_move(etcd, vaultdb))
 
 
 def prepare_move(etcd, vaultdb):

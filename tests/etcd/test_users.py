@@ -130,4 +130,5 @@ def test_random_permissions_allow_the_same(gateways: tuple[Gateway, Gateway], py
 def test_commands_of_the_page_work(tmp_path: pathlib.Path) -> None:
     with servers.vaultdb(servers.Secure) as node:
         (tmp_path / "node0").symlink_to(pathlib.Path(node.authority()).parent)
-        assert servers.run_examples(PAGE.read_text(), {"10.0.0.1:2379": node.etcd_endpoint(0)}, tmp_path) == []
+        addresses = {"10.0.0.1:2379": node.etcd_endpoint(0), "10.0.0.1:11000": node.endpoint(0)}
+        assert servers.run_examples(PAGE.read_text(), addresses, tmp_path) == []

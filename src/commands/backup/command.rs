@@ -5,15 +5,15 @@ use std::io::{self, IsTerminal};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{Args, Parser, Subcommand};
+use clap::{Args, Parser, Subcommand, ValueEnum};
 use vaultdb_archive::{Access, Identities, Location, Recipients};
 use vaultdb_kv::units::parse_duration;
 use vaultdb_kv::{BackupFormat, Consistency};
 
 use super::archive::{self, Selection};
 use super::download::Nodes;
-use super::file;
 use super::place::{archive_access, read_identities, Place};
+use super::{etcd_file, file};
 use crate::commands::block_on::block_on;
 use crate::commands::client_args::{endpoints, ClientArgs};
 use crate::commands::output::Output;
@@ -82,10 +82,21 @@ struct SaveArgs {
     /// Leave out all tokens, users and roles
     #[arg(long)]
     without_credentials: bool,
+    /// Format of the file
+    #[arg(long, value_name = "FORMAT", default_value = "vaultdb")]
+    format: FileFormat,
     #[command(flatten)]
     keys: KeyArgs,
     #[command(flatten)]
     client: ClientArgs,
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum FileFormat {
+    /// A backup
+    Vaultdb,
+    /// A snapshot that etcdutl restores
+    Etcd,
 }
 
 #[derive(Debug, Args)]
@@ -107,6 +118,7 @@ struct KeyArgs {
 #[derive(Debug)]
 pub enum Backup {
     SaveFile { file: PathBuf, nodes: Nodes },
+    SaveEtcdFile { file: PathBuf, nodes: Nodes },
     SaveToArchive { location: Location, access: Access, recipients: Recipients, nodes: Nodes },
     VerifyFile(PathBuf),
     VerifyArchive(Selection, Identities),
@@ -145,8 +157,7 @@ impl ArchiveArgs {
 
 impl SaveArgs {
     fn check(self, env: &[(OsString, OsString)]) -> Result<Backup, String> {
-        let Self { place, from, consistency, timeout, backup_recipient, without_credentials, keys, client } =
-            self;
+        let Self { place, from, consistency, timeout, backup_recipient, keys, client, .. } = self;
         if is_standard_stream(&place) && io::stdout().is_terminal() {
             return Err("argument <FILE>: a backup is not text: redirect standard output".into());
         }
@@ -161,11 +172,15 @@ impl SaveArgs {
         let from = endpoints("flag --from", from.as_deref(), env, &credentials)?;
         let targets =
             from.into_iter().map(|address| Target { is_tls, address, path: path.clone() }).collect();
-        let format = if without_credentials { BackupFormat::V2 } else { BackupFormat::NEWEST };
+        let format = if self.without_credentials { BackupFormat::V2 } else { BackupFormat::NEWEST };
         let nodes = Nodes { targets, credentials, idle_timeout: timeout + IDLE_GRACE, format };
-        let location = match place {
-            Place::File(file) => return Ok(Backup::SaveFile { file, nodes }),
-            Place::Archive(location) => location,
+        let location = match (place, self.format) {
+            (Place::File(file), FileFormat::Vaultdb) => return Ok(Backup::SaveFile { file, nodes }),
+            (Place::File(file), FileFormat::Etcd) => return Ok(Backup::SaveEtcdFile { file, nodes }),
+            (Place::Archive(location), FileFormat::Vaultdb) => location,
+            (Place::Archive(_), FileFormat::Etcd) => {
+                return Err("flag --format: etcd's format needs a file, not an archive or a directory".into())
+            }
         };
         let recipients = match backup_recipient.is_empty() {
             true => Recipients::default(),
@@ -184,6 +199,7 @@ impl Backup {
     pub fn run(self) -> Result<(), Failure> {
         match self {
             Backup::SaveFile { file, nodes } => file::save(&file, &nodes),
+            Backup::SaveEtcdFile { file, nodes } => etcd_file::save(&file, &nodes),
             Backup::SaveToArchive { location, access, recipients, nodes } => {
                 block_on(archive::save(location, access, recipients, &nodes))
             }
@@ -226,6 +242,7 @@ mod tests {
             (&["save", "f", "--timeout", "61s"], "--timeout"),
             (&["save", "f", "--consistency", "x"], "--consistency"),
             (&["save"], "FILE"),
+            (&["save", "s3://b/p", "--format", "etcd"], "needs a file"),
             (&["save", "f", "--backup-recipient", "age1"], "is a file"),
             (&["save", "s3://b/p", "--backup-recipient", "age1"], "age-keygen"),
             (&["save", "my-bucket/x/"], "s3://my-bucket/x"),

@@ -2,8 +2,8 @@
 //!
 //! Invariant: a file with the name that was given is a complete backup.
 
-use std::fmt::Write as _;
-use std::fs::{self, File, OpenOptions};
+use std::fmt::{Display, Write as _};
+use std::fs::{self, File};
 use std::io::{self, BufWriter, Read, Write};
 use std::path::{Path, PathBuf};
 use std::thread;
@@ -60,7 +60,7 @@ impl<R: Read> Read for Hashing<'_, R> {
     }
 }
 
-fn failed_at(path: &Path) -> impl Fn(io::Error) -> Failure + Copy + '_ {
+pub fn failed_at<E: Display>(path: &Path) -> impl Fn(E) -> Failure + Copy + '_ {
     move |error| Failure::Other(format!("{}: {error}", path.display()))
 }
 
@@ -77,19 +77,38 @@ fn verify_file(file: &Path) -> Result<Verified, Failure> {
 }
 
 fn save_to_file(file: &Path, nodes: &Nodes) -> Result<Verified, Failure> {
+    save_as(file, |partial, out| {
+        let (mut out, failed) = (BufWriter::new(out), failed_at(partial));
+        block_on(nodes.download(async |piece| out.write_all(piece).map_err(failed)))?;
+        out.flush().map_err(failed)?;
+        verify_file(partial)
+    })
+}
+
+/// `write` gets a new file and its name. Once that has succeeded and the file is durable, it replaces `file`.
+pub(super) fn save_as<T>(
+    file: &Path,
+    write: impl FnOnce(&Path, &File) -> Result<T, Failure>,
+) -> Result<T, Failure> {
     let mut partial = file.as_os_str().to_owned();
     partial.push(format!(".partial-{}", std::process::id()));
     let partial = PathBuf::from(partial);
-    let saved = download_to_file(&partial, nodes).and_then(|()| {
-        let verified = verify_file(&partial)?;
-        put_in_place(&partial, file).map_err(failed_at(file))?;
-        Ok(verified)
+    let out = File::create_new(&partial).map_err(failed_at(&partial));
+    let saved = out.and_then(|out| {
+        let written = write(&partial, &out)?;
+        out.sync_all().map_err(failed_at(&partial))?;
+        let renamed = fs::rename(&partial, file).and_then(|()| File::open(parent(file))?.sync_all());
+        renamed.map(|()| written).map_err(failed_at(file))
     });
     if saved.is_err() {
         // It may not exist.
         let _ = fs::remove_file(&partial);
     }
     saved
+}
+
+pub(super) fn parent(file: &Path) -> &Path {
+    file.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
 /// Verifies the backup on its way, so it needs no disk.
@@ -108,28 +127,12 @@ fn save_to_stdout(nodes: &Nodes) -> Result<Verified, Failure> {
     })
 }
 
-/// Returns once the file is durable.
-fn download_to_file(partial: &Path, nodes: &Nodes) -> Result<(), Failure> {
-    let failed = failed_at(partial);
-    let file = OpenOptions::new().write(true).create_new(true).open(partial).map_err(failed)?;
-    let mut out = BufWriter::new(file);
-    block_on(nodes.download(async |piece| out.write_all(piece).map_err(failed)))?;
-    out.flush().map_err(failed)?;
-    out.get_ref().sync_all().map_err(failed)
-}
-
-fn put_in_place(partial: &Path, file: &Path) -> io::Result<()> {
-    fs::rename(partial, file)?;
-    let parent = file.parent().filter(|parent| !parent.as_os_str().is_empty());
-    File::open(parent.unwrap_or(Path::new(".")))?.sync_all()
-}
-
 /// Lines of `name: value`.
 pub fn describe(header: &BackupHeader, summary: &BackupSummary) -> String {
     let BackupHeader { cluster_id, node, version, revision, created_ms, omitted, .. } = header;
     let BackupSummary { keys, bytes, sha256, credentials } = summary;
     let mut lines = String::new();
-    let mut line = |name: &str, value: &dyn std::fmt::Display| {
+    let mut line = |name: &str, value: &dyn Display| {
         // Writing to a string cannot fail.
         let _ = writeln!(lines, "{name}: {value}");
     };

@@ -3,10 +3,11 @@
 mod archive;
 mod command;
 mod download;
+mod etcd_file;
 mod file;
 mod listing;
 mod place;
 
 pub use command::{Backup, BackupArgs};
-pub use file::describe;
+pub use file::{describe, failed_at};
 pub use place::{archive_access, read_identities, Place};

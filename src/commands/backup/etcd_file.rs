@@ -1,0 +1,62 @@
+//! `vaultdb backup save --format etcd`: converts a backup while it arrives, so it works with the nodes of every release.
+
+use std::fs::File;
+use std::io::{self, Write};
+use std::path::Path;
+
+use vaultdb_etcd_data::{Auth, Database, EtcdDataError, SnapshotWriter, Written};
+
+use super::download::Nodes;
+use super::file::{failed_at, parent, save_as};
+use crate::commands::block_on::block_on;
+use crate::commands::output::{print, remark};
+use crate::commands::progress;
+use crate::failure::Failure;
+use crate::input_file::is_standard_stream;
+
+const AUTH_OFF: &str =
+    "this cluster is secure, but the restored etcd lets anyone in: it enables authentication only if \
+                        the file has the user root with the role root";
+
+pub fn save(file: &Path, nodes: &Nodes) -> Result<(), Failure> {
+    if is_standard_stream(file) {
+        let name = Path::new("the snapshot");
+        let written = convert(name, nodes, &std::env::temp_dir(), io::stdout().lock())?;
+        remark(report(name, nodes, &written).trim_end());
+        return Ok(());
+    }
+    let written = save_as(file, |partial, out| {
+        let written = convert(file, nodes, parent(file), out)?;
+        let _progress = progress::of_time("verifying");
+        Database::open(File::open(partial).map_err(failed_at(partial))?).map_err(failed_at(partial))?;
+        Ok(written)
+    })?;
+    print(report(file, nodes, &written))
+}
+
+fn convert(name: &Path, nodes: &Nodes, scratch_dir: &Path, out: impl Write) -> Result<Written, Failure> {
+    let failed = failed_at::<EtcdDataError>(name);
+    let mut writer = SnapshotWriter::new(scratch_dir, u64::MAX, Auth::default()).map_err(failed)?;
+    block_on(nodes.download(async |piece| writer.add(piece).map_err(failed)))?;
+    let _progress = progress::of_time("writing");
+    writer.finish(out).map_err(failed)
+}
+
+fn report(name: &Path, nodes: &Nodes, Written { header, keys, auth, omitted_tokens }: &Written) -> String {
+    let mut lines = vec![
+        format!("{} is saved in etcd's format", name.display()),
+        format!("revision: {}", header.revision),
+        format!("keys: {keys}"),
+        format!("users: {}", auth.users.users().len()),
+        format!("roles: {}", auth.users.roles().len()),
+        format!("auth: {}", if auth.is_enabled { "enabled" } else { "disabled" }),
+    ];
+    lines.extend(header.omitted.iter().map(|omitted| format!("omitted: {omitted}")));
+    if *omitted_tokens > 0 {
+        lines.push(format!("omitted tokens: {omitted_tokens}"));
+    }
+    if nodes.credentials.tls.is_some() && !auth.is_enabled {
+        lines.push(format!("warning: {AUTH_OFF}"));
+    }
+    lines.join("\n") + "\n"
+}

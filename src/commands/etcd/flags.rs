@@ -1,0 +1,159 @@
+//! The flags of etcd 3.4 to 3.6, what a node does with each, and their values.
+
+use std::collections::BTreeMap;
+
+use vaultdb_kv::etcd_member::Url;
+
+use crate::failure::Failure;
+
+/// Each list has names without the prefix `experimental-`. A `?` marks a flag that needs no value.
+pub const OBEYED: &str = "name data-dir config-file listen-client-urls listen-client-http-urls listen-metrics-urls \
+    listen-peer-urls advertise-client-urls initial-advertise-peer-urls initial-cluster initial-cluster-state \
+    force-new-cluster? cert-file key-file trusted-ca-file client-cert-auth? peer-cert-file peer-key-file \
+    peer-trusted-ca-file peer-client-cert-auth? tls-min-version tls-max-version auto-compaction-mode \
+    auto-compaction-retention quota-backend-bytes election-timeout heartbeat-interval max-request-bytes max-txn-ops \
+    watch-progress-notify-interval log-level host-whitelist";
+
+/// They tune what a node does not have, or ask for what it does anyway.
+const IGNORED: &str = "initial-cluster-token snapshot-count snapshot-catchup-entries max-snapshots max-wals \
+    initial-election-tick-advance? strict-reconfig-check? pre-vote? feature-gates initial-corrupt-check? \
+    corrupt-check-time compact-hash-check-enabled? compact-hash-check-time compaction-batch-limit \
+    compaction-sleep-interval backend-batch-interval backend-batch-limit backend-bbolt-freelist-type \
+    bootstrap-defrag-threshold-megabytes enable-lease-checkpoint? enable-lease-checkpoint-persist? \
+    txn-mode-write-with-shared-buffer? memory-mlock? stop-grpc-service-on-defrag? warning-apply-duration \
+    warning-unary-request-duration downgrade-check-time wait-cluster-ready-timeout max-learners \
+    peer-skip-client-san-verification? max-concurrent-streams grpc-keepalive-min-time grpc-keepalive-interval \
+    grpc-keepalive-timeout raft-read-timeout raft-write-timeout socket-reuse-port? socket-reuse-address? \
+    set-member-localaddr? unsafe-no-fsync? auth-token auth-token-ttl bcrypt-cost cipher-suites \
+    self-signed-cert-validity client-cert-file client-key-file cors enable-grpc-gateway? enable-pprof? metrics \
+    enable-distributed-tracing? distributed-tracing-address distributed-tracing-service-name \
+    distributed-tracing-instance-id distributed-tracing-sampling-rate logger log-format log-outputs log-output \
+    log-package-levels debug? enable-log-rotation? log-rotation-config-json enable-v2? enable-v2v3 v2-deprecation \
+    discovery-fallback proxy-failure-wait proxy-refresh-interval proxy-dial-timeout proxy-write-timeout \
+    proxy-read-timeout next-cluster-version-compatible?";
+
+/// Each with what to do instead.
+const REFUSED: [(&str, &str); 6] = [
+    ("wal-dir", "the log is kept in the data directory"),
+    ("auto-tls? peer-auto-tls?", "give a certificate and its key"),
+    ("peer-client-cert-file peer-client-key-file", "one certificate serves both directions between peers"),
+    (
+        "client-crl-file peer-crl-file client-cert-allowed-hostname peer-cert-allowed-cn peer-cert-allowed-hostname",
+        "every certificate of the authority is accepted, so use an authority of its own",
+    ),
+    (
+        "discovery discovery-srv discovery-srv-name discovery-proxy discovery-token discovery-endpoints",
+        "list the members in --initial-cluster",
+    ),
+    ("proxy", "clients can use any node"),
+];
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Treatment {
+    Obeyed,
+    Ignored,
+    Refused(&'static str),
+}
+
+#[derive(Debug, Clone, Copy)]
+pub struct Flag {
+    pub name: &'static str,
+    pub is_switch: bool,
+    pub treatment: Treatment,
+}
+
+impl Flag {
+    pub fn named(name: &str) -> Option<Self> {
+        let name = name.strip_prefix("experimental-").unwrap_or(name);
+        let refused = REFUSED.map(|(list, advice)| (list, Treatment::Refused(advice)));
+        let lists = [(OBEYED, Treatment::Obeyed), (IGNORED, Treatment::Ignored)].into_iter().chain(refused);
+        let mut flags = lists.flat_map(|(list, treatment)| {
+            let flag = move |word: &'static str| Flag {
+                name: word.trim_end_matches('?'),
+                is_switch: word.ends_with('?'),
+                treatment,
+            };
+            list.split(' ').map(flag)
+        });
+        flags.find(|flag| flag.name == name)
+    }
+}
+
+/// The flags that are obeyed and have a value. A switch has one only if it is on.
+#[derive(Debug, Default)]
+pub struct Flags {
+    values: BTreeMap<&'static str, String>,
+    /// Lines for the log.
+    pub notices: Vec<String>,
+}
+
+impl Flags {
+    /// Replaces an earlier value. `place` is how errors name the flag.
+    ///
+    /// # Errors
+    /// If the flag is refused, or a switch has no truth value.
+    pub fn set(&mut self, flag: Flag, value: &str, place: &str) -> Result<(), Failure> {
+        // Sample files list every flag, with the value that turns it off.
+        let is_on = match (flag.is_switch, value) {
+            (_, "") => false,
+            (true, _) => parse_switch(value)
+                .ok_or_else(|| Failure::usage(format!("{place}: it is not true or false")))?,
+            (false, _) => !(flag.name == "proxy" && value == "off"),
+        };
+        match flag.treatment {
+            _ if !is_on => drop(self.values.remove(flag.name)),
+            Treatment::Obeyed => drop(self.values.insert(flag.name, value.to_owned())),
+            Treatment::Ignored => {
+                self.notices.push(format!("{place} has no effect in VaultDB, and is ignored"))
+            }
+            Treatment::Refused(advice) => {
+                return Err(Failure::usage(format!("{place} is not supported: {advice}")))
+            }
+        }
+        Ok(())
+    }
+
+    pub fn get(&self, name: &str) -> Option<&str> {
+        debug_assert!(Flag::named(name).is_some_and(|flag| flag.treatment == Treatment::Obeyed), "{name}");
+        self.values.get(name).map(String::as_str)
+    }
+
+    pub fn has(&self, name: &str) -> bool {
+        self.get(name).is_some()
+    }
+
+    /// Zero asks for the default, as no value does.
+    ///
+    /// # Errors
+    /// If it is no whole number.
+    pub fn number(&self, name: &str) -> Result<Option<u64>, Failure> {
+        let parse =
+            |text: &str| text.parse().map_err(|_| invalid(name, format!("\"{text}\" is not a whole number")));
+        Ok(self.get(name).map(parse).transpose()?.filter(|number| *number > 0))
+    }
+
+    /// Each as it was given, and parsed.
+    ///
+    /// # Errors
+    /// If one is no URL.
+    pub fn urls(&self, name: &str, default: &str) -> Result<Vec<(String, Url)>, Failure> {
+        let list = self.get(name).unwrap_or(default);
+        let texts = list.split(',').map(str::trim).filter(|_| !list.is_empty());
+        texts
+            .map(|text| Ok((text.to_owned(), Url::parse(text).map_err(|error| invalid(name, error))?)))
+            .collect()
+    }
+}
+
+/// The spellings of Go, and those of YAML 1.1.
+fn parse_switch(text: &str) -> Option<bool> {
+    match text.to_ascii_lowercase().as_str() {
+        "true" | "t" | "1" | "yes" | "on" => Some(true),
+        "false" | "f" | "0" | "no" | "off" => Some(false),
+        _ => None,
+    }
+}
+
+pub fn invalid(name: &str, reason: impl std::fmt::Display) -> Failure {
+    Failure::usage(format!("flag --{name}: {reason}"))
+}

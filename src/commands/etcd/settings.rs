@@ -1,0 +1,150 @@
+//! Turns etcd's flags into the configuration of a node. `VAULTDB_*` variables give the settings that etcd lacks.
+
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+
+use vaultdb_config::{load, Config, FileText, FlagValue, Sources};
+use vaultdb_kv::limits::TXN_LIST_MAX;
+
+use super::flags::{invalid, Flags};
+use crate::failure::Failure;
+
+/// etcd keeps all history until a client compacts it, and a removed member exits with 0.
+const DEFAULTS: &str =
+    "id = 'etcd'\nhistory_retention = '366d'\nexit_code_when_removed = 0\nmetrics_public = true";
+/// The beginnings of the variables about names, ports, trust and joining. Only etcd's flags decide these.
+const DECIDED_BY_FLAGS: [&str; 17] = [
+    "ID",
+    "DATA_DIR",
+    "CONFIG",
+    "INMEM",
+    "HADDR",
+    "RADDR",
+    "ETCD_ADDR",
+    "ADVERTISE_",
+    "JOIN",
+    "PEERS",
+    "BOOTSTRAP_",
+    "RESTORE_",
+    "LEARNER",
+    "INSECURE",
+    "CLUSTER_SECRET",
+    "TLS_",
+    "CLIENT_CERT",
+];
+const ETCD_ELECTION_TIMEOUT_MS: u64 = 1_000;
+const ETCD_HEARTBEAT_INTERVAL_MS: u64 = 100;
+/// etcd demands the same, and so does the configuration.
+const HEARTBEATS_PER_ELECTION: u64 = 5;
+
+pub fn member_name(flags: &Flags) -> &str {
+    flags.get("name").unwrap_or("default")
+}
+
+pub fn etcd_dir(flags: &Flags) -> PathBuf {
+    flags.get("data-dir").map_or_else(|| format!("{}.etcd", member_name(flags)), str::to_owned).into()
+}
+
+/// The node has no name, addresses or peers yet.
+///
+/// # Errors
+/// [`Failure::Usage`].
+pub fn configure(flags: &Flags, env: &[(OsString, OsString)], data_dir: &Path) -> Result<Config, Failure> {
+    let is_decided = |(name, _): &(OsString, OsString)| {
+        let name = name.to_str().and_then(|name| name.strip_prefix("VAULTDB_"));
+        name.is_some_and(|name| DECIDED_BY_FLAGS.iter().any(|start| name.starts_with(start)))
+    };
+    let (ignored, env): (Vec<_>, Vec<_>) = env.iter().cloned().partition(is_decided);
+    let mut values = vec![FlagValue { key: "data_dir", shown: "flag --data-dir", value: data_dir.into() }];
+    let translated = [timing(flags)?, history(flags)?, others(flags)?].into_iter().flatten();
+    values.extend(translated.map(|(key, shown, value)| FlagValue { key, shown, value: value.into() }));
+    let file = Some(FileText { path: "the defaults of etcd", text: DEFAULTS });
+    let mut config =
+        load(Sources { file, env, flags: values }).map_err(|error| Failure::usage(error.to_string()))?;
+    let notices =
+        ignored.iter().map(|(name, _)| format!("variable {} has no effect in etcd's place", name.display()));
+    config.notices.extend(notices.chain(flags.notices.iter().cloned()));
+    (config.haddr, config.advertise_haddr) = Default::default();
+    Ok(config)
+}
+
+/// A setting, the flag that errors name, and the value.
+type Translated = Vec<(&'static str, &'static str, String)>;
+
+/// Without either flag, the node keeps its own timeouts, which fail over sooner.
+fn timing(flags: &Flags) -> Result<Translated, Failure> {
+    let (election, heartbeat) = match (flags.number("election-timeout")?, flags.number("heartbeat-interval")?)
+    {
+        (None, None) => return Ok(Vec::new()),
+        (election, heartbeat) => (election.unwrap_or(ETCD_ELECTION_TIMEOUT_MS), heartbeat),
+    };
+    let heartbeat = heartbeat.unwrap_or(ETCD_HEARTBEAT_INTERVAL_MS.min(election / HEARTBEATS_PER_ELECTION));
+    Ok(vec![
+        ("election_timeout_ms_min", "flag --election-timeout", election.to_string()),
+        ("election_timeout_ms_max", "flag --election-timeout", election.saturating_mul(2).to_string()),
+        ("heartbeat_interval_ms", "flag --heartbeat-interval", heartbeat.to_string()),
+    ])
+}
+
+fn history(flags: &Flags) -> Result<Translated, Failure> {
+    const SHOWN: &str = "flag --auto-compaction-retention";
+    let retention = flags.get("auto-compaction-retention").filter(|text| *text != "0");
+    let mut settings = match (flags.get("auto-compaction-mode").unwrap_or("periodic"), retention) {
+        ("periodic" | "revision", None) => Vec::new(),
+        ("periodic", Some(hours)) if is_number(hours) => {
+            vec![("history_retention", SHOWN, format!("{hours}h"))]
+        }
+        ("periodic", Some(time)) => vec![("history_retention", SHOWN, time.into())],
+        ("revision", Some(count)) => {
+            vec![("history_retention", SHOWN, "0".into()), ("history_revisions_min", SHOWN, count.into())]
+        }
+        (other, _) => {
+            return Err(invalid("auto-compaction-mode", format!("\"{other}\" is not periodic or revision")))
+        }
+    };
+    // The history alone must not fill the quota.
+    let limit = quota_bytes(flags)?
+        .map(|quota| quota / 2)
+        .filter(|limit| *limit < Config::default().history_bytes_max);
+    settings.extend(
+        limit.map(|limit| ("history_bytes_max", "half of flag --quota-backend-bytes", limit.to_string())),
+    );
+    Ok(settings)
+}
+
+/// # Errors
+/// If it is no number. A negative one means no quota.
+pub fn quota_bytes(flags: &Flags) -> Result<Option<u64>, Failure> {
+    match flags.get("quota-backend-bytes").and_then(|text| text.strip_prefix('-')).is_some_and(is_number) {
+        true => Ok(None),
+        false => flags.number("quota-backend-bytes"),
+    }
+}
+
+fn others(flags: &Flags) -> Result<Translated, Failure> {
+    if flags.number("max-txn-ops")?.is_some_and(|operations| operations > TXN_LIST_MAX as u64) {
+        return Err(invalid("max-txn-ops", format!("more than {TXN_LIST_MAX} are not supported")));
+    }
+    if flags.get("host-whitelist").is_some_and(|hosts| hosts != "*") {
+        return Err(invalid("host-whitelist", "only * is supported: use TLS instead"));
+    }
+    let value_bytes = flags.number("max-request-bytes")?.map(|bytes| bytes.to_string());
+    // The YAML file has it in nanoseconds.
+    let progress =
+        flags.get("watch-progress-notify-interval").filter(|text| !matches!(*text, "0" | "0s")).map(|text| {
+            text.parse::<u64>()
+                .map_or_else(|_| text.to_owned(), |nanoseconds| format!("{}ms", nanoseconds / 1_000_000))
+        });
+    let log =
+        flags.get("log-level").map(|level| if matches!(level, "panic" | "fatal") { "error" } else { level });
+    let settings = [
+        ("value_bytes_max", "flag --max-request-bytes", value_bytes),
+        ("watch_progress_interval_ms", "flag --watch-progress-notify-interval", progress),
+        ("log", "flag --log-level", log.map(str::to_owned)),
+    ];
+    Ok(settings.into_iter().filter_map(|(key, shown, value)| Some((key, shown, value?))).collect())
+}
+
+fn is_number(text: &str) -> bool {
+    text.parse::<u64>().is_ok()
+}

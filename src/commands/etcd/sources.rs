@@ -1,0 +1,113 @@
+//! Reads etcd's flags as etcd does: arguments override `ETCD_*` variables, and a YAML file replaces both.
+
+use std::ffi::OsString;
+use std::path::Path;
+
+use super::flags::{invalid, Flag, Flags};
+use crate::commands::import::{from_yaml, Content, Node};
+use crate::failure::Failure;
+use crate::input_file::read_text;
+
+/// A flag, its value, and how messages name it.
+type Given = (Option<Flag>, String, String);
+
+/// # Errors
+/// [`Failure::Usage`].
+pub fn read_flags(args: &[OsString], env: &[(OsString, OsString)]) -> Result<Flags, Failure> {
+    let mut given = from_environment(env);
+    given.extend(from_arguments(args)?);
+    let file = given.iter().rfind(|(flag, ..)| flag.is_some_and(|flag| flag.name == "config-file"));
+    let mut flags = Flags::default();
+    if let Some((_, path, _)) = file.filter(|(_, path, _)| !path.is_empty()) {
+        if given.len() > 1 {
+            flags.notices.push(format!("{path} replaces all other flags and ETCD_* variables"));
+        }
+        given = from_file(path)?;
+    }
+    for (flag, value, place) in given {
+        match flag {
+            Some(flag) => flags.set(flag, &value, &place)?,
+            // The scripts of images have variables of their own, and etcd ignores unknown keys in its file.
+            None => flags.notices.push(format!("{place} is no flag of etcd, and is ignored")),
+        }
+    }
+    Ok(flags)
+}
+
+fn from_environment(env: &[(OsString, OsString)]) -> Vec<Given> {
+    let variable = |(name, value): &(OsString, OsString)| {
+        let name = name.to_str()?;
+        let flag = Flag::named(&name.strip_prefix("ETCD_")?.to_ascii_lowercase().replace('_', "-"));
+        Some((flag, value.to_string_lossy().into_owned(), format!("variable {name}")))
+    };
+    env.iter().filter_map(variable).collect()
+}
+
+/// As in Go, a flag has one dash or two, and a switch takes a value only after `=`.
+fn from_arguments(args: &[OsString]) -> Result<Vec<Given>, Failure> {
+    let text = |arg: &OsString| {
+        arg.to_str().map(str::to_owned).ok_or_else(|| Failure::usage("an argument is not UTF-8"))
+    };
+    let (mut args, mut given) = (args.iter().map(text), Vec::new());
+    while let Some(arg) = args.next().transpose()? {
+        let Some(word) = arg.strip_prefix("--").or(arg.strip_prefix('-')) else {
+            return Err(Failure::usage(format!("unexpected argument \"{arg}\": etcd takes only flags")));
+        };
+        let (name, value) = word.split_once('=').map_or((word, None), |(name, value)| (name, Some(value)));
+        let flag =
+            Flag::named(name).ok_or_else(|| invalid(name, "etcd has no such flag (see etcd --help)"))?;
+        let value = match value {
+            Some(value) => value.to_owned(),
+            None if flag.is_switch => "true".to_owned(),
+            None => args.next().ok_or_else(|| invalid(name, "it needs a value"))??,
+        };
+        given.push((Some(flag), value, format!("flag --{name}")));
+    }
+    Ok(given)
+}
+
+fn from_file(path: &str) -> Result<Vec<Given>, Failure> {
+    let failed = |reason: &dyn std::fmt::Display| invalid("config-file", format!("{path}: {reason}"));
+    let text = read_text(Path::new(path)).map_err(|error| failed(&error))?;
+    let root = from_yaml(&text, 0).map_err(|error| failed(&error))?.into_iter().next();
+    let Some(Node { content: Content::Map(entries), .. }) = root else {
+        return Err(failed(&"it is not a YAML mapping of flags to values"));
+    };
+    let mut given = Vec::new();
+    for (key, node) in entries {
+        let (section, entries) = match node.content {
+            Content::Map(inner) if key.ends_with("-transport-security") => (key, inner),
+            Content::Null if key.ends_with("-transport-security") => continue,
+            _ => (String::new(), vec![(key, node)]),
+        };
+        for (key, node) in entries {
+            let (flag, place) =
+                (Flag::named(&flag_name(&section, &key)), format!("{key} in {path}, line {}", node.line));
+            let value = plain_value(&node).or(flag.is_none().then(String::new));
+            given.push((
+                flag,
+                value.ok_or_else(|| Failure::usage(format!("{place}: it needs a plain value")))?,
+                place,
+            ));
+        }
+    }
+    Ok(given)
+}
+
+fn flag_name(section: &str, key: &str) -> String {
+    match (section.strip_suffix("-transport-security"), key) {
+        (Some(side), "allowed-cn" | "allowed-hostname") => format!("{side}-cert-{key}"),
+        (Some("peer"), _) => format!("peer-{key}"),
+        _ => key.to_owned(),
+    }
+}
+
+/// A list is joined by commas, as in a flag.
+fn plain_value(node: &Node) -> Option<String> {
+    match &node.content {
+        Content::Null => Some(String::new()),
+        Content::Text(text) => Some(text.clone()),
+        Content::List(items) => Some(items.iter().map(Node::text).collect::<Option<Vec<_>>>()?.join(",")),
+        _ => None,
+    }
+}

@@ -1,0 +1,166 @@
+"""`vaultdb etcd` takes etcd's flags, variables and file, and has its three switches for access."""
+
+import base64
+import socket
+import ssl
+import urllib.error
+import urllib.request
+
+import clusters
+import pytest
+
+import servers
+from launcher import CLIENT, METRICS, PEER, Launcher, host
+
+QUICKLY = "--dial-timeout=3s --command-timeout=3s"
+
+
+def status(url: str, body: bytes | None = None) -> int:
+    try:
+        with urllib.request.urlopen(url, body, timeout=servers.WAIT_SECONDS_MAX) as answer:
+            return int(answer.status)
+    except urllib.error.HTTPError as error:
+        return error.code
+
+
+def put_json(url: str, name: str) -> object:
+    return clusters.ask(f"{url}/v3/kv/put", {"key": "YQ==", "value": "MQ=="}, {"Host": name})
+
+
+def test_the_settings_of_milvus_start_a_node_that_reports_to_systemd(site: Launcher) -> None:
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
+        systemd.bind(str(site.home / "notify"))
+        systemd.settimeout(servers.WAIT_SECONDS_MAX)
+        flags = [f"-advertise-client-urls={site.url(0)}", "-listen-client-urls", site.url(0), "--data-dir", "etcd-data"]
+        site.spawn(
+            0, [str(site.binary), *flags], ETCD_AUTO_COMPACTION_MODE="revision", ETCD_AUTO_COMPACTION_RETENTION="1000",
+            ETCD_QUOTA_BACKEND_BYTES="4294967296", ETCD_SNAPSHOT_COUNT="50000", ETCD_LISTEN_PEER_URLS=site.url(0, PEER),
+            NOTIFY_SOCKET=str(site.home / "notify"),
+        )
+        assert systemd.recv(100) == b"READY=1"
+    assert "is healthy" in site.run(0, "endpoint health").stderr + site.ctl(0, "endpoint health")
+    assert "variable ETCD_SNAPSHOT_COUNT has no effect" in site.log(0)
+    [member] = site.members(0).values()
+    assert (member["name"], member["peerURLs"], member["clientURLs"]) == ("default", ["http://localhost:2380"], [site.url(0)])
+
+
+def test_the_settings_of_apisix_start_a_node(site: Launcher) -> None:
+    site.spawn(
+        0, [servers.VAULTDB, "etcd"], ETCD_ENABLE_V2="true", ALLOW_NONE_AUTHENTICATION="yes", ETCD_DAEMON_USER="etcd",
+        ETCD_ADVERTISE_CLIENT_URLS="http://etcd.example.org:2379", ETCD_LISTEN_CLIENT_URLS=site.url(0),
+        ETCD_LISTEN_PEER_URLS=site.url(0, PEER),
+    )
+    site.wait_ready(0)
+    assert put_json(site.url(0), "etcd.example.org:2379")
+    assert "variable ETCD_DAEMON_USER is no flag of etcd" in site.log(0)
+    assert (site.home / "default.etcd/vaultdb/identity.json").exists()
+
+
+def test_a_file_replaces_all_flags_and_only_its_ports_are_open(site: Launcher) -> None:
+    site.use_tls()
+    (site.home / "etcd.yml").write_text(f"""
+        name: from-file
+        wal-dir:
+        proxy: 'off'
+        listen-client-urls: {site.url(0)}, http://{host(1)}:{CLIENT}
+        listen-peer-urls: http://{host(0)}:{PEER},http://{host(1)}:{PEER}
+        listen-metrics-urls: http://{host(0)}:{METRICS}
+        experimental-watch-progress-notify-interval: 5000000000
+        tls-min-version: TLS1.3
+        log-outputs: [stderr]
+        client-transport-security:
+          cert-file: peer.pem
+          key-file: peer.key
+          auto-tls: false
+        peer-transport-security:
+    """)
+    site.spawn(0, [str(site.binary), "--name=from-flag", "--config-file", "etcd.yml"])
+    site.wait_ready(0)
+    assert site.listening(0) == {f"{host(n)}:{port}" for n, port in [(0, CLIENT), (1, CLIENT), (0, PEER), (1, PEER), (0, METRICS)]}
+    assert put_json(f"http://{host(1)}:{CLIENT}", "localhost")
+    assert site.ctl(0, "get a", certificate="") == "a\n1\n"
+    assert [member["name"] for member in site.members(0).values()] == ["from-file"]
+    metrics = f"http://{host(0)}:{METRICS}"
+    assert [status(metrics + path) for path in ("/livez", "/readyz", "/health", "/metrics")] == [200] * 4
+    assert status(f"{metrics}/v3/kv/range", b'{"key": "YQ=="}') == 404
+    old = ssl.create_default_context(cafile=site.home / "ca.pem")
+    old.maximum_version = ssl.TLSVersion.TLSv1_2
+    with pytest.raises(ssl.SSLError), socket.create_connection((host(0), CLIENT)) as connection:
+        old.wrap_socket(connection, server_hostname=host(0))
+
+
+def test_what_cannot_be_obeyed_is_refused_by_name(site: Launcher) -> None:
+    assert servers.output(site.binary, "--version").startswith("etcd Version: 3.5.")
+    assert "--initial-cluster-state" in servers.output(servers.VAULTDB, "etcd", "--help")
+    for flags, reason in {
+        "--wal-dir=w": "--wal-dir is not supported",
+        "--peer-auto-tls": "--peer-auto-tls is not supported",
+        "--client-crl-file=f": "--client-crl-file is not supported",
+        "--nmae=x": "--nmae: etcd has no such flag",
+        "--name": "--name: it needs a value",
+        "--force-new-cluster=maybe": "--force-new-cluster: it is not true or false",
+        "--max-txn-ops=1000": "--max-txn-ops: more than 128",
+        "--max-request-bytes=99999999": "--max-request-bytes",
+        "--election-timeout=100 --heartbeat-interval=100": "--election-timeout",
+        "--listen-client-urls=unix://socket:1": "--listen-client-urls",
+        f"--listen-client-urls=https://{host(0)}:{CLIENT}": "--cert-file: a URL with https needs it",
+        f"--listen-peer-urls=https://{host(0)}:{PEER}": "--listen-peer-urls: all must have the scheme",
+        "--initial-cluster=other=http://localhost:1": 'it has no member "m0"',
+        "--initial-cluster-state=existing": "no other member is listed",
+    }.items():
+        assert reason in site.refusal(0, *flags.split())
+    assert not (site.home / "m0").exists()
+
+
+def test_the_quota_refuses_values_until_space_is_freed(site: Launcher) -> None:
+    site.start_all([0], f"--quota-backend-bytes={2**21}")
+
+    def is_refused(number: int) -> bool:
+        value = base64.b64encode(ssl.RAND_bytes(2**19)).decode()
+        return clusters.ask(f"{site.url(0)}/v3/kv/put", {"key": base64.b64encode(b"k%d" % number).decode(), "value": value}) is None
+
+    numbers = iter(range(1_000))
+    clusters.wait_until("a refusal", servers.WAIT_SECONDS_MAX, lambda: is_refused(next(numbers)), 0.2)
+    assert "database space exceeded" in site.error(0, "put a 1")
+    assert "NOSPACE" in site.ctl(0, "alarm list")
+    site.ctl(0, f"compact {site.json(0, 'del --prefix k')['header']['revision']} --physical")
+    clusters.wait_until("a write", servers.WAIT_SECONDS_MAX, lambda: site.run(0, "put a 1").returncode == 0, 0.5)
+
+
+def test_passwords_work_without_tls_on_every_node_until_they_are_disabled(site: Launcher) -> None:
+    site.start_all([0, 1, 2], site.cluster(0, 1, 2))
+    lease = site.ctl(0, "lease grant 600").split()[1]
+    assert "root user does not exist" in site.error(0, "auth enable")
+    for line in ["user add root:secret", "user add ada:horse", "role add app", "role grant-permission app readwrite app/ --prefix"]:
+        site.ctl(0, line)
+    site.ctl(0, "user grant-role ada app")
+    site.ctl(0, "auth enable")
+    for node in (2, 1, 0):
+        assert "user name is empty" in site.error(node, "get app/a --consistency=s")
+    session = clusters.ask(f"{site.url(0)}/v3/auth/authenticate", {"name": "ada", "password": "horse"})["token"]
+    put = {"key": base64.b64encode(b"app/a").decode()}
+    assert clusters.ask(f"{site.url(1)}/v3/kv/put", put, {"Authorization": session})
+    assert not clusters.ask(f"{site.url(1)}/v3/kv/put", put, {"Authorization": session[:-4] + "AAAA"})
+    site.ctl(2, f"--user ada:horse lease keep-alive --once {lease}")
+    assert "permission denied" in site.error(1, "--user ada:horse put other 1")
+    assert "invalid auth management" in site.error(1, "--user root:secret user delete root")
+    site.stop(0, 1, 2)
+    site.start_all([0, 1, 2])
+    assert "user name is empty" in site.error(1, "put app/a 1")
+    site.ctl(1, "--user root:secret auth disable")
+    for node in (2, 1, 0):
+        site.ctl(node, "put other 1")
+
+
+@pytest.mark.parametrize("identifies", [True, False])
+def test_a_certificate_may_do_everything_until_auth_is_enabled(site: Launcher, identifies: bool) -> None:
+    site.use_tls()
+    site.start_all([0], f"--client-cert-auth={identifies}")
+    for certificate, reason in [("", "has shown no certificate"), ("stranger", "the client certificate")]:
+        site.error(0, f"{QUICKLY} get a", certificate)
+        site.wait_for_line(0, reason)
+    for line in ["put a 1", "defrag", "snapshot save saved.db", "user add root:secret", "user add ada --no-password", "auth enable"]:
+        site.ctl(0, line, "ada")
+    assert site.ctl(0, "--user root:secret get a", "ada") == "a\n1\n"
+    assert ("permission denied" if identifies else "user name is empty") in site.error(0, "get a", "ada")
+    assert (site.run(0, "get a", "root").returncode == 0) == identifies
