@@ -6,6 +6,7 @@
 #   reads       reads at each consistency level, compared with etcd and a bare actix-web server
 #   compare     writes compared with etcd
 #   objects     three nodes under a load like that of Kubernetes, compared with etcd
+#   network     writes and reads with a delay between the nodes or a slow disk, compared with etcd
 #   kubernetes  Pods, the loss of the leader and idle time under a real API server, compared with etcd
 #   large       counts, diffs, joins and deletes with up to 2,000,000 keys, compared with etcd
 #   huge        20 GB in a node with 1 GiB of memory; needs Docker
@@ -53,7 +54,7 @@ build_etcd_load() {
 prepare_etcd() {
     build_etcd_load
     local etcd
-    etcd="$(scripts/etcd-release.sh)/etcd"
+    etcd="$(scripts/etcd-release.sh --bench)/etcd"
     paths+=(--etcd "$etcd")
 }
 
@@ -74,21 +75,21 @@ log)
     scripts/install-deps.sh >&2
     exec cargo bench --locked -p vaultdb-storage --bench "$name" -- "$@"
     ;;
-archive | compare | huge | large | lists | objects | reads | recovery | summary) scripts/install-deps.sh --compare >&2 ;;
+archive | compare | huge | large | lists | network | objects | reads | recovery | summary) scripts/install-deps.sh --compare >&2 ;;
 kubernetes) scripts/install-deps.sh --kubernetes >&2 ;;
 *) scripts/install-deps.sh --bench >&2 ;;
 esac
 
 say "building"
 case "$name" in
-archive | compare | large | lists | objects | recovery) prepare_etcd ;;
+archive | compare | large | lists | network | objects | recovery) prepare_etcd ;;
 huge) build_etcd_load ;;
 follow)
-    etcd="$(scripts/etcd-release.sh)/etcd"
+    etcd="$(scripts/etcd-release.sh --bench)/etcd"
     paths+=(--etcd "$etcd")
     ;;
 kubernetes)
-    etcd="$(scripts/etcd-release.sh)/etcd"
+    etcd="$(scripts/etcd-release.sh --bench)/etcd"
     programs="$(scripts/kubernetes-release.sh)"
     paths+=(--etcd "$etcd" --programs "$programs")
     python=(scripts/own-network.sh python3)

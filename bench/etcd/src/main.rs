@@ -1,4 +1,4 @@
-//! Loads the etcd API of etcd or VaultDB over gRPC, on one thread. Puts, batches and reads are the closed loop of
+//! Loads the etcd API of etcd or VaultDB over gRPC, on one thread. Puts, batches and reads are the loads of
 //! `vaultdb bench`, so that the results are comparable. Statistics and output are those of vaultdb-bench.
 
 mod connection;
@@ -20,6 +20,7 @@ use vaultdb_bench::{KeySpace, Operation, Plan};
 use vaultdb_kv::units::{parse_duration, parse_size};
 
 use crate::fill::Fill;
+use crate::grpc::Clients;
 use crate::ranges::Query;
 
 const DURATION: Duration = Duration::from_secs(10);
@@ -95,7 +96,13 @@ struct Args {
     /// Keys in each answer of a list or page; 0 is all
     #[arg(long, value_name = "N", default_value_t = 0)]
     page: i64,
-    /// objects: start this many writes per second, and measure latency from the planned start
+    /// put, batch, get: also report the requests to this endpoint as "leader", and the others as "followers"
+    #[arg(long, value_name = "HOST:PORT")]
+    leader: Option<String>,
+    /// get: this many further clients write other keys in a closed loop. They are reported as "writers"
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    writers: usize,
+    /// put, batch, get, objects: start this many requests per second, and measure latency from the planned start
     #[arg(long, value_name = "N")]
     rate: Option<u64>,
     /// objects: keeps their revisions between runs. Without that file, all objects are written first
@@ -103,7 +110,7 @@ struct Args {
     revisions: Option<PathBuf>,
     #[arg(long, default_value = "keys/")]
     prefix: String,
-    /// fill: the number of the first key
+    /// put, batch, fill, and --writers: the number of the first key
     #[arg(long, value_name = "N", default_value_t = 0)]
     first: u64,
     /// fill: sizes are uniform from --value-size to this one. A key always gets the same size
@@ -158,8 +165,9 @@ fn run(args: &Args) -> Result<bool, String> {
         ..Plan::default()
     };
     plan.check()?;
-    if args.rate.is_some() && args.operation != OperationName::Objects {
-        return Err("--rate works only with objects".to_owned());
+    use OperationName::{Batch, Get, Objects, Put};
+    if args.rate.is_some() && !matches!(args.operation, Put | Batch | Get | Objects) {
+        return Err("--rate works only with put, batch, get and objects".to_owned());
     }
     let report = LocalSet::new().block_on(&runtime, measure(args, plan))?;
     println!("{:#}", json!({ "runs": [report] }));
@@ -171,8 +179,15 @@ async fn measure(args: &Args, plan: Plan) -> Result<Value, String> {
     let repeat = |query| ranges::repeat(&patient, &args.prefix, query, args.repeats);
     match args.operation {
         OperationName::Put | OperationName::Batch | OperationName::Get => {
-            let serializable = args.consistency == Level::Serializable;
-            Ok(json!(grpc::measure(&plan, args.connections, args.channels, serializable).await?))
+            let clients = Clients {
+                count: args.connections,
+                channels: args.channels,
+                serializable: args.consistency == Level::Serializable,
+                writers: args.writers,
+                first_written: args.first,
+                leader: args.leader.clone(),
+            };
+            grpc::measure(&plan, &clients).await
         }
         OperationName::Objects => objects::measure(&plan, args.channels, args.revisions.as_deref()).await,
         OperationName::Fill => {

@@ -64,7 +64,10 @@ impl Deliveries {
 pub async fn open(plan: &Plan, prefix: &str) -> Result<Vec<WatchStream>, String> {
     let mut streams = Vec::new();
     for endpoint in &plan.endpoints {
-        let mut client = connect(plan, endpoint).await?.watch_client().max_decoding_message_size(usize::MAX);
+        let mut client = connect(plan, endpoint).await?;
+        // A watch begins at its node's revision. Without this read, a node that lags would report earlier writes.
+        client.get(prefix, None).await.map_err(|error| error.to_string())?;
+        let mut client = client.watch_client().max_decoding_message_size(usize::MAX);
         let options = WatchOptions::new().with_prefix().with_prev_key();
         let mut stream = client.watch(prefix, Some(options)).await.map_err(|error| error.to_string())?;
         match tokio::time::timeout(plan.request_timeout, stream.message()).await {
