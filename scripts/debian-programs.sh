@@ -1,13 +1,20 @@
 #!/usr/bin/env bash
 # Unpacks packages of a Debian release into a cache, named after the first, and prints the directory of their programs:
-# scripts/debian-programs.sh SUITE PACKAGE...
+# scripts/debian-programs.sh [--go] SUITE PACKAGE...
+#
+# --go adds the Go packages that they depend on. The file "versions" in the cache lists what it has.
 #
 # They come from the Debian mirror that apt uses, and apt checks the signatures. Nothing is installed, and no root is needed.
 set -euo pipefail
 
 die() { printf 'debian-programs: %s\n' "$*" >&2; exit 1; }
 
-[ $# -ge 2 ] || die "usage: debian-programs.sh SUITE PACKAGE..."
+with_go=no
+if [ "${1:-}" = --go ]; then
+    with_go=yes
+    shift
+fi
+[ $# -ge 2 ] || die "usage: debian-programs.sh [--go] SUITE PACKAGE..."
 suite="$1"
 shift
 cache="${XDG_CACHE_HOME:-$HOME/.cache}/vaultdb"
@@ -32,8 +39,16 @@ if [ ! -d "$unpacked" ]; then
         -o Dir::State::Status=/dev/null -o "Dir::Cache=$work" -o Acquire::Languages=none -o "APT::Sandbox::User=$(id -un)"
     )
     "${apt[@]}" update --error-on=any >&2
-    "${apt[@]}" download "$@" >&2
-    for package in ./*.deb; do dpkg -x "$package" root; done
+    packages=("$@")
+    if [ "$with_go" = yes ]; then
+        "${apt[@]}" --simulate --no-install-recommends install "$@" >simulation
+        mapfile -t packages < <(awk '/^Inst golang/ { print $2 }' simulation)
+    fi
+    "${apt[@]}" download "${packages[@]}" >&2
+    for package in ./*.deb; do
+        dpkg -x "$package" root
+        dpkg-deb --show "$package" >>root/versions
+    done
     # Another run may have been faster.
     mv -T root "$unpacked" 2>/dev/null || [ -d "$unpacked" ] || die "cannot create $unpacked"
 fi
