@@ -7,6 +7,7 @@ kind: Service
 metadata:
   name: vaultdb
 spec:
+  type: ClusterIP
   selector:
     app.kubernetes.io/name: vaultdb
   ports:
@@ -39,6 +40,9 @@ spec:
   # The first pod cannot become ready before the others have started.
   podManagementPolicy: Parallel
   minReadySeconds: 5
+  updateStrategy:
+    type: RollingUpdate
+    rollingUpdate: {partition: 0}
   selector:
     matchLabels:
       app.kubernetes.io/name: vaultdb
@@ -50,7 +54,7 @@ spec:
       automountServiceAccountToken: false
       # A service called vaultdb-x would set variables VAULTDB_X_*, about which a node warns.
       enableServiceLinks: false
-      # A node stops within 10 s.
+      # A node stops within 10 s after preStop.
       terminationGracePeriodSeconds: 15
       securityContext:
         runAsNonRoot: true
@@ -119,6 +123,12 @@ spec:
             httpGet: {scheme: HTTPS, port: https, path: /readyz}
             periodSeconds: 3
             timeoutSeconds: 3
+          # The node serves on until every machine has taken it out of the Service.
+          lifecycle:
+            preStop:
+              exec: {command: [sleep, "3"]}
+          # The pod's status then says why a node has exited, for example because it was removed.
+          terminationMessagePolicy: FallbackToLogsOnError
           # A node sizes its caches and queues by the limit, so it requests all of it.
           resources:
             requests: {cpu: 250m, memory: 1Gi}

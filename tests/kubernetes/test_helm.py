@@ -1,9 +1,11 @@
-"""The chart in deploy/helm: what it renders, and what Kubernetes makes of it. deploy/tests runs the pods of the equal manifest."""
+"""The chart in deploy/helm: what it renders, and what Kubernetes makes of it."""
 
 import base64
 import contextlib
 import json
 import os
+import re
+import shutil
 import socket
 import ssl
 
@@ -21,10 +23,20 @@ HELM = tools.PROGRAMS / "helm"
 LABELS_OF_HELM = {"app.kubernetes.io/instance"}
 RECIPIENT = "age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p"
 EVERY_OPTION = {
-    "image": {"repository": "registry.example/vaultdb", "tag": "1", "pullSecrets": ["pull"]},
+    "image": {"repository": "registry.example/vaultdb", "tag": "1", "pullSecrets": ["pull"], "pullPolicy": "Always"},
+    "fullnameOverride": "vaultdb", "commonLabels": {"team": "storage"}, "updateStrategy": "OnDelete",
+    "restore": {"from": "s3://backups/old", "identitySecret": "key", "to": 1_000_000, "cluster": "one"},
+    "resources": {"limits": {"cpu": 2}}, "spreadOverZones": "ScheduleAnyway",
+    "topologySpreadConstraints": [{"topologyKey": "rack", "maxSkew": 1, "whenUnsatisfiable": "ScheduleAnyway"}],
+    "affinity": {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [{"topologyKey": "rack"}]}},
+    "podLabels": {"tier": "data"}, "podSecurityContext": {"runAsNonRoot": True, "seccompProfile": {"type": "RuntimeDefault"}},
+    "serviceAccount": {"create": True, "annotations": {"role": "backup"}},
+    "extraEnv": [{"name": "TZ", "value": "UTC"}], "extraEnvFrom": [{"configMapRef": {"name": "more"}}],
+    "extraVolumes": [{"name": "more", "emptyDir": {}}], "extraVolumeMounts": [{"name": "more", "mountPath": "/more"}],
+    "service": {"type": "NodePort", "annotations": {"team": "storage"}}, "networkPolicy": {"enabled": False}, "ipv6": True,
     "replicas": 5, "existingSecret": "own", "clientCertificates": {"caSecret": "clients", "grantAll": True},
     "backup": {"to": "s3://backups/shop", "secret": "s3", "recipients": [RECIPIENT]},
-    "cpu": 1, "memory": "256Mi", "storage": {"size": "1Gi", "className": "fast"},
+    "cpu": 1, "memory": "1.5Gi", "storage": {"size": "100G", "className": "fast"},
     "spreadOverHosts": "ScheduleAnyway", "nodeSelector": {"disk": "ssd"}, "tolerations": objects.TOLERATE_ALL,
     "priorityClassName": "system-cluster-critical", "podAnnotations": {"team": "storage"},
     "clusterDomain": "example", "allowedHosts": ["db.example"],
@@ -78,12 +90,27 @@ def test_the_manifest_equals_the_defaults_of_the_chart():
 @pytest.mark.parametrize("value, named", [
     ("replicas=4", "replicas"), ("replica=5", "replica"), ("memory=255Mi", "memory"),
     ("serviceMonitor.enabled=true", "secret"), ("clientCertificates.grantAll=true", "caSecret"),
-    ("backup.to=s3://backups", "backup/secret"), ("backup.to=/data/archive,backup.secret=s3", "backup/to"),
-    ("backup.secret=s3", "backup/secret"), ("backup.to=s3://backups,backup.secret=s3,backup.recipients={key}", "backup/recipients"),
+    ("backup.to=s3://backups", "backup.secret"), ("backup.to=/data/archive,backup.secret=s3", "backup/to"),
+    ("backup.secret=s3", "backup.secret"), ("backup.to=s3://backups,backup.secret=s3,backup.recipients={key}", "backup/recipients"),
+    ("memory=0.25G", "memory"), ("restore.to=5", "restore"), (r"podLabels.app\.kubernetes\.io/name=a", "app.kubernetes.io/name"),
+    ("settings.history_retentoin=24h", "history_retentoin is no setting"), ("settings.insecure=true", "insecure cannot be set"),
 ])
 def test_a_wrong_value_is_refused_by_name(value, named):
     done = tools.run(HELM, "template", "vaultdb", CHART, f"--set={value}")
-    assert done.returncode != 0 and "schema" in done.stderr and named in done.stderr
+    assert done.returncode != 0 and named in done.stderr
+
+
+def test_the_chart_knows_every_setting():
+    documented = re.findall(r"^\| `(\w+)` \|", (tools.ROOT / "docs/settings.md").read_text(), re.MULTILINE)
+    assert re.findall(r"^-?(\w+)$", (CHART / "settings.txt").read_text(), re.MULTILINE) == sorted(documented)
+
+
+def test_the_values_of_the_last_release_give_the_defaults(tmp_path):
+    """`helm upgrade --reuse-values` puts them in the place of values.yaml."""
+    shutil.copytree(CHART, tmp_path / "chart")
+    shutil.copy(tools.ROOT / "tests/releases/0.4.0/chart-values.yaml", tmp_path / "chart/values.yaml")
+    old, new = (tools.output(HELM, "template", "vaultdb", chart, "--set=existingSecret=own") for chart in (tmp_path / "chart", CHART))
+    assert old == new
 
 
 def helm(plane, namespace, *arguments):
@@ -136,6 +163,36 @@ def test_the_cluster_secret_survives_an_upgrade_and_a_new_installation(plane):
     assert secret("other-vaultdb") != first
 
 
+def test_changes_that_would_harm_the_cluster_are_refused(plane):
+    def report(number, ready, **status):
+        conditions = [{"type": "Ready", "status": str(ready)}]
+        plane.api.call("PATCH", f"/api/v1/namespaces/harm/pods/vaultdb-{number}/status", {"status": {"conditions": conditions, **status}})
+
+    def refusal(values, down=()):
+        for number in range(5):
+            report(number, number not in down)
+        flags = [f"--set={values}", "--reuse-values", "--dry-run=server", "--namespace=harm", f"--kubeconfig={plane.kubeconfig}"]
+        done = tools.run(HELM, "upgrade", "vaultdb", CHART, *flags)
+        return done.stderr if done.returncode else None
+
+    create_namespace(plane, "harm")
+    helm(plane, "harm", "install", "vaultdb", CHART, "--set=replicas=5")
+    wait_for_pods(plane, "harm", 5)
+    assert "not ready: vaultdb-0, vaultdb-3" in refusal("image.tag=next", down=[0, 3])
+    for harmless in ([0], [0, 4], [0, 1, 2]):
+        assert refusal("image.tag=next", down=harmless) is None
+    assert refusal("updateStrategy=OnDelete", down=[0, 3]) is None
+    assert "pod/vaultdb-0" in refusal("restore.from=/backup")
+    assert "members: vaultdb-3, vaultdb-4" in refusal("replicas=3", down=[3, 4])
+    for number in (3, 4):
+        exited = {"terminated": {"exitCode": 1, "message": "was removed from cluster"}}
+        report(number, False, containerStatuses=[{"name": "vaultdb", "lastState": exited}])
+    assert refusal("replicas=3", down=[3, 4]) is None
+    assert "not ready: vaultdb-1" in refusal("replicas=3", down=[1, 3, 4])
+    for strategy in ("OnDelete", "RollingUpdate"):
+        helm(plane, "harm", "upgrade", "vaultdb", CHART, "--reuse-values", f"--set=updateStrategy={strategy}")
+
+
 def test_kubernetes_and_a_node_accept_every_option(plane, certificates, every_option, closed_endpoint, tmp_path):
     plane.wait_for(objects.define(plane.api, "monitoring.coreos.com", "ServiceMonitor"))
     create_namespace(plane, "options")
@@ -152,11 +209,12 @@ def test_kubernetes_and_a_node_accept_every_option(plane, certificates, every_op
         "/etc/vaultdb-clients/ca.crt": certificates.file("ca.pem"), "/etc/vaultdb": str(tmp_path), "/data": str(tmp_path),
     }
     variables = {each["name"]: pages.replace(each["value"], local) for each in container["env"] if each["name"].startswith("VAULTDB_")}
-    assert container["envFrom"] == [{"secretRef": {"name": "s3"}}]
+    assert container["envFrom"] == [{"secretRef": {"name": "s3"}}, *EVERY_OPTION["extraEnvFrom"]]
+    assert {"--restore-from=s3://backups/old", "--restore-to=1000000"} <= set(container["args"])
     assert {"--backup-to=s3://backups/shop", f"--backup-recipient={RECIPIENT}"} <= set(container["args"])
     variables |= {"AWS_ENDPOINT_URL": closed_endpoint, "AWS_REGION": "test", "AWS_ACCESS_KEY_ID": "id", "AWS_SECRET_ACCESS_KEY": "key"}
     # The names of the peers exist only in Kubernetes. Without them, the node forms a cluster of its own.
-    flags = [pages.replace(flag, local) for flag in container["args"] if not flag.startswith(("--peers", "--bootstrap-expect"))]
+    flags = [pages.replace(flag, local) for flag in container["args"] if not flag.startswith(("--peers", "--bootstrap", "--restore"))]
     node = programs.Server([tools.VAULTDB, *flags], tmp_path / "node.log", variables)
     try:
         def writes():

@@ -1,3 +1,4 @@
+{{- if ne (toString (.Values.networkPolicy).enabled) "false" }}
 # Only members reach the Raft port. Outgoing connections, such as those to the archive, are not limited.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
@@ -19,3 +20,4 @@ spec:
         - podSelector:
             matchLabels:
               {{- include "vaultdb.selector" . | nindent 14 }}
+{{- end }}

@@ -4,7 +4,15 @@ kind: Service
 metadata:
   name: {{ include "vaultdb.name" . }}
   {{- include "vaultdb.metadata" . | nindent 2 }}
+  {{- with (.Values.service).annotations }}
+  annotations:
+    {{- toYaml . | nindent 4 }}
+  {{- end }}
 spec:
+  type: {{ (.Values.service).type | default "ClusterIP" }}
+  {{- if .Values.ipv6 }}
+  ipFamilyPolicy: PreferDualStack
+  {{- end }}
   selector:
     {{- include "vaultdb.selector" . | nindent 4 }}
   ports:

@@ -1,4 +1,9 @@
+{{- /* `helm upgrade --reuse-values` gives no defaults to values that the earlier chart lacked, so any value may be missing. */}}
+{{- include "vaultdb.checkValues" . }}
+{{- include "vaultdb.checkCluster" . }}
 {{- $name := include "vaultdb.name" . }}
+{{- $any := ternary "[::]" "0.0.0.0" (.Values.ipv6 | default false) }}
+{{- $restore := .Values.restore | default dict }}
 {{- $peers := list }}
 {{- range until (int .Values.replicas) }}
 {{- $peers = append $peers (printf "%s-%d.$(DOMAIN):11000" $name .) }}
@@ -14,6 +19,14 @@ spec:
   # The first pod cannot become ready before the others have started.
   podManagementPolicy: Parallel
   minReadySeconds: 5
+  updateStrategy:
+    {{- if eq (toString .Values.updateStrategy) "OnDelete" }}
+    type: OnDelete
+    rollingUpdate: null
+    {{- else }}
+    type: RollingUpdate
+    rollingUpdate: {partition: 0}
+    {{- end }}
   selector:
     matchLabels:
       {{- include "vaultdb.selector" . | nindent 6 }}
@@ -21,32 +34,53 @@ spec:
     metadata:
       labels:
         {{- include "vaultdb.selector" . | nindent 8 }}
+        {{- with merge dict (.Values.podLabels | default dict) (.Values.commonLabels | default dict) }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
       {{- with .Values.podAnnotations }}
       annotations:
         {{- toYaml . | nindent 8 }}
       {{- end }}
     spec:
+      {{- with include "vaultdb.serviceAccount" . }}
+      serviceAccountName: {{ quote . }}
+      {{- end }}
       automountServiceAccountToken: false
       # A service called vaultdb-x would set variables VAULTDB_X_*, about which a node warns.
       enableServiceLinks: false
-      # A node stops within 10 s.
+      # A node stops within 10 s after preStop.
       terminationGracePeriodSeconds: 15
       securityContext:
+        {{- with .Values.podSecurityContext }}
+        {{- toYaml . | nindent 8 }}
+        {{- else }}
         runAsNonRoot: true
         runAsUser: 10001
         runAsGroup: 10001
         fsGroup: 10001
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: {type: RuntimeDefault}
+        {{- end }}
       topologySpreadConstraints:
-        - topologyKey: kubernetes.io/hostname
+        {{- range $key, $rule := dict "kubernetes.io/hostname" .Values.spreadOverHosts "topology.kubernetes.io/zone" .Values.spreadOverZones }}
+        {{- if $rule }}
+        - topologyKey: {{ $key }}
           maxSkew: 1
-          whenUnsatisfiable: {{ .Values.spreadOverHosts }}
+          whenUnsatisfiable: {{ $rule }}
           # Machines on which the pods may not run do not count.
           nodeTaintsPolicy: Honor
           labelSelector:
             matchLabels:
-              {{- include "vaultdb.selector" . | nindent 14 }}
+              {{- include "vaultdb.selector" $ | nindent 14 }}
+        {{- end }}
+        {{- end }}
+        {{- with .Values.topologySpreadConstraints }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+      {{- with .Values.affinity }}
+      affinity:
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
       {{- with .Values.nodeSelector }}
       nodeSelector:
         {{- toYaml . | nindent 8 }}
@@ -66,12 +100,17 @@ spec:
       {{- end }}
       containers:
         - name: vaultdb
-          image: {{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
+          {{- with .Values.image }}
+          image: {{ list (printf "%s:%s" .repository (.tag | default $.Chart.AppVersion)) .digest | compact | join "@" | quote }}
+          {{- with .pullPolicy }}
+          imagePullPolicy: {{ . }}
+          {{- end }}
+          {{- end }}
           args:
             - --id=$(POD)
-            - --haddr=0.0.0.0:11000
-            - --raddr=0.0.0.0:12000
-            - --etcd-addr=0.0.0.0:2379
+            - --haddr={{ $any }}:11000
+            - --raddr={{ $any }}:12000
+            - --etcd-addr={{ $any }}:2379
             - --advertise-haddr=$(POD).$(DOMAIN):11000
             - --advertise-raddr=$(POD).$(DOMAIN):12000
             - --advertise-etcd-addr=$(POD).$(DOMAIN):2379
@@ -98,9 +137,22 @@ spec:
             {{- range .Values.backup.recipients }}
             - --backup-recipient={{ . }}
             {{- end }}
-          {{- with .Values.backup.secret }}
+            {{- range $flag := list "from" "to" "cluster" }}
+            {{- with get $restore $flag }}
+            - {{ printf "--restore-%s=%s" $flag (include "vaultdb.text" .) | quote }}
+            {{- end }}
+            {{- end }}
+            {{- if $restore.identitySecret }}
+            - --restore-identity=/etc/vaultdb-restore/backup.key
+            {{- end }}
+          {{- if or .Values.backup.secret .Values.extraEnvFrom }}
           envFrom:
+            {{- with .Values.backup.secret }}
             - secretRef: {name: {{ quote . }}}
+            {{- end }}
+            {{- with .Values.extraEnvFrom }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
           {{- end }}
           env:
             - name: POD
@@ -116,8 +168,10 @@ spec:
               value: /data/node
             {{- range $setting, $value := .Values.settings }}
             - name: VAULTDB_{{ upper $setting }}
-              {{- /* Helm reads numbers as floats, and would print a million as 1e+06. */}}
-              value: {{ ternary (int64 $value) $value (kindIs "float64" $value) | quote }}
+              value: {{ include "vaultdb.text" $value | quote }}
+            {{- end }}
+            {{- with .Values.extraEnv }}
+            {{- toYaml . | nindent 12 }}
             {{- end }}
           ports:
             - {name: https, containerPort: 11000}
@@ -139,10 +193,17 @@ spec:
             httpGet: {scheme: HTTPS, port: https, path: /readyz}
             periodSeconds: 3
             timeoutSeconds: 3
+          # The node serves on until every machine has taken it out of the Service.
+          lifecycle:
+            preStop:
+              exec: {command: [sleep, "3"]}
+          # The pod's status then says why a node has exited, for example because it was removed.
+          terminationMessagePolicy: FallbackToLogsOnError
           # A node sizes its caches and queues by the limit, so it requests all of it.
           resources:
-            requests: {cpu: {{ .Values.cpu | quote }}, memory: {{ .Values.memory }}}
-            limits: {memory: {{ .Values.memory }}}
+            {{- $requests := dict "cpu" (toString .Values.cpu) "memory" .Values.memory }}
+            {{- $resources := dict "requests" $requests "limits" (dict "memory" .Values.memory) }}
+            {{- mergeOverwrite $resources (.Values.resources | default dict) | toYaml | nindent 12 }}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
@@ -154,6 +215,12 @@ spec:
             {{- if .Values.clientCertificates.caSecret }}
             - {name: client-ca, mountPath: /etc/vaultdb-clients, readOnly: true}
             {{- end }}
+            {{- if $restore.identitySecret }}
+            - {name: restore, mountPath: /etc/vaultdb-restore, readOnly: true}
+            {{- end }}
+            {{- with .Values.extraVolumeMounts }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
       volumes:
         - name: secret
           secret: {secretName: {{ .Values.existingSecret | default $name | quote }}, defaultMode: 0440}
@@ -161,6 +228,13 @@ spec:
         # The Secret may also have the authority's key, which stays out of the pod.
         - name: client-ca
           secret: {secretName: {{ quote . }}, items: [{key: ca.crt, path: ca.crt}]}
+        {{- end }}
+        {{- with $restore.identitySecret }}
+        - name: restore
+          secret: {secretName: {{ quote . }}, defaultMode: 0440}
+        {{- end }}
+        {{- with .Values.extraVolumes }}
+        {{- toYaml . | nindent 8 }}
         {{- end }}
   volumeClaimTemplates:
     - metadata:
