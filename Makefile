@@ -58,6 +58,11 @@ check: install-deps ## Run all Rust tests
 test: install-deps ## Run every check and test that this machine supports
 	@scripts/test.sh
 
+.PHONY: etcd-suite
+etcd-suite: $(if $(VAULTDB_BINARY),,build-dev) ## Run etcd's own integration tests on VaultDB (ARGS="--only REGEX")
+	@scripts/install-deps.sh --kubernetes
+	@VAULTDB_BINARY="$(or $(VAULTDB_BINARY),$(BINARY))" scripts/peer-suites.sh etcd $(ARGS)
+
 .PHONY: fix
 fix: install-deps ## Format the code and apply clippy's suggestions
 	@cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged
@@ -73,7 +78,7 @@ simulate: install-deps ## Simulate clusters with new seeds (DURATION=5m SEED=...
 	@DURATION="$(DURATION)" SEED="$(SEED)" scripts/simulate.sh
 
 .PHONY: fuzz
-fuzz: install-deps ## Fuzz the recovery of the Raft log (FUZZ_SECONDS=300)
+fuzz: install-deps ## Fuzz the recovery of the Raft log and the reader of etcd's files (FUZZ_SECONDS=300)
 	@scripts/fuzz.sh $(FUZZ_SECONDS)
 
 .PHONY: screenshots
@@ -92,9 +97,14 @@ dist: $(if $(VAULTDB_BINARY),,build) ## Build a tar.gz, a Debian package and a c
 	@scripts/dist.sh
 
 .PHONY: dist-test
-dist-test: $(if $(VAULTDB_BINARY),,build) ## Test the packages and the Kubernetes manifest in containers
+dist-test: $(if $(VAULTDB_BINARY),,build) ## Test the packages in containers
 	@scripts/install-deps.sh --containers
 	@scripts/dist-test.sh
+
+.PHONY: pods-test
+pods-test: $(if $(VAULTDB_BINARY),,build-dev) ## Run all tests with real kubelets; needs root and cgroups of version 1 (ARGS=...)
+	@scripts/install-deps.sh --kubernetes
+	@VAULTDB_BINARY="$(or $(VAULTDB_BINARY),$(BINARY))" scripts/pods-test.sh --full $(ARGS)
 
 .PHONY: compose-up
 compose-up: ## Start five nodes in containers, HTTP on localhost:11000 to 11004

@@ -51,5 +51,7 @@ pass "the Debian package is installed, started, reinstalled and removed"
 
 docker image rm "$DIST_IMAGE" >/dev/null
 docker load --quiet --input "$DIST_DIR"/*-image.tar.gz
-# This Python has PyYAML.
-PYTHONPATH=scripts/lib "$tools/python" -B deploy/tests/statefulset.py deploy/kubernetes/vaultdb.yaml "$DIST_IMAGE"
+# With the restrictions of the chart's pods, which tests/pods runs.
+docker run --rm --network none --read-only --cap-drop ALL --entrypoint sh "$DIST_IMAGE" \
+    -c 'vaultdb -id node0 & [ "$(id -u)" = 10001 ] && sleep 0 && vaultdb put color blue --timeout 60s && vaultdb probe'
+pass "a node runs in the image"

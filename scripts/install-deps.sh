@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Installs the missing build dependencies besides Rust, on Debian and derived systems. Adds those of the tests with --test, of the
 # demo and the packages with --containers, of the benchmarks with --bench, of the comparison with etcd with --compare, of the
-# benchmark with Kubernetes with --kubernetes, and of the lints with --quick.
+# benchmark with Kubernetes and of etcd's suite with --kubernetes, and of the lints with --quick.
 set -euo pipefail
 
 say() { printf 'install-deps: %s\n' "$*"; }

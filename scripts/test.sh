@@ -39,11 +39,11 @@ finish() {
     cat "$RESULTS/$1.log"
 }
 
-# skippable NAME: runs scripts/NAME.sh, which says if it was skipped.
+# skippable NAME [ARGUMENTS...]: runs scripts/NAME.sh, which says if it was skipped. Words after "skipped" extend the name of the skip.
 skippable() {
     local log="$RESULTS/$1.log" status=0
-    VAULTDB_BINARY="$BINARY" "scripts/$1.sh" | tee "$log" || status=$?
-    sed -n "s/^$1: skipped: /$1: /p" "$log" >>"$SKIPPED_TESTS"
+    VAULTDB_BINARY="$BINARY" "scripts/$1.sh" "${@:2}" | tee "$log" || status=$?
+    sed -n "s/^$1: skipped\([^:]*\): /$1\1: /p" "$log" >>"$SKIPPED_TESTS"
     return "$status"
 }
 
@@ -75,7 +75,9 @@ demo() {
 download() {
     scripts/seaweedfs-release.sh || true
     scripts/kubernetes-release.sh || true
+    scripts/kubelet-release.sh || true
     scripts/runtime-base.sh || true
+    scripts/peer-suites.sh --download
 }
 
 # These steps mostly wait for the network, so they run beside the build.
@@ -89,6 +91,7 @@ preparations() {
 # These steps have no time limits, so they use only the processor time that the others leave.
 idle_steps() {
     chrt --idle --pid 0 "$BASHPID"
+    step "build of Kubernetes' storage tests" env VAULTDB_BINARY="$BINARY" scripts/peer-suites.sh kubernetes --build
     step "simulated clusters" scripts/simulate.sh --ci
     step "lints" if_installed clippy --all-targets --locked -- -D warnings
     step "documentation" env RUSTDOCFLAGS="-D warnings" cargo doc --no-deps --locked
@@ -107,11 +110,14 @@ all_steps() {
     step "generated requests" skippable api-fuzz
     step "comparison with etcd" env VAULTDB_BINARY="$BINARY" scripts/etcd-test.sh
     step "Kubernetes, Helm and Vault" skippable kubernetes-test
+    step "real pods" skippable pods-test
     step "demo" demo
     step "containers" skippable compose-test
     step "memory limits" skippable memory-test
     step "combined faults" skippable combined-test
     step "packages" skippable dist-test
+    step "unit tests of the peer suites" python3 -B -m unittest discover -s tests/peer_suites
+    step "Kubernetes' storage tests" skippable peer-suites kubernetes
     finish idle_steps
 }
 

@@ -51,6 +51,7 @@ jobs:
             memory-test
             combined-test
             dist-test
+            pods-test
 
   # A binary built on the runner needs a newer C library than Debian 12 has, so `test` skips the container tests. They run here.
   packages:

@@ -110,10 +110,10 @@ class Cluster:
         self.peer_port += shift
         self.processes = []
 
-    def command(self, node):
+    def command(self, node: int) -> list[str]:
         raise NotImplementedError
 
-    def etcd_endpoint(self, node):
+    def etcd_endpoint(self, node: int) -> str:
         raise NotImplementedError
 
     def leader(self):
@@ -123,7 +123,7 @@ class Cluster:
     def endpoint(self, node):
         return f"localhost:{self.client_port + node}"
 
-    def url(self, node, path):
+    def url(self, node: int, path: str) -> str:
         return f"http://127.0.0.1:{self.client_port + node}{path}"
 
     def connect(self, node, timeout):
@@ -141,9 +141,7 @@ class Cluster:
         self.environment = inherited | self.settings
         try:
             self.started = time.monotonic()
-            # One by one, so that an interruption stops those already running.
-            for node in range(self.nodes):
-                self.processes.append(self.spawn(node))
+            self.spawn_all()
             wait_until(f"{self.nodes} nodes of {self.name} form a cluster", START_SECONDS_MAX, self.formed, FORMED_POLL_SECONDS)
         except BaseException as error:
             tails = self.log_tails()
@@ -155,6 +153,11 @@ class Cluster:
 
     def __exit__(self, *_):
         self.stop()
+
+    def spawn_all(self) -> None:
+        # One by one, so that an interruption stops those already running.
+        for node in range(self.nodes):
+            self.processes.append(self.spawn(node))
 
     def spawn(self, node):
         return spawn(self.command(node), self.log(node), self.environment)
@@ -172,7 +175,7 @@ class Cluster:
     def wait_leader(self) -> int:
         return wait_until(f"{self.name} has a leader", START_SECONDS_MAX, self.leader)
 
-    def log(self, node):
+    def log(self, node: int) -> str:
         return os.path.join(self.directory, f"node{node}.log")
 
     def log_tails(self):
@@ -191,7 +194,7 @@ class Cluster:
             found.append(tuple(values))
         return found
 
-    def cpu_seconds(self):
+    def cpu_seconds(self) -> list[float]:
         """Processor time used by each node so far, user and kernel."""
         used = []
         for node, process in enumerate(self.processes):
@@ -233,7 +236,7 @@ class VaultDb(Cluster):
     # Followed by the number of the node.
     node_name = "node"
 
-    def command(self, node):
+    def command(self, node: int) -> list[str]:
         join = ["-join", f":{self.client_port}"] if node else []
         return [
             self.binary, "-id", f"{self.node_name}{node}", "-haddr", self.endpoint(node),
@@ -266,7 +269,7 @@ class VaultDb(Cluster):
 class BootstrappedVaultDb(VaultDb):
     """All nodes start at the same time with the same flags and form the cluster by themselves."""
 
-    def command(self, node):
+    def command(self, node: int) -> list[str]:
         peers = ",".join(self.endpoint(number) for number in range(self.nodes))
         return [
             self.binary, "-id", f"{self.node_name}{node}", "-haddr", self.endpoint(node), "-raddr", f"localhost:{self.peer_port + node}",
@@ -277,7 +280,7 @@ class BootstrappedVaultDb(VaultDb):
 class SecureVaultDb(BootstrappedVaultDb):
     """With TLS on both ports, and tokens."""
 
-    def command(self, node):
+    def command(self, node: int) -> list[str]:
         secret = os.path.join(self.directory, "cluster-secret")
         if not os.path.exists(secret):
             with open(secret, "w", encoding="utf-8") as file:
@@ -320,10 +323,10 @@ class SecureVaultDb(BootstrappedVaultDb):
 class VaultDbAsEtcd(VaultDb):
     """Also serves the etcd API."""
 
-    def etcd_endpoint(self, node):
+    def etcd_endpoint(self, node: int) -> str:
         return f"127.0.0.1:{self.client_port + ETCD_API_SHIFT + node}"
 
-    def command(self, node):
+    def command(self, node: int) -> list[str]:
         binary, *flags = super().command(node)
         return [binary, "--etcd-addr", self.etcd_endpoint(node), *flags]
 
@@ -338,7 +341,7 @@ class Etcd(Cluster):
 
     etcd_endpoint = endpoint
 
-    def command(self, node):
+    def command(self, node: int) -> list[str]:
         def peer(number):
             return f"http://127.0.0.1:{self.peer_port + number}"
 
@@ -377,7 +380,7 @@ class Hello(Cluster):
     def endpoint(self, node):
         return f"127.0.0.1:{self.client_port + node}"
 
-    def command(self, node):
+    def command(self, node: int) -> list[str]:
         return [self.binary, str(self.client_port + node), *self.numbers]
 
     def leader(self):

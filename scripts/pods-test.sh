@@ -1,0 +1,44 @@
+#!/usr/bin/env bash
+# Runs tests/pods, which starts Kubernetes with real kubelets in namespaces of its own. docs/internals/testing.md explains the tests.
+# VAULTDB_BINARY=target/debug/vaultdb scripts/pods-test.sh [--full] [ARGUMENTS OF PYTEST]
+#
+# If this machine cannot run a kubelet, it prints a line that begins with "pods-test: skipped".
+set -euo pipefail
+
+binary="$(realpath "${VAULTDB_BINARY:?set it to the binary to test}")"
+cd "$(dirname "$0")/.."
+PATH="$PATH:/usr/sbin:/sbin"
+
+# skip OUTPUT: its last line is the reason.
+skip() {
+    printf 'pods-test: skipped: %s\n' "${1##*$'\n'}"
+    exit 0
+}
+
+# find_programs VARIABLE COMMAND...: exports the directory that the command prints.
+find_programs() {
+    local output
+    output="$("${@:2}" 2>&1)" || skip "$output"
+    export "$1=${output##*$'\n'}"
+}
+
+[ "$(id -u)" -eq 0 ] || skip "a kubelet needs root"
+[ -w /sys/fs/cgroup/memory/cgroup.procs ] || skip "it needs writable cgroups of version 1"
+for program in containerd ctr runc iptables; do
+    command -v "$program" >/dev/null || skip "$program is not installed"
+done
+output="$(scripts/own-network.sh sh -c 'ip link add type bridge && iptables -t nat -L -n && cat /proc/sys/net/bridge/*iptables' 2>&1)" ||
+    skip "cannot create a network for pods: $output"
+find_programs TEST_PROGRAMS scripts/kubernetes-release.sh
+find_programs TEST_KUBELET scripts/kubelet-release.sh
+find_programs TEST_CNI scripts/debian-programs.sh bookworm containernetworking-plugins
+find_programs TEST_ETCD scripts/etcd-release.sh
+scenarios=(-m short)
+if [ "${1:-}" = --full ]; then
+    shift
+    scenarios=()
+fi
+tools="$(scripts/python-tool.sh pytest==9.0.3 PyYAML==6.0.5)"
+
+cd tests/pods
+TEST_VAULTDB="$binary" PYTHONDONTWRITEBYTECODE=1 exec ../../scripts/own-network.sh "$tools/pytest" "${scenarios[@]}" "$@"

@@ -1,0 +1,86 @@
+"""The chart in real pods. The tests share one release, and each leaves it with three voters."""
+
+import time
+
+import pytest
+
+import images
+import kubeadm
+import network
+import tools
+from release import Release
+
+# The time for which CoreDNS keeps an answer.
+DNS_SECONDS = 30
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory):
+    with kubeadm.start(network.IPV4, tmp_path_factory.mktemp("chart"), images.ETCD) as started:
+        yield started
+
+
+@pytest.fixture(scope="module")
+def release(cluster):
+    return Release(cluster)
+
+
+@pytest.mark.short
+def test_an_upgrade_is_refused_while_a_pod_is_down_and_its_lost_volume_is_replaced(cluster, release):
+    with release.witness.during("a pod is down, and returns with an empty volume"):
+        cluster.kubectl("cordon", cluster.first.name)
+        cluster.kubectl("delete", "pvc/data-vaultdb-0", "pod/vaultdb-0")
+        refused = release.try_upgrade("settings.history_retention=2h")
+        assert refused.returncode != 0 and "not ready: vaultdb-0" in refused.stderr
+        cluster.kubectl("uncordon", cluster.first.name)
+        release.wait_for_voters(3)
+
+
+@pytest.mark.short
+def test_an_upgrade_replaces_every_pod(release):
+    before = release.identities()
+    with release.witness.during("an upgrade"):
+        release.upgrade("settings.history_retention=3h")
+        release.wait_for_voters(3)
+    assert not before & release.identities()
+
+
+def test_an_upgrade_without_writes_gets_past_cached_addresses(release):
+    """The leader is replaced last, and no write makes it notice that the others have moved."""
+    release.vaultdb("leader", "move", "vaultdb-0")
+    # Until the name server has forgotten earlier pods, and has only addresses that are about to become wrong.
+    time.sleep(DNS_SECONDS)
+    with release.witness.during("an upgrade without writes", writes=False):
+        release.upgrade("settings.history_retention=4h")
+        release.wait_for_voters(3)
+
+
+def test_a_bad_upgrade_stops_at_one_pod_and_can_be_corrected(release):
+    with release.witness.during("a bad upgrade, and its correction"):
+        release.upgrade("settings.history_retention=never")
+        tools.wait_until("a pod shows the error", lambda: "HISTORY_RETENTION" in str([pod["status"] for pod in release.pods().values()]))
+        assert release.in_service() == {"vaultdb-0", "vaultdb-1"}
+        release.upgrade("settings.history_retention=4h")
+        release.wait_for_voters(3)
+
+
+def test_all_pods_return_with_other_addresses(cluster, release):
+    def addresses():
+        return {pod["status"]["podIP"] for pod in release.pods().values()}
+
+    before = addresses()
+    cluster.kubectl("delete", "pods", "--all")
+    release.wait_for_voters(3)
+    assert not before & addresses()
+    release.witness.check()
+
+
+def test_the_cluster_grows_and_shrinks_only_after_members_are_removed(release):
+    with release.witness.during("from 3 to 5 pods"):
+        release.upgrade("replicas=5")
+        release.wait_for_voters(5)
+    refused = release.try_upgrade("replicas=3")
+    assert refused.returncode != 0 and "members: vaultdb-3, vaultdb-4" in refused.stderr
+    with release.witness.during("from 5 to 3 pods"):
+        release.follow_page("Remove nodes")
+        release.wait_for_voters(3)
