@@ -92,7 +92,7 @@ demo-svg: $(if $(VAULTDB_BINARY),,build-dev) ## Record a run of the demo as docs
 	@scripts/demo-svg.sh $(ARGS)
 
 .PHONY: dist
-dist: $(if $(VAULTDB_BINARY),,build) ## Build a tar.gz, a Debian package and a container image in dist/ (VAULTDB_BINARY=...)
+dist: $(if $(VAULTDB_BINARY),,build) ## Build a tar.gz, a Debian package and two container images in dist/ (VAULTDB_BINARY=...)
 	@scripts/install-deps.sh --containers
 	@scripts/dist.sh
 

@@ -27,13 +27,14 @@ case "$code" in 0) ;; 1) skip "$reason" ;; *) die "$reason" ;; esac
 
 WORK="$(mktemp -d "${TMPDIR:-/tmp}/vaultdb-dist-test.XXXXXX")"
 export DIST_DIR="$WORK/dist" DIST_IMAGE="vaultdb:dist-test-$$"
+ETCD_IMAGE="vaultdb/etcd:${DIST_IMAGE#*:}"
 untagged_images >"$WORK/untagged-before"
-trap 'remove_image "$DIST_IMAGE" "$WORK/untagged-before"; rm -rf "$WORK"' EXIT
+trap 'for image in "$DIST_IMAGE" "$ETCD_IMAGE"; do remove_image "$image" "$WORK/untagged-before"; done; rm -rf "$WORK"' EXIT
 # The limit is meant for a release. A debug build is about twice as large.
 if [[ "$BINARY" == */debug/* ]]; then export DIST_IMAGE_MB_MAX=90; fi
 scripts/dist.sh
-[ "$(cd "$DIST_DIR" && sha256sum --check SHA256SUMS | grep -c ': OK$')" = 3 ]
-pass "three packages match their checksums"
+[ "$(cd "$DIST_DIR" && sha256sum --check SHA256SUMS | grep -c ': OK$')" = 4 ]
+pass "four packages match their checksums"
 
 tar -C "$WORK" --strip-components=1 -xzf "$DIST_DIR"/vaultdb-*-"$(uname -m)".tar.gz
 [ "$("$WORK/vaultdb" --version)" = "$("$BINARY" --version)" ]
@@ -55,3 +56,8 @@ docker load --quiet --input "$DIST_DIR"/*-image.tar.gz
 docker run --rm --network none --read-only --cap-drop ALL --entrypoint sh "$DIST_IMAGE" \
     -c 'vaultdb -id node0 & [ "$(id -u)" = 10001 ] && sleep 0 && vaultdb put color blue --timeout 60s && vaultdb probe'
 pass "a node runs in the image"
+
+docker load --quiet --input "$DIST_DIR"/*-etcd.tar.gz
+docker run --rm --network none "$ETCD_IMAGE" sh -ec \
+    'etcd & etcdctl --dial-timeout 60s --command-timeout 60s put color blue; etcdctl snapshot save s.db; etcdutl snapshot status s.db'
+pass "the image for etcd's place has etcd, etcdctl and etcdutl"

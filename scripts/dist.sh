@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Packages the release binary (or VAULTDB_BINARY) in dist/ (or DIST_DIR): a tar.gz, a Debian package, the container image
-# vaultdb:VERSION (or DIST_IMAGE), and their checksums. Nothing is written there unless all of them were built.
+# vaultdb:VERSION (or DIST_IMAGE), the image vaultdb/etcd with the same tag, and their checksums. Nothing is written there unless all
+# of them were built.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/compose-lib.sh
@@ -68,10 +69,16 @@ build_image() {
     docker save "$IMAGE" | gzip --fast >"$OUT/$NAME-image.tar.gz"
 }
 
+build_etcd_image() {
+    scripts/etcd-image.sh "$BINARY" "vaultdb/etcd:${IMAGE##*:}" "$OUT/$NAME-etcd.tar" "$FILES/authorities.pem"
+    gzip --fast "$OUT/$NAME-etcd.tar"
+}
+
 collect_files
 build_archive
 build_debian_package
 build_image
+build_etcd_image
 (cd "$OUT" && sha256sum vaultdb* >SHA256SUMS)
 mkdir -p "$DIST_DIR"
 mv "$OUT"/* "$DIST_DIR"

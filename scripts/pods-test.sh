@@ -8,6 +8,7 @@ set -euo pipefail
 binary="$(realpath "${VAULTDB_BINARY:?set it to the binary to test}")"
 cd "$(dirname "$0")/.."
 PATH="$PATH:/usr/sbin:/sbin"
+. scripts/compose-lib.sh
 
 # skip OUTPUT: its last line is the reason.
 skip() {
@@ -29,10 +30,12 @@ for program in containerd ctr runc iptables; do
 done
 output="$(scripts/own-network.sh sh -c 'ip link add type bridge && iptables -t nat -L -n && cat /proc/sys/net/bridge/*iptables' 2>&1)" ||
     skip "cannot create a network for pods: $output"
+output="$(runs_in_base "$binary")" || skip "$output"
 find_programs TEST_PROGRAMS scripts/kubernetes-release.sh
 find_programs TEST_KUBELET scripts/kubelet-release.sh
 find_programs TEST_CNI scripts/debian-programs.sh bookworm containernetworking-plugins
 find_programs TEST_ETCD scripts/etcd-release.sh
+find_programs TEST_SEAWEEDFS scripts/seaweedfs-release.sh
 scenarios=(-m short)
 if [ "${1:-}" = --full ]; then
     shift

@@ -18,6 +18,7 @@ mod node_options;
 mod parent_process;
 mod repeated_logs;
 mod security;
+mod servers;
 mod service_manager;
 mod stderr_queue;
 

@@ -2,7 +2,6 @@
 
 use std::future::Future;
 use std::io;
-use std::net::TcpListener;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,17 +11,13 @@ use futures::future::OptionFuture;
 use rustix::process::{getrlimit, setrlimit, Resource, Rlimit};
 use rustix::thread::disable_transparent_huge_pages;
 use tokio::signal::unix::{signal, SignalKind};
-use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use vaultdb_actors::{LocalSettings, NodeHandle, System};
-use vaultdb_config::{Config, MemoryShares};
+use vaultdb_config::Config;
 use vaultdb_consensus::bootstrap::{boot, wait_for_leader, Restorer};
 use vaultdb_consensus::{Consensus, Dismissal};
-use vaultdb_edge::{Edge, EdgeOptions};
-use vaultdb_etcd::EtcdServer;
 use vaultdb_kv::etcd_member::EtcdMember;
 use vaultdb_kv::{DiskBudget, Faults};
-use vaultdb_web::ServerHandle;
 
 use crate::cluster_settings::local_settings;
 use crate::continuous_backup::ContinuousBackup;
@@ -32,12 +27,10 @@ use crate::failure::Failure;
 use crate::listeners::Listeners;
 use crate::logging::start_logging;
 use crate::memory::Memory;
-use crate::node_options::{
-    actor_options, boot_options, edge_options, etcd_options, log_options, node_info, store_options,
-    web_options,
-};
+use crate::node_options::{actor_options, boot_options, log_options, node_info, store_options};
 use crate::parent_process::exit_with_parent;
 use crate::security::{print_first_steps, Mode, Security};
+use crate::servers::{HttpTask, Servers};
 use crate::service_manager::report_ready;
 
 /// Longest shutdown.
@@ -121,7 +114,7 @@ async fn serve(
     mode: Mode,
     settings: LocalSettings,
     restorer: Option<Arc<dyn Restorer>>,
-    Listeners { http, raft, etcd }: Listeners,
+    Listeners { http, raft, mut etcd }: Listeners,
 ) -> Result<(), Failure> {
     let mut signalled = pin!(signalled()?);
     let security = tokio::select! {
@@ -135,25 +128,24 @@ async fn serve(
     let backup = ContinuousBackup::new(config, &settings);
     (options.backup, options.settings) = (backup.progress.clone(), settings);
     options.replaces_etcd = etcd_mode.is_some();
-    options
-        .space
-        .iter_mut()
-        .for_each(|space| space.quota_bytes = etcd_mode.and_then(|mode| mode.quota_bytes));
+    if let (Some(space), Some(mode)) = (&mut options.space, etcd_mode) {
+        space.quota_bytes = mode.quota_bytes;
+    }
     let system = System::start(node_info(config), options);
     rt::spawn(backup.start(system.handle()));
     // Answers requests while the node waits for others, so that it can be examined.
-    let (servers, server) = match (etcd_mode, http) {
-        (Some(mode), _) => (start_etcd_ports(config, &memory.shares, mode, etcd, &system.handle())?, None),
-        (None, http) => {
-            let (http, etcd) = (http.expect("only a node in etcd's place has none"), etcd.into_iter().next());
-            let (servers, server) =
-                start_servers(config, &memory.shares, security, http, etcd, system.handle())?;
+    let (shares, node) = (&memory.shares, system.handle());
+    let (servers, server) = match etcd_mode {
+        Some(mode) => (Servers::start_as_etcd(config, shares, mode, etcd, &node)?, None),
+        None => {
+            let http = http.expect("only a node in etcd's place has none");
+            let (servers, server) = Servers::start(config, shares, security, http, etcd.pop(), &node)?;
             (servers, Some(server))
         }
     };
     let mut ended = pin!(ended(&system, server, signalled));
 
-    let mut options = boot_options(config, &memory.shares, security, restorer, raft, faults, disk_budget);
+    let mut options = boot_options(config, shares, security, restorer, raft, faults, disk_budget);
     options.peer_certificate = etcd_mode.and_then(|mode| mode.peer_certificate.clone());
     let booted = tokio::select! {
         booted = boot(options) => booted.map_err(Failure::from),
@@ -167,15 +159,11 @@ async fn serve(
         security.set_node_id(consensus.status().node.id);
     }
     system.attach(consensus.clone());
-    rt::spawn(system.handle().announce_flags());
-    if let Some(mode) = etcd_mode {
-        rt::spawn(announce_member(system.handle(), mode.member.clone()));
-    } else {
-        rt::spawn(
-            system.handle().announce_etcd_address(config.advertise_etcd_addr.clone().unwrap_or_default()),
-        );
-        rt::spawn(announce_ready(consensus.clone(), system.handle(), config.clone(), security.cloned()));
-    }
+    rt::spawn(node.clone().announce_flags());
+    match etcd_mode {
+        Some(mode) => rt::spawn(announce_member(node, mode.member.clone())),
+        None => rt::spawn(announce_ready(consensus.clone(), node, config.clone(), security.cloned())),
+    };
     let outcome = tokio::select! {
         reason = consensus.failed() => Err(Failure::Unfit(reason)),
         Dismissal { reason, is_removed } = consensus.dismissed() => Err(if is_removed {
@@ -186,59 +174,6 @@ async fn serve(
         outcome = ended => outcome,
     };
     stop(outcome, &servers, &system, Some(&consensus)).await
-}
-
-/// The ports for clients.
-struct Servers {
-    http: Option<ServerHandle>,
-    etcd: Option<EtcdServer>,
-}
-
-impl Servers {
-    async fn stop(&self, graceful: bool) {
-        let etcd = OptionFuture::from(self.etcd.as_ref().map(|etcd| etcd.stop(graceful)));
-        tokio::join!(OptionFuture::from(self.http.as_ref().map(|http| http.stop(graceful))), etcd);
-    }
-}
-
-/// Also returns the task of the HTTP server.
-fn start_servers(
-    config: &Config,
-    shares: &MemoryShares,
-    security: Option<&Security>,
-    http: TcpListener,
-    etcd: Option<TcpListener>,
-    node: NodeHandle,
-) -> Result<(Servers, JoinHandle<io::Result<()>>), Failure> {
-    let options = web_options(config, shares, security);
-    let etcd_options = etcd_options(config, shares, &options);
-    let edge = Edge::start(&config.id, &edge_options(config, shares, security))
-        .map_err(|error| Failure::Other(error.to_string()))?;
-    let (server, http) = vaultdb_web::serve(http, shares.workers, options, edge.clone(), node.clone())
-        .map_err(|error| Failure::Other(format!("HTTP server: {error}")))?;
-    let etcd = etcd.map(|listener| EtcdServer::start(listener, etcd_options, edge, &node));
-    let etcd = etcd.transpose().map_err(|error| Failure::Other(format!("etcd server: {error}")))?;
-    Ok((Servers { http: Some(http), etcd }, rt::spawn(server)))
-}
-
-fn start_etcd_ports(
-    config: &Config,
-    shares: &MemoryShares,
-    mode: &EtcdMode,
-    listeners: Vec<TcpListener>,
-    node: &NodeHandle,
-) -> Result<Servers, Failure> {
-    let certificates = mode.client_certificates.clone();
-    let edge = Edge::start(&config.id, &EdgeOptions { certificates, ..edge_options(config, shares, None) })
-        .map_err(|error| Failure::Other(error.to_string()))?;
-    let mut options = etcd_options(config, shares, &web_options(config, shares, None));
-    options.snapshots_in_etcd_format = true;
-    let ports = listeners.into_iter().zip(mode.ports.iter().map(|(_, port)| port.clone())).collect();
-    let etcd = EtcdServer::start_on(ports, options, edge, node);
-    Ok(Servers {
-        http: None,
-        etcd: Some(etcd.map_err(|error| Failure::Other(format!("etcd server: {error}")))?),
-    })
 }
 
 /// Resolves with the first signal to stop, and logs it.
@@ -255,6 +190,7 @@ fn signalled() -> Result<impl Future<Output = ()>, Failure> {
 }
 
 async fn announce_ready(consensus: Consensus, node: NodeHandle, config: Config, security: Option<Security>) {
+    rt::spawn(node.clone().announce_etcd_address(config.advertise_etcd_addr.clone().unwrap_or_default()));
     wait_for_leader(&consensus).await;
     node.wait_started().await;
     if let Some(security) = security.as_ref().filter(|security| security.is_founder) {
@@ -277,7 +213,7 @@ async fn announce_member(node: NodeHandle, member: EtcdMember) {
 /// Returns when the node has to stop, unless consensus is the reason.
 async fn ended(
     system: &System,
-    server: Option<JoinHandle<io::Result<()>>>,
+    server: Option<HttpTask>,
     signalled: impl Future<Output = ()>,
 ) -> Result<(), Failure> {
     tokio::select! {

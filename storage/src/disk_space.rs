@@ -20,7 +20,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// After that the write fails, and the node exits.
 const SPACE_WAIT_MS_MAX: u64 = 3_600_000;
 
-pub(crate) fn is_disk_full(error: &impl Display) -> bool {
+pub fn is_disk_full(error: &impl Display) -> bool {
     error.to_string().contains(NO_SPACE)
 }
 

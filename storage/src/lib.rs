@@ -27,7 +27,7 @@ mod worker;
 
 pub use backup::{verify_backup, BackupError, BackupFile};
 pub use cache::CacheStats;
-pub use disk_space::{Ballast, DiskSpace};
+pub use disk_space::{is_disk_full, Ballast, DiskSpace};
 pub use durable_fs::{create_dir, sync, write_atomic};
 pub use error::{ReadFailure, StorageError};
 pub use history::pins::HistoryPin;

@@ -277,6 +277,28 @@ fn a_follower_that_dies_after_it_has_removed_its_data_is_rebuilt() {
     nodes.assert_running();
 }
 
+/// Not even the description of the snapshot can be stored.
+#[test]
+fn a_follower_without_a_free_byte_names_what_it_lacks_for_a_snapshot() {
+    let _turn = Turn::alone();
+    let Some(mut nodes) = Nodes::start(&[DISK_MIB / 3; 3]) else { return };
+    eventually("the ballast is gone, too", LIMIT, || {
+        nodes.disks[2].leave(0);
+        let (_, reason) = nodes.cluster.status(2).component("disk");
+        reason.contains("the ballast is released").then_some(()).ok_or(reason)
+    });
+    nodes.disks[2].leave(0);
+    nodes.write(DISK_MIB / 8, 0);
+    eventually("health names the missing bytes", LIMIT, || {
+        nodes.disks[2].leave(0);
+        let (_, reason) = nodes.cluster.status(2).component("disk");
+        reason.contains("MiB are missing for a snapshot").then_some(()).ok_or(reason)
+    });
+    nodes.disks[2].clear();
+    nodes.check(2, 0, 0);
+    nodes.assert_running();
+}
+
 #[test]
 fn a_follower_with_a_smaller_disk_names_what_it_lacks_and_catches_up_after_a_delete() {
     let _turn = Turn::alone();

@@ -118,6 +118,9 @@ class Launcher:
         assert done.returncode == 0, f"{line}\n{done.stderr}"
         return done.stdout
 
+    def insist(self, number: int, line: str) -> None:
+        clusters.wait_until(line, servers.WAIT_SECONDS_MAX, lambda: self.run(number, line).returncode == 0, 0.2)
+
     def error(self, number: int, line: str, certificate: str = "root") -> str:
         done = self.run(number, line, certificate)
         assert done.returncode != 0, f"{line}\n{done.stdout}"

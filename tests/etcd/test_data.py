@@ -154,7 +154,7 @@ def test_a_data_directory_is_used_only_if_its_database_has_everything(vaultdb: c
         stop(etcd)
         before = files()
         refused = servers.run(servers.VAULTDB, "-id", "n", "-haddr", etcd.endpoint(0), "-raddr", etcd.endpoint(1), data(etcd))
-        assert refused.returncode == 2 and "`vaultdb restore " in refused.stderr
+        assert refused.returncode == 2 and "`vaultdb etcd`" in refused.stderr and "`vaultdb restore " in refused.stderr
         restore_vaultdb(vaultdb, data(etcd))
         assert following.read(vaultdb) == expected and files() == before
 

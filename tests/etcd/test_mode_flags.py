@@ -124,7 +124,7 @@ def test_the_quota_refuses_values_until_space_is_freed(site: Launcher) -> None:
     assert "database space exceeded" in site.error(0, "put a 1")
     assert "NOSPACE" in site.ctl(0, "alarm list")
     site.ctl(0, f"compact {site.json(0, 'del --prefix k')['header']['revision']} --physical")
-    clusters.wait_until("a write", servers.WAIT_SECONDS_MAX, lambda: site.run(0, "put a 1").returncode == 0, 0.5)
+    site.insist(0, "put a 1")
 
 
 def test_passwords_work_without_tls_on_every_node_until_they_are_disabled(site: Launcher) -> None:

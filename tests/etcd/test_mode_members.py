@@ -2,8 +2,6 @@
 
 import shutil
 
-import clusters
-
 import servers
 from launcher import ETCD, ETCDUTL, PEER, Launcher
 
@@ -35,7 +33,7 @@ def test_members_are_added_promoted_and_removed_as_kubeadm_does(site: Launcher) 
         site.start_all([number], site.cluster(*range(number + 1)), EXISTING)
         expected = {"ID": added, "name": f"m{number}", "peerURLs": [url], "clientURLs": [site.url(number)]}
         assert site.members(0)[url] == expected | {"isLearner": True}
-        clusters.wait_until("promotion", servers.WAIT_SECONDS_MAX, lambda added=added: site.run(0, f"member promote {added:x}").returncode == 0)
+        site.insist(0, f"member promote {added:x}")
         assert site.members(0)[url] == expected
     assert "Peer URLs already exists" in site.error(1, f"member add again --peer-urls={url}")
     site.ctl(2, f"member remove {added:x}")

@@ -1,9 +1,10 @@
-"""Container images made of this computer's programs, so that nothing is pulled and Docker is not needed."""
+"""Container images made of this computer's programs, so that nothing is pulled."""
 
 import dataclasses
 import hashlib
 import io
 import json
+import os
 import platform
 import re
 import shutil
@@ -63,6 +64,14 @@ class Image:
         return path
 
 
+class ShippedEtcdImage(Image):
+    """The one of `make dist`."""
+
+    def save(self, path: Path) -> Path:
+        tools.output(tools.ROOT / "scripts/etcd-image.sh", tools.VAULTDB, self.name, path)
+        return path
+
+
 def of_system(*names: str) -> dict[str, Path]:
     return {name: Path(shutil.which(name)) for name in names}
 
@@ -81,6 +90,8 @@ CONTROL_PLANE = [
     for name in ("kube-apiserver", "kube-controller-manager", "kube-scheduler")
 ]
 ETCD = Image(f"{KUBERNETES_REPOSITORY}/etcd:{version_of(tools.ETCD / 'etcd', '--version')}", {"etcd": tools.ETCD / "etcd"})
+# Its name is that of no image which the computer's Docker may have.
+VAULTDB_AS_ETCD = ShippedEtcdImage(f"localhost/test-{os.getpid()}/etcd:{VERSION}", {})
 # As the Dockerfile's, with only those of Debian's programs that the chart and its page use.
 VAULTDB = Image(
     f"vaultdb:{VERSION}", {"vaultdb": tools.VAULTDB} | of_system("cat", "sleep"), {"User": "10001:10001", "Entrypoint": ["vaultdb"]}

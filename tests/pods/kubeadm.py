@@ -13,6 +13,8 @@ from machine import Machine
 from network import Network
 
 KUBEADM_API = "kubeadm.k8s.io/v1beta4"
+# What the operator copies to a further machine of the control plane.
+SHARED_FILES = ["sa.pub", "sa.key"] + [f"{name}.{kind}" for name in ("ca", "front-proxy-ca", "etcd/ca") for kind in ("crt", "key")]
 PLUGINS = "/var/lib/kubelet-plugins"
 # With the caching of kubeadm's CoreDNS, and without its name server for other domains.
 COREFILE = """. {{
@@ -96,6 +98,21 @@ class Cluster:
         machine.output("kubeadm", "init", "--config=/etc/kubeadm.yaml")
         self.start_addons()
         tools.wait_until("pods are admitted", lambda: machine.run("kubectl", "get", "serviceaccount/default").returncode == 0)
+
+    def join(self) -> Machine:
+        """Adds a machine with a kubelet and a member of etcd, but without the rest of the control plane."""
+        machine = self.add_machine()
+        for name in SHARED_FILES:
+            machine.write(f"/etc/kubernetes/pki/{name}", self.first.path(f"/etc/kubernetes/pki/{name}").read_text())
+        token = {"token": self.first.output("kubeadm", "token", "create").strip(), "unsafeSkipCAVerification": True}
+        machine.write("/etc/kubeadm.yaml", json.dumps({
+            "apiVersion": KUBEADM_API, "kind": "JoinConfiguration", "nodeRegistration": registration(machine),
+            "discovery": {"bootstrapToken": token | {"apiServerEndpoint": self.settings()["controlPlaneEndpoint"]}},
+            "controlPlane": {"localAPIEndpoint": {"advertiseAddress": machine.address}},
+            "skipPhases": ["control-plane-prepare/control-plane", "wait-control-plane"],
+        }))
+        machine.output("kubeadm", "join", "--config=/etc/kubeadm.yaml")
+        return machine
 
     def start_addons(self) -> None:
         """As plain processes. Each 0 keeps kube-proxy from changing a setting of the whole computer."""

@@ -21,7 +21,7 @@ NAMESPACES = ["--net", "--mount", "--cgroup", "--uts", "--ipc", "--pid"]
 # All that a machine finds of the computer's programs. Not systemctl or modprobe, which kubeadm and the kubelet would call.
 SYSTEM_PROGRAMS = """
     bash cat cp containerd containerd-shim-runc-v2 ctr ip ip6tables ip6tables-restore ip6tables-save iptables iptables-restore
-    iptables-save losetup mount mv nsenter openssl runc sed sleep tee umount
+    iptables-save losetup mount mv nsenter openssl pgrep runc sed sleep tee umount
 """.split()
 # By default, a cgroup gets as much processor time as one thread outside it.
 CPU_SHARES = 4096
@@ -91,6 +91,7 @@ class Machine:
         found = [Path(path) for path in map(shutil.which, SYSTEM_PROGRAMS) if path]
         found += [tools.PROGRAMS / name for name in ("kubeadm", "kubectl", "helm")]
         found += [tools.KUBELET / name for name in ("kubelet", "kube-proxy", "coredns")]
+        found += [tools.ETCD / name for name in ("etcdctl", "etcdutl")]
         (self.directory / "bin").mkdir(parents=True)
         for name, path in ({path.name: path for path in found} | {"vaultdb": tools.VAULTDB}).items():
             (self.directory / "bin" / name).symlink_to(path)

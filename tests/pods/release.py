@@ -64,6 +64,10 @@ class Release:
     def vaultdb(self, *arguments: str) -> str:
         return self.machine.output("vaultdb", *arguments, "--timeout=60s")
 
+    def archived_revision(self) -> int:
+        status = self.machine.run("vaultdb", "status", "--output=json").stdout
+        return max(map(int, re.findall(r'"backup": *{[^}]*"revision": *(\d+)', status)), default=0)
+
     def try_upgrade(self, *values: str) -> subprocess.CompletedProcess[str]:
         return self.machine.run("helm", "upgrade", "vaultdb", CHART, "--reuse-values", *(f"--set={value}" for value in values))
 

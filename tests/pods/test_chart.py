@@ -4,6 +4,7 @@ import time
 
 import pytest
 
+import bucket
 import images
 import kubeadm
 import network
@@ -12,11 +13,13 @@ from release import Release
 
 # The time for which CoreDNS keeps an answer.
 DNS_SECONDS = 30
+BACKUP_KEY = (tools.ROOT / "tests/releases/archive.key").read_text()
+BACKUP_RECIPIENT = BACKUP_KEY.split("# public key: ")[1].split()[0]
 
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
-    with kubeadm.start(network.IPV4, tmp_path_factory.mktemp("chart"), images.ETCD) as started:
+    with kubeadm.start(network.IPV4, tmp_path_factory.mktemp("chart"), images.VAULTDB_AS_ETCD) as started:
         yield started
 
 
@@ -84,3 +87,37 @@ def test_the_cluster_grows_and_shrinks_only_after_members_are_removed(release):
     with release.witness.during("from 5 to 3 pods"):
         release.follow_page("Remove nodes")
         release.wait_for_voters(3)
+
+
+def test_the_chart_and_the_manifest_restore_from_the_archive(cluster, release, tmp_path):
+    """It comes last, because it leaves the manifest in the place of the chart."""
+    def archive_more():
+        tools.wait_until("a write", release.witness.write)
+        revision = int(release.witness.insist("kv/range", key="YQ==")["header"]["revision"])
+        tools.wait_until("the archive has all writes", lambda: release.archived_revision() >= revision)
+
+    def check_restored():
+        release.wait_for_voters(3)
+        release.find_service()
+        release.witness.check()
+        assert release.witness.insist("cluster/member/list")["header"]["cluster_id"] not in seen
+        seen.add(release.witness.insist("cluster/member/list")["header"]["cluster_id"])
+
+    home, seen = cluster.first.directory, {release.witness.insist("cluster/member/list")["header"]["cluster_id"]}
+    with bucket.serve(cluster.network.tests, tmp_path) as variables:
+        (home / "s3.env").write_text("".join(f"{name}={value}\n" for name, value in variables.items()))
+        (home / "backup.key").write_text(BACKUP_KEY)
+        release.follow_page("Back up", {"age1…": BACKUP_RECIPIENT})
+        release.wait_for_voters(3)
+        archive_more()
+        (home / "values.yaml").write_text(release.machine.output("helm", "get", "values", "vaultdb", "--output=yaml"))
+        release.follow_page("Restore with the chart")
+        check_restored()
+
+        archive_more()
+        cluster.kubectl("delete", "secret/vaultdb-restore")
+        release.machine.output("helm", "uninstall", "vaultdb", "--wait")
+        manifest = (tools.ROOT / "deploy/kubernetes/vaultdb.yaml").read_text().replace("vaultdb:local", images.VAULTDB.name)
+        cluster.kubectl("apply", "--filename=-", stdin=manifest)
+        release.follow_page("Restore with the manifest")
+        check_restored()

@@ -128,6 +128,9 @@ pub(crate) async fn change_member(
 
 pub(crate) async fn move_leader(request: MoveLeaderRequest, call: &mut Call) -> Result<AnswerBody, Error> {
     let (mut members, position) = find_member(call, request.target_id, Error::BAD_TRANSFEREE).await?;
+    if members[position].member.is_learner {
+        return Err(Error::BAD_TRANSFEREE);
+    }
     call.worker.node.transfer_leader(Some(members.swap_remove(position).node), call.deadline).await?;
     Ok(call.reply(&MoveLeaderResponse {}))
 }

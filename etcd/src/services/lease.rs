@@ -8,7 +8,7 @@ use tokio::task::yield_now;
 use vaultdb_actors::leases::{self, PAGE_ITEMS_MAX};
 use vaultdb_edge::owned_leases;
 use vaultdb_kv::limits::LIST_BYTES_MAX;
-use vaultdb_kv::{Consistency, Key, LeaseId, LeaseTerms, Need, Ttl};
+use vaultdb_kv::{Consistency, Key, Lease, LeaseId, LeaseStamp, LeaseTerms, Need, Ttl};
 
 use crate::answer::AnswerBody;
 use crate::call::Call;
@@ -94,7 +94,7 @@ pub(crate) async fn list(_: LeaseLeasesRequest, call: &Call) -> Result<AnswerBod
     let revision = call.worker.node.freshen(Consistency::Linearizable.into(), call.deadline).await?;
     let (mut all, mut after) = (Vec::new(), None);
     while let page @ [.., last] = &leases::page(&call.worker.node, after, PAGE_ITEMS_MAX)[..] {
-        all.extend(page.iter().map(|lease| lease.terms.id));
+        all.extend(page.iter().map(Lease::stamp));
         after = Some(last.terms.id);
         yield_now().await;
     }
@@ -102,21 +102,30 @@ pub(crate) async fn list(_: LeaseLeasesRequest, call: &Call) -> Result<AnswerBod
         all = by_expiry(call, all).await;
     }
     call.client.outbox.wait_for_room().await;
-    let leases = all.into_iter().map(|id| LeaseStatus { id: id.get() }).collect();
+    let leases = all.into_iter().map(|lease| LeaseStatus { id: lease.id.get() }).collect();
     Ok(call.reply(&LeaseLeasesResponse { header: call.worker.header(revision), leases }))
 }
 
 /// Only the leader knows when a lease expires. One for which it names no time is about to end, and comes first.
-async fn by_expiry(call: &Call, ids: Vec<LeaseId>) -> Vec<LeaseId> {
+async fn by_expiry(call: &Call, leases: Vec<LeaseStamp>) -> Vec<LeaseStamp> {
     let now = Instant::now();
     let deadline = now + (call.deadline.saturating_duration_since(now) / 2).min(SORT_TIME_MAX);
-    let expiry = async |id| {
-        let time = leases::time_left(&call.worker.node, id, deadline).await;
-        (time.ok().map(|time| now.elapsed() + time.remaining), id)
+    let time_left = async |lease: LeaseStamp| {
+        let time = leases::time_left(&call.worker.node, lease.id, deadline).await;
+        (time.map_or(Duration::ZERO, |time| time.remaining), lease)
     };
-    let mut expiries = join_all(ids.into_iter().map(expiry)).await;
-    expiries.sort_unstable();
-    expiries.into_iter().map(|(_, id)| id).collect()
+    let times = join_all(leases.into_iter().map(time_left)).await;
+    sort_roughly(times, now.elapsed())
+}
+
+/// The leader has read its clock at several moments within `uncertainty`, and may have started a timer only then. So leases that end
+/// closer together than that are listed in the order of their grants.
+fn sort_roughly(mut times: Vec<(Duration, LeaseStamp)>, uncertainty: Duration) -> Vec<LeaseStamp> {
+    times.sort_unstable();
+    for close in times.chunk_by_mut(|earlier, later| later.0 - earlier.0 <= uncertainty) {
+        close.sort_by_key(|(_, lease)| lease.log_index);
+    }
+    times.into_iter().map(|(_, lease)| lease).collect()
 }
 
 async fn begin_write(call: &mut Call, id: LeaseId) -> Result<(), Error> {
@@ -132,5 +141,20 @@ pub(super) fn if_alive<T>(result: Result<T, Error>) -> Result<Option<T>, Error> 
     match result {
         Err(error) if error == Error::LEASE_NOT_FOUND => Ok(None),
         other => other.map(Some),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn leases_that_end_at_nearly_the_same_time_keep_the_order_of_their_grants() {
+        let times = [(1, 9_000), (2, 5_003), (3, 5_000), (4, 5_001), (5, 2_000)].map(|(log_index, ms)| {
+            let id = LeaseId::new(-u64::cast_signed(log_index)).expect("not 0");
+            (Duration::from_millis(ms), LeaseStamp { id, log_index })
+        });
+        let sorted = sort_roughly(times.to_vec(), Duration::from_millis(2));
+        assert_eq!(sorted.iter().map(|lease| lease.log_index).collect::<Vec<_>>(), [5, 2, 3, 4, 1]);
     }
 }

@@ -101,6 +101,25 @@ fn only_the_role_root_allows_more_than_keys_and_own_leases() {
 }
 
 #[test]
+fn authentication_is_never_enabled_without_a_root_who_can_disable_it() {
+    let (mut users, switch) = (Users::default(), |is_enabled| UserChange::SwitchAuth { is_enabled });
+    for preparation in [add_user(ROOT), grant_role(ROOT, ROOT)] {
+        assert_eq!(users.apply(&switch(true)), UserOutcome::RootNeeded);
+        apply(&mut users, [preparation]);
+    }
+    apply(&mut users, [switch(true)]);
+    let removals = [
+        UserChange::RevokeRole { user: ROOT.into(), role: ROOT.into() },
+        UserChange::DeleteUser { name: ROOT.into() },
+    ];
+    for removal in &removals {
+        assert_eq!(users.apply(removal), UserOutcome::RootNeeded);
+    }
+    assert!(users.is_auth_enabled());
+    apply(&mut users, [switch(false)].into_iter().chain(removals));
+}
+
+#[test]
 fn every_name_owns_its_leases_in_a_form_that_backups_accept() {
     let (mut users, long) = (Users::default(), "n".repeat(USER_NAME_BYTES_MAX));
     let names = ["ada", "system:ada", "ada@example.com", &long];

@@ -6,6 +6,7 @@ package integration
 import (
 	"context"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -16,6 +17,9 @@ import (
 
 	"vaultdb/launcher"
 )
+
+// These tests need what only a node in etcd's place has. The others need faults, which such a node has no port for.
+var testsInEtcdsPlace = regexp.MustCompile("^Test(Member(Add|Update|Promote)|KVPutError|V3AuthTokenWithDisable)")
 
 type cluster struct {
 	Members []*member
@@ -30,12 +34,25 @@ func NewClusterByConfig(t testutil.TB, cfg *ClusterConfig) *cluster {
 	for range cfg.Size {
 		c.appendMember()
 	}
-	if cfg.Size > 1 {
-		for _, m := range c.Members {
+	for _, m := range c.Members {
+		if testsInEtcdsPlace.MatchString(t.Name()) {
+			m.node.EtcdFlags = c.etcdFlags("new")
+		} else if cfg.Size > 1 {
 			m.node.Settings["bootstrap_expect"], m.node.Settings["peers"] = fmt.Sprint(cfg.Size), httpAddresses(c.Members)
 		}
 	}
 	return c
+}
+
+func (c *cluster) etcdFlags(state string) []string {
+	var members []string
+	for _, m := range c.Members {
+		members = append(members, m.Name+"="+m.node.URL("raddr"))
+	}
+	return []string{
+		"--initial-cluster", strings.Join(members, ","), "--initial-cluster-state", state,
+		"--quota-backend-bytes", fmt.Sprint(c.cfg.QuotaBackendBytes),
+	}
 }
 
 func settingsFor(t testutil.TB, cfg *ClusterConfig) launcher.Settings {
@@ -157,21 +174,18 @@ func checkLeaderTransition(m *member, former uint64) (leader uint64) {
 	return leader
 }
 
-func (c *cluster) appendJoiner(isLearner bool) *member {
+func (c *cluster) AddAndLaunchLearnerMember(testutil.TB) {
 	join := httpAddresses(c.Members)
 	m := c.appendMember()
-	m.node.Settings["join"], m.node.Settings["learner"] = join, fmt.Sprint(isLearner)
-	return m
-}
-
-func (c *cluster) AddAndLaunchLearnerMember(testutil.TB) {
-	c.appendJoiner(true).Launch()
+	m.node.Settings["join"], m.node.Settings["learner"] = join, "true"
+	m.Launch()
 	c.waitUntilAllAreListed()
 }
 
 func (c *cluster) MustNewMember(_ testutil.TB, added *clientv3.MemberAddResponse) *member {
-	m := c.appendJoiner(added.Member.IsLearner)
+	m := c.appendMember()
 	m.node.Settings["raddr"] = strings.TrimPrefix(added.Member.PeerURLs[0], "http://")
+	m.node.EtcdFlags = c.etcdFlags("existing")
 	return m
 }
 

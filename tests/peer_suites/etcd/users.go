@@ -24,7 +24,7 @@ var testsOfUsers = regexp.MustCompile("Auth|User|Role|InTXN")
 var anonymousToken atomic.Pointer[string]
 
 func needsUsers(t testutil.TB) bool {
-	return testsOfUsers.MatchString(t.Name()) && !strings.HasSuffix(t.Name(), "WithoutAuth")
+	return testsOfUsers.MatchString(t.Name()) && !strings.HasSuffix(t.Name(), "WithoutAuth") && !testsInEtcdsPlace.MatchString(t.Name())
 }
 
 func beginWithoutAuthentication(node *launcher.Node) {

@@ -66,6 +66,8 @@ func (s Settings) UseCertificates(t Test, certificate, key, authority, grants st
 // Node is one process, which can be killed and started again with the same data and addresses.
 type Node struct {
 	Settings Settings
+	// With flags of etcd, the node runs in etcd's place.
+	EtcdFlags []string
 	// Exited is closed when the process has ended.
 	Exited chan struct{}
 
@@ -118,6 +120,13 @@ func (n *Node) Start() {
 	}
 	defer log.Close()
 	command := exec.Command(os.Getenv("TEST_VAULTDB"))
+	if n.EtcdFlags != nil {
+		client, peer := n.URL("etcd_addr"), n.URL("raddr")
+		command.Args = append(command.Args, "etcd", "--name", n.Settings["id"], "--data-dir", n.Settings["data_dir"],
+			"--listen-client-urls", client, "--advertise-client-urls", client,
+			"--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer)
+		command.Args = append(command.Args, n.EtcdFlags...)
+	}
 	command.Stdout, command.Stderr = log, log
 	for name, value := range n.Settings {
 		command.Env = append(command.Env, "VAULTDB_"+strings.ToUpper(name)+"="+value)
