@@ -33,7 +33,8 @@ class Launcher:
     def use_tls(self) -> None:
         """One authority issues the certificates of servers, peers and clients. `stranger` is from another one."""
         self.scheme = "https"
-        names = ",".join(f"IP:{host(number)}" for number in range(4))
+        # etcd also checks the address from which a peer calls.
+        names = ",".join(f"IP:{address}" for address in ["127.0.0.1", *map(host, range(4))])
         self.issue("ca")
         self.issue("stranger")
         for name, usage in USAGES.items():

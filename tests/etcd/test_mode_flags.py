@@ -12,8 +12,6 @@ import pytest
 import servers
 from launcher import CLIENT, METRICS, PEER, Launcher, host
 
-QUICKLY = "--dial-timeout=3s --command-timeout=3s"
-
 
 def status(url: str, body: bytes | None = None) -> int:
     try:
@@ -153,11 +151,13 @@ def test_passwords_work_without_tls_on_every_node_until_they_are_disabled(site: 
 
 
 @pytest.mark.parametrize("identifies", [True, False])
-def test_a_certificate_may_do_everything_until_auth_is_enabled(site: Launcher, identifies: bool) -> None:
+def test_a_certificate_may_do_everything_until_auth_is_enabled(site: Launcher, identifies: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     site.use_tls()
     site.start_all([0], f"--client-cert-auth={identifies}")
     for certificate, reason in [("", "has shown no certificate"), ("stranger", "the client certificate")]:
-        site.error(0, f"{QUICKLY} get a", certificate)
+        with monkeypatch.context() as impatient:
+            impatient.setenv("ETCDCTL_COMMAND_TIMEOUT", "3s")
+            assert "deadline exceeded" in site.error(0, "get a", certificate)
         site.wait_for_line(0, reason)
     for line in ["put a 1", "defrag", "snapshot save saved.db", "user add root:secret", "user add ada --no-password", "auth enable"]:
         site.ctl(0, line, "ada")

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio::task::spawn_blocking;
 use vaultdb_kv::{failpoint, DiskBudget};
-use vaultdb_storage::{LogId, Snapshot, SnapshotReceiver, StateMachine, Vote};
+use vaultdb_storage::{is_disk_full, LogId, Snapshot, SnapshotReceiver, StateMachine, Vote};
 
 use super::room::make_room;
 use super::transfers::{Transfer, Transfers};
@@ -72,7 +72,15 @@ impl Reception {
             }
             // Before the new receiver is made, which can then continue with the same files.
             drop(current.take());
-            let receiver = self.store.receive_snapshot(begin.meta).map_err(|e| e.to_string())?;
+            let receiver = match self.store.receive_snapshot(begin.meta.clone()) {
+                // Even the description of the snapshot needs space.
+                Err(error) if is_disk_full(&error) => {
+                    make_room(&self.store, &disk, begin.meta.bytes(), &may_vacate_for)?;
+                    self.store.receive_snapshot(begin.meta)
+                }
+                begun => begun,
+            };
+            let receiver = receiver.map_err(|e| e.to_string())?;
             let received = receiver.received();
             let received_bytes = received.iter().sum();
             make_room(&self.store, &disk, receiver.meta().bytes() - received_bytes, may_vacate_for)?;

@@ -16,16 +16,19 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 const ANSWER_BYTES_MAX: u64 = 4 * 1024;
 
 pub async fn is_etcd(link: &Link, raft_addr: &str) -> bool {
-    let version = timeout(ANSWER_TIMEOUT, ask_version(link, raft_addr)).await;
-    version.is_ok_and(|answer| answer.is_ok_and(|text| text.contains("\"etcdserver\"")))
+    matches!(timeout(ANSWER_TIMEOUT, tells_version_of_etcd(link, raft_addr)).await, Ok(Ok(true)))
 }
 
-async fn ask_version(link: &Link, raft_addr: &str) -> io::Result<String> {
+async fn tells_version_of_etcd(link: &Link, raft_addr: &str) -> io::Result<bool> {
     let (Connection { read, mut write }, _) = link.connect(Tcp::default().dial(raft_addr).await?).await?;
     write.write_all(b"GET /version HTTP/1.0\r\n\r\n").await?;
     write.flush().await?;
-    let mut answer = Vec::new();
-    // What has arrived counts, however the connection ends.
-    let _ = read.take(ANSWER_BYTES_MAX).read_to_end(&mut answer).await;
-    Ok(String::from_utf8_lossy(&answer).into_owned())
+    let (mut read, mut answer) = (read.take(ANSWER_BYTES_MAX), Vec::new());
+    // etcd often closes the connection only seconds after its answer.
+    while read.read_buf(&mut answer).await? > 0 {
+        if String::from_utf8_lossy(&answer).contains("\"etcdserver\"") {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
