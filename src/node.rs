@@ -35,6 +35,8 @@ use crate::service_manager::report_ready;
 
 /// Longest shutdown.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(9_500);
+/// A removed node may still have to answer the request that has removed it.
+const REMOVED_ANSWER_TIME: Duration = Duration::from_millis(200);
 
 /// Runs until a signal or a failure. The process must end then: the data directory stays locked.
 ///
@@ -240,6 +242,11 @@ async fn stop(
             consensus.mark_corruption().await;
         }
         servers.stop(false).await;
+        return outcome;
+    }
+    if matches!(outcome, Err(Failure::Removed { .. })) {
+        // Other requests would wait for a leader until their deadlines, while their clients could use another node.
+        let _ = timeout(REMOVED_ANSWER_TIME, servers.stop(true)).await;
         return outcome;
     }
     let stop = async {

@@ -203,6 +203,7 @@ impl PeerService for Running {
                 self.prepare_hand_over(request).await
             }
             Request::ExchangeSites(sites) => Response::Sites(learn_sites(&self.context, caller.node, sites)),
+            Request::GetIp(member) => Response::Ip(self.context.peers.ip(member)),
             Request::Ping => Response::Done,
             Request::Append(_) | Request::SnapshotChunk(_) => Response::Refused("unexpected request".into()),
         }

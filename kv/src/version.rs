@@ -53,6 +53,8 @@ pub const SAVED_CREDENTIALS: u32 = 4;
 pub const TAKEN_CREDENTIALS: u32 = 4;
 /// The first version in which a follower that reads asks the voters itself.
 pub const READER_MAJORITY: u32 = 4;
+/// The first version in which a node asks others for the IP address of a member.
+pub const RELAYED_IPS: u32 = 4;
 /// The first version whose nodes can run in etcd's place.
 pub const ETCD_MODE: u32 = 4;
 

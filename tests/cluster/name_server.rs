@@ -102,6 +102,23 @@ fn a_cluster_restarts_while_lookups_hang() {
     cluster.must_put(2, "k", "v");
 }
 
+/// Like two new pods, whose names did not exist yet when they looked each other up.
+#[test]
+fn two_nodes_without_names_find_each_other_through_a_third() {
+    let Some(mut cluster) = named_cluster() else { return };
+    cluster.kill9_all(&[1, 2]);
+    fs::write(cluster.dir().join(HOSTS), format!("{} node0.test\n", first_ip(0))).unwrap();
+    for i in [1, 2] {
+        fs::write(cluster.nodes[i].data.join("addresses.json"), "").unwrap();
+        start(&mut cluster, i, &first_ip(i), HOSTS);
+    }
+    wait_saved(&cluster, 1, &first_ip(2));
+    wait_saved(&cluster, 2, &first_ip(1));
+    cluster.kill9(0);
+    let leader = cluster.wait_for_leader_other_than(0);
+    cluster.must_put(leader, "k", "v");
+}
+
 /// Like pods in a rolling upgrade. In the end, no name leads to a node.
 #[test]
 fn nodes_move_while_their_names_keep_the_old_addresses() {

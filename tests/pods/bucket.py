@@ -16,7 +16,8 @@ FILER = "http://127.0.0.1:8888"
 
 
 def post(url: str) -> bool:
-    with contextlib.suppress(OSError), urllib.request.urlopen(url, b"", tools.WAIT_SECONDS_MAX):
+    request = urllib.request.Request(url, method="POST")
+    with contextlib.suppress(OSError), urllib.request.urlopen(request, timeout=tools.WAIT_SECONDS_MAX):
         return True
     return False
 

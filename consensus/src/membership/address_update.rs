@@ -41,23 +41,39 @@ impl AddressUpdate {
 
     /// Returns once this node may no longer take part in the cluster.
     pub async fn run(self: Arc<Self>) {
-        let context = &*self.context;
-        let mut asked = None;
+        // Either of the two may wait for peers that are down.
+        tokio::select! {
+            biased;
+            () = self.wait_for_dismissal() => {}
+            () = self.keep_addresses() => {}
+        }
+    }
+
+    async fn wait_for_dismissal(&self) {
+        let (context, mut asked) = (&*self.context, None);
         loop {
             let membership = context.membership();
-            let leaderless = self.leaderless();
-            let is_searching = leaderless >= Duration::from_millis(SEARCH_AFTER_MS);
+            if let Some(dismissal) = check_removal(context, &membership, self.leaderless(), &mut asked).await
+            {
+                log::error!("{}", dismissal.reason);
+                context.dismissed.send_replace(Some(dismissal));
+                return;
+            }
+            context.tick(Duration::from_millis(CHECK_INTERVAL_MS)).await;
+        }
+    }
+
+    async fn keep_addresses(&self) {
+        let context = &*self.context;
+        loop {
+            let membership = context.membership();
+            let is_searching = self.leaderless() >= Duration::from_millis(SEARCH_AFTER_MS);
             self.is_searching.store(is_searching, Ordering::Relaxed);
             let known = membership.get_node(&context.me.id);
             if is_searching {
                 self.announce(&membership).await;
             } else if known.is_some_and(|known| known.addr != self.wanted_addr()) {
                 self.update_membership().await;
-            }
-            if let Some(dismissal) = check_removal(context, &membership, leaderless, &mut asked).await {
-                log::error!("{}", dismissal.reason);
-                context.dismissed.send_replace(Some(dismissal));
-                return;
             }
             context.tick(Duration::from_millis(CHECK_INTERVAL_MS)).await;
         }

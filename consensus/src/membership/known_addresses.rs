@@ -10,21 +10,23 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use vaultdb_client::resolver;
-use vaultdb_kv::NodeId;
+use vaultdb_kv::{version, NodeId};
 use vaultdb_storage::VersionedFile;
 
 use crate::context::Context;
+use crate::transport::message::{Request, Response};
 use crate::transport::tcp::{needs_name_server, split_address};
 
 const FILE: VersionedFile = VersionedFile { name: "addresses.json", format: 1 };
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+const ANSWER_MS_MAX: u64 = 500;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct KnownAddresses {
     /// The last answers of the name server.
     names: BTreeMap<String, Vec<IpAddr>>,
-    /// What the members told about themselves.
+    /// What the members told about themselves, here or to another member.
     members: BTreeMap<NodeId, IpAddr>,
 }
 
@@ -56,6 +58,7 @@ impl KnownAddresses {
     pub async fn keep(mut self, context: Arc<Context>, data_dir: PathBuf) {
         loop {
             context.tick(CHECK_INTERVAL).await;
+            ask_for_missing_ips(&context).await;
             let current = Self::current(&context);
             if current == self {
                 continue;
@@ -67,6 +70,30 @@ impl KnownAddresses {
                 Ok(Ok(())) => {}
                 Ok(Err(e)) => log::warn!("cannot write {}: {e}", FILE.name),
                 Err(e) => log::warn!("cannot write {}: {e}", FILE.name),
+            }
+        }
+    }
+}
+
+/// Two members that start together may not find each other's names for as long as a name server caches their absence. Neither can
+/// then tell the other its address, but both have told it to the rest.
+async fn ask_for_missing_ips(context: &Context) {
+    if context.store.applied().version < version::RELAYED_IPS {
+        return;
+    }
+    let (membership, peers) = (context.membership(), &context.peers);
+    let others: Vec<_> = membership.nodes().filter(|(id, _)| **id != context.me.id).collect();
+    for (id, node) in &others {
+        let Some((host, _)) = split_address(&node.addr.raft) else { continue };
+        if !needs_name_server(host) || !resolver::known(host).is_empty() || peers.ip(**id).is_some() {
+            continue;
+        }
+        for (asked, _) in others.iter().filter(|(other, _)| peers.is_reachable(**other)) {
+            let answer = context.call_peer(**asked, Request::GetIp(**id), ANSWER_MS_MAX).await;
+            // What the member has told this node meanwhile is newer.
+            if let (Some(Response::Ip(Some(ip))), None) = (answer, peers.ip(**id)) {
+                peers.record_ip(**id, ip);
+                break;
             }
         }
     }

@@ -4,8 +4,10 @@
 //! the question. That its data belong to another cluster, or that its release does not support the cluster version, counts only
 //! if it never had contact with a member of its own cluster.
 
+use std::future::ready;
 use std::time::{Duration, Instant};
 
+use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::time::timeout;
 use vaultdb_kv::NodeId;
 
@@ -14,7 +16,8 @@ use crate::raft::type_config::{Membership, StoredMembership};
 use crate::read_index::confirmation::ReadIndex;
 use crate::transport::message::{Proof, Request, Response};
 
-/// A node without contact to a leader asks after this time whether it is still a member, in milliseconds.
+/// A node without contact to a leader asks after this time whether it is still a member, in milliseconds. With the
+/// usual timeouts it asks sooner, because a removed node holds the requests of clients until it knows.
 const ASK_AFTER_MS: u64 = 2_000;
 const ASK_PAUSE_MS: u64 = 1_000;
 /// How long a peer may take to apply the confirmed membership, in milliseconds.
@@ -36,13 +39,13 @@ pub async fn check_removal(
     let seems_removed =
         !context.is_leader() && membership.log_id().is_some() && membership.get_node(&me.id).is_none();
     let pause = Duration::from_millis(ASK_PAUSE_MS);
-    if (seems_removed || leaderless >= Duration::from_millis(ASK_AFTER_MS))
-        && asked.is_none_or(|asked| asked.elapsed() >= pause)
-    {
+    let ask_after = context.timing.election_timeout_max().min(Duration::from_millis(ASK_AFTER_MS));
+    if (seems_removed || leaderless >= ask_after) && asked.is_none_or(|asked| asked.elapsed() >= pause) {
         let ask = |id| context.call_peer(id, Request::GetMembership, ANSWER_MS_MAX);
-        let answers = futures::future::join_all(context.known_peers(membership).into_iter().map(ask)).await;
+        let answers: FuturesUnordered<_> = context.known_peers(membership).into_iter().map(ask).collect();
+        let is_removed = answers.any(|answer| ready(matches!(answer, Some(Response::IsMember(false))))).await;
         *asked = Some(Instant::now());
-        if answers.into_iter().flatten().any(|answer| matches!(answer, Response::IsMember(false))) {
+        if is_removed {
             let reason = format!(
                 "node {} \"{}\" was removed from cluster {}: empty its data directory to join again",
                 me.id, me.name, me.cluster_id

@@ -4,6 +4,7 @@
 //! connection is a [`Greeting`](super::hello::Greeting) instead.
 
 use std::io;
+use std::net::IpAddr;
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -200,6 +201,8 @@ pub enum Request {
     /// Answered with a read index that holds once the voters of the view confirm its term. From the cluster version
     /// [`READER_MAJORITY`](vaultdb_kv::version::READER_MAJORITY) on.
     CommitIndex(ReaderView),
+    /// What a member has told the receiver about itself. From the cluster version [`RELAYED_IPS`](vaultdb_kv::version::RELAYED_IPS) on.
+    GetIp(NodeId),
 }
 
 impl Request {
@@ -226,6 +229,7 @@ impl Request {
             | Request::ExchangeCheckpoints(_)
             | Request::Leases(_)
             | Request::GetAbility
+            | Request::GetIp(_)
             | Request::ExchangeSites(_)
             | Request::CanLead(_)
             | Request::HoldLeadership { .. } => None,
@@ -282,6 +286,7 @@ pub enum Response {
     Leases(#[serde(deserialize_with = "decode_items")] Vec<LeaseAnswer>),
     Ability(Ability),
     Sites(#[serde(deserialize_with = "decode_items")] Vec<SiteClaim>),
+    Ip(Option<IpAddr>),
 }
 
 pub type Reader = FramedRead<Box<dyn AsyncRead + Send + Unpin>, FrameCodec>;

@@ -137,7 +137,7 @@ impl PeerTable {
         self.update(id, |known| known.connected = Some(addr.to_owned()));
     }
 
-    /// Only from the peer itself, after its hello was accepted.
+    /// Only from an accepted hello of the peer, to this node or to another member.
     pub fn record_ip(&self, id: NodeId, ip: IpAddr) {
         self.update(id, |known| {
             if known.ip.replace(ip).is_some_and(|former| former != ip) {

@@ -47,6 +47,7 @@ pub fn every_request(from: NodeId) -> Vec<Request> {
         Request::CanLead(fields([0_u8; 2])),
         Request::HoldLeadership { term },
         Request::CommitIndex(fields((term, None::<LogId>))),
+        Request::GetIp(1),
     ];
     // The first byte is the kind. Of a known kind, only the fields can be missing.
     let is_known =
