@@ -11,7 +11,7 @@ use futures::future::OptionFuture;
 use rustix::process::{getrlimit, setrlimit, Resource, Rlimit};
 use rustix::thread::disable_transparent_huge_pages;
 use tokio::signal::unix::{signal, SignalKind};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use vaultdb_actors::{LocalSettings, NodeHandle, System};
 use vaultdb_config::Config;
 use vaultdb_consensus::bootstrap::{boot, wait_for_leader, Restorer};
@@ -244,14 +244,13 @@ async fn stop(
         servers.stop(false).await;
         return outcome;
     }
-    if matches!(outcome, Err(Failure::Removed { .. })) {
-        // Other requests would wait for a leader until their deadlines, while their clients could use another node.
-        let _ = timeout(REMOVED_ANSWER_TIME, servers.stop(true)).await;
-        return outcome;
-    }
+    let is_removed = matches!(outcome, Err(Failure::Removed { .. }));
     let stop = async {
-        // First the requests in flight, which still need consensus.
-        servers.stop(true).await;
+        if is_removed {
+            sleep(REMOVED_ANSWER_TIME).await;
+        }
+        // First the requests in flight, which still need consensus. On a removed node, they would only wait for their deadlines.
+        servers.stop(!is_removed).await;
         system.shutdown().await;
         if let Some(consensus) = consensus {
             consensus.mark_corruption().await;
