@@ -311,6 +311,7 @@ impl WorkerHandle {
             health,
             disk: state.options.disk_budget.usage(),
             disk_room_bytes: state.options.disk_budget.room_bytes(),
+            quota_bytes: state.options.space.as_ref().and_then(|space| space.quota_bytes),
             memory: state.options.memory,
             follow: state.follow_status(),
             backup: state

@@ -46,6 +46,8 @@ pub struct NodeStatus {
     pub disk: Option<DiskUsage>,
     /// What may still be used of it before writes are refused.
     pub disk_room_bytes: Option<u64>,
+    /// Writes are also refused while the store is larger.
+    pub quota_bytes: Option<u64>,
     pub memory: MemoryBudget,
     pub follow: FollowStatus,
     /// `None` without a continuous backup.

@@ -111,16 +111,19 @@ def test_what_cannot_be_obeyed_is_refused_by_name(site: Launcher) -> None:
 
 
 def test_the_quota_refuses_values_until_space_is_freed(site: Launcher) -> None:
-    site.start_all([0], f"--quota-backend-bytes={2**21}")
+    site.start_all([0], f"--quota-backend-bytes={2**24}")
+    with urllib.request.urlopen(f"{site.url(0)}/metrics", timeout=servers.WAIT_SECONDS_MAX) as metrics:
+        assert b"etcd_server_quota_backend_bytes %d\n" % 2**24 in metrics.read()
 
     def is_refused(number: int) -> bool:
         value = base64.b64encode(ssl.RAND_bytes(2**19)).decode()
         return clusters.ask(f"{site.url(0)}/v3/kv/put", {"key": base64.b64encode(b"k%d" % number).decode(), "value": value}) is None
 
     numbers = iter(range(1_000))
-    clusters.wait_until("a refusal", servers.WAIT_SECONDS_MAX, lambda: is_refused(next(numbers)), 0.2)
+    clusters.wait_until("a refusal", servers.WAIT_SECONDS_MAX, lambda: is_refused(next(numbers)), 0.05)
     assert "database space exceeded" in site.error(0, "put a 1")
     assert "NOSPACE" in site.ctl(0, "alarm list")
+    site.ctl(0, "snapshot save full.db")
     site.ctl(0, f"compact {site.json(0, 'del --prefix k')['header']['revision']} --physical")
     site.insist(0, "put a 1")
 

@@ -59,7 +59,10 @@ async fn in_etcd_format(call: &Call) -> Result<impl Stream<Item = Result<Bytes, 
         // The file has the hashes of their passwords.
         call.caller.check(&Need::Admin)?;
     }
-    let room = node.status().await.disk_room_bytes.map_or(u64::MAX, |bytes| bytes / ROOM_DIVISOR);
+    let status = node.status().await;
+    // Operators take a snapshot before they mend a store that is over its quota, and so has no room.
+    let free = status.disk.filter(|disk| disk.read_only).map(|disk| disk.free_bytes);
+    let room = free.or(status.disk_room_bytes).map_or(u64::MAX, |bytes| bytes / ROOM_DIVISOR);
     let scratch_dir = shared.options.scratch_dir.clone();
     let (blocks_in, mut blocks) = channel::<Result<Bytes, Error>>(1);
     let (blobs_in, mut blobs) = channel(MESSAGES_MAX);

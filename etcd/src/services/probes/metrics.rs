@@ -111,8 +111,9 @@ fn write_store(page: &mut Page, status: &NodeStatus) {
     let help = "The same, because there is nothing to defragment.";
     page.gauge("etcd_mvcc_db_total_size_in_use_in_bytes", help, size);
     if let Some(room) = status.disk_room_bytes {
-        let help = "Size of the store at which the disk is so full that writes are refused.";
-        page.gauge("etcd_server_quota_backend_bytes", help, size.saturating_add(room));
+        let help = "Size of the store at which writes are refused.";
+        let limit = size.saturating_add(room).min(status.quota_bytes.unwrap_or(u64::MAX));
+        page.gauge("etcd_server_quota_backend_bytes", help, limit);
     }
     page.counter("etcd_mvcc_put_total", "Keys that the local store has set.", store.sets);
     page.counter("etcd_mvcc_delete_total", "Keys that the local store has deleted.", store.deletes);
