@@ -1,5 +1,6 @@
 """The chart in real pods. The tests share one release, and each leaves it with three voters."""
 
+import json
 import time
 
 import pytest
@@ -96,14 +97,17 @@ def test_the_chart_and_the_manifest_restore_from_the_archive(cluster, release, t
         revision = int(release.witness.insist("kv/range", key="YQ==")["header"]["revision"])
         tools.wait_until("the archive has all writes", lambda: release.archived_revision() >= revision)
 
-    def check_restored():
+    def cluster_id():
+        return json.loads(release.vaultdb("status", "--output=json"))["cluster"]["id"]
+
+    def restore(title, before):
+        release.follow_page(title)
         release.wait_for_voters(3)
         release.find_service()
         release.witness.check()
-        assert release.witness.insist("cluster/member/list")["header"]["cluster_id"] not in seen
-        seen.add(release.witness.insist("cluster/member/list")["header"]["cluster_id"])
+        assert cluster_id() != before
 
-    home, seen = cluster.first.directory, {release.witness.insist("cluster/member/list")["header"]["cluster_id"]}
+    home = cluster.first.directory
     with bucket.serve(cluster.network.tests, tmp_path) as variables:
         (home / "s3.env").write_text("".join(f"{name}={value}\n" for name, value in variables.items()))
         (home / "backup.key").write_text(BACKUP_KEY)
@@ -111,13 +115,13 @@ def test_the_chart_and_the_manifest_restore_from_the_archive(cluster, release, t
         release.wait_for_voters(3)
         archive_more()
         (home / "values.yaml").write_text(release.machine.output("helm", "get", "values", "vaultdb", "--output=yaml"))
-        release.follow_page("Restore with the chart")
-        check_restored()
+        restore("Restore with the chart", cluster_id())
 
         archive_more()
+        restored = cluster_id()
         cluster.kubectl("delete", "secret/vaultdb-restore")
         release.machine.output("helm", "uninstall", "vaultdb", "--wait")
         manifest = (tools.ROOT / "deploy/kubernetes/vaultdb.yaml").read_text().replace("vaultdb:local", images.VAULTDB.name)
         cluster.kubectl("apply", "--filename=-", stdin=manifest)
-        release.follow_page("Restore with the manifest")
-        check_restored()
+        cluster.kubectl("set", "env", "statefulset/vaultdb", f"VAULTDB_RESTORE_CLUSTER={restored}")
+        restore("Restore with the manifest", restored)

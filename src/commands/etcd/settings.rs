@@ -128,7 +128,8 @@ fn others(flags: &Flags) -> Result<Translated, Failure> {
     if flags.get("host-whitelist").is_some_and(|hosts| hosts != "*") {
         return Err(invalid("host-whitelist", "only * is supported: use TLS instead"));
     }
-    let value_bytes = flags.number("max-request-bytes")?.map(|bytes| bytes.to_string());
+    // A request is always larger than its value.
+    let value_bytes = flags.number("max-request-bytes")?.map(|bytes| (bytes - 1).to_string());
     // The YAML file has it in nanoseconds.
     let progress =
         flags.get("watch-progress-notify-interval").filter(|text| !matches!(*text, "0" | "0s")).map(|text| {

@@ -19,7 +19,7 @@ import (
 )
 
 // These tests need what only a node in etcd's place has. The others need faults, which such a node has no port for.
-var testsInEtcdsPlace = regexp.MustCompile("^Test(Member(Add|Update|Promote)|KVPutError|V3AuthTokenWithDisable)")
+var testsInEtcdsPlace = regexp.MustCompile("^Test(Member(Add|Update|Promote)|KVPutError|V3AuthTokenWithDisable|V3LargeRequests)")
 
 type cluster struct {
 	Members []*member
@@ -51,7 +51,7 @@ func (c *cluster) etcdFlags(state string) []string {
 	}
 	return []string{
 		"--initial-cluster", strings.Join(members, ","), "--initial-cluster-state", state,
-		"--quota-backend-bytes", fmt.Sprint(c.cfg.QuotaBackendBytes),
+		"--quota-backend-bytes", fmt.Sprint(c.cfg.QuotaBackendBytes), "--max-request-bytes", fmt.Sprint(c.cfg.MaxRequestBytes),
 	}
 }
 

@@ -5,7 +5,9 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use vaultdb_actors::process_stats::{LinuxStats, SystemStats};
-use vaultdb_actors::{watch_stats, ClusterStatus, NodeStatus, RaftState, Stage, WriteTimes};
+use vaultdb_actors::{
+    watch_stats, ClusterStatus, NodeStatus, RaftState, Stage, TransferDirection, WriteTimes,
+};
 use vaultdb_edge::exposition::Page;
 
 use crate::method::{Method, METHODS};
@@ -88,8 +90,10 @@ fn write_raft(page: &mut Page, cluster: &ClusterStatus) {
 fn write_peers(page: &mut Page, cluster: &ClusterStatus) {
     let others = cluster.members.iter().filter(|other| other.member.id != cluster.node.id);
     // In hexadecimal, as etcdctl shows ids.
-    let peers: Vec<_> =
-        others.filter_map(|peer| Some((format!("{:x}", peer.member.id), peer.traffic.as_ref()?))).collect();
+    let peers: Vec<_> = others
+        .clone()
+        .filter_map(|peer| Some((format!("{:x}", peer.member.id), peer.traffic.as_ref()?)))
+        .collect();
     let mut family = page.family("etcd_network_peer_sent_bytes_total", "counter", "Bytes sent to a peer.");
     peers.iter().for_each(|(id, traffic)| family.value(&[("To", id)], traffic.sent_bytes));
     let help = "Bytes received from a peer.";
@@ -101,6 +105,18 @@ fn write_peers(page: &mut Page, cluster: &ClusterStatus) {
     let help = "Round-trip time of the leader's heartbeats.";
     let mut family = page.family("etcd_network_peer_round_trip_time_seconds", "histogram", help);
     peers.iter().for_each(|(id, traffic)| family.histogram(&[("To", id)], &traffic.round_trips));
+    for (name, label, direction) in [
+        ("etcd_network_snapshot_send_inflights_total", "To", TransferDirection::Send),
+        ("etcd_network_snapshot_receive_inflights_total", "From", TransferDirection::Receive),
+    ] {
+        let mut family = page.family(name, "gauge", "Snapshots that are being transferred.");
+        for peer in others.clone().map(|other| &other.member) {
+            let transfers = cluster.transfers.iter();
+            let count =
+                transfers.filter(|each| each.direction == direction && each.peer == peer.name).count();
+            family.value(&[(label, &format!("{:x}", peer.id))], count);
+        }
+    }
 }
 
 fn write_store(page: &mut Page, status: &NodeStatus) {
