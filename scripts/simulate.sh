@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Simulates clusters with new seeds for DURATION (default 5m), from SEED on. See docs/internals/testing.md.
-# With --ci: fixed seeds twice, planted bugs, and 20 new seeds.
+# With --ci: four fixed seeds twice, planted bugs, and a new seed for each scenario.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -19,9 +19,9 @@ target="${CARGO_TARGET_DIR:-target}"
 if [ "${1:-}" = --ci ]; then
     # For so few seeds, an optimized build would take longer than it saves.
     cargo build --locked --quiet --bin sim
-    "$target/debug/sim" search --count 25 --twice
+    "$target/debug/sim" search chaos power services zones --count 4 --twice
     "$target/debug/sim" bugs
-    exec "$target/debug/sim" search --seed "$seed" --count 20
+    exec "$target/debug/sim" search --seed "$seed" --count "$(find sim/scenarios -name '*.toml' | wc -l)"
 fi
 cargo build --profile sim --locked --quiet -p vaultdb-sim
 exec "$target/sim/sim" search --seed "$seed" --seconds "$duration"

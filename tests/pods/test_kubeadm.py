@@ -37,7 +37,6 @@ def run_pod(cluster, name):
     cluster.kubectl("wait", f"pod/{name}", "--for=condition=Ready", f"--timeout={tools.WAIT_SECONDS_MAX - 10}s")
 
 
-@pytest.mark.short
 @pytest.mark.parametrize("cluster", [images.VAULTDB_AS_ETCD], indirect=True, ids=[""])
 def test_members_join_and_one_is_reset(cluster):
     witness = witness_of(cluster.first)

@@ -78,6 +78,8 @@ pub fn requests() -> Vec<(&'static str, &'static str, Value, &'static str)> {
         ("Election/Observe", "election/observe", lock, "read write"),
         ("Election/Proclaim", "election/proclaim", leader.clone(), "write"),
         ("Election/Resign", "election/resign", leader, "write"),
+        ("Cluster/MemberAdd", "cluster/member/add", json!({}), "operator"),
+        ("Cluster/MemberUpdate", "cluster/member/update", json!({}), "operator"),
         ("Cluster/MemberRemove", "cluster/member/remove", json!({}), "operator"),
         ("Cluster/MemberPromote", "cluster/member/promote", json!({}), "operator"),
         ("Maintenance/MoveLeader", "maintenance/transfer-leadership", json!({}), "operator"),
@@ -100,6 +102,9 @@ pub fn error_if_allowed(method: &str) -> &'static str {
     match method {
         "KV/Compact" => "etcdserver: mvcc: required revision has been compacted",
         "Election/Proclaim" => "election: not leader",
+        "Cluster/MemberAdd" | "Cluster/MemberUpdate" => {
+            "vaultdb: nodes join with -join, and announce their own addresses"
+        }
         "Cluster/MemberPromote" => "etcdserver: can only promote a learner member",
         _ => FOR_ADMINS.iter().find(|(name, ..)| *name == method).map_or("", |(.., error)| error),
     }
