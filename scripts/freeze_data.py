@@ -1,5 +1,5 @@
 #!/usr/bin/env -S python3 -B
-"""Writes the data directories, the backup and the archives of a release to tests/releases/VERSION/, with that release's own binary.
+"""Writes the data directories, backups and archives of a new release to tests/releases/VERSION/, with that release's own binary.
 
 Usage: scripts/freeze_data.py [--archives] VERSION [BINARY]
 
@@ -30,47 +30,49 @@ import clusters
 ROOT = Path(__file__).resolve().parent.parent
 # The data keeps these addresses, and the tests reserve them. No other program is likely to use this part of loopback.
 HOST = "127.86.68.1"
-HTTP_PORT, RAFT_PORT, ETCD_PORT = 13860, 13870, 13880
+HTTP_PORT, RAFT_PORT, ETCD_PORT, ETCD_PEER_PORT = 13860, 13870, 13880, 13890
 # The number of the node that a standby follows. It is a cluster of its own.
 SOURCE = 9
 # That of the secure clusters in tests/cluster.
 CLUSTER_SECRET = "0123456789abcdef0123456789abcdef"
 WAIT_SECONDS_MAX = 60
-CENTURY = "876000h"
+CENTURY_SECONDS = 100 * 365 * 24 * 3600
+ENTRIES_PER_SNAPSHOT = 80
 ARCHIVE_KEY = ROOT / "tests/releases/archive.key"
 SETTINGS = {
-    "VAULTDB_SNAPSHOT_LOGS_SINCE_LAST": "80",
+    "VAULTDB_SNAPSHOT_LOGS_SINCE_LAST": str(ENTRIES_PER_SNAPSHOT),
     "VAULTDB_SNAPSHOT_LOGS_TO_KEEP": "10",
     "VAULTDB_WAL_SEGMENT_BYTES": "64KiB",
     "VAULTDB_BALLAST_BYTES": "0",
+    # The cluster stores this one, as a setting that came from a flag.
+    "VAULTDB_BACKUP_CHANGES_INTERVAL": "3s",
 }
 
 Json = dict[str, Any]
 
 
-def is_at_least(version: str, *oldest: int) -> bool:
-    return tuple(int(part) for part in version.split(".")) >= oldest
+def encode(text: str) -> str:
+    return base64.b64encode(text.encode()).decode()
 
 
 def holds(condition: Callable[[], object]) -> bool:
     try:
         return bool(condition())
-    except (OSError, KeyError, RuntimeError):
+    except (OSError, KeyError, RuntimeError, http.client.HTTPException):
         return False  # The node is still starting.
 
 
 class Cluster:
     """Nodes of one release. Requests go to the node with the number `first`."""
 
-    def __init__(self, binary: Path, directory: Path, version: str, first: int) -> None:
-        self.binary, self.directory = binary, directory
-        # Release 0.3.0 added the history, leases, tokens and TLS.
-        self.is_recent = is_at_least(version, 0, 3)
-        # Release 0.4.0 added users, zones, following, and another layout for large values.
-        self.has_users = is_at_least(version, 0, 4)
-        self.first = first
+    def __init__(self, binary: Path, directory: Path, first: int) -> None:
+        self.binary, self.directory, self.first = binary, directory, first
         self.processes: dict[int, subprocess.Popen[bytes]] = {}
         self.env = dict(SETTINGS)
+        self.authorization: dict[str, str] = {}
+        # The secrets of tokens and the sessions of users, by the folder that they may read.
+        self.secrets: dict[str, str] = {}
+        self.sessions: dict[str, str] = {}
         (directory / "secret").write_text(CLUSTER_SECRET)
         (directory / "secret").chmod(0o600)
 
@@ -80,8 +82,7 @@ class Cluster:
     def start(self, node: int, *flags: str) -> None:
         addresses = (f"{HOST}:{HTTP_PORT + node}", f"{HOST}:{RAFT_PORT + node}")
         args = [*flags, "-join", f"{HOST}:{HTTP_PORT + self.first}"] if node != self.first else [*flags]
-        args += ["--etcd-addr", f"{HOST}:{ETCD_PORT + node}", "--zone", f"zone{node}"] if self.has_users else []
-        args += ["--cluster-secret-file", "secret"] if self.is_recent else []
+        args += ["--etcd-addr", f"{HOST}:{ETCD_PORT + node}", "--zone", f"zone{node}", "--cluster-secret-file", "secret"]
         # The directory is relative, so that no file has a path of this machine.
         self.processes[node] = clusters.start_node(
             self.binary, f"node{node}", addresses, [*args, f"node{node}"], self.directory, SETTINGS,
@@ -89,8 +90,19 @@ class Cluster:
         )
         if self.processes[node].returncode is not None:
             raise clusters.Failed(f"node{node} exited with code {self.processes[node].returncode}")
-        if self.is_recent and node == self.first:
+        if node == self.first:
             self.env |= {"VAULTDB_TOKEN": self.run("token", "admin", f"node{node}"), "VAULTDB_TLS_CA": f"node{node}/ca.pem"}
+            self.authorization = {"Authorization": f"Bearer {self.env['VAULTDB_TOKEN']}"}
+
+    def start_with_etcd_flags(self, voters: int, *program: str | Path) -> None:
+        members = ",".join(f"node{node}=http://{HOST}:{ETCD_PEER_PORT + node}" for node in range(voters))
+        for node in range(voters):
+            client, peer = (f"http://{HOST}:{port + node}" for port in [ETCD_PORT, ETCD_PEER_PORT])
+            flags = [f"--name=node{node}", f"--data-dir=node{node}", f"--initial-cluster={members}"]
+            flags += [f"--listen-client-urls={client}", f"--advertise-client-urls={client}"]
+            flags += [f"--listen-peer-urls={peer}", f"--initial-advertise-peer-urls={peer}"]
+            self.processes[node] = clusters.spawn([*program, *flags], self.directory / f"node{node}.log", SETTINGS, self.directory)
+        self.wait_for("all members serve", lambda: all(self.send("GET", "/readyz", port=ETCD_PORT + node) for node in range(voters)))
 
     def stop(self, node: int, how: signal.Signals) -> None:
         process = self.processes.pop(node)
@@ -102,12 +114,12 @@ class Cluster:
     ) -> tuple[http.client.HTTPMessage, bytes]:
         port = port or HTTP_PORT + self.first
         connection = http.client.HTTPConnection(HOST, port, WAIT_SECONDS_MAX)
-        if self.is_recent:
-            context = ssl.create_default_context(cafile=self.directory / f"node{self.first}/ca.pem")
+        authority = self.directory / f"node{self.first}/ca.pem"
+        if authority.exists():
+            context = ssl.create_default_context(cafile=authority)
             connection = http.client.HTTPSConnection(HOST, port, timeout=WAIT_SECONDS_MAX, context=context)
-        token = {"Authorization": f"Bearer {self.env['VAULTDB_TOKEN']}"} if "VAULTDB_TOKEN" in self.env else {}
         try:
-            connection.request(method, path, body or None, token | (headers or {}))
+            connection.request(method, path, body or None, self.authorization | (headers or {}))
             response = connection.getresponse()
             answer = response.read()
         finally:
@@ -120,6 +132,9 @@ class Cluster:
         answer: Json = json.loads(self.send(method, path, json.dumps(body).encode() if body else b"", port=port)[1])
         return answer
 
+    def etcd(self, method: str, **fields: object) -> Json:
+        return self.call("POST", f"/v3/{method}", fields, ETCD_PORT + self.first)
+
     def raft(self, field: str) -> list[int]:
         return [self.call("GET", "/status", port=HTTP_PORT + node)["raft"][field] for node in self.processes]
 
@@ -131,9 +146,9 @@ class Cluster:
 
 
 @contextmanager
-def running(binary: Path, version: str, voters: int, first: int = 0) -> Iterator[Cluster]:
+def running(binary: Path, voters: int, first: int = 0) -> Iterator[Cluster]:
     with tempfile.TemporaryDirectory() as directory:
-        cluster = Cluster(binary, Path(directory), version, first)
+        cluster = Cluster(binary, Path(directory), first)
         try:
             for node in range(first, first + voters):
                 cluster.start(node)
@@ -146,7 +161,7 @@ def running(binary: Path, version: str, voters: int, first: int = 0) -> Iterator
                 cluster.stop(node, signal.SIGKILL)
 
 
-def write_round(cluster: Cluster, name: str, secrets: dict[str, str]) -> None:
+def write_round(cluster: Cluster, name: str) -> None:
     """Uses each kind of write that the release has."""
     for key, value in [(b"text", "grün"), (b"empty", ""), (b"deleted", "x"), (b"\xff\x00", "key")]:
         cluster.send("PUT", f"/v1/kv/{name}/{quote(key)}", value.encode())
@@ -155,32 +170,37 @@ def write_round(cluster: Cluster, name: str, secrets: dict[str, str]) -> None:
     cluster.send("PUT", f"/v1/kv/{name}/once", b"once", {"Idempotency-Key": name})
     cluster.call("POST", "/key", {f"{name}/batch": "1", "overwritten": name})
     cluster.call("DELETE", f"/v1/kv/{name}/deleted")
-    if cluster.is_recent:
-        cluster.send("PUT", f"/v1/kv/{name}/leased?ttl={CENTURY}", b"leased")
-        cluster.call("DELETE", "/v1/leases/" + cluster.call("PUT", f"/v1/kv/{name}/revoked?ttl=1h")["lease"])
-        cluster.call("DELETE", f"/v1/kv?prefix={name}/batch")
-        for token in [name, f"{name}-revoked"]:
-            secrets[token] = cluster.call("POST", "/v1/tokens", {"name": token, "read": [f"{name}/"]})["token"]
-        cluster.call("DELETE", f"/v1/tokens/{name}-revoked")
-    if cluster.has_users:
-        cluster.send("PUT", f"/v1/kv/{name}/large", b"large " * 50)
-        add_user(cluster, name)
+    cluster.send("PUT", f"/v1/kv/{name}/leased?ttl={CENTURY_SECONDS}s", b"leased")
+    cluster.call("DELETE", "/v1/leases/" + cluster.call("PUT", f"/v1/kv/{name}/revoked?ttl=1h")["lease"])
+    cluster.call("DELETE", f"/v1/kv?prefix={name}/batch")
+    for token in [name, f"{name}-revoked"]:
+        cluster.secrets[token] = cluster.call("POST", "/v1/tokens", {"name": token, "read": [f"{name}/"]})["token"]
+    cluster.call("DELETE", f"/v1/tokens/{name}-revoked")
+    add_user(cluster, name)
+    # Credentials have no revision, so a key comes last: a restore to its revision has all of them.
+    cluster.send("PUT", f"/v1/kv/{name}/large", b"large " * 50)
+
+
+def write_etcd_round(cluster: Cluster, name: str) -> None:
+    """Uses only requests that etcd has, too."""
+    cluster.authorization = {"Authorization": cluster.etcd("auth/authenticate", name="root", password="root")["token"]}
+    for key, value in [(f"{name}/text", "grün"), (f"{name}/large", "large " * 50), (f"{name}/deleted", "x"), ("overwritten", name)]:
+        cluster.etcd("kv/put", key=encode(key), value=encode(value))
+    cluster.etcd("kv/deleterange", key=encode(f"{name}/deleted"))
+    cluster.etcd("kv/put", key=encode(f"{name}/leased"), lease=cluster.etcd("lease/grant", TTL=CENTURY_SECONDS)["ID"])
+    add_user(cluster, name)
 
 
 def add_user(cluster: Cluster, name: str) -> None:
     """The user NAME-user has the password NAME, and may read the keys under NAME/."""
-    first, end = (base64.b64encode(f"{name}{last}".encode()).decode() for last in "/0")
-    calls: dict[str, Json] = {
-        "role/add": {"name": name},
-        "role/grant": {"name": name, "perm": {"key": first, "range_end": end}},
-        "user/add": {"name": f"{name}-user", "password": name},
-        "user/grant": {"user": f"{name}-user", "role": name},
-    }
-    for method, body in calls.items():
-        cluster.call("POST", f"/v3/auth/{method}", body, ETCD_PORT + cluster.first)
+    cluster.etcd("auth/role/add", name=name)
+    cluster.etcd("auth/role/grant", name=name, perm={"key": encode(f"{name}/"), "range_end": encode(f"{name}0")})
+    cluster.etcd("auth/user/add", name=f"{name}-user", password=name)
+    cluster.etcd("auth/user/grant", user=f"{name}-user", role=name)
+    cluster.sessions[name] = cluster.etcd("auth/authenticate", name=f"{name}-user", password=name)["token"]
 
 
-def fill(cluster: Cluster, secrets: dict[str, str]) -> None:
+def fill(cluster: Cluster) -> None:
     """Leaves a snapshot that has a permanent learner, and a log after it that removes the learner."""
 
     def add_entry(size: int) -> None:
@@ -189,15 +209,17 @@ def fill(cluster: Cluster, secrets: dict[str, str]) -> None:
 
     learner = len(cluster.processes)
     cluster.start(learner, "--learner")
-    write_round(cluster, "snapshot", secrets)
-    while cluster.raft("applied")[0] < int(SETTINGS["VAULTDB_SNAPSHOT_LOGS_SINCE_LAST"]):
+    write_round(cluster, "snapshot")
+    cluster.call("POST", "/v1/config", {"history_retention": "30d", "backup_interval": "12h", "backup_to": "off"})
+    while cluster.raft("applied")[0] < ENTRIES_PER_SNAPSHOT:
         add_entry(1)
     cluster.wait_for("all nodes have purged their logs", lambda: all(cluster.raft("purged")))
     # The next change of the membership is in another segment.
     add_entry(40_000)
     cluster.stop(learner, signal.SIGTERM)
     cluster.call("DELETE", f"/v1/members/node{learner}")
-    write_round(cluster, "tail", secrets)
+    write_round(cluster, "tail")
+    cluster.call("POST", "/v1/config", {"backup_retention": "14d", "backup_interval": None})
     cluster.wait_applied()
 
 
@@ -206,26 +228,30 @@ def leases(cluster: Cluster) -> list[Json]:
     return [{field: value for field, value in lease.items() if field != "remaining_ms"} for lease in found]
 
 
-def contents(cluster: Cluster, secrets: dict[str, str]) -> Json:
+def credentials(cluster: Cluster) -> Json:
+    return {
+        "tokens": cluster.call("GET", "/v1/tokens")["tokens"],
+        "secrets": dict(cluster.secrets),
+        "users": cluster.etcd("auth/user/list")["users"],
+        "sessions": dict(cluster.sessions),
+    }
+
+
+def contents(cluster: Cluster) -> Json:
     listing = cluster.call("GET", "/v1/kv")
     members = cluster.call("GET", "/v1/members")["members"]
-    found = {
+    lines = cluster.send("GET", f"/v1/watch?since=1&until={listing['revision']}")[1].decode().splitlines()
+    events = [json.loads(line.removeprefix("data: ")) for line in lines if line.startswith("data: ")]
+    return {
         "revision": listing["revision"],
         "members": [{"name": member["name"], "id": member["id"]} for member in members],
         # With those of the learner.
         "addresses": [f"{HOST}:{port + node}" for port in [HTTP_PORT, RAFT_PORT] for node in range(len(members) + 1)],
         "keys": listing["items"],
-    }
-    if not cluster.is_recent:
-        return found
-    lines = cluster.send("GET", f"/v1/watch?since=1&until={listing['revision']}")[1].decode().splitlines()
-    events = [json.loads(line.removeprefix("data: ")) for line in lines if line.startswith("data: ")]
-    return found | {
         "events": [event for event in events if "time_ms" in event],
         "leases": leases(cluster),
-        "tokens": cluster.call("GET", "/v1/tokens")["tokens"],
-        "secrets": secrets,
-        "users": cluster.call("POST", "/v3/auth/user/list", port=ETCD_PORT).get("users", []) if cluster.has_users else [],
+        "settings": [setting for setting in cluster.call("GET", "/v1/config")["settings"] if setting["origin"] != "default"],
+        **credentials(cluster),
     }
 
 
@@ -249,73 +275,121 @@ def save(cluster: Cluster, voters: int, found: Json, path: Path) -> None:
     write_json(found, path)
 
 
-def freeze_node(binary: Path, version: str, target: Path) -> None:
-    secrets: dict[str, str] = {}
-    with running(binary, version, 1) as cluster:
-        fill(cluster, secrets)
-        found = contents(cluster, secrets)
-        cluster.run("backup", "save", str(target / "node.backup"), "--from", f"{HOST}:{HTTP_PORT}")
+def freeze_node(binary: Path, target: Path) -> None:
+    with running(binary, 1) as cluster:
+        fill(cluster)
+        operator = cluster.call("POST", "/v1/tokens", {"name": "backups", "read": [""], "operator": True})["token"]
+        found = contents(cluster)
+        for name, flags in [("node.backup", []), ("node.sealed.backup", ["--token", operator]), ("node.db", ["--format", "etcd"])]:
+            cluster.run("backup", "save", str(target / name), "--from", f"{HOST}:{HTTP_PORT}", *flags)
         cluster.stop(0, signal.SIGKILL)
         save(cluster, 1, found, target / "node")
 
 
-def freeze_cluster(binary: Path, version: str, target: Path) -> None:
-    secrets: dict[str, str] = {}
-    with running(binary, version, 3) as cluster:
-        fill(cluster, secrets)
+def freeze_cluster(binary: Path, target: Path) -> None:
+    with running(binary, 3) as cluster:
+        fill(cluster)
         if cluster.call("GET", "/status")["cluster"]["leader"] != "node0":
             cluster.call("POST", "/v1/leader", {"name": "node0"})
         cluster.stop(2, signal.SIGKILL)
-        write_round(cluster, "behind", secrets)
-        found = contents(cluster, secrets)
+        write_round(cluster, "behind")
+        found = contents(cluster)
         cluster.wait_applied()
         for node in [1, 0]:
             cluster.stop(node, signal.SIGTERM)
         save(cluster, 3, found, target / "cluster")
 
 
-def freeze_standby(binary: Path, version: str, target: Path) -> None:
+def freeze_standby(binary: Path, target: Path) -> None:
     """The first round of writes arrives as a copy, and the second as events."""
-    with running(binary, version, 1, SOURCE) as source, running(binary, version, 1) as standby:
-        write_round(source, "copied", {})
-        token = source.call("POST", "/v1/tokens", {"name": "standby", "read": [""], "operator": True})["token"]
+    with running(binary, 1, SOURCE) as source, running(binary, 1) as standby:
+        write_round(source, "copied")
+        token = source.call("POST", "/v1/tokens", {"name": "standby", "admin": True})["token"]
         address, authority = f"{HOST}:{ETCD_PORT + SOURCE}", (source.directory / source.env["VAULTDB_TLS_CA"]).read_text()
-        standby.call("POST", "/v1/follow", {"from": [f"https://{address}"], "ca": authority, "user": "standby", "password": token})
+        order = {"from": [f"https://{address}"], "ca": authority, "user": "standby", "password": token, "with_credentials": True}
+        standby.call("POST", "/v1/follow", order)
         standby.wait_for("the copy is complete", lambda: standby.call("GET", "/v1/kv"))
-        write_round(source, "followed", {})
+        write_round(source, "followed")
+        standby.wait_for("it has the users", lambda: standby.call("GET", "/v1/users") == source.call("GET", "/v1/users"))
         listing = standby.call("GET", "/v1/kv")
         found = {"revision": listing["revision"], "members": [{"name": "node0"}], "addresses": [address], "keys": listing["items"]}
         standby.stop(0, signal.SIGKILL)
-        save(standby, 1, found | {"secure": True}, target / "standby")
+        save(standby, 1, found | credentials(source), target / "standby")
 
 
-def freeze_archive(binary: Path, version: str, target: Path, *flags: str) -> None:
-    """The first round of writes is in the full backup, and the others are in segments."""
+def freeze_etcd_mode(binary: Path, target: Path, voters: int, *founder: str | Path) -> None:
+    """The program `founder` creates the cluster, and `vaultdb etcd` continues in its directories. The last member is killed."""
+    with running(binary, 0) as cluster:
+        cluster.start_with_etcd_flags(voters, *founder)
+        cluster.etcd("auth/user/add", name="root", password="root")
+        cluster.etcd("auth/user/grant", user="root", role="root")
+        cluster.etcd("auth/enable")
+        write_etcd_round(cluster, "founder")
+        for node in range(voters):
+            cluster.stop(node, signal.SIGTERM)
+        # The sessions of etcd end with its process.
+        cluster.authorization, cluster.sessions = {}, {}
+        cluster.start_with_etcd_flags(voters, binary, "etcd")
+        write_etcd_round(cluster, "snapshot")
+        for count in range(ENTRIES_PER_SNAPSHOT):
+            cluster.etcd("kv/put", key=encode("counter"), value=encode(str(count)))
+        cluster.wait_for("all members have a snapshot", lambda: len([*cluster.directory.rglob("META")]) >= voters)
+        unstarted = f"{HOST}:{ETCD_PEER_PORT + voters}"
+        cluster.etcd("cluster/member/add", peerURLs=[f"http://{unstarted}"], isLearner=True)
+        write_etcd_round(cluster, "tail")
+        listing = cluster.etcd("kv/range", key=encode("\0"), range_end=encode("\0"))
+        found = {
+            "revision": listing["header"]["revision"],
+            "cluster_id": listing["header"]["cluster_id"],
+            "members": cluster.etcd("cluster/member/list")["members"],
+            "addresses": [unstarted],
+            "keys": listing["kvs"],
+            "users": cluster.etcd("auth/user/list")["users"],
+            "sessions": cluster.sessions,
+        }
+        cluster.stop(voters - 1, signal.SIGKILL)
+        for node in range(voters - 1):
+            cluster.stop(node, signal.SIGTERM)
+        save(cluster, voters, found, target)
+
+
+def freeze_archive(binary: Path, target: Path, *flags: str) -> None:
+    """The first round of writes is in the full backup, and two are in segments. Then the disk is set back, which begins a second line."""
     moments: list[Json] = []
-    with running(binary, version, 1) as cluster:
+    with running(binary, 1) as cluster:
 
         def note_moment() -> None:
             listing = cluster.call("GET", "/v1/kv")
-            moments.append({"revision": listing["revision"], "keys": listing["items"], "leases": leases(cluster)})
-            cluster.wait_for("it is archived", lambda: cluster.call("GET", "/status")["backup"]["revision"] == listing["revision"])
+            revision = listing["revision"]
+            cluster.wait_for("it is archived", lambda: cluster.call("GET", "/status")["backup"]["revision"] == revision)
+            line = max(folder.parent.name for folder in cluster.directory.glob("archive/*/full"))
+            moments.append({"line": line, "revision": revision, "keys": listing["items"], "leases": leases(cluster)} | credentials(cluster))
 
-        write_round(cluster, "full", {})
+        write_round(cluster, "full")
         cluster.stop(0, signal.SIGTERM)
+        earlier_disk = shutil.copytree(cluster.directory / "node0", cluster.directory / "earlier")
         cluster.start(0, "--backup-to", "archive", *flags)
         note_moment()
         for name in ["first", "second"]:
-            write_round(cluster, name, {})
+            write_round(cluster, name)
             note_moment()
+        cluster.stop(0, signal.SIGTERM)
+        shutil.rmtree(cluster.directory / "node0")
+        earlier_disk.rename(cluster.directory / "node0")
+        cluster.secrets, cluster.sessions = {}, {}
+        cluster.start(0, "--backup-to", "archive", *flags)
+        write_round(cluster, "set-back")
+        note_moment()
         cluster.stop(0, signal.SIGTERM)
         shutil.copytree(cluster.directory / "archive", target, copy_function=shutil.copyfile)
     write_json({"moments": moments}, target)
 
 
-def freeze_archives(binary: Path, version: str, target: Path) -> None:
+def freeze_archives(binary: Path, target: Path) -> None:
     recipient = ARCHIVE_KEY.read_text().partition("# public key: ")[2].split()[0]
     for name, flags in [("plain", []), ("encrypted", ["--backup-recipient", recipient])]:
         if not (target / name).exists():
-            freeze_archive(binary, version, target / name, *flags)
+            freeze_archive(binary, target / name, *flags)
 
 
 def build(version: str) -> Path:
@@ -335,12 +409,13 @@ def main() -> None:
     target = ROOT / "tests/releases" / version
     target.mkdir(parents=True, exist_ok=True)
     if "--archives" not in sys.argv:
-        freeze_node(binary, version, target)
-        freeze_cluster(binary, version, target)
-        if is_at_least(version, 0, 4):
-            freeze_standby(binary, version, target)
-    if is_at_least(version, 0, 4):
-        freeze_archives(binary, version, target / "archive")
+        freeze_node(binary, target)
+        freeze_cluster(binary, target)
+        freeze_standby(binary, target)
+        freeze_etcd_mode(binary, target / "etcd-founded", 3, binary, "etcd")
+        etcd_release = subprocess.check_output([ROOT / "scripts/etcd-release.sh"], text=True).strip()
+        freeze_etcd_mode(binary, target / "etcd-taken-over", 1, f"{etcd_release}/etcd")
+    freeze_archives(binary, target / "archive")
 
 
 if __name__ == "__main__":
