@@ -1,0 +1,363 @@
+//! The data directories, backups and archives of every release open in this one, whole. `tests/releases/README.md` describes them.
+
+use std::path::Path;
+use std::process::Command;
+
+use serde_json::{json, Value};
+
+use crate::features::archive_commands::KEY_FILE;
+use crate::support::cluster::{CONVERGE_LIMIT, FORM_LIMIT};
+use crate::support::commands::{fails, succeeds};
+use crate::support::frozen::{releases, Frozen};
+use crate::support::{access, eventually, http, skip, vaultdb, Cluster, Plan, Request, SmallDisk};
+
+/// More than a migration has.
+const STEPS_MAX: usize = 20;
+
+/// Later releases may add fields.
+#[track_caller]
+fn assert_same(what: &str, found: &[Value], expected: &[Value]) {
+    assert_eq!(found.len(), expected.len(), "{what}: {found:?}");
+    for (found, expected) in found.iter().zip(expected) {
+        let is_same = expected.as_object().unwrap().iter().all(|(name, value)| found[name] == *value);
+        assert!(is_same, "{what}: {found} is not {expected}");
+    }
+}
+
+fn list(cluster: &Cluster, node: usize, target: &str, field: &str) -> Vec<Value> {
+    eventually(&format!("node{node} answers {target}"), FORM_LIMIT, || {
+        let answer = cluster.send(node, &Request::get(target)).map_err(|failure| failure.to_string())?;
+        match answer.status {
+            200 => Ok(answer.json()[field].as_array().unwrap().clone()),
+            _ => Err(answer.text()),
+        }
+    })
+}
+
+/// What a backup has, too. The keys that tests add begin with a byte after all others.
+fn check_keys(cluster: &Cluster, node: usize, frozen: &Frozen) {
+    assert_same("keys", &list(cluster, node, "/v1/kv?end=~", "items"), frozen.list("keys"));
+    if frozen.list("leases").is_empty() {
+        return;
+    }
+    assert_same("leases", &list(cluster, node, "/v1/leases", "leases"), frozen.list("leases"));
+    let last = frozen.list("events").iter().rfind(|event| event["key"] == "overwritten").unwrap();
+    let answer = cluster.get(node, "overwritten", "");
+    for (header, field) in [("vault-created", "created"), ("vault-version", "version")] {
+        assert_eq!(answer.header(header), Some(&*last[field].to_string()));
+    }
+}
+
+fn check_history(cluster: &Cluster, node: usize, frozen: &Frozen) {
+    let revision = frozen.expected["revision"].as_u64().unwrap();
+    let answer = cluster.ask(node, &Request::get(format!("/v1/watch?since=1&until={revision}")));
+    if frozen.list("events").is_empty() {
+        // The history begins with the upgrade.
+        assert_eq!((answer.code(), &answer.json()["limit"]), ("compacted".into(), &json!(revision + 1)));
+        return;
+    }
+    let text = answer.text();
+    let data = text.lines().filter_map(|line| serde_json::from_str(line.strip_prefix("data: ")?).ok());
+    let events: Vec<Value> = data.filter(|event: &Value| event.get("time_ms").is_some()).collect();
+    assert_same("events", &events, frozen.list("events"));
+    let deleted = events.iter().find(|event| event["key"] == "snapshot/deleted").unwrap();
+    assert_eq!(
+        cluster.get(node, "snapshot/deleted", &format!("revision={}", deleted["revision"])).text(),
+        "x"
+    );
+}
+
+fn check_tokens(cluster: &Cluster, node: usize, frozen: &Frozen) {
+    let Some(secrets) = frozen.expected["secrets"].as_object() else { return };
+    assert_same("tokens", &list(cluster, node, "/v1/tokens", "tokens"), frozen.list("tokens"));
+    for (name, secret) in secrets {
+        let expected = if name.ends_with("-revoked") { [401, 401] } else { [200, 403] };
+        assert_eq!(read_statuses(cluster, node, secret.as_str().unwrap(), name), expected, "{name}");
+    }
+}
+
+/// The statuses of reads with `token`: of a key in `folder`, and of one outside it.
+fn read_statuses(cluster: &Cluster, node: usize, token: &str, folder: &str) -> [u16; 2] {
+    let admin = access::of_port(cluster.port(node)).unwrap();
+    access::set(cluster.port(node), access::Access { token: token.into(), ..admin.clone() });
+    let statuses = [&format!("{folder}/text"), "overwritten"].map(|key| cluster.get(node, key, "").status);
+    access::set(cluster.port(node), admin);
+    statuses
+}
+
+/// The user NAME-user has the password NAME, and may read the keys under NAME/.
+fn check_users(cluster: &Cluster, node: usize, frozen: &Frozen) {
+    for user in frozen.list("users") {
+        let name = user.as_str().unwrap().strip_suffix("-user").unwrap();
+        let sign_in =
+            Request::post("/v3/auth/authenticate", json!({"name": user, "password": name}).to_string());
+        let session = http::send(cluster.etcd_port(node), &sign_in).unwrap().json();
+        assert_eq!(
+            read_statuses(cluster, node, session["token"].as_str().unwrap(), name),
+            [200, 403],
+            "{name}"
+        );
+    }
+}
+
+fn check_everything(cluster: &Cluster, frozen: &Frozen) {
+    for node in cluster.running() {
+        check_keys(cluster, node, frozen);
+        check_history(cluster, node, frozen);
+        check_tokens(cluster, node, frozen);
+        check_users(cluster, node, frozen);
+        for key in ["snapshot", "tail"] {
+            let first = frozen.list("keys").iter().find(|item| item["key"] == format!("{key}/once")).unwrap();
+            let repeated = Request::put(format!("/v1/kv/{key}/once"), "once").header("Idempotency-Key", key);
+            assert_eq!(cluster.ask(node, &repeated).json()["revision"], first["revision"]);
+        }
+    }
+}
+
+/// The nodes have new addresses, which they learn through `-join`.
+fn start(cluster: &mut Cluster, nodes: &[usize]) {
+    let join =
+        nodes.iter().chain(&cluster.running()).map(|node| cluster.join_flag(*node)).collect::<Vec<_>>();
+    for node in nodes {
+        cluster.start_node(*node, Some(&join.join(",")));
+    }
+}
+
+/// Waits until the running nodes are the voters, and have the newest cluster version.
+fn wait_upgraded(cluster: &mut Cluster) {
+    let names: Vec<String> = cluster.running().iter().map(|node| cluster.nodes[*node].name.clone()).collect();
+    cluster.wait_members(&names, FORM_LIMIT);
+    let newest = u64::from(vaultdb_kv::Versions::of_this_build().newest);
+    eventually("the cluster has the newest version", FORM_LIMIT, || {
+        let versions =
+            cluster.running().into_iter().map(|node| cluster.status(node).number("/cluster/version"));
+        versions.min().filter(|oldest| *oldest == newest).ok_or("it is older".into())
+    });
+}
+
+/// Writes a key, and waits until each node has found that a majority has its state after that.
+fn check_replicas(cluster: &Cluster, frozen: &Frozen, key: &str) {
+    assert!(cluster.must_put(0, key, "new") > frozen.expected["revision"].as_u64().unwrap());
+    let written = cluster.status(0).number("/raft/applied");
+    for node in cluster.running() {
+        let status = eventually(&format!("node{node} agrees with a majority"), CONVERGE_LIMIT, || {
+            let status = cluster.nodes[node].status()?;
+            let agreed = status.number("/raft/agreement/compared_index");
+            (agreed >= written).then_some(status).ok_or(format!("at {agreed} of {written}"))
+        });
+        assert_eq!(status.0["raft"]["agreement"]["diverged"], json!([]));
+        assert!(!cluster.nodes[node].data.join("quarantine.json").exists());
+        if let Some(member) = frozen.list("members").get(node) {
+            assert_eq!(status.id(), member["id"].as_u64(), "node{node} keeps its id");
+        }
+    }
+}
+
+fn check_writes_and_restart(cluster: &mut Cluster, frozen: &Frozen) {
+    check_replicas(cluster, frozen, "~before");
+    let running = cluster.running();
+    cluster.kill9_all(&running);
+    start(cluster, &running);
+    wait_upgraded(cluster);
+    check_everything(cluster, frozen);
+    assert_eq!(cluster.must_get(running.len() - 1, "~before").as_deref(), Some("new"));
+    check_replicas(cluster, frozen, "~after");
+}
+
+/// The log is purged, so the new node gets a snapshot of the old data.
+#[test]
+fn killed_node_of_each_release_opens_and_takes_a_new_member() {
+    for release in releases() {
+        let frozen = Frozen::of(release, "node");
+        let mut cluster = frozen.prepare();
+        frozen.unpack(&cluster.dir());
+        cluster.restart(0);
+        wait_upgraded(&mut cluster);
+        start(&mut cluster, &[1]);
+        wait_upgraded(&mut cluster);
+        check_everything(&cluster, &frozen);
+        check_writes_and_restart(&mut cluster, &frozen);
+    }
+}
+
+/// node2 applies changes of the membership again that the others applied with the old release, and then catches up.
+#[test]
+fn cluster_of_each_release_opens_with_a_killed_node() {
+    for release in releases() {
+        let frozen = Frozen::of(release, "cluster");
+        let mut cluster = frozen.prepare();
+        frozen.unpack(&cluster.dir());
+        // A majority serves before the cluster version can rise.
+        start(&mut cluster, &[2, 0]);
+        check_keys(&cluster, 2, &frozen);
+        start(&mut cluster, &[1]);
+        wait_upgraded(&mut cluster);
+        check_everything(&cluster, &frozen);
+        check_writes_and_restart(&mut cluster, &frozen);
+    }
+}
+
+/// Its source is gone, so it is promoted by force.
+#[test]
+fn killed_standby_of_each_release_opens_and_is_promoted() {
+    for release in releases().skip_while(|release| *release != "0.4.0") {
+        let frozen = Frozen::of(release, "standby");
+        let mut cluster = frozen.prepare();
+        frozen.unpack(&cluster.dir());
+        cluster.restart(0);
+        wait_upgraded(&mut cluster);
+        assert_eq!(cluster.put(0, "~new", "1", "").code(), "following");
+        let promoted = cluster.ask(0, &Request::post("/v1/follow/promote", r#"{"force":true}"#));
+        assert_eq!(promoted.json()["followed_revision"], frozen.expected["revision"], "{}", promoted.text());
+        check_keys(&cluster, 0, &frozen);
+        cluster.must_put(0, "~new", "1");
+    }
+}
+
+/// An offline command for node0.
+fn offline(cluster: &Cluster, args: &[&str]) -> Command {
+    let (node, mut command) = (&cluster.nodes[0], vaultdb());
+    command.args(args).args(["-id", &node.name]).envs(node.env.clone());
+    command.args([
+        "-haddr",
+        &format!("localhost:{}", node.http),
+        "-raddr",
+        &format!("localhost:{}", node.raft),
+    ]);
+    command.arg(&node.data);
+    command
+}
+
+#[test]
+fn backup_of_each_release_is_verified_and_restored() {
+    for release in releases() {
+        let frozen = Frozen::of(release, "node");
+        let backup = frozen.backup().display().to_string();
+        let told = String::from_utf8(succeeds(vaultdb().args(["backup", "verify", &backup]))).unwrap();
+        let expected =
+            format!("revision: {}\nkeys: {}\n", frozen.expected["revision"], frozen.list("keys").len());
+        assert!(told.contains(&expected), "{told}");
+        let mut cluster = frozen.prepare();
+        succeeds(&mut offline(&cluster, &["restore", &backup]));
+        cluster.restart(0);
+        wait_upgraded(&mut cluster);
+        check_keys(&cluster, 0, &frozen);
+    }
+}
+
+/// An archive is frozen before its release is, so the folders tell which exist.
+#[test]
+fn archives_of_each_release_are_verified_and_restored_at_each_moment() {
+    let releases = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/releases").read_dir().unwrap();
+    let folders = releases.map(|entry| entry.unwrap().path().join("archive")).filter(|path| path.is_dir());
+    let archives: Vec<_> =
+        folders.flat_map(|folder| [folder.join("plain"), folder.join("encrypted")]).collect();
+    assert!(!archives.is_empty());
+    let env = vec![("VAULTDB_BALLAST_BYTES", "0".to_owned())];
+    let mut cluster = Cluster::prepare(&Plan { env, ..Plan::nodes(1) });
+    for archive in archives {
+        let expected = std::fs::read(archive.with_extension("json")).unwrap();
+        let (expected, archive) =
+            (serde_json::from_slice::<Value>(&expected).unwrap(), archive.to_str().unwrap());
+        succeeds(vaultdb().args(["backup", "verify", archive, "--identity", KEY_FILE]));
+        for moment in expected["moments"].as_array().unwrap() {
+            let to = moment["revision"].to_string();
+            succeeds(&mut offline(&cluster, &["restore", archive, "--to", &to, "--identity", KEY_FILE]));
+            cluster.restart(0);
+            for (what, target, field) in [("keys", "/v1/kv", "items"), ("leases", "/v1/leases", "leases")] {
+                assert_same(what, &list(&cluster, 0, target, field), moment[what].as_array().unwrap());
+            }
+            cluster.kill9(0);
+            cluster.wipe(0);
+        }
+    }
+}
+
+#[test]
+fn member_of_each_release_is_recovered() {
+    for release in releases() {
+        let frozen = Frozen::of(release, "cluster");
+        let mut cluster = frozen.prepare();
+        frozen.unpack(&cluster.dir());
+        succeeds(&mut offline(&cluster, &["recover", "--force-new-cluster", "--yes"]));
+        cluster.restart(0);
+        wait_upgraded(&mut cluster);
+        check_keys(&cluster, 0, &frozen);
+        check_tokens(&cluster, 0, &frozen);
+    }
+}
+
+/// Without an answer, `recover` only opens the directory. Returns its exit code; `None` if it was aborted.
+fn migrate(cluster: &Cluster, failpoint: &str) -> Option<i32> {
+    let mut command = offline(cluster, &["recover", "--force-new-cluster"]);
+    command.env("VAULT_FAILPOINT", failpoint).output().unwrap().status.code()
+}
+
+fn check_migrated(cluster: &mut Cluster, frozen: &Frozen) {
+    cluster.restart(0);
+    wait_upgraded(cluster);
+    check_everything(cluster, frozen);
+    assert!(!cluster.nodes[0].data.join("MIGRATING").exists());
+    cluster.kill9(0);
+}
+
+/// After each change of the directory, and before each file is replaced.
+#[test]
+fn interrupted_migration_continues() {
+    let frozen = Frozen::of("0.1.0", "node");
+    let mut cluster = frozen.prepare();
+    for (failpoint, steps_min) in [("migration-step", 7), ("pointer-before-rename", 5)] {
+        let completed = (1..STEPS_MAX).find(|step| {
+            eprintln!("{failpoint}:{step}");
+            frozen.unpack(&cluster.dir());
+            let is_aborted = migrate(&cluster, &format!("{failpoint}:{step}")).is_none();
+            if is_aborted {
+                check_migrated(&mut cluster, &frozen);
+            }
+            cluster.wipe(0);
+            !is_aborted
+        });
+        assert!(completed > Some(steps_min), "{failpoint} was reached {completed:?} times");
+    }
+}
+
+/// Each attempt has a little more room than the one before.
+#[test]
+fn migration_on_a_full_disk_loses_nothing() {
+    let frozen = Frozen::of("0.1.0", "node");
+    let mut cluster = frozen.prepare();
+    let disk = match SmallDisk::mount(&cluster.dir().join("disk"), 400) {
+        Ok(disk) => disk,
+        Err(why) => return skip("a migration on a full disk", &why),
+    };
+    frozen.unpack(&disk.path);
+    cluster.nodes[0].data = disk.path.join("node0");
+    for free_kib in [0, 4, 8, 12, 16, 64] {
+        disk.clear();
+        disk.leave(free_kib << 10);
+        let output = offline(&cluster, &["recover", "--force-new-cluster"]).output().unwrap();
+        let told = String::from_utf8_lossy(&output.stderr);
+        assert!(told.contains("No space left") || (free_kib > 0 && told.contains("answer yes")), "{told}");
+    }
+    disk.clear();
+    check_migrated(&mut cluster, &frozen);
+}
+
+/// Damage is not converted into valid data, and a directory that is repaired meanwhile still opens.
+#[test]
+fn migration_reports_damage() {
+    let frozen = Frozen::of("0.1.0", "node");
+    let mut cluster = frozen.prepare();
+    frozen.unpack(&cluster.dir());
+    let flip = |segment: &Path| {
+        let mut bytes = std::fs::read(segment).unwrap();
+        bytes[600] ^= 1;
+        std::fs::write(segment, bytes).unwrap();
+    };
+    let segments = std::fs::read_dir(cluster.nodes[0].data.join("wal")).unwrap();
+    let first = segments.map(|file| file.unwrap().path()).min().unwrap();
+    flip(&first);
+    fails(&mut offline(&cluster, &["recover", "--force-new-cluster"]), 70, &["is corrupt"]);
+    flip(&first);
+    check_migrated(&mut cluster, &frozen);
+}

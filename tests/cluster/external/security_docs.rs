@@ -1,0 +1,34 @@
+//! The commands printed in docs/security.md work as documented: in one shell, in a network namespace that has their addresses.
+
+use std::process::Command;
+use std::time::Duration;
+
+use crate::support::page::{can_isolate, has, walk_isolated};
+use crate::support::{skip, Cluster, Plan};
+
+/// Time limit for all commands.
+const WALK_LIMIT: Duration = Duration::from_secs(400);
+
+/// What the document takes for granted: its addresses, and a certificate of an own authority.
+const SETUP: &str = "
+for i in 1 2 3 4; do ip addr add 10.0.0.$i/32 dev lo; done
+mkdir own
+new='-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes'
+openssl req -x509 $new -keyout own/ca-key.pem -out own/ca.pem -days 2 -subj /CN=own 2>own/log || cat own/log
+openssl req $new -keyout own/key.pem -out own/request.pem -subj /CN=node2 2>own/log || cat own/log
+openssl x509 -req -in own/request.pem -CA own/ca.pem -CAkey own/ca-key.pem -CAcreateserial -days 2 \
+    -extfile <(echo subjectAltName=IP:10.0.0.3) -out own/cert.pem 2>own/log || cat own/log
+";
+
+#[test]
+fn the_security_page_works_to_the_letter() {
+    if !can_isolate("the security page") {
+        return;
+    }
+    if !has("curl") || Command::new("openssl").arg("version").output().is_err() {
+        return skip("the security page", "curl or openssl is not installed");
+    }
+    // The script starts the nodes. This gives them a directory and a turn.
+    let cluster = Cluster::prepare(&Plan::nodes(0));
+    walk_isolated(&cluster.dir(), SETUP, include_str!("../../../docs/security.md"), WALK_LIMIT);
+}

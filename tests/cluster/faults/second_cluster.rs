@@ -1,0 +1,232 @@
+//! A first node that lost its disk and is started without `-join` founds a second cluster. Everybody is told, and no client uses it.
+
+use std::fs;
+use std::io::{BufRead, BufReader, Write};
+use std::process::{Child, ChildStdout, Command, Stdio};
+use std::time::Duration;
+
+use tokio::runtime::Runtime;
+use vaultdb_client::Options;
+
+use crate::support::access::{self, Access};
+use crate::support::commands::{client, succeeds, variables};
+use crate::support::{browser, eventually, http, vaultdb, Cluster, Plan, Request};
+
+const LIMIT: Duration = Duration::from_secs(40);
+const OTHER_SECRET: &str = "q3Jx0mV8c1T+Zr5uLw9aHk2dYe7NfB4sGp6iXo/CtUM=";
+/// For each line, prints the value of a key, or the code of the error.
+const PYTHON_READER: &str = "
+import os, sys, vaultdb
+db = vaultdb.Client(os.environ['VAULTDB_ENDPOINTS'], timeout=3)
+for _ in sys.stdin:
+    try:
+        item = db.get('whose')
+        print(item.value.decode() if item else 'absent', flush=True)
+    except vaultdb.Error as error:
+        print(error.code, flush=True)
+";
+
+/// A Rust and a Python client of all nodes, which outlast what happens to them.
+struct Readers {
+    runtime: Runtime,
+    rust: vaultdb_client::Cluster,
+    python: Child,
+    printed: BufReader<ChildStdout>,
+}
+
+impl Readers {
+    fn new(cluster: &Cluster) -> Self {
+        let endpoints = cluster.ports().into_iter().map(|port| format!("localhost:{port}"));
+        let options = Options { timeout: Duration::from_secs(3), ..Options::default() };
+        let mut python = Command::new("python3");
+        python.args(["-B", "-c", PYTHON_READER]).envs(variables(cluster));
+        python.current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/clients/python"));
+        let mut python = python.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+        Self {
+            runtime: tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap(),
+            rust: vaultdb_client::Cluster::new(endpoints, options).unwrap(),
+            printed: BufReader::new(python.stdout.take().unwrap()),
+            python,
+        }
+    }
+
+    fn read(&mut self) -> [String; 2] {
+        let rust = match self.runtime.block_on(self.rust.get("whose")) {
+            Ok(Some(found)) => String::from_utf8_lossy(&found.value).into_owned(),
+            Ok(None) => "absent".to_owned(),
+            Err(error) => error.code().unwrap_or("None").to_owned(),
+        };
+        let mut python = String::new();
+        self.python.stdin.as_mut().unwrap().write_all(b"\n").unwrap();
+        self.printed.read_line(&mut python).unwrap();
+        [rust, python.trim().to_owned()]
+    }
+
+    /// Until then, they may fail but not read anything else.
+    fn wait_for(&mut self, expected: &str) {
+        eventually(&format!("both clients read {expected}"), LIMIT, || {
+            let read = self.read();
+            assert!(!read.iter().any(|read| ["absent", "second"].contains(&read.as_str())), "{read:?}");
+            (read == [expected; 2]).then_some(()).ok_or(format!("{read:?}"))
+        });
+    }
+}
+
+impl Drop for Readers {
+    fn drop(&mut self) {
+        // These fail only if the process has already exited.
+        let _ = self.python.kill();
+        let _ = self.python.wait();
+    }
+}
+
+fn wait_for_probe(port: u16, path: &str, status: u16) -> String {
+    eventually(&format!("{path} answers with {status}"), LIMIT, || {
+        let answer = http::send(port, &Request::get(path)).map_err(|failure| failure.to_string())?;
+        (answer.status == status).then(|| answer.text()).ok_or(answer.text())
+    })
+}
+
+fn lose_first_disk(cluster: &mut Cluster) {
+    cluster.kill9(0);
+    cluster.wipe(0);
+    cluster.wait_for_leader_other_than(0);
+}
+
+fn wait_until_second(cluster: &Cluster) -> String {
+    let reason = cluster.nodes[0].wait_component("identity", "failed");
+    assert!(wait_for_probe(cluster.port(0), "/readyz", 503).contains("second cluster"));
+    reason
+}
+
+#[test]
+fn a_second_cluster_is_reported_until_its_node_joins_again() {
+    let mut cluster = Cluster::start_plan(&Plan { etcd: true, ..Plan::nodes(3) });
+    cluster.must_put(0, "whose", "first");
+    lose_first_disk(&mut cluster);
+    cluster.restart(0);
+    let reason = wait_until_second(&cluster);
+    assert!(
+        reason.contains(&cluster.status(1).cluster_id().unwrap()) && reason.contains("-join"),
+        "{reason}"
+    );
+    assert!(cluster.nodes[0].log_text().contains(&reason));
+    assert!(wait_for_probe(cluster.etcd_port(0), "/health", 503).contains("second cluster"));
+    wait_for_probe(cluster.port(0), "/livez", 200);
+    assert!(cluster
+        .ask(0, &Request::get("/metrics"))
+        .text()
+        .contains("\nvaultdb_server_is_second_cluster 1\n"));
+    let view = cluster.ask(1, &Request::get("/v1/cluster")).json();
+    assert_eq!((&view["nodes"][0]["name"], &view["nodes"][0]["reachable"]), (&"node0".into(), &false.into()));
+
+    // Neither data nor a restart makes it forget.
+    cluster.must_put(0, "whose", "second");
+    cluster.terminate(0);
+    cluster.restart(0);
+    wait_until_second(&cluster);
+
+    Readers::new(&cluster).wait_for("first");
+    assert_eq!(succeeds(&mut client(&cluster, &["get", "whose"])).trim_ascii(), b"first");
+    let saved = succeeds(client(&cluster, &["backup", "save"]).arg(cluster.dir().join("backup")));
+    assert!(String::from_utf8_lossy(&saved).contains("node: node1"));
+    let only_second = ["get", "whose", "--endpoints", &cluster.join_flag(0)];
+    assert_eq!(succeeds(&mut client(&cluster, &only_second)).trim_ascii(), b"second");
+
+    if let Some(mut browser) = browser::start("the dashboards of two clusters", &[]) {
+        for (node, verdict) in [(0, "node0 has founded a second cluster"), (1, "node0 is in another cluster")]
+        {
+            browser.open(&format!("http://localhost:{}/", cluster.port(node)));
+            browser.wait_text("#verdict", verdict);
+            crate::external::dashboard::flawless(&mut browser, verdict);
+        }
+    }
+
+    lose_first_disk(&mut cluster);
+    cluster.start_node(0, Some(&cluster.join_flag(1)));
+    wait_for_probe(cluster.port(0), "/readyz", 200);
+    assert_eq!(cluster.must_get(0, "whose").as_deref(), Some("first"));
+}
+
+#[test]
+fn a_second_cluster_is_noticed_with_the_same_secret_and_with_another() {
+    let mut cluster = Cluster::start_plan(&Plan { secure: true, ..Plan::nodes(3) });
+    cluster.must_put(0, "whose", "first");
+    let token = succeeds(&mut client(&cluster, &["token", "create", "app", "--read", ""]));
+    lose_first_disk(&mut cluster);
+    cluster.restart(0);
+    wait_until_second(&cluster);
+    // It does not know the token, which must not end the search.
+    let mut get = client(&cluster, &["get", "whose"]);
+    assert_eq!(succeeds(get.env("VAULTDB_TOKEN", String::from_utf8(token).unwrap())).trim_ascii(), b"first");
+
+    lose_first_disk(&mut cluster);
+    fs::write(cluster.dir().join("secret"), OTHER_SECRET).unwrap();
+    access::set(cluster.port(0), Access::admin_of(OTHER_SECRET));
+    cluster.restart(0);
+    assert!(wait_until_second(&cluster).contains("another secret"));
+    let view = cluster.ask(1, &Request::get("/v1/cluster")).json();
+    assert!(view["nodes"][0]["reason"].as_str().unwrap().contains("another cluster"), "{view}");
+    // These callers prove nothing, so they cannot keep a cluster from being used.
+    cluster.must_put(0, "whose", "second");
+    cluster.nodes[0].wait_component("identity", "degraded");
+    wait_for_probe(cluster.port(0), "/readyz", 200);
+}
+
+/// The old cluster is silent while the new one is put to use. Clients that knew the old one stay with it.
+#[test]
+fn callers_do_not_make_a_cluster_in_use_unready_and_clients_do_not_change_to_it() {
+    let mut cluster = Cluster::start(3);
+    cluster.must_put(0, "whose", "first");
+    let mut readers = Readers::new(&cluster);
+    readers.wait_for("first");
+    lose_first_disk(&mut cluster);
+    cluster.kill9_all(&[1, 2]);
+    cluster.restart(0);
+    wait_for_probe(cluster.port(0), "/readyz", 200);
+    cluster.must_put(0, "whose", "second");
+    readers.wait_for("wrong_cluster");
+
+    cluster.terminate(0);
+    cluster.restart(1);
+    cluster.restart(2);
+    cluster.wait_for_leader_other_than(0);
+    cluster.restart(0);
+    assert!(cluster.nodes[0].wait_component("identity", "degraded").contains("keeps calling"));
+    wait_for_probe(cluster.port(0), "/readyz", 200);
+    readers.wait_for("first");
+    cluster.kill9_all(&[1, 2]);
+    cluster.nodes[0].wait_component("identity", "healthy");
+}
+
+#[test]
+fn a_restored_or_recovered_node_is_ready_and_clients_follow_it() {
+    for command in ["restore", "recover"] {
+        let mut cluster = Cluster::start(3);
+        cluster.must_put(0, "whose", "first");
+        let mut readers = Readers::new(&cluster);
+        readers.wait_for("first");
+        let backup = cluster.dir().join("backup");
+        succeeds(client(&cluster, &["backup", "save"]).arg(&backup));
+        cluster.terminate(0);
+        let mut offline = vaultdb();
+        if command == "restore" {
+            cluster.wipe(0);
+            offline.arg(command).arg(&backup).arg(format!("-haddr=localhost:{}", cluster.port(0)));
+            offline.arg(format!("-raddr=localhost:{}", cluster.nodes[0].raft));
+        } else {
+            offline.args([command, "--force-new-cluster", "--yes"]);
+        }
+        let output = offline.args(["-id", "node0"]).arg(&cluster.nodes[0].data).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+
+        cluster.restart(0);
+        cluster.nodes[0].wait_component("identity", "degraded");
+        wait_for_probe(cluster.port(0), "/readyz", 200);
+        cluster.must_put(0, "whose", command);
+        cluster.wait_for_leader_other_than(0);
+        readers.wait_for("first");
+        cluster.kill9_all(&[1, 2]);
+        readers.wait_for(command);
+    }
+}

@@ -1,0 +1,33 @@
+//! Commands, settings and the API, one subject in each file.
+
+pub mod archive_commands;
+mod backup_streams;
+mod bench;
+mod cli;
+mod client_commands;
+mod cluster_secret;
+mod cluster_settings;
+mod dev;
+mod du;
+mod etcd_alerts;
+mod etcd_port;
+mod etcd_sizes;
+mod history;
+mod http_contract;
+mod http_routes;
+mod import_export;
+mod inputs;
+mod leased_keys;
+mod listing;
+mod lock_command;
+mod members;
+mod moving;
+mod old_directories;
+mod read_levels;
+mod restore_at_start;
+mod restored_credentials;
+mod revisions;
+mod standby;
+mod undo_by_time;
+mod user_commands;
+mod watch_command;
