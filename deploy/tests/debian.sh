@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Installs, starts, reinstalls and removes the package in /dist. scripts/dist-test.sh runs this in a new container.
+# Installs, starts, reinstalls and removes the package in /dist. run.sh runs this in a new container.
 # There is no systemd, so the script runs the unit's command as the unit's user.
 set -Eeuo pipefail
 trap 'echo "debian.sh: line $LINENO failed: $BASH_COMMAND"; cat /tmp/log' ERR

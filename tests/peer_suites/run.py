@@ -1,9 +1,10 @@
-"""Runs the tests of Kubernetes or etcd on VaultDB, and compares the results with the expected failures. See scripts/peer-suites.sh."""
+"""Runs the tests of Kubernetes or etcd on VaultDB, and compares the results with the expected failures. See run.sh."""
 
 import argparse
 import os
 import re
 import shutil
+import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -17,10 +18,9 @@ from verdict import Verdict, is_unstable, judge
 FAILURES_MAX = 5
 
 
-def skip_for_debian(reason: str) -> int:
-    """The name of this skip is in .ci/run, because no commit can prevent it."""
-    print(f"peer-suites: skipped for Debian unstable: {reason}")
-    return 0
+def skip(reason: str) -> int:
+    """Records the skip as the drivers do, and returns the exit code for it."""
+    return subprocess.call(["bash", "-c", '. "$1" && skip "$2"', "peer-suites", HERE / "../../scripts/lib/skip.sh", reason])
 
 
 def expected_failures(suite: Suite) -> dict[str, str]:
@@ -87,18 +87,17 @@ class Run:
         if self.named(Verdict.CRASHED) or self.has_too_many_failures():
             return 1
         if unexpected and other_releases:
-            return skip_for_debian(f"{', '.join(unexpected)}: the expected failures are not those of {', '.join(other_releases)}")
+            return skip(f"{', '.join(unexpected)}: the expected failures are not those of {', '.join(other_releases)}")
         if broken := self.named(Verdict.BROKEN):
-            skip_for_debian(f"{', '.join(broken)} failed with etcd, too")
+            skip(f"{', '.join(broken)} failed with etcd, too")
         return 1 if unexpected else 0
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(prog="scripts/peer-suites.sh", description=__doc__)
+    parser = argparse.ArgumentParser(prog="tests/peer_suites/run.sh", description=__doc__)
     for path in ("--vaultdb", "--debian", "--output"):
         parser.add_argument(path, type=Path, required=True, help=argparse.SUPPRESS)
     parser.add_argument("suite", choices=SUITES)
-    parser.add_argument("--build", action="store_true", help="only compile")
     parser.add_argument("--only", type=re.compile, default="", metavar="REGEX", help="run the tests whose PACKAGE.TEST matches")
     parser.add_argument("--jobs", type=int, default=len(os.sched_getaffinity(0)) + 2, help="tests at once (default: processors + 2)")
     args = parser.parse_args()
@@ -112,13 +111,10 @@ def main() -> int:
     except BuildFailed as error:
         print(error)
         if other_releases := build.other_releases():
-            return skip_for_debian(f"the suite cannot be built with {', '.join(other_releases)}")
-        return 1 if build.compiles_unchanged() else skip_for_debian("its packages do not compile")
-    if args.build:
-        return 0
+            return skip(f"the suite cannot be built with {', '.join(other_releases)}")
+        return 1 if build.compiles_unchanged() else skip("the packages of Debian unstable do not compile")
     if not isolated(["true"], HERE, build.output / "namespaces", {}, seconds_max=60):
-        print("peer-suites: skipped: cannot create namespaces:", " ".join((build.output / "namespaces").read_text().split()))
-        return 0
+        return skip("cannot create namespaces: " + " ".join((build.output / "namespaces").read_text().split()))
 
     run = Run(suite, args.vaultdb, build.output / "logs")
     for name in sorted(run.expected.keys() - {test.name for test in tests}):

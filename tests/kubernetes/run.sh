@@ -1,18 +1,11 @@
 #!/usr/bin/env bash
 # Runs tests/kubernetes, which starts Kubernetes, kubeadm, Helm and Vault on VaultDB. docs/internals/testing.md explains the tests.
-# VAULTDB_BINARY=target/debug/vaultdb scripts/kubernetes-test.sh [--store etcd [--record]] [ARGUMENTS OF PYTEST]
-#
-# Without the programs or network namespaces, it prints a line that begins with "kubernetes-test: skipped".
+# VAULTDB_BINARY=target/debug/vaultdb tests/kubernetes/run.sh [--store etcd [--record]] [ARGUMENTS OF PYTEST]
 set -euo pipefail
 
 binary="$(realpath "${VAULTDB_BINARY:?set it to the binary to test}")"
-cd "$(dirname "$0")/.."
-
-# skip OUTPUT: its last line is the reason.
-skip() {
-    printf 'kubernetes-test: skipped: %s\n' "${1##*$'\n'}"
-    exit 0
-}
+cd "$(dirname "$0")/../.."
+. scripts/lib/skip.sh
 
 output="$(scripts/own-network.sh ip link add type veth 2>&1)" || skip "cannot create a network namespace: $output"
 output="$(scripts/kubernetes-release.sh 2>&1)" || skip "$output"

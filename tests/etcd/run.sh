@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
 # Runs tests/etcd, which compares VaultDB with etcd and uses etcd's clients. docs/internals/testing.md explains the tests.
-# VAULTDB_BINARY=target/debug/vaultdb scripts/etcd-test.sh [--seed N] [--requests N] [ARGUMENTS OF PYTEST]
+# VAULTDB_BINARY=target/debug/vaultdb tests/etcd/run.sh [--seed N] [--requests N] [ARGUMENTS OF PYTEST]
 set -euo pipefail
 
 binary="$(realpath "${VAULTDB_BINARY:?set it to the binary to test}")"
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 etcd="$(scripts/etcd-release.sh)"
 # The locks of etcd3 need this old tenacity; tooz needs these old oslo packages and testtools.
 tools="$(scripts/python-tool.sh aetcd==1.0.0 etcd3==0.12.0 grpcio==1.75.1 protobuf==6.33.0 hpack==4.1.0 pytest==9.0.3 \

@@ -1,17 +1,14 @@
 #!/usr/bin/env bash
 # Runs tests/combined_faults for each seed, JOBS of them at once. docs/internals/testing.md explains the test.
-# VAULTDB_BINARY=target/debug/vaultdb [PREVIOUS_BINARY=FILE] [SEEDS="$(seq 100)"] [JOBS=2] scripts/combined-test.sh
-#
-# Exits with 0 and a line that begins with "combined-test: skipped" if this machine lacks something.
+# VAULTDB_BINARY=target/debug/vaultdb [PREVIOUS_BINARY=FILE] [SEEDS="$(seq 100)"] [JOBS=2] tests/combined_faults/run.sh
 set -euo pipefail
 
 binary="$(realpath -e "${VAULTDB_BINARY:?set it to the binary to test}")"
 previous="${PREVIOUS_BINARY:+$(realpath -e "$PREVIOUS_BINARY")}"
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
+. scripts/lib/skip.sh
 . scripts/compose-lib.sh
 PATH="$PATH:/usr/sbin:/sbin"
-
-skip() { printf 'combined-test: skipped: %s\n' "$*"; exit 0; }
 
 [[ -w /dev/loop-control && "$EUID" -eq 0 ]] || skip "it needs root and loop devices"
 command -v mkfs.ext4 >/dev/null || skip "mkfs.ext4 is not installed"

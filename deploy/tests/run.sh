@@ -1,9 +1,10 @@
 #!/usr/bin/env bash
 # Tests deploy/ and the packages of the release binary (or VAULTDB_BINARY), which it builds in a temporary directory.
 #
-# If Docker is not usable, it only validates the Kubernetes manifest, and prints a line that begins with "dist-test: skipped".
+# If Docker is not usable, it only validates the Kubernetes manifest.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
+. scripts/lib/skip.sh
 . scripts/compose-lib.sh
 
 # By `systemd-analyze security`, from 0 to 100. A unit without hardening has more than 90.
@@ -11,9 +12,17 @@ EXPOSURE_MAX=20
 BINARY="${VAULTDB_BINARY:-${CARGO_TARGET_DIR:-target}/release/vaultdb}"
 
 pass() { printf 'ok    %s\n' "$*"; }
-skip() { printf 'dist-test: skipped: %s\n' "$*"; exit 0; }
 die() { printf 'dist-test: %s\n' "$*" >&2; exit 1; }
 trap 'die "line $LINENO failed: $BASH_COMMAND"' ERR
+
+# check_links DIRECTORY: the README leads to the manual, and every relative link in a page leads to a file.
+check_links() {
+    local page link
+    grep -qF '](docs/quickstart.md)' "$1/README.md" || die "$1/README.md does not link to the quickstart"
+    while IFS=: read -r page link; do
+        [ -e "${page%/*}/$link" ] || die "$page has a dead link to $link"
+    done < <(grep -roP --include '*.md' '\]\(\K[^):#]+(?=[#)])' "$1")
+}
 
 tools="$(scripts/python-tool.sh kubernetes-validate==1.37.0)"
 "$tools/kubernetes-validate" --strict --quiet deploy/kubernetes/vaultdb.yaml
@@ -38,10 +47,14 @@ pass "four packages match their checksums"
 
 tar -C "$WORK" --strip-components=1 -xzf "$DIST_DIR"/vaultdb-*-"$(uname -m)".tar.gz
 [ "$("$WORK/vaultdb" --version)" = "$("$BINARY" --version)" ]
-pass "the binary in the tar.gz runs"
+check_links "$WORK"
+pass "the binary in the tar.gz runs, and its manual has no dead link"
+
+dpkg-deb --extract "$DIST_DIR"/*.deb "$WORK/root"
+check_links "$WORK/root/usr/share/doc/vaultdb"
+pass "the manual in the Debian package has no dead link"
 
 # systemd cannot run in an unprivileged container, so the unit is only analyzed. It refers to the binary by its path.
-dpkg-deb --extract "$DIST_DIR"/*.deb "$WORK/root"
 sed "s|=/usr/bin/|=$WORK/root/usr/bin/|" "$(find "$WORK/root" -name vaultdb.service)" >"$WORK/vaultdb.service"
 systemd-analyze verify --man=no --recursive-errors=no "$WORK/vaultdb.service"
 systemd-analyze security --offline=yes --threshold="$EXPOSURE_MAX" "$WORK/vaultdb.service" | tail -n 1

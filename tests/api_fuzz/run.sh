@@ -1,19 +1,18 @@
 #!/usr/bin/env bash
 # Sends requests generated from /openapi.json to a secure node, without and with a token (schemathesis). Fails at a server error or
 # a response that the document does not describe:
-# VAULTDB_BINARY=target/debug/vaultdb scripts/api-fuzz.sh [EXAMPLES] [SEED]
+# VAULTDB_BINARY=target/debug/vaultdb tests/api_fuzz/run.sh [EXAMPLES] [SEED]
 set -euo pipefail
 
 binary="$(realpath "${VAULTDB_BINARY:?set it to the binary to test}")"
-tools="$("$(dirname "$0")/python-tool.sh" schemathesis==4.32.5)"
+cd "$(dirname "$0")/../.."
+. scripts/lib/skip.sh
+tools="$(scripts/python-tool.sh schemathesis==4.32.5)"
 
 # POST /join makes the node dial generated addresses. A network namespace keeps that on this machine.
 if [ -z "${API_FUZZ_IN_NAMESPACE:-}" ]; then
-    if ! unshare --map-root-user --net true 2>/dev/null; then
-        echo "api-fuzz: skipped: this user cannot create a network namespace"
-        exit
-    fi
-    API_FUZZ_IN_NAMESPACE=yes exec unshare --map-root-user --net "$0" "$@"
+    unshare --map-root-user --net true 2>/dev/null || skip "this user cannot create a network namespace"
+    API_FUZZ_IN_NAMESPACE=yes VAULTDB_BINARY="$binary" exec unshare --map-root-user --net tests/api_fuzz/run.sh "$@"
 fi
 ip link set lo up
 # The node would take it for a setting.

@@ -1,20 +1,13 @@
 #!/usr/bin/env bash
 # Runs tests/pods, which starts Kubernetes with real kubelets in namespaces of its own. docs/internals/testing.md explains the tests.
-# VAULTDB_BINARY=target/debug/vaultdb scripts/pods-test.sh [--full] [ARGUMENTS OF PYTEST]
-#
-# If this machine cannot run a kubelet, it prints a line that begins with "pods-test: skipped".
+# VAULTDB_BINARY=target/debug/vaultdb tests/pods/run.sh [--full] [ARGUMENTS OF PYTEST]
 set -euo pipefail
 
 binary="$(realpath "${VAULTDB_BINARY:?set it to the binary to test}")"
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
+. scripts/lib/skip.sh
 PATH="$PATH:/usr/sbin:/sbin"
 . scripts/compose-lib.sh
-
-# skip OUTPUT: its last line is the reason.
-skip() {
-    printf 'pods-test: skipped: %s\n' "${1##*$'\n'}"
-    exit 0
-}
 
 # find_programs VARIABLE COMMAND...: exports the directory that the command prints.
 find_programs() {
