@@ -37,6 +37,13 @@ collect_files() {
     gzip -9n "$FILES"/man/*
 }
 
+# The packages have the manual, but not the source. A link to a file that they lack becomes plain text.
+collect_manual() {
+    cp -R --no-preserve=mode docs "$FILES"
+    find "$FILES" -name '*.md' -exec perl -MFile::Basename -0pi -e \
+        's{\[([^][]*)\]\(([^):#]+)[^):]*\)}{-e dirname($ARGV) . "/$2" ? $& : $1}ge' {} +
+}
+
 build_archive() {
     tar -C "$WORK" --sort=name --owner=0 --group=0 --numeric-owner -czf "$OUT/$NAME.tar.gz" "$NAME"
 }
@@ -75,6 +82,7 @@ build_etcd_image() {
 }
 
 collect_files
+collect_manual
 build_archive
 build_debian_package
 build_image
