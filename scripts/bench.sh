@@ -23,7 +23,7 @@
 #   copy        `vaultdb export | vaultdb import` of a million keys (--keys N): time, memory, equal bytes
 #   follow      the first copy from etcd compared with make-mirror, the promotion, and the lag of a standby
 #   archive     the continuous backup: its cost, the seconds lost with all nodes, and a restore compared with etcd
-#   log         the Raft log compared with the crate raft-log
+#   log         the Raft log alone
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -77,7 +77,7 @@ log)
     ;;
 archive | compare | huge | large | lists | network | objects | reads | recovery | summary) scripts/install-deps.sh --compare >&2 ;;
 kubernetes) scripts/install-deps.sh --kubernetes >&2 ;;
-*) scripts/install-deps.sh --bench >&2 ;;
+*) scripts/install-deps.sh --python >&2 ;;
 esac
 
 say "building"

@@ -1,132 +1,160 @@
 #!/usr/bin/env bash
-# Installs the missing build dependencies besides Rust, on Debian and derived systems. Adds those of the tests with --test, of the
-# demo and the packages with --containers, of the benchmarks with --bench, of the comparison with etcd with --compare, of the
-# benchmark with Kubernetes and of etcd's suite with --kubernetes, and of the lints with --quick.
+# Installs what the build needs besides Rust, with apt. Without apt or root, it prints the command for this system. An argument adds
+# what a test tier or another task needs. This also runs on macOS, with bash 3.2 and BSD tools.
 set -euo pipefail
 
-say() { printf 'install-deps: %s\n' "$*"; }
-
-with_tests=no
-with_containers=no
-with_python=no
-with_compare=no
-with_network=no
-case "${1:-}" in
-"") ;;
---test) with_tests=yes with_containers=yes with_python=yes with_network=yes ;;
---containers) with_containers=yes with_python=yes with_network=yes ;;
---kubernetes) with_python=yes with_network=yes ;;
---bench | --quick) with_python=yes ;;
---compare) with_python=yes with_compare=yes ;;
-*) say "unknown argument \"$1\"; usage: install-deps.sh [--quick | --test | --containers | --bench | --compare | --kubernetes]" >&2; exit 2 ;;
-esac
-
+say() { printf 'install-deps: %s\n' "$*" >&2; }
+die() { say "$*"; exit 1; }
 have() { command -v "$1" >/dev/null 2>&1; }
 
-# bindgen needs libclang to generate RocksDB's bindings.
+case "${1:-}" in
+"") groups="" ;;
+--python) groups="python" ;;
+--compare) groups="python protobuf" ;;
+--kubernetes) groups="python network" ;;
+--containers) groups="python network containers" ;;
+--dist) groups="python containers packaging" ;;
+--test-more) groups="python network containers clients" ;;
+--release-check) groups="python network containers clients packaging patroni" ;;
+*) die "usage: install-deps.sh [--python | --compare | --kubernetes | --containers | --dist | --test-more | --release-check]" ;;
+esac
+
+# The command that installs packages on this system, and its names for the compiler and libclang.
+if [ "$(uname -s)" = Darwin ]; then
+    installer="brew install" compiler="" libclang=""
+elif have apt-get; then
+    installer="apt-get install" compiler=g++ libclang=libclang-dev
+elif have dnf; then
+    installer="dnf install" compiler=gcc-c++ libclang=clang-devel
+elif have pacman; then
+    installer="pacman -S" compiler=gcc libclang=clang
+elif have apk; then
+    installer="apk add" compiler=build-base libclang=clang-dev
+elif have zypper; then
+    installer="zypper install" compiler=gcc-c++ libclang=clang-devel
+else
+    installer="" compiler=g++ libclang=libclang
+fi
+
+# bindgen loads libclang to generate RocksDB's bindings. If LIBCLANG_PATH is set, it looks nowhere else.
 have_libclang() {
-    [ -n "${LIBCLANG_PATH:-}" ] && return
+    if [ -n "${LIBCLANG_PATH:-}" ]; then
+        [ -f "$LIBCLANG_PATH" ] || any_exists "$LIBCLANG_PATH"/libclang*
+    else
+        any_exists /usr/{,local/}lib*/{,*/,llvm*/lib/,llvm/*/lib*/}libclang{,-[0-9]*}.so*
+    fi
+}
+
+any_exists() {
     local file
-    for file in /usr/lib/llvm-*/lib/libclang*.so* /usr/lib/*/libclang*.so* /usr/lib64/libclang*.so*; do
-        [ -e "$file" ] && return
+    for file; do
+        if [ -e "$file" ]; then return 0; fi
     done
     return 1
 }
 
-have_postgresql() { have initdb || compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null; }
+find_missing() {
+    case "$1" in
+    build)
+        if [ "$(uname -s)" = Darwin ]; then
+            # The compilers in PATH are stubs until Apple's tools are installed, which include libclang.
+            xcode-select --print-path >/dev/null 2>&1 || die "the C++ compiler and libclang are missing; run: xcode-select --install"
+        else
+            { have cc && { have g++ || have clang++; }; } || required+=" $compiler"
+            have_libclang || required+=" $libclang"
+            # rocksdb-cxx.sh prefers it to g++.
+            have clang++ || optional+=" clang"
+        fi
+        # With it, all profiles and checkouts share one compilation of RocksDB, which takes three to five minutes on one core.
+        have ccache || optional+=" ccache"
+        ;;
+    python)
+        python3 -c 'import venv, ensurepip' 2>/dev/null || need python3 python3-venv
+        ;;
+    protobuf)
+        # etcd's Rust client generates code during its build.
+        { have protoc && [ -e /usr/include/google/protobuf/descriptor.proto ]; } || need protoc protobuf-compiler libprotobuf-dev
+        ;;
+    network)
+        have ip || need ip iproute2
+        have openssl || need openssl openssl
+        ;;
+    containers)
+        have curl || need curl curl
+        # It creates the runtime image if no registry is reachable.
+        if docker info >/dev/null 2>&1 && ! docker image inspect debian:bookworm-slim >/dev/null 2>&1; then
+            have debootstrap || optional+=" debootstrap"
+        fi
+        ;;
+    clients)
+        have jq || need jq jq
+        have etcdctl || need etcdctl etcd-client
+        have nginx || [ -x /usr/sbin/nginx ] || need nginx nginx
+        # In Debian 12, it has no package of its own.
+        have promtool || need promtool "$(apt-cache pkgnames promtool 2>/dev/null | grep -x promtool || echo prometheus)"
+        have chromium || have chromium-browser || have google-chrome || optional+=" chromium"
+        ;;
+    packaging)
+        have dpkg-shlibdeps || need dpkg-shlibdeps dpkg-dev
+        have systemd-analyze || need systemd-analyze systemd
+        ;;
+    patroni)
+        have patroni || need patroni patroni python3-etcd
+        have initdb || any_exists /usr/lib/postgresql/*/bin/initdb || need initdb postgresql
+        ;;
+    esac
+}
 
-apt_install() { "${as_root[@]}" env DEBIAN_FRONTEND=noninteractive apt-get install -q -y --no-install-recommends "$@"; }
+# need PROGRAM DEBIAN_PACKAGE...: other systems are told the name of the program.
+need() {
+    if has_apt; then required+=" ${*:2}"; else programs+=" $1"; fi
+}
 
-# By default, the package creates a database and starts it at every boot. The tests need only the programs.
-install_postgresql() (
-    setting=/etc/postgresql-common/createcluster.d/vaultdb-tests.conf
-    trap '"${as_root[@]}" rm -f "$setting"' EXIT
-    "${as_root[@]}" mkdir -p "${setting%/*}"
-    echo "create_main_cluster = false" | "${as_root[@]}" tee "$setting" >/dev/null
-    apt_install postgresql
+has_apt() { [ "$installer" = "apt-get install" ]; }
+
+# sudo may ask for a password only on a terminal, and not for an optional tool.
+as_root() {
+    if [ "$(id -u)" -eq 0 ]; then
+        "$@"
+    elif [ -t 0 ] && [ -n "$required" ]; then
+        sudo "$@"
+    else
+        sudo -n "$@"
+    fi
+}
+
+# The tests need only the programs of PostgreSQL and nginx. By default, their packages start a server, now and at every boot.
+apt_install() (
+    say "installing with apt-get: $*"
+    temporary=""
+    trap '[ -z "$temporary" ] || as_root rm -f $temporary' EXIT
+    write_temporarily() {
+        temporary+=" $1"
+        printf '%b\n' "$2" | as_root install -D -m 755 /dev/stdin "$1"
+    }
+    if [[ " $* " == *" postgresql "* ]]; then
+        write_temporarily /etc/postgresql-common/createcluster.d/vaultdb-tests.conf "create_main_cluster = false"
+    fi
+    if [[ " $* " == *" nginx "* && ! -e /usr/sbin/policy-rc.d ]]; then
+        write_temporarily /usr/sbin/policy-rc.d '#!/bin/sh\nexit 101'
+    fi
+    as_root env DEBIAN_FRONTEND=noninteractive apt-get install -q -y --no-install-recommends "$@" || exit
+    if [[ " $* " == *" nginx "* ]]; then as_root update-rc.d nginx disable; fi
 )
 
-# By default, the package starts a web server, now and at every boot. The tests need only the program.
-install_nginx() (
-    policy=/usr/sbin/policy-rc.d
-    if [ ! -e "$policy" ]; then
-        trap '"${as_root[@]}" rm -f "$policy"' EXIT
-        printf '#!/bin/sh\nexit 101\n' | "${as_root[@]}" install -m 755 /dev/stdin "$policy"
-    fi
-    apt_install nginx
-    "${as_root[@]}" update-rc.d nginx disable
-)
+# These are lists of words, because bash 3.2 takes an empty array for an unset variable.
+required="" optional="" programs=""
+for group in build $groups; do find_missing "$group"; done
 
-missing=()
-have g++ || missing+=(g++)
-have make || missing+=(make)
-have clang || missing+=(clang)
-have_libclang || missing+=(libclang-dev)
-# Optional. With it, all profiles and checkouts share one compilation of RocksDB, which takes three to five minutes on one core.
-have ccache || missing+=(ccache)
-if [ "$with_tests" = yes ]; then
-    have jq || missing+=(jq)
-    have etcdctl || missing+=(etcd-client)
-    have patroni || missing+=(patroni python3-etcd)
-    have_postgresql || missing+=(postgresql)
-    have nginx || [ -x /usr/sbin/nginx ] || missing+=(nginx)
-    # For promtool, which checks the alert rules.
-    have promtool || missing+=(prometheus)
-    # For the tests of the dashboard, which are skipped without it.
-    if ! have chromium && ! have chromium-browser && ! have google-chrome && have apt-get &&
-        apt-cache show chromium >/dev/null 2>&1; then
-        missing+=(chromium)
-    fi
-fi
-if [ "$with_network" = yes ]; then
-    have ip || missing+=(iproute2)
-    have openssl || missing+=(openssl)
-fi
-if [ "$with_containers" = yes ]; then
-    have curl || missing+=(curl)
-    # To build the Debian package and to check its unit.
-    if have apt-get; then
-        have dpkg-shlibdeps || missing+=(dpkg-dev)
-        have systemd-analyze || missing+=(systemd)
-    fi
-    # Creates the runtime image if no registry is reachable.
-    if have docker && docker info >/dev/null 2>&1 &&
-        ! docker image inspect debian:bookworm-slim >/dev/null 2>&1; then
-        have debootstrap || missing+=(debootstrap)
-    fi
+if [ -n "$required$optional" ] && has_apt && as_root true 2>/dev/null; then
+    # One unreachable source fails the update, although the others may have the packages.
+    as_root apt-get update -q || true
+    if [ -n "$required" ] && apt_install $required; then required=""; fi
+    if [ -n "$optional" ] && apt_install $optional; then optional=""; fi
 fi
 
-if [ "$with_python" = yes ]; then
-    have python3 || missing+=(python3)
-    # Debian packages the requirements of `python3 -m venv` separately.
-    { have python3 && python3 -c 'import venv, ensurepip' 2>/dev/null; } || missing+=(python3-venv)
-fi
-if [ "$with_compare" = yes ]; then
-    # etcd's Rust client generates code during its build.
-    have protoc || missing+=(protobuf-compiler)
-    [ -e /usr/include/google/protobuf/descriptor.proto ] || missing+=(libprotobuf-dev)
-fi
-
-if [ "${#missing[@]}" -gt 0 ]; then
-    if ! have apt-get; then
-        say "missing: ${missing[*]}; install them with this system's package manager" >&2
-        exit 1
-    fi
-    as_root=()
-    if [ "$(id -u)" -ne 0 ]; then
-        have sudo || { say "missing: ${missing[*]}; run as root: apt-get install ${missing[*]}" >&2; exit 1; }
-        as_root=(sudo)
-        # Without a terminal, fail instead of waiting for a password.
-        [ -t 0 ] || as_root+=(-n)
-    fi
-    say "installing with apt-get: ${missing[*]}"
-    "${as_root[@]}" apt-get update -q
-    if [[ " ${missing[*]} " == *" postgresql "* ]]; then install_postgresql; fi
-    if [[ " ${missing[*]} " == *" nginx "* ]]; then install_nginx; fi
-    apt_install "${missing[@]}"
-fi
-
-if ! have cargo; then
-    say "Rust is not installed; see https://rustup.rs" >&2
-    exit 1
-fi
+[ -z "$optional" ] || say "continuing without optional tools; to add them: ${installer:-install}$optional"
+[ -z "$required" ] || say "packages are missing; as root: ${installer:-install}$required"
+[ -z "$programs" ] || say "install the packages that have these programs:$programs"
+have cargo || die "Rust is not installed; see https://rustup.rs"
+[ -z "$required$programs" ]
