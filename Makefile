@@ -1,4 +1,4 @@
-# `make` lists the targets. Rust must be installed; other dependencies are installed if they are missing.
+# `make` lists the targets. Rust must be installed; other dependencies are installed or named if they are missing.
 
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
@@ -7,7 +7,7 @@ SHELL := /bin/bash
 # The development build is shared with the tests, plain cargo and editors. The release is for production and for measurements.
 BINARY := $(or $(CARGO_TARGET_DIR),target)/debug/vaultdb
 RELEASE_BINARY := $(or $(CARGO_TARGET_DIR),target)/release/vaultdb
-COMPOSE := $(shell docker compose version >/dev/null 2>&1 && echo docker compose || echo docker-compose)
+COMPOSE = $(shell docker compose version >/dev/null 2>&1 && echo docker compose || echo docker-compose)
 
 # For `make run`.
 NODE_ID ?= node0
@@ -18,7 +18,7 @@ help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-13s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 .PHONY: install-deps
-install-deps: ## Install missing build dependencies (clang, g++, ...)
+install-deps: ## Install missing build dependencies (a C++ compiler, libclang)
 	@scripts/install-deps.sh
 
 .PHONY: build
@@ -44,24 +44,28 @@ demo: build-dev ## Inject faults into five nodes under load and check that no wr
 
 .PHONY: quick
 quick: ## Check formatting and lints, run the unit tests: before every commit
-	@scripts/install-deps.sh --quick
+	@scripts/install-deps.sh --python
 	@cargo fmt --all --check
 	@scripts/lint.sh
 	@cargo clippy --workspace --all-targets --locked -- -D warnings
 	@cargo test --workspace --locked --lib --bins
 
-.PHONY: check
-check: install-deps ## Run all Rust tests
-	@scripts/test.sh --rust
-
 .PHONY: test
-test: install-deps ## Run every check and test that this machine supports
-	@scripts/test.sh
+test: install-deps ## Run the main tests, which need only the compilers
+	@scripts/test.sh $@
+
+.PHONY: test-more
+test-more: install-deps ## Run the rest of CI: lints, unit tests, faults, etcd, Kubernetes (STEPS="unit etcd")
+	@scripts/test.sh $@
+
+.PHONY: release-check
+release-check: install-deps ## Run the long tests, nightly and before a release (STEPS="pods demo")
+	@scripts/test.sh $@
 
 .PHONY: etcd-suite
 etcd-suite: $(if $(VAULTDB_BINARY),,build-dev) ## Run etcd's own integration tests on VaultDB (ARGS="--only REGEX")
 	@scripts/install-deps.sh --kubernetes
-	@VAULTDB_BINARY="$(or $(VAULTDB_BINARY),$(BINARY))" scripts/peer-suites.sh etcd $(ARGS)
+	@VAULTDB_BINARY="$(or $(VAULTDB_BINARY),$(BINARY))" tests/peer_suites/run.sh etcd $(ARGS)
 
 .PHONY: fix
 fix: install-deps ## Format the code and apply clippy's suggestions
@@ -83,7 +87,7 @@ fuzz: install-deps ## Fuzz the recovery of the Raft log and the reader of etcd's
 
 .PHONY: screenshots
 screenshots: install-deps ## Create the screenshots in docs/images from a real cluster, 4 minutes
-	@scripts/install-deps.sh --test
+	@scripts/install-deps.sh --test-more
 	@scripts/screenshots.sh
 
 .PHONY: demo-svg
@@ -93,18 +97,18 @@ demo-svg: $(if $(VAULTDB_BINARY),,build-dev) ## Record a run of the demo as docs
 
 .PHONY: dist
 dist: $(if $(VAULTDB_BINARY),,build) ## Build a tar.gz, a Debian package and two container images in dist/ (VAULTDB_BINARY=...)
-	@scripts/install-deps.sh --containers
+	@scripts/install-deps.sh --dist
 	@scripts/dist.sh
 
 .PHONY: dist-test
 dist-test: $(if $(VAULTDB_BINARY),,build) ## Test the packages in containers
-	@scripts/install-deps.sh --containers
-	@scripts/dist-test.sh
+	@scripts/install-deps.sh --dist
+	@deploy/tests/run.sh
 
 .PHONY: pods-test
 pods-test: $(if $(VAULTDB_BINARY),,build-dev) ## Run all tests with real kubelets; needs root and cgroups of version 1 (ARGS=...)
 	@scripts/install-deps.sh --kubernetes
-	@VAULTDB_BINARY="$(or $(VAULTDB_BINARY),$(BINARY))" scripts/pods-test.sh --full $(ARGS)
+	@VAULTDB_BINARY="$(or $(VAULTDB_BINARY),$(BINARY))" tests/pods/run.sh --full $(ARGS)
 
 .PHONY: compose-up
 compose-up: ## Start five nodes in containers, HTTP on localhost:11000 to 11004
@@ -115,11 +119,11 @@ compose-down: ## Stop the containers and keep their data (docker compose down -v
 	@$(COMPOSE) down
 
 .PHONY: compose-test
-compose-test: ## Test docker-compose.yml: kill, disconnect and restart containers
+compose-test: $(if $(VAULTDB_BINARY),,build-dev) ## Test docker-compose.yml in containers (ARGS=--full)
 	@scripts/install-deps.sh --containers
-	@scripts/compose-test.sh
+	@VAULTDB_BINARY="$(or $(VAULTDB_BINARY),$(BINARY))" tests/compose/run.sh $(ARGS)
 
 .PHONY: memory-test
 memory-test: $(if $(VAULTDB_BINARY),,build) ## Put large loads on nodes in containers with 256 and 512 MiB (ARGS=...)
 	@scripts/install-deps.sh --containers
-	@VAULTDB_BINARY="$(or $(VAULTDB_BINARY),$(RELEASE_BINARY))" scripts/memory-test.sh --full $(ARGS)
+	@VAULTDB_BINARY="$(or $(VAULTDB_BINARY),$(RELEASE_BINARY))" tests/memory_limits/run.sh --full $(ARGS)

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Usage: scripts/previous-release.sh [VERSION]
-# Builds a release of scripts/releases.txt, unless that was done before: by default the last one, for tests/cluster/upgrade.rs. Prints
+# Builds a release of scripts/releases.txt, unless that was done before: by default the last one, for the tests of upgrades. Prints
 # the reason if it cannot.
 set -euo pipefail
 cd "$(dirname "$0")/.."

@@ -8,5 +8,5 @@ have() { command -v "$1" >/dev/null 2>&1; }
 have chromium || have chromium-browser || have google-chrome ||
     { echo "screenshots: Chromium is not installed" >&2; exit 1; }
 
-cargo test --locked --workspace --test cluster -- --ignored --exact dashboard::screenshots
+cargo test --locked --workspace --test cluster -- --ignored dashboard::screenshots
 ls -l docs/images

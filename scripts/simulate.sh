@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Simulates clusters with new seeds for DURATION (default 5m), from SEED on. See docs/internals/testing.md.
-# With --ci: four fixed seeds twice, planted bugs, and a new seed for each scenario.
+# With --fixed: four seeds twice, and one seed for each scenario, always the same. With --bugs: searches for the planted bugs.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -16,12 +16,19 @@ seconds() {
 duration="$(seconds "${DURATION:-5m}")"
 seed="${SEED:-$(date +%s)000}"
 target="${CARGO_TARGET_DIR:-target}"
-if [ "${1:-}" = --ci ]; then
-    # For so few seeds, an optimized build would take longer than it saves.
+# For the few seeds of the two options, an optimized build would take longer than it saves.
+case "$*" in
+--fixed)
     cargo build --locked --quiet --bin sim
     "$target/debug/sim" search chaos power services zones --count 4 --twice
-    "$target/debug/sim" bugs
-    exec "$target/debug/sim" search --seed "$seed" --count "$(find sim/scenarios -name '*.toml' | wc -l)"
-fi
+    count="$(find tests/sim/scenarios -name '*.toml' | wc -l)"
+    exec "$target/debug/sim" search --seed 100 --count "$count"
+    ;;
+--bugs)
+    cargo build --locked --quiet --bin sim
+    exec "$target/debug/sim" bugs
+    ;;
+?*) echo "usage: simulate.sh [--fixed | --bugs]" >&2; exit 2 ;;
+esac
 cargo build --profile sim --locked --quiet -p vaultdb-sim
 exec "$target/sim/sim" search --seed "$seed" --seconds "$duration"

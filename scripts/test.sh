@@ -1,69 +1,116 @@
 #!/usr/bin/env bash
-# Runs every check and test that this machine supports, or with --rust only the tests of cargo. Continues after a failure. The last
-# lines list the duration of each step, each test that was skipped, and the steps that failed.
+# Runs one tier of tests: [STEPS="NAME..."] scripts/test.sh test|test-more|release-check
 #
+# It continues after a failure. The last lines list the duration of each step, the tests that were skipped, and the steps that failed.
 # If EXPECTED_SKIPS is set, even to nothing, a skip fails the run unless a line of that variable is its name.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-TARGET="$(realpath -m "${CARGO_TARGET_DIR:-target}")"
-BINARY="$TARGET/debug/vaultdb"
-RESULTS="$TARGET/test-results"
-# Each test that cannot run here appends a line "NAME: REASON" to this file.
-export SKIPPED_TESTS="$RESULTS/skipped"
-# Most tests wait more than they compute, so more of them run at once than a small machine has processors.
-export RUST_TEST_THREADS="${RUST_TEST_THREADS:-$(($(nproc) + 2))}"
+# Each line has a name, a timeout in minutes and a command. `always` runs it even if STEPS does not name it. `beside` runs it in the
+# background, until the next `collect`.
 
-skip() { echo "$1: $2" >>"$SKIPPED_TESTS"; }
-
-# step NAME COMMAND...: runs in a subshell, so that steps can also run in the background.
-step() (
-    began=$SECONDS
-    printf '\n== %s\n' "$1"
-    "${@:2}" || echo "$1" >>"$RESULTS/failed"
-    printf '%5d s  %s\n' $((SECONDS - began)) "$1" >>"$RESULTS/durations"
-)
-
-# start FUNCTION: runs steps in the background, in a process group that can be ended as a whole. `finish FUNCTION` shows their output.
-declare -A running
-trap 'for group in "${running[@]}"; do kill -- "-$group" 2>/dev/null; done' EXIT
-start() {
-    set -m
-    "$1" </dev/null >"$RESULTS/$1.log" 2>&1 &
-    set +m
-    running[$1]=$!
-}
-finish() {
-    wait "${running[$1]}" || echo "$1" >>"$RESULTS/failed"
-    unset "running[$1]"
-    cat "$RESULTS/$1.log"
+tier_test() {
+    always build            60 cargo test --locked --no-run --test '*'
+    step   crates           20 integration_tests
+    step   cluster-core     20 cargo_test --test cluster core::
 }
 
-# skippable NAME [ARGUMENTS...]: runs scripts/NAME.sh, which says if it was skipped. Words after "skipped" extend the name of the skip.
-skippable() {
-    local log="$RESULTS/$1.log" status=0
-    VAULTDB_BINARY="$BINARY" "scripts/$1.sh" "${@:2}" | tee "$log" || status=$?
-    sed -n "s/^$1: skipped\([^:]*\): /$1\1: /p" "$log" >>"$SKIPPED_TESTS"
-    return "$status"
+tier_test_more() {
+    beside programs         30 install_programs etcd-release.sh seaweedfs-release.sh kubernetes-release.sh runtime-base.sh
+    always build            60 cargo test --locked --no-run
+    step   previous-release 40 scripts/previous-release.sh
+    collect
+    step   format            5 cargo fmt --all --check
+    step   script-lints     10 scripts/lint.sh
+    step   script-tests      5 python_tests scripts/tests scripts/demo/tests tests/peer_suites
+    step   unit             15 cargo_test --lib --bins
+    step   doc-tests        10 cargo_test --doc
+    step   simulator        20 scripts/simulate.sh --fixed
+    step   cluster          45 with_etcdctl cargo_test --test cluster -- --skip core::
+    # These two lock the build directory, so no step after them calls cargo.
+    beside clippy           60 chrt --idle 0 cargo clippy --all-targets --locked -- -D warnings
+    beside rustdoc          60 chrt --idle 0 env RUSTDOCFLAGS=-Dwarnings cargo doc --no-deps --locked
+    step   etcd             25 on_debug tests/etcd/run.sh --ignore test_patroni.py --ignore test_client_suites.py
+    step   control-plane    20 on_debug tests/kubernetes/run.sh test_control_plane.py
+    step   compose          15 on_debug tests/compose/run.sh
 }
 
-# if_installed TOOL ARGUMENTS...: runs a command of cargo that rustup may not have installed.
-if_installed() {
-    if cargo "$1" --version >/dev/null 2>&1; then cargo "$@"; else skip "cargo $1" "it is not installed"; fi
+tier_release_check() {
+    beside programs         40 install_programs etcd-release.sh seaweedfs-release.sh kubernetes-release.sh runtime-base.sh
+    always build            60 cargo test --locked --no-run
+    step   previous-release 40 scripts/previous-release.sh
+    collect
+    step   ignored          60 with_etcdctl ignored_tests
+    step   new-seeds        90 with_etcdctl with_new_seeds cargo_test --tests
+    step   planted-bugs     60 scripts/simulate.sh --bugs
+    step   simulator        90 scripts/simulate.sh
+    step   api-fuzz         20 on_debug tests/api_fuzz/run.sh
+    step   etcd-clients     30 on_debug tests/etcd/run.sh test_patroni.py test_client_suites.py
+    step   kubernetes       30 on_debug tests/kubernetes/run.sh --ignore test_control_plane.py
+    step   kubernetes-suite 60 on_debug tests/peer_suites/run.sh kubernetes
+    step   etcd-suite       90 on_debug tests/peer_suites/run.sh etcd
+    step   pods             90 on_debug tests/pods/run.sh --full
+    step   demo             20 on_debug demo --processes --fast
+    step   demo-containers  20 on_debug demo --compose
+    step   compose          45 on_debug tests/compose/run.sh --full
+    step   combined-faults  30 on_debug tests/combined_faults/run.sh
+    step   packages         90 on_release deploy/tests/run.sh
+    step   memory           90 on_release tests/memory_limits/run.sh --full
+    step   rough-clients    60 on_release rough_clients
+}
+
+# The commands of the steps.
+
+# install_programs SCRIPT...: a download may fail here, because the test that needs it tries again and reports the reason.
+install_programs() {
+    scripts/install-deps.sh "--$TIER"
+    for script; do "scripts/$script" || true; done
+}
+
+cargo_test() { cargo test --locked --no-fail-fast "$@"; }
+
+# Cargo cannot leave out one test program, so this names all the others.
+integration_tests() {
+    programs="$(cargo metadata --no-deps --format-version 1 | grep -o '"kind":\["test"\][^}]*' | sed 's/.*"name":"\([^"]*\)".*/\1/')"
+    cargo_test $(grep -vx cluster <<<"$programs" | sed 's/^/--test=/')
+}
+
+# The functions that are left out are no tests: one writes the screenshots, and the others are child processes of tests.
+ignored_tests() {
+    cargo_test --tests -- --ignored --skip dashboard::screenshots --skip crash::crashing_process --skip failing_disk::full_disk
+}
+
+python_tests() {
+    for folder; do PYTHONPATH=scripts/lib:scripts/demo python3 -B -m unittest discover -s "$folder"; done
 }
 
 # The tests with Go clients use the etcdctl in PATH.
-rust_tests() {
-    local etcd status=0
-    etcd="$(scripts/etcd-release.sh)" || status=1
-    PATH="${etcd:+$etcd:}$PATH" cargo test --locked --no-fail-fast | tee "$RESULTS/rust.log" || status=1
-    return "$status"
+with_etcdctl() {
+    etcd="$(scripts/etcd-release.sh)"
+    PATH="$etcd:$PATH" "$@"
+}
+
+with_new_seeds() {
+    seed="${SEED:-$(date +%s)}"
+    echo "SEED=$seed"
+    VAULTDB_TEST_SEED="$seed" PROPTEST_RNG_SEED="$seed" "$@"
+}
+
+on_debug() { VAULTDB_BINARY="${GIVEN_BINARY:-$TEST_TARGET/debug/vaultdb}" "$@"; }
+
+on_release() {
+    [ -n "$GIVEN_BINARY" ] || cargo build --release --locked --bin vaultdb
+    VAULTDB_BINARY="${GIVEN_BINARY:-$TEST_TARGET/release/vaultdb}" "$@"
+}
+
+rough_clients() {
+    env -u VAULTDB_BINARY PYTHONPATH=scripts/lib \
+        python3 -B tests/rough_clients/clients.py --vaultdb "$VAULTDB_BINARY" --data "$TEST_TARGET/bench/clients"
 }
 
 demo() {
-    local screen status=0
-    screen="$(VAULTDB_BINARY="$BINARY" scripts/demo.sh --fast --processes --rate 50)" || status=$?
-    if [ "$status" -ne 0 ]; then cat target/demo.log; return "$status"; fi
+    if [ "$1" = --compose ]; then reason="$(BINARY="$VAULTDB_BINARY" scripts/demo-stack.sh check)" || skip "$reason"; fi
+    screen="$(scripts/demo.sh --rate 50 "$@")" || { cat target/demo.log; return 1; }
     echo "$screen"
     if LC_ALL=C.UTF-8 grep -E '.{80}|Corruption|\.sst' <<<"$screen"; then
         echo "these lines are too wide, or belong in the log"
@@ -71,81 +118,22 @@ demo() {
     fi
 }
 
-# The tests that need one of these report why it is missing.
-download() {
-    scripts/seaweedfs-release.sh || true
-    scripts/kubernetes-release.sh || true
-    scripts/kubelet-release.sh || true
-    scripts/runtime-base.sh || true
-    scripts/peer-suites.sh --download
-}
+. scripts/lib/skip.sh
+. scripts/lib/steps.sh
 
-# These steps mostly wait for the network, so they run beside the build.
-preparations() {
-    step "system packages" scripts/install-deps.sh --test
-    step "downloads" download
-    step "formatting" if_installed fmt --all --check
-    step "lints of Python and shell" scripts/lint.sh
-}
-
-# These steps have no time limits, so they use only the processor time that the others leave.
-idle_steps() {
-    chrt --idle --pid 0 "$BASHPID"
-    step "build of Kubernetes' storage tests" env VAULTDB_BINARY="$BINARY" scripts/peer-suites.sh kubernetes --build
-    step "simulated clusters" scripts/simulate.sh --ci
-    step "lints" if_installed clippy --all-targets --locked -- -D warnings
-    step "documentation" env RUSTDOCFLAGS="-D warnings" cargo doc --no-deps --locked
-}
-
-all_steps() {
-    start preparations
-    step "build" cargo test --locked --no-run
-    step "previous release" scripts/previous-release.sh
-    finish preparations
-    start idle_steps
-    step "Rust tests" rust_tests
-    step "unit tests of the demo" env PYTHONPATH=scripts/lib:scripts/demo python3 -B -m unittest discover -s scripts/demo/tests
-    step "rough clients" env PYTHONPATH=scripts/lib \
-        python3 -B tests/rough_clients/clients.py --vaultdb "$BINARY" --data "$TARGET/bench/clients" --fast
-    step "generated requests" skippable api-fuzz
-    step "comparison with etcd" env VAULTDB_BINARY="$BINARY" scripts/etcd-test.sh
-    step "Kubernetes, Helm and Vault" skippable kubernetes-test
-    step "real pods" skippable pods-test
-    step "demo" demo
-    step "containers" skippable compose-test
-    step "memory limits" skippable memory-test
-    step "combined faults" skippable combined-test
-    step "packages" skippable dist-test
-    step "unit tests of the peer suites" python3 -B -m unittest discover -s tests/peer_suites
-    step "Kubernetes' storage tests" skippable peer-suites kubernetes
-    finish idle_steps
-}
-
-report() {
-    local name reason
-    printf '\n%s\n%5d s  in total\n\n' "$(cat "$RESULTS/durations")" "$SECONDS"
-    while IFS=: read -r name reason; do
-        echo "skipped: $name:$reason"
-        if [ -n "${EXPECTED_SKIPS+is set}" ] && ! grep -qxF -- "$name" <<<"$EXPECTED_SKIPS"; then
-            echo "the skip of $name is not expected" >>"$RESULTS/failed"
-        fi
-    done < <(sort -u "$SKIPPED_TESTS")
-    [ -s "$SKIPPED_TESTS" ] || echo "nothing was skipped"
-    if [ -s "$RESULTS/failed" ]; then
-        # A CI service may keep only the end of the output, so the reasons of failed Rust tests are repeated here.
-        grep -sh -A 12 "^thread .* panicked at" "$RESULTS/rust.log" | cut -c -300 | head -n 60 || true
-        sed 's/^/failed: /' "$RESULTS/failed"
-        exit 1
-    fi
-    echo "all passed"
-}
-
-rm -rf "$RESULTS"
-mkdir -p "$RESULTS"
-touch "$SKIPPED_TESTS"
 case "$*" in
-"") all_steps ;;
---rust) step "Rust tests" cargo test --locked --no-fail-fast ;;
-*) echo "usage: test.sh [--rust]" >&2; exit 2 ;;
+test | test-more | release-check) export TIER="$1" ;;
+*) echo "usage: [STEPS=\"NAME...\"] test.sh test|test-more|release-check" >&2; exit 2 ;;
 esac
-report
+export TEST_TARGET="$(realpath -m "${CARGO_TARGET_DIR:-target}")"
+# A node would take VAULTDB_BINARY for a setting, so only the drivers get it.
+export GIVEN_BINARY="${VAULTDB_BINARY:+$(realpath "$VAULTDB_BINARY")}"
+unset VAULTDB_BINARY
+# Most tests wait more than they compute, so more of them run at once than a small machine has processors.
+export RUST_TEST_THREADS="${RUST_TEST_THREADS:-$(($(nproc) + 2))}"
+export PROPTEST_RNG_SEED="${PROPTEST_RNG_SEED:-41}"
+
+check_step_names "tier_${TIER/-/_}"
+# The step `programs` cannot ask for a password, and STEPS may leave it out.
+if [[ "$TIER" != test && (-t 0 || -n "${STEPS:-}") ]]; then scripts/install-deps.sh "--$TIER" || true; fi
+run_steps "tier_${TIER/-/_}" "$TEST_TARGET/test-results/$TIER"

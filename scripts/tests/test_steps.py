@@ -1,0 +1,44 @@
+"""A tier passes only if its steps ran and passed."""
+
+import os
+import subprocess
+import tempfile
+import unittest
+from pathlib import Path
+
+LIB = Path(__file__).resolve().parents[1] / "lib"
+
+
+def run(steps, **variables):
+    script = f"""
+        . ./steps.sh
+        . ./skip.sh
+        fails_midway() {{ false; true; }}
+        tier() {{ {steps}; }}
+        check_step_names tier
+        run_steps tier "$0/results"
+    """
+    with tempfile.TemporaryDirectory() as folder:
+        return subprocess.run(
+            ["bash", "-euo", "pipefail", "-c", script, folder], cwd=LIB, env={"PATH": os.environ["PATH"], **variables},
+            capture_output=True, text=True, timeout=120, check=False,
+        )
+
+
+class Steps(unittest.TestCase):
+    def test_failures_and_timeouts_are_reported_and_later_steps_run(self):
+        result = run("beside a 1 false; step b 1 fails_midway; step c 0.02 sleep 100; step d 1 true")
+        self.assertEqual(result.returncode, 1)
+        for line in ("failed: a: exit code 1", "failed: b: exit code 1", "failed: c: timed out", " s  d\n"):
+            self.assertIn(line, result.stdout)
+
+    def test_only_named_steps_run(self):
+        steps = "step etcd 1 false; step etcd-suite 1 true"
+        for names, code in (("etcd-suite", 0), ("etcd-suite etcd", 1), ("suite", 2)):
+            self.assertEqual(run(steps, STEPS=names).returncode, code, names)
+
+    def test_a_skip_fails_only_where_it_is_unexpected(self):
+        for variables, code in (({}, 0), ({"EXPECTED_SKIPS": "demo\npods"}, 0), ({"EXPECTED_SKIPS": ""}, 1)):
+            result = run("step pods 1 skip 'no root'", **variables)
+            self.assertEqual(result.returncode, code, variables)
+            self.assertIn("skipped: pods: no root", result.stdout)
