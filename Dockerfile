@@ -1,10 +1,11 @@
 # To build VaultDB from source: docker build .
 #
 # To use an existing binary instead, set the build arguments BUILD_IMAGE=debian:bookworm-slim and PREBUILT=<path in the build
-# context>, as scripts/compose-test.sh does. This is an `if` instead of a separate stage because Docker's legacy builder runs
+# context>, as scripts/dist.sh does. This is an `if` instead of a separate stage because Docker's legacy builder runs
 # every stage.
 
-ARG BUILD_IMAGE=rust:1-bookworm
+# The version is that of rust-toolchain.toml.
+ARG BUILD_IMAGE=rust:1.95.0-bookworm
 
 FROM ${BUILD_IMAGE} AS build
 ARG PREBUILT=

@@ -4,7 +4,8 @@
 #
 # --go adds the Go packages that they depend on. The file "versions" in the cache lists what it has.
 #
-# They come from the Debian mirror that apt uses, and apt checks the signatures. Nothing is installed, and no root is needed.
+# They come from DEBIAN_MIRROR, by default the Debian mirror that apt uses. apt checks their signatures with the keys in the file
+# DEBIAN_KEYRING, by default those of the system. Nothing is installed, and no root is needed.
 set -euo pipefail
 
 die() { printf 'debian-programs: %s\n' "$*" >&2; exit 1; }
@@ -23,15 +24,17 @@ unpacked="$cache/$suite-$1"
 if [ ! -d "$unpacked" ]; then
     command -v apt-get >/dev/null || die "this system has no apt-get"
     # shellcheck disable=SC2016 # apt expands it.
-    mirror="$(apt-get indextargets --format '$(REPO_URI)' 'Origin: Debian' 'Label: Debian' | sed -n 1p)"
-    [ -n "$mirror" ] || die "apt knows no Debian mirror; on Debian, run apt-get update"
+    mirror="${DEBIAN_MIRROR:-$(apt-get indextargets --format '$(REPO_URI)' 'Origin: Debian' 'Label: Debian' | sed -n 1p)}"
+    [ -n "$mirror" ] || die "apt knows no Debian mirror; set DEBIAN_MIRROR, or on Debian run apt-get update"
+    keyring="$(realpath -e "${DEBIAN_KEYRING:-/usr/share/keyrings/debian-archive-keyring.gpg}")" ||
+        die "set DEBIAN_KEYRING to a file with the keys of Debian's archive"
 
     mkdir -p "$cache"
     work="$(mktemp -d "$unpacked.XXXXXX")"
     trap 'rm -rf "$work"' EXIT
     cd "$work"
     mkdir -p lists/partial
-    echo "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] $mirror $suite main" >sources.list
+    echo "deb [signed-by=$keyring] $mirror $suite main" >sources.list
     # The hooks of the system's configuration would update or clean the system's caches.
     printf '#clear APT::Update::%s;\n' Pre-Invoke Post-Invoke Post-Invoke-Success >apt.conf
     apt=(

@@ -1,4 +1,4 @@
-# Tests every change. A tag such as v1.2.3 also creates a release with the packages.
+# Tests every change, and runs the long tests every night. A tag such as v1.2.3 runs all of them, then publishes the packages.
 name: CI
 
 on:
@@ -6,12 +6,15 @@ on:
     branches: [main]
     tags: ["v*"]
   pull_request:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
 
 permissions:
   contents: read
 
 concurrency:
-  group: ${{ github.workflow }}-${{ github.ref }}
+  group: ${{ github.workflow }}-${{ github.event_name }}-${{ github.ref }}
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 jobs:
@@ -24,34 +27,31 @@ jobs:
           # The upgrade test builds the previous release.
           fetch-depth: 0
           persist-credentials: false
-      - uses: actions/cache@v5
-        with:
-          path: |
-            ~/.cache/ccache
-            ~/.cargo/registry
-          key: test-${{ hashFiles('Cargo.lock') }}
-          restore-keys: test-
-      - name: Allow tests to create network namespaces
-        run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
-      # Ubuntu has no Debian mirror, from which the tests would get it.
-      - name: Download the etcd to compare with
-        env:
-          GH_TOKEN: ${{ github.token }}
-        run: |
-          gh release download v3.5.16 --repo etcd-io/etcd --pattern '*-linux-amd64.tar.gz' --output - | tar -xz -C "$RUNNER_TEMP"
-          echo "COMPARED_ETCD=$RUNNER_TEMP/etcd-v3.5.16-linux-amd64" >>"$GITHUB_ENV"
+      - uses: ./.github/actions/setup
       - run: .ci/run
         env:
           # The runner's user cannot mount a file system, and its binary does not start in the image of Debian 12.
           EXPECTED_SKIPS: |
             nodes on small disks
+            nodes that fill their disks
             an archive on a full disk
             a migration on a full disk
-            compose-test
-            memory-test
-            combined-test
-            dist-test
-            pods-test
+            compose
+
+  minimum-rust:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 45
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/setup
+      - name: Check with the oldest Rust that Cargo.toml allows
+        run: |
+          version="$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)"
+          rustup toolchain install "$version" --profile minimal --no-self-update
+          make install-deps
+          cargo "+$version" check --locked --all-targets
 
   # A binary built on the runner needs a newer C library than Debian 12 has, so `test` skips the container tests. They run here.
   packages:
@@ -63,6 +63,7 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
+      - uses: ./.github/actions/setup
       - name: Build the binary on Debian 12
         run: |
           docker build --tag vaultdb:local .
@@ -79,9 +80,38 @@ jobs:
           if-no-files-found: error
           retention-days: 7
 
+  release-check:
+    if: github.ref_type == 'tag' || github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    needs: packages
+    runs-on: ubuntu-24.04
+    timeout-minutes: 360
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0
+          persist-credentials: false
+      - uses: ./.github/actions/setup
+      - uses: actions/download-artifact@v7
+        with:
+          name: packages
+          path: dist
+      - name: Unpack the binary that would be published
+        run: tar -xzf dist/vaultdb-*-x86_64.tar.gz --strip-components=1 -C "$RUNNER_TEMP"
+      - run: make release-check
+        env:
+          VAULTDB_BINARY: ${{ runner.temp }}/vaultdb
+          # These need root, and the pods also cgroups of version 1.
+          EXPECTED_SKIPS: |
+            nodes on small disks
+            nodes that fill their disks
+            an archive on a full disk
+            a migration on a full disk
+            combined-faults
+            pods
+
   release:
     if: github.ref_type == 'tag'
-    needs: [test, packages]
+    needs: [test, minimum-rust, packages, release-check]
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     permissions:
