@@ -4,7 +4,7 @@
 use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::Arc;
+use std::sync::{mpsc, Arc};
 use std::task::Poll;
 use std::time::Duration;
 
@@ -49,6 +49,7 @@ enum Do {
     Panic,
     Stop,
     Block(Duration),
+    BlockUntil(mpsc::Receiver<()>),
     Wait(Duration),
 }
 
@@ -62,6 +63,7 @@ impl Handler<Do> for Subject {
             Do::Panic => panic!("on purpose"),
             Do::Stop => ctx.stop(),
             Do::Block(time) => std::thread::sleep(time),
+            Do::BlockUntil(released) => released.recv().unwrap(),
             Do::Wait(time) => ctx.wait(actix::fut::wrap_future(sleep(time))),
         }
     }
@@ -193,10 +195,12 @@ async fn a_blocked_actor_blocks_its_arbiter() {
     let blocked_addr = Subject::start_in_arbiter(&arbiter.handle(), move |_| Subject(b));
     let neighbour_addr = Subject::start_in_arbiter(&arbiter.handle(), move |_| Subject(n));
     neighbour_addr.send(Do::Count).await.unwrap();
-    let block = blocked_addr.send(Do::Block(Duration::from_millis(300)));
+    let (release, released) = mpsc::channel();
+    let block = blocked_addr.send(Do::BlockUntil(released));
     until(|| blocked.handled.load(Ordering::SeqCst) == 1).await;
     arbiter.stop();
     assert!(timeout(Duration::from_millis(100), neighbour_addr.send(Do::Count)).await.is_err());
+    release.send(()).unwrap();
     assert!(block.await.is_ok(), "the request to stop did not interrupt the handler");
 }
 

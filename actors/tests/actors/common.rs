@@ -17,7 +17,8 @@ use vaultdb_kv::{Command, Health, Key};
 
 pub use vaultdb_kit::fake_node::{FakeNode, Reaction, SentBatch};
 
-const WAIT_MS_MAX: u64 = 10_000;
+/// A test that waits longer has failed.
+pub const WAIT_MAX: Duration = Duration::from_secs(10);
 const POLL: Duration = Duration::from_millis(2);
 
 /// Process stats and clocks that a test sets.
@@ -156,7 +157,7 @@ impl TestNode {
 
     /// If it times out, it shows what the monitor knew.
     pub async fn until_health(&self, component: &str, wanted: Health) {
-        let deadline = within(WAIT_MS_MAX);
+        let deadline = Instant::now() + WAIT_MAX;
         while self.health(component).await.0 != wanted {
             if Instant::now() >= deadline {
                 let report = self.worker.status().await.health;
@@ -206,7 +207,7 @@ pub fn within(ms: u64) -> Instant {
 }
 
 pub async fn until<F: Future<Output = bool>>(what: &str, condition: impl Fn() -> F) {
-    let deadline = within(WAIT_MS_MAX);
+    let deadline = Instant::now() + WAIT_MAX;
     while !condition().await {
         assert!(Instant::now() < deadline, "timed out: {what}");
         tokio::time::sleep(POLL).await;

@@ -115,7 +115,7 @@ fn two_keys(after: Option<Key>) -> PageRequest {
 }
 
 async fn scan(node: &TestNode, from: ScanFrom, after: Option<Key>) -> Result<(Listing, Page), ReadError> {
-    node.worker.scan(from, two_keys(after), within(2_000)).await
+    node.worker.scan(from, two_keys(after), within(20_000)).await
 }
 
 #[actix::test]

@@ -9,10 +9,12 @@ use tokio::time::timeout;
 use vaultdb_actors::{ActorFault, CheckResult, EventKind, HealthOptions, MemberOrder, Options};
 use vaultdb_kv::{AdminError, Consistency, Health, WriteError};
 
-use crate::common::{impatient, key, options, set, tolerant, until, within, FakeNode, FakeStats, TestNode};
+use crate::common::{
+    impatient, key, options, set, tolerant, until, within, FakeNode, FakeStats, TestNode, WAIT_MAX,
+};
 
 async fn escalated(node: &TestNode) -> String {
-    timeout(Duration::from_secs(5), node.system.escalated()).await.unwrap()
+    timeout(WAIT_MAX, node.system.escalated()).await.unwrap()
 }
 
 #[actix::test]
@@ -35,15 +37,23 @@ async fn a_panicking_actor_is_restarted() {
     .await;
 }
 
-/// A hung actor is replaced on a new thread, and the node answers status requests meanwhile.
+#[actix::test]
+async fn the_status_does_not_wait_for_a_hung_actor() {
+    for name in ["dispatcher", "raft", "health"] {
+        let node = TestNode::start(tolerant()).await;
+        node.inject(name, ActorFault::Hang(2 * WAIT_MAX)).await;
+        let status = timeout(WAIT_MAX, node.worker.status()).await.expect(name);
+        assert!(status.cluster.is_some(), "{name}");
+    }
+}
+
+/// A hung actor is replaced on a new thread.
 #[actix::test]
 async fn a_hung_actor_is_replaced() {
     let node = TestNode::start(impatient()).await;
     for name in ["dispatcher", "raft", "health"] {
         let before = node.restarts(name).await;
         node.inject(name, ActorFault::Hang(Duration::from_secs(3))).await;
-        let status = timeout(Duration::from_millis(500), node.worker.status()).await.unwrap();
-        assert!(status.cluster.is_some());
         until("it is replaced", || async { node.restarts(name).await > before }).await;
         let events = node.events();
         assert!(events.iter().any(|event| event.what == EventKind::Hung), "{name}");
@@ -294,8 +304,7 @@ async fn each_check_fails_for_its_own_reason() {
     assert_eq!(failed(vaultdb_actors::readiness(&node.worker, within(5_000)).await), none);
     node.fake.set(|fake| fake.reads_hang = true);
     assert_eq!(failed(vaultdb_actors::readiness(&node.worker, within(100)).await), ["linearizable_read"]);
-    let liveness =
-        timeout(Duration::from_secs(10), vaultdb_actors::liveness(&node.worker, within(60_000))).await;
+    let liveness = timeout(WAIT_MAX, vaultdb_actors::liveness(&node.worker, within(60_000))).await;
     assert_eq!(failed(liveness.expect("liveness needs no quorum")), none);
     node.fake.set(|fake| (fake.reads_hang, fake.store_fails) = (false, true));
     assert_eq!(failed(vaultdb_actors::liveness(&node.worker, within(5_000)).await), ["store"]);

@@ -1,12 +1,16 @@
 //! Writes are sent in batches, wait for a leader, and their callers learn whether they may have been applied.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures::future::join_all;
+use tokio::time::timeout;
 use vaultdb_actors::{NodeInfo, Options, ProposeError, System};
 use vaultdb_kv::{ApplyResult, Command, LeaseChoice, LeaseId, LeaseTerms, Ttl, Write, WriteError};
 
-use crate::common::{key, options, set, until, within, Reaction, SentBatch, TestNode};
+use crate::common::{key, options, set, until, within, Reaction, SentBatch, TestNode, WAIT_MAX};
+
+/// A deadline that no test reaches.
+const HOUR_MS: u64 = 3_600_000;
 
 fn unknown() -> Reaction {
     Reaction::Refuse(ProposeError::Unknown { reason: "lost".into() })
@@ -129,9 +133,8 @@ async fn a_write_waits_for_a_leader() {
 async fn an_unknown_write_is_never_repeated() {
     let node = TestNode::start(options()).await;
     node.fake.react(None, unknown());
-    let start = Instant::now();
-    assert!(is_unknown(&node.worker.submit(set("k"), within(5_000)).await));
-    assert!(start.elapsed() < Duration::from_secs(1));
+    let write = timeout(WAIT_MAX, node.worker.submit(set("k"), within(HOUR_MS)));
+    assert!(is_unknown(&write.await.expect("the answer does not wait for the deadline")));
     node.fake.react(None, Reaction::Commit);
     node.fake.lead(Some(0));
     node.write("other").await;
@@ -185,17 +188,16 @@ async fn a_deadline_fails_one_write_and_not_its_batch() {
 async fn a_stalled_batch_does_not_block_the_next_one() {
     let node = TestNode::start(options()).await;
     node.fake.react(None, Reaction::Hang);
-    let stalled = node.worker.submit(set("a"), within(2_000));
+    let stalled = node.worker.submit(set("a"), within(HOUR_MS));
     let next = async {
         until("the first batch is sent", || async { node.fake.batches_sent() == 1 }).await;
         node.fake.react(None, Reaction::Commit);
-        let start = Instant::now();
-        node.worker.submit(set("b"), within(2_000)).await.unwrap();
-        start.elapsed()
+        node.write("b").await;
     };
-    let (stalled, waited) = futures::join!(stalled, next);
-    assert!(is_unknown(&stalled));
-    assert!(waited < Duration::from_millis(1_000), "{waited:?}");
+    tokio::select! {
+        () = next => {}
+        ended = stalled => panic!("the stalled write ended first: {ended:?}"),
+    }
 }
 
 #[actix::test]
@@ -241,7 +243,7 @@ async fn an_abandoned_write_is_not_sent() {
     let node = TestNode::start(options()).await;
     node.fake.lead(None);
     let write = node.worker.submit(set("k"), within(5_000));
-    assert!(tokio::time::timeout(Duration::from_millis(20), write).await.is_err());
+    assert!(timeout(Duration::from_millis(20), write).await.is_err());
     node.fake.lead(Some(0));
     node.write("other").await;
     assert_eq!(node.fake.commands_sent(), 1);

@@ -18,6 +18,14 @@ const EAGER: Timing =
 
 const CONFIRMED: [Consistency; 2] = [Consistency::Linearizable, Consistency::Lease];
 
+fn growing_leases() -> [Timing; 3] {
+    [1, 2, 4].map(|factor| Timing {
+        election_timeout_ms_min: LONG.election_timeout_ms_min * factor,
+        election_timeout_ms_max: LONG.election_timeout_ms_max * factor,
+        ..LONG
+    })
+}
+
 fn readers(cluster: &Cluster, nodes: &[usize]) -> Vec<Reader> {
     let levels =
         |node: &usize| CONFIRMED.map(|level| Reader::start(&cluster.nodes[*node], level.into(), "k"));
@@ -29,12 +37,7 @@ fn readers(cluster: &Cluster, nodes: &[usize]) -> Vec<Reader> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lease_outlives_a_quick_restart_of_the_followers() {
     // On a busy machine, a restart may take longer than the lease. Then it says nothing, and a longer lease is tried.
-    for factor in [1, 2, 4] {
-        let timing = Timing {
-            election_timeout_ms_min: LONG.election_timeout_ms_min * factor,
-            election_timeout_ms_max: LONG.election_timeout_ms_max * factor,
-            ..LONG
-        };
+    for timing in growing_leases() {
         if restart_during_the_lease(timing).await {
             return;
         }
@@ -166,7 +169,17 @@ async fn late_answers_confirm_no_read() {
 /// The lease would last much longer, and the old leader does not learn of its successor.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lease_ends_with_the_handover() {
-    let cluster = Cluster::start_with(3, Plan { timing: LONG, ..Plan::default() }).await;
+    for timing in growing_leases() {
+        if hand_over_during_the_lease(timing).await {
+            return;
+        }
+    }
+    panic!("no lease outlived the handover");
+}
+
+/// Returns false if the machine was so slow that the lease was over anyway.
+async fn hand_over_during_the_lease(timing: Timing) -> bool {
+    let cluster = Cluster::start_with(3, Plan { timing, ..Plan::default() }).await;
     let old = cluster.leader().await;
     let rest = cluster.others(&[old]);
     cluster.put(old, "k", "old", 5_000).await.unwrap();
@@ -188,9 +201,13 @@ async fn a_lease_ends_with_the_handover() {
         reader.wait_count(5, acked).await;
     }
     // Its last confirmation was sent at most two heartbeats before it was muted.
-    let lease_end = muted + LONG.read_lease() - Duration::from_millis(2 * LONG.heartbeat_interval_ms);
-    assert!(Instant::now() < lease_end, "too late to tell: the lease was over anyway");
-    assert!(cluster.nodes[old].leadership().is_local, "it knows already that another leads");
+    let lease_end = muted + timing.read_lease() - Duration::from_millis(2 * timing.heartbeat_interval_ms);
+    let still_leads = cluster.nodes[old].leadership().is_local;
+    if Instant::now() >= lease_end {
+        cluster.stop().await;
+        return false;
+    }
+    assert!(still_leads, "it knows already that another leads");
     cluster.heal();
     for reader in &readers {
         reader.wait_value("new", acked).await;
@@ -200,6 +217,7 @@ async fn a_lease_ends_with_the_handover() {
     }
     asked.await.unwrap().unwrap();
     cluster.stop().await;
+    true
 }
 
 const HOT_KEYS: usize = 20;

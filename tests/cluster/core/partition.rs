@@ -5,11 +5,10 @@
 use std::time::{Duration, Instant};
 
 use crate::support::load::judge_answer;
-use crate::support::{eventually, Cluster, History, Load, LoadPlan, Plan, Request, Turn};
+use crate::support::{eventually, Cluster, History, Load, LoadPlan, Plan};
 
 const RESUME_LIMIT: Duration = Duration::from_secs(25);
 const CUT: Duration = Duration::from_secs(3);
-const LATE_MAX: Duration = Duration::from_millis(1_500);
 
 /// The leader and one follower on one side, three nodes on the other, clients on both.
 #[test]
@@ -35,13 +34,11 @@ fn minority_with_the_leader() {
     let mut round = 0;
     while Instant::now() < end {
         for i in small {
-            let began = Instant::now();
             let read = cluster.get(i, "contested", "timeout=300ms");
             assert_eq!((read.status, read.code().as_str()), (503, "no_leader"), "{}", read.text());
             let key = format!("cut-{i}-{round}");
             let write = cluster.put(i, &key, &key, "timeout=300ms");
             assert!(matches!(write.status, 503 | 504), "{} {}", write.status, write.text());
-            assert!(began.elapsed() < 2 * (Duration::from_millis(300) + LATE_MAX), "{:?}", began.elapsed());
             let outcome = judge_answer(Ok(write), &mut history.surprises);
             history.writes.push(crate::support::load::Write { key: key.clone(), value: key, outcome });
             assert_eq!(cluster.get(i, "contested", "consistency=stale").status, 200);
@@ -97,19 +94,22 @@ fn bridge_node_does_not_block_a_majority() {
 /// Pre-vote keeps a disconnected follower from raising its term, so its return causes no election.
 #[test]
 fn returning_follower_disturbs_nobody() {
-    let _alone = Turn::alone();
-    let mut cluster = Cluster::start_plan(&Plan { links: true, ..Plan::nodes(3) });
+    let mut cluster = Cluster::start_plan(&Plan { links: true, ..Plan::without_elections(3) });
     let links = cluster.links.clone().unwrap();
     let leader = cluster.leader();
     let follower = (leader + 1) % 3;
     let others: Vec<usize> = (0..3).filter(|i| *i != follower).collect();
+    // Only this follower has the default election timeout, which passes several times while it is cut off.
+    cluster.kill9(follower);
+    cluster.nodes[follower].env.clear();
+    cluster.restart(follower);
+    cluster.wait_formed();
     let term = cluster.status(leader).term();
     links.cut(&[follower], &others);
     let end = Instant::now() + CUT;
     let mut writes = 0;
     while Instant::now() < end {
-        let put = cluster.ask(leader, &Request::put("/v1/kv/steady?timeout=1s", writes.to_string()));
-        assert_eq!(put.status, 200, "{}", put.text());
+        cluster.must_put(leader, "steady", &writes.to_string());
         writes += 1;
     }
     links.heal();

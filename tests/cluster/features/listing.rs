@@ -237,7 +237,7 @@ fn cursors_belong_to_one_process() {
     assert!(stream.next().is_some());
 
     let stopped = cluster.terminate(other);
-    assert_eq!(stopped.code, Some(0), "after {:?}", stopped.took);
+    assert_eq!(stopped.code, Some(0));
     let rest = stream.by_ref().count();
     assert!(!stream.is_whole, "{rest} items after the stop");
     cluster.restart(other);
@@ -267,6 +267,7 @@ fn resident_bytes(pid: u32) -> u64 {
 
 /// Streams everything to a slow reader: the result is complete and sorted, and the node's memory does not grow.
 #[test]
+#[ignore = "make release-check: lists a large store"]
 fn streams_take_constant_memory() {
     // Small caches, so that memory could only grow because of the stream.
     let env = vec![

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::support::{eventually, Cluster, Plan, Response, Turn};
+use crate::support::{eventually, Cluster, Plan, Response};
 
 const BOUND: Duration = Duration::from_millis(500);
 const LIMIT: Duration = Duration::from_secs(20);
@@ -61,7 +61,6 @@ fn watch(cluster: &Cluster, node: usize, new: &str, acked: Instant, done: impl F
 /// for followers and for a leader that does not know yet that it was replaced.
 #[test]
 fn bounded_staleness_is_kept_or_refused() {
-    let _alone = Turn::alone();
     let cluster = Cluster::start_plan(&Plan { links: true, ..Plan::nodes(3) });
     let links = cluster.links.clone().unwrap();
     cluster.must_put(0, "k", "old");

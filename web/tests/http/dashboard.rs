@@ -7,7 +7,7 @@ use vaultdb_web::WATCHERS_MAX;
 
 use crate::client::Chunks;
 use crate::peer::{Peer, Request};
-use crate::server::{TestServer, WAIT_MAX};
+use crate::server::{TestServer, UNREACHED, WAIT_MAX};
 
 const STREAM: &str = "Accept: text/event-stream\r\n";
 
@@ -227,16 +227,14 @@ fn watchers_are_bounded_and_share_polls() {
 /// A graceful stop ends streams properly and does not wait for them.
 #[test]
 fn streams_end_with_the_server() {
-    let server = TestServer::with(|options, _| options.shutdown_timeout = Duration::from_secs(30));
+    let server = TestServer::with(|options, _| options.shutdown_timeout = UNREACHED);
     let peer = Peer::start(&server);
     peer.answer(200, report(1, &[]));
     let mut stream = Events::open(&server);
     stream.next().unwrap();
-    let begun = Instant::now();
     drop(server.handle.stop(true));
     while stream.next().is_some() {}
-    drop(server);
-    assert!(begun.elapsed() < Duration::from_secs(10), "{:?}", begun.elapsed());
+    server.until_stopped();
 }
 
 /// Requests for another member's faults are forwarded to it, and its answer is returned unchanged.

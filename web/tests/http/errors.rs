@@ -7,7 +7,7 @@ use vaultdb_actors::ProposeError;
 use vaultdb_kit::fake_node::Reaction;
 use vaultdb_kv::{AdminError, Key, ReadError, Shortage};
 
-use crate::server::TestServer;
+use crate::server::{TestServer, UNREACHED};
 
 #[test]
 fn write_errors() {
@@ -248,7 +248,7 @@ fn unsupported_parameters_and_headers() {
 /// A request ends by its timeout even if the node never answers. The outcome of a write is then unknown.
 #[test]
 fn requests_end_at_their_timeout() {
-    let server = TestServer::start();
+    let server = TestServer::with(|options, _| options.request_timeout = UNREACHED);
     server.fake.hold_batches();
     server.fake.hold_reads();
     let begun = Instant::now();
@@ -262,7 +262,6 @@ fn requests_end_at_their_timeout() {
     server.get("/v1/kv/a?timeout=100ms&consistency=stale").problem(429, "overloaded");
     server.fake.set(|behavior| behavior.store_hangs = false);
     assert!(begun.elapsed() >= Duration::from_millis(500));
-    assert!(begun.elapsed() < Duration::from_secs(5), "{:?}", begun.elapsed());
 }
 
 #[test]

@@ -6,7 +6,7 @@ use serde_json::Value;
 use vaultdb_actors::EVENTS_MAX;
 
 use crate::client::Chunks;
-use crate::server::TestServer;
+use crate::server::{TestServer, UNREACHED};
 
 const STREAMS_MAX: usize = 64;
 const ACCEPT: &str = "Accept: text/event-stream\r\n";
@@ -182,12 +182,10 @@ fn stalled_streams_are_dropped() {
 /// A graceful stop ends streams properly and does not wait for them.
 #[test]
 fn streams_end_with_the_server() {
-    let server = TestServer::with(|options, _| options.shutdown_timeout = Duration::from_secs(30));
+    let server = TestServer::with(|options, _| options.shutdown_timeout = UNREACHED);
     let mut follower = Follower::open(&server, "/v1/events", "");
     follower.chunk();
-    let begun = std::time::Instant::now();
     drop(server.handle.stop(true));
     while !follower.events().is_empty() {}
-    drop(server);
-    assert!(begun.elapsed() < Duration::from_secs(10), "{:?}", begun.elapsed());
+    server.until_stopped();
 }

@@ -7,9 +7,12 @@ use crate::server::TestServer;
 
 /// Injects a fault, and checks its remaining time.
 fn inject(server: &TestServer, body: Value, lasts_ms: u64) -> Value {
+    let begun = std::time::Instant::now();
     let mut shown = server.post("/v1/faults", body.to_string()).ok();
     let left_ms = shown["remaining_ms"].as_u64().unwrap();
-    assert!(left_ms <= lasts_ms && left_ms + 5_000 > lasts_ms, "{shown}");
+    // Both numbers are rounded down.
+    let passed_ms = begun.elapsed().as_millis() as u64 + 2;
+    assert!(left_ms <= lasts_ms && left_ms + passed_ms >= lasts_ms, "{shown}");
     shown.as_object_mut().unwrap().remove("remaining_ms");
     shown
 }

@@ -48,7 +48,7 @@ fn paths_name_bytes() {
 #[test]
 fn other_forms_of_targets() {
     let server = TestServer::start();
-    server.put("/v1/kv/k?timeout=1s", "1").ok();
+    server.put("/v1/kv/k?timeout=20s", "1").ok();
     assert_eq!(server.fake.value(b"k").unwrap(), b"1");
     assert_eq!(server.get("http://localhost/v1/kv/k").text(), "1");
 }

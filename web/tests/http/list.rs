@@ -238,10 +238,11 @@ fn head_of_a_listing() {
 #[test]
 fn listings_are_reads() {
     let server = hundred();
+    let begun = std::time::Instant::now();
     server.get("/v1/kv?consistency=lease&timeout=60s").ok();
     let (freshness, left) = *server.fake.reads.lock().unwrap().last().unwrap();
     assert_eq!(freshness.consistency, Consistency::Lease);
-    assert!(left > Duration::from_secs(50), "{left:?}");
+    assert!(left + begun.elapsed() > Duration::from_secs(50), "{left:?}");
     for (error, status, code) in [
         (ReadError::NoLeader, 503, "no_leader"),
         (ReadError::Overloaded, 429, "overloaded"),

@@ -1,14 +1,14 @@
 //! Probes, metrics, connections and shutdown.
 
 use std::io::Read;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use vaultdb_actors::replica::Replica;
 use vaultdb_actors::{IntegrityStatus, ProposeError, Stage};
 use vaultdb_kit::fake_node::Reaction;
 
 use crate::members::{cluster, store};
-use crate::server::{until, TestServer};
+use crate::server::{until, TestServer, UNREACHED};
 
 #[test]
 fn probes() {
@@ -192,13 +192,11 @@ fn graceful_stop_drains() {
 
 #[test]
 fn idle_connections_do_not_delay_a_stop() {
-    for server in TestServer::both(|options, _| options.shutdown_timeout = Duration::from_secs(30)) {
+    for server in TestServer::both(|options, _| options.shutdown_timeout = UNREACHED) {
         let mut idle = server.conn();
         idle.call("PUT", "/v1/kv/a", "", Some(b"1")).ok();
-        let begun = Instant::now();
         drop(server.handle.stop(true));
         assert!(idle.is_closed());
-        drop(server);
-        assert!(begun.elapsed() < Duration::from_secs(10), "{:?}", begun.elapsed());
+        server.until_stopped();
     }
 }

@@ -26,6 +26,8 @@ const WORKERS: usize = 2;
 pub const CLUSTER_SECRET: &str = "a secret that all nodes of the cluster know\n";
 /// A test that waits longer has failed.
 pub const WAIT_MAX: Duration = Duration::from_secs(20);
+/// A timeout that no wait of a test reaches, so that whatever happens has another cause.
+pub const UNREACHED: Duration = Duration::from_secs(60);
 
 type Job = Box<dyn FnOnce(&WorkerHandle) + Send>;
 
@@ -189,6 +191,10 @@ impl TestServer {
     pub fn until_in_flight(&self, count: usize) {
         let line = format!("\nvaultdb_http_requests_in_flight {count}\n");
         until("the number of requests in flight", || self.get("/metrics").text().contains(&line));
+    }
+
+    pub fn until_stopped(&self) {
+        until("the server has stopped", || self.thread.as_ref().unwrap().is_finished());
     }
 
     pub fn conn(&self) -> Conn {

@@ -1,10 +1,10 @@
 //! What TLS adds to a connection. The limits of connections are tested with and without it.
 
 use std::io::Write;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crate::client::Conn;
-use crate::server::TestServer;
+use crate::server::{TestServer, UNREACHED};
 
 #[test]
 fn plain_requests_are_told_to_use_https() {
@@ -31,18 +31,16 @@ fn unfinished_handshakes_end() {
         assert!(silent.is_closed(), "{start:?}");
     }
     let server = TestServer::secure(|options, _| {
-        options.request_head_timeout = Duration::from_secs(60);
-        options.shutdown_timeout = Duration::from_secs(60);
+        options.request_head_timeout = UNREACHED;
+        options.shutdown_timeout = UNREACHED;
     });
     let mut silent = Conn::open(server.addr, None);
     silent.write_all(&[22]).unwrap();
     // The server has accepted the connection before this one.
     server.get("/status").ok();
-    let begun = Instant::now();
     drop(server.handle.stop(true));
     assert!(silent.is_closed());
-    drop(server);
-    assert!(begun.elapsed() < Duration::from_secs(30), "{:?}", begun.elapsed());
+    server.until_stopped();
 }
 
 /// Large values arrive unchanged, in both directions and on one connection.

@@ -157,13 +157,15 @@ fn consistency_and_timeout_reach_the_node() {
         assert_eq!(server.get(target).header("vault-consistency"), Some(level), "{target}");
         *server.fake.reads.lock().unwrap().last().unwrap()
     };
+    // However slow the machine is, the time that is left and the time that has passed add up to the timeout.
+    let begun = std::time::Instant::now();
     let (wanted, left) = read("/v1/kv/k", "lease");
     assert_eq!(wanted, Consistency::Lease.into());
-    assert!(left > Duration::from_secs(5) && left <= Duration::from_secs(7), "{left:?}");
+    assert!(left + begun.elapsed() > Duration::from_secs(5) && left <= Duration::from_secs(7), "{left:?}");
 
     let (wanted, left) = read("/key/k?consistency=linearizable&timeout=60s", "linearizable");
     assert_eq!(wanted, Consistency::Linearizable.into());
-    assert!(left > Duration::from_secs(50), "{left:?}");
+    assert!(left + begun.elapsed() > Duration::from_secs(50), "{left:?}");
 
     let (wanted, _) = read("/v1/kv/k?max_staleness=500ms&min_revision=1", "stale");
     let bounded = Freshness { max_staleness: Some(Duration::from_millis(500)), ..Consistency::Stale.into() };

@@ -46,6 +46,15 @@ impl Plan {
     pub fn nodes(nodes: usize) -> Self {
         Self { nodes, ..Self::default() }
     }
+
+    /// With an election timeout that no delay of a busy machine reaches. The leader changes only if it hands over.
+    pub fn without_elections(nodes: usize) -> Self {
+        let env = vec![
+            ("VAULTDB_ELECTION_TIMEOUT_MS_MIN", "50s".to_owned()),
+            ("VAULTDB_ELECTION_TIMEOUT_MS_MAX", "60s".to_owned()),
+        ];
+        Self { env, ..Self::nodes(nodes) }
+    }
 }
 
 pub struct Cluster {

@@ -3,7 +3,7 @@
 use std::fs::{self, File, OpenOptions};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rustix::process::{kill_process, waitid, Pid, Signal, WaitId, WaitIdOptions};
 
@@ -13,8 +13,7 @@ use crate::support::Status;
 
 /// Time limit for a killed process to exit, or a paused one to stop.
 const KILLED_LIMIT: Duration = Duration::from_secs(10);
-/// Time limit for a process to exit after SIGTERM. Longer than documented, so that the actual duration of a slow
-/// shutdown is reported.
+/// Time limit for a process to exit after SIGTERM. Longer than the limit that a node sets itself.
 const STOPPED_LIMIT: Duration = Duration::from_secs(30);
 /// Time limit for `GET /status`, which is served from memory.
 const STATUS_LIMIT: Duration = Duration::from_secs(2);
@@ -48,7 +47,6 @@ fn release(binary: &Path) -> Command {
 pub struct Stopped {
     /// `None` if it was killed by a signal.
     pub code: Option<i32>,
-    pub took: Duration,
 }
 
 pub struct Node {
@@ -158,14 +156,13 @@ impl Node {
     /// Waits until the process has exited.
     pub fn reap(&mut self, limit: Duration) -> Stopped {
         let mut child = self.child.take().unwrap_or_else(|| panic!("{} does not run", self.name));
-        let began = Instant::now();
         let ended = eventually_ok(limit, || match child.try_wait() {
             Ok(Some(status)) => Ok(status),
             Ok(None) => Err("still running".to_owned()),
             Err(error) => Err(error.to_string()),
         });
         match ended {
-            Ok(status) => Stopped { code: status.code(), took: began.elapsed() },
+            Ok(status) => Stopped { code: status.code() },
             Err(reason) => {
                 self.child = Some(child);
                 panic!("{} has not ended within {limit:?}: {reason}", self.name);

@@ -25,8 +25,7 @@ impl Turn {
         Self::take(1)
     }
 
-    /// Waits until no other test runs nodes. This is for tests that saturate the machine or check a tight time limit, and must come
-    /// before their first cluster.
+    /// Waits until no other test runs nodes. This is for tests that saturate the machine, and must come before their first cluster.
     pub fn alone() -> Self {
         Self::take(PLACES)
     }
