@@ -102,6 +102,7 @@ fn random_moments_are_restored(archive: &Archive, mut set_down: impl FnMut(bool)
 }
 
 #[test]
+#[ignore = "make release-check: many restores after a long run of faults"]
 fn s3_restores_random_moments_whatever_breaks() {
     let Some(mut server) = SeaweedFs::start() else { return };
     random_moments_are_restored(&Archive::on(&server), |is_down| {

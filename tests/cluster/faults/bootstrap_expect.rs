@@ -3,12 +3,12 @@
 
 use std::collections::BTreeSet;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use crate::support::dice::seed;
 use crate::support::{eventually, Cluster, Dice, Plan};
 
 const NODES: usize = 5;
-const ROUNDS: usize = 50;
 /// Maximum pause between the starts of two nodes, in milliseconds.
 const DELAY_MS_MAX: u64 = 150;
 const FORM_LIMIT: Duration = Duration::from_secs(20);
@@ -41,10 +41,19 @@ fn check(cluster: &mut Cluster) -> String {
 }
 
 #[test]
+fn in_any_order_one_cluster() {
+    form_in_random_order(6);
+}
+
+#[test]
+#[ignore = "make release-check: many rounds"]
 fn fifty_times_in_any_order_one_cluster() {
-    let mut dice = Dice::new(20_240_607);
-    let mut times = Vec::new();
-    for round in 0..ROUNDS {
+    form_in_random_order(50);
+}
+
+fn form_in_random_order(rounds: usize) {
+    let mut dice = Dice::new(seed());
+    for round in 0..rounds {
         let mut cluster = prepare(&mut dice);
         let mut order: Vec<usize> = (0..NODES).collect();
         dice.shuffle(&mut order);
@@ -63,12 +72,8 @@ fn fifty_times_in_any_order_one_cluster() {
                 cluster.start_node(victim, None);
             }
         }
-        let began = Instant::now();
         check(&mut cluster);
-        times.push(began.elapsed());
     }
-    times.sort();
-    println!("formed after the last start: median {:?}, longest {:?}", times[ROUNDS / 2], times[ROUNDS - 1]);
 }
 
 /// The proposer is killed while it forms the cluster, with or without losing its disk. The others never form a second

@@ -2,7 +2,7 @@
 //! no refused write appears, watches yield every event once, no write of a Go client is applied twice, and the cluster
 //! recovers by itself.
 //!
-//! `VAULTDB_TEST_SEED` repeats the random choices of a run, but not its timing. `VAULTDB_TEST_SECONDS` sets the
+//! `VAULTDB_TEST_SEED` decides the random choices of a run, but not its timing. `VAULTDB_TEST_SECONDS` sets the
 //! duration.
 
 use std::time::{Duration, Instant};

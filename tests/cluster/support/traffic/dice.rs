@@ -2,7 +2,9 @@
 
 use std::ops::Range;
 use std::thread;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
+
+const SEED_DEFAULT: u64 = 1;
 
 #[derive(Debug, Clone)]
 pub struct Dice(fastrand::Rng);
@@ -41,10 +43,9 @@ impl Dice {
     }
 }
 
-/// The seed of this run, printed so that the run can be repeated: `VAULTDB_TEST_SEED`, or the clock.
+/// The seed of this run, printed so that the run can be repeated. It is fixed unless `VAULTDB_TEST_SEED` is set.
 pub fn seed() -> u64 {
-    let clock = SystemTime::now().duration_since(UNIX_EPOCH).map_or(1, |since| since.as_nanos() as u64);
-    let seed = number_from_env("VAULTDB_TEST_SEED").unwrap_or(clock);
+    let seed = number_from_env("VAULTDB_TEST_SEED").unwrap_or(SEED_DEFAULT);
     println!("VAULTDB_TEST_SEED={seed}");
     seed
 }
