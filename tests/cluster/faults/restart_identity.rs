@@ -12,8 +12,9 @@ use crate::support::{eventually, Cluster, Plan};
 const START_LIMIT: Duration = Duration::from_secs(20);
 /// Time limit for a node to refuse to start.
 const REFUSE_LIMIT: Duration = Duration::from_secs(15);
-/// How long to check that a node does not create a cluster.
-const WATCH: Duration = Duration::from_secs(3);
+/// The exit codes of a wrong command for this directory, and of data that cannot be trusted.
+const FAILED: i32 = 1;
+const UNFIT: i32 = 70;
 
 fn identity(node: &Node) -> serde_json::Value {
     serde_json::from_slice(&fs::read(node.data.join("identity.json")).unwrap()).unwrap()
@@ -101,9 +102,8 @@ fn damaged_directory_is_refused() {
         restore(&cluster.nodes[0].data, &pristine);
         damage(&cluster.nodes[0].data);
         let identity_before = fs::read(cluster.nodes[0].data.join("identity.json")).ok();
-        fs::remove_file(&cluster.nodes[0].log).unwrap();
-        cluster.restart(0);
-        expect_refusal(&mut cluster, what);
+        let named = if what.contains("wal") { "wal is missing or empty" } else { "identity.json" };
+        expect_refusal(&mut cluster, what, UNFIT, named);
         let identity_after = fs::read(cluster.nodes[0].data.join("identity.json")).ok();
         assert_eq!(identity_after, identity_before, "{what}: the directory was changed");
     }
@@ -120,7 +120,10 @@ fn restore(data: &Path, pristine: &Path) {
     copy(pristine, data);
 }
 
-fn expect_refusal(cluster: &mut Cluster, what: &str) {
+/// Starts the node, which must exit with this code and a message that contains `named`.
+fn expect_refusal(cluster: &mut Cluster, what: &str, expected: i32, named: &str) {
+    fs::remove_file(&cluster.nodes[0].log).unwrap();
+    cluster.restart(0);
     let node = &mut cluster.nodes[0];
     let code = eventually(&format!("the node refuses to start: {what}"), REFUSE_LIMIT, || {
         node.exited().ok_or_else(|| match node.status() {
@@ -130,29 +133,20 @@ fn expect_refusal(cluster: &mut Cluster, what: &str) {
     });
     let said = node.log_text();
     println!("{what}: exit {code:?}: {}", said.trim_end().lines().last().unwrap_or_default());
-    assert!(matches!(code, Some(1 | 70)), "{what}: exit {code:?}\n{said}");
-    let named = if what.contains("wal") { "wal" } else { "identity" };
+    assert_eq!(code, Some(expected), "{what}:\n{said}");
     assert!(said.contains(named), "{what}: the message does not name it:\n{said}");
     assert!(!said.contains("panicked"), "{what}: it panicked:\n{said}");
 }
 
-/// A lost state machine is rebuilt from the log, or the node refuses to start; it is never treated as empty.
+/// A lost state machine is rebuilt from the log, and never treated as empty.
 #[test]
 fn lost_state_machine_is_no_empty_one() {
     let mut cluster = Cluster::prepare(&Plan::nodes(1));
     with_data(&mut cluster);
     fs::remove_dir_all(cluster.nodes[0].data.join("rocksdb")).unwrap();
     cluster.restart(0);
-    let node = &mut cluster.nodes[0];
-    let started = eventually("the node starts or refuses", START_LIMIT, || {
-        if let Some(code) = node.exited() {
-            assert!(matches!(code, Some(1 | 70)), "exit {code:?}\n{}", node.log_text());
-            return Ok(false);
-        }
-        node.status()?.leader().map(|_| true).ok_or_else(|| "no leader".into())
-    });
-    println!("without its state machine the node {}", if started { "rebuilds it" } else { "refuses" });
-    for i in 0..if started { 50 } else { 0 } {
+    cluster.wait_formed();
+    for i in 0..50 {
         assert_eq!(cluster.must_get(0, &format!("k{i}")).as_deref(), Some("v"));
     }
 }
@@ -180,16 +174,8 @@ fn start_that_hangs_can_be_stopped() {
 fn other_name_is_refused() {
     let mut cluster = Cluster::prepare(&Plan::nodes(1));
     with_data(&mut cluster);
-    let data = cluster.nodes[0].data.clone();
-    let output = crate::support::vaultdb()
-        .args(["-id", "somebody", "-haddr", &format!("localhost:{}", cluster.port(0))])
-        .args(["-raddr", &format!("localhost:{}", cluster.nodes[0].raft)])
-        .arg(&data)
-        .output()
-        .unwrap();
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert!(matches!(output.status.code(), Some(1 | 2 | 70)), "{:?}: {said}", output.status);
-    assert!(said.contains("node0") && said.contains("somebody"), "both names are told: {said}");
+    cluster.nodes[0].name = "somebody".into();
+    expect_refusal(&mut cluster, "another name", FAILED, r#"belongs to node "node0", not to "somebody""#);
 }
 
 /// A node that has not finished joining does not create a cluster when it restarts without `-join`, since its
@@ -199,18 +185,10 @@ fn unfinished_join_founds_nothing() {
     let mut cluster = Cluster::prepare(&Plan::nodes(1));
     let nowhere = format!(":{}", crate::support::ports::free());
     cluster.start_node(0, Some(&nowhere));
-    cluster.nodes[0].wait_answers(START_LIMIT);
+    // The node answers requests before it has written anything.
+    eventually("the node saves its identity", START_LIMIT, || {
+        fs::metadata(cluster.nodes[0].data.join("identity.json")).map_err(|error| error.to_string())
+    });
     cluster.kill9(0);
-    cluster.restart(0);
-    let end = std::time::Instant::now() + WATCH;
-    while std::time::Instant::now() < end {
-        if let Some(code) = cluster.nodes[0].exited() {
-            assert!(matches!(code, Some(1 | 2 | 70)), "exit {code:?}");
-            return;
-        }
-        if let Ok(status) = cluster.nodes[0].status() {
-            assert_eq!(status.leader(), None, "it founded a cluster: {}", status.0);
-        }
-        std::thread::sleep(Duration::from_millis(50));
-    }
+    expect_refusal(&mut cluster, "an unfinished join", FAILED, "has not joined yet: start it with -join");
 }
