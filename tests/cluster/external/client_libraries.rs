@@ -8,7 +8,7 @@ use futures::future::try_join_all;
 use vaultdb_client::{Compare, Condition, Expiry, Keys, Operation, Options, Txn, WatchOptions};
 
 use crate::support::commands::variables;
-use crate::support::{Cluster, Plan};
+use crate::support::{can_run, Cluster, Plan};
 
 #[path = "../../../client/examples/counter.rs"]
 #[expect(dead_code, reason = "the example's main")]
@@ -27,6 +27,9 @@ async fn the_example_in_the_readme_counts_each_visit_once() {
 
 #[test]
 fn python_client_passes_its_tests() {
+    if !can_run(&["python3"]) {
+        return;
+    }
     for secure in [false, true] {
         let cluster = Cluster::start_plan(&Plan { secure, ..Plan::nodes(1) });
         let output = Command::new("python3")
@@ -42,7 +45,11 @@ fn python_client_passes_its_tests() {
 }
 
 #[test]
+#[ignore = "make release-check: downloads from PyPI"]
 fn python_client_installs_with_pip() {
+    if !can_run(&["python3"]) {
+        return;
+    }
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let tools = Command::new(root.join("scripts/python-tool.sh")).arg("hatchling==1.27.0").output().unwrap();
     assert!(tools.status.success(), "{}", String::from_utf8_lossy(&tools.stderr));

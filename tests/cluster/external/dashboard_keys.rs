@@ -8,7 +8,7 @@ use serde_json::{json, Map, Value};
 
 use crate::external::dashboard::{flawless, TEXT};
 use crate::support::browser::{self, Browser};
-use crate::support::{Cluster, Plan, Request};
+use crate::support::{can_run, Cluster, Plan, Request};
 
 const ROWS: &str = "[...document.querySelectorAll('#tree button')].map((row) => row.textContent)";
 
@@ -165,6 +165,9 @@ fn changes_of_others_are_not_overwritten_and_unknown_outcomes_are_reported() {
 
 #[test]
 fn unusual_keys_and_values_keep_every_byte() {
+    if !can_run(&["curl"]) {
+        return;
+    }
     let Some((mut browser, cluster)) = start() else { return };
     browser.activate("#keys-tab");
     let mut check =
@@ -254,6 +257,9 @@ fn token_for_a_prefix_can_browse_it() {
 
 #[test]
 fn fresh_node_shows_working_commands_and_counts_keys_exactly() {
+    if !can_run(&["curl"]) {
+        return;
+    }
     let Some((mut browser, cluster)) = start() else { return };
     browser.wait_text("#first-steps", "Get started");
     flawless(&mut browser, "first steps");

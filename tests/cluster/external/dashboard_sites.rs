@@ -7,7 +7,7 @@ use rustix::process::{kill_process, Pid, Signal};
 use crate::external::dashboard::{flawless, TEXT};
 use crate::support::browser::{self, PAGE_LIMIT};
 use crate::support::commands::{client, fails, succeeds};
-use crate::support::{eventually, Cluster, Plan, Request};
+use crate::support::{can_run, eventually, Cluster, Plan, Request};
 
 const TIEBREAKER: usize = 2;
 const VALUE_BYTES_MAX: usize = 1_024;
@@ -129,6 +129,9 @@ fn skips_the_tiebreaker(standby: &Cluster) {
     let both = format!("{alone},{other}");
     assert_eq!(printed(standby, &["get", "color", "--endpoints", &both]), "blue");
     fails(&mut client(standby, &["get", "color", "--endpoints", &alone]), 1, &["503 tiebreaker"]);
+    if !can_run(&["python3"]) {
+        return;
+    }
     let python = |endpoints: &str| {
         let script = format!("import vaultdb; print(vaultdb.Client('{endpoints}').get('color').value)");
         let mut python = Command::new("python3");

@@ -9,7 +9,7 @@ use std::time::Duration;
 use tempfile::TempDir;
 
 use crate::support::commands::{fails, input, succeeds};
-use crate::support::{eventually, ports, vaultdb, Cluster};
+use crate::support::{eventually, ports, skip, vaultdb, Cluster};
 
 const WAIT_MAX: Duration = Duration::from_secs(30);
 
@@ -20,8 +20,8 @@ struct Nginx {
 }
 
 impl Nginx {
-    /// `setup` listens on 127.0.0.1:8080.
-    fn start(setup: &str) -> Self {
+    /// `setup` listens on 127.0.0.1:8080. Without nginx, the test is reported as skipped.
+    fn start(setup: &str) -> Option<Self> {
         let (dir, port) = (tempfile::tempdir().unwrap(), ports::free());
         let setup = setup.replace("127.0.0.1:8080", &format!("127.0.0.1:{port}"));
         let paths =
@@ -34,10 +34,10 @@ impl Nginx {
             Command::new(program).args(["-e", "stderr", "-p"]).arg(dir.path()).arg("-c").arg(&file).spawn()
         };
         let process = spawn("nginx").or_else(|_| spawn("/usr/sbin/nginx"));
-        let nginx =
-            Self { process: process.expect("scripts/install-deps.sh --test installs nginx"), port, dir };
+        let process = process.inspect_err(|error| skip("a test with nginx", &error.to_string())).ok()?;
+        let nginx = Self { process, port, dir };
         eventually("nginx listens", WAIT_MAX, || nginx.connect().map_err(|error| error.to_string()));
-        nginx
+        Some(nginx)
     }
 
     fn connect(&self) -> std::io::Result<TcpStream> {
@@ -86,7 +86,11 @@ fn watches_work_behind_a_plain_proxy_pass_and_backups_name_the_missing_line() {
     let cluster = Cluster::start(1);
     // The default before nginx 1.29.7.
     let location = format!("proxy_pass http://localhost:{}; proxy_http_version 1.0;", cluster.port(0));
-    let nginx = Nginx::start(&format!("server {{ listen 127.0.0.1:8080; location / {{ {location} }} }}"));
+    let Some(nginx) =
+        Nginx::start(&format!("server {{ listen 127.0.0.1:8080; location / {{ {location} }} }}"))
+    else {
+        return;
+    };
     nginx.check_streams();
     fails(&mut nginx.client(&["backup", "save", "file"]), 1, &["proxy_http_version 1.1;"]);
 }
@@ -98,7 +102,7 @@ fn the_documented_setup_passes_everything_on() {
         include_str!("../../../docs/proxy.md").split("```").nth(1).unwrap().strip_prefix("nginx").unwrap();
     let node = format!("server 127.0.0.1:{};", cluster.port(0));
     let own = setup.lines().map(|line| if line.starts_with("    server ") { node.as_str() } else { line });
-    let nginx = Nginx::start(&Vec::from_iter(own).join("\n"));
+    let Some(nginx) = Nginx::start(&Vec::from_iter(own).join("\n")) else { return };
     nginx.check_streams();
 
     let (key, value) = ("é".repeat(2_048), vec![7; 3 << 19]);

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use crate::support::page::{can_isolate, fits, has, steps, walk, walk_isolated, Step};
-use crate::support::{skip, Cluster, Plan, Request};
+use crate::support::page::{as_page, can_isolate, fits, steps, walk, walk_isolated, Step};
+use crate::support::{can_run, Cluster, Plan, Request};
 
 /// The commands, in order.
 const FIRST_NODE: &str = "./vaultdb -id node0 ~/node0";
@@ -64,10 +64,6 @@ fn commands_work_with_other_ports() {
     (0..5).for_each(|i| assert_eq!(cluster.ask(i, &Request::get("/key/user1")).status, 404));
 }
 
-fn as_page(commands: &str) -> String {
-    format!("<!-- walk -->\n```bash\n{commands}\n```")
-}
-
 fn expect_user1(cluster: &Cluster, i: usize, value: &str) {
     let answer = cluster.ask(i, &Request::get("/key/user1"));
     assert_eq!(answer.status, 200, "node{i}: {}", answer.text());
@@ -78,12 +74,8 @@ fn expect_user1(cluster: &Cluster, i: usize, value: &str) {
 /// free.
 #[test]
 fn commands_work_to_the_letter() {
-    let what = "the README's commands to the letter";
-    if !can_isolate(what) {
+    if !can_isolate("the README's commands to the letter") || !can_run(&["curl"]) {
         return;
-    }
-    if !has("curl") {
-        return skip(what, "curl is not installed");
     }
     // The script starts the nodes. This gives them a directory and a turn.
     let cluster = Cluster::prepare(&Plan::nodes(0));

@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::features::archive_commands::{recipient, KEY_FILE};
 use crate::support::page::{can_isolate, can_walk, section, walk_isolated};
 use crate::support::seaweedfs::SeaweedFs;
-use crate::support::{Cluster, Plan};
+use crate::support::{can_run, Cluster, Plan};
 
 /// Time limit for all commands.
 const WALK_LIMIT: Duration = Duration::from_secs(300);
@@ -34,7 +34,7 @@ fn story() -> String {
 
 #[test]
 fn the_restore_page_works_to_the_letter() {
-    if !can_isolate("the restore page") || !can_walk() {
+    if !can_isolate("the restore page") || !can_walk() || !can_run(&["python3"]) {
         return;
     }
     let Some(s3) = SeaweedFs::start() else { return };

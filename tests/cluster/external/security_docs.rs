@@ -1,10 +1,9 @@
 //! The commands printed in docs/security.md work as documented: in one shell, in a network namespace that has their addresses.
 
-use std::process::Command;
 use std::time::Duration;
 
-use crate::support::page::{can_isolate, has, walk_isolated};
-use crate::support::{skip, Cluster, Plan};
+use crate::support::page::{can_isolate, walk_isolated};
+use crate::support::{can_run, Cluster, Plan};
 
 /// Time limit for all commands.
 const WALK_LIMIT: Duration = Duration::from_secs(400);
@@ -22,11 +21,8 @@ openssl x509 -req -in own/request.pem -CA own/ca.pem -CAkey own/ca-key.pem -CAcr
 
 #[test]
 fn the_security_page_works_to_the_letter() {
-    if !can_isolate("the security page") {
+    if !can_isolate("the security page") || !can_run(&["curl", "openssl"]) {
         return;
-    }
-    if !has("curl") || Command::new("openssl").arg("version").output().is_err() {
-        return skip("the security page", "curl or openssl is not installed");
     }
     // The script starts the nodes. This gives them a directory and a turn.
     let cluster = Cluster::prepare(&Plan::nodes(0));

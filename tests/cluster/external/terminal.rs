@@ -5,18 +5,13 @@ use std::process::Command;
 use serde_json::Value;
 
 use crate::support::commands::{client, input, succeeds, variables};
-use crate::support::page::has;
-use crate::support::{skip, Cluster};
+use crate::support::{can_run, Cluster};
 
 /// Sets the title, clears the screen with a C1 control, and reverses what follows.
 const HOSTILE: &str = "\x1b]0;title\x07\u{9b}2J\u{202e}txt";
 
 fn start() -> Option<Cluster> {
-    if !has("script") {
-        skip("commands on a terminal", "script is not installed");
-        return None;
-    }
-    Some(Cluster::start(1))
+    can_run(&["script"]).then(|| Cluster::start(1))
 }
 
 /// Runs a line of the shell in a terminal, and types `typed`. Returns the exit code and all that the terminal got.

@@ -10,7 +10,7 @@ use vaultdb_client::Options;
 
 use crate::support::access::{self, Access};
 use crate::support::commands::{client, succeeds, variables};
-use crate::support::{browser, eventually, http, vaultdb, Cluster, Plan, Request};
+use crate::support::{browser, can_run, eventually, http, vaultdb, Cluster, Plan, Request};
 
 const LIMIT: Duration = Duration::from_secs(40);
 const OTHER_SECRET: &str = "q3Jx0mV8c1T+Zr5uLw9aHk2dYe7NfB4sGp6iXo/CtUM=";
@@ -101,6 +101,9 @@ fn wait_until_second(cluster: &Cluster) -> String {
 
 #[test]
 fn a_second_cluster_is_reported_until_its_node_joins_again() {
+    if !can_run(&["python3"]) {
+        return;
+    }
     let mut cluster = Cluster::start_plan(&Plan { etcd: true, ..Plan::nodes(3) });
     cluster.must_put(0, "whose", "first");
     lose_first_disk(&mut cluster);
@@ -176,6 +179,9 @@ fn a_second_cluster_is_noticed_with_the_same_secret_and_with_another() {
 /// The old cluster is silent while the new one is put to use. Clients that knew the old one stay with it.
 #[test]
 fn callers_do_not_make_a_cluster_in_use_unready_and_clients_do_not_change_to_it() {
+    if !can_run(&["python3"]) {
+        return;
+    }
     let mut cluster = Cluster::start(3);
     cluster.must_put(0, "whose", "first");
     let mut readers = Readers::new(&cluster);
@@ -201,6 +207,9 @@ fn callers_do_not_make_a_cluster_in_use_unready_and_clients_do_not_change_to_it(
 
 #[test]
 fn a_restored_or_recovered_node_is_ready_and_clients_follow_it() {
+    if !can_run(&["python3"]) {
+        return;
+    }
     for command in ["restore", "recover"] {
         let mut cluster = Cluster::start(3);
         cluster.must_put(0, "whose", "first");

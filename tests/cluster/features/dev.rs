@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use rustix::process::{kill_process, Pid, Signal};
 
-use crate::support::{eventually, http, vaultdb, Cluster, Plan, Request};
+use crate::support::{can_run, eventually, http, vaultdb, Cluster, Plan, Request};
 
 const LIMIT: Duration = Duration::from_secs(60);
 
@@ -30,7 +30,7 @@ fn start(args: &[&str]) -> (Cluster, String) {
 }
 
 /// The port and the process id of each node.
-fn nodes(printed: &str) -> Vec<(u16, i32)> {
+pub fn listed_nodes(printed: &str) -> Vec<(u16, i32)> {
     let rows = printed.lines().filter_map(|line| line.split_once("localhost:")?.1.split_once("  pid "));
     rows.map(|(port, pid)| (port.parse().unwrap(), pid.parse().unwrap())).collect()
 }
@@ -46,8 +46,11 @@ fn paste_commands(printed: &str) {
 
 #[test]
 fn five_nodes_start_recover_and_stop_together() {
+    if !can_run(&["curl"]) {
+        return;
+    }
     let (mut dev, printed) = start(&["--nodes", "5", "--port", "0"]);
-    let nodes = nodes(&printed);
+    let nodes = listed_nodes(&printed);
     assert_eq!(nodes.len(), 5, "{printed}");
     paste_commands(&printed);
 
@@ -68,10 +71,13 @@ fn five_nodes_start_recover_and_stop_together() {
 
 #[test]
 fn node_avoids_a_port_in_use_and_ends_with_a_killed_parent() {
+    if !can_run(&["curl"]) {
+        return;
+    }
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let (mut dev, printed) = start(&["--port", &taken.local_addr().unwrap().port().to_string()]);
     paste_commands(&printed);
-    let [(port, _)] = nodes(&printed)[..] else { panic!("{printed}") };
+    let [(port, _)] = listed_nodes(&printed)[..] else { panic!("{printed}") };
     dev.kill9(0);
     eventually("the node has ended", LIMIT, || {
         TcpStream::connect(("127.0.0.1", port)).err().ok_or_else(|| "it still listens".to_owned())

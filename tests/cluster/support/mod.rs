@@ -23,4 +23,4 @@ pub use node::{vaultdb, Node, Stopped};
 pub use small_disk::SmallDisk;
 pub use status::Status;
 pub use turn::Turn;
-pub use wait::{eventually, eventually_ok, skip};
+pub use wait::{can_run, eventually, eventually_ok, skip};

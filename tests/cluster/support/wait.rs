@@ -42,3 +42,15 @@ pub fn skip(what: &str, why: &str) {
         file.write_all(line.as_bytes()).expect("a line in the list of skipped tests");
     }
 }
+
+/// Whether all of these programs are in `PATH`. If not, the test is reported as skipped.
+pub fn can_run(programs: &[&str]) -> bool {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    for program in programs {
+        if !std::env::split_paths(&path).any(|dir| dir.join(program).is_file()) {
+            skip(&format!("a test with {program}"), "it is not installed");
+            return false;
+        }
+    }
+    true
+}

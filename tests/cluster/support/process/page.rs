@@ -10,7 +10,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use crate::support::{eventually, eventually_ok, http, skip, vaultdb, Cluster, Request};
+use crate::support::{can_run, eventually, eventually_ok, http, skip, vaultdb, Cluster, Request};
 
 /// Time limit for a node to become ready, or to exit.
 const NODE_LIMIT: Duration = Duration::from_secs(30);
@@ -61,6 +61,11 @@ pub fn steps(document: &str) -> Vec<Step> {
     steps
 }
 
+/// A page whose only content is a walk of these commands.
+pub fn as_page(commands: &str) -> String {
+    format!("<!-- walk -->\n```bash\n{commands}\n```\n")
+}
+
 /// Whether `line` matches `pattern`, in which `…` stands for any text.
 pub fn fits(pattern: &str, line: &str) -> bool {
     let mut parts = pattern.split('…');
@@ -80,11 +85,6 @@ fn all_fit(patterns: &[String], printed: &str) -> bool {
         && patterns.iter().zip(printed.lines()).all(|(pattern, line)| fits(pattern, line.trim()))
 }
 
-/// Whether a program is installed.
-pub fn has(program: &str) -> bool {
-    Command::new(program).arg("--version").output().is_ok_and(|output| output.status.success())
-}
-
 /// Replaces the ports in a printed command with those of the cluster's nodes.
 pub fn rewrite_ports(line: &str, cluster: &Cluster) -> String {
     let mut line = line.to_owned();
@@ -98,11 +98,7 @@ pub fn rewrite_ports(line: &str, cluster: &Cluster) -> String {
 
 /// Whether the tools that the pages use are installed. If not, the test is reported as skipped.
 pub fn can_walk() -> bool {
-    let has_tools = has("curl") && has("jq");
-    if !has_tools {
-        skip("the commands of the documentation", "curl or jq is not installed");
-    }
-    has_tools
+    can_run(&["curl", "jq"])
 }
 
 /// The text of a page. Fails if it has a `curl` or `vaultdb` command outside a walk, which no test would run.
