@@ -11,6 +11,7 @@ mod dashboard_sign_in;
 mod dashboard_sites;
 mod dashboard_users;
 mod examples;
+mod first_steps;
 mod foreign_pages;
 mod monitoring_files;
 mod nginx;

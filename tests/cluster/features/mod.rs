@@ -7,7 +7,7 @@ mod cli;
 mod client_commands;
 mod cluster_secret;
 mod cluster_settings;
-mod dev;
+pub mod dev;
 mod du;
 mod etcd_alerts;
 mod etcd_port;
