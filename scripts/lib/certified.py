@@ -2,39 +2,41 @@
 
 import secrets
 import ssl
-import subprocess
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 
 import clusters
+import programs
 
 NODES = 3
-COMMAND_SECONDS_MAX = 60
+RSA = ("-newkey", "rsa:2048")
+P256 = ("-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256")
 
 
 class Certificates:
     """An authority in `ca.pem`, and what it has issued: `server.pem` and `client.pem`, each with its `.key`."""
 
-    def __init__(self, directory: Path, addresses: Iterable[str]) -> None:
-        self.directory = directory
+    def __init__(self, directory: Path, addresses: Iterable[str] = (), key: Sequence[str] = RSA) -> None:
+        self.directory, self.key = directory, key
+        self.names = ",".join(["DNS:localhost", *(f"IP:{address}" for address in {"127.0.0.1", *addresses})])
         directory.mkdir(parents=True, exist_ok=True)
-        self.create("ca", "test-ca", "-addext", "keyUsage=keyCertSign")
-        leaf = ["-CA", self.file("ca.pem"), "-CAkey", self.file("ca.key"), "-addext", "basicConstraints=CA:FALSE"]
-        names = ",".join(["DNS:localhost", *(f"IP:{address}" for address in {"127.0.0.1", *addresses})])
-        self.create("server", "server", *leaf, "-addext", f"subjectAltName={names}")
-        self.create("client", "kube-apiserver-etcd-client", *leaf, "-addext", "extendedKeyUsage=clientAuth")
+        self.create("ca", "/CN=test-ca", "-addext=keyUsage=keyCertSign")
+        self.issue("server", "/CN=server")
+        self.issue("client", "/CN=kube-apiserver-etcd-client", "extendedKeyUsage=clientAuth")
         self.tls = ssl.create_default_context(cafile=self.file("ca.pem"))
         self.tls.load_cert_chain(self.file("client.pem"), self.file("client.key"))
 
     def file(self, name: str) -> str:
         return str(self.directory / name)
 
-    def create(self, name: str, common_name: str, *flags: str) -> None:
-        command = [
-            "openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", f"/CN={common_name}",
-            "-keyout", self.file(f"{name}.key"), "-out", self.file(f"{name}.pem"), *flags,
-        ]
-        subprocess.run(command, capture_output=True, timeout=COMMAND_SECONDS_MAX, check=True)
+    def issue(self, name: str, subject: str, *extensions: str) -> None:
+        extensions += ("basicConstraints=CA:FALSE", f"subjectAltName={self.names}")
+        self.create(name, subject, "-CA", "ca.pem", "-CAkey", "ca.key", *(f"-addext={line}" for line in extensions))
+
+    def create(self, name: str, subject: str, *flags: str) -> None:
+        """Without flags, the certificate is self-signed."""
+        files = ["-keyout", f"{name}.key", "-out", f"{name}.pem"]
+        programs.output("openssl", "req", "-x509", *self.key, "-nodes", "-subj", subject, *files, *flags, cwd=self.directory)
 
 
 class Hosts:
@@ -70,15 +72,7 @@ class Store(clusters.Cluster):
         return ",".join(map(self.etcd_url, range(NODES)))
 
     def leader(self, among: Sequence[int] = range(NODES)) -> int | None:
-        """The one of these nodes that all of them take for the leader."""
-        leaders, nodes = set(), {}
-        for node in among:
-            status = clusters.ask(f"{self.etcd_url(node)}/v3/maintenance/status", {}, tls=self.certificates.tls)
-            if status is None:
-                return None
-            leaders.add(status.get("leader"))
-            nodes[status["header"]["member_id"]] = node
-        return nodes.get(leaders.pop()) if len(leaders) == 1 else None
+        return clusters.etcd_leader({node: self.etcd_url(node) for node in among}, self.certificates.tls)
 
     def kill(self, node: int) -> None:
         self.processes[node].kill()

@@ -5,7 +5,6 @@ Signals only processes that it started. Every wait has a limit.
 
 import functools
 import http.client
-import json
 import os
 import re
 import shutil
@@ -13,8 +12,9 @@ import socket
 import ssl
 import subprocess
 import time
-import urllib.error
-import urllib.request
+import urllib.parse
+
+from endpoint import Endpoint
 
 START_SECONDS_MAX = 60
 STOP_SECONDS_MAX = 15
@@ -35,15 +35,26 @@ class Failed(Exception):
     """Why there is no result: one message for the user."""
 
 
-def ask(url, body=None, headers=None, tls=None):
+def ask(url, body=None, headers=None, tls=None, seconds=ASK_SECONDS_MAX):
     """The node's JSON response, or None without one."""
-    data = None if body is None else json.dumps(body).encode()
-    request = urllib.request.Request(url, data, headers or {})
+    parts = urllib.parse.urlsplit(url)
+    node = Endpoint(parts.hostname, parts.port, seconds, tls, headers)
     try:
-        with urllib.request.urlopen(request, timeout=ASK_SECONDS_MAX, context=tls) as answer:
-            return json.load(answer)
-    except (OSError, urllib.error.URLError, ValueError):
+        return node.call("GET" if body is None else "POST", url.partition(parts.netloc)[2], body)
+    except (http.client.HTTPException, ValueError):
         return None
+
+
+def etcd_leader(urls: dict[int, str], tls: ssl.SSLContext | None = None) -> int | None:
+    """Returns the one of these nodes that all of them name as the leader in the etcd API."""
+    leaders, nodes = set(), {}
+    for node, url in urls.items():
+        status = ask(f"{url}/v3/maintenance/status", {}, tls=tls)
+        if status is None:
+            return None
+        leaders.add(status.get("leader"))
+        nodes[status["header"]["member_id"]] = node
+    return nodes.get(leaders.pop()) if len(leaders) == 1 else None
 
 
 def wait_until(what, seconds, check, poll_seconds=POLL_SECONDS):
@@ -293,7 +304,7 @@ class SecureVaultDb(BootstrappedVaultDb):
 
     def admin_token(self):
         command = [self.binary, "token", "admin", os.path.join(self.directory, "node0")]
-        return subprocess.run(command, capture_output=True, text=True, timeout=ASK_SECONDS_MAX, check=False).stdout.strip()
+        return subprocess.run(command, capture_output=True, text=True, timeout=START_SECONDS_MAX, check=False).stdout.strip()
 
     def status(self, node):
         if not os.path.exists(self.authority()):
@@ -355,14 +366,7 @@ class Etcd(Cluster):
         ]
 
     def leader(self):
-        leaders, ids = set(), {}
-        for node in range(self.nodes):
-            status = ask(self.url(node, "/v3/maintenance/status"), {})
-            if status is None or status.get("leader", "0") == "0":
-                return None
-            leaders.add(status["leader"])
-            ids[status["header"]["member_id"]] = node
-        return ids.get(leaders.pop()) if len(leaders) == 1 else None
+        return etcd_leader({node: self.url(node, "") for node in range(self.nodes)})
 
 
 class Hello(Cluster):
@@ -384,8 +388,5 @@ class Hello(Cluster):
         return [self.binary, str(self.client_port + node), *self.numbers]
 
     def leader(self):
-        try:
-            with urllib.request.urlopen(self.url(0, "/"), timeout=ASK_SECONDS_MAX) as answer:
-                return 0 if answer.status == 200 else None
-        except OSError:
-            return None
+        status, _ = Endpoint("127.0.0.1", self.client_port, ASK_SECONDS_MAX).request("GET", "/")
+        return 0 if status == 200 else None

@@ -9,13 +9,13 @@ from collections.abc import Iterator
 from typing import Any
 
 import clusters
+from endpoint import NO_ANSWER, Endpoint, exchange
 
 Object = dict[str, Any]
 
 # Longer than the API server's own limit for a request, which is 60 s.
 ANSWER_SECONDS_MAX = 70
 RETRY_SECONDS_MAX = 180
-NO_ANSWER = 0
 
 
 def is_transient(status: int) -> bool:
@@ -26,26 +26,17 @@ class Api:
     """Each thread keeps a connection of its own."""
 
     def __init__(self, host: str, port: int, token: str, tls: ssl.SSLContext) -> None:
-        self.host, self.port, self.tls = host, port, tls
+        self.connect = Endpoint(host, port, ANSWER_SECONDS_MAX, tls).connect
         self.headers = {"Authorization": f"Bearer {token}"}
         self.local = threading.local()
-
-    def connect(self) -> http.client.HTTPSConnection:
-        return http.client.HTTPSConnection(self.host, self.port, timeout=ANSWER_SECONDS_MAX, context=self.tls)
 
     def send(self, method: str, path: str, body: Object | None = None) -> tuple[int, bytes]:
         """One attempt: the status and the body."""
         if not hasattr(self.local, "connection"):
             self.local.connection = self.connect()
-        connection = self.local.connection
         kind = "application/merge-patch+json" if method == "PATCH" else "application/json"
-        try:
-            connection.request(method, path, None if body is None else json.dumps(body).encode(), self.headers | {"Content-Type": kind})
-            answer = connection.getresponse()
-            return answer.status, answer.read()
-        except (OSError, http.client.HTTPException) as error:
-            connection.close()
-            return NO_ANSWER, repr(error).encode()
+        text = None if body is None else json.dumps(body)
+        return exchange(self.local.connection, method, path, text, self.headers | {"Content-Type": kind})
 
     def call(self, method: str, path: str, body: Object | None = None) -> bytes:
         """Repeats a request until it has taken effect. A failed attempt may have created or deleted the object already."""
