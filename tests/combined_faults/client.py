@@ -13,6 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 from clusters import Failed
+from endpoint import NO_ANSWER
 
 from nodes import Cluster, Node
 from plan import KEY_BYTES_MAX, MIB, TXN_BYTES_MAX, TXN_OPERATIONS_MAX, VALUE_BYTES_MAX, Shape
@@ -30,7 +31,7 @@ def name(prefix: str, number: int, length: int) -> str:
 def expect_documented(node: Node, what: str, status: int, answer: bytes) -> dict[str, Any]:
     """Returns the problem, which is empty for a broken connection."""
     problem = json.loads(answer) if answer.startswith(b"{") else {}
-    if status != 0 and NOT_NOW.get(problem.get("code")) != status:
+    if status != NO_ANSWER and NOT_NOW.get(problem.get("code")) != status:
         raise Failed(f"{node.name} answers {what} with {status} {answer[:500]!r}")
     return problem
 

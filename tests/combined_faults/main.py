@@ -64,7 +64,7 @@ def create_past(cluster: Cluster, client: Client, plan: Plan) -> None:
         load_source(cluster, client, plan.shape)
         follow_and_promote(cluster, client)
     else:
-        # The previous release cannot restore a backup of a later cluster version.
+        # Each release restores its own backup, because this build may have a later cluster version.
         binary = THIS_BUILD if plan.past == "restored" else PREVIOUS_RELEASE
         load_source(cluster, client, plan.shape, binary)
         restore(cluster, binary)

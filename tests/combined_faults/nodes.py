@@ -5,21 +5,20 @@ Only the containers keep the disks mounted, and they end by themselves. So even 
 
 import contextlib
 import ctypes
-import http.client
-import json
 import os
 import signal
 import subprocess
 import tempfile
 import time
-import uuid
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
 import clusters
 import docker_cli
+import programs
 from clusters import Failed
+from endpoint import Endpoint
 
 MEMORY_MIB = 256
 SHARED_DISK_MIB = 4096
@@ -35,18 +34,19 @@ def new_disk(mib: int) -> Iterator[str]:
     """Mounts ext4, because files in a tmpfs would count as memory. No test cuts the power, so it needs no journal."""
     with tempfile.TemporaryDirectory(prefix="vaultdb-disk-", dir="/var/tmp") as folder:
         image, path = f"{folder}/image", f"{folder}/mounted"
-        subprocess.check_output(["mkfs.ext4", "-q", "-m0", "-b4096", "-N8192", "-O^has_journal", image, f"{mib}M"])
-        subprocess.run(["mount", "-o", "loop,nobarrier,X-mount.mkdir", image, path], check=True)
+        programs.output("mkfs.ext4", "-q", "-m0", "-b4096", "-N8192", "-O^has_journal", image, f"{mib}M")
+        programs.output("mount", "-o", "loop,nobarrier,X-mount.mkdir", image, path)
         try:
             yield path
         finally:
-            subprocess.run(["umount", "--lazy", path], check=True)
+            programs.output("umount", "--lazy", path)
 
 
-class Node:
+class Node(Endpoint):
     def __init__(self, number: int, name: str, container: str, log: str) -> None:
+        super().__init__("127.0.0.1", 11000 + number, WAIT_SECONDS_MAX)
         self.name, self.container, self.log = name, container, log
-        self.port, self.etcd_port, raft_port = 11000 + number, 2379 + number, 12000 + number
+        self.etcd_port, raft_port = 2379 + number, 12000 + number
         self.address = f"{name}.test:{self.port}"
         self.identity = ["-id", name, "--insecure", "-haddr", f"127.0.0.1:{self.port}", "-raddr", f"127.0.0.1:{raft_port}"]
         self.identity += ["--advertise-haddr", self.address, "--advertise-raddr", f"{name}.test:{raft_port}"]
@@ -77,22 +77,8 @@ class Node:
             cause = ", out of memory" if process.returncode == 128 + signal.SIGKILL else ""
             raise Failed(f"{self.name} exited by itself with code {process.returncode}{cause}")
 
-    def request(self, method: str, path: str, body: str | None = None, headers: dict[str, str] | None = None) -> tuple[int, bytes]:
-        """The status is 0 if there is no complete response."""
-        with contextlib.closing(http.client.HTTPConnection("127.0.0.1", self.port, timeout=WAIT_SECONDS_MAX)) as connection:
-            try:
-                connection.request(method, path, body, headers or {})
-                response = connection.getresponse()
-                return response.status, response.read()
-            except (OSError, http.client.HTTPException) as error:
-                return 0, repr(error).encode()
-
     def get(self, path: str) -> Any:
-        status, answer = self.request("GET", path)
-        return json.loads(answer) if status == 200 else {}
-
-    def is_ready(self) -> bool:
-        return self.request("GET", "/readyz")[0] == 200
+        return clusters.ask(f"http://{self.host}:{self.port}{path}", seconds=WAIT_SECONDS_MAX) or {}
 
 
 class Cluster:
@@ -112,15 +98,15 @@ class Cluster:
                 raise Failed("cannot enter the network of the containers")
 
     def add_node(self, name: str, disk_mib: int, shared: str) -> Node:
-        container = f"vaultdb-combined-{uuid.uuid4().hex[:12]}"
-        network = [f"--network=container:{self.nodes[0].container}"] if self.nodes else ["--network=none", "--dns=127.0.0.1"]
-        limits = [f"--memory={MEMORY_MIB}m", f"--memory-swap={MEMORY_MIB}m"]
-        self.stack.callback(docker_cli.call, "rm", "--force", container, check=False)
+        network = f"container:{self.nodes[0].container}" if self.nodes else "none"
+        name_server = [] if self.nodes else ["--dns=127.0.0.1"]
         with new_disk(disk_mib) as disk:
             volumes = [*self.volumes, f"--volume={disk}:/disk", f"--volume={shared}:/shared"]
             # With the process ids of this machine, a kill needs no slow command.
-            options = ["--detach", "--rm", f"--name={container}", "--pid=host", *network, *limits, *volumes]
-            docker_cli.call("run", *options, self.image, "sleep", str(CONTAINER_SECONDS_MAX))
+            arguments = ["--rm", "--pid=host", *name_server, *volumes, self.image, "sleep", str(CONTAINER_SECONDS_MAX)]
+            container = docker_cli.create_limited("combined", MEMORY_MIB, *arguments, network=network)
+            self.stack.callback(docker_cli.call, "rm", "--force", container, check=False)
+            docker_cli.call("start", container)
         self.nodes.append(Node(len(self.nodes), name, container, f"{self.logs}/{name}.log"))
         return self.nodes[-1]
 

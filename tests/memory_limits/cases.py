@@ -13,6 +13,8 @@ from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from typing import TypeVar
 
+from endpoint import Endpoint, exchange
+
 import grpc_client
 from container import HOST, WAIT_SECONDS_MAX, Node, expect
 from grpc_client import field
@@ -79,7 +81,7 @@ def load(node: Node, prefix: str, keys: int, value_bytes: int) -> None:
 
 def count(node: Node, prefix: str) -> int:
     request = {"key": b64(prefix.encode()), "range_end": b64(prefix.encode() + b"\xff"), "count_only": True}
-    return int(node.json("POST", "/v3/kv/range", request, node.etcd).get("count", 0))
+    return int(node.etcd.call("POST", "/v3/kv/range", request).get("count", 0))
 
 
 def uploads(node: Node, size: Size) -> str:
@@ -91,11 +93,11 @@ def uploads(node: Node, size: Size) -> str:
         return is_served(*node.request("PUT", f"/v1/kv/upload/{client}?timeout=60s", value))
 
     def over_grpc(client: int) -> bool:
-        with contextlib.closing(grpc_client.Connection(node.etcd)) as connection:
+        with contextlib.closing(grpc_client.Connection(node.etcd.port)) as connection:
             return is_grpc_served(connection.call("KV/Put", field(1, b"upload/%d" % client) + field(2, value)))
 
     def over_gateway(_: int) -> bool:
-        return is_served(*node.request("POST", "/v3/kv/put", gateway_body, node.etcd))
+        return is_served(*node.etcd.request("POST", "/v3/kv/put", gateway_body))
 
     clients = [*range(UPLOADERS)] * size.uploads_per_client
     return "; ".join(tally(in_parallel(UPLOADERS, upload, clients)) for upload in (over_http, over_grpc, over_gateway))
@@ -108,9 +110,9 @@ def load_range(node: Node, size: Size) -> int:
     return size.range_mib * MIB
 
 
-def download(node: Node, port: int, path: str, body: bytes | None, bytes_min: int) -> bool:
-    with node.connect(port) as connection:
-        connection.request("POST" if body else "GET", path, body, {"accept": "application/x-ndjson", "grpc-timeout": "60S"})
+def download(endpoint: Endpoint, path: str, body: bytes | None, bytes_min: int) -> bool:
+    with contextlib.closing(endpoint.connect()) as connection:
+        connection.request("POST" if body else "GET", path, body, endpoint.headers | {"accept": "application/x-ndjson"})
         response = connection.getresponse()
         if response.status != 200:
             return is_served(response.status, response.read())
@@ -124,10 +126,10 @@ def ranges(node: Node, size: Size) -> str:
     bytes_min = load_range(node, size)
 
     def over_http(_: int) -> bool:
-        return download(node, node.http, "/v1/kv?prefix=range/&timeout=60s", None, bytes_min)
+        return download(node, "/v1/kv?prefix=range/&timeout=60s", None, bytes_min)
 
     def over_grpc(_: int) -> bool:
-        with contextlib.closing(grpc_client.Connection(node.etcd)) as connection:
+        with contextlib.closing(grpc_client.Connection(node.etcd.port)) as connection:
             answer = connection.call("KV/Range", field(1, b"range/") + field(2, b"range0"))
         served = is_grpc_served(answer)
         expect(not served or (answer.messages == 1 and answer.size >= bytes_min), f"the range ended after {answer.size} bytes")
@@ -135,18 +137,18 @@ def ranges(node: Node, size: Size) -> str:
 
     def over_gateway(_: int) -> bool:
         body = json.dumps({"key": b64(b"range/"), "range_end": b64(b"range0")}).encode()
-        return download(node, node.etcd, "/v3/kv/range", body, bytes_min)
+        return download(node.etcd, "/v3/kv/range", body, bytes_min)
 
     return "; ".join(tally(in_parallel(READERS, read)) for read in (over_http, over_grpc, over_gateway))
 
 
 def backup(node: Node, size: Size) -> str:
-    return tally([download(node, node.http, "/v1/snapshot?timeout=60s", None, load_range(node, size))])
+    return tally([download(node, "/v1/snapshot?timeout=60s", None, load_range(node, size))])
 
 
 def watch_over_http(node: Node, stack: contextlib.ExitStack) -> bool:
     with contextlib.ExitStack() as own:
-        client = own.enter_context(socket.create_connection((HOST, node.http), WAIT_SECONDS_MAX))
+        client = own.enter_context(socket.create_connection((HOST, node.port), WAIT_SECONDS_MAX))
         client.sendall(b"GET /v1/watch?prefix=watched/ HTTP/1.1\r\nHost: localhost\r\n\r\n")
         response = own.enter_context(http.client.HTTPResponse(client))
         response.begin()
@@ -157,7 +159,7 @@ def watch_over_http(node: Node, stack: contextlib.ExitStack) -> bool:
 
 
 def watch_over_grpc(node: Node, stack: contextlib.ExitStack, streams: int) -> list[bool]:
-    connection = stack.enter_context(contextlib.closing(grpc_client.Connection(node.etcd)))
+    connection = stack.enter_context(contextlib.closing(grpc_client.Connection(node.etcd.port)))
     requests = [field(1, field(1, b"watched/") + field(2, b"watched0"))] * (WATCHERS_PER_CONNECTION // streams)
     answers = [connection.send("Watch/Watch", requests, is_unary=False) for _ in range(streams)]
     while not all(answer.has_ended or answer.messages >= len(requests) for answer in answers):
@@ -169,12 +171,10 @@ def watchers(node: Node, size: Size) -> str:
     """As many on each port. Over gRPC, half of them have a stream each. None reads an event."""
     with contextlib.ExitStack() as stack:
         # The watchers take all other connections.
-        writer = stack.enter_context(node.connect(node.http))
+        writer = stack.enter_context(contextlib.closing(node.connect()))
 
         def write(value_bytes: int) -> bool:
-            writer.request("PUT", "/v1/kv/watched/key?timeout=60s", os.urandom(value_bytes))
-            response = writer.getresponse()
-            return is_served(response.status, response.read())
+            return is_served(*exchange(writer, "PUT", "/v1/kv/watched/key?timeout=60s", os.urandom(value_bytes), {}))
 
         write(1)
         connections = range(size.watchers // WATCHERS_PER_CONNECTION)
@@ -188,16 +188,16 @@ def watchers(node: Node, size: Size) -> str:
 def delete(node: Node, size: Size) -> str:
     """Meanwhile a client asks for all that must not wait for the delete."""
     load(node, "deleted/", size.deleted_keys, size.deleted_value_bytes)
-    lease = {"ID": node.json("POST", "/v3/lease/grant", {"TTL": 60}, node.etcd)["ID"]}
-    node.json("PUT", "/v1/kv/kept", "value")
+    lease = {"ID": node.etcd.call("POST", "/v3/lease/grant", {"TTL": 60})["ID"]}
+    node.call("PUT", "/v1/kv/kept", "value")
     longest = 0.0
     with ThreadPoolExecutor(1) as pool:
-        deleted = pool.submit(node.json, "DELETE", "/v1/kv?prefix=deleted/&timeout=60s")
+        deleted = pool.submit(node.call, "DELETE", "/v1/kv?prefix=deleted/&timeout=60s")
         while not deleted.done():
             began = time.monotonic()
             for path in ("/livez", "/status", "/v1/kv/kept?consistency=stale"):
                 expect(node.request("GET", path)[0] == 200, f"{path} failed during the delete")
-            expect("TTL" in node.json("POST", "/v3/lease/keepalive", lease, node.etcd).get("result", {}), "a keepalive failed")
+            expect("TTL" in node.etcd.call("POST", "/v3/lease/keepalive", lease).get("result", {}), "a keepalive failed")
             longest = max(longest, time.monotonic() - began)
             time.sleep(RETRY_SECONDS)
     expect(deleted.result()["deleted"] == size.deleted_keys and count(node, "deleted/") == 0, f"the delete returned {deleted.result()}")
@@ -207,10 +207,10 @@ def delete(node: Node, size: Size) -> str:
 def killed_delete(node: Node, size: Size) -> str:
     """The node is killed once the delete is committed, and has to apply it again."""
     load(node, "killed/", size.deleted_keys, size.deleted_value_bytes)
-    before = node.json("GET", "/status")["raft"]["last_log"]
-    with node.connect(node.http) as connection:
+    before = node.call("GET", "/status")["raft"]["last_log"]
+    with contextlib.closing(node.connect()) as connection:
         connection.request("DELETE", "/v1/kv?prefix=killed/&timeout=60s")
-        node.expect_soon("the delete is committed", lambda: node.json("GET", "/status")["raft"]["committed"] > before)
+        node.expect_soon("the delete is committed", lambda: node.call("GET", "/status")["raft"]["committed"] > before)
         node.expect_running()
         node.kill()
     node.start()
@@ -222,7 +222,7 @@ def killed_delete(node: Node, size: Size) -> str:
 
 def join(node: Node, size: Size) -> str:
     keys = load_range(node, size) // RANGE_VALUE_BYTES
-    with Node(node.image, node.binary, node.limit_mib, "-join", f"{HOST}:{node.http}", "--learner") as new:
+    with Node(node.image, node.binary, node.limit_mib, "-join", f"{HOST}:{node.port}", "--learner") as new:
         new.start()
         expect(count(new, "range/") == keys, "the new node lacks keys")
         return f"the new node took {new.peak_mib} MiB"

@@ -1,8 +1,6 @@
 """A node in a container with a memory limit and no swap. It listens on the loopback address of this machine."""
 
 import contextlib
-import http.client
-import json
 import re
 import socket
 import threading
@@ -12,6 +10,7 @@ from typing import Any
 
 import clusters
 import docker_cli
+from endpoint import Endpoint
 
 HOST = "127.0.0.1"
 WAIT_SECONDS_MAX = 300
@@ -29,15 +28,17 @@ def free_ports(count: int) -> list[int]:
         return [stack.enter_context(socket.create_server((HOST, 0))).getsockname()[1] for _ in range(count)]
 
 
-class Node:
+class Node(Endpoint):
     def __init__(self, image: str, binary: str, limit_mib: int, *flags: str) -> None:
         self.image, self.binary, self.limit_mib = image, binary, limit_mib
-        self.http, raft, self.etcd = free_ports(3)
+        http, raft, etcd = free_ports(3)
+        super().__init__(HOST, http, WAIT_SECONDS_MAX)
+        self.etcd = Endpoint(HOST, etcd, WAIT_SECONDS_MAX, headers={"grpc-timeout": "60S"})
         self.pid, self.peak_mib = 0, 0
         self.removed = threading.Event()
-        addresses = ["-haddr", f"{HOST}:{self.http}", "-raddr", f"{HOST}:{raft}", "--etcd-addr", f"{HOST}:{self.etcd}"]
+        addresses = ["-haddr", f"{HOST}:{http}", "-raddr", f"{HOST}:{raft}", "--etcd-addr", f"{HOST}:{etcd}"]
         # The data is in a volume: files in a tmpfs would count as memory.
-        command = ["/vaultdb", "-id", f"node{self.http}", *addresses, *flags, "/data"]
+        command = ["/vaultdb", "-id", f"node{http}", *addresses, *flags, "/data"]
         self.name = docker_cli.create_limited("memory", limit_mib, "-v", f"{binary}:/vaultdb:ro", "-v", "/data", image, *command)
         threading.Thread(target=self.sample, daemon=True).start()
 
@@ -82,23 +83,3 @@ class Node:
             return condition()
 
         clusters.wait_until(what, WAIT_SECONDS_MAX, check, POLL_SECONDS)
-
-    def connect(self, port: int) -> contextlib.closing[http.client.HTTPConnection]:
-        return contextlib.closing(http.client.HTTPConnection(HOST, port, timeout=WAIT_SECONDS_MAX))
-
-    def request(self, method: str, path: str, body: bytes | None = None, port: int | None = None) -> tuple[int, bytes]:
-        with self.connect(port or self.http) as connection:
-            connection.request(method, path, body, {"grpc-timeout": "60S"})
-            response = connection.getresponse()
-            return response.status, response.read()
-
-    def json(self, method: str, path: str, body: object = None, port: int | None = None) -> Any:
-        status, answer = self.request(method, path, None if body is None else json.dumps(body).encode(), port)
-        expect(status == 200, f"{method} {path}: {status} {answer[:300]!r}")
-        return json.loads(answer)
-
-    def is_ready(self) -> bool:
-        try:
-            return self.request("GET", "/readyz")[0] == 200
-        except OSError:
-            return False

@@ -34,7 +34,7 @@ def run_case(node: Node, name: str, size: Size) -> bool:
         finally:
             # The death of the node explains any other failure.
             node.expect_running()
-        components = node.json("GET", "/status")["health"]["components"]
+        components = node.call("GET", "/status")["health"]["components"]
         expect(not any(component["restarts"] for component in components), f"an actor was restarted: {components}")
     except (Failed, OSError, http.client.HTTPException) as error:
         report, has_passed = f"{error!r}\n{node.log()}", False
@@ -45,7 +45,7 @@ def run_case(node: Node, name: str, size: Size) -> bool:
 
 def run_cases(node: Node, names: list[str], size: Size) -> list[bool]:
     node.start()
-    budget = node.json("GET", "/status")["memory"]
+    budget = node.call("GET", "/status")["memory"]
     expect(budget == {"budget_bytes": node.limit_mib << 20, "source": "cgroup"}, f"the budget is {budget}")
     expect("MIMALLOC_PURGE_DELAY=0" in docker_cli.call("exec", node.name, "cat", "/proc/1/environ"), "the allocator keeps freed memory")
     outcomes = []
@@ -57,7 +57,7 @@ def run_cases(node: Node, names: list[str], size: Size) -> list[bool]:
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(prog="scripts/memory-test.sh", description=__doc__)
+    parser = argparse.ArgumentParser(prog="tests/memory_limits/run.sh", description=__doc__)
     for name in ("--binary", "--image"):
         parser.add_argument(name, required=True, help=argparse.SUPPRESS)
     parser.add_argument("--full", action="store_true", help="the full size, for a release build")
