@@ -50,5 +50,8 @@ def vaultdb():
 
 @pytest.fixture
 def site(tmp_path):
-    with launcher.launch(tmp_path) as started:
-        yield started
+    started = launcher.Launcher(tmp_path)
+    yield started
+    for member in started.running.values():
+        member.kill()
+        print(member.log_tail())

@@ -4,12 +4,14 @@ import contextlib
 import json
 import os
 import pathlib
+import signal
 import socket
 import subprocess
-from collections.abc import Iterator
 from typing import Any
 
+import certified
 import clusters
+import programs
 
 import servers
 
@@ -26,24 +28,17 @@ def host(number: int) -> str:
 class Launcher:
     def __init__(self, home: pathlib.Path) -> None:
         self.home, self.scheme = home, "http"
-        self.running: dict[int, subprocess.Popen[bytes]] = {}
+        self.running: dict[int, programs.Server] = {}
         self.binary = home / "etcd"
         self.binary.symlink_to(servers.VAULTDB)
 
     def use_tls(self) -> None:
         """One authority issues the certificates of servers, peers and clients. `stranger` is from another one."""
         self.scheme = "https"
-        # etcd also checks the address from which a peer calls.
-        names = ",".join(f"IP:{address}" for address in ["127.0.0.1", *map(host, range(4))])
-        self.issue("ca")
-        self.issue("stranger")
+        certificates = certified.Certificates(self.home, map(host, range(4)), certified.P256)
+        certificates.create("stranger", "/CN=stranger")
         for name, usage in USAGES.items():
-            extensions = ["basicConstraints=CA:FALSE", f"extendedKeyUsage={usage}", f"subjectAltName={names}"]
-            self.issue(name, "-CA", "ca.pem", "-CAkey", "ca.key", *(f"-addext={line}" for line in extensions))
-
-    def issue(self, name: str, *flags: str) -> None:
-        create = f"req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN={name} -keyout {name}.key -out {name}.pem"
-        servers.output("openssl", *create.split(), *flags, cwd=self.home)
+            certificates.issue(name, f"/CN={name}", f"extendedKeyUsage={usage}")
 
     def url(self, number: int, port: int = CLIENT) -> str:
         return f"{self.scheme}://{host(number)}:{port}"
@@ -64,7 +59,7 @@ class Launcher:
 
     def spawn(self, number: int, command: list[str], **variables: str) -> None:
         (self.home / f"m{number}.log").write_text("")
-        self.running[number] = clusters.spawn(command, self.home / f"m{number}.log", os.environ | variables, self.home)
+        self.running[number] = programs.Server(command, self.home / f"m{number}.log", variables)
 
     def start(self, number: int, *flags: str, binary: str = "") -> None:
         self.spawn(number, [binary or str(self.binary), *self.flags(number), *flags])
@@ -78,12 +73,7 @@ class Launcher:
         return (self.home / f"m{number}.log").read_text()
 
     def wait_for_line(self, number: int, text: str) -> None:
-        def is_logged() -> bool:
-            has_ended = self.running[number].poll() is not None
-            assert text in self.log(number) or not has_ended, f"m{number} has ended"
-            return text in self.log(number)
-
-        clusters.wait_until(f"m{number} logs {text!r}", servers.WAIT_SECONDS_MAX, is_logged)
+        self.running[number].wait_until(f"m{number} logs {text!r}", servers.WAIT_SECONDS_MAX, lambda: text in self.log(number))
 
     def wait_ready(self, *numbers: int) -> None:
         for number in numbers:
@@ -98,11 +88,10 @@ class Launcher:
 
     def stop(self, *numbers: int) -> None:
         for number in numbers:
-            self.running[number].terminate()
-            self.exit_code(number)
+            self.running[number].kill(signal.SIGTERM)
 
     def exit_code(self, number: int) -> int:
-        return self.running[number].wait(servers.WAIT_SECONDS_MAX)
+        return self.running[number].process.wait(servers.WAIT_SECONDS_MAX)
 
     def refusal(self, number: int, *flags: str) -> str:
         self.start(number, *flags)
@@ -115,9 +104,7 @@ class Launcher:
         return servers.run(servers.ETCDCTL, *flags, *line.split(), cwd=self.home)
 
     def ctl(self, number: int, line: str, certificate: str = "root") -> str:
-        done = self.run(number, line, certificate)
-        assert done.returncode == 0, f"{line}\n{done.stderr}"
-        return done.stdout
+        return programs.succeeded(self.run(number, line, certificate))
 
     def insist(self, number: int, line: str) -> None:
         clusters.wait_until(line, servers.WAIT_SECONDS_MAX, lambda: self.run(number, line).returncode == 0, 0.2)
@@ -135,7 +122,7 @@ class Launcher:
         return {member["peerURLs"][0]: member for member in self.json(number, "member list")["members"]}
 
     def listening(self, number: int) -> set[str]:
-        process = pathlib.Path(f"/proc/{self.running[number].pid}")
+        process = pathlib.Path(f"/proc/{self.running[number].process.pid}")
         sockets = set()
         for descriptor in (process / "fd").iterdir():
             with contextlib.suppress(FileNotFoundError):
@@ -143,15 +130,3 @@ class Launcher:
         rows = [line.split() for line in (process / "net/tcp").read_text().splitlines()[1:]]
         own = [row[1].split(":") for row in rows if row[3] == "0A" and f"socket:[{row[9]}]" in sockets]
         return {f"{socket.inet_ntoa(bytes.fromhex(ip)[::-1])}:{int(port, 16)}" for ip, port in own}
-
-
-@contextlib.contextmanager
-def launch(home: pathlib.Path) -> Iterator[Launcher]:
-    launcher = Launcher(home)
-    try:
-        yield launcher
-    finally:
-        for number, process in launcher.running.items():
-            process.kill()
-            process.wait()
-            print(clusters.log_tail(home / f"m{number}.log"))

@@ -1,16 +1,17 @@
 """Starts etcd and VaultDB for a test, and runs their command-line clients."""
 
 import contextlib
+import functools
 import itertools
 import os
 import pathlib
 import shutil
-import subprocess
 import tempfile
 
 import clusters
 import grpc
 import pages
+import programs
 
 VAULTDB = os.environ["TEST_VAULTDB"]
 ETCD_RELEASE = pathlib.Path(os.environ["TEST_ETCD_RELEASE"])
@@ -30,6 +31,12 @@ PORTS_PER_PROCESS = 100
 NODES_MAX = 3
 FIRST_SHIFT = 500 + PORTS_PER_PROCESS * int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
 SHIFTS = itertools.cycle(range(FIRST_SHIFT, FIRST_SHIFT + PORTS_PER_PROCESS - NODES_MAX, NODES_MAX))
+
+# Fixtures configure etcdctl through the environment.
+run = functools.partial(programs.run, env=os.environ, timeout=WAIT_SECONDS_MAX)
+output = functools.partial(programs.output, env=os.environ, timeout=WAIT_SECONDS_MAX)
+# The default limit is for polling. A request that is sent once must not fail because the machine is busy.
+ask = functools.partial(clusters.ask, seconds=WAIT_SECONDS_MAX)
 
 
 class Secure(clusters.VaultDbAsEtcd, clusters.SecureVaultDb):
@@ -57,6 +64,11 @@ def etcd(kind=clusters.Etcd, **settings):
     return start(kind, str(ETCD_RELEASE / "etcd"), 1, QUICK_ETCD | settings)
 
 
+def etcd_with_tls(certificates, **settings):
+    files = {"ETCD_CERT_FILE": "server.pem", "ETCD_KEY_FILE": "server.key", "ETCD_TRUSTED_CA_FILE": "ca.pem"}
+    return etcd(EtcdWithTls, **{name: certificates.file(file) for name, file in files.items()}, **settings)
+
+
 def three_etcds():
     """Their members can be killed."""
     careful = {"ETCD_UNSAFE_NO_FSYNC": "false", "ETCD_HEARTBEAT_INTERVAL": "50", "ETCD_ELECTION_TIMEOUT": "500"}
@@ -82,23 +94,9 @@ def connect(cluster, node=0):
     return grpc.insecure_channel(cluster.etcd_endpoint(node), list(options.items()))
 
 
-def run(*command, stdin="", cwd=None, timeout=WAIT_SECONDS_MAX, **variables):
-    return subprocess.run(
-        command, input=stdin, cwd=cwd, env=os.environ | variables, timeout=timeout,
-        capture_output=True, errors="backslashreplace", check=False,
-    )
-
-
 def run_examples(section, addresses, home, ready_url=""):
     """Returns the output that the page does not show."""
     (home / "vaultdb").symlink_to(VAULTDB)
     environment = os.environ | {"HOME": str(home), "PATH": f"{home}:{ETCD_RELEASE}:{os.environ['PATH']}"}
     with pages.run(section, addresses, home, environment, WAIT_SECONDS_MAX, ready_url) as printed:
         return printed
-
-
-def output(*command, **options):
-    """Of a command that must succeed."""
-    done = run(*command, **options)
-    assert done.returncode == 0, f"{command}\n{done.stdout}{done.stderr}"
-    return done.stdout

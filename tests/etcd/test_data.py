@@ -115,7 +115,7 @@ def test_keys_and_leases_move_in_and_back(etcd: clusters.Cluster, vaultdb: clust
 
 def test_users_move_in_and_back(etcd: clusters.Cluster, tmp_path: pathlib.Path) -> None:
     def answers(cluster: clusters.Cluster) -> list[str]:
-        with pytest.raises(AssertionError, match="permission denied"):
+        with pytest.raises(clusters.Failed, match="permission denied"):
             etcdctl(cluster, "--user ada:horse put other 1")
         return [etcdctl(cluster, "--user ada:horse put app/a 1"), *(etcdctl(cluster, f"--user root:secret {line}") for line in QUESTIONS)]
 

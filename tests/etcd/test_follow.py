@@ -9,7 +9,6 @@ import signal
 import threading
 
 import certified
-import clusters
 import grpc
 import pytest
 from aetcd import rpc
@@ -235,7 +234,7 @@ def test_a_key_or_value_beyond_the_limits_is_named(vaultdb, key, value_bytes, is
         put(etcd, b"k" * KEY_BYTES_MAX, b"v" * VALUE_BYTES_MAX)
         put(etcd, key, b"v" * value_bytes)
         if is_in_copy:
-            assert clusters.ask(vaultdb.url(0, "/v1/follow"), {"from": [servers.url(etcd)]}, {"Content-Type": "application/json"})
+            assert servers.ask(vaultdb.url(0, "/v1/follow"), {"from": [servers.url(etcd)]}, {"Content-Type": "application/json"})
         problem = following.wait_for(vaultdb, "a problem", lambda status: status["problem"])["problem"]
         assert key[:5].decode() in problem and str(value_bytes or len(key)) in problem
         follow(vaultdb, "promote", code=1)
@@ -259,9 +258,8 @@ def test_urls_that_are_wrong_change_nothing(etcd, vaultdb):
 
 
 def test_credentials_are_checked_and_never_shown(vaultdb, tmp_path):
-    ours, others = (certified.Certificates(tmp_path / name, []) for name in ("ours", "others"))
-    files = {"ETCD_CERT_FILE": "server.pem", "ETCD_KEY_FILE": "server.key", "ETCD_TRUSTED_CA_FILE": "ca.pem"}
-    with servers.etcd(servers.EtcdWithTls, **{name: ours.file(file) for name, file in files.items()}) as etcd:
+    ours, others = (certified.Certificates(tmp_path / name) for name in ("ours", "others"))
+    with servers.etcd_with_tls(ours) as etcd:
         def start(trusted, own, user=None, password=PASSWORD, code=1):
             flags = ["--etcd-ca", trusted.file("ca.pem"), *(["--etcd-user", user] if user else [])]
             flags += ["--etcd-cert", own.file("client.pem"), "--etcd-key", own.file("client.key")] if own else []

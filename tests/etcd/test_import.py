@@ -5,6 +5,7 @@ import contextlib
 import json
 import pathlib
 
+import certified
 import grpc
 import pytest
 from aetcd import rpc
@@ -67,18 +68,12 @@ def after_first_page(etcd, *commands):
     assert not waiting
 
 
-@contextlib.contextmanager
 def etcd_with_tls(folder, client_subject="/O=client"):
     """Creates the certificates ca, other, server and client in the folder, and starts an etcd that trusts ca."""
-    signed = "-CA ca.pem -CAkey ca.key -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=CA:FALSE"
-    for name, flags in {"ca": "", "other": "", "server": signed, "client": signed}.items():
-        subject = client_subject if name == "client" else f"/O={name}"
-        create = f"req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj {subject} -keyout {name}.key -out {name}.pem"
-        servers.output("openssl", *create.split(), *flags.split(), cwd=folder)
-    files = {"ETCD_CERT_FILE": "server.pem", "ETCD_KEY_FILE": "server.key", "ETCD_TRUSTED_CA_FILE": "ca.pem"}
-    paths = {name: str(folder / file) for name, file in files.items()}
-    with servers.etcd(servers.EtcdWithTls, ETCD_CLIENT_CERT_AUTH="true", **paths) as etcd:
-        yield etcd
+    certificates = certified.Certificates(folder, key=certified.P256)
+    certificates.create("other", "/O=other")
+    certificates.issue("client", client_subject)
+    return servers.etcd_with_tls(certificates, ETCD_CLIENT_CERT_AUTH="true")
 
 
 def test_every_byte_is_copied(etcd, vaultdb):

@@ -1,28 +1,20 @@
 """`vaultdb etcd` takes etcd's flags, variables and file, and has its three switches for access."""
 
 import base64
+import random
 import socket
 import ssl
-import urllib.error
-import urllib.request
 
 import clusters
 import pytest
+from endpoint import Endpoint
 
 import servers
 from launcher import CLIENT, METRICS, PEER, Launcher, host
 
 
-def status(url: str, body: bytes | None = None) -> int:
-    try:
-        with urllib.request.urlopen(url, body, timeout=servers.WAIT_SECONDS_MAX) as answer:
-            return int(answer.status)
-    except urllib.error.HTTPError as error:
-        return error.code
-
-
 def put_json(url: str, name: str) -> object:
-    return clusters.ask(f"{url}/v3/kv/put", {"key": "YQ==", "value": "MQ=="}, {"Host": name})
+    return servers.ask(f"{url}/v3/kv/put", {"key": "YQ==", "value": "MQ=="}, {"Host": name})
 
 
 def test_the_settings_of_milvus_start_a_node_that_reports_to_systemd(site: Launcher) -> None:
@@ -78,9 +70,9 @@ def test_a_file_replaces_all_flags_and_only_its_ports_are_open(site: Launcher) -
     assert put_json(f"http://{host(1)}:{CLIENT}", "localhost")
     assert site.ctl(0, "get a", certificate="") == "a\n1\n"
     assert [member["name"] for member in site.members(0).values()] == ["from-file"]
-    metrics = f"http://{host(0)}:{METRICS}"
-    assert [status(metrics + path) for path in ("/livez", "/readyz", "/health", "/metrics")] == [200] * 4
-    assert status(f"{metrics}/v3/kv/range", b'{"key": "YQ=="}') == 404
+    metrics = Endpoint(host(0), METRICS, servers.WAIT_SECONDS_MAX)
+    assert [metrics.request("GET", path)[0] for path in ("/livez", "/readyz", "/health", "/metrics")] == [200] * 4
+    assert metrics.request("POST", "/v3/kv/range", b'{"key": "YQ=="}')[0] == 404
     old = ssl.create_default_context(cafile=site.home / "ca.pem")
     old.maximum_version = ssl.TLSVersion.TLSv1_2
     with pytest.raises(ssl.SSLError), socket.create_connection((host(0), CLIENT)) as connection:
@@ -112,12 +104,12 @@ def test_what_cannot_be_obeyed_is_refused_by_name(site: Launcher) -> None:
 
 def test_the_quota_refuses_values_until_space_is_freed(site: Launcher) -> None:
     site.start_all([0], f"--quota-backend-bytes={2**24}")
-    with urllib.request.urlopen(f"{site.url(0)}/metrics", timeout=servers.WAIT_SECONDS_MAX) as metrics:
-        assert b"etcd_server_quota_backend_bytes %d\n" % 2**24 in metrics.read()
+    _, metrics = Endpoint(host(0), CLIENT, servers.WAIT_SECONDS_MAX).request("GET", "/metrics")
+    assert b"etcd_server_quota_backend_bytes %d\n" % 2**24 in metrics
 
     def is_refused(number: int) -> bool:
-        value = base64.b64encode(ssl.RAND_bytes(2**19)).decode()
-        return clusters.ask(f"{site.url(0)}/v3/kv/put", {"key": base64.b64encode(b"k%d" % number).decode(), "value": value}) is None
+        value = base64.b64encode(random.Random(number).randbytes(2**19)).decode()
+        return servers.ask(f"{site.url(0)}/v3/kv/put", {"key": base64.b64encode(b"k%d" % number).decode(), "value": value}) is None
 
     numbers = iter(range(1_000))
     clusters.wait_until("a refusal", servers.WAIT_SECONDS_MAX, lambda: is_refused(next(numbers)), 0.05)
@@ -138,10 +130,10 @@ def test_passwords_work_without_tls_on_every_node_until_they_are_disabled(site: 
     site.ctl(0, "auth enable")
     for node in (2, 1, 0):
         assert "user name is empty" in site.error(node, "get app/a --consistency=s")
-    session = clusters.ask(f"{site.url(0)}/v3/auth/authenticate", {"name": "ada", "password": "horse"})["token"]
+    session = servers.ask(f"{site.url(0)}/v3/auth/authenticate", {"name": "ada", "password": "horse"})["token"]
     put = {"key": base64.b64encode(b"app/a").decode()}
-    assert clusters.ask(f"{site.url(1)}/v3/kv/put", put, {"Authorization": session})
-    assert not clusters.ask(f"{site.url(1)}/v3/kv/put", put, {"Authorization": session[:-4] + "AAAA"})
+    assert servers.ask(f"{site.url(1)}/v3/kv/put", put, {"Authorization": session})
+    assert not servers.ask(f"{site.url(1)}/v3/kv/put", put, {"Authorization": session[:-4] + "AAAA"})
     site.ctl(2, f"--user ada:horse lease keep-alive --once {lease}")
     assert "permission denied" in site.error(1, "--user ada:horse put other 1")
     assert "invalid auth management" in site.error(1, "--user root:secret user delete root")
@@ -157,11 +149,16 @@ def test_passwords_work_without_tls_on_every_node_until_they_are_disabled(site: 
 def test_a_certificate_may_do_everything_until_auth_is_enabled(site: Launcher, identifies: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     site.use_tls()
     site.start_all([0], f"--client-cert-auth={identifies}")
-    for certificate, reason in [("", "has shown no certificate"), ("stranger", "the client certificate")]:
+
+    def is_refused(certificate: str, reason: str) -> bool:
+        """etcdctl retries until its time is up. On a busy machine, that may be before its first handshake."""
         with monkeypatch.context() as impatient:
             impatient.setenv("ETCDCTL_COMMAND_TIMEOUT", "3s")
             assert "deadline exceeded" in site.error(0, "get a", certificate)
-        site.wait_for_line(0, reason)
+        return reason in site.log(0)
+
+    clusters.wait_until("an anonymous client is refused", servers.WAIT_SECONDS_MAX, lambda: is_refused("", "has shown no certificate"))
+    clusters.wait_until("a stranger is refused", servers.WAIT_SECONDS_MAX, lambda: is_refused("stranger", "the client certificate"))
     for line in ["put a 1", "defrag", "snapshot save saved.db", "user add root:secret", "user add ada --no-password", "auth enable"]:
         site.ctl(0, line, "ada")
     assert site.ctl(0, "--user root:secret get a", "ada") == "a\n1\n"
