@@ -6,7 +6,7 @@ import certified
 import control_plane
 import pytest
 
-import tools
+import paths
 from network import Network
 
 
@@ -34,14 +34,14 @@ def certificates(network, tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def store(request, network, certificates, tmp_path_factory):
-    kind, binary = (certified.Etcd, tools.ETCD) if request.config.option.store == "etcd" else (certified.VaultDb, tools.VAULTDB)
+    kind, binary = (certified.Etcd, paths.ETCD) if request.config.option.store == "etcd" else (certified.VaultDb, paths.VAULTDB)
     with kind(binary, tmp_path_factory.mktemp("store"), certificates, network) as started:
         yield started
 
 
 @pytest.fixture(scope="module")
 def plane(store, tmp_path_factory):
-    with contextlib.closing(control_plane.ControlPlane(tools.PROGRAMS, tmp_path_factory.mktemp("kubernetes"), store)) as started:
+    with contextlib.closing(control_plane.ControlPlane(paths.PROGRAMS, tmp_path_factory.mktemp("kubernetes"), store)) as started:
         started.start_api_server()
         started.start_controllers()
         yield started

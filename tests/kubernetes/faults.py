@@ -5,10 +5,10 @@ import signal
 import time
 from concurrent.futures import ThreadPoolExecutor
 
+import programs
 from certified import NODES
 
 import objects
-import tools
 from witness import Witness
 
 # Both stores end the watches of a node after 3 s without a leader. A pause or a cut must last longer to have that effect.
@@ -46,7 +46,7 @@ def cut_off(store, node):
 
 
 def wait_leader(store, among=range(NODES)):
-    tools.wait_until(f"the nodes {list(among)} have a leader", lambda: store.leader(among) is not None)
+    programs.wait_until(f"the nodes {list(among)} have a leader", lambda: store.leader(among) is not None)
 
 
 def strike_each_node(store, fault, witnesses):

@@ -7,19 +7,18 @@ import subprocess
 import certified
 import clusters
 import control_plane
-
-import tools
+import programs
 
 
 def ip(line, enter=()):
-    return tools.output(*enter, "ip", *line.split(), PATH=os.environ["PATH"])
+    return programs.output(*enter, "ip", *line.split(), PATH=os.environ["PATH"])
 
 
 class Network(certified.Hosts):
     """The namespace of the tests routes between the nodes."""
 
     def __init__(self):
-        assert control_plane.ADDRESS in ip("address show dev lo"), "run the tests with scripts/kubernetes-test.sh"
+        assert control_plane.ADDRESS in ip("address show dev lo"), "run the tests with tests/kubernetes/run.sh"
         pathlib.Path("/proc/sys/net/ipv4/ip_forward").write_text("1")
         # Each keeps a namespace alive until its input is closed.
         self.holders = [subprocess.Popen(["unshare", "--net", "cat"], stdin=subprocess.PIPE) for _ in range(certified.NODES)]
@@ -28,7 +27,7 @@ class Network(certified.Hosts):
 
     def connect(self, node):
         pid = self.holders[node].pid
-        tools.wait_until("a namespace exists", lambda: os.readlink(f"/proc/{pid}/ns/net") != os.readlink("/proc/self/ns/net"))
+        programs.wait_until("a namespace exists", lambda: os.readlink(f"/proc/{pid}/ns/net") != os.readlink("/proc/self/ns/net"))
         ip(f"link add node{node} type veth peer name eth0 netns {pid}")
         ip(f"address add {control_plane.ADDRESS} peer {self.address(node)} dev node{node}")
         ip(f"link set node{node} up")

@@ -6,22 +6,24 @@ import random
 from concurrent.futures import ThreadPoolExecutor
 
 import control_plane
+import programs
 import pytest
 
 import faults
 import objects
+import paths
 import storage_errors
-import tools
 from objects import DEFAULT
 
 MIB = 2**20
 # Above 256 MiB, which is the most that VaultDB would hold in memory for one answer.
 PAGE_MIB = 260
 UPLOADS_AT_ONCE = 3
+DICE = random.Random(1)
 
 
 def random_text(size):
-    return base64.b64encode(random.randbytes(size)).decode()
+    return base64.b64encode(DICE.randbytes(size)).decode()
 
 
 def names(listed):
@@ -40,9 +42,9 @@ def test_a_deployment_becomes_scheduled_pods_while_nodes_are_killed(plane):
     with faults.meanwhile(plane, faults.killed):
         nodes = objects.create_nodes(api, 3)
         api.call("POST", deployments, objects.deployment("web", 30))
-        assert tools.wait_until("30 Pods are scheduled", lambda: hosts_of(30)) == set(nodes)
+        assert programs.wait_until("30 Pods are scheduled", lambda: hosts_of(30)) == set(nodes)
         api.call("PATCH", f"{deployments}/web", {"spec": {"replicas": 10}})
-        tools.wait_until("10 Pods remain", lambda: hosts_of(10))
+        programs.wait_until("10 Pods remain", lambda: hosts_of(10))
 
 
 def test_custom_resources_work_while_nodes_are_paused(plane):
@@ -56,7 +58,7 @@ def test_custom_resources_work_while_nodes_are_paused(plane):
         api.call("DELETE", f"{widgets}/w0")
         assert [widget["size"] for widget in api.get(widgets)["items"]] == [100, *range(2, count)]
     api.call("DELETE", "/apis/apiextensions.k8s.io/v1/customresourcedefinitions/widgets.example.com")
-    tools.wait_until("the definition is deleted with its objects", lambda: api.send("GET", widgets)[0] == 404)
+    programs.wait_until("the definition is deleted with its objects", lambda: api.send("GET", widgets)[0] == 404)
 
 
 def test_the_largest_objects_are_stored_and_watched_while_nodes_are_cut_off(plane):
@@ -109,7 +111,7 @@ def test_pages_show_one_state_until_it_is_compacted(hasty_api):
         assert status in (200, 410), rest
         return status == 200 and (first, json.loads(rest))
 
-    first, rest = tools.wait_until("two pages are read", read_during_a_change)
+    first, rest = programs.wait_until("two pages are read", read_during_a_change)
     assert first["metadata"]["remainingItemCount"] == 15
     assert names(first) + names(rest) == created
     assert rest["items"][-1]["data"] == {"state": "old"}
@@ -119,7 +121,7 @@ def test_pages_show_one_state_until_it_is_compacted(hasty_api):
         return status == 410 and json.loads(answer)
 
     # The refusal has a token with which the list goes on in the current state.
-    rest = api.get(f"{maps}?limit=20&continue={tools.wait_until('the next page is gone', expired)['metadata']['continue']}")
+    rest = api.get(f"{maps}?limit=20&continue={programs.wait_until('the next page is gone', expired)['metadata']['continue']}")
     assert names(rest) == created[10:]
     assert rest["items"][-1]["data"] == {"state": "new"}
 
@@ -136,8 +138,8 @@ def test_the_api_server_restarts_with_more_than_256_mib_in_one_page(plane):
     # Version 0 is answered from the cache.
     last = api.get(f"{secrets}?resourceVersion=0&fieldSelector=metadata.name={created[-1]}")
     assert [item["data"] for item in last["items"]] == [data]
-    kubectl = [tools.PROGRAMS / "kubectl", "--kubeconfig", plane.kubeconfig]
-    assert tools.output(*kubectl, "get", "secrets", "--namespace=large", "--no-headers").split()[::4] == created
+    kubectl = [paths.PROGRAMS / "kubectl", "--kubeconfig", plane.kubeconfig]
+    assert programs.output(*kubectl, "get", "secrets", "--namespace=large", "--no-headers").split()[::4] == created
 
 
 def test_the_api_server_logs_no_storage_error_that_it_does_not_log_on_etcd(plane, request):

@@ -16,10 +16,10 @@ import pytest
 import yaml
 
 import objects
-import tools
+import paths
 
-CHART = tools.ROOT / "deploy/helm/vaultdb"
-HELM = tools.PROGRAMS / "helm"
+CHART = paths.ROOT / "deploy/helm/vaultdb"
+HELM = paths.PROGRAMS / "helm"
 LABELS_OF_HELM = {"app.kubernetes.io/instance"}
 RECIPIENT = "age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p"
 EVERY_OPTION = {
@@ -70,18 +70,18 @@ def closed_endpoint():
 
 
 def test_lint_passes(every_option):
-    tools.output(HELM, "lint", "--strict", CHART)
-    tools.output(HELM, "lint", "--strict", CHART, every_option)
+    programs.output(HELM, "lint", "--strict", CHART)
+    programs.output(HELM, "lint", "--strict", CHART, every_option)
 
 
 def test_the_chart_has_the_version_of_the_binary():
     chart = yaml.safe_load((CHART / "Chart.yaml").read_text())
-    assert chart["version"] == chart["appVersion"] == tools.output(tools.VAULTDB, "--version").split()[1]
+    assert chart["version"] == chart["appVersion"] == programs.output(paths.VAULTDB, "--version").split()[1]
 
 
 def test_the_manifest_equals_the_defaults_of_the_chart():
-    rendered = by_kind_and_name(tools.output(HELM, "template", "vaultdb", CHART, "--set=existingSecret=vaultdb,image.tag=local"))
-    manifest = by_kind_and_name((tools.ROOT / "deploy/kubernetes/vaultdb.yaml").read_text())
+    rendered = by_kind_and_name(programs.output(HELM, "template", "vaultdb", CHART, "--set=existingSecret=vaultdb,image.tag=local"))
+    manifest = by_kind_and_name((paths.ROOT / "deploy/kubernetes/vaultdb.yaml").read_text())
     assert {key: without_labels_of_helm(each["spec"]) for key, each in rendered.items()} == {
         key: each["spec"] for key, each in manifest.items()
     }
@@ -96,25 +96,25 @@ def test_the_manifest_equals_the_defaults_of_the_chart():
     ("settings.history_retentoin=24h", "history_retentoin is no setting"), ("settings.insecure=true", "insecure cannot be set"),
 ])
 def test_a_wrong_value_is_refused_by_name(value, named):
-    done = tools.run(HELM, "template", "vaultdb", CHART, f"--set={value}")
+    done = programs.run(HELM, "template", "vaultdb", CHART, f"--set={value}")
     assert done.returncode != 0 and named in done.stderr
 
 
 def test_the_chart_knows_every_setting():
-    documented = re.findall(r"^\| `(\w+)` \|", (tools.ROOT / "docs/settings.md").read_text(), re.MULTILINE)
+    documented = re.findall(r"^\| `(\w+)` \|", (paths.ROOT / "docs/settings.md").read_text(), re.MULTILINE)
     assert re.findall(r"^-?(\w+)$", (CHART / "settings.txt").read_text(), re.MULTILINE) == sorted(documented)
 
 
 def test_the_values_of_the_last_release_give_the_defaults(tmp_path):
     """`helm upgrade --reuse-values` puts them in the place of values.yaml."""
     shutil.copytree(CHART, tmp_path / "chart")
-    shutil.copy(tools.ROOT / "tests/releases/0.4.0/chart-values.yaml", tmp_path / "chart/values.yaml")
-    old, new = (tools.output(HELM, "template", "vaultdb", chart, "--set=existingSecret=own") for chart in (tmp_path / "chart", CHART))
+    shutil.copy(paths.ROOT / "tests/releases/0.4.0/chart-values.yaml", tmp_path / "chart/values.yaml")
+    old, new = (programs.output(HELM, "template", "vaultdb", chart, "--set=existingSecret=own") for chart in (tmp_path / "chart", CHART))
     assert old == new
 
 
 def helm(plane, namespace, *arguments):
-    return tools.output(HELM, *arguments, f"--namespace={namespace}", f"--kubeconfig={plane.kubeconfig}")
+    return programs.output(HELM, *arguments, f"--namespace={namespace}", f"--kubeconfig={plane.kubeconfig}")
 
 
 def create_namespace(plane, name):
@@ -130,7 +130,7 @@ def wait_for_pods(plane, namespace, count, check=lambda pod: True):
         pods = plane.api.get(f"/api/v1/namespaces/{namespace}/pods")["items"]
         return len(pods) == count and all(map(check, pods)) and pods
 
-    return tools.wait_until(f"{count} pods in {namespace}", found)
+    return programs.wait_until(f"{count} pods in {namespace}", found)
 
 
 def test_the_pods_are_scheduled_on_different_hosts(plane):
@@ -143,7 +143,7 @@ def test_the_pods_are_scheduled_on_different_hosts(plane):
     pods = wait_for_pods(plane, "spread", 3, lambda pod: "nodeName" in pod["spec"])
     assert sorted(pod["spec"]["nodeName"] for pod in pods) == nodes
     budget = "/apis/policy/v1/namespaces/spread/poddisruptionbudgets/shop-vaultdb"
-    tools.wait_until("the budget covers the pods", lambda: plane.api.get(budget)["status"]["expectedPods"] == 3)
+    programs.wait_until("the budget covers the pods", lambda: plane.api.get(budget)["status"]["expectedPods"] == 3)
 
 
 def test_the_cluster_secret_survives_an_upgrade_and_a_new_installation(plane):
@@ -172,7 +172,7 @@ def test_changes_that_would_harm_the_cluster_are_refused(plane):
         for number in range(5):
             report(number, number not in down)
         flags = [f"--set={values}", "--reuse-values", "--dry-run=server", "--namespace=harm", f"--kubeconfig={plane.kubeconfig}"]
-        done = tools.run(HELM, "upgrade", "vaultdb", CHART, *flags)
+        done = programs.run(HELM, "upgrade", "vaultdb", CHART, *flags)
         return done.stderr if done.returncode else None
 
     create_namespace(plane, "harm")
@@ -215,7 +215,7 @@ def test_kubernetes_and_a_node_accept_every_option(plane, certificates, every_op
     variables |= {"AWS_ENDPOINT_URL": closed_endpoint, "AWS_REGION": "test", "AWS_ACCESS_KEY_ID": "id", "AWS_SECRET_ACCESS_KEY": "key"}
     # The names of the peers exist only in Kubernetes. Without them, the node forms a cluster of its own.
     flags = [pages.replace(flag, local) for flag in container["args"] if not flag.startswith(("--peers", "--bootstrap", "--restore"))]
-    node = programs.Server([tools.VAULTDB, *flags], tmp_path / "node.log", variables)
+    node = programs.Server([paths.VAULTDB, *flags], tmp_path / "node.log", variables)
     try:
         def writes():
             assert node.is_running(), node.log_tail()
@@ -225,6 +225,6 @@ def test_kubernetes_and_a_node_accept_every_option(plane, certificates, every_op
                 tls.load_verify_locations(tmp_path / "node/ca.pem")
             return clusters.ask("https://localhost:2379/v3/kv/put", {"key": "YQ=="}, tls=tls)
 
-        tools.wait_until("a client of the own authority writes", writes)
+        programs.wait_until("a client of the own authority writes", writes)
     finally:
         node.kill()

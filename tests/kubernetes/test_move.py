@@ -9,13 +9,14 @@ import certified
 import clusters
 import control_plane
 import pages
+import programs
 import pytest
 
 import objects
-import tools
+import paths
 from objects import DEFAULT
 
-SECTIONS = pages.sections(tools.ROOT / "docs/move-from-etcd.md")
+SECTIONS = pages.sections(paths.ROOT / "docs/move-from-etcd.md")
 EVENTS, MAPS = f"{DEFAULT}/events", f"{DEFAULT}/configmaps"
 # Longer than the move takes on a busy machine, so that the event ends on VaultDB.
 EVENT_TTL = "--event-ttl=40s"
@@ -23,8 +24,8 @@ EVENT_TTL = "--event-ttl=40s"
 
 @pytest.fixture
 def stores(network, certificates, tmp_path):
-    with certified.Etcd(tools.ETCD, tmp_path / "etcd", certificates, network) as etcd, \
-            certified.VaultDb(tools.VAULTDB, tmp_path / "vaultdb", certificates, network) as vaultdb:
+    with certified.Etcd(paths.ETCD, tmp_path / "etcd", certificates, network) as etcd, \
+            certified.VaultDb(paths.VAULTDB, tmp_path / "vaultdb", certificates, network) as vaultdb:
         yield etcd, vaultdb
         print(vaultdb.log_tails())
 
@@ -34,7 +35,7 @@ def run_section(title, etcd, vaultdb):
     file = etcd.certificates.file
     variables = {
         "VAULTDB_ENDPOINTS": vaultdb.address(0, vaultdb.http_port), "VAULTDB_TLS_CA": file("ca.pem"),
-        "VAULTDB_TOKEN": tools.output(tools.VAULTDB, "token", "admin", f"{vaultdb.directory}/node0").strip(),
+        "VAULTDB_TOKEN": programs.output(paths.VAULTDB, "token", "admin", f"{vaultdb.directory}/node0").strip(),
     }
     replacements = {f"https://etcd{node + 1}:2379": etcd.etcd_url(node) for node in range(certified.NODES)} | {
         "/etc/kubernetes/pki/etcd/ca.crt": file("ca.pem"),
@@ -42,7 +43,7 @@ def run_section(title, etcd, vaultdb):
         "/etc/kubernetes/pki/apiserver-etcd-client.key": file("client.key"),
     }
     for command, _ in pages.commands(SECTIONS[title], replacements):
-        done = tools.run(tools.VAULTDB, *shlex.split(command)[1:], **variables)
+        done = programs.run(paths.VAULTDB, *shlex.split(command)[1:], **variables)
         if done.returncode != 0:
             break
     return done
@@ -64,7 +65,7 @@ def create(api, collection, body):
 
 
 def changes(api, collection, version, *names):
-    for event in api.watch(collection, version, tools.WAIT_SECONDS_MAX):
+    for event in api.watch(collection, version, programs.WAIT_SECONDS_MAX):
         assert event["type"] != "ERROR", event
         if (name := event["object"]["metadata"].get("name")) in names:
             yield event["type"], name
@@ -86,7 +87,7 @@ def test_a_control_plane_moves_with_its_versions_watches_and_events(stores, tmp_
         plane.restart_exited_controllers()
         return sum("nodeName" in pod["spec"] for pod in api.get(f"{DEFAULT}/pods")["items"]) == count
 
-    with contextlib.closing(control_plane.ControlPlane(tools.PROGRAMS, tmp_path / "kubernetes", etcd)) as plane:
+    with contextlib.closing(control_plane.ControlPlane(paths.PROGRAMS, tmp_path / "kubernetes", etcd)) as plane:
         api, deployments = plane.api, "/apis/apps/v1/namespaces/default/deployments"
         plane.start_api_server(EVENT_TTL)
         plane.start_controllers()
@@ -95,7 +96,7 @@ def test_a_control_plane_moves_with_its_versions_watches_and_events(stores, tmp_
         succeed("The way back")
         api.call("POST", deployments, objects.deployment("web", 5))
         succeed("Follow etcd")
-        tools.wait_until("5 Pods are scheduled", lambda: pods(5))
+        programs.wait_until("5 Pods are scheduled", lambda: pods(5))
         plane.stop_controllers()
 
         on_etcd = versions(api)
@@ -116,4 +117,4 @@ def test_a_control_plane_moves_with_its_versions_watches_and_events(stores, tmp_
         assert [next(seen), next(seen)] == [("ADDED", "before"), ("DELETED", "before")]
         plane.start_controllers()
         api.call("PATCH", f"{deployments}/web", {"spec": {"replicas": 7}})
-        tools.wait_until("7 Pods are scheduled", lambda: pods(7))
+        programs.wait_until("7 Pods are scheduled", lambda: pods(7))

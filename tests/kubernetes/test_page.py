@@ -11,9 +11,9 @@ import programs
 import pytest
 
 import network
-import tools
+import paths
 
-SECTIONS = pages.sections(tools.ROOT / "docs/kubernetes-store.md")
+SECTIONS = pages.sections(paths.ROOT / "docs/kubernetes-store.md")
 MACHINES = ["10.0.0.1", "10.0.0.2", "10.0.0.3"]
 # Checks of the machine, on which no Kubernetes node is set up.
 NOT_ABOUT_THE_STORE = [
@@ -25,9 +25,9 @@ NOT_ABOUT_THE_STORE = [
 @pytest.fixture
 def home(tmp_path):
     (tmp_path / "bin").mkdir()
-    (tmp_path / "bin/vaultdb").symlink_to(tools.VAULTDB)
+    (tmp_path / "bin/vaultdb").symlink_to(paths.VAULTDB)
     for name in ("kube-apiserver", "kubectl"):
-        (tmp_path / "bin" / name).symlink_to(tools.PROGRAMS / name)
+        (tmp_path / "bin" / name).symlink_to(paths.PROGRAMS / name)
     return tmp_path
 
 
@@ -48,7 +48,7 @@ def test_one_machine(home):
 def confine_kubeadm(home):
     """It finds no program of this machine, and no container runtime. Returns the part of its configuration for that."""
     (home / "bin/kubeadm").write_text(
-        f'#!/bin/sh\nPATH=/nonexistent KUBEADM_INIT_DRYRUN_DIR="$HOME" exec {shlex.quote(str(tools.PROGRAMS / "kubeadm"))} "$@"\n'
+        f'#!/bin/sh\nPATH=/nonexistent KUBEADM_INIT_DRYRUN_DIR="$HOME" exec {shlex.quote(str(paths.PROGRAMS / "kubeadm"))} "$@"\n'
     )
     (home / "bin/kubeadm").chmod(0o755)
     return "---\n" + json.dumps({
@@ -62,15 +62,15 @@ def confine_kubeadm(home):
 
 
 def test_kubeadm_accepts_the_cluster(home):
-    section, paths = SECTIONS["Set up a cluster with kubeadm"], {"/etc/kubernetes": f"{home}/kubernetes"}
+    section, replacements = SECTIONS["Set up a cluster with kubeadm"], {"/etc/kubernetes": f"{home}/kubernetes"}
     for address in MACHINES:
         network.ip(f"address replace {address}/32 dev lo")
     (home / "cluster-secret").write_text(secrets.token_hex(32))
-    (home / "kubeadm.yaml").write_text(pages.code(section, "yaml", paths) + confine_kubeadm(home))
-    with shell(section, paths, home) as printed:
+    (home / "kubeadm.yaml").write_text(pages.code(section, "yaml", replacements) + confine_kubeadm(home))
+    with shell(section, replacements, home) as printed:
         assert not [line for line in printed if "ExternalEtcd" in line]
         # The check of the store is not among those that are ignored.
         key = home / "kubernetes/pki/vaultdb/key.pem"
         key.write_text("")
-        refused = tools.run(home / "bin/kubeadm", "init", "phase", "preflight", "--dry-run", "--config=kubeadm.yaml", cwd=home)
+        refused = programs.run(home / "bin/kubeadm", "init", "phase", "preflight", "--dry-run", "--config=kubeadm.yaml", cwd=home)
         assert refused.returncode != 0 and "ERROR ExternalEtcdVersion" in refused.stderr

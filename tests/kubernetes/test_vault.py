@@ -10,7 +10,7 @@ import programs
 import pytest
 
 import faults
-import tools
+import paths
 
 FIRST_PORT = 8200
 # Vault takes nothing below this. It is the time for which a killed instance keeps the lock.
@@ -26,14 +26,14 @@ class Vault(programs.Server):
             "listener": {"tcp": {"address": self.url.removeprefix("http://"), "tls_disable": True}},
             "api_addr": self.url, "disable_mlock": True,
         }))
-        super().__init__([str(tools.PROGRAMS / "vault"), "server", f"-config={config}"], config.with_suffix(".log"))
+        super().__init__([str(paths.PROGRAMS / "vault"), "server", f"-config={config}"], config.with_suffix(".log"))
 
     def ask(self, path, body=None, token=""):
         assert self.is_running(), self.log_tail()
         return clusters.ask(f"{self.url}/v1/{path}", body, {"X-Vault-Token": token})
 
     def cli(self, *arguments, token=""):
-        return tools.output(tools.PROGRAMS / "vault", *arguments, VAULT_ADDR=self.url, VAULT_TOKEN=token, VAULT_FORMAT="json")
+        return programs.output(paths.PROGRAMS / "vault", *arguments, VAULT_ADDR=self.url, VAULT_TOKEN=token, VAULT_FORMAT="json")
 
     def is_active(self):
         return (self.ask("sys/leader") or {}).get("is_self")
@@ -43,9 +43,9 @@ def sign_in(store, directory):
     """On VaultDB, with a certificate that allows only Vault's own keys."""
     files = [store.certificates.file(name) for name in ("ca.pem", "client.pem", "client.key")]
     if isinstance(store, certified.VaultDb):
-        token = tools.output(tools.VAULTDB, "token", "admin", os.path.join(store.directory, "node0")).strip()
-        tools.output(
-            tools.VAULTDB, "token", "create", "vault", "--write", "/vault/", "--certificate", directory,
+        token = programs.output(paths.VAULTDB, "token", "admin", os.path.join(store.directory, "node0")).strip()
+        programs.output(
+            paths.VAULTDB, "token", "create", "vault", "--write", "/vault/", "--certificate", directory,
             VAULTDB_TOKEN=token, VAULTDB_TLS_CA=files[0], VAULTDB_ENDPOINTS=store.address(0, store.http_port),
         )
         files = [str(directory / name) for name in ("ca.pem", "cert.pem", "key.pem")]
@@ -67,20 +67,20 @@ def instances(store, tmp_path):
 def test_the_standby_takes_over_with_the_secrets(store, instances):
     first, second = instances
     for instance in instances:
-        tools.wait_until("Vault listens", lambda instance=instance: instance.ask("sys/seal-status"))
+        programs.wait_until("Vault listens", lambda instance=instance: instance.ask("sys/seal-status"))
     keys = json.loads(first.cli("operator", "init", "-key-shares=1", "-key-threshold=1"))
     [key], token = keys["unseal_keys_b64"], keys["root_token"]
     first.cli("operator", "unseal", key)
-    tools.wait_until("the first instance is active", first.is_active)
+    programs.wait_until("the first instance is active", first.is_active)
     second.cli("operator", "unseal", key)
-    tools.wait_until("the second one follows it", lambda: (second.ask("sys/leader") or {}).get("leader_address") == first.url)
+    programs.wait_until("the second one follows it", lambda: (second.ask("sys/leader") or {}).get("leader_address") == first.url)
     assert not second.is_active()
     first.cli("secrets", "enable", "kv", token=token)
     first.cli("write", "kv/color", "value=blue", token=token)
 
     first.kill()
     with faults.killed(store, store.wait_leader()):
-        tools.wait_until("the second instance is active", second.is_active)
-        assert tools.wait_until("it reads", lambda: second.ask("kv/color", token=token))["data"] == {"value": "blue"}
+        programs.wait_until("the second instance is active", second.is_active)
+        assert programs.wait_until("it reads", lambda: second.ask("kv/color", token=token))["data"] == {"value": "blue"}
         second.cli("write", "kv/color", "value=green", token=token)
         assert json.loads(second.cli("read", "kv/color", token=token))["data"] == {"value": "green"}

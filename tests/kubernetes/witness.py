@@ -4,9 +4,8 @@ import json
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
+import programs
 from kubernetes_api import is_transient
-
-import tools
 
 WRITE_PAUSE_SECONDS = 0.05
 # A request that the API server sends to a paused node ends only by its timeout.
@@ -55,10 +54,10 @@ class Witness:
 
     def wait_acknowledged(self, more):
         count = self.acknowledged + more
-        tools.wait_until(f"{self.path} counts to {count}", lambda: self.check() or self.acknowledged >= count)
+        programs.wait_until(f"{self.path} counts to {count}", lambda: self.check() or self.acknowledged >= count)
 
     def wait_seen(self, count):
-        tools.wait_until(f"the watcher of {self.path} sees {count}", lambda: self.check() or self.seen >= count)
+        programs.wait_until(f"the watcher of {self.path} sees {count}", lambda: self.check() or self.seen >= count)
 
     def write(self):
         """Each write is conditional on the one before, so the stored counts have no gap, whatever becomes of failed writes."""

@@ -2,24 +2,16 @@
 
 import contextlib
 import json
-import urllib.request
 from collections.abc import Iterator
 from pathlib import Path
 
-import clusters
 import programs
+from endpoint import Endpoint
 
-import tools
+import paths
 
 KEY_ID, SECRET_KEY = "test", "test-secret"
-FILER = "http://127.0.0.1:8888"
-
-
-def post(url: str) -> bool:
-    request = urllib.request.Request(url, method="POST")
-    with contextlib.suppress(OSError), urllib.request.urlopen(request, timeout=tools.WAIT_SECONDS_MAX):
-        return True
-    return False
+FILER = Endpoint("127.0.0.1", 8888, programs.WAIT_SECONDS_MAX)
 
 
 @contextlib.contextmanager
@@ -32,10 +24,9 @@ def serve(address: str, directory: Path) -> Iterator[dict[str, str]]:
     gateway = f"s3 -ip.bind={address} -config=s3.json -iam=false -port.iceberg=0 -localSocket=s3.sock"
     with contextlib.ExitStack() as stack:
         for line in (store, gateway):
-            command = [tools.SEAWEEDFS / "weed", "-logtostderr", *line.split()]
-            process = stack.enter_context(clusters.spawn(command, directory / "weed.log", programs.environment(directory), directory))
-            stack.callback(process.kill)
-        tools.wait_until("the bucket is created", lambda: post(f"{FILER}/buckets/bucket/"))
+            command = [paths.SEAWEEDFS / "weed", "-logtostderr", *line.split()]
+            stack.callback(programs.Server(command, directory / "weed.log").kill)
+        programs.wait_until("the bucket is created", lambda: 200 <= FILER.request("POST", "/buckets/bucket/")[0] < 300)
         yield {
             "AWS_ACCESS_KEY_ID": KEY_ID, "AWS_SECRET_ACCESS_KEY": SECRET_KEY, "AWS_REGION": "us-east-1",
             "AWS_ENDPOINT_URL": f"http://{address}:8333",

@@ -14,7 +14,9 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import IO, Any
 
-import tools
+import programs
+
+import paths
 
 PROGRAMS_DIRECTORY = "usr/local/bin"
 CHUNK_BYTES = 1 << 20
@@ -38,7 +40,7 @@ class Image:
         """Returns its digest."""
         files = {f"{PROGRAMS_DIRECTORY}/{name}": path for name, path in self.programs.items()}
         # Kubernetes' programs need the loader, which ldd lists only for programs with libraries, such as a shell.
-        libraries = re.findall(r"\s(/\S+) \(0x", tools.run("ldd", "/bin/sh", *self.programs.values()).stdout)
+        libraries = re.findall(r"\s(/\S+) \(0x", programs.run("ldd", "/bin/sh", *self.programs.values()).stdout)
         with tarfile.open(fileobj=layer, mode="w") as archive:
             for name, path in (files | {path[1:]: Path(path) for path in libraries}).items():
                 with path.open("rb") as content:
@@ -68,7 +70,7 @@ class ShippedEtcdImage(Image):
     """The one of `make dist`."""
 
     def save(self, path: Path) -> Path:
-        tools.output(tools.ROOT / "scripts/etcd-image.sh", tools.VAULTDB, self.name, path)
+        programs.output(paths.ROOT / "scripts/etcd-image.sh", paths.VAULTDB, self.name, path, env=os.environ)
         return path
 
 
@@ -77,22 +79,22 @@ def of_system(*names: str) -> dict[str, Path]:
 
 
 def version_of(*command: Any) -> str:
-    return re.search(r"\d+\.\d+\.\d+", tools.output(*command))[0]
+    return re.search(r"\d+\.\d+\.\d+", programs.output(*command))[0]
 
 
-VERSION = version_of(tools.VAULTDB, "--version")
-KUBERNETES_VERSION = "v" + version_of(tools.PROGRAMS / "kubeadm", "version", "--output=short")
+VERSION = version_of(paths.VAULTDB, "--version")
+KUBERNETES_VERSION = "v" + version_of(paths.PROGRAMS / "kubeadm", "version", "--output=short")
 KUBERNETES_REPOSITORY = "kubernetes"
 
 PAUSE = Image(f"{KUBERNETES_REPOSITORY}/pause:local", of_system("sleep"), {"User": "65535:65535", "Entrypoint": ["sleep", "infinity"]})
 CONTROL_PLANE = [
-    Image(f"{KUBERNETES_REPOSITORY}/{name}:{KUBERNETES_VERSION}", {name: tools.PROGRAMS / name})
+    Image(f"{KUBERNETES_REPOSITORY}/{name}:{KUBERNETES_VERSION}", {name: paths.PROGRAMS / name})
     for name in ("kube-apiserver", "kube-controller-manager", "kube-scheduler")
 ]
-ETCD = Image(f"{KUBERNETES_REPOSITORY}/etcd:{version_of(tools.ETCD / 'etcd', '--version')}", {"etcd": tools.ETCD / "etcd"})
+ETCD = Image(f"{KUBERNETES_REPOSITORY}/etcd:{version_of(paths.ETCD / 'etcd', '--version')}", {"etcd": paths.ETCD / "etcd"})
 # Its name is that of no image which the computer's Docker may have.
 VAULTDB_AS_ETCD = ShippedEtcdImage(f"localhost/test-{os.getpid()}/etcd:{VERSION}", {})
 # As the Dockerfile's, with only those of Debian's programs that the chart and its page use.
 VAULTDB = Image(
-    f"vaultdb:{VERSION}", {"vaultdb": tools.VAULTDB} | of_system("cat", "sleep"), {"User": "10001:10001", "Entrypoint": ["vaultdb"]}
+    f"vaultdb:{VERSION}", {"vaultdb": paths.VAULTDB} | of_system("cat", "sleep"), {"User": "10001:10001", "Entrypoint": ["vaultdb"]}
 )

@@ -7,8 +7,9 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+import programs
+
 import images
-import tools
 from machine import Machine
 from network import Network
 
@@ -97,7 +98,7 @@ class Cluster:
         machine.write("/etc/kubeadm.yaml", "\n---\n".join(map(json.dumps, [own, self.settings(), kubelet_settings(machine.address)])))
         machine.output("kubeadm", "init", "--config=/etc/kubeadm.yaml")
         self.start_addons()
-        tools.wait_until("pods are admitted", lambda: machine.run("kubectl", "get", "serviceaccount/default").returncode == 0)
+        programs.wait_until("pods are admitted", lambda: machine.run("kubectl", "get", "serviceaccount/default").returncode == 0)
 
     def join(self) -> Machine:
         """Adds a machine with a kubelet and a member of etcd, but without the rest of the control plane."""

@@ -14,7 +14,7 @@ import clusters
 import programs
 
 import images
-import tools
+import paths
 from network import BRIDGE, Network
 
 NAMESPACES = ["--net", "--mount", "--cgroup", "--uts", "--ipc", "--pid"]
@@ -68,32 +68,32 @@ class Machine:
     def boot(self) -> None:
         self.link_programs()
         self.create_cgroups()
-        boot = [tools.HERE / "boot.sh", self.name, self.directory]
+        boot = [paths.HERE / "boot.sh", self.name, self.directory]
         self.init = subprocess.Popen(
             self.in_cgroups("unshare", *NAMESPACES, "--kill-child", "--mount-proc", *boot),
             stdin=subprocess.PIPE, stdout=subprocess.PIPE, start_new_session=True,
         )
-        assert select.select([self.init.stdout], [], [], tools.WAIT_SECONDS_MAX)[0] and self.init.stdout.readline() == b"booted\n"
+        assert select.select([self.init.stdout], [], [], programs.WAIT_SECONDS_MAX)[0] and self.init.stdout.readline() == b"booted\n"
         self.connect()
         self.start_containerd()
-        self.start("kubelet", "bash", tools.HERE / "kubelet.sh")
+        self.start("kubelet", "bash", paths.HERE / "kubelet.sh")
 
     def close(self) -> None:
         """The end of process 1 ends all others, and with them go the mounts and the network."""
         if self.init:
-            self.init.communicate(timeout=tools.WAIT_SECONDS_MAX)
+            self.init.communicate(timeout=programs.WAIT_SECONDS_MAX)
         for process in self.processes:
-            process.wait(tools.WAIT_SECONDS_MAX)
-        tools.wait_until("the cgroups are removed", lambda: all(map(remove_cgroup, self.cgroups)))
-        tools.run("ip", "link", "delete", self.name)
+            process.wait(programs.WAIT_SECONDS_MAX)
+        programs.wait_until("the cgroups are removed", lambda: all(map(remove_cgroup, self.cgroups)))
+        programs.run("ip", "link", "delete", self.name)
 
     def link_programs(self) -> None:
         found = [Path(path) for path in map(shutil.which, SYSTEM_PROGRAMS) if path]
-        found += [tools.PROGRAMS / name for name in ("kubeadm", "kubectl", "helm")]
-        found += [tools.KUBELET / name for name in ("kubelet", "kube-proxy", "coredns")]
-        found += [tools.ETCD / name for name in ("etcdctl", "etcdutl")]
+        found += [paths.PROGRAMS / name for name in ("kubeadm", "kubectl", "helm")]
+        found += [paths.KUBELET / name for name in ("kubelet", "kube-proxy", "coredns")]
+        found += [paths.ETCD / name for name in ("etcdctl", "etcdutl")]
         (self.directory / "bin").mkdir(parents=True)
-        for name, path in ({path.name: path for path in found} | {"vaultdb": tools.VAULTDB}).items():
+        for name, path in ({path.name: path for path in found} | {"vaultdb": paths.VAULTDB}).items():
             (self.directory / "bin" / name).symlink_to(path)
 
     def create_cgroups(self) -> None:
@@ -108,7 +108,7 @@ class Machine:
                 (cgroup / "cpu.shares").write_text(str(CPU_SHARES))
 
     def connect(self) -> None:
-        tools.output("ip", "link", "add", self.name, "master", BRIDGE, "up", "type", "veth", "peer", "eth0", "netns", self.pid)
+        programs.output("ip", "link", "add", self.name, "master", BRIDGE, "up", "type", "veth", "peer", "eth0", "netns", self.pid)
         self.output(*self.network.assign(self.address, "eth0"))
         for line in ("link set lo up", "link set eth0 up", f"route add default via {self.network.tests}"):
             self.output("ip", *line.split())
@@ -126,9 +126,9 @@ class Machine:
         addresses = {"type": "host-local", "subnet": self.network.pods, "routes": routes}
         bridge = {"type": "bridge", "bridge": "pods", "isGateway": True, "hairpinMode": True, "ipam": addresses}
         self.write("/etc/cni/pods/pods.conflist", json.dumps({"cniVersion": "1.0.0", "name": "pods", "plugins": [bridge]}))
-        self.write("/etc/containerd/config.toml", CONTAINERD.format(pause=images.PAUSE.name, cni=tools.CNI))
+        self.write("/etc/containerd/config.toml", CONTAINERD.format(pause=images.PAUSE.name, cni=paths.CNI))
         self.start("containerd", "containerd")
-        tools.wait_until("containerd answers", lambda: self.run("ctr", "version").returncode == 0)
+        programs.wait_until("containerd answers", lambda: self.run("ctr", "version").returncode == 0)
 
     @property
     def pid(self) -> int:
@@ -141,7 +141,7 @@ class Machine:
 
     def write(self, path: str, text: str) -> None:
         self.path(path).parent.mkdir(parents=True, exist_ok=True)
-        tools.succeeded(self.run("tee", path, stdin=text))
+        programs.succeeded(self.run("tee", path, stdin=text))
 
     def in_cgroups(self, *command: Any) -> list[str]:
         join = "".join(f"echo $$ >'{cgroup}/cgroup.procs' && " for cgroup in self.cgroups)
@@ -151,12 +151,12 @@ class Machine:
         return self.in_cgroups("nsenter", f"--target={self.pid}", *NAMESPACES, f"--wdns={self.directory}", *command)
 
     def run(self, *command: Any, stdin: str = "") -> subprocess.CompletedProcess[str]:
-        done = tools.run(*self.inside(*command), stdin=stdin, env=self.variables)
+        done = programs.run(*self.inside(*command), stdin=stdin, env=self.variables)
         done.args = [self.name, *command]
         return done
 
     def output(self, *command: Any, stdin: str = "") -> str:
-        return tools.succeeded(self.run(*command, stdin=stdin))
+        return programs.succeeded(self.run(*command, stdin=stdin))
 
     def start(self, name: str, *command: Any) -> None:
         """A server that runs as long as the machine."""

@@ -6,8 +6,7 @@ import ipaddress
 from collections.abc import Iterator
 
 import control_plane
-
-import tools
+import programs
 
 BRIDGE = "machines"
 TESTS_HOST = 254
@@ -42,16 +41,16 @@ class Network:
     @contextlib.contextmanager
     def bridge(self) -> Iterator[None]:
         """Pods and Services are reached through the first machine."""
-        assert control_plane.ADDRESS in tools.output("ip", "address", "show", "dev", "lo"), "run the tests with scripts/pods-test.sh"
+        assert control_plane.ADDRESS in programs.output("ip", "address", "show", "dev", "lo"), "run the tests with tests/pods/run.sh"
         # With an address of its own, the bridge does not change it when a machine comes or goes.
-        tools.output("ip", "link", "add", BRIDGE, "address", "02:00:00:00:00:fe", "up", "type", "bridge")
+        programs.output("ip", "link", "add", BRIDGE, "address", "02:00:00:00:00:fe", "up", "type", "bridge")
         try:
-            tools.output(*self.assign(self.tests, BRIDGE))
+            programs.output(*self.assign(self.tests, BRIDGE))
             for inner in (self.pods, self.services):
-                tools.output("ip", "route", "add", inner, "via", self.address(1))
+                programs.output("ip", "route", "add", inner, "via", self.address(1))
             yield
         finally:
-            tools.output("ip", "link", "delete", BRIDGE)
+            programs.output("ip", "link", "delete", BRIDGE)
 
 
 IPV4 = Network("198.51.100.0/24", "10.244.0.0/24", "10.96.0.0/16")

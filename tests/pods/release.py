@@ -7,14 +7,15 @@ from collections.abc import Mapping
 from typing import Any
 
 import pages
+import programs
 
 import images
-import tools
+import paths
 from kubeadm import Cluster
 from witness import Witness
 
-CHART = tools.ROOT / "deploy/helm/vaultdb"
-SECTIONS = pages.sections(tools.ROOT / "docs/kubernetes.md")
+CHART = paths.ROOT / "deploy/helm/vaultdb"
+SECTIONS = pages.sections(paths.ROOT / "docs/kubernetes.md")
 SERVICE = "vaultdb.default.svc.cluster.local"
 # A volume that was released is not bound again, so there must be enough for all tests.
 VOLUMES = 24
@@ -43,7 +44,7 @@ class Release:
         """Installs the chart in a namespace that admits only pods of Kubernetes' strictest standard."""
         self.cluster, self.machine = cluster, cluster.first
         self.machine.load(images.VAULTDB)
-        (self.machine.directory / "deploy").symlink_to(tools.ROOT / "deploy")
+        (self.machine.directory / "deploy").symlink_to(paths.ROOT / "deploy")
         create_volumes(cluster)
         cluster.kubectl("label", "namespace/default", "pod-security.kubernetes.io/enforce=restricted")
         self.machine.output("helm", "install", "vaultdb", CHART, *flags)
@@ -51,7 +52,7 @@ class Release:
         tls = ssl.create_default_context(cafile=self.machine.directory / "ca.pem")
         self.witness = Witness("", SERVICE, tls, self.vaultdb("token", "create", "witness", "--write=").strip())
         self.find_service()
-        tools.wait_until("a first write", self.witness.write)
+        programs.wait_until("a first write", self.witness.write)
 
     def find_service(self) -> None:
         self.witness.address = self.cluster.get("service/vaultdb")["spec"]["clusterIP"]
@@ -72,7 +73,7 @@ class Release:
         return self.machine.run("helm", "upgrade", "vaultdb", CHART, "--reuse-values", *(f"--set={value}" for value in values))
 
     def upgrade(self, *values: str) -> None:
-        tools.succeeded(self.try_upgrade(*values))
+        programs.succeeded(self.try_upgrade(*values))
 
     def follow_page(self, title: str, replacements: Mapping[str, str] | None = None) -> None:
         self.machine.output("bash", "-e", "-o", "pipefail", "-c", pages.code(SECTIONS[title], "bash", replacements or {}))
@@ -102,6 +103,6 @@ class Release:
             listed = self.machine.run("vaultdb", "members").stdout.replace(" leader ", " voter ")
             return sorted(re.findall(r"^(vaultdb-\d) +(\w+)", listed, re.MULTILINE)) == [(name, "voter") for name in names]
 
-        tools.wait_until(f"{count} pods are rolled out", lambda: is_rolled_out() and self.in_service() == set(names))
+        programs.wait_until(f"{count} pods are rolled out", lambda: is_rolled_out() and self.in_service() == set(names))
         self.sign_in()
-        tools.wait_until(f"the {count} pods are the voters", are_voters)
+        programs.wait_until(f"the {count} pods are the voters", are_voters)

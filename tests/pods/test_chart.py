@@ -3,18 +3,19 @@
 import json
 import time
 
+import programs
 import pytest
 
 import bucket
 import images
 import kubeadm
 import network
-import tools
+import paths
 from release import Release
 
 # The time for which CoreDNS keeps an answer.
 DNS_SECONDS = 30
-BACKUP_KEY = (tools.ROOT / "tests/releases/archive.key").read_text()
+BACKUP_KEY = (paths.ROOT / "tests/releases/archive.key").read_text()
 BACKUP_RECIPIENT = BACKUP_KEY.split("# public key: ")[1].split()[0]
 
 
@@ -62,7 +63,7 @@ def test_an_upgrade_without_writes_gets_past_cached_addresses(release):
 def test_a_bad_upgrade_stops_at_one_pod_and_can_be_corrected(release):
     with release.witness.during("a bad upgrade, and its correction"):
         release.upgrade("settings.history_retention=never")
-        tools.wait_until("a pod shows the error", lambda: "HISTORY_RETENTION" in str([pod["status"] for pod in release.pods().values()]))
+        programs.wait_until("a pod shows the error", lambda: "HISTORY_RETENTION" in str([pod["status"] for pod in release.pods().values()]))
         assert release.in_service() == {"vaultdb-0", "vaultdb-1"}
         release.upgrade("settings.history_retention=4h")
         release.wait_for_voters(3)
@@ -93,9 +94,9 @@ def test_the_cluster_grows_and_shrinks_only_after_members_are_removed(release):
 def test_the_chart_and_the_manifest_restore_from_the_archive(cluster, release, tmp_path):
     """It comes last, because it leaves the manifest in the place of the chart."""
     def archive_more():
-        tools.wait_until("a write", release.witness.write)
+        programs.wait_until("a write", release.witness.write)
         revision = int(release.witness.insist("kv/range", key="YQ==")["header"]["revision"])
-        tools.wait_until("the archive has all writes", lambda: release.archived_revision() >= revision)
+        programs.wait_until("the archive has all writes", lambda: release.archived_revision() >= revision)
 
     def cluster_id():
         return json.loads(release.vaultdb("status", "--output=json"))["cluster"]["id"]
@@ -121,7 +122,7 @@ def test_the_chart_and_the_manifest_restore_from_the_archive(cluster, release, t
         restored = cluster_id()
         cluster.kubectl("delete", "secret/vaultdb-restore")
         release.machine.output("helm", "uninstall", "vaultdb", "--wait")
-        manifest = (tools.ROOT / "deploy/kubernetes/vaultdb.yaml").read_text().replace("vaultdb:local", images.VAULTDB.name)
+        manifest = (paths.ROOT / "deploy/kubernetes/vaultdb.yaml").read_text().replace("vaultdb:local", images.VAULTDB.name)
         cluster.kubectl("apply", "--filename=-", stdin=manifest)
         cluster.kubectl("set", "env", "statefulset/vaultdb", f"VAULTDB_RESTORE_CLUSTER={restored}")
         restore("Restore with the manifest", restored)

@@ -3,15 +3,16 @@
 import ssl
 
 import pages
+import programs
 import pytest
 
 import images
 import kubeadm
 import network
-import tools
+import paths
 from witness import Witness
 
-SECTIONS = pages.sections(tools.ROOT / "docs/replace-etcd.md")
+SECTIONS = pages.sections(paths.ROOT / "docs/replace-etcd.md")
 PKI = "/etc/kubernetes/pki/etcd"
 
 
@@ -34,7 +35,7 @@ def voters(witness):
 
 def run_pod(cluster, name):
     cluster.kubectl("run", name, f"--image={images.PAUSE.name}", f'--overrides={{"spec": {{"nodeName": "{cluster.first.name}"}}}}')
-    cluster.kubectl("wait", f"pod/{name}", "--for=condition=Ready", f"--timeout={tools.WAIT_SECONDS_MAX - 10}s")
+    cluster.kubectl("wait", f"pod/{name}", "--for=condition=Ready", f"--timeout={programs.WAIT_SECONDS_MAX - 10}s")
 
 
 @pytest.mark.parametrize("cluster", [images.VAULTDB_AS_ETCD], indirect=True, ids=[""])
@@ -64,10 +65,10 @@ def test_a_cluster_moves_to_vaultdb_and_back(cluster):
     def move(title, image):
         cluster.kubectl("create", "configmap", f"before-{len(versions())}")
         before = versions()
-        replacements = {"REGISTRY/vaultdb/etcd:0.5.0": images.VAULTDB_AS_ETCD.name, "registry.k8s.io/etcd:3.6.5-0": images.ETCD.name}
-        replacements |= {"10.0.0.1": machine.address, "cp1": machine.name}
+        replacements = {f"REGISTRY/vaultdb/etcd:{images.VERSION}": images.VAULTDB_AS_ETCD.name}
+        replacements |= {"registry.k8s.io/etcd:3.6.5-0": images.ETCD.name, "10.0.0.1": machine.address, "cp1": machine.name}
         machine.output("bash", "-e", "-c", pages.code(SECTIONS[title], "bash", replacements))
-        tools.wait_until("the API server is ready", lambda: machine.run("kubectl", "get", "--raw=/readyz").returncode == 0)
+        programs.wait_until("the API server is ready", lambda: machine.run("kubectl", "get", "--raw=/readyz").returncode == 0)
         assert [name.removeprefix("docker.io/") for name in machine.running_images("etcd")] == [image.name]
         assert versions() == before
         run_pod(cluster, f"after-{len(before)}")

@@ -12,7 +12,7 @@ import time
 from collections.abc import Iterator
 from typing import Any
 
-import tools
+import programs
 
 PORT = 2379
 # A pod that is gone does not refuse a connection, so a client must give up by itself.
@@ -52,7 +52,7 @@ class Witness:
             return None
 
     def insist(self, method: str, **request: Any) -> Any:
-        return tools.wait_until(f"{self.address} answers {method}", lambda: self.ask(method, **request))
+        return programs.wait_until(f"{self.address} answers {method}", lambda: self.ask(method, **request))
 
     def write(self) -> bool:
         key = encode(f"{PREFIX}{next(self.numbers)}")
@@ -81,10 +81,10 @@ class Witness:
         thread = threading.Thread(target=repeat)
         thread.start()
         try:
-            tools.wait_until(f"an answer before: {what}", lambda: answered)
+            programs.wait_until(f"an answer before: {what}", lambda: answered)
             yield
             ended = time.monotonic()
-            tools.wait_until(f"an answer after: {what}", lambda: answered[-1] > ended)
+            programs.wait_until(f"an answer after: {what}", lambda: answered[-1] > ended)
         finally:
             stop.set()
             thread.join()
