@@ -7,7 +7,6 @@ Usage: scripts/freeze_data.py [--archives] VERSION [BINARY]
 """
 
 import base64
-import http.client
 import json
 import os
 import shutil
@@ -19,6 +18,7 @@ import tarfile
 import tempfile
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from http.client import HTTPException
 from pathlib import Path
 from typing import Any
 from urllib.parse import quote
@@ -26,6 +26,8 @@ from urllib.parse import quote
 sys.path.append(str(Path(__file__).resolve().parent / "lib"))
 
 import clusters
+import programs
+from endpoint import Endpoint
 
 ROOT = Path(__file__).resolve().parent.parent
 # The data keeps these addresses, and the tests reserve them. No other program is likely to use this part of loopback.
@@ -58,7 +60,7 @@ def encode(text: str) -> str:
 def holds(condition: Callable[[], object]) -> bool:
     try:
         return bool(condition())
-    except (OSError, KeyError, RuntimeError, http.client.HTTPException):
+    except (OSError, KeyError, HTTPException):
         return False  # The node is still starting.
 
 
@@ -67,7 +69,7 @@ class Cluster:
 
     def __init__(self, binary: Path, directory: Path, first: int) -> None:
         self.binary, self.directory, self.first = binary, directory, first
-        self.processes: dict[int, subprocess.Popen[bytes]] = {}
+        self.processes: dict[int, programs.Server] = {}
         self.env = dict(SETTINGS)
         self.authorization: dict[str, str] = {}
         # The secrets of tokens and the sessions of users, by the folder that they may read.
@@ -77,19 +79,15 @@ class Cluster:
         (directory / "secret").chmod(0o600)
 
     def run(self, *args: str) -> str:
-        return subprocess.check_output([self.binary, *args], cwd=self.directory, env=self.env, text=True).strip()
+        return programs.output(self.binary, *args, cwd=self.directory, env=self.env).strip()
 
     def start(self, node: int, *flags: str) -> None:
-        addresses = (f"{HOST}:{HTTP_PORT + node}", f"{HOST}:{RAFT_PORT + node}")
-        args = [*flags, "-join", f"{HOST}:{HTTP_PORT + self.first}"] if node != self.first else [*flags]
+        args = ["-id", f"node{node}", "-haddr", f"{HOST}:{HTTP_PORT + node}", "-raddr", f"{HOST}:{RAFT_PORT + node}", *flags]
+        args += ["-join", f"{HOST}:{HTTP_PORT + self.first}"] if node != self.first else []
         args += ["--etcd-addr", f"{HOST}:{ETCD_PORT + node}", "--zone", f"zone{node}", "--cluster-secret-file", "secret"]
         # The directory is relative, so that no file has a path of this machine.
-        self.processes[node] = clusters.start_node(
-            self.binary, f"node{node}", addresses, [*args, f"node{node}"], self.directory, SETTINGS,
-            is_ready=lambda: holds(lambda: self.send("GET", "/readyz", port=HTTP_PORT + node)), seconds=WAIT_SECONDS_MAX,
-        )
-        if self.processes[node].returncode is not None:
-            raise clusters.Failed(f"node{node} exited with code {self.processes[node].returncode}")
+        self.processes[node] = programs.Server([self.binary, *args, f"node{node}"], self.directory / f"node{node}.log", SETTINGS)
+        self.processes[node].wait_until(f"node{node} is ready", WAIT_SECONDS_MAX, lambda: holds(lambda: self.http(node).is_ready()))
         if node == self.first:
             self.env |= {"VAULTDB_TOKEN": self.run("token", "admin", f"node{node}"), "VAULTDB_TLS_CA": f"node{node}/ca.pem"}
             self.authorization = {"Authorization": f"Bearer {self.env['VAULTDB_TOKEN']}"}
@@ -101,42 +99,34 @@ class Cluster:
             flags = [f"--name=node{node}", f"--data-dir=node{node}", f"--initial-cluster={members}"]
             flags += [f"--listen-client-urls={client}", f"--advertise-client-urls={client}"]
             flags += [f"--listen-peer-urls={peer}", f"--initial-advertise-peer-urls={peer}"]
-            self.processes[node] = clusters.spawn([*program, *flags], self.directory / f"node{node}.log", SETTINGS, self.directory)
-        self.wait_for("all members serve", lambda: all(self.send("GET", "/readyz", port=ETCD_PORT + node) for node in range(voters)))
+            self.processes[node] = programs.Server([*program, *flags], self.directory / f"node{node}.log", SETTINGS)
+        self.wait_for("all members serve", lambda: all(self.endpoint(ETCD_PORT + node).is_ready() for node in range(voters)))
 
     def stop(self, node: int, how: signal.Signals) -> None:
-        process = self.processes.pop(node)
-        process.send_signal(how)
-        process.wait(WAIT_SECONDS_MAX)
+        self.processes.pop(node).kill(how)
 
-    def send(
-        self, method: str, path: str, body: bytes = b"", headers: dict[str, str] | None = None, port: int = 0, status: int = 200
-    ) -> tuple[http.client.HTTPMessage, bytes]:
-        port = port or HTTP_PORT + self.first
-        connection = http.client.HTTPConnection(HOST, port, WAIT_SECONDS_MAX)
+    def endpoint(self, port: int) -> Endpoint:
         authority = self.directory / f"node{self.first}/ca.pem"
-        if authority.exists():
-            context = ssl.create_default_context(cafile=authority)
-            connection = http.client.HTTPSConnection(HOST, port, timeout=WAIT_SECONDS_MAX, context=context)
-        try:
-            connection.request(method, path, body or None, self.authorization | (headers or {}))
-            response = connection.getresponse()
-            answer = response.read()
-        finally:
-            connection.close()
-        if response.status != status:
-            raise RuntimeError(f"{method} {path}: {response.status} {answer!r}")
-        return response.headers, answer
+        tls = ssl.create_default_context(cafile=authority) if authority.exists() else None
+        return Endpoint(HOST, port, WAIT_SECONDS_MAX, tls, self.authorization)
 
-    def call(self, method: str, path: str, body: Json | None = None, port: int = 0) -> Json:
-        answer: Json = json.loads(self.send(method, path, json.dumps(body).encode() if body else b"", port=port)[1])
+    def http(self, node: int) -> Endpoint:
+        return self.endpoint(HTTP_PORT + node)
+
+    def send(self, method: str, path: str, body: bytes | None = None, headers: dict[str, str] | None = None, status: int = 200) -> bytes:
+        found, answer = self.http(self.first).request(method, path, body, headers)
+        if found != status:
+            raise HTTPException(f"{method} {path}: {found} {answer!r}")
         return answer
 
-    def etcd(self, method: str, **fields: object) -> Json:
-        return self.call("POST", f"/v3/{method}", fields, ETCD_PORT + self.first)
+    def call(self, method: str, path: str, body: Json | None = None) -> Any:
+        return self.http(self.first).call(method, path, body)
+
+    def etcd(self, method: str, **fields: object) -> Any:
+        return self.endpoint(ETCD_PORT + self.first).call("POST", f"/v3/{method}", fields)
 
     def raft(self, field: str) -> list[int]:
-        return [self.call("GET", "/status", port=HTTP_PORT + node)["raft"][field] for node in self.processes]
+        return [self.http(node).call("GET", "/status")["raft"][field] for node in self.processes]
 
     def wait_for(self, what: str, condition: Callable[[], object]) -> None:
         clusters.wait_until(what, WAIT_SECONDS_MAX, lambda: holds(condition))
@@ -240,7 +230,7 @@ def credentials(cluster: Cluster) -> Json:
 def contents(cluster: Cluster) -> Json:
     listing = cluster.call("GET", "/v1/kv")
     members = cluster.call("GET", "/v1/members")["members"]
-    lines = cluster.send("GET", f"/v1/watch?since=1&until={listing['revision']}")[1].decode().splitlines()
+    lines = cluster.send("GET", f"/v1/watch?since=1&until={listing['revision']}").decode().splitlines()
     events = [json.loads(line.removeprefix("data: ")) for line in lines if line.startswith("data: ")]
     return {
         "revision": listing["revision"],
