@@ -1,262 +1,218 @@
 #!/usr/bin/env bash
-# Tests docker-compose.yml and the Dockerfile's runtime stage with the release binary (or VAULTDB_BINARY). Five containers form a
-# cluster. One is killed, one exits, one loses its network, then all are stopped and started. In the end every acknowledged write
-# must be on every node. Then the demo runs in five other containers, and docker-compose.secure.yml in three.
-#
-# Exits with 0 and a line that begins with "compose-test: skipped" if Docker is not usable.
+# Usage: tests/compose/run.sh [--full]
+# Tests both Compose files with the development build or VAULTDB_BINARY: start, confinement, restart, node0's lost volume and TLS.
+# --full also removes the other volumes, runs every example of docs/compose.md, and upgrades from the file of release 0.5.0.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
+. scripts/lib/skip.sh
 . scripts/compose-lib.sh
 
-START_SECONDS=90
-CATCH_UP_SECONDS=60
-WRITES_PER_RUN=20
-POLL_SECONDS=0.2
-# Longer than the timeout of a request itself.
-CURL_SECONDS_MAX=15
-REQUEST_TIMEOUT=10s
+WAIT_SECONDS_MAX=120
+EXAMPLE_SECONDS_MAX=600
+REQUEST_SECONDS_MAX=5
+BINARY="${VAULTDB_BINARY:-${CARGO_TARGET_DIR:-target}/debug/vaultdb}"
 PROJECT="vaultdb-test-$$"
 export COMPOSE_IMAGE="vaultdb:test-$$"
 
-skip() { printf 'compose-test: skipped: %s\n' "$*"; exit 0; }
-die() { printf 'compose-test: %s\n' "$*" >&2; exit 1; }
+die() { echo "compose: $*" >&2; exit 1; }
+step() { echo "compose: $*"; }
+quietly() { "$@" >"$COMPOSE_WORK/output" 2>&1 || die "$* failed: $(tail -n 30 "$COMPOSE_WORK/output")"; }
+request() { curl --silent --max-time "$REQUEST_SECONDS_MAX" "$@"; }
+put() { request --fail --output /dev/null -XPUT "localhost:$PORT_PREFIX$1/v1/kv/$2" -d "$2"; }
 
-command -v curl >/dev/null 2>&1 || skip "curl is not installed"
-reason="$(find_engine)" || skip "$reason"
-find_engine
-
-BINARY="${VAULTDB_BINARY:-}"
-if [ -z "$BINARY" ]; then
-    cargo build --release --locked --bin vaultdb || die "the release build failed"
-    BINARY="${CARGO_TARGET_DIR:-target}/release/vaultdb"
-fi
-[ -x "$BINARY" ] || die "$BINARY is missing"
-
-# A binary that was linked on a newer system cannot start in the runtime image.
-code=0
-reason="$(runs_in_base "$BINARY")" || code=$?
-case "$code" in 0) ;; 1) skip "$reason" ;; *) die "$reason" ;; esac
-
-port_is_free() { ! (exec 3<>"/dev/tcp/localhost/$1") 2>/dev/null; }
-
-# The default ports, or others if they are in use.
-PORTS=()
-for base in 11000 21000 31000 41000; do
-    PORTS=()
-    for i in 0 1 2 3 4; do
-        if port_is_free "$((base + i))"; then PORTS+=("$((base + i))"); fi
+wait_until() {
+    local deadline=$((SECONDS + WAIT_SECONDS_MAX))
+    until "$@"; do
+        [ "$SECONDS" -lt "$deadline" ] || die "not within $WAIT_SECONDS_MAX s: $*"
+        sleep 0.2
     done
-    [ "${#PORTS[@]}" -eq 5 ] && break
-done
-[ "${#PORTS[@]}" -eq 5 ] || die "no five free ports"
-for i in 0 1 2 3 4; do export "HTTP_PORT_$i=${PORTS[i]}"; done
-
-COMPOSE_WORK="$(mktemp -d "${TMPDIR:-/tmp}/vaultdb-compose.XXXXXX")"
-write_context "$BINARY"
-
-PASSED=0
-FAILED=0
-pass() { PASSED=$((PASSED + 1)); printf 'ok    %s\n' "$*"; }
-fail() { FAILED=$((FAILED + 1)); printf 'FAIL  %s\n' "$*"; }
-# check TEXT COMMAND...
-check() {
-    local text="$1"
-    shift
-    if "$@"; then pass "$text"; else fail "$text"; fi
 }
 
-cleanup() {
-    if [ "$FAILED" -gt 0 ] || [ "$PASSED" -eq 0 ]; then compose logs --tail=40 2>&1 | tail -n 200 >&2 || true; fi
+# containers_have TEMPLATE VALUE: succeeds if `docker inspect` prints this value for all containers.
+containers_have() {
+    [ "$(docker ps -aq --filter "label=com.docker.compose.project=$PROJECT" | xargs docker inspect -f "$1" | sort -u)" = "$2" ]
+}
+
+check_containers() {
+    wait_until containers_have '{{.State.Health.Status}}' healthy
+    containers_have '{{.HostConfig.ReadonlyRootfs}} {{.Config.User}} {{.HostConfig.CapDrop}}' "true 10001:10001 [ALL]" ||
+        die "a container has a writable root, another user or capabilities"
+}
+
+# Runs the commands of one section of the page, with the names and ports of this test.
+run_example() {
+    local commands
+    commands="$(sed -n "/^## $1\$/,/^## /p" docs/compose.md | awk '/^```/ { inside = !inside; next } inside' |
+        sed "s|docker compose|${COMPOSE[*]}|; s|vaultdb_node|${PROJECT}_node|g; s|:1100\\$|:$PORT_PREFIX$|; s|~/|$COMPOSE_WORK/|g")"
+    [ -n "$commands" ] || die "docs/compose.md has no commands under \"$1\""
+    step "docs/compose.md: $1"
+    COMPOSE_PROJECT_NAME="$PROJECT" COMPOSE_FILE="$STACK:$COMPOSE_WORK/override.yml" \
+        quietly timeout --foreground "$EXAMPLE_SECONDS_MAX" bash -ec "$commands" </dev/null
+}
+
+write_new_key() { if put "$1" "test/$2"; then echo "test/$2 = test/$2" >>"$ACKNOWLEDGED"; else return 1; fi; }
+
+# Runs a command while a client writes to all nodes in turn, until they have healed. Then checks every write so far.
+under_writes() {
+    local count node
+    for ((count = 0; ; count++)); do
+        kill -0 $$ || exit
+        write_new_key $((count % 5)) "$BASHPID-$count" || true
+        sleep 0.05
+    done &
+    WRITER=$!
+    "$@"
+    for node in {0..4}; do
+        wait_until is_one_of_five_voters "$node"
+        wait_until write_new_key "$node" "$WRITER-node$node"
+    done
+    kill "$WRITER"
+    wait "$WRITER" || true
+    WRITER=""
+    for node in {0..4}; do wait_until has_every_write "$node"; done
+    step "  all five nodes have the $(wc -l <"$ACKNOWLEDGED") acknowledged writes"
+}
+
+is_one_of_five_voters() {
+    local status
+    status="$(request "localhost:$PORT_PREFIX$1/status")" || return 1
+    grep -Eq '"state": *"(leader|follower)"' <<<"$status" && [ "$(grep -o '"role": *"voter"' <<<"$status" | wc -l)" -eq 5 ]
+}
+
+# A stale read comes from the node's own store.
+has_every_write() {
+    local stored
+    stored="$(env -i "$BINARY" get --prefix test/ --consistency stale --endpoints "localhost:$PORT_PREFIX$1")" || return 1
+    [ -z "$(comm -23 <(sort -u "$ACKNOWLEDGED") <(sort <<<"$stored"))" ]
+}
+
+lose_volumes() {
+    step "lost volumes: $*"
+    quietly compose kill "$@"
+    quietly compose rm --force "$@"
+    quietly docker volume rm "${@/#/${PROJECT}_}"
+    quietly compose up -d --no-deps "$@"
+}
+
+lose_volume_while_another_is_down() {
+    step "node0 is down"
+    quietly compose kill node0
+    lose_volumes node1
+    wait_until is_one_of_five_voters 1
+    quietly compose start node0
+}
+
+restart_all() {
+    step "Docker restarts a node that exits, and all five stop and start"
+    local container
+    container="$(compose ps -q node2)"
+    # The restart policy does not apply to `docker kill`. The shell may die with the container.
+    docker exec "$container" sh -c 'kill -TERM 1' || true
+    wait_until was_restarted "$container"
+    wait_until is_one_of_five_voters 2
+    quietly compose stop
+    containers_have '{{.State.Status}} {{.State.ExitCode}}' "exited 0" || die "a node did not stop cleanly"
+    quietly compose start
+}
+was_restarted() { [ "$(docker inspect -f '{{.RestartCount}}' "$1")" -gt 0 ]; }
+waits_to_join() { [[ "$(compose logs "$1")" == *"waiting to join"* ]]; }
+
+test_more_losses() {
+    for name in node{0..4}; do under_writes lose_volumes "$name"; done
+    under_writes lose_volumes node0 node3
+    under_writes lose_volume_while_another_is_down
+
+    lose_volumes node0 node1 node2
+    wait_until waits_to_join node0
+    if put 0 minority || put 4 minority; then die "a write was acknowledged without a majority"; fi
+    under_writes run_example "Recover from three or more lost volumes"
+
+    run_example "Use the command line"
+    run_example "Back up"
+    wait_until put 0 after-backup
+    run_example "Restore"
+    under_writes true
+    wait_until answers 404 "localhost:${PORT_PREFIX}0/v1/kv/after-backup"
+}
+answers() { [ "$(request --output /dev/null --write-out '%{http_code}' "${@:2}")" = "$1" ]; }
+
+test_tls() {
+    step "docker-compose.secure.yml takes writes over TLS, only with a token, also after a lost volume"
+    local token key=(--cacert "$COMPOSE_WORK/ca.pem" "https://localhost:${PORT_PREFIX}0/v1/kv/color")
+    export CLUSTER_SECRET_FILE="$COMPOSE_WORK/cluster-secret"
+    head -c 32 /dev/urandom | base64 >"$CLUSTER_SECRET_FILE"
+    # The directory is private. Without root, this lets the containers read the file.
+    chmod 444 "$CLUSTER_SECRET_FILE"
+    quietly compose up -d
+    check_containers
+    compose exec -T node0 cat /data/ca.pem </dev/null >"$COMPOSE_WORK/ca.pem"
+    token="$(compose exec -T node1 vaultdb token admin /data </dev/null)"
+    wait_until answers 200 "${key[@]}" -XPUT -d blue --oauth2-bearer "$token"
+    lose_volumes node0
+    wait_until answers 200 "${key[@]}" --oauth2-bearer "$token"
+    answers 401 "${key[@]}" -XPUT -d red || die "a write without a token was not refused"
+}
+
+# In that file, node0 founded the cluster and the others joined it.
+test_old_volumes() {
+    step "volumes made with the file of release 0.5.0"
+    git show "$(awk '$1 == "0.5.0" { print $2 }' scripts/releases.txt)^{commit}:docker-compose.yml" >"$COMPOSE_WORK/old.yml" ||
+        skip "the history lacks release 0.5.0, so its volumes were not tested"
+    STACK="$COMPOSE_WORK/old.yml" under_writes quietly compose up -d
+    under_writes run_example "Upgrade"
+    containers_have '{{range .Args}}{{if eq . "-join"}}old{{end}}{{end}}' "" || die "the upgrade left a node out"
+    under_writes lose_volumes node0 node1
+}
+
+start_over_with() {
+    quietly compose down --volumes
+    : >"$ACKNOWLEDGED"
+    STACK="$1"
+}
+
+clean_up() {
+    local code=$?
+    [ -z "${WRITER:-}" ] || kill "$WRITER" || true
+    [ "$code" -eq 0 ] || compose logs --tail=30 >&2 || true
     remove_project
     rm -rf "$COMPOSE_WORK"
 }
-trap cleanup EXIT
+
+# The HTTP port of a node is the prefix followed by the node's number.
+free_port_prefix() {
+    local prefix node
+    for prefix in {2100..2199}; do
+        for node in {0..4}; do
+            if (: <>"/dev/tcp/127.0.0.1/$prefix$node") 2>/dev/null; then continue 2; fi
+        done
+        echo "$prefix"
+        return
+    done
+    die "no five free ports"
+}
+
+[[ "$*" =~ ^(--full)?$ ]] || die "usage: $0 [--full]"
+[ -x "$BINARY" ] || die "$BINARY is missing: run cargo build"
+command -v curl >/dev/null || skip "curl is not installed"
+find_engine >/dev/null || skip "$(find_engine)"
+reason="$(runs_in_base "$BINARY")" || case $? in 1) skip "$reason" ;; *) die "$reason" ;; esac
+PORT_PREFIX="$(free_port_prefix)"
+for node in {0..4}; do export "HTTP_PORT_$node=$PORT_PREFIX$node"; done
+COMPOSE_WORK="$(mktemp -d "${TMPDIR:-/tmp}/vaultdb-compose.XXXXXX")"
+ACKNOWLEDGED="$COMPOSE_WORK/acknowledged"
+trap clean_up EXIT
 trap 'exit 130' INT TERM
+write_context "$BINARY"
 
-# Prints the summary. The exit code is 1 if anything failed.
-finish() {
-    printf 'compose-test: %s passed, %s failed\n' "$PASSED" "$FAILED"
-    [ "$FAILED" -eq 0 ]
-    exit
-}
-
-# wait_until SECONDS COMMAND...: succeeds as soon as the command does.
-wait_until() {
-    local deadline=$((SECONDS + $1))
-    shift
-    until "$@"; do
-        if [ "$SECONDS" -ge "$deadline" ]; then return 1; fi
-        sleep "$POLL_SECONDS"
-    done
-}
-
-status_of() { curl -s -m 2 "http://localhost:$1/status"; }
-
-# leader_seen_by PORT: empty during an election.
-leader_seen_by() { status_of "$1" | sed -n 's/.*"leader": *"\([^"]*\)".*/\1/p'; }
-has_leader() { [ -n "$(leader_seen_by "$1")" ]; }
-
-# all_see_voters COUNT
-all_see_voters() {
-    local port
-    for port in "${PORTS[@]}"; do
-        [ "$(status_of "$port" | grep -o '"role": *"voter"' | wc -l)" -eq "$1" ] || return 1
-    done
-}
-
-# put PORT KEY VALUE: succeeds if the write is acknowledged.
-put() {
-    local code
-    code="$(curl -s -o /dev/null -w '%{http_code}' -m "$CURL_SECONDS_MAX" \
-        -XPOST "http://localhost:$1/key?timeout=$REQUEST_TIMEOUT" -d "{\"$2\":\"$3\"}")" || return 1
-    [ "$code" = 200 ]
-}
-
-# reads PORT KEY VALUE [QUERY]: succeeds if the node returns that value.
-reads() {
-    local answer
-    answer="$(curl -s -m "$CURL_SECONDS_MAX" \
-        "http://localhost:$1/key/$2?timeout=$REQUEST_TIMEOUT${4:+&$4}")" || return 1
-    [ "$answer" = "{\"$2\":\"$3\"}" ]
-}
-
-ACKNOWLEDGED=()
-# write_run PORT PREFIX: sends several writes. Each is repeated until it is acknowledged.
-write_run() {
-    local i
-    for ((i = 0; i < WRITES_PER_RUN; i++)); do
-        wait_until "$CATCH_UP_SECONDS" put "$1" "$2-$i" "value-$2-$i" || return 1
-        ACKNOWLEDGED+=("$2-$i")
-    done
-}
-
-# every_write_is_on PORT [QUERY]
-every_write_is_on() {
-    local key
-    for key in "${ACKNOWLEDGED[@]}"; do
-        reads "$1" "$key" "value-$key" "${2:-}" || return 1
-    done
-}
-
-every_write_is_everywhere() {
-    local port
-    for port in "${PORTS[@]}"; do every_write_is_on "$port" || return 1; done
-}
-
-catches_up() { wait_until "$CATCH_UP_SECONDS" every_write_is_on "$1" consistency=stale; }
-
-inspect() { docker inspect -f "$1" "$2"; }
-is_healthy() { [ "$(inspect '{{.State.Health.Status}}' "$1")" = healthy ]; }
-all_healthy() { local id; for id in "${IDS[@]}"; do is_healthy "$id" || return 1; done; }
-was_restarted() {
-    local count running
-    read -r count running < <(inspect '{{.RestartCount}} {{.State.Running}}' "$1")
-    [ "$count" -ge 1 ] && [ "$running" = true ]
-}
-has_new_leader() { local seen; seen="$(leader_seen_by "$1")"; [ -n "$seen" ] && [ "$seen" != "$2" ]; }
-leader_index() { local seen; seen="$(leader_seen_by "$1")"; printf '%s' "${seen#node}"; }
-
-write_is_read_everywhere() {
-    local port
-    put "${PORTS[0]}" user1 batman || return 1
-    for port in "${PORTS[@]}"; do reads "$port" user1 batman || return 1; done
-}
-
-is_confined() {
-    local id
-    for id in "${IDS[@]}"; do
-        [ "$(inspect '{{.HostConfig.ReadonlyRootfs}} {{.Config.User}} {{.HostConfig.CapDrop}}' "$id")" = \
-            "true 10001:10001 [ALL]" ] || return 1
-    done
-}
-
-all_stopped_cleanly() {
-    local id
-    for id in "${IDS[@]}"; do
-        [ "$(inspect '{{.State.Running}} {{.State.ExitCode}}' "$id")" = "false 0" ] || return 1
-    done
-}
-
-if compose up -d >"$COMPOSE_WORK/up.log" 2>&1; then
-    pass "the image is built and five containers start"
-else
-    tail -n 30 "$COMPOSE_WORK/up.log" >&2
-    fail "the image is built and five containers start"
-    finish
+under_writes run_example "Start"
+check_containers
+under_writes restart_all
+under_writes run_example "Replace a lost volume"
+if [ "$*" = --full ]; then test_more_losses; fi
+start_over_with docker-compose.secure.yml
+test_tls
+if [ "$*" = --full ]; then
+    start_over_with docker-compose.yml
+    test_old_volumes
 fi
-IDS=()
-for i in 0 1 2 3 4; do IDS+=("$(compose ps -q "node$i")"); done
-
-check "every node sees five voters" wait_until "$START_SECONDS" all_see_voters 5
-[ "$FAILED" -eq 0 ] || finish
-check "every container passes its health check" wait_until "$START_SECONDS" all_healthy
-check "containers run without root, capabilities or a writable root" is_confined
-check "a write to node0 is read from all five" write_is_read_everywhere
-
-killed="$(leader_index "${PORTS[0]}")"
-other=$(((killed + 1) % 5))
-docker kill "${IDS[killed]}" >/dev/null
-check "node$killed, the leader, is killed: another node leads" \
-    wait_until "$CATCH_UP_SECONDS" has_new_leader "${PORTS[other]}" "node$killed"
-check "writes continue with four nodes" write_run "${PORTS[other]}" killed
-docker start "${IDS[killed]}" >/dev/null
-check "node$killed restarts and catches up" catches_up "${PORTS[killed]}"
-
-exited=$(((killed + 2) % 5))
-# The restart policy applies to a process that exits, not to docker kill.
-docker exec "${IDS[exited]}" sh -c 'kill -TERM 1'
-check "node$exited exits and is restarted by the policy" \
-    wait_until "$CATCH_UP_SECONDS" was_restarted "${IDS[exited]}"
-check "writes continue meanwhile" write_run "${PORTS[other]}" exited
-check "node$exited catches up" catches_up "${PORTS[exited]}"
-
-cut=$(((killed + 3) % 5))
-docker network disconnect "${PROJECT}_cluster" "${IDS[cut]}"
-check "node$cut loses its network: writes continue" write_run "${PORTS[other]}" cut
-docker network connect --alias "node$cut" "${PROJECT}_cluster" "${IDS[cut]}"
-check "node$cut reconnects and catches up" catches_up "${PORTS[cut]}"
-
-check "every acknowledged write is on every node" every_write_is_everywhere
-
-compose stop >/dev/null 2>&1
-check "all five stop cleanly" all_stopped_cleanly
-compose start >/dev/null 2>&1
-check "all five start again and elect a leader" wait_until "$START_SECONDS" has_leader "${PORTS[0]}"
-check "nothing was lost" wait_until "$CATCH_UP_SECONDS" every_write_is_everywhere
-
-compose stop >/dev/null 2>&1
-demo_passes() {
-    VAULTDB_BINARY="$BINARY" scripts/demo.sh --fast --compose --rate 50 --log "$COMPOSE_WORK/demo.log" >/dev/null && return
-    tail -n 80 "$COMPOSE_WORK/demo.log" >&2
-    return 1
-}
-check "the demo passes in containers" demo_passes
-
-compose down -v -t 1 >/dev/null 2>&1
-PROJECT="$PROJECT-secure"
-STACK=docker-compose.secure.yml
-export CLUSTER_SECRET_FILE="$COMPOSE_WORK/cluster-secret"
-head -c 32 /dev/urandom | base64 >"$CLUSTER_SECRET_FILE"
-# The directory is private. Without root, this lets the containers read the file.
-chmod 444 "$CLUSTER_SECRET_FILE"
-
-secure_starts() {
-    local i
-    compose up -d >"$COMPOSE_WORK/up.log" 2>&1 || { tail -n 30 "$COMPOSE_WORK/up.log" >&2; return 1; }
-    IDS=()
-    for i in 0 1 2; do IDS+=("$(compose ps -q "node$i")"); done
-    wait_until "$START_SECONDS" all_healthy
-}
-# secure_put CURL_OPTION...: prints the status of a write over TLS.
-secure_put() {
-    curl -s -o /dev/null -w '%{http_code}' -m "$CURL_SECONDS_MAX" --cacert "$COMPOSE_WORK/ca.pem" "$@" \
-        -XPOST "https://localhost:${PORTS[2]}/key?timeout=$REQUEST_TIMEOUT" -d '{"user1":"batman"}'
-}
-admin_writes() {
-    docker exec "${IDS[0]}" cat /data/ca.pem >"$COMPOSE_WORK/ca.pem"
-    [ "$(secure_put -H "Authorization: Bearer $(docker exec "${IDS[1]}" vaultdb token admin /data)")" = 200 ]
-}
-check "docker-compose.secure.yml starts three nodes that pass their health checks" secure_starts
-check "the admin can write over TLS" wait_until "$START_SECONDS" admin_writes
-check "without a token, nobody can" [ "$(secure_put)" = 401 ]
-finish
+step "passed"
