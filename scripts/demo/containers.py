@@ -45,11 +45,6 @@ class Containers:
         }
         self.restarter = threading.Thread(target=self.run, name="restarter", daemon=True)
 
-    @property
-    def wipeable(self):
-        """Not node0: it has no -join, so with an empty disk it would found a second cluster."""
-        return range(1, self.nodes)
-
     def __enter__(self):
         try:
             self.ids = execute([self.stack, "up"], UP_SECONDS_MAX, self.environment).split()

@@ -77,7 +77,7 @@ class Demo:
 
     def run(self):
         runner = Containers if self.args.compose else Processes
-        setup = f": five nodes as {runner.kind}, {self.args.rate} writes per second"
+        setup = f": five nodes as {runner.kind}, {self.args.rate} writes per second, seed {self.args.seed}"
         self.terminal.show([("VaultDB demo", "head"), (setup, "plain")])
         with runner(self.args.binary, self.directory, self.note) as cluster:
             self.formed = time.time()
@@ -113,7 +113,7 @@ class Demo:
         self.terminal.log("service", "a write to node0 can be read from all five nodes")
 
     def run_steps(self, cluster):
-        experiment = self.experiment = Experiment(cluster, self.watch, self.load, self.terminal, self.token)
+        experiment = self.experiment = Experiment(cluster, self.watch, self.load, self.terminal, self.token, self.args.seed)
         self.wait_healthy(cluster)
         plan = self.plan()
         self.terminal.log("load", f"{CLIENTS} clients, {self.args.rate} writes per second to all nodes; {len(plan)} faults")
@@ -189,6 +189,7 @@ def parse():
     parser.add_argument("--minutes", type=float, metavar="N", help=f"duration, with a fault every {INTERVAL_SECONDS} s")
     parser.add_argument("--steps", type=step_names, default=STEPS, metavar="A,B", help=f"some of {','.join(STEPS)}")
     parser.add_argument("--rate", type=int, default=RATE, metavar="N", help=f"writes per second (default {RATE})")
+    parser.add_argument("--seed", type=int, default=random.getrandbits(16), metavar="N", help="picks the nodes that fail (default: random)")
     parser.add_argument("--json", metavar="FILE", help="also write the results to this file")
     parser.add_argument("--log", default=LOG_FILE, metavar="FILE", help=f"file for events and details (default {LOG_FILE})")
     args = parser.parse_args()
@@ -220,7 +221,7 @@ def main():
             return 1
     if args.json:
         kind = Containers.kind if args.compose else Processes.kind
-        verdict.write_json(found, args.json, {"machine": described, "nodes_run_as": kind})
+        verdict.write_json(found, args.json, {"machine": described, "nodes_run_as": kind, "seed": args.seed})
     return 0 if found.passed else 1
 
 

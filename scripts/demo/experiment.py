@@ -4,6 +4,7 @@ Every wait has a limit. After a step that exceeds one, no further fault is injec
 """
 
 import json
+import random
 import time
 from dataclasses import dataclass
 
@@ -64,12 +65,13 @@ class Result:
 
 
 class Experiment:
-    def __init__(self, cluster, watch, load, terminal, token):
+    def __init__(self, cluster, watch, load, terminal, token, seed):
         self.cluster = cluster
         self.watch = watch
         self.load = load
         self.terminal = terminal
         self.token = token
+        self.random = random.Random(seed)
         self.result = None
         # When the fault was injected: monotonic and Unix time.
         self.moment = self.unix_moment = 0.0
@@ -81,11 +83,13 @@ class Experiment:
     def leader(self):
         return clusters.wait_until("a leader", SERVING_SECONDS_MAX, self.watch.leader)
 
-    def follower(self, turn, among=None):
-        """A node that does not lead; a different one for each `turn`."""
-        leader = self.leader()
-        others = [node for node in (among or range(self.cluster.nodes)) if node != leader]
-        return others[turn % len(others)]
+    def any_node(self):
+        return self.random.randrange(self.cluster.nodes)
+
+    def follower(self):
+        # Exactly one draw, so that the later choices of a seed do not depend on who leads.
+        distance = self.random.randrange(1, self.cluster.nodes)
+        return (self.leader() + distance) % self.cluster.nodes
 
     def begin(self, title, lasts=0.0):
         self.result = Result(title, time.monotonic() - self.terminal.start, lasts)

@@ -5,7 +5,6 @@ The newest writes may be lost here, so it runs only after those of the other ste
 
 import http.client
 import math
-import random
 import time
 from collections.abc import Sequence
 from dataclasses import dataclass, field
@@ -88,7 +87,7 @@ def destroy_and_restore(run: Experiment) -> tuple[Result, float]:
     run.load.start()
     run.wait("the load writes", ARCHIVED_SECONDS_MAX, lambda: run.load.acknowledged_since(run.load.begin))
     archived = wait_archived(run)
-    time.sleep(random.uniform(0.0, DELAY_SECONDS_MAX))
+    time.sleep(run.random.uniform(0.0, DELAY_SECONDS_MAX))
     result: Result = run.begin("wiped all five disks at once")
     run.cluster.kill(range(run.cluster.nodes), math.inf, wiped=True)
     # No retry may reach the restored cluster, where it would hide a lost write.

@@ -75,10 +75,6 @@ class Processes(clusters.BootstrappedVaultDb):
     def ports(self):
         return [self.client_port + node for node in range(self.nodes)]
 
-    @property
-    def wipeable(self):
-        return range(self.nodes)
-
     def data(self, node):
         return os.path.join(self.directory, f"node{node}")
 

@@ -6,6 +6,7 @@ import api
 import clusters
 import history
 import load
+from experiment import SERVING_SECONDS_MAX
 
 # Duration of the faults that end by themselves.
 HANG_SECONDS = 10
@@ -30,7 +31,7 @@ def name(node):
 
 
 def panic_store(run, turn):
-    node = run.follower(turn) if turn % 2 == 0 else run.leader()
+    node = run.follower() if turn % 2 == 0 else run.leader()
     before = restarts(run, node, "store")
     run.begin(f"crashed the store of {name(node)}")
     run.inject(node, "actor_panic", component="store")
@@ -41,7 +42,7 @@ def panic_store(run, turn):
 
 
 def hang_dispatcher(run, turn):
-    node = run.leader() if turn % 2 == 0 else run.follower(turn)
+    node = run.leader() if turn % 2 == 0 else run.follower()
     before = restarts(run, node, "dispatcher")
     run.begin(f"froze replication on {name(node)}")
     run.inject(node, "actor_hang", component="dispatcher", duration=f"{HANG_SECONDS}s")
@@ -60,8 +61,8 @@ def stall_disk(run, _):
     run.wait_healthy("leadership moved away from the slow disk")
 
 
-def kill_two(run, turn):
-    leader, other = run.leader(), run.follower(turn)
+def kill_two(run, _):
+    leader, other = run.leader(), run.follower()
     run.begin(f"killed the leader and {name(other)}", AWAY_SECONDS)
     run.cluster.kill([leader, other], AWAY_SECONDS)
     rest = set(range(run.cluster.nodes)) - {leader, other}
@@ -70,8 +71,8 @@ def kill_two(run, turn):
     run.wait_healthy("a new leader; both nodes restarted and caught up")
 
 
-def cut_network(run, turn):
-    leader, other = run.leader(), run.follower(turn)
+def cut_network(run, _):
+    leader, other = run.leader(), run.follower()
     minority = (leader, other)
     majority = [node for node in range(run.cluster.nodes) if node not in minority]
     run.begin(f"cut the leader and {name(other)} off from the others")
@@ -87,9 +88,9 @@ def cut_network(run, turn):
 
 
 def corrupt_file(run, turn):
-    node, file = run.follower(turn + 1, run.cluster.wipeable), FILES[turn % len(FILES)]
+    node, file = run.any_node(), FILES[turn % len(FILES)]
     run.damaged[node] += 1
-    before, rebuilt = member_id(run, node), restarts(run, node, "integrity")
+    before, rebuilt = wait_member_id(run, node), restarts(run, node, "integrity")
     run.begin(f"corrupted the {'Raft log' if file == 'wal' else 'data'} of {name(node)}")
     run.inject(node, "flip_bits", file=file)
     if file == "wal":
@@ -106,13 +107,12 @@ def corrupt_file(run, turn):
     run.wait_healthy("rebuilt from its peers under a new id", node)
 
 
-def wipe_disk(run, turn):
-    followers = [node for node in run.cluster.wipeable if node != run.leader()]
-    node = max(followers, key=lambda each: run.damaged[each])
+def wipe_disk(run, _):
+    node = run.damaged.index(max(run.damaged))
     if run.damaged[node] < DAMAGED_MAX:
-        node = run.follower(turn + 2, run.cluster.wipeable)
+        node = run.any_node()
     run.damaged[node] = 0
-    before = member_id(run, node)
+    before = wait_member_id(run, node)
     run.begin(f"wiped the disk of {name(node)}")
     run.cluster.kill([node], 0.0, wiped=True)
     others = set(range(run.cluster.nodes)) - {node}
@@ -190,6 +190,10 @@ def member_status(run, node):
 def member_id(run, node):
     member = member_status(run, node)
     return member["id"] if member else None
+
+
+def wait_member_id(run, node):
+    return run.wait(f"a leader knows {name(node)}", SERVING_SECONDS_MAX, lambda: member_id(run, node))
 
 
 def check_listing(run, node):

@@ -16,7 +16,7 @@ class ExperimentTest(unittest.TestCase):
     def setUp(self):
         self.watch = Watch([], lambda event: None)
         cluster = types.SimpleNamespace(broken=None, ports=[1, 2], nodes=2)
-        self.experiment = experiment.Experiment(cluster, self.watch, None, Terminal(list, io.StringIO()), "t")
+        self.experiment = experiment.Experiment(cluster, self.watch, None, Terminal(list, io.StringIO()), "t", 0)
         self.experiment.begin("a fault")
         self.addCleanup(setattr, experiment, "DETECT_SECONDS_MAX", experiment.DETECT_SECONDS_MAX)
         experiment.DETECT_SECONDS_MAX = 0.0
@@ -65,6 +65,17 @@ class ExperimentTest(unittest.TestCase):
         self.experiment.cluster.gave_up = [(self.experiment.moment - 1.0, 1), (self.experiment.moment + 0.1, 0)]
         self.assertIsNone(steps.gave_up(self.experiment, 1))
         self.assertEqual(steps.gave_up(self.experiment, 0), "node0 exited")
+
+    def test_the_seed_alone_picks_the_victim_among_all_nodes(self):
+        def victim(seed, leader):
+            watch = types.SimpleNamespace(leader=lambda: leader)
+            run = experiment.Experiment(types.SimpleNamespace(nodes=5), watch, None, None, "t", seed)
+            self.assertNotEqual(run.follower(), leader)
+            return run.any_node()
+
+        victims = [victim(seed, leader=0) for seed in range(50)]
+        self.assertEqual(set(victims), set(range(5)))
+        self.assertEqual(victims, [victim(seed, leader=3) for seed in range(50)])
 
     def test_a_broken_node_fails_the_step(self):
         self.experiment.cluster.broken = "node1 exited with code 1"
