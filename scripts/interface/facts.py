@@ -14,6 +14,8 @@ TOP = ""
 WIDTH = 130
 # Programs branch on the values of these top-level fields, and on those that are true or false.
 DECISIVE = ("code", "applied", "state")
+# It turns true when work in the background ends, so only its type is recorded.
+UNSETTLED = ("compared",)
 # Empty until the clock begins a new minute. Its items are like those of `figures`.
 VOLATILE = ("minute_figures",)
 # Short for what most answers have.
@@ -36,7 +38,7 @@ def of_json(value: Any, group: str = TOP) -> Iterator[Fact]:
                 yield group, f"{name}:{TYPES[type(field)]}"
             # The clients of etcd compare the text of an error.
             is_etcd_error = isinstance(field, str) and field.startswith("etcdserver: ")
-            if group == TOP and (name in DECISIVE or isinstance(field, bool) or is_etcd_error):
+            if group == TOP and name not in UNSETTLED and (name in DECISIVE or isinstance(field, bool) or is_etcd_error):
                 yield group, f"{name}={json.dumps(field)}".replace('"', "").replace(" ", "_")
             if isinstance(field, list | dict) and name not in VOLATILE:
                 yield from of_json(field, f"{group}.{name}")

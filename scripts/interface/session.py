@@ -67,7 +67,7 @@ class Session:
         return answer
 
     def _act(self, arguments: list[str], options: dict[str, str]) -> Answer:
-        environment = {name: value for name, value in os.environ.items() if not name.startswith("VAULTDB_")}
+        environment = {name: value for name, value in os.environ.items() if not name.startswith(("VAULTDB_", "ETCD_"))}
         while "=" in arguments[0]:
             name, _, environment[name] = arguments[0].partition("=")
             arguments = arguments[1:]
@@ -90,7 +90,13 @@ class Session:
                 (self.directory / name).write_text(text.replace("\\n", "\n") + "\n")
                 return Answer(set())
             case ["start", name, *flags]:
-                return self._start(name, flags, environment)
+                addresses = ["-haddr", self.variables[name], "-raddr", self.variables[f"{name}_raft"]]
+                return self._start(name, {"at": name} | options, ["-id", name, *addresses, *flags], environment)
+            case ["etcd", name, *flags]:
+                client, peer = (f"http://{self.variables[name + port]}" for port in ("_etcd", "_raft"))
+                environment |= {"ETCD_LISTEN_CLIENT_URLS": client, "ETCD_ADVERTISE_CLIENT_URLS": client}
+                environment |= {"ETCD_LISTEN_PEER_URLS": peer, "ETCD_INITIAL_ADVERTISE_PEER_URLS": peer}
+                return self._start(name, {"at": f"{name}_etcd"} | options, ["etcd", "--name", name, *flags], environment)
             case ["stop" | "wait" as verb, name]:
                 if verb == "stop":
                     self.nodes[name].terminate()
@@ -108,18 +114,18 @@ class Session:
             command, cwd=self.directory, env=environment, stdin=subprocess.DEVNULL, capture_output=True, timeout=TIMEOUT_SECONDS
         )
 
-    def _start(self, name: str, flags: list[str], environment: dict[str, str]) -> Answer:
+    def _start(self, name: str, options: dict[str, str], arguments: list[str], environment: dict[str, str]) -> Answer:
         assert name not in self.nodes or self.nodes[name].poll() is not None, f"{name} runs already"
 
         def is_ready() -> bool:
             try:
-                return words("200") <= over_http(self._request({"at": name}, "GET", "/readyz", {}, None), None).facts
+                return words("200") <= over_http(self._request(options, "GET", options.get("probe", "/readyz"), {}, None), None).facts
             except OSError:
                 return False
 
-        addresses = (self.variables[name], self.variables[f"{name}_raft"])
-        self.nodes[name] = clusters.start_node(self.binary, name, addresses, flags, self.directory, environment, is_ready, TIMEOUT_SECONDS)
-        code = self.nodes[name].returncode
+        node = self.nodes[name] = clusters.spawn([self.binary, *arguments], self.directory / f"{name}.log", environment, self.directory)
+        clusters.wait_until(f"{name} is ready", TIMEOUT_SECONDS, lambda: node.poll() is not None or is_ready(), POLL_SECONDS)
+        code = node.returncode
         return Answer(words("ready" if code is None else f"exit={code}"))
 
     def _flags(self, command: list[str], environment: dict[str, str]) -> Iterator[Fact]:
