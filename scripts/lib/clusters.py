@@ -75,18 +75,6 @@ def spawn(command, log, environment, directory=None) -> subprocess.Popen[bytes]:
         return subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=file, stderr=file, env=environment, cwd=directory)
 
 
-def start_node(binary, name, addresses, flags, directory, environment, is_ready, seconds) -> subprocess.Popen[bytes]:
-    """Starts a node of any release in `directory`, where it logs to NAME.log. Returns when it is ready or has exited."""
-    command = [binary, "-id", name, "-haddr", addresses[0], "-raddr", addresses[1], *flags]
-    node = spawn(command, os.path.join(directory, f"{name}.log"), environment, directory)
-    try:
-        wait_until(f"{name} is ready", seconds, lambda: node.poll() is not None or is_ready(), FORMED_POLL_SECONDS)
-    except BaseException:
-        node.kill()
-        raise
-    return node
-
-
 def log_tail(path) -> str:
     with open(path, "rb") as log:
         log.seek(max(0, os.path.getsize(path) - LOG_TAIL_BYTES))
