@@ -154,7 +154,7 @@ async fn listings_are_as_fresh_as_requested() {
     node.write("a").await;
     let (listing, _) = scan(&node, ScanFrom::Now(LINEARIZABLE), None).await.unwrap();
     node.fake.set(|fake| fake.reads_hang = true);
-    let failed = scan(&node, ScanFrom::Now(LINEARIZABLE), None).await;
+    let failed = node.worker.scan(ScanFrom::Now(LINEARIZABLE), two_keys(None), within(2_000)).await;
     assert_eq!(failed.map(|_| ()), Err(ReadError::NoLeader));
     scan(&node, ScanFrom::Listing(listing), None).await.unwrap();
     let stale = ScanFrom::Now(Consistency::Stale.into());
