@@ -8,21 +8,11 @@ use serde_json::{json, Value};
 use crate::features::archive_commands::KEY_FILE;
 use crate::support::cluster::{CONVERGE_LIMIT, FORM_LIMIT};
 use crate::support::commands::{fails, succeeds};
-use crate::support::frozen::{releases, Frozen};
+use crate::support::frozen::{assert_same, releases, releases_since, Frozen};
 use crate::support::{access, eventually, http, skip, vaultdb, Cluster, Plan, Request, SmallDisk};
 
 /// More than a migration has.
 const STEPS_MAX: usize = 20;
-
-/// Later releases may add fields.
-#[track_caller]
-fn assert_same(what: &str, found: &[Value], expected: &[Value]) {
-    assert_eq!(found.len(), expected.len(), "{what}: {found:?}");
-    for (found, expected) in found.iter().zip(expected) {
-        let is_same = expected.as_object().unwrap().iter().all(|(name, value)| found[name] == *value);
-        assert!(is_same, "{what}: {found} is not {expected}");
-    }
-}
 
 fn list(cluster: &Cluster, node: usize, target: &str, field: &str) -> Vec<Value> {
     eventually(&format!("node{node} answers {target}"), FORM_LIMIT, || {
@@ -67,9 +57,22 @@ fn check_history(cluster: &Cluster, node: usize, frozen: &Frozen) {
     );
 }
 
-fn check_tokens(cluster: &Cluster, node: usize, frozen: &Frozen) {
-    let Some(secrets) = frozen.expected["secrets"].as_object() else { return };
-    assert_same("tokens", &list(cluster, node, "/v1/tokens", "tokens"), frozen.list("tokens"));
+/// `expected` is what a release reported of a cluster, or of one moment of an archive.
+fn check_credentials(cluster: &Cluster, node: usize, expected: &Value) {
+    check_tokens(cluster, node, expected);
+    check_users(cluster, node, expected);
+    for (name, session) in expected["sessions"].as_object().into_iter().flatten() {
+        assert_eq!(read_statuses(cluster, node, session.as_str().unwrap(), name), [200, 403], "{name}");
+    }
+}
+
+fn check_tokens(cluster: &Cluster, node: usize, expected: &Value) {
+    let Some(secrets) = expected["secrets"].as_object() else { return };
+    assert_same(
+        "tokens",
+        &list(cluster, node, "/v1/tokens", "tokens"),
+        expected["tokens"].as_array().unwrap(),
+    );
     for (name, secret) in secrets {
         let expected = if name.ends_with("-revoked") { [401, 401] } else { [200, 403] };
         assert_eq!(read_statuses(cluster, node, secret.as_str().unwrap(), name), expected, "{name}");
@@ -86,8 +89,8 @@ fn read_statuses(cluster: &Cluster, node: usize, token: &str, folder: &str) -> [
 }
 
 /// The user NAME-user has the password NAME, and may read the keys under NAME/.
-fn check_users(cluster: &Cluster, node: usize, frozen: &Frozen) {
-    for user in frozen.list("users") {
+fn check_users(cluster: &Cluster, node: usize, expected: &Value) {
+    for user in expected["users"].as_array().into_iter().flatten() {
         let name = user.as_str().unwrap().strip_suffix("-user").unwrap();
         let sign_in =
             Request::post("/v3/auth/authenticate", json!({"name": user, "password": name}).to_string());
@@ -100,12 +103,19 @@ fn check_users(cluster: &Cluster, node: usize, frozen: &Frozen) {
     }
 }
 
+/// The nodes are started without the flag that gave one of the values, so all of them come from the data.
+fn check_settings(cluster: &Cluster, node: usize, frozen: &Frozen) {
+    let mut settings = list(cluster, node, "/v1/config", "settings");
+    settings.retain(|setting| setting["origin"] != "default");
+    assert_same("settings", &settings, frozen.list("settings"));
+}
+
 fn check_everything(cluster: &Cluster, frozen: &Frozen) {
     for node in cluster.running() {
         check_keys(cluster, node, frozen);
         check_history(cluster, node, frozen);
-        check_tokens(cluster, node, frozen);
-        check_users(cluster, node, frozen);
+        check_credentials(cluster, node, &frozen.expected);
+        check_settings(cluster, node, frozen);
         for key in ["snapshot", "tail"] {
             let first = frozen.list("keys").iter().find(|item| item["key"] == format!("{key}/once")).unwrap();
             let repeated = Request::put(format!("/v1/kv/{key}/once"), "once").header("Idempotency-Key", key);
@@ -200,7 +210,7 @@ fn cluster_of_each_release_opens_with_a_killed_node() {
 /// Its source is gone, so it is promoted by force.
 #[test]
 fn killed_standby_of_each_release_opens_and_is_promoted() {
-    for release in releases().skip_while(|release| *release != "0.4.0") {
+    for release in releases_since("0.4.0") {
         let frozen = Frozen::of(release, "standby");
         let mut cluster = frozen.prepare();
         frozen.unpack(&cluster.dir());
@@ -210,6 +220,7 @@ fn killed_standby_of_each_release_opens_and_is_promoted() {
         let promoted = cluster.ask(0, &Request::post("/v1/follow/promote", r#"{"force":true}"#));
         assert_eq!(promoted.json()["followed_revision"], frozen.expected["revision"], "{}", promoted.text());
         check_keys(&cluster, 0, &frozen);
+        check_credentials(&cluster, 0, &frozen.expected);
         cluster.must_put(0, "~new", "1");
     }
 }
@@ -228,20 +239,58 @@ fn offline(cluster: &Cluster, args: &[&str]) -> Command {
     command
 }
 
+/// Restores node0 with the cluster secret, if there is one, and starts it.
+fn restore(cluster: &mut Cluster, args: &[&str]) {
+    succeeds(offline(cluster, &[&["restore"], args].concat()).args(&cluster.nodes[0].flags));
+    cluster.restart(0);
+    wait_upgraded(cluster);
+}
+
 #[test]
 fn backup_of_each_release_is_verified_and_restored() {
     for release in releases() {
         let frozen = Frozen::of(release, "node");
-        let backup = frozen.backup().display().to_string();
+        let backup = frozen.file("backup");
         let told = String::from_utf8(succeeds(vaultdb().args(["backup", "verify", &backup]))).unwrap();
         let expected =
             format!("revision: {}\nkeys: {}\n", frozen.expected["revision"], frozen.list("keys").len());
         assert!(told.contains(&expected), "{told}");
         let mut cluster = frozen.prepare();
-        succeeds(&mut offline(&cluster, &["restore", &backup]));
-        cluster.restart(0);
-        wait_upgraded(&mut cluster);
+        restore(&mut cluster, &[&backup]);
         check_keys(&cluster, 0, &frozen);
+    }
+}
+
+#[test]
+fn plain_and_sealed_backups_of_each_release_restore_the_credentials() {
+    for release in releases_since("0.5.0") {
+        let frozen = Frozen::of(release, "node");
+        for extension in ["backup", "sealed.backup"] {
+            let mut cluster = frozen.prepare();
+            restore(&mut cluster, &[&frozen.file(extension)]);
+            check_keys(&cluster, 0, &frozen);
+            check_credentials(&cluster, 0, &frozen.expected);
+        }
+    }
+}
+
+/// That format has no tokens, and no owners of leases.
+#[test]
+fn snapshot_in_etcd_format_of_each_release_is_restored() {
+    for release in releases_since("0.5.0") {
+        let frozen = Frozen::of(release, "node");
+        let mut cluster = frozen.prepare();
+        restore(&mut cluster, &[&frozen.file("db")]);
+        assert_same("keys", &list(&cluster, 0, "/v1/kv", "items"), frozen.list("keys"));
+        check_users(&cluster, 0, &frozen.expected);
+    }
+}
+
+/// The folder of the first line of history has no number, but `--cluster` needs it.
+fn line_id(folder: &str) -> String {
+    match folder.contains('.') {
+        true => folder.to_owned(),
+        false => format!("{folder}.1"),
     }
 }
 
@@ -254,7 +303,7 @@ fn archives_of_each_release_are_verified_and_restored_at_each_moment() {
         folders.flat_map(|folder| [folder.join("plain"), folder.join("encrypted")]).collect();
     assert!(!archives.is_empty());
     let env = vec![("VAULTDB_BALLAST_BYTES", "0".to_owned())];
-    let mut cluster = Cluster::prepare(&Plan { env, ..Plan::nodes(1) });
+    let mut cluster = Cluster::prepare(&Plan { env, secure: true, etcd: true, ..Plan::nodes(1) });
     for archive in archives {
         let expected = std::fs::read(archive.with_extension("json")).unwrap();
         let (expected, archive) =
@@ -262,11 +311,16 @@ fn archives_of_each_release_are_verified_and_restored_at_each_moment() {
         succeeds(vaultdb().args(["backup", "verify", archive, "--identity", KEY_FILE]));
         for moment in expected["moments"].as_array().unwrap() {
             let to = moment["revision"].to_string();
-            succeeds(&mut offline(&cluster, &["restore", archive, "--to", &to, "--identity", KEY_FILE]));
-            cluster.restart(0);
+            let mut args = vec![archive, "--to", &to, "--identity", KEY_FILE];
+            let line = moment["line"].as_str().map(line_id);
+            if let Some(line) = &line {
+                args.extend(["--cluster", line]);
+            }
+            restore(&mut cluster, &args);
             for (what, target, field) in [("keys", "/v1/kv", "items"), ("leases", "/v1/leases", "leases")] {
                 assert_same(what, &list(&cluster, 0, target, field), moment[what].as_array().unwrap());
             }
+            check_credentials(&cluster, 0, moment);
             cluster.kill9(0);
             cluster.wipe(0);
         }
@@ -283,7 +337,8 @@ fn member_of_each_release_is_recovered() {
         cluster.restart(0);
         wait_upgraded(&mut cluster);
         check_keys(&cluster, 0, &frozen);
-        check_tokens(&cluster, 0, &frozen);
+        check_credentials(&cluster, 0, &frozen.expected);
+        check_settings(&cluster, 0, &frozen);
     }
 }
 

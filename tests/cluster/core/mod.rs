@@ -5,6 +5,7 @@
 pub mod backup;
 mod certificates;
 mod frozen_data;
+mod frozen_etcd_data;
 mod join;
 mod kill_all;
 mod kill_two;

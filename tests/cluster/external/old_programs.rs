@@ -13,6 +13,8 @@ use crate::support::{access, Cluster, Plan, Turn};
 mod program_of_0_3_0;
 #[path = "../../releases/0.4.0/clients/program.rs"]
 mod program_of_0_4_0;
+#[path = "../../releases/0.5.0/clients/program.rs"]
+mod program_of_0_5_0;
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 
@@ -48,10 +50,12 @@ where
 async fn programs_for_the_rust_client_of_each_release_run() {
     run_rust(program_of_0_3_0::run).await;
     run_rust(program_of_0_4_0::run).await;
+    run_rust(program_of_0_5_0::run).await;
 }
 
 #[test]
 fn programs_for_the_python_client_of_each_release_run() {
+    // The other releases added nothing to this client.
     for release in ["0.3.0", "0.4.0"] {
         let cluster = secure_node();
         let mut program = python(&format!("tests/releases/{release}/clients/program.py"));

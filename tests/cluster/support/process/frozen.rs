@@ -26,6 +26,21 @@ pub fn releases() -> impl Iterator<Item = &'static str> {
     lines.map(|line| line.split_once(' ').expect("a version and a commit").0)
 }
 
+pub fn releases_since(first: &'static str) -> impl Iterator<Item = &'static str> {
+    assert!(releases().any(|release| release == first), "{first} is no release");
+    releases().skip_while(move |release| *release != first)
+}
+
+/// Later releases may add fields.
+#[track_caller]
+pub fn assert_same(what: &str, found: &[Value], expected: &[Value]) {
+    assert_eq!(found.len(), expected.len(), "{what}: {found:?}");
+    for (found, expected) in found.iter().zip(expected) {
+        let is_same = expected.as_object().unwrap().iter().all(|(name, value)| found[name] == *value);
+        assert!(is_same, "{what}: {found} is not {expected}");
+    }
+}
+
 pub struct Frozen {
     /// What the release itself reported.
     pub expected: Value,
@@ -35,7 +50,7 @@ pub struct Frozen {
 }
 
 impl Frozen {
-    /// `name` is `node`, `cluster` or `standby`.
+    /// `name` is that of a `.tar.gz` file of the release, such as `node`.
     pub fn of(release: &str, name: &str) -> Self {
         eprintln!("the {name} of release {release}");
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/releases").join(release).join(name);
@@ -53,8 +68,8 @@ impl Frozen {
         self.expected[field].as_array().map_or(&[], Vec::as_slice)
     }
 
-    pub fn backup(&self) -> PathBuf {
-        self.path.with_extension("backup")
+    pub fn file(&self, extension: &str) -> String {
+        self.path.with_extension(extension).display().to_string()
     }
 
     /// Stopped nodes without data, on new ports. There is one more than the data has, which can join.
@@ -67,17 +82,19 @@ impl Frozen {
 
     /// Creates the data directories of the nodes in `dir`.
     pub fn unpack(&self, dir: &Path) {
-        let archive = self.path.with_extension("tar.gz");
+        let archive = self.file("tar.gz");
         succeeds(Command::new("tar").args(["--no-same-owner", "-xmzf"]).arg(archive).arg("-C").arg(dir));
     }
 }
 
-/// Nodes call the addresses in their data until they know the new ones. This socket does not listen, so it refuses them, and it keeps
-/// other programs from listening there. Tests that run at the same time share the address.
+/// Nodes call the addresses in their data until they know the new ones. This socket does not listen, so it refuses them, and it cannot
+/// be bound if another program listens there. Tests that run at the same time share the address.
 fn reserve(address: &str) -> OwnedFd {
     let socket =
         socket_with(AddressFamily::INET, SocketType::STREAM, SocketFlags::CLOEXEC, None).expect("a socket");
     sockopt::set_socket_reuseport(&socket, true).expect("Linux has this option");
+    // Closed connections of an earlier cluster in etcd's place may still have the address.
+    sockopt::set_socket_reuseaddr(&socket, true).expect("every system has this option");
     let address: SocketAddr = address.parse().expect("an address");
     bind(&socket, &address).unwrap_or_else(|error| panic!("cannot reserve {address}: {error}"));
     socket
