@@ -1,5 +1,5 @@
 //! A cluster is upgraded one node at a time under load and loses nothing. A node can go back until the cluster version rises;
-//! after that, the old release refuses to start and leaves the data as it is.
+//! after that, the old release refuses to start and leaves the data as it is. If it does not rise, the whole cluster can go back.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -17,6 +17,12 @@ const LOAD_LIMIT: Duration = Duration::from_secs(20);
 const EXIT_LIMIT: Duration = Duration::from_secs(20);
 /// A line for each release, the last one last: its version and its commit.
 const RELEASES: &str = include_str!("../../../scripts/releases.txt");
+/// The log is purged early, so that a node without data needs a snapshot.
+const SETTINGS: [(&str, &str); 3] = [
+    ("VAULTDB_BACKUP_CHANGES_INTERVAL", "100ms"),
+    ("VAULTDB_SNAPSHOT_LOGS_SINCE_LAST", "300"),
+    ("VAULTDB_SNAPSHOT_LOGS_TO_KEEP", "200"),
+];
 
 struct Release {
     binary: PathBuf,
@@ -39,7 +45,7 @@ fn wait_version(cluster: &Cluster, min: u64) -> u64 {
 }
 
 fn env_of(release: &Release) -> Vec<(&'static str, String)> {
-    release.env.iter().cloned().chain([("VAULTDB_BACKUP_CHANGES_INTERVAL", "100ms".into())]).collect()
+    release.env.iter().cloned().chain(SETTINGS.map(|(name, value)| (name, value.to_owned()))).collect()
 }
 
 /// Lets the node lead until it has archived the current revision.
@@ -54,13 +60,21 @@ fn archive_by(cluster: &Cluster, node: usize) {
     });
 }
 
+/// A directory is not listed atomically, so a reader can miss a segment that is written meanwhile, and see the next. A real gap stays.
 fn assert_one_whole_line(reader: &Release, archive: &Path) {
-    let backup =
-        |words: &[&str]| succeeds(Command::new(&reader.binary).arg("backup").args(words).arg(archive));
-    backup(&["verify"]);
-    let listed: Value = serde_json::from_slice(&backup(&["list", "--output=json"])).unwrap();
-    let lines = listed["clusters"].as_array().unwrap();
-    assert!(lines.len() == 1 && lines[0]["gaps"][0].is_null(), "{listed}");
+    let backup = |words: &[&str]| {
+        let output = Command::new(&reader.binary).arg("backup").args(words).arg(archive).output().unwrap();
+        match output.status.success() && output.stderr.is_empty() {
+            true => Ok(output.stdout),
+            false => Err(String::from_utf8_lossy(&output.stderr).into_owned()),
+        }
+    };
+    eventually("the archive is one line without a gap", LOAD_LIMIT, || {
+        backup(&["verify"])?;
+        let listed: Value = serde_json::from_slice(&backup(&["list", "--output=json"])?).unwrap();
+        let lines = listed["clusters"].as_array().unwrap();
+        (lines.len() == 1 && lines[0]["gaps"][0].is_null()).then_some(()).ok_or(listed.to_string())
+    });
 }
 
 fn start(cluster: &mut Cluster, node: usize, release: &Release) {
@@ -78,6 +92,30 @@ fn exchange(cluster: &mut Cluster, node: usize, release: &Release, load: &Load) 
     load.wait_acked(50, LOAD_LIMIT);
 }
 
+/// The node loses its disk, and gets a snapshot of `leader`. Then it leads.
+fn rebuild(cluster: &mut Cluster, node: usize, leader: usize) {
+    eventually(&format!("node{leader} has purged its log"), FORM_LIMIT, || {
+        let raft = &cluster.status(leader).0["raft"];
+        raft["purged"].as_u64().filter(|index| *index > 0).ok_or(raft.to_string())
+    });
+    archive_by(cluster, leader);
+    cluster.kill9(node);
+    cluster.wipe(node);
+    cluster.start_node(node, Some(&cluster.join_flag(leader)));
+    cluster.wait_formed();
+    archive_by(cluster, node);
+}
+
+/// Leaves node2 stopped.
+fn old_release_is_refused(cluster: &mut Cluster, old: &Release, version: u64) {
+    cluster.kill9(2);
+    start(cluster, 2, old);
+    let node = &mut cluster.nodes[2];
+    assert_eq!(node.reap(EXIT_LIMIT).code, Some(1), "{}", node.log_tail());
+    let told = format!("cluster version {version}, supported ");
+    assert!(node.log_text().contains(&told), "{}", node.log_tail());
+}
+
 /// `newest`: the newest cluster version that the new release supports.
 fn upgrade_loses_nothing(old: &Release, new: &Release, newest: u32) {
     let archive = tempfile::tempdir().unwrap();
@@ -89,7 +127,11 @@ fn upgrade_loses_nothing(old: &Release, new: &Release, newest: u32) {
     cluster.must_put(0, "old", "before");
     let load = Load::start(&cluster.ports(), &LoadPlan::new("upgrade", 4));
     load.wait_acked(100, LOAD_LIMIT);
-    for (node, release) in [(0, new), (1, new), (1, old), (2, new)] {
+    exchange(&mut cluster, 0, new, &load);
+    // Each release installs a snapshot of the other. Meanwhile, node2 keeps the version from rising.
+    rebuild(&mut cluster, 1, 0);
+    rebuild(&mut cluster, 0, 1);
+    for (node, release) in [(1, new), (1, old), (2, new)] {
         exchange(&mut cluster, node, release, &load);
     }
     assert_eq!(wait_version(&cluster, before), before, "node1 still has the old release");
@@ -97,17 +139,19 @@ fn upgrade_loses_nothing(old: &Release, new: &Release, newest: u32) {
     exchange(&mut cluster, 1, new, &load);
     assert_eq!(wait_version(&cluster, newest), newest);
     if newest > before {
-        cluster.kill9(2);
-        start(&mut cluster, 2, old);
-        let code = eventually("the old release ends", EXIT_LIMIT, || {
-            cluster.nodes[2].exited().ok_or("it runs".into())
-        });
-        assert_eq!(code, Some(1), "{}", cluster.nodes[2].log_tail());
-        let told = format!("cluster version {newest}, supported ");
-        assert!(cluster.nodes[2].log_text().contains(&told), "{}", cluster.nodes[2].log_tail());
+        old_release_is_refused(&mut cluster, old, newest);
         start(&mut cluster, 2, new);
         cluster.wait_formed();
         load.wait_acked(50, LOAD_LIMIT);
+    } else {
+        // No node of the old release has held the others back, and it must still read all that they have written.
+        for node in 0..3 {
+            exchange(&mut cluster, node, old, &load);
+        }
+        assert_one_whole_line(old, archive.path());
+        for node in 0..3 {
+            exchange(&mut cluster, node, new, &load);
+        }
     }
     // The history reaches back to the version that the old release wrote.
     let revision = cluster.must_put(0, "old", "after");
