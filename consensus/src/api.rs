@@ -193,7 +193,7 @@ pub struct Member {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MemberStatus {
     pub member: Member,
-    /// A new voter counts as one only after the joint stage of the change: from then on a majority with it suffices.
+    /// A new voter counts as one only once the change is complete: from then on a majority with it suffices.
     pub role: MemberRole,
     /// Whether the node was in contact with it within the last two seconds.
     pub reachable: bool,

@@ -102,8 +102,8 @@ impl Timing {
         self.vote_pause() * 3 / 4
     }
 
-    /// How long a node votes for nobody else after it heard from a leader. openraft forgets this lease when the process
-    /// ends, so a restarted node waits as long before its first vote.
+    /// How long a node votes for nobody else after it heard from a leader. That moment is not
+    /// stored, so a restarted node waits as long before its first vote.
     pub fn vote_pause(&self) -> Duration {
         Duration::from_millis(self.election_timeout_ms_min)
     }

@@ -11,11 +11,11 @@ use futures::FutureExt;
 use openraft::async_runtime::WatchReceiver;
 use openraft::entry::RaftEntry;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, TransferLeaderRequest, VoteRequest, VoteResponse,
 };
 use openraft::RaftState;
 use tokio::sync::oneshot;
-use vaultdb_kv::{DiskBudget, NodeId};
+use vaultdb_kv::{version, DiskBudget, NodeId};
 use vaultdb_storage::LogId;
 
 use crate::context::Context;
@@ -36,7 +36,7 @@ use crate::membership::site_exchange::learn_sites;
 use crate::membership::standing::StandingWatch;
 use crate::raft::log_progress::LogProgress;
 use crate::raft::state_machine::raft_snapshot;
-use crate::raft::type_config::{log_id, raft_log_id, raft_vote, vote, Entry, TypeConfig};
+use crate::raft::type_config::{log_id, raft_log_id, raft_vote, vote, Entry, RaftVote, TypeConfig};
 use crate::read_index::barrier::ReadBarrier;
 use crate::read_index::confirmation::{index_answer, ReadIndex};
 use crate::repair::agreement::Agreement;
@@ -129,10 +129,10 @@ impl PeerService for Running {
             match result {
                 Ok(answer) => {
                     // The sender does not lead if there is a higher vote.
-                    if !matches!(answer, AppendEntriesResponse::HigherVote(_)) {
+                    if !matches!(answer, Err(AppendError::HigherVote(_))) {
                         self.heard_leader(term, arrived);
                     }
-                    Response::Append(append_answer(answer))
+                    Response::Append(self.append_answer(answer))
                 }
                 Err(e) => Response::Refused(e.to_string()),
             }
@@ -223,7 +223,19 @@ impl Running {
         self.read_index.leases.grant(term, at);
     }
 
-    /// Answers once openraft has accepted the leader. The append is answered only when everything before it is durable: on a slow
+    fn append_answer(&self, result: AppendResult<TypeConfig>) -> AppendAnswer {
+        let leader_reads_hints = || self.context.store.applied().version >= version::CONFLICT_HINTS;
+        match result {
+            Ok(_) => AppendAnswer::Success,
+            Err(AppendError::HigherVote(higher)) => AppendAnswer::HigherVote(vote(&higher)),
+            Err(AppendError::Conflict { hint: Some(hint), .. }) if leader_reads_hints() => {
+                AppendAnswer::HintedConflict(hint.log_ids.iter().map(log_id).collect())
+            }
+            Err(AppendError::Conflict { .. }) => AppendAnswer::Conflict,
+        }
+    }
+
+    /// Answers once openraft has accepted the leader. The append is answered only when the leader's vote is durable here: on a slow
     /// disk the leader would conclude that it has lost its quorum, and this node that it has lost the leader.
     async fn heartbeat(self: Arc<Self>, append: Append) -> Response {
         let (term, leader, arrived) = (append.vote.term, raft_vote(append.vote), Instant::now());
@@ -249,11 +261,22 @@ impl Running {
 
     async fn vote(&self, call: VoteCall) -> Response {
         self.wait_to_vote(&call).await;
-        let voted = self.context.raft.vote(vote_request(call)).await;
+        let mut request = vote_request(&call);
+        if call.leadership_transfer {
+            request.leadership_transfer_from = self.predecessor_of(&call).await;
+        }
+        let voted = self.context.raft.vote(request).await;
         if voted.as_ref().is_ok_and(|answer| answer.vote_granted) {
             self.election_clock.reset(Instant::now());
         }
         vote_answer(voted)
+    }
+
+    /// The vote of the leader that hands over to this candidate, if this node follows that leader. The call need not name it: a
+    /// successor campaigns in the next term, and a term has one leader.
+    async fn predecessor_of(&self, call: &VoteCall) -> Option<RaftVote> {
+        let own = self.context.raft.with_raft_state(|state| *state.vote_ref()).await.ok()?;
+        (own.committed && own.leader_id.term + 1 == call.vote.term).then_some(own)
     }
 
     async fn pre_vote(&self, call: VoteCall) -> Response {
@@ -262,7 +285,7 @@ impl Running {
         if self.log_progress.is_saving_vote() || self.election_clock.goes_before(&call, &self.context) {
             return Response::Refused("another election is in progress".into());
         }
-        vote_answer(self.context.raft.pre_vote(vote_request(call)).await)
+        vote_answer(self.context.raft.pre_vote(vote_request(&call)).await)
     }
 
     /// Requests of a leader that looks for a successor.
@@ -290,8 +313,8 @@ impl Running {
         }
     }
 
-    /// A restarted node has forgotten which leader it heard from, and with it the leader's lease. So its vote waits until every
-    /// lease that it may have granted before has ended. A leader that hands over ends its lease itself.
+    /// A restarted node has forgotten when it last heard from a leader. So its vote waits until every lease that it may have granted
+    /// before has ended; openraft would refuse it meanwhile. A leader that hands over ends its lease itself.
     async fn wait_to_vote(&self, call: &VoteCall) {
         if !call.leadership_transfer {
             tokio::time::sleep_until(self.votes_from.into()).await;
@@ -367,19 +390,8 @@ fn append_request(append: Append) -> io::Result<AppendEntriesRequest<TypeConfig>
     })
 }
 
-fn append_answer(answer: AppendEntriesResponse<TypeConfig>) -> AppendAnswer {
-    match answer {
-        AppendEntriesResponse::Success => AppendAnswer::Success,
-        AppendEntriesResponse::PartialSuccess(m) => AppendAnswer::Partial(m.as_ref().map(log_id)),
-        AppendEntriesResponse::Conflict => AppendAnswer::Conflict,
-        AppendEntriesResponse::HigherVote(v) => AppendAnswer::HigherVote(vote(&v)),
-    }
-}
-
-fn vote_request(call: VoteCall) -> VoteRequest<TypeConfig> {
-    let mut request = VoteRequest::new(raft_vote(call.vote), call.last.map(raft_log_id));
-    request.leadership_transfer = call.leadership_transfer;
-    request
+fn vote_request(call: &VoteCall) -> VoteRequest<TypeConfig> {
+    VoteRequest::new(raft_vote(call.vote), call.last.map(raft_log_id))
 }
 
 fn vote_answer<E: std::fmt::Display>(result: Result<VoteResponse<TypeConfig>, E>) -> Response {

@@ -103,7 +103,6 @@ pub struct RaftThread {
 
 /// Opens the stores and starts the thread. Returns once the node takes part; nothing keeps running after an error.
 pub fn start(mut config: ConsensusConfig) -> Result<(Arc<Running>, RaftThread), StartError> {
-    let begun = Instant::now();
     let stores = match config.stores.take() {
         Some(stores) => stores,
         None => Stores::open(&config.node)?,
@@ -117,7 +116,7 @@ pub fn start(mut config: ConsensusConfig) -> Result<(Arc<Running>, RaftThread), 
             Err(e) => return drop(started.send(Err(StartError::Thread(e)))),
         };
         runtime.block_on(async move {
-            match start_node(config, stores, begun).await {
+            match start_node(config, stores).await {
                 Ok(running) => {
                     drop(started.send(Ok(running)));
                     // An error means that every handle was dropped.
@@ -134,19 +133,16 @@ pub fn start(mut config: ConsensusConfig) -> Result<(Arc<Running>, RaftThread), 
     Ok((running, RaftThread { stop, handle: Mutex::new(Some(handle)) }))
 }
 
-async fn start_node(
-    mut config: ConsensusConfig,
-    stores: Stores,
-    begun: Instant,
-) -> Result<Arc<Running>, StartError> {
+async fn start_node(mut config: ConsensusConfig, stores: Stores) -> Result<Arc<Running>, StartError> {
     let started = Instant::now();
     let stages = Arc::new(Stages::new(stores.log.fsync_histogram()));
     let transfers = Arc::new(Transfers::default());
     let log = LogAdapter::new(stores.log.clone(), stores.store.clone(), stages.clone());
     let log_progress = log.progress.clone();
-    // A node that never saved a vote never heard from a leader. One that did was another process, which ended before `begun`.
-    let votes_from = stores.log.vote().map_or(begun, |_| begun + config.node.raft.timing.vote_pause());
+    // A node that never saved a vote never heard from a leader.
+    let vote_pause = stores.log.vote().map_or(Duration::ZERO, |_| config.node.raft.timing.vote_pause());
     let context = Arc::new(start_raft(&mut config, &stores, &stages, &transfers, log).await?);
+    let votes_from = Instant::now() + vote_pause;
     config.node.data_dir.iter().for_each(|data_dir| load_hints(&context, data_dir));
     config.listener.start().map_err(StartError::Thread)?;
 
@@ -176,7 +172,7 @@ async fn start_node(
         reception: Arc::new(Reception::new(stores.store, transfers.clone())),
         agreement: Arc::default(),
         integrity: Arc::default(),
-        election_clock: Arc::new(ElectionClock::new(begun, &config.node.raft.timing)),
+        election_clock: Arc::new(ElectionClock::new(Instant::now())),
         read_index: read_index.clone(),
         context,
         proposer,
@@ -284,7 +280,6 @@ async fn start_raft(
     let pacing = Arc::new(Pacing::new(config.node.raft.pre_vote));
     let network = Network {
         appends_in_flight_max: config.node.raft.appends_in_flight_max,
-        log: log.clone(),
         pacing: pacing.clone(),
         connections: connections.clone(),
         round_trips: stages.round_trips.clone(),
@@ -338,7 +333,7 @@ fn raft_config(config: &ConsensusConfig) -> Result<Arc<Config>, StartError> {
     let raft = Config {
         cluster_name: config.me.cluster_id.clone(),
         heartbeat_interval: timing.heartbeat_interval_ms,
-        // openraft uses its longest timeout as the lease, and its shortest as the limit for a vote request.
+        // openraft uses its longest timeout as the lease, and its shortest as the limit for a pre-vote.
         election_timeout_max: timing.election_timeout_ms_min,
         election_timeout_min: timing.election_timeout_ms_min - 1,
         // `ElectionTimer` starts elections instead, right after the lease.

@@ -11,10 +11,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::failpoint;
 
-/// What this build supports. The newest version of release 0.2.0 is 1, that of 0.3.0 is 2, and that of 0.4.0 is 3.
-/// Version 4 is not released yet, so new entries, messages and formats may still be added to it.
+/// What this build supports. The newest version of release 0.2.0 is 1, that of 0.3.0 is 2, that of 0.4.0 is 3, and that of
+/// 0.5.0 is 4. Version 5 is not released yet, so new entries, messages and formats may still be added to it.
 const OLDEST: u32 = 1;
-const NEWEST: u32 = 4;
+const NEWEST: u32 = 5;
 
 /// The first version with access tokens.
 pub const ACCESS_TOKENS: u32 = 2;
@@ -57,6 +57,8 @@ pub const READER_MAJORITY: u32 = 4;
 pub const RELAYED_IPS: u32 = 4;
 /// The first version whose nodes can run in etcd's place.
 pub const ETCD_MODE: u32 = 4;
+/// The first version in which a follower that refuses an append says where its log ends.
+pub const CONFLICT_HINTS: u32 = 5;
 
 /// The cluster version of a new cluster, or one of release 0.1.0, until a leader sets it. Every release supports it.
 pub const UNSET: u32 = 0;

@@ -51,17 +51,9 @@ pub fn is_exit_expected(process: ProcessId) -> bool {
     MAY_EXIT.lock().contains(&process)
 }
 
-/// The only allowed panic: docs/upstream/openraft-cancelled-join.md.
-const KNOWN_PANIC: &str = "RaftCore should have already quit";
-
-/// Every panic is a violation, except for the known one while the process exits.
+/// Every panic is a violation.
 pub fn check_panics() {
-    std::panic::set_hook(Box::new(|info| {
-        let process = machine::process();
-        if !(is_exit_expected(process) && info.to_string().contains(KNOWN_PANIC)) {
-            fail(&format!("process {process}: {info}"));
-        }
-    }));
+    std::panic::set_hook(Box::new(|info| fail(&format!("process {}: {info}", machine::process()))));
 }
 
 /// Ends the run after a violation.

@@ -34,13 +34,8 @@ pub struct ElectionClock {
 }
 
 impl ElectionClock {
-    /// `begun`: when this node began to start. Starting counts as waiting, but at most for the shortest timeout: the random
-    /// part keeps nodes that start together from campaigning at once.
-    pub fn new(begun: Instant, timing: &Timing) -> Self {
-        let now = Instant::now();
-        let counts = now.saturating_duration_since(begun).min(timing.vote_pause());
-        let since = Mutex::new(now.checked_sub(counts).unwrap_or(now));
-        Self { since, entries: Mutex::default(), first_asked: Mutex::default() }
+    pub fn new(since: Instant) -> Self {
+        Self { since: Mutex::new(since), entries: Mutex::default(), first_asked: Mutex::default() }
     }
 
     /// Restarts the timer at `at`, unless it was restarted later.
@@ -226,7 +221,7 @@ mod tests {
 
     #[test]
     fn followers_with_the_latest_entries_campaign_first_but_never_within_the_lease() {
-        let clock = ElectionClock::new(Instant::now(), &TIMING);
+        let clock = ElectionClock::new(Instant::now());
         let range = || [250, 400].map(|ms| clock.adjust(Duration::from_millis(ms), &TIMING).as_millis());
         for (trails, expected) in [(false, [250, 325]), (true, [325, 400])] {
             clock.note_entries(clock.since(), trails);
@@ -259,7 +254,7 @@ mod tests {
 
     #[test]
     fn the_clock_only_advances() {
-        let clock = ElectionClock::new(Instant::now(), &TIMING);
+        let clock = ElectionClock::new(Instant::now());
         let now = Instant::now() + Duration::from_secs(1);
         clock.reset(now);
         clock.reset(now - Duration::from_millis(500));

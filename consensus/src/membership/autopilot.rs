@@ -91,7 +91,7 @@ fn find_change(
         let matched = replication.get(&id).and_then(|m| m.as_ref()).map(|m| m.index());
         matched.is_some_and(|m| m + rules.trailing_entries_max >= last)
     };
-    let ready = membership.learner_ids().filter(|id| alive(*id) && caught_up(*id)).collect();
+    let ready = membership.non_write_voter_ids().filter(|id| alive(*id) && caught_up(*id)).collect();
     let members = membership.nodes().map(|(id, _)| *id);
     observations.update(members.filter(|id| !is_in_lost_zone(changes, *id)).collect(), ready);
     // openraft makes one change at a time: wait until the last one is committed.
@@ -204,7 +204,7 @@ fn next_change(membership: &Membership, view: &View<'_>) -> Option<Change> {
     }
     let replaced =
         |id: &NodeId| !(view.alive)(*id) && latest_id(membership, view, *id).is_some_and(|l| l > *id);
-    if let Some(id) = membership.learner_ids().find(replaced) {
+    if let Some(id) = membership.non_write_voter_ids().find(replaced) {
         return Some(Change::RemoveReplaced { id });
     }
     let promotions = promotable(membership, view).map(|id| (id, voters_with(membership, view, id)));
@@ -224,7 +224,7 @@ fn latest_id(membership: &Membership, view: &View<'_>, id: NodeId) -> Option<Nod
 /// The learners that are ready to vote and may.
 fn promotable<'a>(membership: &'a Membership, view: &'a View<'_>) -> impl Iterator<Item = NodeId> + 'a {
     let stays_learner = |id| membership.get_node(&id).is_some_and(|node| node.stays_learner);
-    membership.learner_ids().filter(move |id| {
+    membership.non_write_voter_ids().filter(move |id| {
         (view.ready)(*id) && !stays_learner(*id) && latest_id(membership, view, *id) == Some(*id)
     })
 }
@@ -244,7 +244,7 @@ fn voters_with(membership: &Membership, view: &View<'_>, id: NodeId) -> BTreeSet
 
 /// A dead learner, or a dead voter if the others keep a quorum without it.
 fn find_dead(membership: &Membership, view: &View<'_>) -> Option<Change> {
-    if let Some(id) = membership.learner_ids().find(|id| (view.dead)(*id)) {
+    if let Some(id) = membership.non_write_voter_ids().find(|id| (view.dead)(*id)) {
         return Some(Change::RemoveDead { id, is_voter: false });
     }
     let id = membership.voter_ids().find(|id| (view.dead)(*id))?;

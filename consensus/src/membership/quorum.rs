@@ -127,9 +127,9 @@ pub fn lag_entries(context: &Context, id: NodeId) -> Option<u64> {
 
 /// The voters of which a majority is enough, whichever node fails next.
 ///
-/// In the joint stage of a change, a majority of the old voters has to agree as well: when two voters become three, neither of
-/// the two may fail. The stage ends when the leader has committed the new configuration. Another node may count it as ended
-/// once it has that configuration from the leader: whichever of the two fails, the other one continues with it.
+/// Until a change is complete, a majority of the old voters may be needed as well. It is complete when the leader has committed the
+/// new configuration. Another node may count it as complete once it has that configuration from the leader: whichever of the two
+/// fails, the other one continues with it.
 pub fn voters_in_force(
     state: ServerState,
     effective: &Membership,

@@ -28,7 +28,7 @@ pub struct Merged {
 
 /// Whether the follower has all committed entries with this append.
 pub fn is_current(rpc: &Append) -> bool {
-    rpc.entries.last().map(|entry| entry.log_id).or(rpc.prev_log_id) >= rpc.leader_commit
+    rpc.last_log_id() >= rpc.leader_commit
 }
 
 /// Each append comes with room for [`READ_BYTES_MAX`] in a window of `full_appends_max` times as much. The caller keeps what the

@@ -40,15 +40,6 @@ impl LogAdapter {
         Self { log, store, stages, progress: Arc::default() }
     }
 
-    /// The id of the entry that is `distance` entries before the last one, if the log still has it.
-    pub fn id_before_last(&self, distance: u64) -> Option<LogId> {
-        let bounds = self.log.bounds();
-        let index = bounds.last?.index.checked_sub(distance)?;
-        let is_kept = bounds.purged.is_none_or(|purged| purged.index < index);
-        let entries = is_kept.then(|| self.read(index..index + 1, READ_BYTES_MAX))?.ok()?;
-        entries.first().map(|entry| log_id(&entry.log_id))
-    }
-
     fn read(&self, range: Range<u64>, bytes_max: usize) -> io::Result<Vec<Entry>> {
         let read = self.log.read(range, bytes_max).and_then(|entries| {
             let entry =

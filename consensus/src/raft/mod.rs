@@ -1,13 +1,11 @@
 //! openraft and what it needs of us: a log, a state machine and a network.
 
 mod append_stream;
-mod known_prefix;
 pub mod log_progress;
 pub mod log_storage;
 pub mod network;
 pub mod pacing;
 mod rpc;
-mod runtime;
 pub mod state_machine;
 #[cfg(test)]
 mod storage_suite;

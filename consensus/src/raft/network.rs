@@ -4,13 +4,13 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures::{stream, Stream, StreamExt, TryFutureExt};
+use futures::{stream, Stream, StreamExt};
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{ReplicationClosed, StreamingError};
 use openraft::network::RPCOption;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
+    VoteRequest, VoteResponse,
 };
 use openraft::{OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 use vaultdb_kv::{Backoff, Histogram, NodeId};
@@ -18,13 +18,11 @@ use vaultdb_storage::log::Payload;
 use vaultdb_storage::{Snapshot, Vote};
 
 use super::append_stream::{is_current, paced, Merged};
-use super::known_prefix::{KnownPrefix, DISTANCE_ENTRIES};
-use super::log_storage::{LogAdapter, READ_BYTES_MAX};
+use super::log_storage::READ_BYTES_MAX;
 use super::pacing::Pacing;
 use super::rpc::{append, append_answer, append_result, rpc_error, streaming_error, unexpected, within, Rpc};
-use super::runtime::DISK_MS_MAX;
 use super::type_config::{
-    index_of, log_id, raft_log_id, raft_vote, vote, RaftLogId, RaftSnapshot, RaftVote, TypeConfig,
+    index_of, log_id, raft_log_id, raft_vote, vote, RaftSnapshot, RaftVote, TypeConfig,
 };
 use crate::log_entry::PeerNode;
 use crate::snapshot::room::LACKS_SPACE;
@@ -32,8 +30,10 @@ use crate::snapshot::send::{self, SendLimit, STEP_MAX};
 use crate::snapshot::transfers::Transfers;
 use crate::transport::connection::{CallError, PeerConnection};
 use crate::transport::connection_pool::{ConnectionPool, Traffic};
-use crate::transport::message::{Append, AppendAnswer, Request, Response, VoteCall};
+use crate::transport::message::{AppendAnswer, Request, Response, VoteCall};
 
+/// How long a peer's disk may take for an append or a vote: as long as its log waits for the disk before it fails.
+const DISK_MS_MAX: u64 = 10_000;
 /// Appends in flight to a peer, however small. It processes 256 requests of a connection at once.
 const SMALL_APPENDS_MAX: usize = 192;
 /// Heartbeat intervals for the answer to a heartbeat. openraft sends the next one to this peer only then.
@@ -52,7 +52,6 @@ pub struct Network {
     pub round_trips: Arc<Histogram>,
     pub transfers: Arc<Transfers>,
     pub snapshot_limit: SendLimit,
-    pub log: LogAdapter,
     pub pacing: Arc<Pacing>,
     pub appends_in_flight_max: usize,
 }
@@ -64,8 +63,6 @@ pub struct Peer {
     traffic: Traffic,
     to: NodeId,
     addr: String,
-    /// From the first stream of entries on.
-    prefix: Option<KnownPrefix>,
 }
 
 impl Network {
@@ -77,7 +74,6 @@ impl Network {
             traffic,
             to,
             addr,
-            prefix: None,
         }
     }
 }
@@ -100,7 +96,7 @@ fn heartbeats<'s, S>(
     round_trips: Arc<Histogram>,
     limit: Duration,
     input: S,
-) -> BoxStream<'s, Rpc<StreamAppendResult<TypeConfig>>>
+) -> BoxStream<'s, Rpc<AppendResult<TypeConfig>>>
 where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
 {
@@ -121,14 +117,13 @@ fn pipeline<'s, S>(
     network: Network,
     to: NodeId,
     input: S,
-) -> BoxStream<'s, Rpc<StreamAppendResult<TypeConfig>>>
+) -> BoxStream<'s, Rpc<AppendResult<TypeConfig>>>
 where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
 {
     let appends = paced(input, network.pacing.clone(), to, network.appends_in_flight_max);
     let answers = appends.map(move |(Merged { rpc, stands_for_two }, mut room)| {
-        let prev = rpc.prev_log_id;
-        let last: Option<RaftLogId> = rpc.entries.last().map(|e| e.log_id).or(prev);
+        let (prev, last) = (rpc.prev_log_id, rpc.last_log_id());
         let transfers = (!rpc.entries.is_empty()).then(|| network.transfers.clone());
         // Earlier entries may be on the peer's disk already.
         let is_new = rpc.entries.last().is_some_and(|e| log_id(&e.log_id).term == rpc.vote.leader_id.term);
@@ -170,8 +165,8 @@ where
 fn check_lag(
     transfers: &Transfers,
     to: NodeId,
-    answer: Rpc<StreamAppendResult<TypeConfig>>,
-) -> Rpc<StreamAppendResult<TypeConfig>> {
+    answer: Rpc<AppendResult<TypeConfig>>,
+) -> Rpc<AppendResult<TypeConfig>> {
     match &answer {
         Ok(Ok(last)) if transfers.needs_snapshot(index_of(last)) => {
             log::info!("node {to} needs log entries that were purged: sending a snapshot");
@@ -185,27 +180,6 @@ impl Peer {
     /// Not the connection for entries, whichever client this is.
     fn call_control(&self, request: Request) -> impl Future<Output = Result<Response, CallError>> {
         self.network.connections.get(self.to, &self.addr, Traffic::Control).call(request)
-    }
-
-    /// Each step of openraft's search for the end of the peer's log is a stream of one append.
-    async fn replicate<'s>(
-        &mut self,
-        mut input: impl Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
-    ) -> Rpc<BoxStream<'s, Rpc<StreamAppendResult<TypeConfig>>>> {
-        let guess = || KnownPrefix::new(self.network.log.id_before_last(DISTANCE_ENTRIES));
-        let prefix = self.prefix.get_or_insert_with(guess);
-        let Some(first) = input.next().await else { return Ok(Box::pin(stream::empty())) };
-        let (connection, vote) = (self.connection.clone(), vote(&first.vote));
-        let ask = |prev| {
-            let empty = Append { vote, prev: Some(prev), entries: Vec::new(), leader_commit: None };
-            append_answer(Duration::from_millis(DISK_MS_MAX), connection.call(Request::Append(empty)))
-        };
-        if let Some((prev, last)) = first.prev_log_id.zip(first.entries.last().map(|entry| entry.log_id)) {
-            if prefix.skips(log_id(&prev), log_id(&last), ask).await? {
-                return Ok(Box::pin(stream::iter([Ok(Ok(Some(prev)))])));
-            }
-        }
-        Ok(pipeline(connection, self.network.clone(), self.to, stream::iter([first]).chain(input)))
     }
 
     async fn send_snapshot(&self, leader: Vote, snapshot: Snapshot) -> Rpc<Vote> {
@@ -240,7 +214,7 @@ impl Peer {
         let request = kind(VoteCall {
             vote: vote(&rpc.vote),
             last: rpc.last_log_id.as_ref().map(log_id),
-            leadership_transfer: rpc.leadership_transfer,
+            leadership_transfer: rpc.leadership_transfer_from.is_some(),
         });
         // The winner needs the connection for entries next, and dialling takes up to three round trips.
         drop(self.connection.call(Request::Ping));
@@ -258,26 +232,22 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
         _: RPCOption,
-    ) -> Rpc<AppendEntriesResponse<TypeConfig>> {
+    ) -> Rpc<AppendResult<TypeConfig>> {
+        let (prev, last) = (rpc.prev_log_id, rpc.last_log_id());
         let call = self.connection.call(Request::Append(append(rpc)));
-        Ok(match append_answer(Duration::from_millis(DISK_MS_MAX), call).await? {
-            AppendAnswer::Success => AppendEntriesResponse::Success,
-            AppendAnswer::Partial(m) => AppendEntriesResponse::PartialSuccess(m.map(raft_log_id)),
-            AppendAnswer::Conflict => AppendEntriesResponse::Conflict,
-            AppendAnswer::HigherVote(v) => AppendEntriesResponse::HigherVote(raft_vote(v)),
-        })
+        append_result(append_answer(Duration::from_millis(DISK_MS_MAX), call).await?, prev, last)
     }
 
     fn stream_append<'s, S>(
         &'s mut self,
         input: S,
         option: RPCOption,
-    ) -> BoxFuture<'s, Rpc<BoxStream<'s, Rpc<StreamAppendResult<TypeConfig>>>>>
+    ) -> BoxFuture<'s, Rpc<BoxStream<'s, Rpc<AppendResult<TypeConfig>>>>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
         let stream: BoxStream<'s, _> = match self.traffic {
-            Traffic::Entries => Box::pin(self.replicate(input).try_flatten_stream()),
+            Traffic::Entries => pipeline(self.connection.clone(), self.network.clone(), self.to, input),
             Traffic::Control => {
                 let limit = option.hard_ttl() * HEARTBEAT_INTERVALS_MAX;
                 heartbeats(self.connection.clone(), self.network.round_trips.clone(), limit, input)

@@ -4,7 +4,7 @@ use std::future::Future;
 use std::time::Duration;
 
 use openraft::errors::{NetworkError, RPCError, StreamingError, Unreachable};
-use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult, ConflictHint};
 
 use super::type_config::{log_id, raft_log_id, raft_vote, vote, RaftLogId, TypeConfig};
 use crate::log_entry::LogPayload;
@@ -55,17 +55,19 @@ pub fn append_result(
     answer: AppendAnswer,
     prev: Option<RaftLogId>,
     last: Option<RaftLogId>,
-) -> Rpc<StreamAppendResult<TypeConfig>> {
-    Ok(match answer {
-        AppendAnswer::Success => Ok(last),
-        AppendAnswer::Partial(matching) => Ok(matching.map(raft_log_id)),
-        AppendAnswer::HigherVote(higher) => Err(StreamAppendError::HigherVote(raft_vote(higher))),
-        AppendAnswer::Conflict => match prev {
-            Some(prev) => Err(StreamAppendError::Conflict(prev)),
-            // Nothing comes before the first entry, so nothing can conflict with it.
-            None => return Err(rpc_error(CallError::Lost("conflict before the first entry".into()))),
-        },
-    })
+) -> Rpc<AppendResult<TypeConfig>> {
+    let hint = match answer {
+        AppendAnswer::Success => return Ok(Ok(last)),
+        AppendAnswer::Partial(matching) => return Ok(Ok(matching.map(raft_log_id))),
+        AppendAnswer::HigherVote(higher) => return Ok(Err(AppendError::HigherVote(raft_vote(higher)))),
+        AppendAnswer::Conflict => None,
+        AppendAnswer::HintedConflict(ids) => {
+            Some(ConflictHint::new(ids.into_iter().map(raft_log_id).collect()))
+        }
+    };
+    // Nothing comes before the first entry, so nothing can conflict with it.
+    let log_id = prev.ok_or_else(|| rpc_error(CallError::Lost("conflict before the first entry".into())))?;
+    Ok(Err(AppendError::Conflict { log_id, hint }))
 }
 
 pub fn streaming_error(e: RPCError<TypeConfig>) -> StreamingError<TypeConfig> {

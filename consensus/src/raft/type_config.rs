@@ -10,7 +10,6 @@ use openraft::{OptionalSend, RaftTypeConfig};
 use vaultdb_kv::{Applied, NodeId};
 use vaultdb_storage as storage;
 
-use super::runtime::Runtime;
 use crate::api::ProposeError;
 use crate::log_entry::{self, LogPayload, MembershipRecord, PeerNode, SharedCommand};
 
@@ -26,9 +25,11 @@ impl RaftTypeConfig for TypeConfig {
     // The standard leader id: at most one leader per term, so that a log id is (term, index).
     type LeaderId = LeaderId<u64, NodeId>;
     type Vote = openraft::Vote<Self::LeaderId>;
-    type Payload = openraft::EntryPayload<SharedCommand, NodeId, PeerNode>;
+    type Membership = Membership;
+    type MembershipEdit = openraft::impls::ChangeMembers<NodeId, PeerNode>;
+    type Payload = openraft::impls::EntryPayload<SharedCommand, Membership>;
     type Entry = alias::DefaultEntryOf<Self>;
-    type AsyncRuntime = Runtime;
+    type AsyncRuntime = openraft::impls::TokioRuntime;
     type Responder<T>
         = openraft::impls::OneshotResponder<Self, T>
     where

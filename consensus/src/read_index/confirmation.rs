@@ -1,9 +1,6 @@
 //! Finds read indexes. The leader returns its commit index, and the voters are asked whether it still leads: by the leader
 //! (ADR 12), or at the same time by the node that reads (ADR 44).
 //!
-//! openraft's clock of acknowledgements is not enough: a late answer to an old request moves it past heartbeats that
-//! nobody has answered yet.
-//!
 //! Invariant: unless a lease covers it, an index is used only if a majority of its leader's voters said, after the index was
 //! asked for, that they have voted in no later term.
 

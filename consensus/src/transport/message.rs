@@ -51,6 +51,9 @@ pub enum AppendAnswer {
     Partial(Option<LogId>),
     Conflict,
     HigherVote(#[serde(deserialize_with = "votes::decode")] Vote),
+    /// A conflict with some ids of the follower's log, up to its last one. They spare the leader a bisection of its whole log, with a
+    /// round trip for each step. From the cluster version [`CONFLICT_HINTS`](vaultdb_kv::version::CONFLICT_HINTS) on.
+    HintedConflict(#[serde(deserialize_with = "decode_items")] Vec<LogId>),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

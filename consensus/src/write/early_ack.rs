@@ -9,6 +9,7 @@ use std::time::Instant;
 
 use futures::StreamExt;
 use openraft::errors::Fatal;
+use openraft::raft::WriteOption;
 use openraft::raft::WriteResult;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::sleep_until;
@@ -78,7 +79,7 @@ impl EarlyAck {
         batch.push(last.with_durable_hook(hook));
         let (store, before) = (self.context.store.clone(), self.context.store.follow());
         // An error means that openraft never received the batch.
-        let Ok(answers) = self.context.raft.client_write_many(batch).await else {
+        let Ok(answers) = self.context.raft.client_write_many(batch, WriteOption::default()).await else {
             return vec![Err(ProposeError::Stopping); count];
         };
         let settled = self.context.runtime.spawn(async move {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use futures::{FutureExt, StreamExt};
+use openraft::raft::WriteOption;
 use tokio::runtime::Handle;
 use tokio::time::timeout_at;
 use vaultdb_kv::{failpoint, Command};
@@ -46,7 +47,7 @@ impl Proposer {
         self.time.stamp(&mut commands, deadline).await;
         failpoint::reach("write-handed");
         // An error means that openraft never received the batch.
-        let Ok(answers) = self.raft.client_write_many(commands).await else {
+        let Ok(answers) = self.raft.client_write_many(commands, WriteOption::default()).await else {
             return vec![Err(ProposeError::Stopping); count];
         };
         let answers = match start {

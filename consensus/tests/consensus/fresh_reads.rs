@@ -120,8 +120,8 @@ async fn a_deposed_leader_answers_the_new_value_or_nothing() {
     }
 }
 
-/// An isolated leader gets the answers to its last append after the others have elected a new one. openraft alone would take them
-/// for answers to later heartbeats.
+/// An isolated leader gets the answers to its last append after the others have elected a new one. They must not count
+/// as answers to later heartbeats.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn late_answers_confirm_no_read() {
     let cluster = Cluster::start(3).await;
