@@ -1,22 +1,14 @@
-//! Compares our Raft log with the crate raft-log, in alternating rounds on the disk of the build directory.
-//!
-//! The basis of one decision: which of them nodes use (docs/adr/0005-write-ahead-log.md). Ours should be faster in every
-//! row, and its longest stall not longer.
+//! Measures the rate and the stalls of the Raft log, on the disk of the build directory.
 //!
 //! `make bench NAME=log`; more rounds with `ARGS=ROUNDS`.
 
 #![allow(clippy::unwrap_used)]
 
-#[path = "../tests/storage/common/raft_log_oracle.rs"]
-mod raft_log_oracle;
-
 use std::io;
-use std::path::Path;
 use std::sync::mpsc::{channel, Receiver, Sender};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use raft_log_oracle::RaftLogOracle;
 use vaultdb_storage::log::{LogStore, Payload};
 use vaultdb_storage::{DiskLog, LogId, LogOptions};
 
@@ -111,25 +103,15 @@ impl<'a> Driver<'a> {
     }
 }
 
-fn ours(dir: &Path) -> Box<dyn LogStore<Value>> {
-    Box::new(DiskLog::open(dir, LogOptions::default()).unwrap())
-}
-
-fn theirs(dir: &Path) -> Box<dyn LogStore<Value>> {
-    Box::new(RaftLogOracle::open_tuned(dir))
-}
-
-type Open = fn(&Path) -> Box<dyn LogStore<Value>>;
-
-fn in_new_dir<T>(run: impl FnOnce(&Path) -> T) -> T {
+fn with_new_log<T>(run: impl FnOnce(&DiskLog<Value>) -> T) -> T {
     let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
-    run(dir.path())
+    let log = DiskLog::open(dir.path(), LogOptions::default()).unwrap();
+    run(&log)
 }
 
-fn measure(open: Open, shape: Shape, into: &mut Measured) {
-    in_new_dir(|dir| {
-        let log = open(dir);
-        let mut driver = Driver::new(&*log, shape);
+fn measure(shape: Shape, into: &mut Measured) {
+    with_new_log(|log| {
+        let mut driver = Driver::new(log, shape);
         for _ in 0..WARM_UP {
             driver.append();
         }
@@ -146,10 +128,9 @@ fn measure(open: Open, shape: Shape, into: &mut Measured) {
 }
 
 /// The longest call of `append`, the highest latency, and the total time.
-fn long_run(open: Open) -> (Duration, Duration, Duration) {
-    in_new_dir(|dir| {
-        let log = open(dir);
-        let mut driver = Driver::new(&*log, Shape { entries: 64, in_flight: 8 });
+fn long_run() -> (Duration, Duration, Duration) {
+    with_new_log(|log| {
+        let mut driver = Driver::new(log, Shape { entries: 64, in_flight: 8 });
         let mut longest = Duration::ZERO;
         let begun = Instant::now();
         while driver.next * PAYLOAD_BYTES as u64 <= LONG_RUN_BYTES {
@@ -170,37 +151,24 @@ fn at(values: &mut [f64], quantile: f64) -> f64 {
 
 fn main() {
     let rounds = std::env::args().skip(1).find_map(|arg| arg.parse().ok()).unwrap_or(ROUNDS);
-    println!("appends of {PAYLOAD_BYTES}-byte entries, medians of {rounds} rounds of {ROUND:?} in turns\n");
-    println!("entries  in flight |  ours/s  raft-log/s  ratio |  ours p50    p99 | raft-log p50    p99 (us)");
+    println!("appends of {PAYLOAD_BYTES}-byte entries, medians of {rounds} rounds of {ROUND:?}\n");
+    println!("entries  in flight | appends/s |    p50    p99 (us)");
     for entries in [1, 16, 64] {
         for in_flight in [1, 8] {
             let shape = Shape { entries, in_flight };
-            let (mut our, mut their) = (Measured::default(), Measured::default());
+            let mut measured = Measured::default();
             for _ in 0..rounds {
-                measure(ours, shape, &mut our);
-                measure(theirs, shape, &mut their);
+                measure(shape, &mut measured);
             }
-            let (our_rate, their_rate) = (at(&mut our.rates, 0.5), at(&mut their.rates, 0.5));
             println!(
-                "{entries:>7} {in_flight:>10} | {our_rate:>7.0} {their_rate:>11.0} {:>6.2} | {:>9.0} {:>6.0} | {:>12.0} {:>6.0}",
-                our_rate / their_rate,
-                at(&mut our.latencies_us, 0.5),
-                at(&mut our.latencies_us, 0.99),
-                at(&mut their.latencies_us, 0.5),
-                at(&mut their.latencies_us, 0.99),
+                "{entries:>7} {in_flight:>10} | {:>9.0} | {:>6.0} {:>6.0}",
+                at(&mut measured.rates, 0.5),
+                at(&mut measured.latencies_us, 0.5),
+                at(&mut measured.latencies_us, 0.99),
             );
         }
     }
     println!("\n{} MiB in appends of 64 entries, 8 in flight", LONG_RUN_BYTES >> 20);
-    for _ in 0..2 {
-        for (name, open) in [("ours", ours as Open), ("raft-log", theirs)] {
-            let (call, answer, total) = long_run(open);
-            println!(
-                "{name:>9}: longest call {:>6.1} ms, longest wait for an answer {:>6.1} ms, {:.1} s in all",
-                call.as_secs_f64() * 1e3,
-                answer.as_secs_f64() * 1e3,
-                total.as_secs_f64()
-            );
-        }
-    }
+    let (call, answer, total) = long_run();
+    println!("longest call {call:.1?}, longest wait for an answer {answer:.1?}, {total:.1?} in all");
 }

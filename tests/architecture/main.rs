@@ -69,8 +69,6 @@ const LIBRARIES: &[(&str, &[&str])] = &[
     ("object_store", &["vaultdb-archive"]),
     ("reqwest", &["vaultdb-archive"]),
     ("libc", &["vaultdb-sim"]),
-    // The oracle of the log's tests: nothing that is built in.
-    ("raft-log", &[]),
     ("actix", &["vaultdb-actors"]),
     ("actix-rt", &["vaultdb", "vaultdb-actors", "vaultdb-web", "vaultdb-etcd", "vaultdb-sim"]),
     // The binary runs the system in which the server and the actors live.

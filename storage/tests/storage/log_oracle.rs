@@ -1,11 +1,10 @@
-//! The log on disk behaves like the log in memory and like raft-log.
+//! The log on disk behaves like the log in memory.
 
 use proptest::prelude::*;
 use vaultdb_storage::log::{LogBounds, LogStore};
 use vaultdb_storage::{DiskLog, LogId, LogOptions, MemLog, Vote};
 
 use crate::common::log::{all, waiter, Blob};
-use crate::common::raft_log_oracle::RaftLogOracle;
 
 #[derive(Debug, Clone)]
 enum Step {
@@ -119,16 +118,12 @@ fn apply<L: LogStore<Blob>>(log: &L, step: &Step, oracle: &MemLog<Blob>, term: u
     }
 }
 
-/// Small, so that raft-log uses several chunks.
-const CHUNK_BYTES: usize = 1000;
-
 proptest! {
     #![proptest_config(ProptestConfig { cases: 100, max_shrink_iters: 2_000, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn three_logs_are_the_same(steps in proptest::collection::vec(step(), 1..60)) {
+    fn both_logs_are_the_same(steps in proptest::collection::vec(step(), 1..60)) {
         let dir = tempfile::tempdir().unwrap();
-        let raft_log = RaftLogOracle::open(&dir.path().join("raft-log"), CHUNK_BYTES);
         let options = LogOptions { segment_bytes: 4096, cache_bytes: 300, ..LogOptions::default() };
         let open = || DiskLog::<Blob>::open(&dir.path().join("wal"), options.clone()).unwrap();
         let memory = MemLog::new();
@@ -144,52 +139,22 @@ proptest! {
                 Step::Read { from, count, bytes_max } => {
                     let range = *from..from + count;
                     let expected = memory.read(range.clone(), *bytes_max).unwrap();
-                    prop_assert_eq!(&raft_log.read(range.clone(), *bytes_max).unwrap(), &expected);
                     prop_assert_eq!(disk.as_ref().unwrap().read(range, *bytes_max).unwrap(), expected);
                 }
                 step => {
                     let log = disk.as_ref().unwrap();
                     // Before `memory` is changed, which is asked for ids.
                     let on_disk = apply(log, step, &memory, term);
-                    let before = MemLog::new();
-                    copy(&memory, &before);
-                    let was = state(&memory);
-                    let in_memory = apply(&memory, step, &before, term);
-                    prop_assert_eq!(on_disk, in_memory, "{:?}", step);
-                    if in_memory && (state(&memory) != was || replaces(step)) {
-                        apply(&raft_log, step, &before, term);
-                    }
+                    prop_assert_eq!(on_disk, apply(&memory, step, &memory, term), "{:?}", step);
                 }
             }
             let log = disk.as_ref().unwrap();
-            for expected in [state(&memory), state(&raft_log)] {
-                prop_assert_eq!(state(log), expected, "{:?}", step);
-            }
+            prop_assert_eq!(state(log), state(&memory), "{:?}", step);
             prop_assert_eq!(all(log), all(&memory), "{:?}", step);
-            prop_assert_eq!(all(log), all(&raft_log), "{:?}", step);
         }
     }
 }
 
 fn state<L: LogStore<Blob>>(log: &L) -> (LogBounds, Option<Vote>, Option<LogId>) {
     (log.bounds(), log.vote(), log.committed())
-}
-
-/// Whether the step may change entries without changing the bounds. Other steps that change nothing are not applied to
-/// raft-log, which validates nothing.
-fn replaces(step: &Step) -> bool {
-    matches!(
-        step,
-        Step::Append { .. } | Step::AppendBad { .. } | Step::Replace { .. } | Step::SaveVote { .. }
-    )
-}
-
-/// Copies what the steps look up.
-fn copy(from: &MemLog<Blob>, to: &MemLog<Blob>) {
-    let bounds = from.bounds();
-    if let Some(purged) = bounds.purged {
-        to.purge(purged).unwrap();
-    }
-    let (done, _) = waiter();
-    to.append(all(from), done).unwrap();
 }

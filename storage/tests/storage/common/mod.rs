@@ -4,5 +4,4 @@ pub mod follow;
 pub mod history;
 pub mod history_model;
 pub mod log;
-pub mod raft_log_oracle;
 pub mod store;
