@@ -4,11 +4,11 @@
 
 use std::path::{Path, PathBuf};
 
-use vaultdb_consensus::tls::PeerCertificate;
 use vaultdb_edge::CertificateRules;
 use vaultdb_etcd::Port;
 use vaultdb_etcd_data::is_data_directory;
 use vaultdb_kv::etcd_member::EtcdMember;
+use vaultdb_tls::PeerCertificate;
 
 use crate::failure::Failure;
 use crate::security::was_started;

@@ -66,7 +66,6 @@ pub use store::listings::{
 };
 pub use store::{ReadAnswer, ScanFrom};
 pub use system::System;
-pub use vaultdb_consensus::tls::{ClientCertificate, ClientTrust, Holder, IssuedCertificate, Unusable};
 pub use watchers::{WatchEvent, WatchEvents, WatchRequest, WatchStats};
 
 // Types of other crates that are part of the API above.

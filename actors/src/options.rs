@@ -4,8 +4,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use vaultdb_consensus::tls::Certificates;
 use vaultdb_kv::{ClusterSecrets, DiskBudget, Faults, Limits};
+use vaultdb_tls::Certificates;
 
 use crate::cluster_settings::LocalSettings;
 use crate::continuous_backup::BackupProgress;

@@ -53,5 +53,4 @@ pub use site::Site;
 pub use start::ConsensusConfig;
 pub use stores::{create_log, wal_dir, StartError, Stores};
 pub use transport::foreign_calls::ForeignCaller;
-pub use transport::tls;
 pub use zones::ZoneStatus;

@@ -16,6 +16,7 @@ use tokio::sync::watch;
 use vaultdb_kv::unix_ms;
 use vaultdb_storage::log::LogStore;
 use vaultdb_storage::StateMachine;
+use vaultdb_tls::{Certificates, PeerCertificate};
 
 use crate::context::Context;
 use crate::history_compaction::{clean_history, compact_history};
@@ -63,9 +64,8 @@ use crate::snapshot::transfers::Transfers;
 use crate::stores::{StartError, Stores};
 use crate::transport::connection_pool::ConnectionPool;
 use crate::transport::faults::PeerFaults;
+use crate::transport::link::{member_name, Link};
 use crate::transport::server;
-use crate::transport::tls::link::{member_name, Link};
-use crate::transport::tls::{Certificates, PeerCertificate};
 use crate::transport::{Accept, Dial};
 use crate::value_conversion::convert_values;
 use crate::write::early_ack::EarlyAck;

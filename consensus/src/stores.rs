@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use vaultdb_storage::log::LogStore;
 use vaultdb_storage::{DiskLog, LogOptions, MemLog, StateMachine, StorageError, StoreOptions};
+use vaultdb_tls::TlsError;
 
 use crate::log_entry::LogPayload;
 use crate::migration;
 use crate::options::NodeOptions;
-use crate::transport::tls::TlsError;
 
 /// The open log and state machine of a node. Opening them takes time, because the log's files are replayed.
 pub struct Stores {

@@ -17,7 +17,7 @@ use tokio_rustls::rustls::{
     DigitallySignedStruct, DistinguishedName, Error, ServerConfig, ServerConnection, SignatureScheme,
     SupportedProtocolVersion,
 };
-use vaultdb_actors::{ClientCertificate, ClientTrust};
+use vaultdb_tls::{ClientCertificate, ClientTrust};
 
 /// They cannot be verified. But some clients with such a key give up unless it is listed, even if they have a token.
 const UNVERIFIED_SCHEMES: [SignatureScheme; 2] =

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use vaultdb_actors::tokens::{self, TokenCheck};
-use vaultdb_actors::{ClientCertificate, ClientTrust, Holder, Unusable, WorkerHandle};
+use vaultdb_actors::WorkerHandle;
 use vaultdb_kv::{unix_ms, ClientCertGrants, Principal};
+use vaultdb_tls::{ClientCertificate, ClientTrust, Holder, Unusable};
 
 use crate::denied::Denied;
 

@@ -11,10 +11,10 @@ use tokio::time::sleep;
 use vaultdb_client::tls::trust_pin;
 use vaultdb_client::{Client, Credentials, ErrorKind, Limits};
 use vaultdb_config::Config;
-use vaultdb_consensus::tls::Certificates;
 use vaultdb_kv::limits::CLUSTER_SECRET_BYTES_MIN;
 use vaultdb_kv::{text, unix_ms, Backoff, ClusterSecrets, JoinToken};
 use vaultdb_storage::write_atomic;
+use vaultdb_tls::Certificates;
 
 use crate::failure::Failure;
 use crate::input_file::read_bytes;

@@ -5,10 +5,10 @@ use std::sync::{Arc, OnceLock};
 
 use vaultdb_client::Credentials;
 use vaultdb_config::Config;
-use vaultdb_consensus::tls::{Certificates, ClientTrust};
 use vaultdb_edge::CertificateRules;
 use vaultdb_kv::{unix_ms, ClusterSecrets, NodeId};
 use vaultdb_storage::write_atomic;
+use vaultdb_tls::{Certificates, ClientTrust};
 use vaultdb_web::WebSecurity;
 
 use crate::failure::Failure;

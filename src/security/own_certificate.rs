@@ -1,7 +1,7 @@
 //! The files of the certificate that the operator provides.
 
 use vaultdb_config::Config;
-use vaultdb_consensus::tls::OwnCertificate;
+use vaultdb_tls::OwnCertificate;
 
 pub(super) fn own_certificate(config: &Config) -> Option<OwnCertificate> {
     // Without the others, the authority is for client commands: see `vaultdb_config`.

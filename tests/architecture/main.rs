@@ -32,6 +32,7 @@ const CRATES: &[(&str, &[&str])] = &[
             "vaultdb-actors",
             "vaultdb-consensus",
             "vaultdb-storage",
+            "vaultdb-tls",
             "vaultdb-client",
             "vaultdb-config",
             "vaultdb-bench",
@@ -45,10 +46,11 @@ const CRATES: &[(&str, &[&str])] = &[
     ),
     ("vaultdb-etcd-data", &["vaultdb-kv"]),
     ("vaultdb-archive", &["vaultdb-actors", "vaultdb-client", "vaultdb-kv"]),
-    ("vaultdb-edge", &["vaultdb-actors", "vaultdb-kv"]),
-    ("vaultdb-actors", &["vaultdb-consensus", "vaultdb-storage", "vaultdb-kv"]),
-    ("vaultdb-consensus", &["vaultdb-storage", "vaultdb-client", "vaultdb-kv"]),
+    ("vaultdb-edge", &["vaultdb-actors", "vaultdb-tls", "vaultdb-kv"]),
+    ("vaultdb-actors", &["vaultdb-consensus", "vaultdb-storage", "vaultdb-tls", "vaultdb-kv"]),
+    ("vaultdb-consensus", &["vaultdb-storage", "vaultdb-tls", "vaultdb-client", "vaultdb-kv"]),
     ("vaultdb-storage", &["vaultdb-kv"]),
+    ("vaultdb-tls", &["vaultdb-client", "vaultdb-kv"]),
     ("vaultdb-client", &["vaultdb-kv"]),
     ("vaultdb-config", &["vaultdb-kv"]),
     ("vaultdb-kv", &[]),
@@ -56,7 +58,7 @@ const CRATES: &[(&str, &[&str])] = &[
     // Runs clusters in one process, for tests: nothing depends on it.
     ("vaultdb-sim", &["vaultdb-actors", "vaultdb-consensus", "vaultdb-storage", "vaultdb-kv"]),
     // No row names it, so only tests can use it.
-    ("vaultdb-kit", &["vaultdb-actors", "vaultdb-consensus", "vaultdb-storage", "vaultdb-kv"]),
+    ("vaultdb-kit", &["vaultdb-actors", "vaultdb-consensus", "vaultdb-storage", "vaultdb-tls", "vaultdb-kv"]),
 ];
 
 /// Libraries that only some crates may use.
@@ -173,6 +175,7 @@ fn files_of_a_crate_form_layers() {
         "kv",
         "config",
         "client",
+        "tls",
         "storage",
         "consensus",
         "actors",

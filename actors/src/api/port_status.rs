@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use vaultdb_consensus::tls::Expiry;
 use vaultdb_consensus::Standing;
+use vaultdb_tls::Expiry;
 
 use crate::connection_limit::ConnectionUsage;
 use crate::handle::WorkerHandle;

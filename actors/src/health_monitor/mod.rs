@@ -15,8 +15,8 @@ use std::time::{Duration, Instant};
 
 use actix::fut::{wrap_future, ActorFutureExt};
 use actix::{Actor, ActorContext, AsyncContext, Context, Handler, Message, MessageResult};
-use vaultdb_consensus::tls::Certificates;
 use vaultdb_kv::{Health, Key, ReadError};
+use vaultdb_tls::Certificates;
 
 use crate::node_state::NodeState;
 use crate::runtime::component::{ComponentId, ComponentState, HealthState, STARTING};

@@ -16,7 +16,7 @@ use crate::bootstrap::staged_restore::restore;
 use crate::identity::{Identity, Newcomer, Plan};
 use crate::transport::etcd_peer::{is_etcd, NO_MIXING};
 use crate::transport::hello::{FormAnswer, FormCall};
-use crate::transport::tls::link::Link;
+use crate::transport::link::Link;
 
 /// A pause separates two rounds over all peers. A peer that starts ends it.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(25), Duration::from_millis(500));

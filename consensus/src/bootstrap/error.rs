@@ -2,10 +2,10 @@
 
 use vaultdb_kv::pinned_path::as_given;
 use vaultdb_storage::StorageError;
+use vaultdb_tls::TlsError;
 
 use crate::identity::IdentityError;
 use crate::repair::quarantine::QuarantineError;
-use crate::tls::TlsError;
 use crate::StartError;
 
 #[derive(Debug, thiserror::Error)]

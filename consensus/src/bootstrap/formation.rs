@@ -23,8 +23,8 @@ use tokio::time::timeout;
 use crate::identity::{Newcomer, Plan};
 use crate::transport::connection::greet;
 use crate::transport::hello::{self, FormAnswer, FormCall, Greeting, HelloAnswer, Refusal};
+use crate::transport::link::Link;
 use crate::transport::places::Place;
-use crate::transport::tls::link::Link;
 use crate::transport::{server, Accept, Connection, Tcp, TcpAccept};
 
 /// Timeout of a call, which is answered from memory.

@@ -12,7 +12,7 @@ use crate::bootstrap::formation::ask_within;
 use crate::bootstrap::options::BootOptions;
 use crate::transport::etcd_peer::{is_etcd, NO_MIXING};
 use crate::transport::hello::{FormAnswer, FormCall, JoinRefusal as Refusal, PeerJoin};
-use crate::transport::tls::link::Link;
+use crate::transport::link::Link;
 
 /// The member may have to wait for an election.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(10);

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use vaultdb_client::{Bearer, Client, Credentials, Limits};
 use vaultdb_kv::{unix_ms, ClusterSecrets, MemberAddr, NodeId};
+use vaultdb_tls::{Certificates, PeerCertificate, TlsError};
 
 use crate::bootstrap::staged_restore::Restorer;
-use crate::tls::{Certificates, PeerCertificate, TlsError};
-use crate::transport::tls::link::{Link, NEW_NODE};
+use crate::transport::link::{Link, NEW_NODE};
 use crate::transport::TcpAccept;
 use crate::NodeOptions;
 

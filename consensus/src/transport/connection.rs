@@ -19,11 +19,11 @@ use vaultdb_storage::StateMachine;
 use super::faults::PeerFaults;
 use super::frame_codec::FrameCodec;
 use super::hello::{self, Greeting, Hello, HelloAnswer};
+use super::link::{member_name, Link, Peer};
 use super::message::{self, Reader, Request, Response, Writer};
 use super::peer_table::PeerTable;
 use super::peer_traffic::PeerTraffic;
 use super::tcp::{Connection, Dial};
-use super::tls::link::{member_name, Link, Peer};
 
 /// Requests that may wait to be sent.
 const QUEUE_MAX: usize = 4096;

@@ -14,9 +14,9 @@ use vaultdb_storage::StateMachine;
 use super::connection::{greet, PeerConnection, Route, DIAL_MS_MAX};
 use super::faults::PeerFaults;
 use super::hello::{Greeting, Hello, HelloAnswer};
+use super::link::Link;
 use super::peer_table::PeerTable;
 use super::tcp::Dial;
-use super::tls::link::Link;
 use crate::identity::Member;
 
 /// What a connection is used for.

@@ -6,8 +6,8 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
+use super::link::Link;
 use super::tcp::{Connection, Dial, Tcp};
-use super::tls::link::Link;
 
 pub const NO_MIXING: &str =
     "etcd and VaultDB cannot be members of one cluster, so stop all members of etcd and replace them \

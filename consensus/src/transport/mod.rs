@@ -7,13 +7,13 @@ pub(crate) mod faults;
 pub(crate) mod foreign_calls;
 pub(crate) mod frame_codec;
 pub(crate) mod hello;
+pub(crate) mod link;
 pub(crate) mod message;
 pub(crate) mod peer_table;
 pub(crate) mod peer_traffic;
 pub(crate) mod places;
 pub(crate) mod server;
 pub(crate) mod tcp;
-pub mod tls;
 mod votes;
 
 /// For tests that must cover every request.

@@ -19,11 +19,11 @@ use super::etcd_peer::NO_MIXING;
 use super::faults::PeerFaults;
 use super::frame_codec::FrameCodec;
 use super::hello::{self, FormAnswer, FormCall, Greeting, HelloAnswer};
+use super::link::{is_other_secret, member_name, Link, NEW_NODE};
 use super::message::{self, Append, Reader, Request, Response, SnapshotChunk, Writer, SNAPSHOT_CHUNKS_MAX};
 use super::peer_traffic::PeerTraffic;
 use super::places::{Group, Place, Places};
 use super::tcp::{Accept, Connection};
-use super::tls::link::{is_other_secret, member_name, Link, NEW_NODE};
 use crate::identity::Member;
 
 /// Requests of one connection that are processed at once.

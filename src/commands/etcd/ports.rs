@@ -4,11 +4,11 @@
 
 use std::path::{Path, PathBuf};
 
-use vaultdb_consensus::tls::{server_from_files, ClientTrust, PeerCertificate};
 use vaultdb_edge::CertificateRules;
 use vaultdb_etcd::{ClientCertificates, Port};
 use vaultdb_kv::etcd_member::{EtcdMember, Url, ETCD_MEMBER_BYTES_MAX};
 use vaultdb_kv::{ClientCertGrants, ClusterSecret};
+use vaultdb_tls::{server_from_files, ClientTrust, PeerCertificate};
 
 use super::flags::{invalid, Flags};
 use super::settings::{member_name, quota_bytes};

@@ -14,9 +14,9 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::ClientConfig;
 use tempfile::NamedTempFile;
-use vaultdb_actors::{ClientTrust, IssuedCertificate};
 use vaultdb_kv::users::{Permission, Rights, UserChange};
 use vaultdb_kv::ClusterSecrets;
+use vaultdb_tls::{ClientTrust, IssuedCertificate};
 
 use crate::fake_node::FakeNode;
 

@@ -11,12 +11,13 @@ use tokio::sync::mpsc;
 use tokio_rustls::rustls::version::TLS13;
 use tokio_rustls::rustls::{ClientConfig, RootCertStore, ServerConfig};
 use vaultdb_actors::replica::Replica;
-use vaultdb_actors::{ClientTrust, EventKind, HealthOptions, NodeInfo, Options, System, WorkerHandle};
+use vaultdb_actors::{EventKind, HealthOptions, NodeInfo, Options, System, WorkerHandle};
 use vaultdb_client::tls::provider;
 use vaultdb_edge::{CertificateRules, Edge, EdgeOptions};
 use vaultdb_kit::fake_node::FakeNode;
 use vaultdb_kv::access::{token_hash, token_text};
 use vaultdb_kv::{unix_ms, ClusterSecrets, Grants, Token, TokenOutcome, Tokens};
+use vaultdb_tls::ClientTrust;
 use vaultdb_web::{serve, ServerHandle, WebOptions, WebSecurity};
 
 use crate::client::{Answer, Conn, Credentials};

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use vaultdb_consensus::api::ClusterStatus;
-use vaultdb_consensus::tls::Expiry;
 use vaultdb_kv::ClusterSecrets;
+use vaultdb_tls::Expiry;
 
 use crate::connection_limit::ConnectionUsage;
 use crate::continuous_backup::BackupProgress;

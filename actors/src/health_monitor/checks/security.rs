@@ -4,8 +4,8 @@
 
 use std::time::Duration;
 
-use vaultdb_consensus::tls::Expiry;
 use vaultdb_kv::ClusterSecrets;
+use vaultdb_tls::Expiry;
 
 use super::check::{Check, Observation};
 use crate::runtime::component::HealthState;

@@ -17,7 +17,6 @@ use tempfile::TempDir;
 use tokio::sync::oneshot;
 use vaultdb_consensus::api::{Committed, JoinReply, JoinRequest, ProposeError};
 use vaultdb_consensus::identity::Identity;
-use vaultdb_consensus::tls::Certificates;
 use vaultdb_consensus::transport::Dial;
 use vaultdb_consensus::{
     create_log, Autopilot, Consensus, ConsensusConfig, NodeOptions, RaftOptions, ScrubOptions, Site,
@@ -28,6 +27,7 @@ use vaultdb_kv::{
     ReadError, Versions,
 };
 use vaultdb_storage::{LogOptions, StoreOptions};
+use vaultdb_tls::Certificates;
 
 /// How long a test waits for any one condition.
 pub const PATIENCE: Duration = Duration::from_secs(20);

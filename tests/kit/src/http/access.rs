@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, RwLock};
 
 use rustls::ClientConfig;
-use vaultdb_consensus::tls::Certificates;
 use vaultdb_kv::{unix_ms, ClusterSecrets};
+use vaultdb_tls::Certificates;
 
 pub const CLUSTER_SECRET: &str = "0123456789abcdef0123456789abcdef";
 

@@ -18,9 +18,9 @@ use rustls::{
 };
 use vaultdb_client::tls::provider;
 
-use super::error::TlsError;
-use super::own_key::OwnKey;
-use super::pem_file::{certificates, failed, read};
+use crate::error::TlsError;
+use crate::own_key::OwnKey;
+use crate::pem_file::{certificates, failed, read};
 
 /// For the ports of clients. The files are read again while the node runs.
 ///
@@ -34,8 +34,8 @@ pub fn server_from_files(certificate: PathBuf, key: PathBuf) -> Result<Arc<Serve
 /// What a node shows to its peers, and whom it takes for one.
 #[derive(Debug, Clone)]
 pub struct PeerCertificate {
-    pub(super) server: Arc<ServerConfig>,
-    pub(super) client: Arc<ClientConfig>,
+    pub server: Arc<ServerConfig>,
+    pub client: Arc<ClientConfig>,
 }
 
 impl PeerCertificate {

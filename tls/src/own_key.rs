@@ -13,8 +13,8 @@ use rustls::SignatureScheme;
 use vaultdb_client::tls::provider;
 use webpki::EndEntityCert;
 
-use super::error::TlsError;
-use super::pem_file::{certificates, check_regularly, failed, read};
+use crate::error::TlsError;
+use crate::pem_file::{certificates, check_regularly, failed, read};
 
 /// Files in PEM.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -5,7 +5,7 @@ use std::time::Duration;
 use der::DateTime;
 use rustls::pki_types::CertificateDer;
 
-use super::fields::Fields;
+use crate::fields::Fields;
 
 const WARNING_MAX: Duration = Duration::from_secs(30 * 24 * 60 * 60);
 /// The warning takes at most one of this many parts of a certificate's life. Tools renew it when a third is left.
@@ -20,7 +20,7 @@ pub struct Expiry {
 
 impl Expiry {
     /// Of the certificate that expires first. `None` if none has dates that can be read.
-    pub(super) fn of_chain(chain: &[CertificateDer<'_>]) -> Option<Self> {
+    pub(crate) fn of_chain(chain: &[CertificateDer<'_>]) -> Option<Self> {
         let each = chain.iter().filter_map(|certificate| Self::of(certificate).ok());
         each.reduce(|a, b| Self { at: a.at.min(b.at), warn_from: a.warn_from.min(b.warn_from) })
     }
@@ -36,7 +36,7 @@ impl Expiry {
     }
 }
 
-pub(super) fn date(since_epoch: Duration) -> String {
+pub(crate) fn date(since_epoch: Duration) -> String {
     DateTime::from_unix_duration(since_epoch).unwrap_or(DateTime::INFINITY).to_string()
 }
 

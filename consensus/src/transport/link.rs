@@ -11,11 +11,9 @@ use rustls::{AlertDescription, CertificateError};
 use tokio::io::{join, split, AsyncRead, AsyncWrite, BufReader, Join};
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 use vaultdb_kv::NodeId;
+use vaultdb_tls::{Certificates, PeerCertificate, TlsError};
 
-use super::certificates::Certificates;
-use super::error::TlsError;
-use super::etcd_certificates::PeerCertificate;
-use crate::transport::tcp::Connection;
+use super::tcp::Connection;
 
 /// In the certificates of all nodes for the Raft port. No other certificate of the cluster is valid there.
 const ANY_NODE: &str = "raft.vaultdb";
@@ -50,7 +48,7 @@ impl Link {
     /// `name`: [`member_name`] or [`NEW_NODE`].
     pub fn new(certificates: Option<&Certificates>, name: String) -> Result<Self, TlsError> {
         let Some(certificates) = certificates else { return Ok(Link::Plain) };
-        let (server, client) = certificates.raft(certificates.issue(vec![name, ANY_NODE.to_owned()])?)?;
+        let (server, client) = certificates.raft(vec![name, ANY_NODE.to_owned()])?;
         Ok(Link::Tls(server.into(), client.into()))
     }
 
@@ -132,7 +130,7 @@ impl Peer {
 mod tests {
     #![allow(clippy::unwrap_used)]
 
-    use tokio::io::{duplex, AsyncReadExt, AsyncWriteExt};
+    use tokio::io::duplex;
     use vaultdb_kv::ClusterSecrets;
 
     use super::*;
@@ -155,37 +153,12 @@ mod tests {
         Ok([near, far])
     }
 
-    async fn assert_open([(near, _), (far, _)]: &mut [(Connection, Peer); 2]) {
-        near.write.write_all(b"ping").await.unwrap();
-        near.write.flush().await.unwrap();
-        let mut received = [0; 4];
-        far.read.read_exact(&mut received).await.unwrap();
-        assert_eq!(&received, b"ping");
-    }
-
-    fn certificate((_, peer): &(Connection, Peer)) -> &CertificateDer<'static> {
-        let Peer::Certified(certificate) = peer else { panic!("no certificate") };
-        certificate
-    }
-
     #[tokio::test]
-    async fn certificates_change_while_connections_are_open() {
-        let ours = certificates(&"s".repeat(32));
-        let key = ours.issue(vec![member_name("c", 1), ANY_NODE.to_owned()]).unwrap();
-        let (server, client) = ours.raft(key.clone()).unwrap();
-        let link = Link::Tls(server.into(), client.into());
-        let mut first = connect(&link, &link).await.unwrap();
-        let mut second = connect(&link, &link).await.unwrap();
-        assert_eq!(certificate(&first[0]), certificate(&second[0]));
-        key.grow_old();
-        let mut third = connect(&link, &link).await.unwrap();
-        for (before, after) in first.iter().zip(&third) {
-            assert_ne!(certificate(before), certificate(after));
-            after.1.check(&member_name("c", 1)).unwrap();
-            assert!(after.1.check(&member_name("c", 11)).is_err());
-        }
-        for open in [&mut first, &mut second, &mut third] {
-            assert_open(open).await;
+    async fn each_end_proves_its_own_name_only() {
+        let link = link(&"s".repeat(32), &member_name("c", 1));
+        for (_, peer) in connect(&link, &link).await.unwrap() {
+            peer.check(&member_name("c", 1)).unwrap();
+            assert!(peer.check(&member_name("c", 11)).is_err());
         }
     }
 

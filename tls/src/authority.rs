@@ -17,7 +17,7 @@ use uuid::Uuid;
 use vaultdb_client::tls::provider;
 use vaultdb_kv::{failpoint, ClusterSecret};
 
-use super::error::TlsError;
+use crate::error::TlsError;
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 const LIFETIME_MS: u64 = 30 * DAY_MS;

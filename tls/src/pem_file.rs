@@ -11,7 +11,7 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::CertificateDer;
 use vaultdb_kv::text;
 
-use super::error::TlsError;
+use crate::error::TlsError;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 const FILE_BYTES_MAX: u64 = 1024 * 1024;

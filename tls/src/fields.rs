@@ -1,4 +1,6 @@
 //! The fields of a certificate that rustls does not offer (RFC 5280, section 4.1). Nothing here verifies them.
+//!
+//! Only these are decoded. A parser of whole certificates, such as x509-cert, fails on a date before 1970, which etcd accepts.
 
 use std::time::Duration;
 

@@ -10,10 +10,10 @@ use rcgen::{CertificateParams, DnType, ExtendedKeyUsagePurpose};
 use rustls::{DistinguishedName, RootCertStore};
 use vaultdb_kv::{unix_ms, ClusterSecrets, Token};
 
-use super::authority::{common_name, Authority};
-use super::client_authorities::{unit_of_hash, ClientAuthorities};
-use super::error::TlsError;
-use super::pem_file::{certificates, check_regularly, failed, read};
+use crate::authority::{common_name, Authority};
+use crate::client_authorities::{unit_of_hash, ClientAuthorities};
+use crate::error::TlsError;
+use crate::pem_file::{certificates, check_regularly, failed, read};
 
 /// Each handshake lists the names of the authorities, in a message of at most 64 KiB.
 const NAMES_BYTES_MAX: usize = 32 * 1024;
@@ -93,7 +93,7 @@ impl ClientTrust {
         Ok(IssuedCertificate { certificate: certificate.pem(), key: key.serialize_pem() })
     }
 
-    pub(super) fn current(&self) -> Arc<ClientAuthorities> {
+    pub(crate) fn current(&self) -> Arc<ClientAuthorities> {
         self.current.read().clone()
     }
 }

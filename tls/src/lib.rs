@@ -13,7 +13,6 @@ mod etcd_certificates;
 mod expiry;
 mod fields;
 mod issued_key;
-pub(crate) mod link;
 mod own_key;
 mod pem_file;
 

@@ -14,9 +14,9 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 use vaultdb_client::tls::trust_authority_as;
 use vaultdb_kv::{unix_ms, ClusterSecrets, Grants, Token};
 
-use super::authority::{common_name, Authority};
-use super::client_authorities::unit_of_hash;
-use super::{Certificates, ClientCertificate, ClientTrust, Holder, Unusable};
+use crate::authority::{common_name, Authority};
+use crate::client_authorities::unit_of_hash;
+use crate::{Certificates, ClientCertificate, ClientTrust, Holder, Unusable};
 
 fn secrets(letters: &str) -> ClusterSecrets {
     let lines: Vec<_> = letters.chars().map(|letter| letter.to_string().repeat(32)).collect();
@@ -131,7 +131,7 @@ fn a_node_is_no_client() {
 #[tokio::test]
 async fn the_raft_port_refuses_the_certificate_of_a_client() {
     let node = Certificates::new(&secrets("s"), &[], None).unwrap();
-    let (server, _) = node.raft(node.issue(vec!["raft.vaultdb".into()]).unwrap()).unwrap();
+    let (server, _) = node.raft(vec!["raft.vaultdb".into()]).unwrap();
     let issued = ClientTrust::open(&secrets("s"), None).unwrap().issue(&token(None)).unwrap();
     let client = trust_authority_as(
         node.authority_pem().as_bytes(),

@@ -11,8 +11,8 @@ use vaultdb_client::tls::{is_authority, provider};
 use vaultdb_kv::access::TokenHash;
 use webpki::{EndEntityCert, KeyUsage};
 
-use super::expiry::date;
-use super::fields::{Fields, COMMON_NAME, ORGANIZATIONAL_UNIT};
+use crate::expiry::date;
+use crate::fields::{Fields, COMMON_NAME, ORGANIZATIONAL_UNIT};
 
 /// RFC 5280 allows 64 characters, which may have 4 bytes each.
 const NAME_BYTES_MAX: usize = 256;

@@ -14,11 +14,11 @@ use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use vaultdb_client::tls::{pin_of, provider, trust_authority};
 use vaultdb_kv::ClusterSecrets;
 
-use super::authority::Authority;
-use super::error::TlsError;
-use super::expiry::Expiry;
-use super::issued_key::IssuedKey;
-use super::own_key::{OwnCertificate, OwnKey};
+use crate::authority::Authority;
+use crate::error::TlsError;
+use crate::expiry::Expiry;
+use crate::issued_key::IssuedKey;
+use crate::own_key::{OwnCertificate, OwnKey};
 
 /// Cheap to clone.
 #[derive(Clone)]
@@ -111,16 +111,19 @@ impl Certificates {
         Expiry::of_chain(&self.0.own.as_ref()?.current().cert)
     }
 
-    /// For the Raft port of a node that has these names.
-    pub(super) fn issue(&self, names: Vec<String>) -> Result<Arc<IssuedKey>, TlsError> {
+    /// For accepting and opening connections on the Raft port, as a node that has these names.
+    ///
+    /// # Errors
+    /// If a name is not valid in a certificate.
+    pub fn raft(&self, names: Vec<String>) -> Result<(Arc<ServerConfig>, Arc<ClientConfig>), TlsError> {
+        self.raft_with_key(self.issue(names)?)
+    }
+
+    fn issue(&self, names: Vec<String>) -> Result<Arc<IssuedKey>, TlsError> {
         IssuedKey::new(&self.0.authority, names, &[ServerAuth, ClientAuth])
     }
 
-    /// For accepting and opening connections between nodes.
-    pub(super) fn raft(
-        &self,
-        key: Arc<IssuedKey>,
-    ) -> Result<(Arc<ServerConfig>, Arc<ClientConfig>), TlsError> {
+    fn raft_with_key(&self, key: Arc<IssuedKey>) -> Result<(Arc<ServerConfig>, Arc<ClientConfig>), TlsError> {
         let trusted = self.0.trusted.clone();
         let verifier = WebPkiClientVerifier::builder_with_provider(trusted.clone(), provider());
         let verifier = verifier.build().expect("there is an authority");
@@ -133,5 +136,42 @@ impl Certificates {
         client.resumption = Resumption::disabled();
         client.enable_sni = false;
         Ok((Arc::new(server), Arc::new(client)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use tokio::io::{duplex, AsyncReadExt, AsyncWriteExt};
+    use tokio_rustls::{TlsAcceptor, TlsConnector};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn certificates_change_while_connections_are_open() {
+        let ours = Certificates::new(&ClusterSecrets::parse(&"s".repeat(32)).unwrap(), &[], None).unwrap();
+        let key = ours.issue(vec!["node".into()]).unwrap();
+        let (server, client) = ours.raft_with_key(key.clone()).unwrap();
+        let mut open = Vec::new();
+        let mut shown_by_both_ends = async || {
+            let (near, far) = duplex(1 << 16);
+            let near = TlsConnector::from(client.clone()).connect("node".try_into().unwrap(), near);
+            let (near, far) = tokio::try_join!(near, TlsAcceptor::from(server.clone()).accept(far)).unwrap();
+            let chains = [near.get_ref().1.peer_certificates(), far.get_ref().1.peer_certificates()];
+            let shown = chains.map(|chain| chain.unwrap()[0].clone());
+            open.push((near, far));
+            shown
+        };
+        let before = shown_by_both_ends().await;
+        assert_eq!(shown_by_both_ends().await, before);
+        key.grow_old();
+        let after = shown_by_both_ends().await;
+        assert!(before[0] != after[0] && before[1] != after[1]);
+        for (near, far) in &mut open {
+            near.write_u8(7).await.unwrap();
+            near.flush().await.unwrap();
+            assert_eq!(far.read_u8().await.unwrap(), 7);
+        }
     }
 }

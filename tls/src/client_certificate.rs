@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use rustls::pki_types::CertificateDer;
 
-use super::client_authorities::{ClientAuthorities, Holder, Unusable};
-use super::client_trust::ClientTrust;
-use super::fields::Fields;
+use crate::client_authorities::{ClientAuthorities, Holder, Unusable};
+use crate::client_trust::ClientTrust;
+use crate::fields::Fields;
 
 pub struct ClientCertificate {
     trust: Arc<ClientTrust>,

@@ -12,8 +12,8 @@ use rustls::sign::CertifiedKey;
 use rustls::SignatureScheme;
 use vaultdb_kv::unix_ms;
 
-use super::authority::{lifetime_ms, Authority};
-use super::error::TlsError;
+use crate::authority::{lifetime_ms, Authority};
+use crate::error::TlsError;
 
 pub struct IssuedKey {
     authority: Arc<Authority>,
