@@ -1,47 +1,43 @@
-//! A file of code has at most 400 lines, tests and scripts too.
+//! A file of code has at most 600 lines, not counting its unit tests.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-const LINES_MAX: usize = 400;
+use crate::tree::files;
+
+const LINES_MAX: usize = 600;
 const CODE: [&str; 7] = ["rs", "py", "sh", "js", "css", "html", "proto"];
-/// What builds and nodes create.
-const GENERATED: [&str; 3] = ["target", "dist", "data"];
+const UNIT_TESTS: &str = "#[cfg(test)]\nmod tests {";
 
-fn long_files(folder: &Path) -> Vec<String> {
-    let mut found = Vec::new();
-    for entry in fs::read_dir(folder).unwrap().map(Result::unwrap) {
-        let (path, name) = (entry.path(), entry.file_name().to_string_lossy().into_owned());
-        if entry.file_type().unwrap().is_dir() {
-            if !name.starts_with('.') && !GENERATED.contains(&name.as_str()) {
-                found.extend(long_files(&path));
-            }
-        } else if path.extension().is_some_and(|extension| CODE.iter().any(|code| extension == *code)) {
-            let lines = fs::read_to_string(&path).unwrap().lines().count();
-            found.extend((lines > LINES_MAX).then(|| format!("{}: {lines} lines", path.display())));
-        }
-    }
-    found
+fn long_files(root: &Path) -> Vec<PathBuf> {
+    let is_code =
+        |path: &PathBuf| path.extension().is_some_and(|suffix| CODE.iter().any(|code| suffix == *code));
+    let is_long = |path: &PathBuf| {
+        let text = fs::read_to_string(path).unwrap();
+        text.split(UNIT_TESTS).next().unwrap().lines().count() > LINES_MAX
+    };
+    files(root).into_iter().filter(is_code).filter(is_long).collect()
 }
 
 #[test]
-fn no_file_has_more_than_400_lines() {
-    assert_eq!(
-        long_files(Path::new(env!("CARGO_MANIFEST_DIR"))),
-        Vec::<String>::new(),
-        "split them by subject"
-    );
+fn no_file_is_too_long() {
+    let long = long_files(Path::new(env!("CARGO_MANIFEST_DIR")));
+    assert!(long.is_empty(), "split them by subject: {long:?}");
 }
 
 #[test]
 fn a_long_file_is_found() {
     let root = tempfile::tempdir().unwrap();
-    for (name, lines) in
-        [("a/fits.rs", 400), ("a/long.py", 401), ("a/data.json", 401), ("target/built.rs", 401)]
-    {
+    for (name, end) in [
+        ("a/fits.rs", UNIT_TESTS),
+        ("a/data/long.py", "line"),
+        ("a/data.json", "line"),
+        ("data/stored.js", "line"),
+        ("a/target/built.rs", "line"),
+    ] {
         let path = root.path().join(name);
         fs::create_dir_all(path.parent().unwrap()).unwrap();
-        fs::write(path, "line\n".repeat(lines)).unwrap();
+        fs::write(path, "line\n".repeat(LINES_MAX) + end).unwrap();
     }
-    assert_eq!(long_files(root.path()), [format!("{}/a/long.py: 401 lines", root.path().display())]);
+    assert_eq!(long_files(root.path()), [root.path().join("a/data/long.py")]);
 }

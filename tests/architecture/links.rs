@@ -2,20 +2,9 @@
 //! files that Markdown files name exist.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-/// Directories with build output or data.
-const SKIPPED: [&str; 5] = [".git", "target", "data", "dist", "corpus"];
-
-fn files(dir: &Path) -> Vec<PathBuf> {
-    let entries = fs::read_dir(dir).unwrap().map(Result::unwrap);
-    let kept = entries.filter(|entry| SKIPPED.iter().all(|name| entry.file_name() != *name));
-    kept.flat_map(|entry| match entry.file_type().unwrap().is_dir() {
-        true => files(&entry.path()),
-        false => vec![entry.path()],
-    })
-    .collect()
-}
+use crate::tree::files;
 
 /// The parts of a page outside its code blocks.
 fn prose(page: &str) -> impl Iterator<Item = &str> {

@@ -14,6 +14,7 @@ mod cycles;
 mod file_lengths;
 mod links;
 mod source_graph;
+mod tree;
 
 /// Longest function that passes without being listed.
 const FUNCTION_LINES_MAX: usize = 60;
@@ -183,7 +184,7 @@ fn files_of_a_crate_form_layers() {
         "web",
         "etcd",
         "bench",
-        "sim",
+        "tests/sim",
         "",
     ] {
         let src = root.join(name).join("src");

@@ -18,7 +18,7 @@ use super::membership::place_node;
 use super::ports::etcd_mode;
 use super::settings::{configure, etcd_dir};
 use super::sources::read_flags;
-use crate::commands::restore_at_start::restorer;
+use crate::commands::restore::restorer;
 use crate::data_dir_lock::DataDirLock;
 use crate::etcd_mode::own_dir;
 use crate::failure::Failure;

@@ -7,7 +7,7 @@ use std::sync::LazyLock;
 use libfuzzer_sys::fuzz_target;
 use tempfile::TempDir;
 
-#[path = "../../../etcd-data/tests/etcd_data/patched.rs"]
+#[path = "../../../etcd/data/tests/etcd_data/patched.rs"]
 mod patched;
 
 static DIR: LazyLock<TempDir> = LazyLock::new(|| TempDir::new().expect("a temporary directory"));

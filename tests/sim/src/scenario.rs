@@ -1,4 +1,4 @@
-//! The scenarios in `sim/scenarios/*.toml`.
+//! The scenarios in `tests/sim/scenarios/*.toml`.
 
 use std::collections::BTreeMap;
 

@@ -21,14 +21,14 @@ use vaultdb_kv::backup::{BackupSummary, Piece, RestoreStep};
 use vaultdb_kv::{unix_ms, ClusterSecrets, Moment, Tokens};
 use vaultdb_storage::BackupFile;
 
+use super::credentials::{CredentialArgs, CredentialChoice};
+use super::etcd_source;
 use crate::commands::backup::{archive_access, describe, failed_at, read_identities, Place};
 use crate::commands::block_on::block_on;
-use crate::commands::etcd_source;
 use crate::commands::moment::{parse_moment, MOMENT_HELP};
 use crate::commands::new_cluster_args::{NewCluster, NewClusterArgs};
 use crate::commands::output::{print, remark};
 use crate::commands::progress;
-use crate::commands::restored_credentials::{CredentialArgs, CredentialChoice};
 use crate::data_dir_lock::DataDirLock;
 use crate::failure::Failure;
 use crate::input_file::{is_standard_stream, take_stdin};

@@ -18,7 +18,7 @@ const LINES_SHOWN: usize = 40;
 #[derive(Debug, Clone, clap::Args)]
 #[group(skip)]
 pub struct Run {
-    /// The name of a file in sim/scenarios, or the path of another one
+    /// The name of a file in tests/sim/scenarios, or the path of another one
     pub scenario: String,
     #[arg(long)]
     pub seed: u64,

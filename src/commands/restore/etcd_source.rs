@@ -11,7 +11,7 @@ use vaultdb_etcd_data::{Database, EtcdDataError};
 use vaultdb_kv::backup::{BackupHeader, BackupSummary, Piece};
 use vaultdb_kv::Tokens;
 
-use crate::commands::restored_credentials::CredentialChoice;
+use super::credentials::CredentialChoice;
 
 /// Ends a pipe that has no end before it fills a large disk. etcd advises against more than 8 GiB.
 const PIPE_BYTES_MAX: u64 = 128 << 30;

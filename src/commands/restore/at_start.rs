@@ -11,8 +11,8 @@ use vaultdb_consensus::bootstrap::Restorer;
 use vaultdb_kv::moment::parse_typed;
 use vaultdb_kv::ClusterSecrets;
 
-use crate::commands::restore::StateArgs;
-use crate::commands::restored_credentials::CredentialArgs;
+use super::command::StateArgs;
+use super::credentials::CredentialArgs;
 use crate::failure::Failure;
 
 /// Follows errors that name a flag of `vaultdb restore`.

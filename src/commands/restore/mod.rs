@@ -1,0 +1,9 @@
+//! Restores a backup, an archive or the data of etcd: with `vaultdb restore`, or when a node starts.
+
+mod at_start;
+mod command;
+mod credentials;
+mod etcd_source;
+
+pub use at_start::restorer;
+pub use command::{Restore, RestoreArgs};
