@@ -6,7 +6,7 @@
 use std::fmt;
 
 use base64::prelude::{Engine, BASE64_URL_SAFE_NO_PAD};
-use hmac::{Hmac, Mac};
+use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
 
 use crate::access::Principal;
@@ -40,8 +40,7 @@ impl ClusterSecret {
 
     /// A key for one purpose, from which neither the secret nor the key for another purpose can be found.
     pub fn derive(&self, purpose: &str) -> [u8; 32] {
-        let mut mac =
-            <Hmac<Sha256> as Mac>::new_from_slice(self.0.as_bytes()).expect("HMAC takes any length");
+        let mut mac = Hmac::<Sha256>::new_from_slice(self.0.as_bytes()).expect("HMAC takes any length");
         mac.update(purpose.as_bytes());
         mac.finalize().into_bytes().into()
     }

@@ -8,6 +8,7 @@ use sha2::{Digest, Sha256};
 use crate::bad_input::BadInput;
 use crate::limits::NODE_NAME_BYTES_MAX;
 use crate::member::check_address;
+use crate::text::hex;
 
 /// Of a member's name and all its URLs together.
 pub const ETCD_MEMBER_BYTES_MAX: usize = 4 * 1024;
@@ -83,8 +84,7 @@ impl Url {
         if name.len() <= NODE_NAME_BYTES_MAX && !self.address.starts_with('[') {
             return name;
         }
-        let hash: String =
-            Sha256::digest(&self.address)[..8].iter().map(|byte| format!("{byte:02x}")).collect();
+        let hash = hex(&Sha256::digest(&self.address)[..8]);
         let beginning = &name[..name.len().min(NODE_NAME_BYTES_MAX - hash.len() - 1)];
         format!("{}-{hash}", beginning.trim_start_matches('-'))
     }

@@ -9,6 +9,7 @@ use rustls::pki_types::{CertificateDer, TrustAnchor, UnixTime};
 use rustls::{DistinguishedName, RootCertStore};
 use vaultdb_client::tls::{is_authority, provider};
 use vaultdb_kv::access::TokenHash;
+use vaultdb_kv::text::hex;
 use webpki::{EndEntityCert, KeyUsage};
 
 use crate::expiry::date;
@@ -120,7 +121,7 @@ fn explain(error: webpki::Error) -> Unusable {
 
 /// The organizational unit by which a certificate names its token: 64 characters, which is the most that a unit may have.
 pub fn unit_of_hash(hash: &TokenHash) -> String {
-    hash.iter().map(|byte| format!("{byte:02x}")).collect()
+    hex(hash)
 }
 
 fn hash_of_unit(unit: &str) -> Option<TokenHash> {

@@ -24,7 +24,7 @@ impl<'a> Fields<'a> {
         let signed: AnyRef<'_> = SliceReader::new(AnyRef::from_der(certificate)?.value())?.decode()?;
         let mut fields = SliceReader::new(signed.value())?;
         // Version 1 leaves the version out. The serial number, the algorithm and the issuer follow.
-        let is_version_1 = !fields.peek_tag()?.is_context_specific();
+        let is_version_1 = !Tag::peek(&fields)?.is_context_specific();
         for _ in 0..3 + usize::from(!is_version_1) {
             fields.tlv_bytes()?;
         }
@@ -70,5 +70,5 @@ fn text(field: AnyRef<'_>) -> der::Result<String> {
         }
         _ => None,
     };
-    text.ok_or_else(|| field.tag().value_error())
+    text.ok_or_else(|| field.tag().value_error().into())
 }

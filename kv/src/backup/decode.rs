@@ -10,7 +10,7 @@ use sha2::{Digest, Sha256};
 use super::credentials::SavedCredentials;
 use super::encode::etcd_padding;
 use super::format::{
-    hex, magic, BackupFormat, BackupSummary, BLOCK, BLOCK_BYTES_MAX, CHECKSUM_BYTES, CREDENTIALS,
+    magic, BackupFormat, BackupSummary, BLOCK, BLOCK_BYTES_MAX, CHECKSUM_BYTES, CREDENTIALS,
     CREDENTIAL_BYTES_MAX, FRAME_HEAD_BYTES, HAS_LEASE, HAS_VERSION, HEADER, HEADER_BYTES_MAX, LEASES,
     LEASE_HEAD_BYTES, LEASE_ID_BYTES, MAGIC_BYTES, NAME, RECORD_HEAD_BYTES, SECURITY, TRAILER, TRAILER_BYTES,
     VERSION_BYTES,
@@ -19,6 +19,7 @@ use super::header::BackupHeader;
 use crate::key::{Key, Revision, Versioned};
 use crate::lease::{Lease, LeaseId, LeaseTerms, Ttl};
 use crate::member::check_node_name;
+use crate::text::hex;
 
 pub type Record = (Key, Versioned);
 

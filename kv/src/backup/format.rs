@@ -88,7 +88,3 @@ pub struct BackupSummary {
     /// In words, if it has any.
     pub credentials: Option<String>,
 }
-
-pub(super) fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::thread;
 
 use sha2::{Digest, Sha256};
+use vaultdb_kv::text::hex;
 use vaultdb_kv::{BackupHeader, BackupSummary};
 use vaultdb_storage::BackupFile;
 
@@ -46,8 +47,8 @@ struct Verified {
 
 impl Verified {
     fn report(self, file: &Path, done: &str) -> String {
-        let (content, file_hash) = (describe(&self.header, &self.summary), self.file_hash.finalize());
-        format!("{} is {done}\n{content}file_sha256: {file_hash:x}\nnote: {HASHES}\n", file.display())
+        let (content, file_hash) = (describe(&self.header, &self.summary), hex(&self.file_hash.finalize()));
+        format!("{} is {done}\n{content}file_sha256: {file_hash}\nnote: {HASHES}\n", file.display())
     }
 }
 

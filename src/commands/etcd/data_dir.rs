@@ -9,6 +9,7 @@ use std::path::Path;
 use sha2::{Digest, Sha256};
 use vaultdb_consensus::identity::Identity;
 use vaultdb_etcd_data::{is_data_directory, DataDirectory};
+use vaultdb_kv::text::hex;
 use vaultdb_storage::write_atomic;
 
 use crate::etcd_mode::own_dir;
@@ -68,5 +69,5 @@ pub fn record_origin(dir: &Path) -> Result<(), Failure> {
 fn fingerprint(dir: &Path) -> io::Result<String> {
     let mut pages = Vec::new();
     File::open(dir.join("member/snap/db"))?.take(FINGERPRINT_BYTES).read_to_end(&mut pages)?;
-    Ok(format!("{:x}\n", Sha256::digest(pages)))
+    Ok(hex(&Sha256::digest(pages)) + "\n")
 }
