@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::bootstrap::error::BootError;
 use crate::bootstrap::find_peers::{find_peers, STATUS_TIMEOUT};
-use crate::bootstrap::join_cluster::{wait_for_majority, Port, Target, READY_TIMEOUT};
+use crate::bootstrap::join_cluster::{wait_for_majority, Target};
 use crate::bootstrap::obtain_identity::{obtain_identity, rejoin, Origin};
 use crate::bootstrap::options::BootOptions;
 use crate::repair::known_members::Members;
@@ -60,8 +60,7 @@ async fn set_aside(options: &BootOptions) -> Result<Option<Rebuild>, BootError> 
         Some((Phase::Found, reason)) => {
             let Rebuild { cluster_id, peers, .. } = quarantine::plan(dir, name, &others)?;
             let target = Target { members: peers, cluster_id: Some(cluster_id) };
-            let port = Port::of(options, READY_TIMEOUT)?;
-            wait_for_majority(&port, &target, MAJORITY_WAIT_MAX).await.map_err(|answers| {
+            wait_for_majority(options, &target, MAJORITY_WAIT_MAX).await.map_err(|answers| {
                 BootError::Unfit(format!(
                     "{reason}; no majority is running ({answers}), so nothing was moved. Start the other nodes. If they are \
                      corrupt, too, see docs/recovery.md, \"More than half of the nodes are corrupt\""

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use tokio::time::timeout;
-use vaultdb_client::Client;
 use vaultdb_kv::{Backoff, Versions};
 
 use crate::bootstrap::error::BootError;
@@ -22,8 +21,6 @@ use crate::transport::link::Link;
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(25), Duration::from_millis(500));
 /// Shortest wait between two rounds, so that two peers do not wake each other without end.
 const ROUND_INTERVAL_MIN: Duration = Duration::from_millis(5);
-/// The status comes from memory.
-const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) enum Discovered {
     /// A cluster that this node has to join.
@@ -51,9 +48,7 @@ pub(super) async fn discover(
         restore_rank: form.restorer.as_ref().map_or(0, |restorer| restorer.rank()),
     });
     let serve = formation.clone().serve(link.clone(), options.raft_port().map_err(failed)?);
-    let client = options.addr.has_http_port().then(|| options.client(STATUS_TIMEOUT, None));
-    let mut search =
-        Search { options: form, formation: &formation, client, link, raft_addrs: HashMap::new() };
+    let mut search = Search { options, form, formation: &formation, link, raft_addrs: HashMap::new() };
     let discovering = async {
         match (search.run().await, &form.restorer, &options.node.data_dir) {
             // Meanwhile this node goes on answering, so that the others can say what they wait for.
@@ -73,10 +68,9 @@ pub(super) async fn discover(
 }
 
 struct Search<'a> {
-    options: &'a FormOptions,
+    options: &'a BootOptions,
+    form: &'a FormOptions,
     formation: &'a Formation,
-    /// `None` if the peers are given by their Raft addresses.
-    client: Option<Client>,
     link: &'a Link,
     /// Raft addresses by HTTP address, for peers that answered last time.
     raft_addrs: HashMap<String, String>,
@@ -122,18 +116,17 @@ impl<'a> Search<'a> {
     /// Asks each peer on its Raft port, the address of which comes from its HTTP port.
     async fn ask_peers(&mut self) -> Answers<'a> {
         let this = &*self;
-        let calls = this.options.peers.iter().map(|peer| async move {
-            let raft = match (this.raft_addrs.get(peer), &this.client) {
-                (Some(raft), _) => raft.clone(),
-                (None, None) => peer.clone(),
-                (None, Some(client)) => match client.status(peer).await {
-                    Ok(status) => status.node.raddr,
-                    Err(error) => return (peer, None, Err(error.kind.to_string())),
+        let calls = this.form.peers.iter().map(|peer| async move {
+            let raft = match this.raft_addrs.get(peer) {
+                Some(raft) => raft.clone(),
+                None => match this.options.raft_address_of(peer).await {
+                    Ok(raft) => raft,
+                    Err(reason) => return (peer, None, Err(reason)),
                 },
             };
             let look = FormCall::Look { instance: this.formation.me().instance.clone() };
             let mut answer = ask(this.link, &raft, look).await;
-            if answer.is_err() && this.client.is_none() && is_etcd(this.link, &raft).await {
+            if answer.is_err() && !this.options.addr.has_http_port() && is_etcd(this.link, &raft).await {
                 answer = Err(format!("it is etcd: {NO_MIXING}"));
             }
             (peer, answer.is_ok().then_some(raft), answer)
@@ -162,7 +155,7 @@ impl<'a> Search<'a> {
 
     /// All founders in the order of their names, or which ones are missing and why.
     fn found_all(&self, answers: &Answers) -> Result<Vec<Newcomer>, String> {
-        let expect = self.options.expect;
+        let expect = self.form.expect;
         let mut all = vec![self.formation.me().clone()];
         let mut missing = Vec::new();
         for (peer, answer) in answers {

@@ -3,25 +3,21 @@
 use std::time::{Duration, Instant};
 
 use tokio::time::sleep;
-use vaultdb_client::{Client, ClusterStatus, ErrorKind, JoinRequest, Method};
+use vaultdb_client::{Client, ClusterStatus, ErrorKind, JoinRequest};
 use vaultdb_kv::{Backoff, NodeId};
 
 use crate::api::{self, JoinReply};
 use crate::bootstrap::error::BootError;
 use crate::bootstrap::formation::ask_within;
-use crate::bootstrap::options::BootOptions;
+use crate::bootstrap::options::{BootOptions, STATUS_TIMEOUT};
 use crate::transport::etcd_peer::{is_etcd, NO_MIXING};
 use crate::transport::hello::{FormAnswer, FormCall, JoinRefusal as Refusal, PeerJoin};
 use crate::transport::link::Link;
 
 /// The member may have to wait for an election.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
-/// The status comes from memory.
-const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
-/// A member answers `/readyz` within two seconds.
-pub(super) const READY_TIMEOUT: Duration = Duration::from_secs(3);
-/// Its check that says whether there is a majority.
-const READ_CHECK: &str = "linearizable_read";
+/// The member asks the voters, and waits until it has applied their commits.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(3);
 /// A pause follows each round in which all members refused.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), PAUSE_MAX);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
@@ -29,23 +25,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// How long a conflict may last. A node that lost its disk has one until the leader misses its former process, after 2 s.
 const CONFLICT_WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// Where members are asked.
-pub(super) enum Port {
-    Http(Box<Client>),
-    Raft(Link, Duration),
-}
-
-impl Port {
-    pub(super) fn of(options: &BootOptions, timeout: Duration) -> Result<Self, BootError> {
-        Ok(match options.addr.has_http_port() {
-            true => Port::Http(options.client(timeout, None).into()),
-            false => Port::Raft(options.newcomer_link()?, timeout),
-        })
-    }
-}
-
 pub(super) struct Target {
-    /// Addresses of members, for their [`Port`].
+    /// Addresses of members, for the HTTP port if this node has one, and otherwise for the Raft port.
     pub members: Vec<String>,
     /// The only cluster to join; `None` for any.
     pub cluster_id: Option<String>,
@@ -60,18 +41,18 @@ pub(super) async fn join_cluster(
     target: &Target,
     request: &JoinRequest,
 ) -> Result<(String, NodeId), BootError> {
-    let port = Port::of(options, JOIN_TIMEOUT)?;
+    let link = options.newcomer_link()?;
     let mut backoff = BACKOFF;
     let mut conflict_since = None;
     loop {
         let (asked, earlier_conflict) = (Instant::now(), conflict_since.take());
         for member in &target.members {
             let since = earlier_conflict.unwrap_or(asked);
-            let joined = match &port {
-                Port::Http(client) => target.join_through(client, member, request).await,
-                Port::Raft(link, limit) => {
-                    target.join_as_peer(options, (link, *limit), member, request).await
-                }
+            // A member with an HTTP port admits nodes only there.
+            let joined = if options.addr.has_http_port() {
+                target.join_through(&options.client(JOIN_TIMEOUT, None), member, request).await
+            } else {
+                target.join_as_peer(options, &link, member, request).await
             };
             let reason = match joined {
                 Ok(joined) => return Ok(joined),
@@ -90,12 +71,12 @@ pub(super) async fn join_cluster(
     }
 }
 
-/// Returns once a member has completed a linearizable read. It takes a majority of the voters, and this node is not one of them.
+/// Returns once a majority of the voters has confirmed a leader. This node is not one of them.
 ///
 /// # Errors
 /// What each member answered last, after `wait_max`.
 pub(super) async fn wait_for_majority(
-    port: &Port,
+    options: &BootOptions,
     target: &Target,
     wait_max: Duration,
 ) -> Result<(), String> {
@@ -103,7 +84,7 @@ pub(super) async fn wait_for_majority(
     loop {
         let mut answers = Vec::new();
         for member in &target.members {
-            match target.has_majority(port, member).await {
+            match target.has_majority(options, member).await {
                 Ok(()) => return Ok(()),
                 Err(reason) => answers.push(format!("{member}: {reason}")),
             }
@@ -118,25 +99,12 @@ pub(super) async fn wait_for_majority(
 }
 
 impl Target {
-    async fn has_majority(&self, port: &Port, member: &str) -> Result<(), String> {
-        let client = match port {
-            Port::Http(client) => client,
-            Port::Raft(link, limit) => {
-                return match ask_within(*limit, link, member, FormCall::ConfirmLeader).await? {
-                    FormAnswer::Member { cluster, has_leader: true } => self.check(&cluster.cluster_id),
-                    _ => Err("it has no leader".into()),
-                };
-            }
-        };
-        self.ask_cluster(client, member).await?;
-        let answer = client.send(member, Method::GET, "/readyz?verbose", Vec::new()).await;
-        let answer = answer.map_err(|e| e.kind.to_string())?;
-        // Other checks may fail for reasons of that member alone.
-        let checks = String::from_utf8_lossy(&answer.body);
-        match checks.lines().find(|line| line.contains(READ_CHECK)) {
-            Some(check) if check.starts_with("[+]") => Ok(()),
-            Some(check) => Err(check.to_owned()),
-            None => Err(format!("status {} without the check {READ_CHECK}", answer.status)),
+    async fn has_majority(&self, options: &BootOptions, member: &str) -> Result<(), String> {
+        let link = options.newcomer_link().map_err(|error| error.to_string())?;
+        let raft = options.raft_address_of(member).await?;
+        match ask_within(CONFIRM_TIMEOUT, &link, &raft, FormCall::ConfirmLeader).await? {
+            FormAnswer::Member { cluster, has_leader: true } => self.check(&cluster.cluster_id),
+            _ => Err("it has no leader".into()),
         }
     }
 
@@ -167,7 +135,7 @@ impl Target {
     async fn join_as_peer(
         &self,
         options: &BootOptions,
-        (link, limit): (&Link, Duration),
+        link: &Link,
         member: &str,
         request: &JoinRequest,
     ) -> Result<(String, NodeId), Refusal> {
@@ -181,7 +149,7 @@ impl Target {
         // Only a learner in the data of etcd is told to be one.
         let is_founder = options.form.is_some() || options.learner;
         let call = FormCall::Join(PeerJoin { request, cluster_id: self.cluster_id.clone(), is_founder });
-        match ask_within(limit, link, member, call).await {
+        match ask_within(JOIN_TIMEOUT, link, member, call).await {
             Ok(FormAnswer::Joined(JoinReply { cluster_id, id, .. })) => Ok((cluster_id, id)),
             Ok(FormAnswer::NotJoined(refusal)) => Err(refusal),
             Ok(_) => Err(Refusal::Temporary("it belongs to no cluster yet".into())),
@@ -208,52 +176,5 @@ impl Target {
             }
             _ => Ok(()),
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    #![allow(clippy::unwrap_used)]
-
-    use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
-    use tokio::net::TcpListener;
-    use vaultdb_client::{Credentials, Limits};
-
-    use super::*;
-
-    const STATUS: &str = r#"{"node":{"name":"b","id":2,"haddr":"h:1","raddr":"r:1","uptime_ms":1},
-        "cluster":{"id":"c","version":1}}"#;
-
-    /// A member that is not ready.
-    async fn member(checks: &'static str) -> Target {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = listener.local_addr().unwrap().to_string();
-        tokio::spawn(async move {
-            loop {
-                let mut stream = BufReader::new(listener.accept().await.unwrap().0);
-                let mut head = String::new();
-                while !head.ends_with("\r\n\r\n") {
-                    stream.read_line(&mut head).await.unwrap();
-                }
-                let (status, body) = match head.starts_with("GET /status ") {
-                    true => (200, STATUS),
-                    false => (503, checks),
-                };
-                let answer = format!("HTTP/1.1 {status} X\r\nContent-Length: {}\r\n\r\n{body}", body.len());
-                stream.write_all(answer.as_bytes()).await.unwrap();
-            }
-        });
-        Target { members: vec![address], cluster_id: Some("c".into()) }
-    }
-
-    /// A member may not be ready for other reasons.
-    #[tokio::test]
-    async fn a_linearizable_read_proves_a_majority() {
-        let client = Port::Http(Client::new(Limits::default(), Credentials::default()).into());
-        let learner = member("[+]linearizable_read ok\n[-]voter the node is not a voter yet\n").await;
-        wait_for_majority(&client, &learner, Duration::ZERO).await.unwrap();
-        let alone = member("[+]components ok\n[-]linearizable_read no leader\n").await;
-        let refused = wait_for_majority(&client, &alone, Duration::ZERO).await.unwrap_err();
-        assert!(refused.ends_with("[-]linearizable_read no leader"), "{refused}");
     }
 }

@@ -14,6 +14,9 @@ use crate::transport::link::{Link, NEW_NODE};
 use crate::transport::TcpAccept;
 use crate::NodeOptions;
 
+/// The status of a node comes from its memory.
+pub(super) const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
+
 #[derive(Debug)]
 pub struct BootOptions {
     pub node: NodeOptions,
@@ -57,6 +60,15 @@ impl BootOptions {
         });
         let tls = self.certificates.as_ref().map(Certificates::http_client);
         Client::of_node(Limits { timeout, ..Limits::default() }, Credentials { tls, bearer })
+    }
+
+    /// A peer that was given by its HTTP address is asked for it.
+    pub(super) async fn raft_address_of(&self, peer: &str) -> Result<String, String> {
+        if !self.addr.has_http_port() {
+            return Ok(peer.to_owned());
+        }
+        let status = self.client(STATUS_TIMEOUT, None).status(peer).await;
+        Ok(status.map_err(|error| error.kind.to_string())?.node.raddr)
     }
 
     /// For the Raft port of this node while it belongs to no cluster.

@@ -70,7 +70,7 @@ pub enum FormCall {
     Hold(Plan),
     /// The plan is begun. Only its proposer says so, and only once its own identity is durable.
     Begun(Plan),
-    /// From a node without an HTTP port, like the next one.
+    /// From a node without an HTTP port.
     Join(PeerJoin),
     /// Like `Look`, but a member claims a leader only if a majority confirms one now.
     ConfirmLeader,
