@@ -1,6 +1,7 @@
 //! The settings that belong to the cluster, as a configuration has them. So a flag and `vaultdb config set` take the same values.
 
 use vaultdb_kv::settings::{Setting, SettingValue};
+use vaultdb_kv::text::trim;
 
 use crate::raw::Raw;
 use crate::schema::{Config, SETTINGS};
@@ -19,16 +20,12 @@ pub fn cluster_setting(config: &Config, setting: Setting) -> SettingValue {
     }
 }
 
-/// Also takes `off` for a setting that is off by default.
-///
 /// # Errors
 /// What is wrong with the text.
 pub fn parse_cluster_setting(setting: Setting, text: &str) -> Result<SettingValue, String> {
     let mut config = Config::default();
-    if text != "off" || cluster_setting(&config, setting) != SettingValue::Off {
-        let row = SETTINGS.iter().find(|row| row.key == setting.name()).expect("a node has all settings");
-        (row.set)(&mut config, &Raw::Os(text.into()))?;
-    }
+    let row = SETTINGS.iter().find(|row| row.key == setting.name()).expect("a node has all settings");
+    (row.set)(&mut config, &Raw::Text(trim(text).into()))?;
     Ok(cluster_setting(&config, setting))
 }
 

@@ -56,7 +56,7 @@ pub fn load(sources: Sources<'_>) -> Result<Config, ConfigError> {
     }
     layers.apply_env(sources.env)?;
     for flag in sources.flags {
-        layers.apply(flag.key, &Raw::Os(flag.value), Place::Flag { name: flag.shown.into() })?;
+        layers.apply(flag.key, &Raw::Text(flag.value), Place::Flag { name: flag.shown.into() })?;
     }
     let Layers { mut config, places } = layers;
     if !places.0.contains_key("advertise_haddr") {
@@ -105,7 +105,7 @@ impl Layers {
         })?;
         for (key, value) in table {
             let place = Place::File { path: one_line(file.path), key: one_line(&key) };
-            self.apply(&key, &Raw::Toml(value), place)?;
+            self.apply(&key, &Raw::from(value), place)?;
         }
         Ok(())
     }
@@ -125,7 +125,7 @@ impl Layers {
             let name = one_line(&name);
             if let Some(setting) = SETTINGS.iter().find(|setting| setting.key.to_ascii_uppercase() == suffix)
             {
-                self.apply(setting.key, &Raw::Os(value), Place::Variable { name })?;
+                self.apply(setting.key, &Raw::Text(value), Place::Variable { name })?;
             } else if let Some(key) = similar_key(suffix) {
                 let meant = format!("{ENV_PREFIX}{}", key.to_ascii_uppercase());
                 return Err(ConfigError::UnknownVariable { name, meant });

@@ -16,11 +16,23 @@ const QUOTED_CHARS_MAX: usize = 80;
 
 const LOG_LEVELS: [&str; 6] = ["off", "error", "warn", "info", "debug", "trace"];
 
+/// These turn off a setting that names a file, a place or keys. A tool that reads YAML may have made `false` of `off`.
+const OFF: [&str; 4] = ["off", "false", "no", "none"];
+
 pub(crate) enum Raw {
-    /// From a flag or an environment variable.
-    Os(OsString),
-    /// From a file.
+    /// From a flag, a variable, `config set`, or a string in a file. So a text means the same in all of them.
+    Text(OsString),
+    /// Any other value of a file.
     Toml(toml::Value),
+}
+
+impl From<toml::Value> for Raw {
+    fn from(value: toml::Value) -> Self {
+        match value {
+            toml::Value::String(text) => Raw::Text(text.into()),
+            other => Raw::Toml(other),
+        }
+    }
 }
 
 fn quote(value: &str) -> String {
@@ -78,7 +90,7 @@ fn parse_address(text: &str) -> Result<String, String> {
 impl Raw {
     fn wrong(&self, expected: &str) -> String {
         let value = match self {
-            Raw::Os(value) => quote(&value.to_string_lossy()),
+            Raw::Text(value) => quote(&value.to_string_lossy()),
             Raw::Toml(value) => quote(&shown(value)),
         };
         format!("{value} is not {expected}")
@@ -86,26 +98,29 @@ impl Raw {
 
     fn text(&self) -> Result<&str, String> {
         match self {
-            Raw::Os(value) => value.to_str().map(trim).ok_or_else(|| self.wrong("UTF-8 text")),
-            Raw::Toml(toml::Value::String(value)) => Ok(trim(value)),
+            Raw::Text(value) => value.to_str().map(trim).ok_or_else(|| self.wrong("UTF-8 text")),
             Raw::Toml(_) => Err(self.wrong("a string")),
         }
     }
 
     /// A path may have any bytes, except in a file. Surrounding space stays: only the disk tells whether it is part of the name.
     pub(crate) fn path(&self) -> Result<PathBuf, String> {
-        let path = match self {
-            Raw::Os(value) => PathBuf::from(value),
-            Raw::Toml(value) => PathBuf::from(value.as_str().ok_or_else(|| self.wrong("a string"))?),
-        };
-        if path.as_os_str().is_empty() {
-            return Err(self.wrong("a path"));
+        match self {
+            Raw::Text(value) if value.is_empty() => Err(self.wrong("a path")),
+            Raw::Text(value) => Ok(value.into()),
+            Raw::Toml(_) => Err(self.wrong("a string")),
         }
-        Ok(path)
     }
 
-    /// A path that may be left out.
+    fn is_off(&self) -> bool {
+        self.text().is_ok_and(|text| OFF.iter().any(|off| off.eq_ignore_ascii_case(text)))
+    }
+
+    /// A path that may be left out or turned off.
     pub(crate) fn file(&self) -> Result<Option<PathBuf>, String> {
+        if self.is_off() {
+            return Ok(None);
+        }
         self.path().map(Some)
     }
 
@@ -127,7 +142,7 @@ impl Raw {
     pub(crate) fn boolean(&self) -> Result<bool, String> {
         let value = match self {
             Raw::Toml(value) => value.as_bool(),
-            Raw::Os(value) => match value.to_str().map(trim) {
+            Raw::Text(value) => match value.to_str().map(trim) {
                 Some("true" | "1") => Some(true),
                 Some("false" | "0") => Some(false),
                 _ => None,
@@ -139,9 +154,8 @@ impl Raw {
     /// An integer, or text that `parse` understands.
     fn integer(&self, parse: fn(&str) -> Option<u64>) -> Option<u64> {
         match self {
-            Raw::Toml(toml::Value::String(value)) => parse(trim(value)),
             Raw::Toml(value) => u64::try_from(value.as_integer()?).ok(),
-            Raw::Os(value) => parse(trim(value.to_str()?)),
+            Raw::Text(value) => parse(trim(value.to_str()?)),
         }
     }
 
@@ -219,6 +233,9 @@ impl Raw {
 
     /// Only their form: the archive decodes them. The error quotes no value, which may be a private key.
     pub(crate) fn recipients(&self) -> Result<Vec<String>, String> {
+        if self.is_off() {
+            return Ok(Vec::new());
+        }
         let is_public =
             |key: &&str| key.starts_with("age1") && key.bytes().all(|b| b.is_ascii_alphanumeric());
         let keys = self.list().ok().filter(|keys| keys.iter().all(is_public));

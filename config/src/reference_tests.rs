@@ -13,7 +13,7 @@ fn rows() -> impl Iterator<Item = Vec<&'static str>> {
 
 fn with(setting: &Setting, value: &str) -> Result<Config, String> {
     let mut config = Config::default();
-    (setting.set)(&mut config, &Raw::Os(value.trim_matches('`').into()))?;
+    (setting.set)(&mut config, &Raw::Text(value.trim_matches('`').into()))?;
     Ok(config)
 }
 

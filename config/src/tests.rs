@@ -378,7 +378,7 @@ fn address_without_a_host_is_on_localhost() {
 #[test]
 fn every_time_accepts_a_unit() {
     for setting in SETTINGS.iter().filter(|setting| setting.key.contains("_ms")) {
-        let result = (setting.set)(&mut Config::default(), &raw::Raw::Os("2s".into()));
+        let result = (setting.set)(&mut Config::default(), &raw::Raw::Text("2s".into()));
         assert_eq!(result, Ok(()), "{}", setting.key);
     }
 }
@@ -396,4 +396,36 @@ fn the_etcd_port_counts_as_an_address_of_the_node() {
         assert_eq!(public_address(&config), Some("10.0.0.1:2379"));
     }
     assert!(from_env(&[(bind, ":11000")]).is_err() && from_env(&[(advertise, ":2379")]).is_err());
+}
+
+#[test]
+fn a_text_reads_the_same_from_every_source() {
+    let texts =
+        ["off", "Off\r", "true", "0", "3", "90s", "64MiB", "/a", "h:1", "h:1, h:2", "age1a", "stale", ""];
+    for (key, text) in keys().flat_map(|key| texts.map(|text| (key, text))) {
+        // Recipients need an archive.
+        let mut others = required();
+        others.push(flag("backup_to", "/archive"));
+        others.retain(|other| other.key != key);
+        let read = |file, env, own: &[FlagValue]| {
+            load(Sources { file, env, flags: [&others[..], own].concat() }).ok()
+        };
+        let line = format!("{key} = {text:?}");
+        let variable = format!("{ENV_PREFIX}{}", key.to_uppercase());
+
+        let expected = read(None, Vec::new(), &[flag(key, text)]);
+        assert_eq!(read(Some(FileText { path: "v.toml", text: &line }), Vec::new(), &[]), expected, "{line}");
+        assert_eq!(read(None, env(&[(&variable, text)]), &[]), expected, "{line}");
+        if let Ok(setting) = vaultdb_kv::settings::Setting::named(key) {
+            let expected = expected.map(|config| cluster_setting(&config, setting));
+            assert_eq!(parse_cluster_setting(setting, text).ok(), expected, "{line}");
+        }
+    }
+}
+
+#[test]
+fn off_names_no_file() {
+    let config = from_file("backup_to = 'off'\nbackup_recipient = 'age1a'\naudit_log = 'none'").unwrap();
+    assert_eq!((config.backup_to, config.audit_log), (None, None));
+    assert_eq!(from_file("backup_to = './off'").unwrap().backup_to, Some("./off".into()));
 }

@@ -92,7 +92,7 @@ fn check_backup(config: &Config, places: &Places) -> Result<(), ConfigError> {
     let reason = "the continuous backup is off: also set backup_to".into();
     check(
         places,
-        config.backup_to.is_some() || config.backup_recipient.is_empty(),
+        places.0.contains_key("backup_to") || config.backup_recipient.is_empty(),
         &["backup_recipient"],
         reason,
     )
