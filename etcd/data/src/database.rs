@@ -30,6 +30,8 @@ pub struct Database {
     /// Of the last entry of etcd's log that it contains.
     pub consistent_index: u64,
     pub is_auth_enabled: bool,
+    /// A snapshot ends with its SHA-256. The database in a data directory does not.
+    pub has_checksum: bool,
     pub(crate) file: BoltFile,
 }
 
@@ -43,6 +45,7 @@ impl Database {
         if flock(&file, FlockOperation::NonBlockingLockShared) == Err(Errno::WOULDBLOCK) {
             return Err(refused("an etcd is still running on it: stop that first"));
         }
+        let has_checksum = file.metadata()?.len() % SECTOR_BYTES == SHA256_BYTES;
         let file = Arc::new(file);
         let file = BoltFile::open(file.clone(), verified_bytes(&file)?)?;
         // A compaction may have removed the last change. An empty store is at revision 1.
@@ -56,7 +59,7 @@ impl Database {
         let index = file.get(META, CONSISTENT_INDEX)?.map_or(Ok([0; 8]), |index| index[..].try_into());
         let consistent_index = u64::from_be_bytes(index.map_err(|_| damaged("its log index is malformed"))?);
         let is_auth_enabled = file.get(AUTH, AUTH_ENABLED)?.is_some_and(|flag| flag[..] != [0]);
-        Ok(Self { revision, consistent_index, is_auth_enabled, file })
+        Ok(Self { revision, consistent_index, is_auth_enabled, has_checksum, file })
     }
 
     /// The users and roles, and whether authentication is enabled.

@@ -40,7 +40,7 @@ enum What {
     Save(Box<SaveArgs>),
     /// Check that a file, or everything in an archive, is complete and intact; needs no running node
     Verify {
-        /// A file, - for standard input, or an archive: s3://BUCKET/PREFIX or a directory
+        /// A backup file, a snapshot or data directory of etcd, - for standard input, or an archive: s3://BUCKET/PREFIX or a directory
         #[arg(value_name = "FILE|URL")]
         place: PathBuf,
         /// The private key of an encrypted archive, as age-keygen writes it; - is standard input
@@ -133,7 +133,7 @@ impl BackupArgs {
             What::Save(args) => args.check(env),
             What::Verify { place, identity, archive } => {
                 let flags = [("--identity", identity.is_some()), ("--cluster", archive.cluster.is_some())];
-                match Place::parse(&place, &flags)? {
+                match Place::parse_source(&place, &flags)? {
                     Place::File(file) => Ok(Backup::VerifyFile(file)),
                     Place::Archive(location) => {
                         Ok(Backup::VerifyArchive(archive.at(location), read_identities(identity.as_deref())?))

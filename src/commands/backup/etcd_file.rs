@@ -7,7 +7,8 @@ use std::path::Path;
 use vaultdb_etcd_data::{Auth, Database, EtcdDataError, SnapshotWriter, Written};
 
 use super::download::Nodes;
-use super::file::{failed_at, parent, save_as};
+use super::file::{parent, save_as};
+use super::input::failed_at;
 use crate::commands::block_on::block_on;
 use crate::commands::output::{print, remark};
 use crate::commands::progress;

@@ -9,16 +9,19 @@ use std::path::{Path, PathBuf};
 use std::thread;
 
 use sha2::{Digest, Sha256};
+use vaultdb_etcd_data::{Database, EtcdDataError};
+use vaultdb_kv::backup::Piece;
 use vaultdb_kv::text::hex;
 use vaultdb_kv::{BackupHeader, BackupSummary};
 use vaultdb_storage::BackupFile;
 
 use super::download::Nodes;
+use super::input::{failed_at, Input};
 use crate::commands::block_on::block_on;
 use crate::commands::output::{print, remark};
 use crate::commands::progress;
 use crate::failure::Failure;
-use crate::input_file::{is_standard_stream, take_stdin};
+use crate::input_file::is_standard_stream;
 
 const HASHES: &str = "file_sha256 is what sha256sum prints; sha256 is the checksum inside the file";
 
@@ -32,11 +35,33 @@ pub fn save(file: &Path, nodes: &Nodes) -> Result<(), Failure> {
 
 /// The error names the place of the damage.
 pub fn check(file: &Path) -> Result<(), Failure> {
-    if !is_standard_stream(file) {
-        return print(verify_file(file)?.report(file, "intact"));
+    let progress = progress::of_time("verifying");
+    let scratch_dir = std::env::temp_dir();
+    let report = match Input::open(file, &scratch_dir)? {
+        (name, Input::Backup { reader, .. }) => verify(name, reader)?.report(name, "intact"),
+        (name, Input::Etcd(database)) => {
+            verify_etcd(name, &database, &scratch_dir).map_err(failed_at(name))?
+        }
+    };
+    drop(progress);
+    print(report)
+}
+
+/// Reads all that a restore would read, and returns the report.
+fn verify_etcd(name: &Path, database: &Database, scratch_dir: &Path) -> Result<String, EtcdDataError> {
+    let mut keys = 0;
+    for piece in database.pieces(scratch_dir)? {
+        if let Piece::Block(records) = piece? {
+            keys += records.len();
+        }
     }
-    let (name, input) = (Path::new("standard input"), take_stdin().map_err(failed_at(file))?);
-    print(verify(name, input)?.report(name, "intact"))
+    let verdict = if database.has_checksum { "intact" } else { "readable, but has no checksum" };
+    Ok(format!(
+        "{} is {verdict}\nformat: etcd\nrevision: {}\nkeys: {keys}\ncredentials: {}\n",
+        name.display(),
+        database.revision,
+        database.credentials()?
+    ))
 }
 
 struct Verified {
@@ -59,10 +84,6 @@ impl<R: Read> Read for Hashing<'_, R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         self.0.read(buffer).inspect(|count| self.1.update(&buffer[..*count]))
     }
-}
-
-pub fn failed_at<E: Display>(path: &Path) -> impl Fn(E) -> Failure + Copy + '_ {
-    move |error| Failure::Other(format!("{}: {error}", path.display()))
 }
 
 fn verify(name: &Path, source: impl Read) -> Result<Verified, Failure> {

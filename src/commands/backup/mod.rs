@@ -5,9 +5,11 @@ mod command;
 mod download;
 mod etcd_file;
 mod file;
+mod input;
 mod listing;
 mod place;
 
 pub use command::{Backup, BackupArgs};
-pub use file::{describe, failed_at};
+pub use file::describe;
+pub use input::{failed_at, Input};
 pub use place::{archive_access, read_identities, Place};

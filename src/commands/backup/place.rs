@@ -4,6 +4,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use vaultdb_archive::{Access, Identities, Location, Patience};
+use vaultdb_etcd_data::is_data_directory;
 
 use crate::commands::output::remark;
 use crate::input_file::{is_standard_stream, locate, read_text};
@@ -30,6 +31,19 @@ impl Place {
         match archive_flags.iter().find(|(_, is_given)| *is_given) {
             Some((flag, _)) => Err(Self::no_archive(flag, &path)),
             None => Ok(Self::File(path)),
+        }
+    }
+
+    /// Like [`Place::parse`], but a data directory of etcd counts as a file.
+    pub fn parse_source(argument: &Path, archive_flags: &[(&str, bool)]) -> Result<Self, String> {
+        match Self::parse(argument, archive_flags)? {
+            Self::Archive(Location::Directory(dir)) if is_data_directory(&dir) => {
+                match archive_flags.iter().find(|(_, is_given)| *is_given) {
+                    Some((flag, _)) => Err(format!("{flag} needs an archive, not a data directory of etcd")),
+                    None => Ok(Self::File(dir)),
+                }
+            }
+            place => Ok(place),
         }
     }
 

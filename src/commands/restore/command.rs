@@ -3,8 +3,6 @@
 //! The backup is read once. This thread reads and verifies it while another one writes, and removes what it wrote after an error.
 
 use std::ffi::OsString;
-use std::fs::File;
-use std::io::{IsTerminal, Read};
 use std::iter::from_fn;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -13,17 +11,17 @@ use std::thread;
 use clap::Parser;
 use tokio::sync::mpsc::{channel, Sender};
 use vaultdb_archive::read::{RestoreError, Source, Target};
-use vaultdb_archive::{Archive, Identities, Location};
+use vaultdb_archive::{Archive, Identities};
 use vaultdb_config::Config;
 use vaultdb_consensus::offline::{restore, OfflineError, OldState, RestorePlan, Restored};
-use vaultdb_etcd_data::{is_data_directory, is_database, DataDirectory, Database, MAGIC_END};
+use vaultdb_etcd_data::Database;
 use vaultdb_kv::backup::{BackupSummary, Piece, RestoreStep};
 use vaultdb_kv::{unix_ms, ClusterSecrets, Moment, Tokens};
 use vaultdb_storage::BackupFile;
 
 use super::credentials::{CredentialArgs, CredentialChoice};
 use super::etcd_source;
-use crate::commands::backup::{archive_access, describe, failed_at, read_identities, Place};
+use crate::commands::backup::{archive_access, describe, failed_at, read_identities, Input, Place};
 use crate::commands::block_on::block_on;
 use crate::commands::moment::{parse_moment, MOMENT_HELP};
 use crate::commands::new_cluster_args::{NewCluster, NewClusterArgs};
@@ -31,7 +29,6 @@ use crate::commands::output::{print, remark};
 use crate::commands::progress;
 use crate::data_dir_lock::DataDirLock;
 use crate::failure::Failure;
-use crate::input_file::{is_standard_stream, take_stdin};
 use crate::memory::Memory;
 use crate::node_options::{log_options, member_addr, store_options};
 use crate::security::{keep_secrets, Mode};
@@ -99,17 +96,7 @@ impl StateArgs {
             ("--cluster", cluster_id.is_some()),
             ("--newest-credentials", credentials.newest_credentials),
         ];
-        let place = match Place::parse(&place, &flags).map_err(Failure::usage)? {
-            Place::Archive(Location::Directory(dir)) if is_data_directory(&dir) => {
-                if let Some((flag, _)) = flags.iter().find(|(_, is_given)| *is_given) {
-                    return Err(Failure::usage(format!(
-                        "{flag} needs an archive, not a data directory of etcd"
-                    )));
-                }
-                Place::File(dir)
-            }
-            place => place,
-        };
+        let place = Place::parse_source(&place, &flags).map_err(Failure::usage)?;
         let target = match to {
             Some(Moment::Revision(revision)) => Target::Revision(revision),
             _ => to
@@ -185,9 +172,6 @@ impl WantedState {
             data_dir: config.data_dir.clone(),
         });
         let (restored, origin) = match place {
-            Place::File(dir) if is_data_directory(&dir) => {
-                from_etcd(&plan, &dir, &DataDirectory::open(&dir).map_err(failed_at(&dir))?.database, choice)?
-            }
             Place::File(file) => from_file(&plan, &file, choice)?,
             Place::Archive(location) => block_on(async {
                 let access = archive_access(false, config.backup_machine_credentials);
@@ -223,28 +207,11 @@ fn from_file(
     file: &Path,
     choice: CredentialChoice<'_>,
 ) -> Result<(Restored, String), Failure> {
-    let (name, mut input, bytes): (_, Box<dyn Read>, _) = if is_standard_stream(file) {
-        let stdin = take_stdin().map_err(|error| Failure::usage(error.to_string()))?;
-        if stdin.is_terminal() {
-            return Err(Failure::usage(
-                "standard input is a terminal: pipe a backup into it, or give its file",
-            ));
-        }
-        (Path::new("standard input"), Box::new(stdin), 0)
-    } else {
-        let opened = File::open(file).map_err(failed_at(file))?;
-        let bytes = opened.metadata().map_or(0, |found| found.len());
-        (file, Box::new(opened), bytes)
+    let (name, input) = Input::open(file, &plan.data_dir)?;
+    let (input, bytes) = match input {
+        Input::Backup { reader, bytes } => (reader, bytes),
+        Input::Etcd(database) => return from_etcd(plan, name, &database, choice),
     };
-    let mut magic = Vec::new();
-    input.by_ref().take(MAGIC_END as u64).read_to_end(&mut magic).map_err(failed_at(name))?;
-    let input = magic.as_slice().chain(input);
-    if is_database(&magic) {
-        let opened =
-            if bytes > 0 { File::open(file) } else { etcd_source::copy_of_pipe(input, &plan.data_dir) };
-        let database = Database::open(opened.map_err(failed_at(name))?).map_err(failed_at(name))?;
-        return from_etcd(plan, name, &database, choice);
-    }
     let progress = match bytes {
         0 => progress::of_bytes("restoring"),
         _ => progress::of_total_bytes("restoring", bytes),

@@ -1,9 +1,6 @@
 //! A snapshot or a data directory of etcd as the source of a restore (ADR 47).
 
-use std::fs::File;
-use std::io::{self, Read};
 use std::iter::once;
-use std::path::Path;
 use std::sync::Arc;
 
 use vaultdb_consensus::offline::RestorePlan;
@@ -13,22 +10,9 @@ use vaultdb_kv::Tokens;
 
 use super::credentials::CredentialChoice;
 
-/// Ends a pipe that has no end before it fills a large disk. etcd advises against more than 8 GiB.
-const PIPE_BYTES_MAX: u64 = 128 << 30;
 const AUTH_OFF: &str =
     "etcd required a user, but this cluster has no cluster secret, so it lets anyone in: to keep \
                         it secure, restore with --cluster-secret-file";
-
-/// A snapshot cannot be read from front to back, so one from a pipe needs a copy.
-pub fn copy_of_pipe(pipe: impl Read, scratch_dir: &Path) -> io::Result<File> {
-    let mut copy = tempfile::tempfile_in(scratch_dir)?;
-    match io::copy(&mut pipe.take(PIPE_BYTES_MAX), &mut copy)? {
-        PIPE_BYTES_MAX => {
-            Err(io::Error::other(format!("a pipe may have {PIPE_BYTES_MAX} bytes: give a file")))
-        }
-        _ => Ok(copy),
-    }
-}
 
 /// Also returns lines for the report.
 pub fn credentials(

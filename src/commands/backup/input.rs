@@ -1,0 +1,70 @@
+//! Opens what is to be restored or verified: a backup, or a snapshot or data directory of etcd.
+
+use std::fmt::Display;
+use std::fs::File;
+use std::io::{self, Cursor, IsTerminal, Read};
+use std::path::Path;
+
+use vaultdb_etcd_data::{is_data_directory, is_database, DataDirectory, Database, MAGIC_END};
+
+use crate::failure::Failure;
+use crate::input_file::{is_standard_stream, take_stdin};
+
+/// Ends a pipe that has no end before it fills a large disk. etcd advises against more than 8 GiB.
+const PIPE_BYTES_MAX: u64 = 128 << 30;
+
+pub enum Input {
+    /// `bytes` is 0 for a pipe.
+    Backup {
+        reader: Box<dyn Read>,
+        bytes: u64,
+    },
+    Etcd(Database),
+}
+
+impl Input {
+    /// Also returns its name for messages.
+    pub fn open<'a>(file: &'a Path, scratch_dir: &Path) -> Result<(&'a Path, Self), Failure> {
+        if is_data_directory(file) {
+            return Ok((file, Self::Etcd(DataDirectory::open(file).map_err(failed_at(file))?.database)));
+        }
+        let (name, mut reader, bytes): (_, Box<dyn Read>, _) = if is_standard_stream(file) {
+            let stdin = take_stdin().map_err(|error| Failure::usage(error.to_string()))?;
+            if stdin.is_terminal() {
+                return Err(Failure::usage(
+                    "standard input is a terminal: pipe a backup into it, or give its file",
+                ));
+            }
+            (Path::new("standard input"), Box::new(stdin), 0)
+        } else {
+            let opened = File::open(file).map_err(failed_at(file))?;
+            let bytes = opened.metadata().map_or(0, |found| found.len());
+            (file, Box::new(opened), bytes)
+        };
+        let mut magic = Vec::new();
+        reader.by_ref().take(MAGIC_END as u64).read_to_end(&mut magic).map_err(failed_at(name))?;
+        let is_etcd = is_database(&magic);
+        let reader = Box::new(Cursor::new(magic).chain(reader));
+        if !is_etcd {
+            return Ok((name, Self::Backup { reader, bytes }));
+        }
+        let opened = if bytes > 0 { File::open(file) } else { copy_of_pipe(reader, scratch_dir) };
+        let database = Database::open(opened.map_err(failed_at(name))?).map_err(failed_at(name))?;
+        Ok((name, Self::Etcd(database)))
+    }
+}
+
+/// A snapshot cannot be read from front to back, so one from a pipe needs a copy.
+fn copy_of_pipe(pipe: impl Read, scratch_dir: &Path) -> io::Result<File> {
+    let mut copy = tempfile::tempfile_in(scratch_dir)?;
+    match io::copy(&mut pipe.take(PIPE_BYTES_MAX), &mut copy)? {
+        PIPE_BYTES_MAX => {
+            Err(io::Error::other(format!("a pipe may have {PIPE_BYTES_MAX} bytes: give a file")))
+        }
+        _ => Ok(copy),
+    }
+}
+
+pub fn failed_at<E: Display>(path: &Path) -> impl Fn(E) -> Failure + Copy + '_ {
+    move |error| Failure::Other(format!("{}: {error}", path.display()))
+}
