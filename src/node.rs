@@ -9,7 +9,6 @@ use std::time::Duration;
 use actix_web::rt;
 use futures::future::OptionFuture;
 use rustix::process::{getrlimit, setrlimit, Resource, Rlimit};
-use rustix::thread::disable_transparent_huge_pages;
 use tokio::signal::unix::{signal, SignalKind};
 use tokio::time::{sleep, timeout};
 use vaultdb_actors::{LocalSettings, NodeHandle, System};
@@ -59,7 +58,8 @@ pub fn prepare_process(config: &Config) -> Result<(), Failure> {
     start_logging(&config.log);
     allow_open_files();
     // The kernel clears 2 MiB for the first byte of each huge page. That doubles the time to start and takes half as much memory again.
-    let _ = disable_transparent_huge_pages(true);
+    #[cfg(target_os = "linux")]
+    let _ = rustix::thread::disable_transparent_huge_pages(true);
     for warning in vaultdb_config::warnings(config) {
         log::warn!("{warning}");
     }

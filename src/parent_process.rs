@@ -1,9 +1,7 @@
-//! Ends a child process together with its parent, even if the parent is killed.
+//! Ends a child process together with its parent, even if the parent is killed. Only Linux offers that.
 
 use std::os::unix::process::parent_id;
 use std::process::Command;
-
-use rustix::process::{set_parent_process_death_signal, Signal};
 
 use crate::failure::Failure;
 
@@ -21,7 +19,9 @@ pub fn tie_to_this_process(command: &mut Command) {
 /// If the parent has already exited.
 pub fn exit_with_parent() -> Result<(), Failure> {
     let Ok(parent) = std::env::var(VARIABLE) else { return Ok(()) };
-    set_parent_process_death_signal(Some(Signal::KILL)).expect("SIGKILL is a valid signal");
+    #[cfg(target_os = "linux")]
+    rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL))
+        .expect("SIGKILL is a valid signal");
     match parent == parent_id().to_string() {
         true => Ok(()),
         false => Err(Failure::Other(format!("the parent process {parent} has exited"))),

@@ -33,11 +33,19 @@ impl MemoryBudget {
     /// # Errors
     /// If the memory of the machine is unknown.
     pub fn of_system() -> io::Result<Self> {
-        let machine = Self { bytes: read_kib("/proc/meminfo", "MemTotal:")?, source: MemorySource::Machine };
+        let machine = Self { bytes: machine_bytes()?, source: MemorySource::Machine };
         let limit = cgroup_limit(|file| std::fs::read_to_string(file).ok());
         let limit = limit.filter(|bytes| *bytes < machine.bytes);
         Ok(limit.map_or(machine, |bytes| Self { bytes, source: MemorySource::Cgroup }))
     }
+}
+
+fn machine_bytes() -> io::Result<u64> {
+    if cfg!(target_os = "macos") {
+        let output = std::process::Command::new("/usr/sbin/sysctl").args(["-n", "hw.memsize"]).output()?;
+        return String::from_utf8_lossy(&output.stdout).trim().parse().map_err(io::Error::other);
+    }
+    read_kib("/proc/meminfo", "MemTotal:")
 }
 
 /// Finds a line `name   123 kB` and returns its value in bytes.

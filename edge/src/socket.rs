@@ -7,7 +7,7 @@ use std::pin::Pin;
 use std::task::{ready, Context, Poll};
 use std::time::Duration;
 
-use rustix::net::sockopt::{set_socket_keepalive, set_tcp_keepidle, set_tcp_user_timeout};
+use rustix::net::sockopt::{set_socket_keepalive, set_tcp_keepidle};
 use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
@@ -25,8 +25,9 @@ pub fn raise_backlog(listener: &TcpListener) -> io::Result<()> {
 /// Data that is on its way to the client is not limited, so a long round trip does not slow answers down.
 pub fn limit_buffers(listener: &TcpListener, bytes: usize) -> io::Result<()> {
     let socket = SockRef::from(listener);
-    socket.set_recv_buffer_size(bytes)?;
-    socket.set_tcp_notsent_lowat(u32::try_from(bytes).unwrap_or(u32::MAX))
+    #[cfg(target_os = "linux")]
+    socket.set_tcp_notsent_lowat(u32::try_from(bytes).unwrap_or(u32::MAX))?;
+    socket.set_recv_buffer_size(bytes)
 }
 
 pub struct Socket {
@@ -38,9 +39,9 @@ pub struct Socket {
 
 impl Socket {
     pub fn new(stream: TcpStream, stall_timeout: Duration, tcp_user_timeout: Duration) -> Self {
-        let timeout_ms = u32::try_from(tcp_user_timeout.as_millis()).unwrap_or(u32::MAX);
         // A socket that refuses an option still works.
-        let _ = set_tcp_user_timeout(&stream, timeout_ms);
+        #[cfg(target_os = "linux")]
+        let _ = SockRef::from(&stream).set_tcp_user_timeout(Some(tcp_user_timeout));
         // Notices that a client is gone while nothing is sent to it.
         let _ = set_tcp_keepidle(&stream, tcp_user_timeout);
         let _ = set_socket_keepalive(&stream, true);

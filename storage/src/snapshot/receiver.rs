@@ -1,12 +1,12 @@
 //! Receives a snapshot from another node in chunks.
 
 use std::fs::{File, OpenOptions};
-use std::num::NonZeroU64;
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
 use crc32fast::Hasher;
 use rocksdb::Options;
+#[cfg(target_os = "linux")]
 use rustix::fs::{fadvise, Advice};
 
 use super::content::{Snapshot, Source};
@@ -177,7 +177,8 @@ impl DirectoryTarget {
         };
         open.file.write_all_at(data, offset).map_err(context())?;
         // Makes Linux begin to write now, so that the disk works while the next chunks arrive. The sync reports any failure.
-        let _ = fadvise(&open.file, offset, NonZeroU64::new(data.len() as u64), Advice::DontNeed);
+        #[cfg(target_os = "linux")]
+        let _ = fadvise(&open.file, offset, std::num::NonZeroU64::new(data.len() as u64), Advice::DontNeed);
         open.unsynced_bytes += data.len() as u64;
         if open.unsynced_bytes >= SYNC_BYTES {
             open.file.sync_data().map_err(context())?;
