@@ -107,7 +107,7 @@ fn lost_sectors_before_the_last_batch() {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 300, failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// Recovery never panics, with arbitrary bytes in files or in valid sectors. storage/fuzz searches longer.
+    /// Recovery never panics, with arbitrary bytes in files or in valid sectors. tests/fuzz searches longer.
     #[test]
     fn any_bytes(
         raw in proptest::collection::vec(any::<u8>(), 0..2_000),

@@ -5,16 +5,16 @@
 #![no_main]
 #![allow(dead_code)]
 
-#[path = "../../src/durable_fs.rs"]
+#[path = "../../../storage/src/durable_fs.rs"]
 mod durable_fs;
 mod error;
 mod input;
 mod damaged_log;
-#[path = "../../src/types.rs"]
+#[path = "../../../storage/src/types.rs"]
 mod types;
-#[path = "../../src/wal/mod.rs"]
+#[path = "../../../storage/src/wal/mod.rs"]
 mod wal;
-#[path = "../../src/worker.rs"]
+#[path = "../../../storage/src/worker.rs"]
 mod worker;
 
 use libfuzzer_sys::fuzz_target;
