@@ -3,9 +3,14 @@
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
+use vaultdb_consensus::transport::Request;
 use vaultdb_consensus::Timing;
+use vaultdb_kit::clusters::every_request::fields;
+use vaultdb_kit::clusters::rough_peer::RoughPeer;
 use vaultdb_kit::clusters::{deadline, eventually, set, Cluster, Plan};
-use vaultdb_kv::FaultKind;
+use vaultdb_kv::version::CONFLICT_HINTS;
+use vaultdb_kv::{FaultKind, Versions};
+use vaultdb_storage::{LogId, Vote};
 
 /// Nobody starts an election while a test holds answers back.
 const PATIENT: Timing =
@@ -43,7 +48,7 @@ async fn forwarded_batches_enter_the_log_in_the_order_sent() {
     cluster.stop().await;
 }
 
-/// One follower has the whole log, and the other one lacks more than the new leader guesses.
+/// One follower has the whole log, and the other one lacks its second half.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_leader_finds_the_end_of_each_log() {
     let tune = |raft: &mut vaultdb_consensus::RaftOptions| raft.append_entries_max = 16;
@@ -62,4 +67,34 @@ async fn a_new_leader_finds_the_end_of_each_log() {
     cluster.faults.clear(None);
     assert_eq!(cluster.read(2, "k", 20_000).await.unwrap().as_deref(), Some("late"));
     cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_follower_says_where_its_log_ends_once_every_leader_can_read_that() {
+    // These are positions in the lists of responses and of answers to an append.
+    const CONFLICT: [u8; 2] = [2, 2];
+    const HINTED_CONFLICT: [u8; 2] = [2, 4];
+    for newest in [CONFLICT_HINTS - 1, CONFLICT_HINTS] {
+        let versions = Versions { oldest: 1, newest };
+        let cluster = Cluster::start_with(2, Plan { timing: PATIENT, versions, ..Plan::default() }).await;
+        eventually("the version is set", || (cluster.nodes[1].status().version == newest).then_some(()))
+            .await;
+        let mut answers =
+            cluster.nodes[0].propose(vec![set("k", "v")], Instant::now(), deadline(20_000)).await;
+        let written = answers.remove(0).unwrap().log_id;
+
+        let leader = Vote { term: written.term, node_id: cluster.nodes[0].status().node.id, committed: true };
+        let missing = LogId { index: written.index + 1_000, ..written };
+        let append = Request::Append(fields((leader, Some(missing), Vec::<()>::new(), None::<LogId>)));
+        let peer = RoughPeer { cluster: &cluster, dialler: cluster.pipes.dialler("rough:1") };
+        let answer = peer.ask(leader.node_id, 1, append).await.unwrap();
+        if newest < CONFLICT_HINTS {
+            assert_eq!(answer, CONFLICT);
+        } else {
+            let hint: Vec<LogId> =
+                postcard::from_bytes(answer.strip_prefix(&HINTED_CONFLICT).unwrap()).unwrap();
+            assert!((written..missing).contains(hint.last().unwrap()), "{hint:?}");
+        }
+        cluster.stop().await;
+    }
 }

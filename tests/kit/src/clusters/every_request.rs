@@ -7,7 +7,7 @@ use vaultdb_kv::{unix_ms, MemberAddr, NodeId};
 use vaultdb_storage::{AppliedState, LogId, SnapshotMeta, Vote};
 
 /// The fields of requests have private types. This builds them from a tuple with the same encoding.
-fn fields<T: serde::de::DeserializeOwned>(tuple: impl Serialize) -> T {
+pub fn fields<T: serde::de::DeserializeOwned>(tuple: impl Serialize) -> T {
     postcard::from_bytes(&postcard::to_stdvec(&tuple).unwrap()).unwrap()
 }
 

@@ -37,7 +37,7 @@ impl RoughPeer<'_> {
     }
 
     pub fn hello(&self, claimed: NodeId, node: usize) -> Vec<u8> {
-        self.hello_of(Versions::of_this_build().newest, claimed, node)
+        self.hello_of(self.cluster.plan.versions.newest, claimed, node)
     }
 
     pub fn hello_of(&self, cluster_version: u32, claimed: NodeId, node: usize) -> Vec<u8> {
