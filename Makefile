@@ -82,7 +82,7 @@ simulate: install-deps ## Simulate clusters with new seeds (DURATION=5m SEED=...
 	@DURATION="$(DURATION)" SEED="$(SEED)" scripts/simulate.sh
 
 .PHONY: fuzz
-fuzz: install-deps ## Fuzz the recovery of the Raft log and the reader of etcd's files (FUZZ_SECONDS=300)
+fuzz: install-deps ## Fuzz the readers of the Raft log, etcd's files and HTTP/2 headers (FUZZ_SECONDS=300)
 	@scripts/fuzz.sh $(FUZZ_SECONDS)
 
 .PHONY: screenshots

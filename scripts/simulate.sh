@@ -19,13 +19,13 @@ target="${CARGO_TARGET_DIR:-target}"
 # For the few seeds of the two options, an optimized build would take longer than it saves.
 case "$*" in
 --fixed)
-    cargo build --locked --quiet --bin sim
+    cargo build --locked --quiet --workspace --bin sim
     "$target/debug/sim" search chaos power services zones --count 4 --twice
     count="$(find tests/sim/scenarios -name '*.toml' | wc -l)"
     exec "$target/debug/sim" search --seed 100 --count "$count"
     ;;
 --bugs)
-    cargo build --locked --quiet --bin sim
+    cargo build --locked --quiet --workspace --bin sim
     exec "$target/debug/sim" bugs
     ;;
 ?*) echo "usage: simulate.sh [--fixed | --bugs]" >&2; exit 2 ;;

@@ -23,13 +23,13 @@ tier_test_more() {
     step   format            5 cargo fmt --all --check
     step   script-lints     10 scripts/lint.sh
     step   script-tests      5 python_tests scripts/tests scripts/demo/tests tests/peer_suites
-    step   unit             15 cargo_test --lib --bins
+    step   unit             15 cargo_test --workspace --lib --bins
     step   doc-tests        10 cargo_test --doc
     step   simulator        20 scripts/simulate.sh --fixed
     step   cluster          45 with_etcdctl cargo_test --test cluster -- --skip core::
     # These two lock the build directory, so no step after them calls cargo.
-    beside clippy           60 chrt --idle 0 cargo clippy --all-targets --locked -- -D warnings
-    beside rustdoc          60 chrt --idle 0 env RUSTDOCFLAGS=-Dwarnings cargo doc --no-deps --locked
+    beside clippy           60 chrt --idle 0 cargo clippy --workspace --all-targets --locked -- -D warnings
+    beside rustdoc          60 chrt --idle 0 env RUSTDOCFLAGS=-Dwarnings cargo doc --workspace --no-deps --locked
     step   etcd             25 on_debug tests/etcd/run.sh --ignore test_patroni.py --ignore test_client_suites.py
     step   control-plane    20 on_debug tests/kubernetes/run.sh test_control_plane.py
     step   compose          15 on_debug tests/compose/run.sh
@@ -131,7 +131,6 @@ export GIVEN_BINARY="${VAULTDB_BINARY:+$(realpath "$VAULTDB_BINARY")}"
 unset VAULTDB_BINARY
 # Most tests wait more than they compute, so more of them run at once than a small machine has processors.
 export RUST_TEST_THREADS="${RUST_TEST_THREADS:-$(($(nproc) + 2))}"
-export PROPTEST_RNG_SEED="${PROPTEST_RNG_SEED:-41}"
 
 check_step_names "tier_${TIER/-/_}"
 # The step `programs` cannot ask for a password, and STEPS may leave it out.

@@ -8,7 +8,7 @@ use crate::events::VIOLATION;
 use crate::plan::{Overrides, Plan};
 use crate::scenario::Scenario;
 
-/// A run that hangs is a violation, too. Most take seconds, but `make test` gives them only idle processor time.
+/// A run that hangs is a violation, too. Most take seconds.
 const RUN_MAX: Duration = Duration::from_secs(600);
 /// Time between two checks for finished runs.
 const POLL: Duration = Duration::from_millis(1);
