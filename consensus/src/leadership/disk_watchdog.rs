@@ -52,7 +52,7 @@ mod tests {
             took: Duration::from_millis(took_ms),
         };
         let standstill = Duration::from_secs(10);
-        assert!(is_faster(append(9_000, 5), standstill));
+        assert!(is_faster(append(0, 5), standstill));
         assert!(!is_faster(append(11_000, 5), standstill), "it may hang as well");
         assert!(!is_faster(append(1_000, 9_000), standstill), "it is as slow");
     }

@@ -7,9 +7,9 @@ use serde_json::{json, Value};
 
 use crate::features::archive_commands::KEY_FILE;
 use crate::support::cluster::{CONVERGE_LIMIT, FORM_LIMIT};
-use crate::support::commands::{fails, succeeds};
+use crate::support::commands::{fails, input, succeeds};
 use crate::support::frozen::{assert_same, releases, releases_since, Frozen};
-use crate::support::{access, eventually, http, skip, vaultdb, Cluster, Plan, Request, SmallDisk};
+use crate::support::{access, eventually, http, vaultdb, Cluster, Plan, Request};
 
 /// More than a migration has.
 const STEPS_MAX: usize = 20;
@@ -226,7 +226,7 @@ fn killed_standby_of_each_release_opens_and_is_promoted() {
 }
 
 /// An offline command for node0.
-fn offline(cluster: &Cluster, args: &[&str]) -> Command {
+pub fn offline(cluster: &Cluster, args: &[&str]) -> Command {
     let (node, mut command) = (&cluster.nodes[0], vaultdb());
     command.args(args).args(["-id", &node.name]).envs(node.env.clone());
     command.args([
@@ -294,6 +294,29 @@ fn line_id(folder: &str) -> String {
     }
 }
 
+#[test]
+fn a_snapshot_of_etcd_is_verified() {
+    let frozen = Frozen::of("0.5.0", "node");
+    let verify = |file: &str, piped: &[u8]| {
+        let mut command = vaultdb();
+        command.args(["backup", "verify", file]).stdin(input(piped));
+        command
+    };
+    let report = |file: &str, piped: &[u8]| String::from_utf8(succeeds(&mut verify(file, piped))).unwrap();
+    let mut snapshot = std::fs::read(frozen.file("db")).unwrap();
+    let keys = format!("keys: {}\n", frozen.list("keys").len());
+    for told in [report(&frozen.file("db"), b""), report("-", &snapshot)] {
+        assert!(told.contains("is intact") && told.contains(&keys), "{told}");
+    }
+    let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/etcd/data/tests/etcd_data/stopped");
+    assert!(report(directory, b"").contains("has no checksum"));
+
+    // A file that ends with a page seems to have no checksum, so only reading it shows the loss.
+    fails(&mut verify("-", &snapshot[..3 * 4096]), 1, &["damaged"]);
+    snapshot[10_000] ^= 1;
+    fails(&mut verify("-", &snapshot), 1, &["does not match the SHA-256"]);
+}
+
 /// An archive is frozen before its release is, so the folders tell which exist.
 #[test]
 fn archives_of_each_release_are_verified_and_restored_at_each_moment() {
@@ -348,7 +371,7 @@ fn migrate(cluster: &Cluster, failpoint: &str) -> Option<i32> {
     command.env("VAULT_FAILPOINT", failpoint).output().unwrap().status.code()
 }
 
-fn check_migrated(cluster: &mut Cluster, frozen: &Frozen) {
+pub fn check_migrated(cluster: &mut Cluster, frozen: &Frozen) {
     cluster.restart(0);
     wait_upgraded(cluster);
     check_everything(cluster, frozen);
@@ -374,28 +397,6 @@ fn interrupted_migration_continues() {
         });
         assert!(completed > Some(steps_min), "{failpoint} was reached {completed:?} times");
     }
-}
-
-/// Each attempt has a little more room than the one before.
-#[test]
-fn migration_on_a_full_disk_loses_nothing() {
-    let frozen = Frozen::of("0.1.0", "node");
-    let mut cluster = frozen.prepare();
-    let disk = match SmallDisk::mount(&cluster.dir().join("disk"), 400) {
-        Ok(disk) => disk,
-        Err(why) => return skip("a migration on a full disk", &why),
-    };
-    frozen.unpack(&disk.path);
-    cluster.nodes[0].data = disk.path.join("node0");
-    for free_kib in [0, 4, 8, 12, 16, 64] {
-        disk.clear();
-        disk.leave(free_kib << 10);
-        let output = offline(&cluster, &["recover", "--force-new-cluster"]).output().unwrap();
-        let told = String::from_utf8_lossy(&output.stderr);
-        assert!(told.contains("No space left") || (free_kib > 0 && told.contains("answer yes")), "{told}");
-    }
-    disk.clear();
-    check_migrated(&mut cluster, &frozen);
 }
 
 /// Damage is not converted into valid data, and a directory that is repaired meanwhile still opens.

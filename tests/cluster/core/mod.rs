@@ -4,7 +4,7 @@
 
 pub mod backup;
 mod certificates;
-mod frozen_data;
+pub mod frozen_data;
 mod frozen_etcd_data;
 mod join;
 mod kill_all;

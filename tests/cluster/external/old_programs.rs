@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::Command;
 
 use crate::support::commands::{succeeds, variables};
-use crate::support::{access, Cluster, Plan, Turn};
+use crate::support::{access, can_run, Cluster, Plan, Turn};
 
 #[path = "../../releases/0.3.0/clients/program.rs"]
 mod program_of_0_3_0;
@@ -30,6 +30,9 @@ fn secure_node() -> Cluster {
 
 #[test]
 fn the_recording_of_each_release_still_holds() {
+    if !can_run(&["python3"]) {
+        return;
+    }
     // The script starts its own nodes.
     let _turn = Turn::shared();
     succeeds(python("scripts/interface/recording.py").args(["replay", env!("CARGO_BIN_EXE_vaultdb")]));
@@ -55,6 +58,9 @@ async fn programs_for_the_rust_client_of_each_release_run() {
 
 #[test]
 fn programs_for_the_python_client_of_each_release_run() {
+    if !can_run(&["python3"]) {
+        return;
+    }
     // The other releases added nothing to this client.
     for release in ["0.3.0", "0.4.0"] {
         let cluster = secure_node();

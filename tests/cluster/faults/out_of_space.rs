@@ -5,6 +5,8 @@
 
 use std::time::Duration;
 
+use crate::core::frozen_data::{check_migrated, offline};
+use crate::support::frozen::Frozen;
 use crate::support::{eventually, skip, Cluster, Node, Plan, Request, Response, SmallDisk};
 use tempfile::TempDir;
 
@@ -239,4 +241,26 @@ fn join_and_leave(cluster: &mut Cluster, leader: usize) {
     cluster.nodes[3].reap(END_LIMIT);
     cluster.nodes.pop();
     cluster.wait_formed();
+}
+
+/// Each attempt has a little more room than the one before.
+#[test]
+fn migration_on_a_full_disk_loses_nothing() {
+    let frozen = Frozen::of("0.1.0", "node");
+    let mut cluster = frozen.prepare();
+    let disk = match SmallDisk::mount(&cluster.dir().join("disk"), 400) {
+        Ok(disk) => disk,
+        Err(why) => return skip("a migration on a full disk", &why),
+    };
+    frozen.unpack(&disk.path);
+    cluster.nodes[0].data = disk.path.join("node0");
+    for free_kib in [0, 4, 8, 12, 16, 64] {
+        disk.clear();
+        disk.leave(free_kib << 10);
+        let output = offline(&cluster, &["recover", "--force-new-cluster"]).output().unwrap();
+        let told = String::from_utf8_lossy(&output.stderr);
+        assert!(told.contains("No space left") || (free_kib > 0 && told.contains("answer yes")), "{told}");
+    }
+    disk.clear();
+    check_migrated(&mut cluster, &frozen);
 }

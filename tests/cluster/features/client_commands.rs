@@ -187,9 +187,7 @@ fn commands_fail_over_and_apply_a_write_once() {
 #[test]
 fn the_cli_page_works_to_the_letter() {
     let cluster = Cluster::start(1);
-    let other = Cluster::start_plan(&Plan::nodes(1));
-    let page =
-        rewrite_ports(include_str!("../../../docs/cli.md"), &cluster).replace(":11001", &other.join_flag(0));
+    let page = rewrite_ports(include_str!("../../../docs/cli.md"), &cluster);
     let binaries = Path::new(env!("CARGO_BIN_EXE_vaultdb")).parent().unwrap();
     for Step { command, expected } in steps(&page) {
         let output = Command::new("bash")

@@ -124,7 +124,9 @@ fn an_old_directory_that_was_secure_is_refused() {
 fn a_directory_restored_from_an_old_backup_is_refused() {
     let frozen = Frozen::of("0.2.0", "node");
     let mut cluster = frozen.prepare();
-    succeeds(vaultdb().arg("restore").arg(frozen.file("backup")).arg("-id=node0").arg(&cluster.nodes[0].data));
+    succeeds(
+        vaultdb().arg("restore").arg(frozen.file("backup")).arg("-id=node0").arg(&cluster.nodes[0].data),
+    );
     assert_refused(&mut cluster);
 }
 
