@@ -108,7 +108,7 @@ dist-test: $(if $(VAULTDB_BINARY),,build) ## Test the packages in containers
 .PHONY: pods-test
 pods-test: $(if $(VAULTDB_BINARY),,build-dev) ## Run all tests with real kubelets; needs root and cgroups of version 1 (ARGS=...)
 	@scripts/install-deps.sh --kubernetes
-	@VAULTDB_BINARY="$(or $(VAULTDB_BINARY),$(BINARY))" tests/pods/run.sh --full $(ARGS)
+	@VAULTDB_BINARY="$(or $(VAULTDB_BINARY),$(BINARY))" tests/pods/run.sh $(ARGS)
 
 .PHONY: compose-up
 compose-up: ## Start five nodes in containers, HTTP on localhost:11000 to 11004

@@ -2,7 +2,7 @@
 # Unpacks packages of a Debian release into a cache, named after the first, and prints the directory of their programs:
 # scripts/debian-programs.sh [--go] SUITE PACKAGE...
 #
-# --go adds the Go packages that they depend on. The file "versions" in the cache lists what it has.
+# --go adds the Go packages that they depend on. The file "versions" in the cache lists what it has. --mirror only prints the mirror.
 #
 # They come from DEBIAN_MIRROR, by default the Debian mirror that apt uses. apt checks their signatures with the keys in the file
 # DEBIAN_KEYRING, by default those of the system. Nothing is installed, and no root is needed.
@@ -10,6 +10,17 @@ set -euo pipefail
 
 die() { printf 'debian-programs: %s\n' "$*" >&2; exit 1; }
 
+find_mirror() {
+    command -v apt-get >/dev/null || die "this system has no apt-get"
+    # shellcheck disable=SC2016 # apt expands it.
+    mirror="${DEBIAN_MIRROR:-$(apt-get indextargets --format '$(REPO_URI)' 'Origin: Debian' 'Label: Debian' | sed -n 1p)}"
+    [ -n "$mirror" ] || die "apt knows no Debian mirror; set DEBIAN_MIRROR, or on Debian run apt-get update"
+}
+
+if [ "$*" = --mirror ]; then
+    find_mirror
+    exec echo "$mirror"
+fi
 with_go=no
 if [ "${1:-}" = --go ]; then
     with_go=yes
@@ -22,10 +33,7 @@ cache="${XDG_CACHE_HOME:-$HOME/.cache}/vaultdb"
 unpacked="$cache/$suite-$1"
 
 if [ ! -d "$unpacked" ]; then
-    command -v apt-get >/dev/null || die "this system has no apt-get"
-    # shellcheck disable=SC2016 # apt expands it.
-    mirror="${DEBIAN_MIRROR:-$(apt-get indextargets --format '$(REPO_URI)' 'Origin: Debian' 'Label: Debian' | sed -n 1p)}"
-    [ -n "$mirror" ] || die "apt knows no Debian mirror; set DEBIAN_MIRROR, or on Debian run apt-get update"
+    find_mirror
     keyring="$(realpath -e "${DEBIAN_KEYRING:-/usr/share/keyrings/debian-archive-keyring.gpg}")" ||
         die "set DEBIAN_KEYRING to a file with the keys of Debian's archive"
 

@@ -11,34 +11,6 @@ PULL_SECONDS_MAX="${PULL_SECONDS_MAX:-120}"
 say() { printf 'runtime-base: %s\n' "$*" >&2; }
 die() { say "$*"; exit 1; }
 
-# Prints the mirrors of the suite in apt's configuration, from .list files and from deb822 .sources files.
-find_mirror() {
-    local file
-    for file in /etc/apt/sources.list /etc/apt/sources.list.d/*.list; do
-        [ -r "$file" ] || continue
-        awk -v suite="$SUITE" '
-            $1 == "deb" {
-                sub(/\[[^]]*\]/, "")
-                if ($3 == suite) { print $2; exit }
-            }' "$file"
-    done
-    for file in /etc/apt/sources.list.d/*.sources; do
-        [ -r "$file" ] || continue
-        awk -v suite="$SUITE" '
-            function flush_stanza(   i, n, parts) {
-                n = split(suites, parts, " ")
-                for (i = 1; i <= n && !found; i++)
-                    if (parts[i] == suite && uris != "" && enabled != "no") { print uris; found = 1 }
-                suites = ""; uris = ""; enabled = ""
-            }
-            /^[ \t]*$/ { flush_stanza(); next }
-            tolower($1) == "uris:" { uris = $2 }
-            tolower($1) == "enabled:" { enabled = tolower($2) }
-            tolower($1) == "suites:" { $1 = ""; suites = $0 }
-            END { if (!found) flush_stanza() }' "$file"
-    done
-}
-
 as_root() {
     if [ "$(id -u)" -eq 0 ]; then "$@"; else sudo "$@"; fi
 }
@@ -59,8 +31,7 @@ command -v debootstrap >/dev/null 2>&1 ||
 if [ "$(id -u)" -ne 0 ] && ! command -v sudo >/dev/null 2>&1; then
     die "no registry is reachable, and debootstrap needs root"
 fi
-mirror="$(find_mirror | head -n 1)"
-[ -n "$mirror" ] || die "apt's configuration has no mirror for $SUITE"
+mirror="$("$(dirname "$0")/debian-programs.sh" --mirror)"
 
 # apt may have a proxy of its own.
 if [ -z "${http_proxy:-}" ] && command -v apt-config >/dev/null 2>&1; then

@@ -49,7 +49,7 @@ tier_release_check() {
     step   kubernetes       30 on_debug tests/kubernetes/run.sh --ignore test_control_plane.py
     step   kubernetes-suite 60 on_debug tests/peer_suites/run.sh kubernetes
     step   etcd-suite       90 on_debug tests/peer_suites/run.sh etcd
-    step   pods             90 on_debug tests/pods/run.sh --full
+    step   pods             90 on_debug tests/pods/run.sh
     step   demo             20 on_debug demo --processes --fast
     step   demo-containers  20 on_debug demo --compose
     step   compose          45 on_debug tests/compose/run.sh --full

@@ -105,10 +105,11 @@ def test_the_chart_knows_every_setting():
     assert re.findall(r"^-?(\w+)$", (CHART / "settings.txt").read_text(), re.MULTILINE) == sorted(documented)
 
 
-def test_the_values_of_the_last_release_give_the_defaults(tmp_path):
+@pytest.mark.parametrize("values", sorted(paths.ROOT.glob("tests/releases/*/chart-values.yaml")), ids=lambda path: path.parent.name)
+def test_the_values_of_each_release_give_the_defaults(tmp_path, values):
     """`helm upgrade --reuse-values` puts them in the place of values.yaml."""
     shutil.copytree(CHART, tmp_path / "chart")
-    shutil.copy(paths.ROOT / "tests/releases/0.4.0/chart-values.yaml", tmp_path / "chart/values.yaml")
+    shutil.copy(values, tmp_path / "chart/values.yaml")
     old, new = (programs.output(HELM, "template", "vaultdb", chart, "--set=existingSecret=own") for chart in (tmp_path / "chart", CHART))
     assert old == new
 

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Runs tests/pods, which starts Kubernetes with real kubelets in namespaces of its own. docs/internals/testing.md explains the tests.
-# VAULTDB_BINARY=target/debug/vaultdb tests/pods/run.sh [--full] [ARGUMENTS OF PYTEST]
+# VAULTDB_BINARY=target/debug/vaultdb tests/pods/run.sh [ARGUMENTS OF PYTEST]
 set -euo pipefail
 
 binary="$(realpath "${VAULTDB_BINARY:?set it to the binary to test}")"
@@ -29,12 +29,7 @@ find_programs TEST_KUBELET scripts/kubelet-release.sh
 find_programs TEST_CNI scripts/debian-programs.sh bookworm containernetworking-plugins
 find_programs TEST_ETCD scripts/etcd-release.sh
 find_programs TEST_SEAWEEDFS scripts/seaweedfs-release.sh
-scenarios=(-m short)
-if [ "${1:-}" = --full ]; then
-    shift
-    scenarios=()
-fi
 tools="$(scripts/python-tool.sh pytest==9.0.3 PyYAML==6.0.5)"
 
 cd tests/pods
-TEST_VAULTDB="$binary" PYTHONDONTWRITEBYTECODE=1 exec ../../scripts/own-network.sh "$tools/pytest" "${scenarios[@]}" "$@"
+TEST_VAULTDB="$binary" PYTHONDONTWRITEBYTECODE=1 exec ../../scripts/own-network.sh "$tools/pytest" "$@"

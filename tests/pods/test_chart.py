@@ -30,7 +30,6 @@ def release(cluster):
     return Release(cluster)
 
 
-@pytest.mark.short
 def test_an_upgrade_is_refused_while_a_pod_is_down_and_its_lost_volume_is_replaced(cluster, release):
     with release.witness.during("a pod is down, and returns with an empty volume"):
         cluster.kubectl("cordon", cluster.first.name)
@@ -41,7 +40,6 @@ def test_an_upgrade_is_refused_while_a_pod_is_down_and_its_lost_volume_is_replac
         release.wait_for_voters(3)
 
 
-@pytest.mark.short
 def test_an_upgrade_replaces_every_pod(release):
     before = release.identities()
     with release.witness.during("an upgrade"):
