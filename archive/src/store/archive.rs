@@ -120,7 +120,15 @@ impl Archive {
     pub async fn catalog(&self, cluster_id: &str) -> Result<Catalog, ArchiveError> {
         // In this order, a full backup that is listed has its segments, even if the cluster writes meanwhile.
         let fulls = self.list(cluster_id, Folder::Full, 0).await?;
-        Ok(Catalog::new(fulls.into_iter().chain(self.list(cluster_id, Folder::Changes, 0).await?)))
+        let mut segments = self.list(cluster_id, Folder::Changes, 0).await?;
+        if matches!(*self.location, Location::Directory(_)) {
+            // A directory is read in no order, so a listing can miss a new segment and have the next one, which looks like a gap.
+            // All segments up to the newest one of the first listing exist before the second begins.
+            let newest = segments.into_iter().next_back();
+            segments = self.list(cluster_id, Folder::Changes, 0).await?;
+            segments.retain(|segment| Some(*segment) <= newest);
+        }
+        Ok(Catalog::new(fulls.into_iter().chain(segments)))
     }
 
     /// The objects that end at a revision or later, in order. S3 skips the earlier ones.

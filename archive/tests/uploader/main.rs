@@ -8,5 +8,6 @@ mod faults;
 mod faulty_store;
 mod histories;
 mod leaders;
+mod listing;
 mod node;
 mod past;

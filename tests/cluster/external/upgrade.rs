@@ -60,7 +60,7 @@ fn archive_by(cluster: &Cluster, node: usize) {
     });
 }
 
-/// A directory is not listed atomically, so a reader can miss a segment that is written meanwhile, and see the next. A real gap stays.
+/// Release 0.5.0 can miss a segment that is written while it lists a directory, and see the next. A real gap stays.
 fn assert_one_whole_line(reader: &Release, archive: &Path) {
     let backup = |words: &[&str]| {
         let output = Command::new(&reader.binary).arg("backup").args(words).arg(archive).output().unwrap();
