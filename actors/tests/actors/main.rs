@@ -1,6 +1,8 @@
 //! Tests of the actors of one node, on top of a fake cluster unless they need a real one.
 
 #![allow(clippy::unwrap_used)]
+// The futures of these tests contain those of openraft, which are deeply nested.
+#![recursion_limit = "256"]
 
 mod access;
 mod actix_behavior;

@@ -1,6 +1,8 @@
 //! Tests of consensus through its public interface, with clusters in one process.
 
 #![allow(clippy::unwrap_used)]
+// The futures of these tests contain those of openraft, which are deeply nested.
+#![recursion_limit = "256"]
 
 mod catch_up;
 mod disk_space;

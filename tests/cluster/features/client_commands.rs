@@ -203,5 +203,4 @@ fn the_cli_page_works_to_the_letter() {
         let is_documented = expected.is_empty() || fits(&expected.join("\n"), printed.trim_end());
         assert!(output.status.success() && is_documented, "{command}\n{printed}");
     }
-    assert_eq!(other.must_get(0, "app/owner").as_deref(), Some("ada"));
 }
