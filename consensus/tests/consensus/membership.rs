@@ -190,43 +190,30 @@ async fn promotion_is_idempotent() {
     cluster.stop().await;
 }
 
-/// While two voters become three, neither of the two may fail, so the third is not shown as a voter yet.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn new_voter_is_shown_once_a_majority_with_it_is_enough() {
-    // The leader keeps its lease while the change is blocked.
+    // The leader keeps its lease while the other voter is silent.
     let timing = Timing { election_timeout_ms_min: 20_000, election_timeout_ms_max: 21_000, ..TIMING };
     let mut cluster = Cluster::start_with(2, Plan { timing, ..Plan::default() }).await;
     let (leader, other) = (0, 1);
     let new = cluster.join("node2").await;
     cluster.mute(other, leader);
-    let before = cluster.nodes[leader].status().last_log;
-    // The leader does not begin this change by itself while a voter is silent.
-    let promote = async {
-        let order = MemberOrder::Promote { name: "node2".into() };
-        while let Err(AdminError::Conflict { .. }) =
-            cluster.nodes[leader].change_member(order.clone(), deadline(20_000)).await
-        {}
-        panic!("the change is not blocked");
-    };
-    let blocked = eventually("the change has reached the new node, and is blocked", || {
-        (cluster.nodes[new].status().last_log > before).then_some(())
-    });
-    tokio::select! {
-        () = blocked => {}
-        () = promote => {}
-    }
-    for node in [leader, new] {
+    let voters = |node: usize| {
         let members = cluster.nodes[node].status().members;
-        let voters: Vec<_> =
-            members.iter().filter(|m| m.role == MemberRole::Voter).map(|m| m.member.id).collect();
-        assert_eq!(voters, [1, 2], "as node {node} says");
-    }
+        Vec::from_iter(members.iter().filter(|m| m.role == MemberRole::Voter).map(|m| m.member.id))
+    };
+    // The leader does not begin this change by itself while a voter is silent.
     let stands = cluster.put(leader, "k", "v", 200).await;
     assert!(matches!(stands, Err(ProposeError::Unknown { .. })), "{stands:?}");
-    cluster.heal();
-    cluster.wait_voters(3).await;
-    cluster.cut(&[other], &[leader, new]);
-    cluster.put(leader, "k", "v", 5_000).await.unwrap();
+    assert_eq!(voters(leader), [1, 2]);
+    // Each majority of the three has one of the two, so the change has no joint stage, which would need the silent voter.
+    let (order, end) = (MemberOrder::Promote { name: "node2".into() }, deadline(20_000));
+    while let Err(error) = cluster.nodes[leader].change_member(order.clone(), end).await {
+        assert!(matches!(error, AdminError::Conflict { .. }) && std::time::Instant::now() < end, "{error}");
+    }
+    eventually("both show the new voter", || ([leader, new].map(voters) == [[1, 2, 3]; 2]).then_some(()))
+        .await;
+    cluster.put(leader, "k", "v", 20_000).await.unwrap();
     cluster.heal();
     cluster.stop().await;
 }

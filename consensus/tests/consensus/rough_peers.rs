@@ -1,11 +1,13 @@
 //! Whoever reaches the Raft port can send absurd messages and open many connections. Neither stops a node or an election.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use vaultdb_consensus::Timing;
 use vaultdb_kit::clusters::rough_peer::RoughPeer;
-use vaultdb_kit::clusters::{eventually, Cluster, Plan};
+use vaultdb_kit::clusters::{deadline, eventually, Cluster, Plan, TIMING};
 use vaultdb_kv::unix_ms;
+use vaultdb_storage::Vote;
 
 /// Positions in the list of requests.
 const APPEND: u8 = 1;
@@ -57,18 +59,38 @@ async fn no_vote_request_ends_elections() {
     let cluster = Cluster::start(3).await;
     assert_works(&cluster, "before").await;
     let peer = rough_peer(&cluster);
-    for term in [u64::MAX - 1, unix_ms()] {
-        let believed = term < u64::MAX - 1;
-        for node in 0..3 {
-            let status = cluster.nodes[node].status();
-            let last = Some((status.leadership.term, status.last_log + 1_000));
-            // Not even the lease of the leader protects from it, since it claims to hand over.
-            let vote = (VOTE, (term, 99_u64, false), last, true);
-            assert_eq!(peer.ask(99, node, vote).await.is_ok(), believed, "term {term}");
+    let request = |term: u64| (VOTE, (term, 99_u64, false), Some((1_000_u64, 1_000_u64)), false);
+    // A node listens to a candidate only once the lease of its leader has ended.
+    cluster.cut(&[0], &[1, 2]);
+    cluster.cut(&[1], &[2]);
+    let (highest, end) = (unix_ms(), deadline(20_000));
+    for node in 0..3 {
+        assert!(peer.ask(99, node, request(u64::MAX - 1)).await.is_err());
+        while cluster.nodes[node].leadership().term < highest {
+            assert!(Instant::now() < end, "node {node} does not adopt the term");
+            peer.ask(99, node, request(highest)).await.unwrap();
         }
-        let after = format!("after {term}");
-        assert_works(&cluster, &after).await;
-        assert_eq!(cluster.nodes[0].leadership().term > term, believed);
+    }
+    cluster.heal();
+    assert_works(&cluster, "after").await;
+    assert!(cluster.nodes[0].leadership().term > highest);
+    cluster.stop().await;
+}
+
+/// A candidate of a later term has not been chosen by this leader, so it cannot end this leader's lease.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_a_successor_in_the_next_term_gets_a_vote_during_the_lease() {
+    let timing = Timing { election_timeout_ms_min: 50_000, election_timeout_ms_max: 60_000, ..TIMING };
+    let cluster = Cluster::start_with(3, Plan { timing, ..Plan::default() }).await;
+    assert_works(&cluster, "before").await;
+    let term = cluster.nodes[0].leadership().term;
+    for (asked, is_successor, expected) in
+        [(term + 1, false, false), (term + 2, true, false), (term + 1, true, true)]
+    {
+        let request = (VOTE, (asked, 3_u64, false), Some((term, 1_000_u64)), is_successor);
+        let answer = rough_peer(&cluster).ask(3, 1, request).await.unwrap();
+        let (_kind, _vote, is_granted): (u8, Vote, bool) = postcard::from_bytes(&answer).unwrap();
+        assert_eq!(is_granted, expected, "term {asked}, successor: {is_successor}");
     }
     cluster.stop().await;
 }
