@@ -415,7 +415,10 @@ fn a_text_reads_the_same_from_every_source() {
 
         let expected = read(None, Vec::new(), &[flag(key, text)]);
         assert_eq!(read(Some(FileText { path: "v.toml", text: &line }), Vec::new(), &[]), expected, "{line}");
-        assert_eq!(read(None, env(&[(&variable, text)]), &[]), expected, "{line}");
+        // That variable may be meant for client commands, so it needs no tls_cert.
+        if key != "tls_ca" {
+            assert_eq!(read(None, env(&[(&variable, text)]), &[]), expected, "{line}");
+        }
         if let Ok(setting) = vaultdb_kv::settings::Setting::named(key) {
             let expected = expected.map(|config| cluster_setting(&config, setting));
             assert_eq!(parse_cluster_setting(setting, text).ok(), expected, "{line}");
