@@ -27,9 +27,8 @@ tier_test_more() {
     step   doc-tests        10 cargo_test --doc
     step   simulator        20 scripts/simulate.sh --fixed
     step   cluster          45 with_etcdctl cargo_test --test cluster -- --skip core::
-    # These two lock the build directory, so no step after them calls cargo.
+    # This locks the build directory, so no step after it calls cargo.
     beside clippy           60 chrt --idle 0 cargo clippy --workspace --all-targets --locked -- -D warnings
-    beside rustdoc          60 chrt --idle 0 env RUSTDOCFLAGS=-Dwarnings cargo doc --workspace --no-deps --locked
     step   etcd             25 on_debug tests/etcd/run.sh --ignore test_patroni.py --ignore test_client_suites.py
     step   control-plane    20 on_debug tests/kubernetes/run.sh test_control_plane.py
     step   compose          15 on_debug tests/compose/run.sh
@@ -40,6 +39,7 @@ tier_release_check() {
     always build            60 cargo test --locked --no-run
     step   previous-release 40 scripts/previous-release.sh
     collect
+    step   rustdoc          30 env RUSTDOCFLAGS=-Dwarnings cargo doc --workspace --no-deps --locked
     step   ignored          60 with_etcdctl ignored_tests
     step   new-seeds        90 with_etcdctl with_new_seeds cargo_test --tests
     step   planted-bugs     60 scripts/simulate.sh --bugs

@@ -4,6 +4,7 @@ import contextlib
 import io
 import unittest
 from pathlib import Path
+from unittest import mock
 
 from attempt import Outcome
 from run import Run
@@ -21,7 +22,7 @@ def exit_code(*verdicts: Verdict, is_other_release: bool = False) -> int:
     """Of a run in which a hundred other tests have passed."""
     run = Run(KUBERNETES, Path(), Path())
     run.verdicts = {f"Test{number}": each for number, each in enumerate([*verdicts, *[Verdict.PASSED] * 100])}
-    with contextlib.redirect_stdout(io.StringIO()):
+    with contextlib.redirect_stdout(io.StringIO()), mock.patch("run.skip", return_value=0):
         return run.report(["a package 9.9"] if is_other_release else [])
 
 
