@@ -202,7 +202,7 @@ pub enum ClientCertGrants {
 pub enum Principal {
     Token(Arc<Token>),
     User(Arc<Account>),
-    /// The holder of a client certificate with this common name, who is not looked up among the users.
+    /// The holder of a client certificate with this common name, who is none of the users.
     Certificate(Arc<str>, ClientCertGrants),
     /// Somebody who knows the cluster secret, and so controls the cluster.
     Admin,
@@ -258,10 +258,40 @@ impl Principal {
         }
     }
 
+    /// Returns a range with this key in which it may write all keys; `None` if it may not write this one.
+    pub(crate) fn writable_around(&self, key: &Key) -> Option<KeyBounds> {
+        match self {
+            _ if self.allows(&Need::LeaseOf(None)) => Some(KeyBounds::default()),
+            Principal::Token(token) => {
+                let mut prefixes = token.grants.write.iter().map(String::as_bytes);
+                prefixes.find(|prefix| key.as_bytes().starts_with(prefix)).map(KeyBounds::prefix)
+            }
+            Principal::User(account) => account.writable_around(key),
+            _ => None,
+        }
+    }
+
+    /// Returns the ranges that its prefixes or permissions let it read, in ascending order. None is within another.
+    pub fn granted_reads(&self) -> Vec<KeyBounds> {
+        let mut ranges: Vec<_> = match self {
+            Principal::Token(token) => {
+                let prefixes = token.grants.read.iter().chain(&token.grants.write);
+                prefixes.map(|prefix| KeyBounds::prefix(prefix.as_bytes())).collect()
+            }
+            Principal::User(account) => return account.readable().into_ranges().collect(),
+            _ => Vec::new(),
+        };
+        // Neighbours are not merged, because a token needs one prefix that covers a whole range.
+        ranges.sort_unstable_by(|a, b| a.lower.cmp(&b.lower));
+        ranges.dedup_by(|later, earlier| earlier.contains(&later.lower));
+        ranges
+    }
+
     pub fn allows(&self, need: &Need<'_>) -> bool {
         match self {
             Principal::Token(token) => *need == Need::LeaseOf(Some(&token.name)) || token.grants.allow(need),
             Principal::User(account) => account.is_root() || roles_allow(account, need),
+            Principal::Certificate(_, ClientCertGrants::User) => *need == Need::Identity,
             Principal::Certificate(_, grants) => match need {
                 Need::ReadKey(_) | Need::ReadRange(_) | Need::WriteKey(_) | Need::WriteRange(_) => true,
                 Need::Identity | Need::NewLease | Need::LeaseOf(_) | Need::ListLeases | Need::Compact => true,

@@ -8,6 +8,7 @@ use serde::de::{Error, Unexpected};
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::access::Token;
+use crate::author::Author;
 use crate::bad_input::BadInput;
 use crate::conditional_write::{check_pairs, decode_pairs, pairs_bytes, ConditionalWrite, Write};
 use crate::decode;
@@ -15,8 +16,9 @@ use crate::error::Refusal;
 use crate::follow::{FollowCommand, FollowOutcome, FollowStep};
 use crate::key::{Key, Revision, Value};
 use crate::lease::{LeaseChoice, LeaseId, LeaseStamp, LeaseUpdate};
-use crate::limits::{BUMP_REVISION_MAX, LEASE_UPDATES_MAX, VALUE_BYTES_MAX_DEFAULT};
+use crate::limits::{BUMP_REVISION_MAX, LEASE_UPDATES_MAX, TXN_LIST_MAX, VALUE_BYTES_MAX_DEFAULT};
 use crate::member::{decode_address, decode_instance, decode_node_name, MemberAddr, NodeId};
+use crate::quota::OverQuota;
 use crate::settings::SettingsChange;
 use crate::tokens::TokenOutcome;
 use crate::transaction::{Operation, Txn, TxnOutcome};
@@ -95,11 +97,42 @@ pub enum Command {
     Follow(Box<FollowCommand>),
     /// From the cluster version [`SETTINGS`](crate::version::SETTINGS) on.
     ChangeSettings(Box<SettingsChange>),
+    /// Wraps the command of a client. From the cluster version [`AUTHORS`](crate::version::AUTHORS) on.
+    Authored {
+        author: Author,
+        #[serde(deserialize_with = "decode::nested")]
+        command: Box<Command>,
+    },
 }
 
 impl Command {
     pub fn follow(epoch: u64, step: FollowStep) -> Self {
         Command::Follow(Box::new(FollowCommand { epoch, step }))
+    }
+
+    #[must_use]
+    pub fn by(self, author: Option<Author>) -> Self {
+        match author {
+            Some(author) => Command::Authored { author, command: self.into() },
+            None => self,
+        }
+    }
+
+    /// Returns the command without its time and its author.
+    pub fn bare(&self) -> &Self {
+        match self {
+            Command::Timed { command, .. } => command.bare(),
+            Command::Authored { command, .. } => command.bare(),
+            bare => bare,
+        }
+    }
+
+    pub fn bare_mut(&mut self) -> &mut Self {
+        match self {
+            Command::Timed { command, .. } => Arc::make_mut(command).bare_mut(),
+            Command::Authored { command, .. } => command.bare_mut(),
+            bare => bare,
+        }
     }
 
     /// Whether a following cluster answers it with [`Refusal::Following`].
@@ -112,6 +145,7 @@ impl Command {
             | Command::RevokeLease { .. }
             | Command::UpdateLeases { .. } => true,
             Command::Timed { command, .. } => command.is_refused_while_following(),
+            Command::Authored { command, .. } => command.is_refused_while_following(),
             Command::RegisterNode { .. }
             | Command::AdvanceRevision { .. }
             | Command::RaiseVersion { .. }
@@ -133,11 +167,12 @@ impl Command {
             Command::ConditionalWrite(conditional) => match &conditional.write {
                 Write::Set { .. } | Write::SetLeased { .. } | Write::GrantLease(_) => true,
                 Write::Delete { .. } => false,
-                Write::Txn(txn) => {
-                    txn.operations().any(|operation| matches!(operation, Operation::Set { .. }))
-                }
+                Write::Txn(txn) => txn.operations().any(|operation| {
+                    matches!(operation, Operation::Set { .. } | Operation::Increment { .. })
+                }),
             },
             Command::Timed { command, .. } => command.grows(),
+            Command::Authored { command, .. } => command.grows(),
             Command::Follow(command) => command.step.grows(),
             Command::Delete { .. }
             | Command::RegisterNode { .. }
@@ -165,6 +200,7 @@ impl Command {
                 }
                 _ => false,
             },
+            Command::Authored { command, .. } => command.adds_lease(is_known),
             Command::Follow(command) => match &command.step {
                 FollowStep::SetLeases(leases) => {
                     leases.iter().any(|(id, ttl)| ttl.is_some() && !is_known(*id))
@@ -189,6 +225,7 @@ impl Command {
             | Command::ChangeSettings(_)
             | Command::Follow(_)
             | Command::RevokeLease { .. } => true,
+            Command::Authored { command, .. } => command.is_client_write(),
             Command::RegisterNode { .. }
             | Command::AdvanceRevision { .. }
             | Command::RaiseVersion { .. }
@@ -221,6 +258,7 @@ impl Command {
             Command::ChangeSettings(change) => change.payload_bytes(),
             Command::Follow(command) => command.step.payload_bytes(),
             Command::Timed { command, .. } => command.payload_bytes(),
+            Command::Authored { command, .. } => size_of::<Command>() + command.payload_bytes(),
             Command::SetEtcdAddress { name, address } => name.len() + address.len(),
         }
     }
@@ -249,11 +287,13 @@ impl From<Write> for Command {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
     pub value_bytes_max: usize,
+    /// See [`TXN_LIST_MAX`].
+    pub txn_list_max: usize,
 }
 
 impl Default for Limits {
     fn default() -> Self {
-        Self { value_bytes_max: VALUE_BYTES_MAX_DEFAULT }
+        Self { value_bytes_max: VALUE_BYTES_MAX_DEFAULT, txn_list_max: TXN_LIST_MAX }
     }
 }
 
@@ -272,7 +312,7 @@ impl Limits {
     /// # Errors
     /// [`BadInput::TooManyOperations`], [`BadInput::ValueTooLarge`], [`BadInput::BatchTooLarge`], [`BadInput::DuplicateKey`].
     pub fn check_txn(&self, txn: &Txn) -> Result<(), BadInput> {
-        txn.check(self.value_bytes_max)
+        txn.check(self.value_bytes_max, self.txn_list_max)
     }
 }
 
@@ -314,6 +354,8 @@ pub enum ApplyResult {
     },
     Users(UserOutcome),
     Follow(FollowOutcome),
+    /// Nothing was changed.
+    OverQuota(Box<OverQuota>),
 }
 
 #[cfg(test)]

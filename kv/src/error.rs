@@ -11,6 +11,7 @@ use crate::bad_input::BadInput;
 use crate::disk_budget::Shortage;
 use crate::key::Revision;
 use crate::limits::{LEASED_KEY_BYTES_MAX, LEASES_MAX, TXN_KEYS_MAX, TXN_KEY_BYTES_MAX};
+use crate::quota::{OverQuota, QUOTAS_MAX};
 
 /// A limit is reached, so a request or a connection is refused at once.
 #[derive(Debug, Clone, Copy)]
@@ -43,6 +44,12 @@ pub enum WriteError {
     /// Not applied. The reason names the source.
     #[error("{reason}")]
     Following { reason: String },
+    /// Not applied.
+    #[error("{}", Refusal::Denied)]
+    Denied,
+    /// Not applied.
+    #[error(transparent)]
+    OverQuota(Box<OverQuota>),
 }
 
 impl WriteError {
@@ -59,6 +66,8 @@ impl WriteError {
             | WriteError::Unavailable
             | WriteError::OutOfSpace(_)
             | WriteError::Following { .. }
+            | WriteError::Denied
+            | WriteError::OverQuota(_)
             | WriteError::Refused { .. } => true,
         }
     }
@@ -123,6 +132,14 @@ pub enum Refusal {
     Following,
     #[error("this cluster has not finished the first copy of its source: see `vaultdb follow status`")]
     NotCopied,
+    #[error("the caller has no grant for the lease or for all its keys, or has just lost a right that the write needs")]
+    Denied,
+    #[error("the cluster is at its limit of {QUOTAS_MAX} quotas: remove some")]
+    TooManyQuotas,
+    #[error("the value to increment is not a decimal integer of at most 64 bits")]
+    NotAnInteger,
+    #[error("the sum would be outside the range from {} to {}", i64::MIN, i64::MAX)]
+    Overflow,
 }
 
 /// Of a transaction, a compaction or the change of a lease. Not applied, unless a variant says otherwise.

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 /// Number of faults at the same time.
 pub const FAULTS_MAX: usize = 64;
+pub const PACKET_BYTES: usize = 1_400;
 pub const FAULT_DURATION_MAX: Duration = Duration::from_secs(600);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -21,6 +22,8 @@ pub enum FaultKind {
     PeerDrop { peer: Option<String> },
     /// Every message to the peer is delayed. `None`: all peers.
     PeerDelay { peer: Option<String>, delay: Duration },
+    /// No request to a peer arrives that is larger than [`PACKET_BYTES`], as on a path with a wrong MTU.
+    LargeMessageDrop,
     /// The disk seems to be full.
     DiskFull,
 }
@@ -33,6 +36,7 @@ impl FaultKind {
             FaultKind::FsyncFail => "fsync_fail",
             FaultKind::PeerDrop { .. } => "peer_drop",
             FaultKind::PeerDelay { .. } => "peer_delay",
+            FaultKind::LargeMessageDrop => "large_message_drop",
             FaultKind::DiskFull => "disk_full",
         }
     }
@@ -117,6 +121,10 @@ impl Faults {
     pub fn drops(&self, name: &str) -> bool {
         let is_it = |peer: &Option<String>| peer.as_deref().is_none_or(|peer| peer == name);
         self.active().iter().any(|fault| matches!(&fault.kind, FaultKind::PeerDrop { peer } if is_it(peer)))
+    }
+
+    pub fn drops_message_of(&self, bytes: usize) -> bool {
+        bytes > PACKET_BYTES && self.active().iter().any(|fault| fault.kind == FaultKind::LargeMessageDrop)
     }
 
     /// Delay of messages to the named peer.

@@ -19,10 +19,21 @@ impl KeyBounds {
         Self { lower: prefix.to_vec(), upper: successor(prefix) }
     }
 
+    pub fn only(key: &[u8]) -> Self {
+        Self { lower: key.to_vec(), upper: Some([key, &[0]].concat()) }
+    }
+
     /// Those of the keys that are above `key`.
     pub fn after(&self, key: &Key) -> Self {
         let next = [key.as_bytes(), &[0]].concat();
         Self { lower: next.max(self.lower.clone()), upper: self.upper.clone() }
+    }
+
+    /// Returns `None` if no key is in both.
+    pub fn intersection(&self, other: &Self) -> Option<Self> {
+        let lower = (&self.lower).max(&other.lower).clone();
+        let upper = self.upper.iter().chain(&other.upper).min().cloned();
+        Some(Self { lower, upper }).filter(|both| !both.is_empty())
     }
 
     pub fn is_empty(&self) -> bool {
@@ -61,6 +72,13 @@ pub enum KeySet {
 }
 
 impl KeySet {
+    pub fn bounds(&self) -> KeyBounds {
+        match self {
+            KeySet::One(key) => KeyBounds::only(key.as_bytes()),
+            KeySet::Range(bounds) => bounds.clone(),
+        }
+    }
+
     pub fn contains(&self, key: &[u8]) -> bool {
         match self {
             KeySet::One(one) => one.as_bytes() == key,

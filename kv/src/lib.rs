@@ -1,6 +1,7 @@
 //! Types that all crates share: keys, values, commands, revisions, consistency levels, errors and limits. No I/O.
 
 pub mod access;
+mod author;
 mod backoff;
 pub mod backup;
 mod bad_input;
@@ -22,12 +23,16 @@ pub mod history;
 mod join_token;
 pub mod key;
 mod key_set;
+mod key_union;
 mod lease;
+pub mod lease_access;
 pub mod limits;
 pub mod listing;
 pub mod member;
 pub mod moment;
 pub mod pinned_path;
+pub mod quota;
+mod search;
 mod secret_file;
 mod session;
 pub mod settings;
@@ -39,6 +44,7 @@ pub mod users;
 pub mod version;
 
 pub use access::{ClientCertGrants, Grants, Need, Principal, Token};
+pub use author::{Author, AuthorName};
 pub use backoff::Backoff;
 pub use backup::{BackupDamage, BackupDecoder, BackupEncoder, BackupFormat, BackupHeader, BackupSummary};
 pub use bad_input::BadInput;
@@ -55,10 +61,12 @@ pub use history::{Difference, HistorySpan, Interest, KeyEvent, KeyEvents};
 pub use join_token::JoinToken;
 pub use key::{Key, Revision, Value, Versioned};
 pub use key_set::{KeyBounds, KeySet};
+pub use key_union::KeyUnion;
 pub use lease::{Lease, LeaseChoice, LeaseId, LeaseStamp, LeaseTerms, LeaseTime, LeaseUpdate, Ttl};
 pub use listing::{EncodeItem, ListItem, ListQuery, Page, PageFiller, PageRequest};
 pub use member::{Health, MemberAddr, MemberRole, NodeId};
 pub use moment::Moment;
+pub use search::Search;
 pub use session::Session;
 pub use settings::Settings;
 pub use tokens::{TokenOutcome, Tokens};

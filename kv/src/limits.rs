@@ -11,8 +11,9 @@ pub const BATCH_PAIRS_MAX: usize = 128;
 pub const BATCH_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Comparisons of a transaction, and operations of each branch. Nested transactions share what is left.
 pub const TXN_LIST_MAX: usize = 128;
-/// All comparisons and operations of a transaction, nested ones included.
-pub const TXN_PARTS_MAX: usize = 512;
+/// In etcd's place, `--max-txn-ops` raises that limit up to this.
+pub const TXN_LIST_MAX_MAX: usize = 10_000;
+pub const TXN_PARTS_MAX: usize = txn_parts_max(TXN_LIST_MAX);
 pub const TXN_DEPTH_MAX: usize = 16;
 /// Keys that a transaction compares. Like the next two limits, it decides outcomes: a change needs a new cluster version.
 /// Before [`LARGE_DELETES`](crate::version::LARGE_DELETES), those that it deletes count as well.
@@ -70,3 +71,8 @@ pub const TOKENS_MAX: usize = 10_000;
 pub const CLUSTER_SECRET_BYTES_MIN: usize = 32;
 /// While a cluster secret is replaced, the nodes know two.
 pub const CLUSTER_SECRETS_MAX: usize = 8;
+
+/// All comparisons and operations of a transaction, nested ones included.
+pub const fn txn_parts_max(list_max: usize) -> usize {
+    4 * if list_max > TXN_LIST_MAX { list_max } else { TXN_LIST_MAX }
+}

@@ -1,10 +1,14 @@
 //! Listings: ranges of keys, returned page by page.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
+use memchr::memmem;
 
 use crate::key::{Key, Revision};
-use crate::key_set::{successor, KeyBounds};
+use crate::key_set::KeyBounds;
 use crate::lease::LeaseId;
+use crate::search::Search;
 
 /// The same for all pages of a listing.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -19,28 +23,56 @@ pub struct ListQuery {
     pub keys_only: bool,
     /// Lists an earlier state.
     pub revision: Option<Revision>,
+    /// Lists one level: the keys that have this after the prefix are replaced by their folders. It is not empty.
+    pub separator: Option<Bytes>,
+    /// Lists only the keys that have this text in their names or values.
+    pub search: Option<Search>,
+    /// Lists only the keys in these ranges, which are in ascending order and do not overlap.
+    pub within: Option<Arc<[KeyBounds]>>,
 }
 
 impl ListQuery {
     /// The range of all keys, or of those after the last key of a page. `None` if it is empty.
     pub fn bounds(&self, after: Option<&Key>) -> Option<KeyBounds> {
-        let lower = self.start.as_ref().max(&self.prefix[..]).to_vec();
-        let mut upper = successor(&self.prefix);
-        if let Some(end) = self.end.as_deref() {
-            reduce_to(&mut upper, end);
-        }
-        if let Some(last) = after.filter(|_| self.reverse) {
-            reduce_to(&mut upper, last.as_bytes());
-        }
-        let bounds = KeyBounds { lower, upper };
-        let bounds = after.filter(|_| !self.reverse).map(|last| bounds.after(last)).unwrap_or(bounds);
-        (!bounds.is_empty()).then_some(bounds)
+        let range = KeyBounds { lower: self.start.to_vec(), upper: self.end.as_deref().map(Vec::from) };
+        let all = range.intersection(&KeyBounds::prefix(&self.prefix))?;
+        let Some(last) = after.map(Key::as_bytes) else { return Some(all) };
+        let passed = self.folder_of(last).map_or_else(|| KeyBounds::only(last), KeyBounds::prefix);
+        all.intersection(&if self.reverse {
+            KeyBounds { lower: Vec::new(), upper: Some(passed.lower) }
+        } else {
+            KeyBounds { lower: passed.upper?, upper: None }
+        })
     }
-}
 
-fn reduce_to(upper: &mut Option<Vec<u8>>, bound: &[u8]) {
-    if upper.as_deref().is_none_or(|upper| bound < upper) {
-        *upper = Some(bound.to_vec());
+    /// Returns the parts of [`ListQuery::bounds`] that are listed, in the order of the listing.
+    pub fn ranges(&self, after: Option<&Key>) -> Vec<KeyBounds> {
+        let Some(bounds) = self.bounds(after) else { return Vec::new() };
+        let Some(within) = &self.within else { return vec![bounds] };
+        let parts = within.iter().filter_map(|part| part.intersection(&bounds));
+        if self.reverse {
+            parts.rev().collect()
+        } else {
+            parts.collect()
+        }
+    }
+
+    /// Whether the value of this key has to be read.
+    pub fn needs_value(&self, key: &[u8]) -> bool {
+        self.search.is_some() || !(self.keys_only || self.folder_of(key).is_some())
+    }
+
+    /// The name of a folder ends with the separator.
+    fn folder_of<'k>(&self, key: &'k [u8]) -> Option<&'k [u8]> {
+        let separator = self.separator.as_ref()?;
+        let at = memmem::find(key.strip_prefix(&self.prefix[..])?, separator)?;
+        Some(&key[..self.prefix.len() + at + separator.len()])
+    }
+
+    fn matches(&self, ListItem { key, value, .. }: &ListItem<'_>) -> bool {
+        self.search
+            .as_ref()
+            .is_none_or(|search| search.find(key).or_else(|| search.find((*value)?)).is_some())
     }
 }
 
@@ -53,6 +85,17 @@ pub struct ListItem<'a> {
     pub created: Revision,
     pub version: u64,
     pub lease: Option<LeaseId>,
+}
+
+impl<'a> ListItem<'a> {
+    fn folder(key: &'a [u8]) -> Self {
+        Self { key, value: None, revision: 0, created: 0, version: 0, lease: None }
+    }
+
+    /// A key that exists has a version.
+    pub fn is_folder(&self) -> bool {
+        self.version == 0
+    }
 }
 
 /// Appends an item to a page. The store calls this with borrowed data, so that values are copied only once.
@@ -75,13 +118,15 @@ pub struct Page {
     /// The encoded items.
     pub body: Vec<u8>,
     pub items: usize,
-    /// The last key of this page, if there are more.
+    /// Includes the keys that a search has left out.
+    pub passed: usize,
+    /// The last key that was passed, if there are more.
     pub next: Option<Key>,
 }
 
 impl Page {
     pub fn empty() -> Self {
-        Self { body: Vec::new(), items: 0, next: None }
+        Self { body: Vec::new(), items: 0, passed: 0, next: None }
     }
 }
 
@@ -90,46 +135,78 @@ const ITEM_EXTRA_BYTES: usize = 128;
 /// A page that is full grows by this part of its size.
 const GROWTH_DIVISOR: usize = 4;
 
-/// Fills one page up to its limits.
+/// The page of a search ends once it has passed this much, even if it has no items. Other requests then get their turn.
+const SEARCHED_KEYS_MAX: usize = 16 << 10;
+const SEARCHED_BYTES_MAX: usize = 4 << 20;
+
+/// Fills one page up to its limits. Scan each [`PageFiller::next_range`], and push its keys.
 #[derive(Debug)]
 pub struct PageFiller<'r> {
     request: &'r PageRequest,
     page: Page,
     bytes: usize,
+    searched_bytes: usize,
     last: Vec<u8>,
+    ranges: std::vec::IntoIter<KeyBounds>,
 }
 
 impl<'r> PageFiller<'r> {
     pub fn new(request: &'r PageRequest) -> Self {
-        Self { request, page: Page::empty(), bytes: 0, last: Vec::new() }
+        let ranges = request.query.ranges(request.after.as_ref()).into_iter();
+        Self { request, page: Page::empty(), bytes: 0, searched_bytes: 0, last: Vec::new(), ranges }
     }
 
-    /// Adds the next item of the range. Returns `false` if the page is full and the item belongs to the next one.
-    pub fn push(&mut self, item: ListItem<'_>) -> bool {
-        let (key, value) = (item.key, item.value.filter(|_| !self.request.query.keys_only));
-        let bytes = self.bytes + key.len() + value.map_or(0, <[u8]>::len);
+    pub fn next_range(&mut self) -> Option<KeyBounds> {
+        self.ranges.next().filter(|_| self.page.next.is_none())
+    }
+
+    /// Takes the next key of the range. Returns `false` to end the scan, because the page is full or the rest of a folder is skipped.
+    pub fn push(&mut self, stored: ListItem<'_>) -> bool {
+        let query = &self.request.query;
+        let item = match query.folder_of(stored.key) {
+            _ if !query.matches(&stored) => None,
+            Some(folder) => Some(ListItem::folder(folder)),
+            None => Some(ListItem { value: stored.value.filter(|_| !query.keys_only), ..stored }),
+        };
+        let bytes = self.bytes + item.as_ref().map_or(0, size_of_item);
         let is_full = self.page.items >= self.request.items_max || bytes > self.request.bytes_max;
-        if is_full && self.page.items > 0 {
+        let has_searched_enough =
+            self.page.passed >= SEARCHED_KEYS_MAX || self.searched_bytes >= SEARCHED_BYTES_MAX;
+        if (is_full && self.page.items > 0) || (query.search.is_some() && has_searched_enough) {
             self.page.next = Key::new(std::mem::take(&mut self.last)).ok();
             return false;
         }
         self.bytes = bytes;
+        self.searched_bytes += size_of_item(&stored);
+        self.page.passed += 1;
+        stored.key.clone_into(&mut self.last);
+        let Some(item) = item else { return true };
+        self.encode(&item);
+        if item.is_folder() {
+            let last = Key::new(self.last.clone()).expect("it is stored");
+            self.ranges = query.ranges(Some(&last)).into_iter();
+        }
+        !item.is_folder()
+    }
+
+    fn encode(&mut self, item: &ListItem<'_>) {
         self.page.items += 1;
-        self.last.clear();
-        self.last.extend_from_slice(key);
         let body = &mut self.page.body;
-        let needed = key.len() + value.map_or(0, <[u8]>::len) + ITEM_EXTRA_BYTES;
+        let needed = size_of_item(item) + ITEM_EXTRA_BYTES;
         if body.capacity() - body.len() < needed {
             // By default the capacity doubles: a page waits for its client with up to twice the memory that it needs.
             body.reserve_exact(needed.max(body.len() / GROWTH_DIVISOR));
         }
-        (self.request.encode)(&ListItem { value, ..item }, body);
-        true
+        (self.request.encode)(item, body);
     }
 
     pub fn finish(self) -> Page {
         self.page
     }
+}
+
+fn size_of_item(item: &ListItem<'_>) -> usize {
+    item.key.len() + item.value.map_or(0, <[u8]>::len)
 }
 
 #[cfg(test)]

@@ -23,11 +23,6 @@ pub struct MemberAddr {
 }
 
 impl MemberAddr {
-    /// Of a running node. One in etcd's place has none, and meets its peers on the Raft port alone.
-    pub fn has_http_port(&self) -> bool {
-        !self.http.is_empty()
-    }
-
     /// Whether both may belong to the same node. A manual request may lack the HTTP address.
     pub fn may_be(&self, other: &MemberAddr) -> bool {
         self.raft == other.raft && (self.http == other.http || self.http.is_empty() || other.http.is_empty())

@@ -1,29 +1,45 @@
 //! What a user gets for its password, and sends with later requests.
 //!
 //! A session is signed with the cluster secret, so every node accepts it, and none stores it. It names the password for which it
-//! was made, and ends with that. Nodes in etcd's place have no cluster secret, and sign with [`Session::secret_of`] the user.
+//! was made, and ends with that. Nodes in etcd's place have no cluster secret, and sign with a [`SessionKey`].
 
 use base64::prelude::{Engine, BASE64_URL_SAFE_NO_PAD};
 
-use crate::cluster_secret::{is_equal, ClusterSecret, ClusterSecrets};
-use crate::users::User;
+use crate::cluster_secret::{is_equal, random_bytes, ClusterSecret, ClusterSecrets};
+use crate::users::{SessionKey, User};
 
 const SESSION_PREFIX: &str = "vdbu_";
 
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Session {
     pub user: String,
     password_stamp: String,
+    /// The Unix time of the sign-in, if the session expires.
+    pub issued_ms: Option<u64>,
 }
 
 impl Session {
     /// `None` for a user without a password.
     pub fn of(user: &User) -> Option<Self> {
-        Some(Self { user: user.name.clone(), password_stamp: user.password_stamp()? })
+        Some(Self { user: user.name.clone(), password_stamp: user.password_stamp()?, issued_ms: None })
     }
 
-    /// The salted hash of the password, which only the nodes know. The words before it keep the secret apart from the stamp, which
-    /// every session shows.
+    /// Whether the user still has the password for which it was made.
+    pub fn fits(&self, user: &User) -> bool {
+        user.password_stamp().as_ref() == Some(&self.password_stamp)
+    }
+
+    pub fn random_key() -> SessionKey {
+        SessionKey(random_bytes().expect("the node has drawn random numbers at its start"))
+    }
+
+    /// A cluster that was forced from a member's directory has the same key, but another id.
+    pub fn secret_in(cluster_id: &str, key: &SessionKey) -> Option<ClusterSecrets> {
+        ClusterSecrets::parse(&format!("{} in {cluster_id}", BASE64_URL_SAFE_NO_PAD.encode(key.0))).ok()
+    }
+
+    /// Takes the place of the key before the cluster version [`SESSION_KEYS`](crate::version::SESSION_KEYS). The words before the
+    /// hash keep the secret apart from the stamp, which every session shows.
     pub fn secret_of(user: &User) -> Option<ClusterSecrets> {
         let hash = BASE64_URL_SAFE_NO_PAD.encode(&user.password.as_ref()?.0);
         ClusterSecrets::parse(&format!("sessions for the password with the hash {hash}")).ok()
@@ -33,7 +49,9 @@ impl Session {
     pub fn unverified(text: &str) -> Option<Self> {
         let (user, rest) = text.strip_prefix(SESSION_PREFIX)?.split_once('.')?;
         let user = String::from_utf8(BASE64_URL_SAFE_NO_PAD.decode(user).ok()?).ok()?;
-        Some(Self { user, password_stamp: rest.split_once('.')?.0.to_owned() })
+        let mut stamps = rest.split_once('.')?.0.split('~');
+        let password_stamp = stamps.next()?.to_owned();
+        Some(Self { user, password_stamp, issued_ms: stamps.next().map(str::parse).transpose().ok()? })
     }
 
     /// `None` unless a node of this cluster has signed it.
@@ -43,7 +61,8 @@ impl Session {
     }
 
     pub fn sign(&self, secret: &ClusterSecret) -> String {
-        let claim = format!("{}.{}", BASE64_URL_SAFE_NO_PAD.encode(&self.user), self.password_stamp);
+        let issued = self.issued_ms.map(|ms| format!("~{ms}")).unwrap_or_default();
+        let claim = format!("{}.{}{issued}", BASE64_URL_SAFE_NO_PAD.encode(&self.user), self.password_stamp);
         let mac = BASE64_URL_SAFE_NO_PAD.encode(secret.derive(&format!("session of {claim}")));
         format!("{SESSION_PREFIX}{claim}.{mac}")
     }
@@ -59,7 +78,11 @@ mod tests {
             let lines: Vec<_> = letters.chars().map(|letter| letter.to_string().repeat(32)).collect();
             ClusterSecrets::parse(&lines.join("\n")).expect("valid")
         };
-        let session = |user: &str, stamp: &str| Session { user: user.into(), password_stamp: stamp.into() };
+        let session = |user: &str, stamp: &str| Session {
+            issued_ms: None,
+            user: user.into(),
+            password_stamp: stamp.into(),
+        };
         let (mine, ada) = (secrets("a"), session("ada.l@example.com", "first"));
         let text = ada.sign(mine.current());
         assert_eq!(Session::verify(&text, &mine), Some(ada.clone()));

@@ -12,6 +12,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use crate::decode;
 use crate::etcd_member::{EtcdMember, MemberEvent};
 use crate::member::decode_node_name;
+use crate::quota::{Quota, Quotas};
 
 /// The longest list of recipients fits: 16 post-quantum keys.
 pub const TEXT_BYTES_MAX: usize = 32 * 1024;
@@ -159,6 +160,8 @@ pub enum SettingsChange {
         event: MemberEvent,
         member: EtcdMember,
     },
+    /// `None` removes the quota. From the cluster version [`QUOTAS`](crate::version::QUOTAS) on.
+    SetQuota { prefix: String, quota: Option<Quota>, now_ms: u64 },
 }
 
 impl SettingsChange {
@@ -171,6 +174,7 @@ impl SettingsChange {
                 flags.values().map(bytes).chain(members.iter().map(String::len)).sum()
             }
             Self::DescribeMember { member, .. } => member.bytes(),
+            Self::SetQuota { prefix, .. } => prefix.len(),
         }
     }
 }
@@ -185,6 +189,9 @@ pub struct Settings {
     announced: BTreeSet<String>,
     /// By the names of the nodes. Like their registrations, these stay after a removal.
     etcd_members: BTreeMap<String, EtcdMember>,
+    /// They are stored apart, since release 0.5.0 does not know them.
+    #[serde(skip)]
+    pub quotas: Quotas,
 }
 
 impl Settings {
@@ -224,6 +231,7 @@ impl Settings {
                 let known = self.etcd_members.remove(node).unwrap_or_default();
                 self.etcd_members.insert(node.clone(), event.apply(known, member.clone()));
             }
+            SettingsChange::SetQuota { prefix, quota, now_ms } => self.quotas.set(prefix, *quota, *now_ms),
             SettingsChange::Set(values) => {
                 for (setting, value) in values {
                     match value {

@@ -59,6 +59,31 @@ pub const RELAYED_IPS: u32 = 4;
 pub const ETCD_MODE: u32 = 4;
 /// The first version in which a follower that refuses an append says where its log ends.
 pub const CONFLICT_HINTS: u32 = 5;
+/// The first version whose nodes fetch a snapshot from each other without a leader.
+pub const SNAPSHOT_FETCH: u32 = 5;
+/// The first version in which a node in etcd's place keeps its files under `member/`.
+pub const MEMBER_LAYOUT: u32 = 5;
+/// A node verifies the blocks of a snapshot before it sends it.
+pub const VERIFIED_SNAPSHOTS: u32 = 5;
+/// A leader tests whether large messages reach its followers, and whether they can call it.
+pub const LEADER_PROBES: u32 = 5;
+/// The first version in which writes name their author, whose rights are decided when they are applied.
+pub const AUTHORS: u32 = 5;
+/// The first version in which nodes in etcd's place sign sessions with a random key.
+pub const SESSION_KEYS: u32 = 5;
+/// The first version in which the backups of a cluster in etcd's place have its users.
+pub const SAVED_ETCD_USERS: u32 = 5;
+/// The first version in which nodes in etcd's place check the certificates of their peers as etcd does.
+pub const STRICT_PEERS: u32 = 5;
+/// The first version in which nodes ask each other for their alarms and reports on the Raft port.
+pub const MEMBER_REPORTS: u32 = 5;
+/// The first version in which the lists of a transaction may be longer than by default.
+pub const LONG_TXNS: u32 = 5;
+
+/// The first version with quotas.
+pub const QUOTAS: u32 = 5;
+/// The first version in which a transaction can increment a key.
+pub const COUNTERS: u32 = 5;
 
 /// The cluster version of a new cluster, or one of release 0.1.0, until a leader sets it. Every release supports it.
 pub const UNSET: u32 = 0;

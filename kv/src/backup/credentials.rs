@@ -12,8 +12,12 @@ use super::format::{CREDENTIALS, SECURITY};
 use crate::cluster_secret::{ClusterSecret, ClusterSecrets};
 use crate::credentials::{decode_part, encode_parts};
 use crate::tokens::Tokens;
+use crate::users::Users;
 
 const NONCE_BYTES: usize = 24;
+/// These take the place of the [`Protection`] for a cluster in etcd's place. It has no secret, so its credentials are open.
+const ETCD_AUTH_DISABLED: u8 = 2;
+const ETCD_AUTH_ENABLED: u8 = 3;
 
 /// Who can read the credentials in a backup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,19 +34,23 @@ pub struct CredentialFrame {
     pub(super) payload: Vec<u8>,
 }
 
-/// Each frame is encoded when its turn comes.
+/// Each frame is encoded when its turn comes. Only a cluster in etcd's place has no secret.
 pub fn credential_frames(
     tokens: &Tokens,
-    secret: &ClusterSecret,
+    secret: Option<&ClusterSecret>,
     protection: Protection,
 ) -> impl Iterator<Item = CredentialFrame> + 'static {
-    let cipher = cipher(secret);
-    let parts = encode_parts(tokens).map(move |part| match protection {
-        Protection::Open => part,
-        Protection::Sealed => seal(&cipher, &part),
+    let cipher = secret.filter(|_| protection == Protection::Sealed).map(cipher);
+    let parts = encode_parts(tokens).map(move |part| match &cipher {
+        None => part,
+        Some(cipher) => seal(cipher, &part),
     });
-    let last =
-        CredentialFrame { kind: SECURITY, payload: [&secret.mark()[..], &[protection as u8]].concat() };
+    let (mark, kind) = match secret {
+        Some(secret) => (secret.mark(), protection as u8),
+        None if tokens.users().is_auth_enabled() => ([0; 8], ETCD_AUTH_ENABLED),
+        None => ([0; 8], ETCD_AUTH_DISABLED),
+    };
+    let last = CredentialFrame { kind: SECURITY, payload: [&mark[..], &[kind]].concat() };
     parts.map(|payload| CredentialFrame { kind: CREDENTIALS, payload }).chain([last])
 }
 
@@ -61,11 +69,11 @@ fn unseal(cipher: &XChaCha20Poly1305, sealed: &[u8]) -> Option<Vec<u8>> {
     cipher.decrypt(&(*nonce).into(), encrypted).ok()
 }
 
-/// All credentials of a secure cluster.
+/// All credentials of a cluster that is secure or in etcd's place.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SavedCredentials {
     /// Of the cluster's first secret.
-    mark: [u8; 8],
+    mark: Option<[u8; 8]>,
     content: Content,
 }
 
@@ -79,16 +87,32 @@ impl SavedCredentials {
     /// From the payloads of their frames.
     pub(super) fn decode(parts: Vec<Vec<u8>>, last: &[u8]) -> Result<Self, String> {
         let (mark, content) = match last.split_first_chunk() {
-            Some((mark, [0])) => (mark, Content::Open(collect(parts.into_iter().map(Some))?)),
-            Some((mark, [1])) => (mark, Content::Sealed(parts)),
+            Some((mark, [0])) => (Some(*mark), Content::Open(collect(parts.into_iter().map(Some))?)),
+            Some((mark, [1])) => (Some(*mark), Content::Sealed(parts)),
+            Some((_, [switch @ (ETCD_AUTH_DISABLED | ETCD_AUTH_ENABLED)])) => {
+                let tokens = Arc::unwrap_or_clone(collect(parts.into_iter().map(Some))?);
+                let users = Users::clone(tokens.users()).with_auth_enabled(*switch == ETCD_AUTH_ENABLED);
+                (None, Content::Open(tokens.with_users(users).into()))
+            }
             _ => return Err("the end of the credentials is malformed".into()),
         };
-        Ok(Self { mark: *mark, content })
+        Ok(Self { mark, content })
     }
 
     /// Whether the cluster's certificates and sessions came from this secret.
     pub fn belong_to(&self, secret: &ClusterSecret) -> bool {
-        self.mark == secret.mark()
+        self.mark == Some(secret.mark())
+    }
+
+    /// Whether the cluster had a secret. Otherwise it ran in etcd's place.
+    pub fn had_secret(&self) -> bool {
+        self.mark.is_some()
+    }
+
+    /// Whether the cluster refused clients without credentials.
+    pub fn were_required(&self) -> bool {
+        self.had_secret()
+            || matches!(&self.content, Content::Open(tokens) if tokens.users().is_auth_enabled())
     }
 
     /// `None` if they are sealed with a secret that is not among these.
@@ -138,7 +162,7 @@ mod tests {
         let (mut tokens, password) = (Tokens::default(), Some(PasswordHash("$2b$hash".into())));
         tokens.change_users(&UserChange::AddUser { name: "ada".into(), password });
         for protection in [Protection::Open, Protection::Sealed] {
-            let frames = credential_frames(&tokens, secrets("a").current(), protection);
+            let frames = credential_frames(&tokens, Some(secrets("a").current()), protection);
             let [part, last] =
                 <[_; 2]>::try_from(Vec::from_iter(frames.map(|frame| frame.payload))).expect("two");
             let is_open = protection == Protection::Open;

@@ -1,7 +1,12 @@
 //! The header of a backup: lines of `name: value`, readable with `head`.
 
+use std::collections::BTreeMap;
+
+use base64::prelude::{Engine, BASE64_STANDARD};
+
 use super::format::BackupFormat;
 use crate::key::Revision;
+use crate::quota::Quota;
 use crate::version;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -23,6 +28,7 @@ pub struct BackupHeader {
     pub mark: Option<u64>,
     /// What the cluster had and the format cannot hold, in words.
     pub omitted: Option<String>,
+    pub quotas: BTreeMap<String, Quota>,
 }
 
 impl BackupHeader {
@@ -34,6 +40,9 @@ impl BackupHeader {
             omitted.push_str("; leases, so their keys will not expire");
             // The commands of those releases print this field, and none that they do not know.
             header.version.push_str(" (leases are omitted: use vaultdb 0.3.0 or later to back them up)");
+        }
+        if !std::mem::take(&mut header.quotas).is_empty() {
+            omitted.push_str("; quotas");
         }
         omitted.extend(self.omitted.iter().map(|also| format!("; {also}")));
         Self { omitted: Some(omitted), ..header }
@@ -54,6 +63,8 @@ impl BackupHeader {
         ];
         let lines = lines.into_iter().chain(self.omitted.as_deref().map(|text| ("omitted", one_line(text))));
         let lines = lines.chain(self.mark.map(|mark| ("mark", mark.to_string())));
+        let lines =
+            lines.chain(self.quotas.iter().map(|(prefix, quota)| ("quota", encode_quota(prefix, quota))));
         lines.map(|(name, value)| format!("{name}: {value}\n")).collect::<String>().into_bytes()
     }
 
@@ -68,6 +79,7 @@ impl BackupHeader {
             let value = find(name)?;
             value.parse().map_err(|_| format!("{name} in the header is \"{}\"", value.escape_debug()))
         };
+        let quotas = text.lines().filter_map(|line| line.strip_prefix("quota: ")).map(decode_quota);
         Ok(Self {
             cluster_id: find("cluster_id")?.to_owned(),
             node: find("node")?.to_owned(),
@@ -84,13 +96,29 @@ impl BackupHeader {
             created_ms: number("created_ms")?,
             mark: find("mark").ok().map(|_| number("mark")).transpose()?,
             omitted: find("omitted").ok().map(str::to_owned),
+            quotas: quotas.collect::<Option<_>>().ok_or("a quota in the header is malformed")?,
         })
     }
+}
+
+fn encode_quota(prefix: &str, quota: &Quota) -> String {
+    let [bytes, keys] =
+        [quota.bytes_max, quota.keys_max].map(|max| max.map_or_else(|| "-".into(), |max| max.to_string()));
+    format!("{bytes} {keys} {}", BASE64_STANDARD.encode(prefix))
+}
+
+fn decode_quota(text: &str) -> Option<(String, Quota)> {
+    let [bytes, keys, prefix] = Vec::from_iter(text.split(' '))[..] else { return None };
+    let limit = |text: &str| (text != "-").then(|| text.parse()).transpose().ok();
+    let prefix = String::from_utf8(BASE64_STANDARD.decode(prefix).ok()?).ok()?;
+    Some((prefix, Quota { bytes_max: limit(bytes)?, keys_max: limit(keys)? }))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::backup::format::HEADER_BYTES_MAX;
+    use crate::quota::{QUOTAS_MAX, QUOTA_PREFIX_BYTES_MAX};
 
     #[test]
     fn unknown_fields_are_ignored_and_missing_ones_are_named() {
@@ -105,12 +133,19 @@ mod tests {
             created_ms: u64::MAX,
             mark: Some(3),
             omitted: Some("leases".into()),
+            quotas: ["", "a b\n"]
+                .map(|prefix| (prefix.into(), Quota { bytes_max: Some(0), keys_max: None }))
+                .into(),
         };
         let decode = |bytes: &[u8]| BackupHeader::decode(bytes, BackupFormat::NEWEST);
         let mut bytes = header.encode();
         let found = decode(&bytes).expect("valid");
         assert_eq!(found, BackupHeader { node: "n revision: 8".into(), ..header });
         bytes.extend_from_slice(b"colour: red\n");
+        let highest = Quota { bytes_max: Some(u64::MAX), keys_max: Some(u64::MAX) };
+        let quotas =
+            (0..QUOTAS_MAX).map(|number| (format!("{number:0QUOTA_PREFIX_BYTES_MAX$}"), highest)).collect();
+        assert!(BackupHeader { quotas, ..found.clone() }.encode().len() < HEADER_BYTES_MAX - 4_096);
         assert_eq!(decode(&bytes), Ok(found));
         let text = String::from_utf8(bytes).expect("text");
         for (line, expected) in

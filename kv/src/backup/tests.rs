@@ -22,6 +22,7 @@ fn header() -> BackupHeader {
         created_ms: 5,
         mark: None,
         omitted: None,
+        quotas: Default::default(),
     }
 }
 
@@ -74,7 +75,7 @@ fn backup_in(format: BackupFormat, has_leases: bool, header: &BackupHeader, reco
     let (mut encoder, mut out) = BackupEncoder::begin(header, format, has_leases);
     if out[NAME.len()] == 3 {
         let secrets = ClusterSecrets::parse(&"s".repeat(32)).expect("valid");
-        for frame in credential_frames(&tokens(), secrets.current(), Protection::Open) {
+        for frame in credential_frames(&tokens(), Some(secrets.current()), Protection::Open) {
             out.extend(encoder.credentials(&frame));
         }
     }

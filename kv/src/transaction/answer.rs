@@ -22,6 +22,7 @@ pub enum OpAnswer {
     Deleted { count: u64, before: Vec<Item> },
     Found(Found),
     Txn(TxnAnswer),
+    Incremented { value: i64 },
 }
 
 /// The answer to a [`Get`].
@@ -94,6 +95,11 @@ impl<E, R: FnMut(&Get, ReadPoint) -> Result<Found, E>> Replay<'_, R> {
             }
             Operation::Get(get) => {
                 OpAnswer::Found((self.read)(get, get.revision.map_or(self.point, ReadPoint::from))?)
+            }
+            Operation::Increment { .. } => {
+                let (high, low) = (self.step(), self.step());
+                self.write(1, None)?;
+                OpAnswer::Incremented { value: i64::from(high) << u32::BITS | i64::from(low) }
             }
             Operation::Txn(nested) => OpAnswer::Txn(self.txn(nested)?),
         })

@@ -2,6 +2,7 @@
 //!
 //! The encoding is positional: add new variants and fields at the end.
 
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
@@ -13,20 +14,21 @@ use crate::bad_input::BadInput;
 use crate::decode;
 use crate::key::{Key, Revision, Value, Versioned};
 use crate::key_set::KeySet;
+use crate::key_union::KeyUnion;
 use crate::lease::LeaseId;
 use crate::limits::{
-    BATCH_BYTES_MAX, KEY_BYTES_MAX, TXN_DEPTH_MAX, TXN_LIST_MAX, TXN_PARTS_MAX, VALUE_BYTES_MAX_MAX,
+    txn_parts_max, BATCH_BYTES_MAX, KEY_BYTES_MAX, TXN_DEPTH_MAX, TXN_LIST_MAX_MAX, VALUE_BYTES_MAX_MAX,
 };
 
 /// All comparisons, nested ones too, see the state before the transaction. Operations run in order and see each other's effects.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Txn {
-    #[serde(deserialize_with = "decode::list::<TXN_LIST_MAX, _, _>")]
+    #[serde(deserialize_with = "decode::list::<TXN_LIST_MAX_MAX, _, _>")]
     pub compare: Vec<Compare>,
     /// Runs if all comparisons hold.
-    #[serde(deserialize_with = "decode::list::<TXN_LIST_MAX, _, _>")]
+    #[serde(deserialize_with = "decode::list::<TXN_LIST_MAX_MAX, _, _>")]
     pub success: Vec<Operation>,
-    #[serde(deserialize_with = "decode::list::<TXN_LIST_MAX, _, _>")]
+    #[serde(deserialize_with = "decode::list::<TXN_LIST_MAX_MAX, _, _>")]
     pub failure: Vec<Operation>,
 }
 
@@ -58,6 +60,12 @@ pub enum Operand {
 }
 
 impl Compare {
+    /// Holds while the key is as it was seen. `None` means that it did not exist.
+    pub fn unchanged(key: Key, seen: Option<&Versioned>) -> Self {
+        let operand = Operand::Revision(seen.map_or(0, |seen| seen.revision.cast_signed()));
+        Self { keys: KeySet::One(key), relation: Relation::Equal, operand }
+    }
+
     /// Whether it holds for one key.
     pub fn holds(&self, found: Option<&Versioned>) -> bool {
         let compare = |field: fn(&Versioned) -> u64, operand: &i64| {
@@ -99,6 +107,12 @@ pub enum Operation {
     },
     Get(Get),
     Txn(#[serde(deserialize_with = "decode::nested")] Txn),
+    /// Adds to a decimal integer, and keeps its lease. A missing key counts as 0. From the cluster version
+    /// [`COUNTERS`](crate::version::COUNTERS) on.
+    Increment {
+        key: Key,
+        by: i64,
+    },
 }
 
 /// The lease of a key that is set.
@@ -192,6 +206,7 @@ impl Txn {
                 [Some(Need::write(keys)), with_before.then_some(Need::read(keys))]
             }
             Operation::Get(get) => [Some(Need::read(&get.keys)), None],
+            Operation::Increment { key, .. } => [Some(Need::WriteKey(key)), Some(Need::ReadKey(key))],
             Operation::Txn(_) => [None, None],
         });
         self.comparisons().map(|compare| Need::read(&compare.keys)).chain(of_operations.flatten())
@@ -210,7 +225,7 @@ impl Txn {
         self.all().flat_map(Txn::branches)
     }
 
-    fn comparisons(&self) -> impl Iterator<Item = &Compare> {
+    pub fn comparisons(&self) -> impl Iterator<Item = &Compare> {
         self.all().flat_map(|txn| &txn.compare)
     }
 
@@ -243,6 +258,7 @@ impl Txn {
         let operated = self.operations().map(|operation| match operation {
             Operation::Set { key, value, .. } => key.as_bytes().len() + value.as_ref().map_or(0, Value::len),
             Operation::Delete { keys, .. } | Operation::Get(Get { keys, .. }) => keys.payload_bytes(),
+            Operation::Increment { key, .. } => key.as_bytes().len(),
             Operation::Txn(_) => 0,
         });
         compared.chain(operated).sum()
@@ -254,8 +270,8 @@ impl Txn {
     }
 
     /// See [`Limits::check_txn`](crate::Limits::check_txn).
-    pub(crate) fn check(&self, value_bytes_max: usize) -> Result<(), BadInput> {
-        if !self.fits(TXN_LIST_MAX, TXN_DEPTH_MAX) || self.parts() > TXN_PARTS_MAX {
+    pub(crate) fn check(&self, value_bytes_max: usize, list_max: usize) -> Result<(), BadInput> {
+        if !self.fits(list_max, TXN_DEPTH_MAX) || self.parts() > txn_parts_max(list_max) {
             return Err(BadInput::TooManyOperations);
         }
         let values = self.operations().filter_map(|operation| match operation {
@@ -287,17 +303,19 @@ impl Txn {
     fn writes(&self) -> Result<Vec<&Operation>, BadInput> {
         let mut writes = Vec::new();
         for branch in [&self.success, &self.failure] {
-            let start = writes.len();
-            for operation in branch {
+            let mut earlier = Written::default();
+            for (index, operation) in branch.iter().enumerate() {
                 let own = match operation {
                     Operation::Get(_) => continue,
                     Operation::Txn(nested) => nested.writes()?,
                     write => vec![write],
                 };
-                let conflicts =
-                    |new: &&Operation| writes[start..].iter().find_map(|old: &&Operation| conflict(old, new));
-                if let Some(key) = own.iter().find_map(conflicts) {
-                    return Err(BadInput::DuplicateKey { key });
+                if let Some(key) = own.iter().find_map(|write| earlier.conflict(write)) {
+                    return Err(BadInput::DuplicateKey { key: key.escape_ascii().to_string() });
+                }
+                // Most branches have one operation, and so allocate nothing for this.
+                if index + 1 < branch.len() {
+                    own.iter().for_each(|write| earlier.add(write));
                 }
                 writes.extend(own);
             }
@@ -306,24 +324,42 @@ impl Txn {
     }
 }
 
-/// The key that one operation sets, if the other one sets or deletes it.
-fn conflict(a: &Operation, b: &Operation) -> Option<String> {
-    let key = match (a, b) {
-        (Operation::Set { key, .. }, Operation::Set { key: other, .. }) if key == other => key,
-        (Operation::Set { key, .. }, Operation::Delete { keys, .. })
-        | (Operation::Delete { keys, .. }, Operation::Set { key, .. })
-            if keys.contains(key.as_bytes()) =>
-        {
-            key
+/// The keys that some operations write.
+#[derive(Default)]
+struct Written<'t> {
+    set: BTreeSet<&'t [u8]>,
+    deleted: KeyUnion,
+}
+
+impl<'t> Written<'t> {
+    fn add(&mut self, write: &'t Operation) {
+        match write {
+            Operation::Set { key, .. } | Operation::Increment { key, .. } => {
+                self.set.insert(key.as_bytes());
+            }
+            Operation::Delete { keys, .. } => self.deleted.add(keys),
+            Operation::Get(_) | Operation::Txn(_) => {}
         }
-        _ => return None,
-    };
-    Some(key.as_bytes().escape_ascii().to_string())
+    }
+
+    /// Returns a key that would be set twice, or both set and deleted.
+    fn conflict(&self, write: &'t Operation) -> Option<&'t [u8]> {
+        match write {
+            Operation::Set { key, .. } | Operation::Increment { key, .. } => {
+                Some(key.as_bytes()).filter(|key| self.set.contains(key) || self.deleted.contains(key))
+            }
+            Operation::Delete { keys: KeySet::One(key), .. } => self.set.get(key.as_bytes()).copied(),
+            Operation::Delete { keys: KeySet::Range(bounds), .. } => {
+                self.set.range(&bounds.lower[..]..).next().copied().filter(|key| bounds.contains(key))
+            }
+            Operation::Get(_) | Operation::Txn(_) => None,
+        }
+    }
 }
 
 /// The limits apply to what is in a log already, too: they may be raised, but never lowered.
 pub(crate) fn decode_txn<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Arc<Txn>, D::Error> {
     let txn = Txn::deserialize(deserializer)?;
-    txn.check(VALUE_BYTES_MAX_MAX).map_err(D::Error::custom)?;
+    txn.check(VALUE_BYTES_MAX_MAX, TXN_LIST_MAX_MAX).map_err(D::Error::custom)?;
     Ok(Arc::new(txn))
 }

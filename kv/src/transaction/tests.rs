@@ -26,11 +26,11 @@ fn encode(txn: &Txn) -> Vec<u8> {
     postcard::to_stdvec(&Command::Timed { unix_ms: 9, command }).expect("encode")
 }
 
-/// Also checks that other nodes decode exactly what is valid.
+/// Also checks that other nodes decode exactly what is valid with the highest limits.
 fn check(txn: Txn) -> Result<(), BadInput> {
-    let checked = Limits::default().check_txn(&txn);
-    assert_eq!(postcard::from_bytes::<Command>(&encode(&txn)).is_ok(), checked.is_ok());
-    checked
+    let highest = Limits { txn_list_max: crate::limits::TXN_LIST_MAX_MAX, ..Limits::default() };
+    assert_eq!(postcard::from_bytes::<Command>(&encode(&txn)).is_ok(), highest.check_txn(&txn).is_ok());
+    Limits::default().check_txn(&txn)
 }
 
 #[test]

@@ -10,7 +10,8 @@ use sha2::{Digest, Sha256};
 
 use super::role::{cover, Permission, Rights, Role};
 use crate::key::Key;
-use crate::key_set::KeyBounds;
+use crate::key_set::{KeyBounds, KeySet};
+use crate::key_union::KeyUnion;
 use crate::member::check_node_name;
 
 /// The role that allows everything, even if it was never added. Also the user who has it by etcd's convention.
@@ -86,9 +87,29 @@ impl Account {
 
     /// Whether it has lost nothing since `before`, not even a right that it gained in between.
     pub(crate) fn continues(&self, before: &Account) -> bool {
+        self.user.name == before.user.name && self.has_lost_nothing_since(before.revision)
+    }
+
+    pub fn has_lost_nothing_since(&self, revision: u64) -> bool {
         let of_roles = self.roles.iter().map(|role| role.narrowed_at);
-        self.user.name == before.user.name
-            && of_roles.chain([self.user.narrowed_at]).all(|narrowed_at| narrowed_at <= before.revision)
+        of_roles.chain([self.user.narrowed_at]).all(|narrowed_at| narrowed_at <= revision)
+    }
+
+    pub(crate) fn revision(&self) -> u64 {
+        self.revision
+    }
+
+    pub(crate) fn writable_around(&self, key: &Key) -> Option<KeyBounds> {
+        self.permissions(Rights::Write)
+            .find(|permission| permission.contains(key.as_bytes()))
+            .map(Permission::bounds)
+    }
+
+    pub(crate) fn readable(&self) -> KeyUnion {
+        let mut readable = KeyUnion::default();
+        self.permissions(Rights::Read)
+            .for_each(|permission| readable.add(&KeySet::Range(permission.bounds())));
+        readable
     }
 
     fn permissions(&self, wanted: Rights) -> impl Iterator<Item = &Permission> {

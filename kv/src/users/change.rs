@@ -5,6 +5,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use super::account::{PasswordHash, ROOT};
 use super::role::Permission;
+use super::session_key::SessionKey;
 use crate::bad_input::BadInput;
 
 /// Of a user or a role. Twice the limit of a certificate's common name (RFC 5280).
@@ -54,6 +55,9 @@ pub enum UserChange {
     SwitchAuth {
         is_enabled: bool,
     },
+    /// Has no effect if there is a key, or if authentication is disabled. From the cluster version
+    /// [`SESSION_KEYS`](crate::version::SESSION_KEYS) on.
+    OfferSessionKey(SessionKey),
 }
 
 /// All but `Done` mean that nothing was changed.
@@ -99,7 +103,7 @@ impl UserChange {
             | UserChange::GrantPermission { role: name, .. }
             | UserChange::RevokePermission { role: name, .. } => vec![name],
             UserChange::GrantRole { user, role } | UserChange::RevokeRole { user, role } => vec![user, role],
-            UserChange::SwitchAuth { .. } => Vec::new(),
+            UserChange::SwitchAuth { .. } | UserChange::OfferSessionKey(_) => Vec::new(),
         }
     }
 

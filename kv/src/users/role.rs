@@ -37,6 +37,14 @@ impl Permission {
         self.key.len() + self.end.len()
     }
 
+    pub(super) fn bounds(&self) -> KeyBounds {
+        match self.end[..] {
+            [] => KeyBounds::only(&self.key),
+            [0] => KeyBounds { lower: self.key.clone(), upper: None },
+            _ => KeyBounds { lower: self.key.clone(), upper: Some(self.end.clone()) },
+        }
+    }
+
     pub(super) fn contains(&self, key: &[u8]) -> bool {
         match self.end[..] {
             [] => key == self.key,

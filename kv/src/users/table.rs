@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::account::{Account, PasswordHash, User, ROOT};
 use super::change::{UserChange, UserOutcome};
 use super::role::{Permission, Role};
+use super::session_key::SessionKey;
 
 /// Like the following limits, it decides outcomes: a change needs a new cluster version.
 pub const USERS_MAX: usize = 10_000;
@@ -26,9 +27,11 @@ pub struct Users {
     revision: u64,
     users: BTreeMap<String, Arc<User>>,
     roles: BTreeMap<String, Arc<Role>>,
-    /// No part of a backup of VaultDB, whose cluster has a secret instead.
+    /// Only nodes in etcd's place use this and the next field. Both are stored separately.
     #[serde(skip)]
     is_auth_enabled: bool,
+    #[serde(skip)]
+    session_key: Option<SessionKey>,
 }
 
 /// Whether something was changed.
@@ -41,6 +44,7 @@ impl Users {
             users: users.into_iter().map(|user| (user.name.clone(), user.into())).collect(),
             roles: roles.into_iter().map(|role| (role.name.clone(), role.into())).collect(),
             is_auth_enabled: false,
+            session_key: None,
         }
     }
 
@@ -52,6 +56,16 @@ impl Users {
     /// The switch of `etcdctl auth enable`. Only nodes that run in etcd's place obey it (ADR 48).
     pub fn is_auth_enabled(&self) -> bool {
         self.is_auth_enabled
+    }
+
+    #[must_use]
+    pub fn with_session_key(self, session_key: Option<SessionKey>) -> Self {
+        Self { session_key, ..self }
+    }
+
+    /// It exists from the first sign-in until authentication is disabled.
+    pub fn session_key(&self) -> Option<&SessionKey> {
+        self.session_key.as_ref()
     }
 
     /// Counts the changes.
@@ -77,6 +91,13 @@ impl Users {
         let changed = match change {
             _ if self.is_auth_enabled && change.removes_root() => Err(UserOutcome::RootNeeded),
             UserChange::SwitchAuth { is_enabled } => self.switch_auth(*is_enabled),
+            UserChange::OfferSessionKey(key) => {
+                if self.is_auth_enabled {
+                    self.session_key.get_or_insert_with(|| key.clone());
+                }
+                // Clients see the revision, and in etcd a sign-in does not change it.
+                Ok(false)
+            }
             UserChange::AddUser { name, password } => self.add_user(name, password),
             UserChange::DeleteUser { name } => {
                 self.users.remove(name).map(|_| true).ok_or(UserOutcome::UserNotFound)
@@ -97,6 +118,7 @@ impl Users {
     fn switch_auth(&mut self, is_enabled: bool) -> Changed {
         let has_root = self.users.get(ROOT).is_some_and(|root| root.roles.contains(ROOT));
         require(has_root || !is_enabled, UserOutcome::RootNeeded)?;
+        self.session_key.take_if(|_| !is_enabled);
         Ok(std::mem::replace(&mut self.is_auth_enabled, is_enabled) != is_enabled)
     }
 
