@@ -2,13 +2,14 @@
 
 use std::fs::{File, OpenOptions};
 use std::io;
+use std::num::NonZeroU64;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use rustix::fs::{fallocate, flock, FallocateFlags, FlockOperation};
 
-use crate::durable_fs;
+use crate::{durable_fs, page_cache};
 
 /// One directory.
 pub(crate) trait Disk: Send + Sync + 'static {
@@ -34,21 +35,31 @@ pub(crate) trait DiskFile: Send + Sync {
     fn allocate(&self, bytes: u64) -> io::Result<()>;
     /// Makes the content durable, and the size if it grew.
     fn sync(&self) -> io::Result<()>;
+    /// Makes the next read of the first bytes, or of all, come from the disk.
+    fn evict(&self, _bytes: Option<NonZeroU64>) {}
 }
 
-/// A directory that no other process has open.
 pub(super) struct RealDisk {
     dir: File,
     path: PathBuf,
+    is_writable: bool,
 }
 
 impl RealDisk {
+    pub(super) fn writable(path: &Path) -> io::Result<Self> {
+        Ok(Self { dir: File::open(path)?, path: path.into(), is_writable: true })
+    }
+
+    pub(super) fn read_only(path: &Path) -> io::Result<Self> {
+        Ok(Self { dir: File::open(path)?, path: path.into(), is_writable: false })
+    }
+
     /// Returns [`io::ErrorKind::WouldBlock`] if the directory is open already.
     pub(super) fn lock(path: &Path) -> io::Result<Self> {
-        let dir = File::open(path)?;
+        let disk = Self::writable(path)?;
         // Unlike a lock file, the directory itself cannot be removed by mistake.
-        flock(&dir, FlockOperation::NonBlockingLockExclusive)?;
-        Ok(Self { dir, path: path.to_path_buf() })
+        flock(&disk.dir, FlockOperation::NonBlockingLockExclusive)?;
+        Ok(disk)
     }
 }
 
@@ -65,7 +76,7 @@ impl Disk for RealDisk {
     }
 
     fn open(&self, name: &str) -> io::Result<Arc<dyn DiskFile>> {
-        let file = OpenOptions::new().read(true).write(true).open(self.path.join(name))?;
+        let file = OpenOptions::new().read(true).write(self.is_writable).open(self.path.join(name))?;
         Ok(Arc::new(RealFile(file)))
     }
 
@@ -122,5 +133,9 @@ impl DiskFile for RealFile {
 
     fn sync(&self) -> io::Result<()> {
         self.0.sync_data()
+    }
+
+    fn evict(&self, bytes: Option<NonZeroU64>) {
+        page_cache::evict(&self.0, bytes);
     }
 }

@@ -11,19 +11,23 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 
 use parking_lot::{Condvar, Mutex};
+use vaultdb_kv::failpoint;
 use vaultdb_kv::histogram::{Histogram, IO_BOUNDS_US};
 
 use super::completions::Completions;
 use super::disk::{Disk, RealDisk};
+use super::end_mark::{self, EndMark};
 use super::entry_index::Extent;
 use super::entry_reader::EntryReader;
-use super::log_store::{LogBounds, LogStore, OnDurable, Payload};
+use super::inspect::{inspect, IntactLog, LogReport};
+use super::log_store::{durably, LogBounds, LogStore, OnDurable, Payload};
 use super::options::LogOptions;
+use super::recover::Known;
 use super::segment_allocator::SegmentAllocator;
 use super::shared::{ActiveSegment, Operation, QueuedOperation, Shared, State};
 use super::sim_disk::SimDisk;
 use super::writer::Writer;
-use super::{record, recover, rules, scrub};
+use super::{record, recover, rules, scrub, segment};
 use crate::durable_fs;
 use crate::error::StorageError;
 use crate::types::{LogId, Throttle, Vote};
@@ -58,18 +62,67 @@ impl<P: Payload> DiskLog<P> {
     /// Opens or creates the log in `dir`. A write that was interrupted by a crash is removed, since it was never
     /// acknowledged; everything else is durable. Any other damage is [`StorageError::Corrupt`].
     pub fn open(dir: &Path, options: LogOptions) -> Result<Self, StorageError> {
-        durable_fs::create_dir(dir)?;
-        let disk = RealDisk::lock(dir).map_err(StorageError::io(format!("cannot lock {}", dir.display())))?;
-        Self::open_on(Arc::new(disk), options)
+        Self::open_from(dir, options, None)
     }
 
     /// Like [`DiskLog::open`], on a simulated disk.
     pub fn open_simulated(disk: SimDisk, options: LogOptions) -> Result<Self, StorageError> {
-        Self::open_on(Arc::new(disk), options)
+        Self::open_on(Arc::new(disk.clone()), &disk, options, None)
     }
 
-    fn open_on(disk: Arc<dyn Disk>, options: LogOptions) -> Result<Self, StorageError> {
-        let log = recover::recover::<P>(&*disk, &options)?;
+    /// Reads the whole log in `dir` from the disk, and changes nothing. See [`LogOptions::owner`].
+    pub fn inspect(dir: &Path, owner: Option<&str>) -> Result<LogReport, StorageError> {
+        let Some(disk) = durable_fs::if_exists(dir, RealDisk::read_only(dir))? else {
+            let damage = StorageError::corrupt(dir.display(), "it is missing").to_string();
+            return Ok(LogReport { damage: Some(damage), intact: None });
+        };
+        let parent = RealDisk::read_only(durable_fs::parent(dir));
+        inspect::<P>(&disk, parent.map_or(0, |parent| end_mark::read(&parent, owner)))
+    }
+
+    /// Purges the log up to `applied`, and removes the damaged segments before its intact part. A verified state must have that entry
+    /// durably. After a crash in between, the log is still damaged, and this can be repeated.
+    pub fn keep_intact(
+        dir: &Path,
+        options: LogOptions,
+        intact: IntactLog,
+        applied: Option<LogId>,
+    ) -> Result<(), StorageError> {
+        if !intact.continues(applied) {
+            return Err(StorageError::refused("the state lacks entries of the damaged part of the log"));
+        }
+        let log = Self::open_from(dir, options, Some(intact.first_segment))?;
+        let purged = applied.map_or(Ok(()), |applied| log.purge(applied));
+        let synced = purged.and_then(|()| durably(|done| log.append(Vec::new(), done)));
+        synced.map_err(StorageError::io(format!("cannot purge {}", dir.display())))?;
+        failpoint::reach("repair-step");
+        let numbers = recover::segment_numbers(&*log.disk)?.into_iter();
+        let mut damaged = numbers.take_while(|number| *number < intact.first_segment);
+        damaged.try_for_each(|number| durable_fs::remove(&dir.join(segment::name(number))))
+    }
+
+    fn open_from(dir: &Path, options: LogOptions, first_intact: Option<u64>) -> Result<Self, StorageError> {
+        durable_fs::create_dir(dir)?;
+        let disk = RealDisk::lock(dir).map_err(StorageError::io(format!("cannot lock {}", dir.display())))?;
+        let parent = durable_fs::parent(dir);
+        let parent = RealDisk::writable(parent)
+            .map_err(StorageError::io(format!("cannot open {}", parent.display())))?;
+        Self::open_on(Arc::new(disk), &parent, options, first_intact)
+    }
+
+    /// The end mark is in `parent`.
+    fn open_on(
+        disk: Arc<dyn Disk>,
+        parent: &dyn Disk,
+        options: LogOptions,
+        first_intact: Option<u64>,
+    ) -> Result<Self, StorageError> {
+        let owner = options.owner.as_deref();
+        let known = Known { marked: end_mark::read(parent, owner), first_intact };
+        let log = recover::recover::<P>(&*disk, &options, known)?;
+        let mark = owner.and_then(|owner| {
+            EndMark::open(parent, owner, log.next_batch - 1).inspect_err(end_mark::warn).ok()
+        });
         let log_state = log.tail.state;
         let completions = Arc::new(Completions::default());
         let shared = Arc::new(Shared {
@@ -88,7 +141,7 @@ impl<P: Payload> DiskLog<P> {
         });
         let writer = SegmentAllocator::start(disk.clone(), completions).and_then(|allocator| {
             let (sector, batch) = (log.next_sector, log.next_batch);
-            let writer = Writer::new(shared.clone(), allocator, log.active, sector, batch, log_state);
+            let writer = Writer::new(shared.clone(), allocator, mark, log.active, sector, batch, log_state);
             std::thread::Builder::new().name("log-writer".into()).spawn(move || writer.run())
         });
         let writer = Some(writer.map_err(StorageError::io("cannot start a thread of the Raft log"))?);
@@ -272,7 +325,12 @@ impl<P: Payload> LogStore<P> for DiskLog<P> {
             let state = self.shared.state.lock();
             (state.index.closed_segments(), state.active)
         };
-        scrub::scrub(&*self.disk, closed, active, throttle)
+        let is_purged = |number| self.shared.state.lock().index.is_purged(number);
+        scrub::scrub(&*self.disk, closed, active, is_purged, throttle)
+    }
+
+    fn close_segment(&self, done: OnDurable) -> io::Result<()> {
+        self.queue(Some(done), record::STATE_BYTES, |_| Ok(true), |_, _| Operation::CloseSegment)
     }
 
     fn fsync_histogram(&self) -> Option<Arc<Histogram>> {

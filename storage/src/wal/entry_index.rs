@@ -70,6 +70,10 @@ impl EntryIndex {
         numbers.take(self.segments.len().saturating_sub(1)).collect()
     }
 
+    pub(super) fn is_purged(&self, segment: u64) -> bool {
+        self.segments.front().is_some_and(|oldest| segment < oldest.segment)
+    }
+
     /// Adds the newest segment unless it is known.
     pub(super) fn add_segment(&mut self, segment: u64) {
         if self.segments.back().is_none_or(|newest| newest.segment != segment) {

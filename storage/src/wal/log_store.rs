@@ -6,6 +6,7 @@
 use std::fmt::Debug;
 use std::io;
 use std::ops::Range;
+use std::sync::mpsc::sync_channel;
 use std::sync::Arc;
 
 use vaultdb_kv::Histogram;
@@ -16,6 +17,13 @@ use crate::types::{LogId, Throttle, Vote};
 /// Called when an operation is durable, or was refused, or has failed. Runs on the log's thread or the caller's, while
 /// the log may be locked: it must not block or call the log.
 pub type OnDurable = Box<dyn FnOnce(io::Result<()>) + Send>;
+
+/// Changes a log and waits until the change, and every earlier one, is durable.
+pub fn durably(change: impl FnOnce(OnDurable) -> io::Result<()>) -> io::Result<()> {
+    let (sender, receiver) = sync_channel(1);
+    change(Box::new(move |result| drop(sender.send(result))))?;
+    receiver.recv().map_err(|_| io::Error::other("the Raft log was closed"))?
+}
 
 /// The content of an entry. Cloning must be cheap, since recent entries are kept decoded.
 pub trait Payload: Clone + Debug + Send + Sync + 'static {
@@ -66,6 +74,12 @@ pub trait LogStore<P: Payload>: Send + Sync + 'static {
     /// Verifies the checksums of everything durable.
     fn scrub(&self, _throttle: Throttle<'_>) -> Result<bool, StorageError> {
         Ok(true)
+    }
+
+    /// Continues in a new file, so that everything before can be given up if it is damaged.
+    fn close_segment(&self, done: OnDurable) -> io::Result<()> {
+        done(Ok(()));
+        Ok(())
     }
 
     /// Duration of the log's fsyncs; `None` for a log in memory.

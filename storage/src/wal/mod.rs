@@ -6,12 +6,15 @@
 //! Callers change the log in memory and queue what is to be written ([`disk_log`]). The [`writer`] writes everything
 //! that is queued with one fdatasync, then the [`completions`] call back. The [`segment_allocator`] creates files in
 //! advance. Recent entries are read from the [`tail`] in memory, older ones through the [`entry_index`] from disk.
+//! The [`end_mark`] shows a log that has lost its end, and [`inspect`] finds what is left of a damaged one.
 
 mod completions;
 mod disk;
 pub(crate) mod disk_log;
+pub(crate) mod end_mark;
 mod entry_index;
 mod entry_reader;
+pub(crate) mod inspect;
 pub mod log_store;
 pub(crate) mod memory_log;
 pub(crate) mod options;

@@ -1,5 +1,6 @@
 //! Options of the Raft log on disk.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,6 +29,10 @@ pub struct LogOptions {
     pub faults: Arc<Faults>,
     /// Segments are smaller while the disk is nearly full.
     pub disk: Arc<DiskBudget>,
+    /// Tells this log from earlier ones in the same place. Without it, the end mark is neither checked nor written.
+    pub owner: Option<String>,
+    /// A directory on another disk, to which a member moves its log.
+    pub place: Option<PathBuf>,
 }
 
 impl LogOptions {
@@ -47,6 +52,8 @@ impl Default for LogOptions {
             queue_wait_max: Duration::from_secs(10),
             faults: Arc::default(),
             disk: Arc::default(),
+            owner: None,
+            place: None,
         }
     }
 }

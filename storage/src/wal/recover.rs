@@ -2,11 +2,13 @@
 //!
 //! A batch is written only once the previous one is durable. So an incomplete batch was the last one, unless anything of
 //! a later batch exists: then it was durable and is damaged now. The last batch may be incomplete only where its sectors
-//! were not written completely, see [`super::sector`]. Damage is an error and never repaired. An incomplete last batch
+//! were not written completely, see [`super::sector`]. Damage is an error, and so is an end before the mark. An incomplete last batch
 //! was never acknowledged, and is overwritten with zeros.
 
 use std::ops::Range;
 use std::sync::atomic::AtomicBool;
+
+use vaultdb_kv::failpoint;
 
 use super::disk::Disk;
 use super::entry_index::{EntryIndex, Offset};
@@ -48,15 +50,27 @@ pub(crate) struct RecoveredLog<P> {
     pub next_batch: u64,
 }
 
+/// What is known about a log from outside of it.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Known {
+    /// The batch in the end mark.
+    pub marked: u64,
+    /// The segments before this one are damaged, and the caller purges their entries at once.
+    pub first_intact: Option<u64>,
+}
+
 /// Reads the log in `disk`, or creates an empty one.
 pub(crate) fn recover<P: Payload>(
     disk: &dyn Disk,
     options: &LogOptions,
+    Known { marked, first_intact }: Known,
 ) -> Result<RecoveredLog<P>, StorageError> {
-    let numbers = list_segments(disk)?;
+    let mut numbers = segment_numbers(disk)?;
+    numbers.retain(|number| Some(*number) >= first_intact);
     let io = |what: &str| StorageError::io(format!("cannot {what} in {}", disk.path().display()));
     let sectors = options.segment_sectors();
-    if numbers.is_empty() {
+    remove_unfinished(disk).map_err(io("remove an unfinished segment"))?;
+    if numbers.is_empty() && marked == 0 {
         let created = segment::create(
             disk,
             NewSegment { number: FIRST_SEGMENT, sectors, is_filled: true },
@@ -69,8 +83,10 @@ pub(crate) fn recover<P: Payload>(
         return Ok(RecoveredLog { tail, index, active, next_sector: 0, next_batch: FIRST_BATCH });
     }
     let mut scan = Scan::new(disk, options.cache_bytes);
-    let end = scan.read_all(&numbers)?;
-    scan.check_beginning()?;
+    let end = scan.read_all(&numbers, marked)?;
+    if first_intact.is_none() {
+        scan.check_beginning()?;
+    }
     repair_end(disk, &scan, &end, sectors).map_err(io("repair the end of the log"))?;
     let active = Segment {
         number: end.reader.number,
@@ -81,22 +97,18 @@ pub(crate) fn recover<P: Payload>(
     Ok(RecoveredLog { tail, index, active, next_sector: end.sector, next_batch: batch })
 }
 
-/// Numbers of the segments, in order. Removes unfinished ones.
-fn list_segments(disk: &dyn Disk) -> Result<Vec<u64>, StorageError> {
-    let io = |what: &str| StorageError::io(format!("cannot {what} in {}", disk.path().display()));
-    let mut numbers = Vec::new();
-    for name in disk.names().map_err(io("list the files"))? {
-        if let Some(number) = segment::parse_name(&name) {
-            numbers.push(number);
-        } else if segment::is_unfinished(&name) {
-            disk.remove(&name).map_err(io("remove an unfinished segment"))?;
-        }
-    }
+/// Returns them in order.
+pub(super) fn segment_numbers(disk: &dyn Disk) -> Result<Vec<u64>, StorageError> {
+    let names = disk
+        .names()
+        .map_err(StorageError::io(format!("cannot list the files in {}", disk.path().display())))?;
+    let mut numbers: Vec<u64> = names.iter().filter_map(|name| segment::parse_name(name)).collect();
     numbers.sort_unstable();
-    match numbers.windows(2).find(|pair| pair[1] - pair[0] != 1) {
-        Some(pair) => Err(corrupt(disk, format!("{} is missing", segment::name(pair[0] + 1)))),
-        None => Ok(numbers),
-    }
+    Ok(numbers)
+}
+
+fn remove_unfinished(disk: &dyn Disk) -> std::io::Result<()> {
+    disk.names()?.iter().filter(|name| segment::is_unfinished(name)).try_for_each(|name| disk.remove(name))
 }
 
 fn corrupt(disk: &dyn Disk, reason: impl ToString) -> StorageError {
@@ -124,7 +136,7 @@ fn repair_end<P>(disk: &dyn Disk, scan: &Scan<'_, P>, end: &LogEnd<'_>, sectors:
     Ok(())
 }
 
-struct LogEnd<'a> {
+pub(super) struct LogEnd<'a> {
     /// The segment with the last complete batch.
     reader: SectorReader<'a>,
     /// The first sector after that batch.
@@ -135,10 +147,12 @@ struct LogEnd<'a> {
     unused: Vec<u64>,
 }
 
-struct Scan<'a, P> {
+pub(super) struct Scan<'a, P> {
     disk: &'a dyn Disk,
     cache_bytes: usize,
-    tail: Tail<P>,
+    /// The one that is being read.
+    pub segment: u64,
+    pub tail: Tail<P>,
     index: EntryIndex,
     /// Number of the next batch, and its payload as far as it has been read.
     batch: u64,
@@ -150,10 +164,11 @@ struct Scan<'a, P> {
 }
 
 impl<'a, P: Payload> Scan<'a, P> {
-    fn new(disk: &'a dyn Disk, cache_bytes: usize) -> Self {
+    pub(super) fn new(disk: &'a dyn Disk, cache_bytes: usize) -> Self {
         Self {
             disk,
             cache_bytes,
+            segment: 0,
             tail: Tail::new(LogState::default()),
             index: EntryIndex::default(),
             batch: FIRST_BATCH,
@@ -163,10 +178,14 @@ impl<'a, P: Payload> Scan<'a, P> {
         }
     }
 
-    fn read_all(&mut self, numbers: &[u64]) -> Result<LogEnd<'a>, StorageError> {
+    pub(super) fn read_all(&mut self, numbers: &[u64], marked: u64) -> Result<LogEnd<'a>, StorageError> {
         let mut end: Option<LogEnd<'a>> = None;
         let mut has_ended = false;
         for number in numbers {
+            let expected = std::mem::replace(&mut self.segment, *number) + 1;
+            if end.is_some() && *number != expected {
+                return Err(corrupt(self.disk, format!("{} is missing", segment::name(expected))));
+            }
             let mut reader = SectorReader::open(self.disk, *number)?;
             if let Some(end) = end.as_mut().filter(|_| has_ended) {
                 let used = self.check_rest(&mut reader, 0)?;
@@ -181,12 +200,22 @@ impl<'a, P: Payload> Scan<'a, P> {
             }
             let sector = self.read_batches(&mut reader, end.is_none())?;
             let incomplete_end = self.check_rest(&mut reader, sector)?;
+            if end.is_none() && sector == 0 && *number != FIRST_SEGMENT {
+                return Err(self.incomplete(*number, 0, "begins the first file"));
+            }
             has_ended = incomplete_end > sector || sector == 0;
             match &mut end {
                 // Nothing in it was ever durable, so it is created again when it is needed.
                 Some(end) if sector == 0 => end.unused.push(*number),
                 _ => end = Some(LogEnd { reader, sector, incomplete_end, unused: Vec::new() }),
             }
+        }
+        if self.batch <= marked && !failpoint::is_on("log-end-unchecked") {
+            let reason = format!(
+                "it has lost its end: batches {} to {marked} were durable, and are missing",
+                self.batch
+            );
+            return Err(corrupt(self.disk, reason));
         }
         end.ok_or_else(|| corrupt(self.disk, "there is no segment"))
     }
@@ -352,8 +381,13 @@ impl<'a, P: Payload> Scan<'a, P> {
         Ok(())
     }
 
+    /// All entries before this one are purged or missing.
+    pub(super) fn first_index(&self) -> u64 {
+        self.missing.start.max(self.missing.end)
+    }
+
     /// Checks that no segment before the first one is missing.
-    fn check_beginning(&self) -> Result<(), StorageError> {
+    pub(super) fn check_beginning(&self) -> Result<(), StorageError> {
         if self.missing.is_empty() {
             return Ok(());
         }

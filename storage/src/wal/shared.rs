@@ -48,6 +48,7 @@ pub(super) struct QueuedOperation<P> {
 pub(super) enum Operation<P> {
     Append(Vec<(LogId, P)>),
     Vote(Vote),
+    CloseSegment,
     Truncate(Option<LogId>),
     /// With the entries removed from the cache, which are dropped on another thread.
     Purge(LogId, VecDeque<CachedEntry<P>>),

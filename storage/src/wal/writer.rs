@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 
 use vaultdb_kv::failpoint;
 
+use super::end_mark::EndMark;
 use super::entry_index::Offset;
 use super::log_store::Payload;
 use super::record::{self, LogState, Record, STATE_BYTES};
@@ -51,6 +52,7 @@ struct Batch {
 pub(super) struct Writer<P> {
     shared: Arc<Shared<P>>,
     allocator: SegmentAllocator,
+    mark: Option<EndMark>,
     active: Segment,
     next_sector: u64,
     next_batch: u64,
@@ -73,6 +75,7 @@ impl<P: Payload> Writer<P> {
     pub(super) fn new(
         shared: Arc<Shared<P>>,
         allocator: SegmentAllocator,
+        mark: Option<EndMark>,
         active: Segment,
         next_sector: u64,
         next_batch: u64,
@@ -81,6 +84,7 @@ impl<P: Payload> Writer<P> {
         Self {
             shared,
             allocator,
+            mark,
             active,
             next_sector,
             next_batch,
@@ -162,6 +166,14 @@ impl<P: Payload> Writer<P> {
                 record::put(&mut batch.records, &Record::Vote(*vote));
                 self.state.vote = Some(*vote);
             }
+            Operation::CloseSegment => {
+                self.active.sectors = self.next_sector;
+                // Only a batch begins a segment, and repeating the vote changes nothing.
+                self.state
+                    .vote
+                    .into_iter()
+                    .for_each(|vote| record::put(&mut batch.records, &Record::Vote(vote)));
+            }
             Operation::Truncate(keep) => {
                 record::put(&mut batch.records, &Record::Truncate(*keep));
                 self.state.last = *keep;
@@ -213,9 +225,13 @@ impl<P: Payload> Writer<P> {
         sector::frame(&mut self.sectors, self.active.number, self.next_sector, self.next_batch, records);
         failpoint::stall("log-stalled");
         self.active.file.write_at(&self.sectors, self.next_sector * SECTOR_BYTES as u64)?;
+        if failpoint::is_on("mark-before-sync") {
+            self.mark_end();
+        }
         let begun = Instant::now();
         self.sync(begun)?;
         self.shared.fsyncs.record(begun.elapsed());
+        self.mark_end();
 
         self.base = self.next_sector as usize * PAYLOAD_BYTES;
         self.next_sector += needed;
@@ -225,6 +241,16 @@ impl<P: Payload> Writer<P> {
             self.allocator.prepare(self.next_segment());
         }
         Ok(())
+    }
+
+    /// A forgotten vote could elect two leaders, and a new file is the likeliest to vanish. So those wait for the mark.
+    fn mark_end(&mut self) {
+        let Some(mark) = &mut self.mark else { return };
+        mark.advance(self.next_batch);
+        let choice = |state: LogState| state.vote.map(|vote| (vote.term, vote.node_id));
+        if self.next_sector == 0 || choice(self.state) != choice(self.durable) {
+            mark.sync();
+        }
     }
 
     fn next_segment(&self) -> NewSegment {

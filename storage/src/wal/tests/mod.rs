@@ -36,12 +36,16 @@ fn open(disk: &SimDisk) -> Result<DiskLog<Blob>, StorageError> {
 fn recovered(image: &Image) -> Option<Vec<(LogId, Blob)>> {
     let disk = SimDisk::with(image);
     let options = LogOptions { cache_bytes: usize::MAX, ..options() };
-    match recover::recover::<Blob>(&disk, &options) {
+    match recover::recover::<Blob>(&disk, &options, Default::default()) {
         Ok(found) => {
             let mut entries = Vec::new();
             found.tail.copy(0..u64::MAX, usize::MAX, &mut entries);
             // The repaired log needs no further repair.
-            let again = recover::recover::<Blob>(&SimDisk::with(&disk.crash(|_, _| false)), &options);
+            let again = recover::recover::<Blob>(
+                &SimDisk::with(&disk.crash(|_, _| false)),
+                &options,
+                Default::default(),
+            );
             let again = again.unwrap_or_else(|error| panic!("opened once, then: {error}"));
             assert_eq!(again.tail.state, found.tail.state);
             assert_eq!((again.next_batch, again.next_sector), (found.next_batch, found.next_sector));
