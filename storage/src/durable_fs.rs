@@ -52,16 +52,48 @@ pub fn write_atomic(dir: &Path, name: &str, content: &[u8]) -> Result<(), Storag
     sync(dir)
 }
 
+/// Moves a file or directory, durably.
+pub fn rename(from: &Path, to: &Path) -> Result<(), StorageError> {
+    fs::rename(from, to).map_err(StorageError::io(format!(
+        "cannot move {} to {}",
+        from.display(),
+        to.display()
+    )))?;
+    sync_parent(to)?;
+    sync_parent(from)
+}
+
+/// Removes a file or directory if it exists, durably.
+pub fn remove(path: &Path) -> Result<(), StorageError> {
+    if unlink(path)? {
+        sync_parent(path)?;
+    }
+    Ok(())
+}
+
 /// Removes a file or directory that an interrupted operation left. A failure is only logged: the next start tries
 /// again.
 pub(crate) fn remove_leftover(path: &Path) {
-    let result = if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) };
-    match result {
-        Err(error) if error.kind() != ErrorKind::NotFound => {
-            log::warn!("cannot remove {}: {error}", path.display());
-        }
-        Ok(()) | Err(_) => {}
+    if let Err(error) = unlink(path) {
+        log::warn!("{error}");
     }
+}
+
+/// Returns whether it has existed.
+fn unlink(path: &Path) -> Result<bool, StorageError> {
+    match if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) } {
+        Ok(()) => Ok(true),
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
+        Err(error) => Err(StorageError::io(format!("cannot remove {}", path.display()))(error)),
+    }
+}
+
+fn sync_parent(path: &Path) -> Result<(), StorageError> {
+    sync(parent(path))
+}
+
+pub(crate) fn parent(path: &Path) -> &Path {
+    path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
 /// The names in `dir`, sorted. Names that are not UTF-8 are not ours and left out.

@@ -5,6 +5,9 @@ use std::io;
 use vaultdb_kv::pinned_path::as_given;
 use vaultdb_kv::{ReadError, Refusal, Revision, Versions};
 
+/// How RocksDB reports a file that does not exist or has an unusable name.
+const MISSING_FILE: [&str; 3] = ["No such file or directory", "Is a directory", "Not a directory"];
+
 /// `Refused` and `Vacant` change nothing and leave the store usable. Every other error on a write is final: nothing is retried, the
 /// store answers [`StorageError::Poisoned`] from then on, and the process must restart.
 #[derive(Debug, thiserror::Error)]
@@ -74,6 +77,27 @@ impl From<ReadFailure> for ReadError {
 }
 
 impl StorageError {
+    /// Whether data are corrupt, or the disk does not deliver them.
+    pub fn is_damage(&self) -> bool {
+        matches!(self, Self::Corrupt { .. }) || self.is_disk_failure()
+    }
+
+    /// Whether the cause is `EIO`. RocksDB passes on only the C library's text for it.
+    pub(crate) fn is_disk_failure(&self) -> bool {
+        let text = self.to_string();
+        !matches!(self, Self::Refused { .. })
+            && ["Input/output error", "I/O error"].iter().any(|eio| text.contains(eio))
+    }
+
+    /// What later calls return after this error has ended the writes.
+    pub(crate) fn repeated(&self) -> Self {
+        match self {
+            Self::Corrupt { what, reason } => Self::corrupt(what, reason),
+            Self::Poisoned { reason } => Self::Poisoned { reason: reason.clone() },
+            other => Self::Poisoned { reason: other.to_string() },
+        }
+    }
+
     pub(crate) fn io(context: impl Into<String>) -> impl FnOnce(io::Error) -> Self {
         let context = context.into();
         move |source| StorageError::Io { context, source }
@@ -124,6 +148,9 @@ impl From<rocksdb::Error> for StorageError {
     fn from(error: rocksdb::Error) -> Self {
         match error.kind() {
             rocksdb::ErrorKind::Corruption | rocksdb::ErrorKind::NotSupported => {
+                StorageError::corrupt("the RocksDB data", error)
+            }
+            rocksdb::ErrorKind::IOError if MISSING_FILE.iter().any(|text| error.as_ref().contains(text)) => {
                 StorageError::corrupt("the RocksDB data", error)
             }
             _ => StorageError::Rocks(error),

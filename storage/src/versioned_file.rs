@@ -9,8 +9,8 @@ use serde::de::DeserializeOwned;
 use serde::Serialize;
 use serde_json::Value;
 
-use crate::durable_fs;
 use crate::error::StorageError;
+use crate::{durable_fs, page_cache};
 
 /// Field with the version of the format.
 pub(crate) const FORMAT: &str = "format";
@@ -46,6 +46,7 @@ impl VersionedFile {
 
 /// All fields but the checksum, which matches; `None` if there is no file.
 pub(crate) fn load_checked(path: &Path) -> Result<Option<Value>, StorageError> {
+    page_cache::evict_path(path);
     let Some(bytes) = durable_fs::if_exists(path, fs::read(path))? else { return Ok(None) };
     let path = path.display();
     let mut value: Value =

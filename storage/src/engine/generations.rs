@@ -12,17 +12,15 @@ use rocksdb::Options;
 use serde::{Deserialize, Serialize};
 use vaultdb_kv::{failpoint, Versions};
 
-use super::rocksdb::database::RocksEngine;
+use super::rocksdb::database::{RocksEngine, IMMUTABLE_SUFFIX};
 use crate::durable_fs;
 use crate::error::StorageError;
-use crate::types::AppliedState;
+use crate::types::{AppliedState, LogId};
 use crate::versioned_file::VersionedFile;
 
 pub(crate) const ENGINE_DIR: &str = "rocksdb";
 pub(crate) const POINTER: VersionedFile = VersionedFile { name: "CURRENT-GENERATION", format: 1 };
 const FIRST: u64 = 1;
-/// Files that RocksDB never changes once they are written, so that a hard link is a copy.
-pub(crate) const IMMUTABLE_SUFFIX: &str = ".sst";
 
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -37,10 +35,14 @@ pub(crate) struct Generations {
 }
 
 impl Generations {
+    pub(crate) fn unopened(dir: PathBuf, options: Arc<Options>) -> Self {
+        Self { dir, options, current: AtomicU64::new(FIRST) }
+    }
+
     /// Opens the current generation, or creates the first one. Removes all others.
     pub(crate) fn open(dir: PathBuf, options: Arc<Options>) -> Result<(Self, RocksEngine), StorageError> {
         durable_fs::create_dir(&dir)?;
-        let mut generations = Self { dir, options, current: AtomicU64::new(FIRST) };
+        let mut generations = Self::unopened(dir, options);
         let Some((current, path)) = generations.find_current()? else {
             let engine = generations.create_first()?;
             return Ok((generations, engine));
@@ -53,17 +55,20 @@ impl Generations {
         Ok((generations, engine))
     }
 
-    /// Checks that this release can read the current generation, without changing it.
-    pub(crate) fn check_formats(
-        dir: PathBuf,
-        options: Arc<Options>,
-        versions: Versions,
-    ) -> Result<(), StorageError> {
-        let generations = Self { dir, options, current: AtomicU64::new(FIRST) };
-        match generations.find_current()? {
-            Some((_, path)) => RocksEngine::check_formats(&generations.options, &path, versions),
-            None => Ok(()),
+    /// Checks that this release can read the current generation, without changing it. Returns its last entry.
+    pub(crate) fn check_formats(&self, versions: Versions) -> Result<Option<LogId>, StorageError> {
+        match self.find_current()? {
+            Some((_, path)) => RocksEngine::check_formats(&self.options, &path, versions),
+            None => Ok(None),
         }
+    }
+
+    /// Like [`Generations::check_formats`], but there must be a current generation, and all of it is read.
+    pub(crate) fn verify(&self, versions: Versions) -> Result<Option<LogId>, StorageError> {
+        let missing = || StorageError::corrupt(self.pointer().display(), "it is missing");
+        let (_, path) = self.find_current()?.ok_or_else(missing)?;
+        let applied = RocksEngine::check_formats(&self.options, &path, versions)?;
+        RocksEngine::scrub(&self.options, &path, &mut |_| true).map(|_| applied)
     }
 
     fn find_current(&self) -> Result<Option<(u64, PathBuf)>, StorageError> {

@@ -2,6 +2,8 @@
 //!
 //! ```text
 //! 0x00 'E' position block of events up to that revision (u64) and index (u32), both big endian
+//! 0x00 'Q'          quotas
+//! 0x00 'S'          key of the sessions in etcd's place
 //! 0x00 'a'          applied log id and revision, written with every batch
 //! 0x00 'b'          how far this node has moved large values out of their records
 //! 0x00 'c'          clock of the idempotency records
@@ -59,6 +61,8 @@ pub(crate) const REMOVED_BYTES: &[u8] = &[0x00, b'f'];
 pub(crate) const HISTORY: &[u8] = &[0x00, b'g'];
 pub(crate) const STATE_HASH: &[u8] = &[0x00, b'h'];
 pub(crate) const IDEMPOTENCY_RECORD: &[u8] = &[0x00, b'i'];
+pub(crate) const QUOTAS: &[u8] = &[0x00, b'Q'];
+pub(crate) const SESSION_KEY: &[u8] = &[0x00, b'S'];
 pub(crate) const AUTH_ENABLED: &[u8] = &[0x00, b'j'];
 pub(crate) const SETTINGS: &[u8] = &[0x00, b'k'];
 pub(crate) const LEASE: &[u8] = &[0x00, b'l'];
@@ -269,7 +273,11 @@ mod tests {
         }
         assert_eq!(event_key(position), [0, b'E', 0, 0, 0, 0, 0, 0, 1, 2, 0, 0, 0, 3]);
         let (key, previous) = (Key::new("k").expect("short"), Previous::At(Position::first_of(6)));
-        let event = Event { key, record, previous, time_ms: 7, offset_bytes: 8 };
+        let event = Event { key, record, previous, time_ms: 7, offset_bytes: 8, author: None };
+        let authored = Event { author: Some(decode("it", &[1, 1, b'a']).expect("a name")), ..event.clone() };
+        assert_eq!(encode(&authored)[12..], [3, 1, 6, 0, 1, b'a', 7, 8]);
+        assert_eq!(Event::skim(&encode(&authored)[1..]), Ok((position, &[][..])));
+        assert_eq!(decode::<Event>("it", &encode(&authored)).expect("just encoded"), authored);
         assert_eq!(encode(&vec![event]), [1, 1, 1, b'k', 130, 2, 3, 4, 5, 1, 18, 1, b'v', 1, 6, 0, 7, 8]);
         assert_eq!(encode(&(Some(7u64), 1u64)), [1, 1, 7, 1]);
         assert_eq!(numbered_key(TERM, 258), [0, b't', 0, 0, 0, 0, 0, 0, 1, 2]);

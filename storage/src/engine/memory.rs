@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::RwLock;
-use vaultdb_kv::{version, Key, KeyBounds, Lease, LeaseId, Revision, Tokens, Value};
+use vaultdb_kv::{version, Key, KeyBounds, Lease, LeaseId, Revision, Settings, Tokens, Value};
 
 use super::interface::{CleanupStep, Engine, EngineStats, VisitEvent, VisitRecord};
 use super::key_layout;
@@ -71,6 +71,9 @@ impl MemoryEngine {
             if has_settings {
                 dump.extend(key_layout::encode(settings));
             }
+            if metadata.applied.version >= version::QUOTAS {
+                dump.extend(key_layout::encode(&settings.quotas));
+            }
         }
         (metadata.applied.clone(), dump.into())
     }
@@ -89,10 +92,13 @@ impl MemoryEngine {
             [] => (Default::default(), rest),
             rest => key_layout::decode_first("the users of the snapshot", rest)?,
         };
-        let settings = match rest {
-            [] => Arc::default(),
-            rest => key_layout::decode("the settings of the snapshot", rest)?,
+        let (mut settings, rest): (Arc<Settings>, _) = match rest {
+            [] => (Arc::default(), rest),
+            rest => key_layout::decode_first("the settings of the snapshot", rest)?,
         };
+        if !rest.is_empty() {
+            Arc::make_mut(&mut settings).quotas = key_layout::decode("the quotas of the snapshot", rest)?;
+        }
         let tokens = Arc::new(tokens.with_users(users));
         let mut headers = headers.into_iter();
         let record = |(key, revision, value)| {

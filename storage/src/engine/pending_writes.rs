@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use vaultdb_kv::Revision;
+use vaultdb_kv::{KeyBounds, Revision};
 
 use crate::state::changes::{ChangedKeys, Changes, Values};
 use crate::state::leases::LeaseChanges;
@@ -13,6 +13,8 @@ use crate::types::LogId;
 
 /// Memory of a change besides its bytes: hash table slot, event, two shared buffers.
 const CHANGE_OVERHEAD_BYTES: usize = 256;
+/// The records have no order. To write more than these early costs less than to search them for each scan.
+const SEARCHED_KEYS_MAX: usize = 64;
 
 #[derive(Debug, Default)]
 pub(crate) struct PendingWrites {
@@ -46,6 +48,12 @@ impl PendingWrites {
     /// Whether all its changes of keys are known to come after a revision.
     pub(crate) fn is_after(&self, revision: Revision) -> bool {
         self.events.first().map_or(self.data.0.is_empty(), |batch| batch[0].position().revision > revision)
+    }
+
+    /// Whether it is known to have no key of a range.
+    pub(crate) fn is_outside(&self, bounds: &KeyBounds) -> bool {
+        self.data.0.len() <= SEARCHED_KEYS_MAX
+            && !self.data.0.keys().any(|key| bounds.contains(key.as_bytes()))
     }
 
     pub(crate) fn event(&self, position: Position) -> Option<&Event> {

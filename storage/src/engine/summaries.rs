@@ -11,7 +11,7 @@ use parking_lot::RwLock;
 use serde::{Deserialize, Serialize};
 use vaultdb_kv::{Key, KeyBounds, KeySet, Revision};
 
-use crate::error::ReadFailure;
+use crate::error::{ReadFailure, StorageError};
 use crate::state::changes::Change;
 use crate::state::record::Record;
 use crate::state::size::Size;
@@ -32,6 +32,16 @@ pub(crate) struct Summary {
 }
 
 impl Summary {
+    /// Compares the size, if it is known, with what a scan of the range has found.
+    pub(crate) fn check(&self, found: Size) -> Result<(), StorageError> {
+        let Some(Size { keys, bytes }) = self.size.filter(|size| *size != found) else { return Ok(()) };
+        let reason = format!(
+            "a range has {} keys with {} bytes instead of {keys} with {bytes}",
+            found.keys, found.bytes
+        );
+        Err(StorageError::corrupt("the RocksDB data", reason))
+    }
+
     fn is_empty_since(&self, revision: Revision) -> bool {
         self.size.is_some_and(|size| size.keys == 0) && self.last_delete <= revision
     }
@@ -194,6 +204,20 @@ impl Summaries {
             }
         }
         (total, rest)
+    }
+
+    /// Adds the keys of the first ranges that lie within `bounds`.
+    pub(crate) fn estimate_keys(&self, bounds: &KeyBounds) -> u64 {
+        let within = self
+            .overlapping(bounds)
+            .take(STRETCH_RANGES_MAX)
+            .filter(|(start, _)| self.is_within(start, bounds));
+        within.filter_map(|(_, summary)| summary.size).map(|size| size.keys).sum()
+    }
+
+    /// Whether `bounds` touch at most two ranges, whose sizes are known.
+    pub(crate) fn is_narrow(&self, bounds: &KeyBounds) -> bool {
+        self.overlapping(bounds).enumerate().all(|(index, (_, summary))| index < 2 && summary.size.is_some())
     }
 
     /// Divides `bounds` along the ranges.

@@ -35,6 +35,8 @@ use crate::worker::Worker;
 const WRITE_DIVISOR: usize = 4;
 /// What is surveyed each second, besides what writes pay for. Writes to RocksDB wait meanwhile.
 const SURVEY_BYTES_MAX: u64 = 16 << 20;
+/// Records that a scan passes on a thread that must not wait, tombstones included.
+const QUICK_RECORDS_MAX: usize = 96;
 
 #[derive(Default)]
 struct Buffer {
@@ -64,7 +66,7 @@ struct Shared {
     /// Held while writing to RocksDB. Locked before `buffer`.
     write_lock: Mutex<()>,
     /// Why writing to RocksDB failed. All later writes fail with it.
-    failure: OnceLock<String>,
+    failure: OnceLock<StorageError>,
 }
 
 pub(crate) struct WriteBehindEngine {
@@ -148,7 +150,36 @@ impl WriteBehindEngine {
         Ok((rocks.view()?, read(&self.shared.summaries.read())))
     }
 
-    /// See [`for_each_stretch`]. RocksDB must have revision `since`.
+    pub(crate) fn estimate_keys(&self, bounds: &KeyBounds) -> u64 {
+        self.shared.summaries.read().estimate_keys(bounds)
+    }
+
+    /// Whether RocksDB is known to have all changes of a range up to a revision.
+    fn has_written(&self, bounds: &KeyBounds, revision: Revision) -> bool {
+        self.shared.buffer.read().tables().all(|table| table.is_after(revision) || table.is_outside(bounds))
+    }
+
+    /// Like [`Engine::scan_records`], but fails with [`ReadFailure::NeedsDisk`] rather than wait or pass many records.
+    pub(crate) fn scan_in_memory(
+        &self,
+        bounds: &KeyBounds,
+        reverse: bool,
+        revisions: RangeInclusive<Revision>,
+        visit: VisitRecord<'_>,
+    ) -> Result<(), ReadFailure> {
+        let is_narrow = self.shared.summaries.try_read().is_some_and(|summaries| summaries.is_narrow(bounds));
+        if !is_narrow || !self.has_written(bounds, *revisions.end()) {
+            return Err(ReadFailure::NeedsDisk);
+        }
+        let mut left = QUICK_RECORDS_MAX;
+        let visit: VisitRecord<'_> = &mut |key, header, value| {
+            left = left.checked_sub(1).ok_or(ReadFailure::NeedsDisk)?;
+            visit(key, header, value)
+        };
+        scan::few_records(&self.shared.rocks.db, false, bounds, reverse, visit).map(drop)
+    }
+
+    /// See [`for_each_stretch`]. RocksDB must have the changes within `bounds` up to revision `since`.
     pub(crate) fn for_each_stretch(
         &self,
         bounds: &KeyBounds,
@@ -186,7 +217,7 @@ impl Shared {
         self.rocks.db.check_in_use()?;
         match self.failure.get() {
             None => Ok(()),
-            Some(reason) => Err(StorageError::Poisoned { reason: reason.clone() }),
+            Some(first) => Err(first.repeated()),
         }
     }
 
@@ -211,7 +242,7 @@ impl Shared {
         let written = if is_idle { Ok(()) } else { self.rocks.write(&pending, changes, &self.summaries) };
         if let Err(error) = written {
             // The table stays readable, so that no read returns an older value.
-            self.failure.get_or_init(|| error.to_string());
+            self.failure.get_or_init(|| error.repeated());
             return Err(error);
         }
         if changes.is_none() {
@@ -286,11 +317,14 @@ impl Engine for WriteBehindEngine {
         revisions: RangeInclusive<Revision>,
         visit: VisitRecord<'_>,
     ) -> Result<(), ReadFailure> {
-        // The buffer has no order. Writing it early costs less than searching all of it for each scan.
-        if !self.shared.buffer.read().tables().all(|table| table.is_after(*revisions.end())) {
+        if !self.has_written(bounds, *revisions.end()) {
             self.write_buffered()?;
         }
-        let scan = |stretch: &KeyBounds| self.shared.rocks.scan_records(stretch, reverse, visit);
+        let (rocks, is_narrow) = (&self.shared.rocks, self.shared.summaries.read().is_narrow(bounds));
+        let scan = |stretch: &KeyBounds| match is_narrow {
+            true => scan::few_records(&rocks.db, true, stretch, reverse, visit),
+            false => rocks.scan_records(stretch, reverse, visit),
+        };
         self.for_each_stretch(bounds, reverse, *revisions.start(), scan)
     }
 

@@ -2,6 +2,7 @@
 //!
 //! Nothing here locks out writes or needs a snapshot of the engine: what a later write has changed is found through its event.
 
+pub(crate) mod change_log;
 pub(crate) mod cleanup;
 pub(crate) mod diff;
 pub(crate) mod events;

@@ -8,11 +8,14 @@ use super::reader::Reader;
 use crate::engine::key_layout::copy_key;
 use crate::error::ReadFailure;
 use crate::state::record::{Header, Position};
+use crate::state::size::Size;
 
 /// Memory of an item besides its key and value.
 const ITEM_OVERHEAD_BYTES: usize = 128;
 /// Reading this many events is cheap, however few keys a scan would pass in their place.
 const CHEAP_EVENTS: u64 = 1_000;
+/// Up to this many keys are counted by the scan that reads the first of them, which saves a second one.
+const COUNTED_KEYS_MAX: u64 = 64;
 
 pub(crate) fn item_bytes((key, found): &Item) -> usize {
     ITEM_OVERHEAD_BYTES + key.as_bytes().len() + found.value.len()
@@ -30,17 +33,18 @@ pub(crate) fn get(
     }
     let by_key = get.sort_by == SortBy::Key;
     let mut selection = Selection::new(get, bytes_max);
-    reader.scan_records(&get.keys, point, by_key && get.descending, &mut |key, header, value| {
+    let is_cut_short = |found: &Found| by_key && found.more && found.count > COUNTED_KEYS_MAX;
+    reader.scan_few(&get.keys, point, by_key && get.descending, &mut |key, header, value| {
         selection.offer(header, || {
             let needs_value = get.detail == Detail::Values || get.sort_by == SortBy::Value;
             let value = if needs_value { reader.value(header, value)? } else { Bytes::new() };
             Ok((copy_key(key)?, header.with_value(value)))
         })?;
-        Ok(!(by_key && selection.found.more))
+        Ok(!is_cut_short(&selection.found))
     })?;
     let count_at_last = selection.count_at_last;
     let mut found = selection.finish();
-    if let (KeySet::Range(bounds), true) = (&get.keys, by_key && found.more) {
+    if let (KeySet::Range(bounds), true) = (&get.keys, is_cut_short(&found)) {
         found.count = count(reader, bounds, point)?;
         if let (Some((last, _)), false) = (found.items.last(), get.descending) {
             reader.shared.counts.put(bounds.after(last), point, found.count - count_at_last);
@@ -66,6 +70,25 @@ pub(crate) fn count(reader: &Reader, bounds: &KeyBounds, point: ReadPoint) -> Re
         Ok(true)
     })?;
     Ok(count)
+}
+
+/// What the keys take in the newest state of the engine.
+pub(crate) fn size(reader: &Reader, bounds: &KeyBounds) -> Result<Size, ReadFailure> {
+    reader.check_may_wait()?;
+    if let Some((size, _)) = reader.engine.measure(bounds)? {
+        return Ok(size);
+    }
+    let mut size = Size::default();
+    reader.scan_records(
+        &KeySet::Range(bounds.clone()),
+        reader.span.current.into(),
+        false,
+        &mut |key, _, value| {
+            size += Size::of(key, Some(value.len()));
+            Ok(true)
+        },
+    )?;
+    Ok(size)
 }
 
 /// Corrects the number of keys at `revision` by the events since `point`. `None` if a scan of the keys would be shorter.

@@ -90,10 +90,24 @@ impl Reader {
         reverse: bool,
         visit: VisitRecord<'_>,
     ) -> Result<(), ReadFailure> {
+        if let KeySet::Range(_) = keys {
+            self.check_may_wait()?;
+        }
+        self.scan_few(keys, point, reverse, visit)
+    }
+
+    /// Like [`Reader::scan_records`], but a reader that must not wait gets a short range, too, if that is in memory.
+    pub(crate) fn scan_few(
+        &self,
+        keys: &KeySet,
+        point: ReadPoint,
+        reverse: bool,
+        visit: VisitRecord<'_>,
+    ) -> Result<(), ReadFailure> {
         let end = Position::after(point);
         let revisions = point.revision..=point.revision + u64::from(point.changes > 0);
         let mut lookup = self.lookup();
-        self.scan_latest(keys, reverse, revisions, &mut |key, header, value| {
+        let visit_latest: VisitRecord<'_> = &mut |key, header, value| {
             if header.position < end {
                 return Ok(!header.exists() || visit(key, header, value)?);
             }
@@ -101,7 +115,13 @@ impl Reader {
                 Some(Record { header, value }) if header.exists() => visit(key, header, value.borrowed()),
                 _ => Ok(true),
             }
-        })?;
+        };
+        match (keys, &self.engine) {
+            (KeySet::Range(bounds), EngineHandle::Disk(engine)) if !self.may_wait => {
+                engine.scan_in_memory(bounds, reverse, revisions, visit_latest)?
+            }
+            _ => self.scan_latest(keys, reverse, revisions, visit_latest)?,
+        }
         self.check_intact(point.revision)
     }
 

@@ -10,7 +10,7 @@ use crc32fast::Hasher;
 use parking_lot::Mutex;
 
 use super::description::{SnapshotFile, SnapshotMeta};
-use crate::engine::generations::IMMUTABLE_SUFFIX;
+use crate::engine::rocksdb::database::IMMUTABLE_SUFFIX;
 use crate::error::StorageError;
 use crate::types::{Throttle, SCRUB_CHUNK_BYTES};
 

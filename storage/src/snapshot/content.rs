@@ -4,9 +4,11 @@ use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 
 use super::description::{SnapshotFile, SnapshotMeta};
 use crate::durable_fs::OwnedDir;
@@ -17,6 +19,14 @@ use crate::error::StorageError;
 pub struct Snapshot {
     meta: Arc<SnapshotMeta>,
     pub(crate) source: Arc<Source>,
+    pub(super) trust: Arc<Trust>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Trust {
+    pub is_verified: AtomicBool,
+    /// It is held during a verification, so that transfers to several peers share one.
+    pub lock: Mutex<()>,
 }
 
 #[derive(Debug)]
@@ -39,7 +49,7 @@ impl Drop for Source {
 
 impl Snapshot {
     pub(crate) fn new(meta: SnapshotMeta, source: Source) -> Self {
-        Self { meta: Arc::new(meta), source: Arc::new(source) }
+        Self { meta: Arc::new(meta), source: Arc::new(source), trust: Arc::default() }
     }
 
     /// Of the state before the first entry.
@@ -58,6 +68,11 @@ impl Snapshot {
 
     pub fn bytes(&self) -> u64 {
         self.meta.bytes()
+    }
+
+    /// Makes the next verification read the files again.
+    pub fn doubt(&self) {
+        self.trust.is_verified.store(false, Ordering::Release);
     }
 
     /// Up to `bytes_max` bytes of a file, fewer only at its end. Reads the disk.

@@ -36,6 +36,10 @@ pub struct SnapshotFile {
 }
 
 impl SnapshotMeta {
+    pub(crate) fn names(&self) -> Vec<&str> {
+        self.files.iter().map(|file| file.name.as_str()).collect()
+    }
+
     /// Total size of the files.
     pub fn bytes(&self) -> u64 {
         self.files.iter().fold(0, |sum, file| sum.saturating_add(file.bytes))
@@ -45,7 +49,7 @@ impl SnapshotMeta {
 /// `None` if the file is missing or damaged. After an error nothing is known about the snapshot.
 pub(super) fn read(dir: &Path, file: &VersionedFile) -> Result<Option<SnapshotMeta>, StorageError> {
     match file.load(dir) {
-        Err(StorageError::Corrupt { .. }) => Ok(None),
+        Err(error) if error.is_damage() => Ok(None),
         read => read,
     }
 }

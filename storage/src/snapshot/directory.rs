@@ -30,13 +30,14 @@ use crate::engine::write_behind::WriteBehindEngine;
 use crate::error::StorageError;
 use crate::types::{AppliedState, LogId, Throttle};
 
+pub(crate) const SNAPSHOTS_DIR: &str = "snapshots";
 const MAKING: &str = "making-";
 const INCOMING: &str = "incoming-";
 const NAME_BYTES_MAX: usize = 128;
 
 pub(crate) struct SnapshotDir {
     dir: PathBuf,
-    options: Arc<Options>,
+    pub(crate) options: Arc<Options>,
     /// Number of the next temporary directory.
     next: AtomicU64,
     current: Mutex<Option<Snapshot>>,
@@ -99,18 +100,43 @@ impl SnapshotDir {
         Ok(())
     }
 
+    /// The newest snapshot in a directory that is not open. Its files are not checked.
+    pub(crate) fn find_newest(dir: &Path) -> Result<Option<Snapshot>, StorageError> {
+        let mut found = Vec::new();
+        let names = if dir.is_dir() { durable_fs::names(dir)? } else { Vec::new() };
+        for name in names.iter().filter(|name| !name.starts_with(MAKING) && !name.starts_with(INCOMING)) {
+            let path = dir.join(name);
+            let meta: Option<SnapshotMeta> = description::META.load(&path)?;
+            found.extend(meta.map(|meta| Snapshot::new(meta, Source::Directory(OwnedDir::new(path, true)))));
+        }
+        Ok(found.into_iter().max_by_key(|snapshot| snapshot.meta().applied.log_id))
+    }
+
+    /// Gives up the files of a damaged snapshot. Returns whether it was the current one.
+    pub(crate) fn discard(&self, damaged: &Snapshot) -> bool {
+        let is_current = self.is_current(damaged);
+        if is_current {
+            // A table may have changed where RocksDB never reads it. Its old checksum would spoil each later snapshot.
+            let without_files = self.keep_only(damaged.meta().applied.clone());
+            self.checksums.set(&self.dir, without_files.meta());
+        }
+        is_current
+    }
+
+    fn is_current(&self, snapshot: &Snapshot) -> bool {
+        self.current().is_some_and(|current| Arc::ptr_eq(&current.source, &snapshot.source))
+    }
+
     pub(crate) fn current(&self) -> Option<Snapshot> {
         self.current.lock().clone()
     }
 
     /// Builds a snapshot of the engine's state and makes it the current one.
     pub(crate) fn build(&self, engine: &WriteBehindEngine) -> Result<Snapshot, StorageError> {
-        let copy = OwnedDir::new(self.temporary(MAKING), false);
+        let copy = OwnedDir::new(self.temporary(MAKING)?, false);
         let path = copy.path();
-        engine.write_buffered()?.checkpoint(&path)?;
+        let applied = engine.write_buffered()?.checkpoint(&path)?;
         failpoint::reach("build-checkpointed");
-        // Read from the copy, since more entries may have been applied to the engine.
-        let applied = RocksEngine::read_applied(&self.options, &path)?;
         let mut files = Vec::new();
         for name in durable_fs::names(&path)? {
             durable_fs::sync(&path.join(&name))?;
@@ -130,7 +156,8 @@ impl SnapshotDir {
         engine: Arc<WriteBehindEngine>,
         throttle: Throttle<'_>,
     ) -> Result<bool, StorageError> {
-        let copy = OwnedDir::new(self.temporary(MAKING), false);
+        let copy = OwnedDir::new(self.temporary(MAKING)?, false);
+        engine.rocks().check_manifest()?;
         engine.write_buffered()?.checkpoint(&copy.path())?;
         drop(engine);
         RocksEngine::scrub(&self.options, &copy.path(), throttle)
@@ -142,7 +169,7 @@ impl SnapshotDir {
         let partial = match kept {
             Some(kept) => kept,
             None => {
-                let path = self.temporary(INCOMING);
+                let path = self.temporary(INCOMING)?;
                 durable_fs::create_dir(&path)?;
                 PartialSnapshot::new(OwnedDir::new(path, false))
             }
@@ -156,7 +183,7 @@ impl SnapshotDir {
         let Source::Directory(dir) = &*snapshot.source else {
             return Err(StorageError::refused("the snapshot is from an in-memory node"));
         };
-        if self.current().is_some_and(|current| Arc::ptr_eq(&current.source, &snapshot.source)) {
+        if self.is_current(snapshot) {
             return Ok(());
         }
         dir.rename(self.final_name(&snapshot.meta().id))?;
@@ -201,8 +228,10 @@ impl SnapshotDir {
         path
     }
 
-    fn temporary(&self, prefix: &str) -> PathBuf {
-        self.dir.join(format!("{prefix}{}", self.next.fetch_add(1, Ordering::Relaxed)))
+    /// Creates the directory of the snapshots again if it was deleted.
+    fn temporary(&self, prefix: &str) -> Result<PathBuf, StorageError> {
+        durable_fs::create_dir(&self.dir)?;
+        Ok(self.dir.join(format!("{prefix}{}", self.next.fetch_add(1, Ordering::Relaxed))))
     }
 }
 

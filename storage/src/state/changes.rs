@@ -13,6 +13,7 @@ use vaultdb_kv::{Key, KeyBounds, KeySet, MemberAddr, NodeId, Revision, Settings,
 use super::idempotency::{IdempotencyChanges, IdempotencyRecords};
 use super::leases::LeaseChanges;
 use super::record::{Content, Event, HistoryState, Position, Record};
+use super::size::Size;
 use super::staging::StagingChanges;
 use super::state_hash::{Checkpoint, StateHash};
 use super::term_history::TermHistory;
@@ -55,6 +56,9 @@ pub(crate) struct Metadata {
     pub(crate) follow: Arc<FollowState>,
     #[serde(skip)]
     pub(crate) settings: Arc<Settings>,
+    /// What the keys under each quota take, as far as that was measured. It is not stored.
+    #[serde(skip)]
+    pub(crate) quota_sizes: Vec<Option<Size>>,
 }
 
 /// What became of one key.
@@ -157,6 +161,8 @@ pub(crate) struct Changes<'a> {
     /// If a command concerned them.
     pub(crate) settings: Option<Arc<Settings>>,
     pub(crate) staging: StagingChanges,
+    /// Replaces [`Metadata::quota_sizes`].
+    pub(crate) quota_sizes: Vec<Option<Size>>,
 }
 
 impl Changes<'_> {
@@ -186,6 +192,7 @@ impl Metadata {
         self.applied.version = changes.version.unwrap_or(self.applied.version);
         self.hash = changes.hash;
         self.history = changes.history;
+        self.quota_sizes.clone_from(&changes.quota_sizes);
         if let Some(addresses) = &changes.etcd_addresses {
             self.etcd_addresses = addresses.clone();
         }

@@ -275,16 +275,18 @@ impl<'s> LeaseDraft<'s> {
     pub(crate) fn keys<E>(
         &self,
         id: LeaseId,
+        after: Option<&Key>,
         keys_max: usize,
         read: impl FnOnce(LeaseKeyRange<'_>) -> Result<Vec<Key>, E>,
     ) -> Result<Vec<Key>, E> {
-        let mut range = LeaseKeyRange { id, after: None, keys_max: keys_max.min(self.key_count(id)) };
+        let mut range = LeaseKeyRange { id, after, keys_max: keys_max.min(self.key_count(id)) };
         if range.keys_max == 0 {
             return Ok(Vec::new());
         }
         // Otherwise the batch may have ended an earlier lease with this id.
         if !self.takes_keys(id) {
-            range.after = self.changes.deleted_until.get(&id).or_else(|| self.before.deleted_until.get(&id));
+            range.after =
+                self.changes.deleted_until.get(&id).or_else(|| self.before.deleted_until.get(&id)).max(after);
         }
         range.overlay(self.changes.within(range), read)
     }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use vaultdb_kv::limits::{COPY_KEYS_MAX, DELETE_KEYS_MAX};
 use vaultdb_kv::transaction::ReadPoint;
-use vaultdb_kv::{Key, LeaseId, ListItem, Revision, Value, Versioned};
+use vaultdb_kv::{AuthorName, Key, LeaseId, ListItem, Revision, Value, Versioned};
 
 /// What an event takes on disk besides keys and values, roughly.
 const EVENT_OVERHEAD_BYTES: usize = 40;
@@ -204,7 +204,8 @@ pub(crate) enum Previous<R = Box<Record>> {
     Copy(R),
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[serde(from = "EncodedEvent")]
 pub(crate) struct Event {
     pub(crate) key: Key,
     pub(crate) record: Record,
@@ -212,13 +213,58 @@ pub(crate) struct Event {
     pub(crate) time_ms: u64,
     /// [`HistoryState::written_bytes`] before this event. It never falls, so it can be searched by bisection.
     pub(crate) offset_bytes: u64,
+    /// Only the first event of a revision has one.
+    pub(crate) author: Option<AuthorName>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct EncodedEvent<K = Key, R = Record, P = Box<Record>, A = AuthorName>(
+    K,
+    R,
+    PreviousAndAuthor<P, A>,
+    u64,
+    u64,
+);
+
+/// postcard encodes the first three variants like [`Previous`], which is what the cluster versions before 5 have.
+#[derive(Serialize, Deserialize)]
+enum PreviousAndAuthor<R, A> {
+    None,
+    At(Position),
+    Copy(R),
+    Authored(Previous<R>, A),
+}
+
+impl Serialize for Event {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let (plain, previous) = match &self.previous {
+            Previous::None => (PreviousAndAuthor::None, Previous::None),
+            Previous::At(position) => (PreviousAndAuthor::At(*position), Previous::At(*position)),
+            Previous::Copy(old) => (PreviousAndAuthor::Copy(old), Previous::Copy(old)),
+        };
+        let both = self.author.as_ref().map_or(plain, |author| PreviousAndAuthor::Authored(previous, author));
+        EncodedEvent(&self.key, &self.record, both, self.time_ms, self.offset_bytes).serialize(serializer)
+    }
+}
+
+impl From<EncodedEvent> for Event {
+    fn from(EncodedEvent(key, record, both, time_ms, offset_bytes): EncodedEvent) -> Self {
+        let (previous, author) = match both {
+            PreviousAndAuthor::None => (Previous::None, None),
+            PreviousAndAuthor::At(position) => (Previous::At(position), None),
+            PreviousAndAuthor::Copy(old) => (Previous::Copy(old), None),
+            PreviousAndAuthor::Authored(previous, author) => (previous, Some(author)),
+        };
+        Self { key, record, previous, time_ms, offset_bytes, author }
+    }
 }
 
 impl Event {
     /// The position of an encoded event, and what follows it. Unlike decoding, this allocates nothing.
     pub(crate) fn skim(encoded: &[u8]) -> postcard::Result<(Position, &[u8])> {
-        type Borrowed<'e> = (&'e [u8], EncodedRecord<&'e [u8]>, Previous<EncodedRecord<&'e [u8]>>, u64, u64);
-        let ((_, EncodedRecord(position, ..), ..), rest) =
+        type Borrowed<'e> =
+            EncodedEvent<&'e [u8], EncodedRecord<&'e [u8]>, EncodedRecord<&'e [u8]>, &'e [u8]>;
+        let (EncodedEvent(_, EncodedRecord(position, ..), ..), rest) =
             postcard::take_from_bytes::<Borrowed<'_>>(encoded)?;
         Ok((position, rest))
     }
@@ -235,7 +281,8 @@ impl Event {
     /// Without values that are apart.
     pub(crate) fn inline_bytes(&self) -> usize {
         let copied = if let Previous::Copy(old) = &self.previous { old.value.inline_len() } else { 0 };
-        EVENT_OVERHEAD_BYTES + self.key.as_bytes().len() + self.record.value.inline_len() + copied
+        let author = self.author.as_ref().map_or(0, |author| author.as_str().len());
+        EVENT_OVERHEAD_BYTES + self.key.as_bytes().len() + self.record.value.inline_len() + copied + author
     }
 }
 

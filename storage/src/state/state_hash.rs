@@ -110,6 +110,8 @@ impl StateHash {
                 self.add(&unix_ms.to_le_bytes());
                 self.add_command(command);
             }
+            // The outcome shows what the author has decided.
+            Command::Authored { command, .. } => self.add_command(command),
             Command::NoteTime { unix_ms } => self.add(&unix_ms.to_le_bytes()),
             Command::Compact { revision } | Command::ExpireHistory { revision } => {
                 self.add(&revision.to_le_bytes())
@@ -175,7 +177,7 @@ fn kind_and_count(op: &Op) -> (u64, u64) {
     match op {
         Op::Blank => (0, 0),
         Op::Membership(_) => (1, 1),
-        Op::Command(command) => match &**command {
+        Op::Command(command) => match command.bare() {
             Command::Set { pairs } => (2, count(pairs)),
             Command::Delete { .. } => (3, 1),
             Command::RegisterNode { instance, .. } => (4, u64::from(instance.is_some())),
@@ -190,7 +192,7 @@ fn kind_and_count(op: &Op) -> (u64, u64) {
             Command::RaiseVersion { .. } => (8, 1),
             Command::CreateToken { .. } => (9, 1),
             Command::RevokeToken { .. } => (10, 1),
-            Command::Timed { command, .. } => kind_and_count(&Op::Command(command.clone())),
+            Command::Timed { .. } | Command::Authored { .. } => unreachable!("the command is bare"),
             Command::Compact { .. } => (12, 1),
             Command::ExpireHistory { .. } => (12, 2),
             Command::SetEtcdAddress { .. } => (13, 2),
@@ -219,6 +221,7 @@ fn result_and_detail(result: &ApplyResult) -> (u64, u64) {
         }
         ApplyResult::Refused(Refusal::Compacted { oldest }) => (9, *oldest),
         ApplyResult::Refused(_) => (10, 0),
+        ApplyResult::OverQuota(_) => (10, 1),
         ApplyResult::Leased { id } => (11, id.get().cast_unsigned()),
         ApplyResult::Revoked { is_complete } => (12, u64::from(*is_complete)),
         ApplyResult::Users(outcome) => (13, *outcome as u64),

@@ -5,15 +5,17 @@
 use std::sync::Arc;
 
 use vaultdb_kv::follow::FollowCommand;
+use vaultdb_kv::settings::SettingsChange;
 use vaultdb_kv::{
-    failpoint, version, Applied, ApplyResult, Command, Condition, ConditionalWrite, Key, Refusal, Revision,
-    Tokens, Write,
+    failpoint, version, Applied, ApplyResult, Author, AuthorName, Command, Condition, ConditionalWrite, Key,
+    Refusal, Revision, Tokens, Write,
 };
 
 use super::follow_writes::FollowWrites;
 use super::key_writes::KeyWrites;
 use super::lease_writes::LeaseWrites;
-use super::{large_txn, registration};
+use super::quota_use::QuotaUse;
+use super::{authorization, large_txn, registration};
 use crate::error::{ReadFailure, StorageError};
 use crate::state::changes::{Changes, Metadata};
 use crate::state::checkpoints::Checkpoints;
@@ -26,19 +28,20 @@ use crate::types::{LogId, Op};
 const EVENT_BYTES_MAX: u64 = 8 << 20;
 
 /// Returns one answer for each entry that fits into the batch. The first one always does.
-pub(super) fn evaluate<'e>(
-    before: &Metadata,
+pub(super) fn evaluate<'b, 'e>(
+    before: &'b Metadata,
     limits: &IdempotencyLimits,
     entries: &'e [(LogId, Op)],
-    keys: KeyWrites<'_>,
+    mut keys: KeyWrites<'b>,
 ) -> Result<(Changes<'e>, Vec<Applied>), ReadFailure> {
+    keys.quotas = QuotaUse::new(before);
     let changes = Changes {
         last_node_id: before.last_node_id,
         idempotency: IdempotencyChanges::new(&before.idempotency),
         hash: before.hash,
         ..Changes::default()
     };
-    let mut evaluation = Evaluation { before, limits, keys, changes };
+    let mut evaluation = Evaluation { before, limits, keys, changes, last_author: None };
     let mut term = before.terms.last_term();
     let mut answers = Vec::with_capacity(entries.len());
     let mut previous = before.applied.log_id;
@@ -62,6 +65,7 @@ pub(super) fn evaluate<'e>(
         }
         let first_event = evaluation.keys.events.len();
         evaluation.keys.copied_bytes = 0;
+        evaluation.keys.author = None;
         let answer = evaluation.apply(op)?;
         let (keys, Changes { idempotency, hash, checkpoints, bulk, .. }) =
             (&mut evaluation.keys, &mut evaluation.changes);
@@ -83,6 +87,10 @@ pub(super) fn evaluate<'e>(
             break;
         }
     }
+    // The sizes are measured again after the quotas may have changed, and after any command for a standby, which does not need them.
+    if evaluation.changes.settings.is_none() && evaluation.changes.follow.is_none() {
+        evaluation.changes.quota_sizes = evaluation.keys.quotas.sizes();
+    }
     Ok((evaluation.keys.finish(evaluation.changes), answers))
 }
 
@@ -100,6 +108,8 @@ struct Evaluation<'b, 'e> {
     keys: KeyWrites<'b>,
     /// All besides the keys.
     changes: Changes<'e>,
+    /// Most entries of a batch have the author of the one before, and so share its name.
+    last_author: Option<(&'e Author, Option<AuthorName>)>,
 }
 
 impl<'b, 'e> Evaluation<'b, 'e> {
@@ -146,6 +156,16 @@ impl<'b, 'e> Evaluation<'b, 'e> {
                 self.advance_time(*unix_ms);
                 return self.apply_command(command);
             }
+            Command::Authored { author, command } => {
+                let tokens = self.changes.tokens.as_ref().unwrap_or(&self.before.tokens);
+                if !authorization::is_allowed(author, command, tokens, &self.keys)? {
+                    return Ok(self.answer(ApplyResult::Refused(Refusal::Denied)));
+                }
+                self.last_author.take_if(|(last, _)| *last != author);
+                let (_, name) = self.last_author.get_or_insert_with(|| (author, author.name(tokens)));
+                self.keys.author.clone_from(name);
+                return self.apply_command(command);
+            }
             Command::NoteTime { unix_ms } => {
                 self.advance_time(*unix_ms);
                 ApplyResult::None
@@ -162,13 +182,19 @@ impl<'b, 'e> Evaluation<'b, 'e> {
                 self.leases().update(updates).map(|()| ApplyResult::None)?
             }
             Command::SetEtcdAddress { name, address } => self.set_etcd_address(name, address),
-            Command::ChangeSettings(change) => {
-                let settings = self.changes.settings.get_or_insert_with(|| self.before.settings.clone());
-                Arc::make_mut(settings).apply(change);
-                ApplyResult::None
-            }
+            Command::ChangeSettings(change) => self.change_settings(change),
         };
         Ok(self.answer(result))
+    }
+
+    fn change_settings(&mut self, change: &SettingsChange) -> ApplyResult {
+        let settings = self.changes.settings.get_or_insert_with(|| self.before.settings.clone());
+        if matches!(change, SettingsChange::SetQuota { prefix, quota: Some(_), .. } if !settings.quotas.has_room_for(prefix))
+        {
+            return ApplyResult::Refused(Refusal::TooManyQuotas);
+        }
+        Arc::make_mut(settings).apply(change);
+        ApplyResult::None
     }
 
     fn set_etcd_address(&mut self, name: &str, address: &str) -> ApplyResult {
@@ -253,6 +279,7 @@ impl<'b, 'e> Evaluation<'b, 'e> {
 
     /// A copy to be changed, which this batch makes at most once.
     fn tokens(&mut self) -> &mut Tokens {
+        self.last_author = None;
         Arc::make_mut(self.changes.tokens.get_or_insert_with(|| self.before.tokens.clone()))
     }
 
@@ -289,7 +316,10 @@ impl<'b, 'e> Evaluation<'b, 'e> {
         };
         let failed = match &conditional.write {
             Write::Set { pairs } | Write::SetLeased { pairs, .. } => {
-                self.failed_condition(conditions, pairs.iter().map(|(key, _)| key))?
+                match self.failed_condition(conditions, pairs.iter().map(|(key, _)| key))? {
+                    None => self.keys.quotas.check_pairs(&self.keys.draft, pairs)?,
+                    failed => failed,
+                }
             }
             Write::Delete { key } => self.failed_condition(conditions, std::iter::once(key))?,
             Write::Txn(_) | Write::GrantLease(_) => None,
@@ -298,7 +328,7 @@ impl<'b, 'e> Evaluation<'b, 'e> {
             (Some(result), _) => result,
             (None, Write::Set { pairs }) => self.keys.set(pairs, None).map(|()| ApplyResult::Set)?,
             (None, Write::Delete { key }) => ApplyResult::Deleted { existed: self.keys.delete(key)? },
-            (None, Write::Txn(txn)) => or_refused(self.keys.transact(txn).map(ApplyResult::Txn))?,
+            (None, Write::Txn(txn)) => or_refused(self.keys.transact(txn))?,
             (None, Write::GrantLease(terms)) => or_refused(self.leases().grant(terms))?,
             (None, Write::SetLeased { pairs, lease }) => or_refused(self.leases().set(pairs, lease))?,
         };

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use super::store_state::StoreState;
 use crate::durable_fs;
 use crate::engine::generations::{Generations, ENGINE_DIR};
 use crate::engine::memory::MemoryEngine;
@@ -16,13 +15,12 @@ use crate::error::StorageError;
 use crate::options::StoreOptions;
 use crate::snapshot::content::{Snapshot, Source};
 use crate::snapshot::description::{SnapshotFile, SnapshotMeta};
-use crate::snapshot::directory::{self, SnapshotDir};
+use crate::snapshot::directory::{self, SnapshotDir, SNAPSHOTS_DIR};
 use crate::snapshot::receiver::SnapshotReceiver;
 use crate::snapshot::scrub;
 use crate::state::changes::Metadata;
-use crate::types::Throttle;
+use crate::types::LogId;
 
-const SNAPSHOTS_DIR: &str = "snapshots";
 /// The only file of a snapshot of an in-memory node.
 const MEMORY_FILE: &str = "memory-snapshot";
 
@@ -32,10 +30,14 @@ pub(super) enum Backend {
 }
 
 impl Backend {
-    pub(super) fn check_formats(data_dir: &Path, options: &StoreOptions) -> Result<(), StorageError> {
+    pub(super) fn check_formats(
+        data_dir: &Path,
+        options: &StoreOptions,
+    ) -> Result<Option<LogId>, StorageError> {
         let engine_options = Arc::new(settings::options(options));
-        Generations::check_formats(data_dir.join(ENGINE_DIR), engine_options, options.versions)?;
-        SnapshotDir::check_formats(&data_dir.join(SNAPSHOTS_DIR))
+        let applied = Generations::unopened(data_dir.join(ENGINE_DIR), engine_options)
+            .check_formats(options.versions)?;
+        SnapshotDir::check_formats(&data_dir.join(SNAPSHOTS_DIR)).map(|()| applied)
     }
 
     pub(super) fn open(
@@ -102,9 +104,8 @@ impl Backend {
     pub(super) fn install(&self, snapshot: &Snapshot) -> Result<EngineHandle, StorageError> {
         match (self, &*snapshot.source) {
             (Backend::Disk { generations, options, .. }, Source::Directory(dir)) => {
-                let SnapshotMeta { applied, files, .. } = snapshot.meta();
-                let names: Vec<&str> = files.iter().map(|file| file.name.as_str()).collect();
-                let engine = generations.install(&dir.path(), &names, applied)?;
+                let meta = snapshot.meta();
+                let engine = generations.install(&dir.path(), &meta.names(), &meta.applied)?;
                 Ok(EngineHandle::Disk(Arc::new(WriteBehindEngine::new(engine, options)?)))
             }
             (Backend::Memory { .. }, Source::Memory(dump)) => {
@@ -124,26 +125,10 @@ impl Backend {
         }
     }
 
-    /// `install_lock` is held while snapshots are installed.
-    pub(super) fn scrub(
-        &self,
-        state: &StoreState,
-        install_lock: &Mutex<()>,
-        throttle: Throttle<'_>,
-    ) -> Result<bool, StorageError> {
-        let Backend::Disk { generations, snapshots, .. } = self else { return Ok(true) };
-        {
-            let _guard = install_lock.lock();
-            generations.check_pointer()?;
-        }
-        if let Some(current) = snapshots.current() {
-            if !scrub::scrub(&current, throttle)? {
-                return Ok(false);
-            }
-        }
-        match state.engine() {
-            EngineHandle::Disk(engine) => snapshots.scrub_engine(engine, throttle),
-            EngineHandle::Memory(_) | EngineHandle::Vacant(_) => Ok(true),
+    pub(super) fn verify(&self, snapshot: &Snapshot) -> Result<(), StorageError> {
+        match self {
+            Backend::Disk { snapshots, .. } => scrub::verify(snapshot, &snapshots.options),
+            Backend::Memory { .. } => Ok(()),
         }
     }
 }

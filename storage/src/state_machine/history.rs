@@ -7,13 +7,14 @@ use std::time::Instant;
 use vaultdb_kv::credentials::RecentCredentials;
 use vaultdb_kv::transaction::{Found, Get, ReadPoint, Txn, TxnAnswer, TxnOutcome};
 use vaultdb_kv::{
-    failpoint, Difference, HistorySpan, Interest, Key, KeyBounds, KeyEvent, KeyEvents, KeySet, LeaseId,
-    Refusal, Revision, Versioned,
+    failpoint, AuthorName, Difference, HistorySpan, Interest, Key, KeyBounds, KeyEvent, KeyEvents, KeySet,
+    LeaseId, Refusal, Revision, Versioned,
 };
 
 use super::store_state::StoreState;
 use crate::engine::EngineHandle;
 use crate::error::ReadFailure;
+use crate::history::change_log::{self, ChangeFilter, RevisionSummary};
 use crate::history::pins::HistoryPin;
 use crate::history::progress::ScanProgress;
 use crate::history::range::{self, Selection};
@@ -21,12 +22,16 @@ use crate::history::reader::Reader;
 use crate::history::stored_key::StoredKey;
 use crate::history::{cleanup, diff, events, versions};
 use crate::state::leases::LeaseKeyRange;
-use crate::state::record::{Header, HistoryState};
+use crate::state::record::{Header, HistoryState, Position};
+use crate::state::size::Size;
 use crate::state::timeline::{Timeline, UnsafeTime};
 use crate::types::Lookup;
 use crate::usage::report::{UsageReport, UsageRequest};
 use crate::usage::tally;
 use crate::usage::writes::RecentWrites;
+
+/// Ranges of one transaction that are read on a thread that must not wait.
+const QUICK_RANGES_MAX: usize = 2;
 
 /// The history up to the revision that was applied when this was created. For one request, not to be kept.
 pub struct History<'s> {
@@ -79,6 +84,17 @@ impl<'s> History<'s> {
     pub fn count(&self, bounds: &KeyBounds, revision: Revision) -> Result<u64, ReadFailure> {
         self.reader.check_may_wait()?;
         self.state.watched(range::count(&self.reader, bounds, revision.into()))
+    }
+
+    /// What the keys of a range take now.
+    pub fn size(&self, bounds: &KeyBounds) -> Result<Size, ReadFailure> {
+        self.state.watched(range::size(&self.reader, bounds))
+    }
+
+    /// Returns a rough lower bound of the number of keys in a range. It reads only memory.
+    pub fn estimate_keys(&self, bounds: &KeyBounds) -> u64 {
+        let EngineHandle::Disk(engine) = &self.reader.engine else { return 0 };
+        engine.estimate_keys(bounds)
     }
 
     /// The next keys of a lease, in ascending order. They may be newer than the span. `keys_max` is at least 1.
@@ -232,6 +248,28 @@ impl<'s> History<'s> {
         self.state.watched(versions::read(&self.reader, key, until, items_max))
     }
 
+    /// Returns who has made a revision, if the history knows that.
+    pub fn author(&self, revision: Revision) -> Result<Option<AuthorName>, ReadFailure> {
+        if revision < self.span().oldest {
+            return Ok(None);
+        }
+        let first = self.reader.engine.event(Position::first_of(revision), self.reader.may_wait);
+        Ok(self.state.watched(first)?.and_then(|event| event.author))
+    }
+
+    /// Returns the newest of these revisions that pass the filter, and the revisions that are left to read. A page has bounded work,
+    /// so it may be empty although some are left.
+    pub fn change_log(
+        &self,
+        filter: &ChangeFilter,
+        revisions: Range<Revision>,
+        items_max: usize,
+    ) -> Result<(Vec<RevisionSummary>, Range<Revision>), ReadFailure> {
+        let HistorySpan { oldest, current } = self.span();
+        let known = revisions.start.max(oldest)..revisions.end.min(current + 1);
+        self.state.watched(change_log::read(&self.reader, filter, known, items_max))
+    }
+
     /// Runs the comparisons of a read-only transaction on the current state.
     pub fn decide(&self, txn: &Txn) -> Result<TxnOutcome, ReadFailure> {
         self.state.watched(super::key_selection::decide(&self.reader, txn))
@@ -248,8 +286,12 @@ impl<'s> History<'s> {
         if revision > self.span().current {
             return Err(Refusal::FutureRevision { current: self.span().current }.into());
         }
-        let mut bytes = 0;
+        let (mut bytes, mut ranges) = (0, 0);
         let answer = TxnAnswer::new(txn, outcome, revision, |get, point| {
+            ranges += usize::from(matches!(get.keys, KeySet::Range(_)));
+            if ranges > QUICK_RANGES_MAX {
+                self.reader.check_may_wait()?;
+            }
             let found = self.get(get, point, bytes_max - bytes)?;
             bytes += found.items.iter().map(range::item_bytes).sum::<usize>();
             Ok(found)

@@ -1,14 +1,14 @@
 //! Reads the keys that a transaction compares and deletes, in constant memory and within its limits.
 
 use vaultdb_kv::limits::{DELETE_KEYS_MAX, TXN_KEYS_MAX, TXN_KEY_BYTES_MAX};
-use vaultdb_kv::transaction::{Compare, KeyState, Operand, Plan, PlannedWrite, Txn, TxnOutcome};
-use vaultdb_kv::{Key, KeySet, LeaseId, Refusal, Value};
+use vaultdb_kv::transaction::{Compare, KeyState, Operand, Plan, Txn, TxnOutcome};
+use vaultdb_kv::{Key, KeySet, KeyUnion, LeaseId, Refusal, Value, Versioned};
 
 use super::draft::Draft;
 use crate::error::ReadFailure;
 use crate::history::reader::Reader;
 use crate::state::leases::LeaseDraft;
-use crate::state::record::{Content, Stub};
+use crate::state::record::{Content, Record, Stub};
 
 /// What a transaction may copy on a thread that must not wait.
 const QUICK_BYTES_MAX: usize = 256 << 10;
@@ -111,13 +111,26 @@ impl KeyState for KeySelection<'_, '_> {
         self.copy(value_bytes as usize).map(|()| header.lease)
     }
 
-    fn count_deleted(&mut self, keys: &KeySet, earlier: &[PlannedWrite]) -> Result<u32, ReadFailure> {
+    fn short_value(&mut self, key: &Key, bytes_max: usize) -> Result<Option<Versioned>, ReadFailure> {
+        let Some(Record { header, value }) = self.draft.record(key)?.filter(|record| record.header.exists())
+        else {
+            return Ok(None);
+        };
+        let value = if value.len() > bytes_max {
+            Value::new()
+        } else {
+            self.draft.value(header, value.borrowed())?
+        };
+        Ok(Some(header.with_value(value)))
+    }
+
+    fn count_deleted(&mut self, keys: &KeySet, earlier: &KeyUnion) -> Result<u32, ReadFailure> {
         let before = self.deleted;
         self.for_each_stub(keys, |selection, key, Stub { value_bytes, is_apart, .. }| {
             if selection.limits_deletes {
                 selection.count(key, value_bytes as usize)?;
             }
-            if earlier.iter().any(|write| write.deletes(key)) {
+            if earlier.contains(key) {
                 return Ok(());
             }
             if selection.deleted == DELETE_KEYS_MAX {

@@ -4,13 +4,15 @@
 
 use std::mem::take;
 
-use vaultdb_kv::transaction::{Plan, PlannedWrite, Txn, TxnOutcome};
+use vaultdb_kv::transaction::{Plan, PlannedWrite, Txn};
 use vaultdb_kv::{
-    failpoint, version, HistorySpan, Key, KeyBounds, KeySet, LeaseId, Refusal, Revision, Value,
+    failpoint, version, ApplyResult, AuthorName, HistorySpan, Key, KeyBounds, KeySet, LeaseId, Refusal,
+    Revision, Value,
 };
 
 use super::draft::Draft;
 use super::key_selection::KeySelection;
+use super::quota_use::QuotaUse;
 use crate::engine::interface::Engine;
 use crate::engine::key_layout::copy_key;
 use crate::engine::EngineHandle;
@@ -27,6 +29,7 @@ pub(super) struct KeyWrites<'s> {
     pub(super) draft: Draft<'s>,
     pub(super) events: Vec<Event>,
     pub(super) leases: LeaseDraft<'s>,
+    pub(super) quotas: QuotaUse<'s>,
     pub(super) revision: Revision,
     pub(super) history: Option<HistoryState>,
     /// The cluster version.
@@ -37,6 +40,8 @@ pub(super) struct KeyWrites<'s> {
     pub(super) copied_bytes: usize,
     /// The indexes of the events whose copy did not fit into memory. They lack it until they are written to files, which ends the batch.
     pub(super) incomplete: Vec<usize>,
+    /// The first event of the next revision takes it.
+    pub(super) author: Option<AuthorName>,
     /// Of the last event.
     last: Option<Position>,
     /// `None` for an engine in memory.
@@ -55,12 +60,14 @@ impl<'s> KeyWrites<'s> {
         Self {
             events: Vec::with_capacity(entries),
             leases: LeaseDraft::new(leases),
+            quotas: QuotaUse::default(),
             revision: before.applied.revision,
             history: before.history,
             version: before.applied.version,
             postponed: Vec::new(),
             copied_bytes: 0,
             incomplete: Vec::new(),
+            author: None,
             last: None,
             thresholds: matches!(draft.stored.engine, EngineHandle::Disk(_)).then_some(thresholds),
             draft,
@@ -98,7 +105,7 @@ impl<'s> KeyWrites<'s> {
     }
 
     /// A refusal changes nothing.
-    pub(super) fn transact(&mut self, txn: &Txn) -> Result<TxnOutcome, ReadFailure> {
+    pub(super) fn transact(&mut self, txn: &Txn) -> Result<ApplyResult, ReadFailure> {
         self.draft.read_ahead(&txn.compare)?;
         let limits_deletes = self.version < version::LARGE_DELETES;
         let mut selection = KeySelection::new(&self.draft, Some(&self.leases), limits_deletes);
@@ -109,6 +116,9 @@ impl<'s> KeyWrites<'s> {
                 self.check_room_to_attach(key)?;
             }
         }
+        if let Some(refusal) = self.quotas.check_txn(&self.draft, &writes)? {
+            return Ok(refusal);
+        }
         self.revision += u64::from(outcome.changed);
         if is_large && self.events.is_empty() {
             self.draft.stored.check_may_wait()?;
@@ -116,7 +126,7 @@ impl<'s> KeyWrites<'s> {
         } else {
             writes.into_iter().try_for_each(|write| self.carry_out(write))?;
         }
-        Ok(outcome)
+        Ok(ApplyResult::Txn(outcome))
     }
 
     fn carry_out(&mut self, write: PlannedWrite) -> Result<(), ReadFailure> {
@@ -209,6 +219,7 @@ impl<'s> KeyWrites<'s> {
             (Some(first), Some(last)) if first.revision == self.revision => {
                 let (index, content) =
                     (self.events.len() - 1 - (last.index - first.index) as usize, self.content(value));
+                self.quotas.count(key, existing_bytes(old), value.map(Value::len));
                 self.events[index].record.value = content;
                 self.draft.values.set(first, None);
                 self.events[index].record.clone()
@@ -224,7 +235,7 @@ impl<'s> KeyWrites<'s> {
         if let Content::Apart { .. } = record.value {
             self.draft.values.set(record.header.position, value.cloned());
         }
-        let replaced_bytes = old.filter(|old| old.header.exists()).map(|old| old.value_bytes as usize);
+        let replaced_bytes = existing_bytes(old);
         self.draft.data.add(key.clone(), Change { record: Some(record), replaced_bytes });
         Ok(())
     }
@@ -297,8 +308,10 @@ impl<'s> KeyWrites<'s> {
         let old_lease =
             existing.and_then(|old| old.lease).filter(|_| !failpoint::is_on("key-keeps-old-lease"));
         self.leases.move_key(key, old_lease, lease);
+        self.quotas.count(key, existing_bytes(old), value.map(Value::len));
         let (time_ms, offset_bytes) = (history.time_ms, history.written_bytes);
-        let event = Event { key: key.clone(), record, previous, time_ms, offset_bytes };
+        let event =
+            Event { key: key.clone(), record, previous, time_ms, offset_bytes, author: self.author.take() };
         history.written_bytes += event.bytes() as u64 + u64::from(kept_bytes);
         history.keys = (history.keys + u64::from(version > 0)).saturating_sub(u64::from(existing.is_some()));
         (self.history, self.last) = (Some(history), Some(position));
@@ -319,4 +332,9 @@ impl<'s> KeyWrites<'s> {
     pub(super) fn header(&self, key: &Key) -> Result<Option<Header>, ReadFailure> {
         Ok(self.draft.stub(key)?.map(|stub| stub.header))
     }
+}
+
+/// Returns the size of the value, if the key exists.
+fn existing_bytes(stub: Option<Stub>) -> Option<usize> {
+    stub.filter(|stub| stub.header.exists()).map(|stub| stub.value_bytes as usize)
 }

@@ -2,8 +2,9 @@
 //!
 //! Invariant: they are the same events, in the same order, as [`KeyWrites`] would keep in memory.
 
+use vaultdb_kv::settings::SettingsChange;
 use vaultdb_kv::transaction::{Operation, PlannedWrite};
-use vaultdb_kv::{Command, KeySet, Write};
+use vaultdb_kv::{Command, KeySet, KeyUnion, Write};
 
 use super::follow_writes;
 use super::key_writes::KeyWrites;
@@ -21,10 +22,9 @@ pub(super) fn may_be_large(command: &Command) -> bool {
     let copies = |operation: &Operation| match operation {
         Operation::Delete { keys: KeySet::Range(_), .. } => COPIES_MAX + 1,
         Operation::Delete { .. } | Operation::Set { value: None, .. } => 1,
-        Operation::Set { .. } | Operation::Get(_) | Operation::Txn(_) => 0,
+        Operation::Set { .. } | Operation::Increment { .. } | Operation::Get(_) | Operation::Txn(_) => 0,
     };
-    match command {
-        Command::Timed { command, .. } => may_be_large(command),
+    match command.bare() {
         Command::ConditionalWrite(conditional) => {
             matches!(&conditional.write, Write::Txn(txn) if txn.operations().map(copies).sum::<usize>() > COPIES_MAX)
         }
@@ -34,9 +34,9 @@ pub(super) fn may_be_large(command: &Command) -> bool {
 
 /// Such a command also ends its batch.
 pub(super) fn is_alone(command: &Command) -> bool {
-    match command {
-        Command::Timed { command, .. } => is_alone(command),
+    match command.bare() {
         Command::Follow(command) => follow_writes::is_alone(&command.step),
+        Command::ChangeSettings(change) => matches!(**change, SettingsChange::SetQuota { .. }),
         _ => false,
     }
 }
@@ -54,7 +54,8 @@ pub(super) fn write_postponed(
         files.take_leased_keys(&mut keys.leases.changes)?;
         files.add(event, value)
     };
-    for (index, write) in writes.iter().enumerate() {
+    let mut earlier = KeyUnion::default();
+    for write in &writes {
         match write {
             PlannedWrite::Set { key, value, lease } => {
                 let (value, old) =
@@ -69,7 +70,7 @@ pub(super) fn write_postponed(
                     stored.span.current.into(),
                     false,
                     &mut |key, header, value| {
-                        if !writes[..index].iter().any(|earlier| earlier.deletes(key)) {
+                        if !earlier.contains(key) {
                             let (old, record) =
                                 (Stub::new(header, value), || Record { header, value: value.copied() });
                             let event = keys
@@ -79,6 +80,7 @@ pub(super) fn write_postponed(
                         Ok(true)
                     },
                 )?;
+                earlier.add(deleted);
                 changed.push(deleted.clone());
             }
         }

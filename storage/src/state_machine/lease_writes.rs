@@ -2,7 +2,8 @@
 
 use vaultdb_kv::limits::{BATCH_BYTES_MAX, LEASE_PART_KEYS_MAX};
 use vaultdb_kv::{
-    ApplyResult, Key, Lease, LeaseChoice, LeaseId, LeaseStamp, LeaseTerms, LeaseUpdate, Refusal, Value,
+    version, ApplyResult, AuthorName, Key, Lease, LeaseChoice, LeaseId, LeaseStamp, LeaseTerms, LeaseUpdate,
+    Refusal, Value,
 };
 
 use super::key_writes::KeyWrites;
@@ -44,7 +45,7 @@ impl LeaseWrites<'_, '_> {
         let lease = self.keys.leases.get(id).ok_or(Refusal::LeaseNotFound)?.clone();
         let (stored, part) = (self.keys.draft.stored, Part::begin(self.keys));
         let read = |range: LeaseKeyRange<'_>| stored.engine.lease_keys(range, stored.may_wait);
-        let keys = self.keys.leases.keys(id, LEASE_PART_KEYS_MAX + 1, read)?;
+        let keys = self.keys.leases.keys(id, None, LEASE_PART_KEYS_MAX + 1, read)?;
         self.keys.revision += u64::from(!keys.is_empty());
         for (index, key) in keys.iter().enumerate() {
             self.keys.write(key, None, None)?;
@@ -67,7 +68,11 @@ impl LeaseWrites<'_, '_> {
             };
             match *update {
                 LeaseUpdate::Expire if part.is_full(self.keys) => {}
-                LeaseUpdate::Expire => drop(self.revoke(stamp.id)?),
+                LeaseUpdate::Expire => {
+                    self.keys.author =
+                        (self.keys.version >= version::AUTHORS).then(|| AuthorName::of_lease(lease));
+                    self.revoke(stamp.id)?;
+                }
                 LeaseUpdate::SaveRemaining(saved_remaining) => {
                     self.keys.leases.replace(Lease { saved_remaining, ..lease.clone() })
                 }

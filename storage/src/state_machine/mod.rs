@@ -3,9 +3,11 @@
 //! Entries are applied by one thread at a time; everything else may be called from any thread.
 
 mod apply;
+mod authorization;
 mod backend;
 mod conversion;
 mod draft;
+mod findings;
 mod flip_state;
 mod follow_writes;
 mod header_table;
@@ -15,12 +17,14 @@ mod key_writes;
 mod large_txn;
 mod lease_writes;
 mod published;
+mod quota_use;
 mod registration;
 mod restore;
 mod source_changes;
 mod staged_parts;
 mod stats;
 mod store_state;
+mod verification;
 mod view;
 mod write_counts;
 
@@ -40,7 +44,9 @@ pub use self::history::{Cleanup, History};
 use self::stats::StatsCollector;
 pub use self::stats::StoreStats;
 use self::store_state::StoreState;
+use self::verification::Verification;
 pub use self::view::View;
+use crate::damage::{Damage, DamageKind};
 use crate::disk_space::retry_while_full;
 use crate::engine::EngineHandle;
 use crate::error::{ReadFailure, StorageError};
@@ -72,8 +78,8 @@ impl std::fmt::Debug for StateMachine {
 
 impl StateMachine {
     /// Checks that this release can read the store in `data_dir`, if there is one. Changes no file, while
-    /// [`StateMachine::open`] may write before it finds a newer format.
-    pub fn check_formats(data_dir: &Path, options: &StoreOptions) -> Result<(), StorageError> {
+    /// [`StateMachine::open`] may write before it finds a newer format. Returns the last entry of the store.
+    pub fn check_formats(data_dir: &Path, options: &StoreOptions) -> Result<Option<LogId>, StorageError> {
         Backend::check_formats(data_dir, options)
     }
 
@@ -104,6 +110,10 @@ impl StateMachine {
     /// Reads that begin now see every entry up to this one.
     pub fn applied(&self) -> AppliedState {
         self.state.published.read().applied.clone()
+    }
+
+    pub fn cluster_version(&self) -> u32 {
+        self.state.published.read().applied.version
     }
 
     /// The cluster versions that this node supports.
@@ -211,14 +221,19 @@ impl StateMachine {
         self.state.published.read().etcd_addresses.get(name).cloned()
     }
 
-    /// What was found corrupt, if anything: the data must not be used again.
-    pub fn corruption(&self) -> Option<String> {
-        self.state.corruption.get().cloned()
+    /// The damage because of which the store has failed.
+    pub fn damage(&self) -> Option<Damage> {
+        self.state.findings.damage.get().cloned()
     }
 
-    /// Stops serving data because another part of this node found corruption.
-    pub fn mark_corrupt(&self, reason: &str) {
-        self.state.fail(StorageError::corrupt("this node's data", reason));
+    /// Stops serving data because another part of this node has found damage.
+    pub fn report_damage(&self, kind: DamageKind, reason: String) {
+        self.state.findings.note_damage(kind, reason);
+    }
+
+    /// The damage of the last snapshot that was built again, and the Unix time of that in milliseconds.
+    pub fn rebuilt_snapshot(&self) -> Option<(String, u64)> {
+        self.state.findings.rebuilt_snapshot.lock().clone()
     }
 
     /// The latest registration of a node name: id, instance and address.
@@ -284,11 +299,23 @@ impl StateMachine {
         }
     }
 
-    /// Reads everything on disk and verifies its checksums.
+    /// Reads everything on disk and verifies it. A damaged snapshot is built again; other damage fails the store.
     pub fn scrub(&self, throttle: Throttle<'_>) -> Result<bool, StorageError> {
-        self.state.check()?;
-        let scrubbed = self.backend.scrub(&self.state, &self.snapshot_lock, throttle);
-        scrubbed.map_err(|error| self.state.fail_read(error))
+        self.verification().scrub(throttle)
+    }
+
+    /// Must succeed before a snapshot of this store goes to another node. Damage has the same effects as in a scrub.
+    pub fn verify_own_snapshot(&self, snapshot: &Snapshot) -> Result<(), StorageError> {
+        self.verification().verify_own(snapshot)
+    }
+
+    /// Damage in a snapshot of another node leaves this store usable.
+    pub fn verify_received_snapshot(&self, snapshot: &Snapshot) -> Result<(), StorageError> {
+        self.backend.verify(snapshot)
+    }
+
+    fn verification(&self) -> Verification<'_> {
+        Verification { state: &self.state, backend: &self.backend, snapshot_lock: &self.snapshot_lock }
     }
 
     /// Builds a snapshot of the applied state and makes it the current one. Entries may be applied meanwhile.
@@ -340,6 +367,14 @@ impl StateMachine {
         match &self.backend {
             Backend::Disk { snapshots, .. } => snapshots.free_bytes().map(Some),
             Backend::Memory { .. } => Ok(None),
+        }
+    }
+
+    /// What [`StateMachine::vacate`] would free, as of now. The statistics stand still while a write waits for space.
+    pub fn vacatable_bytes(&self) -> Result<u64, StorageError> {
+        match self.state.engine() {
+            EngineHandle::Disk(engine) => engine.rocks().disk_bytes(),
+            EngineHandle::Memory(_) | EngineHandle::Vacant(_) => Ok(0),
         }
     }
 

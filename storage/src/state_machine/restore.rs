@@ -5,10 +5,10 @@ use std::iter::Peekable;
 use std::mem::take;
 use std::sync::Arc;
 
-use vaultdb_kv::backup::{Piece, RestoreStep};
+use vaultdb_kv::backup::{BackupHeader, Piece, RestoreStep};
 use vaultdb_kv::follow::{FollowState, KeyChange};
 use vaultdb_kv::limits::COPY_KEYS_MAX;
-use vaultdb_kv::{version, Key, Lease, LeaseId, Revision};
+use vaultdb_kv::{version, Key, Lease, LeaseId, Revision, Settings};
 
 use super::draft::Draft;
 use super::key_writes::KeyWrites;
@@ -115,12 +115,8 @@ impl<'s> Restoration<'s> {
             |step| if let RestoreStep::Backup(Piece::Block(records)) = step { records } else { Vec::new() };
         loop {
             match steps.next() {
-                Some(RestoreStep::Backup(Piece::Header(header)))
-                    if header.revision == self.target.revision =>
-                {
-                    self.copied_at = header.revision;
-                }
-                Some(RestoreStep::Backup(Piece::Header(_) | Piece::Credentials(_))) => {}
+                Some(RestoreStep::Backup(Piece::Header(header))) => self.take_header(&header)?,
+                Some(RestoreStep::Backup(Piece::Credentials(_))) => {}
                 Some(RestoreStep::Credentials(tokens)) => {
                     self.write(Changes { tokens: Some(tokens), ..Changes::default() })?;
                 }
@@ -142,6 +138,18 @@ impl<'s> Restoration<'s> {
             )));
         }
         Ok(())
+    }
+
+    fn take_header(&mut self, header: &BackupHeader) -> Result<(), StorageError> {
+        if header.revision == self.target.revision {
+            self.copied_at = header.revision;
+        }
+        if header.quotas.is_empty() {
+            return Ok(());
+        }
+        let mut settings = Settings::default();
+        settings.quotas.by_prefix.clone_from(&header.quotas);
+        self.write(Changes { settings: Some(settings.into()), ..Changes::default() })
     }
 
     fn grant(&mut self, granted: Vec<Lease>) -> Result<(), StorageError> {

@@ -174,6 +174,7 @@ impl<'k, 's> LargeWrite<'k, 's> {
         });
         keys.leases.ensure(change.lease());
         keys.leases.move_key(key, old.and_then(|old| old.header.lease), change.lease());
+        keys.quotas.count(key, old.map(|old| old.value_bytes as usize), value(change).map(Value::len));
         if let Some(history) = &mut keys.history {
             history.keys =
                 (history.keys + u64::from(record.is_some())).saturating_sub(u64::from(old.is_some()));

@@ -29,7 +29,7 @@ pub struct StoreStats {
     /// Keys that were set and deleted since the store was opened.
     pub sets: u64,
     pub deletes: u64,
-    /// Without snapshots; at most a second old.
+    /// Without snapshots. It is at most a second old, unless a write waits for space.
     pub disk_bytes: u64,
     pub cache: CacheStats,
     /// For how long the store has been applying one transaction that may be large; otherwise zero.

@@ -4,7 +4,7 @@
 //! waits for an applied id and then reads sees every write up to it.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use parking_lot::{Mutex, MutexGuard, RwLock, RwLockWriteGuard};
 use vaultdb_kv::credentials::{CredentialsAt, RecentCredentials};
@@ -12,6 +12,7 @@ use vaultdb_kv::{failpoint, version, Applied, ApplyResult, DiskBudget, Revision,
 
 use super::apply;
 use super::draft::Draft;
+use super::findings::Findings;
 use super::header_table::HeaderTable;
 use super::key_writes::KeyWrites;
 use super::published::Published;
@@ -55,10 +56,7 @@ pub(crate) struct StoreState {
     pub(super) thresholds: Thresholds,
     pub(super) versions: Versions,
     pub(super) disk: Arc<DiskBudget>,
-    /// Why the store has failed.
-    failure: OnceLock<String>,
-    /// What was found corrupt, here or by another part of the node.
-    pub(super) corruption: OnceLock<String>,
+    pub(super) findings: Findings,
 }
 
 impl StoreState {
@@ -86,8 +84,7 @@ impl StoreState {
             versions: options.versions,
             disk: options.disk.clone(),
             metadata: Mutex::new(metadata),
-            failure: OnceLock::new(),
-            corruption: OnceLock::new(),
+            findings: Findings::default(),
         }
     }
 
@@ -320,10 +317,7 @@ impl StoreState {
     }
 
     pub(super) fn check(&self) -> Result<(), StorageError> {
-        match self.failure.get() {
-            None => Ok(()),
-            Some(reason) => Err(StorageError::Poisoned { reason: reason.clone() }),
-        }
+        self.findings.check()
     }
 
     /// Passes on the result of a read. If that found corrupt data, the store fails.
@@ -336,25 +330,13 @@ impl StoreState {
 
     /// Unlike [`StoreState::fail`], lets the store go on unless data is corrupt: the read may be retried.
     pub(super) fn fail_read(&self, error: StorageError) -> StorageError {
-        match error {
-            StorageError::Corrupt { .. } => self.fail(error),
-            other => other,
-        }
+        self.findings.note_read_error(&error);
+        error
     }
 
     /// Marks the store as failed, unless the operation was refused.
     pub(super) fn fail(&self, error: StorageError) -> StorageError {
-        if matches!(error, StorageError::Refused { .. } | StorageError::Vacant) {
-            return error;
-        }
-        log::error!("the store has failed: {error}");
-        if matches!(error, StorageError::Corrupt { .. }) {
-            self.corruption.get_or_init(|| error.to_string());
-        }
-        self.failure.get_or_init(|| match &error {
-            StorageError::Poisoned { reason } => reason.clone(),
-            other => other.to_string(),
-        });
+        self.findings.note_write_error(&error);
         error
     }
 }

@@ -151,18 +151,21 @@ fn thread_ended() -> StorageError {
 /// `scan` gets the bounds and whether to go in reverse. `load` reads a value that is stored apart.
 fn fill_page(
     request: &PageRequest,
-    scan: impl FnOnce(KeyBounds, bool, VisitRecord<'_>) -> Result<(), ReadFailure>,
+    scan: impl Fn(KeyBounds, bool, VisitRecord<'_>) -> Result<(), ReadFailure>,
     load: impl Fn(Position) -> Result<Value, ReadFailure>,
 ) -> Result<Page, ReadFailure> {
-    let Some(bounds) = request.query.bounds(request.after.as_ref()) else { return Ok(Page::empty()) };
     let mut filler = PageFiller::new(request);
-    scan(bounds, request.query.reverse, &mut |key, header, value| {
-        Ok(match value {
-            _ if !header.exists() => true,
-            Content::Inline(value) => filler.push(header.list_item(key, value)),
-            Content::Apart { .. } if request.query.keys_only => filler.push(header.list_item(key, &[])),
-            Content::Apart { .. } => filler.push(header.list_item(key, &load(header.position)?)),
-        })
-    })?;
+    while let Some(bounds) = filler.next_range() {
+        scan(bounds, request.query.reverse, &mut |key, header, value| {
+            Ok(match value {
+                _ if !header.exists() => true,
+                Content::Inline(value) => filler.push(header.list_item(key, value)),
+                Content::Apart { .. } if !request.query.needs_value(key) => {
+                    filler.push(header.list_item(key, &[]))
+                }
+                Content::Apart { .. } => filler.push(header.list_item(key, &load(header.position)?)),
+            })
+        })?;
+    }
     Ok(filler.finish())
 }

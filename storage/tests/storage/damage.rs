@@ -88,7 +88,7 @@ fn read_all(dir: &Path) -> Result<BTreeMap<Key, Bytes>, StorageError> {
     let mut all = BTreeMap::new();
     for index in 0..50 {
         let key = key(index);
-        let found = store.get(&key).inspect_err(|_| assert!(store.corruption().is_some()))?;
+        let found = store.get(&key).inspect_err(|_| assert!(store.damage().is_some()))?;
         all.extend(found.map(|found| (key, found.value)));
     }
     Ok(all)
@@ -104,7 +104,10 @@ fn scrub(dir: &Path) -> Result<bool, StorageError> {
     };
     let whole = log.scrub(&mut pace)? && store.scrub(&mut pace)?;
     assert!(read > 50 * 100, "it read {read} bytes");
-    Ok(whole)
+    match store.rebuilt_snapshot() {
+        Some((reason, _)) => Err(StorageError::Corrupt { what: "the snapshot".into(), reason }),
+        None => Ok(whole),
+    }
 }
 
 fn files(dir: &Path, into: &mut Vec<PathBuf>) {
@@ -272,7 +275,7 @@ fn damage_found_by_a_compaction_is_reported() {
         }
     }
     let end = Instant::now() + FOUND_LIMIT;
-    while store.corruption().is_none() {
+    while store.damage().is_none() {
         assert!(Instant::now() < end, "not found");
         std::thread::sleep(Duration::from_millis(10));
     }
@@ -333,4 +336,49 @@ fn flipped_bit_in_any_file() {
     for part in ["wal/", ".sst", "MANIFEST", "/CURRENT", "CURRENT-GENERATION", "snapshots/"] {
         assert!(found(part), "nothing is found in {part}");
     }
+}
+
+/// The checksums of its files are those of the damaged bytes.
+#[test]
+fn a_snapshot_of_a_damaged_table_is_not_passed_on() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = StateMachine::open(dir.path(), options()).unwrap();
+    let pairs = (0..400).map(|index| (Key::new(index.to_string()).unwrap(), value(index).into())).collect();
+    store.apply(&[(id(1, 1), Op::Command(Arc::new(Command::Set { pairs })))]).unwrap();
+    store.flush().unwrap();
+    let table = file_named(dir.path(), ".sst");
+    let mut content = fs::read(&table).unwrap();
+    content[20_000] ^= 1;
+    fs::write(table, content).unwrap();
+    let snapshot = store.build_snapshot().unwrap();
+    assert!(store.verify_received_snapshot(&snapshot).unwrap_err().is_damage() && store.damage().is_none());
+    assert!(store.verify_own_snapshot(&snapshot).unwrap_err().is_damage() && store.damage().is_some());
+}
+
+/// All checksums stay valid if the manifest loses the whole record that has added a table.
+#[test]
+fn a_table_that_is_dropped_cleanly_is_missed() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = StateMachine::open(dir.path(), options()).unwrap();
+    let raise = Command::RaiseVersion { to: store.versions().newest };
+    store.apply(&[(id(1, 1), Op::Command(Arc::new(raise)))]).unwrap();
+    let manifest = file_named(dir.path(), "MANIFEST");
+    let ends = [2..=10, 11..=20, 21..=30].map(|entries| {
+        store.apply(&run(entries)).and_then(|_| store.flush()).unwrap();
+        fs::read(&manifest).unwrap().len()
+    });
+    drop(store);
+    let files = vaultdb_storage::StateFiles::new(dir.path(), &options());
+    assert_eq!(files.verify_state().unwrap(), Some(id(1, 30)));
+    let mut content = fs::read(&manifest).unwrap();
+    content.drain(ends[0]..ends[1]);
+    fs::write(manifest, content).unwrap();
+    let found = files.verify_state().unwrap_err().to_string();
+    assert!(found.contains("has 19 keys") && found.contains("instead of 29"), "{found}");
+}
+
+fn file_named(dir: &Path, part: &str) -> PathBuf {
+    let mut paths = Vec::new();
+    files(dir, &mut paths);
+    paths.into_iter().filter(|path| path.to_string_lossy().contains(part)).max().unwrap()
 }

@@ -88,7 +88,7 @@ fn store_fails_after_a_failed_flush() {
     let store = store::open(dir.path());
     store.apply(&[(at(1), set(&[(1, "one")]))]).unwrap();
     fs::rename(dir.path().join("rocksdb/000001"), dir.path().join("rocksdb/elsewhere")).unwrap();
-    assert!(matches!(store.flush(), Err(StorageError::Rocks(_))));
+    assert!(matches!(store.flush(), Err(StorageError::Corrupt { .. })));
     let poisoned = |error: StorageError| assert!(matches!(error, StorageError::Poisoned { .. }), "{error:?}");
     poisoned(store.apply(&[(at(2), set(&[(1, "two")]))]).unwrap_err());
     poisoned(store.get(&store::key(1)).unwrap_err());

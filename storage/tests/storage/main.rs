@@ -2,12 +2,14 @@
 
 #![allow(clippy::unwrap_used)]
 
+mod authors;
 mod common;
 mod conditional_writes;
 mod cost;
 mod crash;
 mod damage;
 mod failing_disk;
+mod folders;
 mod follow_commands;
 mod follow_model;
 mod follow_staging;
@@ -17,8 +19,11 @@ mod inline_values;
 mod large_deletes;
 mod leases;
 mod log_durability;
+mod log_end;
 mod log_oracle;
+mod quotas;
 mod restore;
+mod short_ranges;
 mod snapshot_transfer;
 mod snapshots;
 mod state_hash;

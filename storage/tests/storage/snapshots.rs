@@ -155,7 +155,7 @@ fn unreadable_description_is_not_damage() {
     };
     hide(&meta, &hidden);
     assert!(is_io(store.scrub(&mut |_| true).map(drop)));
-    assert_eq!(store.corruption(), None);
+    assert_eq!(store.damage(), None);
     drop((store, snapshot));
     assert!(is_io(StateMachine::open(a.path(), tiny()).map(drop)));
     show(&meta, &hidden);
@@ -163,7 +163,7 @@ fn unreadable_description_is_not_damage() {
     assert!(store.current_snapshot().is_some());
     assert!(store.scrub(&mut |_| true).unwrap());
     fs::remove_file(&meta).unwrap();
-    assert!(matches!(store.scrub(&mut |_| true), Err(StorageError::Corrupt { .. })));
+    assert!(store.scrub(&mut |_| true).unwrap() && store.rebuilt_snapshot().is_some());
 
     let snapshots = b.path().join("snapshots");
     let incoming = names(&snapshots);

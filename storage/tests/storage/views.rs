@@ -126,7 +126,7 @@ fn query() -> impl Strategy<Value = ListQuery> {
             end: end.map(Bytes::from),
             reverse,
             keys_only,
-            revision: None,
+            ..ListQuery::default()
         },
     )
 }

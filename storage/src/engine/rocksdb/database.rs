@@ -21,20 +21,21 @@ use super::cleaning::Garbage;
 use super::event_cursor::EventCursor;
 use super::scan::read_options;
 use super::view::RocksView;
-use super::{event_blocks, leases, manifest, metadata, scan, settings, staging, survey};
+use super::{event_blocks, leases, manifest, metadata, scan, settings, staging, survey, verify};
 use crate::durable_fs::{self, OwnedDir};
 use crate::engine::interface::{EngineStats, VisitEvent, VisitRecord};
 use crate::engine::key_layout;
 use crate::engine::pending_writes::PendingWrites;
 use crate::engine::summaries::Summaries;
 use crate::error::{ReadFailure, StorageError};
+use crate::page_cache;
 use crate::state::changes::{Changes, Metadata};
 use crate::state::leases::{LeaseKeyRange, Leases};
 use crate::state::record::{Position, Record};
-use crate::types::{AppliedState, Throttle, SCRUB_CHUNK_BYTES};
+use crate::types::{AppliedState, LogId, Throttle};
 
-/// How RocksDB reports a file that does not exist or has an unusable name.
-const MISSING_FILE: [&str; 3] = ["No such file or directory", "Is a directory", "Not a directory"];
+/// Files that RocksDB never changes once they are written, so that a hard link is a copy.
+pub(crate) const IMMUTABLE_SUFFIX: &str = ".sst";
 /// A split scans what was added twice, on average. The rest lets the surveys catch up after many ranges became due at once.
 const SURVEY_FACTOR: u64 = 3;
 
@@ -91,16 +92,16 @@ impl RocksEngine {
         metadata::load_applied(&Self::open_read_only(options, dir)?)
     }
 
-    /// Checks that this release can read a database that is not open, without changing it.
+    /// Checks that this release can read a database that is not open, without changing it. Returns its last entry.
     pub(crate) fn check_formats(
         options: &Options,
         dir: &Path,
         versions: Versions,
-    ) -> Result<(), StorageError> {
+    ) -> Result<Option<LogId>, StorageError> {
         let db = Self::open_read_only(options, dir)?;
         // Before anything else is read, which may have a format that this release does not know.
         StorageError::check_cluster_version(metadata::load_version(&db)?, versions)?;
-        metadata::load_applied(&db).map(drop)
+        Ok(metadata::load_applied(&db)?.log_id)
     }
 
     fn open_read_only(options: &Options, dir: &Path) -> Result<DB, StorageError> {
@@ -112,33 +113,36 @@ impl RocksEngine {
 
     /// Reads a database that is not open from the disk and verifies all checksums.
     pub(crate) fn scrub(options: &Options, dir: &Path, throttle: Throttle<'_>) -> Result<bool, StorageError> {
-        let db = Self::open_read_only(&settings::for_scrub(options), dir)?;
-        let mut options = ReadOptions::default();
-        options.fill_cache(false);
-        options.set_verify_checksums(true);
-        options.set_readahead_size(SCRUB_CHUNK_BYTES);
-        let mut items = db.raw_iterator_opt(options);
-        items.seek_to_first();
-        let mut read = 0;
-        while let Some((key, stored)) = items.item() {
-            if key.first() == Some(&key_layout::DATA) {
-                key_layout::split_record(stored)?;
-            }
-            read += key.len() + stored.len();
-            if read >= SCRUB_CHUNK_BYTES && !throttle(std::mem::take(&mut read) as u64) {
-                return Ok(false);
-            }
-            items.next();
-        }
-        items.status()?;
-        Ok(throttle(read as u64))
+        let mut read = |is_direct| {
+            let mut options = settings::for_scrub(options);
+            options.set_use_direct_reads(is_direct);
+            verify::verify(&Self::open_read_only(&options, dir)?, throttle)
+        };
+        // Direct reads leave the page cache to the clients. Not every file system has them, and a disk may fail only once.
+        read(true).or_else(|_| {
+            page_cache::evict_dir(dir, |_| true);
+            read(false)
+        })
     }
 
-    /// Flushes, then copies the database into `target`, which must not exist, with hard links for immutable files.
-    pub(crate) fn checkpoint(&self, target: &Path) -> Result<(), StorageError> {
+    /// Checks the files from which the next start would find the tables. An open database does not read them again.
+    pub(crate) fn check_manifest(&self) -> Result<(), StorageError> {
+        page_cache::evict_dir(&self.dir.path(), |name| !name.ends_with(IMMUTABLE_SUFFIX));
+        // RocksDB may be replacing its manifest at the first attempt.
+        self.dir.with_path(|dir| manifest::check_current(dir).or_else(|_| manifest::check_current(dir)))
+    }
+
+    /// Flushes, then copies the database into `target`, which must not exist, with hard links for immutable files. Returns the state
+    /// of the copy, since more entries may be applied meanwhile.
+    pub(crate) fn checkpoint(&self, target: &Path) -> Result<AppliedState, StorageError> {
+        let written = metadata::load_applied(&self.db)?.log_id;
         self.db.flush()?;
         Checkpoint::new(&*self.db)?.create_checkpoint(target)?;
-        Ok(())
+        let copied = Self::read_applied(&self.options, target)?;
+        match copied.log_id >= written {
+            true => Ok(copied),
+            false => Err(StorageError::corrupt(self.dir.path().display(), "its manifest has lost its end")),
+        }
     }
 
     /// Removes the directory when the engine is dropped.
@@ -281,14 +285,18 @@ impl RocksEngine {
 
     pub(crate) fn stats(&self) -> Result<EngineStats, StorageError> {
         self.db.check_background_work()?;
+        Ok(EngineStats {
+            keys_estimate: self.keys_estimate()?,
+            disk_bytes: self.disk_bytes()?,
+            space: self.db.space()?,
+        })
+    }
+
+    pub(crate) fn disk_bytes(&self) -> Result<u64, StorageError> {
         let dir = self.dir.path();
         // A compaction may have removed the file since it was listed.
         let size = |name: &String| std::fs::metadata(dir.join(name)).map_or(0, |file| file.len());
-        Ok(EngineStats {
-            keys_estimate: self.keys_estimate()?,
-            disk_bytes: durable_fs::names(&dir)?.iter().map(size).sum(),
-            space: self.db.space()?,
-        })
+        Ok(durable_fs::names(&dir)?.iter().map(size).sum())
     }
 
     /// RocksDB counts every write in a memtable as a key. The applied id is written with every batch and would
@@ -304,21 +312,13 @@ impl RocksEngine {
     }
 }
 
-/// A file that is missing or has unknown content is damage; a lock held by another process or a disk error is not.
+/// A file that is missing or has unknown content is damage; a lock held by another process is not.
 fn open_error(dir: &Path, error: rocksdb::Error) -> StorageError {
-    let is_damage = match error.kind() {
-        ErrorKind::Corruption
-        | ErrorKind::NotFound
-        | ErrorKind::InvalidArgument
-        | ErrorKind::NotSupported => true,
-        ErrorKind::IOError => {
-            let text = error.to_string();
-            MISSING_FILE.iter().any(|missing| text.contains(missing))
+    match (error.kind(), error.into()) {
+        (_, StorageError::Corrupt { reason, .. }) => StorageError::corrupt(dir.display(), reason),
+        (ErrorKind::NotFound | ErrorKind::InvalidArgument, error) => {
+            StorageError::corrupt(dir.display(), error)
         }
-        _ => false,
-    };
-    match is_damage {
-        true => StorageError::corrupt(dir.display(), error),
-        false => StorageError::Rocks(error),
+        (_, error) => error,
     }
 }

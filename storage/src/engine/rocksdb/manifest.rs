@@ -4,7 +4,7 @@
 //! bit makes of any record. All other damage is left to RocksDB, which finds it by its checksums.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use crate::durable_fs;
 use crate::error::StorageError;
@@ -17,17 +17,30 @@ const TYPE_OFFSET: usize = 6;
 /// Types are full, first, middle and last; 0 marks space that was never written.
 const TYPE_MAX: u8 = 4;
 
+fn read(path: &Path) -> Result<Option<Vec<u8>>, StorageError> {
+    durable_fs::if_exists(path, fs::read(path))
+}
+
+/// The manifest that the file CURRENT names.
+fn current(dir: &Path) -> Result<Option<PathBuf>, StorageError> {
+    let text = read(&dir.join("CURRENT"))?.and_then(|text| String::from_utf8(text).ok()).unwrap_or_default();
+    let name =
+        text.strip_suffix('\n').filter(|name| name.starts_with("MANIFEST-") && !name.contains(['/', '\0']));
+    Ok(name.map(|name| dir.join(name)))
+}
+
+pub(super) fn check_current(dir: &Path) -> Result<(), StorageError> {
+    match current(dir)?.is_some_and(|manifest| manifest.exists()) {
+        true => Ok(()),
+        false => {
+            Err(StorageError::corrupt(dir.join("CURRENT").display(), "it names no manifest that exists"))
+        }
+    }
+}
+
 pub(super) fn check(dir: &Path) -> Result<(), StorageError> {
     // RocksDB itself reports a CURRENT that is missing or invalid.
-    let read = |path: &Path| durable_fs::if_exists(path, fs::read(path));
-    let Some(name) = read(&dir.join("CURRENT"))?.and_then(|name| String::from_utf8(name).ok()) else {
-        return Ok(());
-    };
-    let name = name.trim_end();
-    if !name.starts_with("MANIFEST-") || name.contains('/') {
-        return Ok(());
-    }
-    let path = dir.join(name);
+    let Some(path) = current(dir)? else { return Ok(()) };
     let Some(content) = read(&path)? else { return Ok(()) };
     let invalid = records(&content).find(|at| content[at + TYPE_OFFSET] > TYPE_MAX);
     match invalid {

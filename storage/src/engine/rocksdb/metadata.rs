@@ -54,6 +54,9 @@ pub(super) fn put_changes(batch: &mut WriteBatch, before: &Metadata, changes: &C
     }
     if let Some(settings) = &changes.settings {
         batch.put(key_layout::SETTINGS, key_layout::encode(settings));
+        if settings.quotas != before.settings.quotas {
+            batch.put(key_layout::QUOTAS, key_layout::encode(&settings.quotas));
+        }
     }
     for (name, registration) in &changes.registered {
         let key = [key_layout::REGISTRATION, name.as_bytes()].concat();
@@ -71,6 +74,11 @@ fn put_users(batch: &mut WriteBatch, before: &Users, after: &Users) {
         batch.put(key_layout::USERS_REVISION, key_layout::encode(&after.revision()));
         put_differences(batch, key_layout::USER, before.users(), after.users());
         put_differences(batch, key_layout::ROLE, before.roles(), after.roles());
+    }
+    match after.session_key() {
+        key if key == before.session_key() => {}
+        Some(key) => batch.put(key_layout::SESSION_KEY, key_layout::encode(key)),
+        None => batch.delete(key_layout::SESSION_KEY),
     }
     match (before.is_auth_enabled(), after.is_auth_enabled()) {
         (false, true) => batch.put(key_layout::AUTH_ENABLED, key_layout::encode(&())),
@@ -159,6 +167,9 @@ pub(super) fn load(db: &DB) -> Result<Metadata, StorageError> {
     if let Some(stored) = db.get_pinned(key_layout::SETTINGS)? {
         metadata.settings = key_layout::decode("the settings", &stored)?;
     }
+    if let Some(stored) = db.get_pinned(key_layout::QUOTAS)? {
+        std::sync::Arc::make_mut(&mut metadata.settings).quotas = key_layout::decode("the quotas", &stored)?;
+    }
     if let Some(stored) = db.get_pinned(key_layout::CLOCK)? {
         metadata.idempotency.clock = key_layout::decode("the clock of idempotency records", &stored)?;
     }
@@ -195,7 +206,11 @@ fn load_tokens(db: &DB) -> Result<Tokens, StorageError> {
     let (users, roles) =
         (load_all(db, key_layout::USER, "a user")?, load_all(db, key_layout::ROLE, "a role")?);
     let is_auth_enabled = db.get_pinned(key_layout::AUTH_ENABLED)?.is_some();
-    Ok(tokens.with_users(Users::new(revision, users, roles).with_auth_enabled(is_auth_enabled)))
+    let session_key = db.get_pinned(key_layout::SESSION_KEY)?;
+    let session_key =
+        session_key.map(|stored| key_layout::decode("the key of sessions", &stored)).transpose()?;
+    let users = Users::new(revision, users, roles).with_auth_enabled(is_auth_enabled);
+    Ok(tokens.with_users(users.with_session_key(session_key)))
 }
 
 fn load_all<T: DeserializeOwned>(db: &DB, prefix: &[u8], what: &'static str) -> Result<Vec<T>, StorageError> {

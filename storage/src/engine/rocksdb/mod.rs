@@ -15,4 +15,5 @@ pub(crate) mod scan;
 pub(crate) mod settings;
 mod staging;
 mod survey;
+mod verify;
 pub(crate) mod view;

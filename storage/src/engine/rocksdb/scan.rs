@@ -29,6 +29,31 @@ pub(super) fn records(
 ) -> Result<bool, ReadFailure> {
     // A long scan must not evict the blocks that point reads use.
     options.fill_cache(false);
+    visit_records(db, options, bounds, reverse, visit)
+}
+
+/// Like [`records`], for a short range. Its blocks stay in the cache, like those of single keys.
+pub(crate) fn few_records(
+    db: &DB,
+    may_wait: bool,
+    bounds: &KeyBounds,
+    reverse: bool,
+    visit: VisitRecord<'_>,
+) -> Result<bool, ReadFailure> {
+    let mut options = read_options(may_wait);
+    if !may_wait {
+        options.set_max_skippable_internal_keys(SKIPS_MAX);
+    }
+    visit_records(db, options, bounds, reverse, visit)
+}
+
+fn visit_records(
+    db: &DB,
+    options: ReadOptions,
+    bounds: &KeyBounds,
+    reverse: bool,
+    visit: VisitRecord<'_>,
+) -> Result<bool, ReadFailure> {
     scan(db, options, key_layout::data_bounds(bounds), reverse, |key, stored| {
         let (header, value) = key_layout::split_record(stored)?;
         visit(key_layout::user_key(key)?, header, value)

@@ -91,6 +91,9 @@ fn cut(
         key.clone_into(&mut last_key);
         Ok(true)
     })?;
+    if is_complete {
+        rest.check(size)?;
+    }
     pieces.push((
         start,
         if is_complete { Summary { size: Some(size), scan_bytes, last_delete } } else { rest },

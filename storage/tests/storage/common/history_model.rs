@@ -150,6 +150,15 @@ impl HistoryModel {
                     draft.reads = draft.reads.and(state.map(drop));
                     OpAnswer::Found(state.map(|state| find(state, get)).unwrap_or_default())
                 }
+                Operation::Increment { key, by } => {
+                    let old = draft.state.get(key);
+                    let count = old.map_or(Ok(0), |old| String::from_utf8_lossy(&old.value).parse::<i128>());
+                    let sum = count.map_err(|_| Refusal::NotAnInteger)? + i128::from(*by);
+                    let (value, lease) =
+                        (i64::try_from(sum).map_err(|_| Refusal::Overflow)?, old.and_then(|old| old.lease));
+                    self.write(draft, key, Some(value.to_string().into()), lease);
+                    OpAnswer::Incremented { value }
+                }
                 Operation::Txn(nested) => OpAnswer::Txn(self.run(draft, nested)?),
             };
             results.push((self.current() + u64::from(!draft.events.is_empty()), answer));
@@ -222,6 +231,9 @@ impl Dice {
     }
 
     fn value(&mut self) -> Value {
+        if self.one_in(4) {
+            return self.below(9).to_string().into();
+        }
         vec![b'v'; self.below(4) as usize * 300].into()
     }
 
@@ -273,6 +285,7 @@ impl Dice {
         match self.below(12) {
             0 => Operation::Txn(self.txn(model)),
             1 | 2 => Operation::Delete { keys: self.keys(), with_before },
+            7 => Operation::Increment { key: self.key(), by: [-3, 1, i64::MAX][self.below(3) as usize] },
             3..7 => {
                 let lease = match self.below(5) {
                     0 => Attach::Unchanged,
