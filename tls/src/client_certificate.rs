@@ -9,9 +9,10 @@ use std::time::Duration;
 
 use rustls::pki_types::CertificateDer;
 
-use crate::client_authorities::{ClientAuthorities, Holder, Unusable};
+use crate::client_authorities::{ClientAuthorities, Holder};
 use crate::client_trust::ClientTrust;
 use crate::fields::Fields;
+use crate::unusable::Unusable;
 
 pub struct ClientCertificate {
     trust: Arc<ClientTrust>,
@@ -24,7 +25,7 @@ pub struct ClientCertificate {
 struct Verdict {
     holder: Result<Holder, Unusable>,
     authorities: Arc<ClientAuthorities>,
-    /// Unix seconds in which no certificate of the chain begins or ends.
+    /// Unix seconds in which no certificate of the chain or of an authority begins or ends.
     seconds: Range<u64>,
 }
 
@@ -48,7 +49,8 @@ impl ClientCertificate {
         let holder = authorities.verify(&self.chain, Duration::from_secs(second));
         let holder = holder.and_then(|holder| self.is_proven.then_some(holder).ok_or(Unusable::Unproven));
         let fields = self.chain.iter().filter_map(|certificate| Fields::of(certificate).ok());
-        let changes = fields.flat_map(|fields| [fields.not_before.as_secs(), fields.not_after.as_secs() + 1]);
+        let changes =
+            fields.flat_map(|fields| fields.changes()).chain(authorities.foreign.changes.iter().copied());
         let seconds = changes.fold(0..u64::MAX, |seconds, change| match change <= second {
             true => seconds.start.max(change)..seconds.end,
             false => seconds.start..seconds.end.min(change),

@@ -10,6 +10,7 @@ use rcgen::{CertificateParams, DnType, ExtendedKeyUsagePurpose};
 use rustls::{DistinguishedName, RootCertStore};
 use vaultdb_kv::{unix_ms, ClusterSecrets, Token};
 
+use crate::authorities::Authorities;
 use crate::authority::{common_name, Authority};
 use crate::client_authorities::{unit_of_hash, ClientAuthorities};
 use crate::error::TlsError;
@@ -44,12 +45,13 @@ impl ClientTrust {
     /// # Errors
     /// If the file cannot be used.
     pub fn open(secrets: &ClusterSecrets, file: Option<&Path>) -> Result<Arc<Self>, TlsError> {
-        let (mut own, mut of_nodes) = (RootCertStore::empty(), RootCertStore::empty());
+        let (mut own, mut of_nodes) = (Vec::new(), RootCertStore::empty());
         for secret in secrets.all() {
-            own.add(Authority::derive_for_clients(secret)?.certificate().clone())?;
+            own.push(Authority::derive_for_clients(secret)?.certificate().clone());
             of_nodes.add(Authority::derive(secret)?.certificate().clone())?;
         }
-        let foreign = file.map_or_else(|| Ok(RootCertStore::empty()), |file| load(file, &of_nodes))?;
+        let own = Authorities::new(own)?;
+        let foreign = file.map_or_else(|| Ok(Authorities::new(Vec::new())?), |file| load(file, &of_nodes))?;
         let trust = Arc::new(Self {
             issuer: Authority::derive_for_clients(secrets.current())?,
             of_nodes,
@@ -66,7 +68,7 @@ impl ClientTrust {
     pub fn reload(&self) {
         let (Some(file), current) = (&self.file, self.current()) else { return };
         match load(file, &self.of_nodes) {
-            Ok(foreign) if foreign.roots == current.foreign.roots => {}
+            Ok(foreign) if foreign.certificates == current.foreign.certificates => {}
             Ok(foreign) => {
                 log::info!("{}: the new authorities for clients are in use", file.display());
                 *self.current.write() = Arc::new(ClientAuthorities { own: current.own.clone(), foreign });
@@ -99,14 +101,15 @@ impl ClientTrust {
 }
 
 /// Leaves out the authorities of the nodes: the file may be a copy of the cluster's `ca.pem`.
-fn load(file: &Path, of_nodes: &RootCertStore) -> Result<RootCertStore, TlsError> {
-    let mut store = RootCertStore::empty();
-    for certificate in certificates(file, &read(file)?)? {
-        store.add(certificate).map_err(|e| failed(file, e))?;
-    }
+fn load(file: &Path, of_nodes: &RootCertStore) -> Result<Authorities, TlsError> {
     let keys: Vec<_> = of_nodes.roots.iter().map(|root| &root.subject_public_key_info).collect();
-    store.roots.retain(|root| !keys.contains(&&root.subject_public_key_info));
-    if store.roots.iter().map(|root| root.subject.len() + NAME_OVERHEAD_BYTES).sum::<usize>()
+    let mut listed = certificates(file, &read(file)?)?;
+    listed.retain(|listed| {
+        !webpki::anchor_from_trusted_cert(listed)
+            .is_ok_and(|root| keys.contains(&&root.subject_public_key_info))
+    });
+    let authorities = Authorities::new(listed).map_err(|e| failed(file, e))?;
+    if authorities.store.roots.iter().map(|root| root.subject.len() + NAME_OVERHEAD_BYTES).sum::<usize>()
         > NAMES_BYTES_MAX
     {
         let reason = format!(
@@ -114,5 +117,5 @@ fn load(file: &Path, of_nodes: &RootCertStore) -> Result<RootCertStore, TlsError
         );
         return Err(failed(file, reason));
     }
-    Ok(store)
+    Ok(authorities)
 }

@@ -1,34 +1,72 @@
 //! The certificates of a node that runs in etcd's place. All of them come from files of the operator (ADR 48).
 //!
 //! Invariant: a peer has shown a certificate for servers from the authority of the peers, whichever side has connected. So the
-//! certificate of a client does not make a peer, even if one authority issues both.
+//! certificate of a client does not make a peer, even if one authority issues both. [`PeerCertificate::check`] adds the rules of etcd.
 
-use std::path::{Path, PathBuf};
+use std::net::IpAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, Resumption};
-use rustls::crypto::{verify_tls12_signature, verify_tls13_signature, WebPkiSupportedAlgorithms};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::ParsedCertificate;
 use rustls::{
-    ClientConfig, DigitallySignedStruct, DistinguishedName, Error, RootCertStore, ServerConfig,
+    CertificateError, ClientConfig, DigitallySignedStruct, DistinguishedName, Error, ServerConfig,
     SignatureScheme,
 };
 use vaultdb_client::tls::provider;
 
+use crate::authorities::{verify_tls12_signature, verify_tls13_signature, Authorities, Purpose};
+use crate::cipher_suites::CipherSuites;
 use crate::error::TlsError;
+use crate::host_names::{is_for_caller, is_for_host};
 use crate::own_key::OwnKey;
 use crate::pem_file::{certificates, failed, read};
+use crate::restrictions::Restrictions;
+use crate::unusable::Unusable;
 
 /// For the ports of clients. The files are read again while the node runs.
 ///
 /// # Errors
 /// If they cannot be used.
-pub fn server_from_files(certificate: PathBuf, key: PathBuf) -> Result<Arc<ServerConfig>, TlsError> {
-    let builder = ServerConfig::builder_with_provider(provider()).with_safe_default_protocol_versions()?;
+pub fn server_from_files(
+    certificate: PathBuf,
+    key: PathBuf,
+    suites: &CipherSuites,
+) -> Result<Arc<ServerConfig>, TlsError> {
+    let builder =
+        ServerConfig::builder_with_provider(suites.0.clone()).with_safe_default_protocol_versions()?;
     Ok(builder.with_no_client_auth().with_cert_resolver(OwnKey::open_pair(certificate, key)?).into())
+}
+
+/// Whom a node takes for a peer.
+#[derive(Debug)]
+pub struct PeerRules {
+    pub authority: PathBuf,
+    pub restrictions: Restrictions,
+    /// Whether a caller needs a certificate for its own address.
+    pub checks_address: bool,
+    /// Whether the cluster comes from release 0.5.0, which checked only the signatures, dates and purposes below the authority.
+    pub is_upgraded: bool,
+}
+
+/// The other end of a connection.
+#[derive(Debug)]
+pub enum Side {
+    Calling(IpAddr),
+    /// With the host that this node has dialled.
+    Called(String),
+}
+
+/// Why etcd would refuse a peer.
+#[derive(Debug)]
+pub struct Flaw {
+    pub reason: String,
+    /// Whether the cluster may have run with this flaw before its upgrade.
+    pub was_accepted: bool,
 }
 
 /// What a node shows to its peers, and whom it takes for one.
@@ -36,6 +74,7 @@ pub fn server_from_files(certificate: PathBuf, key: PathBuf) -> Result<Arc<Serve
 pub struct PeerCertificate {
     pub server: Arc<ServerConfig>,
     pub client: Arc<ClientConfig>,
+    peers: Arc<Peers>,
 }
 
 impl PeerCertificate {
@@ -43,49 +82,111 @@ impl PeerCertificate {
     ///
     /// # Errors
     /// If the files cannot be used.
-    pub fn open(certificate: PathBuf, key: PathBuf, authority: &Path) -> Result<Self, TlsError> {
-        let mut roots = RootCertStore::empty();
-        for root in certificates(authority, &read(authority)?)? {
-            roots.add(root).map_err(|e| failed(authority, e))?;
-        }
-        let peers = Arc::new(Peers { roots, algorithms: provider().signature_verification_algorithms });
+    pub fn open(
+        certificate: PathBuf,
+        key: PathBuf,
+        suites: &CipherSuites,
+        rules: PeerRules,
+    ) -> Result<Self, TlsError> {
+        let file = &rules.authority;
+        let authorities = Authorities::new(certificates(file, &read(file)?)?).map_err(|e| failed(file, e))?;
+        let peers = Arc::new(Peers { authorities, rules });
         let key = OwnKey::open_pair(certificate.clone(), key)?;
         if let [own, issuers @ ..] = &key.current().cert[..] {
             // A single node has no peers, and must start even so.
-            if let Err(error) = peers.verify(own, issuers, UnixTime::now()) {
-                log::warn!("{}: other nodes will refuse this certificate: {error}", certificate.display());
+            if let Err(error) = peers.verify_for(&[Purpose::Server, Purpose::Client], own, issuers) {
+                log::warn!("{}: other nodes will refuse this certificate: it {error}", certificate.display());
             }
         }
         // TLS 1.2 lets a node notice that its peer is an old etcd.
-        let server = ServerConfig::builder_with_provider(provider()).with_safe_default_protocol_versions()?;
+        let server =
+            ServerConfig::builder_with_provider(suites.0.clone()).with_safe_default_protocol_versions()?;
         let mut server = server.with_client_cert_verifier(peers.clone()).with_cert_resolver(key.clone());
-        let client = ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions()?;
+        let client =
+            ClientConfig::builder_with_provider(suites.0.clone()).with_safe_default_protocol_versions()?;
         let mut client =
-            client.dangerous().with_custom_certificate_verifier(peers).with_client_cert_resolver(key);
+            client.dangerous().with_custom_certificate_verifier(peers.clone()).with_client_cert_resolver(key);
         // A resumed session would outlive the certificate that it began with.
         server.send_tls13_tickets = 0;
         client.resumption = Resumption::disabled();
         client.enable_sni = false;
-        Ok(Self { server: server.into(), client: client.into() })
+        Ok(Self { server: server.into(), client: client.into(), peers })
+    }
+
+    /// Judges the certificates that a peer has shown in a successful handshake. It may wait for a file or a name server.
+    ///
+    /// # Errors
+    /// [`Flaw`].
+    pub async fn check(&self, chain: Vec<CertificateDer<'static>>, side: Side) -> Result<(), Flaw> {
+        let host = match &side {
+            Side::Calling(ip) => ip.to_string(),
+            Side::Called(host) => host.clone(),
+        };
+        let flaw = |reason, was_accepted| Flaw {
+            reason: format!("the certificate of the peer at {host} {reason}"),
+            was_accepted,
+        };
+        let rules = &self.peers.rules;
+        rules.restrictions.check(&chain).await.map_err(|reason| flaw(reason, false))?;
+        self.peers.check_side(&chain, side).await.map_err(|reason| flaw(reason, rules.is_upgraded))
     }
 }
 
 #[derive(Debug)]
 struct Peers {
-    roots: RootCertStore,
-    algorithms: WebPkiSupportedAlgorithms,
+    authorities: Authorities,
+    rules: PeerRules,
 }
 
 impl Peers {
-    /// Names are not checked. Whoever has such a certificate could call as a peer anyway.
+    /// This part belongs to the handshake.
     fn verify(
         &self,
         own: &CertificateDer<'_>,
         issuers: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<(), Error> {
-        let own = ParsedCertificate::try_from(own)?;
-        verify_server_cert_signed_by_trust_anchor(&own, &self.roots, issuers, now, self.algorithms.all)
+        match self.verify_for(&[Purpose::Server], own, issuers) {
+            Ok(()) => Ok(()),
+            Err(Unusable::Issuer(_)) if self.rules.is_upgraded => {
+                let (own, algorithms) =
+                    (ParsedCertificate::try_from(own)?, provider().signature_verification_algorithms.all);
+                verify_server_cert_signed_by_trust_anchor(
+                    &own,
+                    &self.authorities.store,
+                    issuers,
+                    now,
+                    algorithms,
+                )
+            }
+            Err(Unusable::OtherAuthority | Unusable::OfAuthority) => {
+                Err(CertificateError::UnknownIssuer.into())
+            }
+            Err(reason) => Err(Error::General(format!("the certificate of the peer {reason}"))),
+        }
+    }
+
+    fn verify_for(
+        &self,
+        purposes: &[Purpose],
+        own: &CertificateDer<'_>,
+        issuers: &[CertificateDer<'_>],
+    ) -> Result<(), Unusable> {
+        let now = Duration::from_secs(UnixTime::now().as_secs());
+        purposes.iter().try_for_each(|purpose| self.authorities.verify(own, issuers, *purpose, now))
+    }
+
+    async fn check_side(&self, chain: &[CertificateDer<'static>], side: Side) -> Result<(), String> {
+        let (own, issuers) = chain.split_first().ok_or("is missing")?;
+        let purpose = if matches!(side, Side::Calling(_)) { Purpose::Client } else { Purpose::Server };
+        self.verify_for(&[purpose], own, issuers).map_err(|reason| reason.to_string())?;
+        match side {
+Side::Called(host) if !is_for_host(own, &host) => Err("is for another host: add this one to its subjectAltName".into()),
+Side::Calling(ip) if self.rules.checks_address && !is_for_caller(own.clone(), ip).await => {
+Err("is for another address: add this one to its subjectAltName, or use --peer-skip-client-san-verification".into())
+}
+_ => Ok(()),
+}
     }
 }
 
@@ -98,7 +199,7 @@ macro_rules! verify_signatures {
             certificate: &CertificateDer<'_>,
             signature: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
-            verify_tls12_signature(message, certificate, signature, &self.algorithms)
+            verify_tls12_signature(message, certificate, signature)
         }
 
         fn verify_tls13_signature(
@@ -107,11 +208,11 @@ macro_rules! verify_signatures {
             certificate: &CertificateDer<'_>,
             signature: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
-            verify_tls13_signature(message, certificate, signature, &self.algorithms)
+            verify_tls13_signature(message, certificate, signature)
         }
 
         fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-            self.algorithms.supported_schemes()
+            provider().signature_verification_algorithms.supported_schemes()
         }
     };
 }

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use der::DateTime;
 use rustls::pki_types::CertificateDer;
 
+use crate::date::date;
 use crate::fields::Fields;
 
 const WARNING_MAX: Duration = Duration::from_secs(30 * 24 * 60 * 60);
@@ -21,23 +21,19 @@ pub struct Expiry {
 impl Expiry {
     /// Of the certificate that expires first. `None` if none has dates that can be read.
     pub(crate) fn of_chain(chain: &[CertificateDer<'_>]) -> Option<Self> {
-        let each = chain.iter().filter_map(|certificate| Self::of(certificate).ok());
+        let each = chain.iter().filter_map(|certificate| Self::of(certificate));
         each.reduce(|a, b| Self { at: a.at.min(b.at), warn_from: a.warn_from.min(b.warn_from) })
     }
 
-    fn of(certificate: &[u8]) -> der::Result<Self> {
-        let Fields { not_before: from, not_after: at, .. } = Fields::of(certificate)?;
-        Ok(Self { at, warn_from: at - (at.saturating_sub(from) / WARNING_SHARE).min(WARNING_MAX) })
+    fn of(certificate: &[u8]) -> Option<Self> {
+        let Fields { not_before: from, not_after: at, .. } = Fields::of(certificate).ok()?;
+        Some(Self { at, warn_from: at - (at.saturating_sub(from) / WARNING_SHARE).min(WARNING_MAX) })
     }
 
     /// Such as `2030-01-31T12:00:00Z`.
     pub fn date(&self) -> String {
         date(self.at)
     }
-}
-
-pub(crate) fn date(since_epoch: Duration) -> String {
-    DateTime::from_unix_duration(since_epoch).unwrap_or(DateTime::INFINITY).to_string()
 }
 
 #[cfg(test)]

@@ -1,74 +1,58 @@
 //! The fields of a certificate that rustls does not offer (RFC 5280, section 4.1). Nothing here verifies them.
-//!
-//! Only these are decoded. A parser of whole certificates, such as x509-cert, fails on a date before 1970, which etcd accepts.
 
 use std::time::Duration;
 
-use der::asn1::{AnyRef, GeneralizedTime, UtcTime};
-use der::{Decode, Reader, SliceReader, Tag, Tagged};
+use x509_parser::asn1_rs::Tag;
+use x509_parser::prelude::{AttributeTypeAndValue, FromDer, GeneralName, X509Certificate};
 
-/// The contents of the object identifiers 2.5.4.3 and 2.5.4.11.
-pub const COMMON_NAME: &[u8] = &[0x55, 4, 3];
-pub const ORGANIZATIONAL_UNIT: &[u8] = &[0x55, 4, 11];
+use crate::unusable::Unusable;
 
 pub struct Fields<'a> {
-    pub is_version_1: bool,
-    /// Since the Unix epoch.
+    /// Since the Unix epoch, to which earlier dates are raised.
     pub not_before: Duration,
     pub not_after: Duration,
-    subject: AnyRef<'a>,
+    pub parsed: X509Certificate<'a>,
 }
 
 impl<'a> Fields<'a> {
-    pub fn of(certificate: &'a [u8]) -> der::Result<Self> {
-        let signed: AnyRef<'_> = SliceReader::new(AnyRef::from_der(certificate)?.value())?.decode()?;
-        let mut fields = SliceReader::new(signed.value())?;
-        // Version 1 leaves the version out. The serial number, the algorithm and the issuer follow.
-        let is_version_1 = !Tag::peek(&fields)?.is_context_specific();
-        for _ in 0..3 + usize::from(!is_version_1) {
-            fields.tlv_bytes()?;
-        }
-        let mut validity = SliceReader::new(fields.decode::<AnyRef<'_>>()?.value())?;
-        // Only a date before 1970 cannot be read.
-        let not_before = time(validity.decode()?).unwrap_or_default();
-        let not_after = time(validity.decode()?)?;
-        Ok(Self { is_version_1, not_before, not_after, subject: fields.decode()? })
+    pub fn of(certificate: &'a [u8]) -> Result<Self, Unusable> {
+        let (_, parsed) = X509Certificate::from_der(certificate).map_err(Unusable::other)?;
+        let dates = [parsed.validity.not_before, parsed.validity.not_after];
+        let [not_before, not_after] =
+            dates.map(|date| Duration::from_secs(date.timestamp().max(0).cast_unsigned()));
+        Ok(Self { not_before, not_after, parsed })
     }
 
-    /// A part of the subject. Of several, the last one counts, as in etcd.
-    pub fn attribute(&self, kind: &[u8]) -> der::Result<Option<String>> {
-        let (mut sets, mut found) = (SliceReader::new(self.subject.value())?, None);
-        while !sets.is_finished() {
-            let mut set = SliceReader::new(sets.decode::<AnyRef<'_>>()?.value())?;
-            while !set.is_finished() {
-                let mut pair = SliceReader::new(set.decode::<AnyRef<'_>>()?.value())?;
-                if pair.decode::<AnyRef<'_>>()?.value() == kind {
-                    found = Some(text(pair.decode()?)?);
-                }
-            }
-        }
-        Ok(found)
+    /// The Unix seconds at which it becomes valid and invalid.
+    pub fn changes(&self) -> [u64; 2] {
+        [self.not_before.as_secs(), self.not_after.as_secs() + 1]
+    }
+
+    /// Of several, the last one counts, as in etcd. It is empty if there is none, and `None` if it is no text.
+    pub fn common_name(&self) -> Option<String> {
+        self.parsed.subject.iter_common_name().last().map_or(Some(String::new()), text)
+    }
+
+    pub fn organizational_unit(&self) -> Option<String> {
+        self.parsed.subject.iter_organizational_unit().last().and_then(text)
+    }
+
+    pub fn alternative_names(&self) -> Result<&[GeneralName<'a>], Unusable> {
+        let names = self.parsed.subject_alternative_name().map_err(Unusable::other)?;
+        Ok(names.map_or(&[], |names| &names.value.general_names))
     }
 }
 
-fn time(field: AnyRef<'_>) -> der::Result<Duration> {
-    match field.tag() {
-        Tag::UtcTime => field.decode_as().map(|time: UtcTime| time.to_unix_duration()),
-        _ => field.decode_as().map(|time: GeneralizedTime| time.to_unix_duration()),
-    }
-}
-
-fn text(field: AnyRef<'_>) -> der::Result<String> {
-    let bytes = field.value();
-    let text = match field.tag() {
+fn text(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
+    let bytes = attribute.as_slice();
+    match attribute.attr_value().tag() {
         Tag::Utf8String | Tag::PrintableString | Tag::Ia5String | Tag::TeletexString => {
             String::from_utf8(bytes.to_vec()).ok()
         }
         Tag::BmpString => {
             let units = bytes.chunks(2).map(|unit| unit.try_into().ok().map(u16::from_be_bytes));
-            units.collect::<Option<Vec<_>>>().and_then(|units| String::from_utf16(&units).ok())
+            String::from_utf16(&units.collect::<Option<Vec<_>>>()?).ok()
         }
         _ => None,
-    };
-    text.ok_or_else(|| field.tag().value_error().into())
+    }
 }

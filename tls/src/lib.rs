@@ -1,26 +1,36 @@
 //! Certificates, and how nodes prove with them who they are. docs/adr/0015-node-certificates.md says why they need no signing
 //! requests. The files `client_*` are about the certificates of clients (docs/adr/0031-client-certificates.md).
 
+mod authorities;
 mod authority;
 mod certificates;
+mod cipher_suites;
 mod client_authorities;
 mod client_certificate;
 #[cfg(test)]
 mod client_tests;
 mod client_trust;
+mod date;
 mod error;
 mod etcd_certificates;
 mod expiry;
 mod fields;
+mod host_names;
 mod issued_key;
 mod own_key;
 mod pem_file;
+mod restrictions;
+mod unusable;
 
+pub use authorities::{verify_tls12_signature, verify_tls13_signature};
 pub use certificates::Certificates;
-pub use client_authorities::{Holder, Unusable};
+pub use cipher_suites::CipherSuites;
+pub use client_authorities::Holder;
 pub use client_certificate::ClientCertificate;
 pub use client_trust::{ClientTrust, IssuedCertificate};
 pub use error::TlsError;
-pub use etcd_certificates::{server_from_files, PeerCertificate};
+pub use etcd_certificates::{server_from_files, Flaw, PeerCertificate, PeerRules, Side};
 pub use expiry::Expiry;
 pub use own_key::OwnCertificate;
+pub use restrictions::Restrictions;
+pub use unusable::Unusable;

@@ -9,11 +9,12 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
-use rustls::SignatureScheme;
+use rustls::{InconsistentKeys, SignatureScheme};
 use vaultdb_client::tls::provider;
 use webpki::EndEntityCert;
 
 use crate::error::TlsError;
+use crate::fields::Fields;
 use crate::pem_file::{certificates, check_regularly, failed, read};
 
 /// Files in PEM.
@@ -116,7 +117,13 @@ fn load(files: &OwnCertificate, authorities: &[CertificateDer<'static>]) -> Resu
         })?;
         chain.push(authority.clone());
     }
-    CertifiedKey::from_der(chain, key, &provider()).map_err(|e| failed(&files.key, e))
+    // rustls would compare the two keys, but it cannot read a certificate of version 1.
+    let key = provider().key_provider.load_private_key(key).map_err(|e| failed(&files.key, e))?;
+    let certified = Fields::of(&chain[0]).map_err(|e| failed(&files.certificate, e))?.parsed.subject_pki.raw;
+    if key.public_key().is_some_and(|public| *public != *certified) {
+        return Err(failed(&files.key, rustls::Error::from(InconsistentKeys::KeyMismatch)));
+    }
+    Ok(CertifiedKey::new(chain, key))
 }
 
 #[cfg(test)]
