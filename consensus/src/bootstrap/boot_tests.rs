@@ -6,6 +6,7 @@ use std::fs;
 use std::io;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use serde_json::Value;
 use tempfile::TempDir;
@@ -25,6 +26,7 @@ fn options(dir: &Path) -> BootOptions {
     let raft = raft_listener.local_addr().unwrap().to_string();
     let node = NodeOptions {
         data_dir: Some(dir.to_owned()),
+        mode: NodeMode::Native,
         site: Default::default(),
         raft: RaftOptions {
             timing: Timing {
@@ -52,19 +54,7 @@ fn options(dir: &Path) -> BootOptions {
         disk_budget: Default::default(),
         faults: Default::default(),
     };
-    BootOptions {
-        node,
-        name: "a".into(),
-        addr: MemberAddr { raft, http: "127.0.0.1:1".into() },
-        join: Vec::new(),
-        form: None,
-        learner: false,
-        raft_listeners: vec![raft_listener],
-        peer_certificate: None,
-        rebuild_after_corruption: true,
-        cluster_secrets: None,
-        certificates: None,
-    }
+    BootOptions::new(node, "a".into(), MemberAddr { raft, http: "127.0.0.1:1".into() }, vec![raft_listener])
 }
 
 async fn until(mut condition: impl FnMut() -> bool) {
@@ -183,7 +173,5 @@ async fn corrupt_data_stay_without_a_majority() {
     assert!(matches!(refused, BootError::Unfit(_)), "{refused:?}");
     let text = refused.to_string();
     assert!(text.contains("127.0.0.1:2: ") && text.contains("More than half of the nodes"), "{text}");
-    let mut after = files(dir);
-    assert!(after.remove(&dir.join("quarantine.json")).is_some());
-    assert!(after == before, "the data were changed");
+    assert!(files(dir) == before, "the data were changed");
 }

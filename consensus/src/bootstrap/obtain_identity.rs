@@ -1,20 +1,48 @@
-//! Which node of which cluster starts: the one on disk, or a new one that founds, forms or joins a cluster.
+//! Takes the steps that [`decide`] chooses, until the node is a member of a cluster.
 //!
-//! Invariant: an identity is complete on disk before the node answers anyone under it.
+//! Invariant: an identity is on disk before the node accepts a plan or asks to join under it.
 
+use std::future::Future;
 use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
-use vaultdb_client::JoinRequest;
-use vaultdb_kv::pinned_path::as_given;
+use futures::future::BoxFuture;
+use log::Level;
+use tokio::task::{spawn_blocking, JoinHandle};
+use tokio::time::{sleep, timeout};
+use vaultdb_kv::{Backoff, NodeId};
 
-use crate::bootstrap::discover::{discover, tell_founders, Discovered};
-use crate::bootstrap::error::BootError;
-use crate::bootstrap::join_cluster::{join_cluster, Target};
-use crate::bootstrap::options::{BootOptions, FormOptions};
-use crate::bootstrap::staged_restore;
+use super::decision::{decide, Proposal, Step};
+use super::directory::{damaged, examine, finish_join, record_force, Found};
+use super::error::BootError;
+use super::facts::{Answer, Cluster, Directory, Donor, Entry, Facts, Peer};
+use super::formation::Formation;
+use super::heal::{fetch_snapshot, settle, Need};
+use super::inquiry::Inquiry;
+use super::join_cluster::Join;
+use super::obstacle::{Notice, Obstacle};
+use super::options::BootOptions;
+use super::stage;
 use crate::identity::Identity;
-use crate::repair::quarantine::{self, Rebuild};
-use crate::{create_log, Stores};
+use crate::offline::Survivor;
+use crate::other_clusters::OtherClusters;
+use crate::repair::quarantine::{self, QUARANTINED};
+use crate::transport::hello::JoinRefusal;
+use crate::transport::Accept;
+use crate::{StartError, Stores};
+
+/// A pause separates two rounds over all peers. A peer that starts ends it.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(25), Duration::from_millis(500));
+/// Shortest wait between two rounds, however often peers call.
+const ROUND_INTERVAL_MIN: Duration = Duration::from_millis(5);
+/// How long a node with damaged data waits for a majority of the others, which may be starting as well. Its next start asks again.
+const MAJORITY_WAIT_MAX: Duration = Duration::from_secs(10);
+/// A node with a damaged state asks each member this often for a new one. It is rebuilt afterwards, or asks again at its next start.
+const FETCH_ROUNDS_MAX: u32 = 10;
+const FETCH_PAUSE: Duration = Duration::from_millis(500);
+/// How long a conflict may last. A node that lost its disk has one until the leader misses its former process, after 2 s.
+const CONFLICT_WAIT_MAX: Duration = Duration::from_secs(5);
 
 pub(super) struct Origin {
     pub identity: Identity,
@@ -24,171 +52,330 @@ pub(super) struct Origin {
     pub stores: Option<Stores>,
 }
 
-impl From<Identity> for Origin {
-    fn from(identity: Identity) -> Self {
-        Origin { identity, founding: false, stores: None }
-    }
+enum Outcome {
+    /// The identity is complete and durable.
+    IsMember {
+        founding: bool,
+    },
+    /// The directory must be examined again.
+    Changed,
+    Waits,
 }
 
-/// The identity on disk. A new node first founds, forms or joins a cluster.
-pub(super) async fn obtain_identity(options: &BootOptions) -> Result<Origin, BootError> {
-    let dir = options.node.data_dir.as_deref();
-    dir.map_or(Ok(()), staged_restore::clean_up)?;
-    let mut identity = match dir.map(|dir| Identity::load(dir, &options.name)).transpose()?.flatten() {
-        Some(known) if known.recovering_from.is_some() => {
-            return Err(BootError::Failed(
-                "vaultdb recover did not finish: run vaultdb recover again".into(),
-            ));
-        }
-        Some(known) if known.node_id.is_some() => {
-            note_unused_restore(options, "this node has its data");
-            return Ok(known.into());
-        }
-        // The node was restarted before it had joined, and asks again as the same instance.
-        Some(known) if !options.join.is_empty() || options.form.is_some() => known,
-        Some(_) => {
-            let reason =
-                "this node was started to join a cluster and has not joined yet: start it with -join or \
-                          --bootstrap-expect";
-            return Err(BootError::Failed(reason.into()));
-        }
-        None => {
-            dir.map_or(Ok(()), refuse_orphaned_data)?;
-            Identity::new(&options.name)
-        }
-    };
-    if let Some(dir) = dir {
-        make_log(dir, options)?;
-    }
-    if let Some(form) = &options.form {
-        save(&identity, options)?;
-        return form_cluster(options, form, identity).await;
-    }
-    if options.join.is_empty() {
-        identity.bootstrap();
-    } else {
-        save(&identity, options)?;
-        join(&mut identity, options, Target { members: options.join.clone(), cluster_id: None }).await?;
-    }
-    save(&identity, options)?;
-    Ok(identity.into())
-}
-
-/// A new node id in the same cluster, for a node whose data was set aside.
-pub(super) async fn rejoin(options: &BootOptions, dir: &Path, rebuild: Rebuild) -> Result<Origin, BootError> {
-    let mut identity = match Identity::load(dir, &options.name)? {
-        Some(known) => known,
-        None => {
-            make_log(dir, options)?;
-            Identity::new(&options.name)
-        }
-    };
-    if identity.node_id.is_none() {
-        identity.save(dir)?;
-        log::warn!(
-            "rebuilding this node from {}; it was node {} of cluster {}, and its old data is in {}/. This needs a \
-             leader: if more than half of the nodes are corrupt, see docs/recovery.md, \"Corrupt data\"",
-            rebuild.peers.join(", "),
-            rebuild.former_id.map_or("?".into(), |id| id.to_string()),
-            rebuild.cluster_id,
-            quarantine::QUARANTINED
-        );
-        let target = Target { members: rebuild.peers, cluster_id: Some(rebuild.cluster_id) };
-        join(&mut identity, options, target).await?;
-        identity.save(dir)?;
-    }
-    quarantine::joined(dir)?;
-    Ok(identity.into())
-}
-
-/// Forms a cluster with other new nodes, or joins the one that a peer belongs to.
-async fn form_cluster(
+pub(super) async fn obtain_identity(
     options: &BootOptions,
-    form: &FormOptions,
-    mut identity: Identity,
+    mut need: Option<Need>,
 ) -> Result<Origin, BootError> {
-    let node = options.node.clone();
-    // A restore replaces the stores.
-    let opening = form.restorer.is_none().then(|| tokio::task::spawn_blocking(move || Stores::open(&node)));
-    let link = options.newcomer_link()?;
-    let founding = match discover(options, form, &identity, &link).await? {
-        Discovered::Restored => {
-            let dir = options.node.data_dir.as_deref();
-            let restored = dir.map(|dir| Identity::load(dir, &options.name)).transpose()?.flatten();
-            identity = restored.ok_or_else(|| BootError::Unfit("the restore left no identity".into()))?;
-            false
+    let mut found = need.as_ref().map_or_else(|| examine(options), |need| damaged(options, need))?;
+    if let Directory::Member { was_forced } = found.directory {
+        options.note_unused_restore("this node has its data");
+        if was_forced && options.forces {
+            log::warn!("ignoring --force-new-cluster, which the last start had, too. To use it again, start once without it");
         }
-        Discovered::Existing => {
-            note_unused_restore(options, "a peer belongs to a cluster, which this node joins");
-            join(&mut identity, options, Target { members: form.peers.clone(), cluster_id: None }).await?;
-            save(&identity, options)?;
-            false
+    }
+    loop {
+        let mut start = Start::new(options, found, need.take())?;
+        if let Outcome::IsMember { founding } = start.run().await? {
+            return Ok(Origin { stores: start.take_stores().await?, identity: start.identity, founding });
         }
-        Discovered::New { plan, is_proposer } => {
-            if !identity.found(plan.clone()) {
-                return Err(BootError::Failed("the cluster was formed without this node".into()));
+        found = examine(options)?;
+    }
+}
+
+/// Answers on the Raft port only during other work.
+struct Port(BoxFuture<'static, ()>);
+
+impl Port {
+    async fn during<T>(&mut self, work: impl Future<Output = T>) -> T {
+        tokio::select! {
+            biased;
+            done = work => done,
+            () = &mut self.0 => unreachable!("the port accepts connections for ever"),
+        }
+    }
+}
+
+struct Start<'a> {
+    options: &'a BootOptions,
+    facts: Facts,
+    identity: Identity,
+    is_saved: bool,
+    given_peers: Vec<String>,
+    formation: Arc<Formation>,
+    port: Port,
+    opening: Option<JoinHandle<Result<Stores, StartError>>>,
+    backoff: Backoff,
+    conflict_since: Option<Instant>,
+    need: Option<Need>,
+    failed_fetches: u32,
+}
+
+impl<'a> Start<'a> {
+    fn new(
+        options: &'a BootOptions,
+        Found { directory, identity, peers }: Found,
+        need: Option<Need>,
+    ) -> Result<Self, BootError> {
+        let facts = options.facts(&identity.instance, directory);
+        let formation = Formation::new(facts.me.clone(), options.link(None)?);
+        let mut listener = options.raft_port()?;
+        listener.start().map_err(BootError::of_raft_port)?;
+        Ok(Self {
+            options,
+            facts,
+            identity,
+            is_saved: false,
+            given_peers: peers,
+            port: Port(Box::pin(formation.clone().serve(listener))),
+            formation,
+            opening: None,
+            backoff: BACKOFF,
+            conflict_since: None,
+            need,
+            failed_fetches: 0,
+        })
+    }
+
+    async fn run(&mut self) -> Result<Outcome, BootError> {
+        let is_damaged = matches!(self.facts.directory, Directory::Damaged { .. });
+        let end = Instant::now() + if is_damaged { MAJORITY_WAIT_MAX } else { self.options.founding_wait };
+        loop {
+            self.facts.has_waited = Instant::now() >= end;
+            self.facts.peers = self.ask_peers().await;
+            let step = decide(&self.facts);
+            let listens = step == Step::Listen;
+            self.prepare(&step)?;
+            match self.take(step).await? {
+                Outcome::Waits => {}
+                done => return Ok(done),
             }
-            save(&identity, options)?;
-            if is_proposer {
-                tell_founders(&link, &plan, &identity.instance);
-            }
-            is_proposer
+            let pause = if listens {
+                end.saturating_duration_since(Instant::now())
+            } else {
+                self.backoff.next_pause()
+            };
+            let woken = timeout(pause, self.formation.callers.news.notified());
+            self.port.during(async { drop(futures::join!(woken, sleep(ROUND_INTERVAL_MIN))) }).await;
         }
-    };
-    let stores = match opening {
-        Some(opening) => Some(opening.await.map_err(|e| BootError::Failed(e.to_string()))??),
-        None => None,
-    };
-    Ok(Origin { identity, founding, stores })
-}
-
-fn note_unused_restore(options: &BootOptions, reason: &str) {
-    // In etcd's place, each node has the same data, and only one of them restores it.
-    if options.addr.has_http_port() && options.form.as_ref().is_some_and(|form| form.restorer.is_some()) {
-        log::warn!("not restoring: {reason}. A restore needs all nodes empty; after one, remove the restore_* settings");
     }
-}
 
-async fn join(identity: &mut Identity, options: &BootOptions, target: Target) -> Result<(), BootError> {
-    let request = JoinRequest {
-        name: identity.name.clone(),
-        addr: options.addr.raft.clone(),
-        http_addr: options.addr.http.clone(),
-        instance: Some(identity.instance.clone()),
-        learner: options.learner,
-        versions: options.node.store.versions,
-    };
-    let (cluster_id, node_id) = join_cluster(options, &target, &request).await?;
-    (identity.cluster_id, identity.node_id) = (Some(cluster_id), Some(node_id));
-    Ok(())
-}
-
-fn save(identity: &Identity, options: &BootOptions) -> Result<(), BootError> {
-    options.node.data_dir.as_deref().map_or(Ok(()), |dir| Ok(identity.save(dir)?))
-}
-
-/// Comes before the identity, so that a member without a log has lost it.
-fn make_log(dir: &Path, options: &BootOptions) -> Result<(), BootError> {
-    match create_log(dir, options.node.log.clone())? {
-        true => Ok(()),
-        false => Err(orphaned(dir, "wal")),
+    async fn ask_peers(&mut self) -> Vec<Peer> {
+        let Self { options, formation, given_peers, facts, port, .. } = self;
+        // The proposer is starting consensus, and would answer only after that.
+        if let Some(plan) = formation.begun() {
+            let answer = Answer::Member(Cluster { plan, has_leader: false, roster: None });
+            return vec![Peer { address: "the proposer".into(), is_given: false, answer }];
+        }
+        let inquiry =
+            Inquiry { options, link: &formation.link, given: given_peers, callers: &formation.callers };
+        port.during(inquiry.ask_all(facts)).await
     }
-}
 
-/// A new cluster over data without an identity would hide what was lost.
-fn refuse_orphaned_data(dir: &Path) -> Result<(), BootError> {
-    // An empty log is fine: a crash before the identity was saved leaves one.
-    let has_files =
-        |name: &str| std::fs::read_dir(dir.join(name)).is_ok_and(|mut files| files.next().is_some());
-    match ["rocksdb", quarantine::QUARANTINED, quarantine::FIRST].into_iter().find(|name| has_files(name)) {
-        Some(name) => Err(orphaned(dir, name)),
-        None => Ok(()),
+    /// Makes durable what the step relies on.
+    fn prepare(&mut self, step: &Step) -> Result<(), BootError> {
+        if *step != Step::Force {
+            record_force(self.options)?;
+        }
+        let is_new =
+            matches!(self.facts.directory, Directory::Empty | Directory::Joining | Directory::Emptied { .. });
+        let involves_others = match step {
+            Step::Listen | Step::Found | Step::Refuse(_) => false,
+            Step::Propose(proposal) => proposal.voters.len() > 1 || !self.facts.me.restores,
+            _ => true,
+        };
+        if is_new && !self.is_saved && involves_others {
+            self.save()?;
+            if self.facts.directory == Directory::Empty {
+                self.facts.directory = Directory::Joining;
+            }
+            if matches!(self.facts.entry, Entry::Form { .. }) && !self.facts.me.has_data() {
+                let node = self.options.node.clone();
+                self.opening = Some(spawn_blocking(move || Stores::open(&node)));
+            }
+        }
+        self.formation.set_acceptable(if let Step::Accept(voters) = step {
+            Some(voters.clone())
+        } else {
+            None
+        });
+        Ok(())
     }
-}
 
-fn orphaned(dir: &Path, name: &str) -> BootError {
-    BootError::Corrupt(format!(
-        "{} contains {name}/ but no identity.json: restore the file, or empty the directory to join as a new node",
-        as_given(dir.display())
-    ))
+    async fn take(&mut self, step: Step) -> Result<Outcome, BootError> {
+        match step {
+            Step::Resume => Ok(Outcome::IsMember { founding: false }),
+            Step::Force => self.force().await,
+            Step::Fetch(donors) => self.fetch(&donors).await,
+            Step::SetAside => self.set_aside(),
+            Step::Listen => Ok(Outcome::Waits),
+            Step::Found => {
+                self.identity.bootstrap();
+                self.save().map(|()| Outcome::IsMember { founding: false })
+            }
+            Step::Propose(proposal) => self.propose(proposal).await,
+            Step::Accept(_) => Ok(self.wait("waiting to form a cluster: another node prepares it".into())),
+            Step::Begin(plan) => {
+                self.identity.found(plan);
+                self.save().map(|()| Outcome::IsMember { founding: false })
+            }
+            Step::Copy { cluster_id, id, source_id, source_address } => {
+                let member =
+                    Identity { cluster_id: Some(cluster_id), node_id: Some(id), ..self.identity.clone() };
+                self.copy(member, source_id, &source_address).await
+            }
+            Step::Join { cluster_id, through } => self.join(cluster_id, &through).await,
+            Step::Wait(obstacle) => {
+                let level = if obstacle.needs_operator() { Level::Warn } else { Level::Info };
+                Ok(self.report(level, obstacle.explain(&self.facts)))
+            }
+            Step::Refuse(obstacle @ Obstacle::NoMajority) => {
+                Err(BootError::Unfit(obstacle.explain(&self.facts).to_string()))
+            }
+            Step::Refuse(obstacle) => Err(BootError::Failed(obstacle.explain(&self.facts).to_string())),
+            Step::StartOver | Step::Withdraw { .. } => unreachable!("only a running node is a lone founder"),
+        }
+    }
+
+    async fn fetch(&mut self, donors: &[Donor]) -> Result<Outcome, BootError> {
+        let need = self.need.clone().expect("only a known need allows a fetch");
+        for donor in donors {
+            self.wait(format!("copying the state from {} to repair this node", donor.name));
+            match self.port.during(fetch_snapshot(self.options, self.dir()?, &need, donor)).await? {
+                Ok(()) => return Ok(Outcome::Changed),
+                Err(error) => log::warn!("cannot copy the state from {}: {error}", donor.name),
+            }
+        }
+        self.failed_fetches += 1;
+        if let Directory::Damaged { may_fetch, .. } = &mut self.facts.directory {
+            *may_fetch = self.failed_fetches < FETCH_ROUNDS_MAX;
+        }
+        self.port.during(sleep(FETCH_PAUSE)).await;
+        Ok(Outcome::Waits)
+    }
+
+    fn set_aside(&self) -> Result<Outcome, BootError> {
+        let dir = self.dir()?;
+        if let Some(need) = &self.need {
+            quarantine::mark(dir, &need.reason)?;
+        }
+        settle(dir, None)?;
+        quarantine::set_aside(dir, &self.options.name, &self.given_peers)?;
+        log::warn!("rebuilding this node under a new id; its old data is in {QUARANTINED}/");
+        Ok(Outcome::Changed)
+    }
+
+    async fn propose(&mut self, proposal: Proposal) -> Result<Outcome, BootError> {
+        let plan = match self.port.during(self.formation.propose(&proposal.voters)).await {
+            Ok(plan) => plan,
+            Err(reason) => return Ok(self.wait(format!("waiting to form a cluster: {reason}"))),
+        };
+        if self.facts.me.has_data() {
+            self.wait("restoring the data of the new cluster".into());
+            let restore = stage::restore(self.options, self.dir()?, self.facts.me.clone(), proposal);
+            return self.port.during(restore).await.map(|()| Outcome::Changed);
+        }
+        self.identity.found(plan.clone());
+        self.save()?;
+        self.formation.tell_founders(&plan);
+        Ok(Outcome::IsMember { founding: true })
+    }
+
+    async fn copy(
+        &mut self,
+        member: Identity,
+        source_id: NodeId,
+        source: &str,
+    ) -> Result<Outcome, BootError> {
+        if self.options.node.data_dir.is_none() {
+            return Ok(self.wait("waiting for the nodes with a data directory to elect a leader".into()));
+        }
+        drop(self.take_stores().await?);
+        self.wait(format!("copying the data from {source}"));
+        let copy = stage::copy(self.options, self.dir()?, member, (source_id, source));
+        let Err(error) = self.port.during(copy).await? else { return Ok(Outcome::Changed) };
+        log::warn!("cannot copy the data from {source}: {error} (retrying)");
+        Ok(Outcome::Waits)
+    }
+
+    /// The port does not answer meanwhile, so that the first call of the leader waits for consensus.
+    async fn join(&mut self, cluster_id: String, member: &str) -> Result<Outcome, BootError> {
+        let since = self.conflict_since.take().unwrap_or_else(Instant::now);
+        let is_conflict_final = since.elapsed() >= CONFLICT_WAIT_MAX;
+        let join = Join { options: self.options, me: &self.facts.me, cluster_id: &cluster_id, member };
+        let reason = match join.ask(&self.formation.link).await {
+            Ok(id) => {
+                (self.identity.cluster_id, self.identity.node_id) = (Some(cluster_id), Some(id));
+                self.save()?;
+                self.options.node.data_dir.as_deref().map_or(Ok(()), finish_join)?;
+                if !self
+                    .facts
+                    .clusters()
+                    .any(|(_, cluster)| cluster.find_instance(&self.identity.instance).is_some())
+                {
+                    self.options.note_unused_restore("a peer belongs to a cluster, which this node joins");
+                }
+                return Ok(Outcome::IsMember { founding: false });
+            }
+            Err(JoinRefusal::Temporary(reason)) => reason,
+            Err(JoinRefusal::Conflict(reason)) if !is_conflict_final => {
+                self.conflict_since = Some(since);
+                reason
+            }
+            Err(JoinRefusal::Conflict(reason) | JoinRefusal::Permanent(reason)) => {
+                return Err(BootError::Failed(format!("cannot join through {member}: {reason}")));
+            }
+        };
+        // Another member may be able to do it.
+        self.given_peers.sort_by_key(|peer| peer == member);
+        Ok(self.wait(format!("waiting to join through {member}: {reason}")))
+    }
+
+    /// Does what `vaultdb recover` does, unless the node is alone and in service already.
+    async fn force(&mut self) -> Result<Outcome, BootError> {
+        let (dir, node, me) = (self.dir()?.to_owned(), self.options.node.clone(), self.facts.me.clone());
+        let force = move || {
+            let survivor = Survivor::open(&dir, &me.name, node.store, node.log)?;
+            let known = survivor.facts();
+            if known.members.len() > 1
+                || known.damage.is_some()
+                || known.begun.is_some()
+                || OtherClusters::load(&dir).came_first.is_some()
+            {
+                let id = survivor.force_new_cluster(&me.addr, None)?;
+                log::warn!("this node is now the only member of the new cluster {id}; writes that it had not received are lost");
+            }
+            Ok::<_, BootError>(())
+        };
+        spawn_blocking(force).await??;
+        record_force(self.options).map(|()| Outcome::Changed)
+    }
+
+    fn wait(&mut self, situation: String) -> Outcome {
+        self.report(Level::Info, Notice::of_progress(situation))
+    }
+
+    fn report(&mut self, level: Level, notice: Notice) -> Outcome {
+        log::log!(level, "{notice}");
+        if self.options.notice.send_replace(Some(notice.clone())) != Some(notice) {
+            self.backoff.reset();
+        }
+        Outcome::Waits
+    }
+
+    fn dir(&self) -> Result<&'a Path, BootError> {
+        let in_memory = || BootError::Failed("this start needs a data directory: remove --inmem".into());
+        self.options.node.data_dir.as_deref().ok_or_else(in_memory)
+    }
+
+    fn save(&mut self) -> Result<(), BootError> {
+        self.is_saved = true;
+        self.options.node.data_dir.as_deref().map_or(Ok(()), |dir| Ok(self.identity.save(dir)?))
+    }
+
+    async fn take_stores(&mut self) -> Result<Option<Stores>, BootError> {
+        match self.opening.take() {
+            Some(opening) => Ok(Some(opening.await??)),
+            None => Ok(None),
+        }
+    }
 }

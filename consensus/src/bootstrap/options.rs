@@ -1,17 +1,29 @@
 //! What a node is started with.
 
+use std::fmt::Debug;
 use std::io;
 use std::net::{IpAddr, TcpListener};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::runtime::Handle;
+use tokio::sync::watch;
 use vaultdb_client::{Bearer, Client, Credentials, Limits};
 use vaultdb_kv::{unix_ms, ClusterSecrets, MemberAddr, NodeId};
+use vaultdb_storage::StateMachine;
 use vaultdb_tls::{Certificates, PeerCertificate, TlsError};
 
-use crate::bootstrap::staged_restore::Restorer;
-use crate::transport::link::{Link, NEW_NODE};
-use crate::transport::TcpAccept;
+use super::error::BootError;
+use super::facts::{Directory, Entry, Facts, ForeignData};
+use super::obstacle::Notice;
+use crate::identity::{Identity, Member, Newcomer};
+use crate::snapshot::send::STEP_MAX;
+use crate::transport::connection::PeerConnection;
+use crate::transport::connection_pool::ConnectionPool;
+use crate::transport::faults::PeerFaults;
+use crate::transport::link::{member_name, Link, NEW_NODE};
+use crate::transport::{Tcp, TcpAccept};
 use crate::NodeOptions;
 
 /// The status of a node comes from its memory.
@@ -21,12 +33,23 @@ pub(super) const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 pub struct BootOptions {
     pub node: NodeOptions,
     pub name: String,
-    /// The addresses that other nodes dial. If this node has no HTTP port, `join` and `form` have Raft addresses.
+    /// The addresses that other nodes dial.
     pub addr: MemberAddr,
-    /// HTTP addresses of members. A new node joins through them; a member asks them for peers that moved.
-    /// A new node without `join` and `form` founds a cluster of its own.
-    pub join: Vec<String>,
-    pub form: Option<FormOptions>,
+    pub entry: Entry,
+    /// Where the nodes of `entry` admit others: see [`crate::NodeMode::admission_address`]. A member asks them for peers that moved.
+    pub peers: Vec<String>,
+    /// With it, a cluster that this node proposes is never empty. Needs a data directory.
+    pub restorer: Option<Arc<dyn Restorer>>,
+    /// Describes what the restorer has, if that is etcd's directory.
+    pub foreign: Option<ForeignData>,
+    /// Whether the node has `--force-new-cluster`.
+    pub forces: bool,
+    /// Whether files outside the data directory show that it has had a member.
+    pub has_lost_files: bool,
+    /// How long a node listens for a cluster that calls it, before it founds one alone.
+    pub founding_wait: Duration,
+    /// Gets the reason why the node waits.
+    pub notice: watch::Sender<Option<Notice>>,
     /// Whether a node that joins stays a learner.
     pub learner: bool,
     /// The Raft port, already bound to each of its addresses.
@@ -40,18 +63,64 @@ pub struct BootOptions {
     pub peer_certificate: Option<PeerCertificate>,
 }
 
-/// The nodes with which a new node forms a cluster.
-#[derive(Debug, Clone)]
-pub struct FormOptions {
-    /// Number of founders, this node included.
-    pub expect: usize,
-    /// HTTP addresses of all founders, or of all others.
-    pub peers: Vec<String>,
-    /// With it, the new cluster is restored from a backup, and never empty. Needs a data directory.
-    pub restorer: Option<Arc<dyn Restorer>>,
+/// Knows the backup that a node was told to restore.
+pub trait Restorer: Debug + Send + Sync {
+    /// Does to this empty directory what [`crate::offline::restore`] does. It blocks.
+    ///
+    /// # Errors
+    /// A sentence for the operator.
+    fn restore(&self, dir: &Path, secrets: Option<&ClusterSecrets>) -> Result<(), String>;
 }
 
 impl BootOptions {
+    /// For a node without security that founds a cluster at once.
+    pub fn new(node: NodeOptions, name: String, addr: MemberAddr, raft_listeners: Vec<TcpListener>) -> Self {
+        Self {
+            node,
+            name,
+            addr,
+            entry: Entry::Alone,
+            peers: Vec::new(),
+            restorer: None,
+            foreign: None,
+            forces: false,
+            has_lost_files: false,
+            founding_wait: Duration::ZERO,
+            notice: watch::Sender::default(),
+            learner: false,
+            raft_listeners,
+            rebuild_after_corruption: true,
+            cluster_secrets: None,
+            certificates: None,
+            peer_certificate: None,
+        }
+    }
+
+    /// As they are before any peer is asked.
+    pub(super) fn facts(&self, instance: &str, directory: Directory) -> Facts {
+        let is_new = matches!(directory, Directory::Empty | Directory::Joining);
+        let me = Newcomer {
+            name: self.name.clone(),
+            instance: instance.to_owned(),
+            addr: self.addr.clone(),
+            versions: self.node.store.versions,
+            restores: self.restores_backup(),
+            foreign: self.foreign.clone().filter(|_| is_new),
+        };
+        let Self { entry, forces, .. } = *self;
+        Facts { me, directory, mode: self.node.mode, entry, forces, peers: Vec::new(), has_waited: false }
+    }
+
+    pub(super) fn restores_backup(&self) -> bool {
+        self.restorer.is_some() && self.foreign.is_none()
+    }
+
+    pub(super) fn note_unused_restore(&self, reason: &str) {
+        if self.restores_backup() {
+            log::warn!("not restoring: {reason}. A restore needs all nodes empty; after one, remove the restore_* settings");
+        }
+    }
+
     /// For requests to other nodes. `me`: `None` until this node has an id.
     pub(super) fn client(&self, timeout: Duration, me: Option<NodeId>) -> Client {
         let bearer = self.cluster_secrets.clone().map(|secrets| {
@@ -62,26 +131,38 @@ impl BootOptions {
         Client::of_node(Limits { timeout, ..Limits::default() }, Credentials { tls, bearer })
     }
 
-    /// A peer that was given by its HTTP address is asked for it.
-    pub(super) async fn raft_address_of(&self, peer: &str) -> Result<String, String> {
-        if !self.addr.has_http_port() {
-            return Ok(peer.to_owned());
-        }
-        let status = self.client(STATUS_TIMEOUT, None).status(peer).await;
-        Ok(status.map_err(|error| error.kind.to_string())?.node.raddr)
-    }
-
-    /// For the Raft port of this node while it belongs to no cluster.
-    pub(super) fn newcomer_link(&self) -> Result<Link, TlsError> {
+    /// For the Raft port. `me` is `None` for the calls of a node that belongs to no cluster.
+    pub(super) fn link(&self, me: Option<&Member>) -> Result<Link, TlsError> {
+        let name = me.map_or(NEW_NODE.to_owned(), |me| member_name(&me.cluster_id, me.id));
         match self.peer_certificate.clone() {
-            Some(certificate) => Ok(Link::of_operator(certificate)),
-            None => Link::new(self.certificates.as_ref(), NEW_NODE.to_owned()),
+            Some(certificate) => Ok(Link::OfOperator(certificate)),
+            None => Link::new(self.certificates.as_ref(), name),
         }
     }
 
-    pub(super) fn raft_port(&self) -> io::Result<TcpAccept> {
+    pub(super) fn member(&self, identity: &Identity) -> Result<Member, BootError> {
+        identity
+            .member(self.addr.clone())
+            .ok_or_else(|| BootError::Unfit("the identity is incomplete".into()))
+    }
+
+    /// A connection to another member, for a node that has no state yet.
+    pub(super) fn connect(
+        &self,
+        me: &Identity,
+        (id, address): (NodeId, &str),
+    ) -> Result<PeerConnection, BootError> {
+        let me = self.member(me)?;
+        let no_state = Arc::new(StateMachine::in_memory(self.node.store.clone()));
+        let (link, faults) = (self.link(Some(&me))?, PeerFaults::new(self.node.faults.clone()));
+        let pool =
+            ConnectionPool::new(&me, no_state, Arc::new(Tcp::default()), link, faults, Handle::current());
+        Ok(pool.open(id, address, STEP_MAX))
+    }
+
+    pub(super) fn raft_port(&self) -> Result<TcpAccept, BootError> {
         let listeners = self.raft_listeners.iter().map(TcpListener::try_clone);
-        listeners.collect::<io::Result<Vec<_>>>().map(TcpAccept::new)
+        listeners.collect::<io::Result<Vec<_>>>().map(TcpAccept::new).map_err(BootError::of_raft_port)
     }
 
     /// Of the Raft port. Loopback is the last choice.
@@ -92,7 +173,7 @@ impl BootOptions {
 
     /// Addresses of other nodes, as given at the start.
     pub(super) fn known_peers(&self) -> Vec<String> {
-        let formed = self.form.iter().flat_map(|form| &form.peers);
-        self.join.iter().chain(formed).filter(|address| **address != self.addr.http).cloned().collect()
+        let own = self.node.mode.admission_address(&self.addr);
+        self.peers.iter().filter(|address| *address != own).cloned().collect()
     }
 }

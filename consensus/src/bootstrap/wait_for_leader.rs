@@ -1,11 +1,13 @@
 //! Waits until a node that has started can serve requests.
 
 use std::future::pending;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
-use vaultdb_kv::{version, MemberRole};
+use vaultdb_kv::{version, Consistency, MemberRole};
 
+use super::obstacle::{ways_to_a_leader, Notice};
 use crate::api::ClusterStatus;
 use crate::Consensus;
 
@@ -20,7 +22,7 @@ pub async fn wait_for_leader(consensus: &Consensus) {
             Ok(Ok(_)) => break,
             // Consensus has stopped.
             Ok(Err(_)) => return pending().await,
-            Err(_) => log::info!("waiting for a leader: {}", missing(&consensus.status())),
+            Err(_) => log::info!("{}", notice(consensus)),
         }
     }
     // A new cluster gets its version last, unless a founder is down. It serves requests without one.
@@ -32,6 +34,37 @@ pub async fn wait_for_leader(consensus: &Consensus) {
     let _ = timeout(CHECK_INTERVAL, has_version).await;
 }
 
+/// Returns the cluster version, once a majority has elected a leader and this node has the data. That commits a takeover.
+pub async fn wait_for_majority(consensus: &Consensus, notices: &watch::Sender<Option<Notice>>) -> u32 {
+    loop {
+        let read =
+            consensus.freshen(&Consistency::Linearizable.into(), Instant::now() + CHECK_INTERVAL).await;
+        match (read, consensus.status().version) {
+            (Ok(()), version::UNSET) => {}
+            (Ok(()), version) => return version,
+            (Err(_), _) => {
+                let notice = notice(consensus);
+                log::info!("{notice}");
+                notices.send_replace(Some(notice));
+            }
+        }
+        sleep(VERSION_POLL).await;
+    }
+}
+
+fn notice(consensus: &Consensus) -> Notice {
+    let status = consensus.status();
+    if status.has_leader() {
+        return Notice::of_progress("copying the data from the leader".into());
+    }
+    let situation = format!(
+        "waiting for a leader: {}. This node has data of cluster {}",
+        missing(&status),
+        status.cluster_id
+    );
+    Notice { situation, ways_out: ways_to_a_leader(consensus.running.context.mode) }
+}
+
 fn missing(status: &ClusterStatus) -> String {
     let voters = status.members.iter().filter(|other| other.role == MemberRole::Voter);
     let others = voters.filter(|other| other.member.id != status.node.id);
@@ -41,6 +74,6 @@ fn missing(status: &ClusterStatus) -> String {
         .collect();
     match silent.is_empty() {
         true => "an election is under way".into(),
-        false => format!("no contact with {} (retrying)", silent.join(", ")),
+        false => format!("no contact with {}", silent.join(", ")),
     }
 }

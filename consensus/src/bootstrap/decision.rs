@@ -1,0 +1,258 @@
+//! Decides the next step of a node that starts. It is a pure function, which `consensus/tests/start_model` checks in every state.
+//!
+//! It keeps four rules (ADR 49):
+//!
+//! 1. No second cluster by accident: a lone founder gives way to a cluster that has a leader and lists it.
+//! 2. Data never yield in silence: a node with foreign data joins only a cluster whose plan lists them.
+//! 3. Nobody admits itself: in etcd's place, a node joins only a cluster that lists its name.
+//! 4. No promise without copies: all nodes of a takeover or restore are voters from its beginning, and none votes for its first leader
+//!    without the data.
+
+use std::cmp::Reverse;
+
+use vaultdb_kv::{version, NodeId, Versions};
+
+use super::facts::{Answer, Cluster, Directory, Donor, Entry, Facts, ForeignData, ForeignMember, Peer};
+use super::obstacle::Obstacle;
+use crate::identity::{Newcomer, Plan};
+use crate::options::NodeMode;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Step {
+    /// Runs as the member that the directory has.
+    Resume,
+    /// Becomes the only member of a new cluster with its data.
+    Force,
+    /// Replaces its damaged state by that of one of these members, and keeps its id.
+    Fetch(Vec<Donor>),
+    /// Quarantines its damaged data.
+    SetAside,
+    /// Waits a moment for a cluster to call it.
+    Listen,
+    /// Creates an empty cluster alone.
+    Found,
+    Propose(Proposal),
+    /// Waits for another of these nodes to propose a cluster of them.
+    Accept(Vec<Newcomer>),
+    /// Becomes a founder of the empty cluster that another node has begun.
+    Begin(Plan),
+    /// Copies the state of a member, and becomes the voter with this id.
+    Copy {
+        cluster_id: String,
+        id: NodeId,
+        source_id: NodeId,
+        source_address: String,
+    },
+    Join {
+        cluster_id: String,
+        through: String,
+    },
+    /// Gives up its unused cluster, and decides again as a node without data.
+    StartOver,
+    /// Keeps its data, but serves no keys and admits nobody, because this other cluster is the one that clients mean.
+    Withdraw {
+        cluster_id: String,
+    },
+    Wait(Obstacle),
+    Refuse(Obstacle),
+}
+
+/// A new cluster. It begins with the foreign data or the backup of the node that proposes it, if that has any.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Proposal {
+    /// In the order of their names.
+    pub voters: Vec<Newcomer>,
+    pub learners: Vec<ForeignMember>,
+}
+
+pub fn decide(facts: &Facts) -> Step {
+    match &facts.directory {
+        Directory::Member { was_forced: false } | Directory::Recovering | Directory::Copy { .. }
+            if facts.forces =>
+        {
+            Step::Force
+        }
+        Directory::Copy { .. } => Step::Refuse(Obstacle::Copy),
+        Directory::Member { .. } => Step::Resume,
+        Directory::Recovering => Step::Refuse(Obstacle::UnfinishedRecovery),
+        Directory::LoneFounder { has_writes } => as_lone_founder(facts, *has_writes),
+        Directory::Damaged { cluster_id, may_fetch: true, .. } if !facts.donors(cluster_id).is_empty() => {
+            Step::Fetch(facts.donors(cluster_id))
+        }
+        Directory::Damaged { cluster_id, .. } => {
+            match find_led(facts, |_, cluster| cluster.plan.cluster_id == *cluster_id) {
+                Some(_) => Step::SetAside,
+                None if facts.has_waited => Step::Refuse(Obstacle::NoMajority),
+                None => Step::Wait(Obstacle::NoMajority),
+            }
+        }
+        Directory::Emptied { cluster_id } => {
+            let is_own = |peer: &Peer, cluster: &Cluster| match cluster_id {
+                Some(own) => cluster.plan.cluster_id == *own,
+                None => may_join(facts, peer, cluster),
+            };
+            find_led(facts, is_own).map_or(Step::Wait(Obstacle::NoLeader), join)
+        }
+        Directory::Empty | Directory::Joining => match &facts.me.foreign {
+            Some(_) if facts.forces => {
+                Step::Propose(Proposal { voters: vec![facts.me.clone()], learners: Vec::new() })
+            }
+            Some(data) => as_planned(facts).unwrap_or_else(|| with_foreign_data(facts, data)),
+            None => as_planned(facts).unwrap_or_else(|| without_data(facts)),
+        },
+    }
+}
+
+fn as_lone_founder(facts: &Facts, has_writes: bool) -> Step {
+    match find_led(facts, |_, cluster| cluster.lists_name(&facts.me.name)) {
+        Some((_, cluster)) if has_writes => Step::Withdraw { cluster_id: cluster.plan.cluster_id.clone() },
+        Some(_) => Step::StartOver,
+        None if !has_writes && data_that_need_me(facts).is_some() => Step::StartOver,
+        None => Step::Resume,
+    }
+}
+
+/// The step of a node that a cluster knows by its instance. Without a leader nobody can admit it, and its vote may be the one that
+/// is missing.
+fn as_planned(facts: &Facts) -> Option<Step> {
+    let instance = &facts.me.instance;
+    let is_founder = |cluster: &Cluster| cluster.plan.id_of(instance).is_some();
+    let led = find_led(facts, |_, cluster| is_founder(cluster) || cluster.find_instance(instance).is_some());
+    let without_leader = |(_, cluster): (&Peer, &Cluster)| {
+        if is_founder(cluster) {
+            return Some(Step::Begin(cluster.plan.clone()));
+        }
+        let source = cluster.roster.as_ref()?;
+        Some(Step::Copy {
+            cluster_id: cluster.plan.cluster_id.clone(),
+            id: cluster.find_instance(instance).filter(|member| member.is_voter)?.id,
+            source_id: source.own_id,
+            source_address: source.own_addr.raft.clone(),
+        })
+    };
+    led.map(join).or_else(|| facts.clusters().find_map(without_leader))
+}
+
+fn with_foreign_data(facts: &Facts, data: &ForeignData) -> Step {
+    let learner = data.learner_instance(data.member_id);
+    let lists_learner = |_: &Peer, cluster: &Cluster| cluster.find_instance(&learner).is_some();
+    match find_led(facts, lists_learner) {
+        Some(led) => join(led),
+        None if facts.clusters().any(|(peer, cluster)| lists_learner(peer, cluster)) => {
+            Step::Wait(Obstacle::NoLeader)
+        }
+        None => take_over(facts, data),
+    }
+}
+
+fn without_data(facts: &Facts) -> Step {
+    let is_wanted = |peer: &Peer, cluster: &Cluster| may_join(facts, peer, cluster);
+    if let Some(led) = find_led(facts, is_wanted) {
+        return join(led);
+    }
+    if let Some(data) = data_that_need_me(facts) {
+        return take_over(facts, data);
+    }
+    if facts.clusters().any(|(peer, cluster)| is_wanted(peer, cluster)) {
+        return Step::Wait(Obstacle::NoLeader);
+    }
+    if find_led(facts, |peer, _| peer.is_given).is_some() {
+        return Step::Refuse(Obstacle::NotAdded);
+    }
+    match facts.entry {
+        Entry::Alone if facts.directory == Directory::Joining => Step::Wait(Obstacle::NotCalled),
+        Entry::Alone if facts.has_waited && facts.me.restores => form(facts, 1),
+        Entry::Alone if facts.has_waited => Step::Found,
+        Entry::Alone => Step::Listen,
+        Entry::Join if facts.peers.iter().any(|peer| matches!(peer.answer, Answer::Etcd)) => {
+            Step::Refuse(Obstacle::BesideEtcd)
+        }
+        Entry::Join => Step::Wait(Obstacle::NoLeader),
+        Entry::Form { expect } => form(facts, expect),
+    }
+}
+
+/// Whether a node without data belongs in this cluster. A caller counts only if the settings name no peers.
+fn may_join(facts: &Facts, peer: &Peer, cluster: &Cluster) -> bool {
+    let is_listed = cluster.lists_name(&facts.me.name);
+    match (peer.is_given, facts.mode) {
+        (false, _) => is_listed && facts.entry == Entry::Alone,
+        (true, NodeMode::Native) => true,
+        // A member without a roster checks the name when it is asked to admit the node, as every member does.
+        (true, NodeMode::Etcd) => is_listed || cluster.roster.is_none(),
+    }
+}
+
+/// The first wanted cluster with a leader. One that lists this node comes before the others.
+fn find_led(facts: &Facts, is_wanted: impl Fn(&Peer, &Cluster) -> bool) -> Option<(&Peer, &Cluster)> {
+    let led = facts.clusters().filter(|(peer, cluster)| cluster.has_leader && is_wanted(peer, cluster));
+    led.min_by_key(|(_, cluster)| !cluster.lists_name(&facts.me.name))
+}
+
+fn join((peer, cluster): (&Peer, &Cluster)) -> Step {
+    Step::Join { cluster_id: cluster.plan.cluster_id.clone(), through: peer.address.clone() }
+}
+
+/// The foreign data of a peer in which this node is a voter.
+fn data_that_need_me(facts: &Facts) -> Option<&ForeignData> {
+    let mut all = facts.peers.iter().filter_map(|peer| match &peer.answer {
+        Answer::Newcomer(node) => node.foreign.as_ref(),
+        _ => None,
+    });
+    all.find(|data| data.voters().any(|voter| voter.name == facts.me.name))
+}
+
+fn form(facts: &Facts, expect: usize) -> Step {
+    let voters = facts.newcomers(|peer| peer.is_given);
+    if voters.len() != expect {
+        return Step::Wait(Obstacle::Founders { found: voters.len(), expect });
+    }
+    if voters.iter().any(|node| node.foreign.is_some()) {
+        return Step::Wait(Obstacle::OtherData);
+    }
+    let proposer = voters.iter().find(|node| node.restores).unwrap_or(&voters[0]).clone();
+    agree(facts, &proposer, Proposal { voters, learners: Vec::new() })
+}
+
+/// The voter with the newest successor of `known` proposes, and its list of members counts.
+fn take_over(facts: &Facts, known: &ForeignData) -> Step {
+    let nodes = facts.newcomers(|_| true);
+    let holders = nodes.iter().filter_map(|node| Some((node, node.foreign.as_ref()?)));
+    let votes_in = |data: &ForeignData, node: &Newcomer| data.voters().any(|voter| voter.name == node.name);
+    let successors = holders.filter(|(node, data)| known.precedes(data) && votes_in(data, node));
+    let found = successors.min_by_key(|(_, data)| Reverse(data.position));
+    let newest = found.map_or(known, |(_, data)| data);
+    if facts.clusters().any(|(peer, _)| newest.voters().any(|voter| voter.address == peer.address)) {
+        return Step::Wait(Obstacle::OtherData);
+    }
+    let Some((proposer, _)) = found else { return Step::Wait(Obstacle::Voters) };
+
+    let voters: Vec<Newcomer> = nodes.iter().filter(|node| votes_in(newest, node)).cloned().collect();
+    if voters.iter().flat_map(|node| &node.foreign).any(|data| !data.precedes(newest)) {
+        return Step::Wait(Obstacle::OtherData);
+    }
+    if voters.len() < newest.voters().count() || !voters.contains(&facts.me) {
+        return Step::Wait(Obstacle::Voters);
+    }
+    // A write that etcd has acknowledged was on a majority. A snapshot is complete by itself.
+    let empty = voters.iter().filter(|node| !node.has_data()).count();
+    if newest.origin.restored.is_none() && empty > voters.len() / 2 {
+        return Step::Wait(Obstacle::TooFewCopies);
+    }
+    let learners = newest.members.iter().filter(|member| member.is_learner).cloned().collect();
+    agree(facts, proposer, Proposal { voters, learners })
+}
+
+fn agree(facts: &Facts, proposer: &Newcomer, proposal: Proposal) -> Step {
+    let voters = &proposal.voters;
+    let needed = if proposer.has_data() { version::SNAPSHOT_FETCH } else { version::UNSET };
+    if voters.windows(2).any(|two| two[0].name == two[1].name) {
+        Step::Wait(Obstacle::SameName)
+    } else if Versions::common(voters.iter().map(|node| node.versions)) < Some(needed) {
+        Step::Wait(Obstacle::Releases)
+    } else if *proposer == facts.me {
+        Step::Propose(proposal)
+    } else {
+        Step::Accept(proposal.voters)
+    }
+}

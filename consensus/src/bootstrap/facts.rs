@@ -1,0 +1,147 @@
+//! The inputs of the decision how a node starts: its directory, its settings, and what its peers have said.
+
+use vaultdb_kv::NodeId;
+
+pub use crate::foreign_data::{ForeignData, ForeignMember, ForeignOrigin};
+use crate::identity::{Newcomer, Plan};
+use crate::options::NodeMode;
+pub use crate::transport::hello::{Listed, Roster};
+
+#[derive(Debug, Clone)]
+pub struct Facts {
+    /// This node as it describes itself to others. That includes its foreign data, if it has any.
+    pub me: Newcomer,
+    pub directory: Directory,
+    pub mode: NodeMode,
+    pub entry: Entry,
+    /// It was started with `--force-new-cluster`.
+    pub forces: bool,
+    pub peers: Vec<Peer>,
+    /// The time is over for which the node listens before it founds a cluster, or looks for a majority before it gives up.
+    pub has_waited: bool,
+}
+
+/// What the node's own files say. Foreign data count only beside the first two.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Directory {
+    Empty,
+    /// It has no data yet, but has looked for a cluster with other nodes.
+    Joining,
+    /// It has had the data of a cluster, so it may join but never begin one.
+    Emptied {
+        cluster_id: Option<String>,
+    },
+    Damaged {
+        cluster_id: String,
+        reason: String,
+        /// The state of another member would heal it, and the attempts to get one are not used up.
+        may_fetch: bool,
+    },
+    /// It has run beside the node at this address, whose directory it is a copy of.
+    Copy {
+        original: String,
+    },
+    /// A forced new cluster is half done.
+    Recovering,
+    Member {
+        /// Its last start had `--force-new-cluster`, too.
+        was_forced: bool,
+    },
+    /// A running node that founded its cluster from an empty directory, and is its only member.
+    LoneFounder {
+        has_writes: bool,
+    },
+}
+
+/// How the settings tell a node without data to get into a cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Entry {
+    Alone,
+    Join,
+    /// The number includes this node.
+    Form {
+        expect: usize,
+    },
+}
+
+#[derive(Debug, Clone)]
+pub struct Peer {
+    /// Where it admits nodes, if that is known, and otherwise its Raft address.
+    pub address: String,
+    /// The settings or the directory name it. Otherwise it has called this node, or foreign data list it.
+    pub is_given: bool,
+    pub answer: Answer,
+}
+
+#[derive(Debug, Clone)]
+pub enum Answer {
+    /// It has not answered, or admits nobody. The text says why.
+    Silent(String),
+    Etcd,
+    Newcomer(Newcomer),
+    Member(Cluster),
+}
+
+/// A cluster as one of its members describes it.
+#[derive(Debug, Clone)]
+pub struct Cluster {
+    /// It lists founders only if they formed the cluster empty.
+    pub plan: Plan,
+    /// A majority has just confirmed a leader.
+    pub has_leader: bool,
+    /// Releases before 0.6.0 do not tell.
+    pub roster: Option<Roster>,
+}
+
+impl Cluster {
+    pub(super) fn members(&self) -> impl Iterator<Item = &Listed> {
+        self.roster.iter().flat_map(|roster| &roster.members)
+    }
+
+    pub(super) fn lists_name(&self, name: &str) -> bool {
+        self.members().any(|member| member.name == name)
+    }
+
+    pub(super) fn find_instance(&self, instance: &str) -> Option<&Listed> {
+        self.members().find(|member| member.instance.as_deref() == Some(instance))
+    }
+}
+
+/// A member that can give its state.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Donor {
+    pub id: NodeId,
+    pub name: String,
+    /// Of its Raft port.
+    pub address: String,
+}
+
+impl Facts {
+    pub(super) fn donors(&self, cluster_id: &str) -> Vec<Donor> {
+        let donor = |(_, cluster): (&Peer, &Cluster)| {
+            let roster = cluster.roster.as_ref().filter(|_| cluster.plan.cluster_id == cluster_id)?;
+            let listed = cluster.members().find(|member| member.id == roster.own_id)?;
+            Some(Donor { id: listed.id, name: listed.name.clone(), address: roster.own_addr.raft.clone() })
+        };
+        self.clusters().filter_map(donor).collect()
+    }
+
+    pub(super) fn clusters(&self) -> impl Iterator<Item = (&Peer, &Cluster)> {
+        self.peers.iter().filter_map(|peer| match &peer.answer {
+            Answer::Member(cluster) => Some((peer, cluster)),
+            _ => None,
+        })
+    }
+
+    /// This node and the chosen peers that belong to no cluster, in the order of their names.
+    pub(super) fn newcomers(&self, is_chosen: impl Fn(&Peer) -> bool) -> Vec<Newcomer> {
+        let others = self.peers.iter().filter_map(|peer| match &peer.answer {
+            Answer::Newcomer(node) if is_chosen(peer) => Some(node),
+            _ => None,
+        });
+        let mut all: Vec<Newcomer> = others.chain([&self.me]).cloned().collect();
+        all.sort();
+        all.dedup();
+        all
+    }
+}

@@ -1,0 +1,205 @@
+//! Carries out the remedy for a damaged data directory, before Raft starts (ADR 50).
+//!
+//! Invariant: the identity and the vote stay as they are, and so does every entry after the state. Each start inspects the directory
+//! anew, so a repair that is interrupted continues from whatever it has left.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use tokio::task::spawn_blocking;
+use vaultdb_kv::{failpoint, unix_ms};
+use vaultdb_storage::{
+    remove, Damage, DamageKind, DiskLog, EntryFate, IntactLog, LogOptions, Snapshot, StateFiles,
+    StateMachine, StorageError,
+};
+
+use super::error::BootError;
+use super::facts::Donor;
+use super::options::BootOptions;
+use crate::api::{DataPart, Repair};
+use crate::identity::Identity;
+use crate::offline::{inspect, Inspection, Remedy, Source};
+use crate::repair::history_check::fork_at;
+use crate::repair::journal::{Journal, REPAIRS_MAX};
+use crate::repair::quarantine;
+use crate::snapshot::fetch::{ask_for_offer, fetch_offer};
+use crate::snapshot::room::with_margin;
+use crate::transport::connection::CallError;
+use crate::{migration, wal_dir, LogPayload, NodeOptions};
+
+/// The folder into which the snapshot of another member is fetched.
+const STAGE: &str = "repairing";
+const MANUAL: &str = "run `vaultdb check` on the directory, and see docs/recovery.md, \"Corrupt data\"";
+
+/// Damage that only other nodes can heal.
+#[derive(Debug, Clone)]
+pub(super) struct Need {
+    pub reason: String,
+    /// What the node keeps if a member gives it a state. `None` if it must be rebuilt under a new id.
+    pub kept: Option<(Identity, IntactLog)>,
+}
+
+/// What a node can do by itself.
+pub(super) enum Healed {
+    FoundNothing,
+    Repaired,
+    Needs(Box<Need>),
+}
+
+/// `suspected` is why the data did not open.
+pub(super) async fn heal(options: &BootOptions, suspected: Damage) -> Result<Healed, BootError> {
+    let Some(dir) = options.node.data_dir.clone() else { return Err(BootError::Unfit(suspected.reason)) };
+    let (node, may_repair) = (options.node.clone(), options.rebuild_after_corruption);
+    log::warn!("{}: verifying all data", suspected.reason);
+    spawn_blocking(move || heal_directory(&dir, &node, may_repair, suspected)).await?
+}
+
+fn heal_directory(
+    dir: &Path,
+    node: &NodeOptions,
+    may_repair: bool,
+    suspected: Damage,
+) -> Result<Healed, BootError> {
+    let refuse = |reason: &str, why: &str| Err(BootError::Unfit(format!("{reason}; {why}: {MANUAL}")));
+    let needs = |reason, kept| Ok(Healed::Needs(Box::new(Need { reason, kept })));
+    // The formats of release 0.1.0 are only converted, not inspected.
+    if migration::is_under_way(dir)? {
+        return if may_repair {
+            needs(suspected.reason, None)
+        } else {
+            Err(BootError::Unfit(suspected.reason))
+        };
+    }
+    let mut found = inspect(dir, &node.store)?;
+    found.noted.get_or_insert(suspected);
+    let Some(reason) = found.damage().map(str::to_owned) else {
+        log::info!("all data are intact");
+        settle(dir, None)?;
+        return Ok(Healed::FoundNothing);
+    };
+    match found.remedy() {
+        Remedy::Keep => refuse(&reason, "this copy may be the only one with those writes, so it is kept"),
+        _ if !may_repair => refuse(&reason, "rebuild_after_corruption is off"),
+        Remedy::Rebuild => needs(reason, None),
+        _ if Journal::load(dir)?.has_reached_limit() => {
+            refuse(&reason, &format!("this node was repaired {REPAIRS_MAX} times within an hour"))
+        }
+        Remedy::Fetch(log) => needs(reason, found.identity.ok().map(|identity| (identity, log))),
+        Remedy::Local(source, log) => {
+            let (part, source) = repair(dir, node, found, &source, log)?;
+            let repair = Repair { part, source, reason, at_ms: unix_ms() };
+            log::warn!("{repair}");
+            settle(dir, Some(repair))?;
+            Ok(Healed::Repaired)
+        }
+    }
+}
+
+/// Ends a repair, or notes that none is needed any more.
+pub(super) fn settle(dir: &Path, repair: Option<Repair>) -> Result<(), StorageError> {
+    remove(&dir.join(STAGE))?;
+    Journal::settle(dir, repair)
+}
+
+/// Returns what was replaced, and from where.
+fn repair(
+    dir: &Path,
+    node: &NodeOptions,
+    found: Inspection,
+    source: &Source,
+    log: IntactLog,
+) -> Result<(DataPart, String), StorageError> {
+    let files = StateFiles::new(dir, &node.store);
+    if found.snapshot.is_err() {
+        files.remove_snapshots()?;
+    }
+    let (applied, part, from) = match source {
+        Source::State(applied) if found.log.damage.is_some() => (*applied, DataPart::Log, Repair::OWN_STATE),
+        Source::State(applied) => (*applied, DataPart::Snapshot, Repair::OWN_STATE),
+        Source::Snapshot(snapshot) => {
+            files.install(snapshot)?;
+            let from = found.fetched_from.as_deref().unwrap_or("its own snapshot");
+            (snapshot.meta().applied.log_id, DataPart::State, from)
+        }
+        Source::Log => files.remove_state().map(|()| (None, DataPart::State, "its own log"))?,
+    };
+    failpoint::reach("repair-step");
+    if found.log.damage.is_some() {
+        let options =
+            LogOptions { owner: found.identity.ok().map(|identity| identity.instance), ..node.log.clone() };
+        DiskLog::<LogPayload>::keep_intact(&wal_dir(dir), options, log, applied)?;
+    }
+    Ok((part, from.to_owned()))
+}
+
+/// Makes a fresh snapshot of the donor this node's own, from which [`heal`] then replaces the state. After the inner error, another
+/// attempt may succeed.
+pub(super) async fn fetch_snapshot(
+    options: &BootOptions,
+    dir: &Path,
+    need: &Need,
+    donor: &Donor,
+) -> Result<Result<(), CallError>, BootError> {
+    let (identity, log) = need.kept.as_ref().expect("only a node that keeps its id fetches");
+    let connection = options.connect(identity, (donor.id, &donor.address))?;
+    let offer = match ask_for_offer(&connection).await {
+        Ok(offer) if log.continues(offer.applied.log_id) => offer,
+        Ok(_) => return Ok(Err(CallError::Lost("its state ends before this node's log begins".into()))),
+        Err(error) => return Ok(Err(error)),
+    };
+    let (own_dir, node, offered) = (dir.to_owned(), options.node.clone(), offer.clone());
+    let prepare = move || {
+        let stage = open_stage(&own_dir, &node)?;
+        let received: u64 = stage.receive_snapshot(offered.clone())?.received().iter().sum();
+        make_room(&own_dir, &node, &stage, offered.bytes() - received).map(|()| Arc::new(stage))
+    };
+    let stage = spawn_blocking(prepare).await??;
+    let snapshot = match fetch_offer(&connection, stage.clone(), offer).await {
+        Ok(snapshot) => snapshot,
+        Err(error) => return Ok(Err(error)),
+    };
+    let (dir, node, log) = (dir.to_owned(), options.node.clone(), *log);
+    let (reason, donor) = (need.reason.clone(), donor.name.clone());
+    let adopt = move || {
+        if let Some(fork) = find_fork(&stage, &snapshot, log)? {
+            return Journal::note_damage(&dir, fork);
+        }
+        drop((snapshot, stage));
+        StateFiles::new(&dir, &node.store).take_snapshots_of(&dir.join(STAGE))?;
+        failpoint::reach("repair-step");
+        Journal::note_fetched(&dir, reason, donor)
+    };
+    Ok(Ok(spawn_blocking(adopt).await??))
+}
+
+/// The stage keeps what an interrupted transfer has received, and nothing else.
+fn open_stage(dir: &Path, node: &NodeOptions) -> Result<StateMachine, StorageError> {
+    StateFiles::new(&dir.join(STAGE), &node.store).remove_state()?;
+    StateMachine::open(&dir.join(STAGE), node.store.clone())
+}
+
+/// The donor has verified its offer. So the damaged tables are worth less than the room for it.
+fn make_room(dir: &Path, node: &NodeOptions, stage: &StateMachine, bytes: u64) -> Result<(), StorageError> {
+    let lacks_room = || stage.free_bytes().map(|free| free < Some(with_margin(bytes)));
+    if lacks_room()? {
+        quarantine::remove_tables(dir)?;
+    }
+    if lacks_room()? {
+        log::warn!("the snapshot does not fit beside the damaged state of this node: removing that");
+        let files = StateFiles::new(dir, &node.store);
+        files.remove_snapshots()?;
+        files.remove_state()?;
+    }
+    Ok(())
+}
+
+/// Installs the snapshot in the stage, and compares its history with what this node knows to be committed.
+fn find_fork(
+    stage: &StateMachine,
+    snapshot: &Snapshot,
+    log: IntactLog,
+) -> Result<Option<Damage>, StorageError> {
+    stage.install_snapshot(snapshot)?;
+    let lost = log.committed.filter(|committed| stage.fate(*committed) == EntryFate::Lost);
+    Ok(lost.map(|lost| Damage { kind: DamageKind::Fork, reason: fork_at(lost.index) }))
+}
