@@ -78,9 +78,13 @@ pub struct ClusterStatus {
     pub leads_alone: bool,
     /// This node has looked for a leader with a quorum for longer than an election takes. It still knows the name of its last one.
     pub is_cut_off: bool,
+    /// What is wrong with this node's network although heartbeats pass.
+    pub handicap: Option<String>,
     pub members: Vec<MemberStatus>,
     pub last_log: u64,
     pub committed: u64,
+    /// What the leader has committed, even if this node lacks it.
+    pub leader_committed: u64,
     pub applied: u64,
     pub snapshot: u64,
     pub purged: u64,
@@ -155,6 +159,49 @@ pub struct IntegrityStatus {
     pub corruption: Option<String>,
     /// The corruption because of which an earlier process exited, until the rebuilt node is a full member again.
     pub rebuilding: Option<String>,
+    /// Why the last verification could not read all data, although it found no damage.
+    pub failed_scrub: Option<String>,
+    pub last_repair: Option<Repair>,
+}
+
+/// A damaged part of a node's data was replaced, and the node has kept its id.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Repair {
+    pub part: DataPart,
+    /// The name of a member, or words for another part of this node.
+    pub source: String,
+    /// The damage.
+    pub reason: String,
+    /// Unix time.
+    pub at_ms: u64,
+}
+
+impl Repair {
+    pub(crate) const OWN_STATE: &str = "its own state";
+}
+
+impl std::fmt::Display for Repair {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "the {} of this node was repaired from {}: {}", self.part.name(), self.source, self.reason)
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum DataPart {
+    Log,
+    State,
+    Snapshot,
+}
+
+impl DataPart {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Log => "log",
+            Self::State => "state",
+            Self::Snapshot => "snapshot",
+        }
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -284,4 +331,11 @@ pub struct Claim {
     pub addr: MemberAddr,
     /// Unix time in milliseconds at which its process started: the claim of the later process is valid.
     pub since_ms: u64,
+}
+
+/// The conditions of a node for which etcd raises an alarm.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Alarms {
+    pub is_full: bool,
+    pub is_corrupt: bool,
 }

@@ -11,9 +11,10 @@ use tokio::time::{sleep_until, timeout, Instant, Sleep};
 use vaultdb_kv::NodeId;
 use vaultdb_storage::StateMachine;
 
+use crate::abstention::Abstention;
 use crate::api::{Leader, Leadership};
 use crate::identity::Member;
-use crate::options::Timing;
+use crate::options::{NodeMode, Timing};
 use crate::raft::pacing::Pacing;
 use crate::raft::state_machine::Raft;
 use crate::raft::type_config::{decode_membership, Membership, StoredMembership};
@@ -26,6 +27,7 @@ use crate::transport::peer_table::PeerTable;
 
 pub struct Context {
     pub me: Member,
+    pub mode: NodeMode,
     pub timing: Timing,
     pub raft: Raft,
     pub store: Arc<StateMachine>,
@@ -40,6 +42,7 @@ pub struct Context {
     pub handed_over: Mutex<Option<(u64, Instant)>>,
     /// The last term for which an operator has chosen this node as the leader, and the processes that were known then.
     pub chosen: Mutex<Option<(u64, Vec<SiteClaim>)>>,
+    pub abstention: Abstention,
     /// For how long this node has looked for a leader with a majority; zero while it has one.
     pub leaderless: watch::Sender<Duration>,
     /// Why consensus stopped for good.

@@ -4,16 +4,18 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use tokio::sync::watch;
 use vaultdb_kv::{AdminError, Command, Freshness, LeaseId, LeaseTime, NodeId, ReadError};
 use vaultdb_storage::{LogId, StateMachine};
 
 use crate::api::{
-    ClusterStatus, Committed, IntegrityStatus, JoinReply, JoinRequest, Leadership, MemberOrder, MemberReply,
-    ProposeError,
+    Alarms, ClusterStatus, Committed, IntegrityStatus, JoinReply, JoinRequest, Leadership, MemberOrder,
+    MemberReply, ProposeError,
 };
 use crate::leadership::transfer::{move_leader, try_hand_over};
 use crate::log_entry::SharedCommand;
+use crate::member_reports::{self, ReportRequest};
 use crate::membership::change::change_member;
 use crate::membership::join::join;
 use crate::membership::reachability::awaits_calls;
@@ -213,6 +215,20 @@ impl Consensus {
         self.running.integrity.status(&self.running.context.store)
     }
 
+    pub async fn alarms_of_peers(&self) -> Vec<(NodeId, Alarms)> {
+        member_reports::alarms_of_peers(&self.running.context).await
+    }
+
+    /// # Errors
+    /// Why the member has sent none.
+    pub async fn report_of(&self, member: NodeId, query: String) -> Result<Bytes, String> {
+        member_reports::report_of(&self.running.context, member, query).await
+    }
+
+    pub async fn next_report_request(&self) -> ReportRequest {
+        self.running.report_requests.next().await
+    }
+
     /// From memory.
     pub fn status(&self) -> ClusterStatus {
         let Running { context, transfers, agreement, .. } = &*self.running;
@@ -222,6 +238,11 @@ impl Consensus {
     /// Cheap enough for each request.
     pub fn standing(&self) -> Arc<Standing> {
         self.running.standing.current()
+    }
+
+    /// Resolves once this node is to stop, [give up its cluster](crate::bootstrap::abandon_cluster), and start again.
+    pub async fn starts_over(&self) {
+        self.running.standing.starts_over.notified().await;
     }
 
     /// Whether a member must still reach this node before it is ready. From memory.

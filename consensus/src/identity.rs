@@ -12,6 +12,8 @@ use vaultdb_kv::member::{decode_instance, decode_member_addr, decode_node_name};
 use vaultdb_kv::{MemberAddr, NodeId, Versions};
 use vaultdb_storage::{StorageError, VersionedFile};
 
+use crate::foreign_data::ForeignData;
+
 pub(crate) const FILE: VersionedFile = VersionedFile { name: "identity.json", format: 1 };
 pub const FIRST_NODE_ID: NodeId = 1;
 
@@ -50,13 +52,15 @@ pub struct Newcomer {
     /// It was told to restore a backup if all nodes are new.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub restores: bool,
-    /// Of nodes that would restore different states, the one with the highest rank has the newest.
-    #[serde(default, skip_serializing_if = "is_zero")]
-    pub restore_rank: u64,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub foreign: Option<ForeignData>,
 }
 
-fn is_zero(number: &u64) -> bool {
-    *number == 0
+impl Newcomer {
+    /// Whether a cluster that it proposes begins with data.
+    pub fn has_data(&self) -> bool {
+        self.restores || self.foreign.is_some()
+    }
 }
 
 /// One of the first voters of a cluster that several nodes formed together.
@@ -136,6 +140,9 @@ pub struct Identity {
     /// The first voters of a cluster that several nodes formed together, this one among them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub founders: Vec<Founder>,
+    /// The log and the state are those of an unused cluster that this node has given up. The next start removes them.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_abandoned_data: bool,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -156,6 +163,7 @@ impl Identity {
             bootstrap: false,
             recovering_from: None,
             founders: Vec::new(),
+            has_abandoned_data: false,
         }
     }
 
@@ -178,15 +186,12 @@ impl Identity {
         descendant_id(ancestor, &uuid::Uuid::new_v4().to_string())
     }
 
-    /// Makes this node a founder of the planned cluster. Returns false if the plan does not contain it.
-    pub fn found(&mut self, plan: Plan) -> bool {
-        self.node_id = plan.id_of(&self.instance);
-        self.bootstrap = self.node_id.is_some();
-        if self.bootstrap {
-            self.cluster_id = Some(plan.cluster_id);
-            self.founders = plan.founders;
-        }
-        self.bootstrap
+    /// Makes this node a founder of the planned cluster.
+    pub fn found(&mut self, plan: Plan) {
+        self.node_id = Some(plan.id_of(&self.instance).expect("the plan lists this node"));
+        self.cluster_id = Some(plan.cluster_id);
+        self.founders = plan.founders;
+        self.bootstrap = true;
     }
 
     /// `None` until the node has joined a cluster.
@@ -209,17 +214,12 @@ impl Identity {
         }
         // A node that has not joined has neither data nor a vote. Perhaps its first name was in use.
         if identity.name != name && identity.node_id.is_none() {
-            return Ok(Some(Self::new(name)));
+            return Ok(Some(Self { has_abandoned_data: identity.has_abandoned_data, ..Self::new(name) }));
         }
         if identity.name != name {
             return Err(IdentityError::OtherName { found: identity.name, asked: name.to_owned() });
         }
         Ok(Some(identity))
-    }
-
-    /// The name of the member whose data are in this directory, if its identity is intact.
-    pub fn member_in(data_dir: &Path) -> Option<String> {
-        FILE.load::<Identity>(data_dir).ok()??.member(MemberAddr::default()).map(|member| member.name)
     }
 
     /// Whether the directory has an intact identity in a format of this release.

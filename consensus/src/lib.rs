@@ -4,15 +4,17 @@
 //! Invariant: a write is acknowledged only once it is applied here or on the leader, and a failure is reported as definite only
 //! if no log can contain the command.
 //!
-//! Each module uses only those before it in this order: `site`, `site_table`, `zones`, `api`, `identity`, `other_clusters`,
-//! `log_entry`, `transport`, `bulk_pace`, `write_latency`, `snapshot`, `raft`, `options`, `context`, `write`, `read_index`, `lease`,
+//! Each module uses only those before it in this order: `site`, `site_table`, `zones`, `api`, `foreign_data`, `identity`, `other_clusters`,
+//! `log_entry`, `transport`, `bulk_pace`, `write_latency`, `snapshot`, `raft`, `options`, `abstention`, `context`, `write`, `read_index`, `lease`,
 //! `leader_call`, `leadership`, `membership`, `repair`, `status`, `log_compaction`, `migration`, `stores`, `offline`, `raft_service`,
 //! `start`, `handle`, `bootstrap`.
 
+mod abstention;
 pub mod api;
 pub mod bootstrap;
 pub mod bulk_pace;
 mod context;
+mod foreign_data;
 mod handle;
 mod history_compaction;
 mod history_time;
@@ -22,6 +24,8 @@ mod leadership;
 mod lease;
 mod log_compaction;
 mod log_entry;
+mod log_place;
+mod member_reports;
 mod membership;
 mod migration;
 pub mod offline;
@@ -47,10 +51,12 @@ pub use api::IntegrityStatus;
 pub use context::Dismissal;
 pub use handle::Consensus;
 pub use log_entry::LogPayload;
+pub use log_place::wal_dir;
+pub use member_reports::ReportRequest;
 pub use membership::standing::Standing;
-pub use options::{Autopilot, HistoryOptions, NodeOptions, RaftOptions, ScrubOptions, Timing};
+pub use options::{Autopilot, HistoryOptions, NodeMode, NodeOptions, RaftOptions, ScrubOptions, Timing};
 pub use site::Site;
 pub use start::ConsensusConfig;
-pub use stores::{create_log, wal_dir, StartError, Stores};
+pub use stores::{create_log, StartError, Stores};
 pub use transport::foreign_calls::ForeignCaller;
 pub use zones::ZoneStatus;

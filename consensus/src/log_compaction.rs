@@ -45,6 +45,8 @@ struct Bounds {
     awaited: Vec<u64>,
     /// Entries before this one are not kept for them.
     awaited_from: u64,
+    /// The last purge that was requested, unless this node leads.
+    requested: Option<u64>,
 }
 
 impl Bounds {
@@ -53,7 +55,11 @@ impl Bounds {
         // A member whose next entry is already purged needs a snapshot anyway.
         let needed = self.awaited.iter().filter(|last| **last >= self.purged).map(|last| last + 1).min();
         let needed = needed.map_or(u64::MAX, |needed| needed.max(self.awaited_from));
-        let upto = keep_from.min(needed).checked_sub(1)?;
+        // openraft forgets a purge that it has postponed for a follower when it stops leading, and ignores a request for the same
+        // index. It never goes beyond the snapshot.
+        let again =
+            self.requested.filter(|requested| *requested > self.purged).map(|requested| requested + 1);
+        let upto = keep_from.min(needed).checked_sub(1).max(again)?;
         (upto > self.purged).then_some(upto)
     }
 }
@@ -70,6 +76,7 @@ pub async fn compact_log(
     disk_budget: Arc<DiskBudget>,
     options: RaftOptions,
 ) {
+    let mut requested = 0;
     loop {
         context.tick(Duration::from_millis(CHECK_INTERVAL_MS)).await;
         let metrics = context.raft.metrics().borrow_watched().clone();
@@ -107,10 +114,12 @@ pub async fn compact_log(
             by_bytes: log.first_index_within(to_keep_bytes.saturating_add(since_snapshot)),
             awaited: awaited(&context, &transfers, &metrics),
             awaited_from: log.first_index_within(catch_up_bytes.saturating_add(since_last_bytes)),
+            requested: (!context.is_leader()).then_some(requested),
         };
         if let Some(upto) = bounds.purge_upto() {
             drop(context.raft.trigger().purge_log(upto).await);
-            transfers.announce_purge(upto);
+            requested = requested.max(upto.min(snapshot));
+            transfers.announce_purge(requested);
         }
     }
 }
@@ -144,6 +153,7 @@ mod tests {
             by_bytes: 500,
             awaited: vec![],
             awaited_from: 0,
+            requested: None,
         };
         let upto = |bounds: Bounds| bounds.purge_upto();
         assert_eq!(upto(bounds.clone()), Some(900), "by count");
@@ -151,6 +161,9 @@ mod tests {
         assert_eq!(upto(Bounds { by_bytes: 5000, ..bounds.clone() }), Some(1000), "not beyond the snapshot");
         assert_eq!(upto(Bounds { by_count: 0, by_bytes: 0, ..bounds.clone() }), None);
         assert_eq!(upto(Bounds { purged: 900, ..bounds.clone() }), None, "nothing left to purge");
+        let deposed = Bounds { requested: Some(900), ..bounds.clone() };
+        assert_eq!(upto(deposed.clone()), Some(901), "a purge that has not happened is renewed");
+        assert_eq!(upto(Bounds { purged: 900, ..deposed }), None);
 
         let needed = Bounds { awaited: vec![2000, 300, 99], ..bounds };
         assert_eq!(upto(needed.clone()), Some(300), "entry 301 is needed; entry 100 is already purged");

@@ -33,9 +33,9 @@ const MEMBERSHIP_WITH_LEARNERS: u8 = 3;
 pub fn begin(data_dir: &Path) -> Result<bool, StorageError> {
     if !is_under_way(data_dir)? {
         // An ordinary start must not read the store here: while that hangs, the node could not be stopped.
-        let mut is_old = !Identity::is_readable(data_dir) && is_old_store(data_dir)?;
+        let mut is_old = !Identity::is_readable(data_dir) && unless_damaged(is_old_store(data_dir))?;
         for name in JSON_FILES {
-            is_old |= lacks_format(data_dir, name)?;
+            is_old |= unless_damaged(lacks_format(data_dir, name))?;
         }
         if !is_old {
             return Ok(false);
@@ -50,6 +50,11 @@ pub fn begin(data_dir: &Path) -> Result<bool, StorageError> {
     log::info!("converting {} from the format of release 0.1.0", data_dir.display());
     JSON_FILES.into_iter().try_for_each(|name| add_format(data_dir, name))?;
     Ok(true)
+}
+
+/// A file that the disk does not deliver says nothing about its age. The start deals with it later.
+fn unless_damaged(is_old: Result<bool, StorageError>) -> Result<bool, StorageError> {
+    is_old.or_else(|error| if error.is_damage() { Ok(false) } else { Err(error) })
 }
 
 /// Does nothing unless [`begin`] has found something to convert.
@@ -71,7 +76,7 @@ pub fn finish(
     Ok(())
 }
 
-fn is_under_way(data_dir: &Path) -> Result<bool, StorageError> {
+pub fn is_under_way(data_dir: &Path) -> Result<bool, StorageError> {
     data_dir.join(MARKER).try_exists().map_err(marker_error(data_dir))
 }
 

@@ -5,16 +5,60 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use vaultdb_kv::settings::{Setting, Settings};
-use vaultdb_kv::{DiskBudget, Faults};
+use vaultdb_kv::{DiskBudget, Faults, MemberAddr};
 use vaultdb_storage::{LogOptions, StoreOptions};
 
 use crate::site::Site;
+
+/// Which flags and ports a node has. All members of a cluster have the same mode.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum NodeMode {
+    #[default]
+    Native,
+    /// In etcd's place (ADR 48).
+    Etcd,
+}
+
+impl NodeMode {
+    /// Where a member admits nodes: on its HTTP port, or in etcd's place on its Raft port.
+    pub fn admission_address(self, addr: &MemberAddr) -> &str {
+        match self {
+            Self::Native => &addr.http,
+            Self::Etcd => &addr.raft,
+        }
+    }
+
+    /// Tells an operator how a stopped member becomes a cluster of its own.
+    pub(crate) fn how_to_force(self) -> &'static str {
+        match self {
+            Self::Native => "run `vaultdb recover --force-new-cluster -id NAME DATA-DIR`",
+            Self::Etcd => "start it with --force-new-cluster",
+        }
+    }
+
+    pub(crate) fn ways_out_of_a_copy(self) -> String {
+        let (reset, force) = (self.how_to_reset(), self.how_to_force());
+        format!(
+            "To move the node, stop the original and copy its directory again. To add a node, {reset}. \
+             To make another cluster of the copy, {force}"
+        )
+    }
+
+    /// Tells an operator how a stopped node becomes an empty one.
+    pub(crate) fn how_to_reset(self) -> &'static str {
+        match self {
+            Self::Native => "start it with an empty data directory",
+            Self::Etcd => "start it with an empty --data-dir",
+        }
+    }
+}
 
 /// What a node needs whether it is new or a member.
 #[derive(Debug, Clone)]
 pub struct NodeOptions {
     /// Exists and is locked. `None` keeps everything in memory.
     pub data_dir: Option<PathBuf>,
+    pub mode: NodeMode,
     pub site: Site,
     pub raft: RaftOptions,
     pub store: StoreOptions,

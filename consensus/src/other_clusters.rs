@@ -1,4 +1,5 @@
-//! What a data directory remembers of other clusters (`<data-dir>/other-clusters.json`). The file is only a hint.
+//! What a data directory remembers of other clusters, and of being a copy (`<data-dir>/other-clusters.json`). If the file is lost, the calls
+//! of the other cluster tell the node again.
 
 use std::path::Path;
 
@@ -14,11 +15,17 @@ pub struct OtherClusters {
     pub replaces: Option<String>,
     /// The one that had a member at this node's address when this node founded its own.
     pub came_first: Option<String>,
+    /// That one has proved to have a leader and to list this node.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_withdrawn: bool,
+    /// The address of the node that has gone on while this copy of its directory ran.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub original: Option<String>,
 }
 
 impl OtherClusters {
     pub fn replacing(cluster_id: &str) -> Self {
-        Self { replaces: Some(cluster_id.to_owned()), came_first: None }
+        Self { replaces: Some(cluster_id.to_owned()), ..Self::default() }
     }
 
     /// Empty when there is no usable file.

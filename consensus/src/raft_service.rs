@@ -23,9 +23,11 @@ use crate::identity::Member;
 use crate::leadership::election_timer::ElectionClock;
 use crate::leadership::fitness::check_fitness;
 use crate::leadership::handicap::ability;
+use crate::leadership::network_watchdog::{call_back, can_replace};
 use crate::leadership::transfer::{hold, move_leader};
 use crate::lease::keeper::LeaseKeeper;
 use crate::lease::questions::LeaseQuestions;
+use crate::member_reports::{own_alarms, ReportRequests};
 use crate::membership::address_update::AddressUpdate;
 use crate::membership::change::change_member;
 use crate::membership::join::join;
@@ -34,16 +36,21 @@ use crate::membership::registration::MembershipChanges;
 use crate::membership::removal_check::is_member;
 use crate::membership::site_exchange::learn_sites;
 use crate::membership::standing::StandingWatch;
+use crate::membership::version_rise::check_certificates;
 use crate::raft::log_progress::LogProgress;
 use crate::raft::state_machine::raft_snapshot;
 use crate::raft::type_config::{log_id, raft_log_id, raft_vote, vote, Entry, RaftVote, TypeConfig};
 use crate::read_index::barrier::ReadBarrier;
 use crate::read_index::confirmation::{index_answer, ReadIndex};
 use crate::repair::agreement::Agreement;
+use crate::repair::history_check::HistoryCheck;
+use crate::repair::quarantine;
 use crate::repair::scrub::Integrity;
+use crate::snapshot::fetch::Offers;
 use crate::snapshot::receive::{Received, Reception};
+use crate::snapshot::room::with_margin;
 use crate::snapshot::transfers::Transfers;
-use crate::transport::hello::{FormAnswer, FormCall};
+use crate::transport::hello::{FormAnswer, FormCall, Hello};
 use crate::transport::message::{
     Append, AppendAnswer, Request, Response, SnapshotBegin, SnapshotChunk, VoteAnswer, VoteCall,
 };
@@ -74,7 +81,10 @@ pub struct Running {
     pub standing: Arc<StandingWatch>,
     pub transfers: Arc<Transfers>,
     pub reception: Arc<Reception>,
+    pub offers: Offers,
+    pub report_requests: ReportRequests,
     pub agreement: Arc<Agreement>,
+    pub history: Arc<HistoryCheck>,
     pub integrity: Arc<Integrity>,
     pub stages: Arc<Stages>,
     pub log_progress: Arc<LogProgress>,
@@ -96,8 +106,8 @@ impl PeerService for Running {
         self.context.was_removed(node)
     }
 
-    fn called_by_other(&self, cluster_id: Option<&str>, is_proven: bool) {
-        self.standing.record_call(cluster_id, is_proven);
+    fn called_by_other(&self, hello: Option<&Hello>, is_proven: bool) {
+        self.standing.record_call(hello, is_proven);
     }
 
     async fn answer_newcomer(&self, call: FormCall) -> FormAnswer {
@@ -108,7 +118,16 @@ impl PeerService for Running {
         self: Arc<Self>,
         append: Append,
     ) -> io::Result<impl Future<Output = Response> + Send + 'static> {
-        let (term, arrived) = (append.vote.term, Instant::now());
+        let (term, prev, arrived) = (append.vote.term, append.prev, Instant::now());
+        if !is_consistent(&append) {
+            return Err(io::Error::new(
+                io::ErrorKind::InvalidData,
+                "the entries of the append are inconsistent",
+            ));
+        }
+        if let Err(fork) = self.history.check_append(&append) {
+            return Ok(Either::Left(ready(Response::Refused(fork))));
+        }
         if !self.follower_space.takes(&self.disk_budget, &append, arrived) {
             return Ok(Either::Left(ready(Response::Refused("the disk is full".into()))));
         }
@@ -131,6 +150,9 @@ impl PeerService for Running {
                     // The sender does not lead if there is a higher vote.
                     if !matches!(answer, Err(AppendError::HigherVote(_))) {
                         self.heard_leader(term, arrived);
+                    }
+                    if let Some(prev) = prev.filter(|_| answer.is_ok()) {
+                        self.history.note_shared(prev);
                     }
                     Response::Append(self.append_answer(answer))
                 }
@@ -170,17 +192,11 @@ impl PeerService for Running {
             Request::Join { .. } | Request::MoveLeader { .. } | Request::ChangeMember { .. } => {
                 self.administer(request).await
             }
-            Request::SnapshotBegin(begin) => {
-                let may_vacate_for = may_vacate_for(self.context.clone(), &begin);
-                let begun = self
-                    .reception
-                    .clone()
-                    .begin(caller, begin, self.disk_budget.clone(), may_vacate_for)
-                    .await;
-                begun.map_or_else(Response::Refused, Response::SnapshotResume)
-            }
-            Request::SnapshotEnd => {
-                self.install_snapshot(caller).await.map_or_else(Response::Refused, Response::Snapshot)
+            Request::SnapshotBegin(_)
+            | Request::SnapshotEnd
+            | Request::GetSnapshot
+            | Request::GetChunk { .. } => {
+                self.transfer_snapshot(caller, request).await.unwrap_or_else(Response::Refused)
             }
             Request::Announce(claims) => {
                 Response::Announce(self.addresses.exchange_claims(caller.node, claims))
@@ -199,17 +215,23 @@ impl PeerService for Running {
                 let answers = self.lease_keeper.answer(&questions).await;
                 answers.map_or_else(|| Response::Refused("not a confirmed leader".into()), Response::Leases)
             }
-            Request::GetAbility | Request::CanLead(_) | Request::HoldLeadership { .. } => {
-                self.prepare_hand_over(request).await
-            }
+            Request::GetAbility
+            | Request::CallBack
+            | Request::CanReplace
+            | Request::CanLead(_)
+            | Request::HoldLeadership { .. } => self.prepare_hand_over(caller.node, request).await,
             Request::ExchangeSites(sites) => Response::Sites(learn_sites(&self.context, caller.node, sites)),
             Request::GetIp(member) => Response::Ip(self.context.peers.ip(member)),
-            Request::Ping => Response::Done,
+            Request::GetAlarms => Response::Alarms(own_alarms(&self.context, &self.disk_budget)),
+            Request::GetReport(query) => self.report_requests.answer(query).await,
+            Request::CheckCertificates => check_certificates(&self.context).await,
+            Request::Ping | Request::Probe(_) => Response::Done,
             Request::Append(_) | Request::SnapshotChunk(_) => Response::Refused("unexpected request".into()),
         }
     }
 
     fn disconnected(&self, caller: Caller) {
+        self.offers.close(caller);
         let reception = self.reception.clone();
         // Nobody waits: the next reception does what is left undone.
         drop(self.context.runtime.spawn_blocking(move || reception.abandon(caller)));
@@ -239,6 +261,7 @@ impl Running {
     /// disk the leader would conclude that it has lost its quorum, and this node that it has lost the leader.
     async fn heartbeat(self: Arc<Self>, append: Append) -> Response {
         let (term, leader, arrived) = (append.vote.term, raft_vote(append.vote), Instant::now());
+        let acknowledged = append.prev;
         let appended = match self.clone().append(append) {
             Ok(appended) => appended,
             Err(e) => return Response::Refused(e.to_string()),
@@ -251,7 +274,13 @@ impl Running {
         drop(self.context.raft.external_request(compare).await);
         tokio::select! {
             biased;
-            response = appended => response,
+            response = appended => {
+                let is_conflict = matches!(response, Response::Append(AppendAnswer::Conflict | AppendAnswer::HintedConflict(_)));
+                if let Some(lost) = acknowledged.filter(|_| is_conflict) {
+                    self.history.note_forgotten(lost);
+                }
+                response
+            }
             Ok(true) = accepted => {
                 self.heard_leader(term, arrived);
                 Response::Append(AppendAnswer::Success)
@@ -289,14 +318,18 @@ impl Running {
     }
 
     /// Requests of a leader that looks for a successor.
-    async fn prepare_hand_over(&self, request: Request) -> Response {
+    async fn prepare_hand_over(&self, leader: NodeId, request: Request) -> Response {
         let Self { context, disk_budget, log_progress, .. } = self;
+        let verdict = |checked: Result<(), &str>| {
+            checked.map_or_else(|objection| Response::Refused(objection.into()), |()| Response::Done)
+        };
         match request {
             Request::GetAbility => Response::Ability(ability(context, disk_budget)),
             Request::CanLead(offer) => {
-                let fitness = check_fitness(context, disk_budget, log_progress, offer).await;
-                fitness.map_or_else(|objection| Response::Refused(objection.into()), |()| Response::Done)
+                verdict(check_fitness(context, disk_budget, log_progress, offer).await)
             }
+            Request::CallBack => verdict(call_back(context, leader).await),
+            Request::CanReplace => verdict(can_replace(context, leader).await),
             Request::HoldLeadership { term } => {
                 hold(context, term);
                 Response::Done
@@ -306,6 +339,12 @@ impl Running {
     }
 
     async fn take_leadership(&self, request: TransferLeaderRequest<TypeConfig>) -> Response {
+        if *request.to_node_id() == self.context.me.id {
+            // After a restart, only an append tells openraft that its log is the leader's. A leader that hands over sends no heartbeats.
+            let (vote, prev_log_id) = (*request.from_leader(), request.last_log_id().copied());
+            let append = AppendEntriesRequest { vote, prev_log_id, entries: Vec::new(), leader_commit: None };
+            drop(self.context.raft.append_entries(append).await);
+        }
         match self.context.raft.handle_transfer_leader(request).await {
             Ok(Ok(())) => Response::Done,
             Ok(Err(e)) => Response::Refused(e.to_string()),
@@ -338,6 +377,39 @@ impl Running {
             }
             _ => Response::Refused("unexpected request".into()),
         }
+    }
+
+    async fn transfer_snapshot(&self, caller: Caller, request: Request) -> Result<Response, String> {
+        match request {
+            Request::SnapshotBegin(begin) => {
+                self.history.check_entries(begin.vote, begin.meta.applied.log_id)?;
+                self.free_quarantined_space(begin.meta.bytes()).await?;
+                let may_vacate_for = may_vacate_for(self.context.clone(), &begin);
+                let begun =
+                    self.reception.clone().begin(caller, begin, self.disk_budget.clone(), may_vacate_for);
+                begun.await.map(Response::SnapshotResume)
+            }
+            Request::SnapshotEnd => self.install_snapshot(caller).await.map(Response::Snapshot),
+            _ if !self.is_member(caller.node) => Err(format!("node {} is not a member", caller.node)),
+            Request::GetSnapshot if self.agreement.is_in_doubt() => {
+                Err("its state differs from that of others".into())
+            }
+            Request::GetSnapshot => {
+                self.offers.open(caller).await.map(Response::SnapshotOffer).map_err(|e| e.to_string())
+            }
+            Request::GetChunk { file, offset } => {
+                self.offers.read(caller, file, offset).await.map(Response::Chunk).map_err(|e| e.to_string())
+            }
+            _ => Err("unexpected request".into()),
+        }
+    }
+
+    /// Quarantined tables go if the leader's snapshot of this size would fill the disk.
+    async fn free_quarantined_space(&self, bytes: u64) -> Result<(), String> {
+        let lacks_room = self.disk_budget.room_bytes().is_some_and(|room| room < with_margin(bytes));
+        let Some(dir) = self.data_dir.clone().filter(|_| lacks_room) else { return Ok(()) };
+        let removed = tokio::task::spawn_blocking(move || quarantine::remove_tables(&dir)).await;
+        removed.map_err(|e| e.to_string())?.map_err(|e| e.to_string())
     }
 
     /// Returns this node's vote.
@@ -376,9 +448,6 @@ fn is_consistent(append: &Append) -> bool {
 }
 
 fn append_request(append: Append) -> io::Result<AppendEntriesRequest<TypeConfig>> {
-    if !is_consistent(&append) {
-        return Err(io::Error::new(io::ErrorKind::InvalidData, "the entries of the append are inconsistent"));
-    }
     let entries = append.entries.into_iter();
     Ok(AppendEntriesRequest {
         vote: raft_vote(append.vote),

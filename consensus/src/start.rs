@@ -27,6 +27,7 @@ use crate::leadership::disk_watchdog::watch_disk;
 use crate::leadership::election_timer::{ElectionClock, ElectionTimer};
 use crate::leadership::handicap::watch_handicaps;
 use crate::leadership::majority_space::watch_majority_space;
+use crate::leadership::network_watchdog::{watch_calls, watch_commits};
 use crate::leadership::priority::Priorities;
 use crate::leadership::timeout_check::check_timeouts;
 use crate::leadership::watch::{self as leadership, watch_leadership};
@@ -51,13 +52,15 @@ use crate::raft_service::Running;
 use crate::read_index::barrier::ReadBarrier;
 use crate::read_index::confirmation::ReadIndex;
 use crate::repair::corruption_watch::watch_corruption;
+use crate::repair::history_check::HistoryCheck;
+use crate::repair::journal::Journal;
 use crate::repair::known_members::keep_members;
-use crate::repair::quarantine;
 use crate::repair::rebuild_watch::watch_rebuild;
 use crate::repair::replica_check::compare_replicas;
-use crate::repair::scrub::Scrubber;
+use crate::repair::scrub::{Integrity, Scrubber};
 use crate::site::SiteClaim;
 use crate::site_table::SiteTable;
+use crate::snapshot::fetch::Offers;
 use crate::snapshot::receive::Reception;
 use crate::snapshot::send::SendLimit;
 use crate::snapshot::transfers::Transfers;
@@ -91,6 +94,8 @@ pub struct ConsensusConfig {
     pub certificates: Option<Certificates>,
     /// Takes their place in a node that runs in etcd's place.
     pub peer_certificate: Option<PeerCertificate>,
+    /// Whether the node restores a backup by itself if its directory is empty. It then gives way like a lone founder.
+    pub restores_alone: bool,
     /// If they were opened earlier, with the same directory and options.
     pub stores: Option<Stores>,
 }
@@ -141,7 +146,8 @@ async fn start_node(mut config: ConsensusConfig, stores: Stores) -> Result<Arc<R
     let log_progress = log.progress.clone();
     // A node that never saved a vote never heard from a leader.
     let vote_pause = stores.log.vote().map_or(Duration::ZERO, |_| config.node.raft.timing.vote_pause());
-    let context = Arc::new(start_raft(&mut config, &stores, &stages, &transfers, log).await?);
+    let send_limit = SendLimit::new(config.node.raft.snapshot_bytes_per_second_max, &stages);
+    let context = Arc::new(start_raft(&mut config, &stores, &stages, &transfers, &send_limit, log).await?);
     let votes_from = Instant::now() + vote_pause;
     config.node.data_dir.iter().for_each(|data_dir| load_hints(&context, data_dir));
     config.listener.start().map_err(StartError::Thread)?;
@@ -149,7 +155,7 @@ async fn start_node(mut config: ConsensusConfig, stores: Stores) -> Result<Arc<R
     let (read_index, confirmations) = ReadIndex::new(context.clone(), stores.log.clone());
     let time = Arc::new(RevisionTime::new(context.clone()));
     let proposer = Arc::new(Proposer::new(context.raft.clone(), time.clone(), started));
-    let founded_alone = config.bootstrap && config.founders.is_empty();
+    let founded_alone = (config.bootstrap && config.founders.is_empty()) || config.restores_alone;
     let standing = Arc::new(StandingWatch::new(context.clone(), config.node.data_dir.clone(), founded_alone));
     let changes = Arc::new(MembershipChanges {
         context: context.clone(),
@@ -158,9 +164,12 @@ async fn start_node(mut config: ConsensusConfig, stores: Stores) -> Result<Arc<R
         proposer: proposer.clone(),
         read_index: read_index.clone(),
         founders: config.founders,
+        standing: standing.clone(),
     });
     let lease_keeper = Arc::new(LeaseKeeper::new(context.clone(), read_index.clone()));
     let running = Arc::new(Running {
+        integrity: Arc::new(Integrity::new(config.node.data_dir.as_deref())),
+        history: Arc::new(HistoryCheck::new(stores.log.clone(), stores.store.clone())),
         data_dir: config.node.data_dir,
         early_ack: EarlyAck::new(context.clone(), time, proposer.clone()),
         disk_budget: config.node.disk_budget,
@@ -169,9 +178,10 @@ async fn start_node(mut config: ConsensusConfig, stores: Stores) -> Result<Arc<R
         lease_questions: LeaseQuestions::spawn(context.clone(), lease_keeper.clone()),
         lease_keeper,
         addresses: Arc::new(AddressUpdate::new(changes.clone())),
+        report_requests: Default::default(),
+        offers: Offers::new(stores.store.clone(), send_limit),
         reception: Arc::new(Reception::new(stores.store, transfers.clone())),
         agreement: Arc::default(),
-        integrity: Arc::default(),
         election_clock: Arc::new(ElectionClock::new(Instant::now())),
         read_index: read_index.clone(),
         context,
@@ -201,7 +211,7 @@ fn spawn_tasks(running: &Running, log: Arc<dyn LogStore<LogPayload>>, options: R
     tokio::spawn(watch_leadership(context.clone()));
     tokio::spawn(watch_corruption(context.clone(), data_dir.clone()));
     let interval_ms = options.consistency_check_interval_ms;
-    tokio::spawn(compare_replicas(context.clone(), agreement.clone(), interval_ms));
+    tokio::spawn(compare_replicas(context.clone(), agreement.clone(), running.history.clone(), interval_ms));
     let scrubber = Scrubber {
         context: context.clone(),
         log: log.clone(),
@@ -224,6 +234,8 @@ fn spawn_tasks(running: &Running, log: Arc<dyn LogStore<LogPayload>>, options: R
     spawn_until_stopped(context, compact_log(context.clone(), log, transfers, disk_budget, options));
     spawn_until_stopped(context, running.addresses.clone().run());
     spawn_until_stopped(context, watch_disk(context.clone(), running.log_progress.clone()));
+    spawn_until_stopped(context, watch_commits(context.clone()));
+    spawn_until_stopped(context, watch_calls(context.clone()));
     spawn_until_stopped(context, watch_handicaps(context.clone(), running.disk_budget.clone()));
     spawn_until_stopped(context, watch_majority_space(context.clone(), running.disk_budget.clone()));
     spawn_until_stopped(context, share_sites(context.clone()));
@@ -261,6 +273,7 @@ async fn start_raft(
     stores: &Stores,
     stages: &Arc<Stages>,
     transfers: &Arc<Transfers>,
+    send_limit: &SendLimit,
     log: LogAdapter,
 ) -> Result<Context, StartError> {
     let raft_config = raft_config(config)?;
@@ -271,34 +284,29 @@ async fn start_raft(
     let applied = machine.applied.subscribe();
     let (faults, dialler) = (PeerFaults::new(config.node.faults.clone()), config.dialler.clone());
     let link = match config.peer_certificate.clone() {
-        Some(certificate) => Link::of_operator(certificate),
+        Some(certificate) => Link::OfOperator(certificate),
         None => Link::new(config.certificates.as_ref(), member_name(&me.cluster_id, me.id))?,
     };
     let connections = ConnectionPool::new(&me, store.clone(), dialler, link, faults, runtime.clone());
     let connections = Arc::new(connections);
-    let send_rate = config.node.raft.snapshot_bytes_per_second_max;
     let pacing = Arc::new(Pacing::new(config.node.raft.pre_vote));
     let network = Network {
         appends_in_flight_max: config.node.raft.appends_in_flight_max,
         pacing: pacing.clone(),
+        acknowledged: Arc::default(),
         connections: connections.clone(),
         round_trips: stages.round_trips.clone(),
         transfers: transfers.clone(),
-        snapshot_limit: SendLimit::new(send_rate, stages),
+        snapshot_limit: send_limit.clone(),
     };
     let raft = match Raft::new(me.id, raft_config, network, log, machine).await {
         Ok(raft) => raft,
         Err(e) => return Err(start_error(config.node.data_dir.as_deref(), &stores.store, &e.to_string())),
     };
-    let failed = |e: String| StartError::Raft(e);
-    if config.bootstrap && !raft.is_initialized().await.map_err(|e| failed(e.to_string()))? {
-        // The same on each founder, so that all of their logs begin with the same entry.
-        let founders = me.founders_or_self(&config.founders).into_iter();
-        let voters = founders.map(|f| (f.id, PeerNode::voter(f.name, f.addr)));
-        raft.initialize(voters.collect::<BTreeMap<_, _>>()).await.map_err(|e| failed(e.to_string()))?;
-    }
+    begin_cluster(config, &raft).await.map_err(StartError::Raft)?;
     name_peers(&connections.faults, raft.clone());
     Ok(Context {
+        mode: config.node.mode,
         timing: config.node.raft.timing,
         store: stores.store.clone(),
         peers: connections.peers.clone(),
@@ -308,6 +316,7 @@ async fn start_raft(
         applied,
         leadership: watch::channel(Arc::new(leadership::current(&raft, me.id))).0,
         handed_over: Mutex::default(),
+        abstention: Default::default(),
         chosen: Mutex::default(),
         leaderless: watch::Sender::default(),
         fatal: watch::channel(None).0,
@@ -317,6 +326,17 @@ async fn start_raft(
         raft,
         me,
     })
+}
+
+/// Does nothing unless this node is a founder with an empty log.
+async fn begin_cluster(config: &ConsensusConfig, raft: &Raft) -> Result<(), String> {
+    if config.bootstrap && !raft.is_initialized().await.map_err(|e| e.to_string())? {
+        // The same on each founder, so that all of their logs begin with the same entry.
+        let founders = config.me.founders_or_self(&config.founders).into_iter();
+        let voters = founders.map(|f| (f.id, PeerNode::voter(f.name, f.addr)));
+        raft.initialize(voters.collect::<BTreeMap<_, _>>()).await.map_err(|e| e.to_string())?;
+    }
+    Ok(())
 }
 
 /// Injected faults select peers by name.
@@ -356,10 +376,11 @@ fn raft_config(config: &ConsensusConfig) -> Result<Arc<Config>, StartError> {
 
 /// openraft reads the log when it starts, so that damage may be found only then.
 fn start_error(data_dir: Option<&Path>, store: &StateMachine, reason: &str) -> StartError {
-    let (Some(dir), Some(corruption)) = (data_dir, store.corruption()) else {
+    let (Some(dir), Some(damage)) = (data_dir, store.damage()) else {
         return StartError::Raft(reason.to_owned());
     };
-    match quarantine::mark(dir, &corruption) {
+    let corruption = damage.reason.clone();
+    match Journal::note_damage(dir, damage) {
         Ok(()) => StartError::Corrupt(corruption),
         Err(e) => StartError::Corrupt(format!("{corruption}; {e}")),
     }

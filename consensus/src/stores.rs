@@ -1,24 +1,28 @@
 //! Opens the Raft log and the state machine, on disk or in memory, and checks that they fit together.
 
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use vaultdb_storage::log::LogStore;
-use vaultdb_storage::{DiskLog, LogOptions, MemLog, StateMachine, StorageError, StoreOptions};
+use vaultdb_kv::{failpoint, NodeId};
+use vaultdb_storage::log::{durably, LogStore};
+use vaultdb_storage::{DiskLog, LogId, LogOptions, MemLog, StateMachine, StorageError, StoreOptions, Vote};
 use vaultdb_tls::TlsError;
 
+use crate::identity::{self, Identity};
 use crate::log_entry::LogPayload;
+use crate::log_place::{find_log, move_log, wal_dir};
 use crate::migration;
 use crate::options::NodeOptions;
+use crate::repair::history_check::fork_at;
+
+/// A vote for it raises the term, and helps no candidate.
+const NOBODY: NodeId = 0;
 
 /// The open log and state machine of a node. Opening them takes time, because the log's files are replayed.
 pub struct Stores {
     pub(crate) log: Arc<dyn LogStore<LogPayload>>,
     pub(crate) store: Arc<StateMachine>,
-}
-
-pub fn wal_dir(data_dir: &Path) -> PathBuf {
-    data_dir.join("wal")
 }
 
 /// Creates the log of a new data directory, so that a missing log is noticed from then on. Returns whether it is empty.
@@ -34,6 +38,8 @@ pub enum StartError {
     Storage(#[from] StorageError),
     #[error("the data directory belongs to a member of a cluster, but {} is missing or empty", .0.display())]
     LogMissing(PathBuf),
+    #[error("cannot move the log to {}: {}", .0.display(), .1)]
+    LogPlace(PathBuf, std::io::Error),
     /// Found after the stores were opened; they may still be open.
     #[error("{0}")]
     Corrupt(String),
@@ -53,10 +59,21 @@ impl Stores {
             let log: Arc<dyn LogStore<LogPayload>> = Arc::new(MemLog::new());
             return Ok(Stores { log, store: Arc::new(StateMachine::in_memory(store)) });
         };
+        let new_place = match log.place.clone() {
+            Some(place) if !find_log(dir, &place)? => Some(place),
+            _ => None,
+        };
         let wal = wal_dir(dir);
         let has_files = std::fs::read_dir(&wal).is_ok_and(|mut files| files.next().is_some());
         if !has_files {
             return Err(StartError::LogMissing(wal));
+        }
+        let owner = identity::FILE.load::<Identity>(dir)?.map(|identity| identity.instance);
+        let log = LogOptions { owner, ..log };
+        if let Some(place) = new_place {
+            // This compares the log with its end mark, which does not move with it.
+            drop(open_on_disk(dir, log.clone(), store.clone())?);
+            move_log(dir, &place).map_err(|error| StartError::LogPlace(place, error))?;
         }
         let (log, store) = open_on_disk(dir, log, store)?;
         Self::over(Arc::new(log), Arc::new(store))
@@ -64,7 +81,12 @@ impl Stores {
 
     /// Takes stores that are open already.
     pub fn over(log: Arc<dyn LogStore<LogPayload>>, store: Arc<StateMachine>) -> Result<Stores, StartError> {
-        check_reach(&*log, &store)?;
+        let applied = store.applied().log_id;
+        check_reach(&*log, applied)?;
+        fit_log(&*log, applied).map_err(|source| StorageError::Io {
+            context: "cannot continue the log after the state".into(),
+            source,
+        })?;
         renew_snapshot(&*log, &store)?;
         Ok(Stores { log, store })
     }
@@ -78,14 +100,16 @@ pub(crate) fn open_on_disk(
 ) -> Result<(DiskLog<LogPayload>, StateMachine), StorageError> {
     migration::finish(data_dir, &wal_dir(data_dir), &log, &store)?;
     // Before the log, since the cluster version tells whether this release knows the formats of the rest.
-    StateMachine::check_formats(data_dir, &store)?;
+    let applied = StateMachine::check_formats(data_dir, &store)?;
     let log = DiskLog::open(&wal_dir(data_dir), log)?;
+    // Opening a state that was set back would remove the snapshot from which it can be repaired.
+    check_reach(&log, applied)?;
     Ok((log, StateMachine::open(data_dir, store)?))
 }
 
 /// The log is purged only up to what the state has durably, so a state that ends before has lost data.
-pub(crate) fn check_reach(log: &dyn LogStore<LogPayload>, store: &StateMachine) -> Result<(), StorageError> {
-    let (purged, applied) = (log.bounds().purged, store.applied().log_id);
+fn check_reach(log: &dyn LogStore<LogPayload>, applied: Option<LogId>) -> Result<(), StorageError> {
+    let purged = log.bounds().purged;
     if applied < purged {
         return Err(StorageError::Corrupt {
             what: "the state under rocksdb/".into(),
@@ -95,15 +119,35 @@ pub(crate) fn check_reach(log: &dyn LogStore<LogPayload>, store: &StateMachine) 
     Ok(())
 }
 
-/// Makes sure that a snapshot reaches as far as the log is purged, or is about to be.
+/// Makes the log continue the state, which may be a snapshot that this log has never led to: after a repair, or after a crash that
+/// lost the changes of the log for an installation. Each step can be repeated.
 ///
-/// A state that is ahead of the log comes from a crash while a snapshot was installed: its data were in use, but the log was not
-/// purged and the older snapshot not replaced. openraft then purges the log up to the applied id, and would treat a snapshot
-/// that ends before it as damage.
+/// All of the state is committed. So a log that lacks its last entry has nothing committed after that index.
+pub(crate) fn fit_log(log: &dyn LogStore<LogPayload>, applied: Option<LogId>) -> io::Result<()> {
+    let Some(applied) = applied.filter(|_| !failpoint::is_on("log-not-fitted")) else { return Ok(()) };
+    if log.vote().unwrap_or_default().term < applied.term {
+        durably(|done| log.save_vote(Vote { term: applied.term, node_id: NOBODY, committed: false }, done))?;
+    }
+    let purged = log.bounds().purged;
+    let first = log.read(applied.index..applied.index + 2, 1)?.first().map(|(id, _)| *id);
+    let continues = match purged == Some(applied) {
+        true => first.is_none_or(|next| next > applied),
+        false => first == Some(applied),
+    };
+    if continues {
+        return Ok(());
+    }
+    if log.committed().is_some_and(|committed| committed.index >= applied.index && committed != applied) {
+        return Err(io::Error::other(fork_at(applied.index)));
+    }
+    log.truncate_after(log.committed().max(purged))?;
+    log.purge(applied)?;
+    durably(|done| log.append(Vec::new(), done))
+}
+
+/// Makes sure that a snapshot reaches as far as the log is purged.
 fn renew_snapshot(log: &dyn LogStore<LogPayload>, store: &StateMachine) -> Result<(), StorageError> {
-    let bounds = log.bounds();
-    let applied = store.applied().log_id;
-    let purged = if applied > bounds.last { applied } else { bounds.purged };
+    let (purged, applied) = (log.bounds().purged, store.applied().log_id);
     let reaches = store.current_snapshot().and_then(|snapshot| snapshot.meta().applied.log_id);
     if reaches < purged {
         log::info!("building a snapshot up to {applied:?}: the last one reaches {reaches:?}");
@@ -117,7 +161,7 @@ mod tests {
     #![allow(clippy::unwrap_used)]
 
     use vaultdb_kv::{Command, Key};
-    use vaultdb_storage::{LogId, Op};
+    use vaultdb_storage::Op;
 
     use super::*;
 
@@ -132,8 +176,26 @@ mod tests {
         store.apply(&[(id(2993), set)]).unwrap();
         let log = MemLog::<LogPayload>::new();
         log.append(vec![(id(0), LogPayload::Blank)], Box::new(|_| {})).unwrap();
-        renew_snapshot(&log, &store).unwrap();
+        let Stores { store, .. } = Stores::over(Arc::new(log), Arc::new(store)).unwrap();
         let reaches = store.current_snapshot().unwrap().meta().applied.log_id;
         assert_eq!(reaches, Some(id(2993)));
+    }
+
+    #[test]
+    fn a_log_stays_only_if_it_leads_to_the_state() {
+        let id = |term, index| LogId { term, index };
+        let fitted = |applied| {
+            let log = MemLog::<LogPayload>::new();
+            let entries = [id(1, 0), id(1, 1), id(3, 2), id(3, 3)].map(|id| (id, LogPayload::Blank));
+            durably(|done| log.save_vote(Vote { term: 3, node_id: 1, committed: true }, done)).unwrap();
+            durably(|done| log.append(entries.to_vec(), done)).unwrap();
+            log.save_committed(Some(id(1, 1))).unwrap();
+            fit_log(&log, Some(applied)).ok().map(|()| (log.bounds().last.unwrap(), log.vote().unwrap().term))
+        };
+        assert_eq!(fitted(id(3, 2)), Some((id(3, 3), 3)));
+        assert_eq!(fitted(id(4, 2)), Some((id(4, 2), 4)));
+        assert_eq!(fitted(id(2, 2)), Some((id(2, 2), 3)), "a later leader has committed an earlier entry");
+        assert_eq!(fitted(id(3, 9)), Some((id(3, 9), 3)));
+        assert_eq!(fitted(id(2, 1)), None, "it contradicts a committed entry");
     }
 }

@@ -22,6 +22,7 @@ use crate::transport::message::VoteCall;
 
 /// Pause between the elections of a node that founds a cluster and waits for the others to listen.
 const FOUNDING_RETRY: Duration = Duration::from_millis(50);
+const ABSTAINED_TIMEOUTS_MAX: u32 = 8;
 
 /// When this node last heard from a leader or gave a vote.
 #[derive(Debug)]
@@ -147,13 +148,20 @@ impl ElectionTimer {
             let now = Instant::now();
             let is_retry = asked.is_some_and(|asked| self.since() <= asked);
             self.clock.reset(now);
-            let campaigns = !self.context.is_leader();
+            let campaigns = !self.context.is_leader() && !self.abstains();
             asked = (campaigns && self.pre_vote).then_some(now);
             *self.clock.first_asked.lock() = asked.filter(|_| !is_retry);
             if campaigns {
                 self.campaign().await;
             }
         }
+    }
+
+    /// A node that has resigned has the longest log, and would win. It campaigns only if the others fail to elect a leader.
+    fn abstains(&self) -> bool {
+        let Context { abstention, leaderless, timing, .. } = &*self.context;
+        abstention.reason(Instant::now().into()).is_some()
+            && *leaderless.borrow() < timing.election_timeout_max() * ABSTAINED_TIMEOUTS_MAX
     }
 
     /// The last reset of the timer, which may lie ahead. An election in progress resets it: a new one would void the votes that

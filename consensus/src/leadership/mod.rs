@@ -8,6 +8,7 @@
 //! | the leader hands over because | decided in |
 //! |---|---|
 //! | its disk hangs | `disk_watchdog` |
+//! | its large messages are lost, or its followers cannot call it | `network_watchdog` |
 //! | it cannot take new values or apply entries, and a voter can | `handicap` |
 //! | a voter has a higher rank | `priority`; `preference` says when, and the voter may decline in `fitness` |
 //! | an operator or the supervisor asks for it | `transfer_leader` in `handle.rs` |
@@ -23,8 +24,10 @@ pub mod election_timer;
 pub mod fitness;
 pub mod handicap;
 pub mod majority_space;
+pub mod network_watchdog;
 mod preference;
 pub mod priority;
+mod probes;
 pub mod timeout_check;
 pub mod transfer;
 pub mod watch;

@@ -12,9 +12,10 @@ use vaultdb_kv::{unix_ms, MemberAddr, NodeId};
 
 use super::change::change_member;
 use super::registration::MembershipChanges;
-use super::removal_check::check_removal;
+use super::removal_check::{check_copy, check_removal};
 use crate::api::{Claim, JoinRequest, MemberOrder};
 use crate::context::Context;
+use crate::options::NodeMode;
 use crate::raft::type_config::StoredMembership;
 use crate::transport::message::{Request, Response};
 
@@ -53,8 +54,11 @@ impl AddressUpdate {
         let (context, mut asked) = (&*self.context, None);
         loop {
             let membership = context.membership();
-            if let Some(dismissal) = check_removal(context, &membership, self.leaderless(), &mut asked).await
-            {
+            let dismissal = match check_copy(context, &self.changes.standing, self.leaderless()).await {
+                None => check_removal(context, &membership, self.leaderless(), &mut asked).await,
+                found => found,
+            };
+            if let Some(dismissal) = dismissal {
                 log::error!("{}", dismissal.reason);
                 context.dismissed.send_replace(Some(dismissal));
                 return;
@@ -82,15 +86,16 @@ impl AddressUpdate {
     /// In etcd's place, the flag of a node gives only its first address. Later ones come from `MemberUpdate`.
     fn wanted_addr(&self) -> MemberAddr {
         let (me, settings) = (&self.context.me, self.context.store.settings());
-        let listed = settings.etcd_member(&me.name).filter(|_| !me.addr.has_http_port());
+        let listed = settings.etcd_member(&me.name).filter(|_| self.context.mode == NodeMode::Etcd);
         let raft = listed.and_then(EtcdMember::peer_address).unwrap_or_else(|| me.addr.raft.clone());
         MemberAddr { raft, http: me.addr.http.clone() }
     }
 
-    /// Time since this node last heard from a leader or, if it never did, since the start.
+    /// Time since this node last heard from a leader or, if it never did, since the start. A leader counts the time without a majority.
     fn leaderless(&self) -> Duration {
         match self.context.is_leader() {
-            true => Duration::ZERO,
+            // Its successor may not know where it is, and so cannot depose it.
+            true => *self.context.leaderless.borrow(),
             false => self.changes.read_index.leader_heard_ago().unwrap_or_else(|| self.started.elapsed()),
         }
     }

@@ -22,6 +22,7 @@ pub async fn join(
     request: JoinRequest,
     deadline: Instant,
 ) -> Result<JoinReply, AdminError> {
+    changes.standing.check_admits().map_err(|reason| AdminError::Conflict { reason })?;
     if let Some(reason) = cluster_conflict(&changes.context, &request).await {
         return Err(AdminError::Conflict { reason });
     }

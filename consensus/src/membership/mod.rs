@@ -1,7 +1,7 @@
 //! Who belongs to the cluster, and where the members are.
 //!
-//! 1. `join`: the leader adds a node as a learner, under the id that `registration` allots. `newcomers`: a node without an HTTP
-//!    port asks for that on the Raft port.
+//! 1. `join`: the leader adds a node as a learner, under the id that `registration` allots. `newcomers`: a node in etcd's
+//!    place asks for that on the Raft port.
 //! 2. `reachability`, `observations`: which members answer, and how far they have caught up.
 //! 3. `autopilot` promotes and removes members by that; `change` does so on request. Both ask `quorum` first.
 //! 4. `version_rise`: the leader raises the cluster version once all members support the next one.

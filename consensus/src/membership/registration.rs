@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::Mutex;
 use vaultdb_kv::{AdminError, ApplyResult, Command, MemberAddr, NodeId, Revision};
 
+use super::standing::StandingWatch;
 use crate::api::ProposeError;
 use crate::context::Context;
 use crate::identity::Founder;
@@ -32,6 +33,7 @@ pub struct MembershipChanges {
     pub read_index: Arc<ReadIndex>,
     /// The nodes that formed the cluster together; empty if one node created it or this node joined it.
     pub founders: Vec<Founder>,
+    pub standing: Arc<StandingWatch>,
 }
 
 impl MembershipChanges {

@@ -11,10 +11,13 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::time::timeout;
 use vaultdb_kv::NodeId;
 
+use super::standing::StandingWatch;
 use crate::context::{Context, Dismissal};
+use crate::identity::Member;
 use crate::raft::type_config::{Membership, StoredMembership};
 use crate::read_index::confirmation::ReadIndex;
 use crate::transport::message::{Proof, Request, Response};
+use crate::transport::peer_table::COPY_PROOF;
 
 /// A node without contact to a leader asks after this time whether it is still a member, in milliseconds. With the
 /// usual timeouts it asks sooner, because a removed node holds the requests of clients until it knows.
@@ -80,6 +83,22 @@ fn wrong_cluster(context: &Context, leaderless: Duration) -> Option<String> {
          of its own cluster answers: start it with its own data directory or its own cluster's addresses",
         me.id, me.name, me.cluster_id
     ))
+}
+
+/// Dismisses a node that its peers refuse because its original is running.
+pub async fn check_copy(
+    context: &Context,
+    standing: &StandingWatch,
+    leaderless: Duration,
+) -> Option<Dismissal> {
+    let original = context.peers.original().filter(|_| leaderless >= COPY_PROOF)?;
+    standing.remember_original(original.clone()).await;
+    let Member { id, name, .. } = &context.me;
+    let reason = format!(
+        "this data directory is a copy: node {id} \"{name}\" is running at {original}. {}",
+        context.mode.ways_out_of_a_copy()
+    );
+    Some(Dismissal { reason, is_removed: false })
 }
 
 /// Whether a node is a member, confirmed by a quorum after the call began.

@@ -1,19 +1,23 @@
 //! Finds out whether this node has founded a second cluster: it was started empty at the address of another cluster's member.
 //!
-//! Invariant: no caller makes a second cluster of one that has several members, or that was restored or recovered. Nor does
-//! a caller without the cluster secret, if the cluster had data before the calls began.
+//! Invariant: no caller makes a second cluster of one that has several members, or that was restored or recovered. Calls alone
+//! only make a node unready. It withdraws its keys once `bootstrap::lone_founder` has verified them.
 
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::RwLock;
+use tokio::sync::{Mutex, Notify};
 use uuid::Uuid;
 use vaultdb_kv::Revision;
 
 use crate::context::Context;
+use crate::options::NodeMode;
 use crate::other_clusters::OtherClusters;
+use crate::transport::callers::Callers;
 use crate::transport::foreign_calls::{ForeignCaller, ForeignCalls};
+use crate::transport::hello::Hello;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// Of a store in which no key was ever written.
@@ -31,86 +35,157 @@ pub struct Standing {
     pub called_by: Option<ForeignCaller>,
     /// That cluster is the one that clients mean.
     pub is_second: bool,
+    /// It has a leader and lists this node, which serves no keys until an operator has chosen between the two.
+    pub has_withdrawn: bool,
+    pub mode: NodeMode,
+}
+
+impl Standing {
+    /// What the operator of a second cluster can do.
+    pub fn ways_out(&self) -> String {
+        let (save, peers) = match self.mode {
+            NodeMode::Native => ("vaultdb backup save", "-join ADDRESS"),
+            NodeMode::Etcd => ("etcdctl snapshot save", "another member in --initial-cluster"),
+        };
+        let (reset, force) = (self.mode.how_to_reset(), self.mode.how_to_force());
+        format!(
+            "To return the node to that cluster, save its keys with `{save}`, stop it, and {reset} and {peers}. \
+             To keep the new cluster, stop the node and {force}"
+        )
+    }
 }
 
 pub struct StandingWatch {
     context: Arc<Context>,
     data_dir: Option<PathBuf>,
     /// It created its cluster by itself, from an empty directory.
-    founded_alone: bool,
+    pub founded_alone: bool,
     /// When the process started, if the store was empty then.
     started_empty: Option<Instant>,
     calls: ForeignCalls,
-    remembered: OtherClusters,
+    pub callers: Callers,
+    /// Is notified when the node is to give up its unused cluster.
+    pub starts_over: Notify,
+    remembered: RwLock<OtherClusters>,
+    saving: Mutex<()>,
     current: RwLock<Arc<Standing>>,
 }
 
 impl StandingWatch {
     pub fn new(context: Arc<Context>, data_dir: Option<PathBuf>, founded_alone: bool) -> Self {
-        let remembered = data_dir.as_deref().map(OtherClusters::load).unwrap_or_default();
-        let (cluster_id, replaces) = (context.me.cluster_id.clone(), remembered.replaces.clone());
-        let current = RwLock::new(Arc::new(Standing { cluster_id, replaces, ..Standing::default() }));
-        let started_empty = is_empty(&context).then(Instant::now);
-        Self {
+        let watch = Self {
+            remembered: RwLock::new(data_dir.as_deref().map(OtherClusters::load).unwrap_or_default()),
+            started_empty: is_empty(&context).then(Instant::now),
             context,
             data_dir,
             founded_alone,
-            started_empty,
             calls: ForeignCalls::default(),
-            remembered,
-            current,
-        }
+            callers: Callers::default(),
+            starts_over: Notify::new(),
+            saving: Mutex::default(),
+            current: RwLock::default(),
+        };
+        watch.update();
+        watch
     }
 
     pub fn current(&self) -> Arc<Standing> {
         self.current.read().clone()
     }
 
-    /// `cluster_id`: `None` for a caller with another cluster secret.
-    pub fn record_call(&self, cluster_id: Option<&str>, is_proven: bool) {
+    pub fn is_lone_founder(&self) -> bool {
+        self.founded_alone && self.context.membership().nodes().count() <= 1
+    }
+
+    /// A second member would make the mistake permanent, so a single call is enough to refuse it for a while.
+    pub fn check_admits(&self) -> Result<(), String> {
+        match self.find_first(&self.calls.recent(Instant::now())) {
+            Some(_) => Err("it has founded a second cluster, and admits nobody".into()),
+            None => Ok(()),
+        }
+    }
+
+    /// A caller with another cluster secret gets no hello through.
+    pub fn record_call(&self, hello: Option<&Hello>, is_proven: bool) {
+        let cluster_id = hello.map(|hello| hello.cluster_id.clone());
         // The id is shown to operators and stored.
-        if cluster_id.is_some_and(|id| Uuid::try_parse(id).is_err()) {
+        if cluster_id.as_ref().is_some_and(|id| Uuid::try_parse(id).is_err()) {
             return;
         }
         let is_new = self.started_empty.is_some_and(|started| started.elapsed() < FIRST_CALL_MAX);
         let came_first = is_new || is_empty(&self.context);
-        let caller = ForeignCaller { cluster_id: cluster_id.map(str::to_owned), is_proven, came_first };
-        self.calls.record(caller, Instant::now());
+        self.calls.record(ForeignCaller { cluster_id, is_proven, came_first }, Instant::now());
+        self.callers.record(hello.and_then(|hello| hello.addr.as_deref()));
+    }
+
+    /// Gives way to that cluster, also after a restart.
+    pub async fn withdraw(&self, cluster_id: String) {
+        self.remember(|known| (known.came_first, known.has_withdrawn) = (Some(cluster_id), true)).await;
+        self.update();
+    }
+
+    /// The copy lacks the later votes of the original. So it must not start when that is out of reach, either.
+    pub async fn remember_original(&self, address: String) {
+        self.remember(|known| known.original = Some(address)).await;
     }
 
     /// Runs for as long as consensus does.
     pub async fn run(self: Arc<Self>) {
-        let mut remembered = self.remembered.clone();
         loop {
             self.context.tick(CHECK_INTERVAL).await;
-            let callers = self.calls.lasting(Instant::now());
-            let own = Own {
-                is_lone_founder: self.founded_alone && self.context.membership().nodes().count() == 1,
-                is_empty: is_empty(&self.context),
-                came_first: remembered.came_first.as_deref(),
-            };
-            let first = callers.iter().find(|caller| own.is_second_to(caller));
-            let (is_second, called_by) = (first.is_some(), first.or(callers.first()).cloned());
-            let standing = Standing { called_by, is_second, ..Standing::clone(&self.current()) };
-            *self.current.write() = Arc::new(standing);
-            let came_first = first.and_then(|caller| caller.cluster_id.clone());
-            if came_first.is_some() && came_first != remembered.came_first {
-                remembered.came_first = came_first;
-                self.save(remembered.clone()).await;
+            self.update();
+            let standing = self.current();
+            let first = standing.called_by.as_ref().filter(|_| standing.is_second);
+            if let Some(cluster_id) = first.and_then(|caller| caller.cluster_id.clone()) {
+                self.remember(|known| known.came_first = Some(cluster_id)).await;
             }
         }
     }
 
-    /// Clients may write to this node meanwhile. After a restart, it would take the calls for stray ones.
-    async fn save(&self, remembered: OtherClusters) {
-        let Some(dir) = self.data_dir.clone() else { return };
-        if let Ok(Err(e)) = tokio::task::spawn_blocking(move || remembered.save(&dir)).await {
-            log::warn!("cannot record that this node has founded a second cluster: {e}");
+    fn update(&self) {
+        let callers = self.calls.lasting(Instant::now());
+        let first = self.find_first(&callers);
+        let remembered = self.remembered.read();
+        *self.current.write() = Arc::new(Standing {
+            cluster_id: self.context.me.cluster_id.clone(),
+            replaces: remembered.replaces.clone(),
+            is_second: first.is_some(),
+            called_by: first.or(callers.into_iter().next()),
+            has_withdrawn: remembered.has_withdrawn,
+            mode: self.context.mode,
+        });
+    }
+
+    /// The cluster that clients mean, if that is not this node's.
+    fn find_first(&self, callers: &[ForeignCaller]) -> Option<ForeignCaller> {
+        let OtherClusters { came_first, has_withdrawn, .. } = self.remembered.read().clone();
+        if has_withdrawn {
+            return Some(ForeignCaller { cluster_id: came_first, is_proven: true, came_first: true });
         }
+        let (is_lone_founder, is_empty) = (self.is_lone_founder(), is_empty(&self.context));
+        let own = Own { is_lone_founder, is_empty, came_first: came_first.as_deref() };
+        callers.iter().find(|caller| own.is_second_to(caller)).cloned()
+    }
+
+    /// The next process may be called by nobody, or take the calls for stray ones.
+    async fn remember(&self, change: impl FnOnce(&mut OtherClusters)) {
+        let _saving = self.saving.lock().await;
+        let mut new = self.remembered.read().clone();
+        change(&mut new);
+        if new == *self.remembered.read() {
+            return;
+        }
+        if let Some(dir) = self.data_dir.clone() {
+            let new = new.clone();
+            if let Ok(Err(e)) = tokio::task::spawn_blocking(move || new.save(&dir)).await {
+                log::warn!("cannot record why this node must not serve: {e}");
+            }
+        }
+        *self.remembered.write() = new;
     }
 }
 
-fn is_empty(context: &Context) -> bool {
+pub fn is_empty(context: &Context) -> bool {
     context.store.applied().revision <= EMPTY_REVISION
 }
 

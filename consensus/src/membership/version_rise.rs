@@ -7,17 +7,23 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures::future::join_all;
+use tokio::time::sleep;
 use vaultdb_kv::{version, Command, NodeId, Versions};
 
 use super::quorum::answering;
 use super::registration::MembershipChanges;
 use crate::context::Context;
 use crate::log_entry::SharedCommand;
+use crate::transport::link::Link;
+use crate::transport::message::{Request, Response};
 
 const CHECK_INTERVAL_MS: u64 = 250;
 /// The first writes of a new cluster wait for its version.
 const FIRST_CHECK_INTERVAL_MS: u64 = 5;
 const PROPOSE_MS_MAX: u64 = 2_000;
+const CERTIFICATE_CHECK_MS_MAX: u64 = 2_000;
+const CERTIFICATE_RETRY_PAUSE: Duration = Duration::from_secs(5);
 
 /// Runs for as long as consensus does.
 pub async fn raise_version(changes: Arc<MembershipChanges>) {
@@ -29,13 +35,19 @@ pub async fn raise_version(changes: Arc<MembershipChanges>) {
         if !context.is_leader() || find_rise(context).is_none() {
             continue;
         }
-        let _lock = changes.lock.lock().await;
+        let lock = changes.lock.lock().await;
         let members: BTreeSet<NodeId> = context.membership().nodes().map(|(id, _)| *id).collect();
         // A member that was restarted with another release answers on a new connection, which tells what it supports now.
         if answering(context, &members).await != members {
             continue;
         }
         let Some(to) = find_rise(context) else { continue };
+        if let Some(flaw) = find_unfit_certificate(context, &members).await {
+            log::warn!("cannot raise the cluster version to {to}, which checks peers as etcd does: {flaw} (see docs/upgrade.md)");
+            drop(lock);
+            sleep(CERTIFICATE_RETRY_PAUSE).await;
+            continue;
+        }
         let command = SharedCommand::new(Arc::new(Command::RaiseVersion { to }));
         let deadline = Instant::now() + Duration::from_millis(PROPOSE_MS_MAX);
         match changes.proposer.propose(std::iter::once(command), deadline).await.pop() {
@@ -45,6 +57,39 @@ pub async fn raise_version(changes: Arc<MembershipChanges>) {
             None => {}
         }
     }
+}
+
+/// Returns why two members could no longer connect after the rise to [`version::STRICT_PEERS`].
+async fn find_unfit_certificate(context: &Context, members: &BTreeSet<NodeId>) -> Option<String> {
+    let is_due = context.store.cluster_version() + 1 == version::STRICT_PEERS;
+    if !is_due || !matches!(context.connections.link, Link::OfOperator(_)) {
+        return None;
+    }
+    let ask = |id: NodeId| async move {
+        let answer = match id == context.me.id {
+            true => Some(check_certificates(context).await),
+            false => context.call_peer(id, Request::CheckCertificates, CERTIFICATE_CHECK_MS_MAX).await,
+        };
+        match answer {
+            Some(Response::Done) => None,
+            Some(Response::Refused(flaw)) => Some(flaw),
+            _ => Some(format!("node {id} does not answer")),
+        }
+    };
+    join_all(members.iter().copied().map(ask)).await.into_iter().flatten().next()
+}
+
+/// Answers [`Request::CheckCertificates`].
+pub async fn check_certificates(context: &Context) -> Response {
+    let membership = context.membership();
+    let mut calls = Vec::new();
+    for (id, node) in membership.nodes().filter(|(id, _)| **id != context.me.id) {
+        calls.push(async move {
+            let greeted = context.connections.greet_strictly(*id, &node.addr.raft).await;
+            greeted.err().map(|flaw| format!("{} cannot call {}: {flaw}", context.me.name, node.name))
+        });
+    }
+    join_all(calls).await.into_iter().flatten().next().map_or(Response::Done, Response::Refused)
 }
 
 /// The next cluster version, if all members are reachable and support it.

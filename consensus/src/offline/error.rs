@@ -1,10 +1,8 @@
-//! Errors of offline commands, and blocking changes of the log.
+//! Errors of offline commands.
 
 use std::io;
 use std::path::PathBuf;
-use std::sync::mpsc::sync_channel;
 
-use vaultdb_storage::log::OnDurable;
 use vaultdb_storage::StorageError;
 
 use crate::identity::IdentityError;
@@ -22,11 +20,4 @@ pub enum OfflineError {
     /// Nothing was changed.
     #[error("{0}")]
     Refused(String),
-}
-
-/// Changes the log and waits until the change, and every earlier one, is durable.
-pub fn durably(change: impl FnOnce(OnDurable) -> io::Result<()>) -> io::Result<()> {
-    let (sender, receiver) = sync_channel(1);
-    change(Box::new(move |result| drop(sender.send(result))))?;
-    receiver.recv().map_err(|_| io::Error::other("the Raft log was closed"))?
 }

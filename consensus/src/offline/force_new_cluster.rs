@@ -7,18 +7,23 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use vaultdb_kv::{failpoint, unix_ms, Command, MemberAddr, NodeId};
-use vaultdb_storage::log::LogStore;
-use vaultdb_storage::{DiskLog, LogId, LogOptions, StateMachine, StorageError, StoreOptions, Vote};
+use vaultdb_storage::log::{durably, LogStore};
+use vaultdb_storage::{
+    remove, DiskLog, LogId, LogOptions, StateMachine, StorageError, StoreOptions, Vote, END_MARK,
+};
 
-use super::error::{durably, OfflineError};
+use super::error::OfflineError;
+use super::inspection::noted_damage;
 use super::revision_jump::{revision_jump, OldState};
 use crate::identity::Identity;
 use crate::log_entry::{self, LogPayload, MembershipRecord, SharedCommand};
+use crate::log_place::wal_dir;
 use crate::migration;
 use crate::other_clusters::OtherClusters;
 use crate::raft::log_storage::READ_BYTES_MAX;
+use crate::repair::journal::Journal;
 use crate::repair::quarantine::{self, Phase, QUARANTINED};
-use crate::stores::{check_reach, open_on_disk, wal_dir};
+use crate::stores::{fit_log, open_on_disk};
 
 /// The open data directory of a survivor.
 #[derive(Debug)]
@@ -50,6 +55,8 @@ pub struct SurvivorFacts {
     pub begun: Option<String>,
     /// Opening the directory has converted it from the format of release 0.1.0.
     pub is_converted: bool,
+    /// Why no node starts on these data, although what is there verifies.
+    pub damage: Option<String>,
 }
 
 fn refused(data_dir: &Path, reason: &str) -> OfflineError {
@@ -78,7 +85,8 @@ impl Survivor {
             return Err(refused("its node has never joined a cluster"));
         };
         let (log, store) = open_stores(data_dir, store, log)?;
-        if let Some((latest, ..)) = store.registered(name).filter(|(latest, ..)| *latest != node_id) {
+        // An earlier id is no obstacle: after a crash, only the log may have the registration of this one.
+        if let Some((latest, ..)) = store.registered(name).filter(|(latest, ..)| *latest > node_id) {
             return Err(refused(&format!(
                 "its node {node_id} was replaced by node {latest} of the same name: recover from that one"
             )));
@@ -103,6 +111,7 @@ impl Survivor {
             last_log: log.bounds().last.max(applied),
             begun,
             is_converted,
+            damage: tolerable_damage(data_dir, &identity, &store)?,
         };
         Ok(Self { data_dir: data_dir.into(), identity, node_id, log, store, facts, skipped_revisions })
     }
@@ -133,6 +142,9 @@ impl Survivor {
             self.identity.save(&self.data_dir)?;
         }
         failpoint::reach("recover-renamed");
+        remove(&self.data_dir.join(END_MARK))?;
+        Journal::settle(&self.data_dir, None)?;
+        quarantine::unmark(&self.data_dir).map_err(|e| refused(&self.data_dir, &e.to_string()))?;
         let path = wal_dir(&self.data_dir);
         self.append(addr, jump).map_err(|source| OfflineError::Io { path, source })?;
         failpoint::reach("recover-appended");
@@ -145,11 +157,7 @@ impl Survivor {
 
     /// Appends to the log what the leader of a new term would that is its only member.
     fn append(&self, addr: &MemberAddr, jump: u64) -> std::io::Result<()> {
-        let applied = self.store.applied().log_id;
-        // A snapshot was installed, but the log was not purged up to it.
-        if let Some(applied) = applied.filter(|_| applied > self.log.bounds().last) {
-            self.log.purge(applied)?;
-        }
+        fit_log(&self.log, self.store.applied().log_id)?;
         let last = self.log.bounds().last.unwrap_or_default();
         let voted = self.log.vote().map_or(0, |vote| vote.term);
         let term = voted.max(last.term) + 1;
@@ -167,17 +175,13 @@ impl Survivor {
 
 fn check_quarantine(data_dir: &Path) -> Result<(), OfflineError> {
     match quarantine::found(data_dir).map_err(|e| refused(data_dir, &e.to_string()))? {
-        Some((Phase::Found, reason)) => {
-            let reason = format!("{reason}: remove quarantine.json to use the data anyway");
-            Err(refused(data_dir, &reason))
-        }
         Some((Phase::Moving | Phase::Joining, reason)) => Err(refused(
             data_dir,
             &format!(
                 "{reason}, and the data was moved to {QUARANTINED}/: see docs/recovery.md, \"Corrupt data\""
             ),
         )),
-        Some((Phase::Rebuilding | Phase::Over, _)) | None => Ok(()),
+        Some((Phase::Found | Phase::Rebuilding | Phase::Over, _)) | None => Ok(()),
     }
 }
 
@@ -187,15 +191,27 @@ fn open_stores(
     store: StoreOptions,
     log: LogOptions,
 ) -> Result<(DiskLog<LogPayload>, StateMachine), OfflineError> {
-    for part in ["wal", "rocksdb"].map(|name| data_dir.join(name)) {
+    for part in [wal_dir(data_dir), data_dir.join("rocksdb")] {
         if !std::fs::read_dir(&part).is_ok_and(|mut files| files.next().is_some()) {
             let (what, reason) = (part.display().to_string(), "it is missing or empty".into());
             return Err(StorageError::Corrupt { what, reason }.into());
         }
     }
-    let (log, store) = open_on_disk(data_dir, log, store)?;
-    check_reach(&log, &store)?;
-    Ok((log, store))
+    Ok(open_on_disk(data_dir, log, store)?)
+}
+
+/// A log that has lost its end, or a copy that differs from the cluster, may be the best that is left. A damaged state is an error.
+fn tolerable_damage(
+    data_dir: &Path,
+    identity: &Identity,
+    store: &StateMachine,
+) -> Result<Option<String>, OfflineError> {
+    let log = DiskLog::<LogPayload>::inspect(&wal_dir(data_dir), Some(&identity.instance))?;
+    let damage = noted_damage(data_dir)?.map(|noted| noted.reason).or(log.damage);
+    if damage.is_some() {
+        store.scrub(&mut |_| true)?;
+    }
+    Ok(damage)
 }
 
 /// What follows from the entries that the store has not applied.

@@ -8,18 +8,16 @@ use std::iter::once;
 use std::path::{Path, PathBuf};
 
 use vaultdb_kv::backup::{BackupHeader, Piece, RestoreStep};
-use vaultdb_kv::{unix_ms, version, MemberAddr, Revision, Versions};
-use vaultdb_storage::log::LogStore;
-use vaultdb_storage::{
-    AppliedState, DiskLog, LogId, LogOptions, StateMachine, StorageError, StoreOptions, Vote,
-};
+use vaultdb_kv::{unix_ms, version, MemberAddr, NodeId, Revision, Versions};
+use vaultdb_storage::log::{durably, LogStore};
+use vaultdb_storage::{AppliedState, DiskLog, LogId, LogOptions, StateMachine, StoreOptions, Vote};
 
-use super::error::{durably, OfflineError};
+use super::error::OfflineError;
 use super::revision_jump::{revision_jump, OldState};
 use crate::identity::{Identity, FIRST_NODE_ID};
 use crate::log_entry::{self, LogPayload, MembershipRecord};
+use crate::log_place::wal_dir;
 use crate::other_clusters::OtherClusters;
-use crate::stores::wal_dir;
 
 /// What an empty data directory may contain: the lock of this command, and a directory of the file system.
 const IGNORED: [&str; 2] = ["LOCK", "lost+found"];
@@ -102,7 +100,7 @@ fn create(
         AppliedState { log_id: Some(log_id), membership: Some((log_id, membership)), revision, version };
     let steps = once(RestoreStep::Backup(Piece::Header(header.clone()))).chain(steps);
     let keys = StateMachine::open(&plan.data_dir, plan.store.clone())?.restore(&target, steps, now_ms)?;
-    begin_log(plan, log_id).map_err(|source| OfflineError::Io { path: wal_dir(&plan.data_dir), source })?;
+    begin_log(&plan.data_dir, plan.log.clone(), log_id, FIRST_NODE_ID)?;
     OtherClusters::replacing(&header.cluster_id).save(&plan.data_dir)?;
     let mut identity = Identity::new(&plan.name);
     identity.node_id = Some(FIRST_NODE_ID);
@@ -129,13 +127,18 @@ fn contents(data_dir: &Path) -> Result<Vec<DirEntry>, OfflineError> {
     Ok(entries)
 }
 
-/// Creates an empty log that is purged up to the restored state.
-fn begin_log(plan: &RestorePlan, log_id: LogId) -> io::Result<()> {
-    let log = DiskLog::<LogPayload>::open(&wal_dir(&plan.data_dir), plan.log.clone());
-    let log = log.map_err(|error: StorageError| io::Error::from(error))?;
-    log.purge(log_id)?;
-    let vote = Vote { term: log_id.term, node_id: FIRST_NODE_ID, committed: true };
-    durably(|done| log.save_vote(vote, done))
+/// Makes the log of a node that has never voted begin after this entry. The vote for itself claims no leader and helps no candidate.
+pub(crate) fn begin_log(
+    data_dir: &Path,
+    options: LogOptions,
+    after: LogId,
+    node_id: NodeId,
+) -> Result<(), OfflineError> {
+    let path = wal_dir(data_dir);
+    let log = DiskLog::<LogPayload>::open(&path, options)?;
+    let vote = Vote { term: after.term + 1, node_id, committed: false };
+    let begun = log.purge(after).and_then(|()| durably(|done| log.save_vote(vote, done)));
+    begun.map_err(|source| OfflineError::Io { path, source })
 }
 
 #[cfg(test)]

@@ -16,7 +16,7 @@ use openraft::{LogState, OptionalSend, RaftLogReader};
 use tokio::sync::oneshot;
 use vaultdb_kv::failpoint;
 use vaultdb_storage::log::LogStore;
-use vaultdb_storage::{LogId, StateMachine, Vote};
+use vaultdb_storage::{DamageKind, LogId, StateMachine, Vote};
 
 use super::log_progress::LogProgress;
 use super::type_config::{log_id, raft_log_id, raft_vote, vote, Entry, RaftLogId, RaftVote, TypeConfig};
@@ -48,7 +48,7 @@ impl LogAdapter {
         });
         read.inspect_err(|error: &io::Error| {
             if error.kind() == io::ErrorKind::InvalidData {
-                self.store.mark_corrupt(&format!("the Raft log: {error}"));
+                self.store.report_damage(DamageKind::Files, format!("the Raft log is corrupt: {error}"));
             }
         })
     }

@@ -1,5 +1,6 @@
 //! openraft and what it needs of us: a log, a state machine and a network.
 
+mod acknowledged;
 mod append_stream;
 pub mod log_progress;
 pub mod log_storage;

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use futures::{stream, Stream, StreamExt};
 use openraft::base::{BoxFuture, BoxStream};
-use openraft::errors::{ReplicationClosed, StreamingError};
+use openraft::errors::{RPCError, ReplicationClosed, StreamingError};
 use openraft::network::RPCOption;
 use openraft::raft::{
     AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
@@ -17,6 +17,7 @@ use vaultdb_kv::{Backoff, Histogram, NodeId};
 use vaultdb_storage::log::Payload;
 use vaultdb_storage::{Snapshot, Vote};
 
+use super::acknowledged::{refuse_conflict, Acknowledged};
 use super::append_stream::{is_current, paced, Merged};
 use super::log_storage::READ_BYTES_MAX;
 use super::pacing::Pacing;
@@ -25,7 +26,7 @@ use super::type_config::{
     index_of, log_id, raft_log_id, raft_vote, vote, RaftSnapshot, RaftVote, TypeConfig,
 };
 use crate::log_entry::PeerNode;
-use crate::snapshot::room::LACKS_SPACE;
+use crate::snapshot::room::{self, LACKS_SPACE};
 use crate::snapshot::send::{self, SendLimit, STEP_MAX};
 use crate::snapshot::transfers::Transfers;
 use crate::transport::connection::{CallError, PeerConnection};
@@ -40,6 +41,7 @@ const SMALL_APPENDS_MAX: usize = 192;
 const HEARTBEAT_INTERVALS_MAX: u32 = 3;
 /// Time until a snapshot is offered again to a peer that has no space for it.
 const NO_SPACE_PAUSE: Duration = Duration::from_secs(5);
+const LAG_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// Time for a peer to answer a ping before a snapshot is sent to it.
 const PING_MS_MAX: u64 = 1_000;
 /// These pauses separate the attempts to reach a peer.
@@ -53,6 +55,7 @@ pub struct Network {
     pub transfers: Arc<Transfers>,
     pub snapshot_limit: SendLimit,
     pub pacing: Arc<Pacing>,
+    pub acknowledged: Arc<Acknowledged>,
     pub appends_in_flight_max: usize,
 }
 
@@ -93,6 +96,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 /// Sends heartbeats, and awaits none for longer than `limit`.
 fn heartbeats<'s, S>(
     connection: PeerConnection,
+    to: NodeId,
     round_trips: Arc<Histogram>,
     limit: Duration,
     input: S,
@@ -106,7 +110,7 @@ where
         async move {
             let answer = append_answer(limit, call).await?;
             round_trips.record(sent.elapsed());
-            append_result(answer, prev, prev)
+            refuse_conflict(to, append_result(answer, prev, prev)?)
         }
     }))
 }
@@ -130,13 +134,19 @@ where
         let (peers, sent) = (network.connections.peers.clone(), Instant::now());
         let pacing =
             (!rpc.entries.is_empty()).then(|| network.pacing.clone()).inspect(|pacing| pacing.sent(to, sent));
+        let (term, acknowledged) = (rpc.vote.leader_id.term, network.acknowledged.clone());
+        let must_match = acknowledged.includes(term, to, prev);
         let is_current = is_current(&rpc);
         let append = append(rpc);
         let bytes: usize = append.entries.iter().map(|(_, payload)| payload.weight()).sum();
         let room = room.split(bytes.min(READ_BYTES_MAX));
         let call = connection.call(Request::Append(append));
         async move {
-            let answer = append_answer(Duration::from_millis(DISK_MS_MAX), call).await;
+            let answer = tokio::select! {
+                biased;
+                answer = append_answer(Duration::from_millis(DISK_MS_MAX), call) => answer,
+                () = left_behind(transfers.as_deref(), index_of(&last)) => Err(lag_error(to)),
+            };
             drop(room);
             let has_succeeded = matches!(answer, Ok(AppendAnswer::Success));
             if let Some(pacing) = pacing {
@@ -145,7 +155,12 @@ where
             if is_new && has_succeeded {
                 peers.record_append(to, sent.elapsed());
             }
+            if let Some(last) = last.filter(|_| has_succeeded) {
+                acknowledged.record(term, to, last.index());
+            }
             let answer = answer.and_then(|answer| append_result(answer, prev, last));
+            let answer =
+                answer.and_then(|result| if must_match { refuse_conflict(to, result) } else { Ok(result) });
             let answer = match transfers {
                 Some(transfers) => check_lag(&transfers, to, answer),
                 None => answer,
@@ -168,12 +183,25 @@ fn check_lag(
     answer: Rpc<AppendResult<TypeConfig>>,
 ) -> Rpc<AppendResult<TypeConfig>> {
     match &answer {
-        Ok(Ok(last)) if transfers.needs_snapshot(index_of(last)) => {
-            log::info!("node {to} needs log entries that were purged: sending a snapshot");
-            Err(rpc_error(CallError::Lost("the peer needs a snapshot".into())))
-        }
+        Ok(Ok(last)) if transfers.needs_snapshot(index_of(last)) => Err(lag_error(to)),
         _ => answer,
     }
+}
+
+/// Ends once the log is to be purged beyond an append. openraft keeps the log while it waits for the answer, so a follower whose disk
+/// hangs would fill the leader's disk.
+async fn left_behind(transfers: Option<&Transfers>, last: u64) {
+    loop {
+        tokio::time::sleep(LAG_CHECK_INTERVAL).await;
+        if transfers.is_some_and(|transfers| transfers.needs_snapshot(last)) {
+            return;
+        }
+    }
+}
+
+fn lag_error(to: NodeId) -> RPCError<TypeConfig> {
+    log::info!("node {to} needs log entries that were purged: sending a snapshot");
+    rpc_error(CallError::Lost("the peer needs a snapshot".into()))
 }
 
 impl Peer {
@@ -192,12 +220,25 @@ impl Peer {
         }
         let connection = connections.open(self.to, &self.addr, STEP_MAX);
         let transfer = transfers.begin_send(self.to, &snapshot);
+        if let Err(error) = send::verify(connections.store.clone(), snapshot.clone()).await {
+            transfer.give_up();
+            return Err(rpc_error(error));
+        }
         let vote = send::send(&connection, leader, &snapshot, snapshot_limit, &transfer).await;
         match &vote {
-            Ok(_) => transfer.complete(),
+            Ok(_) => {
+                let last = snapshot.meta().applied.log_id.unwrap_or_default();
+                self.network.acknowledged.record(leader.term, self.to, last.index);
+                transfer.complete();
+            }
             Err(error) if error.to_string().contains(LACKS_SPACE) => {
                 log::warn!("node {}: {error}", self.to);
                 transfer.give_up();
+                // The store frees the space of deleted data without a new entry, so no newer snapshot may ever take this one's place.
+                if room::with_margin(connections.store.stats().disk_bytes) < snapshot.bytes() {
+                    connections.store.release_snapshot();
+                }
+                drop(snapshot);
                 tokio::time::sleep(NO_SPACE_PAUSE).await;
             }
             Err(_) => {}
@@ -250,7 +291,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
             Traffic::Entries => pipeline(self.connection.clone(), self.network.clone(), self.to, input),
             Traffic::Control => {
                 let limit = option.hard_ttl() * HEARTBEAT_INTERVALS_MAX;
-                heartbeats(self.connection.clone(), self.network.round_trips.clone(), limit, input)
+                heartbeats(self.connection.clone(), self.to, self.network.round_trips.clone(), limit, input)
             }
         };
         Box::pin(async move { Ok(stream) })

@@ -4,7 +4,7 @@
 //! applied the read index of that round. The store then has every write that was acknowledged before the round began. So
 //! the time since the last such round began bounds the staleness of the store, by this node's own clock alone.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -74,7 +74,8 @@ impl ReadBarrier {
         let queue = |proof| {
             let (context, read_index, last_round) = (context.clone(), read_index.clone(), last_round.clone());
             let (waiters, queue) = mpsc::channel(WAITING_MAX);
-            let rounds = Arc::new(Rounds { context, read_index, last_round, proof });
+            let rounds =
+                Arc::new(Rounds { context, read_index, last_round, proof, has_its_place: false.into() });
             let serve = move |waiters| rounds.clone().serve(waiters);
             tokio::spawn(serve_batches(queue, batching, serve));
             waiters
@@ -154,6 +155,8 @@ struct Rounds {
     read_index: Arc<ReadIndex>,
     last_round: Arc<LastRound>,
     proof: Proof,
+    /// Remembers that [`Rounds::has_its_place`] was true, which is final.
+    has_its_place: AtomicBool,
 }
 
 impl Rounds {
@@ -192,9 +195,24 @@ impl Rounds {
         }
     }
 
+    /// A node that replaces a voter of its name serves these reads only once it has that vote. Tools take such a read as the sign that
+    /// the next node may be stopped.
+    fn has_its_place(&self) -> bool {
+        if self.has_its_place.load(Ordering::Relaxed) {
+            return true;
+        }
+        let (me, Ok(membership)) = (&self.context.me, self.context.applied_membership()) else { return true };
+        let is_former = |id| id < me.id && membership.get_node(&id).is_some_and(|node| node.name == me.name);
+        let stays_learner = membership.get_node(&me.id).is_some_and(|node| node.stays_learner);
+        let has_its_place = stays_learner || !membership.voter_ids().any(is_former);
+        self.has_its_place.store(has_its_place, Ordering::Relaxed);
+        has_its_place
+    }
+
     async fn finish(&self, begun: Instant, waiters: Vec<Waiter>, index: u64) {
         let Some(last) = waiters.iter().map(|w| w.deadline).max() else { return };
-        let reached = |applied| applied >= index || failpoint::is_on("read-before-apply");
+        let reached =
+            |applied| (applied >= index && self.has_its_place()) || failpoint::is_on("read-before-apply");
         let result = catch_up(&self.context.store, self.context.applied.clone(), reached, last).await;
         if result.is_ok() {
             let begun = if failpoint::is_on("staleness-understated") { Instant::now() } else { begun };

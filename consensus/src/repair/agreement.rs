@@ -101,6 +101,11 @@ struct Known {
 }
 
 impl Agreement {
+    /// Whether another node has a different state, and no majority confirms this one.
+    pub fn is_in_doubt(&self) -> bool {
+        self.0.lock().differing.values().any(|(_, is_minority)| !is_minority)
+    }
+
     pub fn receive(&self, from: NodeId, mut checkpoints: Vec<Checkpoint>) {
         checkpoints.truncate(CHECKPOINTS_MAX);
         self.0.lock().received.insert(from, checkpoints);

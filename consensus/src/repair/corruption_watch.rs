@@ -1,7 +1,6 @@
 //! Stops consensus once data were found corrupt, or openraft has stopped by itself.
 //!
-//! Corrupt data are marked before the process exits with code 70, so that the next start sets them aside and rebuilds the node
-//! from its peers: see [`super::quarantine`].
+//! Corrupt data are marked before the process exits with code 70, so that the next start repairs them.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -11,7 +10,7 @@ use openraft::async_runtime::WatchReceiver;
 use tokio::time::timeout;
 use vaultdb_storage::StateMachine;
 
-use super::quarantine;
+use super::journal::Journal;
 use crate::context::Context;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
@@ -36,10 +35,10 @@ pub async fn watch_corruption(context: Arc<Context>, data_dir: Option<PathBuf>) 
 
 /// Marks the data if they were found corrupt. Returns the corruption.
 pub async fn mark_corruption(store: &StateMachine, data_dir: Option<&Path>) -> Option<String> {
-    let reason = store.corruption()?;
+    let damage = store.damage()?;
     if let Some(dir) = data_dir {
-        let (dir, text) = (dir.to_owned(), reason.clone());
-        let marked = tokio::task::spawn_blocking(move || quarantine::mark(&dir, &text));
+        let (dir, noted) = (dir.to_owned(), damage.clone());
+        let marked = tokio::task::spawn_blocking(move || Journal::note_damage(&dir, noted));
         match timeout(MARK_MAX, marked).await {
             Ok(Ok(Ok(()))) => {}
             Ok(Ok(Err(e))) => log::error!("{e}"),
@@ -47,5 +46,5 @@ pub async fn mark_corruption(store: &StateMachine, data_dir: Option<&Path>) -> O
             Err(_) => log::error!("marking the data as corrupt takes longer than {MARK_MAX:?}"),
         }
     }
-    Some(reason)
+    Some(damage.reason)
 }

@@ -31,8 +31,9 @@ pub struct Members {
 struct Entry {
     id: NodeId,
     name: String,
-    /// Where it is asked to let a node join. That is the Raft port if the nodes have no HTTP port.
-    http: String,
+    /// Where it admits nodes. In etcd's place, that is the Raft port.
+    #[serde(rename = "http")]
+    address: String,
 }
 
 impl Members {
@@ -50,14 +51,19 @@ impl Members {
     /// The addresses at which the other members let a node join.
     pub fn peers(&self) -> Vec<String> {
         let others = self.members.iter().filter(|member| member.name != self.name);
-        others.map(|member| member.http.clone()).filter(|http| !http.is_empty()).collect()
+        others.map(|member| member.address.clone()).filter(|address| !address.is_empty()).collect()
+    }
+
+    pub fn own_address(&self) -> Option<String> {
+        self.members.iter().find(|member| member.id == self.node_id).map(|member| member.address.clone())
     }
 
     fn of(context: &Context, membership: &StoredMembership) -> Self {
         let me = &context.me;
-        let entry = |(id, PeerNode { name, addr, .. }): (&NodeId, &PeerNode)| {
-            let http = if me.addr.has_http_port() { &addr.http } else { &addr.raft };
-            Entry { id: *id, name: name.clone(), http: http.clone() }
+        let entry = |(id, PeerNode { name, addr, .. }): (&NodeId, &PeerNode)| Entry {
+            id: *id,
+            name: name.clone(),
+            address: context.mode.admission_address(addr).to_owned(),
         };
         let members = membership.nodes().map(entry).collect();
         Self { cluster_id: me.cluster_id.clone(), name: me.name.clone(), node_id: me.id, members }
@@ -94,7 +100,7 @@ pub(crate) mod tests {
         let entry = |(id, (name, http)): (usize, &(&str, &str))| Entry {
             id: id as NodeId + 1,
             name: (*name).to_owned(),
-            http: (*http).to_owned(),
+            address: (*http).to_owned(),
         };
         let members = http.iter().enumerate().map(entry).collect();
         let content = Members { cluster_id: cluster_id.into(), name: name.into(), node_id: 1, members };

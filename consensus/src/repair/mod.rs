@@ -1,7 +1,10 @@
-//! Finds wrong data, stops the node that has them, and rebuilds it from its peers.
+//! Finds wrong data, stops the node that has them, and records them for its next start, which heals it: see
+//! `offline/inspection.rs`.
 
 pub(crate) mod agreement;
 pub(crate) mod corruption_watch;
+pub(crate) mod history_check;
+pub(crate) mod journal;
 pub(crate) mod known_members;
 pub mod quarantine;
 pub(crate) mod rebuild_watch;

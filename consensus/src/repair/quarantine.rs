@@ -1,4 +1,4 @@
-//! Sets corrupt data aside, so that the node can be rebuilt from its peers. They are never repaired or served.
+//! Sets the data of a node aside that cannot keep its id, so that it can be rebuilt from its peers. They are never served.
 //!
 //! ```text
 //! quarantine.json     the progress, the reason, and the addresses of the peers
@@ -9,14 +9,13 @@
 //! the same cluster under a new id ([ADR 11](../../../docs/adr/0011-corruption.md)). Each step is one atomic change of the
 //! directory. After a crash the next start continues with the step that follows.
 
-use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use vaultdb_kv::{failpoint, unix_ms, NodeId};
-use vaultdb_storage::{create_dir, remove_incoming_snapshots, sync, StorageError, VersionedFile};
+use vaultdb_storage::{create_dir, remove, remove_incoming_snapshots, rename, StorageError, VersionedFile};
 
 use super::known_members::Members;
 use crate::identity::{Identity, IdentityError};
@@ -25,6 +24,8 @@ use crate::identity::{Identity, IdentityError};
 pub const QUARANTINED: &str = "quarantined";
 /// The directory for the first ones, if the rebuilt data are set aside before the rebuild is complete.
 pub const FIRST: &str = "quarantined-first";
+/// The reason has these words if the data are whole but different, also in the records of earlier releases.
+pub const DIVERGED: &str = "the state of this node differs from the majority's";
 const FILE: VersionedFile = VersionedFile { name: "quarantine.json", format: 1 };
 /// What is set aside, in this order. The identity is last, so that a crash before leaves the owner of the data known.
 const PARTS: [&str; 4] = ["wal", "rocksdb", "snapshots", "identity.json"];
@@ -123,7 +124,6 @@ pub enum QuarantineError {
 /// Durably marks the data as corrupt. The next start sets them aside. An earlier mark is kept.
 pub fn mark(data_dir: &Path, reason: &str) -> Result<(), StorageError> {
     let _lock = RECORD_LOCK.lock();
-    failpoint::delay("quarantine-marking");
     // A damaged record is replaced.
     let known: Option<Record> = FILE.load(data_dir).ok().flatten();
     if let Some(marked) = Record::after(known, reason) {
@@ -144,7 +144,7 @@ pub fn found(data_dir: &Path) -> Result<Option<(Phase, String)>, QuarantineError
 fn load(data_dir: &Path) -> Result<Option<Record>, QuarantineError> {
     match FILE.load(data_dir) {
         // Usually the record of a completed quarantine. If the data are corrupt, they will be marked again.
-        Err(StorageError::Corrupt { .. }) if data_dir.join("identity.json").exists() => Ok(None),
+        Err(error) if error.is_damage() && data_dir.join("identity.json").exists() => Ok(None),
         Err(corrupt @ StorageError::Corrupt { .. }) => Err(QuarantineError::Refused(format!(
             "{corrupt}; there is no identity.json: empty the data directory to join again"
         ))),
@@ -152,21 +152,38 @@ fn load(data_dir: &Path) -> Result<Option<Record>, QuarantineError> {
     }
 }
 
-/// Checks whether data that are found corrupt now can be set aside. Changes nothing.
-pub fn check(data_dir: &Path, name: &str, reason: &str, others: &[String]) -> Result<(), QuarantineError> {
-    match Record::after(load(data_dir)?, reason) {
-        Some(marked) => begin(data_dir, name, others, &marked, unix_ms()).map(drop),
-        None => Ok(()),
+/// Takes back a mark, because an operator has chosen to use the data.
+pub fn unmark(data_dir: &Path) -> Result<(), QuarantineError> {
+    advance(data_dir, Phase::Found, Phase::Over)
+}
+
+/// Frees the space of the quarantined tables, for a verified snapshot. The log stays, and so does all of a copy that has diverged.
+pub fn remove_tables(data_dir: &Path) -> Result<(), StorageError> {
+    let record: Option<Record> = FILE.load(data_dir).ok().flatten();
+    let is_replaced = |record: Record| {
+        matches!(record.phase, Phase::Rebuilding | Phase::Over) && !record.reason.contains(DIVERGED)
+    };
+    let tables = ["snapshots", "rocksdb"].map(|part| data_dir.join(QUARANTINED).join(part));
+    if record.is_some_and(is_replaced) && tables.iter().any(|part| part.exists()) {
+        log::warn!("the snapshot does not fit beside the tables in {QUARANTINED}/: removing those");
+        tables.iter().try_for_each(|part| remove(part))?;
     }
+    Ok(())
 }
 
 fn nothing_marked() -> QuarantineError {
     QuarantineError::Refused("nothing was found corrupt".into())
 }
 
-/// What the node will join once the marked data are set aside. Changes nothing.
-pub fn plan(data_dir: &Path, name: &str, others: &[String]) -> Result<Rebuild, QuarantineError> {
-    let marked = load(data_dir)?.ok_or_else(nothing_marked)?;
+/// What the node would join if its data were set aside for this reason. Changes nothing.
+pub fn plan(
+    data_dir: &Path,
+    name: &str,
+    reason: &str,
+    others: &[String],
+) -> Result<Rebuild, QuarantineError> {
+    let known = load(data_dir)?;
+    let marked = Record::after(known.clone(), reason).or(known).ok_or_else(nothing_marked)?;
     begin(data_dir, name, others, &marked, unix_ms())?.rebuild(others).ok_or_else(nothing_marked)
 }
 
@@ -201,10 +218,7 @@ fn step(
             // They tell nothing about the damage, and the rebuild needs their space.
             remove_incoming_snapshots(&data_dir.join("snapshots"));
             if let Some(part) = PARTS.iter().find(|part| data_dir.join(part).exists()) {
-                let (from, to) = (data_dir.join(part), aside.join(part));
-                rename(&from, &to)?;
-                sync(&aside)?;
-                sync(data_dir)?;
+                rename(&data_dir.join(part), &aside.join(part))?;
             } else {
                 record.phase = Phase::Joining;
                 FILE.save(data_dir, record)?;
@@ -225,13 +239,13 @@ fn begin(
 ) -> Result<Record, QuarantineError> {
     let refused = |what: &str| {
         QuarantineError::Refused(format!(
-            "{}; {what}, so nothing was moved: see docs/recovery.md, \"Corrupt data\"",
+            "{}; {what}, so nothing was moved: run `vaultdb check` on the directory, and see docs/recovery.md, \"Corrupt data\"",
             marked.reason
         ))
     };
     let identity = match Identity::load(data_dir, name) {
         Ok(identity) => identity,
-        Err(IdentityError::Storage(StorageError::Corrupt { .. })) => None,
+        Err(IdentityError::Storage(error)) if error.is_damage() => None,
         Err(IdentityError::Storage(error)) => return Err(error.into()),
         Err(e) => return Err(refused(&e.to_string())),
     };
@@ -265,14 +279,10 @@ fn begin(
 fn remove_earlier(data_dir: &Path, again: bool) -> Result<(), StorageError> {
     let (aside, first) = (data_dir.join(QUARANTINED), data_dir.join(FIRST));
     match again {
-        true if aside.exists() && !first.exists() => rename(&aside, &first)?,
-        true => remove(&aside)?,
-        false => {
-            remove(&first)?;
-            remove(&aside)?;
-        }
+        true if aside.exists() && !first.exists() => rename(&aside, &first),
+        true => remove(&aside),
+        false => remove(&first).and_then(|()| remove(&aside)),
     }
-    sync(data_dir)
 }
 
 /// Notes that the node has joined again and its new identity is on disk.
@@ -294,22 +304,6 @@ fn advance(data_dir: &Path, from: Phase, to: Phase) -> Result<(), QuarantineErro
             Ok(())
         }
         Some(_) | None => Ok(()),
-    }
-}
-
-fn rename(from: &Path, to: &Path) -> Result<(), StorageError> {
-    fs::rename(from, to).map_err(|source| StorageError::Io {
-        context: format!("cannot move {} to {}", from.display(), to.display()),
-        source,
-    })
-}
-
-fn remove(dir: &Path) -> Result<(), StorageError> {
-    match fs::remove_dir_all(dir) {
-        Err(source) if source.kind() != std::io::ErrorKind::NotFound => {
-            Err(StorageError::Io { context: format!("cannot remove {}", dir.display()), source })
-        }
-        Ok(()) | Err(_) => Ok(()),
     }
 }
 

@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used)]
 
+use std::fs;
 use std::path::PathBuf;
 use std::sync::Barrier;
 use std::thread;
@@ -94,7 +95,7 @@ fn the_cluster_must_be_known() {
 fn refused_without_other_members() {
     let dir = member();
     write_members(dir.path(), "c", "a", &[("a", "here:1")]);
-    check(dir.path(), "a", REASON, &[]).unwrap_err();
+    plan(dir.path(), "a", REASON, &[]).unwrap_err();
     mark(dir.path(), REASON).unwrap();
     let refused = set_aside(dir.path(), "a", &[]).unwrap_err().to_string();
     assert!(refused.contains("no other member"), "{refused}");
@@ -172,7 +173,7 @@ fn damaged_before_it_has_joined() {
             fs::write(dir.join("identity.json"), &begun).unwrap();
             fs::create_dir(dir.join("wal")).unwrap();
             fs::write(part(dir, "wal"), &begun).unwrap();
-            check(dir, "a", AGAIN, &[]).unwrap();
+            plan(dir, "a", AGAIN, &[]).unwrap();
             mark(dir, AGAIN).unwrap();
             let mut record = load(dir).unwrap().unwrap();
             for _ in 0..killed_after {
@@ -190,7 +191,7 @@ fn damaged_before_it_has_joined() {
             assert!(part(&dir.join(FIRST), "identity.json").exists());
         }
         fs::write(dir.join("identity.json"), "once more").unwrap();
-        let refused = check(dir, "a", AGAIN, &[]).unwrap_err().to_string();
+        let refused = plan(dir, "a", AGAIN, &[]).unwrap_err().to_string();
         assert!(refused.contains("4th time within an hour"), "{refused}");
     }
 }
@@ -241,4 +242,17 @@ fn a_damaged_record() {
     set_aside(dir, "a", &[]).unwrap();
     fs::write(dir.join(FILE.name), "{").unwrap();
     assert!(found(dir).is_err());
+}
+
+#[test]
+fn only_tables_that_have_not_diverged_make_room() {
+    for (reason, keeps_tables) in [(REASON, false), (DIVERGED, true)] {
+        let dir = member();
+        let (dir, aside) = (dir.path(), dir.path().join(QUARANTINED));
+        mark(dir, reason).unwrap();
+        set_aside(dir, "a", &[]).unwrap();
+        joined(dir).unwrap();
+        remove_tables(dir).unwrap();
+        assert_eq!(PARTS.map(|name| part(&aside, name).exists()), [true, keeps_tables, keeps_tables, true]);
+    }
 }

@@ -24,7 +24,7 @@ pub async fn watch_rebuild(context: Arc<Context>, integrity: Arc<Integrity>, dat
         tokio::time::sleep(CHECK_INTERVAL).await;
     }
     // If the new data were found corrupt meanwhile, they are about to be set aside before the rebuild was complete.
-    if context.store.corruption().is_some() {
+    if context.store.damage().is_some() {
         return;
     }
     let noted = tokio::task::spawn_blocking(move || quarantine::over(&data_dir)).await;

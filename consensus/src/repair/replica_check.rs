@@ -8,8 +8,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use vaultdb_kv::NodeId;
+use vaultdb_storage::DamageKind;
 
 use super::agreement::{self, Agreement, Findings};
+use super::history_check::HistoryCheck;
+use super::quarantine::DIVERGED;
 use crate::context::Context;
 use crate::leadership::transfer::try_hand_over;
 use crate::raft::type_config::StoredMembership;
@@ -21,7 +24,12 @@ const ANSWER_MS_MAX: u64 = 1_000;
 const HAND_OVER_TIMEOUTS_MAX: u32 = 2;
 
 /// Runs for as long as this node takes part in the cluster; not at all with an interval of 0.
-pub async fn compare_replicas(context: Arc<Context>, agreement: Arc<Agreement>, interval_ms: u64) {
+pub async fn compare_replicas(
+    context: Arc<Context>,
+    agreement: Arc<Agreement>,
+    history: Arc<HistoryCheck>,
+    interval_ms: u64,
+) {
     if interval_ms == 0 {
         return;
     }
@@ -29,7 +37,10 @@ pub async fn compare_replicas(context: Arc<Context>, agreement: Arc<Agreement>, 
         let membership = context.membership();
         let findings = compare(&context, &agreement, &membership).await;
         report(&agreement, &membership, &findings);
-        if let Some(index) = findings.minority {
+        // Until the entries are known to be the same, the majority may be the side that has lost writes.
+        if let Some(index) =
+            findings.minority.filter(|index| context.is_leader() || history.is_shared(*index))
+        {
             return stop(&context, index).await;
         }
         tokio::time::sleep(Duration::from_millis(interval_ms)).await;
@@ -74,11 +85,9 @@ fn report(agreement: &Agreement, membership: &StoredMembership, findings: &Findi
 
 /// Marks the state as corrupt, which ends the process. A leader first tries to hand over.
 async fn stop(context: &Context, index: u64) {
-    let reason = format!(
-        "the state of this node differs from the majority's at log index {index}: it must not be used"
-    );
+    let reason = format!("{DIVERGED} at log index {index}: it must not be used");
     log::error!("{reason}");
     let limit = context.timing.election_timeout_max() * HAND_OVER_TIMEOUTS_MAX;
     try_hand_over(context, Instant::now() + limit).await;
-    context.store.mark_corrupt(&reason);
+    context.store.report_damage(DamageKind::Member, reason);
 }

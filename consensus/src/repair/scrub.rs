@@ -1,16 +1,17 @@
 //! Verifies all data at rest in the background, slowly and on the blocking pool.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use vaultdb_kv::{unix_ms, DiskBudget};
-use vaultdb_storage::log::LogStore;
-use vaultdb_storage::{StateMachine, StorageError};
+use vaultdb_storage::log::{durably, LogStore};
+use vaultdb_storage::{DamageKind, StateMachine, StorageError};
 
-use crate::api::IntegrityStatus;
+use super::journal::Journal;
+use crate::api::{DataPart, IntegrityStatus, Repair};
 use crate::context::Context;
 use crate::identity::{Identity, IdentityError};
 use crate::log_entry::LogPayload;
@@ -19,6 +20,8 @@ use crate::snapshot::rate_limit::RateLimit;
 
 /// Longest wait before the first verification, in milliseconds.
 const FIRST_SCRUB_MS_MAX: u64 = 60_000;
+/// How long a node with a damaged log waits for the commit of its last entries, in steps of [`STOP_CHECK`].
+const COMMIT_CHECKS_MAX: u32 = 40;
 /// How often a waiting verification checks whether the node is stopping.
 const STOP_CHECK: Duration = Duration::from_millis(50);
 /// Unused time, for example while waiting for a lock, that a verification may make up for by reading faster.
@@ -32,9 +35,19 @@ const ROOM_DIVISOR: u64 = 2;
 pub struct Integrity(Mutex<IntegrityStatus>);
 
 impl Integrity {
+    pub fn new(data_dir: Option<&Path>) -> Self {
+        let last_repair = data_dir.and_then(|dir| Journal::load(dir).ok()?.repairs.pop());
+        Self(Mutex::new(IntegrityStatus { last_repair, ..IntegrityStatus::default() }))
+    }
+
     pub fn status(&self, store: &StateMachine) -> IntegrityStatus {
         let mut status = self.0.lock().clone();
-        status.corruption = store.corruption();
+        status.corruption = store.damage().map(|damage| damage.reason);
+        if let Some((reason, at_ms)) = store.rebuilt_snapshot() {
+            status.errors += 1;
+            status.last_repair =
+                Some(Repair { part: DataPart::Snapshot, source: Repair::OWN_STATE.into(), reason, at_ms });
+        }
         status.errors += u64::from(status.corruption.is_some());
         status
     }
@@ -64,7 +77,8 @@ impl Scrubber {
     pub async fn run(self, options: ScrubOptions) {
         let scrubber = Arc::new(self);
         let integrity = &scrubber.integrity;
-        let mut wait_ms = options.interval_ms.min(FIRST_SCRUB_MS_MAX);
+        let mut wait_ms = scrubber.staggered(options.interval_ms.min(FIRST_SCRUB_MS_MAX));
+        let mut next_ms = None;
         while wait_ms > 0 {
             tokio::time::sleep(Duration::from_millis(wait_ms)).await;
             let mut pace = Pace {
@@ -76,31 +90,63 @@ impl Scrubber {
             };
             let running = scrubber.clone();
             match tokio::task::spawn_blocking(move || running.verify_all(&mut pace)).await {
-                Ok(Ok(true)) => integrity.0.lock().last_scrub_ms = Some(unix_ms()),
+                Ok(Ok(true)) => {
+                    let mut status = integrity.0.lock();
+                    (status.last_scrub_ms, status.failed_scrub) = (Some(unix_ms()), None);
+                }
                 Ok(Ok(false) | Err(StorageError::Vacant)) => {
                     wait_ms = options.interval_ms.min(FIRST_SCRUB_MS_MAX);
                     continue;
                 }
                 // The store reports the corruption.
-                Ok(Err(StorageError::Corrupt { .. } | StorageError::Poisoned { .. })) => return,
+                Ok(Err(_)) if scrubber.context.store.damage().is_some() => return,
                 Ok(Err(e)) => {
                     log::warn!("cannot verify all stored data: {e}");
-                    integrity.0.lock().errors += 1;
+                    let mut status = integrity.0.lock();
+                    status.errors += 1;
+                    status.failed_scrub = Some(e.to_string());
+                    wait_ms = options.interval_ms.min(FIRST_SCRUB_MS_MAX);
+                    continue;
                 }
                 Err(e) => log::warn!("data verification was aborted: {e}"),
             }
-            wait_ms = options.interval_ms;
+            wait_ms = next_ms
+                .replace(options.interval_ms)
+                .unwrap_or_else(|| scrubber.staggered(options.interval_ms));
         }
+    }
+
+    /// Shortens a wait by up to half, and differently on each member. So they neither load their disks nor stop for repairs together.
+    fn staggered(&self, wait_ms: u64) -> u64 {
+        let ids: Vec<_> = self.context.membership().nodes().map(|(id, _)| *id).collect();
+        let before = ids.iter().filter(|id| **id < self.context.me.id).count();
+        wait_ms - wait_ms / 2 * before as u64 / ids.len().max(1) as u64
     }
 
     /// Returns false if it was interrupted.
     fn verify_all(&self, pace: &mut Pace) -> Result<bool, StorageError> {
         let store = &self.context.store;
-        let scrubbed = self.verify_identity().and_then(|()| self.log.scrub(&mut |bytes| pace.read(bytes)));
-        if let Err(corrupt @ StorageError::Corrupt { .. }) = &scrubbed {
-            store.mark_corrupt(&corrupt.to_string());
+        let scrubbed = self.verify_identity().and_then(|()| self.verify_log(pace));
+        if let Some(damage) = scrubbed.as_ref().err().filter(|error| error.is_damage()) {
+            store.report_damage(DamageKind::Files, damage.to_string());
         }
         Ok(scrubbed? && store.scrub(&mut |bytes| pace.read(bytes))?)
+    }
+
+    /// What a damaged log has lost is still in memory. If it reaches a new segment and the state, the next start needs no other node.
+    fn verify_log(&self, pace: &mut Pace) -> Result<bool, StorageError> {
+        let scrubbed = self.log.scrub(&mut |bytes| pace.read(bytes));
+        if scrubbed.as_ref().is_err_and(StorageError::is_damage)
+            && durably(|done| self.log.close_segment(done)).is_ok()
+        {
+            let (store, last) = (&self.context.store, self.log.bounds().last);
+            for _ in (0..COMMIT_CHECKS_MAX).take_while(|_| store.applied().log_id < last) {
+                std::thread::sleep(STOP_CHECK);
+            }
+            // After a failure, the next start fetches the state.
+            drop(store.flush());
+        }
+        scrubbed
     }
 
     fn verify_identity(&self) -> Result<(), StorageError> {

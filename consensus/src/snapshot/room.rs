@@ -18,6 +18,11 @@ const MARGIN_BYTES_MAX: u64 = 64 << 20;
 const FREED_CHECKS_MAX: u32 = 20;
 const FREED_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
+/// The space that a snapshot of this size needs.
+pub fn with_margin(bytes: u64) -> u64 {
+    bytes.saturating_add((bytes / MARGIN_DIVISOR).clamp(MARGIN_BYTES_MIN, MARGIN_BYTES_MAX))
+}
+
 /// Blocks. `bytes` are still to be received. `may_vacate_for` returns the last index of the snapshot while the invariant holds.
 pub fn make_room(
     store: &StateMachine,
@@ -25,8 +30,8 @@ pub fn make_room(
     bytes: u64,
     may_vacate_for: impl Fn() -> Option<u64>,
 ) -> Result<(), String> {
-    let needed = bytes.saturating_add((bytes / MARGIN_DIVISOR).clamp(MARGIN_BYTES_MIN, MARGIN_BYTES_MAX));
-    let missing = free_up(store, disk, needed, may_vacate_for).map_err(|error| error.to_string())?;
+    let missing =
+        free_up(store, disk, with_margin(bytes), may_vacate_for).map_err(|error| error.to_string())?;
     disk.set_missing_bytes((missing > 0).then_some(missing));
     match missing {
         0 => Ok(()),
@@ -57,7 +62,7 @@ fn free_up(
         return Ok(0);
     }
     store.release_snapshot();
-    let (missing, store_bytes) = (missing_soon()?, store.stats().disk_bytes);
+    let (missing, store_bytes) = (missing_soon()?, store.vacatable_bytes()?);
     // It is asked only now, because another leader may have sent the missing entries meanwhile.
     match may_vacate_for() {
         Some(_) if missing > store_bytes => Ok(missing - store_bytes),

@@ -8,7 +8,7 @@ use futures::{stream, StreamExt, TryStreamExt};
 use parking_lot::Mutex;
 use tokio::time::sleep_until;
 use vaultdb_kv::failpoint;
-use vaultdb_storage::{Snapshot, SnapshotMeta, Vote};
+use vaultdb_storage::{Snapshot, SnapshotMeta, StateMachine, Vote};
 
 use super::rate_limit::RateLimit;
 use super::transfers::{Progress, Transfer};
@@ -21,6 +21,9 @@ use crate::write_latency::Stages;
 /// How long one request may take. For the first one the peer checks what it already has, for the last one it opens and
 /// installs the whole snapshot.
 pub const STEP_MAX: Duration = Duration::from_secs(60);
+
+/// Every release refuses a damaged file with these words.
+const WRONG_CHECKSUM: &str = "has the checksum";
 
 /// How often a chunk that waits for the limit checks whether the transfer is late by now.
 const TURN_CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -48,7 +51,7 @@ impl SendLimit {
     }
 
     /// When the next chunk may be sent. `burst_began` is the end of the transfer's last pause.
-    fn turn(&self, bytes: usize, burst_began: &mut Instant, now: Instant) -> Instant {
+    pub(super) fn turn(&self, bytes: usize, burst_began: &mut Instant, now: Instant) -> Instant {
         match self {
             Self::Fixed(limit) => limit.lock().reserve(bytes as u64, now).start,
             Self::Adaptive(_) if now < *burst_began + BURST => now,
@@ -63,14 +66,22 @@ impl SendLimit {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct ChunkRange {
-    file: usize,
-    offset: u64,
-    bytes: usize,
+pub(super) struct ChunkRange {
+    pub file: usize,
+    pub offset: u64,
+    pub bytes: usize,
 }
 
-fn lost(reason: impl ToString) -> CallError {
+pub(super) fn lost(reason: impl ToString) -> CallError {
     CallError::Lost(reason.to_string())
+}
+
+/// Must succeed before a snapshot leaves this node. It reads the files only the first time, and after a doubt.
+pub async fn verify(store: Arc<StateMachine>, snapshot: Snapshot) -> Result<(), CallError> {
+    tokio::task::spawn_blocking(move || store.verify_own_snapshot(&snapshot))
+        .await
+        .map_err(lost)?
+        .map_err(lost)
 }
 
 /// Sends `snapshot` over a connection of its own. Returns the peer's vote once the peer has installed it. After an error, the
@@ -106,7 +117,12 @@ pub async fn send(
         let (range, call) = call?;
         match answer_within(STEP_MAX, call).await? {
             Response::Done => Ok(range.bytes as u64),
-            other => Err(CallError::unexpected(other)),
+            other => {
+                if matches!(&other, Response::Refused(reason) if reason.contains(WRONG_CHECKSUM)) {
+                    snapshot.doubt();
+                }
+                Err(CallError::unexpected(other))
+            }
         }
     });
     let mut answers = std::pin::pin!(answers.buffered(CHUNKS_IN_FLIGHT_MAX));
@@ -127,7 +143,7 @@ async fn wait_turn(start: Instant, progress: &Progress) {
     }
 }
 
-fn missing_chunks(meta: &SnapshotMeta, received: &[u64]) -> Vec<ChunkRange> {
+pub(super) fn missing_chunks(meta: &SnapshotMeta, received: &[u64]) -> Vec<ChunkRange> {
     let mut chunks = Vec::new();
     for (file, (described, from)) in meta.files.iter().zip(received).enumerate() {
         let mut offset = *from;
@@ -141,10 +157,11 @@ fn missing_chunks(meta: &SnapshotMeta, received: &[u64]) -> Vec<ChunkRange> {
     chunks
 }
 
-async fn read(snapshot: Snapshot, range: ChunkRange) -> Result<SnapshotChunk, CallError> {
+pub(super) async fn read(snapshot: Snapshot, range: ChunkRange) -> Result<SnapshotChunk, CallError> {
     let ChunkRange { file, offset, bytes } = range;
     let read = move || {
-        let data = snapshot.read_chunk(file, offset, bytes).map_err(lost)?;
+        let data =
+            snapshot.read_chunk(file, offset, bytes).inspect_err(|_| snapshot.doubt()).map_err(lost)?;
         let crc32 = crc32fast::hash(&data);
         let data = if failpoint::is_on("snapshot-damaged") { flip_bit(&data) } else { data };
         Ok(SnapshotChunk { file: u32::try_from(file).map_err(lost)?, offset, data, crc32 })

@@ -13,7 +13,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{timeout, Instant};
 use tokio_util::codec::FramedRead;
-use vaultdb_kv::NodeId;
+use vaultdb_kv::{version, NodeId};
 use vaultdb_storage::StateMachine;
 
 use super::faults::PeerFaults;
@@ -133,7 +133,8 @@ pub async fn greet(
     if let Greeting::Hello(hello) = &mut greeting {
         hello.ip = own_ip;
     }
-    let (Connection { read, mut write }, peer) = link.connect(connection).await?;
+    let (Connection { read, mut write, .. }, peer) = link.connect(connection, addr).await?;
+    peer.check_fit(greeting.cluster_version().unwrap_or(version::STRICT_PEERS))?;
     let mut reader = FramedRead::new(read, FrameCodec::outgoing());
     hello::send(&mut write, &greeting).await?;
     let frame = reader.next().await.ok_or(io::ErrorKind::UnexpectedEof)??;
@@ -198,12 +199,18 @@ impl ConnectionTask {
         let greeting = Greeting::Hello(hello.clone());
         let (answer, peer, reader, writer) = greet(&*self.dialler, link, addr, greeting).await?;
         match answer {
-            HelloAnswer::Welcome { versions, .. } => {
+            HelloAnswer::Welcome { versions, addr: own_addr, .. } => {
                 peer.check(&member_name(&hello.cluster_id, hello.to))?;
+                if let Some(original) = peers.find_original(hello.to, own_addr.as_deref()) {
+                    return Err(io::Error::other(format!("the node is still running at {original}")));
+                }
                 peers.record_versions(hello.to, versions);
                 Ok((reader, writer))
             }
             HelloAnswer::Refused(refusal) => {
+                if let Some(original) = refusal.original {
+                    peers.record_refusal_as_copy(hello.to, original);
+                }
                 match refusal.cluster_id {
                     Some(other) if other != hello.cluster_id => peers.record_other_cluster(addr, &other),
                     Some(_) if !hello.versions.support(refusal.cluster_version) => {
@@ -310,7 +317,9 @@ impl ConnectionTask {
         let mut next = Some(call);
         while let Some(Call { request, caller, .. }) = next {
             waiting.insert(*next_id, caller);
+            let before = self.out.len();
             message::push_frame(&mut self.out, *next_id, &request)?;
+            self.route.faults.check_size(self.out.len() - before)?;
             *next_id += 1;
             next = self.queue.try_recv().ok();
             if next.as_ref().is_some_and(|call| self.is_delayed(call)) {

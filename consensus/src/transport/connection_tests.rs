@@ -21,7 +21,7 @@ impl Dial for OnePeer {
         Box::pin(async move {
             let stream = self.0.lock().take().ok_or(std::io::ErrorKind::ConnectionRefused)?;
             let (read, write) = tokio::io::split(stream);
-            Ok(Connection { read: Box::new(read), write: Box::new(write) })
+            Ok(Connection { read: Box::new(read), write: Box::new(write), ip: None })
         })
     }
 }
@@ -33,7 +33,15 @@ async fn connected(faults: &Arc<Faults>, silence_max: Duration) -> (PeerConnecti
     peers.set_names(|id| Some(format!("node{id}")));
     let versions = Versions::of_this_build();
     let route = Route {
-        hello: Hello { versions, cluster_version: 1, cluster_id: "c".into(), from: 1, to: 2, ip: None },
+        hello: Hello {
+            versions,
+            cluster_version: 1,
+            cluster_id: "c".into(),
+            from: 1,
+            to: 2,
+            ip: None,
+            addr: None,
+        },
         store: Arc::new(StateMachine::in_memory(StoreOptions::default())),
         addr: "there".into(),
         link: Link::Plain,
@@ -46,7 +54,7 @@ async fn connected(faults: &Arc<Faults>, silence_max: Duration) -> (PeerConnecti
     // The call makes it dial.
     let first = tokio::spawn(peer.call(Request::Ping));
     read_frame(&mut far).await;
-    let welcome = hello::encode(&HelloAnswer::Welcome { version: 1, versions }).unwrap();
+    let welcome = hello::encode(&HelloAnswer::Welcome { version: 1, versions, addr: None }).unwrap();
     far.write_all(&welcome).await.unwrap();
     let id = read_request(&mut far).await;
     answer(&mut far, id).await;

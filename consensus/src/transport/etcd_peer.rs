@@ -20,7 +20,8 @@ pub async fn is_etcd(link: &Link, raft_addr: &str) -> bool {
 }
 
 async fn tells_version_of_etcd(link: &Link, raft_addr: &str) -> io::Result<bool> {
-    let (Connection { read, mut write }, _) = link.connect(Tcp::default().dial(raft_addr).await?).await?;
+    let (Connection { read, mut write, .. }, _) =
+        link.connect(Tcp::default().dial(raft_addr).await?, raft_addr).await?;
     write.write_all(b"GET /version HTTP/1.0\r\n\r\n").await?;
     write.flush().await?;
     let (mut read, mut answer) = (read.take(ANSWER_BYTES_MAX), Vec::new());

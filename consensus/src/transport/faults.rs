@@ -45,6 +45,15 @@ impl PeerFaults {
         }
     }
 
+    /// # Errors
+    /// `ConnectionAborted` while a request of this size is dropped.
+    pub fn check_size(&self, bytes: usize) -> io::Result<()> {
+        match self.faults.drops_message_of(bytes) {
+            true => Err(io::Error::new(io::ErrorKind::ConnectionAborted, "too large for an injected fault")),
+            false => Ok(()),
+        }
+    }
+
     fn delay(&self, peer: NodeId) -> Duration {
         if !self.faults.may_be_on() {
             return Duration::ZERO;

@@ -44,6 +44,12 @@ impl ForeignCalls {
         }
     }
 
+    /// Those that have called lately, even if only once.
+    pub fn recent(&self, now: Instant) -> Vec<ForeignCaller> {
+        let is_recent = |calls: &&Calls| now.saturating_duration_since(calls.last) < PAUSE_MAX;
+        self.0.lock().iter().filter(is_recent).map(|calls| calls.caller.clone()).collect()
+    }
+
     /// Those that keep calling, as they were at their first call.
     pub fn lasting(&self, now: Instant) -> Vec<ForeignCaller> {
         let lasts = |calls: &&Calls| {

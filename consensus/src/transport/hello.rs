@@ -9,7 +9,7 @@ use std::net::IpAddr;
 use bytes::BytesMut;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use vaultdb_kv::{version, NodeId, Versions};
+use vaultdb_kv::{version, MemberAddr, NodeId, Versions};
 
 use super::message::{write_out, Writer};
 use crate::api::{JoinReply, JoinRequest};
@@ -24,6 +24,13 @@ pub enum Greeting {
     Form(FormCall),
 }
 
+impl Greeting {
+    pub fn cluster_version(&self) -> Option<u32> {
+        let Self::Hello(hello) = self else { return None };
+        Some(hello.cluster_version)
+    }
+}
+
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum HelloAnswer {
@@ -32,6 +39,9 @@ pub enum HelloAnswer {
         version: u32,
         /// What the answering node supports.
         versions: Versions,
+        /// As in [`Hello`].
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        addr: Option<String>,
     },
     Form(FormAnswer),
     Refused(Refusal),
@@ -49,6 +59,9 @@ pub struct Hello {
     /// Where the caller listens, whatever the name server says. Releases before 0.5.0 do not tell.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ip: Option<IpAddr>,
+    /// The Raft address that the node advertises. Releases before 0.6.0 do not tell.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub addr: Option<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -57,6 +70,9 @@ pub struct Refusal {
     /// The cluster of the node that refuses; `None` if it belongs to none.
     pub cluster_id: Option<String>,
     pub cluster_version: u32,
+    /// The address of another running process with the caller's id.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub original: Option<String>,
 }
 
 /// A request between nodes that form a cluster.
@@ -66,11 +82,14 @@ pub enum FormCall {
     /// Who are you? From the node with this instance.
     Look {
         instance: String,
+        /// As in [`Hello`].
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        addr: Option<String>,
     },
     Hold(Plan),
     /// The plan is begun. Only its proposer says so, and only once its own identity is durable.
     Begun(Plan),
-    /// From a node without an HTTP port.
+    /// From a node in etcd's place.
     Join(PeerJoin),
     /// Like `Look`, but a member claims a leader only if a majority confirms one now.
     ConfirmLeader,
@@ -81,7 +100,7 @@ pub struct PeerJoin {
     pub request: JoinRequest,
     /// The only cluster to join; `None` for any.
     pub cluster_id: Option<String>,
-    /// It is among the first members, so nobody had to add it.
+    /// Has no effect, and is sent as `false`. Release 0.5.0 needs the field.
     pub is_founder: bool,
 }
 
@@ -96,9 +115,28 @@ pub enum FormAnswer {
     Member {
         cluster: Plan,
         has_leader: bool,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        roster: Option<Roster>,
     },
     Joined(JoinReply),
     NotJoined(JoinRefusal),
+}
+
+/// The member that answers, and all that it knows.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Roster {
+    pub own_id: NodeId,
+    pub own_addr: MemberAddr,
+    pub members: Vec<Listed>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Listed {
+    pub id: NodeId,
+    pub name: String,
+    /// `None` if its node has never started, or was replaced.
+    pub instance: Option<String>,
+    pub is_voter: bool,
 }
 
 /// Why a member did not let a node join.
@@ -113,13 +151,26 @@ pub enum JoinRefusal {
 
 impl Hello {
     pub fn new(me: &Member, to: NodeId, versions: Versions, cluster_version: u32) -> Self {
-        Hello { versions, cluster_version, cluster_id: me.cluster_id.clone(), from: me.id, to, ip: None }
+        Hello {
+            versions,
+            cluster_version,
+            cluster_id: me.cluster_id.clone(),
+            from: me.id,
+            to,
+            ip: None,
+            addr: Some(me.addr.raft.clone()),
+        }
     }
 
     /// The answer of node `me`, which supports `versions`.
     pub fn answer(&self, me: &Member, versions: Versions, cluster_version: u32) -> HelloAnswer {
         let refused = |reason| {
-            HelloAnswer::Refused(Refusal { reason, cluster_id: Some(me.cluster_id.clone()), cluster_version })
+            HelloAnswer::Refused(Refusal {
+                reason,
+                cluster_id: Some(me.cluster_id.clone()),
+                cluster_version,
+                original: None,
+            })
         };
         if self.cluster_id != me.cluster_id {
             return refused(format!("it belongs to another cluster, {}", me.cluster_id));
@@ -131,7 +182,7 @@ impl Hello {
         let needed = self.cluster_version.max(cluster_version);
         let both_support_it = versions.support(needed) && self.versions.support(needed);
         match Versions::common([versions, self.versions]).filter(|_| both_support_it) {
-            Some(version) => HelloAnswer::Welcome { version, versions },
+            Some(version) => HelloAnswer::Welcome { version, versions, addr: Some(me.addr.raft.clone()) },
             None => refused(format!(
                 "node {} supports versions {}, node {} supports {versions}, and the cluster has {}",
                 self.from,
@@ -186,7 +237,7 @@ mod tests {
     /// Release 0.2.0 sends and reads exactly this. A later release may add fields.
     #[test]
     fn greetings_are_pinned_and_may_be_extended() {
-        let hello = Greeting::Hello(Hello::new(&member(1), 2, release(1), 2));
+        let hello = Greeting::Hello(Hello { addr: None, ..Hello::new(&member(1), 2, release(1), 2) });
         let bytes = r#"{"hello":{"versions":{"oldest":1,"newest":2},"cluster_version":2,"cluster_id":"c","from":1,"to":2}}"#;
         assert_eq!(text(&hello), bytes);
         let extended = bytes
@@ -196,11 +247,12 @@ mod tests {
 
         assert_eq!(encode(&hello).unwrap(), [b"\0\0\0\x63", bytes.as_bytes()].concat());
 
-        let look = Greeting::Form(FormCall::Look { instance: "i".into() });
+        let look = Greeting::Form(FormCall::Look { instance: "i".into(), addr: None });
         assert_eq!(text(&look), r#"{"form":{"look":{"instance":"i"}}}"#);
-        let welcome = HelloAnswer::Welcome { version: 2, versions: release(1) };
+        let welcome = HelloAnswer::Welcome { version: 2, versions: release(1), addr: None };
         assert_eq!(text(&welcome), r#"{"welcome":{"version":2,"versions":{"oldest":1,"newest":2}}}"#);
         let refused = HelloAnswer::Refused(Refusal {
+            original: None,
             reason: "r".into(),
             cluster_id: Some("c".into()),
             cluster_version: 2,
@@ -213,7 +265,7 @@ mod tests {
             addr,
             versions,
             restores: false,
-            restore_rank: 0,
+            foreign: None,
         };
         let newcomer = HelloAnswer::Form(FormAnswer::Newcomer(newcomer));
         assert_eq!(
@@ -226,7 +278,7 @@ mod tests {
     fn agree(caller: (Versions, u32), answering: (Versions, u32)) -> Result<u32, String> {
         let hello = Hello::new(&member(1), 2, caller.0, caller.1);
         match hello.answer(&member(2), answering.0, answering.1) {
-            HelloAnswer::Welcome { version, versions } => {
+            HelloAnswer::Welcome { version, versions, .. } => {
                 assert_eq!(versions, answering.0);
                 Ok(version)
             }

@@ -10,10 +10,10 @@ use rustls::server::ParsedCertificate;
 use rustls::{AlertDescription, CertificateError};
 use tokio::io::{join, split, AsyncRead, AsyncWrite, BufReader, Join};
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
-use vaultdb_kv::NodeId;
-use vaultdb_tls::{Certificates, PeerCertificate, TlsError};
+use vaultdb_kv::{version, NodeId};
+use vaultdb_tls::{Certificates, Flaw, PeerCertificate, Side, TlsError};
 
-use super::tcp::Connection;
+use super::tcp::{split_address, Connection};
 
 /// In the certificates of all nodes for the Raft port. No other certificate of the cluster is valid there.
 const ANY_NODE: &str = "raft.vaultdb";
@@ -35,13 +35,15 @@ pub enum Link {
     Plain,
     Tls(TlsAcceptor, TlsConnector),
     /// With the operator's certificates, which prove that a node is a peer, but not which one.
-    OfOperator(TlsAcceptor, TlsConnector),
+    OfOperator(PeerCertificate),
 }
 
 /// The node at the other end.
 pub enum Peer {
     Unproven,
     Certified(CertificateDer<'static>),
+    /// Its certificate is from the operator's authority, but etcd would refuse it.
+    Unfit(Flaw),
 }
 
 impl Link {
@@ -52,30 +54,33 @@ impl Link {
         Ok(Link::Tls(server.into(), client.into()))
     }
 
-    pub fn of_operator(PeerCertificate { server, client }: PeerCertificate) -> Self {
-        Link::OfOperator(server.into(), client.into())
-    }
-
     /// Secures a connection that another node has opened.
     pub async fn accept(&self, connection: Connection) -> io::Result<(Connection, Peer)> {
         match self {
             Link::Plain => Ok((connection, Peer::Unproven)),
             Link::Tls(acceptor, _) => secured(acceptor.accept(plain(connection)).await?.into()),
-            Link::OfOperator(acceptor, _) => unnamed(acceptor.accept(plain(connection)).await?.into()),
+            Link::OfOperator(own) => {
+                let side = Side::Calling(connection.ip.ok_or(io::ErrorKind::NotConnected)?);
+                let stream = TlsAcceptor::from(own.server.clone()).accept(plain(connection)).await?;
+                judged(own, stream.into(), side).await
+            }
         }
     }
 
     /// Secures a connection that this node has opened. The caller checks the name once the other one has answered: a node that was
     /// not meant says why it refuses.
-    pub async fn connect(&self, connection: Connection) -> io::Result<(Connection, Peer)> {
+    pub async fn connect(&self, connection: Connection, addr: &str) -> io::Result<(Connection, Peer)> {
         let name = || ServerName::try_from(ANY_NODE).expect("a valid name");
         match self {
             Link::Plain => Ok((connection, Peer::Unproven)),
             Link::Tls(_, connector) => {
                 secured(connector.connect(name(), plain(connection)).await.map_err(explained)?.into())
             }
-            Link::OfOperator(_, connector) => {
-                unnamed(connector.connect(name(), plain(connection)).await?.into())
+            Link::OfOperator(own) => {
+                let (host, _) = split_address(addr).ok_or(io::ErrorKind::InvalidInput)?;
+                let stream =
+                    TlsConnector::from(own.client.clone()).connect(name(), plain(connection)).await?;
+                judged(own, stream.into(), Side::Called(host.into())).await
             }
         }
     }
@@ -99,7 +104,7 @@ pub fn is_other_secret(error: &io::Error) -> bool {
     matches!(reason, Some(rustls::Error::AlertReceived(AlertDescription::DecryptError)))
 }
 
-fn plain(Connection { read, write }: Connection) -> Plain {
+fn plain(Connection { read, write, .. }: Connection) -> Plain {
     join(BufReader::with_capacity(READ_BYTES, read), write)
 }
 
@@ -108,14 +113,31 @@ fn secured(stream: TlsStream<Plain>) -> io::Result<(Connection, Peer)> {
     let certificate = chain.and_then(|chain| chain.first().cloned());
     let peer = Peer::Certified(certificate.ok_or_else(|| io::Error::other("no certificate"))?);
     let (read, write) = split(stream);
-    Ok((Connection { read: Box::new(read), write: Box::new(write) }, peer))
+    Ok((Connection { read: Box::new(read), write: Box::new(write), ip: None }, peer))
 }
 
-fn unnamed(stream: TlsStream<Plain>) -> io::Result<(Connection, Peer)> {
-    secured(stream).map(|(connection, _)| (connection, Peer::Unproven))
+async fn judged(
+    own: &PeerCertificate,
+    stream: TlsStream<Plain>,
+    side: Side,
+) -> io::Result<(Connection, Peer)> {
+    let chain = stream.get_ref().1.peer_certificates().unwrap_or_default().to_vec();
+    let peer = own.check(chain, side).await.map_or_else(Peer::Unfit, |()| Peer::Unproven);
+    secured(stream).map(|(connection, _)| (connection, peer))
 }
 
 impl Peer {
+    /// # Errors
+    /// If a cluster of this version must refuse it.
+    pub fn check_fit(&self, cluster_version: u32) -> io::Result<()> {
+        match self {
+            Peer::Unfit(flaw) if !flaw.was_accepted || cluster_version >= version::STRICT_PEERS => {
+                Err(io::Error::other(flaw.reason.clone()))
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// # Errors
     /// If its certificate does not have the name.
     pub fn check(&self, name: &str) -> io::Result<()> {
@@ -147,9 +169,9 @@ mod tests {
     async fn connect(from: &Link, to: &Link) -> io::Result<[(Connection, Peer); 2]> {
         let [near, far] = <[_; 2]>::from(duplex(1 << 16)).map(|stream| {
             let (read, write) = split(stream);
-            Connection { read: Box::new(read), write: Box::new(write) }
+            Connection { read: Box::new(read), write: Box::new(write), ip: None }
         });
-        let (near, far) = tokio::try_join!(from.connect(near), to.accept(far))?;
+        let (near, far) = tokio::try_join!(from.connect(near, ""), to.accept(far))?;
         Ok([near, far])
     }
 

@@ -18,7 +18,7 @@ use vaultdb_storage::{Checkpoint, LogId, SnapshotMeta, Vote};
 
 use super::frame_codec::{FrameCodec, FRAME_BYTES_MAX, LENGTH_BYTES};
 use super::votes;
-use crate::api::{Claim, Committed, JoinReply, JoinRequest, MemberOrder, MemberReply, ProposeError};
+use crate::api::{Alarms, Claim, Committed, JoinReply, JoinRequest, MemberOrder, MemberReply, ProposeError};
 use crate::log_entry::{self, LogPayload, SharedCommand};
 use crate::site::{Rank, SiteClaim};
 
@@ -206,6 +206,26 @@ pub enum Request {
     CommitIndex(ReaderView),
     /// What a member has told the receiver about itself. From the cluster version [`RELAYED_IPS`](vaultdb_kv::version::RELAYED_IPS) on.
     GetIp(NodeId),
+    /// Answered with `SnapshotOffer`. For nodes that support [`SNAPSHOT_FETCH`](vaultdb_kv::version::SNAPSHOT_FETCH), like the next one.
+    GetSnapshot,
+    /// Of the snapshot that was offered on this connection.
+    GetChunk {
+        file: usize,
+        offset: u64,
+    },
+    /// A ping that needs large packets. From the cluster version [`LEADER_PROBES`](vaultdb_kv::version::LEADER_PROBES) on, like the
+    /// next two.
+    Probe(Bytes),
+    /// Answered with `Refused` if the caller is the receiver's leader, and does not answer its ping.
+    CallBack,
+    /// Answered with `Done` if the receiver's large messages reach a majority without the caller.
+    CanReplace,
+    /// From the cluster version [`MEMBER_REPORTS`](vaultdb_kv::version::MEMBER_REPORTS) on, like the next one.
+    GetAlarms,
+    GetReport(String),
+    /// Answered with `Done` if the receiver can call all members by the rules of [`STRICT_PEERS`](vaultdb_kv::version::STRICT_PEERS).
+    /// Only for nodes that support that version.
+    CheckCertificates,
 }
 
 impl Request {
@@ -233,6 +253,14 @@ impl Request {
             | Request::Leases(_)
             | Request::GetAbility
             | Request::GetIp(_)
+            | Request::Probe(_)
+            | Request::CallBack
+            | Request::CanReplace
+            | Request::GetAlarms
+            | Request::GetReport(_)
+            | Request::CheckCertificates
+            | Request::GetSnapshot
+            | Request::GetChunk { .. }
             | Request::ExchangeSites(_)
             | Request::CanLead(_)
             | Request::HoldLeadership { .. } => None,
@@ -290,6 +318,10 @@ pub enum Response {
     Ability(Ability),
     Sites(#[serde(deserialize_with = "decode_items")] Vec<SiteClaim>),
     Ip(Option<IpAddr>),
+    SnapshotOffer(Box<SnapshotMeta>),
+    Chunk(SnapshotChunk),
+    Alarms(Alarms),
+    Report(Bytes),
 }
 
 pub type Reader = FramedRead<Box<dyn AsyncRead + Send + Unpin>, FrameCodec>;

@@ -1,5 +1,6 @@
 //! Connections between nodes: messages, framing, dialling and accepting.
 
+pub(crate) mod callers;
 pub(crate) mod connection;
 pub(crate) mod connection_pool;
 pub(crate) mod etcd_peer;

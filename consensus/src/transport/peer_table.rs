@@ -21,6 +21,8 @@ const PEERS_MAX: usize = 64;
 const CONTACTS_MAX: usize = 1_024;
 /// A peer is reachable if its last contact was at most this long ago.
 const CONTACT_MS_MAX: u64 = 2_000;
+/// A node that has moved is refused for as long as its former process counts as reachable. One that is refused for this long is a copy.
+pub const COPY_PROOF: Duration = Duration::from_millis(CONTACT_MS_MAX + 1_000);
 
 #[derive(Debug, Default)]
 pub struct PeerTable {
@@ -39,6 +41,8 @@ pub struct PeerTable {
     traffic: RwLock<HashMap<NodeId, Arc<PeerTraffic>>>,
     /// The last address at which a node of another cluster answered, and the id of that cluster.
     other_cluster: RwLock<Option<(String, String)>>,
+    /// Where another process with this node's id runs, and when a peer last proved that.
+    original: RwLock<Option<(String, Instant)>>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -57,6 +61,10 @@ struct Addresses {
     connected: Option<String>,
     /// From its last hello.
     ip: Option<IpAddr>,
+    /// What the process advertises with which this node is in contact.
+    process: Option<String>,
+    /// Since when the peer takes this node for a copy.
+    refuses_since: Option<Instant>,
 }
 
 impl Addresses {
@@ -122,9 +130,15 @@ impl PeerTable {
         let addresses = self.addresses.read();
         let known = addresses.get(&id).into_iter().flat_map(|known| {
             let claimed = known.claim.as_ref().map(|claim| claim.addr.raft.clone());
-            [known.connected.clone(), known.beside_name(), claimed, known.member.clone()]
+            [
+                known.connected.clone(),
+                known.beside_name(),
+                claimed,
+                known.member.clone(),
+                known.process.clone(),
+            ]
         });
-        let mut candidates: Vec<String> = Vec::with_capacity(5);
+        let mut candidates: Vec<String> = Vec::with_capacity(6);
         for addr in known.flatten().chain([fallback.to_owned()]) {
             if !candidates.contains(&addr) {
                 candidates.push(addr);
@@ -134,7 +148,31 @@ impl PeerTable {
     }
 
     pub fn record_connected(&self, id: NodeId, addr: &str) {
-        self.update(id, |known| known.connected = Some(addr.to_owned()));
+        self.update(id, |known| (known.connected, known.refuses_since) = (Some(addr.to_owned()), None));
+    }
+
+    /// Notes the address that a member advertises, unless it is still reachable as a process with another one. Returns that address
+    /// then: two processes with one id could vote twice.
+    pub fn find_original(&self, id: NodeId, advertised: Option<&str>) -> Option<String> {
+        let (advertised, is_reachable, mut original) = (advertised?, self.is_reachable(id), None);
+        self.update(id, |known| match &known.process {
+            Some(other) if other != advertised && is_reachable => original = Some(other.clone()),
+            _ => known.process = Some(advertised.to_owned()),
+        });
+        original
+    }
+
+    pub fn record_refusal_as_copy(&self, peer: NodeId, original: String) {
+        self.update(peer, |known| {
+            if known.refuses_since.get_or_insert_with(Instant::now).elapsed() >= COPY_PROOF {
+                *self.original.write() = Some((original, Instant::now()));
+            }
+        });
+    }
+
+    /// The address of the running node of which this one is a copy.
+    pub fn original(&self) -> Option<String> {
+        self.original.read().clone().filter(|(_, at)| at.elapsed() < COPY_PROOF).map(|(address, _)| address)
     }
 
     /// Only from an accepted hello of the peer, to this node or to another member.
@@ -152,7 +190,7 @@ impl PeerTable {
 
     /// Whether the peer has reached this node since the process started.
     pub fn has_called(&self, peer: NodeId) -> bool {
-        self.traffic.read().get(&peer).is_some_and(|traffic| traffic.has_called())
+        self.traffic.read().get(&peer).is_some_and(|traffic| traffic.calls() > 0)
     }
 
     pub fn set_members<'a>(&self, members: impl Iterator<Item = (NodeId, &'a str)>) {
@@ -239,6 +277,14 @@ mod tests {
 
     fn claim(raft: &str, since_ms: u64) -> Claim {
         Claim { id: 1, addr: MemberAddr { raft: raft.into(), http: String::new() }, since_ms }
+    }
+
+    /// A leader that has moved may be elected by nodes to which it has not announced that yet.
+    #[test]
+    fn a_member_that_has_called_can_be_called_back() {
+        let peers = PeerTable::default();
+        assert_eq!(peers.find_original(1, Some("new:1")), None);
+        assert_eq!(peers.candidates(1, "old:1"), ["new:1", "old:1"]);
     }
 
     /// Otherwise a node whose addition was replaced and came back later would count as removed.

@@ -1,6 +1,6 @@
 //! Counts what this node exchanges with one peer, over all connections.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use vaultdb_kv::histogram::IO_BOUNDS_US;
@@ -14,13 +14,13 @@ pub struct PeerTraffic {
     received_bytes: AtomicU64,
     failures: AtomicU64,
     round_trips: Histogram,
-    has_called: AtomicBool,
+    calls: AtomicU64,
 }
 
 impl Default for PeerTraffic {
     fn default() -> Self {
-        let (sent_bytes, received_bytes, failures, has_called) = Default::default();
-        Self { sent_bytes, received_bytes, failures, round_trips: Histogram::new(IO_BOUNDS_US), has_called }
+        let (sent_bytes, received_bytes, failures, calls) = Default::default();
+        Self { sent_bytes, received_bytes, failures, round_trips: Histogram::new(IO_BOUNDS_US), calls }
     }
 }
 
@@ -42,12 +42,12 @@ impl PeerTraffic {
     }
 
     pub fn record_call(&self) {
-        self.has_called.store(true, Relaxed);
+        self.calls.fetch_add(1, Relaxed);
     }
 
-    /// Whether a request has arrived on a connection that the peer opened.
-    pub fn has_called(&self) -> bool {
-        self.has_called.load(Relaxed)
+    /// The requests that have arrived on connections that the peer opened.
+    pub fn calls(&self) -> u64 {
+        self.calls.load(Relaxed)
     }
 
     pub fn totals(&self) -> PeerTotals {

@@ -18,7 +18,7 @@ use super::connection_pool::ConnectionPool;
 use super::etcd_peer::NO_MIXING;
 use super::faults::PeerFaults;
 use super::frame_codec::FrameCodec;
-use super::hello::{self, FormAnswer, FormCall, Greeting, HelloAnswer};
+use super::hello::{self, FormAnswer, FormCall, Greeting, Hello, HelloAnswer, Refusal};
 use super::link::{is_other_secret, member_name, Link, NEW_NODE};
 use super::message::{self, Append, Reader, Request, Response, SnapshotChunk, Writer, SNAPSHOT_CHUNKS_MAX};
 use super::peer_traffic::PeerTraffic;
@@ -45,8 +45,8 @@ pub trait PeerService: Send + Sync + 'static {
 
     fn was_removed(&self, node: NodeId) -> bool;
 
-    /// A node of another cluster takes this one for its member. `cluster_id`: `None` if it has another cluster secret.
-    fn called_by_other(&self, cluster_id: Option<&str>, is_proven: bool);
+    /// A node of another cluster takes this one for its member. There is no hello if it has another cluster secret.
+    fn called_by_other(&self, hello: Option<&Hello>, is_proven: bool);
 
     /// The answer to a node that belongs to no cluster.
     fn answer_newcomer(&self, call: FormCall) -> impl Future<Output = FormAnswer> + Send;
@@ -121,14 +121,20 @@ pub async fn accept<F: Future<Output = io::Result<()>> + Send + 'static>(
 /// Waits for the first message. With certificates, it comes from the node that it names.
 pub async fn receive_greeting(
     link: &Link,
+    cluster_version: u32,
     place: Place,
     stream: Connection,
 ) -> io::Result<(Greeting, Reader, Writer)> {
     let codec = FrameCodec::incoming(place);
-    let (Connection { read, write }, peer) = link.accept(stream).await?;
+    let (Connection { read, mut write, .. }, peer) = link.accept(stream).await?;
     let mut reader = FramedRead::new(read, codec);
     let frame = reader.next().await.ok_or(io::ErrorKind::UnexpectedEof)??;
-    let greeting = hello::parse(&frame)?;
+    let greeting: Greeting = hello::parse(&frame)?;
+    if let Err(flaw) = peer.check_fit(cluster_version.max(greeting.cluster_version().unwrap_or_default())) {
+        log::warn!("refused a peer: {flaw}");
+        let refusal = Refusal { reason: flaw.to_string(), ..Refusal::default() };
+        return hello::send(&mut write, &HelloAnswer::Refused(refusal)).await.and(Err(flaw));
+    }
     match &greeting {
         Greeting::Hello(hello) => peer.check(&member_name(&hello.cluster_id, hello.from))?,
         Greeting::Form(_) => peer.check(NEW_NODE)?,
@@ -143,7 +149,7 @@ async fn serve_connection<S: PeerService>(
     stream: Connection,
 ) -> io::Result<()> {
     let number = place.number;
-    let greeting = receive_greeting(&connections.link, place, stream);
+    let greeting = receive_greeting(&connections.link, connections.store.cluster_version(), place, stream);
     let greeted = timeout(Duration::from_millis(HELLO_MS_MAX), greeting).await?;
     if greeted.as_ref().is_err_and(is_other_secret) {
         service.called_by_other(None, false);
@@ -158,10 +164,10 @@ async fn serve_connection<S: PeerService>(
     connections.faults.check(hello.from)?;
     // With the id 0, it only asks who is here.
     if hello.cluster_id != service.me().cluster_id && hello.to != 0 {
-        service.called_by_other(Some(&hello.cluster_id), !matches!(connections.link, Link::Plain));
+        service.called_by_other(Some(&hello), !matches!(connections.link, Link::Plain));
     }
     let store = &connections.store;
-    let answer = hello.answer(service.me(), store.versions(), store.applied().version);
+    let answer = answer_hello(&*service, &connections, &hello);
     hello::send(&mut writer, &answer).await?;
     if let HelloAnswer::Refused(refusal) = answer {
         // A node that knows its cluster asks the members itself: anyone may call and claim anything.
@@ -190,6 +196,20 @@ async fn serve_connection<S: PeerService>(
         read = session.read_requests(&mut reader, &traffic) => read,
         written = write_answers(queue, caller.node, &faults, &traffic, &mut writer) => written,
     }
+}
+
+fn answer_hello(
+    service: &impl PeerService,
+    ConnectionPool { store, peers, .. }: &ConnectionPool,
+    hello: &Hello,
+) -> HelloAnswer {
+    let answer = hello.answer(service.me(), store.versions(), store.applied().version);
+    if !matches!(answer, HelloAnswer::Welcome { .. }) || !service.is_member(hello.from) {
+        return answer;
+    }
+    let Some(original) = peers.find_original(hello.from, hello.addr.as_deref()) else { return answer };
+    let reason = format!("node {} is still running at {original}", hello.from);
+    HelloAnswer::Refused(Refusal { reason, original: Some(original), ..Refusal::default() })
 }
 
 struct Answer {

@@ -11,6 +11,8 @@ use vaultdb_client::resolver;
 pub struct Connection {
     pub read: Box<dyn AsyncRead + Send + Unpin>,
     pub write: Box<dyn AsyncWrite + Send + Unpin>,
+    /// Of the other end, if the network has such addresses.
+    pub ip: Option<IpAddr>,
 }
 
 /// The host, without the brackets of an IPv6 address, and the port.
@@ -44,8 +46,9 @@ pub trait Accept: Send + 'static {
 fn halves(stream: TcpStream) -> io::Result<Connection> {
     // Small frames must not wait for an acknowledgement of the one before (RFC 896).
     stream.set_nodelay(true)?;
+    let ip = stream.peer_addr().ok().map(|other| other.ip().to_canonical());
     let (read, write) = stream.into_split();
-    Ok(Connection { read: Box::new(read), write: Box::new(write) })
+    Ok(Connection { read: Box::new(read), write: Box::new(write), ip })
 }
 
 async fn connect(addr: &str) -> io::Result<TcpStream> {

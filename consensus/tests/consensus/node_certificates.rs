@@ -20,7 +20,8 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 use vaultdb_consensus::api::MemberOrder;
-use vaultdb_consensus::bootstrap::{boot, BootOptions, FormOptions};
+use vaultdb_consensus::bootstrap::facts::Entry;
+use vaultdb_consensus::bootstrap::{boot, BootOptions};
 use vaultdb_consensus::transport::{Connection, Dial, Request};
 use vaultdb_kit::clusters::every_request::every_request;
 use vaultdb_kit::clusters::rough_peer::{ask, RoughPeer};
@@ -66,7 +67,7 @@ impl Dial for TlsDialler {
             let stream = TcpStream::connect(self.sockets.resolve(name)?).await?;
             let connector = TlsConnector::from(self.config.clone());
             let (read, write) = split(connector.connect(raft_port(), stream).await?);
-            Ok(Connection { read: Box::new(read), write: Box::new(write) })
+            Ok(Connection { read: Box::new(read), write: Box::new(write), ip: None })
         })
     }
 }
@@ -271,18 +272,13 @@ async fn new_nodes_form_a_secure_cluster() {
     let booting = listeners.into_iter().enumerate().map(|(i, (http, raft_listener, addr))| {
         let name = format!("node{i}");
         tokio::spawn(serve_status(http, name.clone(), addr.clone()));
+        let node = Plan::default().node_options("node0", None, Arc::default(), Arc::default());
         boot(BootOptions {
-            node: Plan::default().node_options("node0", None, Arc::default(), Arc::default()),
-            name,
-            addr,
-            join: Vec::new(),
-            form: Some(FormOptions { expect: 3, peers: peers.clone(), restorer: None }),
-            learner: false,
-            raft_listeners: vec![raft_listener],
-            peer_certificate: None,
-            rebuild_after_corruption: true,
+            entry: Entry::Form { expect: 3 },
+            peers: peers.clone(),
             cluster_secrets: Some(Arc::new(ClusterSecrets::parse(SECRET).unwrap())),
             certificates: Some(certificates(SECRET)),
+            ..BootOptions::new(node, name, addr, vec![raft_listener])
         })
     });
     let booted = timeout(PATIENCE, join_all(booting)).await.expect("they form a cluster");

@@ -1,0 +1,86 @@
+//! What members ask each other on behalf of their clients. In etcd's place, the Raft port is the only one at which they trust each other.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::join_all;
+use tokio::sync::{mpsc, oneshot, Mutex};
+use tokio::time::timeout;
+use vaultdb_kv::{version, DiskBudget, NodeId};
+
+use crate::api::Alarms;
+use crate::context::Context;
+use crate::transport::message::{Request, Response};
+
+const ANSWER_MS_MAX: u64 = 800;
+const WAITING_REQUESTS_MAX: usize = 16;
+
+/// A member asks for this node's part of the dashboard.
+pub struct ReportRequest {
+    pub query: String,
+    pub answer: oneshot::Sender<Bytes>,
+}
+
+/// Passes such requests to the HTTP server.
+pub struct ReportRequests {
+    sender: mpsc::Sender<ReportRequest>,
+    waiting: Mutex<mpsc::Receiver<ReportRequest>>,
+}
+
+impl Default for ReportRequests {
+    fn default() -> Self {
+        let (sender, waiting) = mpsc::channel(WAITING_REQUESTS_MAX);
+        Self { sender, waiting: waiting.into() }
+    }
+}
+
+impl ReportRequests {
+    pub async fn next(&self) -> ReportRequest {
+        self.waiting.lock().await.recv().await.expect("it has a sender")
+    }
+
+    pub async fn answer(&self, query: String) -> Response {
+        let (answer, report) = oneshot::channel();
+        // A full queue drops the request, which ends the wait.
+        drop(self.sender.try_send(ReportRequest { query, answer }));
+        match timeout(Duration::from_millis(ANSWER_MS_MAX), report).await {
+            Ok(Ok(report)) => Response::Report(report),
+            _ => Response::Refused("its HTTP server does not answer".into()),
+        }
+    }
+}
+
+pub async fn report_of(context: &Context, member: NodeId, query: String) -> Result<Bytes, String> {
+    match ask(context, member, Request::GetReport(query)).await? {
+        Response::Report(report) => Ok(report),
+        _ => Err("unexpected answer".into()),
+    }
+}
+
+pub fn own_alarms(context: &Context, disk_budget: &DiskBudget) -> Alarms {
+    Alarms {
+        is_full: disk_budget.usage().is_some_and(|usage| usage.read_only),
+        is_corrupt: context.store.damage().is_some(),
+    }
+}
+
+/// Leaves out the members that do not answer.
+pub async fn alarms_of_peers(context: &Context) -> Vec<(NodeId, Alarms)> {
+    let peers =
+        Vec::from_iter(context.membership().nodes().map(|(id, _)| *id).filter(|id| *id != context.me.id));
+    let alarms_of = |id| async move {
+        let Ok(Response::Alarms(alarms)) = ask(context, id, Request::GetAlarms).await else { return None };
+        Some((id, alarms))
+    };
+    join_all(peers.into_iter().map(alarms_of)).await.into_iter().flatten().collect()
+}
+
+async fn ask(context: &Context, member: NodeId, request: Request) -> Result<Response, String> {
+    if context.store.cluster_version() < version::MEMBER_REPORTS {
+        return Err("the upgrade of the cluster is not finished".into());
+    }
+    match context.call_peer(member, request, ANSWER_MS_MAX).await {
+        Some(Response::Refused(reason)) => Err(reason),
+        answer => answer.ok_or_else(|| "no answer on its peer port".into()),
+    }
+}
