@@ -8,6 +8,7 @@ use std::cell::Cell;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::Arc;
 
+use vaultdb_actors::fairness::{FairLimit, Flow, Resource};
 use vaultdb_kv::Overload;
 
 /// Waiting requests get at most one of this many places, and of this many bytes.
@@ -19,8 +20,8 @@ const EVENT_STREAMS_MAX: usize = 64;
 
 #[derive(Debug)]
 pub struct Admission {
-    requests: Gauge,
-    body_bytes: Gauge,
+    requests: FairLimit,
+    body_bytes: FairLimit,
     /// The part of the two above that waiting requests hold.
     waiting_requests: Gauge,
     waiting_body_bytes: Gauge,
@@ -74,6 +75,7 @@ enum Kind {
 #[derive(Debug)]
 pub struct Permit {
     admission: Arc<Admission>,
+    flow: Flow,
     kind: Cell<Kind>,
     body_bytes: Cell<usize>,
 }
@@ -86,8 +88,8 @@ impl Admission {
     pub fn new(requests_max: usize, body_bytes_max: usize) -> Self {
         let share = |max: usize| max.div_ceil(WAITING_SHARE);
         Self {
-            requests: Gauge::new(requests_max, "requests in flight"),
-            body_bytes: Gauge::new(body_bytes_max, "bytes of request bodies"),
+            requests: FairLimit::new(Resource::Requests, requests_max),
+            body_bytes: FairLimit::new(Resource::BodyBytes, body_bytes_max),
             waiting_requests: Gauge::new(share(requests_max), "waiting requests"),
             waiting_body_bytes: Gauge::new(share(body_bytes_max), "bytes of slow request bodies"),
             admin_requests: Gauge::new(ADMIN_REQUESTS_MAX, "administrative requests in flight"),
@@ -96,17 +98,20 @@ impl Admission {
     }
 
     pub fn admit(self: &Arc<Self>) -> Result<Permit, Overload> {
-        self.requests.acquire(1)?;
-        Ok(self.permit(Kind::Ordinary))
+        let flow = Flow::current();
+        match self.requests.try_acquire(&flow, 1) {
+            true => Ok(self.permit(flow, Kind::Ordinary)),
+            false => Err(Overload { max: self.requests.max, noun: "requests in flight" }),
+        }
     }
 
     pub fn admit_administration(self: &Arc<Self>) -> Result<Permit, Overload> {
         self.admin_requests.acquire(1)?;
-        Ok(self.permit(Kind::Administrative))
+        Ok(self.permit(Flow::default(), Kind::Administrative))
     }
 
-    fn permit(self: &Arc<Self>, kind: Kind) -> Permit {
-        Permit { admission: Arc::clone(self), kind: Cell::new(kind), body_bytes: Cell::new(0) }
+    fn permit(self: &Arc<Self>, flow: Flow, kind: Kind) -> Permit {
+        Permit { admission: Arc::clone(self), flow, kind: Cell::new(kind), body_bytes: Cell::new(0) }
     }
 
     /// Event streams have a limit of their own: they stay open for as long as their clients like.
@@ -136,12 +141,14 @@ impl Permit {
     /// If all bodies together would exceed their limit.
     pub fn reserve_body(&self, bytes: usize) -> Result<(), Overload> {
         let Admission { body_bytes, waiting_body_bytes, .. } = &*self.admission;
+        let refusal = Overload { max: body_bytes.max, noun: "bytes of request bodies" };
+        let acquire = || body_bytes.try_acquire(&self.flow, bytes).then_some(()).ok_or(refusal);
         match self.kind.get() {
             Kind::Administrative => return Ok(()),
-            Kind::Ordinary => body_bytes.acquire(bytes)?,
+            Kind::Ordinary => acquire()?,
             Kind::Waiting => {
                 waiting_body_bytes.acquire(bytes)?;
-                body_bytes.acquire(bytes).inspect_err(|_| waiting_body_bytes.release(bytes))?;
+                acquire().inspect_err(|_| waiting_body_bytes.release(bytes))?;
             }
         }
         self.body_bytes.set(self.body_bytes.get() + bytes);
@@ -174,8 +181,8 @@ impl Drop for Permit {
             admission.waiting_requests.release(1);
             admission.waiting_body_bytes.release(bytes);
         }
-        admission.requests.release(1);
-        admission.body_bytes.release(bytes);
+        admission.requests.release(&self.flow, 1);
+        admission.body_bytes.release(&self.flow, bytes);
     }
 }
 
@@ -228,7 +235,7 @@ mod tests {
         assert_eq!((admission.requests_in_flight(), admission.waiting_requests()), (9, 2));
         drop((requests, order));
         let Admission { requests, body_bytes, waiting_requests, waiting_body_bytes, .. } = &*admission;
-        let used = [requests, body_bytes, waiting_requests, waiting_body_bytes].map(Gauge::used);
+        let used = [requests.used(), body_bytes.used(), waiting_requests.used(), waiting_body_bytes.used()];
         assert_eq!((used, admission.requests_in_flight()), ([0; 4], 0));
     }
 }

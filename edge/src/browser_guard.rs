@@ -91,7 +91,7 @@ fn text(value: &[u8]) -> &str {
 }
 
 /// Without the port and the brackets of an IPv6 address.
-fn host_name(host: &str) -> &str {
+pub fn host_name(host: &str) -> &str {
     let name = match host.rsplit_once(':') {
         Some((name, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => name,
         _ => host,

@@ -3,6 +3,7 @@
 //!
 //! Invariant: in a secure cluster, a caller may do nothing until [`Caller::identify`] has succeeded.
 
+use std::borrow::Cow;
 use std::cell::{OnceCell, RefCell};
 use std::future::pending;
 use std::rc::Rc;
@@ -11,8 +12,8 @@ use std::time::{Duration, Instant};
 use tokio::time::sleep;
 use vaultdb_actors::locks::Lock;
 use vaultdb_actors::tokens::{self, TokenCheck};
-use vaultdb_actors::WorkerHandle;
-use vaultdb_kv::{KeySet, LeaseId, LeaseTerms, ListQuery, Need, Principal, Ttl};
+use vaultdb_actors::{fairness, WorkerHandle};
+use vaultdb_kv::{KeyBounds, KeySet, LeaseId, LeaseTerms, ListQuery, Need, Principal, Ttl};
 
 use crate::browser_guard::is_own_request;
 use crate::denied::Denied;
@@ -128,12 +129,24 @@ impl Caller {
         check: TokenCheck,
         deadline: Instant,
     ) -> Result<(), Denied> {
-        self.principal = self.look_up(worker, check, deadline).await?;
+        let found = self.look_up(worker, check, deadline).await?;
+        let session = self.token.as_deref().filter(|_| matches!(found, Some(Principal::User(_))));
+        if session.is_some_and(|session| !tokens::admit_session(worker, session)) {
+            return Err(Denied::InvalidToken);
+        }
+        self.principal = found;
         Ok(())
     }
 
-    /// Counts one request against the caller's rate limit.
+    /// The handle for its writes, whose rights are decided again when they are applied.
+    pub fn writer<'w>(&self, worker: &'w WorkerHandle) -> Cow<'w, WorkerHandle> {
+        let Some(principal) = &self.principal else { return Cow::Borrowed(worker) };
+        Cow::Owned(worker.acting_for(principal, || self.certificate.as_ref()?.name()))
+    }
+
+    /// Counts one request against the caller's share of the node, and its rate limit.
     pub fn admit(&self, limits: &RateLimits) -> Result<(), Denied> {
+        fairness::attribute(self.principal());
         let Some(principal) = &self.principal else { return Ok(()) };
         limits.admit_principal(principal, Instant::now()).map_err(Denied::RateExceeded)
     }
@@ -152,7 +165,19 @@ impl Caller {
 
     /// Whether all keys of the listing may be read. Anybody may read an empty range.
     pub fn check_listing(&self, query: &ListQuery) -> Result<(), Denied> {
-        query.bounds(None).map_or(Ok(()), |bounds| self.check(&Need::ReadRange(&bounds)))
+        query.ranges(None).iter().try_for_each(|bounds| self.check(&Need::ReadRange(bounds)))
+    }
+
+    /// Returns the parts of a range that it may read, in ascending order. It is denied if there are none.
+    pub fn readable_parts(&self, wanted: &KeyBounds) -> Result<Vec<KeyBounds>, Denied> {
+        let Err(denied) = self.check(&Need::ReadRange(wanted)) else { return Ok(vec![wanted.clone()]) };
+        let granted = self.principal().map(Principal::granted_reads).unwrap_or_default();
+        let parts: Vec<_> = granted.iter().filter_map(|bounds| bounds.intersection(wanted)).collect();
+        if parts.is_empty() {
+            Err(denied)
+        } else {
+            Ok(parts)
+        }
     }
 
     /// A lease that belongs to the caller. Without an id it gets a random one.

@@ -7,9 +7,6 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::Arc;
 
 use tokio_rustls::rustls::client::danger::HandshakeSignatureValid;
-use tokio_rustls::rustls::crypto::{
-    verify_tls12_signature, verify_tls13_signature, WebPkiSupportedAlgorithms,
-};
 use tokio_rustls::rustls::pki_types::{CertificateDer, UnixTime};
 use tokio_rustls::rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use tokio_rustls::rustls::server::StoresServerSessions;
@@ -17,11 +14,10 @@ use tokio_rustls::rustls::{
     DigitallySignedStruct, DistinguishedName, Error, ServerConfig, ServerConnection, SignatureScheme,
     SupportedProtocolVersion,
 };
-use vaultdb_tls::{ClientCertificate, ClientTrust};
+use vaultdb_tls::{verify_tls12_signature, verify_tls13_signature, ClientCertificate, ClientTrust};
 
-/// They cannot be verified. But some clients with such a key give up unless it is listed, even if they have a token.
-const UNVERIFIED_SCHEMES: [SignatureScheme; 2] =
-    [SignatureScheme::ECDSA_NISTP521_SHA512, SignatureScheme::ED448];
+/// It cannot be verified. But some clients with such a key give up unless it is listed, even if they have a token.
+const UNVERIFIED_SCHEME: SignatureScheme = SignatureScheme::ED448;
 
 #[derive(Debug)]
 pub(crate) struct CertificateRequest {
@@ -62,10 +58,6 @@ impl CertificateRequest {
         Some(ClientCertificate::new(self.trust.clone(), chain.to_vec(), self.is_proven.load(Relaxed)))
     }
 
-    fn algorithms(&self) -> &WebPkiSupportedAlgorithms {
-        &self.port.crypto_provider().signature_verification_algorithms
-    }
-
     fn note_proof(&self, is_proven: bool) -> HandshakeSignatureValid {
         self.is_proven.store(is_proven, Relaxed);
         HandshakeSignatureValid::assertion()
@@ -98,8 +90,7 @@ impl ClientCertVerifier for CertificateRequest {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        Ok(self
-            .note_proof(verify_tls12_signature(message, certificate, signature, self.algorithms()).is_ok()))
+        Ok(self.note_proof(verify_tls12_signature(message, certificate, signature).is_ok()))
     }
 
     fn verify_tls13_signature(
@@ -108,12 +99,12 @@ impl ClientCertVerifier for CertificateRequest {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        Ok(self
-            .note_proof(verify_tls13_signature(message, certificate, signature, self.algorithms()).is_ok()))
+        Ok(self.note_proof(verify_tls13_signature(message, certificate, signature).is_ok()))
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.algorithms().supported_schemes().into_iter().chain(UNVERIFIED_SCHEMES).collect()
+        let verified = self.port.crypto_provider().signature_verification_algorithms.supported_schemes();
+        verified.into_iter().chain([UNVERIFIED_SCHEME]).collect()
     }
 }
 

@@ -1,7 +1,9 @@
 //! The Prometheus text format, version 0.0.4.
 
 use std::fmt::{Display, Write};
+use std::time::{Duration, Instant};
 
+use vaultdb_actors::{quotas, BackupStatus, WorkerHandle};
 use vaultdb_kv::HistogramSnapshot;
 
 pub const MEDIA: &str = "text/plain; version=0.0.4; charset=utf-8";
@@ -11,10 +13,39 @@ pub struct Page {
     pub text: String,
 }
 
+/// In etcd's place, etcd's page has these, too.
+pub fn write_backup(page: &mut Page, backup: &BackupStatus) {
+    let help = "Age of the newest restorable moment. Without one, the time since the node started.";
+    page.gauge("vaultdb_backup_age_seconds", help, Seconds(backup.age.as_micros() as u64));
+    if let Some(revision) = backup.revision {
+        page.gauge("vaultdb_backup_revision", "Newest revision that can be restored.", revision);
+    }
+}
+
 /// The series of one metric.
 pub struct Family<'p> {
     text: &'p mut String,
     name: &'static str,
+}
+
+/// A store that is slow or damaged must not delay the other metrics, so these are left out then.
+pub async fn write_quotas(page: &mut Page, node: &WorkerHandle) {
+    const TIMEOUT: Duration = Duration::from_secs(1);
+    let measured = quotas::measure(node, |_| true, Instant::now() + TIMEOUT).await.unwrap_or_default();
+    let mut write = |name, help, value: fn(&quotas::QuotaStatus) -> Option<u64>| {
+        let mut values =
+            measured.iter().filter_map(|status| Some((&status.prefix, value(status)?))).peekable();
+        if values.peek().is_some() {
+            let mut family = page.family(name, "gauge", help);
+            values.for_each(|(prefix, value)| family.value(&[("prefix", prefix)], value));
+        }
+    };
+    write("vaultdb_quota_used_bytes", "Size of the keys and values under a quota.", |status| {
+        Some(status.bytes)
+    });
+    write("vaultdb_quota_limit_bytes", "Size that a quota allows.", |status| status.quota.bytes_max);
+    write("vaultdb_quota_used_keys", "Keys under a quota.", |status| Some(status.keys));
+    write("vaultdb_quota_limit_keys", "Keys that a quota allows.", |status| status.quota.keys_max);
 }
 
 impl Page {

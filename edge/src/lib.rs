@@ -24,9 +24,11 @@ pub mod user_rules;
 use std::io;
 use std::sync::Arc;
 
+use vaultdb_actors::fairness::Callers;
+
 pub use admission::{Admission, EventStreamPermit, Permit};
 pub use audit_log::{audit_name, AuditEntry, AuditLog};
-pub use browser_guard::{BrowserGuard, Foreign};
+pub use browser_guard::{host_name, BrowserGuard, Foreign};
 pub use call_counters::{CallCounters, MethodCounters, LATENCY_BOUNDS_US};
 pub use caller::Caller;
 pub use denied::Denied;
@@ -34,15 +36,16 @@ pub use options::EdgeOptions;
 pub use rate_limits::{RateExceeded, RateLimits};
 pub use refusal_log::log_refusal;
 pub use request_body::{collect_body, BodyError};
-pub use shown_certificate::{CertificateRules, ShownCertificate};
+pub use shown_certificate::{CertificateRole, CertificateRules, ShownCertificate};
 pub use socket::{limit_buffers, raise_backlog, Socket};
 pub use stop_signal::StopSignal;
-pub use tls::{accept_client, accept_tls};
+pub use tls::{accept_client, accept_tls, begins_with_tls};
 
 /// Exists once per node, so that a client gains nothing by using both ports.
 #[derive(Debug, Clone)]
 pub struct Edge {
     pub admission: Arc<Admission>,
+    pub callers: Arc<Callers>,
     pub rate_limits: Arc<RateLimits>,
     pub browser_guard: Arc<BrowserGuard>,
     pub audit_log: Arc<AuditLog>,
@@ -57,6 +60,7 @@ impl Edge {
         Ok(Self {
             admission: Admission::new(options.requests_in_flight_max, options.body_bytes_in_flight_max)
                 .into(),
+            callers: Arc::default(),
             rate_limits: RateLimits::new(options.rate_limit_per_token).into(),
             browser_guard: BrowserGuard::new(&options.allowed_hosts).into(),
             audit_log: AuditLog::start(node_name, options.audit_log.as_deref(), options.audit_writes)?.into(),

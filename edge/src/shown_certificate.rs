@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use vaultdb_actors::tokens::{self, TokenCheck};
-use vaultdb_actors::WorkerHandle;
+use vaultdb_actors::{etcd_members, WorkerHandle};
 use vaultdb_kv::{unix_ms, ClientCertGrants, Principal};
-use vaultdb_tls::{ClientCertificate, ClientTrust, Holder, Unusable};
+use vaultdb_tls::{ClientCertificate, ClientTrust, Holder, Restrictions, Unusable};
 
 use crate::denied::Denied;
 
@@ -20,6 +20,30 @@ pub struct CertificateRules {
     pub trust: Arc<ClientTrust>,
     /// What those of the operator's authorities may do.
     pub grants: ClientCertGrants,
+    pub role: CertificateRole,
+    /// They apply if a certificate is required.
+    pub restrictions: Restrictions,
+}
+
+impl CertificateRules {
+    pub fn optional(trust: Arc<ClientTrust>, grants: ClientCertGrants) -> Self {
+        Self { trust, grants, role: CertificateRole::Optional, restrictions: Restrictions::default() }
+    }
+
+    pub fn are_required(&self) -> bool {
+        self.role != CertificateRole::Optional
+    }
+}
+
+/// It is the same on all ports with TLS.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CertificateRole {
+    /// A client may sign in with a certificate.
+    Optional,
+    /// A client needs one to connect, but does not sign in with it.
+    Admit,
+    /// A client needs one to connect, and may sign in with it.
+    AdmitAndIdentify,
 }
 
 /// The certificate of a connection.
@@ -37,7 +61,7 @@ impl ShownCertificate {
 
     /// # Errors
     /// Why the certificate counts for nothing at this moment.
-    pub fn verify(&self) -> Result<(), Unusable> {
+    pub(crate) fn verify(&self) -> Result<(), Unusable> {
         self.is_used.set(true);
         self.certificate.holder(unix_ms()).map(drop)
     }
@@ -65,6 +89,12 @@ impl ShownCertificate {
                 })
             }
             Holder::Name(name) if self.grants != ClientCertGrants::User => Ok(Principal::Certificate(name, self.grants)),
+            Holder::Name(name) if etcd_members::replaces_etcd(worker) => {
+                // As in etcd, a name of no user may see the members and their status.
+                let found = tokens::authenticate_name(worker, &name, check, deadline).await;
+                let user = found.map_err(Denied::Unchecked)?.filter(|found| matches!(found, Principal::User(_)));
+                Ok(user.unwrap_or(Principal::Certificate(name, ClientCertGrants::User)))
+            }
             Holder::Name(name) if name.is_empty() => Err(refused(
                 "has no common name: issue it with the name of a user, or start the nodes with --client-cert-grants all",
             )),

@@ -11,10 +11,14 @@ use rustix::net::sockopt::{set_socket_keepalive, set_tcp_keepidle};
 use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
+use tokio::task::JoinHandle;
 use tokio::time::{sleep, Sleep};
 
 /// New connections that wait until a worker accepts them.
 const BACKLOG: i32 = 4_096;
+/// After this many bytes, a connection lets the others of its thread read, and its own requests run. It could otherwise start
+/// thousands of requests at once.
+const TURN_BYTES: usize = 16 * 1024;
 
 /// The standard library listens with room for 128. A client beyond that tries again after a second.
 pub fn raise_backlog(listener: &TcpListener) -> io::Result<()> {
@@ -35,6 +39,10 @@ pub struct Socket {
     stall_timeout: Duration,
     /// Runs while the client takes no data.
     stall: Option<Pin<Box<Sleep>>>,
+    read_in_turn: usize,
+    /// An empty task, which can end only after the connection has given up the thread. It is not enough to return `Pending` once,
+    /// because HTTP/2 tries to read again after each request that it has started.
+    next_turn: Option<JoinHandle<()>>,
 }
 
 impl Socket {
@@ -47,7 +55,7 @@ impl Socket {
         let _ = set_socket_keepalive(&stream, true);
         // Small answers must not wait for the acknowledgement of earlier ones.
         let _ = stream.set_nodelay(true);
-        Self { stream, stall_timeout, stall: None }
+        Self { stream, stall_timeout, stall: None, read_in_turn: 0, next_turn: None }
     }
 
     /// The local port and the client's address.
@@ -83,7 +91,17 @@ impl AsyncRead for Socket {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.get_mut().stream).poll_read(cx, buffer)
+        let this = self.get_mut();
+        if this.read_in_turn >= TURN_BYTES {
+            let next_turn = this.next_turn.get_or_insert_with(|| tokio::spawn(async {}));
+            ready!(Pin::new(next_turn).poll(cx))?;
+            (this.read_in_turn, this.next_turn) = (0, None);
+        }
+        let (read, filled) = (std::mem::take(&mut this.read_in_turn), buffer.filled().len());
+
+        ready!(Pin::new(&mut this.stream).poll_read(cx, buffer))?;
+        this.read_in_turn = read + buffer.filled().len() - filled;
+        Poll::Ready(Ok(()))
     }
 }
 
@@ -110,5 +128,31 @@ impl AsyncWrite for Socket {
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.get_mut().stream).poll_shutdown(cx)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write;
+    use std::task::Waker;
+
+    use tokio::io::AsyncReadExt;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_connection_reads_no_more_until_it_has_given_up_the_thread() -> io::Result<()> {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
+        let mut client = std::net::TcpStream::connect(listener.local_addr()?)?;
+        client.write_all(&[7; TURN_BYTES + 1])?;
+        let limit = Duration::from_secs(60);
+        let mut socket = Socket::new(listener.accept().await?.0, limit, limit);
+        socket.read_exact(&mut [0; TURN_BYTES]).await?;
+        for _ in 0..3 {
+            let mut context = Context::from_waker(Waker::noop());
+            assert!(Pin::new(&mut socket).poll_read(&mut context, &mut ReadBuf::new(&mut [0])).is_pending());
+        }
+        assert_eq!(socket.read_u8().await?, 7);
+        Ok(())
     }
 }

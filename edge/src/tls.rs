@@ -7,13 +7,14 @@ use std::time::Duration;
 
 use tokio::io::{copy, sink, AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
+use tokio_rustls::rustls::pki_types::CertificateDer;
 use tokio_rustls::rustls::{ServerConfig, ServerConnection, SupportedProtocolVersion};
 use tokio_rustls::server::TlsStream;
 use tokio_rustls::TlsAcceptor;
 
 use super::certificate_request::CertificateRequest;
 use super::refusal_log::log_refusal;
-use super::shown_certificate::{CertificateRules, ShownCertificate};
+use super::shown_certificate::{CertificateRole, CertificateRules, ShownCertificate};
 use super::socket::Socket;
 
 /// First byte of every TLS connection: the type of a handshake record (RFC 8446, section 5.1).
@@ -29,7 +30,7 @@ const UNSENT_BYTES_MAX: usize = 32 * 1024;
 /// Like [`accept_tls`], and asks the client for a certificate if there are `rules`. `versions` are those of `tls`.
 ///
 /// # Errors
-/// If the handshake fails. The caller limits its time.
+/// If the handshake fails, or the client lacks a certificate that the rules require. The caller limits the time.
 pub async fn accept_client(
     socket: Socket,
     tls: &Arc<ServerConfig>,
@@ -37,11 +38,39 @@ pub async fn accept_client(
     rules: Option<&CertificateRules>,
 ) -> io::Result<(TlsStream<Socket>, Option<Rc<ShownCertificate>>)> {
     let Some(rules) = rules else { return Ok((accept_tls(socket, tls).await?, None)) };
+    let (port, client) = socket.ends()?;
     let request = CertificateRequest::new(tls, &rules.trust);
     let stream = accept_tls(socket, &request.config(versions).map_err(io::Error::other)?).await?;
     let certificate = request.answer(stream.get_ref().1);
     let shown = certificate.map(|certificate| ShownCertificate::new(certificate, rules));
-    Ok((stream, shown.map(Rc::new)))
+    if rules.are_required() {
+        let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
+        if let Err(reason) = admit(shown.as_ref(), chain, rules).await {
+            log_refusal(port, client, &reason);
+            return Err(io::Error::new(io::ErrorKind::PermissionDenied, reason));
+        }
+    }
+    Ok((stream, shown.filter(|_| rules.role != CertificateRole::Admit).map(Rc::new)))
+}
+
+async fn admit(
+    shown: Option<&ShownCertificate>,
+    chain: &[CertificateDer<'static>],
+    rules: &CertificateRules,
+) -> Result<(), String> {
+    let checked = match shown.ok_or("the client has shown no certificate")?.verify() {
+        Ok(()) => rules.restrictions.check(chain).await,
+        Err(reason) => Err(reason.to_string()),
+    };
+    checked.map_err(|reason| format!("the client certificate {reason}"))
+}
+
+/// Waits for the first byte of a connection, and leaves it unread.
+///
+/// # Errors
+/// If the connection breaks. The caller limits the time.
+pub async fn begins_with_tls(socket: &Socket) -> io::Result<bool> {
+    Ok(socket.peek().await? == Some(HANDSHAKE_RECORD))
 }
 
 /// # Errors

@@ -1,7 +1,6 @@
 //! The writes that wait in the dispatcher. Used on the dispatcher's thread only.
 
 use std::cell::{Cell, RefCell};
-use std::collections::VecDeque;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Instant;
@@ -10,14 +9,15 @@ use vaultdb_consensus::write_latency::Stage;
 use vaultdb_kv::{failpoint, Command, WriteError};
 
 use super::counters::Counters;
+use super::waiting::Waiting;
 use super::write::{PendingWrite, QueuedWrite, WorkerResults, WriteResult};
 use crate::cadence::Cadence;
 use crate::options::Options;
 use crate::replica::{Ack, Replica};
 use crate::status::ReplicationStatus;
 
-/// Most bytes of commands in one batch; a single larger command is sent alone.
-const BATCH_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// No write can pass a batch that was sent, so its cost is limited. A single costlier command is sent alone.
+const BATCH_COST_MAX: u64 = 512 * 1024;
 
 /// Writes with the same acknowledgement, so that a batch is answered at once.
 pub(crate) struct Queue {
@@ -25,7 +25,7 @@ pub(crate) struct Queue {
     pub replica: Arc<dyn Replica>,
     pub cadence: Rc<Cadence>,
     options: Options,
-    waiting: RefCell<VecDeque<QueuedWrite>>,
+    waiting: RefCell<Waiting>,
     /// Writes admitted and not answered yet, whether they wait or were sent.
     pending: Cell<usize>,
     pending_bytes: Cell<usize>,
@@ -51,7 +51,7 @@ impl Queue {
         }
     }
 
-    /// Refuses writes beyond the limits, and those that add data while the disk is nearly full.
+    /// At a limit, refuses the writes of whoever has the most. Also refuses those that add data while the disk is nearly full.
     pub fn admit(&self, writes: Vec<QueuedWrite>) {
         for queued in writes {
             if let Err(refusal) = self.check_admission(&queued.write) {
@@ -61,7 +61,7 @@ impl Queue {
             }
             self.pending.set(self.pending.get() + 1);
             self.pending_bytes.set(self.pending_bytes.get() + queued.write.bytes);
-            self.waiting.borrow_mut().push_back(queued);
+            self.waiting.borrow_mut().push(queued);
         }
         self.tell_cadence(self.waiting.borrow().len());
         failpoint::reach("write-queued");
@@ -69,10 +69,11 @@ impl Queue {
     }
 
     fn check_admission(&self, write: &PendingWrite) -> Result<(), WriteError> {
-        let is_full = self.pending.get() >= self.options.pending_commands_max
-            || self.pending_bytes.get() + write.bytes > self.options.pending_bytes_max;
-        if is_full {
-            return Err(WriteError::Overloaded);
+        while self.pending.get() >= self.options.pending_commands_max
+            || self.pending_bytes.get() + write.bytes > self.options.pending_bytes_max
+        {
+            let displaced = self.waiting.borrow_mut().displace(write).ok_or(WriteError::Overloaded)?;
+            self.answer(displaced, Err(WriteError::Overloaded));
         }
         self.check_room_for_lease(&write.command)?;
         let adds_data = write.command.grows();
@@ -115,18 +116,18 @@ impl Queue {
     pub fn close(&self) {
         self.is_closed.set(true);
         if let Ok(mut waiting) = self.waiting.try_borrow_mut() {
-            waiting.clear();
+            *waiting = Waiting::default();
         }
     }
 
     pub fn has_work(&self) -> bool {
         // Called while a panic unwinds, too.
-        !self.is_closed.get() && self.waiting.try_borrow().is_ok_and(|waiting| !waiting.is_empty())
+        !self.is_closed.get() && self.waiting.try_borrow().is_ok_and(|waiting| waiting.len() > 0)
     }
 
     fn tell_cadence(&self, waiting: usize) {
         let is_full =
-            waiting >= self.options.batch_commands_max || self.pending_bytes.get() >= BATCH_BYTES_MAX;
+            waiting >= self.options.batch_commands_max || self.pending_bytes.get() as u64 >= BATCH_COST_MAX;
         self.cadence.set_waiting(waiting, is_full);
     }
 
@@ -138,21 +139,21 @@ impl Queue {
         let mut waiting = self.waiting.borrow_mut();
         let expected = waiting.len().min(commands_max);
         let (mut batch, mut commands) = (Vec::with_capacity(expected), Vec::with_capacity(expected));
-        let mut bytes = 0;
+        let mut cost = 0;
         while batch.len() < commands_max {
-            let Some(next) = waiting.front() else { break };
-            if !batch.is_empty() && bytes + next.write.bytes > BATCH_BYTES_MAX {
-                break;
-            }
-            let Some(queued) = waiting.pop_front() else { break };
+            let fits = |next: &QueuedWrite| batch.is_empty() || cost + next.write.cost <= BATCH_COST_MAX;
+            let Some(queued) = waiting.pop_if(fits) else { break };
             let is_first_attempt = !queued.write.was_refused();
             if now >= queued.write.deadline {
                 self.answer_expired(queued);
             } else if queued.write.mark_sent() {
                 if is_first_attempt {
-                    stages.record(Stage::Queue, now.saturating_duration_since(queued.write.arrived));
+                    let waited = now.saturating_duration_since(queued.write.arrived);
+                    stages.record(Stage::Queue, waited);
+                    queued.write.flow.count_wait(waited);
+                    queued.write.flow.count_cost(queued.write.cost);
                 }
-                bytes += queued.write.bytes;
+                cost += queued.write.cost;
                 commands.push(queued.write.command.clone());
                 batch.push(queued);
             } else {
@@ -167,29 +168,19 @@ impl Queue {
     /// Removes expired and abandoned writes while nothing can be sent.
     pub fn sweep(&self, now: Instant) {
         let is_over = |queued: &QueuedWrite| now >= queued.write.deadline || queued.write.is_abandoned();
-        let mut waiting = self.waiting.borrow_mut();
-        if !waiting.iter().any(is_over) {
-            return;
-        }
-        let (over, kept): (VecDeque<_>, VecDeque<_>) = waiting.drain(..).partition(is_over);
-        *waiting = kept;
+        let over = self.waiting.borrow_mut().remove_all(is_over);
         for queued in over {
             self.answer_expired(queued);
         }
         self.wake_workers();
     }
 
-    /// Puts definitely refused writes back, in the order of their arrival: those of an earlier batch may be back already.
+    /// Puts definitely refused writes back.
     pub fn put_back(&self, refused: Vec<QueuedWrite>) {
-        let mut waiting = self.waiting.borrow_mut();
-        for queued in refused.into_iter().rev() {
-            if queued.write.mark_refused() && !self.is_closed.get() {
-                waiting.push_front(queued);
-            } else {
-                self.forget(&queued.write);
-            }
-        }
-        waiting.make_contiguous().sort_by_key(|queued| queued.write.arrived);
+        let is_awaited = |queued: &QueuedWrite| queued.write.mark_refused() && !self.is_closed.get();
+        let (awaited, abandoned): (Vec<_>, Vec<_>) = refused.into_iter().partition(is_awaited);
+        abandoned.iter().for_each(|queued| self.forget(&queued.write));
+        self.waiting.borrow_mut().put_back(awaited);
     }
 
     /// [`Queue::wake_workers`] must be called after the last answer of a batch.

@@ -1,5 +1,5 @@
 //! Sends the writes of one queue in batches, and sees each batch to its end: committed, refused (and queued again), or
-//! unknown. Several batches may be in flight. They reach consensus in the order in which their writes arrived.
+//! unknown. Several batches may be in flight. They reach consensus in the order in which they were taken.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -127,7 +127,7 @@ fn send_next(sender: &Rc<Sender>) -> bool {
     let Some(deadline) = writes.iter().map(|queued| queued.write.deadline).max() else { return true };
     let leader = (!leadership.is_local).then_some(leader.id);
     let batch = Batch { commands, ack: sender.queue.ack, leader, since, deadline };
-    let bytes = writes.iter().map(|queued| queued.write.bytes).sum();
+    let bytes = writes.iter().map(|queued| queued.write.cost as usize).sum();
     let sender = sender.clone();
     cadence.send(writes.len(), bytes, async move {
         let outcomes = timeout_at((deadline + BATCH_GRACE).into(), send(&sender, batch)).await;

@@ -13,6 +13,8 @@ use tokio::sync::{oneshot, Notify};
 use vaultdb_consensus::api::Committed;
 use vaultdb_kv::{Command, WriteError};
 
+use crate::fairness::cost::KEY_COST;
+use crate::fairness::Flow;
 use crate::replica::Ack;
 
 pub(crate) type WriteResult = Result<Committed, WriteError>;
@@ -34,6 +36,8 @@ pub(crate) struct PendingWrite {
     state: AtomicU8,
     pub ack: Ack,
     pub bytes: usize,
+    pub flow: Flow,
+    pub cost: u64,
     pub arrived: Instant,
     pub deadline: Instant,
     pub command: Arc<Command>,
@@ -52,10 +56,16 @@ pub(crate) enum Progress {
 
 impl PendingWrite {
     pub fn new(command: Command, ack: Ack, deadline: Instant) -> Arc<Self> {
+        Self::touching(1, command, ack, deadline)
+    }
+
+    /// The write belongs to the flow of this task.
+    pub fn touching(keys: u64, command: Command, ack: Ack, deadline: Instant) -> Arc<Self> {
         let bytes = command.payload_bytes() + OVERHEAD_BYTES;
         let command = Arc::new(command);
         let (state, arrived) = (AtomicU8::new(QUEUED), Instant::now());
-        Arc::new(Self { state, ack, bytes, arrived, deadline, command })
+        let (flow, cost) = (Flow::current(), bytes as u64 + keys * KEY_COST);
+        Arc::new(Self { state, ack, bytes, flow, cost, arrived, deadline, command })
     }
 
     /// Must be called before the write is sent; `false` if the caller gave up.
