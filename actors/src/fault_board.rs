@@ -67,7 +67,9 @@ impl FaultBoard {
 fn component_of(kind: &FaultKind) -> ComponentId {
     match kind {
         FaultKind::FsyncDelay { .. } | FaultKind::FsyncFail => ComponentId::Wal,
-        FaultKind::PeerDrop { .. } | FaultKind::PeerDelay { .. } => ComponentId::Cluster,
+        FaultKind::PeerDrop { .. } | FaultKind::PeerDelay { .. } | FaultKind::LargeMessageDrop => {
+            ComponentId::Cluster
+        }
         FaultKind::DiskFull => ComponentId::Disk,
     }
 }
@@ -83,6 +85,7 @@ fn describe(kind: &FaultKind) -> String {
         FaultKind::PeerDelay { peer: name, delay } => {
             format!("messages to {} are delayed by {} ms", peer(name), delay.as_millis())
         }
+        FaultKind::LargeMessageDrop => "large messages to any peer are dropped".into(),
         FaultKind::DiskFull => "the disk is treated as full".into(),
     }
 }

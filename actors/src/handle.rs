@@ -14,12 +14,15 @@ use tokio::time::{timeout, timeout_at};
 use vaultdb_consensus::api::{Committed, JoinReply, JoinRequest, Leadership, MemberOrder, MemberReply};
 use vaultdb_kv::credentials::RecentCredentials;
 use vaultdb_kv::{
-    version, ActiveFault, AdminError, ClusterSecret, Command, Consistency, Freshness, Key, Page, PageRequest,
-    ReadError, Revision, WriteError,
+    version, ActiveFault, AdminError, ApplyResult, Author, ClusterSecret, Command, ConditionalWrite,
+    Consistency, Freshness, Key, Page, PageRequest, Principal, ReadError, Refusal, Revision, Value, Write,
+    WriteError,
 };
 use vaultdb_storage::{EntryFate, LogId, Lookup};
 
 use crate::events::EventRing;
+use crate::fairness::cost::{self, KEY_COST};
+use crate::fairness::Flow;
 use crate::fault_injection::{self, FaultError, FaultRequest};
 use crate::health_monitor::GetHealth;
 use crate::node_state::NodeState;
@@ -54,6 +57,7 @@ pub struct WorkerHandle {
     store: Mailbox<StoreActor>,
     writes: Rc<WriteBatcher>,
     pub(crate) watchers: Arc<Watchers>,
+    author: Option<Author>,
 }
 
 impl WorkerHandle {
@@ -61,7 +65,33 @@ impl WorkerHandle {
     pub(crate) fn new(registry: Arc<Registry>, store: Mailbox<StoreActor>, watchers: Arc<Watchers>) -> Self {
         let state = registry.state.clone();
         let writes = WriteBatcher::start(registry.dispatcher.clone(), state.clone());
-        Self { state, registry, store, writes, watchers }
+        Self { state, registry, store, writes, watchers, author: None }
+    }
+
+    /// Returns a handle whose writes take effect only if this client has the right to them when they are applied.
+    pub fn acting_for(&self, principal: &Principal, certificate: impl FnOnce() -> Option<Arc<str>>) -> Self {
+        let author = || Author::of(principal, certificate, self.state.options.replaces_etcd);
+        Self { author: (self.cluster_version() >= version::AUTHORS).then(author), ..self.clone() }
+    }
+
+    /// Returns a handle for cleaning up after a client, which must also work when that has lost its rights.
+    pub(crate) fn acting_for_node(&self) -> Self {
+        Self { author: self.admitted_author(), ..self.clone() }
+    }
+
+    /// Returns the same author, for a write that the log must not refuse.
+    fn admitted_author(&self) -> Option<Author> {
+        self.author.as_ref()?.name(&self.state.replica()?.tokens()).map(Author::Admitted)
+    }
+
+    /// Whether the log decides the rights to its writes.
+    pub fn checks_rights(&self) -> bool {
+        self.author.as_ref().is_some_and(Author::is_checked)
+    }
+
+    /// As far as this node has applied the log.
+    pub fn cluster_version(&self) -> u32 {
+        self.state.replica().map_or(version::UNSET, |replica| replica.cluster_version())
     }
 
     pub(crate) fn state(&self) -> &NodeState {
@@ -77,17 +107,44 @@ impl WorkerHandle {
     /// # Errors
     /// [`WriteError`] says whether the command may still be applied.
     pub async fn submit(&self, command: Command, deadline: Instant) -> Result<Committed, WriteError> {
-        self.writes.write(PendingWrite::new(command, Ack::Majority, deadline)).await
+        let command = match command {
+            // The log never refuses a plain `Set`, which may have been acknowledged before it is applied.
+            Command::Set { pairs } if self.has_quota(&pairs) => Command::ConditionalWrite(
+                ConditionalWrite::new(Write::Set { pairs }, Vec::new(), None).into(),
+            ),
+            other => other,
+        };
+        let command = command.by(self.author.clone());
+        let committed = self.write(command, Ack::Majority, deadline).await?;
+        match committed.applied.result {
+            ApplyResult::Refused(Refusal::Denied) => Err(WriteError::Denied),
+            ApplyResult::OverQuota(exceeded) => Err(WriteError::OverQuota(exceeded)),
+            _ => Ok(committed),
+        }
     }
 
     /// Like [`WorkerHandle::submit`], but returns the position of the command in the log once it is durable on the
-    /// leader. It can still be lost: [`WorkerHandle::fate`] tells.
+    /// leader. It can still be lost: [`WorkerHandle::fate`] tells. Only the port checks the rights, because nothing may refuse it after the answer.
+    /// For the same reason, a write under a quota waits for the majority.
     ///
     /// # Errors
     /// [`WriteError`] says whether the command may still be applied.
     pub async fn accept(&self, command: Command, deadline: Instant) -> Result<LogId, WriteError> {
-        let accepted = self.writes.write(PendingWrite::new(command, Ack::Leader, deadline)).await;
+        let accepted = match &command {
+            Command::Set { pairs } if self.has_quota(pairs) => Box::pin(self.submit(command, deadline)).await,
+            _ => self.write(command.by(self.admitted_author()), Ack::Leader, deadline).await,
+        };
         accepted.map(|accepted| accepted.log_id)
+    }
+
+    async fn write(&self, command: Command, ack: Ack, deadline: Instant) -> Result<Committed, WriteError> {
+        let keys = self.state.replica().map_or(1, |replica| cost::keys_of(&command, &**replica));
+        self.writes.write(PendingWrite::touching(keys, command, ack, deadline)).await
+    }
+
+    fn has_quota(&self, pairs: &[(Key, Value)]) -> bool {
+        let settings = self.state.replica().map(|replica| replica.settings());
+        settings.is_some_and(|settings| pairs.iter().any(|(key, _)| settings.quotas.covers(key.as_bytes())))
     }
 
     /// Reads one key.
@@ -97,11 +154,14 @@ impl WorkerHandle {
         freshness: Freshness,
         deadline: Instant,
     ) -> Result<ReadAnswer, ReadError> {
-        if let Some(answer) = self.read_without_message(&key, &freshness) {
-            return answer;
-        }
-        self.ask_store(freshness, deadline, |reply| ReadKey { key: key.clone(), freshness, deadline, reply })
-            .await
+        let message = |reply| ReadKey { key: key.clone(), freshness, deadline, reply, flow: Flow::current() };
+        let answer = match self.read_without_message(&key, &freshness) {
+            Some(answer) => answer?,
+            None => self.ask_store(freshness, deadline, message).await?,
+        };
+        Flow::current()
+            .count_cost(KEY_COST + answer.found.as_ref().map_or(0, |found| found.value.len() as u64));
+        Ok(answer)
     }
 
     /// Like [`WorkerHandle::freshen`], but shares the question to the leader with the reads of this worker.
@@ -171,7 +231,7 @@ impl WorkerHandle {
         request: PageRequest,
         deadline: Instant,
     ) -> Result<(Listing, Page), ReadError> {
-        let scan = Scan { from, request, deadline };
+        let scan = Scan { from, request, deadline, flow: Flow::current() };
         for _ in 0..READ_ATTEMPTS_MAX {
             let Some(request) = self.registry.request(&self.store, scan.clone(), deadline).await else {
                 break;
@@ -217,12 +277,16 @@ impl WorkerHandle {
         Ok(barrier.replica.revision())
     }
 
-    /// The tokens, users and roles that backups take from the local store, with their secret. `None` in a cluster without
-    /// security, or before all its members can read such backups.
-    pub fn saved_credentials(&self) -> Option<(RecentCredentials, ClusterSecret)> {
-        let (secrets, replica) = (self.state().options.cluster_secrets.as_ref()?, self.state().replica()?);
-        let recent = replica.history(false).ok()?.credentials();
-        (replica.status().version >= version::SAVED_CREDENTIALS).then(|| (recent, secrets.current().clone()))
+    /// The tokens, users and roles that backups take from the local store, with their secret, which a cluster in etcd's
+    /// place lacks. `None` in a cluster without security, or before all its members can read such backups.
+    pub fn saved_credentials(&self) -> Option<(RecentCredentials, Option<ClusterSecret>)> {
+        let (secret, needed) = match &self.state.options.cluster_secrets {
+            Some(secrets) => (Some(secrets.current().clone()), version::SAVED_CREDENTIALS),
+            None if self.state.options.replaces_etcd => (None, version::SAVED_ETCD_USERS),
+            None => return None,
+        };
+        let recent = self.state.replica()?.history(false).ok()?.credentials();
+        (self.cluster_version() >= needed).then_some((recent, secret))
     }
 
     /// Like [`WorkerHandle::freshen`], for what must work without the source of a following cluster: tokens, members, probes, backups.

@@ -11,6 +11,7 @@ mod connection_limit;
 mod continuous_backup;
 mod etcd_address;
 mod events;
+pub mod fairness;
 mod fault_board;
 mod fault_injection;
 mod flag_announcement;
@@ -27,6 +28,7 @@ mod registry;
 pub mod replica;
 mod replication_dispatcher;
 mod runtime;
+mod session_expiry;
 mod source;
 mod status;
 mod store;
@@ -35,16 +37,17 @@ mod system;
 mod watchers;
 
 pub use api::backup::{Backup, Padding};
+pub use api::copy::{copy_part, CopiedPart, CopyObstacle, CopyOrder};
 pub use api::leader_contact::{leader_lost, leaderless, LagCheck, LEADERLESS_BRIEFLY, LEADERLESS_MAX};
 pub use api::page_stream::PageStream;
-pub use api::port_status::{certificate_expiry, connection_usage, is_second_cluster, standing};
-pub use api::probes::{liveness, readiness, serves_reads, SECOND_CLUSTER};
+pub use api::port_status::{certificate_expiry, connection_usage, has_withdrawn, standing};
+pub use api::probes::{liveness, readiness, serves_reads, start_obstacle, SECOND_CLUSTER};
 pub use api::range_pages::{ItemFormat, RangePage, RangePages, RangeRest};
 pub use api::transactions::{
     clean_history, compact, read_history, replicate, transact, Transacted, TxnOptions, SMALL_ANSWER_BYTES,
 };
 pub use api::watch::{watch, watch_stats, Watch};
-pub use api::{etcd_members, follow, leases, locks, settings, tokens, users};
+pub use api::{etcd_members, follow, leases, locks, quotas, settings, tokens, users};
 pub use cluster_settings::{LocalSettings, SettingStatus};
 pub use connection_limit::{connections_max, ConnectionLimit, ConnectionUsage, Place, Spare};
 pub use continuous_backup::{BackupProgress, BackupReport, BackupStatus};
@@ -56,6 +59,7 @@ pub use node_handle::NodeHandle;
 pub use options::{HealthOptions, Options, SpaceOptions, STREAMED_LISTINGS_MAX};
 pub use runtime::lifecycle::ActorFault;
 pub use runtime::process_stats;
+pub use session_expiry::SessionTtl;
 pub use status::{
     CheckResult, ComponentHealth, Event, EventKind, HealthReport, NodeInfo, NodeStatus, ReplicationStatus,
     ReplicationTotals, LINEARIZABLE_READ,
@@ -70,13 +74,13 @@ pub use watchers::{WatchEvent, WatchEvents, WatchRequest, WatchStats};
 
 // Types of other crates that are part of the API above.
 pub use vaultdb_consensus::api::{
-    AgreementStatus, ClusterStatus, Committed, Divergence, JoinReply, JoinRequest, Leader, Leadership,
-    Member, MemberOrder, MemberReply, MemberStatus, ProposeError, RaftState, TransferDirection,
+    AgreementStatus, Alarms, ClusterStatus, Committed, Divergence, JoinReply, JoinRequest, Leader,
+    Leadership, Member, MemberOrder, MemberReply, MemberStatus, ProposeError, RaftState, TransferDirection,
     TransferStatus, TransferTotals,
 };
 pub use vaultdb_consensus::write_latency::{Stage, Stages, WriteTimes};
 pub use vaultdb_consensus::{IntegrityStatus, Site, Standing, ZoneStatus};
 pub use vaultdb_storage::{
-    CacheStats, EntryFate, History, LogId, Lookup, Measure, ReadFailure, StoreStats, UnsafeTime, UsagePart,
-    UsageReport, UsageRequest, USAGE_SCAN_BYTES,
+    CacheStats, ChangeFilter, EntryFate, History, LogId, Lookup, Measure, ReadFailure, RevisionSummary,
+    StoreStats, UnsafeTime, UsagePart, UsageReport, UsageRequest, USAGE_SCAN_BYTES,
 };

@@ -13,12 +13,14 @@ use vaultdb_kv::{Consistency, Health, ReadError};
 use crate::cluster_settings::SettingStatus;
 use crate::connection_limit::{ConnectionLimit, ConnectionUsage};
 use crate::events::EventRing;
+use crate::fairness::FairSemaphore;
 use crate::fault_board::FaultBoard;
 use crate::options::Options;
 use crate::passwords::Passwords;
 use crate::replica::Replica;
 use crate::runtime::component::{ComponentId, ComponentState, HealthState, STARTING};
 use crate::runtime::lifecycle::Component;
+use crate::session_expiry::SessionUses;
 use crate::source::barrier::Barrier;
 use crate::source::contact::Contact;
 use crate::source::status::FollowStatus;
@@ -44,14 +46,15 @@ pub(crate) struct NodeState {
     /// Of the ports for clients.
     pub connection_limits: RwLock<Vec<Arc<ConnectionLimit>>>,
     pub listings: Listings,
-    pub history_reads: Arc<Semaphore>,
+    pub history_reads: Arc<FairSemaphore>,
     /// One permit for each of `options.answer_bytes_max`.
-    pub answer_bytes: Arc<Semaphore>,
+    pub answer_bytes: Arc<FairSemaphore>,
     /// Taken by requests with a token that this node does not know.
     pub token_lookups: Semaphore,
     /// When the leader last failed to confirm the tokens of this node.
     pub token_renewal_failed: RwLock<Option<Instant>>,
     pub passwords: Passwords,
+    pub session_uses: SessionUses,
     pub source_contact: Arc<Contact>,
     pub events: EventRing,
     pub faults: FaultBoard,
@@ -84,7 +87,7 @@ impl NodeState {
         let faults = FaultBoard::new(options.faults.clone());
         Arc::new(Self {
             info,
-            answer_bytes: Arc::new(Semaphore::new(options.answer_bytes_max)),
+            answer_bytes: Arc::new(FairSemaphore::new(options.answer_bytes_max)),
             options,
             started: Instant::now(),
             barrier: OnceLock::new(),
@@ -92,10 +95,11 @@ impl NodeState {
             passive,
             connection_limits: RwLock::default(),
             listings: Listings::default(),
-            history_reads: Arc::new(Semaphore::new(HISTORY_READS_MAX)),
+            history_reads: Arc::new(FairSemaphore::new(HISTORY_READS_MAX)),
             token_lookups: Semaphore::new(TOKEN_LOOKUPS_MAX),
             token_renewal_failed: RwLock::default(),
             passwords: Passwords::new(),
+            session_uses: SessionUses::new(),
             source_contact: Arc::default(),
             events: EventRing::default(),
             faults,

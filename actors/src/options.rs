@@ -4,6 +4,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::sync::watch;
+use vaultdb_consensus::bootstrap::Notice;
 use vaultdb_kv::{ClusterSecrets, DiskBudget, Faults, Limits};
 use vaultdb_tls::Certificates;
 
@@ -11,6 +13,7 @@ use crate::cluster_settings::LocalSettings;
 use crate::continuous_backup::BackupProgress;
 use crate::memory_budget::MemoryBudget;
 use crate::runtime::process_stats::{LinuxStats, SystemStats};
+use crate::session_expiry::SessionTtl;
 use crate::source::interface::Connector;
 
 /// Most listings that are streamed at once.
@@ -70,6 +73,10 @@ pub struct Options {
     pub certificates: Option<Certificates>,
     /// Whether the node runs in etcd's place. It then has no cluster secret, and `etcdctl auth enable` decides about access.
     pub replaces_etcd: bool,
+    /// Counts only in etcd's place.
+    pub session_ttl: SessionTtl,
+    /// Why the node has not started yet, if it waits for other nodes or for its operator.
+    pub start_notice: watch::Sender<Option<Notice>>,
     /// Reaches the source of a following cluster. Without one, the node has no actor for that.
     pub source_connector: Option<Arc<dyn Connector>>,
     /// For the keys of the source. The ports check those of their clients.
@@ -108,6 +115,8 @@ impl Default for Options {
             cluster_secrets: None,
             certificates: None,
             replaces_etcd: false,
+            session_ttl: SessionTtl::AfterLastUse(SessionTtl::DEFAULT),
+            start_notice: watch::Sender::default(),
             source_connector: None,
             limits: Limits::default(),
             backup: Arc::default(),

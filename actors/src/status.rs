@@ -146,6 +146,8 @@ pub enum EventKind {
     Quarantined,
     /// The node is a full member again, with data from its peers.
     Rebuilt,
+    /// A damaged part of the data was replaced, and the node has kept its id.
+    Repaired,
     /// Of following another cluster.
     PhaseChanged,
 }
@@ -171,6 +173,7 @@ impl EventKind {
             EventKind::PeerBack => "peer_back",
             EventKind::Quarantined => "quarantined",
             EventKind::Rebuilt => "rebuilt",
+            EventKind::Repaired => "repaired",
             EventKind::PhaseChanged => "phase_changed",
         }
     }

@@ -11,7 +11,7 @@ use crate::error::{ConfigError, Place, Places};
 use crate::near_miss::similar_key;
 use crate::raw::{one_line, Raw};
 use crate::schema::{Config, SETTINGS};
-use crate::validate::validate;
+use crate::validate::{check_restoring_peers, validate};
 
 pub(crate) const ENV_PREFIX: &str = "VAULTDB_";
 /// The path of the file, which the command line reads.
@@ -50,6 +50,19 @@ pub struct Sources<'a> {
 /// # Errors
 /// The first [`ConfigError`].
 pub fn load(sources: Sources<'_>) -> Result<Config, ConfigError> {
+    let (config, places) = merge(sources)?;
+    check_restoring_peers(&config, &places).map(|()| config)
+}
+
+/// Like [`load`], for a node whose peers come from etcd's flags.
+///
+/// # Errors
+/// The first [`ConfigError`].
+pub fn load_in_etcds_place(sources: Sources<'_>) -> Result<Config, ConfigError> {
+    merge(sources).map(|(config, _)| config)
+}
+
+fn merge(sources: Sources<'_>) -> Result<(Config, Places), ConfigError> {
     let mut layers = Layers::default();
     if let Some(file) = sources.file {
         layers.apply_file(file)?;
@@ -72,7 +85,7 @@ pub fn load(sources: Sources<'_>) -> Result<Config, ConfigError> {
         .cluster_flags
         .extend(Setting::ALL.into_iter().filter(|setting| places.0.contains_key(setting.name())));
     validate(&config, &places)?;
-    Ok(config)
+    Ok((config, places))
 }
 
 #[derive(Default)]

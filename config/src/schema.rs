@@ -91,6 +91,8 @@ settings! {
     bootstrap_expect: u64 = 0, number(0..=BOOTSTRAP_EXPECT_MAX);
     /// HTTP addresses of these nodes, with or without this one.
     peers: Vec<String> = Vec::new(), addresses();
+    /// How long a new node without peers listens for a cluster that calls it as its member, before it founds one.
+    founding_wait_ms: u64 = 400, millis(0..=10 * MINUTE_MS);
     /// A backup file or an archive, which the cluster of `bootstrap_expect` begins with.
     restore_from: Option<PathBuf> = None, file();
     /// As `--identity`, `--to` and `--cluster` of `vaultdb restore`.

@@ -67,16 +67,27 @@ fn check_cluster(config: &Config, places: &Places) -> Result<(), ConfigError> {
 }
 
 fn check_restore(config: &Config, places: &Places) -> Result<(), ConfigError> {
-    if config.restore_from.is_none() {
-        let keys = ["restore_identity", "restore_to", "restore_cluster"];
-        let reason = "nothing is restored: remove it, or also set restore_from".into();
-        return check(places, !keys.iter().any(|key| places.0.contains_key(key)), &keys, reason);
-    }
+    let keys = ["restore_identity", "restore_to", "restore_cluster"];
+    let reason = "nothing is restored: remove it, or also set restore_from".into();
+    check(
+        places,
+        config.restore_from.is_some() || !keys.iter().any(|key| places.0.contains_key(key)),
+        &keys,
+        reason,
+    )
+}
+
+pub(crate) fn check_restoring_peers(config: &Config, places: &Places) -> Result<(), ConfigError> {
     // Only its peers can tell a node that has lost its disk from one whose cluster is gone.
     let reason =
         "needs a data directory, and bootstrap_expect and peers of at least 2 nodes: for a single node, use \
                   `vaultdb restore`";
-    check(places, config.bootstrap_expect > 1 && !config.inmem, &["restore_from"], reason.into())
+    check(
+        places,
+        config.restore_from.is_none() || (config.bootstrap_expect > 1 && !config.inmem),
+        &["restore_from"],
+        reason.into(),
+    )
 }
 
 fn check_site(config: &Config, places: &Places) -> Result<(), ConfigError> {
@@ -163,19 +174,21 @@ fn check_elections(config: &Config, places: &Places) -> Result<(), ConfigError> 
     check(places, is_valid, &["dead_member_timeout_ms"], reason)
 }
 
+/// Whether a `host:port` leads to this machine only.
+fn is_loopback(address: &str) -> bool {
+    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+    let ip = host.trim_start_matches('[').trim_end_matches(']').parse::<IpAddr>();
+    host.eq_ignore_ascii_case("localhost") || ip.is_ok_and(|ip| ip.is_loopback())
+}
+
 /// The first address at which other machines may reach the node.
 pub fn public_address(config: &Config) -> Option<&str> {
     let Config { haddr, raddr, advertise_haddr, advertise_raddr, .. } = config;
-    let is_public = |address: &&String| {
-        let host = address.rsplit_once(':').map_or(address.as_str(), |(host, _)| host);
-        let ip = host.trim_start_matches('[').trim_end_matches(']').parse::<IpAddr>();
-        !host.eq_ignore_ascii_case("localhost") && !ip.is_ok_and(|ip| ip.is_loopback())
-    };
     let etcd = config.advertise_etcd_addr.iter().chain(&config.etcd_addr);
     [advertise_haddr, haddr, advertise_raddr, raddr]
         .into_iter()
         .chain(etcd)
-        .find(is_public)
+        .find(|address| !is_loopback(address))
         .map(String::as_str)
 }
 

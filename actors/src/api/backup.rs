@@ -16,9 +16,9 @@ use vaultdb_kv::{
 };
 use vaultdb_storage::LogId;
 
-use crate::api::leases;
 use crate::api::page_stream::PageStream;
 use crate::api::transactions::read_history;
+use crate::api::{leases, quotas};
 use crate::handle::WorkerHandle;
 use crate::store::listings::{Listing, BACKUP_STREAMS_RESERVED};
 
@@ -27,7 +27,7 @@ pub struct Backup {
     /// Read a moment after the revision.
     pub has_leases: bool,
     /// Read a moment after the revision, too.
-    credentials: Option<(Arc<Tokens>, ClusterSecret)>,
+    credentials: Option<(Arc<Tokens>, Option<ClusterSecret>)>,
     protection: Protection,
     keys: PageStream,
     listing: Listing,
@@ -78,6 +78,7 @@ impl Backup {
             created_ms,
             mark,
             omitted: None,
+            quotas: quotas::known(worker).by_prefix,
         };
         let has_leases = !leases::page(worker, None, 1).is_empty();
         let credentials =
@@ -107,7 +108,7 @@ impl Backup {
             self.header.omitted = Some("tokens, users and roles, which need format 3".into());
         }
         let credentials =
-            credentials.map(|(tokens, secret)| credential_frames(&tokens, &secret, self.protection));
+            credentials.map(|(tokens, secret)| credential_frames(&tokens, secret.as_ref(), self.protection));
         let (mut encoder, beginning) = BackupEncoder::begin(&self.header, format, self.has_leases);
         let holds_leases = encoder.holds_leases();
         if self.has_leases && !holds_leases {

@@ -1,13 +1,19 @@
 //! What a cluster in etcd's place tells etcd's clients about its members.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
+use bytes::Bytes;
+use tokio::time::sleep;
+use vaultdb_consensus::api::Alarms;
+use vaultdb_consensus::ReportRequest;
 use vaultdb_kv::etcd_member::{EtcdMember, MemberEvent};
 use vaultdb_kv::settings::SettingsChange;
-use vaultdb_kv::{version, Command, WriteError};
+use vaultdb_kv::{version, Command, NodeId, WriteError};
 
 use super::tokens;
 use crate::handle::WorkerHandle;
+
+const START_POLL: Duration = Duration::from_millis(100);
 
 /// Whether this node runs in etcd's place.
 pub fn replaces_etcd(worker: &WorkerHandle) -> bool {
@@ -30,4 +36,28 @@ pub async fn describe(
     tokens::require_version(worker.state(), ("members of etcd", version::ETCD_MODE), deadline).await?;
     let change = SettingsChange::DescribeMember { node, event, member };
     worker.submit(Command::ChangeSettings(change.into()), deadline).await.map(drop)
+}
+
+/// Of the other members that answer soon.
+pub async fn alarms_of_peers(worker: &WorkerHandle) -> Vec<(NodeId, Alarms)> {
+    let Some(replica) = worker.state().replica() else { return Vec::new() };
+    replica.alarms_of_peers().await
+}
+
+/// Asks another member for its part of the dashboard.
+///
+/// # Errors
+/// Why it has sent none.
+pub async fn report_of(worker: &WorkerHandle, member: NodeId, query: String) -> Result<Bytes, String> {
+    worker.state().replica().ok_or("this node is starting")?.report_of(member, query).await
+}
+
+/// Waits until another member asks this one.
+pub async fn next_report_request(worker: &WorkerHandle) -> ReportRequest {
+    loop {
+        match worker.state().replica() {
+            Some(replica) => return replica.next_report_request().await,
+            None => sleep(START_POLL).await,
+        }
+    }
 }

@@ -2,9 +2,10 @@
 
 use std::time::Instant;
 
+use vaultdb_kv::lease_access::{writes_all, LeaseRules};
 use vaultdb_kv::{
     Applied, ApplyResult, Command, ConditionalWrite, Consistency, IdempotencyKey, Key, Lease, LeaseId,
-    LeaseTerms, LeaseTime, ReadError, Refusal, Revision, TxnError, Write, WriteError,
+    LeaseTerms, LeaseTime, Principal, ReadError, Refusal, Revision, TxnError, Write, WriteError,
 };
 use vaultdb_storage::History;
 
@@ -70,14 +71,24 @@ pub fn find_stale(worker: &WorkerHandle, id: LeaseId) -> Option<Lease> {
     worker.state().replica()?.leases().get(id).cloned()
 }
 
-/// Whether a user has granted the lease, or a client of a followed cluster. Such a lease goes by etcd's rule: its keys say who may use it.
-pub fn is_of_user(worker: &WorkerHandle, lease: &Lease) -> bool {
-    // In etcd's place there are no tokens, and leases from before `auth enable` have no owner.
-    worker.state().options.replaces_etcd
-        || lease.terms.owner.as_deref().is_some_and(|owner| {
-            owner == LeaseTerms::SOURCE_OWNER
-                || worker.state().replica().is_some_and(|replica| replica.tokens().is_user(owner))
-        })
+/// Applies the rules of access to leases to the local state.
+pub fn by_rules<T>(worker: &WorkerHandle, decide: impl FnOnce(LeaseRules<'_>) -> T) -> T {
+    let tokens = worker.state().replica().map(|replica| replica.tokens()).unwrap_or_default();
+    decide(LeaseRules { tokens: &tokens, replaces_etcd: worker.state().options.replaces_etcd })
+}
+
+/// Whether the principal may write all keys that the lease has in the local store.
+pub async fn writes_all_keys(
+    worker: &WorkerHandle,
+    principal: Principal,
+    id: LeaseId,
+    deadline: Instant,
+) -> Result<bool, ReadError> {
+    let replica = worker.state().replica_with_history(deadline).await?;
+    let read = move |history: &History<'_>| {
+        writes_all(&principal, |after| Ok(history.lease_keys(id, after, 1)?.pop()))
+    };
+    blocking::read_history(replica, &worker.state().history_reads, deadline.into(), read).await
 }
 
 /// The next leases of the local store, in the order of their ids, without those that are ending.

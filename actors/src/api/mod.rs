@@ -2,6 +2,7 @@
 //! thread of its caller.
 
 pub(crate) mod backup;
+pub mod copy;
 pub mod etcd_members;
 pub mod follow;
 mod large_delete;
@@ -11,6 +12,7 @@ pub mod locks;
 pub(crate) mod page_stream;
 pub(crate) mod port_status;
 pub(crate) mod probes;
+pub mod quotas;
 pub(crate) mod range_pages;
 pub mod settings;
 pub mod tokens;

@@ -23,6 +23,7 @@ pub fn standing(handle: &WorkerHandle) -> Option<Arc<Standing>> {
     handle.state().replica().map(|replica| replica.standing())
 }
 
-pub fn is_second_cluster(handle: &WorkerHandle) -> bool {
-    standing(handle).is_some_and(|standing| standing.is_second)
+/// Whether the node must serve no keys, because it belongs to another cluster than the one that it has founded.
+pub fn has_withdrawn(handle: &WorkerHandle) -> bool {
+    standing(handle).is_some_and(|standing| standing.has_withdrawn)
 }

@@ -6,7 +6,7 @@ use tokio::time::sleep;
 use vaultdb_kv::{Consistency, Health, Key, MemberRole, ReadError, Refusal};
 
 use crate::api::leader_contact::leaderless;
-use crate::api::port_status::is_second_cluster;
+use crate::api::port_status::standing;
 use crate::handle::WorkerHandle;
 use crate::health_monitor::PROBE_KEY;
 use crate::replica::Replica;
@@ -37,7 +37,7 @@ pub async fn liveness(handle: &WorkerHandle, deadline: Instant) -> Vec<CheckResu
 pub async fn readiness(handle: &WorkerHandle, deadline: Instant) -> Vec<CheckResult> {
     let Some(replica) = handle.state().replica() else {
         let mut checks = liveness(handle, deadline).await;
-        checks.push(check("consensus", Some(STARTING.to_owned())));
+        checks.push(check("consensus", Some(start_obstacle(handle).unwrap_or_else(|| STARTING.to_owned()))));
         return checks;
     };
     let (mut checks, read, health) =
@@ -56,8 +56,21 @@ pub async fn readiness(handle: &WorkerHandle, deadline: Instant) -> Vec<CheckRes
         check("voter", (!is_voter).then(|| "the node is not a voter yet".into())),
         check("reachable", unreached),
     ]);
-    checks.extend(is_second_cluster(handle).then(|| check("identity", Some(SECOND_CLUSTER.into()))));
+    checks.extend(start_obstacle(handle).map(|reason| check("identity", Some(reason))));
     checks
+}
+
+/// What keeps the node from its cluster, and the ways out. With a cluster secret, it names no node or cluster: probes need no token.
+pub fn start_obstacle(handle: &WorkerHandle) -> Option<String> {
+    if let Some(standing) = standing(handle) {
+        return standing.is_second.then(|| format!("{SECOND_CLUSTER}. {}", standing.ways_out()));
+    }
+    let options = &handle.state().options;
+    let notice = options.start_notice.borrow().clone()?;
+    Some(match options.cluster_secrets {
+        Some(_) => format!("{STARTING}: the node's log says what it waits for. {}", notice.ways_out),
+        None => format!("{STARTING}: {notice}"),
+    })
 }
 
 /// A component counts as failed until its first check.

@@ -5,15 +5,16 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::OwnedSemaphorePermit;
 use vaultdb_kv::transaction::{Detail, Get, SortBy};
 use vaultdb_kv::{EncodeItem, Freshness, KeyBounds, KeySet, ListItem, ReadError, Revision};
 use vaultdb_storage::{History, HistoryPin, ReadFailure, StoredKey};
 
 use super::transactions::read_history;
+use crate::fairness::{FairSemaphore, Flow};
 use crate::handle::WorkerHandle;
 use crate::replica::Replica;
-use crate::store::blocking::{acquire, as_bulk_work, scan_history, yield_to_writes};
+use crate::store::blocking::{as_bulk_work, reserve, scan_history, yield_to_writes};
 use crate::store::deadline::Deadline;
 
 const PAGE_BYTES_MAX: usize = 1 << 20;
@@ -56,7 +57,7 @@ pub struct RangePages {
     pub count: u64,
     cursor: Cursor,
     source: Source,
-    memory: Arc<Semaphore>,
+    memory: Arc<FairSemaphore>,
     memory_bytes: usize,
     /// The size of the next item, if the last page had no room for it.
     next_item_bytes: usize,
@@ -66,7 +67,7 @@ pub struct RangePages {
 
 struct Source {
     replica: Arc<dyn Replica>,
-    reads: Arc<Semaphore>,
+    reads: Arc<FairSemaphore>,
     deadline: Deadline,
 }
 
@@ -156,7 +157,7 @@ impl RangePages {
     async fn reserve(&mut self) -> Result<(usize, OwnedSemaphorePermit), ReadError> {
         let deadline = if std::mem::take(&mut self.is_first) {
             let bytes = (self.memory_bytes / FIRST_PAGES_MIN).min(FIRST_PAGE_BYTES_MAX);
-            if let Ok(reserved) = self.memory.clone().try_acquire_many_owned(bytes as u32) {
+            if let Some(reserved) = self.memory.try_acquire(bytes as u32) {
                 return Ok((bytes, reserved));
             }
             self.source.deadline.renewed(Instant::now()).at()
@@ -164,7 +165,7 @@ impl RangePages {
             self.source.pause().await
         };
         let bytes = (self.memory_bytes / PAGES_MIN).min(PAGE_BYTES_MAX).max(self.next_item_bytes);
-        Ok((bytes, acquire(&self.memory, bytes.min(self.memory_bytes), deadline).await?))
+        Ok((bytes, reserve(&self.memory, bytes.min(self.memory_bytes), deadline).await?))
     }
 
     /// `None` if the step has found no item that fits.
@@ -181,6 +182,7 @@ impl RangePages {
         });
         let (cursor, body, next_item_bytes, mut reservation) = step.await?;
         (self.cursor, self.next_item_bytes) = (cursor, next_item_bytes);
+        Flow::current().count_cost(body.len() as u64);
         drop(reservation.split(reservation.num_permits().saturating_sub(body.capacity())));
         Ok((!body.is_empty()).then_some(RangePage { body, _reservation: reservation }))
     }

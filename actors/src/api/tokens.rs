@@ -11,9 +11,10 @@ use tokio::time::{sleep, timeout_at};
 use vaultdb_kv::access::{token_hash, TokenHash};
 use vaultdb_kv::follow::{Following, TakenCredentials};
 use vaultdb_kv::member::check_node_name;
+use vaultdb_kv::users::User;
 use vaultdb_kv::{
-    unix_ms, version, Applied, ApplyResult, BadInput, Command, Consistency, Freshness, Principal, ReadError,
-    Revision, Session, Token, TokenOutcome, Tokens, WriteError,
+    unix_ms, version, Applied, ApplyResult, BadInput, ClusterSecrets, Command, Consistency, Freshness,
+    Principal, ReadError, Revision, Session, Token, TokenOutcome, Tokens, WriteError,
 };
 
 use crate::handle::WorkerHandle;
@@ -147,10 +148,10 @@ async fn renew_trust(state: &NodeState, check: TokenCheck, deadline: Instant) ->
 
 /// As far as this node knows. The token may have expired.
 fn find(state: &NodeState, bearer: &str) -> Option<Principal> {
-    if state.options.replaces_etcd {
-        let account = state.replica()?.tokens().users().account(&Session::unverified(bearer)?.user)?;
-        let session = Session::verify(bearer, &Session::secret_of(&account.user)?);
-        return session.map(|_| Principal::User(account.into()));
+    if let Some(claimed) = Session::unverified(bearer) {
+        let account = state.replica()?.tokens().users().account(&claimed.user)?;
+        let session = Session::verify(bearer, &*session_secrets(state, &account.user)?)?;
+        return session.fits(&account.user).then(|| Principal::User(account.into()));
     }
     let secrets = state.options.cluster_secrets.as_ref()?;
     match (secrets.verify_credential(bearer, unix_ms()), state.replica()) {
@@ -161,14 +162,29 @@ fn find(state: &NodeState, bearer: &str) -> Option<Principal> {
         // A node that has no cluster yet knows no members.
         (Some(Principal::Node(_)), None) => Some(Principal::NewNode),
         (Some(principal), _) => Some(principal),
-        (None, replica) => match Session::verify(bearer, secrets) {
-            Some(session) => {
-                let account = replica?.tokens().users().account(&session.user)?;
-                (Session::of(&account.user) == Some(session)).then(|| Principal::User(account.into()))
-            }
-            None => find_token(state, &token_hash(bearer)),
-        },
+        (None, _) => find_token(state, &token_hash(bearer)),
     }
+}
+
+/// What the sessions of this user are signed with.
+pub(super) fn session_secrets(state: &NodeState, user: &User) -> Option<Arc<ClusterSecrets>> {
+    if !state.options.replaces_etcd {
+        return state.options.cluster_secrets.clone();
+    }
+    let replica = state.replica()?;
+    let secrets = match replica.cluster_version() >= version::SESSION_KEYS {
+        true => Session::secret_in(&replica.standing().cluster_id, replica.tokens().users().session_key()?),
+        false => Session::secret_of(user),
+    };
+    secrets.map(Arc::new)
+}
+
+/// Notes that a request begins with a valid token. Returns `false` if that is a session which has expired. As in etcd, a request that
+/// has begun may outlive its session.
+pub fn admit_session(worker: &WorkerHandle, bearer: &str) -> bool {
+    let NodeState { session_uses, options, .. } = worker.state();
+    Session::unverified(bearer)
+        .is_none_or(|session| session_uses.admit(session, options.session_ttl, unix_ms()))
 }
 
 fn find_token(state: &NodeState, hash: &TokenHash) -> Option<Principal> {

@@ -7,17 +7,19 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{sleep, timeout_at};
-use vaultdb_kv::limits::{KEY_BYTES_MAX, TXN_ANSWER_BYTES_MAX};
+use vaultdb_kv::limits::{KEY_BYTES_MAX, TXN_ANSWER_BYTES_MAX, TXN_LIST_MAX};
 use vaultdb_kv::transaction::{Found, Get, OpAnswer, Operation, Txn, TxnAnswer, TxnOutcome};
 use vaultdb_kv::{
-    Applied, ApplyResult, Command, ConditionalWrite, Consistency, Freshness, IdempotencyKey, KeySet, Limits,
-    ReadError, Refusal, Revision, TxnError, Write, WriteError,
+    version, Applied, ApplyResult, Command, ConditionalWrite, Consistency, Freshness, IdempotencyKey, KeySet,
+    Limits, ReadError, Refusal, Revision, TxnError, Write, WriteError,
 };
 use vaultdb_storage::{Cleanup, History, ReadFailure};
 
-use super::large_delete;
+use super::{large_delete, tokens};
+use crate::fairness::cost::KEY_COST;
+use crate::fairness::Flow;
 use crate::handle::WorkerHandle;
-use crate::store::blocking::{self, acquire, as_bulk_work, yield_to_writes};
+use crate::store::blocking::{self, as_bulk_work, reserve, yield_to_writes};
 use crate::store::deadline::Deadline;
 
 /// An answer of this size needs no reservation: the number of requests limits their memory.
@@ -74,10 +76,18 @@ pub async fn transact(
     mut options: TxnOptions,
     deadline: impl Into<Deadline>,
 ) -> Result<Transacted, TxnError> {
+    if options.limits.txn_list_max > TXN_LIST_MAX && worker.cluster_version() < version::LONG_TXNS {
+        options.limits.txn_list_max = TXN_LIST_MAX;
+    }
     options.limits.check_txn(&txn)?;
     let (txn, deadline) = (Arc::new(txn), deadline.into());
     if txn.is_read_only() {
         return Ok(read_answer(worker, txn, None, &options, deadline).await?);
+    }
+    let increments = || txn.operations().any(|operation| matches!(operation, Operation::Increment { .. }));
+    if increments() && worker.cluster_version() < version::COUNTERS {
+        Box::pin(tokens::require_version(worker.state(), ("counters", version::COUNTERS), deadline.at()))
+            .await?;
     }
     large_delete::check_space(worker, &txn, deadline.at()).await?;
     let write = ConditionalWrite::new(Write::Txn(txn.clone()), Vec::new(), options.idempotency_key.take());
@@ -163,7 +173,11 @@ async fn read_answer(
         Err(ReadError::Refused(Refusal::AnswerTooLarge)) => {
             Box::pin(read_large_answer(worker, results, options, deadline)).await
         }
-        done => done.map(|(done, _)| done),
+        done => {
+            let (done, bytes) = done?;
+            Flow::current().count_cost(KEY_COST + bytes as u64);
+            Ok(done)
+        }
     }
 }
 
@@ -189,7 +203,7 @@ async fn read_large_answer(
             yield_to_writes(&**replica, deadline.at()).await;
         }
         let needed = memory_bytes.min(bytes_max * options.copies);
-        let mut reserved = acquire(&state.answer_bytes, needed, deadline.at()).await?;
+        let mut reserved = reserve(&state.answer_bytes, needed, deadline.at()).await?;
         let (results, paced) = (results.clone(), replica.clone());
         let read = move |history: &History<'_>| match is_bulk {
             true => as_bulk_work(&*paced, || results.read(history, bytes_max)),
@@ -199,6 +213,7 @@ async fn read_large_answer(
             Err(ReadError::Refused(Refusal::AnswerTooLarge)) => {}
             done => {
                 let (done, bytes) = done?;
+                Flow::current().count_cost(bytes as u64);
                 return Ok(Transacted {
                     reservation: reserved.split(needed.min(bytes * options.copies)),
                     ..done

@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use vaultdb_kv::users::{PasswordHash, UserChange, UserOutcome, Users};
 use vaultdb_kv::{
-    version, Applied, ApplyResult, Command, Consistency, ReadError, Revision, Session, WriteError,
+    unix_ms, version, Applied, ApplyResult, Command, Consistency, ReadError, Revision, Session, WriteError,
 };
 
 use super::tokens;
@@ -92,8 +92,21 @@ pub async fn sign_in(
     let user = known(worker).users().get(name).cloned();
     let hash = user.as_ref().and_then(|user| user.password.clone());
     let is_right = state.passwords.verify((client, name), password, hash, deadline).await?;
-    Ok(user.filter(|_| is_right).and_then(|user| {
-        let secrets = cluster_secrets.as_deref().cloned().or_else(|| Session::secret_of(&user))?;
-        Some(Session::of(&user)?.sign(secrets.current()))
-    }))
+    let Some(user) = user.filter(|_| is_right) else { return Ok(None) };
+    let Some(mut session) = Session::of(&user) else { return Ok(None) };
+    if *replaces_etcd && worker.cluster_version() >= version::SESSION_KEYS {
+        create_session_key(worker, deadline).await?;
+        session.issued_ms = Some(unix_ms());
+    }
+    Ok(tokens::session_secrets(state, &user).map(|secrets| session.sign(secrets.current())))
+}
+
+/// Of several nodes that do this at once, the first one in the log wins.
+async fn create_session_key(worker: &WorkerHandle, deadline: Instant) -> Result<(), ReadError> {
+    if known(worker).session_key().is_none() {
+        let offer = UserChange::OfferSessionKey(Session::random_key());
+        worker.submit(Command::ChangeUsers(offer.into()), deadline).await.map_err(|_| ReadError::NoLeader)?;
+        read(worker, deadline).await?;
+    }
+    Ok(())
 }

@@ -67,7 +67,9 @@ fn find_largest(data_dir: &Path, kind: DataFile) -> io::Result<Option<(PathBuf, 
         DataFile::Identity => ("", 1, "identity.json"),
     };
     let mut files = Vec::new();
-    list_files(&data_dir.join(dir), depth, &mut files)?;
+    let dir =
+        if matches!(kind, DataFile::Wal) { vaultdb_consensus::wal_dir(data_dir) } else { data_dir.join(dir) };
+    list_files(&dir, depth, &mut files)?;
     files.retain(|path| path.to_string_lossy().ends_with(suffix));
     files.sort();
     let mut largest: Option<(PathBuf, u64)> = None;

@@ -105,6 +105,7 @@ fn inject_timed(state: &NodeState, kind: FaultKind, duration: Duration) -> Resul
         }
         FaultKind::PeerDrop { peer: None }
         | FaultKind::PeerDelay { peer: None, .. }
+        | FaultKind::LargeMessageDrop
         | FaultKind::DiskFull => {}
     }
     let injected = state.faults.inject(&state.events, kind, duration);

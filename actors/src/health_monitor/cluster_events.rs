@@ -1,21 +1,30 @@
-//! Records an event when the leader changes, and when a peer becomes unreachable or reachable again.
+//! Records an event when the leader changes, when a peer becomes unreachable or reachable again, and after a repair.
 //!
 //! Outlives the health monitor, so that a restarted one does not repeat events.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 use parking_lot::Mutex;
-use vaultdb_consensus::api::{ClusterStatus, Leadership};
-use vaultdb_kv::NodeId;
+use vaultdb_consensus::api::{ClusterStatus, Leadership, Repair};
+use vaultdb_kv::{unix_ms, NodeId};
 
 use crate::events::EventRing;
 use crate::runtime::component::ComponentId;
 use crate::status::EventKind;
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct ClusterEvents {
     last: Mutex<LastStatus>,
+    /// Repairs up to this Unix time were reported, by this process or an earlier one.
+    reported_ms: AtomicU64,
+}
+
+impl Default for ClusterEvents {
+    fn default() -> Self {
+        Self { last: Mutex::default(), reported_ms: unix_ms().into() }
+    }
 }
 
 #[derive(Debug, Default)]
@@ -28,6 +37,12 @@ struct LastStatus {
 }
 
 impl ClusterEvents {
+    pub fn report_once(&self, repair: &Repair, events: &EventRing) {
+        if self.reported_ms.fetch_max(repair.at_ms, Ordering::Relaxed) < repair.at_ms {
+            events.push(ComponentId::Integrity, EventKind::Repaired, repair.to_string());
+        }
+    }
+
     pub fn update(&self, status: &ClusterStatus, now: Instant, events: &EventRing) {
         let mut last = self.last.lock();
         if let Some(detail) = last.leader_change(&status.leadership) {

@@ -256,6 +256,9 @@ impl HealthMonitor {
         let Some(replica) = self.state.replica() else { return };
         let (integrity, events) = (replica.integrity(), &self.state.events);
         let component = self.state.passive(ComponentId::Integrity);
+        if let Some(repair) = &integrity.last_repair {
+            self.cluster_events.report_once(repair, events);
+        }
         if let Some(reason) = integrity.corruption {
             self.report_now(component, HealthState::failed(reason));
         } else if let Some(reason) = integrity.rebuilding {
@@ -268,7 +271,9 @@ impl HealthMonitor {
             events.push(component.id, EventKind::Rebuilt, "a full member again, with data from its peers");
         } else {
             let divergence = replica.status().agreement.concern();
-            self.report_now(component, divergence.map_or_else(HealthState::healthy, HealthState::degraded));
+            let concern =
+                divergence.or(integrity.failed_scrub.map(|error| format!("cannot verify the data: {error}")));
+            self.report_now(component, concern.map_or_else(HealthState::healthy, HealthState::degraded));
         }
     }
 }

@@ -3,17 +3,19 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::FutureExt;
 use tokio::sync::watch;
 use vaultdb_consensus::api::{
-    ClusterStatus, Committed, JoinReply, JoinRequest, Leadership, MemberOrder, MemberReply, ProposeError,
+    Alarms, ClusterStatus, Committed, JoinReply, JoinRequest, Leadership, MemberOrder, MemberReply,
+    ProposeError,
 };
 use vaultdb_consensus::write_latency::Stages;
-use vaultdb_consensus::{Consensus, IntegrityStatus, Standing};
+use vaultdb_consensus::{Consensus, IntegrityStatus, ReportRequest, Standing};
 use vaultdb_kv::follow::FollowState;
 use vaultdb_kv::{
-    Applied, ApplyResult, Freshness, Key, LeaseId, LeaseTime, Page, PageRequest, ReadError, Revision,
+    Applied, ApplyResult, Freshness, Key, LeaseId, LeaseTime, NodeId, Page, PageRequest, ReadError, Revision,
     Settings, Tokens, Versioned,
 };
 use vaultdb_storage::{
@@ -212,6 +214,22 @@ impl Replica for ConsensusReplica {
 
     fn integrity(&self) -> IntegrityStatus {
         self.consensus.integrity()
+    }
+
+    fn cluster_version(&self) -> u32 {
+        self.store.cluster_version()
+    }
+
+    fn alarms_of_peers(&self) -> BoxFuture<'_, Vec<(NodeId, Alarms)>> {
+        self.consensus.alarms_of_peers().boxed()
+    }
+
+    fn report_of(&self, member: NodeId, query: String) -> BoxFuture<'_, Result<Bytes, String>> {
+        self.consensus.report_of(member, query).boxed()
+    }
+
+    fn next_report_request(&self) -> BoxFuture<'_, ReportRequest> {
+        self.consensus.next_report_request().boxed()
     }
 
     fn awaits_calls(&self) -> bool {

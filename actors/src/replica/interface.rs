@@ -6,13 +6,15 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use futures::future::BoxFuture;
 use tokio::sync::watch;
 use vaultdb_consensus::api::{
-    ClusterStatus, Committed, JoinReply, JoinRequest, Leadership, MemberOrder, MemberReply, ProposeError,
+    Alarms, ClusterStatus, Committed, JoinReply, JoinRequest, Leadership, MemberOrder, MemberReply,
+    ProposeError,
 };
 use vaultdb_consensus::write_latency::Stages;
-use vaultdb_consensus::{IntegrityStatus, Standing};
+use vaultdb_consensus::{IntegrityStatus, ReportRequest, Standing};
 use vaultdb_kv::follow::FollowState;
 use vaultdb_kv::{
     AdminError, Command, Freshness, Key, LeaseId, LeaseTime, NodeId, Page, PageRequest, ReadError, Revision,
@@ -129,6 +131,26 @@ pub trait Replica: Send + Sync + 'static {
     fn integrity(&self) -> IntegrityStatus {
         IntegrityStatus::default()
     }
+    /// Cheap enough for each request.
+    fn cluster_version(&self) -> u32 {
+        self.status().version
+    }
+
+    /// Of the other members that answer soon.
+    fn alarms_of_peers(&self) -> BoxFuture<'_, Vec<(NodeId, Alarms)>> {
+        Box::pin(async { Vec::new() })
+    }
+
+    /// Asks another member for its part of the dashboard.
+    fn report_of(&self, member: NodeId, _query: String) -> BoxFuture<'_, Result<Bytes, String>> {
+        Box::pin(async move { Err(format!("node {member} is unknown")) })
+    }
+
+    /// Waits until another member asks this one. It has no deadline.
+    fn next_report_request(&self) -> BoxFuture<'_, ReportRequest> {
+        Box::pin(std::future::pending())
+    }
+
     /// Whether a member must still reach this node before it is ready.
     fn awaits_calls(&self) -> bool {
         false

@@ -4,18 +4,19 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Instant;
 
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{sleep, timeout_at};
 use vaultdb_kv::ReadError;
 use vaultdb_storage::{History, ReadFailure, ScanProgress};
 
 use super::deadline::Deadline;
+use crate::fairness::{FairSemaphore, Flow};
 use crate::replica::Replica;
 
 /// Tries `read` on this thread first.
 pub(crate) async fn read_history<T: Send + 'static>(
     replica: &Arc<dyn Replica>,
-    permits: &Arc<Semaphore>,
+    permits: &FairSemaphore,
     deadline: Deadline,
     read: impl Fn(&History<'_>) -> Result<T, ReadFailure> + Send + 'static,
 ) -> Result<T, ReadError> {
@@ -30,22 +31,24 @@ pub(crate) async fn read_history<T: Send + 'static>(
 /// Reads on the blocking pool. Dropping the future stops the scan.
 pub(crate) async fn scan_history<T: Send + 'static>(
     replica: &Arc<dyn Replica>,
-    permits: &Arc<Semaphore>,
+    permits: &FairSemaphore,
     deadline: Deadline,
     read: impl FnOnce(&History<'_>) -> Result<T, ReadFailure> + Send + 'static,
 ) -> Result<T, ReadError> {
-    let permit = acquire(permits, 1, deadline.at()).await?;
-    let progress = StopOnDrop(Arc::default());
+    let flow = Flow::current();
+    let permit = acquire(permits, flow.expected_scan_cost(), 1, deadline.at()).await?;
+    let progress = StopOnDrop(Arc::default(), flow);
     let (replica, reported) = (replica.clone(), progress.0.clone());
     let scan = run(permit, move || Ok(read(&replica.history(true)?.reporting(reported))?));
     while_progressing(scan, || progress.0.steps(), deadline).await
 }
 
-struct StopOnDrop(Arc<ScanProgress>);
+struct StopOnDrop(Arc<ScanProgress>, Flow);
 
 impl Drop for StopOnDrop {
     fn drop(&mut self) {
         self.0.stop();
+        self.1.count_scan(self.0.steps());
     }
 }
 
@@ -70,24 +73,35 @@ async fn while_progressing<T>(
 
 /// Reads on the blocking pool, when a permit is free. `late` is the error of a read that has begun, but not ended in time.
 pub(super) async fn read_disk<T: Send + 'static>(
-    permits: Arc<Semaphore>,
+    permits: &FairSemaphore,
+    cost: u64,
     deadline: Instant,
     late: ReadError,
     read: impl FnOnce() -> Result<T, ReadError> + Send + 'static,
 ) -> Result<T, ReadError> {
-    let permit = acquire(&permits, 1, deadline).await?;
+    let permit = acquire(permits, cost, 1, deadline).await?;
     timeout_at(deadline.into(), run(permit, read)).await.unwrap_or(Err(late))
 }
 
-/// `count` must not exceed the size of the semaphore.
-pub(crate) async fn acquire(
-    permits: &Arc<Semaphore>,
-    count: usize,
+/// `memory` has one permit for each byte, and at least `bytes`.
+pub(crate) async fn reserve(
+    memory: &FairSemaphore,
+    bytes: usize,
     deadline: Instant,
 ) -> Result<OwnedSemaphorePermit, ReadError> {
-    let count = u32::try_from(count).expect("reservations are far below 4 GiB");
-    let acquired = timeout_at(deadline.into(), permits.clone().acquire_many_owned(count)).await;
-    acquired.map_err(|_| ReadError::Overloaded)?.map_err(|_| ReadError::Unavailable)
+    let count = u32::try_from(bytes).expect("reservations are far below 4 GiB");
+    acquire(memory, count.into(), count, deadline).await
+}
+
+async fn acquire(
+    permits: &FairSemaphore,
+    cost: u64,
+    count: u32,
+    deadline: Instant,
+) -> Result<OwnedSemaphorePermit, ReadError> {
+    timeout_at(deadline.into(), permits.acquire(&Flow::current(), cost, count))
+        .await
+        .map_err(|_| ReadError::Overloaded)
 }
 
 /// The permit is held while the blocking thread is busy, even if the caller has given up, and then until this worker takes the

@@ -14,10 +14,12 @@ use std::time::Instant;
 
 use actix::{Actor, Context, Handler, Message};
 use futures::FutureExt;
-use tokio::sync::{oneshot, Semaphore};
+use tokio::sync::oneshot;
 use vaultdb_kv::{Consistency, Freshness, Key, Page, PageRequest, ReadError, Revision, Versioned};
 use vaultdb_storage::Lookup;
 
+use crate::fairness::cost::KEY_COST;
+use crate::fairness::{FairSemaphore, Flow};
 use crate::options::Options;
 use crate::replica::Replica;
 use crate::runtime::lifecycle::{impl_supervised, ExitNotice};
@@ -32,6 +34,7 @@ use read_batch::{ReadBatcher, WaitingRead};
 #[rtype(result = "()")]
 pub(crate) struct ReadKey {
     pub key: Key,
+    pub flow: Flow,
     pub freshness: Freshness,
     pub deadline: Instant,
     pub reply: oneshot::Sender<Result<ReadAnswer, ReadError>>,
@@ -58,6 +61,7 @@ pub(crate) struct Freshen {
 #[rtype(result = "Result<(Listing, Page), ReadError>")]
 pub(crate) struct Scan {
     pub from: ScanFrom,
+    pub flow: Flow,
     pub request: PageRequest,
     pub deadline: Instant,
 }
@@ -86,9 +90,9 @@ struct Batchers {
 
 struct Reader {
     replica: Arc<dyn Replica>,
-    disk_reads: Arc<Semaphore>,
+    disk_reads: Arc<FairSemaphore>,
     /// Apart from the reads of single keys, which must not wait for listings.
-    scans: Arc<Semaphore>,
+    scans: Arc<FairSemaphore>,
 }
 
 enum Waiting {
@@ -105,8 +109,8 @@ impl StoreActor {
             linearizable: batcher(Consistency::Linearizable),
             lease: batcher(Consistency::Lease),
         });
-        let disk_reads = Arc::new(Semaphore::new(options.disk_reads_max));
-        let scans = Arc::new(Semaphore::new(options.scans_max));
+        let disk_reads = Arc::new(FairSemaphore::new(options.disk_reads_max));
+        let scans = Arc::new(FairSemaphore::new(options.scans_max));
         let reader = Rc::new(Reader { replica: barrier.replica.clone(), disk_reads, scans });
         Self { barrier, reader, batchers, _exit_notice: exit_notice }
     }
@@ -163,14 +167,18 @@ impl WaitingRead for Waiting {
 }
 
 impl Reader {
-    fn read(&self, ReadKey { key, deadline, reply, .. }: ReadKey) {
+    fn read(&self, ReadKey { key, flow, deadline, reply, .. }: ReadKey) {
         match read_memory(&*self.replica, &key) {
             Ok((before, Lookup::Ready(found))) => reply_to(reply, Ok(read_answer(before, found))),
             Ok((before, Lookup::NeedsDisk)) => {
                 let (replica, disk_reads) = (self.replica.clone(), self.disk_reads.clone());
                 actix_rt::spawn(async move {
                     let read = move || replica.get(&key).map(|found| read_answer(before, found));
-                    reply_to(reply, read_disk(disk_reads, deadline, ReadError::Overloaded, read).await);
+                    reply_to(
+                        reply,
+                        flow.run(read_disk(&disk_reads, KEY_COST, deadline, ReadError::Overloaded, read))
+                            .await,
+                    );
                 });
             }
             Err(error) => reply_to(reply, Err(error)),
@@ -228,7 +236,7 @@ impl Handler<Scan> for StoreActor {
     type Result = WhileAwaited<Result<(Listing, Page), ReadError>>;
 
     fn handle(&mut self, msg: Scan, _: &mut Context<Self>) -> Self::Result {
-        let Scan { from, request, deadline } = msg;
+        let Scan { from, flow, request, deadline } = msg;
         if Instant::now() >= deadline {
             return WhileAwaited::reply(Err(ReadError::Overloaded));
         }
@@ -261,7 +269,11 @@ impl Handler<Scan> for StoreActor {
                 let page = as_bulk_work(&*replica, || listing.page(&request))?;
                 Ok((listing, page))
             };
-            read_disk(scans, deadline, ReadError::TimedOut, scan).await
+            let read = read_disk(&scans, flow.expected_scan_cost(), deadline, ReadError::TimedOut, scan);
+            let (listing, page) = flow.clone().run(read).await?;
+            flow.count_scan(page.passed as u64);
+            flow.count_cost(page.body.len() as u64);
+            Ok((listing, page))
         };
         WhileAwaited(answer.boxed_local())
     }

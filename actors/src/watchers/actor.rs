@@ -7,7 +7,7 @@ use actix::fut::wrap_future;
 use actix::{Actor, ActorContext, ActorFutureExt, AsyncContext, Context};
 use futures::future::{abortable, join3, AbortHandle};
 use parking_lot::Mutex;
-use tokio::sync::{Notify, Semaphore};
+use tokio::sync::Notify;
 use tokio::task::yield_now;
 use tokio::time::sleep;
 use vaultdb_kv::{Interest, KeyEvent, KeyEvents, ReadError, Revision};
@@ -16,6 +16,7 @@ use vaultdb_storage::{History, HistoryPin, ReadFailure};
 use super::table::Table;
 use super::totals::WatchTotals;
 use super::watcher::Unread;
+use crate::fairness::FairSemaphore;
 use crate::replica::Replica;
 use crate::runtime::lifecycle::{impl_supervised, ExitNotice};
 use crate::store::blocking::read_history;
@@ -23,6 +24,9 @@ use crate::store::deadline::Deadline;
 
 /// Least time between two reads of new revisions, so that frequent writes share one. A single write is read at once.
 const FOLLOW_INTERVAL: Duration = Duration::from_millis(1);
+/// A message costs far more than one more event in it. So the more watchers a read has woken, the more events the next one gathers.
+const INTERVAL_PER_WATCHER: Duration = Duration::from_micros(16);
+const FOLLOW_INTERVAL_MAX: Duration = Duration::from_millis(10);
 /// If a read makes no progress for this long, the watches that wait for it end.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
 /// One each for new revisions, to catch up, and for parts.
@@ -40,14 +44,14 @@ pub(crate) struct Watchers {
     pub lagging: Notify,
     pub part_wanted: Notify,
     /// Watches measure large revisions one at a time.
-    pub measuring: Arc<Semaphore>,
+    pub measuring: Arc<FairSemaphore>,
     /// Stops the current actor. One that was replaced because it hung would otherwise go on.
     reading: Mutex<Option<AbortHandle>>,
 }
 
 impl Watchers {
     pub fn new(totals: Arc<WatchTotals>) -> Arc<Self> {
-        let (table, measuring) = (Table::new(totals.bytes_max).into(), Semaphore::new(1).into());
+        let (table, measuring) = (Table::new(totals.bytes_max).into(), FairSemaphore::new(1).into());
         let (added, lagging, part_wanted, reading) = Default::default();
         Arc::new(Self { table, totals, added, lagging, part_wanted, measuring, reading })
     }
@@ -64,7 +68,7 @@ impl WatchActor {
         watchers: &Arc<Watchers>,
         exit_notice: ExitNotice,
     ) -> Self {
-        let disk_reads = Arc::new(Semaphore::new(DISK_READS_MAX));
+        let disk_reads = Arc::new(FairSemaphore::new(DISK_READS_MAX));
         let reader = Reader { replica, watchers: watchers.clone(), disk_reads };
         let (reading, handle) =
             abortable(async move { join3(reader.follow(), reader.catch_up(), reader.read_parts()).await });
@@ -85,7 +89,7 @@ impl_supervised!(WatchActor);
 struct Reader {
     replica: Arc<dyn Replica>,
     watchers: Arc<Watchers>,
-    disk_reads: Arc<Semaphore>,
+    disk_reads: Arc<FairSemaphore>,
 }
 
 enum Read {
@@ -112,15 +116,17 @@ impl Reader {
                     let Ok(()) = applied.changed().await else { return };
                 }
                 Some(from) => {
-                    self.read_new(from, current).await;
+                    let woken = self.read_new(from, current).await;
+                    let interval = (INTERVAL_PER_WATCHER * woken).clamp(FOLLOW_INTERVAL, FOLLOW_INTERVAL_MAX);
                     let has_more = self.watchers.table.lock().unread().is_some_and(|next| next <= current);
-                    pause(if has_more { Duration::ZERO } else { FOLLOW_INTERVAL }).await;
+                    pause(if has_more { Duration::ZERO } else { interval }).await;
                 }
             }
         }
     }
 
-    async fn read_new(&self, from: Revision, current: Revision) {
+    /// Returns how many watchers have got events.
+    async fn read_new(&self, from: Revision, current: Revision) -> u32 {
         // Both closures lock the table for one key at a time, so that a large revision delays no watch.
         let watchers = self.watchers.clone();
         let interest = move |key: &[u8]| watchers.table.lock().interest(key);
@@ -131,12 +137,13 @@ impl Reader {
         // Otherwise all watchers have left meanwhile.
         if table.unread() == Some(from) {
             match read {
-                Ok(Read::Events(read)) => table.publish(read),
+                Ok(Read::Events(read)) => return table.publish(read),
                 Ok(Read::Large(_)) => table.skip_large(from),
                 // For example, an installed snapshot has a history that begins later.
                 Err(_) => table.skip(current),
             }
         }
+        0
     }
 
     /// Takes turns: the oldest watchers collect the others on their way, and the newest ones need not wait for them.

@@ -19,8 +19,8 @@ pub type WatchEvents = Vec<Arc<WatchEvent>>;
 pub struct WatchEvent {
     event: KeyEvent,
     is_continued: bool,
-    /// Without and with the old value.
-    encoded: [OnceLock<Bytes>; 2],
+    /// As text and as binary, each without and with the old value.
+    encoded: [[OnceLock<Bytes>; 2]; 2],
     ring_bytes: Arc<AtomicUsize>,
 }
 
@@ -30,9 +30,18 @@ impl WatchEvent {
         self.is_continued
     }
 
-    /// Encodes the event once for all watchers. A worker keeps one encoding, so they all pass the same function.
+    /// Encodes the event once for all watchers. A worker keeps one encoding as text, so they all pass the same function.
     pub fn encoded(&self, with_before: bool, encode: fn(&KeyEvent, bool) -> Bytes) -> &Bytes {
-        self.encoded[usize::from(with_before)].get_or_init(|| {
+        self.encoded_in(0, with_before, encode)
+    }
+
+    /// Like [`WatchEvent::encoded`], for the binary encoding of the worker.
+    pub fn encoded_binary(&self, with_before: bool, encode: fn(&KeyEvent, bool) -> Bytes) -> &Bytes {
+        self.encoded_in(1, with_before, encode)
+    }
+
+    fn encoded_in(&self, slot: usize, with_before: bool, encode: fn(&KeyEvent, bool) -> Bytes) -> &Bytes {
+        self.encoded[slot][usize::from(with_before)].get_or_init(|| {
             let encoded = encode(&self.event, with_before);
             self.ring_bytes.fetch_add(encoded.len(), Relaxed);
             encoded
@@ -50,7 +59,7 @@ impl Deref for WatchEvent {
 
 impl Drop for WatchEvent {
     fn drop(&mut self) {
-        let encoded: usize = self.encoded.iter().filter_map(OnceLock::get).map(Bytes::len).sum();
+        let encoded: usize = self.encoded.iter().flatten().filter_map(OnceLock::get).map(Bytes::len).sum();
         self.ring_bytes.fetch_sub(self.event.bytes() + encoded, Relaxed);
     }
 }

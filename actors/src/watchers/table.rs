@@ -179,19 +179,22 @@ impl Table {
         interest(self.index.containing(key).map(|group| group.with_before > 0))
     }
 
-    /// Adds the events from [`Table::unread`] on.
-    pub(super) fn publish(&mut self, read: KeyEvents) {
+    /// Adds the events from [`Table::unread`] on. Returns how many watchers they wake.
+    pub(super) fn publish(&mut self, read: KeyEvents) -> u32 {
+        let mut woken = 0;
         for event in &read.events {
             for id in self.index.containing(event.key.as_bytes()).flat_map(|group| take(&mut group.quiet)) {
                 let watcher = self.watchers.get_mut(&id).expect(KNOWN);
                 watcher.changed_at = Some(event.revision);
                 watcher.wake();
+                woken += 1;
             }
         }
         self.recent.push(read);
         for id in take(&mut self.awaiting_progress) {
             self.watchers.get_mut(&id).expect(KNOWN).wake();
         }
+        woken
     }
 
     /// Leaves the revisions up to `current` to catch-up reads, which find out for each watcher whether it can go on.

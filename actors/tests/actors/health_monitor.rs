@@ -278,3 +278,17 @@ async fn integrity_is_reported() {
     node.fake.set(|fake| fake.integrity.corruption = Some("a segment is corrupt".into()));
     wait_for(&node, "integrity", Health::Failed, "a segment is corrupt").await;
 }
+
+#[actix::test]
+async fn a_node_that_is_stuck_or_cannot_read_is_not_healthy() {
+    let node = TestNode::start(options()).await;
+    let mut status = node.fake.status();
+    (status.last_log, status.leader_committed) = (status.committed + 1, status.committed + 1);
+    for (leads, reason) in [(true, "cannot commit"), (false, "committed entries do not reach this node")] {
+        status.leadership.is_local = leads;
+        node.fake.set(|fake| fake.cluster = Some(status.clone()));
+        wait_for(&node, "cluster", Health::Degraded, reason).await;
+    }
+    node.fake.set(|fake| fake.integrity.failed_scrub = Some("permission denied".into()));
+    wait_for(&node, "integrity", Health::Degraded, "cannot verify the data: permission denied").await;
+}

@@ -45,6 +45,7 @@ fn marked_backup(cluster_id: &str, revision: Revision, mark: u64) -> Vec<u8> {
         created_ms: revision * 1_000,
         mark: Some(mark),
         omitted: None,
+        quotas: Default::default(),
     };
     let (mut encoder, beginning) = BackupEncoder::begin(&header, BackupFormat::NEWEST, false);
     [beginning, encoder.end()].concat()

@@ -1,4 +1,4 @@
-//! Uploads each state of the tokens, users and roles of a secure cluster, and deletes those that have expired (ADR 39).
+//! Uploads each state of the tokens, users and roles of a cluster, and deletes those that have expired (ADR 39).
 //!
 //! Invariant: a state gets the next number only if it is known to follow the newest one in the archive.
 
@@ -76,7 +76,7 @@ impl Credentials {
         }
         let (recent, secret) = read()?;
         let states = Vec::from_iter(recent.states().iter().cloned());
-        let (current, known) = (states.len() - 1, position_of(last, &states).await?);
+        let (current, known) = (states.len() - 1, position_of(last, &states, secret.as_ref()).await?);
         self.archived = known.map(|known| states[known].log_index);
         let renews = std::mem::take(&mut self.renews);
         let first = known.map_or(current, |known| known + usize::from(!renews || known < current));
@@ -88,7 +88,7 @@ impl Credentials {
                 continue;
             }
             let number = last.map_or(0, |last| last.number).saturating_add(1 + u32::from(skips));
-            let object = upload(target, state, number, &secret).await?;
+            let object = upload(target, state, number, secret.as_ref()).await?;
             bytes += object.bytes.max(OBJECT_BYTES_MIN);
             (last, skips, self.archived) = (State::of(object), false, Some(state.log_index));
         }
@@ -103,20 +103,26 @@ fn pause_after(bytes: u64, interval: Duration) -> Duration {
 }
 
 /// Which of the local states the archive ends with. Nodes apply the log in different batches, so their indexes may differ.
-async fn position_of(last: Option<State>, states: &[CredentialsAt]) -> Result<Option<usize>, Setback> {
+async fn position_of(
+    last: Option<State>,
+    states: &[CredentialsAt],
+    secret: Option<&ClusterSecret>,
+) -> Result<Option<usize>, Setback> {
     let Some(last) = last else { return Ok(None) };
     let near = states.iter().rposition(|state| state.log_index <= last.log_index).unwrap_or(0);
     for (index, state) in states.iter().enumerate().skip(near).take(2) {
-        if digest_of(state).await? == last.digest {
+        if digest_of(state, secret).await? == last.digest {
             return Ok(Some(index));
         }
     }
     Ok(None)
 }
 
-async fn digest_of(state: &CredentialsAt) -> Result<u64, Setback> {
+/// Without a secret, the switch of `auth enable` is a part of the state.
+async fn digest_of(state: &CredentialsAt, secret: Option<&ClusterSecret>) -> Result<u64, Setback> {
     let tokens = state.tokens.clone();
-    spawn_blocking(move || digest(&tokens)).await.map_err(|_| Setback::NotReady)
+    let switch = u64::from(secret.is_none() && tokens.users().is_auth_enabled());
+    spawn_blocking(move || digest(&tokens) ^ switch).await.map_err(|_| Setback::NotReady)
 }
 
 /// As a backup without keys.
@@ -124,10 +130,10 @@ async fn upload(
     target: &Target,
     state: &CredentialsAt,
     number: u32,
-    secret: &ClusterSecret,
+    secret: Option<&ClusterSecret>,
 ) -> Result<Object, Setback> {
     let CredentialsAt { revision, time_ms, log_index, .. } = *state;
-    let kind = Kind::Credentials { number, log_index, digest: digest_of(state).await? };
+    let kind = Kind::Credentials { number, log_index, digest: digest_of(state, secret).await? };
     let node = target.worker.status().await.node;
     let header = BackupHeader {
         cluster_id: cluster_of(&target.cluster_id).to_owned(),
@@ -140,6 +146,7 @@ async fn upload(
         created_ms: time_ms,
         mark: None,
         omitted: Some("all keys and leases: this is no full backup".into()),
+        quotas: Default::default(),
     };
     let mut writer = target.writer(Object { revision, time_ms, kind, is_encrypted: false, bytes: 0 });
     let (mut encoder, beginning) = BackupEncoder::begin(&header, BackupFormat::V3, false);

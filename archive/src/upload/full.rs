@@ -5,13 +5,22 @@ use std::pin::pin;
 use std::time::Instant;
 
 use futures::TryStreamExt;
-use vaultdb_actors::{Backup, Measure, Padding, UsageRequest};
+use vaultdb_actors::{quotas, Backup, Measure, Padding, UsageRequest};
 use vaultdb_kv::backup::Protection;
 use vaultdb_kv::{unix_ms, BackupFormat, Consistency};
 
 use super::target::{Setback, Target, READ_TIMEOUT};
 use crate::object::Object;
 use crate::store::estimate_bytes;
+
+/// Changes of quotas within this time share a full backup. It also covers their way through the log.
+const QUOTAS_SETTLE_MS: u64 = 5_000;
+
+/// Whether the quotas have changed since a full backup. No other object has them.
+pub(super) fn has_old_quotas(target: &Target, full: Object) -> bool {
+    let changed_ms = quotas::known(&target.worker).changed_ms;
+    changed_ms > 0 && (full.time_ms + 1..=unix_ms()).contains(&changed_ms.saturating_add(QUOTAS_SETTLE_MS))
+}
 
 /// Fixes the revision. It must be the current one at the time in its name, also on a leader that is still applying its log.
 pub(super) async fn begin(target: &Target) -> Result<Backup, Setback> {

@@ -300,7 +300,10 @@ impl Uploader {
     async fn begin_full(&mut self) -> Result<(), Setback> {
         let suffices = match self.tip.zip(self.position) {
             Some((tip, position)) => {
-                position <= tip.last.revision && !tip.is_outweighed() && !tip.hides_fall(&self.target).await?
+                position <= tip.last.revision
+                    && !tip.is_outweighed()
+                    && !full::has_old_quotas(&self.target, tip.full)
+                    && !tip.hides_fall(&self.target).await?
             }
             None => false,
         };

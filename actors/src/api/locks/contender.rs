@@ -64,6 +64,8 @@ struct Claim {
 
 pub(super) struct Contender {
     pub worker: WorkerHandle,
+    /// The lease and the claims need the client's rights. Leaving the queue does not.
+    pub of_client: WorkerHandle,
     pub request: LockRequest,
     key: Key,
     value: Value,
@@ -79,23 +81,21 @@ impl Contender {
         Ok(Self {
             key: request.lock.key(request.lease.id())?,
             attempt: IdempotencyKey::new(format!("lock-{}", LeaseId::random()))?,
-            all_claim: worker
-                .state()
-                .replica()
-                .is_some_and(|replica| replica.status().version >= version::LOCK_CLAIMS),
+            all_claim: worker.cluster_version() >= version::LOCK_CLAIMS,
             place: Cell::new(Place::Outside),
-            worker: worker.clone(),
+            worker: worker.acting_for_node(),
+            of_client: worker.clone(),
             request,
             value,
         })
     }
 
     /// A repeated request keeps its place. Calling this again returns the outcome of the first call.
-    pub async fn enqueue(&self) -> Result<(), TxnError> {
+    pub async fn enqueue(&self, worker: &WorkerHandle) -> Result<(), TxnError> {
         let (set, get) = (self.set(), Operation::Get(self.get_own()));
         let is_new = vec![self.own(Relation::Equal, Operand::Created(0))];
         let claim = Txn { compare: is_new, success: vec![set.clone()], failure: vec![set, get] };
-        let mut done = self.transact_once(claim).await.inspect_err(|error| {
+        let mut done = self.transact_once(worker, claim).await.inspect_err(|error| {
             if matches!(
                 error,
                 TxnError::Write(WriteError::Unknown { .. }) | TxnError::ResultsUnavailable { .. }
@@ -157,7 +157,7 @@ impl Contender {
             lease: Attach::Unchanged,
             with_before: false,
         };
-        let done = self.transact(self.while_queued(fence, vec![touch])).await?;
+        let done = self.transact_with(&self.of_client, self.while_queued(fence, vec![touch]), None).await?;
         self.place.set(Place::Queued(Claim { fence, revision: done.revision, is_unused: false }));
         Ok(done.answer.succeeded)
     }
@@ -202,8 +202,11 @@ impl Contender {
     /// ever, or it is refused because the claim was applied.
     async fn settle_first_claim(&self) -> Result<(), TxnError> {
         let never = vec![self.own(Relation::Less, Operand::Created(0))];
-        match self.transact_once(Txn { compare: never, ..Operation::delete(self.own_key()).into() }).await {
-            Err(TxnError::IdempotencyKeyReused) => self.enqueue().await,
+        match self
+            .transact_once(&self.worker, Txn { compare: never, ..Operation::delete(self.own_key()).into() })
+            .await
+        {
+            Err(TxnError::IdempotencyKeyReused) => self.enqueue(&self.worker).await,
             ruled_out => ruled_out.map(|_| self.place.set(Place::Outside)),
         }
     }
@@ -231,20 +234,22 @@ impl Contender {
     }
 
     async fn transact(&self, txn: Txn) -> Result<Transacted, TxnError> {
-        self.transact_with(txn, None).await
+        self.transact_with(&self.worker, txn, None).await
     }
 
-    async fn transact_once(&self, txn: Txn) -> Result<Transacted, TxnError> {
-        self.transact_with(txn, Some(self.attempt.clone())).await
+    async fn transact_once(&self, worker: &WorkerHandle, txn: Txn) -> Result<Transacted, TxnError> {
+        self.transact_with(worker, txn, Some(self.attempt.clone())).await
     }
 
     async fn transact_with(
         &self,
+        worker: &WorkerHandle,
         txn: Txn,
         idempotency_key: Option<IdempotencyKey>,
     ) -> Result<Transacted, TxnError> {
-        let options = TxnOptions { limits: self.request.limits, idempotency_key, ..TxnOptions::default() };
-        Box::pin(transact(&self.worker, txn, options, self.deadline())).await
+        let limits = Limits { value_bytes_max: self.request.limits.value_bytes_max, ..Limits::default() };
+        let options = TxnOptions { limits, idempotency_key, ..TxnOptions::default() };
+        Box::pin(transact(worker, txn, options, self.deadline())).await
     }
 
     pub fn deadline(&self) -> Instant {

@@ -10,6 +10,7 @@ use vaultdb_kv::{LeaseChoice, ReadError, Refusal, TxnError, Value, WriteError};
 use super::contender::{Contender, LockOutcome, LockRequest};
 use crate::api::leader_contact::leader_found;
 use crate::api::leases;
+use crate::fairness::Flow;
 use crate::handle::WorkerHandle;
 
 /// Keepalives per TTL for the new lease of a request that waits.
@@ -27,10 +28,10 @@ pub async fn acquire(
 ) -> Result<LockOutcome, TxnError> {
     let contender = Contender::new(worker, request, value)?;
     let (mut caller, outcome) = oneshot::channel();
-    actix_rt::spawn(async move {
+    actix_rt::spawn(Flow::current().run(async move {
         if let LeaseChoice::New(terms) = &contender.request.lease {
             if let Err(error) =
-                leases::grant(&contender.worker, terms.clone(), None, contender.deadline()).await
+                leases::grant(&contender.of_client, terms.clone(), None, contender.deadline()).await
             {
                 // If the lease exists all the same, it has no key and expires.
                 return drop(caller.send(Err(error)));
@@ -44,7 +45,7 @@ pub async fn acquire(
         if !(caller.send(outcome).is_ok() && is_acquired) {
             clean_up(&contender).await;
         }
-    });
+    }));
     outcome.await.unwrap_or_else(|_| Err(WriteError::unknown("the request for the lock was aborted").into()))
 }
 
@@ -54,7 +55,7 @@ async fn run(
     give_up: impl Future<Output = ()>,
 ) -> Result<LockOutcome, TxnError> {
     let contend = async {
-        contender.enqueue().await?;
+        contender.enqueue(&contender.of_client).await?;
         drop(permit);
         match contender.wait(give_up).await {
             left @ (Ok(LockOutcome::GaveUp) | Err(_)) => {

@@ -1,4 +1,4 @@
-//! Checks leader, quorum, peers, and how far this node is behind the committed log.
+//! Checks leader, quorum, peers, and whether this node receives, commits and applies entries.
 //!
 //! The dashboard tells the reasons apart by their wording: see `web/src/dashboard/scripts/diagnosis.js`.
 
@@ -17,6 +17,8 @@ pub(super) struct Cluster {
     without_quorum: HoldTimer,
     unreachable: HashMap<NodeId, HoldTimer>,
     lagging: HashMap<NodeId, HoldTimer>,
+    last_committed: u64,
+    commit_stalled: HoldTimer,
     last_applied: u64,
     /// Nothing is applied although entries are committed.
     apply_stalled: HoldTimer,
@@ -31,7 +33,9 @@ impl Check for Cluster {
         }
         let (now, options) = (observed.now, observed.options);
         let mut reasons = Vec::new();
-        if self.leaderless.update(status.leadership.leader.is_none(), now) > options.leaderless_degraded {
+        let is_leaderless =
+            status.leadership.leader.is_none() || (status.is_cut_off && !status.leadership.is_local);
+        if self.leaderless.update(is_leaderless, now) > options.leaderless_degraded {
             reasons.push("there is no leader".to_owned());
         }
         if self.without_quorum.update(status.leads_alone, now) > options.leaderless_degraded {
@@ -39,6 +43,8 @@ impl Check for Cluster {
         }
         reasons.extend(self.unreachable_peers(status, observed));
         reasons.extend(self.lagging_peers(status, observed));
+        reasons.extend(status.handicap.clone());
+        reasons.extend(self.commit_stall(status, observed));
         reasons.extend(self.apply_lag(status, observed));
         Some(match reasons.is_empty() {
             true => HealthState::healthy(),
@@ -65,6 +71,19 @@ impl Cluster {
         let lags = |peer: &MemberStatus| peer.lag_entries.is_some_and(|lag| lag > entries_max);
         let names = peers_with(&mut self.lagging, status, observed.now, observed.options.lag_degraded, lags)?;
         Some(format!("more than {entries_max} log entries behind: {names}"))
+    }
+
+    /// Heartbeats do not show it, so nothing else is wrong with such a node.
+    fn commit_stall(&mut self, status: &ClusterStatus, observed: &Observation<'_>) -> Option<String> {
+        let (awaited, reason) = match status.leadership.is_local {
+            true => (status.last_log, "this node is the leader but cannot commit"),
+            false => (status.leader_committed, "committed entries do not reach this node"),
+        };
+        let stands_still = std::mem::replace(&mut self.last_committed, status.committed) == status.committed;
+        let gets_snapshot = !status.leadership.is_local && !status.transfers.is_empty();
+        let is_stalled = stands_still && awaited > status.committed && status.has_leader() && !gets_snapshot;
+        (self.commit_stalled.update(is_stalled, observed.now) > observed.options.lag_degraded)
+            .then(|| reason.into())
     }
 
     fn apply_lag(&mut self, status: &ClusterStatus, observed: &Observation<'_>) -> Option<String> {

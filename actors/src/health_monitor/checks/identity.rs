@@ -16,10 +16,12 @@ impl Check for Identity {
         let end_calls = "stop the nodes of that cluster, or remove this node from its members";
         Some(match standing.is_second {
             true => HealthState::failed(format!(
-                "this node has founded a second cluster: {other} keeps calling it as its member. To return it to \
-                 that cluster, empty its data directory and start it with -join. To keep the new cluster, {end_calls}"
+                "this node has founded a second cluster: {other} has called it as its member. {}",
+                standing.ways_out()
             )),
-            false => HealthState::degraded(format!("{other} keeps calling this node as its member: {end_calls}")),
+            false => {
+                HealthState::degraded(format!("{other} keeps calling this node as its member: {end_calls}"))
+            }
         })
     }
 }

@@ -28,7 +28,8 @@ impl Standby {
     }
 
     pub async fn with(options: Options) -> Self {
-        let (source, limits) = (FakeSource::new(), Limits { value_bytes_max: VALUE_BYTES_MAX });
+        let (source, limits) =
+            (FakeSource::new(), Limits { value_bytes_max: VALUE_BYTES_MAX, ..Limits::default() });
         let node =
             TestNode::start(Options { source_connector: Some(source.clone()), limits, ..options }).await;
         node.fake.enable_following();
