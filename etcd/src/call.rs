@@ -1,5 +1,6 @@
 //! One request: who sends it, what they may do, its deadline, and its line in the audit log.
 
+use std::borrow::Cow;
 use std::cell::Cell;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -10,7 +11,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::spawn_blocking;
 use tonic::Code;
 use vaultdb_actors::tokens::TokenCheck;
-use vaultdb_actors::{leaderless, Deadline, LEADERLESS_BRIEFLY};
+use vaultdb_actors::{fairness, leaderless, Deadline, WorkerHandle, LEADERLESS_BRIEFLY};
 use vaultdb_edge::{audit_name, owned_leases, AuditEntry, Caller};
 use vaultdb_kv::limits::REQUEST_TIMEOUT_MS_MAX;
 use vaultdb_kv::{LeaseId, Need};
@@ -148,6 +149,11 @@ impl Call {
         Ok(())
     }
 
+    /// See [`Caller::writer`].
+    pub(crate) fn writer(&self) -> Cow<'_, WorkerHandle> {
+        self.caller.writer(&self.worker.node)
+    }
+
     /// Called before a write that attaches keys to these leases.
     pub(crate) async fn check_attach(&self, ids: impl IntoIterator<Item = LeaseId>) -> Result<(), Error> {
         owned_leases::check_attach(&self.worker.node, &self.caller, ids, self.deadline).await
@@ -210,6 +216,9 @@ impl Call {
             log::error!("{}: {text}", self.method.path());
         }
         let code = outcome.as_ref().map_or_else(|error| error.code, |_| Code::Ok);
+        if code == Code::ResourceExhausted {
+            fairness::count_refusal();
+        }
         if let Some(open) = self.open.get_mut() {
             open.code = code;
         }

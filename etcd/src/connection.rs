@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::convert::Infallible;
 use std::error::Error;
-use std::future::Future;
+
 use std::io;
 use std::pin::pin;
 use std::rc::Rc;
@@ -17,15 +17,18 @@ use hyper_util::server::conn::auto::Builder;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
+use vaultdb_actors::fairness::ClientConnection;
 use vaultdb_actors::Spare;
-use vaultdb_edge::{accept_client, log_refusal, ShownCertificate, Socket};
+use vaultdb_edge::{accept_client, begins_with_tls, log_refusal, CertificateRules, ShownCertificate, Socket};
 
 use crate::any_authority::AnyAuthority;
 use crate::options::EtcdOptions;
 use crate::outbox::Outbox;
-use crate::port::{ClientCertificates, OpenPort};
+use crate::port::{OpenPort, TLS_VERSIONS};
 use crate::router;
 use crate::spare_connection;
+use crate::stream_turns::StreamTurns;
+
 use crate::worker::{Client, Worker};
 
 /// h2 closes a connection that has more than one small unread frame for so many bytes of its window.
@@ -35,16 +38,6 @@ const REQUEST_BYTES_MIN: u32 = 7;
 const HEAD_BYTES_MAX: u32 = 16 * 1024;
 /// hyper takes the next message of a stream while less than this is unsent. Also limits the head in HTTP/1.1.
 const BUFFER_BYTES_MAX: usize = 64 * 1024;
-
-/// Keeps the requests of a connection on its thread.
-#[derive(Clone, Copy)]
-struct LocalExecutor;
-
-impl<F: Future + 'static> hyper::rt::Executor<F> for LocalExecutor {
-    fn execute(&self, request: F) {
-        actix_rt::spawn(request);
-    }
-}
 
 /// # Errors
 /// If the connection cannot be set up.
@@ -61,26 +54,26 @@ pub(crate) async fn serve(
     let socket = Socket::new(TcpStream::from_std(stream)?, options.stall_timeout, options.tcp_user_timeout);
     if let Some(spare) = spare {
         // Such a connection is not asked for a certificate.
-        if rules.requires_certificate() {
+        if tls.is_some() && shared.edge.certificates.as_ref().is_some_and(CertificateRules::are_required) {
             return Ok(());
         }
         return Box::pin(spare_connection::serve(worker, &client, socket, spare_tls.as_ref(), spare)).await;
     }
     let (port, address) = socket.ends()?;
-    let served = match tls {
+    client.has_tls = match rules.is_tls_optional {
+        true => timeout(options.handshake_timeout, begins_with_tls(&socket)).await??,
+        false => tls.is_some(),
+    };
+    let served = match tls.as_ref().filter(|_| client.has_tls) {
         None => Box::pin(serve_http(worker, &client, socket)).await,
         Some(tls) => {
             let handshake =
-                Box::pin(accept_client(socket, tls, rules.tls_versions(), shared.edge.certificates.as_ref()));
+                Box::pin(accept_client(socket, tls, &TLS_VERSIONS, shared.edge.certificates.as_ref()));
             tokio::select! {
                 () = shared.stop.wait() => Ok(()),
                 accepted = timeout(options.handshake_timeout, handshake) => {
                     let (stream, certificate) = accepted??;
-                    if let Some(reason) = rules.requires_certificate().then(|| refusal(certificate.as_deref())).flatten() {
-                        log_refusal(port, address, reason);
-                        return Ok(());
-                    }
-                    client.certificate = certificate.filter(|_| rules.client_certificates != ClientCertificates::Admit);
+                    client.certificate = certificate;
                     Box::pin(serve_http(worker, &client, stream)).await
                 }
             }
@@ -92,14 +85,6 @@ pub(crate) async fn serve(
     Ok(())
 }
 
-/// Why a port that requires a certificate closes the connection.
-fn refusal(certificate: Option<&ShownCertificate>) -> Option<String> {
-    match certificate {
-        None => Some("the client has shown no certificate".into()),
-        Some(shown) => shown.verify().err().map(|reason| format!("the client certificate {reason}")),
-    }
-}
-
 /// `None` if the connection has merely broken.
 fn protocol_violation(error: &(dyn Error + 'static)) -> Option<String> {
     let error = error.downcast_ref::<hyper::Error>()?;
@@ -109,11 +94,11 @@ fn protocol_violation(error: &(dyn Error + 'static)) -> Option<String> {
     }
 }
 
-fn protocols(options: &EtcdOptions) -> Builder<LocalExecutor> {
+fn protocols(options: &EtcdOptions, executor: StreamTurns) -> Builder<StreamTurns> {
     let (streams_max, stream_window_bytes) = (options.connection_streams_max, options.stream_window_bytes);
     // The window of the connection must allow a burst on all streams, and a stream that is full of the smallest requests.
     let frames_max = 2 * streams_max + stream_window_bytes / REQUEST_BYTES_MIN;
-    let mut builder = Builder::new(LocalExecutor);
+    let mut builder = Builder::new(executor);
     // Without `writev`, hyper copies a whole answer into its own buffer, where nothing counts it.
     builder.http1().writev(true).max_buf_size(BUFFER_BYTES_MAX);
     builder
@@ -140,30 +125,35 @@ async fn serve_http(
         was_used.set(true);
         router::serve(worker.clone(), client.clone(), request).map(Ok::<_, Infallible>)
     });
-    let protocols = protocols(options);
+    let fair = ClientConnection::new(shared.edge.callers.clone(), client.address.ip());
+    let protocols = protocols(options, StreamTurns::start(fair.clone()));
     let mut connection = pin!(protocols.serve_connection(TokioIo::new(AnyAuthority::new(io)), service));
     let (mut idle_since, mut is_closing) = (Instant::now(), false);
-    loop {
-        let should_close = tokio::select! {
-            biased;
-            served = &mut connection => return served,
-            () = shared.abort.wait(), if is_closing => return Ok(()),
-            () = shared.stop.wait(), if !is_closing => true,
-            () = sleep(options.stall_timeout) => {
-                let is_used = was_used.take() || Rc::strong_count(&client.outbox) > 1;
-                if client.outbox.check_stalled() || (is_closing && !is_used) {
-                    return Ok(());
+    // Requests of HTTP/1.1 run in this task.
+    let until_closed = async {
+        loop {
+            let should_close = tokio::select! {
+                biased;
+                served = &mut connection => return served,
+                () = shared.abort.wait(), if is_closing => return Ok(()),
+                () = shared.stop.wait(), if !is_closing => true,
+                () = sleep(options.stall_timeout) => {
+                    let is_used = was_used.take() || Rc::strong_count(&client.outbox) > 1;
+                    if client.outbox.check_stalled() || (is_closing && !is_used) {
+                        return Ok(());
+                    }
+                    if is_used {
+                        idle_since = Instant::now();
+                    }
+                    idle_since.elapsed() >= options.idle_timeout
+                        || client.certificate.as_deref().is_some_and(ShownCertificate::needs_renewal)
                 }
-                if is_used {
-                    idle_since = Instant::now();
-                }
-                idle_since.elapsed() >= options.idle_timeout
-                    || client.certificate.as_deref().is_some_and(ShownCertificate::needs_renewal)
+            };
+            if should_close {
+                is_closing = true;
+                connection.as_mut().graceful_shutdown();
             }
-        };
-        if should_close {
-            is_closing = true;
-            connection.as_mut().graceful_shutdown();
         }
-    }
+    };
+    fair.serve(until_closed).await
 }

@@ -200,10 +200,13 @@ impl From<Refusal> for Error {
             Refusal::KeyNotFound => Self::KEY_NOT_FOUND,
             Refusal::TooManyKeys | Refusal::AnswerTooLarge => Self::invalid(refusal),
             Refusal::LeaseNotFound => Self::LEASE_NOT_FOUND,
+            Refusal::Denied => Self::PERMISSION_DENIED,
             Refusal::LeaseExists => Self::LEASE_EXISTS,
-            Refusal::TooManyLeases => Self::new(Code::ResourceExhausted, refusal),
+            Refusal::TooManyLeases | Refusal::TooManyQuotas => Self::new(Code::ResourceExhausted, refusal),
             Refusal::NoHistory | Refusal::NotCopied => Self::new(Code::Unavailable, refusal),
-            Refusal::Following => Self::new(Code::FailedPrecondition, refusal),
+            Refusal::Following | Refusal::NotAnInteger | Refusal::Overflow => {
+                Self::new(Code::FailedPrecondition, refusal)
+            }
         }
     }
 }
@@ -229,6 +232,8 @@ impl From<WriteError> for Error {
         match error {
             WriteError::NoLeader | WriteError::Unavailable => Self::NO_LEADER,
             WriteError::Overloaded => Self::TOO_MANY_REQUESTS,
+            WriteError::Denied => Self::PERMISSION_DENIED,
+            WriteError::OverQuota(exceeded) => Self::new(Code::ResourceExhausted, exceeded),
             WriteError::OutOfSpace(_) => Self::NO_SPACE,
             WriteError::Refused { reason } | WriteError::Following { reason } => {
                 Self::new(Code::FailedPrecondition, reason)

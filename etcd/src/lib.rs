@@ -21,14 +21,16 @@ mod server;
 mod services;
 mod source;
 mod spare_connection;
+mod stream_turns;
+
 mod stream;
 mod traffic;
 mod upstream;
 mod wire;
 mod worker;
 
-pub use options::EtcdOptions;
-pub use port::{ClientCertificates, Port};
+pub use options::{EtcdOptions, FlagLimits};
+pub use port::Port;
 pub use server::EtcdServer;
 pub use services::maintenance::SERVER_VERSION;
 pub use source::{EtcdConnector, EtcdRange};

@@ -47,4 +47,17 @@ pub struct EtcdOptions {
     pub snapshots_in_etcd_format: bool,
     /// For the temporary file of such a snapshot, which is as large as the data.
     pub scratch_dir: PathBuf,
+    pub flags: FlagLimits,
+}
+
+/// What etcd's flags forbid. By default that is nothing.
+#[derive(Debug, Clone, Default)]
+pub struct FlagLimits {
+    pub refuses_json: bool,
+    /// Unless it is empty, requests with neither TLS nor gRPC must name one of these hosts.
+    pub hosts: Vec<String>,
+    /// Of a request that writes keys, as a message of Protocol Buffers.
+    pub write_bytes_max: Option<usize>,
+    pub learners_max: Option<usize>,
+    pub connection_streams_max: Option<usize>,
 }

@@ -6,28 +6,16 @@ use rustls::version::{TLS12, TLS13};
 use rustls::{ServerConfig, SupportedProtocolVersion};
 
 /// etcdctl 3.5.1 and the Go client of that release offer nothing newer than TLS 1.2.
-static TLS_VERSIONS: [&SupportedProtocolVersion; 2] = [&TLS13, &TLS12];
+pub(crate) static TLS_VERSIONS: [&SupportedProtocolVersion; 2] = [&TLS13, &TLS12];
 
 #[derive(Debug, Clone, Default)]
 pub struct Port {
-    /// Provides the certificate.
+    /// Provides the certificate and the cipher suites.
     pub tls: Option<Arc<ServerConfig>>,
-    pub requires_tls13: bool,
-    pub client_certificates: ClientCertificates,
+    /// Whether it also serves clients without TLS, because its address is listed with both schemes.
+    pub is_tls_optional: bool,
     /// Serves probes and metrics, and no method of the API.
     pub is_for_metrics: bool,
-}
-
-/// Counts only with TLS.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum ClientCertificates {
-    /// A client may sign in with one.
-    #[default]
-    Optional,
-    /// A client needs one to connect, but does not sign in with it.
-    Admit,
-    /// A client needs one to connect, and may sign in with it.
-    AdmitAndIdentify,
 }
 
 /// A port with the configurations of its handshakes.
@@ -40,26 +28,14 @@ pub(crate) struct OpenPort {
 
 impl Port {
     pub(crate) fn open(self) -> Result<OpenPort, rustls::Error> {
-        let with = |protocols| self.tls.as_deref().map(|tls| self.configure(tls, protocols)).transpose();
+        let with = |protocols| self.tls.as_deref().map(|tls| Self::configure(tls, protocols)).transpose();
         Ok(OpenPort { tls: with(&["h2", "http/1.1"])?, spare_tls: with(&["http/1.1"])?, port: self })
     }
 
-    pub(crate) fn tls_versions(&self) -> &'static [&'static SupportedProtocolVersion] {
-        if self.requires_tls13 {
-            &TLS_VERSIONS[..1]
-        } else {
-            &TLS_VERSIONS
-        }
-    }
-
-    pub(crate) fn requires_certificate(&self) -> bool {
-        self.tls.is_some() && self.client_certificates != ClientCertificates::Optional
-    }
-
     /// The same certificate, with these protocols and the versions of TLS that etcd clients need.
-    fn configure(&self, tls: &ServerConfig, protocols: &[&str]) -> Result<Arc<ServerConfig>, rustls::Error> {
+    fn configure(tls: &ServerConfig, protocols: &[&str]) -> Result<Arc<ServerConfig>, rustls::Error> {
         let builder = ServerConfig::builder_with_provider(tls.crypto_provider().clone());
-        let builder = builder.with_protocol_versions(self.tls_versions())?.with_no_client_auth();
+        let builder = builder.with_protocol_versions(&TLS_VERSIONS)?.with_no_client_auth();
         let mut config = builder.with_cert_resolver(tls.cert_resolver.clone());
         config.alpn_protocols = protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
         Ok(config.into())

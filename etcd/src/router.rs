@@ -9,15 +9,15 @@ use std::time::{Duration, Instant};
 use futures::FutureExt;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
-use hyper::header::{HeaderValue, CONNECTION, ORIGIN};
+use hyper::header::{HeaderValue, CONNECTION, HOST, ORIGIN};
 use hyper::{Request, StatusCode, Version};
 use tokio::time::timeout_at;
 use tonic::Code;
-use vaultdb_actors::{follow, leader_lost, leaderless, LEADERLESS_MAX};
-use vaultdb_edge::{collect_body, Permit};
-use vaultdb_kv::limits::BATCH_BYTES_MAX;
-use vaultdb_kv::text;
+use vaultdb_actors::{follow, has_withdrawn, leader_lost, leaderless, LEADERLESS_MAX, SECOND_CLUSTER};
+use vaultdb_edge::{collect_body, host_name, Permit};
+use vaultdb_kv::limits::{txn_parts_max, BATCH_BYTES_MAX};
 use vaultdb_kv::users::ROLE_BYTES_MAX;
+use vaultdb_kv::{text, Limits};
 
 use crate::answer::{failure, plain, success, Answer, AnswerBody};
 use crate::call::Call;
@@ -35,6 +35,8 @@ use crate::worker::{Client, Worker};
 const SMALL_REQUEST_BYTES_MAX: usize = 1024;
 /// What a request may have besides its keys and values.
 const ENVELOPE_BYTES_MAX: usize = 128 * 1024;
+/// Long transactions may have this much for each comparison or operation instead.
+const PART_ENVELOPE_BYTES: usize = 64;
 /// The body of a refused HTTP/1 request is read up to this size and time, so that its connection can go on.
 const REFUSED_BODY_BYTES_MAX: usize = 16 * 1024;
 const REFUSED_BODY_TIME_MAX: Duration = Duration::from_millis(100);
@@ -42,7 +44,16 @@ const REFUSED_BODY_TIME_MAX: Duration = Duration::from_millis(100);
 pub(crate) async fn serve(worker: Rc<Worker>, client: Client, request: Request<Incoming>) -> Answer {
     let (wire, outbox) = (Wire::of(&request), client.outbox.clone());
     let checked = refuse_foreign(&worker, wire, &request);
-    let Some(method) = Method::find(wire, request.uri().path()).filter(|_| !client.is_for_metrics) else {
+    let flags = &worker.shared.options.flags;
+    if wire == Wire::Json
+        && !client.has_tls
+        && !client.is_for_metrics
+        && !names_one_of(&flags.hosts, &request)
+    {
+        return plain(&outbox, StatusCode::MISDIRECTED_REQUEST);
+    }
+    let has_methods = !client.is_for_metrics && (wire == Wire::Grpc || !flags.refuses_json);
+    let Some(method) = Method::find(wire, request.uri().path()).filter(|_| has_methods) else {
         return match checked {
             Ok(()) => Box::pin(probes::serve(&worker, &client, request)).await,
             Err(error) => failure(wire, &outbox, error),
@@ -75,6 +86,12 @@ pub(crate) async fn serve(worker: Rc<Worker>, client: Client, request: Request<I
         (Err(error), None) => failure(wire, &outbox, error),
         (Err(error), Some(unread)) => Box::pin(skip_body(unread, failure(wire, &outbox, error))).await,
     }
+}
+
+fn names_one_of(hosts: &[String], request: &Request<Incoming>) -> bool {
+    let authority = request.uri().authority().map(|target| target.as_str());
+    let named = authority.or_else(|| request.headers().get(HOST)?.to_str().ok()).map(host_name);
+    hosts.is_empty() || hosts.iter().any(|host| Some(host.as_str()) == named)
 }
 
 /// hyper closes the connection after a body that was not read, and the client's next request would fail.
@@ -165,7 +182,7 @@ async fn dispatch_other(call: &mut Call, body: Incoming, place: Option<Permit>) 
         Method::HashKv => maintenance::hash_kv(read(call, body, permit).await?, call).await,
         Method::Snapshot => snapshot::snapshot(read(call, body, permit).await?, call).await,
         Method::Downgrade => Err(Error::NO_DOWNGRADE),
-        Method::AuthStatus => Ok(auth::status(read(call, body, permit).await?, call)),
+        Method::AuthStatus => auth::status(read(call, body, permit).await?, call),
         Method::Authenticate => auth::authenticate(read(call, body, permit).await?, call).await,
         Method::AuthEnable => auth::enable(read(call, body, permit).await?, call).await,
         Method::AuthDisable => auth::disable(read(call, body, permit).await?, call).await,
@@ -200,6 +217,9 @@ async fn admit(call: &mut Call) -> Result<Option<Permit>, Error> {
     }
     call.worker.learn_ids(call.deadline).await?;
     let node = &call.worker.node;
+    if call.method.is_for_applications() && has_withdrawn(node) {
+        return Err(Error::new(Code::Unavailable, SECOND_CLUSTER));
+    }
     if call.requires_leader && (node.leadership().leader.is_none() || call.is_cut_off()) {
         return Err(Error::NO_LEADER);
     }
@@ -210,7 +230,10 @@ async fn admit(call: &mut Call) -> Result<Option<Permit>, Error> {
         Access::Public | Access::Identity => Ok(None),
         Access::Operator => {
             call.authorize([call.method.need()])?;
-            call.confirm_token().await?;
+            // A snapshot is needed most when there is no quorum.
+            if !(call.method == Method::Snapshot && call.worker.replaces_etcd()) {
+                call.confirm_token().await?;
+            }
             Ok(Some(call.worker.shared.edge.admission.admit_administration()?))
         }
         Access::Keys => Ok(Some(call.worker.shared.edge.admission.admit()?)),
@@ -218,11 +241,13 @@ async fn admit(call: &mut Call) -> Result<Option<Permit>, Error> {
 }
 
 async fn read<T: Message>(call: &Call, body: Incoming, permit: Option<&Permit>) -> Result<T, Error> {
-    let payload = call.worker.shared.options.limits.value_bytes_max.max(BATCH_BYTES_MAX);
+    let Limits { value_bytes_max, txn_list_max } = call.worker.shared.options.limits;
+    let payload = value_bytes_max.max(BATCH_BYTES_MAX);
+    let envelope = ENVELOPE_BYTES_MAX.max(txn_parts_max(txn_list_max) * PART_ENVELOPE_BYTES);
     let bytes_max = match (call.method.access(), call.wire) {
-        (Access::Keys, Wire::Grpc) => payload + ENVELOPE_BYTES_MAX,
+        (Access::Keys, Wire::Grpc) => payload + envelope,
         // Base64.
-        (Access::Keys, Wire::Json) => payload / 3 * 4 + ENVELOPE_BYTES_MAX,
+        (Access::Keys, Wire::Json) => payload / 3 * 4 + envelope,
         _ if matches!(call.method, Method::RoleGrantPermission | Method::RoleRevokePermission) => {
             2 * ROLE_BYTES_MAX
         }
@@ -242,7 +267,8 @@ async fn read<T: Message>(call: &Call, body: Incoming, permit: Option<&Permit>) 
         Wire::Grpc => bytes[..].into(),
     };
     if call.method == Method::Txn {
-        kv::check_txn_parts(call.wire, &bytes)?;
+        let decoded_bytes = kv::check_txn_parts(call.wire, &bytes, txn_parts_max(txn_list_max))?;
+        permit.map_or(Ok(()), |permit| permit.reserve_body(decoded_bytes))?;
     }
     call.wire.decode(&bytes)
 }

@@ -30,25 +30,12 @@ type Accepted = (TcpStream, Arc<OpenPort>, (OwnedSemaphorePermit, Place));
 pub struct EtcdServer(Arc<Shared>);
 
 impl EtcdServer {
-    /// Must be called in a running actix system, with which the threads end.
-    ///
-    /// # Errors
-    /// If the listener cannot be used.
-    pub fn start(
-        listener: std::net::TcpListener,
-        options: EtcdOptions,
-        edge: Edge,
-        node: &NodeHandle,
-    ) -> io::Result<Self> {
-        let port = Port { tls: options.tls.clone(), ..Port::default() };
-        Self::start_on(vec![(listener, port)], options, edge, node)
-    }
-
-    /// Like [`EtcdServer::start`], for at least one port. All of them share the workers and the limits.
+    /// Must be called in a running actix system, with which the threads end. There is at least one port, and all of them share the
+    /// workers and the limits.
     ///
     /// # Errors
     /// If a listener cannot be used.
-    pub fn start_on(
+    pub fn start(
         ports: Vec<(std::net::TcpListener, Port)>,
         options: EtcdOptions,
         edge: Edge,

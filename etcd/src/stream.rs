@@ -3,7 +3,7 @@
 use std::future::Future;
 use std::time::Duration;
 
-use futures::stream::{unfold, Stream, StreamExt};
+use futures::stream::{unfold, FuturesUnordered, Stream, StreamExt};
 use tokio::time::sleep;
 use tonic::Code;
 use vaultdb_actors::{leader_lost, LagCheck, WorkerHandle, LEADERLESS_MAX};
@@ -26,14 +26,16 @@ pub(crate) fn answer(
     let places =
         if call.method == Method::LeaseKeepAlive { &shared.keepalive_streams } else { &shared.streams };
     let place = places.clone().try_acquire_owned().map_err(|_| Error::TOO_MANY_REQUESTS)?;
-    let state = (messages.boxed_local(), Box::pin(ended(call)), call.take_open(), place);
+    // In such a set, it is polled only after it has been woken, and not for each message.
+    let ended = FuturesUnordered::from_iter([ended(call)]);
+    let state = (messages.boxed_local(), ended, call.take_open(), place);
     // The client then signs in again, and resumes the watches that it still may have. After `INVALID_TOKEN` it would give up all of them.
     let user_resumes = call.method == Method::Watch && call.wire == Wire::Grpc && call.caller.is_user();
     let messages = unfold(state, move |mut state| async move {
         let (messages, ended, open, _) = &mut state;
         let message = tokio::select! {
             biased;
-            error = ended => Some(Err(error)),
+            error = ended.next() => error.map(Err),
             message = messages.next() => message,
         };
         let message = match message {

@@ -61,6 +61,7 @@ pub(crate) struct Client {
     pub(crate) certificate: Option<Rc<ShownCertificate>>,
     /// Whether its port serves only probes and metrics.
     pub(crate) is_for_metrics: bool,
+    pub(crate) has_tls: bool,
     health_calls: Arc<Semaphore>,
     sign_ins: Arc<Semaphore>,
 }
@@ -72,6 +73,7 @@ impl Client {
             outbox: outbox.into(),
             certificate: None,
             is_for_metrics: false,
+            has_tls: false,
             health_calls: Semaphore::new(HEALTH_CALLS_MAX).into(),
             sign_ins: Semaphore::new(SIGN_INS_MAX).into(),
         }

@@ -9,14 +9,18 @@ use rustix::fs::{flock, FlockOperation};
 use rustix::io::Errno;
 use sha2::{Digest, Sha256};
 use vaultdb_kv::backup::Piece;
+use vaultdb_kv::text::hex;
 use vaultdb_kv::users::Users;
 use vaultdb_kv::{Revision, Tokens};
 
 use crate::auth::read_users;
 use crate::bbolt::BoltFile;
-use crate::error::{damaged, refused, Result};
+use crate::error::{damaged, quoted, refused, Result};
 use crate::records;
-use crate::schema::{Position, AUTH, AUTH_ENABLED, COMPACTIONS, CONSISTENT_INDEX, KEYS, META};
+use crate::schema::{
+    decode, Alarm, Position, ALARMS, ALARM_CORRUPT, AUTH, AUTH_ENABLED, COMPACTIONS, CONSISTENT_INDEX, KEYS,
+    LEASES, META, ROLES, STORAGE_VERSION, USERS,
+};
 use crate::section::{read_bytes, Section};
 
 const SECTOR_BYTES: u64 = 512;
@@ -32,6 +36,8 @@ pub struct Database {
     pub is_auth_enabled: bool,
     /// A snapshot ends with its SHA-256. The database in a data directory does not.
     pub has_checksum: bool,
+    /// Whether etcd reads its members from here, which it does from storage version 3.6 on.
+    pub(crate) has_true_members: bool,
     pub(crate) file: BoltFile,
 }
 
@@ -48,6 +54,16 @@ impl Database {
         let has_checksum = file.metadata()?.len() % SECTOR_BYTES == SHA256_BYTES;
         let file = Arc::new(file);
         let file = BoltFile::open(file.clone(), verified_bytes(&file)?)?;
+        let has_true_members = match &file.get(META, STORAGE_VERSION)?.unwrap_or_default()[..] {
+            b"" | b"3.5.0" => false,
+            b"3.6.0" | b"3.7.0" => true,
+            other => {
+                return Err(refused(format!(
+                    "it has etcd's storage version {}, but this release reads up to 3.7: use `vaultdb follow` or a later release",
+                    quoted(other)
+                )));
+            }
+        };
         // A compaction may have removed the last change. An empty store is at revision 1.
         let mut positions = Vec::from_iter(file.last_key(KEYS)?);
         for name in COMPACTIONS {
@@ -59,7 +75,32 @@ impl Database {
         let index = file.get(META, CONSISTENT_INDEX)?.map_or(Ok([0; 8]), |index| index[..].try_into());
         let consistent_index = u64::from_be_bytes(index.map_err(|_| damaged("its log index is malformed"))?);
         let is_auth_enabled = file.get(AUTH, AUTH_ENABLED)?.is_some_and(|flag| flag[..] != [0]);
-        Ok(Self { revision, consistent_index, is_auth_enabled, has_checksum, file })
+        Ok(Self { revision, consistent_index, is_auth_enabled, has_checksum, has_true_members, file })
+    }
+
+    /// Of the keys with their history, the leases, the users and the roles.
+    pub(crate) fn hash(&self) -> Result<String> {
+        let mut hash = Sha256::new();
+        for bucket in [KEYS, LEASES, AUTH, USERS, ROLES] {
+            self.file.scan(bucket, |key, value| {
+                for part in [key, &value] {
+                    hash.update((part.len() as u64).to_be_bytes());
+                    hash.update(part);
+                }
+                Ok(())
+            })?;
+        }
+        Ok(hex(&hash.finalize()))
+    }
+
+    pub(crate) fn refuse_corrupt(&self) -> Result<()> {
+        self.file.scan(ALARMS, |key, _| match decode("an alarm", key)? {
+            Alarm { kind: ALARM_CORRUPT, member_id } => Err(refused(format!(
+                "etcd has raised the alarm CORRUPT for member {member_id:x}: start etcd, replace that member, and run \
+                 `etcdctl alarm disarm`; or restore an earlier snapshot"
+            ))),
+            _ => Ok(()),
+        })
     }
 
     /// The users and roles, and whether authentication is enabled.

@@ -2,19 +2,18 @@
 
 use std::fs::File;
 use std::io;
-use std::path::Path;
-
-use serde::Deserialize;
+use std::path::{Path, PathBuf};
 
 use crate::database::Database;
 use crate::error::{damaged, EtcdDataError, Result};
-use crate::schema::MEMBERS;
-use crate::wal::{self, Identity};
+use crate::members::{Member, Members};
+use crate::wal::{self, numbered_files, Identity};
 
 const DATABASE: &str = "member/snap/db";
 const WAL: &str = "member/wal";
-/// Of all members together, each of which takes about 200.
-const MEMBER_BYTES_MAX: usize = 256 << 10;
+const SNAP: &str = "member/snap";
+/// `etcdutl` restores in this term. The first election of a cluster leaves it.
+const FIRST_TERM: u64 = 1;
 
 pub fn is_data_directory(dir: &Path) -> bool {
     [DATABASE, WAL].iter().any(|part| dir.join(part).exists())
@@ -25,38 +24,77 @@ pub struct DataDirectory {
     /// It is not among the members if it was removed.
     pub member_id: u64,
     pub cluster_id: u64,
-    pub members: Vec<Member>,
     pub database: Database,
+    dir: PathBuf,
+    wal: PathBuf,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
-pub struct Member {
-    pub id: u64,
-    /// Empty if it has never started.
-    #[serde(default)]
-    pub name: String,
-    #[serde(rename = "peerURLs")]
-    pub peer_urls: Vec<String>,
-    #[serde(rename = "isLearner", default)]
-    pub is_learner: bool,
+/// What a node needs besides the data to take a member's place.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Membership {
+    pub members: Vec<Member>,
+    /// The hash of the data, if `etcdutl` has restored them and no cluster has run on them since.
+    pub restored: Option<String>,
 }
 
 impl DataDirectory {
     /// # Errors
     /// Also if an etcd runs on it, or if its log has changes that its database lacks.
     pub fn open(dir: &Path) -> Result<Self> {
+        Self::open_with(dir, None)
+    }
+
+    /// For an etcd with `--wal-dir`. If that has no log, the one in the data directory counts: `etcdutl` restores to there by default.
+    ///
+    /// # Errors
+    /// As [`DataDirectory::open`].
+    pub fn open_with(dir: &Path, wal_dir: Option<&Path>) -> Result<Self> {
+        let has_log =
+            |wal: &&Path| wal.exists() && !numbered_files(wal, ".wal").is_ok_and(|files| files.is_empty());
+        let wal = wal_dir.filter(has_log).map_or_else(|| dir.join(WAL), Path::to_owned);
         let database = File::open(dir.join(DATABASE)).map_err(Into::into).and_then(Database::open);
         let database = database.map_err(in_part(DATABASE))?;
+        let applied = database.consistent_index;
         let Identity { member_id, cluster_id } =
-            wal::check(&dir.join(WAL), database.consistent_index).map_err(in_part(WAL))?;
-        let (mut members, mut bytes) = (Vec::new(), 0);
-        database.file.scan(MEMBERS, |_, json| {
-            bytes += json.len();
-            let member = (bytes <= MEMBER_BYTES_MAX).then(|| serde_json::from_slice(&json).ok()).flatten();
-            members.push(member.ok_or_else(|| damaged("its members are malformed"))?);
-            Ok(())
-        })?;
-        Ok(Self { member_id, cluster_id, members, database })
+            wal::read(&wal, applied, applied).map_err(in_part(WAL))?.identity;
+        Ok(Self { member_id, cluster_id, database, dir: dir.into(), wal })
+    }
+
+    /// # Errors
+    /// Also if etcd has found the data of a member corrupt.
+    pub fn membership(&self) -> Result<Membership> {
+        self.database.refuse_corrupt()?;
+        let applied = self.database.consistent_index;
+        let is_restored = self.read_log(applied)?.snapshots.contains(&(FIRST_TERM, applied));
+        let members = match self.database.has_true_members {
+            true => Members::of_database(&self.database)?,
+            false => self.logged_members()?,
+        };
+        let restored = is_restored.then(|| self.database.hash()).transpose()?;
+        Ok(Membership { members: members.current.into_values().collect(), restored })
+    }
+
+    fn logged_members(&self) -> Result<Members> {
+        let replay = |mut members: Members, log: wal::Log| {
+            log.member_changes.into_values().try_for_each(|change| members.apply(change))?;
+            Ok(members)
+        };
+        // A crash can leave a file that the log does not record.
+        for (term, index, path) in numbered_files(&self.dir.join(SNAP), ".snap")?.into_iter().rev() {
+            let log = self.read_log(index)?;
+            if log.snapshots.contains(&(term, index)) {
+                return replay(Members::of_snap_file(&path).map_err(in_part(SNAP))?, log);
+            }
+        }
+        let log = self.read_log(0)?;
+        match log.snapshots.iter().all(|(_, index)| *index == 0) {
+            true => replay(Members::default(), log),
+            false => Err(damaged("member/snap lacks the *.snap file that its log records")),
+        }
+    }
+
+    fn read_log(&self, after: u64) -> Result<wal::Log> {
+        wal::read(&self.wal, after, self.database.consistent_index).map_err(in_part(WAL))
     }
 }
 

@@ -15,14 +15,18 @@ pub(crate) const USERS: &str = "authUsers";
 pub(crate) const ROLES: &str = "authRoles";
 /// In JSON.
 pub(crate) const MEMBERS: &str = "members";
+/// Each key is an [`Alarm`].
+pub(crate) const ALARMS: &str = "alarm";
 /// A restore fills them, or leaves them empty.
-pub(crate) const OF_THE_CLUSTER: [&str; 4] = [MEMBERS, "members_removed", "cluster", "alarm"];
+pub(crate) const OF_THE_CLUSTER: [&str; 4] = [MEMBERS, "members_removed", "cluster", ALARMS];
 
 pub(crate) const META: &str = "meta";
 /// Of the last log entry that the file contains.
 pub(crate) const CONSISTENT_INDEX: &str = "consistent_index";
 pub(crate) const TERM: &str = "term";
 pub(crate) const VOTERS: &str = "confState";
+/// Such as `3.6.0`. Earlier releases have none.
+pub(crate) const STORAGE_VERSION: &str = "storageVersion";
 /// Each is a [`Position`].
 pub(crate) const COMPACTIONS: [&str; 2] = ["finishedCompactRev", "scheduledCompactRev"];
 
@@ -84,6 +88,17 @@ pub(crate) struct StoredLease {
     #[prost(int64, tag = "3")]
     pub(crate) remaining_s: i64,
 }
+
+/// `etcdserverpb.AlarmMember`.
+#[derive(Message)]
+pub(crate) struct Alarm {
+    #[prost(uint64, tag = "1")]
+    pub(crate) member_id: u64,
+    #[prost(uint64, tag = "2")]
+    pub(crate) kind: u64,
+}
+
+pub(crate) const ALARM_CORRUPT: u64 = 2;
 
 pub(crate) fn decode<M: Message + Default>(what: &str, bytes: impl Buf) -> Result<M> {
     M::decode(bytes).map_err(|_| damaged(format!("{what} is malformed")))

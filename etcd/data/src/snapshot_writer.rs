@@ -94,7 +94,8 @@ impl SnapshotWriter {
             Piece::Credentials(saved) => {
                 let sealed = "etcd's format cannot seal the hashes of passwords: use an admin's token, or --without-credentials";
                 let all = saved.open(None).map_err(unreadable)?.ok_or_else(|| refused(sealed))?;
-                (self.auth, self.tokens) = (Auth::new(all.users().clone(), true), all.counts()[0]);
+                (self.auth, self.tokens) =
+                    (Auth::new(all.users().clone(), saved.were_required()), all.counts()[0]);
             }
             Piece::Leases(leases) => {
                 self.leases.extend(leases.iter().map(|lease| (bits(lease.terms.id), lease.terms.ttl)));

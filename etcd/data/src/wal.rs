@@ -1,7 +1,8 @@
-//! Reads etcd's write-ahead log, to find out whose it is and whether the database has all of its changes.
+//! Reads etcd's write-ahead log, to find out whose it is, how its members have changed, and whether the database has all of its changes.
 //!
 //! etcd acknowledges a write once it is in the log, and commits the database later. Invariant: in doubt, an entry is a change.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader};
 use std::path::{Path, PathBuf};
@@ -66,13 +67,26 @@ struct Entry {
 struct Snapshot {
     #[prost(uint64, tag = "1")]
     index: u64,
+    #[prost(uint64, tag = "2")]
+    term: u64,
 }
 
+pub(crate) struct Log {
+    pub(crate) identity: Identity,
+    /// The term and the index of each.
+    pub(crate) snapshots: BTreeSet<(u64, u64)>,
+    /// By their index. All are committed, since the database has applied them.
+    pub(crate) member_changes: BTreeMap<u64, Bytes>,
+}
+
+/// Reads what follows the index `after`.
+///
 /// # Errors
 /// Also if an entry after `applied` may change the data or the members.
-pub(crate) fn check(dir: &Path, applied: u64) -> Result<Identity> {
+pub(crate) fn read(dir: &Path, after: u64, applied: u64) -> Result<Log> {
     let (mut identity, mut first_change) = (None, None);
-    for path in files_after(dir, applied)? {
+    let (mut snapshots, mut member_changes) = (BTreeSet::new(), BTreeMap::new());
+    for path in files_after(dir, after)? {
         let (mut source, mut checksum) = (BufReader::new(File::open(&path)?), 0);
         while let Some(Record { kind, data, .. }) = read_record(&mut source, &mut checksum)? {
             match kind {
@@ -81,22 +95,32 @@ pub(crate) fn check(dir: &Path, applied: u64) -> Result<Identity> {
                     let entry: Entry = decode("an entry of its log", data)?;
                     // An entry replaces those with the same or a higher index.
                     first_change = first_change.filter(|index| *index < entry.index);
+                    member_changes.split_off(&entry.index);
+                    if entry.index > after && entry.kind != 0 {
+                        member_changes.insert(entry.index, entry.request.clone());
+                    }
                     if entry.index > applied && (entry.kind != 0 || !is_harmless(entry.request)) {
                         first_change.get_or_insert(entry.index);
                     }
                 }
-                SNAPSHOT => match decode::<Snapshot>("a snapshot in its log", data)?.index {
-                    index if index > applied => return Err(ahead(index, applied)),
-                    _ => {}
+                SNAPSHOT => match decode::<Snapshot>("a snapshot in its log", data)? {
+                    Snapshot { index, .. } if index > applied => return Err(ahead(index, applied)),
+                    Snapshot { index, term } => {
+                        snapshots.insert((term, index));
+                    }
                 },
                 _ => {}
             }
         }
     }
-    match first_change {
-        Some(index) => Err(ahead(index, applied)),
-        None => identity.ok_or_else(|| damaged("its log names no member")),
+    if let Some(index) = first_change {
+        return Err(ahead(index, applied));
     }
+    Ok(Log {
+        identity: identity.ok_or_else(|| damaged("its log names no member"))?,
+        snapshots,
+        member_changes,
+    })
 }
 
 fn ahead(index: u64, applied: u64) -> EtcdDataError {
@@ -106,21 +130,28 @@ fn ahead(index: u64, applied: u64) -> EtcdDataError {
     ))
 }
 
-/// From the one that has the next entry on. Their names are `SEQUENCE-FIRST_INDEX.wal`, each with 16 hexadecimal digits.
-fn files_after(dir: &Path, applied: u64) -> Result<Vec<PathBuf>> {
+/// From the one that has this entry on, or else the next entry. Their names are `SEQUENCE-FIRST_INDEX.wal`.
+fn files_after(dir: &Path, index: u64) -> Result<Vec<PathBuf>> {
+    let mut files = numbered_files(dir, ".wal")?;
+    let last_up_to = |index| files.iter().rposition(|(_, first_index, _)| *first_index <= index);
+    match last_up_to(index).or_else(|| last_up_to(index.saturating_add(1))) {
+        Some(first) => Ok(files.drain(first..).map(|(.., path)| path).collect()),
+        None => Err(damaged(format!("no file of its log continues after entry {index}"))),
+    }
+}
+
+/// The files whose names are two hexadecimal numbers with a dash between them, in the order of those.
+pub(crate) fn numbered_files(dir: &Path, suffix: &str) -> Result<Vec<(u64, u64, PathBuf)>> {
+    let parse = |path: PathBuf| {
+        let (first, second) = path.file_name()?.to_str()?.strip_suffix(suffix)?.split_once('-')?;
+        Some((u64::from_str_radix(first, 16).ok()?, u64::from_str_radix(second, 16).ok()?, path))
+    };
     let mut files = Vec::new();
     for entry in fs::read_dir(dir)? {
-        let entry = entry?;
-        let name = entry.file_name();
-        let numbers = name.to_str().and_then(|name| name.strip_suffix(".wal")?.split_once('-'));
-        let first_index = numbers.and_then(|(_, index)| u64::from_str_radix(index, 16).ok());
-        files.extend(first_index.map(|index| (entry.path(), index)));
+        files.extend(parse(entry?.path()));
     }
     files.sort();
-    match files.iter().rposition(|(_, first_index)| first_index.saturating_sub(1) <= applied) {
-        Some(first) => Ok(files.drain(first..).map(|(path, _)| path).collect()),
-        None => Err(damaged(format!("no file of its log continues after entry {applied}"))),
-    }
+    Ok(files)
 }
 
 /// `None` at the end of the file, or of its written part.
@@ -192,7 +223,7 @@ mod tests {
             let name = format!("{sequence:016x}-{first_index:016x}.wal");
             fs::write(dir.path().join(name), Vec::from_iter(framed)).expect("written");
         }
-        check(dir.path(), 5).err().map(|error| error.to_string()).unwrap_or_default()
+        read(dir.path(), 5, 5).err().map(|error| error.to_string()).unwrap_or_default()
     }
 
     #[test]
@@ -203,7 +234,7 @@ mod tests {
         );
         assert_eq!(refusal(&[(0, &[entry(6, PUT)]), (7, &[entry(6, b"")])]), "", "replaced by a new leader");
         let new_member = (ENTRY, Entry { kind: 1, index: 7, request: Bytes::new() }.encode_to_vec());
-        let snapshot = (SNAPSHOT, Snapshot { index: 7 }.encode_to_vec());
+        let snapshot = (SNAPSHOT, Snapshot { index: 7, term: 2 }.encode_to_vec());
         for change in [entry(7, PUT), entry(7, b"\xfa\x7f\x00"), new_member, snapshot] {
             let refused = refusal(&[(0, &[entry(6, b""), change]), (8, &[entry(8, b"")])]);
             assert!(refused.starts_with("entry 7 of etcd's log"), "{refused}");

@@ -8,7 +8,7 @@ use vaultdb_actors::tokens::{self, TokenCheck};
 use vaultdb_actors::users;
 use vaultdb_edge::{audit_name, Caller};
 use vaultdb_kv::users::{UserChange, UserOutcome, ROOT};
-use vaultdb_kv::Principal;
+use vaultdb_kv::{Need, Principal};
 
 use crate::answer::AnswerBody;
 use crate::call::Call;
@@ -28,11 +28,14 @@ const ROOT_IS_MISSING: Error = Error::fixed(Code::FailedPrecondition, "etcdserve
 const ALWAYS_ENABLED: Error =
     Error::fixed(Code::FailedPrecondition, "vaultdb: authentication cannot be disabled in a secure cluster");
 
-pub(crate) fn status(_: AuthStatusRequest, call: &Call) -> AnswerBody {
+pub(crate) fn status(_: AuthStatusRequest, call: &Call) -> Result<AnswerBody, Error> {
+    if call.worker.replaces_etcd() {
+        call.caller.check(&Need::Admin)?;
+    }
     let header = call.worker.header(call.worker.node.revision());
     // etcd counts from 1.
     let auth_revision = users::known(&call.worker.node).revision() + 1;
-    call.reply(&AuthStatusResponse { header, enabled: call.worker.is_auth_enabled(), auth_revision })
+    Ok(call.reply(&AuthStatusResponse { header, enabled: call.worker.is_auth_enabled(), auth_revision }))
 }
 
 pub(crate) async fn enable(_: AuthEnableRequest, call: &Call) -> Result<AnswerBody, Error> {
@@ -58,7 +61,7 @@ pub(crate) async fn disable(_: AuthDisableRequest, call: &Call) -> Result<Answer
 
 async fn switch(is_enabled: bool, call: &Call) -> Result<(), Error> {
     let (outcome, _) =
-        users::change(&call.worker.node, UserChange::SwitchAuth { is_enabled }, call.deadline).await?;
+        users::change(&call.writer(), UserChange::SwitchAuth { is_enabled }, call.deadline).await?;
     (outcome == UserOutcome::Done).then_some(()).ok_or(ROOT_IS_MISSING)
 }
 

@@ -16,6 +16,13 @@ use crate::proto::etcdserverpb::{
 
 const INVALID_URLS: Error = Error::fixed(Code::InvalidArgument, "etcdserver: given member URLs are invalid");
 const URLS_EXIST: Error = Error::fixed(Code::FailedPrecondition, "etcdserver: Peer URLs already exists");
+const UNHEALTHY: Error = Error::fixed(Code::Unavailable, "etcdserver: unhealthy cluster");
+const TOO_FEW_STARTED: Error = Error::fixed(
+    Code::FailedPrecondition,
+    "etcdserver: re-configuration failed due to not enough started members",
+);
+const TOO_MANY_LEARNERS: Error =
+    Error::fixed(Code::FailedPrecondition, "etcdserver: too many learner members in cluster");
 const LEARNER_NOT_READY: Error = Error::fixed(
     Code::FailedPrecondition,
     "etcdserver: can only promote a learner member which is in sync with leader",
@@ -47,6 +54,10 @@ pub(crate) async fn add_member(request: MemberAddRequest, call: &mut Call) -> Re
             Code::FailedPrecondition,
             "a member has joined at this address and moved away: remove it, or use another port",
         ));
+    }
+    let learners = members.iter().filter(|other| other.member.is_learner).count();
+    if is_learner && call.worker.shared.options.flags.learners_max.is_some_and(|max| learners >= max) {
+        return Err(TOO_MANY_LEARNERS);
     }
     call.names = vec![name.clone()];
     let added = EtcdMember { peer_urls: peer_urls.clone(), ..EtcdMember::default() };
@@ -121,6 +132,12 @@ pub(crate) async fn change_member(
             if call.method == Method::MemberPromote && call.worker.replaces_etcd() =>
         {
             Err(LEARNER_NOT_READY)
+        }
+        Err(AdminError::WouldLoseQuorum { reason }) if call.worker.replaces_etcd() => {
+            log::warn!("a member is not removed: {reason}");
+            let has_started_voter =
+                members.iter().any(|other| !other.member.is_learner && !other.member.name.is_empty());
+            Err(if has_started_voter { UNHEALTHY } else { TOO_FEW_STARTED })
         }
         changed => Ok(changed.map(|_| reply_with(members, call))?),
     }

@@ -36,7 +36,7 @@ pub(crate) async fn grant(request: LeaseGrantRequest, call: &mut Call) -> Result
     let terms = terms(call, request.id, request.ttl)?;
     begin_write(call, terms.id).await?;
     let ttl = terms.ttl.seconds().cast_signed();
-    let (id, revision) = leases::grant(&call.worker.node, terms, None, call.deadline).await?;
+    let (id, revision) = leases::grant(&call.writer(), terms, None, call.deadline).await?;
     Ok(call.reply(&LeaseGrantResponse { header: call.worker.header(revision), id: id.get(), ttl }))
 }
 
@@ -53,7 +53,8 @@ pub(crate) async fn time_to_live(request: LeaseTimeToLiveRequest, call: &Call) -
     let describe = async {
         let lease = leases::find(node, lease_id(request.id)?, call.deadline).await?;
         // Among users, etcd tells everybody the time, and the keys only to those who may read all of them.
-        let is_among_users = call.caller.is_user() && leases::is_of_user(node, &lease);
+        let is_among_users =
+            call.caller.is_user() && leases::by_rules(node, |rules| rules.is_shared(&lease.terms));
         if !is_among_users {
             owned_leases::check_reader::<Error>(node, &call.caller, &lease, call.deadline).await?;
         }

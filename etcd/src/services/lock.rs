@@ -64,7 +64,7 @@ pub(super) async fn acquire(
         }
     };
     let outcome =
-        locks::acquire(&call.worker.node, request, (value, permit), give_up).await.map_err(Error::from);
+        locks::acquire(&call.writer(), request, (value, permit), give_up).await.map_err(Error::from);
     if outcome == Err(Error::LEASE_NOT_FOUND) {
         // etcd loses the code in these services.
         return Err(Error { code: Code::Unknown, ..Error::LEASE_NOT_FOUND });

@@ -2,9 +2,9 @@
 
 use futures::stream::TryStreamExt;
 use tonic::Code;
-use vaultdb_actors::{NodeStatus, PageStream, RaftState, STREAMED_LISTINGS_MAX};
+use vaultdb_actors::{etcd_members, Alarms, NodeStatus, PageStream, RaftState, STREAMED_LISTINGS_MAX};
 use vaultdb_kv::backup::encode_record;
-use vaultdb_kv::{Consistency, ListQuery, Revision};
+use vaultdb_kv::{Consistency, ListQuery, Need, Revision};
 
 use crate::answer::AnswerBody;
 use crate::call::Call;
@@ -12,7 +12,7 @@ use crate::error::Error;
 use crate::proto::etcdserverpb::alarm_request::AlarmAction;
 use crate::proto::etcdserverpb::{
     AlarmMember, AlarmRequest, AlarmResponse, AlarmType, DefragmentRequest, DefragmentResponse,
-    HashKvRequest, HashKvResponse, HashRequest, HashResponse, StatusRequest, StatusResponse,
+    DowngradeInfo, HashKvRequest, HashKvResponse, HashRequest, HashResponse, StatusRequest, StatusResponse,
 };
 use crate::services::kv::request::positive;
 
@@ -38,19 +38,36 @@ pub(crate) async fn status(_: StatusRequest, call: &Call) -> Result<AnswerBody, 
         raft_applied_index: cluster.applied,
         errors: no_leader.into_iter().chain(alarms).collect(),
         is_learner: cluster.state == RaftState::Learner,
+        storage_version: CLUSTER_VERSION.into(),
+        db_size_quota: status
+            .quota_bytes
+            .or(quota_bytes(&status))
+            .map_or(0, |bytes| bytes.try_into().unwrap_or(i64::MAX)),
+        downgrade_info: Some(DowngradeInfo::default()),
     }))
 }
 
 pub(crate) async fn alarm(request: AlarmRequest, call: &Call) -> Result<AnswerBody, Error> {
+    if request.action() != AlarmAction::Get && call.worker.replaces_etcd() {
+        call.caller.check(&Need::Operator)?;
+    }
     if request.action() == AlarmAction::Activate {
         return Err(Error::new(Code::Unimplemented, "alarms begin and end with their cause"));
     }
     let status = call.worker.node.status().await;
     let member_id = status.cluster.as_ref().ok_or(Error::NO_LEADER)?.node.id;
-    let wanted = alarms(&status).filter(|alarm| [AlarmType::None, *alarm].contains(&request.alarm()));
+    let mut all = Vec::from_iter(alarms(&status).map(|alarm| (member_id, alarm)));
+    if call.worker.replaces_etcd() {
+        let _permit = call.worker.shared.edge.admission.admit_administration()?;
+        for (id, of_peer) in etcd_members::alarms_of_peers(&call.worker.node).await {
+            all.extend(types(of_peer).map(|alarm| (id, alarm)));
+        }
+        all.sort_unstable();
+    }
+    let wanted = all.into_iter().filter(|(_, alarm)| [AlarmType::None, *alarm].contains(&request.alarm()));
     // The answer to a deactivation lists the alarms that it has ended.
     let wanted = wanted.filter(|_| request.action() == AlarmAction::Get);
-    let alarms = wanted.map(|alarm| AlarmMember { member_id, alarm: alarm.into() }).collect();
+    let alarms = wanted.map(|(member_id, alarm)| AlarmMember { member_id, alarm: alarm.into() }).collect();
     Ok(call.reply(&AlarmResponse { header: call.worker.header(call.worker.node.revision()), alarms }))
 }
 
@@ -69,7 +86,7 @@ pub(crate) async fn hash_kv(request: HashKvRequest, call: &Call) -> Result<Answe
     let store = call.worker.node.status().await.store;
     let header = call.worker.header(if request.revision > 0 { store.revision } else { revision });
     let compact_revision = if store.oldest_revision == 0 { -1 } else { store.oldest_revision.cast_signed() };
-    Ok(call.reply(&HashKvResponse { header, hash, compact_revision }))
+    Ok(call.reply(&HashKvResponse { header, hash, compact_revision, hash_revision: revision.cast_signed() }))
 }
 
 /// CRC-32C of the local keys as a backup encodes them, and their revision.
@@ -86,7 +103,17 @@ async fn hash_at(call: &Call, revision: Option<Revision>) -> Result<(u32, Revisi
 
 pub(super) fn alarms(status: &NodeStatus) -> impl Iterator<Item = AlarmType> {
     let is_full = status.disk.as_ref().is_some_and(|disk| disk.read_only);
-    is_full.then_some(AlarmType::Nospace).into_iter().chain(is_corrupt(status).then_some(AlarmType::Corrupt))
+    types(Alarms { is_full, is_corrupt: is_corrupt(status) })
+}
+
+fn types(Alarms { is_full, is_corrupt }: Alarms) -> impl Iterator<Item = AlarmType> {
+    is_full.then_some(AlarmType::Nospace).into_iter().chain(is_corrupt.then_some(AlarmType::Corrupt))
+}
+
+/// The size of the store at which writes are refused.
+pub(super) fn quota_bytes(status: &NodeStatus) -> Option<u64> {
+    let fitting = status.store.disk_bytes.saturating_add(status.disk_room_bytes?);
+    Some(fitting.min(status.quota_bytes.unwrap_or(u64::MAX)))
 }
 
 pub(super) fn is_corrupt(status: &NodeStatus) -> bool {

@@ -2,6 +2,7 @@
 
 use std::io::{self, Write};
 use std::pin::pin;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures::stream::{iter, once, poll_fn, Stream, StreamExt, TryStreamExt};
@@ -12,8 +13,9 @@ use tonic::Code;
 use vaultdb_actors::{users, Backup, Padding};
 use vaultdb_etcd_data::{Auth, SnapshotWriter};
 use vaultdb_kv::backup::BackupFormat;
-use vaultdb_kv::{Consistency, Need};
+use vaultdb_kv::{Consistency, Need, ReadError};
 
+use super::maintenance::CLUSTER_VERSION;
 use crate::answer::AnswerBody;
 use crate::call::Call;
 use crate::error::Error;
@@ -26,6 +28,8 @@ const MESSAGE_BYTES: usize = 64 * 1024;
 const MESSAGES_MAX: usize = 16;
 /// The temporary file may take this part of the disk space that is left for writes.
 const ROOM_DIVISOR: u64 = 2;
+/// Longer than an election.
+const QUORUM_WAIT_MAX: Duration = Duration::from_secs(3);
 
 pub(crate) async fn snapshot(_: SnapshotRequest, call: &Call) -> Result<AnswerBody, Error> {
     let blocks = match call.worker.shared.options.snapshots_in_etcd_format {
@@ -36,16 +40,34 @@ pub(crate) async fn snapshot(_: SnapshotRequest, call: &Call) -> Result<AnswerBo
         iter(Vec::from_iter(block.chunks(MESSAGE_BYTES).map(|blob| Ok(block.slice_ref(blob)))))
     });
     let (wire, outbox) = (call.wire, call.client.outbox.clone());
-    let message = move |blob| outbox.add(wire.encode_streamed(&SnapshotResponse { blob }), None);
+    let message = move |blob| {
+        outbox.add(wire.encode_streamed(&SnapshotResponse { blob, version: CLUSTER_VERSION.into() }), None)
+    };
     stream::answer(call, blobs.try_flatten().map_ok(message))
 }
 
 async fn backup(call: &Call, padding: Padding) -> Result<impl Stream<Item = Result<Bytes, Error>>, Error> {
     let (node, timeout) = (&call.worker.node, call.worker.shared.options.request_timeout);
-    let backup = Backup::begin(node, Consistency::Linearizable.into(), call.deadline).await?;
+    let backup = Backup::begin(node, consistency(call).await.into(), call.deadline).await?;
     // Its clients cannot ask for a format, so they keep the one with which this port began.
     let blocks = backup.stream(node, BackupFormat::V2, timeout, padding)?;
     Ok(blocks.map_err(|error| Error::new(Code::Unavailable, error)))
+}
+
+/// In etcd's place, a node without a quorum gives what it has, as etcd does.
+async fn consistency(call: &Call) -> Consistency {
+    if !call.worker.replaces_etcd() {
+        return Consistency::Linearizable;
+    }
+    let now = Instant::now();
+    let until = now + QUORUM_WAIT_MAX.min(call.deadline.saturating_duration_since(now) / 2);
+    match call.worker.node.freshen_locally(Consistency::Linearizable.into(), until).await {
+        Err(ReadError::NoLeader) => {
+            log::warn!("saving a snapshot without a quorum: it may lack the last writes, so compare the revisions of all members");
+            Consistency::Stale
+        }
+        _ => Consistency::Linearizable,
+    }
 }
 
 /// The first message follows once the whole backup is sorted.

@@ -97,7 +97,7 @@ pub(super) async fn change(change: UserChange, call: &mut Call) -> Result<Option
     if user_rules::risks_lockout(&call.caller, &change) {
         return Err(Error::INVALID_MANAGEMENT);
     }
-    let (outcome, revision) = users::change(&call.worker.node, change, call.deadline).await?;
+    let (outcome, revision) = users::change(&call.writer(), change, call.deadline).await?;
     refusal(outcome).map_or(Ok(call.worker.header(revision)), Err)
 }
 

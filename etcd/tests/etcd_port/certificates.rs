@@ -13,7 +13,7 @@ use crate::server::{run, until, Server, SOON};
 
 fn run_with(level: ClientCertGrants, rate_limit: Option<u32>, test: impl AsyncFnOnce(&Server, &ClientCa)) {
     let authority = ClientCa::default();
-    let rules = CertificateRules { trust: authority.trust.clone(), grants: level };
+    let rules = CertificateRules::optional(authority.trust.clone(), level);
     run(
         |plan| (plan.secure, plan.certificates, plan.rate_limit) = (true, Some(rules), rate_limit),
         async |server| test(server, &authority).await,
@@ -123,7 +123,7 @@ fn open_connections_and_watches_lose_their_access() {
 #[test]
 fn a_connection_is_closed_before_its_certificate_expires() {
     let authority = ClientCa::default();
-    let rules = Some(CertificateRules { trust: authority.trust.clone(), grants: All });
+    let rules = Some(CertificateRules::optional(authority.trust.clone(), All));
     run(
         |plan| (plan.secure, plan.certificates, plan.options.stall_timeout) = (true, rules, SOON),
         async |server| {

@@ -12,7 +12,7 @@ use tokio::time::{sleep, timeout};
 use vaultdb_actors::{HealthOptions, NodeInfo, Options, System};
 use vaultdb_client::tls::provider;
 use vaultdb_edge::{Admission, AuditLog, BrowserGuard, CertificateRules, Edge, RateLimits};
-use vaultdb_etcd::{EtcdOptions, EtcdServer};
+use vaultdb_etcd::{EtcdOptions, EtcdServer, Port};
 use vaultdb_kit::fake_node::FakeNode;
 use vaultdb_kv::access::{token_hash, token_text};
 use vaultdb_kv::{ClusterSecrets, Command, Grants, Key, Limits, Token};
@@ -45,6 +45,7 @@ pub struct Server {
 
 pub fn run(change: impl FnOnce(&mut Plan), test: impl AsyncFnOnce(&Server)) {
     let options = EtcdOptions {
+        flags: Default::default(),
         advertised: "node0:2379".into(),
         tls: None,
         workers: 2,
@@ -128,13 +129,16 @@ impl Server {
             rate_limits: RateLimits::new(plan.rate_limit).into(),
             browser_guard: BrowserGuard::new(&[]).into(),
             audit_log: AuditLog::start("node0", Some(audit_file.path()), true).unwrap().into(),
+            callers: Default::default(),
             etcd_calls: Arc::default(),
             certificates: plan.certificates,
         };
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let (address, options) =
             (listener.local_addr().unwrap(), EtcdOptions { tls: server_tls, ..plan.options });
-        let etcd = EtcdServer::start(listener, options, edge.clone(), &system.handle()).unwrap();
+        let port = Port { tls: options.tls.clone(), ..Port::default() };
+        let etcd =
+            EtcdServer::start(vec![(listener, port)], options, edge.clone(), &system.handle()).unwrap();
         Self { address, tls, authority, fake, edge, etcd, audit_file, system }
     }
 

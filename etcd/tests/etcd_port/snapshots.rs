@@ -17,7 +17,7 @@ use crate::users::admin;
 
 async fn save(client: &Client) -> Result<NamedTempFile, Status> {
     let (mut blobs, mut bytes) = (client.stream("Maintenance/Snapshot", vec![()]).await?, Vec::new());
-    while let Some(SnapshotResponse { blob }) = blobs.message().await? {
+    while let Some(SnapshotResponse { blob, .. }) = blobs.message().await? {
         bytes.extend(blob);
     }
     assert_eq!(bytes.len() % 512, 32);

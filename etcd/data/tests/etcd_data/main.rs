@@ -38,6 +38,7 @@ fn backup(records: &[Record]) -> Vec<u8> {
         created_ms: 0,
         mark: None,
         omitted: None,
+        quotas: Default::default(),
     };
     let ((mut encoder, beginning), mut block) =
         (BackupEncoder::begin(&header, BackupFormat::V2, false), Vec::new());
@@ -62,7 +63,7 @@ fn a_stopped_etcd_is_read_as_etcdctl_showed_it() {
     let dir = tempdir().unwrap();
     let etcd = open_patched(dir.path(), &[]).unwrap();
     let (id, peer_urls) = (0x8e9e_05c5_2164_694d, vec!["http://localhost:2380".into()]);
-    assert_eq!(etcd.members, [Member { id, name: "one".into(), peer_urls, is_learner: false }]);
+    assert_eq!(etcd.membership().unwrap().members, [Member { id, peer_urls, is_learner: false }]);
     assert_eq!((etcd.member_id, etcd.cluster_id), (id, 14_841_639_068_965_178_418));
     let database = &etcd.database;
     assert_eq!((database.revision, database.is_auth_enabled), (13, true));

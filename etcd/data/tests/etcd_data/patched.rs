@@ -24,7 +24,8 @@ pub fn open_patched(dir: &Path, patches: &[u8]) -> Result<DataDirectory, EtcdDat
         fs::create_dir_all(dir.join(folder))?;
         fs::write(dir.join(folder).join(name), bytes)?;
     }
-    DataDirectory::open(dir)
+    let opened = DataDirectory::open(dir)?;
+    opened.membership().map(|_| opened)
 }
 
 /// Panics if the result is nothing that a store could have.

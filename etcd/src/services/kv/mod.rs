@@ -7,6 +7,7 @@ pub(super) mod request;
 pub(super) mod response;
 mod txn_parts;
 
+use prost::Message;
 use vaultdb_actors::{
     clean_history, leases, transact, RangePages, Transacted, TxnOptions, SMALL_ANSWER_BYTES,
 };
@@ -66,6 +67,7 @@ async fn read(range: RangeRequest, call: &mut Call) -> Result<Read, Error> {
 }
 
 pub(crate) async fn put(put: PutRequest, call: &mut Call) -> Result<AnswerBody, Error> {
+    check_write_size(call, put.encoded_len())?;
     let (key, value) = match request::put(put)? {
         Operation::Set { key, value: Some(value), lease: Attach::To(None), with_before: false } => {
             (key, value)
@@ -81,29 +83,46 @@ pub(crate) async fn put(put: PutRequest, call: &mut Call) -> Result<AnswerBody, 
     let pairs = vec![(key, value)];
     call.worker.shared.options.limits.check_pairs(&pairs)?;
     call.confirm_token().await?;
-    let committed = call.worker.node.submit(Command::Set { pairs }, call.deadline).await?;
+    let committed = call.writer().submit(Command::Set { pairs }, call.deadline).await?;
     Ok(call.reply(&response::put(call.worker.header(committed.applied.revision), None)))
 }
 
 pub(crate) async fn delete_range(delete: DeleteRangeRequest, call: &mut Call) -> Result<AnswerBody, Error> {
+    check_write_size(call, delete.encoded_len())?;
     run_one(call, request::delete_range(delete)?, false).await
 }
 
 pub(crate) async fn txn(txn: TxnRequest, call: &mut Call) -> Result<AnswerBody, Error> {
     let is_serializable = request::is_serializable(&txn);
-    let Transacted { revision, answer, reservation } = run(call, request::txn(txn)?, is_serializable).await?;
+    let fits = check_write_size(call, txn.encoded_len());
+    let txn = request::txn_within(txn, call.worker.shared.options.limits.txn_list_max)?;
+    if !txn.is_read_only() {
+        fits?;
+    }
+    let Transacted { revision, answer, reservation } = run(call, txn, is_serializable).await?;
     let header = call.worker.header(revision);
     Ok(call.reply_with(reservation, move || response::txn(header, answer)).await)
 }
 
 pub(crate) async fn compact(request: CompactionRequest, call: &Call) -> Result<AnswerBody, Error> {
     let oldest = u64::try_from(request.revision).map_err(|_| Error::COMPACTED)?;
-    let revision = vaultdb_actors::compact(&call.worker.node, oldest, call.deadline).await?;
+    let revision = vaultdb_actors::compact(&call.writer(), oldest, call.deadline).await?;
     if request.physical {
         // Other errors would say that nothing was compacted.
         clean_history(&call.worker.node, oldest, call.deadline).await.map_err(|_| Error::TIMED_OUT)?;
     }
     Ok(call.reply(&CompactionResponse { header: call.worker.header(revision) }))
+}
+
+fn check_write_size(call: &Call, bytes: usize) -> Result<(), Error> {
+    call.worker
+        .shared
+        .options
+        .flags
+        .write_bytes_max
+        .is_none_or(|max| bytes <= max)
+        .then_some(())
+        .ok_or(Error::TOO_LARGE)
 }
 
 async fn run_one(call: &mut Call, operation: Operation, is_serializable: bool) -> Result<AnswerBody, Error> {
@@ -120,13 +139,14 @@ async fn reply_to_one(call: &Call, done: Transacted) -> AnswerBody {
         OpAnswer::Deleted { count, before } => {
             call.reply_with(reservation, move || response::delete_range(header, count, before)).await
         }
+        OpAnswer::Incremented { .. } => unreachable!("no request of etcd increments"),
         OpAnswer::Txn(answer) => call.reply_with(reservation, move || response::txn(header, answer)).await,
     }
 }
 
 pub(super) async fn run(call: &mut Call, txn: Txn, is_serializable: bool) -> Result<Transacted, Error> {
     let options = prepare(call, &txn, is_serializable).await?;
-    Ok(transact(&call.worker.node, txn, options, call.scan_deadline()).await?)
+    Ok(transact(&call.writer(), txn, options, call.scan_deadline()).await?)
 }
 
 /// Checks the client's access.

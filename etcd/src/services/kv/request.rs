@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use tonic::Code;
-use vaultdb_kv::limits::{KEY_BYTES_MAX, TXN_LIST_MAX};
+use vaultdb_kv::limits::KEY_BYTES_MAX;
 use vaultdb_kv::transaction::{Attach, Compare, Detail, Get, Operand, Operation, Relation, SortBy, Txn};
 use vaultdb_kv::{Key, KeyBounds, KeySet, LeaseId, Revision};
 
@@ -99,12 +99,8 @@ pub(super) fn delete_range(delete: DeleteRangeRequest) -> Result<Operation, Erro
     Ok(Operation::Delete { keys: key_set(delete.key, &delete.range_end)?, with_before: delete.prev_kv })
 }
 
-pub(super) fn txn(txn: TxnRequest) -> Result<Txn, Error> {
-    txn_within(txn, TXN_LIST_MAX)
-}
-
 /// The node checks the lengths, too. But if a list is too long and has an invalid operation, etcd reports the length.
-fn txn_within(txn: TxnRequest, items_max: usize) -> Result<Txn, Error> {
+pub(super) fn txn_within(txn: TxnRequest, items_max: usize) -> Result<Txn, Error> {
     let longest = txn.compare.len().max(txn.success.len()).max(txn.failure.len());
     let items_left = items_max.checked_sub(longest).ok_or(Error::TOO_MANY_OPERATIONS)?;
     let operation = |request| operation(request, items_left);

@@ -51,6 +51,7 @@ fn operation((revision, answer): (Revision, OpAnswer)) -> ResponseOp {
         OpAnswer::Deleted { count, before } => {
             Response::ResponseDeleteRange(delete_range(header, count, before))
         }
+        OpAnswer::Incremented { .. } => unreachable!("no request of etcd increments"),
         OpAnswer::Txn(nested) => Response::ResponseTxn(txn(Some(ResponseHeader::default()), nested)),
     };
     ResponseOp { response: Some(response) }

@@ -8,10 +8,10 @@ use vaultdb_actors::process_stats::{LinuxStats, SystemStats};
 use vaultdb_actors::{
     watch_stats, ClusterStatus, NodeStatus, RaftState, Stage, TransferDirection, WriteTimes,
 };
-use vaultdb_edge::exposition::Page;
+use vaultdb_edge::exposition::{write_backup, Page};
 
 use crate::method::{Method, METHODS};
-use crate::services::maintenance::{CLUSTER_VERSION, SERVER_VERSION};
+use crate::services::maintenance::{quota_bytes, CLUSTER_VERSION, SERVER_VERSION};
 use crate::traffic::CODES;
 use crate::worker::{Shared, Worker};
 
@@ -45,6 +45,9 @@ pub(super) async fn page(worker: &Worker) -> String {
         write_raft(&mut page, cluster);
         write_peers(&mut page, cluster);
         write_store(&mut page, &status);
+    }
+    if let Some(backup) = status.backup.as_ref().filter(|_| worker.replaces_etcd()) {
+        write_backup(&mut page, backup);
     }
     if let Some(times) = &status.write_times {
         write_disk_times(&mut page, times);
@@ -126,9 +129,8 @@ fn write_store(page: &mut Page, status: &NodeStatus) {
     page.gauge("etcd_mvcc_db_total_size_in_bytes", "Bytes of the local store on disk.", size);
     let help = "The same, because there is nothing to defragment.";
     page.gauge("etcd_mvcc_db_total_size_in_use_in_bytes", help, size);
-    if let Some(room) = status.disk_room_bytes {
+    if let Some(limit) = quota_bytes(status) {
         let help = "Size of the store at which writes are refused.";
-        let limit = size.saturating_add(room).min(status.quota_bytes.unwrap_or(u64::MAX));
         page.gauge("etcd_server_quota_backend_bytes", help, limit);
     }
     page.counter("etcd_mvcc_put_total", "Keys that the local store has set.", store.sets);

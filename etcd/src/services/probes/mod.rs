@@ -13,7 +13,7 @@ use hyper::{HeaderMap, Method, Request, StatusCode};
 use serde_json::json;
 use tonic::Code;
 use vaultdb_actors::tokens::TokenCheck;
-use vaultdb_actors::{is_second_cluster, serves_reads, SECOND_CLUSTER};
+use vaultdb_actors::{serves_reads, start_obstacle};
 use vaultdb_edge::{exposition, AuditEntry, Caller};
 use vaultdb_kv::{Consistency, Need};
 
@@ -28,6 +28,9 @@ use crate::worker::{Client, Worker};
 
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(1);
 const METRICS: &str = "/metrics";
+const OTHER_PORT: &str =
+    "this port serves etcd's API: for VaultDB's commands and dashboard, start the node with \
+                          VAULTDB_HADDR=localhost:11000, and use that address";
 
 /// Whether the path reveals nothing and changes nothing, so that it may be asked under any host name.
 pub(crate) fn is_public(path: &str) -> bool {
@@ -68,14 +71,23 @@ pub(crate) async fn serve(worker: &Rc<Worker>, client: &Client, request: Request
                 let (status, lines) = probe.run(&worker.node).await;
                 text(outbox, status, PLAIN_TEXT, lines)
             }
+            None if worker.replaces_etcd()
+                && (matches!(path, "/" | "/status") || path.starts_with("/v1/")) =>
+            {
+                document(
+                    outbox,
+                    StatusCode::NOT_FOUND,
+                    &json!({ "code": "no_such_route", "detail": OTHER_PORT }),
+                )
+            }
             None => plain(outbox, StatusCode::NOT_FOUND),
         },
     }
 }
 
 async fn check(worker: &Worker, query: &str) -> Result<(), String> {
-    if is_second_cluster(&worker.node) {
-        return Err(SECOND_CLUSTER.into());
+    if let Some(obstacle) = start_obstacle(&worker.node) {
+        return Err(obstacle);
     }
     let has = |name, wanted| values(query, name).any(|value| value == wanted);
     if let Some(alarm) =

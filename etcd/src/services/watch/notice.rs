@@ -23,6 +23,8 @@ const FRAGMENT_BYTES_MAX: usize = 1536 * 1024;
 const EVENTS_TAG: u32 = 11;
 /// What a message has besides its events, generously.
 const ENVELOPE_BYTES: usize = 256;
+/// To encode a larger event for gRPC is mostly to copy its values, which a shared encoding would not save.
+const SHARED_BYTES_MAX: usize = 1_024;
 
 /// How a watch wants its events.
 #[derive(Clone, Copy, Default)]
@@ -97,7 +99,8 @@ impl Notice {
     fn first_message(&self, wire: Wire, events: &[Arc<WatchEvent>]) -> (usize, usize) {
         let (Format { with_before, in_fragments }, mut binary_bytes, mut bytes) = (self.format, 0, 0);
         for (count, change) in events.iter().enumerate() {
-            binary_bytes += binary_size(change, with_before);
+            binary_bytes += shared_binary(change, with_before)
+                .map_or_else(|| binary_size(change, with_before), Bytes::len);
             if in_fragments && count > 0 && binary_bytes > FRAGMENT_BYTES_MAX {
                 return (count, bytes);
             }
@@ -123,7 +126,6 @@ pub(super) fn open(
     pieces::open(wire, response, "events", events_bytes, out)
 }
 
-/// JSON is encoded once for all watchers. For gRPC, encoding is one copy of the values, as taking a shared encoding would be.
 pub(super) fn push_events(
     wire: Wire,
     events: &[Arc<WatchEvent>],
@@ -133,7 +135,10 @@ pub(super) fn push_events(
 ) {
     for (index, change) in events.iter().enumerate() {
         match wire {
-            Wire::Grpc => message::encode(EVENTS_TAG, &event(change, format.with_before), out),
+            Wire::Grpc => match shared_binary(change, format.with_before) {
+                Some(encoded) => out.extend_from_slice(encoded),
+                None => message::encode(EVENTS_TAG, &event(change, format.with_before), out),
+            },
             Wire::Json => {
                 out.extend((index > 0 || !are_first).then_some(b','));
                 out.extend_from_slice(change.encoded(format.with_before, json));
@@ -152,6 +157,17 @@ pub(super) fn close(wire: Wire, out: &mut Vec<u8>) {
 /// In a gRPC message.
 pub(super) fn binary_size(change: &KeyEvent, with_before: bool) -> usize {
     message::encoded_len(EVENTS_TAG, &event(change, with_before))
+}
+
+/// Encodes a small event once for all watchers.
+fn shared_binary(change: &WatchEvent, with_before: bool) -> Option<&Bytes> {
+    let encode = |change: &KeyEvent, with_before| {
+        let event = event(change, with_before);
+        let mut encoded = Vec::with_capacity(message::encoded_len(EVENTS_TAG, &event));
+        message::encode(EVENTS_TAG, &event, &mut encoded);
+        encoded.into()
+    };
+    (change.bytes() <= SHARED_BYTES_MAX).then(|| change.encoded_binary(with_before, encode))
 }
 
 fn json(change: &KeyEvent, with_before: bool) -> Bytes {
