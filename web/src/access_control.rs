@@ -53,12 +53,12 @@ impl From<Denied> for Problem {
 
 /// Not identified yet.
 pub(crate) fn caller_of(worker: &Worker, http: &HttpRequest) -> Caller {
-    match worker.shared.options.security {
-        Some(_) => {
+    match worker.has_users() {
+        true => {
             let header = |name| http.headers().get(name).map(HeaderValue::as_bytes);
             Caller::with_token(bearer(http.headers())).or_certificate(http.extensions().get(), header)
         }
-        None => Caller::trusted(),
+        false => Caller::trusted(),
     }
 }
 
@@ -116,10 +116,13 @@ pub(crate) fn authorize(
     access: Access,
     raw_key: &str,
 ) -> Result<(), Problem> {
-    if caller.is_trusted() || is_public(worker, access) {
+    if is_public(worker, access) {
         return Ok(());
     }
     caller.admit(&worker.shared.edge.rate_limits)?;
+    if caller.is_trusted() {
+        return Ok(());
+    }
     Ok(match access {
         Access::Public | Access::Identity | Access::KeysOfRequest | Access::AdminOrOwn => {
             caller.check(&Need::Identity)

@@ -59,6 +59,9 @@ impl<'a> Audited<'a> {
             | Route::Kv
             | Route::List
             | Route::Txn
+            | Route::Incr
+            | Route::Copy
+            | Route::Move
             | Route::Leases
             | Route::Lease
             | Route::Lock => is_change && self.log.has_writes(),
@@ -72,6 +75,7 @@ impl<'a> Audited<'a> {
             | Route::Follow
             | Route::FollowPromote
             | Route::Config
+            | Route::Quotas
             | Route::Faults
             | Route::Fault
             | Route::Tokens
@@ -91,6 +95,8 @@ impl<'a> Audited<'a> {
             Route::Diff
             | Route::History
             | Route::Usage
+            | Route::Log
+            | Route::Search
             | Route::KeepAlive
             | Route::Writes
             | Route::Watch

@@ -13,7 +13,7 @@ use crate::worker::Shared;
 /// 421 `wrong_host` for a name that another site may own, 403 `forbidden` for a page of another origin.
 pub(crate) fn refuse_foreign(shared: &Shared, route: Route, http: &HttpRequest) -> Result<(), Problem> {
     let authority = http.uri().authority().map(|target| target.as_str());
-    let any_name = shared.options.security.is_some() || matches!(route, Route::Livez | Route::Readyz);
+    let any_name = shared.options.tls.is_some() || matches!(route, Route::Livez | Route::Readyz);
     let values = |name| http.headers().get_all(name).map(HeaderValue::as_bytes);
     let checked = shared.edge.browser_guard.check(authority, values, any_name);
     checked

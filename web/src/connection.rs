@@ -59,11 +59,11 @@ impl Connection {
         let (options, client) = (&shared.options, stream.peer_addr()?);
         let place = shared.connection_limit.admit(client.ip())?;
         let socket = Socket::new(stream, options.stall_timeout, options.tcp_user_timeout);
-        let (stream, certificate): (Box<dyn Transport>, _) = match &options.security {
+        let (stream, certificate): (Box<dyn Transport>, _) = match &options.tls {
             None => (Box::new(socket), None),
-            Some(security) => {
+            Some(tls) => {
                 let (versions, rules) = ([&TLS13], shared.edge.certificates.as_ref());
-                let handshake = accept_client(socket, &security.tls, &versions, rules);
+                let handshake = accept_client(socket, tls, &versions, rules);
                 let handshake = unless_expired(place.spare().cloned(), handshake);
                 let (stream, certificate) = tokio::select! {
                     () = shared.stop.wait() => return Err(io::ErrorKind::ConnectionAborted.into()),

@@ -32,6 +32,7 @@ use actix_web::dev::{self, fn_service, AppConfig, Server, ServiceRequest, Servic
 use actix_web::rt::net::TcpStream;
 use actix_web::App;
 use futures::FutureExt;
+use vaultdb_actors::fairness::ClientConnection;
 use vaultdb_actors::{connections_max, NodeHandle, Spare};
 use vaultdb_edge::{raise_backlog, Edge, ShownCertificate, StopSignal};
 
@@ -114,9 +115,12 @@ fn serve_connections(
     let head_timeout = shared.options.request_head_timeout;
     let http =
         http_service(shared.stop.clone(), &shared.options, move |request| Rc::clone(&router).serve(request));
+    let (callers, own_address) = (shared.edge.callers.clone(), shared.own_address);
     let http = apply_fn_factory(http, move |connection: Connection, http: &_| {
         let (client, spare) = (connection.client(), connection.spare());
-        unless_expired(spare, connection.pipeline().run(http.call((connection, client)), head_timeout))
+        let requests = connection.pipeline().run(http.call((connection, client)), head_timeout);
+        ClientConnection::new(callers.clone(), client.unwrap_or(own_address).ip())
+            .serve(unless_expired(spare, requests))
     });
     let open = fn_service(move |stream: TcpStream| {
         let shared = Arc::clone(&shared);

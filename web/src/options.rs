@@ -11,7 +11,6 @@ use vaultdb_kv::{ClusterSecrets, Consistency, Limits};
 /// What a node of a secure cluster needs to serve clients.
 #[derive(Debug, Clone)]
 pub struct WebSecurity {
-    pub tls: Arc<ServerConfig>,
     /// Given to nodes that join.
     pub cluster_secrets: Arc<ClusterSecrets>,
     /// By which they recognise the cluster: see [`vaultdb_kv::JoinToken`].
@@ -24,7 +23,8 @@ pub struct WebSecurity {
 pub struct WebOptions {
     /// Sent as `Vault-Node`. Must pass [`vaultdb_kv::member::check_node_name`].
     pub node_name: String,
-    /// Without it, there is neither TLS nor a need for tokens.
+    pub tls: Option<Arc<ServerConfig>>,
+    /// Without it, there are no tokens. A node in etcd's place has users all the same.
     pub security: Option<WebSecurity>,
     /// For requests to other members.
     pub client: Client,
@@ -63,6 +63,7 @@ impl WebOptions {
     pub fn new(node_name: impl Into<String>) -> Self {
         Self {
             node_name: node_name.into(),
+            tls: None,
             security: None,
             client: Client::new(Default::default(), Default::default()),
             metrics_public: false,

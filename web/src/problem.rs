@@ -35,6 +35,9 @@ pub(crate) enum Code {
     WouldLoseQuorum,
     Locked,
     Following,
+    OverQuota,
+    NotAnInteger,
+    Overflow,
     CursorExpired,
     Compacted,
     PreconditionFailed,
@@ -62,7 +65,7 @@ pub(crate) enum Code {
 }
 
 /// Status, name and title of each code, in the order of [`Code`]. A code has one title (RFC 9457, section 3.1.3).
-pub(crate) const CODES: [(Code, u16, &str, &str); 46] = [
+pub(crate) const CODES: [(Code, u16, &str, &str); 49] = [
     (Code::InvalidJson, 400, "invalid_json", "The body is not the expected JSON"),
     (Code::InvalidKey, 400, "invalid_key", "The key is malformed"),
     (Code::InvalidParameter, 400, "invalid_parameter", "A parameter is malformed or not supported"),
@@ -85,6 +88,9 @@ pub(crate) const CODES: [(Code, u16, &str, &str); 46] = [
     (Code::WouldLoseQuorum, 409, "would_lose_quorum", "The cluster would lose its quorum"),
     (Code::Locked, 409, "locked", "Another client holds the lock"),
     (Code::Following, 409, "following", "The cluster is a read-only copy of another one"),
+    (Code::OverQuota, 409, "over_quota", "The write would exceed a quota"),
+    (Code::NotAnInteger, 409, "not_an_integer", "The value is not an integer"),
+    (Code::Overflow, 409, "overflow", "The counter would overflow"),
     (Code::CursorExpired, 410, "cursor_expired", "The cursor has expired"),
     (Code::Compacted, 410, "compacted", "The revision is no longer in the history"),
     (Code::PreconditionFailed, 412, "precondition_failed", "The precondition does not hold"),
@@ -296,7 +302,12 @@ impl From<Refusal> for Problem {
             Refusal::KeyNotFound => (Code::KeyNotFound, None),
             Refusal::TooManyKeys | Refusal::AnswerTooLarge => (Code::BatchTooLarge, None),
             Refusal::LeaseNotFound => (Code::LeaseNotFound, None),
-            Refusal::NoHistory | Refusal::LeaseExists | Refusal::TooManyLeases => (Code::Conflict, None),
+            Refusal::NoHistory | Refusal::LeaseExists | Refusal::TooManyLeases | Refusal::TooManyQuotas => {
+                (Code::Conflict, None)
+            }
+            Refusal::NotAnInteger => (Code::NotAnInteger, None),
+            Refusal::Overflow => (Code::Overflow, None),
+            Refusal::Denied => (Code::Forbidden, None),
             Refusal::Following => (Code::Following, None),
             Refusal::NotCopied => (Code::SourceUnavailable, None),
         };
@@ -312,6 +323,8 @@ impl From<WriteError> for Problem {
             WriteError::Unavailable => (Code::Starting, None),
             WriteError::OutOfSpace(shortage) => (Code::OutOfSpace, Some(shortage.needed_bytes)),
             WriteError::Refused { .. } => (Code::Conflict, None),
+            WriteError::OverQuota(_) => (Code::OverQuota, None),
+            WriteError::Denied => (Code::Forbidden, None),
             WriteError::Following { .. } => (Code::Following, None),
             WriteError::Unknown { .. } => (Code::OutcomeUnknown, None),
         };

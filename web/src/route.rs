@@ -19,6 +19,11 @@ pub(crate) enum Route {
     History,
     Usage,
     Undo,
+    Log,
+    Search,
+    Incr,
+    Copy,
+    Move,
     Compact,
     Leases,
     Lease,
@@ -34,6 +39,7 @@ pub(crate) enum Route {
     Follow,
     FollowPromote,
     Config,
+    Quotas,
     Faults,
     Fault,
     Livez,
@@ -91,7 +97,7 @@ pub(crate) enum Access {
 type Methods = &'static [(Verb, Access)];
 
 /// Path of each route and its methods, in the order of [`Route`]. `HEAD` is allowed where `GET` is.
-pub(crate) const ROUTES: [(Route, &str, Methods); 51] = [
+pub(crate) const ROUTES: [(Route, &str, Methods); 57] = [
     (Route::Keys, "/key", &[(Verb::Post, Access::KeysOfRequest)]),
     (Route::Key, "/key/{key}", &[(Verb::Get, Access::ReadKey), (Verb::Delete, Access::WriteKey)]),
     (
@@ -108,6 +114,11 @@ pub(crate) const ROUTES: [(Route, &str, Methods); 51] = [
     (Route::History, "/v1/history", &[(Verb::Get, Access::KeysOfRequest)]),
     (Route::Usage, "/v1/usage", &[(Verb::Get, Access::KeysOfRequest)]),
     (Route::Undo, "/v1/undo", &[(Verb::Post, Access::KeysOfRequest)]),
+    (Route::Log, "/v1/log", &[(Verb::Get, Access::KeysOfRequest)]),
+    (Route::Search, "/v1/search", &[(Verb::Get, Access::KeysOfRequest)]),
+    (Route::Incr, "/v1/incr/{key}", &[(Verb::Post, Access::WriteKey)]),
+    (Route::Copy, "/v1/copy", &[(Verb::Post, Access::KeysOfRequest)]),
+    (Route::Move, "/v1/move", &[(Verb::Post, Access::KeysOfRequest)]),
     (Route::Compact, "/v1/compact", &[(Verb::Post, Access::Compact)]),
     (Route::Leases, "/v1/leases", &[(Verb::Get, Access::ListLeases), (Verb::Post, Access::AnyWrite)]),
     // The handlers check the owner.
@@ -132,6 +143,11 @@ pub(crate) const ROUTES: [(Route, &str, Methods); 51] = [
     (Route::Follow, "/v1/follow", OPERATOR_METHODS),
     (Route::FollowPromote, "/v1/follow/promote", &[(Verb::Post, Access::Operator)]),
     (Route::Config, "/v1/config", &[(Verb::Get, Access::Operator), (Verb::Post, Access::Admin)]),
+    (
+        Route::Quotas,
+        "/v1/quotas",
+        &[(Verb::Get, Access::Identity), (Verb::Put, Access::Admin), (Verb::Delete, Access::Admin)],
+    ),
     (Route::Faults, "/v1/faults", OPERATOR_METHODS),
     (Route::Fault, "/v1/faults/{id}", &[(Verb::Delete, Access::Operator)]),
     (Route::Livez, "/livez", &[(Verb::Get, Access::Public)]),
@@ -169,6 +185,9 @@ impl Route {
         }
         if let Some(key) = path.strip_prefix("/key/") {
             return (Route::Key, key);
+        }
+        if let Some(key) = path.strip_prefix("/v1/incr/") {
+            return (Route::Incr, key);
         }
         if let Some(rest) = path.strip_prefix("/v1/leases/") {
             return rest.strip_suffix("/keepalive").map_or((Route::Lease, rest), |id| (Route::KeepAlive, id));
@@ -221,17 +240,33 @@ impl Route {
 
     /// Whether the request reads replicated state, at a consistency level of the client's choice.
     pub(crate) fn reads_state(self, verb: Verb) -> bool {
-        use Route::{Config, Diff, History, Key, Kv, List, Snapshot, Tokens, Usage, Writes};
+        use Route::{
+            Config, Diff, History, Key, Kv, List, Log, Quotas, Search, Snapshot, Tokens, Usage, Writes,
+        };
         verb.is_read()
-            && matches!(self, Key | Kv | List | Diff | History | Usage | Snapshot | Writes | Tokens | Config)
+            && matches!(
+                self,
+                Key | Kv
+                    | List
+                    | Diff
+                    | History
+                    | Log
+                    | Search
+                    | Usage
+                    | Snapshot
+                    | Writes
+                    | Tokens
+                    | Config
+                    | Quotas
+            )
     }
 
     /// Whether the route is for keys, leases or locks.
     pub(crate) fn is_for_applications(self) -> bool {
+        use Route::{Copy, Incr, Log, Move, Search, Txn, Undo, Usage, Watch, Writes};
         use Route::{Diff, History, KeepAlive, Key, Keys, Kv, Lease, Leases, List, Lock};
-        use Route::{Txn, Undo, Usage, Watch, Writes};
         matches!(self, Keys | Key | Kv | List | Writes | Watch | Txn | Diff | History | Usage | Undo)
-            || matches!(self, Leases | Lease | KeepAlive | Lock)
+            || matches!(self, Log | Search | Incr | Copy | Move | Leases | Lease | KeepAlive | Lock)
     }
 
     /// Whether the route shows or changes users or roles.

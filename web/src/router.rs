@@ -14,7 +14,7 @@ use actix_web::http::header::{HeaderName, HeaderValue, CONTENT_TYPE};
 use actix_web::http::{ConnectionType, StatusCode, Version};
 use actix_web::{HttpMessage, HttpRequest, HttpResponse};
 use futures::FutureExt;
-use vaultdb_actors::WorkerHandle;
+use vaultdb_actors::{fairness, WorkerHandle};
 use vaultdb_edge::Caller;
 use vaultdb_kv::Overload;
 
@@ -29,8 +29,8 @@ use crate::handlers::keys::{self, WriteKind};
 use crate::handlers::long_poll::long_poll;
 use crate::handlers::txn::{self, TxnKind};
 use crate::handlers::{
-    backup, early_ack, events, faults, follow, health, history, key_history, leases, list, locks, members,
-    metrics, openapi, settings, tokens, undo, usage, users, watch,
+    backup, change_log, copy, early_ack, events, faults, follow, health, history, key_history, leases, list,
+    locks, members, metrics, openapi, quotas, settings, tokens, undo, usage, users, watch,
 };
 use crate::problem::{Code, Effect, Problem};
 use crate::request::key_path::echo;
@@ -60,6 +60,9 @@ impl Router {
         let common_headers = CommonHeaders::new(&shared.options.node_name);
         let worker = Rc::new(Worker { node, shared });
         cluster::poll_in_background(&worker, &history, &hub);
+        if worker.replaces_etcd() {
+            actix_web::rt::spawn(node_report::report_to_members(worker.clone(), history.clone()));
+        }
         Self { worker, history, hub, counters, common_headers }
     }
 
@@ -133,8 +136,10 @@ impl Router {
         let answer = answer.and_then(|reply| self.count_unsent((route, verb), reply));
         let answer = answer.map(|reply| end_with_token(&self.worker, caller, reply));
         if let Err(problem) = &answer {
-            if problem.code == Code::Internal {
-                log::error!("{} {}: {}", verb.as_str(), route.pattern(), problem.detail);
+            match problem.code {
+                Code::Internal => log::error!("{} {}: {}", verb.as_str(), route.pattern(), problem.detail),
+                Code::Overloaded | Code::RateLimited | Code::OverQuota => fairness::count_refusal(),
+                _ => {}
             }
         }
         let node = &self.worker.node;
@@ -164,6 +169,8 @@ impl Router {
             Route::Watch => watch::watch(worker, call, head_only).await,
             Route::Diff => history::diff(worker, call).await,
             Route::History => Box::pin(key_history::key_history(worker, call)).await,
+            Route::Log => Box::pin(change_log::change_log(worker, call)).await,
+            Route::Search => Box::pin(list::search(worker, call, head_only)).await,
             Route::Usage => Box::pin(usage::usage(worker, call)).await,
             Route::Leases => Box::pin(leases::list(worker, call)).await,
             Route::Lease => Box::pin(leases::get(worker, call)).await,
@@ -182,6 +189,7 @@ impl Router {
             Route::Faults => faults::list(worker, call),
             Route::MemberFaults => faults::forward(worker, call, Payload::None, verb).await,
             Route::Config => Box::pin(settings::list(worker, call)).await,
+            Route::Quotas => Box::pin(quotas::list(worker, call)).await,
             Route::Tokens => tokens::list(worker, call).await,
             Route::Users | Route::Roles => Box::pin(users::list(worker, call, route)).await,
             Route::User => Box::pin(users::user(worker, call)).await,
@@ -190,6 +198,9 @@ impl Router {
             Route::Keys
             | Route::Txn
             | Route::Undo
+            | Route::Incr
+            | Route::Copy
+            | Route::Move
             | Route::Compact
             | Route::KeepAlive
             | Route::Join
@@ -227,6 +238,10 @@ impl Router {
                 Box::pin(txn::run(worker, call, payload, TxnKind::DeletePrefix)).await
             }
             (Route::Txn, Verb::Post) => Box::pin(txn::run(worker, call, payload, TxnKind::InBody)).await,
+            (Route::Incr, Verb::Post) => Box::pin(txn::run(worker, call, payload, TxnKind::Increment)).await,
+            (Route::Copy | Route::Move, Verb::Post) => {
+                Box::pin(copy::copy(worker, call, payload, route)).await
+            }
             (Route::Undo, Verb::Post) => Box::pin(undo::undo(worker, call, payload)).await,
             (Route::Leases, Verb::Post) => Box::pin(leases::grant(worker, call, payload)).await,
             (Route::Lease, Verb::Delete) => without_body(payload, leases::revoke(worker, call)).await,
@@ -245,6 +260,9 @@ impl Router {
                 faults::forward(worker, call, payload, verb).await
             }
             (Route::Config, Verb::Post) => Box::pin(settings::change(worker, call, payload)).await,
+            (Route::Quotas, Verb::Put | Verb::Delete) => {
+                Box::pin(quotas::change(worker, call, payload, verb)).await
+            }
             (Route::Tokens, Verb::Post) => tokens::create(worker, call, payload).await,
             (Route::Token, Verb::Delete) => tokens::revoke(worker, call, payload).await,
             _ if route.is_for_users() => Box::pin(users::change(worker, call, payload, route)).await,

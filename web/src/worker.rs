@@ -1,5 +1,6 @@
 //! What handlers work with: one web worker's access to the node, and the request.
 
+use std::borrow::Cow;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -7,7 +8,7 @@ use std::time::{Duration, Instant};
 use actix_web::http::header::ACCEPT;
 use actix_web::http::Version;
 use actix_web::HttpRequest;
-use vaultdb_actors::{ConnectionLimit, Deadline, WorkerHandle};
+use vaultdb_actors::{etcd_members, has_withdrawn, ConnectionLimit, Deadline, WorkerHandle, SECOND_CLUSTER};
 use vaultdb_edge::{owned_leases, Caller, Edge, Permit, StopSignal};
 use vaultdb_kv::{LeaseChoice, LeaseId, Ttl};
 
@@ -26,6 +27,15 @@ pub(crate) struct Worker {
 }
 
 impl Worker {
+    pub(crate) fn replaces_etcd(&self) -> bool {
+        etcd_members::replaces_etcd(&self.node)
+    }
+
+    /// Whether it has rules of access. In etcd's place, they apply only while authentication is enabled.
+    pub(crate) fn has_users(&self) -> bool {
+        self.shared.options.security.is_some() || self.replaces_etcd()
+    }
+
     /// Admits a read. One that waits for a revision takes the place of a waiting request.
     pub(crate) fn admit_read(&self, params: &Params) -> Result<Permit, Problem> {
         let permit = self.shared.edge.admission.admit()?;
@@ -36,11 +46,14 @@ impl Worker {
     }
 
     /// # Errors
-    /// 503 `tiebreaker`.
+    /// 503 `tiebreaker`, 421 `wrong_cluster`.
     pub(crate) fn check_serves(&self, route: Route) -> Result<(), Problem> {
         if self.shared.options.is_tiebreaker && route.is_for_applications() {
             let detail = "this node is a tiebreaker and serves no keys, leases or locks: use another node";
             return Err(Problem::new(Code::Tiebreaker, detail));
+        }
+        if route.is_for_applications() && has_withdrawn(&self.node) {
+            return Err(Problem::new(Code::WrongCluster, SECOND_CLUSTER));
         }
         Ok(())
     }
@@ -100,6 +113,11 @@ impl Call<'_> {
             (None, Some(ttl)) => Ok(Some(LeaseChoice::New(self.caller.new_lease(None, ttl)))),
             (id, None) => Ok(id.map(LeaseChoice::Existing)),
         }
+    }
+
+    /// See [`Caller::writer`].
+    pub(crate) fn writer<'w>(&self, worker: &'w Worker) -> Cow<'w, WorkerHandle> {
+        self.caller.writer(&worker.node)
     }
 
     /// Called before a write that attaches keys to these leases.

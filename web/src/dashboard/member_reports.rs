@@ -8,8 +8,8 @@ use std::time::Duration;
 use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use vaultdb_actors::{NodeStatus, EVENTS_MAX};
-use vaultdb_client::Client;
+use vaultdb_actors::{etcd_members, NodeStatus, EVENTS_MAX};
+use vaultdb_kv::NodeId;
 
 use crate::dashboard::node_report::{Known, NodeReport, REPORT_EVENTS_MAX};
 use crate::dashboard::traffic_history::{append_bounded, Samples, TrafficHistory};
@@ -72,7 +72,7 @@ pub(crate) struct MemberView {
     fault_injection: bool,
     /// The member's `/status`; `null` while it does not answer.
     status: Option<Value>,
-    /// Its memory and disk; `null` while it does not answer.
+    /// Its memory, disk and callers; `null` while it does not answer.
     resources: Option<Value>,
     /// The last `/status` of a member that no longer answers.
     last_status: Option<Value>,
@@ -189,12 +189,12 @@ fn silence(round: &Round, name: &str) -> Silence {
 /// Asks all members for what is not in `known` yet.
 pub(crate) async fn poll(worker: &Worker, history: &TrafficHistory, known: impl Fn(&str) -> Known) -> Round {
     let status = worker.node.status().await;
-    let client = &worker.shared.options.client.with_timeout(MEMBER_TIMEOUT);
     let cluster_id = status.cluster.as_ref().map_or("", |cluster| &cluster.cluster_id);
-    let peers = peers(&status).into_iter().map(|address| {
+    let peers = peers(&status).into_iter().map(|(id, address)| {
         let known = known(&address.name);
         async move {
-            let report = ask(client, &address, known).await.and_then(|report| report.of_cluster(cluster_id));
+            let report =
+                ask(worker, id, &address, known).await.and_then(|report| report.of_cluster(cluster_id));
             (address, report)
         }
     });
@@ -209,18 +209,32 @@ pub(crate) async fn poll(worker: &Worker, history: &TrafficHistory, known: impl 
     round
 }
 
-fn peers(status: &NodeStatus) -> Vec<MemberAddress> {
+fn peers(status: &NodeStatus) -> Vec<(NodeId, MemberAddress)> {
     let members = status.cluster.iter().flat_map(|cluster| &cluster.members).map(|member| &member.member);
     let others = members.filter(|member| member.name != status.node.name).take(MEMBERS_MAX);
     others
-        .map(|member| MemberAddress { name: member.name.clone(), haddr: member.addr.http.clone() })
+        .map(|member| {
+            (member.id, MemberAddress { name: member.name.clone(), haddr: member.addr.http.clone() })
+        })
         .collect()
 }
 
-async fn ask(client: &Client, address: &MemberAddress, known: Known) -> Result<Report, String> {
+async fn ask(worker: &Worker, id: NodeId, address: &MemberAddress, known: Known) -> Result<Report, String> {
     let Known { seq, figures_ms } = known;
-    let path = format!("/v1/observation?since={seq}&figures_since_ms={figures_ms}");
-    let report = client.get(&address.haddr, &path).await.map_err(|error| error.kind.to_string())?;
+    let query = format!("since={seq}&figures_since_ms={figures_ms}");
+    let report = match worker.replaces_etcd() {
+        true if address.haddr.is_empty() => {
+            return Err("it has no HTTP port: start it with VAULTDB_HADDR".into())
+        }
+        true => etcd_members::report_of(&worker.node, id, query).await?.into(),
+        false => {
+            let client = worker.shared.options.client.with_timeout(MEMBER_TIMEOUT);
+            client
+                .get(&address.haddr, &format!("/v1/observation?{query}"))
+                .await
+                .map_err(|error| error.kind.to_string())?
+        }
+    };
     serde_json::from_slice(&report).map_err(|error| format!("unexpected answer: {error}"))
 }
 

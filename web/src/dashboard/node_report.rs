@@ -1,8 +1,13 @@
 //! `GET /v1/observation`: what a node reports to the node that shows the whole cluster.
 
+use std::rc::Rc;
+use std::sync::Arc;
+
 use serde::Serialize;
+use vaultdb_actors::fairness::{CallerReport, REPORT_PERIOD};
 use vaultdb_actors::process_stats::LinuxStats;
-use vaultdb_actors::{Event, NodeStatus, EVENTS_MAX};
+use vaultdb_actors::{etcd_members, Event, NodeStatus, EVENTS_MAX};
+use vaultdb_client::CallerLoad;
 use vaultdb_kv::unix_ms;
 
 use crate::dashboard::traffic_history::{Samples, TrafficHistory};
@@ -44,6 +49,7 @@ struct Resources {
     resident_bytes: Option<u64>,
     disk_free_bytes: Option<u64>,
     disk_total_bytes: Option<u64>,
+    callers: Vec<CallerLoad>,
 }
 
 pub(crate) async fn report(
@@ -56,6 +62,25 @@ pub(crate) async fn report(
     let events = worker.node.events().page(known.seq, EVENTS_MAX).events;
     let report = NodeReport::new(worker, history, known, &status, &events);
     Ok(Reply::json(&report).at(status.store.revision))
+}
+
+/// Nodes in etcd's place have no credentials for each other's HTTP ports, so they ask on the Raft port.
+pub(crate) async fn report_to_members(worker: Rc<Worker>, history: Arc<TrafficHistory>) {
+    loop {
+        let request = etcd_members::next_report_request(&worker.node).await;
+        let known = Known::parse(Some(&request.query)).unwrap_or_default();
+        let status = worker.node.status().await;
+        let events = worker.node.events().page(known.seq, EVENTS_MAX).events;
+        let report = serde_json::to_vec(&NodeReport::new(&worker, &history, known, &status, &events));
+        // The member may have given up.
+        drop(request.answer.send(report.expect("all keys are text").into()));
+    }
+}
+
+fn load(CallerReport { name, connections, requests, cost, delayed, refused }: CallerReport) -> CallerLoad {
+    let [requests_per_s, cost_per_s, delayed_per_s, refused_per_s] =
+        [requests, cost, delayed, refused].map(|count| count as f64 / REPORT_PERIOD.as_secs_f64());
+    CallerLoad { name, connections, requests_per_s, cost_per_s, delayed_per_s, refused_per_s }
 }
 
 impl Known {
@@ -85,6 +110,7 @@ impl<'a> NodeReport<'a> {
                 resident_bytes: LinuxStats::resident_bytes().ok(),
                 disk_free_bytes: status.disk.map(|disk| disk.free_bytes),
                 disk_total_bytes: status.disk.map(|disk| disk.total_bytes),
+                callers: worker.shared.edge.callers.report().into_iter().map(load).collect(),
             },
             traffic: history.since(known.figures_ms),
             events: latest.iter().map(EventView::of).collect(),

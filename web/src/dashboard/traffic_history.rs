@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 use tokio::time::{interval, MissedTickBehavior};
+use vaultdb_actors::fairness::REPORT_PERIOD;
 use vaultdb_edge::LATENCY_BOUNDS_US;
 use vaultdb_kv::unix_ms;
 
@@ -114,12 +115,15 @@ pub(crate) async fn record_traffic(history: Weak<TrafficHistory>, shared: Weak<S
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     ticks.tick().await;
     let (mut sampler, mut sampled) = (Sampler::default(), Instant::now());
-    loop {
+    for number in 1_u128.. {
         ticks.tick().await;
         let (Some(history), Some(shared)) = (history.upgrade(), shared.upgrade()) else { return };
         let (now, traffic) = (Instant::now(), shared.counters.key_traffic());
         history.samples().append(&sampler.advance(traffic, now - sampled, unix_ms()));
         sampled = now;
+        if number.is_multiple_of(REPORT_PERIOD.as_millis() / SAMPLE_INTERVAL.as_millis()) {
+            shared.edge.callers.end_period();
+        }
     }
 }
 

@@ -24,6 +24,9 @@ pub(crate) struct BodyLimit {
 /// Enough for a few names and addresses.
 pub(crate) const SMALL_BODY: BodyLimit =
     BodyLimit { bytes_max: 64 * 1024, code: Code::BodyTooLarge, noun: "the body" };
+/// A body such as `{"dry_run":true}` must not be ignored by a route that reads only its query.
+pub(crate) const NO_BODY: BodyLimit =
+    BodyLimit { bytes_max: 0, code: Code::BodyTooLarge, noun: "the body of this route" };
 
 impl BodyLimit {
     fn exceeded(self, bytes: Option<u64>) -> Problem {

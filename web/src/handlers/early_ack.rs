@@ -6,7 +6,7 @@ use std::time::Instant;
 use actix_web::http::header::{HeaderValue, LOCATION};
 use actix_web::http::StatusCode;
 use serde_json::json;
-use vaultdb_actors::{EntryFate, LogId};
+use vaultdb_actors::{EntryFate, LogId, WorkerHandle};
 use vaultdb_kv::Write;
 
 use crate::problem::{Code, Problem};
@@ -16,8 +16,8 @@ use crate::response::reply::Reply;
 use crate::worker::{Call, Worker};
 
 /// Submits a write and answers once it is on the leader's disk.
-pub(crate) async fn accept(worker: &Worker, write: Write, deadline: Instant) -> Result<Reply, Problem> {
-    let LogId { term, index } = worker.node.accept(write.into(), deadline).await?;
+pub(crate) async fn accept(writer: &WorkerHandle, write: Write, deadline: Instant) -> Result<Reply, Problem> {
+    let LogId { term, index } = writer.accept(write.into(), deadline).await?;
     let reply = Reply::json(&json!({ "accepted": true, "log_index": index, "term": term }));
     let location = HeaderValue::try_from(format!("/v1/writes/{term}-{index}")).expect("digits are valid");
     Ok(Reply { status: StatusCode::ACCEPTED, ..reply }.with_header(LOCATION, location))

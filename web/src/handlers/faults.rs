@@ -30,13 +30,14 @@ const COMPONENT_BYTES_MAX: usize = 64;
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The fields of each kind, and whether they are required.
-const KINDS: [(&str, &[(&str, bool)]); 9] = [
+const KINDS: [(&str, &[(&str, bool)]); 10] = [
     ("actor_panic", &[("component", true)]),
     ("actor_hang", &[("component", true), ("duration", false)]),
     ("fsync_delay", &[("delay", true), ("duration", false)]),
     ("fsync_fail", &[("duration", false)]),
     ("peer_drop", &[("peer", false), ("duration", false)]),
     ("peer_delay", &[("peer", false), ("delay", true), ("duration", false)]),
+    ("large_message_drop", &[("duration", false)]),
     ("disk_full", &[("duration", false)]),
     ("flip_bits", &[("file", true)]),
     ("state_flip", &[]),
@@ -171,7 +172,7 @@ impl FaultView {
             FaultKind::FsyncDelay { delay } => (None, Some(*delay)),
             FaultKind::PeerDrop { peer } => (peer.clone(), None),
             FaultKind::PeerDelay { peer, delay } => (peer.clone(), Some(*delay)),
-            FaultKind::FsyncFail | FaultKind::DiskFull => (None, None),
+            FaultKind::FsyncFail | FaultKind::LargeMessageDrop | FaultKind::DiskFull => (None, None),
         };
         Self { kind: kind.name(), peer, delay: delay.map(format_duration), ..Self::default() }
     }
@@ -231,6 +232,7 @@ fn parse_order(body: FaultBody) -> Result<FaultRequest, Problem> {
         "fsync_fail" => timed(FaultKind::FsyncFail),
         "peer_drop" => timed(FaultKind::PeerDrop { peer }),
         "peer_delay" => timed(FaultKind::PeerDelay { peer, delay }),
+        "large_message_drop" => timed(FaultKind::LargeMessageDrop),
         "disk_full" => timed(FaultKind::DiskFull),
         "flip_bits" => parse_data_file(&file.unwrap_or_default()).map(FaultRequest::FlipBits),
         "state_flip" => Ok(FaultRequest::FlipState),

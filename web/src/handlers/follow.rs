@@ -86,7 +86,9 @@ pub(crate) async fn start(worker: &Worker, call: Call<'_>, payload: Payload) -> 
     if with_credentials {
         call.caller.check(&Need::Admin)?;
     }
-    Ok(reply(&follow::start(&worker.node, urls, credentials, with_credentials, request.deadline).await?))
+    Ok(reply(
+        &follow::start(&call.writer(worker), urls, credentials, with_credentials, request.deadline).await?,
+    ))
 }
 
 /// `POST /v1/follow/promote`
@@ -98,14 +100,14 @@ pub(crate) async fn promote(worker: &Worker, call: Call<'_>, payload: Payload) -
         note_names(call.http, vec!["force".into()]);
     }
     let deadline = call.deadline(&call.params()?, PROMOTE_TIMEOUT);
-    let promotion = follow::promote(&worker.node, force, writer_period, deadline).await?;
+    let promotion = follow::promote(&call.writer(worker), force, writer_period, deadline).await?;
     Ok(Reply::json(&PromotionView::of(&promotion)).at(promotion.revision))
 }
 
 /// `DELETE /v1/follow`
 pub(crate) async fn stop(worker: &Worker, call: Call<'_>, payload: Payload) -> Result<Reply, Problem> {
     let request = AdminRequest::read(worker, &call, payload).await?;
-    Ok(reply(&follow::stop(&worker.node, request.deadline).await?))
+    Ok(reply(&follow::stop(&call.writer(worker), request.deadline).await?))
 }
 
 fn reply(status: &FollowStatus) -> Reply {

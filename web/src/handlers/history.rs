@@ -15,7 +15,7 @@ use crate::problem::Problem;
 use crate::request::history_query::HistoryParams;
 use crate::request::json::parse;
 use crate::request::list_query::ListParams;
-use crate::request::query::{find, parse_bool};
+use crate::request::query::find_flag;
 use crate::response::reply::Reply;
 use crate::worker::{Call, Worker};
 
@@ -57,7 +57,7 @@ pub(crate) async fn diff(worker: &Worker, call: Call<'_>) -> Result<Reply, Probl
     call.caller.check(&Need::read(&range.all_keys()))?;
     range.from.ok_or_else(|| Problem::parameter("from", "is required, for example from=10m"))?;
     let limit = ListParams::parse(query)?.page_items_max()?;
-    let with_lines = find(query, "lines", |value| parse_bool("lines", value))?.unwrap_or(false);
+    let with_lines = find_flag(query, "lines")?;
     let freshness = params.freshness(worker.shared.options.read_consistency)?;
     let _permit = worker.admit_read(&params)?;
     worker.shared.unsent_answers.check(0, Instant::now())?;
@@ -107,11 +107,12 @@ struct CompactOrder {
 pub(crate) async fn compact(worker: &Worker, call: Call<'_>, payload: Payload) -> Result<Reply, Problem> {
     let request = AdminRequest::read(worker, &call, payload).await?;
     let revision = parse::<CompactOrder>(&request.body)?.revision.get();
-    let oldest_revision = match vaultdb_actors::compact(&worker.node, revision, request.deadline).await {
-        Ok(_) => revision,
-        // An earlier attempt or the automatic compaction was faster.
-        Err(TxnError::Read(ReadError::Refused(Refusal::Compacted { oldest }))) => oldest,
-        Err(error) => return Err(error.into()),
-    };
+    let oldest_revision =
+        match vaultdb_actors::compact(&call.writer(worker), revision, request.deadline).await {
+            Ok(_) => revision,
+            // An earlier attempt or the automatic compaction was faster.
+            Err(TxnError::Read(ReadError::Refused(Refusal::Compacted { oldest }))) => oldest,
+            Err(error) => return Err(error.into()),
+        };
     Ok(Reply::json(&Compacted { oldest_revision }))
 }

@@ -3,8 +3,8 @@
 use std::time::Instant;
 
 use percent_encoding::{percent_encode, NON_ALPHANUMERIC};
-use vaultdb_actors::{read_history, History};
-use vaultdb_client::{KeyHistory, KeyVersion};
+use vaultdb_actors::{read_history, History, ReadFailure};
+use vaultdb_client::{AuthoredHistory, AuthoredVersion, KeyVersion};
 use vaultdb_kv::{Key, KeyEvent, Need, Revision};
 
 use crate::problem::Problem;
@@ -21,11 +21,7 @@ pub(crate) async fn key_history(worker: &Worker, call: Call<'_>) -> Result<Reply
     let key = find(query, "key", |text| Ok(Key::new(parse_bytes("key", text)?)?))?
         .ok_or_else(|| Problem::parameter("key", "is required"))?;
     call.caller.check(&Need::ReadKey(&key))?;
-    let Ok(limit @ 1..=VERSIONS_MAX) =
-        usize::try_from(find_number(query, "limit")?.unwrap_or(VERSIONS_DEFAULT))
-    else {
-        return Err(Problem::parameter("limit", format!("must be from 1 to {VERSIONS_MAX}")));
-    };
+    let limit = find_limit(query)?;
     let until = find_number(query, "before")?.map_or(Revision::MAX, |before| before.saturating_sub(1));
     let freshness = params.freshness(worker.shared.options.read_consistency)?;
     let _permit = worker.admit_read(&params)?;
@@ -33,22 +29,39 @@ pub(crate) async fn key_history(worker: &Worker, call: Call<'_>) -> Result<Reply
     let wanted = key.clone();
     let read = move |history: &History<'_>| {
         let span = history.span();
-        Ok((span, history.versions(&wanted, until.min(span.current), limit)?))
+        let (events, has_more) = history.versions(&wanted, until.min(span.current), limit)?;
+        let versions = events.into_iter().map(|event| describe(history, event));
+        Ok((span, versions.collect::<Result<Vec<_>, _>>()?, has_more))
     };
     let deadline = call.scan_deadline(&params, worker.shared.options.request_timeout);
     let consistency = freshness.consistency;
-    let (span, (events, has_more)) = read_history(&worker.node, freshness, deadline, read)
+    let (span, versions, has_more) = read_history(&worker.node, freshness, deadline, read)
         .await
         .map_err(|error| Problem::from(error).of_read(consistency))?;
-    let next = events.last().filter(|_| has_more).map(|last| {
+    let next = versions.last().filter(|_| has_more).map(|last| {
         let key = percent_encode(key.as_bytes(), NON_ALPHANUMERIC);
-        format!("/v1/history?key={key}&before={}&limit={limit}&consistency={consistency}", last.revision)
+        format!(
+            "/v1/history?key={key}&before={}&limit={limit}&consistency={consistency}",
+            last.version.revision
+        )
     });
-    let versions = events.into_iter().map(|KeyEvent { revision, time_ms, after, .. }| KeyVersion {
-        revision,
-        time_ms: (time_ms > 0).then_some(time_ms),
-        state: after.map(Into::into),
-    });
-    let page = KeyHistory { versions: versions.collect(), next, oldest_revision: span.oldest.max(1) };
+    let page = AuthoredHistory { versions, next, oldest_revision: span.oldest.max(1) };
     Ok(Reply::json(&page).at(span.current).of_read(consistency))
+}
+
+/// Reads the number of revisions that a page may have.
+pub(super) fn find_limit(query: Option<&str>) -> Result<usize, Problem> {
+    match usize::try_from(find_number(query, "limit")?.unwrap_or(VERSIONS_DEFAULT)) {
+        Ok(limit @ 1..=VERSIONS_MAX) => Ok(limit),
+        _ => Err(Problem::parameter("limit", format!("must be from 1 to {VERSIONS_MAX}"))),
+    }
+}
+
+fn describe(
+    history: &History<'_>,
+    KeyEvent { revision, time_ms, after, .. }: KeyEvent,
+) -> Result<AuthoredVersion, ReadFailure> {
+    let version =
+        KeyVersion { revision, time_ms: (time_ms > 0).then_some(time_ms), state: after.map(Into::into) };
+    Ok(AuthoredVersion { version, author: history.author(revision)?.map(|name| name.as_str().to_owned()) })
 }

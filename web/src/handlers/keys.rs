@@ -8,7 +8,7 @@ use actix_web::http::StatusCode;
 use actix_web::HttpMessage;
 use bytes::Bytes;
 use tokio::time::sleep_until;
-use vaultdb_actors::replicate;
+use vaultdb_actors::{replicate, WorkerHandle};
 use vaultdb_edge::Permit;
 use vaultdb_kv::limits::{BATCH_BYTES_MAX, KEY_BYTES_MAX};
 use vaultdb_kv::{
@@ -92,9 +92,9 @@ pub(crate) async fn write(
         call.check_attach(worker, [id], deadline).await?;
     }
     if ack == Ack::Leader {
-        return early_ack::accept(worker, write, deadline).await;
+        return early_ack::accept(&call.writer(worker), write, deadline).await;
     }
-    let Applied { revision, result } = submit(worker, write, preconditions, deadline).await?;
+    let Applied { revision, result } = submit(&call.writer(worker), write, preconditions, deadline).await?;
     let (json, lease) = match result {
         ApplyResult::Deleted { existed } => {
             (format!("{{\"deleted\":{existed},\"revision\":{revision}}}"), None)
@@ -160,7 +160,7 @@ async fn read_value(
 
 /// Replicates a write. A failed condition and a reused idempotency key are errors.
 async fn submit(
-    worker: &Worker,
+    writer: &WorkerHandle,
     write: Write,
     preconditions: Preconditions,
     deadline: Instant,
@@ -169,8 +169,8 @@ async fn submit(
     let is_leased = matches!(write, Write::SetLeased { .. });
     let command = preconditions.into_command(write);
     let applied = match is_leased {
-        true => Box::pin(replicate(&worker.node, command, deadline)).await,
-        false => worker.node.submit(command, deadline).await.map(|done| done.applied).map_err(Into::into),
+        true => Box::pin(replicate(writer, command, deadline)).await,
+        false => writer.submit(command, deadline).await.map(|done| done.applied).map_err(Into::into),
     };
     let applied = applied.map_err(|error| explain_unknown(error, has_idempotency_key))?;
     let (code, etag, detail) = match applied.result {
@@ -187,6 +187,7 @@ async fn submit(
             "this Idempotency-Key was already used for a different request".into(),
         ),
         ApplyResult::Refused(refusal) => return Err(Problem::from(refusal).of_write()),
+        ApplyResult::OverQuota(exceeded) => (Code::OverQuota, None, exceeded.to_string().into()),
         ApplyResult::None
         | ApplyResult::Set
         | ApplyResult::Deleted { .. }
@@ -240,7 +241,7 @@ pub(crate) async fn redirect_to_leader(
         return Ok(None);
     };
     let target = call.http.uri().path_and_query().map_or("/", |target| target.as_str());
-    let scheme = if worker.shared.options.security.is_some() { "https" } else { "http" };
+    let scheme = if worker.shared.options.tls.is_some() { "https" } else { "http" };
     let location = format!("{scheme}://{}{target}", leader.addr.http);
     let Ok(header) = HeaderValue::from_str(&location) else {
         return Ok(None);

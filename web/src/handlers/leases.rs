@@ -55,7 +55,8 @@ pub(crate) async fn grant(worker: &Worker, call: Call<'_>, payload: Payload) -> 
     let ttl = parse::<GrantBody>(&body)?.ttl.0.parse()?;
     let is_repeatable = idempotency_key.is_some();
     let granted =
-        leases::grant(&worker.node, call.caller.new_lease(None, ttl), idempotency_key, deadline).await;
+        leases::grant(&call.writer(worker), call.caller.new_lease(None, ttl), idempotency_key, deadline)
+            .await;
     let (id, revision) = granted.map_err(|error| explain_unknown(error, is_repeatable))?;
     note_names(call.http, vec![id.to_string()]);
     Ok(renewed(id, ttl).at(revision))

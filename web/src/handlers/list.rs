@@ -1,4 +1,4 @@
-//! `GET /v1/kv`: the keys of a range, in pages or as one stream, all of one revision.
+//! `GET /v1/kv` and `GET /v1/search`: the keys of a range, in pages or as one stream, all of one revision.
 
 use std::time::Instant;
 
@@ -7,7 +7,7 @@ use futures::TryStreamExt;
 use vaultdb_actors::{Listing, PageStream, ScanFrom};
 use vaultdb_edge::Caller;
 use vaultdb_kv::limits::LIST_BYTES_MAX;
-use vaultdb_kv::{Page, PageRequest};
+use vaultdb_kv::{ListQuery, Page, PageRequest};
 
 use crate::problem::Problem;
 use crate::request::cursor::Cursor;
@@ -18,22 +18,42 @@ use crate::response::reply::{Content, Media, Reply};
 use crate::worker::{Call, Worker};
 
 pub(crate) async fn list(worker: &Worker, call: Call<'_>, head_only: bool) -> Result<Reply, Problem> {
-    let params = call.params()?;
     let list = ListParams::parse(call.http.uri().query())?;
+    let query = list.query();
     if list.cursor.is_none() {
-        call.caller.check_listing(&list.query())?;
+        call.caller.check_listing(&query)?;
     }
+    answer(worker, call, (list, query), head_only).await
+}
+
+/// Unlike a listing, a search leaves out the keys that the caller may not read.
+pub(crate) async fn search(worker: &Worker, call: Call<'_>, head_only: bool) -> Result<Reply, Problem> {
+    let list = ListParams::parse_search(call.http.uri().query())?;
+    let mut query = list.query();
+    if let Some(bounds) = query.bounds(None) {
+        query.within = Some(call.caller.readable_parts(&bounds)?.into());
+    }
+    answer(worker, call, (list, query), head_only).await
+}
+
+async fn answer(
+    worker: &Worker,
+    call: Call<'_>,
+    (list, query): (ListParams, ListQuery),
+    head_only: bool,
+) -> Result<Reply, Problem> {
+    let params = call.params()?;
     let _permit = worker.admit_read(&params)?;
     let deadline = call.deadline(&params, worker.shared.options.request_timeout);
     if !call.wants_stream(Media::Ndjson)? {
-        return list_page(worker, call.caller, params, list, deadline, head_only).await;
+        return list_page(worker, call.caller, params, (list, query), deadline, head_only).await;
     }
     if list.cursor.is_some() {
         return Err(Problem::parameter("cursor", "cannot be used with a streamed listing"));
     }
     let items_max = if head_only { Some(1) } else { list.limit };
     let streams_max = worker.node.streamed_listings_max();
-    let stream = PageStream { query: list.query(), items_max, streams_max, encode: push_line };
+    let stream = PageStream { query, items_max, streams_max, encode: push_line };
     let freshness = params.freshness(worker.shared.options.read_consistency)?;
     let begun = stream.begin(&worker.node, freshness, deadline).await;
     let (listing, first) = begun.map_err(|error| Problem::from(error).of_read(freshness.consistency))?;
@@ -51,7 +71,7 @@ async fn list_page(
     worker: &Worker,
     caller: &Caller,
     params: Params,
-    list: ListParams,
+    (list, query): (ListParams, ListQuery),
     deadline: Instant,
     head_only: bool,
 ) -> Result<Reply, Problem> {
@@ -61,7 +81,7 @@ async fn list_page(
     let (from, after, query, id) = match list.cursor()? {
         None => {
             let freshness = params.freshness(worker.shared.options.read_consistency)?;
-            (ScanFrom::Now(freshness), None, list.query(), None)
+            (ScanFrom::Now(freshness), None, query, None)
         }
         Some(Cursor { listing: id, after }) => {
             let listing = listings.resume(id, Instant::now()).ok_or_else(cursor_expired)?;

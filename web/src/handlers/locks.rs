@@ -8,8 +8,9 @@ use serde::{Deserialize, Serialize};
 use tokio::time::sleep_until;
 use vaultdb_actors::locks::{self, Lock, LockOutcome, LockRequest};
 use vaultdb_actors::{transact, Transacted, TxnOptions};
+use vaultdb_client::LockHolder;
 use vaultdb_kv::transaction::{OpAnswer, Operation};
-use vaultdb_kv::{Consistency, KeySet, LeaseChoice, LeaseId, Need, Revision};
+use vaultdb_kv::{Consistency, KeySet, LeaseChoice, LeaseId, Need};
 
 use crate::handlers::body::{read_body, SMALL_BODY};
 use crate::handlers::leases::deadline;
@@ -33,16 +34,8 @@ struct LockBody {
 struct LockView {
     locked: bool,
     #[serde(flatten)]
-    holder: Option<HolderView>,
+    holder: Option<LockHolder>,
     waiting: u64,
-}
-
-#[derive(Serialize)]
-struct HolderView {
-    /// `None` if an ordinary key is in the way.
-    lease: Option<LeaseId>,
-    fence: Revision,
-    holder: String,
 }
 
 /// `?timeout=` limits only the wait for the lock, so that the shortest one still tries.
@@ -70,7 +63,7 @@ pub(crate) async fn acquire(worker: &Rc<Worker>, call: Call<'_>, payload: Payloa
         }
     };
     let request = LockRequest { lock, lease, limits, step_timeout };
-    match locks::acquire(&worker.node, request, (holder.into(), permit), give_up).await? {
+    match locks::acquire(&call.writer(worker), request, (holder.into(), permit), give_up).await? {
         LockOutcome::Acquired { fence, revision, .. } => {
             Ok(Reply::json_line(format!("{{\"lease\":\"{id}\",\"fence\":{fence}}}")).at(revision))
         }
@@ -100,7 +93,7 @@ pub(crate) async fn get(worker: &Worker, call: Call<'_>) -> Result<Reply, Proble
     call.caller.check(&Need::ReadRange(&lock.0))?;
     let mut read = run(worker, &call, Operation::Get(lock.holder())).await?;
     let mut found = read.last_found();
-    let holder = found.items.pop().map(|(_, key)| HolderView {
+    let holder = found.items.pop().map(|(_, key)| LockHolder {
         lease: key.lease,
         fence: key.created,
         holder: String::from_utf8_lossy(&key.value).into_owned(),
@@ -118,5 +111,6 @@ fn writable_lock(call: &Call<'_>) -> Result<Lock, Problem> {
 
 async fn run(worker: &Worker, call: &Call<'_>, operation: Operation) -> Result<Transacted, Problem> {
     let _permit = worker.shared.edge.admission.admit()?;
-    Ok(transact(&worker.node, operation.into(), TxnOptions::default(), deadline(worker, call)?).await?)
+    Ok(transact(&call.writer(worker), operation.into(), TxnOptions::default(), deadline(worker, call)?)
+        .await?)
 }

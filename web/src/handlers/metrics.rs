@@ -5,11 +5,11 @@
 use vaultdb_actors::follow::FollowStatus;
 use vaultdb_actors::process_stats::{LinuxStats, SystemStats};
 use vaultdb_actors::{
-    certificate_expiry, connection_usage, standing, watch_stats, BackupStatus, ClusterStatus,
-    ComponentHealth, EventCount, IntegrityStatus, MemoryBudget, NodeStatus, ReplicationStatus,
-    ReplicationTotals, WatchStats, WorkerHandle, WriteTimes,
+    certificate_expiry, connection_usage, standing, watch_stats, ClusterStatus, ComponentHealth, EventCount,
+    IntegrityStatus, MemoryBudget, NodeStatus, ReplicationStatus, ReplicationTotals, WatchStats,
+    WorkerHandle, WriteTimes,
 };
-use vaultdb_edge::exposition::{Page, Seconds};
+use vaultdb_edge::exposition::{write_backup, write_quotas, Page, Seconds};
 use vaultdb_kv::follow::Phase;
 use vaultdb_kv::{unix_ms, DiskUsage, Health, MemberRole};
 
@@ -42,6 +42,7 @@ pub(crate) async fn metrics(worker: &Worker) -> Reply {
     if let Some(backup) = &status.backup {
         write_backup(&mut page, backup);
     }
+    write_quotas(&mut page, &worker.node).await;
     write_components(&mut page, &status.health.components);
     write_events(&mut page, &worker.node.events().counts());
     write_watches(&mut page, watch_stats(&worker.node));
@@ -119,14 +120,6 @@ fn write_follow(page: &mut Page, follow: &FollowStatus) {
     if let Some(lag) = follow.lag {
         let help = "Time since this node last had all revisions of the source.";
         page.gauge("vaultdb_follow_lag_seconds", help, Seconds(lag.as_micros() as u64));
-    }
-}
-
-fn write_backup(page: &mut Page, backup: &BackupStatus) {
-    let help = "Age of the newest restorable moment. Without one, the time since the node started.";
-    page.gauge("vaultdb_backup_age_seconds", help, Seconds(backup.age.as_micros() as u64));
-    if let Some(revision) = backup.revision {
-        page.gauge("vaultdb_backup_revision", "Newest revision that can be restored.", revision);
     }
 }
 
@@ -210,6 +203,12 @@ fn write_integrity(page: &mut Page, integrity: &IntegrityStatus) {
         let help = "Unix time of the last complete verification of data at rest.";
         let at = Seconds(at_ms.saturating_mul(1_000));
         page.gauge("vaultdb_integrity_last_scrub_timestamp_seconds", help, at);
+    }
+    if let Some(repair) = &integrity.last_repair {
+        let help = "Unix time of the last repair, with the damaged part and the source of its replacement.";
+        let mut family = page.family("vaultdb_integrity_last_repair_timestamp_seconds", "gauge", help);
+        let labels = [("part", repair.part.name()), ("source", &repair.source)];
+        family.value(&labels, Seconds(repair.at_ms.saturating_mul(1_000)));
     }
 }
 

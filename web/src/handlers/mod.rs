@@ -3,6 +3,8 @@
 mod admin_request;
 pub(crate) mod backup;
 mod body;
+pub(crate) mod change_log;
+pub(crate) mod copy;
 pub(crate) mod early_ack;
 pub(crate) mod events;
 pub(crate) mod faults;
@@ -18,6 +20,7 @@ pub(crate) mod long_poll;
 pub(crate) mod members;
 pub(crate) mod metrics;
 pub(crate) mod openapi;
+pub(crate) mod quotas;
 pub(crate) mod settings;
 pub(crate) mod tokens;
 pub(crate) mod txn;

@@ -37,7 +37,9 @@ pub(crate) async fn change(worker: &Worker, call: Call<'_>, payload: Payload) ->
     let request = AdminRequest::read(worker, &call, payload).await?;
     // The archive is what remains after a stranger has deleted the keys, and nodes write to it with their own rights.
     let (peer, own) = (call.http.peer_addr(), worker.shared.own_address);
-    if worker.shared.options.security.is_none()
+    let has_certificate = worker.shared.options.tls.is_some() && worker.shared.edge.certificates.is_some();
+    if call.caller.is_unchecked()
+        && !has_certificate
         && !peer.is_some_and(|peer| is_same_machine(peer.ip(), own.ip()))
     {
         let detail =
@@ -58,7 +60,7 @@ pub(crate) async fn change(worker: &Worker, call: Call<'_>, payload: Payload) ->
         return Err(invalid("the body names no setting".into()));
     }
     note_names(call.http, names);
-    let revision = settings::change(&worker.node, values, request.deadline).await?;
+    let revision = settings::change(&call.writer(worker), values, request.deadline).await?;
     Ok(reply(worker).at(revision))
 }
 

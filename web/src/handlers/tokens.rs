@@ -104,7 +104,7 @@ pub(crate) async fn create(worker: &Worker, call: Call<'_>, payload: Payload) ->
     let Token { name, grants, expires_ms, .. } = token.clone();
     note_names(call.http, vec![name.clone()]);
     let (outcome, revision) =
-        tokens::create(&worker.node, token, request.deadline).await.map_err(|error| {
+        tokens::create(&call.writer(worker), token, request.deadline).await.map_err(|error| {
             let mut problem = Problem::from(error);
             if problem.applied == Some(Effect::Unknown) {
                 problem.detail.to_mut().push_str("; revoke the token before you create it again");
@@ -165,7 +165,7 @@ pub(crate) async fn revoke(worker: &Worker, call: Call<'_>, payload: Payload) ->
     let name = call.raw_key;
     check_node_name(name)?;
     let request = AdminRequest::read(worker, &call, payload).await?;
-    let (outcome, revision) = tokens::revoke(&worker.node, name.to_owned(), request.deadline).await?;
+    let (outcome, revision) = tokens::revoke(&call.writer(worker), name.to_owned(), request.deadline).await?;
     check(outcome, name)?;
     Ok(Reply::json_line(format!("{{\"revoked\":true,\"revision\":{revision}}}")).at(revision))
 }
@@ -200,6 +200,7 @@ pub(crate) fn cluster_secret(worker: &Worker) -> Result<Reply, Problem> {
 fn security(worker: &Worker) -> Result<&WebSecurity, Problem> {
     let security = worker.shared.options.security.as_ref();
     security.ok_or_else(|| {
-        Problem::new(Code::Conflict, "this cluster has no security, so it has no access tokens")
+        let reason = if worker.replaces_etcd() { "runs in etcd's place" } else { "has no security" };
+        Problem::new(Code::Conflict, format!("this cluster {reason}, so it has no access tokens"))
     })
 }

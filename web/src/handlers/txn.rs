@@ -1,19 +1,20 @@
-//! `POST /v1/txn`, and `DELETE /v1/kv?prefix=`, which is a transaction of one operation.
+//! `POST /v1/txn`, and two routes that are transactions of one operation: `DELETE /v1/kv?prefix=` and `POST /v1/incr/{key}`.
 
 use actix_web::dev::Payload;
 use vaultdb_actors::{transact, Transacted, TxnOptions};
-use vaultdb_client::{DeletedKeys, Entry, OpResult, TxnResponse};
+use vaultdb_client::{Counted, DeletedKeys, Entry, OpReport, TxnReport};
 use vaultdb_kv::limits::{LIST_BYTES_MAX, VALUE_BYTES_MAX_MAX};
 use vaultdb_kv::transaction::{Found, OpAnswer, Operation, Txn};
 use vaultdb_kv::{Consistency, Key, KeyBounds, KeySet, Revision};
 
 use crate::audit_log::{name_of_keys, note_names};
-use crate::handlers::body::read_body;
+use crate::handlers::body::{read_body, NO_BODY};
 use crate::handlers::keys::{explain_unknown, json_body_limit, redirect_to_leader};
 use crate::problem::Problem;
+use crate::request::key_path::key_from_path;
 use crate::request::list_query::ListParams;
 use crate::request::preconditions::Preconditions;
-use crate::request::query::Ack;
+use crate::request::query::{decode, find, Ack};
 use crate::request::txn_json::parse_txn;
 use crate::response::reply::Reply;
 use crate::worker::{Call, Worker};
@@ -27,6 +28,7 @@ const RESULT_COPIES: usize = 7;
 pub(crate) enum TxnKind {
     InBody,
     DeletePrefix,
+    Increment,
 }
 
 pub(crate) async fn run(
@@ -50,10 +52,12 @@ pub(crate) async fn run(
             return Ok(redirect);
         }
     }
-    let body = read_body(worker, &call, payload, json_body_limit(&limits), &permit, deadline).await?;
+    let body_limit = if kind == TxnKind::Increment { NO_BODY } else { json_body_limit(&limits) };
+    let body = read_body(worker, &call, payload, body_limit, &permit, deadline).await?;
     let txn = match kind {
         TxnKind::InBody => parse_txn(&body)?,
         TxnKind::DeletePrefix => prefix_deletion(&call)?,
+        TxnKind::Increment => increment(&call)?,
     };
     drop(body);
     txn.needs().try_for_each(|need| call.caller.check(&need))?;
@@ -70,7 +74,7 @@ pub(crate) async fn run(
         ..TxnOptions::default()
     };
     let deadline = call.scan_deadline(&params, worker.shared.options.request_timeout);
-    let done = transact(&worker.node, txn, options, deadline).await;
+    let done = transact(&call.writer(worker), txn, options, deadline).await;
     let done = done.map_err(|error| explain_unknown(error, has_idempotency_key))?;
     let reply = reply(done, kind);
     Ok(if is_read_only { reply.of_read(Consistency::Linearizable) } else { reply })
@@ -86,9 +90,17 @@ fn prefix_deletion(call: &Call<'_>) -> Result<Txn, Problem> {
     Ok(Operation::delete(KeySet::Range(KeyBounds::prefix(Key::new(prefix)?.as_bytes()))).into())
 }
 
+fn increment(call: &Call<'_>) -> Result<Txn, Problem> {
+    let invalid = |_| Problem::parameter("by", "must be an integer of at most 64 bits");
+    let by = find(call.http.uri().query(), "by", |text| decode(text)?.parse().map_err(invalid))?;
+    Ok(Operation::Increment { key: key_from_path(call.raw_key)?, by: by.unwrap_or(1) }.into())
+}
+
 fn written_name(operation: &Operation) -> Option<String> {
     match operation {
-        Operation::Set { key, .. } => Some(name_of_keys(&KeySet::One(key.clone()))),
+        Operation::Set { key, .. } | Operation::Increment { key, .. } => {
+            Some(name_of_keys(&KeySet::One(key.clone())))
+        }
         Operation::Delete { keys, .. } => Some(name_of_keys(keys)),
         Operation::Get(_) | Operation::Txn(_) => None,
     }
@@ -98,24 +110,26 @@ fn written_name(operation: &Operation) -> Option<String> {
 fn reply(Transacted { revision, answer, reservation: _reservation }: Transacted, kind: TxnKind) -> Reply {
     let results = results(answer.results);
     let reply = match (kind, &results[..]) {
-        (TxnKind::DeletePrefix, &[OpResult::Delete { deleted }]) => {
+        (TxnKind::DeletePrefix, &[OpReport::Delete { deleted }]) => {
             Reply::json(&DeletedKeys { deleted, revision })
         }
-        _ => Reply::json(&TxnResponse { succeeded: answer.succeeded, revision, results }),
+        (TxnKind::Increment, &[OpReport::Incr { value }]) => Reply::json(&Counted { value, revision }),
+        _ => Reply::json(&TxnReport { succeeded: answer.succeeded, revision, results }),
     };
     reply.at(revision)
 }
 
-fn results(answers: Vec<(Revision, OpAnswer)>) -> Vec<OpResult> {
+fn results(answers: Vec<(Revision, OpAnswer)>) -> Vec<OpReport> {
     let convert = |(_, answer)| match answer {
-        OpAnswer::Set { .. } => OpResult::Set {},
-        OpAnswer::Deleted { count, .. } => OpResult::Delete { deleted: count },
+        OpAnswer::Set { .. } => OpReport::Set {},
+        OpAnswer::Deleted { count, .. } => OpReport::Delete { deleted: count },
         OpAnswer::Found(Found { items, count, .. }) => {
             let items = items.into_iter().map(|(key, found)| Entry { key: key.into(), found: found.into() });
-            OpResult::Get { items: items.collect(), count }
+            OpReport::Get { items: items.collect(), count }
         }
+        OpAnswer::Incremented { value } => OpReport::Incr { value },
         OpAnswer::Txn(nested) => {
-            OpResult::Txn { succeeded: nested.succeeded, results: results(nested.results) }
+            OpReport::Txn { succeeded: nested.succeeded, results: results(nested.results) }
         }
     };
     answers.into_iter().map(convert).collect()

@@ -9,11 +9,11 @@ use actix_web::dev::Payload;
 use vaultdb_actors::{read_history, transact, History, ReadFailure, TxnOptions};
 use vaultdb_client::{Moment, PartError, Revisions, Times, UndoPart, UndoReport, WithTimes};
 use vaultdb_kv::limits::{BATCH_BYTES_MAX, TXN_LIST_MAX};
-use vaultdb_kv::transaction::{Compare, Operand, Operation, Relation, Txn};
-use vaultdb_kv::{Consistency, Difference, Key, KeySet, Need, Revision, Versioned};
+use vaultdb_kv::transaction::{Compare, Operation, Txn};
+use vaultdb_kv::{Consistency, Difference, Key, KeySet, Limits, Need, Revision, Versioned};
 
 use crate::audit_log::{name_of_keys, note_names};
-use crate::handlers::body::{read_body, BodyLimit};
+use crate::handlers::body::{read_body, NO_BODY};
 use crate::problem::{Code, Effect, Problem};
 use crate::request::history_query::HistoryParams;
 use crate::request::key_path::echo;
@@ -23,8 +23,6 @@ use crate::worker::{Call, Worker};
 
 /// A part whose comparisons fail is planned again, which finds the key that changed, or that another attempt has restored it.
 const PART_ATTEMPTS_MAX: usize = 4;
-/// A body such as `{"dry_run":true}` must not be ignored.
-const NO_BODY: BodyLimit = BodyLimit { bytes_max: 0, code: Code::BodyTooLarge, noun: "the body of an undo" };
 
 pub(crate) async fn undo(worker: &Worker, call: Call<'_>, payload: Payload) -> Result<Reply, Problem> {
     let permit = worker.shared.edge.admission.admit()?;
@@ -117,7 +115,7 @@ impl Undo<'_> {
     }
 
     async fn apply_part(&mut self) -> Result<(), Problem> {
-        let (node, revisions) = (&self.worker.node, self.revisions);
+        let (node, revisions) = (&*self.call.writer(self.worker), self.revisions);
         for _ in 0..PART_ATTEMPTS_MAX {
             let (keys, looks_up) = (self.range.remaining_keys(), self.looks_up);
             let plan = move |history: &History<'_>| Part::plan(history, &keys, revisions, looks_up);
@@ -125,7 +123,9 @@ impl Undo<'_> {
             if let Some(key) = part.conflict {
                 return Err(conflict(&format!("the key {}", echo(key.as_bytes())), revisions));
             }
-            let options = TxnOptions { limits: self.worker.shared.options.limits, ..TxnOptions::default() };
+            // `--max-txn-ops` limits only the transactions that clients compose.
+            let limits = Limits { txn_list_max: TXN_LIST_MAX, ..self.worker.shared.options.limits };
+            let options = TxnOptions { limits, ..TxnOptions::default() };
             let done = transact(node, part.txn, options, self.deadline).await?;
             self.looks_up = !done.answer.succeeded || part.already_undone > 0;
             if !done.answer.succeeded {
@@ -190,7 +190,7 @@ impl Part {
             }
             let now = if looks_up { history.key_at(&key, history.span().current)? } else { after.clone() };
             if now == after {
-                part.add(key, before, after.map_or(0, |seen| seen.revision));
+                part.add(key, before, after.as_ref());
             } else if now.map(|now| now.value) == before.map(|old| old.value) {
                 part.already_undone += 1;
             } else {
@@ -200,13 +200,11 @@ impl Part {
         Ok(part)
     }
 
-    /// `expected` is the revision of the key, or 0 if it does not exist.
-    fn add(&mut self, key: Key, old: Option<Versioned>, expected: Revision) {
-        let (keys, operand) = (KeySet::One(key.clone()), Operand::Revision(expected.cast_signed()));
-        self.txn.compare.push(Compare { keys: keys.clone(), relation: Relation::Equal, operand });
+    fn add(&mut self, key: Key, old: Option<Versioned>, seen: Option<&Versioned>) {
+        self.txn.compare.push(Compare::unchanged(key.clone(), seen));
         let (operation, count) = match old {
             Some(old) => (Operation::set(key, old.value), &mut self.restored),
-            None => (Operation::delete(keys), &mut self.deleted),
+            None => (Operation::delete(KeySet::One(key)), &mut self.deleted),
         };
         self.txn.success.push(operation);
         *count += 1;

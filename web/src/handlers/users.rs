@@ -10,6 +10,7 @@ use std::time::Instant;
 use actix_web::dev::Payload;
 use serde::Deserialize;
 use serde_json::json;
+use vaultdb_actors::tokens::{self, TokenCheck};
 use vaultdb_actors::users;
 use vaultdb_client::{Permission, RoleInfo, Scope, UserInfo};
 use vaultdb_edge::{audit_name, user_rules};
@@ -72,6 +73,9 @@ pub(crate) async fn sign_in(worker: &Worker, call: Call<'_>, payload: Payload) -
     require_security(worker)?;
     let deadline = call.deadline(&call.params()?, worker.shared.options.request_timeout);
     let body = read_body(worker, &call, payload, SIGN_IN_BODY, None, deadline).await?;
+    if tokens::is_open(&worker.node, TokenCheck::BestEffort, deadline).await? {
+        return Err(Problem::new(Code::Conflict, "authentication is not enabled, so requests need no user"));
+    }
     let SignInBody { name, password } = parse(&body)?;
     note_names(call.http, vec![audit_name(name.as_bytes())]);
     let client = call.http.peer_addr().unwrap_or(worker.shared.own_address).ip();
@@ -129,7 +133,7 @@ pub(crate) async fn change(
             "only a token from `vaultdb token admin` may remove the user or role root, or separate them";
         return Err(Problem::new(Code::Forbidden, detail));
     }
-    match users::change(&worker.node, change, request.deadline).await? {
+    match users::change(&call.writer(worker), change, request.deadline).await? {
         (UserOutcome::Done, revision) => Ok(Reply::json(&json!({ "revision": revision })).at(revision)),
         (outcome, _) => Err(refusal(outcome)),
     }
@@ -224,9 +228,9 @@ fn refusal(outcome: UserOutcome) -> Problem {
 
 /// Otherwise anybody could add an admin, who would remain after the cluster is secured (ADR 30).
 fn require_security(worker: &Worker) -> Result<(), Problem> {
-    match worker.shared.options.security {
-        Some(_) => Ok(()),
-        None => {
+    match worker.has_users() {
+        true => Ok(()),
+        false => {
             Err(Problem::new(Code::Conflict, "this cluster has no security, so it has no users or roles"))
         }
     }

@@ -8,13 +8,13 @@ use vaultdb_actors::{History, ReadFailure, UnsafeTime};
 use vaultdb_client::{Revisions, Times};
 use vaultdb_kv::limits::KEY_BYTES_MAX;
 use vaultdb_kv::moment::{parse_time_zone, parse_typed};
-use vaultdb_kv::{unix_ms, BadInput, Key, KeyBounds, KeySet, Moment};
+use vaultdb_kv::{unix_ms, BadInput, Key, KeyBounds, KeySet, Moment, Revision};
 
 use crate::problem::Problem;
 use crate::request::list_query::parse_bytes;
 use crate::request::query::{decode, decode_words, find, pairs, set_once};
 
-const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'/');
+pub(crate) const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'/');
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct HistoryParams {
@@ -70,16 +70,8 @@ impl HistoryParams {
     ) -> Result<Result<(Revisions, Times), Doubt>, ReadFailure> {
         let now_ms = unix_ms();
         let [from_ms, to_ms] = [self.from, self.to].map(|moment| moment?.unix_ms(now_ms));
-        let resolve = |parameter, moment, time_ms| match (moment, time_ms) {
-            (Some(Moment::Revision(revision)), _) => {
-                Ok(history.span().check(revision).map(|()| Ok(revision))?)
-            }
-            (_, Some(time_ms)) => history
-                .revision_at(time_ms, now_ms)
-                .map(|found| found.map_err(|reason| Doubt { parameter, time_ms, now_ms, reason })),
-            (_, None) => Ok(Ok(history.span().current)),
-        };
-        let (from, to) = (resolve("from", self.from, from_ms)?, resolve("to", self.to, to_ms)?);
+        let from = resolve_moment(history, "from", self.from, now_ms)?;
+        let to = resolve_moment(history, "to", self.to, now_ms)?;
         let times = Times { from_ms, to_ms, now_ms: from_ms.or(to_ms).and(Some(now_ms)) };
         Ok(from.and_then(|from| Ok((Revisions { from, to: to? }, times))))
     }
@@ -121,6 +113,28 @@ impl From<Doubt> for Problem {
                 show(latest_ms)
             )),
         }
+    }
+}
+
+/// Reads a parameter that is a moment, in the time zone of `tz`.
+pub(crate) fn find_moment(query: Option<&str>, name: &'static str) -> Result<Option<Moment>, Problem> {
+    let zone = find(query, "tz", parse_zone)?;
+    find(query, name, |value| parse_moment(name, value, zone.as_ref()))
+}
+
+/// Returns the revision of a moment. One that is not given is the current revision.
+pub(crate) fn resolve_moment(
+    history: &History<'_>,
+    parameter: &'static str,
+    moment: Option<Moment>,
+    now_ms: u64,
+) -> Result<Result<Revision, Doubt>, ReadFailure> {
+    match (moment, moment.and_then(|moment| moment.unix_ms(now_ms))) {
+        (Some(Moment::Revision(revision)), _) => Ok(history.span().check(revision).map(|()| Ok(revision))?),
+        (_, Some(time_ms)) => history
+            .revision_at(time_ms, now_ms)
+            .map(|found| found.map_err(|reason| Doubt { parameter, time_ms, now_ms, reason })),
+        (_, None) => Ok(Ok(history.span().current)),
     }
 }
 

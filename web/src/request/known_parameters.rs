@@ -54,7 +54,19 @@ const OF_OTHER_STORES: &[(&[&str], &str)] = &[
 ];
 
 /// Release 0.3.0 ignored these everywhere, so routes that do not have them still do.
-const AFTER_0_3_0: &[&str] = &["separator", "sort", "window", "exact", "lines", "tz"];
+const AFTER_0_3_0: &[&str] = &[
+    "separator",
+    "sort",
+    "window",
+    "exact",
+    "lines",
+    "tz",
+    "by",
+    "text",
+    "ignore_case",
+    "overwrite",
+    "dry_run",
+];
 
 static OF_ANY_ROUTE: LazyLock<BTreeSet<&str>> = LazyLock::new(|| {
     let of_route = |route| Verb::ALL.into_iter().flat_map(move |verb| known_parameters(route, verb));
@@ -82,7 +94,14 @@ pub(crate) fn known_parameters(route: Route, verb: Verb) -> impl Iterator<Item =
             "cursor",
             "revision",
             "changed_since",
+            "separator",
         ],
+        Route::Search => {
+            &["text", "ignore_case", "prefix", "start", "end", "limit", "keys_only", "cursor", "revision"]
+        }
+        Route::Log => &["prefix", "by", "since", "before", "limit", "tz"],
+        Route::Incr => &["by", "redirect"],
+        Route::Copy | Route::Move => &["key", "prefix", "to", "overwrite", "dry_run", "revision", "after"],
         Route::Livez | Route::Readyz => &["verbose"],
         Route::Watch => &["key", "prefix", "start", "end", "since", "until", "before", "kinds"],
         Route::Diff => &["prefix", "from", "to", "after", "limit", "lines", "tz"],
@@ -92,6 +111,7 @@ pub(crate) fn known_parameters(route: Route, verb: Verb) -> impl Iterator<Item =
         Route::Leases if verb.is_read() => &["after", "limit"],
         Route::Users | Route::Roles if verb.is_read() => &["after"],
         Route::Lock if verb == Verb::Delete => &["lease"],
+        Route::Quotas if !verb.is_read() => &["prefix"],
         Route::Events => &["since"],
         Route::Observation => &["since", "figures_since_ms"],
         _ => &[],
@@ -152,14 +172,32 @@ fn may_ignore(route: Route, verb: Verb, name: &str) -> bool {
     // Any parameter may have been meant to narrow what these do, which cannot be taken back. No release has ignored one here.
     let is_final = matches!(
         route,
-        Route::List | Route::Undo | Route::Compact | Route::Follow | Route::FollowPromote | Route::Config
+        Route::List
+            | Route::Undo
+            | Route::Compact
+            | Route::Follow
+            | Route::FollowPromote
+            | Route::Config
+            | Route::Quotas
+            | Route::Incr
+            | Route::Copy
+            | Route::Move
     );
     if !verb.is_read() && (is_final || route.is_for_users()) {
         return false;
     }
     if SELECTORS_OF_0_2_0.contains(&name) {
         // These are newer than 0.2.0, and would answer about other data than was asked for.
-        return !matches!(route, Route::Watch | Route::Diff | Route::History | Route::Usage | Route::Leases);
+        return !matches!(
+            route,
+            Route::Watch
+                | Route::Diff
+                | Route::History
+                | Route::Usage
+                | Route::Leases
+                | Route::Log
+                | Route::Search
+        );
     }
     if MANNERS_OF_0_2_0.contains(&name) {
         return true;

@@ -2,12 +2,12 @@
 
 use bytes::Bytes;
 use vaultdb_kv::limits::{LIST_ITEMS_DEFAULT, LIST_ITEMS_MAX};
-use vaultdb_kv::{ListQuery, Revision};
+use vaultdb_kv::{ListQuery, Revision, Search};
 
 use crate::problem::{Code, Problem};
 use crate::request::cursor::{BadCursor, Cursor};
 use crate::request::key_path::percent_decode;
-use crate::request::query::{decode, pairs, parse_bool, parse_revision, set_once};
+use crate::request::query::{decode, find, find_flag, pairs, parse_bool, parse_revision, set_once};
 
 /// An empty key, prefix or cursor counts as not given.
 #[derive(Debug, Default)]
@@ -15,6 +15,8 @@ pub(crate) struct ListParams {
     prefix: Option<Bytes>,
     start: Option<Bytes>,
     end: Option<Bytes>,
+    separator: Option<Bytes>,
+    search: Option<Search>,
     reverse: Option<bool>,
     keys_only: Option<bool>,
     revision: Option<Revision>,
@@ -34,6 +36,9 @@ impl ListParams {
                 "prefix" => set_once(&mut params.prefix, "prefix", parse_bytes("prefix", value)?)?,
                 "start" => set_once(&mut params.start, "start", parse_bytes("start", value)?)?,
                 "end" => set_once(&mut params.end, "end", parse_bytes("end", value)?)?,
+                "separator" => {
+                    set_once(&mut params.separator, "separator", parse_bytes("separator", value)?)?
+                }
                 "reverse" => set_once(&mut params.reverse, "reverse", parse_bool("reverse", value)?)?,
                 "keys_only" => set_once(&mut params.keys_only, "keys_only", parse_bool("keys_only", value)?)?,
                 "revision" => set_once(&mut params.revision, "revision", parse_revision(value)?)?,
@@ -42,10 +47,27 @@ impl ListParams {
                 _ => {}
             }
         }
-        for bytes in [&mut params.prefix, &mut params.start, &mut params.end, &mut params.cursor] {
+        for bytes in [
+            &mut params.prefix,
+            &mut params.start,
+            &mut params.end,
+            &mut params.separator,
+            &mut params.cursor,
+        ] {
             *bytes = bytes.take().filter(|bytes| !bytes.is_empty());
         }
         Ok(params)
+    }
+
+    /// Also reads the parameters of a search.
+    pub(crate) fn parse_search(query: Option<&str>) -> Result<Self, Problem> {
+        let params = Self::parse(query)?;
+        let text = find(query, "text", |text| parse_bytes("text", text))?.filter(|text| !text.is_empty());
+        if text.is_none() && params.cursor.is_none() {
+            return Err(Problem::parameter("text", "is required and must not be empty"));
+        }
+        let ignores_case = find_flag(query, "ignore_case")?;
+        Ok(Self { search: text.map(|text| Search::new(&text, ignores_case)), ..params })
     }
 
     /// The range that a new listing covers.
@@ -57,6 +79,9 @@ impl ListParams {
             end: self.end.clone(),
             reverse: self.reverse.unwrap_or_default(),
             keys_only: self.keys_only.unwrap_or_default(),
+            separator: self.separator.clone(),
+            search: self.search.clone(),
+            within: None,
         }
     }
 
@@ -90,12 +115,18 @@ impl ListParams {
             ("prefix", &self.prefix, Some(&query.prefix)),
             ("start", &self.start, Some(&query.start)),
             ("end", &self.end, query.end.as_ref()),
+            ("separator", &self.separator, query.separator.as_ref()),
         ];
         let flags =
             [("reverse", self.reverse, query.reverse), ("keys_only", self.keys_only, query.keys_only)];
         let changed_bytes = bytes.iter().find(|(_, given, own)| given.is_some() && given.as_ref() != *own);
         let changed_flag = flags.iter().find(|(_, given, own)| given.is_some_and(|given| given != *own));
-        match changed_bytes.map(|(name, ..)| *name).or(changed_flag.map(|(name, ..)| *name)) {
+        let changed_search = (self.search.is_some() && self.search != query.search).then_some("text");
+        match changed_bytes
+            .map(|(name, ..)| *name)
+            .or(changed_flag.map(|(name, ..)| *name))
+            .or(changed_search)
+        {
             Some(name) => Err(Problem::parameter(name, "differs from the listing that the cursor continues")),
             None => Ok(()),
         }

@@ -145,6 +145,10 @@ pub(crate) fn find_number(query: Option<&str>, name: &'static str) -> Result<Opt
     find(query, name, |value| parse_number(name, value))
 }
 
+pub(crate) fn find_flag(query: Option<&str>, name: &'static str) -> Result<bool, Problem> {
+    Ok(find(query, name, |value| parse_bool(name, value))?.unwrap_or(false))
+}
+
 /// A parameter that [`Params`] leaves to the route. `parse` gets its encoded value.
 pub(crate) fn find<T>(
     query: Option<&str>,

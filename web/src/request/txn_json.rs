@@ -89,6 +89,11 @@ enum OperationJson {
         prefix_base64: Option<String>,
         limit: Option<u64>,
     },
+    Incr {
+        key: Option<String>,
+        key_base64: Option<String>,
+        by: Option<i64>,
+    },
     Txn(TxnJson),
 }
 
@@ -163,6 +168,10 @@ impl OperationJson {
             Self::Get { key, key_base64, prefix, prefix_base64, limit } => {
                 let keys = key_set([key, key_base64], [prefix, prefix_base64])?;
                 Ok(Operation::Get(Get { limit, ..Get::new(keys) }))
+            }
+            Self::Incr { key, key_base64, by } => {
+                let key = bytes("key", [key, key_base64])?.ok_or_else(|| invalid("incr needs a key"))?;
+                Ok(Operation::Increment { key: Key::new(key)?, by: by.unwrap_or(1) })
             }
             Self::Txn(nested) => nested.convert().map(Operation::Txn),
         }

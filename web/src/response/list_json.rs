@@ -42,6 +42,9 @@ fn push_object(item: &ListItem<'_>, out: &mut Vec<u8>) {
     }
     write!(out, ",\"revision\":{}", item.revision).expect(INFALLIBLE);
     push_lease(item.lease, out);
+    if item.is_folder() {
+        out.extend_from_slice(b",\"folder\":true");
+    }
     out.push(b'}');
 }
 

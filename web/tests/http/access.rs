@@ -51,9 +51,12 @@ impl Operation {
             target = target.replace(variable, value);
         }
         assert!(!target.contains('{'), "{target}: add a value to the list above");
-        let has_prefix = ["/v1/kv", "/v1/watch", "/v1/diff", "/v1/usage", "/v1/undo"].contains(&&*self.path);
+        let has_prefix =
+            ["/v1/kv", "/v1/watch", "/v1/diff", "/v1/usage", "/v1/undo", "/v1/log"].contains(&&*self.path);
         let range = match &*self.path {
             "/v1/history" => format!("&key={name}"),
+            "/v1/search" => format!("&text=x&prefix={name}"),
+            "/v1/copy" | "/v1/move" => format!("&key={name}&to={name}2"),
             _ if has_prefix => format!("&prefix={name}"),
             _ => String::new(),
         };

@@ -16,7 +16,7 @@ fn start(grants_all: bool, change: impl FnOnce(&mut PortOptions)) -> (TestServer
     let authority = ClientCa::default();
     let grants = if grants_all { ClientCertGrants::All } else { ClientCertGrants::User };
     let server = TestServer::secure(|options, _| {
-        options.edge.certificates = Some(CertificateRules { trust: authority.trust.clone(), grants });
+        options.edge.certificates = Some(CertificateRules::optional(authority.trust.clone(), grants));
         change(options);
     });
     server.put(&format!("/v1/kv/{KNOWN}"), "the value").ok();

@@ -109,6 +109,8 @@ pub fn cluster() -> ClusterStatus {
         leadership: Leadership { term: 3, leader: Some(leader), is_local: true },
         leads_alone: false,
         is_cut_off: false,
+        handicap: None,
+        leader_committed: 0,
         members: vec![
             status(member(1, "node0"), MemberRole::Voter, None),
             status(member(2, "node\"1"), MemberRole::Learner, Some(7)),

@@ -68,6 +68,9 @@ fn answers_are_as_described() {
         ("GET", "/v1/kv", "/v1/kv", ""),
         ("DELETE", "/v1/kv/a", "/v1/kv/{key}", ""),
         ("DELETE", "/key/user1", "/key/{key}", ""),
+        ("PUT", "/v1/quotas?prefix=q", "/v1/quotas", r#"{"keys_max":1}"#),
+        ("GET", "/v1/quotas", "/v1/quotas", ""),
+        ("DELETE", "/v1/quotas?prefix=q", "/v1/quotas", ""),
         ("PUT", "/v1/kv/a?ack=leader", "/v1/kv/{key}", "1"),
         (
             "POST",
@@ -98,6 +101,17 @@ fn answers_are_as_described() {
         ("DELETE", "/v1/tokens/a", "/v1/tokens/{name}", ""),
     ];
     check_answers(&TestServer::secure(|_, _| ()), &tokens);
+    let newer = [
+        ("POST", "/v1/incr/a/n", "/v1/incr/{key}", ""),
+        ("POST", "/v1/txn", "/v1/txn", r#"{"then":[{"incr":{"key":"a/n"}}]}"#),
+        ("POST", "/v1/copy?prefix=a&to=b", "/v1/copy", ""),
+        ("POST", "/v1/move?key=b/n&to=c&dry_run=true", "/v1/move", ""),
+        ("GET", "/v1/kv?separator=/", "/v1/kv", ""),
+        ("GET", "/v1/search?text=n", "/v1/search", ""),
+        ("GET", "/v1/log?limit=1", "/v1/log", ""),
+        ("GET", "/v1/history?key=a/n", "/v1/history", ""),
+    ];
+    check_answers(&TestServer::secure(|_, _| ()).upgraded(), &newer);
 }
 
 #[test]

@@ -16,7 +16,7 @@ use vaultdb_client::tls::provider;
 use vaultdb_edge::{CertificateRules, Edge, EdgeOptions};
 use vaultdb_kit::fake_node::FakeNode;
 use vaultdb_kv::access::{token_hash, token_text};
-use vaultdb_kv::{unix_ms, ClusterSecrets, Grants, Token, TokenOutcome, Tokens};
+use vaultdb_kv::{unix_ms, ClusterSecrets, Command, Grants, Token, TokenOutcome, Tokens, Versions};
 use vaultdb_tls::ClientTrust;
 use vaultdb_web::{serve, ServerHandle, WebOptions, WebSecurity};
 
@@ -75,6 +75,12 @@ impl TestServer {
         server
     }
 
+    /// Raises the cluster version to the newest one.
+    pub fn upgraded(self) -> Self {
+        self.fake.commit(Command::RaiseVersion { to: Versions::of_this_build().newest });
+        self
+    }
+
     /// A node of a secure cluster.
     pub fn secure(change: impl FnOnce(&mut PortOptions, &mut Options)) -> Self {
         let CertifiedKey { cert, signing_key } =
@@ -92,10 +98,10 @@ impl TestServer {
         let security = |web: &mut PortOptions, node: &mut Options| {
             let trust = ClientTrust::open(&secrets, None).unwrap();
             web.edge.certificates =
-                Some(CertificateRules { trust, grants: vaultdb_kv::ClientCertGrants::User });
+                Some(CertificateRules::optional(trust, vaultdb_kv::ClientCertGrants::User));
             node.cluster_secrets = Some(secrets.clone());
+            web.tls = Some(server.into());
             web.security = Some(WebSecurity {
-                tls: server.into(),
                 cluster_secrets: secrets,
                 authority_pin: [7; 32],
                 authority_pem: "the authority".into(),

@@ -57,6 +57,7 @@
     summary.show(cluster, frame.keys, traffic.latest());
     firstSteps.show(cluster, frame.keys);
     for (const part of [nodeCards, safeguards, diagram, faults, runbook]) part.show(cluster);
+    callers.show(frame.nodes);
     events.show();
     showCharts();
   }

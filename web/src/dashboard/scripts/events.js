@@ -18,6 +18,7 @@ const events = (() => {
     escalated: ['Exiting', 'bad'],
     restarted: ['Restarted', 'good'],
     recovered: ['Recovered', 'good'],
+    repaired: ['Repaired', 'good'],
     rebuilt: ['Rebuilt', 'good'],
     quarantined: ['Quarantined', 'bad'],
     read_only: ['Read-only', 'warn'],

@@ -2,10 +2,8 @@
 //
 // Invariant: every write is conditional on the revision that the user saw.
 const keyApi = (() => {
-  const PAGE_KEYS_MAX = 100;
   // For one call of `children`.
   const ENTRIES_MAX = 100;
-  const REQUESTS_MAX = 20;
   // After this time without a leader, a read falls back to the node's own copy.
   const READ_TIMEOUT = '2s';
   const STALE_WARNING = "This read could not be confirmed. It shows this node's copy, which may be out of date.";
@@ -22,32 +20,20 @@ const keyApi = (() => {
   const commandFor = (key) => command.forPath(pathOf(key), ...(isDots(key) ? ['--path-as-is'] : []));
 
   // Asks for a stream, because a page would leave a cursor on the node and could evict that of another client.
-  async function list(range, isStale) {
+  async function list(range, isStale, route = 'kv') {
     const query = bytes.toQuery({ ...range, consistency: isStale ? 'stale' : 'linearizable', timeout: READ_TIMEOUT });
     const parse = (text) => text.split('\n').filter(Boolean).map((line) => JSON.parse(line));
-    const { status, body } = await access.request(`/v1/kv?${query}`, { headers: { Accept: 'application/x-ndjson' } }, parse);
+    const { status, body } = await access.request(`/v1/${route}?${query}`, { headers: { Accept: 'application/x-ndjson' } }, parse);
     if (status === 200) return { items: body, isStale };
-    if ((status === 503 || body.code === 'following') && !isStale) return list(range, true);
+    if ((status === 503 || body.code === 'following') && !isStale) return list(range, true, route);
     throw Object.assign(new Error(body.detail), { status });
   }
 
-  // The next keys and folders directly below `prefix`, and where to continue (null at the end). It skips the content
-  // of folders, so the cost does not depend on the number of keys.
+  // The next keys and folders directly below `prefix`, and where to continue (null at the end).
   async function children(prefix, start) {
-    const found = { entries: [], next: start, isStale: false };
-    for (let i = 0; i < REQUESTS_MAX && found.next !== null && found.entries.length < ENTRIES_MAX; i++) {
-      const { items, isStale } = await list({ prefix, start: found.next, keys_only: true, limit: PAGE_KEYS_MAX }, found.isStale);
-      found.isStale = isStale;
-      for (const key of items.map((item) => field(item, 'key'))) {
-        if (key < found.next) continue;
-        const slash = key.indexOf('/', prefix.length);
-        found.entries.push({ path: slash < 0 ? key : key.slice(0, slash + 1), isFolder: slash >= 0 });
-        // "0" is the byte after "/".
-        found.next = slash < 0 ? `${key}\0` : `${key.slice(0, slash)}0`;
-      }
-      if (items.length < PAGE_KEYS_MAX) found.next = null;
-    }
-    return found;
+    const { items, isStale } = await list({ prefix, start, separator: '/', keys_only: true, limit: ENTRIES_MAX + 1 }, false);
+    const entries = items.map((item) => ({ path: field(item, 'key'), isFolder: Boolean(item.folder) }));
+    return { entries: entries.slice(0, ENTRIES_MAX), next: entries[ENTRIES_MAX]?.path ?? null, isStale };
   }
 
   // The revision of an absent key is null. Unlike a path, a range can name every key.
@@ -61,9 +47,10 @@ const keyApi = (() => {
     const { status, body } = await access.request(`/v1/history?${bytes.toQuery({ key, ...range, consistency: 'linearizable' })}`);
     if (status !== 200) throw new Error(body.detail);
     const oldest = body.oldest_revision;
-    const versions = body.versions.map(({ revision, time_ms: timeMs, state }) => ({
+    const versions = body.versions.map(({ revision, time_ms: timeMs, author, state }) => ({
       revision,
       timeMs,
+      author,
       state: state && { ...state, value: field(state, 'value') },
       // The version that was current at a compaction stays readable at that revision.
       readableAt: Math.max(revision, oldest),
@@ -72,6 +59,8 @@ const keyApi = (() => {
     return { versions, oldest, hasMore: Boolean(body.next) };
   }
 
+  const newWriteId = () => crypto.getRandomValues(new Uint32Array(4)).join('-');
+
   // The last write whose outcome is unknown. A repetition has the same Idempotency-Key, and so learns the outcome.
   let unresolved = null;
 
@@ -79,7 +68,7 @@ const keyApi = (() => {
   async function write({ key, value, revision, lease }) {
     if (isDots(key)) return { outcome: 'refused', detail: 'browsers cannot address this key; use curl --path-as-is' };
     const isRepeated = unresolved?.key === key && unresolved.value === value && unresolved.revision === revision;
-    const id = isRepeated ? unresolved.id : crypto.getRandomValues(new Uint32Array(4)).join('-');
+    const id = isRepeated ? unresolved.id : newWriteId();
     const headers = { 'Idempotency-Key': id, ...(revision === null ? { 'If-None-Match': '*' } : { 'If-Match': `"${revision}"` }) };
     const options = value === null ? { method: 'DELETE', headers } : { method: 'PUT', headers, body: bytes.toArray(value) };
     const answer = await access.request(pathOf(key) + (lease && value !== null ? `?lease=${lease}` : ''), options);
@@ -91,5 +80,5 @@ const keyApi = (() => {
     return { outcome, detail: answer.body.detail, revision: answer.body.revision };
   }
 
-  return { STALE_WARNING, field, commandFor, list, children, read, history, write };
+  return { STALE_WARNING, field, commandFor, list, children, read, history, newWriteId, write };
 })();

@@ -26,11 +26,14 @@ const keyBrowser = (() => {
     clearTimeout(typing);
     listed = prefix;
     keyTree.show(prefix, revealed, { onKey: choose, onFolder });
+    keySearch.show(prefix, choose);
+    keyFolder.show(prefix);
     keyWatch.start(prefix, () => Promise.all([keyTree.refresh(), refreshKey()]));
   }
 
   function onFolder(path) {
     folder = path;
+    keyFolder.show(folder);
     remember(true);
   }
 
@@ -49,6 +52,7 @@ const keyBrowser = (() => {
       list(prefix, key || wantedFolder);
     }
     folder = wantedFolder;
+    keyFolder.show(folder ?? prefix);
     $('keys-tab').href = address.of('keys', values);
     const wantsHistory = values.show === 'history';
     if (key === shown?.key) {
@@ -65,6 +69,8 @@ const keyBrowser = (() => {
     clearTimeout(typing);
     listed = null;
     keyWatch.stop();
+    keySearch.show('');
+    keyFolder.show('');
     show(null);
     for (const id of ['tree', 'key-name', 'key-value', 'key-command', 'key-result']) $(id).replaceChildren();
   }

@@ -25,7 +25,22 @@ const keyChanges = (() => {
     return make('li', {}, make('p', { class: 'bar' }, link, make('span', { class: 'hint' }, what + lease)), diffView.create(lines));
   }
 
+  function logRow({ revision, time_ms: timeMs, author, keys: [first], count }) {
+    const what = `${first.deleted ? 'deleted' : 'set'} ${bytes.toName(keyApi.field(first, 'key'))}${count > 1 ? ` and ${format.count(count - 1)} more` : ''}`;
+    const when = `${timeMs ? format.dateTime(timeMs) : 'Time unknown'} · revision ${format.count(revision)}`;
+    return make('li', {}, make('bdi', { class: 'author' }, author ?? 'An unknown client'), ` ${what} `, make('span', { class: 'hint' }, when));
+  }
+
+  async function showAuthors(number, since, until) {
+    const { body: { entries = [], next } } = await access.request(path('log', { since, before: until + 1, limit: ROWS_MAX }));
+    if (number !== readNumber) return;
+    $('changes-log').hidden = !entries.some(({ author }) => author);
+    $('changes-log-rows').replaceChildren(...entries.map(logRow), next ? make('li', { class: 'hint' }, 'vaultdb log has the earlier changes.') : '');
+  }
+
   function showRows(changes, nextUndoPath) {
+    $('changes-log').hidden = true;
+    $('changes-log-rows').replaceChildren();
     undoPath = nextUndoPath;
     $('changes-undo').disabled = !undoPath;
     $('changes-list').hidden = changes.length === 0;
@@ -47,6 +62,7 @@ const keyChanges = (() => {
     const { from, from_ms: fromMs, to, changes, next } = body;
     progress = { keys: 0, leased: 0, revert: null, isUncertain: false };
     showRows(changes, changes.length ? path('undo', { from: to, to: from }) : null);
+    showAuthors(number, from, to);
     const time = fromMs === undefined ? '' : ` (${format.dateTime(fromMs)})`;
     const changed = `${format.plural(changes.length, 'key')} changed from revision ${from}${time} to ${to}.`;
     report(next ? 'warn' : 'plain', next ? `More than ${changed} Undo also affects those that are not shown.` : changed);

@@ -5,10 +5,11 @@ const keyHistory = (() => {
   // `last` is the oldest version in the list. Answers for another list are ignored.
   let list = null;
 
-  function summaryOf({ revision, timeMs, state }) {
+  function summaryOf({ revision, timeMs, author, state }) {
     const what = state ? `${state.version === 1 ? 'Created' : 'Set'}, ${format.plural(state.value.length, 'byte')}` : 'Deleted';
     const time = timeMs ? make('time', { datetime: new Date(timeMs).toISOString() }, format.dateTime(timeMs)) : make('span', {}, 'Time unknown');
-    return make('summary', {}, time, ' ', make('span', { class: 'hint' }, `${what} · revision ${format.count(revision)}`));
+    return make('summary', {}, time, ' ', make('span', { class: 'hint' }, `${what} · revision ${format.count(revision)}`),
+      author ? make('span', { class: 'hint author' }, `by ${author}`) : '');
   }
 
   function valueOf({ value }) {

@@ -59,13 +59,21 @@ const usage = (() => {
     else report('plain', wanted.prefix ? 'No key has this prefix.' : 'There are no keys yet.');
   }
 
+  function showQuotas(quotas) {
+    const cell = (show, used, max) => make('td', {}, max === null ? show(used) : `${show(used)} of ${show(max)}${used >= max ? ', full' : ''}`);
+    $('quota-rows').replaceChildren(...quotas.map((quota) => make('tr', {}, make('th', { scope: 'row' }, quota.prefix || 'All keys'),
+      cell(format.size, quota.bytes, quota.bytes_max), cell(format.count, quota.keys, quota.keys_max))));
+    $('quotas').hidden = quotas.length === 0;
+  }
+
   async function load(isExact) {
     const number = ++readNumber;
     const { prefix, separator, by } = wanted;
     report('plain', 'Loading …');
     const query = bytes.toQuery({ prefix, separator, sort: by, limit: PARTS_MAX, ...(isExact && { exact: true }) });
-    const { status, body } = await access.request(`/v1/usage?${query}`);
+    const [{ status, body }, listed] = await Promise.all([access.request(`/v1/usage?${query}`), access.request('/v1/quotas')]);
     if (number !== readNumber) return;
+    showQuotas(listed.body.quotas ?? []);
     if (status === 200) showAnswer(body);
     else if (status === 403) report('warn', 'Your token cannot read these keys. Enter a prefix that it may read.');
     else report('bad', `Cannot show the usage: ${body.detail}.`);
@@ -75,6 +83,7 @@ const usage = (() => {
   function clear() {
     readNumber += 1;
     showAmounts([], NOTHING, NOTHING);
+    showQuotas([]);
     setText($('usage-total'), '');
     $('usage-exact').hidden = true;
   }

@@ -1,0 +1,69 @@
+//! The quotas of the cluster: `/v1/quotas`.
+
+use actix_web::dev::Payload;
+use serde_json::json;
+use vaultdb_actors::quotas::{self, QuotaStatus};
+use vaultdb_client::{QuotaList, QuotaUsage};
+use vaultdb_kv::quota::{Quota, QUOTA_PREFIX_BYTES_MAX};
+use vaultdb_kv::{Consistency, KeyBounds, Need};
+
+use crate::audit_log::note_names;
+use crate::handlers::admin_request::AdminRequest;
+use crate::problem::{Code, Problem};
+use crate::request::json::parse;
+use crate::request::list_query::parse_bytes;
+use crate::request::query::find;
+use crate::response::reply::Reply;
+use crate::route::Verb;
+use crate::worker::{Call, Worker};
+
+/// `GET /v1/quotas`. Operators see all of them, and others those whose keys they may read.
+pub(crate) async fn list(worker: &Worker, call: Call<'_>) -> Result<Reply, Problem> {
+    let params = call.params()?;
+    let _permit = worker.admit_read(&params)?;
+    let freshness = params.freshness(worker.shared.options.read_consistency)?;
+    let deadline = call.deadline(&params, worker.shared.options.request_timeout);
+    let failed = |error| Problem::from(error).of_read(freshness.consistency);
+    let revision = worker.node.freshen_locally(freshness, deadline).await.map_err(failed)?;
+    let is_visible =
+        |bounds: &KeyBounds| call.caller.may(&Need::Operator) || call.caller.may(&Need::ReadRange(bounds));
+    let measured = quotas::measure(&worker.node, is_visible, deadline).await.map_err(failed)?;
+    let quotas = measured.into_iter().map(usage).collect();
+    Ok(Reply::json(&QuotaList { quotas }).at(revision).of_read(freshness.consistency))
+}
+
+fn usage(
+    QuotaStatus { prefix, quota: Quota { bytes_max, keys_max }, bytes, keys }: QuotaStatus,
+) -> QuotaUsage {
+    QuotaUsage { prefix, bytes, bytes_max, keys, keys_max }
+}
+
+/// `PUT` and `DELETE /v1/quotas?prefix=`
+pub(crate) async fn change(
+    worker: &Worker,
+    call: Call<'_>,
+    payload: Payload,
+    verb: Verb,
+) -> Result<Reply, Problem> {
+    let request = AdminRequest::read(worker, &call, payload).await?;
+    let prefix = prefix_of(call.http.uri().query())?;
+    let quota: Option<Quota> = (verb == Verb::Put).then(|| parse(&request.body)).transpose()?;
+    if quota == Some(Quota::default()) {
+        return Err(Problem::new(Code::InvalidParameter, "a quota needs bytes_max or keys_max"));
+    }
+    note_names(call.http, vec![prefix.clone()]);
+    worker.node.freshen_locally(Consistency::Linearizable.into(), request.deadline).await?;
+    let existed = quotas::known(&worker.node).by_prefix.contains_key(&prefix);
+    let revision = quotas::set(&call.writer(worker), prefix, quota, request.deadline).await?;
+    Ok(Reply::json(&json!({ "existed": existed })).at(revision))
+}
+
+fn prefix_of(query: Option<&str>) -> Result<String, Problem> {
+    let given = find(query, "prefix", |value| parse_bytes("prefix", value))?;
+    let given =
+        given.ok_or_else(|| Problem::parameter("prefix", "is required; an empty one means all keys"))?;
+    let text = String::from_utf8(given.to_vec()).ok().filter(|text| text.len() <= QUOTA_PREFIX_BYTES_MAX);
+    text.ok_or_else(|| {
+        Problem::parameter("prefix", format!("must be text of at most {QUOTA_PREFIX_BYTES_MAX} bytes"))
+    })
+}

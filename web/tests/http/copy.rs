@@ -1,0 +1,111 @@
+//! `POST /v1/copy` and `POST /v1/move`.
+
+use serde_json::{json, Value};
+use vaultdb_kv::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX_DEFAULT};
+use vaultdb_kv::Grants;
+
+use crate::search::fill;
+use crate::server::TestServer;
+
+fn next(server: &TestServer, report: &Value) -> Value {
+    server.post(report["next"].as_str().unwrap(), "").ok()
+}
+
+fn count(server: &TestServer, prefix: &str) -> usize {
+    server.get(&format!("/v1/kv?prefix={prefix}&keys_only=true")).ok()["items"].as_array().unwrap().len()
+}
+
+#[test]
+fn the_largest_atomic_move_is_one_revision_and_leaves_leased_keys() {
+    let server = TestServer::start().upgraded();
+    let long = "a".repeat(KEY_BYTES_MAX - 5);
+    fill(&server, &long, 128);
+    let report = server.post("/v1/move?prefix=a&to=b", "").ok();
+    assert_eq!(report, json!({"complete": true, "keys": 128, "leased": 0, "revision": 3, "next": null}));
+    assert_eq!((count(&server, "a"), count(&server, "b")), (0, 128));
+    server.post("/v1/move?prefix=b&to=cc", "").problem(413, "key_too_large");
+
+    server.put("/v1/kv/lock?ttl=1h", "").ok();
+    server.put("/v1/kv/log", "").ok();
+    assert_eq!(server.post("/v1/move?prefix=l&to=m", "").ok()["leased"], 1);
+    server.post("/v1/move?key=mog&to=lock&overwrite=true", "").problem(409, "conflict");
+}
+
+#[test]
+fn the_largest_values_take_several_parts() {
+    let server = TestServer::start().upgraded();
+    for name in 0..3 {
+        server.put(&format!("/v1/kv/a/{name}"), vec![0; VALUE_BYTES_MAX_DEFAULT]).ok();
+    }
+    let first = server.post("/v1/copy?prefix=a/&to=b/", "").ok();
+    assert_eq!(
+        json!([first["keys"], next(&server, &first)["complete"], count(&server, "")]),
+        json!([2, true, 6])
+    );
+}
+
+#[test]
+fn a_move_in_parts_loses_no_write_and_its_parts_can_be_repeated() {
+    let server = TestServer::start().upgraded();
+    fill(&server, "a/", 200);
+    let checked = server.post("/v1/move?prefix=a/&to=b/&overwrite=true&dry_run=true", "").ok();
+    assert_eq!((&checked["keys"], count(&server, "b/")), (&json!(200), 0));
+    let first = next(&server, &checked);
+    server.post("/key", r#"{"a/00001":"again","a/00150":"newer","a/new":"","b/00160":"theirs"}"#).ok();
+    server.delete("/v1/kv/a/00170").ok();
+    assert_eq!(next(&server, &checked)["keys"], 128);
+    server.post(first["next"].as_str().unwrap(), "").problem(409, "conflict");
+    server.delete("/v1/kv/b/00160").ok();
+    assert_eq!(next(&server, &first)["keys"], 71);
+    let values =
+        ["a/00001", "b/00001", "b/00150"].map(|key| server.get(&format!("/v1/kv/{key}")).text().to_owned());
+    assert_eq!(values, ["again", "1", "newer"]);
+    assert_eq!((count(&server, "a/"), count(&server, "b/")), (2, 199));
+}
+
+#[test]
+fn a_copy_is_of_one_revision_and_overwrites_only_if_told() {
+    let server = TestServer::start().upgraded();
+    fill(&server, "a/", 200);
+    server.put("/v1/kv/b/00199", "other").ok();
+    server.post("/v1/copy?prefix=a/&to=b/", "").problem(409, "conflict");
+    assert_eq!(count(&server, "b/"), 1, "a conflict of a later part is found first");
+    let first = server.post("/v1/copy?prefix=a/&to=b/&overwrite=true", "").ok();
+    server.put("/v1/kv/a/00199", "later").ok();
+    next(&server, &first);
+    assert_eq!(server.get("/v1/kv/b/00199").text(), "199");
+
+    let interrupted = server.post("/v1/copy?prefix=a/&to=c/", "").ok();
+    let again = server.post("/v1/copy?prefix=a/&to=c/", "").ok();
+    assert_eq!(again["revision"], interrupted["revision"]);
+    assert_eq!((&next(&server, &again)["complete"], count(&server, "c/")), (&json!(true), 200));
+}
+
+#[test]
+fn mistakes_and_missing_grants_change_nothing() {
+    let server = TestServer::secure(|_, _| ()).upgraded();
+    server.put("/v1/kv/a/1", "").ok();
+    for query in [
+        "prefix=a/&to=a/b/",
+        "prefix=a/&to=a",
+        "key=a/1&to=a/1",
+        "key=a/1",
+        "to=b",
+        "key=a/1&to=b&force=true",
+    ] {
+        server.post(&format!("/v1/move?{query}"), "").problem(400, "invalid_parameter");
+    }
+    server.post("/v1/move?key=a&to=b", "").problem(404, "key_not_found");
+    let token = server.token(
+        "app",
+        Grants { read: vec!["a/".into()], write: vec!["b/".into()], ..Grants::default() },
+        None,
+    );
+    for target in ["move?prefix=a/&to=b/", "copy?prefix=a&to=b/", "copy?prefix=a/&to=c/"] {
+        server
+            .conn_with(&token)
+            .call("POST", &format!("/v1/{target}"), "", Some(b""))
+            .problem(403, "forbidden");
+    }
+    assert_eq!((count(&server, "a/1"), server.fake.keys()), (1, 1));
+}
