@@ -11,18 +11,22 @@ use vaultdb_kv::limits::{LIST_BYTES_MAX, VALUE_BYTES_MAX_MAX};
 use vaultdb_kv::member::check_address;
 use vaultdb_kv::{BadInput, Consistency, LeaseId, Revision};
 
+use crate::authors::{AuthoredHistory, ChangeLog};
+use crate::callers::{BusiestCallers, Reports};
 use crate::client::{Client, Credentials, Limits, Response};
+use crate::copy::{CopyOptions, Copying};
 use crate::error::{none_if, ErrorKind, RequestError, WriteError};
 use crate::failover::{json, Failover, STATUS_PATH};
 use crate::follow::Follow;
 use crate::history::{Compacted, Diff, KeyHistory, Moment, Revisions, Undo};
 use crate::item::Versioned;
-use crate::lease::{Expiry, Lease, LeasedWrite, Lock};
+use crate::lease::{Expiry, Lease, LeasedWrite, Lock, LockHolder, LockState};
 use crate::listing::Listing;
 use crate::messages::{CertifiedToken, CreatedToken, Deleted, NewToken, TokenInfo, TokenList, Written};
+use crate::quotas::Quotas;
 use crate::request::Request;
 use crate::settings::Settings;
-use crate::txn::{DeletedKeys, Txn, TxnResponse};
+use crate::txn::{Counted, DeletedKeys, Txn, TxnReport, TxnResponse};
 use crate::usage::{Usage, UsageQuery};
 use crate::users::Users;
 use crate::watch::{Watch, WatchOptions};
@@ -111,7 +115,7 @@ impl Cluster {
         Ok(Self { nodes: Failover::new(client, endpoints, timeout), revision: None, consistency })
     }
 
-    /// A client whose `get`, `list` and `list_keys` read the state at a revision. `None` is the current state.
+    /// A client whose `get`, listings and searches read the state at a revision. `None` is the current state.
     pub fn at(&self, revision: impl Into<Option<Revision>>) -> Self {
         Self { revision: revision.into(), ..self.clone() }
     }
@@ -173,8 +177,39 @@ impl Cluster {
 
     /// A comparison that does not hold is not an error: see [`TxnResponse::succeeded`].
     pub async fn txn(&self, txn: &Txn) -> Result<TxnResponse, WriteError> {
-        let body = serde_json::to_vec(txn).expect("strings are always JSON");
-        self.nodes.write(Request::json(Method::POST, "/v1/txn", body)).await
+        self.nodes.write(txn_request(txn)).await
+    }
+
+    /// Like [`Cluster::txn`], and also returns the sums of increments.
+    pub async fn transact(&self, txn: &Txn) -> Result<TxnReport, WriteError> {
+        self.nodes.write(txn_request(txn)).await
+    }
+
+    /// Adds to a decimal integer in one write. A missing key counts as 0.
+    pub async fn incr(&self, key: impl AsRef<[u8]>, by: i64) -> Result<Counted, WriteError> {
+        self.nodes
+            .write(Request::named(Method::POST, "/v1/incr", key.as_ref()).query("by", by.to_string()))
+            .await
+    }
+
+    /// Prepares the copy of a key, or of all keys with a prefix. It is atomic up to 128 keys and 4 MiB.
+    pub async fn copy(
+        &self,
+        source: impl AsRef<[u8]>,
+        target: impl AsRef<[u8]>,
+        options: CopyOptions,
+    ) -> Result<Copying, RequestError> {
+        Copying::begin(&self.nodes, "/v1/copy", [source.as_ref(), target.as_ref()], options).await
+    }
+
+    /// Like [`Cluster::copy`], but each key leaves the source in the write that brings it to the target.
+    pub async fn move_keys(
+        &self,
+        source: impl AsRef<[u8]>,
+        target: impl AsRef<[u8]>,
+        options: CopyOptions,
+    ) -> Result<Copying, RequestError> {
+        Copying::begin(&self.nodes, "/v1/move", [source.as_ref(), target.as_ref()], options).await
     }
 
     /// The keys that begin with `prefix` and differ between two states. Without `to`, that is the current one.
@@ -205,9 +240,31 @@ impl Cluster {
         before: Option<Revision>,
         limit: usize,
     ) -> Result<KeyHistory, RequestError> {
+        let AuthoredHistory { versions, next, oldest_revision } =
+            self.history_with_authors(key, before, limit).await?;
+        Ok(KeyHistory {
+            versions: versions.into_iter().map(|authored| authored.version).collect(),
+            next,
+            oldest_revision,
+        })
+    }
+
+    /// Like [`Cluster::history`], and also returns who has written each version.
+    pub async fn history_with_authors(
+        &self,
+        key: impl AsRef<[u8]>,
+        before: Option<Revision>,
+        limit: usize,
+    ) -> Result<AuthoredHistory, RequestError> {
         let path = format!("/v1/history?before={}&limit={limit}", before.unwrap_or(Revision::MAX));
         let request = self.with_consistency(Request::new(Method::GET, path).query("key", key));
         Ok(self.nodes.read(request, json).await?.answer)
+    }
+
+    /// The revisions that have changed keys with this prefix, newest first.
+    pub fn log(&self, prefix: impl AsRef<[u8]>) -> ChangeLog {
+        let request = self.with_consistency(Request::new(Method::GET, "/v1/log").query("prefix", prefix));
+        ChangeLog { nodes: self.nodes.clone(), next: Some(request) }
     }
 
     /// What the keys with a prefix take up, for each next part of their paths.
@@ -229,6 +286,28 @@ impl Cluster {
     /// The keys that begin with `prefix`, without values.
     pub async fn list_keys(&self, prefix: impl AsRef<[u8]>) -> Result<Listing, RequestError> {
         Listing::begin(&self.nodes, self.list_request(prefix.as_ref()).query("keys_only", "true")).await
+    }
+
+    /// One level below `prefix`, without values. The keys with a further separator are replaced by their folders.
+    pub async fn list_folder(
+        &self,
+        prefix: impl AsRef<[u8]>,
+        separator: impl AsRef<[u8]>,
+    ) -> Result<Listing, RequestError> {
+        let request = self.list_request(prefix.as_ref()).query("keys_only", "true");
+        Listing::begin(&self.nodes, request.query("separator", separator)).await
+    }
+
+    /// The keys that begin with `prefix` and have a text in their names or values. A page may be empty although more follow.
+    pub async fn search(
+        &self,
+        text: impl AsRef<[u8]>,
+        prefix: impl AsRef<[u8]>,
+        ignore_case: bool,
+    ) -> Result<Listing, RequestError> {
+        let request = Request::new(Method::GET, format!("/v1/search?ignore_case={ignore_case}"));
+        Listing::begin(&self.nodes, self.read_request(request.query("text", text).query("prefix", prefix)))
+            .await
     }
 
     /// The changes of the keys that begin with `prefix`.
@@ -311,6 +390,16 @@ impl Cluster {
         none_if("locked", self.nodes.waiting(wait).write_idempotent(request).await)
     }
 
+    /// Returns `None` if the lock is free.
+    pub async fn lock_holder(&self, name: impl AsRef<[u8]>) -> Result<Option<LockHolder>, RequestError> {
+        Ok(self
+            .nodes
+            .read(Request::named(Method::GET, LOCKS, name.as_ref()), json::<LockState>)
+            .await?
+            .answer
+            .holder)
+    }
+
     /// Keeps the lease. Also succeeds if it does not hold the lock.
     pub async fn unlock(&self, name: impl AsRef<[u8]>, lease: LeaseId) -> Result<(), WriteError> {
         let request = Request::named(Method::DELETE, LOCKS, name.as_ref()).query("lease", lease.to_string());
@@ -347,6 +436,17 @@ impl Cluster {
     /// Shows and changes the settings of the cluster.
     pub fn settings(&self) -> Settings {
         Settings(self.nodes.clone())
+    }
+
+    /// Lists, sets and removes quotas.
+    pub fn quotas(&self) -> Quotas {
+        Quotas { nodes: self.nodes.clone(), listing: self.with_consistency(Quotas::listing()) }
+    }
+
+    /// The busiest callers of all nodes, and those that were delayed or refused.
+    pub async fn top(&self) -> Result<BusiestCallers, RequestError> {
+        let reports: Reports = self.nodes.read(Request::new(Method::GET, "/v1/cluster"), json).await?.answer;
+        Ok(reports.add_up())
     }
 
     /// Signs users in, and manages them and their roles.
@@ -393,4 +493,8 @@ impl Cluster {
             None => request,
         }
     }
+}
+
+fn txn_request(txn: &Txn) -> Request {
+    Request::json(Method::POST, "/v1/txn", serde_json::to_vec(txn).expect("strings are always JSON"))
 }

@@ -164,6 +164,21 @@ impl Failover {
         Ok(self.run(request, json, true).await?.answer)
     }
 
+    /// Like [`Failover::write_idempotent`], for a request that the caller repeats after an error. `is_uncertain` remembers whether
+    /// an earlier call may take effect.
+    pub(crate) async fn write_part<T: DeserializeOwned>(
+        &self,
+        request: Request,
+        is_uncertain: &mut bool,
+    ) -> Result<T, WriteError> {
+        let result = match self.write_idempotent(request).await {
+            Err(WriteError::NotApplied(cause)) if *is_uncertain => Err(WriteError::Unknown(cause)),
+            result => result,
+        };
+        *is_uncertain = matches!(result, Err(WriteError::Unknown(_)));
+        result
+    }
+
     /// For routes without idempotency keys: stops at the first attempt that may have taken effect.
     pub(crate) async fn write_once<T: DeserializeOwned>(&self, request: Request) -> Result<T, WriteError> {
         Ok(self.run(request, json, false).await?.answer)

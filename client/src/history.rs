@@ -174,18 +174,10 @@ impl Undo {
     /// They are about the rest: the parts that were reported stay applied. It is safe to call this again.
     pub async fn advance(&mut self) -> Result<Option<UndoReport>, WriteError> {
         let Some(request) = self.next.clone() else { return Ok(None) };
-        match self.nodes.write_idempotent::<UndoReport>(request).await {
-            Ok(report) => {
-                self.next = report.next.as_ref().map(|next| Request::new(Method::POST, next));
-                self.is_uncertain = report.error.as_ref().is_some_and(|error| error.applied != "no");
-                Ok(Some(report))
-            }
-            Err(WriteError::NotApplied(cause)) if self.is_uncertain => Err(WriteError::Unknown(cause)),
-            Err(error) => {
-                self.is_uncertain |= matches!(error, WriteError::Unknown(_));
-                Err(error)
-            }
-        }
+        let report: UndoReport = self.nodes.write_part(request, &mut self.is_uncertain).await?;
+        self.next = report.next.as_ref().map(|next| Request::new(Method::POST, next));
+        self.is_uncertain = report.error.as_ref().is_some_and(|error| error.applied != "no");
+        Ok(Some(report))
     }
 }
 

@@ -20,6 +20,13 @@ pub struct Item {
     pub lease: Option<LeaseId>,
 }
 
+impl Item {
+    /// Whether it is a folder in [`Cluster::list_folder`](crate::Cluster::list_folder). No key has the revision 0.
+    pub fn is_folder(&self) -> bool {
+        self.revision == 0 && self.value.is_none()
+    }
+}
+
 /// A value with the revision of the write that set it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Versioned {

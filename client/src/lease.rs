@@ -44,3 +44,20 @@ pub struct Lock {
     /// Higher than that of every earlier holder.
     pub fence: Revision,
 }
+
+/// Who holds a lock.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LockHolder {
+    /// It is `None` if an ordinary key is in the way.
+    pub lease: Option<LeaseId>,
+    pub fence: Revision,
+    /// The text that it has given.
+    pub holder: String,
+}
+
+/// The part of `GET /v1/locks/{name}` that only a lock with a holder has.
+#[derive(Deserialize)]
+pub(crate) struct LockState {
+    #[serde(flatten)]
+    pub(crate) holder: Option<LockHolder>,
+}

@@ -3,9 +3,12 @@
 //!
 //! Invariant: an answer that was cut off or exceeds a limit is an error, never a shorter answer.
 
+mod authors;
+mod callers;
 mod changed_words;
 mod client;
 mod cluster;
+mod copy;
 mod error;
 mod failover;
 mod follow;
@@ -17,6 +20,7 @@ mod listing;
 mod messages;
 mod own_cluster;
 mod permission;
+mod quotas;
 mod request;
 /// For nodes only. It may change in any release.
 #[doc(hidden)]
@@ -30,8 +34,11 @@ mod value_diff;
 mod watch;
 mod watch_stream;
 
+pub use authors::{AuthoredHistory, AuthoredVersion, ChangeLog, ChangedKey, LogEntry, LogPage};
+pub use callers::{BusiestCallers, CallerLoad};
 pub use client::{Bearer, Client, Credentials, Download, Limits, Response};
 pub use cluster::{Cluster, Condition, Options};
+pub use copy::{CopyOptions, CopyReport, Copying};
 pub use error::{ClientError, ErrorKind, RequestError, WriteError};
 pub use follow::{Follow, FollowSource};
 pub use history::{
@@ -40,15 +47,18 @@ pub use history::{
 };
 pub use hyper::Method;
 pub use item::{decode_field, Entry, Item, Versioned};
-pub use lease::{Expiry, Lease, LeasedWrite, Lock};
+pub use lease::{Expiry, Lease, LeasedWrite, Lock, LockHolder};
 pub use listing::Listing;
 pub use messages::{
     CertifiedToken, ClientCertificate, ClusterStatus, CreatedToken, Deleted, JoinRequest, JoinResponse,
     NewToken, NodeStatus, Status, TokenInfo,
 };
 pub use permission::{Permission, Scope};
+pub use quotas::{Quota, QuotaChanged, QuotaList, QuotaUsage, Quotas};
 pub use settings::Settings;
-pub use txn::{Compare, DeletedKeys, Keys, OpResult, Operation, Txn, TxnResponse};
+pub use txn::{
+    Compare, Counted, DeletedKeys, Keys, OpReport, OpResult, Operation, Txn, TxnReport, TxnResponse,
+};
 pub use usage::{PartUsage, Usage, UsageAmount, UsageOrder, UsageQuery, UsageSize, UsageTotal};
 pub use users::{RoleInfo, UserInfo, Users};
 pub use value_diff::{DiffLine, LineKind, ValueDiff};

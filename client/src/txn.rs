@@ -96,6 +96,11 @@ impl Operation {
         Self::named("get", keys.0)
     }
 
+    /// Adds to a counter. [`Cluster::transact`](crate::Cluster::transact) returns the sum.
+    pub fn incr(key: impl AsRef<[u8]>, by: i64) -> Self {
+        Self::named("incr", Keys::one(key).0.with("by", by))
+    }
+
     fn named(name: &str, fields: Object) -> Self {
         Self(Object::default().with(name, fields.0))
     }
@@ -144,6 +149,34 @@ pub enum OpResult {
     },
     // Last, because every object matches it.
     Set {},
+}
+
+/// Like [`TxnResponse`], with the results of all kinds of operations.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TxnReport {
+    pub succeeded: bool,
+    pub revision: Revision,
+    pub results: Vec<OpReport>,
+}
+
+/// Like [`OpResult`], which cannot get more variants because programs match on all of them.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(untagged)]
+#[non_exhaustive]
+pub enum OpReport {
+    Get { items: Vec<Entry>, count: u64 },
+    Delete { deleted: u64 },
+    Incr { value: i64 },
+    Txn { succeeded: bool, results: Vec<OpReport> },
+    // It is the last one, because every object matches it.
+    Set {},
+}
+
+/// The answer to `POST /v1/incr/{key}`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Counted {
+    pub value: i64,
+    pub revision: Revision,
 }
 
 /// The answer to `DELETE /v1/kv?prefix=`.

@@ -33,8 +33,8 @@ class Install(unittest.TestCase):
         version = re.findall(r'^version = "(.*)"', (SOURCE / "../../Cargo.toml").read_text(), re.MULTILINE)[0]
         self.assertEqual({path.name for path in site.iterdir()}, {"vaultdb", f"vaultdb_client-{version}.dist-info"})
         self.assertTrue((site / "vaultdb/py.typed").is_file())
-        program = "import sys; sys.path.insert(0, 'site'); import vaultdb; print(vaultdb.Client.watch.__module__)"
-        self.assertEqual(self.output(sys.executable, "-I", "-c", program), "vaultdb\n")
+        program = "import sys; sys.path.insert(0, 'site'); import vaultdb; print(vaultdb.Client.watch.__name__)"
+        self.assertEqual(self.output(sys.executable, "-I", "-c", program), "watch\n")
 
     def test_from_the_folder(self) -> None:
         self.install(self.folder)

@@ -89,6 +89,28 @@ class AnyNode(unittest.TestCase):
             self.assertRaises(TypeError, db.put, "typed", value)
         self.assertEqual(db.get("typed").value, b"1")
 
+    def test_endpoints_come_in_all_usual_forms(self):
+        client(NODE).put("reached", "1")
+        url = f"{'https' if CA_FILE else 'http'}://{NODE}/"
+        for db in (vaultdb.Client(), client(url), client(NODE.removeprefix("localhost"))):
+            self.assertEqual([db.get("reached", stale=True).value, next(db.items("reached", stale=True)).value], [b"1"] * 2)
+        self.assertRaises(ValueError, client, f"{'http' if CA_FILE else 'https'}://{NODE}")
+
+    def test_a_transaction_takes_the_bytes_that_a_read_returns(self):
+        db = client(NODE)
+        db.put(b"raw\xff", b"\xfe")
+        item = db.get(b"raw\xff")
+        done = db.txn({"if": [{"key": item.key, "value": item.value}], "then": [{"incr": {"key": b"raw\xfd", "by": -2}}]})
+        self.assertEqual(done["results"], [{"value": -2}])
+
+    def test_threads_count_without_conflicts_and_a_large_folder_is_copied(self):
+        db = client(NODE)
+        with ThreadPoolExecutor(8) as pool:
+            self.assertEqual(sorted(pool.map(lambda _: db.incr("count"), range(200))), list(range(1, 201)))
+            list(pool.map(lambda number: db.put(f"many/{number}", ""), range(200)))
+        self.assertEqual((db.copy("many/", "more/", prefix=True), len(list(db.children("more/")))), (200, 200))
+        self.assertRaises(vaultdb.NotApplied, db.copy, "count", "many/1")
+
     def test_a_token_is_not_sent_in_plain_text(self):
         self.assertRaises(ValueError, vaultdb.Client, NODE, token="secret")
 
@@ -98,6 +120,9 @@ class PlainNode(unittest.TestCase):
     def test_a_retried_write_is_applied_once(self):
         revision = client(lose_one_answer(), NODE).put("retried", "", if_absent=True)
         self.assertEqual(client(NODE).get("retried").revision, revision)
+
+    def test_a_retried_increment_is_applied_once(self):
+        self.assertEqual([client(lose_one_answer(), NODE).incr("once more"), client(NODE).incr("once more")], [1, 2])
 
     def test_a_later_refusal_never_hides_an_unknown_outcome(self):
         self.assertRaises(vaultdb.OutcomeUnknown, client(lose_one_answer(), NOBODY, timeout=1).put, "lost", "")

@@ -2,34 +2,124 @@
 
 use std::sync::{Arc, LazyLock};
 
-use p521::ecdsa::signature::Verifier;
+use p521::ecdsa::signature::hazmat::PrehashVerifier;
+use p521::ecdsa::signature::Signer as _;
 use p521::ecdsa::{Signature, VerifyingKey};
-use rustls::crypto::{ring, CryptoProvider, WebPkiSupportedAlgorithms};
-use rustls::pki_types::{alg_id, AlgorithmIdentifier, InvalidSignature, SignatureVerificationAlgorithm};
-use rustls::SignatureScheme;
+use p521::pkcs8::DecodePrivateKey;
+use p521::SecretKey;
+use rustls::crypto::{ring, CryptoProvider, KeyProvider, WebPkiSupportedAlgorithms};
+use rustls::pki_types::{
+    alg_id, AlgorithmIdentifier, InvalidSignature, PrivateKeyDer, SignatureVerificationAlgorithm,
+    SubjectPublicKeyInfoDer,
+};
+use rustls::sign::{public_key_to_spki, Signer, SigningKey};
+use rustls::{Error, SignatureAlgorithm, SignatureScheme};
+use sha2::{Digest, Sha256, Sha384, Sha512};
 
 /// What all TLS of VaultDB uses. `ring` builds in a fraction of the time of the alternatives.
 #[expect(deprecated, reason = "only for its lack of algorithms against quantum computers")]
 pub fn provider() -> Arc<CryptoProvider> {
-    Arc::new(ring::default_provider())
+    static PROVIDER: LazyLock<Arc<CryptoProvider>> =
+        LazyLock::new(|| with_p521(ring::default_provider()).into());
+    PROVIDER.clone()
 }
 
-/// The signatures that servers may use: those of `ring`, and P-521, which `etcd --auto-tls` chooses.
-pub(super) static OF_SERVERS: LazyLock<WebPkiSupportedAlgorithms> = LazyLock::new(|| {
-    const P521: &[&dyn SignatureVerificationAlgorithm] = &[&EcdsaP521];
-    let WebPkiSupportedAlgorithms { all, mapping } = provider().signature_verification_algorithms;
-    WebPkiSupportedAlgorithms {
-        all: [all, P521].concat().leak(),
-        mapping: [mapping, &[(SignatureScheme::ECDSA_NISTP521_SHA512, P521)]].concat().leak(),
+/// `ring` lacks this curve, which `etcd --auto-tls` chooses.
+fn with_p521(ring: CryptoProvider) -> CryptoProvider {
+    let WebPkiSupportedAlgorithms { all, mapping } = ring.signature_verification_algorithms;
+    let (mut all, mut mapping) = (all.to_vec(), mapping.to_vec());
+    mapping.push((SignatureScheme::ECDSA_NISTP521_SHA512, &[]));
+    for algorithm in &P521 {
+        all.push(algorithm);
+        // In TLS 1.2, a scheme names only the hash. TLS 1.3 uses only the first algorithm of each.
+        if let Some((_, known)) = mapping.iter_mut().find(|(scheme, _)| *scheme == algorithm.scheme) {
+            *known = [*known, &[algorithm]].concat().leak();
+        }
     }
-});
+    let signature_verification_algorithms =
+        WebPkiSupportedAlgorithms { all: all.leak(), mapping: mapping.leak() };
+    let key_provider = Box::leak(Box::new(Keys(ring.key_provider)));
+    CryptoProvider { signature_verification_algorithms, key_provider, ..ring }
+}
+
+/// Loads the private keys that another provider refuses, if they are of P-521.
+#[derive(Debug)]
+struct Keys(&'static dyn KeyProvider);
+
+impl KeyProvider for Keys {
+    fn load_private_key(&self, key: PrivateKeyDer<'static>) -> Result<Arc<dyn SigningKey>, Error> {
+        self.0.load_private_key(key.clone_key()).or_else(|refusal| {
+            let secret = SecretKey::from_pkcs8_der(key.secret_der())
+                .or_else(|_| SecretKey::from_sec1_der(key.secret_der()));
+            Ok(Arc::new(P521Key(secret.map_err(|_| refusal)?.into())) as _)
+        })
+    }
+}
+
+#[derive(Debug, Clone)]
+struct P521Key(p521::ecdsa::SigningKey);
+
+impl SigningKey for P521Key {
+    fn choose_scheme(&self, offered: &[SignatureScheme]) -> Option<Box<dyn Signer>> {
+        offered.contains(&self.scheme()).then(|| Box::new(self.clone()) as _)
+    }
+
+    fn public_key(&self) -> Option<SubjectPublicKeyInfoDer<'_>> {
+        Some(public_key_to_spki(&alg_id::ECDSA_P521, self.0.verifying_key().to_sec1_point(false)))
+    }
+
+    fn algorithm(&self) -> SignatureAlgorithm {
+        SignatureAlgorithm::ECDSA
+    }
+}
+
+impl Signer for P521Key {
+    fn sign(&self, message: &[u8]) -> Result<Vec<u8>, Error> {
+        let signature: Signature =
+            self.0.try_sign(message).map_err(|error| Error::General(error.to_string()))?;
+        Ok(signature.to_der().as_bytes().to_vec())
+    }
+
+    fn scheme(&self) -> SignatureScheme {
+        SignatureScheme::ECDSA_NISTP521_SHA512
+    }
+}
 
 #[derive(Debug)]
-struct EcdsaP521;
+struct EcdsaP521 {
+    scheme: SignatureScheme,
+    id: AlgorithmIdentifier,
+    hash: fn(&[u8]) -> Vec<u8>,
+}
+
+static P521: [EcdsaP521; 3] = [
+    EcdsaP521 {
+        scheme: SignatureScheme::ECDSA_NISTP256_SHA256,
+        id: alg_id::ECDSA_SHA256,
+        hash: hash::<Sha256>,
+    },
+    EcdsaP521 {
+        scheme: SignatureScheme::ECDSA_NISTP384_SHA384,
+        id: alg_id::ECDSA_SHA384,
+        hash: hash::<Sha384>,
+    },
+    EcdsaP521 {
+        scheme: SignatureScheme::ECDSA_NISTP521_SHA512,
+        id: alg_id::ECDSA_SHA512,
+        hash: hash::<Sha512>,
+    },
+];
+
+fn hash<D: Digest>(message: &[u8]) -> Vec<u8> {
+    D::digest(message).to_vec()
+}
 
 impl SignatureVerificationAlgorithm for EcdsaP521 {
     fn verify_signature(&self, key: &[u8], message: &[u8], signature: &[u8]) -> Result<(), InvalidSignature> {
-        let verify = || VerifyingKey::from_sec1_bytes(key)?.verify(message, &Signature::from_der(signature)?);
+        let verify = || {
+            VerifyingKey::from_sec1_bytes(key)?
+                .verify_prehash(&(self.hash)(message), &Signature::from_der(signature)?)
+        };
         verify().map_err(|_| InvalidSignature)
     }
 
@@ -38,6 +128,6 @@ impl SignatureVerificationAlgorithm for EcdsaP521 {
     }
 
     fn signature_alg_id(&self) -> AlgorithmIdentifier {
-        alg_id::ECDSA_SHA512
+        self.id
     }
 }

@@ -10,7 +10,7 @@ use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
 use sha2::{Digest, Sha256};
 
-use super::algorithms::OF_SERVERS;
+use super::algorithms::provider;
 
 #[derive(Debug)]
 pub(super) enum Verifier {
@@ -46,7 +46,13 @@ fn verify(
     now: UnixTime,
 ) -> Result<(), Error> {
     let parsed = ParsedCertificate::try_from(certificate)?;
-    match verify_server_cert_signed_by_trust_anchor(&parsed, authorities, issuers, now, OF_SERVERS.all) {
+    match verify_server_cert_signed_by_trust_anchor(
+        &parsed,
+        authorities,
+        issuers,
+        now,
+        provider().signature_verification_algorithms.all,
+    ) {
         Err(Error::InvalidCertificate(CertificateError::Other(error)))
             if matches!(error.0.downcast_ref(), Some(webpki::Error::CaUsedAsEndEntity)) =>
         {
@@ -86,7 +92,7 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls12_signature(message, certificate, signature, &OF_SERVERS)
+        verify_tls12_signature(message, certificate, signature, &provider().signature_verification_algorithms)
     }
 
     fn verify_tls13_signature(
@@ -95,10 +101,10 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature(message, certificate, signature, &OF_SERVERS)
+        verify_tls13_signature(message, certificate, signature, &provider().signature_verification_algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        OF_SERVERS.supported_schemes()
+        provider().signature_verification_algorithms.supported_schemes()
     }
 }

@@ -1,0 +1,60 @@
+//! Limits on the keys with a prefix.
+
+use hyper::Method;
+use serde::{Deserialize, Serialize};
+pub use vaultdb_kv::quota::Quota;
+
+use crate::error::{RequestError, WriteError};
+use crate::failover::{json, Failover};
+use crate::request::Request;
+
+const QUOTAS: &str = "/v1/quotas";
+
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct QuotaList {
+    /// In the order of their prefixes.
+    pub quotas: Vec<QuotaUsage>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QuotaUsage {
+    pub prefix: String,
+    pub bytes: u64,
+    pub bytes_max: Option<u64>,
+    pub keys: u64,
+    pub keys_max: Option<u64>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QuotaChanged {
+    /// Whether the prefix had a quota before.
+    pub existed: bool,
+}
+
+/// From [`crate::Cluster::quotas`].
+#[derive(Debug, Clone)]
+pub struct Quotas {
+    pub(crate) nodes: Failover,
+    pub(crate) listing: Request,
+}
+
+impl Quotas {
+    pub(crate) fn listing() -> Request {
+        Request::new(Method::GET, QUOTAS)
+    }
+
+    /// Operators get all of them, and others those whose keys they may read.
+    pub async fn list(&self) -> Result<QuotaList, RequestError> {
+        Ok(self.nodes.read(self.listing.clone(), json).await?.answer)
+    }
+
+    /// Replaces both limits of the prefix.
+    pub async fn set(&self, prefix: &str, quota: Quota) -> Result<QuotaChanged, WriteError> {
+        let body = serde_json::to_vec(&quota).expect("numbers are always JSON");
+        self.nodes.write_once(Request::json(Method::PUT, QUOTAS, body).query("prefix", prefix)).await
+    }
+
+    pub async fn remove(&self, prefix: &str) -> Result<QuotaChanged, WriteError> {
+        self.nodes.write_once(Request::new(Method::DELETE, QUOTAS).query("prefix", prefix)).await
+    }
+}

@@ -1,0 +1,51 @@
+"""Leases and locks in `with` blocks. Needs the variables of test_vaultdb.py."""
+
+import pickle
+import unittest
+from concurrent.futures import ThreadPoolExecutor
+from unittest import mock
+
+import vaultdb
+from test_vaultdb import NODE, client
+
+WAIT_SECONDS_MAX = 60
+
+
+class Blocks(unittest.TestCase):
+    def test_a_lease_outlives_one_that_nobody_renews(self):
+        db = client(NODE)
+        with db.lease(ttl=5) as lease, db.watch("renewed/") as changes:
+            db.put("renewed/yes", "", lease=lease)
+            db.put("renewed/no", "", ttl=6)
+            self.assertEqual(next(event.key for event in changes if event.value is None), b"renewed/no")
+            self.assertRegex(next(db.log("renewed/", by="expiry")).author, "^expiry of lease [0-9a-f]+$")
+        self.assertIsNone(db.get("renewed/yes"))
+
+    def test_a_holder_learns_that_its_lock_was_taken_away(self):
+        db = client(NODE)
+        for take_away in (db.revoke_lease, lambda lease: db.delete(f"taken/{lease}")):
+            with self.assertRaises(vaultdb.LeaseLost), db.lock("taken", ttl=5, wait=0) as lock:
+                take_away(lock.lease)
+                self.assertTrue(lock.lost.wait(WAIT_SECONDS_MAX))
+
+    def test_a_lease_is_lost_while_no_node_answers(self):
+        with self.assertRaises(vaultdb.LeaseLost), client(NODE).lease(ttl=3) as lease:
+            with mock.patch("socket.create_connection", side_effect=ConnectionRefusedError):
+                self.assertTrue(lease.lost.wait(WAIT_SECONDS_MAX))
+
+    def test_an_error_releases_the_lock_and_is_not_hidden(self):
+        db = client(NODE)
+        with self.assertRaises(KeyError), db.lock("failing", holder="me") as lock:
+            self.assertEqual((db.lock_holder("failing"), pickle.loads(pickle.dumps(lock))), ("me", (lock.lease, lock.fence)))
+            raise KeyError
+        self.assertIsNone(db.lock_holder("failing"))
+
+    def test_a_lock_waits_for_longer_than_a_request(self):
+        db = client(NODE)
+        with ThreadPoolExecutor() as pool:
+            with db.lock("awaited") as first:
+                second = pool.submit(client(NODE, timeout=1).lock, "awaited", wait=WAIT_SECONDS_MAX)
+                with self.assertRaises(vaultdb.NotApplied) as refused:
+                    db.lock("awaited", wait=2)
+                self.assertEqual((refused.exception.code, second.done()), ("locked", False))
+            self.assertGreater(second.result().fence, first.fence)

@@ -1,0 +1,49 @@
+"""Puts bytes into paths, headers and JSON, and takes them out again."""
+
+import base64
+import json
+import uuid
+from typing import Any
+from urllib.parse import quote, urlencode
+
+from ._types import Item
+
+
+def write_headers(if_revision: int | None, if_absent: bool) -> dict[str, str]:
+    # The same for all attempts, so the cluster applies at most one.
+    headers = {"Idempotency-Key": str(uuid.uuid4())}
+    if if_revision is not None:
+        headers["If-Match"] = f'"{if_revision}"'
+    if if_absent:
+        headers["If-None-Match"] = "*"
+    return headers
+
+
+def to_bytes(text: str | bytes) -> bytes:
+    return text.encode() if isinstance(text, str) else memoryview(text).tobytes()  # None raises TypeError.
+
+
+def key_path(key: str | bytes) -> str:
+    return "/v1/kv/" + quote(key, safe="")
+
+
+def with_query(path: str, **values: str | bytes | int | None) -> str:
+    given = {name: json.dumps(value) if isinstance(value, bool) else value for name, value in values.items() if value is not None}
+    return f"{path}?{urlencode(given, quote_via=quote)}"
+
+
+def as_json(part: Any) -> Any:
+    """Gives the bytes in a transaction the fields that end in _base64."""
+    if isinstance(part, dict):
+        raw = {name: value for name, value in part.items() if isinstance(value, bytes | bytearray | memoryview)}
+        encoded = {f"{name}_base64": base64.b64encode(value).decode() for name, value in raw.items()}
+        return encoded | {name: as_json(value) for name, value in part.items() if name not in raw}
+    return [as_json(each) for each in part] if isinstance(part, list | tuple) else part
+
+
+def to_item(item: dict[str, Any]) -> Item:
+    return Item(field(item, "key"), field(item, "value"), item["revision"])
+
+
+def field(item: dict[str, str], name: str) -> bytes:
+    return item[name].encode() if name in item else base64.b64decode(item[f"{name}_base64"])

@@ -1,0 +1,104 @@
+"""Leases and locks that renew themselves."""
+
+import contextlib
+import threading
+import time
+from typing import Any
+
+from ._encoding import key_path
+from ._nodes import BACKOFF_SECONDS, Nodes
+from ._types import Error, LeaseLost, Lock
+
+# These are shares of a TTL. The rest is for the holder to stop its work before another one can begin.
+_RENEW_AT = 0.2
+_LOST_AT = 0.8
+
+
+def keep_alive(nodes: Nodes, lease: str) -> bool:
+    return nodes.request_unless("lease_not_found", "POST", f"/v1/leases/{lease}/keepalive") is not None
+
+
+def revoke(nodes: Nodes, lease: str) -> None:
+    nodes.request_unless("lease_not_found", "DELETE", f"/v1/leases/{lease}")
+
+
+class _Renewed:
+    """Renews a lease during a `with` block, and revokes it afterwards.
+
+    If it is lost, `lost` is set, and the block raises `LeaseLost` at its end.
+    """
+
+    lost: threading.Event
+
+    def _bind(self, nodes: Nodes, lease: str, ttl: int, lock_key: bytes | None = None) -> None:
+        self._nodes, self._id, self._ttl, self._lock_key = nodes, lease, ttl, lock_key
+        self.lost, self._ended = threading.Event(), threading.Event()
+
+    def check(self) -> None:
+        """Raises `LeaseLost` if it is lost. Unlike `lost`, this is also right just after the process was suspended."""
+        if self.lost.is_set() or time.monotonic() >= self._safe_until:
+            self.lost.set()
+            raise LeaseLost(f"the lease {self._id} or its lock has ended, or was not renewed in time")
+
+    def __exit__(self, failure: object, *_: object) -> None:
+        self._ended.set()
+        try:
+            if failure is None:
+                self.check()
+        finally:
+            # Without renewals it expires anyway.
+            with contextlib.suppress(Error):
+                revoke(self._nodes, self._id)
+
+    def _begin(self) -> None:
+        self._renew(self._nodes)
+        self.check()
+        for task in (self._keep_renewing, self._watch_clock):
+            threading.Thread(target=task, daemon=True).start()
+
+    def _renew(self, nodes: Nodes) -> None:
+        sent = time.monotonic()
+        is_alive = keep_alive(nodes, self._id)
+        if is_alive and self._lock_key:
+            # Deleting its key also takes a lock away.
+            is_alive = nodes.request_unless("key_not_found", "GET", key_path(self._lock_key) + "?consistency=linearizable") is not None
+        if is_alive:
+            self._safe_until: float = sent + self._ttl * _LOST_AT
+        elif not self._ended.is_set():
+            self.lost.set()
+
+    def _keep_renewing(self) -> None:
+        # A node that hangs must not use up the TTL.
+        nodes = self._nodes.within(self._ttl * _LOST_AT / 2)
+        pause = self._ttl * _RENEW_AT
+        while not self._ended.wait(pause) and not self.lost.is_set():
+            try:
+                self._renew(nodes)
+                pause = self._ttl * _RENEW_AT
+            except Error:
+                nodes.ask_last()
+                pause = BACKOFF_SECONDS
+
+    def _watch_clock(self) -> None:
+        with contextlib.suppress(LeaseLost):
+            while not self._ended.wait(self._safe_until - time.monotonic()):
+                self.check()
+
+
+class Lease(_Renewed, str):
+    """The id of a lease, for use in a `with` block."""
+
+    def __enter__(self) -> "Lease":
+        self._begin()
+        return self
+
+
+class HeldLock(_Renewed, Lock):
+    """A lock. Only a `with` block renews and releases it."""
+
+    def __enter__(self) -> "HeldLock":
+        self._begin()
+        return self
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return Lock, tuple(self)
