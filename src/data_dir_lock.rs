@@ -95,19 +95,32 @@ impl DataDirLock {
             .custom_flags(OFlags::NOFOLLOW.bits() as i32)
             .open(pinned(&directory, data_dir).join(LOCK_FILE))
             .map_err(failed)?;
-        match flock(&file, FlockOperation::NonBlockingLockExclusive) {
-            Ok(()) => {}
-            Err(Errno::WOULDBLOCK) => {
-                return Err(LockError::InUse { path: data_dir.into(), pid: read_pid(&mut file) });
-            }
-            Err(errno) => return Err(failed(errno.into())),
-        }
+        lock(&mut file, FlockOperation::NonBlockingLockExclusive, data_dir)?;
         // Only for people: the lock also holds without it, such as on a full disk.
         if let Err(error) = write_pid(&mut file) {
             log::warn!("cannot write the process id to {}: {error}", data_dir.join(LOCK_FILE).display());
         }
         Ok(Self { _file: file, directory: Arc::new(directory), given: data_dir.into() })
     }
+}
+
+/// Keeps nodes out of the directory while the file is open, and writes nothing. Without a lock file, no node runs there.
+///
+/// # Errors
+/// [`LockError`], which names the directory.
+pub fn lock_for_reading(data_dir: &Path) -> Result<Option<File>, LockError> {
+    match File::open(data_dir.join(LOCK_FILE)) {
+        Ok(mut file) => lock(&mut file, FlockOperation::NonBlockingLockShared, data_dir).map(|()| Some(file)),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(source) => Err(LockError::Lock { path: data_dir.into(), source }),
+    }
+}
+
+fn lock(file: &mut File, operation: FlockOperation, data_dir: &Path) -> Result<(), LockError> {
+    flock(&*file, operation).map_err(|errno| match errno {
+        Errno::WOULDBLOCK => LockError::InUse { path: data_dir.into(), pid: read_pid(file) },
+        other => LockError::Lock { path: data_dir.into(), source: other.into() },
+    })
 }
 
 /// The given path if there is no `/proc`.

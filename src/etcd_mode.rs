@@ -1,15 +1,21 @@
 //! What a node has in addition to its configuration when it runs in etcd's place (ADR 48).
 //!
-//! Invariant: such a node has no HTTP port and no cluster secret. It listens only at the addresses that are listed here.
+//! Invariant: such a node has no cluster secret. It listens only at the addresses that are listed here, and at `VAULTDB_HADDR`.
 
-use std::path::{Path, PathBuf};
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
 
+use parking_lot::Mutex;
+use vaultdb_actors::SessionTtl;
+use vaultdb_consensus::bootstrap::facts::ForeignData;
 use vaultdb_edge::CertificateRules;
-use vaultdb_etcd::Port;
-use vaultdb_etcd_data::is_data_directory;
+use vaultdb_etcd::{FlagLimits, Port};
+use vaultdb_etcd_data::{is_data_directory, Database};
 use vaultdb_kv::etcd_member::EtcdMember;
 use vaultdb_tls::PeerCertificate;
 
+use crate::etcd_layout::Layout;
 use crate::failure::Failure;
 use crate::security::was_started;
 
@@ -20,14 +26,36 @@ pub struct EtcdMode {
     pub peer_addresses: Vec<String>,
     pub peer_certificate: Option<PeerCertificate>,
     /// For clients and for metrics, each with its address.
-    pub ports: Vec<(String, Port)>,
+    pub ports: BTreeMap<String, Port>,
+    /// The HTTP port has the TLS of this one, if it is opened.
+    pub http_port: Port,
     pub client_certificates: Option<CertificateRules>,
+    pub limits: FlagLimits,
+    pub txn_list_max: usize,
+    pub session_ttl: SessionTtl,
     pub quota_bytes: Option<u64>,
+    pub layout: Layout,
+    pub foreign: Option<ForeignData>,
+    pub forces_new_cluster: bool,
+    /// Keeps etcd from starting until the takeover is committed.
+    pub locked_database: Arc<Mutex<Option<Database>>>,
 }
 
-/// Where the node keeps its files, within the directory that etcd's flags name.
-pub fn own_dir(etcd_dir: &Path) -> PathBuf {
-    etcd_dir.join("vaultdb")
+impl EtcdMode {
+    /// Called once the takeover, if there is one, is committed.
+    ///
+    /// # Errors
+    /// If etcd could still start in the directory.
+    pub fn retire_etcd(&self) -> Result<(), Failure> {
+        if !self.layout.is_beside_member {
+            self.layout
+                .retire_etcd()
+                .map_err(|error| Failure::Other(format!("cannot replace member/snap/db: {error}")))?;
+        }
+        // An open file would keep its space when the operator deletes it.
+        self.locked_database.lock().take();
+        Ok(())
+    }
 }
 
 /// For a node that does not run in etcd's place. Earlier releases have started beside etcd's files, and such a node keeps its own data.
@@ -38,8 +66,8 @@ pub fn refuse_directory_of_etcd(data_dir: &Path) -> Result<(), Failure> {
     let dir = data_dir.display();
     let reason = if was_started(data_dir) {
         return Ok(());
-    } else if was_started(&own_dir(data_dir)) {
-        format!("\"{dir}\" has the data of another node in vaultdb/: if it ran in etcd's place, start it with `vaultdb etcd`")
+    } else if was_started(&Layout::of(data_dir).own_dir()) {
+        format!("\"{dir}\" has the data of another node in a subfolder: if it ran in etcd's place, start it with `vaultdb etcd`")
     } else if is_data_directory(data_dir) {
         format!(
             "\"{dir}\" is a data directory of etcd, and this node would start without its keys: run `vaultdb etcd` with \

@@ -4,15 +4,15 @@ use std::io::Write;
 
 use vaultdb_client::{ErrorKind, RequestError, WriteError};
 use vaultdb_consensus::bootstrap::BootError;
-use vaultdb_consensus::identity::IdentityError;
 use vaultdb_consensus::offline::OfflineError;
 use vaultdb_kv::pinned_path::as_given;
 use vaultdb_kv::text::without_tokens;
-use vaultdb_storage::StorageError;
 
 use crate::data_dir_lock::LockError;
 use crate::escape::escape_text;
 use crate::stderr_queue::QueuedStderr;
+
+pub const EXIT_NOT_FOUND: i32 = 3;
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Failure {
@@ -48,7 +48,7 @@ impl Failure {
             Failure::Removed { code, .. } => *code,
             Failure::Other(_) => 1,
             Failure::Usage(_) => 2,
-            Failure::KeyNotFound(_) => 3,
+            Failure::KeyNotFound(_) => EXIT_NOT_FOUND,
             Failure::Unfit(_) => 70,
         };
         let line = format!("vaultdb: {}\n", escape_text(&without_tokens(&as_given(self))));
@@ -81,7 +81,8 @@ fn advice(error: &RequestError) -> &'static str {
         Some(ErrorKind::Status { status: 401, .. }) => ". Give a valid token with --token-file, --token or VAULTDB_TOKEN",
         Some(ErrorKind::Unreachable(reason)) if reason.contains("certificate") => ". Check --tls-ca or VAULTDB_TLS_CA",
         _ if error.is_unreachable() => {
-            ". Is a node running? Start one with `vaultdb dev`, or give its address with --endpoints or VAULTDB_ENDPOINTS"
+            ". Is a node running? Start one with `vaultdb dev`, or give its address with --endpoints or VAULTDB_ENDPOINTS. \
+             In etcd's place, it needs VAULTDB_HADDR=localhost:11000"
         }
         _ => "",
     }
@@ -104,12 +105,6 @@ impl From<BootError> for Failure {
 
 impl From<OfflineError> for Failure {
     fn from(error: OfflineError) -> Self {
-        match error {
-            OfflineError::Storage(StorageError::Corrupt { .. })
-            | OfflineError::Identity(IdentityError::Storage(StorageError::Corrupt { .. })) => {
-                Failure::Unfit(error.to_string())
-            }
-            _ => Failure::Other(error.to_string()),
-        }
+        BootError::from(error).into()
     }
 }

@@ -5,6 +5,7 @@ mod commands;
 mod continuous_backup;
 mod data_dir_lock;
 mod escape;
+mod etcd_layout;
 mod etcd_mode;
 mod failure;
 mod hidden_args;
@@ -20,6 +21,7 @@ mod repeated_logs;
 mod security;
 mod servers;
 mod service_manager;
+mod start_again;
 mod stderr_queue;
 
 use std::io::Write;

@@ -10,17 +10,21 @@ use actix_web::rt;
 use futures::future::OptionFuture;
 use rustix::process::{getrlimit, setrlimit, Resource, Rlimit};
 use tokio::signal::unix::{signal, SignalKind};
+use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use vaultdb_actors::{LocalSettings, NodeHandle, System};
 use vaultdb_config::Config;
-use vaultdb_consensus::bootstrap::{boot, wait_for_leader, Restorer};
+use vaultdb_consensus::bootstrap::{
+    abandon_cluster, boot, wait_for_leader, wait_for_majority, Notice, Restorer,
+};
 use vaultdb_consensus::{Consensus, Dismissal};
 use vaultdb_kv::etcd_member::EtcdMember;
-use vaultdb_kv::{DiskBudget, Faults};
+use vaultdb_kv::{version, DiskBudget, Faults};
 
 use crate::cluster_settings::local_settings;
 use crate::continuous_backup::ContinuousBackup;
 use crate::data_dir_lock::DataDirLock;
+use crate::etcd_layout::Layout;
 use crate::etcd_mode::{refuse_directory_of_etcd, EtcdMode};
 use crate::failure::Failure;
 use crate::listeners::Listeners;
@@ -31,6 +35,7 @@ use crate::parent_process::exit_with_parent;
 use crate::security::{print_first_steps, Mode, Security};
 use crate::servers::{HttpTask, Servers};
 use crate::service_manager::report_ready;
+use crate::start_again::start_again;
 
 /// Longest shutdown.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(9_500);
@@ -116,7 +121,7 @@ async fn serve(
     mode: Mode,
     settings: LocalSettings,
     restorer: Option<Arc<dyn Restorer>>,
-    Listeners { http, raft, mut etcd }: Listeners,
+    Listeners { http, raft, etcd }: Listeners,
 ) -> Result<(), Failure> {
     let mut signalled = pin!(signalled()?);
     let security = tokio::select! {
@@ -126,56 +131,95 @@ async fn serve(
     let security = security.as_ref();
     let faults = Arc::new(Faults::default());
     let disk_budget = Arc::new(DiskBudget::new(&config.id, faults.clone()));
-    let mut options = actor_options(config, memory, security, faults.clone(), disk_budget.clone());
+    let mut options = actor_options(config, memory, security, faults, disk_budget);
     let backup = ContinuousBackup::new(config, &settings);
     (options.backup, options.settings) = (backup.progress.clone(), settings);
-    options.replaces_etcd = etcd_mode.is_some();
-    if let (Some(space), Some(mode)) = (&mut options.space, etcd_mode) {
-        space.quota_bytes = mode.quota_bytes;
+    if let Some(mode) = etcd_mode {
+        (options.replaces_etcd, options.session_ttl) = (true, mode.session_ttl);
+        options.space.iter_mut().for_each(|space| space.quota_bytes = mode.quota_bytes);
     }
+    let boot_options = boot_options((config, etcd_mode), &memory.shares, security, restorer, raft, &options);
+    let notices = options.start_notice.clone();
     let system = System::start(node_info(config), options);
     rt::spawn(backup.start(system.handle()));
     // Answers requests while the node waits for others, so that it can be examined.
-    let (shares, node) = (&memory.shares, system.handle());
-    let (servers, server) = match etcd_mode {
-        Some(mode) => (Servers::start_as_etcd(config, shares, mode, etcd, &node)?, None),
-        None => {
-            let http = http.expect("only a node in etcd's place has none");
-            let (servers, server) = Servers::start(config, shares, security, http, etcd.pop(), &node)?;
-            (servers, Some(server))
-        }
-    };
+    let (servers, server) =
+        Servers::start((config, etcd_mode), &memory.shares, security, (http, etcd), &system.handle())?;
     let mut ended = pin!(ended(&system, server, signalled));
 
-    let mut options = boot_options(config, shares, security, restorer, raft, faults, disk_budget);
-    options.peer_certificate = etcd_mode.and_then(|mode| mode.peer_certificate.clone());
     let booted = tokio::select! {
-        booted = boot(options) => booted.map_err(Failure::from),
+        booted = boot(boot_options) => booted.map_err(Failure::from),
         outcome = &mut ended => return stop(outcome, &servers, &system, None).await,
     };
     let consensus = match booted {
         Ok(consensus) => consensus,
         Err(failure) => return stop(Err(failure), &servers, &system, None).await,
     };
+    let outcome = tokio::select! {
+        restart = take_part((config, etcd_mode), security, &system, &consensus, &notices) => restart.map(Some),
+        failure = failure_of(&consensus, config) => Err(failure),
+        outcome = ended => outcome.map(|()| None),
+    };
+    let restart = stop(outcome, &servers, &system, Some(&consensus)).await?;
+    restart.map_or(Ok(()), |restart| restart.run(&consensus))
+}
+
+/// Why a node stops and starts again by itself.
+enum Restart {
+    WithoutCluster,
+    BesideMember(Layout),
+}
+
+impl Restart {
+    /// Returns only with an error.
+    fn run(self, stopped: &Consensus) -> Result<(), Failure> {
+        match self {
+            Self::WithoutCluster => abandon_cluster(stopped)?,
+            Self::BesideMember(layout) => {
+                layout.move_beside_member().map_err(|error| Failure::Other(error.to_string()))?
+            }
+        }
+        Err(start_again())
+    }
+}
+
+/// Lets the node serve clients, until it has to start again.
+async fn take_part(
+    (config, etcd_mode): (&Config, Option<&EtcdMode>),
+    security: Option<&Security>,
+    system: &System,
+    consensus: &Consensus,
+    notices: &watch::Sender<Option<Notice>>,
+) -> Result<Restart, Failure> {
+    if let Some(mode) = etcd_mode {
+        if !mode.layout.is_settled() && wait_for_majority(consensus, notices).await < version::MEMBER_LAYOUT {
+            log::info!("restarting with the directory layout of release 0.5.0, to which this cluster can still go back");
+            return Ok(Restart::BesideMember(mode.layout.clone()));
+        }
+        mode.retire_etcd()?;
+    }
     if let Some(security) = security {
         security.set_node_id(consensus.status().node.id);
     }
+    let node = system.handle();
     system.attach(consensus.clone());
     rt::spawn(node.clone().announce_flags());
     match etcd_mode {
-        Some(mode) => rt::spawn(announce_member(node, mode.member.clone())),
+        Some(mode) => rt::spawn(announce_member(consensus.clone(), node, mode.member.clone())),
         None => rt::spawn(announce_ready(consensus.clone(), node, config.clone(), security.cloned())),
     };
-    let outcome = tokio::select! {
-        reason = consensus.failed() => Err(Failure::Unfit(reason)),
-        Dismissal { reason, is_removed } = consensus.dismissed() => Err(if is_removed {
-            Failure::Removed { reason, code: config.exit_code_when_removed as i32 }
-        } else {
-            Failure::Other(reason)
-        }),
-        outcome = ended => outcome,
-    };
-    stop(outcome, &servers, &system, Some(&consensus)).await
+    consensus.starts_over().await;
+    Ok(Restart::WithoutCluster)
+}
+
+async fn failure_of(consensus: &Consensus, config: &Config) -> Failure {
+    tokio::select! {
+        reason = consensus.failed() => Failure::Unfit(reason),
+        Dismissal { reason, is_removed } = consensus.dismissed() => match is_removed {
+            true => Failure::Removed { reason, code: config.exit_code_when_removed as i32 },
+            false => Failure::Other(reason),
+        },
+    }
 }
 
 /// Resolves with the first signal to stop, and logs it.
@@ -204,8 +248,9 @@ async fn announce_ready(consensus: Consensus, node: NodeHandle, config: Config, 
 }
 
 /// Scripts that start etcd wait for these words.
-async fn announce_member(node: NodeHandle, member: EtcdMember) {
+async fn announce_member(consensus: Consensus, node: NodeHandle, member: EtcdMember) {
     let urls = member.client_urls.join(",");
+    wait_for_leader(&consensus).await;
     node.announce_etcd_member(member).await;
     node.wait_started().await;
     log::info!("ready to serve client requests: {urls}");
@@ -230,12 +275,12 @@ async fn ended(
 }
 
 /// Returns the outcome, or that the node did not stop in time.
-async fn stop(
-    outcome: Result<(), Failure>,
+async fn stop<T>(
+    outcome: Result<T, Failure>,
     servers: &Servers,
     system: &System,
     consensus: Option<&Consensus>,
-) -> Result<(), Failure> {
+) -> Result<T, Failure> {
     if matches!(outcome, Err(Failure::Unfit(_))) {
         // The next start must know which data is corrupt. Nothing else can be trusted to stop in order.
         if let Some(consensus) = consensus {

@@ -8,14 +8,18 @@ use std::time::Duration;
 use vaultdb_actors::{connections_max, HealthOptions, NodeInfo, Options, SpaceOptions};
 use vaultdb_client::Client;
 use vaultdb_config::{Config, MemoryShares};
-use vaultdb_consensus::bootstrap::{BootOptions, FormOptions, Restorer};
-use vaultdb_consensus::{Autopilot, HistoryOptions, NodeOptions, RaftOptions, ScrubOptions, Site, Timing};
+use vaultdb_consensus::bootstrap::facts::Entry;
+use vaultdb_consensus::bootstrap::{BootOptions, Restorer};
+use vaultdb_consensus::{
+    Autopilot, HistoryOptions, NodeMode, NodeOptions, RaftOptions, ScrubOptions, Site, Timing,
+};
 use vaultdb_edge::EdgeOptions;
 use vaultdb_etcd::{EtcdConnector, EtcdOptions};
 use vaultdb_kv::{DiskBudget, Faults, Limits, MemberAddr};
 use vaultdb_storage::{LogOptions, StoreOptions};
 use vaultdb_web::WebOptions;
 
+use crate::etcd_mode::EtcdMode;
 use crate::memory::Memory;
 use crate::security::Security;
 
@@ -33,7 +37,7 @@ fn usize_of(value: u64) -> usize {
 }
 
 fn limits(config: &Config) -> Limits {
-    Limits { value_bytes_max: usize_of(config.value_bytes_max) }
+    Limits { value_bytes_max: usize_of(config.value_bytes_max), ..Limits::default() }
 }
 
 pub fn actor_options(
@@ -117,6 +121,7 @@ pub fn edge_options(config: &Config, shares: &MemoryShares, security: Option<&Se
 pub fn web_options(config: &Config, shares: &MemoryShares, security: Option<&Security>) -> WebOptions {
     let credentials = security.map(Security::credentials).unwrap_or_default();
     WebOptions {
+        tls: security.map(|security| security.certificates.http_server()),
         security: security.map(Security::web),
         client: Client::of_node(vaultdb_client::Limits::default(), credentials),
         metrics_public: config.metrics_public,
@@ -136,7 +141,7 @@ pub fn web_options(config: &Config, shares: &MemoryShares, security: Option<&Sec
 pub fn etcd_options(config: &Config, shares: &MemoryShares, web: &WebOptions) -> EtcdOptions {
     EtcdOptions {
         advertised: config.advertise_etcd_addr.clone().unwrap_or_default(),
-        tls: web.security.as_ref().map(|security| security.tls.clone()),
+        tls: web.tls.clone(),
         workers: shares.workers,
         limits: web.limits,
         metrics_public: config.metrics_public,
@@ -154,6 +159,7 @@ pub fn etcd_options(config: &Config, shares: &MemoryShares, web: &WebOptions) ->
         shutdown_timeout: web.shutdown_timeout,
         progress_interval: Duration::from_millis(config.watch_progress_interval_ms),
         snapshots_in_etcd_format: false,
+        flags: Default::default(),
         scratch_dir: if config.inmem { std::env::temp_dir() } else { config.data_dir.clone() },
     }
 }
@@ -211,16 +217,17 @@ fn data_dir(config: &Config) -> Option<PathBuf> {
     (!config.inmem).then(|| config.data_dir.clone())
 }
 
+/// Consensus shares the faults, the disk budget and the notice with the actors.
 pub fn boot_options(
-    config: &Config,
+    (config, etcd_mode): (&Config, Option<&EtcdMode>),
     shares: &MemoryShares,
     security: Option<&Security>,
     restorer: Option<Arc<dyn Restorer>>,
     raft_listeners: Vec<TcpListener>,
-    faults: Arc<Faults>,
-    disk_budget: Arc<DiskBudget>,
+    Options { faults, disk_budget, start_notice, .. }: &Options,
 ) -> BootOptions {
     let node = NodeOptions {
+        mode: if etcd_mode.is_some() { NodeMode::Etcd } else { NodeMode::Native },
         data_dir: data_dir(config),
         site: Site {
             zone: config.zone.clone(),
@@ -229,24 +236,35 @@ pub fn boot_options(
         },
         raft: raft_options(config, shares),
         store: store_options(shares),
-        log: LogOptions { faults: faults.clone(), ..log_options(config, shares) },
+        log: LogOptions {
+            faults: faults.clone(),
+            place: etcd_mode.and_then(|mode| mode.layout.wal_dir.clone()),
+            ..log_options(config, shares)
+        },
         share_reads: config.read_sharing,
-        disk_budget,
-        faults,
+        disk_budget: disk_budget.clone(),
+        faults: faults.clone(),
+    };
+    let (entry, peers) = match config.bootstrap_expect {
+        expect @ 2.. => (Entry::Form { expect: usize_of(expect) }, config.peers.clone()),
+        _ if config.join.is_empty() => (Entry::Alone, Vec::new()),
+        _ => (Entry::Join, config.join.clone()),
     };
     BootOptions {
         node,
         name: config.id.clone(),
         addr: member_addr(config),
-        join: config.join.clone(),
+        entry,
+        peers,
+        restorer,
+        foreign: etcd_mode.and_then(|mode| mode.foreign.clone()),
+        forces: etcd_mode.is_some_and(|mode| mode.forces_new_cluster),
+        has_lost_files: etcd_mode.is_some_and(|mode| mode.layout.has_retired_etcd()),
+        founding_wait: Duration::from_millis(config.founding_wait_ms),
+        notice: start_notice.clone(),
         learner: config.learner,
-        form: (config.bootstrap_expect > 1 || restorer.is_some()).then(|| FormOptions {
-            expect: usize_of(config.bootstrap_expect),
-            peers: config.peers.clone(),
-            restorer,
-        }),
         raft_listeners,
-        peer_certificate: None,
+        peer_certificate: etcd_mode.and_then(|mode| mode.peer_certificate.clone()),
         rebuild_after_corruption: config.rebuild_after_corruption,
         cluster_secrets: security.map(|security| security.cluster_secrets.clone()),
         certificates: security.map(|security| security.certificates.clone()),

@@ -117,6 +117,14 @@ groups:
           summary: "{{ $labels.instance }} found corrupt data"
           description: "{{ $labels.instance }} found data whose checksum or hash does not match. It is never served."
           runbook: docs/troubleshooting.md#a-node-found-corrupt-data
+      - alert: VaultdbRepaired
+        expr: time() - vaultdb_integrity_last_repair_timestamp_seconds < 3600
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has repaired its {{ $labels.part }}"
+          description: "The {{ $labels.part }} of {{ $labels.instance }} was damaged, and was repaired from {{ $labels.source }}. Check its disk."
+          runbook: docs/troubleshooting.md#a-node-found-corrupt-data
       - alert: VaultdbRequestErrors
         expr: sum by (job, instance) (rate(vaultdb_http_requests_total{status=~"5.."}[5m])) / sum by (job, instance) (rate(vaultdb_http_requests_total[5m])) > 0.01
         for: 2m

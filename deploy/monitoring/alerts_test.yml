@@ -56,6 +56,7 @@ tests:
       - {series: 'vaultdb_disk_read_only{job="vaultdb",instance="node0:11000"}', values: '1x240'}
       - {series: 'vaultdb_disk_free_bytes{job="vaultdb",instance="node0:11000"}', values: '1000x240'}
       - {series: 'vaultdb_integrity_errors_total{job="vaultdb",instance="node0:11000"}', values: '0+1x240'}
+      - {series: 'vaultdb_integrity_last_repair_timestamp_seconds{job="vaultdb",instance="node0:11000",part="state",source="node1"}', values: '600x240'}
       - {series: 'vaultdb_raft_proposals_failed{job="vaultdb",instance="node0:11000"}', values: '0+100x240'}
       - {series: 'vaultdb_http_requests_total{job="vaultdb",instance="node0:11000",status="200"}', values: '0+90x240'}
       - {series: 'vaultdb_http_requests_total{job="vaultdb",instance="node0:11000",status="503"}', values: '0+10x240'}
@@ -81,6 +82,7 @@ tests:
           - {labels: '{alertname="VaultdbNodeWithoutLeader"}', value: 1}
           - {labels: '{alertname="VaultdbPeerUnreachable"}', value: 1}
           - {labels: '{alertname="VaultdbProposalsFail"}', value: 1}
+          - {labels: '{alertname="VaultdbRepaired"}', value: 1}
           - {labels: '{alertname="VaultdbReplicationLag"}', value: 1}
           - {labels: '{alertname="VaultdbRequestErrors"}', value: 1}
           - {labels: '{alertname="VaultdbSecondCluster"}', value: 1}

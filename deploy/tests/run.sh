@@ -67,7 +67,7 @@ docker image rm "$DIST_IMAGE" >/dev/null
 docker load --quiet --input "$DIST_DIR"/*-image.tar.gz
 # With the restrictions of the chart's pods, which tests/pods runs.
 docker run --rm --network none --read-only --cap-drop ALL --entrypoint sh "$DIST_IMAGE" \
-    -c 'vaultdb -id node0 & [ "$(id -u)" = 10001 ] && sleep 0 && vaultdb put color blue --timeout 60s && vaultdb probe'
+    -c 'vaultdb -id node0 & [ "$(id -u)" = 10001 ] && timeout 60 sh -c "until vaultdb probe; do sleep 0.2; done" && vaultdb put color blue'
 pass "a node runs in the image"
 
 docker load --quiet --input "$DIST_DIR"/*-etcd.tar.gz

@@ -30,7 +30,7 @@ Exit codes: 0 measured, 1 no endpoint could be reached or no request of a run su
 #[derive(Debug, Parser)]
 #[command(after_help = AFTER_HELP)]
 pub struct BenchArgs {
-    /// What each request does: put and get one key, mixed does either, batch writes --pairs keys
+    /// What each request does: put and get one key, mixed does either, batch writes --pairs keys, incr adds 1 to a counter
     #[arg(value_enum, default_value = "put")]
     operation: OperationName,
     /// HTTP addresses of nodes; connections are spread over them in turn; :11000 means localhost
@@ -94,6 +94,7 @@ enum OperationName {
     Get,
     Mixed,
     Batch,
+    Incr,
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
@@ -123,6 +124,7 @@ impl BenchArgs {
         let token = credentials.bearer.map(|bearer| bearer());
         let operation = match self.operation {
             OperationName::Put => Operation::Put,
+            OperationName::Incr => Operation::Incr,
             OperationName::Get => Operation::Get,
             OperationName::Mixed => Operation::Mixed { read_percent: self.read_percent },
             OperationName::Batch => Operation::Batch { pairs: self.pairs },

@@ -14,6 +14,7 @@ use vaultdb_kv::units::parse_duration;
 
 use crate::commands::block_on::block_on;
 use crate::commands::node_args::variable;
+use crate::commands::outage::Patience;
 use crate::commands::output::Output;
 use crate::commands::password::current_password;
 use crate::commands::target::Target;
@@ -134,7 +135,7 @@ pub struct ClusterArgs {
     /// HTTP addresses of nodes; the first that answers is used [default: VAULTDB_ENDPOINTS, or localhost:11000]
     #[arg(long, value_name = "HOST:PORT,...")]
     endpoints: Option<String>,
-    /// For how long a request is retried [default: 10s; import, follow start: 30s; follow promote: 3m]
+    /// For how long a request is retried [default: 10s; import, follow start: 30s; follow promote: 3m; run, watch with a command, lease keep-alive: no limit]
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     timeout: Option<Duration>,
     /// Format of the result
@@ -151,6 +152,14 @@ pub struct ClusterArgs {
 }
 
 impl ClusterArgs {
+    pub fn patience(&self) -> Patience {
+        if self.timeout.is_some() {
+            Patience::OneRequest
+        } else {
+            Patience::AnyOutage
+        }
+    }
+
     /// With `--user`, this signs in.
     ///
     /// # Errors
@@ -158,7 +167,7 @@ impl ClusterArgs {
     pub fn check(&self, env: &[(OsString, OsString)], defaults: Options) -> Result<Cluster, Failure> {
         let (endpoints, mut options) = self.options(env, defaults).map_err(Failure::usage)?;
         if let Some(user) = &self.user {
-            let session = self.sign_in(user, &endpoints, &options)?;
+            let session = self.sign_in(user, &endpoints, &options, env)?;
             options.credentials.bearer = Some(Arc::new(move || session.clone()));
         } else if self.password_file.is_some() {
             return Err(Failure::usage(
@@ -174,7 +183,7 @@ impl ClusterArgs {
     /// As [`ClusterArgs::check`].
     pub fn session(&self, user: &str, env: &[(OsString, OsString)]) -> Result<String, Failure> {
         let (endpoints, options) = self.options(env, Options::default()).map_err(Failure::usage)?;
-        self.sign_in(user, &endpoints, &options)
+        self.sign_in(user, &endpoints, &options, env)
     }
 
     fn options(
@@ -190,10 +199,21 @@ impl ClusterArgs {
         ))
     }
 
-    fn sign_in(&self, user: &str, endpoints: &[String], options: &Options) -> Result<String, Failure> {
-        if options.credentials.tls.is_none() {
+    fn sign_in(
+        &self,
+        user: &str,
+        endpoints: &[String],
+        options: &Options,
+        env: &[(OsString, OsString)],
+    ) -> Result<String, Failure> {
+        // In etcd's place, a node may have users without TLS.
+        let given = self.endpoints.as_deref().or_else(|| variable(env, "VAULTDB_ENDPOINTS")?.to_str());
+        let says_http =
+            given.unwrap_or_default().split(',').all(|address| address.trim().starts_with("http://"));
+        if options.credentials.tls.is_none() && !says_http {
             return Err(Failure::usage(
-                "a password is only sent over TLS: give --tls-ca with the file <data-dir>/ca.pem of a node",
+                "a password is only sent over TLS: give --tls-ca with the file <data-dir>/ca.pem of a node. \
+                 For a node in etcd's place without TLS, begin its address with http://",
             ));
         }
         let users = cluster(endpoints, options.clone())?.users();

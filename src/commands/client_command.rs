@@ -7,21 +7,27 @@ use clap::Subcommand;
 use vaultdb_client::{Cluster, Consistency, Options};
 
 use crate::commands::block_on::block_on;
+use crate::commands::change_log::LogArgs;
 use crate::commands::client_args::ClusterArgs;
 use crate::commands::config::ConfigArgs;
+use crate::commands::copy::CopyArgs;
 use crate::commands::du::DuArgs;
 use crate::commands::export::ExportArgs;
 use crate::commands::follow::FollowArgs;
+use crate::commands::grep::GrepArgs;
 use crate::commands::history::{CompactArgs, DiffArgs};
 use crate::commands::import::ImportArgs;
 use crate::commands::key_history::HistoryArgs;
-use crate::commands::keys::{DelArgs, GetArgs, PutArgs};
+use crate::commands::keys::{DelArgs, GetArgs, IncrArgs, PutArgs};
 use crate::commands::lease::LeaseArgs;
 use crate::commands::listing::ListingArgs;
 use crate::commands::lock::LockArgs;
 use crate::commands::members::{LeaderArgs, MembersArgs};
+use crate::commands::quota::QuotaArgs;
 use crate::commands::role::RoleArgs;
+use crate::commands::run::RunArgs;
 use crate::commands::status::status;
+use crate::commands::top::top;
 use crate::commands::txn::TxnArgs;
 use crate::commands::undo::UndoArgs;
 use crate::commands::user::UserArgs;
@@ -38,27 +44,39 @@ pub enum ClientCommand {
     /// Sets the value of a key.
     #[command(alias = "set")]
     Put(PutArgs),
+    /// Adds to a counter, and prints its new value.
+    Incr(IncrArgs),
     /// Deletes a key, or all keys with a prefix.
     #[command(aliases = ["delete", "rm"])]
     Del(DelArgs),
     /// Lists keys.
     #[command(alias = "list")]
     Ls(ListingArgs),
+    /// Finds a text in keys and values; exit code 3 if it is nowhere.
+    Grep(GrepArgs),
+    /// Copies a key, or all keys with a prefix.
+    Cp(CopyArgs),
+    /// Renames a key, or all keys with a prefix.
+    Mv(CopyArgs),
     Du(DuArgs),
-    /// Writes keys from a file (NDJSON, CSV, JSON, .env, an export of Consul or etcd) or from a running etcd.
+    /// Writes keys from a file (NDJSON, CSV, JSON, YAML, TOML, .env, an export of Consul or etcd) or from a running etcd.
     Import(ImportArgs),
     /// Prints keys and values of one revision, as NDJSON, CSV, .env or JSON.
     Export(ExportArgs),
     /// Prints the changes of keys as they happen, or runs a command after them.
     Watch(WatchArgs),
+    /// Runs a command with keys as its variables.
+    Run(RunArgs),
     /// Compares, writes and reads keys in one atomic step.
     Txn(TxnArgs),
     /// Runs a command while it holds a lock.
     Lock(LockArgs),
     /// Grants, lists, renews and revokes leases.
     Lease(LeaseArgs),
-    /// Lists the versions of a key, with their times.
+    /// Lists the versions of a key, with their times and authors.
     History(HistoryArgs),
+    /// Lists recent changes, and who made them.
+    Log(LogArgs),
     /// Shows which keys have changed since a time or a revision.
     Diff(DiffArgs),
     /// Takes keys back to their state at a time or a revision.
@@ -67,6 +85,10 @@ pub enum ClientCommand {
     Compact(CompactArgs),
     /// Shows the state of a node and its cluster.
     Status(ClusterArgs),
+    /// Shows the busiest callers, and who was delayed or refused.
+    Top(ClusterArgs),
+    /// Limits the keys with a prefix, and lists such limits.
+    Quota(QuotaArgs),
     /// Lists, removes and promotes the members of the cluster.
     Members(MembersArgs),
     /// Prints the name of the leader, or moves the leadership.
@@ -89,19 +111,29 @@ impl ClientCommand {
         match self {
             Self::Get(GetArgs { cluster, consistency, .. })
             | Self::Ls(ListingArgs { cluster, consistency, .. })
+            | Self::Grep(GrepArgs { cluster, consistency, .. })
             | Self::Export(ExportArgs { cluster, consistency, .. }) => {
                 cluster.check(env, Options { consistency: *consistency, ..defaults })
             }
             // Whatever the node's default is, "now" must include all acknowledged writes.
-            Self::Undo(UndoArgs { cluster, .. }) | Self::Lock(LockArgs { cluster, .. }) => {
+            Self::Undo(UndoArgs { cluster, .. })
+            | Self::Run(RunArgs { cluster, .. })
+            | Self::Cp(CopyArgs { cluster, .. })
+            | Self::Mv(CopyArgs { cluster, .. })
+            | Self::Lock(LockArgs { cluster, .. }) => {
                 cluster.check(env, Options { consistency: Some(Consistency::Linearizable), ..defaults })
             }
-            Self::Import(args) => args.cluster.check(env, Options { timeout: IMPORT_TIMEOUT, ..defaults }),
+            Self::Import(args) => args.cluster.check(
+                env,
+                Options { timeout: IMPORT_TIMEOUT, consistency: Some(Consistency::Linearizable), ..defaults },
+            ),
             Self::Follow(args) => {
                 let timeout = args.default_timeout().unwrap_or(defaults.timeout);
                 args.cluster.check(env, Options { timeout, ..defaults })
             }
             Self::Put(PutArgs { cluster, .. })
+            | Self::Incr(IncrArgs { cluster, .. })
+            | Self::Log(LogArgs { cluster, .. })
             | Self::Del(DelArgs { cluster, .. })
             | Self::Txn(TxnArgs { cluster, .. })
             | Self::Diff(DiffArgs { cluster, .. })
@@ -109,6 +141,8 @@ impl ClientCommand {
             | Self::Status(cluster)
             | Self::Watch(WatchArgs { cluster, .. })
             | Self::Du(DuArgs { cluster, .. })
+            | Self::Top(cluster)
+            | Self::Quota(QuotaArgs { cluster, .. })
             | Self::Lease(LeaseArgs { cluster, .. })
             | Self::History(HistoryArgs { cluster, .. })
             | Self::Config(ConfigArgs { cluster, .. })
@@ -120,7 +154,8 @@ impl ClientCommand {
     }
 
     pub fn runs_user_program(&self) -> bool {
-        matches!(self, Self::Lock(_)) || matches!(self, Self::Watch(args) if args.runs_command())
+        matches!(self, Self::Lock(_) | Self::Run(_))
+            || matches!(self, Self::Watch(args) if args.runs_command())
     }
 
     /// The commands block on files and pipes, but never while a request is in flight. A watch resumes.
@@ -130,6 +165,12 @@ impl ClientCommand {
                 Self::Get(args) => args.run(cluster).await,
                 Self::Put(args) => args.run(cluster).await,
                 Self::Del(args) => args.run(cluster).await,
+                Self::Incr(args) => args.run(cluster).await,
+                Self::Grep(args) => args.run(cluster).await,
+                Self::Cp(args) => args.copy(cluster).await,
+                Self::Mv(args) => args.move_keys(cluster).await,
+                Self::Run(args) => args.run(cluster).await,
+                Self::Log(args) => args.run(cluster).await,
                 Self::Ls(args) => args.run(cluster).await,
                 Self::Import(args) => args.run(cluster).await,
                 Self::Export(args) => args.run(cluster).await,
@@ -140,6 +181,8 @@ impl ClientCommand {
                 Self::Undo(args) => args.run(cluster).await,
                 Self::Compact(args) => args.run(cluster).await,
                 Self::Status(args) => status(cluster, args.output).await,
+                Self::Top(args) => top(cluster, args).await,
+                Self::Quota(args) => args.run(cluster).await,
                 Self::Du(args) => args.run(cluster).await,
                 Self::Lease(args) => args.run(cluster).await,
                 Self::History(args) => args.run(cluster).await,

@@ -8,10 +8,12 @@ use clap::{CommandFactory, Parser, Subcommand};
 use clap_complete::Shell;
 use vaultdb_client::Cluster;
 use vaultdb_config::Config;
+use vaultdb_consensus::NodeMode;
 
 use crate::commands::arguments::{move_command_first, refuse_unknown_command, with_two_dashes};
 use crate::commands::backup::{Backup, BackupArgs};
 use crate::commands::bench::{Bench, BenchArgs};
+use crate::commands::check::Check;
 use crate::commands::client_command::ClientCommand;
 use crate::commands::data_dir_name::{node_in_directory, suggested_commands};
 use crate::commands::dev::Dev;
@@ -48,6 +50,7 @@ enum CommandArgs {
     Token(TokenArgs),
     Backup(BackupArgs),
     Restore(RestoreArgs),
+    Check(Check),
     Recover(RecoverArgs),
     Etcd(EtcdArgs),
     Probe(ProbeArgs),
@@ -73,6 +76,7 @@ pub enum Command {
     Backup(Backup),
     Token(Token),
     Restore(Box<Restore>),
+    Check(Check),
     Recover(Box<Recover>),
     Man(PathBuf),
     /// Help, version and completions.
@@ -114,7 +118,7 @@ impl Command {
     /// [`Failure`].
     pub fn run(self) -> Result<(), Failure> {
         match self {
-            Command::RunNode(config) => node::run(restorer(&config, None), *config),
+            Command::RunNode(config) => node::run(restorer(&config, NodeMode::Native), *config),
             Command::Etcd(etcd) => etcd.run(),
             Command::Dev(dev) => dev.run(),
             Command::Client(cluster, command) => command.run(&cluster),
@@ -123,6 +127,7 @@ impl Command {
             Command::Backup(backup) => backup.run(),
             Command::Token(token) => token.run(),
             Command::Restore(restore) => restore.run(),
+            Command::Check(check) => check.run(),
             Command::Recover(recover) => recover.run(),
             Command::Man(dir) => write_man_pages(CommandLine::command(), &dir),
             Command::Print(text) => print(format!("{}\n", text.trim_end())),
@@ -138,6 +143,7 @@ impl CommandArgs {
             Self::Token(args) => Command::Token(args.check(&env)?),
             Self::Backup(args) => Command::Backup(args.check(&env).map_err(Failure::usage)?),
             Self::Restore(args) => Command::Restore(Box::new(args.check(env)?)),
+            Self::Check(check) => Command::Check(check),
             Self::Recover(args) => Command::Recover(Box::new(args.check(env)?)),
             Self::Etcd(EtcdArgs { flags }) => match Etcd::text(&flags) {
                 Some(text) => Command::Print(text),

@@ -9,8 +9,10 @@ use clap::Parser;
 
 use crate::commands::node_args::{variable, NodeArgs};
 
-const LATER_COMMANDS: [&str; 9] =
-    ["config", "du", "etcd", "follow", "history", "leader", "lease", "role", "user"];
+const LATER_COMMANDS: [&str; 18] = [
+    "check", "config", "cp", "du", "etcd", "follow", "grep", "history", "incr", "leader", "lease", "log",
+    "mv", "quota", "role", "run", "top", "user",
+];
 
 #[derive(Parser)]
 struct NodeLine {

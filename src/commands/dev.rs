@@ -109,6 +109,8 @@ fn node_command(log: &Path) -> io::Result<Command> {
     for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("VAULTDB_")) {
         command.env_remove(name);
     }
+    // No cluster knows these nodes.
+    command.env("VAULTDB_FOUNDING_WAIT_MS", "0");
     parent_process::tie_to_this_process(&mut command);
     // In its own process group, the node does not get the terminal's Ctrl-C.
     command.process_group(0).stdin(Stdio::null()).stdout(Stdio::null()).stderr(File::create(log)?);

@@ -10,6 +10,7 @@ use vaultdb_kv::units::{parse_duration, show_size};
 
 use crate::commands::client_args::ClusterArgs;
 use crate::commands::output::{count_keys, show_key};
+use crate::commands::quota;
 use crate::failure::Failure;
 
 /// Shows keys, bytes and recent writes for each next part of the path, largest first.
@@ -41,8 +42,19 @@ impl DuArgs {
     pub async fn run(self, cluster: &Cluster) -> Result<(), Failure> {
         let Self { prefix, sort, limit, separator, window, exact, cluster: args } = self;
         let (prefix, separator) = (prefix.into_vec().into(), separator.into_vec().into());
-        let usage = cluster.usage(&UsageQuery { prefix, separator, sort, limit, window, exact }).await?;
-        args.output.print(&describe(&usage, window), &usage)
+        let query = UsageQuery { prefix, separator, sort, limit, window, exact };
+        let usage = cluster.usage(&query).await?;
+        let mut text = describe(&usage, window);
+        // Releases before 0.6.0 have no quotas, and the sizes are of use without them.
+        let mut quotas = cluster.quotas().list().await.unwrap_or_default().quotas;
+        quotas.retain(|quota| {
+            quota.prefix.as_bytes().starts_with(&query.prefix)
+                || query.prefix.starts_with(quota.prefix.as_bytes())
+        });
+        if !quotas.is_empty() {
+            text += &format!("\n\n{}", quota::describe(&quotas));
+        }
+        args.output.print(&text, &usage)
     }
 }
 

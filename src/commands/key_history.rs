@@ -3,14 +3,14 @@
 use std::num::NonZeroUsize;
 
 use clap::Args;
-use vaultdb_client::{Cluster, KeyHistory, KeyVersion};
+use vaultdb_client::{AuthoredHistory, AuthoredVersion, Cluster, KeyVersion};
 use vaultdb_kv::{Key, Revision};
 
 use crate::commands::client_args::ClusterArgs;
 use crate::commands::key_diff::{show_lines, show_value};
 use crate::commands::keys::key_parser;
 use crate::commands::output::{
-    print, print_painted, print_part, remark, show_key, show_time, to_json, Output,
+    is_terminal, print, print_painted, print_part, remark, show_key, show_time, to_json, Output,
 };
 use crate::failure::Failure;
 
@@ -31,6 +31,9 @@ pub struct HistoryArgs {
     /// Show the lines that each version has changed
     #[arg(long)]
     lines: bool,
+    /// Show who wrote each version, also in a pipe
+    #[arg(long)]
+    authors: bool,
     #[command(flatten)]
     pub cluster: ClusterArgs,
 }
@@ -63,6 +66,7 @@ impl HistoryArgs {
                 previous => break previous.is_some(),
             }
         };
+        let version = version.version;
         let is_first = version.state.is_some_and(|state| state.version == 1);
         match self.cluster.output {
             Output::Json => print(format!("],\"more\":{has_more},\"oldest_revision\":{oldest}}}\n"))?,
@@ -79,14 +83,16 @@ impl HistoryArgs {
 
     fn describe(
         &self,
-        KeyVersion { revision, time_ms, state }: &KeyVersion,
-        previous: Option<&KeyVersion>,
+        AuthoredVersion { version: KeyVersion { revision, time_ms, state }, author }: &AuthoredVersion,
+        previous: Option<&AuthoredVersion>,
     ) -> String {
-        let head = format!("{revision}  {}", time_ms.map_or("time unknown".to_owned(), show_time));
+        // Scripts read the columns by their positions.
+        let head =
+            show_revision(*revision, *time_ms, author.as_deref().filter(|_| self.authors || is_terminal()));
         match state {
             None => format!("{head}  delete\n"),
             Some(state) if self.lines => {
-                let old = previous.and_then(|previous| Some(&previous.state.as_ref()?.value[..]));
+                let old = previous.and_then(|previous| Some(&previous.version.state.as_ref()?.value[..]));
                 format!("{head}  set\n{}", show_lines(old, &state.value))
             }
             Some(state) => format!("{head}  set {}\n", show_value(&state.value)),
@@ -94,28 +100,35 @@ impl HistoryArgs {
     }
 }
 
+/// Returns the start of a line: the revision, its time, and its author if it has one.
+pub fn show_revision(revision: Revision, time_ms: Option<u64>, author: Option<&str>) -> String {
+    let author = author.map(|author| format!("  [{}]", show_key(author.as_bytes()))).unwrap_or_default();
+    format!("{revision}  {}{author}", time_ms.map_or("time unknown".to_owned(), show_time))
+}
+
 /// Reads page by page, and one version beyond the limit: what the last one has replaced.
 struct Versions<'a> {
     cluster: &'a Cluster,
     key: &'a Key,
     page_versions: usize,
-    page: KeyHistory,
+    page: AuthoredHistory,
     last: Option<Revision>,
 }
 
 impl<'a> Versions<'a> {
     async fn begin(cluster: &'a Cluster, args: &'a HistoryArgs) -> Result<Self, Failure> {
         let page_versions = args.limit.get().saturating_add(1).min(PAGE_VERSIONS_MAX);
-        let page = cluster.history(args.key.as_bytes(), args.before, page_versions).await?;
+        let page = cluster.history_with_authors(args.key.as_bytes(), args.before, page_versions).await?;
         Ok(Self { cluster, key: &args.key, page_versions, page, last: None })
     }
 
-    async fn next(&mut self) -> Result<Option<KeyVersion>, Failure> {
+    async fn next(&mut self) -> Result<Option<AuthoredVersion>, Failure> {
         if self.page.versions.is_empty() && self.page.next.is_some() {
-            self.page = self.cluster.history(self.key.as_bytes(), self.last, self.page_versions).await?;
+            self.page =
+                self.cluster.history_with_authors(self.key.as_bytes(), self.last, self.page_versions).await?;
         }
         let version = (!self.page.versions.is_empty()).then(|| self.page.versions.remove(0));
-        self.last = version.as_ref().map(|version| version.revision);
+        self.last = version.as_ref().map(|found| found.version.revision);
         Ok(version)
     }
 }

@@ -1,4 +1,4 @@
-//! `vaultdb get`, `put` and `del`. Keys and values keep every byte, except on their way to a terminal.
+//! `vaultdb get`, `put`, `incr` and `del`. Keys and values keep every byte, except on their way to a terminal.
 
 use std::ffi::OsString;
 use std::io::{self, IsTerminal, Read};
@@ -79,6 +79,18 @@ pub struct DelArgs {
     pub cluster: ClusterArgs,
 }
 
+#[derive(Debug, Args)]
+pub struct IncrArgs {
+    /// The counter; a missing key counts as 0
+    #[arg(value_parser = key_parser(), allow_negative_numbers = true)]
+    key: Key,
+    /// What to add; it may be negative
+    #[arg(value_name = "N", default_value_t = 1, allow_negative_numbers = true)]
+    by: i64,
+    #[command(flatten)]
+    pub cluster: ClusterArgs,
+}
+
 pub fn key_parser() -> impl TypedValueParser<Value = Key> {
     OsStringValueParser::new().try_map(|key| Key::new(key.into_vec()))
 }
@@ -139,6 +151,13 @@ fn read_value() -> Result<Vec<u8>, Failure> {
             "the value is too large: no node accepts over {VALUE_BYTES_MAX_MAX} bytes"
         ))),
         Err(error) => Err(Failure::Other(format!("cannot read standard input: {error}"))),
+    }
+}
+
+impl IncrArgs {
+    pub async fn run(self, cluster: &Cluster) -> Result<(), Failure> {
+        let counted = cluster.incr(self.key.as_bytes(), self.by).await?;
+        self.cluster.output.print(&counted.value.to_string(), &counted)
     }
 }
 

@@ -13,6 +13,9 @@ use crate::commands::client_args::ClusterArgs;
 use crate::commands::output::{print, print_part, show_duration, show_key, to_json, Output};
 use crate::failure::Failure;
 
+/// Most of the time to live is left for finding another node.
+const RENEWALS_PER_TTL: u64 = 5;
+
 const EXAMPLE: &str = "Example:
   LEASE=$(vaultdb lease grant 60s)
   vaultdb put services/web-1 10.0.0.7:80 --lease $LEASE";
@@ -41,6 +44,8 @@ enum Action {
     Show(LeaseName),
     /// Gives a lease its full time to live again.
     Renew(LeaseName),
+    /// Renews a lease again and again, until it ends or this command is stopped.
+    KeepAlive(LeaseName),
     /// Ends a lease, which deletes its keys and releases its locks.
     Revoke(LeaseName),
 }
@@ -83,10 +88,14 @@ impl LeaseArgs {
                 output.print(&format!("{}\n{}", header(), describe(&lease)?), &lease)
             }
             Action::Renew(LeaseName { id }) => {
-                let ended = || Failure::Other(format!("the lease {id} has ended, or never existed"));
-                let lease = cluster.keep_alive(id).await?.ok_or_else(ended)?;
+                let lease = cluster.keep_alive(id).await?.ok_or_else(|| ended(id))?;
                 output.print(&format!("renewed for {}", show_duration(lease.ttl_ms)), &terms(lease))
             }
+            Action::KeepAlive(LeaseName { id }) => loop {
+                let renewed = self.cluster.patience().ask(async || cluster.keep_alive(id).await).await?;
+                let Lease { ttl_ms, .. } = renewed.ok_or_else(|| ended(id))?;
+                tokio::time::sleep(Duration::from_millis(ttl_ms / RENEWALS_PER_TTL)).await;
+            },
             Action::Revoke(LeaseName { id }) => match cluster.lease::<Value>(id).await {
                 Err(error) if error.code() == Some("lease_not_found") => {
                     output.print("the lease did not exist", &json!({ "revoked": false }))
@@ -99,6 +108,10 @@ impl LeaseArgs {
             },
         }
     }
+}
+
+fn ended(id: LeaseId) -> Failure {
+    Failure::Other(format!("the lease {id} has ended, or never existed"))
 }
 
 async fn list(cluster: &Cluster, output: Output) -> Result<(), Failure> {

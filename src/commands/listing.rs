@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 
 use clap::Args;
-use vaultdb_client::{Cluster, Listing};
+use vaultdb_client::{Cluster, Item, Listing};
 use vaultdb_kv::{Consistency, Revision};
 
 use crate::commands::client_args::ClusterArgs;
@@ -16,6 +16,12 @@ pub struct ListingArgs {
     /// Only keys that begin with this [default: all keys]
     #[arg(default_value = "", hide_default_value = true)]
     prefix: OsString,
+    /// List one level, with each folder in place of its keys
+    #[arg(long)]
+    folders: bool,
+    /// What ends the name of a folder
+    #[arg(long, value_name = "TEXT", default_value = "/", requires = "folders")]
+    separator: OsString,
     /// Read the state at this revision
     #[arg(long, value_name = "N")]
     revision: Option<Revision>,
@@ -28,29 +34,47 @@ pub struct ListingArgs {
 
 impl ListingArgs {
     pub async fn run(self, cluster: &Cluster) -> Result<(), Failure> {
-        let listing = cluster.at(self.revision).list_keys(self.prefix.as_bytes()).await?;
+        let (cluster, prefix) = (cluster.at(self.revision), self.prefix.as_bytes());
+        let listing = if self.folders {
+            cluster.list_folder(prefix, self.separator.as_bytes()).await?
+        } else {
+            cluster.list_keys(prefix).await?
+        };
         print_listing(listing, self.cluster.output).await
     }
 }
 
 /// A line for each key, with its value if the listing has values.
-pub async fn print_listing(mut listing: Listing, output: Output) -> Result<(), Failure> {
+pub async fn print_listing(listing: Listing, output: Output) -> Result<(), Failure> {
+    let line = |item: &Item| match &item.value {
+        Some(value) => format!("{} = {}\n", show_key(&item.key), show_key(value)),
+        None => show_key(&item.key) + "\n",
+    };
+    print_items(listing, output, line).await.map(drop)
+}
+
+/// Returns whether there were any items.
+pub async fn print_items(
+    mut listing: Listing,
+    output: Output,
+    as_text: impl Fn(&Item) -> String,
+) -> Result<bool, Failure> {
     if output == Output::Json {
         print("{\"items\":[")?;
     }
-    let mut separator = "";
+    let (mut separator, mut has_items) = ("", false);
     while let Some(items) = listing.next_page().await? {
-        let parts = items.iter().map(|item| match (output, &item.value) {
-            (Output::Json, _) => std::mem::replace(&mut separator, ",").to_owned() + &to_json(item),
-            (Output::Text, Some(value)) => format!("{} = {}\n", show_key(&item.key), show_key(value)),
-            (Output::Text, None) => show_key(&item.key) + "\n",
+        has_items |= !items.is_empty();
+        let parts = items.iter().map(|item| match output {
+            Output::Json => std::mem::replace(&mut separator, ",").to_owned() + &to_json(item),
+            Output::Text => as_text(item),
         });
         if !print_part(parts.collect::<String>())? {
-            return Ok(());
+            return Ok(has_items);
         }
     }
     if output == Output::Json {
         print(format!("],\"revision\":{}}}\n", listing.revision()))?;
     }
-    Ok(())
+    Ok(has_items)
 }

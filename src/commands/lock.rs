@@ -20,7 +20,7 @@ use crate::commands::client_args::ClusterArgs;
 use crate::commands::keys::key_parser;
 use crate::commands::output::{remark, show_key};
 use crate::commands::process_group::{ProcessGroup, EXIT_NOT_STARTED};
-use crate::failure::Failure;
+use crate::failure::{Failure, EXIT_NOT_FOUND};
 
 /// Shares of the TTL. The last tenth is a margin for slow clocks and late timers.
 const RENEW_AT: f64 = 0.2;
@@ -52,8 +52,11 @@ pub struct LockArgs {
     /// Give up if the lock is still taken after this time; 0s only tries [default: no limit]
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     wait: Option<Duration>,
+    /// What others see as the holder [default: host and process id]. Without TEXT and a command, print the holder
+    #[arg(long, value_name = "TEXT")]
+    holder: Option<Option<String>>,
     /// The program and its arguments
-    #[arg(last = true, required = true)]
+    #[arg(last = true, required_unless_present = "holder")]
     command: Vec<OsString>,
     #[command(flatten)]
     pub cluster: ClusterArgs,
@@ -61,7 +64,18 @@ pub struct LockArgs {
 
 impl LockArgs {
     pub async fn run(self, cluster: &Cluster) -> Result<(), Failure> {
-        let lock = self.acquire(cluster).await?;
+        let text = match (&self.holder, &self.command[..]) {
+            (Some(None), []) => return self.print_holder(cluster).await,
+            (Some(Some(text)), [_, ..]) => text.clone(),
+            (Some(_), _) => {
+                return Err(Failure::usage("give --holder TEXT with a command, or --holder without both"))
+            }
+            (None, _) => {
+                let host = fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+                format!("{}, pid {}", host.trim(), process::id())
+            }
+        };
+        let lock = self.acquire(cluster, &text).await?;
         let holder = Holder { args: &self, cluster, lock, renewed: Cell::new(Instant::now()) };
         let code = holder.run_command().await.unwrap_or_else(|reason| {
             remark(&format!("lost the lock {}: {reason}", show_key(self.name.as_bytes())));
@@ -76,13 +90,20 @@ impl LockArgs {
         }
     }
 
-    async fn acquire(&self, cluster: &Cluster) -> Result<Lock, Failure> {
-        let host = fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
-        let holder = format!("{}, pid {}", host.trim(), process::id());
+    async fn print_holder(&self, cluster: &Cluster) -> Result<(), Failure> {
+        let name = self.name.as_bytes();
+        let Some(found) = cluster.lock_holder(name).await? else {
+            remark(&format!("nobody holds the lock {}", show_key(name)));
+            return Err(Failure::Exit(EXIT_NOT_FOUND));
+        };
+        self.cluster.output.print(&found.holder, &found)
+    }
+
+    async fn acquire(&self, cluster: &Cluster, holder: &str) -> Result<Lock, Failure> {
         let (name, started) = (self.name.as_bytes(), Instant::now());
         let remaining = || self.wait.unwrap_or(Duration::MAX).saturating_sub(started.elapsed());
         loop {
-            if let Some(lock) = cluster.lock(name, &holder, Expiry::Ttl(self.ttl), remaining()).await? {
+            if let Some(lock) = cluster.lock(name, holder, Expiry::Ttl(self.ttl), remaining()).await? {
                 return Ok(lock);
             }
             if remaining().is_zero() {

@@ -2,6 +2,7 @@
 //!
 //! Invariant: unless it is released, the group does not outlive this process, even if that is killed.
 
+use std::ffi::OsStr;
 use std::fs;
 use std::future::poll_fn;
 use std::io::{self, Write};
@@ -11,7 +12,10 @@ use std::task::Poll;
 
 use rustix::process::{kill_process_group, Pid, Signal};
 use tokio::signal::unix::{self, SignalKind};
-use vaultdb_kv::failpoint;
+use vaultdb_kv::{failpoint, unix_ms};
+
+use crate::commands::output::remark;
+use crate::failure::Failure;
 
 const FORWARDED: [Signal; 6] =
     [Signal::HUP, Signal::INT, Signal::QUIT, Signal::TERM, Signal::USR1, Signal::USR2];
@@ -35,7 +39,13 @@ pub const EXIT_NOT_STARTED: i32 = 127;
 pub struct Signals(Vec<(Signal, unix::Signal)>);
 
 impl Signals {
-    pub fn catch(
+    /// Catches those that ask a process to end.
+    pub fn of_stop() -> Result<Self, Failure> {
+        Self::catch([Signal::HUP, Signal::INT, Signal::QUIT, Signal::TERM], [])
+            .map_err(|error| Failure::Other(format!("cannot catch signals: {error}")))
+    }
+
+    fn catch(
         unless_ignored: impl IntoIterator<Item = Signal>,
         always: impl IntoIterator<Item = Signal>,
     ) -> io::Result<Self> {
@@ -81,6 +91,11 @@ impl ProcessGroup {
         Ok(group)
     }
 
+    /// Starts one of many runs of a program.
+    pub fn start_run(command: &mut Command) -> io::Result<Self> {
+        Self::start(command, "VAULT_RUN", &format!("{}-{}", std::process::id(), unix_ms()))
+    }
+
     pub fn signal(&self, signal: Signal) {
         // A suspended process would not act on it.
         for signal in [signal, Signal::CONT] {
@@ -117,6 +132,11 @@ impl Drop for ProcessGroup {
             let _ = child.kill().and_then(|()| child.wait());
         }
     }
+}
+
+pub fn not_started(program: &OsStr, error: &io::Error) -> Failure {
+    remark(&format!("cannot start {}: {error}", program.display()));
+    Failure::Exit(EXIT_NOT_STARTED)
 }
 
 /// Catching such a signal would undo `nohup` for the program.

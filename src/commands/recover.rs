@@ -9,6 +9,7 @@ use vaultdb_consensus::offline::{Survivor, SurvivorFacts};
 use vaultdb_kv::MemberAddr;
 use vaultdb_storage::LogId;
 
+use crate::commands::check::show_entry;
 use crate::commands::new_cluster_args::{NewCluster, NewClusterArgs};
 use crate::commands::output::{confirm, print};
 use crate::data_dir_lock::DataDirLock;
@@ -117,10 +118,6 @@ fn address(config: &Config, facts: &SurvivorFacts) -> MemberAddr {
 }
 
 fn explain(facts: &SurvivorFacts, addr: &MemberAddr) -> String {
-    let place = |id: Option<LogId>| match id {
-        Some(LogId { term, index }) => format!("{term}-{index}"),
-        None => "none".into(),
-    };
     let member = |(name, votes): &(String, bool)| match votes {
         true => name.clone(),
         false => format!("{name} (learner)"),
@@ -128,24 +125,28 @@ fn explain(facts: &SurvivorFacts, addr: &MemberAddr) -> String {
     let members: Vec<String> = facts.members.iter().map(member).collect();
     let index = |id: Option<LogId>| id.map_or(0, |id| id.index);
     let unconfirmed = index(facts.last_log).saturating_sub(index(facts.committed));
-    let last = place(facts.last_log);
+    let last = show_entry(facts.last_log);
     let begun = facts
         .begun
         .as_ref()
         .map_or(String::new(), |id| format!("Resuming an interrupted recovery with new cluster_id {id}.\n"));
+    let damage = facts
+        .damage
+        .as_ref()
+        .map_or(String::new(), |damage| format!("The data verify, and are used although {damage}.\n"));
     format!(
         "cluster_id: {}\nnode: {} (id {}), raft {}, http {}\nmembers: {}\ncommitted: {}\n\
          last_log: {last}\n\
          Kept: everything up to entry {last}, including {unconfirmed} entries that may not have been \
          committed. Writes with an unknown outcome may take effect.\n\
          May be lost: every write that the others acknowledged after entry {last}. This node cannot know \
-         whether there are any.\n{begun}",
+         whether there are any.\n{damage}{begun}",
         facts.cluster_id,
         facts.name,
         facts.node_id,
         addr.raft,
         addr.http,
         members.join(", "),
-        place(facts.committed),
+        show_entry(facts.committed),
     )
 }

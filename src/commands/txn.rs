@@ -37,7 +37,7 @@ impl TxnArgs {
         let txn = self
             .read()
             .map_err(|error| Failure::Other(escape_line(&format!("cannot read the transaction: {error}"))))?;
-        print(to_json(&cluster.txn(&txn).await?) + "\n")
+        print(to_json(&cluster.transact(&txn).await?) + "\n")
     }
 
     fn read(&self) -> io::Result<Txn> {

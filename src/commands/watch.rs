@@ -7,15 +7,17 @@ use clap::Args;
 use vaultdb_client::{Cluster, Event, WatchOptions};
 use vaultdb_kv::Revision;
 
+use crate::commands::bursts::{watch_ended, Bursts, Watched};
 use crate::commands::client_args::ClusterArgs;
 use crate::commands::output::{is_terminal, print_part, remark, show_key, to_json, Output};
-use crate::commands::watch_command::{next_events, run_on_changes};
+use crate::commands::watch_command::run_on_changes;
 use crate::failure::Failure;
 
 const AFTER_HELP: &str = "\
 With a command, nothing is printed. It runs once after each burst of changes, never twice at a time,
 and again at the next change if it has failed. Its standard input has the changes as lines of JSON.
 VAULT_KEY, VAULT_EVENT (set, delete or start) and VAULT_REVISION describe the last one.
+The watch then outlasts any outage, unless --timeout is given.
 
 Example:
   vaultdb watch nginx/ -- systemctl reload nginx";
@@ -54,16 +56,18 @@ impl WatchArgs {
 
     pub async fn run(self, cluster: &Cluster) -> Result<(), Failure> {
         let options = WatchOptions { since: self.since, before: self.before };
-        let mut watch = match &self.key {
-            Some(key) => cluster.watch_key(key.as_bytes(), options).await?,
-            None => cluster.watch(self.prefix()?, options).await?,
+        let keys = match &self.key {
+            Some(key) => Watched::Key(key.as_bytes()),
+            None => Watched::Prefix(self.prefix()?),
         };
         let revisions = self.count.unwrap_or(u64::MAX);
         if self.runs_command() {
-            return run_on_changes(watch, &self.command, self.initial, revisions).await;
+            let bursts = Bursts::begin(cluster, keys, options, self.cluster.patience()).await?;
+            return run_on_changes(bursts, &self.command, self.initial, revisions).await;
         }
+        let mut watch = keys.begin(cluster, options).await?;
         for _ in 0..revisions {
-            let events = next_events(&mut watch).await?;
+            let events = watch.next().await.map_err(|error| watch_ended(&watch, &error))?;
             let lines = events.iter().map(|event| match self.cluster.output {
                 Output::Text => describe(event),
                 Output::Json => to_json(event) + "\n",

@@ -47,7 +47,7 @@ impl Security {
             .map_err(|error| Failure::usage(error.to_string()))?;
         let trust = ClientTrust::open(&secrets, config.tls_client_ca.as_deref())
             .map_err(|error| Failure::usage(error.to_string()))?;
-        let client_certificates = CertificateRules { trust, grants: config.client_cert_grants };
+        let client_certificates = CertificateRules::optional(trust, config.client_cert_grants);
         if authority_file.is_some() {
             write_atomic(&config.data_dir, AUTHORITY_FILE, certificates.authority_pem().as_bytes())
                 .map_err(|error| Failure::Other(error.to_string()))?;
@@ -77,7 +77,6 @@ impl Security {
 
     pub fn web(&self) -> WebSecurity {
         WebSecurity {
-            tls: self.certificates.http_server(),
             cluster_secrets: self.cluster_secrets.clone(),
             authority_pin: self.certificates.authority_pin(),
             authority_pem: self.certificates.authority_pem(),

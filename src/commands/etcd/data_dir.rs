@@ -1,73 +1,114 @@
-//! Whose data are in the directory that etcd's flags name. VaultDB keeps its own in `vaultdb/`, beside etcd's `member/`.
+//! Whose data are in the directory that etcd's flags name.
 //!
-//! Invariant: etcd's files are only read, and the node never serves one of the two while the other may be the newer.
+//! Invariant: of etcd's data and its own, the node never serves one while the other may be the newer.
 
+use std::fmt::Display;
 use std::fs::{self, File};
-use std::io::{self, Read};
+use std::io::Read;
 use std::path::Path;
 
 use sha2::{Digest, Sha256};
-use vaultdb_consensus::identity::Identity;
-use vaultdb_etcd_data::{is_data_directory, DataDirectory};
+use vaultdb_consensus::bootstrap::{known_member, renew_instance, KnownMember};
+use vaultdb_etcd_data::{is_data_directory, DataDirectory, Database, Membership};
 use vaultdb_kv::text::hex;
 use vaultdb_storage::write_atomic;
 
-use crate::etcd_mode::own_dir;
+use crate::data_dir_lock::DataDirLock;
+use crate::etcd_layout::{Layout, ORIGIN_FILE};
 use crate::failure::Failure;
 use crate::security::was_started;
 
-/// Has the fingerprint of etcd's database as it was when a node first started beside it.
-const ORIGIN_FILE: &str = "vaultdb.origin";
 /// The two first pages of the database, of up to 64 KiB each, change with each of its transactions.
 const FINGERPRINT_BYTES: u64 = 128 * 1024;
 
 pub enum Content {
     Nothing,
-    OfEtcd(Box<DataDirectory>),
-    /// With the name of the node.
-    OfMember(String),
+    OfEtcd(Box<DataDirectory>, Membership),
+    OfMember(KnownMember),
 }
 
 /// Changes nothing.
 ///
 /// # Errors
 /// If the directory is in doubt, or etcd's data cannot be used.
-pub fn examine(dir: &Path) -> Result<Content, Failure> {
-    let refuse = |reason: &dyn std::fmt::Display| Failure::Other(format!("{}: {reason}", dir.display()));
+pub fn examine(layout: &Layout) -> Result<Content, Failure> {
+    let (dir, own_dir) = (&layout.dir, layout.own_dir());
     if was_started(dir) {
-        return Err(refuse(&"it has the data of a node that does not run in etcd's place: start that with `vaultdb -id NAME`"));
+        return Err(refusal(
+            layout,
+            "it has the data of a node that does not run in etcd's place: start that with `vaultdb -id NAME`",
+        ));
     }
-    let member = Identity::member_in(&own_dir(dir));
-    if !is_data_directory(dir) {
+    if layout.is_beside_member && was_started(&dir.join("member/vaultdb")) {
+        return Err(refusal(
+            layout,
+            "it has the data of two nodes, in vaultdb/ and in member/: move one of the folders away",
+        ));
+    }
+    let member = known_member(&own_dir);
+    let is_retired = layout.database().is_dir() || (layout.has_retired_etcd() && !layout.database().exists());
+    if is_retired || !is_data_directory(dir) {
         return Ok(member.map_or(Content::Nothing, Content::OfMember));
     }
-    let found = fingerprint(dir).map_err(|error| refuse(&format_args!("member/snap/db: {error}")))?;
-    let is_origin = fs::read_to_string(dir.join(ORIGIN_FILE)).is_ok_and(|origin| origin == found);
-    let is_erased = !fs::read_dir(own_dir(dir)).is_ok_and(|mut files| files.next().is_some());
+    let found = fingerprint(layout)?;
     match member {
-        Some(name) if is_origin => Ok(Content::OfMember(name)),
-        Some(_) => Err(refuse(
-            &"etcd's data have changed since VaultDB has started here: remove vaultdb/ to start from them, or member/ to keep \
-              the data of VaultDB",
+        _ if layout.has_retired_etcd() => Err(refusal(
+            layout,
+            "it has new files of etcd beside those of an earlier takeover: to start from the new ones, move \
+             member/vaultdb/ and member/former-etcd/ away",
         )),
-        None if is_origin && is_erased => Err(refuse(&format_args!(
+        Some(member) if is_origin(&layout.home(), &found) => Ok(Content::OfMember(member)),
+        Some(_) => Err(refusal(layout, format_args!(
+            "etcd's data have changed since VaultDB has started here: move {} away to start from them, or member/snap and \
+             member/wal to keep the data of VaultDB",
+            own_dir.display()
+        ))),
+        None if !layout.is_beside_member && is_origin(dir, &found) => Err(refusal(layout, format_args!(
             "etcd's data lack all that VaultDB has written here: remove member/ to start empty, or {ORIGIN_FILE} to start from them"
         ))),
-        None => DataDirectory::open(dir).map(|data| Content::OfEtcd(data.into())).map_err(|error| refuse(&error)),
+        None => {
+            let data = DataDirectory::open_with(dir, layout.wal_dir.as_deref()).map_err(|error| refusal(layout, error))?;
+            let membership = data.membership().map_err(|error| refusal(layout, error))?;
+            Ok(Content::OfEtcd(data.into(), membership))
+        }
     }
 }
 
-/// Called once the node's own directory has a file.
+/// Keeps etcd from starting for as long as the result lives, if the takeover is not committed yet.
+///
+/// # Errors
+/// If etcd runs in the directory.
+pub fn lock_out_etcd(layout: &Layout) -> Result<Option<Database>, Failure> {
+    let file = File::open(layout.database()).ok().filter(|_| !layout.is_settled());
+    file.map(Database::open).transpose().map_err(|error| refusal(layout, error))
+}
+
+/// Records which of etcd's data the node shows to its peers.
 ///
 /// # Errors
 /// If the record cannot be written.
-pub fn record_origin(dir: &Path) -> Result<(), Failure> {
-    let found = fingerprint(dir).map_err(|error| Failure::Other(format!("{}: {error}", dir.display())))?;
-    write_atomic(dir, ORIGIN_FILE, found.as_bytes()).map_err(|error| Failure::Other(error.to_string()))
+pub fn record_origin(layout: &Layout) -> Result<(), Failure> {
+    let (_lock, found) = (DataDirLock::pin(&mut layout.own_dir())?, fingerprint(layout)?);
+    if !is_origin(&layout.home(), &found) {
+        renew_instance(&layout.own_dir())?;
+        write_atomic(&layout.home(), ORIGIN_FILE, found.as_bytes())
+            .map_err(|error| refusal(layout, error))?;
+    }
+    Ok(())
 }
 
-fn fingerprint(dir: &Path) -> io::Result<String> {
+fn is_origin(folder: &Path, fingerprint: &str) -> bool {
+    fs::read_to_string(folder.join(ORIGIN_FILE)).is_ok_and(|origin| origin == fingerprint)
+}
+
+fn fingerprint(layout: &Layout) -> Result<String, Failure> {
     let mut pages = Vec::new();
-    File::open(dir.join("member/snap/db"))?.take(FINGERPRINT_BYTES).read_to_end(&mut pages)?;
+    let read =
+        File::open(layout.database()).and_then(|file| file.take(FINGERPRINT_BYTES).read_to_end(&mut pages));
+    read.map_err(|error| refusal(layout, format_args!("member/snap/db: {error}")))?;
     Ok(hex(&Sha256::digest(pages)) + "\n")
+}
+
+fn refusal(layout: &Layout, reason: impl Display) -> Failure {
+    Failure::Other(format!("{}: {reason}", layout.dir.display()))
 }

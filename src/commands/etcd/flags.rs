@@ -1,6 +1,6 @@
 //! The flags of etcd 3.4 to 3.6, what a node does with each, and their values.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use vaultdb_kv::etcd_member::Url;
 
@@ -12,7 +12,9 @@ pub const OBEYED: &str = "name data-dir config-file listen-client-urls listen-cl
     force-new-cluster? cert-file key-file trusted-ca-file client-cert-auth? peer-cert-file peer-key-file \
     peer-trusted-ca-file peer-client-cert-auth? tls-min-version tls-max-version auto-compaction-mode \
     auto-compaction-retention quota-backend-bytes election-timeout heartbeat-interval max-request-bytes max-txn-ops \
-    watch-progress-notify-interval log-level host-whitelist";
+    watch-progress-notify-interval log-level host-whitelist wal-dir cipher-suites client-crl-file peer-crl-file \
+    client-cert-allowed-hostname peer-cert-allowed-cn peer-cert-allowed-hostname peer-skip-client-san-verification? \
+    auth-token auth-token-ttl enable-grpc-gateway? max-concurrent-streams max-learners client-cert-allowed-cn";
 
 /// They tune what a node does not have, or ask for what it does anyway.
 const IGNORED: &str = "initial-cluster-token snapshot-count snapshot-catchup-entries max-snapshots max-wals \
@@ -21,11 +23,11 @@ const IGNORED: &str = "initial-cluster-token snapshot-count snapshot-catchup-ent
     compaction-sleep-interval backend-batch-interval backend-batch-limit backend-bbolt-freelist-type \
     bootstrap-defrag-threshold-megabytes enable-lease-checkpoint? enable-lease-checkpoint-persist? \
     txn-mode-write-with-shared-buffer? memory-mlock? stop-grpc-service-on-defrag? warning-apply-duration \
-    warning-unary-request-duration downgrade-check-time wait-cluster-ready-timeout max-learners \
-    peer-skip-client-san-verification? max-concurrent-streams grpc-keepalive-min-time grpc-keepalive-interval \
+    warning-unary-request-duration downgrade-check-time wait-cluster-ready-timeout \
+    grpc-keepalive-min-time grpc-keepalive-interval \
     grpc-keepalive-timeout raft-read-timeout raft-write-timeout socket-reuse-port? socket-reuse-address? \
-    set-member-localaddr? unsafe-no-fsync? auth-token auth-token-ttl bcrypt-cost cipher-suites \
-    self-signed-cert-validity client-cert-file client-key-file cors enable-grpc-gateway? enable-pprof? metrics \
+    set-member-localaddr? unsafe-no-fsync? bcrypt-cost \
+    self-signed-cert-validity client-cert-file client-key-file cors enable-pprof? metrics \
     enable-distributed-tracing? distributed-tracing-address distributed-tracing-service-name \
     distributed-tracing-instance-id distributed-tracing-sampling-rate logger log-format log-outputs log-output \
     log-package-levels debug? enable-log-rotation? log-rotation-config-json enable-v2? enable-v2v3 v2-deprecation \
@@ -33,14 +35,9 @@ const IGNORED: &str = "initial-cluster-token snapshot-count snapshot-catchup-ent
     proxy-read-timeout next-cluster-version-compatible?";
 
 /// Each with what to do instead.
-const REFUSED: [(&str, &str); 6] = [
-    ("wal-dir", "the log is kept in the data directory"),
+const REFUSED: [(&str, &str); 4] = [
     ("auto-tls? peer-auto-tls?", "give a certificate and its key"),
     ("peer-client-cert-file peer-client-key-file", "one certificate serves both directions between peers"),
-    (
-        "client-crl-file peer-crl-file client-cert-allowed-hostname peer-cert-allowed-cn peer-cert-allowed-hostname",
-        "every certificate of the authority is accepted, so use an authority of its own",
-    ),
     (
         "discovery discovery-srv discovery-srv-name discovery-proxy discovery-token discovery-endpoints",
         "list the members in --initial-cluster",
@@ -83,6 +80,8 @@ impl Flag {
 #[derive(Debug, Default)]
 pub struct Flags {
     values: BTreeMap<&'static str, String>,
+    /// The switches that are turned off, rather than left out.
+    off: BTreeSet<&'static str>,
     /// Lines for the log.
     pub notices: Vec<String>,
 }
@@ -100,6 +99,9 @@ impl Flags {
                 .ok_or_else(|| Failure::usage(format!("{place}: it is not true or false")))?,
             (false, _) => !(flag.name == "proxy" && value == "off"),
         };
+        if !is_on && !value.is_empty() {
+            self.off.insert(flag.name);
+        }
         match flag.treatment {
             _ if !is_on => drop(self.values.remove(flag.name)),
             Treatment::Obeyed => drop(self.values.insert(flag.name, value.to_owned())),
@@ -120,6 +122,16 @@ impl Flags {
 
     pub fn has(&self, name: &str) -> bool {
         self.get(name).is_some()
+    }
+
+    /// For a switch that is on by default.
+    pub fn is_turned_off(&self, name: &str) -> bool {
+        !self.has(name) && self.off.contains(name)
+    }
+
+    pub fn list(&self, name: &str) -> Vec<String> {
+        let items = self.get(name).unwrap_or_default().split(',').map(str::trim);
+        items.filter(|item| !item.is_empty()).map(str::to_owned).collect()
     }
 
     /// Zero asks for the default, as no value does.

@@ -1,59 +1,57 @@
-//! Decides which node of which cluster starts. As in etcd, the flags `--initial-*` count only if there are no data.
+//! Finds the name, the address and the peers of a node. As in etcd, the flags `--initial-*` count only if there are no data.
 
 use std::collections::BTreeMap;
 
 use vaultdb_config::Config;
-use vaultdb_etcd_data::DataDirectory;
+use vaultdb_consensus::bootstrap::facts::{ForeignData, ForeignMember, ForeignOrigin};
+use vaultdb_consensus::bootstrap::KnownMember;
+use vaultdb_etcd_data::{DataDirectory, Member, Membership};
 use vaultdb_kv::etcd_member::Url;
 
 use super::data_dir::Content;
 use super::flags::{invalid, Flags};
-use super::ports::PEER_URL;
 use super::settings::member_name;
 use crate::failure::Failure;
 
-/// How a node gets into its cluster. Addresses are those of the other members.
-#[derive(Debug, PartialEq, Eq)]
-enum Entry {
-    IsMember(String),
-    Forms(Vec<String>),
-    Joins { members: Vec<String>, is_learner: bool },
+pub const PEER_URL: &str = "http://localhost:2380";
+
+pub struct Place {
+    /// There is at least one.
+    pub peer_urls: Vec<String>,
+    pub foreign: Option<ForeignData>,
 }
 
-/// Gives the node its name, its address and its peers. Returns its peer URLs, of which there is at least one.
+/// Gives the configuration the node's name, address and peers.
 ///
 /// # Errors
 /// If the flags or etcd's data do not say which member this is.
-pub fn place_node(config: &mut Config, flags: &Flags, content: &Content) -> Result<Vec<String>, Failure> {
-    let advertised =
-        flags.urls("initial-advertise-peer-urls", PEER_URL)?.into_iter().map(|(text, _)| text).collect();
-    let (urls, entry) = match content {
-        Content::OfMember(name) => (advertised, Entry::IsMember(name.clone())),
-        Content::OfEtcd(data) => of_etcd(data)?,
-        Content::Nothing if flags.has("initial-cluster") => of_flags(flags)?,
-        Content::Nothing => (advertised, entry_by_state(flags, Vec::new())?),
+pub fn place_node(config: &mut Config, flags: &Flags, content: &Content) -> Result<Place, Failure> {
+    let place = match content {
+        Content::OfMember(KnownMember { address, .. }) => {
+            Place { peer_urls: advertised(flags, address.as_deref())?, foreign: None }
+        }
+        Content::OfEtcd(data, membership) => of_etcd(flags, data, membership.clone())?,
+        Content::Nothing => Place { peer_urls: of_flags(config, flags)?, foreign: None },
     };
-    let own = first_url(&urls)?;
-    (config.id, config.advertise_raddr) = (own.node_name(), own.address.clone());
-    config.raddr = own.address;
-    match entry {
-        Entry::IsMember(name) => config.id = name,
-        _ if flags.has("force-new-cluster") => config.bootstrap_expect = 1,
-        Entry::Forms(others) => (config.bootstrap_expect, config.peers) = (others.len() as u64 + 1, others),
-        Entry::Joins { members, is_learner } => (config.join, config.learner) = (members, is_learner),
-    }
-    Ok(urls)
+    let own = first_url(&place.peer_urls)?;
+    config.id = if let Content::OfMember(member) = content { member.name.clone() } else { own.node_name() };
+    (config.raddr, config.advertise_raddr) = (own.address.clone(), own.address);
+    Ok(place)
 }
 
-fn of_flags(flags: &Flags) -> Result<(Vec<String>, Entry), Failure> {
+/// Without the flag, a node with data keeps the address that those have.
+fn advertised(flags: &Flags, known_address: Option<&str>) -> Result<Vec<String>, Failure> {
+    let has_tls = flags.urls("listen-peer-urls", PEER_URL)?.iter().any(|(_, url)| url.is_https);
+    let scheme = if has_tls { "https" } else { "http" };
+    let default = known_address.map_or(PEER_URL.to_owned(), |address| format!("{scheme}://{address}"));
+    Ok(flags.urls("initial-advertise-peer-urls", &default)?.into_iter().map(|(text, _)| text).collect())
+}
+
+/// Sets the peers of an empty node, and returns its own URLs.
+fn of_flags(config: &mut Config, flags: &Flags) -> Result<Vec<String>, Failure> {
     let mut members: BTreeMap<&str, Vec<String>> = BTreeMap::new();
-    for item in flags
-        .get("initial-cluster")
-        .unwrap_or_default()
-        .split(',')
-        .map(str::trim)
-        .filter(|item| !item.is_empty())
-    {
+    let items = flags.get("initial-cluster").unwrap_or_default().split(',');
+    for item in items.map(str::trim).filter(|item| !item.is_empty()) {
         let (name, url) = item
             .split_once('=')
             .ok_or_else(|| invalid("initial-cluster", format!("\"{item}\" is not NAME=URL")))?;
@@ -61,43 +59,51 @@ fn of_flags(flags: &Flags) -> Result<(Vec<String>, Entry), Failure> {
         members.entry(name).or_default().push(url.to_owned());
     }
     let name = member_name(flags);
-    let own = members
-        .remove(name)
-        .ok_or_else(|| invalid("initial-cluster", format!("it has no member \"{name}\"")))?;
-    let others = members.values().map(|urls| Ok(first_url(urls)?.address)).collect::<Result<_, Failure>>()?;
-    Ok((own, entry_by_state(flags, others)?))
-}
-
-fn entry_by_state(flags: &Flags, others: Vec<String>) -> Result<Entry, Failure> {
+    let own = match members.remove(name) {
+        Some(urls) => urls,
+        None if members.is_empty() => advertised(flags, None)?,
+        None => return Err(invalid("initial-cluster", format!("it has no member \"{name}\""))),
+    };
+    let others: Vec<_> =
+        members.values().map(|urls| Ok(first_url(urls)?.address)).collect::<Result<_, Failure>>()?;
     match flags.get("initial-cluster-state").unwrap_or("new") {
-        "new" => Ok(Entry::Forms(others)),
-        "existing" if others.is_empty() && !flags.has("force-new-cluster") => Err(invalid(
-            "initial-cluster",
-            "this node has no data and is to join an existing cluster, but no other member is listed",
-        )),
-        "existing" => Ok(Entry::Joins { members: others, is_learner: false }),
-        other => Err(invalid("initial-cluster-state", format!("\"{other}\" is not new or existing"))),
+        "new" => (config.bootstrap_expect, config.peers) = (others.len() as u64 + 1, others),
+        "existing" if others.is_empty() && !flags.has("force-new-cluster") => {
+            let reason =
+                "this node has no data and is to join an existing cluster, but no other member is listed";
+            return Err(invalid("initial-cluster", reason));
+        }
+        "existing" => config.join = others,
+        other => return Err(invalid("initial-cluster-state", format!("\"{other}\" is not new or existing"))),
     }
+    Ok(own)
 }
 
-/// The voters find the newest of their states, and its node restores it. The flags would not do: kubeadm's list only the members that
-/// there were when this one joined.
-fn of_etcd(data: &DataDirectory) -> Result<(Vec<String>, Entry), Failure> {
-    let (own, others): (Vec<_>, Vec<_>) = data.members.iter().partition(|member| member.id == data.member_id);
-    let [own] = own[..] else {
-        return Err(Failure::Other(
-            "this member of etcd was removed from its cluster: empty its data directory".into(),
-        ));
+/// The flags would not do: kubeadm's list only the members that there were when this one joined.
+fn of_etcd(flags: &Flags, data: &DataDirectory, membership: Membership) -> Result<Place, Failure> {
+    let Membership { mut members, restored } = membership;
+    // `etcdutl snapshot restore` names this URL unless it is given one, and no other member could reach it.
+    if let [only] = &mut members[..] {
+        if only.peer_urls == [PEER_URL] {
+            only.peer_urls = advertised(flags, Some(&first_url(&only.peer_urls)?.address))?;
+        }
+    }
+    let own = members.iter().find(|member| member.id == data.member_id).ok_or_else(|| {
+        let reason = "this member of etcd was removed from its cluster: run `etcdctl member add`, and start it with an empty --data-dir";
+        Failure::Other(reason.into())
+    })?;
+    let describe = |Member { id, peer_urls, is_learner }: &Member| {
+        let url = first_url(peer_urls)?;
+        Ok(ForeignMember { id: *id, name: url.node_name(), address: url.address, is_learner: *is_learner })
     };
-    let voters = others.iter().filter(|member| !member.is_learner);
-    let voters =
-        voters.map(|member| Ok(first_url(&member.peer_urls)?.address)).collect::<Result<_, Failure>>()?;
-    let entry = if own.is_learner {
-        Entry::Joins { members: voters, is_learner: true }
-    } else {
-        Entry::Forms(voters)
+    let foreign = ForeignData {
+        origin: ForeignOrigin { cluster_id: data.cluster_id, restored },
+        member_id: data.member_id,
+        position: data.database.consistent_index,
+        revision: data.database.revision,
+        members: members.iter().map(describe).collect::<Result<_, Failure>>()?,
     };
-    Ok((own.peer_urls.clone(), entry))
+    Ok(Place { peer_urls: own.peer_urls.clone(), foreign: Some(foreign) })
 }
 
 fn first_url(urls: &[String]) -> Result<Url, Failure> {

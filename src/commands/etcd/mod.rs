@@ -2,13 +2,15 @@
 //!
 //! 1. `sources` reads etcd's flags from the arguments, the environment or the YAML file. `flags` knows what becomes of each.
 //! 2. `settings` turns them into the configuration, and `ports` into the ports with their certificates.
-//! 3. `membership` decides which node of which cluster this is. `data_dir` knows whose data are in the directory.
+//! 3. `data_dir` finds whose data are in the directory, and `membership` the name and the peers of the node.
 //!
 //! Invariant: a flag is obeyed, or ignored with a line in the log, or refused by name.
 
+mod certificates;
 mod command;
 mod data_dir;
 mod flags;
+mod limits;
 mod membership;
 mod ports;
 mod settings;

@@ -1,28 +1,31 @@
-//! Turns etcd's flags into the ports of a node and their certificates.
+//! Turns etcd's flags into the ports of a node.
 //!
-//! Invariant: a flag that asks for TLS or for certificates is never dropped without a word.
+//! Invariant: the HTTP port has TLS if any client URL has.
 
-use std::path::{Path, PathBuf};
+use std::collections::BTreeMap;
 
-use vaultdb_edge::CertificateRules;
-use vaultdb_etcd::{ClientCertificates, Port};
+use vaultdb_etcd::Port;
 use vaultdb_kv::etcd_member::{EtcdMember, Url, ETCD_MEMBER_BYTES_MAX};
-use vaultdb_kv::{ClientCertGrants, ClusterSecret};
-use vaultdb_tls::{server_from_files, ClientTrust, PeerCertificate};
+use vaultdb_tls::CipherSuites;
 
+use super::certificates::{cipher_suites, client_rules, peer_certificate, secure_port, warn_of_plain_peers};
 use super::flags::{invalid, Flags};
-use super::settings::{member_name, quota_bytes};
+use super::limits::{flag_limits, session_ttl, txn_list_max};
+use super::membership::{Place, PEER_URL};
+use super::settings::{member_name, quota_bytes, CLIENT_URL};
+use crate::etcd_layout::Layout;
 use crate::etcd_mode::EtcdMode;
 use crate::failure::Failure;
 
-const CLIENT_URL: &str = "http://localhost:2379";
-pub const PEER_URL: &str = "http://localhost:2380";
-
-/// Reads the certificates. `peer_urls` are those of this member.
+/// Reads the certificates.
 ///
 /// # Errors
 /// [`Failure::Usage`].
-pub fn etcd_mode(flags: &Flags, peer_urls: Vec<String>) -> Result<EtcdMode, Failure> {
+pub fn etcd_mode(
+    flags: &Flags,
+    layout: Layout,
+    Place { peer_urls, foreign }: Place,
+) -> Result<EtcdMode, Failure> {
     let client_urls =
         flags.urls("advertise-client-urls", CLIENT_URL)?.into_iter().map(|(text, _)| text).collect();
     let member = EtcdMember { name: member_name(flags).to_owned(), peer_urls, client_urls };
@@ -40,30 +43,43 @@ pub fn etcd_mode(flags: &Flags, peer_urls: Vec<String>) -> Result<EtcdMode, Fail
             format!("all must have the scheme of {}", member.peer_urls[0]),
         ));
     }
+    if !has_tls {
+        warn_of_plain_peers(flags);
+    }
+    let suites = cipher_suites(flags)?;
+    let ports = client_ports(flags, &suites)?;
+    // The HTTP port speaks only TLS 1.3, so the choice of suites does not concern it.
+    let has_https = ports.values().any(|port| port.tls.is_some() && !port.is_for_metrics);
+    let http_port =
+        has_https.then(|| secure_port(flags, &CipherSuites::default())).transpose()?.unwrap_or_default();
+    let mut peer_addresses = Vec::new();
+    for (_, Url { address, .. }) in listening {
+        if !peer_addresses.contains(&address) {
+            peer_addresses.push(address);
+        }
+    }
     Ok(EtcdMode {
         member,
-        peer_addresses: listening.into_iter().map(|(_, url)| url.address).collect(),
-        peer_certificate: peer_certificate(flags, has_tls)?,
-        ports: client_ports(flags)?,
-        client_certificates: flags.get("trusted-ca-file").map(client_rules).transpose()?,
+        peer_addresses,
+        peer_certificate: has_tls
+            .then(|| peer_certificate(flags, &suites, layout.is_beside_member))
+            .transpose()?,
+        ports,
+        http_port,
+        client_certificates: client_rules(flags)?,
+        limits: flag_limits(flags)?,
+        txn_list_max: txn_list_max(flags)?,
+        session_ttl: session_ttl(flags)?,
         quota_bytes: quota_bytes(flags)?,
+        layout,
+        foreign,
+        forces_new_cluster: flags.has("force-new-cluster"),
+        locked_database: Default::default(),
     })
 }
 
-fn peer_certificate(flags: &Flags, has_tls: bool) -> Result<Option<PeerCertificate>, Failure> {
-    if !has_tls {
-        if flags.has("peer-cert-file") || flags.has("peer-client-cert-auth") {
-            log::warn!("the peer URLs begin with http://, so peers need no certificate");
-        }
-        return Ok(None);
-    }
-    let file = |name| needed_file(flags, name, "a peer URL with https");
-    let authority = file("peer-trusted-ca-file")?;
-    let opened = PeerCertificate::open(file("peer-cert-file")?, file("peer-key-file")?, &authority);
-    opened.map(Some).map_err(|error| Failure::usage(error.to_string()))
-}
-
-fn client_ports(flags: &Flags) -> Result<Vec<(String, Port)>, Failure> {
+/// An address that is listed several times has one port.
+fn client_ports(flags: &Flags, suites: &CipherSuites) -> Result<BTreeMap<String, Port>, Failure> {
     let mut urls = Vec::new();
     for (name, default) in
         [("listen-client-urls", CLIENT_URL), ("listen-client-http-urls", ""), ("listen-metrics-urls", "")]
@@ -72,51 +88,30 @@ fn client_ports(flags: &Flags) -> Result<Vec<(String, Port)>, Failure> {
             flags.urls(name, default)?.into_iter().map(|(_, url)| (url, name == "listen-metrics-urls")),
         );
     }
-    let secure = urls.iter().any(|(url, _)| url.is_https).then(|| secure_port(flags)).transpose()?;
+    let secure = urls
+        .iter()
+        .any(|(url, _)| url.is_https)
+        .then(|| secure_port(flags, suites))
+        .transpose()?
+        .unwrap_or_default();
     let asks_for_certificates = flags.has("trusted-ca-file") || flags.has("client-cert-auth");
-    let port = |(Url { is_https, address }, is_for_metrics): (Url, bool)| {
+    let mut ports = BTreeMap::new();
+    for (Url { is_https, address }, is_for_metrics) in urls {
+        let tls = secure.tls.clone().filter(|_| is_https);
+        let port =
+            ports.entry(address.clone()).or_insert(Port { tls, is_tls_optional: false, is_for_metrics });
+        if port.is_for_metrics != is_for_metrics {
+            return Err(invalid(
+                "listen-metrics-urls",
+                format!("{address} is already the address of a client URL"),
+            ));
+        }
+        if port.tls.is_some() != is_https {
+            (port.tls, port.is_tls_optional) = (secure.tls.clone(), true);
+        }
         if !is_https && !is_for_metrics && asks_for_certificates {
             log::warn!("clients of http://{address} need no certificate");
         }
-        (address, Port { is_for_metrics, ..secure.clone().filter(|_| is_https).unwrap_or_default() })
-    };
-    Ok(urls.into_iter().map(port).collect())
-}
-
-fn secure_port(flags: &Flags) -> Result<Port, Failure> {
-    let file = |name| needed_file(flags, name, "a URL with https");
-    let tls = server_from_files(file("cert-file")?, file("key-file")?)
-        .map_err(|error| Failure::usage(error.to_string()))?;
-    let client_certificates = match (flags.has("client-cert-auth"), flags.has("trusted-ca-file")) {
-        (true, false) => return Err(invalid("trusted-ca-file", "--client-cert-auth needs it")),
-        (true, true) => ClientCertificates::AdmitAndIdentify,
-        (false, true) => ClientCertificates::Admit,
-        (false, false) => ClientCertificates::Optional,
-    };
-    if flags.get("tls-max-version").is_some_and(|version| version != "TLS1.3") {
-        return Err(invalid("tls-max-version", "only TLS1.3 is supported"));
     }
-    let requires_tls13 = match flags.get("tls-min-version") {
-        None | Some("TLS1.2") => false,
-        Some("TLS1.3") => true,
-        Some(other) => {
-            return Err(invalid("tls-min-version", format!("\"{other}\" is not TLS1.2 or TLS1.3")))
-        }
-    };
-    Ok(Port { tls: Some(tls), requires_tls13, client_certificates, is_for_metrics: false })
-}
-
-fn client_rules(authority: &str) -> Result<CertificateRules, Failure> {
-    // The node issues no certificates, so its own authority has a secret that nobody else knows.
-    let secret =
-        ClusterSecret::random().map_err(|error| Failure::Other(format!("no random numbers: {error}")))?;
-    let trust = ClientTrust::open(&secret.into(), Some(Path::new(authority)));
-    Ok(CertificateRules {
-        trust: trust.map_err(|error| invalid("trusted-ca-file", error))?,
-        grants: ClientCertGrants::User,
-    })
-}
-
-fn needed_file(flags: &Flags, name: &str, reason: &str) -> Result<PathBuf, Failure> {
-    flags.get(name).map(PathBuf::from).ok_or_else(|| invalid(name, format!("{reason} needs it")))
+    Ok(ports)
 }

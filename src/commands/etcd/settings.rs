@@ -2,36 +2,41 @@
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
-use vaultdb_config::{load, Config, FileText, FlagValue, Sources};
-use vaultdb_kv::limits::TXN_LIST_MAX;
+use vaultdb_config::{load_in_etcds_place, Config, FileText, FlagValue, Sources};
+use vaultdb_kv::limits::{BATCH_BYTES_MAX, VALUE_BYTES_MAX_MAX};
+use vaultdb_kv::units::parse_duration;
 
 use super::flags::{invalid, Flags};
 use crate::failure::Failure;
 
+pub const CLIENT_URL: &str = "http://localhost:2379";
 /// etcd keeps all history until a client compacts it, and a removed member exits with 0.
 const DEFAULTS: &str =
     "id = 'etcd'\nhistory_retention = '366d'\nexit_code_when_removed = 0\nmetrics_public = true";
 /// The beginnings of the variables about names, ports, trust and joining. Only etcd's flags decide these.
-const DECIDED_BY_FLAGS: [&str; 17] = [
+const DECIDED_BY_FLAGS: [&str; 16] = [
     "ID",
     "DATA_DIR",
     "CONFIG",
     "INMEM",
-    "HADDR",
     "RADDR",
     "ETCD_ADDR",
-    "ADVERTISE_",
+    "ADVERTISE_RADDR",
+    "ADVERTISE_ETCD_ADDR",
     "JOIN",
     "PEERS",
     "BOOTSTRAP_",
-    "RESTORE_",
     "LEARNER",
     "INSECURE",
     "CLUSTER_SECRET",
     "TLS_",
     "CLIENT_CERT",
 ];
+/// The limits of `history_retention` and `history_revisions_min`.
+const RETENTION_MAX: Duration = Duration::from_secs(366 * 24 * 3_600);
+const RETAINED_REVISIONS_MAX: u128 = 1_000_000_000;
 const ETCD_ELECTION_TIMEOUT_MS: u64 = 1_000;
 const ETCD_HEARTBEAT_INTERVAL_MS: u64 = 100;
 /// etcd demands the same, and so does the configuration.
@@ -56,15 +61,23 @@ pub fn configure(flags: &Flags, env: &[(OsString, OsString)], data_dir: &Path) -
     };
     let (ignored, env): (Vec<_>, Vec<_>) = env.iter().cloned().partition(is_decided);
     let mut values = vec![FlagValue { key: "data_dir", shown: "flag --data-dir", value: data_dir.into() }];
-    let translated = [timing(flags)?, history(flags)?, others(flags)?].into_iter().flatten();
+    let mut notices = flags.notices.clone();
+    let translated =
+        [timing(flags)?, history(flags, &mut notices)?, others(flags, &mut notices)?].into_iter().flatten();
     values.extend(translated.map(|(key, shown, value)| FlagValue { key, shown, value: value.into() }));
+    let has_http = env.iter().any(|(name, value)| name == "VAULTDB_HADDR" && !value.is_empty());
     let file = Some(FileText { path: "the defaults of etcd", text: DEFAULTS });
-    let mut config =
-        load(Sources { file, env, flags: values }).map_err(|error| Failure::usage(error.to_string()))?;
-    let notices =
+    let mut config = load_in_etcds_place(Sources { file, env, flags: values })
+        .map_err(|error| Failure::usage(error.to_string()))?;
+    let ignored =
         ignored.iter().map(|(name, _)| format!("variable {} has no effect in etcd's place", name.display()));
-    config.notices.extend(notices.chain(flags.notices.iter().cloned()));
-    (config.haddr, config.advertise_haddr) = Default::default();
+    config.notices.extend(ignored.chain(notices));
+    if has_http {
+        // This tells the memory budget that there are two servers.
+        config.etcd_addr = flags.urls("listen-client-urls", CLIENT_URL)?.pop().map(|(_, url)| url.address);
+    } else {
+        (config.haddr, config.advertise_haddr) = Default::default();
+    }
     Ok(config)
 }
 
@@ -86,19 +99,35 @@ fn timing(flags: &Flags) -> Result<Translated, Failure> {
     ])
 }
 
-fn history(flags: &Flags) -> Result<Translated, Failure> {
+fn history(flags: &Flags, notices: &mut Vec<String>) -> Result<Translated, Failure> {
     const SHOWN: &str = "flag --auto-compaction-retention";
-    let retention = flags.get("auto-compaction-retention").filter(|text| *text != "0");
-    let mut settings = match (flags.get("auto-compaction-mode").unwrap_or("periodic"), retention) {
-        ("periodic" | "revision", None) => Vec::new(),
-        ("periodic", Some(hours)) if is_number(hours) => {
-            vec![("history_retention", SHOWN, format!("{hours}h"))]
-        }
-        ("periodic", Some(time)) => vec![("history_retention", SHOWN, time.into())],
-        ("revision", Some(count)) => {
-            vec![("history_retention", SHOWN, "0".into()), ("history_revisions_min", SHOWN, count.into())]
-        }
-        (other, _) => {
+    let text = flags.get("auto-compaction-retention").unwrap_or("0");
+    let retention = |of_number: fn(u64) -> Duration| {
+        text.parse()
+            .map(of_number)
+            .or_else(|_| parse_duration(text))
+            .map_err(|reason| invalid("auto-compaction-retention", reason))
+    };
+    let mut keep_longest = || {
+        notices.push(format!("{SHOWN} is {text}, but the limit is 366 days"));
+        Vec::new()
+    };
+    let mut settings = match flags.get("auto-compaction-mode").unwrap_or("periodic") {
+        "periodic" => match retention(|hours| Duration::from_secs(hours.saturating_mul(3_600)))? {
+            Duration::ZERO => Vec::new(),
+            time if time > RETENTION_MAX => keep_longest(),
+            time => vec![("history_retention", SHOWN, format!("{}ms", time.as_millis()))],
+        },
+        // etcd takes a duration for as many revisions as it has nanoseconds.
+        "revision" => match retention(Duration::from_nanos)?.as_nanos() {
+            0 => Vec::new(),
+            count if count > RETAINED_REVISIONS_MAX => keep_longest(),
+            count => vec![
+                ("history_retention", SHOWN, "0".into()),
+                ("history_revisions_min", SHOWN, count.to_string()),
+            ],
+        },
+        other => {
             return Err(invalid("auto-compaction-mode", format!("\"{other}\" is not periodic or revision")))
         }
     };
@@ -121,15 +150,16 @@ pub fn quota_bytes(flags: &Flags) -> Result<Option<u64>, Failure> {
     }
 }
 
-fn others(flags: &Flags) -> Result<Translated, Failure> {
-    if flags.number("max-txn-ops")?.is_some_and(|operations| operations > TXN_LIST_MAX as u64) {
-        return Err(invalid("max-txn-ops", format!("more than {TXN_LIST_MAX} are not supported")));
-    }
-    if flags.get("host-whitelist").is_some_and(|hosts| hosts != "*") {
-        return Err(invalid("host-whitelist", "only * is supported: use TLS instead"));
+fn others(flags: &Flags, notices: &mut Vec<String>) -> Result<Translated, Failure> {
+    let request_bytes = flags.number("max-request-bytes")?;
+    if let Some(bytes) = request_bytes.filter(|bytes| *bytes > BATCH_BYTES_MAX as u64) {
+        notices.push(format!(
+"flag --max-request-bytes is {bytes}, but the limits are {VALUE_BYTES_MAX_MAX} bytes for one value, and \
+             {BATCH_BYTES_MAX} for several in one transaction"
+));
     }
     // A request is always larger than its value.
-    let value_bytes = flags.number("max-request-bytes")?.map(|bytes| (bytes - 1).to_string());
+    let value_bytes = request_bytes.map(|bytes| (bytes - 1).min(VALUE_BYTES_MAX_MAX as u64).to_string());
     // The YAML file has it in nanoseconds.
     let progress =
         flags.get("watch-progress-notify-interval").filter(|text| !matches!(*text, "0" | "0s")).map(|text| {

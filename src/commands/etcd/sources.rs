@@ -97,6 +97,7 @@ fn from_file(path: &str) -> Result<Vec<Given>, Failure> {
 fn flag_name(section: &str, key: &str) -> String {
     match (section.strip_suffix("-transport-security"), key) {
         (Some(side), "allowed-cn" | "allowed-hostname") => format!("{side}-cert-{key}"),
+        (Some(side), "crl-file") => format!("{side}-{key}"),
         (Some("peer"), _) => format!("peer-{key}"),
         _ => key.to_owned(),
     }

@@ -60,6 +60,9 @@ impl ExportArgs {
         if writer.leased > 0 {
             remark(&format!("keys with a lease were skipped: {} (--format ndjson has them)", writer.leased));
         }
+        if let Some(name) = &writer.unfit_name {
+            remark(&format!("a shell cannot take names such as {name}, and would run their lines as commands: see `vaultdb run`"));
+        }
         exported.and(ended).map_err(|failure| Failure::Other(format!("the export is incomplete: {failure}")))
     }
 

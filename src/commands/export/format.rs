@@ -13,6 +13,7 @@ use crate::commands::import::csv::formula::{escape, ESCAPE, ESCAPED_COLUMN};
 use crate::commands::import::csv::header::are_names;
 use crate::commands::import::env::{is_name, is_windows_path};
 use crate::commands::output::to_json;
+use crate::commands::variables::variable_name;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Format {
@@ -30,6 +31,8 @@ pub struct Writer {
     pub unwritten: String,
     /// Keys that were left out, because an import would make them permanent.
     pub leased: u64,
+    /// The first name in a .env file that a shell would take for a command.
+    pub unfit_name: Option<String>,
 }
 
 impl Writer {
@@ -39,7 +42,7 @@ impl Writer {
             Format::Json => "{".into(),
             Format::Ndjson | Format::Env => String::new(),
         };
-        Self { format, is_empty: true, unwritten, leased: 0 }
+        Self { format, is_empty: true, unwritten, leased: 0, unfit_name: None }
     }
 
     /// # Errors
@@ -57,7 +60,14 @@ impl Writer {
                 return Ok(());
             }
             Format::Csv => text().map(|(key, value)| csv_row(key, value))?,
-            Format::Env => text().and_then(|(key, value)| env_line(key, value))?,
+            Format::Env => {
+                let (key, value) = text()?;
+                let line = env_line(key, value)?;
+                if variable_name(key.as_bytes()) != key {
+                    self.unfit_name.get_or_insert_with(|| key.to_owned());
+                }
+                line
+            }
             Format::Json => {
                 let (key, value) = text()?;
                 format!("{}\n  {}: {}", if self.is_empty { "" } else { "," }, to_json(&key), to_json(&value))

@@ -19,6 +19,7 @@ use super::from_etcd::EtcdArgs;
 use super::record::{BadLine, Record};
 use super::records::Records;
 use super::spool::Spooling;
+use super::update::Update;
 use super::upload::{stopped_after, upload, Counts, CHUNK_BYTES_MAX, CHUNK_RECORDS_MAX};
 use crate::commands::client_args::ClusterArgs;
 use crate::commands::output::{count_keys, remark};
@@ -42,7 +43,13 @@ pub struct ImportArgs {
     /// Put this before every key, such as app/
     #[arg(long, value_name = "PREFIX")]
     add_prefix: Option<OsString>,
-    /// Show the format, the first pairs and what would change; write nothing
+    /// Write only the keys whose values differ; up to 128 changes are one atomic write
+    #[arg(long, conflicts_with = "from_etcd")]
+    changed: bool,
+    /// Like --changed, and delete the keys with this prefix that the input lacks [default: that of --add-prefix]
+    #[arg(long, value_name = "PREFIX", require_equals = true, conflicts_with = "from_etcd")]
+    prune: Option<Option<OsString>>,
+    /// Show the format and mark each change with +, ~ or -; write nothing
     #[arg(long)]
     dry_run: bool,
     /// Start from the first key, even after an interrupted import
@@ -80,17 +87,58 @@ impl ImportArgs {
         self.file = locate(&self.file).map_err(|error| self.failure(error))?;
         let file = File::open(&self.file).map_err(|error| self.failure(error))?;
         match file.metadata().map_err(|error| self.failure(error))? {
-            metadata if metadata.is_file() && !self.dry_run => self.import_file(cluster, file).await,
+            metadata if metadata.is_file() && !self.dry_run && !self.is_update() => {
+                self.import_file(cluster, file).await
+            }
             metadata if metadata.is_dir() => Err(self.failure("it is a directory")),
             _ => self.read_once(cluster, file).await,
         }
     }
 
     async fn read_once(&self, cluster: &Cluster, input: impl Read) -> Result<(), Failure> {
-        match self.dry_run {
-            true => self.compare(cluster, input).await,
-            false => self.import_pipe(cluster, input).await,
+        if self.is_update() {
+            self.update(cluster, input).await
+        } else if self.dry_run {
+            self.compare(cluster, input).await
+        } else {
+            self.import_pipe(cluster, input).await
         }
+    }
+
+    fn is_update(&self) -> bool {
+        self.changed || self.prune.is_some()
+    }
+
+    async fn update(&self, cluster: &Cluster, input: impl Read) -> Result<(), Failure> {
+        let pruned_prefix = self.pruned_prefix()?;
+        let (mut records, mut leased) = (self.records(input)?, 0);
+        let mut update =
+            Update::read(without_leased(&mut records, &mut leased)).map_err(|error| self.refusal(error))?;
+        remark_on(&records, leased);
+        if let Some(prefix) = pruned_prefix {
+            update.find_pruned(cluster, prefix).await?;
+        }
+        let (format, output) = (records.format(), self.cluster.output);
+        if self.dry_run {
+            return update.dry_run(cluster).await?.print(format, leased, output);
+        }
+        let equal = update.drop_equal(cluster).await?;
+        update.write(cluster).await?;
+        let (imported, deleted) = (update.records.len() as u64, update.pruned.len());
+        output.print(&format!("imported {}, deleted {deleted}, left {equal} equal, read as {format}", count_keys(imported)),
+  &json!({ "imported": imported, "deleted": deleted, "equal": equal, "skipped": leased, "format": format }))
+    }
+
+    /// It must end with a separator, because `app` would also prune `apple/`.
+    fn pruned_prefix(&self) -> Result<Option<&[u8]>, Failure> {
+        let Some(given) = &self.prune else { return Ok(None) };
+        let prefix = given.as_ref().map_or(self.added_prefix(), |prefix| prefix.as_bytes());
+        if !prefix.last().is_some_and(u8::is_ascii_punctuation) {
+            return Err(Failure::usage(
+                "--prune needs a prefix that ends with a separator: give --add-prefix app/ or --prune=app/",
+            ));
+        }
+        Ok(Some(prefix))
     }
 
     async fn compare(&self, cluster: &Cluster, input: impl Read) -> Result<(), Failure> {

@@ -107,7 +107,9 @@ impl Env {
                 has_java_escape(value),
             )?;
         }
-        if self.may_be_for_docker && value != written && !name.contains([' ', '\t']) {
+        // Nobody writes quotes around a value for `docker run`, so they alone raise no doubt.
+        let may_be_meant = self.is_named_docker || !is_quoted;
+        if self.may_be_for_docker && may_be_meant && value != written && !name.contains([' ', '\t']) {
             doubt(
                 "docker",
                 "`docker run --env-file` keeps quotes, comments and spaces",

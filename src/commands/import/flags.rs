@@ -14,6 +14,9 @@ pub enum Format {
     Csv,
     Tsv,
     Json,
+    #[value(alias = "yml")]
+    Yaml,
+    Toml,
     #[value(alias = "dotenv")]
     Env,
     #[value(alias = "sh")]
@@ -35,6 +38,8 @@ impl fmt::Display for Format {
             Self::Csv => "CSV",
             Self::Tsv => "TSV",
             Self::Json => "JSON",
+            Self::Yaml => "YAML",
+            Self::Toml => "TOML",
             Self::Env => ".env",
             Self::Shell => "shell assignments",
             Self::Docker => "Docker's env file",
@@ -85,6 +90,9 @@ pub struct FormatArgs {
     /// CSV: what to do with lines that begin with #
     #[arg(long, value_enum, value_name = "ACTION")]
     pub comments: Option<Comments>,
+    /// Read nested JSON, YAML or TOML, with the path of each value as its key, such as db/host
+    #[arg(long, conflicts_with_all = ["nested_as_text", "with_names", "key_column", "value_column", "delimiter"])]
+    pub flatten: bool,
     /// JSON: store a value that is an object or an array as its JSON text
     #[arg(long)]
     pub nested_as_text: bool,

@@ -3,8 +3,7 @@
 use super::sample::Sample;
 
 const WORKBOOK: &str = "it is a workbook: save it as CSV (in Excel: \"CSV UTF-8\")";
-const YAML: &str =
-    "YAML is not supported, apart from ConfigMaps and Secrets: convert it to JSON, as with `yq -o json`";
+const YAML: &str = "it is YAML: give --flatten to make a key of each value, such as db/host";
 const BACKUP: &str = "it is a backup of VaultDB: use `vaultdb restore`";
 const UTF32: &str = "it is UTF-32: save the file as UTF-8";
 /// The offset of a signature, its bytes, and the message.
@@ -48,7 +47,7 @@ pub fn text(sample: &Sample) -> Option<&'static str> {
     if sample.has_extension(&["yaml", "yml"]) || is_yaml {
         Some(YAML)
     } else if sample.has_extension(&["toml", "ini"]) || is_section {
-        Some("TOML and INI are not supported: convert it to JSON, or to lines of KEY=value without sections")
+        Some("it is TOML or INI: give --flatten for TOML, or convert INI to lines of KEY=value without sections")
     } else if is_markup {
         Some("XML and HTML are not supported: convert it to CSV or JSON")
     } else {

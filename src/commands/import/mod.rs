@@ -1,22 +1,25 @@
 //! `vaultdb import`, in bounded memory.
 //!
 //! 1. `records` recognizes the format in a `sample`, and reads it with `csv`, `json`, `env`, `shell`, `docker`,
-//!    `properties` or `kubernetes`. `foreign` names other files.
+//!    `properties`, or as a `tree` for `kubernetes` and `flatten`. `foreign` names other files.
 //! 2. `command` checks the whole input first, then reads it again in chunks. For that, `spool` copies a pipe.
 //! 3. `upload` writes a chunk. The next one begins when it is complete, so the last value of a key wins.
 //! 4. `checkpoint` notes how much is complete, so that an interrupted import can resume.
 //!
+//! With `--changed` or `--prune`, `update` holds the whole input instead, and writes the `difference` from the cluster.
 //! With `--from-etcd`, `from_etcd` reads the chunks from a running etcd instead, and there are no checkpoints.
 
 mod checkpoint;
 mod command;
 pub mod csv;
 mod decode;
+mod difference;
 mod docker;
 mod dry_run;
 pub mod env;
 mod expiry;
 pub mod flags;
+mod flatten;
 mod foreign;
 mod from_etcd;
 mod json;
@@ -32,7 +35,9 @@ mod shell;
 mod spool;
 #[cfg(test)]
 mod tests;
+mod tree;
+mod update;
 mod upload;
 
 pub use command::ImportArgs;
-pub use kubernetes::{from_yaml, Content, Node};
+pub use tree::{from_yaml, Content, Node};

@@ -90,7 +90,7 @@ fn a_line_that_programs_read_differently_is_noted() {
     assert_noted(&[
         ("A=x # why", ".env", "--format docker"),
         ("A=x # why", "", "--format properties"),
-        ("A=\"x\"", ".env", "--format docker"),
+        ("A=\"x\"", ".env", ""),
         ("A=1 B=2", ".env", "--format shell"),
         ("A=a\\ b", ".env", "--format shell"),
         ("export A=\"x\\ny\"", ".env", "--format shell"),
@@ -131,9 +131,9 @@ fn yaml_that_is_unclear_or_too_large_is_refused() {
         ("data:\n  a:\n    b: 1", "line 6: expected text"),
         ("data:\n  a: ~", "line 5: expected text"),
         ("binaryData: {a: '?'}", "line 4: expected base64"),
-        ("data: {a: &x '1', b: *x}", "aliases"),
+        ("data: &x {b: *x}", "contains itself"),
+        (&format!("a: &a {}\nb: [{}]", "x".repeat(1 << 20), "*a,".repeat(40)), "aliases repeat"),
         ("data: {a: !!binary MQ==}", "tags"),
-        ("<<: {data: {a: '1'}}", "merges"),
         ("data: {a: 'x", "not valid YAML"),
         ("data:\n  a: x\0y", "zero byte"),
         (&format!("x: {}{}", "[".repeat(200), "]".repeat(200)), "100 levels"),
@@ -195,5 +195,26 @@ fn a_first_row_of_words_is_never_taken_silently() {
         ("color,blue", "", ""),
         ("app/color,blue\napp/debug,true", "", ""),
         ("key,value\na,1", "", ""),
+    ]);
+}
+
+#[test]
+fn nested_documents_are_flattened_with_their_values_as_written() {
+    let pairs = "db/hosts/0=a|db/hosts/1=b c|db/ratio=1.10|on=true";
+    assert_pairs(&[
+        ("on: true\ndb:\n  ratio: 1.10\n  hosts: [a, 'b c']\n", "--flatten", pairs),
+        (r#"{"db":{"ratio":1.10,"hosts":["a","b c"]},"on":true}"#, "--flatten", pairs),
+        ("on = true\n[db]\nratio = 1.10\nhosts = ['a', \"b c\"]\n", "--flatten", pairs),
+        ("a: no\nb: 0123\nc: 1e3\nd: ''\ne: 12:30", "--flatten", "a=no|b=0123|c=1e3|d=|e=12:30"),
+        ("[[s]]\na = 0xff\nb = 1979-05-27 07:32:00Z", "--flatten", "s/0/a=0xff|s/0/b=1979-05-27 07:32:00Z"),
+        ("x: &x {a: 1, b: 2}\ny:\n  b: 3\n  <<: *x", "--flatten", "x/a=1|x/b=2|y/a=1|y/b=3"),
+    ]);
+    assert_noted(&[("a: 1\nb:\n  c: ~", "--flatten", "line 3: names without a value, such as \"b/c\"")]);
+    assert_refused(&[
+        ("a/b: 1\na:\n  b: 2", "--flatten", "line 3: \"a/b\" has another value in line 1"),
+        ("a = 1\nb = two", "--flatten", "line 2: it is not valid TOML"),
+        ("a,b", "--flatten", "expected names with values"),
+        ("a: !secret b", "--flatten", "tags"),
+        ("a: 1", "--format yaml", "needs --flatten"),
     ]);
 }

@@ -12,7 +12,7 @@ use super::lines::Lines;
 use super::properties::Properties;
 use super::record::{BadLine, Notes, Record};
 use super::sample::{terminator, Sample, SAMPLE_BYTES};
-use super::{docker, foreign, kubernetes};
+use super::{docker, flatten, foreign, kubernetes, tree};
 
 type Text<'a> = Box<dyn BufRead + 'a>;
 
@@ -21,7 +21,8 @@ enum Reader<'a> {
     Env(Env, Lines<Text<'a>>),
     Docker(Lines<Text<'a>>),
     Properties(Properties, Lines<Text<'a>>),
-    Kubernetes(std::vec::IntoIter<Record>),
+    /// The whole input has been read.
+    Document(Format, std::vec::IntoIter<Record>),
     Json(Json<Text<'a>>),
 }
 
@@ -43,17 +44,27 @@ impl<'a> Records<'a> {
         let (start, text) = text.and_then(look_ahead).map_err(BadLine::everywhere)?;
         let (sample, mut notes) = (Sample::new(&start, file, args.skip_lines), Notes::default());
         let lines = |text| Lines::new(text, sample.terminator, sample.skipped);
-        let reader = match args.format.map_or_else(|| detect(&sample, args), Ok)? {
-            Format::Csv | Format::Tsv => Reader::Csv(Csv::new(&sample, args, &mut notes)?, lines(text)),
-            format @ (Format::Env | Format::Shell) => {
-                Reader::Env(Env::new(format, &sample, args), lines(text))
+        let format = match args.format {
+            _ if args.flatten => flatten::detect(&sample, args)?,
+            Some(given) => given,
+            None => detect(&sample, args)?,
+        };
+        let reader = match format {
+            _ if args.flatten => {
+                let documents = tree::read(text, format, sample.skipped)?;
+                Reader::Document(format, flatten::flatten(documents, &mut notes)?.into_iter())
             }
+            Format::Yaml | Format::Toml => {
+                return Err(BadLine::everywhere(format!("{format} needs --flatten")))
+            }
+            Format::Csv | Format::Tsv => Reader::Csv(Csv::new(&sample, args, &mut notes)?, lines(text)),
+            Format::Env | Format::Shell => Reader::Env(Env::new(format, &sample, args), lines(text)),
             Format::Docker => Reader::Docker(lines(text)),
             Format::Properties => {
                 Reader::Properties(Properties { may_be_latin1: args.encoding.is_none() }, lines(text))
             }
             Format::Kubernetes => {
-                Reader::Kubernetes(kubernetes::read(text, &sample, args, &mut notes)?.into_iter())
+                Reader::Document(format, kubernetes::read(text, &sample, args, &mut notes)?.into_iter())
             }
             Format::Vault => {
                 let (secret, skipped) = json::vault::secret(text, sample.skipped, args)?;
@@ -78,7 +89,7 @@ impl<'a> Records<'a> {
             Reader::Env(env, _) => env.format,
             Reader::Docker(_) => Format::Docker,
             Reader::Properties(..) => Format::Properties,
-            Reader::Kubernetes(_) => Format::Kubernetes,
+            Reader::Document(format, _) => *format,
             Reader::Json(json) => json.format(),
         }
     }
@@ -93,7 +104,7 @@ impl Iterator for Records<'_> {
             Reader::Env(env, lines) => env.read(lines, &mut self.notes),
             Reader::Docker(lines) => docker::read(lines),
             Reader::Properties(properties, lines) => properties.read(lines, &mut self.notes),
-            Reader::Kubernetes(records) => Ok(records.next()),
+            Reader::Document(_, records) => Ok(records.next()),
             Reader::Json(json) => json.read(&mut self.notes),
         };
         Some(record.transpose()?.and_then(|record| record.with_prefix(&self.prefix)))

@@ -196,7 +196,7 @@ fn errors_name_the_line() {
         (b"A=1\nB\n", "line 2: expected KEY=value"),
         (b"A=1\nB=\"2\nC=3\n", "line 2: a quote is not closed"),
         (b"A=\"C:\\temp\"\n", "line 1: in double quotes"),
-        (b"[1]", "TOML and INI"),
+        (b"[1]", "it is TOML or INI"),
         (b"[\n1]", "line 2: each record must be an object"),
         (b"\n{\"key\":\"a\",\"revision\":1}", "line 2: \"value\" is missing"),
         (br#"{"items":[],"next":null}"#, "line 1: \"key\" is missing"),
@@ -246,10 +246,10 @@ fn an_ambiguous_input_names_the_line_and_the_flag() {
 fn other_files_are_named() {
     let tar = [&[b'a'; 257][..], b"ustar\0"].concat();
     let cases: &[(&[u8], &str, &str)] = &[
-        (b"db:\n  port: 1\n", "", "YAML is not supported"),
-        (b"zones: [x, y]\n", "", "YAML is not supported"),
-        (b"\"a\": 1\n? b", "values.yml", "YAML is not supported"),
-        (b"# why\n[db]\nport = 1\n", "", "TOML and INI"),
+        (b"db:\n  port: 1\n", "", "it is YAML: give --flatten"),
+        (b"zones: [x, y]\n", "", "it is YAML: give --flatten"),
+        (b"\"a\": 1\n? b", "values.yml", "it is YAML: give --flatten"),
+        (b"# why\n[db]\nport = 1\n", "", "it is TOML or INI"),
         (b"<?xml version=\"1.0\"?>", "", "XML"),
         (b"PK\x03\x04....xl/workbook.xml", "--format csv", "it is a workbook: save it as CSV"),
         (b"PK\x03\x04....keys.csv", "", "it is a ZIP archive"),

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use jiff::Zoned;
 use vaultdb_config::Config;
 use vaultdb_consensus::bootstrap::Restorer;
+use vaultdb_consensus::NodeMode;
 use vaultdb_kv::moment::parse_typed;
 use vaultdb_kv::ClusterSecrets;
 
@@ -17,20 +18,42 @@ use crate::failure::Failure;
 
 /// Follows errors that name a flag of `vaultdb restore`.
 const FLAGS_OF_A_NODE: &str = " (for a node: --restore-identity, --restore-to, --restore-cluster)";
+const VARIABLES: &str =
+    " (in etcd's place: VAULTDB_RESTORE_IDENTITY, VAULTDB_RESTORE_TO, VAULTDB_RESTORE_CLUSTER)";
 
 #[derive(Debug)]
 struct RestoreAtStart {
     place: PathBuf,
     config: Config,
+    mode: NodeMode,
     bump_revision: Option<u64>,
     /// `90m` counts from here, however long the node waits for the others.
     started: Zoned,
 }
 
-/// `None` without `restore_from`. `bump_revision` is that of `vaultdb restore`.
-pub fn restorer(config: &Config, bump_revision: Option<u64>) -> Option<Arc<dyn Restorer>> {
+/// `None` without `restore_from`.
+pub fn restorer(config: &Config, mode: NodeMode) -> Option<Arc<dyn Restorer>> {
     let place = config.restore_from.clone()?;
-    Some(Arc::new(RestoreAtStart { place, config: config.clone(), bump_revision, started: Zoned::now() }))
+    Some(Arc::new(RestoreAtStart {
+        place,
+        config: config.clone(),
+        mode,
+        bump_revision: None,
+        started: Zoned::now(),
+    }))
+}
+
+/// Restores the database of the etcd whose place the node takes, whatever the settings `restore_*` say. Clients keep their revisions,
+/// because etcd has stopped and can use no further one.
+pub fn takeover(config: &Config, place: PathBuf) -> Arc<dyn Restorer> {
+    let config = Config { restore_to: None, restore_identity: None, restore_cluster: None, ..config.clone() };
+    Arc::new(RestoreAtStart {
+        place,
+        config,
+        mode: NodeMode::Etcd,
+        bump_revision: Some(0),
+        started: Zoned::now(),
+    })
 }
 
 impl RestoreAtStart {
@@ -45,15 +68,18 @@ impl RestoreAtStart {
             credentials: CredentialArgs::default(),
         };
         let started_ms = self.started.timestamp().as_millisecond().cast_unsigned();
-        state.check(started_ms)?.write(&config, self.bump_revision, secrets)
+        state.check(started_ms)?.write(&config, self.mode, self.bump_revision, secrets)
     }
 }
 
 impl Restorer for RestoreAtStart {
     fn restore(&self, dir: &Path, secrets: Option<&ClusterSecrets>) -> Result<(), String> {
-        log::info!("all nodes are empty: restoring");
         let report = self.write(dir, secrets).map_err(|failure| {
-            let hint = if failure.to_string().contains(" --") { FLAGS_OF_A_NODE } else { "" };
+            let hint = match self.mode {
+                _ if !failure.to_string().contains(" --") => "",
+                NodeMode::Native => FLAGS_OF_A_NODE,
+                NodeMode::Etcd => VARIABLES,
+            };
             format!("cannot restore: {failure}{hint}")
         })?;
         let (warnings, facts): (Vec<_>, Vec<_>) =

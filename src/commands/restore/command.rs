@@ -14,6 +14,7 @@ use vaultdb_archive::read::{RestoreError, Source, Target};
 use vaultdb_archive::{Archive, Identities};
 use vaultdb_config::Config;
 use vaultdb_consensus::offline::{restore, OfflineError, OldState, RestorePlan, Restored};
+use vaultdb_consensus::NodeMode;
 use vaultdb_etcd_data::Database;
 use vaultdb_kv::backup::{BackupSummary, Piece, RestoreStep};
 use vaultdb_kv::{unix_ms, ClusterSecrets, Moment, Tokens};
@@ -127,7 +128,7 @@ impl Restore {
         let mode = Mode::of(&config, store_options(&shares), log_options(&config, &shares))?;
         let other = |failure: Failure| Failure::Other(failure.to_string());
         let secrets = block_on(async { mode.find_secrets(&config).await.map_err(other) })?;
-        let report = state.write(&config, bump_revision, secrets.as_ref())?;
+        let report = state.write(&config, NodeMode::Native, bump_revision, secrets.as_ref())?;
         // The node would refuse to start on a public address: it belongs to a cluster now, and that had no security.
         keep_secrets(&config, secrets.as_ref()).map_err(other)?;
         print(format!("{} is restored from {report}", given.display()))?;
@@ -155,13 +156,14 @@ impl WantedState {
     pub fn write(
         self,
         config: &Config,
+        mode: NodeMode,
         bump_revision: Option<u64>,
         secrets: Option<&ClusterSecrets>,
     ) -> Result<String, Failure> {
         let Self { place, target, identities, cluster_id, credentials: args } = self;
         let are_newest =
             matches!(place, Place::Archive(_)) && (target == Target::Newest || args.newest_credentials);
-        let choice = CredentialChoice { args, secrets, are_newest };
+        let choice = CredentialChoice { args, secrets, mode, are_newest };
         let shares = Memory::of(config)?.shares;
         let plan = Arc::new(RestorePlan {
             name: config.id.clone(),
@@ -236,7 +238,7 @@ fn from_etcd(
     choice: CredentialChoice<'_>,
 ) -> Result<(Restored, String), Failure> {
     let (_progress, failed) = (progress::of_time("restoring"), failed_at(name));
-    let (tokens, credentials) = etcd_source::credentials(database, plan, choice).map_err(failed)?;
+    let (tokens, credentials) = etcd_source::credentials(database, choice).map_err(failed)?;
     let pieces = etcd_source::pieces(database, plan).map_err(failed)?;
     let (steps, written) = start_writer(plan, None, tokens);
     let (sent, written) = (send_file(pieces.map(|piece| piece.map_err(failed)), steps), written());

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use clap::Args;
+use vaultdb_consensus::NodeMode;
 use vaultdb_kv::backup::SavedCredentials;
 use vaultdb_kv::{ClusterSecrets, Tokens};
 
@@ -11,6 +12,8 @@ const REVIVED: &str =
                        revoke them before clients connect";
 const SECURITY_OFF: &str = "the old cluster was secure, but this one has no cluster secret, so it has no TLS and lets \
                             anyone in: to keep it secure, restore with --cluster-secret-file and the old secret";
+const AUTH_DISABLED: &str =
+    "the backup does not enable authentication: if clients need users, run `etcdctl auth enable`";
 const OTHER_SECRET: &str = "this is not the cluster secret that the old cluster had then, so clients need the new ca.pem, \
                             issued certificates must be created again, and users must sign in again: to avoid that, \
                             restore with --cluster-secret-file and the old secret";
@@ -31,6 +34,7 @@ pub struct CredentialChoice<'s> {
     pub args: CredentialArgs,
     /// Of the new cluster.
     pub secrets: Option<&'s ClusterSecrets>,
+    pub mode: NodeMode,
     /// Whether nothing is known to have been revoked since.
     pub are_newest: bool,
 }
@@ -51,10 +55,14 @@ impl CredentialChoice<'_> {
                 self.secrets.map(|_| "none, because the backup has none: create them again".into())
             }
         };
-        let of_secret = saved.and_then(|saved| match self.secrets {
-            None => Some(SECURITY_OFF),
-            Some(secrets) => (!saved.belong_to(secrets.current())).then_some(OTHER_SECRET),
-        });
+        let of_secret = match (saved, self.secrets) {
+            _ if self.mode == NodeMode::Etcd => {
+                saved.is_none_or(SavedCredentials::had_secret).then_some(AUTH_DISABLED)
+            }
+            (Some(saved), None) => saved.were_required().then_some(SECURITY_OFF),
+            (Some(saved), Some(secrets)) => (!saved.belong_to(secrets.current())).then_some(OTHER_SECRET),
+            (None, _) => None,
+        };
         let revives = !self.are_newest && tokens.as_ref().is_some_and(|tokens| !tokens.is_empty());
         let warnings = of_secret.into_iter().chain(revives.then_some(REVIVED));
         let lines = restored.map(|restored| format!("restored credentials: {restored}\n"));

@@ -4,6 +4,7 @@ use std::iter::once;
 use std::sync::Arc;
 
 use vaultdb_consensus::offline::RestorePlan;
+use vaultdb_consensus::NodeMode;
 use vaultdb_etcd_data::{Database, EtcdDataError};
 use vaultdb_kv::backup::{BackupHeader, BackupSummary, Piece};
 use vaultdb_kv::Tokens;
@@ -17,14 +18,13 @@ const AUTH_OFF: &str =
 /// Also returns lines for the report.
 pub fn credentials(
     database: &Database,
-    plan: &RestorePlan,
     choice: CredentialChoice<'_>,
 ) -> Result<(Option<Arc<Tokens>>, String), EtcdDataError> {
     let tokens = (!choice.args.without_credentials).then(|| database.credentials()).transpose()?;
     let restored = tokens.as_ref().map_or("none, as asked".into(), Tokens::to_string);
     let auth = if database.is_auth_enabled { "enabled" } else { "disabled" };
     let mut lines = format!("auth of etcd: {auth}\nrestored credentials: {restored}\n");
-    if database.is_auth_enabled && choice.secrets.is_none() && plan.addr.has_http_port() {
+    if database.is_auth_enabled && choice.secrets.is_none() && choice.mode == NodeMode::Native {
         lines.push_str(&format!("warning: {AUTH_OFF}\n"));
     }
     Ok((tokens.map(Arc::new), lines))
@@ -46,6 +46,7 @@ pub fn pieces(
         created_ms: 0,
         mark: None,
         omitted: None,
+        quotas: Default::default(),
     };
     let end = BackupSummary { keys: 0, bytes: 0, sha256: String::new(), credentials: None };
     Ok(once(Ok(Piece::Header(header))).chain(database.pieces(&plan.data_dir)?).chain([Ok(Piece::End(end))]))

@@ -5,5 +5,5 @@ mod command;
 mod credentials;
 mod etcd_source;
 
-pub use at_start::restorer;
+pub use at_start::{restorer, takeover};
 pub use command::{Restore, RestoreArgs};

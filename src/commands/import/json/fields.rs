@@ -141,7 +141,7 @@ pub fn into_text(name: &str, value: Scalar, args: &FormatArgs) -> Result<String,
     match value {
         Scalar::Null => Err(format!("{} is null: write \"\" for an empty value, or remove it", quote(name))),
         Scalar::Nested(_) if !args.nested_as_text => Err(format!(
-            "{} is an object or an array: give --nested-as-text to store its JSON, or make a key of each part",
+            "{} is an object or an array: give --nested-as-text to store its JSON, or --flatten to make a key of each part",
             quote(name)
         )),
         Scalar::Text(text) | Scalar::Literal(text) | Scalar::Nested(text) => Ok(text),

@@ -6,19 +6,22 @@ use crate::commands::import::record::BadLine;
 /// Of all documents together. A node takes a few hundred bytes at most, apart from its text.
 const NODES_MAX: usize = 250_000;
 const DEPTH_MAX: usize = 100;
+const COPIED_BYTES_MAX: usize = 32 * 1024 * 1024;
 
+#[derive(Clone)]
 pub struct Node {
     pub line: u64,
     pub content: Content,
 }
 
+#[derive(Clone)]
 pub enum Content {
     Null,
     /// Also a number or a boolean, as it is written.
     Text(String),
     Map(Vec<(String, Node)>),
     List(Vec<Node>),
-    /// An alias, a tag or a merge of YAML. It is an error only where it is needed.
+    /// A tag of YAML, or a mapping whose names are not text. It is an error only where it is needed.
     Unsupported,
 }
 
@@ -39,7 +42,7 @@ impl Node {
 
     pub fn expected(&self, what: &str) -> BadLine {
         let advice = match self.content {
-            Content::Unsupported => ": aliases, tags and merges are not supported, so convert it to JSON",
+            Content::Unsupported => ": tags and complex keys are not supported, so convert it to JSON",
             _ => "",
         };
         BadLine::new(self.line, format!("expected {what}{advice}"))
@@ -49,6 +52,7 @@ impl Node {
 #[derive(Default)]
 pub struct Budget {
     nodes: usize,
+    copied_bytes: usize,
 }
 
 impl Budget {
@@ -58,6 +62,30 @@ impl Budget {
             let reason =
                 format!("there are more than {NODES_MAX} values, or {DEPTH_MAX} levels: split the input");
             return Err(BadLine::new(line, reason));
+        }
+        Ok(())
+    }
+
+    /// Counts a copy before it is made, so that a small input with aliases cannot become a large tree.
+    pub fn copy(&mut self, node: &Node, depth: usize) -> Result<Node, BadLine> {
+        self.count_copy(node, depth).map(|()| node.clone())
+    }
+
+    fn count_copy(&mut self, Node { line, content }: &Node, depth: usize) -> Result<(), BadLine> {
+        self.add_node(*line, depth)?;
+        match content {
+            Content::Null | Content::Unsupported => {}
+            Content::Text(text) => self.copied_bytes += text.len(),
+            Content::List(items) => items.iter().try_for_each(|item| self.count_copy(item, depth + 1))?,
+            Content::Map(members) => {
+                for (name, member) in members {
+                    self.copied_bytes += name.len();
+                    self.count_copy(member, depth + 1)?;
+                }
+            }
+        }
+        if self.copied_bytes > COPIED_BYTES_MAX {
+            return Err(BadLine::new(*line, format!("aliases repeat more than {COPIED_BYTES_MAX} bytes")));
         }
         Ok(())
     }

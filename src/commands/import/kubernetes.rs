@@ -1,4 +1,5 @@
-//! Makes records of ConfigMaps and Secrets, also within lists.
+//! Makes records of ConfigMaps and Secrets, also within lists. It needs the whole input, since kubectl writes the kind of an object
+//! after its data.
 //!
 //! Invariant: no object replaces a value of another one.
 
@@ -9,16 +10,11 @@ use base64::engine::general_purpose::STANDARD;
 use base64::Engine;
 use vaultdb_kv::Value;
 
-use super::tree::{from_json, Content, Node};
-use super::yaml::from_yaml;
-use crate::commands::import::flags::FormatArgs;
-use crate::commands::import::json::is_json;
-use crate::commands::import::lines::NOT_UTF8;
-use crate::commands::import::record::{quote, BadLine, Notes, Record};
-use crate::commands::import::sample::Sample;
-
-/// Kubernetes allows 1 MiB for one object.
-const INPUT_BYTES_MAX: usize = 32 * 1024 * 1024;
+use super::flags::{Format, FormatArgs};
+use super::json::is_json;
+use super::record::{quote, BadLine, Notes, Record};
+use super::sample::Sample;
+use super::tree::{self, Content, Node};
 
 pub fn read(
     input: impl Read,
@@ -26,16 +22,10 @@ pub fn read(
     args: &FormatArgs,
     notes: &mut Notes,
 ) -> Result<Vec<Record>, BadLine> {
-    let mut bytes = Vec::new();
-    input.take(INPUT_BYTES_MAX as u64 + 1).read_to_end(&mut bytes).map_err(BadLine::everywhere)?;
-    if bytes.len() > INPUT_BYTES_MAX {
-        return Err(BadLine::everywhere(format!("it is longer than {INPUT_BYTES_MAX} bytes: split it")));
-    }
-    let text = String::from_utf8(bytes).map_err(|_| BadLine::everywhere(NOT_UTF8))?;
-    let parse = if is_json(sample) { from_json } else { from_yaml };
-    let documents = parse(&text, sample.skipped)?;
+    let format = if is_json(sample) { Format::Json } else { Format::Yaml };
+    let documents = tree::read(input, format, sample.skipped)?;
     let mut objects = Objects { with_names: args.with_names, ..Objects::default() };
-    for document in documents.iter().filter(|document| !matches!(document.content, Content::Null)) {
+    for document in &documents {
         objects.add(document, None)?;
     }
     if let Some((line, kind)) = objects.other_kind {

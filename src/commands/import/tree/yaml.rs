@@ -1,15 +1,18 @@
-//! Reads YAML into a tree. Aliases are not followed, so a small input cannot become a large tree.
+//! Reads YAML into a tree. Aliases and merges are replaced by copies.
 
 use std::cell::Cell;
+use std::collections::{HashMap, HashSet};
 
 use saphyr_parser::{Event, Parser, ScalarStyle, Tag};
 
-use super::tree::{Budget, Content, Node};
+use super::node::{Budget, Content, Node};
 use crate::commands::import::record::BadLine;
 
 /// Within brackets, the parser may queue all tokens before it gives an event, at about 100 bytes each. A mark of
 /// punctuation makes at most three, so this many may be read between two events.
 const MARKS_MAX: usize = 256 * 1024;
+
+const NO_ANCHOR: usize = 0;
 
 /// An event and its line.
 type Step<'a> = (Event<'a>, u64);
@@ -35,11 +38,13 @@ pub fn from_yaml(text: &str, skipped: u64) -> Result<Vec<Node>, BadLine> {
         )),
         None => Err(BadLine::everywhere("the input is cut off")),
     };
-    let (mut documents, mut budget) = (Vec::new(), Budget::default());
+    let (mut documents, mut budget, mut anchors) = (Vec::new(), Budget::default(), HashMap::new());
     loop {
         match next()? {
             (Event::StreamEnd, _) => return Ok(documents),
-            (Event::DocumentStart(_), _) => documents.push(read_node(next()?, &mut next, &mut budget, 0)?),
+            (Event::DocumentStart(_), _) => {
+                documents.push(read_node(next()?, &mut next, &mut budget, &mut anchors, 0)?)
+            }
             _ => {}
         }
     }
@@ -49,15 +54,27 @@ fn read_node<'a>(
     (event, line): Step<'a>,
     next: &mut impl FnMut() -> Result<Step<'a>, BadLine>,
     budget: &mut Budget,
+    anchors: &mut HashMap<usize, Node>,
     depth: usize,
 ) -> Result<Node, BadLine> {
     budget.add_node(line, depth)?;
+    let anchor = match event {
+        Event::Alias(anchor) => {
+            let node =
+                anchors.get(&anchor).ok_or_else(|| BadLine::new(line, "this alias contains itself"))?;
+            return budget.copy(node, depth);
+        }
+        Event::Scalar(_, _, anchor, _) | Event::SequenceStart(anchor, _) | Event::MappingStart(anchor, _) => {
+            anchor
+        }
+        _ => NO_ANCHOR,
+    };
     let mut children = || {
         let mut nodes = Vec::new();
         loop {
             match next()? {
                 (Event::MappingEnd | Event::SequenceEnd, _) => return Ok::<_, BadLine>(nodes),
-                step => nodes.push(read_node(step, next, budget, depth + 1)?),
+                step => nodes.push(read_node(step, next, budget, anchors, depth + 1)?),
             }
         }
     };
@@ -75,14 +92,27 @@ fn read_node<'a>(
         Event::MappingStart(..) => pair_up(children()?).map_or(Content::Unsupported, Content::Map),
         _ => Content::Unsupported,
     };
-    Ok(Node { line, content })
+    let node = Node { line, content };
+    if anchor != NO_ANCHOR {
+        anchors.insert(anchor, budget.copy(&node, depth)?);
+    }
+    Ok(node)
 }
 
-/// `None` if a name is not text, or merges another mapping into this one.
+/// Returns `None` if a name is not text, or a merge is not one of mappings. Own members win over merged ones.
 fn pair_up(nodes: Vec<Node>) -> Option<Vec<(String, Node)>> {
-    let (mut nodes, mut members) = (nodes.into_iter(), Vec::new());
+    let (mut nodes, mut members, mut merged) = (nodes.into_iter(), Vec::new(), Vec::new());
     while let (Some(name), Some(value)) = (nodes.next(), nodes.next()) {
-        members.push((name.text().filter(|name| *name != "<<")?.to_owned(), value));
+        match (name.text()?, value) {
+            ("<<", Node { content: Content::List(several), .. }) => merged.extend(several),
+            ("<<", one) => merged.push(one),
+            (name, value) => members.push((name.to_owned(), value)),
+        }
+    }
+    let mut names: HashSet<_> = members.iter().map(|(name, _)| name.clone()).collect();
+    for node in merged {
+        let Content::Map(more) = node.content else { return None };
+        members.extend(more.into_iter().filter(|(name, _)| names.insert(name.clone())));
     }
     Some(members)
 }

@@ -1,0 +1,100 @@
+//! Gathers the changes of a watch into bursts, for the commands that run a program after them.
+//!
+//! Changes do not queue up here while the program runs: the watch is a position in the history of the cluster.
+
+use std::time::Duration;
+
+use tokio::time::{timeout_at, Instant};
+use vaultdb_client::{Cluster, Event, RequestError, Watch, WatchOptions};
+
+use crate::commands::outage::Patience;
+use crate::commands::output::{remark, to_json};
+use crate::failure::Failure;
+
+/// A burst ends after this long without a change, or at one of the limits. Its last revision is never split.
+const QUIET_TIME: Duration = Duration::from_millis(100);
+const BURST_TIME_MAX: Duration = Duration::from_secs(1);
+const BURST_BYTES_MAX: usize = 16 << 20;
+
+#[derive(Clone, Copy)]
+pub enum Watched<'a> {
+    Key(&'a [u8]),
+    Prefix(&'a [u8]),
+}
+
+impl Watched<'_> {
+    pub async fn begin(self, cluster: &Cluster, options: WatchOptions) -> Result<Watch, RequestError> {
+        match self {
+            Self::Key(key) => cluster.watch_key(key, options).await,
+            Self::Prefix(prefix) => cluster.watch(prefix, options).await,
+        }
+    }
+}
+
+/// The changes for one run. Without any, all keys may have changed.
+#[derive(Default)]
+pub struct Burst {
+    /// A line of JSON for each event.
+    pub input: String,
+    pub last: Option<Event>,
+    pub revisions: u64,
+}
+
+pub struct Bursts<'a> {
+    pub watch: Watch,
+    cluster: &'a Cluster,
+    keys: Watched<'a>,
+    options: WatchOptions,
+    patience: Patience,
+}
+
+impl<'a> Bursts<'a> {
+    pub async fn begin(
+        cluster: &'a Cluster,
+        keys: Watched<'a>,
+        options: WatchOptions,
+        patience: Patience,
+    ) -> Result<Self, Failure> {
+        let watch = patience.ask(async || keys.begin(cluster, options).await).await?;
+        Ok(Self { watch, cluster, keys, options, patience })
+    }
+
+    pub async fn next(&mut self, revisions_max: u64) -> Result<Burst, Failure> {
+        let mut events = match self.patience.ask(async || self.watch.next().await).await {
+            Err(error) if self.may_start_over(&error) => {
+                remark(&format!("starting over, because changes were missed: {error}"));
+                *self = Self::begin(self.cluster, self.keys, self.options, self.patience).await?;
+                return Ok(Burst::default());
+            }
+            events => events.map_err(|error| watch_ended(&self.watch, &error))?,
+        };
+        let (mut burst, end) = (Burst::default(), Instant::now() + BURST_TIME_MAX);
+        loop {
+            burst.input.extend(events.iter().map(|event| to_json(event) + "\n"));
+            burst.last = events.pop();
+            burst.revisions += 1;
+            if burst.revisions == revisions_max
+                || burst.input.len() >= BURST_BYTES_MAX
+                || Instant::now() >= end
+            {
+                return Ok(burst);
+            }
+            match timeout_at(end.min(Instant::now() + QUIET_TIME), self.watch.next()).await {
+                Ok(Ok(more)) => events = more,
+                // An error that lasts is reported after this run.
+                _ => return Ok(burst),
+            }
+        }
+    }
+
+    /// A long outage or a restore ends the history of a watch. Whoever names its first revision wants every change, or an error.
+    fn may_start_over(&self, error: &RequestError) -> bool {
+        self.patience == Patience::AnyOutage
+            && self.options.since.is_none()
+            && matches!(error.code(), Some("compacted" | "future_revision"))
+    }
+}
+
+pub fn watch_ended(watch: &Watch, error: &RequestError) -> Failure {
+    Failure::Other(format!("the watch ended after revision {}: {error}", watch.revision()))
+}

@@ -1,0 +1,82 @@
+//! `vaultdb log`: the recent changes with their authors, newest first.
+
+use std::ffi::OsString;
+use std::num::NonZeroUsize;
+use std::os::unix::ffi::OsStrExt;
+
+use clap::Args;
+use vaultdb_client::{ChangedKey, Cluster, LogEntry, Moment};
+use vaultdb_kv::Revision;
+
+use crate::commands::client_args::ClusterArgs;
+use crate::commands::key_history::show_revision;
+use crate::commands::moment::{parse_moment, MOMENT_HELP};
+use crate::commands::output::{print_part, remark, show_key, to_json, Output};
+use crate::failure::Failure;
+
+const REVISIONS_DEFAULT: usize = 20;
+
+#[derive(Debug, Args)]
+#[command(after_help = MOMENT_HELP)]
+pub struct LogArgs {
+    /// Only keys that begin with this [default: all keys that you may read]
+    #[arg(default_value = "", hide_default_value = true)]
+    prefix: OsString,
+    /// Only changes of this author: a name such as ada, a kind such as token or expiry, or 'user ada'
+    #[arg(long, value_name = "AUTHOR")]
+    by: Option<String>,
+    /// Only changes after this
+    #[arg(long, value_name = "WHEN", value_parser = parse_moment)]
+    since: Option<Moment>,
+    /// Only changes before this revision
+    #[arg(long, value_name = "REVISION")]
+    before: Option<Revision>,
+    /// Show at most this many revisions [default: 20, or all with --since]
+    #[arg(long, value_name = "N")]
+    limit: Option<NonZeroUsize>,
+    #[command(flatten)]
+    pub cluster: ClusterArgs,
+}
+
+impl LogArgs {
+    pub async fn run(self, cluster: &Cluster) -> Result<(), Failure> {
+        let mut log = cluster
+            .log(self.prefix.as_bytes())
+            .by(self.by.as_deref().unwrap_or_default())
+            .before(self.before.unwrap_or(Revision::MAX));
+        if let Some(since) = self.since {
+            log = log.since(since);
+        }
+        let default = if self.since.is_some() { usize::MAX } else { REVISIONS_DEFAULT };
+        let mut left = self.limit.map_or(default, NonZeroUsize::get);
+        while let Some(page) = log.next_page().await? {
+            for entry in &page.entries {
+                if left == 0 {
+                    remark(&format!("for older changes, add --before {}", entry.revision + 1));
+                    return Ok(());
+                }
+                left -= 1;
+                let text = match self.cluster.output {
+                    Output::Text => describe(entry),
+                    Output::Json => to_json(entry) + "\n",
+                };
+                if !print_part(text)? {
+                    return Ok(());
+                }
+            }
+            if let Some(oldest) = page.compacted_before {
+                remark(&format!("older changes are discarded: the history begins at revision {oldest}"));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn describe(LogEntry { revision, time_ms, author, keys, count }: &LogEntry) -> String {
+    let head = show_revision(*revision, *time_ms, author.as_deref());
+    let line = |ChangedKey { key, deleted }: &ChangedKey| {
+        format!("{head}  {} {}\n", if *deleted { "delete" } else { "set" }, show_key(key))
+    };
+    let more = count.saturating_sub(keys.len() as u64);
+    keys.iter().map(line).chain((more > 0).then(|| format!("{head}  and {more} more\n"))).collect()
+}

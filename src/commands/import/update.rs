@@ -1,0 +1,101 @@
+//! `--changed` and `--prune`: makes the keys equal to the input. If the changes fit into one transaction, watchers see one revision.
+//!
+//! Invariant: a key is pruned only while it is as it was listed.
+
+use std::collections::BTreeMap;
+
+use vaultdb_client::{Cluster, Compare, Item, Keys, Operation, RequestError, Txn};
+use vaultdb_kv::limits::{BATCH_BYTES_MAX, TXN_LIST_MAX};
+
+use super::difference::{effects, Effect};
+use super::dry_run::DryRun;
+use super::record::{BadLine, Record};
+use super::upload::{upload, CHUNK_RECORDS_MAX};
+use crate::failure::Failure;
+
+/// The limit applies to the input, and again to the keys that are pruned.
+const HELD_BYTES_MAX: usize = 256 * 1024 * 1024;
+const HELD_BYTES_PER_KEY: usize = 256;
+/// A node takes this much in one request, however its JSON is escaped.
+const ATOMIC_BYTES_MAX: usize = BATCH_BYTES_MAX / 2;
+
+pub struct Update {
+    /// The last record of each key, in the order of the keys.
+    pub records: Vec<Record>,
+    pub pruned: Vec<Item>,
+}
+
+impl Update {
+    pub fn read(input: impl Iterator<Item = Result<Record, BadLine>>) -> Result<Self, BadLine> {
+        let (mut records, mut bytes) = (BTreeMap::new(), 0);
+        for record in input {
+            let record = record?;
+            bytes += HELD_BYTES_PER_KEY + record.bytes();
+            if bytes > HELD_BYTES_MAX {
+                return Err(BadLine::new(record.line, "it is too large for --changed and --prune: split it"));
+            }
+            records.insert(record.key.clone(), record);
+        }
+        Ok(Self { records: records.into_values().collect(), pruned: Vec::new() })
+    }
+
+    /// Keys with a lease belong to running programs, so they stay.
+    pub async fn find_pruned(&mut self, cluster: &Cluster, prefix: &[u8]) -> Result<(), Failure> {
+        // An empty or a wrong file must not delete everything.
+        if !self.records.iter().any(|record| record.key.as_bytes().starts_with(prefix)) {
+            return Err(Failure::Other("the input has no key with the prefix of --prune. To delete all such keys, use `vaultdb del --prefix`".into()));
+        }
+        let is_in_input =
+            |key: &[u8]| self.records.binary_search_by(|record| record.key.as_bytes().cmp(key)).is_ok();
+        let (mut listing, mut bytes) = (cluster.list_keys(prefix).await?, 0);
+        while let Some(mut items) = listing.next_page().await? {
+            items.retain(|item| item.lease.is_none() && !is_in_input(&item.key));
+            bytes += items.iter().map(|item| HELD_BYTES_PER_KEY + item.key.len()).sum::<usize>();
+            if bytes > HELD_BYTES_MAX {
+                return Err(Failure::Other("there are too many keys to prune: give a longer prefix".into()));
+            }
+            self.pruned.extend(items);
+        }
+        Ok(())
+    }
+
+    pub async fn dry_run(&self, cluster: &Cluster) -> Result<DryRun, RequestError> {
+        let mut dry_run = DryRun::default();
+        self.pruned.iter().for_each(|item| dry_run.add_deleted(&item.key));
+        dry_run.compare(cluster, &self.records).await.map(|()| dry_run)
+    }
+
+    /// Drops the records that the cluster has already, and returns their number.
+    pub async fn drop_equal(&mut self, cluster: &Cluster) -> Result<usize, RequestError> {
+        let (all, mut effects) = (self.records.len(), effects(cluster, &self.records).await?.into_iter());
+        self.records.retain(|_| effects.next() != Some(Effect::Equal));
+        Ok(all - self.records.len())
+    }
+
+    pub async fn write(&self, cluster: &Cluster) -> Result<(), Failure> {
+        let bytes =
+            self.records.iter().map(Record::bytes).chain(self.pruned.iter().map(|item| 2 * item.key.len()));
+        if self.records.len() + self.pruned.len() <= TXN_LIST_MAX && bytes.sum::<usize>() <= ATOMIC_BYTES_MAX
+        {
+            return transact(cluster, &self.records, &self.pruned).await;
+        }
+        let unfinished = |cause: String| Failure::Other(format!("{cause}. Some keys may have been written"));
+        for chunk in self.records.chunks(CHUNK_RECORDS_MAX) {
+            upload(cluster, chunk).await.map_err(|error| unfinished(error.to_string()))?;
+        }
+        for part in self.pruned.chunks(TXN_LIST_MAX) {
+            transact(cluster, &[], part).await.map_err(|error| unfinished(error.to_string()))?;
+        }
+        Ok(())
+    }
+}
+
+async fn transact(cluster: &Cluster, records: &[Record], pruned: &[Item]) -> Result<(), Failure> {
+    let when = pruned.iter().map(|item| Compare::revision(Keys::one(&item.key), item.revision)).collect();
+    let sets = records.iter().map(|record| Operation::set(record.key.as_bytes(), &record.value));
+    let then = sets.chain(pruned.iter().map(|item| Operation::delete(Keys::one(&item.key)))).collect();
+    if cluster.txn(&Txn { when, then, otherwise: Vec::new() }).await?.succeeded {
+        return Ok(());
+    }
+    Err(Failure::Other("a key that was to be pruned has just changed: run the command again".into()))
+}
