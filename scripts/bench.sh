@@ -6,11 +6,15 @@
 #   reads       reads at each consistency level, compared with etcd and a bare actix-web server
 #   compare     writes compared with etcd
 #   objects     three nodes under a load like that of Kubernetes, compared with etcd
+#   crowd       a quiet client beside one that runs wild, compared with etcd
 #   network     writes and reads with a delay between the nodes or a slow disk, compared with etcd
 #   kubernetes  Pods, the loss of the leader and idle time under a real API server, compared with etcd
 #   large       counts, diffs, joins and deletes with up to 2,000,000 keys, compared with etcd
 #   huge        20 GB in a node with 1 GiB of memory; needs Docker
 #   lists       writes while a client lists 100,000 keys of 1 KiB
+#   search      searches, folders and a move with up to 1,000,000 keys
+#   counters    increments of one key, compared with puts
+#   scrub       writes while the leader verifies its data
 #   recovery    time to form a cluster, fail over, restart and join, compared with etcd
 #   spread      reads over five nodes that each have a tenth of a processor
 #   soak        memory of five nodes under a long load
@@ -75,14 +79,14 @@ log)
     scripts/install-deps.sh >&2
     exec cargo bench --locked -p vaultdb-storage --bench "$name" -- "$@"
     ;;
-archive | compare | huge | large | lists | network | objects | reads | recovery | summary) scripts/install-deps.sh --compare >&2 ;;
+archive | compare | crowd | huge | large | lists | network | objects | reads | recovery | summary) scripts/install-deps.sh --compare >&2 ;;
 kubernetes) scripts/install-deps.sh --kubernetes >&2 ;;
 *) scripts/install-deps.sh --python >&2 ;;
 esac
 
 say "building"
 case "$name" in
-archive | compare | large | lists | network | objects | recovery) prepare_etcd ;;
+archive | compare | crowd | large | lists | network | objects | recovery) prepare_etcd ;;
 huge) build_etcd_load ;;
 follow)
     etcd="$(scripts/etcd-release.sh --bench)/etcd"

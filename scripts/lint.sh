@@ -69,8 +69,7 @@ while read -r file; do
     fi
 done < <(grep -v '^#' "$EXEMPT")
 
-# The client is exempt from ruff only: its users rely on its types.
-python=() typed=(clients/python/vaultdb.py) shell=()
+python=() typed=() shell=()
 while read -r file; do
     [ -z "${exempt[$file]:-}" ] || continue
     language "$file"

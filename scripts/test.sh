@@ -46,6 +46,7 @@ tier_release_check() {
     step   simulator        90 scripts/simulate.sh
     step   api-fuzz         20 on_debug tests/api_fuzz/run.sh
     step   etcd-clients     30 on_debug tests/etcd/run.sh test_patroni.py test_client_suites.py
+    step   runbooks         45 on_debug tests/etcd/run.sh test_mode_operator.py --sequences 200 --seed "${SEED:-$(date +%s)}"
     step   kubernetes       30 on_debug tests/kubernetes/run.sh --ignore test_control_plane.py
     step   kubernetes-suite 60 on_debug tests/peer_suites/run.sh kubernetes
     step   etcd-suite       90 on_debug tests/peer_suites/run.sh etcd
@@ -54,6 +55,7 @@ tier_release_check() {
     step   demo-containers  20 on_debug demo --compose
     step   compose          45 on_debug tests/compose/run.sh --full
     step   combined-faults  30 on_debug tests/combined_faults/run.sh
+    step   damage           90 on_debug tests/damage_matrix/run.sh
     step   packages         90 on_release deploy/tests/run.sh
     step   memory           90 on_release tests/memory_limits/run.sh --full
     step   rough-clients    60 on_release rough_clients

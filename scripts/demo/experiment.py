@@ -22,7 +22,7 @@ WRITE_SECONDS_MAX = 0.5
 DETECTIONS = {
     "degraded", "panicked", "hung", "failed", "escalated", "quarantined", "leader_changed", "peer_unreachable", "restarted",
 }
-REPAIRS = {"restarted", "rebuilt"}
+REPAIRS = {"restarted", "repaired", "rebuilt"}
 ACTOR_FAILURES = {"panicked", "hung"}
 
 

@@ -6,7 +6,7 @@ import api
 import clusters
 import history
 import load
-from experiment import SERVING_SECONDS_MAX
+from experiment import SERVING_SECONDS_MAX, Experiment
 
 # Duration of the faults that end by themselves.
 HANG_SECONDS = 10
@@ -22,6 +22,8 @@ SYNC_DELAY = "2s"
 FILES = ("rocksdb", "wal")
 # A node whose files are damaged more often within an hour treats its disk as broken. It is wiped before that.
 DAMAGED_MAX = 2
+# This does not fit into one packet.
+LARGE_VALUE = bytes(4096)
 # Time limit of requests that must not succeed.
 REFUSED_SECONDS_MAX = 1.0
 
@@ -100,11 +102,34 @@ def corrupt_file(run, turn):
     def noticed():
         if file == "rocksdb":
             check_listing(run, node)
-        return gave_up(run, node) or unhealthy(run, node, "integrity", rebuilt) or new_member(run, node, before)
+        return gave_up(run, node) or unhealthy(run, node, "integrity", rebuilt) or new_member(run, node, before) or run.repair(node)
 
     run.wait_detected(nodes={node}, components={"integrity"}, seen=noticed)
-    run.wait_serving("rebuilt from its peers", lambda: new_member(run, node, before) and run.serves(node))
-    run.wait_healthy("rebuilt from its peers under a new id", node)
+    run.wait_serving("healed", lambda: (run.repair(node) or new_member(run, node, before)) and run.serves(node))
+    run.wait_healthy("healed from a good copy", node)
+
+
+def corrupt_majority(run: Experiment, _: int) -> None:
+    nodes = run.random.sample(range(run.cluster.nodes), 3)
+    run.begin(f"corrupted {', '.join(map(name, nodes))} at once")
+    for node, file in zip(nodes, ("rocksdb", "wal", "rocksdb")):
+        run.damaged[node] += 1
+        run.inject(node, "flip_bits", file=file)
+    run.wait_detected(nodes=set(nodes), components={"integrity"}, seen=lambda: gave_up(run, nodes[0]))
+    run.wait_serving("all healed", lambda: all(run.repair(node) and run.serves(node) for node in nodes))
+    run.wait_healthy("each kept its vote, and healed from a good copy")
+
+
+def choke_leader(run: Experiment, _: int) -> None:
+    leader = run.leader()
+    run.begin("dropped the leader's large messages")
+    run.inject(leader, "large_message_drop", duration=f"{CUT_SECONDS_MAX}s")
+    # Nothing after this entry can be committed, while the heartbeats go on.
+    api.call(run.cluster.ports[leader], "PUT", "/v1/kv/large?timeout=100ms", LARGE_VALUE)
+    run.wait_detected(nodes={leader}, components={"cluster"}, seen=lambda: new_leader(run, leader))
+    run.wait_serving("new leader writing", lambda: new_leader(run, leader) and run.serves((leader + 1) % run.cluster.nodes))
+    run.end_fault(0.0)
+    run.wait_healthy("the leader found that it cannot commit, and resigned")
 
 
 def wipe_disk(run, _):
@@ -127,7 +152,9 @@ STEPS = {
     "stall": stall_disk,
     "kill": kill_two,
     "cut": cut_network,
+    "choke": choke_leader,
     "corrupt": corrupt_file,
+    "majority": corrupt_majority,
     "wipe": wipe_disk,
 }
 

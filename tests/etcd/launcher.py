@@ -1,23 +1,31 @@
 """Starts members with etcd's flags, as the programs that install etcd do. Each member has a loopback address of its own."""
 
+import base64
 import contextlib
+import http.client
 import json
 import os
 import pathlib
+import shutil
 import signal
 import socket
+import ssl
 import subprocess
+from collections.abc import Callable
 from typing import Any
 
 import certified
 import clusters
 import programs
+import pytest
+from endpoint import Endpoint
 
 import servers
 
 ETCD = str(servers.ETCD_RELEASE / "etcd")
 ETCDUTL = str(servers.ETCD_RELEASE / "etcdutl")
-CLIENT, PEER, METRICS = 22379, 22380, 22381
+CLIENT, PEER, METRICS, HTTP = 22379, 22380, 22381, 22382
+EXISTING = "--initial-cluster-state=existing"
 USAGES = {"peer": "serverAuth,clientAuth", "root": "clientAuth", "ada": "clientAuth"}
 
 
@@ -25,10 +33,16 @@ def host(number: int) -> str:
     return f"127.{100 + os.getpid() // 256 % 100}.{os.getpid() % 256}.{number + 1}"
 
 
+def b64(text: str) -> str:
+    return base64.b64encode(text.encode()).decode()
+
+
 class Launcher:
     def __init__(self, home: pathlib.Path) -> None:
         self.home, self.scheme = home, "http"
         self.running: dict[int, programs.Server] = {}
+        self.variables = {"VAULTDB_BALLAST_BYTES": "1MiB"}
+        self.has_http = False
         self.binary = home / "etcd"
         self.binary.symlink_to(servers.VAULTDB)
 
@@ -59,7 +73,8 @@ class Launcher:
 
     def spawn(self, number: int, command: list[str], **variables: str) -> None:
         (self.home / f"m{number}.log").write_text("")
-        self.running[number] = programs.Server(command, self.home / f"m{number}.log", variables)
+        variables |= {"VAULTDB_HADDR": f"{host(number)}:{HTTP}"} if self.has_http else {}
+        self.running[number] = programs.Server(command, self.home / f"m{number}.log", self.variables | variables)
 
     def start(self, number: int, *flags: str, binary: str = "") -> None:
         self.spawn(number, [binary or str(self.binary), *self.flags(number), *flags])
@@ -68,6 +83,47 @@ class Launcher:
         for number in numbers:
             self.start(number, *flags, binary=binary)
         self.wait_ready(*numbers)
+
+    def previous_release(self) -> str:
+        """The binary that scripts/previous-release.sh builds of release 0.5.0, the last with its files beside member/."""
+        root = pathlib.Path(__file__).parents[2]
+        (commit,) = (line.split()[1] for line in (root / "scripts/releases.txt").read_text().splitlines() if line.startswith("0.5.0 "))
+        binary, link = root / os.environ.get("CARGO_TARGET_DIR", "target") / "releases" / commit / "vaultdb", self.home / "previous/etcd"
+        if not binary.exists():
+            reason = "run scripts/previous-release.sh 0.5.0 first"
+            with open(os.environ.get("SKIPPED_TESTS", os.devnull), "a") as skipped:
+                print(f"the layout of release 0.5.0: {reason}", file=skipped)
+            pytest.skip(reason)
+        if not link.exists():
+            link.parent.mkdir()
+            link.symlink_to(binary)
+        return str(link)
+
+    def restore(self, number: int, snapshot: str, *flags: str) -> None:
+        shutil.rmtree(self.home / f"m{number}/member", ignore_errors=True)
+        member = [f"--data-dir=m{number}", f"--name=m{number}", f"--initial-advertise-peer-urls={self.url(number, PEER)}"]
+        servers.output(ETCDUTL, "snapshot", "restore", snapshot, *member, *flags, cwd=self.home)
+
+    def wait_until(self, what: str, condition: Callable[[], bool]) -> None:
+        clusters.wait_until(what, servers.WAIT_SECONDS_MAX, condition, 0.1)
+
+    def probe(self, number: int) -> str:
+        """The answer of /readyz, or nothing."""
+        try:
+            return Endpoint(host(number), METRICS, servers.WAIT_SECONDS_MAX).request("GET", "/readyz")[1].decode()
+        except (OSError, http.client.HTTPException):
+            return ""
+
+    def wait_for_probe(self, number: int, text: str) -> str:
+        """Returns the answer. The log must say the same."""
+        answers: list[str] = []
+
+        def says_it() -> bool:
+            answers.append(self.probe(number))
+            return text in answers[-1] and text in self.log(number)
+
+        self.wait_until(f"m{number} says {text!r}", says_it)
+        return answers[-1]
 
     def log(self, number: int) -> str:
         return (self.home / f"m{number}.log").read_text()
@@ -93,8 +149,8 @@ class Launcher:
     def exit_code(self, number: int) -> int:
         return self.running[number].process.wait(servers.WAIT_SECONDS_MAX)
 
-    def refusal(self, number: int, *flags: str) -> str:
-        self.start(number, *flags)
+    def refusal(self, number: int, *flags: str, binary: str = "") -> str:
+        self.start(number, *flags, binary=binary)
         assert self.exit_code(number) != 0
         return self.log(number)
 
@@ -105,6 +161,31 @@ class Launcher:
 
     def ctl(self, number: int, line: str, certificate: str = "root") -> str:
         return programs.succeeded(self.run(number, line, certificate))
+
+    def enable_auth(self) -> None:
+        """The user ada may read and write app/."""
+        for line in [
+            "user add root:secret", "user add ada:horse", "role add app", "role grant-permission app readwrite app/ --prefix",
+            "user grant-role ada app", "auth enable",
+        ]:
+            self.ctl(0, line)
+
+    def tls(self, certificate: str = "root") -> ssl.SSLContext:
+        context = ssl.create_default_context(cafile=self.home / "ca.pem")
+        if certificate:
+            context.load_cert_chain(self.home / f"{certificate}.pem", self.home / f"{certificate}.key")
+        return context
+
+    def request(
+        self, number: int, path: str, body: object = None, port: int = CLIENT, tls: ssl.SSLContext | None = None, **headers: str
+    ) -> tuple[int, str]:
+        """The status is 0 if there is no answer."""
+        endpoint = Endpoint(host(number), port, servers.WAIT_SECONDS_MAX, tls, headers)
+        try:
+            status, answer = endpoint.request("GET", path) if body is None else endpoint.request("POST", path, json.dumps(body))
+        except (OSError, http.client.HTTPException) as error:
+            return 0, str(error)
+        return status, answer.decode()
 
     def insist(self, number: int, line: str) -> None:
         clusters.wait_until(line, servers.WAIT_SECONDS_MAX, lambda: self.run(number, line).returncode == 0, 0.2)
@@ -120,6 +201,9 @@ class Launcher:
     def members(self, number: int) -> dict[str, Any]:
         """By their first peer URL."""
         return {member["peerURLs"][0]: member for member in self.json(number, "member list")["members"]}
+
+    def id_of(self, number: int, asked: int) -> str:
+        return f"{self.members(asked)[self.url(number, PEER)]['ID']:x}"
 
     def listening(self, number: int) -> set[str]:
         process = pathlib.Path(f"/proc/{self.running[number].process.pid}")

@@ -43,7 +43,7 @@ def test_the_settings_of_apisix_start_a_node(site: Launcher) -> None:
     site.wait_ready(0)
     assert put_json(site.url(0), "etcd.example.org:2379")
     assert "variable ETCD_DAEMON_USER is no flag of etcd" in site.log(0)
-    assert (site.home / "default.etcd/vaultdb/identity.json").exists()
+    assert (site.home / "default.etcd/member/vaultdb/identity.json").exists()
 
 
 def test_a_file_replaces_all_flags_and_only_its_ports_are_open(site: Launcher) -> None:
@@ -83,14 +83,12 @@ def test_what_cannot_be_obeyed_is_refused_by_name(site: Launcher) -> None:
     assert servers.output(site.binary, "--version").startswith("etcd Version: 3.5.")
     assert "--initial-cluster-state" in servers.output(servers.VAULTDB, "etcd", "--help")
     for flags, reason in {
-        "--wal-dir=w": "--wal-dir is not supported",
         "--peer-auto-tls": "--peer-auto-tls is not supported",
-        "--client-crl-file=f": "--client-crl-file is not supported",
+        "--auth-token=other": '--auth-token: "other" is not simple or jwt',
         "--nmae=x": "--nmae: etcd has no such flag",
         "--name": "--name: it needs a value",
         "--force-new-cluster=maybe": "--force-new-cluster: it is not true or false",
-        "--max-txn-ops=1000": "--max-txn-ops: more than 128",
-        "--max-request-bytes=99999999": "--max-request-bytes",
+        "--tls-min-version=TLS1.3 --tls-max-version=TLS1.2": "leaves nothing of TLS1.2",
         "--election-timeout=100 --heartbeat-interval=100": "--election-timeout",
         "--listen-client-urls=unix://socket:1": "--listen-client-urls",
         f"--listen-client-urls=https://{host(0)}:{CLIENT}": "--cert-file: a URL with https needs it",
@@ -124,10 +122,7 @@ def test_passwords_work_without_tls_on_every_node_until_they_are_disabled(site: 
     site.start_all([0, 1, 2], site.cluster(0, 1, 2))
     lease = site.ctl(0, "lease grant 600").split()[1]
     assert "root user does not exist" in site.error(0, "auth enable")
-    for line in ["user add root:secret", "user add ada:horse", "role add app", "role grant-permission app readwrite app/ --prefix"]:
-        site.ctl(0, line)
-    site.ctl(0, "user grant-role ada app")
-    site.ctl(0, "auth enable")
+    site.enable_auth()
     for node in (2, 1, 0):
         assert "user name is empty" in site.error(node, "get app/a --consistency=s")
     session = servers.ask(f"{site.url(0)}/v3/auth/authenticate", {"name": "ada", "password": "horse"})["token"]

@@ -2,10 +2,7 @@
 
 import shutil
 
-import servers
-from launcher import ETCD, ETCDUTL, PEER, Launcher
-
-EXISTING = "--initial-cluster-state=existing"
+from launcher import ETCD, EXISTING, PEER, Launcher
 
 
 def add(site: Launcher, number: int, flags: str = "") -> int:
@@ -17,8 +14,8 @@ def keys(site: Launcher, number: int, flags: str = "") -> tuple[int, object]:
     return answer["header"]["revision"], answer["kvs"]
 
 
-def files(site: Launcher, number: int) -> dict[str, bytes]:
-    return {str(path): path.read_bytes() for path in (site.home / f"m{number}/member").rglob("*") if path.is_file()}
+def files(site: Launcher, folder: str) -> dict[str, bytes]:
+    return {path.name: path.read_bytes() for path in (site.home / folder).rglob("*") if path.is_file()}
 
 
 def test_members_are_added_promoted_and_removed_as_kubeadm_does(site: Launcher) -> None:
@@ -90,7 +87,7 @@ def test_a_corrupt_member_is_rebuilt_over_the_peer_port(site: Launcher) -> None:
     site.ctl(0, "put k 1")
     old_id = site.members(0)[site.url(2, PEER)]["ID"]
     site.stop(2)
-    shutil.rmtree(site.home / "m2/vaultdb/wal")
+    shutil.rmtree(site.home / "m2/member/vaultdb/wal")
     site.start_all([2], site.cluster(0, 1, 2))
     assert site.json(2, "get k")["header"]["member_id"] > old_id
     assert site.ctl(2, "get k") == "k\n1\n"
@@ -109,21 +106,20 @@ def test_a_cluster_of_etcd_is_replaced_with_its_newest_state_and_comes_back(site
     expected = keys(site, 1)
     assert keys(site, 2) == expected
     site.stop(1, 2)
-    before = [files(site, number) for number in range(3)]
+    before = [files(site, f"m{number}/member/snap") | files(site, f"m{number}/member/wal") for number in range(3)]
     site.start_all([1, 2])
     site.wait_ready(0)
     site.wait_for_voters(0, 1, 2)
     assert [keys(site, number) for number in range(3)] == [expected] * 3
-    assert "who is not a user" in site.error(0, "get k1", "ada")
+    assert "permission denied" in site.error(0, "get k1", "ada")
     assert {url: member["name"] for url, member in site.members(0).items()} == {site.url(n, PEER): f"m{n}" for n in range(3)}
 
     site.ctl(0, "put k3 4")
     expected = keys(site, 0)
     site.ctl(0, "snapshot save back.db")
     site.stop(0, 1, 2)
-    assert [files(site, number) for number in range(3)] == before
-    member = ["--name=m3", site.cluster(3), f"--initial-advertise-peer-urls={site.url(3, PEER)}"]
-    servers.output(ETCDUTL, "snapshot", "restore", "back.db", "--data-dir=m3", *member, cwd=site.home)
+    assert [files(site, f"m{number}/member/former-etcd") for number in range(3)] == before
+    site.restore(3, "back.db", site.cluster(3))
     site.start_all([3], binary=ETCD)
     assert keys(site, 3) == expected
     assert "permission denied" in site.error(3, "get k1", "ada")
@@ -137,28 +133,3 @@ def test_a_node_does_not_join_etcd(site: Launcher) -> None:
     site.start_all([2], site.cluster(2))
     site.start(3, site.cluster(2, 3), EXISTING, binary=ETCD)
     site.wait_for_line(2, "etcd and VaultDB cannot be members of one cluster")
-
-
-def test_outdated_data_in_the_directory_are_never_served(site: Launcher) -> None:
-    site.start_all([0], site.cluster(0))
-    site.ctl(0, "put k 1")
-    site.ctl(0, "snapshot save saved.db")
-    site.ctl(0, "put k 2")
-    site.stop(0)
-    native = servers.run(servers.VAULTDB, "-id", "n", "m0", cwd=site.home)
-    assert native.returncode == 2 and "vaultdb etcd" in native.stderr
-
-    member = ["--name=m0", site.cluster(0), f"--initial-advertise-peer-urls={site.url(0, PEER)}"]
-    servers.output(ETCDUTL, "snapshot", "restore", "saved.db", "--data-dir=restored", *member, cwd=site.home)
-    (site.home / "restored/member").rename(site.home / "m0/member")
-    assert "remove vaultdb/ to start from them" in site.refusal(0)
-    shutil.rmtree(site.home / "m0/vaultdb")
-    site.start_all([0])
-    assert site.ctl(0, "get k") == "k\n1\n"
-    site.ctl(0, "put k 3")
-    site.stop(0)
-    site.start_all([0])
-    assert site.ctl(0, "get k") == "k\n3\n"
-    site.stop(0)
-    shutil.rmtree(site.home / "m0/vaultdb")
-    assert "lack all that VaultDB has written here" in site.refusal(0)

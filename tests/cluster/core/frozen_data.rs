@@ -167,6 +167,7 @@ fn check_writes_and_restart(cluster: &mut Cluster, frozen: &Frozen) {
     check_replicas(cluster, frozen, "~before");
     let running = cluster.running();
     cluster.kill9_all(&running);
+    succeeds(vaultdb().arg("check").arg(&cluster.nodes[0].data));
     start(cluster, &running);
     wait_upgraded(cluster);
     check_everything(cluster, frozen);

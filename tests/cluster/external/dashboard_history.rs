@@ -21,7 +21,7 @@ fn usage_leads_to_a_key_whose_version_is_restored() {
     deleted_key_is_restored_from_an_older_page(&mut browser, &cluster);
 }
 
-fn looks(browser: &mut Browser, what: &str) {
+pub fn looks(browser: &mut Browser, what: &str) {
     for (scheme, width) in [("dark", 320), ("light", 1280)] {
         browser.scheme(scheme);
         browser.size(width, 800);
@@ -41,8 +41,12 @@ fn usage_is_a_picture_to_click_into(browser: &mut Browser, cluster: &Cluster) {
     for _ in 0..30 {
         put(cluster, "hot/counter", &[b'x'; 3000]);
     }
+    browser.wait_text("#caller-rows", "127.");
+    let quota = Request::put("/v1/quotas?prefix=%3Cb%3E", br#"{"keys_max":0}"#);
+    assert_eq!(cluster.ask(0, &quota).status, 200);
     browser.activate("#usage-tab");
     wait_tiles(browser, "big/,hot/,All others");
+    browser.wait_text("#quota-rows", "<b>0 B0 of 0, full");
     browser.wait_text("#usage-total", "in 4 keys · 33 writes");
     browser.wait_text("#usage-rows", "tiny");
     let areas = browser.eval(&format!("{TILES}.map((tile) => tile.offsetWidth * tile.offsetHeight)"));

@@ -209,7 +209,7 @@ fn large_folders_are_skipped_and_paged() {
     browser.activate("#keys-tab");
     wait_rows(&mut browser, &["big", "big/", "big0"]);
     let listings: HashSet<_> = browser.requested.iter().filter(|url| url.contains("/v1/kv")).collect();
-    assert_eq!(listings.len(), 2);
+    assert_eq!(listings.len(), 1);
     search(&mut browser, "big/");
     browser.activate("#tree .more");
     let names: Vec<String> = (0..200).map(|i| format!("{i:05}")).collect();

@@ -3,6 +3,7 @@
 mod archive_faults;
 mod client_libraries;
 pub mod dashboard;
+mod dashboard_folders;
 mod dashboard_history;
 mod dashboard_keys;
 mod dashboard_leases;

@@ -76,6 +76,8 @@ fn a_live_node_tells_all_that_it_promises() {
     let cluster = Cluster::start(3);
     let leader = cluster.leader();
     cluster.must_put(leader, "a", "1");
+    let quota = Request::put("/v1/quotas?prefix=a", br#"{"bytes_max":9,"keys_max":9}"#);
+    assert_eq!(cluster.ask(leader, &quota).status, 200);
     cluster.must_get(leader, "a");
     let families = eventually("the leader tells its peers' lag", LIMIT, || {
         let families = live(&cluster, leader);
@@ -98,9 +100,9 @@ fn a_live_node_tells_all_that_it_promises() {
         assert_eq!(family.kind == "counter", is_counter, "{name} is a {}", family.kind);
         assert_eq!(documented.get(name), Some(&family.kind), "docs/metrics.md has another {name}, or none");
     }
-    // The first scrub begins a minute after the start, and this node has no certificate, source or archive.
+    // The first scrub begins a minute after the start, and this node has no repair, certificate, source or archive.
     let is_absent = |name: &str| {
-        ["_last_scrub_", "_certificate_", "_follow_lag_", "_copied_keys", "_source_keys", "_backup_"]
+        ["_integrity_last_", "_certificate_", "_follow_lag_", "_copied_keys", "_source_keys", "_backup_"]
             .iter()
             .any(|part| name.contains(part))
     };

@@ -5,6 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use crate::faults::corruption::rebuild::wait_repaired;
 use crate::support::page::{can_walk, page, section, walk};
 use crate::support::{eventually, vaultdb, Cluster, Load, LoadPlan, Plan, Request};
 use serde_json::json;
@@ -139,7 +140,7 @@ fn start_without_a_majority(cluster: &mut Cluster, which: &[usize]) {
     }
 }
 
-/// With three of five nodes corrupt, restarts move nothing, and the node that becomes the new cluster keeps
+/// With three of five identities corrupt, restarts move nothing, and the node that becomes the new cluster keeps
 /// everything it had applied.
 #[test]
 fn corrupt_majority_and_one_that_is_whole() {
@@ -151,7 +152,7 @@ fn corrupt_majority_and_one_that_is_whole() {
     let load = Load::start(&cluster.ports(), &LoadPlan::new("amid", 4));
     load.wait_acked(100, READY_LIMIT);
     let corrupt = [0, 1, 2];
-    damage(&mut cluster, &[(0, "wal"), (1, "rocksdb"), (2, "identity")]);
+    damage(&mut cluster, &[(0, "identity"), (1, "identity"), (2, "identity")]);
     println!("{}", load.stop().summary());
     let found: Vec<_> = corrupt.iter().map(|node| data(&cluster.nodes[*node].data)).collect();
     start_without_a_majority(&mut cluster, &corrupt);
@@ -162,7 +163,7 @@ fn corrupt_majority_and_one_that_is_whole() {
     recover.args(["recover", "--force-new-cluster", "--yes", "-id", "node1"]);
     let refused = recover.arg(&cluster.nodes[1].data).output().unwrap();
     let told = String::from_utf8_lossy(&refused.stderr);
-    assert!(refused.status.code() == Some(1) && told.contains("remove quarantine.json"), "{told}");
+    assert!(refused.status.code() == Some(70) && told.contains("is corrupt"), "{told}");
 
     let (old_id, (_, held)) = (cluster.status(3).cluster_id(), cluster.list(3, "stale"));
     [3, 4].iter().for_each(|left| assert_eq!(cluster.terminate(*left).code, Some(0)));
@@ -185,7 +186,7 @@ fn corrupt_majority_and_one_that_is_whole() {
     println!("{} keys", held.len());
 }
 
-/// Two of three nodes have a damaged snapshot: one uses the rest of its data, and the cluster rebuilds the other.
+/// Two of three nodes have a damaged snapshot: both build it again while they run.
 #[test]
 fn corrupt_majority_of_snapshots() {
     let Some(mut cluster) = with_user1_in(&plan_of_damage(3, SNAPSHOT_LOGS)) else { return };
@@ -201,15 +202,15 @@ fn corrupt_majority_of_snapshots() {
             (last < snapshot + SNAPSHOT_LOGS).then_some(()).ok_or(format!("{snapshot} of {last}"))
         });
     }
-    let ids = [0, 1, 2].map(|node| cluster.status(node).id());
-    damage(&mut cluster, &[(0, "snapshot"), (1, "snapshot")]);
-    start_without_a_majority(&mut cluster, &[0, 1]);
-    assert_eq!(cluster.terminate(2).code, Some(0));
-    walk(&mut cluster, &section("docs/recovery.md", "Only a snapshot is damaged"));
-    cluster.wait_formed();
-    cluster.wait_converged();
+    let processes = [0, 1].map(|node| cluster.nodes[node].pid());
+    for node in [0, 1] {
+        cluster.inject(node, &json!({"kind":"flip_bits","file":"snapshot"}));
+    }
+    for node in [0, 1] {
+        assert!(wait_repaired(&mut cluster, node).contains("the snapshot of this node was repaired"));
+        assert_eq!(cluster.nodes[node].pid(), processes[node]);
+    }
     settled.verify(&cluster.ports());
-    settled.verify_same(&cluster.ports());
-    let now = [0, 1, 2].map(|node| cluster.status(node).id());
-    assert!(now[0] == ids[0] && now[1] != ids[1] && now[2] == ids[2], "{ids:?} became {now:?}");
+    cluster.terminate(0);
+    walk(&mut cluster, &section("docs/recovery.md", "Check a stopped node"));
 }

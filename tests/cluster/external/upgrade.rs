@@ -6,9 +6,10 @@ use std::process::Command;
 use std::time::Duration;
 
 use serde_json::Value;
-use vaultdb_kv::Versions;
+use vaultdb_kv::{version, Versions};
 
 use crate::core::backup::restore;
+use crate::faults::corruption::rebuild::{supervise, wait_repaired};
 use crate::support::cluster::FORM_LIMIT;
 use crate::support::commands::succeeds;
 use crate::support::{eventually, skip, Cluster, Load, LoadPlan, Plan, Request};
@@ -106,6 +107,21 @@ fn rebuild(cluster: &mut Cluster, node: usize, leader: usize) {
     archive_by(cluster, node);
 }
 
+/// The node loses its state. Only a member that has the new release can give it another one; otherwise it is rebuilt.
+fn damage(cluster: &mut Cluster, node: usize, has_donor: bool) {
+    let id = cluster.status(node).id().unwrap();
+    cluster.kill9(node);
+    for part in ["rocksdb", "snapshots"] {
+        std::fs::remove_dir_all(cluster.nodes[node].data.join(part)).unwrap();
+    }
+    if has_donor {
+        wait_repaired(cluster, node);
+    } else {
+        supervise(cluster, node, id, "among nodes of the old release");
+    }
+    cluster.wait_formed();
+}
+
 /// Leaves node2 stopped.
 fn old_release_is_refused(cluster: &mut Cluster, old: &Release, version: u64) {
     cluster.kill9(2);
@@ -131,9 +147,11 @@ fn upgrade_loses_nothing(old: &Release, new: &Release, newest: u32) {
     // Each release installs a snapshot of the other. Meanwhile, node2 keeps the version from rising.
     rebuild(&mut cluster, 1, 0);
     rebuild(&mut cluster, 0, 1);
+    damage(&mut cluster, 0, before >= u64::from(version::SNAPSHOT_FETCH) || old.binary == new.binary);
     for (node, release) in [(1, new), (1, old), (2, new)] {
         exchange(&mut cluster, node, release, &load);
     }
+    damage(&mut cluster, 2, true);
     assert_eq!(wait_version(&cluster, before), before, "node1 still has the old release");
     assert_one_whole_line(old, archive.path());
     exchange(&mut cluster, 1, new, &load);

@@ -104,9 +104,12 @@ fn a_wiped_node_founds_no_second_cluster() {
     let id = check(&mut cluster);
     cluster.kill9_all(&[0, 1, 2, 3, 4]);
     cluster.wipe(0);
+    let logged_before = cluster.nodes[0].log_text().len();
     cluster.start_node(0, None);
     eventually("the wiped node waits for the others", FORM_LIMIT, || {
-        match cluster.nodes[0].log_text().contains("waiting to form a cluster: found 1 of 5 nodes") {
+        match cluster.nodes[0].log_text()[logged_before..]
+            .contains("waiting to form a cluster: found 1 of 5 nodes")
+        {
             true => Ok(()),
             false => Err("it does not say so".into()),
         }

@@ -57,3 +57,35 @@ fn a_leader_with_a_stalled_disk_steps_aside() {
     cluster.kill9(victim);
     load.stop().verify(&cluster.running_ports());
 }
+
+/// No heartbeat need have reached the successor since its start.
+#[test]
+fn a_follower_takes_over_right_after_its_restart() {
+    let mut plan = Plan::without_elections(3);
+    plan.env.push(("VAULTDB_HEARTBEAT_INTERVAL_MS", "1s".to_owned()));
+    let mut cluster = Cluster::start_plan(&plan);
+    let successor = (cluster.leader() + 1) % 3;
+    cluster.wait_converged();
+    cluster.kill9(successor);
+    cluster.restart(successor);
+    cluster.wait_formed();
+    move_leader(&cluster, successor);
+}
+
+#[test]
+fn a_leader_that_loses_large_messages_steps_aside() {
+    let env = vec![
+        ("VAULTDB_ELECTION_TIMEOUT_MS_MIN", "1s".to_owned()),
+        ("VAULTDB_ELECTION_TIMEOUT_MS_MAX", "1600ms".to_owned()),
+    ];
+    let flags = vec!["--enable-fault-injection".to_owned()];
+    let cluster = Cluster::start_plan(&Plan { env, flags, ..Plan::nodes(3) });
+    let (leader, large) = (cluster.leader(), "v".repeat(4096));
+    cluster.inject(leader, &serde_json::json!({"kind":"large_message_drop","duration":"5m"}));
+    assert_ne!(cluster.put(leader, "stuck", &large, "timeout=100ms").status, 200);
+    eventually("the leader says why it has resigned", MOVE_LIMIT, || {
+        let (_, reason) = cluster.status(leader).component("cluster");
+        reason.contains("its large messages do not reach a majority").then_some(()).ok_or(reason)
+    });
+    cluster.must_put(cluster.wait_for_leader_other_than(leader), "after", &large);
+}

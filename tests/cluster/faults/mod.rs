@@ -3,7 +3,7 @@
 mod bootstrap_expect;
 mod conditions;
 mod connection_limit;
-mod corruption;
+pub mod corruption;
 mod cut_off;
 mod early_ack;
 mod failpoints;

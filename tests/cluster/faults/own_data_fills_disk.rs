@@ -127,13 +127,13 @@ fn a_node_without_a_free_byte_starts_reads_deletes_and_recovers() {
     let ballast = nodes.cluster.nodes[0].data.join("ballast");
     let before = ballast.metadata().unwrap().len();
     eventually("the ballast is released", LIMIT, || {
-        if ballast.metadata().unwrap().len() < before {
+        // The node also purges its log, which may free enough for values again.
+        if ballast.metadata().unwrap().len() < before && !nodes.put("refused", 0) {
             return Ok(());
         }
         nodes.disks[0].leave(0);
-        Err("it is whole".into())
+        Err("it is whole, or the node has found other space".into())
     });
-    assert!(!nodes.put("refused", 0));
     nodes.assert_running();
     nodes.cluster.kill9(0);
     nodes.disks[0].leave(0);
@@ -228,10 +228,11 @@ fn a_delete_whose_events_do_not_fit_is_refused_and_its_parts_are_not() {
     });
     let response = nodes.cluster.ask(0, &Request::delete("/v1/kv?prefix=long/"));
     assert_eq!((response.status, response.applied().as_str()), (507, "no"), "{}", response.text());
-    // A compaction that began before the disk was filled may hold the rest of the space until it ends or fails.
+    // A compaction that began before the disk was filled may hold the rest of the space until it ends or fails. If a flush
+    // fails meanwhile, RocksDB tries again only after five seconds, which is the timeout of a request.
     eventually("a tenth is deleted", LIMIT, || {
         let response = nodes.cluster.ask(0, &Request::delete("/v1/kv?prefix=long/0/"));
-        assert!(matches!(response.status, 200 | 507), "{}", response.text());
+        assert!(matches!(response.status, 200 | 504 | 507), "{}", response.text());
         (response.status == 200).then_some(()).ok_or_else(|| response.text())
     });
     nodes.assert_running();
@@ -262,7 +263,7 @@ fn a_snapshot_arrives_although_the_old_data_takes_most_of_the_disk() {
 }
 
 #[test]
-fn a_follower_that_dies_after_it_has_removed_its_data_is_rebuilt() {
+fn a_follower_that_dies_after_it_has_removed_its_data_is_repaired() {
     let _turn = Turn::alone();
     let Some((mut nodes, id)) = with_outdated_follower() else { return };
     nodes.cluster.nodes[2].env.push(("VAULT_FAILPOINT", "snapshot-received:1".into()));
@@ -273,7 +274,7 @@ fn a_follower_that_dies_after_it_has_removed_its_data_is_rebuilt() {
     nodes.cluster.restart(2);
     nodes.check(2, 0, 1);
     nodes.check(2, 400, 0);
-    assert_ne!(nodes.cluster.status(2).id(), id);
+    assert_eq!(nodes.cluster.status(2).id(), id);
     nodes.assert_running();
 }
 

@@ -165,7 +165,7 @@ fn killed_commands_are_given_again() {
         cluster.restart(1);
         let stopped = cluster.nodes[1].reap(LOAD_LIMIT);
         assert_eq!(stopped.code, Some(1), "{}", cluster.nodes[1].log_tail());
-        assert!(cluster.nodes[1].log_text().contains("vaultdb recover again"), "{place}");
+        assert!(cluster.nodes[1].log_text().contains("To finish it, run `vaultdb recover"), "{place}");
 
         let began_ms = unix_ms();
         let told = expect(&mut recover(&cluster, 1, &["--yes"]), 0, &["interrupted recovery"]);

@@ -7,7 +7,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use crate::support::node::Node;
-use crate::support::{eventually, Cluster, Plan};
+use crate::support::{eventually, ports, Cluster, Plan, Request};
 
 const START_LIMIT: Duration = Duration::from_secs(20);
 /// Time limit for a node to refuse to start.
@@ -183,12 +183,39 @@ fn other_name_is_refused() {
 #[test]
 fn unfinished_join_founds_nothing() {
     let mut cluster = Cluster::prepare(&Plan::nodes(1));
-    let nowhere = format!(":{}", crate::support::ports::free());
+    let nowhere = format!(":{}", ports::free());
     cluster.start_node(0, Some(&nowhere));
     // The node answers requests before it has written anything.
     eventually("the node saves its identity", START_LIMIT, || {
         fs::metadata(cluster.nodes[0].data.join("identity.json")).map_err(|error| error.to_string())
     });
     cluster.kill9(0);
-    expect_refusal(&mut cluster, "an unfinished join", FAILED, "has not joined yet: start it with -join");
+    cluster.restart(0);
+    eventually("the node says what it waits for", START_LIMIT, || {
+        let said = cluster.send(0, &Request::get("/readyz")).map_err(|failure| failure.to_string())?.text();
+        said.contains("start this node with -join").then_some(()).ok_or(said)
+    });
+    assert_eq!(cluster.status(0).cluster_id(), None);
+}
+
+#[test]
+fn a_copy_of_a_directory_exits_while_the_original_runs() {
+    let mut cluster = Cluster::start(3);
+    cluster.terminate(2);
+    let home = cluster.dir().join("copy");
+    let mut clone = Node::new("node2", &home, ports::free(), ports::free());
+    copy(&cluster.nodes[2].data, &clone.data);
+    cluster.restart(2);
+    cluster.wait_formed();
+    clone.start(None);
+    assert_eq!(clone.reap(START_LIMIT).code, Some(FAILED));
+    assert!(clone.log_text().contains("this data directory is a copy"), "{}", clone.log_tail());
+    cluster.must_put(2, "k", "v");
+    assert!(cluster.nodes.iter().all(|node| !node.log_text().contains("moves from")));
+
+    // A supervisor starts it again, perhaps while the original is out of reach.
+    cluster.kill9(2);
+    clone.start(None);
+    assert_eq!(clone.reap(START_LIMIT).code, Some(FAILED));
+    assert!(clone.log_text().contains("has an outdated copy"), "{}", clone.log_tail());
 }

@@ -1,4 +1,5 @@
-//! A first node that lost its disk and is started without `-join` founds a second cluster. Everybody is told, and no client uses it.
+//! A first node that lost its disk and is started without `-join` returns to its cluster. If it has founded a second one and
+//! taken a write there, everybody is told, and no client uses it.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
@@ -93,10 +94,56 @@ fn lose_first_disk(cluster: &mut Cluster) {
     cluster.wait_for_leader_other_than(0);
 }
 
+/// The others are down meanwhile, so nobody calls the first node.
+fn found_second_cluster(cluster: &mut Cluster) {
+    cluster.kill9_all(&[0, 1, 2]);
+    cluster.wipe(0);
+    cluster.restart(0);
+    wait_for_probe(cluster.port(0), "/readyz", 200);
+}
+
+fn wait_until_back(cluster: &mut Cluster) {
+    assert_eq!(wait_for_probe(cluster.port(0), "/v1/kv/whose", 200), "first");
+    cluster.wait_formed();
+}
+
 fn wait_until_second(cluster: &Cluster) -> String {
     let reason = cluster.nodes[0].wait_component("identity", "failed");
     assert!(wait_for_probe(cluster.port(0), "/readyz", 503).contains("second cluster"));
     reason
+}
+
+#[test]
+fn the_first_node_returns_with_its_usual_command_even_after_it_has_founded_a_cluster() {
+    for secure in [false, true] {
+        let mut cluster = Cluster::start_plan(&Plan { secure, ..Plan::nodes(3) });
+        cluster.must_put(0, "whose", "first");
+        lose_first_disk(&mut cluster);
+        cluster.nodes[0].env.push(("VAULTDB_FOUNDING_WAIT_MS", "10m".into()));
+        cluster.restart(0);
+        wait_until_back(&mut cluster);
+
+        cluster.nodes[0].env.pop();
+        found_second_cluster(&mut cluster);
+        [1, 2].into_iter().for_each(|node| cluster.restart(node));
+        wait_until_back(&mut cluster);
+    }
+}
+
+#[test]
+fn a_founder_that_a_cluster_without_a_leader_calls_admits_nobody() {
+    let mut cluster = Cluster::start(3);
+    found_second_cluster(&mut cluster);
+    cluster.restart(1);
+    wait_until_second(&cluster);
+    let join = cluster.ask(0, &Request::post("/join", r#"{"id": "other", "addr": "localhost:1"}"#));
+    assert!(join.status == 409 && join.text().contains("admits nobody"), "{}", join.text());
+    cluster.wipe(2);
+    cluster.start_node(2, Some(&cluster.join_flag(0)));
+    eventually("the empty node says why it waits", LIMIT, || {
+        let said = wait_for_probe(cluster.port(2), "/readyz", 503);
+        said.contains("admits nobody").then_some(()).ok_or(said)
+    });
 }
 
 #[test]
@@ -106,8 +153,10 @@ fn a_second_cluster_is_reported_until_its_node_joins_again() {
     }
     let mut cluster = Cluster::start_plan(&Plan { etcd: true, ..Plan::nodes(3) });
     cluster.must_put(0, "whose", "first");
-    lose_first_disk(&mut cluster);
-    cluster.restart(0);
+    found_second_cluster(&mut cluster);
+    cluster.must_put(0, "whose", "second");
+    [1, 2].into_iter().for_each(|node| cluster.restart(node));
+    wait_for_probe(cluster.port(0), "/v1/kv/whose", 421);
     let reason = wait_until_second(&cluster);
     assert!(
         reason.contains(&cluster.status(1).cluster_id().unwrap()) && reason.contains("-join"),
@@ -123,18 +172,27 @@ fn a_second_cluster_is_reported_until_its_node_joins_again() {
     let view = cluster.ask(1, &Request::get("/v1/cluster")).json();
     assert_eq!((&view["nodes"][0]["name"], &view["nodes"][0]["reachable"]), (&"node0".into(), &false.into()));
 
-    // Neither data nor a restart makes it forget.
-    cluster.must_put(0, "whose", "second");
-    cluster.terminate(0);
+    // It remembers without further calls.
+    cluster.kill9_all(&[0, 1, 2]);
     cluster.restart(0);
     wait_until_second(&cluster);
+    assert_eq!(
+        [cluster.get(0, "whose", "consistency=stale"), cluster.put(0, "k", "v", "")]
+            .map(|answer| answer.status),
+        [421; 2]
+    );
+    let range =
+        http::send(cluster.etcd_port(0), &Request::post("/v3/kv/range", r#"{"key": "aw=="}"#)).unwrap();
+    assert!(range.status == 503 && range.text().contains("second cluster"), "{}", range.text());
+    [1, 2].into_iter().for_each(|node| cluster.restart(node));
 
     Readers::new(&cluster).wait_for("first");
     assert_eq!(succeeds(&mut client(&cluster, &["get", "whose"])).trim_ascii(), b"first");
     let saved = succeeds(client(&cluster, &["backup", "save"]).arg(cluster.dir().join("backup")));
     assert!(String::from_utf8_lossy(&saved).contains("node: node1"));
-    let only_second = ["get", "whose", "--endpoints", &cluster.join_flag(0)];
-    assert_eq!(succeeds(&mut client(&cluster, &only_second)).trim_ascii(), b"second");
+    let only_second = ["backup", "save", "--from", &cluster.join_flag(0)];
+    let saved = succeeds(client(&cluster, &only_second).arg(cluster.dir().join("second")));
+    assert!(String::from_utf8_lossy(&saved).contains("node: node0"));
 
     if let Some(mut browser) = browser::start("the dashboards of two clusters", &[]) {
         for (node, verdict) in [(0, "node0 has founded a second cluster"), (1, "node0 is in another cluster")]
@@ -156,9 +214,11 @@ fn a_second_cluster_is_noticed_with_the_same_secret_and_with_another() {
     let mut cluster = Cluster::start_plan(&Plan { secure: true, ..Plan::nodes(3) });
     cluster.must_put(0, "whose", "first");
     let token = succeeds(&mut client(&cluster, &["token", "create", "app", "--read", ""]));
-    lose_first_disk(&mut cluster);
-    cluster.restart(0);
-    wait_until_second(&cluster);
+    found_second_cluster(&mut cluster);
+    // A token is a write, too.
+    succeeds(&mut client(&cluster, &["token", "create", "second", "--read", ""]));
+    [1, 2].into_iter().for_each(|node| cluster.restart(node));
+    wait_for_probe(cluster.port(0), "/v1/kv/whose", 421);
     // It does not know the token, which must not end the search.
     let mut get = client(&cluster, &["get", "whose"]);
     assert_eq!(succeeds(get.env("VAULTDB_TOKEN", String::from_utf8(token).unwrap())).trim_ascii(), b"first");
@@ -178,7 +238,7 @@ fn a_second_cluster_is_noticed_with_the_same_secret_and_with_another() {
 
 /// The old cluster is silent while the new one is put to use. Clients that knew the old one stay with it.
 #[test]
-fn callers_do_not_make_a_cluster_in_use_unready_and_clients_do_not_change_to_it() {
+fn only_a_leader_makes_a_cluster_in_use_withdraw_and_a_recovery_keeps_it() {
     if !can_run(&["python3"]) {
         return;
     }
@@ -186,21 +246,24 @@ fn callers_do_not_make_a_cluster_in_use_unready_and_clients_do_not_change_to_it(
     cluster.must_put(0, "whose", "first");
     let mut readers = Readers::new(&cluster);
     readers.wait_for("first");
-    lose_first_disk(&mut cluster);
-    cluster.kill9_all(&[1, 2]);
-    cluster.restart(0);
-    wait_for_probe(cluster.port(0), "/readyz", 200);
+    found_second_cluster(&mut cluster);
     cluster.must_put(0, "whose", "second");
     readers.wait_for("wrong_cluster");
 
     cluster.terminate(0);
     cluster.restart(1);
-    cluster.restart(2);
-    cluster.wait_for_leader_other_than(0);
     cluster.restart(0);
     assert!(cluster.nodes[0].wait_component("identity", "degraded").contains("keeps calling"));
     wait_for_probe(cluster.port(0), "/readyz", 200);
+    cluster.restart(2);
+    wait_for_probe(cluster.port(0), "/v1/kv/whose", 421);
     readers.wait_for("first");
+
+    cluster.terminate(0);
+    let recover = ["recover", "--force-new-cluster", "--yes", "-id", "node0"];
+    assert!(vaultdb().args(recover).arg(&cluster.nodes[0].data).output().unwrap().status.success());
+    cluster.restart(0);
+    assert_eq!(wait_for_probe(cluster.port(0), "/v1/kv/whose", 200), "second");
     cluster.kill9_all(&[1, 2]);
     cluster.nodes[0].wait_component("identity", "healthy");
 }

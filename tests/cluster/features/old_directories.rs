@@ -81,7 +81,7 @@ fn an_old_directory_starts_after_a_rebuild() {
     let old_members = fs::read(cluster.nodes[1].data.join("members.json")).unwrap();
     let corrupt = |node: &Node| {
         fs::write(node.data.join("members.json"), &old_members).unwrap();
-        fs::write(node.data.join("rocksdb/CURRENT-GENERATION"), "damage").unwrap();
+        fs::write(node.data.join("identity.json"), "damage").unwrap();
     };
     let join = [0, 1, 2].map(|node| cluster.join_flag(node)).join(",");
     let names = [0, 1, 2].map(|node| cluster.nodes[node].name.clone());

@@ -125,6 +125,26 @@ fn a_restore_that_fails_or_is_killed_is_repeated_by_the_same_command() {
 }
 
 #[test]
+fn a_restore_takes_no_write_until_a_majority_has_it_and_is_repeated_if_its_only_copy_is_lost() {
+    let (mut cluster, _) = after_a_disaster(&[0]);
+    cluster.restart(0);
+    for i in [1, 2] {
+        cluster.nodes[i].env.push(("VAULT_FAILPOINT", "snapshot-piece-fetched:1".into()));
+        cluster.restart(i);
+        cluster.nodes[i].env.pop();
+    }
+    assert_eq!([1, 2].map(|i| cluster.nodes[i].reap(FORM_LIMIT).code), [None, None]);
+    wait_logged(&cluster, 0, "waiting for a leader");
+    for query in ["timeout=1s", "timeout=1s&ack=leader"] {
+        assert_eq!(cluster.put(0, "k", "early", query).status, 503, "{query}");
+    }
+    cluster.kill9(0);
+    cluster.wipe(0);
+    ALL.into_iter().for_each(|i| cluster.restart(i));
+    assert_one_cluster_with(&mut cluster, "saved");
+}
+
+#[test]
 fn a_node_that_cannot_ask_peers_refuses_the_flags() {
     let dir = tempfile::tempdir().unwrap();
     for (flags, named) in [

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use serde_json::{json, Value};
 
+use crate::core::backup::restore;
+use crate::support::commands::{client, fails, output_of};
 use crate::support::{eventually, Cluster, Links, Load, LoadPlan, Plan, Request, Response};
 
 const LIMIT: Duration = Duration::from_secs(30);
@@ -195,4 +197,21 @@ fn a_chain_of_standbys_works_but_a_loop_is_refused() {
     wait_revision(third, revision);
     wait_revision(third, first.must_put(0, "later", "1"));
     assert_eq!(events(third, 0, revision, revision + 1), events(first, 0, revision, revision + 1));
+}
+
+#[test]
+fn a_standby_and_a_restore_count_on_from_the_same_value() {
+    let (source, standby) = (first_cluster(), further_cluster(1));
+    output_of(&source, "incr n 40");
+    follow(&standby, 0, source.etcd_port(0));
+    assert_eq!([output_of(&source, "incr n"), output_of(&standby, "get n")], ["41"; 2]);
+
+    let mut restored = Cluster::prepare(&Plan::nodes(1));
+    let file = restored.dir().join("backup");
+    fails(client(&source, &["backup", "save"]).arg(&file), 0, &[]);
+    assert!(restore(&restored, 0, &file).status.success());
+    restored.start_node(0, None);
+    restored.wait_formed();
+    ok(&post(&standby, 0, "/v1/follow/promote", &json!({ "force": true })));
+    assert_eq!([&standby, &restored].map(|cluster| output_of(cluster, "incr n")), ["42"; 2]);
 }

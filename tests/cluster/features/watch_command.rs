@@ -1,15 +1,14 @@
 //! `vaultdb watch PREFIX -- COMMAND`.
 
 use std::fs;
-use std::io::{BufRead, BufReader, Lines};
-use std::process::{Child, ChildStdout, Command, Stdio};
+
+use std::process::Command;
 use std::time::Duration;
 
-use rustix::process::{kill_process, Pid, Signal};
 use serde_json::Value;
 use vaultdb_kv::limits::VALUE_BYTES_MAX_DEFAULT;
 
-use crate::support::commands::{client, fails, succeeds};
+use crate::support::commands::{client, fails, succeeds, Running};
 use crate::support::{eventually, Cluster};
 
 const LIMIT: Duration = Duration::from_secs(60);
@@ -22,44 +21,12 @@ fn watch(cluster: &Cluster, args: &[&str], script: &str) -> Command {
     command
 }
 
-struct Watcher {
-    process: Child,
-    lines: Lines<BufReader<ChildStdout>>,
-}
-
-impl Watcher {
-    fn start(mut command: Command) -> Self {
-        let mut process = command.stdout(Stdio::piped()).spawn().unwrap();
-        Self { lines: BufReader::new(process.stdout.take().unwrap()).lines(), process }
-    }
-
-    fn line(&mut self) -> String {
-        self.lines.next().unwrap().unwrap()
-    }
-
-    fn exit_code(&mut self) -> Option<i32> {
-        eventually("the watch exits", LIMIT, || self.process.try_wait().unwrap().ok_or("it runs".into()))
-            .code()
-    }
-
-    fn terminate(&mut self) -> Option<i32> {
-        kill_process(Pid::from_child(&self.process), Signal::TERM).unwrap();
-        self.exit_code()
-    }
-}
-
-impl Drop for Watcher {
-    fn drop(&mut self) {
-        let _ = self.process.kill().and_then(|()| self.process.wait());
-    }
-}
-
 #[test]
 fn changes_during_a_run_are_gathered_for_later_ones_even_if_it_fails() {
     let cluster = Cluster::start(1);
     let script =
         format!(r#"echo "$VAULT_EVENT $VAULT_KEY $VAULT_REVISION"; {UNTIL_GO}; cat >> events; exit 7"#);
-    let mut watcher = Watcher::start(watch(&cluster, &["app/", "--initial", "--count", "21"], &script));
+    let mut watcher = Running::start(watch(&cluster, &["app/", "--initial", "--count", "21"], &script));
     assert_eq!(watcher.line(), "start  1");
     for n in 0..20 {
         cluster.must_put(0, "app/a", &n.to_string());
@@ -67,7 +34,7 @@ fn changes_during_a_run_are_gathered_for_later_ones_even_if_it_fails() {
     cluster.delete(0, "app/a", "");
     fs::write(cluster.dir().join("go"), "").unwrap();
     assert_eq!(watcher.exit_code(), Some(7));
-    let runs: Vec<String> = watcher.lines.by_ref().map(Result::unwrap).collect();
+    let runs: Vec<String> = watcher.lines.iter().collect();
     assert!(runs.len() < 21 && runs.last().unwrap() == "delete app/a 22", "{runs:?}");
     let events = fs::read_to_string(cluster.dir().join("events")).unwrap();
     let revisions =
@@ -79,12 +46,12 @@ fn changes_during_a_run_are_gathered_for_later_ones_even_if_it_fails() {
 fn a_signal_reaches_the_command_and_ends_the_watch_but_not_what_earlier_runs_started() {
     let cluster = Cluster::start(1);
     let script = format!("trap 'echo stopped; exit' TERM; echo started; {UNTIL_GO}");
-    let mut busy = Watcher::start(watch(&cluster, &["app/", "--initial"], &script));
+    let mut busy = Running::start(watch(&cluster, &["app/", "--initial"], &script));
     assert_eq!(busy.line(), "started");
     assert_eq!((busy.terminate(), busy.line()), (Some(143), "stopped".into()));
 
     let script = format!("({UNTIL_GO}; echo survived) & echo $$");
-    let mut idle = Watcher::start(watch(&cluster, &["app/", "--initial"], &script));
+    let mut idle = Running::start(watch(&cluster, &["app/", "--initial"], &script));
     let shell = format!("/proc/{}", idle.line());
     eventually("the run has ended", LIMIT, || {
         (!fs::exists(&shell).unwrap()).then_some(()).ok_or(shell.clone())

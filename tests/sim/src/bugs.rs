@@ -39,6 +39,13 @@ const BUGS: &[(&str, &str, &str)] = &[
     ("tiebreaker-never-campaigns", "zones", "a tiebreaker does not lead even if no other voter can"),
     ("tiebreaker-keeps-leading", "zones", "a tiebreaker does not hand over"),
     ("lost-zone-removed", "zones", "the members of a lost zone are removed as dead"),
+    ("log-end-unchecked", "damage", "a log that has lost its end is used"),
+    ("mark-before-sync", "power", "the end mark runs ahead of the log"),
+    ("log-not-fitted", "damage", "a fetched state is used with the old term and log"),
+    ("forgetting-unnoticed", "gray", "a follower that was set back keeps its vote"),
+    ("stalled-leader-stays", "gray", "a leader whose large messages are lost stays"),
+    ("uncallable-leader-stays", "gray", "a leader that nobody can call stays"),
+    ("resignation-untested", "gray", "a leader blames its network for slow disks"),
 ];
 
 /// Plants every bug, or only one, and runs seeds until it is found.

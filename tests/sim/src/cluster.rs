@@ -1,6 +1,7 @@
 //! All nodes of a run.
 
 use std::cell::{Cell, RefCell};
+use std::future::Future;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -125,8 +126,8 @@ impl Cluster {
         self.nodes.borrow()[node].client()
     }
 
-    pub fn with(&self, node: usize, change: impl FnOnce(&mut Node)) {
-        change(&mut self.nodes.borrow_mut()[node]);
+    pub fn with<T>(&self, node: usize, change: impl FnOnce(&mut Node) -> T) -> T {
+        change(&mut self.nodes.borrow_mut()[node])
     }
 
     pub fn start(&self, node: usize) {
@@ -211,16 +212,13 @@ impl Cluster {
     /// A node loses its disk and joins again, if the cluster can currently do without it. `removed`: it is removed from the
     /// cluster first.
     pub async fn replace(&self, node: usize, removed: bool) {
-        if self.replacing.replace(true) {
-            return;
-        }
-        if self.count() > 2 && self.is_complete().await {
+        let replace = async {
             if removed {
                 let name = self.name(node);
                 let order = MemberOrder::Remove { name };
                 let others = (0..self.count()).filter(|other| *other != node);
                 let asked = others.filter_map(|other| self.client(other)).next();
-                let Some(client) = asked else { return self.replacing.set(false) };
+                let Some(client) = asked else { return };
                 let work = async move |node: Consensus| {
                     node.change_member(order, Instant::now() + REQUEST_MAX).await
                 };
@@ -232,9 +230,19 @@ impl Cluster {
                 self.with(node, |node| node.replace(node.member.clone()));
                 self.start(node);
             } else {
-                self.with(node, Node::lose_disk);
-                self.join(node).await;
+                self.rebuild(node).await;
             }
+        };
+        self.while_one_is_spare(replace).await;
+    }
+
+    /// Runs a fault that may cost one node its data, if all others have theirs. Returns once all are voters again.
+    pub async fn while_one_is_spare(&self, fault: impl Future<Output = ()>) {
+        if self.replacing.replace(true) {
+            return;
+        }
+        if self.count() > 2 && self.is_complete().await {
+            fault.await;
             while !self.is_complete().await {
                 sleep(RETRY).await;
             }
@@ -242,8 +250,9 @@ impl Cluster {
         self.replacing.set(false);
     }
 
-    /// Asks other nodes to add this node, which has an empty disk.
-    async fn join(&self, node: usize) {
+    /// Empties the disk of a stopped node, and asks other nodes to add it.
+    pub async fn rebuild(&self, node: usize) {
+        self.with(node, Node::lose_disk);
         self.instances.set(self.instances.get() + 1);
         let name = self.name(node);
         let instance = format!("{name}-{}", self.instances.get());

@@ -45,9 +45,17 @@ pub enum Kind {
     SlowApply,
     /// The wall clock of a node is wrong, by seconds or years, and is then set right.
     ClockJump,
+    /// The newest file of a log is shortened, zeroed or deleted, or the whole log is set back.
+    LogDamage,
+    /// A node is cut off, loses its state, and gets that of any other node.
+    StateLoss,
+    /// No large message leaves a node.
+    LargeLoss,
+    /// A node can call the others, but they cannot call it.
+    ClosedPort,
 }
 
-/// A fault of a whole site, with what must hold meanwhile.
+/// A fault of a whole site or of its only node, with what must hold meanwhile.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Trial {
@@ -61,6 +69,14 @@ pub enum Trial {
     SlowZone,
     /// The preferred zone loses its network whenever it leads. Leadership returns ever more rarely.
     Flicker,
+    /// The leader loses its large messages. Another node takes over, and stays the leader.
+    LargeLoss,
+    /// Nobody can call the leader, with the same result.
+    ClosedPort,
+    /// All disks are so slow that a commit takes seconds. No leader blames its network.
+    SlowEverywhere,
+    /// A follower returns with an older copy of its disk, and gives up its id.
+    SetBack,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -8,9 +8,11 @@ use tokio::time::sleep;
 use vaultdb_consensus::Consensus;
 
 use crate::cluster::Cluster;
+use crate::damage::{damage_log, replace_state};
 use crate::events::record;
 use crate::faults::{Fault, Kind, Target};
 use crate::machine;
+use crate::network::Impairment;
 
 /// For a clean shutdown.
 const STOP_MAX: Duration = Duration::from_secs(10);
@@ -68,6 +70,10 @@ pub async fn inject(cluster: &Cluster, mut fault: Fault) {
             sleep(lasts).await;
             cluster.network.lose_many(false);
         }
+        Kind::LogDamage => damage_log(cluster, node, lasts, &mut fault.random).await,
+        Kind::StateLoss => lose_state(cluster, node, &others, &mut fault).await,
+        Kind::LargeLoss => impair(cluster, node, Impairment::LosesLarge, lasts).await,
+        Kind::ClosedPort => impair(cluster, node, Impairment::ClosedPort, lasts).await,
         Kind::MoveLeader => move_leader(cluster, node, lasts).await,
     }
     record(&format!("fault {} is over", fault.number));
@@ -83,6 +89,18 @@ async fn restart(cluster: &Cluster, node: usize, pause: Duration) {
     cluster.kill(node, None);
     sleep(pause).await;
     cluster.start(node);
+}
+
+/// A leader collects entries meanwhile that the fetched state contradicts.
+async fn lose_state(cluster: &Cluster, node: usize, others: &[usize], fault: &mut Fault) {
+    block(cluster, blocked_directions(fault, node, others), Duration::from_millis(fault.lasts_ms)).await;
+    replace_state(cluster, node, *fault.random.pick(others), &mut fault.random).await;
+}
+
+async fn impair(cluster: &Cluster, node: usize, impairment: Impairment, lasts: Duration) {
+    cluster.network.impair(&cluster.addr(node), Some(impairment));
+    sleep(lasts).await;
+    cluster.network.impair(&cluster.addr(node), None);
 }
 
 async fn pause(cluster: &Cluster, node: usize, lasts: Duration) {

@@ -9,6 +9,7 @@ mod checked_log;
 mod clients;
 mod cluster;
 mod commits;
+mod damage;
 mod events;
 mod faults;
 mod history;

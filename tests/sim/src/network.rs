@@ -14,6 +14,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, sleep_until, Instant};
 use vaultdb_consensus::transport::{Accept, Connection, Dial};
+use vaultdb_kv::faults::PACKET_BYTES;
 
 use crate::random::Random;
 
@@ -30,7 +31,16 @@ const HEAVY_LOSS_ONE_IN: u64 = 10;
 /// (from, to) by address.
 type Direction = (String, String);
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Impairment {
+    /// What the address sends gets stuck at the first chunk that needs a full packet.
+    LosesLarge,
+    /// Nothing passes on the connections that others open to the address.
+    ClosedPort,
+}
+
 struct State {
+    impaired: BTreeMap<String, Impairment>,
     random: Random,
     listeners: BTreeMap<String, mpsc::UnboundedSender<DuplexStream>>,
     blocked: BTreeSet<Direction>,
@@ -57,6 +67,7 @@ impl Network {
     pub fn new(random: Random, delay_us: (u64, u64), lose_one_in: u64) -> Arc<Self> {
         let state = State {
             random,
+            impaired: BTreeMap::new(),
             listeners: BTreeMap::new(),
             blocked: BTreeSet::new(),
             crashes: BTreeMap::new(),
@@ -76,6 +87,14 @@ impl Network {
 
     pub fn unblock(&self, from: &str, to: &str) {
         self.state.lock().blocked.remove(&(from.to_owned(), to.to_owned()));
+        self.changed.send_replace(());
+    }
+
+    pub fn impair(&self, addr: &str, impairment: Option<Impairment>) {
+        match impairment {
+            Some(impairment) => self.state.lock().impaired.insert(addr.to_owned(), impairment),
+            None => self.state.lock().impaired.remove(addr),
+        };
         self.changed.send_replace(());
     }
 
@@ -125,10 +144,15 @@ impl Network {
         Duration::from_micros(us) + Duration::from_nanos(slowest.unwrap_or(&0) * bytes as u64)
     }
 
-    /// Waits until the direction is not blocked.
-    async fn unblocked(&self, direction: &Direction) {
+    /// Waits until this many bytes pass in the direction, on a connection that was opened to `called`.
+    async fn unblocked(&self, direction: &Direction, called: &str, bytes: usize) {
         let mut changed = self.changed.subscribe();
-        while self.state.lock().blocked.contains(direction) {
+        let is_blocked = |State { blocked, impaired, .. }: &State| {
+            blocked.contains(direction)
+                || impaired.get(called) == Some(&Impairment::ClosedPort)
+                || (bytes > PACKET_BYTES && impaired.get(&direction.0) == Some(&Impairment::LosesLarge))
+        };
+        while is_blocked(&self.state.lock()) {
             drop(changed.changed().await);
             let noticed = self.state.lock().random.below(RETRANSMIT_US);
             sleep(Duration::from_micros(noticed)).await;
@@ -139,6 +163,7 @@ impl Network {
     async fn transport(
         self: Arc<Self>,
         direction: Direction,
+        called: String,
         mut from: ReadHalf<DuplexStream>,
         mut to: WriteHalf<DuplexStream>,
     ) {
@@ -159,7 +184,7 @@ impl Network {
         let give = async {
             while let Some((due, chunk)) = queue.recv().await {
                 sleep_until(due).await;
-                self.unblocked(&direction).await;
+                self.unblocked(&direction, &called, chunk.len()).await;
                 if to.write_all(&chunk).await.is_err() {
                     break;
                 }
@@ -190,8 +215,8 @@ impl Dial for Dialler {
             let network = &self.network;
             let (there, back) = ((self.from.clone(), addr.to_owned()), (addr.to_owned(), self.from.clone()));
             // The caller has its own timeout.
-            network.unblocked(&there).await;
-            network.unblocked(&back).await;
+            network.unblocked(&there, addr, 0).await;
+            network.unblocked(&back, addr, 0).await;
             sleep(network.delay(&there, 0)).await;
             let listener = network.state.lock().listeners.get(addr).cloned();
             let (near, near_end) = duplex(BUFFER_BYTES);
@@ -199,8 +224,8 @@ impl Dial for Dialler {
             let refused = || io::Error::from(io::ErrorKind::ConnectionRefused);
             listener.ok_or_else(refused)?.send(far).map_err(|_| refused())?;
             let ((near_read, near_write), (far_read, far_write)) = (split(near_end), split(far_end));
-            network.runtime.spawn(network.clone().transport(there, near_read, far_write));
-            network.runtime.spawn(network.clone().transport(back, far_read, near_write));
+            network.runtime.spawn(network.clone().transport(there, addr.into(), near_read, far_write));
+            network.runtime.spawn(network.clone().transport(back, addr.into(), far_read, near_write));
             Ok(connection(near))
         })
     }
@@ -220,5 +245,5 @@ impl Accept for Listener {
 
 fn connection(stream: DuplexStream) -> Connection {
     let (read, write) = split(stream);
-    Connection { read: Box::new(read), write: Box::new(write) }
+    Connection { read: Box::new(read), write: Box::new(write), ip: None }
 }

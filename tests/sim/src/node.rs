@@ -12,18 +12,19 @@ use tokio::sync::{mpsc, oneshot, watch};
 use vaultdb_actors::WorkerHandle;
 use vaultdb_consensus::identity::{Founder, Member};
 use vaultdb_consensus::{
-    Autopilot, Consensus, ConsensusConfig, HistoryOptions, NodeOptions, RaftOptions, ScrubOptions, Site,
-    StartError, Stores, Timing,
+    Autopilot, Consensus, ConsensusConfig, HistoryOptions, LogPayload, NodeOptions, RaftOptions,
+    ScrubOptions, Site, StartError, Stores, Timing,
 };
 use vaultdb_kv::faults::FAULT_DURATION_MAX;
 use vaultdb_kv::{DiskBudget, FaultKind, Faults};
-use vaultdb_storage::sim_disk::SimDisk;
+use vaultdb_storage::log::LogStore;
+use vaultdb_storage::sim_disk::{Image, SimDisk};
 use vaultdb_storage::{DiskLog, LogOptions, Snapshot, StateMachine, StoreOptions};
 
 use crate::actors::Actors;
 use crate::checked_log::CheckedLog;
 use crate::commits::Commits;
-use crate::events::record;
+use crate::events::{fail, record};
 use crate::invariants::Invariants;
 use crate::machine::{self, ProcessId};
 use crate::network::Network;
@@ -128,6 +129,15 @@ struct Process {
     store: Arc<OnceLock<Arc<StateMachine>>>,
 }
 
+pub struct DiskCopy {
+    pub log: Image,
+    pub snapshot: Option<Snapshot>,
+}
+
+fn log_options(member: &Member) -> LogOptions {
+    LogOptions { segment_bytes: SEGMENT_BYTES, owner: Some(member.instance.clone()), ..LogOptions::default() }
+}
+
 pub struct Node {
     pub member: Member,
     pub founders: Vec<Founder>,
@@ -223,6 +233,21 @@ impl Node {
         record(&format!("{} is killed", self.member.name));
     }
 
+    /// The snapshot is that of the last process that has ended.
+    pub fn copy_disk(&self) -> DiskCopy {
+        DiskCopy { log: self.disk.image(), snapshot: self.snapshot.clone() }
+    }
+
+    /// No process may run.
+    pub fn set_disk(&mut self, DiskCopy { log, snapshot }: DiskCopy) {
+        (self.disk, self.snapshot) = (SimDisk::with(&log), snapshot);
+    }
+
+    pub fn log_opens(&self) -> bool {
+        DiskLog::<LogPayload>::open_simulated(SimDisk::with(&self.disk.image()), log_options(&self.member))
+            .is_ok()
+    }
+
     pub fn lose_disk(&mut self) {
         self.is_lost = true;
     }
@@ -259,6 +284,15 @@ struct Start {
     faults: Arc<Faults>,
     settings: Settings,
     store: Arc<OnceLock<Arc<StateMachine>>>,
+}
+
+fn fitted(log: Arc<CheckedLog>, state: StateMachine) -> Result<Stores, StartError> {
+    let applied = state.applied().log_id;
+    let stores = Stores::over(log.clone(), Arc::new(state))?;
+    if log.vote().unwrap_or_default().term < applied.unwrap_or_default().term {
+        fail(&format!("a node has {applied:?}, but would follow a leader of an earlier term"));
+    }
+    Ok(stores)
 }
 
 async fn escalated(actors: Option<&Actors>) -> String {
@@ -307,8 +341,7 @@ impl Start {
         let Start { founding, member, founders, disk, snapshot, faults, settings, .. } = self;
         let Settings { network, invariants, snapshot_every, cache_bytes, time_scale, commits, .. } = settings;
         let site = settings.sites.get(&member.name).cloned().unwrap_or_default();
-        let log =
-            LogOptions { segment_bytes: SEGMENT_BYTES, faults: faults.clone(), ..LogOptions::default() };
+        let log = LogOptions { faults: faults.clone(), ..log_options(&member) };
         let store = StoreOptions { cache_bytes, ..StoreOptions::default() };
         let opened =
             CheckedLog::new(member.id, DiskLog::open_simulated(disk, log.clone())?, invariants, commits);
@@ -316,7 +349,7 @@ impl Start {
         if let Some(snapshot) = snapshot {
             state.install_snapshot(&snapshot)?;
         }
-        let stores = Stores::over(Arc::new(opened), Arc::new(state))?;
+        let stores = fitted(Arc::new(opened), state)?;
         let raft = RaftOptions {
             timing: Timing {
                 heartbeat_interval_ms: 50 * time_scale,
@@ -344,6 +377,7 @@ impl Start {
         let disk_budget = Arc::new(DiskBudget::new(member.name.clone(), Arc::default()));
         Consensus::start(ConsensusConfig {
             node: NodeOptions {
+                mode: Default::default(),
                 data_dir: None,
                 site,
                 raft,
@@ -360,6 +394,7 @@ impl Start {
             dialler: network.dialler(&member.addr.raft),
             certificates: None,
             peer_certificate: None,
+            restores_alone: false,
             stores: Some(stores),
             me: member,
         })

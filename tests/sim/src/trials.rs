@@ -10,6 +10,7 @@ use vaultdb_kv::{Command, Key, Write};
 use crate::cluster::{Cluster, REQUEST_MAX};
 use crate::events::{fail, record};
 use crate::faults::Trial;
+use crate::network::Impairment;
 use crate::node::PRIORITY_DELAY;
 use crate::random::Random;
 
@@ -27,6 +28,11 @@ const FLICKERING: Duration = Duration::from_secs(20);
 const RETURNS_MAX: usize = 4;
 /// Longer than a leader's disk may stand still.
 const SLOW_FSYNC: Duration = Duration::from_millis(900);
+/// Long enough for a leader to test its network.
+const STALLING_FSYNC: Duration = Duration::from_secs(3);
+/// Until another node takes writes, as the manual promises.
+const LARGE_LOSS_MAX: Duration = Duration::from_secs(10);
+const CLOSED_PORT_MAX: Duration = Duration::from_secs(2);
 
 pub struct Trials<'a> {
     pub cluster: &'a Cluster,
@@ -46,6 +52,10 @@ impl Trials<'_> {
                 Trial::NoMajority => self.return_without_majority().await,
                 Trial::SlowZone => self.slow_preferred_zone().await,
                 Trial::Flicker => self.flicker().await,
+                Trial::LargeLoss => self.impair_leader(Impairment::LosesLarge, LARGE_LOSS_MAX).await,
+                Trial::ClosedPort => self.impair_leader(Impairment::ClosedPort, CLOSED_PORT_MAX).await,
+                Trial::SlowEverywhere => self.slow_all_disks().await,
+                Trial::SetBack => self.set_follower_back().await,
             }
         }
         self.wait_for_preferred().await;
@@ -133,6 +143,53 @@ impl Trials<'_> {
                 "leadership flaps: it has left the preferred zone {outages} times in {FLICKERING:?}"
             ));
         }
+    }
+
+    async fn impair_leader(&self, impairment: Impairment, limit: Duration) {
+        let leader = self.wait_for_regular_leader(&self.all()).await;
+        self.cluster.network.impair(&self.cluster.addr(leader), Some(impairment));
+        self.wait_for_leader(&self.others(&[leader]), limit, "with an intact network").await;
+        self.expect_no_election(4 * WATCHED, "only the former leader is impaired").await;
+        self.cluster.network.impair(&self.cluster.addr(leader), None);
+        sleep(WATCHED).await;
+    }
+
+    async fn slow_all_disks(&self) {
+        let slow_down = |fsync| {
+            self.all().into_iter().for_each(|node| self.cluster.with(node, |node| node.slow_disk(fsync)))
+        };
+        slow_down(Some(STALLING_FSYNC));
+        for node in self.all().into_iter().cycle().take(15) {
+            sleep(OUTAGE).await;
+            if let Some(handicap) = self.cluster.report(node).await.and_then(|report| report.status.handicap)
+            {
+                fail(&format!("only the disks are slow, but {handicap}"));
+            }
+        }
+        slow_down(None);
+        sleep(2 * WATCHED).await;
+    }
+
+    async fn set_follower_back(&self) {
+        let cluster = self.cluster;
+        let follower = self.others(&[self.wait_for_regular_leader(&self.all()).await])[0];
+        cluster.kill(follower, None);
+        let older = cluster.with(follower, |node| node.copy_disk());
+        cluster.start(follower);
+        sleep(WATCHED).await;
+        cluster.kill(follower, None);
+        cluster.with(follower, |node| node.set_disk(older));
+        cluster.start(follower);
+        cluster.expect_exit(follower);
+        let end = Instant::now() + WATCHED;
+        while cluster.process(follower).is_some() {
+            if Instant::now() > end {
+                fail("a follower that has lost acknowledged entries keeps its vote");
+            }
+            sleep(POLL).await;
+        }
+        cluster.rebuild(follower).await;
+        sleep(WATCHED).await;
     }
 
     async fn wait_for_preferred(&self) {

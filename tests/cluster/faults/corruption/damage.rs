@@ -1,5 +1,6 @@
-//! Flips bits in the files of a node.
+//! Damages the files of a node.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
@@ -82,4 +83,26 @@ pub fn flip_until_found(cluster: &mut Cluster, victim: usize, kind: &str) {
         println!("{kind}: the file is gone, and the damage with it");
     }
     panic!("{kind}: {FLIPS_MAX} damaged files went away before anybody read them");
+}
+
+/// Flips a bit in each table under a directory.
+pub fn flip_tables(dir: &Path) {
+    for path in files(dir, ".sst") {
+        // A snapshot that was replaced may just be removed.
+        if let Ok(content) = fs::read(&path) {
+            flip(&path, &content, content.len());
+        }
+    }
+}
+
+/// Cuts off the second half of a log that has only one segment.
+pub fn shorten_log(data: &Path) {
+    let path = files(data, ".seg").remove(0);
+    let content = fs::read(&path).unwrap();
+    fs::write(path, &content[..content.iter().rposition(|byte| *byte != 0).unwrap() / 2]).unwrap();
+}
+
+/// All files of a stopped node, except its snapshots.
+pub fn contents(data: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+    files(data, "").into_iter().map(|path| (path.clone(), fs::read(path).unwrap())).collect()
 }

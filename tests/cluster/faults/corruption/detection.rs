@@ -1,14 +1,13 @@
 //! Each kind of damage is found, on followers and on the leader, and no client gets a wrong value.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use serde_json::json;
 
 use super::damage::{flip_one, flip_until_found};
-use super::rebuild::{noted, plan, supervise, wait_healthy, REBUILT_LIMIT, UNFIT};
+use super::rebuild::{noted, plan, read_json, supervise, wait_healthy, wait_repaired, REBUILT_LIMIT, UNFIT};
 use crate::support::{Client, Cluster, Load, LoadPlan, Outcome, Plan, Request};
 
 const LOAD_LIMIT: Duration = Duration::from_secs(30);
@@ -60,6 +59,20 @@ fn read_until_it_ends(port: u16, written: State) -> JoinHandle<usize> {
     })
 }
 
+/// Waits until the node is healthy again, and returns its id.
+fn heal(cluster: &mut Cluster, victim: usize, id: u64, keeps_id: bool, what: &str) -> u64 {
+    if keeps_id {
+        wait_repaired(cluster, victim);
+        cluster.wait_formed();
+        assert_eq!(cluster.status(victim).id(), Some(id), "{what}");
+    } else {
+        supervise(cluster, victim, id, what);
+        assert!(cluster.nodes[victim].data.join("quarantined/wal").is_dir(), "{what}: nothing was set aside");
+    }
+    wait_healthy(cluster, victim);
+    cluster.status(victim).id().unwrap()
+}
+
 /// Kinds of files, and whether the node is stopped while the file is damaged.
 const KINDS: [(&str, bool); 8] = [
     ("identity.json", true),
@@ -96,8 +109,8 @@ fn any_damaged_file_of_a_follower() {
         } else {
             flip_until_found(&mut cluster, victim, part);
         }
-        id = supervise(&mut cluster, victim, id, &what);
-        wait_healthy(&cluster, victim);
+        let is_vital = stopped && ["identity.json", ".seg"].contains(&part);
+        id = heal(&mut cluster, victim, id, !is_vital, &what);
         let history = load.stop();
         println!("{what}: {}", history.summary());
         let failed = history.count(|outcome| !matches!(outcome, Outcome::Acked { .. }));
@@ -105,12 +118,6 @@ fn any_damaged_file_of_a_follower() {
         cluster.wait_converged();
         history.verify(&others);
         history.verify_same(&cluster.ports());
-        assert!(data.join("quarantined").join("wal").is_dir(), "{what}: nothing was set aside");
-        // Reset the quarantine limit per hour, which has its own tests.
-        cluster.terminate(victim);
-        fs::remove_file(data.join("quarantine.json")).unwrap();
-        cluster.restart(victim);
-        cluster.wait_formed();
     }
 }
 
@@ -121,7 +128,7 @@ fn marked_before_it_ends() {
     let mut cluster = Cluster::start_plan(&faulty_plan(&[]));
     write_fixed(&cluster, 200);
     let victim = (cluster.leader() + 1) % 3;
-    cluster.nodes[victim].env.push(("VAULT_FAILPOINT", "quarantine-marking:1500".into()));
+    cluster.nodes[victim].env.push(("VAULT_FAILPOINT", "damage-noting:1500".into()));
     cluster.terminate(victim);
     cluster.restart(victim);
     cluster.wait_formed();
@@ -129,12 +136,11 @@ fn marked_before_it_ends() {
     let stopped = cluster.nodes[victim].reap(REBUILT_LIMIT);
     let said = cluster.nodes[victim].log_tail();
     assert_eq!(stopped.code, Some(UNFIT), "{said}");
-    assert!(cluster.nodes[victim].data.join("quarantine.json").exists(), "{said}");
-    assert_eq!(noted(&cluster.nodes[victim].data)["phase"], "found");
+    assert!(read_json(&cluster.nodes[victim].data.join("repair.json"))["damage"].is_object(), "{said}");
 }
 
 /// The leader detects a damaged file before it serves data from it, and exits. Another node becomes leader, no
-/// acknowledged write is lost, the others keep running, and the node returns under a new id.
+/// acknowledged write is lost, the others keep running, and the node returns.
 #[test]
 fn a_damaged_file_of_the_leader() {
     let mut cluster = Cluster::start_plan(&faulty_plan(&[]));
@@ -148,15 +154,12 @@ fn a_damaged_file_of_the_leader() {
         let reader = read_until_it_ends(cluster.port(leader), fixed.clone());
         flip_until_found(&mut cluster, leader, kind);
         let told = reader.join().unwrap();
-        let note = noted(&cluster.nodes[leader].data);
-        println!("{kind}: ended after {told} right answers: {}", note["reason"]);
-        assert_eq!(note["phase"], "found", "{note}");
+        println!("{kind}: ended after {told} right answers");
 
         let next = cluster.wait_for_leader_other_than(leader);
         assert_ne!(next, leader);
         load.wait_acked(200, LOAD_LIMIT);
-        supervise(&mut cluster, leader, id, kind);
-        wait_healthy(&cluster, leader);
+        heal(&mut cluster, leader, id, kind != "identity.json", kind);
         let history = load.stop();
         println!("{kind}: {}", history.summary());
         cluster.wait_formed();
@@ -189,8 +192,8 @@ fn damage_that_a_read_comes_upon() {
     let stopped = cluster.nodes[leader].reap(REBUILT_LIMIT);
     assert_eq!(stopped.code, Some(UNFIT), "{}", cluster.nodes[leader].log_tail());
     let told = reader.join().unwrap();
-    println!("ended after {told} of {}: {}", fixed.len(), noted(&cluster.nodes[leader].data)["reason"]);
-    supervise(&mut cluster, leader, id, "damage that a read comes upon");
+    println!("ended after {told} of {}", fixed.len());
+    heal(&mut cluster, leader, id, true, "damage that a read comes upon");
     cluster.wait_converged();
     assert_eq!(cluster.list(leader, "stale").1, fixed);
 }

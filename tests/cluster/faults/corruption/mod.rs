@@ -1,7 +1,9 @@
-//! Corrupt data is detected before it is served. The node is rebuilt from its peers under a new id, while the other
+//! Corrupt data is detected before it is served. The node is repaired, or rebuilt under a new id, while the other
 //! nodes serve all requests.
 
-mod damage;
+pub mod damage;
 mod detection;
+mod forgetting;
 mod quarantine;
-mod rebuild;
+pub mod rebuild;
+mod repair;

@@ -107,7 +107,7 @@ fn refused_where_it_may_not() {
     let id = cluster.status(victim).id().unwrap();
     cluster.kill9(victim);
     let data = cluster.nodes[victim].data.clone();
-    flip_one(&data, "CURRENT-GENERATION");
+    flip_one(&data, ".seg");
     cluster.nodes[victim].env.push(("VAULTDB_REBUILD_AFTER_CORRUPTION", "false".into()));
     cluster.restart(victim);
     let code = eventually("the node refuses", REBUILT_LIMIT, || {

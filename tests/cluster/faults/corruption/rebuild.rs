@@ -1,4 +1,4 @@
-//! Plans of clusters that detect damage soon, and waits for the rebuild of a damaged node.
+//! Plans of clusters that detect damage soon, and waits for the repair or the rebuild of a damaged node.
 
 use std::fs;
 use std::path::Path;
@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::support::{eventually, Cluster, Plan};
+use crate::support::{eventually, vaultdb, Cluster, Plan, Request};
 
 pub const REBUILT_LIMIT: Duration = Duration::from_secs(60);
 /// Exit code of a node that should be restarted.
@@ -28,12 +28,7 @@ pub fn supervise(cluster: &mut Cluster, victim: usize, old_id: u64, what: &str) 
     let name = cluster.nodes[victim].name.clone();
     let others: Vec<usize> = (0..cluster.nodes.len()).filter(|i| *i != victim).collect();
     eventually(&format!("{name} is rebuilt: {what}"), REBUILT_LIMIT, || {
-        if let Some(code) = cluster.nodes[victim].exited() {
-            assert_eq!(code, Some(UNFIT), "{what}:\n{}", cluster.nodes[victim].log_tail());
-        }
-        if !cluster.nodes[victim].runs() {
-            cluster.restart(victim);
-        }
+        keep_running(cluster, victim, what);
         let mut ids = vec![cluster.nodes[victim].status()?.id().ok_or("it has no id yet")?];
         for i in &others {
             let status = cluster.nodes[*i].status()?;
@@ -48,6 +43,32 @@ pub fn supervise(cluster: &mut Cluster, victim: usize, old_id: u64, what: &str) 
             false => Err(format!("ids {ids:?}, before {old_id}")),
         }
     })
+}
+
+/// Restarts the node whenever it exits with 70, until its process reports a repair. Returns its events.
+pub fn wait_repaired(cluster: &mut Cluster, victim: usize) -> String {
+    eventually(&format!("node{victim} is repaired"), REBUILT_LIMIT, || {
+        keep_running(cluster, victim, "a repair");
+        let events =
+            cluster.send(victim, &Request::get("/v1/events")).map_err(|error| format!("{error:?}"))?.text();
+        events.contains(r#""repaired""#).then(|| events.clone()).ok_or(events)
+    })
+}
+
+fn keep_running(cluster: &mut Cluster, victim: usize, what: &str) {
+    if let Some(code) = cluster.nodes[victim].exited() {
+        assert_eq!(code, Some(UNFIT), "{what}:\n{}", cluster.nodes[victim].log_tail());
+    }
+    if !cluster.nodes[victim].runs() {
+        cluster.restart(victim);
+    }
+}
+
+/// Runs `vaultdb check` on a stopped node.
+pub fn check(cluster: &Cluster, node: usize, code: i32, said: &[&str]) {
+    let output = vaultdb().arg("check").arg(&cluster.nodes[node].data).output().unwrap();
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.code() == Some(code) && said.iter().all(|part| text.contains(part)), "{output:?}");
 }
 
 pub fn wait_healthy(cluster: &Cluster, victim: usize) {

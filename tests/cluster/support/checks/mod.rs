@@ -1,6 +1,7 @@
 //! Decides whether recorded answers are allowed.
 
 pub mod contract;
+pub mod counters;
 pub mod etcd_check;
 pub mod exposition;
 pub mod linearizability;

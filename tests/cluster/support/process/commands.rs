@@ -2,10 +2,16 @@
 
 use std::ffi::OsString;
 use std::fs::File;
-use std::io::{Seek, Write};
-use std::process::{Command, Output};
+use std::io::{BufRead, BufReader, Seek, Write};
+use std::process::{Child, Command, Output, Stdio};
+use std::sync::mpsc::{channel, Receiver};
+use std::time::Duration;
 
-use crate::support::{access, vaultdb, Cluster};
+use rustix::process::{kill_process, Pid, Signal};
+
+use crate::support::{access, eventually, vaultdb, Cluster};
+
+const LIMIT: Duration = Duration::from_secs(90);
 
 /// The variables with which a client reaches all nodes, as an admin.
 pub fn variables(cluster: &Cluster) -> Vec<(&'static str, OsString)> {
@@ -47,4 +53,67 @@ pub fn fails(command: &mut Command, code: i32, named: &[&str]) {
     let stderr = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(code), "{stderr}");
     assert!(named.iter().all(|name| stderr.contains(name)), "{named:?} are not in: {stderr}");
+}
+
+/// A program in the background. Dropping this kills it.
+pub struct Running {
+    process: Child,
+    pub lines: Receiver<String>,
+}
+
+impl Running {
+    pub fn start(mut command: Command) -> Self {
+        let mut process = command.stdout(Stdio::piped()).spawn().unwrap();
+        let (output, (sender, lines)) = (BufReader::new(process.stdout.take().unwrap()), channel());
+        std::thread::spawn(move || {
+            output.lines().map_while(Result::ok).try_for_each(|line| sender.send(line))
+        });
+        Self { process, lines }
+    }
+
+    #[track_caller]
+    pub fn line(&self) -> String {
+        self.lines.recv_timeout(LIMIT).expect("the program prints a line")
+    }
+
+    /// Skips lines up to one with this text, and returns that.
+    pub fn line_with(&self, text: &str) -> String {
+        eventually(text, LIMIT, || {
+            let line = self.line();
+            if line.contains(text) {
+                Ok(line)
+            } else {
+                Err(line)
+            }
+        })
+    }
+
+    pub fn while_suspended<T>(&self, act: impl FnOnce() -> T) -> T {
+        kill_process(Pid::from_child(&self.process), Signal::STOP).unwrap();
+        let result = act();
+        kill_process(Pid::from_child(&self.process), Signal::CONT).unwrap();
+        result
+    }
+
+    pub fn exit_code(&mut self) -> Option<i32> {
+        eventually("the program exits", LIMIT, || self.process.try_wait().unwrap().ok_or("it runs".into()))
+            .code()
+    }
+
+    pub fn terminate(&mut self) -> Option<i32> {
+        kill_process(Pid::from_child(&self.process), Signal::TERM).unwrap();
+        self.exit_code()
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        let _ = self.process.kill().and_then(|()| self.process.wait());
+    }
+}
+
+/// Runs a client command whose words have no spaces. See [`succeeds`].
+#[track_caller]
+pub fn output_of(cluster: &Cluster, line: &str) -> String {
+    String::from_utf8(succeeds(client(cluster, &[]).args(line.split(' ')))).unwrap().trim_end().to_owned()
 }

@@ -1,5 +1,5 @@
 //! Clients that access a few keys concurrently through all nodes. They record every operation and its response for
-//! the linearizability checker: reads, writes, deletes and conditional writes, through every route.
+//! the linearizability checker: reads, writes, deletes, increments and conditional writes, through every route.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use super::dice::Dice;
 use super::http::{Client, Failure, Request, Response};
 use super::load::{judge_answer, Outcome};
+use crate::support::checks::counters::{assign_unknown_sums, increment_to};
 use crate::support::operations::{Action, Answer, Histories, Operation};
 use crate::support::violation::{violations, Violation};
 use crate::support::wait::eventually;
@@ -20,6 +21,9 @@ const ANSWER_GRACE: Duration = Duration::from_secs(1);
 const FAILED_REST: Duration = Duration::from_millis(20);
 /// Maximum number of operations on one node before a client uses the next.
 const STAY_MAX: u64 = 8;
+/// This ends the name of the key that is only incremented and read.
+const COUNTER: &str = "counter";
+const COUNTER_PERCENT: u64 = 20;
 
 #[derive(Debug, Clone)]
 pub struct ContentionPlan {
@@ -104,6 +108,9 @@ impl Contention {
                 record.histories.entry(key).or_default().append(&mut history);
             }
             record.surprises.extend(recorder.surprises);
+        }
+        for (_, history) in record.histories.iter_mut().filter(|(key, _)| key.ends_with(COUNTER)) {
+            assign_unknown_sums(history);
         }
         record
     }
@@ -204,21 +211,49 @@ impl Recorder {
 
     /// Runs one operation; returns whether it got a response other than a failure.
     fn operate(&mut self, node: usize) -> bool {
-        let key = format!("{}-{}", self.plan.prefix, self.dice.below(self.plan.keys as u64));
+        let is_counter = self.dice.chance(COUNTER_PERCENT);
+        let name =
+            if is_counter { COUNTER.into() } else { self.dice.below(self.plan.keys as u64).to_string() };
+        let key = format!("{}-{name}", self.plan.prefix);
         let action = self.choose(&key);
         let request = self.request(&key, &action);
         let now = |zero: Instant| u64::try_from(zero.elapsed().as_nanos()).expect("a test is short");
         let began_ns = now(self.zero);
-        let answer = self.clients[node].send(&request);
-        let ended_ns = now(self.zero);
-        let answer = match action {
-            Action::Read => self.judge_read(&key, answer),
-            _ => self.judge_write(&key, &action, answer),
+        let (answer, action) = if is_counter && action != Action::Read {
+            self.increment(&key, node)
+        } else {
+            let answer = self.clients[node].send(&request);
+            match action {
+                Action::Read => (self.judge_read(&key, answer), action),
+                _ => (self.judge_write(&key, &action, answer), action),
+            }
         };
+        let ended_ns = now(self.zero);
         let is_answered = !matches!(answer, Answer::Failed(_) | Answer::Unknown(_));
         let operation = Operation { client: self.client, node, action, answer, began_ns, ended_ns };
         self.histories.entry(key).or_default().push(operation);
         is_answered
+    }
+
+    /// After an unknown outcome it asks the next node once more, which must not count twice.
+    fn increment(&mut self, key: &str, node: usize) -> (Answer, Action) {
+        let request =
+            Request::post(format!("/v1/incr/{key}?timeout={}ms", self.plan.timeout.as_millis()), "")
+                .header("Idempotency-Key", &format!("{key}-{}-{}", self.client, self.written))
+                .limit(self.plan.timeout + ANSWER_GRACE);
+        let next = (node + 1) % self.clients.len();
+        let mut attempt = |node: usize| {
+            let answer = self.clients[node].send(&request);
+            let sum = answer.as_ref().ok().and_then(|response| response.json()["value"].as_u64());
+            let action = increment_to(sum.unwrap_or(0));
+            (self.judge_write(key, &action, answer), action)
+        };
+        match attempt(node) {
+            first @ (Answer::Unknown(_), _) => {
+                Some(attempt(next)).filter(|second| second.0 == Answer::Done).unwrap_or(first)
+            }
+            first => first,
+        }
     }
 
     fn choose(&mut self, key: &str) -> Action {

@@ -48,6 +48,14 @@ pub fn every_request(from: NodeId) -> Vec<Request> {
         Request::HoldLeadership { term },
         Request::CommitIndex(fields((term, None::<LogId>))),
         Request::GetIp(1),
+        Request::GetSnapshot,
+        Request::GetChunk { file: 0, offset: 0 },
+        Request::Probe(vec![0; 16].into()),
+        Request::CallBack,
+        Request::CanReplace,
+        Request::GetAlarms,
+        Request::GetReport(String::new()),
+        Request::CheckCertificates,
     ];
     // The first byte is the kind. Of a known kind, only the fields can be missing.
     let is_known =

@@ -111,6 +111,7 @@ impl Plan {
         };
         (self.tune)(&mut raft);
         NodeOptions {
+            mode: Default::default(),
             site: (self.site)(name),
             data_dir,
             raft,
@@ -229,6 +230,7 @@ impl Cluster {
             dialler,
             certificates,
             peer_certificate: None,
+            restores_alone: false,
             me,
             stores: None,
         };

@@ -109,7 +109,7 @@ impl Dial for Dialler {
             let way = (self.from.clone(), addr.to_owned());
             tokio::spawn(carry(self.pipes.clone(), way, near_end, far_end));
             let (read, write) = split(near);
-            Ok(Connection { read: Box::new(read), write: Box::new(write) })
+            Ok(Connection { read: Box::new(read), write: Box::new(write), ip: None })
         })
     }
 }
@@ -182,7 +182,7 @@ impl Accept for Listener {
         Box::pin(async move {
             let stream = self.0.recv().await.ok_or(io::ErrorKind::NotConnected)?;
             let (read, write) = split(stream);
-            Ok(Connection { read: Box::new(read), write: Box::new(write) })
+            Ok(Connection { read: Box::new(read), write: Box::new(write), ip: None })
         })
     }
 }

@@ -170,6 +170,8 @@ impl Replica for FakeNode {
             leadership: self.leadership.borrow().as_ref().clone(),
             leads_alone: behavior.leads_without_quorum,
             is_cut_off: false,
+            handicap: None,
+            leader_committed: 0,
             members: vec![status(0, true, 0, 0), peer],
             last_log: committed,
             committed,

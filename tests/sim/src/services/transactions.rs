@@ -22,6 +22,7 @@ use crate::random::Random;
 const PREFIX: &str = "t/";
 /// Two groups, each of which is a range.
 const KEYS: [&str; 6] = ["t/a0", "t/a1", "t/a2", "t/b0", "t/b1", "t/b2"];
+const COUNTER: &str = "t/count";
 const RANGES: [&str; 3] = ["t/a", "t/b", PREFIX];
 /// For a transaction with an idempotency key.
 const ATTEMPTS_MAX: u64 = 4;
@@ -102,7 +103,10 @@ impl Transactions {
     }
 
     fn check_revision(&self, ledger: &Ledger, revision: Revision, events: &[KeyEvent]) -> Result<(), String> {
-        let value = events.iter().find_map(|event| event.after.as_ref());
+        let value = events
+            .iter()
+            .filter(|event| event.key.as_bytes() != COUNTER.as_bytes())
+            .find_map(|event| event.after.as_ref());
         let number =
             value.and_then(|set| String::from_utf8_lossy(&set.value).trim().parse().ok()).unwrap_or(0);
         let mut sent = self.sent.borrow_mut();
@@ -237,6 +241,7 @@ impl Generator<'_> {
                 2 if writes => {
                     Operation::Delete { keys: any_keys(self.random), with_before: self.random.one_in(2) }
                 }
+                4 if writes => Operation::Increment { key: Key::new(COUNTER).expect("short"), by: 3 },
                 3 if may_nest => Operation::Txn(self.txn(false)),
                 _ => {
                     let limit = self.random.one_in(4).then_some(2);

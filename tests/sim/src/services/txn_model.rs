@@ -73,6 +73,14 @@ impl Model<'_> {
                 }
             }
             Operation::Get(get) => OpAnswer::Found(find(&self.state, &get.keys, get.limit)),
+            Operation::Increment { key, by } => {
+                let count = |old: &Versioned| {
+                    String::from_utf8_lossy(&old.value).parse().expect("only increments write it")
+                };
+                let value = self.state.get(key).map_or(0, count) + by;
+                self.operation(&Operation::set(key.clone(), value.to_string().into()));
+                OpAnswer::Incremented { value }
+            }
             Operation::Txn(nested) => OpAnswer::Txn(self.txn(nested)),
         }
     }

@@ -1,0 +1,79 @@
+//! `vaultdb mv` beside writers and faults, and imports that make a folder equal to a file.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use vaultdb_client::{CopyOptions, Options};
+
+use crate::support::commands::{client, fails, input, output_of, succeeds};
+use crate::support::Cluster;
+
+const COUNTERS: usize = 1_000;
+
+fn import(cluster: &Cluster, flags: &str, file: &str) -> String {
+    String::from_utf8(succeeds(client(cluster, &["import"]).args(flags.split(' ')).stdin(input(file))))
+        .unwrap()
+}
+
+fn zeros(count: usize) -> String {
+    (0..count).map(|number| format!("n{number}: 0\n")).collect()
+}
+
+#[tokio::test]
+async fn a_move_loses_no_increment_although_the_leader_dies() {
+    let mut cluster = Cluster::start(3);
+    import(&cluster, "--flatten --add-prefix a/", &zeros(COUNTERS));
+    let endpoints = cluster.ports().into_iter().map(|port| format!("localhost:{port}"));
+    let options = Options { timeout: std::time::Duration::from_secs(60), ..Options::default() };
+    let (db, is_over) = (vaultdb_client::Cluster::new(endpoints, options).unwrap(), AtomicBool::new(false));
+    let counting = async {
+        let mut count = 0;
+        while !is_over.load(Ordering::Relaxed) {
+            db.incr(format!("a/n{}", count * 37 % COUNTERS), 1).await.unwrap();
+            count += 1;
+        }
+        count
+    };
+    let moving = async {
+        let mut parts =
+            db.move_keys("a/", "b/", CopyOptions { prefix: true, overwrite: false }).await.unwrap();
+        parts.advance().await.unwrap();
+        cluster.kill9(cluster.leader());
+        while parts.advance().await.unwrap().is_some() {}
+        is_over.store(true, Ordering::Relaxed);
+    };
+    let (count, ()) = tokio::join!(counting, moving);
+    let (_, all) = cluster.list(cluster.running()[0], "linearizable");
+    let sum: usize = all.values().map(|(value, _)| value.parse::<usize>().unwrap()).sum();
+    assert_eq!((sum, all.keys().filter(|key| key.starts_with("b/")).count()), (count, COUNTERS));
+}
+
+#[test]
+fn an_import_writes_only_what_differs_and_prunes_only_its_folder() {
+    let cluster = Cluster::start(1);
+    let revision = || cluster.status(0).revision();
+    output_of(&cluster, "put apple 1");
+    output_of(&cluster, "put app/running 1 --ttl 1h");
+    let flags = "--flatten --add-prefix app/ --prune";
+    import(&cluster, flags, &zeros(300));
+    assert!(import(&cluster, flags, &zeros(3)).starts_with("imported 0 keys, deleted 297, left 3 equal"));
+
+    let before = revision();
+    import(&cluster, "--changed --format env", "app/n0=overridden\napp/n0=0\n");
+    let file = "n0: 0\nn1: 1\nnew: 2\n";
+    let marks = "  \"app/n0\" = \"0\"\n~ \"app/n1\" = \"1\"\n- \"app/n2\"\n+ \"app/new\" = \"2\"\n";
+    assert!(import(&cluster, &format!("{flags} --dry-run"), file).contains(marks));
+    for (flag, code) in [("--prune", 2), ("--prune=app", 2), ("--prune=", 2), ("--prune=app/", 1)] {
+        fails(client(&cluster, &["import", "--flatten", flag]).stdin(input(file)), code, &["--prune"]);
+    }
+    assert_eq!(revision(), before);
+    import(&cluster, flags, file);
+    assert_eq!(
+        (revision(), &*output_of(&cluster, "ls")),
+        (before + 1, "app/n0\napp/n1\napp/new\napp/running\napple")
+    );
+    fails(
+        &mut client(&cluster, &["export", "--format", "env"]),
+        0,
+        &["a shell cannot take names such as app/n0"],
+    );
+}
