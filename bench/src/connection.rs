@@ -78,6 +78,7 @@ impl Connection {
         };
         let consistency = plan.consistency.map(|level| format!("?consistency={level}")).unwrap_or_default();
         let write = match plan.operation {
+            Operation::Incr => Request::incr(headers),
             Operation::Batch { pairs } => Request::batch(headers, ack, &value, pairs),
             _ => Request::put(headers, ack, &value),
         };
@@ -132,7 +133,7 @@ impl Connection {
     pub fn send(&mut self, started: Instant, until: Instant) -> io::Result<()> {
         self.is_reading = match self.operation {
             Operation::Get => true,
-            Operation::Put | Operation::Batch { .. } => false,
+            Operation::Put | Operation::Incr | Operation::Batch { .. } => false,
             Operation::Mixed { read_percent } => self.keys.chance(read_percent),
         };
         let request = if self.is_reading { &mut self.read } else { &mut self.write };

@@ -28,6 +28,8 @@ pub enum Operation {
     Mixed { read_percent: u8 },
     /// `POST /key`.
     Batch { pairs: usize },
+    /// `POST /v1/incr/counter-{key}`.
+    Incr,
 }
 
 impl Operation {
@@ -37,13 +39,14 @@ impl Operation {
             Operation::Get => "get",
             Operation::Mixed { .. } => "mixed",
             Operation::Batch { .. } => "batch",
+            Operation::Incr => "incr",
         }
     }
 
     /// Number of keys in one request.
     pub fn pairs(self) -> usize {
         match self {
-            Operation::Put | Operation::Get | Operation::Mixed { .. } => 1,
+            Operation::Incr | Operation::Put | Operation::Get | Operation::Mixed { .. } => 1,
             Operation::Batch { pairs } => pairs,
         }
     }

@@ -24,6 +24,11 @@ impl Request {
         )
     }
 
+    /// The keys differ from those of puts, whose values are no numbers.
+    pub fn incr(headers: &str) -> Self {
+        Self::build("POST", headers, &[Part::Text("/v1/incr/counter-"), Part::Key], &[])
+    }
+
     /// `GET /v1/kv/{key}`.
     pub fn get(headers: &str, query: &str) -> Self {
         Self::build("GET", headers, &[Part::Text("/v1/kv/"), Part::Key, Part::Text(query)], &[])

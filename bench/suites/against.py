@@ -88,9 +88,12 @@ def compare(args, both):
 
 
 def main():
-    args = parse(script.Arguments(__doc__, "other"))
-    with clusters.VaultDb(args.vaultdb, NODES, os.path.join(args.data, "this")) as this, \
-            clusters.VaultDb(args.other, NODES, os.path.join(args.data, "other"), shift=PORT_SHIFT) as other:
+    arguments = script.Arguments(__doc__, "other")
+    arguments.add_argument("--secure", action="store_true", help="with TLS and a token, so that writes have an author")
+    args = parse(arguments)
+    cluster = clusters.SecureVaultDb if args.secure else clusters.VaultDb
+    with cluster(args.vaultdb, NODES, os.path.join(args.data, "this")) as this, \
+            cluster(args.other, NODES, os.path.join(args.data, "other"), shift=PORT_SHIFT) as other:
         compare(args, [("this", this), ("other", other)])
 
 

@@ -16,6 +16,7 @@ from pathlib import Path
 import certified
 import clusters
 import control_plane
+import lease_renewals
 import machine
 import script
 from control_plane import ControlPlane
@@ -173,6 +174,9 @@ class Comparison:
             plane.stop_controllers()
         self.pods()
         self.failovers()
+        for name, plane in self.alternate():
+            self.add("renewals", name, lease_renewals.p99_ms(plane))
+            self.wait_idle(name)
 
     def results(self) -> list[str]:
         def row(title: str, whats: list[str], combine: Callable[[list[float]], float], digits: int) -> list[str]:
@@ -185,6 +189,7 @@ class Comparison:
             row("duration, s", ["seconds"], sum, 1),
             row("longest write while the leader is killed: median of the rounds, ms", ["failover"], statistics.median, 0),
             row("the same, worst round, ms", ["failover"], max, 0),
+            row("renewal of a Lease beside a flood of large objects, p99, ms", ["renewals"], max, 0),
             *(row(f"{what}: CPU of all nodes, % of a processor", [what], sum, 2) for what in (WITHOUT_CLIENTS, WITH_CLIENTS)),
         ]))
 

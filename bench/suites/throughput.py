@@ -30,43 +30,47 @@ class Summary(Suite):
     PROGRAMS = ["hello", "epoll"]
     KEYS = 10_000
     WARMUP_SECONDS = 0.3
-    # Over gRPC, the better result with these numbers of HTTP/2 connections counts.
+    # Both systems are compared over gRPC, each with the number of HTTP/2 connections that does better in a short trial.
     CHANNELS = [1, 8]
+    TRIAL_SECONDS = 0.7
     PIPELINES = list(product(["stale", "linearizable"], [1, 16]))
     # A name has the operation and the number of clients. Gets come first: they check the values, which puts change.
-    LOADS = ["get 1", "get 64", "get 64 follower", "get 256 grpc", "put 1", "put 64", "put 256", "put 256 grpc", "batch 64"]
+    LOADS = [
+        "get 1 grpc", "get 64", "get 64 grpc", "get 64 follower grpc", "get 256 grpc",
+        "put 1 grpc", "put 64", "put 64 grpc", "put 256 grpc", "batch 64 grpc",
+    ]
     # A row has a title, a load and a field of its report.
     ROWS = [
-        ("writes/s, 1 client", "put 1", RATE),
-        ("writes/s, 64 clients", "put 64", RATE),
-        ("writes/s, 256 clients", "put 256", RATE),
-        ("puts/s over gRPC, 256 in flight", "put 256 grpc", RATE),
-        ("pairs/s in batches of 100, 64 clients", "batch 64", "pairs_per_s"),
-        ("linearizable reads/s, 64 clients, leader", "get 64", RATE),
-        ("linearizable reads/s, 64 clients, follower", "get 64 follower", RATE),
-        ("linearizable gets/s over gRPC, 256 in flight", "get 256 grpc", RATE),
-        ("CPU time of all nodes per write, 64 clients, µs", "put 64", SERVER_CPU),
-        ("CPU time of all nodes per write, 256 clients, µs", "put 256", SERVER_CPU),
-        ("linearizable read, 1 client, p50, µs", "get 1", "latency_us_p50"),
-        ("write, 256 clients, p99, µs", "put 256", "latency_us_p99"),
+        ("writes/s, 1 client", "put 1 grpc", RATE),
+        ("writes/s, 64 clients", "put 64 grpc", RATE),
+        ("writes/s, 256 clients", "put 256 grpc", RATE),
+        ("pairs/s in batches of 100, 64 clients", "batch 64 grpc", "pairs_per_s"),
+        ("linearizable reads/s, 64 clients, leader", "get 64 grpc", RATE),
+        ("linearizable reads/s, 64 clients, follower", "get 64 follower grpc", RATE),
+        ("linearizable reads/s, 256 clients, leader", "get 256 grpc", RATE),
+        ("CPU time of all nodes per write, 64 clients, µs", "put 64 grpc", SERVER_CPU),
+        ("linearizable read, 1 client, p50, µs", "get 1 grpc", "latency_us_p50"),
+        ("write, 256 clients, p99, µs", "put 256 grpc", "latency_us_p99"),
+        ("writes/s over HTTP, 64 clients", "put 64", RATE),
+        ("linearizable reads/s over HTTP, 64 clients", "get 64", RATE),
         ("start until all vote and a write is acknowledged, ms", "other", "formation"),
         *((f"{level} reads/s on one connection, {depth} in flight", "other", f"{level} {depth}") for level, depth in PIPELINES),
     ]
 
     @staticmethod
     def add_flags(arguments: script.Arguments) -> None:
-        arguments.number("rounds", "rounds of each measurement", 5, 1, 100, fast=1)
-        arguments.number("seconds", "length of each measurement", 1.5, 0.1, 3600)
+        arguments.number("rounds", "rounds of each measurement", 3, 1, 100, fast=1)
+        arguments.number("seconds", "length of each measurement", 10.0, 0.1, 3600, fast=1.5)
 
     def measure_all(self, cluster: clusters.Cluster, names: Iterable[str]) -> dict[str, Report]:
         found = {}
         for name in names:
             operation, clients, *others = name.split()
             load = Load(cluster.name, cluster.nodes, operation, int(clients), ROLES["follower" in others], keys=self.KEYS)
-            counts = self.CHANNELS if cluster.name == ETCD or "grpc" in others else [0]
-            length = (self.args.seconds, self.WARMUP_SECONDS)
-            reports = [self.run(cluster, load._replace(channels=count), length) for count in counts if count <= load.clients]
-            found[name] = max(reports, key=lambda report: report[RATE])
+            if "grpc" in others:
+                choices = [load._replace(channels=count) for count in self.CHANNELS if count <= load.clients]
+                load = max(choices, key=lambda choice: self.run(cluster, choice, (self.TRIAL_SECONDS, self.WARMUP_SECONDS))[RATE])
+            found[name] = self.run(cluster, load, (self.args.seconds, self.WARMUP_SECONDS))
         return found
 
     def run_round(self) -> dict[str, dict[str, Report]]:
@@ -75,18 +79,16 @@ class Summary(Suite):
         directory = os.path.join(args.data, "nodes")
         with clusters.VaultDbAsEtcd(args.vaultdb, NODES, directory) as cluster:
             other = {"formation": formation_ms(cluster)}
-            other |= {f"{level} {depth}": pipelined(cluster, level, depth, args.seconds / 4) for level, depth in self.PIPELINES}
+            other |= {f"{level} {depth}": pipelined(cluster, level, depth, self.TRIAL_SECONDS) for level, depth in self.PIPELINES}
             self.prefill(cluster, self.KEYS)
             found[OURS] = self.measure_all(cluster, self.LOADS) | {"other": other}
         with self.cluster(ETCD, NODES) as cluster:
             other = {"formation": formation_ms(cluster)}
             self.prefill(cluster, self.KEYS)
-            reports = self.measure_all(cluster, (name for name in self.LOADS if name != "put 256 grpc"))
-            found[ETCD] = reports | {"put 256 grpc": reports["put 256"], "other": other}
+            found[ETCD] = self.measure_all(cluster, (name for name in self.LOADS if "grpc" in name)) | {"other": other}
         for system, binary, *numbers in ((HELLO, args.hello, 1, VALUE_BYTES), (EPOLL, args.epoll, VALUE_BYTES)):
             with clusters.Hello(binary, directory, *numbers) as server:
-                reports = self.measure_all(server, ["get 1", "get 64", "put 64", "put 256"])
-                found[system] = reports | {"put 1": reports["get 1"], "get 64 follower": reports["get 64"]}
+                found[system] = self.measure_all(server, ["get 64"])
         return found
 
     def main(self) -> None:

@@ -160,6 +160,7 @@ impl Load {
     /// The name under which the error is counted.
     async fn request(&mut self) -> Result<(), String> {
         match self.operation {
+            Operation::Incr => unreachable!("etcd has no increments, so no flag chooses them"),
             Operation::Batch { pairs } => {
                 // etcd refuses a transaction that names a key twice.
                 let keys = self.keys.draw_many(pairs);

@@ -2,10 +2,12 @@
 //! `vaultdb bench`, so that the results are comparable. Statistics and output are those of vaultdb-bench.
 
 mod connection;
+mod crowd;
 mod fill;
 mod grpc;
 mod list;
 mod objects;
+mod quiet;
 mod ranges;
 mod watchers;
 
@@ -49,6 +51,10 @@ enum OperationName {
     Lock,
     /// Delete --prefix. The latencies are those of another client, which writes until --duration after that
     Delete,
+    /// The load of --kind
+    Crowd,
+    /// A put and a get every 20 ms, with a watch
+    Quiet,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -124,6 +130,9 @@ struct Args {
     revision: i64,
     #[arg(long, value_name = "N", default_value_t = 5)]
     repeats: usize,
+    /// crowd: what each client does
+    #[arg(long, value_enum, default_value = "puts")]
+    kind: crowd::Kind,
 }
 
 fn main() -> ExitCode {
@@ -203,6 +212,8 @@ async fn measure(args: &Args, plan: Plan) -> Result<Value, String> {
         }
         OperationName::Count => repeat(Query::Count { revision: args.revision }).await,
         OperationName::Page => repeat(Query::Page { revision: args.revision, limit: args.page }).await,
+        OperationName::Crowd => crowd::measure(&patient, args.kind, args.channels).await,
+        OperationName::Quiet => quiet::measure(&patient).await,
         OperationName::Lock => repeat(Query::Lock).await,
         OperationName::Delete => ranges::delete(&patient, &args.prefix).await,
     }
