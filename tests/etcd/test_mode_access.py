@@ -73,6 +73,7 @@ def requests(store):
 class Store:
     def __init__(self, site, number, binary):
         self.site, self.number, self.tokens, self.channels = site, number, {}, {}
+        self.is_etcd = binary == ETCD
         urls = f"--listen-client-urls={site.url(number)},http://{host(number)}:{PLAIN}"
         site.start_all([number], site.cluster(number), urls, "--bcrypt-cost=4", "--unsafe-no-fsync", binary=binary)
         site.wait_until("the second URL", lambda: site.request(number, "/health", port=PLAIN)[0] == 200)
@@ -148,11 +149,13 @@ class Store:
         answers = {}
         self.enable_auth()
         for certificate, user in CALLERS:
+            # At each start, etcd's gateway picks one of the client URLs at random. On the one with TLS it shows the peer certificate.
+            may_be_peer = certificate == "peer" or (self.is_etcd and wire == "json" and not user)
             for number, (name, body) in enumerate(requests(self)):
                 if wire == "grpc" or METHODS[name][1]:
                     answer = getattr(self, f"over_{wire}")(renamed.get(name, name), body, certificate, self.tokens.get(user))
                     # The peer certificate names no user. Others get this error only for a user that their request names.
-                    if not REFUSALS.search(answer) and not (certificate == "peer" and "user name not found" in answer):
+                    if not REFUSALS.search(answer) and not (may_be_peer and "user name not found" in answer):
                         answers[certificate, user, name, number] = body, answer[:200]
                         if name == "AuthDisable":
                             assert "header" in answer, (certificate, user, answer)

@@ -114,7 +114,9 @@ def test_the_quota_refuses_values_until_space_is_freed(site: Launcher) -> None:
     assert "database space exceeded" in site.error(0, "put a 1")
     assert "NOSPACE" in site.ctl(0, "alarm list")
     site.ctl(0, "snapshot save full.db")
-    site.ctl(0, f"compact {site.json(0, 'del --prefix k')['header']['revision']} --physical")
+    compaction = site.run(0, f"compact {site.json(0, 'del --prefix k')['header']['revision']} --physical")
+    # The deleted values fill more than half of the quota, so the node compacts them, too, and may be first.
+    assert compaction.returncode == 0 or "required revision has been compacted" in compaction.stderr
     site.insist(0, "put a 1")
 
 
