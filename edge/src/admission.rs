@@ -147,8 +147,9 @@ impl Permit {
             Kind::Administrative => return Ok(()),
             Kind::Ordinary => acquire()?,
             Kind::Waiting => {
-                waiting_body_bytes.acquire(bytes)?;
-                acquire().inspect_err(|_| waiting_body_bytes.release(bytes))?;
+                let counted = bytes.min(waiting_body_bytes.max - self.waiting_bytes());
+                waiting_body_bytes.acquire(counted)?;
+                acquire().inspect_err(|_| waiting_body_bytes.release(counted))?;
             }
         }
         self.body_bytes.set(self.body_bytes.get() + bytes);
@@ -165,9 +166,14 @@ impl Permit {
         }
         let Admission { waiting_requests, waiting_body_bytes, .. } = &*self.admission;
         waiting_requests.acquire(1)?;
-        waiting_body_bytes.acquire(self.body_bytes.get()).inspect_err(|_| waiting_requests.release(1))?;
+        waiting_body_bytes.acquire(self.waiting_bytes()).inspect_err(|_| waiting_requests.release(1))?;
         self.kind.set(Kind::Waiting);
         Ok(())
+    }
+
+    /// A body counts with at most the whole share of waiting requests. Otherwise the largest could never arrive over a slow link.
+    fn waiting_bytes(&self) -> usize {
+        self.body_bytes.get().min(self.admission.waiting_body_bytes.max)
     }
 }
 
@@ -179,7 +185,7 @@ impl Drop for Permit {
         }
         if self.kind.get() == Kind::Waiting {
             admission.waiting_requests.release(1);
-            admission.waiting_body_bytes.release(bytes);
+            admission.waiting_body_bytes.release(self.waiting_bytes());
         }
         admission.requests.release(&self.flow, 1);
         admission.body_bytes.release(&self.flow, bytes);
@@ -225,10 +231,10 @@ mod tests {
         requests[0].reserve_body(10).expect("10 of 40");
         requests[0].start_waiting().expect("1 of 2, 10 of 10");
         requests[0].start_waiting().expect("waits already");
-        assert_eq!(limit(requests[0].reserve_body(1)), Some(10));
         requests[1].reserve_body(30).expect("40 of 40");
         assert_eq!(limit(requests[1].start_waiting()), Some(10));
         requests[2].start_waiting().expect("2 of 2");
+        assert_eq!(limit(requests[2].reserve_body(1)), Some(10));
         assert_eq!(limit(requests[3].start_waiting()), Some(2));
         let order = admission.admit_administration().expect("a place of its own");
         order.reserve_body(9_999).expect("not counted");
@@ -237,5 +243,22 @@ mod tests {
         let Admission { requests, body_bytes, waiting_requests, waiting_body_bytes, .. } = &*admission;
         let used = [requests.used(), body_bytes.used(), waiting_requests.used(), waiting_body_bytes.used()];
         assert_eq!((used, admission.requests_in_flight()), ([0; 4], 0));
+    }
+
+    #[test]
+    fn one_slow_body_may_exceed_the_share_of_waiting_requests() {
+        let admission = Arc::new(Admission::new(8, 40));
+        for early_bytes in [0, 7, 15] {
+            let [large, other] = [(); 2].map(|()| admission.admit().expect("2 of 8"));
+            large.reserve_body(early_bytes).expect("at most 15 of 40");
+            large.start_waiting().expect("it is alone");
+            large.reserve_body(20 - early_bytes).expect("20 of 40");
+            assert_eq!(limit(large.reserve_body(21)), Some(40));
+            other.reserve_body(1).expect("21 of 40");
+            assert_eq!(limit(other.start_waiting()), Some(10));
+            drop(large);
+            other.start_waiting().expect("1 of 10");
+            assert_eq!(admission.waiting_body_bytes.used(), 1);
+        }
     }
 }

@@ -188,6 +188,19 @@ fn slow_bodies() {
     }
 }
 
+#[test]
+fn a_slow_body_that_is_alone_may_have_any_size() {
+    let server = TestServer::with(|options, _| options.edge.body_bytes_in_flight_max = 4_000);
+    let mut conn = server.conn();
+    conn.send("PUT", "/v1/kv/a?timeout=60s", "Content-Length: 3000\r\n", None);
+    conn.write_all(&[b'a'; 1_500]).unwrap();
+    until("it counts as slow", || {
+        server.get("/metrics").text().contains("\nvaultdb_http_requests_waiting 1\n")
+    });
+    conn.write_all(&[b'a'; 1_500]).unwrap();
+    conn.read(false).ok();
+}
+
 /// Answers count until their clients have read them or disconnect. At the limit, small ones are still sent.
 #[test]
 fn unread_answers() {
