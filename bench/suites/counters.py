@@ -11,6 +11,14 @@ NODES = 5
 CLIENTS = 64
 
 
+def measure(cluster: clusters.VaultDb, operation: str, seconds: float) -> Report:
+    time = (seconds, 0.0)
+    report: Report = loads.measure(
+        cluster, lambda leader: loads.vaultdb(cluster.binary, leader, CLIENTS, time, operation, ("--keys", "1")), time
+    )
+    return report
+
+
 def main() -> None:
     arguments = script.Arguments(__doc__)
     arguments.number("rounds", "rounds of each load", 10, 1, 100)
@@ -20,8 +28,7 @@ def main() -> None:
     with clusters.VaultDb(args.vaultdb, NODES, args.data) as cluster:
         for number in range(args.rounds):
             for operation in reports if number % 2 == 0 else reversed(reports):
-                leader = cluster.endpoint(cluster.wait_leader())
-                reports[operation].append(loads.vaultdb(args.vaultdb, leader, CLIENTS, (args.seconds, 0.0), operation, ("--keys", "1")))
+                reports[operation].append(measure(cluster, operation, args.seconds))
         increments, puts = reports.values()
         row = [rate(increments), rate(puts), ratio(increments, puts), errors(increments + puts)]
         print("\n".join([*machine.describe(args.data), "", *table(["increments/s", "puts/s", "ratio (min–max)", "errors"], [row])]))
