@@ -230,6 +230,13 @@ impl PeerService for Running {
         }
     }
 
+    /// A large append can fill the link, so that heartbeats are lost. Its parts postpone this node's campaign, but grant no lease.
+    fn received_part(&self, caller: Caller) {
+        if self.context.leadership().leader.as_ref().is_some_and(|leader| leader.id == caller.node) {
+            self.election_clock.reset(Instant::now());
+        }
+    }
+
     fn disconnected(&self, caller: Caller) {
         self.offers.close(caller);
         let reception = self.reception.clone();

@@ -21,25 +21,27 @@ use crate::transport::message::{Request, Response};
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// The leader tests its network after this many checks in a row at which the same entry was not committed.
 const STALLED_CHECKS_MAX: u32 = 4;
+/// It waits for this many once a test has found no fault. The link may be full, and then each test pushes heartbeats off it.
+const PATIENT_CHECKS_MAX: u32 = 16;
 /// A voter gets this many election timeouts for its own tests, and as many for its election.
 const SUCCESSOR_TIMEOUTS_MAX: u32 = 5;
 
 /// Runs for as long as consensus does.
 pub async fn watch_commits(context: Arc<Context>) {
-    let (mut awaited, mut checks) = (None, 0);
+    let (mut awaited, mut checks, mut checks_max) = (None, 0, STALLED_CHECKS_MAX);
     loop {
         context.tick(CHECK_INTERVAL).await;
         let before = std::mem::replace(&mut awaited, awaited_entry(&context));
         checks = if awaited.is_some() && awaited == before { checks + 1 } else { 0 };
-        if checks < STALLED_CHECKS_MAX || failpoint::is_on("stalled-leader-stays") {
+        if checks < checks_max || failpoint::is_on("stalled-leader-stays") {
             continue;
         }
         checks = 0;
         let passes_large = || majority_passes(&context, |id| answers_large_probe(&context, id));
+        let has_passed = passes_large().await || passes_large().await;
+        checks_max = if has_passed { PATIENT_CHECKS_MAX } else { STALLED_CHECKS_MAX };
         // If not even pings arrive, the others elect a leader by themselves.
-        let is_impaired = !passes_large().await
-            && !passes_large().await
-            && majority_passes(&context, |id| answers_ping(&context, id)).await;
+        let is_impaired = !has_passed && majority_passes(&context, |id| answers_ping(&context, id)).await;
         if (is_impaired || failpoint::is_on("resignation-untested")) && awaited_entry(&context) == awaited {
             resign(&context, "its large messages do not reach a majority").await;
         }

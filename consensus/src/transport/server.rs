@@ -3,11 +3,12 @@
 //! Invariant: the appends of a connection reach the service in the order of arrival, and so do its snapshot chunks. Other
 //! requests begin in that order, because the runtime has one thread. That keeps forwarded writes in order.
 
-use std::future::{ready, Future};
+use std::future::{poll_fn, ready, Future};
 use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use bytes::BytesMut;
 use futures::StreamExt;
 use tokio::sync::{mpsc, OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
@@ -29,6 +30,8 @@ use crate::identity::Member;
 /// Requests of one connection that are processed at once.
 const REQUESTS_MAX: usize = 256;
 const HELLO_MS_MAX: u64 = 2_000;
+/// Only entries, writes and snapshots make a request larger than this.
+const SMALL_REQUEST_BYTES_MAX: usize = 32 * 1024;
 
 /// The connection that a request comes from.
 #[derive(Debug, Clone, Copy)]
@@ -68,6 +71,9 @@ pub trait PeerService: Send + Sync + 'static {
         caller: Caller,
         request: Request,
     ) -> impl Future<Output = Response> + Send + 'static;
+
+    /// More bytes of a large request have arrived, but not its end.
+    fn received_part(&self, caller: Caller);
 
     fn disconnected(&self, caller: Caller);
 }
@@ -249,6 +255,19 @@ async fn write_answers(
     }
 }
 
+/// Calls `on_part` whenever a large frame has grown.
+async fn next_frame(reader: &mut Reader, on_part: impl Fn()) -> Option<io::Result<BytesMut>> {
+    poll_fn(move |task| {
+        let before = reader.read_buffer().len();
+        let frame = reader.poll_next_unpin(task);
+        if frame.is_pending() && reader.read_buffer().len() > before.max(SMALL_REQUEST_BYTES_MAX) {
+            on_part();
+        }
+        frame
+    })
+    .await
+}
+
 struct Session<S: PeerService> {
     service: Arc<S>,
     connections: Arc<ConnectionPool>,
@@ -263,7 +282,7 @@ type Chunk = (u64, SnapshotChunk, OwnedSemaphorePermit);
 impl<S: PeerService> Session<S> {
     async fn read_requests(&self, reader: &mut Reader, traffic: &PeerTraffic) -> io::Result<()> {
         let mut chunks = None;
-        while let Some(frame) = reader.next().await {
+        while let Some(frame) = next_frame(reader, || self.service.received_part(self.caller)).await {
             let frame = frame?;
             traffic.count_received(frame.len());
             let (id, request) = message::parse::<Request>(frame)?;
@@ -338,5 +357,31 @@ impl<S: PeerService> Session<S> {
 impl<S: PeerService> Drop for Session<S> {
     fn drop(&mut self) {
         self.service.disconnected(self.caller);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use futures::FutureExt;
+    use tokio::io::AsyncWriteExt;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn only_new_bytes_of_a_large_frame_count_as_a_part() -> io::Result<()> {
+        let (near, mut far) = tokio::io::duplex(100_000);
+        let mut reader = Reader::new(Box::new(near), FrameCodec::outgoing());
+        far.write_u32(60_000).await?;
+        for (bytes, is_part, is_whole) in
+            [(20_000, false, false), (20_000, true, false), (0, false, false), (20_000, false, true)]
+        {
+            far.write_all(&vec![0; bytes]).await?;
+            let was_called = Cell::new(false);
+            let frame = next_frame(&mut reader, || was_called.set(true)).now_or_never();
+            assert_eq!((was_called.get(), frame.is_some()), (is_part, is_whole));
+        }
+        Ok(())
     }
 }
