@@ -68,6 +68,8 @@ class Objects:
 
     def alternate(self, load: str, running: dict[str, Cluster], operation: str, time: tuple[float, float], flags: list[str]) -> None:
         def measure(cluster: Cluster, seed: int) -> Report:
+            if load == "objects" and self.args.prelude:
+                self.load(cluster, "put", seed, (self.args.prelude, 0), [])
             return usage.measure(cluster, lambda: self.load(cluster, operation, seed, time, flags))
 
         for number in range(self.args.rounds):
@@ -120,6 +122,7 @@ def main() -> None:
     arguments = systems.arguments(__doc__.split("\n\n")[0])
     arguments.number("rounds", "rounds of each load on each system", 3, 1, 100, fast=2)
     arguments.number("seconds", "length of a round of objects; the other loads take half", 8.0, 0.1, 3600, fast=3.0)
+    arguments.number("prelude", "seconds of small puts right before each round of objects", 0.0, 0, 3600)
     arguments.number("channels", "HTTP/2 connections that the writers share", NODES, NODES, IN_FLIGHT)
     arguments.add_argument(
         "--loads", type=script.some_of(LOADS), default=",".join(LOADS),
