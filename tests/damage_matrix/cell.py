@@ -66,7 +66,10 @@ def settle(nodes):
 
     def outcome():
         logs = [Path(nodes.log(node)).read_bytes()[log_sizes[node]:] for node in NODES]
-        if sum(b"fatal error: no majority" in log for log in logs) >= 2:
+        # A node that found its damage while the other one still ran has begun its rebuild. It waits instead of exiting.
+        exited = {node for node in NODES if b"fatal error: no majority" in logs[node]}
+        waiting = {node for node in NODES if b"This node has quarantined its data" in logs[node]}
+        if exited and len(exited | waiting) >= 2:
             return "stopped"
         works = [nodes.put(node, SMALL) for node in NODES]
         for node in NODES:
