@@ -39,7 +39,9 @@ SOURCE = 9
 CLUSTER_SECRET = "0123456789abcdef0123456789abcdef"
 WAIT_SECONDS_MAX = 60
 CENTURY_SECONDS = 100 * 365 * 24 * 3600
-ENTRIES_PER_SNAPSHOT = 80
+ENTRIES_PER_SNAPSHOT = 100
+# More than a transaction may have by default.
+LONG_TXN_OPS = 130
 ARCHIVE_KEY = ROOT / "tests/releases/archive.key"
 SETTINGS = {
     "VAULTDB_SNAPSHOT_LOGS_SINCE_LAST": str(ENTRIES_PER_SNAPSHOT),
@@ -92,13 +94,14 @@ class Cluster:
             self.env |= {"VAULTDB_TOKEN": self.run("token", "admin", f"node{node}"), "VAULTDB_TLS_CA": f"node{node}/ca.pem"}
             self.authorization = {"Authorization": f"Bearer {self.env['VAULTDB_TOKEN']}"}
 
-    def start_with_etcd_flags(self, voters: int, *program: str | Path) -> None:
+    def start_with_etcd_flags(self, voters: int, program: list[str | Path], has_wal_dir: bool) -> None:
         members = ",".join(f"node{node}=http://{HOST}:{ETCD_PEER_PORT + node}" for node in range(voters))
         for node in range(voters):
             client, peer = (f"http://{HOST}:{port + node}" for port in [ETCD_PORT, ETCD_PEER_PORT])
             flags = [f"--name=node{node}", f"--data-dir=node{node}", f"--initial-cluster={members}"]
             flags += [f"--listen-client-urls={client}", f"--advertise-client-urls={client}"]
-            flags += [f"--listen-peer-urls={peer}", f"--initial-advertise-peer-urls={peer}"]
+            flags += [f"--listen-peer-urls={peer}", f"--initial-advertise-peer-urls={peer}", f"--max-txn-ops={LONG_TXN_OPS}"]
+            flags += [f"--wal-dir=wal{node}"] if has_wal_dir else []
             self.processes[node] = programs.Server([*program, *flags], self.directory / f"node{node}.log", SETTINGS)
         self.wait_for("all members serve", lambda: all(self.endpoint(ETCD_PORT + node).is_ready() for node in range(voters)))
 
@@ -167,8 +170,31 @@ def write_round(cluster: Cluster, name: str) -> None:
         cluster.secrets[token] = cluster.call("POST", "/v1/tokens", {"name": token, "read": [f"{name}/"]})["token"]
     cluster.call("DELETE", f"/v1/tokens/{name}-revoked")
     add_user(cluster, name)
+    cluster.send("POST", f"/v1/incr/{name}/counter?by=5", headers={"Idempotency-Key": f"{name}/counter"})
+    cluster.call("POST", "/v1/txn", {"then": [{"incr": {"key": f"{name}/counter", "by": -7}}]})
+    cluster.call("POST", f"/v1/copy?key={name}/text&to={name}/copied")
+    cluster.call("POST", f"/v1/move?key={name}/copied&to={name}/moved")
+    write_as_other_authors(cluster, name)
     # Credentials have no revision, so a key comes last: a restore to its revision has all of them.
     cluster.send("PUT", f"/v1/kv/{name}/large", b"large " * 50)
+
+
+def write_as_other_authors(cluster: Cluster, name: str) -> None:
+    """A token and a user write, and a lease expires."""
+    token = cluster.call("POST", "/v1/tokens", {"name": f"{name}-writer", "write": [f"{name}/"]})["token"]
+    for author, secret in [("token", token), ("user", cluster.sessions[name])]:
+        cluster.send("PUT", f"/v1/kv/{name}/by-{author}", b"x", {"Authorization": f"Bearer {secret}"})
+    cluster.send("PUT", f"/v1/kv/{name}/expired?ttl=2s", b"x")
+    cluster.wait_for("the lease has expired", lambda: not cluster.call("GET", f"/v1/kv?prefix={name}/expired")["items"])
+
+
+def add_quota(cluster: Cluster, name: str) -> None:
+    """The quota of NAME/limited/ is used up. It is no part of a round, because an archive would get a full backup for each."""
+    cluster.call("PUT", f"/v1/quotas?prefix={name}/limited/", {"keys_max": 1, "bytes_max": 1000})
+    cluster.call("PUT", f"/v1/quotas?prefix={name}/removed/", {"keys_max": 1})
+    cluster.call("DELETE", f"/v1/quotas?prefix={name}/removed/")
+    cluster.send("PUT", f"/v1/kv/{name}/limited/accepted", b"x")
+    cluster.send("PUT", f"/v1/kv/{name}/limited/refused", b"x", status=409)
 
 
 def write_etcd_round(cluster: Cluster, name: str) -> None:
@@ -178,13 +204,16 @@ def write_etcd_round(cluster: Cluster, name: str) -> None:
         cluster.etcd("kv/put", key=encode(key), value=encode(value))
     cluster.etcd("kv/deleterange", key=encode(f"{name}/deleted"))
     cluster.etcd("kv/put", key=encode(f"{name}/leased"), lease=cluster.etcd("lease/grant", TTL=CENTURY_SECONDS)["ID"])
+    absent = {"key": encode(f"{name}/long"), "target": "VERSION", "version": 0}
+    cluster.etcd("kv/txn", compare=[absent] * LONG_TXN_OPS, success=[{"request_put": {"key": absent["key"]}}])
     add_user(cluster, name)
 
 
 def add_user(cluster: Cluster, name: str) -> None:
-    """The user NAME-user has the password NAME, and may read the keys under NAME/."""
+    """The user NAME-user has the password NAME, and may read and write the keys under NAME/."""
     cluster.etcd("auth/role/add", name=name)
-    cluster.etcd("auth/role/grant", name=name, perm={"key": encode(f"{name}/"), "range_end": encode(f"{name}0")})
+    permission = {"permType": "READWRITE", "key": encode(f"{name}/"), "range_end": encode(f"{name}0")}
+    cluster.etcd("auth/role/grant", name=name, perm=permission)
     cluster.etcd("auth/user/add", name=f"{name}-user", password=name)
     cluster.etcd("auth/user/grant", user=f"{name}-user", role=name)
     cluster.sessions[name] = cluster.etcd("auth/authenticate", name=f"{name}-user", password=name)["token"]
@@ -199,6 +228,7 @@ def fill(cluster: Cluster) -> None:
 
     learner = len(cluster.processes)
     cluster.start(learner, "--learner")
+    add_quota(cluster, "snapshot")
     write_round(cluster, "snapshot")
     cluster.call("POST", "/v1/config", {"history_retention": "30d", "backup_interval": "12h", "backup_to": "off"})
     while cluster.raft("applied")[0] < ENTRIES_PER_SNAPSHOT:
@@ -208,6 +238,7 @@ def fill(cluster: Cluster) -> None:
     add_entry(40_000)
     cluster.stop(learner, signal.SIGTERM)
     cluster.call("DELETE", f"/v1/members/node{learner}")
+    add_quota(cluster, "tail")
     write_round(cluster, "tail")
     cluster.call("POST", "/v1/config", {"backup_retention": "14d", "backup_interval": None})
     cluster.wait_applied()
@@ -239,7 +270,9 @@ def contents(cluster: Cluster) -> Json:
         "addresses": [f"{HOST}:{port + node}" for port in [HTTP_PORT, RAFT_PORT] for node in range(len(members) + 1)],
         "keys": listing["items"],
         "events": [event for event in events if "time_ms" in event],
+        "log": cluster.call("GET", "/v1/log?limit=1000")["entries"],
         "leases": leases(cluster),
+        "quotas": cluster.call("GET", "/v1/quotas")["quotas"],
         "settings": [setting for setting in cluster.call("GET", "/v1/config")["settings"] if setting["origin"] != "default"],
         **credentials(cluster),
     }
@@ -256,12 +289,16 @@ def write_json(found: Json, path: Path) -> None:
 def save(cluster: Cluster, voters: int, found: Json, path: Path) -> None:
     def anonymous(entry: tarfile.TarInfo) -> tarfile.TarInfo | None:
         entry.uid, entry.gid, entry.uname, entry.gname = 0, 0, "", ""
+        if entry.issym():
+            # The link to a log in --wal-dir is absolute, and so has a path of this machine.
+            entry.linkname = os.path.relpath(entry.linkname, (cluster.directory / entry.name).parent.resolve())
         # RocksDB's own log describes the machine.
         return None if Path(entry.name).name.startswith("LOG") else entry
 
     with tarfile.open(path.with_suffix(".tar.gz"), "w:gz", format=tarfile.GNU_FORMAT) as archive:
-        for node in range(voters):
-            archive.add(cluster.directory / f"node{node}", f"node{node}", filter=anonymous)
+        for name in (f"{kind}{node}" for kind in ["node", "wal"] for node in range(voters)):
+            if (cluster.directory / name).exists():
+                archive.add(cluster.directory / name, name, filter=anonymous)
     write_json(found, path)
 
 
@@ -307,10 +344,10 @@ def freeze_standby(binary: Path, target: Path) -> None:
         save(standby, 1, found | credentials(source), target / "standby")
 
 
-def freeze_etcd_mode(binary: Path, target: Path, voters: int, *founder: str | Path) -> None:
+def freeze_etcd_mode(binary: Path, target: Path, voters: int, *founder: str | Path, has_wal_dir: bool = False) -> None:
     """The program `founder` creates the cluster, and `vaultdb etcd` continues in its directories. The last member is killed."""
     with running(binary, 0) as cluster:
-        cluster.start_with_etcd_flags(voters, *founder)
+        cluster.start_with_etcd_flags(voters, [*founder], has_wal_dir)
         cluster.etcd("auth/user/add", name="root", password="root")
         cluster.etcd("auth/user/grant", user="root", role="root")
         cluster.etcd("auth/enable")
@@ -319,7 +356,7 @@ def freeze_etcd_mode(binary: Path, target: Path, voters: int, *founder: str | Pa
             cluster.stop(node, signal.SIGTERM)
         # The sessions of etcd end with its process.
         cluster.authorization, cluster.sessions = {}, {}
-        cluster.start_with_etcd_flags(voters, binary, "etcd")
+        cluster.start_with_etcd_flags(voters, [binary, "etcd"], has_wal_dir)
         write_etcd_round(cluster, "snapshot")
         for count in range(ENTRIES_PER_SNAPSHOT):
             cluster.etcd("kv/put", key=encode("counter"), value=encode(str(count)))
@@ -353,8 +390,10 @@ def freeze_archive(binary: Path, target: Path, *flags: str) -> None:
             revision = listing["revision"]
             cluster.wait_for("it is archived", lambda: cluster.call("GET", "/status")["backup"]["revision"] == revision)
             line = max(folder.parent.name for folder in cluster.directory.glob("archive/*/full"))
-            moments.append({"line": line, "revision": revision, "keys": listing["items"], "leases": leases(cluster)} | credentials(cluster))
+            moment = {"line": line, "revision": revision, "keys": listing["items"], "leases": leases(cluster)}
+            moments.append(moment | cluster.call("GET", "/v1/quotas") | credentials(cluster))
 
+        add_quota(cluster, "full")
         write_round(cluster, "full")
         cluster.stop(0, signal.SIGTERM)
         earlier_disk = shutil.copytree(cluster.directory / "node0", cluster.directory / "earlier")
@@ -403,6 +442,7 @@ def main() -> None:
         freeze_cluster(binary, target)
         freeze_standby(binary, target)
         freeze_etcd_mode(binary, target / "etcd-founded", 3, binary, "etcd")
+        freeze_etcd_mode(binary, target / "etcd-wal-dir", 3, binary, "etcd", has_wal_dir=True)
         etcd_release = subprocess.check_output([ROOT / "scripts/etcd-release.sh"], text=True).strip()
         freeze_etcd_mode(binary, target / "etcd-taken-over", 1, f"{etcd_release}/etcd")
     freeze_archives(binary, target / "archive")

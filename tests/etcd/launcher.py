@@ -84,7 +84,7 @@ class Launcher:
             self.start(number, *flags, binary=binary)
         self.wait_ready(*numbers)
 
-    def previous_release(self) -> str:
+    def release_0_5_0(self) -> str:
         """The binary that scripts/previous-release.sh builds of release 0.5.0, the last with its files beside member/."""
         root = pathlib.Path(__file__).parents[2]
         (commit,) = (line.split()[1] for line in (root / "scripts/releases.txt").read_text().splitlines() if line.startswith("0.5.0 "))

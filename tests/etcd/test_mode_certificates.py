@@ -131,7 +131,7 @@ def test_an_upgrade_keeps_its_quorum_and_ends_once_the_certificates_fit(site):
     issue(site, "worker", ELSEWHERE, "extendedKeyUsage=serverAuth")
     flags = [(site.cluster(0, 1),), (site.cluster(0, 1), *as_peer("worker"))]
     for number in (0, 1):
-        site.start(number, *flags[number], binary=site.previous_release())
+        site.start(number, *flags[number], binary=site.release_0_5_0())
     site.wait_ready(0, 1)
     site.enable_auth()
     for number in (0, 1):

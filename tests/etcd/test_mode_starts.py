@@ -149,7 +149,7 @@ def test_data_with_the_alarm_corrupt_are_refused(site: Launcher) -> None:
 def test_a_stranger_is_not_admitted_whatever_it_claims(site: Launcher) -> None:
     """Release 0.5.0 tells the member that it is a founder."""
     site.start_all([0], site.cluster(0))
-    for number, binary in [(1, ""), (2, site.previous_release())]:
+    for number, binary in [(1, ""), (2, site.release_0_5_0())]:
         assert "run `etcdctl member add` first" in site.refusal(number, site.cluster(0, number), binary=binary)
     assert len(site.members(0)) == 1
 
@@ -204,19 +204,19 @@ def test_nothing_takes_the_directory_for_one_of_etcd(site: Launcher, founder: st
         site.wait_for_probe(0, "has lost its files")
 
 
-def test_a_node_that_joins_the_previous_release_can_go_back_to_it(site: Launcher) -> None:
-    site.start_all([0], site.cluster(0), binary=site.previous_release())
+def test_a_node_that_joins_release_0_5_0_can_go_back_to_it(site: Launcher) -> None:
+    site.start_all([0], site.cluster(0), binary=site.release_0_5_0())
     site.ctl(0, "put k 1")
     site.ctl(0, f"member add m1 --peer-urls={site.url(1, PEER)}")
-    for binary in ("", site.previous_release()):
+    for binary in ("", site.release_0_5_0()):
         site.start(1, site.cluster(0, 1), EXISTING, binary=binary)
         assert_everywhere(site, "1", [1])
         site.stop(1)
         assert os.listdir(site.home / "m1") == ["vaultdb"]
 
 
-def test_a_directory_of_the_previous_release_keeps_its_layout_and_its_checks(site: Launcher) -> None:
-    for value, binary in enumerate([ETCD, site.previous_release(), ""]):
+def test_a_directory_of_release_0_5_0_keeps_its_layout_and_its_checks(site: Launcher) -> None:
+    for value, binary in enumerate([ETCD, site.release_0_5_0(), ""]):
         site.start_all([0], site.cluster(0), binary=binary)
         site.ctl(0, f"put k {value}")
         site.stop(0)

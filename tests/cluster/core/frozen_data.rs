@@ -57,6 +57,32 @@ fn check_history(cluster: &Cluster, node: usize, frozen: &Frozen) {
     );
 }
 
+fn check_authors(cluster: &Cluster, node: usize, frozen: &Frozen) {
+    let Some(expected) = frozen.expected["log"].as_array() else { return };
+    let before = frozen.expected["revision"].as_u64().unwrap() + 1;
+    let entries = list(cluster, node, &format!("/v1/log?limit=1000&before={before}"), "entries");
+    assert_same("log", &entries, expected);
+}
+
+/// A repeated increment gets its first answer, although the counter has changed since.
+fn check_counters(cluster: &Cluster, node: usize, frozen: &Frozen) {
+    let keys = frozen.list("keys").iter().filter_map(|item| item["key"].as_str());
+    for key in keys.filter(|key| key.ends_with("/counter")) {
+        let repeated = Request::post(format!("/v1/incr/{key}?by=5"), "").header("Idempotency-Key", key);
+        assert_eq!(cluster.ask(node, &repeated).json()["value"], 5, "{key}");
+    }
+}
+
+/// Each quota is used up.
+fn check_quotas(cluster: &Cluster, node: usize, expected: &Value) {
+    let Some(quotas) = expected["quotas"].as_array() else { return };
+    assert_same("quotas", &list(cluster, node, "/v1/quotas", "quotas"), quotas);
+    for quota in quotas {
+        let key = format!("{}new", quota["prefix"].as_str().unwrap());
+        assert_eq!(cluster.put(node, &key, "x", "").code(), "over_quota", "{key}");
+    }
+}
+
 /// `expected` is what a release reported of a cluster, or of one moment of an archive.
 fn check_credentials(cluster: &Cluster, node: usize, expected: &Value) {
     check_tokens(cluster, node, expected);
@@ -114,6 +140,9 @@ fn check_everything(cluster: &Cluster, frozen: &Frozen) {
     for node in cluster.running() {
         check_keys(cluster, node, frozen);
         check_history(cluster, node, frozen);
+        check_authors(cluster, node, frozen);
+        check_counters(cluster, node, frozen);
+        check_quotas(cluster, node, &frozen.expected);
         check_credentials(cluster, node, &frozen.expected);
         check_settings(cluster, node, frozen);
         for key in ["snapshot", "tail"] {
@@ -271,6 +300,7 @@ fn plain_and_sealed_backups_of_each_release_restore_the_credentials() {
             restore(&mut cluster, &[&frozen.file(extension)]);
             check_keys(&cluster, 0, &frozen);
             check_credentials(&cluster, 0, &frozen.expected);
+            check_quotas(&cluster, 0, &frozen.expected);
         }
     }
 }
@@ -345,6 +375,7 @@ fn archives_of_each_release_are_verified_and_restored_at_each_moment() {
                 assert_same(what, &list(&cluster, 0, target, field), moment[what].as_array().unwrap());
             }
             check_credentials(&cluster, 0, moment);
+            check_quotas(&cluster, 0, moment);
             cluster.kill9(0);
             cluster.wipe(0);
         }
@@ -363,6 +394,7 @@ fn member_of_each_release_is_recovered() {
         check_keys(&cluster, 0, &frozen);
         check_credentials(&cluster, 0, &frozen.expected);
         check_settings(&cluster, 0, &frozen);
+        check_quotas(&cluster, 0, &frozen.expected);
     }
 }
 

@@ -1,6 +1,9 @@
 //! The data directories that each release wrote in etcd's place open in this one. Requests go to etcd's JSON gateway.
 
+use std::fs;
 use std::net::UdpSocket;
+use std::os::unix::fs::symlink;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use base64::prelude::{Engine, BASE64_STANDARD};
@@ -16,12 +19,28 @@ const LOCK_ADDRESS: &str = "127.86.68.1:13890";
 const LOCK_LIMIT: Duration = Duration::from_secs(120);
 /// The TTL of each lease.
 const CENTURY_SECONDS: u64 = 100 * 365 * 24 * 3600;
+/// In the data directory of a member with `--wal-dir`: the link to the folder of its log.
+const LOG_LINK: &str = "member/vaultdb/wal/moved";
 
 /// The members keep their peer URLs, as in a real upgrade, so only one process may run them.
 fn lock_peer_urls() -> UdpSocket {
     eventually("no other test uses the peer URLs", LOCK_LIMIT, || {
         UdpSocket::bind(LOCK_ADDRESS).map_err(|error| error.to_string())
     })
+}
+
+/// The `--wal-dir` that the member had, if any.
+fn wal_dir(data: &Path) -> Option<PathBuf> {
+    let dir = data.with_file_name(data.file_name()?.to_str()?.replace("node", "wal"));
+    dir.canonicalize().ok()
+}
+
+/// The release wrote an absolute link, which is relative in the archive.
+fn make_link_absolute(data: &Path) {
+    let link = data.join(LOG_LINK);
+    let folder = link.canonicalize().unwrap();
+    fs::remove_file(&link).unwrap();
+    symlink(folder, link).unwrap();
 }
 
 fn start(cluster: &mut Cluster, node: usize, frozen: &Frozen) {
@@ -33,6 +52,9 @@ fn start(cluster: &mut Cluster, node: usize, frozen: &Frozen) {
     command.args(["etcd", "--name", &node.name, "--data-dir"]).arg(&node.data);
     command.args(["--listen-peer-urls", peer_url, "--initial-advertise-peer-urls", peer_url]);
     command.args(["--listen-client-urls", &listen_url, "--advertise-client-urls", client_url]);
+    if let Some(dir) = wal_dir(&node.data) {
+        command.arg("--wal-dir").arg(dir);
+    }
     node.spawn(&mut command);
 }
 
@@ -122,6 +144,9 @@ fn opens_and_keeps_new_writes(frozen: &Frozen) {
     let mut cluster = frozen.prepare();
     frozen.unpack(&cluster.dir());
     let voters = cluster.nodes.iter().filter(|node| node.data.exists()).count();
+    for node in cluster.nodes.iter().filter(|node| wal_dir(&node.data).is_some()) {
+        make_link_absolute(&node.data);
+    }
 
     // Only a majority starts, with the killed member. So the name and the URLs of the absent one must come from the data.
     let majority: Vec<usize> = (voters / 2..voters).collect();
@@ -151,5 +176,13 @@ fn founded_and_taken_over_directories_of_each_release_open() {
         for name in ["etcd-founded", "etcd-taken-over"] {
             opens_and_keeps_new_writes(&Frozen::of(release, name));
         }
+    }
+}
+
+#[test]
+fn directories_of_each_release_open_with_their_logs_in_wal_dir() {
+    let _lock = lock_peer_urls();
+    for release in releases_since("0.6.0") {
+        opens_and_keeps_new_writes(&Frozen::of(release, "etcd-wal-dir"));
     }
 }

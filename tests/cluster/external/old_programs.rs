@@ -15,6 +15,8 @@ mod program_of_0_3_0;
 mod program_of_0_4_0;
 #[path = "../../releases/0.5.0/clients/program.rs"]
 mod program_of_0_5_0;
+#[path = "../../releases/0.6.0/clients/program.rs"]
+mod program_of_0_6_0;
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 
@@ -54,6 +56,7 @@ async fn programs_for_the_rust_client_of_each_release_run() {
     run_rust(program_of_0_3_0::run).await;
     run_rust(program_of_0_4_0::run).await;
     run_rust(program_of_0_5_0::run).await;
+    run_rust(program_of_0_6_0::run).await;
 }
 
 #[test]
@@ -62,7 +65,7 @@ fn programs_for_the_python_client_of_each_release_run() {
         return;
     }
     // The other releases added nothing to this client.
-    for release in ["0.3.0", "0.4.0"] {
+    for release in ["0.3.0", "0.4.0", "0.6.0"] {
         let cluster = secure_node();
         let mut program = python(&format!("tests/releases/{release}/clients/program.py"));
         succeeds(program.env("PYTHONPATH", Path::new(ROOT).join("clients/python")).envs(variables(&cluster)));

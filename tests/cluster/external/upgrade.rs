@@ -6,10 +6,10 @@ use std::process::Command;
 use std::time::Duration;
 
 use serde_json::Value;
-use vaultdb_kv::{version, Versions};
+use vaultdb_kv::Versions;
 
 use crate::core::backup::restore;
-use crate::faults::corruption::rebuild::{supervise, wait_repaired};
+use crate::faults::corruption::rebuild::wait_repaired;
 use crate::support::cluster::FORM_LIMIT;
 use crate::support::commands::succeeds;
 use crate::support::{eventually, skip, Cluster, Load, LoadPlan, Plan, Request};
@@ -61,21 +61,17 @@ fn archive_by(cluster: &Cluster, node: usize) {
     });
 }
 
-/// Release 0.5.0 can miss a segment that is written while it lists a directory, and see the next. A real gap stays.
 fn assert_one_whole_line(reader: &Release, archive: &Path) {
     let backup = |words: &[&str]| {
         let output = Command::new(&reader.binary).arg("backup").args(words).arg(archive).output().unwrap();
-        match output.status.success() && output.stderr.is_empty() {
-            true => Ok(output.stdout),
-            false => Err(String::from_utf8_lossy(&output.stderr).into_owned()),
-        }
+        let errors = String::from_utf8_lossy(&output.stderr).into_owned();
+        assert!(output.status.success() && errors.is_empty(), "{words:?}: {errors}");
+        output.stdout
     };
-    eventually("the archive is one line without a gap", LOAD_LIMIT, || {
-        backup(&["verify"])?;
-        let listed: Value = serde_json::from_slice(&backup(&["list", "--output=json"])?).unwrap();
-        let lines = listed["clusters"].as_array().unwrap();
-        (lines.len() == 1 && lines[0]["gaps"][0].is_null()).then_some(()).ok_or(listed.to_string())
-    });
+    backup(&["verify"]);
+    let listed: Value = serde_json::from_slice(&backup(&["list", "--output=json"])).unwrap();
+    let lines = listed["clusters"].as_array().unwrap();
+    assert!(lines.len() == 1 && lines[0]["gaps"][0].is_null(), "{listed}");
 }
 
 fn start(cluster: &mut Cluster, node: usize, release: &Release) {
@@ -107,18 +103,13 @@ fn rebuild(cluster: &mut Cluster, node: usize, leader: usize) {
     archive_by(cluster, node);
 }
 
-/// The node loses its state. Only a member that has the new release can give it another one; otherwise it is rebuilt.
-fn damage(cluster: &mut Cluster, node: usize, has_donor: bool) {
-    let id = cluster.status(node).id().unwrap();
+/// The node loses its state, and gets that of another member.
+fn damage(cluster: &mut Cluster, node: usize) {
     cluster.kill9(node);
     for part in ["rocksdb", "snapshots"] {
         std::fs::remove_dir_all(cluster.nodes[node].data.join(part)).unwrap();
     }
-    if has_donor {
-        wait_repaired(cluster, node);
-    } else {
-        supervise(cluster, node, id, "among nodes of the old release");
-    }
+    wait_repaired(cluster, node);
     cluster.wait_formed();
 }
 
@@ -147,11 +138,11 @@ fn upgrade_loses_nothing(old: &Release, new: &Release, newest: u32) {
     // Each release installs a snapshot of the other. Meanwhile, node2 keeps the version from rising.
     rebuild(&mut cluster, 1, 0);
     rebuild(&mut cluster, 0, 1);
-    damage(&mut cluster, 0, before >= u64::from(version::SNAPSHOT_FETCH) || old.binary == new.binary);
+    damage(&mut cluster, 0);
     for (node, release) in [(1, new), (1, old), (2, new)] {
         exchange(&mut cluster, node, release, &load);
     }
-    damage(&mut cluster, 2, true);
+    damage(&mut cluster, 2);
     assert_eq!(wait_version(&cluster, before), before, "node1 still has the old release");
     assert_one_whole_line(old, archive.path());
     exchange(&mut cluster, 1, new, &load);
