@@ -30,6 +30,7 @@ tier_test_more() {
     # This locks the build directory, so no step after it calls cargo.
     beside clippy           60 chrt --idle 0 cargo clippy --workspace --all-targets --locked -- -D warnings
     step   etcd             25 on_debug tests/etcd/run.sh --ignore test_patroni.py --ignore test_client_suites.py
+    step   operator         15 on_debug tests/operator/run.sh --sequences 6 --seed 1 --jobs 3
     step   control-plane    20 on_debug tests/kubernetes/run.sh test_control_plane.py
     step   compose          15 on_debug tests/compose/run.sh
 }
@@ -47,6 +48,7 @@ tier_release_check() {
     step   api-fuzz         20 on_debug tests/api_fuzz/run.sh
     step   etcd-clients     30 on_debug tests/etcd/run.sh test_patroni.py test_client_suites.py
     step   runbooks         45 on_debug tests/etcd/run.sh test_mode_operator.py --sequences 200 --seed "${SEED:-$(date +%s)}"
+    step   operator         60 on_debug tests/operator/run.sh --sequences 200 --seed "${SEED:-$(date +%s)}" --jobs 6
     step   kubernetes       30 on_debug tests/kubernetes/run.sh --ignore test_control_plane.py
     step   kubernetes-suite 60 on_debug tests/peer_suites/run.sh kubernetes
     step   etcd-suite       90 on_debug tests/peer_suites/run.sh etcd

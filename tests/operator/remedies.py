@@ -1,0 +1,175 @@
+"""What the operator does once the faults have ended: wait until the cluster is whole, and follow its advice and the manual."""
+
+import shutil
+import time
+from pathlib import Path
+
+import clusters
+import programs
+from clusters import Failed
+
+import advice
+from cluster import WAIT_SECONDS_MAX, Cluster
+from nodes import Node
+
+# For this long, the operator watches a cluster without a leader whose majority may be lost.
+PATIENCE_SECONDS = 4
+# This only bounds the test.
+TWO_CLUSTERS_SECONDS_MAX = 30
+READER_NUMBER = 20
+
+
+class Remedies:
+    def __init__(self, cluster: Cluster, has_clients: bool) -> None:
+        self.cluster, self.has_clients = cluster, has_clients
+        self.site, self.harm, self.ledger = cluster.site, cluster.harm, cluster.ledger
+        self.followed: set[str] = set()
+        self.scrubs: dict[str, set[float]] = {}
+        self.led_at = self.alone_at = time.monotonic()
+
+    def make_whole(self) -> None:
+        cluster = self.cluster
+        cluster.wait("all members are one cluster, ready and in their roles", self.take_a_step)
+        for name in sorted(self.harm.removed):
+            self.add_removed_node(cluster.nodes[name])
+        cluster.wait("the removed nodes are back", self.take_a_step)
+        for node in cluster.members():
+            cluster.wait(f"{node.name} takes a write", lambda node=node: self.ledger.write(node, cluster.id))
+            cluster.wait(f"{node.name} serves all keys", lambda node=node: self.ledger.is_served_by(node, cluster.id))
+
+    def take_a_step(self) -> bool:
+        """Returns whether nothing is left to do."""
+        cluster = self.cluster
+        if leader := cluster.leader():
+            self.led_at = time.monotonic()
+            self.expect_one_cluster()
+            self.return_withdrawn_nodes(leader)
+            for name in sorted(self.harm.dismissed - self.harm.removed):
+                self.followed.add("added a dead member again")
+                cluster.add_empty(cluster.nodes[name], leader)
+            return self.has_verified_data() and self.is_whole()
+        self.alone_at = time.monotonic()
+        may_have_stopped = self.harm.forgetful and not cluster.has_majority_without(self.harm.forgetful)
+        if may_have_stopped and time.monotonic() > self.led_at + PATIENCE_SECONDS:
+            self.recover()
+        return False
+
+    def expect_one_cluster(self) -> None:
+        """The real cluster has a leader, and all can reach each other. A younger one has a while to notice that."""
+        cluster = self.cluster
+        strays = [name for name, view in cluster.views.items() if view.cluster_id != cluster.id and cluster.nodes[name].has_quorum()]
+        if not strays:
+            self.alone_at = time.monotonic()
+        elif time.monotonic() > self.alone_at + TWO_CLUSTERS_SECONDS_MAX:
+            raise Failed(f"two clusters serve, although all nodes can reach each other; {strays} lack the old keys")
+
+    def is_whole(self) -> bool:
+        cluster = self.cluster
+        expected = (cluster.id, cluster.voters - self.harm.removed, cluster.learners - self.harm.removed)
+        for node in cluster.members():
+            view = cluster.views.get(node.name)
+            if not view or (view.cluster_id, view.voters, view.learners) != expected:
+                return False
+        return all(node.is_ready() for node in cluster.members())
+
+    def has_verified_data(self) -> bool:
+        """Damage that nobody has found yet would add to that of the next round."""
+        for name, flipped_at in list(self.harm.flipped_at.items()):
+            ends = self.scrubs.setdefault(name, set())
+            if (end := self.cluster.nodes[name].last_scrub()) > flipped_at:
+                ends.add(end)
+            # The first verification that ends may have begun before the damage.
+            if len(ends) >= 2:
+                del self.harm.flipped_at[name]
+        return not self.harm.flipped_at.keys() - self.harm.removed
+
+    def add_removed_node(self, node: Node) -> None:
+        cluster = self.cluster
+        cluster.wait(f"{node.name} exits and says that it was removed", lambda: node.name in self.harm.dismissed)
+        cluster.joining.add(node.name)
+        cluster.add_empty(node, cluster.wait("there is a leader", cluster.leader))
+
+    def return_withdrawn_nodes(self, leader: Node) -> None:
+        """Follows "A node has founded a second cluster" in docs/troubleshooting.md, once all nodes of that cluster advise it."""
+        cluster = self.cluster
+        younger = {name: view.cluster_id for name, view in cluster.views.items() if view.cluster_id != cluster.id}
+        nodes = [cluster.nodes[name] for name in younger]
+        if not all(advice.has_withdrawn(node) and advice.advises_backup_and_empty_start(node) for node in nodes):
+            return
+        for node in nodes:
+            if not self.has_clients:
+                raise Failed(f"{node.name} asks for an operator, although nobody has written to its cluster")
+            self.save_keys(node)
+        for node in nodes:
+            self.followed.add("saved a younger cluster")
+            cluster.add_empty(node, leader)
+
+    def save_keys(self, node: Node) -> None:
+        """Also restores the backup, to see which writes it has."""
+        cluster, backup = self.cluster, self.site.disks / "saved.backup"
+        cluster.note(f"vaultdb backup save --from {node.address}")
+        programs.succeeded(self.site.run("backup", "save", backup, "--from", node.address))
+        reader = Node(self.site, "reader", READER_NUMBER)
+        security = ["--insecure"] if self.site.network else []
+        programs.succeeded(self.site.run("restore", backup, *reader.identity, *security, reader.data))
+        reader.start([])
+        self.ledger.excuse_saved(clusters.wait_until("the restored backup serves its keys", WAIT_SECONDS_MAX, reader.pairs))
+        reader.stop()
+        reader.wipe()
+        backup.unlink()
+
+    def recover(self) -> None:
+        """Follows "More than half of the nodes are corrupt" and "The quorum is lost permanently" in docs/recovery.md."""
+        cluster, harm = self.cluster, self.harm
+        cluster.note("half of the voters or more have lost their identities or logs, and there is no leader")
+        self.followed.add("recovered")
+        kept = harm.settled_keys.union(*harm.keys_on_disk.values())
+        for node in cluster.members():
+            if node.name not in harm.damaged:
+                kept.update(cluster.wait(f"{node.name} serves stale reads", lambda node=node: node.pairs("stale", cluster.id)))
+        for node in cluster.nodes.values():
+            cluster.stop(node, is_clean=True)
+        self.ledger.excuse_all_but(kept)
+
+        survivor = self.choose_survivor()
+        cluster.note(f"vaultdb recover --force-new-cluster -id {survivor.name}")
+        programs.succeeded(self.site.run("recover", "--force-new-cluster", "--yes", "-id", survivor.name, survivor.data))
+        if survivor.name in cluster.learners:
+            cluster.learners.remove(survivor.name)
+            cluster.voters.add(survivor.name)
+            survivor.usual_flags.remove("--learner")
+        cluster.joining = set(cluster.nodes)
+        harm.forgetful.clear()
+        harm.must_not_found.clear()
+        cluster.leader_name = None
+        cluster.start(survivor, [])
+        cluster.id = cluster.wait("the survivor runs", survivor.view).cluster_id
+        for node in cluster.nodes.values():
+            if node is not survivor:
+                cluster.add_empty(node, survivor)
+
+    def choose_survivor(self) -> Node:
+        candidates = []
+        for node in self.cluster.members():
+            for directory in places_of_data(node):
+                found = advice.check(self.site, directory)
+                self.cluster.note(f"vaultdb check {directory.relative_to(self.site.disks)}: {found.text.splitlines()[:5]}")
+                if not found.has_intact_state or found.cluster_id not in (None, self.cluster.id):
+                    continue
+                if not found.last_log:
+                    raise Failed(f"check calls the state of {node.name} intact, but names no last_log:\n{found.text}")
+                candidates.append((found.last_log, node.name, directory))
+        if not candidates:
+            raise Failed("check finds no intact state, although one node was spared")
+        _, name, directory = max(candidates)
+        survivor = self.cluster.nodes[name]
+        if directory != survivor.data:
+            original = directory.rename(self.site.disks / "original")
+            shutil.rmtree(survivor.data)
+            original.rename(survivor.data)
+        return survivor
+
+
+def places_of_data(node: Node) -> list[Path]:
+    """A node that was in the middle of a rebuild has its original data in a folder of its directory."""
+    return [path for path in (node.data, node.data / "quarantined-first", node.data / "quarantined") if path.exists()]
