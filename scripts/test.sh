@@ -19,6 +19,7 @@ tier_test_more() {
     beside programs         30 install_programs etcd-release.sh seaweedfs-release.sh kubernetes-release.sh runtime-base.sh
     always build            60 cargo test --locked --no-run
     step   previous-release 40 scripts/previous-release.sh
+    step   release-0.5.0    40 scripts/previous-release.sh 0.5.0
     collect
     step   format            5 cargo fmt --all --check
     step   script-lints     10 scripts/lint.sh
