@@ -98,7 +98,7 @@ impl From<BootError> for Failure {
     fn from(error: BootError) -> Self {
         match error {
             BootError::Unfit(reason) | BootError::Corrupt(reason) => Failure::Unfit(reason),
-            BootError::Failed(reason) => Failure::Other(reason),
+            BootError::Failed(reason) | BootError::Removed(reason) => Failure::Other(reason),
         }
     }
 }

@@ -11,8 +11,9 @@ use crate::escape::escape_text;
 use crate::repeated_logs::{RepeatedLogs, AUDIT};
 use crate::stderr_queue::{self, QueuedStderr};
 
-/// Libraries that log each heartbeat or vote request that a peer misses, each invalid HTTP request, or each retry.
-const QUIET_LOGS: &str = "openraft=warn,openraft::replication=error,openraft::core::heartbeat=error,openraft::core::raft_core=error,tracing::span=warn,actix_http=off,actix_server=warn,object_store=warn";
+/// Libraries that log each heartbeat or vote request that a peer misses, each invalid HTTP request, or each retry. openraft also
+/// logs an error for each request that is in progress when it stops; the node itself says why it stops.
+const QUIET_LOGS: &str = "openraft=warn,openraft::replication=error,openraft::core::heartbeat=error,openraft::core::raft_core=error,openraft::raft::raft_inner=off,tracing::span=warn,actix_http=off,actix_server=warn,object_store=warn";
 
 pub fn start_logging(filter: &str) {
     let mut format = ConfigurableFormat::default();

@@ -15,7 +15,7 @@ use tokio::time::{sleep, timeout};
 use vaultdb_actors::{LocalSettings, NodeHandle, System};
 use vaultdb_config::Config;
 use vaultdb_consensus::bootstrap::{
-    abandon_cluster, boot, wait_for_leader, wait_for_majority, Notice, Restorer,
+    abandon_cluster, boot, wait_for_leader, wait_for_majority, BootError, Notice, Restorer,
 };
 use vaultdb_consensus::{Consensus, Dismissal};
 use vaultdb_kv::etcd_member::EtcdMember;
@@ -148,7 +148,10 @@ async fn serve(
     let mut ended = pin!(ended(&system, server, signalled));
 
     let booted = tokio::select! {
-        booted = boot(boot_options) => booted.map_err(Failure::from),
+        booted = boot(boot_options) => booted.map_err(|error| match error {
+            BootError::Removed(reason) => removed(reason, config),
+            other => other.into(),
+        }),
         outcome = &mut ended => return stop(outcome, &servers, &system, None).await,
     };
     let consensus = match booted {
@@ -216,10 +219,14 @@ async fn failure_of(consensus: &Consensus, config: &Config) -> Failure {
     tokio::select! {
         reason = consensus.failed() => Failure::Unfit(reason),
         Dismissal { reason, is_removed } = consensus.dismissed() => match is_removed {
-            true => Failure::Removed { reason, code: config.exit_code_when_removed as i32 },
+            true => removed(reason, config),
             false => Failure::Other(reason),
         },
     }
+}
+
+fn removed(reason: String, config: &Config) -> Failure {
+    Failure::Removed { reason, code: config.exit_code_when_removed as i32 }
 }
 
 /// Resolves with the first signal to stop, and logs it.

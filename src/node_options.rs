@@ -260,7 +260,7 @@ pub fn boot_options(
         foreign: etcd_mode.and_then(|mode| mode.foreign.clone()),
         forces: etcd_mode.is_some_and(|mode| mode.forces_new_cluster),
         has_lost_files: etcd_mode.is_some_and(|mode| mode.layout.has_retired_etcd()),
-        founding_wait: Duration::from_millis(config.founding_wait_ms),
+        founding_wait: config.founding_wait(),
         notice: start_notice.clone(),
         learner: config.learner,
         raft_listeners,

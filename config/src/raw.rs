@@ -176,6 +176,10 @@ impl Raw {
         })
     }
 
+    pub(crate) fn optional_millis(&self, range: RangeInclusive<u64>) -> Result<Option<u64>, String> {
+        self.millis(range).map(Some)
+    }
+
     /// Bytes as a number, or a size such as `64MiB`.
     pub(crate) fn bytes(&self, range: RangeInclusive<u64>) -> Result<u64, String> {
         self.integer(|text| parse_size(text).ok()).filter(|size| range.contains(size)).ok_or_else(|| {

@@ -1,10 +1,12 @@
 //! Every setting of a node: name, default, accepted values. `config/vaultdb.toml` explains them to users.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use vaultdb_kv::limits::{
     REQUEST_TIMEOUT_MS_DEFAULT, REQUEST_TIMEOUT_MS_MAX, VALUE_BYTES_MAX_DEFAULT, VALUE_BYTES_MAX_MAX,
 };
+use vaultdb_kv::member::is_loopback;
 use vaultdb_kv::{ClientCertGrants, Consistency, JoinToken};
 
 use crate::raw::Raw;
@@ -23,6 +25,21 @@ const BOOTSTRAP_EXPECT_MAX: u64 = 15;
 const LEADER_PRIORITY_MAX: u64 = 100;
 /// A node must stop within 10 s, which includes handing over leadership and flushing.
 const SHUTDOWN_DRAIN_MS_MAX_MAX: u64 = 6_000;
+
+/// On loopback, a call to a node that is down fails at once, and the leader repeats it with each heartbeat.
+const FOUNDING_WAIT_ON_LOOPBACK_MS: u64 = 400;
+/// Elsewhere, a peer may lose a second at a dead address, and another one before it uses the new address of a name. A follower
+/// pauses for half a second after each attempt.
+const FOUNDING_WAIT_MS: u64 = 4_000;
+
+impl Config {
+    /// How long a new node without peers listens for its cluster.
+    pub fn founding_wait(&self) -> Duration {
+        let default =
+            if is_loopback(&self.advertise_raddr) { FOUNDING_WAIT_ON_LOOPBACK_MS } else { FOUNDING_WAIT_MS };
+        Duration::from_millis(self.founding_wait_ms.unwrap_or(default))
+    }
+}
 
 /// A row of the table of settings.
 pub(crate) struct Setting {
@@ -92,7 +109,8 @@ settings! {
     /// HTTP addresses of these nodes, with or without this one.
     peers: Vec<String> = Vec::new(), addresses();
     /// How long a new node without peers listens for a cluster that calls it as its member, before it founds one.
-    founding_wait_ms: u64 = 400, millis(0..=10 * MINUTE_MS);
+    /// Default: see [`Config::founding_wait`].
+    founding_wait_ms: Option<u64> = None, optional_millis(0..=10 * MINUTE_MS);
     /// A backup file or an archive, which the cluster of `bootstrap_expect` begins with.
     restore_from: Option<PathBuf> = None, file();
     /// As `--identity`, `--to` and `--cluster` of `vaultdb restore`.

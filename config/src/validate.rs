@@ -1,6 +1,6 @@
 //! The rules between settings. The range of each setting is checked when it is parsed.
 
-use std::net::IpAddr;
+use vaultdb_kv::member::is_loopback;
 
 use crate::error::{ConfigError, Place, Places};
 use crate::schema::Config;
@@ -172,13 +172,6 @@ fn check_elections(config: &Config, places: &Places) -> Result<(), ConfigError> 
     );
     let is_valid = removal == 0 || removal >= max.saturating_mul(factor);
     check(places, is_valid, &["dead_member_timeout_ms"], reason)
-}
-
-/// Whether a `host:port` leads to this machine only.
-fn is_loopback(address: &str) -> bool {
-    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-    let ip = host.trim_start_matches('[').trim_end_matches(']').parse::<IpAddr>();
-    host.eq_ignore_ascii_case("localhost") || ip.is_ok_and(|ip| ip.is_loopback())
 }
 
 /// The first address at which other machines may reach the node.

@@ -9,9 +9,10 @@ use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize};
 use vaultdb_kv::backup::descendant_id;
 use vaultdb_kv::member::{decode_instance, decode_member_addr, decode_node_name};
-use vaultdb_kv::{MemberAddr, NodeId, Versions};
+use vaultdb_kv::{unix_ms, MemberAddr, NodeId, Versions};
 use vaultdb_storage::{StorageError, VersionedFile};
 
+use crate::cluster_id;
 use crate::foreign_data::ForeignData;
 
 pub(crate) const FILE: VersionedFile = VersionedFile { name: "identity.json", format: 1 };
@@ -54,6 +55,9 @@ pub struct Newcomer {
     pub restores: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub foreign: Option<ForeignData>,
+    /// The cluster of which it has an intact state, although it cannot run as a member.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub holds_state_of: Option<String>,
 }
 
 impl Newcomer {
@@ -78,7 +82,7 @@ pub struct Founder {
 /// A proposal of one node to form a cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Plan {
-    /// Drawn at random for each proposal.
+    /// Drawn anew for each proposal.
     #[serde(deserialize_with = "decode_instance")]
     pub cluster_id: String,
     /// Sorted by name; ids count from 1.
@@ -104,10 +108,7 @@ impl Plan {
             instance: node.instance.clone(),
             addr: node.addr.clone(),
         };
-        Plan {
-            cluster_id: uuid::Uuid::new_v4().to_string(),
-            founders: (1..).zip(nodes).map(founder).collect(),
-        }
+        Plan { cluster_id: cluster_id::draw(unix_ms()), founders: (1..).zip(nodes).map(founder).collect() }
     }
 
     pub fn is_of(&self, nodes: &[Newcomer]) -> bool {
@@ -169,7 +170,7 @@ impl Identity {
 
     /// Makes this node the first of a new cluster.
     pub fn bootstrap(&mut self) {
-        self.cluster_id = Some(uuid::Uuid::new_v4().to_string());
+        self.cluster_id = Some(cluster_id::mark_founded_alone(&cluster_id::draw(unix_ms())));
         self.node_id = Some(FIRST_NODE_ID);
         self.bootstrap = true;
     }
@@ -183,7 +184,7 @@ impl Identity {
 
     /// A new id for a cluster that continues another one, and may write to its archive.
     pub(crate) fn id_after(ancestor: &str) -> String {
-        descendant_id(ancestor, &uuid::Uuid::new_v4().to_string())
+        descendant_id(ancestor, &cluster_id::draw(unix_ms()))
     }
 
     /// Makes this node a founder of the planned cluster.

@@ -4,8 +4,8 @@
 //! Invariant: a write is acknowledged only once it is applied here or on the leader, and a failure is reported as definite only
 //! if no log can contain the command.
 //!
-//! Each module uses only those before it in this order: `site`, `site_table`, `zones`, `api`, `foreign_data`, `identity`, `other_clusters`,
-//! `log_entry`, `transport`, `bulk_pace`, `write_latency`, `snapshot`, `raft`, `options`, `abstention`, `context`, `write`, `read_index`, `lease`,
+//! Each module uses only those before it in this order: `site`, `site_table`, `zones`, `api`, `foreign_data`, `cluster_id`, `identity`,
+//! `other_clusters`, `log_entry`, `transport`, `bulk_pace`, `write_latency`, `snapshot`, `raft`, `options`, `abstention`, `context`, `write`, `read_index`, `lease`,
 //! `leader_call`, `leadership`, `membership`, `repair`, `status`, `log_compaction`, `migration`, `stores`, `offline`, `raft_service`,
 //! `start`, `handle`, `bootstrap`.
 
@@ -13,6 +13,7 @@ mod abstention;
 pub mod api;
 pub mod bootstrap;
 pub mod bulk_pace;
+pub mod cluster_id;
 mod context;
 mod foreign_data;
 mod handle;
@@ -59,4 +60,5 @@ pub use site::Site;
 pub use start::ConsensusConfig;
 pub use stores::{create_log, StartError, Stores};
 pub use transport::foreign_calls::ForeignCaller;
+pub use transport::peer_table::OtherCluster;
 pub use zones::ZoneStatus;

@@ -36,6 +36,14 @@ impl NodeMode {
         }
     }
 
+    /// Tells an operator how a node finds its cluster without being called.
+    pub fn how_to_name_peers(self) -> &'static str {
+        match self {
+            Self::Native => "-join ADDRESS",
+            Self::Etcd => "another member in --initial-cluster",
+        }
+    }
+
     pub(crate) fn ways_out_of_a_copy(self) -> String {
         let (reset, force) = (self.how_to_reset(), self.how_to_force());
         format!(

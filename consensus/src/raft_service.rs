@@ -16,6 +16,7 @@ use openraft::raft::{
 use openraft::RaftState;
 use tokio::sync::oneshot;
 use vaultdb_kv::{version, DiskBudget, NodeId};
+use vaultdb_storage::log::LogStore;
 use vaultdb_storage::LogId;
 
 use crate::context::Context;
@@ -27,6 +28,7 @@ use crate::leadership::network_watchdog::{call_back, can_replace};
 use crate::leadership::transfer::{hold, move_leader};
 use crate::lease::keeper::LeaseKeeper;
 use crate::lease::questions::LeaseQuestions;
+use crate::log_entry::LogPayload;
 use crate::member_reports::{own_alarms, ReportRequests};
 use crate::membership::address_update::AddressUpdate;
 use crate::membership::change::change_member;
@@ -68,6 +70,7 @@ const DEADLINE_MS_MAX: u64 = 60_000;
 pub struct Running {
     pub context: Arc<Context>,
     pub data_dir: Option<PathBuf>,
+    pub log: Arc<dyn LogStore<LogPayload>>,
     pub proposer: Arc<Proposer>,
     pub early_ack: EarlyAck,
     pub disk_budget: Arc<DiskBudget>,

@@ -14,7 +14,6 @@ use openraft::{Config, SnapshotPolicy};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use vaultdb_kv::unix_ms;
-use vaultdb_storage::log::LogStore;
 use vaultdb_storage::StateMachine;
 use vaultdb_tls::{Certificates, PeerCertificate};
 
@@ -34,7 +33,7 @@ use crate::leadership::watch::{self as leadership, watch_leadership};
 use crate::lease::keeper::LeaseKeeper;
 use crate::lease::questions::LeaseQuestions;
 use crate::log_compaction::compact_log;
-use crate::log_entry::{LogPayload, PeerNode};
+use crate::log_entry::PeerNode;
 use crate::membership::address_update::AddressUpdate;
 use crate::membership::autopilot;
 use crate::membership::known_addresses::KnownAddresses;
@@ -94,8 +93,6 @@ pub struct ConsensusConfig {
     pub certificates: Option<Certificates>,
     /// Takes their place in a node that runs in etcd's place.
     pub peer_certificate: Option<PeerCertificate>,
-    /// Whether the node restores a backup by itself if its directory is empty. It then gives way like a lone founder.
-    pub restores_alone: bool,
     /// If they were opened earlier, with the same directory and options.
     pub stores: Option<Stores>,
 }
@@ -155,8 +152,7 @@ async fn start_node(mut config: ConsensusConfig, stores: Stores) -> Result<Arc<R
     let (read_index, confirmations) = ReadIndex::new(context.clone(), stores.log.clone());
     let time = Arc::new(RevisionTime::new(context.clone()));
     let proposer = Arc::new(Proposer::new(context.raft.clone(), time.clone(), started));
-    let founded_alone = (config.bootstrap && config.founders.is_empty()) || config.restores_alone;
-    let standing = Arc::new(StandingWatch::new(context.clone(), config.node.data_dir.clone(), founded_alone));
+    let standing = Arc::new(StandingWatch::new(context.clone(), config.node.data_dir.clone()));
     let changes = Arc::new(MembershipChanges {
         context: context.clone(),
         rules: config.node.raft.autopilot,
@@ -171,6 +167,7 @@ async fn start_node(mut config: ConsensusConfig, stores: Stores) -> Result<Arc<R
         integrity: Arc::new(Integrity::new(config.node.data_dir.as_deref())),
         history: Arc::new(HistoryCheck::new(stores.log.clone(), stores.store.clone())),
         data_dir: config.node.data_dir,
+        log: stores.log.clone(),
         early_ack: EarlyAck::new(context.clone(), time, proposer.clone()),
         disk_budget: config.node.disk_budget,
         follower_space: Default::default(),
@@ -180,7 +177,7 @@ async fn start_node(mut config: ConsensusConfig, stores: Stores) -> Result<Arc<R
         addresses: Arc::new(AddressUpdate::new(changes.clone())),
         report_requests: Default::default(),
         offers: Offers::new(stores.store.clone(), send_limit),
-        reception: Arc::new(Reception::new(stores.store, transfers.clone())),
+        reception: Arc::new(Reception::new(stores.store, transfers.clone(), context.peers.clone())),
         agreement: Arc::default(),
         election_clock: Arc::new(ElectionClock::new(Instant::now())),
         read_index: read_index.clone(),
@@ -195,7 +192,7 @@ async fn start_node(mut config: ConsensusConfig, stores: Stores) -> Result<Arc<R
     });
     tokio::spawn(server::serve(running.clone(), running.context.connections.clone(), config.listener));
     tokio::spawn(read_index.run(confirmations));
-    spawn_tasks(&running, stores.log, config.node.raft, config.founding);
+    spawn_tasks(&running, config.node.raft, config.founding);
     Ok(running)
 }
 
@@ -206,8 +203,8 @@ fn load_hints(context: &Arc<Context>, data_dir: &Path) {
     spawn_until_stopped(context, addresses.keep(context.clone(), data_dir.to_owned()));
 }
 
-fn spawn_tasks(running: &Running, log: Arc<dyn LogStore<LogPayload>>, options: RaftOptions, founding: bool) {
-    let Running { context, data_dir, changes, agreement, integrity, .. } = running;
+fn spawn_tasks(running: &Running, options: RaftOptions, founding: bool) {
+    let Running { context, data_dir, log, changes, agreement, integrity, .. } = running;
     tokio::spawn(watch_leadership(context.clone()));
     tokio::spawn(watch_corruption(context.clone(), data_dir.clone()));
     let interval_ms = options.consistency_check_interval_ms;
@@ -231,7 +228,7 @@ fn spawn_tasks(running: &Running, log: Arc<dyn LogStore<LogPayload>>, options: R
     spawn_until_stopped(context, clean_history(context.clone()));
     spawn_until_stopped(context, note_time(context.clone(), running.proposer.clone()));
     spawn_until_stopped(context, running.lease_keeper.clone().run(running.proposer.clone()));
-    spawn_until_stopped(context, compact_log(context.clone(), log, transfers, disk_budget, options));
+    spawn_until_stopped(context, compact_log(context.clone(), log.clone(), transfers, disk_budget, options));
     spawn_until_stopped(context, running.addresses.clone().run());
     spawn_until_stopped(context, watch_disk(context.clone(), running.log_progress.clone()));
     spawn_until_stopped(context, watch_commits(context.clone()));

@@ -11,7 +11,7 @@ use vaultdb_tls::TlsError;
 
 use crate::identity::{self, Identity};
 use crate::log_entry::LogPayload;
-use crate::log_place::{find_log, move_log, wal_dir};
+use crate::log_place::{is_log_in, move_log, wal_dir, OWNER};
 use crate::migration;
 use crate::options::NodeOptions;
 use crate::repair::history_check::fork_at;
@@ -59,13 +59,9 @@ impl Stores {
             let log: Arc<dyn LogStore<LogPayload>> = Arc::new(MemLog::new());
             return Ok(Stores { log, store: Arc::new(StateMachine::in_memory(store)) });
         };
-        let new_place = match log.place.clone() {
-            Some(place) if !find_log(dir, &place)? => Some(place),
-            _ => None,
-        };
+        let new_place = log.place.clone().filter(|place| !is_log_in(dir, place));
         let wal = wal_dir(dir);
-        let has_files = std::fs::read_dir(&wal).is_ok_and(|mut files| files.next().is_some());
-        if !has_files {
+        if !has_files(&wal) {
             return Err(StartError::LogMissing(wal));
         }
         let owner = identity::FILE.load::<Identity>(dir)?.map(|identity| identity.instance);
@@ -90,6 +86,11 @@ impl Stores {
         renew_snapshot(&*log, &store)?;
         Ok(Stores { log, store })
     }
+}
+
+/// Whether the directory exists and is not empty. The owner of a log that has moved does not count.
+pub(crate) fn has_files(dir: &Path) -> bool {
+    std::fs::read_dir(dir).is_ok_and(|files| files.flatten().any(|file| file.file_name() != OWNER.name))
 }
 
 /// Changes no file if a newer release wrote one of them.

@@ -92,6 +92,13 @@ pub(crate) fn decode_address<'de, D: Deserializer<'de>>(deserializer: D) -> Resu
     Ok(address)
 }
 
+/// Whether a `host:port` leads to this machine only.
+pub fn is_loopback(address: &str) -> bool {
+    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+    let ip = host.trim_start_matches('[').trim_end_matches(']').parse::<std::net::IpAddr>();
+    host.eq_ignore_ascii_case("localhost") || ip.is_ok_and(|ip| ip.is_loopback())
+}
+
 /// Checks `host:port`: a host name, an IPv4 address or an IPv6 address in brackets, and a port from 1 to 65535.
 ///
 /// # Errors

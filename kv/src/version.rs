@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::failpoint;
 
-/// What this build supports. The newest version of release 0.2.0 is 1, that of 0.3.0 is 2, that of 0.4.0 is 3, and that of
-/// 0.5.0 is 4. Version 5 is not released yet, so new entries, messages and formats may still be added to it.
+/// What this build supports. The newest version of release 0.2.0 is 1, that of 0.3.0 is 2, that of 0.4.0 is 3, that of 0.5.0
+/// is 4, and that of 0.6.0 is 5. New entries, messages and formats need the next version.
 const OLDEST: u32 = 1;
 const NEWEST: u32 = 5;
 

@@ -12,12 +12,12 @@ use crate::data_dir_lock::lock_for_reading;
 use crate::escape::escape_text;
 use crate::etcd_layout::Layout;
 use crate::failure::Failure;
-use crate::security::was_started;
+use crate::security::{find_damaged_secret, was_started};
 
 const ABOUT: &str = "Verifies the data of a stopped node";
 const AFTER_HELP: &str = "\
-Reads the identity, the log, the state and the snapshot from the disk, and changes nothing. For a node in
-etcd's place, pass its --data-dir.
+Reads the identity, the log, the state, the snapshot and the cluster secret from the disk, and changes
+nothing. For a node in etcd's place, pass its --data-dir.
 
 Exit codes: 0 intact, 70 damaged, 2 usage, 1 anything else.";
 const DAMAGED: i32 = 70;
@@ -27,8 +27,10 @@ Start the node, and any other member whose state is intact. The node keeps its v
 If no member has an intact state, restore a backup with `vaultdb restore`.";
 const REBUILD: &str = "\
 Start the node, and a majority of the voters besides it. It moves its data to quarantined/ and joins again.
-If no such majority is left, check all nodes, and run `vaultdb recover --force-new-cluster` on the one with
-the highest last_log. Later writes are lost. If that command refuses all nodes, restore a backup.";
+If no such majority is left, check all nodes. Of those with an intact state, choose the one with the highest
+last_log, and run `vaultdb recover --force-new-cluster` on it. Later writes are lost. If no state is intact,
+restore a backup.";
+const SECRET: &str = "Start the node. It restores cluster-secret from its own copy.";
 const KEEP: &str = "\
 The node does not start, because it and the cluster each have writes that the other lacks. Copy this directory.
 To read its data, run `vaultdb recover --force-new-cluster` on the copy, and start that with other addresses.
@@ -56,8 +58,10 @@ impl Check {
             return Err(refused("release 0.1.0 wrote these data: start the node once, which converts them"));
         }
         let found = inspect(&dir, &StoreOptions::default())?;
-        print(format!("{}{}\n", describe(&found), advise(&found)))?;
-        found.damage().map_or(Ok(()), |_| Err(Failure::Exit(DAMAGED)))
+        let secret = find_damaged_secret(&dir);
+        let advice = if secret.is_some() && found.damage().is_none() { SECRET } else { advise(&found) };
+        print(format!("{}{advice}\n", describe(&found, found.last_log(&dir)?, secret.as_ref())))?;
+        found.damage().or(secret.as_deref()).map_or(Ok(()), |_| Err(Failure::Exit(DAMAGED)))
     }
 }
 
@@ -70,7 +74,8 @@ pub(super) fn show_entry(id: Option<LogId>) -> String {
     id.map_or("none".into(), |LogId { term, index }| format!("{term}-{index}"))
 }
 
-fn describe(Inspection { identity, log, state, snapshot, noted, .. }: &Inspection) -> String {
+fn describe(found: &Inspection, last_log: Option<Option<LogId>>, secret: Option<&String>) -> String {
+    let Inspection { identity, log, state, snapshot, noted, .. } = found;
     let up_to = |id: Option<LogId>| {
         id.map_or("intact, empty".into(), |_| format!("intact, up to entry {}", show_entry(id)))
     };
@@ -87,8 +92,9 @@ fn describe(Inspection { identity, log, state, snapshot, noted, .. }: &Inspectio
         ("log", log.damage.as_ref().map_or(Ok("intact".into()), Err)),
         ("state", state.as_ref().map(|applied| up_to(*applied))),
         ("snapshot", snapshot),
-        ("last_log", Ok(log.intact.map_or("unknown".into(), |intact| show_entry(intact.last)))),
+        ("last_log", Ok(last_log.map_or("unknown".into(), show_entry))),
     ];
+    lines.extend(secret.map(|damage| ("secret", Err(damage))));
     if let Some(noted) = noted {
         lines.push((
             "last run",

@@ -13,15 +13,13 @@ use vaultdb_client::{Client, Credentials, ErrorKind, Limits};
 use vaultdb_config::Config;
 use vaultdb_kv::limits::CLUSTER_SECRET_BYTES_MIN;
 use vaultdb_kv::{text, unix_ms, Backoff, ClusterSecrets, JoinToken};
-use vaultdb_storage::write_atomic;
 use vaultdb_tls::Certificates;
 
 use crate::failure::Failure;
 use crate::input_file::read_bytes;
 use crate::security::own_certificate::own_certificate;
+use crate::security::stored_secret::{self, FILE};
 
-/// In the data directory.
-const FILE: &str = "cluster-secret";
 /// A pause follows each round in which all members refused.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
 /// For members to say which secrets they have. Nodes that start together wait this long for each other.
@@ -38,7 +36,12 @@ pub struct Loaded {
 /// `is_member`: the node was started before.
 pub(super) fn load(config: &Config, is_member: bool) -> Result<Option<Loaded>, Failure> {
     let own = config.data_dir.join(FILE);
-    let stored = if config.inmem { None } else { read(&own)? };
+    let stored = match read_stored(&config.data_dir) {
+        _ if config.inmem => None,
+        // The configured file is about to replace it.
+        Err(_) if config.cluster_secret_file.is_some() => None,
+        stored => stored?,
+    };
     let (path, text) = match (&config.cluster_secret_file, &stored) {
         (Some(file), _) => (file, read(file)?.ok_or_else(|| missing_file(file))?),
         (None, Some(stored)) => (&own, stored.clone()),
@@ -68,6 +71,11 @@ fn missing_file(file: &Path) -> Failure {
     })
 }
 
+/// Reads the file in the data directory, or the node's copy of it if it is damaged.
+fn read_stored(data_dir: &Path) -> Result<Option<String>, Failure> {
+    stored_secret::copy_if_damaged(data_dir).map_or_else(|| read(&data_dir.join(FILE)), |copy| Ok(Some(copy)))
+}
+
 /// `None` if there is no such file.
 fn read(path: &Path) -> Result<Option<String>, Failure> {
     let failed = |reason: String| Failure::usage(format!("cannot read {}: {reason}", path.display()));
@@ -84,12 +92,10 @@ fn read(path: &Path) -> Result<Option<String>, Failure> {
 
 /// Durable when this returns. Without a data directory, nothing is stored.
 pub(super) fn store(config: &Config, secrets: &ClusterSecrets) -> Result<(), Failure> {
-    let is_same = |text: String| ClusterSecrets::parse(&text).as_ref() == Ok(secrets);
-    if config.inmem || read(&config.data_dir.join(FILE))?.is_some_and(is_same) {
+    if config.inmem {
         return Ok(());
     }
-    write_atomic(&config.data_dir, FILE, secrets.to_text().as_bytes())
-        .map_err(|error| Failure::Other(error.to_string()))
+    stored_secret::write(&config.data_dir, secrets).map_err(|error| Failure::Other(error.to_string()))
 }
 
 /// Whether a node that this one is told to join has exactly these secrets. It has to show all of them, so it is not enough to
@@ -134,7 +140,7 @@ pub fn admin_credential(data_dir: &Path) -> Result<String, Failure> {
     let path = data_dir.join(FILE);
     let missing =
         || Failure::Other(format!("{} does not exist: is this a node of a secure cluster?", path.display()));
-    let text = read(&path)?.ok_or_else(missing)?;
+    let text = read_stored(data_dir)?.ok_or_else(missing)?;
     let secrets = ClusterSecrets::from_file(&text, &text);
     Ok(secrets
         .map_err(|error| Failure::usage(format!("{}: {error}", path.display())))?

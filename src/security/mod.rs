@@ -9,9 +9,11 @@ mod first_steps;
 mod mode;
 mod node_security;
 mod own_certificate;
+mod stored_secret;
 
 pub use cluster_secret::admin_credential;
 pub use directory_age::record_age;
 pub use first_steps::print_first_steps;
 pub use mode::{keep_secrets, was_started, Mode};
 pub use node_security::Security;
+pub use stored_secret::find_damaged_secret;

@@ -10,6 +10,7 @@ use vaultdb_storage::{LogOptions, StoreOptions};
 use crate::failure::Failure;
 use crate::security::cluster_secret::{fetch, is_used_by_a_member, load, store, Loaded};
 use crate::security::directory_age::{predates_security, record_age};
+use crate::security::stored_secret;
 
 #[derive(Debug, PartialEq, Eq)]
 pub enum Mode {
@@ -99,6 +100,9 @@ pub fn keep_secrets(config: &Config, secrets: Option<&ClusterSecrets>) -> Result
 }
 
 fn keep_plain(config: &Config, is_legacy: bool) {
+    if !config.inmem {
+        stored_secret::forget(&config.data_dir);
+    }
     // A node must also start with a full disk.
     if let Err(error) = record_age(config, is_legacy) {
         log::warn!("{error}: a later start on a public address may need --insecure");

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use vaultdb_consensus::api::{ClusterStatus, Leadership, Repair};
@@ -58,7 +58,9 @@ impl ClusterEvents {
                 (Some(None), false) => {
                     let detail = format!("{name} is unreachable");
                     events.push(ComponentId::Cluster, EventKind::PeerUnreachable, detail);
-                    peers.insert(id, Some(now))
+                    // The outage began with the last contact, and not when it was noticed.
+                    let silence = Duration::from_millis(peer.last_contact_ms.unwrap_or_default());
+                    peers.insert(id, now.checked_sub(silence).or(Some(now)))
                 }
                 (Some(Some(since)), true) => {
                     let detail = format!(

@@ -6,16 +6,18 @@ use vaultdb_storage::{Damage, DamageKind};
 
 use crate::bootstrap::error::BootError;
 use crate::bootstrap::facts::Entry;
-use crate::bootstrap::find_peers::{find_peers, STATUS_TIMEOUT};
+use crate::bootstrap::find_peers::{find_peers, warn_of_missing_peers, STATUS_TIMEOUT};
+use crate::bootstrap::give_way::watch_callers;
 use crate::bootstrap::heal::{heal, Healed, Need};
-use crate::bootstrap::lone_founder::watch_callers;
 use crate::bootstrap::obstacle::Notice;
 use crate::bootstrap::obtain_identity::{obtain_identity, Origin};
 use crate::bootstrap::options::BootOptions;
+use crate::cluster_id::was_founded_alone;
+use crate::log_place::claim_log;
 use crate::repair::journal::Journal;
 use crate::repair::known_members::Members;
 use crate::transport::Tcp;
-use crate::{migration, Consensus, ConsensusConfig, NodeMode};
+use crate::{migration, Consensus, ConsensusConfig};
 
 /// One start may find nothing, then fetch a snapshot, then install it, and have to repeat the last two.
 const HEALINGS_MAX: u32 = 5;
@@ -23,18 +25,22 @@ const HEALINGS_MAX: u32 = 5;
 /// Waits for as long as it takes to join or form a cluster.
 pub async fn boot(mut options: BootOptions) -> Result<Consensus, BootError> {
     if let Some(dir) = &options.node.data_dir {
+        claim_log(dir, options.node.log.place.as_deref())
+            .map_err(|error| BootError::Failed(format!("cannot use the log: {error}")))?;
         migration::begin(dir)?;
         // The running node replaces this file.
         Members::load(dir)?;
     }
     let consensus = start_healed(&options).await?;
     let known = options.known_peers();
-    if !known.is_empty() && options.node.mode == NodeMode::Native {
+    if !known.is_empty() {
         let client = options.client(STATUS_TIMEOUT, Some(consensus.status().node.id));
         tokio::spawn(find_peers(consensus.clone(), client, known));
+    } else if options.entry == Entry::Alone {
+        tokio::spawn(warn_of_missing_peers(consensus.clone()));
     }
     options.notice.send_replace(None);
-    if consensus.running.standing.founded_alone {
+    if was_founded_alone(&consensus.running.context.me.cluster_id) {
         // The port belongs to consensus now, and must close with it.
         options.raft_listeners.clear();
         let link = options.link(None)?;
@@ -68,7 +74,7 @@ async fn start(options: &BootOptions, need: Option<Need>) -> Result<Consensus, B
         return Err(BootError::Corrupt(damage.reason));
     }
     let (listener, me) = (options.raft_port()?, options.member(&identity)?);
-    log::info!("node {} \"{}\" of cluster {}", me.id, me.name, me.cluster_id);
+    log::info!("{} (id {}) of cluster {}", me.name, me.id, me.cluster_id);
     let config = ConsensusConfig {
         node: options.node.clone(),
         me,
@@ -79,7 +85,6 @@ async fn start(options: &BootOptions, need: Option<Need>) -> Result<Consensus, B
         dialler: Arc::new(Tcp { listen_ip: options.listen_ip() }),
         certificates: options.certificates.clone(),
         peer_certificate: options.peer_certificate.clone(),
-        restores_alone: options.restores_backup() && options.entry == Entry::Alone && !options.forces,
         stores,
     };
     // Opening the stores reads the disk and replays the log.

@@ -1,19 +1,24 @@
 //! Decides the next step of a node that starts. It is a pure function, which `consensus/tests/start_model` checks in every state.
 //!
-//! It keeps four rules (ADR 49):
+//! It keeps five rules (ADR 49):
 //!
-//! 1. No second cluster by accident: a lone founder gives way to a cluster that has a leader and lists it.
+//! 1. No second cluster by accident: a cluster that was founded without peers gives way to an older one that has a leader and lists
+//!    all its members.
 //! 2. Data never yield in silence: a node with foreign data joins only a cluster whose plan lists them.
 //! 3. Nobody admits itself: in etcd's place, a node joins only a cluster that lists its name.
 //! 4. No promise without copies: all nodes of a takeover or restore are voters from its beginning, and none votes for its first leader
 //!    without the data.
+//! 5. Healing never changes who votes: a node that was removed is not rebuilt.
 
 use std::cmp::Reverse;
 
 use vaultdb_kv::{version, NodeId, Versions};
 
-use super::facts::{Answer, Cluster, Directory, Donor, Entry, Facts, ForeignData, ForeignMember, Peer};
+use super::facts::{
+    Answer, Cluster, Directory, Donor, Entry, Facts, ForeignData, ForeignMember, Listed, Peer,
+};
 use super::obstacle::Obstacle;
+use crate::cluster_id::is_younger;
 use crate::identity::{Newcomer, Plan};
 use crate::options::NodeMode;
 
@@ -36,12 +41,11 @@ pub enum Step {
     Accept(Vec<Newcomer>),
     /// Becomes a founder of the empty cluster that another node has begun.
     Begin(Plan),
-    /// Copies the state of a member, and becomes the voter with this id.
+    /// Copies the state of one of these members, and becomes the voter with this id.
     Copy {
         cluster_id: String,
         id: NodeId,
-        source_id: NodeId,
-        source_address: String,
+        donors: Vec<Donor>,
     },
     Join {
         cluster_id: String,
@@ -75,18 +79,27 @@ pub fn decide(facts: &Facts) -> Step {
         Directory::Copy { .. } => Step::Refuse(Obstacle::Copy),
         Directory::Member { .. } => Step::Resume,
         Directory::Recovering => Step::Refuse(Obstacle::UnfinishedRecovery),
-        Directory::LoneFounder { has_writes } => as_lone_founder(facts, *has_writes),
+        Directory::FoundedAlone { cluster_id, members, has_writes } => {
+            as_founded_alone(facts, cluster_id, members, *has_writes)
+        }
+        Directory::Damaged { cluster_id, former_id, .. }
+        | Directory::Emptied { cluster_id: Some(cluster_id), former_id }
+            if former_id.is_some_and(|id| was_removed(facts, cluster_id, id)) =>
+        {
+            Step::Refuse(Obstacle::Removed)
+        }
         Directory::Damaged { cluster_id, may_fetch: true, .. } if !facts.donors(cluster_id).is_empty() => {
             Step::Fetch(facts.donors(cluster_id))
         }
-        Directory::Damaged { cluster_id, .. } => {
+        Directory::Damaged { cluster_id, may_fetch, .. } => {
             match find_led(facts, |_, cluster| cluster.plan.cluster_id == *cluster_id) {
                 Some(_) => Step::SetAside,
-                None if facts.has_waited => Step::Refuse(Obstacle::NoMajority),
+                // A node that keeps its vote stays. If it exited, too, it might never run at the same time as its donor.
+                None if facts.has_waited && !may_fetch => Step::Refuse(Obstacle::NoMajority),
                 None => Step::Wait(Obstacle::NoMajority),
             }
         }
-        Directory::Emptied { cluster_id } => {
+        Directory::Emptied { cluster_id, .. } => {
             let is_own = |peer: &Peer, cluster: &Cluster| match cluster_id {
                 Some(own) => cluster.plan.cluster_id == *own,
                 None => may_join(facts, peer, cluster),
@@ -103,13 +116,30 @@ pub fn decide(facts: &Facts) -> Step {
     }
 }
 
-fn as_lone_founder(facts: &Facts, has_writes: bool) -> Step {
-    match find_led(facts, |_, cluster| cluster.lists_name(&facts.me.name)) {
+fn as_founded_alone(facts: &Facts, own_id: &str, members: &[Listed], has_writes: bool) -> Step {
+    let comes_first = |_: &Peer, other: &Cluster| {
+        let id = &other.plan.cluster_id;
+        // An unused cluster has nothing to lose, so it does not depend on clocks.
+        let is_older = !has_writes || !is_younger(id, own_id, facts.now_ms);
+        id != own_id && is_older && other.lists_all(members)
+    };
+    match find_led(facts, comes_first) {
         Some((_, cluster)) if has_writes => Step::Withdraw { cluster_id: cluster.plan.cluster_id.clone() },
         Some(_) => Step::StartOver,
-        None if !has_writes && data_that_need_me(facts).is_some() => Step::StartOver,
+        None if !has_writes && members.len() == 1 && data_that_need_me(facts).is_some() => Step::StartOver,
         None => Step::Resume,
     }
+}
+
+/// Whether a confirmed membership lacks the node. It may have joined under a new id already, and missed the answer.
+fn was_removed(facts: &Facts, cluster_id: &str, former_id: NodeId) -> bool {
+    let lacks_me = |_: &Peer, cluster: &Cluster| {
+        cluster.plan.cluster_id == cluster_id
+            && cluster.roster.is_some()
+            && cluster.members().all(|member| member.id != former_id)
+            && cluster.find_instance(&facts.me.instance).is_none()
+    };
+    find_led(facts, lacks_me).is_some()
 }
 
 /// The step of a node that a cluster knows by its instance. Without a leader nobody can admit it, and its vote may be the one that
@@ -122,12 +152,10 @@ fn as_planned(facts: &Facts) -> Option<Step> {
         if is_founder(cluster) {
             return Some(Step::Begin(cluster.plan.clone()));
         }
-        let source = cluster.roster.as_ref()?;
         Some(Step::Copy {
             cluster_id: cluster.plan.cluster_id.clone(),
             id: cluster.find_instance(instance).filter(|member| member.is_voter)?.id,
-            source_id: source.own_id,
-            source_address: source.own_addr.raft.clone(),
+            donors: facts.donors(&cluster.plan.cluster_id),
         })
     };
     led.map(join).or_else(|| facts.clusters().find_map(without_leader))
@@ -172,21 +200,21 @@ fn without_data(facts: &Facts) -> Step {
     }
 }
 
-/// Whether a node without data belongs in this cluster. A caller counts only if the settings name no peers.
+/// Whether a node without data belongs in this cluster. A caller without a leader does not hold up a node that has peers.
 fn may_join(facts: &Facts, peer: &Peer, cluster: &Cluster) -> bool {
     let is_listed = cluster.lists_name(&facts.me.name);
     match (peer.is_given, facts.mode) {
-        (false, _) => is_listed && facts.entry == Entry::Alone,
+        (false, _) => is_listed && (facts.entry == Entry::Alone || cluster.has_leader),
         (true, NodeMode::Native) => true,
         // A member without a roster checks the name when it is asked to admit the node, as every member does.
         (true, NodeMode::Etcd) => is_listed || cluster.roster.is_none(),
     }
 }
 
-/// The first wanted cluster with a leader. One that lists this node comes before the others.
+/// The first wanted cluster with a leader. That of a given peer comes first, and then one that lists this node.
 fn find_led(facts: &Facts, is_wanted: impl Fn(&Peer, &Cluster) -> bool) -> Option<(&Peer, &Cluster)> {
     let led = facts.clusters().filter(|(peer, cluster)| cluster.has_leader && is_wanted(peer, cluster));
-    led.min_by_key(|(_, cluster)| !cluster.lists_name(&facts.me.name))
+    led.min_by_key(|(peer, cluster)| (!peer.is_given, !cluster.lists_name(&facts.me.name)))
 }
 
 fn join((peer, cluster): (&Peer, &Cluster)) -> Step {

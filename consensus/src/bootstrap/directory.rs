@@ -15,10 +15,11 @@ use crate::identity::{self, Identity};
 use crate::other_clusters::OtherClusters;
 use crate::repair::known_members::Members;
 use crate::repair::quarantine::{self, Phase, Rebuild};
+use crate::stores::has_files;
 
 /// Exists while the last start had `--force-new-cluster`.
 const FORCED: &str = "forced";
-/// All that a lone founder has of its cluster, besides its identity.
+/// All that a node has of its cluster, besides its identity.
 const OF_THE_CLUSTER: [&str; 6] =
     ["wal", "rocksdb", "snapshots", "members.json", "sites.json", "other-clusters.json"];
 
@@ -31,11 +32,12 @@ pub(super) struct Found {
 }
 
 /// Nothing is marked yet: the damage may pass, or a member may come that can repair it.
-pub(super) fn damaged(options: &BootOptions, Need { reason, kept }: &Need) -> Result<Found, BootError> {
+pub(super) fn damaged(options: &BootOptions, Need { reason, kept, .. }: &Need) -> Result<Found, BootError> {
     let dir = options.node.data_dir.as_deref().ok_or_else(|| BootError::Unfit(reason.clone()))?;
-    let Rebuild { cluster_id, peers, .. } =
+    let Rebuild { cluster_id, former_id, peers } =
         quarantine::plan(dir, &options.name, reason, &options.known_peers())?;
-    let directory = Directory::Damaged { cluster_id, reason: reason.clone(), may_fetch: kept.is_some() };
+    let directory =
+        Directory::Damaged { cluster_id, former_id, reason: reason.clone(), may_fetch: kept.is_some() };
     Ok(Found { directory, identity: Identity::new(&options.name), peers })
 }
 
@@ -44,23 +46,32 @@ pub(super) fn examine(options: &BootOptions) -> Result<Found, BootError> {
     let new = Found { directory: Directory::Empty, identity: Identity::new(name), peers };
     let Some(dir) = options.node.data_dir.as_deref() else { return Ok(new) };
     stage::clean_up(dir)?;
+    let was_forced = dir.join(FORCED).exists();
+    let is_forced = options.forces && !was_forced;
     let rebuild = match quarantine::found(dir)? {
         None | Some((Phase::Rebuilding | Phase::Over, _)) => None,
+        Some((Phase::Found, _)) if is_forced => None,
         Some((Phase::Found, reason)) if !options.rebuild_after_corruption => {
             return Err(BootError::Unfit(format!(
                 "{reason}; rebuild_after_corruption is off: see docs/recovery.md, \"Corrupt data\""
             )));
         }
-        Some((Phase::Found, reason)) => return damaged(options, &Need { reason, kept: None }),
+        Some((Phase::Found, reason)) => {
+            return damaged(options, &Need { reason, kept: None, has_state: false })
+        }
         Some((Phase::Moving | Phase::Joining, _)) => Some(quarantine::set_aside(dir, name, &new.peers)?),
     };
+    // A recovery finds out from the data whose they are.
+    if is_forced && !Identity::is_readable(dir) && has_files(&dir.join("rocksdb")) {
+        return Ok(Found { directory: Directory::Member { was_forced }, ..new });
+    }
     let found = match Identity::load(dir, name)? {
         Some(identity) if identity.node_id.is_some() => {
             quarantine::joined(dir)?;
             let directory = match (&identity.recovering_from, OtherClusters::load(dir).original) {
                 (Some(_), _) => Directory::Recovering,
                 (None, Some(original)) => Directory::Copy { original },
-                (None, None) => Directory::Member { was_forced: dir.join(FORCED).exists() },
+                (None, None) => Directory::Member { was_forced },
             };
             return Ok(Found { directory, identity, peers: Vec::new() });
         }
@@ -79,11 +90,13 @@ pub(super) fn examine(options: &BootOptions) -> Result<Found, BootError> {
         return Err(orphaned(dir, "wal"));
     }
     Ok(match rebuild {
-        Some(Rebuild { cluster_id, peers, .. }) => {
-            Found { directory: Directory::Emptied { cluster_id: Some(cluster_id) }, peers, ..found }
-        }
+        Some(Rebuild { cluster_id, former_id, peers }) => Found {
+            directory: Directory::Emptied { cluster_id: Some(cluster_id), former_id },
+            peers,
+            ..found
+        },
         None if options.has_lost_files => {
-            Found { directory: Directory::Emptied { cluster_id: None }, ..found }
+            Found { directory: Directory::Emptied { cluster_id: None, former_id: None }, ..found }
         }
         None => found,
     })
@@ -98,9 +111,10 @@ pub(super) fn finish_join(dir: &Path) -> Result<(), BootError> {
 /// A new cluster over data without an identity would hide what was lost.
 fn refuse_orphaned_data(dir: &Path) -> Result<(), BootError> {
     // An empty log is fine: a crash before the identity was saved leaves one.
-    let has_files =
-        |name: &str| std::fs::read_dir(dir.join(name)).is_ok_and(|mut files| files.next().is_some());
-    match ["rocksdb", quarantine::QUARANTINED, quarantine::FIRST].into_iter().find(|name| has_files(name)) {
+    match ["rocksdb", quarantine::QUARANTINED, quarantine::FIRST]
+        .into_iter()
+        .find(|name| has_files(&dir.join(name)))
+    {
         Some(name) => Err(orphaned(dir, name)),
         None => Ok(()),
     }

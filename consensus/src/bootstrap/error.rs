@@ -20,6 +20,9 @@ pub enum BootError {
     /// The data is damaged and may be repaired, since nothing has it open.
     #[error("{0}")]
     Corrupt(String),
+    /// The node is no longer a member.
+    #[error("{0}")]
+    Removed(String),
     #[error("{0}")]
     Failed(String),
 }

@@ -2,6 +2,7 @@
 
 use vaultdb_kv::NodeId;
 
+use super::holder::HOLDER_ID;
 pub use crate::foreign_data::{ForeignData, ForeignMember, ForeignOrigin};
 use crate::identity::{Newcomer, Plan};
 use crate::options::NodeMode;
@@ -19,6 +20,8 @@ pub struct Facts {
     pub peers: Vec<Peer>,
     /// The time is over for which the node listens before it founds a cluster, or looks for a majority before it gives up.
     pub has_waited: bool,
+    /// The Unix time.
+    pub now_ms: u64,
 }
 
 /// What the node's own files say. Foreign data count only beside the first two.
@@ -30,9 +33,11 @@ pub enum Directory {
     /// It has had the data of a cluster, so it may join but never begin one.
     Emptied {
         cluster_id: Option<String>,
+        former_id: Option<NodeId>,
     },
     Damaged {
         cluster_id: String,
+        former_id: Option<NodeId>,
         reason: String,
         /// The state of another member would heal it, and the attempts to get one are not used up.
         may_fetch: bool,
@@ -47,8 +52,10 @@ pub enum Directory {
         /// Its last start had `--force-new-cluster`, too.
         was_forced: bool,
     },
-    /// A running node that founded its cluster from an empty directory, and is its only member.
-    LoneFounder {
+    /// A running member of a cluster that a node has founded without peers.
+    FoundedAlone {
+        cluster_id: String,
+        members: Vec<Listed>,
         has_writes: bool,
     },
 }
@@ -102,6 +109,15 @@ impl Cluster {
         self.members().any(|member| member.name == name)
     }
 
+    /// Names are often the same in clusters that have nothing in common. So at least one of the nodes must be at its listed address.
+    pub(super) fn lists_all(&self, nodes: &[Listed]) -> bool {
+        let is_in_place = |node: &Listed| {
+            self.members()
+                .any(|member| member.name == node.name && (member.addr.is_none() || member.addr == node.addr))
+        };
+        nodes.iter().all(|node| self.lists_name(&node.name)) && nodes.iter().any(is_in_place)
+    }
+
     pub(super) fn find_instance(&self, instance: &str) -> Option<&Listed> {
         self.members().find(|member| member.instance.as_deref() == Some(instance))
     }
@@ -117,13 +133,27 @@ pub struct Donor {
 }
 
 impl Facts {
+    /// The running members come first.
     pub(super) fn donors(&self, cluster_id: &str) -> Vec<Donor> {
         let donor = |(_, cluster): (&Peer, &Cluster)| {
             let roster = cluster.roster.as_ref().filter(|_| cluster.plan.cluster_id == cluster_id)?;
             let listed = cluster.members().find(|member| member.id == roster.own_id)?;
             Some(Donor { id: listed.id, name: listed.name.clone(), address: roster.own_addr.raft.clone() })
         };
-        self.clusters().filter_map(donor).collect()
+        let holder = |peer: &Peer| match &peer.answer {
+            Answer::Newcomer(node) if node.holds_state_of.as_deref() == Some(cluster_id) => {
+                Some(Donor { id: HOLDER_ID, name: node.name.clone(), address: node.addr.raft.clone() })
+            }
+            _ => None,
+        };
+        let mut donors: Vec<Donor> = Vec::new();
+        for donor in self.clusters().filter_map(donor).chain(self.peers.iter().filter_map(holder)) {
+            // A peer that is given may have called, too.
+            if !donors.contains(&donor) {
+                donors.push(donor);
+            }
+        }
+        donors
     }
 
     pub(super) fn clusters(&self) -> impl Iterator<Item = (&Peer, &Cluster)> {

@@ -7,12 +7,13 @@
 //! plan must survive a crash: it is in the node's identity, or in the state that the node has restored.
 
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::time::timeout;
 
+use super::holder::{Holder, HOLDER_ID};
 use super::inquiry::{ask, CALL_TIMEOUT};
 use crate::identity::{Newcomer, Plan};
 use crate::transport::callers::Callers;
@@ -26,6 +27,8 @@ pub(super) struct Formation {
     me: Newcomer,
     pub link: Link,
     pub callers: Callers,
+    /// It is gone once the node changes its directory.
+    holder: Weak<Holder>,
     state: Mutex<State>,
 }
 
@@ -38,8 +41,8 @@ struct State {
 }
 
 impl Formation {
-    pub fn new(me: Newcomer, link: Link) -> Arc<Self> {
-        Arc::new(Self { me, link, callers: Callers::default(), state: Mutex::default() })
+    pub fn new(me: Newcomer, link: Link, holder: Weak<Holder>) -> Arc<Self> {
+        Arc::new(Self { me, link, callers: Callers::default(), holder, state: Mutex::default() })
     }
 
     pub fn set_acceptable(&self, voters: Option<Vec<Newcomer>>) {
@@ -102,25 +105,26 @@ impl Formation {
 
     /// Answers calls on the Raft port for as long as the future is polled. Other connections wait, at last for consensus.
     pub async fn serve(self: Arc<Self>, listener: TcpAccept) {
-        let serve = |place, stream| {
-            let formation = self.clone();
-            async move { timeout(CALL_TIMEOUT, formation.serve_connection(place, stream)).await? }
-        };
+        let serve = |place, stream| self.clone().serve_connection(place, stream);
         server::accept(Box::new(listener), serve).await;
     }
 
-    async fn serve_connection(&self, place: Place, stream: Connection) -> io::Result<()> {
-        let (greeting, _reader, mut writer) =
-            server::receive_greeting(&self.link, vaultdb_kv::version::STRICT_PEERS, place, stream).await?;
+    async fn serve_connection(self: Arc<Self>, place: Place, stream: Connection) -> io::Result<()> {
+        let link = self.holder.upgrade().map_or_else(|| self.link.clone(), |holder| holder.link.clone());
+        let greeting = server::receive_greeting(&link, vaultdb_kv::version::STRICT_PEERS, place, stream);
+        let (greeting, reader, mut writer) = timeout(CALL_TIMEOUT, greeting).await??;
         let answer = match greeting {
             Greeting::Form(call) => HelloAnswer::Form(self.answer(call)),
             Greeting::Hello(hello) => {
+                if let (HOLDER_ID, Some(holder)) = (hello.to, self.holder.upgrade()) {
+                    return holder.serve(hello, reader, writer).await;
+                }
                 self.callers.record(hello.addr.as_deref());
                 let reason = "this node belongs to no cluster yet".into();
                 HelloAnswer::Refused(Refusal { reason, ..Refusal::default() })
             }
         };
-        hello::send(&mut writer, &answer).await
+        timeout(CALL_TIMEOUT, hello::send(&mut writer, &answer)).await?
     }
 }
 
@@ -140,13 +144,14 @@ mod tests {
             versions,
             restores: false,
             foreign: None,
+            holds_state_of: None,
         }
     }
 
     #[test]
     fn only_a_plan_of_the_expected_nodes_is_accepted_and_none_after_one_is_begun() {
         let nodes = [node("a", "1"), node("b", "2"), node("c", "3")];
-        let formation = Formation::new(nodes[1].clone(), Link::Plain);
+        let formation = Formation::new(nodes[1].clone(), Link::Plain, Weak::new());
         let accepts =
             |voters: &[Newcomer]| formation.answer(FormCall::Hold(Plan::new(voters))) == FormAnswer::Held;
         assert!(!accepts(&nodes));

@@ -13,6 +13,7 @@ use vaultdb_storage::{
     StateMachine, StorageError,
 };
 
+use super::donors::{first_offer, Offer};
 use super::error::BootError;
 use super::facts::Donor;
 use super::options::BootOptions;
@@ -22,7 +23,7 @@ use crate::offline::{inspect, Inspection, Remedy, Source};
 use crate::repair::history_check::fork_at;
 use crate::repair::journal::{Journal, REPAIRS_MAX};
 use crate::repair::quarantine;
-use crate::snapshot::fetch::{ask_for_offer, fetch_offer};
+use crate::snapshot::fetch::fetch_offer;
 use crate::snapshot::room::with_margin;
 use crate::transport::connection::CallError;
 use crate::{migration, wal_dir, LogPayload, NodeOptions};
@@ -37,6 +38,8 @@ pub(super) struct Need {
     pub reason: String,
     /// What the node keeps if a member gives it a state. `None` if it must be rebuilt under a new id.
     pub kept: Option<(Identity, IntactLog)>,
+    /// Its state is intact, and may heal others.
+    pub has_state: bool,
 }
 
 /// What a node can do by itself.
@@ -61,11 +64,11 @@ fn heal_directory(
     suspected: Damage,
 ) -> Result<Healed, BootError> {
     let refuse = |reason: &str, why: &str| Err(BootError::Unfit(format!("{reason}; {why}: {MANUAL}")));
-    let needs = |reason, kept| Ok(Healed::Needs(Box::new(Need { reason, kept })));
+    let needs = |reason, kept, has_state| Ok(Healed::Needs(Box::new(Need { reason, kept, has_state })));
     // The formats of release 0.1.0 are only converted, not inspected.
     if migration::is_under_way(dir)? {
         return if may_repair {
-            needs(suspected.reason, None)
+            needs(suspected.reason, None, false)
         } else {
             Err(BootError::Unfit(suspected.reason))
         };
@@ -80,11 +83,11 @@ fn heal_directory(
     match found.remedy() {
         Remedy::Keep => refuse(&reason, "this copy may be the only one with those writes, so it is kept"),
         _ if !may_repair => refuse(&reason, "rebuild_after_corruption is off"),
-        Remedy::Rebuild => needs(reason, None),
+        Remedy::Rebuild => needs(reason, None, found.has_intact_state()),
         _ if Journal::load(dir)?.has_reached_limit() => {
             refuse(&reason, &format!("this node was repaired {REPAIRS_MAX} times within an hour"))
         }
-        Remedy::Fetch(log) => needs(reason, found.identity.ok().map(|identity| (identity, log))),
+        Remedy::Fetch(log) => needs(reason, found.identity.ok().map(|identity| (identity, log)), false),
         Remedy::Local(source, log) => {
             let (part, source) = repair(dir, node, found, &source, log)?;
             let repair = Repair { part, source, reason, at_ms: unix_ms() };
@@ -132,19 +135,18 @@ fn repair(
     Ok((part, from.to_owned()))
 }
 
-/// Makes a fresh snapshot of the donor this node's own, from which [`heal`] then replaces the state. After the inner error, another
+/// Makes a fresh snapshot of a donor this node's own, from which [`heal`] then replaces the state. After the inner error, another
 /// attempt may succeed.
 pub(super) async fn fetch_snapshot(
     options: &BootOptions,
     dir: &Path,
     need: &Need,
-    donor: &Donor,
+    donors: &[Donor],
 ) -> Result<Result<(), CallError>, BootError> {
     let (identity, log) = need.kept.as_ref().expect("only a node that keeps its id fetches");
-    let connection = options.connect(identity, (donor.id, &donor.address))?;
-    let offer = match ask_for_offer(&connection).await {
-        Ok(offer) if log.continues(offer.applied.log_id) => offer,
-        Ok(_) => return Ok(Err(CallError::Lost("its state ends before this node's log begins".into()))),
+    let offered = first_offer(options, identity, donors, |applied| log.continues(applied)).await?;
+    let Offer { donor, connection, meta: offer } = match offered {
+        Ok(offer) => offer,
         Err(error) => return Ok(Err(error)),
     };
     let (own_dir, node, offered) = (dir.to_owned(), options.node.clone(), offer.clone());
@@ -159,7 +161,7 @@ pub(super) async fn fetch_snapshot(
         Err(error) => return Ok(Err(error)),
     };
     let (dir, node, log) = (dir.to_owned(), options.node.clone(), *log);
-    let (reason, donor) = (need.reason.clone(), donor.name.clone());
+    let reason = need.reason.clone();
     let adopt = move || {
         if let Some(fork) = find_fork(&stage, &snapshot, log)? {
             return Journal::note_damage(&dir, fork);

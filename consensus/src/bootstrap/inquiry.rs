@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use tokio::time::timeout;
 
-use super::facts::{Answer, Cluster, Facts, Peer};
+use super::facts::{Answer, Cluster, Directory, Facts, Peer};
 use super::options::{BootOptions, STATUS_TIMEOUT};
 use crate::options::NodeMode;
 use crate::transport::callers::Callers;
@@ -37,17 +37,18 @@ impl Inquiry<'_> {
         let foreign = facts.newcomers(|_| true).into_iter().filter_map(|node| node.foreign);
         let voters = foreign.flat_map(|data| data.members).filter(|member| !member.is_learner);
         let mut found: BTreeSet<String> = voters.map(|voter| voter.address).collect();
-        // Without foreign data, a caller matters only to a node that knows no peers.
-        if facts.mode == NodeMode::Etcd || self.given.is_empty() {
-            found.extend(self.callers.recent());
-        }
+        found.extend(self.callers.recent());
         found.retain(|address| *address != facts.me.addr.raft && !self.given.contains(address));
 
-        let look =
-            FormCall::Look { instance: facts.me.instance.clone(), addr: Some(facts.me.addr.raft.clone()) };
+        // A running member must not count as a caller, or two of them would ask each other for ever.
+        let is_running = matches!(facts.directory, Directory::FoundedAlone { .. });
+        let addr = (!is_running).then(|| facts.me.addr.raft.clone());
+        let look = FormCall::Look { instance: facts.me.instance.clone(), addr };
         let given = self.given.iter().map(|address| self.ask_given(address, &look));
         let found = found.iter().take(FOUND_PEERS_MAX).map(|address| self.ask_found(address, &look));
-        let (given, found) = futures::join!(join_all(given), join_all(found));
+        let (given, mut found) = futures::join!(join_all(given), join_all(found));
+        // A given peer that has called is known by two addresses.
+        found.retain(|caller| !given.iter().any(|peer| peer.address == caller.address));
         [given, found].concat()
     }
 
@@ -64,8 +65,13 @@ impl Inquiry<'_> {
 
     async fn ask_found(&self, raft_addr: &str, look: &FormCall) -> Peer {
         let answer = self.ask_at(raft_addr, look).await;
-        let address = match (&answer, self.options.node.mode) {
-            (Answer::Member(Cluster { roster: Some(roster), .. }), NodeMode::Native) => &roster.own_addr.http,
+        let own_addr = match &answer {
+            Answer::Member(Cluster { roster: Some(roster), .. }) => Some(&roster.own_addr),
+            Answer::Newcomer(node) => Some(&node.addr),
+            _ => None,
+        };
+        let address = match (own_addr, self.options.node.mode) {
+            (Some(own_addr), NodeMode::Native) => &own_addr.http,
             _ => raft_addr,
         };
         Peer { address: address.to_owned(), is_given: false, answer }

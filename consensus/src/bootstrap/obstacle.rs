@@ -28,6 +28,8 @@ pub enum Obstacle {
     TooFewCopies,
     /// Damaged data may be needed by their cluster.
     NoMajority,
+    /// The cluster no longer lists a node with damaged data.
+    Removed,
     UnfinishedRecovery,
     Copy,
 }
@@ -53,9 +55,12 @@ impl fmt::Display for Notice {
 }
 
 impl Obstacle {
-    /// Whether starting the other nodes is not enough to end it.
+    /// Whether starting the other nodes may not be enough to end it.
     pub(super) fn needs_operator(self) -> bool {
-        matches!(self, Self::SameName | Self::Releases | Self::OtherData | Self::TooFewCopies)
+        matches!(
+            self,
+            Self::SameName | Self::Releases | Self::OtherData | Self::TooFewCopies | Self::NoMajority
+        )
     }
 
     pub(super) fn explain(self, facts: &Facts) -> Notice {
@@ -83,18 +88,27 @@ impl Obstacle {
             Self::NoMajority => {
                 "no majority is running and no member can repair this node, so nothing was moved:"
             }
-            Self::UnfinishedRecovery | Self::Copy => "cannot start. It has asked",
+            Self::Removed | Self::UnfinishedRecovery | Self::Copy => "cannot start. It has asked",
         }
         .into()
     }
 
     fn ways_out(self, facts: &Facts) -> String {
         let (force, reset) = (facts.mode.how_to_force(), facts.mode.how_to_reset());
-        let (join, form, name) = match facts.mode {
-            NodeMode::Native => ("-join ADDRESS", "--bootstrap-expect and --peers", "-id"),
-            NodeMode::Etcd => ("another member in --initial-cluster", "--initial-cluster", "peer URL"),
+        let join = facts.mode.how_to_name_peers();
+        let (form, name) = match facts.mode {
+            NodeMode::Native => ("--bootstrap-expect and --peers", "-id"),
+            NodeMode::Etcd => ("--initial-cluster", "peer URL"),
         };
         match self {
+            // Nothing suggests that a majority is lost.
+            Self::NoLeader if facts.clusters().next().is_none() => {
+                let wanted = match facts.mode {
+                    NodeMode::Native => "-join needs the HTTP port of a member",
+                    NodeMode::Etcd => "--initial-cluster needs the peer URL of a member",
+                };
+                format!("Check the address: {wanted}. Start the other members if they are down")
+            }
             Self::NoLeader => ways_to_a_leader(facts.mode),
             Self::NotCalled => format!(
                 "Start the other members, or start this node with {join}. To found a new, empty cluster, stop it and {reset}"
@@ -122,6 +136,7 @@ impl Obstacle {
             Self::NoMajority => "Start the other nodes. If they are corrupt, too, run `vaultdb check` on each, and see docs/recovery.md, \
                                  \"More than half of the nodes are corrupt\""
                 .into(),
+            Self::Removed => format!("It was removed from that cluster. To let it join again, {reset} and {join}"),
             Self::Copy => facts.mode.ways_out_of_a_copy(),
             Self::UnfinishedRecovery => format!("To finish it, {force}"),
         }
@@ -136,8 +151,10 @@ pub(super) fn ways_to_a_leader(mode: NodeMode) -> String {
 fn describe_own(facts: &Facts) -> String {
     match &facts.directory {
         Directory::Empty | Directory::Joining => describe_newcomer(&facts.me),
-        Directory::Emptied { cluster_id: Some(id) } => format!("has quarantined its data of cluster {id}"),
-        Directory::Emptied { cluster_id: None } => {
+        Directory::Emptied { cluster_id: Some(id), .. } => {
+            format!("has quarantined its data of cluster {id}")
+        }
+        Directory::Emptied { cluster_id: None, .. } => {
             "has lost its files, and founds no cluster until member/ is empty".into()
         }
         Directory::Damaged { cluster_id, reason, .. } => {
@@ -147,7 +164,7 @@ fn describe_own(facts: &Facts) -> String {
             format!("has an outdated copy of the directory of the node at {original}")
         }
         Directory::Recovering => "has an unfinished recovery".into(),
-        Directory::Member { .. } | Directory::LoneFounder { .. } => "is a member of a cluster".into(),
+        Directory::Member { .. } | Directory::FoundedAlone { .. } => "is a member of a cluster".into(),
     }
 }
 
@@ -165,7 +182,11 @@ fn describe_peer(Peer { address, answer, .. }: &Peer) -> String {
 
 fn describe_newcomer(node: &Newcomer) -> String {
     let Some(ForeignData { origin, revision, position, .. }) = &node.foreign else {
-        return if node.restores { "has a backup to restore" } else { "has no data" }.into();
+        return match &node.holds_state_of {
+            Some(cluster_id) => format!("cannot run, but has an intact state of cluster {cluster_id}"),
+            None if node.restores => "has a backup to restore".into(),
+            None => "has no data".into(),
+        };
     };
     let cluster = format!("etcd's cluster {:x} at revision {revision}", origin.cluster_id);
     match &origin.restored {

@@ -4,14 +4,13 @@
 
 use std::future::Future;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
 use log::Level;
 use tokio::task::{spawn_blocking, JoinHandle};
 use tokio::time::{sleep, timeout};
-use vaultdb_kv::{Backoff, NodeId};
 
 use super::decision::{decide, Proposal, Step};
 use super::directory::{damaged, examine, finish_join, record_force, Found};
@@ -19,6 +18,7 @@ use super::error::BootError;
 use super::facts::{Answer, Cluster, Directory, Donor, Entry, Facts, Peer};
 use super::formation::Formation;
 use super::heal::{fetch_snapshot, settle, Need};
+use super::holder::{Holder, HOLDER_ID};
 use super::inquiry::Inquiry;
 use super::join_cluster::Join;
 use super::obstacle::{Notice, Obstacle};
@@ -32,14 +32,17 @@ use crate::transport::hello::JoinRefusal;
 use crate::transport::Accept;
 use crate::{StartError, Stores};
 
-/// A pause separates two rounds over all peers. A peer that starts ends it.
-const BACKOFF: Backoff = Backoff::new(Duration::from_millis(25), Duration::from_millis(500));
+/// The pause between two rounds over all peers is this part of the time for which nothing has changed. So a node follows a founder
+/// closely, and still asks seldom in a long wait. A peer that starts ends the pause.
+const PAUSE_DIVISOR: u32 = 25;
+const PAUSE_MIN: Duration = Duration::from_millis(20);
+const PAUSE_MAX: Duration = Duration::from_millis(500);
 /// Shortest wait between two rounds, however often peers call.
 const ROUND_INTERVAL_MIN: Duration = Duration::from_millis(5);
-/// How long a node with damaged data waits for a majority of the others, which may be starting as well. Its next start asks again.
+/// How long a node that must be rebuilt waits for a majority of the others, which may be starting as well. Its next start asks again.
 const MAJORITY_WAIT_MAX: Duration = Duration::from_secs(10);
-/// A node with a damaged state asks each member this often for a new one. It is rebuilt afterwards, or asks again at its next start.
-const FETCH_ROUNDS_MAX: u32 = 10;
+/// A node with a damaged state asks the members this often for a new one. It is rebuilt afterwards, or asks again at its next start.
+const FETCH_ROUNDS_MAX: usize = 10;
 const FETCH_PAUSE: Duration = Duration::from_millis(500);
 /// How long a conflict may last. A node that lost its disk has one until the leader misses its former process, after 2 s.
 const CONFLICT_WAIT_MAX: Duration = Duration::from_secs(5);
@@ -104,10 +107,11 @@ struct Start<'a> {
     formation: Arc<Formation>,
     port: Port,
     opening: Option<JoinHandle<Result<Stores, StartError>>>,
-    backoff: Backoff,
+    unchanged_since: Instant,
     conflict_since: Option<Instant>,
     need: Option<Need>,
-    failed_fetches: u32,
+    holder: Option<Arc<Holder>>,
+    failed_fetches: usize,
 }
 
 impl<'a> Start<'a> {
@@ -116,8 +120,19 @@ impl<'a> Start<'a> {
         Found { directory, identity, peers }: Found,
         need: Option<Need>,
     ) -> Result<Self, BootError> {
-        let facts = options.facts(&identity.instance, directory);
-        let formation = Formation::new(facts.me.clone(), options.link(None)?);
+        let mut facts = options.facts(&identity.instance, directory);
+        let holder = match (&facts.directory, &need, &options.node.data_dir) {
+            (Directory::Damaged { cluster_id, .. }, Some(Need { has_state: true, .. }), Some(dir)) => {
+                facts.me.holds_state_of = Some(cluster_id.clone());
+                let cluster_id = Some(cluster_id.clone());
+                let me =
+                    options.member(&Identity { cluster_id, node_id: Some(HOLDER_ID), ..identity.clone() })?;
+                Some(Arc::new(Holder::new(options.link(Some(&me))?, me, dir, options.node.store.clone())))
+            }
+            _ => None,
+        };
+        let held = holder.as_ref().map_or_else(Weak::new, Arc::downgrade);
+        let formation = Formation::new(facts.me.clone(), options.link(None)?, held);
         let mut listener = options.raft_port()?;
         listener.start().map_err(BootError::of_raft_port)?;
         Ok(Self {
@@ -129,19 +144,27 @@ impl<'a> Start<'a> {
             port: Port(Box::pin(formation.clone().serve(listener))),
             formation,
             opening: None,
-            backoff: BACKOFF,
+            unchanged_since: Instant::now(),
             conflict_since: None,
             need,
+            holder,
             failed_fetches: 0,
         })
     }
 
     async fn run(&mut self) -> Result<Outcome, BootError> {
         let is_damaged = matches!(self.facts.directory, Directory::Damaged { .. });
-        let end = Instant::now() + if is_damaged { MAJORITY_WAIT_MAX } else { self.options.founding_wait };
+        let mut end =
+            Instant::now() + if is_damaged { MAJORITY_WAIT_MAX } else { self.options.founding_wait };
         loop {
             self.facts.has_waited = Instant::now() >= end;
             self.facts.peers = self.ask_peers().await;
+            // The directory stays in place while a member copies it, and that member may soon be a part of the majority.
+            if self.holder.as_ref().is_some_and(Holder::is_busy) {
+                end = Instant::now() + MAJORITY_WAIT_MAX;
+                self.port.during(sleep(PAUSE_MAX)).await;
+                continue;
+            }
             let step = decide(&self.facts);
             let listens = step == Step::Listen;
             self.prepare(&step)?;
@@ -152,7 +175,7 @@ impl<'a> Start<'a> {
             let pause = if listens {
                 end.saturating_duration_since(Instant::now())
             } else {
-                self.backoff.next_pause()
+                (self.unchanged_since.elapsed() / PAUSE_DIVISOR).clamp(PAUSE_MIN, PAUSE_MAX)
             };
             let woken = timeout(pause, self.formation.callers.news.notified());
             self.port.during(async { drop(futures::join!(woken, sleep(ROUND_INTERVAL_MIN))) }).await;
@@ -205,7 +228,7 @@ impl<'a> Start<'a> {
         match step {
             Step::Resume => Ok(Outcome::IsMember { founding: false }),
             Step::Force => self.force().await,
-            Step::Fetch(donors) => self.fetch(&donors).await,
+            Step::Fetch(donors) => self.fetch(donors).await,
             Step::SetAside => self.set_aside(),
             Step::Listen => Ok(Outcome::Waits),
             Step::Found => {
@@ -218,10 +241,10 @@ impl<'a> Start<'a> {
                 self.identity.found(plan);
                 self.save().map(|()| Outcome::IsMember { founding: false })
             }
-            Step::Copy { cluster_id, id, source_id, source_address } => {
+            Step::Copy { cluster_id, id, donors } => {
                 let member =
                     Identity { cluster_id: Some(cluster_id), node_id: Some(id), ..self.identity.clone() };
-                self.copy(member, source_id, &source_address).await
+                self.copy(member, donors).await
             }
             Step::Join { cluster_id, through } => self.join(cluster_id, &through).await,
             Step::Wait(obstacle) => {
@@ -231,19 +254,21 @@ impl<'a> Start<'a> {
             Step::Refuse(obstacle @ Obstacle::NoMajority) => {
                 Err(BootError::Unfit(obstacle.explain(&self.facts).to_string()))
             }
+            Step::Refuse(obstacle @ Obstacle::Removed) => {
+                Err(BootError::Removed(obstacle.explain(&self.facts).to_string()))
+            }
             Step::Refuse(obstacle) => Err(BootError::Failed(obstacle.explain(&self.facts).to_string())),
-            Step::StartOver | Step::Withdraw { .. } => unreachable!("only a running node is a lone founder"),
+            Step::StartOver | Step::Withdraw { .. } => unreachable!("only a running node gives way"),
         }
     }
 
-    async fn fetch(&mut self, donors: &[Donor]) -> Result<Outcome, BootError> {
+    async fn fetch(&mut self, mut donors: Vec<Donor>) -> Result<Outcome, BootError> {
         let need = self.need.clone().expect("only a known need allows a fetch");
-        for donor in donors {
-            self.wait(format!("copying the state from {} to repair this node", donor.name));
-            match self.port.during(fetch_snapshot(self.options, self.dir()?, &need, donor)).await? {
-                Ok(()) => return Ok(Outcome::Changed),
-                Err(error) => log::warn!("cannot copy the state from {}: {error}", donor.name),
-            }
+        self.take_turns(&mut donors);
+        self.wait("copying the state from another member to repair this node".into());
+        match self.port.during(fetch_snapshot(self.options, self.dir()?, &need, &donors)).await? {
+            Ok(()) => return Ok(Outcome::Changed),
+            Err(error) => log::warn!("cannot copy the state: {error}"),
         }
         self.failed_fetches += 1;
         if let Directory::Damaged { may_fetch, .. } = &mut self.facts.directory {
@@ -251,6 +276,11 @@ impl<'a> Start<'a> {
         }
         self.port.during(sleep(FETCH_PAUSE)).await;
         Ok(Outcome::Waits)
+    }
+
+    /// After a transfer has failed, another donor is asked first.
+    fn take_turns(&self, donors: &mut [Donor]) {
+        donors.rotate_left(self.failed_fetches % donors.len().max(1));
     }
 
     fn set_aside(&self) -> Result<Outcome, BootError> {
@@ -280,20 +310,17 @@ impl<'a> Start<'a> {
         Ok(Outcome::IsMember { founding: true })
     }
 
-    async fn copy(
-        &mut self,
-        member: Identity,
-        source_id: NodeId,
-        source: &str,
-    ) -> Result<Outcome, BootError> {
+    async fn copy(&mut self, member: Identity, mut donors: Vec<Donor>) -> Result<Outcome, BootError> {
         if self.options.node.data_dir.is_none() {
             return Ok(self.wait("waiting for the nodes with a data directory to elect a leader".into()));
         }
         drop(self.take_stores().await?);
-        self.wait(format!("copying the data from {source}"));
-        let copy = stage::copy(self.options, self.dir()?, member, (source_id, source));
+        self.take_turns(&mut donors);
+        self.wait("copying the data from another member".into());
+        let copy = stage::copy(self.options, self.dir()?, member, &donors);
         let Err(error) = self.port.during(copy).await? else { return Ok(Outcome::Changed) };
-        log::warn!("cannot copy the data from {source}: {error} (retrying)");
+        log::warn!("cannot copy the data: {error} (retrying)");
+        self.failed_fetches += 1;
         Ok(Outcome::Waits)
     }
 
@@ -357,7 +384,7 @@ impl<'a> Start<'a> {
     fn report(&mut self, level: Level, notice: Notice) -> Outcome {
         log::log!(level, "{notice}");
         if self.options.notice.send_replace(Some(notice.clone())) != Some(notice) {
-            self.backoff.reset();
+            self.unchanged_since = Instant::now();
         }
         Outcome::Waits
     }

@@ -106,9 +106,11 @@ impl BootOptions {
             versions: self.node.store.versions,
             restores: self.restores_backup(),
             foreign: self.foreign.clone().filter(|_| is_new),
+            holds_state_of: None,
         };
         let Self { entry, forces, .. } = *self;
-        Facts { me, directory, mode: self.node.mode, entry, forces, peers: Vec::new(), has_waited: false }
+        let mode = self.node.mode;
+        Facts { me, directory, mode, entry, forces, peers: Vec::new(), has_waited: false, now_ms: unix_ms() }
     }
 
     pub(super) fn restores_backup(&self) -> bool {

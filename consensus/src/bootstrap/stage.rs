@@ -9,17 +9,20 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use tokio::task::spawn_blocking;
-use vaultdb_kv::{failpoint, Command, MemberAddr, NodeId};
+use vaultdb_kv::{failpoint, Command, MemberAddr};
 use vaultdb_storage::{create_dir, remove, sync, LogId, Op, StateMachine, StorageError};
 
 use super::decision::Proposal;
+use super::donors::first_offer;
 use super::error::BootError;
+use super::facts::{Donor, Entry};
 use super::options::BootOptions;
+use crate::cluster_id::mark_founded_alone;
 use crate::identity::{self, Identity, Newcomer, FIRST_NODE_ID};
 use crate::log_entry::{self, MembershipRecord, PeerNode};
 use crate::offline::begin_log;
 use crate::options::NodeOptions;
-use crate::snapshot::fetch::fetch;
+use crate::snapshot::fetch::fetch_offer;
 use crate::transport::connection::CallError;
 
 const STAGE: &str = "restoring";
@@ -34,13 +37,18 @@ pub(super) async fn restore(
     let restorer = options.restorer.clone().expect("a node with data to restore has a restorer");
     let (node, secrets, data_dir) =
         (options.node.clone(), options.cluster_secrets.clone(), data_dir.to_owned());
+    // Without peers, the node would restore the backup again after the loss of its disk. Then it must give way as if it had founded.
+    let is_alone = options.restores_backup() && options.entry == Entry::Alone && !options.forces;
     let restore = move || {
         let stage = data_dir.join(STAGE);
         remove(&stage)?;
         create_dir(&stage)?;
         restorer.restore(&stage, secrets.as_deref()).map_err(BootError::Failed)?;
         let restored = Identity::load(&stage, &me.name)?;
-        let restored = restored.ok_or_else(|| BootError::Unfit("the restore left no identity".into()))?;
+        let mut restored = restored.ok_or_else(|| BootError::Unfit("the restore left no identity".into()))?;
+        if is_alone {
+            restored.cluster_id = restored.cluster_id.as_deref().map(mark_founded_alone);
+        }
         let store = StateMachine::open(&stage, node.store.clone())?;
         let LogId { term, index } = store.applied().log_id.unwrap_or_default();
         let ids = (index + 1..).map(|index| LogId { term, index });
@@ -73,17 +81,21 @@ fn enrolment(me: &Newcomer, Proposal { mut voters, learners }: Proposal) -> Vec<
     entries
 }
 
-/// Makes this node that member, with the state of the source. After the inner error, another attempt may succeed.
+/// Makes this node that member, with the state of a donor. After the inner error, another attempt may succeed.
 pub(super) async fn copy(
     options: &BootOptions,
     data_dir: &Path,
     member: Identity,
-    source: (NodeId, &str),
+    donors: &[Donor],
 ) -> Result<Result<(), CallError>, BootError> {
     let (stage, store) = (data_dir.join(STAGE), options.node.store.clone());
     let open = move || create_dir(&stage).and_then(|()| StateMachine::open(&stage, store));
     let store = Arc::new(spawn_blocking(open).await??);
-    let snapshot = match fetch(&options.connect(&member, source)?, store.clone()).await {
+    let fetched = match first_offer(options, &member, donors, |_| true).await? {
+        Ok(offer) => fetch_offer(&offer.connection, store.clone(), offer.meta).await,
+        Err(error) => Err(error),
+    };
+    let snapshot = match fetched {
         Ok(snapshot) => snapshot,
         Err(error) => return Ok(Err(error)),
     };

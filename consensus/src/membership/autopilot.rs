@@ -2,10 +2,9 @@
 //! an earlier leader, and removes learners that cannot return and, if configured, dead members.
 //!
 //! Invariants: a node that lost its disk takes over the vote of its old id in one change of the membership, and only once it
-//! has caught up. After a promotion, any one voter may fail. The loss of a whole zone removes nobody.
+//! has caught up. After a promotion, any one voter may fail. The loss of the quorum or of a whole zone removes nobody.
 
 use std::collections::BTreeSet;
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,6 +17,7 @@ use super::quorum::{answering, check_quorum_without};
 use super::registration::MembershipChanges;
 use crate::log_entry::PeerNode;
 use crate::raft::type_config::{Membership, TypeConfig};
+use crate::transport::peer_table::PeerTable;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// Dead members are never removed below this number of voters: two tolerate no more failures than one.
@@ -44,11 +44,12 @@ async fn make_change(changes: &MembershipChanges, observations: &mut Observation
     if !is_safe(changes, &change).await {
         return false;
     }
-    log::info!("membership: {change}");
+    let described = change.describe(&changes.context.peers);
+    log::info!("membership: {described}");
     // If another leader has changed the membership meanwhile, this change could undo that.
     let changed =
         changes.context.raft.change_membership_if(change.clone().into_openraft(), false, [unchanged]).await;
-    changed.inspect_err(|e| log::info!("membership: {change}: {e} (retrying)")).is_ok()
+    changed.inspect_err(|e| log::info!("membership: {described}: {e} (retrying)")).is_ok()
 }
 
 /// Asks the nodes on which a change of the voters depends: one with a recent contact may be dead by now.
@@ -93,7 +94,7 @@ fn find_change(
     };
     let ready = membership.non_write_voter_ids().filter(|id| alive(*id) && caught_up(*id)).collect();
     let members = membership.nodes().map(|(id, _)| *id);
-    observations.update(members.filter(|id| !is_in_lost_zone(changes, *id)).collect(), ready);
+    observations.update(members.filter(|id| !is_excused(changes, *id)).collect(), ready);
     // openraft makes one change at a time: wait until the last one is committed.
     if metrics.membership_config.log_id() != metrics.committed_membership_config.log_id() {
         return None;
@@ -112,8 +113,9 @@ fn find_change(
     let held_back = promotable(membership, &view).next().filter(|_| change.is_none());
     if let Some(id) = held_back.filter(|_| observations.held_back != held_back) {
         log::warn!(
-            "node {id} has caught up but stays a learner: if it voted, one more failure could stop the cluster. \
-             Restart or remove the voters that are down"
+            "{} has caught up but stays a learner: if it voted, one more failure could stop the cluster. \
+             Restart or remove the voters that are down",
+            context.peers.name(id)
         );
     }
     observations.held_back = held_back;
@@ -122,14 +124,16 @@ fn find_change(
     Some((change, Precondition::LastMembershipLogId { last_membership_log_id }))
 }
 
-/// The silence of such a member does not count, and begins anew when its zone returns. Without it, the cluster would not survive
-/// the loss of another zone.
-fn is_in_lost_zone(MembershipChanges { context, rules, .. }: &MembershipChanges, id: NodeId) -> bool {
+/// Whether the silence of a member says nothing about that member: the quorum is lost, or its whole zone, without which the cluster
+/// would not survive the loss of another one. The silence is counted anew afterwards.
+fn is_excused(MembershipChanges { context, rules, .. }: &MembershipChanges, id: NodeId) -> bool {
     let Some(timeout_ms) = rules.dead_member_timeout_ms else { return false };
-    // The zone must count as lost before its first member counts as dead.
+    // The loss must be noticed before the first member counts as dead.
     let limit = Duration::from_millis(rules.contact_ms_max.min(timeout_ms / 2));
     let is_alive = |id| id == context.me.id || context.peers.had_contact_within(id, limit);
-    context.sites.is_in_lost_zone(id, is_alive) && !failpoint::is_on("lost-zone-removed")
+    let (living, silent): (Vec<_>, Vec<_>) = context.membership().voter_ids().partition(|id| is_alive(*id));
+    living.len() <= silent.len()
+        || (context.sites.is_in_lost_zone(id, is_alive) && !failpoint::is_on("lost-zone-removed"))
 }
 
 /// What the leader knows of the members, as input of [`next_change`].
@@ -177,20 +181,20 @@ impl Change {
             }
         }
     }
-}
 
-impl fmt::Display for Change {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    fn describe(&self, peers: &PeerTable) -> String {
+        let names =
+            |ids: &BTreeSet<NodeId>| ids.iter().map(|id| peers.name(*id)).collect::<Vec<_>>().join(", ");
         match self {
-            Change::Complete { voters } => {
-                write!(f, "completing the change to the voters {voters:?}")
-            }
+            Change::Complete { voters } => format!("completing the change to the voters {}", names(voters)),
             Change::Promote { id, voters } => {
-                write!(f, "node {id} has caught up, the voters become {voters:?}")
+                format!("{} has caught up, the voters become {}", peers.name(*id), names(voters))
             }
-            Change::RemoveReplaced { id } => write!(f, "learner {id} was replaced and is removed"),
+            Change::RemoveReplaced { id } => {
+                format!("{} was replaced, and its id {id} is removed", peers.name(*id))
+            }
             Change::RemoveDead { id, .. } => {
-                write!(f, "node {id} has been unreachable for too long and is removed")
+                format!("{} has been unreachable for too long and is removed", peers.name(*id))
             }
         }
     }

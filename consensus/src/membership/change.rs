@@ -84,7 +84,7 @@ async fn remove(
         true => ChangeMembers::RemoveVoters(removed_voters),
         false => ChangeMembers::RemoveNodes(learners),
     };
-    log::info!("membership: \"{name}\", node {latest}, is removed: {change}");
+    log::info!("membership: {name} (id {latest}) is removed");
     settled.change(context, change).await?;
     // The next attempt sees whether more is to be done.
     Err(NotDone::Retry)
@@ -137,7 +137,7 @@ async fn promote(
             ChangeMembers::ReplaceAllVoters(others.chain([id]).collect())
         }
     };
-    log::info!("membership: \"{name}\", node {id}, is promoted: {change}");
+    log::info!("membership: {name} (id {id}) is promoted");
     settled.change(context, change).await?;
     Err(NotDone::Retry)
 }
@@ -164,7 +164,7 @@ async fn move_member(
         return Err(AdminError::Conflict { reason }.into());
     }
     begun.lock().get_or_insert(MemberReply { changed: true, ..reply });
-    log::info!("node {id} \"{}\" moves from {} to {}", known.name, known.addr.raft, member.addr.raft);
+    log::info!("{} (id {id}) moves from {} to {}", known.name, known.addr.raft, member.addr.raft);
     let node = PeerNode { addr: member.addr.clone(), ..known.clone() };
     settled.change(&changes.context, ChangeMembers::SetNodes(BTreeMap::from([(id, node)]))).await?;
     Err(NotDone::Retry)

@@ -75,9 +75,9 @@ async fn join_here(changes: &MembershipChanges, request: &JoinRequest) -> Result
         }
         // The same data directory at a new address, or its HTTP address was not known before.
         Some(known) => {
-            log::info!("node {id} \"{}\" moves from {} to {}", node.name, known.addr.raft, node.addr.raft);
+            log::info!("{} (id {id}) moves from {} to {}", node.name, known.addr.raft, node.addr.raft);
         }
-        None => log::info!("node {id} \"{}\" at {} joins as a learner", node.name, node.addr.raft),
+        None => log::info!("{} (id {id}) at {} joins as a learner", node.name, node.addr.raft),
     }
     settled.change(context, ChangeMembers::SetNodes(BTreeMap::from([(id, node)]))).await?;
     Ok(reply)
@@ -98,10 +98,12 @@ fn version_conflict(context: &Context, request: &JoinRequest) -> Option<String> 
 
 /// `known`: the node as it is in the membership already.
 fn joined_node(membership: &Membership, known: Option<&PeerNode>, request: &JoinRequest) -> PeerNode {
-    // A node that returns under a voter's name takes over its vote.
-    let mut voters = membership.voter_ids().filter_map(|id| membership.get_node(&id));
-    let replaces_voter = voters.any(|voter| voter.name == request.name);
-    let stays_learner = known.map_or(request.stays_learner && !replaces_voter, |known| known.stays_learner);
+    // A node that returns under a member's name has the role of that member, whatever its flags say.
+    let namesakes = membership.nodes().filter(|(_, node)| node.name == request.name);
+    let stays_learner = match known.or(namesakes.map(|(_, node)| node).last()) {
+        Some(member) => member.stays_learner,
+        None => request.stays_learner,
+    };
     let mut addr = request.addr.clone();
     if let Some(known) = known.filter(|known| addr.http.is_empty() && known.addr.may_be(&addr)) {
         addr.http.clone_from(&known.addr.http);

@@ -40,7 +40,7 @@ pub async fn answer(changes: &MembershipChanges, call: FormCall) -> FormAnswer {
     FormAnswer::Member { cluster, has_leader, roster: Some(roster(context)) }
 }
 
-fn roster(context: &Context) -> Roster {
+pub fn roster(context: &Context) -> Roster {
     // After a confirmation, only the applied membership is certain to be current. The founders of a new cluster have none yet.
     let membership =
         context.applied_membership().unwrap_or_else(|_| context.membership().membership().clone());
@@ -52,6 +52,7 @@ fn roster(context: &Context) -> Roster {
             name: node.name.clone(),
             instance,
             is_voter: membership.voter_ids().any(|voter| voter == *id),
+            addr: Some(node.addr.raft.clone()),
         }
     };
     Roster {

@@ -40,6 +40,7 @@ pub async fn ping_peers(context: Arc<Context>) {
     loop {
         let membership = context.membership();
         peers.set_members(membership.nodes().map(|(id, node)| (*id, node.addr.raft.as_str())));
+        membership.nodes().for_each(|(id, node)| peers.record_name(*id, &node.name));
         // Without one, there is nobody to remember.
         if let Ok(applied) = context.applied_membership() {
             peers.remember_members(applied.nodes().map(|(id, _)| *id));

@@ -1,8 +1,8 @@
 //! Checks whether this node may still take part in its cluster.
 //!
 //! Invariant: a node gives up only on proof. That it was removed, a peer reads from a membership that a quorum confirmed after
-//! the question. That its data belong to another cluster, or that its release does not support the cluster version, counts only
-//! if it never had contact with a member of its own cluster.
+//! the question. That its release does not support the cluster version counts only if it never had contact with a member of its own
+//! cluster. Nodes of another cluster prove nothing: its own members may be about to start.
 
 use std::future::ready;
 use std::time::{Duration, Instant};
@@ -27,8 +27,6 @@ const ASK_PAUSE_MS: u64 = 1_000;
 const APPLY_MS_MAX: u64 = 2_000;
 /// How long an answer may take, in milliseconds: the peer asks its leader first.
 const ANSWER_MS_MAX: u64 = 2 * APPLY_MS_MAX;
-/// A node that reached only another cluster for this long has the wrong addresses or the wrong data, in milliseconds.
-const WRONG_CLUSTER_MS: u64 = 5_000;
 
 /// Why this node may no longer take part; `None` while it may. `leaderless`: time since it last heard from a leader. `asked`:
 /// when the others were asked last.
@@ -50,13 +48,13 @@ pub async fn check_removal(
         *asked = Some(Instant::now());
         if is_removed {
             let reason = format!(
-                "node {} \"{}\" was removed from cluster {}: empty its data directory to join again",
-                me.id, me.name, me.cluster_id
+                "{} (id {}) was removed from cluster {}: empty its data directory to join again",
+                me.name, me.id, me.cluster_id
             );
             return Some(Dismissal { reason, is_removed: true });
         }
     }
-    let reason = other_version(context, leaderless).or_else(|| wrong_cluster(context, leaderless))?;
+    let reason = other_version(context, leaderless)?;
     Some(Dismissal { reason, is_removed: false })
 }
 
@@ -65,23 +63,11 @@ fn other_version(context: &Context, leaderless: Duration) -> Option<String> {
         return None;
     }
     let (peer, version) = context.peers.other_version()?;
+    let peer = context.peers.name(peer);
     let supported = context.store.versions();
     Some(format!(
-        "the cluster has version {version} according to node {peer}, but this release supports versions {supported}: start a release \
+        "the cluster has version {version} according to {peer}, but this release supports versions {supported}: start a release \
          that supports version {version}"
-    ))
-}
-
-fn wrong_cluster(context: &Context, leaderless: Duration) -> Option<String> {
-    if leaderless < Duration::from_millis(WRONG_CLUSTER_MS) || context.peers.had_any_contact() {
-        return None;
-    }
-    let (addr, other) = context.peers.other_cluster()?;
-    let me = &context.me;
-    Some(format!(
-        "the data of node {} \"{}\" belongs to cluster {}, but {addr} belongs to cluster {other}, and no member \
-         of its own cluster answers: start it with its own data directory or its own cluster's addresses",
-        me.id, me.name, me.cluster_id
     ))
 }
 
@@ -95,7 +81,7 @@ pub async fn check_copy(
     standing.remember_original(original.clone()).await;
     let Member { id, name, .. } = &context.me;
     let reason = format!(
-        "this data directory is a copy: node {id} \"{name}\" is running at {original}. {}",
+        "this data directory is a copy: {name} (id {id}) is running at {original}. {}",
         context.mode.ways_out_of_a_copy()
     );
     Some(Dismissal { reason, is_removed: false })

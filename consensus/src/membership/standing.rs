@@ -1,7 +1,7 @@
 //! Finds out whether this node has founded a second cluster: it was started empty at the address of another cluster's member.
 //!
-//! Invariant: no caller makes a second cluster of one that has several members, or that was restored or recovered. Calls alone
-//! only make a node unready. It withdraws its keys once `bootstrap::lone_founder` has verified them.
+//! Invariant: only a cluster that was founded without peers can be a second one. Calls alone only make its only member unready. A
+//! member withdraws its keys once `bootstrap::give_way` has verified them.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -10,14 +10,16 @@ use std::time::{Duration, Instant};
 use parking_lot::RwLock;
 use tokio::sync::{Mutex, Notify};
 use uuid::Uuid;
-use vaultdb_kv::Revision;
+use vaultdb_kv::{unix_ms, Revision};
 
+use crate::cluster_id::{is_younger, was_founded_alone};
 use crate::context::Context;
 use crate::options::NodeMode;
 use crate::other_clusters::OtherClusters;
 use crate::transport::callers::Callers;
 use crate::transport::foreign_calls::{ForeignCaller, ForeignCalls};
 use crate::transport::hello::Hello;
+use crate::transport::peer_table::OtherCluster;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// Of a store in which no key was ever written.
@@ -35,19 +37,21 @@ pub struct Standing {
     pub called_by: Option<ForeignCaller>,
     /// That cluster is the one that clients mean.
     pub is_second: bool,
-    /// It has a leader and lists this node, which serves no keys until an operator has chosen between the two.
+    /// It has a leader and lists all members. This node serves no keys until an operator has chosen between the two.
     pub has_withdrawn: bool,
+    pub other_peer: Option<OtherCluster>,
     pub mode: NodeMode,
 }
 
 impl Standing {
     /// What the operator of a second cluster can do.
     pub fn ways_out(&self) -> String {
-        let (save, peers) = match self.mode {
-            NodeMode::Native => ("vaultdb backup save", "-join ADDRESS"),
-            NodeMode::Etcd => ("etcdctl snapshot save", "another member in --initial-cluster"),
+        let save = match self.mode {
+            NodeMode::Native => "vaultdb backup save",
+            NodeMode::Etcd => "etcdctl snapshot save",
         };
-        let (reset, force) = (self.mode.how_to_reset(), self.mode.how_to_force());
+        let (reset, peers, force) =
+            (self.mode.how_to_reset(), self.mode.how_to_name_peers(), self.mode.how_to_force());
         format!(
             "To return the node to that cluster, save its keys with `{save}`, stop it, and {reset} and {peers}. \
              To keep the new cluster, stop the node and {force}"
@@ -58,8 +62,6 @@ impl Standing {
 pub struct StandingWatch {
     context: Arc<Context>,
     data_dir: Option<PathBuf>,
-    /// It created its cluster by itself, from an empty directory.
-    pub founded_alone: bool,
     /// When the process started, if the store was empty then.
     started_empty: Option<Instant>,
     calls: ForeignCalls,
@@ -72,13 +74,12 @@ pub struct StandingWatch {
 }
 
 impl StandingWatch {
-    pub fn new(context: Arc<Context>, data_dir: Option<PathBuf>, founded_alone: bool) -> Self {
+    pub fn new(context: Arc<Context>, data_dir: Option<PathBuf>) -> Self {
         let watch = Self {
             remembered: RwLock::new(data_dir.as_deref().map(OtherClusters::load).unwrap_or_default()),
             started_empty: is_empty(&context).then(Instant::now),
             context,
             data_dir,
-            founded_alone,
             calls: ForeignCalls::default(),
             callers: Callers::default(),
             starts_over: Notify::new(),
@@ -93,8 +94,8 @@ impl StandingWatch {
         self.current.read().clone()
     }
 
-    pub fn is_lone_founder(&self) -> bool {
-        self.founded_alone && self.context.membership().nodes().count() <= 1
+    fn is_lone_founder(&self) -> bool {
+        was_founded_alone(&self.context.me.cluster_id) && self.context.membership().nodes().count() <= 1
     }
 
     /// A second member would make the mistake permanent, so a single call is enough to refuse it for a while.
@@ -113,7 +114,10 @@ impl StandingWatch {
             return;
         }
         let is_new = self.started_empty.is_some_and(|started| started.elapsed() < FIRST_CALL_MAX);
-        let came_first = is_new || is_empty(&self.context);
+        let came_first = self.is_lone_founder() && (is_new || is_empty(&self.context));
+        // A younger cluster has no claim on this one, even with the same secret.
+        let own = &self.context.me.cluster_id;
+        let is_proven = is_proven && !cluster_id.as_ref().is_some_and(|id| is_younger(id, own, unix_ms()));
         self.calls.record(ForeignCaller { cluster_id, is_proven, came_first }, Instant::now());
         self.callers.record(hello.and_then(|hello| hello.addr.as_deref()));
     }
@@ -152,6 +156,7 @@ impl StandingWatch {
             is_second: first.is_some(),
             called_by: first.or(callers.into_iter().next()),
             has_withdrawn: remembered.has_withdrawn,
+            other_peer: self.context.peers.other_cluster(),
             mode: self.context.mode,
         });
     }
@@ -192,7 +197,7 @@ pub fn is_empty(context: &Context) -> bool {
 /// This node's cluster.
 #[derive(Debug, Clone, Copy)]
 struct Own<'a> {
-    /// This node created it from an empty directory, and is its only member.
+    /// It was founded without peers, and this node is its only member.
     is_lone_founder: bool,
     is_empty: bool,
     /// See [`OtherClusters::came_first`].

@@ -3,35 +3,44 @@
 //! Invariant: from the first change to the last, the identity says that a recovery is in progress, and no node starts on the
 //! directory. Each step may be repeated, so a command that was killed is simply run again.
 
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use vaultdb_kv::{failpoint, unix_ms, Command, MemberAddr, NodeId};
 use vaultdb_storage::log::{durably, LogStore};
 use vaultdb_storage::{
-    remove, DiskLog, LogId, LogOptions, StateMachine, StorageError, StoreOptions, Vote, END_MARK,
+    remove, rename, DiskLog, LogId, LogOptions, StateFiles, StateMachine, StorageError, StoreOptions, Vote,
+    END_MARK,
 };
 
 use super::error::OfflineError;
 use super::inspection::noted_damage;
 use super::revision_jump::{revision_jump, OldState};
-use crate::identity::Identity;
+use crate::identity::{Identity, IdentityError};
 use crate::log_entry::{self, LogPayload, MembershipRecord, SharedCommand};
-use crate::log_place::wal_dir;
+use crate::log_place::{claim_log, wal_dir, HOME};
 use crate::migration;
 use crate::other_clusters::OtherClusters;
 use crate::raft::log_storage::READ_BYTES_MAX;
 use crate::repair::journal::Journal;
+use crate::repair::known_members::Members;
 use crate::repair::quarantine::{self, Phase, QUARANTINED};
-use crate::stores::{fit_log, open_on_disk};
+use crate::stores::{fit_log, has_files, open_on_disk};
+
+/// A new log is built here from what is left of a damaged one.
+const SALVAGED_LOG: &str = "wal-salvaged";
+/// The damaged one is kept here.
+const DAMAGED_LOG: &str = "wal-damaged";
 
 /// The open data directory of a survivor.
 #[derive(Debug)]
 pub struct Survivor {
     data_dir: PathBuf,
     identity: Identity,
-    node_id: NodeId,
-    log: DiskLog<LogPayload>,
+    /// `None` if it is damaged.
+    log: Option<DiskLog<LogPayload>>,
+    log_options: LogOptions,
     store: StateMachine,
     facts: SurvivorFacts,
     /// See [`Unapplied::skipped_revisions`].
@@ -73,47 +82,74 @@ impl Survivor {
         data_dir: &Path,
         name: &str,
         store: StoreOptions,
-        log: LogOptions,
+        log_options: LogOptions,
     ) -> Result<Self, OfflineError> {
         let refused = |reason: &str| refused(data_dir, reason);
+        let failed = |source| OfflineError::Io { path: wal_dir(data_dir), source };
+        claim_log(data_dir, log_options.place.as_deref()).map_err(failed)?;
         let is_converted = migration::begin(data_dir)?;
         // Before the identity, which is a new one after the data were set aside.
         check_quarantine(data_dir)?;
-        let identity = Identity::load(data_dir, name)?
-            .ok_or_else(|| refused("there is no identity.json: it belongs to no cluster"))?;
-        let (Some(node_id), Some(own_cluster)) = (identity.node_id, identity.cluster_id.clone()) else {
-            return Err(refused("its node has never joined a cluster"));
+        let known = match Identity::load(data_dir, name) {
+            Err(IdentityError::Storage(error)) if error.is_damage() => None,
+            loaded => loaded?,
         };
-        let (log, store) = open_stores(data_dir, store, log)?;
+        match &known {
+            None if !has_files(&data_dir.join("rocksdb")) => {
+                return Err(refused("it has no data of a cluster"))
+            }
+            Some(known) if known.node_id.is_none() => {
+                return Err(refused("its node has never joined a cluster"))
+            }
+            // An earlier command was killed while it replaced the log.
+            Some(known) if known.recovering_from.is_some() && !data_dir.join(HOME).exists() => {
+                put_salvaged_log_in_place(data_dir)?;
+            }
+            _ => {}
+        }
+        let Stores { log, store, log_damage } =
+            open_stores(data_dir, known.as_ref(), store, log_options.clone())?;
+        let mut unapplied = Unapplied::after(&store, name).map_err(failed)?;
+        let applied = store.applied().log_id;
+        let last_log = match &log {
+            Some(log) => unapplied.read(log, applied).map_err(failed)?,
+            None => DiskLog::salvage(&wal_dir(data_dir), applied, |_, payload| {
+                unapplied.add(payload);
+                Ok(())
+            })?,
+        };
+        let Unapplied { membership, instance, skipped_revisions, .. } = unapplied;
+        let membership = membership.ok_or_else(|| refused("it has no data of its cluster yet"))?;
+        let identity_damage = known.is_none().then(|| "identity.json is damaged or missing".to_owned());
+        let identity = known.map_or_else(|| identity_from_data(data_dir, name, &membership, instance), Ok)?;
+        let (node_id, own_cluster) =
+            identity.node_id.zip(identity.cluster_id.clone()).expect("it has joined");
         // An earlier id is no obstacle: after a crash, only the log may have the registration of this one.
         if let Some((latest, ..)) = store.registered(name).filter(|(latest, ..)| *latest > node_id) {
             return Err(refused(&format!(
                 "its node {node_id} was replaced by node {latest} of the same name: recover from that one"
             )));
         }
-        let Unapplied { membership, skipped_revisions } = read_unapplied(&log, &store)
-            .map_err(|source| OfflineError::Io { path: wal_dir(data_dir), source })?;
-        let membership = membership.ok_or_else(|| refused("it has no data of its cluster yet"))?;
+        let damage = noted_damage(data_dir)?.map(|noted| noted.reason).or(identity_damage).or(log_damage);
+        // A scrub also notices a table that is missing as a whole.
+        if damage.is_some() {
+            store.scrub(&mut |_| true)?;
+        }
         let is_voter = |id: &NodeId| membership.voters.iter().any(|voters| voters.contains(id));
-        let (cluster_id, begun) = match identity.recovering_from.clone() {
-            Some(old) => (old, Some(own_cluster)),
-            None => (own_cluster, None),
-        };
-        let known = membership.nodes.get(&node_id).map(|node| node.addr.clone());
-        let applied = store.applied().log_id;
+        let addr = membership.nodes.get(&node_id).map(|node| node.addr.clone());
         let facts = SurvivorFacts {
-            addr: known.or_else(|| store.registered(name).map(|(_, _, addr)| addr)),
-            cluster_id,
+            addr: addr.or_else(|| store.registered(name).map(|(_, _, addr)| addr)),
+            begun: identity.recovering_from.is_some().then(|| own_cluster.clone()),
+            cluster_id: identity.recovering_from.clone().unwrap_or(own_cluster),
             node_id,
             name: name.to_owned(),
             members: membership.nodes.iter().map(|(id, node)| (node.name.clone(), is_voter(id))).collect(),
-            committed: log.committed().max(applied),
-            last_log: log.bounds().last.max(applied),
-            begun,
+            committed: log.as_ref().and_then(DiskLog::committed).max(applied),
+            last_log,
             is_converted,
-            damage: tolerable_damage(data_dir, &identity, &store)?,
+            damage,
         };
-        Ok(Self { data_dir: data_dir.into(), identity, node_id, log, store, facts, skipped_revisions })
+        Ok(Self { data_dir: data_dir.into(), identity, log, log_options, store, facts, skipped_revisions })
     }
 
     pub fn facts(&self) -> &SurvivorFacts {
@@ -145,8 +181,9 @@ impl Survivor {
         remove(&self.data_dir.join(END_MARK))?;
         Journal::settle(&self.data_dir, None)?;
         quarantine::unmark(&self.data_dir).map_err(|e| refused(&self.data_dir, &e.to_string()))?;
+        let log = self.log.take().map_or_else(|| self.salvage_log(), Ok)?;
         let path = wal_dir(&self.data_dir);
-        self.append(addr, jump).map_err(|source| OfflineError::Io { path, source })?;
+        self.append(&log, addr, jump).map_err(|source| OfflineError::Io { path, source })?;
         failpoint::reach("recover-appended");
         OtherClusters::replacing(&self.facts.cluster_id).save(&self.data_dir)?;
         self.identity.recovering_from = None;
@@ -155,21 +192,44 @@ impl Survivor {
         Ok(self.identity.cluster_id.unwrap_or_default())
     }
 
+    /// Replaces a damaged log by one with the entries that are left.
+    fn salvage_log(&self) -> Result<DiskLog<LogPayload>, StorageError> {
+        let (path, applied) = (self.data_dir.join(SALVAGED_LOG), self.store.applied().log_id);
+        let failed =
+            |source| StorageError::Io { context: format!("cannot write {}", path.display()), source };
+        remove(&path)?;
+        let log = DiskLog::open(&path, self.log_options.clone())?;
+        fit_log(&log, applied).map_err(failed)?;
+        // A failure stays, so the last append reports that of any earlier one.
+        DiskLog::<LogPayload>::salvage(&wal_dir(&self.data_dir), applied, |id, payload| {
+            log.append(vec![(id, payload)], Box::new(drop)).map_err(failed)
+        })?;
+        durably(|done| log.append(Vec::new(), done)).map_err(failed)?;
+        drop(log);
+        if self.data_dir.join(HOME).exists() {
+            remove(&self.data_dir.join(DAMAGED_LOG))?;
+            rename(&self.data_dir.join(HOME), &self.data_dir.join(DAMAGED_LOG))?;
+        }
+        failpoint::reach("recover-salvaged");
+        put_salvaged_log_in_place(&self.data_dir)?;
+        DiskLog::open(&wal_dir(&self.data_dir), self.log_options.clone())
+    }
+
     /// Appends to the log what the leader of a new term would that is its only member.
-    fn append(&self, addr: &MemberAddr, jump: u64) -> std::io::Result<()> {
-        fit_log(&self.log, self.store.applied().log_id)?;
-        let last = self.log.bounds().last.unwrap_or_default();
-        let voted = self.log.vote().map_or(0, |vote| vote.term);
+    fn append(&self, log: &DiskLog<LogPayload>, addr: &MemberAddr, jump: u64) -> io::Result<()> {
+        fit_log(log, self.store.applied().log_id)?;
+        let last = log.bounds().last.unwrap_or_default();
+        let voted = log.vote().map_or(0, |vote| vote.term);
         let term = voted.max(last.term) + 1;
-        let vote = Vote { term, node_id: self.node_id, committed: true };
-        durably(|done| self.log.save_vote(vote, done))?;
-        let alone = MembershipRecord::single(self.node_id, &self.facts.name, addr);
+        let vote = Vote { term, node_id: self.facts.node_id, committed: true };
+        durably(|done| log.save_vote(vote, done))?;
+        let alone = MembershipRecord::single(self.facts.node_id, &self.facts.name, addr);
         let advance = SharedCommand::new(Arc::new(Command::AdvanceRevision { by: jump }));
         let entries = vec![
             (LogId { term, index: last.index + 1 }, LogPayload::Membership(alone)),
             (LogId { term, index: last.index + 2 }, LogPayload::Command(advance)),
         ];
-        durably(|done| self.log.append(entries, done))
+        durably(|done| log.append(entries, done))
     }
 }
 
@@ -185,62 +245,106 @@ fn check_quarantine(data_dir: &Path) -> Result<(), OfflineError> {
     }
 }
 
-/// Opens the stores of a member, which must have both.
+fn put_salvaged_log_in_place(data_dir: &Path) -> Result<(), StorageError> {
+    let salvaged = data_dir.join(SALVAGED_LOG);
+    if salvaged.exists() {
+        rename(&salvaged, &data_dir.join(HOME))?;
+    }
+    Ok(())
+}
+
+struct Stores {
+    /// `None` if it is damaged.
+    log: Option<DiskLog<LogPayload>>,
+    log_damage: Option<String>,
+    store: StateMachine,
+}
+
 fn open_stores(
     data_dir: &Path,
+    identity: Option<&Identity>,
     store: StoreOptions,
     log: LogOptions,
-) -> Result<(DiskLog<LogPayload>, StateMachine), OfflineError> {
-    for part in [wal_dir(data_dir), data_dir.join("rocksdb")] {
-        if !std::fs::read_dir(&part).is_ok_and(|mut files| files.next().is_some()) {
-            let (what, reason) = (part.display().to_string(), "it is missing or empty".into());
-            return Err(StorageError::Corrupt { what, reason }.into());
+) -> Result<Stores, StorageError> {
+    // The formats of release 0.1.0 are only converted, not inspected.
+    if !migration::is_under_way(data_dir)? {
+        StateFiles::new(data_dir, &store).verify_state()?;
+        let owner = identity.map(|identity| identity.instance.as_str());
+        let log_damage = match DiskLog::<LogPayload>::inspect(&wal_dir(data_dir), owner) {
+            Err(error) if error.is_damage() => Some(error.to_string()),
+            report => report?.damage,
+        };
+        if log_damage.is_some() {
+            return Ok(Stores { log: None, log_damage, store: StateMachine::open(data_dir, store)? });
         }
     }
-    Ok(open_on_disk(data_dir, log, store)?)
+    let (log, store) = open_on_disk(data_dir, log, store)?;
+    Ok(Stores { log: Some(log), log_damage: None, store })
 }
 
-/// A log that has lost its end, or a copy that differs from the cluster, may be the best that is left. A damaged state is an error.
-fn tolerable_damage(
+/// For a directory whose identity is lost. `instance` is the one that was registered last under the name.
+fn identity_from_data(
     data_dir: &Path,
-    identity: &Identity,
-    store: &StateMachine,
-) -> Result<Option<String>, OfflineError> {
-    let log = DiskLog::<LogPayload>::inspect(&wal_dir(data_dir), Some(&identity.instance))?;
-    let damage = noted_damage(data_dir)?.map(|noted| noted.reason).or(log.damage);
-    if damage.is_some() {
-        store.scrub(&mut |_| true)?;
+    name: &str,
+    membership: &MembershipRecord,
+    instance: Option<String>,
+) -> Result<Identity, OfflineError> {
+    let members = Members::load(data_dir)?;
+    if let Some(members) = members.as_ref().filter(|members| members.name != name) {
+        return Err(IdentityError::OtherName { found: members.name.clone(), asked: name.to_owned() }.into());
     }
-    Ok(damage)
+    let Some((id, _)) = membership.nodes.iter().rfind(|(_, node)| node.name == name) else {
+        return Err(refused(data_dir, &format!("its cluster has no member \"{name}\"")));
+    };
+    let new = Identity::new(name);
+    // Without the old id, clients and archives cannot tell that the new cluster continues the old one.
+    let cluster_id = members.map_or_else(|| Identity::id_after(""), |members| members.cluster_id);
+    let instance = instance.unwrap_or_else(|| new.instance.clone());
+    Ok(Identity { cluster_id: Some(cluster_id), node_id: Some(*id), instance, ..new })
 }
 
-/// What follows from the entries that the store has not applied.
-struct Unapplied {
-    /// The last one in the log or, if there is none, that of the store.
+/// What follows from the state, and from the entries that it has not applied.
+struct Unapplied<'a> {
+    name: &'a str,
+    /// The last one that was registered under that name.
+    instance: Option<String>,
     membership: Option<MembershipRecord>,
     /// By earlier recoveries.
     skipped_revisions: u64,
 }
 
-fn read_unapplied(log: &DiskLog<LogPayload>, store: &StateMachine) -> std::io::Result<Unapplied> {
-    let applied = store.applied();
-    let membership = applied.membership.as_ref().map(|(_, bytes)| log_entry::decode(bytes)).transpose()?;
-    let mut found = Unapplied { membership, skipped_revisions: 0 };
-    let mut next = applied.log_id.map_or(0, |id| id.index + 1);
-    loop {
-        let entries = log.read(next..u64::MAX, READ_BYTES_MAX)?;
-        let Some((last, _)) = entries.last() else { return Ok(found) };
-        next = last.index + 1;
-        for (_, payload) in entries {
-            match payload {
-                LogPayload::Membership(membership) => found.membership = Some(membership),
-                LogPayload::Command(command) => {
-                    if let Command::AdvanceRevision { by } = *command.inner {
-                        found.skipped_revisions = found.skipped_revisions.saturating_add(by);
-                    }
+impl<'a> Unapplied<'a> {
+    fn after(store: &StateMachine, name: &'a str) -> io::Result<Self> {
+        let membership =
+            store.applied().membership.map(|(_, bytes)| log_entry::decode(&bytes)).transpose()?;
+        let instance = store.registered(name).and_then(|(_, instance, _)| instance);
+        Ok(Self { name, instance, membership, skipped_revisions: 0 })
+    }
+
+    /// Returns the last entry of the state and the log.
+    fn read(&mut self, log: &DiskLog<LogPayload>, applied: Option<LogId>) -> io::Result<Option<LogId>> {
+        let mut next = applied.map_or(0, |id| id.index + 1);
+        loop {
+            let entries = log.read(next..u64::MAX, READ_BYTES_MAX)?;
+            let Some((last, _)) = entries.last() else { return Ok(log.bounds().last.max(applied)) };
+            next = last.index + 1;
+            entries.into_iter().for_each(|(_, payload)| self.add(payload));
+        }
+    }
+
+    fn add(&mut self, payload: LogPayload) {
+        match payload {
+            LogPayload::Membership(membership) => self.membership = Some(membership),
+            LogPayload::Command(command) => match command.inner.bare() {
+                Command::AdvanceRevision { by } => {
+                    self.skipped_revisions = self.skipped_revisions.saturating_add(*by)
                 }
-                LogPayload::Blank => {}
-            }
+                Command::RegisterNode { name, instance: Some(instance), .. } if name == self.name => {
+                    self.instance = Some(instance.clone());
+                }
+                _ => {}
+            },
+            LogPayload::Blank => {}
         }
     }
 }

@@ -114,6 +114,24 @@ impl Inspection {
         found.into_iter().flatten().next().map(String::as_str)
     }
 
+    /// Whether the state verifies, and nothing else speaks against it.
+    pub fn has_intact_state(&self) -> bool {
+        self.state.is_ok() && self.noted.as_ref().is_none_or(|noted| noted.kind == DamageKind::Files)
+    }
+
+    /// The last entry that a forced recovery would keep. `None` if that is unknown.
+    ///
+    /// # Errors
+    /// As [`inspect`].
+    pub fn last_log(&self, data_dir: &Path) -> Result<Option<Option<LogId>>, OfflineError> {
+        match (&self.state, &self.log.damage) {
+            (Ok(applied), Some(_)) => {
+                Ok(Some(DiskLog::<LogPayload>::salvage(&wal_dir(data_dir), *applied, |_, _| Ok(()))?))
+            }
+            _ => Ok(self.log.intact.map(|intact| intact.last)),
+        }
+    }
+
     pub fn remedy(&self) -> Remedy {
         let noted = self.noted.as_ref().map(|noted| noted.kind);
         let log = match (noted, &self.identity, self.log.intact) {

@@ -12,6 +12,7 @@ use vaultdb_kv::NodeId;
 use super::rpc::{rpc_error, Rpc};
 use super::type_config::{RaftLogId, TypeConfig};
 use crate::transport::connection::CallError;
+use crate::transport::peer_table::PeerTable;
 
 /// The term of this leader, and the last index that each follower has acknowledged in it.
 #[derive(Default)]
@@ -36,12 +37,18 @@ impl Acknowledged {
 }
 
 /// For the result of a request whose previous entry the follower had acknowledged when the request left.
-pub fn refuse_conflict(follower: NodeId, result: AppendResult<TypeConfig>) -> Rpc<AppendResult<TypeConfig>> {
+pub fn refuse_conflict(
+    peers: &PeerTable,
+    follower: NodeId,
+    result: AppendResult<TypeConfig>,
+) -> Rpc<AppendResult<TypeConfig>> {
     if !matches!(result, Err(AppendError::Conflict { .. })) {
         return Ok(result);
     }
-    let reason =
-        format!("node {follower} has lost log entries that it had acknowledged, and must be rebuilt");
+    let reason = format!(
+        "{} has lost log entries that it had acknowledged, and must be rebuilt",
+        peers.name(follower)
+    );
     log::warn!("{reason}");
     Err(rpc_error(CallError::NotSent(reason)))
 }

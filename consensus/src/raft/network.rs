@@ -32,6 +32,7 @@ use crate::snapshot::transfers::Transfers;
 use crate::transport::connection::{CallError, PeerConnection};
 use crate::transport::connection_pool::{ConnectionPool, Traffic};
 use crate::transport::message::{AppendAnswer, Request, Response, VoteCall};
+use crate::transport::peer_table::PeerTable;
 
 /// How long a peer's disk may take for an append or a vote: as long as its log waits for the disk before it fails.
 const DISK_MS_MAX: u64 = 10_000;
@@ -96,8 +97,8 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 /// Sends heartbeats, and awaits none for longer than `limit`.
 fn heartbeats<'s, S>(
     connection: PeerConnection,
+    network: Network,
     to: NodeId,
-    round_trips: Arc<Histogram>,
     limit: Duration,
     input: S,
 ) -> BoxStream<'s, Rpc<AppendResult<TypeConfig>>>
@@ -105,12 +106,13 @@ where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
 {
     Box::pin(input.then(move |rpc| {
-        let (prev, sent, round_trips) = (rpc.prev_log_id, Instant::now(), round_trips.clone());
+        let (prev, sent, round_trips) = (rpc.prev_log_id, Instant::now(), network.round_trips.clone());
+        let peers = network.connections.peers.clone();
         let call = connection.call(Request::Heartbeat(append(rpc)));
         async move {
             let answer = append_answer(limit, call).await?;
             round_trips.record(sent.elapsed());
-            refuse_conflict(to, append_result(answer, prev, prev)?)
+            refuse_conflict(&peers, to, append_result(answer, prev, prev)?)
         }
     }))
 }
@@ -145,7 +147,7 @@ where
             let answer = tokio::select! {
                 biased;
                 answer = append_answer(Duration::from_millis(DISK_MS_MAX), call) => answer,
-                () = left_behind(transfers.as_deref(), index_of(&last)) => Err(lag_error(to)),
+                () = left_behind(transfers.as_deref(), index_of(&last)) => Err(lag_error(&peers, to)),
             };
             drop(room);
             let has_succeeded = matches!(answer, Ok(AppendAnswer::Success));
@@ -160,9 +162,11 @@ where
             }
             let answer = answer.and_then(|answer| append_result(answer, prev, last));
             let answer =
-                answer.and_then(|result| if must_match { refuse_conflict(to, result) } else { Ok(result) });
+                answer.and_then(
+                    |result| if must_match { refuse_conflict(&peers, to, result) } else { Ok(result) },
+                );
             let answer = match transfers {
-                Some(transfers) => check_lag(&transfers, to, answer),
+                Some(transfers) => check_lag(&transfers, &peers, to, answer),
                 None => answer,
             };
             let first = stands_for_two.then(|| match &answer {
@@ -179,11 +183,12 @@ where
 /// Ends the stream to a peer that is too far behind for the log. openraft then purges the log and sends a snapshot.
 fn check_lag(
     transfers: &Transfers,
+    peers: &PeerTable,
     to: NodeId,
     answer: Rpc<AppendResult<TypeConfig>>,
 ) -> Rpc<AppendResult<TypeConfig>> {
     match &answer {
-        Ok(Ok(last)) if transfers.needs_snapshot(index_of(last)) => Err(lag_error(to)),
+        Ok(Ok(last)) if transfers.needs_snapshot(index_of(last)) => Err(lag_error(peers, to)),
         _ => answer,
     }
 }
@@ -199,8 +204,8 @@ async fn left_behind(transfers: Option<&Transfers>, last: u64) {
     }
 }
 
-fn lag_error(to: NodeId) -> RPCError<TypeConfig> {
-    log::info!("node {to} needs log entries that were purged: sending a snapshot");
+fn lag_error(peers: &PeerTable, to: NodeId) -> RPCError<TypeConfig> {
+    log::info!("{} needs log entries that were purged: sending a snapshot", peers.name(to));
     rpc_error(CallError::Lost("the peer needs a snapshot".into()))
 }
 
@@ -219,7 +224,7 @@ impl Peer {
             return Err(rpc_error(CallError::Lost("the snapshot is being built".into())));
         }
         let connection = connections.open(self.to, &self.addr, STEP_MAX);
-        let transfer = transfers.begin_send(self.to, &snapshot);
+        let transfer = transfers.begin_send(self.to, connections.peers.name(self.to), &snapshot);
         if let Err(error) = send::verify(connections.store.clone(), snapshot.clone()).await {
             transfer.give_up();
             return Err(rpc_error(error));
@@ -232,7 +237,7 @@ impl Peer {
                 transfer.complete();
             }
             Err(error) if error.to_string().contains(LACKS_SPACE) => {
-                log::warn!("node {}: {error}", self.to);
+                log::warn!("{}: {error}", connections.peers.name(self.to));
                 transfer.give_up();
                 // The store frees the space of deleted data without a new entry, so no newer snapshot may ever take this one's place.
                 if room::with_margin(connections.store.stats().disk_bytes) < snapshot.bytes() {
@@ -291,7 +296,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
             Traffic::Entries => pipeline(self.connection.clone(), self.network.clone(), self.to, input),
             Traffic::Control => {
                 let limit = option.hard_ttl() * HEARTBEAT_INTERVALS_MAX;
-                heartbeats(self.connection.clone(), self.to, self.network.round_trips.clone(), limit, input)
+                heartbeats(self.connection.clone(), self.network.clone(), self.to, limit, input)
             }
         };
         Box::pin(async move { Ok(stream) })

@@ -74,9 +74,9 @@ fn report(agreement: &Agreement, membership: &StoredMembership, findings: &Findi
     for (id, index, is_minority) in new {
         let name = membership.get_node(&id).map_or("", |node| node.name.as_str());
         match is_minority {
-            true => log::error!("the state of node {id} \"{name}\" differs from the majority's at log index {index}"),
+            true => log::error!("the state of {name} (id {id}) differs from the majority's at log index {index}"),
             false => log::error!(
-                "the state of node {id} \"{name}\" differs from this node's at log index {index}, and no majority \
+                "the state of {name} (id {id}) differs from this node's at log index {index}, and no majority \
                  agrees on either"
             ),
         }

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use futures::{stream, StreamExt};
 use parking_lot::Mutex;
 use tokio::task::spawn_blocking;
-use tokio::time::{sleep, sleep_until};
+use tokio::time::{sleep, sleep_until, timeout};
 use vaultdb_kv::{failpoint, NodeId};
 use vaultdb_storage::{Snapshot, SnapshotMeta, StateMachine, StorageError};
 
@@ -21,6 +21,8 @@ use crate::transport::server::Caller;
 /// The donor reads all its data before it offers them. It gets this long, provided that it answers pings meanwhile.
 const OFFER_WAIT_MAX: Duration = Duration::from_secs(1_800);
 const PING_INTERVAL: Duration = Duration::from_secs(5);
+/// A transfer ends if no chunk arrives for this long, so that another donor gets its turn.
+const CHUNK_WAIT_MAX: Duration = Duration::from_secs(20);
 
 /// The snapshots that members are fetching from this node, at most one each.
 pub struct Offers {
@@ -46,7 +48,11 @@ impl Offers {
         // The connection may end during the build.
         let offer = Offer { connection, snapshot: Snapshot::empty(), burst_began: Instant::now() };
         self.open.lock().insert(caller.node, offer);
-        let snapshot = blocking(move || store.build_snapshot()).await?;
+        let build = move || {
+            failpoint::stall("snapshot-offering");
+            store.build_snapshot()
+        };
+        let snapshot = blocking(build).await?;
         // The caller may ask again because it has refused a file.
         snapshot.doubt();
         verify(self.store.clone(), snapshot.clone()).await?;
@@ -74,11 +80,6 @@ impl Offers {
     }
 }
 
-/// Returns a verified snapshot that is not installed yet. After an error, the next attempt continues with what is missing.
-pub async fn fetch(source: &PeerConnection, store: Arc<StateMachine>) -> Result<Snapshot, CallError> {
-    fetch_offer(source, store, ask_for_offer(source).await?).await
-}
-
 pub async fn ask_for_offer(source: &PeerConnection) -> Result<SnapshotMeta, CallError> {
     let failed_ping = async {
         loop {
@@ -96,7 +97,7 @@ pub async fn ask_for_offer(source: &PeerConnection) -> Result<SnapshotMeta, Call
     }
 }
 
-/// The second half of [`fetch`].
+/// Returns a verified snapshot that is not installed yet. After an error, the next attempt continues with what is missing.
 pub async fn fetch_offer(
     source: &PeerConnection,
     store: Arc<StateMachine>,
@@ -108,7 +109,8 @@ pub async fn fetch_offer(
     };
     let missing = missing_chunks(receiver.meta(), &receiver.received());
     let mut answers = stream::iter(missing).map(ask).buffered(SNAPSHOT_CHUNKS_MAX);
-    while let Some(answer) = answers.next().await {
+    let stalled = |_| lost(format!("no chunk within {CHUNK_WAIT_MAX:?}"));
+    while let Some(answer) = timeout(CHUNK_WAIT_MAX, answers.next()).await.map_err(stalled)? {
         let SnapshotChunk { file, offset, data, crc32 } = match answer? {
             Response::Chunk(chunk) => chunk,
             other => return Err(CallError::unexpected(other)),

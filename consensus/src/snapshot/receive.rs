@@ -12,11 +12,13 @@ use vaultdb_storage::{is_disk_full, LogId, Snapshot, SnapshotReceiver, StateMach
 use super::room::make_room;
 use super::transfers::{Transfer, Transfers};
 use crate::transport::message::{SnapshotBegin, SnapshotChunk};
+use crate::transport::peer_table::PeerTable;
 use crate::transport::server::Caller;
 
 pub struct Reception {
     store: Arc<StateMachine>,
     transfers: Arc<Transfers>,
+    peers: Arc<PeerTable>,
     current: Mutex<Option<Receiving>>,
 }
 
@@ -41,8 +43,8 @@ async fn blocking<T: Send + 'static>(
 }
 
 impl Reception {
-    pub fn new(store: Arc<StateMachine>, transfers: Arc<Transfers>) -> Self {
-        Self { store, transfers, current: Mutex::default() }
+    pub fn new(store: Arc<StateMachine>, transfers: Arc<Transfers>, peers: Arc<PeerTable>) -> Self {
+        Self { store, transfers, peers, current: Mutex::default() }
     }
 
     /// Begins a new reception. It replaces one in progress, whose connection must have broken or whose leader is
@@ -84,7 +86,8 @@ impl Reception {
             let received = receiver.received();
             let received_bytes = received.iter().sum();
             make_room(&self.store, &disk, receiver.meta().bytes() - received_bytes, may_vacate_for)?;
-            let transfer = self.transfers.begin_receive(caller.node, receiver.meta());
+            let transfer =
+                self.transfers.begin_receive(caller.node, self.peers.name(caller.node), receiver.meta());
             transfer.resume(received_bytes);
             *current =
                 Some(Receiving { connection: caller.connection, leader: begin.vote, receiver, transfer });

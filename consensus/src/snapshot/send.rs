@@ -66,13 +66,13 @@ impl SendLimit {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct ChunkRange {
+pub struct ChunkRange {
     pub file: usize,
     pub offset: u64,
     pub bytes: usize,
 }
 
-pub(super) fn lost(reason: impl ToString) -> CallError {
+pub fn lost(reason: impl ToString) -> CallError {
     CallError::Lost(reason.to_string())
 }
 
@@ -157,7 +157,7 @@ pub(super) fn missing_chunks(meta: &SnapshotMeta, received: &[u64]) -> Vec<Chunk
     chunks
 }
 
-pub(super) async fn read(snapshot: Snapshot, range: ChunkRange) -> Result<SnapshotChunk, CallError> {
+pub async fn read(snapshot: Snapshot, range: ChunkRange) -> Result<SnapshotChunk, CallError> {
     let ChunkRange { file, offset, bytes } = range;
     let read = move || {
         let data =

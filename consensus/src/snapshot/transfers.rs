@@ -36,6 +36,7 @@ pub struct Transfers {
 
 pub struct Progress {
     pub peer: NodeId,
+    name: String,
     pub direction: TransferDirection,
     pub bytes_total: u64,
     snapshot_id: String,
@@ -78,8 +79,7 @@ impl Progress {
     pub fn is_late(&self) -> bool {
         let is_late = self.bytes_done() < self.bytes_due.load(Ordering::Relaxed);
         if is_late && !self.exceeds_limit.swap(true, Ordering::Relaxed) {
-            let (verb, peer) = (self.verb(), self.peer);
-            log::warn!("{verb} node {peer}: going at full speed to keep up with the log");
+            log::warn!("{} {}: going at full speed to keep up with the log", self.verb(), self.name);
         }
         is_late
     }
@@ -97,19 +97,26 @@ fn index_of(meta: &SnapshotMeta) -> u64 {
 }
 
 impl Transfers {
-    pub fn begin_send(self: &Arc<Self>, peer: NodeId, snapshot: &Snapshot) -> Transfer {
-        let mut transfer = self.begin(peer, TransferDirection::Send, snapshot.meta());
+    pub fn begin_send(self: &Arc<Self>, peer: NodeId, name: String, snapshot: &Snapshot) -> Transfer {
+        let mut transfer = self.begin(peer, name, TransferDirection::Send, snapshot.meta());
         transfer.snapshot = Some(snapshot.clone());
         transfer
     }
 
-    pub fn begin_receive(self: &Arc<Self>, peer: NodeId, meta: &SnapshotMeta) -> Transfer {
-        self.begin(peer, TransferDirection::Receive, meta)
+    pub fn begin_receive(self: &Arc<Self>, peer: NodeId, name: String, meta: &SnapshotMeta) -> Transfer {
+        self.begin(peer, name, TransferDirection::Receive, meta)
     }
 
-    fn begin(self: &Arc<Self>, peer: NodeId, direction: TransferDirection, meta: &SnapshotMeta) -> Transfer {
+    fn begin(
+        self: &Arc<Self>,
+        peer: NodeId,
+        name: String,
+        direction: TransferDirection,
+        meta: &SnapshotMeta,
+    ) -> Transfer {
         let progress = Arc::new(Progress {
             peer,
+            name,
             direction,
             bytes_total: meta.bytes(),
             snapshot_id: meta.id.clone(),
@@ -198,11 +205,11 @@ impl Transfers {
 impl Transfer {
     /// The receiver has these bytes from an earlier transfer.
     pub fn resume(&self, bytes: u64) {
-        let Progress { peer, bytes_total, snapshot_id, .. } = &*self.progress;
+        let Progress { name, bytes_total, snapshot_id, .. } = &*self.progress;
         self.progress.bytes_done.store(bytes, Ordering::Relaxed);
         self.progress.bytes_resumed.store(bytes, Ordering::Relaxed);
         let verb = self.progress.verb();
-        log::info!("{verb} node {peer}: snapshot {snapshot_id}, {bytes_total} bytes, {bytes} already there");
+        log::info!("{verb} {name}: snapshot {snapshot_id}, {bytes_total} bytes, {bytes} already there");
     }
 
     pub fn advance(&self, bytes: u64) {
@@ -216,7 +223,7 @@ impl Transfer {
         if now_ms >= progress.logged_ms.load(Ordering::Relaxed) + LOG_INTERVAL_MS {
             progress.logged_ms.store(now_ms, Ordering::Relaxed);
             let percent = u128::from(done) * 100 / u128::from(progress.bytes_total.max(1));
-            log::info!("{} node {}: {percent} %, {}", progress.verb(), progress.peer, self.rate());
+            log::info!("{} {}: {percent} %, {}", progress.verb(), progress.name, self.rate());
         }
     }
 
@@ -229,16 +236,16 @@ impl Transfer {
     /// The receiver has installed the snapshot.
     pub fn complete(mut self) {
         self.is_complete = true;
-        let Progress { peer, snapshot_id, index, direction, .. } = &*self.progress;
+        let Progress { peer, name, snapshot_id, index, direction, .. } = &*self.progress;
         let rate = self.rate();
         match direction {
             TransferDirection::Send => {
                 self.all.remember(*peer, *index, None);
-                log::info!("node {peer} installed snapshot {snapshot_id}, {rate}");
+                log::info!("{name} installed snapshot {snapshot_id}, {rate}");
             }
             TransferDirection::Receive => {
                 self.all.totals.lock().installed += 1;
-                log::info!("installed snapshot {snapshot_id} from node {peer}, {rate}");
+                log::info!("installed snapshot {snapshot_id} from {name}, {rate}");
             }
         }
     }
@@ -257,10 +264,10 @@ impl Drop for Transfer {
         if self.is_complete {
             return;
         }
-        let Progress { peer, index, bytes_total, .. } = &*self.progress;
+        let Progress { peer, name, index, bytes_total, .. } = &*self.progress;
         let done = self.progress.bytes_done();
         if done > 0 {
-            log::warn!("{} node {peer}: stopped at {done} of {bytes_total} bytes", self.progress.verb());
+            log::warn!("{} {name}: stopped at {done} of {bytes_total} bytes", self.progress.verb());
         }
         if let Some(snapshot) = self.snapshot.take() {
             self.all.remember(*peer, *index, Some(snapshot));
@@ -290,7 +297,8 @@ mod tests {
         let store = StateMachine::in_memory(StoreOptions::default());
         let transfers = Arc::new(Transfers::default());
         let (first, second) = (snapshot(&store, 5), snapshot(&store, 9));
-        let (one, two) = (transfers.begin_send(1, &first), transfers.begin_send(2, &second));
+        let (one, two) =
+            (transfers.begin_send(1, "a".into(), &first), transfers.begin_send(2, "b".into(), &second));
         two.resume(10);
         two.advance(5);
         assert_eq!(transfers.active().iter().map(|p| p.bytes_done()).collect::<Vec<_>>(), [0, 15]);
@@ -304,7 +312,7 @@ mod tests {
         let mut awaited = transfers.awaited();
         awaited.sort_unstable();
         assert_eq!(awaited, [5, 9]);
-        transfers.begin_send(1, &first).complete();
+        transfers.begin_send(1, "a".into(), &first).complete();
         assert!(transfers.interrupted(5).is_none());
         assert_eq!(transfers.totals().sent_bytes, 5);
     }
@@ -315,7 +323,7 @@ mod tests {
         let store = StateMachine::in_memory(StoreOptions::default());
         let transfers = Arc::new(Transfers::default());
         let snapshot = snapshot(&store, 5);
-        let transfer = transfers.begin_send(1, &snapshot);
+        let transfer = transfers.begin_send(1, "a".into(), &snapshot);
         transfers.keep_pace(|index| (index - 5) * 100, 100);
         assert!(!transfer.progress.is_late(), "the log has not grown");
         transfers.keep_pace(|index| index * 10, 100);

@@ -226,7 +226,7 @@ impl ConnectionTask {
 
     /// Fails all queued calls at once, so that their callers can decide on a retry.
     fn fail_queued(&mut self, first: Call, error: &str) {
-        log::warn!("cannot connect to node {}: {error}", self.route.hello.to);
+        log::warn!("cannot connect to {}: {error}", self.route.peers.name(self.route.hello.to));
         let mut next = Some(first);
         while let Some(call) = next {
             self.traffic.count_failures(1);

@@ -16,7 +16,7 @@ const CLUSTERS_MAX: usize = 8;
 pub struct ForeignCaller {
     /// `None` if it has another cluster secret, so that it says nothing.
     pub cluster_id: Option<String>,
-    /// It has shown a certificate of this node's cluster secret.
+    /// It has shown a certificate of this node's cluster secret, and its cluster is not the younger one.
     pub is_proven: bool,
     /// At its first call, this node's cluster had no data or was just founded.
     pub came_first: bool,

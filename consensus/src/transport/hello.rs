@@ -137,6 +137,9 @@ pub struct Listed {
     /// `None` if its node has never started, or was replaced.
     pub instance: Option<String>,
     pub is_voter: bool,
+    /// Of its Raft port. Releases before 0.7.0 do not tell.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub addr: Option<String>,
 }
 
 /// Why a member did not let a node join.
@@ -266,6 +269,7 @@ mod tests {
             versions,
             restores: false,
             foreign: None,
+            holds_state_of: None,
         };
         let newcomer = HelloAnswer::Form(FormAnswer::Newcomer(newcomer));
         assert_eq!(

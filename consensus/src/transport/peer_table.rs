@@ -23,6 +23,16 @@ const CONTACTS_MAX: usize = 1_024;
 const CONTACT_MS_MAX: u64 = 2_000;
 /// A node that has moved is refused for as long as its former process counts as reachable. One that is refused for this long is a copy.
 pub const COPY_PROOF: Duration = Duration::from_millis(CONTACT_MS_MAX + 1_000);
+/// A peer that stays in another cluster is met again within this time.
+const OTHER_CLUSTER_KEPT: Duration = Duration::from_secs(5);
+
+/// A node of another cluster, at an address that this node's membership or command names.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct OtherCluster {
+    /// Of its Raft port.
+    pub address: String,
+    pub cluster_id: String,
+}
 
 #[derive(Debug, Default)]
 pub struct PeerTable {
@@ -39,8 +49,8 @@ pub struct PeerTable {
     appends: RwLock<HashMap<NodeId, AppendTime>>,
     /// Of members, and of other nodes until the membership changes after their last connection.
     traffic: RwLock<HashMap<NodeId, Arc<PeerTraffic>>>,
-    /// The last address at which a node of another cluster answered, and the id of that cluster.
-    other_cluster: RwLock<Option<(String, String)>>,
+    /// The last peer that has answered as a node of another cluster, and when.
+    other_cluster: RwLock<Option<(OtherCluster, Instant)>>,
     /// Where another process with this node's id runs, and when a peer last proved that.
     original: RwLock<Option<(String, Instant)>>,
 }
@@ -56,6 +66,7 @@ pub struct AppendTime {
 struct Addresses {
     /// In the membership.
     member: Option<String>,
+    name: Option<String>,
     claim: Option<Claim>,
     /// Of the last successful connection.
     connected: Option<String>,
@@ -203,6 +214,16 @@ impl PeerTable {
         self.traffic.write().retain(|id, traffic| is_member(id) || Arc::strong_count(traffic) > 1);
     }
 
+    pub fn record_name(&self, id: NodeId, name: &str) {
+        self.update(id, |known| known.name = Some(name.to_owned()));
+    }
+
+    /// What log lines call a node. People know its name; its id is often the number in the name of another one.
+    pub fn name(&self, id: NodeId) -> String {
+        let name = self.addresses.read().get(&id).and_then(|known| known.name.clone());
+        name.unwrap_or_else(|| format!("the member with id {id}"))
+    }
+
     /// Only with a membership that is applied: another one may be replaced, and come back later.
     pub fn remember_members(&self, applied: impl Iterator<Item = NodeId>) {
         self.members.write().extend(applied);
@@ -219,7 +240,8 @@ impl PeerTable {
             let newer = known.claim.as_ref().is_none_or(|known| known.since_ms < claim.since_ms);
             if from_itself || newer {
                 if known.claim.as_ref().is_none_or(|known| known.addr != claim.addr) {
-                    log::info!("node {} announces its address {}", claim.id, claim.addr.raft);
+                    let name = known.name.as_deref().unwrap_or("a new member");
+                    log::info!("{name} announces its address {}", claim.addr.raft);
                 }
                 known.claim = Some(claim);
             }
@@ -235,7 +257,8 @@ impl PeerTable {
     }
 
     pub fn record_other_cluster(&self, addr: &str, cluster_id: &str) {
-        *self.other_cluster.write() = Some((addr.to_owned(), cluster_id.to_owned()));
+        let other = OtherCluster { address: addr.to_owned(), cluster_id: cluster_id.to_owned() };
+        *self.other_cluster.write() = Some((other, Instant::now()));
     }
 
     pub fn record_versions(&self, peer: NodeId, versions: Versions) {
@@ -256,9 +279,9 @@ impl PeerTable {
         *self.other_version.read()
     }
 
-    /// An address at which a node of another cluster answered, and the id of that cluster.
-    pub fn other_cluster(&self) -> Option<(String, String)> {
-        self.other_cluster.read().clone()
+    pub fn other_cluster(&self) -> Option<OtherCluster> {
+        let (other, at) = self.other_cluster.read().clone()?;
+        (at.elapsed() < OTHER_CLUSTER_KEPT).then_some(other)
     }
 
     fn update(&self, id: NodeId, change: impl FnOnce(&mut Addresses)) {

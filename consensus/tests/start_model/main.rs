@@ -5,6 +5,7 @@
 
 #![allow(clippy::unwrap_used)]
 
+mod minority;
 mod translation;
 mod world;
 

@@ -8,7 +8,7 @@ use vaultdb_consensus::bootstrap::facts::{
 use vaultdb_consensus::bootstrap::Step;
 use vaultdb_consensus::identity::{Newcomer, Plan};
 use vaultdb_consensus::NodeMode;
-use vaultdb_kv::{MemberAddr, Versions};
+use vaultdb_kv::{MemberAddr, NodeId, Versions};
 
 use crate::world::{Action, Data, Disk, Entry, Heard, Instances, Node, View, NODES, OLD};
 
@@ -33,11 +33,17 @@ fn facts(View { is_etcd, me, node, lone, heard }: View) -> Facts {
     let directory = match (disk, lone) {
         (Disk::Empty, _) => Directory::Empty,
         (Disk::Joining, _) => Directory::Joining,
-        (Disk::Damaged, _) => {
-            Directory::Damaged { cluster_id: OLD.to_string(), reason: String::new(), may_fetch: false }
+        (Disk::Damaged, _) => Directory::Damaged {
+            cluster_id: OLD.to_string(),
+            former_id: None,
+            reason: String::new(),
+            may_fetch: false,
+        },
+        (Disk::Emptied, _) => Directory::Emptied { cluster_id: Some(OLD.to_string()), former_id: None },
+        (Disk::Member(id), Some(has_writes)) => {
+            let members = vec![voter((newcomer(me, instance, None, false), 1))];
+            Directory::FoundedAlone { cluster_id: id.to_string(), members, has_writes }
         }
-        (Disk::Emptied, _) => Directory::Emptied { cluster_id: Some(OLD.to_string()) },
-        (Disk::Member(_), Some(has_writes)) => Directory::LoneFounder { has_writes },
         (Disk::Member(_), None) => Directory::Member { was_forced },
     };
     let is_given = entry != Entry::Alone && data.is_none();
@@ -54,6 +60,7 @@ fn facts(View { is_etcd, me, node, lone, heard }: View) -> Facts {
         forces,
         peers: NODES.into_iter().filter(|peer| *peer != me).map(peer).collect(),
         has_waited: true,
+        now_ms: 0,
     }
 }
 
@@ -68,12 +75,6 @@ fn answer(peer: usize, heard: Heard) -> Answer {
         }
         Heard::Member { id, voters, founders, has_leader } => {
             let founders: Vec<_> = listed(founders.unwrap_or_default()).collect();
-            let voter = |(node, id): (Newcomer, _)| Listed {
-                id,
-                name: node.name,
-                instance: Some(node.instance),
-                is_voter: true,
-            };
             let members = listed(voters).zip(1..).map(voter).collect();
             let roster = Some(Roster { own_id: 0, own_addr: MemberAddr::default(), members });
             Answer::Member(Cluster {
@@ -85,7 +86,11 @@ fn answer(peer: usize, heard: Heard) -> Answer {
     }
 }
 
-fn newcomer(node: usize, instance: u8, data: Option<Data>, restores: bool) -> Newcomer {
+fn voter((node, id): (Newcomer, NodeId)) -> Listed {
+    Listed { id, name: node.name, instance: Some(node.instance), is_voter: true, addr: Some(node.addr.raft) }
+}
+
+pub fn newcomer(node: usize, instance: u8, data: Option<Data>, restores: bool) -> Newcomer {
     Newcomer {
         name: node.to_string(),
         instance: format!("{node}{instance}"),
@@ -93,6 +98,7 @@ fn newcomer(node: usize, instance: u8, data: Option<Data>, restores: bool) -> Ne
         versions: Versions::of_this_build(),
         restores,
         foreign: data.map(|data| foreign(node, data)),
+        holds_state_of: None,
     }
 }
 

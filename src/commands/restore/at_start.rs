@@ -82,8 +82,9 @@ impl Restorer for RestoreAtStart {
             };
             format!("cannot restore: {failure}{hint}")
         })?;
-        let (warnings, facts): (Vec<_>, Vec<_>) =
-            report.lines().partition(|line| line.starts_with("warning: "));
+        // The node logs the id of its cluster once that is final.
+        let lines = report.lines().filter(|line| !line.starts_with("new cluster_id: "));
+        let (warnings, facts): (Vec<_>, Vec<_>) = lines.partition(|line| line.starts_with("warning: "));
         log::info!("restored from {}", facts.join(", "));
         warnings.iter().for_each(|warning| log::warn!("{warning}"));
         Ok(())

@@ -23,6 +23,7 @@ use super::inspect::{inspect, IntactLog, LogReport};
 use super::log_store::{durably, LogBounds, LogStore, OnDurable, Payload};
 use super::options::LogOptions;
 use super::recover::Known;
+use super::salvage::salvage;
 use super::segment_allocator::SegmentAllocator;
 use super::shared::{ActiveSegment, Operation, QueuedOperation, Shared, State};
 use super::sim_disk::SimDisk;
@@ -78,6 +79,16 @@ impl<P: Payload> DiskLog<P> {
         };
         let parent = RealDisk::read_only(durable_fs::parent(dir));
         inspect::<P>(&disk, parent.map_or(0, |parent| end_mark::read(&parent, owner)))
+    }
+
+    /// Passes what a damaged log has after `applied` to `take`, and changes nothing. Returns the last entry of the state and the log.
+    pub fn salvage(
+        dir: &Path,
+        applied: Option<LogId>,
+        take: impl FnMut(LogId, P) -> Result<(), StorageError>,
+    ) -> Result<Option<LogId>, StorageError> {
+        let Some(disk) = durable_fs::if_exists(dir, RealDisk::read_only(dir))? else { return Ok(applied) };
+        Ok(salvage(&disk, applied, take)?.or(applied))
     }
 
     /// Purges the log up to `applied`, and removes the damaged segments before its intact part. A verified state must have that entry

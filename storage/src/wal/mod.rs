@@ -6,7 +6,8 @@
 //! Callers change the log in memory and queue what is to be written ([`disk_log`]). The [`writer`] writes everything
 //! that is queued with one fdatasync, then the [`completions`] call back. The [`segment_allocator`] creates files in
 //! advance. Recent entries are read from the [`tail`] in memory, older ones through the [`entry_index`] from disk.
-//! The [`end_mark`] shows a log that has lost its end, and [`inspect`] finds what is left of a damaged one.
+//! The [`end_mark`] shows a log that has lost its end, [`inspect`] finds the intact part of a damaged one, and [`salvage`]
+//! all entries that are left.
 
 mod completions;
 mod disk;
@@ -21,6 +22,7 @@ pub(crate) mod options;
 pub(crate) mod record;
 pub(crate) mod recover;
 pub(crate) mod rules;
+mod salvage;
 mod scrub;
 pub(crate) mod sector;
 mod sector_reader;

@@ -21,6 +21,7 @@ mod leases;
 mod log_durability;
 mod log_end;
 mod log_oracle;
+mod log_salvage;
 mod quotas;
 mod restore;
 mod short_ranges;

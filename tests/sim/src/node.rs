@@ -394,7 +394,6 @@ impl Start {
             dialler: network.dialler(&member.addr.raft),
             certificates: None,
             peer_certificate: None,
-            restores_alone: false,
             stores: Some(stores),
             me: member,
         })

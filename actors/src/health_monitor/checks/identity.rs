@@ -1,4 +1,4 @@
-//! Checks whether another cluster keeps calling this node as its member.
+//! Checks whether another cluster keeps calling this node as its member, or one of its peers belongs to another cluster.
 
 use super::check::{Check, Observation};
 use crate::runtime::component::HealthState;
@@ -8,7 +8,15 @@ pub(super) struct Identity;
 impl Check for Identity {
     fn check(&mut self, observed: &Observation<'_>) -> Option<HealthState> {
         let standing = observed.replica?.0.standing();
-        let Some(caller) = &standing.called_by else { return Some(HealthState::healthy()) };
+        let Some(caller) = &standing.called_by else {
+            return Some(standing.other_peer.as_ref().map_or_else(HealthState::healthy, |peer| {
+                HealthState::degraded(format!(
+                    "the peer at {} belongs to cluster {}, and this node to cluster {}: check the addresses and data directories \
+                     of both, and see docs/troubleshooting.md, \"A peer belongs to another cluster\"",
+                    peer.address, peer.cluster_id, standing.cluster_id
+                ))
+            }));
+        };
         let other = match &caller.cluster_id {
             Some(id) => format!("cluster {id}"),
             None => "a cluster with another secret".to_owned(),

@@ -230,7 +230,6 @@ impl Cluster {
             dialler,
             certificates,
             peer_certificate: None,
-            restores_alone: false,
             me,
             stores: None,
         };
