@@ -130,6 +130,64 @@ fn the_first_node_returns_with_its_usual_command_even_after_it_has_founded_a_clu
     }
 }
 
+/// Two of five nodes have lost their disks, and start before the others.
+fn found_second_cluster_of_two(cluster: &mut Cluster) {
+    cluster.kill9_all(&[0, 1, 2, 3, 4]);
+    [0, 1].into_iter().for_each(|node| cluster.wipe(node));
+    cluster.restart(0);
+    cluster.start_node(1, Some(&cluster.join_flag(0)));
+    cluster.wait_members(&["node0".into(), "node1".into()], LIMIT);
+}
+
+#[test]
+fn a_second_cluster_of_several_nodes_gives_way() {
+    let mut cluster = Cluster::start(5);
+    cluster.must_put(0, "whose", "first");
+    found_second_cluster_of_two(&mut cluster);
+    // A single intact member has no leader, and waits for the others.
+    cluster.restart(2);
+    assert!(cluster.nodes[2].wait_component("identity", "degraded").contains("belongs to cluster"));
+    [3, 4].into_iter().for_each(|node| cluster.restart(node));
+    wait_until_back(&mut cluster);
+
+    found_second_cluster_of_two(&mut cluster);
+    cluster.must_put(0, "whose", "second");
+    [2, 3, 4].into_iter().for_each(|node| cluster.restart(node));
+    for node in [0, 1] {
+        wait_for_probe(cluster.port(node), "/v1/kv/whose", 421);
+    }
+    assert_eq!(wait_for_probe(cluster.port(2), "/v1/kv/whose", 200), "first");
+}
+
+/// The volume of the only node is missing for a while, and other nodes join the cluster that it founds meanwhile.
+#[test]
+fn a_cluster_in_use_does_not_give_way_to_a_younger_one() {
+    let mut cluster = Cluster::prepare(&Plan::nodes(3));
+    cluster.start_node(0, None);
+    wait_for_probe(cluster.port(0), "/readyz", 200);
+    cluster.must_put(0, "whose", "first");
+    cluster.terminate(0);
+    let volume = cluster.dir().join("volume");
+    fs::rename(&cluster.nodes[0].data, &volume).unwrap();
+    cluster.restart(0);
+    [1, 2].into_iter().for_each(|node| cluster.start_node(node, Some(&cluster.join_flag(0))));
+    cluster.wait_formed();
+    lose_first_disk(&mut cluster);
+    fs::rename(&volume, &cluster.nodes[0].data).unwrap();
+    cluster.restart(0);
+    assert!(cluster.nodes[0].wait_component("identity", "degraded").contains("keeps calling"));
+    assert_eq!(cluster.must_get(0, "whose").as_deref(), Some("first"));
+}
+
+#[test]
+fn an_empty_node_follows_the_leader_that_calls_it_if_its_peer_is_gone() {
+    let mut cluster = Cluster::start(3);
+    cluster.must_put(0, "whose", "first");
+    lose_first_disk(&mut cluster);
+    cluster.start_node(0, Some("localhost:1"));
+    wait_until_back(&mut cluster);
+}
+
 #[test]
 fn a_founder_that_a_cluster_without_a_leader_calls_admits_nobody() {
     let mut cluster = Cluster::start(3);

@@ -269,24 +269,39 @@ fn the_dead_are_removed_after_their_time() {
     cluster.must_put(leader, "k", "v");
 }
 
-/// A node that starts with another cluster's data in place of a member's reports this and exits; the cluster
-/// continues.
 #[test]
-fn the_data_of_another_cluster_is_refused() {
+fn time_without_a_quorum_does_not_count_against_a_member() {
+    let env = vec![("VAULTDB_DEAD_MEMBER_TIMEOUT_MS", "8s".to_owned())];
+    let mut cluster = Cluster::start_plan(&Plan { env, ..Plan::nodes(4) });
+    let leader = cluster.leader();
+    let [first, second, last] = [1, 2, 3].map(|i| (leader + i) % 4);
+    [first, second, last].into_iter().for_each(|node| cluster.pause(node));
+    eventually("the others are silent for longer than the timeout", CHANGE_LIMIT, || {
+        let members = cluster.ask(leader, &Request::get("/v1/members")).json();
+        let silences =
+            members["members"].as_array().unwrap().iter().map(|row| row["last_contact_ms"].as_u64());
+        (silences.max().flatten() > Some(9_000)).then_some(()).ok_or(members.to_string())
+    });
+    [first, second].into_iter().for_each(|node| cluster.resume(node));
+    (0..50).for_each(|_| drop(cluster.put(leader, "k", "v", "")));
+    cluster.resume(last);
+    cluster.wait_formed();
+}
+
+/// A node that starts with another cluster's data in place of a member's reports this, and waits for its own
+/// members. The cluster continues.
+#[test]
+fn the_data_of_another_cluster_is_reported() {
     let mut a = Cluster::start(3);
     let mut b = Cluster::start_plan(&Plan::nodes(3));
     a.must_put(0, "whose", "a");
     b.kill9_all(&[0, 1, 2]);
     let join = a.join_flag(0);
     b.start_node(2, Some(&join));
-    let Stopped { code, .. } = b.nodes[2].reap(END_LIMIT);
-    let log = b.nodes[2].log_text();
-    assert_eq!(code, Some(1), "{log}");
-    let last = log.lines().last().unwrap_or_default();
-    let a_id = a.status(0).cluster_id().unwrap();
-    assert!(last.contains(&a_id) && last.contains("belongs to cluster"), "{last}");
+    let reason = b.nodes[2].wait_component("identity", "degraded");
+    assert!(reason.contains(&a.status(0).cluster_id().unwrap()), "{reason}");
     // With its own cluster running, the node rejoins it and ignores `-join`.
-    (0..3).for_each(|i| b.start_node(i, Some(&join)));
+    (0..2).for_each(|i| b.start_node(i, Some(&join)));
     b.wait_formed();
     a.wait_formed();
     assert_eq!(a.must_get(1, "whose").as_deref(), Some("a"));

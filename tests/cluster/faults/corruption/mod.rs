@@ -4,6 +4,7 @@
 pub mod damage;
 mod detection;
 mod forgetting;
+mod last_copy;
 mod quarantine;
 pub mod rebuild;
 mod repair;

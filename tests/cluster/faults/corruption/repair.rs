@@ -5,11 +5,14 @@ use std::fs;
 use super::damage::{contents, flip_one, flip_tables};
 use super::rebuild::{check, plan, wait_repaired, REBUILT_LIMIT, UNFIT};
 use crate::support::commands::fails;
-use crate::support::{eventually, vaultdb, Cluster, History, Load, LoadPlan, Request};
+use crate::support::{eventually, vaultdb, Cluster, History, Load, LoadPlan, Plan, Request};
 
 /// A cluster whose logs are purged, so that no node can build its state from its own.
-fn filled(nodes: usize, settings: &[(&'static str, &str)]) -> (Cluster, History) {
-    let mut plan = plan(nodes);
+pub fn filled(nodes: usize, settings: &[(&'static str, &str)]) -> (Cluster, History) {
+    filled_by(plan(nodes), settings)
+}
+
+pub fn filled_by(mut plan: Plan, settings: &[(&'static str, &str)]) -> (Cluster, History) {
     let all = [("VAULTDB_SNAPSHOT_LOGS_TO_KEEP", "10")].into_iter().chain(settings.iter().copied());
     plan.env.extend(all.map(|(name, value)| (name, value.to_owned())));
     let cluster = Cluster::start_plan(&plan);
@@ -29,7 +32,7 @@ fn write_until_purged(cluster: &Cluster, name: &str, index: u64) -> History {
     history
 }
 
-fn lose(cluster: &Cluster, node: usize, parts: &[&str]) {
+pub fn lose(cluster: &Cluster, node: usize, parts: &[&str]) {
     parts.iter().for_each(|part| fs::remove_dir_all(cluster.nodes[node].data.join(part)).unwrap());
 }
 

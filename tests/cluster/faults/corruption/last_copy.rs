@@ -1,0 +1,114 @@
+//! An intact state is never locked away, whatever else is damaged on its node. Healing never changes who votes.
+
+use std::fs;
+
+use super::damage::{flip_one, shorten_log};
+use super::rebuild::{check, plan, supervise, wait_repaired, REBUILT_LIMIT, UNFIT};
+use super::repair::{filled, filled_by, lose};
+use crate::support::commands::{client, succeeds};
+use crate::support::{eventually, vaultdb, Cluster, Plan};
+
+#[test]
+fn a_node_that_cannot_run_gives_its_state_to_the_others() {
+    for secure in [false, true] {
+        let (mut cluster, history) = filled_by(Plan { secure, ..plan(3) }, &[]);
+        let id = cluster.status(0).id().unwrap();
+        (0..3).for_each(|node| drop(cluster.terminate(node)));
+        flip_one(&cluster.nodes[0].data, "identity.json");
+        for node in [1, 2] {
+            lose(&cluster, node, &["snapshots", "rocksdb"]);
+            cluster.restart(node);
+        }
+        supervise(&mut cluster, 0, id, "after it has given its state");
+        cluster.wait_formed();
+        history.verify(&cluster.ports());
+    }
+}
+
+#[test]
+fn a_donor_that_hangs_does_not_hold_up_a_repair() {
+    let (mut cluster, history) = filled(3, &[]);
+    cluster.terminate(0);
+    cluster.nodes[0].env.push(("VAULT_FAILPOINT", "snapshot-offering:1".into()));
+    cluster.restart(0);
+    cluster.wait_formed();
+    cluster.kill9(2);
+    lose(&cluster, 2, &["snapshots", "rocksdb"]);
+    assert!(wait_repaired(&mut cluster, 2).contains("from node1"));
+    cluster.wait_formed();
+    history.verify(&cluster.ports());
+}
+
+#[test]
+fn a_recovery_keeps_all_writes_beside_a_damaged_log_or_identity() {
+    for (file, failpoint) in [(".seg", None), (".seg", Some("recover-salvaged:1")), ("identity.json", None)] {
+        let mut cluster = Cluster::start(1);
+        for number in 0..40 {
+            cluster.must_put(0, &format!("key{number}"), "kept");
+        }
+        cluster.kill9(0);
+        flip_one(&cluster.nodes[0].data, file);
+        check(&cluster, 0, UNFIT, &["state: intact", "vaultdb recover"]);
+        let mut recover = vaultdb();
+        recover.args(["recover", "--force-new-cluster", "--yes", "-id", "node0"]).arg(&cluster.nodes[0].data);
+        if let Some(failpoint) = failpoint {
+            assert_eq!(recover.env("VAULT_FAILPOINT", failpoint).output().unwrap().status.code(), None);
+        }
+        succeeds(recover.env_remove("VAULT_FAILPOINT"));
+        cluster.restart(0);
+        cluster.wait_formed();
+        assert_eq!(cluster.list(0, "linearizable").1.len(), 40, "{file}");
+    }
+}
+
+#[test]
+fn a_rebuilt_replica_does_not_vote_and_a_removed_one_does_not_return() {
+    let mut cluster = Cluster::prepare(&Plan::nodes(2));
+    let roles = |cluster: &Cluster| {
+        let members = cluster.nodes[0].status()?.members();
+        Ok::<_, String>(members.iter().map(|member| (member.id, member.voter)).collect::<Vec<_>>())
+    };
+    let wait_for_replica = |cluster: &Cluster, id| {
+        eventually("the replica has the keys", REBUILT_LIMIT, || {
+            let (found, applied) = (roles(cluster)?, cluster.nodes[1].status()?.number("/raft/applied"));
+            let is_done =
+                found.len() == 2 && found[1].0 >= id && applied == cluster.status(0).number("/raft/applied");
+            is_done.then(|| found.clone()).ok_or(format!("{found:?}"))
+        })
+    };
+    cluster.start_node(0, None);
+    cluster.nodes[1].flags.push("--learner".into());
+    cluster.start_node(1, Some(&cluster.join_flag(0)));
+    wait_for_replica(&cluster, 2);
+    cluster.nodes[1].flags.pop();
+    cluster.kill9(1);
+    shorten_log(&cluster.nodes[1].data);
+    cluster.restart(1);
+    wait_for_replica(&cluster, 3);
+    eventually("the rebuild is complete", REBUILT_LIMIT, || {
+        cluster.nodes[1].log_text().contains("this node is rebuilt").then_some(()).ok_or(String::new())
+    });
+    assert!(!roles(&cluster).unwrap()[1].1, "the replica votes");
+
+    cluster.kill9(1);
+    shorten_log(&cluster.nodes[1].data);
+    succeeds(&mut client(&cluster, &["members", "remove", "node1", "--yes"]));
+    cluster.restart(1);
+    assert_eq!(cluster.nodes[1].reap(REBUILT_LIMIT).code, Some(1));
+    assert!(cluster.nodes[1].log_tail().contains("was removed"));
+    assert_eq!(roles(&cluster), Ok(vec![(1, true)]));
+}
+
+#[test]
+fn a_damaged_cluster_secret_is_found_and_written_again() {
+    let mut cluster = Cluster::start_plan(&Plan { secure: true, ..Plan::nodes(2) });
+    cluster.terminate(1);
+    cluster.nodes[1].flags.clear();
+    let file = cluster.nodes[1].data.join("cluster-secret");
+    let intact = fs::read(&file).unwrap();
+    flip_one(&cluster.nodes[1].data, "cluster-secret");
+    check(&cluster, 1, UNFIT, &["secret: DAMAGED", "Start the node"]);
+    cluster.restart(1);
+    cluster.wait_formed();
+    assert_eq!(fs::read(&file).unwrap(), intact);
+}
