@@ -44,13 +44,18 @@ pub fn wal_dir(data_dir: &Path) -> PathBuf {
     data_dir.join(if data_dir.join(LINK).is_symlink() { LINK } else { HOME })
 }
 
+/// The folder on the other disk, if the log has moved.
+pub(crate) fn moved_log(data_dir: &Path) -> Option<PathBuf> {
+    fs::read_link(data_dir.join(LINK)).ok()
+}
+
 pub(crate) fn is_log_in(data_dir: &Path, place: &Path) -> bool {
-    fs::read_link(data_dir.join(LINK)).is_ok_and(|folder| folder.parent() == Some(place))
+    moved_log(data_dir).is_some_and(|folder| folder.parent() == Some(place))
 }
 
 /// Must come before the log is changed. If the log is not known to be this directory's own, the directory takes a copy of it.
 pub(crate) fn claim_log(data_dir: &Path, place: Option<&Path>) -> io::Result<()> {
-    let Ok(mut folder) = fs::read_link(data_dir.join(LINK)) else { return Ok(()) };
+    let Some(mut folder) = moved_log(data_dir) else { return Ok(()) };
     let me = Owner::of(data_dir)?;
     // The operator may have moved or copied the folder to the new place.
     let in_place = place.map(|place| place.join(folder.file_name().unwrap_or_default()));
@@ -61,6 +66,11 @@ pub(crate) fn claim_log(data_dir: &Path, place: Option<&Path>) -> io::Result<()>
     if me.owns(&folder) || !folder.exists() {
         return Ok(());
     }
+    // Release 0.6.0 has named no owner. The command of a node says which log it means.
+    if folder.parent() == place && !folder.join(OWNER.name).exists() {
+        OWNER.save(&folder, &me).unwrap_or_else(|error| log::warn!("{error}"));
+        return Ok(());
+    }
     let lock = File::open(&folder)?;
     if lock.try_lock_shared().is_err() {
         let folder = folder.display();
@@ -69,9 +79,10 @@ pub(crate) fn claim_log(data_dir: &Path, place: Option<&Path>) -> io::Result<()>
         )));
     }
     let home = data_dir.join(HOME);
+    let clear_home = || log_files(&home)?.iter().try_for_each(fs::remove_file);
     // An interrupted copy may have left files.
-    log_files(&home)?.iter().try_for_each(|file| remove(file))?;
-    copy_log(&folder, &home)?;
+    clear_home()?;
+    copy_log(&folder, &home).inspect_err(|_| drop(clear_home()))?;
     if home.join(END_MARK).exists() {
         rename(&home.join(END_MARK), &data_dir.join(END_MARK))?;
     }

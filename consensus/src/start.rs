@@ -152,7 +152,8 @@ async fn start_node(mut config: ConsensusConfig, stores: Stores) -> Result<Arc<R
     let (read_index, confirmations) = ReadIndex::new(context.clone(), stores.log.clone());
     let time = Arc::new(RevisionTime::new(context.clone()));
     let proposer = Arc::new(Proposer::new(context.raft.clone(), time.clone(), started));
-    let standing = Arc::new(StandingWatch::new(context.clone(), config.node.data_dir.clone()));
+    let is_founder = config.bootstrap && config.founders.is_empty();
+    let standing = Arc::new(StandingWatch::new(context.clone(), config.node.data_dir.clone(), is_founder));
     let changes = Arc::new(MembershipChanges {
         context: context.clone(),
         rules: config.node.raft.autopilot,

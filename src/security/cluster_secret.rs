@@ -38,6 +38,8 @@ pub(super) fn load(config: &Config, is_member: bool) -> Result<Option<Loaded>, F
     let own = config.data_dir.join(FILE);
     let stored = match read_stored(&config.data_dir) {
         _ if config.inmem => None,
+        // A person deletes the file to turn security off, or to get the secret of another cluster.
+        _ if !own.exists() && (config.insecure || config.join_token.is_some() || !is_member) => None,
         // The configured file is about to replace it.
         Err(_) if config.cluster_secret_file.is_some() => None,
         stored => stored?,

@@ -1,7 +1,7 @@
 //! The cluster secret in a data directory, and a copy of it with a checksum.
 //!
 //! People read, edit and delete `cluster-secret`, and earlier releases take each of its lines for a secret. So the file cannot have a
-//! checksum of its own. Invariant: a file that a person has given other secrets, or has deleted, is never replaced by the copy.
+//! checksum of its own. Invariant: a file that a person has given other secrets is never replaced by the copy.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -28,7 +28,7 @@ pub(super) fn copy_if_damaged(data_dir: &Path) -> Option<String> {
     let copy = read_copy(data_dir)?;
     let is_damaged = match fs::read(data_dir.join(FILE)) {
         Ok(bytes) => is_damaged_form_of(&bytes, &copy),
-        Err(error) => !matches!(error.kind(), ErrorKind::NotFound | ErrorKind::PermissionDenied),
+        Err(error) => error.kind() != ErrorKind::PermissionDenied,
     };
     is_damaged.then_some(copy)
 }
@@ -39,15 +39,18 @@ pub fn find_damaged_secret(data_dir: &Path) -> Option<String> {
 }
 
 /// Secrets are random, so a new one has little in common with an old one. A line that is nearly an old one is that line, damaged.
+/// So is one that no editor writes.
 fn is_damaged_form_of(bytes: &[u8], copy: &str) -> bool {
     let is_known = |line: &[u8]| copy.lines().any(|known| known.as_bytes() == line.trim_ascii());
     let resembles = |line: &[u8], known: &str| {
         let same = line.iter().zip(known.bytes()).filter(|(found, stored)| *found == stored).count();
         same > line.len().min(known.len()) / 2
     };
+    let is_utf16 = bytes.starts_with(&[0xff, 0xfe]);
+    let is_binary = |line: &[u8]| !is_utf16 && (line.contains(&0) || str::from_utf8(line).is_err());
     let mut new_lines = bytes.split(|byte| *byte == b'\n').filter(|line| !is_known(line));
-    bytes.iter().all(|byte| *byte == 0)
-        || new_lines.any(|line| copy.lines().any(|known| resembles(line, known)))
+    bytes.is_empty()
+        || new_lines.any(|line| is_binary(line) || copy.lines().any(|known| resembles(line, known)))
 }
 
 /// Durable when this returns. Writes only what has changed, so that a node also starts on a full disk.
@@ -89,7 +92,9 @@ mod tests {
             flipped[bit / 8] ^= 1 << (bit % 8);
             assert!(is_damaged_form_of(&flipped, &copy), "bit {bit}");
         }
-        for damaged in [&b""[..], &[0; 45], &OLD.as_bytes()[..40], &OLD.as_bytes()[..3]] {
+        for damaged in
+            [&b""[..], &[0; 45], &[0xff; 45], b"\0\0\0\0x\n", &OLD.as_bytes()[..40], &OLD.as_bytes()[..3]]
+        {
             assert!(is_damaged_form_of(damaged, OLD), "{damaged:?}");
         }
         for edited in [OLD.into(), NEW.into(), copy, OLD.replace('\n', "\r\n"), format!("# ours\n\n{OLD}")] {

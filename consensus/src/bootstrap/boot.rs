@@ -12,7 +12,6 @@ use crate::bootstrap::heal::{heal, Healed, Need};
 use crate::bootstrap::obstacle::Notice;
 use crate::bootstrap::obtain_identity::{obtain_identity, Origin};
 use crate::bootstrap::options::BootOptions;
-use crate::cluster_id::was_founded_alone;
 use crate::log_place::claim_log;
 use crate::repair::journal::Journal;
 use crate::repair::known_members::Members;
@@ -40,7 +39,7 @@ pub async fn boot(mut options: BootOptions) -> Result<Consensus, BootError> {
         tokio::spawn(warn_of_missing_peers(consensus.clone()));
     }
     options.notice.send_replace(None);
-    if was_founded_alone(&consensus.running.context.me.cluster_id) {
+    if consensus.running.standing.may_give_way() {
         // The port belongs to consensus now, and must close with it.
         options.raft_listeners.clear();
         let link = options.link(None)?;

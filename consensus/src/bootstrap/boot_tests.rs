@@ -17,7 +17,7 @@ use vaultdb_storage::{DiskLog, LogId, LogOptions, VersionedFile};
 
 use super::*;
 use crate::repair::known_members::tests::write as write_members;
-use crate::{wal_dir, Autopilot, NodeOptions, RaftOptions, ScrubOptions, Stores, Timing};
+use crate::{wal_dir, Autopilot, NodeMode, NodeOptions, RaftOptions, ScrubOptions, Stores, Timing};
 
 const WAIT_LIMIT: Duration = Duration::from_secs(60);
 

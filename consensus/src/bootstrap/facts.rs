@@ -109,13 +109,21 @@ impl Cluster {
         self.members().any(|member| member.name == name)
     }
 
-    /// Names are often the same in clusters that have nothing in common. So at least one of the nodes must be at its listed address.
+    /// Names are often the same in clusters that have nothing in common. So at least one of the nodes must be at its listed address,
+    /// and none may have a namesake that runs elsewhere.
     pub(super) fn lists_all(&self, nodes: &[Listed]) -> bool {
+        let namesakes =
+            |node: &Listed| self.members().filter(|member| member.name == node.name).collect::<Vec<_>>();
+        // Release 0.6.0 tells no addresses, but it has called the only node.
         let is_in_place = |node: &Listed| {
-            self.members()
-                .any(|member| member.name == node.name && (member.addr.is_none() || member.addr == node.addr))
+            namesakes(node)
+                .iter()
+                .any(|member| member.addr == node.addr || (member.addr.is_none() && nodes.len() == 1))
         };
-        nodes.iter().all(|node| self.lists_name(&node.name)) && nodes.iter().any(is_in_place)
+        let is_missed = |node: &Listed| {
+            self.lists_name(&node.name) && namesakes(node).iter().all(|member| member.is_silent)
+        };
+        nodes.iter().any(is_in_place) && nodes.iter().all(|node| is_in_place(node) || is_missed(node))
     }
 
     pub(super) fn find_instance(&self, instance: &str) -> Option<&Listed> {

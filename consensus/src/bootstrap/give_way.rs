@@ -36,10 +36,11 @@ pub(super) async fn watch_callers(running: Arc<Running>, options: BootOptions, l
             () = context.tick(ROUND_INTERVAL) => {}
         }
         // A member that has given way already is a sign, too.
-        if let Some(other) = context.peers.other_cluster() {
-            standing.callers.record(Some(&other.address));
-        }
-        if standing.callers.recent().is_empty() {
+        let is_member =
+            |address: &String| context.membership().nodes().any(|(_, node)| node.addr.raft == *address);
+        let former_member = context.peers.other_cluster().map(|other| other.address).filter(is_member);
+        standing.callers.record(former_member.as_deref());
+        if standing.callers.recent().is_empty() || !standing.may_give_way() {
             continue;
         }
         let members = roster(context).members;
@@ -56,6 +57,7 @@ pub(super) async fn watch_callers(running: Arc<Running>, options: BootOptions, l
             Step::StartOver => {
                 let callers = standing.callers.recent().join(", ");
                 log::warn!("this node belongs with {callers}: it gives up its own cluster, which is unused");
+                introduce_callers(&running, &link).await;
                 return standing.starts_over.notify_one();
             }
             _ => {}

@@ -77,6 +77,7 @@ impl Obstacle {
             Self::NoLeader => "waiting to join through",
             Self::NotCalled => "waiting for a cluster to call this node as its member. It has met",
             Self::NotAdded | Self::BesideEtcd => "cannot join through",
+            Self::Removed => "this node was removed from cluster membership, according to",
             Self::Founders { found, expect } => {
                 return format!("waiting to form a cluster: found {found} of {expect} nodes:");
             }
@@ -88,7 +89,7 @@ impl Obstacle {
             Self::NoMajority => {
                 "no majority is running and no member can repair this node, so nothing was moved:"
             }
-            Self::Removed | Self::UnfinishedRecovery | Self::Copy => "cannot start. It has asked",
+            Self::UnfinishedRecovery | Self::Copy => "cannot start. It has asked",
         }
         .into()
     }
@@ -136,7 +137,7 @@ impl Obstacle {
             Self::NoMajority => "Start the other nodes. If they are corrupt, too, run `vaultdb check` on each, and see docs/recovery.md, \
                                  \"More than half of the nodes are corrupt\""
                 .into(),
-            Self::Removed => format!("It was removed from that cluster. To let it join again, {reset} and {join}"),
+            Self::Removed => format!("To let it join again, {reset} and {join}"),
             Self::Copy => facts.mode.ways_out_of_a_copy(),
             Self::UnfinishedRecovery => format!("To finish it, {force}"),
         }

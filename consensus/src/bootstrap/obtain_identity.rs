@@ -69,6 +69,8 @@ pub(super) async fn obtain_identity(
     options: &BootOptions,
     mut need: Option<Need>,
 ) -> Result<Origin, BootError> {
+    // The port is open already, so calls wait there while the directory is prepared.
+    let listens_until = Instant::now() + options.founding_wait;
     let mut found = need.as_ref().map_or_else(|| examine(options), |need| damaged(options, need))?;
     if let Directory::Member { was_forced } = found.directory {
         options.note_unused_restore("this node has its data");
@@ -78,7 +80,7 @@ pub(super) async fn obtain_identity(
     }
     loop {
         let mut start = Start::new(options, found, need.take())?;
-        if let Outcome::IsMember { founding } = start.run().await? {
+        if let Outcome::IsMember { founding } = start.run(listens_until).await? {
             return Ok(Origin { stores: start.take_stores().await?, identity: start.identity, founding });
         }
         found = examine(options)?;
@@ -152,7 +154,7 @@ impl<'a> Start<'a> {
         })
     }
 
-    async fn run(&mut self) -> Result<Outcome, BootError> {
+    async fn run(&mut self, listens_until: Instant) -> Result<Outcome, BootError> {
         let is_damaged = matches!(self.facts.directory, Directory::Damaged { .. });
         let mut end =
             Instant::now() + if is_damaged { MAJORITY_WAIT_MAX } else { self.options.founding_wait };
@@ -211,7 +213,7 @@ impl<'a> Start<'a> {
             if self.facts.directory == Directory::Empty {
                 self.facts.directory = Directory::Joining;
             }
-            if matches!(self.facts.entry, Entry::Form { .. }) && !self.facts.me.has_data() {
+            if self.facts.entry != Entry::Alone && !self.facts.me.has_data() {
                 let node = self.options.node.clone();
                 self.opening = Some(spawn_blocking(move || Stores::open(&node)));
             }

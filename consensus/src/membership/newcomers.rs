@@ -52,6 +52,7 @@ pub fn roster(context: &Context) -> Roster {
             name: node.name.clone(),
             instance,
             is_voter: membership.voter_ids().any(|voter| voter == *id),
+            is_silent: *id != context.me.id && !context.peers.is_reachable(*id),
             addr: Some(node.addr.raft.clone()),
         }
     };

@@ -62,6 +62,8 @@ impl Standing {
 pub struct StandingWatch {
     context: Arc<Context>,
     data_dir: Option<PathBuf>,
+    /// It created its cluster by itself. The ids of releases before 0.7.0 do not tell that.
+    is_founder: bool,
     /// When the process started, if the store was empty then.
     started_empty: Option<Instant>,
     calls: ForeignCalls,
@@ -74,12 +76,13 @@ pub struct StandingWatch {
 }
 
 impl StandingWatch {
-    pub fn new(context: Arc<Context>, data_dir: Option<PathBuf>) -> Self {
+    pub fn new(context: Arc<Context>, data_dir: Option<PathBuf>, is_founder: bool) -> Self {
         let watch = Self {
             remembered: RwLock::new(data_dir.as_deref().map(OtherClusters::load).unwrap_or_default()),
             started_empty: is_empty(&context).then(Instant::now),
             context,
             data_dir,
+            is_founder,
             calls: ForeignCalls::default(),
             callers: Callers::default(),
             starts_over: Notify::new(),
@@ -94,8 +97,13 @@ impl StandingWatch {
         self.current.read().clone()
     }
 
+    pub fn may_give_way(&self) -> bool {
+        was_founded_alone(&self.context.me.cluster_id) || self.is_lone_founder()
+    }
+
     fn is_lone_founder(&self) -> bool {
-        was_founded_alone(&self.context.me.cluster_id) && self.context.membership().nodes().count() <= 1
+        (self.is_founder || was_founded_alone(&self.context.me.cluster_id))
+            && self.context.membership().nodes().count() <= 1
     }
 
     /// A second member would make the mistake permanent, so a single call is enough to refuse it for a while.

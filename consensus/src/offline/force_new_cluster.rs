@@ -10,8 +10,8 @@ use std::sync::Arc;
 use vaultdb_kv::{failpoint, unix_ms, Command, MemberAddr, NodeId};
 use vaultdb_storage::log::{durably, LogStore};
 use vaultdb_storage::{
-    remove, rename, DiskLog, LogId, LogOptions, StateFiles, StateMachine, StorageError, StoreOptions, Vote,
-    END_MARK,
+    remove, rename, DiskLog, LogId, LogOptions, LogReport, StateFiles, StateMachine, StorageError,
+    StoreOptions, Vote, END_MARK,
 };
 
 use super::error::OfflineError;
@@ -19,7 +19,7 @@ use super::inspection::noted_damage;
 use super::revision_jump::{revision_jump, OldState};
 use crate::identity::{Identity, IdentityError};
 use crate::log_entry::{self, LogPayload, MembershipRecord, SharedCommand};
-use crate::log_place::{claim_log, wal_dir, HOME};
+use crate::log_place::{moved_log, wal_dir, HOME};
 use crate::migration;
 use crate::other_clusters::OtherClusters;
 use crate::raft::log_storage::READ_BYTES_MAX;
@@ -28,17 +28,17 @@ use crate::repair::known_members::Members;
 use crate::repair::quarantine::{self, Phase, QUARANTINED};
 use crate::stores::{fit_log, has_files, open_on_disk};
 
-/// A new log is built here from what is left of a damaged one.
+/// A new log is built here if the old one is damaged, or is on another disk: a copy of the directory may still need that one.
 const SALVAGED_LOG: &str = "wal-salvaged";
-/// The damaged one is kept here.
-const DAMAGED_LOG: &str = "wal-damaged";
+/// The old one is kept here.
+const FORMER_LOG: &str = "wal-former";
 
 /// The open data directory of a survivor.
 #[derive(Debug)]
 pub struct Survivor {
     data_dir: PathBuf,
     identity: Identity,
-    /// `None` if it is damaged.
+    /// `None` if it is to be replaced.
     log: Option<DiskLog<LogPayload>>,
     log_options: LogOptions,
     store: StateMachine,
@@ -86,7 +86,13 @@ impl Survivor {
     ) -> Result<Self, OfflineError> {
         let refused = |reason: &str| refused(data_dir, reason);
         let failed = |source| OfflineError::Io { path: wal_dir(data_dir), source };
-        claim_log(data_dir, log_options.place.as_deref()).map_err(failed)?;
+        if let Some(folder) = moved_log(data_dir).filter(|folder| !folder.exists()) {
+            return Err(refused(&format!(
+                "its log is in {}, which is missing: mount that disk. If it is lost for good, delete the link {}",
+                folder.display(),
+                wal_dir(data_dir).display()
+            )));
+        }
         let is_converted = migration::begin(data_dir)?;
         // Before the identity, which is a new one after the data were set aside.
         check_quarantine(data_dir)?;
@@ -192,7 +198,7 @@ impl Survivor {
         Ok(self.identity.cluster_id.unwrap_or_default())
     }
 
-    /// Replaces a damaged log by one with the entries that are left.
+    /// Replaces the log by one with its readable entries after the state.
     fn salvage_log(&self) -> Result<DiskLog<LogPayload>, StorageError> {
         let (path, applied) = (self.data_dir.join(SALVAGED_LOG), self.store.applied().log_id);
         let failed =
@@ -207,8 +213,8 @@ impl Survivor {
         durably(|done| log.append(Vec::new(), done)).map_err(failed)?;
         drop(log);
         if self.data_dir.join(HOME).exists() {
-            remove(&self.data_dir.join(DAMAGED_LOG))?;
-            rename(&self.data_dir.join(HOME), &self.data_dir.join(DAMAGED_LOG))?;
+            remove(&self.data_dir.join(FORMER_LOG))?;
+            rename(&self.data_dir.join(HOME), &self.data_dir.join(FORMER_LOG))?;
         }
         failpoint::reach("recover-salvaged");
         put_salvaged_log_in_place(&self.data_dir)?;
@@ -254,7 +260,7 @@ fn put_salvaged_log_in_place(data_dir: &Path) -> Result<(), StorageError> {
 }
 
 struct Stores {
-    /// `None` if it is damaged.
+    /// `None` if it is to be replaced.
     log: Option<DiskLog<LogPayload>>,
     log_damage: Option<String>,
     store: StateMachine,
@@ -266,15 +272,25 @@ fn open_stores(
     store: StoreOptions,
     log: LogOptions,
 ) -> Result<Stores, StorageError> {
+    let lost = |reason: &str| StorageError::Corrupt {
+        what: data_dir.join("rocksdb").display().to_string(),
+        reason: reason.into(),
+    };
+    if !has_files(&data_dir.join("rocksdb")) {
+        return Err(lost("it is missing or empty"));
+    }
     // The formats of release 0.1.0 are only converted, not inspected.
     if !migration::is_under_way(data_dir)? {
-        StateFiles::new(data_dir, &store).verify_state()?;
+        let applied = StateFiles::new(data_dir, &store).verify_state()?;
         let owner = identity.map(|identity| identity.instance.as_str());
         let log_damage = match DiskLog::<LogPayload>::inspect(&wal_dir(data_dir), owner) {
             Err(error) if error.is_damage() => Some(error.to_string()),
+            Ok(LogReport { damage: None, intact: Some(log) }) if !log.continues(applied) => {
+                return Err(lost("it ends before the log begins"));
+            }
             report => report?.damage,
         };
-        if log_damage.is_some() {
+        if log_damage.is_some() || moved_log(data_dir).is_some() {
             return Ok(Stores { log: None, log_damage, store: StateMachine::open(data_dir, store)? });
         }
     }

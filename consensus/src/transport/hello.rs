@@ -137,6 +137,9 @@ pub struct Listed {
     /// `None` if its node has never started, or was replaced.
     pub instance: Option<String>,
     pub is_voter: bool,
+    /// The member that answers has no contact with it. Releases before 0.7.0 do not tell.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_silent: bool,
     /// Of its Raft port. Releases before 0.7.0 do not tell.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub addr: Option<String>,

@@ -240,7 +240,7 @@ impl PeerTable {
             let newer = known.claim.as_ref().is_none_or(|known| known.since_ms < claim.since_ms);
             if from_itself || newer {
                 if known.claim.as_ref().is_none_or(|known| known.addr != claim.addr) {
-                    let name = known.name.as_deref().unwrap_or("a new member");
+                    let name = known.name.as_deref().unwrap_or("a member");
                     log::info!("{name} announces its address {}", claim.addr.raft);
                 }
                 known.claim = Some(claim);

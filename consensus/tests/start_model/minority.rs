@@ -68,7 +68,14 @@ impl World {
 fn listed(is_member: [bool; 5]) -> Vec<Listed> {
     let list = |node: usize| {
         let name = node.to_string();
-        Listed { id: node as u64, addr: Some(name.clone()), name, instance: None, is_voter: true }
+        Listed {
+            id: node as u64,
+            addr: Some(name.clone()),
+            name,
+            instance: None,
+            is_voter: true,
+            is_silent: false,
+        }
     };
     NODES.into_iter().filter(|node| is_member[*node]).map(list).collect()
 }

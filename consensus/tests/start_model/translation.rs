@@ -87,7 +87,14 @@ fn answer(peer: usize, heard: Heard) -> Answer {
 }
 
 fn voter((node, id): (Newcomer, NodeId)) -> Listed {
-    Listed { id, name: node.name, instance: Some(node.instance), is_voter: true, addr: Some(node.addr.raft) }
+    Listed {
+        id,
+        name: node.name,
+        instance: Some(node.instance),
+        is_voter: true,
+        is_silent: false,
+        addr: Some(node.addr.raft),
+    }
 }
 
 pub fn newcomer(node: usize, instance: u8, data: Option<Data>, restores: bool) -> Newcomer {

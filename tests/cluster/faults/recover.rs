@@ -10,7 +10,6 @@ use vaultdb_kv::unix_ms;
 use crate::support::{vaultdb, Client, Cluster, Load, LoadPlan, Request};
 
 const LOAD_LIMIT: Duration = Duration::from_secs(20);
-const REFUSED_LIMIT: Duration = Duration::from_secs(20);
 
 pub fn recover(cluster: &Cluster, i: usize, flags: &[&str]) -> Command {
     let node = &cluster.nodes[i];
@@ -108,7 +107,7 @@ fn survivor_of_five_becomes_a_new_cluster() {
         "revisions go on upward"
     );
 
-    // A node with old data is not accepted. It exits once it is sure, and refuses writes until then.
+    // A node with old data is not accepted. It says so, and refuses writes.
     let join = cluster.join_flag(survivor);
     cluster.start_node(other, Some(&join));
     for i in 0..50 {
@@ -121,12 +120,10 @@ fn survivor_of_five_becomes_a_new_cluster() {
     if let Ok(read) = cluster.send(other, &Request::get("/v1/kv/new?timeout=300ms")) {
         assert_eq!(read.status, 503, "{}", read.text());
     }
-    assert_eq!(cluster.nodes[other].reap(REFUSED_LIMIT).code, Some(1));
-    let both = format!(
-        "belongs to cluster {old_id}, but localhost:{} belongs to cluster",
-        cluster.nodes[survivor].raft
-    );
-    assert!(cluster.nodes[other].log_text().contains(&both), "it names both clusters");
+    let reason = cluster.nodes[other].wait_component("identity", "degraded");
+    let new_id = cluster.status(survivor).cluster_id().unwrap();
+    assert!(reason.contains(&old_id) && reason.contains(&new_id), "{reason}");
+    cluster.kill9(other);
     assert_eq!(cluster.status(survivor).members().len(), 1);
 
     // With empty directories, the nodes join under their old names.
@@ -194,7 +191,7 @@ fn what_cannot_be_recovered() {
     let base = ["recover", "--force-new-cluster", "--yes", "-id"];
     expect(vaultdb().args(base).args(["node0", none]), 1, &["is not a directory"]);
     fs::create_dir(none).unwrap();
-    expect(vaultdb().args(base).args(["node0", none]), 1, &["no identity.json"]);
+    expect(vaultdb().args(base).args(["node0", none]), 1, &["no data of a cluster"]);
     expect(vaultdb().args(base).args(["nodeX", &data]), 1, &["belongs to node \"node0\""]);
     let (rocks, aside) = (cluster.nodes[0].data.join("rocksdb"), cluster.dir().join("aside"));
     fs::rename(&rocks, &aside).unwrap();

@@ -179,6 +179,25 @@ fn a_cluster_in_use_does_not_give_way_to_a_younger_one() {
     assert_eq!(cluster.must_get(0, "whose").as_deref(), Some("first"));
 }
 
+/// Both clusters have the README's names, and a node of the younger one has taken over the ports of a stopped node of the other.
+#[test]
+fn a_cluster_does_not_give_way_to_one_whose_namesakes_run() {
+    let mut older = Cluster::start(3);
+    older.kill9(2);
+    let mut younger = Cluster::start(3);
+    younger.must_put(0, "whose", "younger");
+    younger.terminate(2);
+    (younger.nodes[2].http, younger.nodes[2].raft) = (older.nodes[2].http, older.nodes[2].raft);
+    younger.start_node(2, Some(&older.join_flag(0)));
+    eventually("the calls have lasted", LIMIT, || {
+        let reason = younger.nodes[2].wait_component("identity", "degraded");
+        reason.contains("keeps calling").then_some(()).ok_or(reason)
+    });
+    for node in 0..3 {
+        assert_eq!(wait_for_probe(younger.port(node), "/v1/kv/whose", 200), "younger");
+    }
+}
+
 #[test]
 fn an_empty_node_follows_the_leader_that_calls_it_if_its_peer_is_gone() {
     let mut cluster = Cluster::start(3);

@@ -116,7 +116,8 @@ fn an_old_directory_that_was_secure_is_refused() {
         authority.exists().then_some(()).ok_or("no ca.pem".into())
     });
     cluster.terminate(0);
-    [secret, authority].iter().for_each(|file| fs::remove_file(file).unwrap());
+    let copy = secret.with_file_name("cluster-secret-copy.json");
+    [secret, copy, authority].iter().for_each(|file| fs::remove_file(file).unwrap());
     assert_refused(&mut cluster);
 }
 

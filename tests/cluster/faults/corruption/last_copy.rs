@@ -106,9 +106,15 @@ fn a_damaged_cluster_secret_is_found_and_written_again() {
     cluster.nodes[1].flags.clear();
     let file = cluster.nodes[1].data.join("cluster-secret");
     let intact = fs::read(&file).unwrap();
-    flip_one(&cluster.nodes[1].data, "cluster-secret");
-    check(&cluster, 1, UNFIT, &["secret: DAMAGED", "Start the node"]);
-    cluster.restart(1);
-    cluster.wait_formed();
-    assert_eq!(fs::read(&file).unwrap(), intact);
+    for is_deleted in [false, true] {
+        flip_one(&cluster.nodes[1].data, "cluster-secret");
+        if is_deleted {
+            fs::remove_file(&file).unwrap();
+        }
+        check(&cluster, 1, UNFIT, &["secret: DAMAGED", "Start the node"]);
+        cluster.restart(1);
+        cluster.wait_formed();
+        assert_eq!(fs::read(&file).unwrap(), intact);
+        cluster.terminate(1);
+    }
 }
