@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use vaultdb_actors::{connections_max, HealthOptions, NodeInfo, Options, SpaceOptions};
 use vaultdb_client::Client;
-use vaultdb_config::{Config, MemoryShares};
+use vaultdb_config::{founding_wait, Config, MemoryShares};
 use vaultdb_consensus::bootstrap::facts::Entry;
 use vaultdb_consensus::bootstrap::{BootOptions, Restorer};
 use vaultdb_consensus::{
@@ -260,7 +260,7 @@ pub fn boot_options(
         foreign: etcd_mode.and_then(|mode| mode.foreign.clone()),
         forces: etcd_mode.is_some_and(|mode| mode.forces_new_cluster),
         has_lost_files: etcd_mode.is_some_and(|mode| mode.layout.has_retired_etcd()),
-        founding_wait: config.founding_wait(),
+        founding_wait: founding_wait(config),
         notice: start_notice.clone(),
         learner: config.learner,
         raft_listeners,

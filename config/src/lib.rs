@@ -20,7 +20,7 @@ pub use cluster_settings::{cluster_setting, parse_cluster_setting};
 pub use error::{ConfigError, Place};
 pub use layers::{load, load_in_etcds_place, FileText, FlagValue, Sources};
 pub use memory::MemoryShares;
-pub use schema::Config;
+pub use schema::{founding_wait, Config};
 pub use validate::{public_address, warnings};
 
 #[cfg(test)]

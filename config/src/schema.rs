@@ -32,13 +32,11 @@ const FOUNDING_WAIT_ON_LOOPBACK_MS: u64 = 400;
 /// pauses for half a second after each attempt.
 const FOUNDING_WAIT_MS: u64 = 4_000;
 
-impl Config {
-    /// How long a new node without peers listens for its cluster.
-    pub fn founding_wait(&self) -> Duration {
-        let default =
-            if is_loopback(&self.advertise_raddr) { FOUNDING_WAIT_ON_LOOPBACK_MS } else { FOUNDING_WAIT_MS };
-        Duration::from_millis(self.founding_wait_ms.unwrap_or(default))
-    }
+/// How long a new node without peers listens for its cluster.
+pub fn founding_wait(config: &Config) -> Duration {
+    let default =
+        if is_loopback(&config.advertise_raddr) { FOUNDING_WAIT_ON_LOOPBACK_MS } else { FOUNDING_WAIT_MS };
+    Duration::from_millis(config.founding_wait_ms.unwrap_or(default))
 }
 
 /// A row of the table of settings.
@@ -109,7 +107,7 @@ settings! {
     /// HTTP addresses of these nodes, with or without this one.
     peers: Vec<String> = Vec::new(), addresses();
     /// How long a new node without peers listens for a cluster that calls it as its member, before it founds one.
-    /// Default: see [`Config::founding_wait`].
+    /// Default: see [`founding_wait`].
     founding_wait_ms: Option<u64> = None, optional_millis(0..=10 * MINUTE_MS);
     /// A backup file or an archive, which the cluster of `bootstrap_expect` begins with.
     restore_from: Option<PathBuf> = None, file();

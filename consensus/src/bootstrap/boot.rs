@@ -36,7 +36,8 @@ pub async fn boot(mut options: BootOptions) -> Result<Consensus, BootError> {
         let client = options.client(STATUS_TIMEOUT, Some(consensus.status().node.id));
         tokio::spawn(find_peers(consensus.clone(), client, known));
     } else if options.entry == Entry::Alone {
-        tokio::spawn(warn_of_missing_peers(consensus.clone()));
+        let context = &consensus.running.context;
+        context.runtime.spawn(warn_of_missing_peers(context.clone()));
     }
     options.notice.send_replace(None);
     if consensus.running.standing.may_give_way() {

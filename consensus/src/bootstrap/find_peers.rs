@@ -2,6 +2,7 @@
 //!
 //! The answers are hints for dialling: the Raft port verifies who answers.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
@@ -62,11 +63,10 @@ async fn cluster_at(context: &Context, client: &Client, address: &str) -> Option
 }
 
 /// For a node whose command names no peers. No founding wait covers a cluster that is down, or a name server that is outdated.
-pub(super) async fn warn_of_missing_peers(consensus: Consensus) {
-    let context = &consensus.running.context;
+pub(super) async fn warn_of_missing_peers(context: Arc<Context>) {
     let host = |address: &str| split_address(address).map(|(host, _)| host.to_owned());
     let is_elsewhere = |address: &str| !is_loopback(address) && host(address) != host(&context.me.addr.raft);
-    while context.is_running() {
+    loop {
         let membership = context.membership();
         let votes = membership.voter_ids().any(|id| id == context.me.id);
         if votes && membership.nodes().any(|(_, node)| is_elsewhere(&node.addr.raft)) {
@@ -75,6 +75,6 @@ pub(super) async fn warn_of_missing_peers(consensus: Consensus) {
                 context.mode.how_to_name_peers()
             );
         }
-        sleep(INTERVAL).await;
+        context.tick(INTERVAL).await;
     }
 }

@@ -102,14 +102,15 @@ impl Obstacle {
             NodeMode::Etcd => ("--initial-cluster", "peer URL"),
         };
         match self {
-            // Nothing suggests that a majority is lost.
-            Self::NoLeader if facts.clusters().next().is_none() => {
+            Self::NoLeader if facts.peers.iter().all(|peer| matches!(peer.answer, Answer::Silent(_))) => {
                 let wanted = match facts.mode {
                     NodeMode::Native => "-join needs the HTTP port of a member",
                     NodeMode::Etcd => "--initial-cluster needs the peer URL of a member",
                 };
                 format!("Check the address: {wanted}. Start the other members if they are down")
             }
+            // Nothing suggests that a majority is lost.
+            Self::NoLeader if facts.clusters().next().is_none() => "Start the other members".into(),
             Self::NoLeader => ways_to_a_leader(facts.mode),
             Self::NotCalled => format!(
                 "Start the other members, or start this node with {join}. To found a new, empty cluster, stop it and {reset}"

@@ -156,8 +156,12 @@ impl<'a> Start<'a> {
 
     async fn run(&mut self, listens_until: Instant) -> Result<Outcome, BootError> {
         let is_damaged = matches!(self.facts.directory, Directory::Damaged { .. });
-        let mut end =
-            Instant::now() + if is_damaged { MAJORITY_WAIT_MAX } else { self.options.founding_wait };
+        let mut end = if is_damaged {
+            Instant::now() + MAJORITY_WAIT_MAX
+        } else {
+            // On a slow disk, the node still needs time to take those calls.
+            listens_until.max(Instant::now() + self.options.founding_wait / 2)
+        };
         loop {
             self.facts.has_waited = Instant::now() >= end;
             self.facts.peers = self.ask_peers().await;

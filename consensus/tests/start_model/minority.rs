@@ -6,7 +6,7 @@
 use std::collections::HashSet;
 use std::time::Duration;
 
-use vaultdb_config::Config;
+use vaultdb_config::{founding_wait, Config};
 use vaultdb_consensus::bootstrap::facts::{Answer, Cluster, Directory, Entry, Facts, Listed, Peer, Roster};
 use vaultdb_consensus::bootstrap::{decide, Obstacle, Step};
 use vaultdb_consensus::identity::Plan;
@@ -84,7 +84,7 @@ impl Model {
     fn new(decision: fn(&Facts) -> Step) -> Self {
         let config = Config { advertise_raddr: "node0.example.org:12000".into(), ..Config::default() };
         let [old_id, young_id] = [1, 2].map(|ms| cluster_id::mark_founded_alone(&cluster_id::draw(ms)));
-        Self { decision, founding_wait: config.founding_wait(), old_id, young_id }
+        Self { decision, founding_wait: founding_wait(&config), old_id, young_id }
     }
 
     fn answer(&self, world: &World, peer: usize) -> Answer {
@@ -226,7 +226,7 @@ fn a_founder_that_stays_once_a_node_has_joined_it_is_found() {
 
 #[test]
 fn a_wait_that_ends_before_the_first_call_is_found() {
-    let model = Model { founding_wait: Config::default().founding_wait(), ..Model::new(decide) };
+    let model = Model { founding_wait: founding_wait(&Config::default()), ..Model::new(decide) };
     assert_eq!(model.explore(), Err("a node founds beside its leader"));
 }
 

@@ -55,6 +55,8 @@ fn start(cluster: &mut Cluster, node: usize, frozen: &Frozen) {
     if let Some(dir) = wal_dir(&node.data) {
         command.arg("--wal-dir").arg(dir);
     }
+    // The sessions in the data must not have expired.
+    command.arg(format!("--auth-token-ttl={CENTURY_SECONDS}"));
     node.spawn(&mut command);
 }
 

@@ -164,7 +164,7 @@ fn start_that_hangs_can_be_stopped() {
     cluster.restart(0);
     eventually("the node opens its data", START_LIMIT, || {
         let says = cluster.nodes[0].log_text()[said..].to_owned();
-        says.contains("\"node0\" of cluster").then_some(()).ok_or(says)
+        says.contains("node0 (id 1) of cluster").then_some(()).ok_or(says)
     });
     assert_eq!(cluster.status(0).state(), "starting");
     assert_eq!(cluster.terminate(0).code, Some(0));

@@ -188,6 +188,7 @@ fn a_cluster_does_not_give_way_to_one_whose_namesakes_run() {
     younger.must_put(0, "whose", "younger");
     younger.terminate(2);
     (younger.nodes[2].http, younger.nodes[2].raft) = (older.nodes[2].http, older.nodes[2].raft);
+    younger.nodes[2].advertised_raft = older.nodes[2].raft;
     younger.start_node(2, Some(&older.join_flag(0)));
     eventually("the calls have lasted", LIMIT, || {
         let reason = younger.nodes[2].wait_component("identity", "degraded");

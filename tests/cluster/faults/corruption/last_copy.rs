@@ -1,11 +1,12 @@
 //! An intact state is never locked away, whatever else is damaged on its node. Healing never changes who votes.
 
 use std::fs;
+use std::os::unix::fs::symlink;
 
-use super::damage::{flip_one, shorten_log};
+use super::damage::{contents, flip_one, shorten_log};
 use super::rebuild::{check, plan, supervise, wait_repaired, REBUILT_LIMIT, UNFIT};
 use super::repair::{filled, filled_by, lose};
-use crate::support::commands::{client, succeeds};
+use crate::support::commands::{client, fails, succeeds};
 use crate::support::{eventually, vaultdb, Cluster, Plan};
 
 #[test]
@@ -59,6 +60,29 @@ fn a_recovery_keeps_all_writes_beside_a_damaged_log_or_identity() {
         cluster.wait_formed();
         assert_eq!(cluster.list(0, "linearizable").1.len(), 40, "{file}");
     }
+}
+
+#[test]
+fn a_recovery_needs_a_log_on_another_disk_and_leaves_it_as_it_is() {
+    let mut cluster = Cluster::start(1);
+    cluster.must_put(0, "key", "kept");
+    cluster.kill9(0);
+    let data = cluster.nodes[0].data.clone();
+    let [mounted, unmounted] = ["mounted", "unmounted"].map(|name| cluster.dir().join(name));
+    fs::rename(data.join("wal"), &unmounted).unwrap();
+    fs::create_dir(data.join("wal")).unwrap();
+    symlink(&mounted, data.join("wal/moved")).unwrap();
+    let mut recover = vaultdb();
+    recover.args(["recover", "--force-new-cluster", "--yes", "-id", "node0"]).arg(&data);
+    fails(&mut recover, 1, &["mount that disk"]);
+
+    fs::rename(unmounted, &mounted).unwrap();
+    let before = contents(&mounted);
+    succeeds(&mut recover);
+    cluster.restart(0);
+    cluster.wait_formed();
+    assert_eq!(cluster.must_get(0, "key").as_deref(), Some("kept"));
+    assert!(contents(&mounted) == before, "a copy of the directory would have lost its log");
 }
 
 #[test]
