@@ -19,7 +19,6 @@ tier_test_more() {
     beside programs         30 install_programs etcd-release.sh seaweedfs-release.sh kubernetes-release.sh runtime-base.sh
     always build            60 cargo test --locked --no-run
     step   previous-release 40 scripts/previous-release.sh
-    step   release-0.5.0    40 scripts/previous-release.sh 0.5.0
     collect
     step   format            5 cargo fmt --all --check
     step   script-lints     10 scripts/lint.sh
@@ -30,7 +29,7 @@ tier_test_more() {
     step   cluster          45 with_etcdctl cargo_test --test cluster -- --skip core::
     # This locks the build directory, so no step after it calls cargo.
     beside clippy           60 chrt --idle 0 cargo clippy --workspace --all-targets --locked -- -D warnings
-    step   etcd             25 on_debug tests/etcd/run.sh --ignore test_patroni.py --ignore test_client_suites.py
+    step   etcd             25 on_debug tests/etcd/run.sh --ignore test_patroni.py --ignore test_client_suites.py -m 'not release_0_5_0'
     step   operator         15 on_debug tests/operator/run.sh --sequences 6 --seed 1 --jobs 3
     step   control-plane    20 on_debug tests/kubernetes/run.sh test_control_plane.py
     step   compose          15 on_debug tests/compose/run.sh
@@ -48,6 +47,7 @@ tier_release_check() {
     step   simulator        90 scripts/simulate.sh
     step   api-fuzz         20 on_debug tests/api_fuzz/run.sh
     step   etcd-clients     30 on_debug tests/etcd/run.sh test_patroni.py test_client_suites.py
+    step   etcd-from-0.5.0  40 on_debug etcd_tests_with_0_5_0
     step   runbooks         45 on_debug tests/etcd/run.sh test_mode_operator.py --sequences 200 --seed "${SEED:-$(date +%s)}"
     step   operator         60 on_debug tests/operator/run.sh --sequences 200 --seed "${SEED:-$(date +%s)}" --jobs 6
     step   kubernetes       30 on_debug tests/kubernetes/run.sh --ignore test_control_plane.py
@@ -83,6 +83,11 @@ integration_tests() {
 # The functions that are left out are no tests: one writes the screenshots, and the others are child processes of tests.
 ignored_tests() {
     cargo_test --tests -- --ignored --skip dashboard::screenshots --skip crash::crashing_process --skip failing_disk::full_disk
+}
+
+etcd_tests_with_0_5_0() {
+    scripts/previous-release.sh 0.5.0
+    tests/etcd/run.sh -m release_0_5_0
 }
 
 python_tests() {

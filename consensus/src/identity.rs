@@ -108,7 +108,8 @@ impl Plan {
             instance: node.instance.clone(),
             addr: node.addr.clone(),
         };
-        Plan { cluster_id: cluster_id::draw(unix_ms()), founders: (1..).zip(nodes).map(founder).collect() }
+        let cluster_id = cluster_id::mark_founded(&cluster_id::draw(unix_ms()));
+        Plan { cluster_id, founders: (1..).zip(nodes).map(founder).collect() }
     }
 
     pub fn is_of(&self, nodes: &[Newcomer]) -> bool {
@@ -170,7 +171,7 @@ impl Identity {
 
     /// Makes this node the first of a new cluster.
     pub fn bootstrap(&mut self) {
-        self.cluster_id = Some(cluster_id::mark_founded_alone(&cluster_id::draw(unix_ms())));
+        self.cluster_id = Some(cluster_id::mark_founded(&cluster_id::draw(unix_ms())));
         self.node_id = Some(FIRST_NODE_ID);
         self.bootstrap = true;
     }

@@ -160,6 +160,10 @@ impl Payload for LogPayload {
         };
         own + ENTRY_OVERHEAD_BYTES
     }
+
+    fn begins_term(&self) -> bool {
+        matches!(self, LogPayload::Blank)
+    }
 }
 
 /// Appends the format byte and the encoding of `value`.

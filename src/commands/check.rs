@@ -27,8 +27,8 @@ Start the node, and any other member whose state is intact. The node keeps its v
 If no member has an intact state, restore a backup with `vaultdb restore`.";
 const REBUILD: &str = "\
 Start the node, and a majority of the voters besides it. It moves its data to quarantined/ and joins again.
-If no such majority is left, check all nodes. Of those with an intact state, choose the one with the highest
-last_log, and run `vaultdb recover --force-new-cluster` on it. Later writes are lost. If no state is intact,
+If no such majority is left, check all nodes. Choose the one with the highest last_log, and run
+`vaultdb recover --force-new-cluster` on it. Later writes are lost. If every last_log is unknown,
 restore a backup.";
 const SECRET: &str = "Start the node. It restores cluster-secret from its own copy.";
 const KEEP: &str = "\

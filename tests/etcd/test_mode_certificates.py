@@ -127,6 +127,7 @@ def test_a_peer_needs_a_certificate_that_fits_it(site, extensions, flag, refusal
         assert site.ctl(1, "get a") == "a\n1\n"
 
 
+@pytest.mark.release_0_5_0
 def test_an_upgrade_keeps_its_quorum_and_ends_once_the_certificates_fit(site):
     issue(site, "worker", ELSEWHERE, "extendedKeyUsage=serverAuth")
     flags = [(site.cluster(0, 1),), (site.cluster(0, 1), *as_peer("worker"))]

@@ -146,6 +146,7 @@ def test_data_with_the_alarm_corrupt_are_refused(site: Launcher) -> None:
     assert "alarm CORRUPT" in site.refusal(0)
 
 
+@pytest.mark.release_0_5_0
 def test_a_stranger_is_not_admitted_whatever_it_claims(site: Launcher) -> None:
     """Release 0.5.0 tells the member that it is a founder."""
     site.start_all([0], site.cluster(0))
@@ -204,6 +205,7 @@ def test_nothing_takes_the_directory_for_one_of_etcd(site: Launcher, founder: st
         site.wait_for_probe(0, "has lost its files")
 
 
+@pytest.mark.release_0_5_0
 def test_a_node_that_joins_release_0_5_0_can_go_back_to_it(site: Launcher) -> None:
     site.start_all([0], site.cluster(0), binary=site.release_0_5_0())
     site.ctl(0, "put k 1")
@@ -215,6 +217,7 @@ def test_a_node_that_joins_release_0_5_0_can_go_back_to_it(site: Launcher) -> No
         assert os.listdir(site.home / "m1") == ["vaultdb"]
 
 
+@pytest.mark.release_0_5_0
 def test_a_directory_of_release_0_5_0_keeps_its_layout_and_its_checks(site: Launcher) -> None:
     for value, binary in enumerate([ETCD, site.release_0_5_0(), ""]):
         site.start_all([0], site.cluster(0), binary=binary)

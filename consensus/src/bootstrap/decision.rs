@@ -2,7 +2,7 @@
 //!
 //! It keeps five rules (ADR 49):
 //!
-//! 1. No second cluster by accident: a cluster that was founded without peers gives way to an older one that has a leader and lists
+//! 1. No second cluster by accident: a cluster that empty nodes have founded gives way to an older one that has a leader and lists
 //!    all its members.
 //! 2. Data never yield in silence: a node with foreign data joins only a cluster whose plan lists them.
 //! 3. Nobody admits itself: in etcd's place, a node joins only a cluster that lists its name.
@@ -79,8 +79,8 @@ pub fn decide(facts: &Facts) -> Step {
         Directory::Copy { .. } => Step::Refuse(Obstacle::Copy),
         Directory::Member { .. } => Step::Resume,
         Directory::Recovering => Step::Refuse(Obstacle::UnfinishedRecovery),
-        Directory::FoundedAlone { cluster_id, members, has_writes } => {
-            as_founded_alone(facts, cluster_id, members, *has_writes)
+        Directory::Founded { cluster_id, members, has_writes } => {
+            as_founded(facts, cluster_id, members, *has_writes)
         }
         Directory::Damaged { cluster_id, former_id, .. }
         | Directory::Emptied { cluster_id: Some(cluster_id), former_id }
@@ -116,7 +116,7 @@ pub fn decide(facts: &Facts) -> Step {
     }
 }
 
-fn as_founded_alone(facts: &Facts, own_id: &str, members: &[Listed], has_writes: bool) -> Step {
+fn as_founded(facts: &Facts, own_id: &str, members: &[Listed], has_writes: bool) -> Step {
     let comes_first = |_: &Peer, other: &Cluster| {
         let id = &other.plan.cluster_id;
         // An unused cluster has nothing to lose, so it does not depend on clocks.

@@ -6,7 +6,7 @@ use vaultdb_kv::pinned_path::as_given;
 use vaultdb_storage::{remove, write_atomic};
 
 use super::error::BootError;
-use super::facts::Directory;
+use super::facts::{Directory, Entry};
 use super::heal::Need;
 use super::options::BootOptions;
 use super::stage;
@@ -78,7 +78,12 @@ pub(super) fn examine(options: &BootOptions) -> Result<Found, BootError> {
         Some(identity) if identity.has_abandoned_data => {
             OF_THE_CLUSTER.iter().try_for_each(|part| remove(&dir.join(part)))?;
             new.identity.save(dir)?;
-            Found { directory: Directory::Joining, ..new }
+            let directory = match options.entry {
+                // The founders would form their cluster again before the older one has called them.
+                Entry::Form { .. } => Directory::Emptied { cluster_id: None, former_id: None },
+                Entry::Alone | Entry::Join => Directory::Joining,
+            };
+            Found { directory, ..new }
         }
         // The node was restarted before it had joined, and asks again as the same instance.
         Some(identity) => Found { directory: Directory::Joining, identity, ..new },

@@ -52,8 +52,8 @@ pub enum Directory {
         /// Its last start had `--force-new-cluster`, too.
         was_forced: bool,
     },
-    /// A running member of a cluster that a node has founded without peers.
-    FoundedAlone {
+    /// A running member of a cluster that empty nodes have founded.
+    Founded {
         cluster_id: String,
         members: Vec<Listed>,
         has_writes: bool,

@@ -1,4 +1,4 @@
-//! Runs on each member of a cluster that was founded without peers. It asks those who call from another cluster what they want, and
+//! Runs on each member of a cluster that empty nodes have founded. It asks those who call from another cluster what they want, and
 //! gives way if the members belong to them.
 //!
 //! Invariant: a node abandons its cluster only if, after it has stopped, neither its state nor its log has a write.
@@ -49,7 +49,7 @@ pub(super) async fn watch_callers(running: Arc<Running>, options: BootOptions, l
             continue;
         }
         let cluster_id = context.me.cluster_id.clone();
-        let directory = Directory::FoundedAlone { cluster_id, members, has_writes: has_writes(&running) };
+        let directory = Directory::Founded { cluster_id, members, has_writes: has_writes(&running) };
         let mut facts = options.facts(&context.me.instance, directory);
         facts.peers = inquiry.ask_all(&facts).await;
         match decide(&facts) {

@@ -116,21 +116,18 @@ fn repair(
     if found.snapshot.is_err() {
         files.remove_snapshots()?;
     }
-    let (applied, part, from) = match source {
-        Source::State(applied) if found.log.damage.is_some() => (*applied, DataPart::Log, Repair::OWN_STATE),
-        Source::State(applied) => (*applied, DataPart::Snapshot, Repair::OWN_STATE),
-        Source::Snapshot(snapshot) => {
-            files.install(snapshot)?;
-            let from = found.fetched_from.as_deref().unwrap_or("its own snapshot");
-            (snapshot.meta().applied.log_id, DataPart::State, from)
-        }
-        Source::Log => files.remove_state().map(|()| (None, DataPart::State, "its own log"))?,
+    let (part, from) = match source {
+        Source::State(_) if found.log.damage.is_some() => (DataPart::Log, Repair::OWN_STATE),
+        Source::State(_) => (DataPart::Snapshot, Repair::OWN_STATE),
+        Source::Snapshot(_) => (DataPart::State, found.fetched_from.as_deref().unwrap_or("its own snapshot")),
+        Source::Log => (DataPart::State, "its own log"),
     };
+    source.install(&files)?;
     failpoint::reach("repair-step");
     if found.log.damage.is_some() {
         let options =
             LogOptions { owner: found.identity.ok().map(|identity| identity.instance), ..node.log.clone() };
-        DiskLog::<LogPayload>::keep_intact(&wal_dir(dir), options, log, applied)?;
+        DiskLog::<LogPayload>::keep_intact(&wal_dir(dir), options, log, source.applied())?;
     }
     Ok((part, from.to_owned()))
 }

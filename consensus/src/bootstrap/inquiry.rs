@@ -41,7 +41,7 @@ impl Inquiry<'_> {
         found.retain(|address| *address != facts.me.addr.raft && !self.given.contains(address));
 
         // A running member must not count as a caller, or two of them would ask each other for ever.
-        let is_running = matches!(facts.directory, Directory::FoundedAlone { .. });
+        let is_running = matches!(facts.directory, Directory::Founded { .. });
         let addr = (!is_running).then(|| facts.me.addr.raft.clone());
         let look = FormCall::Look { instance: facts.me.instance.clone(), addr };
         let given = self.given.iter().map(|address| self.ask_given(address, &look));

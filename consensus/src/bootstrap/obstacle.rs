@@ -166,7 +166,7 @@ fn describe_own(facts: &Facts) -> String {
             format!("has an outdated copy of the directory of the node at {original}")
         }
         Directory::Recovering => "has an unfinished recovery".into(),
-        Directory::Member { .. } | Directory::FoundedAlone { .. } => "is a member of a cluster".into(),
+        Directory::Member { .. } | Directory::Founded { .. } => "is a member of a cluster".into(),
     }
 }
 

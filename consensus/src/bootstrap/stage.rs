@@ -17,7 +17,7 @@ use super::donors::first_offer;
 use super::error::BootError;
 use super::facts::{Donor, Entry};
 use super::options::BootOptions;
-use crate::cluster_id::mark_founded_alone;
+use crate::cluster_id::mark_founded;
 use crate::identity::{self, Identity, Newcomer, FIRST_NODE_ID};
 use crate::log_entry::{self, MembershipRecord, PeerNode};
 use crate::offline::begin_log;
@@ -47,7 +47,7 @@ pub(super) async fn restore(
         let restored = Identity::load(&stage, &me.name)?;
         let mut restored = restored.ok_or_else(|| BootError::Unfit("the restore left no identity".into()))?;
         if is_alone {
-            restored.cluster_id = restored.cluster_id.as_deref().map(mark_founded_alone);
+            restored.cluster_id = restored.cluster_id.as_deref().map(mark_founded);
         }
         let store = StateMachine::open(&stage, node.store.clone())?;
         let LogId { term, index } = store.applied().log_id.unwrap_or_default();

@@ -1,6 +1,6 @@
 //! Finds out whether this node has founded a second cluster: it was started empty at the address of another cluster's member.
 //!
-//! Invariant: only a cluster that was founded without peers can be a second one. Calls alone only make its only member unready. A
+//! Invariant: only a cluster that empty nodes have founded can be a second one. Calls alone only make its only member unready. A
 //! member withdraws its keys once `bootstrap::give_way` has verified them.
 
 use std::path::PathBuf;
@@ -12,7 +12,7 @@ use tokio::sync::{Mutex, Notify};
 use uuid::Uuid;
 use vaultdb_kv::{unix_ms, Revision};
 
-use crate::cluster_id::{is_younger, was_founded_alone};
+use crate::cluster_id::{is_younger, was_founded};
 use crate::context::Context;
 use crate::options::NodeMode;
 use crate::other_clusters::OtherClusters;
@@ -98,11 +98,11 @@ impl StandingWatch {
     }
 
     pub fn may_give_way(&self) -> bool {
-        was_founded_alone(&self.context.me.cluster_id) || self.is_lone_founder()
+        was_founded(&self.context.me.cluster_id) || self.is_lone_founder()
     }
 
     fn is_lone_founder(&self) -> bool {
-        (self.is_founder || was_founded_alone(&self.context.me.cluster_id))
+        (self.is_founder || was_founded(&self.context.me.cluster_id))
             && self.context.membership().nodes().count() <= 1
     }
 
@@ -205,7 +205,7 @@ pub fn is_empty(context: &Context) -> bool {
 /// This node's cluster.
 #[derive(Debug, Clone, Copy)]
 struct Own<'a> {
-    /// It was founded without peers, and this node is its only member.
+    /// It was founded empty, and this node is its only member.
     is_lone_founder: bool,
     is_empty: bool,
     /// See [`OtherClusters::came_first`].

@@ -10,12 +10,12 @@ use std::sync::Arc;
 use vaultdb_kv::{failpoint, unix_ms, Command, MemberAddr, NodeId};
 use vaultdb_storage::log::{durably, LogStore};
 use vaultdb_storage::{
-    remove, rename, DiskLog, LogId, LogOptions, LogReport, StateFiles, StateMachine, StorageError,
-    StoreOptions, Vote, END_MARK,
+    remove, rename, DiskLog, LogId, LogOptions, StateFiles, StateMachine, StorageError, StoreOptions, Vote,
+    END_MARK,
 };
 
 use super::error::OfflineError;
-use super::inspection::noted_damage;
+use super::inspection::{inspect, noted_damage};
 use super::revision_jump::{revision_jump, OldState};
 use crate::identity::{Identity, IdentityError};
 use crate::log_entry::{self, LogPayload, MembershipRecord, SharedCommand};
@@ -101,7 +101,7 @@ impl Survivor {
             loaded => loaded?,
         };
         match &known {
-            None if !has_files(&data_dir.join("rocksdb")) => {
+            None if !["rocksdb", "snapshots", HOME].iter().any(|part| has_files(&data_dir.join(part))) => {
                 return Err(refused("it has no data of a cluster"))
             }
             Some(known) if known.node_id.is_none() => {
@@ -113,8 +113,7 @@ impl Survivor {
             }
             _ => {}
         }
-        let Stores { log, store, log_damage } =
-            open_stores(data_dir, known.as_ref(), store, log_options.clone())?;
+        let Stores { log, store, log_damage } = open_stores(data_dir, store, log_options.clone())?;
         let mut unapplied = Unapplied::after(&store, name).map_err(failed)?;
         let applied = store.applied().log_id;
         let last_log = match &log {
@@ -266,32 +265,18 @@ struct Stores {
     store: StateMachine,
 }
 
-fn open_stores(
-    data_dir: &Path,
-    identity: Option<&Identity>,
-    store: StoreOptions,
-    log: LogOptions,
-) -> Result<Stores, StorageError> {
-    let lost = |reason: &str| StorageError::Corrupt {
-        what: data_dir.join("rocksdb").display().to_string(),
-        reason: reason.into(),
-    };
-    if !has_files(&data_dir.join("rocksdb")) {
-        return Err(lost("it is missing or empty"));
-    }
+fn open_stores(data_dir: &Path, store: StoreOptions, log: LogOptions) -> Result<Stores, OfflineError> {
     // The formats of release 0.1.0 are only converted, not inspected.
     if !migration::is_under_way(data_dir)? {
-        let applied = StateFiles::new(data_dir, &store).verify_state()?;
-        let owner = identity.map(|identity| identity.instance.as_str());
-        let log_damage = match DiskLog::<LogPayload>::inspect(&wal_dir(data_dir), owner) {
-            Err(error) if error.is_damage() => Some(error.to_string()),
-            Ok(LogReport { damage: None, intact: Some(log) }) if !log.continues(applied) => {
-                return Err(lost("it ends before the log begins"));
-            }
-            report => report?.damage,
+        let found = inspect(data_dir, &store)?;
+        let lost = |reason: &str| StorageError::Corrupt {
+            what: data_dir.join("rocksdb").display().to_string(),
+            reason: reason.into(),
         };
-        if log_damage.is_some() || moved_log(data_dir).is_some() {
-            return Ok(Stores { log: None, log_damage, store: StateMachine::open(data_dir, store)? });
+        found.recovery_source().map_err(lost)?.install(&StateFiles::new(data_dir, &store))?;
+        if found.log.damage.is_some() || moved_log(data_dir).is_some() {
+            let store = StateMachine::open(data_dir, store)?;
+            return Ok(Stores { log: None, log_damage: found.log.damage, store });
         }
     }
     let (log, store) = open_on_disk(data_dir, log, store)?;

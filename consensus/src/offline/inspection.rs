@@ -53,6 +53,25 @@ pub enum Source {
     Log,
 }
 
+impl Source {
+    pub(crate) fn applied(&self) -> Option<LogId> {
+        match self {
+            Source::State(applied) => *applied,
+            Source::Snapshot(snapshot) => snapshot.meta().applied.log_id,
+            Source::Log => None,
+        }
+    }
+
+    /// Makes it the state of the directory.
+    pub(crate) fn install(&self, files: &StateFiles) -> Result<(), StorageError> {
+        match self {
+            Source::State(_) => Ok(()),
+            Source::Snapshot(snapshot) => files.install(snapshot),
+            Source::Log => files.remove_state(),
+        }
+    }
+}
+
 /// Reads all data from the disk.
 ///
 /// # Errors
@@ -119,16 +138,35 @@ impl Inspection {
         self.state.is_ok() && self.noted.as_ref().is_none_or(|noted| noted.kind == DamageKind::Files)
     }
 
+    /// The state with which a forced recovery would begin.
+    ///
+    /// # Errors
+    /// The damage of the state, if nothing can replace it.
+    pub fn recovery_source(&self) -> Result<Source, &str> {
+        let leads_into_log = |applied| self.log.intact.is_some_and(|log| log.continues(applied));
+        match (&self.state, &self.snapshot) {
+            (Ok(applied), _) => Ok(Source::State(*applied)),
+            (_, Ok(Some(snapshot)))
+                if self.log.damage.is_some() || leads_into_log(snapshot.meta().applied.log_id) =>
+            {
+                Ok(Source::Snapshot(snapshot.clone()))
+            }
+            _ if leads_into_log(None) => Ok(Source::Log),
+            (Err(damage), _) => Err(damage),
+        }
+    }
+
     /// The last entry that a forced recovery would keep. `None` if that is unknown.
     ///
     /// # Errors
     /// As [`inspect`].
     pub fn last_log(&self, data_dir: &Path) -> Result<Option<Option<LogId>>, OfflineError> {
-        match (&self.state, &self.log.damage) {
-            (Ok(applied), Some(_)) => {
-                Ok(Some(DiskLog::<LogPayload>::salvage(&wal_dir(data_dir), *applied, |_, _| Ok(()))?))
+        match (self.recovery_source(), &self.log.damage) {
+            (Ok(source), Some(_)) => {
+                Ok(Some(DiskLog::<LogPayload>::salvage(&wal_dir(data_dir), source.applied(), |_, _| Ok(()))?))
             }
-            _ => Ok(self.log.intact.map(|intact| intact.last)),
+            (Ok(_), None) => Ok(self.log.intact.map(|intact| intact.last)),
+            (Err(_), _) => Ok(None),
         }
     }
 

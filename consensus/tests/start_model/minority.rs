@@ -83,7 +83,7 @@ fn listed(is_member: [bool; 5]) -> Vec<Listed> {
 impl Model {
     fn new(decision: fn(&Facts) -> Step) -> Self {
         let config = Config { advertise_raddr: "node0.example.org:12000".into(), ..Config::default() };
-        let [old_id, young_id] = [1, 2].map(|ms| cluster_id::mark_founded_alone(&cluster_id::draw(ms)));
+        let [old_id, young_id] = [1, 2].map(|ms| cluster_id::mark_founded(&cluster_id::draw(ms)));
         Self { decision, founding_wait: founding_wait(&config), old_id, young_id }
     }
 
@@ -107,11 +107,8 @@ impl Model {
 
     /// Without `is_called`, the node hears only the peer of its command.
     fn decide(&self, world: &World, me: usize, is_called: bool) -> Step {
-        let member = |id: &str, members, has_writes| Directory::FoundedAlone {
-            cluster_id: id.into(),
-            members,
-            has_writes,
-        };
+        let member =
+            |id: &str, members, has_writes| Directory::Founded { cluster_id: id.into(), members, has_writes };
         let directory = match world.disks[me] {
             Disk::Empty => Directory::Empty,
             Disk::Joining => Directory::Joining,
@@ -218,7 +215,7 @@ fn the_loss_of_a_minority_ends_in_one_cluster() {
 #[test]
 fn a_founder_that_stays_once_a_node_has_joined_it_is_found() {
     let model = Model::new(|facts| match &facts.directory {
-        Directory::FoundedAlone { members, .. } if members.len() > 1 => Step::Resume,
+        Directory::Founded { members, .. } if members.len() > 1 => Step::Resume,
         _ => decide(facts),
     });
     assert_eq!(model.explore(), Err("a second cluster serves"));
@@ -233,7 +230,7 @@ fn a_wait_that_ends_before_the_first_call_is_found() {
 #[test]
 fn a_member_that_exits_beside_another_cluster_is_found() {
     let model = Model::new(|facts| {
-        let Directory::FoundedAlone { cluster_id, members, .. } = &facts.directory else {
+        let Directory::Founded { cluster_id, members, .. } = &facts.directory else {
             return decide(facts);
         };
         let is_own = facts.peers.iter().filter_map(|peer| match &peer.answer {

@@ -42,7 +42,7 @@ fn facts(View { is_etcd, me, node, lone, heard }: View) -> Facts {
         (Disk::Emptied, _) => Directory::Emptied { cluster_id: Some(OLD.to_string()), former_id: None },
         (Disk::Member(id), Some(has_writes)) => {
             let members = vec![voter((newcomer(me, instance, None, false), 1))];
-            Directory::FoundedAlone { cluster_id: id.to_string(), members, has_writes }
+            Directory::Founded { cluster_id: id.to_string(), members, has_writes }
         }
         (Disk::Member(_), None) => Directory::Member { was_forced },
     };

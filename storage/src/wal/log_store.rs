@@ -31,6 +31,10 @@ pub trait Payload: Clone + Debug + Send + Sync + 'static {
     fn decode(bytes: &[u8]) -> io::Result<Self>;
     /// Approximate size in memory, in bytes.
     fn weight(&self) -> usize;
+    /// Whether it is certain that the entry is the first of its term.
+    fn begins_term(&self) -> bool {
+        false
+    }
 }
 
 /// `last` equals `purged` if the log has no entries.

@@ -1,7 +1,7 @@
 //! Reads what is left of a damaged log, for a forced recovery. Changes nothing.
 //!
 //! A batch that is lost may have had a vote, so no member can go on with the result. It may also have replaced earlier entries.
-//! Invariant: the entries that are salvaged follow the state without a gap, and were in the log together.
+//! Invariant: the entries that are salvaged follow the state without a gap, and each leader's entries are there from its first on.
 
 use super::disk::Disk;
 use super::log_store::Payload;
@@ -18,7 +18,7 @@ pub(super) fn salvage<P: Payload>(
     applied: Option<LogId>,
     mut take: impl FnMut(LogId, P) -> Result<(), StorageError>,
 ) -> Result<Option<LogId>, StorageError> {
-    let ids = ids_after(disk, applied)?;
+    let ids = ids_after::<P>(disk, applied)?;
     let mut wanted = ids.iter().peekable();
     for_each_record(disk, |record, _| match record {
         Record::Entry(id, payload) if wanted.next_if_eq(&&id).is_some() => {
@@ -34,7 +34,7 @@ pub(super) fn salvage<P: Payload>(
     }
 }
 
-fn ids_after(disk: &dyn Disk, applied: Option<LogId>) -> Result<Vec<LogId>, StorageError> {
+fn ids_after<P: Payload>(disk: &dyn Disk, applied: Option<LogId>) -> Result<Vec<LogId>, StorageError> {
     let end = |id: Option<LogId>| id.map_or(0, |id| id.index + 1);
     let count_before = |index: u64| usize::try_from(index.saturating_sub(end(applied))).unwrap_or(usize::MAX);
     let (mut ids, mut may_be_replaced) = (Vec::<LogId>::new(), false);
@@ -42,12 +42,13 @@ fn ids_after(disk: &dyn Disk, applied: Option<LogId>) -> Result<Vec<LogId>, Stor
         may_be_replaced |= is_after_loss;
         match record {
             Record::Truncate(keep) => ids.truncate(count_before(end(keep))),
-            Record::Entry(id, _) => {
+            Record::Entry(id, payload) => {
                 ids.truncate(count_before(id.index));
                 let before = ids.last().copied().or(applied);
-                // Two consecutive entries of one term are from the log of one leader.
+                // After a lost batch, a new term must begin here. Otherwise its first entries were lost, and have replaced the last ones.
+                let begins_term = || P::decode(payload).is_ok_and(|entry| entry.begins_term());
                 let fits = match ids.last() {
-                    Some(last) if may_be_replaced => last.term == id.term,
+                    Some(last) if may_be_replaced && last.term < id.term => begins_term(),
                     _ => before.is_none_or(|before| before.term <= id.term),
                 };
                 if fits && id.index == end(before) {

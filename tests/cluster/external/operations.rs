@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::faults::corruption::rebuild::wait_repaired;
 use crate::support::page::{can_walk, page, section, walk};
-use crate::support::{eventually, vaultdb, Cluster, Load, LoadPlan, Plan, Request};
+use crate::support::{eventually, Cluster, Load, LoadPlan, Plan, Request};
 use serde_json::json;
 
 /// Time limit for a node to become ready.
@@ -159,11 +159,6 @@ fn corrupt_majority_and_one_that_is_whole() {
     for (node, found) in corrupt.iter().zip(&found) {
         assert!(found.len() > 5 && data(&cluster.nodes[*node].data) == *found, "node{node}");
     }
-    let mut recover = vaultdb();
-    recover.args(["recover", "--force-new-cluster", "--yes", "-id", "node1"]);
-    let refused = recover.arg(&cluster.nodes[1].data).output().unwrap();
-    let told = String::from_utf8_lossy(&refused.stderr);
-    assert!(refused.status.code() == Some(70) && told.contains("is corrupt"), "{told}");
 
     let (old_id, (_, held)) = (cluster.status(3).cluster_id(), cluster.list(3, "stale"));
     [3, 4].iter().for_each(|left| assert_eq!(cluster.terminate(*left).code, Some(0)));

@@ -195,8 +195,11 @@ fn what_cannot_be_recovered() {
     expect(vaultdb().args(base).args(["nodeX", &data]), 1, &["belongs to node \"node0\""]);
     let (rocks, aside) = (cluster.nodes[0].data.join("rocksdb"), cluster.dir().join("aside"));
     fs::rename(&rocks, &aside).unwrap();
+    let (log, log_aside) = (cluster.nodes[0].data.join("wal"), cluster.dir().join("log"));
+    fs::rename(&log, &log_aside).unwrap();
     expect(&mut recover(&cluster, 0, &["--yes"]), 70, &["rocksdb"]);
-    fs::rename(&aside, &rocks).unwrap();
+    // A log with all entries replaces the state.
+    fs::rename(&log_aside, &log).unwrap();
     expect(&mut recover(&cluster, 0, &["--yes"]), 0, &["new cluster_id"]);
     cluster.restart(0);
     cluster.leader();

@@ -159,6 +159,38 @@ fn a_second_cluster_of_several_nodes_gives_way() {
     assert_eq!(wait_for_probe(cluster.port(2), "/v1/kv/whose", 200), "first");
 }
 
+/// The cluster has grown since it was formed, so its founders are a minority.
+#[test]
+fn founders_that_have_formed_a_second_cluster_give_way() {
+    let mut cluster = Cluster::prepare(&Plan::nodes(5));
+    let peers = [0, 1].map(|node| cluster.join_flag(node)).join(",");
+    for node in [0, 1] {
+        cluster.nodes[node].flags =
+            ["--bootstrap-expect", "2", "--peers", &peers].map(str::to_owned).to_vec();
+        cluster.start_node(node, None);
+    }
+    (2..5).for_each(|node| cluster.start_node(node, Some(&cluster.join_flag(0))));
+    cluster.wait_formed();
+    cluster.must_put(0, "whose", "first");
+    for has_write in [false, true] {
+        cluster.kill9_all(&[0, 1, 2, 3, 4]);
+        for node in [0, 1] {
+            cluster.wipe(node);
+            cluster.restart(node);
+        }
+        cluster.wait_members(&["node0".into(), "node1".into()], LIMIT);
+        if has_write {
+            cluster.must_put(0, "whose", "second");
+        }
+        (2..5).for_each(|node| cluster.restart(node));
+        if has_write {
+            wait_for_probe(cluster.port(0), "/v1/kv/whose", 421);
+        } else {
+            wait_until_back(&mut cluster);
+        }
+    }
+}
+
 /// The volume of the only node is missing for a while, and other nodes join the cluster that it founds meanwhile.
 #[test]
 fn a_cluster_in_use_does_not_give_way_to_a_younger_one() {

@@ -3,6 +3,10 @@
 use super::check::{Check, Observation};
 use crate::runtime::component::HealthState;
 
+/// No node can tell which of two clusters has the data that matter.
+const ADVICE: &str =
+    "check the addresses and data directories of both, and see docs/troubleshooting.md, \"A peer belongs to another cluster\"";
+
 pub(super) struct Identity;
 
 impl Check for Identity {
@@ -11,8 +15,7 @@ impl Check for Identity {
         let Some(caller) = &standing.called_by else {
             return Some(standing.other_peer.as_ref().map_or_else(HealthState::healthy, |peer| {
                 HealthState::degraded(format!(
-                    "the peer at {} belongs to cluster {}, and this node to cluster {}: check the addresses and data directories \
-                     of both, and see docs/troubleshooting.md, \"A peer belongs to another cluster\"",
+                    "the peer at {} belongs to cluster {}, and this node to cluster {}: {ADVICE}",
                     peer.address, peer.cluster_id, standing.cluster_id
                 ))
             }));
@@ -21,14 +24,13 @@ impl Check for Identity {
             Some(id) => format!("cluster {id}"),
             None => "a cluster with another secret".to_owned(),
         };
-        let end_calls = "stop the nodes of that cluster, or remove this node from its members";
         Some(match standing.is_second {
             true => HealthState::failed(format!(
                 "this node has founded a second cluster: {other} has called it as its member. {}",
                 standing.ways_out()
             )),
             false => {
-                HealthState::degraded(format!("{other} keeps calling this node as its member: {end_calls}"))
+                HealthState::degraded(format!("{other} keeps calling this node as its member: {ADVICE}"))
             }
         })
     }

@@ -25,6 +25,10 @@ impl Payload for Blob {
     fn weight(&self) -> usize {
         self.0.len() + 24
     }
+
+    fn begins_term(&self) -> bool {
+        self.0.is_empty()
+    }
 }
 
 pub fn id(term: u64, index: u64) -> LogId {

@@ -14,7 +14,9 @@ fn a_node_that_cannot_run_gives_its_state_to_the_others() {
     for secure in [false, true] {
         let (mut cluster, history) = filled_by(Plan { secure, ..plan(3) }, &[]);
         let id = cluster.status(0).id().unwrap();
-        (0..3).for_each(|node| drop(cluster.terminate(node)));
+        for node in 0..3 {
+            cluster.terminate(node);
+        }
         flip_one(&cluster.nodes[0].data, "identity.json");
         for node in [1, 2] {
             lose(&cluster, node, &["snapshots", "rocksdb"]);
@@ -60,6 +62,20 @@ fn a_recovery_keeps_all_writes_beside_a_damaged_log_or_identity() {
         cluster.wait_formed();
         assert_eq!(cluster.list(0, "linearizable").1.len(), 40, "{file}");
     }
+}
+
+#[test]
+fn a_recovery_begins_from_the_snapshot_if_the_state_is_lost_with_the_identity() {
+    let (mut cluster, history) = filled(1, &[]);
+    cluster.kill9(0);
+    flip_one(&cluster.nodes[0].data, "identity.json");
+    lose(&cluster, 0, &["rocksdb"]);
+    check(&cluster, 0, UNFIT, &["state: DAMAGED", "snapshot: intact", "vaultdb recover"]);
+    let recover = ["recover", "--force-new-cluster", "--yes", "-id", "node0"];
+    succeeds(vaultdb().args(recover).arg(&cluster.nodes[0].data));
+    cluster.restart(0);
+    cluster.wait_formed();
+    history.verify(&cluster.ports());
 }
 
 #[test]
