@@ -60,7 +60,10 @@ impl Check {
         let found = inspect(&dir, &StoreOptions::default())?;
         let secret = find_damaged_secret(&dir);
         let advice = if secret.is_some() && found.damage().is_none() { SECRET } else { advise(&found) };
-        print(format!("{}{advice}\n", describe(&found, found.last_log(&dir)?, secret.as_ref())))?;
+        print(format!(
+            "{}{advice}\n",
+            describe(&found, found.recovery(&dir)?.map(|kept| kept.last_log), secret.as_ref())
+        ))?;
         found.damage().or(secret.as_deref()).map_or(Ok(()), |_| Err(Failure::Exit(DAMAGED)))
     }
 }

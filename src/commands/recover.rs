@@ -133,7 +133,7 @@ fn explain(facts: &SurvivorFacts, addr: &MemberAddr) -> String {
     let damage = facts
         .damage
         .as_ref()
-        .map_or(String::new(), |damage| format!("The state verifies, and is used although {damage}.\n"));
+        .map_or(String::new(), |damage| format!("Damaged: {damage}. Only data that verify are used.\n"));
     format!(
         "cluster_id: {}\nnode: {} (id {}), raft {}, http {}\nmembers: {}\ncommitted: {}\n\
          last_log: {last}\n\

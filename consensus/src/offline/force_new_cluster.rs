@@ -10,12 +10,12 @@ use std::sync::Arc;
 use vaultdb_kv::{failpoint, unix_ms, Command, MemberAddr, NodeId};
 use vaultdb_storage::log::{durably, LogStore};
 use vaultdb_storage::{
-    remove, rename, DiskLog, LogId, LogOptions, StateFiles, StateMachine, StorageError, StoreOptions, Vote,
-    END_MARK,
+    create_dir, remove, rename, DiskLog, LogId, LogOptions, StateFiles, StateMachine, StorageError,
+    StoreOptions, Vote, END_MARK,
 };
 
 use super::error::OfflineError;
-use super::inspection::{inspect, noted_damage};
+use super::inspection::{inspect, noted_damage, Source};
 use super::revision_jump::{revision_jump, OldState};
 use crate::identity::{Identity, IdentityError};
 use crate::log_entry::{self, LogPayload, MembershipRecord, SharedCommand};
@@ -32,6 +32,8 @@ use crate::stores::{fit_log, has_files, open_on_disk};
 const SALVAGED_LOG: &str = "wal-salvaged";
 /// The old one is kept here.
 const FORMER_LOG: &str = "wal-former";
+/// A state that is to replace the damaged one is opened here, until the operator has agreed.
+const TRIAL: &str = "recovering";
 
 /// The open data directory of a survivor.
 #[derive(Debug)]
@@ -42,6 +44,8 @@ pub struct Survivor {
     log: Option<DiskLog<LogPayload>>,
     log_options: LogOptions,
     store: StateMachine,
+    /// Declared after `store`, which is closed first.
+    trial: Option<Trial>,
     facts: SurvivorFacts,
     /// See [`Unapplied::skipped_revisions`].
     skipped_revisions: u64,
@@ -73,7 +77,7 @@ fn refused(data_dir: &Path, reason: &str) -> OfflineError {
 }
 
 impl Survivor {
-    /// Opens the data directory of a member. Changes no more than the start of a node would.
+    /// Opens the data directory of a member. Loses nothing that is there, even if it is damaged.
     ///
     /// # Errors
     /// [`OfflineError`]; also when the node belongs to no cluster, has none of its data, or was replaced by another node with
@@ -113,7 +117,7 @@ impl Survivor {
             }
             _ => {}
         }
-        let Stores { log, store, log_damage } = open_stores(data_dir, store, log_options.clone())?;
+        let Stores { trial, log, store, damage } = open_stores(data_dir, store, log_options.clone())?;
         let mut unapplied = Unapplied::after(&store, name).map_err(failed)?;
         let applied = store.applied().log_id;
         let last_log = match &log {
@@ -135,7 +139,7 @@ impl Survivor {
                 "its node {node_id} was replaced by node {latest} of the same name: recover from that one"
             )));
         }
-        let damage = noted_damage(data_dir)?.map(|noted| noted.reason).or(identity_damage).or(log_damage);
+        let damage = noted_damage(data_dir)?.map(|noted| noted.reason).or(identity_damage).or(damage);
         // A scrub also notices a table that is missing as a whole.
         if damage.is_some() {
             store.scrub(&mut |_| true)?;
@@ -154,7 +158,16 @@ impl Survivor {
             is_converted,
             damage,
         };
-        Ok(Self { data_dir: data_dir.into(), identity, log, log_options, store, facts, skipped_revisions })
+        Ok(Self {
+            data_dir: data_dir.into(),
+            identity,
+            log,
+            log_options,
+            store,
+            trial,
+            facts,
+            skipped_revisions,
+        })
     }
 
     pub fn facts(&self) -> &SurvivorFacts {
@@ -186,6 +199,10 @@ impl Survivor {
         remove(&self.data_dir.join(END_MARK))?;
         Journal::settle(&self.data_dir, None)?;
         quarantine::unmark(&self.data_dir).map_err(|e| refused(&self.data_dir, &e.to_string()))?;
+        if let Some(Trial { source, options, .. }) = &self.trial {
+            source.install(&StateFiles::new(&self.data_dir, options))?;
+            self.store = StateMachine::open(&self.data_dir, options.clone())?;
+        }
         let log = self.log.take().map_or_else(|| self.salvage_log(), Ok)?;
         let path = wal_dir(&self.data_dir);
         self.append(&log, addr, jump).map_err(|source| OfflineError::Io { path, source })?;
@@ -258,29 +275,70 @@ fn put_salvaged_log_in_place(data_dir: &Path) -> Result<(), StorageError> {
     Ok(())
 }
 
+/// The folder [`TRIAL`], which is removed on drop.
+#[derive(Debug)]
+struct Trial {
+    dir: PathBuf,
+    source: Source,
+    options: StoreOptions,
+}
+
+impl Trial {
+    fn open(
+        data_dir: &Path,
+        source: Source,
+        options: StoreOptions,
+    ) -> Result<(Self, StateMachine), StorageError> {
+        let trial = Self { dir: data_dir.join(TRIAL), source, options };
+        create_dir(&trial.dir)?;
+        trial.source.install(&StateFiles::new(&trial.dir, &trial.options))?;
+        let store = StateMachine::open(&trial.dir, trial.options.clone())?;
+        Ok((trial, store))
+    }
+}
+
+impl Drop for Trial {
+    fn drop(&mut self) {
+        // The next recovery replaces what is left.
+        drop(remove(&self.dir));
+    }
+}
+
 struct Stores {
+    trial: Option<Trial>,
     /// `None` if it is to be replaced.
     log: Option<DiskLog<LogPayload>>,
-    log_damage: Option<String>,
     store: StateMachine,
+    damage: Option<String>,
 }
 
 fn open_stores(data_dir: &Path, store: StoreOptions, log: LogOptions) -> Result<Stores, OfflineError> {
     // The formats of release 0.1.0 are only converted, not inspected.
     if !migration::is_under_way(data_dir)? {
         let found = inspect(data_dir, &store)?;
-        let lost = |reason: &str| StorageError::Corrupt {
+        let damage = found.state.clone().err().or(found.log.damage.clone());
+        let lost = || StorageError::Corrupt {
             what: data_dir.join("rocksdb").display().to_string(),
-            reason: reason.into(),
+            reason: damage.clone().unwrap_or_default(),
         };
-        found.recovery_source().map_err(lost)?.install(&StateFiles::new(data_dir, &store))?;
-        if found.log.damage.is_some() || moved_log(data_dir).is_some() {
-            let store = StateMachine::open(data_dir, store)?;
-            return Ok(Stores { log: None, log_damage: found.log.damage, store });
+        match found.recovery(data_dir)?.ok_or_else(lost)?.source {
+            Source::State(_) if damage.is_none() && moved_log(data_dir).is_none() => {}
+            Source::State(_) => {
+                return Ok(Stores {
+                    trial: None,
+                    log: None,
+                    store: StateMachine::open(data_dir, store)?,
+                    damage,
+                });
+            }
+            source => {
+                let (trial, store) = Trial::open(data_dir, source, store)?;
+                return Ok(Stores { trial: Some(trial), log: None, store, damage });
+            }
         }
     }
     let (log, store) = open_on_disk(data_dir, log, store)?;
-    Ok(Stores { log: Some(log), log_damage: None, store })
+    Ok(Stores { trial: None, log: Some(log), store, damage: None })
 }
 
 /// For a directory whose identity is lost. `instance` is the one that was registered last under the name.

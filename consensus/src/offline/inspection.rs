@@ -3,6 +3,7 @@
 //! The rule: a node keeps its id for as long as its identity and the end of its log verify, since all its promises are there. The
 //! rest is derived from committed entries, and is replaced from the nearest good copy.
 
+use std::cmp::Reverse;
 use std::path::Path;
 
 use vaultdb_storage::{
@@ -51,6 +52,13 @@ pub enum Source {
     Snapshot(Snapshot),
     /// The log has all entries since the first.
     Log,
+}
+
+/// What a forced recovery would keep.
+#[derive(Debug)]
+pub struct Recovery {
+    pub source: Source,
+    pub last_log: Option<LogId>,
 }
 
 impl Source {
@@ -133,41 +141,40 @@ impl Inspection {
         found.into_iter().flatten().next().map(String::as_str)
     }
 
-    /// Whether the state verifies, and nothing else speaks against it.
+    /// Whether the state verifies, and nothing else speaks against it. One that is older than the snapshot was set back.
     pub fn has_intact_state(&self) -> bool {
-        self.state.is_ok() && self.noted.as_ref().is_none_or(|noted| noted.kind == DamageKind::Files)
+        let of_snapshot = self.snapshot_source().and_then(|snapshot| snapshot.applied());
+        self.state.as_ref().is_ok_and(|applied| *applied >= of_snapshot)
+            && self.noted.as_ref().is_none_or(|noted| noted.kind == DamageKind::Files)
     }
 
-    /// The state with which a forced recovery would begin.
-    ///
-    /// # Errors
-    /// The damage of the state, if nothing can replace it.
-    pub fn recovery_source(&self) -> Result<Source, &str> {
-        let leads_into_log = |applied| self.log.intact.is_some_and(|log| log.continues(applied));
-        match (&self.state, &self.snapshot) {
-            (Ok(applied), _) => Ok(Source::State(*applied)),
-            (_, Ok(Some(snapshot)))
-                if self.log.damage.is_some() || leads_into_log(snapshot.meta().applied.log_id) =>
-            {
-                Ok(Source::Snapshot(snapshot.clone()))
-            }
-            _ if leads_into_log(None) => Ok(Source::Log),
-            (Err(damage), _) => Err(damage),
-        }
+    fn snapshot_source(&self) -> Option<Source> {
+        self.snapshot.clone().ok().flatten().map(Source::Snapshot)
     }
 
-    /// The last entry that a forced recovery would keep. `None` if that is unknown.
+    /// The state from which the log leads furthest. A forced recovery begins with it. `None` if there is none.
     ///
     /// # Errors
     /// As [`inspect`].
-    pub fn last_log(&self, data_dir: &Path) -> Result<Option<Option<LogId>>, OfflineError> {
-        match (self.recovery_source(), &self.log.damage) {
-            (Ok(source), Some(_)) => {
-                Ok(Some(DiskLog::<LogPayload>::salvage(&wal_dir(data_dir), source.applied(), |_, _| Ok(()))?))
-            }
-            (Ok(_), None) => Ok(self.log.intact.map(|intact| intact.last)),
-            (Err(_), _) => Ok(None),
+    pub fn recovery(&self, data_dir: &Path) -> Result<Option<Recovery>, OfflineError> {
+        let state = self.state.clone().ok().map(Source::State);
+        let is_whole = self.log.damage.is_none() && self.has_intact_state();
+        if let (Some(source), Some(log), true) = (state.clone(), self.log.intact, is_whole) {
+            return Ok(Some(Recovery { last_log: log.last.max(source.applied()), source }));
         }
+        // The first one wins a tie. Opening a state removes a snapshot that is newer.
+        let mut candidates = [state, self.snapshot_source(), Some(Source::Log)];
+        candidates.sort_by_key(|source| Reverse(source.as_ref().map(Source::applied)));
+        let mut best: Option<Recovery> = None;
+        for source in candidates.into_iter().flatten() {
+            let last_log =
+                DiskLog::<LogPayload>::salvage(&wal_dir(data_dir), source.applied(), |_, _| Ok(()))?;
+            let is_nothing = matches!(source, Source::Log) && last_log.is_none();
+            if !is_nothing && best.as_ref().is_none_or(|best| last_log > best.last_log) {
+                best = Some(Recovery { source, last_log });
+            }
+        }
+        Ok(best)
     }
 
     pub fn remedy(&self) -> Remedy {

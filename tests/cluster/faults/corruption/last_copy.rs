@@ -2,10 +2,11 @@
 
 use std::fs;
 use std::os::unix::fs::symlink;
+use std::process::Command;
 
 use super::damage::{contents, flip_one, shorten_log};
 use super::rebuild::{check, plan, supervise, wait_repaired, REBUILT_LIMIT, UNFIT};
-use super::repair::{filled, filled_by, lose};
+use super::repair::{filled, filled_by, lose, write_until_purged};
 use crate::support::commands::{client, fails, succeeds};
 use crate::support::{eventually, vaultdb, Cluster, Plan};
 
@@ -65,17 +66,35 @@ fn a_recovery_keeps_all_writes_beside_a_damaged_log_or_identity() {
 }
 
 #[test]
-fn a_recovery_begins_from_the_snapshot_if_the_state_is_lost_with_the_identity() {
-    let (mut cluster, history) = filled(1, &[]);
-    cluster.kill9(0);
-    flip_one(&cluster.nodes[0].data, "identity.json");
-    lose(&cluster, 0, &["rocksdb"]);
-    check(&cluster, 0, UNFIT, &["state: DAMAGED", "snapshot: intact", "vaultdb recover"]);
-    let recover = ["recover", "--force-new-cluster", "--yes", "-id", "node0"];
-    succeeds(vaultdb().args(recover).arg(&cluster.nodes[0].data));
-    cluster.restart(0);
-    cluster.wait_formed();
-    history.verify(&cluster.ports());
+fn a_recovery_begins_from_the_snapshot_if_that_leads_further_and_only_after_a_yes() {
+    for (state, other) in [("lost", "identity.json"), ("damaged", ".seg"), ("set back", ".seg")] {
+        let mut cluster = Cluster::start_plan(&plan(1));
+        let (data, older) = (cluster.nodes[0].data.clone(), cluster.dir().join("older"));
+        cluster.terminate(0);
+        succeeds(Command::new("cp").arg("-a").arg(data.join("rocksdb")).arg(&older));
+        cluster.nodes[0].env.push(("VAULTDB_SNAPSHOT_LOGS_TO_KEEP", "10".into()));
+        cluster.restart(0);
+        cluster.wait_formed();
+        let history = write_until_purged(&cluster, "filled", 0);
+        cluster.kill9(0);
+        flip_one(&data, other);
+        match state {
+            "damaged" => drop(flip_one(&data.join("rocksdb"), "CURRENT-GENERATION")),
+            _ => lose(&cluster, 0, &["rocksdb"]),
+        }
+        if state == "set back" {
+            fs::rename(&older, data.join("rocksdb")).unwrap();
+        }
+        check(&cluster, 0, UNFIT, &["snapshot: intact"]);
+        let (before, mut recover) = (contents(&data), vaultdb());
+        recover.args(["recover", "--force-new-cluster", "-id", "node0"]).arg(&data);
+        assert!(!recover.output().unwrap().status.success());
+        assert!(contents(&data) == before, "{state}: it was changed without a yes");
+        succeeds(recover.arg("--yes"));
+        cluster.restart(0);
+        cluster.wait_formed();
+        history.verify(&cluster.ports());
+    }
 }
 
 #[test]

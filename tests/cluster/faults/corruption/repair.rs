@@ -20,7 +20,7 @@ pub fn filled_by(mut plan: Plan, settings: &[(&'static str, &str)]) -> (Cluster,
     (cluster, history)
 }
 
-fn write_until_purged(cluster: &Cluster, name: &str, index: u64) -> History {
+pub fn write_until_purged(cluster: &Cluster, name: &str, index: u64) -> History {
     let load = Load::start(&cluster.running_ports(), &LoadPlan::new(name, 4));
     eventually("the logs are purged", REBUILT_LIMIT, || {
         let purged =
