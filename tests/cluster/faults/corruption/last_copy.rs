@@ -86,10 +86,11 @@ fn a_recovery_begins_from_the_snapshot_if_that_leads_further_and_only_after_a_ye
             fs::rename(&older, data.join("rocksdb")).unwrap();
         }
         check(&cluster, 0, UNFIT, &["snapshot: intact"]);
-        let (before, mut recover) = (contents(&data), vaultdb());
+        let (before, mut recover) = (contents(&data.join("rocksdb")), vaultdb());
         recover.args(["recover", "--force-new-cluster", "-id", "node0"]).arg(&data);
         assert!(!recover.output().unwrap().status.success());
-        assert!(contents(&data) == before, "{state}: it was changed without a yes");
+        assert!(contents(&data.join("rocksdb")) == before, "{state}: it was changed without a yes");
+        check(&cluster, 0, UNFIT, &["snapshot: intact"]);
         succeeds(recover.arg("--yes"));
         cluster.restart(0);
         cluster.wait_formed();
