@@ -25,12 +25,18 @@ const COMPACTION_BYTES_MIN: u64 = 1 << 20;
 /// The ratio of RocksDB's defaults. It also limits the memtables, each of which becomes a file.
 const FILES_PER_COMPACTION: u64 = 4;
 /// A compaction rewrites each file that level 0 overlaps. Older values stay out of it only if they share no file with records, so
-/// files end where the first byte of the keys changes. The crate has no function for this option.
+/// files end where the first byte of the keys changes.
 const FILES_OF_ONE_KIND: &str = "sst_partitioner_factory={id=SstPartitionerFixedPrefixFactory;length=1}";
+/// The block cache would otherwise keep the filters and indexes of deleted files until it is full. RocksDB recommends this value.
+const UNCACHE_DELETED_FILES: &str = "uncache_aggressiveness=300";
+/// Each cleanup of the history deletes a range. The cost of reading a memtable grows with the square of their number.
+const FLUSH_AFTER_RANGE_DELETIONS: &str = "memtable_max_range_deletions=64";
 /// Level 0, and all others. A flushed file is soon rewritten, so compressing it would be wasted.
 const COMPRESSION_PER_LEVEL: [DBCompressionType; 2] = [DBCompressionType::None, DBCompressionType::Lz4];
 /// Each start and each snapshot writes a copy of the manifest, also on a full disk.
 const MANIFEST_PREALLOCATION_BYTES: usize = 64 << 10;
+/// Beyond this, RocksDB replaces a manifest that is mostly about deleted files. Its default is 1 GiB.
+const MANIFEST_BYTES: usize = 256 << 10;
 /// RocksDB's own log, for post-mortems.
 const INFO_LOG_FILES_MAX: usize = 2;
 const INFO_LOG_BYTES_MAX: usize = 4 << 20;
@@ -47,8 +53,9 @@ pub(crate) fn compaction_bytes(disk: &DiskBudget) -> u64 {
 pub(crate) fn options(store: &StoreOptions) -> Options {
     let compaction_bytes = compaction_bytes(&store.disk);
     let file_bytes = compaction_bytes / FILES_PER_COMPACTION;
-    let mut options =
-        Options::default().get_options_from_string(FILES_OF_ONE_KIND).expect("RocksDB has this option");
+    // The crate has no functions for these options.
+    let by_name = [FILES_OF_ONE_KIND, UNCACHE_DELETED_FILES, FLUSH_AFTER_RANGE_DELETIONS].join(";");
+    let mut options = Options::default().get_options_from_string(by_name).expect("RocksDB has them");
     options.set_block_based_table_factory(&table(store.block_cache_bytes));
     options.set_compression_per_level(&COMPRESSION_PER_LEVEL);
     options.set_write_buffer_size(match compaction_bytes {
@@ -64,6 +71,7 @@ pub(crate) fn options(store: &StoreOptions) -> Options {
     options.set_max_bytes_for_level_base(compaction_bytes);
     options.set_target_file_size_base(file_bytes);
     options.set_manifest_preallocation_size(MANIFEST_PREALLOCATION_BYTES);
+    options.set_max_manifest_file_size(MANIFEST_BYTES);
     options.set_max_open_files(OPEN_FILES_MAX);
     options.set_bytes_per_sync(BYTES_PER_SYNC);
     options.set_paranoid_checks(true);
@@ -93,4 +101,57 @@ fn table(block_cache_bytes: usize) -> BlockBasedOptions {
     table.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
     table.set_partition_filters(true);
     table
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use rocksdb::{WriteBatch, DB};
+
+    use super::*;
+
+    fn with_database(test: impl FnOnce(&DB)) {
+        let (dir, mut options) = (tempfile::tempdir().unwrap(), options(&StoreOptions::default()));
+        options.create_if_missing(true);
+        test(&DB::open(&options, dir.path()).unwrap());
+    }
+
+    fn property(db: &DB, name: &str) -> u64 {
+        db.property_int_value(format!("rocksdb.{name}").as_str()).unwrap().unwrap()
+    }
+
+    #[test]
+    fn range_deletions_do_not_pile_up() {
+        with_database(|db| {
+            for end in 1..500_u16 {
+                let mut batch = WriteBatch::default();
+                batch.delete_range([0, 0], end.to_be_bytes());
+                db.write(batch).unwrap();
+                assert!(property(db, "num-entries-active-mem-table") < 100);
+            }
+        });
+    }
+
+    #[test]
+    fn deleted_files_leave_the_block_cache_and_the_manifest() {
+        with_database(|db| {
+            let rewrite = || {
+                // The manifest has the first and the last key of each file.
+                db.put([0; 8_000], "").unwrap();
+                (0..5_000_u16)
+                    .for_each(|key| db.put([&[0, 1][..], &key.to_be_bytes()].concat(), "").unwrap());
+                db.compact_range(None::<&[u8]>, None::<&[u8]>);
+                property(db, "block-cache-usage")
+            };
+            let usage: Vec<u64> = (0..60).map(|_| rewrite()).collect();
+            assert!(usage[59] <= 2 * usage[9], "{usage:?}");
+            let files = std::fs::read_dir(db.path()).unwrap().map(Result::unwrap);
+            let manifests = files.filter(|file| file.file_name().to_string_lossy().starts_with("MANIFEST"));
+            assert!(
+                manifests.map(|file| file.metadata().unwrap().len()).max().unwrap()
+                    < 2 * MANIFEST_BYTES as u64
+            );
+        });
+    }
 }
