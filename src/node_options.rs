@@ -150,6 +150,7 @@ pub fn etcd_options(config: &Config, shares: &MemoryShares, web: &WebOptions) ->
         streams_max: shares.streams,
         connection_streams_max: shares.connection_streams as u32,
         stream_window_bytes: shares.stream_window_bytes as u32,
+        backlog_bytes_max: shares.backlog_bytes,
         unsent_bytes_max: web.unsent_bytes_max,
         request_timeout: web.request_timeout,
         handshake_timeout: web.request_head_timeout,

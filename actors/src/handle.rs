@@ -109,7 +109,7 @@ impl WorkerHandle {
     pub async fn submit(&self, command: Command, deadline: Instant) -> Result<Committed, WriteError> {
         let command = match command {
             // The log never refuses a plain `Set`, which may have been acknowledged before it is applied.
-            Command::Set { pairs } if self.has_quota(&pairs) => Command::ConditionalWrite(
+            Command::Set { pairs } if self.may_have_quota(&pairs) => Command::ConditionalWrite(
                 ConditionalWrite::new(Write::Set { pairs }, Vec::new(), None).into(),
             ),
             other => other,
@@ -131,7 +131,9 @@ impl WorkerHandle {
     /// [`WriteError`] says whether the command may still be applied.
     pub async fn accept(&self, command: Command, deadline: Instant) -> Result<LogId, WriteError> {
         let accepted = match &command {
-            Command::Set { pairs } if self.has_quota(pairs) => Box::pin(self.submit(command, deadline)).await,
+            Command::Set { pairs } if self.may_have_quota(pairs) => {
+                Box::pin(self.submit(command, deadline)).await
+            }
             _ => self.write(command.by(self.admitted_author()), Ack::Leader, deadline).await,
         };
         accepted.map(|accepted| accepted.log_id)
@@ -142,9 +144,10 @@ impl WorkerHandle {
         self.writes.write(PendingWrite::touching(keys, command, ack, deadline)).await
     }
 
-    fn has_quota(&self, pairs: &[(Key, Value)]) -> bool {
-        let settings = self.state.replica().map(|replica| replica.settings());
-        settings.is_some_and(|settings| pairs.iter().any(|(key, _)| settings.quotas.covers(key.as_bytes())))
+    fn may_have_quota(&self, pairs: &[(Key, Value)]) -> bool {
+        let settings =
+            self.state.replica().filter(|replica| replica.has_caught_up()).map(|replica| replica.settings());
+        settings.is_none_or(|settings| pairs.iter().any(|(key, _)| settings.quotas.covers(key.as_bytes())))
     }
 
     /// Reads one key.

@@ -40,7 +40,9 @@ pub use api::backup::{Backup, Padding};
 pub use api::copy::{copy_part, CopiedPart, CopyObstacle, CopyOrder};
 pub use api::leader_contact::{leader_lost, leaderless, LagCheck, LEADERLESS_BRIEFLY, LEADERLESS_MAX};
 pub use api::page_stream::PageStream;
-pub use api::port_status::{certificate_expiry, connection_usage, has_withdrawn, standing};
+pub use api::port_status::{
+    certificate_expiry, connection_usage, has_withdrawn, is_short_of_answer_memory, standing,
+};
 pub use api::probes::{liveness, readiness, serves_reads, start_obstacle, SECOND_CLUSTER};
 pub use api::range_pages::{ItemFormat, RangePage, RangePages, RangeRest};
 pub use api::transactions::{

@@ -74,6 +74,8 @@ pub struct MemoryShares {
     /// Requests and streams of one HTTP/2 connection.
     pub connection_streams: usize,
     pub stream_window_bytes: usize,
+    /// What HTTP/2 holds for the busy connections of each worker. It is a part of the memory of the connections, since the others need less.
+    pub backlog_bytes: usize,
 }
 
 impl MemoryShares {
@@ -142,6 +144,7 @@ impl MemoryShares {
             streams: share(1_024, 16_384),
             connection_streams: share(2_048, 4_096),
             stream_window_bytes: share(64 * KIB, 128 * KIB),
+            backlog_bytes: of_worker(8 * MIB, 128 * MIB),
         }
     }
 

@@ -27,8 +27,7 @@ pub enum ProposeError {
     Unknown { reason: String },
     #[error("the node is stopping")]
     Stopping,
-    /// Only of writes with an early acknowledgement.
-    #[error("too many writes are waiting for a majority")]
+    #[error("too many writes are waiting for the leader's disk or for a majority")]
     Overloaded,
     /// It sets a value, and the leader's disk is nearly full.
     #[error("{0}")]

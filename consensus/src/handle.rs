@@ -1,10 +1,12 @@
 //! The public handle to a node's consensus.
 
 use std::future::Future;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use openraft::async_runtime::WatchReceiver;
 use tokio::sync::watch;
 use vaultdb_kv::{AdminError, Command, Freshness, LeaseId, LeaseTime, NodeId, ReadError};
 use vaultdb_storage::{LogId, StateMachine};
@@ -248,6 +250,19 @@ impl Consensus {
     /// Whether a member must still reach this node before it is ready. From memory.
     pub fn awaits_calls(&self) -> bool {
         awaits_calls(&self.running.context)
+    }
+
+    /// Whether the store has had all that the leader had committed, at any time since the start. Cheap once that is so.
+    pub fn has_caught_up(&self) -> bool {
+        let Running { context, has_caught_up, .. } = &*self.running;
+        let is_current = || {
+            let committed = context.raft.metrics().borrow_watched().cluster_committed;
+            committed.is_some_and(|committed| *context.applied.borrow() >= committed.index())
+        };
+        if !has_caught_up.load(Relaxed) && is_current() {
+            has_caught_up.store(true, Relaxed);
+        }
+        has_caught_up.load(Relaxed)
     }
 
     pub fn stages(&self) -> &Stages {

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Instant;
 
 use parking_lot::Mutex;
@@ -87,7 +87,23 @@ pub struct SharedCommand {
     submitted: Option<Instant>,
 }
 
+static PLACEHOLDER: LazyLock<Arc<Command>> = LazyLock::new(|| Arc::new(Command::Set { pairs: Vec::new() }));
+
 impl SharedCommand {
+    /// Stands for a committed command that is only in the log. It must never be applied or sent.
+    pub fn placeholder() -> Self {
+        Self::new(PLACEHOLDER.clone())
+    }
+
+    pub fn is_placeholder(&self) -> bool {
+        Arc::ptr_eq(&self.inner, &PLACEHOLDER)
+    }
+
+    /// Approximate size of its entry in memory, in bytes.
+    pub fn weight(&self) -> usize {
+        self.inner.payload_bytes() + ENTRY_OVERHEAD_BYTES
+    }
+
     pub fn new(command: Arc<Command>) -> Self {
         Self { inner: command, durable_hook: None, submitted: None }
     }
@@ -154,11 +170,10 @@ impl Payload for LogPayload {
     }
 
     fn weight(&self) -> usize {
-        let own = match self {
-            LogPayload::Blank | LogPayload::Membership(_) => 0,
-            LogPayload::Command(command) => command.inner.payload_bytes(),
-        };
-        own + ENTRY_OVERHEAD_BYTES
+        match self {
+            LogPayload::Blank | LogPayload::Membership(_) => ENTRY_OVERHEAD_BYTES,
+            LogPayload::Command(command) => command.weight(),
+        }
     }
 
     fn begins_term(&self) -> bool {

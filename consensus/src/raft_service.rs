@@ -3,6 +3,7 @@
 use std::future::Future;
 use std::io;
 use std::path::PathBuf;
+use std::sync::atomic::AtomicBool;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -94,6 +95,8 @@ pub struct Running {
     pub election_clock: Arc<ElectionClock>,
     /// No vote is given before this time, because a lease that this node granted before a restart may last until then.
     pub votes_from: Instant,
+    /// The store has once had all that the leader had committed.
+    pub has_caught_up: AtomicBool,
 }
 
 impl PeerService for Running {
@@ -131,12 +134,17 @@ impl PeerService for Running {
         if let Err(fork) = self.history.check_append(&append) {
             return Ok(Either::Left(ready(Response::Refused(fork))));
         }
+        if !append.entries.is_empty() && !self.proposer.backlog.log_has_room() {
+            return Ok(Either::Left(ready(Response::Refused("the disk is behind".into()))));
+        }
         if !self.follower_space.takes(&self.disk_budget, &append, arrived) {
             return Ok(Either::Left(ready(Response::Refused("the disk is full".into()))));
         }
         if !append.entries.is_empty() {
             self.election_clock.note_entries(arrived, append.prev < append.leader_commit);
         }
+        let committed =
+            append.entries.last().map(|(id, _)| *id).min(append.leader_commit).map_or(0, |id| id.index);
         let request = append_request(append)?;
         let raft = self.context.raft.clone();
         let mut call = Box::pin(async move { raft.append_entries(request).await });
@@ -156,6 +164,9 @@ impl PeerService for Running {
                     }
                     if let Some(prev) = prev.filter(|_| answer.is_ok()) {
                         self.history.note_shared(prev);
+                    }
+                    if answer.is_ok() && !self.proposer.backlog.wait_for_store(committed).await {
+                        return Response::Refused("the store is behind".into());
                     }
                     Response::Append(self.append_answer(answer))
                 }

@@ -70,6 +70,7 @@ use crate::transport::link::{member_name, Link};
 use crate::transport::server;
 use crate::transport::{Accept, Dial};
 use crate::value_conversion::convert_values;
+use crate::write::backlog::{Backlog, APPLY_QUEUE_LENGTH};
 use crate::write::early_ack::EarlyAck;
 use crate::write::propose::Proposer;
 use crate::write::revision_time::RevisionTime;
@@ -151,7 +152,13 @@ async fn start_node(mut config: ConsensusConfig, stores: Stores) -> Result<Arc<R
 
     let (read_index, confirmations) = ReadIndex::new(context.clone(), stores.log.clone());
     let time = Arc::new(RevisionTime::new(context.clone()));
-    let proposer = Arc::new(Proposer::new(context.raft.clone(), time.clone(), started));
+    let backlog = Backlog::new(
+        stores.log.clone(),
+        log_progress.clone(),
+        context.applied.clone(),
+        config.node.log.queue_bytes_max,
+    );
+    let proposer = Arc::new(Proposer::new(context.raft.clone(), time.clone(), backlog, started));
     let is_founder = config.bootstrap && config.founders.is_empty();
     let standing = Arc::new(StandingWatch::new(context.clone(), config.node.data_dir.clone(), is_founder));
     let changes = Arc::new(MembershipChanges {
@@ -190,6 +197,7 @@ async fn start_node(mut config: ConsensusConfig, stores: Stores) -> Result<Arc<R
         stages,
         log_progress,
         votes_from,
+        has_caught_up: false.into(),
     });
     tokio::spawn(server::serve(running.clone(), running.context.connections.clone(), config.listener));
     tokio::spawn(read_index.run(confirmations));
@@ -367,6 +375,7 @@ fn raft_config(config: &ConsensusConfig) -> Result<Arc<Config>, StartError> {
         replication_lag_threshold: config.node.raft.snapshot_logs_since_last,
         // `log_compaction` purges instead: openraft would do it by count alone.
         max_in_snapshot_log_to_keep: u64::MAX,
+        state_machine_channel_size: Some(APPLY_QUEUE_LENGTH),
         ..Config::default()
     };
     raft.validate().map(Arc::new).map_err(|e| StartError::Raft(e.to_string()))

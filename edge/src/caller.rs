@@ -13,7 +13,7 @@ use tokio::time::sleep;
 use vaultdb_actors::locks::Lock;
 use vaultdb_actors::tokens::{self, TokenCheck};
 use vaultdb_actors::{fairness, WorkerHandle};
-use vaultdb_kv::{KeyBounds, KeySet, LeaseId, LeaseTerms, ListQuery, Need, Principal, Ttl};
+use vaultdb_kv::{ClientCertGrants, KeyBounds, KeySet, LeaseId, LeaseTerms, ListQuery, Need, Principal, Ttl};
 
 use crate::browser_guard::is_own_request;
 use crate::denied::Denied;
@@ -146,7 +146,11 @@ impl Caller {
 
     /// Counts one request against the caller's share of the node, and its rate limit.
     pub fn admit(&self, limits: &RateLimits) -> Result<(), Denied> {
-        fairness::attribute(self.principal());
+        // Without authentication, a certificate grants nothing, but it still tells callers apart.
+        let shown = self.certificate.as_ref().filter(|_| self.principal == Some(Principal::Anyone));
+        let shown =
+            shown.and_then(|shown| Some(Principal::Certificate(shown.name()?, ClientCertGrants::User)));
+        fairness::attribute(shown.as_ref().or(self.principal()));
         let Some(principal) = &self.principal else { return Ok(()) };
         limits.admit_principal(principal, Instant::now()).map_err(Denied::RateExceeded)
     }
@@ -161,6 +165,10 @@ impl Caller {
             false if self.is_anonymous() => Err(Denied::NoToken),
             false => Err(Denied::NoGrant(need.to_string())),
         }
+    }
+
+    pub fn may_see_quota(&self, keys: &KeyBounds) -> bool {
+        self.may(&Need::Operator) || self.may(&Need::ReadRange(keys))
     }
 
     /// Whether all keys of the listing may be read. Anybody may read an empty range.

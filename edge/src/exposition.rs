@@ -3,7 +3,10 @@
 use std::fmt::{Display, Write};
 use std::time::{Duration, Instant};
 
+use vaultdb_actors::tokens::TokenCheck;
 use vaultdb_actors::{quotas, BackupStatus, WorkerHandle};
+
+use crate::caller::Caller;
 use vaultdb_kv::HistogramSnapshot;
 
 pub const MEDIA: &str = "text/plain; version=0.0.4; charset=utf-8";
@@ -29,9 +32,15 @@ pub struct Family<'p> {
 }
 
 /// A store that is slow or damaged must not delay the other metrics, so these are left out then.
-pub async fn write_quotas(page: &mut Page, node: &WorkerHandle) {
+pub async fn write_quotas(page: &mut Page, node: &WorkerHandle, mut caller: Caller) {
     const TIMEOUT: Duration = Duration::from_secs(1);
-    let measured = quotas::measure(node, |_| true, Instant::now() + TIMEOUT).await.unwrap_or_default();
+    let deadline = Instant::now() + TIMEOUT;
+    // Public metrics have not asked who calls. An unknown caller sees no quota.
+    if caller.is_anonymous() {
+        drop(caller.identify(node, TokenCheck::BestEffort, deadline).await);
+    }
+    let measured =
+        quotas::measure(node, |keys| caller.may_see_quota(keys), deadline).await.unwrap_or_default();
     let mut write = |name, help, value: fn(&quotas::QuotaStatus) -> Option<u64>| {
         let mut values =
             measured.iter().filter_map(|status| Some((&status.prefix, value(status)?))).peekable();

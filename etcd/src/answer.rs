@@ -63,6 +63,19 @@ pub(crate) fn text(outbox: &Rc<Outbox>, status: StatusCode, media: &'static str,
     respond(status, media, AnswerBody::Message(Wire::Json, outbox.add(body.into(), None)))
 }
 
+/// Needs no room in the window of the client, so its stream ends at once.
+pub(crate) fn empty(status: StatusCode) -> Answer {
+    respond(status, PLAIN_TEXT, AnswerBody::Ended)
+}
+
+/// Counts the stream of an answer in the backlog of its connection, unless another limit does.
+pub(crate) fn counted(mut answer: Answer) -> Answer {
+    if let AnswerBody::Message(_, message) = answer.body_mut() {
+        message.count_stream();
+    }
+    answer
+}
+
 /// Has only the name of the status.
 pub(crate) fn plain(outbox: &Rc<Outbox>, status: StatusCode) -> Answer {
     text(outbox, status, PLAIN_TEXT, format!("{}\n", status.canonical_reason().unwrap_or_default()))

@@ -2,8 +2,9 @@
 //! core a list of addresses, and some Go clients a URL. h2 would reset their streams.
 //!
 //! Invariant: a value is replaced by one of the same decoded length. So the dynamic tables of HPACK (RFC 7541) evict the same entries on
-//! both sides, and this needs no table of its own.
+//! both sides, and this only needs to know which entries have that name.
 
+use std::collections::VecDeque;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::task::{ready, Context, Poll};
@@ -17,12 +18,21 @@ const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const FRAME_HEAD_BYTES: usize = 9;
 /// The default of HTTP/2, which this port does not raise.
 const FRAME_BYTES_MAX: usize = 16_384;
+/// Of the frames of one block of headers. h2 refuses a much smaller one.
+const BLOCK_BYTES_MAX: usize = 4 * FRAME_BYTES_MAX;
 const HEADERS_FRAME: u8 = 1;
+const CONTINUATION_FRAME: u8 = 9;
+const END_STREAM_FLAG: u8 = 0x01;
+const END_HEADERS_FLAG: u8 = 0x04;
 const PADDED_FLAG: u8 = 0x08;
 const PRIORITY_FLAG: u8 = 0x20;
 const PRIORITY_BYTES: usize = 5;
 /// The place of `:authority` in HPACK's static table.
 const AUTHORITY_INDEX: usize = 1;
+/// The newest entry of the dynamic table has this index.
+const FIRST_DYNAMIC_INDEX: usize = 62;
+/// The table has 4,096 bytes, and an entry at least 32.
+const DYNAMIC_ENTRIES_MAX: usize = 128;
 
 /// A client sends the same name with all requests. So the filter is removed unless the first request has needed it.
 pub(crate) struct AnyAuthority<T> {
@@ -100,12 +110,14 @@ enum Stage {
     Off,
 }
 
-/// Holds back at most one incomplete frame. What it does not understand passes unchanged, for h2 to judge.
+/// Holds back at most one incomplete frame or block of headers. What it does not understand passes unchanged, for h2 to judge.
 #[derive(Default)]
 struct Filter {
     stage: Stage,
     input: BytesMut,
     output: BytesMut,
+    /// For each entry of the dynamic table, the newest first: whether its name is `:authority`.
+    table: VecDeque<bool>,
 }
 
 impl Filter {
@@ -119,7 +131,7 @@ impl Filter {
                 self.stage = Stage::Off;
             }
         }
-        while matches!(self.stage, Stage::FirstRequest | Stage::Replacing) && self.pass_frame() {}
+        while matches!(self.stage, Stage::FirstRequest | Stage::Replacing) && self.pass_next() {}
         if self.stage == Stage::Off {
             self.pass(self.input.len());
         }
@@ -130,70 +142,106 @@ impl Filter {
         self.input.advance(count);
     }
 
-    /// Returns whether there was a complete frame.
-    fn pass_frame(&mut self) -> bool {
-        let Some(head) = self.input.get(..FRAME_HEAD_BYTES) else { return false };
-        let length = u32::from_be_bytes([0, head[0], head[1], head[2]]) as usize;
-        if length > FRAME_BYTES_MAX {
-            self.stage = Stage::Off;
-            return false;
+    /// Returns whether there was a complete frame, with all its continuations.
+    fn pass_next(&mut self) -> bool {
+        let (mut size, mut fields) = (0, Vec::new());
+        loop {
+            let Some(head) = self.input.get(size..size + FRAME_HEAD_BYTES) else { return false };
+            let length = u32::from_be_bytes([0, head[0], head[1], head[2]]) as usize;
+            if length > FRAME_BYTES_MAX || size > BLOCK_BYTES_MAX {
+                self.stage = Stage::Off;
+                return false;
+            }
+            let Some(frame) = self.input.get(size..size + FRAME_HEAD_BYTES + length) else { return false };
+            let kind = if size == 0 { HEADERS_FRAME } else { CONTINUATION_FRAME };
+            size += frame.len();
+            let Some(fragment) = fragment_of(frame, kind) else {
+                self.pass(size);
+                return true;
+            };
+            fields.extend_from_slice(fragment);
+            if frame[4] & END_HEADERS_FLAG != 0 {
+                break;
+            }
         }
-        let size = FRAME_HEAD_BYTES + length;
-        let Some(frame) = self.input.get(..size) else { return false };
-        if head[3] != HEADERS_FRAME {
-            self.pass(size);
-        } else if let Some(replaced) = with_valid_authority(frame) {
-            self.output.extend_from_slice(&replaced);
-            self.input.advance(size);
-            self.stage = Stage::Replacing;
-        } else if self.stage == Stage::FirstRequest {
-            self.stage = Stage::Off;
-        } else {
-            self.pass(size);
+        match with_valid_authority(&fields, &mut self.table) {
+            Some(replaced) if replaced != fields => {
+                write_block(&self.input.split_to(size), &replaced, &mut self.output);
+                self.stage = Stage::Replacing;
+            }
+            _ if self.stage == Stage::FirstRequest => self.stage = Stage::Off,
+            _ => self.pass(size),
         }
         true
     }
 }
 
-/// `None` unless the frame spells out an invalid authority. Pseudo-headers come first, so later frames of a request have none.
-fn with_valid_authority(frame: &[u8]) -> Option<Vec<u8>> {
-    let flags = frame[4];
-    let padding_length_bytes = usize::from(flags & PADDED_FLAG != 0);
-    let priority_bytes = if flags & PRIORITY_FLAG == 0 { 0 } else { PRIORITY_BYTES };
-    let mut rest = frame.get(FRAME_HEAD_BYTES + padding_length_bytes + priority_bytes..)?;
-    skip_to_authority(&mut rest)?;
-    let before = &frame[..frame.len() - rest.len()];
-    let value = Literal::read(&mut rest)?.decode()?;
-    if Authority::try_from(&value[..]).is_ok() {
-        return None;
+/// The part of a block of headers that a frame carries. `None` unless it is a valid frame of that kind.
+fn fragment_of(frame: &[u8], kind: u8) -> Option<&[u8]> {
+    let (flags, mut payload) = (frame[4], &frame[FRAME_HEAD_BYTES..]);
+    if kind == HEADERS_FRAME && flags & PADDED_FLAG != 0 {
+        let padding_bytes = usize::from(*payload.split_off_first()?);
+        payload = &payload[..payload.len().checked_sub(padding_bytes)?];
     }
-    let mut replaced = before.to_vec();
-    write_length(value.len(), &mut replaced);
-    replaced.resize(replaced.len() + value.len(), b'x');
-    replaced.extend_from_slice(rest);
-    let length = (replaced.len() - FRAME_HEAD_BYTES) as u32;
-    replaced[..3].copy_from_slice(&length.to_be_bytes()[1..]);
-    Some(replaced)
+    if kind == HEADERS_FRAME && flags & PRIORITY_FLAG != 0 {
+        payload = payload.get(PRIORITY_BYTES..)?;
+    }
+    (frame[3] == kind).then_some(payload)
 }
 
-/// Stops before the value. The first bits of a field tell its kind (RFC 7541, section 6).
-fn skip_to_authority(fields: &mut &[u8]) -> Option<()> {
-    loop {
-        let (index_bits, has_value) = match *fields.first()? {
-            0x80.. => (7, false),
-            0x40.. => (6, true),
-            0x20.. => (5, false),
-            _ => (4, true),
+/// Writes `fields` in the place of the frames in `original`. It leaves out their padding and priority, which h2 ignores.
+fn write_block(original: &[u8], fields: &[u8], out: &mut BytesMut) {
+    let frames = fields.len().div_ceil(FRAME_BYTES_MAX);
+    for (number, fragment) in fields.chunks(FRAME_BYTES_MAX).enumerate() {
+        let (kind, flags) = if number == 0 {
+            (HEADERS_FRAME, original[4] & END_STREAM_FLAG)
+        } else {
+            (CONTINUATION_FRAME, 0)
         };
-        let index = read_integer(fields, index_bits)?;
+        let end = if number + 1 == frames { END_HEADERS_FLAG } else { 0 };
+        let (length, stream) = ((fragment.len() as u32).to_be_bytes(), &original[5..FRAME_HEAD_BYTES]);
+        out.extend_from_slice(&[&length[1..], &[kind, flags | end], stream, fragment].concat());
+    }
+}
+
+/// `None` if the fields cannot be decoded. The first bits of a field tell its kind (RFC 7541, section 6).
+fn with_valid_authority(mut fields: &[u8], table: &mut VecDeque<bool>) -> Option<Vec<u8>> {
+    let (mut replaced, mut uncopied) = (Vec::new(), fields);
+    while let Some(&first) = fields.first() {
+        let (index_bits, has_value, enters_table) = match first {
+            0x80.. => (7, false, false),
+            0x40.. => (6, true, true),
+            0x20.. => (5, false, false),
+            _ => (4, true, false),
+        };
+        let index = read_integer(&mut fields, index_bits)?;
         if !has_value {
             continue;
         }
-        if index == AUTHORITY_INDEX || (index == 0 && Literal::read(fields)?.decode()? == b":authority") {
-            return Some(());
+        let is_authority = match index {
+            0 => Literal::read(&mut fields)?.decode()? == b":authority",
+            FIRST_DYNAMIC_INDEX.. => *table.get(index - FIRST_DYNAMIC_INDEX)?,
+            _ => index == AUTHORITY_INDEX,
+        };
+        if enters_table {
+            table.truncate(DYNAMIC_ENTRIES_MAX - 1);
+            table.push_front(is_authority);
         }
-        Literal::read(fields)?;
+        let before_value = &uncopied[..uncopied.len() - fields.len()];
+        let value = Literal::read(&mut fields)?;
+        if !is_authority {
+            continue;
+        }
+        let value = value.decode()?;
+        if Authority::try_from(&value[..]).is_err() {
+            replaced.extend_from_slice(before_value);
+            write_length(value.len(), &mut replaced);
+            replaced.resize(replaced.len() + value.len(), b'x');
+            uncopied = fields;
+        }
     }
+    replaced.extend_from_slice(uncopied);
+    Some(replaced)
 }
 
 /// A string of HPACK (RFC 7541, section 5.2).
@@ -246,6 +294,12 @@ fn write_length(length: usize, out: &mut Vec<u8>) {
 
 #[cfg(test)]
 mod tests {
+    use httlib_hpack::table::Table;
+    use httlib_hpack::{Decoder, Encoder};
+    use proptest::collection::vec;
+    use proptest::prelude::{any, proptest};
+    use proptest::sample::Index;
+
     use super::*;
 
     const URL: &[u8] = b"http://10.0.0.1:2379";
@@ -274,28 +328,105 @@ mod tests {
         filter
     }
 
-    #[test]
-    fn every_encoding_is_replaced_however_it_arrives() {
-        let list = b"10.0.0.1:2379,".repeat(30);
-        let names = [vec![0x41], vec![0x01], vec![0x11], [&[0x40][..], &compressed(b":authority")].concat()];
-        // A new size of the table, an indexed field and a literal one.
-        let earlier = [&[0x3f, 0xe1, 0x1f, 0x83, 0x44][..], &compressed(b"/a")].concat();
-        for (name, value) in names.iter().flat_map(|name| [(name, URL), (name, &list[..])]) {
-            let connection = |literal: &[u8]| {
-                let fields = [&earlier[..], name, literal, &[0x86]].concat();
-                let padded = [&[2, 0, 0, 0, 0, 7][..], &fields, &[0, 0]].concat();
-                let body = frame(0, 0, &[&[0x41][..], &plain(URL)].concat());
-                let indexed = frame(1, 4, &[0xbe]);
-                [PREFACE, &frame(4, 0, &[]), &frame(1, 4, &fields), &body, &indexed, &frame(1, 0x2c, &padded)]
-                    .concat()
+    type Field = (Vec<u8>, Vec<u8>);
+
+    /// A client that may use any entry of its table that fits.
+    #[derive(Default)]
+    struct Sender {
+        encoder: Encoder<'static>,
+        table: Table<'static>,
+    }
+
+    impl Sender {
+        /// The lowest four bits of `flags` are those of the encoder, and choose the compression and the indexing.
+        fn encode(&mut self, (name, value): Field, flags: u8, choice: Index, out: &mut Vec<u8>) {
+            let indexes = (1..=self.table.len() as u32)
+                .filter(|index| self.table.get(*index).expect("listed").0 == name);
+            let index = *choice.get(&indexes.chain([0]).collect::<Vec<_>>());
+            if self.table.get(index).is_some_and(|(_, known)| known == value) && flags >= 0x80 {
+                return self.encoder.encode_indexed(index, out).expect("it is in the table");
+            }
+            if flags & Encoder::WITH_INDEXING != 0 {
+                self.table.insert(name.clone(), value.clone());
+            }
+            let encoded = match index {
+                0 => self.encoder.encode_literal(name, value, flags & 0x0f, out),
+                index => self.encoder.encode_indexed_name(index, value, flags & 0x0f, out),
             };
-            let expected = connection(&plain(&vec![b'x'; value.len()]));
-            for (literal, piece_bytes) in
-                [(plain(value), 1), (compressed(value), 7), (compressed(value), 9_999)]
-            {
-                assert_eq!(filtered(&connection(&literal), piece_bytes).output, expected);
+            encoded.expect("any text can be encoded");
+        }
+    }
+
+    /// The blocks of headers in frames without padding.
+    fn blocks(mut frames: &[u8]) -> Vec<Vec<u8>> {
+        let mut blocks: Vec<Vec<u8>> = Vec::new();
+        while !frames.is_empty() {
+            let length = u32::from_be_bytes([0, frames[0], frames[1], frames[2]]) as usize;
+            assert!(length <= FRAME_BYTES_MAX);
+            let frame = frames.split_off(..FRAME_HEAD_BYTES + length).expect("it is complete");
+            if frame[3] == HEADERS_FRAME {
+                blocks.push(Vec::new());
+            }
+            if frame[3] != 0 {
+                blocks
+                    .last_mut()
+                    .expect("one has begun")
+                    .extend(fragment_of(frame, frame[3]).expect("it is valid"));
             }
         }
+        blocks
+    }
+
+    proptest! {
+        #[test]
+        fn every_encoding_is_replaced_however_it_arrives(
+            requests in vec((vec((0..6usize, any::<u8>(), any::<Index>()), 1..9), any::<Index>()), 1..30),
+            piece_bytes in 1..2_000usize,
+        ) {
+            let list = b"10.0.0.1:2379,".repeat(30);
+            let known: [(&[u8], &[u8]); 6] = [
+                (b":authority", URL), (b":authority", &list), (b":authority", b"localhost"),
+                (b":path", b"/a"), (b"token", URL), (b"other", &list),
+            ];
+            let (mut sender, mut sent, mut expected) = (Sender::default(), PREFACE.to_vec(), Vec::new());
+            for (number, (mut fields, cut)) in requests.into_iter().enumerate() {
+                fields[0].0 *= number.min(1);
+                let mut block = Vec::new();
+                for (kind, flags, choice) in fields {
+                    let (name, value) = known[kind];
+                    sender.encode((name.to_vec(), value.to_vec()), flags, choice, &mut block);
+                    expected.push((name.to_vec(), if kind < 2 { vec![b'x'; value.len()] } else { value.to_vec() }));
+                }
+                let (first, second) = block.split_at(cut.index(block.len() + 1));
+                let padded = [&[2, 0, 0, 0, 0, 7][..], first, &[0, 0]].concat();
+                sent.extend(frame(HEADERS_FRAME, PADDED_FLAG | PRIORITY_FLAG, &padded));
+                sent.extend(frame(CONTINUATION_FRAME, END_HEADERS_FLAG, second));
+                sent.extend(frame(0, 0, &[&[0x41][..], &plain(URL)].concat()));
+            }
+            let (mut decoder, mut decoded) = (Decoder::default(), Vec::new());
+            for mut block in blocks(&filtered(&sent, piece_bytes).output[PREFACE.len()..]) {
+                decoder.decode(&mut block, &mut decoded).expect("both tables are the same");
+            }
+            let decoded: Vec<Field> = decoded.into_iter().map(|(name, value, _)| (name, value)).collect();
+            assert_eq!(decoded, expected);
+        }
+    }
+
+    #[test]
+    fn a_block_that_outgrows_its_frame_is_continued() {
+        let list = b"1/".repeat(9_000);
+        let sent = frame(
+            HEADERS_FRAME,
+            END_HEADERS_FLAG | END_STREAM_FLAG,
+            &[&[0x01][..], &compressed(&list)].concat(),
+        );
+        let replaced = [&[0x01][..], &plain(&vec![b'x'; list.len()])].concat();
+        let (first, second) = replaced.split_at(FRAME_BYTES_MAX);
+        let expected = [
+            frame(HEADERS_FRAME, END_STREAM_FLAG, first),
+            frame(CONTINUATION_FRAME, END_HEADERS_FLAG, second),
+        ];
+        assert!(filtered(&[PREFACE, &sent].concat(), 99).output[PREFACE.len()..] == expected.concat());
     }
 
     #[test]
@@ -318,9 +449,10 @@ mod tests {
             let mut damaged = fields.clone();
             damaged[place] = byte;
             for fields in [&damaged[..], &damaged[..=place]] {
-                let output = filtered(&[PREFACE, &frame(1, byte, fields)].concat(), 99).output;
+                let output =
+                    filtered(&[PREFACE, &frame(1, byte | END_HEADERS_FLAG, fields)].concat(), 99).output;
                 let payload = &output[PREFACE.len() + FRAME_HEAD_BYTES..];
-                assert_eq!(output[PREFACE.len()..], frame(1, byte, payload));
+                assert_eq!(output[PREFACE.len()..], frame(1, output[PREFACE.len() + 4], payload));
             }
         }
     }

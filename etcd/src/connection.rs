@@ -18,13 +18,17 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 use vaultdb_actors::fairness::ClientConnection;
-use vaultdb_actors::Spare;
+use vaultdb_actors::{is_short_of_answer_memory, Spare};
 use vaultdb_edge::{accept_client, begins_with_tls, log_refusal, CertificateRules, ShownCertificate, Socket};
 
+use crate::answer::counted;
 use crate::any_authority::AnyAuthority;
+use crate::backlog::Backlog;
+use crate::intake::{Intake, PacedIo};
 use crate::options::EtcdOptions;
 use crate::outbox::Outbox;
 use crate::port::{OpenPort, TLS_VERSIONS};
+use crate::request_body::REQUEST_BYTES_MIN;
 use crate::router;
 use crate::spare_connection;
 use crate::stream_turns::StreamTurns;
@@ -33,8 +37,6 @@ use crate::worker::{Client, Worker};
 
 /// h2 closes a connection that has more than one small unread frame for so many bytes of its window.
 const WINDOW_BYTES_PER_FRAME: u32 = 512;
-/// A keepalive for the lease 1, in a frame of its own.
-const REQUEST_BYTES_MIN: u32 = 7;
 const HEAD_BYTES_MAX: u32 = 16 * 1024;
 /// hyper takes the next message of a stream while less than this is unsent. Also limits the head in HTTP/1.1.
 const BUFFER_BYTES_MAX: usize = 64 * 1024;
@@ -48,7 +50,8 @@ pub(crate) async fn serve(
     spare: Option<&Arc<Spare>>,
 ) -> io::Result<()> {
     let (shared, options) = (&worker.shared, &worker.shared.options);
-    let outbox = Outbox::new(shared.traffic.clone(), options.unsent_bytes_max);
+    let outbox =
+        Outbox::new(Backlog::new(worker.pool.clone()), shared.traffic.clone(), options.unsent_bytes_max);
     let mut client = Client::new(stream.peer_addr()?, outbox);
     client.is_for_metrics = rules.is_for_metrics;
     let socket = Socket::new(TcpStream::from_std(stream)?, options.stall_timeout, options.tcp_user_timeout);
@@ -123,11 +126,14 @@ async fn serve_http(
     let was_used = Cell::new(false);
     let service = service_fn(|request| {
         was_used.set(true);
-        router::serve(worker.clone(), client.clone(), request).map(Ok::<_, Infallible>)
+        router::serve(worker.clone(), client.clone(), request)
+            .map(|answer| Ok::<_, Infallible>(counted(answer)))
     });
     let fair = ClientConnection::new(shared.edge.callers.clone(), client.address.ip());
-    let protocols = protocols(options, StreamTurns::start(fair.clone()));
-    let mut connection = pin!(protocols.serve_connection(TokioIo::new(AnyAuthority::new(io)), service));
+    let intake = Intake::new(worker.pool.clone());
+    let protocols = protocols(options, StreamTurns::start(fair.clone(), intake.clone()));
+    let io = PacedIo::new(AnyAuthority::new(io), intake);
+    let mut connection = pin!(protocols.serve_connection(TokioIo::new(io), service));
     let (mut idle_since, mut is_closing) = (Instant::now(), false);
     // Requests of HTTP/1.1 run in this task.
     let until_closed = async {
@@ -139,7 +145,7 @@ async fn serve_http(
                 () = shared.stop.wait(), if !is_closing => true,
                 () = sleep(options.stall_timeout) => {
                     let is_used = was_used.take() || Rc::strong_count(&client.outbox) > 1;
-                    if client.outbox.check_stalled() || (is_closing && !is_used) {
+                    if client.outbox.check_stalled(is_short_of_answer_memory(&worker.node)) || (is_closing && !is_used) {
                         return Ok(());
                     }
                     if is_used {

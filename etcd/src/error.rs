@@ -288,10 +288,10 @@ impl From<Overload> for Error {
     }
 }
 
-impl From<BodyError<hyper::Error>> for Error {
-    fn from(error: BodyError<hyper::Error>) -> Self {
+impl From<BodyError<Error>> for Error {
+    fn from(error: BodyError<Error>) -> Self {
         match error {
-            BodyError::Broken(error) => Self::invalid(error),
+            BodyError::Broken(error) => error,
             BodyError::TooLarge => Self::TOO_LARGE,
             BodyError::TooSlow => Self::DEADLINE_EXCEEDED,
             BodyError::Overload(overload) => overload.into(),

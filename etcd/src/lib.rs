@@ -5,9 +5,11 @@
 
 mod answer;
 mod any_authority;
+mod backlog;
 mod call;
 mod connection;
 mod error;
+mod intake;
 mod method;
 mod options;
 mod outbox;
@@ -15,6 +17,7 @@ mod permission;
 mod pieces;
 mod port;
 pub mod proto;
+mod request_body;
 mod requests;
 mod router;
 mod server;

@@ -28,6 +28,8 @@ pub struct EtcdOptions {
     pub connection_streams_max: u32,
     /// Bytes that a client may send on one of them before they are read. At least 65,535, with which every stream begins.
     pub stream_window_bytes: u32,
+    /// What HTTP/2 may hold for the connections of one worker, besides the requests and streams that were admitted.
+    pub backlog_bytes_max: usize,
     /// Bytes of events and small answers that clients have not read. Further ones wait.
     pub unsent_bytes_max: usize,
     /// Of requests without a `grpc-timeout`.
@@ -35,7 +37,7 @@ pub struct EtcdOptions {
     pub handshake_timeout: Duration,
     /// Time without a request or a stream after which a connection is closed.
     pub idle_timeout: Duration,
-    /// A connection is closed if its client does not read one of its answers for this long, or at most twice as long.
+    /// A client counts as stalled if it does not read one of its answers for this long, or at most twice as long.
     pub stall_timeout: Duration,
     /// Time after which a connection is dropped whose client acknowledges no data.
     pub tcp_user_timeout: Duration,

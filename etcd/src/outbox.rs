@@ -13,6 +13,7 @@ use bytes::Buf;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::sleep;
 
+use crate::backlog::{Backlog, Held, STREAM_BYTES};
 use crate::traffic::Traffic;
 
 /// One connection may hold an eighth of the unsent bytes that the node allows.
@@ -21,14 +22,19 @@ const CONNECTION_SHARE: usize = 8;
 const RESERVED_BYTES: usize = 16 * 1024;
 /// A client that reads less of a message in a whole period counts as stalled.
 const PROGRESS_BYTES_MIN: usize = 64 * 1024;
+/// Go's gRPC asks for more only after its program has read a quarter of its window, which has up to 16 MiB.
+const UNCONFIRMED_BYTES_MAX: usize = 4 << 20;
 /// Time between two looks for room. Only clients that read too slowly cause such a wait.
 const ROOM_POLL: Duration = Duration::from_millis(20);
 
 #[derive(Default)]
 pub(crate) struct Outbox {
+    pub(crate) backlog: Rc<Backlog>,
     traffic: Arc<Traffic>,
     node_bytes_max: usize,
     bytes: Cell<usize>,
+    /// What the slowest reader that is allowed would still have to read of the bytes that were sent.
+    unconfirmed_bytes: Cell<usize>,
     /// 0 and 1 in turn.
     period: Cell<usize>,
     /// By the period in which they last made progress.
@@ -43,12 +49,13 @@ pub(crate) struct Unsent {
     period: usize,
     /// A large answer is counted by this, and not by the outbox.
     reservation: Option<OwnedSemaphorePermit>,
+    stream: Option<Held>,
 }
 
 impl Outbox {
-    pub(crate) fn new(traffic: Arc<Traffic>, node_bytes_max: usize) -> Self {
-        let (bytes, period, messages) = Default::default();
-        Self { traffic, node_bytes_max, bytes, period, messages }
+    pub(crate) fn new(backlog: Rc<Backlog>, traffic: Arc<Traffic>, node_bytes_max: usize) -> Self {
+        let (bytes, unconfirmed_bytes, period, messages) = Default::default();
+        Self { backlog, traffic, node_bytes_max, bytes, unconfirmed_bytes, period, messages }
     }
 
     pub(crate) fn has_room(&self) -> bool {
@@ -79,13 +86,23 @@ impl Outbox {
             self.bytes.update(|unsent| unsent + bytes.len());
             self.traffic.unsent_bytes.fetch_add(bytes.len(), Relaxed);
         }
-        Unsent { outbox: self.clone(), bytes, sent: 0, period: self.enter_period(), reservation }
+        Unsent {
+            outbox: self.clone(),
+            bytes,
+            sent: 0,
+            period: self.enter_period(),
+            reservation,
+            stream: None,
+        }
     }
 
-    /// Starts the next period. Returns whether a message made no progress during the whole last one.
-    pub(crate) fn check_stalled(&self) -> bool {
+    /// Starts the next period. Returns whether a message made no progress during the whole last one. A client that may still be
+    /// reading what it has got is excused, unless memory is short.
+    pub(crate) fn check_stalled(&self, is_memory_short: bool) -> bool {
         self.period.update(|period| 1 - period);
-        self.messages[self.period.get()].get() > 0
+        self.unconfirmed_bytes.update(|bytes| bytes.saturating_sub(PROGRESS_BYTES_MIN));
+        let is_short = is_memory_short || !self.has_room() || self.backlog.check_room().is_err();
+        self.messages[self.period.get()].get() > 0 && (is_short || self.unconfirmed_bytes.get() == 0)
     }
 
     fn enter_period(&self) -> usize {
@@ -99,6 +116,11 @@ impl Outbox {
 }
 
 impl Unsent {
+    /// For the only message of an answer. Its request has left all other limits, but its stream lasts until it is sent.
+    pub(crate) fn count_stream(&mut self) {
+        self.stream = Some(self.outbox.backlog.hold(STREAM_BYTES));
+    }
+
     pub(crate) fn count_as_grpc(&self) {
         self.outbox.traffic.grpc_sent_bytes.fetch_add(self.bytes.len() as u64, Relaxed);
     }
@@ -119,6 +141,7 @@ impl Buf for Unsent {
             self.period = self.outbox.enter_period();
         }
         self.sent += bytes;
+        self.outbox.unconfirmed_bytes.update(|earlier| UNCONFIRMED_BYTES_MAX.min(earlier + bytes));
     }
 }
 
@@ -142,7 +165,7 @@ mod tests {
         let mut large = outbox.add(vec![0; 9 * PROGRESS_BYTES_MIN], None);
         let mut read_large = || {
             large.advance(PROGRESS_BYTES_MIN);
-            outbox.check_stalled()
+            outbox.check_stalled(true)
         };
         assert!(!read_large() && !read_large());
         let mut trickling = outbox.add(vec![0; 9], None);
@@ -152,9 +175,19 @@ mod tests {
     }
 
     #[test]
+    fn a_client_gets_the_time_to_read_what_it_has_got() {
+        for (is_memory_short, periods) in [(false, 8), (true, 2)] {
+            let outbox = Rc::new(Outbox::new(Rc::default(), Arc::default(), usize::MAX));
+            let mut message = outbox.add(vec![0; 9 * PROGRESS_BYTES_MIN], None);
+            message.advance(8 * PROGRESS_BYTES_MIN);
+            assert_eq!((1..99).find(|_| outbox.check_stalled(is_memory_short)), Some(periods));
+        }
+    }
+
+    #[test]
     fn one_connection_leaves_room_to_others() {
         let traffic = Arc::new(Traffic::default());
-        let [one, other] = [(); 2].map(|()| Rc::new(Outbox::new(traffic.clone(), 800)));
+        let [one, other] = [(); 2].map(|()| Rc::new(Outbox::new(Rc::default(), traffic.clone(), 800)));
         let share = one.add(vec![0; 100], None);
         assert!(!one.has_room() && other.has_room());
         let rest = one.add(vec![0; 700], None);

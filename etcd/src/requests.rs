@@ -4,8 +4,7 @@ use std::rc::Rc;
 use std::time::Instant;
 
 use bytes::{Buf, Bytes, BytesMut};
-use http_body_util::BodyExt;
-use hyper::body::Incoming;
+use futures::StreamExt;
 use tokio::time::timeout_at;
 use vaultdb_edge::Permit;
 use vaultdb_kv::limits::KEY_BYTES_MAX;
@@ -13,6 +12,7 @@ use vaultdb_kv::limits::KEY_BYTES_MAX;
 use crate::call::Call;
 use crate::error::Error;
 use crate::method::Method;
+use crate::request_body::RequestBody;
 use crate::wire::{Message, Wire};
 use crate::worker::Worker;
 
@@ -27,7 +27,7 @@ pub(crate) struct Requests {
     worker: Rc<Worker>,
     wire: Wire,
     bytes_max: usize,
-    body: Incoming,
+    body: RequestBody,
     received: BytesMut,
     /// Whether `received` may begin with a whole request.
     may_be_complete: bool,
@@ -43,12 +43,13 @@ struct LargeRequest {
 }
 
 impl Requests {
-    pub(crate) fn new(call: &Call, body: Incoming) -> Self {
+    pub(crate) fn new(call: &Call, body: RequestBody) -> Self {
         Self {
             worker: call.worker.clone(),
             wire: call.wire,
             bytes_max: if call.method == Method::Watch { LARGE_BYTES_MAX } else { SMALL_BYTES_MAX },
-            body,
+            body: body
+                .read_ahead(&call.client.outbox.backlog, call.worker.shared.options.stream_window_bytes),
             received: BytesMut::new(),
             may_be_complete: false,
             large: None,
@@ -69,9 +70,9 @@ impl Requests {
                 self.large = Some(self.admit_large()?.into());
             }
             let frame = match &self.large {
-                None => self.body.frame().await,
+                None => self.body.next().await,
                 Some(large) => {
-                    let frame = Box::pin(timeout_at(large.deadline.into(), self.body.frame()));
+                    let frame = Box::pin(timeout_at(large.deadline.into(), self.body.next()));
                     frame.await.map_err(|_| Error::TIMED_OUT)?
                 }
             };
@@ -79,9 +80,9 @@ impl Requests {
                 self.have_ended = true;
                 return if self.received.trim_ascii().is_empty() { Ok(None) } else { Err(Error::TRUNCATED) };
             };
-            if let Ok(piece) = frame.map_err(Error::invalid)?.into_data() {
-                self.append(&piece)?;
-            }
+            // Clients resume their streams only after the second error.
+            let resumable = |error| if error == Error::TOO_MANY_REQUESTS { Error::TIMED_OUT } else { error };
+            self.append(&frame.map_err(resumable)?)?;
         }
     }
 

@@ -2,12 +2,14 @@
 //!
 //! Invariant: a request without a token is refused before it takes a place.
 
+use std::future::poll_fn;
 use std::panic::AssertUnwindSafe;
+use std::pin::pin;
 use std::rc::Rc;
+use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use futures::FutureExt;
-use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use hyper::header::{HeaderValue, CONNECTION, HOST, ORIGIN};
 use hyper::{Request, StatusCode, Version};
@@ -19,10 +21,12 @@ use vaultdb_kv::limits::{txn_parts_max, BATCH_BYTES_MAX};
 use vaultdb_kv::users::ROLE_BYTES_MAX;
 use vaultdb_kv::{text, Limits};
 
-use crate::answer::{failure, plain, success, Answer, AnswerBody};
+use crate::answer::{empty, failure, plain, success, Answer, AnswerBody};
+use crate::backlog::STREAM_BYTES;
 use crate::call::Call;
 use crate::error::Error;
 use crate::method::{Access, Method};
+use crate::request_body::RequestBody;
 use crate::services::{
     auth, cluster, election, following, keepalives, kv, lease, lock, maintenance, probes, roles, snapshot,
     users, watch,
@@ -43,7 +47,11 @@ const REFUSED_BODY_TIME_MAX: Duration = Duration::from_millis(100);
 
 pub(crate) async fn serve(worker: Rc<Worker>, client: Client, request: Request<Incoming>) -> Answer {
     let (wire, outbox) = (Wire::of(&request), client.outbox.clone());
-    let checked = refuse_foreign(&worker, wire, &request);
+    let room = outbox.backlog.check_room();
+    if room.is_err() && wire == Wire::Json {
+        return empty(StatusCode::TOO_MANY_REQUESTS);
+    }
+    let checked = room.and_then(|()| refuse_foreign(&worker, wire, &request));
     let flags = &worker.shared.options.flags;
     if wire == Wire::Json
         && !client.has_tls
@@ -66,7 +74,7 @@ pub(crate) async fn serve(worker: Rc<Worker>, client: Client, request: Request<I
     let wants_upstream = request.headers().contains_key(upstream::HEADER);
     let upstream = wants_upstream.then(|| upstream::encode(&follow::upstream(&call.worker.node)));
     let is_http1 = request.version() < Version::HTTP_2;
-    let mut body = Some(request.into_body());
+    let mut body = Some(RequestBody::Direct(request.into_body()));
     let outcome = match checked {
         // Unwind safety: all that outlives the request is released on drop.
         Ok(()) => AssertUnwindSafe(run(&mut call, &mut body))
@@ -95,12 +103,9 @@ fn names_one_of(hosts: &[String], request: &Request<Incoming>) -> bool {
 }
 
 /// hyper closes the connection after a body that was not read, and the client's next request would fail.
-async fn skip_body(body: Incoming, mut answer: Answer) -> Answer {
+async fn skip_body(body: RequestBody, mut answer: Answer) -> Answer {
     let deadline = Instant::now() + REFUSED_BODY_TIME_MAX;
-    if collect_body(body.into_data_stream(), REFUSED_BODY_BYTES_MAX, None, Vec::new(), deadline)
-        .await
-        .is_err()
-    {
+    if collect_body(body, REFUSED_BODY_BYTES_MAX, None, Vec::new(), deadline).await.is_err() {
         answer.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     }
     answer
@@ -119,7 +124,7 @@ fn refuse_foreign(worker: &Worker, wire: Wire, request: &Request<Incoming>) -> R
 }
 
 /// A request that requires a leader also ends if the node is cut off after it has begun.
-async fn run(call: &mut Call, body: &mut Option<Incoming>) -> Result<AnswerBody, Error> {
+async fn run(call: &mut Call, body: &mut Option<RequestBody>) -> Result<AnswerBody, Error> {
     // A request for a lock first tries to leave its queue.
     let gives_up = call.requires_leader && !matches!(call.method, Method::Lock | Method::Campaign);
     let worker = call.worker.clone();
@@ -133,10 +138,10 @@ async fn run(call: &mut Call, body: &mut Option<Incoming>) -> Result<AnswerBody,
 }
 
 /// Takes the body once the request is admitted.
-async fn dispatch(call: &mut Call, body: &mut Option<Incoming>) -> Result<AnswerBody, Error> {
+async fn dispatch(call: &mut Call, body: &mut Option<RequestBody>) -> Result<AnswerBody, Error> {
     let _sign_in =
         (call.method.access() == Access::Public).then(|| call.client.admit_sign_in()).transpose()?;
-    let permit = admit(call).await?;
+    let permit = admit_counted(call, body).await?;
     let body = body.take().expect("a request is dispatched once");
     match call.method {
         Method::Range => kv::range(read(call, body, permit.as_ref()).await?, call).await,
@@ -147,7 +152,11 @@ async fn dispatch(call: &mut Call, body: &mut Option<Incoming>) -> Result<Answer
     }
 }
 
-async fn dispatch_other(call: &mut Call, body: Incoming, place: Option<Permit>) -> Result<AnswerBody, Error> {
+async fn dispatch_other(
+    call: &mut Call,
+    body: RequestBody,
+    place: Option<Permit>,
+) -> Result<AnswerBody, Error> {
     let permit = place.as_ref();
     match call.method {
         Method::Range | Method::Put | Method::Txn => unreachable!("`dispatch` serves them"),
@@ -203,6 +212,19 @@ async fn dispatch_other(call: &mut Call, body: Incoming, place: Option<Permit>) 
     }
 }
 
+/// A request that must wait for its admission counts in the backlog of its connection, with its body.
+async fn admit_counted(call: &mut Call, body: &mut Option<RequestBody>) -> Result<Option<Permit>, Error> {
+    let (backlog, window_bytes) =
+        (call.client.outbox.backlog.clone(), call.worker.shared.options.stream_window_bytes);
+    let mut admitted = pin!(admit(call));
+    if let Poll::Ready(admitted) = poll_fn(|cx| Poll::Ready(admitted.poll_unpin(cx))).await {
+        return admitted;
+    }
+    let _waiting = backlog.try_hold(STREAM_BYTES)?;
+    *body = body.take().map(|body| body.read_ahead(&backlog, window_bytes));
+    admitted.await
+}
+
 async fn admit(call: &mut Call) -> Result<Option<Permit>, Error> {
     let access = call.method.access();
     if call.worker.replaces_etcd() {
@@ -240,7 +262,7 @@ async fn admit(call: &mut Call) -> Result<Option<Permit>, Error> {
     }
 }
 
-async fn read<T: Message>(call: &Call, body: Incoming, permit: Option<&Permit>) -> Result<T, Error> {
+async fn read<T: Message>(call: &Call, body: RequestBody, permit: Option<&Permit>) -> Result<T, Error> {
     let Limits { value_bytes_max, txn_list_max } = call.worker.shared.options.limits;
     let payload = value_bytes_max.max(BATCH_BYTES_MAX);
     let envelope = ENVELOPE_BYTES_MAX.max(txn_parts_max(txn_list_max) * PART_ENVELOPE_BYTES);
@@ -253,7 +275,7 @@ async fn read<T: Message>(call: &Call, body: Incoming, permit: Option<&Permit>) 
         }
         _ => SMALL_REQUEST_BYTES_MAX,
     };
-    let bytes = collect_body(body.into_data_stream(), bytes_max, permit, Vec::new(), call.deadline).await?;
+    let bytes = collect_body(body, bytes_max, permit, Vec::new(), call.deadline).await?;
     call.worker.shared.traffic.count_received(call.wire, bytes.len());
     // Only now: the body of a request that waits unread would be counted nowhere.
     if call.method.access() == Access::Keys && !call.client.outbox.has_room() {

@@ -15,31 +15,36 @@ use futures::{FutureExt, StreamExt};
 use tokio::task::coop::has_budget_remaining;
 use vaultdb_actors::fairness::ClientConnection;
 
+use crate::intake::{Intake, QueuedStream};
+
 /// A turn ends after about this many steps of streams. Their answers share one write to the socket.
 const TURN_STEPS: usize = 32;
 
-type Stream = LocalBoxFuture<'static, ()>;
+type Stream = (LocalBoxFuture<'static, ()>, QueuedStream);
 
 #[derive(Clone)]
 pub(crate) struct StreamTurns {
     connection: Rc<ClientConnection>,
-    /// HTTP/2 limits the number of open streams, and so the length of this queue.
+    /// Limits the streams that have not had their first turn.
+    intake: Rc<Intake>,
     opened: UnboundedSender<Stream>,
 }
 
 impl StreamTurns {
     /// The task ends when all clones are dropped and all streams have ended.
-    pub(crate) fn start(connection: Rc<ClientConnection>) -> Self {
+    pub(crate) fn start(connection: Rc<ClientConnection>, intake: Rc<Intake>) -> Self {
         let (opened, streams) = unbounded();
         actix_rt::spawn(run(streams));
-        Self { connection, opened }
+        Self { connection, intake, opened }
     }
 }
 
 impl<F: Future<Output = ()> + 'static> hyper::rt::Executor<F> for StreamTurns {
     fn execute(&self, stream: F) {
         // This fails only while the thread stops.
-        let _ = self.opened.unbounded_send(Box::pin(self.connection.clone().serve(stream)));
+        let _ = self
+            .opened
+            .unbounded_send((Box::pin(self.connection.clone().serve(stream)), self.intake.queue_stream()));
     }
 }
 
@@ -65,7 +70,8 @@ async fn run(mut opened: UnboundedReceiver<Stream>) {
 }
 
 /// A panic ends only its own stream.
-async fn count_steps(stream: Stream, steps: &Cell<usize>) {
+async fn count_steps((stream, queued): Stream, steps: &Cell<usize>) {
+    drop(queued);
     let mut stream = pin!(AssertUnwindSafe(stream).catch_unwind());
     poll_fn(|cx| {
         steps.set(steps.get() + 1);
@@ -86,6 +92,10 @@ mod tests {
 
     use super::*;
 
+    fn queued(stream: impl Future<Output = ()> + 'static) -> Stream {
+        (Box::pin(stream), Intake::new(Rc::default()).queue_stream())
+    }
+
     #[test]
     fn a_turn_starts_a_few_streams_in_their_order() {
         for must_wait in [false, true] {
@@ -98,7 +108,7 @@ mod tests {
                         pending::<()>().await;
                     }
                 };
-                opened.unbounded_send(Box::pin(stream)).expect("open");
+                opened.unbounded_send(queued(stream)).expect("open");
             }
             let mut task = pin!(run(streams));
             assert_eq!(task.as_mut().now_or_never(), None);
@@ -113,8 +123,8 @@ mod tests {
     #[test]
     fn a_stream_outlasts_its_connection_and_the_panic_of_another() {
         let ((opened, streams), (end, ended)) = (unbounded::<Stream>(), futures::channel::oneshot::channel());
-        opened.unbounded_send(Box::pin(async { panic!("a fault in a handler") })).expect("open");
-        opened.unbounded_send(Box::pin(ended.map(drop))).expect("open");
+        opened.unbounded_send(queued(async { panic!("a fault in a handler") })).expect("open");
+        opened.unbounded_send(queued(ended.map(drop))).expect("open");
         drop(opened);
         let mut task = pin!(run(streams));
         assert_eq!(task.as_mut().now_or_never(), None);

@@ -13,6 +13,7 @@ use vaultdb_actors::{etcd_members, users, ConnectionLimit, WorkerHandle};
 use vaultdb_edge::{Edge, MethodCounters, ShownCertificate, StopSignal};
 use vaultdb_kv::{NodeId, Revision};
 
+use crate::backlog::Pool;
 use crate::error::Error;
 use crate::options::EtcdOptions;
 use crate::outbox::Outbox;
@@ -48,6 +49,9 @@ pub(crate) struct Shared {
 pub(crate) struct Worker {
     pub(crate) node: WorkerHandle,
     pub(crate) shared: Arc<Shared>,
+    pub(crate) pool: Rc<Pool>,
+    /// For the keepalives in flight. They take all room that they find, so they have their own.
+    pub(crate) keepalive_pool: Rc<Pool>,
     /// Of the cluster and of this member.
     ids: OnceCell<(u64, NodeId)>,
 }
@@ -90,7 +94,8 @@ impl Client {
 
 impl Worker {
     pub(crate) fn new(node: WorkerHandle, shared: Arc<Shared>) -> Self {
-        Self { node, shared, ids: OnceCell::new() }
+        let [pool, keepalive_pool] = [(); 2].map(|()| Pool::new(shared.options.backlog_bytes_max).into());
+        Self { node, shared, pool, keepalive_pool, ids: OnceCell::new() }
     }
 
     /// Whether it has rules of access. In etcd's place, they apply only while authentication is enabled.

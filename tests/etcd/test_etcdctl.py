@@ -19,7 +19,7 @@ MASKS = [
     ("", r"(127\.0\.0\.1|localhost):\d+", "ADDRESS"),
     ("endpoint health", r"[\d.]+[µm]?s\b", "TIME"),
     ("endpoint status", r"[\d.]+ [kM]?B\b", "SIZE"),
-    ("endpoint status", r"3\.5\.\d+", "VERSION"),
+    ("endpoint status", r"3\.[56]\.\d+", "VERSION"),
     ("endpoint status|member list", r"\b[1-9a-f][0-9a-f]*\b", "N"),
     ("lease grant", r"\b[0-9a-f]{16}\b", "N"),
     ("lock|elect", r"/[0-9a-f]{8,}\b", "/LEASE"),

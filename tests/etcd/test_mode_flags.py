@@ -46,6 +46,17 @@ def test_the_settings_of_apisix_start_a_node(site: Launcher) -> None:
     assert (site.home / "default.etcd/member/vaultdb/identity.json").exists()
 
 
+def test_the_flags_of_discovery_are_known_and_a_file_may_have_only_comments(site: Launcher) -> None:
+    site.start_all([0], "--discovery-dial-timeout=2s", "--discovery-insecure-transport")
+    assert "--discovery-dial-timeout has no effect" in site.log(0)
+    (site.home / "discovery.yml").write_text("discovery-config:\n  token: cluster\n")
+    assert "list the members in --initial-cluster" in site.refusal(1, "--config-file=discovery.yml")
+    # With the defaults it would use the ports of the machine, so it meets a data directory that it cannot create.
+    (site.home / "default.etcd").write_text("")
+    (site.home / "comments.yml").write_text("# name: default\n")
+    assert "default.etcd" in site.refusal(1, "--config-file=comments.yml")
+
+
 def test_a_file_replaces_all_flags_and_only_its_ports_are_open(site: Launcher) -> None:
     site.use_tls()
     (site.home / "etcd.yml").write_text(f"""

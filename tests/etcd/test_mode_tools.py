@@ -136,6 +136,29 @@ def test_top_names_the_callers_of_both_ports_on_all_members(site):
     site.wait_until("both are reported", lambda: refused() == {"user ada", "user root"})
 
 
+def test_top_tells_certificates_apart_without_authentication(site):
+    site.use_tls()
+    site.has_http = True
+    site.start_all([0])
+
+    def names_both():
+        for certificate in ("peer", "ada"):
+            programs.succeeded(site.run(0, "put a 1", certificate))
+        return {"peer", "ada"} <= set(re.findall(r"certificate (\w+)", must(site, "top")))
+
+    site.wait_until("top names both certificates", names_both)
+
+
+def test_public_metrics_show_quotas_only_to_those_who_may_see_them(site):
+    site.has_http = True
+    site.start_all([0])
+    must(site, "quota set app/ --keys 1")
+    assert 'prefix="app/"' in site.request(0, "/metrics", port=HTTP)[1]
+    site.enable_auth()
+    status, page = site.request(0, "/metrics", port=HTTP)
+    assert status == 200 and "app/" not in page
+
+
 def test_a_first_member_restores_alone_but_gives_way_to_its_cluster(site):
     site.start_all([3])
     site.ctl(3, "put a saved")

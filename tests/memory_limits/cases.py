@@ -39,6 +39,8 @@ class Size:
     deleted_value_bytes: int
     watchers: int
     watched_mib: int
+    flood_calls: int
+    stalled_mib: int
 
 
 def in_parallel(threads: int, work: Callable[[int], Result], numbers: Iterable[int] | None = None) -> list[Result]:
@@ -228,4 +230,4 @@ def join(node: Node, size: Size) -> str:
         return f"the new node took {new.peak_mib} MiB"
 
 
-CASES = {case.__name__: case for case in (uploads, ranges, backup, watchers, join, delete, killed_delete)}
+LOADS = (uploads, ranges, backup, watchers, join, delete, killed_delete)

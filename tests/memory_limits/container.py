@@ -29,7 +29,7 @@ def free_ports(count: int) -> list[int]:
 
 
 class Node(Endpoint):
-    def __init__(self, image: str, binary: str, limit_mib: int, *flags: str) -> None:
+    def __init__(self, image: str, binary: str, limit_mib: int, *flags: str, value_bytes_max: str = "1536KiB") -> None:
         self.image, self.binary, self.limit_mib = image, binary, limit_mib
         http, raft, etcd = free_ports(3)
         super().__init__(HOST, http, WAIT_SECONDS_MAX)
@@ -39,7 +39,8 @@ class Node(Endpoint):
         addresses = ["-haddr", f"{HOST}:{http}", "-raddr", f"{HOST}:{raft}", "--etcd-addr", f"{HOST}:{etcd}"]
         # The data is in a volume: files in a tmpfs would count as memory.
         command = ["/vaultdb", "-id", f"node{http}", *addresses, *flags, "/data"]
-        self.name = docker_cli.create_limited("memory", limit_mib, "-v", f"{binary}:/vaultdb:ro", "-v", "/data", image, *command)
+        options = ["-v", f"{binary}:/vaultdb:ro", "-v", "/data", "-e", f"VAULTDB_VALUE_BYTES_MAX={value_bytes_max}"]
+        self.name = docker_cli.create_limited("memory", limit_mib, *options, image, *command)
         threading.Thread(target=self.sample, daemon=True).start()
 
     def __enter__(self) -> "Node":
@@ -75,10 +76,10 @@ class Node(Endpoint):
         state = self.state()
         expect(state["Running"], "the node ran out of memory" if state["OOMKilled"] else f"the node exited with {state['ExitCode']}")
 
-    def expect_soon(self, what: str, condition: Callable[[], bool]) -> None:
-        """Fails at once if the node dies."""
+    def expect_soon(self, what: str, condition: Callable[[], bool], must_run: bool = True) -> None:
+        """Fails at once if a node that must run dies."""
         def check() -> bool:
-            if not Path(f"/proc/{self.pid}").exists():
+            if must_run and not Path(f"/proc/{self.pid}").exists():
                 self.expect_running()
             return condition()
 

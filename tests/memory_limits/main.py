@@ -10,13 +10,18 @@ import time
 import docker_cli
 from clusters import Failed
 
-from cases import CASES, Size
+from cases import LOADS, Size
 from container import Node, expect
+from floods import FLOODS
+from stalls import STALLS
 
+CASES = {case.__name__: case for case in LOADS + FLOODS + STALLS}
 LIMIT_MIB_MIN = 256
-FULL = Size(uploads_per_client=10, range_mib=500, deleted_keys=2_000_000, deleted_value_bytes=250, watchers=10_000, watched_mib=200)
+FULL = Size(uploads_per_client=10, range_mib=500, deleted_keys=2_000_000, deleted_value_bytes=250, watchers=10_000, watched_mib=200,
+            flood_calls=4_000, stalled_mib=600)
 # For a debug build on two processors.
-SMALL = Size(uploads_per_client=1, range_mib=32, deleted_keys=50_000, deleted_value_bytes=2_000, watchers=2_000, watched_mib=8)
+SMALL = Size(uploads_per_client=1, range_mib=32, deleted_keys=50_000, deleted_value_bytes=2_000, watchers=2_000, watched_mib=8,
+             flood_calls=2_000, stalled_mib=300)
 
 
 def check_minimum(image: str, binary: str) -> None:
@@ -39,7 +44,7 @@ def run_case(node: Node, name: str, size: Size) -> bool:
     except (Failed, OSError, http.client.HTTPException) as error:
         report, has_passed = f"{error!r}\n{node.log()}", False
     verdict, seconds = "ok" if has_passed else "FAIL", time.monotonic() - began
-    print(f"{verdict:5} {name:14} peak {node.peak_mib:3} of {node.limit_mib} MiB {seconds:4.0f} s  {report}", flush=True)
+    print(f"{verdict:5} {name:15} peak {node.peak_mib:3} of {node.limit_mib} MiB {seconds:4.0f} s  {report}", flush=True)
     return has_passed
 
 

@@ -21,6 +21,8 @@ use vaultdb_kv::Revision;
 
 /// Requests that wait for an earlier one to be answered. actix-http decodes no more once there are 16.
 pub(crate) const WAITING_MAX: usize = 15;
+/// Their heads and bodies. One more read of up to 128 KiB may come on top.
+const WAITING_BYTES_MAX: usize = 64 * 1024;
 /// actix-http decodes nothing behind a body of which this much has not been read.
 const UNREAD_BYTES_MAX: usize = 32 * 1024;
 
@@ -125,8 +127,17 @@ impl Pipeline {
         references.saturating_sub(1)
     }
 
+    /// The request that is being served has all of its body once a later one waits.
+    fn has_enough_bytes(&self) -> bool {
+        self.0.bytes.get() >= WAITING_BYTES_MAX && self.waiting() > 0
+    }
+
     /// How many of the next `bytes` actix-http can have now. The others must be held back.
     pub(crate) fn admit(&self, bytes: &[u8]) -> usize {
+        if self.has_enough_bytes() {
+            self.0.holds_back.set(true);
+            return 0;
+        }
         let mut admitted = bytes.len();
         for end in memchr_iter(b'\n', bytes) {
             // A head ends with an empty line, which may have begun in earlier bytes. Bodies can have some, too.
@@ -158,7 +169,7 @@ impl Pipeline {
         poll_fn(move |cx| {
             let result = server.as_mut().poll(cx);
             self.count_again();
-            if self.0.heads.get() < WAITING_MAX && self.0.holds_back.take() {
+            if self.0.heads.get() < WAITING_MAX && !self.has_enough_bytes() && self.0.holds_back.take() {
                 cx.waker().wake_by_ref();
             }
             if result.is_ready() || !self.0.is_idle.get() || !self.0.has_part.get() {

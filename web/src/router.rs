@@ -180,7 +180,7 @@ impl Router {
             Route::Follow => follow::status(worker, call),
             Route::Livez => health::livez(worker, call).await,
             Route::Readyz => health::readyz(worker, call).await,
-            Route::Metrics => Ok(metrics::metrics(worker).await),
+            Route::Metrics => Ok(metrics::metrics(worker, call.caller).await),
             Route::Events => events::events(worker, call, head_only),
             Route::Observation => node_report::report(worker, &self.history, call).await,
             Route::Cluster => cluster::cluster(worker, &self.history, &self.hub, call, head_only).await,

@@ -13,6 +13,11 @@ pub fn connection_usage(handle: &WorkerHandle) -> Vec<ConnectionUsage> {
     handle.state().connection_usage()
 }
 
+/// Whether less than a quarter of the memory for answers is free.
+pub fn is_short_of_answer_memory(handle: &WorkerHandle) -> bool {
+    handle.state().answer_bytes.available() < handle.state().options.answer_bytes_max / 4
+}
+
 /// `None` unless the operator provides the certificate.
 pub fn certificate_expiry(handle: &WorkerHandle) -> Option<Expiry> {
     handle.state().options.certificates.as_ref()?.own_expiry()

@@ -126,7 +126,7 @@ impl RangePages {
         Ok(None)
     }
 
-    /// Whether the last page was read. The range may also end with keys that yield no further page.
+    /// Whether the last page was read. With a filter, the range may also end with keys that yield no further page.
     pub fn is_complete(&self) -> bool {
         self.cursor.unread.is_none()
     }
@@ -254,7 +254,8 @@ impl Cursor {
         history.scan(&bounds, self.revision, *descending, |stored| {
             let item = stored.item();
             passed += 1;
-            if passed <= STEP_KEYS_MAX {
+            // At the limit, one more key tells whether this page is the last one.
+            if passed <= STEP_KEYS_MAX + usize::from(self.items_left == 0) {
                 if !changed_in.contains(&item.revision) || !created_in.contains(&item.created) {
                     return Ok(true);
                 }

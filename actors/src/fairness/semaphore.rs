@@ -34,6 +34,10 @@ impl FairSemaphore {
         Self { permits: Semaphore::new(permits).into(), line: Mutex::default() }
     }
 
+    pub fn available(&self) -> usize {
+        self.permits.available_permits()
+    }
+
     /// Passes nobody who waits.
     pub fn try_acquire(&self, count: u32) -> Option<OwnedSemaphorePermit> {
         if self.line.lock().has_first {

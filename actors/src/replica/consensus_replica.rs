@@ -236,6 +236,10 @@ impl Replica for ConsensusReplica {
         self.consensus.awaits_calls()
     }
 
+    fn has_caught_up(&self) -> bool {
+        self.consensus.has_caught_up()
+    }
+
     fn standing(&self) -> Arc<Standing> {
         self.consensus.standing()
     }

@@ -155,6 +155,10 @@ pub trait Replica: Send + Sync + 'static {
     fn awaits_calls(&self) -> bool {
         false
     }
+    /// Until then, its settings may lack what the cluster has long had. Cheap enough for each request.
+    fn has_caught_up(&self) -> bool {
+        true
+    }
     /// Cheap enough for each request.
     fn standing(&self) -> Arc<Standing> {
         Arc::default()

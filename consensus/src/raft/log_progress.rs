@@ -29,6 +29,7 @@ enum VoteSave {
 #[derive(Debug, Default)]
 struct Pending {
     count: u64,
+    bytes: usize,
     /// When the last of them completed or, if none did since, when the first was handed over.
     since: Option<Instant>,
 }
@@ -39,18 +40,27 @@ impl LogProgress {
         self.pending.lock().since.map_or(Duration::ZERO, |since| since.elapsed())
     }
 
+    /// The number of pending votes and appends, and their size.
+    pub fn unsynced(&self) -> (u64, usize) {
+        let pending = self.pending.lock();
+        (pending.count, pending.bytes)
+    }
+
     /// Counts a vote or an append as pending until the returned callback, which wraps `done`, is called.
     pub fn track(
         self: &Arc<Self>,
+        bytes: usize,
         done: impl FnOnce(io::Result<()>) + Send + 'static,
     ) -> Box<dyn FnOnce(io::Result<()>) + Send> {
         let mut pending = self.pending.lock();
         pending.count += 1;
+        pending.bytes += bytes;
         pending.since.get_or_insert_with(Instant::now);
         let progress = self.clone();
         Box::new(move |result| {
             let mut pending = progress.pending.lock();
             pending.count -= 1;
+            pending.bytes -= bytes;
             pending.since = (pending.count > 0).then(Instant::now);
             drop(pending);
             done(result);
@@ -92,7 +102,7 @@ mod tests {
     fn progress_ends_a_standstill() {
         let progress = Arc::new(LogProgress::default());
         assert_eq!(progress.standstill(), Duration::ZERO);
-        let (first, second) = (progress.track(drop), progress.track(drop));
+        let (first, second) = (progress.track(0, drop), progress.track(0, drop));
         let begun = progress.pending.lock().since.expect("two are pending");
         first(Ok(()));
         let later = progress.pending.lock().since.expect("one is pending");

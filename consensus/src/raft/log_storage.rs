@@ -9,22 +9,27 @@ use std::ops::{Bound, Range, RangeBounds};
 use std::sync::Arc;
 use std::time::Instant;
 
-use futures::{stream, Stream, TryStreamExt};
+use futures::{stream, Stream};
 use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::{LogState, OptionalSend, RaftLogReader};
 use tokio::sync::oneshot;
+use tokio::task::yield_now;
 use vaultdb_kv::failpoint;
-use vaultdb_storage::log::LogStore;
+use vaultdb_storage::log::{LogStore, Payload};
 use vaultdb_storage::{DamageKind, LogId, StateMachine, Vote};
 
 use super::log_progress::LogProgress;
-use super::type_config::{log_id, raft_log_id, raft_vote, vote, Entry, RaftLogId, RaftVote, TypeConfig};
-use crate::log_entry::LogPayload;
+use super::type_config::{
+    log_id, raft_log_id, raft_vote, vote, Entry, EntryPayload, RaftLogId, RaftVote, TypeConfig,
+};
+use crate::log_entry::{LogPayload, SharedCommand};
 use crate::write_latency::{Stage, Stages};
 
 /// Most bytes of entries in one append request or one step of replay.
 pub const READ_BYTES_MAX: usize = 2 * 1024 * 1024;
+/// Of the commands that wait in openraft to be applied. Further ones stay in the log until their turn.
+const LOADED_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 #[derive(Clone)]
 pub struct LogAdapter {
@@ -33,15 +38,18 @@ pub struct LogAdapter {
     store: Arc<StateMachine>,
     stages: Arc<Stages>,
     pub progress: Arc<LogProgress>,
+    /// For each read whose commands may not be applied yet: the index after its last entry, and their size.
+    loaded: Vec<(u64, usize)>,
 }
 
 impl LogAdapter {
     pub fn new(log: Arc<dyn LogStore<LogPayload>>, store: Arc<StateMachine>, stages: Arc<Stages>) -> Self {
-        Self { log, store, stages, progress: Arc::default() }
+        Self { log, store, stages, progress: Arc::default(), loaded: Vec::new() }
     }
 
-    fn read(&self, range: Range<u64>, bytes_max: usize) -> io::Result<Vec<Entry>> {
-        let read = self.log.read(range, bytes_max).and_then(|entries| {
+    /// Returns at least one entry of the range, if the log has any.
+    pub(super) fn read(&self, range: Range<u64>) -> io::Result<Vec<Entry>> {
+        let read = self.log.read(range, READ_BYTES_MAX).and_then(|entries| {
             let entry =
                 |(id, payload): (LogId, LogPayload)| Ok(Entry::new(raft_log_id(id), payload.try_into()?));
             entries.into_iter().map(entry).collect()
@@ -51,6 +59,33 @@ impl LogAdapter {
                 self.store.report_damage(DamageKind::Files, format!("the Raft log is corrupt: {error}"));
             }
         })
+    }
+
+    /// openraft keeps all entries of a range in memory, whatever their size. So a command that exceeds `room_bytes` is replaced by a
+    /// placeholder, and the state machine reads it when it needs it.
+    async fn read_all(&self, mut range: Range<u64>, room_bytes: &mut usize) -> io::Result<Vec<Entry>> {
+        let mut all = Vec::new();
+        loop {
+            let mut entries = self.read(range.clone())?;
+            range.start = entries.last().map_or(range.end, |last| last.log_id.index() + 1);
+            for entry in &mut entries {
+                let EntryPayload::Normal(command) = &mut entry.payload else { continue };
+                match room_bytes.checked_sub(command.weight()) {
+                    Some(left) => *room_bytes = left,
+                    None => *command = SharedCommand::placeholder(),
+                }
+            }
+            if all.is_empty() {
+                all = entries;
+            } else {
+                all.append(&mut entries);
+            }
+            if range.is_empty() {
+                return Ok(all);
+            }
+            // Heartbeats run on this thread, too.
+            yield_now().await;
+        }
     }
 }
 
@@ -73,14 +108,14 @@ impl RaftLogReader<TypeConfig> for LogAdapter {
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
-        self.read(to_range(&range), usize::MAX)
+        self.read_all(to_range(&range), &mut 0).await
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, io::Error> {
-        self.read(start..end, READ_BYTES_MAX)
+        self.read(start..end)
     }
 
-    // In steps, so that replaying a long log after a restart needs little memory.
+    /// openraft reads committed entries with this, ahead of the state machine.
     async fn entries_stream<RB>(
         &mut self,
         range: RB,
@@ -88,15 +123,15 @@ impl RaftLogReader<TypeConfig> for LogAdapter {
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
-        let steps = stream::try_unfold((self.clone(), to_range(&range)), |(log, range)| async move {
-            if range.is_empty() {
-                return Ok::<_, io::Error>(None);
-            }
-            let entries = log.read(range.clone(), READ_BYTES_MAX)?;
-            let next = entries.last().map_or(range.end, |e| e.log_id().index() + 1);
-            Ok(Some((stream::iter(entries.into_iter().map(Ok)), (log, next..range.end))))
-        });
-        steps.try_flatten()
+        let (range, applied) = (to_range(&range), self.store.applied().log_id.map_or(0, |id| id.index + 1));
+        self.loaded.retain(|(end, _)| *end > applied);
+        let free_bytes = LOADED_BYTES_MAX - self.loaded.iter().map(|(_, bytes)| bytes).sum::<usize>();
+        let mut room_bytes = free_bytes;
+        let read = self.read_all(range.clone(), &mut room_bytes).await;
+        self.loaded.push((range.end, free_bytes - room_bytes));
+        let (entries, error) =
+            read.map_or_else(|error| (Vec::new(), Some(Err(error))), |entries| (entries, None));
+        stream::iter(entries.into_iter().map(Ok).chain(error))
     }
 
     async fn read_vote(&mut self) -> Result<Option<RaftVote>, io::Error> {
@@ -124,11 +159,11 @@ impl RaftLogStorage<TypeConfig> for LogAdapter {
         // openraft does nothing else while it waits here, so a new leader would send no heartbeats. Nothing was appended since the
         // vote for it became durable, thus nothing else is taken for durable, either.
         if new.committed && self.log.vote() == Some(Vote { committed: false, ..new }) {
-            return self.log.save_vote(new, self.progress.track(drop));
+            return self.log.save_vote(new, self.progress.track(0, drop));
         }
         let (tx, rx) = oneshot::channel();
         let done = move |result| drop(tx.send(result));
-        self.log.save_vote(new, self.progress.track(done))?;
+        self.log.save_vote(new, self.progress.track(0, done))?;
         let saved = self.progress.save_vote(rx).await;
         saved.map_err(|_| io::Error::other("the log dropped the callback of a vote"))?
     }
@@ -172,7 +207,8 @@ impl RaftLogStorage<TypeConfig> for LogAdapter {
             }
             callback.io_completed(result);
         };
-        self.log.append(entries, self.progress.track(done))?;
+        let bytes = entries.iter().map(|(_, payload)| payload.weight()).sum();
+        self.log.append(entries, self.progress.track(bytes, done))?;
         failpoint::reach("append-unsynced");
         Ok(())
     }
@@ -200,8 +236,7 @@ mod tests {
     use vaultdb_storage::StoreOptions;
 
     use super::*;
-    use crate::log_entry::{DurableHook, SharedCommand};
-    use crate::raft::type_config::EntryPayload;
+    use crate::log_entry::DurableHook;
 
     /// A log whose disk completes an append only when the test says so.
     #[derive(Default)]

@@ -1,6 +1,6 @@
 //! openraft's state machine over [`vaultdb_storage::StateMachine`].
 //!
-//! Whatever may wait for RocksDB runs on the blocking pool, so that a write stall never delays heartbeats.
+//! Whatever may wait for RocksDB runs on the blocking pool. During a write stall, heartbeats go on, and `write::backlog` holds new entries back.
 
 use std::io;
 use std::sync::Arc;
@@ -10,11 +10,12 @@ use futures::{Stream, StreamExt};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{OptionalSend, RaftSnapshotBuilder};
 use tokio::sync::watch;
-use tokio::task::spawn_blocking;
+use tokio::task::{spawn_blocking, yield_now};
 use vaultdb_kv::failpoint;
 use vaultdb_storage::log::LogStore;
 use vaultdb_storage::{AppliedState, LogId, Op, Snapshot, StateMachine, StorageError};
 
+use super::log_storage::LogAdapter;
 use super::type_config::{
     decode_membership, encode_membership, log_id, raft_log_id, Entry, EntryPayload, RaftLogId, RaftSnapshot,
     RaftSnapshotMeta, StoredMembership, TypeConfig,
@@ -38,6 +39,7 @@ pub struct StateMachineAdapter {
     pub applied: Arc<watch::Sender<u64>>,
     stages: Arc<Stages>,
     log: Arc<dyn LogStore<LogPayload>>,
+    reader: LogAdapter,
     transfers: Arc<Transfers>,
 }
 
@@ -49,7 +51,8 @@ impl StateMachineAdapter {
         transfers: Arc<Transfers>,
     ) -> Self {
         let applied = watch::Sender::new(store.applied().log_id.map_or(0, |id| id.index));
-        Self { store, applied: Arc::new(applied), stages, log, transfers }
+        let reader = LogAdapter::new(log.clone(), store.clone(), stages.clone());
+        Self { store, applied: Arc::new(applied), stages, log, reader, transfers }
     }
 
     /// An error stops openraft. So work is repeated if it meets a state that is just being removed. Afterwards the store passes
@@ -168,8 +171,19 @@ impl RaftStateMachine<TypeConfig> for StateMachineAdapter {
     {
         let committed = Instant::now();
         let mut run = Run::default();
+        let mut loaded = Vec::new().into_iter();
         while let Some(next) = entries.next().await {
-            let (entry, responder) = next?;
+            let (mut entry, responder) = next?;
+            let mut from_log = loaded.next();
+            if matches!(&entry.payload, EntryPayload::Normal(command) if command.is_placeholder()) {
+                let (id, later) = (entry.log_id, entries.size_hint().0 as u64);
+                if from_log.is_none() {
+                    loaded = self.reader.read(id.index()..id.index() + 1 + later)?.into_iter();
+                    from_log = loaded.next();
+                }
+                let missing = || io::Error::other(format!("the log lacks the committed entry {id}"));
+                entry = from_log.filter(|found| found.log_id == id).ok_or_else(missing)?;
+            }
             let id = log_id(&entry.log_id);
             let (op, bytes) = op(entry);
             run.entries.push((id, op));
@@ -177,6 +191,7 @@ impl RaftStateMachine<TypeConfig> for StateMachineAdapter {
             run.bytes += bytes;
             if run.entries.len() >= RUN_ENTRIES_MAX || run.bytes >= RUN_BYTES_MAX {
                 self.apply_run(&mut run, committed).await?;
+                yield_now().await;
             }
         }
         self.apply_run(&mut run, committed).await
@@ -210,6 +225,48 @@ mod tests {
     use vaultdb_storage::{MemLog, StoreOptions};
 
     use super::*;
+    use crate::log_entry::SharedCommand;
+
+    #[tokio::test]
+    async fn a_backlog_stays_in_the_log_and_is_applied_from_there() {
+        use futures::TryStreamExt;
+        use openraft::RaftLogReader;
+        use vaultdb_kv::{Command, Key};
+
+        let store = Arc::new(StateMachine::in_memory(StoreOptions::default()));
+        let (log, stages) = (Arc::new(MemLog::<LogPayload>::new()), Arc::new(Stages::new(None)));
+        let key = |index: u64| Key::new(format!("key{index}")).expect("it is short");
+        for index in 0..40 {
+            let set = Command::Set { pairs: vec![(key(index), vec![index as u8; 1 << 20].into())] };
+            let payload = if index == 30 {
+                LogPayload::Blank
+            } else {
+                LogPayload::Command(SharedCommand::new(set.into()))
+            };
+            log.append(vec![(LogId { term: 1, index }, payload)], Box::new(drop))
+                .expect("they are consecutive");
+        }
+        let mut adapter = StateMachineAdapter::new(log, store.clone(), stages, Arc::default());
+        let mut reader = adapter.reader.clone();
+        let is_loaded =
+            |entry: &&Entry| matches!(&entry.payload, EntryPayload::Normal(set) if !set.is_placeholder());
+        let mut waiting: Vec<Entry> = Vec::new();
+        for range in [0..10, 10..11, 11..38] {
+            waiting.extend(reader.entries_stream(range).await.try_collect::<Vec<_>>().await.expect("intact"));
+        }
+        waiting.extend(reader.try_get_log_entries(38..39).await.expect("intact"));
+        assert_eq!((waiting.len(), waiting.iter().filter(is_loaded).count()), (39, 15));
+
+        adapter
+            .apply(futures::stream::iter(waiting.into_iter().map(|entry| Ok((entry, None)))))
+            .await
+            .expect("intact");
+        for index in (0..39).filter(|index| *index != 30) {
+            assert_eq!(store.get(&key(index)).expect("in memory").expect("it is set").value[0], index as u8);
+        }
+        let next: Vec<Entry> = reader.entries_stream(39..40).await.try_collect().await.expect("intact");
+        assert_eq!(next.iter().filter(is_loaded).count(), 1, "applied commands leave room");
+    }
 
     #[tokio::test]
     async fn a_node_without_its_state_does_not_wait_to_build_a_snapshot() {

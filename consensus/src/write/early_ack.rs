@@ -73,6 +73,9 @@ impl EarlyAck {
         deadline: Instant,
     ) -> Vec<Result<LogId, ProposeError>> {
         let count = batch.len();
+        if let Err(full) = self.proposer.backlog.wait_for_room(&batch, deadline).await {
+            return vec![Err(full); count];
+        }
         self.time.stamp(&mut batch, deadline).await;
         let Some(last) = batch.pop() else { return Vec::new() };
         let (hook, durable) = DurableHook::new();

@@ -9,6 +9,7 @@
 //!
 //! Invariant: a write is reported as not applied only if no log can contain it, or if it was refused when it was applied.
 
+pub mod backlog;
 pub mod disk_space;
 pub mod early_ack;
 pub mod follower_space;

@@ -9,6 +9,7 @@ use tokio::runtime::Handle;
 use tokio::time::timeout_at;
 use vaultdb_kv::{failpoint, Command};
 
+use super::backlog::Backlog;
 use super::pending_starts::PendingStarts;
 use super::revision_time::RevisionTime;
 use crate::api::{Committed, ProposeError};
@@ -23,12 +24,20 @@ pub struct Proposer {
     started: Instant,
     runtime: Handle,
     pub(super) pending_starts: PendingStarts,
+    pub backlog: Backlog,
 }
 
 impl Proposer {
     /// Must be called on the consensus runtime.
-    pub fn new(raft: Raft, time: Arc<RevisionTime>, started: Instant) -> Self {
-        Self { raft, time, started, runtime: Handle::current(), pending_starts: PendingStarts::default() }
+    pub fn new(raft: Raft, time: Arc<RevisionTime>, backlog: Backlog, started: Instant) -> Self {
+        Self {
+            raft,
+            time,
+            backlog,
+            started,
+            runtime: Handle::current(),
+            pending_starts: PendingStarts::default(),
+        }
     }
 
     /// Each answer comes once its command is applied here.
@@ -43,6 +52,9 @@ impl Proposer {
         let unknown = |reason: &str| ProposeError::Unknown { reason: reason.to_owned() };
         let mut commands: Vec<_> =
             submitted(commands, Instant::now()).map(|command| self.stamp(command)).collect();
+        if let Err(full) = self.backlog.wait_for_room(&commands, deadline).await {
+            return vec![Err(full); count];
+        }
         let start = self.pending_starts.note(&commands);
         self.time.stamp(&mut commands, deadline).await;
         failpoint::reach("write-handed");

@@ -9,7 +9,6 @@ use std::time::Duration;
 use futures::future::{join_all, maybe_done, LocalBoxFuture, MaybeDone};
 use futures::stream::{try_unfold, unfold, Fuse, FuturesUnordered, LocalBoxStream};
 use futures::{FutureExt, StreamExt};
-use hyper::body::Incoming;
 use tokio::time::timeout;
 use vaultdb_actors::{leader_lost, LEADERLESS_BRIEFLY};
 use vaultdb_edge::owned_leases;
@@ -17,10 +16,12 @@ use vaultdb_kv::LeaseTime;
 
 use super::lease::{if_alive, lease_id};
 use crate::answer::AnswerBody;
+use crate::backlog::{Backlog, Held};
 use crate::call::Call;
 use crate::error::Error;
 use crate::outbox::Unsent;
 use crate::proto::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse};
+use crate::request_body::RequestBody;
 use crate::requests::Requests;
 use crate::stream;
 use crate::wire::Wire;
@@ -31,17 +32,20 @@ const BATCH_MAX: usize = 1_024;
 const PATIENCE: Duration = Duration::from_millis(250);
 /// With this many keepalives that take longer, the stream reads no further ones.
 const LATE_MAX: usize = 1_024;
+/// The memory of a keepalive in flight.
+const RENEWAL_BYTES: usize = 1_536;
 
-type Batch = Vec<Result<LeaseKeepAliveRequest, Error>>;
+type Request = Result<LeaseKeepAliveRequest, Error>;
 /// Ends by the deadline of its call.
 type Renewal = LocalBoxFuture<'static, Result<Vec<u8>, Error>>;
 
-pub(crate) async fn open(body: Incoming, call: &Call) -> Result<AnswerBody, Error> {
+pub(crate) async fn open(body: RequestBody, call: &Call) -> Result<AnswerBody, Error> {
     // Each keepalive is checked by itself.
     call.caller.depend_on(|_| true);
     let next = async |mut requests: Requests| Ok(requests.next().await?.map(|request| (request, requests)));
-    let batches = try_unfold(Requests::new(call, body), next).ready_chunks(BATCH_MAX).boxed_local().fuse();
-    let session = Session { opener: call.follow_up(), batches, late: FuturesUnordered::new() };
+    let requests = try_unfold(Requests::new(call, body), next).boxed_local().fuse();
+    let in_flight = Backlog::new(call.worker.keepalive_pool.clone());
+    let session = Session { opener: call.follow_up(), requests, late: FuturesUnordered::new(), in_flight };
     let answers = unfold(session, async |mut session| Some((session.next().await.transpose()?, session)));
     let mut answers = Box::pin(answers.peekable());
     if call.wire == Wire::Json {
@@ -56,26 +60,28 @@ pub(crate) async fn open(body: Incoming, call: &Call) -> Result<AnswerBody, Erro
 
 struct Session {
     opener: Call,
-    batches: Fuse<LocalBoxStream<'static, Batch>>,
+    requests: Fuse<LocalBoxStream<'static, Request>>,
     late: FuturesUnordered<Renewal>,
+    in_flight: Rc<Backlog>,
 }
 
 impl Session {
     /// `None` once the client has closed its sending side and has all answers.
     async fn next(&mut self) -> Result<Option<Unsent>, Error> {
         loop {
+            // Before the renewals, whose answers would be counted nowhere while they wait.
+            self.opener.client.outbox.wait_for_own_room().await;
             let should_move = self.opener.requires_leader && !self.late.is_empty();
             let answers = tokio::select! {
                 biased;
                 Some(answer) = self.late.next() => self.with_other_late(answer),
-                Some(batch) = self.batches.next(), if self.late.len() < LATE_MAX => self.renew_all(batch).await,
+                Some(first) = self.requests.next(), if self.late.len() < LATE_MAX => self.renew_all(first).await,
                 // The client has to find another node before its leases expire. After "no leader" it would give them up.
                 () = leader_lost(&self.opener.worker.node, LEADERLESS_BRIEFLY), if should_move => return Err(Error::TIMED_OUT),
                 else => return Ok(None),
             };
             let answers = answers.map_err(|error| self.opener.for_client(error))?.concat();
             if !answers.is_empty() {
-                self.opener.client.outbox.wait_for_own_room().await;
                 return Ok(Some(self.opener.client.outbox.add(answers, None)));
             }
         }
@@ -86,7 +92,16 @@ impl Session {
         std::iter::once(first).chain(others).collect()
     }
 
-    async fn renew_all(&mut self, batch: Batch) -> Result<Vec<Vec<u8>>, Error> {
+    /// Adds the requests that have arrived. With little memory, batches get smaller, but no keepalive is refused.
+    fn batch_from(&mut self, first: Request) -> Vec<(Request, Held)> {
+        let next =
+            || if self.in_flight.check_room().is_ok() { self.requests.next().now_or_never()? } else { None };
+        let requests = std::iter::once(first).chain(std::iter::from_fn(next)).take(BATCH_MAX);
+        requests.map(|request| (request, self.in_flight.hold(RENEWAL_BYTES))).collect()
+    }
+
+    async fn renew_all(&mut self, first: Request) -> Result<Vec<Vec<u8>>, Error> {
+        let batch = self.batch_from(first);
         let mut call = self.opener.follow_up();
         let answers = async {
             // Not `confirm_token`, which waits until this node has applied all entries (ADR 16).
@@ -94,7 +109,7 @@ impl Session {
             let mut shared = call.follow_up();
             shared.caller.clone_from(&call.caller);
             let shared = Rc::new(shared);
-            let renew = |request| maybe_done(answer(shared.clone(), request).boxed_local());
+            let renew = |(request, held)| maybe_done(answer(shared.clone(), request, held).boxed_local());
             let mut renewals: Vec<_> = batch.into_iter().map(renew).collect();
             drop(timeout(PATIENCE, join_all(&mut renewals)).await);
             let mut answers = Vec::new();
@@ -112,7 +127,7 @@ impl Session {
 }
 
 /// A lease that has ended has the TTL 0.
-async fn answer(call: Rc<Call>, request: Result<LeaseKeepAliveRequest, Error>) -> Result<Vec<u8>, Error> {
+async fn answer(call: Rc<Call>, request: Request, _held: Held) -> Result<Vec<u8>, Error> {
     let LeaseKeepAliveRequest { id } = request?;
     let ttl = if_alive(renew(&call, id).await)?.map_or(0, |time| time.ttl.seconds().cast_signed());
     let header = call.worker.header(call.worker.node.revision());

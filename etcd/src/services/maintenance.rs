@@ -16,8 +16,9 @@ use crate::proto::etcdserverpb::{
 };
 use crate::services::kv::request::positive;
 
-/// Clients choose features by it. kubeadm wants 3.5.24 or later, and 3.6 would promise downgrades (ADR 32).
-pub const SERVER_VERSION: &str = "3.5.30";
+/// Clients choose features by it. etcd's Go client 3.7 can be told to refuse a server below 3.6 (ADR 32).
+pub const SERVER_VERSION: &str = "3.6.11";
+/// Snapshots have the format of 3.5, as those of a 3.6 that is ready for a downgrade.
 pub(super) const CLUSTER_VERSION: &str = "3.5.0";
 
 pub(crate) async fn status(_: StatusRequest, call: &Call) -> Result<AnswerBody, Error> {

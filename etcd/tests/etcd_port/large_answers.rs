@@ -118,6 +118,23 @@ fn the_chunks_of_a_range_stream_merge_into_the_range() {
     }
 }
 
+/// Kubernetes stops reading at its limit, so the header must not come in a message of its own.
+#[test]
+fn a_range_stream_ends_with_keys_also_at_the_end_of_a_step() {
+    run(
+        |_| (),
+        async |server| {
+            fill(server, 0..16_400, 1);
+            let client = Client::connect(server).await;
+            for limit in 16_383..=16_385 {
+                let chunks = range_stream(&client, &all_keys_and(json!({ "limit": limit }))).await;
+                let range = merged(chunks.unwrap()).await;
+                assert_eq!((range.kvs.len(), range.more), (limit, true));
+            }
+        },
+    );
+}
+
 #[test]
 fn a_range_stream_keeps_its_revision_and_refuses_what_etcd_refuses() {
     run(little_memory, async |server| {

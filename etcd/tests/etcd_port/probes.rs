@@ -44,13 +44,13 @@ async fn metric(client: &Client, series: &str) -> u64 {
 }
 
 #[test]
-fn the_version_is_one_that_kubeadm_accepts() {
+fn the_version_is_one_that_kubeadm_and_the_go_client_accept() {
     run(
         |_| (),
         async |server| {
             let client = Client::connect(server).await;
             let status: StatusResponse = client.unary("Maintenance/Status", ()).await.unwrap();
-            assert!(status.version.strip_prefix("3.5.").unwrap().parse::<u32>().unwrap() >= 24);
+            assert!(status.version.starts_with("3.6."), "{}", status.version);
             let versions = json!({ "etcdserver": status.version, "etcdcluster": "3.5.0" });
             assert_eq!(get(&client, "/version").await, (200, versions.to_string()));
         },

@@ -1,4 +1,4 @@
-//! The flags of etcd 3.4 to 3.6, what a node does with each, and their values.
+//! The flags of etcd 3.4 to 3.7, what a node does with each, and their values.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,7 +31,9 @@ const IGNORED: &str = "initial-cluster-token snapshot-count snapshot-catchup-ent
     enable-distributed-tracing? distributed-tracing-address distributed-tracing-service-name \
     distributed-tracing-instance-id distributed-tracing-sampling-rate logger log-format log-outputs log-output \
     log-package-levels debug? enable-log-rotation? log-rotation-config-json enable-v2? enable-v2v3 v2-deprecation \
-    discovery-fallback proxy-failure-wait proxy-refresh-interval proxy-dial-timeout proxy-write-timeout \
+    discovery-fallback discovery-dial-timeout discovery-request-timeout discovery-keepalive-time \
+    discovery-keepalive-timeout discovery-insecure-transport? discovery-insecure-skip-tls-verify? discovery-cert \
+    discovery-key discovery-cacert discovery-user discovery-password proxy-failure-wait proxy-refresh-interval proxy-dial-timeout proxy-write-timeout \
     proxy-read-timeout next-cluster-version-compatible?";
 
 /// Each with what to do instead.

@@ -70,14 +70,22 @@ fn from_file(path: &str) -> Result<Vec<Given>, Failure> {
     let failed = |reason: &dyn std::fmt::Display| invalid("config-file", format!("{path}: {reason}"));
     let text = read_text(Path::new(path)).map_err(|error| failed(&error))?;
     let root = from_yaml(&text, 0).map_err(|error| failed(&error))?.into_iter().next();
-    let Some(Node { content: Content::Map(entries), .. }) = root else {
-        return Err(failed(&"it is not a YAML mapping of flags to values"));
+    let entries = match root.map(|root| root.content) {
+        Some(Content::Map(entries)) => entries,
+        // It has only comments.
+        None | Some(Content::Null) => Vec::new(),
+        Some(_) => return Err(failed(&"it is not a YAML mapping of flags to values")),
     };
     let mut given = Vec::new();
     for (key, node) in entries {
         let (section, entries) = match node.content {
             Content::Map(inner) if key.ends_with("-transport-security") => (key, inner),
             Content::Null if key.ends_with("-transport-security") => continue,
+            // Its other keys only say how to reach the service.
+            Content::Map(inner) if key == "discovery-config" => {
+                let token = inner.into_iter().filter(|(key, _)| key == "token");
+                (String::new(), token.map(|(_, node)| ("discovery-token".to_owned(), node)).collect())
+            }
             _ => (String::new(), vec![(key, node)]),
         };
         for (key, node) in entries {

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
-use vaultdb_kv::{Key, KeyBounds, Revision, Value};
+use vaultdb_kv::{failpoint, Key, KeyBounds, Revision, Value};
 
 use super::interface::{CleanupStep, Engine, EngineStats, FindEvent, VisitEvent, VisitRecord};
 use super::pending_writes::PendingWrites;
@@ -238,6 +238,9 @@ impl Shared {
         } else {
             0
         });
+        if pending.bytes >= self.bytes_max / WRITE_DIVISOR {
+            failpoint::stall("store-stalled");
+        }
         let is_idle = pending.since.is_none() && changes.is_none();
         let written = if is_idle { Ok(()) } else { self.rocks.write(&pending, changes, &self.summaries) };
         if let Err(error) = written {

@@ -25,5 +25,6 @@ mod second_cluster;
 mod snapshot_install;
 mod snapshot_transfer;
 mod snapshots;
+mod stalled_store;
 mod surroundings;
 mod watch;

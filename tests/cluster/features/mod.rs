@@ -24,6 +24,7 @@ mod lock_command;
 mod members;
 mod moving;
 mod old_directories;
+mod quotas;
 mod read_levels;
 mod restore_at_start;
 mod restored_credentials;

@@ -10,13 +10,14 @@ use vaultdb_actors::{
     WorkerHandle, WriteTimes,
 };
 use vaultdb_edge::exposition::{write_backup, write_quotas, Page, Seconds};
+use vaultdb_edge::Caller;
 use vaultdb_kv::follow::Phase;
 use vaultdb_kv::{unix_ms, DiskUsage, Health, MemberRole};
 
 use crate::response::reply::{Media, Reply};
 use crate::worker::{Shared, Worker};
 
-pub(crate) async fn metrics(worker: &Worker) -> Reply {
+pub(crate) async fn metrics(worker: &Worker, caller: &Caller) -> Reply {
     let status = worker.node.status().await;
     let mut page = Page::default();
     if let Some(cluster) = &status.cluster {
@@ -42,7 +43,7 @@ pub(crate) async fn metrics(worker: &Worker) -> Reply {
     if let Some(backup) = &status.backup {
         write_backup(&mut page, backup);
     }
-    write_quotas(&mut page, &worker.node).await;
+    write_quotas(&mut page, &worker.node, caller.clone()).await;
     write_components(&mut page, &status.health.components);
     write_events(&mut page, &worker.node.events().counts());
     write_watches(&mut page, watch_stats(&worker.node));

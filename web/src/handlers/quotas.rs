@@ -5,7 +5,7 @@ use serde_json::json;
 use vaultdb_actors::quotas::{self, QuotaStatus};
 use vaultdb_client::{QuotaList, QuotaUsage};
 use vaultdb_kv::quota::{Quota, QUOTA_PREFIX_BYTES_MAX};
-use vaultdb_kv::{Consistency, KeyBounds, Need};
+use vaultdb_kv::{Consistency, KeyBounds};
 
 use crate::audit_log::note_names;
 use crate::handlers::admin_request::AdminRequest;
@@ -25,8 +25,7 @@ pub(crate) async fn list(worker: &Worker, call: Call<'_>) -> Result<Reply, Probl
     let deadline = call.deadline(&params, worker.shared.options.request_timeout);
     let failed = |error| Problem::from(error).of_read(freshness.consistency);
     let revision = worker.node.freshen_locally(freshness, deadline).await.map_err(failed)?;
-    let is_visible =
-        |bounds: &KeyBounds| call.caller.may(&Need::Operator) || call.caller.may(&Need::ReadRange(bounds));
+    let is_visible = |keys: &KeyBounds| call.caller.may_see_quota(keys);
     let measured = quotas::measure(&worker.node, is_visible, deadline).await.map_err(failed)?;
     let quotas = measured.into_iter().map(usage).collect();
     Ok(Reply::json(&QuotaList { quotas }).at(revision).of_read(freshness.consistency))

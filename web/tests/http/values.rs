@@ -220,6 +220,21 @@ fn small_pipelined_requests() {
     }
 }
 
+/// Later bodies are held back while the first one is stored.
+#[test]
+fn pipelined_bodies() {
+    let server = TestServer::start();
+    let mut conn = server.conn();
+    let values: Vec<Vec<u8>> = [31, 200, 0, 31, 31, 31, 70].iter().map(|kib| vec![b'v'; kib << 10]).collect();
+    for (number, value) in values.iter().enumerate() {
+        conn.send("PUT", &format!("/v1/kv/{number}"), "", Some(value));
+    }
+    for (number, value) in values.iter().enumerate() {
+        conn.read(false).ok();
+        assert!(server.get(&format!("/v1/kv/{number}")).body == *value);
+    }
+}
+
 /// More than a connection buffers: the rest waits until the first request is answered.
 #[test]
 fn many_pipelined_requests() {

@@ -5,8 +5,6 @@ use std::time::{Duration, Instant};
 
 use futures::stream::{unfold, StreamExt};
 use futures::FutureExt;
-use http_body_util::BodyExt;
-use hyper::body::Incoming;
 use tokio::time::sleep;
 use tonic::Code;
 use vaultdb_actors::standing;
@@ -16,6 +14,7 @@ use crate::answer::AnswerBody;
 use crate::error::Error;
 use crate::proto::health::health_check_response::ServingStatus;
 use crate::proto::health::{HealthCheckRequest, HealthCheckResponse};
+use crate::request_body::RequestBody;
 use crate::wire::Wire;
 use crate::worker::{Client, Worker};
 
@@ -25,7 +24,7 @@ const REQUEST_BYTES_MAX: usize = 1024;
 /// Time between two looks at the status, for each watch.
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 
-pub(super) async fn check(worker: &Worker, client: &Client, body: Incoming) -> Result<AnswerBody, Error> {
+pub(super) async fn check(worker: &Worker, client: &Client, body: RequestBody) -> Result<AnswerBody, Error> {
     let _place = client.admit_health_call()?;
     match status(worker, &read(worker, body).await?) {
         ServingStatus::ServiceUnknown => Err(Error { code: Code::NotFound, text: "unknown service".into() }),
@@ -34,7 +33,11 @@ pub(super) async fn check(worker: &Worker, client: &Client, body: Incoming) -> R
 }
 
 /// Sends the status and each change of it. When the node stops, the stream says so and ends.
-pub(super) async fn watch(worker: &Rc<Worker>, client: &Client, body: Incoming) -> Result<AnswerBody, Error> {
+pub(super) async fn watch(
+    worker: &Rc<Worker>,
+    client: &Client,
+    body: RequestBody,
+) -> Result<AnswerBody, Error> {
     let place = client.admit_health_call()?;
     let (request, outbox) = (read(worker, body).await?, client.outbox.clone());
     let changes = unfold((worker.clone(), request, None, place), async |(worker, request, last, place)| {
@@ -76,9 +79,9 @@ fn status(worker: &Worker, request: &HealthCheckRequest) -> ServingStatus {
     }
 }
 
-async fn read(worker: &Worker, body: Incoming) -> Result<HealthCheckRequest, Error> {
+async fn read(worker: &Worker, body: RequestBody) -> Result<HealthCheckRequest, Error> {
     let deadline = Instant::now() + worker.shared.options.request_timeout;
-    let bytes = collect_body(body.into_data_stream(), REQUEST_BYTES_MAX, None, Vec::new(), deadline).await?;
+    let bytes = collect_body(body, REQUEST_BYTES_MAX, None, Vec::new(), deadline).await?;
     Wire::Grpc.decode(&bytes)
 }
 

@@ -23,6 +23,7 @@ use super::maintenance::{alarms, CLUSTER_VERSION, SERVER_VERSION};
 use crate::answer::{document, failure, plain, success, text, Answer, PLAIN_TEXT};
 use crate::call::caller_of;
 use crate::error::Error;
+use crate::request_body::RequestBody;
 use crate::wire::Wire;
 use crate::worker::{Client, Worker};
 
@@ -39,7 +40,7 @@ pub(crate) fn is_public(path: &str) -> bool {
 
 pub(crate) async fn serve(worker: &Rc<Worker>, client: &Client, request: Request<Incoming>) -> Answer {
     if Wire::of(&request) == Wire::Grpc {
-        let (head, body) = request.into_parts();
+        let (head, body) = request.map(RequestBody::Direct).into_parts();
         let outcome = match head.uri.path() {
             grpc_health::CHECK => grpc_health::check(worker, client, body).await,
             grpc_health::WATCH => grpc_health::watch(worker, client, body).await,
@@ -48,6 +49,8 @@ pub(crate) async fn serve(worker: &Rc<Worker>, client: &Client, request: Request
         let refuse = |error| failure(Wire::Grpc, &client.outbox, error);
         return outcome.map_or_else(refuse, |body| success(Wire::Grpc, body));
     }
+    // h2 would keep a body that nobody reads.
+    let request = request.map(drop);
     let (outbox, path, query) =
         (&client.outbox, request.uri().path(), request.uri().query().unwrap_or_default());
     if request.method() != Method::GET && (is_public(path) || path == METRICS) {

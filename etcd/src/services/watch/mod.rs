@@ -11,16 +11,16 @@ mod session;
 mod watches;
 
 use futures::stream::unfold;
-use hyper::body::Incoming;
 
 use self::session::Session;
 use self::watches::Watches;
 use crate::answer::AnswerBody;
 use crate::call::Call;
 use crate::error::Error;
+use crate::request_body::RequestBody;
 use crate::stream;
 
-pub(crate) fn open(body: Incoming, call: &Call) -> Result<AnswerBody, Error> {
+pub(crate) fn open(body: RequestBody, call: &Call) -> Result<AnswerBody, Error> {
     let watches = Watches::default();
     call.caller.depend_on(watches.access_check());
     let mut of_stream = call.follow_up();

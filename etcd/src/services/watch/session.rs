@@ -3,7 +3,6 @@
 use std::future::poll_fn;
 
 use bytes::Bytes;
-use hyper::body::Incoming;
 use tokio::task::consume_budget;
 use tokio::time::{interval_at, Instant, Interval, MissedTickBehavior};
 use tonic::Code;
@@ -18,6 +17,7 @@ use crate::outbox::Unsent;
 use crate::proto::etcdserverpb::watch_create_request::FilterType;
 use crate::proto::etcdserverpb::watch_request::RequestUnion;
 use crate::proto::etcdserverpb::{WatchCreateRequest, WatchRequest};
+use crate::request_body::RequestBody;
 use crate::requests::Requests;
 use crate::services::kv::request::{key_set, positive};
 
@@ -33,7 +33,7 @@ pub(super) struct Session {
 }
 
 impl Session {
-    pub(super) fn new(call: Call, watches: Watches, body: Incoming) -> Self {
+    pub(super) fn new(call: Call, watches: Watches, body: RequestBody) -> Self {
         let period = call.worker.shared.options.progress_interval;
         let mut progress_timer = interval_at(Instant::now() + period, period);
         progress_timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
