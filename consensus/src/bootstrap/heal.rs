@@ -38,7 +38,7 @@ pub(super) struct Need {
     pub reason: String,
     /// What the node keeps if a member gives it a state. `None` if it must be rebuilt under a new id.
     pub kept: Option<(Identity, IntactLog)>,
-    /// Its state is intact, and may heal others.
+    /// Its state or its snapshot is intact, and may heal others.
     pub has_state: bool,
 }
 
@@ -83,7 +83,7 @@ fn heal_directory(
     match found.remedy() {
         Remedy::Keep => refuse(&reason, "this copy may be the only one with those writes, so it is kept"),
         _ if !may_repair => refuse(&reason, "rebuild_after_corruption is off"),
-        Remedy::Rebuild => needs(reason, None, found.has_intact_state()),
+        Remedy::Rebuild => needs(reason, None, found.can_give_state()),
         _ if Journal::load(dir)?.has_reached_limit() => {
             refuse(&reason, &format!("this node was repaired {REPAIRS_MAX} times within an hour"))
         }

@@ -88,7 +88,14 @@ impl Holder {
 
     fn build(&self) -> Result<Option<Snapshot>, StorageError> {
         log::info!("giving the intact state of this node to a member that needs it");
+        let files = StateFiles::new(&self.data_dir, &self.store);
+        let kept = files.verify_snapshot().ok().flatten();
+        // Opening a state that was set back would remove the newer snapshot.
+        let kept_id = kept.as_ref().and_then(|snapshot| snapshot.meta().applied.log_id);
+        if !files.verify_state().is_ok_and(|applied| applied >= kept_id) {
+            return Ok(kept);
+        }
         StateMachine::open(&self.data_dir, self.store.clone())?.build_snapshot()?;
-        StateFiles::new(&self.data_dir, &self.store).verify_snapshot()
+        files.verify_snapshot()
     }
 }

@@ -25,6 +25,8 @@ pub struct Inspection {
     pub log: LogReport,
     /// Its last entry.
     pub state: Result<Option<LogId>, String>,
+    /// The state if its files verify, even if the log does not continue it.
+    verified_state: Option<Source>,
     pub snapshot: Result<Option<Snapshot>, String>,
     /// What the node has found while it ran.
     pub noted: Option<Damage>,
@@ -98,6 +100,7 @@ pub fn inspect(data_dir: &Path, store: &StoreOptions) -> Result<Inspection, Offl
     let owner = identity.as_ref().ok().map(|identity| identity.instance.as_str());
     let log = finding(DiskLog::<LogPayload>::inspect(&wal_dir(data_dir), owner))?;
     let log = log.unwrap_or_else(|damage| LogReport { damage: Some(damage), intact: None });
+    let verified_state = state.clone().ok().map(Source::State);
     let state = state.and_then(|applied| match log.intact.filter(|_| log.damage.is_none()) {
         Some(log) if !log.continues(applied) => Err(format!(
             "the state under rocksdb/ lacks entries before {}, where the log begins",
@@ -106,7 +109,15 @@ pub fn inspect(data_dir: &Path, store: &StoreOptions) -> Result<Inspection, Offl
         _ => Ok(applied),
     });
     let fetched_from = Journal::load(data_dir)?.fetched_from;
-    Ok(Inspection { identity, log, state, snapshot, noted: noted_damage(data_dir)?, fetched_from })
+    Ok(Inspection {
+        identity,
+        log,
+        state,
+        verified_state,
+        snapshot,
+        noted: noted_damage(data_dir)?,
+        fetched_from,
+    })
 }
 
 pub(super) fn noted_damage(data_dir: &Path) -> Result<Option<Damage>, OfflineError> {
@@ -141,11 +152,16 @@ impl Inspection {
         found.into_iter().flatten().next().map(String::as_str)
     }
 
-    /// Whether the state verifies, and nothing else speaks against it. One that is older than the snapshot was set back.
-    pub fn has_intact_state(&self) -> bool {
+    /// Whether the state or the snapshot verifies, and nothing else speaks against it.
+    pub fn can_give_state(&self) -> bool {
+        (self.verified_state.is_some() || self.snapshot_source().is_some())
+            && self.noted.as_ref().is_none_or(|noted| noted.kind == DamageKind::Files)
+    }
+
+    /// A state that is older than the snapshot was set back.
+    fn has_current_state(&self) -> bool {
         let of_snapshot = self.snapshot_source().and_then(|snapshot| snapshot.applied());
         self.state.as_ref().is_ok_and(|applied| *applied >= of_snapshot)
-            && self.noted.as_ref().is_none_or(|noted| noted.kind == DamageKind::Files)
     }
 
     fn snapshot_source(&self) -> Option<Source> {
@@ -157,8 +173,8 @@ impl Inspection {
     /// # Errors
     /// As [`inspect`].
     pub fn recovery(&self, data_dir: &Path) -> Result<Option<Recovery>, OfflineError> {
-        let state = self.state.clone().ok().map(Source::State);
-        let is_whole = self.log.damage.is_none() && self.has_intact_state();
+        let state = self.verified_state.clone();
+        let is_whole = self.log.damage.is_none() && self.has_current_state();
         if let (Some(source), Some(log), true) = (state.clone(), self.log.intact, is_whole) {
             return Ok(Some(Recovery { last_log: log.last.max(source.applied()), source }));
         }

@@ -12,13 +12,16 @@ use crate::support::{eventually, vaultdb, Cluster, Plan};
 
 #[test]
 fn a_node_that_cannot_run_gives_its_state_to_the_others() {
-    for secure in [false, true] {
+    for (secure, has_only_snapshot) in [(false, false), (true, false), (false, true)] {
         let (mut cluster, history) = filled_by(Plan { secure, ..plan(3) }, &[]);
         let id = cluster.status(0).id().unwrap();
         for node in 0..3 {
             cluster.terminate(node);
         }
         flip_one(&cluster.nodes[0].data, "identity.json");
+        if has_only_snapshot {
+            lose(&cluster, 0, &["rocksdb"]);
+        }
         for node in [1, 2] {
             lose(&cluster, node, &["snapshots", "rocksdb"]);
             cluster.restart(node);
@@ -57,6 +60,7 @@ fn a_recovery_keeps_all_writes_beside_a_damaged_log_or_identity() {
         recover.args(["recover", "--force-new-cluster", "--yes", "-id", "node0"]).arg(&cluster.nodes[0].data);
         if let Some(failpoint) = failpoint {
             assert_eq!(recover.env("VAULT_FAILPOINT", failpoint).output().unwrap().status.code(), None);
+            check(&cluster, 0, UNFIT, &["was interrupted"]);
         }
         succeeds(recover.env_remove("VAULT_FAILPOINT"));
         cluster.restart(0);
