@@ -116,6 +116,7 @@ impl MemoryShares {
         let of_worker = |least: usize, most: usize| (grown(least) / workers).clamp(least, most);
         let body_bytes_min = VALUES_IN_FLIGHT_MIN * usize_of(config.value_bytes_max);
         let body_bytes = share(16 * MIB, 192 * MIB).max(body_bytes_min);
+        let connection_streams = share(2_048, 4_096);
         Self {
             ports: 1 + usize::from(config.etcd_addr.is_some()),
             is_overdrawn: false,
@@ -142,9 +143,10 @@ impl MemoryShares {
             unsent_bytes: share(4 * MIB, 128 * MIB),
             socket_buffer_bytes: Some(share(32 * KIB, 64 * KIB)),
             streams: share(1_024, 16_384),
-            connection_streams: share(2_048, 4_096),
+            connection_streams,
             stream_window_bytes: share(64 * KIB, 128 * KIB),
-            backlog_bytes: of_worker(8 * MIB, 128 * MIB),
+            // At least the streams of one connection, at 5 KiB each.
+            backlog_bytes: of_worker(12 * MIB, 128 * MIB).max(6 * KIB * connection_streams),
         }
     }
 

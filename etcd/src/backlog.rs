@@ -12,8 +12,8 @@ use crate::error::Error;
 pub(crate) const STREAM_BYTES: usize = 5 * 1024;
 /// A connection may hold this much even if others have filled the pool.
 const RESERVED_BYTES: usize = 32 * 1024;
-/// One connection may hold half of the pool.
-const CONNECTION_SHARE: usize = 2;
+/// A full pool refuses new calls. Streams that are open end only once it has this many times its size.
+const OVERDRAFT_FACTOR: usize = 2;
 
 /// Shared by the connections of one worker.
 #[derive(Default)]
@@ -30,7 +30,7 @@ impl Pool {
     }
 
     pub(crate) fn is_crowded(&self) -> bool {
-        self.queued_streams.get() * STREAM_BYTES >= self.bytes_max
+        self.queued_streams.get() * STREAM_BYTES >= self.bytes_max / 2
     }
 }
 
@@ -51,13 +51,14 @@ impl Backlog {
         Rc::new(Self { pool, bytes: Cell::new(0) })
     }
 
+    /// For new work.
     pub(crate) fn check_room(&self) -> Result<(), Error> {
-        let (own, Pool { bytes: all, bytes_max, .. }) = (self.bytes.get(), &*self.pool);
-        if own <= RESERVED_BYTES || (own <= bytes_max / CONNECTION_SHARE && all.get() <= *bytes_max) {
-            Ok(())
-        } else {
-            Err(Error::TOO_MANY_REQUESTS)
-        }
+        self.check_within(self.pool.bytes_max)
+    }
+
+    fn check_within(&self, pool_bytes_max: usize) -> Result<(), Error> {
+        let fits = self.bytes.get() <= RESERVED_BYTES || self.pool.bytes.get() <= pool_bytes_max;
+        fits.then_some(()).ok_or(Error::TOO_MANY_REQUESTS)
     }
 
     /// For memory that is in use already.
@@ -67,9 +68,10 @@ impl Backlog {
         Held { backlog: self.clone(), bytes }
     }
 
+    /// For a stream that is open.
     pub(crate) fn try_hold(self: &Rc<Self>, bytes: usize) -> Result<Held, Error> {
         let held = self.hold(bytes);
-        self.check_room().map(|()| held)
+        self.check_within(OVERDRAFT_FACTOR * self.pool.bytes_max).map(|()| held)
     }
 }
 
@@ -85,15 +87,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_full_pool_leaves_each_connection_its_reserve() {
-        const HALF: usize = 1 << 20;
-        let pool = Rc::new(Pool::new(2 * HALF));
-        let [first, second, third] = [(); 3].map(|()| Backlog::new(pool.clone()));
-        assert!(first.try_hold(HALF + 1).is_err());
-        let halves = [&first, &second].map(|backlog| backlog.try_hold(HALF).expect("half of the pool"));
-        assert!(third.try_hold(RESERVED_BYTES).is_ok() && third.try_hold(RESERVED_BYTES + 1).is_err());
-        drop(halves);
-        assert!(third.try_hold(HALF).is_ok());
+    fn a_full_pool_refuses_calls_before_it_ends_streams_and_leaves_each_connection_its_reserve() {
+        const POOL_BYTES: usize = 1 << 20;
+        let pool = Rc::new(Pool::new(POOL_BYTES));
+        let [busy, other] = [(); 2].map(|()| Backlog::new(pool.clone()));
+        let first = busy.hold(POOL_BYTES);
+        assert!(busy.check_room().is_ok());
+        let second = busy.try_hold(POOL_BYTES).expect("it is an overdraft");
+        assert!(busy.check_room().is_err() && busy.try_hold(1).is_err());
+        assert!(other.check_room().is_ok() && other.try_hold(RESERVED_BYTES).is_ok());
+        assert!(other.try_hold(RESERVED_BYTES + 1).is_err());
+        drop((first, second));
         assert_eq!(pool.bytes.get(), 0);
     }
 }

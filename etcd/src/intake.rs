@@ -173,7 +173,7 @@ mod tests {
 
     #[test]
     fn queued_streams_pause_their_connection_and_slow_the_others() {
-        let pool = Rc::new(Pool::new(2 * QUEUED_STREAMS_MAX * STREAM_BYTES));
+        let pool = Rc::new(Pool::new(4 * QUEUED_STREAMS_MAX * STREAM_BYTES));
         let [mut flood, mut other] = [(); 2].map(|()| PacedIo::new(repeat(0), Intake::new(pool.clone())));
         let mut queued: Vec<_> = (0..QUEUED_STREAMS_MAX).map(|_| flood.intake.queue_stream()).collect();
         assert_eq!([read(&mut flood), read(&mut other)], [0, 4_096]);

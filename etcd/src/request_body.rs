@@ -62,13 +62,16 @@ async fn read_pieces(
     let ahead_bytes_max = WINDOWS_AHEAD_MAX * window_bytes as usize;
     let (mut frames, room) =
         (body.try_ready_chunks(PIECE_FRAMES_MAX), Arc::new(Semaphore::new(ahead_bytes_max)));
-    // A copy does not keep the buffer of the connection alive.
-    while let Some(bytes) = frames.try_next().await.map_err(|error| error.1)?.map(|frames| frames.concat()) {
+    while let Some(frames) = frames.try_next().await.map_err(|error| error.1)? {
+        // A copy does not keep the buffer of the connection alive.
+        let bytes = frames.concat();
         let cost = bytes.len() + FRAME_BYTES;
         let (held, permits) = (backlog.try_hold(cost)?, cost.min(ahead_bytes_max) as u32);
-        // While this task waits, the client may fill its window with the smallest frames.
+        // While this task waits, the client may fill its window with more frames like these.
         let must_wait = room.available_permits() < permits as usize;
-        let window_cost = (window_bytes / REQUEST_BYTES_MIN) as usize * FRAME_BYTES;
+        let frame_bytes = (bytes.len() / frames.len()).max(REQUEST_BYTES_MIN as usize);
+        let window_cost = (window_bytes as usize).div_ceil(frame_bytes) * (frame_bytes + FRAME_BYTES);
+        drop(frames);
         let _window = must_wait.then(|| backlog.try_hold(window_cost)).transpose()?;
         let permit = room.clone().acquire_many_owned(permits).await.expect("it is never closed");
         // This task ends with the receiver.

@@ -220,7 +220,7 @@ async fn admit_counted(call: &mut Call, body: &mut Option<RequestBody>) -> Resul
     if let Poll::Ready(admitted) = poll_fn(|cx| Poll::Ready(admitted.poll_unpin(cx))).await {
         return admitted;
     }
-    let _waiting = backlog.try_hold(STREAM_BYTES)?;
+    let _waiting = backlog.hold(STREAM_BYTES);
     *body = body.take().map(|body| body.read_ahead(&backlog, window_bytes));
     admitted.await
 }

@@ -143,6 +143,22 @@ fn a_burst_above_all_limits_keeps_its_connection() {
     );
 }
 
+/// As after a reconnect, when a client creates all its watches again.
+#[test]
+fn a_stream_takes_a_burst_of_requests_that_exceeds_all_its_buffers() {
+    const WATCHES: usize = 10_000;
+    run(
+        |plan| plan.options.stream_window_bytes = 128 << 10,
+        async |server| {
+            let mut stream = Client::connect(server).await.watch().await.unwrap();
+            (0..WATCHES).for_each(|_| stream.send(json!({ "create_request": { "key": "YWFh".repeat(33) } })));
+            for _ in 0..WATCHES {
+                assert!(stream.next().await.created);
+            }
+        },
+    );
+}
+
 #[test]
 fn streams_are_limited() {
     run(

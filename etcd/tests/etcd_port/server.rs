@@ -57,7 +57,7 @@ pub fn run(change: impl FnOnce(&mut Plan), test: impl AsyncFnOnce(&Server)) {
         // Those of the smallest memory budget.
         connection_streams_max: 2_048,
         stream_window_bytes: 64 << 10,
-        backlog_bytes_max: 8 << 20,
+        backlog_bytes_max: 12 << 20,
         unsent_bytes_max: 128 << 20,
         request_timeout: NEVER,
         handshake_timeout: NEVER,
