@@ -28,9 +28,9 @@ const SHUTDOWN_DRAIN_MS_MAX_MAX: u64 = 6_000;
 
 /// On loopback, a call to a node that is down fails at once, and the leader repeats it with each heartbeat.
 const FOUNDING_WAIT_ON_LOOPBACK_MS: u64 = 400;
-/// Elsewhere, a peer may lose a second at a dead address, and another one before it uses the new address of a name. A follower
-/// pauses for half a second after each attempt.
-const FOUNDING_WAIT_MS: u64 = 4_000;
+/// Elsewhere, a peer keeps its connection to a machine that has vanished for 5 s. It may then lose a second at the dead address, and
+/// another one before it uses the new address of a name. A follower pauses for half a second after each attempt.
+const FOUNDING_WAIT_MS: u64 = 8_000;
 
 /// How long a new node without peers listens for its cluster.
 pub fn founding_wait(config: &Config) -> Duration {

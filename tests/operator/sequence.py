@@ -22,7 +22,7 @@ from remedies import Remedies
 LARGE_VALUES, LARGE_BYTES = 12, 24 << 10
 DEAD_MEMBER_SECONDS = 8
 # These are longer than an empty first node listens for its cluster.
-LONG_PAUSE_SECONDS, LONG_PAUSE_ON_LOOPBACK_SECONDS = 5, 2
+LONG_PAUSE_SECONDS, LONG_PAUSE_ON_LOOPBACK_SECONDS = 9, 2
 # The faults last at least this long after the last start.
 FAULT_SECONDS = 1.5
 

@@ -16,8 +16,8 @@ use vaultdb_kv::MemberAddr;
 use crate::translation::newcomer;
 
 const NODES: [usize; 5] = [0, 1, 2, 3, 4];
-/// A peer needs two attempts at a dead address, and a follower pauses after each.
-const LATEST_CALL: Duration = Duration::from_secs(3);
+/// A peer gives up a silent connection, needs two attempts at a dead address, and pauses after each.
+const LATEST_CALL: Duration = Duration::from_secs(8);
 const ROUNDS_MAX: usize = 6;
 const NOW_MS: u64 = 3;
 
