@@ -14,8 +14,8 @@ use httlib_huffman::DecoderSpeed;
 use hyper::http::uri::Authority;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-const FRAME_HEAD_BYTES: usize = 9;
+pub(crate) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+pub(crate) const FRAME_HEAD_BYTES: usize = 9;
 /// The default of HTTP/2, which this port does not raise.
 const FRAME_BYTES_MAX: usize = 16_384;
 /// Of the frames of one block of headers. h2 refuses a much smaller one.

@@ -14,6 +14,8 @@ pub(crate) const STREAM_BYTES: usize = 5 * 1024;
 const RESERVED_BYTES: usize = 32 * 1024;
 /// A full pool refuses new calls. Streams that are open end only once it has this many times its size.
 const OVERDRAFT_FACTOR: usize = 2;
+/// Until then, a connection that holds no more than this part of the pool is not refused, either.
+const MODEST_SHARE: usize = 16;
 
 /// Shared by the connections of one worker.
 #[derive(Default)]
@@ -53,7 +55,8 @@ impl Backlog {
 
     /// For new work.
     pub(crate) fn check_room(&self) -> Result<(), Error> {
-        self.check_within(self.pool.bytes_max)
+        let is_modest = self.bytes.get() <= self.pool.bytes_max / MODEST_SHARE;
+        self.check_within(self.pool.bytes_max * if is_modest { OVERDRAFT_FACTOR } else { 1 })
     }
 
     fn check_within(&self, pool_bytes_max: usize) -> Result<(), Error> {
@@ -93,6 +96,9 @@ mod tests {
         let [busy, other] = [(); 2].map(|()| Backlog::new(pool.clone()));
         let first = busy.hold(POOL_BYTES);
         assert!(busy.check_room().is_ok());
+        let modest = other.hold(POOL_BYTES / MODEST_SHARE);
+        assert!(busy.check_room().is_err() && other.check_room().is_ok());
+        drop(modest);
         let second = busy.try_hold(POOL_BYTES).expect("it is an overdraft");
         assert!(busy.check_room().is_err() && busy.try_hold(1).is_err());
         assert!(other.check_room().is_ok() && other.try_hold(RESERVED_BYTES).is_ok());

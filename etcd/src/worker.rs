@@ -95,7 +95,7 @@ impl Client {
 impl Worker {
     pub(crate) fn new(node: WorkerHandle, shared: Arc<Shared>) -> Self {
         let bytes_max = shared.options.backlog_bytes_max;
-        let [pool, keepalive_pool] = [bytes_max, bytes_max / 2].map(|bytes| Pool::new(bytes).into());
+        let [pool, keepalive_pool] = [bytes_max, bytes_max / 4].map(|bytes| Pool::new(bytes).into());
         Self { node, shared, pool, keepalive_pool, ids: OnceCell::new() }
     }
 
