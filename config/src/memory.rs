@@ -146,7 +146,7 @@ impl MemoryShares {
             connection_streams,
             stream_window_bytes: share(64 * KIB, 128 * KIB),
             // At least the streams of one connection, at 5 KiB each.
-            backlog_bytes: of_worker(12 * MIB, 128 * MIB).max(6 * KIB * connection_streams),
+            backlog_bytes: of_worker(12 * MIB, 96 * MIB).max(6 * KIB * connection_streams),
         }
     }
 

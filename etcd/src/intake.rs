@@ -138,7 +138,7 @@ impl<T: AsyncRead + Unpin> PacedIo<T> {
             return Poll::Pending;
         }
         let turn_frames = if intake.is_slowed() { SLOW_TURN_FRAMES } else { TURN_FRAMES };
-        if frames.in_turn >= turn_frames {
+        if frames.in_turn >= turn_frames && frames.rest_bytes == 0 {
             cx.waker().wake_by_ref();
             return Poll::Pending;
         }
