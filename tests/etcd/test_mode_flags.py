@@ -91,7 +91,7 @@ def test_a_file_replaces_all_flags_and_only_its_ports_are_open(site: Launcher) -
 
 
 def test_what_cannot_be_obeyed_is_refused_by_name(site: Launcher) -> None:
-    assert servers.output(site.binary, "--version").startswith("etcd Version: 3.5.")
+    assert servers.output(site.binary, "--version").startswith("etcd Version: 3.6.")
     assert "--initial-cluster-state" in servers.output(servers.VAULTDB, "etcd", "--help")
     for flags, reason in {
         "--peer-auto-tls": "--peer-auto-tls is not supported",
