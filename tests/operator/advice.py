@@ -7,11 +7,16 @@ from pathlib import Path
 from nodes import Node, Site
 
 DISMISSED = 1
+DAMAGED = 70
 WRONG_CLUSTER = 421
 
 
 def says_it_was_removed(node: Node, exit_code: int) -> bool:
     return exit_code == DISMISSED and "was removed" in node.output()
+
+
+def says_it_knows_no_cluster(node: Node, exit_code: int) -> bool:
+    return exit_code == DAMAGED and "this node's cluster is unknown" in node.output()
 
 
 def says_it_is_a_copy(node: Node, exit_code: int) -> bool:

@@ -150,6 +150,9 @@ class Cluster:
         elif advice.says_it_was_removed(node, code):
             self.accept_removal(name)
             harm.dismissed.add(name)
+        elif name in harm.damaged and advice.says_it_knows_no_cluster(node, code):
+            # The manual says to replace it.
+            harm.dismissed.add(name)
         elif code < 0 or name not in harm.damaged | harm.hung | harm.removed:
             raise Failed(f"{name} has exited with {code}, although nothing that was done to it explains that")
 

@@ -45,7 +45,7 @@ class Remedies:
             self.expect_one_cluster()
             self.return_withdrawn_nodes(leader)
             for name in sorted(self.harm.dismissed - self.harm.removed):
-                self.followed.add("added a dead member again")
+                self.followed.add("replaced a node")
                 cluster.add_empty(cluster.nodes[name], leader)
             return self.has_verified_data() and self.is_whole()
         self.alone_at = time.monotonic()
