@@ -4,20 +4,22 @@ use std::time::{Duration, Instant};
 
 use tokio::time::sleep;
 use vaultdb_kv::settings::{Origin, Setting, Settings, SettingsChange};
-use vaultdb_kv::{version, Command, Consistency};
+use vaultdb_kv::{version, Backoff, Command, Consistency};
 
 use crate::node_state::NodeState;
 use crate::replica::{Ack, Batch, Replica};
 
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
-const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// The pauses between two checks. A change is most likely right after the start.
+const PAUSES: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
 
 /// Runs for as long as the node does: the cluster version may rise later, and the flags may agree once a member is removed.
 pub(crate) async fn announce(state: &NodeState) {
+    let mut pauses = PAUSES;
     loop {
         // After a failure, the next check comes to the same conclusion.
         attempt(state, Instant::now() + ATTEMPT_TIMEOUT).await;
-        sleep(CHECK_INTERVAL).await;
+        sleep(pauses.next_pause()).await;
     }
 }
 

@@ -38,6 +38,8 @@ pub struct Context {
     /// Index of the last applied entry, published once its effect is readable.
     pub applied: watch::Receiver<u64>,
     pub leadership: watch::Sender<Arc<Leadership>>,
+    /// Notified when the leader, this node's role or vote, or the membership changes.
+    pub roles_changed: watch::Sender<()>,
     /// The last term in which this node began to hand leadership over, and when.
     pub handed_over: Mutex<Option<(u64, Instant)>>,
     /// The last term for which an operator has chosen this node as the leader, and the processes that were known then.

@@ -321,6 +321,7 @@ async fn start_raft(
         pacing,
         applied,
         leadership: watch::channel(Arc::new(leadership::current(&raft, me.id))).0,
+        roles_changed: watch::Sender::default(),
         handed_over: Mutex::default(),
         abstention: Default::default(),
         chosen: Mutex::default(),

@@ -8,7 +8,8 @@ use crate::context::Context;
 use crate::raft::log_progress::LogProgress;
 use crate::transport::peer_table::AppendTime;
 
-const CHECKS_PER_TIMEOUT: u32 = 5;
+/// Checks within the longest standstill.
+const CHECKS: u32 = 5;
 /// Election timeouts without progress of the log after which a leader resigns.
 const STANDSTILL_TIMEOUTS_MAX: u32 = 2;
 /// How much faster the successor's disk must be, so that leadership does not move back and forth between slow disks.
@@ -20,7 +21,7 @@ pub async fn watch_disk(context: Arc<Context>, progress: Arc<LogProgress>) {
     let timeout = Duration::from_millis(context.timing.election_timeout_ms_min);
     let longest = timeout * STANDSTILL_TIMEOUTS_MAX;
     loop {
-        context.tick(timeout / CHECKS_PER_TIMEOUT).await;
+        context.tick(longest / CHECKS).await;
         let standstill = progress.standstill();
         if standstill <= longest || !context.is_leader() {
             continue;

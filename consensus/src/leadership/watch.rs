@@ -3,17 +3,22 @@
 use std::sync::Arc;
 
 use openraft::async_runtime::WatchReceiver;
+use openraft::metrics::RaftServerMetrics;
 use openraft::ServerState;
 use vaultdb_kv::NodeId;
 
 use crate::api::{Leader, Leadership};
 use crate::context::Context;
 use crate::raft::state_machine::Raft;
+use crate::raft::type_config::TypeConfig;
 
-/// Keeps [`Context::leadership`] up to date for as long as consensus runs.
+/// Keeps [`Context::leadership`] up to date for as long as consensus runs, and notifies [`Context::roles_changed`]. No other task
+/// waits for openraft's server metrics, since they change with each append that a follower gets.
 pub async fn watch_leadership(context: Arc<Context>) {
     let mut metrics = context.raft.server_metrics();
     loop {
+        let roles = roles_in(&metrics.borrow_watched());
+        context.roles_changed.send_replace(());
         context.pacing.set_voters(context.me.id, context.membership().get_joint_config());
         let seen = current(&context.raft, context.me.id);
         context.leadership.send_if_modified(|known| {
@@ -26,10 +31,18 @@ pub async fn watch_leadership(context: Arc<Context>) {
             }
             changed
         });
-        if metrics.changed().await.is_err() {
-            return;
+        while roles_in(&metrics.borrow_watched()) == roles {
+            if metrics.changed().await.is_err() {
+                return;
+            }
         }
     }
+}
+
+/// A membership is identified by its log entry, so this is cheap.
+fn roles_in(metrics: &RaftServerMetrics<TypeConfig>) -> impl PartialEq + use<> {
+    let memberships = [&metrics.membership_config, &metrics.committed_membership_config];
+    (metrics.vote, metrics.state, metrics.current_leader, memberships.map(|membership| *membership.log_id()))
 }
 
 /// The name of the leader if users should hear of it. A node that joins learns the name after the id.

@@ -24,8 +24,14 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 const VOTERS_MIN: usize = 3;
 
 pub async fn run(changes: Arc<MembershipChanges>) {
-    let mut observations = Observations::default();
+    let (mut observations, mut leadership) =
+        (Observations::default(), changes.context.leadership.subscribe());
     loop {
+        if !changes.context.is_leader() {
+            observations = Observations::default();
+            // The sender lives as long as the context.
+            drop(leadership.wait_for(|leadership| leadership.is_local).await);
+        }
         // Nodes that join together are promoted one right after the other.
         if !make_change(&changes, &mut observations).await {
             changes.context.tick(CHECK_INTERVAL).await;
@@ -35,10 +41,6 @@ pub async fn run(changes: Arc<MembershipChanges>) {
 
 /// Returns whether the membership has changed.
 async fn make_change(changes: &MembershipChanges, observations: &mut Observations) -> bool {
-    if !changes.context.is_leader() {
-        *observations = Observations::default();
-        return false;
-    }
     let _lock = changes.lock.lock().await;
     let Some((change, unchanged)) = find_change(changes, observations) else { return false };
     if !is_safe(changes, &change).await {

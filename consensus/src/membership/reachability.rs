@@ -3,13 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use openraft::async_runtime::WatchReceiver;
-use tokio::time::timeout;
 use vaultdb_kv::NodeId;
 
 use crate::context::Context;
 use crate::transport::message::Request;
 
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// A peer without contact for this long is pinged, in milliseconds.
 const PING_MS: u64 = 500;
 const PING_MS_MAX: u64 = 1_000;
@@ -36,7 +35,7 @@ fn awaits_call(context: &Context, peer: NodeId) -> bool {
 /// Runs for as long as consensus does. Also keeps the connections and the peer table in line with the membership.
 pub async fn ping_peers(context: Arc<Context>) {
     let Context { connections, peers, me, .. } = &*context;
-    let mut metrics = context.raft.server_metrics();
+    let mut roles = context.roles_changed.subscribe();
     loop {
         let membership = context.membership();
         peers.set_members(membership.nodes().map(|(id, node)| (*id, node.addr.raft.as_str())));
@@ -56,8 +55,9 @@ pub async fn ping_peers(context: Arc<Context>) {
             tokio::spawn(async move { context.call_peer(id, Request::Ping, PING_MS_MAX).await });
         }
         // A new membership takes effect at once.
-        if let Ok(Err(_)) = timeout(Duration::from_millis(PING_MS), metrics.changed()).await {
-            return;
+        tokio::select! {
+            _ = roles.changed() => {}
+            () = context.tick(CHECK_INTERVAL) => {}
         }
     }
 }

@@ -13,7 +13,7 @@ use vaultdb_storage::StateMachine;
 use super::journal::Journal;
 use crate::context::Context;
 
-const CHECK_INTERVAL: Duration = Duration::from_millis(50);
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// How long writing the mark may take. Without it, the next start finds the corruption again.
 const MARK_MAX: Duration = Duration::from_secs(2);
 

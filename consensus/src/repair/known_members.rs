@@ -4,8 +4,8 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
-use openraft::async_runtime::WatchReceiver;
 use serde::{Deserialize, Serialize};
 use vaultdb_kv::NodeId;
 use vaultdb_storage::{StorageError, VersionedFile};
@@ -15,6 +15,7 @@ use crate::log_entry::PeerNode;
 use crate::raft::type_config::StoredMembership;
 
 const FILE: VersionedFile = VersionedFile { name: "members.json", format: 1 };
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -71,23 +72,22 @@ impl Members {
 }
 
 pub async fn keep_members(context: Arc<Context>, data_dir: PathBuf) {
-    let mut metrics = context.raft.server_metrics();
+    let mut roles = context.roles_changed.subscribe();
     let mut written = Members::load(&data_dir).ok().flatten();
     loop {
-        let membership = metrics.borrow_watched().membership_config.clone();
-        let now = Members::of(&context, &membership);
+        let now = Members::of(&context, &context.membership());
         // Empty in a node that has just joined.
         if !now.members.is_empty() && written.as_ref() != Some(&now) {
             let (dir, content) = (data_dir.clone(), now.clone());
             match tokio::task::spawn_blocking(move || FILE.save(&dir, &content)).await {
-                Ok(Ok(())) => written = Some(now),
-                // Retried with the next change.
+                Ok(Ok(())) => written = Some(now.clone()),
                 Ok(Err(e)) => log::warn!("cannot write {}: {e}", FILE.name),
                 Err(e) => log::warn!("cannot write {}: {e}", FILE.name),
             }
         }
-        if metrics.changed().await.is_err() {
-            return;
+        tokio::select! {
+            _ = roles.changed() => {}
+            () = context.tick(RETRY_INTERVAL), if written.as_ref() != Some(&now) => {}
         }
     }
 }
