@@ -42,4 +42,5 @@ pub fn start_logging(filter: &str) {
     stderr_queue::start().expect("a process that starts has room for a thread");
     RepeatedLogs::install(logger)
         .expect("this is the first logger, and a process that starts has room for a thread");
+    vaultdb_consensus::forward_library_logs();
 }
