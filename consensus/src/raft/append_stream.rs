@@ -2,13 +2,15 @@
 //!
 //! Invariant: no append waits for the answer to an earlier one, unless the window of bytes in flight is full.
 
+use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::OptionFuture;
 use futures::stream::{unfold, Stream, StreamExt};
 use openraft::raft::AppendEntriesRequest;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::timeout;
+use tokio::time::sleep;
 use vaultdb_kv::NodeId;
 
 use super::log_storage::READ_BYTES_MAX;
@@ -17,6 +19,8 @@ use super::type_config::TypeConfig;
 
 /// How long a request that only announces a commit may wait for entries to travel with.
 const COMMIT_WAIT: Duration = Duration::from_millis(1);
+/// After an append with so many entries, the next ones are sure to follow but take longer. The request then waits for a whole pause.
+const BUSY_ENTRIES_MIN: usize = 8;
 
 type Append = AppendEntriesRequest<TypeConfig>;
 
@@ -41,9 +45,10 @@ pub fn paced(
 ) -> impl Stream<Item = (Merged, OwnedSemaphorePermit)> {
     pacing.forget(to);
     let window = Arc::new(Semaphore::new(full_appends_max * READ_BYTES_MAX));
-    let start = (input.fuse(), pacing, window, None, false);
-    unfold(start, move |(mut input, pacing, window, pending, may_pause)| async move {
-        if may_pause {
+    let start = (input.fuse(), pacing, window, None, 0);
+    // `sent` is the number of entries in the last append, or 0 while the follower catches up.
+    unfold(start, move |(mut input, pacing, window, pending, sent)| async move {
+        if sent > 0 {
             pacing.pause(to).await;
         }
         let room = window.clone().acquire_many_owned(READ_BYTES_MAX as u32).await.ok()?;
@@ -51,9 +56,14 @@ pub fn paced(
             Some(pending) => pending,
             None => input.next().await?,
         };
-        let (merged, pending) = merge_commit(rpc, &mut input).await;
-        let may_pause = is_current(&merged.rpc) && !merged.rpc.entries.is_empty();
-        Some(((merged, room), (input, pacing, window, pending, may_pause)))
+        let patience = async {
+            let pause =
+                OptionFuture::from((sent >= BUSY_ENTRIES_MIN).then(|| pacing.pause_unless_hurried(to)));
+            tokio::join!(sleep(COMMIT_WAIT), pause);
+        };
+        let (merged, pending) = merge_commit(rpc, &mut input, patience).await;
+        let sent = if is_current(&merged.rpc) { merged.rpc.entries.len() } else { 0 };
+        Some(((merged, room), (input, pacing, window, pending, sent)))
     })
 }
 
@@ -66,9 +76,16 @@ pub fn paced(
 async fn merge_commit(
     rpc: Append,
     input: &mut (impl Stream<Item = Append> + Unpin),
+    patience: impl Future<Output = ()>,
 ) -> (Merged, Option<Append>) {
-    let next =
-        if rpc.entries.is_empty() { timeout(COMMIT_WAIT, input.next()).await.ok().flatten() } else { None };
+    if !rpc.entries.is_empty() {
+        return (Merged { rpc, stands_for_two: false }, None);
+    }
+    let next = tokio::select! {
+        biased;
+        next = input.next() => next,
+        () = patience => None,
+    };
     match next {
         Some(next) if next.prev_log_id == rpc.prev_log_id && next.vote == rpc.vote => {
             (Merged { rpc: next, stands_for_two: true }, None)

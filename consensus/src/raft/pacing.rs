@@ -99,6 +99,15 @@ impl Pacing {
         }
     }
 
+    /// Waits like a follower outside of the quorum, whatever this one's place. For a message that no write waits for.
+    pub async fn pause_unless_hurried(&self, to: NodeId) {
+        let is_patient = |follower: &&Follower| !follower.is_hurried(Instant::now());
+        let wake = self.followers.lock().get(&to).filter(is_patient).map(|follower| follower.wake.clone());
+        if let Some(wake) = wake {
+            drop(timeout(PAUSE, wake.notified()).await);
+        }
+    }
+
     /// Chooses the quorum anew. If the follower is to pause, returns what ends that early.
     fn decide(&self, to: NodeId, now: Instant) -> Option<Arc<Notify>> {
         let mut followers = self.followers.lock();
@@ -106,10 +115,10 @@ impl Pacing {
         let mut ranked: Vec<_> = followers.values_mut().collect();
         ranked.sort_by_key(|follower| follower.rank(now));
         for (place, follower) in ranked.into_iter().enumerate() {
-            follower.is_in_quorum = place < needed;
-            if follower.is_in_quorum {
+            if place < needed && !follower.is_in_quorum {
                 follower.wake.notify_waiters();
             }
+            follower.is_in_quorum = place < needed;
         }
         let follower = followers.get(&to)?;
         let pauses = !follower.is_in_quorum && follower.latency.is_some() && !follower.is_hurried(now);
@@ -184,6 +193,20 @@ mod tests {
             assert!(answer(2, far_ms).is_empty());
             assert_eq!(answer(1, near_ms), [expected], "{near_ms} and {far_ms} ms");
         }
+    }
+
+    /// The test never yields, so no pause ends by its time.
+    #[tokio::test]
+    async fn a_commit_waits_until_the_clients_of_the_follower_need_it() {
+        let now = Instant::now();
+        let pacing = cluster(5, now);
+        paused(&pacing, now);
+        let mut wait = Box::pin(pacing.pause_unless_hurried(1));
+        assert!((&mut wait).now_or_never().is_none());
+        paused(&pacing, now);
+        assert!((&mut wait).now_or_never().is_none(), "an append to another follower ends nothing");
+        pacing.hurry(1);
+        assert!(wait.now_or_never().is_some());
     }
 
     #[test]
