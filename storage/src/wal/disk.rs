@@ -31,6 +31,10 @@ pub(crate) trait DiskFile: Send + Sync {
     /// Reads `into.len()` bytes, fewer only at the end of the file.
     fn read_at(&self, into: &mut [u8], at: u64) -> io::Result<usize>;
     fn write_at(&self, bytes: &[u8], at: u64) -> io::Result<()>;
+    /// For many bytes that will hardly be read: see [`page_cache::write_past`].
+    fn write_uncached_at(&self, bytes: &[u8], at: u64) -> io::Result<()> {
+        self.write_at(bytes, at)
+    }
     /// Gives an empty file this size and the space for it, without writing. It reads as zeros. Not every file system can do that.
     fn allocate(&self, bytes: u64) -> io::Result<()>;
     /// Makes the content durable, and the size if it grew.
@@ -125,6 +129,10 @@ impl DiskFile for RealFile {
 
     fn write_at(&self, bytes: &[u8], at: u64) -> io::Result<()> {
         self.0.write_all_at(bytes, at)
+    }
+
+    fn write_uncached_at(&self, bytes: &[u8], at: u64) -> io::Result<()> {
+        page_cache::write_past(&self.0, bytes, at)
     }
 
     fn allocate(&self, bytes: u64) -> io::Result<()> {

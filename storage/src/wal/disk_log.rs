@@ -9,6 +9,7 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 use std::thread::JoinHandle;
+use std::time::Instant;
 
 use parking_lot::{Condvar, Mutex};
 use vaultdb_kv::failpoint;
@@ -143,6 +144,7 @@ impl<P: Payload> DiskLog<P> {
                 queue: VecDeque::new(),
                 truncations: 0,
                 active: ActiveSegment { number: log.active.number, sectors: log.next_sector },
+                files_read: None,
                 closing: false,
             }),
             work: Condvar::new(),
@@ -199,7 +201,7 @@ impl<P: Payload> DiskLog<P> {
         bytes_left: usize,
         entries: &mut Vec<(LogId, P)>,
     ) -> NextRead {
-        let state = self.shared.state.lock();
+        let mut state = self.shared.state.lock();
         if state.truncations != truncations {
             return NextRead::StartOver;
         }
@@ -219,6 +221,7 @@ impl<P: Payload> DiskLog<P> {
             state.tail.copy(left, bytes_left, entries);
             return NextRead::Done;
         }
+        state.files_read = Some(Instant::now());
         match state.index.find(left.start..left.end.min(cached_from), EXTENT_ENTRIES_MAX) {
             Some(extent) => NextRead::FromDisk(extent),
             // Purged on disk already; the bounds will show it.

@@ -47,7 +47,7 @@ impl Default for LogOptions {
     fn default() -> Self {
         Self {
             segment_bytes: 16 << 20,
-            cache_bytes: 8 << 20,
+            cache_bytes: 32 << 20,
             queue_bytes_max: 48 << 20,
             queue_wait_max: Duration::from_secs(10),
             faults: Arc::default(),

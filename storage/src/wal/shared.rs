@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Instant;
 
 use parking_lot::{Condvar, Mutex};
 use vaultdb_kv::Histogram;
@@ -28,6 +29,8 @@ pub(super) struct State<P> {
     /// Incremented whenever entries may be replaced.
     pub truncations: u64,
     pub active: ActiveSegment,
+    /// When entries were last read that are no longer cached.
+    pub files_read: Option<Instant>,
     pub closing: bool,
 }
 

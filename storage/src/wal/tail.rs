@@ -12,6 +12,9 @@ use super::record::LogState;
 use super::rules;
 use crate::types::LogId;
 
+/// What a decoded entry takes besides its weight: its slot here, and half a dozen small allocations.
+const ENTRY_OVERHEAD_BYTES: usize = 384;
+
 pub(crate) struct Tail<P> {
     pub state: LogState,
     /// The first index of each term, for all existing entries.
@@ -143,7 +146,7 @@ impl<P: Payload> Tail<P> {
     ) {
         for _ in 0..count_max {
             let is_durable = self.cached.front().is_some_and(|entry| entry.operation < durable_end);
-            if self.cached_bytes <= bytes_max || !is_durable {
+            if self.cached_bytes + self.cached.len() * ENTRY_OVERHEAD_BYTES <= bytes_max || !is_durable {
                 return;
             }
             let entry = self.cached.pop_front().expect("there is a first one");

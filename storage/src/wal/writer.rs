@@ -26,6 +26,10 @@ use crate::types::LogId;
 
 /// A larger batch saves nothing, and its first operations would wait longer.
 const BATCH_BYTES_MAX: usize = 4 << 20;
+/// A smaller batch gains less from direct I/O than its further requests to the disk cost.
+const UNCACHED_BYTES_MIN: usize = 256 << 10;
+/// For so long after entries were read from the files, new ones are expected to be read as well.
+const READERS_AWAITED: Duration = Duration::from_secs(1);
 /// Entries evicted from the cache after one batch, so that no batch takes long.
 const EVICTED_MAX: usize = 8192;
 /// The next segment is created once 1/4 of the current one is used: early enough on a busy disk, and never on an idle
@@ -221,10 +225,8 @@ impl<P: Payload> Writer<P> {
                 self.active.sectors = needed;
             }
         }
-        let records = &self.batch.records;
-        sector::frame(&mut self.sectors, self.active.number, self.next_sector, self.next_batch, records);
         failpoint::stall("log-stalled");
-        self.active.file.write_at(&self.sectors, self.next_sector * SECTOR_BYTES as u64)?;
+        self.write_sectors()?;
         if failpoint::is_on("mark-before-sync") {
             self.mark_end();
         }
@@ -241,6 +243,20 @@ impl<P: Payload> Writer<P> {
             self.allocator.prepare(self.next_segment());
         }
         Ok(())
+    }
+
+    /// A large batch bypasses the page cache, unless a follower is behind: the consensus thread reads for it, and must not wait.
+    fn write_sectors(&mut self) -> io::Result<()> {
+        let (Segment { number, file, .. }, records) = (&self.active, &self.batch.records);
+        let at = self.next_sector * SECTOR_BYTES as u64;
+        let is_read = || self.shared.state.lock().files_read.is_some_and(|at| at.elapsed() < READERS_AWAITED);
+        if records.len() < UNCACHED_BYTES_MIN || is_read() {
+            sector::frame(&mut self.sectors, *number, self.next_sector, self.next_batch, records);
+            return file.write_at(&self.sectors, at);
+        }
+        let sectors =
+            sector::frame_aligned(&mut self.sectors, *number, self.next_sector, self.next_batch, records);
+        file.write_uncached_at(sectors, at)
     }
 
     /// A forgotten vote could elect two leaders, and a new file is the likeliest to vanish. So those wait for the mark.

@@ -269,3 +269,20 @@ fn log_can_be_open_only_once() {
     drop(log);
     open(dir.path());
 }
+
+/// Large batches are written directly, and the small ones between them move their beginning through a page.
+#[test]
+fn large_batches_are_read_back_from_any_offset() {
+    let dir = tempfile::tempdir().unwrap();
+    let options = LogOptions { segment_bytes: 4 << 20, cache_bytes: 0, ..LogOptions::default() };
+    let log = DiskLog::<Blob>::open(dir.path(), options.clone()).unwrap();
+    let blob = |index: u64| {
+        let bytes = if index.is_multiple_of(2) { 300_000 + 700 * index } else { 10 };
+        (id(1, index), Blob((0..bytes).map(|at| (at % 251 + index) as u8).collect()))
+    };
+    let entries = Vec::from_iter((0..60).map(blob));
+    entries.iter().for_each(|entry| append(&log, vec![entry.clone()]));
+    assert!(all(&log) == entries);
+    drop(log);
+    assert!(all(&DiskLog::<Blob>::open(dir.path(), options).unwrap()) == entries);
+}
