@@ -62,6 +62,23 @@ pub(crate) struct SummedRange {
     pub(crate) scan_bytes: u64,
 }
 
+/// The part of a range that lies within some bounds, and whose size is not known.
+#[derive(Debug)]
+pub(crate) struct Edge {
+    pub(crate) part: KeyBounds,
+    range: KeyBounds,
+    pub(crate) range_size: Option<Size>,
+}
+
+impl Edge {
+    /// The rest of the range, before and after the part.
+    pub(crate) fn outside(&self) -> impl Iterator<Item = KeyBounds> {
+        let before = KeyBounds { lower: self.range.lower.clone(), upper: Some(self.part.lower.clone()) };
+        let after = self.part.upper.clone().map(|lower| KeyBounds { lower, upper: self.range.upper.clone() });
+        std::iter::once(before).chain(after).filter(|bounds| !bounds.is_empty())
+    }
+}
+
 #[derive(Debug)]
 pub(crate) struct Summaries {
     /// By the lower bound of the range. The first one is empty.
@@ -193,14 +210,18 @@ impl Summaries {
     }
 
     /// The size of the ranges that lie within `bounds`, and the parts of `bounds` that have to be scanned.
-    pub(crate) fn measure(&self, bounds: &KeyBounds) -> (Size, Vec<KeyBounds>) {
+    pub(crate) fn measure(&self, bounds: &KeyBounds) -> (Size, Vec<Edge>) {
         let (mut total, mut rest) = (Size::default(), Vec::new());
         let mut ranges = self.overlapping(bounds).enumerate().peekable();
         while let Some((index, (start, summary))) = ranges.next() {
             let is_inner = index > 0 && ranges.peek().is_some();
             match summary.size {
                 Some(size) if is_inner || size.keys == 0 || self.is_within(start, bounds) => total += size,
-                Some(_) | None => rest.push(self.clip(start, start, bounds)),
+                size => rest.push(Edge {
+                    part: self.clip(start, start, bounds),
+                    range: self.clip(start, start, &KeyBounds::default()),
+                    range_size: size,
+                }),
             }
         }
         (total, rest)
@@ -327,7 +348,10 @@ mod tests {
     #[test]
     fn a_count_scans_only_the_edges() {
         let summaries = summaries([1, 2, 4, 8, 16, 32]);
-        let measure = |lower, upper| summaries.measure(&bounds(lower, upper));
+        let measure = |lower, upper| {
+            let (size, edges) = summaries.measure(&bounds(lower, upper));
+            (size, Vec::from_iter(edges.into_iter().map(|edge| edge.part)))
+        };
         assert_eq!(measure("", ""), (Size { keys: 63, bytes: 63 }, vec![]));
         assert_eq!(
             measure("bb", "ee"),

@@ -333,11 +333,8 @@ impl Engine for WriteBehindEngine {
 
     fn measure(&self, bounds: &KeyBounds) -> Result<Option<(Size, Revision)>, ReadFailure> {
         let (view, (mut size, rest)) = self.summed_view(|summaries| summaries.measure(bounds))?;
-        for bounds in &rest {
-            view.scan_records(bounds, false, &mut |key, header, value| {
-                size += Size::of(key, header.exists().then(|| value.len()));
-                Ok(true)
-            })?;
+        for edge in &rest {
+            size += view.measure(edge)?;
         }
         Ok(Some((size, view.revision)))
     }

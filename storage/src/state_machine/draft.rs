@@ -1,9 +1,10 @@
 //! The keys at some point of a batch of entries: the stored ones, and above them what the batch has changed so far.
 
 use vaultdb_kv::transaction::Compare;
-use vaultdb_kv::{Key, KeySet, Value};
+use vaultdb_kv::{Key, KeyBounds, KeySet, Value};
 
 use super::header_table::HeaderTable;
+use super::range_table::RangeTable;
 use crate::engine::interface::VisitRecord;
 use crate::error::{ReadFailure, StorageError};
 use crate::history::reader::Reader;
@@ -94,6 +95,14 @@ impl<'s> Draft<'s> {
             }
             read => read,
         }
+    }
+
+    /// The digests of the stored ranges, unless the batch has changed a key of this one.
+    pub(super) fn range_table(&self, bounds: &KeyBounds) -> Option<&'s RangeTable> {
+        if self.data.0.keys().any(|key| bounds.contains(key.as_bytes())) {
+            return None;
+        }
+        self.headers.map(|headers| &headers.ranges)
     }
 
     /// Visits the keys of a set that exist, in no particular order. What `visit` returns is ignored.

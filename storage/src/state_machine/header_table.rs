@@ -4,6 +4,7 @@
 
 use hashbrown::HashMap;
 
+use super::range_table::RangeTable;
 use crate::state::record::Stub;
 
 /// Memory of an entry besides its key: a slot in a table that is not full.
@@ -15,11 +16,18 @@ pub(super) struct HeaderTable {
     old: HashMap<Box<[u8]>, Stub>,
     young_bytes: usize,
     bytes_max: usize,
+    pub(super) ranges: RangeTable,
 }
 
 impl HeaderTable {
     pub(super) fn new(bytes_max: usize) -> Self {
-        Self { young: HashMap::new(), old: HashMap::new(), young_bytes: 0, bytes_max }
+        Self {
+            young: HashMap::new(),
+            old: HashMap::new(),
+            young_bytes: 0,
+            bytes_max,
+            ranges: RangeTable::default(),
+        }
     }
 
     pub(super) fn clear(&mut self) {

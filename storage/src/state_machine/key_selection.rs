@@ -2,13 +2,15 @@
 
 use vaultdb_kv::limits::{DELETE_KEYS_MAX, TXN_KEYS_MAX, TXN_KEY_BYTES_MAX};
 use vaultdb_kv::transaction::{Compare, KeyState, Operand, Plan, Txn, TxnOutcome};
-use vaultdb_kv::{Key, KeySet, KeyUnion, LeaseId, Refusal, Value, Versioned};
+use vaultdb_kv::{Key, KeyBounds, KeySet, KeyUnion, LeaseId, Refusal, Value, Versioned};
 
 use super::draft::Draft;
+use super::range_table::RangeDigest;
 use crate::error::ReadFailure;
 use crate::history::reader::Reader;
 use crate::state::leases::LeaseDraft;
 use crate::state::record::{Content, Record, Stub};
+use crate::state::size::Size;
 
 /// What a transaction may copy on a thread that must not wait.
 const QUICK_BYTES_MAX: usize = 256 << 10;
@@ -28,8 +30,7 @@ pub(super) struct KeySelection<'d, 's> {
     /// Whether deleted keys count against the limits like compared ones.
     limits_deletes: bool,
     /// What counts against the limits.
-    keys: usize,
-    bytes: usize,
+    counted: Size,
     deleted: u32,
     /// The memory that the values which are compared or kept, and the keys which are deleted, would take together.
     pub(super) copied_bytes: usize,
@@ -41,7 +42,7 @@ impl<'d, 's> KeySelection<'d, 's> {
         leases: Option<&'d LeaseDraft<'s>>,
         limits_deletes: bool,
     ) -> Self {
-        Self { draft, leases, limits_deletes, keys: 0, bytes: 0, deleted: 0, copied_bytes: 0 }
+        Self { draft, leases, limits_deletes, counted: Size::default(), deleted: 0, copied_bytes: 0 }
     }
 
     fn existing(&self, key: &Key) -> Result<Option<Stub>, ReadFailure> {
@@ -64,11 +65,32 @@ impl<'d, 's> KeySelection<'d, 's> {
     }
 
     fn count(&mut self, key: &[u8], value_bytes: usize) -> Result<(), Refusal> {
-        self.keys += 1;
-        self.bytes += key.len() + value_bytes;
-        (self.keys <= TXN_KEYS_MAX && self.bytes <= TXN_KEY_BYTES_MAX)
+        self.count_all(Size::of(key, Some(value_bytes)))
+    }
+
+    fn count_all(&mut self, size: Size) -> Result<(), Refusal> {
+        self.counted += size;
+        (self.counted.keys <= TXN_KEYS_MAX as u64 && self.counted.bytes <= TXN_KEY_BYTES_MAX as u64)
             .then_some(())
             .ok_or(Refusal::TooManyKeys)
+    }
+
+    /// Scans the range, unless it has not changed since the last time.
+    fn digest(&mut self, bounds: &KeyBounds) -> Result<RangeDigest, ReadFailure> {
+        let table = self.draft.range_table(bounds);
+        if let Some(known) = table.and_then(|table| table.get(bounds)) {
+            self.count_all(known.size)?;
+            return Ok(known);
+        }
+        let mut digest = RangeDigest::default();
+        self.for_each_stub(&KeySet::Range(bounds.clone()), |selection, key, stub| {
+            digest.add(key, stub);
+            Ok(selection.count(key, stub.value_bytes as usize)?)
+        })?;
+        if let Some(table) = table {
+            table.insert(bounds, &digest);
+        }
+        Ok(digest)
     }
 
     fn copy(&mut self, bytes: usize) -> Result<(), ReadFailure> {
@@ -85,6 +107,9 @@ impl KeyState for KeySelection<'_, '_> {
 
     /// Reads all keys even after one has failed, since the limits decide outcomes.
     fn holds(&mut self, compare: &Compare) -> Result<bool, ReadFailure> {
+        if let (KeySet::Range(bounds), true) = (&compare.keys, RangeDigest::can_decide(compare)) {
+            return Ok(self.digest(bounds)?.holds(compare));
+        }
         let (draft, mut all_hold) = (self.draft, None);
         if let Operand::Value(_) = compare.operand {
             draft.for_each(&compare.keys, &mut |key, header, value: Content<&[u8]>| {

@@ -18,6 +18,7 @@ mod large_txn;
 mod lease_writes;
 mod published;
 mod quota_use;
+mod range_table;
 mod registration;
 mod restore;
 mod source_changes;

@@ -187,6 +187,7 @@ impl StoreState {
             headers.clear();
         }
         for (key, change) in &changes.data.0 {
+            headers.ranges.forget(key.as_bytes());
             let existing = change.record.as_ref().filter(|record| record.header.exists());
             let written = |record: &Record| record.header.with_value(changes.values.of(record).clone());
             self.cache.update(key.as_bytes(), || existing.map(written));

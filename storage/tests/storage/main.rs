@@ -23,6 +23,7 @@ mod log_end;
 mod log_oracle;
 mod log_salvage;
 mod quotas;
+mod range_compares;
 mod restore;
 mod short_ranges;
 mod snapshot_transfer;

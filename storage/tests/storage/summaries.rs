@@ -129,3 +129,19 @@ fn counts_diffs_and_first_keys_pass_few_records() {
     };
     assert!((1..9).contains(&steps(&store, first)));
 }
+
+#[test]
+fn an_edge_has_the_same_size_however_many_keys_lie_outside() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = StateMachine::open(dir.path(), Default::default()).unwrap();
+    let name = |number: u64| Key::new(format!("{number:04}")).unwrap();
+    apply(&store, &[NEWEST, Command::Set { pairs: (0..1_000).map(|n| (name(n), "v".into())).collect() }]);
+    apply(&store, &[3, 500, 998].map(|number| Command::Delete { key: name(number) }));
+    for (lower, upper, keys) in
+        [(0, 1_000, 997), (10, 990, 979), (64, 936, 871), (65, 936, 870), (400, 600, 199)]
+    {
+        let [lower, upper] = [lower, upper].map(|number| name(number).as_bytes().to_vec());
+        let (size, _) = store.measure(&KeyBounds { lower, upper: Some(upper) }).unwrap().unwrap();
+        assert_eq!(size, Size { keys, bytes: 5 * keys });
+    }
+}

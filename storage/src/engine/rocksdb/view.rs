@@ -6,9 +6,14 @@ use vaultdb_kv::{KeyBounds, Revision, Value};
 use super::{metadata, scan};
 use crate::engine::interface::VisitRecord;
 use crate::engine::key_layout;
+use crate::engine::summaries::Edge;
 use crate::error::{ReadFailure, StorageError};
 use crate::state::record::Position;
+use crate::state::size::Size;
 use crate::types::LogId;
+
+/// A range has up to some thousand records, so little is lost if its keys outside of an edge turn out to be more than these.
+const OUTSIDE_RECORDS_MAX: usize = 128;
 
 pub(crate) struct RocksView<'e> {
     db: &'e DB,
@@ -33,6 +38,38 @@ impl<'e> RocksView<'e> {
             .snapshot
             .get_pinned(key_layout::value_key(position))?
             .map(|value| Value::copy_from_slice(&value)))
+    }
+
+    /// The summaries of the edge must be those of this view. A folder often fills its last range, so the few other keys are counted
+    /// instead of its own.
+    pub(crate) fn measure(&self, edge: &Edge) -> Result<Size, ReadFailure> {
+        if let Some(range_size) = edge.range_size {
+            let outside = self.size_of(edge.outside(), OUTSIDE_RECORDS_MAX)?;
+            if let Some(size) = outside.and_then(|outside| range_size.without(outside)) {
+                return Ok(size);
+            }
+        }
+        Ok(self.size_of([edge.part.clone()], usize::MAX)?.expect("there are fewer records"))
+    }
+
+    /// `None` if they have more records than that.
+    fn size_of(
+        &self,
+        ranges: impl IntoIterator<Item = KeyBounds>,
+        records_max: usize,
+    ) -> Result<Option<Size>, ReadFailure> {
+        let (mut size, mut records) = (Size::default(), 0);
+        for bounds in ranges {
+            let is_complete = self.scan_records(&bounds, false, &mut |key, header, value| {
+                size += Size::of(key, header.exists().then(|| value.len()));
+                records += 1;
+                Ok(records <= records_max)
+            })?;
+            if !is_complete {
+                return Ok(None);
+            }
+        }
+        Ok(Some(size))
     }
 
     /// Returns `false` if `visit` has ended the scan. No iterator is kept between two calls: it would pin memtables and files.
