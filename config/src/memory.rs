@@ -121,12 +121,13 @@ impl MemoryShares {
             ports: 1 + usize::from(config.etcd_addr.is_some()),
             is_overdrawn: false,
             workers,
-            cache_bytes: setting(config.cache_bytes, 6 * MIB, 64 * MIB),
-            block_cache_bytes: setting(config.block_cache_bytes, 12 * MIB, 64 * MIB),
+            cache_bytes: setting(config.cache_bytes, 6 * MIB, 256 * MIB),
+            // It takes less than a 17th of the budget, and only what is read. So five nodes without limits can share a machine.
+            block_cache_bytes: setting(config.block_cache_bytes, 12 * MIB, usize::MAX),
             write_buffer_bytes: setting(config.write_buffer_bytes, 4 * MIB, 32 * MIB),
             write_behind_bytes: share(4 * MIB, 24 * MIB),
             header_bytes: share(4 * MIB, 24 * MIB),
-            wal_cache_bytes: setting(config.wal_cache_bytes, 2 * MIB, 8 * MIB),
+            wal_cache_bytes: setting(config.wal_cache_bytes, 2 * MIB, 32 * MIB),
             wal_queue_bytes: share(20 * MIB, 48 * MIB),
             appends_in_flight: share(2, 8),
             requests_in_flight: setting(config.requests_in_flight_max, 1_024, 4_096),
@@ -219,12 +220,23 @@ mod tests {
             MemoryShares {
                 connections: ample.connections,
                 leases: ample.leases,
+                cache_bytes: ample.cache_bytes,
+                block_cache_bytes: ample.block_cache_bytes,
                 ..shares(&both_ports(), 1 << 20, 8)
             },
             ample
         );
-        assert_eq!((ample.workers, ample.cache_bytes, ample.socket_buffer_bytes), (4, 64 * MIB, None));
+        assert_eq!((ample.workers, ample.socket_buffer_bytes), (4, None));
         assert!(ample.connections >= 25_600, "{ample:?}");
+    }
+
+    #[test]
+    fn the_caches_grow_but_those_of_five_nodes_leave_half_of_a_machine() {
+        for budget_mib in [2 << 10, 8 << 10, 24 << 10, 1 << 20] {
+            let MemoryShares { cache_bytes, block_cache_bytes, .. } = shares(&both_ports(), budget_mib, 8);
+            assert!(block_cache_bytes > budget_mib * MIB / 18);
+            assert!(5 * (cache_bytes + block_cache_bytes) < budget_mib * MIB / 2);
+        }
     }
 
     #[test]
