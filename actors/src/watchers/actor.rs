@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use actix::fut::wrap_future;
 use actix::{Actor, ActorContext, ActorFutureExt, AsyncContext, Context};
-use futures::future::{abortable, join3, AbortHandle};
+use futures::future::{abortable, join4, AbortHandle};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::task::yield_now;
@@ -24,9 +24,9 @@ use crate::store::deadline::Deadline;
 
 /// Least time between two reads of new revisions, so that frequent writes share one. A single write is read at once.
 const FOLLOW_INTERVAL: Duration = Duration::from_millis(1);
-/// A message costs far more than one more event in it. So the more watchers a read has woken, the more events the next one gathers.
-const INTERVAL_PER_WATCHER: Duration = Duration::from_micros(16);
-const FOLLOW_INTERVAL_MAX: Duration = Duration::from_millis(10);
+/// A message costs far more than one more event in it. So the larger a crowd of watchers is, the longer its next events gather.
+const REST_PER_WATCHER: Duration = Duration::from_micros(50);
+const REST_MAX: Duration = Duration::from_millis(40);
 /// If a read makes no progress for this long, the watches that wait for it end.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
 /// One each for new revisions, to catch up, and for parts.
@@ -69,9 +69,10 @@ impl WatchActor {
         exit_notice: ExitNotice,
     ) -> Self {
         let disk_reads = Arc::new(FairSemaphore::new(DISK_READS_MAX));
-        let reader = Reader { replica, watchers: watchers.clone(), disk_reads };
-        let (reading, handle) =
-            abortable(async move { join3(reader.follow(), reader.catch_up(), reader.read_parts()).await });
+        let reader = Reader { replica, watchers: watchers.clone(), disk_reads, crowded: Notify::new() };
+        let (reading, handle) = abortable(async move {
+            join4(reader.follow(), reader.wake_crowds(), reader.catch_up(), reader.read_parts()).await
+        });
         if let Some(replaced) = watchers.reading.lock().replace(handle) {
             replaced.abort();
         }
@@ -90,6 +91,7 @@ struct Reader {
     replica: Arc<dyn Replica>,
     watchers: Arc<Watchers>,
     disk_reads: Arc<FairSemaphore>,
+    crowded: Notify,
 }
 
 enum Read {
@@ -116,17 +118,26 @@ impl Reader {
                     let Ok(()) = applied.changed().await else { return };
                 }
                 Some(from) => {
-                    let woken = self.read_new(from, current).await;
-                    let interval = (INTERVAL_PER_WATCHER * woken).clamp(FOLLOW_INTERVAL, FOLLOW_INTERVAL_MAX);
+                    self.read_new(from, current).await;
                     let has_more = self.watchers.table.lock().unread().is_some_and(|next| next <= current);
-                    pause(if has_more { Duration::ZERO } else { interval }).await;
+                    pause(if has_more { Duration::ZERO } else { FOLLOW_INTERVAL }).await;
                 }
             }
         }
     }
 
-    /// Returns how many watchers have got events.
-    async fn read_new(&self, from: Revision, current: Revision) -> u32 {
+    /// A crowd that has rested is woken at once.
+    async fn wake_crowds(&self) {
+        loop {
+            let woken = self.watchers.table.lock().wake_crowd();
+            match u32::try_from(woken).unwrap_or(u32::MAX) {
+                0 => self.crowded.notified().await,
+                woken => sleep(REST_MAX.min(REST_PER_WATCHER * woken)).await,
+            }
+        }
+    }
+
+    async fn read_new(&self, from: Revision, current: Revision) {
         // Both closures lock the table for one key at a time, so that a large revision delays no watch.
         let watchers = self.watchers.clone();
         let interest = move |key: &[u8]| watchers.table.lock().interest(key);
@@ -137,13 +148,15 @@ impl Reader {
         // Otherwise all watchers have left meanwhile.
         if table.unread() == Some(from) {
             match read {
-                Ok(Read::Events(read)) => return table.publish(read),
+                Ok(Read::Events(read)) => table.publish(read),
                 Ok(Read::Large(_)) => table.skip_large(from),
                 // For example, an installed snapshot has a history that begins later.
                 Err(_) => table.skip(current),
             }
         }
-        0
+        if table.has_crowd() {
+            self.crowded.notify_one();
+        }
     }
 
     /// Takes turns: the oldest watchers collect the others on their way, and the newest ones need not wait for them.

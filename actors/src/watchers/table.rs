@@ -16,6 +16,8 @@ use super::key_index::KeyIndex;
 use super::large_revision::LargeRevision;
 use super::watcher::{Unread, WatchRequest, Watcher, WatcherId};
 
+/// So many watchers of one event are a crowd.
+const CROWD_WATCHERS_MIN: usize = 32;
 const KNOWN: &str = "an id is removed everywhere together with its watcher";
 
 pub(crate) struct Table {
@@ -31,6 +33,8 @@ pub(crate) struct Table {
     lagging: BTreeSet<(Revision, WatcherId)>,
     /// Wait for a revision, even if it has no events for them.
     awaiting_progress: BTreeSet<WatcherId>,
+    /// Have new events, which many others want as well, and have not been woken yet.
+    crowd: BTreeSet<WatcherId>,
     /// Wait for the next part of a large revision. The first one stays until it has the part. May have ids that were removed.
     awaiting_part: VecDeque<WatcherId>,
 }
@@ -58,6 +62,7 @@ impl Table {
             offered: Ring::new(bytes_max / 4),
             lagging: BTreeSet::new(),
             awaiting_progress: BTreeSet::new(),
+            crowd: BTreeSet::new(),
             awaiting_part: VecDeque::new(),
         }
     }
@@ -81,6 +86,7 @@ impl Table {
         let Watcher { request, next, .. } = self.watchers.remove(&id).expect(KNOWN);
         self.lagging.remove(&(next, id));
         self.awaiting_progress.remove(&id);
+        self.crowd.remove(&id);
         let group = self.index.entry(&request.keys);
         group.watchers -= 1;
         group.with_before -= usize::from(request.with_before);
@@ -179,22 +185,39 @@ impl Table {
         interest(self.index.containing(key).map(|group| group.with_before > 0))
     }
 
-    /// Adds the events from [`Table::unread`] on. Returns how many watchers they wake.
-    pub(super) fn publish(&mut self, read: KeyEvents) -> u32 {
-        let mut woken = 0;
+    /// Adds the events from [`Table::unread`] on, and wakes their watchers. Those of a crowd wait for [`Table::wake_crowd`].
+    pub(super) fn publish(&mut self, read: KeyEvents) {
+        let mut changed = Vec::new();
         for event in &read.events {
-            for id in self.index.containing(event.key.as_bytes()).flat_map(|group| take(&mut group.quiet)) {
+            let mut watchers = 0;
+            for group in self.index.containing(event.key.as_bytes()) {
+                watchers += group.watchers;
+                changed.extend(take(&mut group.quiet));
+            }
+            for id in changed.drain(..) {
                 let watcher = self.watchers.get_mut(&id).expect(KNOWN);
                 watcher.changed_at = Some(event.revision);
-                watcher.wake();
-                woken += 1;
+                if watchers >= CROWD_WATCHERS_MIN {
+                    self.crowd.insert(id);
+                } else {
+                    watcher.wake();
+                }
             }
         }
         self.recent.push(read);
         for id in take(&mut self.awaiting_progress) {
             self.watchers.get_mut(&id).expect(KNOWN).wake();
         }
-        woken
+    }
+
+    pub(super) fn has_crowd(&self) -> bool {
+        !self.crowd.is_empty()
+    }
+
+    /// Returns how many watchers were waiting.
+    pub(super) fn wake_crowd(&mut self) -> usize {
+        self.crowd.iter().for_each(|id| self.watchers.get_mut(id).expect(KNOWN).wake());
+        take(&mut self.crowd).len()
     }
 
     /// Leaves the revisions up to `current` to catch-up reads, which find out for each watcher whether it can go on.

@@ -265,3 +265,23 @@ async fn watchers_are_limited_and_share_one_encoding() {
     drop(one);
     open(&node, prefix("", None)).await;
 }
+
+#[actix_rt::test]
+async fn a_crowd_is_woken_for_every_event_also_while_it_shrinks() {
+    let node = TestNode::start(options()).await;
+    let mut crowd = join_all((0..60).map(|_| open(&node, prefix("a", None)))).await;
+    while crowd.len() > 20 {
+        // Each watch has a task of its own, so only its own waker resumes it.
+        let wait = |mut watch: Watch| actix_rt::spawn(async move { (watch.next().await.unwrap(), watch) });
+        let mut waiting = Vec::from_iter(crowd.drain(..).map(wait));
+        yield_now().await;
+        let revision = put(&node, &["a"], 1);
+        yield_now().await;
+        waiting.pop().unwrap().abort();
+        for woken in timeout(WAIT_MAX, join_all(waiting)).await.unwrap() {
+            let (events, watch) = woken.unwrap();
+            assert!(events.iter().map(|event| event.revision).eq([revision]));
+            crowd.push(watch);
+        }
+    }
+}
