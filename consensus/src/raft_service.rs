@@ -186,18 +186,41 @@ impl PeerService for Running {
         }
         match request {
             Request::Heartbeat(append) => self.heartbeat(append).await,
-            Request::Vote(call) => self.vote(call).await,
-            Request::PreVote(call) => self.pre_vote(call).await,
-            Request::TransferLeader { from, to, last } => {
-                let last = last.map(raft_log_id);
-                self.take_leadership(TransferLeaderRequest::new(raft_vote(from), to, last)).await
-            }
             Request::ReadIndex(proof) => index_answer(self.read_index.get_as_leader(proof).await),
             Request::CommitIndex(view) => index_answer(self.read_index.get_for_reader(view).await),
             Request::ConfirmLeader { term } => self.read_index.confirm_leader(term),
             Request::Propose { commands, deadline_ms } => {
                 let propose = |admitted| self.proposer.propose(admitted, deadline(deadline_ms));
                 Response::Propose(admit(self.context.is_leader(), &self.disk_budget, commands, propose).await)
+            }
+            // Boxed, since the future of each request is copied several times on its way into a task.
+            other => Box::pin(self.answer_other(caller, other)).await,
+        }
+    }
+
+    /// A large append can fill the link, so that heartbeats are lost. Its parts postpone this node's campaign, but grant no lease.
+    fn received_part(&self, caller: Caller) {
+        if self.context.leadership().leader.as_ref().is_some_and(|leader| leader.id == caller.node) {
+            self.election_clock.reset(Instant::now());
+        }
+    }
+
+    fn disconnected(&self, caller: Caller) {
+        self.offers.close(caller);
+        let reception = self.reception.clone();
+        // Nobody waits: the next reception does what is left undone.
+        drop(self.context.runtime.spawn_blocking(move || reception.abandon(caller)));
+    }
+}
+
+impl Running {
+    async fn answer_other(&self, caller: Caller, request: Request) -> Response {
+        match request {
+            Request::Vote(call) => self.vote(call).await,
+            Request::PreVote(call) => self.pre_vote(call).await,
+            Request::TransferLeader { from, to, last } => {
+                let last = last.map(raft_log_id);
+                self.take_leadership(TransferLeaderRequest::new(raft_vote(from), to, last)).await
             }
             Request::Accept { commands, deadline_ms } => {
                 let accept = |admitted| self.early_ack.accept(admitted, deadline(deadline_ms));
@@ -240,26 +263,16 @@ impl PeerService for Running {
             Request::GetReport(query) => self.report_requests.answer(query).await,
             Request::CheckCertificates => check_certificates(&self.context).await,
             Request::Ping | Request::Probe(_) => Response::Done,
-            Request::Append(_) | Request::SnapshotChunk(_) => Response::Refused("unexpected request".into()),
+            Request::Append(_)
+            | Request::SnapshotChunk(_)
+            | Request::Heartbeat(_)
+            | Request::ReadIndex(_)
+            | Request::CommitIndex(_)
+            | Request::ConfirmLeader { .. }
+            | Request::Propose { .. } => Response::Refused("unexpected request".into()),
         }
     }
 
-    /// A large append can fill the link, so that heartbeats are lost. Its parts postpone this node's campaign, but grant no lease.
-    fn received_part(&self, caller: Caller) {
-        if self.context.leadership().leader.as_ref().is_some_and(|leader| leader.id == caller.node) {
-            self.election_clock.reset(Instant::now());
-        }
-    }
-
-    fn disconnected(&self, caller: Caller) {
-        self.offers.close(caller);
-        let reception = self.reception.clone();
-        // Nobody waits: the next reception does what is left undone.
-        drop(self.context.runtime.spawn_blocking(move || reception.abandon(caller)));
-    }
-}
-
-impl Running {
     /// openraft accepted an append of the leader of `term` that arrived at `at`.
     fn heard_leader(&self, term: u64, at: Instant) {
         self.election_clock.reset(at);

@@ -126,7 +126,8 @@ async fn serve_http(
     let was_used = Cell::new(false);
     let service = service_fn(|request| {
         was_used.set(true);
-        router::serve(worker.clone(), client.clone(), request)
+        // Boxed, since hyper moves this future several times.
+        Box::pin(router::serve(worker.clone(), client.clone(), request))
             .map(|answer| Ok::<_, Infallible>(counted(answer)))
     });
     let fair = ClientConnection::new(shared.edge.callers.clone(), client.address.ip());

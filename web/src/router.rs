@@ -3,7 +3,6 @@
 //! Invariant: every request gets an answer, and every error is a problem document.
 
 use std::panic::AssertUnwindSafe;
-use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Instant;
@@ -158,23 +157,31 @@ impl Router {
     }
 
     async fn read(&self, route: Route, verb: Verb, call: Call<'_>) -> Result<Reply, Problem> {
+        match route {
+            Route::Kv => keys::get_value(&self.worker, call).await,
+            Route::Key => keys::get_json(&self.worker, call).await,
+            // Boxed, or the future of every request would be as large as the largest of these.
+            _ => Box::pin(self.read_other(route, verb, call)).await,
+        }
+    }
+
+    async fn read_other(&self, route: Route, verb: Verb, call: Call<'_>) -> Result<Reply, Problem> {
         let worker = &self.worker;
         let head_only = verb == Verb::Head;
         match route {
-            Route::Kv => keys::get_value(worker, call).await,
-            Route::Key => keys::get_json(worker, call).await,
+            Route::Kv | Route::Key => unreachable!("`read` serves them"),
             Route::List => list::list(worker, call, head_only).await,
             Route::Snapshot => backup::backup(worker, call, head_only).await,
             Route::Writes => early_ack::outcome(worker, call).await,
             Route::Watch => watch::watch(worker, call, head_only).await,
             Route::Diff => history::diff(worker, call).await,
-            Route::History => Box::pin(key_history::key_history(worker, call)).await,
-            Route::Log => Box::pin(change_log::change_log(worker, call)).await,
-            Route::Search => Box::pin(list::search(worker, call, head_only)).await,
-            Route::Usage => Box::pin(usage::usage(worker, call)).await,
-            Route::Leases => Box::pin(leases::list(worker, call)).await,
-            Route::Lease => Box::pin(leases::get(worker, call)).await,
-            Route::Lock => Box::pin(locks::get(worker, call)).await,
+            Route::History => key_history::key_history(worker, call).await,
+            Route::Log => change_log::change_log(worker, call).await,
+            Route::Search => list::search(worker, call, head_only).await,
+            Route::Usage => usage::usage(worker, call).await,
+            Route::Leases => leases::list(worker, call).await,
+            Route::Lease => leases::get(worker, call).await,
+            Route::Lock => locks::get(worker, call).await,
             Route::Status => Ok(members::status(worker, call).await),
             Route::Members => members::members(worker, call).await,
             Route::Follow => follow::status(worker, call),
@@ -188,12 +195,12 @@ impl Router {
             Route::Home => Ok(page::page(&worker.shared.options)),
             Route::Faults => faults::list(worker, call),
             Route::MemberFaults => faults::forward(worker, call, Payload::None, verb).await,
-            Route::Config => Box::pin(settings::list(worker, call)).await,
-            Route::Quotas => Box::pin(quotas::list(worker, call)).await,
+            Route::Config => settings::list(worker, call).await,
+            Route::Quotas => quotas::list(worker, call).await,
             Route::Tokens => tokens::list(worker, call).await,
-            Route::Users | Route::Roles => Box::pin(users::list(worker, call, route)).await,
-            Route::User => Box::pin(users::user(worker, call)).await,
-            Route::Role => Box::pin(users::role(worker, call)).await,
+            Route::Users | Route::Roles => users::list(worker, call, route).await,
+            Route::User => users::user(worker, call).await,
+            Route::Role => users::role(worker, call).await,
             Route::ClusterSecret => tokens::cluster_secret(worker),
             Route::Keys
             | Route::Txn
@@ -227,47 +234,53 @@ impl Router {
         call: Call<'_>,
         payload: Payload,
     ) -> Result<Reply, Problem> {
+        let kind = match (route, verb) {
+            (Route::Kv, Verb::Put) => WriteKind::PutValue,
+            (Route::Keys, Verb::Post) => WriteKind::SetPairs,
+            (Route::Kv, Verb::Delete) => WriteKind::Delete,
+            (Route::Key, Verb::Delete) => WriteKind::DeleteText,
+            _ => return Box::pin(self.change_other(route, verb, call, payload)).await,
+        };
+        keys::write(&self.worker, call, payload, kind).await.map_err(Problem::of_write)
+    }
+
+    async fn change_other(
+        &self,
+        route: Route,
+        verb: Verb,
+        call: Call<'_>,
+        payload: Payload,
+    ) -> Result<Reply, Problem> {
         let worker = &self.worker;
         let changed = match (route, verb) {
-            (Route::Kv, Verb::Put) => keys::write(worker, call, payload, WriteKind::PutValue).await,
-            (Route::Keys, Verb::Post) => keys::write(worker, call, payload, WriteKind::SetPairs).await,
-            (Route::Kv, Verb::Delete) => keys::write(worker, call, payload, WriteKind::Delete).await,
-            (Route::Key, Verb::Delete) => keys::write(worker, call, payload, WriteKind::DeleteText).await,
-            // Boxed, or the future of every request would be as large as these.
-            (Route::List, Verb::Delete) => {
-                Box::pin(txn::run(worker, call, payload, TxnKind::DeletePrefix)).await
-            }
-            (Route::Txn, Verb::Post) => Box::pin(txn::run(worker, call, payload, TxnKind::InBody)).await,
-            (Route::Incr, Verb::Post) => Box::pin(txn::run(worker, call, payload, TxnKind::Increment)).await,
-            (Route::Copy | Route::Move, Verb::Post) => {
-                Box::pin(copy::copy(worker, call, payload, route)).await
-            }
-            (Route::Undo, Verb::Post) => Box::pin(undo::undo(worker, call, payload)).await,
-            (Route::Leases, Verb::Post) => Box::pin(leases::grant(worker, call, payload)).await,
+            (Route::List, Verb::Delete) => txn::run(worker, call, payload, TxnKind::DeletePrefix).await,
+            (Route::Txn, Verb::Post) => txn::run(worker, call, payload, TxnKind::InBody).await,
+            (Route::Incr, Verb::Post) => txn::run(worker, call, payload, TxnKind::Increment).await,
+            (Route::Copy | Route::Move, Verb::Post) => copy::copy(worker, call, payload, route).await,
+            (Route::Undo, Verb::Post) => undo::undo(worker, call, payload).await,
+            (Route::Leases, Verb::Post) => leases::grant(worker, call, payload).await,
             (Route::Lease, Verb::Delete) => without_body(payload, leases::revoke(worker, call)).await,
             (Route::KeepAlive, Verb::Post) => without_body(payload, leases::keep_alive(worker, call)).await,
-            (Route::Lock, Verb::Post) => Box::pin(locks::acquire(worker, call, payload)).await,
+            (Route::Lock, Verb::Post) => locks::acquire(worker, call, payload).await,
             (Route::Lock, Verb::Delete) => without_body(payload, locks::release(worker, call)).await,
             (Route::Compact, Verb::Post) => history::compact(worker, call, payload).await,
             (Route::Join, Verb::Post) => members::join(worker, call, payload).await,
             (Route::Leader, Verb::Post) => members::transfer_leader(worker, call, payload).await,
             (Route::Member, Verb::Delete) => members::remove(worker, call, payload).await,
             (Route::Promote, Verb::Post) => members::promote(worker, call, payload).await,
-            (Route::Follow, Verb::Post) => Box::pin(follow::start(worker, call, payload)).await,
-            (Route::Follow, Verb::Delete) => Box::pin(follow::stop(worker, call, payload)).await,
-            (Route::FollowPromote, Verb::Post) => Box::pin(follow::promote(worker, call, payload)).await,
+            (Route::Follow, Verb::Post) => follow::start(worker, call, payload).await,
+            (Route::Follow, Verb::Delete) => follow::stop(worker, call, payload).await,
+            (Route::FollowPromote, Verb::Post) => follow::promote(worker, call, payload).await,
             (Route::MemberFaults, Verb::Post | Verb::Delete) => {
                 faults::forward(worker, call, payload, verb).await
             }
-            (Route::Config, Verb::Post) => Box::pin(settings::change(worker, call, payload)).await,
-            (Route::Quotas, Verb::Put | Verb::Delete) => {
-                Box::pin(quotas::change(worker, call, payload, verb)).await
-            }
+            (Route::Config, Verb::Post) => settings::change(worker, call, payload).await,
+            (Route::Quotas, Verb::Put | Verb::Delete) => quotas::change(worker, call, payload, verb).await,
             (Route::Tokens, Verb::Post) => tokens::create(worker, call, payload).await,
             (Route::Token, Verb::Delete) => tokens::revoke(worker, call, payload).await,
-            _ if route.is_for_users() => Box::pin(users::change(worker, call, payload, route)).await,
+            _ if route.is_for_users() => users::change(worker, call, payload, route).await,
             // Signing in and faults are not writes: their errors have no `applied`.
-            (Route::Sessions, Verb::Post) => return Box::pin(users::sign_in(worker, call, payload)).await,
+            (Route::Sessions, Verb::Post) => return users::sign_in(worker, call, payload).await,
             (Route::Faults, Verb::Post) => return faults::inject(worker, call, payload).await,
             (Route::Faults, Verb::Delete) => return faults::clear_all(worker, call, payload).await,
             (Route::Fault, Verb::Delete) => return faults::clear_one(worker, call, payload).await,
@@ -317,8 +330,8 @@ fn prepare_for_proxies(response: &mut HttpResponse, version: Version) {
 }
 
 /// Drops the body before the handler waits, as [`Router::serve`] does for reads.
-fn without_body<F>(_: Payload, handler: F) -> Pin<Box<F>> {
-    Box::pin(handler)
+fn without_body<F>(_: Payload, handler: F) -> F {
+    handler
 }
 
 fn panicked(verb: Verb) -> Problem {

@@ -2,8 +2,10 @@
 
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use actix::{Actor, AsyncContext, Context, Handler, Message, MessageResult};
+use tokio::time::sleep;
 
 use super::counters::Counters;
 use super::queue::Queue;
@@ -69,6 +71,14 @@ impl Actor for ReplicationDispatcher {
     fn started(&mut self, ctx: &mut Self::Context) {
         let address = ctx.address().downgrade();
         let mut leadership = self.majority.queue.replica.subscribe_leadership();
+        // tokio spends two system calls on each timer that is due before all others of its thread. This one comes before the
+        // deadlines of batches.
+        let alive = address.clone();
+        actix_rt::spawn(async move {
+            while alive.upgrade().is_some() {
+                sleep(Duration::from_secs(1)).await;
+            }
+        });
         actix_rt::spawn(async move {
             while leadership.changed().await.is_ok() {
                 let Some(address) = address.upgrade() else { return };

@@ -66,7 +66,7 @@ pub(crate) async fn write(
     }
     let deadline = call.deadline(&params, worker.shared.options.request_timeout);
     if params.redirect == Some(true) {
-        if let Some(redirect) = redirect_to_leader(worker, &call, deadline).await? {
+        if let Some(redirect) = Box::pin(redirect_to_leader(worker, &call, deadline)).await? {
             return Ok(redirect);
         }
     }
