@@ -2,6 +2,7 @@
 # Runs a benchmark on this machine: scripts/bench.sh NAME [ARGS...]. Most take --help. docs/internals/benchmarks.md has their durations.
 #
 #   summary     one table of writes, reads and formation, compared with etcd and the limits of the machine
+#   cost        instructions, allocations and system calls of each operation, compared with their budgets
 #   writes      writes per second on five nodes; flags are those of `vaultdb bench`, and --nodes N
 #   reads       reads at each consistency level, compared with etcd and a bare actix-web server
 #   compare     writes compared with etcd
@@ -10,6 +11,7 @@
 #   network     writes and reads with a delay between the nodes or a slow disk, compared with etcd
 #   kubernetes  Pods, the loss of the leader and idle time under a real API server, compared with etcd
 #   large       counts, diffs, joins and deletes with up to 2,000,000 keys, compared with etcd
+#   cached      random reads among 2,000,000 keys, compared with 200,000
 #   huge        20 GB in a node with 1 GiB of memory; needs Docker
 #   lists       writes while a client lists 100,000 keys of 1 KiB
 #   search      searches, folders and a move with up to 1,000,000 keys
@@ -75,6 +77,11 @@ build_commit() {
 }
 
 case "$name" in
+cost)
+    scripts/install-deps.sh --cost >&2
+    cargo build --locked --quiet --workspace --bin sim
+    PYTHONPATH=scripts/lib exec python3 -B bench/suites/cost.py --sim "$target/debug/sim" --data "$target/bench/cost" "$@"
+    ;;
 log)
     scripts/install-deps.sh >&2
     exec cargo bench --locked -p vaultdb-storage --bench "$name" -- "$@"

@@ -11,12 +11,13 @@ case "${1:-}" in
 "") groups="" ;;
 --python) groups="python" ;;
 --compare) groups="python protobuf" ;;
+--cost) groups="python counters" ;;
 --kubernetes) groups="python network" ;;
 --containers) groups="python network containers" ;;
 --dist) groups="python containers packaging" ;;
---test-more) groups="python network containers clients" ;;
---release-check) groups="python network containers clients packaging patroni" ;;
-*) die "usage: install-deps.sh [--python | --compare | --kubernetes | --containers | --dist | --test-more | --release-check]" ;;
+--test-more) groups="python network containers clients counters" ;;
+--release-check) groups="python network containers clients packaging patroni counters" ;;
+*) die "usage: install-deps.sh [--python | --compare | --cost | --kubernetes | --containers | --dist | --test-more | --release-check]" ;;
 esac
 
 # The command that installs packages on this system, and its names for the compiler and libclang.
@@ -74,6 +75,10 @@ find_missing() {
     protobuf)
         # etcd's Rust client generates code during its build.
         { have protoc && [ -e /usr/include/google/protobuf/descriptor.proto ]; } || need protoc protobuf-compiler libprotobuf-dev
+        ;;
+    counters)
+        have valgrind || need valgrind valgrind
+        have perf || optional+=" linux-perf"
         ;;
     network)
         have ip || need ip iproute2

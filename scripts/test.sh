@@ -26,6 +26,7 @@ tier_test_more() {
     step   unit             15 cargo_test --workspace --lib --bins
     step   doc-tests        10 cargo_test --doc
     step   simulator        20 scripts/simulate.sh --fixed
+    step   cost             15 scripts/bench.sh cost
     step   cluster          45 with_etcdctl cargo_test --test cluster -- --skip core::
     # This locks the build directory, so no step after it calls cargo.
     beside clippy           60 chrt --idle 0 cargo clippy --workspace --all-targets --locked -- -D warnings
@@ -60,6 +61,7 @@ tier_release_check() {
     step   combined-faults  30 on_debug tests/combined_faults/run.sh
     step   damage           90 on_debug tests/damage_matrix/run.sh
     step   packages         90 on_release deploy/tests/run.sh
+    step   cost             60 on_release cost_of_processes
     step   memory           90 on_release tests/memory_limits/run.sh --full
     step   rough-clients    60 on_release rough_clients
 }
@@ -112,6 +114,8 @@ on_release() {
     [ -n "$GIVEN_BINARY" ] || cargo build --release --locked --bin vaultdb
     VAULTDB_BINARY="${GIVEN_BINARY:-$TEST_TARGET/release/vaultdb}" "$@"
 }
+
+cost_of_processes() { env -u VAULTDB_BINARY scripts/bench.sh cost --vaultdb "$VAULTDB_BINARY"; }
 
 rough_clients() {
     env -u VAULTDB_BINARY PYTHONPATH=scripts/lib \

@@ -2,6 +2,7 @@
 so that disturbances of the machine affect both."""
 
 import os
+from time import sleep
 
 import clusters
 import loads
@@ -23,6 +24,8 @@ LOADS = {
     "16KiB": ("put", 64, KEYS, ["--value-size", "16KiB"]),
 }
 DEFAULT_LOADS = "put-1,put-64,put-256,linearizable,stale"
+# For so long, the founder keeps asking the nodes that have joined it whether they belong to another cluster.
+SETTLE_SECONDS = 6
 # Distance between the ports of the two clusters.
 PORT_SHIFT = 100
 
@@ -43,6 +46,7 @@ def run(args, both):
     reports = {}
     for _, cluster in both:
         loads.prefill(cluster, args.vaultdb, KEYS)
+    sleep(SETTLE_SECONDS)
     for load in args.loads:
         for number in range(args.rounds):
             for name, cluster in both if number % 2 == 0 else reversed(both):

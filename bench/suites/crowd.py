@@ -60,6 +60,7 @@ def measure(args: argparse.Namespace, cluster: Cluster, load: Load) -> Report:
     idle_us = quiet(args, cluster, (IDLE_SECONDS, 0))["latency_us_p50"]
     time, flags = (args.seconds, WARMUP_SECONDS), ["--kind", load.kind, "--value-size", str(load.value_bytes)]
     targets = cluster.etcd_endpoint(cluster.wait_leader()) if load.is_at_leader else endpoints(cluster)
+    cpu_before = sum(cluster.cpu_seconds())
     with ThreadPoolExecutor(1) as pool:
         beside = pool.submit(quiet, args, cluster, time)
         busy: Report = loads.etcd(args.etcd_load, targets, load.in_flight, time, load.channels, "crowd", flags)
@@ -68,6 +69,8 @@ def measure(args: argparse.Namespace, cluster: Cluster, load: Load) -> Report:
     p99_us = max(part["latency_us_p99"] or 0 for part in parts)
     failures = sum(part["requests"] - part["successes"] for part in parts) + bool(puts["watch_failure"])
     cluster.wait_idle(usage.IDLE_SECONDS_MAX)
+    # This includes the warm-up, the quiet client, and the work that the load leaves behind.
+    busy["cpu_us"] = 1e6 * (sum(cluster.cpu_seconds()) - cpu_before) / max(busy["requests_per_s"] * sum(time), 1)
     return busy | {"quiet": puts, "quiet_p99_ms": p99_us / 1000, "quiet_slowdown": p99_us / idle_us, "quiet_failures": failures}
 
 
@@ -90,6 +93,7 @@ def row(load: Load, name: str, reports: dict[str, list[Report]]) -> list[str]:
     return [
         load.title if name == THIS else "", name, f"{median(own, 'requests_per_s'):,.1f}",
         "" if name == THIS else ratio(reports[THIS], own, "requests_per_s"), str(sum(each["requests"] - each["successes"] for each in own)),
+        f"{median(own, 'cpu_us'):,.0f}", "" if name == THIS else ratio(own, reports[THIS], "cpu_us"),
         f"{median(own, 'quiet_p99_ms'):,.1f}", f"{median(own, 'quiet_slowdown'):,.0f}", str(sum(each["quiet_failures"] for each in own)),
     ]
 
@@ -105,7 +109,10 @@ def main() -> None:
         f"- {NODES} nodes with 100,000 keys; medians of {args.rounds} alternating rounds of {args.seconds:g} s",
     ]
     results = {load: alternate(args, LOADS[load]) for load in args.loads}
-    head = ["the busy client", "", "rate", f"{THIS} / this", "errors", "quiet p99, ms", "p99 / idle median", "quiet failures"]
+    head = [
+        "the busy client", "", "rate", f"{THIS} / this", "errors", "CPU µs", f"this / {THIS}", "quiet p99, ms", "p99 / idle median",
+        "quiet failures",
+    ]
     rows = [row(LOADS[load], name, reports) for load, reports in results.items() for name in reports]
     flat = {(load, name): found for load, reports in results.items() for name, found in reports.items()}
     script.publish(args, [*lines, "", *table(head, rows)], flat)

@@ -57,7 +57,18 @@ const CRATES: &[(&str, &[&str])] = &[
     ("vaultdb-kv", &[]),
     ("vaultdb-bench", &["vaultdb-kv"]),
     // Runs clusters in one process, for tests: nothing depends on it.
-    ("vaultdb-sim", &["vaultdb-actors", "vaultdb-consensus", "vaultdb-storage", "vaultdb-kv"]),
+    (
+        "vaultdb-sim",
+        &[
+            "vaultdb-web",
+            "vaultdb-etcd",
+            "vaultdb-edge",
+            "vaultdb-actors",
+            "vaultdb-consensus",
+            "vaultdb-storage",
+            "vaultdb-kv",
+        ],
+    ),
     // No row names it, so only tests can use it.
     ("vaultdb-kit", &["vaultdb-actors", "vaultdb-consensus", "vaultdb-storage", "vaultdb-tls", "vaultdb-kv"]),
 ];
@@ -66,8 +77,8 @@ const CRATES: &[(&str, &[&str])] = &[
 const LIBRARIES: &[(&str, &[&str])] = &[
     ("openraft", &["vaultdb-consensus"]),
     ("rocksdb", &["vaultdb-storage"]),
-    ("hyper", &["vaultdb-client", "vaultdb-etcd"]),
-    ("hyper-util", &["vaultdb-client", "vaultdb-etcd"]),
+    ("hyper", &["vaultdb-client", "vaultdb-etcd", "vaultdb-sim"]),
+    ("hyper-util", &["vaultdb-client", "vaultdb-etcd", "vaultdb-sim"]),
     ("tonic", &["vaultdb-etcd"]),
     ("object_store", &["vaultdb-archive"]),
     ("reqwest", &["vaultdb-archive"]),

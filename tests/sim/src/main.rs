@@ -9,6 +9,7 @@ mod checked_log;
 mod clients;
 mod cluster;
 mod commits;
+mod cost;
 mod damage;
 mod events;
 mod faults;
@@ -27,6 +28,8 @@ mod services;
 mod trials;
 mod wall_clocks;
 
+use std::future::Future;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use clap::{Args, Parser, Subcommand};
@@ -68,6 +71,13 @@ enum Command {
     },
     /// Finds the smallest run with the same violation and prints its end.
     Shrink(Run),
+    /// Counts what operations cost five nodes. `make bench NAME=cost` runs this under callgrind.
+    Cost {
+        /// An empty directory for their data.
+        directory: PathBuf,
+        #[arg(long, default_value_t = 1)]
+        seed: u64,
+    },
 }
 
 #[derive(Args)]
@@ -98,10 +108,17 @@ struct SearchArguments {
 }
 
 fn main() {
-    if let Err(error) = machine::addresses::fix_addresses() {
-        eprintln!("sim: cannot turn address space randomization off: {error}; a few seeds may not repeat");
+    let command = Arguments::parse().command;
+    // Starting again would leave valgrind, which has fixed addresses anyway.
+    if !matches!(command, Command::Cost { .. }) {
+        if let Err(error) = machine::addresses::fix_addresses() {
+            eprintln!(
+                "sim: cannot turn address space randomization off: {error}; a few seeds may not repeat"
+            );
+        }
     }
-    let result = match Arguments::parse().command {
+    let result = match command {
+        Command::Cost { directory, seed } => count_costs(&directory, seed),
         Command::Run { run, verbose } => run_seed(run, verbose),
         Command::Search(arguments) => search_seeds(arguments),
         Command::Bugs { count, jobs, bug } => bugs::find_all(count, jobs, bug.as_deref()),
@@ -163,13 +180,26 @@ fn run_seed(run: Run, verbose: u8) -> Result<(), String> {
     let plan = Plan::new(&scenario, seed, &overrides);
     // In two of three seeds, reading the clock may also switch threads.
     machine::start(seed, [0, 20, 200][(seed % 3) as usize]);
-    let runtime =
-        tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|e| e.to_string())?;
-    tokio::task::LocalSet::new().block_on(&runtime, run::run(&scenario, seed, plan));
+    block_on(run::run(&scenario, seed, plan))?;
     println!(
         "seed {seed}: {:.1} s simulated, event hash {:016x}",
         machine::now_ns() as f64 / 1e9,
         machine::event_hash()
     );
     machine::exit(0);
+}
+
+fn count_costs(directory: &Path, seed: u64) -> Result<(), String> {
+    events::check_panics();
+    vaultdb_consensus::forward_library_logs();
+    machine::start(seed, 0);
+    block_on(cost::run(directory))?;
+    machine::exit(0);
+}
+
+fn block_on(work: impl Future<Output = ()>) -> Result<(), String> {
+    let runtime =
+        tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|e| e.to_string())?;
+    tokio::task::LocalSet::new().block_on(&runtime, work);
+    Ok(())
 }

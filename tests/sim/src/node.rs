@@ -32,6 +32,27 @@ use crate::network::Network;
 /// Small, so that a short run creates and deletes many segments.
 const SEGMENT_BYTES: usize = 64 << 10;
 pub const PRIORITY_DELAY: Duration = Duration::from_secs(1);
+const TIMING: Timing =
+    Timing { heartbeat_interval_ms: 50, election_timeout_ms_min: 250, election_timeout_ms_max: 400 };
+
+pub fn default_raft_options() -> RaftOptions {
+    RaftOptions {
+        timing: TIMING,
+        pre_vote: true,
+        snapshot_logs_since_last: 100_000,
+        snapshot_bytes_since_last: u64::MAX,
+        snapshot_logs_to_keep: 100_000,
+        snapshot_bytes_to_keep: u64::MAX,
+        snapshot_bytes_per_second_max: 0,
+        append_entries_max: 512,
+        appends_in_flight_max: 8,
+        autopilot: Autopilot::default(),
+        priority_delay_ms: PRIORITY_DELAY.as_millis() as u64,
+        consistency_check_interval_ms: 10_000,
+        history: HistoryOptions::default(),
+        scrub: ScrubOptions { interval_ms: 0, bytes_per_second_max: 1 << 30 },
+    }
+}
 
 /// Shared by all nodes of a run.
 #[derive(Clone)]
@@ -352,27 +373,20 @@ impl Start {
         let stores = fitted(Arc::new(opened), state)?;
         let raft = RaftOptions {
             timing: Timing {
-                heartbeat_interval_ms: 50 * time_scale,
-                election_timeout_ms_min: 250 * time_scale,
-                election_timeout_ms_max: 400 * time_scale,
+                heartbeat_interval_ms: TIMING.heartbeat_interval_ms * time_scale,
+                election_timeout_ms_min: TIMING.election_timeout_ms_min * time_scale,
+                election_timeout_ms_max: TIMING.election_timeout_ms_max * time_scale,
             },
-            pre_vote: true,
             snapshot_logs_since_last: snapshot_every,
-            snapshot_bytes_since_last: u64::MAX,
             snapshot_logs_to_keep: snapshot_every / 2,
-            snapshot_bytes_to_keep: u64::MAX,
-            snapshot_bytes_per_second_max: 0,
-            append_entries_max: 512,
-            appends_in_flight_max: 8,
             autopilot: Autopilot {
                 dead_member_timeout_ms: settings.dead_member_timeout_ms,
                 ..Autopilot::default()
             },
             priority_delay_ms: PRIORITY_DELAY.as_millis() as u64 * time_scale,
-            consistency_check_interval_ms: 10_000,
             // Small, so that compactions happen and the frequent snapshots stay cheap.
             history: HistoryOptions { bytes_max: 64 << 10, ..HistoryOptions::default() },
-            scrub: ScrubOptions { interval_ms: 0, bytes_per_second_max: 1 << 30 },
+            ..default_raft_options()
         };
         let disk_budget = Arc::new(DiskBudget::new(member.name.clone(), Arc::default()));
         Consensus::start(ConsensusConfig {

@@ -4,7 +4,9 @@ use std::ffi::{c_char, c_int, c_long, c_void};
 use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
 
 use super::current::{block, is_simulated, process, scheduler};
-use super::kernel::{exit, kernel};
+use super::io::is_socket;
+use super::kernel::{as_libc, exit, fail, kernel};
+use super::meter::SYSTEM_CALLS;
 use super::scheduler::{State, Watch};
 
 const FUTEX_WAIT: usize = 0;
@@ -14,20 +16,6 @@ const FUTEX_WAKE_BITSET: usize = 10;
 /// Masks the flags of an operation.
 const FUTEX_OPERATION: usize = 0x7f;
 const FUTEX_CLOCK_REALTIME: usize = 256;
-
-/// Converts a result of the kernel to that of libc: -1 and `errno` on an error.
-unsafe fn as_libc(result: isize) -> isize {
-    match result {
-        -4095..=-1 => fail(-result as c_int) as isize,
-        _ => result,
-    }
-}
-
-fn fail(error: c_int) -> c_long {
-    // SAFETY: `errno` of the calling thread.
-    unsafe { *libc::__errno_location() = error };
-    -1
-}
 
 /// `u64::MAX` without a time.
 unsafe fn nanos(time: *const libc::timespec) -> u64 {
@@ -134,6 +122,7 @@ unsafe extern "C" fn syscall(
 }
 
 unsafe fn futex(address: usize, operation: usize, value: usize, time: *const libc::timespec) -> c_long {
+    SYSTEM_CALLS.add(1);
     let until = match operation & FUTEX_OPERATION {
         FUTEX_WAKE | FUTEX_WAKE_BITSET => return scheduler().wake_address(address, value) as c_long,
         FUTEX_WAIT => scheduler().after(process(), nanos(time)),
@@ -161,7 +150,7 @@ unsafe extern "C" fn epoll_ctl(
     fd: c_int,
     event: *mut libc::epoll_event,
 ) -> c_int {
-    if !is_simulated() {
+    if !is_simulated() || is_socket(fd) {
         let arguments = [epoll as usize, operation as usize, fd as usize, event as usize, 0, 0];
         return as_libc(kernel(libc::SYS_epoll_ctl, arguments)) as c_int;
     }
@@ -177,16 +166,24 @@ unsafe extern "C" fn epoll_wait(
     max: c_int,
     ms: c_int,
 ) -> c_int {
-    if !is_simulated() {
+    let ask_kernel = |events: *mut libc::epoll_event, max: c_int, ms: c_int| {
         let arguments = [epoll as usize, events as usize, max as usize, ms as isize as usize, 0, 0];
-        return as_libc(kernel(libc::SYS_epoll_wait, arguments)) as c_int;
+        as_libc(kernel(libc::SYS_epoll_wait, arguments)) as c_int
+    };
+    if !is_simulated() {
+        return ask_kernel(events, max, ms);
     }
+    SYSTEM_CALLS.add(1);
     let take = || {
         let ready = scheduler().take_events(epoll, max as usize);
         for (index, data) in ready.iter().enumerate() {
             *events.add(index) = libc::epoll_event { events: libc::EPOLLIN as u32, u64: *data };
         }
-        ready.len() as c_int
+        let count = ready.len() as c_int;
+        if scheduler().has_sockets {
+            return count + ask_kernel(events.add(ready.len()), max - count, 0).max(0);
+        }
+        count
     };
     let found = take();
     if found > 0 || ms == 0 {
@@ -195,15 +192,6 @@ unsafe extern "C" fn epoll_wait(
     let span = u64::try_from(ms).map_or(u64::MAX, |ms| ms * 1_000_000);
     block(State::Epoll { epoll, until: scheduler().after(process(), span) });
     take()
-}
-
-/// Only writes that wake an epoll instance are simulated.
-#[no_mangle]
-unsafe extern "C" fn write(fd: c_int, from: *const c_void, count: usize) -> isize {
-    if is_simulated() && scheduler().written_to(fd) {
-        return count as isize;
-    }
-    as_libc(kernel(libc::SYS_write, [fd as usize, from as usize, count, 0, 0, 0]))
 }
 
 #[no_mangle]
@@ -218,6 +206,7 @@ unsafe extern "C" fn clock_nanosleep(
         // Unlike other functions, this one returns the error.
         return -kernel(libc::SYS_clock_nanosleep, arguments) as c_int;
     }
+    SYSTEM_CALLS.add(1);
     let until = match flags & libc::TIMER_ABSTIME {
         0 => scheduler().after(process(), nanos(wanted)),
         _ => deadline(wanted, is_wall(clock)),

@@ -4,7 +4,8 @@
 //! switch exchanges the stack and the register (`fs`) for thread-locals. The kernel thread of each simulated thread only lends these
 //! two. It gets them back at the end.
 
-use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering::SeqCst};
+use std::arch::x86_64::__cpuid_count;
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering::SeqCst};
 
 use super::kernel::kernel;
 
@@ -19,6 +20,8 @@ pub struct Context {
     returned: AtomicU32,
 }
 
+static HAS_WRFSBASE: AtomicBool = AtomicBool::new(false);
+
 std::arch::global_asm!(
     // (save: *mut stack, stack, fs): saves the stack pointer of this thread and continues another one.
     ".globl sim_switch",
@@ -31,7 +34,17 @@ std::arch::global_asm!(
     "push r15",
     "mov [rdi], rsp",
     "mov rsp, rsi",
+    "cmp byte ptr [rip + {has_wrfsbase}], 0",
+    "je 3f",
     "wrfsbase rdx",
+    "jmp 4f",
+    // Valgrind lacks that instruction: arch_prctl(ARCH_SET_FS, fs)
+    "3:",
+    "mov eax, 158",
+    "mov edi, 0x1002",
+    "mov rsi, rdx",
+    "syscall",
+    "4:",
     "pop r15",
     "pop r14",
     "pop r13",
@@ -71,6 +84,7 @@ std::arch::global_asm!(
     "pop rbx",
     "pop rbp",
     "ret",
+    has_wrfsbase = sym HAS_WRFSBASE,
 );
 
 extern "C" {
@@ -86,6 +100,7 @@ impl Context {
 
     /// For the calling thread, which already runs.
     pub fn of_caller() -> &'static Context {
+        HAS_WRFSBASE.store(__cpuid_count(7, 0).ebx & 1 != 0, SeqCst);
         let context = Self::create();
         context.save_fs();
         context
@@ -93,8 +108,8 @@ impl Context {
 
     fn save_fs(&self) {
         let fs: usize;
-        // SAFETY: only reads a register. Linux allows it since 5.9.
-        unsafe { std::arch::asm!("rdfsbase {}", out(reg) fs) };
+        // SAFETY: only reads the first word of the thread's control block, which is the block's address.
+        unsafe { std::arch::asm!("mov {}, fs:0", out(reg) fs) };
         self.fs.store(fs, SeqCst);
     }
 

@@ -6,7 +6,10 @@ use std::cell::{Cell, UnsafeCell};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 
 use super::context::Context;
+use super::meter::{set_counting, THREAD_SWITCHES};
 use super::scheduler::{ProcessId, Scheduler, State, NO_THREAD, SIMULATOR};
+
+const FIRST_THREAD: usize = 0;
 
 static IS_ON: AtomicBool = AtomicBool::new(false);
 static SCHEDULER: OneAtATime<Option<Scheduler>> = OneAtATime(UnsafeCell::new(None));
@@ -58,6 +61,8 @@ pub fn act_for(process: ProcessId, work: impl FnOnce()) {
 /// Runs other threads until `state` is over. Returns whether it timed out.
 pub fn block(state: State) -> bool {
     let me = ME.get();
+    THREAD_SWITCHES.add(1);
+    set_counting(false);
     let thread = &mut scheduler().threads[me];
     (thread.state, thread.timed_out) = (state, false);
     let context = thread.context;
@@ -66,6 +71,7 @@ pub fn block(state: State) -> bool {
         switch(context, next);
         release_ended();
     }
+    set_counting(me != FIRST_THREAD);
     scheduler().threads[me].timed_out
 }
 
@@ -87,10 +93,12 @@ pub fn begin(id: usize, context: &Context) {
     context.lend();
     release_ended();
     ME.set(id);
+    set_counting(true);
 }
 
 /// Ends the calling simulated thread. Returns on its own kernel thread, outside of the simulation, which may do nothing but end.
 pub fn end() {
+    set_counting(false);
     let me = ME.get();
     let context = scheduler().threads[me].context;
     scheduler().end_thread(me);

@@ -6,6 +6,8 @@ use std::cell::UnsafeCell;
 use std::ptr::null_mut;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use super::meter::{ALLOCATED_BYTES, ALLOCATIONS};
+
 /// Linux does not use this part of the address space.
 const BASE: usize = 0x1000_0000_0000;
 /// Only used pages take physical memory. More would be a leak.
@@ -88,6 +90,8 @@ impl Blocks {
 // SAFETY: a block is not handed out again before it is freed, and has the size and alignment of `class_of`.
 unsafe impl GlobalAlloc for Memory {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        ALLOCATIONS.add(1);
+        ALLOCATED_BYTES.add(layout.size());
         let class = class_of(layout);
         self.with_blocks(|blocks| unsafe { blocks.take(class) })
     }

@@ -9,9 +9,11 @@ pub mod addresses;
 mod calls;
 mod context;
 mod current;
+mod io;
 mod kernel;
 mod locks;
 mod memory;
+pub mod meter;
 mod scheduler;
 mod threads;
 

@@ -94,6 +94,8 @@ pub struct Scheduler {
     events: Vec<Event>,
     /// Number of threads that wait for a lock of C++. With none, unlocking is cheaper.
     pub lock_waiters: usize,
+    /// Whether a simulated thread has created a socket.
+    pub has_sockets: bool,
     now: u64,
     random: Random,
     /// Random numbers for the program under test.
@@ -113,6 +115,7 @@ impl Scheduler {
             watches: Vec::new(),
             events: Vec::new(),
             lock_waiters: 0,
+            has_sockets: false,
             now: START_NS,
             random,
             program_random,
@@ -161,7 +164,7 @@ impl Scheduler {
                 self.note(chosen as u64);
                 return chosen;
             }
-            if self.wake_where(1, |state| state == State::Quiet) > 0 {
+            if self.wake_for_sockets() > 0 || self.wake_where(1, |state| state == State::Quiet) > 0 {
                 continue;
             }
             if next == u64::MAX {
@@ -169,6 +172,22 @@ impl Scheduler {
             }
             self.now = next;
         }
+    }
+
+    /// Wakes the threads for whose sockets the kernel has events, and returns how many.
+    fn wake_for_sockets(&mut self) -> usize {
+        if !self.has_sockets {
+            return 0;
+        }
+        let awaited = |id: &usize| match self.threads[*id].state {
+            State::Epoll { epoll, .. } => Some(libc::pollfd { fd: epoll, events: libc::POLLIN, revents: 0 }),
+            _ => None,
+        };
+        let mut epolls: Vec<_> = self.live.iter().filter_map(awaited).collect();
+        // SAFETY: the call changes only `epolls`, and does not wait.
+        unsafe { libc::poll(epolls.as_mut_ptr(), epolls.len() as libc::nfds_t, 0) };
+        let has_events = |wanted| epolls.iter().any(|epoll| epoll.fd == wanted && epoll.revents != 0);
+        self.wake_where(usize::MAX, |state| matches!(state, State::Epoll { epoll, .. } if has_events(epoll)))
     }
 
     fn report_deadlock(&self) -> ! {
