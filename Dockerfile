@@ -9,6 +9,8 @@ ARG BUILD_IMAGE=rust:1.95.0-bookworm
 
 FROM ${BUILD_IMAGE} AS build
 ARG PREBUILT=
+# The profile `thin` builds sooner: see docs/performance.md.
+ARG PROFILE=release
 # The certificates that an https endpoint of --backup-to is checked against: a path in the build context. By default those of the
 # build image, if it has any.
 ARG AUTHORITIES=
@@ -21,7 +23,7 @@ RUN if [ -z "$PREBUILT" ]; then \
 WORKDIR /src
 COPY . .
 RUN if [ -z "$PREBUILT" ]; then \
-        cargo build --release --locked --bin vaultdb && PREBUILT=target/release/vaultdb; \
+        cargo build --profile "$PROFILE" --locked --bin vaultdb && PREBUILT="target/$PROFILE/vaultdb"; \
     fi && \
     install -D -m 0755 "$PREBUILT" /out/vaultdb && \
     own=/etc/ssl/certs/ca-certificates.crt && { [ -e "$own" ] || own=/dev/null; } && \

@@ -46,7 +46,7 @@ x-node: &node
 services:
   node0:
     <<: *node
-    build: .
+    build: {context: ., args: {PROFILE: thin}}
     command: ["-id", "node0", "--advertise-haddr", "node0:11000", "--advertise-raddr", "node0:12000",
               "--advertise-etcd-addr", "node0:2379", "/data"]
     ports: ["127.0.0.1:${HTTP_PORT_0:-11000}:11000", "127.0.0.1:${ETCD_PORT_0:-2379}:2379"]
