@@ -144,6 +144,12 @@ impl Client {
         Self { limits: Limits { timeout, ..self.limits }, ..self.clone() }
     }
 
+    /// The same client with another token, or with none.
+    pub(crate) fn with_token(&self, token: Option<String>) -> Self {
+        let bearer = token.map(|token| Arc::new(move || token.clone()) as Bearer);
+        Self { credentials: Credentials { bearer, ..self.credentials.clone() }, ..self.clone() }
+    }
+
     /// `GET /status`.
     ///
     /// # Errors
@@ -306,7 +312,9 @@ impl Client {
             .uri(format!("{scheme}://{address}{path}"))
             .header(USER_AGENT, concat!("vaultdb/", env!("CARGO_PKG_VERSION")));
         if let Some(bearer) = &self.credentials.bearer {
-            head = head.header(AUTHORIZATION, authorization(&bearer())?);
+            let given = bearer();
+            let token = text::token(&given).map_err(ErrorKind::unauthenticated)?;
+            head = head.header(AUTHORIZATION, format!("Bearer {token}"));
         }
         if matches!(method, Method::PUT | Method::POST) {
             // hyper leaves it out for an empty body, which proxies refuse.
@@ -323,15 +331,6 @@ impl Client {
         }
         Ok(response)
     }
-}
-
-/// A text that cannot be a token gets the answer that every node would give, so it is neither retried nor taken for an outage.
-fn authorization(token: &str) -> Result<String, ErrorKind> {
-    text::token(token).map(|token| format!("Bearer {token}")).map_err(|reason| ErrorKind::Status {
-        status: 401,
-        code: Some("unauthenticated".into()),
-        message: format!("unauthenticated: {reason}"),
-    })
 }
 
 impl Download {

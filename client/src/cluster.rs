@@ -1,6 +1,7 @@
 //! What applications can ask of a cluster.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -22,6 +23,7 @@ use crate::history::{Compacted, Diff, KeyHistory, Moment, Revisions, Undo};
 use crate::item::Versioned;
 use crate::lease::{Expiry, Lease, LeasedWrite, Lock, LockHolder, LockState};
 use crate::listing::Listing;
+use crate::login::{Session, TokenSource};
 use crate::messages::{CertifiedToken, CreatedToken, Deleted, NewToken, TokenInfo, TokenList, Written};
 use crate::quotas::Quotas;
 use crate::request::Request;
@@ -115,6 +117,19 @@ impl Cluster {
         Ok(Self { nodes: Failover::new(client, endpoints, timeout), revision: None, consistency })
     }
 
+    /// A client that signs in as a user with its first request, and again whenever its session has ended.
+    #[must_use]
+    pub fn with_password(self, name: &str, password: &str) -> Self {
+        Self { nodes: self.nodes.with_login(TokenSource::Session(Session::request(name, password))), ..self }
+    }
+
+    /// A client that reads its token from a file, and again whenever the cluster refuses it. Once a token has worked, a request
+    /// waits up to its timeout for the file to be renewed.
+    #[must_use]
+    pub fn with_token_file(self, path: impl Into<PathBuf>) -> Self {
+        Self { nodes: self.nodes.with_login(TokenSource::File(path.into())), ..self }
+    }
+
     /// A client whose `get`, listings and searches read the state at a revision. `None` is the current state.
     pub fn at(&self, revision: impl Into<Option<Revision>>) -> Self {
         Self { revision: revision.into(), ..self.clone() }
@@ -122,7 +137,8 @@ impl Cluster {
 
     /// `None` if the key does not exist.
     pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Versioned>, RequestError> {
-        let request = self.read_request(Request::named(Method::GET, KEYS, key.as_ref()));
+        let request =
+            self.with_consistency(Request::named(Method::GET, KEYS, key.as_ref()).at(self.revision));
         let decode = |Response { etag, lineage, lease, body, .. }| {
             let revision = etag.ok_or_else(|| ErrorKind::Unexpected("it has no revision".into()))?;
             let (created, version) = lineage.unwrap_or_default();
@@ -187,9 +203,18 @@ impl Cluster {
 
     /// Adds to a decimal integer in one write. A missing key counts as 0.
     pub async fn incr(&self, key: impl AsRef<[u8]>, by: i64) -> Result<Counted, WriteError> {
-        self.nodes
-            .write(Request::named(Method::POST, "/v1/incr", key.as_ref()).query("by", by.to_string()))
-            .await
+        self.nodes.write(incr_request(key.as_ref(), by)).await
+    }
+
+    /// Like [`Cluster::incr`]. A counter that this creates is deleted after `ttl`; one that exists keeps its lifetime.
+    pub async fn incr_expiring(
+        &self,
+        key: impl AsRef<[u8]>,
+        by: i64,
+        ttl: Duration,
+    ) -> Result<Counted, WriteError> {
+        let (field, ttl) = Expiry::Ttl(ttl).field();
+        self.nodes.write(incr_request(key.as_ref(), by).query(field, ttl)).await
     }
 
     /// Prepares the copy of a key, or of all keys with a prefix. It is atomic up to 128 keys and 4 MiB.
@@ -280,12 +305,12 @@ impl Cluster {
 
     /// The keys that begin with `prefix`, with their values.
     pub async fn list(&self, prefix: impl AsRef<[u8]>) -> Result<Listing, RequestError> {
-        Listing::begin(&self.nodes, self.list_request(prefix.as_ref())).await
+        self.begin_listing(list_request(prefix.as_ref())).await
     }
 
     /// The keys that begin with `prefix`, without values.
     pub async fn list_keys(&self, prefix: impl AsRef<[u8]>) -> Result<Listing, RequestError> {
-        Listing::begin(&self.nodes, self.list_request(prefix.as_ref()).query("keys_only", "true")).await
+        self.begin_listing(list_request(prefix.as_ref()).query("keys_only", "true")).await
     }
 
     /// One level below `prefix`, without values. The keys with a further separator are replaced by their folders.
@@ -294,8 +319,8 @@ impl Cluster {
         prefix: impl AsRef<[u8]>,
         separator: impl AsRef<[u8]>,
     ) -> Result<Listing, RequestError> {
-        let request = self.list_request(prefix.as_ref()).query("keys_only", "true");
-        Listing::begin(&self.nodes, request.query("separator", separator)).await
+        let request = list_request(prefix.as_ref()).query("keys_only", "true");
+        self.begin_listing(request.query("separator", separator)).await
     }
 
     /// The keys that begin with `prefix` and have a text in their names or values. A page may be empty although more follow.
@@ -306,8 +331,7 @@ impl Cluster {
         ignore_case: bool,
     ) -> Result<Listing, RequestError> {
         let request = Request::new(Method::GET, format!("/v1/search?ignore_case={ignore_case}"));
-        Listing::begin(&self.nodes, self.read_request(request.query("text", text).query("prefix", prefix)))
-            .await
+        self.begin_listing(request.query("text", text).query("prefix", prefix)).await
     }
 
     /// The changes of the keys that begin with `prefix`.
@@ -476,15 +500,8 @@ impl Cluster {
         self.nodes.write_once::<IgnoredAny>(request).await.map(drop)
     }
 
-    fn list_request(&self, prefix: &[u8]) -> Request {
-        self.read_request(Request::new(Method::GET, KEYS).query("prefix", prefix))
-    }
-
-    fn read_request(&self, request: Request) -> Request {
-        self.with_consistency(match self.revision {
-            Some(revision) => request.query("revision", revision.to_string()),
-            None => request,
-        })
+    async fn begin_listing(&self, request: Request) -> Result<Listing, RequestError> {
+        Listing::begin(&self.nodes, self.with_consistency(request), self.revision).await
     }
 
     fn with_consistency(&self, request: Request) -> Request {
@@ -493,6 +510,14 @@ impl Cluster {
             None => request,
         }
     }
+}
+
+fn list_request(prefix: &[u8]) -> Request {
+    Request::new(Method::GET, KEYS).query("prefix", prefix)
+}
+
+fn incr_request(key: &[u8], by: i64) -> Request {
+    Request::named(Method::POST, "/v1/incr", key).query("by", by.to_string())
 }
 
 fn txn_request(txn: &Txn) -> Request {

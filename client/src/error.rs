@@ -94,15 +94,25 @@ struct Problem {
 }
 
 impl ErrorKind {
+    /// The answer that every node would give to a text that cannot be a token.
+    pub(crate) fn unauthenticated(reason: impl fmt::Display) -> Self {
+        Self::problem(401, "unauthenticated", reason)
+    }
+
+    pub(crate) fn problem(status: u16, code: &str, detail: impl fmt::Display) -> Self {
+        ErrorKind::Status { status, code: Some(code.into()), message: format!("{code}: {detail}") }
+    }
+
     pub(crate) fn from_answer(status: u16, body: &[u8]) -> Self {
-        let (code, message) = match serde_json::from_slice(body) {
-            Ok(Problem { code, detail }) => (Some(code.clone()), format!("{code}: {detail}")),
-            Err(_) => {
-                let text: String = String::from_utf8_lossy(body).chars().take(TEXT_CHARS_MAX).collect();
-                (None, text.split_whitespace().collect::<Vec<_>>().join(" "))
-            }
-        };
-        ErrorKind::Status { status, code, message }
+        if let Ok(Problem { code, detail }) = serde_json::from_slice(body) {
+            return Self::problem(status, &code, detail);
+        }
+        let text: String = String::from_utf8_lossy(body).chars().take(TEXT_CHARS_MAX).collect();
+        ErrorKind::Status {
+            status,
+            code: None,
+            message: text.split_whitespace().collect::<Vec<_>>().join(" "),
+        }
     }
 }
 

@@ -3,18 +3,19 @@
 //! Invariant: once an attempt may have taken effect, only a success makes the outcome known. Even a failed condition does not:
 //! a busy cluster may have forgotten the idempotency key, and the first attempt may be why the condition fails.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use hyper::Method;
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
-use tokio::time::{sleep, Instant};
+use tokio::time::{sleep, timeout, Instant};
 use uuid::Uuid;
 use vaultdb_kv::limits::REQUEST_TIMEOUT_MS_MAX;
 
 use crate::client::{Client, Download, Response};
 use crate::error::{ErrorKind, RequestError, WriteError};
+use crate::login::{Login, Session, SharedToken, TokenSource};
 use crate::own_cluster::{Named, OwnCluster, CLUSTER_HEADER};
 use crate::request::Request;
 
@@ -87,12 +88,17 @@ pub(crate) struct Failover {
     /// The endpoint that served the last request is asked first.
     current: Arc<Mutex<Option<usize>>>,
     cluster: Arc<OwnCluster>,
+    /// The cluster whose revisions the requests name.
+    continued: Option<Named>,
+    login: Option<Arc<Login>>,
 }
 
 #[derive(Debug)]
 pub(crate) struct Served<T> {
     pub(crate) answer: T,
     pub(crate) endpoint: usize,
+    /// A node always names it for a watch or a listing, from release 0.7.0 on.
+    pub(crate) cluster: Option<Named>,
 }
 
 #[derive(Default)]
@@ -113,8 +119,12 @@ enum Remedy {
 
 impl Failover {
     pub(crate) fn new(client: Client, endpoints: Vec<String>, timeout: Duration) -> Self {
-        let (current, cluster) = Default::default();
-        Self { client, endpoints: endpoints.into(), timeout, wait_end: None, current, cluster }
+        let (wait_end, current, cluster, continued, login) = Default::default();
+        Self { client, endpoints: endpoints.into(), timeout, wait_end, current, cluster, continued, login }
+    }
+
+    pub(crate) fn with_login(self, source: TokenSource) -> Self {
+        Self { client: self.client.with_token(None), login: Some(Login::new(source).into()), ..self }
     }
 
     /// For a request whose parameter `timeout` is the time that it waits for a lock.
@@ -122,9 +132,9 @@ impl Failover {
         Self { wait_end: Some(Instant::now() + wait.min(ATTEMPT_TIMEOUT_MAX)), ..self.clone() }
     }
 
-    /// Asks only this endpoint.
-    pub(crate) fn pinned(&self, endpoint: usize) -> Self {
-        Self::new(self.client.clone(), vec![self.endpoints[endpoint].clone()], self.timeout)
+    /// For requests that go on from a revision of this cluster. The answer of another one becomes the error `compacted`.
+    pub(crate) fn continuing(&self, cluster: Option<Named>) -> Self {
+        Self { continued: cluster.or(self.continued.clone()), ..self.clone() }
     }
 
     pub(crate) async fn read<T>(
@@ -202,22 +212,24 @@ impl Failover {
                 let probed = if needs_probe { self.probe(address, round, deadline).await } else { Ok(()) };
                 let kind = match probed {
                     Err(kind) => kind,
-                    Ok(()) => match self
-                        .attempt(address, request.clone(), deadline, &mut named)
-                        .await
-                        .and_then(decode)
-                    {
-                        Ok(answer) => {
-                            *self.current.lock() = Some(endpoint);
-                            return Ok(Served { answer, endpoint });
+                    Ok(()) => {
+                        let mut attempt =
+                            Attempt { nodes: self, address, deadline, named: None, is_sent: false };
+                        let answer = attempt.run(request.clone()).await.and_then(decode);
+                        named.extend(attempt.named.clone());
+                        match answer {
+                            Ok(answer) => {
+                                *self.current.lock() = Some(endpoint);
+                                return Ok(Served { answer, endpoint, cluster: attempt.named });
+                            }
+                            Err(kind) => {
+                                failed.may_be_applied |= attempt.is_sent && may_be_applied(&kind);
+                                kind
+                            }
                         }
-                        Err(kind) => {
-                            failed.may_be_applied |= may_be_applied(&kind);
-                            kind
-                        }
-                    },
+                    }
                 };
-                let is_final = remedy(&kind, true) == Remedy::Nothing;
+                let is_final = self.remedy(&kind, true) == Remedy::Nothing;
                 failed.error.record(address, kind);
                 if is_final {
                     *self.current.lock() = Some(endpoint);
@@ -228,12 +240,12 @@ impl Failover {
             }
             // Another cluster does not know the idempotency key.
             let is_bound = failed.may_be_applied && request.method != Method::GET;
-            if !is_bound && self.cluster.move_on(&meant, &named, count) {
+            if !is_bound && count > 1 && self.cluster.move_on(&meant, &named, count) {
                 continue;
             }
             let has_connected = current.is_some() || round > 1;
             let mut remedies =
-                failed.error.failures.iter().map(|failure| remedy(&failure.kind, has_connected));
+                failed.error.failures.iter().map(|failure| self.remedy(&failure.kind, has_connected));
             let backoff = (BACKOFF_STEP * round).min(BACKOFF_MAX);
             if !remedies.any(|remedy| remedy == Remedy::Retry) || Instant::now() + backoff >= deadline {
                 break;
@@ -253,32 +265,11 @@ impl Failover {
             .map_err(|error| error.kind)
     }
 
-    /// Adds what the node says about its cluster to `named`.
-    async fn attempt<A: Answer>(
-        &self,
-        address: &str,
-        mut request: Request,
-        deadline: Instant,
-        named: &mut Vec<Named>,
-    ) -> Result<A, ErrorKind> {
-        let timeout = self.attempt_timeout(deadline);
-        let wait = self.wait_end.map(|end| end - Instant::now());
-        if request.path != STATUS_PATH {
-            request = request.query("timeout", format!("{}ms", wait.unwrap_or(timeout).as_millis().max(1)));
+    fn remedy(&self, kind: &ErrorKind, has_connected: bool) -> Remedy {
+        match is_unauthenticated(kind) && self.login.as_deref().is_some_and(Login::awaits_renewal) {
+            true => Remedy::Retry,
+            false => remedy(kind, has_connected),
         }
-        // A single endpoint is the choice of the user, whatever cluster it belongs to.
-        let answered_by = (self.endpoints.len() > 1).then(Arc::<OnceLock<Named>>::default);
-        if answered_by.is_some() {
-            request = request.header(CLUSTER_HEADER, self.cluster.header());
-            request.answered_by.clone_from(&answered_by);
-        }
-        let limit = wait.unwrap_or_default() + timeout + ANSWER_GRACE;
-        let answer = A::fetch(&self.client, address, request, limit).await;
-        if let Some(node) = answered_by.as_deref().and_then(OnceLock::get) {
-            self.cluster.learn(node);
-            named.push(node.clone());
-        }
-        answer
     }
 
     /// In whole milliseconds.
@@ -286,6 +277,93 @@ impl Failover {
         let share = (self.timeout / ATTEMPTS_PER_TIMEOUT).min(deadline - Instant::now());
         Duration::from_millis(share.clamp(ATTEMPT_TIMEOUT_MIN, ATTEMPT_TIMEOUT_MAX).as_millis() as u64)
     }
+}
+
+/// Asks one node, and signs in there if that is needed.
+struct Attempt<'a> {
+    nodes: &'a Failover,
+    address: &'a str,
+    deadline: Instant,
+    /// What the node has said about its cluster.
+    named: Option<Named>,
+    /// Whether the result is that of the request. A sign-in that fails has not applied it.
+    is_sent: bool,
+}
+
+impl Attempt<'_> {
+    async fn run<A: Answer>(&mut self, request: Request) -> Result<A, ErrorKind> {
+        let answer = match &self.nodes.login {
+            None => self.send(&self.nodes.client, request).await?,
+            Some(login) => match self.send_signed_in(login, request.clone()).await {
+                Err(kind) if self.is_sent && is_unauthenticated(&kind) => {
+                    self.send_signed_in(login, request).await?
+                }
+                answer => answer?,
+            },
+        };
+        match self.named.as_ref().zip(self.nodes.continued.as_ref()) {
+            Some((named, earlier)) if !named.continues(earlier) => Err(ErrorKind::problem(
+                410,
+                "compacted",
+                "the node now belongs to another cluster, with other revisions: read the keys again",
+            )),
+            _ => Ok(answer),
+        }
+    }
+
+    async fn send_signed_in<A: Answer>(&mut self, login: &Login, request: Request) -> Result<A, ErrorKind> {
+        let shared = login.current();
+        let token = self.token(login, &shared).await.inspect_err(|_| self.is_sent = false)?;
+        let answer = self.send(&self.nodes.client.with_token(Some(token)), request).await;
+        match &answer {
+            Err(kind) if is_unauthenticated(kind) => login.note_refused(&shared),
+            Err(_) => {}
+            Ok(_) => login.note_accepted(),
+        }
+        answer
+    }
+
+    async fn token(&mut self, login: &Login, shared: &SharedToken) -> Result<String, ErrorKind> {
+        // This also limits the wait for the sign-in of another request.
+        let limit = self.nodes.attempt_timeout(self.deadline) + ANSWER_GRACE;
+        let sign_in = async move |request| {
+            let response = self.exchange(&self.nodes.client, request, None).await?;
+            json::<Session>(response).map(|session| session.token)
+        };
+        let fetched = timeout(limit, shared.get_or_try_init(move || login.fetch(sign_in))).await;
+        fetched.map_err(|_| ErrorKind::NoAnswer(format!("no answer within {limit:?}")))?.cloned()
+    }
+
+    async fn send<A: Answer>(&mut self, client: &Client, request: Request) -> Result<A, ErrorKind> {
+        self.is_sent = true;
+        self.exchange(client, request, self.nodes.wait_end.map(|end| end - Instant::now())).await
+    }
+
+    async fn exchange<A: Answer>(
+        &mut self,
+        client: &Client,
+        mut request: Request,
+        wait: Option<Duration>,
+    ) -> Result<A, ErrorKind> {
+        let Failover { endpoints, cluster, .. } = self.nodes;
+        let timeout = self.nodes.attempt_timeout(self.deadline);
+        if request.path != STATUS_PATH {
+            request = request.query("timeout", format!("{}ms", wait.unwrap_or(timeout).as_millis().max(1)));
+        }
+        // A single endpoint is the choice of the user, whatever cluster it belongs to.
+        if endpoints.len() > 1 {
+            request = request.header(CLUSTER_HEADER, cluster.header());
+        }
+        let answered_by = Arc::clone(request.answered_by.insert(Arc::default()));
+        let limit = wait.unwrap_or_default() + timeout + ANSWER_GRACE;
+        let answer = A::fetch(client, self.address, request, limit).await;
+        self.named = answered_by.get().inspect(|named| cluster.learn(named)).cloned();
+        answer
+    }
+}
+
+fn is_unauthenticated(kind: &ErrorKind) -> bool {
+    matches!(kind, ErrorKind::Status { status: 401, .. })
 }
 
 impl From<Failed> for WriteError {

@@ -17,6 +17,7 @@ mod item;
 mod json_layout;
 mod lease;
 mod listing;
+mod login;
 mod messages;
 mod own_cluster;
 mod permission;

@@ -1,5 +1,8 @@
 //! Reads a range of keys page by page. Unlike a stream, a page can be requested again, and the reader may pause.
+//!
+//! A cursor names a view that one node keeps for a while. If that has ended, any node can go on from the history.
 
+use bytes::Bytes;
 use serde::Deserialize;
 use vaultdb_kv::Revision;
 
@@ -8,15 +11,21 @@ use crate::failover::{json, Failover, Served};
 use crate::item::Item;
 use crate::request::Request;
 
+/// Only a search can lose its view this often without finding a key.
+const RESUMES_WITHOUT_PROGRESS_MAX: usize = 10;
+
 /// Keys in byte order, all as of one revision.
 #[derive(Debug)]
 pub struct Listing {
-    /// A cursor is valid only on the node that issued it.
-    node: Failover,
+    nodes: Failover,
+    /// It names no revision.
     request: Request,
     revision: Revision,
     first_page: Option<Vec<Item>>,
     cursor: Option<String>,
+    /// The last key or folder that was returned.
+    last: Bytes,
+    resumes: usize,
 }
 
 #[derive(Deserialize)]
@@ -27,10 +36,15 @@ struct Page {
 }
 
 impl Listing {
-    pub(crate) async fn begin(nodes: &Failover, request: Request) -> Result<Self, RequestError> {
-        let Served { answer: Page { items, next, revision }, endpoint } =
-            nodes.read(request.clone(), json).await?;
-        Ok(Self { node: nodes.pinned(endpoint), request, revision, first_page: Some(items), cursor: next })
+    pub(crate) async fn begin(
+        nodes: &Failover,
+        request: Request,
+        revision: Option<Revision>,
+    ) -> Result<Self, RequestError> {
+        let Served { answer: Page { items, next, revision }, cluster, .. } =
+            nodes.read(request.clone().at(revision), json).await?;
+        let (nodes, first_page) = (nodes.continuing(cluster), Some(items));
+        Ok(Self { nodes, request, revision, first_page, cursor: next, last: Bytes::new(), resumes: 0 })
     }
 
     pub fn revision(&self) -> Revision {
@@ -40,14 +54,32 @@ impl Listing {
     /// `None` after the last page.
     ///
     /// # Errors
-    /// If the node that began the listing has failed, or the last call was over 60 seconds ago. Begin a new listing then.
+    /// With the code `compacted`, the revision is no longer in the history: begin a new listing. Otherwise another call tries again.
     pub async fn next_page(&mut self) -> Result<Option<Vec<Item>>, RequestError> {
-        if let Some(items) = self.first_page.take() {
-            return Ok(Some(items));
+        let mut items = match (self.first_page.take(), &self.cursor) {
+            (Some(items), _) => items,
+            (None, Some(cursor)) => self.read_page(self.request.clone().query("cursor", cursor)).await?,
+            (None, None) => return Ok(None),
+        };
+        // A listing that was resumed begins with the last key.
+        items.retain(|item| item.key > self.last);
+        if let Some(last) = items.last() {
+            (self.last, self.resumes) = (last.key.clone(), 0);
         }
-        let Some(cursor) = &self.cursor else { return Ok(None) };
-        let page: Page = self.node.read(self.request.clone().query("cursor", cursor), json).await?.answer;
-        self.cursor = page.next;
-        Ok(Some(page.items))
+        Ok(Some(items))
+    }
+
+    async fn read_page(&mut self, request: Request) -> Result<Vec<Item>, RequestError> {
+        let served = match self.nodes.read(request, json::<Page>).await {
+            Err(error)
+                if error.code() == Some("cursor_expired") && self.resumes < RESUMES_WITHOUT_PROGRESS_MAX =>
+            {
+                let rest = self.request.clone().at(Some(self.revision)).query("start", &self.last);
+                self.nodes.read(rest, json).await.inspect(|_| self.resumes += 1)?
+            }
+            served => served?,
+        };
+        self.cursor = served.answer.next;
+        Ok(served.answer.items)
     }
 }

@@ -23,6 +23,11 @@ impl Named {
         let text = |name| Some(headers.get(name)?.to_str().ok()?.to_owned());
         Some(Self { id: text(CLUSTER_HEADER)?, replaces: text("vault-replaces") })
     }
+
+    /// Whether a revision of the `earlier` cluster means the same here. After a restore or a recovery, the node checks that.
+    pub(crate) fn continues(&self, earlier: &Self) -> bool {
+        self.id == earlier.id || self.replaces.as_ref() == Some(&earlier.id)
+    }
 }
 
 #[derive(Debug, Default)]

@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use hyper::Method;
 use percent_encoding::{percent_encode, AsciiSet, NON_ALPHANUMERIC};
+use vaultdb_kv::Revision;
 
 use crate::own_cluster::Named;
 
@@ -45,6 +46,14 @@ impl Request {
         let separator = if self.path.contains('?') { '&' } else { '?' };
         self.path += &format!("{separator}{name}={}", percent_encode(value.as_ref(), ESCAPED));
         self
+    }
+
+    /// `None` is the current state.
+    pub(crate) fn at(self, revision: Option<Revision>) -> Self {
+        match revision {
+            Some(revision) => self.query("revision", revision.to_string()),
+            None => self,
+        }
     }
 
     pub(crate) fn header(mut self, name: &'static str, value: impl Into<String>) -> Self {

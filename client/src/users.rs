@@ -7,6 +7,7 @@ use serde_json::json;
 
 use crate::error::{RequestError, WriteError};
 use crate::failover::{json, Failover};
+use crate::login::Session;
 use crate::permission::{Permission, Scope};
 use crate::request::Request;
 
@@ -34,20 +35,14 @@ struct Page<T> {
     next: Option<String>,
 }
 
-#[derive(Deserialize)]
-struct Session {
-    token: String,
-}
-
 /// From [`crate::Cluster::users`]. A change is not repeated after an unknown outcome, because it could undo a later one.
 #[derive(Debug, Clone)]
 pub struct Users(pub(crate) Failover);
 
 impl Users {
-    /// Returns a session, which takes the place of a token in [`crate::Credentials`].
+    /// Returns a session, which takes the place of a token in [`crate::Credentials`]. [`crate::Cluster::with_password`] also renews it.
     pub async fn sign_in(&self, name: &str, password: &str) -> Result<String, RequestError> {
-        let request = post("/v1/sessions", &json!({ "name": name, "password": password }));
-        Ok(self.0.read(request, json::<Session>).await?.answer.token)
+        Ok(self.0.read(Session::request(name, password), json::<Session>).await?.answer.token)
     }
 
     pub async fn list(&self) -> Result<Vec<UserInfo>, RequestError> {

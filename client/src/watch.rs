@@ -32,6 +32,8 @@ pub struct Watch {
     nodes: Failover,
     request: Request,
     revision: Revision,
+    /// The cluster has had this revision. Only a `since` can be beyond it.
+    reached: Revision,
     stream: Option<Served<WatchStream>>,
     connected: Instant,
     breaks: usize,
@@ -44,9 +46,21 @@ impl Watch {
         options: WatchOptions,
     ) -> Result<Self, RequestError> {
         let request = request.query("before", options.before.to_string());
-        let (stream, current) = connect(nodes, &request, options.since).await?;
-        let (nodes, revision) = (nodes.clone(), options.since.unwrap_or(current));
-        Ok(Self { nodes, request, revision, stream: Some(stream), connected: Instant::now(), breaks: 0 })
+        let first = match options.since {
+            Some(since) => request.clone().query("since", since.to_string()),
+            None => request.clone(),
+        };
+        let (stream, reached) = connect(nodes, first).await?;
+        let (nodes, revision) = (nodes.continuing(stream.cluster.clone()), options.since.unwrap_or(reached));
+        Ok(Self {
+            nodes,
+            request,
+            revision,
+            reached,
+            stream: Some(stream),
+            connected: Instant::now(),
+            breaks: 0,
+        })
     }
 
     /// All changes up to this revision have been returned. A later watch continues with it as [`WatchOptions::since`].
@@ -57,18 +71,17 @@ impl Watch {
     /// Waits for the next revision that changes a watched key, and returns its events. Dropping the future loses none.
     ///
     /// # Errors
-    /// With the code `compacted`, changes were missed: list the keys and begin a new watch. If no node served the watch
-    /// within the timeout, another call tries again.
+    /// With the code `compacted`, changes were missed, or the cluster is a new one: list the keys and begin a new watch.
+    /// If no node served the watch within the timeout, another call tries again.
     pub async fn next(&mut self) -> Result<Vec<Event>, RequestError> {
         loop {
-            let Some(Served { answer: stream, endpoint }) = &mut self.stream else {
-                sleep_until(self.connected + RECONNECT_INTERVAL).await;
-                self.stream = Some(connect(&self.nodes, &self.request, Some(self.revision)).await?.0);
-                self.connected = Instant::now();
+            let Some(Served { answer: stream, endpoint, .. }) = &mut self.stream else {
+                self.reconnect().await?;
                 continue;
             };
             match stream.next().await {
                 Ok((revision, events)) => {
+                    self.reached = revision;
                     if std::mem::replace(&mut self.revision, revision) < revision {
                         self.breaks = 0;
                     }
@@ -88,22 +101,30 @@ impl Watch {
             }
         }
     }
+
+    async fn reconnect(&mut self) -> Result<(), RequestError> {
+        sleep_until(self.connected + RECONNECT_INTERVAL).await;
+        let mut request = self.request.clone().query("since", self.revision.to_string());
+        // A node waits for a `since` that is ahead of it, but refuses such an id: its cluster has lost that revision.
+        if self.revision <= self.reached {
+            request = request.header("last-event-id", self.revision.to_string());
+        }
+        let (stream, _) = connect(&self.nodes, request).await?;
+        self.nodes = self.nodes.continuing(stream.cluster.clone());
+        (self.stream, self.connected) = (Some(stream), Instant::now());
+        Ok(())
+    }
 }
 
 /// Also returns the node's revision, after which a watch without `since` begins.
 async fn connect(
     nodes: &Failover,
-    request: &Request,
-    since: Option<Revision>,
+    request: Request,
 ) -> Result<(Served<WatchStream>, Revision), RequestError> {
-    let request = match since {
-        Some(since) => request.clone().query("since", since.to_string()),
-        None => request.clone(),
-    };
     let decode = |download: Download| match download.revision() {
         Some(current) => Ok((WatchStream::new(download.with_idle_timeout(SILENCE_MAX)), current)),
         None => Err(ErrorKind::Unexpected("it has no revision".into())),
     };
-    let Served { answer: (answer, current), endpoint } = nodes.download(request, decode).await?;
-    Ok((Served { answer, endpoint }, current))
+    let Served { answer: (answer, current), endpoint, cluster } = nodes.download(request, decode).await?;
+    Ok((Served { answer, endpoint, cluster }, current))
 }

@@ -23,6 +23,8 @@ pub enum BadText {
     TokenLines,
     #[error("character {position} of the token is a space, a control character or not ASCII: copy the token again")]
     TokenCharacter { position: usize },
+    #[error("it has no token: save the output of `vaultdb token create` in it")]
+    NoToken,
 }
 
 /// Removes a byte order mark, and converts UTF-16, which `>` writes in Windows PowerShell. Anything else is neither copied nor
@@ -70,6 +72,18 @@ pub fn token(text: &str) -> Result<&str, BadText> {
     match token.chars().position(|c| !c.is_ascii_graphic()) {
         Some(index) => Err(BadText::TokenCharacter { position: index + 1 }),
         None => Ok(token),
+    }
+}
+
+/// The token in the text of a file. Lines that begin with `#` are comments, as in the file of the cluster secret.
+///
+/// # Errors
+/// Those of [`token`], and [`BadText::NoToken`].
+pub fn token_of_file(text: &str) -> Result<String, BadText> {
+    let lines: Vec<_> = text.split(['\r', '\n']).filter(|line| !trim(line).starts_with('#')).collect();
+    match token(&lines.join("\n"))? {
+        "" => Err(BadText::NoToken),
+        token => Ok(token.to_owned()),
     }
 }
 

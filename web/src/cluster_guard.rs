@@ -9,30 +9,34 @@ use actix_web::HttpRequest;
 use vaultdb_actors::{standing, Standing, WorkerHandle, SECOND_CLUSTER};
 
 use crate::problem::{Code, Problem};
+use crate::route::Route;
 
 const VAULT_CLUSTER: HeaderName = HeaderName::from_static("vault-cluster");
 const VAULT_REPLACES: HeaderName = HeaderName::from_static("vault-replaces");
 const ANY: &str = "any";
 
 pub(crate) struct ClusterGuard {
-    meant: HeaderValue,
+    meant: Option<HeaderValue>,
     /// `None` until the node belongs to a cluster.
     standing: Option<Arc<Standing>>,
 }
 
 impl ClusterGuard {
-    /// `None` for a request without the header.
-    pub(crate) fn of(http: &HttpRequest, node: &WorkerHandle) -> Option<Self> {
-        Some(Self { meant: http.headers().get(VAULT_CLUSTER)?.clone(), standing: standing(node) })
+    /// `None` for a request without the header, unless its client may go on from a revision later, and so must know whose that is.
+    pub(crate) fn of(http: &HttpRequest, route: Route, node: &WorkerHandle) -> Option<Self> {
+        let meant = http.headers().get(VAULT_CLUSTER).cloned();
+        let is_needed = meant.is_some() || matches!(route, Route::Watch | Route::List | Route::Search);
+        is_needed.then(|| Self { meant, standing: standing(node) })
     }
 
     /// # Errors
     /// 421 `wrong_cluster`, or 503 `starting` while that is unknown. Neither names a cluster: the caller may have no token.
     pub(crate) fn check(&self) -> Result<(), Problem> {
+        let Some(meant) = &self.meant else { return Ok(()) };
         match &self.standing {
             Some(standing) if standing.is_second => Err(Problem::new(Code::WrongCluster, SECOND_CLUSTER)),
-            _ if self.meant == ANY => Ok(()),
-            Some(standing) if self.meant == standing.cluster_id => Ok(()),
+            _ if meant == ANY => Ok(()),
+            Some(standing) if *meant == standing.cluster_id => Ok(()),
             Some(_) => Err(Problem::new(
                 Code::WrongCluster,
                 "this node belongs to another cluster than the one that the client has used so far",

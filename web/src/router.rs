@@ -74,7 +74,7 @@ impl Router {
         let mut caller = caller_of(&self.worker, &http);
         audited.is_open = caller.is_trusted();
         let over_limit = http.extensions().get::<Overload>().copied();
-        let cluster_guard = ClusterGuard::of(&http, &self.worker.node);
+        let cluster_guard = ClusterGuard::of(&http, route, &self.worker.node);
         let mut ignored = Ignored::default();
         let answer = async {
             refuse_foreign(&self.worker.shared, route, &http)?;

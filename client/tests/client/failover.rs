@@ -108,6 +108,18 @@ async fn a_write_that_every_node_refused_is_not_applied() {
 }
 
 #[tokio::test]
+async fn a_sign_in_waits_out_an_outage_and_never_makes_an_outcome_unknown() {
+    const SESSION: Answer = (200, r#"{"token":"t"}"#);
+    const ENDED: Answer = (401, r#"{"code":"unauthenticated","detail":""}"#);
+    let node = serve(&[NO_LEADER, SESSION, ENDED, SESSION, DONE, ENDED, UNKNOWN, ENDED]).await;
+    let cluster = cluster(&[&node.address]).with_password("ada", "secret");
+    assert_eq!(cluster.put("k", "").await, Ok(7));
+    let result = cluster.put("k", "").await;
+    assert!(matches!(result, Err(WriteError::NotApplied(_))), "{result:?}");
+    assert_eq!(node.heads.lock().iter().filter(|head| head.starts_with("PUT")).count(), 3);
+}
+
+#[tokio::test]
 async fn a_tiebreaker_is_skipped_and_a_standby_is_asked_once() {
     let (tiebreaker, node) = (serve(&[TIEBREAKER]).await, serve(&[DONE]).await);
     assert_eq!(cluster(&[&tiebreaker.address, &node.address]).put("k", "").await, Ok(7));
