@@ -1,5 +1,6 @@
 """Leases and locks in `with` blocks. Needs the variables of test_vaultdb.py."""
 
+import http.client
 import pickle
 import unittest
 from concurrent.futures import ThreadPoolExecutor
@@ -32,6 +33,28 @@ class Blocks(unittest.TestCase):
         with self.assertRaises(vaultdb.LeaseLost), client(NODE).lease(ttl=3) as lease:
             with mock.patch("socket.create_connection", side_effect=ConnectionRefusedError):
                 self.assertTrue(lease.lost.wait(WAIT_SECONDS_MAX))
+
+    def test_no_second_block_runs_on_the_same_lock_or_lease(self):
+        db = client(NODE)
+        for held in (db.lock("twice"), db.lease()):
+            with held:
+                self.assertRaises(vaultdb.LeaseLost, held.__enter__)
+                held.check()
+            self.assertRaises(vaultdb.LeaseLost, held.__enter__)
+            self.assertRaises(vaultdb.LeaseLost, held.check)
+
+    def test_a_lock_is_kept_while_only_keepalives_are_answered(self):
+        db, send = client(NODE), http.client.HTTPConnection.request
+
+        def without_reads(connection, method, path, *rest):
+            if path.startswith("/v1/kv/unread"):
+                raise TimeoutError
+            send(connection, method, path, *rest)
+
+        with db.lock("unread", ttl=5, wait=0), db.watch("clock") as changes:
+            with mock.patch.object(http.client.HTTPConnection, "request", without_reads):
+                self.assertEqual(db.incr("clock", ttl=6), 1)
+                self.assertEqual([next(changes).value, next(changes).value], [b"1", None])
 
     def test_an_error_releases_the_lock_and_is_not_hidden(self):
         db = client(NODE)

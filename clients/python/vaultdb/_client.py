@@ -4,17 +4,21 @@ import json
 import math
 import os
 import time
+import warnings
 from collections.abc import Iterator, Sequence
 from typing import Any, overload
 from urllib.parse import quote, urlencode
 
 from ._encoding import as_json, field, key_path, to_bytes, to_item, with_query, write_headers
 from ._leases import HeldLock, Lease, keep_alive, revoke
+from ._login import Login
 from ._nodes import BACKOFF_SECONDS, Answer, Nodes
 from ._types import Change, Error, Item, NotApplied
 from ._watch import Watch
 
 _TTL_SECONDS_DEFAULT = 30
+# Only a search can lose its view this often without finding a key.
+_RESUMES_WITHOUT_PROGRESS_MAX = 10
 # A request for a lock is repeated after these errors. None means that no node has answered.
 _WAITED_OUT = (None, "locked", "no_leader", "outcome_unknown", "overloaded", "rate_limited", "starting", "tiebreaker", "wrong_cluster")
 
@@ -27,17 +31,24 @@ class Client:
         endpoints: str | Sequence[str] | None = None,
         *,
         token: str | None = None,
+        token_file: str | None = None,
+        user: str | None = None,
+        password: str | None = None,
         ca_file: str | None = None,
         timeout: float = 10,
     ) -> None:
         """`endpoints`: "host:port", ":port" or URLs of nodes. `ca_file` turns TLS on. No attempt begins after `timeout` seconds.
 
-        Without endpoints, the defaults come from VAULTDB_ENDPOINTS, VAULTDB_TOKEN and VAULTDB_TLS_CA.
+        When the cluster refuses its token, the client reads `token_file` again, or signs `user` in again.
+        Without endpoints, the defaults come from VAULTDB_ENDPOINTS, VAULTDB_TOKEN, VAULTDB_TOKEN_FILE and VAULTDB_TLS_CA.
         """
         if endpoints is None:
             endpoints = os.environ.get("VAULTDB_ENDPOINTS") or ":11000"
-            token, ca_file = token or os.environ.get("VAULTDB_TOKEN"), ca_file or os.environ.get("VAULTDB_TLS_CA", "").strip()
-        self._nodes = Nodes(endpoints, token, ca_file, timeout)
+            ca_file = ca_file or os.environ.get("VAULTDB_TLS_CA", "").strip()
+            if not (token or token_file or user):
+                token = os.environ.get("VAULTDB_TOKEN")
+                token_file = None if token or not ca_file else os.environ.get("VAULTDB_TOKEN_FILE", "").strip()
+        self._nodes = Nodes(endpoints, Login(token, token_file, user, password), ca_file, timeout)
 
     def get(self, key: str | bytes, *, stale: bool = False) -> Item | None:
         """None if the key does not exist. A `stale` read works without a quorum, but may miss recent writes."""
@@ -72,9 +83,10 @@ class Client:
         answer = self._nodes.request("POST", "/v1/txn", write_headers(None, False), json.dumps(as_json(transaction)).encode())
         return dict(json.loads(answer.body))
 
-    def incr(self, key: str | bytes, by: int = 1) -> int:
-        """Adds to a counter in one write, and returns its new value. A missing key counts as 0."""
-        answer = self._nodes.request("POST", with_query("/v1/incr/" + quote(key, safe=""), by=by), write_headers(None, False))
+    def incr(self, key: str | bytes, by: int = 1, *, ttl: int | None = None) -> int:
+        """Adds to a counter in one write, and returns its new value. A missing key counts as 0, and is deleted after `ttl` seconds."""
+        path = with_query("/v1/incr/" + quote(key, safe=""), by=by, ttl=None if ttl is None else f"{ttl}s")
+        answer = self._nodes.request("POST", path, write_headers(None, False))
         return int(json.loads(answer.body)["value"])
 
     def items(self, prefix: str | bytes = "", *, stale: bool = False) -> Iterator[Item]:
@@ -150,6 +162,7 @@ class Client:
         else:
             answer = self._wait_for_lock(path, body, time.monotonic() + (math.inf if wait is None else wait))
         if answer is None:
+            warnings.warn("the lock is taken, so lock() returns None: give `wait` to get an error", DeprecationWarning, stacklevel=2)
             return None
         fields = json.loads(answer.body)
         lock = HeldLock(fields["lease"], fields["fence"])
@@ -174,14 +187,25 @@ class Client:
 
     def _list(self, path: str, stale: bool) -> Iterator[dict[str, Any]]:
         path += "&consistency=stale" if stale else ""
-        answer = self._nodes.request("GET", path)
+        first = answer = self._nodes.request("GET", path)
+        last, resumes = b"", 0
         while True:
             page = json.loads(answer.body)
-            yield from page["items"]
+            for item in page["items"]:
+                # A listing that was resumed begins with the last key.
+                if (key := field(item, "key")) > last:
+                    last, resumes = key, 0
+                    yield item
             if page["next"] is None:
                 return
-            # A cursor is valid only on the node that issued it.
-            answer = self._nodes.request("GET", f"{path}&cursor={quote(page['next'])}", only=answer.endpoint)
+            try:
+                answer = self._nodes.request("GET", f"{path}&cursor={quote(page['next'])}")
+            except NotApplied as error:
+                if error.code != "cursor_expired" or (resumes := resumes + 1) > _RESUMES_WITHOUT_PROGRESS_MAX:
+                    raise
+                # A cursor names a view that one node keeps for a while. Any node can go on from the history.
+                answer = self._nodes.request("GET", f"{path}&revision={page['revision']}&start={quote(last, safe='')}")
+                answer.check_continues(first)
 
     def _follow(self, method: str, path: str | None) -> Iterator[dict[str, Any]]:
         """Each answer names the next request, which any node can serve."""
@@ -190,7 +214,7 @@ class Client:
             path = page["next"]
 
     def _copy(self, path: str) -> int:
-        # The dry run fixes the revision, with which each part can be repeated safely.
+        # The dry run names the request for the first part. Unlike one that the client composes, that can be repeated safely.
         parts, keys = self._follow("POST", path + "&dry_run=true"), 0
         next(parts)
         try:

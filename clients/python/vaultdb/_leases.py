@@ -1,8 +1,10 @@
 """Leases and locks that renew themselves."""
 
 import contextlib
+import math
 import threading
 import time
+from collections.abc import Callable
 from typing import Any
 
 from ._encoding import key_path
@@ -33,47 +35,65 @@ class _Renewed:
     def _bind(self, nodes: Nodes, lease: str, ttl: int, lock_key: bytes | None = None) -> None:
         self._nodes, self._id, self._ttl, self._lock_key = nodes, lease, ttl, lock_key
         self.lost, self._ended = threading.Event(), threading.Event()
+        self._entered, self._safe_until = threading.Lock(), -math.inf
 
     def check(self) -> None:
-        """Raises `LeaseLost` if it is lost. Unlike `lost`, this is also right just after the process was suspended."""
-        if self.lost.is_set() or time.monotonic() >= self._safe_until:
-            self.lost.set()
+        """Raises `LeaseLost` unless it is held. Unlike `lost`, this is also right just after the process was suspended."""
+        if time.monotonic() >= self._safe_until:
+            self._lose()
+        if self.lost.is_set() or self._ended.is_set():
             raise LeaseLost(f"the lease {self._id} or its lock has ended, or was not renewed in time")
 
     def __exit__(self, failure: object, *_: object) -> None:
-        self._ended.set()
         try:
             if failure is None:
                 self.check()
         finally:
+            self._ended.set()
             # Without renewals it expires anyway.
             with contextlib.suppress(Error):
                 revoke(self._nodes, self._id)
 
     def _begin(self) -> None:
-        self._renew(self._nodes)
-        self.check()
-        for task in (self._keep_renewing, self._watch_clock):
-            threading.Thread(target=task, daemon=True).start()
+        # The end of a block revokes the lease, so a later, a nested or a concurrent block would run without it.
+        if not self._entered.acquire(blocking=False):
+            raise LeaseLost(f"the lease {self._id} serves only one `with` block: call lock() or lease() again for each")
+        try:
+            self._renew(self._nodes)
+            # Renewals have a thread of their own, because a read waits for a large write, while a keepalive does not.
+            threading.Thread(target=self._repeat, args=(self._renew,), daemon=True).start()
+            self._look_for_key(self._nodes)
+            self.check()
+        except BaseException:
+            self.__exit__(True)
+            raise
+        threading.Thread(target=self._watch_clock, daemon=True).start()
+        if self._lock_key:
+            threading.Thread(target=self._repeat, args=(self._look_for_key,), daemon=True).start()
 
     def _renew(self, nodes: Nodes) -> None:
         sent = time.monotonic()
-        is_alive = keep_alive(nodes, self._id)
-        if is_alive and self._lock_key:
-            # Deleting its key also takes a lock away.
-            is_alive = nodes.request_unless("key_not_found", "GET", key_path(self._lock_key) + "?consistency=linearizable") is not None
-        if is_alive:
-            self._safe_until: float = sent + self._ttl * _LOST_AT
-        elif not self._ended.is_set():
+        if keep_alive(nodes, self._id):
+            self._safe_until = sent + self._ttl * _LOST_AT
+        else:
+            self._lose()
+
+    def _look_for_key(self, nodes: Nodes) -> None:
+        """Deleting its key also takes a lock away."""
+        if self._lock_key and not nodes.request_unless("key_not_found", "GET", key_path(self._lock_key) + "?consistency=linearizable"):
+            self._lose()
+
+    def _lose(self) -> None:
+        if not self._ended.is_set():
             self.lost.set()
 
-    def _keep_renewing(self) -> None:
+    def _repeat(self, step: Callable[[Nodes], None]) -> None:
         # A node that hangs must not use up the TTL.
         nodes = self._nodes.within(self._ttl * _LOST_AT / 2)
         pause = self._ttl * _RENEW_AT
         while not self._ended.wait(pause) and not self.lost.is_set():
             try:
-                self._renew(nodes)
+                step(nodes)
                 pause = self._ttl * _RENEW_AT
             except Error:
                 nodes.ask_last()

@@ -11,6 +11,7 @@ import time
 from collections.abc import Iterator, Sequence
 from typing import Any, NamedTuple
 
+from ._login import Login
 from ._types import ConditionFailed, Error, NotApplied, OutcomeUnknown
 
 # A request outlasts two nodes that hang. One attempt may take 60 seconds at most.
@@ -24,8 +25,6 @@ _ANY_CLUSTER = "any"
 # A watch hears from its node every 3 seconds.
 _SILENCE_SECONDS_MAX = 10
 _LOCK_WAIT_SECONDS_MAX = 60
-# Space, and a byte order mark, also one that was read as Windows-1252.
-_PADDING = " \t\r\n\v\f\xa0\ufeff\xef\xbb\xbf"
 
 
 class Answer(NamedTuple):
@@ -39,21 +38,29 @@ class Answer(NamedTuple):
     # Of a watch, which closes both.
     stream: tuple[http.client.HTTPResponse, socket.socket] | None = None
 
+    def check_continues(self, earlier: "Answer") -> None:
+        """Raises an error if the revisions of an earlier answer mean something else in the cluster of this one."""
+        if self.cluster and earlier.cluster not in ("", self.cluster, self.replaces):
+            for part in self.stream or ():
+                part.close()
+            reason = "the node now belongs to another cluster, with other revisions: read the keys again"
+            raise NotApplied(f"{self.endpoint}: {reason}", "compacted")
+
 
 class Nodes:
-    def __init__(self, endpoints: str | Sequence[str], token: str | None, ca_file: str | None, timeout: float) -> None:
-        given = endpoints.split(",") if isinstance(endpoints, str) else endpoints
+    def __init__(self, endpoints: str | Sequence[str], login: Login, ca_file: str | None, timeout: float) -> None:
+        given = endpoints.split(",") if isinstance(endpoints, str) else list(endpoints)
         self._endpoints = [_address(each.strip(), bool(ca_file)) for each in given]
         if not self._endpoints or any("/" in each or not each.rpartition(":")[2].isdigit() for each in self._endpoints):
             raise ValueError(f"endpoints must have the form host:port, not {endpoints!r}")
         if not 0 < timeout <= _TIMEOUT_SECONDS_MAX:
             raise ValueError(f"timeout must be more than 0 and at most {_TIMEOUT_SECONDS_MAX} seconds")
-        if token and not ca_file:
+        if login.token and not ca_file:
             raise ValueError("a token is only sent over TLS: give ca_file, the file ca.pem of a node")
-        token = (token or "").strip().strip(_PADDING)
-        if not all("!" <= character <= "~" for character in token):
-            raise ValueError("the token has several lines, a space, or a character that is not ASCII: give only the token")
-        self._headers = {"Authorization": f"Bearer {token}"} if token else {}
+        # In etcd's place, a node may have users without TLS.
+        if login.sign_in and not ca_file and not all(each.strip().startswith("http://") for each in given):
+            raise ValueError("a password is only sent over TLS: give ca_file. For a node without TLS, begin its address with http://")
+        self._login = login
         self._tls = _trust(ca_file) if ca_file else None
         self._timeout = timeout
         self._cluster = _ANY_CLUSTER
@@ -78,11 +85,11 @@ class Nodes:
             raise
 
     def request(
-        self, method: str, path: str, headers: dict[str, str] | None = None, body: bytes | None = None, only: str = "", until: float = 0
+        self, method: str, path: str, headers: dict[str, str] | None = None, body: bytes | None = None, until: float = 0
     ) -> Answer:
         """Once an attempt may have taken effect, only a success makes the outcome known."""
         may_be_applied, code, failures = False, None, {}
-        endpoints = [only] if only else self._endpoints
+        endpoints = self._endpoints
         answers: list[Answer] = []
         for number, endpoint in enumerate(_attempts(endpoints, self._timeout)):
             if number % len(endpoints) == 0:
@@ -93,10 +100,10 @@ class Nodes:
             # A single endpoint is the choice of the user, whatever cluster it belongs to.
             meant = {"Vault-Cluster": self._cluster} if len(endpoints) > 1 else {}
             try:
-                answer = self._send(endpoint, method, path, self._headers | meant | (headers or {}), body, until)
+                answer = self._send_signed_in(endpoint, method, path, meant | (headers or {}), body, until)
             except Error as error:
                 may_be_applied |= isinstance(error, OutcomeUnknown)
-                failures[endpoint] = f"{endpoint}: {error}"
+                code, failures[endpoint] = error.code or code, f"{endpoint}: {error}"
                 continue
             answers.append(answer)
             if answer.cluster and self._cluster == _ANY_CLUSTER:
@@ -105,6 +112,7 @@ class Nodes:
             code = problem.get("code")
             is_final = answer.status not in _RETRIED_STATUSES and code != "wrong_cluster"
             is_final |= code == "tiebreaker" and len(endpoints) == 1
+            is_final &= not (answer.status == 401 and self._login.awaits_renewal)
             if is_final:
                 self._endpoints = [endpoint, *(other for other in self._endpoints if other != endpoint)]
             if answer.status == 200:
@@ -117,6 +125,35 @@ class Nodes:
         if may_be_applied and method != "GET":
             raise OutcomeUnknown(message, code)
         raise (ConditionFailed if code == "precondition_failed" else NotApplied)(message, code)
+
+    def _send_signed_in(
+        self, endpoint: str, method: str, path: str, headers: dict[str, str], body: bytes | None, until: float
+    ) -> Answer:
+        """If the token is refused, gets a new one and sends the request once more."""
+        login = self._login
+        for is_last in (not login.is_renewable, True):
+            if not (token := login.token) and login.sign_in:
+                session = self._sign_in(endpoint, {name: value for name, value in headers.items() if name == "Vault-Cluster"})
+                if session.status != 200:
+                    return session
+                token = login.token = json.loads(session.body)["token"]
+            answer = self._send(endpoint, method, path, headers | ({"Authorization": f"Bearer {token}"} if token else {}), body, until)
+            login.was_accepted |= answer.status == 200
+            if answer.status != 401 or is_last:
+                break
+            login.read_again()
+        return answer
+
+    def _sign_in(self, endpoint: str, headers: dict[str, str]) -> Answer:
+        """Whatever becomes of this, the request that waits for it is not applied."""
+        try:
+            answer = self._send(endpoint, "POST", "/v1/sessions", headers, self._login.sign_in, 0)
+        except OutcomeUnknown as error:
+            raise NotApplied(str(error)) from error
+        if answer.status >= 500:
+            problem = _problem(answer.body)
+            raise NotApplied(f"{answer.status} {problem['detail']}", problem.get("code"))
+        return answer
 
     def _send(self, endpoint: str, method: str, path: str, headers: dict[str, str], body: bytes | None, until: float) -> Answer:
         """`until` ends the wait of a request for a lock."""

@@ -25,6 +25,8 @@ class Watch(Iterator[Event]):
         self._events: deque[Event] = deque()
         self._answer = nodes.request("GET", path if since is None else f"{path}&since={since}")
         self._received = int(self._answer.etag) if since is None else since
+        # The cluster has had this revision. Only a `since` can be beyond it.
+        self._reached = int(self._answer.etag)
 
     @property
     def revision(self) -> int:
@@ -37,8 +39,7 @@ class Watch(Iterator[Event]):
             breaks = 0
             while not self._events and not self._is_closed:
                 if self._answer.stream is None:
-                    time.sleep(BACKOFF_SECONDS)
-                    self._answer = self._nodes.request("GET", f"{self._path}&since={self._received}")
+                    self._reconnect()
                     continue
                 before, began, is_complete = self._received, time.monotonic(), False
                 try:
@@ -73,6 +74,14 @@ class Watch(Iterator[Event]):
     def __exit__(self, *_: object) -> None:
         self.close()
 
+    def _reconnect(self) -> None:
+        time.sleep(BACKOFF_SECONDS)
+        # A node waits for a `since` that is ahead of it, but refuses such an id: its cluster has lost that revision.
+        headers = {"Last-Event-ID": str(self._received)} if self._received <= self._reached else {}
+        answer = self._nodes.request("GET", f"{self._path}&since={self._received}", headers)
+        answer.check_continues(self._answer)
+        self._answer = answer
+
     def _receive(self, response: http.client.HTTPResponse) -> bool:
         """Reads up to the end of a revision. False if the stream ends first; if the cause is final, the next one is refused."""
         events, kind = [], b""
@@ -85,6 +94,7 @@ class Watch(Iterator[Event]):
                 events.append(Event(field(data, "key"), field(data, "value") if kind == b"set" else None, data["revision"]))
             elif name == b"id":
                 self._events, self._received = deque(events), max(self._received, int(text))
+                self._reached = max(self._reached, int(text))
                 return True
         return False
 

@@ -1,0 +1,62 @@
+"""A client outlives its cursors and its credentials. Needs the variables of test_vaultdb.py."""
+
+import json
+import pathlib
+import tempfile
+import unittest
+
+import vaultdb
+from test_vaultdb import CA_FILE, NODE, client
+
+# More than a node keeps views for.
+READERS = 70
+
+
+def administer(method, path, **fields):
+    return json.loads(client(NODE)._nodes.request(method, path, body=json.dumps(fields).encode() if fields else None).body)
+
+
+class LongRunning(unittest.TestCase):
+    def test_listings_go_on_at_their_revision_when_their_views_have_ended(self):
+        db = client(NODE)
+        keys = [b"paused/%04d" % number for number in range(1100)]
+        for at in range(0, len(keys), 100):
+            db.txn({"then": [{"set": {"key": key, "value": ""}} for key in keys[at : at + 100]]})
+        readers = [db.items("paused/") for _ in range(READERS)]
+        self.assertEqual({next(reader).key for reader in readers}, {keys[0]})
+        db.delete(keys[-1])
+        self.assertEqual([item.key for item in readers[0]], keys[1:])
+
+    def test_a_watch_notices_that_its_revision_is_lost(self):
+        with client(NODE).watch("never") as changes:
+            changes._disconnect()
+            changes._received = changes._reached = changes.revision + 1000
+            with self.assertRaises(vaultdb.NotApplied) as refused:
+                next(changes)
+        self.assertEqual(refused.exception.code, "compacted")
+
+    @unittest.skipUnless(CA_FILE, "it needs a secure node")
+    def test_a_renewed_token_file_is_read_again(self):
+        with tempfile.TemporaryDirectory() as folder:
+            file = pathlib.Path(folder, "token")
+            db = None
+            for _ in range(2):
+                token = administer("POST", "/v1/tokens", name="renewed", grants={"read": ["app/"]})["token"]
+                file.write_text(f"# for the app\n{token}\n", "utf-16")
+                db = db or vaultdb.Client(NODE, ca_file=CA_FILE, token_file=str(file), timeout=1)
+                self.assertIsNone(db.get("app/none"))
+                administer("DELETE", "/v1/tokens/renewed")
+            with self.assertRaises(vaultdb.NotApplied) as refused:
+                db.get("app/none")
+            self.assertEqual(refused.exception.code, "unauthenticated")
+
+    @unittest.skipUnless(CA_FILE, "it needs a secure node")
+    def test_a_user_signs_in_again(self):
+        administer("POST", "/v1/users", name="ada", password="secret")
+        administer("POST", "/v1/users/ada/grant", role="root")
+        db = vaultdb.Client(NODE, ca_file=CA_FILE, user="ada", password="secret")
+        self.assertEqual(db.incr("sessions"), 1)
+        administer("POST", "/v1/users/ada/password", password="secret")
+        self.assertEqual(db.incr("sessions"), 2)
+        administer("POST", "/v1/users/ada/password", password="other")
+        self.assertRaises(vaultdb.NotApplied, db.incr, "sessions")
