@@ -40,7 +40,7 @@ pub struct Copying {
 }
 
 impl Copying {
-    /// The dry run fixes the revision, with which each part can be repeated safely.
+    /// The dry run names the request for the first part. Unlike one that the client composes, that can be repeated safely.
     pub(crate) async fn begin(
         nodes: &Failover,
         route: &str,

@@ -156,6 +156,14 @@ impl Permit {
         Ok(())
     }
 
+    /// Raises the reservation to `bytes`, for a request that plans one write after the other.
+    ///
+    /// # Errors
+    /// As [`Permit::reserve_body`].
+    pub fn reserve_body_up_to(&self, bytes: usize) -> Result<(), Overload> {
+        self.reserve_body(bytes.saturating_sub(self.body_bytes.get()))
+    }
+
     /// From now on the request counts as a waiting one.
     ///
     /// # Errors

@@ -147,16 +147,18 @@ impl fmt::Display for Need<'_> {
     }
 }
 
+/// Why a prefix with a `*` is probably a mistake.
+pub fn pattern_warning(prefix: &str) -> Option<String> {
+    let (prefix, meant) = (prefix.escape_debug(), prefix.split_once('*')?.0.escape_debug());
+    Some(format!(
+        "\"{prefix}\" is a prefix, not a pattern, so its * matches only a *; \"{meant}\" covers all keys that begin so"
+    ))
+}
+
 impl Grants {
-    /// Why a prefix with a `*` is probably a mistake.
+    /// See [`pattern_warning`].
     pub fn pattern_warnings(&self) -> Vec<String> {
-        let warn = |prefix: &String| {
-            let (prefix, meant) = (prefix.escape_debug(), prefix.split_once('*')?.0.escape_debug());
-            Some(format!(
-                "\"{prefix}\" is a prefix, not a pattern, so its * matches only a *; \"{meant}\" covers all keys that begin so"
-            ))
-        };
-        self.read.iter().chain(&self.write).filter_map(warn).collect()
+        self.read.iter().chain(&self.write).filter_map(|prefix| pattern_warning(prefix)).collect()
     }
 
     pub fn allow(&self, need: &Need<'_>) -> bool {

@@ -103,6 +103,20 @@ impl IdempotencyKey {
         }
     }
 
+    /// # Panics
+    /// If the system has no source of random numbers.
+    pub fn random() -> Self {
+        let half = || getrandom::u64().expect("the system has random numbers");
+        Self(format!("{:016x}{:016x}", half(), half()))
+    }
+
+    /// For a request that takes several writes: the key of the one that `step` describes.
+    #[must_use]
+    pub fn derive(&self, step: &impl Serialize) -> Self {
+        let named = postcard::to_stdvec(&(self, step)).expect("writing to a vector cannot fail");
+        Self(Sha256::digest(named)[..16].iter().map(|byte| format!("{byte:02x}")).collect())
+    }
+
     pub fn as_str(&self) -> &str {
         &self.0
     }

@@ -12,9 +12,9 @@ use serde::{Deserialize, Serialize};
 use crate::failpoint;
 
 /// What this build supports. The newest version of release 0.2.0 is 1, that of 0.3.0 is 2, that of 0.4.0 is 3, that of 0.5.0
-/// is 4, and that of 0.6.0 is 5. New entries, messages and formats need the next version.
+/// is 4, that of 0.6.0 is 5, and that of 0.7.0 is 6. New entries, messages and formats need the next version.
 const OLDEST: u32 = 1;
-const NEWEST: u32 = 5;
+const NEWEST: u32 = 6;
 
 /// The first version with access tokens.
 pub const ACCESS_TOKENS: u32 = 2;
@@ -84,6 +84,8 @@ pub const LONG_TXNS: u32 = 5;
 pub const QUOTAS: u32 = 5;
 /// The first version in which a transaction can increment a key.
 pub const COUNTERS: u32 = 5;
+/// The first version in which the request for a part of a copy or a move has an id.
+pub const PART_IDS: u32 = 6;
 
 /// The cluster version of a new cluster, or one of release 0.1.0, until a leader sets it. Every release supports it.
 pub const UNSET: u32 = 0;

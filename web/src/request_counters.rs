@@ -18,8 +18,6 @@ const STATUSES: [u16; 24] = [
     200, 202, 304, 307, 400, 401, 403, 404, 405, 406, 408, 409, 410, 412, 413, 415, 421, 422, 429, 500, 503,
     504, 507, 0,
 ];
-/// Routes on which clients read and write keys.
-const KEY_ROUTES: [Route; 5] = [Route::Keys, Route::Key, Route::Kv, Route::List, Route::Txn];
 
 #[derive(Debug, Default)]
 pub(crate) struct RequestCounters {
@@ -111,14 +109,14 @@ impl RequestCounters {
         let mut traffic =
             KeyTraffic { latency_counts: vec![0; LATENCY_BOUNDS_US.len() + 1], ..KeyTraffic::default() };
         for RequestCount { route, verb, status, count } in self.requests() {
-            if KEY_ROUTES.contains(&route) {
+            if route.is_key_traffic() {
                 let is_write = matches!(verb, Verb::Put | Verb::Post | Verb::Delete);
                 traffic.requests += count;
                 traffic.writes += if is_write && matches!(status, 200 | 202) { count } else { 0 };
                 traffic.errors += if status == 429 || status >= 500 { count } else { 0 };
             }
         }
-        for route in KEY_ROUTES {
+        for route in ROUTES.into_iter().map(|(route, ..)| route).filter(|route| route.is_key_traffic()) {
             add_counts(&mut traffic.latency_counts, &self.latency(route).counts);
         }
         for method in self.etcd.methods().iter().filter(|method| method.is_key_traffic) {

@@ -178,6 +178,14 @@ const OPERATOR_METHODS: Methods =
     &[(Verb::Get, Access::Operator), (Verb::Post, Access::Operator), (Verb::Delete, Access::Operator)];
 
 impl Route {
+    /// Whether its requests count as reads and writes of keys. The time of a watch or a lock is that of a wait.
+    pub(crate) fn is_key_traffic(self) -> bool {
+        let is_for_keys =
+            |access| matches!(access, Access::ReadKey | Access::WriteKey | Access::KeysOfRequest);
+        let (.., methods) = ROUTES[self as usize];
+        methods.iter().any(|(_, access)| is_for_keys(*access)) && !matches!(self, Route::Watch | Route::Lock)
+    }
+
     /// Finds the route of a path. Also returns the path's key, id or name, still encoded.
     pub(crate) fn find(path: &str) -> (Route, &str) {
         if let Some(key) = path.strip_prefix("/v1/kv/") {

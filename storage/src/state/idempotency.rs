@@ -10,7 +10,7 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use vaultdb_kv::{Applied, Attempt, Fingerprint};
+use vaultdb_kv::{Applied, Attempt, Fingerprint, IdempotencyKey};
 
 /// How long answers are kept. Must be the same on all nodes of a cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -95,6 +95,11 @@ impl IdempotencyRecords {
     pub(crate) fn push(&mut self, index: u64, record: Record) {
         self.by_key.insert(record.key.clone(), self.removed + self.records.len() as u64);
         self.records.push_back((index, record));
+    }
+
+    pub(crate) fn answer_to(&self, key: &IdempotencyKey) -> Option<&Applied> {
+        let position = usize::try_from(self.by_key.get(key.as_str())? - self.removed).ok()?;
+        self.records.get(position).map(|(_, record)| &record.answer)
     }
 
     pub(crate) fn len(&self) -> usize {

@@ -7,8 +7,8 @@ use std::time::Instant;
 use vaultdb_kv::credentials::RecentCredentials;
 use vaultdb_kv::transaction::{Found, Get, ReadPoint, Txn, TxnAnswer, TxnOutcome};
 use vaultdb_kv::{
-    failpoint, AuthorName, Difference, HistorySpan, Interest, Key, KeyBounds, KeyEvent, KeyEvents, KeySet,
-    LeaseId, Refusal, Revision, Versioned,
+    failpoint, Applied, AuthorName, Difference, HistorySpan, IdempotencyKey, Interest, Key, KeyBounds,
+    KeyEvent, KeyEvents, KeySet, LeaseId, Refusal, Revision, Versioned,
 };
 
 use super::store_state::StoreState;
@@ -73,6 +73,12 @@ impl<'s> History<'s> {
     /// The tokens, users and roles as they are now, and as they were before.
     pub fn credentials(&self) -> RecentCredentials {
         self.state.credentials.read().clone()
+    }
+
+    /// The remembered answer to the write with this key. It may be newer than the span.
+    pub fn answer_to(&self, key: &IdempotencyKey) -> Result<Option<Applied>, ReadFailure> {
+        let metadata = self.state.metadata_if(self.reader.may_wait).ok_or(ReadFailure::NeedsDisk)?;
+        Ok(metadata.idempotency.answer_to(key).cloned())
     }
 
     /// Delays the removal of the history from a revision on, if that is compacted later.

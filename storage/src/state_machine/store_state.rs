@@ -97,6 +97,15 @@ impl StoreState {
         self.metadata.lock()
     }
 
+    /// Unless `may_wait`, returns `None` while entries are applied.
+    pub(super) fn metadata_if(&self, may_wait: bool) -> Option<MutexGuard<'_, Metadata>> {
+        if may_wait {
+            Some(self.metadata.lock())
+        } else {
+            self.metadata.try_lock()
+        }
+    }
+
     /// Applies as many entries as fit into one write. Unless `may_wait`, returns `None` and changes nothing if it would have to
     /// wait, or if not all fit.
     pub(super) fn apply(
@@ -108,8 +117,7 @@ impl StoreState {
         if entries.is_empty() {
             return Ok(Some(Vec::new()));
         }
-        let metadata = if may_wait { Some(self.metadata.lock()) } else { self.metadata.try_lock() };
-        let Some(mut metadata) = metadata else { return Ok(None) };
+        let Some(mut metadata) = self.metadata_if(may_wait) else { return Ok(None) };
         let (stored, headers) = (self.published.read().reader(may_wait), self.headers.lock());
         let (engine, leases) = (&stored.engine, self.leases.read());
         if let EngineHandle::Vacant(vacant) = engine {

@@ -17,7 +17,7 @@ pub(crate) struct BodyLimit {
     pub(crate) bytes_max: usize,
     /// Code of the error for a larger body.
     pub(crate) code: Code,
-    /// What the error calls the body.
+    /// What the error calls the body, or what to do without one.
     pub(crate) noun: &'static str,
 }
 
@@ -26,13 +26,16 @@ pub(crate) const SMALL_BODY: BodyLimit =
     BodyLimit { bytes_max: 64 * 1024, code: Code::BodyTooLarge, noun: "the body" };
 /// A body such as `{"dry_run":true}` must not be ignored by a route that reads only its query.
 pub(crate) const NO_BODY: BodyLimit =
-    BodyLimit { bytes_max: 0, code: Code::BodyTooLarge, noun: "the body of this route" };
+    BodyLimit { bytes_max: 0, code: Code::BodyTooLarge, noun: "its parameters into the query" };
 
 impl BodyLimit {
     fn exceeded(self, bytes: Option<u64>) -> Problem {
         let Self { bytes_max, code, noun } = self;
         let size = bytes.map_or_else(|| "more".to_owned(), |bytes| bytes.to_string());
-        let detail = format!("{noun} has {size} bytes, the limit is {bytes_max}");
+        let detail = match bytes_max {
+            0 => format!("this route takes no body: put {noun}"),
+            _ => format!("{noun} has {size} bytes, the limit is {bytes_max}"),
+        };
         Problem::new(code, detail).with_limit(bytes_max as u64)
     }
 }

@@ -4,8 +4,8 @@ use actix_web::dev::Payload;
 use percent_encoding::percent_encode;
 use vaultdb_actors::{copy_part, CopiedPart, CopyObstacle, CopyOrder};
 use vaultdb_client::CopyReport;
-use vaultdb_kv::limits::{BATCH_BYTES_MAX, KEY_BYTES_MAX};
-use vaultdb_kv::{Key, KeyBounds, KeySet, Need};
+use vaultdb_kv::limits::KEY_BYTES_MAX;
+use vaultdb_kv::{version, IdempotencyKey, Key, KeyBounds, KeySet, Need};
 
 use crate::audit_log::{name_of_keys, note_names};
 use crate::handlers::body::{read_body, NO_BODY};
@@ -13,8 +13,8 @@ use crate::problem::{Code, Problem};
 use crate::request::history_query::ESCAPED;
 use crate::request::key_path::echo;
 use crate::request::list_query::parse_bytes;
-use crate::request::preconditions::refuse_preconditions;
-use crate::request::query::{find, find_flag};
+use crate::request::preconditions::Preconditions;
+use crate::request::query::{decode, find, find_flag};
 use crate::response::reply::Reply;
 use crate::route::Route;
 use crate::worker::{Call, Worker};
@@ -37,6 +37,8 @@ pub(crate) async fn copy(
         .chain(is_move.then_some(Need::write(&source)))
         .try_for_each(|need| call.caller.check(&need))?;
 
+    let own_id = Preconditions::read(call.http.headers())?.into_idempotency_key()?;
+    let id = find(query, "part", |text| Ok(IdempotencyKey::new(decode(text)?)?))?.or(own_id);
     let order = CopyOrder {
         source: source.bounds(),
         target: target.bounds(),
@@ -45,21 +47,23 @@ pub(crate) async fn copy(
         is_dry_run: find_flag(query, "dry_run")?,
         revision: params.revision,
         after: find_key(query, "after")?,
+        may_be_repeated: id.is_none() && params.revision.is_some(),
+        id,
     };
     if order.source.intersection(&order.target).is_some() {
         return Err(Problem::parameter("to", "overlaps the source: go through a third prefix"));
     }
-    refuse_preconditions(call.http.headers())?;
     read_body(worker, &call, payload, NO_BODY, &permit, deadline).await?;
-    // A part takes as much memory as the body of a write.
-    permit.reserve_body(BATCH_BYTES_MAX)?;
 
-    let copied =
-        copy_part(&call.writer(worker), order.clone(), worker.shared.options.limits, deadline).await?;
+    let (node, limits) = (call.writer(worker), worker.shared.options.limits);
+    let reserve = |bytes| permit.reserve_body_up_to(bytes);
+    let copied = copy_part::<Problem>(&node, order.clone(), limits, reserve, deadline).await?;
     let CopiedPart { began_at, revision, keys, leased, next } =
         copied.map_err(|obstacle| explain(&obstacle, kind, &order))?;
     let complete = next.is_none() && !order.is_dry_run;
-    let rest = CopyOrder { after: next.or(order.after), ..order };
+    // Any node may get the next request, and one of release 0.6.0 would refuse its id.
+    let id = (node.cluster_version() >= version::PART_IDS).then(IdempotencyKey::random);
+    let rest = CopyOrder { after: next.or(order.after), id, ..order };
     let next =
         (!complete).then(|| format!("{}?revision={began_at}&{}", route.pattern(), to_query(kind, &rest)));
     Ok(Reply::json(&CopyReport { complete, keys, leased, revision, next }).at(revision))
@@ -81,10 +85,12 @@ fn find_key(query: Option<&str>, name: &'static str) -> Result<Option<Key>, Prob
     find(query, name, |text| Ok(Key::new(parse_bytes(name, text)?)?))
 }
 
-fn to_query(kind: &str, CopyOrder { source, target, may_overwrite, after, .. }: &CopyOrder) -> String {
+fn to_query(kind: &str, CopyOrder { source, target, may_overwrite, after, id, .. }: &CopyOrder) -> String {
     let [source, target] = [source, target].map(|keys| percent_encode(&keys.lower, ESCAPED));
     let after = after.as_ref().map(|last| format!("&after={}", percent_encode(last.as_bytes(), ESCAPED)));
-    format!("{kind}={source}&to={target}&overwrite={may_overwrite}{}", after.unwrap_or_default())
+    let id = id.as_ref().map(|id| format!("&part={}", id.as_str()));
+    format!("{kind}={source}&to={target}&overwrite={may_overwrite}")
+        + &String::from_iter([after, id].into_iter().flatten())
 }
 
 fn explain(obstacle: &CopyObstacle, kind: &str, order: &CopyOrder) -> Problem {
@@ -99,7 +105,7 @@ fn explain(obstacle: &CopyObstacle, kind: &str, order: &CopyOrder) -> Problem {
             Problem::new(Code::KeyTooLarge, detail).with_limit(KEY_BYTES_MAX as u64)
         }
         CopyObstacle::TargetExists(key) => {
-            conflict(key, "exists with another value: choose overwrite to replace it")
+            conflict(key, "exists with another value: to replace it, give --overwrite, or overwrite=true")
         }
         CopyObstacle::TargetIsLeased(key) => conflict(key, "has a lease, so it is not replaced"),
         CopyObstacle::TargetHasChanged(key) => conflict(key, "was written meanwhile, so it is not replaced"),

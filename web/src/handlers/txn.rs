@@ -8,7 +8,8 @@ use vaultdb_kv::transaction::{Found, OpAnswer, Operation, Txn};
 use vaultdb_kv::{Consistency, Key, KeyBounds, KeySet, Revision};
 
 use crate::audit_log::{name_of_keys, note_names};
-use crate::handlers::body::{read_body, NO_BODY};
+use crate::handlers::body::{read_body, BodyLimit, NO_BODY};
+use crate::handlers::counters::increment_expiring;
 use crate::handlers::keys::{explain_unknown, json_body_limit, redirect_to_leader};
 use crate::problem::Problem;
 use crate::request::key_path::key_from_path;
@@ -52,7 +53,10 @@ pub(crate) async fn run(
             return Ok(redirect);
         }
     }
-    let body_limit = if kind == TxnKind::Increment { NO_BODY } else { json_body_limit(&limits) };
+    let body_limit = match kind {
+        TxnKind::Increment => BodyLimit { noun: "the amount into the query, as in ?by=5", ..NO_BODY },
+        TxnKind::InBody | TxnKind::DeletePrefix => json_body_limit(&limits),
+    };
     let body = read_body(worker, &call, payload, body_limit, &permit, deadline).await?;
     let txn = match kind {
         TxnKind::InBody => parse_txn(&body)?,
@@ -73,8 +77,13 @@ pub(crate) async fn run(
         copies: RESULT_COPIES,
         ..TxnOptions::default()
     };
-    let deadline = call.scan_deadline(&params, worker.shared.options.request_timeout);
-    let done = transact(&call.writer(worker), txn, options, deadline).await;
+    let scan_deadline = call.scan_deadline(&params, worker.shared.options.request_timeout);
+    let done = match (params.ttl, &txn.success[..]) {
+        (Some(ttl), [Operation::Increment { key, by }]) if kind == TxnKind::Increment => {
+            Box::pin(increment_expiring(worker, &call, (key, *by, ttl), options, deadline)).await
+        }
+        _ => transact(&call.writer(worker), txn, options, scan_deadline).await,
+    };
     let done = done.map_err(|error| explain_unknown(error, has_idempotency_key))?;
     let reply = reply(done, kind);
     Ok(if is_read_only { reply.of_read(Consistency::Linearizable) } else { reply })

@@ -6,18 +6,25 @@
 use std::time::Instant;
 
 use actix_web::dev::Payload;
-use vaultdb_actors::{read_history, transact, History, ReadFailure, TxnOptions};
+use percent_encoding::percent_encode;
+use vaultdb_actors::{quotas, read_history, transact, History, ReadFailure, TxnOptions};
 use vaultdb_client::{Moment, PartError, Revisions, Times, UndoPart, UndoReport, WithTimes};
-use vaultdb_kv::limits::{BATCH_BYTES_MAX, TXN_LIST_MAX};
+use vaultdb_edge::Permit;
+use vaultdb_kv::limits::{BATCH_BYTES_MAX, LIST_ITEMS_DEFAULT, TXN_LIST_MAX};
+use vaultdb_kv::quota::Forecast;
 use vaultdb_kv::transaction::{Compare, Operation, Txn};
-use vaultdb_kv::{Consistency, Difference, Key, KeySet, Limits, Need, Revision, Versioned};
+use vaultdb_kv::{
+    Consistency, Difference, Key, KeySet, Limits, Need, Revision, TxnError, Versioned, WriteError,
+};
 
 use crate::audit_log::{name_of_keys, note_names};
 use crate::handlers::body::{read_body, NO_BODY};
 use crate::problem::{Code, Effect, Problem};
-use crate::request::history_query::HistoryParams;
+use crate::request::history_query::{HistoryParams, ESCAPED};
 use crate::request::key_path::echo;
+use crate::request::list_query::parse_bytes;
 use crate::request::preconditions::refuse_preconditions;
+use crate::request::query::find;
 use crate::response::reply::Reply;
 use crate::worker::{Call, Worker};
 
@@ -42,10 +49,9 @@ pub(crate) async fn undo(worker: &Worker, call: Call<'_>, payload: Payload) -> R
             format!("is {to}, which is not after 1970-01-01: check the year"),
         ));
     }
+    let pass = Pass::parse(call.http.uri().query())?;
     refuse_preconditions(call.http.headers())?;
     read_body(worker, &call, payload, NO_BODY, &permit, deadline).await?;
-    // A part takes as much memory as the body of a write.
-    permit.reserve_body(BATCH_BYTES_MAX)?;
     let wanted = range.clone();
     let resolve = move |history: &History<'_>| wanted.resolve(history);
     let (revisions, times) =
@@ -58,14 +64,18 @@ pub(crate) async fn undo(worker: &Worker, call: Call<'_>, payload: Payload) -> R
         ));
     }
     let report = UndoReport { from, to, ..UndoReport::default() };
-    Undo { worker, call, deadline, range, revisions, report, reached: from, looks_up: true }.run(times).await
+    Undo { worker, call, permit, deadline, range, pass, revisions, report, reached: from, looks_up: true }
+        .run(times)
+        .await
 }
 
 struct Undo<'a> {
     worker: &'a Worker,
     call: Call<'a>,
+    permit: Permit,
     deadline: Instant,
     range: HistoryParams,
+    pass: Pass,
     revisions: Revisions,
     report: UndoReport,
     /// A revision that includes all parts so far.
@@ -76,9 +86,9 @@ struct Undo<'a> {
 
 impl Undo<'_> {
     async fn run(mut self, times: Times) -> Result<Reply, Problem> {
-        let is_continuation = self.range.after.is_some();
+        let is_continuation = self.range.after.is_some() || self.pass != Pass::All;
         let result = self.apply_parts().await;
-        let next = format!("/v1/undo?{}", self.range.continuation(self.revisions));
+        let next = format!("/v1/undo?{}{}", self.range.continuation(self.revisions), self.pass.query());
         let mut report = self.report;
         if let Err(mut problem) = result {
             let is_unknown = problem.applied == Some(Effect::Unknown);
@@ -117,8 +127,8 @@ impl Undo<'_> {
     async fn apply_part(&mut self) -> Result<(), Problem> {
         let (node, revisions) = (&*self.call.writer(self.worker), self.revisions);
         for _ in 0..PART_ATTEMPTS_MAX {
-            let (keys, looks_up) = (self.range.remaining_keys(), self.looks_up);
-            let plan = move |history: &History<'_>| Part::plan(history, &keys, revisions, looks_up);
+            let (keys, pass, looks_up) = (self.range.remaining_keys(), self.pass.clone(), self.looks_up);
+            let plan = move |history: &History<'_>| Part::plan(history, &keys, revisions, &pass, looks_up);
             let part = read_history(node, Consistency::Linearizable.into(), self.deadline, plan).await?;
             if let Some(key) = part.conflict {
                 return Err(conflict(&format!("the key {}", echo(key.as_bytes())), revisions));
@@ -126,7 +136,15 @@ impl Undo<'_> {
             // `--max-txn-ops` limits only the transactions that clients compose.
             let limits = Limits { txn_list_max: TXN_LIST_MAX, ..self.worker.shared.options.limits };
             let options = TxnOptions { limits, ..TxnOptions::default() };
-            let done = transact(node, part.txn, options, self.deadline).await?;
+            self.permit.reserve_body_up_to(part.txn.payload_bytes())?;
+            let done = match transact(node, part.txn, options, self.deadline).await {
+                Err(TxnError::Write(WriteError::OverQuota(_))) if self.pass == Pass::All => {
+                    self.check_result_fits().await?;
+                    self.pass = Pass::Shrink { grow_after: self.range.after.clone() };
+                    return Ok(());
+                }
+                done => done?,
+            };
             self.looks_up = !done.answer.succeeded || part.already_undone > 0;
             if !done.answer.succeeded {
                 continue;
@@ -137,12 +155,49 @@ impl Undo<'_> {
             }
             self.report.already_undone += part.already_undone;
             self.report.leased += part.leased;
-            self.report.complete = !part.has_more;
             self.range.after = part.last_key;
+            match &self.pass {
+                _ if part.has_more => {}
+                Pass::Shrink { grow_after } => {
+                    (self.range.after, self.pass) = (grow_after.clone(), Pass::Grow)
+                }
+                Pass::All | Pass::Grow => self.report.complete = true,
+            }
             self.reached = done.revision;
             return Ok(());
         }
         Err(conflict("a key", revisions))
+    }
+
+    /// Deleting first must not begin unless the keys that come back have room afterwards.
+    async fn check_result_fits(&self) -> Result<(), Problem> {
+        let (node, Revisions { from, to }) = (&self.worker.node, self.revisions);
+        let (mut forecast, mut rest) = (Forecast::default(), self.range.clone());
+        let bounds = rest.all_keys().bounds();
+        for used in quotas::measure(node, |keys| keys.intersection(&bounds).is_some(), self.deadline).await? {
+            forecast.add_quota(used.prefix, used.quota, used.bytes, used.keys);
+        }
+        loop {
+            let keys = rest.remaining_keys();
+            let read = move |history: &History<'_>| {
+                let (differences, has_more) = history.diff(&keys, to, from, LIST_ITEMS_DEFAULT)?;
+                let last = differences.last().filter(|_| has_more).map(|last| last.key.clone());
+                let writes = differences.into_iter().filter(|change| !is_leased(change)).map(|change| {
+                    let now = history.key_at(&change.key, history.span().current)?;
+                    Ok((change.key, size(&now), size(&change.before)))
+                });
+                Ok((writes.collect::<Result<Vec<_>, ReadFailure>>()?, last))
+            };
+            let (writes, last) = read_history(node, Consistency::Stale.into(), self.deadline, read).await?;
+            writes.into_iter().for_each(|(key, old, new)| forecast.add_write(key.as_bytes(), old, new));
+            if last.is_none() {
+                return forecast
+                    .order()
+                    .map(drop)
+                    .map_err(|exceeded| WriteError::OverQuota(exceeded.into()).into());
+            }
+            rest.after = last;
+        }
     }
 }
 
@@ -151,6 +206,51 @@ fn conflict(what: &str, Revisions { from, .. }: Revisions) -> Problem {
         Code::Conflict,
         format!("{what} was changed after revision {from}, and an undo does not overwrite that"),
     )
+}
+
+/// Restoring such a key could bring back a lock of a dead client, and deleting it would take one from a live client.
+fn is_leased(Difference { before, after, .. }: &Difference) -> bool {
+    before.iter().chain(after).any(|state| state.lease.is_some())
+}
+
+/// A key that does not exist is smaller than an empty one.
+fn size(state: &Option<Versioned>) -> Option<usize> {
+    state.as_ref().map(|state| state.value.len())
+}
+
+/// Which keys the parts take. Once a quota has refused a part, the remaining keys take two passes, of which the first makes room.
+#[derive(Clone, PartialEq, Eq)]
+enum Pass {
+    All,
+    Shrink { grow_after: Option<Key> },
+    Grow,
+}
+
+impl Pass {
+    fn parse(query: Option<&str>) -> Result<Self, Problem> {
+        let grow_after = find(query, "grow_after", |text| Ok(Key::new(parse_bytes("grow_after", text)?)?))?;
+        let pass = find(query, "pass", |name| match name {
+            "shrink" => Ok(Self::Shrink { grow_after: grow_after.clone() }),
+            "grow" => Ok(Self::Grow),
+            _ => Err(Problem::parameter("pass", "must be shrink or grow")),
+        });
+        Ok(pass?.unwrap_or(Self::All))
+    }
+
+    fn query(&self) -> String {
+        match self {
+            Self::All => String::new(),
+            Self::Shrink { grow_after: None } => "&pass=shrink".into(),
+            Self::Shrink { grow_after: Some(key) } => {
+                format!("&pass=shrink&grow_after={}", percent_encode(key.as_bytes(), ESCAPED))
+            }
+            Self::Grow => "&pass=grow".into(),
+        }
+    }
+
+    fn takes(&self, Difference { before, after, .. }: &Difference) -> bool {
+        *self == Self::All || (size(before) > size(after)) == (*self == Self::Grow)
+    }
 }
 
 /// The first differences that fit into one transaction.
@@ -172,20 +272,22 @@ impl Part {
         history: &History<'_>,
         keys: &KeySet,
         Revisions { from, to }: Revisions,
+        pass: &Pass,
         looks_up: bool,
     ) -> Result<Self, ReadFailure> {
         let (differences, has_more) = history.diff(keys, to, from, TXN_LIST_MAX)?;
         let (mut part, mut bytes) = (Self { has_more, ..Self::default() }, 0);
-        for Difference { key, before, after } in differences {
+        for difference in differences {
+            let (is_taken, is_leased) = (pass.takes(&difference), is_leased(&difference));
+            let Difference { key, before, after } = difference;
             // The key is in a comparison and in an operation.
             bytes += 2 * key.as_bytes().len() + before.as_ref().map_or(0, |old| old.value.len());
             if bytes > BATCH_BYTES_MAX && part.last_key.is_some() {
                 return Ok(Self { has_more: true, ..part });
             }
             part.last_key = Some(key.clone());
-            // Restoring such a key could bring back a lock of a dead client, and deleting it would take one from a live client.
-            if before.iter().chain(&after).any(|state| state.lease.is_some()) {
-                part.leased += 1;
+            if is_leased || !is_taken {
+                part.leased += u64::from(is_taken);
                 continue;
             }
             let now = if looks_up { history.key_at(&key, history.span().current)? } else { after.clone() };

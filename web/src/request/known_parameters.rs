@@ -66,6 +66,9 @@ const AFTER_0_3_0: &[&str] = &[
     "ignore_case",
     "overwrite",
     "dry_run",
+    "part",
+    "pass",
+    "grow_after",
 ];
 
 static OF_ANY_ROUTE: LazyLock<BTreeSet<&str>> = LazyLock::new(|| {
@@ -100,14 +103,16 @@ pub(crate) fn known_parameters(route: Route, verb: Verb) -> impl Iterator<Item =
             &["text", "ignore_case", "prefix", "start", "end", "limit", "keys_only", "cursor", "revision"]
         }
         Route::Log => &["prefix", "by", "since", "before", "limit", "tz"],
-        Route::Incr => &["by", "redirect"],
-        Route::Copy | Route::Move => &["key", "prefix", "to", "overwrite", "dry_run", "revision", "after"],
+        Route::Incr => &["by", "ttl", "redirect"],
+        Route::Copy | Route::Move => {
+            &["key", "prefix", "to", "overwrite", "dry_run", "revision", "after", "part"]
+        }
         Route::Livez | Route::Readyz => &["verbose"],
         Route::Watch => &["key", "prefix", "start", "end", "since", "until", "before", "kinds"],
         Route::Diff => &["prefix", "from", "to", "after", "limit", "lines", "tz"],
         Route::History => &["key", "before", "limit"],
         Route::Usage => &["prefix", "separator", "sort", "limit", "window", "exact"],
-        Route::Undo => &["prefix", "from", "to", "after", "tz"],
+        Route::Undo => &["prefix", "from", "to", "after", "pass", "grow_after", "tz"],
         Route::Leases if verb.is_read() => &["after", "limit"],
         Route::Users | Route::Roles if verb.is_read() => &["after"],
         Route::Lock if verb == Verb::Delete => &["lease"],

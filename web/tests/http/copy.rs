@@ -109,3 +109,52 @@ fn mistakes_and_missing_grants_change_nothing() {
     }
     assert_eq!((count(&server, "a/1"), server.fake.keys()), (1, 1));
 }
+
+#[test]
+fn of_two_moves_of_one_key_only_one_succeeds_however_often_they_are_repeated() {
+    let server = TestServer::start().upgraded();
+    for (place, key) in [("key=a/1&to=b/1", "a/1"), ("prefix=c/&to=d/", "c/1")] {
+        server.put(&format!("/v1/kv/{key}"), "").ok();
+        let [winner, loser] =
+            [(); 2].map(|()| server.post(&format!("/v1/move?{place}&dry_run=true"), "").ok());
+        let first = next(&server, &winner);
+        server.post(loser["next"].as_str().unwrap(), "").problem(404, "key_not_found");
+        server.put(&format!("/v1/kv/{key}"), "").ok();
+        assert_eq!((next(&server, &winner), count(&server, key)), (first, 1));
+    }
+}
+
+#[test]
+fn a_repeated_copy_does_not_bring_back_what_was_deleted_since() {
+    let server = TestServer::start().upgraded();
+    fill(&server, "a/", 200);
+    let once = |path: &str| server.call("POST", path, "Idempotency-Key: k\r\n", Some(b"")).ok();
+    for place in ["key=a/00001&to=b/1", "prefix=a/&to=b/"] {
+        let first = once(&format!("/v1/copy?{place}"));
+        server.delete("/v1/kv?prefix=b/").ok();
+        let again = once(&format!("/v1/copy?{place}"));
+        assert_eq!(
+            json!([again["keys"], again["revision"], count(&server, "b/")]),
+            json!([first["keys"], first["revision"], 0])
+        );
+        if again["complete"] == false {
+            assert_eq!(next(&server, &again)["keys"], 72);
+        }
+    }
+    assert_eq!(count(&server, "b/"), 72);
+}
+
+#[test]
+fn later_parts_go_on_when_their_revision_is_compacted() {
+    let server = TestServer::start().upgraded();
+    fill(&server, "a/", 300);
+    for (route, target) in [("copy", "b/"), ("move", "c/")] {
+        let mut report = server.post(&format!("/v1/{route}?prefix=a/&to={target}"), "").ok();
+        while report["complete"] == false {
+            server.post("/v1/compact", json!({"revision": report["revision"]}).to_string()).ok();
+            report = next(&server, &report);
+        }
+        assert_eq!(count(&server, target), 300);
+    }
+    assert_eq!(count(&server, "a/"), 0);
+}

@@ -50,7 +50,7 @@ fn what_cannot_be_counted_changes_nothing() {
         );
         assert_eq!(server.get("/v1/kv/n").text(), value);
     }
-    for query in ["by=1.5", "by=", "n=5", "ttl=5s"] {
+    for query in ["by=1.5", "by=", "n=5", "ttl=5", "lease=1"] {
         server.post(&format!("/v1/incr/a?{query}"), "").problem(400, "invalid_parameter");
     }
     server.post("/v1/incr/a", "5").problem(413, "body_too_large");
@@ -60,4 +60,29 @@ fn what_cannot_be_counted_changes_nothing() {
     server.put("/v1/quotas?prefix=a", r#"{"keys_max":0}"#).ok();
     server.post("/v1/incr/a", "").problem(409, "over_quota");
     assert_eq!(server.fake.keys(), 1);
+}
+
+#[test]
+fn only_a_new_counter_gets_a_lifetime_and_only_once() {
+    let server = TestServer::start().upgraded();
+    let count = |key: &str, id| {
+        server
+            .call(
+                "POST",
+                &format!("/v1/incr/{key}?by=2&ttl=1h"),
+                &format!("Idempotency-Key: {id}\r\n"),
+                Some(b""),
+            )
+            .ok()
+    };
+    let first = count("n", 1);
+    assert_eq!([&first["value"], &count("n", 2)["value"]], [2, 4]);
+    assert_eq!(count("n", 1), first);
+    server.put("/v1/kv/old", "1").ok();
+    assert_eq!(count("old", 3)["value"], 3);
+    let items = &server.get("/v1/kv").ok()["items"];
+    assert!(items[0]["lease"].is_string() && items[1]["lease"].is_null(), "{items}");
+    server.delete(&format!("/v1/leases/{}", items[0]["lease"].as_str().unwrap())).ok();
+    assert_eq!(server.get("/v1/leases").ok()["leases"], json!([]));
+    assert_eq!(count("n", 4)["value"], 2);
 }

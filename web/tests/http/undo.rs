@@ -144,5 +144,14 @@ fn doubtful_requests_and_overload_change_nothing() {
     server.post(UNDO, r#"{"dry_run":true}"#).problem(413, "body_too_large");
     assert_eq!(server.fake.keys(), 0);
     let small = TestServer::with(|options, _| options.edge.body_bytes_in_flight_max = 1 << 20);
-    small.post(UNDO, "").problem(429, "overloaded");
+    let small = with_deleted_keys(small, 1);
+    small.post(UNDO, "").ok();
+    // Only a part that is large needs much memory.
+    for key in ["large/1", "large/2"] {
+        small.put(&format!("/v1/kv/{key}"), vec![0; 600 << 10]).ok();
+    }
+    small.post("/v1/copy?key=large/1&to=copy", "").ok();
+    small.post("/v1/move?prefix=large/&to=b/", "").problem(429, "overloaded");
+    let before = small.delete("/v1/kv?prefix=large/").ok()["revision"].as_u64().unwrap() - 1;
+    small.post(&format!("/v1/undo?prefix=large/&to={before}"), "").problem(429, "overloaded");
 }

@@ -15,7 +15,8 @@ const callers = (() => {
     return [...sums.values()].sort((a, b) => b.cost_per_s - a.cost_per_s);
   }
 
-  const createRow = ({ name }) => make('tr', {}, make('th', { scope: 'row' }, name), ...Object.keys(COLUMNS).map(() => make('td')));
+  const createCells = () => [...$('callers').querySelectorAll('thead th + th')].map((head) => make('td', { 'data-label': head.textContent }));
+  const createRow = ({ name }) => make('tr', {}, make('th', { scope: 'row' }, name), ...createCells());
   const updateRow = (row, sum) => Object.entries(COLUMNS).forEach(([column, show], i) => setText(row.cells[i + 1], show(sum[column])));
 
   function show(nodes) {

@@ -1,22 +1,16 @@
-//! Copies and moves keys, in parts of one transaction each (ADR 53).
+//! Decides what the next part of a copy or a move writes.
 //!
 //! All parts are about the keys that existed at one revision. A copy writes the values of that revision, and a move the current ones.
-//! Invariants: no write after that revision is overwritten or dropped, and a part that is repeated changes nothing.
-
-use std::time::Instant;
+//! The parts themselves may push that revision out of the history. The remaining ones then go by the current state.
+//!
+//! Invariant: no write after that revision is overwritten or dropped.
 
 use vaultdb_kv::limits::{BATCH_BYTES_MAX, TXN_LIST_MAX};
 use vaultdb_kv::transaction::{Compare, Operation, Txn};
-use vaultdb_kv::{version, Consistency, Key, KeyBounds, KeySet, Limits, Revision, TxnError, Versioned};
+use vaultdb_kv::{IdempotencyKey, Key, KeyBounds, KeySet, Revision, Versioned};
 use vaultdb_storage::{History, ReadFailure};
 
-use super::tokens;
-use super::transactions::{read_history, transact, TxnOptions};
-use crate::handle::WorkerHandle;
-
-const PART_KEYS_MAX: usize = TXN_LIST_MAX;
-/// A part whose keys have changed between its plan and its write is planned again.
-const PART_ATTEMPTS_MAX: usize = 32;
+pub(super) const PART_KEYS_MAX: usize = TXN_LIST_MAX;
 /// This many keys at the target are checked before the first part, so that most conflicts leave nothing half done.
 const CHECKED_TARGETS_MAX: usize = 10_000;
 
@@ -32,6 +26,22 @@ pub struct CopyOrder {
     pub revision: Option<Revision>,
     /// The last key of the source that is done.
     pub after: Option<Key>,
+    /// Tells a repeated request from that of another client.
+    pub id: Option<IdempotencyKey>,
+    /// Whether this may be a repeated request that has no id. Keys that have reached the target then count as its own work.
+    pub may_be_repeated: bool,
+}
+
+impl CopyOrder {
+    /// A client may use one id for all parts.
+    pub(super) fn idempotency_key(&self) -> Option<IdempotencyKey> {
+        let Self { source, target, is_move, revision, after, id, .. } = self;
+        Some(id.as_ref().filter(|_| !self.is_dry_run)?.derive(&(source, target, is_move, revision, after)))
+    }
+
+    fn remaining(&self) -> KeyBounds {
+        self.after.as_ref().map_or_else(|| self.source.clone(), |last| self.source.after(last))
+    }
 }
 
 #[derive(Debug, Default)]
@@ -60,36 +70,42 @@ pub enum CopyObstacle {
     Contended,
 }
 
-/// Plans and writes the next part.
-pub async fn copy_part(
-    worker: &WorkerHandle,
-    mut order: CopyOrder,
-    limits: Limits,
-    deadline: Instant,
-) -> Result<Result<CopiedPart, CopyObstacle>, TxnError> {
-    tokens::require_version(worker.state(), ("copies and moves", version::LONG_TXNS), deadline).await?;
-    // A move compares and writes two keys for each one.
-    let options =
-        TxnOptions { limits: Limits { txn_list_max: 2 * PART_KEYS_MAX, ..limits }, ..TxnOptions::default() };
-    for _ in 0..PART_ATTEMPTS_MAX {
-        let wanted = order.clone();
-        let plan = move |history: &History<'_>| match Planner::new(history, &wanted).plan() {
-            Ok(planned) => Ok(Ok(planned)),
-            Err(Stop::Obstacle(obstacle)) => Ok(Err(obstacle)),
-            Err(Stop::Read(failure)) => Err(failure),
-        };
-        let (txn, part) = match read_history(worker, Consistency::Linearizable.into(), deadline, plan).await?
-        {
-            Ok(planned) => planned,
-            Err(obstacle) => return Ok(Err(obstacle)),
-        };
-        let done = transact(worker, txn, options.clone(), deadline).await?;
-        if done.answer.succeeded {
-            return Ok(Ok(CopiedPart { revision: done.revision, ..part }));
-        }
-        order.revision = Some(part.began_at);
+pub(super) fn plan_part(
+    history: &History<'_>,
+    order: &CopyOrder,
+) -> Result<Result<(Txn, CopiedPart), CopyObstacle>, ReadFailure> {
+    match Planner::new(history, order).plan() {
+        Ok(planned) => Ok(Ok(planned)),
+        Err(Stop::Obstacle(obstacle)) => Ok(Err(obstacle)),
+        Err(Stop::Read(failure)) => Err(failure),
     }
-    Ok(Err(CopyObstacle::Contended))
+}
+
+/// Returns the report of a part that was applied at `revision`. It ends with the last key that the part has written.
+pub(super) fn recall_part(
+    history: &History<'_>,
+    order: &CopyOrder,
+    revision: Revision,
+) -> Result<CopiedPart, ReadFailure> {
+    let CopyOrder { source, target, is_move, .. } = order;
+    let before = revision - 1;
+    let began_at = order.revision.map_or(before, |given| given.min(before));
+    let part = CopiedPart { began_at, revision, ..CopiedPart::default() };
+    if *source == KeyBounds::only(&source.lower) {
+        return Ok(CopiedPart { keys: 1, ..part });
+    }
+    // A part need not write a target that has its value already, but a move always deletes the source.
+    let written = if *is_move { source } else { target };
+    let (changes, _) = history.diff(&KeySet::Range(written.clone()), before, revision, PART_KEYS_MAX)?;
+    let last = changes.last().and_then(|change| renamed(&change.key, written, source));
+    let done = KeyBounds { upper: last.as_ref().map(|last| source.after(last).lower), ..order.remaining() };
+    let mut leased = 0;
+    for key in first_keys(history, &done, before)? {
+        leased += u64::from(history.key_at(&key, before)?.is_some_and(|found| found.lease.is_some()));
+    }
+    let rest = last.as_ref().map(|last| first_keys(history, &source.after(last), before)).transpose()?;
+    let next = last.filter(|_| rest.is_some_and(|rest| !rest.is_empty()));
+    Ok(CopiedPart { keys: changes.len() as u64, leased, next, ..part })
 }
 
 enum Stop {
@@ -107,6 +123,8 @@ struct Planner<'a> {
     history: &'a History<'a>,
     order: &'a CopyOrder,
     began_at: Revision,
+    /// The revision whose keys are taken.
+    listed_at: Revision,
     now: Revision,
 }
 
@@ -122,24 +140,31 @@ enum Step {
 
 impl<'a> Planner<'a> {
     fn new(history: &'a History<'a>, order: &'a CopyOrder) -> Self {
-        let now = history.span().current;
-        Self { history, order, began_at: order.revision.unwrap_or(now), now }
+        let span = history.span();
+        let began_at = order.revision.unwrap_or(span.current);
+        let is_outrun = order.after.is_some() && began_at < span.oldest;
+        Self {
+            history,
+            order,
+            began_at,
+            listed_at: if is_outrun { span.current } else { began_at },
+            now: span.current,
+        }
     }
 
     fn plan(&self) -> Result<(Txn, CopiedPart), Stop> {
-        let CopyOrder { source, after, .. } = self.order;
-        self.history.span().check(self.began_at).map_err(ReadFailure::from)?;
-        let remaining = after.as_ref().map_or_else(|| source.clone(), |last| source.after(last));
-        let keys = self.first_keys(&remaining, self.began_at)?;
-        if keys.is_empty() && after.is_none() {
+        self.history.span().check(self.listed_at).map_err(ReadFailure::from)?;
+        let remaining = self.order.remaining();
+        let (txn, part) = self.fill(first_keys(self.history, &remaining, self.listed_at)?)?;
+        // This is also the answer to a move whose keys another one has taken first.
+        if part.keys + part.leased == 0 && part.next.is_none() && self.order.after.is_none() {
             return Err(Stop::Obstacle(CopyObstacle::NoSource));
         }
-        let (txn, part) = self.fill(keys)?;
         if part.next.is_some() && self.order.revision.is_none() {
             self.check_targets()?;
         }
         if self.order.is_dry_run {
-            let keys = self.history.count(&remaining, self.began_at)?;
+            let keys = self.history.count(&remaining, self.listed_at)?;
             return Ok((
                 Txn::default(),
                 CopiedPart { began_at: self.began_at, keys, ..CopiedPart::default() },
@@ -162,7 +187,9 @@ impl<'a> Planner<'a> {
                 break;
             }
             match step {
-                Step::Gone { has_arrived } => part.keys += u64::from(has_arrived),
+                Step::Gone { has_arrived } => {
+                    part.keys += u64::from(has_arrived && self.order.may_be_repeated)
+                }
                 Step::Leased => part.leased += 1,
                 Step::Write(write) => {
                     part.keys += 1;
@@ -180,8 +207,8 @@ impl<'a> Planner<'a> {
         let new_key =
             renamed(key, source, target).ok_or_else(|| Stop::Obstacle(CopyObstacle::BadName(key.clone())))?;
         let existing = self.history.key_at(&new_key, self.now)?;
-        let found = self.history.key_at(key, if *is_move { self.now } else { self.began_at })?;
-        let Some(found) = found.filter(|found| found.created <= self.began_at) else {
+        let found = self.history.key_at(key, if *is_move { self.now } else { self.listed_at })?;
+        let Some(found) = found.filter(|found| !is_move || found.created <= self.began_at) else {
             return Ok(Step::Gone { has_arrived: existing.is_some_and(|new| new.revision > self.began_at) });
         };
         if found.lease.is_some() {
@@ -219,7 +246,7 @@ impl<'a> Planner<'a> {
         let CopyOrder { source, target, .. } = self.order;
         let mut unchecked = target.clone();
         for _ in 0..CHECKED_TARGETS_MAX.div_ceil(PART_KEYS_MAX) {
-            let keys = self.first_keys(&unchecked, self.now)?;
+            let keys = first_keys(self.history, &unchecked, self.now)?;
             let Some(last) = keys.last() else { break };
             unchecked = unchecked.after(last);
             for key in keys.iter().filter_map(|key| renamed(key, target, source)) {
@@ -228,16 +255,20 @@ impl<'a> Planner<'a> {
         }
         Ok(())
     }
+}
 
-    /// Returns up to one key more than a part takes.
-    fn first_keys(&self, bounds: &KeyBounds, revision: Revision) -> Result<Vec<Key>, ReadFailure> {
-        let mut keys = Vec::new();
-        self.history.scan(bounds, revision, false, |stored| {
-            keys.push(Key::new(stored.item().key.to_vec()).expect("it is stored"));
-            Ok(keys.len() <= PART_KEYS_MAX)
-        })?;
-        Ok(keys)
-    }
+/// Returns up to one key more than a part takes.
+fn first_keys(
+    history: &History<'_>,
+    bounds: &KeyBounds,
+    revision: Revision,
+) -> Result<Vec<Key>, ReadFailure> {
+    let mut keys = Vec::new();
+    history.scan(bounds, revision, false, |stored| {
+        keys.push(Key::new(stored.item().key.to_vec()).expect("it is stored"));
+        Ok(keys.len() <= PART_KEYS_MAX)
+    })?;
+    Ok(keys)
 }
 
 fn renamed(key: &Key, from: &KeyBounds, to: &KeyBounds) -> Option<Key> {
