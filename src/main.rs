@@ -36,6 +36,9 @@ use rustix::fs::Mode;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() {
+    if commands::watchdog::serve() {
+        return;
+    }
     memory::tune_allocator();
     let result = Command::parse(std::env::args_os(), std::env::vars_os()).and_then(|command| {
         hide_tokens();

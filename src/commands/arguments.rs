@@ -21,15 +21,20 @@ const CLIENT_FLAGS: [&str; 8] = [
 /// A word is a misspelt command if it has at most one typo for this many letters of the command.
 const LETTERS_PER_TYPO: usize = 4;
 
-/// Rewrites `-name` and `-name=value` with two dashes. `-h`, `-V`, negative numbers and everything after `--` stay.
-pub fn with_two_dashes(args: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
+/// Rewrites `-name` and `-name=value` with two dashes. Short flags, also combined ones, negative numbers and everything after `--` stay.
+pub fn with_two_dashes(root: &clap::Command, args: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
+    let flags = root.get_subcommands().flat_map(clap::Command::get_arguments);
+    let short_flags: Vec<_> = flags.filter_map(clap::Arg::get_short).collect();
     let mut flags_ended = false;
     let mut rewritten = Vec::new();
     for arg in args {
         let bytes = arg.as_bytes();
         flags_ended |= bytes == b"--";
         let one_dash = matches!(bytes, [b'-', first, _, ..] if first.is_ascii_alphabetic());
-        if one_dash && !flags_ended {
+        if one_dash
+            && !flags_ended
+            && !bytes[1..].iter().all(|letter| short_flags.contains(&char::from(*letter)))
+        {
             rewritten.push(OsString::from_vec([b"-", bytes].concat()));
         } else {
             rewritten.push(arg);

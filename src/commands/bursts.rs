@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use tokio::time::{timeout_at, Instant};
+use tokio::time::{sleep, timeout_at, Instant};
 use vaultdb_client::{Cluster, Event, RequestError, Watch, WatchOptions};
 
 use crate::commands::outage::Patience;
@@ -46,6 +46,8 @@ pub struct Bursts<'a> {
     keys: Watched<'a>,
     options: WatchOptions,
     patience: Patience,
+    /// The longest of the random waits by which several instances react one after the other.
+    splay: Duration,
 }
 
 impl<'a> Bursts<'a> {
@@ -54,20 +56,23 @@ impl<'a> Bursts<'a> {
         keys: Watched<'a>,
         options: WatchOptions,
         patience: Patience,
+        splay: Duration,
     ) -> Result<Self, Failure> {
         let watch = patience.ask(async || keys.begin(cluster, options).await).await?;
-        Ok(Self { watch, cluster, keys, options, patience })
+        Ok(Self { watch, cluster, keys, options, patience, splay })
     }
 
     pub async fn next(&mut self, revisions_max: u64) -> Result<Burst, Failure> {
         let mut events = match self.patience.ask(async || self.watch.next().await).await {
             Err(error) if self.may_start_over(&error) => {
                 remark(&format!("starting over, because changes were missed: {error}"));
-                *self = Self::begin(self.cluster, self.keys, self.options, self.patience).await?;
+                *self = Self::begin(self.cluster, self.keys, self.options, self.patience, self.splay).await?;
+                self.wait_for_turn().await;
                 return Ok(Burst::default());
             }
             events => events.map_err(|error| watch_ended(&self.watch, &error))?,
         };
+        self.wait_for_turn().await;
         let (mut burst, end) = (Burst::default(), Instant::now() + BURST_TIME_MAX);
         loop {
             burst.input.extend(events.iter().map(|event| to_json(event) + "\n"));
@@ -87,7 +92,11 @@ impl<'a> Bursts<'a> {
         }
     }
 
-    /// A long outage or a restore ends the history of a watch. Whoever names its first revision wants every change, or an error.
+    async fn wait_for_turn(&self) {
+        sleep(self.splay.mul_f64(fastrand::f64())).await;
+    }
+
+    /// A long outage, a restore or a new cluster ends the history of a watch. Whoever names its first revision wants every change, or an error.
     fn may_start_over(&self, error: &RequestError) -> bool {
         self.patience == Patience::AnyOutage
             && self.options.since.is_none()

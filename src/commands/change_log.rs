@@ -1,8 +1,6 @@
 //! `vaultdb log`: the recent changes with their authors, newest first.
 
-use std::ffi::OsString;
 use std::num::NonZeroUsize;
-use std::os::unix::ffi::OsStrExt;
 
 use clap::Args;
 use vaultdb_client::{ChangedKey, Cluster, LogEntry, Moment};
@@ -12,6 +10,7 @@ use crate::commands::client_args::ClusterArgs;
 use crate::commands::key_history::show_revision;
 use crate::commands::moment::{parse_moment, MOMENT_HELP};
 use crate::commands::output::{print_part, remark, show_key, to_json, Output};
+use crate::commands::prefix::PrefixArgs;
 use crate::failure::Failure;
 
 const REVISIONS_DEFAULT: usize = 20;
@@ -19,9 +18,8 @@ const REVISIONS_DEFAULT: usize = 20;
 #[derive(Debug, Args)]
 #[command(after_help = MOMENT_HELP)]
 pub struct LogArgs {
-    /// Only keys that begin with this [default: all keys that you may read]
-    #[arg(default_value = "", hide_default_value = true)]
-    prefix: OsString,
+    #[command(flatten)]
+    prefix: PrefixArgs,
     /// Only changes of this author: a name such as ada, a kind such as token or expiry, or 'user ada'
     #[arg(long, value_name = "AUTHOR")]
     by: Option<String>,
@@ -41,7 +39,7 @@ pub struct LogArgs {
 impl LogArgs {
     pub async fn run(self, cluster: &Cluster) -> Result<(), Failure> {
         let mut log = cluster
-            .log(self.prefix.as_bytes())
+            .log(self.prefix.or_all()?)
             .by(self.by.as_deref().unwrap_or_default())
             .before(self.before.unwrap_or(Revision::MAX));
         if let Some(since) = self.since {

@@ -19,7 +19,7 @@ use crate::commands::output::Output;
 use crate::commands::password::current_password;
 use crate::commands::target::Target;
 use crate::failure::Failure;
-use crate::input_file::{locate, read_bytes, read_text};
+use crate::input_file::{is_standard_stream, locate, read_bytes, read_text};
 
 const ENDPOINTS_DEFAULT: &str = ":11000";
 
@@ -79,20 +79,27 @@ impl ClientArgs {
         }
     }
 
-    /// Flags come before variables, and a token before a file.
     fn token(&self, env: &[(OsString, OsString)]) -> Result<Option<String>, String> {
-        let from_variable = variable(env, "VAULTDB_TOKEN").map(|token| token.to_string_lossy());
-        let from_variable = from_variable.filter(|token| !text::trim(token).is_empty());
-        let file_variable = path_variable(env, "VAULTDB_TOKEN_FILE").filter(|file| *file != Path::new(""));
-        let (place, token) = match (&self.token, &self.token_file, &from_variable, &file_variable) {
-            (Some(token), ..) => ("flag --token", token.as_str()),
-            (_, Some(file), ..) => return read_token("flag --token-file", file).map(Some),
-            (.., Some(token), _) => ("variable VAULTDB_TOKEN", &**token),
-            (.., Some(file)) => return read_token("variable VAULTDB_TOKEN_FILE", file).map(Some),
-            _ => return Ok(None),
+        if let Some((place, file)) = self.token_file(env) {
+            let failed = |reason: String| format!("{place}: {}: {reason}", file.display());
+            let content = read_text(&file).map_err(|error| failed(error.to_string()))?;
+            return text::token_of_file(&content).map(Some).map_err(|error| failed(error.to_string()));
+        }
+        let (place, token) = match (&self.token, token_variable(env)) {
+            (Some(token), _) => ("flag --token", token.clone()),
+            (None, token) => ("variable VAULTDB_TOKEN", token.unwrap_or_default()),
         };
-        let token = text::token(token).map_err(|error| format!("{place}: {error}"))?;
+        let token = text::token(&token).map_err(|error| format!("{place}: {error}"))?;
         Ok((!token.is_empty()).then(|| token.to_owned()))
+    }
+
+    /// The file that has the token, and what has named it. Flags come before variables, and a token before a file.
+    fn token_file(&self, env: &[(OsString, OsString)]) -> Option<(&'static str, PathBuf)> {
+        let has_token = self.token.is_some() || token_variable(env).is_some();
+        let from_variable =
+            path_variable(env, "VAULTDB_TOKEN_FILE").filter(|file| !has_token && *file != Path::new(""));
+        let from_flag = self.token_file.clone().map(|file| ("flag --token-file", file));
+        from_flag.or(from_variable.map(|file| ("variable VAULTDB_TOKEN_FILE", file)))
     }
 
     /// The client certificate and its key.
@@ -112,16 +119,9 @@ impl ClientArgs {
     }
 }
 
-/// Lines that begin with `#` are comments, as in the file of the cluster secret.
-fn read_token(place: &str, file: &Path) -> Result<String, String> {
-    let failed = |reason: String| format!("{place}: {}: {reason}", file.display());
-    let content = read_text(file).map_err(|error| failed(error.to_string()))?;
-    let lines: Vec<_> =
-        content.split(['\r', '\n']).filter(|line| !text::trim(line).starts_with('#')).collect();
-    match text::token(&lines.join("\n")).map_err(|error| failed(error.to_string()))? {
-        "" => Err(failed("it has no token: save the output of `vaultdb token create` in it".into())),
-        token => Ok(token.to_owned()),
-    }
+fn token_variable(env: &[(OsString, OsString)]) -> Option<String> {
+    let token = variable(env, "VAULTDB_TOKEN")?.to_string_lossy();
+    (!text::trim(&token).is_empty()).then(|| token.into_owned())
 }
 
 /// Without the line end that a file of variables from Windows leaves.
@@ -160,30 +160,38 @@ impl ClusterArgs {
         }
     }
 
-    /// With `--user`, this signs in.
+    /// With `--user`, this asks for the password. The first request signs in.
     ///
     /// # Errors
-    /// [`Failure::Usage`] with the flag or the variable, or why the sign-in failed.
+    /// [`Failure::Usage`] with the flag or the variable.
     pub fn check(&self, env: &[(OsString, OsString)], defaults: Options) -> Result<Cluster, Failure> {
-        let (endpoints, mut options) = self.options(env, defaults).map_err(Failure::usage)?;
+        let (endpoints, options) = self.options(env, defaults).map_err(Failure::usage)?;
+        let cluster = cluster(&endpoints, options.clone())?;
         if let Some(user) = &self.user {
-            let session = self.sign_in(user, &endpoints, &options, env)?;
-            options.credentials.bearer = Some(Arc::new(move || session.clone()));
-        } else if self.password_file.is_some() {
+            return Ok(cluster.with_password(user, &self.password(user, &options, env)?));
+        }
+        if self.password_file.is_some() {
             return Err(Failure::usage(
                 "flag --password-file: it is for signing in, so also give --user. A new password goes into --new-password-file",
             ));
         }
-        cluster(&endpoints, options)
+        // A pipe cannot be read again.
+        let file = self.client.token_file(env).filter(|(_, file)| !is_standard_stream(file));
+        Ok(match file.and_then(|(_, file)| locate(&file).ok()).filter(|file| file.is_file()) {
+            Some(file) => cluster.with_token_file(file),
+            None => cluster,
+        })
     }
 
     /// Signs in, and returns the session.
     ///
     /// # Errors
-    /// As [`ClusterArgs::check`].
+    /// As [`ClusterArgs::check`], or why the sign-in failed.
     pub fn session(&self, user: &str, env: &[(OsString, OsString)]) -> Result<String, Failure> {
         let (endpoints, options) = self.options(env, Options::default()).map_err(Failure::usage)?;
-        self.sign_in(user, &endpoints, &options, env)
+        let users = cluster(&endpoints, options.clone())?.users();
+        let password = self.password(user, &options, env)?;
+        block_on(async { Ok(users.sign_in(user, &password).await?) })
     }
 
     fn options(
@@ -199,10 +207,9 @@ impl ClusterArgs {
         ))
     }
 
-    fn sign_in(
+    fn password(
         &self,
         user: &str,
-        endpoints: &[String],
         options: &Options,
         env: &[(OsString, OsString)],
     ) -> Result<String, Failure> {
@@ -216,9 +223,7 @@ impl ClusterArgs {
                  For a node in etcd's place without TLS, begin its address with http://",
             ));
         }
-        let users = cluster(endpoints, options.clone())?.users();
-        let password = current_password(user, self.password_file.as_deref())?;
-        block_on(async { Ok(users.sign_in(user, &password).await?) })
+        current_password(user, self.password_file.as_deref())
     }
 }
 

@@ -26,6 +26,7 @@ use crate::commands::members::{LeaderArgs, MembersArgs};
 use crate::commands::quota::QuotaArgs;
 use crate::commands::role::RoleArgs;
 use crate::commands::run::RunArgs;
+use crate::commands::signals::obey_as_first_process;
 use crate::commands::status::status;
 use crate::commands::top::top;
 use crate::commands::txn::TxnArgs;
@@ -160,6 +161,7 @@ impl ClientCommand {
 
     /// The commands block on files and pipes, but never while a request is in flight. A watch resumes.
     pub fn run(self, cluster: &Cluster) -> Result<(), Failure> {
+        obey_as_first_process().map_err(|error| Failure::Other(format!("cannot catch signals: {error}")))?;
         block_on(async {
             match self {
                 Self::Get(args) => args.run(cluster).await,

@@ -84,7 +84,7 @@ pub enum Command {
 }
 
 impl Command {
-    /// Reads the command line, of which the first argument is the program, and checks it. Starts nothing, but signs a `--user` in.
+    /// Reads the command line, of which the first argument is the program, and checks it. Starts nothing, but may ask for a password.
     ///
     /// # Errors
     /// [`Failure::Usage`], or why the sign-in failed.
@@ -96,8 +96,8 @@ impl Command {
         if args.next().is_some_and(|program| Path::new(&program).ends_with("etcd")) {
             return CommandArgs::Etcd(EtcdArgs { flags: args.collect() }).check(env);
         }
-        let mut args = with_two_dashes(args);
         let root = CommandLine::command();
+        let mut args = with_two_dashes(&root, args);
         let name = move_command_first(&root, &mut args);
         if let Some(node) = node_in_directory(&args, &env) {
             return Ok(Command::RunNode(Box::new(node.config(env)?)));

@@ -7,7 +7,8 @@ use vaultdb_kv::Key;
 
 use crate::commands::client_args::ClusterArgs;
 use crate::commands::keys::key_parser;
-use crate::commands::output::{count_keys, remark, show_key};
+use crate::commands::output::{count_keys, print_part, remark, shell_word, show_key, Output};
+use crate::commands::prefix::{find_neighbors, warn_and_ask};
 use crate::commands::progress;
 use crate::failure::Failure;
 
@@ -30,6 +31,12 @@ pub struct CopyArgs {
     /// Replace keys that have another value
     #[arg(long)]
     overwrite: bool,
+    /// Only check, and show the new names
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not ask about names that look like a mistake, even on a terminal
+    #[arg(long)]
+    yes: bool,
     #[command(flatten)]
     pub cluster: ClusterArgs,
 }
@@ -37,14 +44,14 @@ pub struct CopyArgs {
 impl CopyArgs {
     pub async fn copy(self, cluster: &Cluster) -> Result<(), Failure> {
         let begun = cluster.copy(self.source.as_bytes(), self.target.as_bytes(), self.options()).await;
-        self.finish(begun, "copied").await
+        self.finish(cluster, begun, "copied").await
     }
 
     pub async fn move_keys(self, cluster: &Cluster) -> Result<(), Failure> {
         let begun = cluster.move_keys(self.source.as_bytes(), self.target.as_bytes(), self.options()).await;
-        self.finish(begun, "moved").await?;
+        self.finish(cluster, begun, "moved").await?;
         // The move is done, so a failure of this read is none of the command.
-        if self.prefix && has_keys(cluster, &self.source).await.unwrap_or(false) {
+        if self.prefix && !self.dry_run && has_keys(cluster, &self.source).await.unwrap_or(false) {
             remark("keys that were created meanwhile are still at the source: run the command again to move them");
         }
         Ok(())
@@ -54,17 +61,26 @@ impl CopyArgs {
         CopyOptions { prefix: self.prefix, overwrite: self.overwrite }
     }
 
-    async fn finish(&self, begun: Result<Copying, RequestError>, verb: &str) -> Result<(), Failure> {
-        let copying = begun.map_err(|error| match error.code() {
-            Some("key_not_found") => {
-                let advice = if self.prefix { "" } else { " (for a folder, give --prefix)" };
-                Failure::KeyNotFound(show_key(self.source.as_bytes()) + advice)
-            }
-            _ => WriteError::NotApplied(error).into(),
-        })?;
+    async fn finish(
+        &self,
+        cluster: &Cluster,
+        begun: Result<Copying, RequestError>,
+        verb: &str,
+    ) -> Result<(), Failure> {
+        let copying = begun.map_err(|error| self.explain(WriteError::NotApplied(error)))?;
+        let source = self.source.as_bytes();
+        let neighbors = if self.prefix { find_neighbors(cluster, source).await } else { Ok(None) };
+        let odd_name = name_warning(source, self.target.as_bytes(), self.prefix);
+        warn_and_ask(
+            neighbors.map_err(WriteError::NotApplied)?.into_iter().chain(odd_name),
+            self.yes || self.dry_run,
+        )?;
+        if self.dry_run {
+            return self.preview(cluster, verb).await;
+        }
         let mut total = CopyReport::default();
         write_parts(copying, verb, &mut total).await.map_err(|error| match total.keys {
-            0 => error.into(),
+            0 => self.explain(error),
             keys => Failure::Other(format!(
                 "{verb} {}, but the next part failed: {error}. To go on, run the command again",
                 count_keys(keys)
@@ -81,6 +97,61 @@ impl CopyArgs {
         let text = format!("{verb} {} at revision {revision}", count_keys(keys));
         self.cluster.output.print(&text, &json!({ "keys": keys, "leased": leased, "revision": revision }))
     }
+
+    fn explain(&self, error: WriteError) -> Failure {
+        match &error {
+            WriteError::NotApplied(cause) if cause.code() == Some("key_not_found") => {
+                let advice = if self.prefix { "" } else { " (for a folder, give --prefix)" };
+                Failure::KeyNotFound(show_key(self.source.as_bytes()) + advice)
+            }
+            _ => error.into(),
+        }
+    }
+
+    async fn preview(&self, cluster: &Cluster, verb: &str) -> Result<(), Failure> {
+        let (source, output) = (self.source.as_bytes(), self.cluster.output);
+        let (mut keys, mut leased) = (0, 0);
+        let mut show = |key: &[u8], is_leased: bool| {
+            *(if is_leased { &mut leased } else { &mut keys }) += 1;
+            let new_name = [self.target.as_bytes(), &key[source.len()..]].concat();
+            match output == Output::Text && !is_leased {
+                true => print_part(format!("{} -> {}\n", show_key(key), show_key(&new_name))).map(drop),
+                false => Ok(()),
+            }
+        };
+        if self.prefix {
+            let mut listing = cluster.list_keys(source).await?;
+            while let Some(items) = listing.next_page().await? {
+                items.iter().try_for_each(|item| show(&item.key, item.lease.is_some()))?;
+            }
+        } else if let Some(found) = cluster.get(source).await? {
+            show(source, found.lease.is_some())?;
+        }
+        let left = if leased > 0 { format!(", but not {leased} with a lease") } else { String::new() };
+        let text = format!("dry run: {} would be {verb}{left}", count_keys(keys));
+        output.print(&text, &json!({ "keys": keys, "leased": leased, "dry_run": true }))
+    }
+}
+
+/// Returns a warning if only one of the two names is that of a folder. The target takes the place of the source as it is.
+fn name_warning(source: &[u8], target: &[u8], is_prefix: bool) -> Option<String> {
+    let has_separator = |name: &[u8]| name.last().is_some_and(u8::is_ascii_punctuation);
+    let (effect, meant) = match (source.ends_with(b"/"), target.ends_with(b"/")) {
+        (false, true) if !is_prefix => {
+            let name = source.rsplit(|byte| *byte == b'/').next()?;
+            (format!("the new key is named {}", show_key(target)), [source.to_vec(), [target, name].concat()])
+        }
+        (true, false) if is_prefix && !has_separator(target) => {
+            let effect = format!("{}NAME becomes {}NAME", show_key(source), show_key(target));
+            (effect, [source.to_vec(), [target, b"/"].concat()])
+        }
+        (false, true) if !has_separator(source) => {
+            let effect = format!("{}/NAME becomes {}/NAME", show_key(source), show_key(target));
+            (effect, [[source, b"/"].concat(), target.to_vec()])
+        }
+        _ => return None,
+    };
+    Some(format!("{effect}: you may mean {}", meant.map(|name| shell_word(&name)).join(" ")))
 }
 
 async fn write_parts(mut copying: Copying, verb: &str, total: &mut CopyReport) -> Result<(), WriteError> {

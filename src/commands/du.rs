@@ -10,15 +10,15 @@ use vaultdb_kv::units::{parse_duration, show_size};
 
 use crate::commands::client_args::ClusterArgs;
 use crate::commands::output::{count_keys, show_key};
+use crate::commands::prefix::PrefixArgs;
 use crate::commands::quota;
 use crate::failure::Failure;
 
 /// Shows keys, bytes and recent writes for each next part of the path, largest first.
 #[derive(Debug, Args)]
 pub struct DuArgs {
-    /// Only keys that begin with this [default: all keys]
-    #[arg(default_value = "", hide_default_value = true)]
-    prefix: OsString,
+    #[command(flatten)]
+    prefix: PrefixArgs,
     /// What "largest" means: bytes, keys or writes
     #[arg(long, value_name = "COLUMN", default_value = "bytes")]
     sort: UsageOrder,
@@ -41,7 +41,7 @@ pub struct DuArgs {
 impl DuArgs {
     pub async fn run(self, cluster: &Cluster) -> Result<(), Failure> {
         let Self { prefix, sort, limit, separator, window, exact, cluster: args } = self;
-        let (prefix, separator) = (prefix.into_vec().into(), separator.into_vec().into());
+        let (prefix, separator) = (prefix.or_all()?.to_vec().into(), separator.into_vec().into());
         let query = UsageQuery { prefix, separator, sort, limit, window, exact };
         let usage = cluster.usage(&query).await?;
         let mut text = describe(&usage, window);

@@ -1,8 +1,5 @@
 //! `vaultdb grep`. The node searches; this shows where the text is.
 
-use std::ffi::OsString;
-use std::os::unix::ffi::OsStrExt;
-
 use clap::Args;
 use vaultdb_client::{Cluster, Item};
 use vaultdb_kv::{Consistency, Key, Revision, Search};
@@ -11,6 +8,7 @@ use crate::commands::client_args::ClusterArgs;
 use crate::commands::keys::key_parser;
 use crate::commands::listing::print_items;
 use crate::commands::output::show_key;
+use crate::commands::prefix::PrefixArgs;
 use crate::failure::{Failure, EXIT_NOT_FOUND};
 
 /// This much of its line is shown on each side of a match.
@@ -21,9 +19,8 @@ pub struct GrepArgs {
     /// The text to find; it is no pattern
     #[arg(value_parser = key_parser(), allow_negative_numbers = true)]
     text: Key,
-    /// Only keys that begin with this [default: all keys that you may read]
-    #[arg(default_value = "", hide_default_value = true)]
-    prefix: OsString,
+    #[command(flatten)]
+    prefix: PrefixArgs,
     /// Ignore the case of the letters A to Z
     #[arg(short, long)]
     ignore_case: bool,
@@ -43,8 +40,7 @@ pub struct GrepArgs {
 impl GrepArgs {
     pub async fn run(self, cluster: &Cluster) -> Result<(), Failure> {
         let text = self.text.as_bytes();
-        let listing =
-            cluster.at(self.revision).search(text, self.prefix.as_bytes(), self.ignore_case).await?;
+        let listing = cluster.at(self.revision).search(text, self.prefix.or_all()?, self.ignore_case).await?;
         let search = Search::new(text, self.ignore_case);
         let line = |Item { key, value, .. }: &Item| match value.as_ref().filter(|_| !self.keys_only) {
             Some(value) => {

@@ -1,8 +1,5 @@
 //! `vaultdb diff` and `vaultdb compact`.
 
-use std::ffi::OsString;
-use std::os::unix::ffi::OsStrExt;
-
 use clap::Args;
 use vaultdb_client::{Cluster, Diff, KeyDiff, Moment, Revisions, Times, WithTimes};
 use vaultdb_kv::{unix_ms, Revision};
@@ -11,14 +8,14 @@ use crate::commands::client_args::ClusterArgs;
 use crate::commands::key_diff::show_change;
 use crate::commands::moment::{describe_choice, parse_moment, MOMENT_HELP};
 use crate::commands::output::{count_keys, print, print_painted, print_part, to_json, Output};
+use crate::commands::prefix::PrefixArgs;
 use crate::failure::Failure;
 
 #[derive(Debug, Args)]
 #[command(after_help = MOMENT_HELP)]
 pub struct DiffArgs {
-    /// Only keys that begin with this [default: all keys]
-    #[arg(long, default_value = "", hide_default_value = true)]
-    prefix: OsString,
+    #[command(flatten)]
+    prefix: PrefixArgs,
     /// The old state
     #[arg(long, value_name = "WHEN", value_parser = parse_moment)]
     from: Moment,
@@ -42,7 +39,7 @@ pub struct CompactArgs {
 
 impl DiffArgs {
     pub async fn run(self, cluster: &Cluster) -> Result<(), Failure> {
-        let diff = cluster.diff(self.prefix.as_bytes(), self.from, self.to).await?;
+        let diff = cluster.diff(self.prefix.or_all()?, self.from, self.to).await?;
         let times = print_choices(&diff, self.from, self.to, self.cluster.output)?;
         print_diff(diff, times, self.cluster.output, self.lines, |_| true).await.map(drop)
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use clap::builder::{OsStringValueParser, TypedValueParser};
 use clap::Args;
 use serde_json::json;
-use vaultdb_client::{Cluster, Condition, Expiry, Item, Versioned};
+use vaultdb_client::{Cluster, Condition, Expiry, Item, Versioned, WriteError};
 use vaultdb_kv::limits::VALUE_BYTES_MAX_MAX;
 use vaultdb_kv::units::parse_duration;
 use vaultdb_kv::{Consistency, Key, LeaseId, Revision};
@@ -18,6 +18,7 @@ use crate::commands::listing::print_listing;
 use crate::commands::output::{
     count_keys, for_stdout, is_terminal, print, remark, show_key, to_json, Output,
 };
+use crate::commands::prefix::{find_neighbors, warn_and_ask};
 use crate::failure::Failure;
 use crate::input_file::take_stdin;
 
@@ -72,6 +73,9 @@ pub struct DelArgs {
     /// Delete all keys that begin with KEY, in one atomic write
     #[arg(long, conflicts_with = "if_revision")]
     prefix: bool,
+    /// Do not ask about a prefix that covers several folders, even on a terminal
+    #[arg(long)]
+    yes: bool,
     /// Delete only if the key is at this revision
     #[arg(long, value_name = "N")]
     if_revision: Option<Revision>,
@@ -87,6 +91,9 @@ pub struct IncrArgs {
     /// What to add; it may be negative
     #[arg(value_name = "N", default_value_t = 1, allow_negative_numbers = true)]
     by: i64,
+    /// If the counter is new, delete it after this time
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    ttl: Option<Duration>,
     #[command(flatten)]
     pub cluster: ClusterArgs,
 }
@@ -156,7 +163,10 @@ fn read_value() -> Result<Vec<u8>, Failure> {
 
 impl IncrArgs {
     pub async fn run(self, cluster: &Cluster) -> Result<(), Failure> {
-        let counted = cluster.incr(self.key.as_bytes(), self.by).await?;
+        let counted = match self.ttl {
+            Some(ttl) => cluster.incr_expiring(self.key.as_bytes(), self.by, ttl).await?,
+            None => cluster.incr(self.key.as_bytes(), self.by).await?,
+        };
         self.cluster.output.print(&counted.value.to_string(), &counted)
     }
 }
@@ -164,6 +174,8 @@ impl IncrArgs {
 impl DelArgs {
     pub async fn run(self, cluster: &Cluster) -> Result<(), Failure> {
         if self.prefix {
+            let neighbors = find_neighbors(cluster, self.key.as_bytes()).await;
+            warn_and_ask(neighbors.map_err(WriteError::NotApplied)?, self.yes)?;
             let answer = cluster.delete_prefix(self.key.as_bytes()).await?;
             let text = format!("deleted {} at revision {}", count_keys(answer.deleted), answer.revision);
             return self.cluster.output.print(&text, &answer);

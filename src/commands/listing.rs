@@ -9,13 +9,13 @@ use vaultdb_kv::{Consistency, Revision};
 
 use crate::commands::client_args::ClusterArgs;
 use crate::commands::output::{print, print_part, show_key, to_json, Output};
+use crate::commands::prefix::PrefixArgs;
 use crate::failure::Failure;
 
 #[derive(Debug, Args)]
 pub struct ListingArgs {
-    /// Only keys that begin with this [default: all keys]
-    #[arg(default_value = "", hide_default_value = true)]
-    prefix: OsString,
+    #[command(flatten)]
+    prefix: PrefixArgs,
     /// List one level, with each folder in place of its keys
     #[arg(long)]
     folders: bool,
@@ -34,7 +34,7 @@ pub struct ListingArgs {
 
 impl ListingArgs {
     pub async fn run(self, cluster: &Cluster) -> Result<(), Failure> {
-        let (cluster, prefix) = (cluster.at(self.revision), self.prefix.as_bytes());
+        let (cluster, prefix) = (cluster.at(self.revision), self.prefix.or_all()?);
         let listing = if self.folders {
             cluster.list_folder(prefix, self.separator.as_bytes()).await?
         } else {

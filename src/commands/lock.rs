@@ -5,12 +5,10 @@
 use std::cell::Cell;
 use std::ffi::OsString;
 use std::fs;
-use std::io::{self, IsTerminal};
-use std::process::{self, Command, Stdio};
+use std::process;
 use std::time::Duration;
 
 use clap::Args;
-use rustix::process::Signal;
 use tokio::time::{sleep, sleep_until, timeout_at, Instant};
 use vaultdb_client::{Cluster, Expiry, Lock, RequestError, WatchOptions};
 use vaultdb_kv::units::parse_duration;
@@ -19,7 +17,7 @@ use vaultdb_kv::Key;
 use crate::commands::client_args::ClusterArgs;
 use crate::commands::keys::key_parser;
 use crate::commands::output::{remark, show_key};
-use crate::commands::process_group::{ProcessGroup, EXIT_NOT_STARTED};
+use crate::commands::supervisor::{background_command, exit_with, Supervisor};
 use crate::failure::{Failure, EXIT_NOT_FOUND};
 
 /// Shares of the TTL. The last tenth is a margin for slow clocks and late timers.
@@ -52,6 +50,9 @@ pub struct LockArgs {
     /// Give up if the lock is still taken after this time; 0s only tries [default: no limit]
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     wait: Option<Duration>,
+    /// When the command has exited, the time between SIGTERM and SIGKILL for its remaining processes
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration, default_value = "10s")]
+    grace: Duration,
     /// What others see as the holder [default: host and process id]. Without TEXT and a command, print the holder
     #[arg(long, value_name = "TEXT")]
     holder: Option<Option<String>>,
@@ -77,17 +78,11 @@ impl LockArgs {
         };
         let lock = self.acquire(cluster, &text).await?;
         let holder = Holder { args: &self, cluster, lock, renewed: Cell::new(Instant::now()) };
-        let code = holder.run_command().await.unwrap_or_else(|reason| {
-            remark(&format!("lost the lock {}: {reason}", show_key(self.name.as_bytes())));
-            EXIT_LOST
-        });
+        let result = holder.run_command().await;
         if let Err(error) = cluster.revoke_lease(lock.lease).await {
             remark(&format!("the lock may stay taken until its lease expires: {error}"));
         }
-        match code {
-            0 => Ok(()),
-            code => Err(Failure::Exit(code)),
-        }
+        result
     }
 
     async fn print_holder(&self, cluster: &Cluster) -> Result<(), Failure> {
@@ -122,35 +117,33 @@ struct Holder<'a> {
 }
 
 impl Holder<'_> {
-    /// Returns the exit code, or why the lock was lost.
-    async fn run_command(&self) -> Result<i32, String> {
+    async fn run_command(&self) -> Result<(), Failure> {
         // Nothing tells how old the answer to the lock request is.
-        self.renew().await?;
-        let (program, arguments) = self.args.command.split_first().expect("the command is required");
-        let mut command = Command::new(program);
+        self.renew().await.map_err(|reason| self.lost(&reason))?;
+        let (mut supervisor, mut command) = (Supervisor::new()?, background_command(&self.args.command));
         // Not `VAULTDB_…`: those variables are settings.
-        command.args(arguments).env("VAULT_FENCE", self.lock.fence.to_string());
-        // A group in the background is suspended when it reads the terminal.
-        if io::stdin().is_terminal() {
-            command.stdin(Stdio::null());
-        }
-        let mut group = match ProcessGroup::start(&mut command, "VAULT_LEASE", &self.lock.lease.to_string()) {
-            Ok(group) => group,
-            Err(error) => {
-                remark(&format!("cannot start {}: {error}", program.display()));
-                return Ok(EXIT_NOT_STARTED);
-            }
+        command.env("VAULT_FENCE", self.lock.fence.to_string());
+        let mut program = supervisor.start(&mut command, "VAULT_LEASE", &self.lock.lease.to_string())?;
+        // The lock is renewed until the last process has ended.
+        let finish = async {
+            let code = program.wait().await;
+            program.stop(self.args.grace).await;
+            code
         };
         let reason = tokio::select! {
             // After a suspension, the command may have ended without the lock.
             biased;
             reason = self.keep_renewing() => reason,
             reason = self.key_lost() => reason,
-            code = group.wait() => return Ok(code),
+            code = finish => return exit_with(code),
         };
-        group.signal(Signal::TERM);
-        let _ = timeout_at(self.time(KILL_AT).min(Instant::now() + STOP_TIME_MAX), group.wait()).await;
-        Err(reason)
+        program.stop(STOP_TIME_MAX.min(self.time(KILL_AT) - Instant::now())).await;
+        Err(self.lost(&reason))
+    }
+
+    fn lost(&self, reason: &str) -> Failure {
+        remark(&format!("lost the lock {}: {reason}", show_key(self.args.name.as_bytes())));
+        Failure::Exit(EXIT_LOST)
     }
 
     fn time(&self, share: f64) -> Instant {

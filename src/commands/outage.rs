@@ -37,12 +37,10 @@ impl Patience {
     }
 }
 
-/// A refusal such as `forbidden` does not end by itself. A cursor expires when its node restarts.
-fn is_outage(error: &RequestError) -> bool {
+/// A refusal such as `forbidden` does not end by itself.
+pub fn is_outage(error: &RequestError) -> bool {
     match error.failures.last().map(|failure| &failure.kind) {
-        Some(ErrorKind::Status { status, code: Some(code), .. }) => {
-            matches!(status, 408 | 421 | 429 | 500..) || code == "cursor_expired"
-        }
+        Some(ErrorKind::Status { status, code: Some(_), .. }) => matches!(status, 408 | 421 | 429 | 500..),
         _ => true,
     }
 }

@@ -105,6 +105,16 @@ fn write(bytes: &[u8]) -> Result<bool, Failure> {
     }
 }
 
+/// Quotes bytes for a command line that the user can paste.
+pub fn shell_word(bytes: &[u8]) -> String {
+    match !bytes.is_empty()
+        && bytes.iter().all(|byte| byte.is_ascii_alphanumeric() || b"/-_.:".contains(byte))
+    {
+        true => bytes.escape_ascii().to_string(),
+        false => format!("$'{}'", bytes.escape_ascii()),
+    }
+}
+
 pub fn remark(text: &str) {
     // There is nowhere to report this error.
     let _ = writeln!(io::stderr(), "vaultdb: {}", escape_text(text));

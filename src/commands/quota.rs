@@ -2,10 +2,12 @@
 
 use clap::{ArgGroup, Args, Subcommand};
 use vaultdb_client::{Cluster, Quota, QuotaUsage};
+use vaultdb_kv::access::pattern_warning;
 use vaultdb_kv::units::{parse_size, show_size};
 
 use crate::commands::client_args::ClusterArgs;
-use crate::commands::output::show_key;
+use crate::commands::output::{remark, show_key};
+use crate::commands::prefix::PrefixArgs;
 use crate::failure::Failure;
 
 #[derive(Debug, Args)]
@@ -24,8 +26,8 @@ enum Action {
     /// Sets or replaces the quota of a prefix.
     #[command(group = ArgGroup::new("limits").required(true).multiple(true))]
     Set {
-        /// The beginning of the keys; '' means all keys
-        prefix: String,
+        #[command(flatten)]
+        prefix: PrefixArgs,
         /// The most bytes of keys and values, such as 1GiB
         #[arg(long, value_name = "SIZE", group = "limits", value_parser = parse_size)]
         bytes: Option<u64>,
@@ -35,8 +37,8 @@ enum Action {
     },
     /// Removes the quota of a prefix.
     Remove {
-        /// The prefix, as it was set
-        prefix: String,
+        #[command(flatten)]
+        prefix: PrefixArgs,
     },
 }
 
@@ -49,23 +51,30 @@ impl QuotaArgs {
                 output.print(&describe(&list.quotas), &list)
             }
             Action::Set { prefix, bytes, keys } => {
-                let quota = Quota { bytes_max: bytes, keys_max: keys };
+                let (prefix, quota) = (as_text(&prefix)?, Quota { bytes_max: bytes, keys_max: keys });
+                pattern_warning(prefix).inspect(|warning| remark(warning));
                 output.print(
-                    &format!("the quota of {} is {quota}", show_prefix(&prefix)),
-                    &quotas.set(&prefix, quota).await?,
+                    &format!("the quota of {} is {quota}", show_prefix(prefix)),
+                    &quotas.set(prefix, quota).await?,
                 )
             }
-            Action::Remove { prefix } => match quotas.remove(&prefix).await? {
-                changed if changed.existed => {
-                    output.print(&format!("removed the quota of {}", show_prefix(&prefix)), &changed)
+            Action::Remove { prefix } => {
+                let prefix = as_text(&prefix)?;
+                match (quotas.remove(prefix).await?, show_prefix(prefix)) {
+                    (changed, name) if changed.existed => {
+                        output.print(&format!("removed the quota of {name}"), &changed)
+                    }
+                    (_, name) => {
+                        Err(Failure::Other(format!("{name} has no quota: see `vaultdb quota list`")))
+                    }
                 }
-                _ => Err(Failure::Other(format!(
-                    "{} has no quota: see `vaultdb quota list`",
-                    show_prefix(&prefix)
-                ))),
-            },
+            }
         }
     }
+}
+
+fn as_text(prefix: &PrefixArgs) -> Result<&str, Failure> {
+    str::from_utf8(prefix.required()?).map_err(|_| Failure::usage("the prefix of a quota must be UTF-8"))
 }
 
 pub fn describe(quotas: &[QuotaUsage]) -> String {

@@ -1,25 +1,23 @@
 //! `vaultdb run PREFIX -- COMMAND`: starts a program with the keys as its variables.
 //!
-//! Invariants: the variables are those of one revision, and two runs never overlap. An outage of the cluster does not stop the program.
+//! Invariants: the variables are those of one revision, and two runs never overlap. Neither an outage of the cluster nor
+//! the loss of all keys stops the program.
 
 use std::ffi::{OsStr, OsString};
-use std::io::{self, IsTerminal};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::process::CommandExt;
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::time::Duration;
 
 use clap::Args;
-use futures::FutureExt;
-use rustix::process::Signal;
-use tokio::time::timeout;
 use vaultdb_client::{Cluster, Item, RequestError, WatchOptions};
 use vaultdb_kv::units::parse_duration;
 
 use crate::commands::bursts::{Bursts, Watched};
 use crate::commands::client_args::ClusterArgs;
 use crate::commands::output::{remark, show_key};
-use crate::commands::process_group::{not_started, ProcessGroup, Signals, EXIT_SIGNALLED};
+use crate::commands::prefix::{neighbors_warning, warn_and_ask, PrefixArgs};
+use crate::commands::supervisor::{background_command, exit_with, not_started, Supervisor};
 use crate::commands::variables::{VariableArgs, Variables};
 use crate::failure::Failure;
 
@@ -38,14 +36,20 @@ Example:
 #[derive(Debug, Args)]
 #[command(after_help = AFTER_HELP)]
 pub struct RunArgs {
-    /// The keys that begin with this become variables
-    prefix: OsString,
+    #[command(flatten)]
+    prefix: PrefixArgs,
     /// Stop the command and start it again when the variables change
     #[arg(long)]
     restart: bool,
-    /// At a restart, the time between SIGTERM and SIGKILL
+    /// The time between SIGTERM and SIGKILL
     #[arg(long, value_name = "DURATION", value_parser = parse_duration, default_value = "10s", requires = "restart")]
     grace: Duration,
+    /// Wait a random time up to this before a restart, so that several instances do not restart at once
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration, requires = "restart")]
+    splay: Option<Duration>,
+    /// Do not ask about a prefix that covers several folders, even on a terminal
+    #[arg(long)]
+    yes: bool,
     #[command(flatten)]
     variables: VariableArgs,
     /// The program and its arguments
@@ -57,94 +61,93 @@ pub struct RunArgs {
 
 impl RunArgs {
     pub async fn run(self, cluster: &Cluster) -> Result<(), Failure> {
+        let prefix = self.prefix.required()?;
         if self.restart {
-            return self.supervise(cluster).await;
+            return self.supervise(cluster, prefix).await;
         }
+        let variables = self.read_first(cluster, prefix).await?;
         // The program takes the place of this process, and so gets its terminal and its signals.
-        let error = self.command(&self.read_first(cluster).await?).exec();
+        let error =
+            Command::new(&self.command[0]).args(&self.command[1..]).envs(environment(&variables)).exec();
         Err(not_started(&self.command[0], &error))
     }
 
-    async fn supervise(&self, cluster: &Cluster) -> Result<(), Failure> {
+    async fn supervise(&self, cluster: &Cluster, prefix: &[u8]) -> Result<(), Failure> {
+        let (patience, splay) = (self.cluster.patience(), self.splay.unwrap_or_default());
         // The watch begins before the read, so no change falls between them.
-        let keys = Watched::Prefix(self.prefix.as_bytes());
         let mut bursts =
-            Bursts::begin(cluster, keys, WatchOptions::default(), self.cluster.patience()).await?;
-        let mut variables = self.read_first(cluster).await?;
-        let mut stop = Signals::of_stop()?;
+            Bursts::begin(cluster, Watched::Prefix(prefix), WatchOptions::default(), patience, splay).await?;
+        let mut variables = self.read_first(cluster, prefix).await?;
+        let mut supervisor = Supervisor::new()?;
         loop {
-            let mut group = self.start(&variables)?;
-
+            let mut program =
+                supervisor.start_run(background_command(&self.command).envs(environment(&variables)))?;
             let changed = tokio::select! {
                 biased;
-                code = group.wait() => return if code == 0 { Ok(()) } else { Err(Failure::Exit(code)) },
-                changed = self.read_changed(cluster, &mut bursts, &variables) => changed,
+                code = program.wait() => {
+                    program.stop(self.grace).await;
+                    return exit_with(code);
+                }
+                changed = self.read_changed(cluster, prefix, &mut bursts, &variables) => changed,
             };
-            group.signal(Signal::TERM);
-            // Dropping the group kills what is left of it.
-            let _ = timeout(self.grace, group.wait()).await;
-            // A program that was asked to end is not started again. Many take SIGHUP as a request to reload.
-            if let Some(signal) =
-                std::iter::from_fn(|| stop.next().now_or_never()).find(|signal| *signal != Signal::HUP)
-            {
-                return Err(Failure::Exit(EXIT_SIGNALLED + signal.as_raw()));
-            }
+            program.stop(self.grace).await;
+            drop(program);
+            supervisor.check_stop()?;
             variables = changed?;
             remark(&format!("the keys have changed: starting {} again", self.command[0].display()));
         }
     }
 
-    fn command(&self, variables: &Variables) -> Command {
-        let mut command = Command::new(&self.command[0]);
-        command
-            .args(&self.command[1..])
-            .envs(variables.iter().map(|(name, value)| (name, OsStr::from_bytes(value))));
-        command
-    }
-
-    fn start(&self, variables: &Variables) -> Result<ProcessGroup, Failure> {
-        let mut command = self.command(variables);
-        // A group in the background is suspended when it reads the terminal.
-        if io::stdin().is_terminal() {
-            command.stdin(Stdio::null());
+    async fn read_first(&self, cluster: &Cluster, prefix: &[u8]) -> Result<Variables, Failure> {
+        let items = self.read(cluster, prefix).await?.ok_or_else(|| Failure::Other(TOO_LARGE.into()))?;
+        if items.is_empty() {
+            remark(&format!("no key has the prefix {}", show_key(prefix)));
         }
-        ProcessGroup::start_run(&mut command).map_err(|error| not_started(&self.command[0], &error))
-    }
-
-    async fn read_first(&self, cluster: &Cluster) -> Result<Variables, Failure> {
-        self.read(cluster).await?.ok_or_else(|| Failure::Other(TOO_LARGE.into()))
+        warn_and_ask(neighbors_warning(prefix, &items), self.yes)?;
+        Ok(self.convert(prefix, items))
     }
 
     /// Waits until the variables differ from the current ones.
     async fn read_changed(
         &self,
         cluster: &Cluster,
+        prefix: &[u8],
         bursts: &mut Bursts<'_>,
         current: &Variables,
     ) -> Result<Variables, Failure> {
         loop {
             bursts.next(u64::MAX).await?;
-            match self.read(cluster).await? {
-                Some(variables) if variables != *current => return Ok(variables),
-                Some(_) => {}
-                None => remark(&format!("the command keeps its variables: {TOO_LARGE}")),
+            let Some(items) = self.read(cluster, prefix).await? else {
+                remark(&format!("the command keeps its variables: {TOO_LARGE}"));
+                continue;
+            };
+            neighbors_warning(prefix, &items).inspect(|warning| remark(warning));
+            match self.convert(prefix, items) {
+                variables if variables == *current => {}
+                // The folder was probably moved or deleted by mistake.
+                variables if variables.is_empty() => remark(&format!(
+                    "the command keeps its variables: the prefix {} gives none now",
+                    show_key(prefix)
+                )),
+                variables => return Ok(variables),
             }
         }
     }
 
     /// Returns `None` if the keys are too large.
-    async fn read(&self, cluster: &Cluster) -> Result<Option<Variables>, Failure> {
-        let prefix = self.prefix.as_bytes();
-        let Some(items) = self.cluster.patience().ask(async || list(cluster, prefix).await).await? else {
-            return Ok(None);
-        };
-        if items.is_empty() {
-            remark(&format!("no key has the prefix {}", show_key(prefix)));
-        }
+    async fn read(&self, cluster: &Cluster, prefix: &[u8]) -> Result<Option<Vec<Item>>, RequestError> {
+        self.cluster.patience().ask(async || list(cluster, prefix).await).await
+    }
+
+    fn convert(&self, prefix: &[u8], items: Vec<Item>) -> Variables {
         let (variables, left_out) = self.variables.convert(prefix, items);
         left_out.iter().for_each(|sentence| remark(sentence));
-        Ok(Some(variables))
+        variables
     }
+}
+
+fn environment(variables: &Variables) -> impl Iterator<Item = (&String, &OsStr)> {
+    variables.iter().map(|(name, value)| (name, OsStr::from_bytes(value)))
 }
 
 async fn list(cluster: &Cluster, prefix: &[u8]) -> Result<Option<Vec<Item>>, RequestError> {

@@ -2,9 +2,6 @@
 //!
 //! Invariant: only the changes that the preview shows are undone, however long the user takes to confirm them.
 
-use std::ffi::OsString;
-use std::os::unix::ffi::OsStrExt;
-
 use clap::Args;
 use vaultdb_client::{Cluster, Moment, Revisions, Times, Undo, UndoPart, UndoReport, WithTimes};
 use vaultdb_kv::unix_ms;
@@ -12,15 +9,15 @@ use vaultdb_kv::unix_ms;
 use crate::commands::client_args::ClusterArgs;
 use crate::commands::history::{print_choices, print_diff};
 use crate::commands::moment::{check_clocks, parse_moment, MOMENT_HELP};
-use crate::commands::output::{can_ask, confirm, count_keys, print, Output};
+use crate::commands::output::{can_ask, confirm, count_keys, print, remark, shell_word, Output};
+use crate::commands::prefix::{find_neighbors, PrefixArgs};
 use crate::failure::Failure;
 
 #[derive(Debug, Args)]
 #[command(after_help = MOMENT_HELP)]
 pub struct UndoArgs {
-    /// Only keys that begin with this; '' means all keys
-    #[arg(long)]
-    prefix: OsString,
+    #[command(flatten)]
+    prefix: PrefixArgs,
     /// The state to go back to
     #[arg(long, value_name = "WHEN", value_parser = parse_moment)]
     to: Moment,
@@ -39,8 +36,9 @@ pub struct UndoArgs {
 
 impl UndoArgs {
     pub async fn run(self, cluster: &Cluster) -> Result<(), Failure> {
-        let prefix = self.prefix.as_bytes();
-        let (back, times) = self.resolve(cluster).await?;
+        let prefix = self.prefix.required()?;
+        let (back, times) = self.resolve(cluster, prefix).await?;
+        find_neighbors(cluster, prefix).await?.inspect(|warning| remark(warning));
         if self.dry_run || (!self.yes && can_ask()) {
             let preview = cluster.diff(prefix, Moment::Revision(back.from), Some(Moment::Revision(back.to)));
             let count =
@@ -58,20 +56,20 @@ impl UndoArgs {
         if total.leased > 0 && self.cluster.output == Output::Text {
             print(format!("left alone: {} with a lease\n", count_keys(total.leased)))?;
         }
-        self.cluster.output.print(&self.summary(&total), &WithTimes { answer: &total, times })?;
+        self.cluster.output.print(&summary(prefix, &total), &WithTimes { answer: &total, times })?;
         result.map_err(|failure| {
             Failure::Other(format!(
                 "part {}: {failure}\nto try the rest again: {}\nwithout --from, it also undoes the newer changes",
                 total.parts.len() + 1,
-                self.command(back)
+                command(prefix, back)
             ))
         })
     }
 
     /// Fixes the two revisions, and prints those that were given as times.
-    async fn resolve(&self, cluster: &Cluster) -> Result<(Revisions, Times), Failure> {
+    async fn resolve(&self, cluster: &Cluster, prefix: &[u8]) -> Result<(Revisions, Times), Failure> {
         let began_ms = unix_ms();
-        let diff = cluster.diff(self.prefix.as_bytes(), self.to, self.from).await?;
+        let diff = cluster.diff(prefix, self.to, self.from).await?;
         let has_time =
             [Some(self.to), self.from].iter().any(|moment| matches!(moment, Some(Moment::Time(_))));
         if let Some(node_ms) = diff.times().now_ms.filter(|_| has_time) {
@@ -104,32 +102,20 @@ impl UndoArgs {
         }
         Ok(())
     }
+}
 
-    fn summary(&self, total: &UndoReport) -> String {
-        let written: u64 = total.parts.iter().map(|part| part.restored + part.deleted).sum();
-        let state = if total.complete { "done" } else { "incomplete" };
-        let done = format!(
-            "{state}: {} back as at revision {}",
-            count_keys(written + total.already_undone),
-            total.to
-        );
-        match total.revert {
-            Some(revert) => format!("{done}\nto revert: {}", self.command(revert)),
-            None if total.complete => "nothing to undo".to_owned(),
-            None => done,
-        }
-    }
-
-    fn command(&self, Revisions { from, to }: Revisions) -> String {
-        format!("vaultdb undo --prefix={} --from {from} --to {to}", shell_word(self.prefix.as_bytes()))
+fn summary(prefix: &[u8], total: &UndoReport) -> String {
+    let written: u64 = total.parts.iter().map(|part| part.restored + part.deleted).sum();
+    let state = if total.complete { "done" } else { "incomplete" };
+    let done =
+        format!("{state}: {} back as at revision {}", count_keys(written + total.already_undone), total.to);
+    match total.revert {
+        Some(revert) => format!("{done}\nto revert: {}", command(prefix, revert)),
+        None if total.complete => "nothing to undo".to_owned(),
+        None => done,
     }
 }
 
-fn shell_word(bytes: &[u8]) -> String {
-    match !bytes.is_empty()
-        && bytes.iter().all(|byte| byte.is_ascii_alphanumeric() || b"/-_.:".contains(byte))
-    {
-        true => bytes.escape_ascii().to_string(),
-        false => format!("$'{}'", bytes.escape_ascii()),
-    }
+fn command(prefix: &[u8], Revisions { from, to }: Revisions) -> String {
+    format!("vaultdb undo --prefix={} --from {from} --to {to}", shell_word(prefix))
 }

@@ -2,14 +2,17 @@
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
+use std::time::Duration;
 
 use clap::Args;
 use vaultdb_client::{Cluster, Event, WatchOptions};
+use vaultdb_kv::units::parse_duration;
 use vaultdb_kv::Revision;
 
 use crate::commands::bursts::{watch_ended, Bursts, Watched};
 use crate::commands::client_args::ClusterArgs;
 use crate::commands::output::{is_terminal, print_part, remark, show_key, to_json, Output};
+use crate::commands::prefix::PrefixArgs;
 use crate::commands::watch_command::run_on_changes;
 use crate::failure::Failure;
 
@@ -25,10 +28,10 @@ Example:
 #[derive(Debug, Args)]
 #[command(after_help = AFTER_HELP)]
 pub struct WatchArgs {
-    /// Only keys that begin with this [default: all keys]
-    prefix: Option<OsString>,
+    #[command(flatten)]
+    prefix: PrefixArgs,
     /// Only this key
-    #[arg(long, conflicts_with = "prefix")]
+    #[arg(long, conflicts_with_all = ["prefix", "PREFIX"])]
     key: Option<OsString>,
     /// Begin after this revision [default: now]
     #[arg(long, value_name = "REVISION")]
@@ -42,6 +45,9 @@ pub struct WatchArgs {
     /// Also run the command once at the start, when the watch has begun
     #[arg(long, requires = "command")]
     initial: bool,
+    /// Wait a random time up to this before the command, so that several instances do not run it at once
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration, requires = "command")]
+    splay: Option<Duration>,
     /// The program to run after changes, and its arguments
     #[arg(last = true)]
     command: Vec<OsString>,
@@ -51,7 +57,7 @@ pub struct WatchArgs {
 
 impl WatchArgs {
     pub fn runs_command(&self) -> bool {
-        !self.command.is_empty() && (self.prefix.is_some() || self.key.is_some())
+        !self.command.is_empty() && (self.prefix.given() != Ok(None) || self.key.is_some())
     }
 
     pub async fn run(self, cluster: &Cluster) -> Result<(), Failure> {
@@ -62,7 +68,8 @@ impl WatchArgs {
         };
         let revisions = self.count.unwrap_or(u64::MAX);
         if self.runs_command() {
-            let bursts = Bursts::begin(cluster, keys, options, self.cluster.patience()).await?;
+            let (patience, splay) = (self.cluster.patience(), self.splay.unwrap_or_default());
+            let bursts = Bursts::begin(cluster, keys, options, patience, splay).await?;
             return run_on_changes(bursts, &self.command, self.initial, revisions).await;
         }
         let mut watch = keys.begin(cluster, options).await?;
@@ -82,8 +89,8 @@ impl WatchArgs {
     /// As for other commands, a single word after `--` is an argument that may begin with a dash.
     fn prefix(&self) -> Result<&[u8], Failure> {
         let advice = "to run a command, give a prefix before --, or '' for all keys";
-        match (&self.prefix, &self.command[..]) {
-            (Some(prefix), _) => Ok(prefix.as_bytes()),
+        match (self.prefix.given()?, &self.command[..]) {
+            (Some(prefix), _) => Ok(prefix),
             (None, []) => Ok(&[]),
             (None, [prefix]) if !self.initial => {
                 if is_terminal() {

@@ -3,11 +3,9 @@
 //! An export of NDJSON has no trailer, so that every line is a key. To let the reader notice an incomplete export anyway, one that
 //! fails ends with a line that `import` refuses, and one that is killed while it writes to a pipe ends in the middle of a line.
 
-use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, Write};
 use std::os::fd::AsFd;
-use std::os::unix::ffi::OsStrExt;
 
 use clap::Args;
 use indicatif::ProgressBar;
@@ -17,6 +15,7 @@ use vaultdb_kv::{Consistency, Revision};
 use super::format::{Format, Writer};
 use crate::commands::client_args::ClusterArgs;
 use crate::commands::output::{for_stdout, remark, show_key};
+use crate::commands::prefix::{find_neighbors, PrefixArgs};
 use crate::commands::progress;
 use crate::failure::Failure;
 
@@ -27,14 +26,13 @@ const ATOMIC_WRITE_BYTES: usize = 4096;
 
 #[derive(Debug, Args)]
 pub struct ExportArgs {
-    /// Only keys that begin with this [default: all keys]
-    #[arg(default_value = "", hide_default_value = true)]
-    prefix: OsString,
+    #[command(flatten)]
+    prefix: PrefixArgs,
     /// Only ndjson holds all bytes, and keys with a lease
     #[arg(long, value_enum, ignore_case = true, default_value = "ndjson")]
     format: Format,
     /// Write the keys without the prefix
-    #[arg(long, requires = "prefix")]
+    #[arg(long)]
     strip_prefix: bool,
     /// Read the state at this revision
     #[arg(long, value_name = "N")]
@@ -48,10 +46,11 @@ pub struct ExportArgs {
 
 impl ExportArgs {
     pub async fn run(self, cluster: &Cluster) -> Result<(), Failure> {
+        let prefix = if self.strip_prefix { self.prefix.required()? } else { self.prefix.or_all()? };
         // `Stdout` would split each write at its last line break.
         let mut out = File::from(io::stdout().as_fd().try_clone_to_owned().map_err(cannot_write)?);
         let mut writer = Writer::new(self.format);
-        let exported = self.write_pages(cluster, &mut out, &mut writer).await;
+        let exported = self.write_pages(&cluster.at(self.revision), prefix, &mut out, &mut writer).await;
         match &exported {
             Ok(()) => writer.end(),
             Err(failure) => writer.fail(&failure.to_string()),
@@ -69,14 +68,16 @@ impl ExportArgs {
     async fn write_pages(
         &self,
         cluster: &Cluster,
+        prefix: &[u8],
         out: &mut File,
         writer: &mut Writer,
     ) -> Result<(), Failure> {
+        find_neighbors(cluster, prefix).await?.inspect(|warning| remark(warning));
         // Otherwise the terminal shows the keys, or the output of the next command in the pipeline.
         let is_file = out.metadata().is_ok_and(|metadata| metadata.is_file());
         let progress = if is_file { progress::of_keys("exporting") } else { ProgressBar::hidden() };
-        let stripped_bytes = if self.strip_prefix { self.prefix.len() } else { 0 };
-        let mut listing = cluster.at(self.revision).list(self.prefix.as_bytes()).await?;
+        let stripped_bytes = if self.strip_prefix { prefix.len() } else { 0 };
+        let mut listing = cluster.list(prefix).await?;
         while let Some(items) = listing.next_page().await? {
             progress.inc(items.len() as u64);
             for mut item in items {

@@ -283,11 +283,9 @@ impl Import<'_> {
             if chunk.is_empty() {
                 break;
             }
-            upload(self.cluster, &chunk).await.map_err(|error| {
-                format!(
-                    "{error}. {done} keys were imported, and possibly more: run the command again to finish"
-                )
-            })?;
+            upload(self.cluster, &chunk)
+                .await
+                .map_err(|error| format!("{error}. {}", error.outlook(done)))?;
             chunk.iter().for_each(|record| self.done.advance(record));
             self.progress.set_position(self.done.records);
             self.save_checkpoint();

@@ -1,6 +1,7 @@
 //! The flags that say how to read the input.
 
 use std::fmt;
+use std::num::NonZeroUsize;
 
 use clap::{Args, ValueEnum};
 use encoding_rs::Encoding;
@@ -93,6 +94,9 @@ pub struct FormatArgs {
     /// Read nested JSON, YAML or TOML, with the path of each value as its key, such as db/host
     #[arg(long, conflicts_with_all = ["nested_as_text", "with_names", "key_column", "value_column", "delimiter"])]
     pub flatten: bool,
+    /// With --flatten: read only this document of the input, counted from 1
+    #[arg(long, value_name = "N", requires = "flatten")]
+    pub document: Option<NonZeroUsize>,
     /// JSON: store a value that is an object or an array as its JSON text
     #[arg(long)]
     pub nested_as_text: bool,

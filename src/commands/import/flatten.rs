@@ -3,6 +3,7 @@
 //! Invariant: no value replaces another one.
 
 use std::collections::BTreeMap;
+use std::num::NonZeroUsize;
 
 use vaultdb_kv::Key;
 
@@ -25,17 +26,43 @@ pub fn detect(sample: &Sample, args: &FormatArgs) -> Result<Format, BadLine> {
             return Err(BadLine::everywhere(format!("--flatten reads JSON, YAML and TOML, not {other}")))
         }
         None if sample.has_extension(&["yaml", "yml"]) => Format::Yaml,
+        None if ["//", "/*"].iter().any(|comment| first.starts_with(comment)) => Format::Json,
         None if sample.has_extension(&["toml"]) || is_section || env::split(first).is_some() => Format::Toml,
-        None if sample.has_extension(&["json"]) || is_json(sample) => Format::Json,
+        None if sample.has_extension(&["json", "jsonc"]) || is_json(sample) => Format::Json,
         None => Format::Yaml,
     })
 }
 
-pub fn flatten(documents: Vec<Node>, notes: &mut Notes) -> Result<Vec<Record>, BadLine> {
+/// Several documents are merged, unless one is `chosen`. In Spring's files, each later one holds only for its profile.
+pub fn flatten(
+    documents: Vec<Node>,
+    chosen: Option<NonZeroUsize>,
+    notes: &mut Notes,
+) -> Result<Vec<Record>, BadLine> {
+    let count = documents.len();
+    let advice = format!("the input has {count} documents: to read only one, give --document N");
+    match (chosen, documents.get(1)) {
+        (Some(number), _) => match documents.into_iter().nth(number.get() - 1) {
+            Some(document) => merge(vec![document], notes),
+            None => Err(BadLine::everywhere(format!("there is no document {number}: the last is {count}"))),
+        },
+        (None, Some(second)) => {
+            notes.add("documents", second.line, || {
+                format!("this document is merged with the first; {advice}")
+            });
+            merge(documents, notes).map_err(|error| error.with_advice(advice))
+        }
+        (None, None) => merge(documents, notes),
+    }
+}
+
+fn merge(documents: Vec<Node>, notes: &mut Notes) -> Result<Vec<Record>, BadLine> {
     let mut paths = Paths { records: BTreeMap::new(), key_bytes: 0, notes };
     for document in documents {
         if !matches!(document.content, Content::Map(_) | Content::List(_)) {
-            return Err(document.expected("names with values"));
+            // A no-break space after a colon makes a text of the whole document.
+            let error = document.expected("names with values");
+            return Err(paths.notes.of("space").into_iter().fold(error, BadLine::with_advice));
         }
         paths.add(None, document)?;
     }

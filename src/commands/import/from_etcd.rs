@@ -102,7 +102,7 @@ impl EtcdArgs {
             let chunk = chunk.collect::<Result<Vec<_>, _>>().map_err(stopped)?;
             upload(cluster, &chunk).await.map_err(|failed| {
                 let key = quote(failed.first.key.as_bytes());
-                format!("{key}: {}. {done} keys were imported, and possibly more", failed.cause)
+                format!("{key}: {}. {}", failed.cause, failed.outlook(done))
             })?;
             counts.imported += chunk.len() as u64;
             counts.skipped += skipped.len() as u64;

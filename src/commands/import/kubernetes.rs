@@ -23,7 +23,7 @@ pub fn read(
     notes: &mut Notes,
 ) -> Result<Vec<Record>, BadLine> {
     let format = if is_json(sample) { Format::Json } else { Format::Yaml };
-    let documents = tree::read(input, format, sample.skipped)?;
+    let documents = tree::read(input, format, sample.skipped, notes)?;
     let mut objects = Objects { with_names: args.with_names, ..Objects::default() };
     for document in &documents {
         objects.add(document, None)?;

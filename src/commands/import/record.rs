@@ -53,6 +53,11 @@ impl BadLine {
         Self { line: Some(line), reason: reason.to_string() }
     }
 
+    /// Adds a likely cause, or a way out.
+    pub fn with_advice(self, advice: impl Display) -> Self {
+        Self { reason: format!("{}; {advice}", self.reason), ..self }
+    }
+
     pub fn everywhere(reason: impl Display) -> Self {
         Self { line: None, reason: reason.to_string() }
     }
@@ -82,6 +87,10 @@ impl Notes {
         self.add("variable", line, || {
             "variables such as $NAME and ${NAME} are stored as they are written".into()
         });
+    }
+
+    pub fn of(&self, topic: &str) -> Option<&str> {
+        self.0.iter().find(|(known, _)| *known == topic).map(|(_, text)| text.as_str())
     }
 
     pub fn texts(&self) -> impl Iterator<Item = &str> {

@@ -51,8 +51,8 @@ impl<'a> Records<'a> {
         };
         let reader = match format {
             _ if args.flatten => {
-                let documents = tree::read(text, format, sample.skipped)?;
-                Reader::Document(format, flatten::flatten(documents, &mut notes)?.into_iter())
+                let documents = tree::read(text, format, sample.skipped, &mut notes)?;
+                Reader::Document(format, flatten::flatten(documents, args.document, &mut notes)?.into_iter())
             }
             Format::Yaml | Format::Toml => {
                 return Err(BadLine::everywhere(format!("{format} needs --flatten")))

@@ -205,8 +205,9 @@ fn errors_name_the_line() {
         (br#"{"key":"a","value":"1","value":"2"}"#, "line 1: the field \"value\" appears twice"),
         (br#"{"error":"no leader"}"#, "line 1: the export is incomplete: no leader"),
         (b"{\"a\":1,\n\"b\":null}", "line 2: \"b\" is null"),
-        (b"{\"a\":1,\n}", "line 2: JSON allows no comma"),
-        (b"{\n// why\n\"a\":1}", "line 2: JSON allows no comments"),
+        (b"{\"a\":1,\n,}", "line 2: expected a name"),
+        (b"{\n# why\n\"a\":1}", "line 2: comments in JSON begin with //"),
+        (b"{\n/* why\n\"a\":1}", "line 2: a comment is not closed"),
         (b"{\"a\":01}", "line 1: \"01\" is not valid JSON"),
         (b"{\"a\":\"1\n}", "line 1: a quote is not closed"),
     ];
@@ -320,4 +321,32 @@ fn no_input_makes_a_reader_panic() {
         let args = ARGS[rng.usize(..ARGS.len())];
         assert!(std::panic::catch_unwind(|| parse_with(&bytes, args)).is_ok(), "seed {seed}");
     }
+}
+
+#[test]
+fn json_may_have_comments_and_a_last_comma() {
+    let settings = "// top\n{ /* a */ \"a\": {\"b\": \"//x\", /*/ **/ \"c\": [1/**/,],}, } // end";
+    assert_eq!(parse_with(settings, "--flatten"), "a/b=//x|a/c/0=1");
+    assert_eq!(parse("{\n// why\n\"a\": 1,\n}"), "a=1");
+}
+
+#[test]
+fn several_documents_are_counted_and_can_be_chosen() {
+    let (merged, _, notes) = read(b"a: 1\n---\nb: 2\n", "--flatten").expect("they agree");
+    assert!(merged == "a=1|b=2" && notes.contains("2 documents"), "{notes}");
+    let profiles = "a: 1\n---\na: 2\n---\na: 3\n";
+    assert!(parse_with(profiles, "--flatten").ends_with("3 documents: to read only one, give --document N"));
+    assert_eq!(parse_with(profiles, "--flatten --document 2"), "a=2");
+    assert_eq!(parse_with(profiles, "--flatten --document 4"), "there is no document 4: the last is 3");
+}
+
+#[test]
+fn a_no_break_space_is_named_where_yaml_needs_a_space() {
+    let said = |text: &str| {
+        read(text.as_bytes(), "--flatten").map_or_else(|error| error.to_string(), |(.., notes)| notes)
+    };
+    for text in ["a:\n\u{a0}\u{a0}b: 1\n", "a:\u{a0}1\n", "a: 1\nb:\u{a0}2\nc: 3\n", "a:\n-\u{a0}1\n"] {
+        assert!(said(text).contains("no-break space"), "{text:?}: {}", said(text));
+    }
+    assert_eq!(said("price: 5\u{a0}km\n"), "");
 }

@@ -2,12 +2,13 @@
 //!
 //! Invariant: a key is pruned only while it is as it was listed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 
-use vaultdb_client::{Cluster, Compare, Item, Keys, Operation, RequestError, Txn};
+use vaultdb_client::{Cluster, Compare, Item, Keys, Operation, Quota, QuotaUsage, RequestError, Txn};
 use vaultdb_kv::limits::{BATCH_BYTES_MAX, TXN_LIST_MAX};
+use vaultdb_kv::quota::{Forecast, WriteOrder};
 
-use super::difference::{effects, Effect};
+use super::difference::{effects, sizes, Effect};
 use super::dry_run::DryRun;
 use super::record::{BadLine, Record};
 use super::upload::{upload, CHUNK_RECORDS_MAX};
@@ -20,7 +21,7 @@ const HELD_BYTES_PER_KEY: usize = 256;
 const ATOMIC_BYTES_MAX: usize = BATCH_BYTES_MAX / 2;
 
 pub struct Update {
-    /// The last record of each key, in the order of the keys.
+    /// The last record of each key. They are in the order of the keys until they are written.
     pub records: Vec<Record>,
     pub pruned: Vec<Item>,
 }
@@ -72,7 +73,7 @@ impl Update {
         Ok(all - self.records.len())
     }
 
-    pub async fn write(&self, cluster: &Cluster) -> Result<(), Failure> {
+    pub async fn write(&mut self, cluster: &Cluster) -> Result<(), Failure> {
         let bytes =
             self.records.iter().map(Record::bytes).chain(self.pruned.iter().map(|item| 2 * item.key.len()));
         if self.records.len() + self.pruned.len() <= TXN_LIST_MAX && bytes.sum::<usize>() <= ATOMIC_BYTES_MAX
@@ -80,13 +81,44 @@ impl Update {
             return transact(cluster, &self.records, &self.pruned).await;
         }
         let unfinished = |cause: String| Failure::Other(format!("{cause}. Some keys may have been written"));
-        for chunk in self.records.chunks(CHUNK_RECORDS_MAX) {
-            upload(cluster, chunk).await.map_err(|error| unfinished(error.to_string()))?;
-        }
+        let upload_all = async |records: &[Record]| {
+            for chunk in records.chunks(CHUNK_RECORDS_MAX) {
+                upload(cluster, chunk).await.map_err(|error| unfinished(error.to_string()))?;
+            }
+            Ok::<_, Failure>(())
+        };
+        let early = self.order_for_quotas(cluster).await?;
+        upload_all(&self.records[..early]).await?;
         for part in self.pruned.chunks(TXN_LIST_MAX) {
             transact(cluster, &[], part).await.map_err(|error| unfinished(error.to_string()))?;
         }
-        Ok(())
+        upload_all(&self.records[early..]).await
+    }
+
+    /// Returns how many records are written before the keys are pruned. That is all of them, so that readers always find the old
+    /// or the new keys, unless a quota has no room for both.
+    async fn order_for_quotas(&mut self, cluster: &Cluster) -> Result<usize, Failure> {
+        let mut forecast = Forecast::default();
+        // Releases before 0.6.0 have no quotas.
+        for usage in cluster.quotas().list().await.unwrap_or_default().quotas {
+            let QuotaUsage { prefix, bytes, bytes_max, keys, keys_max } = usage;
+            forecast.add_quota(prefix, Quota { bytes_max, keys_max }, bytes, keys);
+        }
+        let written = self.records.iter().map(|record| (record.key.as_bytes(), Some(record.value.len())));
+        let changes = written.chain(self.pruned.iter().map(|item| (&item.key[..], None)));
+        let (keys, new_sizes): (Vec<_>, Vec<_>) = changes.filter(|(key, _)| forecast.covers(key)).unzip();
+        let mut growing = HashSet::new();
+        for ((key, old), new) in keys.iter().zip(sizes(cluster, &keys).await?).zip(new_sizes) {
+            forecast.add_write(key, old, new);
+            growing.extend((new > old).then(|| key.to_vec()));
+        }
+        if forecast.order().map_err(|exceeded| Failure::Other(format!("not applied: {exceeded}")))?
+            == WriteOrder::Any
+        {
+            return Ok(self.records.len());
+        }
+        self.records.sort_by_key(|record| growing.contains(record.key.as_bytes()));
+        Ok(self.records.len() - growing.len())
     }
 }
 

@@ -5,7 +5,7 @@ use std::fmt::{self, Display};
 use std::str::from_utf8;
 
 use futures::stream::{self, StreamExt, TryStreamExt};
-use vaultdb_client::Cluster;
+use vaultdb_client::{Cluster, WriteError};
 use vaultdb_kv::limits::BATCH_PAIRS_MAX;
 
 use super::record::{quote, Record};
@@ -30,6 +30,23 @@ pub struct FailedWrite<'a> {
     pub first: &'a Record,
     last: &'a Record,
     pub cause: Failure,
+    is_over_quota: bool,
+    /// Whether any record of the chunk may have been written.
+    has_effect: bool,
+}
+
+impl FailedWrite<'_> {
+    /// Says what the import has done and how to go on. `done` keys were imported before this chunk.
+    pub fn outlook(&self, done: u64) -> String {
+        let state = match (done, self.has_effect) {
+            (0, false) => "Nothing was imported".to_owned(),
+            (0, true) => "Some keys may have been imported".to_owned(),
+            (_, false) => format!("{done} keys were imported"),
+            (_, true) => format!("{done} keys were imported, and possibly more"),
+        };
+        let first = if self.is_over_quota { "make room, then " } else { "" };
+        format!("{state}: {first}run the command again to finish")
+    }
 }
 
 impl Display for FailedWrite<'_> {
@@ -61,9 +78,10 @@ pub async fn upload<'a>(cluster: &Cluster, chunk: &'a [Record]) -> Result<(), Fa
         .iter()
         .filter(|record| std::ptr::eq(last[record.key.as_bytes()], *record))
         .partition(|record| record.bytes() <= BATCHED_RECORD_BYTES_MAX && as_text(record).is_some());
-    let requests = stream::iter(batched.chunks(BATCH_PAIRS_MAX).chain(single.chunks(1)));
-    requests
-        .map(|records| write(cluster, records))
+    let requests: Vec<_> = batched.chunks(BATCH_PAIRS_MAX).chain(single.chunks(1)).collect();
+    let is_alone = requests.len() == 1;
+    stream::iter(requests)
+        .map(|records| write(cluster, records, is_alone))
         .buffer_unordered(REQUESTS_IN_FLIGHT_MAX)
         .try_collect()
         .await
@@ -74,7 +92,7 @@ fn as_text(record: &Record) -> Option<(&str, &str)> {
     Some((from_utf8(record.key.as_bytes()).ok()?, from_utf8(&record.value).ok()?))
 }
 
-async fn write<'a>(cluster: &Cluster, records: &[&'a Record]) -> Result<(), FailedWrite<'a>> {
+async fn write<'a>(cluster: &Cluster, records: &[&'a Record], is_alone: bool) -> Result<(), FailedWrite<'a>> {
     let (written, first, last) = match *records {
         [] => return Ok(()),
         [only] => (cluster.put(only.key.as_bytes(), only.value.clone()).await, only, only),
@@ -84,5 +102,10 @@ async fn write<'a>(cluster: &Cluster, records: &[&'a Record]) -> Result<(), Fail
             (cluster.put_all(&pairs).await, first, last)
         }
     };
-    written.map(drop).map_err(|error| FailedWrite { first, last, cause: error.into() })
+    written.map(drop).map_err(|error| {
+        let refusal = if let WriteError::NotApplied(cause) = &error { Some(cause) } else { None };
+        let is_over_quota = refusal.is_some_and(|cause| cause.code() == Some("over_quota"));
+        let has_effect = !is_alone || refusal.is_none();
+        FailedWrite { first, last, cause: error.into(), is_over_quota, has_effect }
+    })
 }

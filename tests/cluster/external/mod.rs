@@ -14,6 +14,7 @@ mod dashboard_users;
 mod examples;
 mod first_steps;
 mod foreign_pages;
+mod gunicorn;
 mod monitoring_files;
 mod nginx;
 mod old_programs;

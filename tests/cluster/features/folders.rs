@@ -77,3 +77,68 @@ fn an_import_writes_only_what_differs_and_prunes_only_its_folder() {
         &["a shell cannot take names such as app/n0"],
     );
 }
+
+#[test]
+fn an_undo_and_a_pruning_import_complete_if_their_result_fits_the_quota_and_otherwise_change_nothing() {
+    let cluster = Cluster::start(1);
+    let count = |prefix| output_of(&cluster, &format!("ls {prefix}")).lines().count();
+    let nested = |name: &str, count| format!("{name}:\n") + &zeros(count).replace('n', "  n");
+    import(&cluster, "--flatten --add-prefix app/", &nested("a", 300));
+    let undo = format!("undo app/ --to {}", cluster.status(0).revision());
+    output_of(&cluster, "mv --prefix app/a/ app/b/");
+    output_of(&cluster, "quota set app/ --keys 299");
+    fails(client(&cluster, &[]).args(undo.split(' ')), 1, &["over_quota"]);
+    assert_eq!(count("app/b/"), 300);
+    output_of(&cluster, "quota set app/ --keys 450");
+    assert!(output_of(&cluster, &undo).contains("done: 600 keys back"));
+    assert_eq!([count("app/a/"), count("app/b/")], [300, 0]);
+
+    let flags = "--flatten --add-prefix app/ --prune";
+    fails(
+        client(&cluster, &["import"]).args(flags.split(' ')).stdin(input(nested("c", 451))),
+        1,
+        &["not applied", "quota"],
+    );
+    assert_eq!([count("app/a/"), count("app/c/")], [300, 0]);
+    import(&cluster, flags, &nested("c", 450));
+    assert_eq!([count("app/a/"), count("app/c/")], [0, 450]);
+}
+
+#[test]
+fn every_command_takes_a_prefix_in_both_ways_and_warns_of_a_likely_mistake() {
+    let cluster = Cluster::start(1);
+    for key in ["shop/HOST", "shop-admin/password", "qa/host"] {
+        cluster.must_put(0, key, "Blue");
+    }
+    for command in [
+        "ls",
+        "log",
+        "export",
+        "grep -il blue",
+        "diff --from 1",
+        "undo --to 1 --dry-run",
+        "watch --since 1 --count 1",
+    ] {
+        let [word, flag, switch] = ["qa/", "--prefix qa/", "qa/ --prefix"]
+            .map(|way| output_of(&cluster, &format!("{command} {way}")));
+        assert!(
+            word == flag && word == switch && word.contains("qa/host") && !word.contains("shop"),
+            "{command}: {word}"
+        );
+    }
+    let dry_run = output_of(&cluster, "mv --prefix qa/ dev/ --dry-run");
+    assert_eq!(dry_run, "qa/host -> dev/host\ndry run: 1 key would be moved");
+    for (line, code, warning) in [
+        ("run shop -- true", 0, "also covers shop-admin/: for the folder alone, give shop/"),
+        ("export shop", 0, "also covers shop-admin/"),
+        ("cp --prefix shop store", 0, "also covers shop-admin/"),
+        ("del --prefix store", 0, "also covers store-admin/"),
+        ("mv --prefix qa/ dev", 0, "you may mean qa/ dev/"),
+        ("cp shop/HOST cfg/", 0, "you may mean shop/HOST cfg/HOST"),
+        ("undo --prefix --to 1", 2, "it needs a value"),
+        ("undo --to 1", 2, "give a prefix"),
+    ] {
+        fails(client(&cluster, &[]).args(line.split(' ')), code, &[warning]);
+    }
+    assert_eq!(output_of(&cluster, "ls"), "cfg/\ndevhost\nshop-admin/password\nshop/HOST");
+}

@@ -11,6 +11,7 @@ use crate::commands::import::lines::{LINE_BYTES_MAX, NOT_UTF8};
 use crate::commands::import::record::{quote, BadLine};
 
 const CUT_OFF: &str = "the input is cut off";
+const NO_COMMENT: &str = "comments in JSON begin with // or /*";
 
 #[derive(Debug, PartialEq, Eq)]
 pub enum Scalar {
@@ -47,12 +48,16 @@ impl<R: BufRead> Scanner<R> {
         BadLine::new(self.line, reason)
     }
 
-    /// The first byte of the next token. Byte order marks, as between joined files, count as space.
+    /// The first byte of the next token. Comments, and byte order marks as between joined files, count as space.
     pub fn peek(&mut self) -> Result<Option<u8>, BadLine> {
         loop {
             match self.buffer()?.first().copied() {
                 Some(b'\n') => self.line += 1,
                 Some(b' ' | b'\t' | b'\r' | 0xef | 0xbb | 0xbf) => {}
+                Some(b'/') => {
+                    self.skip_comment()?;
+                    continue;
+                }
                 other => return Ok(other),
             }
             self.input.consume(1);
@@ -69,15 +74,13 @@ impl<R: BufRead> Scanner<R> {
     /// Whether the array or object has another part. If not, leaves it.
     pub fn has_more(&mut self, close: u8) -> Result<bool, BadLine> {
         let is_at_first = std::mem::take(&mut self.is_at_first);
+        if !is_at_first && self.peek()? != Some(close) {
+            self.expect(b',', if close == b'}' { "expected , or }" } else { "expected , or ]" })?;
+        }
+        // The settings of .NET may have a comma after the last part.
         if self.peek()? == Some(close) {
             self.input.consume(1);
             return Ok(false);
-        }
-        if !is_at_first {
-            self.expect(b',', if close == b'}' { "expected , or }" } else { "expected , or ]" })?;
-            if self.peek()? == Some(close) {
-                return Err(self.error("JSON allows no comma before a closing bracket"));
-            }
         }
         Ok(true)
     }
@@ -122,7 +125,7 @@ impl<R: BufRead> Scanner<R> {
     pub fn unexpected(&mut self, expected: &str) -> BadLine {
         match self.peek() {
             Ok(None) => self.error(CUT_OFF),
-            Ok(Some(b'/' | b'#')) => self.error("JSON allows no comments: remove them"),
+            Ok(Some(b'#')) => self.error(NO_COMMENT),
             Ok(Some(_)) => self.error(expected),
             Err(error) => error,
         }
@@ -134,6 +137,30 @@ impl<R: BufRead> Scanner<R> {
         }
         self.input.consume(1);
         Ok(())
+    }
+
+    fn skip_comment(&mut self) -> Result<(), BadLine> {
+        let end: &[u8] = match [self.next_byte()?, self.next_byte()?] {
+            [_, Some(b'/')] => b"\n",
+            [_, Some(b'*')] => b"*/",
+            _ => return Err(self.error(NO_COMMENT)),
+        };
+        let (line, mut last) = (self.line, [0; 2]);
+        while !last.ends_with(end) {
+            match self.next_byte()? {
+                Some(byte) => last = [last[1], byte],
+                None if end == b"\n" => break,
+                None => return Err(BadLine::new(line, "a comment is not closed")),
+            }
+        }
+        Ok(())
+    }
+
+    fn next_byte(&mut self) -> Result<Option<u8>, BadLine> {
+        let byte = self.buffer()?.first().copied();
+        self.input.consume(usize::from(byte.is_some()));
+        self.line += u64::from(byte == Some(b'\n'));
+        Ok(byte)
     }
 
     fn buffer(&mut self) -> Result<&[u8], BadLine> {

@@ -20,7 +20,7 @@ pub enum Shape {
 /// A key such as `{user}:1` may begin a CSV file.
 pub fn is_json(sample: &Sample) -> bool {
     let mut visible = sample.text().chars().filter(|c| !c.is_whitespace());
-    let is_named = sample.has_extension(&["json", "jsonl", "ndjson"]);
+    let is_named = sample.has_extension(&["json", "jsonc", "jsonl", "ndjson"]);
     match (visible.next(), visible.next(), visible.next()) {
         (Some('{' | '['), Some('"' | '\'' | '{' | '[') | None, _) => true,
         (Some('{'), Some('}'), None) | (Some('['), Some(']'), None) => true,
@@ -57,7 +57,9 @@ impl Shape {
         let _ = first.scan(Scanner::new(sample.text().as_bytes(), 0));
         let is_etcd = first.has("kvs", |start| start == b'[') || first.has_etcd_header;
         match args.format {
-            _ if sample.text().trim_start().starts_with('[') => Self::Array,
+            _ if Scanner::new(sample.text().as_bytes(), 0).peek().is_ok_and(|first| first == Some(b'[')) => {
+                Self::Array
+            }
             Some(Format::Json) if !args.has_columns() => Self::Object,
             None | Some(Format::Etcd) if is_etcd => Self::EtcdAnswer,
             None if !args.has_columns() && !first.is_record() => Self::Object,

@@ -6,11 +6,14 @@ use std::collections::{HashMap, HashSet};
 use saphyr_parser::{Event, Parser, ScalarStyle, Tag};
 
 use super::node::{Budget, Content, Node};
-use crate::commands::import::record::BadLine;
+use crate::commands::import::record::{BadLine, Notes};
 
 /// Within brackets, the parser may queue all tokens before it gives an event, at about 100 bytes each. A mark of
 /// punctuation makes at most three, so this many may be read between two events.
 const MARKS_MAX: usize = 256 * 1024;
+
+const NO_BREAK_SPACE: char = '\u{a0}';
+const FALSE_SPACE: &str = "a no-break space (U+00A0), which YAML reads as a letter: replace it with a space";
 
 const NO_ANCHOR: usize = 0;
 
@@ -18,6 +21,30 @@ const NO_ANCHOR: usize = 0;
 type Step<'a> = (Event<'a>, u64);
 
 pub fn from_yaml(text: &str, skipped: u64) -> Result<Vec<Node>, BadLine> {
+    parse(text, skipped).map_err(|error| match find_false_space(text, skipped) {
+        Some(line) => error.with_advice(format!("line {line} has {FALSE_SPACE}")),
+        None => error,
+    })
+}
+
+pub fn note_false_space(text: &str, skipped: u64, notes: &mut Notes) {
+    if let Some(line) = find_false_space(text, skipped) {
+        notes.add("space", line, || format!("it has {FALSE_SPACE}"));
+    }
+}
+
+fn find_false_space(text: &str, skipped: u64) -> Option<u64> {
+    text.lines().position(has_false_space).map(|index| skipped + 1 + index as u64)
+}
+
+/// Whether a no-break space stands where YAML needs a space. Text that was copied from a web page often has them.
+fn has_false_space(line: &str) -> bool {
+    let rest = line.trim_start_matches([' ', '-']);
+    rest.starts_with(NO_BREAK_SPACE)
+        || rest.split_once(':').is_some_and(|(_, value)| value.starts_with(NO_BREAK_SPACE))
+}
+
+fn parse(text: &str, skipped: u64) -> Result<Vec<Node>, BadLine> {
     if text.contains('\0') {
         // The parser would take it for the end.
         return Err(BadLine::everywhere("YAML allows no zero byte"));

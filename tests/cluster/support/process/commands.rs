@@ -88,10 +88,18 @@ impl Running {
         })
     }
 
+    pub fn pid(&self) -> Pid {
+        Pid::from_child(&self.process)
+    }
+
+    pub fn signal(&self, signal: Signal) {
+        kill_process(self.pid(), signal).unwrap();
+    }
+
     pub fn while_suspended<T>(&self, act: impl FnOnce() -> T) -> T {
-        kill_process(Pid::from_child(&self.process), Signal::STOP).unwrap();
+        self.signal(Signal::STOP);
         let result = act();
-        kill_process(Pid::from_child(&self.process), Signal::CONT).unwrap();
+        self.signal(Signal::CONT);
         result
     }
 
@@ -101,7 +109,7 @@ impl Running {
     }
 
     pub fn terminate(&mut self) -> Option<i32> {
-        kill_process(Pid::from_child(&self.process), Signal::TERM).unwrap();
+        self.signal(Signal::TERM);
         self.exit_code()
     }
 }

@@ -1,5 +1,7 @@
 //! Clients that access a few keys concurrently through all nodes. They record every operation and its response for
-//! the linearizability checker: reads, writes, deletes, increments and conditional writes, through every route.
+//! the linearizability checker: reads, writes, deletes, increments, conditional writes, moves and copies, through every route.
+
+mod copies;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -24,6 +26,7 @@ const STAY_MAX: u64 = 8;
 /// This ends the name of the key that is only incremented and read.
 const COUNTER: &str = "counter";
 const COUNTER_PERCENT: u64 = 20;
+const COPY_PERCENT: u64 = 30;
 
 #[derive(Debug, Clone)]
 pub struct ContentionPlan {
@@ -221,6 +224,8 @@ impl Recorder {
         let began_ns = now(self.zero);
         let (answer, action) = if is_counter && action != Action::Read {
             self.increment(&key, node)
+        } else if !matches!(action, Action::Read | Action::Swap { .. }) && self.dice.chance(COPY_PERCENT) {
+            (self.copy_or_move(&key, &action, node), action)
         } else {
             let answer = self.clients[node].send(&request);
             match action {

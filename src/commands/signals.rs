@@ -1,0 +1,63 @@
+//! The signals of a client command.
+
+use std::future::poll_fn;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, LazyLock};
+use std::task::Poll;
+use std::{fs, io};
+
+use rustix::process::{getpid, Signal};
+use tokio::signal::unix::{self, SignalKind};
+
+/// As in shells, the number of a fatal signal is added to it.
+pub const EXIT_SIGNALLED: i32 = 128;
+
+static ARE_UNCAUGHT: LazyLock<Arc<AtomicBool>> = LazyLock::new(|| AtomicBool::new(true).into());
+
+/// The first process of a container gets only the signals that it catches. This lets them end it like any other process.
+pub fn obey_as_first_process() -> io::Result<()> {
+    if getpid().is_init() {
+        for signal in [Signal::HUP, Signal::INT, Signal::QUIT, Signal::TERM].map(Signal::as_raw) {
+            signal_hook::flag::register_conditional_shutdown(
+                signal,
+                EXIT_SIGNALLED + signal,
+                ARE_UNCAUGHT.clone(),
+            )?;
+        }
+    }
+    Ok(())
+}
+
+/// Caught signals. They never have their default effect again.
+pub struct Signals(Vec<(Signal, unix::Signal)>);
+
+impl Signals {
+    pub fn catch(
+        unless_ignored: impl IntoIterator<Item = Signal>,
+        always: impl IntoIterator<Item = Signal>,
+    ) -> io::Result<Self> {
+        let caught = unless_ignored.into_iter().filter(|signal| !is_ignored(*signal)).chain(always);
+        let streams = caught.map(|signal| Ok((signal, unix::signal(SignalKind::from_raw(signal.as_raw()))?)));
+        let streams = streams.collect::<io::Result<_>>()?;
+        ARE_UNCAUGHT.store(false, Ordering::SeqCst);
+        Ok(Self(streams))
+    }
+
+    pub async fn next(&mut self) -> Signal {
+        poll_fn(|context| {
+            let mut streams = self.0.iter_mut();
+            let caught =
+                streams.find_map(|(signal, stream)| stream.poll_recv(context).is_ready().then_some(*signal));
+            caught.map_or(Poll::Pending, Poll::Ready)
+        })
+        .await
+    }
+}
+
+/// Catching such a signal would undo `nohup` for the program.
+fn is_ignored(signal: Signal) -> bool {
+    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let mask =
+        status.lines().find_map(|line| u64::from_str_radix(line.strip_prefix("SigIgn:")?.trim(), 16).ok());
+    mask.is_some_and(|mask| mask & (1 << (signal.as_raw() - 1)) != 0)
+}

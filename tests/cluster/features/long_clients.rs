@@ -1,0 +1,102 @@
+//! A client that runs for long outlives its token, its session, its cursors and its cluster.
+
+use std::fs;
+use std::time::Duration;
+
+use vaultdb_client::tls::trust_authority;
+use vaultdb_client::{Credentials, Listing, Options, WatchOptions, WriteError};
+
+use crate::support::commands::{client, input, output_of, succeeds};
+use crate::support::{Cluster, Plan};
+
+fn connect(cluster: &Cluster) -> vaultdb_client::Cluster {
+    let tls = fs::read(cluster.nodes[0].data.join("ca.pem")).ok().map(|pem| trust_authority(&pem).unwrap());
+    let options = Options {
+        credentials: Credentials { tls, bearer: None },
+        timeout: Duration::from_secs(60),
+        consistency: None,
+    };
+    vaultdb_client::Cluster::new(cluster.ports().iter().map(|port| format!("localhost:{port}")), options)
+        .unwrap()
+}
+
+#[tokio::test(flavor = "current_thread")]
+async fn a_watch_goes_on_with_a_renewed_token_and_with_a_new_session() {
+    let cluster = Cluster::start_plan(&Plan { secure: true, ..Plan::nodes(1) });
+    let file = cluster.dir().join("token");
+    let issue = || fs::write(&file, output_of(&cluster, "token create app --read app/")).unwrap();
+    let set_password = |action| succeeds(client(&cluster, &["user", action, "ada"]).stdin(input("secret")));
+    issue();
+    set_password("add");
+    output_of(&cluster, "user grant ada root");
+    let clients =
+        [connect(&cluster).with_token_file(&file), connect(&cluster).with_password("ada", "secret")];
+    let mut watches = Vec::new();
+    for db in &clients {
+        watches.push(db.watch("app/", WatchOptions::default()).await.unwrap());
+    }
+    output_of(&cluster, "token revoke app");
+    issue();
+    set_password("passwd");
+    let revision = cluster.must_put(0, "app/a", "");
+    for watch in &mut watches {
+        assert_eq!(watch.next().await.unwrap()[0].revision, revision);
+    }
+    let wrong = connect(&cluster).with_password("ada", "wrong").put("a", "").await;
+    assert!(
+        matches!(&wrong, Err(WriteError::NotApplied(cause)) if cause.code() == Some("unauthenticated")),
+        "{wrong:?}"
+    );
+}
+
+async fn rest_of(mut listing: Listing) -> Result<usize, Option<String>> {
+    let mut count = 0;
+    while let Some(page) = listing.next_page().await.map_err(|error| error.code().map(Into::into))? {
+        count += page.len();
+    }
+    Ok(count)
+}
+
+#[tokio::test]
+async fn a_listing_outlives_its_node_but_not_its_revision() {
+    let mut cluster = Cluster::start(3);
+    let keys: String = (0..2_500).map(|number| format!("a/{number}/x=v\na/{number}/y=v\n")).collect();
+    succeeds(client(&cluster, &["import", "--format", "env"]).stdin(input(keys)));
+    let db = connect(&cluster);
+    let listings = [db.list("a/").await, db.list_folder("a/", "/").await, db.search("x", "a/", false).await];
+    let late = db.list_keys("a/").await.unwrap();
+    let revision = db.delete_prefix("a/").await.unwrap().revision;
+    cluster.kill9(0);
+    for (listing, count) in listings.into_iter().zip([5_000, 2_500, 2_500]) {
+        assert_eq!(rest_of(listing.unwrap()).await, Ok(count));
+    }
+    db.compact(revision).await.unwrap();
+    assert_eq!(rest_of(late).await, Err(Some("compacted".into())));
+}
+
+#[tokio::test]
+async fn a_watch_notices_a_new_cluster_whether_that_has_fewer_revisions_or_more() {
+    let mut cluster = Cluster::start(1);
+    let db = connect(&cluster);
+    let early = db.watch("", WatchOptions::default()).await.unwrap();
+    for _ in 0..9 {
+        cluster.must_put(0, "a", "");
+    }
+    let late = db.watch("b", WatchOptions::default()).await.unwrap();
+    cluster.kill9(0);
+    cluster.wipe(0);
+    cluster.restart(0);
+    cluster.wait_formed();
+    for _ in 0..3 {
+        cluster.must_put(0, "b", "");
+    }
+    for mut watch in [early, late] {
+        let error = loop {
+            match watch.next().await {
+                Ok(events) => assert_eq!(events[0].key, "a"),
+                Err(error) => break error,
+            }
+        };
+        assert_eq!(error.code(), Some("compacted"), "{error}");
+    }
+}

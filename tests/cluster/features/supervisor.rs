@@ -1,0 +1,141 @@
+//! What `run`, `lock` and `watch` owe to the processes of their programs.
+
+use std::fs;
+use std::process::Command;
+use std::time::Duration;
+
+use rustix::process::{kill_process, Pid, Signal};
+
+use crate::support::commands::{client, output_of, variables, Running};
+use crate::support::{can_run, eventually, skip, Cluster};
+
+const LIMIT: Duration = Duration::from_secs(60);
+/// A start script without `exec`. Its server takes until the file `go` exists to shut down.
+const WRAPPED: &str = r#"sh -c 'trap "echo stopping; until [ -e go ]; do sleep 0.05; done; rm go; echo stopped; exit" TERM
+echo "started $N"; while :; do sleep 0.05; done'; true"#;
+
+fn start(cluster: &Cluster, words: &str, script: &str) -> Running {
+    let mut command = client(cluster, &[]);
+    command
+        .args(words.split(' '))
+        .args(["--", "sh", "-c", script])
+        .current_dir(cluster.dir())
+        .env_remove("N");
+    Running::start(command)
+}
+
+fn let_stop(cluster: &Cluster, program: &Running) {
+    assert_eq!(program.line(), "stopping");
+    fs::write(cluster.dir().join("go"), "").unwrap();
+    assert_eq!(program.line(), "stopped");
+}
+
+#[test]
+fn a_server_behind_a_start_script_finishes_before_the_next_run_and_before_its_lock_is_free() {
+    let cluster = Cluster::start(1);
+    cluster.must_put(0, "app/N", "1");
+    let run = start(&cluster, "run app/ --restart --splay 10ms", WRAPPED);
+    assert_eq!(run.line(), "started 1");
+    cluster.must_put(0, "app/N", "2");
+    let_stop(&cluster, &run);
+    assert_eq!(run.line(), "started 2");
+
+    let [lock, watch] =
+        ["lock job --holder me", "watch app/ --initial"].map(|words| start(&cluster, words, WRAPPED));
+    assert_eq!([lock.line(), watch.line()], ["started ", "started "]);
+    for mut command in [run, watch, lock] {
+        command.signal(Signal::TERM);
+        assert_eq!(output_of(&cluster, "lock job --holder"), "me");
+        let_stop(&cluster, &command);
+        assert_eq!(command.exit_code(), Some(143));
+    }
+}
+
+#[test]
+fn a_reload_signal_reaches_the_program_but_not_its_workers() {
+    let cluster = Cluster::start(1);
+    cluster.must_put(0, "app/N", "1");
+    let script = r#"sleep 600 & for name in HUP USR1 USR2 WINCH; do trap "echo $name" $name; done
+echo started; while kill -0 $!; do wait $!; done"#;
+    for words in ["run app/ --restart", "lock job"] {
+        let mut command = start(&cluster, words, script);
+        assert_eq!(command.line(), "started");
+        for (signal, name) in
+            [(Signal::HUP, "HUP"), (Signal::USR1, "USR1"), (Signal::USR2, "USR2"), (Signal::WINCH, "WINCH")]
+        {
+            command.signal(signal);
+            assert_eq!(command.line(), name);
+        }
+        assert_eq!(command.terminate(), Some(143));
+    }
+}
+
+#[test]
+fn a_program_keeps_running_when_all_its_keys_are_gone() {
+    let cluster = Cluster::start(1);
+    cluster.must_put(0, "app/N", "1");
+    let mut command =
+        client(&cluster, &["run", "app/", "--restart", "--", "sh", "-c", "echo $N; exec sleep 600"]);
+    let errors = cluster.dir().join("errors");
+    command.stderr(fs::File::create(&errors).unwrap());
+    let run = Running::start(command);
+    assert_eq!(run.line(), "1");
+    output_of(&cluster, "mv --prefix app/ old/");
+    eventually("it says so", LIMIT, || {
+        let text = fs::read_to_string(&errors).unwrap();
+        text.contains("keeps its variables").then_some(()).ok_or(text)
+    });
+    cluster.must_put(0, "app/N", "2");
+    assert_eq!(run.line(), "2");
+}
+
+/// Returns `None` where processes cannot get a namespace of their own.
+pub fn as_first_process(cluster: &Cluster, args: &[&str]) -> Option<Command> {
+    let unshare = || {
+        let mut command = Command::new("unshare");
+        command.args(["--pid", "--fork", "--kill-child", "--mount-proc"]);
+        command
+    };
+    if !can_run(&["unshare"]) || !unshare().arg("true").output().unwrap().status.success() {
+        skip("a first process", "it needs root");
+        return None;
+    }
+    let mut command = unshare();
+    command.arg(client(cluster, &[]).get_program()).args(args).envs(variables(cluster));
+    Some(command)
+}
+
+fn children(parent: Pid) -> Vec<Pid> {
+    let list = fs::read_to_string(format!("/proc/{0}/task/{0}/children", parent.as_raw_nonzero())).unwrap();
+    list.split_whitespace().map(|id| Pid::from_raw(id.parse().unwrap()).unwrap()).collect()
+}
+
+#[test]
+fn as_the_first_process_it_reaps_orphans_and_obeys_sigterm_while_it_waits() {
+    let mut cluster = Cluster::start(1);
+    let orphan = "(sleep 0.1; echo orphan) &";
+    let Some(command) = as_first_process(&cluster, &["watch", "app/", "--initial", "--", "sh", "-c", orphan])
+    else {
+        return;
+    };
+    let watch = Running::start(command);
+    assert_eq!(watch.line(), "orphan");
+    eventually("no zombie is left", LIMIT, || {
+        let left = children(children(watch.pid())[0]);
+        left.is_empty().then_some(()).ok_or(format!("{left:?}"))
+    });
+
+    cluster.kill9(0);
+    for words in [&["run", "app/"][..], &["run", "app/", "--restart"], &["watch", "app/"]] {
+        let mut command = as_first_process(&cluster, &[words, &["--", "true"]].concat()).unwrap();
+        let errors = cluster.dir().join("errors");
+        command.stderr(fs::File::create(&errors).unwrap());
+        let mut waiting = Running::start(command);
+        eventually("it waits", LIMIT, || {
+            let text = fs::read_to_string(&errors).unwrap();
+            text.contains("waiting for the cluster").then_some(()).ok_or(text)
+        });
+        kill_process(children(waiting.pid())[0], Signal::TERM).unwrap();
+        assert_eq!(waiting.exit_code(), Some(143), "{words:?}");
+    }
+}
