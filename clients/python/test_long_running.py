@@ -41,7 +41,7 @@ class LongRunning(unittest.TestCase):
             file = pathlib.Path(folder, "token")
             db = None
             for _ in range(2):
-                token = administer("POST", "/v1/tokens", name="renewed", grants={"read": ["app/"]})["token"]
+                token = administer("POST", "/v1/tokens", name="renewed", read=["app/"])["token"]
                 file.write_text(f"# for the app\n{token}\n", "utf-16")
                 db = db or vaultdb.Client(NODE, ca_file=CA_FILE, token_file=str(file), timeout=1)
                 self.assertIsNone(db.get("app/none"))
@@ -49,6 +49,15 @@ class LongRunning(unittest.TestCase):
             with self.assertRaises(vaultdb.NotApplied) as refused:
                 db.get("app/none")
             self.assertEqual(refused.exception.code, "unauthenticated")
+
+    @unittest.skipUnless(CA_FILE, "it needs a secure node")
+    def test_a_holder_who_loses_the_right_to_its_key_loses_the_lock(self):
+        administer("POST", "/v1/users", name="bob", password="secret")
+        administer("POST", "/v1/users/bob/grant", role="root")
+        db = vaultdb.Client(NODE, ca_file=CA_FILE, user="bob", password="secret")
+        with self.assertRaises(vaultdb.LeaseLost), db.lock("rights", ttl=5, wait=0) as lock:
+            administer("POST", "/v1/users/bob/revoke", role="root")
+            self.assertTrue(lock.lost.wait(60))
 
     @unittest.skipUnless(CA_FILE, "it needs a secure node")
     def test_a_user_signs_in_again(self):

@@ -22,7 +22,7 @@ POLL_SECONDS = 0.02
 # Below the kernel's range for outgoing connections.
 FIRST_PORT = 13_000
 # A flag in a help text, with its value if it has one, and its aliases.
-FLAG = re.compile(r"^ +(?:(-\w), )?(--[\w-]+)(\[?[ =]<)?|\[alias(?:es)?: (--[\w-]+)", re.MULTILINE)
+FLAG = re.compile(r"^ +(?:(-\w), )?(--[\w-]+)(\[?[ =]<| \[<)?|\[alias(?:es)?: (--[\w-]+)", re.MULTILINE)
 
 
 def until(is_done: Callable[[Answer], bool], attempt: Callable[[], Answer], seconds: float = TIMEOUT_SECONDS) -> Answer:
@@ -129,11 +129,12 @@ class Session:
         return Answer(words("ready" if code is None else f"exit={code}"))
 
     def _flags(self, command: list[str], environment: dict[str, str]) -> Iterator[Fact]:
-        """Of a command and all below it. A flag that takes a value ends with `=`."""
+        """Of a command and all below it. A flag that takes a value ends with `=`. One that may take a value appears in both forms."""
         text = self._execute([*command, "--help"], environment).stdout.decode()
         group = " ".join(["vaultdb", *command])
         for short, long, value, alias in FLAG.findall(text):
-            yield from ((group, flag + ("=" if value.startswith(" ") else "")) for flag in (short, long, alias) if flag)
+            endings = {" <": ["="], " [<": ["", "="]}.get(value, [""])
+            yield from ((group, flag + ending) for flag in (short, long, alias) if flag for ending in endings)
         for name in _subcommands(text, command):
             yield from self._flags([*command, name], environment)
 

@@ -87,6 +87,10 @@ impl CopyArgs {
             )),
         })?;
         let CopyReport { keys, leased, revision, .. } = total;
+        // Another move has taken the keys of all parts first.
+        if keys + leased == 0 {
+            return Err(Failure::KeyNotFound(show_key(source)));
+        }
         if leased > 0 {
             let left = format!("not {verb}: {} with a lease", count_keys(leased));
             if keys == 0 {

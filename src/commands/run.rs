@@ -24,6 +24,8 @@ use crate::failure::Failure;
 /// Linux usually allows 2 MiB for the arguments and variables of a program, with a pointer and two more bytes for each.
 const ENVIRONMENT_BYTES_MAX: usize = 1 << 20;
 const VARIABLE_OVERHEAD_BYTES: usize = 10;
+/// A listing begins again if its node restarts and its revision is compacted between two pages.
+const LISTINGS_MAX: usize = 100;
 const TOO_LARGE: &str = "the keys with this prefix have more than 1 MiB, which is too much for variables";
 
 const AFTER_HELP: &str = "\
@@ -136,7 +138,13 @@ impl RunArgs {
 
     /// Returns `None` if the keys are too large.
     async fn read(&self, cluster: &Cluster, prefix: &[u8]) -> Result<Option<Vec<Item>>, RequestError> {
-        self.cluster.patience().ask(async || list(cluster, prefix).await).await
+        let mut listings = 1;
+        loop {
+            match self.cluster.patience().ask(async || list(cluster, prefix).await).await {
+                Err(error) if error.code() == Some("compacted") && listings < LISTINGS_MAX => listings += 1,
+                result => return result,
+            }
+        }
     }
 
     fn convert(&self, prefix: &[u8], items: Vec<Item>) -> Variables {

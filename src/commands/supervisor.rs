@@ -131,9 +131,10 @@ impl Program<'_> {
 
     /// Asks all its processes to end, and kills those that are left after `grace`. Returns when they are gone.
     pub async fn stop(&mut self, grace: Duration) {
-        // If only a start script has died of a signal, the rest has got it, too. Many servers take a second one as "at once".
+        // If only a start script has died of a signal, the rest has got it, too, and may take a second one as "at once". But the
+        // background jobs of a shell ignore SIGINT.
         let is_stopping =
-            self.code.is_some() && self.supervisor.stop.is_some_and(|signal| signal != Signal::HUP);
+            self.code.is_some() && matches!(self.supervisor.stop, Some(Signal::TERM | Signal::QUIT));
         if !is_stopping {
             self.signal_all(Signal::TERM);
         }

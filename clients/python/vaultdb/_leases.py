@@ -95,7 +95,10 @@ class _Renewed:
             try:
                 step(nodes)
                 pause = self._ttl * _RENEW_AT
-            except Error:
+            except Error as error:
+                # A holder who may no longer read its key would not notice that it is deleted.
+                if error.code == "forbidden":
+                    self._lose()
                 nodes.ask_last()
                 pause = BACKOFF_SECONDS
 

@@ -20,7 +20,7 @@ from gunicorn.workers.base import Worker
 
 def app(environ, respond):
     print("serving", os.environ["N"], flush=True)
-    worker = next(each for each in gc.get_objects() if isinstance(each, Worker))
+    worker = next(each for each in gc.get_objects() if isinstance(each, Worker) and each.pid == os.getpid())
     while worker.alive:
         time.sleep(0.02)
     time.sleep(0.5)
@@ -50,7 +50,8 @@ fn every_request_in_flight_is_answered_through_changes_new_credentials_and_a_kil
     let servers =
         [&["--token-file", "token"][..], &["--user", "ada", "--password-file", "password"]].map(|access| {
             let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
-            let script = format!("{}/gunicorn --workers 2 --bind {address} app:app; true", tools.trim_end());
+            let server = format!("{}/gunicorn --workers 2 --bind {address} app:app", tools.trim_end());
+            let script = format!("echo starting $N; {server}; true");
             let args = [&["run", "app/", "--restart"], access, &["--", "sh", "-c", &script]].concat();
             let mut command = as_first_process(&cluster, &args).expect("it needs root");
             command.current_dir(&dir);
@@ -58,6 +59,8 @@ fn every_request_in_flight_is_answered_through_changes_new_credentials_and_a_kil
         });
     for change in 0..CHANGES {
         let requests = servers.each_ref().map(|(address, server)| {
+            // Until then, a connection would reach the socket of the last run.
+            assert_eq!(server.line(), format!("starting {change}"));
             let mut stream = eventually("it listens", LIMIT, || {
                 TcpStream::connect(address).map_err(|error| error.to_string())
             });

@@ -52,6 +52,16 @@ fn a_server_behind_a_start_script_finishes_before_the_next_run_and_before_its_lo
 }
 
 #[test]
+fn background_jobs_that_ignore_an_interrupt_get_sigterm() {
+    let cluster = Cluster::start(1);
+    let mut lock = start(&cluster, "lock job", &format!("({WRAPPED}) & wait"));
+    assert_eq!(lock.line(), "started ");
+    lock.signal(Signal::INT);
+    let_stop(&cluster, &lock);
+    assert_eq!(lock.exit_code(), Some(130));
+}
+
+#[test]
 fn a_reload_signal_reaches_the_program_but_not_its_workers() {
     let cluster = Cluster::start(1);
     cluster.must_put(0, "app/N", "1");

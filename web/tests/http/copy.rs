@@ -145,6 +145,17 @@ fn a_repeated_copy_does_not_bring_back_what_was_deleted_since() {
 }
 
 #[test]
+fn a_repeated_part_names_the_rest_of_a_source_that_is_deleted_by_now() {
+    let server = TestServer::start().upgraded();
+    fill(&server, "a/", 300);
+    let first = server.post("/v1/copy?prefix=a/&to=b/", "").ok();
+    server.delete("/v1/kv?prefix=a/").ok();
+    next(&server, &first);
+    let repeated = next(&server, &first);
+    assert_eq!((&next(&server, &repeated)["keys"], count(&server, "b/")), (&json!(44), 300));
+}
+
+#[test]
 fn later_parts_go_on_when_their_revision_is_compacted() {
     let server = TestServer::start().upgraded();
     fill(&server, "a/", 300);

@@ -143,7 +143,7 @@ fn doubtful_requests_and_overload_change_nothing() {
     }
     server.post(UNDO, r#"{"dry_run":true}"#).problem(413, "body_too_large");
     assert_eq!(server.fake.keys(), 0);
-    let small = TestServer::with(|options, _| options.edge.body_bytes_in_flight_max = 1 << 20);
+    let small = TestServer::with(|options, _| options.edge.body_bytes_in_flight_max = 1 << 20).upgraded();
     let small = with_deleted_keys(small, 1);
     small.post(UNDO, "").ok();
     // Only a part that is large needs much memory.

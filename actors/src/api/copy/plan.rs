@@ -39,6 +39,11 @@ impl CopyOrder {
         Some(id.as_ref().filter(|_| !self.is_dry_run)?.derive(&(source, target, is_move, revision, after)))
     }
 
+    /// The first part of a copy must not replace the revision that it was asked for. A move takes the current values anyway.
+    pub(super) fn outlives_its_revision(&self) -> bool {
+        self.after.is_some() || self.is_move
+    }
+
     fn remaining(&self) -> KeyBounds {
         self.after.as_ref().map_or_else(|| self.source.clone(), |last| self.source.after(last))
     }
@@ -103,7 +108,8 @@ pub(super) fn recall_part(
     for key in first_keys(history, &done, before)? {
         leased += u64::from(history.key_at(&key, before)?.is_some_and(|found| found.lease.is_some()));
     }
-    let rest = last.as_ref().map(|last| first_keys(history, &source.after(last), before)).transpose()?;
+    let listed_at = if began_at < history.span().oldest { history.span().current } else { began_at };
+    let rest = last.as_ref().map(|last| first_keys(history, &source.after(last), listed_at)).transpose()?;
     let next = last.filter(|_| rest.is_some_and(|rest| !rest.is_empty()));
     Ok(CopiedPart { keys: changes.len() as u64, leased, next, ..part })
 }
@@ -142,7 +148,7 @@ impl<'a> Planner<'a> {
     fn new(history: &'a History<'a>, order: &'a CopyOrder) -> Self {
         let span = history.span();
         let began_at = order.revision.unwrap_or(span.current);
-        let is_outrun = order.after.is_some() && began_at < span.oldest;
+        let is_outrun = order.outlives_its_revision() && began_at < span.oldest;
         Self {
             history,
             order,

@@ -55,7 +55,7 @@ pub async fn copy_part<E: From<TxnError> + From<Overload>>(
             Ok(Ok(planned)) => planned,
             Ok(Err(obstacle)) => return Ok(Err(obstacle)),
             // The compaction came during the plan. The next one does without that revision.
-            Err(ReadError::Refused(Refusal::Compacted { .. })) if order.after.is_some() => continue,
+            Err(ReadError::Refused(Refusal::Compacted { .. })) if order.outlives_its_revision() => continue,
             Err(error) => return Err(TxnError::from(error).into()),
         };
         let options = TxnOptions { limits, idempotency_key, ..TxnOptions::default() };
