@@ -27,6 +27,22 @@ class LongRunning(unittest.TestCase):
         db.delete(keys[-1])
         self.assertEqual([item.key for item in readers[0]], keys[1:])
 
+    def test_a_move_fails_if_another_has_taken_the_folder_since_its_dry_run(self):
+        db, rival = client(NODE), client(NODE)
+        db.put("contested/a", "1")
+        follow = db._follow
+
+        def lose_the_race(method, path):
+            parts = follow(method, path)
+            yield next(parts)
+            self.assertEqual(rival.move("contested/", "won/", prefix=True), 1)
+            yield from parts
+
+        db._follow = lose_the_race
+        with self.assertRaises(vaultdb.NotApplied) as refused:
+            db.move("contested/", "lost/", prefix=True)
+        self.assertEqual((refused.exception.code, db.get("lost/a")), ("key_not_found", None))
+
     def test_a_watch_notices_that_its_revision_is_lost(self):
         with client(NODE).watch("never") as changes:
             changes._disconnect()

@@ -44,7 +44,12 @@ pub struct CopyArgs {
 impl CopyArgs {
     pub async fn copy(self, cluster: &Cluster) -> Result<(), Failure> {
         let begun = cluster.copy(self.source.as_bytes(), self.target.as_bytes(), self.options()).await;
-        self.finish(cluster, begun, "copied").await
+        let missing = self.finish(cluster, begun, "copied").await?;
+        if missing > 0 {
+            let reason = "deleted at the source meanwhile, and no longer in the history";
+            return Err(Failure::Other(format!("the copy lacks {}: {reason}", count_keys(missing))));
+        }
+        Ok(())
     }
 
     pub async fn move_keys(self, cluster: &Cluster) -> Result<(), Failure> {
@@ -61,12 +66,13 @@ impl CopyArgs {
         CopyOptions { prefix: self.prefix, overwrite: self.overwrite }
     }
 
+    /// Returns how many keys of the source had gone before their turn.
     async fn finish(
         &self,
         cluster: &Cluster,
         begun: Result<Copying, RequestError>,
         verb: &str,
-    ) -> Result<(), Failure> {
+    ) -> Result<u64, Failure> {
         let copying = begun.map_err(|error| self.explain(WriteError::NotApplied(error)))?;
         let source = self.source.as_bytes();
         let neighbors = if self.prefix { find_neighbors(cluster, source).await } else { Ok(None) };
@@ -76,9 +82,9 @@ impl CopyArgs {
             self.yes || self.dry_run,
         )?;
         if self.dry_run {
-            return self.preview(cluster, verb).await;
+            return self.preview(cluster, verb).await.map(|()| 0);
         }
-        let mut total = CopyReport::default();
+        let (mut total, expected) = (CopyReport::default(), copying.keys());
         write_parts(copying, verb, &mut total).await.map_err(|error| match total.keys {
             0 => self.explain(error),
             keys => Failure::Other(format!(
@@ -99,7 +105,8 @@ impl CopyArgs {
             remark(&left);
         }
         let text = format!("{verb} {} at revision {revision}", count_keys(keys));
-        self.cluster.output.print(&text, &json!({ "keys": keys, "leased": leased, "revision": revision }))
+        self.cluster.output.print(&text, &json!({ "keys": keys, "leased": leased, "revision": revision }))?;
+        Ok(expected.saturating_sub(keys + leased))
     }
 
     fn explain(&self, error: WriteError) -> Failure {

@@ -177,17 +177,27 @@ impl Holder<'_> {
         Err(format!("its lease was not renewed in time: {cause}"))
     }
 
-    /// If the cluster stays unreachable, the renewals fail too, which ends these retries.
+    /// If the cluster stays unreachable, the renewals fail too, which ends these retries. A holder who may no longer read its key
+    /// would not notice that it is deleted, so it gives up, unless its rights return soon.
     async fn key_lost(&self) -> String {
-        while self.watch_key().await.is_err() {
+        let mut forbidden_since = None;
+        while let Err(error) = self.watch_key(&mut forbidden_since).await {
+            let has_lasted =
+                |since: &mut Instant| since.elapsed() >= self.args.ttl.mul_f64(TERMINATE_AT - RENEW_AT);
+            if error.code() == Some("forbidden")
+                && has_lasted(forbidden_since.get_or_insert_with(Instant::now))
+            {
+                return format!("its key can no longer be read: {error}");
+            }
             sleep(RETRY_PAUSE).await;
         }
         "its key was deleted".into()
     }
 
-    async fn watch_key(&self) -> Result<(), RequestError> {
+    async fn watch_key(&self, forbidden_since: &mut Option<Instant>) -> Result<(), RequestError> {
         let key = [self.args.name.as_bytes(), format!("/{}", self.lock.lease).as_bytes()].concat();
         let mut watch = self.cluster.watch_key(&key, WatchOptions::default()).await?;
+        *forbidden_since = None;
         while self.cluster.get(&key).await?.is_some_and(|found| found.created == self.lock.fence) {
             watch.next().await?;
         }

@@ -215,11 +215,15 @@ class Client:
 
     def _copy(self, path: str) -> int:
         # The dry run names the request for the first part. Unlike one that the client composes, that can be repeated safely.
-        parts, keys = self._follow("POST", path + "&dry_run=true"), 0
-        next(parts)
+        parts, keys, leased = self._follow("POST", path + "&dry_run=true"), 0, 0
+        expected = next(parts)["keys"]
         try:
             for part in parts:
-                keys += part["keys"]
+                keys, leased = keys + part["keys"], leased + part["leased"]
         except NotApplied as error:
             raise (Error(f"stopped after {keys} keys: {error}", error.code) if keys else error) from None
+        if keys + leased == 0:
+            raise NotApplied("the keys of the source are gone", "key_not_found")
+        if keys + leased < expected and path.startswith("/v1/copy"):
+            raise Error(f"copied only {keys} of {expected} keys: the others were deleted, and are no longer in the history", "compacted")
         return keys

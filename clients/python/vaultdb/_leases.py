@@ -90,14 +90,14 @@ class _Renewed:
     def _repeat(self, step: Callable[[Nodes], None]) -> None:
         # A node that hangs must not use up the TTL.
         nodes = self._nodes.within(self._ttl * _LOST_AT / 2)
-        pause = self._ttl * _RENEW_AT
+        pause, allowed = self._ttl * _RENEW_AT, time.monotonic()
         while not self._ended.wait(pause) and not self.lost.is_set():
             try:
                 step(nodes)
-                pause = self._ttl * _RENEW_AT
+                pause, allowed = self._ttl * _RENEW_AT, time.monotonic()
             except Error as error:
-                # A holder who may no longer read its key would not notice that it is deleted.
-                if error.code == "forbidden":
+                # A holder who may no longer read its key would not notice that it is deleted. Its rights may be in the middle of a change.
+                if error.code == "forbidden" and time.monotonic() >= allowed + self._ttl * _LOST_AT:
                     self._lose()
                 nodes.ask_last()
                 pause = BACKOFF_SECONDS

@@ -26,7 +26,7 @@ pub fn detect(sample: &Sample, args: &FormatArgs) -> Result<Format, BadLine> {
             return Err(BadLine::everywhere(format!("--flatten reads JSON, YAML and TOML, not {other}")))
         }
         None if sample.has_extension(&["yaml", "yml"]) => Format::Yaml,
-        None if ["//", "/*"].iter().any(|comment| first.starts_with(comment)) => Format::Json,
+        None if first.starts_with('/') && is_json(sample) => Format::Json,
         None if sample.has_extension(&["toml"]) || is_section || env::split(first).is_some() => Format::Toml,
         None if sample.has_extension(&["json", "jsonc"]) || is_json(sample) => Format::Json,
         None => Format::Yaml,
@@ -35,25 +35,23 @@ pub fn detect(sample: &Sample, args: &FormatArgs) -> Result<Format, BadLine> {
 
 /// Several documents are merged, unless one is `chosen`. In Spring's files, each later one holds only for its profile.
 pub fn flatten(
-    documents: Vec<Node>,
+    mut documents: Vec<Node>,
     chosen: Option<NonZeroUsize>,
     notes: &mut Notes,
 ) -> Result<Vec<Record>, BadLine> {
     let count = documents.len();
     let advice = format!("the input has {count} documents: to read only one, give --document N");
-    match (chosen, documents.get(1)) {
-        (Some(number), _) => match documents.into_iter().nth(number.get() - 1) {
-            Some(document) => merge(vec![document], notes),
-            None => Err(BadLine::everywhere(format!("there is no document {number}: the last is {count}"))),
-        },
-        (None, Some(second)) => {
-            notes.add("documents", second.line, || {
-                format!("this document is merged with the first; {advice}")
-            });
-            merge(documents, notes).map_err(|error| error.with_advice(advice))
+    if let Some(number) = chosen {
+        if number.get() > count {
+            return Err(BadLine::everywhere(format!("there is no document {number}: the last is {count}")));
         }
-        (None, None) => merge(documents, notes),
+        documents = vec![documents.swap_remove(number.get() - 1)];
     }
+    // An empty document has a number like any other, but nothing to merge.
+    documents.retain(|document| !matches!(document.content, Content::Null));
+    let Some(second) = documents.get(1) else { return merge(documents, notes) };
+    notes.add("documents", second.line, || format!("this document is merged with the first; {advice}"));
+    merge(documents, notes).map_err(|error| error.with_advice(advice))
 }
 
 fn merge(documents: Vec<Node>, notes: &mut Notes) -> Result<Vec<Record>, BadLine> {

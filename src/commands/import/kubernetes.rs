@@ -25,7 +25,7 @@ pub fn read(
     let format = if is_json(sample) { Format::Json } else { Format::Yaml };
     let documents = tree::read(input, format, sample.skipped, notes)?;
     let mut objects = Objects { with_names: args.with_names, ..Objects::default() };
-    for document in &documents {
+    for document in documents.iter().filter(|document| !matches!(document.content, Content::Null)) {
         objects.add(document, None)?;
     }
     if let Some((line, kind)) = objects.other_kind {

@@ -328,6 +328,9 @@ fn json_may_have_comments_and_a_last_comma() {
     let settings = "// top\n{ /* a */ \"a\": {\"b\": \"//x\", /*/ **/ \"c\": [1/**/,],}, } // end";
     assert_eq!(parse_with(settings, "--flatten"), "a/b=//x|a/c/0=1");
     assert_eq!(parse("{\n// why\n\"a\": 1,\n}"), "a=1");
+    assert_eq!(parse("/* top */ {\"a\": 1}"), "a=1");
+    assert_eq!(parse_with("{ // the port\n \"port\": 80 }", "--flatten"), "port=80");
+    assert_eq!(parse_with("/*: all\n", "--flatten"), "/*=all");
 }
 
 #[test]
@@ -337,6 +340,7 @@ fn several_documents_are_counted_and_can_be_chosen() {
     let profiles = "a: 1\n---\na: 2\n---\na: 3\n";
     assert!(parse_with(profiles, "--flatten").ends_with("3 documents: to read only one, give --document N"));
     assert_eq!(parse_with(profiles, "--flatten --document 2"), "a=2");
+    assert_eq!(parse_with("a: 1\n---\n# off\n---\na: 3\n---\na: 4\n", "--flatten --document 3"), "a=3");
     assert_eq!(parse_with(profiles, "--flatten --document 4"), "there is no document 4: the last is 3");
 }
 

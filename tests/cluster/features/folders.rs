@@ -1,11 +1,15 @@
 //! `vaultdb mv` beside writers and faults, and imports that make a folder equal to a file.
 
+use std::process::Stdio;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use rustix::process::{kill_process, Pid, Signal};
+use serde_json::json;
 use vaultdb_client::{CopyOptions, Options};
 
+use crate::support::cluster::FORM_LIMIT;
 use crate::support::commands::{client, fails, input, output_of, succeeds};
-use crate::support::Cluster;
+use crate::support::{eventually, Cluster, Plan, Request};
 
 const COUNTERS: usize = 1_000;
 
@@ -45,6 +49,25 @@ async fn a_move_loses_no_increment_although_the_leader_dies() {
     let (_, all) = cluster.list(cluster.running()[0], "linearizable");
     let sum: usize = all.values().map(|(value, _)| value.parse::<usize>().unwrap()).sum();
     assert_eq!((sum, all.keys().filter(|key| key.starts_with("b/")).count()), (count, COUNTERS));
+}
+
+#[test]
+fn a_copy_fails_if_its_source_has_left_the_history_before_its_turn() {
+    let cluster =
+        Cluster::start_plan(&Plan { flags: vec!["--enable-fault-injection".into()], ..Plan::nodes(1) });
+    import(&cluster, "--flatten --add-prefix a/", &zeros(20 * COUNTERS));
+    cluster.inject(0, &json!({"kind": "fsync_delay", "delay": "300ms", "duration": "5m"}));
+    let copy = client(&cluster, &["cp", "--prefix", "a/", "b/"]).stderr(Stdio::piped()).spawn().unwrap();
+    eventually("the first part is written", FORM_LIMIT, || cluster.must_get(0, "b/n0").ok_or(String::new()));
+    kill_process(Pid::from_child(&copy), Signal::STOP).unwrap();
+    cluster.ask(0, &Request::delete("/v1/faults"));
+    output_of(&cluster, "del --prefix a/n9");
+    output_of(&cluster, &format!("compact {}", cluster.must_put(0, "later", "")));
+    kill_process(Pid::from_child(&copy), Signal::CONT).unwrap();
+
+    let output = copy.wait_with_output().unwrap();
+    assert_eq!(output.status.code(), Some(1));
+    assert!(String::from_utf8_lossy(&output.stderr).contains("the copy lacks 1111 keys"), "{output:?}");
 }
 
 #[test]

@@ -102,6 +102,17 @@ fn no_process_outlives_a_holder_that_is_killed_while_it_starts_the_command() {
 }
 
 #[test]
+fn a_holder_who_loses_the_right_to_its_key_loses_the_lock() {
+    let cluster = Cluster::start_plan(&Plan { secure: true, ..Plan::nodes(1) });
+    succeeds(client(&cluster, &["user", "add", "ada"]).stdin(input("secret")));
+    succeeds(&mut client(&cluster, &["user", "grant", "ada", "root"]));
+    let args = ["job", "--ttl", "5s", "--user", "ada", "--password-file", "-"];
+    let job = Job::spawn(lock(&cluster, &args, JOB).stdin(input("secret")));
+    succeeds(&mut client(&cluster, &["user", "revoke", "ada", "root"]));
+    assert_eq!(job.exit_code(), Some(125));
+}
+
+#[test]
 fn only_a_holder_that_can_fail_over_keeps_its_lock() {
     let mut cluster = Cluster::start(3);
     let (leader, ttl) = (cluster.leader(), "8s");

@@ -104,14 +104,16 @@ pub(super) fn recall_part(
     let (changes, _) = history.diff(&KeySet::Range(written.clone()), before, revision, PART_KEYS_MAX)?;
     let last = changes.last().and_then(|change| renamed(&change.key, written, source));
     let done = KeyBounds { upper: last.as_ref().map(|last| source.after(last).lower), ..order.remaining() };
-    let mut leased = 0;
-    for key in first_keys(history, &done, before)? {
-        leased += u64::from(history.key_at(&key, before)?.is_some_and(|found| found.lease.is_some()));
-    }
     let listed_at = if began_at < history.span().oldest { history.span().current } else { began_at };
+    let taken_at = if *is_move { before } else { listed_at };
+    let (mut keys, mut leased) = (0, 0);
+    for key in first_keys(history, &done, taken_at)? {
+        let is_leased = history.key_at(&key, taken_at)?.is_some_and(|found| found.lease.is_some());
+        *(if is_leased { &mut leased } else { &mut keys }) += 1;
+    }
     let rest = last.as_ref().map(|last| first_keys(history, &source.after(last), listed_at)).transpose()?;
     let next = last.filter(|_| rest.is_some_and(|rest| !rest.is_empty()));
-    Ok(CopiedPart { keys: changes.len() as u64, leased, next, ..part })
+    Ok(CopiedPart { keys: if *is_move { changes.len() as u64 } else { keys }, leased, next, ..part })
 }
 
 enum Stop {

@@ -19,7 +19,7 @@ pub enum Shape {
 
 /// A key such as `{user}:1` may begin a CSV file.
 pub fn is_json(sample: &Sample) -> bool {
-    let mut visible = sample.text().chars().filter(|c| !c.is_whitespace());
+    let mut visible = visible_chars(sample.text());
     let is_named = sample.has_extension(&["json", "jsonc", "jsonl", "ndjson"]);
     match (visible.next(), visible.next(), visible.next()) {
         (Some('{' | '['), Some('"' | '\'' | '{' | '[') | None, _) => true,
@@ -27,6 +27,23 @@ pub fn is_json(sample: &Sample) -> bool {
         (Some('{' | '[' | '/' | '#'), ..) if is_named => true,
         _ => matches!(sample.content().next().map(str::trim), Some("{" | "[")),
     }
+}
+
+/// Leaves out white space, and the comments of JSON.
+fn visible_chars(mut rest: &str) -> impl Iterator<Item = char> + '_ {
+    std::iter::from_fn(move || loop {
+        rest = rest.trim_start();
+        let comment = [("//", "\n"), ("/*", "*/")]
+            .into_iter()
+            .find_map(|(start, end)| rest.strip_prefix(start)?.split_once(end));
+        if let Some((_, after)) = comment {
+            rest = after;
+            continue;
+        }
+        let next = rest.chars().next()?;
+        rest = &rest[next.len_utf8()..];
+        return Some(next);
+    })
 }
 
 /// The system that has wrapped the keys in an object of its own, if any.

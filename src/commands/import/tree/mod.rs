@@ -24,14 +24,12 @@ pub fn read(input: impl Read, format: Format, skipped: u64, notes: &mut Notes) -
         return Err(BadLine::everywhere(format!("it is longer than {INPUT_BYTES_MAX} bytes: split it")));
     }
     let text = String::from_utf8(bytes).map_err(|_| BadLine::everywhere(NOT_UTF8))?;
-    let mut documents = match format {
+    Ok(match format {
         Format::Yaml => {
             yaml::note_false_space(&text, skipped, notes);
             from_yaml(&text, skipped)?
         }
         Format::Toml => vec![toml::from_toml(&text, skipped)?],
         _ => node::from_json(&text, skipped)?,
-    };
-    documents.retain(|document| !matches!(document.content, Content::Null));
-    Ok(documents)
+    })
 }

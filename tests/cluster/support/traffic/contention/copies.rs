@@ -35,7 +35,8 @@ impl Recorder {
         let response = self.clients[node].send(&request);
         let first = self.judge_copy(key, action, response);
         let is_applied = matches!(first, Answer::Done | Answer::Deleted(true));
-        if !matches!(first, Answer::Unknown(_)) && !(is_applied && self.dice.chance(LOST_PERCENT)) {
+        let is_lost = matches!(first, Answer::Unknown(_)) || (is_applied && self.dice.chance(LOST_PERCENT));
+        if !is_lost {
             return first;
         }
         // Others get the time to change the key, so that a second effect would show.
