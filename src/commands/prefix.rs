@@ -42,7 +42,7 @@ impl PrefixArgs {
     }
 
     pub fn required(&self) -> Result<&[u8], Failure> {
-        self.given()?.ok_or_else(|| Failure::usage("give a prefix, such as app/; '' means all keys"))
+        self.given()?.ok_or_else(|| Failure::usage("give a prefix, as in --prefix app/; '' means all keys"))
     }
 }
 

@@ -69,7 +69,7 @@ fn the_last_value_of_a_key_wins() {
 }
 
 #[test]
-fn an_export_that_is_cut_off_fails_and_so_does_its_import() {
+fn an_export_outlasts_a_restart_but_one_that_is_cut_off_fails_and_so_does_its_import() {
     let mut cluster = Cluster::start(1);
     succeeds(client(&cluster, &["import"]).stdin(input(rows("v"))));
     for (command, code) in [("ls", 0), ("export", 1)] {
@@ -80,7 +80,7 @@ fn an_export_that_is_cut_off_fails_and_so_does_its_import() {
     }
 
     // Each waits for its reader, in the middle of the keys.
-    let [mut killed, orphaned] = [(); 2].map(|()| {
+    let [mut killed, resumed, orphaned] = [(); 3].map(|()| {
         let mut export = spawn(&cluster, &["export"]);
         export.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
         export
@@ -89,6 +89,13 @@ fn an_export_that_is_cut_off_fails_and_so_does_its_import() {
     cluster.kill9(0);
     cluster.restart(0);
     cluster.wait_formed();
+    let newer = cluster.must_put(0, &key(KEYS - 1), "newer");
+    let output = resumed.wait_with_output().unwrap();
+    let exported = String::from_utf8(output.stdout).unwrap();
+    assert_eq!((output.status.code(), exported.lines().count()), (Some(0), KEYS));
+    assert!(!exported.contains("newer"));
+
+    succeeds(&mut client(&cluster, &["compact", &newer.to_string()]));
     let file = cluster.dir().join("export");
     for (export, code, reason) in [(killed, None, "cut off"), (orphaned, Some(1), "the export is incomplete")]
     {
