@@ -41,6 +41,7 @@ tier_release_check() {
     always build            60 cargo test --locked --no-run
     step   previous-release 40 scripts/previous-release.sh
     collect
+    step   workflow         10 check_workflow
     step   rustdoc          30 env RUSTDOCFLAGS=-Dwarnings cargo doc --workspace --no-deps --locked
     step   ignored          60 with_etcdctl ignored_tests
     step   new-seeds        90 with_etcdctl with_new_seeds cargo_test --tests
@@ -85,6 +86,11 @@ integration_tests() {
 # The functions that are left out are no tests: one writes the screenshots, and the others are child processes of tests.
 ignored_tests() {
     cargo_test --tests -- --ignored --skip dashboard::screenshots --skip crash::crashing_process --skip failing_disk::full_disk
+}
+
+check_workflow() {
+    programs="$(scripts/conda-programs.sh actionlint actionlint actionlint=1.7.12)"
+    "$programs/actionlint" .github/workflows/ci.yml
 }
 
 etcd_tests_with_0_5_0() {

@@ -1,4 +1,4 @@
-# Tests every change, and runs the long tests every night. A tag such as v1.2.3 runs all of them, then publishes the packages.
+# Tests every change, and runs the long tests every night. A tag such as v1.2.3 runs all of them, then publishes the packages, the image and the chart.
 name: CI
 
 on:
@@ -132,3 +132,56 @@ jobs:
           else
             gh release create "$GITHUB_REF_NAME" dist/* --verify-tag --generate-notes
           fi
+
+  # The image for amd64 comes from `packages`.
+  image-arm64:
+    if: github.ref_type == 'tag' || github.event_name == 'workflow_dispatch'
+    runs-on: ubuntu-24.04-arm
+    timeout-minutes: 120
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: docker build --tag vaultdb:arm64 .
+      - name: Write and read a key
+        run: |
+          docker run --detach --name node vaultdb:arm64 -id node0 -haddr localhost:11000 -raddr localhost:12000
+          docker exec node vaultdb put color blue --timeout 1m
+          test "$(docker exec node vaultdb get color)" = blue
+      - run: docker save vaultdb:arm64 | gzip --fast >image-arm64.tar.gz
+      - uses: actions/upload-artifact@v6
+        with:
+          name: image-arm64
+          path: image-arm64.tar.gz
+          if-no-files-found: error
+          retention-days: 7
+
+  publish:
+    if: github.ref_type == 'tag'
+    needs: [test, minimum-rust, packages, release-check, image-arm64]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    permissions:
+      contents: read
+      packages: write
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/download-artifact@v7
+        with:
+          pattern: "{packages,image-arm64}"
+          merge-multiple: true
+          path: dist
+      - name: Publish the image and the chart
+        env:
+          TOKEN: ${{ github.token }}
+        run: |
+          version="${GITHUB_REF_NAME#v}"
+          docker load --input "dist/vaultdb-$version-linux-x86_64-image.tar.gz"
+          docker load --input dist/image-arm64.tar.gz
+          docker tag "vaultdb:$version" "vaultdb:$version-amd64"
+          docker tag vaultdb:arm64 "vaultdb:$version-arm64"
+          docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$TOKEN"
+          helm registry login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$TOKEN"
+          scripts/publish.sh "ghcr.io/$GITHUB_REPOSITORY" "$version"
