@@ -3,6 +3,7 @@
 import shutil
 import ssl
 
+import clusters
 import pytest
 
 import servers
@@ -152,3 +153,18 @@ def test_an_upgrade_keeps_its_quorum_and_ends_once_the_certificates_fit(site):
 
 def leader_lines(site, text):
     return "".join(line for number in (0, 1) for line in site.log(number).splitlines() if text in line)
+
+
+def test_a_new_authority_for_peers_counts_without_a_restart(site):
+    join(site, "peers", "ca")
+    site.start_all([0], "--peer-trusted-ca-file=peers.pem")
+    site.ctl(0, "put a 1")
+    site.ctl(0, f"member add m1 --learner --peer-urls={site.url(1, PEER)}")
+    join(site, "both", "ca", issue(site, "next", AUTHORITY, by=""))
+    issue(site, "worker", ADDRESSES, LEAF, by="next")
+    site.start(1, site.cluster(0, 1), EXISTING, "--peer-trusted-ca-file=both.pem", *as_peer("worker"))
+    site.error(1, "get a --consistency=s --command-timeout=2s")
+    shutil.copy(site.home / "both.pem", site.home / "peers.pem")
+    # The file is read once a minute.
+    clusters.wait_until("the file is read", 180, lambda: "the new authorities for peers are in use" in site.log(0))
+    site.insist(1, "get a --consistency=s")

@@ -4,10 +4,11 @@
 //! certificate of a client does not make a peer, even if one authority issues both. [`PeerCertificate::check`] adds the rules of etcd.
 
 use std::net::IpAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::RwLock;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, Resumption};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
@@ -24,7 +25,7 @@ use crate::cipher_suites::CipherSuites;
 use crate::error::TlsError;
 use crate::host_names::{is_for_caller, is_for_host};
 use crate::own_key::OwnKey;
-use crate::pem_file::{certificates, failed, read};
+use crate::pem_file::{certificates, check_regularly, failed, read};
 use crate::restrictions::Restrictions;
 use crate::unusable::Unusable;
 
@@ -78,7 +79,7 @@ pub struct PeerCertificate {
 }
 
 impl PeerCertificate {
-    /// The certificate and its key are read again while the node runs.
+    /// The certificate, its key and the authorities are read again while the node runs.
     ///
     /// # Errors
     /// If the files cannot be used.
@@ -88,9 +89,8 @@ impl PeerCertificate {
         suites: &CipherSuites,
         rules: PeerRules,
     ) -> Result<Self, TlsError> {
-        let file = &rules.authority;
-        let authorities = Authorities::new(certificates(file, &read(file)?)?).map_err(|e| failed(file, e))?;
-        let peers = Arc::new(Peers { authorities, rules });
+        let peers = Arc::new(Peers { authorities: RwLock::new(load(&rules.authority)?), rules });
+        check_regularly(&peers, Peers::reload)?;
         let key = OwnKey::open_pair(certificate.clone(), key)?;
         if let [own, issuers @ ..] = &key.current().cert[..] {
             // A single node has no peers, and must start even so.
@@ -134,11 +134,27 @@ impl PeerCertificate {
 
 #[derive(Debug)]
 struct Peers {
-    authorities: Authorities,
+    authorities: RwLock<Authorities>,
     rules: PeerRules,
 }
 
+fn load(file: &Path) -> Result<Authorities, TlsError> {
+    Authorities::new(certificates(file, &read(file)?)?).map_err(|e| failed(file, e))
+}
+
 impl Peers {
+    /// The file may be incomplete while it is replaced. Connections that are open stay.
+    fn reload(&self) {
+        match load(&self.rules.authority) {
+            Ok(loaded) if loaded.certificates == self.authorities.read().certificates => {}
+            Ok(loaded) => {
+                *self.authorities.write() = loaded;
+                log::info!("{}: the new authorities for peers are in use", self.rules.authority.display());
+            }
+            Err(e) => log::warn!("{e}; keeping the previous authorities for peers"),
+        }
+    }
+
     /// This part belongs to the handshake.
     fn verify(
         &self,
@@ -153,7 +169,7 @@ impl Peers {
                     (ParsedCertificate::try_from(own)?, provider().signature_verification_algorithms.all);
                 verify_server_cert_signed_by_trust_anchor(
                     &own,
-                    &self.authorities.store,
+                    &self.authorities.read().store,
                     issuers,
                     now,
                     algorithms,
@@ -173,7 +189,7 @@ impl Peers {
         issuers: &[CertificateDer<'_>],
     ) -> Result<(), Unusable> {
         let now = Duration::from_secs(UnixTime::now().as_secs());
-        purposes.iter().try_for_each(|purpose| self.authorities.verify(own, issuers, *purpose, now))
+        purposes.iter().try_for_each(|purpose| self.authorities.read().verify(own, issuers, *purpose, now))
     }
 
     async fn check_side(&self, chain: &[CertificateDer<'static>], side: Side) -> Result<(), String> {
