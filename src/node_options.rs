@@ -113,6 +113,7 @@ pub fn edge_options(config: &Config, shares: &MemoryShares, security: Option<&Se
         allowed_hosts: own_hosts.chain(&config.allowed_hosts).cloned().collect(),
         audit_log: config.audit_log.clone(),
         audit_writes: config.audit_writes,
+        slow_request: Duration::from_millis(config.slow_request_ms),
         requests_in_flight_max: shares.requests_in_flight,
         body_bytes_in_flight_max: shares.body_bytes,
     }

@@ -22,6 +22,7 @@ use vaultdb_storage::{EntryFate, LogId, Lookup};
 
 use crate::events::EventRing;
 use crate::fairness::cost::{self, KEY_COST};
+use crate::fairness::stopwatch;
 use crate::fairness::Flow;
 use crate::fault_injection::{self, FaultError, FaultRequest};
 use crate::health_monitor::GetHealth;
@@ -160,7 +161,12 @@ impl WorkerHandle {
         let message = |reply| ReadKey { key: key.clone(), freshness, deadline, reply, flow: Flow::current() };
         let answer = match self.read_without_message(&key, &freshness) {
             Some(answer) => answer?,
-            None => self.ask_store(freshness, deadline, message).await?,
+            None => {
+                let _timer = self.state.time_read(freshness.consistency);
+                let (answer, spent) = self.ask_store(freshness, deadline, message).await?;
+                stopwatch::add(spent);
+                answer
+            }
         };
         Flow::current()
             .count_cost(KEY_COST + answer.found.as_ref().map_or(0, |found| found.value.len() as u64));
@@ -172,6 +178,7 @@ impl WorkerHandle {
         if self.state.barrier().is_some_and(|barrier| barrier.is_fresh(&freshness)) {
             return Ok(());
         }
+        let _timer = self.state.time_read(freshness.consistency);
         self.ask_store(freshness, deadline, |reply| Freshen { freshness, deadline, reply }).await
     }
 
@@ -234,13 +241,22 @@ impl WorkerHandle {
         request: PageRequest,
         deadline: Instant,
     ) -> Result<(Listing, Page), ReadError> {
+        let _timer = self.state.time_read(if let ScanFrom::Now(wanted) = &from {
+            wanted.consistency
+        } else {
+            Consistency::Stale
+        });
         let scan = Scan { from, request, deadline, flow: Flow::current() };
         for _ in 0..READ_ATTEMPTS_MAX {
             let Some(request) = self.registry.request(&self.store, scan.clone(), deadline).await else {
                 break;
             };
             match timeout_at((deadline + ANSWER_GRACE).into(), request).await {
-                Ok(Ok(answer)) => return answer,
+                Ok(Ok(answer)) => {
+                    let (page, spent) = answer?;
+                    stopwatch::add(spent);
+                    return Ok(page);
+                }
                 Ok(Err(_)) => {}
                 Err(_) => {
                     return Err(match scan.from {
@@ -300,6 +316,7 @@ impl WorkerHandle {
     ) -> Result<Revision, ReadError> {
         let replica = self.state.replica().ok_or(ReadError::Unavailable)?;
         if !replica.is_fresh(&freshness) {
+            let _timer = self.state.time_read(freshness.consistency);
             let message = ReadIndex { freshness, deadline };
             let request = self.registry.request(&self.registry.raft, message, deadline).await;
             let answer = timeout_at((deadline + ANSWER_GRACE).into(), request.ok_or(ReadError::Unavailable)?);

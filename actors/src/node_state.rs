@@ -13,6 +13,7 @@ use vaultdb_kv::{Consistency, Health, ReadError};
 use crate::cluster_settings::SettingStatus;
 use crate::connection_limit::{ConnectionLimit, ConnectionUsage};
 use crate::events::EventRing;
+use crate::fairness::stopwatch::{self, Phase, Timer};
 use crate::fairness::FairSemaphore;
 use crate::fault_board::FaultBoard;
 use crate::options::Options;
@@ -62,6 +63,13 @@ pub(crate) struct NodeState {
     heartbeat_ms: AtomicU64,
     escalation: watch::Sender<Option<String>>,
     stopping: AtomicBool,
+}
+
+/// If this differs between the start and the end of a wait, the wait has included an election.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct KnownLeader {
+    term: u64,
+    pub is_local: bool,
 }
 
 impl NodeState {
@@ -147,6 +155,25 @@ impl NodeState {
     /// Returns `false` after the first call: there is one consensus in the life of a process.
     pub fn set_replica(&self, replica: Arc<dyn Replica>) -> bool {
         self.barrier.set(Barrier { replica, contact: self.source_contact.clone() }).is_ok()
+    }
+
+    /// `None` during an election.
+    pub(crate) fn known_leader(&self) -> Option<KnownLeader> {
+        let leadership = self.replica()?.leadership();
+        leadership
+            .leader
+            .as_ref()
+            .map(|_| KnownLeader { term: leadership.term, is_local: leadership.is_local })
+    }
+
+    /// Times the wait for a read. Apart from what the store reports, it waits for those who must confirm that it is fresh.
+    pub(crate) fn time_read(&self, consistency: Consistency) -> Timer<impl Fn() -> Phase + '_> {
+        let leading = self.known_leader().filter(|leader| leader.is_local);
+        stopwatch::time_with(move || match consistency {
+            Consistency::Stale => Phase::Queue,
+            _ if leading.is_some() && self.known_leader() == leading => Phase::Followers,
+            _ => Phase::Leader,
+        })
     }
 
     pub fn connection_usage(&self) -> Vec<ConnectionUsage> {

@@ -3,6 +3,7 @@
 //! Invariant: objects never change, and their names alone tell what can be restored.
 
 mod catalog;
+mod compression;
 mod credential_states;
 mod encryption;
 mod error;
@@ -14,6 +15,7 @@ mod store;
 mod upload;
 
 pub use catalog::{Catalog, Gap, Located, Plan, Point, Span, Unrestorable};
+pub use compression::Decompressed;
 pub use encryption::{Identities, Recipients};
 pub use error::ArchiveError;
 pub use line::{cluster_of, line_of};

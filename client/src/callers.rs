@@ -1,8 +1,9 @@
-//! Who keeps a cluster busy.
+//! Who keeps a cluster busy, and which requests are slow.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+pub use vaultdb_kv::{SlowRequest, StageTime};
 
 /// The rates are those of the last five seconds that were counted.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
@@ -25,7 +26,15 @@ pub struct BusiestCallers {
     pub missing_nodes: Vec<String>,
 }
 
-/// The part of `/v1/cluster` that has the callers.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct SlowRequests {
+    /// The latest ones of each node. The oldest comes first.
+    pub requests: Vec<SlowRequest>,
+    /// The nodes that did not answer, or run a release without this report.
+    pub missing_nodes: Vec<String>,
+}
+
+/// The part of `/v1/cluster` that has the callers and their slow requests.
 #[derive(Deserialize)]
 pub(crate) struct Reports {
     nodes: Vec<Report>,
@@ -40,9 +49,22 @@ struct Report {
 #[derive(Deserialize)]
 struct Resources {
     callers: Option<Vec<CallerLoad>>,
+    slow_requests: Option<Vec<SlowRequest>>,
 }
 
 impl Reports {
+    pub(crate) fn slow_requests(self) -> SlowRequests {
+        let mut all = SlowRequests::default();
+        for Report { name, resources } in self.nodes {
+            match resources.and_then(|resources| resources.slow_requests) {
+                Some(requests) => all.requests.extend(requests),
+                None => all.missing_nodes.push(name),
+            }
+        }
+        all.requests.sort_by_key(|request| request.time_ms);
+        all
+    }
+
     pub(crate) fn add_up(self) -> BusiestCallers {
         let (mut sums, mut missing_nodes) = (BTreeMap::<String, CallerLoad>::new(), Vec::new());
         for Report { name, resources } in self.nodes {

@@ -13,7 +13,7 @@ use vaultdb_kv::member::check_address;
 use vaultdb_kv::{BadInput, Consistency, LeaseId, Revision};
 
 use crate::authors::{AuthoredHistory, ChangeLog};
-use crate::callers::{BusiestCallers, Reports};
+use crate::callers::{BusiestCallers, Reports, SlowRequests};
 use crate::client::{Client, Credentials, Limits, Response};
 use crate::copy::{CopyOptions, Copying};
 use crate::error::{none_if, ErrorKind, RequestError, WriteError};
@@ -469,8 +469,15 @@ impl Cluster {
 
     /// The busiest callers of all nodes, and those that were delayed or refused.
     pub async fn top(&self) -> Result<BusiestCallers, RequestError> {
-        let reports: Reports = self.nodes.read(Request::new(Method::GET, "/v1/cluster"), json).await?.answer;
-        Ok(reports.add_up())
+        Ok(self.reports().await?.add_up())
+    }
+
+    pub async fn slow_requests(&self) -> Result<SlowRequests, RequestError> {
+        Ok(self.reports().await?.slow_requests())
+    }
+
+    async fn reports(&self) -> Result<Reports, RequestError> {
+        Ok(self.nodes.read(Request::new(Method::GET, "/v1/cluster"), json).await?.answer)
     }
 
     /// Signs users in, and manages them and their roles.

@@ -36,7 +36,7 @@ mod watch;
 mod watch_stream;
 
 pub use authors::{AuthoredHistory, AuthoredVersion, ChangeLog, ChangedKey, LogEntry, LogPage};
-pub use callers::{BusiestCallers, CallerLoad};
+pub use callers::{BusiestCallers, CallerLoad, SlowRequest, SlowRequests, StageTime};
 pub use client::{Bearer, Client, Credentials, Download, Limits, Response};
 pub use cluster::{Cluster, Condition, Options};
 pub use copy::{CopyOptions, CopyReport, Copying};

@@ -1,5 +1,7 @@
 //! Transactions and their answers, as `POST /v1/txn` has them.
 
+use base64::engine::general_purpose::STANDARD;
+use base64::Engine;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use vaultdb_kv::transaction::Relation;
@@ -117,6 +119,10 @@ impl Object {
     }
 
     fn with_bytes(self, name: &str, bytes: &[u8]) -> Self {
+        // JSON writes such a byte as six, which could exceed the limit of a request.
+        if bytes.iter().any(|byte| *byte < b' ' && !byte.is_ascii_whitespace()) {
+            return self.with(&format!("{name}_base64"), STANDARD.encode(bytes));
+        }
         let (name, text) = field(name, bytes);
         self.with(&name, text)
     }

@@ -131,6 +131,8 @@ settings! {
     audit_log: Option<PathBuf> = None, file();
     /// Whether the audit log has the writes of keys.
     audit_writes: bool = false, boolean();
+    /// A request that takes this long is logged.
+    slow_request_ms: u64 = 300, millis(1..=HOUR_MS);
 
     /// No encryption and no tokens, although other machines can connect.
     insecure: bool = false, boolean();

@@ -1,9 +1,10 @@
-//! Measures how long writes spend in each stage, for metrics and for the pace of bulk work.
+//! Measures how long writes spend in each stage, for metrics, the log of slow requests and the pace of bulk work.
 //!
 //! All stages but the queue are recorded once per batch, so no lock is taken for a single write. Batches that cannot be matched
 //! (after a change of leader or a snapshot, or because they are too old) are not recorded.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -13,8 +14,10 @@ use vaultdb_kv::{Histogram, HistogramSnapshot};
 
 use crate::bulk_pace::BulkPace;
 
-/// Most appends that wait to be applied, and most applied batches that wait to be answered. Older ones are dropped.
-const PENDING_MAX: usize = 1024;
+/// Most appends whose times are kept. Older ones are dropped.
+const APPENDS_MAX: usize = 1024;
+/// After a shorter pause between two batches, the state machine counts as busy throughout.
+const IDLE_FROM: Duration = Duration::from_micros(200);
 
 /// Upper bounds of the buckets, in microseconds: from a switch between two threads to the longest timeout of a write.
 const BOUNDS_US: &[u64] = &[
@@ -72,25 +75,32 @@ pub struct Stages {
     histograms: [Histogram; Stage::ALL.len()],
     wal_fsync: Option<Arc<Histogram>>,
     pub(crate) round_trips: Arc<Histogram>,
-    /// Not applied yet, ordered by index.
-    appended: Mutex<VecDeque<Range>>,
-    /// Not answered yet, ordered by index.
-    applied: Mutex<VecDeque<Range>>,
+    timeline: Mutex<Timeline>,
 }
 
-/// Consecutive entries, and when they were appended or applied.
-#[derive(Debug, Clone, Copy)]
-struct Range {
+#[derive(Debug, Default)]
+struct Timeline {
+    /// Ordered by index. Searches begin at the back, where they nearly always end.
+    appends: VecDeque<Append>,
+    /// The latest time in which the state machine was busy.
+    applying: Option<Range<Instant>>,
+}
+
+/// Consecutive entries on their way through the log.
+#[derive(Debug, Clone)]
+struct Append {
     first: u64,
     last: u64,
     at: Instant,
+    synced: Option<Instant>,
+    /// It begins with the batches that these entries had to wait for.
+    applying: Option<Range<Instant>>,
 }
 
-fn push(ranges: &mut VecDeque<Range>, range: Range) {
-    if ranges.len() >= PENDING_MAX {
-        ranges.pop_front();
+impl Timeline {
+    fn find(&mut self, index: u64) -> Option<&mut Append> {
+        self.appends.iter_mut().rfind(|append| append.first <= index).filter(|append| index <= append.last)
     }
-    ranges.push_back(range);
 }
 
 impl Stages {
@@ -100,8 +110,7 @@ impl Stages {
             histograms: std::array::from_fn(|_| Histogram::new(BOUNDS_US)),
             wal_fsync,
             round_trips: Arc::new(Histogram::new(IO_BOUNDS_US)),
-            appended: Mutex::default(),
-            applied: Mutex::default(),
+            timeline: Mutex::default(),
         }
     }
 
@@ -111,40 +120,69 @@ impl Stages {
 
     /// The entries `first..=last` are passed to the log. They replace all entries from `first` on.
     pub(crate) fn appended(&self, first: u64, last: u64, at: Instant) {
-        let mut appended = self.appended.lock();
-        while appended.back().is_some_and(|known| known.last >= first) {
-            appended.pop_back();
+        let appends = &mut self.timeline.lock().appends;
+        while appends.back().is_some_and(|known| known.last >= first) {
+            appends.pop_back();
         }
-        push(&mut appended, Range { first, last, at });
+        if appends.len() >= APPENDS_MAX {
+            appends.pop_front();
+        }
+        appends.push_back(Append { first, last, at, synced: None, applying: None });
+    }
+
+    /// The append that began at `at` and ends with the entry `last` is durable.
+    pub(crate) fn synced(&self, last: Option<u64>, at: Instant) {
+        let now = Instant::now();
+        self.record(Stage::Fsync, now - at);
+        if let Some(append) =
+            self.timeline.lock().find(last.unwrap_or(u64::MAX)).filter(|append| append.at == at)
+        {
+            append.synced = Some(now);
+        }
     }
 
     /// The effect of the entries `first..=last`, which reached the state machine at `committed`, is readable now.
     pub(crate) fn applied(&self, first: u64, last: u64, committed: Instant) {
         let now = Instant::now();
         self.record(Stage::Apply, now.saturating_duration_since(committed));
-        let mut appended = self.appended.lock();
-        while let Some(known) = appended.front().copied().filter(|known| known.last <= last) {
-            appended.pop_front();
-            // Earlier entries were skipped by a snapshot.
-            if known.last >= first {
-                self.record(Stage::Quorum, committed.saturating_duration_since(known.at));
-                self.bulk.record_writes(now.saturating_duration_since(known.at), now);
+        let Timeline { appends, applying } = &mut *self.timeline.lock();
+        let busy = applying.take().filter(|before| committed < before.end + IDLE_FROM);
+        *applying = Some(busy.map_or(committed, |before| before.start)..now);
+        let begun = appends.iter_mut().rev().skip_while(|append| append.first > last);
+        for append in begun.take_while(|append| append.last >= first) {
+            append.applying = applying.clone();
+            if append.last <= last {
+                self.record(Stage::Quorum, committed.saturating_duration_since(append.at));
+                self.bulk.record_writes(now.saturating_duration_since(append.at), now);
             }
         }
-        drop(appended);
-        push(&mut self.applied.lock(), Range { first, last, at: now });
     }
 
     /// The answers to a batch that ends with the entry `last` are ready.
     pub fn answered(&self, last: u64) {
-        let at = {
-            let applied = self.applied.lock();
-            let position = applied.partition_point(|run| run.last < last);
-            applied.get(position).filter(|run| run.first <= last).map(|run| run.at)
-        };
-        if let Some(at) = at {
-            self.record(Stage::Answer, at.elapsed());
+        if let Some(applying) = self.timeline.lock().find(last).and_then(|append| append.applying.clone()) {
+            self.record(Stage::Answer, applying.end.elapsed());
         }
+    }
+
+    /// How long a write has waited for this leader's fsync, then for the followers, and then for the state machine. Without its
+    /// index, the first append since it was `sent` stands in for it.
+    pub fn explain(&self, sent: Instant, index: Option<u64>) -> [Duration; 3] {
+        let (mut timeline, now) = (self.timeline.lock(), Instant::now());
+        let found = match index {
+            Some(index) => timeline.find(index),
+            None => timeline.appends.iter_mut().find(|append| append.at >= sent),
+        };
+        let Some(Append { at, synced, applying, .. }) = found.cloned() else { return Default::default() };
+        let Range { start, end } = applying.clone().unwrap_or(now..now);
+        // Followers can form a majority without the leader. The write has then not waited for its fsync.
+        let synced = match synced {
+            Some(synced) if synced <= end => synced,
+            _ if applying.is_some() => at,
+            _ => now,
+        };
+        let committed = start.max(synced);
+        [synced - at, committed - synced, end - committed]
     }
 
     pub fn snapshot(&self) -> WriteTimes {
@@ -195,28 +233,40 @@ mod tests {
         stages.appended(8, 8, now);
         stages.applied(101, 101, now);
         assert_eq!(count(&stages, Stage::Quorum), 2);
-        assert!(stages.appended.lock().is_empty());
-        for (last, answers) in [(50, 0), (101, 1), (102, 1), (7, 2)] {
+        for (last, answers) in [(50, 0), (8, 0), (2, 1), (4, 1), (7, 2)] {
             stages.answered(last);
             assert_eq!(count(&stages, Stage::Answer), answers, "entry {last}");
         }
     }
 
-    /// Also while nothing is committed.
     #[test]
     fn memory_is_bounded() {
         let stages = Stages::new(None);
-        let now = Instant::now();
-        for index in 0..2 * PENDING_MAX as u64 {
-            stages.appended(index, index, now);
-            stages.applied(index, index, now);
+        (0..2 * APPENDS_MAX as u64).for_each(|index| stages.appended(index, index, Instant::now()));
+        assert_eq!(stages.timeline.lock().appends.len(), APPENDS_MAX);
+    }
+
+    #[test]
+    fn a_wait_belongs_to_the_stage_that_held_the_write_up() {
+        let at = Instant::now();
+        let ms = |ms| at + Duration::from_millis(ms);
+        for (synced, applying, expected) in [
+            (500, 501..502, [500, 1, 1]),
+            (1, 500..502, [1, 499, 2]),
+            (2, 1..500, [2, 0, 498]),
+            (900, 500..502, [0, 500, 2]),
+        ] {
+            let (stages, applying) = (Stages::new(None), Some(ms(applying.start)..ms(applying.end)));
+            stages.timeline.lock().appends.push_back(Append {
+                first: 1,
+                last: 2,
+                at,
+                synced: Some(ms(synced)),
+                applying,
+            });
+            for index in [Some(2), None] {
+                assert_eq!(stages.explain(at, index).map(|took| took.as_millis()), expected);
+            }
         }
-        assert_eq!(stages.applied.lock().len(), PENDING_MAX);
-        stages.answered(0);
-        assert_eq!(count(&stages, Stage::Answer), 0, "dropped");
-        for index in 0..2 * PENDING_MAX as u64 {
-            stages.appended(index, index, now);
-        }
-        assert_eq!(stages.appended.lock().len(), PENDING_MAX);
     }
 }

@@ -159,7 +159,9 @@ impl Caller {
         self.is_trusted() || self.principal.as_ref().is_some_and(|principal| principal.allows(need))
     }
 
+    /// Every handler names its keys here, so this also notes them for the log of slow requests.
     pub fn check(&self, need: &Need<'_>) -> Result<(), Denied> {
+        fairness::stopwatch::note_keys(need);
         match self.may(need) {
             true => Ok(()),
             false if self.is_anonymous() => Err(Denied::NoToken),

@@ -1,5 +1,5 @@
 //! What the HTTP port and the etcd port have in common: sockets, limits, the rules of access, protection from browsers, and
-//! the audit log.
+//! the logs of audits and of slow requests.
 
 mod admission;
 mod audit_file;
@@ -16,6 +16,7 @@ mod rate_limits;
 mod refusal_log;
 mod request_body;
 mod shown_certificate;
+mod slow_log;
 mod socket;
 mod stop_signal;
 mod tls;
@@ -37,6 +38,7 @@ pub use rate_limits::{RateExceeded, RateLimits};
 pub use refusal_log::log_refusal;
 pub use request_body::{collect_body, BodyError};
 pub use shown_certificate::{CertificateRole, CertificateRules, ShownCertificate};
+pub use slow_log::{SlowLog, TimedRequest};
 pub use socket::{limit_buffers, raise_backlog, Socket};
 pub use stop_signal::StopSignal;
 pub use tls::{accept_client, accept_tls, begins_with_tls};
@@ -49,6 +51,7 @@ pub struct Edge {
     pub rate_limits: Arc<RateLimits>,
     pub browser_guard: Arc<BrowserGuard>,
     pub audit_log: Arc<AuditLog>,
+    pub slow_log: Arc<SlowLog>,
     pub etcd_calls: Arc<CallCounters>,
     pub certificates: Option<CertificateRules>,
 }
@@ -64,6 +67,7 @@ impl Edge {
             rate_limits: RateLimits::new(options.rate_limit_per_token).into(),
             browser_guard: BrowserGuard::new(&options.allowed_hosts).into(),
             audit_log: AuditLog::start(node_name, options.audit_log.as_deref(), options.audit_writes)?.into(),
+            slow_log: SlowLog::new(node_name, options.slow_request).into(),
             etcd_calls: Arc::default(),
             certificates: options.certificates.clone(),
         })

@@ -1,6 +1,7 @@
 //! The limits and rules that hold for both ports together.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use crate::shown_certificate::CertificateRules;
 
@@ -16,6 +17,8 @@ pub struct EdgeOptions {
     pub audit_log: Option<PathBuf>,
     /// Whether it has the writes of keys.
     pub audit_writes: bool,
+    /// A request that takes this long is logged.
+    pub slow_request: Duration,
     /// Requests in flight over all workers. More are refused with 429. Waiting ones get a quarter of the places.
     pub requests_in_flight_max: usize,
     /// Bytes of request bodies in memory over all workers. More are refused with 429. Slow ones get a quarter.
@@ -30,6 +33,7 @@ impl Default for EdgeOptions {
             allowed_hosts: Vec::new(),
             audit_log: None,
             audit_writes: false,
+            slow_request: Duration::from_millis(300),
             requests_in_flight_max: 4_096,
             body_bytes_in_flight_max: 192 * 1024 * 1024,
         }

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use tokio::time::timeout_at;
+use vaultdb_actors::fairness::stopwatch::{self, Phase};
 use vaultdb_kv::Overload;
 
 use super::admission::Permit;
@@ -32,7 +33,7 @@ pub async fn collect_body<E>(
     mut body: Vec<u8>,
     deadline: Instant,
 ) -> Result<Vec<u8>, BodyError<E>> {
-    let started = Instant::now();
+    let (started, _timer) = (Instant::now(), stopwatch::time(Phase::Receiving));
     let mut is_slow = false;
     loop {
         let patience = match is_slow {
@@ -49,6 +50,7 @@ pub async fn collect_body<E>(
                 permit
                     .map_or(Ok(()), |permit| permit.reserve_body(piece.len()))
                     .map_err(BodyError::Overload)?;
+                stopwatch::note_received(piece.len());
                 body.extend_from_slice(&piece);
             }
             Err(_) if is_slow || Instant::now() >= deadline => return Err(BodyError::TooSlow),

@@ -12,6 +12,7 @@ use hyper::header::{HeaderMap, HeaderValue, CONTENT_TYPE};
 use hyper::{Response, StatusCode};
 use serde_json::json;
 use tonic::Status;
+use vaultdb_edge::TimedRequest;
 
 use crate::error::Error;
 use crate::outbox::{Outbox, Unsent};
@@ -118,6 +119,34 @@ fn end_of_stream(wire: Wire, outbox: &Rc<Outbox>, error: Error) -> Frame<Unsent>
 }
 
 impl AnswerBody {
+    /// Whether a slow client can keep it waiting. A client takes 64 KiB of a stream without asking for it.
+    pub(crate) fn is_long(&self) -> bool {
+        !matches!(self, AnswerBody::Message(_, message) if message.remaining() < 64 << 10)
+    }
+
+    /// Keeps `request` until all of the answer is sent.
+    pub(crate) fn timed(self, mut request: Box<TimedRequest>) -> Self {
+        let count = |mut request: Box<TimedRequest>| {
+            move |piece: &Result<Unsent, Error>| {
+                request.count_piece(piece.as_ref().map_or(0, Unsent::remaining))
+            }
+        };
+        match self {
+            AnswerBody::Message(wire, mut message) => {
+                request.count_piece(message.remaining());
+                message.timed = Some(request);
+                AnswerBody::Message(wire, message)
+            }
+            AnswerBody::Stream(wire, outbox, messages) => {
+                AnswerBody::Stream(wire, outbox, messages.inspect(count(request)).boxed_local())
+            }
+            AnswerBody::Pieces(wire, pieces) => {
+                AnswerBody::Pieces(wire, pieces.inspect(count(request)).boxed_local())
+            }
+            AnswerBody::Ended | AnswerBody::Succeeded => self,
+        }
+    }
+
     fn after_last_message(wire: Wire) -> Self {
         match wire {
             Wire::Grpc => AnswerBody::Succeeded,

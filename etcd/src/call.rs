@@ -10,9 +10,10 @@ use hyper::StatusCode;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::spawn_blocking;
 use tonic::Code;
+use vaultdb_actors::fairness::stopwatch;
 use vaultdb_actors::tokens::TokenCheck;
 use vaultdb_actors::{fairness, leaderless, Deadline, WorkerHandle, LEADERLESS_BRIEFLY};
-use vaultdb_edge::{audit_name, owned_leases, AuditEntry, Caller};
+use vaultdb_edge::{audit_name, owned_leases, AuditEntry, Caller, TimedRequest};
 use vaultdb_kv::limits::REQUEST_TIMEOUT_MS_MAX;
 use vaultdb_kv::{LeaseId, Need};
 
@@ -29,7 +30,7 @@ const ANSWER_LEAD: Duration = Duration::from_millis(50);
 /// Larger messages are encoded on the blocking pool, so that they delay no other requests.
 const INLINE_ENCODING_BYTES_MAX: usize = 256 * 1024;
 
-/// Goes into the audit log when it is dropped, so also if the client disconnects.
+/// Goes into the logs of audits and of slow requests when it is dropped, so also if the client disconnects.
 pub(crate) struct Call {
     pub(crate) worker: Rc<Worker>,
     pub(crate) client: Client,
@@ -48,6 +49,8 @@ pub(crate) struct Call {
     status: Option<StatusCode>,
     /// `None` for a later request on a stream, and once a stream has taken it.
     open: Cell<Option<OpenCall>>,
+    /// Whether it has yet to be passed to the log of slow requests.
+    is_timed: bool,
 }
 
 impl Call {
@@ -58,7 +61,11 @@ impl Call {
         wire: Wire,
         headers: &HeaderMap,
     ) -> Self {
-        let call = Self::uncounted(worker, client, method, wire, headers);
+        let mut call = Self::uncounted(worker, client, method, wire, headers);
+        call.is_timed = method.access() == Access::Keys
+            && !matches!(method, Method::Lock | Method::Campaign | Method::Observe);
+        // With HTTP/1.1, the task has served earlier requests of its connection.
+        stopwatch::take();
         call.open.set(Some(call.worker.shared.traffic.start_call(method)));
         call
     }
@@ -89,6 +96,7 @@ impl Call {
             is_write: false,
             status: None,
             open: Cell::new(None),
+            is_timed: false,
         }
     }
 
@@ -104,6 +112,14 @@ impl Call {
         next.caller = self.caller.again();
         next.requires_leader = self.requires_leader;
         next
+    }
+
+    /// For the requests of a stream that were admitted together. The last of them ends the time for the log of slow requests.
+    pub(crate) fn shared(&self) -> Rc<Self> {
+        let mut shared = self.follow_up();
+        shared.caller.clone_from(&self.caller);
+        (shared.started, shared.is_timed, shared.status) = (self.started, true, Some(StatusCode::OK));
+        Rc::new(shared)
     }
 
     /// For an answer that outlives this call, and whose end is that of the call for its client.
@@ -135,6 +151,7 @@ impl Call {
     /// Checks the grants, and notes the keys for the audit log.
     pub(crate) fn authorize<'n>(&mut self, needs: impl IntoIterator<Item = Need<'n>>) -> Result<(), Error> {
         for need in needs {
+            stopwatch::note_keys(&need);
             if !self.caller.may(&need) {
                 self.names = name(need).into_iter().collect();
                 return Err(Error::PERMISSION_DENIED);
@@ -207,6 +224,22 @@ impl Call {
         }
     }
 
+    /// Makes a long answer count for the log of slow requests until its last piece is sent.
+    pub(crate) fn time_answer(&mut self, body: AnswerBody) -> AnswerBody {
+        match self.take_timed(Some(StatusCode::OK), body.is_long()) {
+            Some(request) => body.timed(request),
+            None => body,
+        }
+    }
+
+    fn take_timed(&mut self, status: Option<StatusCode>, has_long_answer: bool) -> Option<Box<TimedRequest>> {
+        let log = &self.worker.shared.edge.slow_log;
+        let is_wanted = std::mem::take(&mut self.is_timed) && (has_long_answer || log.is_slow(self.started));
+        is_wanted.then(|| {
+            log.take_request(self.started, ["etcd", self.method.name()], status.map(|status| status.as_u16()))
+        })
+    }
+
     /// Counts the request, and returns the outcome as the client gets it.
     pub(crate) fn end<T>(mut self, outcome: Result<T, Error>) -> Result<T, Error> {
         let now = Instant::now();
@@ -233,6 +266,7 @@ impl Call {
 
 impl Drop for Call {
     fn drop(&mut self) {
+        self.take_timed(self.status, false);
         let log = &self.worker.shared.edge.audit_log;
         let status = self.status.map(|status| status.as_u16());
         let is_wanted = (self.is_write && log.has_writes()) || self.method.access() == Access::Operator;

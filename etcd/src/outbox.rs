@@ -12,6 +12,7 @@ use std::time::Duration;
 use bytes::Buf;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::sleep;
+use vaultdb_edge::TimedRequest;
 
 use crate::backlog::{Backlog, Held, STREAM_BYTES};
 use crate::traffic::Traffic;
@@ -50,6 +51,8 @@ pub(crate) struct Unsent {
     /// A large answer is counted by this, and not by the outbox.
     reservation: Option<OwnedSemaphorePermit>,
     stream: Option<Held>,
+    /// The request that ends when this is sent.
+    pub(crate) timed: Option<Box<TimedRequest>>,
 }
 
 impl Outbox {
@@ -93,6 +96,7 @@ impl Outbox {
             period: self.enter_period(),
             reservation,
             stream: None,
+            timed: None,
         }
     }
 

@@ -15,6 +15,7 @@ use hyper::header::{HeaderValue, CONNECTION, HOST, ORIGIN};
 use hyper::{Request, StatusCode, Version};
 use tokio::time::timeout_at;
 use tonic::Code;
+use vaultdb_actors::fairness::stopwatch::{self, Phase};
 use vaultdb_actors::{follow, has_withdrawn, leader_lost, leaderless, LEADERLESS_MAX, SECOND_CLUSTER};
 use vaultdb_edge::{collect_body, host_name, Permit};
 use vaultdb_kv::limits::{txn_parts_max, BATCH_BYTES_MAX};
@@ -83,6 +84,7 @@ pub(crate) async fn serve(worker: Rc<Worker>, client: Client, request: Request<I
             .unwrap_or_else(|_| Err(Error::new(Code::Internal, "the request caused a panic in this node"))),
         Err(error) => Err(error),
     };
+    let outcome = outcome.map(|body| call.time_answer(body));
     match (call.end(outcome), body.filter(|_| is_http1)) {
         (Ok(body), _) => {
             let mut answer = success(wire, body);
@@ -280,6 +282,7 @@ async fn read<T: Message>(call: &Call, body: RequestBody, permit: Option<&Permit
     // Only now: the body of a request that waits unread would be counted nowhere.
     if call.method.access() == Access::Keys && !call.client.outbox.has_room() {
         permit.map_or(Ok(()), Permit::start_waiting)?;
+        let _timer = stopwatch::time(Phase::Sending);
         let room = timeout_at(call.deadline.into(), call.client.outbox.wait_for_room());
         room.await.map_err(|_| Error::TOO_MANY_REQUESTS)?;
     }

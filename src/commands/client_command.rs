@@ -28,7 +28,7 @@ use crate::commands::role::RoleArgs;
 use crate::commands::run::RunArgs;
 use crate::commands::signals::obey_as_first_process;
 use crate::commands::status::status;
-use crate::commands::top::top;
+use crate::commands::top::TopArgs;
 use crate::commands::txn::TxnArgs;
 use crate::commands::undo::UndoArgs;
 use crate::commands::user::UserArgs;
@@ -80,14 +80,14 @@ pub enum ClientCommand {
     Log(LogArgs),
     /// Shows which keys have changed since a time or a revision.
     Diff(DiffArgs),
-    /// Takes keys back to their state at a time or a revision.
+    /// Takes keys back to their state at a time or a revision, or in a backup.
     Undo(UndoArgs),
     /// Discards the history before a revision.
     Compact(CompactArgs),
     /// Shows the state of a node and its cluster.
     Status(ClusterArgs),
-    /// Shows the busiest callers, and who was delayed or refused.
-    Top(ClusterArgs),
+    /// Shows the busiest callers and who was delayed or refused, or the slow requests.
+    Top(TopArgs),
     /// Limits the keys with a prefix, and lists such limits.
     Quota(QuotaArgs),
     /// Lists, removes and promotes the members of the cluster.
@@ -142,7 +142,7 @@ impl ClientCommand {
             | Self::Status(cluster)
             | Self::Watch(WatchArgs { cluster, .. })
             | Self::Du(DuArgs { cluster, .. })
-            | Self::Top(cluster)
+            | Self::Top(TopArgs { cluster, .. })
             | Self::Quota(QuotaArgs { cluster, .. })
             | Self::Lease(LeaseArgs { cluster, .. })
             | Self::History(HistoryArgs { cluster, .. })
@@ -183,7 +183,7 @@ impl ClientCommand {
                 Self::Undo(args) => args.run(cluster).await,
                 Self::Compact(args) => args.run(cluster).await,
                 Self::Status(args) => status(cluster, args.output).await,
-                Self::Top(args) => top(cluster, args).await,
+                Self::Top(args) => args.run(cluster).await,
                 Self::Quota(args) => args.run(cluster).await,
                 Self::Du(args) => args.run(cluster).await,
                 Self::Lease(args) => args.run(cluster).await,

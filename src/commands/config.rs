@@ -71,6 +71,23 @@ impl SettingView {
     }
 }
 
+pub struct ArchiveLocation {
+    pub url: String,
+    pub is_encrypted: bool,
+}
+
+/// `None` if the cluster has no archive, or does not show its settings to this caller.
+pub async fn archive_location(cluster: &Cluster) -> Option<ArchiveLocation> {
+    let Answer { settings } = cluster.settings().get().await.ok()?;
+    let value = |wanted: Setting| {
+        settings.iter().find(|setting| setting.name == wanted.name() && setting.value != "off")
+    };
+    Some(ArchiveLocation {
+        url: value(Setting::BackupTo)?.value.clone(),
+        is_encrypted: value(Setting::BackupRecipient).is_some(),
+    })
+}
+
 impl ConfigArgs {
     pub async fn run(self, cluster: &Cluster) -> Result<(), Failure> {
         let action = self.action.unwrap_or(Action::Get { name: None });

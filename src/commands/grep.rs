@@ -49,7 +49,7 @@ impl GrepArgs {
             }
             None => show_key(key) + "\n",
         };
-        let has_found = print_items(listing, self.cluster.output, line).await?;
+        let has_found = print_items(listing.revision(), listing, self.cluster.output, line).await?;
         has_found.then_some(()).ok_or(Failure::Exit(EXIT_NOT_FOUND))
     }
 }

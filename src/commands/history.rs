@@ -2,26 +2,30 @@
 
 use clap::Args;
 use vaultdb_client::{Cluster, Diff, KeyDiff, Moment, Revisions, Times, WithTimes};
-use vaultdb_kv::{unix_ms, Revision};
+use vaultdb_kv::{unix_ms, KeyBounds, Revision};
 
 use crate::commands::client_args::ClusterArgs;
 use crate::commands::key_diff::show_change;
-use crate::commands::moment::{describe_choice, parse_moment, MOMENT_HELP};
+use crate::commands::moment::{describe_choice, MOMENT_HELP};
 use crate::commands::output::{count_keys, print, print_painted, print_part, to_json, Output};
+use crate::commands::pages::{Paged, Pages};
 use crate::commands::prefix::PrefixArgs;
+use crate::commands::saved::{parse_origin, ArchiveArgs, Origin, SortedKeys, SOURCE_HELP};
 use crate::failure::Failure;
 
 #[derive(Debug, Args)]
-#[command(after_help = MOMENT_HELP)]
+#[command(after_help = format!("{MOMENT_HELP}.\n\n{SOURCE_HELP}."))]
 pub struct DiffArgs {
     #[command(flatten)]
     prefix: PrefixArgs,
     /// The old state
-    #[arg(long, value_name = "WHEN", value_parser = parse_moment)]
-    from: Moment,
-    /// The new state [default: now]
-    #[arg(long, value_name = "WHEN", value_parser = parse_moment)]
-    to: Option<Moment>,
+    #[arg(long, value_name = "WHEN|SOURCE", value_parser = parse_origin)]
+    from: Origin,
+    /// The new state [default: now]. After an archive in --from, WHEN is the moment to take from it
+    #[arg(long, value_name = "WHEN|SOURCE", value_parser = parse_origin)]
+    to: Option<Origin>,
+    #[command(flatten)]
+    archive: ArchiveArgs,
     /// Also in a pipe, show the changed lines of values in place of the values
     #[arg(long)]
     lines: bool,
@@ -39,9 +43,37 @@ pub struct CompactArgs {
 
 impl DiffArgs {
     pub async fn run(self, cluster: &Cluster) -> Result<(), Failure> {
-        let diff = cluster.diff(self.prefix.or_all()?, self.from, self.to).await?;
-        let times = print_choices(&diff, self.from, self.to, self.cluster.output)?;
-        print_diff(diff, times, self.cluster.output, self.lines, |_| true).await.map(drop)
+        let bounds = KeyBounds::prefix(self.prefix.or_all()?);
+        let read =
+            async |source, moment| self.archive.read(source, moment, &bounds).await.map(|saved| saved.keys);
+        let current = async || SortedKeys::of_prefix(cluster, &bounds.lower, None).await;
+        let (old, new) = match (&self.from, &self.to) {
+            (Origin::History(from), None) => return self.in_history(cluster, *from, None).await,
+            (Origin::History(from), Some(Origin::History(to))) => {
+                return self.in_history(cluster, *from, Some(*to)).await
+            }
+            (Origin::History(_), Some(Origin::Saved(_))) => {
+                return Err(Failure::usage("give the backup in --from"))
+            }
+            (Origin::Saved(source), None) => (read(source, None).await?, current().await?),
+            (Origin::Saved(source), Some(Origin::History(moment))) => {
+                (read(source, Some(*moment)).await?, current().await?)
+            }
+            (Origin::Saved(old), Some(Origin::Saved(new))) => {
+                (read(old, None).await?, read(new, None).await?)
+            }
+        };
+        let revisions = Revisions { from: old.revision, to: new.revision };
+        let changes = Paged(old.changes_to(&new)?);
+        print_diff(changes, revisions, Times::default(), self.cluster.output, self.lines, |_| true)
+            .await
+            .map(drop)
+    }
+
+    async fn in_history(&self, cluster: &Cluster, from: Moment, to: Option<Moment>) -> Result<(), Failure> {
+        let diff = cluster.diff(self.prefix.or_all()?, from, to).await?;
+        let (revisions, times) = (diff.revisions(), print_choices(&diff, from, to, self.cluster.output)?);
+        print_diff(diff, revisions, times, self.cluster.output, self.lines, |_| true).await.map(drop)
     }
 }
 
@@ -66,15 +98,16 @@ pub fn print_choices(
 
 /// Returns the number of keys.
 pub async fn print_diff(
-    mut diff: Diff,
+    mut diff: impl Pages<KeyDiff>,
+    revisions: Revisions,
     times: Times,
     output: Output,
     wants_lines: bool,
     is_shown: fn(&KeyDiff) -> bool,
 ) -> Result<u64, Failure> {
-    let Revisions { from, to } = diff.revisions();
+    let Revisions { from, to } = revisions;
     if output == Output::Json {
-        let head = to_json(&WithTimes { answer: diff.revisions(), times });
+        let head = to_json(&WithTimes { answer: revisions, times });
         print(format!("{},\"changes\":[", head.trim_end_matches('}')))?;
     }
     let (mut count, mut separator) = (0, "");

@@ -11,14 +11,16 @@ use serde_json::json;
 use vaultdb_client::{Cluster, Condition, Expiry, Item, Versioned, WriteError};
 use vaultdb_kv::limits::VALUE_BYTES_MAX_MAX;
 use vaultdb_kv::units::parse_duration;
-use vaultdb_kv::{Consistency, Key, LeaseId, Revision};
+use vaultdb_kv::{Consistency, Key, KeyBounds, LeaseId, Revision};
 
 use crate::commands::client_args::ClusterArgs;
 use crate::commands::listing::print_listing;
 use crate::commands::output::{
     count_keys, for_stdout, is_terminal, print, remark, show_key, to_json, Output,
 };
+use crate::commands::pages::Paged;
 use crate::commands::prefix::{find_neighbors, warn_and_ask};
+use crate::commands::saved::FromArgs;
 use crate::failure::Failure;
 use crate::input_file::take_stdin;
 
@@ -36,6 +38,8 @@ pub struct GetArgs {
     /// linearizable, lease or stale [default: the node's]
     #[arg(long, value_name = "LEVEL")]
     pub consistency: Option<Consistency>,
+    #[command(flatten)]
+    from: FromArgs,
     #[command(flatten)]
     pub cluster: ClusterArgs,
 }
@@ -104,15 +108,23 @@ pub fn key_parser() -> impl TypedValueParser<Value = Key> {
 
 impl GetArgs {
     pub async fn run(self, cluster: &Cluster) -> Result<(), Failure> {
-        let key = self.key.into_vec();
+        let (cluster, key, output) = (cluster.at(self.revision), self.key.into_vec(), self.cluster.output);
         if self.prefix {
-            return print_listing(cluster.at(self.revision).list(key).await?, self.cluster.output).await;
+            if let Some(saved) = self.from.read(&KeyBounds::prefix(&key)).await? {
+                return print_listing(saved.revision, Paged(saved.items()?), output).await;
+            }
+            let listing = cluster.list(key).await?;
+            return print_listing(listing.revision(), listing, output).await;
         }
         let key = Key::new(key).map_err(|error| Failure::usage(format!("invalid <KEY>: {error}")))?;
         let key = key.as_bytes();
+        let found = match self.from.read(&KeyBounds::only(key)).await? {
+            Some(saved) => saved.entries()?.next().transpose()?.map(|(_, state)| state),
+            None => cluster.get(key).await?,
+        };
         let Versioned { value, revision, lease, .. } =
-            cluster.at(self.revision).get(key).await?.ok_or_else(|| Failure::KeyNotFound(show_key(key)))?;
-        match self.cluster.output {
+            found.ok_or_else(|| Failure::KeyNotFound(show_key(key)))?;
+        match output {
             Output::Json => {
                 print(to_json(&Item { key: key.to_vec().into(), value: Some(value), revision, lease }) + "\n")
             }

@@ -4,12 +4,14 @@ use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 
 use clap::Args;
-use vaultdb_client::{Cluster, Item, Listing};
-use vaultdb_kv::{Consistency, Revision};
+use vaultdb_client::{Cluster, Item};
+use vaultdb_kv::{Consistency, KeyBounds, Revision};
 
 use crate::commands::client_args::ClusterArgs;
 use crate::commands::output::{print, print_part, show_key, to_json, Output};
+use crate::commands::pages::{Paged, Pages};
 use crate::commands::prefix::PrefixArgs;
+use crate::commands::saved::FromArgs;
 use crate::failure::Failure;
 
 #[derive(Debug, Args)]
@@ -29,33 +31,67 @@ pub struct ListingArgs {
     #[arg(long, value_name = "LEVEL")]
     pub consistency: Option<Consistency>,
     #[command(flatten)]
+    from: FromArgs,
+    #[command(flatten)]
     pub cluster: ClusterArgs,
 }
 
 impl ListingArgs {
     pub async fn run(self, cluster: &Cluster) -> Result<(), Failure> {
         let (cluster, prefix) = (cluster.at(self.revision), self.prefix.or_all()?);
+        if let Some(saved) = self.from.read(&KeyBounds::prefix(prefix)).await? {
+            let separator = if self.folders { self.separator.as_bytes() } else { b"" };
+            let names = Paged(names(saved.items()?, prefix.len(), separator));
+            return print_listing(saved.revision, names, self.cluster.output).await;
+        }
         let listing = if self.folders {
             cluster.list_folder(prefix, self.separator.as_bytes()).await?
         } else {
             cluster.list_keys(prefix).await?
         };
-        print_listing(listing, self.cluster.output).await
+        print_listing(listing.revision(), listing, self.cluster.output).await
     }
 }
 
+/// Drops the values, and puts each folder in place of its keys. An empty separator makes no folders.
+fn names<'a>(
+    items: impl Iterator<Item = Result<Item, Failure>> + 'a,
+    prefix_bytes: usize,
+    separator: &'a [u8],
+) -> impl Iterator<Item = Result<Item, Failure>> + 'a {
+    let name = move |item: Item| {
+        let start = (prefix_bytes..item.key.len())
+            .find(|at| !separator.is_empty() && item.key[*at..].starts_with(separator));
+        match start {
+            Some(at) => {
+                Item { key: item.key.slice(..at + separator.len()), value: None, revision: 0, lease: None }
+            }
+            None => Item { value: None, ..item },
+        }
+    };
+    let mut last = None;
+    items.map(move |item| item.map(name)).filter(move |item| {
+        !item.as_ref().is_ok_and(|item| last.replace(item.key.clone()).as_ref() == Some(&item.key))
+    })
+}
+
 /// A line for each key, with its value if the listing has values.
-pub async fn print_listing(listing: Listing, output: Output) -> Result<(), Failure> {
+pub async fn print_listing(
+    revision: Revision,
+    listing: impl Pages<Item>,
+    output: Output,
+) -> Result<(), Failure> {
     let line = |item: &Item| match &item.value {
         Some(value) => format!("{} = {}\n", show_key(&item.key), show_key(value)),
         None => show_key(&item.key) + "\n",
     };
-    print_items(listing, output, line).await.map(drop)
+    print_items(revision, listing, output, line).await.map(drop)
 }
 
 /// Returns whether there were any items.
 pub async fn print_items(
-    mut listing: Listing,
+    revision: Revision,
+    mut listing: impl Pages<Item>,
     output: Output,
     as_text: impl Fn(&Item) -> String,
 ) -> Result<bool, Failure> {
@@ -74,7 +110,7 @@ pub async fn print_items(
         }
     }
     if output == Output::Json {
-        print(format!("],\"revision\":{}}}\n", listing.revision()))?;
+        print(format!("],\"revision\":{revision}}}\n"))?;
     }
     Ok(has_items)
 }

@@ -4,6 +4,7 @@ use std::ops::RangeInclusive;
 
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, Zoned};
+use vaultdb_archive::read::Target;
 use vaultdb_kv::moment::parse_typed;
 pub use vaultdb_kv::moment::MOMENT_HELP;
 use vaultdb_kv::{Moment, Revision};
@@ -13,6 +14,16 @@ const CLOCK_DIFFERENCE_MS_MAX: u64 = 5_000;
 
 pub fn parse_moment(text: &str) -> Result<Moment, String> {
     parse_typed(text, &Zoned::now())
+}
+
+/// What to read from an archive. An age counts back from `now_ms`.
+pub fn target_of(moment: Option<Moment>, now_ms: u64) -> Target {
+    match moment {
+        Some(Moment::Revision(revision)) => Target::Revision(revision),
+        _ => moment
+            .and_then(|moment| moment.unix_ms(now_ms))
+            .map_or(Target::Newest, |unix_ms| Target::Time { unix_ms }),
+    }
 }
 
 /// A line that tells which revision a time has meant.

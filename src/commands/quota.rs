@@ -3,6 +3,7 @@
 use clap::{ArgGroup, Args, Subcommand};
 use vaultdb_client::{Cluster, Quota, QuotaUsage};
 use vaultdb_kv::access::pattern_warning;
+use vaultdb_kv::quota::Forecast;
 use vaultdb_kv::units::{parse_size, show_size};
 
 use crate::commands::client_args::ClusterArgs;
@@ -71,6 +72,17 @@ impl QuotaArgs {
             }
         }
     }
+}
+
+/// Begins with the current usage of all quotas. Releases before 0.6.0 have none.
+pub async fn forecast(cluster: &Cluster) -> Forecast {
+    let mut forecast = Forecast::default();
+    for QuotaUsage { prefix, bytes, bytes_max, keys, keys_max } in
+        cluster.quotas().list().await.unwrap_or_default().quotas
+    {
+        forecast.add_quota(prefix, Quota { bytes_max, keys_max }, bytes, keys);
+    }
+    forecast
 }
 
 fn as_text(prefix: &PrefixArgs) -> Result<&str, Failure> {

@@ -1,29 +1,50 @@
-//! `vaultdb undo`. The node does the work; this shows it before and after.
+//! `vaultdb undo`. A node undoes a prefix from its history, and [`SavedUndo`] does the rest; this shows the work before and after.
 //!
 //! Invariant: only the changes that the preview shows are undone, however long the user takes to confirm them.
 
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
+
 use clap::Args;
-use vaultdb_client::{Cluster, Moment, Revisions, Times, Undo, UndoPart, UndoReport, WithTimes};
-use vaultdb_kv::unix_ms;
+use vaultdb_client::{
+    Cluster, KeyDiff, Moment, Revisions, Status, Times, Undo, UndoPart, UndoReport, WithTimes,
+};
+use vaultdb_kv::limits::TXN_LIST_MAX;
+use vaultdb_kv::{unix_ms, Key, KeyBounds, Revision};
 
 use crate::commands::client_args::ClusterArgs;
+use crate::commands::config::{archive_location, ArchiveLocation};
 use crate::commands::history::{print_choices, print_diff};
+use crate::commands::keys::key_parser;
 use crate::commands::moment::{check_clocks, parse_moment, MOMENT_HELP};
-use crate::commands::output::{can_ask, confirm, count_keys, print, remark, shell_word, Output};
-use crate::commands::prefix::{find_neighbors, PrefixArgs};
+use crate::commands::output::{can_ask, confirm_unless, count_keys, print, remark, shell_word, Output};
+use crate::commands::pages::{Paged, Pages};
+use crate::commands::prefix::{find_neighbors, neighbors_warning, PrefixArgs};
+use crate::commands::saved::{
+    parse_origin, ArchiveArgs, Origin, SavedState, SavedUndo, SortedKeys, SOURCE_HELP,
+};
 use crate::failure::Failure;
 
 #[derive(Debug, Args)]
-#[command(after_help = MOMENT_HELP)]
+#[command(after_help = format!("{MOMENT_HELP}.\n\n{SOURCE_HELP}."))]
 pub struct UndoArgs {
     #[command(flatten)]
     prefix: PrefixArgs,
-    /// The state to go back to
+    /// Only this key
+    #[arg(long, value_parser = key_parser(), conflicts_with_all = ["PREFIX", "prefix"])]
+    key: Option<Key>,
+    /// The state to go back to [default in an archive: the newest]
+    #[arg(long, value_name = "WHEN", value_parser = parse_moment, required_unless_present = "from")]
+    to: Option<Moment>,
+    /// Keep the changes after WHEN [default: now], or take the earlier state from SOURCE
+    #[arg(long, value_name = "WHEN|SOURCE", value_parser = parse_origin)]
+    from: Option<Origin>,
+    /// With a SOURCE: keep the changes after this [default: now]
     #[arg(long, value_name = "WHEN", value_parser = parse_moment)]
-    to: Moment,
-    /// Keep the changes after this [default: now]
-    #[arg(long, value_name = "WHEN", value_parser = parse_moment)]
-    from: Option<Moment>,
+    keep_after: Option<Moment>,
+    #[command(flatten)]
+    archive: ArchiveArgs,
     /// Only show what would change
     #[arg(long)]
     dry_run: bool,
@@ -36,47 +57,175 @@ pub struct UndoArgs {
 
 impl UndoArgs {
     pub async fn run(self, cluster: &Cluster) -> Result<(), Failure> {
+        let from = match &self.from {
+            Some(Origin::Saved(source)) => return self.undo_from_source(cluster, source).await,
+            Some(Origin::History(from)) => Some(*from),
+            None => None,
+        };
+        if self.keep_after.is_some() {
+            return Err(Failure::usage("--keep-after needs a backup or an archive in --from"));
+        }
+        let to = self.to.ok_or_else(|| Failure::usage("give the state to go back to with --to"))?;
+        match &self.key {
+            Some(key) => self.undo_key(cluster, key, to, from).await,
+            None => self.undo_prefix(cluster, to, from).await,
+        }
+    }
+
+    async fn undo_key(
+        &self,
+        cluster: &Cluster,
+        key: &Key,
+        to: Moment,
+        from: Option<Moment>,
+    ) -> Result<(), Failure> {
+        let back = match (from, to) {
+            // A revert has this form. It must not need the right to a prefix, as a diff does.
+            (Some(Moment::Revision(from)), Moment::Revision(to)) if to <= from => Revisions { from, to },
+            _ => self.resolve(cluster, key.as_bytes(), to, from).await?.0,
+        };
+        let (from, to) = (
+            &self.read_keys(cluster, Some(back.from)).await?,
+            &self.read_keys(cluster, Some(back.to)).await?,
+        );
+        self.write_back(SavedUndo { cluster, from, to, current: from }, &self.command(back)?, "--from").await
+    }
+
+    async fn undo_prefix(&self, cluster: &Cluster, to: Moment, from: Option<Moment>) -> Result<(), Failure> {
         let prefix = self.prefix.required()?;
-        let (back, times) = self.resolve(cluster, prefix).await?;
+        let (back, times) = self.resolve(cluster, prefix, to, from).await?;
         find_neighbors(cluster, prefix).await?.inspect(|warning| remark(warning));
-        if self.dry_run || (!self.yes && can_ask()) {
-            let preview = cluster.diff(prefix, Moment::Revision(back.from), Some(Moment::Revision(back.to)));
-            let count =
-                print_diff(preview.await?, times, self.cluster.output, false, |change| !change.is_leased())
-                    .await?;
-            if self.dry_run {
-                return Ok(());
-            }
-            if count > 0 && !confirm("make these changes")? {
-                return Err(Failure::Other("not confirmed: nothing was changed".into()));
-            }
+        if self.shows_plan() {
+            let plan =
+                cluster.diff(prefix, Moment::Revision(back.from), Some(Moment::Revision(back.to))).await?;
+            self.show_plan(plan, back, times).await?;
+        }
+        if self.dry_run {
+            return Ok(());
         }
         let mut total = UndoReport { from: back.from, to: back.to, ..UndoReport::default() };
         let result = self.apply(cluster.undo(prefix, back), &mut total).await;
-        if total.leased > 0 && self.cluster.output == Output::Text {
-            print(format!("left alone: {} with a lease\n", count_keys(total.leased)))?;
+        self.print_total(&total, times)?;
+        let again = self.command(back)?;
+        result.map_err(|failure| unfinished(&failure, &total, &again, "--from"))
+    }
+
+    async fn undo_from_source(&self, cluster: &Cluster, source: &Path) -> Result<(), Failure> {
+        let bounds = match &self.key {
+            Some(key) => KeyBounds::only(key.as_bytes()),
+            None => KeyBounds::prefix(self.prefix.required()?),
+        };
+        // A cluster that cannot be reached should not be noticed only after a long read.
+        let own_id = cluster.status::<Status>().await?.cluster.id;
+        let saved = self.archive.read(source, self.to, &bounds).await?;
+        self.archive.check_owner(&saved, &own_id)?;
+        self.warn_of_keys(cluster, &bounds.lower, &saved.keys).await?;
+        let current = self.read_keys(cluster, None).await?;
+        let earlier = match self.keep_after {
+            Some(Moment::Revision(revision)) => Some(self.read_keys(cluster, Some(revision)).await?),
+            Some(time) => {
+                let revision = cluster.diff(&bounds.lower, time, Some(time)).await?.revisions().from;
+                Some(self.read_keys(cluster, Some(revision)).await?)
+            }
+            None => None,
+        };
+        let from = earlier.as_ref().unwrap_or(&current);
+        let again = self.command_for_source(source, &saved, from.revision)?;
+        self.write_back(
+            SavedUndo { cluster, from, to: &saved.keys, current: &current },
+            &again,
+            "--keep-after",
+        )
+        .await
+    }
+
+    /// Reads the chosen keys from the cluster, by default in their current state.
+    async fn read_keys(&self, cluster: &Cluster, at: Option<Revision>) -> Result<SortedKeys, Failure> {
+        match &self.key {
+            Some(key) => SortedKeys::of_key(cluster, key.as_bytes(), at).await,
+            None => SortedKeys::of_prefix(cluster, self.prefix.required()?, at).await,
         }
-        self.cluster.output.print(&summary(prefix, &total), &WithTimes { answer: &total, times })?;
-        result.map_err(|failure| {
-            Failure::Other(format!(
-                "part {}: {failure}\nto try the rest again: {}\nwithout --from, it also undoes the newer changes",
-                total.parts.len() + 1,
-                command(prefix, back)
-            ))
-        })
+    }
+
+    /// `again` is the command that resumes it.
+    async fn write_back(&self, undo: SavedUndo<'_>, again: &str, keeping_flag: &str) -> Result<(), Failure> {
+        let back = Revisions { from: undo.from.revision, to: undo.to.revision };
+        if self.shows_plan() {
+            self.show_plan(Paged(undo.from.changes_to(undo.to)?), back, Times::default()).await?;
+        }
+        if self.dry_run {
+            return Ok(());
+        }
+        if undo.from.changes_to(undo.to)?.nth(TXN_LIST_MAX).is_some() {
+            remark(&format!("if this is interrupted, resume it with: {again}"));
+        }
+        let mut total = UndoReport { from: back.from, to: back.to, ..UndoReport::default() };
+        let result = undo.apply(&mut total, |number, part| self.print_part(number, part)).await;
+        self.print_total(&total, Times::default())?;
+        result.map_err(|failure| unfinished(&failure, &total, again, keeping_flag))
+    }
+
+    /// Warns of a prefix that covers more than its folder, or nothing in the source.
+    async fn warn_of_keys(
+        &self,
+        cluster: &Cluster,
+        prefix: &[u8],
+        saved: &SortedKeys,
+    ) -> Result<(), Failure> {
+        let Some(first_page) = Paged(saved.items()?).next_page().await? else {
+            remark(&format!("the source has no such key at revision {}", saved.revision));
+            return Ok(());
+        };
+        if self.key.is_none() {
+            let warning =
+                find_neighbors(cluster, prefix).await?.or_else(|| neighbors_warning(prefix, &first_page));
+            warning.inspect(|warning| remark(warning));
+        }
+        Ok(())
+    }
+
+    fn shows_plan(&self) -> bool {
+        self.dry_run || (!self.yes && can_ask())
+    }
+
+    /// Then asks for a confirmation, unless this is a dry run.
+    async fn show_plan(
+        &self,
+        plan: impl Pages<KeyDiff>,
+        back: Revisions,
+        times: Times,
+    ) -> Result<(), Failure> {
+        let count =
+            print_diff(plan, back, times, self.cluster.output, false, |change| !change.is_leased()).await?;
+        confirm_unless(self.dry_run || count == 0, "make these changes")
     }
 
     /// Fixes the two revisions, and prints those that were given as times.
-    async fn resolve(&self, cluster: &Cluster, prefix: &[u8]) -> Result<(Revisions, Times), Failure> {
+    async fn resolve(
+        &self,
+        cluster: &Cluster,
+        prefix: &[u8],
+        to: Moment,
+        from: Option<Moment>,
+    ) -> Result<(Revisions, Times), Failure> {
         let began_ms = unix_ms();
-        let diff = cluster.diff(prefix, self.to, self.from).await?;
-        let has_time =
-            [Some(self.to), self.from].iter().any(|moment| matches!(moment, Some(Moment::Time(_))));
+        let diff = match cluster.diff(prefix, to, from).await {
+            Err(error) if error.code() == Some("compacted") => {
+                let from = match from {
+                    Some(from) if cluster.diff(prefix, from, Some(from)).await.is_err() => None,
+                    from => from,
+                };
+                let advice =
+                    advise_source(archive_location(cluster).await, &self.keys_flag()?, to, from, began_ms);
+                return Err(Failure::Other(format!("{error}\n{advice}")));
+            }
+            diff => diff?,
+        };
+        let has_time = [Some(to), from].iter().any(|moment| matches!(moment, Some(Moment::Time(_))));
         if let Some(node_ms) = diff.times().now_ms.filter(|_| has_time) {
             check_clocks(node_ms, began_ms..=unix_ms()).map_err(Failure::Other)?;
         }
-        let (changes, times) =
-            (diff.revisions(), print_choices(&diff, self.to, self.from, self.cluster.output)?);
+        let (changes, times) = (diff.revisions(), print_choices(&diff, to, from, self.cluster.output)?);
         let back = Revisions { from: changes.to, to: changes.from };
         Ok((back, Times { from_ms: times.to_ms, to_ms: times.from_ms, ..times }))
     }
@@ -92,30 +241,107 @@ impl UndoArgs {
                 latest.to = first.to;
             }
             *total = report;
-            for (number, UndoPart { revision, restored, deleted }) in (1..).zip(&total.parts).skip(known) {
-                if self.cluster.output == Output::Text {
-                    print(format!(
-                        "part {number}: restored {restored} and deleted {deleted} at revision {revision}\n"
-                    ))?;
-                }
-            }
+            (1..)
+                .zip(&total.parts)
+                .skip(known)
+                .try_for_each(|(number, part)| self.print_part(number, part))?;
         }
         Ok(())
     }
+
+    fn print_part(
+        &self,
+        number: usize,
+        UndoPart { revision, restored, deleted }: &UndoPart,
+    ) -> Result<(), Failure> {
+        match self.cluster.output {
+            Output::Text => print(format!(
+                "part {number}: restored {restored} and deleted {deleted} at revision {revision}\n"
+            )),
+            Output::Json => Ok(()),
+        }
+    }
+
+    fn print_total(&self, total: &UndoReport, times: Times) -> Result<(), Failure> {
+        if total.leased > 0 && self.cluster.output == Output::Text {
+            print(format!("left alone: {} with a lease\n", count_keys(total.leased)))?;
+        }
+        let revert = total.revert.map(|revert| self.command(revert)).transpose()?;
+        self.cluster.output.print(&summary(total, revert), &WithTimes { answer: total, times })
+    }
+
+    /// The flag that chooses the keys of this undo.
+    fn keys_flag(&self) -> Result<String, Failure> {
+        Ok(match &self.key {
+            Some(key) => format!("--key={}", shell_word(key.as_bytes())),
+            None => format!("--prefix={}", shell_word(self.prefix.required()?)),
+        })
+    }
+
+    fn command(&self, Revisions { from, to }: Revisions) -> Result<String, Failure> {
+        Ok(format!("vaultdb undo {} --from {from} --to {to}", self.keys_flag()?))
+    }
+
+    /// The command that repeats this undo with the same two states.
+    fn command_for_source(
+        &self,
+        source: &Path,
+        saved: &SavedState,
+        kept_after: Revision,
+    ) -> Result<String, Failure> {
+        let ArchiveArgs { identity, cluster_id, backup_machine_credentials } = &self.archive;
+        let flags = [
+            ("from", Some(source.into())),
+            ("to", saved.is_archive.then(|| saved.keys.revision.to_string().into())),
+            ("identity", identity.as_ref().map(OsString::from)),
+            ("cluster", cluster_id.as_ref().map(OsString::from)),
+            ("keep-after", Some(kept_after.to_string().into())),
+        ];
+        let words = flags
+            .into_iter()
+            .filter_map(|(flag, value)| Some(format!(" --{flag}={}", shell_word(value?.as_bytes()))));
+        let switch = if *backup_machine_credentials { " --backup-machine-credentials" } else { "" };
+        Ok(format!("vaultdb undo {}{}{switch}", self.keys_flag()?, String::from_iter(words)))
+    }
 }
 
-fn summary(prefix: &[u8], total: &UndoReport) -> String {
+fn unfinished(failure: &Failure, total: &UndoReport, again: &str, keeping_flag: &str) -> Failure {
+    Failure::Other(format!(
+        "part {}: {failure}\nto try the rest again: {again}\nwithout {keeping_flag}, it also undoes the newer changes",
+        total.parts.len() + 1
+    ))
+}
+
+/// What to do when the history no longer has the earlier state. An age is fixed, so that the command can be run later.
+fn advise_source(
+    archive: Option<ArchiveLocation>,
+    keys_flag: &str,
+    to: Moment,
+    from: Option<Moment>,
+    now_ms: u64,
+) -> String {
+    let undo = format!("vaultdb undo {keys_flag}");
+    let Some(ArchiveLocation { url, is_encrypted }) = archive else {
+        return format!("a backup or an archive may still have that state: {undo} --from SOURCE");
+    };
+    let fixed = |moment: Moment| moment.unix_ms(now_ms).map_or(moment, Moment::from_unix_ms);
+    let kept = from.map(|from| format!(" --keep-after {}", fixed(from))).unwrap_or_default();
+    let identity = if is_encrypted { " --identity KEY-FILE" } else { "" };
+    format!(
+        "to take that state from the archive: {undo} --from {} --to {}{kept}{identity}",
+        shell_word(url.as_bytes()),
+        fixed(to)
+    )
+}
+
+fn summary(total: &UndoReport, revert: Option<String>) -> String {
     let written: u64 = total.parts.iter().map(|part| part.restored + part.deleted).sum();
     let state = if total.complete { "done" } else { "incomplete" };
     let done =
         format!("{state}: {} back as at revision {}", count_keys(written + total.already_undone), total.to);
-    match total.revert {
-        Some(revert) => format!("{done}\nto revert: {}", command(prefix, revert)),
+    match revert {
+        Some(revert) => format!("{done}\nto revert: {revert}"),
         None if total.complete => "nothing to undo".to_owned(),
         None => done,
     }
-}
-
-fn command(prefix: &[u8], Revisions { from, to }: Revisions) -> String {
-    format!("vaultdb undo --prefix={} --from {from} --to {to}", shell_word(prefix))
 }

@@ -17,11 +17,14 @@ from objects import DEFAULT
 
 SECTIONS = pages.sections(paths.ROOT / "docs/etcd-tools.md")
 MAPS, NAMES = f"{DEFAULT}/configmaps", ["menu", "prices", "stock"]
+SHOP, SHOP_MAPS = "/api/v1/namespaces/shop/configmaps", 1_000
 HTTP_PORT = 13000
 
 
 class InEtcdsPlace(certified.Etcd):
     def spawn(self, node):
+        if self.binary == paths.ETCD:
+            return super().spawn(node)
         variables = {"VAULTDB_HADDR": self.address(node, HTTP_PORT), "VAULTDB_BACKUP_TO": f"{self.directory}/archive"}
         command = [*self.hosts.enter(node), self.binary, "etcd", *self.flags(node)]
         return clusters.spawn(command, self.log(node), self.environment | variables)
@@ -40,20 +43,26 @@ def plane(store, tmp_path):
         yield started
 
 
-def run_section(title, plane):
+def run_section(title, plane, more_replacements=None):
     store, environment = plane.store, programs.environment(plane.directory) | {"PATH": os.defpath}
     replacements = {
         "localhost:11000": store.address(0, HTTP_PORT), "/etc/kubernetes/pki/etcd": str(store.certificates.directory),
         "healthcheck-client": "client", ".crt": ".pem", "vaultdb ": f"{paths.VAULTDB} ",
         "kubectl ": f"{paths.PROGRAMS}/kubectl --kubeconfig {plane.kubeconfig} ",
-    }
+    } | (more_replacements or {})
     section = SECTIONS["Commands"] + SECTIONS[title]
     with pages.run(section, replacements, plane.directory, environment, programs.WAIT_SECONDS_MAX) as lines:
         return lines
 
 
-def contents(plane):
-    return {item["metadata"]["uid"]: item["data"] for item in plane.api.get(MAPS)["items"]}
+def contents(plane, path=MAPS):
+    own = [item for item in plane.api.get(path)["items"] if item["metadata"]["name"] != "kube-root-ca.crt"]
+    return {item["metadata"]["uid"]: item["data"] for item in own}
+
+
+def wait_archived(store, version):
+    status_url = f"https://{store.address(0, HTTP_PORT)}/status"
+    programs.wait_until("the upload", lambda: (clusters.ask(status_url, tls=store.certificates.tls)["backup"]["revision"] or 0) >= version)
 
 
 def test_deleted_objects_return_and_so_does_a_cluster_that_has_lost_all_disks(store, plane):
@@ -73,9 +82,7 @@ def test_deleted_objects_return_and_so_does_a_cluster_that_has_lost_all_disks(st
     programs.wait_until("kubectl sees them return", lambda: seen() == events)
     assert contents(plane) == saved
 
-    version = int(plane.api.get(MAPS)["metadata"]["resourceVersion"])
-    status_url = f"https://{store.address(0, HTTP_PORT)}/status"
-    programs.wait_until("the upload", lambda: (clusters.ask(status_url, tls=store.certificates.tls)["backup"]["revision"] or 0) >= version)
+    wait_archived(store, int(plane.api.get(MAPS)["metadata"]["resourceVersion"]))
     for node in range(store.nodes):
         store.kill(node)
         shutil.rmtree(f"{store.directory}/node{node}")
@@ -86,3 +93,69 @@ def test_deleted_objects_return_and_so_does_a_cluster_that_has_lost_all_disks(st
     plane.start_api_server()
     assert contents(plane) == saved
     plane.api.call("POST", MAPS, {"metadata": {"name": "afterwards"}})
+
+
+def create_shop(plane):
+    plane.start_controllers()
+    plane.api.call("POST", "/api/v1/namespaces", {"metadata": {"name": "shop"}})
+    for number in range(SHOP_MAPS):
+        plane.api.call("POST", SHOP, {"metadata": {"name": f"map-{number}"}, "data": {"text": str(number)}})
+    return contents(plane, SHOP)
+
+
+def lose_and_get_back(plane, saved, source):
+    """Deletes the namespace, and goes on working, so that only `source` still has it."""
+    plane.start("kubectl", f"--kubeconfig={plane.kubeconfig}", "get", "configmaps", "-n=shop", "--watch", "--output-watch-events")
+
+    def added():
+        return [line.split()[0] for line in plane.log("kubectl").read_text().splitlines() if " map-" in line].count("ADDED")
+
+    programs.wait_until("kubectl lists the objects", lambda: added() == SHOP_MAPS)
+    plane.api.call("DELETE", "/api/v1/namespaces/shop")
+    programs.wait_until("the namespace is gone", lambda: plane.api.send("GET", "/api/v1/namespaces/shop")[0] == 404)
+    for name in ("shop-2", "later"):
+        plane.api.call("POST", "/api/v1/namespaces", {"metadata": {"name": name}})
+        plane.api.call("POST", f"/api/v1/namespaces/{name}/configmaps", {"metadata": {"name": "later"}})
+    revision = plane.api.get(MAPS)["metadata"]["resourceVersion"]
+    clusters.ask(f"{plane.store.etcd_url(0)}/v3/kv/compaction", {"revision": revision}, tls=plane.store.certificates.tls)
+
+    run_section("Get a namespace back from a backup", plane, {"s3://my-bucket/etcd --to 'yesterday 14:00'": source})
+    programs.wait_until("kubectl is done", lambda: added() == 2 * SHOP_MAPS or not plane.servers["kubectl"].is_running())
+    # On a busy machine, the API server closes a watch that falls behind. One that resumes, as that of a controller does, misses nothing.
+    assert added() == 2 * SHOP_MAPS or b"apiserver_terminated_watchers_total{" in plane.api.call("GET", "/metrics")
+    events = plane.api.watch(SHOP, revision, 3)
+    assert {event["object"]["metadata"]["uid"] for event in events if event["type"] == "ADDED"} >= saved.keys()
+    programs.wait_until("the API server has them", lambda: saved.items() <= contents(plane, SHOP).items())
+    assert plane.api.get("/api/v1/namespaces/shop")["status"]["phase"] == "Active"
+    for name in ("shop-2", "later"):
+        plane.api.get(f"/api/v1/namespaces/{name}/configmaps/later")
+    plane.api.call("POST", SHOP, {"metadata": {"name": "afterwards"}})
+
+
+def test_a_deleted_namespace_returns_from_the_archive(store, plane):
+    saved = create_shop(plane)
+    version = int(plane.api.get(SHOP)["metadata"]["resourceVersion"])
+    wait_archived(store, version)
+    lose_and_get_back(plane, saved, f"{store.directory}/archive --to {version}")
+
+
+def test_a_deleted_namespace_returns_from_a_snapshot_of_etcd(network, certificates, tmp_path):
+    with InEtcdsPlace(paths.ETCD, tmp_path / "store", certificates, network) as store, \
+            contextlib.closing(control_plane.ControlPlane(paths.PROGRAMS, tmp_path / "kubernetes", store)) as plane:
+        plane.start_api_server()
+        saved, file = create_shop(plane), certificates.file
+        programs.output(
+            f"{paths.ETCD}ctl", f"--endpoints={store.etcd_url(0)}", f"--cacert={file('ca.pem')}", f"--cert={file('client.pem')}",
+            f"--key={file('client.key')}", "snapshot", "save", tmp_path / "snapshot.db",
+        )
+        plane.close()
+        for process in store.processes:
+            process.terminate()
+            process.wait()
+        store.binary = paths.VAULTDB
+        for node in range(store.nodes):
+            store.restart(node)
+        programs.wait_until("VaultDB has taken over", store.formed)
+        plane.start_api_server()
+        plane.start_controllers()
+        lose_and_get_back(plane, saved, str(tmp_path / "snapshot.db"))

@@ -18,6 +18,7 @@ mod request_counters;
 mod response;
 mod route;
 mod router;
+mod slow_log;
 mod worker;
 
 use std::future::Future;

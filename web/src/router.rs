@@ -38,6 +38,7 @@ use crate::request::query::find_number;
 use crate::request_counters::WorkerCounters;
 use crate::response::reply::{CommonHeaders, Media, Reply};
 use crate::route::{Route, Verb};
+use crate::slow_log::Timing;
 use crate::worker::{no_such_route, Call, Shared, Worker};
 
 pub(crate) struct Router {
@@ -71,6 +72,7 @@ impl Router {
         let (route, raw_key) = Route::find(http.uri().path());
         let verb = Verb::of(http.method());
         let mut audited = Audited::begin(&self.worker.shared.edge.audit_log, &http, (route, raw_key), verb);
+        let timing = Timing::begin(&self.worker.shared.edge.slow_log, &http, verb, started);
         let mut caller = caller_of(&self.worker, &http);
         audited.is_open = caller.is_trusted();
         let over_limit = http.extensions().get::<Overload>().copied();
@@ -123,6 +125,7 @@ impl Router {
         prepare_for_proxies(&mut response, http.version());
         audited.end(response.status());
         self.counters.record(route, verb, response.status(), started.elapsed());
+        let response = timing.end(response);
         ServiceResponse::new(http, response)
     }
 

@@ -49,6 +49,7 @@ pub async fn keep_alive(
     id: LeaseId,
     deadline: Instant,
 ) -> Result<LeaseTime, ReadError> {
+    let _timer = worker.state().time_read(Consistency::Linearizable);
     worker.state().replica_with_history(deadline).await?.lease_time(id, true, deadline).await
 }
 
@@ -57,6 +58,7 @@ pub async fn time_left(
     id: LeaseId,
     deadline: Instant,
 ) -> Result<LeaseTime, ReadError> {
+    let _timer = worker.state().time_read(Consistency::Linearizable);
     worker.state().replica_with_history(deadline).await?.lease_time(id, false, deadline).await
 }
 

@@ -125,6 +125,7 @@ fn within_trust() -> Freshness {
 
 /// Consensus answers all requests that wait with one question to the leader.
 async fn freshen(state: &NodeState, wanted: Freshness, deadline: Instant) -> Result<(), ReadError> {
+    let _timer = state.time_read(Consistency::Linearizable);
     state.replica().ok_or(ReadError::Unavailable)?.freshen(wanted, deadline).await
 }
 

@@ -36,6 +36,7 @@ impl Default for Holder {
 /// One caller. The counters are those of the current period.
 #[derive(Debug, Default)]
 pub(super) struct Account {
+    pub name: String,
     pub holder: Holder,
     pub requests: AtomicU64,
     pub cost: AtomicU64,
@@ -77,7 +78,11 @@ impl Callers {
         if table.accounts.len() >= CALLERS_KEPT.max(2 * table.kept_at_last_sweep) {
             table.sweep();
         }
-        table.accounts.entry(name).or_default().clone()
+        table
+            .accounts
+            .entry(name)
+            .or_insert_with_key(|name| Account { name: name.clone(), ..Account::default() }.into())
+            .clone()
     }
 
     /// Call it once in each [`REPORT_PERIOD`].

@@ -13,6 +13,7 @@ use vaultdb_kv::Principal;
 
 use super::callers::{Account, Callers, Holder};
 use super::cost::KEY_COST;
+use super::trace::Trace;
 
 /// Work that has waited this long for its turn is reported as delayed.
 const DELAYED_FROM: Duration = Duration::from_millis(10);
@@ -24,6 +25,7 @@ tokio::task_local! {
 struct Task {
     connection: Option<Rc<ClientConnection>>,
     flow: RefCell<Flow>,
+    trace: RefCell<Trace>,
 }
 
 /// The requests of one caller on one connection. The default is the node's own work, which takes turns like one more caller.
@@ -48,7 +50,11 @@ impl Flow {
 
     /// Lets another task do a part of this flow's work.
     pub(crate) fn run<F: Future>(self, work: F) -> impl Future<Output = F::Output> {
-        TASK.scope(Task { connection: None, flow: self.into() }, work)
+        TASK.scope(Task { connection: None, flow: self.into(), trace: RefCell::default() }, work)
+    }
+
+    pub fn caller_name(&self) -> Option<&str> {
+        self.0.as_ref().map(|flow| &*flow.caller.name)
     }
 
     /// Returns the caller and the connection.
@@ -103,7 +109,7 @@ impl ClientConnection {
 
     /// Wraps a task that serves one request of this connection at a time.
     pub fn serve<F: Future>(self: Rc<Self>, task: F) -> impl Future<Output = F::Output> {
-        TASK.scope(Task { connection: Some(self), flow: RefCell::default() }, task)
+        TASK.scope(Task { connection: Some(self), flow: RefCell::default(), trace: RefCell::default() }, task)
     }
 
     fn flow_of(&self, principal: Option<&Principal>) -> Flow {
@@ -130,6 +136,11 @@ pub fn attribute(principal: Option<&Principal>) {
             task.flow.replace(flow);
         }
     });
+}
+
+/// Returns `None` outside the tasks of connections and flows.
+pub(super) fn with_trace<T>(access: impl FnOnce(&mut Trace) -> T) -> Option<T> {
+    TASK.try_with(|task| access(&mut task.trace.borrow_mut())).ok()
 }
 
 /// Counts that the request of this task has met a limit.

@@ -8,6 +8,8 @@ mod flow;
 mod limit;
 mod queue;
 mod semaphore;
+pub mod stopwatch;
+mod trace;
 
 pub use callers::{CallerReport, Callers, REPORT_PERIOD};
 pub use flow::{attribute, count_refusal, ClientConnection, Flow};

@@ -150,6 +150,7 @@ impl Queue {
                 if is_first_attempt {
                     let waited = now.saturating_duration_since(queued.write.arrived);
                     stages.record(Stage::Queue, waited);
+                    queued.write.sent.get_or_init(|| now);
                     queued.write.flow.count_wait(waited);
                     queued.write.flow.count_cost(queued.write.cost);
                 }

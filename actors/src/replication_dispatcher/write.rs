@@ -5,7 +5,7 @@
 //! which is impossible once the caller gave up.
 
 use std::sync::atomic::{AtomicU8, Ordering};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use parking_lot::Mutex;
@@ -39,6 +39,8 @@ pub(crate) struct PendingWrite {
     pub flow: Flow,
     pub cost: u64,
     pub arrived: Instant,
+    /// When it was first sent to consensus.
+    pub sent: OnceLock<Instant>,
     pub deadline: Instant,
     pub command: Arc<Command>,
 }
@@ -65,7 +67,7 @@ impl PendingWrite {
         let command = Arc::new(command);
         let (state, arrived) = (AtomicU8::new(QUEUED), Instant::now());
         let (flow, cost) = (Flow::current(), bytes as u64 + keys * KEY_COST);
-        Arc::new(Self { state, ack, bytes, flow, cost, arrived, deadline, command })
+        Arc::new(Self { state, ack, bytes, flow, cost, arrived, sent: OnceLock::new(), deadline, command })
     }
 
     /// Must be called before the write is sent; `false` if the caller gave up.

@@ -4,7 +4,7 @@
 //! and the worker is woken once for all answers of a batch: a change of threads for each write would cost more than the
 //! rest of its path through this node. Runs on the worker's thread.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -15,7 +15,9 @@ use vaultdb_kv::WriteError;
 
 use super::actor::{ReplicationDispatcher, Submit};
 use super::write::{PendingWrite, Progress, QueuedWrite, Ticket, WorkerResults, WriteResult};
-use crate::node_state::NodeState;
+use crate::fairness::stopwatch::{self, Phase, Spent};
+use crate::node_state::{KnownLeader, NodeState};
+use crate::replica::Ack;
 use crate::runtime::mailbox::{Mailbox, NoActor};
 
 /// Time between two attempts to reach an actor that is being restarted.
@@ -51,8 +53,10 @@ impl WriteBatcher {
             return Err(WriteError::Unavailable);
         }
         let ticket = Ticket::new(write.clone());
-        match timeout_at(deadline.into(), self.submit(write)).await {
-            Ok(Ok(result)) => result,
+        let (log_index, leader) = (Cell::new(None), self.state.known_leader());
+        let _timer = stopwatch::time_with(|| self.explain_wait(&write, log_index.get(), leader));
+        match timeout_at(deadline.into(), self.submit(write.clone())).await {
+            Ok(Ok(result)) => result.inspect(|committed| log_index.set(Some(committed.log_id.index))),
             // The dispatcher dropped the write without an answer.
             Ok(Err(_)) => Err(match ticket.give_up() {
                 Progress::NotSent | Progress::Refused => WriteError::Unavailable,
@@ -67,8 +71,36 @@ impl WriteBatcher {
         }
     }
 
+    /// Notes the stages that the write has passed in the log. Returns the phase for the rest of its time.
+    fn explain_wait(
+        &self,
+        write: &PendingWrite,
+        log_index: Option<u64>,
+        leader: Option<KnownLeader>,
+    ) -> Phase {
+        let has_lasted = |leader: &KnownLeader| self.state.known_leader() == Some(*leader);
+        let Some((replica, leader)) = self.state.replica().zip(leader.filter(has_lasted)) else {
+            return Phase::Leader;
+        };
+        let mut spent = Spent::default();
+        match write.sent.get() {
+            None => {}
+            Some(sent) if !leader.is_local => spent.add(Phase::Leader, sent.elapsed()),
+            Some(sent) => {
+                let [fsync, followers, applying] = replica.stages().explain(*sent, log_index);
+                spent.add(Phase::Fsync, fsync);
+                if write.ack == Ack::Majority {
+                    spent.add(Phase::Followers, followers);
+                    spent.add(Phase::Applying, applying);
+                }
+            }
+        }
+        stopwatch::add(spent);
+        Phase::Queue
+    }
+
     fn knows_leader(&self) -> bool {
-        self.state.replica().is_some_and(|replica| replica.leadership().leader.is_some())
+        self.state.known_leader().is_some()
     }
 
     /// The receiver fails if the write was dropped without an answer. Its state then says what that means.

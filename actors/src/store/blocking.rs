@@ -10,6 +10,7 @@ use vaultdb_kv::ReadError;
 use vaultdb_storage::{History, ReadFailure, ScanProgress};
 
 use super::deadline::Deadline;
+use crate::fairness::stopwatch::{self, Phase};
 use crate::fairness::{FairSemaphore, Flow};
 use crate::replica::Replica;
 
@@ -99,6 +100,7 @@ async fn acquire(
     count: u32,
     deadline: Instant,
 ) -> Result<OwnedSemaphorePermit, ReadError> {
+    let _timer = stopwatch::time(Phase::Queue);
     timeout_at(deadline.into(), permits.acquire(&Flow::current(), cost, count))
         .await
         .map_err(|_| ReadError::Overloaded)
@@ -110,6 +112,7 @@ async fn run<T: Send + 'static>(
     permit: OwnedSemaphorePermit,
     read: impl FnOnce() -> Result<T, ReadError> + Send + 'static,
 ) -> Result<T, ReadError> {
+    let _timer = stopwatch::time(Phase::Reading);
     match tokio::task::spawn_blocking(move || (read(), permit)).await {
         Ok((found, _permit)) => found,
         Err(error) => Err(ReadError::Store { reason: format!("a read did not finish: {error}") }),
@@ -121,6 +124,7 @@ pub(crate) async fn yield_to_writes(replica: &dyn Replica, deadline: Instant) {
     let now = Instant::now();
     let delay = replica.stages().bulk.delay(now).min(deadline.saturating_duration_since(now) / 2);
     if !delay.is_zero() {
+        let _timer = stopwatch::time(Phase::Queue);
         sleep(delay).await;
     }
 }

@@ -8,6 +8,7 @@ pub(crate) mod deadline;
 pub(crate) mod listings;
 mod read_batch;
 
+use std::future::Future;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Instant;
@@ -19,6 +20,7 @@ use vaultdb_kv::{Consistency, Freshness, Key, Page, PageRequest, ReadError, Revi
 use vaultdb_storage::Lookup;
 
 use crate::fairness::cost::KEY_COST;
+use crate::fairness::stopwatch::{self, Spent};
 use crate::fairness::{FairSemaphore, Flow};
 use crate::options::Options;
 use crate::replica::Replica;
@@ -37,7 +39,8 @@ pub(crate) struct ReadKey {
     pub flow: Flow,
     pub freshness: Freshness,
     pub deadline: Instant,
-    pub reply: oneshot::Sender<Result<ReadAnswer, ReadError>>,
+    /// Also gets the time that the disk has taken.
+    pub reply: oneshot::Sender<Result<(ReadAnswer, Spent), ReadError>>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -58,7 +61,7 @@ pub(crate) struct Freshen {
 
 /// Reads one page of a listing.
 #[derive(Debug, Clone, Message)]
-#[rtype(result = "Result<(Listing, Page), ReadError>")]
+#[rtype(result = "Result<((Listing, Page), Spent), ReadError>")]
 pub(crate) struct Scan {
     pub from: ScanFrom,
     pub flow: Flow,
@@ -169,21 +172,25 @@ impl WaitingRead for Waiting {
 impl Reader {
     fn read(&self, ReadKey { key, flow, deadline, reply, .. }: ReadKey) {
         match read_memory(&*self.replica, &key) {
-            Ok((before, Lookup::Ready(found))) => reply_to(reply, Ok(read_answer(before, found))),
+            Ok((before, Lookup::Ready(found))) => {
+                reply_to(reply, Ok((read_answer(before, found), Spent::default())))
+            }
             Ok((before, Lookup::NeedsDisk)) => {
                 let (replica, disk_reads) = (self.replica.clone(), self.disk_reads.clone());
                 actix_rt::spawn(async move {
                     let read = move || replica.get(&key).map(|found| read_answer(before, found));
-                    reply_to(
-                        reply,
-                        flow.run(read_disk(&disk_reads, KEY_COST, deadline, ReadError::Overloaded, read))
-                            .await,
-                    );
+                    let read = read_disk(&disk_reads, KEY_COST, deadline, ReadError::Overloaded, read);
+                    reply_to(reply, flow.run(with_spent(read)).await);
                 });
             }
             Err(error) => reply_to(reply, Err(error)),
         }
     }
+}
+
+/// The actor works in a task of its own, so the request's stopwatch gets these times with the answer.
+async fn with_spent<T>(read: impl Future<Output = Result<T, ReadError>>) -> Result<(T, Spent), ReadError> {
+    Ok((read.await?, stopwatch::take().spent))
 }
 
 fn reply_to<T>(caller: oneshot::Sender<T>, answer: T) {
@@ -233,7 +240,7 @@ impl Handler<Freshen> for StoreActor {
 }
 
 impl Handler<Scan> for StoreActor {
-    type Result = WhileAwaited<Result<(Listing, Page), ReadError>>;
+    type Result = WhileAwaited<Result<((Listing, Page), Spent), ReadError>>;
 
     fn handle(&mut self, msg: Scan, _: &mut Context<Self>) -> Self::Result {
         let Scan { from, flow, request, deadline } = msg;
@@ -249,6 +256,7 @@ impl Handler<Scan> for StoreActor {
             }
             ScanFrom::Now(_) | ScanFrom::Listing(_) => None,
         };
+        let own_flow = flow.clone();
         let answer = async move {
             if let Some(fresh) = fresh {
                 fresh.await.unwrap_or(Err(ReadError::Unavailable))?;
@@ -270,11 +278,11 @@ impl Handler<Scan> for StoreActor {
                 Ok((listing, page))
             };
             let read = read_disk(&scans, flow.expected_scan_cost(), deadline, ReadError::TimedOut, scan);
-            let (listing, page) = flow.clone().run(read).await?;
+            let (listing, page) = read.await?;
             flow.count_scan(page.passed as u64);
             flow.count_cost(page.body.len() as u64);
             Ok((listing, page))
         };
-        WhileAwaited(answer.boxed_local())
+        WhileAwaited(own_flow.run(with_spent(answer)).boxed_local())
     }
 }

@@ -45,6 +45,13 @@ pub struct Plan {
     pub segments: Vec<Object>,
 }
 
+impl Plan {
+    /// The size of its objects in the store.
+    pub fn bytes(&self) -> u64 {
+        self.segments.iter().chain([&self.full]).map(|object| object.bytes).sum()
+    }
+}
+
 /// Where a time is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Located {

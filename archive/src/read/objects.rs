@@ -60,8 +60,9 @@ impl FullReader<'_> {
             return Ok(self.postponed.take());
         }
         while self.decoder.wants() > 0 {
+            let read_before = self.input.stored_bytes();
             let bytes = self.input.read(self.decoder.wants()).await?;
-            progress(bytes.len() as u64);
+            progress(self.input.stored_bytes() - read_before);
             match self.decoder.take(&bytes).map_err(|error| not_decoded(self.input.url(), error))? {
                 Some(Piece::Header(header))
                     if (&*header.cluster_id, header.revision) != (self.cluster_id, self.object.revision) =>

@@ -85,7 +85,8 @@ impl Saving {
         }
         let folder = folder_for(&archive, &folders, &header).await?;
         let object = Object { bytes: self.expected_bytes, ..Object::of_backup(&header) };
-        let writer = ObjectWriter::begin(&archive, &folder, object, &self.recipients);
+        let writer = ObjectWriter::begin(&archive, &folder, object, &self.recipients)
+            .for_cluster_version(header.cluster_version);
         Ok(Upload { archive, folder, header, writer })
     }
 

@@ -1,4 +1,4 @@
-//! Reads one object as a stream, and decrypts it.
+//! Reads one object as a stream, and decrypts and decompresses it.
 
 use std::io;
 use std::time::Duration;
@@ -11,6 +11,7 @@ use tokio::time::timeout;
 use super::archive::{path, Archive};
 use super::cause::cause;
 use super::download::download;
+use crate::compression::{Decompressed, Undecodable};
 use crate::encryption::Identities;
 use crate::error::ArchiveError;
 use crate::object::Object;
@@ -19,7 +20,7 @@ use crate::object::Object;
 const HEADER_BYTES_MAX: u64 = 64 << 10;
 
 pub struct ObjectReader {
-    input: Box<dyn AsyncRead + Send + Unpin>,
+    input: Decompressed<Box<dyn AsyncRead + Send + Unpin>>,
     url: String,
     step_timeout: Duration,
 }
@@ -56,7 +57,7 @@ impl ObjectReader {
         };
         let step_timeout = archive.step_timeout;
         let input = timeout(step_timeout, open).await.map_err(|late| not_read(&url, &late))??;
-        Ok(Self { input, url, step_timeout })
+        Ok(Self { input: Decompressed::new(input), url, step_timeout })
     }
 
     /// The next bytes: as many as wanted, and fewer only at the end.
@@ -77,6 +78,11 @@ impl ObjectReader {
         }
         bytes.truncate(filled);
         Ok(bytes)
+    }
+
+    /// How much of the object was read, not counting what its encryption adds.
+    pub fn stored_bytes(&self) -> u64 {
+        self.input.stored_bytes()
     }
 
     pub fn url(&self) -> &str {
@@ -110,9 +116,12 @@ fn not_read(url: &str, error: &(dyn std::error::Error + 'static)) -> ArchiveErro
     }
 }
 
-/// An error that does not come from the store comes from age.
+/// An error that comes neither from the store nor from decompressing comes from age.
 fn of_stream(url: &str, error: io::Error) -> ArchiveError {
-    error.downcast().unwrap_or_else(|error| damaged(url, format!("it cannot be decrypted: {error}")))
+    error.downcast().unwrap_or_else(|error| match error.downcast::<Undecodable>() {
+        Ok(error) => damaged(url, error.to_string()),
+        Err(error) => damaged(url, format!("it cannot be decrypted: {error}")),
+    })
 }
 
 #[cfg(test)]

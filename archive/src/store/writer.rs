@@ -1,4 +1,4 @@
-//! Encrypts and writes one object: with one request if it is small, otherwise in parts.
+//! Compresses, encrypts and writes one object: with one request if it is small, otherwise in parts.
 //!
 //! Invariant: the object appears only in [`ObjectWriter::finish`]. The parts of one that is dropped before are discarded.
 
@@ -11,10 +11,12 @@ use object_store::{Error, MultipartUpload, ObjectStoreExt, PutMode, PutPayload};
 use tokio::runtime::Handle;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
+use vaultdb_kv::version;
 
 use super::archive::{path, Archive, STEP_TIMEOUT};
 use super::cause::cause;
 use super::location::Location;
+use crate::compression::Compression;
 use crate::encryption::{Encryption, Recipients};
 use crate::error::ArchiveError;
 use crate::object::Object;
@@ -31,6 +33,7 @@ const ESTIMATE_MARGIN: u64 = 2;
 const RECORD_OVERHEAD_BYTES: u64 = 40;
 
 pub struct ObjectWriter {
+    compression: Option<Compression>,
     encryption: Encryption,
     upload: Upload,
 }
@@ -63,14 +66,29 @@ impl ObjectWriter {
                 Location::Directory(_) => PART_BYTES_MIN,
             },
         };
-        Self { encryption: Encryption::begin(recipients), upload }
+        Self { compression: None, encryption: Encryption::begin(recipients), upload }
+    }
+
+    /// Compresses the object if all members of a cluster of this version can read that. Call it before the first write.
+    #[must_use]
+    pub fn for_cluster_version(self, cluster_version: u32) -> Self {
+        Self {
+            compression: (cluster_version >= version::COMPRESSED_ARCHIVE).then(Compression::default),
+            ..self
+        }
     }
 
     /// # Errors
     /// [`ArchiveError::Store`]. The writer is unusable afterwards.
     pub async fn write(&mut self, pieces: impl IntoIterator<Item = Bytes>) -> Result<(), ArchiveError> {
         for piece in pieces {
-            self.upload.push(self.encryption.push(piece)).await?;
+            let frames = match &mut self.compression {
+                Some(compression) => compression.push(piece).await,
+                None => vec![piece],
+            };
+            for frame in frames {
+                self.upload.push(self.encryption.push(frame)).await?;
+            }
         }
         Ok(())
     }
@@ -80,7 +98,10 @@ impl ObjectWriter {
     /// # Errors
     /// [`ArchiveError::Store`]. The object may exist all the same, but only whole.
     pub async fn finish(self) -> Result<Object, ArchiveError> {
-        let Self { encryption, mut upload } = self;
+        let Self { compression, mut encryption, mut upload } = self;
+        if let Some(mut compression) = compression {
+            upload.push(encryption.push(compression.end_frame().await)).await?;
+        }
         upload.push(encryption.end()).await?;
         if upload.multipart.is_some() && upload.unsent_bytes > 0 {
             upload.send_part(upload.unsent_bytes).await?;

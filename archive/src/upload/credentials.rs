@@ -145,7 +145,7 @@ async fn upload(
         cluster_version: version::SAVED_CREDENTIALS,
         created_ms: time_ms,
         mark: None,
-        omitted: Some("all keys and leases: this is no full backup".into()),
+        omitted: Some(BackupHeader::ONLY_CREDENTIALS.into()),
         quotas: Default::default(),
     };
     let mut writer = target.writer(Object { revision, time_ms, kind, is_encrypted: false, bytes: 0 });

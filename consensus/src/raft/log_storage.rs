@@ -198,10 +198,10 @@ impl RaftLogStorage<TypeConfig> for LogAdapter {
         if let (Some((first, _)), Some((last, _))) = (entries.first(), entries.last()) {
             self.stages.appended(first.index, last.index, now);
         }
-        let stages = self.stages.clone();
+        let (stages, last_index) = (self.stages.clone(), entries.last().map(|(last, _)| last.index));
         let done = move |result: io::Result<()>| {
             if result.is_ok() {
-                stages.record(Stage::Fsync, now.elapsed());
+                stages.synced(last_index, now);
                 failpoint::reach("append-synced");
                 hooks.into_iter().for_each(|(id, hook)| hook.call(id));
             }

@@ -6,7 +6,7 @@ fullnameOverride: ""
 commonLabels: {}
 
 image:
-  # Push the container image to your registry, and enter its name there.
+  # The published chart names the published image. Otherwise push the image to your registry, and enter its name there.
   repository: vaultdb
   # Empty: the version of the chart.
   tag: ""

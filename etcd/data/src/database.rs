@@ -11,7 +11,7 @@ use sha2::{Digest, Sha256};
 use vaultdb_kv::backup::Piece;
 use vaultdb_kv::text::hex;
 use vaultdb_kv::users::Users;
-use vaultdb_kv::{Revision, Tokens};
+use vaultdb_kv::{KeyBounds, Revision, Tokens};
 
 use crate::auth::read_users;
 use crate::bbolt::BoltFile;
@@ -118,7 +118,16 @@ impl Database {
     /// # Errors
     /// Also if a key exceeds the limits of VaultDB. No piece may be used after an error.
     pub fn pieces(&self, scratch_dir: &Path) -> Result<impl Iterator<Item = Result<Piece>>> {
-        records::pieces(&self.file, scratch_dir)
+        self.pieces_within(&KeyBounds::prefix(b""), scratch_dir)
+    }
+
+    /// Like [`Database::pieces`], but only these keys are sorted and returned.
+    pub fn pieces_within(
+        &self,
+        bounds: &KeyBounds,
+        scratch_dir: &Path,
+    ) -> Result<impl Iterator<Item = Result<Piece>>> {
+        records::pieces(&self.file, bounds, scratch_dir)
     }
 }
 

@@ -22,3 +22,4 @@ pub use directory::{is_data_directory, DataDirectory, Membership};
 pub use error::EtcdDataError;
 pub use members::Member;
 pub use snapshot_writer::{SnapshotWriter, Written};
+pub use sort::{Sorted, Sorter};

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use sha2::{Digest, Sha256};
 use vaultdb_kv::backup::{Piece, Record};
 use vaultdb_kv::limits::{KEY_BYTES_MAX, LEASES_MAX, VALUE_BYTES_MAX_MAX};
-use vaultdb_kv::{Key, Lease, LeaseId, LeaseTerms, Ttl, Versioned};
+use vaultdb_kv::{Key, KeyBounds, Lease, LeaseId, LeaseTerms, Ttl, Versioned};
 
 use crate::bbolt::BoltFile;
 use crate::error::{damaged, quoted, refused, Result};
@@ -22,9 +22,13 @@ const PIECE_BYTES: usize = 256 << 10;
 const RECORD_OVERHEAD_BYTES: usize = 128;
 const PIECE_LEASES_MAX: usize = 1_000;
 
-pub(crate) fn pieces(file: &BoltFile, scratch_dir: &Path) -> Result<impl Iterator<Item = Result<Piece>>> {
+pub(crate) fn pieces(
+    file: &BoltFile,
+    bounds: &KeyBounds,
+    scratch_dir: &Path,
+) -> Result<impl Iterator<Item = Result<Piece>>> {
     let leases = read_leases(file)?;
-    let mut changes = sort_changes(file, scratch_dir)?.entries()?.peekable();
+    let mut changes = sort_changes(file, bounds, scratch_dir)?.entries()?.peekable();
     let mut sent_leases = 0;
     Ok(from_fn(move || {
         if let Some(next) = leases[sent_leases..].chunks(PIECE_LEASES_MAX).next() {
@@ -62,7 +66,7 @@ fn lease(stored: &StoredLease) -> Option<Lease> {
 }
 
 /// By key, and then by revision. A delete has no value.
-fn sort_changes(file: &BoltFile, scratch_dir: &Path) -> Result<Sorted> {
+fn sort_changes(file: &BoltFile, bounds: &KeyBounds, scratch_dir: &Path) -> Result<Sorted> {
     let mut sorter = Sorter::new(scratch_dir, u64::MAX)?;
     file.scan(KEYS, |position, stored| {
         let Position { revision, is_delete, .. } = Position::decode(position)?;
@@ -78,6 +82,9 @@ fn sort_changes(file: &BoltFile, scratch_dir: &Path) -> Result<Sorted> {
                 "the key {} at revision {revision} is invalid",
                 quoted(&change.key)
             )));
+        }
+        if !bounds.contains(&change.key) {
+            return Ok(());
         }
         // Such a key is refused unless it was deleted. Meanwhile it must not take more memory than others.
         let shortened =

@@ -22,9 +22,9 @@ const BUFFER_BYTES: usize = 32 << 10;
 const HEAD_BYTES: usize = 4 + 4;
 
 /// A key and a value.
-pub(crate) type Entry = (Vec<u8>, Vec<u8>);
+pub type Entry = (Vec<u8>, Vec<u8>);
 
-pub(crate) struct Sorter {
+pub struct Sorter {
     dir: PathBuf,
     file_bytes_max: u64,
     run_bytes_max: usize,
@@ -34,21 +34,21 @@ pub(crate) struct Sorter {
     sorted: Sorted,
 }
 
-pub(crate) struct Sorted {
+pub struct Sorted {
     /// It has no name, so it disappears with the process.
     file: Arc<File>,
     runs: Vec<Range<u64>>,
 }
 
 impl Sorter {
-    pub(crate) fn new(dir: &Path, file_bytes_max: u64) -> io::Result<Self> {
+    pub fn new(dir: &Path, file_bytes_max: u64) -> io::Result<Self> {
         let file = tempfile::tempfile_in(dir).map_err(|error| failed_in(dir, &error))?;
         let sorted = Sorted { file: file.into(), runs: Vec::new() };
         let (run, starts) = (Vec::with_capacity(RUN_BYTES_MAX), Vec::new());
         Ok(Self { dir: dir.into(), file_bytes_max, run_bytes_max: RUN_BYTES_MAX, run, starts, sorted })
     }
 
-    pub(crate) fn add(&mut self, key: &[u8], value: &[u8]) -> io::Result<()> {
+    pub fn add(&mut self, key: &[u8], value: &[u8]) -> io::Result<()> {
         if self.run.len() + HEAD_BYTES + key.len() + value.len() > self.run_bytes_max {
             self.write_run().map_err(|error| failed_in(&self.dir, &error))?;
         }
@@ -60,7 +60,7 @@ impl Sorter {
         Ok(())
     }
 
-    pub(crate) fn finish(mut self) -> io::Result<Sorted> {
+    pub fn finish(mut self) -> io::Result<Sorted> {
         self.write_run().map_err(|error| failed_in(&self.dir, &error))?;
         Ok(self.sorted)
     }
@@ -88,7 +88,7 @@ impl Sorter {
 
 impl Sorted {
     /// Entries with equal keys keep the order in which they were added.
-    pub(crate) fn entries(&self) -> io::Result<impl Iterator<Item = io::Result<Entry>>> {
+    pub fn entries(&self) -> io::Result<impl Iterator<Item = io::Result<Entry>>> {
         let runs = self.runs.iter().map(|run| Section::open(&self.file, run.clone(), BUFFER_BYTES));
         let mut merge = Merge { runs: runs.collect(), heads: BinaryHeap::new() };
         (0..self.runs.len()).try_for_each(|run| merge.read_head(run))?;

@@ -10,6 +10,7 @@ use futures::future::{join_all, maybe_done, LocalBoxFuture, MaybeDone};
 use futures::stream::{try_unfold, unfold, Fuse, FuturesUnordered, LocalBoxStream};
 use futures::{FutureExt, StreamExt};
 use tokio::time::timeout;
+use vaultdb_actors::fairness::stopwatch;
 use vaultdb_actors::{leader_lost, LEADERLESS_BRIEFLY};
 use vaultdb_edge::owned_leases;
 use vaultdb_kv::LeaseTime;
@@ -103,12 +104,12 @@ impl Session {
     async fn renew_all(&mut self, first: Request) -> Result<Vec<Vec<u8>>, Error> {
         let batch = self.batch_from(first);
         let mut call = self.opener.follow_up();
+        // The task has served the earlier batches, too.
+        stopwatch::take();
         let answers = async {
             // Not `confirm_token`, which waits until this node has applied all entries (ADR 16).
             call.admit().await?;
-            let mut shared = call.follow_up();
-            shared.caller.clone_from(&call.caller);
-            let shared = Rc::new(shared);
+            let shared = call.shared();
             let renew = |(request, held)| maybe_done(answer(shared.clone(), request, held).boxed_local());
             let mut renewals: Vec<_> = batch.into_iter().map(renew).collect();
             drop(timeout(PATIENCE, join_all(&mut renewals)).await);

@@ -11,7 +11,7 @@ use tempfile::NamedTempFile;
 use tokio::time::{sleep, timeout};
 use vaultdb_actors::{HealthOptions, NodeInfo, Options, System};
 use vaultdb_client::tls::provider;
-use vaultdb_edge::{Admission, AuditLog, BrowserGuard, CertificateRules, Edge, RateLimits};
+use vaultdb_edge::{Admission, AuditLog, CertificateRules, Edge, RateLimits};
 use vaultdb_etcd::{EtcdOptions, EtcdServer, Port};
 use vaultdb_kit::fake_node::FakeNode;
 use vaultdb_kv::access::{token_hash, token_text};
@@ -128,11 +128,9 @@ impl Server {
         let edge = Edge {
             admission: plan.admission.into(),
             rate_limits: RateLimits::new(plan.rate_limit).into(),
-            browser_guard: BrowserGuard::new(&[]).into(),
             audit_log: AuditLog::start("node0", Some(audit_file.path()), true).unwrap().into(),
-            callers: Default::default(),
-            etcd_calls: Arc::default(),
             certificates: plan.certificates,
+            ..Edge::start("node0", &Default::default()).unwrap()
         };
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let (address, options) =

@@ -32,6 +32,13 @@ pub struct BackupHeader {
 }
 
 impl BackupHeader {
+    /// The field `omitted` of an archive's object that has the tokens, users and roles alone.
+    pub const ONLY_CREDENTIALS: &str = "all keys and leases: this is no full backup";
+
+    pub fn has_only_credentials(&self) -> bool {
+        self.omitted.as_deref() == Some(Self::ONLY_CREDENTIALS)
+    }
+
     /// For format 0 or 1, of a cluster that has more than they hold. Releases before 0.3.0 can restore it.
     pub(super) fn reduced(&self, has_leases: bool) -> Self {
         let mut header = Self { cluster_version: version::HISTORY - 1, ..self.clone() };

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::thread;
 
 use sha2::{Digest, Sha256};
+use vaultdb_archive::Decompressed;
 use vaultdb_etcd_data::{Database, EtcdDataError};
 use vaultdb_kv::backup::Piece;
 use vaultdb_kv::text::hex;
@@ -88,7 +89,7 @@ impl<R: Read> Read for Hashing<'_, R> {
 
 fn verify(name: &Path, source: impl Read) -> Result<Verified, Failure> {
     let mut file_hash = Sha256::new();
-    let verified = BackupFile::new(name, Hashing(source, &mut file_hash)).verify();
+    let verified = BackupFile::new(name, Decompressed::of_file(Hashing(source, &mut file_hash))).verify();
     let (header, summary) = verified.map_err(|error| Failure::Other(error.to_string()))?;
     Ok(Verified { header, summary, file_hash })
 }

@@ -3,10 +3,15 @@
 use std::fmt::Display;
 use std::fs::File;
 use std::io::{self, Cursor, IsTerminal, Read};
+use std::iter::from_fn;
 use std::path::Path;
 
+use vaultdb_archive::Decompressed;
 use vaultdb_etcd_data::{is_data_directory, is_database, DataDirectory, Database, MAGIC_END};
+use vaultdb_kv::backup::Piece;
+use vaultdb_storage::BackupFile;
 
+use crate::commands::progress;
 use crate::failure::Failure;
 use crate::input_file::{is_standard_stream, take_stdin};
 
@@ -52,6 +57,21 @@ impl Input {
         let database = Database::open(opened.map_err(failed_at(name))?).map_err(failed_at(name))?;
         Ok((name, Self::Etcd(database)))
     }
+}
+
+/// Verifies the pieces of an [`Input::Backup`] on their way, and shows the progress. It may be a full backup from an archive.
+pub fn read_backup(
+    name: &Path,
+    reader: Box<dyn Read>,
+    bytes: u64,
+    activity: &str,
+) -> impl Iterator<Item = Result<Piece, Failure>> {
+    let progress = match bytes {
+        0 => progress::of_bytes(activity),
+        _ => progress::of_total_bytes(activity, bytes),
+    };
+    let mut backup = BackupFile::new(name, Decompressed::of_file(progress.wrap_read(reader)));
+    from_fn(move || backup.next_piece().map_err(|error| Failure::Other(error.to_string())).transpose())
 }
 
 /// A snapshot cannot be read from front to back, so one from a pipe needs a copy.

@@ -11,5 +11,5 @@ mod place;
 
 pub use command::{Backup, BackupArgs};
 pub use file::describe;
-pub use input::{failed_at, Input};
-pub use place::{archive_access, read_identities, Place};
+pub use input::{failed_at, read_backup, Input};
+pub use place::{archive_access, avoid_damage, read_identities, Place};

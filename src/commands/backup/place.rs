@@ -3,6 +3,7 @@
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
+use vaultdb_archive::read::{RestoreError, Source};
 use vaultdb_archive::{Access, Identities, Location, Patience};
 use vaultdb_etcd_data::is_data_directory;
 
@@ -58,6 +59,23 @@ impl Place {
 /// A command waits for a store that is busy, and says so.
 pub fn archive_access(creates: bool, machine_credentials: bool) -> Access {
     Access { creates, machine_credentials, patience: Some(Patience::telling(remark)) }
+}
+
+/// Begins `read` again without an object that is damaged, as long as others lead to the same moment.
+pub async fn avoid_damage<T>(
+    source: &mut Source,
+    read: impl AsyncFn(&mut Source) -> Result<T, RestoreError>,
+) -> Result<T, RestoreError> {
+    loop {
+        match read(source).await {
+            Err(RestoreError::Unreadable { object, cause }) => {
+                let damage = cause.to_string();
+                source.avoid(&object, cause)?;
+                remark(&format!("{damage}. Other objects lead to the same moment: trying those"));
+            }
+            done => return done,
+        }
+    }
 }
 
 /// None without a file.

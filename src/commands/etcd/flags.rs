@@ -14,7 +14,8 @@ pub const OBEYED: &str = "name data-dir config-file listen-client-urls listen-cl
     auto-compaction-retention quota-backend-bytes election-timeout heartbeat-interval max-request-bytes max-txn-ops \
     watch-progress-notify-interval log-level host-whitelist wal-dir cipher-suites client-crl-file peer-crl-file \
     client-cert-allowed-hostname peer-cert-allowed-cn peer-cert-allowed-hostname peer-skip-client-san-verification? \
-    auth-token auth-token-ttl enable-grpc-gateway? max-concurrent-streams max-learners client-cert-allowed-cn";
+    auth-token auth-token-ttl enable-grpc-gateway? max-concurrent-streams max-learners client-cert-allowed-cn \
+    warning-apply-duration warning-unary-request-duration";
 
 /// They tune what a node does not have, or ask for what it does anyway.
 const IGNORED: &str = "initial-cluster-token snapshot-count snapshot-catchup-entries max-snapshots max-wals \
@@ -22,8 +23,8 @@ const IGNORED: &str = "initial-cluster-token snapshot-count snapshot-catchup-ent
     corrupt-check-time compact-hash-check-enabled? compact-hash-check-time compaction-batch-limit \
     compaction-sleep-interval backend-batch-interval backend-batch-limit backend-bbolt-freelist-type \
     bootstrap-defrag-threshold-megabytes enable-lease-checkpoint? enable-lease-checkpoint-persist? \
-    txn-mode-write-with-shared-buffer? memory-mlock? stop-grpc-service-on-defrag? warning-apply-duration \
-    warning-unary-request-duration downgrade-check-time wait-cluster-ready-timeout \
+    txn-mode-write-with-shared-buffer? memory-mlock? stop-grpc-service-on-defrag? \
+    downgrade-check-time wait-cluster-ready-timeout \
     grpc-keepalive-min-time grpc-keepalive-interval \
     grpc-keepalive-timeout raft-read-timeout raft-write-timeout socket-reuse-port? socket-reuse-address? \
     set-member-localaddr? unsafe-no-fsync? bcrypt-cost \

@@ -171,9 +171,22 @@ fn others(flags: &Flags, notices: &mut Vec<String>) -> Result<Translated, Failur
     let settings = [
         ("value_bytes_max", "flag --max-request-bytes", value_bytes),
         ("watch_progress_interval_ms", "flag --watch-progress-notify-interval", progress),
+        ("slow_request_ms", "flag --warning-unary-request-duration", slow_request_ms(flags, notices)),
         ("log", "flag --log-level", log.map(str::to_owned)),
     ];
     Ok(settings.into_iter().filter_map(|(key, shown, value)| Some((key, shown, value?))).collect())
+}
+
+/// etcd warns above either duration, so the shorter one counts. No value of them keeps a node from starting.
+fn slow_request_ms(flags: &Flags, notices: &mut Vec<String>) -> Option<String> {
+    let durations =
+        ["warning-apply-duration", "warning-unary-request-duration"].into_iter().filter_map(|name| {
+            let text = flags.get(name)?;
+            let duration = text.parse().map(Duration::from_nanos).or_else(|_| parse_duration(text));
+            duration.inspect_err(|reason| notices.push(format!("flag --{name} is ignored: {reason}"))).ok()
+        });
+    let shortest = durations.filter(|duration| !duration.is_zero()).min()?;
+    Some(shortest.clamp(Duration::from_millis(1), Duration::from_secs(3_600)).as_millis().to_string())
 }
 
 fn is_number(text: &str) -> bool {

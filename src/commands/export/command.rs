@@ -9,14 +9,16 @@ use std::os::fd::AsFd;
 
 use clap::Args;
 use indicatif::ProgressBar;
-use vaultdb_client::Cluster;
-use vaultdb_kv::{Consistency, Revision};
+use vaultdb_client::{Cluster, Item};
+use vaultdb_kv::{Consistency, KeyBounds, Revision};
 
 use super::format::{Format, Writer};
 use crate::commands::client_args::ClusterArgs;
 use crate::commands::output::{for_stdout, remark, show_key};
+use crate::commands::pages::{Paged, Pages};
 use crate::commands::prefix::{find_neighbors, PrefixArgs};
 use crate::commands::progress;
+use crate::commands::saved::FromArgs;
 use crate::failure::Failure;
 
 /// Of the last line of NDJSON so far, an export holds this back.
@@ -41,6 +43,8 @@ pub struct ExportArgs {
     #[arg(long, value_name = "LEVEL")]
     pub consistency: Option<Consistency>,
     #[command(flatten)]
+    from: FromArgs,
+    #[command(flatten)]
     pub cluster: ClusterArgs,
 }
 
@@ -50,7 +54,7 @@ impl ExportArgs {
         // `Stdout` would split each write at its last line break.
         let mut out = File::from(io::stdout().as_fd().try_clone_to_owned().map_err(cannot_write)?);
         let mut writer = Writer::new(self.format);
-        let exported = self.write_pages(&cluster.at(self.revision), prefix, &mut out, &mut writer).await;
+        let exported = self.write_keys(&cluster.at(self.revision), prefix, &mut out, &mut writer).await;
         match &exported {
             Ok(()) => writer.end(),
             Err(failure) => writer.fail(&failure.to_string()),
@@ -65,19 +69,31 @@ impl ExportArgs {
         exported.and(ended).map_err(|failure| Failure::Other(format!("the export is incomplete: {failure}")))
     }
 
-    async fn write_pages(
+    async fn write_keys(
         &self,
         cluster: &Cluster,
         prefix: &[u8],
         out: &mut File,
         writer: &mut Writer,
     ) -> Result<(), Failure> {
+        if let Some(saved) = self.from.read(&KeyBounds::prefix(prefix)).await? {
+            return self.write_pages(Paged(saved.items()?), prefix, out, writer).await;
+        }
         find_neighbors(cluster, prefix).await?.inspect(|warning| remark(warning));
+        self.write_pages(cluster.list(prefix).await?, prefix, out, writer).await
+    }
+
+    async fn write_pages(
+        &self,
+        mut listing: impl Pages<Item>,
+        prefix: &[u8],
+        out: &mut File,
+        writer: &mut Writer,
+    ) -> Result<(), Failure> {
         // Otherwise the terminal shows the keys, or the output of the next command in the pipeline.
         let is_file = out.metadata().is_ok_and(|metadata| metadata.is_file());
         let progress = if is_file { progress::of_keys("exporting") } else { ProgressBar::hidden() };
         let stripped_bytes = if self.strip_prefix { prefix.len() } else { 0 };
-        let mut listing = cluster.list(prefix).await?;
         while let Some(items) = listing.next_page().await? {
             progress.inc(items.len() as u64);
             for mut item in items {

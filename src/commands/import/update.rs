@@ -4,14 +4,15 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use vaultdb_client::{Cluster, Compare, Item, Keys, Operation, Quota, QuotaUsage, RequestError, Txn};
+use vaultdb_client::{Cluster, Compare, Item, Keys, Operation, RequestError, Txn};
 use vaultdb_kv::limits::{BATCH_BYTES_MAX, TXN_LIST_MAX};
-use vaultdb_kv::quota::{Forecast, WriteOrder};
+use vaultdb_kv::quota::WriteOrder;
 
 use super::difference::{effects, sizes, Effect};
 use super::dry_run::DryRun;
 use super::record::{BadLine, Record};
 use super::upload::{upload, CHUNK_RECORDS_MAX};
+use crate::commands::quota::forecast;
 use crate::failure::Failure;
 
 /// The limit applies to the input, and again to the keys that are pruned.
@@ -98,12 +99,7 @@ impl Update {
     /// Returns how many records are written before the keys are pruned. That is all of them, so that readers always find the old
     /// or the new keys, unless a quota has no room for both.
     async fn order_for_quotas(&mut self, cluster: &Cluster) -> Result<usize, Failure> {
-        let mut forecast = Forecast::default();
-        // Releases before 0.6.0 have no quotas.
-        for usage in cluster.quotas().list().await.unwrap_or_default().quotas {
-            let QuotaUsage { prefix, bytes, bytes_max, keys, keys_max } = usage;
-            forecast.add_quota(prefix, Quota { bytes_max, keys_max }, bytes, keys);
-        }
+        let mut forecast = forecast(cluster).await;
         let written = self.records.iter().map(|record| (record.key.as_bytes(), Some(record.value.len())));
         let changes = written.chain(self.pruned.iter().map(|item| (&item.key[..], None)));
         let (keys, new_sizes): (Vec<_>, Vec<_>) = changes.filter(|(key, _)| forecast.covers(key)).unzip();

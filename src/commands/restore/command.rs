@@ -18,15 +18,16 @@ use vaultdb_consensus::NodeMode;
 use vaultdb_etcd_data::Database;
 use vaultdb_kv::backup::{BackupSummary, Piece, RestoreStep};
 use vaultdb_kv::{unix_ms, ClusterSecrets, Moment, Tokens};
-use vaultdb_storage::BackupFile;
 
 use super::credentials::{CredentialArgs, CredentialChoice};
 use super::etcd_source;
-use crate::commands::backup::{archive_access, describe, failed_at, read_identities, Input, Place};
+use crate::commands::backup::{
+    archive_access, avoid_damage, describe, failed_at, read_backup, read_identities, Input, Place,
+};
 use crate::commands::block_on::block_on;
-use crate::commands::moment::{parse_moment, MOMENT_HELP};
+use crate::commands::moment::{parse_moment, target_of, MOMENT_HELP};
 use crate::commands::new_cluster_args::{NewCluster, NewClusterArgs};
-use crate::commands::output::{print, remark};
+use crate::commands::output::print;
 use crate::commands::progress;
 use crate::data_dir_lock::DataDirLock;
 use crate::failure::Failure;
@@ -98,12 +99,7 @@ impl StateArgs {
             ("--newest-credentials", credentials.newest_credentials),
         ];
         let place = Place::parse_source(&place, &flags).map_err(Failure::usage)?;
-        let target = match to {
-            Some(Moment::Revision(revision)) => Target::Revision(revision),
-            _ => to
-                .and_then(|to| to.unix_ms(now_ms))
-                .map_or(Target::Newest, |unix_ms| Target::Time { unix_ms }),
-        };
+        let target = target_of(to, now_ms);
         let identities = read_identities(identity.as_deref()).map_err(Failure::usage)?;
         Ok(WantedState { place, target, identities, cluster_id, credentials })
     }
@@ -178,9 +174,11 @@ impl WantedState {
             Place::Archive(location) => block_on(async {
                 let access = archive_access(false, config.backup_machine_credentials);
                 let (archive, listing) = (Archive::open(&location, access)?, progress::of_time("listing"));
-                let source = Source::choose(archive, identities, cluster_id.as_deref(), target).await?;
+                let mut source = Source::choose(archive, identities, cluster_id.as_deref(), target).await?;
                 drop(listing);
-                let (restored, content) = from_archive(&plan, source, choice).await?;
+                let (restored, content) =
+                    avoid_damage(&mut source, async |source| from_archive(&plan, source, choice).await)
+                        .await??;
                 Ok((restored, format!("{location}\n{content}")))
             })?,
         };
@@ -214,13 +212,7 @@ fn from_file(
         Input::Backup { reader, bytes } => (reader, bytes),
         Input::Etcd(database) => return from_etcd(plan, name, &database, choice),
     };
-    let progress = match bytes {
-        0 => progress::of_bytes("restoring"),
-        _ => progress::of_total_bytes("restoring", bytes),
-    };
-    let mut backup = BackupFile::new(name, progress.wrap_read(input));
-    let mut pieces =
-        from_fn(|| backup.next_piece().map_err(|error| Failure::Other(error.to_string())).transpose());
+    let mut pieces = read_backup(name, input, bytes, "restoring");
     let beginning: Vec<Piece> = pieces.by_ref().take(2).collect::<Result<_, _>>()?;
     let saved = if let [_, Piece::Credentials(saved)] = &beginning[..] { Some(saved) } else { None };
     let (tokens, credentials) = choice.open(saved).map_err(failed_at(name))?;
@@ -265,26 +257,8 @@ fn send_file(
     Ok(steps.blocking_send(RestoreStep::Complete).ok().and(summary))
 }
 
-/// Begins again without an object that is damaged, as long as others lead to the same moment.
-async fn from_archive(
-    plan: &Arc<RestorePlan>,
-    mut source: Source,
-    choice: CredentialChoice<'_>,
-) -> Result<(Restored, String), Failure> {
-    loop {
-        match attempt(plan, &mut source, choice).await {
-            Err(RestoreError::Unreadable { object, cause }) => {
-                let damage = cause.to_string();
-                source.avoid(&object, cause)?;
-                remark(&format!("{damage}. Other objects lead to the same moment: trying those"));
-            }
-            done => return Ok(done??),
-        }
-    }
-}
-
 /// The outer error is that of the archive.
-async fn attempt(
+async fn from_archive(
     plan: &Arc<RestorePlan>,
     source: &mut Source,
     choice: CredentialChoice<'_>,
@@ -296,8 +270,7 @@ async fn attempt(
         saved => saved?,
     };
     let (tokens, credentials) = choice.open(saved.as_ref()).map_err(RestoreError::Credentials)?;
-    let bytes = objects.segments.iter().chain([&objects.full]).map(|object| object.bytes).sum();
-    let progress = progress::of_total_bytes("restoring", bytes);
+    let progress = progress::of_total_bytes("restoring", objects.bytes());
     let (steps, written) =
         start_writer(plan, Some(OldState { revision: end.revision, time_ms: end.time_ms }), tokens);
     let (sent, written) = (source.send(&objects, steps, |bytes| progress.inc(bytes)).await, written());

@@ -22,12 +22,12 @@ pub fn recipient() -> String {
 }
 
 /// One node that is not started.
-fn prepare() -> Cluster {
+pub fn prepare() -> Cluster {
     let env = vec![("VAULTDB_BACKUP_CHANGES_INTERVAL", "10ms".into()), ("VAULTDB_BALLAST_BYTES", "0".into())];
     Cluster::prepare(&Plan { env, ..Plan::nodes(1) })
 }
 
-fn archive(cluster: &Cluster) -> PathBuf {
+pub fn archive(cluster: &Cluster) -> PathBuf {
     cluster.dir().join("archive")
 }
 
@@ -37,14 +37,14 @@ fn start(cluster: &mut Cluster) {
 }
 
 /// Returns once the first full backup is there.
-fn start_archiving(cluster: &mut Cluster, flags: &[&str]) {
+pub fn start_archiving(cluster: &mut Cluster, flags: &[&str]) {
     let to = format!("--backup-to={}", archive(cluster).display());
     cluster.nodes[0].flags = flags.iter().map(ToString::to_string).chain([to]).collect();
     start(cluster);
     wait_archived(cluster);
 }
 
-fn wait_archived(cluster: &Cluster) {
+pub fn wait_archived(cluster: &Cluster) {
     eventually("the archive has the cluster's revision", FORM_LIMIT, || {
         let status = cluster.status(0);
         (status.0["backup"]["revision"] == status.revision())
@@ -54,7 +54,7 @@ fn wait_archived(cluster: &Cluster) {
 }
 
 /// In a segment of its own.
-fn put_archived(cluster: &Cluster, key: &str, value: &str) -> u64 {
+pub fn put_archived(cluster: &Cluster, key: &str, value: &str) -> u64 {
     let revision = cluster.must_put(0, key, value);
     wait_archived(cluster);
     revision

@@ -31,6 +31,8 @@ mod restore_at_start;
 mod restored_credentials;
 mod revisions;
 mod run_command;
+mod saved_keys;
+mod slow_log;
 mod standby;
 pub mod supervisor;
 mod undo_by_time;

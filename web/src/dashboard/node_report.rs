@@ -8,7 +8,7 @@ use vaultdb_actors::fairness::{CallerReport, REPORT_PERIOD};
 use vaultdb_actors::process_stats::LinuxStats;
 use vaultdb_actors::{etcd_members, Event, NodeStatus, EVENTS_MAX};
 use vaultdb_client::CallerLoad;
-use vaultdb_kv::unix_ms;
+use vaultdb_kv::{unix_ms, SlowRequest};
 
 use crate::dashboard::traffic_history::{Samples, TrafficHistory};
 use crate::problem::Problem;
@@ -50,6 +50,7 @@ struct Resources {
     disk_free_bytes: Option<u64>,
     disk_total_bytes: Option<u64>,
     callers: Vec<CallerLoad>,
+    slow_requests: Vec<SlowRequest>,
 }
 
 pub(crate) async fn report(
@@ -111,6 +112,7 @@ impl<'a> NodeReport<'a> {
                 disk_free_bytes: status.disk.map(|disk| disk.free_bytes),
                 disk_total_bytes: status.disk.map(|disk| disk.total_bytes),
                 callers: worker.shared.edge.callers.report().into_iter().map(load).collect(),
+                slow_requests: worker.shared.edge.slow_log.latest(),
             },
             traffic: history.since(known.figures_ms),
             events: latest.iter().map(EventView::of).collect(),

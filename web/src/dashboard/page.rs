@@ -53,6 +53,7 @@ const SCRIPT: &str = concat!(
     include_str!("scripts/key_browser.js"),
     include_str!("scripts/treemap.js"),
     include_str!("scripts/callers.js"),
+    include_str!("scripts/slow_requests.js"),
     include_str!("scripts/usage_map.js"),
     include_str!("scripts/usage.js"),
     include_str!("scripts/leases.js"),

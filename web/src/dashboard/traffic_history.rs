@@ -123,6 +123,7 @@ pub(crate) async fn record_traffic(history: Weak<TrafficHistory>, shared: Weak<S
         sampled = now;
         if number.is_multiple_of(REPORT_PERIOD.as_millis() / SAMPLE_INTERVAL.as_millis()) {
             shared.edge.callers.end_period();
+            shared.edge.slow_log.end_period();
         }
     }
 }

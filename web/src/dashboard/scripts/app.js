@@ -58,6 +58,7 @@
     firstSteps.show(cluster, frame.keys);
     for (const part of [nodeCards, safeguards, diagram, faults, runbook]) part.show(cluster);
     callers.show(frame.nodes);
+    slowRequests.show(frame.nodes);
     events.show();
     showCharts();
   }

@@ -1,0 +1,10 @@
+//! Keys from an archive, a backup file or a snapshot of etcd, for `--from`. `source` reads them into a `spool`, and `undo` writes
+//! them back into a cluster.
+
+mod source;
+mod spool;
+mod undo;
+
+pub use source::{parse_origin, ArchiveArgs, FromArgs, Origin, SavedState, SOURCE_HELP};
+pub use spool::SortedKeys;
+pub use undo::SavedUndo;
