@@ -3,7 +3,7 @@ const slowRequests = (() => {
   const SHOWN_MAX = 20;
 
   function createRow({ node, time_ms: timeMs, caller, operation, keys, took_ms: tookMs, stages }) {
-    const cells = [new Date(timeMs).toLocaleTimeString(), node, caller, `${tookMs} ms`, stages.map(({ stage, ms }) => `${stage} ${ms}`).join(', ')];
+    const cells = [format.dateTime(timeMs), node, caller, `${tookMs} ms`, stages.map(({ stage, ms }) => `${stage} ${ms}`).join(', ')];
     const heads = [...$('slow-requests').querySelectorAll('thead th + th')];
     return make('tr', {}, make('th', { scope: 'row' }, `${operation} ${keys}`), ...cells.map((text, i) => make('td', { 'data-label': heads[i].textContent }, text)));
   }
