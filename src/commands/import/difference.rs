@@ -29,7 +29,7 @@ pub async fn effects(cluster: &Cluster, records: &[Record]) -> Result<Vec<Effect
 /// The size of the value of each key, or `None` if it does not exist.
 pub async fn sizes(cluster: &Cluster, keys: &[&[u8]]) -> Result<Vec<Option<usize>>, RequestError> {
     let size = async |key| Ok(cluster.get(key).await?.map(|found| found.value.len()));
-    stream::iter(keys).map(|key| size(key)).buffered(READS_IN_FLIGHT_MAX).try_collect().await
+    stream::iter(keys).map(size).buffered(READS_IN_FLIGHT_MAX).try_collect().await
 }
 
 async fn effect(cluster: &Cluster, record: &Record) -> Result<Effect, RequestError> {
