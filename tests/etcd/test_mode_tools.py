@@ -103,13 +103,14 @@ def test_quotas_hold_on_every_member_and_return_with_the_archive(site):
     site.start_all([0, 1, 2], site.cluster(0, 1, 2))
     revision = site.json(0, "put app/a 1")["header"]["revision"]
     site.wait_until("the upload", lambda: backup_metric(site, "revision") == revision)
+    without_quota = set(site.home.glob("archive/*/full/*.backup"))
     must(site, "quota set app/ --keys 1 --bytes 1KiB")
     for number in range(3):
         assert site.ctl(number, "get app/a") == "app/a\n1\n"
         assert 'and 1 key for the prefix "app/"' in site.error(number, "put app/b 1")
     assert re.search(r" 1 +1  app/$", must(site, "du app/").strip())
     assert 'vaultdb_quota_used_bytes{prefix="app/"} 6' in site.request(1, "/metrics", port=HTTP)[1]
-    site.wait_until("a full backup", lambda: any(b"quota: 1024 1 " in file.read_bytes() for file in site.home.glob("archive/**/*.backup")))
+    site.wait_until("a full backup", lambda: set(site.home.glob("archive/*/full/*.backup")) > without_quota)
     for number in range(3):
         site.running[number].kill()
         shutil.rmtree(site.home / f"m{number}")

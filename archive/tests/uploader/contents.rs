@@ -45,6 +45,8 @@ async fn an_encrypted_directory_has_every_revision_with_its_leases() {
     assert_eq!(Vec::from_iter(leases.into_iter().map(|lease| lease.terms)), [terms]);
     for object in archive.catalog(CLUSTER).await.unwrap().objects() {
         let bytes = std::fs::read(archive.url(CLUSTER, object)).unwrap();
+        // Compression alone could hide the text, too.
+        assert!(bytes.starts_with(b"age-encryption.org/v1"), "{object}");
         assert!(!String::from_utf8_lossy(&bytes).contains("in plain text"), "{object}");
     }
 }

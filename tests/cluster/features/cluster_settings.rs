@@ -78,7 +78,10 @@ fn put_archived(cluster: &Cluster, node: usize, value: &str) {
 fn has_plain_text(path: impl AsRef<Path>) -> bool {
     match fs::read_dir(&path) {
         Ok(entries) => entries.flatten().any(|entry| has_plain_text(entry.path())),
-        Err(_) => String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).contains(SECRET),
+        Err(_) => {
+            let stored = fs::read(path).unwrap_or_default();
+            String::from_utf8_lossy(&zstd::decode_all(&stored[..]).unwrap_or(stored)).contains(SECRET)
+        }
     }
 }
 
