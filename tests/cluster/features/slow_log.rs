@@ -88,6 +88,11 @@ fn an_election_is_a_wait_for_the_leader_also_on_the_node_that_wins_it() {
     let grant = Request::post("/v3/lease/grant", r#"{"ID": 7, "TTL": 600}"#);
     assert_eq!(Client::new(cluster.etcd_port(leader)).send(&grant).unwrap().status, 200);
     cluster.kill9(leader);
+    // A write that goes out on the old connection fails at once, with an unknown outcome.
+    eventually("the winner has lost the connection", FORM_LIMIT, || {
+        let log = cluster.nodes[winner].log_text();
+        log.contains(&format!("cannot connect to node{leader}")).then_some(()).ok_or(log)
+    });
     let requests = [
         (http, Request::put("/v1/kv/a", "")),
         (http, Request::get("/v1/kv/a")),
