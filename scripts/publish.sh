@@ -7,7 +7,7 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 
 [ $# -eq 2 ] || { echo "usage: publish.sh REPOSITORY VERSION" >&2; exit 2; }
-# Registries take only small letters.
+# Registries take only lowercase names.
 repository="${1,,}" version="$2"
 work="$(mktemp -d "${TMPDIR:-/tmp}/vaultdb-publish.XXXXXX")"
 trap 'rm -rf "$work"' EXIT

@@ -80,6 +80,8 @@ fn the_error_of_a_compacted_undo_has_the_command_that_takes_the_keys_from_the_ar
     let command =
         format!("undo --prefix=app/ --from {} --to {before} --identity", archive(&cluster).display());
     refused(&cluster, &format!("undo app/ --to {before}"), &[&format!("vaultdb {command} KEY-FILE")]);
+    // The advice leaves out a `--from` that is compacted, too.
+    refused(&cluster, &format!("undo app/ --to {before} --from {}", before + 1), &[&command]);
     assert!(output_of(&cluster, &format!("{command} {KEY_FILE} --dry-run")).contains("301 keys"));
     assert_eq!(output_of(&cluster, "ls"), "app/lock\napp/new\nother");
     let report = undo_in_parts(&cluster, &format!("{command} {KEY_FILE}"));
@@ -152,6 +154,27 @@ fn the_undo_of_one_key_and_its_revert_leave_longer_keys_alone() {
     assert_eq!(values(), ["bad", "later"]);
     output_of(&cluster, &format!("undo --key shop --to {}", spoiled - 1));
     assert_eq!(values(), ["good", "later"]);
+}
+
+#[test]
+fn the_undo_of_one_key_and_its_revert_need_only_the_right_to_that_key() {
+    let cluster = Cluster::start_plan(&Plan { secure: true, ..Plan::nodes(1) });
+    succeeds(client(&cluster, &["user", "add", "ada"]).stdin(input("secret")));
+    for line in ["role add one", "role grant one readwrite --key shop", "user grant ada one", "put shop good"]
+    {
+        output_of(&cluster, line);
+    }
+    let file = save(&cluster, "backup");
+    output_of(&cluster, "del shop");
+    let as_ada = |line: &str| {
+        let mut command = client(&cluster, &Vec::from_iter(line.split_whitespace()));
+        String::from_utf8(succeeds(command.args(["--user=ada", "--password-file=-"]).stdin(input("secret"))))
+            .unwrap()
+    };
+    let report = as_ada(&format!("undo --key shop --from {file}"));
+    assert_eq!(cluster.must_get(0, "shop").as_deref(), Some("good"));
+    as_ada(report.split_once("to revert: vaultdb ").unwrap().1);
+    assert_eq!(cluster.must_get(0, "shop"), None);
 }
 
 #[test]
