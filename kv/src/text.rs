@@ -8,8 +8,8 @@ use thiserror::Error;
 
 const BYTE_ORDER_MARK: char = '\u{feff}';
 const UTF8_MARK: &[u8] = b"\xef\xbb\xbf";
-/// Of access tokens, join tokens and credentials.
-const TOKEN_PREFIXES: [&str; 3] = ["vdb_", "vdbj_", "vdbn_"];
+/// Of access tokens, join tokens, credentials and sessions.
+const TOKEN_PREFIXES: [&str; 4] = ["vdb_", "vdbj_", "vdbn_", "vdbu_"];
 /// After its prefix, a token has at least 43. One that was cut off a little is still worth hiding.
 const TOKEN_CHARS_MIN: usize = 32;
 
@@ -89,7 +89,7 @@ pub fn token_of_file(text: &str) -> Result<String, BadText> {
 
 /// For messages that quote what the user gave, which may be a token in the wrong place. Leaves only the prefix of each token.
 pub fn without_tokens(message: &str) -> String {
-    let is_part = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '-' | '.');
+    let is_part = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '-' | '.' | '~');
     let (mut shown, mut rest) = (String::new(), message);
     while let Some((start, prefix)) = TOKEN_PREFIXES.iter().filter_map(|p| Some((rest.find(p)?, p))).min() {
         let (before, after) = rest.split_at(start + prefix.len());
@@ -182,6 +182,7 @@ mod tests {
         let admin = ClusterSecrets::parse(&"s".repeat(32)).expect("long enough").admin_credential(1);
         let message = format!("vdb_data/{token}: \"{join}\", {admin}");
         assert_eq!(without_tokens(&message), "vdb_data/vdb_…: \"vdbj_…\", vdbn_…");
+        assert_eq!(without_tokens(&format!("vdbu_YQ.stamp~1000.{}/a", "m".repeat(43))), "vdbu_…/a");
     }
 
     #[test]

@@ -8,7 +8,7 @@ use std::path::Path;
 
 use clap::Args;
 use vaultdb_client::{
-    Cluster, KeyDiff, Moment, Revisions, Status, Times, Undo, UndoPart, UndoReport, WithTimes,
+    Cluster, Diff, KeyDiff, Moment, Revisions, Status, Times, Undo, UndoPart, UndoReport, WithTimes,
 };
 use vaultdb_kv::limits::TXN_LIST_MAX;
 use vaultdb_kv::{unix_ms, Key, KeyBounds, Revision};
@@ -18,13 +18,16 @@ use crate::commands::config::{archive_location, ArchiveLocation};
 use crate::commands::history::{print_choices, print_diff};
 use crate::commands::keys::key_parser;
 use crate::commands::moment::{check_clocks, parse_moment, MOMENT_HELP};
-use crate::commands::output::{can_ask, confirm_unless, count_keys, print, remark, shell_word, Output};
+use crate::commands::output::{
+    can_ask, confirm_unless, count_keys, is_terminal, print, remark, shell_word, Output,
+};
 use crate::commands::pages::{Paged, Pages};
 use crate::commands::prefix::{find_neighbors, neighbors_warning, PrefixArgs};
 use crate::commands::saved::{
     parse_origin, ArchiveArgs, Origin, SavedState, SavedUndo, SortedKeys, SOURCE_HELP,
 };
 use crate::failure::Failure;
+use crate::input_file::is_standard_stream;
 
 #[derive(Debug, Args)]
 #[command(after_help = format!("{MOMENT_HELP}.\n\n{SOURCE_HELP}."))]
@@ -40,7 +43,7 @@ pub struct UndoArgs {
     /// Keep the changes after WHEN [default: now], or take the earlier state from SOURCE
     #[arg(long, value_name = "WHEN|SOURCE", value_parser = parse_origin)]
     from: Option<Origin>,
-    /// With a SOURCE: keep the changes after this [default: now]
+    /// With a SOURCE: keep the changes after this [default: when SOURCE has been read]
     #[arg(long, value_name = "WHEN", value_parser = parse_moment)]
     keep_after: Option<Moment>,
     #[command(flatten)]
@@ -115,20 +118,20 @@ impl UndoArgs {
             Some(key) => KeyBounds::only(key.as_bytes()),
             None => KeyBounds::prefix(self.prefix.required()?),
         };
-        // A cluster that cannot be reached should not be noticed only after a long read.
+        let reads_stdin =
+            self.archive.identity.as_deref().into_iter().chain([source]).any(is_standard_stream);
+        if reads_stdin && is_terminal() && !self.yes && !self.dry_run {
+            return Err(Failure::usage(
+                "standard input is in use, so the changes cannot be confirmed: add --dry-run to see them, or --yes to make them",
+            ));
+        }
+        // Reading the source may take long. Errors of the cluster should not wait for that, and an age must count from now.
         let own_id = cluster.status::<Status>().await?.cluster.id;
+        let earlier = self.read_kept_state(cluster, &bounds.lower).await?;
         let saved = self.archive.read(source, self.to, &bounds).await?;
-        self.archive.check_owner(&saved, &own_id)?;
-        self.warn_of_keys(cluster, &bounds.lower, &saved.keys).await?;
         let current = self.read_keys(cluster, None).await?;
-        let earlier = match self.keep_after {
-            Some(Moment::Revision(revision)) => Some(self.read_keys(cluster, Some(revision)).await?),
-            Some(time) => {
-                let revision = cluster.diff(&bounds.lower, time, Some(time)).await?.revisions().from;
-                Some(self.read_keys(cluster, Some(revision)).await?)
-            }
-            None => None,
-        };
+        self.archive.check_owner(&saved, &own_id, &current)?;
+        self.warn_of_keys(cluster, &bounds.lower, &saved.keys).await?;
         let from = earlier.as_ref().unwrap_or(&current);
         let again = self.command_for_source(source, &saved, from.revision)?;
         self.write_back(
@@ -137,6 +140,21 @@ impl UndoArgs {
             "--keep-after",
         )
         .await
+    }
+
+    /// The chosen keys at the moment of `--keep-after`.
+    async fn read_kept_state(&self, cluster: &Cluster, prefix: &[u8]) -> Result<Option<SortedKeys>, Failure> {
+        let revision = match self.keep_after {
+            None => return Ok(None),
+            Some(Moment::Revision(revision)) => revision,
+            Some(time) => {
+                let began_ms = unix_ms();
+                let diff = cluster.diff(prefix, time, Some(time)).await?;
+                self.check_times(&diff, time, None, began_ms)?;
+                diff.revisions().from
+            }
+        };
+        self.read_keys(cluster, Some(revision)).await.map(Some)
     }
 
     /// Reads the chosen keys from the cluster, by default in their current state.
@@ -211,23 +229,37 @@ impl UndoArgs {
         let began_ms = unix_ms();
         let diff = match cluster.diff(prefix, to, from).await {
             Err(error) if error.code() == Some("compacted") => {
-                let from = match from {
+                let kept = match from {
                     Some(from) if cluster.diff(prefix, from, Some(from)).await.is_err() => None,
                     from => from,
                 };
-                let advice =
-                    advise_source(archive_location(cluster).await, &self.keys_flag()?, to, from, began_ms);
+                let mut advice =
+                    advise_source(archive_location(cluster).await, &self.keys_flag()?, to, kept, began_ms);
+                if kept != from {
+                    advice += " --dry-run\nthat also undoes all later changes, because the history no longer has the state of --from";
+                }
                 return Err(Failure::Other(format!("{error}\n{advice}")));
             }
             diff => diff?,
         };
-        let has_time = [Some(to), from].iter().any(|moment| matches!(moment, Some(Moment::Time(_))));
+        let (changes, times) = (diff.revisions(), self.check_times(&diff, to, from, began_ms)?);
+        let back = Revisions { from: changes.to, to: changes.from };
+        Ok((back, Times { from_ms: times.to_ms, to_ms: times.from_ms, ..times }))
+    }
+
+    /// Prints the revisions that the times of a diff have meant. A time of day is refused if the clocks differ.
+    fn check_times(
+        &self,
+        diff: &Diff,
+        first: Moment,
+        last: Option<Moment>,
+        began_ms: u64,
+    ) -> Result<Times, Failure> {
+        let has_time = [Some(first), last].iter().any(|moment| matches!(moment, Some(Moment::Time(_))));
         if let Some(node_ms) = diff.times().now_ms.filter(|_| has_time) {
             check_clocks(node_ms, began_ms..=unix_ms()).map_err(Failure::Other)?;
         }
-        let (changes, times) = (diff.revisions(), print_choices(&diff, to, from, self.cluster.output)?);
-        let back = Revisions { from: changes.to, to: changes.from };
-        Ok((back, Times { from_ms: times.to_ms, to_ms: times.from_ms, ..times }))
+        print_choices(diff, first, last, self.cluster.output)
     }
 
     /// Adds up the reports of all requests in `total`.
@@ -321,11 +353,11 @@ fn advise_source(
     now_ms: u64,
 ) -> String {
     let undo = format!("vaultdb undo {keys_flag}");
-    let Some(ArchiveLocation { url, is_encrypted }) = archive else {
-        return format!("a backup or an archive may still have that state: {undo} --from SOURCE");
-    };
     let fixed = |moment: Moment| moment.unix_ms(now_ms).map_or(moment, Moment::from_unix_ms);
     let kept = from.map(|from| format!(" --keep-after {}", fixed(from))).unwrap_or_default();
+    let Some(ArchiveLocation { url, is_encrypted }) = archive else {
+        return format!("a backup or an archive may still have that state: {undo} --from SOURCE{kept}");
+    };
     let identity = if is_encrypted { " --identity KEY-FILE" } else { "" };
     format!(
         "to take that state from the archive: {undo} --from {} --to {}{kept}{identity}",

@@ -12,6 +12,7 @@ use vaultdb_kv::backup::Piece;
 use vaultdb_storage::BackupFile;
 
 use crate::commands::progress;
+use crate::etcd_layout::Layout;
 use crate::failure::Failure;
 use crate::input_file::{is_standard_stream, take_stdin};
 
@@ -31,6 +32,11 @@ impl Input {
     /// Also returns its name for messages.
     pub fn open<'a>(file: &'a Path, scratch_dir: &Path) -> Result<(&'a Path, Self), Failure> {
         if is_data_directory(file) {
+            if Layout::of(file).database().is_dir() {
+                return Err(failed_at(file)(
+                    "it is a data directory of VaultDB: give a file from `etcdctl snapshot save`",
+                ));
+            }
             return Ok((file, Self::Etcd(DataDirectory::open(file).map_err(failed_at(file))?.database)));
         }
         let (name, mut reader, bytes): (_, Box<dyn Read>, _) = if is_standard_stream(file) {

@@ -8,6 +8,7 @@ use clap::Args;
 use tokio::sync::mpsc::channel;
 use vaultdb_archive::read::{RestoreError, Source};
 use vaultdb_archive::{Archive, Location};
+use vaultdb_client::KeyDiff;
 use vaultdb_kv::backup::{are_related, Piece, RestoreStep};
 use vaultdb_kv::follow::{KeyChange, Put};
 use vaultdb_kv::{unix_ms, KeyBounds, Moment, Revision};
@@ -17,6 +18,7 @@ use crate::commands::backup::{
     archive_access, avoid_damage, failed_at, read_backup, read_identities, Input, Place,
 };
 use crate::commands::moment::{parse_moment, target_of};
+use crate::commands::output::{remark, show_key};
 use crate::commands::progress;
 use crate::failure::Failure;
 use crate::input_file::{is_standard_stream, locate};
@@ -24,6 +26,9 @@ use crate::input_file::{is_standard_stream, locate};
 pub const SOURCE_HELP: &str =
     "SOURCE is a backup file, a snapshot or data directory of etcd, - for standard input, or an archive: \
                                s3://BUCKET/PREFIX or a directory";
+
+/// As the value of `--cluster`, it accepts a source that names no cluster.
+const ANY_CLUSTER: &str = "any";
 
 /// Where a state of the keys comes from.
 #[derive(Debug, Clone)]
@@ -93,16 +98,24 @@ impl ArchiveArgs {
         to: Option<Moment>,
         bounds: &KeyBounds,
     ) -> Result<SavedState, Failure> {
-        let flags = [("--to", to.is_some()), ("--identity", self.identity.is_some())];
-        match Place::parse_source(source, &flags).map_err(Failure::usage)? {
+        // A file ignores --identity, which may be meant for the other source of a diff.
+        match Place::parse_source(source, &[("--to", to.is_some())]).map_err(Failure::usage)? {
             Place::File(file) => read_file(&file, bounds),
             Place::Archive(location) => self.read_archive(&location, to, bounds).await,
         }
     }
 
     /// Keys of another cluster are most likely a mistake, so they must be asked for.
-    pub fn check_owner(&self, saved: &SavedState, own_id: &str) -> Result<(), Failure> {
-        let Some(id) = &saved.cluster_id else { return Ok(()) };
+    pub fn check_owner(&self, saved: &SavedState, own_id: &str, current: &SortedKeys) -> Result<(), Failure> {
+        let Some(id) = &saved.cluster_id else {
+            return match self.cluster_id.as_deref() {
+                Some(ANY_CLUSTER) => Ok(()),
+                Some(_) => Err(Failure::usage(format!(
+                    "the data of etcd have no cluster id, so --cluster can only be `{ANY_CLUSTER}`"
+                ))),
+                None => check_is_past(&saved.keys, current),
+            };
+        };
         let is_named = self.cluster_id.as_ref().is_some_and(|named| named.to_lowercase().starts_with(id));
         match is_named || are_related(id, own_id) {
             true => Ok(()),
@@ -126,6 +139,23 @@ impl ArchiveArgs {
         drop(listing);
         avoid_damage(&mut source, async |source| replay(source, bounds).await).await?
     }
+}
+
+/// A key that has not changed since the revision of a source must be the same there. If it is not, the source has another history.
+fn check_is_past(saved: &SortedKeys, current: &SortedKeys) -> Result<(), Failure> {
+    for change in current.changes_to(saved)? {
+        let KeyDiff { key, before, .. } = change?;
+        if before.is_some_and(|state| state.revision <= saved.revision) {
+            return Err(Failure::Other(format!(
+                "the source is not an earlier state of this cluster, because {} differs at revision {}: nothing was changed. \
+                 To take its keys anyway, add --cluster {ANY_CLUSTER}",
+                show_key(&key),
+                saved.revision
+            )));
+        }
+    }
+    remark("the data of etcd have no cluster id, so it is not certain that they are from this cluster");
+    Ok(())
 }
 
 /// The outer error is that of the archive.
@@ -154,6 +184,12 @@ fn read_file(file: &Path, bounds: &KeyBounds) -> Result<SavedState, Failure> {
             read_backup(name, reader, bytes, "reading").try_for_each(|piece| reading.take_piece(piece?))?;
         }
         (name, Input::Etcd(database)) => {
+            if !database.has_checksum {
+                remark(&format!(
+                    "{} has no checksum, so damaged keys and values may go unnoticed",
+                    name.display()
+                ));
+            }
             let (_progress, failed) = (progress::of_time("reading"), failed_at(name));
             reading.revision = database.revision;
             let mut pieces = database.pieces_within(bounds, &scratch_dir).map_err(failed)?;

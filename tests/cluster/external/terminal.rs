@@ -116,3 +116,13 @@ fn removing_a_member_needs_a_yes() {
         assert_eq!(shown.contains("Type yes to remove nobody"), flag.is_empty(), "{shown}");
     }
 }
+
+#[test]
+fn an_undo_from_standard_input_is_not_applied_without_a_yes() {
+    let Some(cluster) = start() else { return };
+    assert_eq!(on_terminal(&cluster, "$V put a/1 old && $V backup save saved && $V put a/1 new", "").0, 0);
+    for (flag, code, value) in [("", 2, "new"), ("--dry-run", 0, "new"), ("--yes", 0, "old")] {
+        let (exit_code, shown) = on_terminal(&cluster, &format!("$V undo a/ --from - {flag} <saved"), "");
+        assert_eq!((exit_code, cluster.must_get(0, "a/1").as_deref()), (code, Some(value)), "{shown}");
+    }
+}

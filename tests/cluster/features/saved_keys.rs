@@ -1,13 +1,14 @@
 //! `--from`: reading keys from a backup or an archive, and undoing from one.
 
 use std::fs;
+use std::io::Write;
 
 use serde_json::Value;
 
 use super::archive_commands::{
     archive, prepare, put_archived, recipient, start_archiving, wait_archived, KEY_FILE,
 };
-use crate::support::commands::{client, fails, input, output_of, succeeds};
+use crate::support::commands::{client, fails, input, output_of, succeeds, Running};
 use crate::support::{Cluster, Plan};
 
 fn refused(cluster: &Cluster, line: &str, named: &[&str]) {
@@ -80,8 +81,13 @@ fn the_error_of_a_compacted_undo_has_the_command_that_takes_the_keys_from_the_ar
     let command =
         format!("undo --prefix=app/ --from {} --to {before} --identity", archive(&cluster).display());
     refused(&cluster, &format!("undo app/ --to {before}"), &[&format!("vaultdb {command} KEY-FILE")]);
-    // The advice leaves out a `--from` that is compacted, too.
-    refused(&cluster, &format!("undo app/ --to {before} --from {}", before + 1), &[&command]);
+    // The changes after a `--from` that is compacted cannot be kept, so the advice must not write.
+    let careful = format!("{command} KEY-FILE --dry-run");
+    refused(
+        &cluster,
+        &format!("undo app/ --to {before} --from {}", before + 1),
+        &[&careful, "all later changes"],
+    );
     assert!(output_of(&cluster, &format!("{command} {KEY_FILE} --dry-run")).contains("301 keys"));
     assert_eq!(output_of(&cluster, "ls"), "app/lock\napp/new\nother");
     let report = undo_in_parts(&cluster, &format!("{command} {KEY_FILE}"));
@@ -220,4 +226,39 @@ fn a_full_backup_of_an_archive_is_compressed_and_also_serves_as_a_file() {
     assert!(fs::metadata(object).unwrap().len() < 10_000);
     assert!(output_of(&cluster, &format!("backup verify {object}")).contains("intact"));
     assert_eq!(output_of(&cluster, &format!("get text --from {object}")).len(), 500_000);
+}
+
+#[test]
+fn the_moment_to_keep_is_fixed_before_the_source_is_read() {
+    let cluster = Cluster::start(1);
+    cluster.must_put(0, "a/old", "good");
+    let file = save(&cluster, "backup");
+    cluster.must_put(0, "a/old", "bad");
+    let (source, mut pipe) = std::io::pipe().unwrap();
+    let mut command = client(&cluster, &["undo", "a/", "--from", "-", "--keep-after", "now"]);
+    command.stdin(source);
+    let mut undo = Running::start(command);
+    undo.line_with("is revision");
+    cluster.must_put(0, "a/new", "later");
+    pipe.write_all(&fs::read(file).unwrap()).unwrap();
+    drop(pipe);
+    assert_eq!(undo.exit_code(), Some(0));
+    assert_eq!(["a/old", "a/new"].map(|key| cluster.must_get(0, key).unwrap()), ["good", "later"]);
+}
+
+#[test]
+fn a_snapshot_of_etcd_that_contradicts_the_cluster_must_be_asked_for() {
+    let [cluster, other] = [(); 2].map(|()| Cluster::start(1));
+    let [own, foreign] = [(&cluster, "own"), (&other, "foreign")].map(|(cluster, value)| {
+        cluster.must_put(0, "a/1", value);
+        let file = cluster.dir().join("snapshot.db");
+        output_of(cluster, &format!("backup save --format etcd {}", file.display()));
+        format!("undo a/ --from {}", file.display())
+    });
+    refused(&cluster, &foreign, &["a/1 differs", "--cluster any"]);
+    assert_eq!(cluster.must_get(0, "a/1").unwrap(), "own");
+    output_of(&cluster, &format!("{foreign} --cluster any"));
+    assert_eq!(cluster.must_get(0, "a/1").unwrap(), "foreign");
+    fails(&mut client(&cluster, &Vec::from_iter(own.split(' '))), 0, &["no cluster id"]);
+    assert_eq!(cluster.must_get(0, "a/1").unwrap(), "own");
 }
