@@ -14,7 +14,7 @@ use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::{LogState, OptionalSend, RaftLogReader};
 use tokio::sync::oneshot;
-use tokio::task::yield_now;
+use tokio::task::{spawn_blocking, yield_now};
 use vaultdb_kv::failpoint;
 use vaultdb_storage::log::{LogStore, Payload};
 use vaultdb_storage::{DamageKind, LogId, StateMachine, Vote};
@@ -48,8 +48,15 @@ impl LogAdapter {
     }
 
     /// Returns at least one entry of the range, if the log has any.
-    pub(super) fn read(&self, range: Range<u64>) -> io::Result<Vec<Entry>> {
-        let read = self.log.read(range, READ_BYTES_MAX).and_then(|entries| {
+    pub(super) async fn read(&self, range: Range<u64>) -> io::Result<Vec<Entry>> {
+        let stored = if self.log.is_cached(&range) {
+            self.log.read(range, READ_BYTES_MAX)
+        } else {
+            // Heartbeats run on this thread, so it must not wait for the disk.
+            let log = self.log.clone();
+            spawn_blocking(move || log.read(range, READ_BYTES_MAX)).await?
+        };
+        let read = stored.and_then(|entries| {
             let entry =
                 |(id, payload): (LogId, LogPayload)| Ok(Entry::new(raft_log_id(id), payload.try_into()?));
             entries.into_iter().map(entry).collect()
@@ -66,7 +73,7 @@ impl LogAdapter {
     async fn read_all(&self, mut range: Range<u64>, room_bytes: &mut usize) -> io::Result<Vec<Entry>> {
         let mut all = Vec::new();
         loop {
-            let mut entries = self.read(range.clone())?;
+            let mut entries = self.read(range.clone()).await?;
             range.start = entries.last().map_or(range.end, |last| last.log_id.index() + 1);
             for entry in &mut entries {
                 let EntryPayload::Normal(command) = &mut entry.payload else { continue };
@@ -112,7 +119,7 @@ impl RaftLogReader<TypeConfig> for LogAdapter {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, io::Error> {
-        self.read(start..end)
+        self.read(start..end).await
     }
 
     /// openraft reads committed entries with this, ahead of the state machine.
@@ -228,6 +235,8 @@ impl RaftLogStorage<TypeConfig> for LogAdapter {
 mod tests {
     #![allow(clippy::unwrap_used)]
 
+    use std::thread::{self, ThreadId};
+
     use openraft::entry::RaftPayload;
     use parking_lot::Mutex;
     use tokio::sync::oneshot::error::TryRecvError;
@@ -243,6 +252,7 @@ mod tests {
     struct SlowLog {
         appended: Mutex<Vec<(LogId, LogPayload)>>,
         waiting: Mutex<Vec<OnDurable>>,
+        last_reader: Mutex<Option<ThreadId>>,
     }
 
     impl LogStore<LogPayload> for SlowLog {
@@ -273,7 +283,22 @@ mod tests {
             Ok(())
         }
         fn read(&self, _: Range<u64>, _: usize) -> io::Result<Vec<(LogId, LogPayload)>> {
+            *self.last_reader.lock() = Some(thread::current().id());
             Ok(self.appended.lock().clone())
+        }
+        fn is_cached(&self, range: &Range<u64>) -> bool {
+            range.start >= 5
+        }
+    }
+
+    #[tokio::test]
+    async fn only_cached_entries_are_read_on_the_thread_of_the_heartbeats() {
+        let log = Arc::new(SlowLog::default());
+        let store = Arc::new(StateMachine::in_memory(StoreOptions::default()));
+        let mut adapter = LogAdapter::new(log.clone(), store, Arc::new(Stages::new(None)));
+        for (start, is_cached) in [(4, false), (5, true)] {
+            adapter.limited_get_log_entries(start, 9).await.unwrap();
+            assert_eq!(log.last_reader.lock().take().unwrap() == thread::current().id(), is_cached);
         }
     }
 

@@ -178,7 +178,7 @@ impl RaftStateMachine<TypeConfig> for StateMachineAdapter {
             if matches!(&entry.payload, EntryPayload::Normal(command) if command.is_placeholder()) {
                 let (id, later) = (entry.log_id, entries.size_hint().0 as u64);
                 if from_log.is_none() {
-                    loaded = self.reader.read(id.index()..id.index() + 1 + later)?.into_iter();
+                    loaded = self.reader.read(id.index()..id.index() + 1 + later).await?.into_iter();
                     from_log = loaded.next();
                 }
                 let missing = || io::Error::other(format!("the log lacks the committed entry {id}"));

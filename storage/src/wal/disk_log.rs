@@ -324,6 +324,10 @@ impl<P: Payload> LogStore<P> for DiskLog<P> {
         Err(io::Error::other(format!("entries {range:?} change faster than they can be read")))
     }
 
+    fn is_cached(&self, range: &Range<u64>) -> bool {
+        self.shared.state.lock().tail.cached_from().is_some_and(|first| first <= range.start)
+    }
+
     fn bytes_after(&self, index: u64) -> u64 {
         let segment_bytes = self.shared.options.segment_bytes as u64;
         self.shared.state.lock().index.bytes_after(index, segment_bytes)

@@ -64,6 +64,11 @@ pub trait LogStore<P: Payload>: Send + Sync + 'static {
     /// returns at least one.
     fn read(&self, range: Range<u64>, bytes_max: usize) -> io::Result<Vec<(LogId, P)>>;
 
+    /// Whether these entries can be read without the disk now.
+    fn is_cached(&self, _range: &Range<u64>) -> bool {
+        true
+    }
+
     /// Approximate size of the entries after `index`; 0 if unknown.
     fn bytes_after(&self, _index: u64) -> u64 {
         0

@@ -245,7 +245,7 @@ impl<P: Payload> Writer<P> {
         Ok(())
     }
 
-    /// A large batch bypasses the page cache, unless a follower is behind: the consensus thread reads for it, and must not wait.
+    /// A large batch bypasses the page cache, unless a follower is behind and will soon need it from the file.
     fn write_sectors(&mut self) -> io::Result<()> {
         let (Segment { number, file, .. }, records) = (&self.active, &self.batch.records);
         let at = self.next_sector * SECTOR_BYTES as u64;

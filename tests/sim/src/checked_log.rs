@@ -111,6 +111,10 @@ impl LogStore<LogPayload> for CheckedLog {
         self.log.read(range, bytes_max)
     }
 
+    fn is_cached(&self, range: &Range<u64>) -> bool {
+        self.log.is_cached(range)
+    }
+
     fn bytes_after(&self, index: u64) -> u64 {
         self.log.bytes_after(index)
     }
