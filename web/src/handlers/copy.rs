@@ -62,7 +62,7 @@ pub(crate) async fn copy(
         copied.map_err(|obstacle| explain(&obstacle, kind, &order))?;
     let complete = next.is_none() && !order.is_dry_run;
     // Any node may get the next request, and one of release 0.6.0 would refuse its id.
-    let id = (node.cluster_version() >= version::PART_IDS).then(IdempotencyKey::random);
+    let id = (node.cluster_version() >= version::PART_IDS).then(|| order.next_id());
     let rest = CopyOrder { after: next.or(order.after), id, ..order };
     let next =
         (!complete).then(|| format!("{}?revision={began_at}&{}", route.pattern(), to_query(kind, &rest)));

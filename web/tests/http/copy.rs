@@ -169,3 +169,38 @@ fn later_parts_go_on_when_their_revision_is_compacted() {
     }
     assert_eq!(count(&server, "a/"), 0);
 }
+
+#[test]
+fn a_whole_copy_that_is_repeated_writes_nothing_whichever_targets_were_equal() {
+    for (place, keys) in [("prefix=a/&to=b/", 300), ("key=a/00001&to=b/00001", 1)] {
+        for missing in ["b/", "b/0000", "b/002", "none"] {
+            let server = TestServer::start().upgraded();
+            fill(&server, "a/", 300);
+            fill(&server, "b/", 300);
+            server.delete(&format!("/v1/kv?prefix={missing}")).ok();
+            let copy = || {
+                let first = server
+                    .call("POST", &format!("/v1/copy?{place}"), "Idempotency-Key: k\r\n", Some(b""))
+                    .ok();
+                let rest = |report: &Value| (report["complete"] == false).then(|| next(&server, report));
+                Vec::from_iter(std::iter::successors(Some(first), rest))
+            };
+            let reports = copy();
+            assert_eq!(reports.iter().map(|report| report["keys"].as_u64().unwrap()).sum::<u64>(), keys);
+            server.delete("/v1/kv?prefix=b/").ok();
+            assert_eq!((copy(), count(&server, "b/")), (reports, 0), "{place} without {missing}");
+        }
+    }
+}
+
+#[test]
+fn a_new_key_does_not_count_for_one_that_a_compacted_copy_has_lost() {
+    let server = TestServer::start().upgraded();
+    fill(&server, "a/", 200);
+    let first = server.post("/v1/copy?prefix=a/&to=b/", "").ok();
+    let moved = server.post("/v1/move?key=a/00150&to=a/00150-new", "").ok();
+    server.post("/v1/compact", json!({"revision": moved["revision"]}).to_string()).ok();
+    for _ in 0..2 {
+        assert_eq!(next(&server, &first)["keys"], 71);
+    }
+}

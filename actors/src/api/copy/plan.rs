@@ -1,7 +1,7 @@
 //! Decides what the next part of a copy or a move writes.
 //!
 //! All parts are about the keys that existed at one revision. A copy writes the values of that revision, and a move the current ones.
-//! The parts themselves may push that revision out of the history. The remaining ones then go by the current state.
+//! The parts themselves may push that revision out of the history. The remaining ones then take the current values of those keys.
 //!
 //! Invariant: no write after that revision is overwritten or dropped.
 
@@ -33,10 +33,15 @@ pub struct CopyOrder {
 }
 
 impl CopyOrder {
-    /// A client may use one id for all parts.
+    /// A client may use one id for all parts. The revision is left out, because a repeated first part may name a later one.
     pub(super) fn idempotency_key(&self) -> Option<IdempotencyKey> {
-        let Self { source, target, is_move, revision, after, id, .. } = self;
-        Some(id.as_ref().filter(|_| !self.is_dry_run)?.derive(&(source, target, is_move, revision, after)))
+        let Self { source, target, is_move, after, id, .. } = self;
+        Some(id.as_ref().filter(|_| !self.is_dry_run)?.derive(&(source, target, is_move, after)))
+    }
+
+    /// A repeated request names the same next one, so the later parts are not applied again either.
+    pub fn next_id(&self) -> IdempotencyKey {
+        self.id.as_ref().map_or_else(IdempotencyKey::random, |id| id.derive(&"next"))
     }
 
     /// The first part of a copy must not replace the revision that it was asked for. A move takes the current values anyway.
@@ -86,34 +91,46 @@ pub(super) fn plan_part(
     }
 }
 
-/// Returns the report of a part that was applied at `revision`. It ends with the last key that the part has written.
+/// Returns the report of a part that has led from the state at `before` to that at `revision`. They are equal if it wrote nothing.
 pub(super) fn recall_part(
     history: &History<'_>,
     order: &CopyOrder,
+    before: Revision,
     revision: Revision,
-) -> Result<CopiedPart, ReadFailure> {
+) -> Result<Result<CopiedPart, CopyObstacle>, ReadFailure> {
     let CopyOrder { source, target, is_move, .. } = order;
-    let before = revision - 1;
     let began_at = order.revision.map_or(before, |given| given.min(before));
-    let part = CopiedPart { began_at, revision, ..CopiedPart::default() };
+    let mut part = CopiedPart { began_at, revision, ..CopiedPart::default() };
     if *source == KeyBounds::only(&source.lower) {
-        return Ok(CopiedPart { keys: 1, ..part });
+        return Ok(Ok(CopiedPart { keys: 1, ..part }));
     }
     // A part need not write a target that has its value already, but a move always deletes the source.
     let written = if *is_move { source } else { target };
     let (changes, _) = history.diff(&KeySet::Range(written.clone()), before, revision, PART_KEYS_MAX)?;
-    let last = changes.last().and_then(|change| renamed(&change.key, written, source));
-    let done = KeyBounds { upper: last.as_ref().map(|last| source.after(last).lower), ..order.remaining() };
+    let mut last = changes.last().and_then(|change| renamed(&change.key, written, source));
     let listed_at = if began_at < history.span().oldest { history.span().current } else { began_at };
-    let taken_at = if *is_move { before } else { listed_at };
-    let (mut keys, mut leased) = (0, 0);
-    for key in first_keys(history, &done, taken_at)? {
-        let is_leased = history.key_at(&key, taken_at)?.is_some_and(|found| found.lease.is_some());
-        *(if is_leased { &mut leased } else { &mut keys }) += 1;
+    let taken_at = if *is_move || listed_at != began_at { before } else { began_at };
+    for key in first_keys(history, &order.remaining(), taken_at)?.into_iter().take(PART_KEYS_MAX) {
+        let Some(found) = history.key_at(&key, taken_at)?.filter(|found| found.created <= began_at) else {
+            continue;
+        };
+        // After its last write, the part has covered the keys that needed none.
+        if last.as_ref().is_none_or(|last| key > *last) {
+            let Some(new_key) = renamed(&key, source, target) else { break };
+            let has_copy = history.key_at(&new_key, revision)?.is_some_and(|copy| copy.value == found.value);
+            if found.lease.is_none() && (*is_move || !has_copy) {
+                break;
+            }
+            last = Some(key);
+        }
+        *(if found.lease.is_some() { &mut part.leased } else { &mut part.keys }) += 1;
     }
-    let rest = last.as_ref().map(|last| first_keys(history, &source.after(last), listed_at)).transpose()?;
-    let next = last.filter(|_| rest.is_some_and(|rest| !rest.is_empty()));
-    Ok(CopiedPart { keys: if *is_move { changes.len() as u64 } else { keys }, leased, next, ..part })
+    // Without a last key, the part wrote nothing, and its source changed before it was applied.
+    let Some(last) = last else { return Ok(Err(CopyObstacle::Contended)) };
+    let written_keys = changes.len() as u64;
+    part.keys = if *is_move { written_keys } else { part.keys.max(written_keys) };
+    let is_complete = first_keys(history, &source.after(&last), listed_at)?.is_empty();
+    Ok(Ok(CopiedPart { next: (!is_complete).then_some(last), ..part }))
 }
 
 enum Stop {
@@ -138,7 +155,7 @@ struct Planner<'a> {
 
 /// What becomes of one key.
 enum Step {
-    /// Somebody has moved or deleted it since the move began.
+    /// Somebody has moved or deleted it since the first part, or created it only then.
     Gone {
         has_arrived: bool,
     },
@@ -216,7 +233,7 @@ impl<'a> Planner<'a> {
             renamed(key, source, target).ok_or_else(|| Stop::Obstacle(CopyObstacle::BadName(key.clone())))?;
         let existing = self.history.key_at(&new_key, self.now)?;
         let found = self.history.key_at(key, if *is_move { self.now } else { self.listed_at })?;
-        let Some(found) = found.filter(|found| !is_move || found.created <= self.began_at) else {
+        let Some(found) = found.filter(|found| found.created <= self.began_at) else {
             return Ok(Step::Gone { has_arrived: existing.is_some_and(|new| new.revision > self.began_at) });
         };
         if found.lease.is_some() {

@@ -5,6 +5,7 @@
 
 use std::time::Instant;
 
+use vaultdb_kv::transaction::{Operation, Txn};
 use vaultdb_kv::{
     version, ApplyResult, Consistency, IdempotencyKey, Limits, Overload, ReadError, Refusal, Revision,
     TxnError,
@@ -45,8 +46,8 @@ pub async fn copy_part<E: From<TxnError> + From<Overload>>(
             None => None,
             Some(request) => match find_progress(worker, request, deadline).await? {
                 Progress::Next(key) => Some(key),
-                Progress::Applied(revision) => {
-                    return Ok(Ok(recall(worker, order, revision, deadline).await?))
+                Progress::Applied { before, revision } => {
+                    return Ok(recall(worker, order, before, revision, deadline).await?)
                 }
                 Progress::Exhausted => break,
             },
@@ -58,6 +59,7 @@ pub async fn copy_part<E: From<TxnError> + From<Overload>>(
             Err(ReadError::Refused(Refusal::Compacted { .. })) if order.outlives_its_revision() => continue,
             Err(error) => return Err(TxnError::from(error).into()),
         };
+        let txn = if idempotency_key.is_some() { through_the_log(txn) } else { txn };
         let options = TxnOptions { limits, idempotency_key, ..TxnOptions::default() };
         match transact(worker, txn, options, deadline).await {
             Ok(done) if done.answer.succeeded => {
@@ -71,10 +73,19 @@ pub async fn copy_part<E: From<TxnError> + From<Overload>>(
     Ok(Err(CopyObstacle::Contended))
 }
 
+/// A part whose targets are all equal would skip the log, so its id would be forgotten. A write that never runs prevents that.
+fn through_the_log(mut txn: Txn) -> Txn {
+    if let Some(first) = txn.compare.first().filter(|_| txn.success.is_empty()) {
+        let never = Txn { failure: vec![Operation::delete(first.keys.clone())], ..Txn::default() };
+        txn.success.push(Operation::Txn(never));
+    }
+    txn
+}
+
 /// What has become of the attempts of a request.
 enum Progress {
     Next(IdempotencyKey),
-    Applied(Revision),
+    Applied { before: Revision, revision: Revision },
     Exhausted,
 }
 
@@ -87,8 +98,11 @@ async fn find_progress(
     let find = move |history: &History<'_>| {
         for key in (0..PART_ATTEMPTS_MAX).map(|attempt| request.derive(&attempt)) {
             let Some(answer) = history.answer_to(&key)? else { return Ok(Progress::Next(key)) };
-            if matches!(answer.result, ApplyResult::Txn(outcome) if outcome.changed) {
-                return Ok(Progress::Applied(answer.revision));
+            let ApplyResult::Txn(outcome) = answer.result else { continue };
+            // The first step tells whether the comparisons have held.
+            if outcome.steps.first() == Some(&1) {
+                let before = answer.revision - Revision::from(outcome.changed);
+                return Ok(Progress::Applied { before, revision: answer.revision });
             }
         }
         Ok(Progress::Exhausted)
@@ -100,10 +114,11 @@ async fn find_progress(
 async fn recall(
     worker: &WorkerHandle,
     order: CopyOrder,
+    before: Revision,
     revision: Revision,
     deadline: Instant,
-) -> Result<CopiedPart, TxnError> {
-    let read = move |history: &History<'_>| recall_part(history, &order, revision);
+) -> Result<Result<CopiedPart, CopyObstacle>, TxnError> {
+    let read = move |history: &History<'_>| recall_part(history, &order, before, revision);
     let recalled = read_history(worker, Consistency::Linearizable.into(), deadline, read).await;
     recalled.map_err(|cause| TxnError::ResultsUnavailable { revision, cause })
 }
