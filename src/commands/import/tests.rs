@@ -328,6 +328,7 @@ fn json_may_have_comments_and_a_last_comma() {
     let settings = "// top\n{ /* a */ \"a\": {\"b\": \"//x\", /*/ **/ \"c\": [1/**/,],}, } // end";
     assert_eq!(parse_with(settings, "--flatten"), "a/b=//x|a/c/0=1");
     assert_eq!(parse("{\n// why\n\"a\": 1,\n}"), "a=1");
+    assert_eq!(parse("// top\r{\"a\": 1, // why\r\"b\": 2\n}"), "a=1|b=2");
     assert_eq!(parse("/* top */ {\"a\": 1}"), "a=1");
     assert_eq!(parse_with("{ // the port\n \"port\": 80 }", "--flatten"), "port=80");
     assert_eq!(parse_with("/*: all\n", "--flatten"), "/*=all");
@@ -353,4 +354,10 @@ fn a_no_break_space_is_named_where_yaml_needs_a_space() {
         assert!(said(text).contains("no-break space"), "{text:?}: {}", said(text));
     }
     assert_eq!(said("price: 5\u{a0}km\n"), "");
+}
+
+#[test]
+fn the_name_of_a_file_tells_a_comment_from_a_key() {
+    assert!(!parse_with("// Generated file, do not edit\n", "a.json").contains("file="));
+    assert_eq!(parse_with("/*,all\n/api/*/{{x}},one\n", "a.csv"), "/*=all|/api/*/{{x}}=one");
 }

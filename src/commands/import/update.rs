@@ -25,6 +25,7 @@ pub struct Update {
     /// The last record of each key. They are in the order of the keys until they are written.
     pub records: Vec<Record>,
     pub pruned: Vec<Item>,
+    prunes: bool,
 }
 
 impl Update {
@@ -38,7 +39,7 @@ impl Update {
             }
             records.insert(record.key.clone(), record);
         }
-        Ok(Self { records: records.into_values().collect(), pruned: Vec::new() })
+        Ok(Self { records: records.into_values().collect(), pruned: Vec::new(), prunes: false })
     }
 
     /// Keys with a lease belong to running programs, so they stay.
@@ -47,6 +48,7 @@ impl Update {
         if !self.records.iter().any(|record| record.key.as_bytes().starts_with(prefix)) {
             return Err(Failure::Other("the input has no key with the prefix of --prune. To delete all such keys, use `vaultdb del --prefix`".into()));
         }
+        self.prunes = true;
         let is_in_input =
             |key: &[u8]| self.records.binary_search_by(|record| record.key.as_bytes().cmp(key)).is_ok();
         let (mut listing, mut bytes) = (cluster.list_keys(prefix).await?, 0);
@@ -88,7 +90,7 @@ impl Update {
             }
             Ok::<_, Failure>(())
         };
-        let early = self.order_for_quotas(cluster).await?;
+        let early = if self.prunes { self.order_for_quotas(cluster).await? } else { self.records.len() };
         upload_all(&self.records[..early]).await?;
         for part in self.pruned.chunks(TXN_LIST_MAX) {
             transact(cluster, &[], part).await.map_err(|error| unfinished(error.to_string()))?;

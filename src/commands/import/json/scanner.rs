@@ -148,8 +148,8 @@ impl<R: BufRead> Scanner<R> {
         let (line, mut last) = (self.line, [0; 2]);
         while !last.ends_with(end) {
             match self.next_byte()? {
+                Some(b'\r') | None if end == b"\n" => break,
                 Some(byte) => last = [last[1], byte],
-                None if end == b"\n" => break,
                 None => return Err(BadLine::new(line, "a comment is not closed")),
             }
         }

@@ -19,12 +19,18 @@ pub enum Shape {
 
 /// A key such as `{user}:1` may begin a CSV file.
 pub fn is_json(sample: &Sample) -> bool {
-    let mut visible = visible_chars(sample.text());
-    let is_named = sample.has_extension(&["json", "jsonc", "jsonl", "ndjson"]);
+    let text = sample.text().trim_start();
+    if sample.has_extension(&["json", "jsonc", "jsonl", "ndjson"]) && text.starts_with(['{', '[', '/', '#']) {
+        return true;
+    }
+    // The keys of a table may look like comments.
+    if sample.has_extension(&["csv", "tsv"]) && text.starts_with('/') {
+        return false;
+    }
+    let mut visible = visible_chars(text);
     match (visible.next(), visible.next(), visible.next()) {
         (Some('{' | '['), Some('"' | '\'' | '{' | '[') | None, _) => true,
         (Some('{'), Some('}'), None) | (Some('['), Some(']'), None) => true,
-        (Some('{' | '[' | '/' | '#'), ..) if is_named => true,
         _ => matches!(sample.content().next().map(str::trim), Some("{" | "[")),
     }
 }
@@ -33,10 +39,8 @@ pub fn is_json(sample: &Sample) -> bool {
 fn visible_chars(mut rest: &str) -> impl Iterator<Item = char> + '_ {
     std::iter::from_fn(move || loop {
         rest = rest.trim_start();
-        let comment = [("//", "\n"), ("/*", "*/")]
-            .into_iter()
-            .find_map(|(start, end)| rest.strip_prefix(start)?.split_once(end));
-        if let Some((_, after)) = comment {
+        let line = rest.strip_prefix("//").and_then(|comment| comment.split_once(['\r', '\n']));
+        if let Some((_, after)) = line.or_else(|| rest.strip_prefix("/*")?.split_once("*/")) {
             rest = after;
             continue;
         }
