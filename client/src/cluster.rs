@@ -123,6 +123,13 @@ impl Cluster {
         Self { nodes: self.nodes.with_login(TokenSource::Session(Session::request(name, password))), ..self }
     }
 
+    /// Like [`Cluster::with_password`], but each sign-in reads the password from a file.
+    #[must_use]
+    pub fn with_password_file(self, name: &str, path: impl Into<PathBuf>) -> Self {
+        let source = TokenSource::PasswordFile { user: name.to_owned(), path: path.into() };
+        Self { nodes: self.nodes.with_login(source), ..self }
+    }
+
     /// A client that reads its token from a file, and again whenever the cluster refuses it. Once a token has worked, a request
     /// waits up to its timeout for the file to be renewed.
     #[must_use]

@@ -31,6 +31,8 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The pause between two rounds over all endpoints grows by this much each time.
 const BACKOFF_STEP: Duration = Duration::from_millis(50);
 const BACKOFF_MAX: Duration = Duration::from_millis(500);
+/// A wrong token is refused at once. So a node that has kept a request for a lock this long had accepted its token.
+const ACCEPTED_AFTER: Duration = Duration::from_millis(500);
 /// Answered from memory, so it takes no `timeout`.
 pub(crate) const STATUS_PATH: &str = "/status";
 
@@ -137,6 +139,16 @@ impl Failover {
         Self { continued: cluster.or(self.continued.clone()), ..self.clone() }
     }
 
+    /// For a request that no other endpoint can serve.
+    pub(crate) fn only(&self, endpoint: usize) -> Self {
+        Self { endpoints: [self.endpoints[endpoint].clone()].into(), current: Arc::default(), ..self.clone() }
+    }
+
+    /// The next request begins at this endpoint.
+    pub(crate) fn prefer(&self, endpoint: usize) {
+        *self.current.lock() = Some(endpoint);
+    }
+
     pub(crate) async fn read<T>(
         &self,
         request: Request,
@@ -219,7 +231,7 @@ impl Failover {
                         named.extend(attempt.named.clone());
                         match answer {
                             Ok(answer) => {
-                                *self.current.lock() = Some(endpoint);
+                                self.prefer(endpoint);
                                 return Ok(Served { answer, endpoint, cluster: attempt.named });
                             }
                             Err(kind) => {
@@ -232,7 +244,7 @@ impl Failover {
                 let is_final = self.remedy(&kind, true) == Remedy::Nothing;
                 failed.error.record(address, kind);
                 if is_final {
-                    *self.current.lock() = Some(endpoint);
+                    self.prefer(endpoint);
                 }
                 if is_final || (failed.may_be_applied && !is_repeatable) || Instant::now() >= deadline {
                     return Err(failed);
@@ -314,11 +326,14 @@ impl Attempt<'_> {
     async fn send_signed_in<A: Answer>(&mut self, login: &Login, request: Request) -> Result<A, ErrorKind> {
         let shared = login.current();
         let token = self.token(login, &shared).await.inspect_err(|_| self.is_sent = false)?;
+        let sent = Instant::now();
         let answer = self.send(&self.nodes.client.with_token(Some(token)), request).await;
-        match &answer {
-            Err(kind) if is_unauthenticated(kind) => login.note_refused(&shared),
-            Err(_) => {}
-            Ok(_) => login.note_accepted(),
+        let has_waited = self.nodes.wait_end.is_some() && sent.elapsed() >= ACCEPTED_AFTER;
+        if has_waited || matches!(answer, Ok(_) | Err(ErrorKind::Status { status: 404 | 409 | 412, .. })) {
+            login.note_accepted();
+        }
+        if answer.as_ref().is_err_and(is_unauthenticated) {
+            login.note_refused(&shared);
         }
         answer
     }

@@ -23,6 +23,8 @@ pub struct Listing {
     revision: Revision,
     first_page: Option<Vec<Item>>,
     cursor: Option<String>,
+    /// The one that has given the cursor.
+    endpoint: usize,
     /// The last key or folder that was returned.
     last: Bytes,
     resumes: usize,
@@ -41,10 +43,19 @@ impl Listing {
         request: Request,
         revision: Option<Revision>,
     ) -> Result<Self, RequestError> {
-        let Served { answer: Page { items, next, revision }, cluster, .. } =
+        let Served { answer: Page { items, next, revision }, cluster, endpoint } =
             nodes.read(request.clone().at(revision), json).await?;
         let (nodes, first_page) = (nodes.continuing(cluster), Some(items));
-        Ok(Self { nodes, request, revision, first_page, cursor: next, last: Bytes::new(), resumes: 0 })
+        Ok(Self {
+            nodes,
+            request,
+            revision,
+            first_page,
+            cursor: next,
+            endpoint,
+            last: Bytes::new(),
+            resumes: 0,
+        })
     }
 
     pub fn revision(&self) -> Revision {
@@ -70,16 +81,28 @@ impl Listing {
     }
 
     async fn read_page(&mut self, request: Request) -> Result<Vec<Item>, RequestError> {
-        let served = match self.nodes.read(request, json::<Page>).await {
+        let served = match self.nodes.read(request.clone(), json::<Page>).await {
             Err(error)
                 if error.code() == Some("cursor_expired") && self.resumes < RESUMES_WITHOUT_PROGRESS_MAX =>
             {
-                let rest = self.request.clone().at(Some(self.revision)).query("start", &self.last);
-                self.nodes.read(rest, json).await.inspect(|_| self.resumes += 1)?
+                self.resume(request).await.inspect(|_| self.resumes += 1)?
             }
             served => served?,
         };
-        self.cursor = served.answer.next;
+        (self.cursor, self.endpoint) = (served.answer.next, served.endpoint);
         Ok(served.answer.items)
+    }
+
+    async fn resume(&self, by_cursor: Request) -> Result<Served<Page>, RequestError> {
+        let rest = self.request.clone().at(Some(self.revision)).query("start", &self.last);
+        match self.nodes.read(rest, json).await {
+            // The node with the view may only have been slow, and it needs no history.
+            Err(error) if error.code() == Some("compacted") => {
+                let served = self.nodes.only(self.endpoint).read(by_cursor, json).await.map_err(|_| error)?;
+                self.nodes.prefer(self.endpoint);
+                Ok(Served { endpoint: self.endpoint, ..served })
+            }
+            served => served,
+        }
     }
 }

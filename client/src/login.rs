@@ -38,6 +38,10 @@ impl Session {
 pub(crate) enum TokenSource {
     /// The request that signs a user in.
     Session(Request),
+    PasswordFile {
+        user: String,
+        path: PathBuf,
+    },
     File(PathBuf),
 }
 
@@ -72,8 +76,13 @@ impl Login {
     ) -> Result<String, ErrorKind> {
         match &self.source {
             TokenSource::Session(request) => sign_in(request.clone()).await,
-            TokenSource::File(path) => read_token(path)
-                .map_err(|reason| ErrorKind::unauthenticated(format!("{}: {reason}", path.display()))),
+            TokenSource::PasswordFile { user, path } => {
+                let password = read_text(path).map_err(unusable(path))?;
+                sign_in(Session::request(user, password.trim_end_matches(['\r', '\n']))).await
+            }
+            TokenSource::File(path) => {
+                text::token_of_file(&read_text(path).map_err(unusable(path))?).map_err(unusable(path))
+            }
         }
     }
 
@@ -95,8 +104,12 @@ impl Login {
     }
 }
 
-fn read_token(path: &Path) -> Result<String, Box<dyn std::error::Error>> {
+fn unusable<E: fmt::Display>(path: &Path) -> impl Fn(E) -> ErrorKind + '_ {
+    move |reason| ErrorKind::unauthenticated(format!("{}: {reason}", path.display()))
+}
+
+fn read_text(path: &Path) -> Result<String, Box<dyn std::error::Error>> {
     let mut bytes = Vec::new();
     File::open(path)?.take(FILE_BYTES_MAX).read_to_end(&mut bytes)?;
-    Ok(text::token_of_file(&text::decode(&bytes)?)?)
+    Ok(text::decode(&bytes)?)
 }

@@ -3,7 +3,9 @@
 import json
 import pathlib
 import tempfile
+import time
 import unittest
+from concurrent.futures import ThreadPoolExecutor
 
 import vaultdb
 from test_vaultdb import CA_FILE, NODE, client
@@ -85,3 +87,23 @@ class LongRunning(unittest.TestCase):
         self.assertEqual(db.incr("sessions"), 2)
         administer("POST", "/v1/users/ada/password", password="other")
         self.assertRaises(vaultdb.NotApplied, db.incr, "sessions")
+
+    @unittest.skipUnless(CA_FILE, "it needs a secure node")
+    def test_a_waiter_for_a_lock_outlives_its_first_token(self):
+        def issue():
+            file.write_text(administer("POST", "/v1/tokens", name="waiter", write=["awaited/"])["token"])
+
+        with tempfile.TemporaryDirectory() as folder, ThreadPoolExecutor() as pool:
+            file, holder = pathlib.Path(folder, "token"), client(NODE)
+            issue()
+            with holder.lock("awaited/a"):
+                waiting = pool.submit(vaultdb.Client(NODE, ca_file=CA_FILE, token_file=str(file)).lock, "awaited/a", wait=60)
+                while len(list(holder.items("awaited/"))) < 2 and not waiting.done():
+                    time.sleep(0.05)
+                # The request must have waited for a while, and the file must stay outdated for a while.
+                time.sleep(1)
+                administer("DELETE", "/v1/tokens/waiter")
+                time.sleep(1)
+                issue()
+            with waiting.result() as lock:
+                lock.check()

@@ -168,16 +168,18 @@ impl ClusterArgs {
         let (endpoints, options) = self.options(env, defaults).map_err(Failure::usage)?;
         let cluster = cluster(&endpoints, options.clone())?;
         if let Some(user) = &self.user {
-            return Ok(cluster.with_password(user, &self.password(user, &options, env)?));
+            let password = self.password(user, &options, env)?;
+            return Ok(match self.password_file.as_deref().and_then(regular_file) {
+                Some(file) => cluster.with_password_file(user, file),
+                None => cluster.with_password(user, &password),
+            });
         }
         if self.password_file.is_some() {
             return Err(Failure::usage(
                 "flag --password-file: it is for signing in, so also give --user. A new password goes into --new-password-file",
             ));
         }
-        // A pipe cannot be read again.
-        let file = self.client.token_file(env).filter(|(_, file)| !is_standard_stream(file));
-        Ok(match file.and_then(|(_, file)| locate(&file).ok()).filter(|file| file.is_file()) {
+        Ok(match self.client.token_file(env).and_then(|(_, file)| regular_file(&file)) {
             Some(file) => cluster.with_token_file(file),
             None => cluster,
         })
@@ -225,6 +227,11 @@ impl ClusterArgs {
         }
         current_password(user, self.password_file.as_deref())
     }
+}
+
+/// `None` for a pipe, which cannot be read again.
+fn regular_file(file: &Path) -> Option<PathBuf> {
+    locate(file).ok().filter(|found| !is_standard_stream(file) && found.is_file())
 }
 
 fn cluster(endpoints: &[String], options: Options) -> Result<Cluster, Failure> {

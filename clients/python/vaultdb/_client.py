@@ -1,5 +1,6 @@
 """What applications can ask of a cluster."""
 
+import contextlib
 import json
 import math
 import os
@@ -179,7 +180,10 @@ class Client:
             try:
                 return self._nodes.request("POST", path, body=body, until=until)
             except Error as error:
-                if time.monotonic() >= until or error.code not in _WAITED_OUT:
+                if error.code == "unauthenticated" and time.monotonic() < until:
+                    # The wait has used up the time for a new token. This request has its own, and fails if none comes.
+                    self._nodes.request("GET", path)
+                elif time.monotonic() >= until or error.code not in _WAITED_OUT:
                     raise (NotApplied(str(error), "locked") if error.code == "locked" else error) from None
                 # The wait may have used up the time for trying other nodes.
                 self._nodes.ask_last()
@@ -198,14 +202,25 @@ class Client:
                     yield item
             if page["next"] is None:
                 return
+            by_cursor = f"{path}&cursor={quote(page['next'])}"
             try:
-                answer = self._nodes.request("GET", f"{path}&cursor={quote(page['next'])}")
+                answer = self._nodes.request("GET", by_cursor)
             except NotApplied as error:
                 if error.code != "cursor_expired" or (resumes := resumes + 1) > _RESUMES_WITHOUT_PROGRESS_MAX:
                     raise
-                # A cursor names a view that one node keeps for a while. Any node can go on from the history.
-                answer = self._nodes.request("GET", f"{path}&revision={page['revision']}&start={quote(last, safe='')}")
+                answer = self._resume(f"{path}&revision={page['revision']}&start={quote(last, safe='')}", by_cursor, answer.endpoint)
                 answer.check_continues(first)
+
+    def _resume(self, by_revision: str, by_cursor: str, endpoint: str) -> Answer:
+        """A cursor names a view that one node keeps for a while. Any node can go on from the history."""
+        try:
+            return self._nodes.request("GET", by_revision)
+        except NotApplied as error:
+            if error.code == "compacted":
+                # The node with the view may only have been slow, and it needs no history.
+                with contextlib.suppress(NotApplied):
+                    return self._nodes.only(endpoint).request("GET", by_cursor)
+            raise
 
     def _follow(self, method: str, path: str | None) -> Iterator[dict[str, Any]]:
         """Each answer names the next request, which any node can serve."""

@@ -39,6 +39,8 @@ class _Renewed:
 
     def check(self) -> None:
         """Raises `LeaseLost` unless it is held. Unlike `lost`, this is also right just after the process was suspended."""
+        if not self._entered.locked():
+            raise LeaseLost(f"the lease {self._id} is renewed only during a `with` block: call check() there")
         if time.monotonic() >= self._safe_until:
             self._lose()
         if self.lost.is_set() or self._ended.is_set():

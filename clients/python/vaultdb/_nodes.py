@@ -25,6 +25,8 @@ _ANY_CLUSTER = "any"
 # A watch hears from its node every 3 seconds.
 _SILENCE_SECONDS_MAX = 10
 _LOCK_WAIT_SECONDS_MAX = 60
+# A wrong token is refused at once. So a node that has kept a request for a lock this long had accepted its token.
+_ACCEPTED_AFTER_SECONDS = 0.5
 
 
 class Answer(NamedTuple):
@@ -70,6 +72,12 @@ class Nodes:
         hurried = copy.copy(self)
         hurried._timeout = min(self._timeout, seconds)
         return hurried
+
+    def only(self, endpoint: str) -> "Nodes":
+        """A copy for a request that no other endpoint can serve."""
+        single = copy.copy(self)
+        single._endpoints = [endpoint]
+        return single
 
     def ask_last(self, endpoint: str = "") -> None:
         """Moves an endpoint to the end of the list; by default the first one."""
@@ -137,8 +145,10 @@ class Nodes:
                 if session.status != 200:
                     return session
                 token = login.token = json.loads(session.body)["token"]
+            sent = time.monotonic()
             answer = self._send(endpoint, method, path, headers | ({"Authorization": f"Bearer {token}"} if token else {}), body, until)
-            login.was_accepted |= answer.status == 200
+            has_waited = until > 0 and time.monotonic() - sent >= _ACCEPTED_AFTER_SECONDS
+            login.was_accepted |= has_waited or answer.status in (200, 404, 409, 412)
             if answer.status != 401 or is_last:
                 break
             login.read_again()

@@ -6,8 +6,8 @@ use std::time::Duration;
 use vaultdb_client::tls::trust_authority;
 use vaultdb_client::{Credentials, Listing, Options, WatchOptions, WriteError};
 
-use crate::support::commands::{client, input, output_of, succeeds};
-use crate::support::{Cluster, Plan};
+use crate::support::commands::{client, input, output_of, succeeds, Running};
+use crate::support::{eventually, Cluster, Plan};
 
 fn connect(cluster: &Cluster) -> vaultdb_client::Cluster {
     let tls = fs::read(cluster.nodes[0].data.join("ca.pem")).ok().map(|pem| trust_authority(&pem).unwrap());
@@ -49,6 +49,46 @@ async fn a_watch_goes_on_with_a_renewed_token_and_with_a_new_session() {
     );
 }
 
+#[tokio::test]
+async fn each_sign_in_reads_the_password_file() {
+    let cluster = Cluster::start_plan(&Plan { secure: true, ..Plan::nodes(1) });
+    let file = cluster.dir().join("password");
+    let db = connect(&cluster).with_password_file("ada", &file);
+    for (action, password) in [("add", "first\n"), ("passwd", "second\r\n")] {
+        fs::write(&file, password).unwrap();
+        succeeds(client(&cluster, &["user", action, "ada"]).stdin(input(password)));
+        output_of(&cluster, "user grant ada root");
+        db.put("a", "").await.unwrap();
+    }
+}
+
+#[test]
+fn a_waiter_for_a_lock_outlives_its_first_token() {
+    let cluster = Cluster::start_plan(&Plan { secure: true, ..Plan::nodes(1) });
+    let file = cluster.dir().join("token");
+    let issue = || fs::write(&file, output_of(&cluster, "token create app --write l/")).unwrap();
+    let contenders = |count| {
+        eventually("the queue has changed", Duration::from_secs(60), || {
+            let keys = output_of(&cluster, "ls l/");
+            (keys.lines().count() == count).then_some(()).ok_or(keys)
+        })
+    };
+    issue();
+    cluster.must_put(0, "l/a/holder", "");
+    let mut waiter = Running::start(client(
+        &cluster,
+        &["lock", "l/a", "--token-file", file.to_str().unwrap(), "--", "true"],
+    ));
+    contenders(2);
+    // Only a request that has waited for a while shows that its token was right.
+    std::thread::sleep(Duration::from_secs(1));
+    output_of(&cluster, "token revoke app");
+    contenders(1);
+    issue();
+    output_of(&cluster, "del l/a/holder");
+    assert_eq!(waiter.exit_code(), Some(0));
+}
+
 async fn rest_of(mut listing: Listing) -> Result<usize, Option<String>> {
     let mut count = 0;
     while let Some(page) = listing.next_page().await.map_err(|error| error.code().map(Into::into))? {
@@ -72,6 +112,20 @@ async fn a_listing_outlives_its_node_but_not_its_revision() {
     }
     db.compact(revision).await.unwrap();
     assert_eq!(rest_of(late).await, Err(Some("compacted".into())));
+}
+
+#[tokio::test]
+async fn a_listing_returns_to_its_view_if_no_other_node_has_its_revision() {
+    let mut cluster = Cluster::start(3);
+    let keys: String = (0..2_500).map(|number| format!("a/{number}=v\n")).collect();
+    succeeds(client(&cluster, &["import", "--format", "env"]).stdin(input(keys)));
+    let db = connect(&cluster);
+    let listing = db.list("a/").await.unwrap();
+    // The client goes on to another node, and stays there.
+    cluster.pause(0);
+    db.compact(db.delete_prefix("a/").await.unwrap().revision).await.unwrap();
+    cluster.resume(0);
+    assert_eq!(rest_of(listing).await, Ok(2_500));
 }
 
 #[tokio::test]
