@@ -38,6 +38,9 @@ pub(crate) async fn copy(
         .try_for_each(|need| call.caller.check(&need))?;
 
     let own_id = Preconditions::read(call.http.headers())?.into_idempotency_key()?;
+    let after = find_key(query, "after")?;
+    // A client may use one key for all parts.
+    let own_id = own_id.map(|id| id.derive(&(params.revision, &after)));
     let id = find(query, "part", |text| Ok(IdempotencyKey::new(decode(text)?)?))?.or(own_id);
     let order = CopyOrder {
         source: source.bounds(),
@@ -46,7 +49,7 @@ pub(crate) async fn copy(
         may_overwrite: find_flag(query, "overwrite")?,
         is_dry_run: find_flag(query, "dry_run")?,
         revision: params.revision,
-        after: find_key(query, "after")?,
+        after,
         may_be_repeated: id.is_none() && params.revision.is_some(),
         id,
     };

@@ -203,4 +203,18 @@ fn a_new_key_does_not_count_for_one_that_a_compacted_copy_has_lost() {
     for _ in 0..2 {
         assert_eq!(next(&server, &first)["keys"], 71);
     }
+    assert_eq!(count(&server, "b/"), 200, "the new key is copied all the same");
+}
+
+#[test]
+fn a_part_is_applied_once_wherever_its_repetition_begins() {
+    let server = TestServer::start().upgraded();
+    fill(&server, "a/", 200);
+    let first = server.post("/v1/copy?prefix=a/&to=b/", "").ok();
+    next(&server, &first);
+    server.delete("/v1/kv?prefix=b/").ok();
+    let path = first["next"].as_str().unwrap();
+    assert!(path.contains("00127&"), "{path}");
+    let repeated = server.post(&path.replace("00127&", "00100&"), "").ok();
+    assert_eq!((&repeated["complete"], count(&server, "b/")), (&json!(true), 0));
 }

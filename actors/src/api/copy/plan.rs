@@ -1,7 +1,7 @@
 //! Decides what the next part of a copy or a move writes.
 //!
 //! All parts are about the keys that existed at one revision. A copy writes the values of that revision, and a move the current ones.
-//! The parts themselves may push that revision out of the history. The remaining ones then take the current values of those keys.
+//! The parts themselves may push that revision out of the history. The remaining ones then go by the current state.
 //!
 //! Invariant: no write after that revision is overwritten or dropped.
 
@@ -26,22 +26,22 @@ pub struct CopyOrder {
     pub revision: Option<Revision>,
     /// The last key of the source that is done.
     pub after: Option<Key>,
-    /// Tells a repeated request from that of another client.
+    /// Tells a repeated request from that of another client. Each part has its own.
     pub id: Option<IdempotencyKey>,
     /// Whether this may be a repeated request that has no id. Keys that have reached the target then count as its own work.
     pub may_be_repeated: bool,
 }
 
 impl CopyOrder {
-    /// A client may use one id for all parts. The revision is left out, because a repeated first part may name a later one.
+    /// The revision and `after` are left out, because the report of a repeated part may give others than the first report did.
     pub(super) fn idempotency_key(&self) -> Option<IdempotencyKey> {
-        let Self { source, target, is_move, after, id, .. } = self;
-        Some(id.as_ref().filter(|_| !self.is_dry_run)?.derive(&(source, target, is_move, after)))
+        let Self { source, target, is_move, id, .. } = self;
+        Some(id.as_ref().filter(|_| !self.is_dry_run)?.derive(&(source, target, is_move)))
     }
 
     /// A repeated request names the same next one, so the later parts are not applied again either.
     pub fn next_id(&self) -> IdempotencyKey {
-        self.id.as_ref().map_or_else(IdempotencyKey::random, |id| id.derive(&"next"))
+        self.id.as_ref().map_or_else(IdempotencyKey::random, |id| id.derive(&("next", self.is_dry_run)))
     }
 
     /// The first part of a copy must not replace the revision that it was asked for. A move takes the current values anyway.
@@ -60,7 +60,8 @@ pub struct CopiedPart {
     pub began_at: Revision,
     /// Of a state that has this part.
     pub revision: Revision,
-    /// Includes the keys that had arrived before. A dry run counts all keys of the source.
+    /// Includes the keys that had arrived before, but none that were created after the first part. So a sum that is less than that of
+    /// the dry run shows that keys are gone. A dry run counts all keys of the source.
     pub keys: u64,
     /// These keys stay where they are: the copy of a lock or a registration would have no owner.
     pub leased: u64,
@@ -111,9 +112,7 @@ pub(super) fn recall_part(
     let listed_at = if began_at < history.span().oldest { history.span().current } else { began_at };
     let taken_at = if *is_move || listed_at != began_at { before } else { began_at };
     for key in first_keys(history, &order.remaining(), taken_at)?.into_iter().take(PART_KEYS_MAX) {
-        let Some(found) = history.key_at(&key, taken_at)?.filter(|found| found.created <= began_at) else {
-            continue;
-        };
+        let Some(found) = history.key_at(&key, taken_at)? else { continue };
         // After its last write, the part has covered the keys that needed none.
         if last.as_ref().is_none_or(|last| key > *last) {
             let Some(new_key) = renamed(&key, source, target) else { break };
@@ -123,12 +122,14 @@ pub(super) fn recall_part(
             }
             last = Some(key);
         }
-        *(if found.lease.is_some() { &mut part.leased } else { &mut part.keys }) += 1;
+        *(if found.lease.is_some() { &mut part.leased } else { &mut part.keys }) +=
+            u64::from(found.created <= began_at);
     }
     // Without a last key, the part wrote nothing, and its source changed before it was applied.
     let Some(last) = last else { return Ok(Err(CopyObstacle::Contended)) };
-    let written_keys = changes.len() as u64;
-    part.keys = if *is_move { written_keys } else { part.keys.max(written_keys) };
+    if *is_move {
+        part.keys = changes.len() as u64;
+    }
     let is_complete = first_keys(history, &source.after(&last), listed_at)?.is_empty();
     Ok(Ok(CopiedPart { next: (!is_complete).then_some(last), ..part }))
 }
@@ -153,14 +154,19 @@ struct Planner<'a> {
     now: Revision,
 }
 
-/// What becomes of one key.
+/// What becomes of one key. It is new if it was created after the first part.
 enum Step {
-    /// Somebody has moved or deleted it since the first part, or created it only then.
+    /// Somebody has moved or deleted it since the move began.
     Gone {
         has_arrived: bool,
     },
-    Leased,
-    Write(Txn),
+    Leased {
+        is_new: bool,
+    },
+    Write {
+        write: Txn,
+        is_new: bool,
+    },
 }
 
 impl<'a> Planner<'a> {
@@ -204,7 +210,7 @@ impl<'a> Planner<'a> {
         let (mut txn, mut bytes, mut last) = (Txn::default(), 0, None);
         for (index, key) in keys.into_iter().enumerate() {
             let step = self.step(&key)?;
-            if let Step::Write(write) = &step {
+            if let Step::Write { write, .. } = &step {
                 bytes += write.payload_bytes();
             }
             if index == PART_KEYS_MAX || (index > 0 && bytes > BATCH_BYTES_MAX) {
@@ -215,9 +221,9 @@ impl<'a> Planner<'a> {
                 Step::Gone { has_arrived } => {
                     part.keys += u64::from(has_arrived && self.order.may_be_repeated)
                 }
-                Step::Leased => part.leased += 1,
-                Step::Write(write) => {
-                    part.keys += 1;
+                Step::Leased { is_new } => part.leased += u64::from(!is_new),
+                Step::Write { write, is_new } => {
+                    part.keys += u64::from(!is_new);
                     txn.compare.extend(write.compare);
                     txn.success.extend(write.success);
                 }
@@ -233,11 +239,12 @@ impl<'a> Planner<'a> {
             renamed(key, source, target).ok_or_else(|| Stop::Obstacle(CopyObstacle::BadName(key.clone())))?;
         let existing = self.history.key_at(&new_key, self.now)?;
         let found = self.history.key_at(key, if *is_move { self.now } else { self.listed_at })?;
-        let Some(found) = found.filter(|found| found.created <= self.began_at) else {
+        let Some(found) = found.filter(|found| !is_move || found.created <= self.began_at) else {
             return Ok(Step::Gone { has_arrived: existing.is_some_and(|new| new.revision > self.began_at) });
         };
+        let is_new = found.created > self.began_at;
         if found.lease.is_some() {
-            return Ok(Step::Leased);
+            return Ok(Step::Leased { is_new });
         }
         let mut txn =
             Txn { compare: vec![Compare::unchanged(new_key.clone(), existing.as_ref())], ..Txn::default() };
@@ -248,7 +255,7 @@ impl<'a> Planner<'a> {
             txn.compare.push(Compare::unchanged(key.clone(), Some(&found)));
             txn.success.push(Operation::delete(KeySet::One(key.clone())));
         }
-        Ok(Step::Write(txn))
+        Ok(Step::Write { write: txn, is_new })
     }
 
     /// A target with the same value is no conflict. So the same order goes on where an interrupted one has stopped.
