@@ -147,7 +147,7 @@ fn check_is_past(saved: &SortedKeys, current: &SortedKeys) -> Result<(), Failure
         let KeyDiff { key, before, .. } = change?;
         if before.is_some_and(|state| state.revision <= saved.revision) {
             return Err(Failure::Other(format!(
-                "the source is not an earlier state of this cluster, because {} differs at revision {}: nothing was changed. \
+                "the source is not an earlier state of this cluster, because {} differs although it has not changed here after revision {}: nothing was changed. \
                  To take its keys anyway, add --cluster {ANY_CLUSTER}",
                 show_key(&key),
                 saved.revision
