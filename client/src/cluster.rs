@@ -23,7 +23,7 @@ use crate::history::{Compacted, Diff, KeyHistory, Moment, Revisions, Undo};
 use crate::item::Versioned;
 use crate::lease::{Expiry, Lease, LeasedWrite, Lock, LockHolder, LockState};
 use crate::listing::Listing;
-use crate::login::{Session, TokenSource};
+use crate::login::{Password, TokenSource};
 use crate::messages::{CertifiedToken, CreatedToken, Deleted, NewToken, TokenInfo, TokenList, Written};
 use crate::quotas::Quotas;
 use crate::request::Request;
@@ -120,13 +120,16 @@ impl Cluster {
     /// A client that signs in as a user with its first request, and again whenever its session has ended.
     #[must_use]
     pub fn with_password(self, name: &str, password: &str) -> Self {
-        Self { nodes: self.nodes.with_login(TokenSource::Session(Session::request(name, password))), ..self }
+        Self {
+            nodes: self.nodes.with_login(TokenSource::Session(Password::new(name, password, None))),
+            ..self
+        }
     }
 
-    /// Like [`Cluster::with_password`], but each sign-in reads the password from a file.
+    /// Like [`Cluster::with_password`], but each sign-in first tries the password that a file has by then.
     #[must_use]
-    pub fn with_password_file(self, name: &str, path: impl Into<PathBuf>) -> Self {
-        let source = TokenSource::PasswordFile { user: name.to_owned(), path: path.into() };
+    pub fn with_password_file(self, name: &str, password: &str, path: impl Into<PathBuf>) -> Self {
+        let source = TokenSource::Session(Password::new(name, password, Some(path.into())));
         Self { nodes: self.nodes.with_login(source), ..self }
     }
 

@@ -15,7 +15,7 @@ use vaultdb_kv::limits::REQUEST_TIMEOUT_MS_MAX;
 
 use crate::client::{Client, Download, Response};
 use crate::error::{ErrorKind, RequestError, WriteError};
-use crate::login::{Login, Session, SharedToken, TokenSource};
+use crate::login::{read_token, Login, Password, Session, SharedToken, TokenSource};
 use crate::own_cluster::{Named, OwnCluster, CLUSTER_HEADER};
 use crate::request::Request;
 
@@ -306,12 +306,7 @@ impl Attempt<'_> {
     async fn run<A: Answer>(&mut self, request: Request) -> Result<A, ErrorKind> {
         let answer = match &self.nodes.login {
             None => self.send(&self.nodes.client, request).await?,
-            Some(login) => match self.send_signed_in(login, request.clone()).await {
-                Err(kind) if self.is_sent && is_unauthenticated(&kind) => {
-                    self.send_signed_in(login, request).await?
-                }
-                answer => answer?,
-            },
+            Some(login) => self.send_signed_in(login, request).await?,
         };
         match self.named.as_ref().zip(self.nodes.continued.as_ref()) {
             Some((named, earlier)) if !named.continues(earlier) => Err(ErrorKind::problem(
@@ -323,30 +318,58 @@ impl Attempt<'_> {
         }
     }
 
+    /// Replaces a token that is refused, unless it is a new one and was refused at once.
     async fn send_signed_in<A: Answer>(&mut self, login: &Login, request: Request) -> Result<A, ErrorKind> {
-        let shared = login.current();
-        let token = self.token(login, &shared).await.inspect_err(|_| self.is_sent = false)?;
-        let sent = Instant::now();
-        let answer = self.send(&self.nodes.client.with_token(Some(token)), request).await;
-        let has_waited = self.nodes.wait_end.is_some() && sent.elapsed() >= ACCEPTED_AFTER;
-        if has_waited || matches!(answer, Ok(_) | Err(ErrorKind::Status { status: 404 | 409 | 412, .. })) {
-            login.note_accepted();
-        }
-        if answer.as_ref().is_err_and(is_unauthenticated) {
+        let mut is_new = false;
+        loop {
+            let shared = login.current();
+            let token = self.token(login, &shared).await.inspect_err(|_| self.is_sent = false)?;
+            let sent = Instant::now();
+            let answer = self.send(&self.nodes.client.with_token(Some(token)), request.clone()).await;
+            let has_waited =
+                self.nodes.wait_end.is_some_and(|end| sent < end) && sent.elapsed() >= ACCEPTED_AFTER;
+            if has_waited || matches!(answer, Ok(_) | Err(ErrorKind::Status { status: 404 | 409 | 412, .. }))
+            {
+                login.note_accepted();
+            }
+            if !answer.as_ref().is_err_and(is_unauthenticated) {
+                return answer;
+            }
             login.note_refused(&shared);
+            if is_new && !has_waited {
+                return answer;
+            }
+            is_new = true;
         }
-        answer
     }
 
     async fn token(&mut self, login: &Login, shared: &SharedToken) -> Result<String, ErrorKind> {
         // This also limits the wait for the sign-in of another request.
         let limit = self.nodes.attempt_timeout(self.deadline) + ANSWER_GRACE;
-        let sign_in = async move |request| {
-            let response = self.exchange(&self.nodes.client, request, None).await?;
-            json::<Session>(response).map(|session| session.token)
+        let fetch = async move {
+            match &login.source {
+                TokenSource::Session(password) => self.sign_in(password).await,
+                TokenSource::File(path) => read_token(path),
+            }
         };
-        let fetched = timeout(limit, shared.get_or_try_init(move || login.fetch(sign_in))).await;
+        let fetched = timeout(limit, shared.get_or_try_init(|| fetch)).await;
         fetched.map_err(|_| ErrorKind::NoAnswer(format!("no answer within {limit:?}")))?.cloned()
+    }
+
+    async fn sign_in(&mut self, password: &Password) -> Result<String, ErrorKind> {
+        if let Some(changed) = password.changed() {
+            match self.open_session(password.request(&changed)).await {
+                // The file may get the next password before the cluster does.
+                Err(ErrorKind::Status { status: 400 | 401 | 413, .. }) => {}
+                session => return session.inspect(|_| password.note_accepted(changed)),
+            }
+        }
+        self.open_session(password.request(&password.known())).await
+    }
+
+    async fn open_session(&mut self, request: Request) -> Result<String, ErrorKind> {
+        let response = self.exchange(&self.nodes.client, request, None).await?;
+        json::<Session>(response).map(|session| session.token)
     }
 
     async fn send<A: Answer>(&mut self, client: &Client, request: Request) -> Result<A, ErrorKind> {

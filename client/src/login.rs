@@ -36,20 +36,47 @@ impl Session {
 }
 
 pub(crate) enum TokenSource {
-    /// The request that signs a user in.
-    Session(Request),
-    PasswordFile {
-        user: String,
-        path: PathBuf,
-    },
+    Session(Password),
     File(PathBuf),
+}
+
+pub(crate) struct Password {
+    user: String,
+    /// The last one that worked, or else the first one that was given.
+    known: Mutex<String>,
+    file: Option<PathBuf>,
+}
+
+impl Password {
+    pub(crate) fn new(user: &str, password: &str, file: Option<PathBuf>) -> Self {
+        Self { user: user.to_owned(), known: Mutex::new(password.to_owned()), file }
+    }
+
+    pub(crate) fn known(&self) -> String {
+        self.known.lock().clone()
+    }
+
+    /// What the file has, if that is another password. The file may also have been removed since the start.
+    pub(crate) fn changed(&self) -> Option<String> {
+        let text = read_text(self.file.as_deref()?).ok()?;
+        let line = text.trim_end_matches(['\r', '\n']);
+        (!line.is_empty() && line != *self.known.lock()).then(|| line.to_owned())
+    }
+
+    pub(crate) fn request(&self, password: &str) -> Request {
+        Session::request(&self.user, password)
+    }
+
+    pub(crate) fn note_accepted(&self, password: String) {
+        *self.known.lock() = password;
+    }
 }
 
 /// Concurrent requests share it, so only one of them fetches the token.
 pub(crate) type SharedToken = Arc<OnceCell<String>>;
 
 pub(crate) struct Login {
-    source: TokenSource,
+    pub(crate) source: TokenSource,
     token: Mutex<SharedToken>,
     was_accepted: AtomicBool,
 }
@@ -70,22 +97,6 @@ impl Login {
         self.token.lock().clone()
     }
 
-    pub(crate) async fn fetch(
-        &self,
-        sign_in: impl AsyncFnOnce(Request) -> Result<String, ErrorKind>,
-    ) -> Result<String, ErrorKind> {
-        match &self.source {
-            TokenSource::Session(request) => sign_in(request.clone()).await,
-            TokenSource::PasswordFile { user, path } => {
-                let password = read_text(path).map_err(unusable(path))?;
-                sign_in(Session::request(user, password.trim_end_matches(['\r', '\n']))).await
-            }
-            TokenSource::File(path) => {
-                text::token_of_file(&read_text(path).map_err(unusable(path))?).map_err(unusable(path))
-            }
-        }
-    }
-
     pub(crate) fn note_accepted(&self) {
         self.was_accepted.store(true, Ordering::Relaxed);
     }
@@ -104,8 +115,9 @@ impl Login {
     }
 }
 
-fn unusable<E: fmt::Display>(path: &Path) -> impl Fn(E) -> ErrorKind + '_ {
-    move |reason| ErrorKind::unauthenticated(format!("{}: {reason}", path.display()))
+pub(crate) fn read_token(path: &Path) -> Result<String, ErrorKind> {
+    let token = read_text(path).and_then(|text| Ok(text::token_of_file(&text)?));
+    token.map_err(|reason| ErrorKind::unauthenticated(format!("{}: {reason}", path.display())))
 }
 
 fn read_text(path: &Path) -> Result<String, Box<dyn std::error::Error>> {

@@ -170,7 +170,7 @@ impl ClusterArgs {
         if let Some(user) = &self.user {
             let password = self.password(user, &options, env)?;
             return Ok(match self.password_file.as_deref().and_then(regular_file) {
-                Some(file) => cluster.with_password_file(user, file),
+                Some(file) => cluster.with_password_file(user, &password, file),
                 None => cluster.with_password(user, &password),
             });
         }

@@ -50,12 +50,17 @@ async fn a_watch_goes_on_with_a_renewed_token_and_with_a_new_session() {
 }
 
 #[tokio::test]
-async fn each_sign_in_reads_the_password_file() {
+async fn a_sign_in_takes_the_password_of_the_file_or_the_last_that_worked() {
     let cluster = Cluster::start_plan(&Plan { secure: true, ..Plan::nodes(1) });
     let file = cluster.dir().join("password");
-    let db = connect(&cluster).with_password_file("ada", &file);
-    for (action, password) in [("add", "first\n"), ("passwd", "second\r\n")] {
-        fs::write(&file, password).unwrap();
+    let db = connect(&cluster).with_password_file("ada", "first", &file);
+    for (action, password, in_file) in [
+        ("add", "first", Some("first\n")),
+        ("passwd", "second", Some("second\r\n")),
+        ("passwd", "second", Some("third\n")),
+        ("passwd", "second", None),
+    ] {
+        in_file.map_or_else(|| fs::remove_file(&file), |text| fs::write(&file, text)).unwrap();
         succeeds(client(&cluster, &["user", action, "ada"]).stdin(input(password)));
         output_of(&cluster, "user grant ada root");
         db.put("a", "").await.unwrap();
