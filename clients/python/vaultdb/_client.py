@@ -176,14 +176,17 @@ class Client:
         return holder
 
     def _wait_for_lock(self, path: str, body: bytes, until: float) -> Answer:
+        needs_token = False
         while True:
             try:
-                return self._nodes.request("POST", path, body=body, until=until)
-            except Error as error:
-                if error.code == "unauthenticated" and time.monotonic() < until:
+                if needs_token:
                     # The wait has used up the time for a new token. This request has its own, and fails if none comes.
                     self._nodes.request("GET", path)
-                elif time.monotonic() >= until or error.code not in _WAITED_OUT:
+                    needs_token = False
+                return self._nodes.request("POST", path, body=body, until=until)
+            except Error as error:
+                needs_token = error.code == "unauthenticated" and not needs_token
+                if time.monotonic() >= until or not (needs_token or error.code in _WAITED_OUT):
                     raise (NotApplied(str(error), "locked") if error.code == "locked" else error) from None
                 # The wait may have used up the time for trying other nodes.
                 self._nodes.ask_last()
