@@ -218,3 +218,20 @@ fn a_part_is_applied_once_wherever_its_repetition_begins() {
     let repeated = server.post(&path.replace("00127&", "00100&"), "").ok();
     assert_eq!((&repeated["complete"], count(&server, "b/")), (&json!(true), 0));
 }
+
+#[test]
+fn a_part_with_only_leased_keys_is_remembered_but_a_dry_run_is_not() {
+    let server = TestServer::start().upgraded();
+    let once = |path: &str| server.call("POST", path, "Idempotency-Key: k\r\n", Some(b"")).ok();
+    for place in ["key=a/1&to=b/1", "prefix=a/&to=b/"] {
+        server.put("/v1/kv/a/1?ttl=1h", "").ok();
+        let first = once(&format!("/v1/move?{place}"));
+        server.put("/v1/kv/a/1", "").ok();
+        assert_eq!((once(&format!("/v1/move?{place}")), count(&server, "b/")), (first, 0));
+    }
+    for _ in 0..2 {
+        next(&server, &once("/v1/copy?prefix=a/&to=b/&dry_run=true"));
+        assert_eq!(count(&server, "b/"), 1);
+        server.delete("/v1/kv/b/1").ok();
+    }
+}

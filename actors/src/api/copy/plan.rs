@@ -39,9 +39,10 @@ impl CopyOrder {
         Some(id.as_ref().filter(|_| !self.is_dry_run)?.derive(&(source, target, is_move)))
     }
 
-    /// A repeated request names the same next one, so the later parts are not applied again either.
+    /// A repeated request names the same next one, so the later parts are not applied again either. A dry run begins a new
+    /// copy, because it chooses a new revision.
     pub fn next_id(&self) -> IdempotencyKey {
-        self.id.as_ref().map_or_else(IdempotencyKey::random, |id| id.derive(&("next", self.is_dry_run)))
+        self.idempotency_key().map_or_else(IdempotencyKey::random, |key| key.derive(&"next"))
     }
 
     /// The first part of a copy must not replace the revision that it was asked for. A move takes the current values anyway.
@@ -103,7 +104,11 @@ pub(super) fn recall_part(
     let began_at = order.revision.map_or(before, |given| given.min(before));
     let mut part = CopiedPart { began_at, revision, ..CopiedPart::default() };
     if *source == KeyBounds::only(&source.lower) {
-        return Ok(Ok(CopiedPart { keys: 1, ..part }));
+        let key = Key::new(source.lower.clone()).expect("it was given as a key");
+        let taken_at = if *is_move { before } else { began_at };
+        let is_leased =
+            before == revision && history.key_at(&key, taken_at)?.is_some_and(|found| found.lease.is_some());
+        return Ok(Ok(CopiedPart { keys: (!is_leased).into(), leased: is_leased.into(), ..part }));
     }
     // A part need not write a target that has its value already, but a move always deletes the source.
     let written = if *is_move { source } else { target };

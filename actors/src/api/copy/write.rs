@@ -7,8 +7,8 @@ use std::time::Instant;
 
 use vaultdb_kv::transaction::{Operation, Txn};
 use vaultdb_kv::{
-    version, ApplyResult, Consistency, IdempotencyKey, Limits, Overload, ReadError, Refusal, Revision,
-    TxnError,
+    version, ApplyResult, Consistency, IdempotencyKey, Key, KeySet, Limits, Overload, ReadError, Refusal,
+    Revision, TxnError,
 };
 use vaultdb_storage::History;
 
@@ -52,14 +52,17 @@ pub async fn copy_part<E: From<TxnError> + From<Overload>>(
                 Progress::Exhausted => break,
             },
         };
-        let (txn, part) = match planned {
+        let (mut txn, part) = match planned {
             Ok(Ok(planned)) => planned,
             Ok(Err(obstacle)) => return Ok(Err(obstacle)),
             // The compaction came during the plan. The next one does without that revision.
             Err(ReadError::Refused(Refusal::Compacted { .. })) if order.outlives_its_revision() => continue,
             Err(error) => return Err(TxnError::from(error).into()),
         };
-        let txn = if idempotency_key.is_some() { through_the_log(txn) } else { txn };
+        // A part whose keys are all equal or leased would skip the log, so its id would be forgotten.
+        if idempotency_key.is_some() && txn.success.is_empty() && part.keys + part.leased > 0 {
+            txn.success.push(write_that_never_runs(&order));
+        }
         let options = TxnOptions { limits, idempotency_key, ..TxnOptions::default() };
         match transact(worker, txn, options, deadline).await {
             Ok(done) if done.answer.succeeded => {
@@ -73,13 +76,9 @@ pub async fn copy_part<E: From<TxnError> + From<Overload>>(
     Ok(Err(CopyObstacle::Contended))
 }
 
-/// A part whose targets are all equal would skip the log, so its id would be forgotten. A write that never runs prevents that.
-fn through_the_log(mut txn: Txn) -> Txn {
-    if let Some(first) = txn.compare.first().filter(|_| txn.success.is_empty()) {
-        let never = Txn { failure: vec![Operation::delete(first.keys.clone())], ..Txn::default() };
-        txn.success.push(Operation::Txn(never));
-    }
-    txn
+fn write_that_never_runs(order: &CopyOrder) -> Operation {
+    let allowed_key = Key::new(order.target.lower.clone()).expect("it was given as a key");
+    Operation::Txn(Txn { failure: vec![Operation::delete(KeySet::One(allowed_key))], ..Txn::default() })
 }
 
 /// What has become of the attempts of a request.
