@@ -1,11 +1,13 @@
 """A client outlives its cursors and its credentials. Needs the variables of test_vaultdb.py."""
 
+import itertools
 import json
 import pathlib
 import tempfile
 import time
 import unittest
 from concurrent.futures import ThreadPoolExecutor
+from unittest import mock
 
 import vaultdb
 from test_vaultdb import CA_FILE, NODE, client
@@ -52,6 +54,14 @@ class LongRunning(unittest.TestCase):
             with self.assertRaises(vaultdb.NotApplied) as refused:
                 next(changes)
         self.assertEqual(refused.exception.code, "compacted")
+
+    def test_an_outage_after_a_refused_token_is_no_refusal(self):
+        db = client(NODE)
+        db._nodes = db._nodes.within(2)
+        failures = itertools.chain([vaultdb.NotApplied("revoked", "unauthenticated")], itertools.repeat(vaultdb.NotApplied("down")))
+        with mock.patch.object(db._nodes, "_send", side_effect=failures), self.assertRaises(vaultdb.NotApplied) as failed:
+            db.get("a")
+        self.assertIsNone(failed.exception.code)
 
     @unittest.skipUnless(CA_FILE, "it needs a secure node")
     def test_a_renewed_token_file_is_read_again(self):

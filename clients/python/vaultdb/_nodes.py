@@ -99,6 +99,7 @@ class Nodes:
         may_be_applied, code, failures = False, None, {}
         endpoints = self._endpoints
         answers: list[Answer] = []
+        last_codes: dict[str, str | None] = {}
         for number, endpoint in enumerate(_attempts(endpoints, self._timeout)):
             if number % len(endpoints) == 0:
                 # Another cluster does not know the idempotency key.
@@ -112,12 +113,13 @@ class Nodes:
             except Error as error:
                 may_be_applied |= isinstance(error, OutcomeUnknown)
                 code, failures[endpoint] = error.code or code, f"{endpoint}: {error}"
+                last_codes[endpoint] = error.code
                 continue
             answers.append(answer)
             if answer.cluster and self._cluster == _ANY_CLUSTER:
                 self._cluster = answer.cluster
             problem = {} if answer.status == 200 else _problem(answer.body)
-            code = problem.get("code")
+            code = last_codes[endpoint] = problem.get("code")
             is_final = answer.status not in _RETRIED_STATUSES and code != "wrong_cluster"
             is_final |= code == "tiebreaker" and len(endpoints) == 1
             is_final &= not (answer.status == 401 and self._login.awaits_renewal)
@@ -129,6 +131,9 @@ class Nodes:
             failures[endpoint] = f"{endpoint}: {answer.status} {problem['detail']}"
             if is_final:
                 break
+        # If the nodes that refused the token are down by now, this is an outage. The token may have been renewed since.
+        if code == "unauthenticated" and code not in last_codes.values():
+            code = None
         message = "; ".join(failures.values())
         if may_be_applied and method != "GET":
             raise OutcomeUnknown(message, code)
