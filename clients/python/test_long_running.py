@@ -11,6 +11,7 @@ from unittest import mock
 
 import vaultdb
 from test_vaultdb import CA_FILE, NODE, client
+from vaultdb._nodes import _ACCEPTED_AFTER_SECONDS
 
 # More than a node keeps views for.
 READERS = 70
@@ -103,17 +104,25 @@ class LongRunning(unittest.TestCase):
         def issue():
             file.write_text(administer("POST", "/v1/tokens", name="waiter", write=["awaited/"])["token"])
 
+        def wait_until(condition):
+            while not condition():
+                self.assertFalse(waiting.done(), "the waiter has given up")
+                time.sleep(0.05)
+
         with tempfile.TemporaryDirectory() as folder, ThreadPoolExecutor() as pool:
             file, holder = pathlib.Path(folder, "token"), client(NODE)
             issue()
+            waiter = vaultdb.Client(NODE, ca_file=CA_FILE, token_file=str(file))
+            login = waiter._nodes._login
             with holder.lock("awaited/a"):
-                waiting = pool.submit(vaultdb.Client(NODE, ca_file=CA_FILE, token_file=str(file)).lock, "awaited/a", wait=60)
-                while len(list(holder.items("awaited/"))) < 2 and not waiting.done():
-                    time.sleep(0.05)
-                # The request must have waited for a while, and the file must stay outdated for a while.
-                time.sleep(1)
-                administer("DELETE", "/v1/tokens/waiter")
-                time.sleep(1)
+                waiting = pool.submit(waiter.lock, "awaited/a", wait=60)
+                wait_until(lambda: len(list(holder.items("awaited/"))) == 2)
+                # The age of the request is the input here: only one that has waited this long counts as accepted.
+                time.sleep(_ACCEPTED_AFTER_SECONDS)
+                with mock.patch.object(login, "read_again", wraps=login.read_again) as reads:
+                    administer("DELETE", "/v1/tokens/waiter")
+                    # The second read shows that the waiter has survived an outdated file.
+                    wait_until(lambda: reads.call_count >= 2)
                 issue()
             with waiting.result() as lock:
                 lock.check()
