@@ -23,7 +23,7 @@ pub struct Listing {
     revision: Revision,
     first_page: Option<Vec<Item>>,
     cursor: Option<String>,
-    /// The one that has given the cursor.
+    /// The cursor is valid only at this endpoint.
     endpoint: usize,
     /// The last key or folder that was returned.
     last: Bytes,

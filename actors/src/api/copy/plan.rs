@@ -33,7 +33,7 @@ pub struct CopyOrder {
 }
 
 impl CopyOrder {
-    /// The revision and `after` are left out, because the report of a repeated part may give others than the first report did.
+    /// The revision and `after` are left out, because they may differ when the previous part was repeated.
     pub(super) fn idempotency_key(&self) -> Option<IdempotencyKey> {
         let Self { source, target, is_move, id, .. } = self;
         Some(id.as_ref().filter(|_| !self.is_dry_run)?.derive(&(source, target, is_move)))
