@@ -44,6 +44,8 @@ pub(crate) struct Connection {
     is_asked: bool,
     /// Runs once the client has closed its sending side before it had an answer.
     half_closed: Timer,
+    /// Whether the last write or flush has to wait for the client.
+    is_blocked: bool,
     pipeline: Pipeline,
     /// Received, but not handed to actix-http yet.
     held_back: Bytes,
@@ -82,6 +84,7 @@ impl Connection {
             stream,
             is_asked: false,
             half_closed: None,
+            is_blocked: false,
             pipeline,
             held_back,
             place: None,
@@ -112,11 +115,21 @@ impl Connection {
         if buffer.filled().len() > before {
             self.is_asked = true;
             self.pipeline.next_epoch();
-        } else if self.is_asked || self.half_closed.is_some() {
-            let wait = self.half_closed.get_or_insert_with(|| Box::pin(sleep(HALF_CLOSED_WAIT)));
-            ready!(wait.as_mut().poll(cx));
-            // At the regular end, actix-http would wait until it has an answer.
-            return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
+        } else if let Some(wait) = &mut self.half_closed {
+            if !self.pipeline.is_idle() {
+                // The socket limits the wait for a client that does not read.
+                if self.is_blocked {
+                    wait.as_mut().reset(Instant::now() + HALF_CLOSED_WAIT);
+                }
+                ready!(wait.as_mut().poll(cx));
+                // At the regular end, actix-http would wait until it has an answer.
+                return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
+            }
+        } else if self.is_asked {
+            // The last bytes may be a request, or only the rest of a refused body. That is known once actix-http has decoded them.
+            self.half_closed = Some(Box::pin(sleep(HALF_CLOSED_WAIT)));
+            cx.waker().wake_by_ref();
+            return Poll::Pending;
         }
         Poll::Ready(Ok(()))
     }
@@ -172,7 +185,9 @@ impl AsyncRead for Connection {
 impl AsyncWrite for Connection {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
-        let written = ready!(Pin::new(&mut this.stream).poll_write(cx, bytes));
+        let written = Pin::new(&mut this.stream).poll_write(cx, bytes);
+        this.is_blocked = written.is_pending();
+        let written = ready!(written);
         this.is_asked = false;
         if let Some(wait) = &mut this.half_closed {
             wait.as_mut().reset(Instant::now() + HALF_CLOSED_WAIT);
@@ -181,10 +196,41 @@ impl AsyncWrite for Connection {
     }
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.get_mut().stream).poll_flush(cx)
+        let this = self.get_mut();
+        let flushed = Pin::new(&mut this.stream).poll_flush(cx);
+        this.is_blocked = flushed.is_pending();
+        flushed
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.get_mut().stream).poll_shutdown(cx)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use futures::FutureExt;
+    use tokio::io::{duplex, AsyncReadExt, AsyncWriteExt};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_half_closed_client_may_pause_while_its_answer_is_sent() {
+        let (mut client, socket) = duplex(1);
+        let mut connection = Connection::new(None, Box::new(socket));
+        client.write_u8(b'G').await.unwrap();
+        client.shutdown().await.unwrap();
+        connection.read_u8().await.unwrap();
+        assert!(connection.read_u8().now_or_never().is_none());
+
+        assert!(connection.write_all(b"OK").now_or_never().is_none());
+        connection.half_closed.as_mut().unwrap().await;
+        assert!(connection.read_u8().now_or_never().is_none(), "the connection has ended");
+
+        client.read_u8().await.unwrap();
+        connection.write_u8(b'K').await.unwrap();
+        assert_eq!(connection.read_u8().await.unwrap_err().kind(), io::ErrorKind::ConnectionAborted);
     }
 }

@@ -187,6 +187,8 @@ mod tests {
     use std::sync::atomic::{AtomicBool, Ordering};
     use std::task::{Context, Wake, Waker};
 
+    use actix_web::HttpResponse;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use vaultdb_edge::Socket;
 
     use crate::pipeline::WAITING_MAX;
@@ -238,6 +240,29 @@ mod tests {
             }
             assert_eq!(pipeline.waiting(), WAITING_MAX);
             assert!(!woken.0.load(Ordering::SeqCst), "the server is polled without need");
+        });
+    }
+
+    /// A connection that waited for an answer to those bytes would be aborted later, and count towards the limit until then.
+    #[test]
+    fn the_rest_of_a_refused_body_is_not_a_request() {
+        actix_web::rt::System::new().block_on(async {
+            let options = WebOptions::new("node0");
+            let refuse =
+                |request: ServiceRequest| async { request.into_response(HttpResponse::TooManyRequests()) };
+            let http = http_service(StopSignal::default(), &options, refuse).new_service(()).await.unwrap();
+            let (mut client, socket) = tokio::io::duplex(4096);
+            let connection = Connection::new(None, Box::new(socket));
+            let server =
+                connection.pipeline().run(http.call((connection, None)), options.request_head_timeout);
+            let upload = async {
+                client.write_all(b"PUT / HTTP/1.1\r\nHost:\r\nContent-Length: 4\r\n\r\nbo").await.unwrap();
+                assert_eq!(client.read_u8().await.unwrap(), b'H');
+                client.write_all(b"dy").await.unwrap();
+                client.shutdown().await.unwrap();
+            };
+            let (ended, ()) = tokio::join!(server, upload);
+            assert!(ended.is_ok(), "{ended:?}");
         });
     }
 }

@@ -122,6 +122,11 @@ impl Pipeline {
         self.0.epoch.update(|epoch| epoch + 1);
     }
 
+    /// Whether every decoded request has been answered.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.0.is_idle.get() && self.waiting() == 0
+    }
+
     pub(crate) fn waiting(&self) -> usize {
         let references = self.0.connection_data.get().map_or(0, Weak::strong_count);
         references.saturating_sub(1)
