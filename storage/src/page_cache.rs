@@ -1,5 +1,5 @@
-//! Avoids the kernel's cache of files. It hides damage on the disk from a verification, and makes a large write several times as
-//! costly. Only Linux has the calls.
+//! Avoids the kernel's cache of files. It hides damage on the disk from a verification, and adds to the CPU time of each
+//! synced write. Only Linux has the calls.
 
 use std::fs::File;
 use std::io;
@@ -10,32 +10,101 @@ use std::path::Path;
 use crate::durable_fs;
 
 /// Direct I/O needs addresses, offsets and lengths that are multiples of the disk's sector. This is one for nearly all disks.
-pub(crate) const PAGE_BYTES: usize = 4096;
+const PAGE_BYTES: usize = 4096;
+/// A longer write is split, which limits the buffer.
+const PIECE_BYTES_MAX: usize = 1 << 20;
 
-/// Writes the whole pages among `bytes` directly, and the rest through the cache. All goes through the cache if the file system
-/// refuses that, as it does unless the address of `bytes` is as far into a page as `at`.
-#[cfg(target_os = "linux")]
-pub(crate) fn write_past(file: &File, bytes: &[u8], at: u64) -> io::Result<()> {
-    use rustix::fs::{fcntl_getfl, fcntl_setfl, OFlags};
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(crate) enum IoMode {
+    #[default]
+    Cached,
+    Direct,
+}
 
-    let head_bytes = (at.next_multiple_of(PAGE_BYTES as u64) - at) as usize;
-    let (head, rest) = bytes.split_at(head_bytes.min(bytes.len()));
-    let (pages, tail) = rest.split_at(rest.len() - rest.len() % PAGE_BYTES);
-    let (pages_at, flags) = (at + head.len() as u64, fcntl_getfl(file)?);
-    file.write_all_at(head, at)?;
-    let made_direct = fcntl_setfl(file, flags | OFlags::DIRECT).map_err(io::Error::from);
-    let written = made_direct.and_then(|()| file.write_all_at(pages, pages_at));
-    fcntl_setfl(file, flags)?;
-    match written {
-        Err(error) if error.kind() == io::ErrorKind::InvalidInput => file.write_all_at(pages, pages_at)?,
-        other => other?,
+/// Appends to one file in whole pages, as direct I/O requires.
+///
+/// Invariant: the disk gets the same pages as it would from ordinary writes. A page that is partly used is written again, with its
+/// earlier bytes unchanged. They come from memory in both modes, so an outdated page in the cache cannot replace them.
+#[derive(Default)]
+pub(crate) struct PageWriter {
+    /// The current mode of the file.
+    mode: IoMode,
+    lacks_direct_io: bool,
+    /// The end of the last append, unless the file has been used in another way since.
+    end: Option<u64>,
+    /// The bytes between the last page boundary and `end`.
+    partial_page: Vec<u8>,
+    buffer: Vec<u8>,
+}
+
+impl PageWriter {
+    /// Must precede any other read or write of the file.
+    pub(crate) fn release(&mut self, file: &File) -> io::Result<()> {
+        self.end = None;
+        self.set_mode(file, IoMode::Cached)
     }
-    file.write_all_at(tail, pages_at + pages.len() as u64)
+
+    /// Writes `bytes`, and zeros from there to the end of the page. Uses the page cache if the file system has no direct I/O.
+    pub(crate) fn append_at(&mut self, file: &File, bytes: &[u8], at: u64, mode: IoMode) -> io::Result<()> {
+        if self.end != Some(at) {
+            self.release(file)?;
+            let used_bytes = at % PAGE_BYTES as u64;
+            self.partial_page.resize(used_bytes as usize, 0);
+            file.read_exact_at(&mut self.partial_page, at - used_bytes)?;
+        }
+        for (piece, at) in bytes.chunks(PIECE_BYTES_MAX).zip((at..).step_by(PIECE_BYTES_MAX)) {
+            let mode = if self.lacks_direct_io { IoMode::Cached } else { mode };
+            match self.write_pages(file, piece, at, mode) {
+                Err(error) if mode == IoMode::Direct && error.kind() == io::ErrorKind::InvalidInput => {
+                    self.lacks_direct_io = true;
+                    self.write_pages(file, piece, at, IoMode::Cached)?;
+                }
+                written => written?,
+            }
+        }
+        Ok(())
+    }
+
+    fn write_pages(&mut self, file: &File, bytes: &[u8], at: u64, mode: IoMode) -> io::Result<()> {
+        self.set_mode(file, mode)?;
+        let start = self.partial_page.len();
+        let end = start + bytes.len();
+        let pages = aligned(&mut self.buffer, end.next_multiple_of(PAGE_BYTES));
+        pages[..start].copy_from_slice(&self.partial_page);
+        pages[start..end].copy_from_slice(bytes);
+        pages[end..].fill(0);
+        file.write_all_at(pages, at - start as u64)?;
+        pages[end - end % PAGE_BYTES..end].clone_into(&mut self.partial_page);
+        self.end = Some(at + bytes.len() as u64);
+        Ok(())
+    }
+
+    fn set_mode(&mut self, file: &File, mode: IoMode) -> io::Result<()> {
+        if self.mode != mode {
+            set_direct(file, mode == IoMode::Direct)?;
+            self.mode = mode;
+        }
+        Ok(())
+    }
+}
+
+/// Returns a part of the buffer that begins at a page boundary in memory.
+fn aligned(buffer: &mut Vec<u8>, bytes: usize) -> &mut [u8] {
+    buffer.resize(buffer.len().max(bytes + PAGE_BYTES), 0);
+    let start = buffer.as_ptr().align_offset(PAGE_BYTES);
+    &mut buffer[start..start + bytes]
+}
+
+#[cfg(target_os = "linux")]
+fn set_direct(file: &File, is_direct: bool) -> io::Result<()> {
+    let mut flags = rustix::fs::fcntl_getfl(file)?;
+    flags.set(rustix::fs::OFlags::DIRECT, is_direct);
+    Ok(rustix::fs::fcntl_setfl(file, flags)?)
 }
 
 #[cfg(not(target_os = "linux"))]
-pub(crate) fn write_past(file: &File, bytes: &[u8], at: u64) -> io::Result<()> {
-    file.write_all_at(bytes, at)
+fn set_direct(_: &File, _: bool) -> io::Result<()> {
+    Err(io::ErrorKind::InvalidInput.into())
 }
 
 /// Evicts the first `bytes` of the file, or all of it. A failure is ignored, because the read that follows reports what matters.
@@ -63,17 +132,25 @@ pub(crate) fn evict_dir(dir: &Path, is_chosen: impl Fn(&str) -> bool) {
 mod tests {
     use super::*;
 
-    /// Only one of the addresses allows direct I/O.
     #[test]
-    fn bytes_are_written_from_any_address() {
-        let bytes = Vec::from_iter((0..5 * PAGE_BYTES).map(|at| (at % 251) as u8));
-        let aligned = bytes.as_ptr().align_offset(PAGE_BYTES);
-        for (start, length) in [(512, 3 * PAGE_BYTES), (513, 3 * PAGE_BYTES), (512, 100), (512, PAGE_BYTES)] {
-            let (file, part) = (tempfile::tempfile().expect("a file"), &bytes[aligned + start..][..length]);
-            write_past(&file, part, 512).expect("written");
-            let mut read = vec![0; length];
-            file.read_exact_at(&mut read, 512).expect("the file is no longer direct");
-            assert!(read == part, "{length} bytes from {start}");
+    fn direct_and_cached_appends_keep_each_others_bytes() {
+        let (file, mut writer) = (tempfile::tempfile().expect("a file"), PageWriter::default());
+        let lengths = [512, 512, 3072, PAGE_BYTES, 100, 2 * PIECE_BYTES_MAX + 512, 1024];
+        let mut expected = Vec::new();
+        for (number, length) in lengths.repeat(4).into_iter().enumerate() {
+            let (bytes, at) = (vec![number as u8 + 1; length], expected.len() as u64);
+            let written = match number % 4 {
+                1 => writer.append_at(&file, &bytes, at, IoMode::Cached),
+                3 => writer.release(&file).and_then(|()| file.write_all_at(&bytes, at)),
+                _ => writer.append_at(&file, &bytes, at, IoMode::Direct),
+            };
+            written.expect("written");
+            expected.extend(bytes);
         }
+        let mut read = Vec::new();
+        io::Read::read_to_end(&mut &file, &mut read).expect("the file is no longer direct");
+        let (written, padding) = read.split_at(expected.len());
+        assert!(written == expected);
+        assert!(padding.iter().all(|byte| *byte == 0));
     }
 }

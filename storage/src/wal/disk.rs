@@ -7,9 +7,11 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use parking_lot::Mutex;
 use rustix::fs::{fallocate, flock, FallocateFlags, FlockOperation};
 
-use crate::{durable_fs, page_cache};
+use crate::durable_fs;
+use crate::page_cache::{self, IoMode, PageWriter};
 
 /// One directory.
 pub(crate) trait Disk: Send + Sync + 'static {
@@ -31,8 +33,8 @@ pub(crate) trait DiskFile: Send + Sync {
     /// Reads `into.len()` bytes, fewer only at the end of the file.
     fn read_at(&self, into: &mut [u8], at: u64) -> io::Result<usize>;
     fn write_at(&self, bytes: &[u8], at: u64) -> io::Result<()>;
-    /// For many bytes that will hardly be read: see [`page_cache::write_past`].
-    fn write_uncached_at(&self, bytes: &[u8], at: u64) -> io::Result<()> {
+    /// Only zeros may follow the bytes in the file: see [`PageWriter::append_at`].
+    fn append_at(&self, bytes: &[u8], at: u64, _mode: IoMode) -> io::Result<()> {
         self.write_at(bytes, at)
     }
     /// Gives an empty file this size and the space for it, without writing. It reads as zeros. Not every file system can do that.
@@ -81,13 +83,13 @@ impl Disk for RealDisk {
 
     fn open(&self, name: &str) -> io::Result<Arc<dyn DiskFile>> {
         let file = OpenOptions::new().read(true).write(self.is_writable).open(self.path.join(name))?;
-        Ok(Arc::new(RealFile(file)))
+        Ok(Arc::new(RealFile { file, pages: Mutex::default() }))
     }
 
     fn create(&self, name: &str) -> io::Result<Arc<dyn DiskFile>> {
         let mut options = OpenOptions::new();
         let file = options.read(true).write(true).create(true).truncate(true).open(self.path.join(name))?;
-        Ok(Arc::new(RealFile(file)))
+        Ok(Arc::new(RealFile { file, pages: Mutex::default() }))
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
@@ -107,17 +109,23 @@ impl Disk for RealDisk {
     }
 }
 
-struct RealFile(File);
+struct RealFile {
+    file: File,
+    /// Locked during each read and write, because direct I/O is a mode of the whole open file.
+    pages: Mutex<PageWriter>,
+}
 
 impl DiskFile for RealFile {
     fn size(&self) -> io::Result<u64> {
-        Ok(self.0.metadata()?.len())
+        Ok(self.file.metadata()?.len())
     }
 
     fn read_at(&self, into: &mut [u8], at: u64) -> io::Result<usize> {
+        let mut pages = self.pages.lock();
+        pages.release(&self.file)?;
         let mut read = 0;
         while read < into.len() {
-            match self.0.read_at(&mut into[read..], at + read as u64) {
+            match self.file.read_at(&mut into[read..], at + read as u64) {
                 Ok(0) => break,
                 Ok(count) => read += count,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
@@ -128,22 +136,24 @@ impl DiskFile for RealFile {
     }
 
     fn write_at(&self, bytes: &[u8], at: u64) -> io::Result<()> {
-        self.0.write_all_at(bytes, at)
+        let mut pages = self.pages.lock();
+        pages.release(&self.file)?;
+        self.file.write_all_at(bytes, at)
     }
 
-    fn write_uncached_at(&self, bytes: &[u8], at: u64) -> io::Result<()> {
-        page_cache::write_past(&self.0, bytes, at)
+    fn append_at(&self, bytes: &[u8], at: u64, mode: IoMode) -> io::Result<()> {
+        self.pages.lock().append_at(&self.file, bytes, at, mode)
     }
 
     fn allocate(&self, bytes: u64) -> io::Result<()> {
-        Ok(fallocate(&self.0, FallocateFlags::empty(), 0, bytes)?)
+        Ok(fallocate(&self.file, FallocateFlags::empty(), 0, bytes)?)
     }
 
     fn sync(&self) -> io::Result<()> {
-        self.0.sync_data()
+        self.file.sync_data()
     }
 
     fn evict(&self, bytes: Option<NonZeroU64>) {
-        page_cache::evict(&self.0, bytes);
+        page_cache::evict(&self.file, bytes);
     }
 }

@@ -1,4 +1,4 @@
-//! The unit on disk: a sector of 512 bytes, written once, that shows by itself whether it was written completely.
+//! The unit on disk: a sector of 512 bytes, whose content never changes, and that shows by itself whether it was written completely.
 //!
 //! ```text
 //! 0    batch number, u64 (little endian, like all numbers of the log)
@@ -10,8 +10,6 @@
 //!
 //! A write that a crash interrupted leaves zeros, so wherever it stopped within a sector, the marker at its end is
 //! missing. A sector with a marker was therefore written completely, and if its checksum does not match, it is damaged.
-
-use crate::page_cache::PAGE_BYTES;
 
 /// The smallest logical sector of any disk.
 pub(crate) const SECTOR_BYTES: usize = 512;
@@ -53,29 +51,9 @@ pub(crate) fn sectors_for(payload_bytes: usize) -> u64 {
 /// Replaces the content of `out` with the sectors of a batch, to be written to `segment` from sector `at` on.
 pub(crate) fn frame(out: &mut Vec<u8>, segment: u64, at: u64, batch: u64, payload: &[u8]) {
     out.clear();
-    append(out, segment, at, batch, payload);
-}
-
-/// Like [`frame`], but returns the sectors at an address that allows direct I/O.
-pub(crate) fn frame_aligned<'o>(
-    out: &'o mut Vec<u8>,
-    segment: u64,
-    at: u64,
-    batch: u64,
-    payload: &[u8],
-) -> &'o [u8] {
-    out.clear();
-    out.reserve(PAGE_BYTES + sectors_for(payload.len()) as usize * SECTOR_BYTES);
-    let padding = (at as usize * SECTOR_BYTES).wrapping_sub(out.as_ptr().addr()) % PAGE_BYTES;
-    out.resize(padding, 0);
-    append(out, segment, at, batch, payload);
-    &out[padding..]
-}
-
-fn append(out: &mut Vec<u8>, segment: u64, at: u64, batch: u64, payload: &[u8]) {
-    let (count, start) = (payload.len().div_ceil(PAYLOAD_BYTES), out.len());
-    out.resize(start + count * SECTOR_BYTES, 0);
-    let sectors = out[start..].chunks_exact_mut(SECTOR_BYTES);
+    let count = payload.len().div_ceil(PAYLOAD_BYTES);
+    out.resize(count * SECTOR_BYTES, 0);
+    let sectors = out.chunks_exact_mut(SECTOR_BYTES);
     for (i, (sector, part)) in sectors.zip(payload.chunks(PAYLOAD_BYTES)).enumerate() {
         let mut length = part.len() as u16;
         length |= if i == 0 { FIRST } else { 0 };

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use super::disk::{Disk, DiskFile};
 use super::sector::SECTOR_BYTES;
+use crate::page_cache::IoMode;
 
 /// Zeros written between two syncs: about a millisecond, by which concurrent appends may be delayed. With 1 MiB their
 /// p99 under load doubled.
@@ -84,7 +85,7 @@ pub(super) fn create(disk: &dyn Disk, new: NewSegment, stop: &AtomicBool) -> io:
     Ok(Segment { number, file, sectors })
 }
 
-/// Writes zeros from the byte `from` to the end of the last of `sectors`, durably.
+/// Writes zeros from the byte `from` to the end of the last of `sectors`, durably. The file must have no data after that.
 pub(super) fn fill(file: &dyn DiskFile, from: u64, sectors: u64, stop: &AtomicBool) -> io::Result<()> {
     let zeros = vec![0; FILL_BYTES];
     let (mut at, end) = (from, sectors * SECTOR_BYTES as u64);
@@ -94,7 +95,7 @@ pub(super) fn fill(file: &dyn DiskFile, from: u64, sectors: u64, stop: &AtomicBo
         }
         // Up to the next multiple, so that all later writes are aligned.
         let length = (FILL_BYTES as u64 - at % FILL_BYTES as u64).min(end - at);
-        file.write_at(&zeros[..length as usize], at)?;
+        file.append_at(&zeros[..length as usize], at, IoMode::Direct)?;
         file.sync()?;
         at += length;
     }
@@ -123,16 +124,16 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let (disk, stop) = (RealDisk::lock(dir.path()).expect("not locked"), AtomicBool::new(false));
         let mut active =
-            create(&disk, NewSegment { number: 1, sectors: 9, is_filled: true }, &stop).expect("space");
+            create(&disk, NewSegment { number: 1, sectors: 16, is_filled: true }, &stop).expect("space");
         for (used_sectors, is_filled) in
             [(2 * LARGE_BATCH_SECTORS - 1, true), (2 * LARGE_BATCH_SECTORS, false)]
         {
-            let new = NewSegment::after(&active, 9, 2, used_sectors);
+            let new = NewSegment::after(&active, 16, 2, used_sectors);
             assert_eq!(new.is_filled, is_filled);
             active = create(&disk, new, &stop).expect("space");
             assert_eq!(
                 std::fs::read(dir.path().join(name(active.number))).expect("it exists"),
-                [0; 9 * SECTOR_BYTES]
+                [0; 16 * SECTOR_BYTES]
             );
         }
     }

@@ -22,12 +22,11 @@ use super::segment_allocator::SegmentAllocator;
 use super::shared::{ActiveSegment, Operation, QueuedOperation, Shared};
 use super::tail::CachedEntry;
 use crate::disk_space::retry_while_full;
+use crate::page_cache::IoMode;
 use crate::types::LogId;
 
 /// A larger batch saves nothing, and its first operations would wait longer.
 const BATCH_BYTES_MAX: usize = 4 << 20;
-/// A smaller batch gains less from direct I/O than its further requests to the disk cost.
-const UNCACHED_BYTES_MIN: usize = 256 << 10;
 /// For so long after entries were read from the files, new ones are expected to be read as well.
 const READERS_AWAITED: Duration = Duration::from_secs(1);
 /// Entries evicted from the cache after one batch, so that no batch takes long.
@@ -245,18 +244,13 @@ impl<P: Payload> Writer<P> {
         Ok(())
     }
 
-    /// A large batch bypasses the page cache, unless a follower is behind and will soon need it from the file.
+    /// A batch bypasses the page cache, unless a follower is behind and will soon need it from the file.
     fn write_sectors(&mut self) -> io::Result<()> {
         let (Segment { number, file, .. }, records) = (&self.active, &self.batch.records);
         let at = self.next_sector * SECTOR_BYTES as u64;
-        let is_read = || self.shared.state.lock().files_read.is_some_and(|at| at.elapsed() < READERS_AWAITED);
-        if records.len() < UNCACHED_BYTES_MIN || is_read() {
-            sector::frame(&mut self.sectors, *number, self.next_sector, self.next_batch, records);
-            return file.write_at(&self.sectors, at);
-        }
-        let sectors =
-            sector::frame_aligned(&mut self.sectors, *number, self.next_sector, self.next_batch, records);
-        file.write_uncached_at(sectors, at)
+        sector::frame(&mut self.sectors, *number, self.next_sector, self.next_batch, records);
+        let is_read = self.shared.state.lock().files_read.is_some_and(|at| at.elapsed() < READERS_AWAITED);
+        file.append_at(&self.sectors, at, if is_read { IoMode::Cached } else { IoMode::Direct })
     }
 
     /// A forgotten vote could elect two leaders, and a new file is the likeliest to vanish. So those wait for the mark.
