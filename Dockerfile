@@ -9,7 +9,7 @@ ARG BUILD_IMAGE=rust:1.95.0-bookworm
 
 FROM ${BUILD_IMAGE} AS build
 ARG PREBUILT=
-# The profile `thin` builds sooner: see docs/performance.md.
+# `thin` builds sooner, and `pgo` runs faster: see docs/performance.md.
 ARG PROFILE=release
 # The certificates that an https endpoint of --backup-to is checked against: a path in the build context. By default those of the
 # build image, if it has any.
@@ -22,7 +22,9 @@ RUN if [ -z "$PREBUILT" ]; then \
     fi
 WORKDIR /src
 COPY . .
-RUN if [ -z "$PREBUILT" ]; then \
+RUN if [ -z "$PREBUILT" ] && [ "$PROFILE" = pgo ]; then \
+        rustup component add llvm-tools && scripts/build-pgo.sh && PREBUILT=target/pgo/vaultdb; \
+    elif [ -z "$PREBUILT" ]; then \
         cargo build --profile "$PROFILE" --locked --bin vaultdb && PREBUILT="target/$PROFILE/vaultdb"; \
     fi && \
     install -D -m 0755 "$PREBUILT" /out/vaultdb && \

@@ -22,8 +22,12 @@ install-deps: ## Install missing build dependencies (a C++ compiler, libclang)
 	@scripts/install-deps.sh
 
 .PHONY: build
-build: install-deps ## Build the fully optimized binary, target/release/vaultdb
+build: install-deps ## Build the optimized binary, target/release/vaultdb
 	@cargo build --release --locked --bin vaultdb
+
+.PHONY: build-pgo
+build-pgo: ## Build target/pgo/vaultdb with profile-guided optimization, as for a release
+	@scripts/build-pgo.sh
 
 .PHONY: build-dev
 build-dev: install-deps

@@ -56,7 +56,7 @@ jobs:
   # A binary built on the runner needs a newer C library than Debian 12 has, so `test` skips the container tests. They run here.
   packages:
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    timeout-minutes: 120
     env:
       VAULTDB_BINARY: target/vaultdb
     steps:
@@ -66,7 +66,7 @@ jobs:
       - uses: ./.github/actions/setup
       - name: Build the binary on Debian 12
         run: |
-          docker build --tag vaultdb:local .
+          docker build --build-arg PROFILE=pgo --tag vaultdb:local .
           mkdir -p target
           docker cp "$(docker create vaultdb:local):/usr/local/bin/vaultdb" "$VAULTDB_BINARY"
       - name: Check that the tag names this version
