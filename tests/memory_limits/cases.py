@@ -21,6 +21,8 @@ from grpc_client import field
 
 KIB, MIB = 2**10, 2**20
 UPLOADERS = 200
+# A port at its limit closes a connection that sends no request for so long.
+SILENCE_SECONDS_MAX = 0.25
 READERS = 8
 LOADERS = 4
 RANGE_VALUE_BYTES = 16 * KIB
@@ -86,20 +88,35 @@ def count(node: Node, prefix: str) -> int:
     return int(node.etcd.call("POST", "/v3/kv/range", request).get("count", 0))
 
 
+def send_body(endpoint: Endpoint, method: str, path: str, body: bytes) -> bool:
+    """Among so many threads, one may be slow to send its request after it has connected. Only then may it get no response."""
+    with contextlib.closing(endpoint.connect()) as connection:
+        began = time.monotonic()
+        connection.request(method, path, headers=endpoint.headers | {"content-length": str(len(body))})
+        was_silent = time.monotonic() - began >= SILENCE_SECONDS_MAX
+        try:
+            connection.send(body)
+            response = connection.getresponse()
+        except ConnectionError as error:
+            expect(was_silent, f"{path} got no response: {error!r}")
+            return False
+        return is_served(response.status, response.read())
+
+
 def uploads(node: Node, size: Size) -> str:
     """First on the HTTP port, then over gRPC, then through the gateway."""
     value = os.urandom(MIB)
     gateway_body = json.dumps({"key": b64(b"upload/gateway"), "value": b64(value)}).encode()
 
     def over_http(client: int) -> bool:
-        return is_served(*node.request("PUT", f"/v1/kv/upload/{client}?timeout=60s", value))
+        return send_body(node, "PUT", f"/v1/kv/upload/{client}?timeout=60s", value)
 
     def over_grpc(client: int) -> bool:
         with contextlib.closing(grpc_client.Connection(node.etcd.port)) as connection:
             return is_grpc_served(connection.call("KV/Put", field(1, b"upload/%d" % client) + field(2, value)))
 
     def over_gateway(_: int) -> bool:
-        return is_served(*node.etcd.request("POST", "/v3/kv/put", gateway_body))
+        return send_body(node.etcd, "POST", "/v3/kv/put", gateway_body)
 
     clients = [*range(UPLOADERS)] * size.uploads_per_client
     return "; ".join(tally(in_parallel(UPLOADERS, upload, clients)) for upload in (over_http, over_grpc, over_gateway))
