@@ -144,6 +144,11 @@ fn a_rebuilt_replica_does_not_vote_and_a_removed_one_does_not_return() {
     cluster.nodes[1].flags.push("--learner".into());
     cluster.start_node(1, Some(&cluster.join_flag(0)));
     wait_for_replica(&cluster, 2);
+    // The file is written in the background. Without it, a node with a damaged log knows nobody to rebuild from.
+    eventually("the replica has saved the members", REBUILT_LIMIT, || {
+        let saved = fs::read_to_string(cluster.nodes[1].data.join("members.json")).unwrap_or_default();
+        saved.contains("node0").then_some(()).ok_or(saved)
+    });
     cluster.nodes[1].flags.pop();
     cluster.kill9(1);
     shorten_log(&cluster.nodes[1].data);
