@@ -9,7 +9,7 @@ ARG BUILD_IMAGE=rust:1.95.0-bookworm
 
 FROM ${BUILD_IMAGE} AS build
 ARG PREBUILT=
-# `thin` builds sooner, and `pgo` runs faster: see docs/performance.md.
+# `thin` builds sooner, and `pgo` runs faster: see docs/reference/performance.md.
 ARG PROFILE=release
 # The certificates that an https endpoint of --backup-to is checked against: a path in the build context. By default those of the
 # build image, if it has any.

@@ -7,7 +7,7 @@
 #   TOKEN="$(docker compose -f docker-compose.secure.yml exec -T node0 vaultdb token admin /data)"
 #   curl --cacert ca.pem -H "Authorization: Bearer $TOKEN" https://localhost:11000/status
 #
-# The token is valid for 24 hours. Keep cluster-secret safe: whoever knows it controls the cluster. See docs/security.md.
+# The token is valid for 24 hours. Keep cluster-secret safe: whoever knows it controls the cluster. See docs/operate/security.md.
 
 x-node: &node
   image: ${COMPOSE_IMAGE:-vaultdb:local}
@@ -21,7 +21,7 @@ x-node: &node
     VAULTDB_BOOTSTRAP_EXPECT: "3"
     VAULTDB_PEERS: node0:11000,node1:11000,node2:11000
     VAULTDB_CLUSTER_SECRET_FILE: /run/secrets/cluster_secret
-    # For a continuous backup (docs/continuous-backup.md), enable these lines, and set the variables in the file .env.
+    # For a continuous backup (docs/operate/backup.md), enable these lines, and set the variables in the file .env.
     #VAULTDB_BACKUP_TO: s3://bucket/prefix
     #VAULTDB_BACKUP_RECIPIENT: ${BACKUP_RECIPIENT:?a public key of age}
     #AWS_REGION: ${AWS_REGION:?}

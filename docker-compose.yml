@@ -5,7 +5,7 @@
 #   curl localhost:11004/key/user1
 #
 # To use other ports, set the environment variables HTTP_PORT_0 to HTTP_PORT_4 and ETCD_PORT_0 to ETCD_PORT_4.
-# Requires docker-compose 1.27 or later. See docs/compose.md for lost volumes, backups and upgrades.
+# Requires docker-compose 1.27 or later. See docs/operate/compose.md for lost volumes, backups and upgrades.
 #
 # This cluster has no encryption and no access tokens. For production, use docker-compose.secure.yml.
 

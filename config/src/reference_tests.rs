@@ -1,9 +1,9 @@
-//! docs/settings.md lists every setting with its real default and range.
+//! docs/reference/settings.md lists every setting with its real default and range.
 
 use crate::raw::Raw;
 use crate::schema::{Config, Setting, SETTINGS};
 
-const PAGE: &str = include_str!("../../docs/settings.md");
+const PAGE: &str = include_str!("../../docs/reference/settings.md");
 
 /// The cells of each row: setting, default, range, meaning.
 fn rows() -> impl Iterator<Item = Vec<&'static str>> {

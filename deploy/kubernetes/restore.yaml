@@ -1,4 +1,4 @@
-# A patch for the StatefulSet of vaultdb.yaml, which starts its empty pods from an archive. docs/kubernetes.md has the steps.
+# A patch for the StatefulSet of vaultdb.yaml, which starts its empty pods from an archive. docs/operate/kubernetes.md has the steps.
 spec:
   replicas: 3
   template:

@@ -1,4 +1,4 @@
-# A cluster of three nodes with TLS and access tokens. It needs the secret "vaultdb" and your image: see docs/kubernetes.md.
+# A cluster of three nodes with TLS and access tokens. It needs the secret "vaultdb" and your image: see docs/operate/kubernetes.md.
 # It equals the defaults of the chart in deploy/helm, which a test checks.
 
 # For clients: only nodes that are ready.

@@ -97,7 +97,7 @@ tests:
             exp_annotations:
               summary: "node0:11000 is down"
               description: "Prometheus has had no response from node0:11000 for 30 seconds. Writes continue while a majority of the voters runs."
-              runbook: docs/troubleshooting.md#a-node-is-down
+              runbook: docs/operate/troubleshooting.md#a-node-is-down
       # Not before its time.
       - alertname: VaultdbTooFewVoters
         eval_time: 55s
@@ -124,7 +124,7 @@ tests:
             exp_annotations:
               summary: "No node leads with a quorum"
               description: "No node of vaultdb has led with a quorum for 10 seconds: writes and linearizable reads fail with no_leader."
-              runbook: docs/troubleshooting.md#the-cluster-has-lost-its-quorum
+              runbook: docs/operate/troubleshooting.md#the-cluster-has-lost-its-quorum
   # Each job is one case. What is unknown must not pass for healthy.
   - name: standbys
     interval: 5s

@@ -18,7 +18,7 @@ trap 'die "line $LINENO failed: $BASH_COMMAND"' ERR
 # check_links DIRECTORY: the README leads to the manual, and every relative link in a page leads to a file.
 check_links() {
     local page link
-    grep -qF '](docs/quickstart.md)' "$1/README.md" || die "$1/README.md does not link to the quickstart"
+    grep -qF '](docs/start/quickstart.md)' "$1/README.md" || die "$1/README.md does not link to the quickstart"
     while IFS=: read -r page link; do
         [ -e "${page%/*}/$link" ] || die "$page has a dead link to $link"
     done < <(grep -roP --include '*.md' '\]\(\K[^):#]+(?=[#)])' "$1")

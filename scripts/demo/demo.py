@@ -1,5 +1,5 @@
 """Injects one fault after another into five nodes under load, waits until each is repaired, and checks every acknowledged write
-at the end. Then all nodes lose their disks, and are restored from the continuous backup. Started by scripts/demo.sh; docs/demo.md explains the output.
+at the end. Then all nodes lose their disks, and are restored from the continuous backup. Started by scripts/demo.sh; docs/start/demo.md explains the output.
 
 Exit code 0: no acknowledged write was lost, every fault was repaired, and the restore lacks only the newest writes.
 1: otherwise. 2: usage.

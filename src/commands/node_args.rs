@@ -14,7 +14,7 @@ const AFTER_HELP: &str = "\
 Flags take one dash or two, and a space or '=' before the value.
 
 Flags override environment variables (VAULTDB_HADDR), which override the --config file (haddr).
-docs/settings.md lists all settings, including those without a flag.
+docs/reference/settings.md lists all settings, including those without a flag.
 A FILE may begin with ~/. Except for certificates and their keys, - is standard input or output.
 
 Examples:

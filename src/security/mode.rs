@@ -110,7 +110,7 @@ fn keep_plain(config: &Config, is_legacy: bool) {
     if let Some(address) = public_address(config).filter(|_| is_legacy && !config.insecure) {
         log::warn!(
             "security is off, because the data directory is from before release 0.3.0: anyone who can connect to this node \
-             ({address}) can read and change all data. See docs/security.md, \"Secure an existing cluster\""
+             ({address}) can read and change all data. See docs/operate/security.md, \"Secure an existing cluster\""
         );
     }
 }
@@ -121,7 +121,7 @@ fn decide(config: &Config, secrets: Option<Loaded>, is_member: bool) -> Result<M
     let joins = !config.join.is_empty() || config.bootstrap_expect > 1;
     match (secrets, &config.join_token, public_address(config)) {
         (Some(_), _, _) if config.insecure => refuse(
-            "this node belongs to a secure cluster: start it without --insecure, or see docs/security.md, \
+            "this node belongs to a secure cluster: start it without --insecure, or see docs/operate/security.md, \
              \"Turn security off\"",
         ),
         (Some(Loaded { secrets: Err(refused), verbatim }), _, _) if verbatim.is_none() || !joins => {
@@ -137,7 +137,7 @@ fn decide(config: &Config, secrets: Option<Loaded>, is_member: bool) -> Result<M
         (None, None, Some(_)) if config.insecure => Ok(Mode::Plain),
         (None, None, Some(address)) if is_member => refuse(&format!(
             "other machines can connect to this node ({address}), and its cluster has no security: \
-             start it with --insecure, or see docs/security.md, \"Secure an existing cluster\""
+             start it with --insecure, or see docs/operate/security.md, \"Secure an existing cluster\""
         )),
         (None, None, Some(address)) if joins => refuse(&format!(
             "other machines can connect to this node ({address}): give it --join-token (from \

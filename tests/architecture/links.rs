@@ -105,8 +105,8 @@ fn the_index_lists_every_page() {
 #[test]
 fn checker_finds_links_and_rejects_broken_ones() {
     assert_eq!(links("[a](a.md#b) [c](https://c.org)\n```\n[d](d)\n```\n![e](e.png)"), ["a.md#b", "e.png"]);
-    let found = mentions(r#"See docs/http.md. Or docs/errors.md, \"Exit codes\""#);
-    assert_eq!(found, ["docs/http.md", "docs/errors.md#exit-codes"]);
+    let found = mentions(r#"See docs/reference/http.md. Or docs/reference/errors.md, \"Exit codes\""#);
+    assert_eq!(found, ["docs/reference/http.md", "docs/reference/errors.md#exit-codes"]);
     assert_eq!(source_paths("`a/b.rs` and c.rs, `make d.sh`, `wal/`"), ["a/b.rs"]);
     let readme = Path::new(env!("CARGO_MANIFEST_DIR")).join("README.md");
     assert!(resolves(&readme, "#license") && resolves(&readme, "LICENSE"));

@@ -18,7 +18,7 @@ from endpoint import NO_ANSWER
 from nodes import Cluster, Node
 from plan import KEY_BYTES_MAX, MIB, TXN_BYTES_MAX, TXN_OPERATIONS_MAX, VALUE_BYTES_MAX, Shape
 
-# The errors of docs/errors.md that a permitted request may get. Any other one fails the test.
+# The errors of docs/reference/errors.md that a permitted request may get. Any other one fails the test.
 NOT_NOW = {"overloaded": 429, "no_leader": 503, "starting": 503, "read_timeout": 503, "outcome_unknown": 504, "out_of_space": 507}
 LEASE_TTL = "24h"
 LEASE_WRITERS = 64

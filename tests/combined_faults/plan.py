@@ -4,7 +4,7 @@ import random
 from dataclasses import dataclass
 
 MIB = 1 << 20
-# From docs/limits.md.
+# From docs/reference/limits.md.
 KEY_BYTES_MAX = 4096
 VALUE_BYTES_MAX = 3 * MIB // 2
 TXN_OPERATIONS_MAX = 128

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Usage: tests/compose/run.sh [--full]
 # Tests both Compose files with the development build or VAULTDB_BINARY: start, confinement, restart, node0's lost volume and TLS.
-# --full also removes the other volumes, runs every example of docs/compose.md, and upgrades from the file of release 0.5.0.
+# --full also removes the other volumes, runs every example of docs/operate/compose.md, and upgrades from the file of release 0.5.0.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 . scripts/lib/skip.sh
@@ -42,10 +42,10 @@ check_containers() {
 # Runs the commands of one section of the page, with the names and ports of this test.
 run_example() {
     local commands
-    commands="$(sed -n "/^## $1\$/,/^## /p" docs/compose.md | awk '/^```/ { inside = !inside; next } inside' |
+    commands="$(sed -n "/^## $1\$/,/^## /p" docs/operate/compose.md | awk '/^```/ { inside = !inside; next } inside' |
         sed "s|docker compose|${COMPOSE[*]}|; s|vaultdb_node|${PROJECT}_node|g; s|:1100\\$|:$PORT_PREFIX$|; s|~/|$COMPOSE_WORK/|g")"
-    [ -n "$commands" ] || die "docs/compose.md has no commands under \"$1\""
-    step "docs/compose.md: $1"
+    [ -n "$commands" ] || die "docs/operate/compose.md has no commands under \"$1\""
+    step "docs/operate/compose.md: $1"
     COMPOSE_PROJECT_NAME="$PROJECT" COMPOSE_FILE="$STACK:$COMPOSE_WORK/override.yml" \
         quietly timeout --foreground "$EXAMPLE_SECONDS_MAX" bash -ec "$commands" </dev/null
 }

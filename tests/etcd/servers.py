@@ -16,7 +16,7 @@ import programs
 VAULTDB = os.environ["TEST_VAULTDB"]
 ETCD_RELEASE = pathlib.Path(os.environ["TEST_ETCD_RELEASE"])
 ETCDCTL = str(ETCD_RELEASE / "etcdctl")
-PAGE = pathlib.Path(__file__).parents[2] / "docs/etcd.md"
+PAGE = pathlib.Path(__file__).parents[2] / "docs/etcd/compatibility.md"
 # In memory, fsync costs nothing. Containers often have too little room there.
 DATA_ROOT = "/dev/shm" if shutil.disk_usage("/dev/shm").free > 4 * 2**30 else None
 WAIT_SECONDS_MAX = 60

@@ -15,7 +15,7 @@ import servers
 MASKS = [
     (r'("(cluster_id|member_id|raft_term|hash)": "?)\d+', r"\1N"),
     (r'"TTL": "3[0-6]\d\d", (?="grantedTTL")', '"TTL": "N", '),
-    # The difference "Campaign" in docs/internals/etcd-compatibility.md.
+    # The difference "Campaign" in docs/etcd/compatibility.md.
     (r'"revision": "\d+"(?=}, "leader")', '"revision": "N"'),
 ]
 GRANTS = [("lease/grant", {"ID": lease, "TTL": 3600}) for lease in (77, 78)]
@@ -56,7 +56,7 @@ def send(cluster, path, fields):
 
 def next_message(response):
     fields = json.loads(response.readline())
-    # The difference "Errors in JSON" in docs/internals/etcd-compatibility.md.
+    # The difference "Errors in JSON" in docs/etcd/compatibility.md.
     if "message" in fields and fields.get("error") == fields["message"]:
         del fields["error"]
     text = json.dumps(fields, sort_keys=True)

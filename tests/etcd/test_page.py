@@ -1,4 +1,4 @@
-"""The commands in docs/etcd.md and the imports in docs/move-from-etcd.md print what the pages say, with other addresses."""
+"""The commands in docs/etcd/compatibility.md and the imports in docs/etcd/migration.md print what the pages say, with other addresses."""
 
 import shutil
 

@@ -1,4 +1,4 @@
-"""Patroni, set up as in docs/patroni.md, keeps exactly one database writable while databases and VaultDB nodes fail."""
+"""Patroni, set up as in docs/etcd/patroni.md, keeps exactly one database writable while databases and VaultDB nodes fail."""
 
 import contextlib
 import shlex

@@ -1,4 +1,4 @@
-"""Users and roles give the same answers as those of etcd, and the commands in docs/users.md work."""
+"""Users and roles give the same answers as those of etcd, and the commands in docs/operate/users.md work."""
 
 import base64
 import collections

@@ -101,7 +101,7 @@ def test_a_wrong_value_is_refused_by_name(value, named):
 
 
 def test_the_chart_knows_every_setting():
-    documented = re.findall(r"^\| `(\w+)` \|", (paths.ROOT / "docs/settings.md").read_text(), re.MULTILINE)
+    documented = re.findall(r"^\| `(\w+)` \|", (paths.ROOT / "docs/reference/settings.md").read_text(), re.MULTILINE)
     assert re.findall(r"^-?(\w+)$", (CHART / "settings.txt").read_text(), re.MULTILINE) == sorted(documented)
 
 

@@ -1,4 +1,4 @@
-"""A running control plane moves from etcd to VaultDB with the commands of docs/move-from-etcd.md."""
+"""A running control plane moves from etcd to VaultDB with the commands of docs/etcd/migration.md."""
 
 import base64
 import contextlib
@@ -16,7 +16,7 @@ import objects
 import paths
 from objects import DEFAULT
 
-SECTIONS = pages.sections(paths.ROOT / "docs/move-from-etcd.md")
+SECTIONS = pages.sections(paths.ROOT / "docs/etcd/migration.md")
 EVENTS, MAPS = f"{DEFAULT}/events", f"{DEFAULT}/configmaps"
 # Longer than the move takes on a busy machine, so that the event ends on VaultDB.
 EVENT_TTL = "--event-ttl=40s"

@@ -1,4 +1,4 @@
-"""The commands in docs/kubernetes-store.md succeed and print what the page says."""
+"""The commands in docs/etcd/kubernetes.md succeed and print what the page says."""
 
 import json
 import os
@@ -13,7 +13,7 @@ import pytest
 import network
 import paths
 
-SECTIONS = pages.sections(paths.ROOT / "docs/kubernetes-store.md")
+SECTIONS = pages.sections(paths.ROOT / "docs/etcd/kubernetes.md")
 MACHINES = ["10.0.0.1", "10.0.0.2", "10.0.0.3"]
 # Checks of the machine, on which no Kubernetes node is set up.
 NOT_ABOUT_THE_STORE = [

@@ -1,4 +1,4 @@
-"""A real API server runs on three members in etcd's place. The commands of docs/etcd-tools.md take a deletion back, and the archive
+"""A real API server runs on three members in etcd's place. The commands of docs/etcd/etcd-mode.md take a deletion back, and the archive
 replaces all disks."""
 
 import contextlib
@@ -15,7 +15,7 @@ import pytest
 import paths
 from objects import DEFAULT
 
-SECTIONS = pages.sections(paths.ROOT / "docs/etcd-tools.md")
+SECTIONS = pages.sections(paths.ROOT / "docs/etcd/etcd-mode.md")
 MAPS, NAMES = f"{DEFAULT}/configmaps", ["menu", "prices", "stock"]
 SHOP, SHOP_MAPS = "/api/v1/namespaces/shop/configmaps", 1_000
 HTTP_PORT = 13000

@@ -90,7 +90,7 @@ class Remedies:
         cluster.add_empty(node, cluster.wait("there is a leader", cluster.leader))
 
     def return_withdrawn_nodes(self, leader: Node) -> None:
-        """Follows "A node has founded a second cluster" in docs/troubleshooting.md, once all nodes of that cluster advise it."""
+        """Follows "A node has founded a second cluster" in docs/operate/troubleshooting.md, once all nodes of that cluster advise it."""
         cluster = self.cluster
         younger = {name: view.cluster_id for name, view in cluster.views.items() if view.cluster_id != cluster.id}
         nodes = [cluster.nodes[name] for name in younger]
@@ -119,7 +119,7 @@ class Remedies:
         backup.unlink()
 
     def recover(self) -> None:
-        """Follows "More than half of the nodes are corrupt" and "The quorum is lost permanently" in docs/recovery.md."""
+        """Follows "More than half of the nodes are corrupt" and "The quorum is lost permanently" in docs/operate/recovery.md."""
         cluster, harm = self.cluster, self.harm
         cluster.note("half of the voters or more have lost their identities or logs, and there is no leader")
         self.followed.add("recovered")

@@ -1,4 +1,4 @@
-"""VaultDB in the pods of a cluster, operated with the commands of docs/kubernetes.md."""
+"""VaultDB in the pods of a cluster, operated with the commands of docs/operate/kubernetes.md."""
 
 import re
 import ssl
@@ -15,7 +15,7 @@ from kubeadm import Cluster
 from witness import Witness
 
 CHART = paths.ROOT / "deploy/helm/vaultdb"
-SECTIONS = pages.sections(paths.ROOT / "docs/kubernetes.md")
+SECTIONS = pages.sections(paths.ROOT / "docs/operate/kubernetes.md")
 SERVICE = "vaultdb.default.svc.cluster.local"
 # A volume that was released is not bound again, so there must be enough for all tests.
 VOLUMES = 24

@@ -12,7 +12,7 @@ import network
 import paths
 from witness import Witness
 
-SECTIONS = pages.sections(paths.ROOT / "docs/replace-etcd.md")
+SECTIONS = pages.sections(paths.ROOT / "docs/etcd/etcd-mode.md")
 PKI = "/etc/kubernetes/pki/etcd"
 
 

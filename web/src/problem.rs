@@ -399,7 +399,7 @@ mod tests {
 
     #[test]
     fn the_reference_lists_every_code_with_its_status() {
-        let rows = include_str!("../../docs/errors.md").lines().filter_map(|row| {
+        let rows = include_str!("../../docs/reference/errors.md").lines().filter_map(|row| {
             let (status, rest) = row.strip_prefix("| ")?.split_once(" | `")?;
             Some((status.parse::<u16>().ok()?, rest.split_once('`')?.0))
         });

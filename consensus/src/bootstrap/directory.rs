@@ -53,7 +53,7 @@ pub(super) fn examine(options: &BootOptions) -> Result<Found, BootError> {
         Some((Phase::Found, _)) if is_forced => None,
         Some((Phase::Found, reason)) if !options.rebuild_after_corruption => {
             return Err(BootError::Unfit(format!(
-                "{reason}; rebuild_after_corruption is off: see docs/recovery.md, \"Corrupt data\""
+                "{reason}; rebuild_after_corruption is off: see docs/operate/recovery.md, \"Corrupt data\""
             )));
         }
         Some((Phase::Found, reason)) => {

@@ -135,7 +135,7 @@ impl Obstacle {
                 "Check their --data-dir. To go on without the writes that only they had, stop the member with the newest \
                  data and {force}"
             ),
-            Self::NoMajority => "Start the other nodes. If they are corrupt, too, run `vaultdb check` on each, and see docs/recovery.md, \
+            Self::NoMajority => "Start the other nodes. If they are corrupt, too, run `vaultdb check` on each, and see docs/operate/recovery.md, \
                                  \"More than half of the nodes are corrupt\""
                 .into(),
             Self::Removed => format!("To let it join again, {reset} and {join}"),

@@ -43,7 +43,7 @@ pub async fn raise_version(changes: Arc<MembershipChanges>) {
         }
         let Some(to) = find_rise(context) else { continue };
         if let Some(flaw) = find_unfit_certificate(context, &members).await {
-            log::warn!("cannot raise the cluster version to {to}, which checks peers as etcd does: {flaw} (see docs/upgrade.md)");
+            log::warn!("cannot raise the cluster version to {to}, which checks peers as etcd does: {flaw} (see docs/operate/upgrade.md)");
             drop(lock);
             sleep(CERTIFICATE_RETRY_PAUSE).await;
             continue;

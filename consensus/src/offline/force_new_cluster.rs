@@ -260,7 +260,7 @@ fn check_quarantine(data_dir: &Path) -> Result<(), OfflineError> {
         Some((Phase::Moving | Phase::Joining, reason)) => Err(refused(
             data_dir,
             &format!(
-                "{reason}, and the data was moved to {QUARANTINED}/: see docs/recovery.md, \"Corrupt data\""
+                "{reason}, and the data was moved to {QUARANTINED}/: see docs/operate/recovery.md, \"Corrupt data\""
             ),
         )),
         Some((Phase::Found | Phase::Rebuilding | Phase::Over, _)) | None => Ok(()),

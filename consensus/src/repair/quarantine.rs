@@ -6,7 +6,7 @@
 //! quarantined-first/  the same for the first of several quarantines, while none of the rebuilds was completed
 //! ```
 //! Invariant: once data are marked, their node id is never used again: the identity is set aside with them, and the node joins
-//! the same cluster under a new id ([ADR 11](../../../docs/adr/0011-corruption.md)). Each step is one atomic change of the
+//! the same cluster under a new id ([ADR 11](../../../docs/design/repair.md#adr-11-corruption)). Each step is one atomic change of the
 //! directory. After a crash the next start continues with the step that follows.
 
 use std::path::Path;
@@ -239,7 +239,7 @@ fn begin(
 ) -> Result<Record, QuarantineError> {
     let refused = |what: &str| {
         QuarantineError::Refused(format!(
-            "{}; {what}, so nothing was moved: run `vaultdb check` on the directory, and see docs/recovery.md, \"Corrupt data\"",
+            "{}; {what}, so nothing was moved: run `vaultdb check` on the directory, and see docs/operate/recovery.md, \"Corrupt data\"",
             marked.reason
         ))
     };

@@ -11,7 +11,7 @@ use super::tcp::{Connection, Dial, Tcp};
 
 pub const NO_MIXING: &str =
     "etcd and VaultDB cannot be members of one cluster, so stop all members of etcd and replace them \
-                             together (docs/replace-etcd.md)";
+                             together (docs/etcd/etcd-mode.md)";
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 const ANSWER_BYTES_MAX: u64 = 4 * 1024;
 

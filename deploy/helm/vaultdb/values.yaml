@@ -1,4 +1,4 @@
-# TLS and access control are always on. docs/kubernetes.md explains how to connect and operate.
+# TLS and access control are always on. docs/operate/kubernetes.md explains how to connect and operate.
 
 # Replaces the name of all objects, which comes from that of the release.
 fullnameOverride: ""
@@ -34,7 +34,7 @@ clientCertificates:
   # Whether each of these certificates may use all keys, as in an etcd without users.
   grantAll: false
 
-# The continuous backup (docs/continuous-backup.md). `settings` takes backup_interval and backup_retention.
+# The continuous backup (docs/operate/backup.md). `settings` takes backup_interval and backup_retention.
 backup:
   # s3://bucket/prefix. Empty: off.
   to: ""
@@ -44,7 +44,7 @@ backup:
   # Public keys of age, for which the archive is encrypted. Empty: no encryption.
   recipients: []
 
-# What a new cluster begins with (docs/kubernetes.md). Helm refuses it while pods or volume claims of the old cluster exist.
+# What a new cluster begins with (docs/operate/kubernetes.md). Helm refuses it while pods or volume claims of the old cluster exist.
 restore:
   # s3://bucket/prefix, or a backup file in one of extraVolumes. Empty: nothing.
   from: ""
@@ -57,7 +57,7 @@ restore:
 
 # The request for each node.
 cpu: 250m
-# The request and the limit for each node, at least 256Mi. A node sizes its caches and queues to fit (docs/limits.md).
+# The request and the limit for each node, at least 256Mi. A node sizes its caches and queues to fit (docs/reference/limits.md).
 # With 1Gi, it takes as many concurrent requests as it ever does.
 memory: 1Gi
 # Merged into the resources that these two give, such as `limits: {cpu: 2}`.
@@ -110,7 +110,7 @@ ipv6: false
 clusterDomain: cluster.local
 # Other names by which clients reach the nodes, such as that of a load balancer.
 allowedHosts: []
-# Further settings (docs/settings.md), such as `history_retention: 24h`. settings.txt lists their names.
+# Further settings (docs/reference/settings.md), such as `history_retention: 24h`. settings.txt lists their names.
 settings: {}
 
 # For the Prometheus Operator.

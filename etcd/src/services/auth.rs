@@ -20,7 +20,7 @@ use crate::proto::etcdserverpb::{
 
 const NOT_SECURE: Error = Error::fixed(
     Code::FailedPrecondition,
-    "vaultdb: this cluster has no security, so passwords would not protect it: docs/security.md shows how to secure it",
+    "vaultdb: this cluster has no security, so passwords would not protect it: docs/operate/security.md shows how to secure it",
 );
 const ROOT_LACKS_ROLE: Error =
     Error::fixed(Code::FailedPrecondition, "etcdserver: root user does not have root role");

@@ -18,7 +18,7 @@ use crate::etcd_layout::Layout;
 use crate::failure::Failure;
 use crate::node;
 
-const HELP: &str = "Runs a VaultDB node in etcd's place: see docs/replace-etcd.md.
+const HELP: &str = "Runs a VaultDB node in etcd's place: see docs/etcd/etcd-mode.md.
 
 Usage: vaultdb etcd [FLAGS]
        etcd [FLAGS]          (a link to vaultdb)

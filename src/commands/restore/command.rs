@@ -42,7 +42,7 @@ const USAGE: &str = "vaultdb restore <FILE> -id NAME [FLAGS] <data-dir>
 const ABOUT: &str = "Restores a backup as the first node of a new cluster";
 const AFTER_HELP: &str = "\
 Pass the name and addresses that the first node will use. Then start that node, and start the others
-with -join. A node with --restore-from does both steps: see docs/restore.md.
+with -join. A node with --restore-from does both steps: see docs/operate/restore.md.
 
 The data directory must be empty. Keys keep their revisions. New revisions start at the Unix time in
 microseconds, so this machine's clock must be right.

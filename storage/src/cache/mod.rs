@@ -20,7 +20,7 @@ const SHARDS_MAX: usize = 16;
 const SHARD_BYTES_MIN: usize = 16 << 10;
 /// An entry may take up to 1/8 of its shard, so that one large value cannot evict everything else.
 const ENTRY_SHARE: usize = 8;
-/// Part of a shard reserved for entries that were read more than once: docs/adr/0009-cache-policy.md.
+/// Part of a shard reserved for entries that were read more than once: docs/design/reads.md#adr-9-cache-policy.
 const PROTECTED_PERCENT: usize = 80;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

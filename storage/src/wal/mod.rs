@@ -1,7 +1,7 @@
 //! The Raft log on disk: segments of checksummed batches, written by one thread.
 //!
 //! Invariant: what was acknowledged as durable is read back after any crash, or opening the log fails. The format is in
-//! docs/internals/log-format.md, and its reasons are in [ADR 5](../../../docs/adr/0005-write-ahead-log.md).
+//! docs/internals/log-format.md, and its reasons are in [ADR 5](../../../docs/design/storage.md#adr-5-write-ahead-log).
 //!
 //! Callers change the log in memory and queue what is to be written ([`disk_log`]). The [`writer`] writes everything
 //! that is queued with one fdatasync, then the [`completions`] call back. The [`segment_allocator`] creates files in

@@ -114,7 +114,7 @@ fn the_readme_works_in_a_new_clone() {
 
 #[test]
 fn the_quickstart_works_in_a_new_clone() {
-    follow("docs/quickstart.md");
+    follow("docs/start/quickstart.md");
 }
 
 #[test]

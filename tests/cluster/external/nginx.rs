@@ -1,4 +1,4 @@
-//! A node behind a real nginx: with a plain `proxy_pass`, and with the setup in docs/proxy.md.
+//! A node behind a real nginx: with a plain `proxy_pass`, and with the setup in docs/operate/proxy.md.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
@@ -99,7 +99,7 @@ fn watches_work_behind_a_plain_proxy_pass_and_backups_name_the_missing_line() {
 fn the_documented_setup_passes_everything_on() {
     let cluster = Cluster::start(1);
     let setup =
-        include_str!("../../../docs/proxy.md").split("```").nth(1).unwrap().strip_prefix("nginx").unwrap();
+        include_str!("../../../docs/operate/proxy.md").split("```").nth(1).unwrap().strip_prefix("nginx").unwrap();
     let node = format!("server 127.0.0.1:{};", cluster.port(0));
     let own = setup.lines().map(|line| if line.starts_with("    server ") { node.as_str() } else { line });
     let Some(nginx) = Nginx::start(&Vec::from_iter(own).join("\n")) else { return };

@@ -43,7 +43,7 @@ fn forming_growing_and_shrinking() {
         return;
     }
     let mut cluster = Cluster::prepare(&Plan::nodes(5));
-    let text = page("docs/cluster.md");
+    let text = page("docs/operate/cluster.md");
     let (before_replacing, _) = text.split_once("## Replace a node\n").unwrap();
     walk(&mut cluster, before_replacing);
     assert_eq!(cluster.nodes[3].reap(READY_LIMIT).code, Some(1), "a removed node says so and ends");
@@ -56,10 +56,10 @@ fn upgrading_and_replacing() {
         return;
     }
     let mut cluster = Cluster::prepare(&Plan::nodes(4));
-    walk(&mut cluster, &section("docs/cluster.md", "Create a cluster"));
+    walk(&mut cluster, &section("docs/operate/cluster.md", "Create a cluster"));
     write_user1(&cluster);
-    walk(&mut cluster, &page("docs/upgrade.md"));
-    walk(&mut cluster, page("docs/cluster.md").split_once("## Replace a node\n").unwrap().1);
+    walk(&mut cluster, &page("docs/operate/upgrade.md"));
+    walk(&mut cluster, page("docs/operate/cluster.md").split_once("## Replace a node\n").unwrap().1);
     assert_eq!(cluster.nodes[1].reap(READY_LIMIT).code, Some(1));
     cluster.wait_members(&["node0", "node2", "node3"].map(str::to_owned), READY_LIMIT);
     cluster.wait_converged();
@@ -70,14 +70,14 @@ fn troubleshooting_works_without_a_quorum() {
     let Some(mut cluster) = with_user1_in(&Plan::nodes(3)) else { return };
     cluster.wait_converged();
     cluster.kill9_all(&[1, 2]);
-    walk(&mut cluster, &page("docs/troubleshooting.md"));
+    walk(&mut cluster, &page("docs/operate/troubleshooting.md"));
 }
 
 #[test]
 fn backing_up() {
     let Some(mut cluster) = with_user1() else { return };
-    walk(&mut cluster, &section("docs/backup.md", "Take a backup"));
-    walk(&mut cluster, &section("docs/backup.md", "Verify a backup"));
+    walk(&mut cluster, &section("docs/operate/backup.md", "Take a backup"));
+    walk(&mut cluster, &section("docs/operate/backup.md", "Verify a backup"));
 }
 
 #[test]
@@ -87,7 +87,7 @@ fn losing_the_quorum() {
     cluster.kill9_all(&[0, 1, 2]);
     [0, 1, 2].iter().for_each(|lost| cluster.wipe(*lost));
     [3, 4].iter().for_each(|left| assert_eq!(cluster.terminate(*left).code, Some(0)));
-    walk(&mut cluster, &section("docs/recovery.md", "The quorum is lost permanently"));
+    walk(&mut cluster, &section("docs/operate/recovery.md", "The quorum is lost permanently"));
     cluster.wait_members(&["node3", "node4"].map(str::to_owned), READY_LIMIT);
 }
 
@@ -162,7 +162,7 @@ fn corrupt_majority_and_one_that_is_whole() {
 
     let (old_id, (_, held)) = (cluster.status(3).cluster_id(), cluster.list(3, "stale"));
     [3, 4].iter().for_each(|left| assert_eq!(cluster.terminate(*left).code, Some(0)));
-    walk(&mut cluster, &section("docs/recovery.md", "The quorum is lost permanently"));
+    walk(&mut cluster, &section("docs/operate/recovery.md", "The quorum is lost permanently"));
     for node in corrupt {
         cluster.wipe(node);
         cluster.start_node(node, Some(&cluster.join_flag(3)));
@@ -207,5 +207,5 @@ fn corrupt_majority_of_snapshots() {
     }
     settled.verify(&cluster.ports());
     cluster.terminate(0);
-    walk(&mut cluster, &section("docs/recovery.md", "Check a stopped node"));
+    walk(&mut cluster, &section("docs/operate/recovery.md", "Check a stopped node"));
 }

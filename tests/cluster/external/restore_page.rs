@@ -1,4 +1,4 @@
-//! The commands printed in docs/restore.md bring a cluster back for its old clients: in one shell, in a network namespace that has
+//! The commands printed in docs/operate/restore.md bring a cluster back for its old clients: in one shell, in a network namespace that has
 //! their addresses.
 
 use std::fs;
@@ -16,7 +16,7 @@ const SETUP: &str = include_str!("restore_page.sh");
 
 /// The page's sections in the order in which an operator needs them, and what happens between them.
 fn story() -> String {
-    let of_page = |title| section("docs/restore.md", title);
+    let of_page = |title| section("docs/operate/restore.md", title);
     let walk = |commands: &str| format!("\n<!-- walk -->\n```bash\n{commands}\n```\n");
     [
         of_page("A drill, or a single node"),

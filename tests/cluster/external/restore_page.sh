@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# What docs/restore.md takes for granted: its addresses, the store, and a cluster with an encrypted archive and three clients.
+# What docs/operate/restore.md takes for granted: its addresses, the store, and a cluster with an encrypted archive and three clients.
 
 for i in 1 2 3 4 5; do ip addr add "10.0.0.$i/32" dev lo; done
 export VAULTDB_BALLAST_BYTES=0 VAULTDB_BACKUP_CHANGES_INTERVAL=100ms

@@ -1,4 +1,4 @@
-//! The commands printed in docs/security.md work as documented: in one shell, in a network namespace that has their addresses.
+//! The commands printed in docs/operate/security.md work as documented: in one shell, in a network namespace that has their addresses.
 
 use std::time::Duration;
 
@@ -26,5 +26,5 @@ fn the_security_page_works_to_the_letter() {
     }
     // The script starts the nodes. This gives them a directory and a turn.
     let cluster = Cluster::prepare(&Plan::nodes(0));
-    walk_isolated(&cluster.dir(), SETUP, include_str!("../../../docs/security.md"), WALK_LIMIT);
+    walk_isolated(&cluster.dir(), SETUP, include_str!("../../../docs/operate/security.md"), WALK_LIMIT);
 }

@@ -1,4 +1,4 @@
-//! Both layouts of docs/two-sites.md survive the loss of a site.
+//! Both layouts of docs/operate/sites.md survive the loss of a site.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use serde_json::Value;
 use crate::support::page::{can_walk, section, walk};
 use crate::support::{eventually, Cluster, Load, LoadPlan, Plan};
 
-const PAGE: &str = "docs/two-sites.md";
+const PAGE: &str = "docs/operate/sites.md";
 /// Includes the backoff of the priorities.
 const LIMIT: Duration = Duration::from_secs(60);
 

@@ -159,6 +159,6 @@ fn import_and_undo_make_no_leased_key_permanent() {
 #[test]
 fn lock_examples_print_what_they_show() {
     if can_walk() {
-        walk(&mut Cluster::start(1), &page("docs/locks.md"));
+        walk(&mut Cluster::start(1), &page("docs/develop/locks.md"));
     }
 }

@@ -1,4 +1,4 @@
-//! `vaultdb backup` and `vaultdb restore` with an archive in a directory, and the commands of docs/continuous-backup.md.
+//! `vaultdb backup` and `vaultdb restore` with an archive in a directory, and the commands of docs/operate/backup.md.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -307,7 +307,7 @@ fn the_commands_of_the_page_work() {
     }
     let mut cluster = prepare();
     let steps = |title, cluster: &Cluster| {
-        let text = section("docs/continuous-backup.md", title).replace("age1…", &recipient());
+        let text = section("docs/operate/backup.md", title).replace("age1…", &recipient());
         text.replace("s3://my-bucket/vault", archive(cluster).to_str().unwrap())
     };
     let run = |title, cluster: &mut Cluster| walk(cluster, &steps(title, cluster));

@@ -1,4 +1,4 @@
-//! `vaultdb get`, `put`, `del`, `ls`, `status`, `members`, `leader` and `lease`, and the commands in docs/cli.md.
+//! `vaultdb get`, `put`, `del`, `ls`, `status`, `members`, `leader` and `lease`, and the commands in docs/reference/commands.md.
 
 use std::ffi::OsStr;
 use std::fs::File;
@@ -187,7 +187,7 @@ fn commands_fail_over_and_apply_a_write_once() {
 #[test]
 fn the_cli_page_works_to_the_letter() {
     let cluster = Cluster::start(1);
-    let page = rewrite_ports(include_str!("../../../docs/cli.md"), &cluster);
+    let page = rewrite_ports(include_str!("../../../docs/reference/commands.md"), &cluster);
     let binaries = Path::new(env!("CARGO_BIN_EXE_vaultdb")).parent().unwrap();
     for Step { command, expected } in steps(&page) {
         let output = Command::new("bash")

@@ -62,7 +62,7 @@ fn a_cluster_that_runs_on_a_comment_keeps_running_until_it_is_replaced() {
 
     cluster.restart(0);
     let reason = cluster.nodes[0].wait_component("security", "degraded");
-    assert!(reason.contains("it is a comment") && reason.contains("docs/security.md"), "{reason}");
+    assert!(reason.contains("it is a comment") && reason.contains("docs/operate/security.md"), "{reason}");
     assert!(!reason.contains("our cluster"), "{reason}");
     // A node with an empty directory and the same file can still join.
     cluster.start_node(1, Some(&cluster.join_flag(0)));

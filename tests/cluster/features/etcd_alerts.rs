@@ -131,12 +131,12 @@ fn each_alert_of_etcd_holds_for_its_own_trouble() {
         for name in ["network_peer_sent_bytes", "network_peer_received_bytes", "server_proposals_applied"] {
             assert!(healthy.increase(&format!("etcd_{name}_total")) > 0.0, "{name} of node {node}");
         }
-        let docs = include_str!("../../../docs/metrics.md");
+        let docs = include_str!("../../../docs/reference/metrics.md");
         for (name, family) in &healthy.after {
             let mut rows = docs.lines().filter(|row| row.split(['`', '{']).nth(1) == Some(name));
             assert!(
                 rows.any(|row| row.contains(&format!("| {} |", family.kind))),
-                "docs/metrics.md lacks {name}"
+                "docs/reference/metrics.md lacks {name}"
             );
         }
     }

@@ -145,7 +145,7 @@ async fn the_rust_client_builds_transactions() {
 #[test]
 fn documented_examples_print_what_they_show() {
     if can_walk() {
-        for path in ["docs/transactions.md", "docs/history.md"] {
+        for path in ["docs/develop/transactions.md", "docs/develop/history.md"] {
             walk(&mut Cluster::start(1), &page(path));
         }
     }

@@ -1,4 +1,4 @@
-//! `vaultdb export` and `vaultdb import`: copies, interruptions, closed pipes, and the commands in docs/import.md.
+//! `vaultdb export` and `vaultdb import`: copies, interruptions, closed pipes, and the commands in docs/develop/import.md.
 
 use std::fs;
 use std::io::Read;
@@ -155,7 +155,7 @@ fn the_import_page_works_to_the_letter() {
     if can_walk() {
         let mut cluster = Cluster::start(1);
         let other = Cluster::start_plan(&Plan::nodes(1));
-        walk(&mut cluster, &page("docs/import.md").replace(":11001", &other.join_flag(0)));
+        walk(&mut cluster, &page("docs/develop/import.md").replace(":11001", &other.join_flag(0)));
     }
 }
 

@@ -43,7 +43,7 @@ type Test interface {
 	TempDir() string
 }
 
-// Settings have the names of docs/settings.md.
+// Settings have the names of docs/reference/settings.md.
 type Settings map[string]string
 
 // Secure adds a new cluster secret.

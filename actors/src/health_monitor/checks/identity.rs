@@ -5,7 +5,7 @@ use crate::runtime::component::HealthState;
 
 /// No node can tell which of two clusters has the data that matter.
 const ADVICE: &str =
-    "check the addresses and data directories of both, and see docs/troubleshooting.md, \"A peer belongs to another cluster\"";
+    "check the addresses and data directories of both, and see docs/operate/troubleshooting.md, \"A peer belongs to another cluster\"";
 
 pub(super) struct Identity;
 

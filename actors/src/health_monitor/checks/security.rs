@@ -38,7 +38,7 @@ fn secret_concern(secrets: &ClusterSecrets) -> Option<String> {
     };
     Some(format!(
         "cluster secret number {number} is not random ({flaw}), and whoever guesses it is an admin: {remedy}. \
-         See docs/security.md, \"Replace a secret that is not random\""
+         See docs/operate/security.md, \"Replace a secret that is not random\""
     ))
 }
 

@@ -33,7 +33,7 @@
   {{- end }}
 {{- end }}
 {{- with $members }}
-  {{- fail (printf "replicas is %d, but these pods may still be members: %s. Run `vaultdb members remove` for each, and wait until it has exited. See docs/kubernetes.md" $.replicas (join ", " .)) }}
+  {{- fail (printf "replicas is %d, but these pods may still be members: %s. Run `vaultdb members remove` for each, and wait until it has exited. See docs/operate/kubernetes.md" $.replicas (join ", " .)) }}
 {{- end }}
 {{- end }}
 
@@ -50,7 +50,7 @@ So it does no harm if that pod is the one that is down, as after a bad upgrade, 
   {{- end }}
 {{- end }}
 {{- if and (eq (len $down) (div .replicas 2)) (not (has (printf "%s-%d" .name (sub .replicas 1)) $down)) }}
-  {{- fail (printf "an upgrade would stop another pod and take the quorum, because these are not ready: %s. Repair them first, or set updateStrategy=OnDelete and delete the pods yourself. See docs/kubernetes.md" (join ", " $down)) }}
+  {{- fail (printf "an upgrade would stop another pod and take the quorum, because these are not ready: %s. Repair them first, or set updateStrategy=OnDelete and delete the pods yourself. See docs/operate/kubernetes.md" (join ", " $down)) }}
 {{- end }}
 {{- end }}
 
@@ -66,7 +66,7 @@ So it does no harm if that pod is the one that is down, as after a bad upgrade, 
     {{- end }}
   {{- end }}
   {{- with $left }}
-    {{- fail (printf "restore.from would have no effect while these exist: %s. See docs/kubernetes.md" (join ", " .)) }}
+    {{- fail (printf "restore.from would have no effect while these exist: %s. See docs/operate/kubernetes.md" (join ", " .)) }}
   {{- end }}
 {{- end }}
 {{- end }}

@@ -5,7 +5,7 @@
   {{- if has (print "-" $setting) $known }}
     {{- fail (printf "settings.%s cannot be set: the chart sets it, or it does not work with the chart. See values.yaml" $setting) }}
   {{- else if not (has $setting $known) }}
-    {{- fail (printf "settings.%s is no setting: see docs/settings.md" $setting) }}
+    {{- fail (printf "settings.%s is no setting: see docs/reference/settings.md" $setting) }}
   {{- end }}
 {{- end }}
 

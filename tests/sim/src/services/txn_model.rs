@@ -1,4 +1,4 @@
-//! What a transaction must do and answer, as docs/transactions.md describes it. Shares no logic with the nodes.
+//! What a transaction must do and answer, as docs/develop/transactions.md describes it. Shares no logic with the nodes.
 //!
 //! Covers what `transactions` sends: no leases, and reads without sorting or filters.
 
