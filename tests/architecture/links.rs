@@ -1,5 +1,5 @@
 //! Relative links in Markdown files, and the pages that code and configuration name, lead to a file and a heading. The source
-//! files that Markdown files name exist.
+//! files that Markdown files name exist, and so do the decisions that any file cites.
 
 use std::fs;
 use std::path::Path;
@@ -43,6 +43,15 @@ fn source_paths(page: &str) -> Vec<String> {
     let is_path = |text: &&str| text.chars().all(|c| c.is_alphanumeric() || "/-_.".contains(c));
     let is_source = |text: &&str| [".rs", ".py", ".sh", ".js"].iter().any(|suffix| text.ends_with(suffix));
     quoted.filter(is_path).filter(is_source).map(str::to_owned).collect()
+}
+
+/// The numbers of the decisions that a text cites. A line or a comment may break before the number.
+fn decisions(text: &str) -> Vec<u32> {
+    let number = |rest: &str| -> Option<u32> {
+        let rest = rest.strip_prefix([' ', '\n'])?.trim_start_matches([' ', '/', '!', '#']);
+        rest.split(|c: char| !c.is_ascii_digit()).next()?.parse().ok()
+    };
+    text.split("ADR").skip(1).filter_map(number).collect()
 }
 
 /// Whether a link in the file `from` resolves.
@@ -93,13 +102,34 @@ fn paths_in_backticks_exist() {
 #[test]
 fn the_index_lists_every_page() {
     let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs");
-    let listed = links(&fs::read_to_string(docs.join("README.md")).unwrap());
-    for folder in ["", "internals/"] {
-        for entry in fs::read_dir(docs.join(folder)).unwrap() {
-            let name = format!("{folder}{}", entry.unwrap().file_name().display());
-            assert!(!name.ends_with(".md") || name == "README.md" || listed.contains(&name), "{name}");
+    let index = docs.join("README.md");
+    let listed = links(&fs::read_to_string(&index).unwrap());
+    let mut missing = files(&docs);
+    missing.retain(|file| file.extension().is_some_and(|extension| extension == "md"));
+    missing.retain(|page| *page != index && !page.starts_with(docs.join("upstream")));
+    missing.retain(|page| !listed.iter().any(|target| docs.join(target) == *page));
+    assert!(missing.is_empty(), "{missing:#?}");
+}
+
+#[test]
+fn every_cited_decision_has_one_heading() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let mut recorded = Vec::new();
+    for file in files(&root.join("docs/design")) {
+        let page = fs::read_to_string(file).unwrap();
+        recorded.extend(page.lines().filter(|line| line.starts_with("## ADR ")).flat_map(decisions));
+    }
+    let mut wrong = Vec::new();
+    for file in files(root) {
+        let Ok(text) = fs::read_to_string(&file) else { continue };
+        for cited in decisions(&text) {
+            let headings = recorded.iter().filter(|&&number| number == cited).count();
+            if headings != 1 {
+                wrong.push(format!("{}: ADR {cited} has {headings} headings", file.display()));
+            }
         }
     }
+    assert!(wrong.is_empty(), "{wrong:#?}");
 }
 
 #[test]
@@ -108,6 +138,7 @@ fn checker_finds_links_and_rejects_broken_ones() {
     let found = mentions(r#"See docs/reference/http.md. Or docs/reference/errors.md, \"Exit codes\""#);
     assert_eq!(found, ["docs/reference/http.md", "docs/reference/errors.md#exit-codes"]);
     assert_eq!(source_paths("`a/b.rs` and c.rs, `make d.sh`, `wal/`"), ["a/b.rs"]);
+    assert_eq!(decisions("## ADR 5: Log (ADR\n/// 12), ADR N, ADRs"), [5, 12]);
     let readme = Path::new(env!("CARGO_MANIFEST_DIR")).join("README.md");
     assert!(resolves(&readme, "#license") && resolves(&readme, "LICENSE"));
     assert!(!resolves(&readme, "#missing") && !resolves(&readme, "missing.md"));
