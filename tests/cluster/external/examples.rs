@@ -1,4 +1,4 @@
-//! The examples in the reference pages work as documented, and the programs in `examples/` outlast the leader.
+//! The examples in the manual work as documented, and the programs in `clients/python/examples/` outlast the leader.
 
 use std::process::Command;
 
@@ -9,8 +9,8 @@ use crate::support::{can_run, Cluster};
 #[test]
 fn examples_for_one_node_print_what_they_show() {
     if can_walk() {
-        for name in ["watch", "folders", "configuration"] {
-            walk(&mut Cluster::start(1), &page(&format!("docs/{name}.md")));
+        for name in ["watches", "keys", "configuration"] {
+            walk(&mut Cluster::start(1), &page(&format!("docs/develop/{name}.md")));
         }
     }
 }
@@ -21,15 +21,22 @@ fn reference_examples_print_what_they_show() {
         return;
     }
     let mut cluster = Cluster::start(3);
-    for name in ["http", "errors", "metrics", "monitoring", "coming-from", "internals/benchmarks"] {
+    for name in [
+        "reference/http",
+        "reference/errors",
+        "reference/metrics",
+        "operate/monitoring",
+        "develop/coming-from",
+        "internals/benchmarks",
+    ] {
         walk(&mut cluster, &page(&format!("docs/{name}.md")));
     }
 }
 
 fn start_program(cluster: &Cluster, args: &[&str]) -> Running {
     let mut python = Command::new("python3");
-    python.arg("-B").args(args).current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/examples"));
-    python.env("PYTHONPATH", "../clients/python").envs(variables(cluster));
+    python.arg("-B").args(args).current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/clients/python/examples"));
+    python.env("PYTHONPATH", "..").envs(variables(cluster));
     Running::start(python)
 }
 
