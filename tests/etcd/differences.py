@@ -1,5 +1,4 @@
-"""Where VaultDB deliberately differs from etcd 3.5.16 and later. docs/etcd/compatibility.md or docs/etcd/compatibility.md
-explains each under the same name."""
+"""Where VaultDB deliberately differs from etcd 3.5.16 and later. docs/etcd/compatibility.md explains each under the same name."""
 
 import itertools
 

@@ -169,7 +169,7 @@ def test_nothing_is_allowed_that_etcd_refuses(site, wire):
     etcd, ours = Store(site, 0, ETCD), Store(site, 1, "")
     by_etcd, by_us = etcd.allowed(wire, LIKE), ours.allowed(wire, {})
     if wire == "json":
-        # This is an exception in docs/etcd/etcd-mode.md: a certificate may do over JSON what it may over gRPC.
+        # This is a difference in docs/etcd/compatibility.md: a certificate may do over JSON what it may over gRPC.
         etcd.must("AuthDisable", {})
         by_etcd |= {request: answer for request, answer in etcd.allowed("grpc", LIKE).items() if request[0]}
     # Some releases of etcd keep `Status` for root. That is another exception: whoever may list the members may ask for it.

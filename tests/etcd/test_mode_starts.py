@@ -1,4 +1,4 @@
-"""What a node in etcd's place does at its start, for each row of docs/operate/cluster.md that the other tests do not reach."""
+"""What a node in etcd mode does at its start, for each case of docs/operate/cluster.md that the other tests do not reach."""
 
 import os
 import pathlib

@@ -81,4 +81,4 @@ def test_deliberate_difference_exists_and_is_documented(name, case, answer):
     with Oracle(strict=True) as oracle:
         theirs, ours = oracle.mismatch(case).split("--- etcd")[1].split("--- VaultDB")
     assert answer in ours and answer not in theirs
-    assert f"**{name}.**" in servers.PAGE.read_text() + (servers.PAGE.parent / "internals/etcd-compatibility.md").read_text()
+    assert f"**{name}.**" in servers.PAGE.read_text()

@@ -7,9 +7,9 @@ import pages
 
 import servers
 
-MOVE = pages.sections(servers.PAGE.with_name("move-from-etcd.md"))
+MOVE = pages.sections(servers.PAGE.with_name("migration.md"))
 # tests/kubernetes/test_move.py runs the other sections of that page.
-SECTIONS = pages.sections(servers.PAGE) | {title: MOVE[title] for title in ("From a running etcd", "From a snapshot")}
+SECTIONS = pages.sections(servers.PAGE) | {title: MOVE[title] for title in ("Import keys", "From a snapshot")}
 
 
 def walk(title, home, addresses, ready_url=""):
@@ -17,7 +17,7 @@ def walk(title, home, addresses, ready_url=""):
 
 
 def test_every_section_with_commands_has_a_test():
-    assert set(SECTIONS) == {"Open the port", "Sign in", "From a running etcd", "From a snapshot"}
+    assert set(SECTIONS) == {"Open the port", "Sign in", "Import keys", "From a snapshot"}
 
 
 def test_open_the_port(tmp_path, monkeypatch):
@@ -35,7 +35,7 @@ def test_sign_in(tmp_path):
 
 
 def test_move_from_a_running_etcd(tmp_path, etcd, vaultdb):
-    walk("From a running etcd", tmp_path, prepare_move(etcd, vaultdb))
+    walk("Import keys", tmp_path, prepare_move(etcd, vaultdb))
 
 
 def test_move_from_a_snapshot(tmp_path, etcd, vaultdb):

@@ -24,7 +24,7 @@ USERS, ROLES = ["ada", "bob@example.com"], ["r", "s", "t"]
 # Each key has one end. etcd lists permissions with the same key in no fixed order, and may keep duplicates of them.
 RANGES = {b"\0": b"a", b"a": b"c", b"b": b"", b"b\0": b"d", b"c": b"e", b"d": b"", b"e": b"\0"}
 RANDOM_STEPS = 1_500
-PAGE = servers.PAGE.with_name("users.md")
+PAGE = servers.PAGE.parents[1] / "operate/users.md"
 ADA = {"name": "ada", "password": PASSWORD}
 SCRIPT: list[Step] = [
     *[("root", f"auth/{path}", fields) for path, fields in [

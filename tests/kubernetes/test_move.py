@@ -73,7 +73,7 @@ def changes(api, collection, version, *names):
 
 def test_every_section_with_commands_is_run():
     # tests/etcd/test_page.py runs the last two.
-    assert set(SECTIONS) == {"Follow etcd", "Switch", "The way back", "From a running etcd", "From a snapshot"}
+    assert set(SECTIONS) == {"Follow etcd", "Switch", "The way back", "Import keys", "From a snapshot"}
 
 
 def test_a_control_plane_moves_with_its_versions_watches_and_events(stores, tmp_path):
