@@ -62,7 +62,7 @@ def rows(args, reports, names):
         cpu = [f"{median(each, 'server_cpu_us_per_request'):.1f}" for each in (this, other)]
         yield [
             load, str(LOADS[load][1]), rate(this), rate(other), ratio(this, other),
-            latency_ms(this), latency_ms(other), *cpu, ratio(this, other, "server_cpu_us_per_request"), errors(this + other),
+            latency_ms(this), latency_ms(other), *cpu, ratio(other, this, "server_cpu_us_per_request"), errors(this + other),
         ]
 
 

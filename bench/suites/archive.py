@@ -181,7 +181,7 @@ def restore_times(args: argparse.Namespace, keys: int) -> list[str]:
                 cluster.processes[0].kill()
     pair = [reports[cluster.name] for cluster in both]
     return [
-        f"{keys:,}", *(f"{median(each, 'seconds'):.2f}" for each in pair), ratio(pair[0], pair[1], "seconds"),
+        f"{keys:,}", *(f"{median(each, 'seconds'):.2f}" for each in pair), ratio(pair[1], pair[0], "seconds"),
         *(f"{max(report['peak_mib'] for report in each):.0f}" for each in pair),
     ]
 

@@ -42,7 +42,7 @@ def main() -> None:
                 reports[keys].append(read(cluster, keys, args.seconds, "--seed", str(number + 2)))
         cpu = "server_cpu_us_per_request"
         rows = [
-            [f"{keys:,}", rate(found), f"{median(found, cpu):.1f}", ratio(found, reports[min(stores)], cpu),
+            [f"{keys:,}", rate(found), f"{median(found, cpu):.1f}", ratio(reports[min(stores)], found, cpu),
              f"{stores[keys].memory_mib()[0][0]:.0f}"]
             for keys, found in reports.items()
         ]

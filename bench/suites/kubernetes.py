@@ -181,16 +181,16 @@ class Comparison:
     def results(self) -> list[str]:
         def row(title: str, whats: list[str], combine: Callable[[list[float]], float], digits: int) -> list[str]:
             ours, theirs = (combine([value for what in whats for value in self.values[what, name]]) for name in (THIS, ETCD))
-            return [title, f"{ours:,.{digits}f}", f"{theirs:,.{digits}f}", f"{ours / theirs:.2f}"]
+            return [title, f"{ours:,.{digits}f}", f"{theirs:,.{digits}f}", f"{theirs / ours:.2f}"]
 
-        return list(table(["", THIS, ETCD, f"{THIS} / {ETCD}"], [
+        return list(table(["", THIS, ETCD, f"{ETCD} / {THIS}"], [
             row(f"{self.args.pods:,} Pods: CPU of all nodes, s", STEPS, sum, 2),
             *(row(f"of that, {step}", [step], sum, 2) for step in STEPS),
             row("duration, s", ["seconds"], sum, 1),
             row("longest write while the leader is killed: median of the rounds, ms", ["failover"], statistics.median, 0),
             row("the same, worst round, ms", ["failover"], max, 0),
             row("renewal of a Lease beside a flood of large objects, p99, ms", ["renewals"], max, 0),
-            *(row(f"{what}: CPU of all nodes, % of a processor", [what], sum, 2) for what in (WITHOUT_CLIENTS, WITH_CLIENTS)),
+            *(row(f"{what}: CPU of all nodes, % of a core", [what], sum, 2) for what in (WITHOUT_CLIENTS, WITH_CLIENTS)),
         ]))
 
 

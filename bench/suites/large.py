@@ -176,8 +176,8 @@ def measure(args: argparse.Namespace, title: str, sizes: list[int], deletes: boo
     loading = "loading: CPU per key, µs"
     for name in systems.binaries(args):
         small, large = (columns[name, keys] for keys in sizes)
-        if small.get(loading) and loading in large:
-            large["loading: CPU per key, relative to the smaller store"] = large[loading] / small[loading]
+        if loading in small and large.get(loading):
+            large["loading: CPU per key, the smaller store / this one"] = small[loading] / large[loading]
     rows = [
         [row, *(cell(figures.get(row)) for figures in columns.values())]
         for row in dict.fromkeys(row for figures in columns.values() for row in figures)

@@ -97,10 +97,11 @@ class Objects:
             if (load, THIS) in self.reports and self.reports[load, THIS][0][field] is not None:
                 ours, *others = found = [self.reports[load, name] for name in self.names]
                 values = [f"{median(each, field) / divisor:,.{digits}f}" for each in found]
-                rows.append([title, *values, *(ratio(ours, each, field) for each in others)])
+                is_rate = field.endswith("_per_s")
+                rows.append([title, *values, *(ratio(ours, each, field) if is_rate else ratio(each, ours, field) for each in others)])
         failed = [errors([each for (_, of), found in self.reports.items() if of == name for each in found]) for name in self.names]
         rows.append(["errors", *failed, *("" for _ in self.names[1:])])
-        return list(table(["", *self.names, *(f"{THIS} / {name}" for name in self.names[1:])], rows))
+        return list(table(["", *self.names, *(f"ratio to {name}" for name in self.names[1:])], rows))
 
     def threads(self) -> list[str]:
         columns = {key: found for key, found in self.reports.items() if key[0] != "latency" and key[1] != ETCD}

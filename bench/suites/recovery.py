@@ -225,10 +225,10 @@ class Recovery:
             ours, without, etcd = (statistics.median(each) for each in times)
             rows.append([
                 event, str(len(times[0])), *(f"{statistics.median(each):.0f} / {max(each):.0f}" for each in times),
-                f"{ours / etcd:.2f}", f"{100 * (1 - ours / without):.0f} %",
+                f"{etcd / ours:.2f}", f"{100 * (1 - ours / without):.0f} %",
             ])
         yield from table(
-            ["ms until the next acknowledged write", "runs", *(f"{name}: median / max" for name in names), "VaultDB / etcd",
+            ["ms until the next acknowledged write", "runs", *(f"{name}: median / max" for name in names), "etcd / VaultDB",
              "saved by pre-vote"],
             rows,
         )

@@ -99,7 +99,8 @@ class Summary(Suite):
             by_system = ([each[system].get(load, {}) for each in rounds] for system in rounds[0])
             ours, theirs, *limits = ([report[field] for report in reports if field in report] for reports in by_system)
             cells = [f"{statistics.median(values):,.0f}" if values else "–" for values in (ours, theirs, *limits)]
-            compared = spread([a / b for a, b in zip(ours, theirs, strict=True)]) if theirs else "–"
+            is_rate = field.endswith("_per_s")
+            compared = spread([a / b if is_rate else b / a for a, b in zip(ours, theirs, strict=True)]) if theirs else "–"
             return [title, f"{cells[0]} ({min(ours):,.0f}–{max(ours):,.0f})", cells[1], compared, *cells[2:]]
 
         failed = errors([report for each in rounds for system in each.values() for load, report in system.items() if load != "other"])
@@ -169,7 +170,7 @@ class Compare(Suite):
 
     def follower_row(self, clients: int) -> list[object]:
         leader, follower = (self.reports[Load(OURS, NODES, "put", clients, role)] for role in ROLES)
-        return [clients, *versus(leader, follower, latency_ms), errors(leader + follower)]
+        return [clients, *versus(leader, follower, latency_ms, inverse=True), errors(leader + follower)]
 
     def main(self) -> None:
         args = self.args
@@ -198,7 +199,7 @@ class Compare(Suite):
             lines += section(title, head, [self.row(NODES, self.BATCH_CLIENTS, "batch")])
             lines += section(
                 f"Writes to a follower compared with writes to the leader (VaultDB, {NODES} nodes)",
-                "clients | leader/s | follower/s | leader / follower (min–max) | leader p50 / p99 ms | follower p50 / p99 ms | errors",
+                "clients | leader/s | follower/s | follower / leader (min–max) | leader p50 / p99 ms | follower p50 / p99 ms | errors",
                 map(self.follower_row, CLIENTS),
             )
         lines += section(
@@ -290,8 +291,8 @@ class Reads(Suite):
 
     def size_row(self, level: str, clients: int) -> list[object]:
         few, many = (self.reports[self.single(clients, level, keys)] for keys in self.SINGLE_KEYS)
-        costs = [ratio(many, few, field) for field in ("latency_us_p50", SERVER_CPU)]
-        return [level, clients, *versus(few, many, latency_us), *costs, errors(few + many)]
+        costs = [ratio(few, many, field) for field in ("latency_us_p50", SERVER_CPU)]
+        return [level, clients, *versus(few, many, latency_us, inverse=True), *costs, errors(few + many)]
 
     def tables(self) -> Iterator[str]:
         few, many = (f"{keys:,}" for keys in self.SINGLE_KEYS)
@@ -313,9 +314,9 @@ class Reads(Suite):
             (self.cache_row(*each) for each in product(self.SINGLE_KEYS, (False, True), self.SINGLE_CLIENTS)),
         )
         yield from section(
-            f"One node with {few} and {many} keys, uniform; above 1, more keys cost more",
-            f"level | clients | {few}: reads/s | {many}: reads/s | cost in rate (min–max) | {few}: p50 / p99 µs | {many}: p50 / p99 µs"
-            " | cost in p50 (min–max) | cost in CPU (min–max) | errors",
+            f"One node with {few} and {many} keys, uniform; below 1, more keys cost more",
+            f"level | clients | {few}: reads/s | {many}: reads/s | ratio in rate (min–max) | {few}: p50 / p99 µs | {many}: p50 / p99 µs"
+            " | ratio in p50 (min–max) | ratio in CPU (min–max) | errors",
             (self.size_row(*each) for each in product(("linearizable", "stale"), self.SINGLE_CLIENTS)),
         )
         yield from self.trial_section("level", "reads/s")
