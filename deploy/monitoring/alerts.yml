@@ -27,8 +27,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} knows no leader"
-          description: "{{ $labels.instance }} has known no leader for 30 seconds. If the other nodes know one, it is disconnected from them."
+          summary: "{{ $labels.instance }} has no leader"
+          description: "{{ $labels.instance }} has had no leader for 30 seconds. If the other nodes have one, it is disconnected from them."
           runbook: docs/operate/troubleshooting.md#one-node-has-no-leader
       - alert: VaultdbLeaderFlaps
         expr: max by (job) (increase(vaultdb_server_leader_changes_total[10m])) > 5
@@ -36,7 +36,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Leadership moves too often"
+          summary: "The leader changes too often"
           description: "A node of {{ $labels.job }} saw {{ $value | humanize }} changes of leadership within 10 minutes."
           runbook: docs/operate/troubleshooting.md#the-leader-changes-often
       - alert: VaultdbTooFewVoters
@@ -157,9 +157,9 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }} has founded a second cluster"
-          description: "{{ $labels.instance }} was started empty and without -join, while its old cluster keeps calling it. It has none of that cluster's keys."
-          runbook: docs/operate/troubleshooting.md#a-node-has-founded-a-second-cluster
+          summary: "{{ $labels.instance }} has bootstrapped a second cluster"
+          description: "{{ $labels.instance }} was started empty and without peers, and its old cluster keeps calling it. It has none of that cluster's keys."
+          runbook: docs/operate/troubleshooting.md#a-node-has-bootstrapped-a-second-cluster
       - alert: VaultdbCertificateExpires
         expr: vaultdb_certificate_expiry_timestamp_seconds and on (job, instance) vaultdb_certificate_expiring == 1
         for: 5m
@@ -210,5 +210,5 @@ groups:
           severity: warning
         annotations:
           summary: "The cluster would not survive the loss of zone {{ $labels.lost_zone }}"
-          description: "For 5 minutes, the reachable voters outside of {{ $labels.lost_zone }} have been no majority."
+          description: "For 5 minutes, the reachable voters outside of {{ $labels.lost_zone }} have not formed a majority."
           runbook: docs/operate/troubleshooting.md#the-loss-of-a-zone-is-not-survived

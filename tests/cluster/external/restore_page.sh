@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 # What docs/operate/restore.md takes for granted: its addresses, the store, and a cluster with an encrypted archive and three clients.
 
-for i in 1 2 3 4 5; do ip addr add "10.0.0.$i/32" dev lo; done
+for i in 1 2 3; do ip addr add "10.0.0.$i/32" dev lo; done
 export VAULTDB_BALLAST_BYTES=0 VAULTDB_BACKUP_CHANGES_INTERVAL=100ms
 
 # The store is outside this network namespace, so only its Unix socket can be reached.
@@ -25,12 +25,12 @@ PYTHON
 until curl -sf -o /dev/null "$AWS_ENDPOINT_URL/healthz"; do sleep 0.1; done
 
 head -c 32 /dev/urandom | base64 >secret
-for i in 1 2 3 4 5; do
+for i in 1 2 3; do
     vaultdb -id "old$i" -haddr "10.0.0.$i:11000" -raddr "10.0.0.$i:12000" --etcd-addr "10.0.0.$i:2379" --cluster-secret-file secret \
-        --bootstrap-expect 5 --peers=10.0.0.{1..5}:11000 --backup-to s3://my-bucket/vault --backup-recipient "$RECIPIENT" "old$i" \
+        --bootstrap-expect 3 --peers=10.0.0.{1..3}:11000 --backup-to s3://my-bucket/vault --backup-recipient "$RECIPIENT" "old$i" \
         >"old$i.log" 2>&1 &
 done
-until [ "$(cat old?.log | grep -c ' ready: ')" = 5 ]; do sleep 0.1; done
+until [ "$(cat old?.log | grep -c ' ready: ')" = 3 ]; do sleep 0.1; done
 cp old1/ca.pem old-ca.pem
 admin=$(vaultdb token admin old1)
 at=(--endpoints 10.0.0.1:11000 --tls-ca old-ca.pem)

@@ -2,13 +2,16 @@
 
 use std::time::Duration;
 
-use crate::support::page::{can_isolate, walk_isolated};
+use crate::support::page::{as_page, can_isolate, page, section, walk_isolated};
 use crate::support::{can_run, Cluster, Plan};
 
+const PAGE: &str = "docs/operate/security.md";
+/// This section creates a cluster of its own, on the same addresses as the rest of the page.
+const JOIN_TOKENS: &str = "Use join tokens";
 /// Time limit for all commands.
 const WALK_LIMIT: Duration = Duration::from_secs(400);
 
-/// What the document takes for granted: its addresses, and a certificate of an own authority.
+/// What the document takes for granted: its addresses, and a certificate from the operator's CA.
 const SETUP: &str = "
 for i in 1 2 3 4; do ip addr add 10.0.0.$i/32 dev lo; done
 mkdir own
@@ -19,12 +22,21 @@ openssl x509 -req -in own/request.pem -CA own/ca.pem -CAkey own/ca-key.pem -CAcr
     -extfile <(echo subjectAltName=IP:10.0.0.3) -out own/cert.pem 2>own/log || cat own/log
 ";
 
-#[test]
-fn the_security_page_works_to_the_letter() {
-    if !can_isolate("the security page") || !can_run(&["curl", "openssl"]) {
+fn walk(text: &str) {
+    if !can_isolate("the security page") || !can_run(&["curl", "jq", "openssl"]) {
         return;
     }
     // The script starts the nodes. This gives them a directory and a turn.
     let cluster = Cluster::prepare(&Plan::nodes(0));
-    walk_isolated(&cluster.dir(), SETUP, include_str!("../../../docs/operate/security.md"), WALK_LIMIT);
+    walk_isolated(&cluster.dir(), SETUP, text, WALK_LIMIT);
+}
+
+#[test]
+fn the_security_page_works_to_the_letter() {
+    walk(&page(PAGE).replace(&section(PAGE, JOIN_TOKENS), ""));
+}
+
+#[test]
+fn nodes_join_with_the_token_that_the_first_one_prints() {
+    walk(&(section(PAGE, JOIN_TOKENS) + &as_page("cmp node0/cluster-secret node2/cluster-secret")));
 }
