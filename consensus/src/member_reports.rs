@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures::future::join_all;
 use tokio::sync::{mpsc, oneshot, Mutex};
 use tokio::time::timeout;
-use vaultdb_kv::{version, DiskBudget, NodeId};
+use vaultdb_kv::{DiskBudget, NodeId};
 
 use crate::api::Alarms;
 use crate::context::Context;
@@ -76,9 +76,6 @@ pub async fn alarms_of_peers(context: &Context) -> Vec<(NodeId, Alarms)> {
 }
 
 async fn ask(context: &Context, member: NodeId, request: Request) -> Result<Response, String> {
-    if context.store.cluster_version() < version::MEMBER_REPORTS {
-        return Err("the upgrade of the cluster is not finished".into());
-    }
     match context.call_peer(member, request, ANSWER_MS_MAX).await {
         Some(Response::Refused(reason)) => Err(reason),
         answer => answer.ok_or_else(|| "no answer on its peer port".into()),

@@ -16,7 +16,7 @@ use openraft::raft::{
 };
 use openraft::RaftState;
 use tokio::sync::oneshot;
-use vaultdb_kv::{version, DiskBudget, NodeId};
+use vaultdb_kv::{DiskBudget, NodeId};
 use vaultdb_storage::log::LogStore;
 use vaultdb_storage::LogId;
 
@@ -168,7 +168,7 @@ impl PeerService for Running {
                     if answer.is_ok() && !self.proposer.backlog.wait_for_store(committed).await {
                         return Response::Refused("the store is behind".into());
                     }
-                    Response::Append(self.append_answer(answer))
+                    Response::Append(append_answer(answer))
                 }
                 Err(e) => Response::Refused(e.to_string()),
             }
@@ -277,18 +277,6 @@ impl Running {
     fn heard_leader(&self, term: u64, at: Instant) {
         self.election_clock.reset(at);
         self.read_index.leases.grant(term, at);
-    }
-
-    fn append_answer(&self, result: AppendResult<TypeConfig>) -> AppendAnswer {
-        let leader_reads_hints = || self.context.store.applied().version >= version::CONFLICT_HINTS;
-        match result {
-            Ok(_) => AppendAnswer::Success,
-            Err(AppendError::HigherVote(higher)) => AppendAnswer::HigherVote(vote(&higher)),
-            Err(AppendError::Conflict { hint: Some(hint), .. }) if leader_reads_hints() => {
-                AppendAnswer::HintedConflict(hint.log_ids.iter().map(log_id).collect())
-            }
-            Err(AppendError::Conflict { .. }) => AppendAnswer::Conflict,
-        }
     }
 
     /// Answers once openraft has accepted the leader. The append is answered only when the leader's vote is durable here: on a slow
@@ -491,6 +479,17 @@ fn append_request(append: Append) -> io::Result<AppendEntriesRequest<TypeConfig>
             .collect::<io::Result<_>>()?,
         leader_commit: append.leader_commit.map(raft_log_id),
     })
+}
+
+fn append_answer(result: AppendResult<TypeConfig>) -> AppendAnswer {
+    match result {
+        Ok(_) => AppendAnswer::Success,
+        Err(AppendError::HigherVote(higher)) => AppendAnswer::HigherVote(vote(&higher)),
+        Err(AppendError::Conflict { hint: Some(hint), .. }) => {
+            AppendAnswer::HintedConflict(hint.log_ids.iter().map(log_id).collect())
+        }
+        Err(AppendError::Conflict { .. }) => AppendAnswer::Conflict,
+    }
 }
 
 fn vote_request(call: &VoteCall) -> VoteRequest<TypeConfig> {

@@ -15,6 +15,8 @@ use crate::failpoint;
 /// is 4, that of 0.6.0 is 5, and that of 0.7.0 is 6. New entries, messages and formats need the next version.
 const OLDEST: u32 = 1;
 const NEWEST: u32 = 6;
+/// Every peer must support this version. So its messages may be sent at any cluster version, even to nodes with older data.
+pub const PEER_MIN: u32 = 5;
 
 /// The first version with access tokens.
 pub const ACCESS_TOKENS: u32 = 2;
@@ -22,8 +24,6 @@ pub const ACCESS_TOKENS: u32 = 2;
 pub const HISTORY: u32 = 2;
 /// The first version in which the time of revisions follows a clock that was set back.
 pub const CLOCK_JUMPS: u32 = 3;
-/// The first version in which a leader asks the voters whether they can do what it cannot.
-pub const ABILITIES: u32 = 3;
 /// The first version in which each request for a lock writes its key, even if it exists.
 pub const LOCK_CLAIMS: u32 = 3;
 /// The first version with which the state hash begins again if the cluster had no version before. Nodes that ran release 0.1.0
@@ -39,8 +39,6 @@ pub const USERS: u32 = 3;
 pub const HISTORY_EXPIRY: u32 = 3;
 /// The first version in which a cluster can follow another one.
 pub const FOLLOWING: u32 = 3;
-/// The first version with zones, leader priorities and tiebreakers.
-pub const SITES: u32 = 3;
 /// The first version in which the settings of backups and of the history are replicated.
 pub const SETTINGS: u32 = 4;
 /// The first version in which the objects of an archive carry marks, which tell two histories of one cluster apart.
@@ -51,22 +49,12 @@ pub const AMENDED_COPIES: u32 = 4;
 pub const SAVED_CREDENTIALS: u32 = 4;
 /// The first version in which a following cluster can take the credentials of its source.
 pub const TAKEN_CREDENTIALS: u32 = 4;
-/// The first version in which a follower that reads asks the voters itself.
-pub const READER_MAJORITY: u32 = 4;
-/// The first version in which a node asks others for the IP address of a member.
-pub const RELAYED_IPS: u32 = 4;
 /// The first version whose nodes can run in etcd's place.
 pub const ETCD_MODE: u32 = 4;
-/// The first version in which a follower that refuses an append says where its log ends.
-pub const CONFLICT_HINTS: u32 = 5;
 /// The first version whose nodes fetch a snapshot from each other without a leader.
 pub const SNAPSHOT_FETCH: u32 = 5;
 /// The first version in which a node in etcd's place keeps its files under `member/`.
 pub const MEMBER_LAYOUT: u32 = 5;
-/// A node verifies the blocks of a snapshot before it sends it.
-pub const VERIFIED_SNAPSHOTS: u32 = 5;
-/// A leader tests whether large messages reach its followers, and whether they can call it.
-pub const LEADER_PROBES: u32 = 5;
 /// The first version in which writes name their author, whose rights are decided when they are applied.
 pub const AUTHORS: u32 = 5;
 /// The first version in which nodes in etcd's place sign sessions with a random key.
@@ -75,8 +63,6 @@ pub const SESSION_KEYS: u32 = 5;
 pub const SAVED_ETCD_USERS: u32 = 5;
 /// The first version in which nodes in etcd's place check the certificates of their peers as etcd does.
 pub const STRICT_PEERS: u32 = 5;
-/// The first version in which nodes ask each other for their alarms and reports on the Raft port.
-pub const MEMBER_REPORTS: u32 = 5;
 /// The first version in which the lists of a transaction may be longer than by default.
 pub const LONG_TXNS: u32 = 5;
 
@@ -109,14 +95,23 @@ impl Versions {
         cluster_version == UNSET || (self.oldest..=self.newest).contains(&cluster_version)
     }
 
-    /// The newest version that all of them support.
+    /// Refuses a release that is too old to be a peer. The error says what to do.
+    pub fn check_peer(&self) -> Result<(), String> {
+        if self.newest >= PEER_MIN {
+            return Ok(());
+        }
+        Err("releases before 0.6.0 cannot share a cluster with releases after it: upgrade all nodes to 0.6.0 first, \
+             or stop all nodes and upgrade them together".into())
+    }
+
+    /// The newest version that all of them support. `None` if they cannot be peers.
     pub fn common(all: impl IntoIterator<Item = Versions>) -> Option<u32> {
         let both = |a: Versions, b: Versions| Versions {
             oldest: a.oldest.max(b.oldest),
             newest: a.newest.min(b.newest),
         };
         let common = all.into_iter().reduce(both)?;
-        (common.oldest <= common.newest).then_some(common.newest)
+        (common.oldest.max(PEER_MIN) <= common.newest).then_some(common.newest)
     }
 }
 
@@ -134,8 +129,9 @@ mod tests {
     fn adjacent_releases_have_a_common_version() {
         let release = |oldest| Versions { oldest, newest: oldest + 1 };
         let common = |releases: &[u32]| Versions::common(releases.iter().map(|oldest| release(*oldest)));
-        assert_eq!((common(&[1]), common(&[1, 2]), common(&[2, 1, 2])), (Some(2), Some(2), Some(2)));
-        assert_eq!((common(&[1, 3]), common(&[1, 2, 3]), common(&[])), (None, None, None));
+        assert_eq!((common(&[5]), common(&[5, 6]), common(&[6, 5, 6])), (Some(6), Some(6), Some(6)));
+        assert_eq!((common(&[5, 7]), common(&[5, 6, 7]), common(&[])), (None, None, None));
+        assert_eq!((common(&[3, 4]), common(&[4, 5])), (None, Some(PEER_MIN)));
         let supported: Vec<u32> = (0..5).filter(|version| release(2).support(*version)).collect();
         assert_eq!(supported, [UNSET, 2, 3]);
     }

@@ -129,17 +129,18 @@ def test_a_peer_needs_a_certificate_that_fits_it(site, extensions, flag, refusal
 
 
 @pytest.mark.release_0_5_0
-def test_an_upgrade_keeps_its_quorum_and_ends_once_the_certificates_fit(site):
+def test_a_full_stop_upgrade_keeps_its_quorum_and_ends_once_the_certificates_fit(site):
     issue(site, "worker", ELSEWHERE, "extendedKeyUsage=serverAuth")
     flags = [(site.cluster(0, 1),), (site.cluster(0, 1), *as_peer("worker"))]
     for number in (0, 1):
         site.start(number, *flags[number], binary=site.release_0_5_0())
     site.wait_ready(0, 1)
     site.enable_auth()
+    site.stop(0, 1)
     for number in (0, 1):
-        site.running[number].kill()
-        site.start_all([number], *flags[number])
-        site.insist(number, "--user ada:horse put app/a 1")
+        site.start(number, *flags[number])
+    site.wait_ready(0, 1)
+    site.insist(1, "--user ada:horse put app/a 1")
     site.wait_until("the leader names the flaw", lambda: "is not for clients" in leader_lines(site, "cannot raise the cluster version"))
     site.stop(1)
     site.start_all([1])

@@ -146,12 +146,9 @@ def test_data_with_the_alarm_corrupt_are_refused(site: Launcher) -> None:
     assert "alarm CORRUPT" in site.refusal(0)
 
 
-@pytest.mark.release_0_5_0
-def test_a_stranger_is_not_admitted_whatever_it_claims(site: Launcher) -> None:
-    """Release 0.5.0 tells the member that it is a founder."""
+def test_a_stranger_is_not_admitted(site: Launcher) -> None:
     site.start_all([0], site.cluster(0))
-    for number, binary in [(1, ""), (2, site.release_0_5_0())]:
-        assert "run `etcdctl member add` first" in site.refusal(number, site.cluster(0, number), binary=binary)
+    assert "run `etcdctl member add` first" in site.refusal(1, site.cluster(0, 1))
     assert len(site.members(0)) == 1
 
 
@@ -203,18 +200,6 @@ def test_nothing_takes_the_directory_for_one_of_etcd(site: Launcher, founder: st
         shutil.rmtree(site.home / "m0/member/vaultdb")
         site.start(0, site.cluster(0))
         site.wait_for_probe(0, "has lost its files")
-
-
-@pytest.mark.release_0_5_0
-def test_a_node_that_joins_release_0_5_0_can_go_back_to_it(site: Launcher) -> None:
-    site.start_all([0], site.cluster(0), binary=site.release_0_5_0())
-    site.ctl(0, "put k 1")
-    site.ctl(0, f"member add m1 --peer-urls={site.url(1, PEER)}")
-    for binary in ("", site.release_0_5_0()):
-        site.start(1, site.cluster(0, 1), EXISTING, binary=binary)
-        assert_everywhere(site, "1", [1])
-        site.stop(1)
-        assert os.listdir(site.home / "m1") == ["vaultdb"]
 
 
 @pytest.mark.release_0_5_0

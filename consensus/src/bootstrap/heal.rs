@@ -30,7 +30,8 @@ use crate::{migration, wal_dir, LogPayload, NodeOptions};
 
 /// The folder into which the snapshot of another member is fetched.
 const STAGE: &str = "repairing";
-const MANUAL: &str = "run `vaultdb check` on the directory, and see docs/operate/recovery.md, \"Corrupt data\"";
+const MANUAL: &str =
+    "run `vaultdb check` on the directory, and see docs/operate/recovery.md, \"Corrupt data\"";
 
 /// Damage that only other nodes can heal.
 #[derive(Debug, Clone)]

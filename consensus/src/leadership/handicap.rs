@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use futures::future::join_all;
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::sleep;
-use vaultdb_kv::{version, DiskBudget, NodeId};
+use vaultdb_kv::{DiskBudget, NodeId};
 
 use super::transfer::hand_over;
 use crate::context::Context;
@@ -76,9 +76,6 @@ pub async fn watch_handicaps(context: Arc<Context>, disk_budget: Arc<DiskBudget>
 
 /// The other voters that answer.
 pub(super) async fn ask_voters(context: &Context) -> Vec<(NodeId, Ability)> {
-    if context.store.applied().version < version::ABILITIES {
-        return Vec::new();
-    }
     let ask = async |id| match context.call_peer(id, Request::GetAbility, ANSWER_MS_MAX).await {
         Some(Response::Ability(ability)) => Some((id, ability)),
         _ => None,

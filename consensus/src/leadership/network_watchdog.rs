@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::Instant;
-use vaultdb_kv::{failpoint, version, NodeId};
+use vaultdb_kv::{failpoint, NodeId};
 
 use super::probes::{answers_large_probe, answers_ping, majority_passes};
 use super::transfer::{hand_over, recent_hand_over, successors};
@@ -60,9 +60,7 @@ fn awaited_entry(context: &Context) -> Option<(u64, u64)> {
 /// The term in which this node leads, unless it is handing over or its peers do not know the tests.
 fn watched_term(context: &Context) -> Option<u64> {
     let leadership = context.leadership();
-    let is_watched = leadership.is_local
-        && context.store.applied().version >= version::LEADER_PROBES
-        && recent_hand_over(context) != Some(leadership.term);
+    let is_watched = leadership.is_local && recent_hand_over(context) != Some(leadership.term);
     is_watched.then_some(leadership.term)
 }
 

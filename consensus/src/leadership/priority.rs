@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use openraft::async_runtime::WatchReceiver;
-use vaultdb_kv::{failpoint, version, NodeId};
+use vaultdb_kv::{failpoint, NodeId};
 
 use super::preference::Preference;
 use super::transfer::{hand_over, is_held, is_in_contact, preferred_voters, recent_hand_over};
@@ -117,7 +117,6 @@ fn may_move(context: &Context, term: u64) -> bool {
         failpoint::is_on("tiebreaker-keeps-leading") && context.sites.own_rank() == Rank::Tiebreaker;
     leadership.is_local
         && leadership.term == term
-        && context.store.applied().version >= version::SITES
         && recent_hand_over(context) != Some(term)
         && !is_held(context, term)
         && !is_stubborn

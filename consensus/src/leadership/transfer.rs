@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use openraft::async_runtime::WatchReceiver;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout, timeout_at};
-use vaultdb_kv::{version, AdminError, NodeId};
+use vaultdb_kv::{AdminError, NodeId};
 
 use crate::api::Leadership;
 use crate::context::Context;
@@ -69,7 +69,7 @@ async fn hold_on(context: &Context, target: NodeId) {
     let is_outranked = context.membership().voter_ids().any(|id| sites.rank(id) > sites.rank(target));
     if target == context.me.id {
         hold(context, term);
-    } else if is_outranked && context.store.applied().version >= version::SITES {
+    } else if is_outranked {
         // A target that does not answer is hardly elected either.
         let request = Request::HoldLeadership { term: term + 1 };
         context.call_peer(target, request, context.timing.election_timeout_ms_max).await;

@@ -86,6 +86,9 @@ async fn join_here(changes: &MembershipChanges, request: &JoinRequest) -> Result
 /// A node that does not support the cluster version could not read the log.
 fn version_conflict(context: &Context, request: &JoinRequest) -> Option<String> {
     let (asked, ours) = (request.versions?, context.store.versions());
+    if let Err(reason) = asked.check_peer() {
+        return Some(reason);
+    }
     let version = context.store.applied().version;
     let fits = asked.support(version) && Versions::common([asked, ours]).is_some();
     (!fits).then(|| {

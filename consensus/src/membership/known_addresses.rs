@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use vaultdb_client::resolver;
-use vaultdb_kv::{version, NodeId};
+use vaultdb_kv::NodeId;
 use vaultdb_storage::VersionedFile;
 
 use crate::context::Context;
@@ -78,9 +78,6 @@ impl KnownAddresses {
 /// Two members that start together may not find each other's names for as long as a name server caches their absence. Neither can
 /// then tell the other its address, but both have told it to the rest.
 async fn ask_for_missing_ips(context: &Context) {
-    if context.store.applied().version < version::RELAYED_IPS {
-        return;
-    }
     let (membership, peers) = (context.membership(), &context.peers);
     let others: Vec<_> = membership.nodes().filter(|(id, _)| **id != context.me.id).collect();
     for (id, node) in &others {

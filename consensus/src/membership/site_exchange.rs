@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use serde::{Deserialize, Serialize};
-use vaultdb_kv::{version, NodeId};
+use vaultdb_kv::NodeId;
 use vaultdb_storage::VersionedFile;
 
 use crate::context::Context;
@@ -58,7 +58,7 @@ pub async fn share_sites(context: Arc<Context>) {
     loop {
         context.tick(CHECK_INTERVAL).await;
         let members: BTreeSet<NodeId> = context.membership().nodes().map(|(id, _)| *id).collect();
-        if members.is_empty() || context.store.applied().version < version::SITES {
+        if members.is_empty() {
             continue;
         }
         context.sites.retain(&members);

@@ -13,7 +13,7 @@ use openraft::ServerState;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
-use vaultdb_kv::{failpoint, version};
+use vaultdb_kv::failpoint;
 use vaultdb_storage::log::LogStore;
 
 use super::batches::{serve_batches, ROUNDS};
@@ -112,7 +112,6 @@ impl ReadIndex {
         let leadership = self.context.leadership();
         let asks_voters = proof == Proof::Quorum
             && !leadership.is_local
-            && self.context.store.applied().version >= version::READER_MAJORITY
             && self.detour_until.lock().is_none_or(|until| until <= Instant::now());
         match &leadership.leader {
             Some(leader) if asks_voters => self.get_as_reader(leader, leadership.term).await,

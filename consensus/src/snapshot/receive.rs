@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use tokio::task::spawn_blocking;
-use vaultdb_kv::{failpoint, version, DiskBudget};
+use vaultdb_kv::{failpoint, DiskBudget};
 use vaultdb_storage::{is_disk_full, LogId, Snapshot, SnapshotReceiver, StateMachine, Vote};
 
 use super::room::make_room;
@@ -118,9 +118,6 @@ impl Reception {
             let receiving = self.take(caller.connection).ok_or("no snapshot transfer is in progress")?;
             let Receiving { leader, receiver, transfer, .. } = receiving;
             let snapshot = receiver.finish().map_err(|e| e.to_string())?;
-            if snapshot.meta().applied.version < version::VERIFIED_SNAPSHOTS {
-                self.store.verify_received_snapshot(&snapshot).map_err(|e| e.to_string())?;
-            }
             failpoint::reach("snapshot-received");
             Ok(Received { leader, snapshot, transfer })
         });

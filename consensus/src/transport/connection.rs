@@ -201,6 +201,7 @@ impl ConnectionTask {
         match answer {
             HelloAnswer::Welcome { versions, addr: own_addr, .. } => {
                 peer.check(&member_name(&hello.cluster_id, hello.to))?;
+                versions.check_peer().map_err(io::Error::other)?;
                 if let Some(original) = peers.find_original(hello.to, own_addr.as_deref()) {
                     return Err(io::Error::other(format!("the node is still running at {original}")));
                 }

@@ -56,7 +56,7 @@ pub struct Hello {
     pub cluster_id: String,
     pub from: NodeId,
     pub to: NodeId,
-    /// Where the caller listens, whatever the name server says. Releases before 0.5.0 do not tell.
+    /// Where the caller listens, whatever the name server says.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ip: Option<IpAddr>,
     /// The Raft address that the node advertises. Releases before 0.6.0 do not tell.
@@ -100,7 +100,7 @@ pub struct PeerJoin {
     pub request: JoinRequest,
     /// The only cluster to join; `None` for any.
     pub cluster_id: Option<String>,
-    /// Has no effect, and is sent as `false`. Release 0.5.0 needs the field.
+    /// Has no effect, and is sent as `false`. Release 0.6.0 needs the field.
     pub is_founder: bool,
 }
 
@@ -183,6 +183,9 @@ impl Hello {
         }
         if self.to != me.id {
             return refused(format!("expected node {} at this address, found node {}", self.to, me.id));
+        }
+        if let Err(reason) = self.versions.check_peer() {
+            return refused(reason);
         }
         // One of them may not have applied the rise yet.
         let needed = self.cluster_version.max(cluster_version);
@@ -302,25 +305,26 @@ mod tests {
 
     #[test]
     fn adjacent_releases_agree_until_the_cluster_version_excludes_one() {
-        for (old, new) in [(1, 2), (2, 1)] {
-            assert_eq!(agree((release(old), 2), (release(new), 2)), Ok(2));
-            assert_eq!(agree((release(old), 0), (release(new), 0)), Ok(2), "a new cluster");
+        for (old, new) in [(5, 6), (6, 5)] {
+            assert_eq!(agree((release(old), 6), (release(new), 6)), Ok(6));
+            assert_eq!(agree((release(old), 0), (release(new), 0)), Ok(6), "a new cluster");
         }
-        assert_eq!(agree((release(2), 2), (release(2), 3)), Ok(3), "one is behind");
-        for (caller, answering) in [((release(1), 2), (release(2), 3)), ((release(2), 3), (release(1), 2))] {
+        assert_eq!(agree((release(6), 6), (release(6), 7)), Ok(7), "one is behind");
+        for (caller, answering) in [((release(5), 6), (release(6), 7)), ((release(6), 7), (release(5), 6))] {
             let refused = agree(caller, answering).unwrap_err();
-            for part in ["1 to 2", "2 to 3", "version 3"] {
+            for part in ["5 to 6", "6 to 7", "version 7"] {
                 assert!(refused.contains(part), "{part} is not in: {refused}");
             }
         }
-        assert!(agree((release(1), 0), (release(3), 0)).is_err(), "nothing in common");
+        assert!(agree((release(5), 0), (release(7), 0)).is_err(), "nothing in common");
+        assert!(agree((release(3), 4), (release(4), 4)).unwrap_err().contains("to 0.6.0 first"));
     }
 
     #[test]
     fn other_nodes_are_refused() {
-        let hello = Hello::new(&member(1), 2, release(1), 1);
+        let hello = Hello::new(&member(1), 2, release(5), 5);
         let refused =
-            |hello: &Hello| matches!(hello.answer(&member(2), release(1), 1), HelloAnswer::Refused(_));
+            |hello: &Hello| matches!(hello.answer(&member(2), release(5), 5), HelloAnswer::Refused(_));
         assert!(!refused(&hello));
         assert!(refused(&Hello { to: 3, ..hello.clone() }));
         assert!(refused(&Hello { cluster_id: "d".into(), ..hello }));

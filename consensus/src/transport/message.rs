@@ -52,7 +52,7 @@ pub enum AppendAnswer {
     Conflict,
     HigherVote(#[serde(deserialize_with = "votes::decode")] Vote),
     /// A conflict with some ids of the follower's log, up to its last one. They spare the leader a bisection of its whole log, with a
-    /// round trip for each step. From the cluster version [`CONFLICT_HINTS`](vaultdb_kv::version::CONFLICT_HINTS) on.
+    /// round trip for each step.
     HintedConflict(#[serde(deserialize_with = "decode_items")] Vec<LogId>),
 }
 
@@ -189,11 +189,9 @@ pub enum Request {
     ExchangeCheckpoints(#[serde(deserialize_with = "decode_items")] Vec<Checkpoint>),
     /// An append without entries that only announces the leader. Unlike an append, it does not wait for the disk.
     Heartbeat(Append),
-    /// From the cluster version [`HISTORY`](vaultdb_kv::version::HISTORY) on.
     Leases(#[serde(deserialize_with = "decode_items")] Vec<LeaseQuestion>),
-    /// From the cluster version [`ABILITIES`](vaultdb_kv::version::ABILITIES) on.
     GetAbility,
-    /// The sites that the caller knows. From the cluster version [`SITES`](vaultdb_kv::version::SITES) on, like the next two.
+    /// The sites that the caller knows.
     ExchangeSites(#[serde(deserialize_with = "decode_items")] Vec<SiteClaim>),
     /// Answered with `Done`, or with `Refused` and the reason.
     CanLead(Offer),
@@ -201,30 +199,26 @@ pub enum Request {
     HoldLeadership {
         term: u64,
     },
-    /// Answered with a read index that holds once the voters of the view confirm its term. From the cluster version
-    /// [`READER_MAJORITY`](vaultdb_kv::version::READER_MAJORITY) on.
+    /// Answered with a read index that holds once the voters of the view confirm its term.
     CommitIndex(ReaderView),
-    /// What a member has told the receiver about itself. From the cluster version [`RELAYED_IPS`](vaultdb_kv::version::RELAYED_IPS) on.
+    /// What a member has told the receiver about itself.
     GetIp(NodeId),
-    /// Answered with `SnapshotOffer`. For nodes that support [`SNAPSHOT_FETCH`](vaultdb_kv::version::SNAPSHOT_FETCH), like the next one.
+    /// Answered with `SnapshotOffer`.
     GetSnapshot,
     /// Of the snapshot that was offered on this connection.
     GetChunk {
         file: usize,
         offset: u64,
     },
-    /// A ping that needs large packets. From the cluster version [`LEADER_PROBES`](vaultdb_kv::version::LEADER_PROBES) on, like the
-    /// next two.
+    /// A ping that needs large packets.
     Probe(Bytes),
     /// Answered with `Refused` if the caller is the receiver's leader, and does not answer its ping.
     CallBack,
     /// Answered with `Done` if the receiver's large messages reach a majority without the caller.
     CanReplace,
-    /// From the cluster version [`MEMBER_REPORTS`](vaultdb_kv::version::MEMBER_REPORTS) on, like the next one.
     GetAlarms,
     GetReport(String),
     /// Answered with `Done` if the receiver can call all members by the rules of [`STRICT_PEERS`](vaultdb_kv::version::STRICT_PEERS).
-    /// Only for nodes that support that version.
     CheckCertificates,
 }
 
@@ -236,34 +230,7 @@ impl Request {
             Request::Vote(call) | Request::PreVote(call) => Some(call.vote.node_id),
             Request::TransferLeader { from, .. } => Some(from.node_id),
             Request::SnapshotBegin(begin) => Some(begin.vote.node_id),
-            Request::Ping
-            | Request::ReadIndex(_)
-            | Request::CommitIndex(_)
-            | Request::ConfirmLeader { .. }
-            | Request::Propose { .. }
-            | Request::Accept { .. }
-            | Request::Join { .. }
-            | Request::MoveLeader { .. }
-            | Request::ChangeMember { .. }
-            | Request::SnapshotChunk(_)
-            | Request::SnapshotEnd
-            | Request::Announce(_)
-            | Request::GetMembership
-            | Request::ExchangeCheckpoints(_)
-            | Request::Leases(_)
-            | Request::GetAbility
-            | Request::GetIp(_)
-            | Request::Probe(_)
-            | Request::CallBack
-            | Request::CanReplace
-            | Request::GetAlarms
-            | Request::GetReport(_)
-            | Request::CheckCertificates
-            | Request::GetSnapshot
-            | Request::GetChunk { .. }
-            | Request::ExchangeSites(_)
-            | Request::CanLead(_)
-            | Request::HoldLeadership { .. } => None,
+            _ => None,
         }
     }
 }

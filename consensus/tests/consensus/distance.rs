@@ -8,8 +8,7 @@ use vaultdb_consensus::Timing;
 use vaultdb_kit::clusters::every_request::fields;
 use vaultdb_kit::clusters::rough_peer::RoughPeer;
 use vaultdb_kit::clusters::{deadline, eventually, set, Cluster, Plan};
-use vaultdb_kv::version::CONFLICT_HINTS;
-use vaultdb_kv::{FaultKind, Versions};
+use vaultdb_kv::FaultKind;
 use vaultdb_storage::{LogId, Vote};
 
 /// Nobody starts an election while a test holds answers back.
@@ -70,31 +69,19 @@ async fn a_new_leader_finds_the_end_of_each_log() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_says_where_its_log_ends_once_every_leader_can_read_that() {
+async fn a_follower_says_where_its_log_ends() {
     // These are positions in the lists of responses and of answers to an append.
-    const CONFLICT: [u8; 2] = [2, 2];
     const HINTED_CONFLICT: [u8; 2] = [2, 4];
-    for newest in [CONFLICT_HINTS - 1, CONFLICT_HINTS] {
-        let versions = Versions { oldest: 1, newest };
-        let cluster = Cluster::start_with(2, Plan { timing: PATIENT, versions, ..Plan::default() }).await;
-        eventually("the version is set", || (cluster.nodes[1].status().version == newest).then_some(()))
-            .await;
-        let mut answers =
-            cluster.nodes[0].propose(vec![set("k", "v")], Instant::now(), deadline(20_000)).await;
-        let written = answers.remove(0).unwrap().log_id;
+    let cluster = Cluster::start_with(2, Plan { timing: PATIENT, ..Plan::default() }).await;
+    let mut answers = cluster.nodes[0].propose(vec![set("k", "v")], Instant::now(), deadline(20_000)).await;
+    let written = answers.remove(0).unwrap().log_id;
 
-        let leader = Vote { term: written.term, node_id: cluster.nodes[0].status().node.id, committed: true };
-        let missing = LogId { index: written.index + 1_000, ..written };
-        let append = Request::Append(fields((leader, Some(missing), Vec::<()>::new(), None::<LogId>)));
-        let peer = RoughPeer { cluster: &cluster, dialler: cluster.pipes.dialler("rough:1") };
-        let answer = peer.ask(leader.node_id, 1, append).await.unwrap();
-        if newest < CONFLICT_HINTS {
-            assert_eq!(answer, CONFLICT);
-        } else {
-            let hint: Vec<LogId> =
-                postcard::from_bytes(answer.strip_prefix(&HINTED_CONFLICT).unwrap()).unwrap();
-            assert!((written..missing).contains(hint.last().unwrap()), "{hint:?}");
-        }
-        cluster.stop().await;
-    }
+    let leader = Vote { term: written.term, node_id: cluster.nodes[0].status().node.id, committed: true };
+    let missing = LogId { index: written.index + 1_000, ..written };
+    let append = Request::Append(fields((leader, Some(missing), Vec::<()>::new(), None::<LogId>)));
+    let peer = RoughPeer { cluster: &cluster, dialler: cluster.pipes.dialler("rough:1") };
+    let answer = peer.ask(leader.node_id, 1, append).await.unwrap();
+    let hint: Vec<LogId> = postcard::from_bytes(answer.strip_prefix(&HINTED_CONFLICT).unwrap()).unwrap();
+    assert!((written..missing).contains(hint.last().unwrap()), "{hint:?}");
+    cluster.stop().await;
 }

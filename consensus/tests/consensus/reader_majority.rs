@@ -5,8 +5,7 @@ use vaultdb_consensus::api::{JoinRequest, MemberOrder};
 use vaultdb_consensus::identity::Identity;
 use vaultdb_consensus::Timing;
 use vaultdb_kit::clusters::{addr, deadline, eventually, read_at, Cluster, Plan};
-use vaultdb_kv::version::READER_MAJORITY;
-use vaultdb_kv::{Consistency, MemberRole, ReadError, Versions};
+use vaultdb_kv::{Consistency, MemberRole, ReadError};
 
 /// No node gives up on its leader during a test, and few heartbeats are sent.
 const CALM: Timing =
@@ -16,12 +15,10 @@ const READER: usize = 1;
 /// For a read that must not succeed.
 const REFUSAL_MS: u64 = 700;
 
-/// Every node has the cluster version and the value "old".
-async fn start(voters: usize, version: u32) -> Cluster {
-    let versions = Versions { oldest: 1, newest: version };
-    let cluster = Cluster::start_with(voters, Plan { timing: CALM, versions, ..Plan::default() }).await;
+/// Every node has the value "old".
+async fn start(voters: usize) -> Cluster {
+    let cluster = Cluster::start_with(voters, Plan { timing: CALM, ..Plan::default() }).await;
     assert_eq!(cluster.leader().await, LEADER);
-    eventually("the version", || (cluster.nodes[LEADER].status().version == version).then_some(())).await;
     cluster.put(LEADER, "k", "old", 5_000).await.unwrap();
     for node in 0..voters {
         expect(&cluster, node, "old").await;
@@ -55,19 +52,14 @@ async fn depose(cluster: &Cluster, rest: &[usize]) {
     assert!(cluster.nodes[LEADER].leadership().is_local);
 }
 
-/// The leader hears no majority, so only the reader can have gathered one. Before the version, it must not try.
+/// The leader hears no majority, so only the reader can have gathered one.
 #[tokio::test]
-async fn a_follower_gathers_its_own_majority_from_the_version_on() {
-    for (version, gathers) in [(READER_MAJORITY, true), (READER_MAJORITY - 1, false)] {
-        let cluster = start(5, version).await;
-        (2..5).for_each(|node| cluster.mute(node, LEADER));
-        match gathers {
-            true => expect_own_majority(&cluster, READER).await,
-            false => assert_eq!(cluster.read(READER, "k", REFUSAL_MS).await, Err(ReadError::NoLeader)),
-        }
-        cluster.heal();
-        cluster.stop().await;
-    }
+async fn a_follower_gathers_its_own_majority() {
+    let cluster = start(5).await;
+    (2..5).for_each(|node| cluster.mute(node, LEADER));
+    expect_own_majority(&cluster, READER).await;
+    cluster.heal();
+    cluster.stop().await;
 }
 
 /// On a busy machine, an earlier read may have made the node go through the leader for a while.
@@ -82,7 +74,7 @@ async fn expect_own_majority(cluster: &Cluster, node: usize) {
 
 #[tokio::test]
 async fn a_learner_gathers_a_majority_without_counting_itself() {
-    let mut cluster = start(3, READER_MAJORITY).await;
+    let mut cluster = start(3).await;
     let mut identity = Identity::new("learner");
     let (name, instance) = (identity.name.clone(), Some(identity.instance.clone()));
     let request = JoinRequest { addr: addr(&name), name, instance, stays_learner: true, versions: None };
@@ -103,7 +95,7 @@ async fn with_three_voters_a_read_is_one_request() {
     const READS: u64 = 500;
     /// A request and its answer have about 35 bytes.
     const BYTES_MAX: u64 = 50;
-    let cluster = start(3, READER_MAJORITY).await;
+    let cluster = start(3).await;
     let total = || (0..3).map(|node| sent_bytes(&cluster, node)).sum::<u64>();
     let before = total();
     for _ in 0..READS {
@@ -116,7 +108,7 @@ async fn with_three_voters_a_read_is_one_request() {
 
 #[tokio::test]
 async fn a_round_does_not_wait_for_earlier_ones() {
-    let cluster = start(3, READER_MAJORITY).await;
+    let cluster = start(3).await;
     cluster.mute(LEADER, READER);
     let mut reads = Vec::new();
     for _ in 0..30 {
@@ -132,7 +124,7 @@ async fn a_round_does_not_wait_for_earlier_ones() {
 #[tokio::test]
 async fn a_follower_that_reaches_only_the_leader_reads() {
     for is_silent in [true, false] {
-        let cluster = start(5, READER_MAJORITY).await;
+        let cluster = start(5).await;
         match is_silent {
             true => (2..5).for_each(|node| cluster.mute(node, READER)),
             false => cluster.cut(&[READER], &[2, 3, 4]),
@@ -147,7 +139,7 @@ async fn a_follower_that_reaches_only_the_leader_reads() {
 /// The reader still follows the old leader, and reaches voters that have elected the new one.
 #[tokio::test]
 async fn a_deposed_leader_and_its_follower_are_no_majority() {
-    let cluster = start(5, READER_MAJORITY).await;
+    let cluster = start(5).await;
     cluster.cut(&[READER], &[2]);
     depose(&cluster, &[2, 3, 4]).await;
     assert_eq!(cluster.read(READER, "k", REFUSAL_MS).await, Err(ReadError::NoLeader));
@@ -159,7 +151,7 @@ async fn a_deposed_leader_and_its_follower_are_no_majority() {
 /// The reader has missed that three voters became five, and takes itself and the deposed leader for a majority.
 #[tokio::test]
 async fn a_majority_of_former_voters_confirms_nothing() {
-    let mut cluster = start(3, READER_MAJORITY).await;
+    let mut cluster = start(3).await;
     cluster.mute(LEADER, READER);
     for name in ["node2", "node3", "node4"] {
         cluster.pipes.cut(&addr("node1").raft, &addr(name).raft);

@@ -92,11 +92,12 @@ async fn sites_are_known_of_members_that_are_down() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn sites_wait_for_the_cluster_version() {
-    let versions = Versions { oldest: 1, newest: vaultdb_kv::version::SITES - 1 };
-    let cluster = Cluster::start_with(3, Plan { site, versions, ..Plan::default() }).await;
-    assert_keeps_leading(&cluster, 0).await;
-    assert_eq!(known_sites(&cluster, 0), [Some(site("node0")), None, None]);
+async fn priorities_and_full_disks_count_before_an_upgrade_is_complete() {
+    let versions = Versions { oldest: 1, newest: vaultdb_kv::version::PEER_MIN };
+    let cluster = start(Plan { versions, ..Plan::default() }).await;
+    let usage = DiskUsage { free_bytes: 40, total_bytes: 1 << 40, read_only: true };
+    cluster.disk_budgets["node2"].record(usage, DiskThresholds { read_only: 80, resume: 100 });
+    wait_until_leads(&cluster, 1).await;
     cluster.stop().await;
 }
 

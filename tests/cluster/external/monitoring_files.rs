@@ -98,7 +98,11 @@ fn a_live_node_tells_all_that_it_promises() {
         assert!(name.starts_with("vaultdb_"), "{name}");
         let is_counter = name.ends_with("_total") || COUNTERS_WITHOUT_TOTAL.contains(&name.as_str());
         assert_eq!(family.kind == "counter", is_counter, "{name} is a {}", family.kind);
-        assert_eq!(documented.get(name), Some(&family.kind), "docs/reference/metrics.md has another {name}, or none");
+        assert_eq!(
+            documented.get(name),
+            Some(&family.kind),
+            "docs/reference/metrics.md has another {name}, or none"
+        );
     }
     // The first scrub begins a minute after the start, and this node has no repair, certificate, source or archive.
     let is_absent = |name: &str| {
@@ -162,7 +166,10 @@ fn rules_and_board_name_what_there_is() {
         let names = named(&text);
         assert!(names.len() > 5, "{what} names some");
         for name in names {
-            assert!(documented.contains_key(&name), "{what} names {name}, which docs/reference/metrics.md does not");
+            assert!(
+                documented.contains_key(&name),
+                "{what} names {name}, which docs/reference/metrics.md does not"
+            );
         }
     }
 }
@@ -181,7 +188,9 @@ fn alerts_lead_to_their_runbook() {
     assert!(alerts.len() >= 12);
     for alert in alerts {
         let name = alert.lines().next().unwrap();
-        for part in ["severity: ", "summary: \"", "description: \"", "runbook: docs/operate/troubleshooting.md#"] {
+        for part in
+            ["severity: ", "summary: \"", "description: \"", "runbook: docs/operate/troubleshooting.md#"]
+        {
             assert!(alert.contains(part), "{name} has no {part}");
         }
         assert!(tests.contains(&format!("alertname=\"{name}\"")), "{name} is not tested");
