@@ -26,12 +26,12 @@ use super::type_config::{
     index_of, log_id, raft_log_id, raft_vote, vote, RaftSnapshot, RaftVote, TypeConfig,
 };
 use crate::log_entry::PeerNode;
-use crate::snapshot::room::{self, LACKS_SPACE};
+use crate::snapshot::room;
 use crate::snapshot::send::{self, SendLimit, STEP_MAX};
 use crate::snapshot::transfers::Transfers;
 use crate::transport::connection::{CallError, PeerConnection};
 use crate::transport::connection_pool::{ConnectionPool, Traffic};
-use crate::transport::message::{AppendAnswer, Request, Response, VoteCall};
+use crate::transport::message::{AppendAnswer, Request, Response, SnapshotBegin, VoteCall};
 use crate::transport::peer_table::PeerTable;
 
 /// How long a peer's disk may take for an append or a vote: as long as its log waits for the disk before it fails.
@@ -41,7 +41,7 @@ const SMALL_APPENDS_MAX: usize = 192;
 /// Heartbeat intervals for the answer to a heartbeat. openraft sends the next one to this peer only then.
 const HEARTBEAT_INTERVALS_MAX: u32 = 3;
 /// Time until a snapshot is offered again to a peer that has no space for it.
-const NO_SPACE_PAUSE: Duration = Duration::from_secs(5);
+const REFUSED_SNAPSHOT_PAUSE: Duration = Duration::from_secs(5);
 const LAG_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// Time for a peer to answer a ping before a snapshot is sent to it.
 const PING_MS_MAX: u64 = 1_000;
@@ -229,14 +229,13 @@ impl Peer {
             transfer.give_up();
             return Err(rpc_error(error));
         }
-        let vote = send::send(&connection, leader, &snapshot, snapshot_limit, &transfer).await;
-        match &vote {
-            Ok(_) => {
-                let last = snapshot.meta().applied.log_id.unwrap_or_default();
-                self.network.acknowledged.record(leader.term, self.to, last.index);
-                transfer.complete();
-            }
-            Err(error) if error.to_string().contains(LACKS_SPACE) => {
+        let meta = snapshot.meta();
+        let begin = Request::SnapshotBegin(SnapshotBegin { vote: leader, meta: meta.clone() });
+        let received = match within(STEP_MAX, connection.call(begin)).await? {
+            Response::SnapshotResume(received) if received.len() == meta.files.len() => received,
+            // Usually the peer lacks space. Whatever the cause, it would refuse an immediate retry, too.
+            refusal => {
+                let error = CallError::unexpected(refusal);
                 log::warn!("{}: {error}", connections.peers.name(self.to));
                 transfer.give_up();
                 // The store frees the space of deleted data without a new entry, so no newer snapshot may ever take this one's place.
@@ -244,11 +243,17 @@ impl Peer {
                     connections.store.release_snapshot();
                 }
                 drop(snapshot);
-                tokio::time::sleep(NO_SPACE_PAUSE).await;
+                tokio::time::sleep(REFUSED_SNAPSHOT_PAUSE).await;
+                return Err(rpc_error(error));
             }
-            Err(_) => {}
-        }
-        vote.map_err(rpc_error)
+        };
+        let vote = send::send(&connection, &snapshot, received, snapshot_limit, &transfer)
+            .await
+            .map_err(rpc_error)?;
+        let last = meta.applied.log_id.unwrap_or_default();
+        self.network.acknowledged.record(leader.term, self.to, last.index);
+        transfer.complete();
+        Ok(vote)
     }
 
     async fn ask_vote(

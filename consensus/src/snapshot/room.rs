@@ -8,8 +8,6 @@ use std::time::Duration;
 use vaultdb_kv::DiskBudget;
 use vaultdb_storage::{StateMachine, StorageError};
 
-/// Begins the refusal, by which the leader knows that it should pause.
-pub const LACKS_SPACE: &str = "the disk lacks";
 /// Besides the snapshot, the log and the installation need this part of its size, within the next two limits.
 const MARGIN_DIVISOR: u64 = 100;
 const MARGIN_BYTES_MIN: u64 = 1 << 20;
@@ -35,7 +33,8 @@ pub fn make_room(
     disk.set_missing_bytes((missing > 0).then_some(missing));
     match missing {
         0 => Ok(()),
-        _ => Err(format!("{LACKS_SPACE} {missing} bytes for the snapshot")),
+        // A leader of release 0.6.0 pauses only if it finds the first three words.
+        _ => Err(format!("the disk lacks {missing} bytes for the snapshot")),
     }
 }
 

@@ -14,16 +14,13 @@ use super::rate_limit::RateLimit;
 use super::transfers::{Progress, Transfer};
 use crate::transport::connection::{answer_within, CallError, PeerConnection};
 use crate::transport::message::{
-    Request, Response, SnapshotBegin, SnapshotChunk, SNAPSHOT_CHUNKS_MAX, SNAPSHOT_CHUNK_BYTES,
+    Request, Response, SnapshotChunk, SNAPSHOT_CHUNKS_MAX, SNAPSHOT_CHUNK_BYTES,
 };
 use crate::write_latency::Stages;
 
 /// How long one request may take. For the first one the peer checks what it already has, for the last one it opens and
 /// installs the whole snapshot.
 pub const STEP_MAX: Duration = Duration::from_secs(60);
-
-/// Every release refuses a damaged file with these words.
-const WRONG_CHECKSUM: &str = "has the checksum";
 
 /// How often a chunk that waits for the limit checks whether the transfer is late by now.
 const TURN_CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -84,21 +81,16 @@ pub async fn verify(store: Arc<StateMachine>, snapshot: Snapshot) -> Result<(), 
         .map_err(lost)
 }
 
-/// Sends `snapshot` over a connection of its own. Returns the peer's vote once the peer has installed it. After an error, the
+/// Sends what the peer has not `received` yet. Returns the peer's vote once the peer has installed it. After an error, the
 /// next attempt continues with what is missing.
 pub async fn send(
     connection: &PeerConnection,
-    leader: Vote,
     snapshot: &Snapshot,
+    received: Vec<u64>,
     limit: &SendLimit,
     transfer: &Transfer,
 ) -> Result<Vote, CallError> {
     let meta = snapshot.meta();
-    let begin = SnapshotBegin { vote: leader, meta: meta.clone() };
-    let received = match answer_within(STEP_MAX, connection.call(Request::SnapshotBegin(begin))).await? {
-        Response::SnapshotResume(received) if received.len() == meta.files.len() => received,
-        other => return Err(CallError::unexpected(other)),
-    };
     transfer.resume(received.iter().fold(0, |sum, bytes| sum.saturating_add(*bytes)));
     let parts = (connection.clone(), snapshot.clone(), transfer.progress.clone());
     let (limit, mut burst_began) = (limit.clone(), Instant::now());
@@ -118,9 +110,8 @@ pub async fn send(
         match answer_within(STEP_MAX, call).await? {
             Response::Done => Ok(range.bytes as u64),
             other => {
-                if matches!(&other, Response::Refused(reason) if reason.contains(WRONG_CHECKSUM)) {
-                    snapshot.doubt();
-                }
+                // The cause may be a damaged file on this node, so the files are verified before the next attempt.
+                snapshot.doubt();
                 Err(CallError::unexpected(other))
             }
         }
