@@ -8,21 +8,21 @@ use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{sleep_until, timeout, Instant, Sleep};
-use vaultdb_kv::NodeId;
+use vaultdb_kv::{DiskBudget, NodeId};
 use vaultdb_storage::StateMachine;
 
-use crate::abstention::Abstention;
-use crate::api::{Leader, Leadership};
+use crate::api::{Alarms, Leader, Leadership};
+use crate::campaign_backoff::CampaignBackoff;
 use crate::identity::Member;
 use crate::options::{NodeMode, Timing};
+use crate::raft::log_progress::LogProgress;
 use crate::raft::pacing::Pacing;
 use crate::raft::state_machine::Raft;
 use crate::raft::type_config::{decode_membership, Membership, StoredMembership};
-use crate::site::SiteClaim;
-use crate::site_table::SiteTable;
+use crate::site::{Rank, SiteClaim};
 use crate::transport::connection::PeerConnection;
 use crate::transport::connection_pool::{ConnectionPool, Traffic};
-use crate::transport::message::{Request, Response};
+use crate::transport::message::{Health, Request, Response};
 use crate::transport::peer_table::PeerTable;
 
 pub struct Context {
@@ -33,18 +33,20 @@ pub struct Context {
     pub store: Arc<StateMachine>,
     pub connections: Arc<ConnectionPool>,
     pub peers: Arc<PeerTable>,
-    pub sites: SiteTable,
+    pub site: SiteClaim,
+    pub disk_budget: Arc<DiskBudget>,
+    pub log_progress: Arc<LogProgress>,
     pub pacing: Arc<Pacing>,
     /// Index of the last applied entry, published once its effect is readable.
     pub applied: watch::Receiver<u64>,
     pub leadership: watch::Sender<Arc<Leadership>>,
     /// Notified when the leader, this node's role or vote, or the membership changes.
     pub roles_changed: watch::Sender<()>,
-    /// The last term in which this node began to hand leadership over, and when.
-    pub handed_over: Mutex<Option<(u64, Instant)>>,
+    /// The last term in which this node began to transfer leadership, and when.
+    pub last_transfer: Mutex<Option<(u64, Instant)>>,
     /// The last term for which an operator has chosen this node as the leader, and the processes that were known then.
     pub chosen: Mutex<Option<(u64, Vec<SiteClaim>)>>,
-    pub abstention: Abstention,
+    pub campaign_backoff: CampaignBackoff,
     /// For how long this node has looked for a leader with a majority; zero while it has one.
     pub leaderless: watch::Sender<Duration>,
     /// Why consensus stopped for good.
@@ -82,6 +84,37 @@ impl Context {
     /// The effective membership, which may not be committed yet.
     pub fn membership(&self) -> Arc<StoredMembership> {
         self.raft.server_metrics().borrow_watched().membership_config.clone()
+    }
+
+    pub fn other_voters(&self) -> Vec<NodeId> {
+        self.membership().voter_ids().filter(|id| *id != self.me.id).collect()
+    }
+
+    pub fn health(&self) -> Health {
+        let is_full = self.disk_budget.usage().is_some_and(|usage| usage.read_only);
+        let alarms = Alarms { is_full, is_corrupt: self.store.damage().is_some() };
+        Health { alarms, applied: *self.applied.borrow() }
+    }
+
+    pub fn site_of(&self, id: NodeId) -> Option<SiteClaim> {
+        if id == self.me.id {
+            return Some(self.site.clone());
+        }
+        self.peers.site(id)
+    }
+
+    /// The known sites of all members, including those that are down.
+    pub fn sites(&self) -> Vec<SiteClaim> {
+        self.membership().nodes().filter_map(|(id, _)| self.site_of(*id)).collect()
+    }
+
+    /// A member whose site is not known has the default rank.
+    pub fn rank(&self, id: NodeId) -> Rank {
+        self.site_of(id).map(|claim| claim.site).unwrap_or_default().rank()
+    }
+
+    pub fn own_rank(&self) -> Rank {
+        self.site.site.rank()
     }
 
     /// The membership in the applied state. Exact, while openraft's metrics may lag behind.

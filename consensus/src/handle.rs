@@ -15,13 +15,14 @@ use crate::api::{
     Alarms, ClusterStatus, Committed, IntegrityStatus, JoinReply, JoinRequest, Leadership, MemberOrder,
     MemberReply, ProposeError,
 };
-use crate::leadership::transfer::{move_leader, try_hand_over};
+use crate::leadership::transfer::{move_leader, try_transfer_leadership};
 use crate::log_entry::SharedCommand;
 use crate::member_reports::{self, ReportRequest};
 use crate::membership::change::change_member;
 use crate::membership::join::join;
 use crate::membership::reachability::awaits_calls;
 use crate::membership::standing::Standing;
+use crate::peer_status::exchange::health_of;
 use crate::raft_service::Running;
 use crate::repair::corruption_watch::mark_corruption;
 use crate::start::{self, ConsensusConfig, RaftThread};
@@ -32,7 +33,7 @@ use crate::write::forward::forward;
 use crate::write::propose::submitted;
 use crate::write_latency::Stages;
 
-const HAND_OVER_MS_MAX: u64 = 2_000;
+const TRANSFER_MS_MAX: u64 = 2_000;
 
 /// A running node. Cheap to clone; usable from any thread that has a tokio runtime.
 #[derive(Clone)]
@@ -217,8 +218,12 @@ impl Consensus {
         self.running.integrity.status(&self.running.context.store)
     }
 
+    /// Leaves out the members that do not respond.
     pub async fn alarms_of_peers(&self) -> Vec<(NodeId, Alarms)> {
-        member_reports::alarms_of_peers(&self.running.context).await
+        let context = &self.running.context;
+        let peers =
+            context.membership().nodes().map(|(id, _)| *id).filter(|id| *id != context.me.id).collect();
+        health_of(context, peers).await.into_iter().map(|(id, health)| (id, health.alarms)).collect()
     }
 
     /// # Errors
@@ -271,7 +276,7 @@ impl Consensus {
 
     /// How long the log has made nothing durable although something is pending. From memory.
     pub fn log_standstill(&self) -> Duration {
-        self.running.log_progress.standstill()
+        self.running.context.log_progress.standstill()
     }
 
     pub fn store(&self) -> Arc<StateMachine> {
@@ -284,10 +289,10 @@ impl Consensus {
         mark_corruption(&self.running.context.store, self.running.data_dir.as_deref()).await;
     }
 
-    /// Hands leadership over, stops openraft and flushes the store. Idempotent.
+    /// Transfers leadership, stops openraft and flushes the store. Idempotent.
     pub async fn shutdown(&self) {
         let context = &self.running.context;
-        try_hand_over(context, Instant::now() + Duration::from_millis(HAND_OVER_MS_MAX)).await;
+        try_transfer_leadership(context, Instant::now() + Duration::from_millis(TRANSFER_MS_MAX)).await;
         if let Err(e) = context.raft.shutdown().await {
             log::warn!("cannot stop consensus: {e}");
         }

@@ -4,19 +4,21 @@
 //! Invariant: a write is acknowledged only once it is applied here or on the leader, and a failure is reported as definite only
 //! if no log can contain the command.
 //!
-//! Each module uses only those before it in this order: `site`, `site_table`, `zones`, `api`, `foreign_data`, `cluster_id`, `identity`,
-//! `other_clusters`, `log_entry`, `transport`, `bulk_pace`, `write_latency`, `snapshot`, `raft`, `options`, `abstention`, `context`, `write`, `read_index`, `lease`,
-//! `leader_call`, `leadership`, `membership`, `repair`, `status`, `log_compaction`, `migration`, `stores`, `offline`, `raft_service`,
+//! Each module uses only those before it in this order: `site`, `zones`, `api`, `foreign_data`, `cluster_id`, `identity`,
+//! `other_clusters`, `log_entry`, `transport`, `bulk_pace`, `write_latency`, `snapshot`, `raft`, `options`, `campaign_backoff`, `context`,
+//! `peer_status`, `write`, `read_index`, `lease`,
+//! `leader_call`, `leadership`, `membership`, `repair`, `hint_files`, `status`, `log_compaction`, `migration`, `stores`, `offline`, `raft_service`,
 //! `start`, `handle`, `bootstrap`.
 
-mod abstention;
 pub mod api;
 pub mod bootstrap;
 pub mod bulk_pace;
+mod campaign_backoff;
 pub mod cluster_id;
 mod context;
 mod foreign_data;
 mod handle;
+mod hint_files;
 mod history_compaction;
 mod history_time;
 pub mod identity;
@@ -33,12 +35,12 @@ mod migration;
 pub mod offline;
 mod options;
 mod other_clusters;
+mod peer_status;
 mod raft;
 mod raft_service;
 mod read_index;
 mod repair;
 mod site;
-mod site_table;
 mod snapshot;
 mod start;
 mod status;

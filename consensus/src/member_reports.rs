@@ -3,12 +3,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::future::join_all;
 use tokio::sync::{mpsc, oneshot, Mutex};
 use tokio::time::timeout;
-use vaultdb_kv::{DiskBudget, NodeId};
+use vaultdb_kv::NodeId;
 
-use crate::api::Alarms;
 use crate::context::Context;
 use crate::transport::message::{Request, Response};
 
@@ -51,33 +49,9 @@ impl ReportRequests {
 }
 
 pub async fn report_of(context: &Context, member: NodeId, query: String) -> Result<Bytes, String> {
-    match ask(context, member, Request::GetReport(query)).await? {
-        Response::Report(report) => Ok(report),
-        _ => Err("unexpected answer".into()),
-    }
-}
-
-pub fn own_alarms(context: &Context, disk_budget: &DiskBudget) -> Alarms {
-    Alarms {
-        is_full: disk_budget.usage().is_some_and(|usage| usage.read_only),
-        is_corrupt: context.store.damage().is_some(),
-    }
-}
-
-/// Leaves out the members that do not answer.
-pub async fn alarms_of_peers(context: &Context) -> Vec<(NodeId, Alarms)> {
-    let peers =
-        Vec::from_iter(context.membership().nodes().map(|(id, _)| *id).filter(|id| *id != context.me.id));
-    let alarms_of = |id| async move {
-        let Ok(Response::Alarms(alarms)) = ask(context, id, Request::GetAlarms).await else { return None };
-        Some((id, alarms))
-    };
-    join_all(peers.into_iter().map(alarms_of)).await.into_iter().flatten().collect()
-}
-
-async fn ask(context: &Context, member: NodeId, request: Request) -> Result<Response, String> {
-    match context.call_peer(member, request, ANSWER_MS_MAX).await {
+    match context.call_peer(member, Request::GetReport(query), ANSWER_MS_MAX).await {
+        Some(Response::Report(report)) => Ok(report),
         Some(Response::Refused(reason)) => Err(reason),
-        answer => answer.ok_or_else(|| "no answer on its peer port".into()),
+        _ => Err("no answer on its peer port".into()),
     }
 }

@@ -16,31 +16,28 @@ use openraft::raft::{
 };
 use openraft::RaftState;
 use tokio::sync::oneshot;
-use vaultdb_kv::{DiskBudget, NodeId};
+use vaultdb_kv::NodeId;
 use vaultdb_storage::log::LogStore;
 use vaultdb_storage::LogId;
 
 use crate::context::Context;
 use crate::identity::Member;
 use crate::leadership::election_timer::ElectionClock;
-use crate::leadership::fitness::check_fitness;
-use crate::leadership::handicap::ability;
-use crate::leadership::network_watchdog::{call_back, can_replace};
+use crate::leadership::probes::{call_back, can_lead, can_replace};
 use crate::leadership::transfer::{hold, move_leader};
 use crate::lease::keeper::LeaseKeeper;
 use crate::lease::questions::LeaseQuestions;
 use crate::log_entry::LogPayload;
-use crate::member_reports::{own_alarms, ReportRequests};
+use crate::member_reports::ReportRequests;
 use crate::membership::address_update::AddressUpdate;
 use crate::membership::change::change_member;
 use crate::membership::join::join;
 use crate::membership::newcomers;
 use crate::membership::registration::MembershipChanges;
 use crate::membership::removal_check::is_member;
-use crate::membership::site_exchange::learn_sites;
 use crate::membership::standing::StandingWatch;
 use crate::membership::version_rise::check_certificates;
-use crate::raft::log_progress::LogProgress;
+use crate::peer_status::{exchange, legacy};
 use crate::raft::state_machine::raft_snapshot;
 use crate::raft::type_config::{log_id, raft_log_id, raft_vote, vote, Entry, RaftVote, TypeConfig};
 use crate::read_index::barrier::ReadBarrier;
@@ -74,7 +71,6 @@ pub struct Running {
     pub log: Arc<dyn LogStore<LogPayload>>,
     pub proposer: Arc<Proposer>,
     pub early_ack: EarlyAck,
-    pub disk_budget: Arc<DiskBudget>,
     pub follower_space: FollowerSpace,
     pub read_index: Arc<ReadIndex>,
     pub reads: ReadBarrier,
@@ -91,7 +87,6 @@ pub struct Running {
     pub history: Arc<HistoryCheck>,
     pub integrity: Arc<Integrity>,
     pub stages: Arc<Stages>,
-    pub log_progress: Arc<LogProgress>,
     pub election_clock: Arc<ElectionClock>,
     /// No vote is given before this time, because a lease that this node granted before a restart may last until then.
     pub votes_from: Instant,
@@ -137,7 +132,7 @@ impl PeerService for Running {
         if !append.entries.is_empty() && !self.proposer.backlog.log_has_room() {
             return Ok(Either::Left(ready(Response::Refused("the disk is behind".into()))));
         }
-        if !self.follower_space.takes(&self.disk_budget, &append, arrived) {
+        if !self.follower_space.takes(&self.context.disk_budget, &append, arrived) {
             return Ok(Either::Left(ready(Response::Refused("the disk is full".into()))));
         }
         if !append.entries.is_empty() {
@@ -191,7 +186,9 @@ impl PeerService for Running {
             Request::ConfirmLeader { term } => self.read_index.confirm_leader(term),
             Request::Propose { commands, deadline_ms } => {
                 let propose = |admitted| self.proposer.propose(admitted, deadline(deadline_ms));
-                Response::Propose(admit(self.context.is_leader(), &self.disk_budget, commands, propose).await)
+                Response::Propose(
+                    admit(self.context.is_leader(), &self.context.disk_budget, commands, propose).await,
+                )
             }
             // Boxed, since the future of each request is copied several times on its way into a task.
             other => Box::pin(self.answer_other(caller, other)).await,
@@ -224,7 +221,9 @@ impl Running {
             }
             Request::Accept { commands, deadline_ms } => {
                 let accept = |admitted| self.early_ack.accept(admitted, deadline(deadline_ms));
-                Response::Accept(admit(self.context.is_leader(), &self.disk_budget, commands, accept).await)
+                Response::Accept(
+                    admit(self.context.is_leader(), &self.context.disk_budget, commands, accept).await,
+                )
             }
             Request::Join { .. } | Request::MoveLeader { .. } | Request::ChangeMember { .. } => {
                 self.administer(request).await
@@ -234,9 +233,6 @@ impl Running {
             | Request::GetSnapshot
             | Request::GetChunk { .. } => {
                 self.transfer_snapshot(caller, request).await.unwrap_or_else(Response::Refused)
-            }
-            Request::Announce(claims) => {
-                Response::Announce(self.addresses.exchange_claims(caller.node, claims))
             }
             Request::GetMembership => {
                 let answer = is_member(&self.context, &self.read_index, caller.node).await;
@@ -252,14 +248,19 @@ impl Running {
                 let answers = self.lease_keeper.answer(&questions).await;
                 answers.map_or_else(|| Response::Refused("not a confirmed leader".into()), Response::Leases)
             }
-            Request::GetAbility
-            | Request::CallBack
-            | Request::CanReplace
-            | Request::CanLead(_)
-            | Request::HoldLeadership { .. } => self.prepare_hand_over(caller.node, request).await,
-            Request::ExchangeSites(sites) => Response::Sites(learn_sites(&self.context, caller.node, sites)),
-            Request::GetIp(member) => Response::Ip(self.context.peers.ip(member)),
-            Request::GetAlarms => Response::Alarms(own_alarms(&self.context, &self.disk_budget)),
+            Request::CanLead(offer) => verdict(can_lead(&self.context, offer).await),
+            Request::CallBack => verdict(call_back(&self.context, caller.node).await),
+            Request::CanReplace => verdict(can_replace(&self.context, caller.node).await),
+            Request::HoldLeadership { term } => {
+                hold(&self.context, term);
+                Response::Done
+            }
+            Request::ExchangeStatus(status) => exchange::respond(&self.context, caller.node, *status),
+            Request::Announce(_)
+            | Request::ExchangeSites(_)
+            | Request::GetAbility
+            | Request::GetAlarms
+            | Request::GetIp(_) => legacy::respond(&self.context, caller.node, request),
             Request::GetReport(query) => self.report_requests.answer(query).await,
             Request::CheckCertificates => check_certificates(&self.context).await,
             Request::Ping | Request::Probe(_) => Response::Done,
@@ -323,7 +324,7 @@ impl Running {
         vote_answer(voted)
     }
 
-    /// The vote of the leader that hands over to this candidate, if this node follows that leader. The call need not name it: a
+    /// The vote of the leader that transfers leadership to this candidate, if this node follows that leader. The call need not name it: a
     /// successor campaigns in the next term, and a term has one leader.
     async fn predecessor_of(&self, call: &VoteCall) -> Option<RaftVote> {
         let own = self.context.raft.with_raft_state(|state| *state.vote_ref()).await.ok()?;
@@ -333,36 +334,16 @@ impl Running {
     async fn pre_vote(&self, call: VoteCall) -> Response {
         self.wait_to_vote(&call).await;
         // openraft would answer once the vote is durable, and perhaps help a second candidate against the one that gets it.
-        if self.log_progress.is_saving_vote() || self.election_clock.goes_before(&call, &self.context) {
+        if self.context.log_progress.is_saving_vote() || self.election_clock.goes_before(&call, &self.context)
+        {
             return Response::Refused("another election is in progress".into());
         }
         vote_answer(self.context.raft.pre_vote(vote_request(&call)).await)
     }
 
-    /// Requests of a leader that looks for a successor.
-    async fn prepare_hand_over(&self, leader: NodeId, request: Request) -> Response {
-        let Self { context, disk_budget, log_progress, .. } = self;
-        let verdict = |checked: Result<(), &str>| {
-            checked.map_or_else(|objection| Response::Refused(objection.into()), |()| Response::Done)
-        };
-        match request {
-            Request::GetAbility => Response::Ability(ability(context, disk_budget)),
-            Request::CanLead(offer) => {
-                verdict(check_fitness(context, disk_budget, log_progress, offer).await)
-            }
-            Request::CallBack => verdict(call_back(context, leader).await),
-            Request::CanReplace => verdict(can_replace(context, leader).await),
-            Request::HoldLeadership { term } => {
-                hold(context, term);
-                Response::Done
-            }
-            _ => Response::Refused("unexpected request".into()),
-        }
-    }
-
     async fn take_leadership(&self, request: TransferLeaderRequest<TypeConfig>) -> Response {
         if *request.to_node_id() == self.context.me.id {
-            // After a restart, only an append tells openraft that its log is the leader's. A leader that hands over sends no heartbeats.
+            // After a restart, only an append tells openraft that its log is the leader's. A leader that steps down sends no heartbeats.
             let (vote, prev_log_id) = (*request.from_leader(), request.last_log_id().copied());
             let append = AppendEntriesRequest { vote, prev_log_id, entries: Vec::new(), leader_commit: None };
             drop(self.context.raft.append_entries(append).await);
@@ -375,7 +356,7 @@ impl Running {
     }
 
     /// A restarted node has forgotten when it last heard from a leader. So its vote waits until every lease that it may have granted
-    /// before has ended; openraft would refuse it meanwhile. A leader that hands over ends its lease itself.
+    /// before has ended; openraft would refuse it meanwhile. A leader that steps down ends its lease itself.
     async fn wait_to_vote(&self, call: &VoteCall) {
         if !call.leadership_transfer {
             tokio::time::sleep_until(self.votes_from.into()).await;
@@ -407,8 +388,12 @@ impl Running {
                 self.history.check_entries(begin.vote, begin.meta.applied.log_id)?;
                 self.free_quarantined_space(begin.meta.bytes()).await?;
                 let may_vacate_for = may_vacate_for(self.context.clone(), &begin);
-                let begun =
-                    self.reception.clone().begin(caller, begin, self.disk_budget.clone(), may_vacate_for);
+                let begun = self.reception.clone().begin(
+                    caller,
+                    begin,
+                    self.context.disk_budget.clone(),
+                    may_vacate_for,
+                );
                 begun.await.map(Response::SnapshotResume)
             }
             Request::SnapshotEnd => self.install_snapshot(caller).await.map(Response::Snapshot),
@@ -428,7 +413,7 @@ impl Running {
 
     /// Quarantined tables go if the leader's snapshot of this size would fill the disk.
     async fn free_quarantined_space(&self, bytes: u64) -> Result<(), String> {
-        let lacks_room = self.disk_budget.room_bytes().is_some_and(|room| room < with_margin(bytes));
+        let lacks_room = self.context.disk_budget.room_bytes().is_some_and(|room| room < with_margin(bytes));
         let Some(dir) = self.data_dir.clone().filter(|_| lacks_room) else { return Ok(()) };
         let removed = tokio::task::spawn_blocking(move || quarantine::remove_tables(&dir)).await;
         removed.map_err(|e| e.to_string())?.map_err(|e| e.to_string())
@@ -452,6 +437,10 @@ fn may_vacate_for(context: Arc<Context>, begin: &SnapshotBegin) -> impl Fn() -> 
         let metrics = context.raft.metrics().borrow_watched().clone();
         index.filter(|index| term >= metrics.current_term && metrics.last_log_index < Some(*index))
     }
+}
+
+fn verdict(checked: Result<(), &str>) -> Response {
+    checked.map_or_else(|objection| Response::Refused(objection.into()), |()| Response::Done)
 }
 
 fn deadline(ms: u64) -> Instant {

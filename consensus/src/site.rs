@@ -42,8 +42,32 @@ impl Site {
     }
 }
 
+/// Whether the member has a zone, and no node there is alive.
+pub fn is_in_lost_zone(sites: &[SiteClaim], id: NodeId, is_alive: impl Fn(NodeId) -> bool) -> bool {
+    let zone = sites.iter().find(|claim| claim.id == id).and_then(|claim| claim.site.zone.as_ref());
+    zone.is_some() && !sites.iter().any(|claim| claim.site.zone.as_ref() == zone && is_alive(claim.id))
+}
+
 fn decode_zone<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
     let zone = Option::<String>::deserialize(deserializer)?;
     zone.as_deref().map(check_node_name).transpose().map_err(D::Error::custom)?;
     Ok(zone)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_zone_is_lost_when_all_its_nodes_are() {
+        let sites = [(1, "a"), (2, "a"), (3, "b"), (4, "b")].map(|(id, zone)| SiteClaim {
+            id,
+            site: Site { zone: Some(zone.into()), ..Site::default() },
+            since_ms: 0,
+        });
+        let lost = |alive: &[NodeId]| {
+            Vec::from_iter((1..=5).filter(|id| is_in_lost_zone(&sites, *id, |id| alive.contains(&id))))
+        };
+        assert_eq!((lost(&[1]), lost(&[1, 4])), (vec![3, 4], vec![]));
+    }
 }

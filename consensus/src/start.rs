@@ -18,16 +18,13 @@ use vaultdb_storage::StateMachine;
 use vaultdb_tls::{Certificates, PeerCertificate};
 
 use crate::context::Context;
+use crate::hint_files::HintFiles;
 use crate::history_compaction::{clean_history, compact_history};
 use crate::history_time::note_time;
 use crate::identity::{Founder, Member};
 use crate::leadership::contact::watch_contact;
-use crate::leadership::disk_watchdog::watch_disk;
 use crate::leadership::election_timer::{ElectionClock, ElectionTimer};
-use crate::leadership::handicap::watch_handicaps;
-use crate::leadership::majority_space::watch_majority_space;
-use crate::leadership::network_watchdog::{watch_calls, watch_commits};
-use crate::leadership::priority::Priorities;
+use crate::leadership::monitor::monitor_leadership;
 use crate::leadership::timeout_check::check_timeouts;
 use crate::leadership::watch::{self as leadership, watch_leadership};
 use crate::lease::keeper::LeaseKeeper;
@@ -36,13 +33,12 @@ use crate::log_compaction::compact_log;
 use crate::log_entry::PeerNode;
 use crate::membership::address_update::AddressUpdate;
 use crate::membership::autopilot;
-use crate::membership::known_addresses::KnownAddresses;
 use crate::membership::reachability::ping_peers;
 use crate::membership::registration::MembershipChanges;
-use crate::membership::site_exchange::{keep_sites, load_sites, share_sites};
 use crate::membership::standing::StandingWatch;
 use crate::membership::version_rise::raise_version;
 use crate::options::{NodeOptions, RaftOptions};
+use crate::peer_status::exchange::spread_gossip;
 use crate::raft::log_storage::LogAdapter;
 use crate::raft::network::Network;
 use crate::raft::pacing::Pacing;
@@ -53,12 +49,10 @@ use crate::read_index::confirmation::ReadIndex;
 use crate::repair::corruption_watch::watch_corruption;
 use crate::repair::history_check::HistoryCheck;
 use crate::repair::journal::Journal;
-use crate::repair::known_members::keep_members;
 use crate::repair::rebuild_watch::watch_rebuild;
 use crate::repair::replica_check::compare_replicas;
 use crate::repair::scrub::{Integrity, Scrubber};
 use crate::site::SiteClaim;
-use crate::site_table::SiteTable;
 use crate::snapshot::fetch::Offers;
 use crate::snapshot::receive::Reception;
 use crate::snapshot::send::SendLimit;
@@ -141,20 +135,21 @@ async fn start_node(mut config: ConsensusConfig, stores: Stores) -> Result<Arc<R
     let stages = Arc::new(Stages::new(stores.log.fsync_histogram()));
     let transfers = Arc::new(Transfers::default());
     let log = LogAdapter::new(stores.log.clone(), stores.store.clone(), stages.clone());
-    let log_progress = log.progress.clone();
     // A node that never saved a vote never heard from a leader.
     let vote_pause = stores.log.vote().map_or(Duration::ZERO, |_| config.node.raft.timing.vote_pause());
     let send_limit = SendLimit::new(config.node.raft.snapshot_bytes_per_second_max, &stages);
     let context = Arc::new(start_raft(&mut config, &stores, &stages, &transfers, &send_limit, log).await?);
     let votes_from = Instant::now() + vote_pause;
-    config.node.data_dir.iter().for_each(|data_dir| load_hints(&context, data_dir));
+    if let Some(data_dir) = &config.node.data_dir {
+        spawn_until_stopped(&context, HintFiles::load(&context, data_dir).keep(context.clone()));
+    }
     config.listener.start().map_err(StartError::Thread)?;
 
     let (read_index, confirmations) = ReadIndex::new(context.clone(), stores.log.clone());
     let time = Arc::new(RevisionTime::new(context.clone()));
     let backlog = Backlog::new(
         stores.log.clone(),
-        log_progress.clone(),
+        context.log_progress.clone(),
         context.applied.clone(),
         config.node.log.queue_bytes_max,
     );
@@ -177,7 +172,6 @@ async fn start_node(mut config: ConsensusConfig, stores: Stores) -> Result<Arc<R
         data_dir: config.node.data_dir,
         log: stores.log.clone(),
         early_ack: EarlyAck::new(context.clone(), time, proposer.clone()),
-        disk_budget: config.node.disk_budget,
         follower_space: Default::default(),
         reads: ReadBarrier::spawn(&context, &read_index, started, config.node.share_reads),
         lease_questions: LeaseQuestions::spawn(context.clone(), lease_keeper.clone()),
@@ -195,7 +189,6 @@ async fn start_node(mut config: ConsensusConfig, stores: Stores) -> Result<Arc<R
         standing,
         transfers,
         stages,
-        log_progress,
         votes_from,
         has_caught_up: false.into(),
     });
@@ -203,13 +196,6 @@ async fn start_node(mut config: ConsensusConfig, stores: Stores) -> Result<Arc<R
     tokio::spawn(read_index.run(confirmations));
     spawn_tasks(&running, config.node.raft, config.founding);
     Ok(running)
-}
-
-/// Before the first call of a peer, which knows better.
-fn load_hints(context: &Arc<Context>, data_dir: &Path) {
-    load_sites(context, data_dir);
-    let addresses = KnownAddresses::restore(context, data_dir);
-    spawn_until_stopped(context, addresses.keep(context.clone(), data_dir.to_owned()));
 }
 
 fn spawn_tasks(running: &Running, options: RaftOptions, founding: bool) {
@@ -223,14 +209,14 @@ fn spawn_tasks(running: &Running, options: RaftOptions, founding: bool) {
         log: log.clone(),
         data_dir: data_dir.clone(),
         integrity: integrity.clone(),
-        disk: running.disk_budget.clone(),
+        disk: context.disk_budget.clone(),
     };
     spawn_until_stopped(context, scrubber.run(options.scrub));
     spawn_until_stopped(context, ping_peers(context.clone()));
     spawn_until_stopped(context, running.standing.clone().run());
     spawn_until_stopped(context, autopilot::run(changes.clone()));
     spawn_until_stopped(context, raise_version(changes.clone()));
-    let (transfers, disk_budget) = (running.transfers.clone(), running.disk_budget.clone());
+    let (transfers, disk_budget) = (running.transfers.clone(), context.disk_budget.clone());
     let compaction =
         compact_history(context.clone(), running.proposer.clone(), disk_budget.clone(), options.history);
     spawn_until_stopped(context, compaction);
@@ -239,26 +225,19 @@ fn spawn_tasks(running: &Running, options: RaftOptions, founding: bool) {
     spawn_until_stopped(context, running.lease_keeper.clone().run(running.proposer.clone()));
     spawn_until_stopped(context, compact_log(context.clone(), log.clone(), transfers, disk_budget, options));
     spawn_until_stopped(context, running.addresses.clone().run());
-    spawn_until_stopped(context, watch_disk(context.clone(), running.log_progress.clone()));
-    spawn_until_stopped(context, watch_commits(context.clone()));
-    spawn_until_stopped(context, watch_calls(context.clone()));
-    spawn_until_stopped(context, watch_handicaps(context.clone(), running.disk_budget.clone()));
-    spawn_until_stopped(context, watch_majority_space(context.clone(), running.disk_budget.clone()));
-    spawn_until_stopped(context, share_sites(context.clone()));
+    let addresses = running.addresses.clone();
+    spawn_until_stopped(context, spread_gossip(context.clone(), move || addresses.is_searching()));
     let priority_delay = Duration::from_millis(options.priority_delay_ms);
-    spawn_until_stopped(context, Priorities::new(context.clone(), priority_delay).run());
+    spawn_until_stopped(context, monitor_leadership(context.clone(), priority_delay));
     spawn_until_stopped(context, watch_contact(context.clone(), running.read_index.clone()));
     spawn_until_stopped(context, check_timeouts(context.clone(), running.stages.clone()));
     spawn_until_stopped(context, changes.clone().register_founders_early());
     let (clock, pre_vote) = (running.election_clock.clone(), options.pre_vote);
-    let timer =
-        ElectionTimer { context: context.clone(), clock, log: running.log_progress.clone(), pre_vote };
+    let timer = ElectionTimer { context: context.clone(), clock, pre_vote };
     spawn_until_stopped(context, timer.run(founding));
     if let Some(data_dir) = data_dir {
         spawn_until_stopped(context, watch_rebuild(context.clone(), integrity.clone(), data_dir.clone()));
-        spawn_until_stopped(context, keep_members(context.clone(), data_dir.clone()));
-        spawn_until_stopped(context, convert_values(context.clone(), running.disk_budget.clone()));
-        spawn_until_stopped(context, keep_sites(context.clone(), data_dir.clone()));
+        spawn_until_stopped(context, convert_values(context.clone(), context.disk_budget.clone()));
     }
 }
 
@@ -305,6 +284,7 @@ async fn start_raft(
         transfers: transfers.clone(),
         snapshot_limit: send_limit.clone(),
     };
+    let log_progress = log.progress.clone();
     let raft = match Raft::new(me.id, raft_config, network, log, machine).await {
         Ok(raft) => raft,
         Err(e) => return Err(start_error(config.node.data_dir.as_deref(), &stores.store, &e.to_string())),
@@ -316,14 +296,16 @@ async fn start_raft(
         timing: config.node.raft.timing,
         store: stores.store.clone(),
         peers: connections.peers.clone(),
-        sites: SiteTable::new(SiteClaim { id: me.id, site: config.node.site.clone(), since_ms: unix_ms() }),
+        site: SiteClaim { id: me.id, site: config.node.site.clone(), since_ms: unix_ms() },
+        disk_budget: config.node.disk_budget.clone(),
+        log_progress,
         connections,
         pacing,
         applied,
         leadership: watch::channel(Arc::new(leadership::current(&raft, me.id))).0,
         roles_changed: watch::Sender::default(),
-        handed_over: Mutex::default(),
-        abstention: Default::default(),
+        last_transfer: Mutex::default(),
+        campaign_backoff: Default::default(),
         chosen: Mutex::default(),
         leaderless: watch::Sender::default(),
         fatal: watch::channel(None).0,

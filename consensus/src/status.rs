@@ -44,7 +44,7 @@ pub fn cluster_status(context: &Context, transfers: &Transfers, agreement: &Agre
         leadership,
         leads_alone,
         is_cut_off: *context.leaderless.borrow() > context.timing.election_timeout_max(),
-        handicap: context.abstention.describe(tokio::time::Instant::now()),
+        handicap: context.campaign_backoff.describe(tokio::time::Instant::now()),
         members,
         last_log,
         committed,
@@ -93,7 +93,7 @@ fn member(
         last_contact_ms: last_contact.map(|ago| u64::try_from(ago.as_millis()).unwrap_or(u64::MAX)),
         stays_learner: role == MemberRole::Learner && node.stays_learner,
         traffic: context.peers.totals(id),
-        site: context.sites.site(id),
+        site: context.site_of(id).map(|claim| claim.site),
     }
 }
 

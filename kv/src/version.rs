@@ -74,6 +74,8 @@ pub const COUNTERS: u32 = 5;
 pub const PART_IDS: u32 = 6;
 /// The first version in which the objects of an archive are compressed.
 pub const COMPRESSED_ARCHIVE: u32 = 6;
+/// The first version in which members exchange their status in one request.
+pub const PEER_STATUS: u32 = 6;
 
 /// The cluster version of a new cluster, or one of release 0.1.0, until a leader sets it. Every release supports it.
 pub const UNSET: u32 = 0;

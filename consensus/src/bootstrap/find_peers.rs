@@ -51,7 +51,7 @@ async fn cluster_at(context: &Context, client: &Client, address: &str) -> Option
             check_address(&addr.raft).and(check_address(&addr.http)).ok()?;
             if cluster.id == context.me.cluster_id && id != context.me.id {
                 let since_ms = unix_ms().saturating_sub(node.uptime_ms);
-                context.peers.add_claim(Claim { id, addr: addr.clone(), since_ms }, false);
+                context.peers.add_claim(Claim { id, addr: addr.clone(), since_ms }, None);
             }
             (addr.raft, cluster.id)
         }

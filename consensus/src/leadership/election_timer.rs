@@ -15,7 +15,6 @@ use vaultdb_kv::failpoint;
 
 use crate::context::Context;
 use crate::options::Timing;
-use crate::raft::log_progress::LogProgress;
 use crate::raft::pacing::PAUSE;
 use crate::site::Rank;
 use crate::transport::message::VoteCall;
@@ -119,7 +118,6 @@ fn head_start_of_others(rank: Rank, pre_vote: bool, timing: &Timing) -> Duration
 pub struct ElectionTimer {
     pub context: Arc<Context>,
     pub clock: Arc<ElectionClock>,
-    pub log: Arc<LogProgress>,
     pub pre_vote: bool,
 }
 
@@ -129,8 +127,7 @@ impl ElectionTimer {
         if founding || self.is_only_voter() {
             self.first_election().await;
         }
-        let head_start =
-            head_start_of_others(self.context.sites.own_rank(), self.pre_vote, &self.context.timing);
+        let head_start = head_start_of_others(self.context.own_rank(), self.pre_vote, &self.context.timing);
         let mut asked = None;
         loop {
             let timing = &self.context.timing;
@@ -159,15 +156,15 @@ impl ElectionTimer {
 
     /// A node that has resigned has the longest log, and would win. It campaigns only if the others fail to elect a leader.
     fn abstains(&self) -> bool {
-        let Context { abstention, leaderless, timing, .. } = &*self.context;
-        abstention.reason(Instant::now().into()).is_some()
+        let Context { campaign_backoff, leaderless, timing, .. } = &*self.context;
+        campaign_backoff.reason(Instant::now().into()).is_some()
             && *leaderless.borrow() < timing.election_timeout_max() * ABSTAINED_TIMEOUTS_MAX
     }
 
     /// The last reset of the timer, which may lie ahead. An election in progress resets it: a new one would void the votes that
     /// other nodes are making durable.
     fn since(&self) -> Instant {
-        if let Some(decided) = self.log.election_decided() {
+        if let Some(decided) = self.context.log_progress.election_decided() {
             self.clock.reset(decided);
         }
         self.clock.since()

@@ -1,33 +1,21 @@
-//! Who leads: elections, and the hand-over of leadership.
+//! Who leads: elections, and transfers of leadership.
 //!
 //! `election_timer` starts elections, and `timeout_check` warns if their timeouts are too short. `watch` publishes who leads, and
 //! `contact` counts the time without a leader.
 //!
-//! `transfer` ranks the successors and carries out every hand-over. These places decide that there is one:
+//! Raft replaces only a leader that falls silent. One that sends heartbeats but serves badly must step down by itself (ADR 54):
 //!
-//! | the leader hands over because | decided in |
-//! |---|---|
-//! | its disk hangs | `disk_watchdog` |
-//! | its large messages are lost, or its followers cannot call it | `network_watchdog` |
-//! | it cannot take new values or apply entries, and a voter can | `handicap` |
-//! | a voter has a higher rank | `priority`; `preference` says when, and the voter may decline in `fitness` |
-//! | an operator or the supervisor asks for it | `transfer_leader` in `handle.rs` |
-//! | it shuts down | `shutdown` in `handle.rs` |
-//! | it is to be removed | `membership/change.rs` |
-//! | its state differs from that of the majority | `repair/replica_check.rs` |
-//!
-//! A hand-over by rank yields to all others.
+//! 1. `monitor` gathers the facts, four times a second.
+//! 2. `decision` turns them into "stay", "probe" or "transfer", and ranks the successors.
+//! 3. `probes` tests a suspicion, and whether a voter could lead. `preference` says how long a voter of higher rank must pass.
+//! 4. `transfer` carries out every transfer, also for an operator, a shutdown, a removal, or a replica that has diverged.
 
 pub mod contact;
-pub mod disk_watchdog;
+mod decision;
 pub mod election_timer;
-pub mod fitness;
-pub mod handicap;
-pub mod majority_space;
-pub mod network_watchdog;
+pub mod monitor;
 mod preference;
-pub mod priority;
-mod probes;
+pub mod probes;
 pub mod timeout_check;
 pub mod transfer;
 pub mod watch;

@@ -28,7 +28,7 @@ pub struct Preference {
 }
 
 impl Preference {
-    /// A tiebreaker hands over at once, and backs off in steps of an election timeout.
+    /// A tiebreaker steps down at once, and backs off in steps of an election timeout.
     pub fn new(own: Rank, delay: Duration, election_timeout: Duration) -> Self {
         let (first_wait, step) = match own {
             Rank::Tiebreaker => (Duration::ZERO, election_timeout),
@@ -38,17 +38,12 @@ impl Preference {
         Self { own, first_wait, step, setbacks: None, fit_since: BTreeMap::new() }
     }
 
-    /// Every node counts the setbacks, because any of them may lead after the next one. A tiebreaker counts only those that
-    /// leave a tiebreaker in the lead.
+    /// A setback is a fall of leadership to a lower rank. Every node counts them, because any node may lead after the next one.
+    /// A tiebreaker counts only those that leave a tiebreaker in the lead.
     pub fn note_move(&mut self, from: Rank, to: Rank, now: Instant) {
         if from > to && (self.own != Rank::Tiebreaker || to == Rank::Tiebreaker) {
-            self.note_setback(now);
+            self.setbacks = Some((self.recent_setbacks(now).saturating_add(1), now));
         }
-    }
-
-    /// Leadership has fallen to a lower rank, or a hand-over has failed.
-    pub fn note_setback(&mut self, now: Instant) {
-        self.setbacks = Some((self.recent_setbacks(now).saturating_add(1), now));
     }
 
     /// All voters begin to wait anew.

@@ -1,28 +1,150 @@
-//! Tests now whether this node reaches a majority. A recent contact may have been in one direction only, or with small messages.
+//! The tests with which a leader checks a suspicion, and the responses of its voters. A recent contact proves little: it may have been
+//! in one direction only, or with small messages.
+//!
+//! Invariant: the network counts as impaired only after a test has failed twice, and only if a voter passes it without the leader.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::join_all;
 use futures::stream::{FuturesUnordered, StreamExt};
-use vaultdb_kv::NodeId;
+use openraft::async_runtime::WatchReceiver;
+use tokio::time::Instant;
+use vaultdb_kv::{failpoint, NodeId};
 
+use super::decision::successors;
+use super::transfer::{recent_transfer, voters_in_contact};
 use crate::context::Context;
+use crate::peer_status::exchange::health_of;
 use crate::transport::connection::answer_within;
-use crate::transport::message::Request;
+use crate::transport::message::{Health, Offer, Request, Response};
 
 /// This fills a packet even in a network with jumbo frames.
 static PADDING: [u8; 16 << 10] = [0; 16 << 10];
 /// A large probe gets this time, and [`ROUND_TRIPS_MAX`] times that of a ping. So a link that is only slow or busy passes.
 const LARGE_PROBE_MIN: Duration = Duration::from_secs(1);
 const ROUND_TRIPS_MAX: u32 = 10;
+/// A voter gets this many election timeouts for a response that needs a round trip of its own.
+const RELAY_TIMEOUTS_MAX: u64 = 2;
+/// A voter gets this many election timeouts to test its own large messages.
+const REPLACE_TIMEOUTS_MAX: u64 = 5;
+
+/// What a probe has found. There is a `replacement` if the leader's network is impaired, and that voter's is not.
+pub(super) enum Outcome {
+    Health(Vec<(NodeId, Health)>),
+    LargeMessages { have_passed: bool, replacement: Option<NodeId> },
+    Calls { replacement: Option<NodeId> },
+    Offer(Vec<(NodeId, Option<Response>)>),
+}
+
+pub(super) async fn ask_for_health(context: &Context) -> Outcome {
+    let mut voters = context.other_voters();
+    voters.retain(|id| context.peers.is_reachable(*id));
+    Outcome::Health(health_of(context, voters).await)
+}
+
+pub(super) async fn offer_leadership(context: &Context, committed: u64) -> Outcome {
+    let offer = Offer { rank: context.own_rank(), committed };
+    let limit_ms = context.timing.election_timeout_ms_max * RELAY_TIMEOUTS_MAX;
+    let ask = |id| async move { (id, context.call_peer(id, Request::CanLead(offer), limit_ms).await) };
+    let (voters, _) = voters_in_contact(context);
+    let preferred = voters.into_iter().filter(|voter| voter.rank > offer.rank);
+    Outcome::Offer(join_all(preferred.map(|voter| ask(voter.id))).await)
+}
+
+pub(super) async fn test_large_messages(context: &Context) -> Outcome {
+    let committed = || context.raft.metrics().borrow_watched().local_committed;
+    let stalled_at = committed();
+    let pass = || majority_passes(context, |id| answers_large_probe(context, id));
+    let have_passed = pass().await || pass().await;
+    // If not even pings arrive, the others elect a leader by themselves.
+    let are_lost = !have_passed && majority_passes(context, |id| answers_ping(context, id)).await;
+    let is_impaired = (are_lost || failpoint::is_on("resignation-untested")) && committed() == stalled_at;
+    let replacement = if is_impaired { find_replacement(context).await } else { None };
+    Outcome::LargeMessages { have_passed, replacement }
+}
+
+/// Sends nothing to followers that call anyway.
+pub(super) async fn test_calls(context: &Context, calls: BTreeMap<NodeId, u64>) -> Outcome {
+    let is_impaired = most_cannot_call(context, &calls).await
+        && most_cannot_call(context, &calls).await
+        && !failpoint::is_on("uncallable-leader-stays");
+    Outcome::Calls { replacement: if is_impaired { find_replacement(context).await } else { None } }
+}
+
+/// `calls` has the number of requests that each follower had sent a moment ago.
+async fn most_cannot_call(context: &Context, calls: &BTreeMap<NodeId, u64>) -> bool {
+    let limit_ms = context.timing.election_timeout_ms_max * RELAY_TIMEOUTS_MAX;
+    let cannot_call = async |id: NodeId| {
+        let is_silent = || context.peers.calls(id) == calls[&id];
+        if !is_silent() || !context.peers.is_reachable(id) {
+            return false;
+        }
+        let response = context.call_peer(id, Request::CallBack, limit_ms).await;
+        matches!(response, Some(Response::Refused(_))) && is_silent()
+    };
+    let failed = join_all(calls.keys().copied().map(cannot_call)).await;
+    failed.iter().filter(|has_failed| **has_failed).count() > calls.len() / 2
+}
+
+/// The best successor whose large messages reach a majority without this node.
+async fn find_replacement(context: &Context) -> Option<NodeId> {
+    let limit_ms = context.timing.election_timeout_ms_max * REPLACE_TIMEOUTS_MAX;
+    let (voters, committed) = voters_in_contact(context);
+    for voter in successors(&voters, committed) {
+        if context.call_peer(voter.id, Request::CanReplace, limit_ms).await == Some(Response::Done) {
+            return Some(voter.id);
+        }
+    }
+    None
+}
+
+/// Responds to [`Request::CallBack`].
+pub async fn call_back(context: &Context, leader: NodeId) -> Result<(), &'static str> {
+    if context.leadership().leader.as_ref().is_none_or(|known| known.id != leader) {
+        return Ok(());
+    }
+    let answer = context.call_peer(leader, Request::Ping, context.timing.election_timeout_ms_max).await;
+    let still_leads = context.leadership().leader.as_ref().is_some_and(|known| known.id == leader);
+    context.campaign_backoff.note_call_of_leader(answer.is_none() && still_leads, Instant::now());
+    answer.map(drop).ok_or("it cannot call the leader")
+}
+
+/// Responds to [`Request::CanReplace`].
+pub async fn can_replace(context: &Context, leader: NodeId) -> Result<(), &'static str> {
+    if context.campaign_backoff.reason(Instant::now()).is_some() {
+        return Err("it has just given up leadership");
+    }
+    let passes = |id| async move { id != leader && answers_large_probe(context, id).await };
+    majority_passes(context, passes).await.then_some(()).ok_or("it does not reach a majority")
+}
+
+/// Responds to [`Request::CanLead`]. A voter declines whenever it could not win the election, or would soon step down itself.
+pub async fn can_lead(context: &Context, offer: Offer) -> Result<(), &'static str> {
+    let own = context.health();
+    let objections = [
+        // The leader may know an earlier site of this node.
+        (context.own_rank() <= offer.rank, "its priority is not higher"),
+        (!context.is_running() || recent_transfer(context).is_some(), "it has just given up leadership"),
+        (context.campaign_backoff.reason(Instant::now()).is_some(), "its network was impaired"),
+        (own.alarms.is_full, "its disk is nearly full"),
+        // This is half of the time after which a leader steps down.
+        (context.log_progress.standstill() > context.timing.vote_pause(), "its disk is slow"),
+        (own.applied < offer.committed, "it has not caught up"),
+    ];
+    let found = objections.into_iter().find(|(applies, _)| *applies);
+    if let Some((_, objection)) = found.filter(|_| !failpoint::is_on("priority-without-health")) {
+        return Err(objection);
+    }
+    let can_win = failpoint::is_on("priority-without-majority")
+        || majority_passes(context, |id| answers_ping(context, id)).await;
+    can_win.then_some(()).ok_or("it does not reach a majority")
+}
 
 /// Whether this node and the voters that pass the test are a majority.
-pub async fn majority_passes<F: Future<Output = bool>>(
-    context: &Context,
-    test: impl Fn(NodeId) -> F,
-) -> bool {
+async fn majority_passes<F: Future<Output = bool>>(context: &Context, test: impl Fn(NodeId) -> F) -> bool {
     let (me, membership) = (context.me.id, context.membership());
     let is_majority = |passed: &BTreeSet<NodeId>| {
         let mut voter_sets = membership.get_joint_config().iter();
@@ -40,12 +162,12 @@ pub async fn majority_passes<F: Future<Output = bool>>(
     true
 }
 
-pub async fn answers_ping(context: &Context, peer: NodeId) -> bool {
+async fn answers_ping(context: &Context, peer: NodeId) -> bool {
     context.call_peer(peer, Request::Ping, context.timing.election_timeout_ms_min).await.is_some()
 }
 
 /// It has a connection of its own: a packet that never arrives blocks all that follow it.
-pub async fn answers_large_probe(context: &Context, peer: NodeId) -> bool {
+async fn answers_large_probe(context: &Context, peer: NodeId) -> bool {
     let began = Instant::now();
     // Only the time counts. If the ping runs out of it, the probe gets the most.
     answers_ping(context, peer).await;

@@ -1,4 +1,4 @@
-//! Hands leadership over to another voter.
+//! Transfers leadership to another voter.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -9,6 +9,7 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout, timeout_at};
 use vaultdb_kv::{AdminError, NodeId};
 
+use super::decision::{successors, Voter};
 use crate::api::Leadership;
 use crate::context::Context;
 use crate::leader_call::{run_on_leader, NotDone};
@@ -18,8 +19,6 @@ use crate::transport::message::{Request, Response};
 
 /// How long a leader whose successor failed stops its heartbeats at a time, in election timeouts.
 const SILENCE_TIMEOUTS_MAX: u32 = 10;
-/// A voter that is receiving entries and lacks no more than these catches up during a hand-over.
-const LAG_ENTRIES_MAX: u64 = 1_024;
 const CATCH_UP_POLL: Duration = Duration::from_millis(5);
 
 pub async fn move_leader(
@@ -48,8 +47,8 @@ async fn move_leader_here(context: &Context, to: Option<&str>, deadline: Instant
             if !voters.contains(&id) {
                 return Err(conflict(format!("\"{name}\" is not a voter")).into());
             }
-            if context.sites.rank(id) == Rank::Tiebreaker {
-                let reason = format!("\"{name}\" is a tiebreaker, and would hand leadership over at once");
+            if context.rank(id) == Rank::Tiebreaker {
+                let reason = format!("\"{name}\" is a tiebreaker, and would transfer leadership at once");
                 return Err(conflict(reason).into());
             }
             id
@@ -58,15 +57,15 @@ async fn move_leader_here(context: &Context, to: Option<&str>, deadline: Instant
     };
     hold_on(context, target).await;
     if target != context.me.id {
-        hand_over(context, target, deadline).await?;
+        transfer_leadership(context, target, deadline).await?;
     }
     Ok(membership.get_node(&target).map(|n| n.name.clone()).unwrap_or_default())
 }
 
 /// Keeps the priorities from undoing the choice of `target` as the leader.
 async fn hold_on(context: &Context, target: NodeId) {
-    let (term, sites) = (context.leadership().term, &context.sites);
-    let is_outranked = context.membership().voter_ids().any(|id| sites.rank(id) > sites.rank(target));
+    let term = context.leadership().term;
+    let is_outranked = context.membership().voter_ids().any(|id| context.rank(id) > context.rank(target));
     if target == context.me.id {
         hold(context, term);
     } else if is_outranked {
@@ -78,7 +77,7 @@ async fn hold_on(context: &Context, target: NodeId) {
 
 /// This node is to lead in `term`, whatever its priority.
 pub fn hold(context: &Context, term: u64) {
-    *context.chosen.lock() = Some((term, context.sites.claims()));
+    *context.chosen.lock() = Some((term, context.sites()));
 }
 
 /// A hold ends when a preferred voter has restarted or joined: the maintenance for which leadership was moved is over then. A
@@ -87,87 +86,78 @@ pub fn is_held(context: &Context, term: u64) -> bool {
     let chosen = context.chosen.lock();
     let Some((_, known)) = chosen.as_ref().filter(|(chosen, _)| *chosen == term) else { return false };
     let preferred = preferred_voters(context);
-    let mut claims = context.sites.claims().into_iter().filter(|claim| preferred.contains(&claim.id));
-    context.sites.own_rank() != Rank::Tiebreaker && claims.all(|claim| known.contains(&claim))
+    let mut claims = context.sites().into_iter().filter(|claim| preferred.contains(&claim.id));
+    context.own_rank() != Rank::Tiebreaker && claims.all(|claim| known.contains(&claim))
 }
 
 /// The voters of higher rank than this node.
 pub fn preferred_voters(context: &Context) -> Vec<NodeId> {
-    let own = context.sites.own_rank();
-    context.membership().voter_ids().filter(|id| context.sites.rank(*id) > own).collect()
+    let own = context.own_rank();
+    context.membership().voter_ids().filter(|id| context.rank(*id) > own).collect()
 }
 
-/// The term in which this node began a hand-over, if that may still be in progress.
-pub fn recent_hand_over(context: &Context) -> Option<u64> {
+/// The term in which this node began a transfer, if that may still be in progress.
+pub fn recent_transfer(context: &Context) -> Option<u64> {
     let longest = context.timing.election_timeout_max() * (1 + SILENCE_TIMEOUTS_MAX);
-    context.handed_over.lock().filter(|(_, begun)| begun.elapsed() < longest).map(|(term, _)| term)
+    context.last_transfer.lock().filter(|(_, begun)| begun.elapsed() < longest).map(|(term, _)| term)
 }
 
-/// Waits for about two round trips if a voter of higher rank is behind: its answer to the last write may be on its way.
+/// Waits for about two round trips if a voter of higher rank is behind: its response to the last write may be on its way.
 pub async fn best_successor(context: &Context) -> Option<NodeId> {
     let end = Instant::now() + context.timing.vote_pause() / 2;
     loop {
-        let best = *successors(context).first()?;
-        let is_better = |id| context.sites.rank(id) > context.sites.rank(best) && is_in_contact(context, id);
-        if Instant::now() >= end || !context.membership().voter_ids().any(is_better) {
-            return Some(best);
+        let (voters, committed) = voters_in_contact(context);
+        let best = *successors(&voters, committed).first()?;
+        if Instant::now() >= end || voters.iter().all(|voter| voter.rank <= best.rank) {
+            return Some(best.id);
         }
         sleep(CATCH_UP_POLL).await;
     }
 }
 
-/// Whether it is another node, and was heard within an election timeout.
-pub fn is_in_contact(context: &Context, id: NodeId) -> bool {
-    id != context.me.id && context.peers.had_contact_within(id, context.timing.election_timeout_max())
-}
-
-/// The other voters that had a recent contact and are up to date, the best first.
-pub fn successors(context: &Context) -> Vec<NodeId> {
+/// The other voters that this leader has heard within an election timeout, and its commit index.
+pub(super) fn voters_in_contact(context: &Context) -> (Vec<Voter>, u64) {
     let Context { peers, timing, .. } = context;
+    let mut ids = context.other_voters();
+    ids.retain(|id| peers.had_contact_within(*id, timing.election_timeout_max()));
     let metrics = context.raft.metrics();
     let metrics = metrics.borrow_watched();
-    let voters: BTreeSet<NodeId> = metrics.membership_config.voter_ids().collect();
-    let replication = metrics.replication.iter().flatten();
-    let candidates = replication.filter(|(id, _)| voters.contains(id) && is_in_contact(context, **id)).map(
-        |(id, matched)| Candidate {
-            rank: context.sites.rank(*id),
-            matched: index_of(matched),
-            id: *id,
-            is_receiving: peers.last_append(*id).is_some_and(|append| {
-                append.answered.elapsed() < Duration::from_millis(timing.heartbeat_interval_ms)
-            }),
-        },
-    );
-    order(candidates.collect(), index_of(&metrics.local_committed))
+    let describe = |id| {
+        let matched = index_of(metrics.replication.as_ref()?.get(&id)?);
+        let last_append = peers.last_append(id);
+        let is_receiving =
+            last_append.is_some_and(|(ago, _)| ago < Duration::from_millis(timing.heartbeat_interval_ms));
+        Some(Voter {
+            id,
+            rank: context.rank(id),
+            matched,
+            is_receiving,
+            last_append,
+            health: peers.health(id),
+        })
+    };
+    (ids.into_iter().filter_map(describe).collect(), index_of(&metrics.local_committed))
 }
 
-/// Greater is better.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Candidate {
-    rank: Rank,
-    matched: u64,
-    id: NodeId,
-    is_receiving: bool,
-}
-
-/// If no voter has all committed entries, those with the longest log count as up to date.
-fn order(mut candidates: Vec<Candidate>, committed: u64) -> Vec<NodeId> {
-    let needed = candidates.iter().map(|voter| voter.matched).max().unwrap_or(0).min(committed);
-    candidates.retain(|voter| voter.matched + if voter.is_receiving { LAG_ENTRIES_MAX } else { 0 } >= needed);
-    candidates.sort_unstable();
-    candidates.iter().rev().map(|voter| voter.id).collect()
-}
-
-/// Returns once the target leads.
-pub async fn hand_over(context: &Context, target: NodeId, deadline: Instant) -> Result<(), AdminError> {
-    let mut leadership = context.leadership.subscribe();
-    *context.handed_over.lock() = Some((context.leadership().term, tokio::time::Instant::now()));
-    if context.raft.trigger().transfer_leader(target).await.is_err() {
-        return Err(AdminError::Unavailable);
-    }
+/// From here on, this node accepts no writes in its term.
+pub(super) async fn begin_transfer(context: &Context, target: NodeId) -> Result<(), AdminError> {
+    assert_ne!(target, context.me.id, "a leader transfers leadership to itself");
+    *context.last_transfer.lock() = Some((context.leadership().term, tokio::time::Instant::now()));
+    // This comes first, because the caller may be cancelled at any await.
     let (raft, limit) = (context.raft.clone(), context.timing.election_timeout_max());
     let set_heartbeats = move |are_on| raft.runtime_config().heartbeat(are_on);
     context.runtime.spawn(ensure_election(set_heartbeats, context.leadership.subscribe(), limit));
+    context.raft.trigger().transfer_leader(target).await.map_err(|_| AdminError::Unavailable)
+}
+
+/// Returns once the target leads.
+pub async fn transfer_leadership(
+    context: &Context,
+    target: NodeId,
+    deadline: Instant,
+) -> Result<(), AdminError> {
+    let mut leadership = context.leadership.subscribe();
+    begin_transfer(context, target).await?;
     let moved = leadership.wait_for(|l| l.leader.as_ref().is_some_and(|leader| leader.id == target));
     let outcome = timeout_at(deadline.into(), moved).await.map(|moved| moved.is_ok());
     match outcome {
@@ -179,19 +169,19 @@ pub async fn hand_over(context: &Context, target: NodeId, deadline: Instant) -> 
     }
 }
 
-/// Hands over to the best successor, if there is one; only logs a failure.
-pub async fn try_hand_over(context: &Context, deadline: Instant) {
+/// Transfers leadership to the best successor, if there is one; only logs a failure.
+pub async fn try_transfer_leadership(context: &Context, deadline: Instant) {
     if !context.is_leader() {
         return;
     }
     if let Some(successor) = best_successor(context).await {
-        if let Err(e) = hand_over(context, successor, deadline).await {
+        if let Err(e) = transfer_leadership(context, successor, deadline).await {
             log::warn!("cannot transfer leadership: {e}");
         }
     }
 }
 
-/// A leader accepts no writes once a hand-over has begun. If the successor fails, it must not stay the leader: it stops its
+/// A leader accepts no writes once a transfer has begun. If the successor fails, it must not stay the leader: it stops its
 /// heartbeats, so that the others elect, and does so again for as long as they cannot.
 async fn ensure_election(
     set_heartbeats: impl Fn(bool),
@@ -213,23 +203,6 @@ mod tests {
     use std::cell::RefCell;
 
     use super::*;
-
-    #[test]
-    fn rank_decides_among_the_voters_that_are_up_to_date() {
-        let ordered = |voters: &[(Rank, u64, bool)]| {
-            let candidate =
-                |(id, &(rank, matched, is_receiving))| Candidate { rank, matched, id, is_receiving };
-            order((1..).zip(voters).map(candidate).collect(), 2_000)
-        };
-        let (tiebreaker, low, high) = (Rank::Tiebreaker, Rank::Priority(0), Rank::Priority(1));
-        assert_eq!(
-            ordered(&[(tiebreaker, 2_009, true), (low, 2_005, false), (high, 1_990, true)]),
-            [3, 2, 1]
-        );
-        assert_eq!(ordered(&[(tiebreaker, 2_000, false), (low, 1_999, false), (high, 900, true)]), [1]);
-        assert_eq!(ordered(&[(low, 2_000, false), (low, 2_001, false)]), [2, 1]);
-        assert_eq!(ordered(&[(low, 7, false), (high, 6, false)]), [1]);
-    }
 
     /// Nobody can be elected while a majority is down. When it returns, it must not follow a leader that takes no writes.
     #[tokio::test]

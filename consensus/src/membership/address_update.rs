@@ -1,43 +1,34 @@
-//! Lets the members find each other after their addresses have changed.
+//! Has a node's new address written into the membership, and notices when the node may no longer take part.
 //!
-//! A node without a leader tells its peers its address and learns theirs. These addresses are only hints for dialling. Once
-//! there is a leader, the node has its new address written into the membership.
+//! The change needs a leader. Until there is one, members that have moved find each other by gossip: see `peer_status`.
 
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use vaultdb_kv::etcd_member::EtcdMember;
-use vaultdb_kv::{unix_ms, MemberAddr, NodeId};
+use vaultdb_kv::MemberAddr;
 
 use super::change::change_member;
 use super::registration::MembershipChanges;
 use super::removal_check::{check_copy, check_removal};
-use crate::api::{Claim, JoinRequest, MemberOrder};
+use crate::api::{JoinRequest, MemberOrder};
 use crate::context::Context;
 use crate::options::NodeMode;
-use crate::raft::type_config::StoredMembership;
-use crate::transport::message::{Request, Response};
 
 const CHECK_INTERVAL_MS: u64 = 250;
 /// A node without contact to a leader searches its peers after this time, in milliseconds.
 const SEARCH_AFTER_MS: u64 = 1_000;
-const EXCHANGE_MS_MAX: u64 = 1_500;
 const MOVE_MS_MAX: u64 = 2_000;
 
 pub struct AddressUpdate {
     context: Arc<Context>,
     changes: Arc<MembershipChanges>,
     started: Instant,
-    /// The same as Unix time in milliseconds.
-    started_ms: u64,
-    is_searching: AtomicBool,
 }
 
 impl AddressUpdate {
     pub fn new(changes: Arc<MembershipChanges>) -> Self {
-        let (context, is_searching) = (changes.context.clone(), AtomicBool::new(false));
-        Self { context, changes, started: Instant::now(), started_ms: unix_ms(), is_searching }
+        Self { context: changes.context.clone(), changes, started: Instant::now() }
     }
 
     /// Returns once this node may no longer take part in the cluster.
@@ -71,12 +62,8 @@ impl AddressUpdate {
         let context = &*self.context;
         loop {
             let membership = context.membership();
-            let is_searching = self.leaderless() >= Duration::from_millis(SEARCH_AFTER_MS);
-            self.is_searching.store(is_searching, Ordering::Relaxed);
             let known = membership.get_node(&context.me.id);
-            if is_searching {
-                self.announce(&membership).await;
-            } else if known.is_some_and(|known| known.addr != self.wanted_addr()) {
+            if !self.is_searching() && known.is_some_and(|known| known.addr != self.wanted_addr()) {
                 self.update_membership().await;
             }
             context.tick(Duration::from_millis(CHECK_INTERVAL_MS)).await;
@@ -101,33 +88,7 @@ impl AddressUpdate {
     }
 
     pub fn is_searching(&self) -> bool {
-        self.is_searching.load(Ordering::Relaxed)
-    }
-
-    fn claims(&self) -> Vec<Claim> {
-        let me = &self.context.me;
-        let mut claims = self.context.peers.claims();
-        claims.push(Claim { id: me.id, addr: me.addr.clone(), since_ms: self.started_ms });
-        claims
-    }
-
-    /// Takes over the addresses that a peer knows, and returns those that this node knows.
-    pub fn exchange_claims(&self, from: NodeId, claims: Vec<Claim>) -> Vec<Claim> {
-        for claim in claims.into_iter().filter(|claim| claim.id != self.context.me.id) {
-            let from_itself = claim.id == from;
-            self.context.peers.add_claim(claim, from_itself);
-        }
-        self.claims()
-    }
-
-    async fn announce(&self, membership: &StoredMembership) {
-        let exchanges = self.context.known_peers(membership).into_iter().map(|id| async move {
-            let call = self.context.call_peer(id, Request::Announce(self.claims()), EXCHANGE_MS_MAX);
-            if let Some(Response::Announce(claims)) = call.await {
-                self.exchange_claims(id, claims);
-            }
-        });
-        futures::future::join_all(exchanges).await;
+        self.leaderless() >= Duration::from_millis(SEARCH_AFTER_MS)
     }
 
     async fn update_membership(&self) {

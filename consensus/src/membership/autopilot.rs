@@ -17,6 +17,7 @@ use super::quorum::{answering, check_quorum_without};
 use super::registration::MembershipChanges;
 use crate::log_entry::PeerNode;
 use crate::raft::type_config::{Membership, TypeConfig};
+use crate::site::is_in_lost_zone;
 use crate::transport::peer_table::PeerTable;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
@@ -135,7 +136,7 @@ fn is_excused(MembershipChanges { context, rules, .. }: &MembershipChanges, id: 
     let is_alive = |id| id == context.me.id || context.peers.had_contact_within(id, limit);
     let (living, silent): (Vec<_>, Vec<_>) = context.membership().voter_ids().partition(|id| is_alive(*id));
     living.len() <= silent.len()
-        || (context.sites.is_in_lost_zone(id, is_alive) && !failpoint::is_on("lost-zone-removed"))
+        || (is_in_lost_zone(&context.sites(), id, is_alive) && !failpoint::is_on("lost-zone-removed"))
 }
 
 /// What the leader knows of the members, as input of [`next_change`].

@@ -15,7 +15,7 @@ use super::registration::MembershipChanges;
 use crate::api::{JoinRequest, MemberOrder, MemberReply};
 use crate::context::Context;
 use crate::leader_call::{run_on_leader, NotDone};
-use crate::leadership::transfer::{best_successor, hand_over};
+use crate::leadership::transfer::{best_successor, transfer_leadership};
 use crate::log_entry::PeerNode;
 use crate::transport::message::{Request, Response};
 
@@ -95,7 +95,7 @@ async fn resign(context: &Context, deadline: Instant) -> Result<MemberReply, Not
     let successor = best_successor(context).await.ok_or_else(|| AdminError::WouldLoseQuorum {
         reason: "no other voter can take over as leader".into(),
     })?;
-    match hand_over(context, successor, deadline).await {
+    match transfer_leadership(context, successor, deadline).await {
         // The successor may lead later, or another attempt may succeed.
         Ok(()) | Err(AdminError::Unknown { .. }) => Err(NotDone::Retry),
         Err(e) => Err(e.into()),

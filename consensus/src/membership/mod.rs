@@ -5,8 +5,7 @@
 //! 2. `reachability`, `observations`: which members answer, and how far they have caught up.
 //! 3. `autopilot` promotes and removes members by that; `change` does so on request. Both ask `quorum` first.
 //! 4. `version_rise`: the leader raises the cluster version once all members support the next one.
-//! 5. `address_update`: members that have moved find each other. `known_addresses`: they do so without a name server.
-//!    `site_exchange`: they learn each other's zones and priorities.
+//! 5. `address_update`: a member that has moved has its new address written into the membership.
 //! 6. `removal_check`, `standing`: a node finds out that it was removed, or has founded a second cluster.
 //!
 //! Invariant: only the leader changes the membership, one step at a time, and a node id is never used again.
@@ -15,13 +14,11 @@ pub mod address_update;
 pub mod autopilot;
 pub mod change;
 pub mod join;
-pub mod known_addresses;
 pub mod newcomers;
 pub mod observations;
 pub mod quorum;
 pub mod reachability;
 pub mod registration;
 pub mod removal_check;
-pub mod site_exchange;
 pub mod standing;
 pub mod version_rise;

@@ -25,7 +25,7 @@ pub fn awaits_calls(context: &Context) -> bool {
 fn awaits_call(context: &Context, peer: NodeId) -> bool {
     let Context { peers, me, started, .. } = context;
     // Followers that get heartbeats have no reason to call.
-    if peer == me.id || context.is_leader() || peers.has_called(peer) || !peers.is_reachable(peer) {
+    if peer == me.id || context.is_leader() || peers.calls(peer) > 0 || !peers.is_reachable(peer) {
         return false;
     }
     let leads = context.leadership().leader.as_ref().is_some_and(|leader| leader.id == peer);
@@ -38,8 +38,9 @@ pub async fn ping_peers(context: Arc<Context>) {
     let mut roles = context.roles_changed.subscribe();
     loop {
         let membership = context.membership();
-        peers.set_members(membership.nodes().map(|(id, node)| (*id, node.addr.raft.as_str())));
-        membership.nodes().for_each(|(id, node)| peers.record_name(*id, &node.name));
+        peers.set_members(
+            membership.nodes().map(|(id, node)| (*id, node.name.as_str(), node.addr.raft.as_str())),
+        );
         // Without one, there is nobody to remember.
         if let Ok(applied) = context.applied_membership() {
             peers.remember_members(applied.nodes().map(|(id, _)| *id));

@@ -40,7 +40,7 @@ const DISK_MS_MAX: u64 = 10_000;
 const SMALL_APPENDS_MAX: usize = 192;
 /// Heartbeat intervals for the answer to a heartbeat. openraft sends the next one to this peer only then.
 const HEARTBEAT_INTERVALS_MAX: u32 = 3;
-/// Time until a snapshot is offered again to a peer that has no space for it.
+/// Time until a snapshot is offered again to a peer that has refused it.
 const REFUSED_SNAPSHOT_PAUSE: Duration = Duration::from_secs(5);
 const LAG_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// Time for a peer to answer a ping before a snapshot is sent to it.

@@ -1,10 +1,8 @@
-//! Keeps a copy of the membership in `<data-dir>/members.json`, so that a node with damaged data still finds its cluster.
+//! The copy of the membership in `<data-dir>/members.json`, with which a node with damaged data still finds its cluster.
 //!
-//! The file is only a hint. It is written again with each change of the membership, and if it was lost or damaged.
+//! The file is only a hint. `hint_files` keeps it up to date.
 
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::time::Duration;
+use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 use vaultdb_kv::NodeId;
@@ -12,10 +10,8 @@ use vaultdb_storage::{StorageError, VersionedFile};
 
 use crate::context::Context;
 use crate::log_entry::PeerNode;
-use crate::raft::type_config::StoredMembership;
 
-const FILE: VersionedFile = VersionedFile { name: "members.json", format: 1 };
-const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+pub const FILE: VersionedFile = VersionedFile { name: "members.json", format: 1 };
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -59,36 +55,15 @@ impl Members {
         self.members.iter().find(|member| member.id == self.node_id).map(|member| member.address.clone())
     }
 
-    fn of(context: &Context, membership: &StoredMembership) -> Self {
+    pub fn current(context: &Context) -> Self {
         let me = &context.me;
         let entry = |(id, PeerNode { name, addr, .. }): (&NodeId, &PeerNode)| Entry {
             id: *id,
             name: name.clone(),
             address: context.mode.admission_address(addr).to_owned(),
         };
-        let members = membership.nodes().map(entry).collect();
+        let members = context.membership().nodes().map(entry).collect();
         Self { cluster_id: me.cluster_id.clone(), name: me.name.clone(), node_id: me.id, members }
-    }
-}
-
-pub async fn keep_members(context: Arc<Context>, data_dir: PathBuf) {
-    let mut roles = context.roles_changed.subscribe();
-    let mut written = Members::load(&data_dir).ok().flatten();
-    loop {
-        let now = Members::of(&context, &context.membership());
-        // Empty in a node that has just joined.
-        if !now.members.is_empty() && written.as_ref() != Some(&now) {
-            let (dir, content) = (data_dir.clone(), now.clone());
-            match tokio::task::spawn_blocking(move || FILE.save(&dir, &content)).await {
-                Ok(Ok(())) => written = Some(now.clone()),
-                Ok(Err(e)) => log::warn!("cannot write {}: {e}", FILE.name),
-                Err(e) => log::warn!("cannot write {}: {e}", FILE.name),
-            }
-        }
-        tokio::select! {
-            _ = roles.changed() => {}
-            () = context.tick(RETRY_INTERVAL), if written.as_ref() != Some(&now) => {}
-        }
     }
 }
 

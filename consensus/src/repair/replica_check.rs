@@ -14,7 +14,7 @@ use super::agreement::{self, Agreement, Findings};
 use super::history_check::HistoryCheck;
 use super::quarantine::DIVERGED;
 use crate::context::Context;
-use crate::leadership::transfer::try_hand_over;
+use crate::leadership::transfer::try_transfer_leadership;
 use crate::raft::type_config::StoredMembership;
 use crate::transport::message::{Request, Response};
 
@@ -88,6 +88,6 @@ async fn stop(context: &Context, index: u64) {
     let reason = format!("{DIVERGED} at log index {index}: it must not be used");
     log::error!("{reason}");
     let limit = context.timing.election_timeout_max() * HAND_OVER_TIMEOUTS_MAX;
-    try_hand_over(context, Instant::now() + limit).await;
+    try_transfer_leadership(context, Instant::now() + limit).await;
     context.store.report_damage(DamageKind::Member, reason);
 }

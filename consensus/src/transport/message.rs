@@ -120,12 +120,29 @@ pub enum LeaseAnswer {
     AskAgain,
 }
 
-/// What a voter could do as the leader.
+/// What members tell each other outside the log.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PeerStatus {
+    pub health: Health,
+    /// Only sent when needed. Without it, a status fits into a small packet, which passes wherever heartbeats do.
+    pub gossip: Option<Gossip>,
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Ability {
-    /// Whether its disk takes new values.
-    pub has_space: bool,
+pub struct Health {
+    pub alarms: Alarms,
     pub applied: u64,
+}
+
+/// What a node knows of where the members are, itself included.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Gossip {
+    #[serde(deserialize_with = "decode_items")]
+    pub addresses: Vec<Claim>,
+    #[serde(deserialize_with = "decode_items")]
+    pub sites: Vec<SiteClaim>,
+    #[serde(deserialize_with = "decode_items")]
+    pub ips: Vec<(NodeId, IpAddr)>,
 }
 
 /// What a voter must match to take over from a leader because of its rank.
@@ -220,6 +237,9 @@ pub enum Request {
     GetReport(String),
     /// Answered with `Done` if the receiver can call all members by the rules of [`STRICT_PEERS`](vaultdb_kv::version::STRICT_PEERS).
     CheckCertificates,
+    /// From the cluster version [`PEER_STATUS`](vaultdb_kv::version::PEER_STATUS) on, it replaces `Announce`, `ExchangeSites`,
+    /// `GetAbility`, `GetAlarms` and `GetIp`.
+    ExchangeStatus(Box<PeerStatus>),
 }
 
 impl Request {
@@ -282,13 +302,17 @@ pub enum Response {
     IsMember(bool),
     Checkpoints(#[serde(deserialize_with = "decode_items")] Vec<Checkpoint>),
     Leases(#[serde(deserialize_with = "decode_items")] Vec<LeaseAnswer>),
-    Ability(Ability),
+    Ability {
+        has_space: bool,
+        applied: u64,
+    },
     Sites(#[serde(deserialize_with = "decode_items")] Vec<SiteClaim>),
     Ip(Option<IpAddr>),
     SnapshotOffer(Box<SnapshotMeta>),
     Chunk(SnapshotChunk),
     Alarms(Alarms),
     Report(Bytes),
+    Status(Box<PeerStatus>),
 }
 
 pub type Reader = FramedRead<Box<dyn AsyncRead + Send + Unpin>, FrameCodec>;

@@ -1,10 +1,12 @@
-//! What this node knows of each peer: the addresses to try, and when it was last in contact.
+//! What this node knows of each peer: the addresses to try, its site, its health, and when it was last in contact.
 //!
 //! Addresses are only hints: the hello makes sure that the node that answers is the one that was meant. Nothing here is
 //! replicated.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -12,13 +14,18 @@ use parking_lot::RwLock;
 use vaultdb_client::resolver;
 use vaultdb_kv::{NodeId, Versions};
 
+use super::message::Health;
 use super::peer_traffic::PeerTraffic;
 use super::tcp::{needs_name_server, split_address};
 use crate::api::{Claim, PeerTotals};
+use crate::site::SiteClaim;
 
-const PEERS_MAX: usize = 64;
-/// Nodes whose last contact is remembered. Anyone can claim an id that no node has.
-const CONTACTS_MAX: usize = 1_024;
+/// The table has a limit, because anyone can claim an id that no node has.
+const PEERS_MAX: usize = 1_024;
+/// Addresses are accepted for this many nodes that are not known as members.
+const STRANGERS_MAX: usize = 64;
+/// A leader asks its voters twice within this time.
+const HEALTH_KEPT: Duration = Duration::from_secs(2);
 /// A peer is reachable if its last contact was at most this long ago.
 const CONTACT_MS_MAX: u64 = 2_000;
 /// A node that has moved is refused for as long as its former process counts as reachable. One that is refused for this long is a copy.
@@ -36,37 +43,33 @@ pub struct OtherCluster {
 
 #[derive(Debug, Default)]
 pub struct PeerTable {
-    addresses: RwLock<HashMap<NodeId, Addresses>>,
-    /// All members by the applied membership since the process started.
-    members: RwLock<HashSet<NodeId>>,
-    /// When each peer last sent a request or an answer.
-    contacts: RwLock<HashMap<NodeId, Instant>>,
-    /// What each peer supports, by its last connection.
-    versions: RwLock<HashMap<NodeId, Versions>>,
+    peers: RwLock<BTreeMap<NodeId, Peer>>,
+    /// Counts the changes of claimed addresses and sites.
+    generation: AtomicU64,
     /// A cluster version that this node does not support, and the last member that said that the cluster has it.
     other_version: RwLock<Option<(NodeId, u32)>>,
-    /// The last entries that each peer made durable for this node as the leader.
-    appends: RwLock<HashMap<NodeId, AppendTime>>,
-    /// Of members, and of other nodes until the membership changes after their last connection.
-    traffic: RwLock<HashMap<NodeId, Arc<PeerTraffic>>>,
     /// The last peer that has answered as a node of another cluster, and when.
     other_cluster: RwLock<Option<(OtherCluster, Instant)>>,
     /// Where another process with this node's id runs, and when a peer last proved that.
     original: RwLock<Option<(String, Instant)>>,
 }
 
-#[derive(Debug, Clone, Copy)]
-pub struct AppendTime {
-    pub answered: Instant,
-    /// From sending until the answer, including the peer's fsync.
-    pub took: Duration,
-}
-
 #[derive(Debug, Default)]
-struct Addresses {
-    /// In the membership.
-    member: Option<String>,
+struct Peer {
     name: Option<String>,
+    /// It has been in an applied membership since the process started.
+    was_member: bool,
+    /// When it last sent a request or a response.
+    contact: Option<Instant>,
+    /// What it supports, by its last connection.
+    versions: Option<Versions>,
+    /// When it last made entries durable for this node as the leader, and how long that took.
+    append: Option<(Instant, Duration)>,
+    health: Option<(Instant, Health)>,
+    site: Option<SiteClaim>,
+    traffic: Option<Arc<PeerTraffic>>,
+    /// Its address in the membership.
+    member: Option<String>,
     claim: Option<Claim>,
     /// Of the last successful connection.
     connected: Option<String>,
@@ -78,7 +81,7 @@ struct Addresses {
     refuses_since: Option<Instant>,
 }
 
-impl Addresses {
+impl Peer {
     /// Where the peer says that it listens, if its name is not known to lead there.
     fn beside_name(&self) -> Option<String> {
         let addr = self.claim.as_ref().map(|claim| &claim.addr.raft).or(self.member.as_ref())?;
@@ -89,18 +92,13 @@ impl Addresses {
 }
 
 impl PeerTable {
-    pub fn record_contact(&self, peer: NodeId) {
-        let mut contacts = self.contacts.write();
-        contacts.insert(peer, Instant::now());
-        if contacts.len() > CONTACTS_MAX {
-            let oldest = contacts.iter().min_by_key(|(_, at)| **at).map(|(id, _)| *id);
-            oldest.and_then(|oldest| contacts.remove(&oldest));
-        }
+    pub fn record_contact(&self, id: NodeId) {
+        self.update(id, |peer| peer.contact = Some(Instant::now()));
     }
 
     /// Time since the last contact; `None` if there was none.
-    pub fn last_contact(&self, peer: NodeId) -> Option<Duration> {
-        self.contacts.read().get(&peer).map(Instant::elapsed)
+    pub fn last_contact(&self, id: NodeId) -> Option<Duration> {
+        self.get(id, |peer| peer.contact).map(|at| at.elapsed())
     }
 
     pub fn had_contact_within(&self, peer: NodeId, limit: Duration) -> bool {
@@ -111,35 +109,45 @@ impl PeerTable {
         self.had_contact_within(peer, Duration::from_millis(CONTACT_MS_MAX))
     }
 
-    pub fn record_append(&self, peer: NodeId, took: Duration) {
-        self.appends.write().insert(peer, AppendTime { answered: Instant::now(), took });
+    pub fn record_append(&self, id: NodeId, took: Duration) {
+        self.update(id, |peer| peer.append = Some((Instant::now(), took)));
     }
 
-    pub fn last_append(&self, peer: NodeId) -> Option<AppendTime> {
-        self.appends.read().get(&peer).copied()
+    /// How long ago the peer last stored entries, and how long that took with its fsync.
+    pub fn last_append(&self, id: NodeId) -> Option<(Duration, Duration)> {
+        self.get(id, |peer| peer.append).map(|(at, took)| (at.elapsed(), took))
     }
 
-    /// Beyond [`CONTACTS_MAX`] nodes, the counters belong to the caller alone.
-    pub fn traffic(&self, peer: NodeId) -> Arc<PeerTraffic> {
-        let mut traffic = self.traffic.write();
-        if traffic.len() >= CONTACTS_MAX {
-            return traffic.get(&peer).cloned().unwrap_or_default();
-        }
-        traffic.entry(peer).or_default().clone()
+    pub fn record_health(&self, id: NodeId, health: Health) {
+        self.update(id, |peer| peer.health = Some((Instant::now(), health)));
     }
 
-    pub fn totals(&self, peer: NodeId) -> Option<PeerTotals> {
-        self.traffic.read().get(&peer).map(|traffic| traffic.totals())
+    pub fn health(&self, id: NodeId) -> Option<Health> {
+        let (at, health) = self.get(id, |peer| peer.health)?;
+        (at.elapsed() < HEALTH_KEPT).then_some(health)
+    }
+
+    pub fn traffic(&self, id: NodeId) -> Arc<PeerTraffic> {
+        self.update(id, |peer| peer.traffic.get_or_insert_default().clone())
+    }
+
+    pub fn totals(&self, id: NodeId) -> Option<PeerTotals> {
+        self.get(id, |peer| Some(peer.traffic.as_ref()?.totals()))
+    }
+
+    /// How many requests the peer has sent since this process started.
+    pub fn calls(&self, id: NodeId) -> u64 {
+        self.get(id, |peer| Some(peer.traffic.as_ref()?.calls())).unwrap_or(0)
     }
 
     pub fn had_any_contact(&self) -> bool {
-        !self.contacts.read().is_empty()
+        self.peers.read().values().any(|peer| peer.contact.is_some())
     }
 
     /// Addresses to dial, the most promising first. `fallback` is always among them.
     pub fn candidates(&self, id: NodeId, fallback: &str) -> Vec<String> {
-        let addresses = self.addresses.read();
-        let known = addresses.get(&id).into_iter().flat_map(|known| {
+        let peers = self.peers.read();
+        let known = peers.get(&id).into_iter().flat_map(|known| {
             let claimed = known.claim.as_ref().map(|claim| claim.addr.raft.clone());
             [
                 known.connected.clone(),
@@ -196,64 +204,90 @@ impl PeerTable {
     }
 
     pub fn ip(&self, id: NodeId) -> Option<IpAddr> {
-        self.addresses.read().get(&id)?.ip
+        self.get(id, |peer| peer.ip)
     }
 
-    /// Whether the peer has reached this node since the process started.
-    pub fn has_called(&self, peer: NodeId) -> bool {
-        self.traffic.read().get(&peer).is_some_and(|traffic| traffic.calls() > 0)
-    }
-
-    pub fn set_members<'a>(&self, members: impl Iterator<Item = (NodeId, &'a str)>) {
-        let mut addresses = self.addresses.write();
-        addresses.values_mut().for_each(|known| known.member = None);
-        for (id, addr) in members {
-            addresses.entry(id).or_default().member = Some(addr.to_owned());
+    /// Takes the id, the name and the Raft address of each member.
+    pub fn set_members<'a>(&self, members: impl Iterator<Item = (NodeId, &'a str, &'a str)>) {
+        let mut peers = self.peers.write();
+        peers.values_mut().for_each(|peer| peer.member = None);
+        for (id, name, addr) in members {
+            let peer = peers.entry(id).or_default();
+            (peer.name, peer.member) = (Some(name.to_owned()), Some(addr.to_owned()));
         }
-        let is_member = |id: &NodeId| addresses.get(id).is_some_and(|known| known.member.is_some());
-        self.traffic.write().retain(|id, traffic| is_member(id) || Arc::strong_count(traffic) > 1);
-    }
-
-    pub fn record_name(&self, id: NodeId, name: &str) {
-        self.update(id, |known| known.name = Some(name.to_owned()));
     }
 
     /// What log lines call a node. People know its name; its id is often the number in the name of another one.
     pub fn name(&self, id: NodeId) -> String {
-        let name = self.addresses.read().get(&id).and_then(|known| known.name.clone());
+        let name = self.get(id, |peer| peer.name.clone());
         name.unwrap_or_else(|| format!("the member with id {id}"))
     }
 
     /// Only with a membership that is applied: another one may be replaced, and come back later.
     pub fn remember_members(&self, applied: impl Iterator<Item = NodeId>) {
-        self.members.write().extend(applied);
+        applied.for_each(|id| self.update(id, |peer| peer.was_member = true));
     }
 
     pub fn was_member(&self, id: NodeId) -> bool {
-        self.members.read().contains(&id)
+        self.peers.read().get(&id).is_some_and(|peer| peer.was_member)
     }
 
-    /// A node's claim about itself always replaces the known one; a claim that another node passes on does so only if it
-    /// is of a later process.
-    pub fn add_claim(&self, claim: Claim, from_itself: bool) {
-        self.update(claim.id, |known| {
-            let newer = known.claim.as_ref().is_none_or(|known| known.since_ms < claim.since_ms);
-            if from_itself || newer {
-                if known.claim.as_ref().is_none_or(|known| known.addr != claim.addr) {
-                    let name = known.name.as_deref().unwrap_or("a member");
-                    log::info!("{name} announces its address {}", claim.addr.raft);
-                }
-                known.claim = Some(claim);
+    /// `from` is the peer that has told it, if any.
+    pub fn add_claim(&self, claim: Claim, from: Option<NodeId>) {
+        let known = self.get(claim.id, |peer| peer.claim.clone());
+        let is_news = match &known {
+            Some(known) => {
+                *known != claim && self.is_credible(claim.id, from, claim.since_ms > known.since_ms)
             }
-        });
+            None => self.was_member(claim.id) || self.claims_of_strangers() < STRANGERS_MAX,
+        };
+        if !is_news {
+            return;
+        }
+        let former =
+            known.map(|known| known.addr.raft).or_else(|| self.get(claim.id, |peer| peer.member.clone()));
+        if former.is_some_and(|former| former != claim.addr.raft) {
+            log::info!("{} announces its address {}", self.name(claim.id), claim.addr.raft);
+        }
+        self.update(claim.id, |peer| peer.claim = Some(claim));
+        self.generation.fetch_add(1, Relaxed);
+    }
+
+    fn claims_of_strangers(&self) -> usize {
+        self.peers.read().values().filter(|peer| peer.claim.is_some() && !peer.was_member).count()
+    }
+
+    pub fn add_site(&self, claim: SiteClaim, from: Option<NodeId>) {
+        let replaces = |known: SiteClaim| {
+            known != claim && self.is_credible(claim.id, from, claim.since_ms > known.since_ms)
+        };
+        if self.site(claim.id).is_none_or(replaces) {
+            self.update(claim.id, |peer| peer.site = Some(claim));
+            self.generation.fetch_add(1, Relaxed);
+        }
+    }
+
+    /// What a node says of itself always counts, since its clock may have been set back. Hearsay counts only if it is about a later
+    /// process, and the node cannot be asked.
+    fn is_credible(&self, about: NodeId, from: Option<NodeId>, is_later: bool) -> bool {
+        from == Some(about) || (is_later && !self.is_reachable(about))
+    }
+
+    pub fn site(&self, id: NodeId) -> Option<SiteClaim> {
+        self.get(id, |peer| peer.site.clone())
+    }
+
+    /// Changes whenever there is news to pass on.
+    pub fn generation(&self) -> u64 {
+        self.generation.load(Relaxed)
     }
 
     pub fn claims(&self) -> Vec<Claim> {
-        self.addresses.read().values().filter_map(|known| known.claim.clone()).collect()
+        self.peers.read().values().filter_map(|known| known.claim.clone()).collect()
     }
 
     pub fn has_claim(&self, id: NodeId) -> bool {
-        self.addresses.read().get(&id).is_some_and(|known| known.claim.is_some())
+        self.peers.read().get(&id).is_some_and(|known| known.claim.is_some())
     }
 
     pub fn record_other_cluster(&self, addr: &str, cluster_id: &str) {
@@ -262,12 +296,12 @@ impl PeerTable {
     }
 
     pub fn record_versions(&self, peer: NodeId, versions: Versions) {
-        self.versions.write().insert(peer, versions);
+        self.update(peer, |known| known.versions = Some(versions));
     }
 
     /// `None` until there was a connection.
     pub fn versions(&self, peer: NodeId) -> Option<Versions> {
-        self.versions.read().get(&peer).copied()
+        self.get(peer, |known| known.versions)
     }
 
     pub fn record_other_version(&self, peer: NodeId, cluster_version: u32) {
@@ -284,11 +318,20 @@ impl PeerTable {
         (at.elapsed() < OTHER_CLUSTER_KEPT).then_some(other)
     }
 
-    fn update(&self, id: NodeId, change: impl FnOnce(&mut Addresses)) {
-        let mut addresses = self.addresses.write();
-        if addresses.len() < PEERS_MAX || addresses.contains_key(&id) {
-            change(addresses.entry(id).or_default());
+    fn get<T>(&self, id: NodeId, read: impl FnOnce(&Peer) -> Option<T>) -> Option<T> {
+        self.peers.read().get(&id).and_then(read)
+    }
+
+    /// In a full table, a new node displaces the stranger that has been silent for the longest time.
+    fn update<T>(&self, id: NodeId, change: impl FnOnce(&mut Peer) -> T) -> T {
+        let mut peers = self.peers.write();
+        if peers.len() >= PEERS_MAX && !peers.contains_key(&id) {
+            let strangers = peers.iter().filter(|(_, peer)| peer.member.is_none() && !peer.was_member);
+            if let Some((&oldest, _)) = strangers.min_by_key(|(_, peer)| peer.contact) {
+                peers.remove(&oldest);
+            }
         }
+        change(peers.entry(id).or_default())
     }
 }
 
@@ -314,7 +357,7 @@ mod tests {
     #[test]
     fn only_applied_members_are_remembered() {
         let peers = PeerTable::default();
-        peers.set_members([(1, "a:1"), (2, "b:1")].into_iter());
+        peers.set_members([(1, "n", "a:1"), (2, "n", "b:1")].into_iter());
         peers.remember_members([1].into_iter());
         peers.set_members(std::iter::empty());
         assert_eq!([1, 2].map(|id| peers.was_member(id)), [true, false]);
@@ -324,7 +367,7 @@ mod tests {
     #[test]
     fn a_told_address_comes_first_only_while_it_is_new() {
         let peers = PeerTable::default();
-        peers.set_members([(1, "name.test:1"), (2, "127.0.0.2:1")].into_iter());
+        peers.set_members([(1, "n", "name.test:1"), (2, "n", "127.0.0.2:1")].into_iter());
         peers.record_ip(1, [127, 0, 0, 8].into());
         peers.record_connected(1, "name.test:1");
         peers.record_ip(1, [127, 0, 0, 8].into());
@@ -335,19 +378,55 @@ mod tests {
         assert_eq!(peers.candidates(2, "127.0.0.2:1"), ["127.0.0.2:1"]);
     }
 
+    #[test]
+    fn hearsay_replaces_only_an_earlier_claim_of_an_unreachable_member() {
+        let peers = PeerTable::default();
+        for (since_ms, from, is_reachable, kept) in [
+            (5, 2, false, 5),
+            (4, 2, false, 5),
+            (6, 2, false, 6),
+            (7, 2, true, 6),
+            (1, 1, true, 1),
+            (1, 1, true, 1),
+        ] {
+            if is_reachable {
+                peers.record_contact(1);
+            }
+            peers.add_site(SiteClaim { id: 1, site: crate::Site::default(), since_ms }, Some(from));
+            peers.add_claim(claim("a:1", since_ms), Some(from));
+            assert_eq!(
+                (peers.site(1).map(|site| site.since_ms), peers.claims()[0].since_ms),
+                (Some(kept), kept)
+            );
+        }
+        assert_eq!(peers.generation(), 6, "only changes are news");
+    }
+
+    #[test]
+    fn strangers_are_bounded_and_displace_no_member() {
+        let peers = PeerTable::default();
+        peers.set_members([(1, "n", "a:1")].into_iter());
+        for id in 1..2_000 {
+            peers.record_contact(id);
+            peers.add_claim(Claim { id, ..claim("b:1", 0) }, Some(id));
+        }
+        assert_eq!((peers.peers.read().len(), peers.claims().len()), (PEERS_MAX, STRANGERS_MAX));
+        assert!(peers.last_contact(1).is_some());
+    }
+
     /// Every known address is tried once, and hearsay never hides what a node said itself.
     #[test]
     fn every_address_is_tried_once() {
         let peers = PeerTable::default();
         assert_eq!(peers.candidates(1, "old:1"), ["old:1"]);
-        peers.set_members([(1, "old:1")].into_iter());
-        peers.add_claim(claim("new:1", 5), true);
+        peers.set_members([(1, "n", "old:1")].into_iter());
+        peers.add_claim(claim("new:1", 5), Some(1));
         assert_eq!(peers.candidates(1, "old:1"), ["new:1", "old:1"]);
-        peers.add_claim(claim("hearsay:1", 4), false);
+        peers.add_claim(claim("hearsay:1", 4), Some(2));
         assert_eq!(peers.candidates(1, "old:1"), ["new:1", "old:1"]);
         peers.record_connected(1, "old:1");
         assert_eq!(peers.candidates(1, "older:1"), ["old:1", "new:1", "older:1"]);
-        peers.add_claim(claim("newest:1", 6), false);
+        peers.add_claim(claim("newest:1", 6), Some(2));
         peers.set_members(std::iter::empty());
         assert_eq!(peers.candidates(1, "old:1"), ["old:1", "newest:1"]);
     }

@@ -12,7 +12,7 @@ const LONGEST: Duration = Duration::from_secs(320);
 const FAILED_CALL_SHOWN: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Default)]
-pub struct Abstention {
+pub struct CampaignBackoff {
     last: Mutex<Option<Resignation>>,
     failed_call: Mutex<Option<Instant>>,
 }
@@ -24,7 +24,7 @@ struct Resignation {
     lasts: Duration,
 }
 
-impl Abstention {
+impl CampaignBackoff {
     pub fn begin(&self, reason: &'static str, now: Instant) {
         let mut last = self.last.lock();
         let recent = last.filter(|last| now - last.at < 2 * LONGEST);
@@ -56,12 +56,12 @@ mod tests {
 
     #[test]
     fn the_time_doubles_up_to_a_limit_and_is_forgotten() {
-        let (abstention, mut now) = (Abstention::default(), Instant::now());
+        let (campaign_backoff, mut now) = (CampaignBackoff::default(), Instant::now());
         let lengths = [0, 0, 0, 0, 0, 0, 0, 400].map(|quiet_seconds| {
             now += Duration::from_secs(quiet_seconds);
             let began = now;
-            abstention.begin("it is impaired", now);
-            while abstention.reason(now).is_some() {
+            campaign_backoff.begin("it is impaired", now);
+            while campaign_backoff.reason(now).is_some() {
                 now += Duration::from_secs(1);
             }
             (now - began).as_secs()
