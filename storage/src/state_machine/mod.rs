@@ -310,11 +310,6 @@ impl StateMachine {
         self.verification().verify_own(snapshot)
     }
 
-    /// Damage in a snapshot of another node leaves this store usable.
-    pub fn verify_received_snapshot(&self, snapshot: &Snapshot) -> Result<(), StorageError> {
-        self.backend.verify(snapshot)
-    }
-
     fn verification(&self) -> Verification<'_> {
         Verification { state: &self.state, backend: &self.backend, snapshot_lock: &self.snapshot_lock }
     }

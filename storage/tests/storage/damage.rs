@@ -351,7 +351,6 @@ fn a_snapshot_of_a_damaged_table_is_not_passed_on() {
     content[20_000] ^= 1;
     fs::write(table, content).unwrap();
     let snapshot = store.build_snapshot().unwrap();
-    assert!(store.verify_received_snapshot(&snapshot).unwrap_err().is_damage() && store.damage().is_none());
     assert!(store.verify_own_snapshot(&snapshot).unwrap_err().is_damage() && store.damage().is_some());
 }
 
