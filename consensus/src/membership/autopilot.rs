@@ -123,6 +123,7 @@ fn find_change(
     }
     observations.held_back = held_back;
     let change = change?;
+    change.assert_valid(membership, context.me.id);
     let last_membership_log_id = *metrics.membership_config.log_id();
     Some((change, Precondition::LastMembershipLogId { last_membership_log_id }))
 }
@@ -173,6 +174,20 @@ enum Change {
 }
 
 impl Change {
+    /// Checks what [`next_change`] guarantees for any membership. A committed mistake here could cost the quorum for good.
+    fn assert_valid(&self, before: &Membership, leader: NodeId) {
+        let old_voters: BTreeSet<NodeId> = before.voter_ids().collect();
+        let is_valid = match self {
+            Change::Complete { voters } => voters.is_subset(&old_voters),
+            Change::Promote { id, voters } => voters.difference(&old_voters).eq([id]),
+            Change::RemoveDead { id, is_voter: true } => *id != leader && old_voters.len() > VOTERS_MIN,
+            Change::RemoveReplaced { id } | Change::RemoveDead { id, is_voter: false } => {
+                *id != leader && !old_voters.contains(id)
+            }
+        };
+        assert!(is_valid, "{self:?} is not a valid change of the voters {old_voters:?}");
+    }
+
     fn into_openraft(self) -> ChangeMembers<NodeId, PeerNode> {
         match self {
             Change::Complete { voters } | Change::Promote { voters, .. } => {

@@ -84,13 +84,14 @@ async fn remove(
         true => ChangeMembers::RemoveVoters(removed_voters),
         false => ChangeMembers::RemoveNodes(learners),
     };
+    assert!(!voters.is_subset(&ids), "the last voter is being removed");
     log::info!("membership: {name} (id {latest}) is removed");
     settled.change(context, change).await?;
     // The next attempt sees whether more is to be done.
     Err(NotDone::Retry)
 }
 
-/// A leader that is to be removed first hands leadership over; its successor removes it.
+/// A leader that is to be removed first transfers leadership; its successor removes it.
 async fn resign(context: &Context, deadline: Instant) -> Result<MemberReply, NotDone> {
     let successor = best_successor(context).await.ok_or_else(|| AdminError::WouldLoseQuorum {
         reason: "no other voter can take over as leader".into(),

@@ -44,6 +44,7 @@ impl MembershipChanges {
         instance: Option<String>,
         addr: MemberAddr,
     ) -> Result<(NodeId, Revision), NotDone> {
+        assert!(self.lock.try_lock().is_err(), "a node id is allotted outside a change of the membership");
         let command = Command::RegisterNode { name: name.to_owned(), instance, addr };
         let deadline = Instant::now() + Duration::from_millis(REGISTER_MS_MAX);
         let command = SharedCommand::new(Arc::new(command));
