@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Injects seven kinds of faults into five nodes under load, then restores them from their backup. See --help and docs/start/demo.md.
+# Injects nine kinds of faults into five nodes under load, then restores them from their backup. See --help and docs/start/demo.md.
 #
 # The nodes run as containers if Docker can run the binary, else as processes. VAULTDB_BINARY replaces the development build.
 set -euo pipefail
