@@ -16,7 +16,7 @@ use crate::problem::{Code, Problem};
 use crate::request::key_path::key_from_path;
 use crate::request::query::Params;
 use crate::response::reply::{Content, Reply};
-use crate::route::{Access, Route, Verb};
+use crate::route::{Access, Flag, Route, Verb};
 use crate::worker::Worker;
 
 const NO_LONGER_VALID: &str = "the token was revoked or has expired";
@@ -91,7 +91,8 @@ fn token_check(worker: &Worker, route: Route, verb: Verb, params: &Params) -> To
             && wanted.min_revision.is_none_or(|least| least <= worker.node.revision())
     };
     let freshness = params.freshness(worker.shared.options.read_consistency);
-    match route.is_diagnostic(verb)
+    match (route.has(Flag::Diagnostic) && verb.is_read())
+        || route.has(Flag::Faults)
         || route == Route::KeepAlive
         || (route.reads_state(verb) && freshness.is_ok_and(needs_no_leader))
     {

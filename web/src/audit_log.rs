@@ -6,7 +6,7 @@ use vaultdb_edge::{audit_name, AuditEntry, AuditLog, Caller};
 use vaultdb_kv::KeySet;
 
 use crate::request::key_path::percent_decode;
-use crate::route::{Route, Verb};
+use crate::route::{Flag, Route, Verb};
 
 /// A request, which is recorded when this is dropped if it belongs into the log.
 pub(crate) struct Audited<'a> {
@@ -50,69 +50,14 @@ impl<'a> Audited<'a> {
         Self { log, http, route, name, verb, who: None, is_open: false, status: None }
     }
 
-    /// Whether requests of this kind are recorded although they are not refused.
-    fn has(&self, route: Route, verb: Verb) -> bool {
-        let is_change = matches!(verb, Verb::Put | Verb::Post | Verb::Delete);
-        match route {
-            Route::Keys
-            | Route::Key
-            | Route::Kv
-            | Route::List
-            | Route::Txn
-            | Route::Incr
-            | Route::Copy
-            | Route::Move
-            | Route::Leases
-            | Route::Lease
-            | Route::Lock => is_change && self.log.has_writes(),
-            Route::Join
-            | Route::Undo
-            | Route::Compact
-            | Route::Member
-            | Route::Promote
-            | Route::MemberFaults
-            | Route::Leader
-            | Route::Follow
-            | Route::FollowPromote
-            | Route::Config
-            | Route::Quotas
-            | Route::Faults
-            | Route::Fault
-            | Route::Tokens
-            | Route::Token => is_change,
-            // A backup has all data, and the cluster secret makes a node a member.
-            Route::Snapshot | Route::ClusterSecret => verb == Verb::Get,
-            // Also reads, as on the etcd port.
-            Route::Users
-            | Route::User
-            | Route::Roles
-            | Route::Role
-            | Route::UserPassword
-            | Route::UserGrant
-            | Route::UserRevoke
-            | Route::RoleGrant
-            | Route::RoleRevoke => true,
-            Route::Diff
-            | Route::History
-            | Route::Usage
-            | Route::Log
-            | Route::Search
-            | Route::KeepAlive
-            | Route::Writes
-            | Route::Watch
-            | Route::Status
-            | Route::Members
-            | Route::Livez
-            | Route::Readyz
-            | Route::Metrics
-            | Route::Events
-            | Route::Observation
-            | Route::Cluster
-            | Route::OpenApi
-            | Route::Home
-            | Route::Sessions
-            | Route::Unknown => false,
-        }
+    /// Whether the request is recorded even if it is not refused.
+    fn is_wanted(&self) -> bool {
+        let Self { log, route, verb, .. } = *self;
+        let audits_changes =
+            route.has(Flag::AuditChanges) || (route.has(Flag::AuditWrites) && log.has_writes());
+        route.has(Flag::Users)
+            || (verb.is_change() && audits_changes)
+            || (verb == Verb::Get && route.has(Flag::AuditDownloads))
     }
 
     pub(crate) fn end(mut self, status: StatusCode) {
@@ -137,7 +82,7 @@ impl Drop for Audited<'_> {
         let Self { log, route, verb, .. } = *self;
         let status = self.status.map(|status| status.as_u16());
         let is_admitted = self.is_open || self.who.as_ref().is_some_and(|caller| !caller.is_anonymous());
-        log.record(status, self.has(route, verb), is_admitted, || AuditEntry {
+        log.record(status, self.is_wanted(), is_admitted, || AuditEntry {
             who: self.who.as_ref().and_then(Caller::audit_name),
             client: self.http.peer_addr(),
             method: verb.as_str(),

@@ -6,14 +6,14 @@ use vaultdb_edge::Foreign;
 
 use crate::problem::{Code, Problem};
 use crate::request::key_path::echo;
-use crate::route::Route;
+use crate::route::{Flag, Route};
 use crate::worker::Shared;
 
 /// # Errors
 /// 421 `wrong_host` for a name that another site may own, 403 `forbidden` for a page of another origin.
 pub(crate) fn refuse_foreign(shared: &Shared, route: Route, http: &HttpRequest) -> Result<(), Problem> {
     let authority = http.uri().authority().map(|target| target.as_str());
-    let any_name = shared.options.tls.is_some() || matches!(route, Route::Livez | Route::Readyz);
+    let any_name = shared.options.tls.is_some() || route.has(Flag::AnyHost);
     let values = |name| http.headers().get_all(name).map(HeaderValue::as_bytes);
     let checked = shared.edge.browser_guard.check(authority, values, any_name);
     checked

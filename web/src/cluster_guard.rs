@@ -9,7 +9,7 @@ use actix_web::HttpRequest;
 use vaultdb_actors::{standing, Standing, WorkerHandle, SECOND_CLUSTER};
 
 use crate::problem::{Code, Problem};
-use crate::route::Route;
+use crate::route::{Flag, Route};
 
 const VAULT_CLUSTER: HeaderName = HeaderName::from_static("vault-cluster");
 const VAULT_REPLACES: HeaderName = HeaderName::from_static("vault-replaces");
@@ -25,7 +25,7 @@ impl ClusterGuard {
     /// `None` for a request without the header, unless its client may go on from a revision later, and so must know whose that is.
     pub(crate) fn of(http: &HttpRequest, route: Route, node: &WorkerHandle) -> Option<Self> {
         let meant = http.headers().get(VAULT_CLUSTER).cloned();
-        let is_needed = meant.is_some() || matches!(route, Route::Watch | Route::List | Route::Search);
+        let is_needed = meant.is_some() || route.has(Flag::Resumable);
         is_needed.then(|| Self { meant, standing: standing(node) })
     }
 

@@ -11,7 +11,7 @@ use actix_web::http::StatusCode;
 use vaultdb_edge::{CallCounters, LATENCY_BOUNDS_US};
 use vaultdb_kv::{Histogram, HistogramSnapshot};
 
-use crate::route::{Route, Verb, ROUTES};
+use crate::route::{Flag, Route, Verb, ROUTES};
 
 /// Every status that handlers return. 0 stands for any other, so that a scrape shows that one is missing here.
 const STATUSES: [u16; 24] = [
@@ -74,7 +74,7 @@ impl RequestCounters {
     pub(crate) fn requests(&self) -> Vec<RequestCount> {
         let workers = self.workers();
         let mut counts = Vec::new();
-        for (route, ..) in ROUTES {
+        for route in Route::all() {
             for verb in Verb::ALL {
                 for (i, status) in STATUSES.into_iter().enumerate() {
                     let requests = workers.iter().map(|worker| &worker.requests[index(route, verb, i)]);
@@ -90,7 +90,7 @@ impl RequestCounters {
 
     /// The latencies of every route that was requested at least once.
     pub(crate) fn latencies(&self) -> Vec<(Route, HistogramSnapshot)> {
-        let latencies = ROUTES.into_iter().map(|(route, ..)| (route, self.latency(route)));
+        let latencies = Route::all().map(|route| (route, self.latency(route)));
         latencies.filter(|(_, latency)| latency.count() > 0).collect()
     }
 
@@ -109,14 +109,13 @@ impl RequestCounters {
         let mut traffic =
             KeyTraffic { latency_counts: vec![0; LATENCY_BOUNDS_US.len() + 1], ..KeyTraffic::default() };
         for RequestCount { route, verb, status, count } in self.requests() {
-            if route.is_key_traffic() {
-                let is_write = matches!(verb, Verb::Put | Verb::Post | Verb::Delete);
+            if route.has(Flag::Traffic) {
                 traffic.requests += count;
-                traffic.writes += if is_write && matches!(status, 200 | 202) { count } else { 0 };
+                traffic.writes += if verb.is_change() && matches!(status, 200 | 202) { count } else { 0 };
                 traffic.errors += if status == 429 || status >= 500 { count } else { 0 };
             }
         }
-        for route in ROUTES.into_iter().map(|(route, ..)| route).filter(|route| route.is_key_traffic()) {
+        for route in Route::all().filter(|route| route.has(Flag::Traffic)) {
             add_counts(&mut traffic.latency_counts, &self.latency(route).counts);
         }
         for method in self.etcd.methods().iter().filter(|method| method.is_key_traffic) {
@@ -160,6 +159,21 @@ fn add_counts(total: &mut [u64], counts: &[u64]) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::route::Access;
+
+    #[test]
+    fn every_route_for_keys_counts_as_traffic_unless_it_waits() {
+        for row in ROUTES {
+            for &(verb, access, _) in row.methods {
+                let counters = RequestCounters::default();
+                counters.add_worker().record(row.route, verb, StatusCode::OK, Duration::ZERO);
+                let is_for_keys =
+                    matches!(access, Access::ReadKey | Access::WriteKey | Access::KeysOfRequest);
+                let counts = is_for_keys && !matches!(row.route, Route::Watch | Route::Lock);
+                assert_eq!(counters.key_traffic().requests, u64::from(counts), "{verb:?} {}", row.pattern);
+            }
+        }
+    }
 
     #[test]
     fn workers_add_up() {

@@ -1,69 +1,156 @@
-//! Maps a path to a route, and lists the methods of each route with what they need.
+//! The table of routes: their paths, methods, rules of access and parameters, and how they are audited and counted.
 //!
-//! Compares the path as it was sent. actix-web's router would decode it first, so that `%2F`, `%00`, a line feed
+//! A path is compared as it was sent. actix-web's router would decode it first, so that `%2F`, `%00`, a line feed
 //! or invalid UTF-8 in a key would match another route or none.
+
+use std::sync::LazyLock;
 
 use actix_web::http::Method;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Route {
-    Keys,
-    Key,
-    Kv,
-    List,
-    Snapshot,
-    Writes,
-    Watch,
-    Txn,
-    Diff,
-    History,
-    Usage,
-    Undo,
-    Log,
-    Search,
-    Incr,
-    Copy,
-    Move,
-    Compact,
-    Leases,
-    Lease,
-    KeepAlive,
-    Lock,
-    Status,
-    Join,
-    Members,
-    Member,
-    Promote,
-    MemberFaults,
-    Leader,
-    Follow,
-    FollowPromote,
-    Config,
-    Quotas,
+/// Defines [`Route`] and [`ROUTES`]. A row has a name, a path and [`Flag`]s, and then each method with its [`Access`] and its own
+/// query parameters.
+macro_rules! routes {
+    ($($route:ident $pattern:literal [$($flag:ident)*] $($verb:ident: $access:ident ($($name:ident)*)),*;)*) => {
+        #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+        pub(crate) enum Route { $($route),* }
+
+        pub(crate) const ROUTES: &[Row] = &[$(Row {
+            route: Route::$route,
+            pattern: $pattern,
+            flags: 0 $(| Flag::$flag.bit())*,
+            methods: &[$((Verb::$verb, Access::$access, &[$(stringify!($name)),*])),*],
+        }),*];
+    };
+}
+
+// The first row that matches a path wins. So frequent routes come first, and `/{id}/keepalive` comes before `/{id}`.
+routes! {
+    Kv "/v1/kv/{key}" [Data Traffic ReadsState AuditWrites]
+        Get: ReadKey (redirect revision changed_since),
+        Put: WriteKey (ack redirect ttl lease),
+        Delete: WriteKey (ack redirect);
+    // Clients that follow redirects may always send `redirect`, although any node serves a read itself.
+    Key "/key/{key}" [Data Traffic ReadsState AuditWrites]
+        Get: ReadKey (redirect revision changed_since),
+        Delete: WriteKey (ack redirect);
+    Keys "/key" [Data Traffic AuditWrites] Post: KeysOfRequest (ack redirect);
+    Txn "/v1/txn" [Data Traffic AuditWrites] Post: KeysOfRequest (ack redirect);
+    Incr "/v1/incr/{key}" [Data Traffic AuditWrites StrictChanges] Post: WriteKey (by ttl redirect);
+    List "/v1/kv" [Data Traffic ReadsState AuditWrites StrictChanges Resumable]
+        Get: KeysOfRequest (prefix start end limit reverse keys_only cursor revision changed_since separator),
+        Delete: KeysOfRequest (prefix ack redirect);
+
+    // The handlers check the owner of a lease.
+    KeepAlive "/v1/leases/{id}/keepalive" [Data] Post: Identity ();
+    Lease "/v1/leases/{id}" [Data AuditWrites] Get: Identity (), Delete: Identity ();
+    Leases "/v1/leases" [Data AuditWrites StrictRange] Get: ListLeases (after limit), Post: AnyWrite ();
+    Lock "/v1/locks/{name}" [Data AuditWrites] Get: KeysOfRequest (), Post: KeysOfRequest (), Delete: KeysOfRequest (lease);
+    Writes "/v1/writes/{term}-{log_index}" [Data ReadsState] Get: Identity ();
+    Watch "/v1/watch" [Data StrictRange Resumable] Get: KeysOfRequest (key prefix start end since until before kinds);
+
+    Search "/v1/search" [Data Traffic ReadsState StrictRange Resumable]
+        Get: KeysOfRequest (text ignore_case prefix start end limit keys_only cursor revision);
+    Diff "/v1/diff" [Data Traffic ReadsState StrictRange] Get: KeysOfRequest (prefix from to after limit lines tz);
+    History "/v1/history" [Data Traffic ReadsState StrictRange] Get: KeysOfRequest (key before limit);
+    Log "/v1/log" [Data Traffic ReadsState StrictRange] Get: KeysOfRequest (prefix by since before limit tz);
+    Usage "/v1/usage" [Data Traffic ReadsState StrictRange] Get: KeysOfRequest (prefix separator sort limit window exact);
+    Undo "/v1/undo" [Data Traffic AuditChanges StrictChanges] Post: KeysOfRequest (prefix from to after pass grow_after tz);
+    Copy "/v1/copy" [Data Traffic AuditWrites StrictChanges]
+        Post: KeysOfRequest (key prefix to overwrite dry_run revision after part);
+    Move "/v1/move" [Data Traffic AuditWrites StrictChanges]
+        Post: KeysOfRequest (key prefix to overwrite dry_run revision after part);
+
+    Livez "/livez" [Probe AnyHost AnyParameters] Get: Public (verbose);
+    Readyz "/readyz" [Probe AnyHost AnyParameters] Get: Public (verbose);
+    Status "/status" [Probe Diagnostic] Get: Identity ();
+    Metrics "/metrics" [Probe Diagnostic AnyParameters] Get: Metrics ();
+    Observation "/v1/observation" [Probe Diagnostic] Get: Operator (since figures_since_ms);
+    Events "/v1/events" [Diagnostic] Get: Operator (since);
+    Cluster "/v1/cluster" [Diagnostic] Get: Operator ();
+    OpenApi "/openapi.json" [] Get: Public ();
+    Home "/" [] Get: Public ();
+
+    Snapshot "/v1/snapshot" [ReadsState AuditDownloads] Get: Operator ();
+    Compact "/v1/compact" [AuditChanges StrictChanges] Post: Compact ();
+    Config "/v1/config" [ReadsState AuditChanges StrictChanges] Get: Operator (), Post: Admin ();
+    Quotas "/v1/quotas" [ReadsState AuditChanges StrictChanges] Get: Identity (), Put: Admin (prefix), Delete: Admin (prefix);
+    Follow "/v1/follow" [Diagnostic AuditChanges StrictChanges] Get: Operator (), Post: Operator (), Delete: Operator ();
+    FollowPromote "/v1/follow/promote" [AuditChanges StrictChanges] Post: Operator ();
+
+    Join "/join" [AuditChanges] Post: JoinOrOperator ();
+    Leader "/v1/leader" [AuditChanges] Post: Operator ();
+    Promote "/v1/members/{name}/promote" [AuditChanges] Post: Operator ();
+    MemberFaults "/v1/members/{name}/faults" [Faults AuditChanges] Get: Operator (), Post: Operator (), Delete: Operator ();
+    Member "/v1/members/{name}" [AuditChanges] Delete: Operator ();
+    Members "/v1/members" [Diagnostic] Get: Operator ();
+    Fault "/v1/faults/{id}" [Faults AuditChanges] Delete: Operator ();
+    Faults "/v1/faults" [Faults AuditChanges] Get: Operator (), Post: Operator (), Delete: Operator ();
+
+    ClusterSecret "/v1/cluster-secret" [AuditDownloads] Get: Join ();
+    Token "/v1/tokens/{name}" [AuditChanges] Delete: Admin ();
+    Tokens "/v1/tokens" [ReadsState AuditChanges] Get: Admin (), Post: Admin ();
+    Sessions "/v1/sessions" [] Post: Public ();
+    UserPassword "/v1/users/{name}/password" [Users StrictChanges] Post: Admin ();
+    UserGrant "/v1/users/{name}/grant" [Users StrictChanges] Post: Admin ();
+    UserRevoke "/v1/users/{name}/revoke" [Users StrictChanges] Post: Admin ();
+    User "/v1/users/{name}" [Users StrictChanges] Get: AdminOrOwn (), Delete: Admin ();
+    Users "/v1/users" [Users StrictChanges] Get: Admin (after), Post: Admin ();
+    RoleGrant "/v1/roles/{name}/grant" [Users StrictChanges] Post: Admin ();
+    RoleRevoke "/v1/roles/{name}/revoke" [Users StrictChanges] Post: Admin ();
+    Role "/v1/roles/{name}" [Users StrictChanges] Get: AdminOrOwn (), Delete: Admin ();
+    Roles "/v1/roles" [Users StrictChanges] Get: Admin (after), Post: Admin ();
+
+    Unknown "unknown" [];
+}
+
+pub(crate) struct Row {
+    pub(crate) route: Route,
+    pub(crate) pattern: &'static str,
+    flags: u32,
+    pub(crate) methods: &'static [MethodRow],
+}
+
+/// A method, what it needs, and its own query parameters.
+pub(crate) type MethodRow = (Verb, Access, &'static [&'static str]);
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Flag {
+    /// The route is for keys, leases or locks. A tiebreaker refuses it, and its slow requests are logged.
+    Data,
+    /// Its requests count as reads and writes of keys. Watches and locks do not, because their time is that of a wait.
+    Traffic,
+    /// `GET` reads replicated state, at a consistency level of the client's choice.
+    ReadsState,
+    /// The client may continue from a revision later, so the response names the cluster.
+    Resumable,
+    /// It is served above the limit of connections, because it is short and shows what is wrong.
+    Probe,
+    /// Operators examine a cluster with `GET`, so that works without a quorum.
+    Diagnostic,
+    /// It is for fault injection. All its methods work without a quorum.
     Faults,
-    Fault,
-    Livez,
-    Readyz,
-    Metrics,
-    Events,
-    Observation,
-    Cluster,
-    OpenApi,
-    Home,
-    Tokens,
-    Token,
-    Sessions,
+    /// It is for users or roles. All its requests are audited, as on the etcd port. The name in its path has no slash.
     Users,
-    User,
-    UserPassword,
-    UserGrant,
-    UserRevoke,
-    Roles,
-    Role,
-    RoleGrant,
-    RoleRevoke,
-    ClusterSecret,
-    Unknown,
+    /// Its changes are always audited.
+    AuditChanges,
+    /// Its changes are audited if writes of keys are.
+    AuditWrites,
+    /// `GET` is audited: a backup has all data, and the cluster secret makes a node a member.
+    AuditDownloads,
+    /// A change refuses every unknown parameter, which may have been meant to narrow what cannot be taken back.
+    StrictChanges,
+    /// It refuses the parameters with which other routes select data, or it would return other data than was asked for.
+    StrictRange,
+    /// It ignores all unknown parameters, because load balancers and scrapers add their own.
+    AnyParameters,
+    /// It is served under any host name.
+    AnyHost,
+}
+
+impl Flag {
+    const fn bit(self) -> u32 {
+        1 << self as u32
+    }
 }
 
 /// What a request needs in a secure cluster.
@@ -93,211 +180,60 @@ pub(crate) enum Access {
     JoinOrOperator,
 }
 
-/// The methods of a route and what they need.
-type Methods = &'static [(Verb, Access)];
-
-/// Path of each route and its methods, in the order of [`Route`]. `HEAD` is allowed where `GET` is.
-pub(crate) const ROUTES: [(Route, &str, Methods); 57] = [
-    (Route::Keys, "/key", &[(Verb::Post, Access::KeysOfRequest)]),
-    (Route::Key, "/key/{key}", &[(Verb::Get, Access::ReadKey), (Verb::Delete, Access::WriteKey)]),
-    (
-        Route::Kv,
-        "/v1/kv/{key}",
-        &[(Verb::Get, Access::ReadKey), (Verb::Put, Access::WriteKey), (Verb::Delete, Access::WriteKey)],
-    ),
-    (Route::List, "/v1/kv", &[(Verb::Get, Access::KeysOfRequest), (Verb::Delete, Access::KeysOfRequest)]),
-    (Route::Snapshot, "/v1/snapshot", &[(Verb::Get, Access::Operator)]),
-    (Route::Writes, "/v1/writes/{term}-{log_index}", &[(Verb::Get, Access::Identity)]),
-    (Route::Watch, "/v1/watch", &[(Verb::Get, Access::KeysOfRequest)]),
-    (Route::Txn, "/v1/txn", &[(Verb::Post, Access::KeysOfRequest)]),
-    (Route::Diff, "/v1/diff", &[(Verb::Get, Access::KeysOfRequest)]),
-    (Route::History, "/v1/history", &[(Verb::Get, Access::KeysOfRequest)]),
-    (Route::Usage, "/v1/usage", &[(Verb::Get, Access::KeysOfRequest)]),
-    (Route::Undo, "/v1/undo", &[(Verb::Post, Access::KeysOfRequest)]),
-    (Route::Log, "/v1/log", &[(Verb::Get, Access::KeysOfRequest)]),
-    (Route::Search, "/v1/search", &[(Verb::Get, Access::KeysOfRequest)]),
-    (Route::Incr, "/v1/incr/{key}", &[(Verb::Post, Access::WriteKey)]),
-    (Route::Copy, "/v1/copy", &[(Verb::Post, Access::KeysOfRequest)]),
-    (Route::Move, "/v1/move", &[(Verb::Post, Access::KeysOfRequest)]),
-    (Route::Compact, "/v1/compact", &[(Verb::Post, Access::Compact)]),
-    (Route::Leases, "/v1/leases", &[(Verb::Get, Access::ListLeases), (Verb::Post, Access::AnyWrite)]),
-    // The handlers check the owner.
-    (Route::Lease, "/v1/leases/{id}", &[(Verb::Get, Access::Identity), (Verb::Delete, Access::Identity)]),
-    (Route::KeepAlive, "/v1/leases/{id}/keepalive", &[(Verb::Post, Access::Identity)]),
-    (
-        Route::Lock,
-        "/v1/locks/{name}",
-        &[
-            (Verb::Get, Access::KeysOfRequest),
-            (Verb::Post, Access::KeysOfRequest),
-            (Verb::Delete, Access::KeysOfRequest),
-        ],
-    ),
-    (Route::Status, "/status", &[(Verb::Get, Access::Identity)]),
-    (Route::Join, "/join", &[(Verb::Post, Access::JoinOrOperator)]),
-    (Route::Members, "/v1/members", &[(Verb::Get, Access::Operator)]),
-    (Route::Member, "/v1/members/{name}", &[(Verb::Delete, Access::Operator)]),
-    (Route::Promote, "/v1/members/{name}/promote", &[(Verb::Post, Access::Operator)]),
-    (Route::MemberFaults, "/v1/members/{name}/faults", OPERATOR_METHODS),
-    (Route::Leader, "/v1/leader", &[(Verb::Post, Access::Operator)]),
-    (Route::Follow, "/v1/follow", OPERATOR_METHODS),
-    (Route::FollowPromote, "/v1/follow/promote", &[(Verb::Post, Access::Operator)]),
-    (Route::Config, "/v1/config", &[(Verb::Get, Access::Operator), (Verb::Post, Access::Admin)]),
-    (
-        Route::Quotas,
-        "/v1/quotas",
-        &[(Verb::Get, Access::Identity), (Verb::Put, Access::Admin), (Verb::Delete, Access::Admin)],
-    ),
-    (Route::Faults, "/v1/faults", OPERATOR_METHODS),
-    (Route::Fault, "/v1/faults/{id}", &[(Verb::Delete, Access::Operator)]),
-    (Route::Livez, "/livez", &[(Verb::Get, Access::Public)]),
-    (Route::Readyz, "/readyz", &[(Verb::Get, Access::Public)]),
-    (Route::Metrics, "/metrics", &[(Verb::Get, Access::Metrics)]),
-    (Route::Events, "/v1/events", &[(Verb::Get, Access::Operator)]),
-    (Route::Observation, "/v1/observation", &[(Verb::Get, Access::Operator)]),
-    (Route::Cluster, "/v1/cluster", &[(Verb::Get, Access::Operator)]),
-    (Route::OpenApi, "/openapi.json", &[(Verb::Get, Access::Public)]),
-    (Route::Home, "/", &[(Verb::Get, Access::Public)]),
-    (Route::Tokens, "/v1/tokens", &[(Verb::Get, Access::Admin), (Verb::Post, Access::Admin)]),
-    (Route::Token, "/v1/tokens/{name}", &[(Verb::Delete, Access::Admin)]),
-    (Route::Sessions, "/v1/sessions", &[(Verb::Post, Access::Public)]),
-    (Route::Users, "/v1/users", &[(Verb::Get, Access::Admin), (Verb::Post, Access::Admin)]),
-    (Route::User, "/v1/users/{name}", &[(Verb::Get, Access::AdminOrOwn), (Verb::Delete, Access::Admin)]),
-    (Route::UserPassword, "/v1/users/{name}/password", &[(Verb::Post, Access::Admin)]),
-    (Route::UserGrant, "/v1/users/{name}/grant", &[(Verb::Post, Access::Admin)]),
-    (Route::UserRevoke, "/v1/users/{name}/revoke", &[(Verb::Post, Access::Admin)]),
-    (Route::Roles, "/v1/roles", &[(Verb::Get, Access::Admin), (Verb::Post, Access::Admin)]),
-    (Route::Role, "/v1/roles/{name}", &[(Verb::Get, Access::AdminOrOwn), (Verb::Delete, Access::Admin)]),
-    (Route::RoleGrant, "/v1/roles/{name}/grant", &[(Verb::Post, Access::Admin)]),
-    (Route::RoleRevoke, "/v1/roles/{name}/revoke", &[(Verb::Post, Access::Admin)]),
-    (Route::ClusterSecret, "/v1/cluster-secret", &[(Verb::Get, Access::Join)]),
-    (Route::Unknown, "unknown", &[]),
-];
-
-const OPERATOR_METHODS: Methods =
-    &[(Verb::Get, Access::Operator), (Verb::Post, Access::Operator), (Verb::Delete, Access::Operator)];
+/// For each route whose path has a variable part, the text before and after that.
+static AFFIXES: LazyLock<Vec<Option<(&str, &str)>>> = LazyLock::new(|| {
+    let affixes = |row: &Row| Some((row.pattern.split_once('{')?.0, row.pattern.rsplit_once('}')?.1));
+    ROUTES.iter().map(affixes).collect()
+});
 
 impl Route {
-    /// Whether its requests count as reads and writes of keys. The time of a watch or a lock is that of a wait.
-    pub(crate) fn is_key_traffic(self) -> bool {
-        let is_for_keys =
-            |access| matches!(access, Access::ReadKey | Access::WriteKey | Access::KeysOfRequest);
-        let (.., methods) = ROUTES[self as usize];
-        methods.iter().any(|(_, access)| is_for_keys(*access)) && !matches!(self, Route::Watch | Route::Lock)
+    pub(crate) fn all() -> impl Iterator<Item = Route> {
+        ROUTES.iter().map(|row| row.route)
     }
 
     /// Finds the route of a path. Also returns the path's key, id or name, still encoded.
     pub(crate) fn find(path: &str) -> (Route, &str) {
-        if let Some(key) = path.strip_prefix("/v1/kv/") {
-            return (Route::Kv, key);
-        }
-        if let Some(key) = path.strip_prefix("/key/") {
-            return (Route::Key, key);
-        }
-        if let Some(key) = path.strip_prefix("/v1/incr/") {
-            return (Route::Incr, key);
-        }
-        if let Some(rest) = path.strip_prefix("/v1/leases/") {
-            return rest.strip_suffix("/keepalive").map_or((Route::Lease, rest), |id| (Route::KeepAlive, id));
-        }
-        if let Some(name) = path.strip_prefix("/v1/locks/") {
-            return (Route::Lock, name);
-        }
-        if let Some(id) = path.strip_prefix("/v1/writes/") {
-            return (Route::Writes, id);
-        }
-        if let Some(rest) = path.strip_prefix("/v1/members/") {
-            if let Some(name) = rest.strip_suffix("/promote") {
-                return (Route::Promote, name);
-            }
-            return match rest.strip_suffix("/faults") {
-                Some(name) => (Route::MemberFaults, name),
-                None => (Route::Member, rest),
-            };
-        }
-        if let Some(id) = path.strip_prefix("/v1/faults/") {
-            return (Route::Fault, id);
-        }
-        if let Some(name) = path.strip_prefix("/v1/tokens/") {
-            return (Route::Token, name);
-        }
-        for group in ["/v1/users/", "/v1/roles/"] {
-            if let Some(rest) = path.strip_prefix(group) {
-                let (name, action) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
-                return (Route::with_pattern(&format!("{group}{{name}}{action}")), name);
-            }
-        }
-        (Route::with_pattern(path), "")
+        Route::all().find_map(|route| Some((route, route.match_path(path)?))).unwrap_or((Route::Unknown, ""))
     }
 
-    fn with_pattern(wanted: &str) -> Route {
-        ROUTES.iter().find(|(_, pattern, _)| *pattern == wanted).map_or(Route::Unknown, |(route, ..)| *route)
+    fn match_path(self, path: &str) -> Option<&str> {
+        let Some((prefix, suffix)) = AFFIXES[self as usize] else {
+            return (path == self.pattern()).then_some("");
+        };
+        let name = path.strip_prefix(prefix)?.strip_suffix(suffix)?;
+        (!self.has(Flag::Users) || !name.contains('/')).then_some(name)
     }
 
     /// The route's name in documentation and metrics.
     pub(crate) fn pattern(self) -> &'static str {
-        ROUTES[self as usize].1
+        ROUTES[self as usize].pattern
+    }
+
+    pub(crate) fn has(self, flag: Flag) -> bool {
+        ROUTES[self as usize].flags & flag.bit() != 0
+    }
+
+    /// `HEAD` is allowed where `GET` is.
+    fn method(self, verb: Verb) -> Option<&'static MethodRow> {
+        let verb = if verb == Verb::Head { Verb::Get } else { verb };
+        ROUTES[self as usize].methods.iter().find(|(supported, ..)| *supported == verb)
     }
 
     /// What a request with this method needs; `None` if the route does not support it.
     pub(crate) fn access(self, verb: Verb) -> Option<Access> {
-        let verb = if verb == Verb::Head { Verb::Get } else { verb };
-        let (.., methods) = ROUTES[self as usize];
-        methods.iter().find(|(supported, _)| *supported == verb).map(|(_, access)| *access)
+        self.method(verb).map(|(_, access, _)| *access)
     }
 
-    /// Whether the request reads replicated state, at a consistency level of the client's choice.
+    /// All query parameters that a request with this method accepts.
+    pub(crate) fn parameters(self, verb: Verb) -> impl Iterator<Item = &'static str> {
+        let own = self.method(verb).map_or(&[][..], |(.., names)| names);
+        let of_reads: &[&str] =
+            if self.reads_state(verb) { &["consistency", "max_staleness", "min_revision"] } else { &[] };
+        own.iter().chain(of_reads).copied().chain(["timeout"])
+    }
+
     pub(crate) fn reads_state(self, verb: Verb) -> bool {
-        use Route::{
-            Config, Diff, History, Key, Kv, List, Log, Quotas, Search, Snapshot, Tokens, Usage, Writes,
-        };
-        verb.is_read()
-            && matches!(
-                self,
-                Key | Kv
-                    | List
-                    | Diff
-                    | History
-                    | Log
-                    | Search
-                    | Usage
-                    | Snapshot
-                    | Writes
-                    | Tokens
-                    | Config
-                    | Quotas
-            )
-    }
-
-    /// Whether the route is for keys, leases or locks.
-    pub(crate) fn is_for_applications(self) -> bool {
-        use Route::{Copy, Incr, Log, Move, Search, Txn, Undo, Usage, Watch, Writes};
-        use Route::{Diff, History, KeepAlive, Key, Keys, Kv, Lease, Leases, List, Lock};
-        matches!(self, Keys | Key | Kv | List | Writes | Watch | Txn | Diff | History | Usage | Undo)
-            || matches!(self, Log | Search | Incr | Copy | Move | Leases | Lease | KeepAlive | Lock)
-    }
-
-    /// Whether the route shows or changes users or roles.
-    pub(crate) fn is_for_users(self) -> bool {
-        use Route::{Role, RoleGrant, RoleRevoke, Roles, User, UserGrant, UserPassword, UserRevoke, Users};
-        matches!(
-            self,
-            Users | User | UserPassword | UserGrant | UserRevoke | Roles | Role | RoleGrant | RoleRevoke
-        )
-    }
-
-    /// Whether operators use the request to examine a cluster, also one without a quorum.
-    pub(crate) fn is_diagnostic(self, verb: Verb) -> bool {
-        use Route::{Cluster, Events, Fault, Faults, MemberFaults, Members, Metrics, Observation, Status};
-        matches!(
-            self,
-            Status | Members | Metrics | Events | Observation | Cluster | Faults | Fault | MemberFaults
-        ) || (self == Route::Follow && verb.is_read())
-    }
-
-    /// Whether the request is served above the limit of connections: it is short, and shows what is wrong.
-    pub(crate) fn is_probe(self) -> bool {
-        matches!(self, Route::Livez | Route::Readyz | Route::Status | Route::Metrics | Route::Observation)
+        verb.is_read() && self.has(Flag::ReadsState)
     }
 
     /// The value of the `Allow` header.
@@ -338,6 +274,10 @@ impl Verb {
         matches!(self, Verb::Get | Verb::Head)
     }
 
+    pub(crate) fn is_change(self) -> bool {
+        matches!(self, Verb::Put | Verb::Post | Verb::Delete)
+    }
+
     pub(crate) fn as_str(self) -> &'static str {
         match self {
             Verb::Get => "GET",
@@ -375,7 +315,7 @@ mod tests {
         assert_eq!(Route::find("/v1/members/n.1/promote"), (Route::Promote, "n.1"));
         assert_eq!(Route::find("/v1/members/n.1/faults"), (Route::MemberFaults, "n.1"));
         assert_eq!(Route::find("/v1/members/a/b"), (Route::Member, "a/b"));
-        for (route, pattern, _) in ROUTES {
+        for &Row { route, pattern, .. } in ROUTES {
             assert_eq!(Route::find(pattern).0, route, "{pattern}");
         }
         for unknown in ["", "*", "/status/", "/v1", "/v1/fault", "//key", "/KEY", "/k%65y/a"] {
@@ -385,8 +325,7 @@ mod tests {
 
     /// Metrics index by the discriminants.
     #[test]
-    fn tables_are_in_order() {
-        assert!(ROUTES.iter().enumerate().all(|(i, (route, ..))| *route as usize == i));
+    fn methods_are_in_order() {
         assert!(Verb::ALL.iter().enumerate().all(|(i, verb)| *verb as usize == i));
     }
 }

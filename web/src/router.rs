@@ -37,7 +37,7 @@ use crate::request::known_parameters::Ignored;
 use crate::request::query::find_number;
 use crate::request_counters::WorkerCounters;
 use crate::response::reply::{CommonHeaders, Media, Reply};
-use crate::route::{Route, Verb};
+use crate::route::{Flag, Route, Verb};
 use crate::slow_log::Timing;
 use crate::worker::{no_such_route, Call, Shared, Worker};
 
@@ -82,7 +82,7 @@ impl Router {
             refuse_foreign(&self.worker.shared, route, &http)?;
             let access = route.access(verb).ok_or_else(|| self.refuse(route, &http))?;
             let admit = async {
-                over_limit.filter(|_| !route.is_probe()).map_or(Ok(()), Err)?;
+                over_limit.filter(|_| !route.has(Flag::Probe)).map_or(Ok(()), Err)?;
                 let signed_in =
                     authenticate(&self.worker, &http, &mut caller, (route, verb, access), started).await;
                 audited.who = Some(caller.clone());
@@ -94,18 +94,18 @@ impl Router {
                 Ignored::find(route, verb, http.uri().query()).map(|found| ignored = found)
             };
             admit.await.map_err(|refusal| if verb.is_read() { refusal } else { refusal.of_write() })?;
-            let call = Call { http: &http, raw_key, started, caller: &caller };
+            let call = Call { http: &http, route, verb, raw_key, started, caller: &caller };
             match verb.is_read() {
                 true => {
                     // While a body waits to be read, actix-http buffers all that follows, and later decodes it at once.
                     drop(payload);
-                    match self.wait_and_read(route, verb, call).await {
+                    match self.wait_and_read(call).await {
                         // It reveals nothing, and its time may be up.
                         Err(problem) if problem.code.status().is_server_error() => Err(problem),
                         answer => call.recheck_token(&self.worker).await.and(answer),
                     }
                 }
-                false => self.change(route, verb, call, payload).await,
+                false => self.change(call, payload).await,
             }
         };
         // Unwind safety: a panic leaves nothing half changed that outlives the request. Permits are released on
@@ -149,38 +149,37 @@ impl Router {
         self.common_headers.respond(answer, leadership, || node.revision())
     }
 
-    async fn wait_and_read(&self, route: Route, verb: Verb, call: Call<'_>) -> Result<Reply, Problem> {
-        let query = call.http.uri().query().filter(|_| matches!(route, Route::Key | Route::Kv | Route::List));
-        let read = |call| self.read(route, verb, call);
+    async fn wait_and_read(&self, call: Call<'_>) -> Result<Reply, Problem> {
+        let query =
+            call.http.uri().query().filter(|_| matches!(call.route, Route::Key | Route::Kv | Route::List));
+        let read = |call| self.read(call);
         match find_number(query, "changed_since")? {
             // Boxed, so that the futures of other requests stay small.
-            Some(since) => Box::pin(long_poll(&self.worker, route, call, since, read)).await,
+            Some(since) => Box::pin(long_poll(&self.worker, call, since, read)).await,
             None => read(call).await,
         }
     }
 
-    async fn read(&self, route: Route, verb: Verb, call: Call<'_>) -> Result<Reply, Problem> {
-        match route {
+    async fn read(&self, call: Call<'_>) -> Result<Reply, Problem> {
+        match call.route {
             Route::Kv => keys::get_value(&self.worker, call).await,
             Route::Key => keys::get_json(&self.worker, call).await,
             // Boxed, or the future of every request would be as large as the largest of these.
-            _ => Box::pin(self.read_other(route, verb, call)).await,
+            _ => Box::pin(self.read_other(call)).await,
         }
     }
 
-    async fn read_other(&self, route: Route, verb: Verb, call: Call<'_>) -> Result<Reply, Problem> {
+    async fn read_other(&self, call: Call<'_>) -> Result<Reply, Problem> {
         let worker = &self.worker;
-        let head_only = verb == Verb::Head;
-        match route {
-            Route::Kv | Route::Key => unreachable!("`read` serves them"),
-            Route::List => list::list(worker, call, head_only).await,
-            Route::Snapshot => backup::backup(worker, call, head_only).await,
+        match call.route {
+            Route::List => list::list(worker, call).await,
+            Route::Snapshot => backup::backup(worker, call).await,
             Route::Writes => early_ack::outcome(worker, call).await,
-            Route::Watch => watch::watch(worker, call, head_only).await,
+            Route::Watch => watch::watch(worker, call).await,
             Route::Diff => history::diff(worker, call).await,
             Route::History => key_history::key_history(worker, call).await,
             Route::Log => change_log::change_log(worker, call).await,
-            Route::Search => list::search(worker, call, head_only).await,
+            Route::Search => list::search(worker, call).await,
             Route::Usage => usage::usage(worker, call).await,
             Route::Leases => leases::list(worker, call).await,
             Route::Lease => leases::get(worker, call).await,
@@ -191,75 +190,42 @@ impl Router {
             Route::Livez => health::livez(worker, call).await,
             Route::Readyz => health::readyz(worker, call).await,
             Route::Metrics => Ok(metrics::metrics(worker, call.caller).await),
-            Route::Events => events::events(worker, call, head_only),
+            Route::Events => events::events(worker, call),
             Route::Observation => node_report::report(worker, &self.history, call).await,
-            Route::Cluster => cluster::cluster(worker, &self.history, &self.hub, call, head_only).await,
+            Route::Cluster => cluster::cluster(worker, &self.history, &self.hub, call).await,
             Route::OpenApi => Ok(openapi::document()),
             Route::Home => Ok(page::page(&worker.shared.options)),
             Route::Faults => faults::list(worker, call),
-            Route::MemberFaults => faults::forward(worker, call, Payload::None, verb).await,
+            Route::MemberFaults => faults::forward(worker, call, Payload::None).await,
             Route::Config => settings::list(worker, call).await,
             Route::Quotas => quotas::list(worker, call).await,
             Route::Tokens => tokens::list(worker, call).await,
-            Route::Users | Route::Roles => users::list(worker, call, route).await,
+            Route::Users | Route::Roles => users::list(worker, call).await,
             Route::User => users::user(worker, call).await,
             Route::Role => users::role(worker, call).await,
             Route::ClusterSecret => tokens::cluster_secret(worker),
-            Route::Keys
-            | Route::Txn
-            | Route::Undo
-            | Route::Incr
-            | Route::Copy
-            | Route::Move
-            | Route::Compact
-            | Route::KeepAlive
-            | Route::Join
-            | Route::Member
-            | Route::Promote
-            | Route::Leader
-            | Route::FollowPromote
-            | Route::Fault
-            | Route::Token
-            | Route::Sessions
-            | Route::UserPassword
-            | Route::UserGrant
-            | Route::UserRevoke
-            | Route::RoleGrant
-            | Route::RoleRevoke
-            | Route::Unknown => Err(self.refuse(route, call.http)),
+            _ => Err(self.refuse(call.route, call.http)),
         }
     }
 
-    async fn change(
-        &self,
-        route: Route,
-        verb: Verb,
-        call: Call<'_>,
-        payload: Payload,
-    ) -> Result<Reply, Problem> {
-        let kind = match (route, verb) {
+    async fn change(&self, call: Call<'_>, payload: Payload) -> Result<Reply, Problem> {
+        let kind = match (call.route, call.verb) {
             (Route::Kv, Verb::Put) => WriteKind::PutValue,
             (Route::Keys, Verb::Post) => WriteKind::SetPairs,
             (Route::Kv, Verb::Delete) => WriteKind::Delete,
             (Route::Key, Verb::Delete) => WriteKind::DeleteText,
-            _ => return Box::pin(self.change_other(route, verb, call, payload)).await,
+            _ => return Box::pin(self.change_other(call, payload)).await,
         };
         keys::write(&self.worker, call, payload, kind).await.map_err(Problem::of_write)
     }
 
-    async fn change_other(
-        &self,
-        route: Route,
-        verb: Verb,
-        call: Call<'_>,
-        payload: Payload,
-    ) -> Result<Reply, Problem> {
+    async fn change_other(&self, call: Call<'_>, payload: Payload) -> Result<Reply, Problem> {
         let worker = &self.worker;
-        let changed = match (route, verb) {
+        let changed = match (call.route, call.verb) {
             (Route::List, Verb::Delete) => txn::run(worker, call, payload, TxnKind::DeletePrefix).await,
             (Route::Txn, Verb::Post) => txn::run(worker, call, payload, TxnKind::InBody).await,
             (Route::Incr, Verb::Post) => txn::run(worker, call, payload, TxnKind::Increment).await,
-            (Route::Copy | Route::Move, Verb::Post) => copy::copy(worker, call, payload, route).await,
+            (Route::Copy | Route::Move, Verb::Post) => copy::copy(worker, call, payload).await,
             (Route::Undo, Verb::Post) => undo::undo(worker, call, payload).await,
             (Route::Leases, Verb::Post) => leases::grant(worker, call, payload).await,
             (Route::Lease, Verb::Delete) => without_body(payload, leases::revoke(worker, call)).await,
@@ -274,20 +240,18 @@ impl Router {
             (Route::Follow, Verb::Post) => follow::start(worker, call, payload).await,
             (Route::Follow, Verb::Delete) => follow::stop(worker, call, payload).await,
             (Route::FollowPromote, Verb::Post) => follow::promote(worker, call, payload).await,
-            (Route::MemberFaults, Verb::Post | Verb::Delete) => {
-                faults::forward(worker, call, payload, verb).await
-            }
+            (Route::MemberFaults, Verb::Post | Verb::Delete) => faults::forward(worker, call, payload).await,
             (Route::Config, Verb::Post) => settings::change(worker, call, payload).await,
-            (Route::Quotas, Verb::Put | Verb::Delete) => quotas::change(worker, call, payload, verb).await,
+            (Route::Quotas, Verb::Put | Verb::Delete) => quotas::change(worker, call, payload).await,
             (Route::Tokens, Verb::Post) => tokens::create(worker, call, payload).await,
             (Route::Token, Verb::Delete) => tokens::revoke(worker, call, payload).await,
-            _ if route.is_for_users() => users::change(worker, call, payload, route).await,
+            _ if call.route.has(Flag::Users) => users::change(worker, call, payload).await,
             // Signing in and faults are not writes: their errors have no `applied`.
             (Route::Sessions, Verb::Post) => return users::sign_in(worker, call, payload).await,
             (Route::Faults, Verb::Post) => return faults::inject(worker, call, payload).await,
             (Route::Faults, Verb::Delete) => return faults::clear_all(worker, call, payload).await,
             (Route::Fault, Verb::Delete) => return faults::clear_one(worker, call, payload).await,
-            _ => return Err(self.refuse(route, call.http)),
+            _ => return Err(self.refuse(call.route, call.http)),
         };
         changed.map_err(Problem::of_write)
     }
@@ -339,9 +303,6 @@ fn without_body<F>(_: Payload, handler: F) -> F {
 
 fn panicked(verb: Verb) -> Problem {
     let problem = Problem::new(Code::Internal, "the request caused a panic in this node");
-    match verb {
-        // The panic may have come after the write was handed to the cluster.
-        Verb::Put | Verb::Post | Verb::Delete => Problem { applied: Some(Effect::Unknown), ..problem },
-        Verb::Get | Verb::Head | Verb::Other => problem,
-    }
+    // The panic may have come after the write was handed to the cluster.
+    Problem { applied: verb.is_change().then_some(Effect::Unknown), ..problem }
 }

@@ -16,7 +16,7 @@ use vaultdb_kv::Need;
 use crate::request::key_path::key_from_path;
 use crate::request::query::find_number;
 use crate::response::unsent_answers::PIECE_BYTES;
-use crate::route::{Route, Verb};
+use crate::route::{Flag, Route, Verb};
 
 /// A request without an answer yet. If it is dropped, its client has gone away.
 pub(crate) struct Timing<'a> {
@@ -54,7 +54,7 @@ impl<'a> Timing<'a> {
     fn take_request(&mut self, status: Option<u16>, has_long_answer: bool) -> Option<Box<TimedRequest>> {
         let log = self.log.take().filter(|log| has_long_answer || log.is_slow(self.started))?;
         let (route, raw_key) = Route::find(self.http.uri().path());
-        if !route.is_for_applications() || self.asks_to_wait(route) {
+        if !route.has(Flag::Data) || self.asks_to_wait(route) {
             return None;
         }
         // Without security, nothing has checked the key in the path.

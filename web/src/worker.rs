@@ -19,7 +19,7 @@ use crate::request::query::Params;
 use crate::request_counters::RequestCounters;
 use crate::response::reply::Media;
 use crate::response::unsent_answers::UnsentAnswers;
-use crate::route::Route;
+use crate::route::{Flag, Route, Verb};
 
 pub(crate) struct Worker {
     pub(crate) node: WorkerHandle,
@@ -48,11 +48,11 @@ impl Worker {
     /// # Errors
     /// 503 `tiebreaker`, 421 `wrong_cluster`.
     pub(crate) fn check_serves(&self, route: Route) -> Result<(), Problem> {
-        if self.shared.options.is_tiebreaker && route.is_for_applications() {
+        if self.shared.options.is_tiebreaker && route.has(Flag::Data) {
             let detail = "this node is a tiebreaker and serves no keys, leases or locks: use another node";
             return Err(Problem::new(Code::Tiebreaker, detail));
         }
-        if route.is_for_applications() && has_withdrawn(&self.node) {
+        if route.has(Flag::Data) && has_withdrawn(&self.node) {
             return Err(Problem::new(Code::WrongCluster, SECOND_CLUSTER));
         }
         Ok(())
@@ -75,6 +75,8 @@ pub(crate) struct Shared {
 #[derive(Clone, Copy)]
 pub(crate) struct Call<'a> {
     pub(crate) http: &'a HttpRequest,
+    pub(crate) route: Route,
+    pub(crate) verb: Verb,
     /// The key, id or name in the path, still encoded.
     pub(crate) raw_key: &'a str,
     pub(crate) started: Instant,
@@ -82,6 +84,10 @@ pub(crate) struct Call<'a> {
 }
 
 impl Call<'_> {
+    pub(crate) fn is_head(&self) -> bool {
+        self.verb == Verb::Head
+    }
+
     pub(crate) fn params(&self) -> Result<Params, Problem> {
         Params::parse(self.http.uri().query())
     }

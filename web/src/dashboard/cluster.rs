@@ -71,12 +71,11 @@ pub(crate) async fn cluster(
     history: &Arc<TrafficHistory>,
     hub: &Arc<Hub>,
     call: Call<'_>,
-    head_only: bool,
 ) -> Result<Reply, Problem> {
     call.params()?;
     let is_stream = call.wants_stream(Media::EventStream)?;
     let media = if is_stream { Media::EventStream } else { Media::Json };
-    if head_only {
+    if call.is_head() {
         return Ok(Reply::new(media, Content::Omitted));
     }
     let mut watcher = watch(worker, history, hub)?;

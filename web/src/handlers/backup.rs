@@ -11,7 +11,7 @@ use crate::problem::{Code, Problem};
 use crate::response::reply::{Content, Media, Reply};
 use crate::worker::{Call, Worker};
 
-pub(crate) async fn backup(worker: &Worker, call: Call<'_>, head_only: bool) -> Result<Reply, Problem> {
+pub(crate) async fn backup(worker: &Worker, call: Call<'_>) -> Result<Reply, Problem> {
     let params = call.params()?;
     // A backup must be possible while clients hold all other places.
     let _permit = match params.min_revision {
@@ -25,7 +25,7 @@ pub(crate) async fn backup(worker: &Worker, call: Call<'_>, head_only: bool) -> 
     let begun = Backup::begin(&worker.node, freshness, deadline).await;
     let backup = begun.map_err(|error| Problem::from(error).of_read(freshness.consistency))?;
     let revision = backup.header.revision;
-    let content = if head_only {
+    let content = if call.is_head() {
         Content::Omitted
     } else {
         let format = asked.unwrap_or_else(|| implied_format(call.http.headers(), backup.has_leases));

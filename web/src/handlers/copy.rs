@@ -19,18 +19,13 @@ use crate::response::reply::Reply;
 use crate::route::Route;
 use crate::worker::{Call, Worker};
 
-pub(crate) async fn copy(
-    worker: &Worker,
-    call: Call<'_>,
-    payload: Payload,
-    route: Route,
-) -> Result<Reply, Problem> {
+pub(crate) async fn copy(worker: &Worker, call: Call<'_>, payload: Payload) -> Result<Reply, Problem> {
     let permit = worker.shared.edge.admission.admit()?;
     let (params, query) = (call.params()?, call.http.uri().query());
     let deadline = call.deadline(&params, worker.shared.options.request_timeout);
     let (kind, [source, target]) = parse_places(query)?;
     note_names(call.http, vec![name_of_keys(&source), name_of_keys(&target)]);
-    let is_move = route == Route::Move;
+    let is_move = call.route == Route::Move;
     let needs = [Need::read(&source), Need::read(&target), Need::write(&target)];
     needs
         .into_iter()
@@ -67,8 +62,8 @@ pub(crate) async fn copy(
     // Any node may get the next request, and one of release 0.6.0 would refuse its id.
     let id = (node.cluster_version() >= version::PART_IDS).then(|| order.next_id());
     let rest = CopyOrder { after: next.or(order.after), id, ..order };
-    let next =
-        (!complete).then(|| format!("{}?revision={began_at}&{}", route.pattern(), to_query(kind, &rest)));
+    let next = (!complete)
+        .then(|| format!("{}?revision={began_at}&{}", call.route.pattern(), to_query(kind, &rest)));
     Ok(Reply::json(&CopyReport { complete, keys, leased, revision, next }).at(revision))
 }
 

@@ -35,7 +35,7 @@ struct EventsView<'a> {
     last_seq: u64,
 }
 
-pub(crate) fn events(worker: &Rc<Worker>, call: Call<'_>, head_only: bool) -> Result<Reply, Problem> {
+pub(crate) fn events(worker: &Rc<Worker>, call: Call<'_>) -> Result<Reply, Problem> {
     call.params()?;
     let since = find_number(call.http.uri().query(), "since")?;
     if !call.wants_stream(Media::EventStream)? {
@@ -44,7 +44,7 @@ pub(crate) fn events(worker: &Rc<Worker>, call: Call<'_>, head_only: bool) -> Re
         return Ok(Reply::json(&EventsView { events, last_seq: page.last_seq }));
     }
     let last_id = last_event_id(call.http.headers())?;
-    let content = if head_only { Content::Omitted } else { live_events(worker, since, last_id)? };
+    let content = if call.is_head() { Content::Omitted } else { live_events(worker, since, last_id)? };
     Ok(Reply::new(Media::EventStream, content))
 }
 

@@ -118,12 +118,7 @@ async fn clear(worker: &Worker, call: Call<'_>, payload: Payload, id: Option<u64
 }
 
 /// `/v1/members/{name}/faults`: forwards the request to the member, and returns its answer.
-pub(crate) async fn forward(
-    worker: &Worker,
-    call: Call<'_>,
-    payload: Payload,
-    verb: Verb,
-) -> Result<Reply, Problem> {
+pub(crate) async fn forward(worker: &Worker, call: Call<'_>, payload: Payload) -> Result<Reply, Problem> {
     check_enabled(worker, &call)?;
     let name = call.raw_key;
     check_node_name(name)?;
@@ -132,7 +127,7 @@ pub(crate) async fn forward(
     let member = cluster.iter().flat_map(|cluster| &cluster.members).find(|other| other.member.name == name);
     let no_such_member = || Problem::new(Code::NoSuchMember, format!("{name} is not a member"));
     let address = member.ok_or_else(no_such_member)?.member.addr.http.clone();
-    let method = match verb {
+    let method = match call.verb {
         Verb::Post => Method::POST,
         Verb::Delete => Method::DELETE,
         Verb::Get | Verb::Head | Verb::Put | Verb::Other => Method::GET,

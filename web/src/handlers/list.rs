@@ -5,7 +5,6 @@ use std::time::Instant;
 use bytes::Bytes;
 use futures::TryStreamExt;
 use vaultdb_actors::{Listing, PageStream, ScanFrom};
-use vaultdb_edge::Caller;
 use vaultdb_kv::limits::LIST_BYTES_MAX;
 use vaultdb_kv::{ListQuery, Page, PageRequest};
 
@@ -17,47 +16,46 @@ use crate::response::list_json::{finish_page, push_element, push_line};
 use crate::response::reply::{Content, Media, Reply};
 use crate::worker::{Call, Worker};
 
-pub(crate) async fn list(worker: &Worker, call: Call<'_>, head_only: bool) -> Result<Reply, Problem> {
+pub(crate) async fn list(worker: &Worker, call: Call<'_>) -> Result<Reply, Problem> {
     let list = ListParams::parse(call.http.uri().query())?;
     let query = list.query();
     if list.cursor.is_none() {
         call.caller.check_listing(&query)?;
     }
-    answer(worker, call, (list, query), head_only).await
+    answer(worker, call, (list, query)).await
 }
 
 /// Unlike a listing, a search leaves out the keys that the caller may not read.
-pub(crate) async fn search(worker: &Worker, call: Call<'_>, head_only: bool) -> Result<Reply, Problem> {
+pub(crate) async fn search(worker: &Worker, call: Call<'_>) -> Result<Reply, Problem> {
     let list = ListParams::parse_search(call.http.uri().query())?;
     let mut query = list.query();
     if let Some(bounds) = query.bounds(None) {
         query.within = Some(call.caller.readable_parts(&bounds)?.into());
     }
-    answer(worker, call, (list, query), head_only).await
+    answer(worker, call, (list, query)).await
 }
 
 async fn answer(
     worker: &Worker,
     call: Call<'_>,
     (list, query): (ListParams, ListQuery),
-    head_only: bool,
 ) -> Result<Reply, Problem> {
     let params = call.params()?;
     let _permit = worker.admit_read(&params)?;
     let deadline = call.deadline(&params, worker.shared.options.request_timeout);
     if !call.wants_stream(Media::Ndjson)? {
-        return list_page(worker, call.caller, params, (list, query), deadline, head_only).await;
+        return list_page(worker, call, params, (list, query), deadline).await;
     }
     if list.cursor.is_some() {
         return Err(Problem::parameter("cursor", "cannot be used with a streamed listing"));
     }
-    let items_max = if head_only { Some(1) } else { list.limit };
+    let items_max = if call.is_head() { Some(1) } else { list.limit };
     let streams_max = worker.node.streamed_listings_max();
     let stream = PageStream { query, items_max, streams_max, encode: push_line };
     let freshness = params.freshness(worker.shared.options.read_consistency)?;
     let begun = stream.begin(&worker.node, freshness, deadline).await;
     let (listing, first) = begun.map_err(|error| Problem::from(error).of_read(freshness.consistency))?;
-    if head_only {
+    if call.is_head() {
         return Ok(reply(&listing, Media::Ndjson, Content::Omitted));
     }
     let timeout = params.timeout.unwrap_or(worker.shared.options.request_timeout);
@@ -69,14 +67,13 @@ async fn answer(
 
 async fn list_page(
     worker: &Worker,
-    caller: &Caller,
+    call: Call<'_>,
     params: Params,
     (list, query): (ListParams, ListQuery),
     deadline: Instant,
-    head_only: bool,
 ) -> Result<Reply, Problem> {
     let page_items_max = list.page_items_max()?;
-    let items_max = if head_only { 1 } else { page_items_max };
+    let items_max = if call.is_head() { 1 } else { page_items_max };
     let listings = worker.node.listings();
     let (from, after, query, id) = match list.cursor()? {
         None => {
@@ -86,7 +83,7 @@ async fn list_page(
         Some(Cursor { listing: id, after }) => {
             let listing = listings.resume(id, Instant::now()).ok_or_else(cursor_expired)?;
             // Cursors can be forged. That of another client is as good as none, and its range is not revealed.
-            caller.check_listing(listing.query()).map_err(|_| cursor_expired())?;
+            call.caller.check_listing(listing.query()).map_err(|_| cursor_expired())?;
             list.check_unchanged(listing.query())?;
             check_freshness(&params, &listing)?;
             let query = listing.query().clone();
@@ -97,7 +94,7 @@ async fn list_page(
     let unsent = &worker.shared.unsent_answers;
     unsent.check(0, Instant::now())?;
     let (listing, page) = scan(worker, from, request, deadline).await?;
-    if head_only {
+    if call.is_head() {
         return Ok(reply(&listing, Media::Json, Content::Omitted));
     }
     // Before this listing is kept, possibly in place of another one.

@@ -25,14 +25,13 @@ const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(1);
 /// Answers with `read` once the keys have changed, or else with 304.
 pub(crate) async fn long_poll<'a>(
     worker: &Worker,
-    route: Route,
     call: Call<'a>,
     since: Revision,
     read: impl AsyncFnOnce(Call<'a>) -> Result<Reply, Problem>,
 ) -> Result<Reply, Problem> {
     // With 0, the client has not seen any state yet.
     if since > 0 {
-        let unchanged = wait(worker, route, &call, since).await?;
+        let unchanged = wait(worker, &call, since).await?;
         call.caller.recheck(&worker.node).await?;
         if let Some(not_modified) = unchanged {
             return Ok(not_modified);
@@ -49,16 +48,11 @@ pub(crate) async fn long_poll<'a>(
 }
 
 /// The answer if nothing has changed by the timeout, or by the time the server stops.
-async fn wait(
-    worker: &Worker,
-    route: Route,
-    call: &Call<'_>,
-    since: Revision,
-) -> Result<Option<Reply>, Problem> {
+async fn wait(worker: &Worker, call: &Call<'_>, since: Revision) -> Result<Option<Reply>, Problem> {
     let (params, options) = (call.params()?, &worker.shared.options);
     let freshness = params.freshness(options.read_consistency)?;
     let deadline = call.deadline(&params, options.request_timeout);
-    let keys = watched_keys(route, call)?;
+    let keys = watched_keys(call)?;
     call.caller.check(&Need::read(&keys))?;
     call.caller.depend_on_reading(keys.clone());
     let permit = worker.admit_read(&params)?;
@@ -73,18 +67,18 @@ async fn wait(
         () = sleep_until(deadline.into()) => {}
         () = worker.shared.stop.wait() => {}
     }
-    let media = if route == Route::Kv { Media::Raw } else { Media::Json };
+    let media = if call.route == Route::Kv { Media::Raw } else { Media::Json };
     let reply = Reply::new(media, Content::Omitted).of_read(freshness.consistency);
     Ok(Some(Reply { status: StatusCode::NOT_MODIFIED, etag: watch.progress().or(Some(since)), ..reply }))
 }
 
-fn watched_keys(route: Route, call: &Call<'_>) -> Result<KeySet, Problem> {
+fn watched_keys(call: &Call<'_>) -> Result<KeySet, Problem> {
     let query = call.http.uri().query();
     let list = ListParams::parse(query)?;
     if list.cursor.is_some() || find_number(query, "revision")?.is_some() {
         return Err(Problem::parameter("changed_since", "cannot be combined with cursor or revision"));
     }
-    match route {
+    match call.route {
         Route::List => watched_range(&list.query()),
         _ => key_from_path(call.raw_key).map(KeySet::One),
     }

@@ -17,8 +17,7 @@ mod tests {
 
     use super::*;
     use crate::problem::CODES;
-    use crate::request::known_parameters::known_parameters;
-    use crate::route::{Access, Verb, ROUTES};
+    use crate::route::{Access, MethodRow, Row, Verb, ROUTES};
 
     fn document() -> Value {
         serde_json::from_str(DOCUMENT).expect("JSON")
@@ -30,13 +29,13 @@ mod tests {
     fn routes_are_complete() {
         let document = document();
         let paths = document["paths"].as_object().expect("an object");
-        for (route, pattern, methods) in ROUTES {
+        for &Row { route, pattern, methods, .. } in ROUTES {
             let item = paths.get(pattern).and_then(Value::as_object);
             let operations = item.into_iter().flatten().filter(|(key, _)| *key != "parameters");
             let described: BTreeSet<_> = operations
                 .map(|(verb, operation)| (verb.clone(), operation["security"].to_string()))
                 .collect();
-            let security = |(verb, access): &(Verb, Access)| {
+            let security = |(verb, access, _): &MethodRow| {
                 (verb.as_str().to_ascii_lowercase(), security(*verb, *access).to_string())
             };
             assert_eq!(described, methods.iter().map(security).collect::<BTreeSet<_>>(), "{route:?}");
@@ -48,8 +47,8 @@ mod tests {
     #[test]
     fn query_parameters_are_complete() {
         let document = document();
-        for (route, pattern, methods) in ROUTES {
-            for (verb, _) in methods {
+        for &Row { route, pattern, methods, .. } in ROUTES {
+            for (verb, ..) in methods {
                 let operation = &document["paths"][pattern][verb.as_str().to_ascii_lowercase()];
                 let parameters = operation["parameters"].as_array().into_iter().flatten().map(|parameter| {
                     let pointer =
@@ -59,7 +58,7 @@ mod tests {
                 let in_query = parameters.filter(|parameter| parameter["in"] == "query");
                 let names = in_query.filter_map(|parameter| parameter["name"].as_str());
                 let described: BTreeSet<_> = names.chain(["timeout"]).collect();
-                assert_eq!(described, known_parameters(route, *verb).collect(), "{verb:?} {pattern}");
+                assert_eq!(described, route.parameters(*verb).collect(), "{verb:?} {pattern}");
             }
         }
     }

@@ -91,10 +91,10 @@ pub(crate) async fn sign_in(worker: &Worker, call: Call<'_>, payload: Payload) -
 }
 
 /// `GET /v1/users` and `GET /v1/roles`
-pub(crate) async fn list(worker: &Worker, call: Call<'_>, route: Route) -> Result<Reply, Problem> {
+pub(crate) async fn list(worker: &Worker, call: Call<'_>) -> Result<Reply, Problem> {
     let after = find(call.http.uri().query(), "after", |name| Ok(decode_words(name)?.into_owned()))?;
     let (all, after) = (read(worker, call).await?, after.unwrap_or_default());
-    Ok(match route {
+    Ok(match call.route {
         Route::Users => page("users", all.users(), &after, user_view),
         _ => page("roles", all.roles(), &after, role_view),
     })
@@ -117,15 +117,10 @@ pub(crate) async fn role(worker: &Worker, call: Call<'_>) -> Result<Reply, Probl
 }
 
 /// `POST` and `DELETE` on all routes of users and roles.
-pub(crate) async fn change(
-    worker: &Worker,
-    call: Call<'_>,
-    payload: Payload,
-    route: Route,
-) -> Result<Reply, Problem> {
+pub(crate) async fn change(worker: &Worker, call: Call<'_>, payload: Payload) -> Result<Reply, Problem> {
     require_security(worker)?;
     let request = AdminRequest::read(worker, &call, payload).await?;
-    let change = parse_change(worker, call, route, &request).await?;
+    let change = parse_change(worker, call, &request).await?;
     note_names(call.http, user_rules::audit_names(&change));
     change.check()?;
     if user_rules::risks_lockout(call.caller, &change) {
@@ -142,11 +137,10 @@ pub(crate) async fn change(
 async fn parse_change(
     worker: &Worker,
     call: Call<'_>,
-    route: Route,
     AdminRequest { body, deadline, .. }: &AdminRequest,
 ) -> Result<UserChange, Problem> {
     let name = name_in_path(call)?;
-    Ok(match route {
+    Ok(match call.route {
         Route::Users => {
             let UserBody { name, password } = parse(body)?;
             UserChange::AddUser { name, password: hash(worker, call, password, *deadline).await? }

@@ -30,7 +30,7 @@ const FOREIGN_DISTANCE_MIN: u64 = 1_000_000;
 /// No cluster gets here, so a `since` from here on just means "never".
 const FOREIGN_REVISION_END: Revision = 1 << 53;
 
-pub(crate) async fn watch(worker: &Rc<Worker>, call: Call<'_>, head_only: bool) -> Result<Reply, Problem> {
+pub(crate) async fn watch(worker: &Rc<Worker>, call: Call<'_>) -> Result<Reply, Problem> {
     let (params, query) = (call.params()?, call.http.uri().query());
     let last_id = last_event_id(call.http.headers())?;
     let request = parse_watch(query, last_id)?;
@@ -59,7 +59,7 @@ pub(crate) async fn watch(worker: &Rc<Worker>, call: Call<'_>, head_only: bool) 
         needs_room: false,
         lag: LagCheck::default(),
     };
-    let content = if head_only { Content::Omitted } else { Content::stream(sender.into_stream()) };
+    let content = if call.is_head() { Content::Omitted } else { Content::stream(sender.into_stream()) };
     Ok(Reply::new(Media::EventStream, content).at(revision))
 }
 

@@ -1,4 +1,4 @@
-//! The query parameters of each route, and what happens to the others.
+//! Refuses or ignores the query parameters that a route does not have.
 //!
 //! Releases before 0.3.0 ignored every unknown parameter, and programs rely on that for cache busters and the like.
 //! Invariant: no parameter is ignored silently, and none whose sender expects an effect: `?cas=0` means a conditional write.
@@ -13,7 +13,7 @@ use percent_encoding::{percent_encode, AsciiSet, NON_ALPHANUMERIC};
 use crate::problem::{Code, Problem};
 use crate::request::key_path::echo;
 use crate::request::query::{decode, raw_pairs};
-use crate::route::{Route, Verb, ROUTES};
+use crate::route::{Flag, Route, Verb};
 
 const VAULT_IGNORED_PARAMETERS: HeaderName = HeaderName::from_static("vault-ignored-parameters");
 /// More unknown names in one request are refused: each is compared with all known ones.
@@ -72,59 +72,9 @@ const AFTER_0_3_0: &[&str] = &[
 ];
 
 static OF_ANY_ROUTE: LazyLock<BTreeSet<&str>> = LazyLock::new(|| {
-    let of_route = |route| Verb::ALL.into_iter().flat_map(move |verb| known_parameters(route, verb));
-    ROUTES
-        .into_iter()
-        .flat_map(|(route, ..)| of_route(route))
-        .filter(|name| !AFTER_0_3_0.contains(name))
-        .collect()
+    let of_route = |route: Route| Verb::ALL.into_iter().flat_map(move |verb| route.parameters(verb));
+    Route::all().flat_map(of_route).filter(|name| !AFTER_0_3_0.contains(name)).collect()
 });
-
-pub(crate) fn known_parameters(route: Route, verb: Verb) -> impl Iterator<Item = &'static str> {
-    let own: &[&str] = match route {
-        Route::Kv if verb == Verb::Put => &["ack", "redirect", "ttl", "lease"],
-        Route::Keys | Route::Key | Route::Kv | Route::Txn if !verb.is_read() => &["ack", "redirect"],
-        Route::List if !verb.is_read() => &["prefix", "ack", "redirect"],
-        // Clients that follow redirects may always send it. Any node answers a read itself.
-        Route::Key | Route::Kv => &["redirect", "revision", "changed_since"],
-        Route::List => &[
-            "prefix",
-            "start",
-            "end",
-            "limit",
-            "reverse",
-            "keys_only",
-            "cursor",
-            "revision",
-            "changed_since",
-            "separator",
-        ],
-        Route::Search => {
-            &["text", "ignore_case", "prefix", "start", "end", "limit", "keys_only", "cursor", "revision"]
-        }
-        Route::Log => &["prefix", "by", "since", "before", "limit", "tz"],
-        Route::Incr => &["by", "ttl", "redirect"],
-        Route::Copy | Route::Move => {
-            &["key", "prefix", "to", "overwrite", "dry_run", "revision", "after", "part"]
-        }
-        Route::Livez | Route::Readyz => &["verbose"],
-        Route::Watch => &["key", "prefix", "start", "end", "since", "until", "before", "kinds"],
-        Route::Diff => &["prefix", "from", "to", "after", "limit", "lines", "tz"],
-        Route::History => &["key", "before", "limit"],
-        Route::Usage => &["prefix", "separator", "sort", "limit", "window", "exact"],
-        Route::Undo => &["prefix", "from", "to", "after", "pass", "grow_after", "tz"],
-        Route::Leases if verb.is_read() => &["after", "limit"],
-        Route::Users | Route::Roles if verb.is_read() => &["after"],
-        Route::Lock if verb == Verb::Delete => &["lease"],
-        Route::Quotas if !verb.is_read() => &["prefix"],
-        Route::Events => &["since"],
-        Route::Observation => &["since", "figures_since_ms"],
-        _ => &[],
-    };
-    let of_reads: &[&str] =
-        if route.reads_state(verb) { &["consistency", "max_staleness", "min_revision"] } else { &[] };
-    own.iter().chain(of_reads).copied().chain(["timeout"])
-}
 
 /// The names in a query that have no effect, each once.
 #[derive(Debug, Default)]
@@ -134,13 +84,12 @@ impl<'a> Ignored<'a> {
     /// # Errors
     /// 400 `invalid_parameter` for a parameter that the route neither has nor may ignore.
     pub(crate) fn find(route: Route, verb: Verb, query: Option<&'a str>) -> Result<Self, Problem> {
-        // Load balancers and scrapers add parameters of their own.
-        let ignores_all = matches!(route, Route::Livez | Route::Readyz | Route::Metrics);
+        let ignores_all = route.has(Flag::AnyParameters);
         let mut names = Vec::new();
         for (name, _) in raw_pairs(query) {
             // Handlers that read parameters refuse a malformed name.
             let name = decode(name).unwrap_or(Cow::Borrowed(name));
-            if known_parameters(route, verb).any(|known| known == name) || names.contains(&name) {
+            if route.parameters(verb).any(|known| known == name) || names.contains(&name) {
                 continue;
             }
             match (names.len() < IGNORED_MAX, ignores_all) {
@@ -174,35 +123,11 @@ impl<'a> Ignored<'a> {
 
 /// `name` is not a parameter of this route.
 fn may_ignore(route: Route, verb: Verb, name: &str) -> bool {
-    // Any parameter may have been meant to narrow what these do, which cannot be taken back. No release has ignored one here.
-    let is_final = matches!(
-        route,
-        Route::List
-            | Route::Undo
-            | Route::Compact
-            | Route::Follow
-            | Route::FollowPromote
-            | Route::Config
-            | Route::Quotas
-            | Route::Incr
-            | Route::Copy
-            | Route::Move
-    );
-    if !verb.is_read() && (is_final || route.is_for_users()) {
+    if !verb.is_read() && route.has(Flag::StrictChanges) {
         return false;
     }
     if SELECTORS_OF_0_2_0.contains(&name) {
-        // These are newer than 0.2.0, and would answer about other data than was asked for.
-        return !matches!(
-            route,
-            Route::Watch
-                | Route::Diff
-                | Route::History
-                | Route::Usage
-                | Route::Leases
-                | Route::Log
-                | Route::Search
-        );
+        return !route.has(Flag::StrictRange);
     }
     if MANNERS_OF_0_2_0.contains(&name) {
         return true;
@@ -211,12 +136,8 @@ fn may_ignore(route: Route, verb: Verb, name: &str) -> bool {
     // Such as `ttl_ms`.
     let has_suffix = |own: &str| name.strip_prefix(own).is_some_and(|suffix| suffix.starts_with('_'));
     advice_for_other_store(&name).is_none()
-        && !OF_ANY_ROUTE
-            .iter()
-            .copied()
-            .chain(known_parameters(route, verb))
-            .any(|real| resembles(&name, real))
-        && !known_parameters(route, verb).any(has_suffix)
+        && !OF_ANY_ROUTE.iter().copied().chain(route.parameters(verb)).any(|real| resembles(&name, real))
+        && !route.parameters(verb).any(has_suffix)
 }
 
 fn normalize(name: &str) -> String {
@@ -247,7 +168,7 @@ fn unknown(route: Route, verb: Verb, name: &str) -> Problem {
         echo(name.as_bytes()),
         verb.as_str(),
         route.pattern(),
-        known_parameters(route, verb).collect::<Vec<_>>().join(", "),
+        route.parameters(verb).collect::<Vec<_>>().join(", "),
         advice_for_other_store(&normalize(name)).unwrap_or_default(),
     );
     Problem::new(Code::InvalidParameter, detail)

@@ -56,6 +56,16 @@ fn document(server: &TestServer) -> Value {
     server.conn().call("GET", "/openapi.json", "", None).ok()
 }
 
+/// The router responds with 405 if a row of the table of routes has no handler.
+#[test]
+fn every_read_has_a_handler() {
+    let server = TestServer::start();
+    for (pattern, methods) in document(&server)["paths"].as_object().unwrap() {
+        let response = server.conn().call("HEAD", &pattern.replace(['{', '}'], ""), "", None);
+        assert_eq!(response.status == 405, methods.get("get").is_none(), "{pattern}");
+    }
+}
+
 #[test]
 fn answers_are_as_described() {
     let server = TestServer::start();
