@@ -4,61 +4,6 @@ use vaultdb_kv::Need;
 
 use crate::wire::Wire;
 
-/// In the order of [`METHODS`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Method {
-    Range,
-    RangeStream,
-    Put,
-    DeleteRange,
-    Txn,
-    Compact,
-    Watch,
-    MemberList,
-    Status,
-    Alarm,
-    AuthStatus,
-    Authenticate,
-    LeaseGrant,
-    LeaseRevoke,
-    LeaseKeepAlive,
-    LeaseTimeToLive,
-    LeaseLeases,
-    Lock,
-    Unlock,
-    Campaign,
-    Proclaim,
-    Leader,
-    Observe,
-    Resign,
-    MemberAdd,
-    MemberUpdate,
-    MemberRemove,
-    MemberPromote,
-    Defragment,
-    Hash,
-    HashKv,
-    Snapshot,
-    MoveLeader,
-    Downgrade,
-    AuthEnable,
-    AuthDisable,
-    UserAdd,
-    UserGet,
-    UserList,
-    UserDelete,
-    UserChangePassword,
-    UserGrantRole,
-    UserRevokeRole,
-    RoleAdd,
-    RoleGet,
-    RoleList,
-    RoleDelete,
-    RoleGrantPermission,
-    RoleRevokePermission,
-    Credentials,
-}
-
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Access {
     Public,
@@ -70,85 +15,70 @@ pub(crate) enum Access {
     Operator,
 }
 
-/// With the path for gRPC, and that for the gateway after its version: empty if that lacks the method.
-pub(crate) const METHODS: [(Method, &str, &str, Access); 50] = [
-    (Method::Range, "/etcdserverpb.KV/Range", "kv/range", Access::Keys),
-    (Method::RangeStream, "/etcdserverpb.KV/RangeStream", "", Access::Keys),
-    (Method::Put, "/etcdserverpb.KV/Put", "kv/put", Access::Keys),
-    (Method::DeleteRange, "/etcdserverpb.KV/DeleteRange", "kv/deleterange", Access::Keys),
-    (Method::Txn, "/etcdserverpb.KV/Txn", "kv/txn", Access::Keys),
-    (Method::Compact, "/etcdserverpb.KV/Compact", "kv/compaction", Access::Operator),
+/// Defines [`Method`] and [`METHODS`]. A row has the path for gRPC, the path for the gateway after its version, and the [`Access`].
+/// The second path is empty if the gateway lacks the method.
+macro_rules! methods {
+    ($($method:ident: $grpc:literal, $gateway:literal, $access:ident;)*) => {
+        #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+        pub(crate) enum Method { $($method),* }
+
+        pub(crate) const METHODS: &[(Method, &str, &str, Access)] = &[$((Method::$method, $grpc, $gateway, Access::$access)),*];
+    };
+}
+
+methods! {
+    Range: "/etcdserverpb.KV/Range", "kv/range", Keys;
+    RangeStream: "/etcdserverpb.KV/RangeStream", "", Keys;
+    Put: "/etcdserverpb.KV/Put", "kv/put", Keys;
+    DeleteRange: "/etcdserverpb.KV/DeleteRange", "kv/deleterange", Keys;
+    Txn: "/etcdserverpb.KV/Txn", "kv/txn", Keys;
+    Compact: "/etcdserverpb.KV/Compact", "kv/compaction", Operator;
     // Each watch on the stream is checked when it is created.
-    (Method::Watch, "/etcdserverpb.Watch/Watch", "watch", Access::Identity),
-    (Method::MemberList, "/etcdserverpb.Cluster/MemberList", "cluster/member/list", Access::Identity),
-    (Method::Status, "/etcdserverpb.Maintenance/Status", "maintenance/status", Access::Identity),
-    (Method::Alarm, "/etcdserverpb.Maintenance/Alarm", "maintenance/alarm", Access::Identity),
-    (Method::AuthStatus, "/etcdserverpb.Auth/AuthStatus", "auth/status", Access::Identity),
-    (Method::Authenticate, "/etcdserverpb.Auth/Authenticate", "auth/authenticate", Access::Public),
-    (Method::LeaseGrant, "/etcdserverpb.Lease/LeaseGrant", "lease/grant", Access::Keys),
-    (Method::LeaseRevoke, "/etcdserverpb.Lease/LeaseRevoke", "lease/revoke", Access::Keys),
-    (Method::LeaseKeepAlive, "/etcdserverpb.Lease/LeaseKeepAlive", "lease/keepalive", Access::Identity),
-    (Method::LeaseTimeToLive, "/etcdserverpb.Lease/LeaseTimeToLive", "lease/timetolive", Access::Keys),
-    (Method::LeaseLeases, "/etcdserverpb.Lease/LeaseLeases", "lease/leases", Access::Operator),
-    (Method::Lock, "/v3lockpb.Lock/Lock", "lock/lock", Access::Keys),
-    (Method::Unlock, "/v3lockpb.Lock/Unlock", "lock/unlock", Access::Keys),
-    (Method::Campaign, "/v3electionpb.Election/Campaign", "election/campaign", Access::Keys),
-    (Method::Proclaim, "/v3electionpb.Election/Proclaim", "election/proclaim", Access::Keys),
-    (Method::Leader, "/v3electionpb.Election/Leader", "election/leader", Access::Keys),
-    (Method::Observe, "/v3electionpb.Election/Observe", "election/observe", Access::Keys),
-    (Method::Resign, "/v3electionpb.Election/Resign", "election/resign", Access::Keys),
-    (Method::MemberAdd, "/etcdserverpb.Cluster/MemberAdd", "cluster/member/add", Access::Operator),
-    (Method::MemberUpdate, "/etcdserverpb.Cluster/MemberUpdate", "cluster/member/update", Access::Operator),
-    (Method::MemberRemove, "/etcdserverpb.Cluster/MemberRemove", "cluster/member/remove", Access::Operator),
-    (
-        Method::MemberPromote,
-        "/etcdserverpb.Cluster/MemberPromote",
-        "cluster/member/promote",
-        Access::Operator,
-    ),
-    (Method::Defragment, "/etcdserverpb.Maintenance/Defragment", "maintenance/defragment", Access::Operator),
-    (Method::Hash, "/etcdserverpb.Maintenance/Hash", "maintenance/hash", Access::Operator),
-    (Method::HashKv, "/etcdserverpb.Maintenance/HashKV", "maintenance/hashkv", Access::Operator),
-    (Method::Snapshot, "/etcdserverpb.Maintenance/Snapshot", "maintenance/snapshot", Access::Operator),
-    (
-        Method::MoveLeader,
-        "/etcdserverpb.Maintenance/MoveLeader",
-        "maintenance/transfer-leadership",
-        Access::Operator,
-    ),
-    (Method::Downgrade, "/etcdserverpb.Maintenance/Downgrade", "maintenance/downgrade", Access::Operator),
-    (Method::AuthEnable, "/etcdserverpb.Auth/AuthEnable", "auth/enable", Access::Operator),
-    (Method::AuthDisable, "/etcdserverpb.Auth/AuthDisable", "auth/disable", Access::Operator),
-    (Method::UserAdd, "/etcdserverpb.Auth/UserAdd", "auth/user/add", Access::Operator),
-    (Method::UserGet, "/etcdserverpb.Auth/UserGet", "auth/user/get", Access::Operator),
-    (Method::UserList, "/etcdserverpb.Auth/UserList", "auth/user/list", Access::Operator),
-    (Method::UserDelete, "/etcdserverpb.Auth/UserDelete", "auth/user/delete", Access::Operator),
-    (
-        Method::UserChangePassword,
-        "/etcdserverpb.Auth/UserChangePassword",
-        "auth/user/changepw",
-        Access::Operator,
-    ),
-    (Method::UserGrantRole, "/etcdserverpb.Auth/UserGrantRole", "auth/user/grant", Access::Operator),
-    (Method::UserRevokeRole, "/etcdserverpb.Auth/UserRevokeRole", "auth/user/revoke", Access::Operator),
-    (Method::RoleAdd, "/etcdserverpb.Auth/RoleAdd", "auth/role/add", Access::Operator),
-    (Method::RoleGet, "/etcdserverpb.Auth/RoleGet", "auth/role/get", Access::Operator),
-    (Method::RoleList, "/etcdserverpb.Auth/RoleList", "auth/role/list", Access::Operator),
-    (Method::RoleDelete, "/etcdserverpb.Auth/RoleDelete", "auth/role/delete", Access::Operator),
-    (
-        Method::RoleGrantPermission,
-        "/etcdserverpb.Auth/RoleGrantPermission",
-        "auth/role/grant",
-        Access::Operator,
-    ),
-    (
-        Method::RoleRevokePermission,
-        "/etcdserverpb.Auth/RoleRevokePermission",
-        "auth/role/revoke",
-        Access::Operator,
-    ),
-    (Method::Credentials, "/vaultdb.Following/Credentials", "", Access::Operator),
-];
+    Watch: "/etcdserverpb.Watch/Watch", "watch", Identity;
+    MemberList: "/etcdserverpb.Cluster/MemberList", "cluster/member/list", Identity;
+    Status: "/etcdserverpb.Maintenance/Status", "maintenance/status", Identity;
+    Alarm: "/etcdserverpb.Maintenance/Alarm", "maintenance/alarm", Identity;
+    AuthStatus: "/etcdserverpb.Auth/AuthStatus", "auth/status", Identity;
+    Authenticate: "/etcdserverpb.Auth/Authenticate", "auth/authenticate", Public;
+    LeaseGrant: "/etcdserverpb.Lease/LeaseGrant", "lease/grant", Keys;
+    LeaseRevoke: "/etcdserverpb.Lease/LeaseRevoke", "lease/revoke", Keys;
+    LeaseKeepAlive: "/etcdserverpb.Lease/LeaseKeepAlive", "lease/keepalive", Identity;
+    LeaseTimeToLive: "/etcdserverpb.Lease/LeaseTimeToLive", "lease/timetolive", Keys;
+    LeaseLeases: "/etcdserverpb.Lease/LeaseLeases", "lease/leases", Operator;
+    Lock: "/v3lockpb.Lock/Lock", "lock/lock", Keys;
+    Unlock: "/v3lockpb.Lock/Unlock", "lock/unlock", Keys;
+    Campaign: "/v3electionpb.Election/Campaign", "election/campaign", Keys;
+    Proclaim: "/v3electionpb.Election/Proclaim", "election/proclaim", Keys;
+    Leader: "/v3electionpb.Election/Leader", "election/leader", Keys;
+    Observe: "/v3electionpb.Election/Observe", "election/observe", Keys;
+    Resign: "/v3electionpb.Election/Resign", "election/resign", Keys;
+    MemberAdd: "/etcdserverpb.Cluster/MemberAdd", "cluster/member/add", Operator;
+    MemberUpdate: "/etcdserverpb.Cluster/MemberUpdate", "cluster/member/update", Operator;
+    MemberRemove: "/etcdserverpb.Cluster/MemberRemove", "cluster/member/remove", Operator;
+    MemberPromote: "/etcdserverpb.Cluster/MemberPromote", "cluster/member/promote", Operator;
+    Defragment: "/etcdserverpb.Maintenance/Defragment", "maintenance/defragment", Operator;
+    Hash: "/etcdserverpb.Maintenance/Hash", "maintenance/hash", Operator;
+    HashKv: "/etcdserverpb.Maintenance/HashKV", "maintenance/hashkv", Operator;
+    Snapshot: "/etcdserverpb.Maintenance/Snapshot", "maintenance/snapshot", Operator;
+    MoveLeader: "/etcdserverpb.Maintenance/MoveLeader", "maintenance/transfer-leadership", Operator;
+    Downgrade: "/etcdserverpb.Maintenance/Downgrade", "maintenance/downgrade", Operator;
+    AuthEnable: "/etcdserverpb.Auth/AuthEnable", "auth/enable", Operator;
+    AuthDisable: "/etcdserverpb.Auth/AuthDisable", "auth/disable", Operator;
+    UserAdd: "/etcdserverpb.Auth/UserAdd", "auth/user/add", Operator;
+    UserGet: "/etcdserverpb.Auth/UserGet", "auth/user/get", Operator;
+    UserList: "/etcdserverpb.Auth/UserList", "auth/user/list", Operator;
+    UserDelete: "/etcdserverpb.Auth/UserDelete", "auth/user/delete", Operator;
+    UserChangePassword: "/etcdserverpb.Auth/UserChangePassword", "auth/user/changepw", Operator;
+    UserGrantRole: "/etcdserverpb.Auth/UserGrantRole", "auth/user/grant", Operator;
+    UserRevokeRole: "/etcdserverpb.Auth/UserRevokeRole", "auth/user/revoke", Operator;
+    RoleAdd: "/etcdserverpb.Auth/RoleAdd", "auth/role/add", Operator;
+    RoleGet: "/etcdserverpb.Auth/RoleGet", "auth/role/get", Operator;
+    RoleList: "/etcdserverpb.Auth/RoleList", "auth/role/list", Operator;
+    RoleDelete: "/etcdserverpb.Auth/RoleDelete", "auth/role/delete", Operator;
+    RoleGrantPermission: "/etcdserverpb.Auth/RoleGrantPermission", "auth/role/grant", Operator;
+    RoleRevokePermission: "/etcdserverpb.Auth/RoleRevokePermission", "auth/role/revoke", Operator;
+    Credentials: "/vaultdb.Following/Credentials", "", Operator;
+}
 
 const GATEWAY_VERSIONS: [&str; 3] = ["/v3/", "/v3beta/", "/v3alpha/"];
 

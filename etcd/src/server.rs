@@ -48,13 +48,13 @@ impl EtcdServer {
         };
         let ports = ports.into_iter().map(open).collect::<io::Result<_>>()?;
         let connection_limit = node.limit_connections("etcd", options.connections_max);
-        let counters = METHODS.map(|(method, .., access)| {
+        let counters = METHODS.iter().map(|&(method, .., access)| {
             // The wait for a lock says nothing about the latency of this node.
             let is_traffic = access == Access::Keys && !matches!(method, Method::Lock | Method::Campaign);
             edge.etcd_calls.add_method(method.name(), is_traffic)
         });
         let shared = Arc::new(Shared {
-            counters: counters.into(),
+            counters: counters.collect(),
             connections: Arc::new(Semaphore::new(connection_limit.places())),
             connection_limit,
             streams: Arc::new(Semaphore::new(options.streams_max)),

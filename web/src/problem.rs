@@ -3,6 +3,7 @@
 //! Invariant: a write that may still take effect is never reported as `applied: "no"`.
 
 use std::borrow::Cow;
+use std::fmt;
 
 use actix_web::http::StatusCode;
 use serde::Serialize;
@@ -11,120 +12,76 @@ use vaultdb_kv::{
     AdminError, BadInput, Consistency, Overload, ReadError, Refusal, Revision, TxnError, WriteError,
 };
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Code {
-    InvalidJson,
-    InvalidKey,
-    InvalidParameter,
-    MalformedRequest,
-    FutureRevision,
-    Unauthenticated,
-    Forbidden,
-    KeyNotFound,
-    NoSuchRoute,
-    NoSuchMember,
-    WriteNotKnown,
-    TokenNotFound,
-    UserNotFound,
-    RoleNotFound,
-    LeaseNotFound,
-    MethodNotAllowed,
-    NotText,
-    RequestTimeout,
-    Conflict,
-    WouldLoseQuorum,
-    Locked,
-    Following,
-    OverQuota,
-    NotAnInteger,
-    Overflow,
-    CursorExpired,
-    Compacted,
-    PreconditionFailed,
-    KeyTooLarge,
-    ValueTooLarge,
-    BatchTooLarge,
-    BodyTooLarge,
-    UnsupportedMediaType,
-    WrongHost,
-    WrongCluster,
-    IdempotencyKeyReused,
-    BadSource,
-    Overloaded,
-    RateLimited,
-    Internal,
-    NoLeader,
-    TooStale,
-    Behind,
-    ReadTimeout,
-    Starting,
-    SourceUnavailable,
-    Tiebreaker,
-    OutcomeUnknown,
-    OutOfSpace,
+/// Defines [`Code`] and [`CODES`]. A row has the status, the name and the one title of a code (RFC 9457, section 3.1.3).
+macro_rules! codes {
+    ($($code:ident $status:literal $name:literal $title:literal;)*) => {
+        #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+        pub(crate) enum Code { $($code),* }
+
+        pub(crate) const CODES: &[(u16, &str, &str)] = &[$(($status, $name, $title)),*];
+    };
 }
 
-/// Status, name and title of each code, in the order of [`Code`]. A code has one title (RFC 9457, section 3.1.3).
-pub(crate) const CODES: [(Code, u16, &str, &str); 49] = [
-    (Code::InvalidJson, 400, "invalid_json", "The body is not the expected JSON"),
-    (Code::InvalidKey, 400, "invalid_key", "The key is malformed"),
-    (Code::InvalidParameter, 400, "invalid_parameter", "A parameter is malformed or not supported"),
-    (Code::MalformedRequest, 400, "malformed_request", "The request needs HTTP/1.1"),
-    (Code::FutureRevision, 400, "future_revision", "The revision does not exist yet"),
-    (Code::Unauthenticated, 401, "unauthenticated", "The request needs a valid token"),
-    (Code::Forbidden, 403, "forbidden", "The request is not allowed"),
-    (Code::KeyNotFound, 404, "key_not_found", "The key does not exist"),
-    (Code::NoSuchRoute, 404, "no_such_route", "The route does not exist"),
-    (Code::NoSuchMember, 404, "no_such_member", "The member does not exist"),
-    (Code::WriteNotKnown, 404, "write_not_known", "The outcome of the write is no longer stored"),
-    (Code::TokenNotFound, 404, "token_not_found", "The token does not exist"),
-    (Code::UserNotFound, 404, "user_not_found", "The user does not exist"),
-    (Code::RoleNotFound, 404, "role_not_found", "The role does not exist"),
-    (Code::LeaseNotFound, 404, "lease_not_found", "The lease does not exist"),
-    (Code::MethodNotAllowed, 405, "method_not_allowed", "The route does not support this method"),
-    (Code::NotText, 406, "not_text", "The value is not UTF-8 text"),
-    (Code::RequestTimeout, 408, "request_timeout", "The request did not arrive within its timeout"),
-    (Code::Conflict, 409, "conflict", "The request conflicts with the state of the cluster"),
-    (Code::WouldLoseQuorum, 409, "would_lose_quorum", "The cluster would lose its quorum"),
-    (Code::Locked, 409, "locked", "Another client holds the lock"),
-    (Code::Following, 409, "following", "The cluster is a read-only copy of another one"),
-    (Code::OverQuota, 409, "over_quota", "The write would exceed a quota"),
-    (Code::NotAnInteger, 409, "not_an_integer", "The value is not an integer"),
-    (Code::Overflow, 409, "overflow", "The counter would overflow"),
-    (Code::CursorExpired, 410, "cursor_expired", "The cursor has expired"),
-    (Code::Compacted, 410, "compacted", "The revision is no longer in the history"),
-    (Code::PreconditionFailed, 412, "precondition_failed", "The precondition does not hold"),
-    (Code::KeyTooLarge, 413, "key_too_large", "The key is too large"),
-    (Code::ValueTooLarge, 413, "value_too_large", "The value is too large"),
-    (Code::BatchTooLarge, 413, "batch_too_large", "The write is too large"),
-    (Code::BodyTooLarge, 413, "body_too_large", "The body is too large"),
-    (Code::UnsupportedMediaType, 415, "unsupported_media_type", "The body's encoding is not supported"),
-    (Code::WrongHost, 421, "wrong_host", "The host is not a known name of this node"),
-    (Code::WrongCluster, 421, "wrong_cluster", "The node belongs to another cluster"),
-    (Code::IdempotencyKeyReused, 422, "idempotency_key_reused", "The idempotency key was used before"),
-    (Code::BadSource, 424, "bad_source", "The source is unreachable or cannot be followed"),
-    (Code::Overloaded, 429, "overloaded", "Too many requests are in flight"),
-    (Code::RateLimited, 429, "rate_limited", "The token sends too many requests"),
-    (Code::Internal, 500, "internal", "Internal error"),
-    (Code::NoLeader, 503, "no_leader", "The cluster has no leader"),
-    (Code::TooStale, 503, "too_stale", "The node is staler than the read allows"),
-    (Code::Behind, 503, "behind", "The node has not reached the requested revision"),
-    (Code::ReadTimeout, 503, "read_timeout", "The read did not finish within its timeout"),
-    (Code::Starting, 503, "starting", "The node is starting or stopping"),
-    (Code::SourceUnavailable, 503, "source_unavailable", "The source cannot confirm the read"),
+codes! {
+    InvalidJson 400 "invalid_json" "The body is not the expected JSON";
+    InvalidKey 400 "invalid_key" "The key is malformed";
+    InvalidParameter 400 "invalid_parameter" "A parameter is malformed or not supported";
+    MalformedRequest 400 "malformed_request" "The request needs HTTP/1.1";
+    FutureRevision 400 "future_revision" "The revision does not exist yet";
+    Unauthenticated 401 "unauthenticated" "The request needs a valid token";
+    Forbidden 403 "forbidden" "The request is not allowed";
+    KeyNotFound 404 "key_not_found" "The key does not exist";
+    NoSuchRoute 404 "no_such_route" "The route does not exist";
+    NoSuchMember 404 "no_such_member" "The member does not exist";
+    WriteNotKnown 404 "write_not_known" "The outcome of the write is no longer stored";
+    TokenNotFound 404 "token_not_found" "The token does not exist";
+    UserNotFound 404 "user_not_found" "The user does not exist";
+    RoleNotFound 404 "role_not_found" "The role does not exist";
+    LeaseNotFound 404 "lease_not_found" "The lease does not exist";
+    MethodNotAllowed 405 "method_not_allowed" "The route does not support this method";
+    NotText 406 "not_text" "The value is not UTF-8 text";
+    RequestTimeout 408 "request_timeout" "The request did not arrive within its timeout";
+    Conflict 409 "conflict" "The request conflicts with the state of the cluster";
+    WouldLoseQuorum 409 "would_lose_quorum" "The cluster would lose its quorum";
+    Locked 409 "locked" "Another client holds the lock";
+    Following 409 "following" "The cluster is a read-only copy of another one";
+    OverQuota 409 "over_quota" "The write would exceed a quota";
+    NotAnInteger 409 "not_an_integer" "The value is not an integer";
+    Overflow 409 "overflow" "The counter would overflow";
+    CursorExpired 410 "cursor_expired" "The cursor has expired";
+    Compacted 410 "compacted" "The revision is no longer in the history";
+    PreconditionFailed 412 "precondition_failed" "The precondition does not hold";
+    KeyTooLarge 413 "key_too_large" "The key is too large";
+    ValueTooLarge 413 "value_too_large" "The value is too large";
+    BatchTooLarge 413 "batch_too_large" "The write is too large";
+    BodyTooLarge 413 "body_too_large" "The body is too large";
+    UnsupportedMediaType 415 "unsupported_media_type" "The body's encoding is not supported";
+    WrongHost 421 "wrong_host" "The host is not a known name of this node";
+    WrongCluster 421 "wrong_cluster" "The node belongs to another cluster";
+    IdempotencyKeyReused 422 "idempotency_key_reused" "The idempotency key was used before";
+    BadSource 424 "bad_source" "The source is unreachable or cannot be followed";
+    Overloaded 429 "overloaded" "Too many requests are in flight";
+    RateLimited 429 "rate_limited" "The token sends too many requests";
+    Internal 500 "internal" "Internal error";
+    NoLeader 503 "no_leader" "The cluster has no leader";
+    TooStale 503 "too_stale" "The node is staler than the read allows";
+    Behind 503 "behind" "The node has not reached the requested revision";
+    ReadTimeout 503 "read_timeout" "The read did not finish within its timeout";
+    Starting 503 "starting" "The node is starting or stopping";
+    SourceUnavailable 503 "source_unavailable" "The source cannot confirm the read";
     // Not 421, at which the Python client of release 0.3.0 gives up.
-    (Code::Tiebreaker, 503, "tiebreaker", "The node serves no keys"),
-    (Code::OutcomeUnknown, 504, "outcome_unknown", "The outcome is unknown"),
-    (Code::OutOfSpace, 507, "out_of_space", "The disk is nearly full"),
-];
+    Tiebreaker 503 "tiebreaker" "The node serves no keys";
+    OutcomeUnknown 504 "outcome_unknown" "The outcome is unknown";
+    OutOfSpace 507 "out_of_space" "The disk is nearly full";
+}
 
 impl Code {
     pub(crate) fn name(self) -> &'static str {
-        CODES[self as usize].2
+        CODES[self as usize].1
     }
 
     pub(crate) fn status(self) -> StatusCode {
-        StatusCode::from_u16(CODES[self as usize].1).expect("the table holds valid statuses")
+        StatusCode::from_u16(CODES[self as usize].0).expect("the table holds valid statuses")
     }
 
     /// When to retry; `None` if waiting alone does not help.
@@ -176,7 +133,8 @@ pub(crate) struct Problem {
 
 #[derive(Serialize)]
 struct Body<'a> {
-    r#type: Urn,
+    /// It is a URN, because a web address could break.
+    r#type: fmt::Arguments<'a>,
     title: &'static str,
     status: u16,
     detail: &'a str,
@@ -191,15 +149,6 @@ struct Body<'a> {
     limit: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     revision: Option<Revision>,
-}
-
-/// `urn:vaultdb:error:<code>`: a URN, because a web address could break.
-struct Urn(&'static str);
-
-impl Serialize for Urn {
-    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_str(&format_args!("urn:vaultdb:error:{}", self.0))
-    }
 }
 
 impl Problem {
@@ -249,9 +198,9 @@ impl Problem {
     }
 
     pub(crate) fn to_json(&self, leader: Option<&str>) -> Vec<u8> {
-        let (_, status, code, title) = CODES[self.code as usize];
+        let (status, code, title) = CODES[self.code as usize];
         let body = Body {
-            r#type: Urn(code),
+            r#type: format_args!("urn:vaultdb:error:{code}"),
             title,
             status,
             detail: &self.detail,
@@ -391,18 +340,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn codes_are_in_order() {
-        assert!(CODES.iter().enumerate().all(|(i, (code, ..))| *code as usize == i));
-        assert_eq!(CODES.len(), Code::OutOfSpace as usize + 1);
-        assert!(CODES.iter().all(|(code, status, ..)| code.status().as_u16() == *status));
-    }
-
-    #[test]
     fn the_reference_lists_every_code_with_its_status() {
         let rows = include_str!("../../docs/reference/errors.md").lines().filter_map(|row| {
             let (status, rest) = row.strip_prefix("| ")?.split_once(" | `")?;
             Some((status.parse::<u16>().ok()?, rest.split_once('`')?.0))
         });
-        assert_eq!(rows.collect::<Vec<_>>(), CODES.map(|(_, status, name, _)| (status, name)));
+        assert_eq!(
+            rows.collect::<Vec<_>>(),
+            Vec::from_iter(CODES.iter().map(|&(status, name, _)| (status, name)))
+        );
     }
 }

@@ -84,7 +84,7 @@ mod tests {
     fn constants_are_current() {
         let document = document();
         assert_eq!(document["info"]["version"], env!("CARGO_PKG_VERSION"));
-        let codes = CODES.map(|(_, _, name, _)| name);
+        let codes = Vec::from_iter(CODES.iter().map(|(_, name, _)| name));
         let schemas = &document["components"]["schemas"];
         assert_eq!(schemas["Problem"]["properties"]["code"]["enum"], json!(codes.as_slice()));
         let limit = &document["components"]["parameters"]["limit"]["schema"];

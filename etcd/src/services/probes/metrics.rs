@@ -158,7 +158,7 @@ fn write_calls(page: &mut Page, shared: &Shared) {
     let (received, help) =
         (traffic.grpc_received_bytes.load(Relaxed), "Bytes of gRPC messages from clients.");
     page.counter("etcd_network_client_grpc_received_bytes_total", help, received);
-    let calls = METHODS.map(|(method, ..)| (method, traffic.totals(method)));
+    let calls = Vec::from_iter(METHODS.iter().map(|&(method, ..)| (method, traffic.totals(method))));
     let mut family = page.family("etcd_server_client_requests_total", "counter", "Calls that have started.");
     for (kind, is_unary) in [(UNARY, true), ("stream", false)] {
         let of_kind = calls.iter().filter(|(method, _)| (grpc_type(*method) == UNARY) == is_unary);
