@@ -1,4 +1,7 @@
-//! Counts the calls on the etcd port, for the metrics and the dashboard on the HTTP port.
+//! Counts the calls on the etcd port, for the metrics of both ports and for the dashboard.
+//!
+//! As in any gRPC server, a stream is one call, although it may carry many requests. Invariant: each call that has started is
+//! counted as ended exactly once, so the difference is the number of open ones.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::Arc;
@@ -17,6 +20,7 @@ pub const LATENCY_BOUNDS_US: &[u64] = &[
 ];
 /// The status codes of gRPC are 0 to 16.
 const CODES: usize = 17;
+const CANCELLED: usize = 1;
 /// DEADLINE_EXCEEDED, RESOURCE_EXHAUSTED, INTERNAL and UNAVAILABLE: they correspond to 429 and 5xx.
 const ERROR_CODES: [usize; 4] = [4, 8, 13, 14];
 
@@ -30,40 +34,61 @@ pub struct MethodCounters {
     pub name: &'static str,
     /// Whether clients read and write keys with it.
     pub is_key_traffic: bool,
-    by_code: [AtomicU64; CODES],
+    calls_started: AtomicU64,
+    calls_ended: [AtomicU64; CODES],
+    requests: [AtomicU64; CODES],
     writes: AtomicU64,
     latency: Histogram,
 }
 
 impl CallCounters {
     pub fn add_method(&self, name: &'static str, is_key_traffic: bool) -> Arc<MethodCounters> {
-        let (by_code, writes) = Default::default();
+        let (calls_started, calls_ended, requests, writes) = Default::default();
         let latency = Histogram::new(LATENCY_BOUNDS_US);
-        let method = Arc::new(MethodCounters { name, is_key_traffic, by_code, writes, latency });
+        let method = Arc::new(MethodCounters {
+            name,
+            is_key_traffic,
+            calls_started,
+            calls_ended,
+            requests,
+            writes,
+            latency,
+        });
         self.methods.lock().push(method.clone());
         method
     }
 
     /// Those that were called at least once.
     pub fn methods(&self) -> Vec<Arc<MethodCounters>> {
-        self.methods.lock().iter().filter(|method| method.calls().next().is_some()).cloned().collect()
+        self.methods.lock().iter().filter(|method| method.requests().next().is_some()).cloned().collect()
     }
 }
 
 impl MethodCounters {
+    pub fn start_call(self: &Arc<Self>) -> OpenCall {
+        self.calls_started.fetch_add(1, Relaxed);
+        OpenCall { method: self.clone(), code: CANCELLED }
+    }
+
+    pub fn calls(&self) -> CallTotals {
+        // The ends are read first, so that they do not exceed the starts.
+        let ended = self.calls_ended.each_ref().map(|count| count.load(Relaxed));
+        CallTotals { started: self.calls_started.load(Relaxed), ended }
+    }
+
     /// # Panics
     /// If `code` is not a status code of gRPC.
     pub fn record(&self, code: usize, is_write: bool, took: Duration) {
-        self.by_code[code].fetch_add(1, Relaxed);
+        self.requests[code].fetch_add(1, Relaxed);
         if is_write && code == 0 {
             self.writes.fetch_add(1, Relaxed);
         }
         self.latency.record(took);
     }
 
-    /// Each code that occurred, and how often.
-    pub fn calls(&self) -> impl Iterator<Item = (usize, u64)> + '_ {
-        self.by_code.iter().map(|count| count.load(Relaxed)).enumerate().filter(|(_, count)| *count > 0)
+    /// Each code with which a request has ended, and how often.
+    pub fn requests(&self) -> impl Iterator<Item = (usize, u64)> + '_ {
+        self.requests.iter().map(|count| count.load(Relaxed)).enumerate().filter(|(_, count)| *count > 0)
     }
 
     /// Those that were acknowledged.
@@ -72,10 +97,29 @@ impl MethodCounters {
     }
 
     pub fn errors(&self) -> u64 {
-        ERROR_CODES.iter().map(|code| self.by_code[*code].load(Relaxed)).sum()
+        ERROR_CODES.iter().map(|code| self.requests[*code].load(Relaxed)).sum()
     }
 
     pub fn latency(&self) -> HistogramSnapshot {
         self.latency.snapshot()
+    }
+}
+
+pub struct CallTotals {
+    pub started: u64,
+    /// By status code.
+    pub ended: [u64; CODES],
+}
+
+/// Counts the end of its call when it is dropped.
+pub struct OpenCall {
+    method: Arc<MethodCounters>,
+    /// The call counts as cancelled until it has an outcome.
+    pub code: usize,
+}
+
+impl Drop for OpenCall {
+    fn drop(&mut self) {
+        self.method.calls_ended[self.code].fetch_add(1, Relaxed);
     }
 }

@@ -30,7 +30,7 @@ use vaultdb_actors::fairness::Callers;
 pub use admission::{Admission, EventStreamPermit, Permit};
 pub use audit_log::{audit_name, AuditEntry, AuditLog};
 pub use browser_guard::{host_name, BrowserGuard, Foreign};
-pub use call_counters::{CallCounters, MethodCounters, LATENCY_BOUNDS_US};
+pub use call_counters::{CallCounters, CallTotals, MethodCounters, OpenCall, LATENCY_BOUNDS_US};
 pub use caller::Caller;
 pub use denied::Denied;
 pub use options::EdgeOptions;

@@ -13,7 +13,7 @@ use tonic::Code;
 use vaultdb_actors::fairness::stopwatch;
 use vaultdb_actors::tokens::TokenCheck;
 use vaultdb_actors::{fairness, leaderless, Deadline, WorkerHandle, LEADERLESS_BRIEFLY};
-use vaultdb_edge::{audit_name, owned_leases, AuditEntry, Caller, TimedRequest};
+use vaultdb_edge::{audit_name, owned_leases, AuditEntry, Caller, OpenCall, TimedRequest};
 use vaultdb_kv::limits::REQUEST_TIMEOUT_MS_MAX;
 use vaultdb_kv::{LeaseId, Need};
 
@@ -21,7 +21,6 @@ use crate::answer::AnswerBody;
 use crate::error::Error;
 use crate::method::{Access, Method};
 use crate::outbox::Unsent;
-use crate::traffic::OpenCall;
 use crate::wire::{parse_timeout, Message, Wire};
 use crate::worker::{Client, Worker};
 
@@ -66,7 +65,7 @@ impl Call {
             && !matches!(method, Method::Lock | Method::Campaign | Method::Observe);
         // With HTTP/1.1, the task has served earlier requests of its connection.
         stopwatch::take();
-        call.open.set(Some(call.worker.shared.traffic.start_call(method)));
+        call.open.set(Some(call.worker.shared.counters[method as usize].start_call()));
         call
     }
 
@@ -253,7 +252,7 @@ impl Call {
             fairness::count_refusal();
         }
         if let Some(open) = self.open.get_mut() {
-            open.code = code;
+            open.code = code as usize;
         }
         self.worker.shared.counters[self.method as usize].record(
             code as usize,

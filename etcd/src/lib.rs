@@ -27,7 +27,6 @@ mod spare_connection;
 mod stream_turns;
 
 mod stream;
-mod traffic;
 mod upstream;
 mod wire;
 mod worker;

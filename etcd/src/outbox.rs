@@ -5,7 +5,7 @@
 
 use std::cell::Cell;
 use std::rc::Rc;
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use tokio::time::sleep;
 use vaultdb_edge::TimedRequest;
 
 use crate::backlog::{Backlog, Held, STREAM_BYTES};
-use crate::traffic::Traffic;
+use crate::wire::Wire;
 
 /// One connection may hold an eighth of the unsent bytes that the node allows.
 const CONNECTION_SHARE: usize = 8;
@@ -27,6 +27,23 @@ const PROGRESS_BYTES_MIN: usize = 64 * 1024;
 const UNCONFIRMED_BYTES_MAX: usize = 4 << 20;
 /// Time between two looks for room. Only clients that read too slowly cause such a wait.
 const ROOM_POLL: Duration = Duration::from_millis(20);
+
+/// The bytes of all connections of the port.
+#[derive(Default)]
+pub(crate) struct Traffic {
+    /// Of events and small responses that clients have not read.
+    unsent_bytes: AtomicUsize,
+    pub(crate) grpc_sent_bytes: AtomicU64,
+    pub(crate) grpc_received_bytes: AtomicU64,
+}
+
+impl Traffic {
+    pub(crate) fn count_received(&self, wire: Wire, bytes: usize) {
+        if wire == Wire::Grpc {
+            self.grpc_received_bytes.fetch_add(bytes as u64, Relaxed);
+        }
+    }
+}
 
 #[derive(Default)]
 pub(crate) struct Outbox {

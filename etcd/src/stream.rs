@@ -45,8 +45,8 @@ pub(crate) fn answer(
             other => other,
         };
         match (open, &message) {
-            (Some(open), Some(Err(error))) => open.code = error.code,
-            (Some(open), None) => open.code = Code::Ok,
+            (Some(open), Some(Err(error))) => open.code = error.code as usize,
+            (Some(open), None) => open.code = Code::Ok as usize,
             _ => {}
         }
         Some((message?, state))

@@ -16,9 +16,8 @@ use vaultdb_kv::{NodeId, Revision};
 use crate::backlog::Pool;
 use crate::error::Error;
 use crate::options::EtcdOptions;
-use crate::outbox::Outbox;
+use crate::outbox::{Outbox, Traffic};
 use crate::proto::etcdserverpb::ResponseHeader;
-use crate::traffic::Traffic;
 
 /// Time between two looks for the cluster of a node that starts.
 const START_POLL: Duration = Duration::from_millis(100);

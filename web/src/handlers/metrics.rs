@@ -307,7 +307,7 @@ fn write_etcd(page: &mut Page, shared: &Shared) {
     let mut family =
         page.family("vaultdb_etcd_requests_total", "counter", "Answered requests on the etcd port.");
     for method in &methods {
-        for (code, count) in method.calls() {
+        for (code, count) in method.requests() {
             family.value(&[("method", method.name), ("code", &code.to_string())], count);
         }
     }

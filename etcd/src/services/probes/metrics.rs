@@ -4,6 +4,7 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
+use tonic::Code;
 use vaultdb_actors::process_stats::{LinuxStats, SystemStats};
 use vaultdb_actors::{
     watch_stats, ClusterStatus, NodeStatus, RaftState, Stage, TransferDirection, WriteTimes,
@@ -12,29 +13,8 @@ use vaultdb_edge::exposition::{write_backup, Page};
 
 use crate::method::{Method, METHODS};
 use crate::services::maintenance::{quota_bytes, CLUSTER_VERSION, SERVER_VERSION};
-use crate::traffic::CODES;
 use crate::worker::{Shared, Worker};
 
-/// As Go writes them.
-const CODE_NAMES: [&str; CODES] = [
-    "OK",
-    "Canceled",
-    "Unknown",
-    "InvalidArgument",
-    "DeadlineExceeded",
-    "NotFound",
-    "AlreadyExists",
-    "PermissionDenied",
-    "ResourceExhausted",
-    "FailedPrecondition",
-    "Aborted",
-    "OutOfRange",
-    "Unimplemented",
-    "Internal",
-    "Unavailable",
-    "DataLoss",
-    "Unauthenticated",
-];
 const UNARY: &str = "unary";
 
 pub(super) async fn page(worker: &Worker) -> String {
@@ -158,7 +138,9 @@ fn write_calls(page: &mut Page, shared: &Shared) {
     let (received, help) =
         (traffic.grpc_received_bytes.load(Relaxed), "Bytes of gRPC messages from clients.");
     page.counter("etcd_network_client_grpc_received_bytes_total", help, received);
-    let calls = Vec::from_iter(METHODS.iter().map(|&(method, ..)| (method, traffic.totals(method))));
+    let calls = Vec::from_iter(
+        METHODS.iter().map(|&(method, ..)| (method, shared.counters[method as usize].calls())),
+    );
     let mut family = page.family("etcd_server_client_requests_total", "counter", "Calls that have started.");
     for (kind, is_unary) in [(UNARY, true), ("stream", false)] {
         let of_kind = calls.iter().filter(|(method, _)| (grpc_type(*method) == UNARY) == is_unary);
@@ -170,9 +152,9 @@ fn write_calls(page: &mut Page, shared: &Shared) {
     let mut family = page.family("grpc_server_handled_total", "counter", "Calls that have ended.");
     for (method, totals) in &calls {
         // A rate needs the zero before the first error. A method that was never called has only `OK`.
-        let codes = if totals.started == 0 { 1 } else { CODES };
-        for (code, count) in CODE_NAMES.iter().zip(totals.ended).take(codes) {
-            family.value(&[&[("grpc_code", *code)], &labels(*method)[..]].concat(), count);
+        let codes = if totals.started == 0 { 1 } else { totals.ended.len() };
+        for (code, count) in (0..).map(code_name).zip(totals.ended).take(codes) {
+            family.value(&[&[("grpc_code", code.as_str())], &labels(*method)[..]].concat(), count);
         }
     }
     let help = "Time from the request headers to the response, of unary calls.";
@@ -186,6 +168,15 @@ fn write_calls(page: &mut Page, shared: &Shared) {
     }
 }
 
+/// The name of a status code as Go writes it.
+fn code_name(code: i32) -> String {
+    match Code::from_i32(code) {
+        Code::Ok => "OK".into(),
+        Code::Cancelled => "Canceled".into(),
+        other => format!("{other:?}"),
+    }
+}
+
 fn labels(method: Method) -> [(&'static str, &'static str); 3] {
     let service = method.path().split('/').nth(1).unwrap_or_default();
     [("grpc_method", method.name()), ("grpc_service", service), ("grpc_type", grpc_type(method))]
@@ -196,5 +187,16 @@ fn grpc_type(method: Method) -> &'static str {
         Method::Watch | Method::LeaseKeepAlive => "bidi_stream",
         Method::RangeStream | Method::Observe | Method::Snapshot => "server_stream",
         _ => UNARY,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn codes_have_the_names_that_etcd_reports() {
+        let names = "OK Canceled Unknown InvalidArgument DeadlineExceeded NotFound AlreadyExists PermissionDenied \
+                     ResourceExhausted FailedPrecondition Aborted OutOfRange Unimplemented Internal Unavailable \
+                     DataLoss Unauthenticated";
+        assert_eq!(Vec::from_iter((0..17).map(super::code_name)).join(" "), names);
     }
 }
