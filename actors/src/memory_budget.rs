@@ -1,15 +1,19 @@
 //! How much memory the process may use: what the operator has set, else the limit of its control group, else that of the machine.
 
+use serde::Serialize;
+
 use std::io;
 use std::path::{Path, PathBuf};
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize)]
 pub struct MemoryBudget {
+    #[serde(rename = "budget_bytes")]
     pub bytes: u64,
     pub source: MemorySource,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize)]
+#[serde(rename_all = "lowercase")]
 pub enum MemorySource {
     Setting,
     Cgroup,

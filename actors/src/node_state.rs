@@ -130,7 +130,7 @@ impl NodeState {
     pub fn follow_status(&self) -> FollowStatus {
         let status =
             |replica: &Arc<dyn Replica>| self.source_contact.status(&replica.follow(), replica.revision());
-        self.replica().map(status).unwrap_or_default()
+        self.replica().map_or_else(FollowStatus::none, status)
     }
 
     /// In the order of [`Setting::ALL`].
@@ -264,7 +264,7 @@ fn merge_health(parts: &[&Arc<ComponentState>]) -> ComponentHealth {
     let worst = states.reduce(|worst, next| if next.0.health > worst.0.health { next } else { worst });
     let (HealthState { health, reason }, since_ms) = worst.expect("a chunk is never empty");
     ComponentHealth {
-        name: parts[0].id.name(),
+        name: parts[0].id.name().into(),
         state: health,
         restarts: parts.iter().map(|part| part.restarts()).sum(),
         since_ms,

@@ -1,7 +1,8 @@
-//! Plain data that describes a node.
+//! Plain data that describes a node. What can be serialized is a part of the HTTP API.
 
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
 use vaultdb_consensus::api::ClusterStatus;
 use vaultdb_consensus::write_latency::WriteTimes;
 use vaultdb_consensus::IntegrityStatus;
@@ -55,16 +56,16 @@ pub struct NodeStatus {
     pub settings: Vec<SettingStatus>,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HealthReport {
     /// The worst of the components.
     pub state: Health,
     pub components: Vec<ComponentHealth>,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ComponentHealth {
-    pub name: &'static str,
+    pub name: String,
     pub state: Health,
     /// Restarts since the process started.
     pub restarts: u64,
@@ -73,6 +74,7 @@ pub struct ComponentHealth {
     /// Why it is not healthy.
     pub reason: Option<String>,
     /// How long the last probe waited in its mailbox, or has been waiting; `None` for a component that is no actor.
+    #[serde(skip)]
     pub mailbox_delay: Option<Duration>,
 }
 
@@ -107,7 +109,7 @@ pub struct ReplicationTotals {
     pub leader_changes: u64,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Event {
     /// Grows by one with each event; starts at 1.
     pub seq: u64,
@@ -118,7 +120,8 @@ pub struct Event {
     pub detail: String,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
 pub enum EventKind {
     Started,
     Degraded,

@@ -95,7 +95,7 @@ pub struct CertifiedToken {
 }
 
 /// What [`crate::tls::trust_authority_as`] takes, in PEM. It stands for one token, and ends with it.
-#[derive(Deserialize)]
+#[derive(Serialize, Deserialize)]
 pub struct ClientCertificate {
     /// By which the client recognises the nodes.
     pub ca: String,

@@ -113,7 +113,7 @@ impl ClusterStatus {
 }
 
 /// How this node's state compares with that of the other voters, by hashes.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize)]
 pub struct AgreementStatus {
     /// The last log index at which this node agreed with a majority; 0 before the first comparison.
     pub compared_index: u64,
@@ -121,7 +121,7 @@ pub struct AgreementStatus {
     pub diverged: Vec<Divergence>,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Divergence {
     /// Name of the member.
     pub peer: String,
@@ -203,14 +203,15 @@ impl DataPart {
     }
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
 pub enum TransferDirection {
     Send,
     Receive,
 }
 
 /// A snapshot transfer in progress.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct TransferStatus {
     /// Name of the other node; empty if it is no longer a member.
     pub peer: String,

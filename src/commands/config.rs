@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use clap::{Args, Subcommand};
-use serde::Deserialize;
 use serde_json::Value;
 use vaultdb_client::Cluster;
 use vaultdb_kv::settings::Setting;
+use vaultdb_web::status_json::{SettingView, SettingsView};
 
 use crate::commands::client_args::ClusterArgs;
 use crate::commands::output::{for_text, remark};
@@ -42,35 +42,6 @@ enum Action {
     },
 }
 
-#[derive(Deserialize)]
-struct Answer {
-    settings: Vec<SettingView>,
-}
-
-#[derive(Deserialize)]
-pub struct SettingView {
-    name: String,
-    value: String,
-    origin: String,
-    differing_flags: Vec<Flag>,
-}
-
-#[derive(Deserialize)]
-struct Flag {
-    node: String,
-    value: String,
-}
-
-impl SettingView {
-    /// A line for each node whose flag the cluster does not follow.
-    pub fn differences(&self) -> impl Iterator<Item = String> + '_ {
-        let Self { name, value: used, .. } = self;
-        self.differing_flags.iter().map(move |Flag { node, value }| {
-            format!("{node} was started with {name} = {value}, but the cluster uses {used}")
-        })
-    }
-}
-
 pub struct ArchiveLocation {
     pub url: String,
     pub is_encrypted: bool,
@@ -78,7 +49,7 @@ pub struct ArchiveLocation {
 
 /// `None` if the cluster has no archive, or does not show its settings to this caller.
 pub async fn archive_location(cluster: &Cluster) -> Option<ArchiveLocation> {
-    let Answer { settings } = cluster.settings().get().await.ok()?;
+    let SettingsView { settings } = cluster.settings().get().await.ok()?;
     let value = |wanted: Setting| {
         settings.iter().find(|setting| setting.name == wanted.name() && setting.value != "off")
     };
@@ -96,7 +67,7 @@ impl ConfigArgs {
             Action::Get { .. } => cluster.settings().get().await?,
             Action::Set { .. } | Action::Reset { .. } => cluster.settings().change(&values).await?,
         };
-        let mut settings = for_text::<Answer>(&answer)?.settings;
+        let mut settings = for_text::<SettingsView>(&answer)?.settings;
         settings.retain(|setting| values.is_empty() || values.contains_key(&*setting.name));
         let line = |SettingView { name, value, origin, .. }: &SettingView| match action {
             Action::Get { name: Some(_) } => value.clone(),

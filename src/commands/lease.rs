@@ -8,6 +8,7 @@ use serde_json::{json, Value};
 use vaultdb_client::{Cluster, Item, Lease};
 use vaultdb_kv::units::parse_duration;
 use vaultdb_kv::LeaseId;
+use vaultdb_web::{LeasePage, LeaseView};
 
 use crate::commands::client_args::ClusterArgs;
 use crate::commands::output::{print, print_part, show_duration, show_key, to_json, Output};
@@ -56,23 +57,6 @@ struct LeaseName {
     id: LeaseId,
 }
 
-#[derive(Deserialize)]
-struct Page {
-    leases: Vec<Value>,
-    next: Option<LeaseId>,
-}
-
-/// The fields of a lease that are shown as text.
-#[derive(Deserialize)]
-struct View {
-    lease: LeaseId,
-    ttl_ms: u64,
-    remaining_ms: u64,
-    owner: Option<String>,
-    keys: Vec<Item>,
-    more_keys: bool,
-}
-
 impl LeaseArgs {
     pub async fn run(self, cluster: &Cluster) -> Result<(), Failure> {
         let output = self.cluster.output;
@@ -115,7 +99,7 @@ fn ended(id: LeaseId) -> Failure {
 }
 
 async fn list(cluster: &Cluster, output: Output) -> Result<(), Failure> {
-    let mut page: Page = cluster.leases(None).await?;
+    let mut page: LeasePage<Value> = cluster.leases(None).await?;
     let (head, tail) = match output {
         Output::Text => (header() + "\n", ""),
         Output::Json => ("{\"leases\":[".to_owned(), "]}\n"),
@@ -144,8 +128,9 @@ fn row([id, ttl, left, owner, keys]: [&str; 5]) -> String {
 }
 
 fn describe(lease: &Value) -> Result<String, Failure> {
-    let View { lease, ttl_ms, remaining_ms, owner, keys, more_keys } = View::deserialize(lease)
-        .map_err(|error| Failure::Other(format!("the answer is not a lease: {error}")))?;
+    let LeaseView { lease, ttl_ms, remaining_ms, owner, keys, more_keys, .. } =
+        LeaseView::<Item>::deserialize(lease)
+            .map_err(|error| Failure::Other(format!("the answer is not a lease: {error}")))?;
     let keys: Vec<_> =
         keys.iter().map(|item| show_key(&item.key)).chain(more_keys.then(|| "…".into())).collect();
     Ok(row([

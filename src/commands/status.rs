@@ -3,118 +3,19 @@
 use std::ops::Range;
 
 use clap::builder::styling::AnsiColor;
-use serde::Deserialize;
 use serde_json::{json, Value};
+use vaultdb_actors::ComponentHealth;
 use vaultdb_client::Cluster;
 use vaultdb_kv::units::show_size;
-use vaultdb_kv::{Health, MemberRole, Revision};
+use vaultdb_kv::{Health, MemberRole};
+use vaultdb_web::status_json::{BackupView, ClusterView, MemberView, SettingView, StatusView, ZoneView};
 
-use crate::commands::config::SettingView;
-use crate::commands::follow::Following;
+use crate::commands::follow;
 use crate::commands::output::{count, for_text, paint, show_seconds, Output};
 use crate::failure::Failure;
 
 /// Of the table of members. They are left out unless a member has a zone or a priority.
 const SITE_COLUMNS: Range<usize> = 4..6;
-
-/// The parts of `GET /status` that are shown as text.
-#[derive(Deserialize)]
-struct View {
-    node: Node,
-    cluster: Membership,
-    store: Store,
-    /// Nodes before release 0.4.0 report none of these three.
-    #[serde(default)]
-    zones: Vec<Zone>,
-    follow: Option<Following>,
-    backup: Option<Backup>,
-    #[serde(default)]
-    settings: Vec<SettingView>,
-    health: NodeHealth,
-}
-
-#[derive(Deserialize)]
-struct Node {
-    name: String,
-    haddr: String,
-    state: String,
-    version: String,
-}
-
-#[derive(Deserialize)]
-struct Membership {
-    leader: Option<String>,
-    term: u64,
-    members: Vec<Member>,
-}
-
-impl Membership {
-    /// A node without a quorum still names the last leader that it knew.
-    fn leader(&self) -> Option<&Member> {
-        self.members.iter().find(|member| self.leader.as_ref() == Some(&member.name))
-    }
-}
-
-#[derive(Deserialize)]
-struct Member {
-    name: String,
-    haddr: String,
-    raddr: String,
-    role: MemberRole,
-    reachable: bool,
-    zone: Option<String>,
-    leader_priority: Option<u64>,
-    tiebreaker: Option<bool>,
-}
-
-impl Member {
-    fn has_site(&self) -> bool {
-        self.zone.is_some() || self.leader_priority > Some(0) || self.tiebreaker == Some(true)
-    }
-
-    fn priority(&self) -> String {
-        match self.leader_priority {
-            _ if self.tiebreaker == Some(true) => "tiebreaker".into(),
-            Some(priority) => priority.to_string(),
-            None => "-".into(),
-        }
-    }
-}
-
-#[derive(Deserialize)]
-struct Zone {
-    name: String,
-    voters: u64,
-    voters_left: u64,
-    voters_needed: u64,
-    survives_loss: bool,
-}
-
-#[derive(Deserialize)]
-struct Backup {
-    age_seconds: f64,
-    revision: Option<Revision>,
-}
-
-#[derive(Deserialize)]
-struct Store {
-    revision: Revision,
-    keys_estimate: u64,
-    disk_bytes: u64,
-}
-
-#[derive(Deserialize)]
-struct NodeHealth {
-    state: Health,
-    components: Vec<Component>,
-}
-
-#[derive(Deserialize)]
-struct Component {
-    name: String,
-    state: Health,
-    reason: Option<String>,
-}
 
 pub async fn status(cluster: &Cluster, output: Output) -> Result<(), Failure> {
     let status: Value = cluster.status().await?;
@@ -123,27 +24,28 @@ pub async fn status(cluster: &Cluster, output: Output) -> Result<(), Failure> {
 
 pub async fn members(cluster: &Cluster, output: Output) -> Result<(), Failure> {
     let status: Value = cluster.status().await?;
-    let table = member_table(&for_text::<View>(&status)?.cluster);
+    let table = member_table(&for_text::<StatusView>(&status)?.cluster);
     output.print_painted(&table, &json!({ "members": status["cluster"]["members"] }))
 }
 
 pub async fn leader(cluster: &Cluster, output: Output) -> Result<(), Failure> {
-    let View { node, cluster, .. } = for_text(&cluster.status().await?)?;
+    let StatusView { node, cluster, .. } = for_text(&cluster.status().await?)?;
     match cluster.leader().filter(|leader| leader.reachable) {
-        Some(Member { name, haddr, .. }) => {
+        Some(MemberView { name, haddr, .. }) => {
             output.print(name, &json!({ "leader": name, "haddr": haddr, "term": cluster.term }))
         }
         None => Err(Failure::Other(format!("{} reaches no leader: see vaultdb status", node.name))),
     }
 }
 
-fn describe(View { node, cluster, store, zones, follow, backup, settings, health }: &View) -> String {
+fn describe(status: &StatusView) -> String {
+    let StatusView { node, cluster, store, zones, follow, backup, settings, health, .. } = status;
     let leader = match cluster.leader() {
         Some(leader) if leader.reachable => leader.name.clone(),
         Some(leader) => paint(AnsiColor::Red.on_default(), &format!("{} (unreachable)", leader.name)),
         None => paint(AnsiColor::Red.on_default(), "none"),
     };
-    let voters: Vec<&Member> =
+    let voters: Vec<&MemberView> =
         cluster.members.iter().filter(|member| member.role == MemberRole::Voter).collect();
     let reachable = voters.iter().filter(|voter| voter.reachable).count();
     let needed = voters.len() / 2 + 1;
@@ -157,26 +59,28 @@ fn describe(View { node, cluster, store, zones, follow, backup, settings, health
         format!("keys:     {} (estimate), {} on disk", store.keys_estimate, show_size(store.disk_bytes)),
     ];
     lines.extend(zones.iter().map(|zone| format!("zone:     {}", show_zone(zone))));
-    lines.extend(follow.as_ref().and_then(Following::summary).map(|summary| format!("follows:  {summary}")));
+    lines.extend(follow::summary(follow).map(|summary| format!("follows:  {summary}")));
     lines.extend(backup.iter().map(|backup| format!("backup:   {}", show_backup(backup))));
     lines.extend(settings.iter().flat_map(SettingView::differences).map(|line| format!("flag:     {line}")));
     lines.push(format!("health:   {}", show_health(health.state)));
-    for Component { name, state, reason } in health.components.iter().filter(|c| c.state != Health::Healthy) {
+    let unhealthy = health.components.iter().filter(|component| component.state != Health::Healthy);
+    for ComponentHealth { name, state, reason, .. } in unhealthy {
         lines.push(format!("          {name}: {}", reason.clone().unwrap_or_else(|| show_health(*state))));
     }
     lines.join("\n")
 }
 
-fn show_zone(Zone { name, voters, voters_left, voters_needed, survives_loss }: &Zone) -> String {
+fn show_zone(ZoneView { name, voters, voters_left, voters_needed, survives_loss }: &ZoneView) -> String {
     let verdict = match survives_loss {
         true => paint(AnsiColor::Green.on_default(), "its loss is survived"),
         false => paint(AnsiColor::Yellow.on_default(), "its loss is not survived"),
     };
-    format!("{name}, {}: {verdict} ({voters_left} left, {voters_needed} needed)", count(*voters, "voter"))
+    let voters = count(*voters as u64, "voter");
+    format!("{name}, {voters}: {verdict} ({voters_left} left, {voters_needed} needed)")
 }
 
 /// Its problem is among those of the components.
-fn show_backup(backup: &Backup) -> String {
+fn show_backup(backup: &BackupView) -> String {
     match backup.revision {
         Some(revision) => {
             format!("restorable up to revision {revision}, {} old", show_seconds(backup.age_seconds))
@@ -193,12 +97,12 @@ fn show_health(health: Health) -> String {
     }
 }
 
-fn member_table(cluster: &Membership) -> String {
+fn member_table(cluster: &ClusterView) -> String {
     let (yes, no) = (paint(AnsiColor::Green.on_default(), "yes"), paint(AnsiColor::Red.on_default(), "no"));
-    let priorities: Vec<String> = cluster.members.iter().map(Member::priority).collect();
+    let priorities: Vec<String> = cluster.members.iter().map(show_priority).collect();
     let mut rows = vec![vec!["NAME", "ROLE", "HTTP", "RAFT", "ZONE", "PRIORITY", "REACHABLE"]];
     for (member, priority) in cluster.members.iter().zip(&priorities) {
-        let Member { name, haddr, raddr, role, reachable, zone, .. } = member;
+        let MemberView { name, haddr, raddr, role, reachable, zone, .. } = member;
         let role = match role {
             _ if cluster.leader.as_ref() == Some(name) => "leader",
             MemberRole::Voter => "voter",
@@ -207,7 +111,7 @@ fn member_table(cluster: &Membership) -> String {
         let zone = zone.as_deref().unwrap_or("-");
         rows.push(vec![name, role, haddr, raddr, zone, priority, if *reachable { &yes } else { &no }]);
     }
-    if !cluster.members.iter().any(Member::has_site) {
+    if !cluster.members.iter().any(has_site) {
         rows.iter_mut().for_each(|row| drop(row.drain(SITE_COLUMNS)));
     }
     rows[1..].sort_unstable();
@@ -217,4 +121,16 @@ fn member_table(cluster: &Membership) -> String {
         cells.collect::<Vec<_>>().join("  ").trim_end().to_owned()
     });
     lines.collect::<Vec<_>>().join("\n")
+}
+
+fn has_site(member: &MemberView) -> bool {
+    member.zone.is_some() || member.leader_priority > Some(0) || member.tiebreaker == Some(true)
+}
+
+fn show_priority(member: &MemberView) -> String {
+    match member.leader_priority {
+        _ if member.tiebreaker == Some(true) => "tiebreaker".into(),
+        Some(priority) => priority.to_string(),
+        None => "-".into(),
+    }
 }

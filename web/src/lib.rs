@@ -38,7 +38,9 @@ use vaultdb_actors::{connections_max, NodeHandle, Spare};
 use vaultdb_edge::{raise_backlog, Edge, ShownCertificate, StopSignal};
 
 pub use dashboard::cluster::WATCHERS_MAX;
+pub use handlers::leases::{LeasePage, LeaseView};
 pub use options::{WebOptions, WebSecurity};
+pub use response::status_json;
 
 use crate::connection::{unless_expired, Connection};
 use crate::dashboard::cluster::Hub;

@@ -14,7 +14,7 @@ use vaultdb_kv::limits::UPSTREAM_CLUSTERS_MAX;
 use vaultdb_kv::Revision;
 
 use super::interface::SourceHead;
-use super::status::FollowStatus;
+use super::status::{CredentialStatus, FollowStatus};
 
 /// With more, the lag in seconds is only less exact.
 const SAMPLES_MAX: usize = 4_096;
@@ -157,7 +157,7 @@ impl Contact {
 
     pub fn status(&self, state: &FollowState, revision: Revision) -> FollowStatus {
         let Some(Following { source, pause, staging, problem, has_copy, taken }) = &state.following else {
-            return FollowStatus { revision, problem: self.stray_write(), ..FollowStatus::default() };
+            return FollowStatus { revision, problem: self.stray_write(), ..FollowStatus::none() };
         };
         let copy = staging.as_ref().and_then(|staging| {
             // The source may have got more keys since the copy began.
@@ -176,8 +176,11 @@ impl Contact {
                 lag: heard.lag(revision, Instant::now()).filter(|_| *has_copy),
                 copied_keys: copy.map(|(copied, _)| copied),
                 source_keys: copy.map(|(_, all)| all),
-                compared: *self.compared.lock() == Some(state.epoch),
-                credentials: taken.as_ref().map(|taken| taken.report.clone()),
+                compared: Some(*self.compared.lock() == Some(state.epoch)),
+                credentials: taken.as_ref().map(|taken| CredentialStatus {
+                    taken: taken.report.is_complete,
+                    missing: taken.report.missing.clone(),
+                }),
                 problem: match pause {
                     Some(Pause::Halted { reason }) => Some(reason.clone()),
                     Some(Pause::Stopped) => None,

@@ -10,10 +10,10 @@ use vaultdb_kv::text::trim;
 use vaultdb_kv::units::parse_duration;
 
 use super::first_copy::wait_for_copy;
-use super::report::{Following, Promotion};
+use super::report;
 use crate::commands::client_args::ClusterArgs;
 use crate::commands::etcd_access::EtcdAccess;
-use crate::commands::output::{can_ask, confirm, for_text};
+use crate::commands::output::{confirm_unless, for_text};
 use crate::commands::progress;
 use crate::failure::Failure;
 
@@ -81,19 +81,19 @@ impl FollowArgs {
                     false => cluster.follow().start(&source).await,
                 };
                 let answer = wait_for_copy(cluster, started.map_err(explain)?).await?;
-                (for_text::<Following>(&answer)?.after_start(), answer)
+                (report::after_start(&for_text(&answer)?), answer)
             }
             Action::Status => {
                 let answer = cluster.follow().status().await?;
-                (for_text::<Following>(&answer)?.describe(), answer)
+                (report::describe(&for_text(&answer)?), answer)
             }
             Action::Promote { force, yes, writer_period } => {
                 let answer = promote(cluster, force, yes, writer_period).await?;
-                (for_text::<Promotion>(&answer)?.describe(), answer)
+                (report::describe_promotion(&for_text(&answer)?), answer)
             }
             Action::Stop => {
                 let answer = cluster.follow().stop().await.map_err(explain)?;
-                (for_text::<Following>(&answer)?.after_stop(), answer)
+                (report::after_stop(&for_text(&answer)?), answer)
             }
         };
         self.cluster.output.print_painted(&text, &answer)
@@ -120,9 +120,7 @@ async fn promote(
     writer_period: Option<Duration>,
 ) -> Result<Value, Failure> {
     let action = "promote without the source, which must never take writes again";
-    if force && !yes && can_ask() && !confirm(action)? {
-        return Err(Failure::Other("not confirmed: nothing was changed".into()));
-    }
+    confirm_unless(yes || !force, action)?;
     let _progress = progress::of_time("promoting");
     let promoted = match writer_period {
         Some(period) => cluster.follow().promote_after(period).await,

@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 use tokio::signal::unix::{signal, SignalKind};
 use tokio::time::sleep;
+use vaultdb_actors::follow::FollowStatus;
 use vaultdb_client::Cluster;
 use vaultdb_kv::follow::Phase;
 
-use super::report::Following;
 use crate::commands::output::{for_text, remark};
 use crate::commands::progress;
 use crate::failure::Failure;
@@ -40,9 +40,9 @@ async fn poll(cluster: &Cluster, mut answer: Value) -> Result<Value, Failure> {
     let bar = progress::of_keys("copying");
     let (mut copied_keys, mut last_progress) = (None, Instant::now());
     loop {
-        let status: Following = for_text(&answer)?;
+        let status: FollowStatus = for_text(&answer)?;
         let is_copying = status.phase == Phase::Copying;
-        if status.phase == Phase::Following && !status.awaits_credentials() {
+        if status.phase == Phase::Following && status.credentials.as_ref().is_none_or(|it| it.taken) {
             return Ok(answer);
         }
         if is_copying && (status.problem.is_none() || status.copied_keys != copied_keys) {
@@ -62,7 +62,7 @@ async fn poll(cluster: &Cluster, mut answer: Value) -> Result<Value, Failure> {
 }
 
 /// `stalled`: the time since the copy was last seen to be well.
-fn reason_to_give_up(status: &Following, stalled: Duration) -> Option<String> {
+fn reason_to_give_up(status: &FollowStatus, stalled: Duration) -> Option<String> {
     let problem = status.problem.as_deref().unwrap_or("see vaultdb follow status");
     match status.phase {
         Phase::Copying | Phase::Following if stalled >= STALL_MAX => {
@@ -92,7 +92,7 @@ mod tests {
         ] {
             let status =
                 json!({"phase": phase, "source": [], "revision": 1, "problem": "a key is too large"});
-            let status: Following = for_text(&status).expect("a status");
+            let status: FollowStatus = for_text(&status).expect("a status");
             assert_eq!(reason_to_give_up(&status, limit - POLL_INTERVAL), None);
             assert!(
                 reason_to_give_up(&status, limit).is_some_and(|reason| reason.contains(named)),

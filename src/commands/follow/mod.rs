@@ -7,4 +7,4 @@ mod first_copy;
 mod report;
 
 pub use command::FollowArgs;
-pub use report::Following;
+pub use report::summary;

@@ -1,144 +1,103 @@
 //! The state of following and the result of a promotion, as text.
 
 use clap::builder::styling::AnsiColor;
-use serde::Deserialize;
+use vaultdb_actors::follow::{FollowStatus, Promotion};
 use vaultdb_kv::follow::Phase;
-use vaultdb_kv::Revision;
 
 use crate::commands::output::{count, count_keys, paint, show_seconds};
 
-/// `GET /v1/follow`, and `follow` in `GET /status`.
-#[derive(Deserialize)]
-pub struct Following {
-    pub phase: Phase,
-    source: Vec<String>,
-    revision: Revision,
-    source_revision: Option<Revision>,
-    lag_revisions: Option<u64>,
-    lag_seconds: Option<f64>,
-    pub copied_keys: Option<u64>,
-    pub source_keys: Option<u64>,
-    /// Release 0.4.0 does not send it.
-    compared: Option<bool>,
-    pub problem: Option<String>,
-    credentials: Option<Credentials>,
+pub fn describe(status: &FollowStatus) -> String {
+    let mut lines = vec![format!("phase:    {}", show_phase(status))];
+    let problem = status.problem.iter().map(|problem| format!("problem:  {problem}"));
+    if status.phase == Phase::None {
+        lines.extend(problem);
+        return lines.join("\n");
+    }
+    let of_source = status.source_revision.map_or("unknown".into(), |revision| revision.to_string());
+    lines.push(format!("source:   {}", status.source.join(",")));
+    lines.push(format!("revision: {} (source: {of_source})", status.revision));
+    lines.extend(copied(status).map(|copied| format!("copied:   {copied}")));
+    lines.push(format!("lag:      {}", lag(status)));
+    let compared = status.compared.filter(|_| status.phase == Phase::Following);
+    lines.extend(compared.map(|all| format!("compared: {}", if all { "all keys" } else { "not yet" })));
+    if let Some(credentials) = &status.credentials {
+        lines.push(format!("credentials: {}", if credentials.taken { "taken" } else { "not taken yet" }));
+    }
+    lines.extend(missing(status).chain(problem));
+    lines.join("\n")
 }
 
-/// Those of the source, if the cluster takes them.
-#[derive(Deserialize)]
-struct Credentials {
-    taken: bool,
-    missing: Vec<String>,
+/// One line, or `None` if the cluster does not follow.
+pub fn summary(status: &FollowStatus) -> Option<String> {
+    let detail = copied(status).unwrap_or_else(|| format!("lag {}", lag(status)));
+    (status.phase != Phase::None)
+        .then(|| format!("{} ({}), {detail}", status.source.join(","), show_phase(status)))
 }
 
-impl Following {
-    pub fn describe(&self) -> String {
-        let mut lines = vec![format!("phase:    {}", self.show_phase())];
-        let problem = self.problem.iter().map(|problem| format!("problem:  {problem}"));
-        if self.phase == Phase::None {
-            lines.extend(problem);
-            return lines.join("\n");
-        }
-        let of_source = self.source_revision.map_or("unknown".into(), |revision| revision.to_string());
-        lines.push(format!("source:   {}", self.source.join(",")));
-        lines.push(format!("revision: {} (source: {of_source})", self.revision));
-        lines.extend(self.copied().map(|copied| format!("copied:   {copied}")));
-        lines.push(format!("lag:      {}", self.lag()));
-        let compared = self.compared.filter(|_| self.phase == Phase::Following);
-        lines.extend(compared.map(|all| format!("compared: {}", if all { "all keys" } else { "not yet" })));
-        let taken =
-            |it: &Credentials| format!("credentials: {}", if it.taken { "taken" } else { "not taken yet" });
-        lines.extend(self.credentials.iter().map(taken).chain(self.missing()).chain(problem));
-        lines.join("\n")
-    }
+pub fn after_start(status: &FollowStatus) -> String {
+    let first = format!("following {} at revision {}", status.source.join(","), status.revision);
+    Vec::from_iter([first].into_iter().chain(missing(status))).join("\n")
+}
 
-    pub fn awaits_credentials(&self) -> bool {
-        self.credentials.as_ref().is_some_and(|credentials| !credentials.taken)
-    }
-
-    /// One line, or `None` if the cluster does not follow.
-    pub fn summary(&self) -> Option<String> {
-        let detail = self.copied().unwrap_or_else(|| format!("lag {}", self.lag()));
-        (self.phase != Phase::None)
-            .then(|| format!("{} ({}), {detail}", self.source.join(","), self.show_phase()))
-    }
-
-    pub fn after_start(&self) -> String {
-        let first = format!("following {} at revision {}", self.source.join(","), self.revision);
-        Vec::from_iter([first].into_iter().chain(self.missing())).join("\n")
-    }
-
-    pub fn after_stop(&self) -> String {
-        match self.phase {
-            Phase::None => "stopped: the incomplete copy is discarded, and the cluster takes writes".into(),
-            _ => format!(
-                "stopped at revision {}: the keys stay read-only until follow start or follow promote --force",
-                self.revision
-            ),
-        }
-    }
-
-    fn missing(&self) -> impl Iterator<Item = String> + '_ {
-        self.credentials.iter().flat_map(|it| &it.missing).map(|missing| format!("missing:  {missing}"))
-    }
-
-    fn show_phase(&self) -> String {
-        let color = match self.phase {
-            Phase::None => return "none (the cluster takes writes)".into(),
-            Phase::Following => AnsiColor::Green,
-            Phase::Copying | Phase::Stopped => AnsiColor::Yellow,
-            Phase::Halted => AnsiColor::Red,
-        };
-        paint(color.on_default(), self.phase.name())
-    }
-
-    fn copied(&self) -> Option<String> {
-        let copied = self.copied_keys?;
-        Some(self.source_keys.map_or(count_keys(copied), |all| format!("{copied} of {}", count_keys(all))))
-    }
-
-    fn lag(&self) -> String {
-        match (self.lag_revisions.map(|lag| count(lag, "revision")), self.lag_seconds.map(show_seconds)) {
-            (Some(revisions), Some(time)) => format!("{revisions}, {time}"),
-            (Some(known), None) | (None, Some(known)) => known,
-            (None, None) => "unknown".into(),
-        }
+pub fn after_stop(status: &FollowStatus) -> String {
+    match status.phase {
+        Phase::None => "stopped: the incomplete copy is discarded, and the cluster takes writes".into(),
+        _ => format!(
+            "stopped at revision {}: the keys stay read-only until follow start or follow promote --force",
+            status.revision
+        ),
     }
 }
 
-/// `POST /v1/follow/promote`.
-#[derive(Deserialize)]
-pub struct Promotion {
-    revision: Revision,
-    followed_revision: Revision,
-    source_revision: Option<Revision>,
-    lag_seconds: Option<f64>,
-    /// `None` if it was forced.
-    compared_keys: Option<u64>,
-    leases: u64,
+fn missing(status: &FollowStatus) -> impl Iterator<Item = String> + '_ {
+    status.credentials.iter().flat_map(|it| &it.missing).map(|missing| format!("missing:  {missing}"))
 }
 
-impl Promotion {
-    pub fn describe(&self) -> String {
-        let Self { revision, followed_revision: followed, .. } = *self;
-        let leases = count(self.leases, "lease");
-        if let Some(keys) = self.compared_keys.map(count_keys) {
-            return format!("promoted at revision {revision}: compared {keys}, renewed {leases}");
-        }
-        let missing = match self.source_revision.filter(|known| *known > followed) {
-            Some(known) => {
-                format!("revisions {} to {known} are missing, and later ones may be", followed + 1)
-            }
-            None => "later revisions may be missing".into(),
-        };
-        let span =
-            self.lag_seconds.map(show_seconds).map(|lag| format!(". It was last up to date {lag} ago"));
-        format!(
-            "promoted by force at revision {revision}: renewed {leases}\n\
-             the cluster has the source's history up to revision {followed}; {missing}{}",
-            span.unwrap_or_default()
-        )
+fn show_phase(status: &FollowStatus) -> String {
+    let color = match status.phase {
+        Phase::None => return "none (the cluster takes writes)".into(),
+        Phase::Following => AnsiColor::Green,
+        Phase::Copying | Phase::Stopped => AnsiColor::Yellow,
+        Phase::Halted => AnsiColor::Red,
+    };
+    paint(color.on_default(), status.phase.name())
+}
+
+fn copied(status: &FollowStatus) -> Option<String> {
+    let copied = status.copied_keys?;
+    Some(status.source_keys.map_or(count_keys(copied), |all| format!("{copied} of {}", count_keys(all))))
+}
+
+fn lag(status: &FollowStatus) -> String {
+    let time = status.lag.map(|lag| show_seconds(lag.as_secs_f64()));
+    match (status.lag_revisions.map(|lag| count(lag, "revision")), time) {
+        (Some(revisions), Some(time)) => format!("{revisions}, {time}"),
+        (Some(known), None) | (None, Some(known)) => known,
+        (None, None) => "unknown".into(),
     }
+}
+
+pub fn describe_promotion(promotion: &Promotion) -> String {
+    let Promotion { revision, followed_revision: followed, .. } = *promotion;
+    let leases = count(promotion.leases, "lease");
+    if let Some(keys) = promotion.compared_keys.map(count_keys) {
+        return format!("promoted at revision {revision}: compared {keys}, renewed {leases}");
+    }
+    let missing = match promotion.source_revision.filter(|known| *known > followed) {
+        Some(known) => {
+            format!("revisions {} to {known} are missing, and later ones may be", followed + 1)
+        }
+        None => "later revisions may be missing".into(),
+    };
+    let span = promotion
+        .lag
+        .map(|lag| show_seconds(lag.as_secs_f64()))
+        .map(|lag| format!(". It was last up to date {lag} ago"));
+    format!(
+        "promoted by force at revision {revision}: renewed {leases}\n\
+         the cluster has the source's history up to revision {followed}; {missing}{}",
+        span.unwrap_or_default()
+    )
 }
 
 #[cfg(test)]
@@ -156,7 +115,7 @@ mod tests {
             let status = json!({
                 "phase": "following", "source": ["http://a:1"], "revision": 4, "lag_revisions": revisions, "lag_seconds": seconds
             });
-            let text = for_text::<Following>(&status).expect("a status").describe();
+            let text = describe(&for_text(&status).expect("a status"));
             assert!(text.ends_with(&format!("revision: 4 (source: unknown)\nlag:      {shown}")), "{text}");
         }
     }
@@ -173,7 +132,7 @@ mod tests {
             (None, None, "later revisions may be missing"),
         ] {
             let answer = json!({"revision": 99, "followed_revision": 7, "source_revision": known, "lag_seconds": lag, "leases": 0});
-            let text = for_text::<Promotion>(&answer).expect("a promotion").describe();
+            let text = describe_promotion(&for_text(&answer).expect("a promotion"));
             assert!(text.ends_with(&format!("up to revision 7; {said}")), "{text}");
         }
     }

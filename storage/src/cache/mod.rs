@@ -23,7 +23,7 @@ const ENTRY_SHARE: usize = 8;
 /// Part of a shard reserved for entries that were read more than once: docs/design/reads.md#adr-9-cache-policy.
 const PROTECTED_PERCENT: usize = 80;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, serde::Serialize)]
 pub struct CacheStats {
     pub entries: u64,
     pub bytes: u64,

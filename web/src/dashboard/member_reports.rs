@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use vaultdb_actors::{etcd_members, NodeStatus, EVENTS_MAX};
+use vaultdb_actors::{etcd_members, NodeStatus};
 use vaultdb_kv::NodeId;
 
 use crate::dashboard::node_report::{Known, NodeReport, REPORT_EVENTS_MAX};
@@ -201,11 +201,11 @@ pub(crate) async fn poll(worker: &Worker, history: &TrafficHistory, known: impl 
     let mut round = join_all(peers).await;
     let name = &worker.shared.options.node_name;
     let known = known(name);
-    let events = worker.node.events().page(known.seq, EVENTS_MAX).events;
-    let report = serde_json::to_value(NodeReport::new(worker, history, known, &status, &events))
+    let address = MemberAddress { name: name.clone(), haddr: status.node.haddr.clone() };
+    let report = serde_json::to_value(NodeReport::new(worker, history, known, status))
         .and_then(serde_json::from_value)
         .map_err(|error| error.to_string());
-    round.push((MemberAddress { name: name.clone(), haddr: status.node.haddr.clone() }, report));
+    round.push((address, report));
     round
 }
 

@@ -14,7 +14,7 @@ use crate::dashboard::traffic_history::{Samples, TrafficHistory};
 use crate::problem::Problem;
 use crate::request::query::find_number;
 use crate::response::reply::Reply;
-use crate::response::status_json::{EventView, StatusView};
+use crate::response::status_json::StatusView;
 use crate::worker::{Call, Worker};
 
 /// A report has the latest events only.
@@ -36,11 +36,11 @@ pub(crate) struct NodeReport<'a> {
     started_ms: u64,
     time_ms: u64,
     fault_injection: bool,
-    status: StatusView<'a>,
+    status: StatusView,
     resources: Resources,
     #[serde(flatten)]
     traffic: Samples,
-    events: Vec<EventView<'a>>,
+    events: Vec<Event>,
 }
 
 /// `null` where the system does not tell.
@@ -60,9 +60,8 @@ pub(crate) async fn report(
 ) -> Result<Reply, Problem> {
     let known = Known::parse(call.http.uri().query())?;
     let status = worker.node.status().await;
-    let events = worker.node.events().page(known.seq, EVENTS_MAX).events;
-    let report = NodeReport::new(worker, history, known, &status, &events);
-    Ok(Reply::json(&report).at(status.store.revision))
+    let report = NodeReport::new(worker, history, known, status);
+    Ok(Reply::json(&report).at(report.status.store.revision))
 }
 
 /// Nodes in etcd's place have no credentials for each other's HTTP ports, so they ask on the Raft port.
@@ -71,8 +70,7 @@ pub(crate) async fn report_to_members(worker: Rc<Worker>, history: Arc<TrafficHi
         let request = etcd_members::next_report_request(&worker.node).await;
         let known = Known::parse(Some(&request.query)).unwrap_or_default();
         let status = worker.node.status().await;
-        let events = worker.node.events().page(known.seq, EVENTS_MAX).events;
-        let report = serde_json::to_vec(&NodeReport::new(&worker, &history, known, &status, &events));
+        let report = serde_json::to_vec(&NodeReport::new(&worker, &history, known, status));
         // The member may have given up.
         drop(request.answer.send(report.expect("all keys are text").into()));
     }
@@ -92,21 +90,19 @@ impl Known {
 }
 
 impl<'a> NodeReport<'a> {
-    /// `events` are those after `known.seq`.
     pub(crate) fn new(
         worker: &'a Worker,
         history: &TrafficHistory,
         known: Known,
-        status: &'a NodeStatus,
-        events: &'a [Event],
+        status: NodeStatus,
     ) -> Self {
-        let latest = &events[events.len().saturating_sub(REPORT_EVENTS_MAX)..];
+        let mut events = worker.node.events().page(known.seq, EVENTS_MAX).events;
+        events.drain(..events.len().saturating_sub(REPORT_EVENTS_MAX));
         Self {
             node: &worker.shared.options.node_name,
             started_ms: history.started_ms,
             time_ms: unix_ms(),
             fault_injection: worker.node.may_inject_faults(),
-            status: StatusView::of(status),
             resources: Resources {
                 resident_bytes: LinuxStats::resident_bytes().ok(),
                 disk_free_bytes: status.disk.map(|disk| disk.free_bytes),
@@ -115,7 +111,8 @@ impl<'a> NodeReport<'a> {
                 slow_requests: worker.shared.edge.slow_log.latest(),
             },
             traffic: history.since(known.figures_ms),
-            events: latest.iter().map(EventView::of).collect(),
+            status: StatusView::of(status),
+            events,
         }
     }
 }

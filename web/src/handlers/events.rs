@@ -11,13 +11,12 @@ use futures::stream::{self, StreamExt};
 use serde::Serialize;
 use tokio::sync::watch;
 use tokio::time::timeout;
-use vaultdb_actors::{EventPage, EVENTS_MAX};
+use vaultdb_actors::{Event, EventPage, EVENTS_MAX};
 use vaultdb_edge::EventStreamPermit;
 
 use crate::problem::{Code, Problem};
 use crate::request::query::{find_number, number};
 use crate::response::reply::{Content, Media, Reply};
-use crate::response::status_json::EventView;
 use crate::worker::{Call, Worker};
 
 /// Sent by a client that reconnects (HTML standard, section 9.2.4).
@@ -30,8 +29,8 @@ pub(crate) const GREETING: &str = "retry: 1000\n\n";
 pub(crate) const HEARTBEAT: &str = ": heartbeat\n\n";
 
 #[derive(Serialize)]
-struct EventsView<'a> {
-    events: Vec<EventView<'a>>,
+struct EventsView {
+    events: Vec<Event>,
     last_seq: u64,
 }
 
@@ -40,8 +39,7 @@ pub(crate) fn events(worker: &Rc<Worker>, call: Call<'_>) -> Result<Reply, Probl
     let since = find_number(call.http.uri().query(), "since")?;
     if !call.wants_stream(Media::EventStream)? {
         let page = worker.node.events().page(since.unwrap_or(0), EVENTS_MAX);
-        let events = page.events.iter().map(EventView::of).collect();
-        return Ok(Reply::json(&EventsView { events, last_seq: page.last_seq }));
+        return Ok(Reply::json(&EventsView { events: page.events, last_seq: page.last_seq }));
     }
     let last_id = last_event_id(call.http.headers())?;
     let content = if call.is_head() { Content::Omitted } else { live_events(worker, since, last_id)? };
@@ -110,7 +108,7 @@ fn encode(page: &EventPage) -> String {
         text = format!("event: missed\ndata: {{\"missed\":{}}}\n\n", page.missed);
     }
     for event in &page.events {
-        let data = serde_json::to_string(&EventView::of(event)).expect("plain data always serializes");
+        let data = serde_json::to_string(event).expect("plain data always serializes");
         write!(text, "id: {}\nevent: {}\ndata: {data}\n\n", event.seq, event.what.as_str())
             .expect("writing to a string cannot fail");
     }

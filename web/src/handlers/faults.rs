@@ -70,16 +70,6 @@ struct FaultView {
     remaining_ms: u64,
 }
 
-#[derive(Serialize)]
-struct FaultsView {
-    faults: Vec<FaultView>,
-}
-
-#[derive(Serialize)]
-struct Cleared {
-    cleared: usize,
-}
-
 /// `POST /v1/faults`
 pub(crate) async fn inject(worker: &Worker, call: Call<'_>, payload: Payload) -> Result<Reply, Problem> {
     check_enabled(worker, &call)?;
@@ -96,7 +86,7 @@ pub(crate) async fn inject(worker: &Worker, call: Call<'_>, payload: Payload) ->
 pub(crate) fn list(worker: &Worker, call: Call<'_>) -> Result<Reply, Problem> {
     check_enabled(worker, &call)?;
     let faults = worker.node.active_faults();
-    Ok(Reply::json(&FaultsView { faults: faults.iter().map(FaultView::of_active).collect() }))
+    Ok(Reply::json_field("faults", Vec::from_iter(faults.iter().map(FaultView::of_active))))
 }
 
 /// `DELETE /v1/faults`
@@ -114,7 +104,7 @@ pub(crate) async fn clear_one(worker: &Worker, call: Call<'_>, payload: Payload)
 
 async fn clear(worker: &Worker, call: Call<'_>, payload: Payload, id: Option<u64>) -> Result<Reply, Problem> {
     AdminRequest::read(worker, &call, payload).await?;
-    Ok(Reply::json(&Cleared { cleared: worker.node.clear_faults(id) }))
+    Ok(Reply::json_field("cleared", worker.node.clear_faults(id)))
 }
 
 /// `/v1/members/{name}/faults`: forwards the request to the member, and returns its answer.

@@ -18,7 +18,6 @@ use crate::handlers::admin_request::AdminRequest;
 use crate::handlers::body::{BodyLimit, SMALL_BODY};
 use crate::problem::{Code, Problem};
 use crate::request::json::{parse, parse_optional, DurationText};
-use crate::response::follow_json::{FollowView, PromotionView};
 use crate::response::reply::Reply;
 use crate::worker::{Call, Worker};
 
@@ -101,7 +100,7 @@ pub(crate) async fn promote(worker: &Worker, call: Call<'_>, payload: Payload) -
     }
     let deadline = call.deadline(&call.params()?, PROMOTE_TIMEOUT);
     let promotion = follow::promote(&call.writer(worker), force, writer_period, deadline).await?;
-    Ok(Reply::json(&PromotionView::of(&promotion)).at(promotion.revision))
+    Ok(Reply::json(&promotion).at(promotion.revision))
 }
 
 /// `DELETE /v1/follow`
@@ -111,7 +110,7 @@ pub(crate) async fn stop(worker: &Worker, call: Call<'_>, payload: Payload) -> R
 }
 
 fn reply(status: &FollowStatus) -> Reply {
-    Reply::json(&FollowView::for_operator(status)).at(status.revision)
+    Reply::json(status).at(status.revision)
 }
 
 fn parse_writer_period(text: &str) -> Result<Duration, Problem> {

@@ -30,21 +30,23 @@ struct GrantBody {
     ttl: DurationText,
 }
 
-#[derive(Serialize)]
-struct LeaseView {
-    lease: LeaseId,
-    ttl_ms: u128,
-    remaining_ms: u128,
+/// `GET /v1/leases/{id}`. The server has each key as JSON, and the commands decode it.
+#[derive(Serialize, Deserialize)]
+pub struct LeaseView<K = serde_json::Value> {
+    pub lease: LeaseId,
+    pub ttl_ms: u64,
+    pub remaining_ms: u64,
     granted_ms: u64,
-    owner: Option<String>,
-    keys: Vec<serde_json::Value>,
-    more_keys: bool,
+    pub owner: Option<String>,
+    pub keys: Vec<K>,
+    pub more_keys: bool,
 }
 
-#[derive(Serialize)]
-struct LeasePage {
-    leases: Vec<LeaseView>,
-    next: Option<LeaseId>,
+/// `GET /v1/leases`.
+#[derive(Serialize, Deserialize)]
+pub struct LeasePage<L> {
+    pub leases: Vec<L>,
+    pub next: Option<LeaseId>,
 }
 
 pub(crate) async fn grant(worker: &Worker, call: Call<'_>, payload: Payload) -> Result<Reply, Problem> {
@@ -123,8 +125,8 @@ async fn describe(
     let readable = keys.iter().take(keys_max).filter(|key| caller.may(&Need::ReadKey(key)));
     Ok(LeaseView {
         lease: terms.id,
-        ttl_ms: time.ttl.duration().as_millis(),
-        remaining_ms: time.remaining.as_millis(),
+        ttl_ms: time.ttl.duration().as_millis() as u64,
+        remaining_ms: time.remaining.as_millis() as u64,
         granted_ms,
         owner: terms.owner,
         keys: readable.map(key_json).collect(),

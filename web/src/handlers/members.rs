@@ -12,7 +12,7 @@ use crate::handlers::admin_request::AdminRequest;
 use crate::problem::{Code, Problem};
 use crate::request::json::{parse, parse_optional};
 use crate::response::reply::Reply;
-use crate::response::status_json::{MembersView, StatusView};
+use crate::response::status_json::{MemberView, StatusView};
 use crate::worker::{Call, Worker};
 
 /// Body of `POST /join`. Unknown fields are ignored, because a newer node may send more.
@@ -66,7 +66,8 @@ pub(crate) async fn status(worker: &Worker, call: Call<'_>) -> Reply {
     if call.caller.check(&Need::Operator).is_err() {
         hide_problems(&mut status);
     }
-    Reply::json(&StatusView::of(&status)).at(status.store.revision)
+    let status = StatusView::of(status);
+    Reply::json(&status).at(status.store.revision)
 }
 
 /// Those of following and of the backup may name a key, or quote what the source or the archive has answered. The settings
@@ -75,7 +76,7 @@ fn hide_problems(status: &mut NodeStatus) {
     status.settings.clear();
     let components = status.health.components.iter_mut();
     let reasons = components
-        .filter(|part| matches!(part.name, "follow" | "backup" | "settings"))
+        .filter(|part| matches!(&*part.name, "follow" | "backup" | "settings"))
         .map(|part| &mut part.reason);
     let of_backup = status.backup.iter_mut().map(|backup| &mut backup.problem);
     for problem in reasons.chain(of_backup).chain([&mut status.follow.problem]).flatten() {
@@ -87,10 +88,9 @@ fn hide_problems(status: &mut NodeStatus) {
 pub(crate) async fn members(worker: &Worker, call: Call<'_>) -> Result<Reply, Problem> {
     call.params()?;
     let status = worker.node.status().await;
-    match &status.cluster {
-        Some(cluster) => Ok(Reply::json(&MembersView::of(cluster)).at(status.store.revision)),
-        None => Err(Problem::new(Code::Starting, "the node has not joined a cluster yet")),
-    }
+    let starting = || Problem::new(Code::Starting, "the node has not joined a cluster yet");
+    let members = Vec::from_iter(status.cluster.ok_or_else(starting)?.members.iter().map(MemberView::of));
+    Ok(Reply::json_field("members", members).at(status.store.revision))
 }
 
 /// `POST /join`
@@ -144,7 +144,7 @@ pub(crate) async fn transfer_leader(
         note_names(call.http, vec![name.clone()]);
     }
     let leader = worker.node.transfer_leader(name, request.deadline).await?;
-    Ok(Reply::json(&serde_json::json!({ "leader": leader })))
+    Ok(Reply::json_field("leader", leader))
 }
 
 /// `DELETE /v1/members/{name}`

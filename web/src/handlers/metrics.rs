@@ -216,16 +216,16 @@ fn write_integrity(page: &mut Page, integrity: &IntegrityStatus) {
 fn write_components(page: &mut Page, components: &[ComponentHealth]) {
     let mut family = page.family("vaultdb_component_restarts_total", "counter", "Restarts of a component.");
     for component in components {
-        family.value(&[("component", component.name)], component.restarts);
+        family.value(&[("component", &component.name)], component.restarts);
     }
     let mut family = page.family("vaultdb_component_healthy", "gauge", "Whether a component is healthy.");
     for component in components {
         let is_healthy = component.state == Health::Healthy;
-        family.value(&[("component", component.name)], u8::from(is_healthy));
+        family.value(&[("component", &component.name)], u8::from(is_healthy));
     }
     let help = "Time that the last health probe waited in an actor's mailbox.";
     let mut family = page.family("vaultdb_component_mailbox_delay_seconds", "gauge", help);
-    for (name, delay) in components.iter().filter_map(|c| Some((c.name, c.mailbox_delay?))) {
+    for (name, delay) in components.iter().filter_map(|c| Some((&c.name, c.mailbox_delay?))) {
         family.value(&[("component", name)], Seconds(delay.as_micros() as u64));
     }
 }

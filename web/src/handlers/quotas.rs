@@ -1,9 +1,8 @@
 //! The quotas of the cluster: `/v1/quotas`.
 
 use actix_web::dev::Payload;
-use serde_json::json;
 use vaultdb_actors::quotas::{self, QuotaStatus};
-use vaultdb_client::{QuotaList, QuotaUsage};
+use vaultdb_client::{QuotaChanged, QuotaList, QuotaUsage};
 use vaultdb_kv::quota::{Quota, QUOTA_PREFIX_BYTES_MAX};
 use vaultdb_kv::{Consistency, KeyBounds};
 
@@ -49,7 +48,7 @@ pub(crate) async fn change(worker: &Worker, call: Call<'_>, payload: Payload) ->
     worker.node.freshen_locally(Consistency::Linearizable.into(), request.deadline).await?;
     let existed = quotas::known(&worker.node).by_prefix.contains_key(&prefix);
     let revision = quotas::set(&call.writer(worker), prefix, quota, request.deadline).await?;
-    Ok(Reply::json(&json!({ "existed": existed })).at(revision))
+    Ok(Reply::json(&QuotaChanged { existed }).at(revision))
 }
 
 fn prefix_of(query: Option<&str>) -> Result<String, Problem> {

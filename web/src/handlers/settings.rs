@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use actix_web::dev::Payload;
-use serde::Serialize;
 use vaultdb_actors::settings;
 use vaultdb_kv::settings::{Setting, SettingValue};
 
@@ -13,13 +12,8 @@ use crate::handlers::admin_request::AdminRequest;
 use crate::problem::{Code, Problem};
 use crate::request::json::parse;
 use crate::response::reply::Reply;
-use crate::response::settings_json::SettingView;
+use crate::response::status_json::{SettingView, SettingsView};
 use crate::worker::{Call, Worker};
-
-#[derive(Serialize)]
-struct SettingsView<'a> {
-    settings: Vec<SettingView<'a>>,
-}
 
 /// `GET /v1/config`
 pub(crate) async fn list(worker: &Worker, call: Call<'_>) -> Result<Reply, Problem> {

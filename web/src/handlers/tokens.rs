@@ -7,6 +7,7 @@ use std::time::Duration;
 use actix_web::dev::Payload;
 use serde::{Deserialize, Serialize};
 use vaultdb_actors::tokens;
+use vaultdb_client::{ClientCertificate, TokenInfo};
 use vaultdb_kv::access::{token_hash, token_text, TokenHash};
 use vaultdb_kv::cluster_secret::random_bytes;
 use vaultdb_kv::limits::TOKENS_MAX;
@@ -56,38 +57,11 @@ struct Created<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     join_token: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    certificate: Option<CertificateView>,
+    certificate: Option<ClientCertificate>,
     expires_ms: Option<u64>,
     revision: Revision,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<String>,
-}
-
-/// In PEM.
-#[derive(Serialize)]
-struct CertificateView {
-    ca: String,
-    cert: String,
-    key: String,
-}
-
-#[derive(Serialize)]
-struct TokensView<'a> {
-    tokens: Vec<TokenView<'a>>,
-}
-
-#[derive(Serialize)]
-struct TokenView<'a> {
-    name: &'a str,
-    #[serde(flatten)]
-    grants: &'a Grants,
-    expires_ms: Option<u64>,
-}
-
-impl<'a> TokenView<'a> {
-    fn of(token: &'a Token) -> Self {
-        Self { name: &token.name, grants: &token.grants, expires_ms: token.expires_ms }
-    }
 }
 
 /// `POST /v1/tokens`. If its answer is lost, the name is taken by a token that nobody has: it can be revoked.
@@ -120,12 +94,12 @@ pub(crate) async fn create(worker: &Worker, call: Call<'_>, payload: Payload) ->
     Ok(Reply::json(&created).at(revision))
 }
 
-fn issue(worker: &Worker, token: &Token) -> Result<CertificateView, Problem> {
+fn issue(worker: &Worker, token: &Token) -> Result<ClientCertificate, Problem> {
     let rules = worker.shared.edge.certificates.as_ref();
     let rules =
         rules.ok_or_else(|| Problem::new(Code::Conflict, "this node takes no client certificates"))?;
     let issued = rules.trust.issue(token).map_err(|error| Problem::new(Code::Internal, error.to_string()))?;
-    Ok(CertificateView {
+    Ok(ClientCertificate {
         ca: security(worker)?.authority_pem.clone(),
         cert: issued.certificate,
         key: issued.key,
@@ -155,8 +129,12 @@ pub(crate) async fn list(worker: &Worker, call: Call<'_>) -> Result<Reply, Probl
     let revision = worker.node.freshen_locally(freshness, deadline).await;
     let revision = revision.map_err(|error| Problem::from(error).of_read(consistency))?;
     let tokens = tokens::list(&worker.node);
-    let view = TokensView { tokens: tokens.iter().map(|token| TokenView::of(token)).collect() };
-    Ok(Reply::json(&view).at(revision).of_read(consistency))
+    let tokens = tokens.iter().map(|token| TokenInfo {
+        name: token.name.clone(),
+        grants: token.grants.clone(),
+        expires_ms: token.expires_ms,
+    });
+    Ok(Reply::json_field("tokens", Vec::from_iter(tokens)).at(revision).of_read(consistency))
 }
 
 /// `DELETE /v1/tokens/{name}`

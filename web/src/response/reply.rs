@@ -1,6 +1,7 @@
 //! Turns the result of a handler into a response with the headers that every answer has.
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::future::Future;
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -139,6 +140,11 @@ impl Reply {
 
     pub(crate) fn json(value: &impl serde::Serialize) -> Self {
         Self::json_line(serde_json::to_vec(value).expect("plain data always serializes"))
+    }
+
+    /// An object with one field. `json!` would sort the fields within its value.
+    pub(crate) fn json_field(name: &str, value: impl serde::Serialize) -> Self {
+        Self::json(&BTreeMap::from([(name, value)]))
     }
 
     /// Adds a newline to encoded JSON, so that a shell's prompt begins on its own line.

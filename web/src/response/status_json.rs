@@ -1,267 +1,189 @@
-//! JSON of a node's status, its members and its events.
+//! The JSON of a node's status, members and settings. The server writes these types, and the commands read them.
+//!
+//! The commands also work with older nodes. So a field that some release omits has a default, or is not read.
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
+use vaultdb_actors::follow::FollowStatus;
 use vaultdb_actors::{
-    AgreementStatus, BackupStatus, ClusterStatus, ComponentHealth, Event, MemberStatus, NodeStatus,
-    RaftState, TransferDirection, TransferStatus, ZoneStatus,
+    AgreementStatus, BackupStatus, CacheStats, ClusterStatus, HealthReport, MemberStatus, MemoryBudget,
+    NodeInfo, NodeStatus, RaftState, SettingStatus, StoreStats, TransferStatus, ZoneStatus,
 };
-use vaultdb_kv::settings::SettingValue;
-use vaultdb_kv::{Health, MemberRole, NodeId, Revision};
-
-use crate::response::follow_json::{seconds, FollowView};
-use crate::response::settings_json::SettingView;
+use vaultdb_kv::settings::{Origin, SettingValue};
+use vaultdb_kv::{MemberRole, NodeId, Revision};
 
 /// `GET /status`. Before a node has joined a cluster, its state is `starting` and its id `null`.
-#[derive(Serialize)]
-pub(crate) struct StatusView<'a> {
-    node: NodeView<'a>,
-    cluster: ClusterView<'a>,
-    raft: RaftView<'a>,
-    store: StoreView,
-    memory: MemoryView,
-    zones: Vec<ZoneView>,
-    follow: FollowView<'a>,
-    backup: Option<BackupView<'a>>,
+#[derive(Serialize, Deserialize)]
+pub struct StatusView {
+    pub node: NodeView,
+    pub cluster: ClusterView,
+    #[serde(skip_deserializing)]
+    raft: RaftView,
+    pub store: StoreView,
+    #[serde(skip_deserializing)]
+    memory: MemoryBudget,
+    #[serde(default)]
+    pub zones: Vec<ZoneView>,
+    #[serde(default)]
+    pub follow: FollowStatus,
+    pub backup: Option<BackupView>,
     /// Without the defaults.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    settings: Vec<SettingView<'a>>,
-    health: HealthView<'a>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub settings: Vec<SettingView>,
+    pub health: HealthReport,
 }
 
-#[derive(Serialize)]
-struct NodeView<'a> {
-    name: &'a str,
+impl StatusView {
+    pub(crate) fn of(status: NodeStatus) -> Self {
+        let cluster = status.cluster.as_ref();
+        let NodeInfo { name, haddr, raddr, version } = status.node;
+        let StoreStats { revision, oldest_revision, keys_estimate, disk_bytes, cache, .. } = status.store;
+        let settings = status.settings.iter().filter(|setting| setting.origin.is_some());
+        let state = match cluster.map(|cluster| cluster.state) {
+            None => "starting",
+            Some(RaftState::Leader) => "leader",
+            Some(RaftState::Follower) => "follower",
+            Some(RaftState::Candidate) => "candidate",
+            Some(RaftState::Learner) => "learner",
+        };
+        StatusView {
+            node: NodeView {
+                name,
+                id: cluster.map(|cluster| cluster.node.id),
+                haddr,
+                raddr,
+                state: state.into(),
+                version: version.into(),
+                uptime_ms: status.uptime_ms,
+            },
+            cluster: cluster.map(ClusterView::of).unwrap_or_default(),
+            raft: cluster.map(RaftView::of).unwrap_or_default(),
+            store: StoreView { revision, oldest_revision, keys_estimate, disk_bytes, cache },
+            memory: status.memory,
+            zones: cluster.into_iter().flat_map(ClusterStatus::zones).map(ZoneView::of).collect(),
+            follow: FollowStatus { credentials: None, ..status.follow },
+            backup: status.backup.map(BackupView::of),
+            settings: settings.map(|setting| SettingView::of(setting, SettingValue::brief)).collect(),
+            health: status.health,
+        }
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub struct NodeView {
+    pub name: String,
     id: Option<NodeId>,
-    haddr: &'a str,
-    raddr: &'a str,
-    state: &'static str,
-    version: &'a str,
+    pub haddr: String,
+    raddr: String,
+    pub state: String,
+    pub version: String,
     uptime_ms: u64,
 }
 
-#[derive(Serialize)]
-struct ClusterView<'a> {
-    id: &'a str,
-    /// Before the node has joined a cluster, and until a new cluster has one: 0.
+#[derive(Default, Serialize, Deserialize)]
+pub struct ClusterView {
+    id: String,
+    /// It is 0 before the node has joined a cluster, and until a new cluster has a version.
+    #[serde(default)]
     version: u32,
-    leader: Option<&'a str>,
-    term: u64,
-    members: Vec<MemberView<'a>>,
+    pub leader: Option<String>,
+    pub term: u64,
+    pub members: Vec<MemberView>,
 }
 
-#[derive(Serialize)]
-struct MemberView<'a> {
-    name: &'a str,
+impl ClusterView {
+    fn of(cluster: &ClusterStatus) -> Self {
+        ClusterView {
+            id: cluster.cluster_id.clone(),
+            version: cluster.version,
+            leader: cluster.leadership.leader.as_ref().map(|leader| leader.name.clone()),
+            term: cluster.leadership.term,
+            members: cluster.members.iter().map(MemberView::of).collect(),
+        }
+    }
+
+    /// A node without a quorum still names the last leader that it knew.
+    pub fn leader(&self) -> Option<&MemberView> {
+        self.members.iter().find(|member| self.leader.as_ref() == Some(&member.name))
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub struct MemberView {
+    pub name: String,
     id: NodeId,
-    haddr: &'a str,
-    raddr: &'a str,
-    role: MemberRole,
-    reachable: bool,
+    pub haddr: String,
+    pub raddr: String,
+    pub role: MemberRole,
+    pub reachable: bool,
     /// `null` on followers: only the leader knows it.
     lag_entries: Option<u64>,
     last_contact_ms: Option<u64>,
     /// Left out unless the member is a learner that is not promoted automatically.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     stays_learner: bool,
-    zone: Option<&'a str>,
-    /// This and the next are `null` if the member has not told them.
-    leader_priority: Option<u64>,
-    tiebreaker: Option<bool>,
+    pub zone: Option<String>,
+    /// This and the next are `null` if the member has not reported them.
+    pub leader_priority: Option<u64>,
+    pub tiebreaker: Option<bool>,
 }
 
-#[derive(Serialize)]
-struct ZoneView {
-    name: String,
-    voters: usize,
-    voters_left: usize,
-    voters_needed: usize,
-    survives_loss: bool,
-}
-
-/// Log indexes: `last_log >= committed >= applied >= snapshot >= purged`.
-#[derive(Serialize, Default)]
-struct RaftView<'a> {
-    last_log: u64,
-    committed: u64,
-    applied: u64,
-    snapshot: u64,
-    purged: u64,
-    snapshot_transfers: Vec<TransferView<'a>>,
-    agreement: AgreementView<'a>,
-}
-
-#[derive(Serialize)]
-struct TransferView<'a> {
-    peer: &'a str,
-    direction: &'static str,
-    bytes_done: u64,
-    bytes_total: u64,
-}
-
-#[derive(Serialize)]
-struct StoreView {
-    revision: Revision,
-    oldest_revision: Revision,
-    keys_estimate: u64,
-    disk_bytes: u64,
-    cache: CacheView,
-}
-
-#[derive(Serialize)]
-struct CacheView {
-    entries: u64,
-    bytes: u64,
-    hits: u64,
-    misses: u64,
-}
-
-#[derive(Serialize)]
-struct MemoryView {
-    budget_bytes: u64,
-    source: &'static str,
-}
-
-#[derive(Serialize)]
-struct BackupView<'a> {
-    age_seconds: f64,
-    revision: Option<Revision>,
-    problem: Option<&'a str>,
-}
-
-/// Comparison of the node's state with the other voters.
-#[derive(Serialize, Default)]
-struct AgreementView<'a> {
-    compared_index: u64,
-    diverged: Vec<DivergenceView<'a>>,
-}
-
-#[derive(Serialize)]
-struct DivergenceView<'a> {
-    peer: &'a str,
-    index: u64,
-    /// Whether a majority disagrees with the peer.
-    is_minority: bool,
-}
-
-#[derive(Serialize)]
-struct HealthView<'a> {
-    state: Health,
-    components: Vec<ComponentView<'a>>,
-}
-
-#[derive(Serialize)]
-struct ComponentView<'a> {
-    name: &'a str,
-    state: Health,
-    restarts: u64,
-    since_ms: u64,
-    reason: Option<&'a str>,
-}
-
-/// `GET /v1/members`.
-#[derive(Serialize)]
-pub(crate) struct MembersView<'a> {
-    members: Vec<MemberView<'a>>,
-}
-
-#[derive(Serialize)]
-pub(crate) struct EventView<'a> {
-    seq: u64,
-    time_ms: u64,
-    component: &'static str,
-    what: &'static str,
-    detail: &'a str,
-}
-
-impl<'a> EventView<'a> {
-    pub(crate) fn of(event: &'a Event) -> Self {
-        let Event { seq, time_ms, component, what, .. } = *event;
-        EventView { seq, time_ms, component, what: what.as_str(), detail: &event.detail }
-    }
-}
-
-impl<'a> StatusView<'a> {
-    pub(crate) fn of(status: &'a NodeStatus) -> Self {
-        let cluster = status.cluster.as_ref();
-        let (store, cache) = (&status.store, &status.store.cache);
-        StatusView {
-            node: NodeView {
-                name: &status.node.name,
-                id: cluster.map(|cluster| cluster.node.id),
-                haddr: &status.node.haddr,
-                raddr: &status.node.raddr,
-                state: cluster.map_or("starting", |cluster| state_name(cluster.state)),
-                version: status.node.version,
-                uptime_ms: status.uptime_ms,
-            },
-            cluster: ClusterView::of(cluster),
-            raft: cluster.map_or_else(RaftView::default, RaftView::of),
-            store: StoreView {
-                revision: store.revision,
-                oldest_revision: store.oldest_revision,
-                keys_estimate: store.keys_estimate,
-                disk_bytes: store.disk_bytes,
-                cache: CacheView {
-                    entries: cache.entries,
-                    bytes: cache.bytes,
-                    hits: cache.hits,
-                    misses: cache.misses,
-                },
-            },
-            memory: MemoryView { budget_bytes: status.memory.bytes, source: status.memory.source.as_str() },
-            zones: cluster.into_iter().flat_map(ClusterStatus::zones).map(ZoneView::of).collect(),
-            follow: FollowView::of(&status.follow),
-            backup: status.backup.as_ref().map(BackupView::of),
-            settings: (status.settings.iter().filter(|setting| setting.origin.is_some()))
-                .map(|setting| SettingView::of(setting, SettingValue::brief))
-                .collect(),
-            health: HealthView {
-                state: status.health.state,
-                components: status.health.components.iter().map(ComponentView::of).collect(),
-            },
-        }
-    }
-}
-
-impl<'a> ClusterView<'a> {
-    fn of(cluster: Option<&'a ClusterStatus>) -> Self {
-        let Some(cluster) = cluster else {
-            return ClusterView { id: "", version: 0, leader: None, term: 0, members: Vec::new() };
-        };
-        let leadership = &cluster.leadership;
-        ClusterView {
-            id: &cluster.cluster_id,
-            version: cluster.version,
-            leader: leadership.leader.as_ref().map(|leader| leader.name.as_str()),
-            term: leadership.term,
-            members: cluster.members.iter().map(MemberView::of).collect(),
-        }
-    }
-}
-
-impl<'a> MembersView<'a> {
-    pub(crate) fn of(cluster: &'a ClusterStatus) -> Self {
-        MembersView { members: cluster.members.iter().map(MemberView::of).collect() }
-    }
-}
-
-impl<'a> MemberView<'a> {
-    fn of(status: &'a MemberStatus) -> Self {
+impl MemberView {
+    pub(crate) fn of(status: &MemberStatus) -> Self {
         MemberView {
-            name: &status.member.name,
+            name: status.member.name.clone(),
             id: status.member.id,
-            haddr: &status.member.addr.http,
-            raddr: &status.member.addr.raft,
+            haddr: status.member.addr.http.clone(),
+            raddr: status.member.addr.raft.clone(),
             role: status.role,
             reachable: status.reachable,
             lag_entries: status.lag_entries,
             last_contact_ms: status.last_contact_ms,
             stays_learner: status.stays_learner,
-            zone: status.zone(),
+            zone: status.zone().map(String::from),
             leader_priority: status.site.as_ref().map(|site| site.leader_priority),
             tiebreaker: status.site.as_ref().map(|site| site.is_tiebreaker),
         }
     }
+}
+
+/// Log indexes: `last_log >= committed >= applied >= snapshot >= purged`.
+#[derive(Default, Serialize)]
+struct RaftView {
+    last_log: u64,
+    committed: u64,
+    applied: u64,
+    snapshot: u64,
+    purged: u64,
+    snapshot_transfers: Vec<TransferStatus>,
+    agreement: AgreementStatus,
+}
+
+impl RaftView {
+    fn of(cluster: &ClusterStatus) -> Self {
+        let ClusterStatus { last_log, committed, applied, snapshot, purged, .. } = *cluster;
+        let (snapshot_transfers, agreement) = (cluster.transfers.clone(), cluster.agreement.clone());
+        RaftView { last_log, committed, applied, snapshot, purged, snapshot_transfers, agreement }
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub struct StoreView {
+    pub revision: Revision,
+    #[serde(default)]
+    oldest_revision: Revision,
+    pub keys_estimate: u64,
+    pub disk_bytes: u64,
+    #[serde(skip_deserializing)]
+    cache: CacheStats,
+}
+
+#[derive(Serialize, Deserialize)]
+pub struct ZoneView {
+    pub name: String,
+    pub voters: usize,
+    pub voters_left: usize,
+    pub voters_needed: usize,
+    pub survives_loss: bool,
 }
 
 impl ZoneView {
@@ -272,66 +194,81 @@ impl ZoneView {
     }
 }
 
-impl<'a> BackupView<'a> {
-    fn of(BackupStatus { age, revision, problem, .. }: &'a BackupStatus) -> Self {
-        BackupView { age_seconds: seconds(*age), revision: *revision, problem: problem.as_deref() }
+#[derive(Serialize, Deserialize)]
+pub struct BackupView {
+    pub age_seconds: f64,
+    pub revision: Option<Revision>,
+    problem: Option<String>,
+}
+
+impl BackupView {
+    fn of(BackupStatus { age, revision, problem, .. }: BackupStatus) -> Self {
+        BackupView { age_seconds: age.as_millis() as f64 / 1_000.0, revision, problem }
     }
 }
 
-impl<'a> RaftView<'a> {
-    fn of(cluster: &'a ClusterStatus) -> Self {
-        RaftView {
-            last_log: cluster.last_log,
-            committed: cluster.committed,
-            applied: cluster.applied,
-            snapshot: cluster.snapshot,
-            purged: cluster.purged,
-            snapshot_transfers: cluster.transfers.iter().map(TransferView::of).collect(),
-            agreement: AgreementView::of(&cluster.agreement),
+/// `GET /v1/config`.
+#[derive(Serialize, Deserialize)]
+pub struct SettingsView {
+    pub settings: Vec<SettingView>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub struct SettingView {
+    pub name: String,
+    pub value: String,
+    pub origin: String,
+    differing_flags: Vec<FlagView>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct FlagView {
+    node: String,
+    value: String,
+}
+
+impl SettingView {
+    pub(crate) fn of(status: &SettingStatus, show: fn(&SettingValue) -> String) -> Self {
+        let flags = status.differing_flags.iter();
+        let origin = match status.origin {
+            None => "default",
+            Some(Origin::Flag) => "flag",
+            Some(Origin::Operator) => "operator",
+        };
+        Self {
+            name: status.setting.name().into(),
+            value: show(&status.value),
+            origin: origin.into(),
+            differing_flags: flags
+                .map(|(node, flag)| FlagView { node: node.clone(), value: show(flag) })
+                .collect(),
         }
     }
-}
 
-impl<'a> AgreementView<'a> {
-    fn of(agreement: &'a AgreementStatus) -> Self {
-        let diverged = agreement.diverged.iter();
-        let diverged =
-            diverged.map(|d| DivergenceView { peer: &d.peer, index: d.index, is_minority: d.is_minority });
-        AgreementView { compared_index: agreement.compared_index, diverged: diverged.collect() }
+    /// A line for each node whose flag the cluster does not follow.
+    pub fn differences(&self) -> impl Iterator<Item = String> + '_ {
+        let Self { name, value: used, .. } = self;
+        self.differing_flags.iter().map(move |FlagView { node, value }| {
+            format!("{node} was started with {name} = {value}, but the cluster uses {used}")
+        })
     }
 }
 
-impl<'a> TransferView<'a> {
-    fn of(transfer: &'a TransferStatus) -> Self {
-        TransferView {
-            peer: &transfer.peer,
-            direction: match transfer.direction {
-                TransferDirection::Send => "send",
-                TransferDirection::Receive => "receive",
-            },
-            bytes_done: transfer.bytes_done,
-            bytes_total: transfer.bytes_total,
-        }
-    }
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-impl<'a> ComponentView<'a> {
-    fn of(component: &'a ComponentHealth) -> Self {
-        ComponentView {
-            name: component.name,
-            state: component.state,
-            restarts: component.restarts,
-            since_ms: component.since_ms,
-            reason: component.reason.as_deref(),
-        }
-    }
-}
-
-fn state_name(state: RaftState) -> &'static str {
-    match state {
-        RaftState::Leader => "leader",
-        RaftState::Follower => "follower",
-        RaftState::Candidate => "candidate",
-        RaftState::Learner => "learner",
+    #[test]
+    fn the_status_of_the_first_release_can_be_read() {
+        let status = r#"{
+            "node": {"name": "a", "id": 1, "haddr": "a:1", "raddr": "a:2", "state": "leader", "version": "0.1.0", "uptime_ms": 9},
+            "cluster": {"id": "c", "leader": "a", "term": 1,
+                "members": [{"name": "a", "id": 1, "haddr": "a:1", "raddr": "a:2", "role": "voter", "reachable": true}]},
+            "raft": {"applied": 3},
+            "store": {"revision": 2, "keys_estimate": 1, "disk_bytes": 5, "cache": {"hits": 0}},
+            "health": {"state": "healthy", "components": [{"name": "raft", "state": "healthy", "restarts": 0, "since_ms": 1}]}
+        }"#;
+        let status: StatusView = serde_json::from_str(status).expect("a status");
+        assert!(status.cluster.leader().is_some_and(|leader| leader.reachable));
     }
 }

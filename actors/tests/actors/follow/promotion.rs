@@ -98,7 +98,7 @@ async fn keys_whose_lease_the_source_has_lost_outlive_a_promotion() {
 async fn a_promotion_reads_no_keys_that_were_compared_in_the_background() {
     let standby = Standby::following().await;
     standby.source.write(numbered(0..3_500, Some("v")), None);
-    standby.until_status("all keys are compared", |status| status.compared).await;
+    standby.until_status("all keys are compared", |status| status.compared == Some(true)).await;
     standby.source.put("later", "1");
     let sent = standby.source.pages_sent().len();
     assert_eq!(promote(&standby, false).await.unwrap().compared_keys, Some(3_503));
@@ -128,12 +128,12 @@ async fn the_comparison_outlasts_requests_and_compactions() {
 async fn a_difference_that_the_watch_does_not_show_halts_following() {
     for is_restarted in [true, false] {
         let standby = Standby::following().await;
-        standby.until_status("all keys are compared", |status| status.compared).await;
+        standby.until_status("all keys are compared", |status| status.compared == Some(true)).await;
         standby.source.set(|behavior| behavior.watches_hang = true);
         let mut changes = vec![("b".into(), Some("other".into()))];
         if is_restarted {
             standby.source.set(|behavior| behavior.failure = Some(unreachable()));
-            standby.until_status("the result is discarded", |status| !status.compared).await;
+            standby.until_status("the result is discarded", |status| status.compared == Some(false)).await;
         } else {
             changes.push(("c".into(), Some("1".into())));
         }
