@@ -7,7 +7,7 @@ use tokio::sync::watch;
 use vaultdb_kv::unix_ms;
 
 use crate::runtime::component::ComponentId;
-use crate::status::{Event, EventKind};
+use crate::status::{Event, EventKind, EventSubject};
 
 /// Most events that are kept; the oldest are dropped first.
 pub const EVENTS_MAX: usize = 1000;
@@ -48,6 +48,16 @@ pub struct EventCount {
 impl EventRing {
     /// Records an event and logs it.
     pub(crate) fn push(&self, component: ComponentId, what: EventKind, detail: impl Into<String>) {
+        self.push_about(None, component, what, detail.into());
+    }
+
+    pub(crate) fn push_about(
+        &self,
+        subject: Option<EventSubject>,
+        component: ComponentId,
+        what: EventKind,
+        detail: String,
+    ) {
         let level = match what {
             EventKind::Escalated | EventKind::Quarantined => log::Level::Error,
             EventKind::Degraded
@@ -60,17 +70,22 @@ impl EventRing {
             | EventKind::ReadOnly => log::Level::Warn,
             _ => log::Level::Info,
         };
-        let detail = detail.into();
         let separator = if detail.is_empty() { "" } else { ": " };
         log::log!(level, "{component}: {}{separator}{detail}", what.as_str());
-        self.record(component.name(), what, detail);
+        self.record(component.name(), what, detail, subject);
     }
 
     /// Records an event without logging it.
-    pub fn record(&self, component: &'static str, what: EventKind, detail: String) {
+    pub fn record(
+        &self,
+        component: &'static str,
+        what: EventKind,
+        detail: String,
+        subject: Option<EventSubject>,
+    ) {
         let mut inner = self.inner.lock();
         inner.last_seq += 1;
-        let event = Event { seq: inner.last_seq, time_ms: unix_ms(), component, what, detail };
+        let event = Event { seq: inner.last_seq, time_ms: unix_ms(), component, what, detail, subject };
         if inner.events.len() == EVENTS_MAX {
             inner.events.pop_front();
         }

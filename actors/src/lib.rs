@@ -63,8 +63,8 @@ pub use runtime::lifecycle::ActorFault;
 pub use runtime::process_stats;
 pub use session_expiry::SessionTtl;
 pub use status::{
-    CheckResult, ComponentHealth, Event, EventKind, HealthReport, NodeInfo, NodeStatus, ReplicationStatus,
-    ReplicationTotals, LINEARIZABLE_READ,
+    CheckResult, ComponentHealth, Event, EventKind, EventSubject, Finding, HealthReport, NodeInfo,
+    NodeStatus, ReplicationStatus, ReplicationTotals, LINEARIZABLE_READ,
 };
 pub use store::deadline::Deadline;
 pub use store::listings::{

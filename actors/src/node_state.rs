@@ -262,13 +262,14 @@ impl NodeState {
 fn merge_health(parts: &[&Arc<ComponentState>]) -> ComponentHealth {
     let states = parts.iter().map(|part| part.health_since_ms());
     let worst = states.reduce(|worst, next| if next.0.health > worst.0.health { next } else { worst });
-    let (HealthState { health, reason }, since_ms) = worst.expect("a chunk is never empty");
+    let (HealthState { health, reason, findings }, since_ms) = worst.expect("a chunk is never empty");
     ComponentHealth {
         name: parts[0].id.name().into(),
         state: health,
         restarts: parts.iter().map(|part| part.restarts()).sum(),
         since_ms,
         reason,
+        findings,
         mailbox_delay: parts.iter().filter_map(|part| part.mailbox_delay()).max(),
     }
 }

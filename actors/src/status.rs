@@ -76,6 +76,27 @@ pub struct ComponentHealth {
     /// How long the last probe waited in its mailbox, or has been waiting; `None` for a component that is no actor.
     #[serde(skip)]
     pub mailbox_delay: Option<Duration>,
+    #[serde(skip)]
+    pub findings: Vec<Finding>,
+}
+
+/// One of the reasons why the component `cluster` is degraded. The dashboard shows each at the node that causes it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Finding {
+    #[serde(flatten)]
+    pub kind: FindingKind,
+    pub text: String,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[serde(tag = "kind", content = "peers", rename_all = "snake_case")]
+pub enum FindingKind {
+    /// No leader has a quorum.
+    NoLeader,
+    Unreachable(Vec<String>),
+    Lagging(Vec<String>),
+    /// This node itself has the problem.
+    Local,
 }
 
 /// One line of `livez` or `readyz`.
@@ -118,6 +139,17 @@ pub struct Event {
     pub component: &'static str,
     pub what: EventKind,
     pub detail: String,
+    #[serde(skip)]
+    pub subject: Option<EventSubject>,
+}
+
+/// What an event is about. With it, the dashboard merges the reports of several nodes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum EventSubject {
+    Term(u64),
+    Peer(String),
+    Findings(Vec<Finding>),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]

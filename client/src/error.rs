@@ -8,6 +8,9 @@ use serde::Deserialize;
 
 /// Most of an answer that an error text repeats if it is not a problem document, in characters.
 const TEXT_CHARS_MAX: usize = 300;
+/// It stands for a variant, which [`ErrorKind`] cannot get because programs match on all of them.
+const OTHER_SECRET: &str =
+    "its certificate is not from the authority that was expected: it has another cluster secret";
 
 /// Why a write to a [`crate::Cluster`] failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -94,6 +97,12 @@ struct Problem {
 }
 
 impl ErrorKind {
+    /// Whether the node has another cluster secret.
+    #[doc(hidden)]
+    pub fn is_other_secret(&self) -> bool {
+        matches!(self, ErrorKind::Unreachable(reason) if reason == OTHER_SECRET)
+    }
+
     /// The answer that every node would give to a text that cannot be a token.
     pub(crate) fn unauthenticated(reason: impl fmt::Display) -> Self {
         Self::problem(401, "unauthenticated", reason)
@@ -145,10 +154,7 @@ fn root_cause(mut cause: &(dyn Error + 'static)) -> String {
                 "its certificate is not from the authority that was expected".into()
             }
             // The authorities of all clusters have the same name, and different keys.
-            reason if reason.ends_with("BadSignature") => {
-                "its certificate is not from the authority that was expected: it has another cluster secret"
-                    .into()
-            }
+            reason if reason.ends_with("BadSignature") => OTHER_SECRET.into(),
             reason if reason.ends_with("InvalidContentType") => {
                 "it has no certificate: it does not use TLS".into()
             }

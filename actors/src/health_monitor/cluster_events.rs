@@ -12,7 +12,7 @@ use vaultdb_kv::{unix_ms, NodeId};
 
 use crate::events::EventRing;
 use crate::runtime::component::ComponentId;
-use crate::status::EventKind;
+use crate::status::{EventKind, EventSubject};
 
 #[derive(Debug)]
 pub(crate) struct ClusterEvents {
@@ -46,7 +46,8 @@ impl ClusterEvents {
     pub fn update(&self, status: &ClusterStatus, now: Instant, events: &EventRing) {
         let mut last = self.last.lock();
         if let Some(detail) = last.leader_change(&status.leadership) {
-            events.push(ComponentId::Cluster, EventKind::LeaderChanged, detail);
+            let term = EventSubject::Term(status.leadership.term);
+            events.push_about(Some(term), ComponentId::Cluster, EventKind::LeaderChanged, detail);
         }
         let mut peers = BTreeMap::new();
         for peer in status.members.iter().filter(|other| other.member.id != status.node.id) {
@@ -67,7 +68,8 @@ impl ClusterEvents {
                         "{name} is reachable again after {} ms",
                         now.duration_since(*since).as_millis()
                     );
-                    events.push(ComponentId::Cluster, EventKind::PeerBack, detail);
+                    let subject = EventSubject::Peer(name.clone());
+                    events.push_about(Some(subject), ComponentId::Cluster, EventKind::PeerBack, detail);
                     peers.insert(id, None)
                 }
             };

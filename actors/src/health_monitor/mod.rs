@@ -24,7 +24,7 @@ use crate::runtime::hang_detection::Silence;
 use crate::runtime::lifecycle::{impl_supervised, Component, ComponentFailed, ExitNotice, FailureCause};
 use crate::runtime::process_stats::ProcessStats;
 use crate::runtime::running_time::RunningTime;
-use crate::status::{EventKind, HealthReport};
+use crate::status::{EventKind, EventSubject, HealthReport};
 use checks::{Check, Observation};
 use cluster_events::ClusterEvents;
 use hysteresis::Hysteresis;
@@ -104,7 +104,8 @@ impl HealthMonitor {
         let has_started =
             found.health == Health::Healthy && component.health().reason.as_deref() == Some(STARTING);
         if component.set_health(found.clone()) && !has_started {
-            self.state.events.push(component.id, event, found.reason.unwrap_or_default());
+            let subject = Some(EventSubject::Findings(found.findings));
+            self.state.events.push_about(subject, component.id, event, found.reason.unwrap_or_default());
         }
     }
 

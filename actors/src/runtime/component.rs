@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use vaultdb_kv::{unix_ms, Health};
 
 use crate::runtime::process_stats::{current_thread, SystemStats, ThreadStats};
+use crate::status::Finding;
 
 /// In the order in which components are reported. Those with the same name are reported as one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -96,19 +97,20 @@ pub(crate) struct HealthState {
     pub health: Health,
     /// Holds no figure that changes all the time, because each change is recorded as an event.
     pub reason: Option<String>,
+    pub findings: Vec<Finding>,
 }
 
 impl HealthState {
     pub fn healthy() -> Self {
-        Self { health: Health::Healthy, reason: None }
+        Self { health: Health::Healthy, reason: None, findings: Vec::new() }
     }
 
     pub fn degraded(reason: impl Into<String>) -> Self {
-        Self { health: Health::Degraded, reason: Some(reason.into()) }
+        Self { health: Health::Degraded, reason: Some(reason.into()), ..Self::healthy() }
     }
 
     pub fn failed(reason: impl Into<String>) -> Self {
-        Self { health: Health::Failed, reason: Some(reason.into()) }
+        Self { health: Health::Failed, reason: Some(reason.into()), ..Self::healthy() }
     }
 
     pub fn of_delay(delay: Duration, degraded: Duration, failed: Duration, what: &str) -> Self {

@@ -9,6 +9,7 @@ use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use vaultdb_actors::{etcd_members, NodeStatus};
+use vaultdb_client::ClientError;
 use vaultdb_kv::NodeId;
 
 use crate::dashboard::node_report::{Known, NodeReport, REPORT_EVENTS_MAX};
@@ -40,21 +41,35 @@ pub(crate) struct Report {
     #[serde(flatten)]
     traffic: Samples,
     events: Vec<Value>,
+    /// Nodes of release 0.6.0 send none.
+    findings: Option<Value>,
 }
 
 impl Report {
-    /// `scripts/diagnosis.js` knows the wording of the error.
-    fn of_cluster(self, own: &str) -> Result<Self, String> {
+    fn of_cluster(self, own: &str) -> Result<Self, PollError> {
         match self.status["cluster"]["id"].as_str() {
             // Empty until the node has joined.
-            Some(id) if !id.is_empty() && id != own => Err(format!("it belongs to another cluster, {id}")),
+            Some(id) if !id.is_empty() && id != own => {
+                Err(PollError { reason: format!("it belongs to another cluster, {id}"), is_foreign: true })
+            }
             _ => Ok(self),
         }
     }
 }
 
+pub(crate) struct PollError {
+    reason: String,
+    is_foreign: bool,
+}
+
+impl<T: Into<String>> From<T> for PollError {
+    fn from(reason: T) -> Self {
+        Self { reason: reason.into(), is_foreign: false }
+    }
+}
+
 /// One poll of all members.
-pub(crate) type Round = Vec<(MemberAddress, Result<Report, String>)>;
+pub(crate) type Round = Vec<(MemberAddress, Result<Report, PollError>)>;
 
 /// A member, as clients see it.
 #[derive(Debug, Clone, Serialize, Default)]
@@ -68,6 +83,10 @@ pub(crate) struct MemberView {
     never_seen: bool,
     /// Why it did not answer.
     reason: Option<String>,
+    /// Whether a node with the id or the secret of another cluster is at its address.
+    foreign: bool,
+    /// Those of its last report.
+    findings: Option<Value>,
     started_ms: Option<u64>,
     fault_injection: bool,
     /// The member's `/status`; `null` while it does not answer.
@@ -114,7 +133,7 @@ impl MemberReports {
             (member.name, member.haddr) = (name, haddr);
             updates.push(match report {
                 Ok(report) => member.merge(report, time_ms),
-                Err(reason) => member.miss(reason, silence, time_ms),
+                Err(error) => member.miss(error, silence, time_ms),
             });
         }
         updates
@@ -124,7 +143,7 @@ impl MemberReports {
 impl MemberView {
     /// Returns the member with its new samples and events only.
     fn merge(&mut self, report: Report, time_ms: u64) -> MemberView {
-        let Report { started_ms, fault_injection, status, resources, traffic, mut events } = report;
+        let Report { started_ms, fault_injection, status, resources, traffic, mut events, findings } = report;
         let is_restarted = self.started_ms.replace(started_ms).is_some_and(|before| before != started_ms);
         if is_restarted && self.known.seq > 0 {
             // The poll asked for events after a number of the previous run, so the next one asks for all.
@@ -135,7 +154,7 @@ impl MemberView {
         self.known.figures_ms = traffic.last_time_ms().unwrap_or(self.known.figures_ms);
         (self.reachable, self.unreachable_since_ms, self.reason) = (true, None, None);
         (self.status, self.last_status, self.reported_ms) = (Some(status), None, Some(time_ms));
-        self.resources = resources;
+        (self.resources, self.findings, self.foreign) = (resources, findings, false);
         (self.fault_injection, self.never_seen, self.misses) = (fault_injection, false, 0);
         let update = MemberView { traffic, events: events.into(), ..self.without_history() };
         self.traffic.append(&update.traffic);
@@ -143,7 +162,7 @@ impl MemberView {
         update
     }
 
-    fn miss(&mut self, reason: String, silence: Silence, time_ms: u64) -> MemberView {
+    fn miss(&mut self, error: PollError, silence: Silence, time_ms: u64) -> MemberView {
         if self.misses == 0 {
             self.first_miss_ms = time_ms.saturating_sub(silence.ms).max(self.reported_ms.unwrap_or(0));
             self.never_seen = silence.is_lower_bound && self.reported_ms.is_none();
@@ -154,7 +173,8 @@ impl MemberView {
         if is_outdated || self.misses >= MISSES_UNREACHABLE {
             self.unreachable_since_ms = Some(self.first_miss_ms);
             self.last_status = self.status.take().or(self.last_status.take());
-            (self.reachable, self.reason, self.resources) = (false, Some(reason), None);
+            (self.reachable, self.reason, self.resources) = (false, Some(error.reason), None);
+            self.foreign = error.is_foreign;
         }
         self.without_history()
     }
@@ -204,7 +224,7 @@ pub(crate) async fn poll(worker: &Worker, history: &TrafficHistory, known: impl 
     let address = MemberAddress { name: name.clone(), haddr: status.node.haddr.clone() };
     let report = serde_json::to_value(NodeReport::new(worker, history, known, status))
         .and_then(serde_json::from_value)
-        .map_err(|error| error.to_string());
+        .map_err(|error| error.to_string().into());
     round.push((address, report));
     round
 }
@@ -219,7 +239,12 @@ fn peers(status: &NodeStatus) -> Vec<(NodeId, MemberAddress)> {
         .collect()
 }
 
-async fn ask(worker: &Worker, id: NodeId, address: &MemberAddress, known: Known) -> Result<Report, String> {
+async fn ask(
+    worker: &Worker,
+    id: NodeId,
+    address: &MemberAddress,
+    known: Known,
+) -> Result<Report, PollError> {
     let Known { seq, figures_ms } = known;
     let query = format!("since={seq}&figures_since_ms={figures_ms}");
     let report = match worker.replaces_etcd() {
@@ -229,13 +254,14 @@ async fn ask(worker: &Worker, id: NodeId, address: &MemberAddress, known: Known)
         true => etcd_members::report_of(&worker.node, id, query).await?.into(),
         false => {
             let client = worker.shared.options.client.with_timeout(MEMBER_TIMEOUT);
-            client
-                .get(&address.haddr, &format!("/v1/observation?{query}"))
-                .await
-                .map_err(|error| error.kind.to_string())?
+            let report = client.get(&address.haddr, &format!("/v1/observation?{query}")).await;
+            report.map_err(|ClientError { kind, .. }| PollError {
+                reason: kind.to_string(),
+                is_foreign: kind.is_other_secret(),
+            })?
         }
     };
-    serde_json::from_slice(&report).map_err(|error| format!("unexpected answer: {error}"))
+    serde_json::from_slice(&report).map_err(|error| format!("unexpected answer: {error}").into())
 }
 
 #[cfg(test)]
@@ -248,11 +274,19 @@ mod tests {
         MemberAddress { name: name.into(), haddr: format!("{name}:1") }
     }
 
-    fn report(started_ms: u64, seqs: std::ops::Range<u64>, status: Value) -> Result<Report, String> {
+    fn report(started_ms: u64, seqs: std::ops::Range<u64>, status: Value) -> Result<Report, PollError> {
         let events = seqs.map(|seq| json!({"seq": seq, "time_ms": 100 + seq})).collect();
         let figures = json!({"figures": [{"time_ms": 50, "requests": 0, "writes": 0, "errors": 0}]});
         let traffic = serde_json::from_value(figures).expect("samples");
-        Ok(Report { started_ms, fault_injection: true, status, resources: None, traffic, events })
+        Ok(Report {
+            started_ms,
+            fault_injection: true,
+            status,
+            resources: None,
+            traffic,
+            events,
+            findings: None,
+        })
     }
 
     /// Updates hold what a round brought, the total is bounded, and a restarted node begins anew.
@@ -270,6 +304,16 @@ mod tests {
         assert_eq!(reports.known("a").seq, 0);
         reports.merge(vec![(address("b"), report(1, 0..0, Value::Null))], 0);
         assert_eq!(reports.all().len(), 1, "a is no longer a member");
+    }
+
+    #[test]
+    fn a_member_is_foreign_while_it_reports_another_cluster() {
+        let mut reports = MemberReports::default();
+        for (id, is_foreign) in [("other", true), ("own", false)] {
+            let report =
+                report(1, 1..2, json!({"cluster": {"id": id}})).and_then(|report| report.of_cluster("own"));
+            assert_eq!(reports.merge(vec![(address("a"), report)], 0)[0].foreign, is_foreign);
+        }
     }
 
     /// A member is unreachable after the second miss in a row, since the first.

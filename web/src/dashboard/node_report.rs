@@ -6,7 +6,7 @@ use std::sync::Arc;
 use serde::Serialize;
 use vaultdb_actors::fairness::{CallerReport, REPORT_PERIOD};
 use vaultdb_actors::process_stats::LinuxStats;
-use vaultdb_actors::{etcd_members, Event, NodeStatus, EVENTS_MAX};
+use vaultdb_actors::{etcd_members, Event, EventSubject, Finding, NodeStatus, EVENTS_MAX};
 use vaultdb_client::CallerLoad;
 use vaultdb_kv::{unix_ms, SlowRequest};
 
@@ -40,7 +40,16 @@ pub(crate) struct NodeReport<'a> {
     resources: Resources,
     #[serde(flatten)]
     traffic: Samples,
-    events: Vec<Event>,
+    events: Vec<ReportedEvent>,
+    findings: Vec<Finding>,
+}
+
+#[derive(Serialize)]
+struct ReportedEvent {
+    #[serde(flatten)]
+    event: Event,
+    #[serde(flatten)]
+    subject: Option<EventSubject>,
 }
 
 /// `null` where the system does not tell.
@@ -98,6 +107,7 @@ impl<'a> NodeReport<'a> {
     ) -> Self {
         let mut events = worker.node.events().page(known.seq, EVENTS_MAX).events;
         events.drain(..events.len().saturating_sub(REPORT_EVENTS_MAX));
+        let events = events.into_iter().map(|event| ReportedEvent { subject: event.subject.clone(), event });
         Self {
             node: &worker.shared.options.node_name,
             started_ms: history.started_ms,
@@ -111,8 +121,9 @@ impl<'a> NodeReport<'a> {
                 slow_requests: worker.shared.edge.slow_log.latest(),
             },
             traffic: history.since(known.figures_ms),
+            findings: status.health.components.iter().flat_map(|part| part.findings.clone()).collect(),
             status: StatusView::of(status),
-            events,
+            events: events.collect(),
         }
     }
 }

@@ -102,6 +102,28 @@ fn node_report() {
     server.post("/v1/observation", "").problem(405, "method_not_allowed");
 }
 
+/// The page takes its diagnosis from these fields, so the wording of a reason may change.
+#[test]
+fn a_report_names_unreachable_peers_in_fields() {
+    let server = TestServer::start();
+    server.fake.set(|behavior| behavior.peer_unreachable = true);
+    let begun = Instant::now();
+    let report = loop {
+        let report = server.get("/v1/observation").ok();
+        if report["events"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .any(|event| event["findings"][0]["kind"] == "unreachable")
+        {
+            break report;
+        }
+        assert!(begun.elapsed() < WAIT_MAX, "{report}");
+        std::thread::sleep(Duration::from_millis(50));
+    };
+    assert_eq!(report["findings"][0]["peers"], json!(["node1"]));
+}
+
 /// Traffic is reported once per second, and only that of clients.
 #[test]
 fn traffic_history() {

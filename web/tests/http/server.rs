@@ -191,7 +191,7 @@ impl TestServer {
 
     pub fn record_event(&self, detail: &str) {
         let detail = detail.to_owned();
-        self.on_node(|node| node.events().record("test", EventKind::Restarted, detail));
+        self.on_node(|node| node.events().record("test", EventKind::Restarted, detail, None));
     }
 
     /// Waits for the number of requests that were admitted and not answered.

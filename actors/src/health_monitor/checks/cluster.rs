@@ -1,6 +1,4 @@
 //! Checks leader, quorum, peers, and whether this node receives, commits and applies entries.
-//!
-//! The dashboard tells the reasons apart by their wording: see `web/src/dashboard/scripts/diagnosis.js`.
 
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
@@ -10,6 +8,7 @@ use vaultdb_kv::NodeId;
 
 use super::check::{Check, HoldTimer, Observation};
 use crate::runtime::component::HealthState;
+use crate::status::{Finding, FindingKind};
 
 #[derive(Default)]
 pub(super) struct Cluster {
@@ -32,29 +31,32 @@ impl Check for Cluster {
             return Some(HealthState::failed(format!("consensus stopped: {reason}")));
         }
         let (now, options) = (observed.now, observed.options);
-        let mut reasons = Vec::new();
+        let mut findings = Vec::new();
+        let no_leader = |text: &str| Finding { kind: FindingKind::NoLeader, text: text.into() };
+        let local = |text| Finding { kind: FindingKind::Local, text };
         let is_leaderless =
             status.leadership.leader.is_none() || (status.is_cut_off && !status.leadership.is_local);
         if self.leaderless.update(is_leaderless, now) > options.leaderless_degraded {
-            reasons.push("there is no leader".to_owned());
+            findings.push(no_leader("there is no leader"));
         }
         if self.without_quorum.update(status.leads_alone, now) > options.leaderless_degraded {
-            reasons.push("this node is the leader but has no quorum".to_owned());
+            findings.push(no_leader("this node is the leader but has no quorum"));
         }
-        reasons.extend(self.unreachable_peers(status, observed));
-        reasons.extend(self.lagging_peers(status, observed));
-        reasons.extend(status.handicap.clone());
-        reasons.extend(self.commit_stall(status, observed));
-        reasons.extend(self.apply_lag(status, observed));
-        Some(match reasons.is_empty() {
+        findings.extend(self.unreachable_peers(status, observed));
+        findings.extend(self.lagging_peers(status, observed));
+        findings.extend(status.handicap.clone().map(local));
+        findings.extend(self.commit_stall(status, observed).map(local));
+        findings.extend(self.apply_lag(status, observed).map(local));
+        let reason = Vec::from_iter(findings.iter().map(|finding| &*finding.text)).join("; ");
+        Some(match findings.is_empty() {
             true => HealthState::healthy(),
-            false => HealthState::degraded(reasons.join("; ")),
+            false => HealthState { findings, ..HealthState::degraded(reason) },
         })
     }
 }
 
 impl Cluster {
-    fn unreachable_peers(&mut self, status: &ClusterStatus, observed: &Observation<'_>) -> Option<String> {
+    fn unreachable_peers(&mut self, status: &ClusterStatus, observed: &Observation<'_>) -> Option<Finding> {
         let limit = observed.options.peer_silent_degraded;
         // Only a leader hears from every peer, with each heartbeat.
         let is_silent = |peer: &MemberStatus| {
@@ -63,14 +65,16 @@ impl Cluster {
         };
         let is_unreachable = |peer: &MemberStatus| !peer.reachable || is_silent(peer);
         let names = peers_with(&mut self.unreachable, status, observed.now, limit, is_unreachable)?;
-        Some(format!("unreachable: {names}"))
+        let text = format!("unreachable: {}", names.join(", "));
+        Some(Finding { kind: FindingKind::Unreachable(names), text })
     }
 
-    fn lagging_peers(&mut self, status: &ClusterStatus, observed: &Observation<'_>) -> Option<String> {
+    fn lagging_peers(&mut self, status: &ClusterStatus, observed: &Observation<'_>) -> Option<Finding> {
         let entries_max = observed.options.peer_lag_entries_degraded;
         let lags = |peer: &MemberStatus| peer.lag_entries.is_some_and(|lag| lag > entries_max);
         let names = peers_with(&mut self.lagging, status, observed.now, observed.options.lag_degraded, lags)?;
-        Some(format!("more than {entries_max} log entries behind: {names}"))
+        let text = format!("more than {entries_max} log entries behind: {}", names.join(", "));
+        Some(Finding { kind: FindingKind::Lagging(names), text })
     }
 
     /// Heartbeats do not show it, so nothing else is wrong with such a node.
@@ -107,7 +111,7 @@ fn peers_with(
     now: Duration,
     limit: Duration,
     condition: impl Fn(&MemberStatus) -> bool,
-) -> Option<String> {
+) -> Option<Vec<String>> {
     timers.retain(|id, _| status.members.iter().any(|peer| peer.member.id == *id));
     let peers = status.members.iter().filter(|peer| peer.member.id != status.node.id);
     // Two members have the same name while one replaces the other.
@@ -115,5 +119,5 @@ fn peers_with(
         .filter(|peer| timers.entry(peer.member.id).or_default().update(condition(peer), now) > limit)
         .map(|peer| peer.member.name.as_str())
         .collect();
-    (!names.is_empty()).then(|| Vec::from_iter(names).join(", "))
+    (!names.is_empty()).then(|| names.into_iter().map(String::from).collect())
 }

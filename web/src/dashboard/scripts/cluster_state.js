@@ -17,11 +17,13 @@ const clusterState = (() => {
     nodes.clear();
     for (const node of frame.nodes) {
       const before = known.get(node.name);
+      const lastStatus = node.status ?? node.last_status;
       nodes.set(node.name, {
         ...node,
         reason: node.reason?.replace(/ \(os error \d+\)$/, ''),
-        // The serving node forgets these two when it restarts.
-        last_status: node.status ?? node.last_status ?? before?.last_status,
+        // The serving node forgets these three when it restarts.
+        last_status: lastStatus ?? before?.last_status,
+        findings: node.findings ?? (lastStatus ? oldReports.findingsOf(lastStatus) : before?.findings ?? []),
         reported_ms: node.reported_ms ?? before?.reported_ms,
         figures: append(before?.figures ?? [], node.figures, SECONDS_MAX),
         minute_figures: append(before?.minute_figures ?? [], node.minute_figures, MINUTES_MAX),

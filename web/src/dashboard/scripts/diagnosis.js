@@ -25,33 +25,26 @@ const diagnosis = (() => {
 
   // The component "cluster" of a node also complains about other nodes (actors/src/health_monitor/checks/cluster.rs).
   // Those problems are shown at the node that has them, or in the headline, so that survivors stay green.
-  function ownPart(part, { leader, absent }) {
-    if (part.name !== 'cluster' || part.state !== 'degraded') return part;
-    const reasons = part.reason.split('; ').filter((reason) => {
-      const [what, peers] = reason.split(': ');
-      if (what === 'unreachable') return !peers.split(', ').every((peer) => absent.includes(peer));
-      if (/no leader|quorum/.test(what)) return leader !== null;
-      return !what.endsWith('behind');
+  function ownPart(part, findings, { leader, absent }) {
+    if (part.name !== 'cluster' || part.state !== 'degraded' || findings.length === 0) return part;
+    const own = findings.filter(({ kind, peers }) => {
+      if (kind === 'unreachable') return !peers.every((peer) => absent.includes(peer));
+      if (kind === 'no_leader') return leader !== null;
+      return kind !== 'lagging';
     });
-    return { ...part, state: reasons.length ? 'degraded' : 'healthy', reason: reasons.join('; ') };
-  }
-
-  function isLagging(name, leaderStatus) {
-    const reason = leaderStatus?.health.components.find((part) => part.name === 'cluster')?.reason;
-    return Boolean(reason?.match(/behind: ([^;]*)/)?.[1].split(', ').includes(name));
+    return { ...part, state: own.length ? 'degraded' : 'healthy', reason: own.map(({ text }) => text).join('; ') };
   }
 
   function nodeView(report, context) {
     const { name, status } = report;
     const isLeader = name === context.leader;
-    const parts = report.last_status?.health.components.map((part) => ownPart(part, context)) ?? [];
+    const parts = report.last_status?.health.components.map((part) => ownPart(part, report.findings, context)) ?? [];
     const member = memberOf(context.status, name);
     const view = { name, report, status, member, parts, isLeader, isCutOff: context.absent.includes(name) };
-    // Something answers at its address, with another cluster's id or secret.
-    if (!status) return { ...view, role: 'down', health: 'down', isForeign: /another cluster/.test(report.reason) };
+    if (!status) return { ...view, role: 'down', health: 'down', isForeign: report.foreign };
     const unhealthy = parts.filter((part) => part.state !== 'healthy');
     const isSecond = unhealthy.some((part) => part.name === 'identity' && part.state === 'failed');
-    const isBehind = isLagging(name, context.leaderStatus);
+    const isBehind = context.lagging.includes(name);
     const problem = (isSecond && 'Has founded a second cluster')
       || (view.isCutOff && 'Cut off from the leader')
       || (unhealthy.length > 0 && `Unhealthy: ${list(names(unhealthy))}`)
@@ -120,7 +113,9 @@ const diagnosis = (() => {
       .sort((a, b) => absent.indexOf(a.name) - absent.indexOf(b.name));
     // Voters that may still fail; negative if the quorum is lost.
     const spare = voters.length - missing.length - majority(voters);
-    const nodes = reports.map((report) => nodeView(report, { leader, leaderStatus, status, absent }));
+    const leaderFindings = reports.find((report) => report.status && report.name === leader)?.findings;
+    const lagging = leaderFindings?.find(({ kind }) => kind === 'lagging')?.peers ?? [];
+    const nodes = reports.map((report) => nodeView(report, { leader, leaderStatus, status, absent, lagging }));
     const cluster = { nodes, leader, status, voters, missing, spare };
     return { ...cluster, verdict: leader ? verdictWithLeader(cluster) : verdictWithoutLeader(cluster) };
   }

@@ -53,10 +53,10 @@ const events = (() => {
   }
 
   // Equal for reports of the same occurrence. A term has at most one leader.
-  function occurrenceOf({ id, node, what, component, detail }) {
-    if (what === 'leader_changed') return detail.match(/term \d+$/)?.[0] ?? id;
+  function occurrenceOf({ id, node, what, component, detail, term, peer }) {
+    if (what === 'leader_changed') return `term ${term}`;
     if (what === 'started' || what === 'stopped') return `${what} ${node}`;
-    return component === 'cluster' || what === 'phase_changed' ? `${what} ${detail.replace(/\d+ ms/, '')}` : id;
+    return component === 'cluster' || what === 'phase_changed' ? `${what} ${peer ?? detail}` : id;
   }
 
   // Leaves out what "Peer lost" already says, and recoveries from problems that are not shown, such as starting.
@@ -65,11 +65,11 @@ const events = (() => {
     return all.flatMap((event) => {
       const source = `${event.node} ${event.component}`;
       if (event.what === 'recovered') return problems.delete(source) ? [event] : [];
-      if (event.component !== 'cluster' || event.what !== 'degraded') {
+      if (event.component !== 'cluster' || event.what !== 'degraded' || event.findings.length === 0) {
         if (isProblem(event) && event.what !== 'peer_unreachable') problems.set(source, event.detail);
         return [event];
       }
-      const detail = event.detail.split('; ').filter((reason) => !reason.startsWith('unreachable')).join('; ');
+      const detail = event.findings.filter(({ kind }) => kind !== 'unreachable').map(({ text }) => text).join('; ');
       if (!detail || problems.get(source) === detail) return [];
       problems.set(source, detail);
       return [{ ...event, detail }];
@@ -96,7 +96,7 @@ const events = (() => {
 
   function add(nodes) {
     for (const node of nodes) {
-      for (const event of [...node.events, ...reachability(node)]) {
+      for (const event of [...node.events.map(oldReports.completeEvent), ...reachability(node)]) {
         const id = `${node.name}/${event.time_ms}/${event.seq ?? event.what}`;
         known.set(id, { ...event, id, node: node.name });
       }
