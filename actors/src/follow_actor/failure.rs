@@ -43,8 +43,12 @@ impl Failure {
     pub fn of_source(url: &str, error: &SourceError) -> Self {
         let reason = format!("{url}: {error}");
         match error {
-            SourceError::Unavailable { .. } | SourceError::FutureRevision => Failure::Unavailable(reason),
-            SourceError::Refused { .. } => Failure::Refused(reason),
+            SourceError::Unavailable { .. } | SourceError::NoGrpc(_) | SourceError::FutureRevision => {
+                Failure::Unavailable(reason)
+            }
+            SourceError::Refused { .. } | SourceError::PermissionDenied(_) | SourceError::NotEtcd(_) => {
+                Failure::Refused(reason)
+            }
             SourceError::Compacted => Failure::Gap(reason),
         }
     }

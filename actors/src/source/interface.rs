@@ -93,6 +93,8 @@ pub enum WatchPart {
     Progress(Revision),
 }
 
+const CHECK_URL: &str = "Check that the URL is that of the port for etcd clients, and whether it needs https";
+
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum SourceError {
     /// A retry, or another member, may help. Never contains credentials.
@@ -101,6 +103,15 @@ pub enum SourceError {
     /// A retry does not help: wrong credentials, missing permissions, unusable certificates. Never contains credentials.
     #[error("{reason}")]
     Refused { reason: String },
+    /// Like `Refused`, for a missing permission.
+    #[error("{0}. The user must be able to read all keys. In VaultDB it also needs the grant `operator`")]
+    PermissionDenied(String),
+    /// Like `Refused`, for a port that has another protocol or lacks the method.
+    #[error("{0}. {CHECK_URL}")]
+    NotEtcd(String),
+    /// Like `Unavailable`, for a port that accepts connections but has never responded in gRPC.
+    #[error("{0}. {CHECK_URL}")]
+    NoGrpc(String),
     #[error("the source has compacted a revision that is needed")]
     Compacted,
     #[error("the source has not reached a revision that is needed")]

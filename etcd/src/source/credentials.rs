@@ -65,7 +65,9 @@ async fn of_etcd(connection: &Connection, known: Option<u64>) -> Read {
 async fn auth_revision(connection: &Connection) -> Result<Option<u64>, SourceError> {
     match ask::<AuthStatusResponse>(connection, Method::AuthStatus, AuthStatusRequest {}).await {
         Ok(status) => Ok(Some(status.auth_revision)),
-        Err(SourceError::Refused { .. }) => Ok(None),
+        Err(SourceError::Refused { .. } | SourceError::PermissionDenied(_) | SourceError::NotEtcd(_)) => {
+            Ok(None)
+        }
         Err(error) => Err(error),
     }
 }

@@ -10,20 +10,12 @@ use crate::error::Error;
 
 /// Of a text from the source that an error repeats.
 const QUOTED_CHARS_MAX: usize = 300;
-pub(super) const CHECK_URL: &str =
-    "Check that the URL is that of the port for etcd clients, and whether it needs https";
-/// In TLS 1.3 the source checks the client after the handshake, and its alert can be lost when it closes the connection.
-pub(super) const CHECK_CERTIFICATE: &str =
-    "The source may want another client certificate: check --etcd-cert and --etcd-key";
-const READ_ALL_KEYS: &str =
-    "The user must be able to read all keys. In VaultDB it also needs the grant `operator`";
 /// etcd's answer to a token from before a change of its users or roles.
 const OLD_TOKEN: &str = "etcdserver: revision of auth store is old";
 /// A part of an error that no retry ends, and what to do about it.
-const ADVICE: [(&str, &str); 5] = [
+const ADVICE: [(&str, &str); 4] = [
     ("user name is empty", "Give --etcd-user"),
     ("invalid user ID or password", "Check --etcd-user and its password"),
-    ("permission denied", READ_ALL_KEYS),
     ("received fatal alert", "Check --etcd-cert and --etcd-key"),
     ("invalid peer certificate", "Check the URL and --etcd-ca"),
 ];
@@ -47,6 +39,7 @@ pub(super) fn of_status(status: &Status) -> SourceError {
 pub(super) fn of_text(text: &str) -> SourceError {
     match ADVICE.iter().find(|(part, _)| text.contains(part)) {
         Some((_, advice)) => SourceError::Refused { reason: format!("{}. {advice}", quote(text)) },
+        None if text.contains("permission denied") => SourceError::PermissionDenied(quote(text)),
         None => SourceError::Unavailable { reason: quote(text) },
     }
 }
@@ -57,39 +50,49 @@ pub(super) fn of_transport(error: &(dyn std::error::Error + 'static)) -> SourceE
 }
 
 /// For a port that accepts connections, but has never answered in gRPC.
-pub(super) fn before_first_answer(error: SourceError, advice: &str) -> SourceError {
+pub(super) fn before_first_answer(error: SourceError, advice: fn(String) -> SourceError) -> SourceError {
     match error {
-        SourceError::Unavailable { reason } => {
-            SourceError::Unavailable { reason: format!("{reason}. {advice}") }
-        }
+        SourceError::Unavailable { reason } => advice(reason),
         other => other,
     }
 }
 
-/// The advice above is for following. An import has other remedies.
+/// In TLS 1.3 the source checks the client after the handshake, and its alert can be lost when it closes the connection.
+pub(super) fn suspect_certificate(reason: String) -> SourceError {
+    let advice = "The source may want another client certificate: check --etcd-cert and --etcd-key";
+    SourceError::Unavailable { reason: format!("{reason}. {advice}") }
+}
+
+/// The advice of a [`SourceError`] is for following. An import has other remedies.
 pub(super) fn for_import(error: SourceError) -> String {
-    if error == SourceError::Compacted {
-        return format!("{}. Pause etcd's compaction, or import from a snapshot", Error::COMPACTED.text);
+    match error {
+        SourceError::Compacted => {
+            format!("{}. Pause etcd's compaction, or import from a snapshot", Error::COMPACTED.text)
+        }
+        SourceError::PermissionDenied(reason) => format!("{reason}. Give a --prefix that the user may read"),
+        SourceError::NotEtcd(reason) | SourceError::NoGrpc(reason) => {
+            format!("{reason}. Give the client URL of etcd, and check whether it needs https")
+        }
+        other => other.to_string(),
     }
-    error
-        .to_string()
-        .replace(READ_ALL_KEYS, "Give a --prefix that the user may read")
-        .replace(CHECK_URL, "Give the client URL of etcd, and check whether it needs https")
 }
 
 /// Reading credentials needs more than reading keys.
 pub(super) fn for_credentials(error: SourceError) -> SourceError {
-    let SourceError::Refused { reason } = error else { return error };
-    let reason = match reason.contains(CHECK_URL) {
-        true => "the source hands out no credentials: a VaultDB needs release 0.5.0 or later".into(),
-        false => reason
-            .replace(READ_ALL_KEYS, "To take credentials, sign in with the role `root` or an admin token"),
+    let reason = match error {
+        SourceError::NotEtcd(_) => {
+            "the source hands out no credentials: a VaultDB needs release 0.5.0 or later".into()
+        }
+        SourceError::PermissionDenied(reason) => {
+            format!("{reason}. To take credentials, sign in with the role `root` or an admin token")
+        }
+        other => return other,
     };
     SourceError::Refused { reason }
 }
 
 pub(super) fn not_etcd(answer: &str) -> SourceError {
-    SourceError::Refused { reason: format!("the answer is not that of etcd: {}. {CHECK_URL}", quote(answer)) }
+    SourceError::NotEtcd(format!("the answer is not that of etcd: {}", quote(answer)))
 }
 
 pub(super) fn malformed(what: impl Display) -> SourceError {

@@ -24,7 +24,7 @@ use vaultdb_client::resolver;
 use vaultdb_client::tls::trust_other_system;
 use vaultdb_kv::follow::Credentials;
 
-use super::errors::{before_first_answer, of_text, of_transport, CHECK_CERTIFICATE, CHECK_URL};
+use super::errors::{before_first_answer, of_text, of_transport, suspect_certificate};
 
 /// etcd drops clients that ping more often than every 5 s, or without an open call.
 const PING_INTERVAL: Duration = Duration::from_secs(10);
@@ -45,7 +45,7 @@ pub(super) struct Transport {
     failure: Arc<OnceLock<SourceError>>,
     has_answered: AtomicBool,
     /// For a failure before the first answer.
-    advice: &'static str,
+    advice: fn(String) -> SourceError,
 }
 
 impl Transport {
@@ -59,18 +59,21 @@ impl Transport {
             _ => of_transport(&error),
         })?;
         socket.set_nodelay(true).map_err(|error| of_transport(&error))?;
-        let Some(tls) = tls else { return Self::on(socket, format!("http://{authority}"), CHECK_URL).await };
+        let Some(tls) = tls else {
+            return Self::on(socket, format!("http://{authority}"), SourceError::NoGrpc).await;
+        };
         let name =
             ServerName::try_from(host.to_owned()).map_err(|error| refused(format!("{host}: {error}")))?;
         let socket = TlsConnector::from(tls).connect(name, socket).await;
-        let socket = socket.map_err(|error| before_first_answer(of_transport(&error), CHECK_URL))?;
-        Self::on(socket, format!("https://{authority}"), CHECK_CERTIFICATE).await
+        let socket =
+            socket.map_err(|error| before_first_answer(of_transport(&error), SourceError::NoGrpc))?;
+        Self::on(socket, format!("https://{authority}"), suspect_certificate).await
     }
 
     async fn on(
         socket: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
         origin: String,
-        advice: &'static str,
+        advice: fn(String) -> SourceError,
     ) -> Result<Self, SourceError> {
         let mut builder = Builder::new(TokioExecutor::new());
         builder
