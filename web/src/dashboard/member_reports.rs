@@ -36,8 +36,7 @@ pub(crate) struct Report {
     started_ms: u64,
     fault_injection: bool,
     status: Value,
-    /// Nodes of release 0.3 send none.
-    resources: Option<Value>,
+    resources: Value,
     #[serde(flatten)]
     traffic: Samples,
     events: Vec<Value>,
@@ -154,7 +153,7 @@ impl MemberView {
         self.known.figures_ms = traffic.last_time_ms().unwrap_or(self.known.figures_ms);
         (self.reachable, self.unreachable_since_ms, self.reason) = (true, None, None);
         (self.status, self.last_status, self.reported_ms) = (Some(status), None, Some(time_ms));
-        (self.resources, self.findings, self.foreign) = (resources, findings, false);
+        (self.resources, self.findings, self.foreign) = (Some(resources), findings, false);
         (self.fault_injection, self.never_seen, self.misses) = (fault_injection, false, 0);
         let update = MemberView { traffic, events: events.into(), ..self.without_history() };
         self.traffic.append(&update.traffic);
@@ -276,13 +275,13 @@ mod tests {
 
     fn report(started_ms: u64, seqs: std::ops::Range<u64>, status: Value) -> Result<Report, PollError> {
         let events = seqs.map(|seq| json!({"seq": seq, "time_ms": 100 + seq})).collect();
-        let figures = json!({"figures": [{"time_ms": 50, "requests": 0, "writes": 0, "errors": 0}]});
+        let figures = json!({"minute_figures": [], "figures": [{"time_ms": 50, "requests": 0, "writes": 0, "errors": 0}]});
         let traffic = serde_json::from_value(figures).expect("samples");
         Ok(Report {
             started_ms,
             fault_injection: true,
             status,
-            resources: None,
+            resources: Value::Null,
             traffic,
             events,
             findings: None,

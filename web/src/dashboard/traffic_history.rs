@@ -38,8 +38,7 @@ pub(crate) struct Sample {
 pub(crate) struct Samples {
     #[serde(rename = "figures")]
     seconds: VecDeque<Sample>,
-    /// Nodes of release 0.2 send none.
-    #[serde(rename = "minute_figures", default)]
+    #[serde(rename = "minute_figures")]
     minutes: VecDeque<Sample>,
 }
 

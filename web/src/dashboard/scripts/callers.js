@@ -6,7 +6,6 @@ const callers = (() => {
 
   function addUp(nodes) {
     const sums = new Map();
-    // Nodes before release 0.6 do not report their callers.
     for (const load of nodes.flatMap((node) => node.resources?.callers ?? [])) {
       const sum = sums.get(load.name) ?? { name: load.name };
       for (const column of Object.keys(COLUMNS)) sum[column] = (sum[column] ?? 0) + load[column];

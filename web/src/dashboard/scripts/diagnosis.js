@@ -88,7 +88,7 @@ const diagnosis = (() => {
     const problems = [[foreign, 'in another cluster'], [down.filter((node) => !node.isForeign), 'down'], [unhealthy, 'unhealthy']]
       .filter(([some]) => some.length).map(([some, state]) => `${subject(some)} ${state}`);
     const parts = nodes.filter((node) => node.status).flatMap((node) => node.parts);
-    const isPromoted = nodes.some((node) => node.status?.follow?.phase === 'none' && node.status.follow.problem);
+    const isPromoted = nodes.some((node) => node.status?.follow.phase === 'none' && node.status.follow.problem);
     const titles = isPromoted ? { ...SHARED_PROBLEMS, follow: 'The former source is still written to' } : SHARED_PROBLEMS;
     for (const [name, title] of Object.entries(titles)) {
       if (parts.some((part) => part.name === name && part.state !== 'healthy')) problems.push(problems.length ? title.toLowerCase() : title);

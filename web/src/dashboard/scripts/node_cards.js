@@ -49,7 +49,6 @@ const nodeCards = (() => {
       last && ['Version', last.node.version],
       last && [status ? 'Applied' : 'Last applied', count(last.raft.applied)],
       last && [status ? 'Store size' : 'Last store size', format.size(last.store.disk_bytes)],
-      // Nodes of release 0.3 do not report their resources.
       resources?.disk_total_bytes && ['Free disk', share(resources.disk_free_bytes, resources.disk_total_bytes)],
       resources?.resident_bytes && ['Memory', share(resources.resident_bytes, status.memory.budget_bytes)],
       status && ['Uptime', span(status.node.uptime_ms)],

@@ -6,10 +6,10 @@ const safeguards = (() => {
   const known = (value, show) => (value === null ? 'unknown' : show(value));
   const component = (status, name) => status.health.components.find((part) => part.name === name);
 
-  // Each of these four describes a panel, or returns null. Nodes of earlier releases do not report all of it.
+  // Each of these four describes a panel, or returns null.
   function following(status) {
     const { follow } = status;
-    if (!follow || follow.phase === 'none') return null;
+    if (follow.phase === 'none') return null;
     const part = component(status, 'follow');
     const isWell = follow.phase === 'following' && !follow.problem && part?.state !== 'degraded';
     const says = {
@@ -28,7 +28,7 @@ const safeguards = (() => {
     return { state: isWell ? 'healthy' : follow.phase === 'halted' ? 'failed' : 'degraded', says, facts, problem: follow.problem };
   }
 
-  function zones({ zones: all = [] }) {
+  function zones({ zones: all }) {
     if (all.length === 0) return null;
     const fatal = all.filter((zone) => !zone.survives_loss).map((zone) => zone.name);
     const facts = all.map(({ name, voters, voters_left: left, voters_needed: needed }) => (
