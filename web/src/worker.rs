@@ -8,9 +8,12 @@ use std::time::{Duration, Instant};
 use actix_web::http::header::ACCEPT;
 use actix_web::http::Version;
 use actix_web::HttpRequest;
-use vaultdb_actors::{etcd_members, has_withdrawn, ConnectionLimit, Deadline, WorkerHandle, SECOND_CLUSTER};
+use vaultdb_actors::{
+    etcd_members, has_withdrawn, read_history, ConnectionLimit, Deadline, History, ReadFailure, WorkerHandle,
+    SECOND_CLUSTER,
+};
 use vaultdb_edge::{owned_leases, Caller, Edge, Permit, StopSignal};
-use vaultdb_kv::{LeaseChoice, LeaseId, Ttl};
+use vaultdb_kv::{Consistency, Freshness, LeaseChoice, LeaseId, Revision, Ttl};
 
 use crate::options::WebOptions;
 use crate::problem::{Code, Problem};
@@ -92,14 +95,43 @@ impl Call<'_> {
         Params::parse(self.http.uri().query())
     }
 
-    pub(crate) fn deadline(&self, params: &Params, default: Duration) -> Instant {
+    pub(crate) fn deadline(&self, worker: &Worker, params: &Params) -> Instant {
+        self.deadline_or(params, worker.shared.options.request_timeout)
+    }
+
+    /// For a route with a default timeout of its own.
+    pub(crate) fn deadline_or(&self, params: &Params, default: Duration) -> Instant {
         self.started + params.timeout.unwrap_or(default)
     }
 
     /// Unless the client names a timeout, a scan goes on for as long as it makes progress.
-    pub(crate) fn scan_deadline(&self, params: &Params, default: Duration) -> Deadline {
-        let at = self.deadline(params, default);
-        Deadline::extensible(at, default, params.timeout.map(|_| at))
+    pub(crate) fn scan_deadline(&self, worker: &Worker, params: &Params) -> Deadline {
+        let at = self.deadline(worker, params);
+        Deadline::extensible(at, worker.shared.options.request_timeout, params.timeout.map(|_| at))
+    }
+
+    /// Waits until this node's tokens, settings and quotas are as fresh as the client wants them.
+    pub(crate) async fn read_barrier(&self, worker: &Worker) -> Result<(Revision, Consistency), Problem> {
+        let params = self.params()?;
+        let freshness @ Freshness { consistency, .. } =
+            params.freshness(worker.shared.options.read_consistency)?;
+        let revision = worker.node.freshen_locally(freshness, self.deadline(worker, &params)).await;
+        Ok((revision.map_err(|error| Problem::from(error).of_read(consistency))?, consistency))
+    }
+
+    /// Admits a read of the history, and runs it at the consistency level that the client wants.
+    pub(crate) async fn read_history<T: Send + 'static>(
+        &self,
+        worker: &Worker,
+        params: &Params,
+        read: impl Fn(&History<'_>) -> Result<T, ReadFailure> + Send + 'static,
+    ) -> Result<(T, Consistency), Problem> {
+        let freshness @ Freshness { consistency, .. } =
+            params.freshness(worker.shared.options.read_consistency)?;
+        let _permit = worker.admit_read(params)?;
+        worker.shared.unsent_answers.check(0, Instant::now())?;
+        let found = read_history(&worker.node, freshness, self.scan_deadline(worker, params), read).await;
+        Ok((found.map_err(|error| Problem::from(error).of_read(consistency))?, consistency))
     }
 
     /// Called after a wait that the client controls.

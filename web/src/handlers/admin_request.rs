@@ -35,7 +35,7 @@ impl AdminRequest {
             return Err(Problem::parameter("ack", "leader is only supported for writes of keys"));
         }
         refuse_preconditions(call.http.headers())?;
-        let deadline = call.deadline(&params, worker.shared.options.request_timeout);
+        let deadline = call.deadline(worker, &params);
         let body = read_body(worker, call, payload, limit, &permit, deadline).await?;
         Ok(Self { body, deadline, _permit: permit })
     }

@@ -20,7 +20,7 @@ pub(crate) async fn backup(worker: &Worker, call: Call<'_>) -> Result<Reply, Pro
     };
     call.check_can_stream()?;
     let asked = asked_format(call.http.headers())?;
-    let deadline = call.deadline(&params, worker.shared.options.request_timeout);
+    let deadline = call.deadline(worker, &params);
     let freshness = params.freshness(worker.shared.options.read_consistency)?;
     let begun = Backup::begin(&worker.node, freshness, deadline).await;
     let backup = begun.map_err(|error| Problem::from(error).of_read(freshness.consistency))?;

@@ -1,42 +1,33 @@
 //! `GET /v1/log`: the recent revisions with their authors, newest first. It has only the keys that the caller may read.
 
-use std::time::Instant;
-
 use percent_encoding::percent_encode;
-use vaultdb_actors::{read_history, ChangeFilter, History, ReadFailure, RevisionSummary};
+use vaultdb_actors::{ChangeFilter, History, ReadFailure, RevisionSummary};
 use vaultdb_client::{ChangedKey, LogEntry, LogPage};
 use vaultdb_kv::{unix_ms, KeyBounds, Moment, Refusal, Revision};
 
 use crate::handlers::key_history::find_limit;
 use crate::problem::Problem;
 use crate::request::history_query::{find_moment, resolve_moment, Doubt, ESCAPED};
-use crate::request::list_query::parse_bytes;
-use crate::request::query::{decode_words, find, find_number};
+use crate::request::query::{decode_words, find, find_bytes, find_number};
 use crate::response::reply::Reply;
 use crate::worker::{Call, Worker};
 
 pub(crate) async fn change_log(worker: &Worker, call: Call<'_>) -> Result<Reply, Problem> {
     let (params, query) = (call.params()?, call.http.uri().query());
-    let prefix = find(query, "prefix", |text| parse_bytes("prefix", text))?.unwrap_or_default();
+    let prefix = find_bytes(query, "prefix")?.unwrap_or_default();
     let keys = call.caller.readable_parts(&KeyBounds::prefix(&prefix))?;
     let by = find(query, "by", |text| Ok(decode_words(text)?.into_owned()))?.unwrap_or_default();
     let filter = ChangeFilter { keys, by: (!by.is_empty()).then(|| by.clone()) };
     let since = find_moment(query, "since")?;
     let before = find_number(query, "before")?.unwrap_or(Revision::MAX);
     let limit = find_limit(query)?;
-    let freshness = params.freshness(worker.shared.options.read_consistency)?;
-    let _permit = worker.admit_read(&params)?;
-    worker.shared.unsent_answers.check(0, Instant::now())?;
 
     let read = move |history: &History<'_>| match resolve_since(history, since)? {
         Ok(since) => Ok(Ok((history.span(), since, history.change_log(&filter, since + 1..before, limit)?))),
         Err(doubt) => Ok(Err(doubt)),
     };
-    let deadline = call.scan_deadline(&params, worker.shared.options.request_timeout);
-    let consistency = freshness.consistency;
-    let (span, since, (summaries, unread)) = read_history(&worker.node, freshness, deadline, read)
-        .await
-        .map_err(|error| Problem::from(error).of_read(consistency))??;
+    let (found, consistency) = call.read_history(worker, &params, read).await?;
+    let (span, since, (summaries, unread)) = found?;
 
     let next = (!unread.is_empty()).then(|| {
         let [prefix, by] = [&prefix[..], by.as_bytes()].map(|text| percent_encode(text, ESCAPED));

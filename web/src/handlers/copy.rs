@@ -12,9 +12,8 @@ use crate::handlers::body::{read_body, NO_BODY};
 use crate::problem::{Code, Problem};
 use crate::request::history_query::ESCAPED;
 use crate::request::key_path::echo;
-use crate::request::list_query::parse_bytes;
 use crate::request::preconditions::Preconditions;
-use crate::request::query::{decode, find, find_flag};
+use crate::request::query::{decode, find, find_flag, find_key};
 use crate::response::reply::Reply;
 use crate::route::Route;
 use crate::worker::{Call, Worker};
@@ -22,7 +21,7 @@ use crate::worker::{Call, Worker};
 pub(crate) async fn copy(worker: &Worker, call: Call<'_>, payload: Payload) -> Result<Reply, Problem> {
     let permit = worker.shared.edge.admission.admit()?;
     let (params, query) = (call.params()?, call.http.uri().query());
-    let deadline = call.deadline(&params, worker.shared.options.request_timeout);
+    let deadline = call.deadline(worker, &params);
     let (kind, [source, target]) = parse_places(query)?;
     note_names(call.http, vec![name_of_keys(&source), name_of_keys(&target)]);
     let is_move = call.route == Route::Move;
@@ -77,10 +76,6 @@ fn parse_places(query: Option<&str>) -> Result<(&'static str, [KeySet; 2]), Prob
         }
         _ => Err(Problem::parameter("prefix", "give either a key or a prefix")),
     }
-}
-
-fn find_key(query: Option<&str>, name: &'static str) -> Result<Option<Key>, Problem> {
-    find(query, name, |text| Ok(Key::new(parse_bytes(name, text)?)?))
 }
 
 fn to_query(kind: &str, CopyOrder { source, target, may_overwrite, after, id, .. }: &CopyOrder) -> String {

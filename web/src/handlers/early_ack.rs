@@ -30,7 +30,7 @@ pub(crate) async fn outcome(worker: &Worker, call: Call<'_>) -> Result<Reply, Pr
     let freshness = params.freshness(worker.shared.options.read_consistency)?;
     let consistency = freshness.consistency;
     let entry = parse_log_id(call.raw_key).map_err(|problem| problem.of_read(consistency))?;
-    let deadline = call.deadline(&params, worker.shared.options.request_timeout);
+    let deadline = call.deadline(worker, &params);
     let answer = worker.node.fate(entry, freshness, deadline).await;
     let (fate, revision) = answer.map_err(|error| Problem::from(error).of_read(consistency))?;
     let LogId { term, index } = entry;

@@ -98,7 +98,7 @@ pub(crate) async fn promote(worker: &Worker, call: Call<'_>, payload: Payload) -
     if force {
         note_names(call.http, vec!["force".into()]);
     }
-    let deadline = call.deadline(&call.params()?, PROMOTE_TIMEOUT);
+    let deadline = call.deadline_or(&call.params()?, PROMOTE_TIMEOUT);
     let promotion = follow::promote(&call.writer(worker), force, writer_period, deadline).await?;
     Ok(Reply::json(&promotion).at(promotion.revision))
 }

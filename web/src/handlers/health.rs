@@ -17,13 +17,13 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(crate) async fn livez(worker: &Worker, call: Call<'_>) -> Result<Reply, Problem> {
     let params = call.params()?;
-    let checks = vaultdb_actors::liveness(&worker.node, call.deadline(&params, CHECK_TIMEOUT)).await;
+    let checks = vaultdb_actors::liveness(&worker.node, call.deadline_or(&params, CHECK_TIMEOUT)).await;
     reply(&params, &checks)
 }
 
 pub(crate) async fn readyz(worker: &Worker, call: Call<'_>) -> Result<Reply, Problem> {
     let params = call.params()?;
-    let checks = vaultdb_actors::readiness(&worker.node, call.deadline(&params, CHECK_TIMEOUT)).await;
+    let checks = vaultdb_actors::readiness(&worker.node, call.deadline_or(&params, CHECK_TIMEOUT)).await;
     reply(&params, &checks)
 }
 

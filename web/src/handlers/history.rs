@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use actix_web::dev::Payload;
 use serde::{Deserialize, Serialize};
-use vaultdb_actors::{read_history, transact, History, ReadAnswer, TxnOptions};
+use vaultdb_actors::{transact, History, ReadAnswer, TxnOptions};
 use vaultdb_client::{Compacted, KeyDiff, ValueDiff, WithTimes};
 use vaultdb_kv::transaction::{Get, Operation};
 use vaultdb_kv::{Difference, Freshness, Key, KeySet, Need, ReadError, Refusal, Revision, TxnError};
@@ -58,9 +58,6 @@ pub(crate) async fn diff(worker: &Worker, call: Call<'_>) -> Result<Reply, Probl
     range.from.ok_or_else(|| Problem::parameter("from", "is required, for example from=10m"))?;
     let limit = ListParams::parse(query)?.page_items_max()?;
     let with_lines = find_flag(query, "lines")?;
-    let freshness = params.freshness(worker.shared.options.read_consistency)?;
-    let _permit = worker.admit_read(&params)?;
-    worker.shared.unsent_answers.check(0, Instant::now())?;
     let wanted = range.clone();
     let read = move |history: &History<'_>| match wanted.resolve(history)? {
         Ok((revisions, times)) => {
@@ -72,11 +69,8 @@ pub(crate) async fn diff(worker: &Worker, call: Call<'_>) -> Result<Reply, Probl
         }
         Err(doubt) => Ok(Err(doubt)),
     };
-    let deadline = call.scan_deadline(&params, worker.shared.options.request_timeout);
-    let consistency = freshness.consistency;
-    let (revisions, times, changes, next_after) = read_history(&worker.node, freshness, deadline, read)
-        .await
-        .map_err(|error| Problem::from(error).of_read(consistency))??;
+    let (found, consistency) = call.read_history(worker, &params, read).await?;
+    let (revisions, times, changes, next_after) = found?;
     range.after = next_after;
     let next = range.after.is_some().then(|| {
         let lines = if with_lines { "&lines=true" } else { "" };

@@ -1,15 +1,12 @@
 //! `GET /v1/history`: the versions of one key, newest first.
 
-use std::time::Instant;
-
 use percent_encoding::{percent_encode, NON_ALPHANUMERIC};
-use vaultdb_actors::{read_history, History, ReadFailure};
+use vaultdb_actors::{History, ReadFailure};
 use vaultdb_client::{AuthoredHistory, AuthoredVersion, KeyVersion};
-use vaultdb_kv::{Key, KeyEvent, Need, Revision};
+use vaultdb_kv::{KeyEvent, Need, Revision};
 
 use crate::problem::Problem;
-use crate::request::list_query::parse_bytes;
-use crate::request::query::{find, find_number};
+use crate::request::query::{find_key, find_number};
 use crate::response::reply::Reply;
 use crate::worker::{Call, Worker};
 
@@ -18,14 +15,10 @@ const VERSIONS_MAX: usize = 1_000;
 
 pub(crate) async fn key_history(worker: &Worker, call: Call<'_>) -> Result<Reply, Problem> {
     let (params, query) = (call.params()?, call.http.uri().query());
-    let key = find(query, "key", |text| Ok(Key::new(parse_bytes("key", text)?)?))?
-        .ok_or_else(|| Problem::parameter("key", "is required"))?;
+    let key = find_key(query, "key")?.ok_or_else(|| Problem::parameter("key", "is required"))?;
     call.caller.check(&Need::ReadKey(&key))?;
     let limit = find_limit(query)?;
     let until = find_number(query, "before")?.map_or(Revision::MAX, |before| before.saturating_sub(1));
-    let freshness = params.freshness(worker.shared.options.read_consistency)?;
-    let _permit = worker.admit_read(&params)?;
-    worker.shared.unsent_answers.check(0, Instant::now())?;
     let wanted = key.clone();
     let read = move |history: &History<'_>| {
         let span = history.span();
@@ -33,11 +26,7 @@ pub(crate) async fn key_history(worker: &Worker, call: Call<'_>) -> Result<Reply
         let versions = events.into_iter().map(|event| describe(history, event));
         Ok((span, versions.collect::<Result<Vec<_>, _>>()?, has_more))
     };
-    let deadline = call.scan_deadline(&params, worker.shared.options.request_timeout);
-    let consistency = freshness.consistency;
-    let (span, versions, has_more) = read_history(&worker.node, freshness, deadline, read)
-        .await
-        .map_err(|error| Problem::from(error).of_read(consistency))?;
+    let ((span, versions, has_more), consistency) = call.read_history(worker, &params, read).await?;
     let next = versions.last().filter(|_| has_more).map(|last| {
         let key = percent_encode(key.as_bytes(), NON_ALPHANUMERIC);
         format!(

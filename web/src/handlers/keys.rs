@@ -64,7 +64,7 @@ pub(crate) async fn write(
         let reason = "leader cannot be combined with a condition, a lease or an Idempotency-Key";
         return Err(Problem::parameter("ack", reason));
     }
-    let deadline = call.deadline(&params, worker.shared.options.request_timeout);
+    let deadline = call.deadline(worker, &params);
     if params.redirect == Some(true) {
         if let Some(redirect) = Box::pin(redirect_to_leader(worker, &call, deadline)).await? {
             return Ok(redirect);
@@ -306,7 +306,7 @@ async fn read(
     let mut freshness = params.freshness(worker.shared.options.read_consistency)?;
     let consistency = freshness.consistency;
     let key = parse_key(call.raw_key).map_err(|problem| problem.of_read(consistency))?;
-    let deadline = call.deadline(&params, worker.shared.options.request_timeout);
+    let deadline = call.deadline(worker, &params);
     let shared = call.http.extensions_mut().remove::<SharedConfirmation>();
     let shared = shared.filter(|_| consistency == Consistency::Linearizable && params.revision.is_none());
     if let Some(revision) = shared.as_ref().and_then(SharedConfirmation::revision) {

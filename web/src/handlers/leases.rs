@@ -146,5 +146,5 @@ fn renewed(id: LeaseId, ttl: Ttl) -> Reply {
 }
 
 pub(super) fn deadline(worker: &Worker, call: &Call<'_>) -> Result<Instant, Problem> {
-    Ok(call.deadline(&call.params()?, worker.shared.options.request_timeout))
+    Ok(call.deadline(worker, &call.params()?))
 }

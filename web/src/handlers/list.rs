@@ -42,7 +42,7 @@ async fn answer(
 ) -> Result<Reply, Problem> {
     let params = call.params()?;
     let _permit = worker.admit_read(&params)?;
-    let deadline = call.deadline(&params, worker.shared.options.request_timeout);
+    let deadline = call.deadline(worker, &params);
     if !call.wants_stream(Media::Ndjson)? {
         return list_page(worker, call, params, (list, query), deadline).await;
     }

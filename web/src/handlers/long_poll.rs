@@ -51,7 +51,7 @@ pub(crate) async fn long_poll<'a>(
 async fn wait(worker: &Worker, call: &Call<'_>, since: Revision) -> Result<Option<Reply>, Problem> {
     let (params, options) = (call.params()?, &worker.shared.options);
     let freshness = params.freshness(options.read_consistency)?;
-    let deadline = call.deadline(&params, options.request_timeout);
+    let deadline = call.deadline(worker, &params);
     let keys = watched_keys(call)?;
     call.caller.check(&Need::read(&keys))?;
     call.caller.depend_on_reading(keys.clone());

@@ -10,8 +10,7 @@ use crate::audit_log::note_names;
 use crate::handlers::admin_request::AdminRequest;
 use crate::problem::{Code, Problem};
 use crate::request::json::parse;
-use crate::request::list_query::parse_bytes;
-use crate::request::query::find;
+use crate::request::query::find_bytes;
 use crate::response::reply::Reply;
 use crate::route::Verb;
 use crate::worker::{Call, Worker};
@@ -20,14 +19,13 @@ use crate::worker::{Call, Worker};
 pub(crate) async fn list(worker: &Worker, call: Call<'_>) -> Result<Reply, Problem> {
     let params = call.params()?;
     let _permit = worker.admit_read(&params)?;
-    let freshness = params.freshness(worker.shared.options.read_consistency)?;
-    let deadline = call.deadline(&params, worker.shared.options.request_timeout);
-    let failed = |error| Problem::from(error).of_read(freshness.consistency);
-    let revision = worker.node.freshen_locally(freshness, deadline).await.map_err(failed)?;
+    let (revision, consistency) = call.read_barrier(worker).await?;
+    let deadline = call.deadline(worker, &params);
+    let failed = |error| Problem::from(error).of_read(consistency);
     let is_visible = |keys: &KeyBounds| call.caller.may_see_quota(keys);
     let measured = quotas::measure(&worker.node, is_visible, deadline).await.map_err(failed)?;
     let quotas = measured.into_iter().map(usage).collect();
-    Ok(Reply::json(&QuotaList { quotas }).at(revision).of_read(freshness.consistency))
+    Ok(Reply::json(&QuotaList { quotas }).at(revision).of_read(consistency))
 }
 
 fn usage(
@@ -52,7 +50,7 @@ pub(crate) async fn change(worker: &Worker, call: Call<'_>, payload: Payload) ->
 }
 
 fn prefix_of(query: Option<&str>) -> Result<String, Problem> {
-    let given = find(query, "prefix", |value| parse_bytes("prefix", value))?;
+    let given = find_bytes(query, "prefix")?;
     let given =
         given.ok_or_else(|| Problem::parameter("prefix", "is required; an empty one means all keys"))?;
     let text = String::from_utf8(given.to_vec()).ok().filter(|text| text.len() <= QUOTA_PREFIX_BYTES_MAX);

@@ -17,12 +17,7 @@ use crate::worker::{Call, Worker};
 
 /// `GET /v1/config`
 pub(crate) async fn list(worker: &Worker, call: Call<'_>) -> Result<Reply, Problem> {
-    let params = call.params()?;
-    let freshness = params.freshness(worker.shared.options.read_consistency)?;
-    let consistency = freshness.consistency;
-    let deadline = call.deadline(&params, worker.shared.options.request_timeout);
-    let revision = worker.node.freshen_locally(freshness, deadline).await;
-    let revision = revision.map_err(|error| Problem::from(error).of_read(consistency))?;
+    let (revision, consistency) = call.read_barrier(worker).await?;
     Ok(reply(worker).at(revision).of_read(consistency))
 }
 

@@ -122,12 +122,7 @@ fn new_token(body: TokenBody, hash: TokenHash, now_ms: u64) -> Result<Token, Pro
 /// `GET /v1/tokens`
 pub(crate) async fn list(worker: &Worker, call: Call<'_>) -> Result<Reply, Problem> {
     security(worker)?;
-    let params = call.params()?;
-    let freshness = params.freshness(worker.shared.options.read_consistency)?;
-    let consistency = freshness.consistency;
-    let deadline = call.deadline(&params, worker.shared.options.request_timeout);
-    let revision = worker.node.freshen_locally(freshness, deadline).await;
-    let revision = revision.map_err(|error| Problem::from(error).of_read(consistency))?;
+    let (revision, consistency) = call.read_barrier(worker).await?;
     let tokens = tokens::list(&worker.node);
     let tokens = tokens.iter().map(|token| TokenInfo {
         name: token.name.clone(),

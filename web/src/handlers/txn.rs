@@ -47,7 +47,7 @@ pub(crate) async fn run(
             "must be majority: the result is only known once the write is applied",
         ));
     }
-    let deadline = call.deadline(&params, worker.shared.options.request_timeout);
+    let deadline = call.deadline(worker, &params);
     if params.redirect == Some(true) {
         if let Some(redirect) = redirect_to_leader(worker, &call, deadline).await? {
             return Ok(redirect);
@@ -77,7 +77,7 @@ pub(crate) async fn run(
         copies: RESULT_COPIES,
         ..TxnOptions::default()
     };
-    let scan_deadline = call.scan_deadline(&params, worker.shared.options.request_timeout);
+    let scan_deadline = call.scan_deadline(worker, &params);
     let done = match (params.ttl, &txn.success[..]) {
         (Some(ttl), [Operation::Increment { key, by }]) if kind == TxnKind::Increment => {
             Box::pin(increment_expiring(worker, &call, (key, *by, ttl), options, deadline)).await

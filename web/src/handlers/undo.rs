@@ -22,9 +22,8 @@ use crate::handlers::body::{read_body, NO_BODY};
 use crate::problem::{Code, Effect, Problem};
 use crate::request::history_query::{HistoryParams, ESCAPED};
 use crate::request::key_path::echo;
-use crate::request::list_query::parse_bytes;
 use crate::request::preconditions::refuse_preconditions;
-use crate::request::query::find;
+use crate::request::query::{find, find_key};
 use crate::response::reply::Reply;
 use crate::worker::{Call, Worker};
 
@@ -33,7 +32,7 @@ const PART_ATTEMPTS_MAX: usize = 4;
 
 pub(crate) async fn undo(worker: &Worker, call: Call<'_>, payload: Payload) -> Result<Reply, Problem> {
     let permit = worker.shared.edge.admission.admit()?;
-    let deadline = call.deadline(&call.params()?, worker.shared.options.request_timeout);
+    let deadline = call.deadline(worker, &call.params()?);
     let range = HistoryParams::parse(call.http.uri().query())?;
     range
         .prefix
@@ -228,7 +227,7 @@ enum Pass {
 
 impl Pass {
     fn parse(query: Option<&str>) -> Result<Self, Problem> {
-        let grow_after = find(query, "grow_after", |text| Ok(Key::new(parse_bytes("grow_after", text)?)?))?;
+        let grow_after = find_key(query, "grow_after")?;
         let pass = find(query, "pass", |name| match name {
             "shrink" => Ok(Self::Shrink { grow_after: grow_after.clone() }),
             "grow" => Ok(Self::Grow),

@@ -1,18 +1,15 @@
 //! `GET /v1/usage`: keys, bytes and recent writes for each next part of the keys' paths.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use vaultdb_actors::{
-    read_history, History, Measure, UsagePart, UsageReport, UsageRequest, USAGE_SCAN_BYTES,
-};
+use vaultdb_actors::{History, Measure, UsagePart, UsageReport, UsageRequest, USAGE_SCAN_BYTES};
 use vaultdb_client::{PartUsage, Usage, UsageAmount, UsageOrder, UsageQuery, UsageSize, UsageTotal};
 use vaultdb_kv::limits::KEY_BYTES_MAX;
 use vaultdb_kv::units::parse_duration;
 use vaultdb_kv::{unix_ms, BadInput, KeyBounds, KeySet, Need};
 
 use crate::problem::Problem;
-use crate::request::list_query::parse_bytes;
-use crate::request::query::{decode, find, number, parse_bool};
+use crate::request::query::{decode, find, find_bytes, number, parse_bool};
 use crate::response::reply::Reply;
 use crate::worker::{Call, Worker};
 
@@ -22,26 +19,19 @@ const SEPARATOR_BYTES_MAX: usize = 16;
 pub(crate) async fn usage(worker: &Worker, call: Call<'_>) -> Result<Reply, Problem> {
     let (params, request) = (call.params()?, parse(call.http.uri().query())?);
     call.caller.check(&Need::read(&KeySet::Range(KeyBounds::prefix(&request.prefix))))?;
-    let freshness = params.freshness(worker.shared.options.read_consistency)?;
-    let _permit = worker.admit_read(&params)?;
-    worker.shared.unsent_answers.check(0, Instant::now())?;
-    let deadline = call.scan_deadline(&params, worker.shared.options.request_timeout);
     let read = move |history: &History<'_>| history.usage(&request, unix_ms());
-    let report = read_history(&worker.node, freshness, deadline, read)
-        .await
-        .map_err(|error| Problem::from(error).of_read(freshness.consistency))?;
+    let (report, consistency) = call.read_history(worker, &params, read).await?;
     let usage = answer(report);
-    Ok(Reply::json(&usage).at(usage.revision).of_read(freshness.consistency))
+    Ok(Reply::json(&usage).at(usage.revision).of_read(consistency))
 }
 
 fn parse(query: Option<&str>) -> Result<UsageRequest, Problem> {
     let default = UsageQuery::default();
-    let bytes = |name| find(query, name, |value| parse_bytes(name, value));
-    let prefix = bytes("prefix")?.unwrap_or(default.prefix);
+    let prefix = find_bytes(query, "prefix")?.unwrap_or(default.prefix);
     if prefix.len() > KEY_BYTES_MAX {
         return Err(BadInput::KeyTooLarge { bytes: prefix.len() }.into());
     }
-    let separator = bytes("separator")?.unwrap_or(default.separator);
+    let separator = find_bytes(query, "separator")?.unwrap_or(default.separator);
     if separator.len() > SEPARATOR_BYTES_MAX {
         return Err(Problem::parameter(
             "separator",

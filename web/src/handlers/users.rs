@@ -71,7 +71,7 @@ struct RoleOfUserBody {
 /// passwords bound it.
 pub(crate) async fn sign_in(worker: &Worker, call: Call<'_>, payload: Payload) -> Result<Reply, Problem> {
     require_security(worker)?;
-    let deadline = call.deadline(&call.params()?, worker.shared.options.request_timeout);
+    let deadline = call.deadline(worker, &call.params()?);
     let body = read_body(worker, &call, payload, SIGN_IN_BODY, None, deadline).await?;
     if tokens::is_open(&worker.node, TokenCheck::BestEffort, deadline).await? {
         return Err(Problem::new(Code::Conflict, "authentication is not enabled, so requests need no user"));
@@ -182,7 +182,7 @@ async fn read(worker: &Worker, call: Call<'_>) -> Result<Arc<Users>, Problem> {
     require_security(worker)?;
     let params = call.params()?;
     let _permit = worker.shared.edge.admission.admit()?;
-    Ok(users::read(&worker.node, call.deadline(&params, worker.shared.options.request_timeout)).await?)
+    Ok(users::read(&worker.node, call.deadline(worker, &params)).await?)
 }
 
 fn page<T, V: serde::Serialize>(

@@ -38,7 +38,7 @@ pub(crate) async fn watch(worker: &Rc<Worker>, call: Call<'_>) -> Result<Reply, 
     call.caller.check(&Need::read(&request.keys))?;
     call.caller.depend_on_reading(request.keys.clone());
     let _permit = worker.admit_read(&params)?;
-    let deadline = call.deadline(&params, worker.shared.options.request_timeout);
+    let deadline = call.deadline(worker, &params);
     if let Some(start) = request.start {
         // Otherwise a client could resume on a node that is cut off.
         let revision = worker.node.freshen_locally(Consistency::Linearizable.into(), deadline).await?;

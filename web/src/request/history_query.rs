@@ -11,8 +11,7 @@ use vaultdb_kv::moment::{parse_time_zone, parse_typed};
 use vaultdb_kv::{unix_ms, BadInput, Key, KeyBounds, KeySet, Moment, Revision};
 
 use crate::problem::Problem;
-use crate::request::list_query::parse_bytes;
-use crate::request::query::{decode, decode_words, find, pairs, set_once};
+use crate::request::query::{decode, decode_words, find, find_bytes, find_key};
 
 pub(crate) const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'/');
 
@@ -29,19 +28,12 @@ impl HistoryParams {
     /// # Errors
     /// 400 `invalid_parameter` for a malformed or repeated parameter, 413 `key_too_large`.
     pub(crate) fn parse(query: Option<&str>) -> Result<Self, Problem> {
-        let zone = find(query, "tz", parse_zone)?;
-        let parse_moment = |name, value| parse_moment(name, value, zone.as_ref());
-        let mut params = Self::default();
-        for pair in pairs(query) {
-            let (name, value) = pair?;
-            match &*name {
-                "prefix" => set_once(&mut params.prefix, "prefix", parse_bytes("prefix", value)?)?,
-                "from" => set_once(&mut params.from, "from", parse_moment("from", value)?)?,
-                "to" => set_once(&mut params.to, "to", parse_moment("to", value)?)?,
-                "after" => set_once(&mut params.after, "after", Key::new(parse_bytes("after", value)?)?)?,
-                _ => {}
-            }
-        }
+        let params = Self {
+            prefix: find_bytes(query, "prefix")?,
+            from: find_moment(query, "from")?,
+            to: find_moment(query, "to")?,
+            after: find_key(query, "after")?,
+        };
         match params.prefix().len() {
             ..=KEY_BYTES_MAX => Ok(params),
             bytes => Err(BadInput::KeyTooLarge { bytes }.into()),

@@ -6,8 +6,9 @@ use vaultdb_kv::{ListQuery, Revision, Search};
 
 use crate::problem::{Code, Problem};
 use crate::request::cursor::{BadCursor, Cursor};
-use crate::request::key_path::percent_decode;
-use crate::request::query::{decode, find, find_flag, pairs, parse_bool, parse_revision, set_once};
+use crate::request::query::{
+    decode, find_bytes, find_flag, pairs, parse_bool, parse_bytes, parse_revision, set_once,
+};
 
 /// An empty key, prefix or cursor counts as not given.
 #[derive(Debug, Default)]
@@ -62,7 +63,7 @@ impl ListParams {
     /// Also reads the parameters of a search.
     pub(crate) fn parse_search(query: Option<&str>) -> Result<Self, Problem> {
         let params = Self::parse(query)?;
-        let text = find(query, "text", |text| parse_bytes("text", text))?.filter(|text| !text.is_empty());
+        let text = find_bytes(query, "text")?.filter(|text| !text.is_empty());
         if text.is_none() && params.cursor.is_none() {
             return Err(Problem::parameter("text", "is required and must not be empty"));
         }
@@ -142,11 +143,6 @@ pub(crate) fn cursor_expired() -> Problem {
 fn limit_out_of_range() -> Problem {
     let reason = format!("must be from 1 to {LIST_ITEMS_MAX}");
     Problem::parameter("limit", reason).with_limit(LIST_ITEMS_MAX as u64)
-}
-
-pub(crate) fn parse_bytes(name: &'static str, value: &str) -> Result<Bytes, Problem> {
-    percent_decode(value)
-        .map_err(|at| Problem::parameter(name, format!("has a malformed percent-encoding at byte {at}")))
 }
 
 fn parse_limit(text: &str) -> Result<usize, Problem> {

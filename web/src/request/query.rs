@@ -3,9 +3,10 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
+use bytes::Bytes;
 use vaultdb_kv::limits::REQUEST_TIMEOUT_MS_MAX;
 use vaultdb_kv::units::parse_duration;
-use vaultdb_kv::{Consistency, Freshness, LeaseId, Revision, Ttl};
+use vaultdb_kv::{Consistency, Freshness, Key, LeaseId, Revision, Ttl};
 
 use crate::problem::{Code, Problem};
 use crate::request::key_path::percent_decode;
@@ -149,6 +150,14 @@ pub(crate) fn find_flag(query: Option<&str>, name: &'static str) -> Result<bool,
     Ok(find(query, name, |value| parse_bool(name, value))?.unwrap_or(false))
 }
 
+pub(crate) fn find_bytes(query: Option<&str>, name: &'static str) -> Result<Option<Bytes>, Problem> {
+    find(query, name, |value| parse_bytes(name, value))
+}
+
+pub(crate) fn find_key(query: Option<&str>, name: &'static str) -> Result<Option<Key>, Problem> {
+    Ok(find_bytes(query, name)?.map(Key::new).transpose()?)
+}
+
 /// A parameter that [`Params`] leaves to the route. `parse` gets its encoded value.
 pub(crate) fn find<T>(
     query: Option<&str>,
@@ -163,6 +172,11 @@ pub(crate) fn find<T>(
         }
     }
     Ok(found)
+}
+
+pub(crate) fn parse_bytes(name: &'static str, value: &str) -> Result<Bytes, Problem> {
+    percent_decode(value)
+        .map_err(|at| Problem::parameter(name, format!("has a malformed percent-encoding at byte {at}")))
 }
 
 pub(crate) fn parse_bool(name: &'static str, value: &str) -> Result<bool, Problem> {

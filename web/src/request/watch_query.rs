@@ -1,27 +1,20 @@
 //! Query parameters of a watch.
 
 use vaultdb_actors::WatchRequest;
-use vaultdb_kv::{Key, KeyBounds, KeySet, ListQuery, Revision};
+use vaultdb_kv::{KeyBounds, KeySet, ListQuery, Revision};
 
 use crate::problem::Problem;
-use crate::request::list_query::{parse_bytes, ListParams};
-use crate::request::query::{decode, find_number, pairs, parse_bool, set_once};
+use crate::request::list_query::ListParams;
+use crate::request::query::{decode, find, find_flag, find_key, find_number};
 
 /// `last_id` is that of a client that reconnects, and replaces `since`.
 ///
 /// # Errors
 /// 400 `invalid_parameter` for a malformed, repeated or contradictory parameter; 400 or 413 for an invalid key.
 pub(crate) fn parse_watch(query: Option<&str>, last_id: Option<Revision>) -> Result<WatchRequest, Problem> {
-    let (mut key, mut before, mut kinds) = (None, None, None);
-    for pair in pairs(query) {
-        let (name, value) = pair?;
-        match &*name {
-            "key" => set_once(&mut key, "key", Key::new(parse_bytes("key", value)?)?)?,
-            "before" => set_once(&mut before, "before", parse_bool("before", value)?)?,
-            "kinds" => set_once(&mut kinds, "kinds", parse_kinds(&decode(value)?)?)?,
-            _ => {}
-        }
-    }
+    let key = find_key(query, "key")?;
+    let with_before = find_flag(query, "before")?;
+    let kinds = find(query, "kinds", |value| parse_kinds(&decode(value)?))?;
     let range = ListParams::parse(query)?.query();
     let keys = match key {
         None => watched_range(&range)?,
@@ -30,7 +23,7 @@ pub(crate) fn parse_watch(query: Option<&str>, last_id: Option<Revision>) -> Res
     };
     let start = last_id.or(find_number(query, "since")?).map(|since| since.saturating_add(1));
     let (sets, deletes) = kinds.unwrap_or((true, true));
-    Ok(WatchRequest { keys, start, with_before: before.unwrap_or(false), sets, deletes })
+    Ok(WatchRequest { keys, start, with_before, sets, deletes })
 }
 
 /// # Errors
