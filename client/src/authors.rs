@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use vaultdb_kv::{Moment, Revision};
 
 use crate::error::RequestError;
-use crate::failover::{json, Failover};
+use crate::failover::Failover;
 use crate::history::KeyVersion;
 use crate::item::key_field;
 use crate::request::Request;
@@ -85,7 +85,7 @@ impl ChangeLog {
     /// Returns `None` after the last page.
     pub async fn next_page(&mut self) -> Result<Option<LogPage>, RequestError> {
         let Some(request) = self.next.clone() else { return Ok(None) };
-        let page: LogPage = self.nodes.read(request, json).await?.answer;
+        let page: LogPage = self.nodes.read_json(request).await?;
         self.next = page.next.as_ref().map(|next| Request::new(Method::GET, next));
         Ok(Some(page))
     }

@@ -151,27 +151,17 @@ impl Client {
     }
 
     /// `GET /status`.
-    ///
-    /// # Errors
-    /// [`ClientError`], as for all requests.
     pub async fn status(&self, address: &str) -> Result<Status, ClientError> {
         parse(address, &self.get(address, "/status").await?)
     }
 
     /// `POST /join`.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub async fn join(&self, address: &str, request: &JoinRequest) -> Result<JoinResponse, ClientError> {
-        let body = serde_json::to_vec(request).expect("strings are always JSON");
-        let response = self.send(address, Method::POST, "/join", body).await?;
+        let response = self.exchange(address, Request::post("/join", request)).await?;
         parse(address, &success(address, response)?)
     }
 
     /// `GET /v1/cluster-secret`, for a node that joins.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub async fn cluster_secret(&self, address: &str) -> Result<ClusterSecrets, ClientError> {
         let text = String::from_utf8(self.get(address, "/v1/cluster-secret").await?).unwrap_or_default();
         // The error must not repeat the secret.
@@ -179,20 +169,13 @@ impl Client {
     }
 
     /// The body at `path`, which includes the query.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub async fn get(&self, address: &str, path: &str) -> Result<Vec<u8>, ClientError> {
         success(address, self.send(address, Method::GET, path, Vec::new()).await?)
     }
 
     /// `POST /v1/tokens`.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub async fn create_token(&self, address: &str, token: &NewToken) -> Result<CreatedToken, ClientError> {
-        let body = serde_json::to_vec(token).expect("strings are always JSON");
-        let response = self.send(address, Method::POST, "/v1/tokens", body).await?;
+        let response = self.exchange(address, Request::post("/v1/tokens", token)).await?;
         parse(address, &success(address, response)?)
     }
 
@@ -248,18 +231,12 @@ impl Client {
     }
 
     /// Begins to read a long answer.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub async fn download(&self, address: &str, path: &str) -> Result<Download, ClientError> {
         self.begin_download(address, Request::new(Method::GET, path), self.limits.idle_timeout).await
     }
 
     /// Like [`Client::download`], for a backup in the newest format of this release. If `address` is `one_of_several`, a node that
     /// has founded a second cluster refuses.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub async fn download_backup(
         &self,
         address: &str,
@@ -270,9 +247,6 @@ impl Client {
     }
 
     /// Like [`Client::download_backup`], in a format up to this one.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub async fn download_backup_as(
         &self,
         format: BackupFormat,

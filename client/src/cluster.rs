@@ -179,8 +179,7 @@ impl Cluster {
     /// Sets up to 128 keys in one atomic write of at most 4 MiB. If a key appears twice, the last value wins.
     pub async fn put_all(&self, pairs: &[(&str, &str)]) -> Result<Revision, WriteError> {
         let pairs: BTreeMap<&str, &str> = pairs.iter().copied().collect();
-        let body = serde_json::to_vec(&pairs).expect("strings are always JSON");
-        Ok(self.nodes.write::<Written>(Request::json(Method::POST, "/key", body)).await?.revision)
+        Ok(self.nodes.write::<Written>(Request::post("/key", &pairs)).await?.revision)
     }
 
     /// Also succeeds if the key does not exist.
@@ -203,12 +202,12 @@ impl Cluster {
 
     /// A comparison that does not hold is not an error: see [`TxnResponse::succeeded`].
     pub async fn txn(&self, txn: &Txn) -> Result<TxnResponse, WriteError> {
-        self.nodes.write(txn_request(txn)).await
+        self.nodes.write(Request::post("/v1/txn", txn)).await
     }
 
     /// Like [`Cluster::txn`], and also returns the sums of increments.
     pub async fn transact(&self, txn: &Txn) -> Result<TxnReport, WriteError> {
-        self.nodes.write(txn_request(txn)).await
+        self.nodes.write(Request::post("/v1/txn", txn)).await
     }
 
     /// Adds to a decimal integer in one write. A missing key counts as 0.
@@ -293,7 +292,7 @@ impl Cluster {
     ) -> Result<AuthoredHistory, RequestError> {
         let path = format!("/v1/history?before={}&limit={limit}", before.unwrap_or(Revision::MAX));
         let request = self.with_consistency(Request::new(Method::GET, path).query("key", key));
-        Ok(self.nodes.read(request, json).await?.answer)
+        self.nodes.read_json(request).await
     }
 
     /// The revisions that have changed keys with this prefix, newest first.
@@ -304,7 +303,7 @@ impl Cluster {
 
     /// What the keys with a prefix take up, for each next part of their paths.
     pub async fn usage(&self, query: &UsageQuery) -> Result<Usage, RequestError> {
-        Ok(self.nodes.read(self.with_consistency(query.request()), json).await?.answer)
+        self.nodes.read_json(self.with_consistency(query.request())).await
     }
 
     /// Discards the history before `revision` on all nodes.
@@ -365,7 +364,7 @@ impl Cluster {
     /// `ttl` is at least a second, and is rounded up to whole seconds.
     pub async fn grant_lease(&self, ttl: Duration) -> Result<Lease, WriteError> {
         let (field, ttl) = Expiry::Ttl(ttl).field();
-        self.nodes.write(Request::json(Method::POST, LEASES, json!({ field: ttl }).to_string().into())).await
+        self.nodes.write(Request::post(LEASES, &json!({ field: ttl }))).await
     }
 
     /// Renews a lease once. `None` if it has ended.
@@ -386,12 +385,12 @@ impl Cluster {
     /// `GET /v1/leases`: the page after a lease, as a type with the fields that you need.
     pub async fn leases<T: DeserializeOwned>(&self, after: Option<LeaseId>) -> Result<T, RequestError> {
         let path = after.map_or(LEASES.to_owned(), |lease| format!("{LEASES}?after={lease}"));
-        Ok(self.nodes.read(Request::new(Method::GET, path), json).await?.answer)
+        self.nodes.read_json(Request::new(Method::GET, path)).await
     }
 
     /// `GET /v1/leases/{id}`, likewise. Fails with the code `lease_not_found` if it has ended.
     pub async fn lease<T: DeserializeOwned>(&self, lease: LeaseId) -> Result<T, RequestError> {
-        Ok(self.nodes.read(Request::new(Method::GET, format!("{LEASES}/{lease}")), json).await?.answer)
+        self.nodes.read_json(Request::new(Method::GET, format!("{LEASES}/{lease}"))).await
     }
 
     /// Sets a key that is deleted when its lease ends. A later [`Cluster::put`] makes it permanent.
@@ -426,12 +425,9 @@ impl Cluster {
 
     /// Returns `None` if the lock is free.
     pub async fn lock_holder(&self, name: impl AsRef<[u8]>) -> Result<Option<LockHolder>, RequestError> {
-        Ok(self
-            .nodes
-            .read(Request::named(Method::GET, LOCKS, name.as_ref()), json::<LockState>)
-            .await?
-            .answer
-            .holder)
+        let state: LockState =
+            self.nodes.read_json(Request::named(Method::GET, LOCKS, name.as_ref())).await?;
+        Ok(state.holder)
     }
 
     /// Keeps the lease. Also succeeds if it does not hold the lock.
@@ -442,7 +438,7 @@ impl Cluster {
 
     /// `GET /status` of the first node that answers, as a [`crate::Status`] or a type with the fields that you need.
     pub async fn status<T: DeserializeOwned>(&self) -> Result<T, RequestError> {
-        Ok(self.nodes.read(Request::new(Method::GET, STATUS_PATH), json).await?.answer)
+        self.nodes.read_json(Request::new(Method::GET, STATUS_PATH)).await
     }
 
     /// Is not repeated after an unknown outcome: a new member may have the name by then.
@@ -458,8 +454,7 @@ impl Cluster {
 
     /// Without a name, the leader chooses its successor.
     pub async fn move_leader<T: DeserializeOwned>(&self, name: Option<&str>) -> Result<T, WriteError> {
-        let body = json!({ "name": name }).to_string().into();
-        self.nodes.write_once(Request::json(Method::POST, "/v1/leader", body)).await
+        self.nodes.write_once(Request::post("/v1/leader", &json!({ "name": name }))).await
     }
 
     /// Starts, shows and ends the following of another cluster.
@@ -487,7 +482,7 @@ impl Cluster {
     }
 
     async fn reports(&self) -> Result<Reports, RequestError> {
-        Ok(self.nodes.read(Request::new(Method::GET, "/v1/cluster"), json).await?.answer)
+        self.nodes.read_json(Request::new(Method::GET, "/v1/cluster")).await
     }
 
     /// Signs users in, and manages them and their roles.
@@ -497,19 +492,18 @@ impl Cluster {
 
     /// After an unknown outcome, revoke the token and create it again.
     pub async fn create_token(&self, token: &NewToken) -> Result<CreatedToken, WriteError> {
-        let body = serde_json::to_vec(token).expect("strings are always JSON");
-        self.nodes.write_once(Request::json(Method::POST, TOKENS, body)).await
+        self.nodes.write_once(Request::post(TOKENS, token)).await
     }
 
     /// Like [`Cluster::create_token`], with a client certificate that can be used instead of the token.
     pub async fn create_certified_token(&self, token: &NewToken) -> Result<CertifiedToken, WriteError> {
         let mut body = serde_json::to_value(token).expect("strings are always JSON");
         body["certificate"] = true.into();
-        self.nodes.write_once(Request::json(Method::POST, TOKENS, body.to_string().into_bytes())).await
+        self.nodes.write_once(Request::post(TOKENS, &body)).await
     }
 
     pub async fn tokens(&self) -> Result<Vec<TokenInfo>, RequestError> {
-        Ok(self.nodes.read(Request::new(Method::GET, TOKENS), json::<TokenList>).await?.answer.tokens)
+        Ok(self.nodes.read_json::<TokenList>(Request::new(Method::GET, TOKENS)).await?.tokens)
     }
 
     pub async fn revoke_token(&self, name: &str) -> Result<(), WriteError> {
@@ -535,8 +529,4 @@ fn list_request(prefix: &[u8]) -> Request {
 
 fn incr_request(key: &[u8], by: i64) -> Request {
     Request::named(Method::POST, "/v1/incr", key).query("by", by.to_string())
-}
-
-fn txn_request(txn: &Txn) -> Request {
-    Request::json(Method::POST, "/v1/txn", serde_json::to_vec(txn).expect("strings are always JSON"))
 }

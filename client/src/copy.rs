@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use vaultdb_kv::Revision;
 
 use crate::error::{RequestError, WriteError};
-use crate::failover::{json, Failover};
+use crate::failover::Failover;
 use crate::request::Request;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -49,7 +49,7 @@ impl Copying {
     ) -> Result<Self, RequestError> {
         let request = Request::new(Method::POST, format!("{route}?dry_run=true&overwrite={overwrite}"));
         let request = request.query(if prefix { "prefix" } else { "key" }, source).query("to", target);
-        let CopyReport { keys, next, .. } = nodes.read(request, json).await?.answer;
+        let CopyReport { keys, next, .. } = nodes.read_json(request).await?;
         Ok(Self { nodes: nodes.clone(), keys, next, is_uncertain: false })
     }
 

@@ -157,6 +157,10 @@ impl Failover {
         self.run(request, decode, true).await.map_err(|failed| failed.error)
     }
 
+    pub(crate) async fn read_json<T: DeserializeOwned>(&self, request: Request) -> Result<T, RequestError> {
+        Ok(self.read(request, json).await?.answer)
+    }
+
     pub(crate) async fn download<T>(
         &self,
         request: Request,

@@ -8,7 +8,7 @@ use serde::Serialize;
 use serde_json::json;
 
 use crate::error::{RequestError, WriteError};
-use crate::failover::{json, Failover};
+use crate::failover::Failover;
 use crate::request::Request;
 
 const FOLLOW: &str = "/v1/follow";
@@ -42,8 +42,7 @@ impl Follow {
 
     /// Begins or resumes following, or changes the URLs and credentials. Returns before the first copy is complete.
     pub async fn start<T: DeserializeOwned>(&self, source: &FollowSource) -> Result<T, WriteError> {
-        let body = serde_json::to_vec(source).expect("strings are always JSON");
-        self.nodes.write_idempotent(Request::json(Method::POST, FOLLOW, body)).await
+        self.nodes.write_idempotent(Request::post(FOLLOW, source)).await
     }
 
     /// Like [`Follow::start`], and also takes the tokens, users and roles of the source. Needs the grant `admin`.
@@ -53,24 +52,23 @@ impl Follow {
     ) -> Result<T, WriteError> {
         let mut body = json!(source);
         body["with_credentials"] = true.into();
-        self.nodes.write_idempotent(Request::json(Method::POST, FOLLOW, body.to_string().into())).await
+        self.nodes.write_idempotent(Request::post(FOLLOW, &body)).await
     }
 
     /// `GET /v1/follow` of the first node that answers.
     pub async fn status<T: DeserializeOwned>(&self) -> Result<T, RequestError> {
-        Ok(self.nodes.read(Request::new(Method::GET, FOLLOW), json).await?.answer)
+        self.nodes.read_json(Request::new(Method::GET, FOLLOW)).await
     }
 
     /// Makes the cluster take writes. Without `force`, it waits for the source's writers and compares all keys, so allow a long timeout.
     pub async fn promote<T: DeserializeOwned>(&self, force: bool) -> Result<T, WriteError> {
-        let body = json!({ "force": force }).to_string().into();
-        self.nodes.write_once(Request::json(Method::POST, PROMOTE, body)).await
+        self.nodes.write_once(Request::post(PROMOTE, &json!({ "force": force }))).await
     }
 
     /// Promotes without `force`, once no client has written to the source for longer than `writer_period` instead of 10 s.
     pub async fn promote_after<T: DeserializeOwned>(&self, writer_period: Duration) -> Result<T, WriteError> {
-        let body = json!({ "writer_period": format!("{}ms", writer_period.as_millis()) }).to_string().into();
-        self.nodes.write_once(Request::json(Method::POST, PROMOTE, body)).await
+        let body = json!({ "writer_period": format!("{}ms", writer_period.as_millis()) });
+        self.nodes.write_once(Request::post(PROMOTE, &body)).await
     }
 
     /// Discards an incomplete first copy. A complete one stays read-only.

@@ -7,7 +7,7 @@ pub use vaultdb_kv::Moment;
 use vaultdb_kv::Revision;
 
 use crate::error::{RequestError, WriteError};
-use crate::failover::{json, Failover};
+use crate::failover::Failover;
 use crate::item::{key_field, Versioned};
 use crate::request::Request;
 
@@ -89,7 +89,7 @@ pub struct Diff {
 
 impl Diff {
     pub(crate) async fn begin(nodes: &Failover, request: Request) -> Result<Self, RequestError> {
-        let WithTimes { answer: page, times } = nodes.read(request, json).await?.answer;
+        let WithTimes { answer: page, times } = nodes.read_json(request).await?;
         Ok(Self { nodes: nodes.clone(), page, times })
     }
 
@@ -104,7 +104,7 @@ impl Diff {
     /// `None` after the last page.
     pub async fn next_page(&mut self) -> Result<Option<Vec<KeyDiff>>, RequestError> {
         if let (true, Some(next)) = (self.page.changes.is_empty(), &self.page.next) {
-            self.page = self.nodes.read(Request::new(Method::GET, next), json).await?.answer;
+            self.page = self.nodes.read_json(Request::new(Method::GET, next)).await?;
         }
         Ok(Some(std::mem::take(&mut self.page.changes)).filter(|changes| !changes.is_empty()))
     }

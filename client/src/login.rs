@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::Arc;
 
-use hyper::Method;
 use parking_lot::Mutex;
 use serde::Deserialize;
 use serde_json::json;
@@ -27,11 +26,7 @@ pub(crate) struct Session {
 
 impl Session {
     pub(crate) fn request(name: &str, password: &str) -> Request {
-        Request::json(
-            Method::POST,
-            "/v1/sessions",
-            json!({ "name": name, "password": password }).to_string().into(),
-        )
+        Request::post("/v1/sessions", &json!({ "name": name, "password": password }))
     }
 }
 

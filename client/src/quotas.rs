@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 pub use vaultdb_kv::quota::Quota;
 
 use crate::error::{RequestError, WriteError};
-use crate::failover::{json, Failover};
+use crate::failover::Failover;
 use crate::request::Request;
 
 const QUOTAS: &str = "/v1/quotas";
@@ -45,7 +45,7 @@ impl Quotas {
 
     /// Operators get all of them, and others those whose keys they may read.
     pub async fn list(&self) -> Result<QuotaList, RequestError> {
-        Ok(self.nodes.read(self.listing.clone(), json).await?.answer)
+        self.nodes.read_json(self.listing.clone()).await
     }
 
     /// Replaces both limits of the prefix.

@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use hyper::Method;
 use percent_encoding::{percent_encode, AsciiSet, NON_ALPHANUMERIC};
+use serde::Serialize;
 use vaultdb_kv::Revision;
 
 use crate::own_cluster::Named;
@@ -26,6 +27,10 @@ pub(crate) struct Request {
 impl Request {
     pub(crate) fn new(method: Method, path: impl Into<String>) -> Self {
         Self { method, path: path.into(), headers: Vec::new(), body: Bytes::new(), answered_by: None }
+    }
+
+    pub(crate) fn post(path: &str, body: &impl Serialize) -> Self {
+        Self::json(Method::POST, path, serde_json::to_vec(body).expect("requests have only strings as names"))
     }
 
     /// For `name`, which may be any bytes, below `route`.

@@ -6,7 +6,7 @@ use hyper::Method;
 use serde::de::DeserializeOwned;
 
 use crate::error::{RequestError, WriteError};
-use crate::failover::{json, Failover};
+use crate::failover::Failover;
 use crate::request::Request;
 
 const CONFIG: &str = "/v1/config";
@@ -17,7 +17,7 @@ pub struct Settings(pub(crate) Failover);
 
 impl Settings {
     pub async fn get<T: DeserializeOwned>(&self) -> Result<T, RequestError> {
-        Ok(self.0.read(Request::new(Method::GET, CONFIG), json).await?.answer)
+        self.0.read_json(Request::new(Method::GET, CONFIG)).await
     }
 
     /// Changes all of them or none. `None` leaves a setting to the flags of the nodes again.
@@ -25,7 +25,6 @@ impl Settings {
         &self,
         values: &BTreeMap<&str, Option<&str>>,
     ) -> Result<T, WriteError> {
-        let body = serde_json::to_vec(values).expect("strings are always JSON");
-        self.0.write_once(Request::json(Method::POST, CONFIG, body)).await
+        self.0.write_once(Request::post(CONFIG, values)).await
     }
 }

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use crate::error::{RequestError, WriteError};
-use crate::failover::{json, Failover};
+use crate::failover::Failover;
 use crate::login::Session;
 use crate::permission::{Permission, Scope};
 use crate::request::Request;
@@ -42,7 +42,7 @@ pub struct Users(pub(crate) Failover);
 impl Users {
     /// Returns a session, which takes the place of a token in [`crate::Credentials`]. [`crate::Cluster::with_password`] also renews it.
     pub async fn sign_in(&self, name: &str, password: &str) -> Result<String, RequestError> {
-        Ok(self.0.read(Session::request(name, password), json::<Session>).await?.answer.token)
+        Ok(self.0.read_json::<Session>(Session::request(name, password)).await?.token)
     }
 
     pub async fn list(&self) -> Result<Vec<UserInfo>, RequestError> {
@@ -50,11 +50,11 @@ impl Users {
     }
 
     pub async fn get(&self, name: &str) -> Result<UserInfo, RequestError> {
-        Ok(self.0.read(Request::named(Method::GET, USERS, name.as_bytes()), json).await?.answer)
+        self.0.read_json(Request::named(Method::GET, USERS, name.as_bytes())).await
     }
 
     pub async fn add(&self, name: &str, password: Option<&str>) -> Result<(), WriteError> {
-        self.change(post(USERS, &json!({ "name": name, "password": password }))).await
+        self.change(Request::post(USERS, &json!({ "name": name, "password": password }))).await
     }
 
     pub async fn remove(&self, name: &str) -> Result<(), WriteError> {
@@ -79,11 +79,11 @@ impl Users {
     }
 
     pub async fn role(&self, name: &str) -> Result<RoleInfo, RequestError> {
-        Ok(self.0.read(Request::named(Method::GET, ROLES, name.as_bytes()), json).await?.answer)
+        self.0.read_json(Request::named(Method::GET, ROLES, name.as_bytes())).await
     }
 
     pub async fn add_role(&self, name: &str) -> Result<(), WriteError> {
-        self.change(post(ROLES, &json!({ "name": name }))).await
+        self.change(Request::post(ROLES, &json!({ "name": name }))).await
     }
 
     /// Also takes it from all users.
@@ -104,7 +104,7 @@ impl Users {
         let (mut all, mut next) = (Vec::new(), Some(String::new()));
         while let Some(after) = next {
             let request = Request::new(Method::GET, route).query("after", after);
-            let page: Page<T> = self.0.read(request, json).await?.answer;
+            let page: Page<T> = self.0.read_json(request).await?;
             all.extend(page.items);
             next = page.next;
         }
@@ -119,14 +119,10 @@ impl Users {
         body: &impl Serialize,
     ) -> Result<(), WriteError> {
         let path = Request::named(Method::POST, route, name.as_bytes()).path;
-        self.change(post(&format!("{path}/{action}"), body)).await
+        self.change(Request::post(&format!("{path}/{action}"), body)).await
     }
 
     async fn change(&self, request: Request) -> Result<(), WriteError> {
         self.0.write_once::<IgnoredAny>(request).await.map(drop)
     }
-}
-
-fn post(path: &str, body: &impl Serialize) -> Request {
-    Request::json(Method::POST, path, serde_json::to_vec(body).expect("strings are always JSON"))
 }
