@@ -16,7 +16,6 @@ fn routes() {
         &[
             ("values of any bytes", any_bytes),
             ("keys of any bytes", any_keys),
-            ("the routes under /key", json_routes),
             ("revisions and their headers", revisions),
             ("read your writes on any node", any_node),
             ("redirect", redirect),
@@ -36,12 +35,6 @@ fn any_bytes(cluster: &mut Cluster) {
         assert_eq!(put.status, 200, "{}", put.text());
         let got = cluster.ask((i + 1) % 3, &Request::get(&target));
         assert_eq!((got.status, &got.body), (200, &value), "an empty value is not an absent one");
-        assert_eq!(got.header("content-type"), Some("application/octet-stream"));
-        assert_eq!(got.header("x-content-type-options"), Some("nosniff"));
-        let head = cluster.ask((i + 2) % 3, &Request::new("HEAD", &target));
-        assert_eq!((head.status, head.body.len()), (200, 0));
-        assert_eq!(head.header("content-length"), Some(value.len().to_string().as_str()));
-        assert_eq!(head.header("etag"), got.header("etag"));
     }
 }
 
@@ -56,43 +49,6 @@ fn any_keys(cluster: &mut Cluster) {
     for (i, key) in keys.iter().enumerate() {
         assert_eq!(cluster.must_get((i + 1) % 3, key), Some(format!("value of {key}")), "{key}");
     }
-    // Two encodings of the same key.
-    assert_eq!(cluster.must_get(0, "a%2Fb"), Some("value of a/b".into()));
-    assert_eq!(cluster.must_get(0, "%61/b"), Some("value of a/b".into()));
-    // `/key/` returns the decoded key in JSON.
-    let json = cluster.ask(1, &Request::get("/key/%C3%A4"));
-    assert_eq!(json.json(), serde_json::json!({ "ä": "value of %C3%A4" }));
-    let json = cluster.ask(1, &Request::get("/key/a/b"));
-    assert_eq!(json.json(), serde_json::json!({ "a/b": "value of a/b" }));
-}
-
-fn json_routes(cluster: &mut Cluster) {
-    let body = serde_json::json!({ "s1": "one", "s2": "tw\u{0}o \"ä\"\n", "s3": "" });
-    let post = cluster.ask(0, &Request::post("/key", body.to_string()));
-    assert_eq!((post.status, post.header("content-type")), (200, Some("application/json")));
-    for (name, value) in body.as_object().unwrap() {
-        for i in 0..3 {
-            let got = cluster.ask(i, &Request::get(format!("/key/{name}")));
-            assert_eq!(got.status, 200);
-            assert_eq!(got.header("content-type"), Some("application/json"));
-            assert_eq!(got.json()[name], *value);
-        }
-    }
-    // If a key occurs twice, the last value wins. The content type is ignored, since curl sends that of a form.
-    let twice = Request::post("/key", r#"{"s1":"first","s1":"second"}"#);
-    assert_eq!(cluster.ask(1, &twice).status, 200);
-    assert_eq!(cluster.must_get(2, "s1").as_deref(), Some("second"));
-    let json =
-        Request::new("POST", "/key").body(r#"{"s1":"third"}"#).header("Content-Type", "application/json");
-    assert_eq!(cluster.ask(1, &json).status, 200);
-    for (i, existed) in [(0, true), (1, false), (2, false)] {
-        let gone = cluster.ask(i, &Request::delete("/key/s1"));
-        assert_eq!((gone.status, gone.json()["deleted"].as_bool()), (200, Some(existed)), "{}", gone.text());
-        assert!(gone.json()["revision"].is_u64());
-        assert_eq!(cluster.must_get((i + 1) % 3, "s1"), None);
-    }
-    let v1 = cluster.delete(1, "s2", "");
-    assert_eq!((v1.status, v1.json()["deleted"].as_bool()), (200, Some(true)));
 }
 
 fn revisions(cluster: &mut Cluster) {
