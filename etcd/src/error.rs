@@ -20,85 +20,64 @@ pub(crate) struct Error {
     pub(crate) text: Cow<'static, str>,
 }
 
-impl Error {
-    pub(crate) const EMPTY_KEY: Self = Self::fixed(Code::InvalidArgument, "etcdserver: key is not provided");
-    pub(crate) const KEY_NOT_FOUND: Self = Self::fixed(Code::InvalidArgument, "etcdserver: key not found");
-    pub(crate) const VALUE_PROVIDED: Self =
-        Self::fixed(Code::InvalidArgument, "etcdserver: value is provided");
-    pub(crate) const LEASE_PROVIDED: Self =
-        Self::fixed(Code::InvalidArgument, "etcdserver: lease is provided");
-    pub(crate) const TOO_MANY_OPERATIONS: Self =
-        Self::fixed(Code::InvalidArgument, "etcdserver: too many operations in txn request");
-    pub(crate) const DUPLICATE_KEY: Self =
-        Self::fixed(Code::InvalidArgument, "etcdserver: duplicate key given in txn request");
-    pub(crate) const INVALID_SORT: Self =
-        Self::fixed(Code::InvalidArgument, "etcdserver: invalid sort option");
-    pub(crate) const TOO_LARGE: Self = Self::fixed(Code::InvalidArgument, "etcdserver: request is too large");
-    pub(crate) const LEASE_NOT_FOUND: Self =
-        Self::fixed(Code::NotFound, "etcdserver: requested lease not found");
-    pub(crate) const LEASE_EXISTS: Self =
-        Self::fixed(Code::FailedPrecondition, "etcdserver: lease already exists");
-    pub(crate) const TTL_TOO_LARGE: Self = Self::fixed(Code::OutOfRange, "etcdserver: too large lease TTL");
-    pub(crate) const SESSION_EXPIRED: Self = Self::fixed(Code::Unknown, "mutex: session is expired");
-    pub(crate) const NOT_ELECTED: Self = Self::fixed(Code::Unknown, "election: not leader");
-    pub(crate) const NOBODY_ELECTED: Self = Self::fixed(Code::Unknown, "election: no leader");
-    pub(crate) const NO_LEADER_KEY: Self = Self::fixed(Code::Unknown, "\"leader\" field must be provided");
-    pub(crate) const MEMBER_NOT_FOUND: Self = Self::fixed(Code::NotFound, "etcdserver: member not found");
-    pub(crate) const NOT_A_LEARNER: Self =
-        Self::fixed(Code::FailedPrecondition, "etcdserver: can only promote a learner member");
-    pub(crate) const BAD_TRANSFEREE: Self =
-        Self::fixed(Code::FailedPrecondition, "etcdserver: bad leader transferee");
-    pub(crate) const NODES_JOIN: Self =
-        Self::fixed(Code::Unimplemented, "vaultdb: nodes join with -join, and announce their own addresses");
-    pub(crate) const NO_DOWNGRADE: Self =
-        Self::fixed(Code::Unimplemented, "vaultdb: a cluster cannot be downgraded");
-    pub(crate) const COMPACTED: Self =
-        Self::fixed(Code::OutOfRange, "etcdserver: mvcc: required revision has been compacted");
-    pub(crate) const FUTURE_REVISION: Self =
-        Self::fixed(Code::OutOfRange, "etcdserver: mvcc: required revision is a future revision");
-    pub(crate) const NO_SPACE: Self =
-        Self::fixed(Code::ResourceExhausted, "etcdserver: mvcc: database space exceeded");
-    pub(crate) const TOO_MANY_REQUESTS: Self =
-        Self::fixed(Code::ResourceExhausted, "etcdserver: too many requests");
-    pub(crate) const NO_LEADER: Self = Self::fixed(Code::Unavailable, "etcdserver: no leader");
-    pub(crate) const STOPPED: Self = Self::fixed(Code::Unavailable, "etcdserver: server stopped");
-    pub(crate) const TIMED_OUT: Self = Self::fixed(Code::Unavailable, "etcdserver: request timed out");
-    pub(crate) const READ_TIMED_OUT: Self =
-        Self::fixed(Code::Unavailable, "vaultdb: the read did not finish in time");
-    pub(crate) const TIEBREAKER: Self = Self::fixed(
-        Code::Unavailable,
-        "vaultdb: this node is a tiebreaker and serves no keys, leases or locks: use another node",
-    );
-    pub(crate) const MESSAGE_TOO_LARGE: Self = Self::fixed(
-        Code::InvalidArgument,
-        "vaultdb: the answer exceeds the 4 GiB of a gRPC message: read it in pages, with a limit",
-    );
-    pub(crate) const AUTH_NOT_ENABLED: Self =
-        Self::fixed(Code::FailedPrecondition, "etcdserver: authentication is not enabled");
-    pub(crate) const NO_TOKEN: Self = Self::fixed(Code::InvalidArgument, "etcdserver: user name is empty");
-    pub(crate) const AUTH_FAILED: Self =
-        Self::fixed(Code::InvalidArgument, "etcdserver: authentication failed, invalid user ID or password");
-    pub(crate) const INVALID_TOKEN: Self =
-        Self::fixed(Code::Unauthenticated, "etcdserver: invalid auth token");
-    pub(crate) const ACCESS_CHANGED: Self = Self::fixed(
-        Code::Unavailable,
-        "vaultdb: the password or the permissions of the user have changed: sign in and watch again",
-    );
-    pub(crate) const PERMISSION_DENIED: Self =
-        Self::fixed(Code::PermissionDenied, "etcdserver: permission denied");
-    pub(crate) const USER_NOT_FOUND: Self =
-        Self::fixed(Code::FailedPrecondition, "etcdserver: user name not found");
-    pub(crate) const ROLE_NOT_FOUND: Self =
-        Self::fixed(Code::FailedPrecondition, "etcdserver: role name not found");
-    pub(crate) const EMPTY_ROLE: Self = Self::fixed(Code::InvalidArgument, "etcdserver: role name is empty");
-    pub(crate) const NO_PERMISSION: Self =
-        Self::fixed(Code::InvalidArgument, "etcdserver: permission not given");
-    pub(crate) const INVALID_MANAGEMENT: Self =
-        Self::fixed(Code::InvalidArgument, "etcdserver: invalid auth management");
-    pub(crate) const DEADLINE_EXCEEDED: Self =
-        Self::fixed(Code::DeadlineExceeded, "context deadline exceeded");
-    pub(crate) const TRUNCATED: Self = Self::fixed(Code::InvalidArgument, "unexpected EOF");
+/// Defines a constant of [`Error`] for each row of a name, a code and a text.
+macro_rules! errors {
+    ($($name:ident: $code:ident, $text:literal;)*) => {
+        impl Error {
+            $(pub(crate) const $name: Self = Self::fixed(Code::$code, $text);)*
+            #[cfg(test)]
+            const NAMES: &[&str] = &[$(stringify!($name)),*];
+        }
+    };
+}
 
+errors! {
+    EMPTY_KEY: InvalidArgument, "etcdserver: key is not provided";
+    KEY_NOT_FOUND: InvalidArgument, "etcdserver: key not found";
+    VALUE_PROVIDED: InvalidArgument, "etcdserver: value is provided";
+    LEASE_PROVIDED: InvalidArgument, "etcdserver: lease is provided";
+    TOO_MANY_OPERATIONS: InvalidArgument, "etcdserver: too many operations in txn request";
+    DUPLICATE_KEY: InvalidArgument, "etcdserver: duplicate key given in txn request";
+    INVALID_SORT: InvalidArgument, "etcdserver: invalid sort option";
+    TOO_LARGE: InvalidArgument, "etcdserver: request is too large";
+    LEASE_NOT_FOUND: NotFound, "etcdserver: requested lease not found";
+    LEASE_EXISTS: FailedPrecondition, "etcdserver: lease already exists";
+    TTL_TOO_LARGE: OutOfRange, "etcdserver: too large lease TTL";
+    SESSION_EXPIRED: Unknown, "mutex: session is expired";
+    NOT_ELECTED: Unknown, "election: not leader";
+    NOBODY_ELECTED: Unknown, "election: no leader";
+    NO_LEADER_KEY: Unknown, "\"leader\" field must be provided";
+    MEMBER_NOT_FOUND: NotFound, "etcdserver: member not found";
+    NOT_A_LEARNER: FailedPrecondition, "etcdserver: can only promote a learner member";
+    BAD_TRANSFEREE: FailedPrecondition, "etcdserver: bad leader transferee";
+    NODES_JOIN: Unimplemented, "vaultdb: nodes join with -join, and announce their own addresses";
+    NO_DOWNGRADE: Unimplemented, "vaultdb: a cluster cannot be downgraded";
+    COMPACTED: OutOfRange, "etcdserver: mvcc: required revision has been compacted";
+    FUTURE_REVISION: OutOfRange, "etcdserver: mvcc: required revision is a future revision";
+    NO_SPACE: ResourceExhausted, "etcdserver: mvcc: database space exceeded";
+    TOO_MANY_REQUESTS: ResourceExhausted, "etcdserver: too many requests";
+    NO_LEADER: Unavailable, "etcdserver: no leader";
+    STOPPED: Unavailable, "etcdserver: server stopped";
+    TIMED_OUT: Unavailable, "etcdserver: request timed out";
+    READ_TIMED_OUT: Unavailable, "vaultdb: the read did not finish in time";
+    TIEBREAKER: Unavailable, "vaultdb: this node is a tiebreaker and serves no keys, leases or locks: use another node";
+    MESSAGE_TOO_LARGE: InvalidArgument, "vaultdb: the answer exceeds the 4 GiB of a gRPC message: read it in pages, with a limit";
+    AUTH_NOT_ENABLED: FailedPrecondition, "etcdserver: authentication is not enabled";
+    NO_TOKEN: InvalidArgument, "etcdserver: user name is empty";
+    AUTH_FAILED: InvalidArgument, "etcdserver: authentication failed, invalid user ID or password";
+    INVALID_TOKEN: Unauthenticated, "etcdserver: invalid auth token";
+    ACCESS_CHANGED: Unavailable, "vaultdb: the password or the permissions of the user have changed: sign in and watch again";
+    PERMISSION_DENIED: PermissionDenied, "etcdserver: permission denied";
+    USER_NOT_FOUND: FailedPrecondition, "etcdserver: user name not found";
+    ROLE_NOT_FOUND: FailedPrecondition, "etcdserver: role name not found";
+    EMPTY_ROLE: InvalidArgument, "etcdserver: role name is empty";
+    NO_PERMISSION: InvalidArgument, "etcdserver: permission not given";
+    INVALID_MANAGEMENT: InvalidArgument, "etcdserver: invalid auth management";
+    DEADLINE_EXCEEDED: DeadlineExceeded, "context deadline exceeded";
+    TRUNCATED: InvalidArgument, "unexpected EOF";
+}
+
+impl Error {
     pub(crate) const fn fixed(code: Code, text: &'static str) -> Self {
         Self { code, text: Cow::Borrowed(text) }
     }

@@ -54,9 +54,7 @@ fn the_table_has_every_error_and_what_the_client_does() {
     for (name, error, expected) in &table {
         assert_eq!(resend(error), *expected, "{name}");
     }
-    let declared =
-        include_str!("error.rs").lines().filter_map(|line| line.split_once("const ")?.1.split_once(": Self"));
-    for (name, _) in declared {
+    for &name in Error::NAMES {
         assert!(table.iter().any(|(listed, ..)| *listed == name), "add {name} to the table");
     }
 }
