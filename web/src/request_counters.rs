@@ -14,9 +14,9 @@ use vaultdb_kv::{Histogram, HistogramSnapshot};
 use crate::route::{Flag, Route, Verb, ROUTES};
 
 /// Every status that handlers return. 0 stands for any other, so that a scrape shows that one is missing here.
-const STATUSES: [u16; 24] = [
-    200, 202, 304, 307, 400, 401, 403, 404, 405, 406, 408, 409, 410, 412, 413, 415, 421, 422, 429, 500, 503,
-    504, 507, 0,
+const STATUSES: [u16; 25] = [
+    200, 202, 304, 307, 400, 401, 403, 404, 405, 406, 408, 409, 410, 412, 413, 415, 421, 422, 424, 429, 500,
+    503, 504, 507, 0,
 ];
 
 #[derive(Debug, Default)]
@@ -160,6 +160,13 @@ fn add_counts(total: &mut [u64], counts: &[u64]) {
 mod tests {
     use super::*;
     use crate::route::Access;
+
+    #[test]
+    fn every_error_is_counted_under_its_status() {
+        for (status, name, _) in crate::problem::CODES {
+            assert!(STATUSES.contains(status), "{name}");
+        }
+    }
 
     #[test]
     fn every_route_for_keys_counts_as_traffic_unless_it_waits() {
