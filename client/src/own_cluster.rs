@@ -49,7 +49,8 @@ impl OwnCluster {
         if meant == ANY_CLUSTER || named.iter().any(|node| node.id == meant) {
             return false;
         }
-        let has_most = |id: &str| 2 * named.iter().filter(|node| node.id == id).count() > endpoints;
+        let has_most =
+            |id: &str| named.iter().filter(|node| node.id == id).count() >= vaultdb_kv::majority(endpoints);
         let next = named.iter().find(|node| node.replaces.as_deref() == Some(meant) || has_most(&node.id));
         next.map(|next| *self.0.lock() = Some(next.id.clone())).is_some()
     }

@@ -36,7 +36,7 @@ pub fn zones_of(members: &[Placement<'_>]) -> Vec<ZoneStatus> {
         voters_left: voters()
             .filter(|voter| voter.is_reachable && voter.zone.is_some_and(|zone| zone != name))
             .count(),
-        voters_needed: voters().count() / 2 + 1,
+        voters_needed: vaultdb_kv::majority(voters().count()),
     };
     let names: BTreeSet<&str> = members.iter().filter_map(|member| member.zone).collect();
     names.into_iter().map(describe).collect()

@@ -11,6 +11,11 @@ use crate::limits::{ADDRESS_BYTES_MAX, INSTANCE_BYTES_MAX, NODE_NAME_BYTES_MAX};
 /// Assigned by the cluster and never reused. Users see names.
 pub type NodeId = u64;
 
+/// Returns how many of the voters are a majority. Any two majorities have a voter in common.
+pub const fn majority(voters: usize) -> usize {
+    voters / 2 + 1
+}
+
 /// The addresses at which other nodes reach a node.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
 pub struct MemberAddr {
@@ -46,9 +51,6 @@ pub enum Health {
 }
 
 /// Checks a node name: 1 to 64 of letters, digits, `-`, `_` and `.`.
-///
-/// # Errors
-/// [`BadInput::NodeName`].
 pub fn check_node_name(name: &str) -> Result<(), BadInput> {
     let ok = (1..=NODE_NAME_BYTES_MAX).contains(&name.len())
         && name.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.'));
@@ -100,9 +102,6 @@ pub fn is_loopback(address: &str) -> bool {
 }
 
 /// Checks `host:port`: a host name, an IPv4 address or an IPv6 address in brackets, and a port from 1 to 65535.
-///
-/// # Errors
-/// [`BadInput::Address`].
 pub fn check_address(address: &str) -> Result<(), BadInput> {
     check_address_form(address)?;
     match address.rsplit_once(':') {
@@ -112,9 +111,6 @@ pub fn check_address(address: &str) -> Result<(), BadInput> {
 }
 
 /// Checks no more than releases before 0.4.0 did. Their logs and members may have any such text, and must still be read.
-///
-/// # Errors
-/// [`BadInput::Address`].
 pub fn check_address_form(address: &str) -> Result<(), BadInput> {
     let ok = address.rsplit_once(':').is_some_and(|(host, port)| {
         !host.is_empty()

@@ -48,7 +48,7 @@ fn describe(status: &StatusView) -> String {
     let voters: Vec<&MemberView> =
         cluster.members.iter().filter(|member| member.role == MemberRole::Voter).collect();
     let reachable = voters.iter().filter(|voter| voter.reachable).count();
-    let needed = voters.len() / 2 + 1;
+    let needed = vaultdb_kv::majority(voters.len());
     let warning =
         if reachable < needed { paint(AnsiColor::Red.on_default(), " (no quorum)") } else { String::new() };
     let mut lines = vec![

@@ -12,7 +12,7 @@
 
 use std::cmp::Reverse;
 
-use vaultdb_kv::{version, NodeId, Versions};
+use vaultdb_kv::{majority, version, NodeId, Versions};
 
 use super::facts::{
     Answer, Cluster, Directory, Donor, Entry, Facts, ForeignData, ForeignMember, Listed, Peer,
@@ -264,7 +264,7 @@ fn take_over(facts: &Facts, known: &ForeignData) -> Step {
     }
     // A write that etcd has acknowledged was on a majority. A snapshot is complete by itself.
     let empty = voters.iter().filter(|node| !node.has_data()).count();
-    if newest.origin.restored.is_none() && empty > voters.len() / 2 {
+    if newest.origin.restored.is_none() && empty >= majority(voters.len()) {
         return Step::Wait(Obstacle::TooFewCopies);
     }
     let learners = newest.members.iter().filter(|member| member.is_learner).cloned().collect();

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use parking_lot::Mutex;
 use vaultdb_kv::version::UNSET;
-use vaultdb_kv::NodeId;
+use vaultdb_kv::{majority, NodeId};
 use vaultdb_storage::{Checkpoint, StateHash};
 
 use crate::api::{AgreementStatus, Divergence};
@@ -83,7 +83,8 @@ fn first_seen<'a>(seen: &mut BTreeMap<NodeId, u64>, ids: impl Iterator<Item = &'
 }
 
 fn is_majority(ids: &BTreeSet<NodeId>, voters: &[BTreeSet<NodeId>]) -> bool {
-    !voters.is_empty() && voters.iter().all(|voters| ids.intersection(voters).count() > voters.len() / 2)
+    !voters.is_empty()
+        && voters.iter().all(|voters| ids.intersection(voters).count() >= majority(voters.len()))
 }
 
 /// The results of all comparisons so far.
