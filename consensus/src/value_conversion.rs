@@ -5,17 +5,15 @@ use std::time::{Duration, Instant};
 
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
-use vaultdb_kv::DiskBudget;
+use vaultdb_kv::{DiskBudget, DutyCycle};
 
 use crate::context::Context;
 
 /// There can be new work when the cluster version has risen, or a snapshot was installed.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// The pause after a step, as a multiple of the time that it took.
-const PAUSE_FACTOR: u32 = 9;
 const PAUSE_MIN: Duration = Duration::from_millis(10);
-/// Steps that compact take seconds, but delay no entry.
-const PAUSE_MAX: Duration = Duration::from_secs(5);
+/// The pause has a limit because steps that compact take seconds, but delay no entry.
+const DUTY_CYCLE: DutyCycle = DutyCycle { pause_factor: 9, pause_max: Duration::from_secs(5) };
 /// A converted value takes its space twice until the next compaction. That must not make the node refuse writes.
 const ROOM_BYTES_MIN: u64 = 256 << 20;
 
@@ -26,7 +24,7 @@ pub async fn convert_values(context: Arc<Context>, disk: Arc<DiskBudget>) {
         while has_room(&disk) {
             let (store, began) = (context.store.clone(), Instant::now());
             match spawn_blocking(move || store.convert_values()).await {
-                Ok(Ok(true)) => sleep((began.elapsed() * PAUSE_FACTOR).clamp(PAUSE_MIN, PAUSE_MAX)).await,
+                Ok(Ok(true)) => sleep(DUTY_CYCLE.pause_after(began.elapsed()).max(PAUSE_MIN)).await,
                 Ok(Ok(false)) | Err(_) => break,
                 Ok(Err(error)) => {
                     log::warn!("cannot convert the values of an earlier release: {error} (retrying)");

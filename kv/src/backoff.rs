@@ -1,7 +1,8 @@
-//! Pauses between attempts, which double with each failure up to a limit.
+//! Computes pauses: between attempts that fail, and between the steps of background work.
 
 use std::time::Duration;
 
+/// The pause doubles with each failure, up to a limit.
 #[derive(Debug, Clone)]
 pub struct Backoff {
     first: Duration,
@@ -32,9 +33,30 @@ impl Backoff {
     }
 }
 
+/// Limits background work to a share of the time: each step is followed by a pause in proportion to its duration.
+#[derive(Debug, Clone, Copy)]
+pub struct DutyCycle {
+    /// The pause is this many times as long as the step.
+    pub pause_factor: u32,
+    pub pause_max: Duration,
+}
+
+impl DutyCycle {
+    pub fn pause_after(self, worked: Duration) -> Duration {
+        worked.saturating_mul(self.pause_factor).min(self.pause_max)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn pauses_follow_the_work_up_to_the_limit() {
+        let cycle = DutyCycle { pause_factor: 9, pause_max: Duration::from_secs(1) };
+        assert_eq!(cycle.pause_after(Duration::from_millis(10)).as_millis(), 90);
+        assert_eq!(cycle.pause_after(Duration::MAX), cycle.pause_max);
+    }
 
     #[test]
     fn pauses_double_up_to_the_limit_until_a_reset() {

@@ -46,7 +46,7 @@ pub mod version;
 
 pub use access::{ClientCertGrants, Grants, Need, Principal, Token};
 pub use author::{Author, AuthorName};
-pub use backoff::Backoff;
+pub use backoff::{Backoff, DutyCycle};
 pub use backup::{BackupDamage, BackupDecoder, BackupEncoder, BackupFormat, BackupHeader, BackupSummary};
 pub use bad_input::BadInput;
 pub use clock::{unix_ms, CLOCK_SKEW_MS_MAX};

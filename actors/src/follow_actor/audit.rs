@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::{oneshot, Notify};
 use tokio::time::{sleep, timeout};
 use vaultdb_kv::follow::{FollowStep, Phase};
-use vaultdb_kv::{Backoff, Key, KeyBounds, ReadError, Refusal, Revision};
+use vaultdb_kv::{Backoff, DutyCycle, Key, KeyBounds, ReadError, Refusal, Revision};
 
 use super::comparison::{Comparison, Revisions};
 use super::connection::{check_not_behind, Connection};
@@ -22,7 +22,7 @@ use crate::source::status::FollowError;
 /// Before each attempt. The first pause lets a new standby catch up.
 const BACKOFF: Backoff = Backoff::new(Duration::from_secs(5), Duration::from_secs(600));
 /// A node pauses this many times as long as it has read, for each member. So all together read for less than a quarter of the time.
-const PAUSE_FACTOR: u32 = 4;
+const DUTY_CYCLE: DutyCycle = DutyCycle { pause_factor: 4, pause_max: Duration::MAX };
 /// Finds an event that the source's watch has left out.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(3_600);
 /// A proxy may keep the connection open during a restore of the source, but it cannot answer meanwhile.
@@ -154,7 +154,7 @@ impl Auditor<'_> {
     ) -> Result<(), Failure> {
         let revision = self.head(connection).await?;
         let mut comparison = self.begin(connection, revision, last_key.as_ref()).await?;
-        let factor = PAUSE_FACTOR * self.session.standby.replica.status().members.len() as u32;
+        let members = self.session.standby.replica.status().members.len() as u32;
         let mut began = Instant::now();
         while let Some(stretch) = comparison.next().await? {
             if let Some(change) = stretch.changes.first() {
@@ -164,7 +164,7 @@ impl Auditor<'_> {
                 )));
             }
             *last_key = stretch.last_key;
-            self.pause(began.elapsed() * factor).await;
+            self.pause(DUTY_CYCLE.pause_after(began.elapsed()) * members).await;
             began = Instant::now();
         }
         Ok(())

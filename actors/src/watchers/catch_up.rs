@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use vaultdb_kv::{Interest, KeyEvents, Revision};
+use vaultdb_kv::{DutyCycle, Interest, KeyEvents, Revision};
 
 use super::key_index::KeyIndex;
 use super::large_revision::Spans;
@@ -17,10 +17,8 @@ pub(super) const READERS_MAX: usize = 4_096;
 const OUTPUT_BYTES_MAX: usize = 4 << 20;
 /// Waking a watcher and writing to its connection costs about as much as sending this many bytes.
 const WAKE_COST_BYTES: usize = 4 << 10;
-/// Beside writes, reads of a backlog take one part of a worker's time, and pauses this many.
-const PAUSE_FACTOR: u32 = 24;
-/// A read that took longer than its share of this has waited rather than worked.
-const READ_PAUSE_MAX: Duration = Duration::from_millis(250);
+/// Applies to reads of a backlog beside writes. A read that reaches the longest pause has waited rather than worked.
+const DUTY_CYCLE: DutyCycle = DutyCycle { pause_factor: 24, pause_max: Duration::from_millis(250) };
 /// Time for sending [`OUTPUT_BYTES_MAX`]: 16 MiB per second.
 const OUTPUT_PAUSE_MAX: Duration = Duration::from_millis(250);
 
@@ -101,7 +99,7 @@ impl CatchUp {
             return Duration::ZERO;
         }
         let output_share = (self.output_bytes as f64 / OUTPUT_BYTES_MAX as f64).min(1.0);
-        (read_time * PAUSE_FACTOR).min(READ_PAUSE_MAX) + OUTPUT_PAUSE_MAX.mul_f64(output_share)
+        DUTY_CYCLE.pause_after(read_time) + OUTPUT_PAUSE_MAX.mul_f64(output_share)
     }
 }
 
@@ -130,7 +128,7 @@ mod tests {
             catch_up
         };
         let mut catch_up = thousand_readers();
-        assert_eq!(catch_up.pause(millisecond), millisecond * PAUSE_FACTOR);
+        assert_eq!(catch_up.pause(millisecond), millisecond * DUTY_CYCLE.pause_factor);
 
         let event = |revision| KeyEvent { key: key.clone(), revision, time_ms: 0, before: None, after: None };
         catch_up.distribute(&mut KeyEvents { events: vec![event(1)], next: 2 });
@@ -140,7 +138,7 @@ mod tests {
         let mut read = KeyEvents { events: (1..500).map(event).collect(), next: 500 };
         assert_eq!(catch_up.distribute(&mut read).len(), 1_000);
         assert_eq!((read.events.len(), read.next), (17, 18));
-        assert_eq!(catch_up.pause(Duration::from_secs(1)), READ_PAUSE_MAX + OUTPUT_PAUSE_MAX);
+        assert_eq!(catch_up.pause(Duration::from_secs(1)), DUTY_CYCLE.pause_max + OUTPUT_PAUSE_MAX);
 
         catch_up.add(1_000, &watcher(1));
         assert_eq!(catch_up.pause(millisecond), Duration::ZERO);

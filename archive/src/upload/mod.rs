@@ -1,7 +1,7 @@
 //! Keeps the archive up to date. Every node runs this, and only the leader writes.
 //!
 //! 1. `own_line.rs` finds this cluster's line of history, and `tip.rs` how far it reaches. `evidence.rs` tells both what is its own.
-//!    `plain_text.rs` stops here if the encryption would end.
+//!    The round stops here if the encryption would end.
 //! 2. `changes.rs` uploads the next segment from the history. That is the only buffer, so writes never wait.
 //!    Before it, `credentials.rs` uploads the tokens and users if they have changed.
 //! 3. `full.rs` uploads a full backup meanwhile, if one is due or the history no longer reaches back to the archive.
@@ -9,14 +9,11 @@
 //!
 //! `uploader.rs` decides when. Invariant: nothing is remembered that the archive cannot tell, so any step may be cut off.
 
-mod age;
 mod changes;
 mod credentials;
 mod evidence;
 mod full;
-mod job;
 mod own_line;
-mod plain_text;
 mod retention;
 mod target;
 mod tip;

@@ -2,26 +2,26 @@
 //!
 //! Invariant: only this loop changes what the node knows of the archive, and after any failure it lists before it writes.
 
+use std::future::Future;
 use std::panic::resume_unwind;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use tokio::task::spawn_blocking;
+use futures::FutureExt;
+use tokio::task::{spawn_blocking, spawn_local, JoinHandle};
 use tokio::time::{sleep, sleep_until};
 use vaultdb_actors::{BackupProgress, BackupReport, WorkerHandle};
-use vaultdb_kv::{unix_ms, Backoff, Revision};
+use vaultdb_kv::{unix_ms, Backoff, DutyCycle, Revision};
 
-use super::age::Age;
 use super::changes::{self, NotUploaded};
 use super::credentials::Credentials;
 use super::evidence::Verdict;
-use super::job::Job;
 use super::target::{Setback, Target, UploadOptions};
 use super::tip::Tip;
-use super::{full, own_line, plain_text, retention};
+use super::{full, own_line, retention};
 use crate::error::ArchiveError;
 use crate::line::line_of;
-use crate::object::Object;
+use crate::object::{Folder, Object};
 use crate::store::Archive;
 
 /// Longest time until a new leader, a compaction or the end of a job is noticed.
@@ -32,6 +32,8 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 const SURVEY_INTERVAL_MAX: Duration = Duration::from_secs(600);
 /// Longest time between two searches for expired objects.
 const RETENTION_INTERVAL_MAX: Duration = Duration::from_secs(3_600);
+/// An attempt that failed is followed by a pause as long as it took.
+const FAILED_JOBS: DutyCycle = DutyCycle { pause_factor: 1, pause_max: Duration::from_secs(300) };
 
 /// Keeps the archive up to date while this node leads, and `progress` on every node. Never returns, and may be dropped at any time.
 ///
@@ -187,7 +189,7 @@ impl Uploader {
 
     async fn round(&mut self) -> Result<(), Setback> {
         self.find_tip().await?;
-        plain_text::check(&self.target, self.tip).await?;
+        check_encryption(&self.target, self.tip).await?;
         // Before any write: it may make room in an archive that is full.
         if self.leads
             && self.tip.is_some()
@@ -323,5 +325,152 @@ impl Uploader {
             self.full.start(full::upload(self.target.clone(), backup));
         }
         Ok(())
+    }
+}
+
+/// Work that takes long and runs beside the segments: a full backup, or deleting.
+///
+/// Runs one attempt at a time, which ends when this is dropped.
+struct Job {
+    running: Option<(JoinHandle<Result<(), Setback>>, Instant)>,
+    pause_min: Duration,
+    paused_until: Instant,
+    /// Of the last attempt.
+    setback: Option<Setback>,
+}
+
+impl Job {
+    fn new(pause_min: Duration) -> Self {
+        Self { running: None, pause_min, paused_until: Instant::now(), setback: None }
+    }
+
+    fn may_start(&self) -> bool {
+        self.running.is_none() && Instant::now() >= self.paused_until
+    }
+
+    fn start(&mut self, attempt: impl Future<Output = Result<(), Setback>> + 'static) {
+        self.running = Some((spawn_local(attempt), Instant::now()));
+    }
+
+    /// Takes the outcome of an attempt that has ended, and returns when that began. Passes a panic on to the supervisor.
+    fn take_ended(&mut self) -> Option<Instant> {
+        let (task, began) = self.running.as_mut().filter(|(task, _)| task.is_finished())?;
+        let (outcome, began) = (task.now_or_never()?, *began);
+        self.running = None;
+        self.setback = match outcome {
+            Ok(outcome) => outcome.err(),
+            Err(error) if error.is_panic() => resume_unwind(error.into_panic()),
+            Err(_) => Some(Setback::NotReady),
+        };
+        if self.setback.is_some() {
+            self.paused_until = Instant::now() + FAILED_JOBS.pause_after(began.elapsed()).max(self.pause_min);
+        }
+        Some(began)
+    }
+}
+
+impl Drop for Job {
+    fn drop(&mut self) {
+        if let Some((task, _)) = &self.running {
+            task.abort();
+        }
+    }
+}
+
+/// Keeps plain text out of an encrypted archive.
+///
+/// The archive itself tells, so this also holds for a cluster that has no replicated settings yet, or was restored without them.
+async fn check_encryption(target: &Target, tip: Option<Tip>) -> Result<(), Setback> {
+    let Target { archive, options, .. } = target;
+    if !options.recipients.is_empty() || options.may_end_encryption {
+        return Ok(());
+    }
+    let is_encrypted = match tip {
+        Some(tip) => tip.full.is_encrypted || tip.last.is_encrypted,
+        None => has_encrypted_cluster(target).await?,
+    };
+    if is_encrypted {
+        return Err(Setback::Problem(format!(
+            "{} is encrypted, and this node has no recipient, so it uploads nothing: give the public key with \
+             `vaultdb config set backup_recipient KEY` or --backup-recipient, or allow plain text with \
+             `vaultdb config set backup_recipient off`",
+            archive.location()
+        )));
+    }
+    Ok(())
+}
+
+async fn has_encrypted_cluster(Target { archive, .. }: &Target) -> Result<bool, ArchiveError> {
+    for id in archive.cluster_folders().await? {
+        let newest = match archive.list(&id, Folder::Full, 0).await?.pop() {
+            // Segments do not wait for the first full backup.
+            None => archive.list(&id, Folder::Changes, 0).await?.pop(),
+            full => full,
+        };
+        if newest.is_some_and(|object| object.is_encrypted) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Tells when the newest archived revision was still the current one.
+///
+/// The name of an object tells when its revision became current. After idle time that is too early, so the node also notes when
+/// it saw its own revisions.
+#[derive(Debug, Default)]
+struct Age {
+    archived: Option<(Revision, Instant)>,
+    /// A revision that is not archived yet, and when it was current.
+    awaited: Option<(Revision, Instant)>,
+}
+
+impl Age {
+    /// `archived`: the revision, and its age by its name. `current`: the revision of the local store.
+    fn update(
+        &mut self,
+        archived: Option<(Revision, Duration)>,
+        current: Revision,
+        now: Instant,
+    ) -> Option<(Revision, Instant)> {
+        self.archived = archived.map(|(revision, by_name)| {
+            let by_name = now.checked_sub(by_name).unwrap_or(now);
+            let at = match self.archived {
+                _ if revision >= current => now,
+                // The wall clock may have jumped since.
+                Some((known, at)) if known == revision => at,
+                Some((known, at)) if known < revision => at.max(by_name),
+                _ => by_name,
+            };
+            let seen = self.awaited.take_if(|(awaited, _)| *awaited <= revision);
+            (revision, seen.map_or(at, |(_, seen)| at.max(seen)))
+        });
+        self.awaited.get_or_insert((current, now));
+        self.archived
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn neither_idle_time_nor_a_wrong_clock_changes_the_age() {
+        let (mut age, start, seconds) = (Age::default(), Instant::now(), Duration::from_secs);
+        for (now_s, archived, by_name_s, current, expected_s, what) in [
+            (100, 5, 30, 6, 30, "at the start, only the name tells"),
+            (110, 6, 9_000, 6, 0, "idle"),
+            (200, 6, 9_090, 6, 0, "still idle"),
+            (201, 6, 9_091, 7, 1, "a write"),
+            (210, 6, 0, 9, 10, "the clock was set back"),
+            (212, 8, 9_000, 9, 11, "the clock is ahead"),
+            (220, 10, 2, 12, 2, "the name tells more"),
+            (230, 5, 160, 12, 160, "objects were lost"),
+        ] {
+            let now = start + seconds(now_s);
+            let found = age.update(Some((archived, seconds(by_name_s))), current, now);
+            assert_eq!(found, Some((archived, now - seconds(expected_s))), "{what}");
+        }
+        assert_eq!(age.update(None, 12, start + seconds(240)), None);
     }
 }

@@ -10,7 +10,7 @@ use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 use vaultdb_kv::limits::LEASE_UPDATES_MAX;
-use vaultdb_kv::{failpoint, unix_ms, Command, LeaseStamp, LeaseTime, LeaseUpdate};
+use vaultdb_kv::{failpoint, unix_ms, Command, DutyCycle, LeaseStamp, LeaseTime, LeaseUpdate};
 
 use super::clock::LeaseClock;
 use super::expiries::Expiries;
@@ -27,8 +27,7 @@ const TICK: Duration = Duration::from_millis(100);
 const APPLY_WAIT_MAX: Duration = Duration::from_millis(100);
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// With a backlog, the keeper pauses this many times as long as it has worked, which leaves the rest to clients.
-const PAUSE_FACTOR: u32 = 12;
-const PAUSE_MAX: Duration = Duration::from_millis(250);
+const DUTY_CYCLE: DutyCycle = DutyCycle { pause_factor: 12, pause_max: Duration::from_millis(250) };
 
 pub struct LeaseKeeper {
     context: Arc<Context>,
@@ -198,7 +197,7 @@ impl LeaseKeeper {
 /// their expiry.
 fn pause(worked: Duration, started: usize) -> Duration {
     let spare = 1.0 - started as f64 / LEASE_UPDATES_MAX as f64;
-    PAUSE_MAX.min(worked * PAUSE_FACTOR).mul_f64(spare)
+    DUTY_CYCLE.pause_after(worked).mul_f64(spare)
 }
 
 #[cfg(test)]

@@ -5,11 +5,11 @@ use std::time::{Duration, Instant};
 use serde::Serialize;
 use vaultdb_actors::{ScanFrom, WorkerHandle};
 use vaultdb_kv::limits::{LIST_BYTES_MAX, LIST_ITEMS_MAX};
-use vaultdb_kv::{Consistency, ListQuery, PageRequest, Revision};
+use vaultdb_kv::{Consistency, DutyCycle, ListQuery, PageRequest, Revision};
 
 const COUNT_TIMEOUT: Duration = Duration::from_millis(250);
-/// The pause after a count is this many times its duration, so counting uses about 2 % of a core.
-const PAUSE_FACTOR: u32 = 50;
+/// Counting uses about 2 % of a core.
+const DUTY_CYCLE: DutyCycle = DutyCycle { pause_factor: 50, pause_max: COUNT_TIMEOUT.saturating_mul(50) };
 
 #[derive(Debug, Clone, Copy, Serialize)]
 pub(crate) struct KeyCount {
@@ -30,7 +30,7 @@ impl KeyCounter {
         let is_current = self.last.is_some_and(|last| last.revision == node.revision());
         if !is_current && self.paused_until.is_none_or(|until| started >= until) {
             self.last = count(node, started + COUNT_TIMEOUT).await;
-            self.paused_until = Some(Instant::now() + started.elapsed().min(COUNT_TIMEOUT) * PAUSE_FACTOR);
+            self.paused_until = Some(Instant::now() + DUTY_CYCLE.pause_after(started.elapsed()));
         }
         self.last
     }
