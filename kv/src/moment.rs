@@ -13,7 +13,7 @@ use jiff::{Timestamp, Zoned};
 
 use crate::key::Revision;
 use crate::text::trim;
-use crate::units::{parse_duration, NO_FIXED_LENGTH};
+use crate::units::{read_duration, BadDuration};
 
 pub const MOMENT_HELP: &str = "WHEN is a local time (14:05, 'yesterday 14:05', '2026-12-24 14:05:30'), \
     an age (90s, 1h30m, '5 minutes ago') or a revision (1234)";
@@ -53,7 +53,7 @@ impl FromStr for Moment {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let text = trim(text);
-        match (text.parse(), parse_age(text), text.parse()) {
+        match (text.parse(), read_duration(&duration_in(text)), text.parse()) {
             (Ok(revision @ 1..), ..) => Ok(Self::Revision(revision)),
             (_, Ok(age), _) => Ok(Self::Ago(age)),
             (.., Ok(time)) => Ok(Self::Time(time)),
@@ -80,8 +80,9 @@ impl fmt::Display for Moment {
 /// A sentence for the user.
 pub fn parse_typed(text: &str, now: &Zoned) -> Result<Moment, String> {
     let text = trim(text);
-    let local = |_| match parse_age(text) {
-        Err(reason) if reason.contains(NO_FIXED_LENGTH) => Err(reason),
+    let age = duration_in(text);
+    let local = |_| match read_duration(&age) {
+        Err(error @ BadDuration::Inexact) => Err(error.describe(&age)),
         _ => local_time(&text.to_lowercase(), now).map(Moment::Time),
     };
     match text.parse().or_else(local)? {
@@ -101,16 +102,14 @@ pub fn parse_time_zone(text: &str) -> Option<TimeZone> {
     zone.ok().filter(|zone| !zone.is_unknown())
 }
 
-/// Units keep their case: `5M` may mean months.
-fn parse_age(text: &str) -> Result<Duration, String> {
+/// Returns the duration in an age such as `5m ago`. Units keep their case: `5M` may mean months.
+fn duration_in(text: &str) -> String {
     let is = |word: &str, wanted: &str| word.eq_ignore_ascii_case(wanted);
     match text.split_whitespace().collect::<Vec<_>>()[..] {
-        [now] if is(now, "now") => Ok(Duration::ZERO),
-        [a, unit, ago] if (is(a, "a") || is(a, "an")) && is(ago, "ago") => {
-            parse_duration(&format!("1 {unit}"))
-        }
-        [ref age @ .., ago] if is(ago, "ago") => parse_duration(&age.join(" ")),
-        _ => parse_duration(text),
+        [now] if is(now, "now") => "0s".into(),
+        [a, unit, ago] if (is(a, "a") || is(a, "an")) && is(ago, "ago") => format!("1 {unit}"),
+        [ref age @ .., ago] if is(ago, "ago") => age.join(" "),
+        _ => text.into(),
     }
 }
 

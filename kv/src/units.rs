@@ -7,33 +7,49 @@ use jiff::SpanRelativeTo;
 
 use crate::text::trim;
 
-pub(crate) const NO_FIXED_LENGTH: &str = "months and years have no fixed length: write 30d or 365d";
 /// Over 500,000 years. Callers may add it to a clock.
 const DURATION_MAX: Duration = Duration::from_micros(u64::MAX);
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum BadDuration {
+    #[error("is not a duration such as 500ms, 90s, 1h30m or 30d")]
+    Malformed,
+    #[error("has no unit: write it as 500ms or 5s")]
+    NoUnit,
+    #[error("is not exact, because months and years have no fixed length: write 30d or 365d")]
+    Inexact,
+    #[error("is too long")]
+    TooLong,
+}
+
+impl BadDuration {
+    pub(crate) fn describe(&self, text: &str) -> String {
+        format!("\"{}\" {self}", trim(text).escape_debug())
+    }
+}
 
 /// Such as `500ms`, `1h30m`, `1.5h`, `30d` or `2 weeks`. A day has 24 hours.
 ///
 /// # Errors
 /// A sentence for the user.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
-    let text = trim(text);
-    read_duration(text).map_err(|reason| format!("\"{}\" {reason}", text.escape_debug()))
+    read_duration(text).map_err(|error| error.describe(text))
 }
 
-fn read_duration(text: &str) -> Result<Duration, String> {
-    let unknown = || "is not a duration such as 500ms, 90s, 1h30m or 30d".to_owned();
+pub(crate) fn read_duration(text: &str) -> Result<Duration, BadDuration> {
+    let text = trim(text);
     if text.parse::<f64>().is_ok_and(f64::is_finite) {
-        return Err("has no unit: write it as 500ms or 5s".into());
+        return Err(BadDuration::NoUnit);
     }
     // The parser would read 14:05:30 as 14 hours, and 1,500ms as 1.5 ms.
     let has_decimal_comma = text.split(',').skip(1).any(|rest| !rest.starts_with(' '));
     if !text.starts_with(|c: char| c.is_ascii_digit()) || text.contains(':') || has_decimal_comma {
-        return Err(unknown());
+        return Err(BadDuration::Malformed);
     }
     // A single M may mean minutes or months. In a word, the case does not matter.
     let is_ambiguous = text.split(|c: char| !c.is_ascii_alphabetic()).any(|unit| unit == "M");
     if is_ambiguous {
-        return Err(unknown());
+        return Err(BadDuration::Malformed);
     }
     // The parser takes at most 20 digits.
     let padding =
@@ -42,12 +58,12 @@ fn read_duration(text: &str) -> Result<Duration, String> {
     let parser = SpanParser::new();
     // Only a span has days, and only a duration has any number of hours.
     let duration = parser.parse_unsigned_duration(&text).or_else(|_| {
-        let span = parser.parse_span(&text).map_err(|_| unknown())?;
+        let span = parser.parse_span(&text).map_err(|_| BadDuration::Malformed)?;
         let duration = span.to_duration(SpanRelativeTo::days_are_24_hours());
-        let duration = duration.map_err(|_| format!("is not exact, because {NO_FIXED_LENGTH}"))?;
-        Duration::try_from(duration).map_err(|_| unknown())
+        let duration = duration.map_err(|_| BadDuration::Inexact)?;
+        Duration::try_from(duration).map_err(|_| BadDuration::Malformed)
     })?;
-    (duration <= DURATION_MAX).then_some(duration).ok_or_else(|| "is too long".into())
+    (duration <= DURATION_MAX).then_some(duration).ok_or(BadDuration::TooLong)
 }
 
 /// A whole number of bytes, or with the unit `B`, `KiB`, `MiB` or `GiB`.

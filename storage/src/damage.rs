@@ -15,8 +15,10 @@ pub enum DamageKind {
     Files,
     /// The state is wrong, even if its files verify.
     State,
-    /// The node differs from the majority, or has forgotten what it acknowledged. It must not vote under its id again.
+    /// The node has forgotten what it acknowledged, or was quarantined. It must not vote under its id again.
     Member,
+    /// Like `Member`, but the state is whole and differs from the majority's. It is kept for an examination.
+    Diverged,
     /// The cluster has lost entries that this node has committed. Nothing may replace this copy.
     Fork,
 }

@@ -27,7 +27,7 @@ use super::stage;
 use crate::identity::Identity;
 use crate::offline::Survivor;
 use crate::other_clusters::OtherClusters;
-use crate::repair::quarantine::{self, QUARANTINED};
+use crate::repair::quarantine::{self, Reason, QUARANTINED};
 use crate::transport::hello::JoinRefusal;
 use crate::transport::Accept;
 use crate::{StartError, Stores};
@@ -292,7 +292,7 @@ impl<'a> Start<'a> {
     fn set_aside(&self) -> Result<Outcome, BootError> {
         let dir = self.dir()?;
         if let Some(need) = &self.need {
-            quarantine::mark(dir, &need.reason)?;
+            quarantine::mark(dir, Reason::Damaged(need.reason.clone()))?;
         }
         settle(dir, None)?;
         quarantine::set_aside(dir, &self.options.name, &self.given_peers)?;

@@ -197,7 +197,9 @@ impl Inspection {
         let noted = self.noted.as_ref().map(|noted| noted.kind);
         let log = match (noted, &self.identity, self.log.intact) {
             (Some(DamageKind::Fork), ..) => return Remedy::Keep,
-            (Some(DamageKind::Member), ..) | (_, Err(_), _) | (.., None) => return Remedy::Rebuild,
+            (Some(DamageKind::Member | DamageKind::Diverged), ..) | (_, Err(_), _) | (.., None) => {
+                return Remedy::Rebuild
+            }
             (.., Some(log)) => log,
         };
         // What no verification finds in the state may be in the node's own snapshot, too.

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use vaultdb_kv::{failpoint, unix_ms};
 use vaultdb_storage::{Damage, DamageKind, StorageError, VersionedFile};
 
-use super::quarantine;
+use super::quarantine::{self, Reason};
 use crate::api::Repair;
 
 const FILE: VersionedFile = VersionedFile { name: "repair.json", format: 1 };
@@ -41,7 +41,8 @@ impl Journal {
     pub fn note_damage(data_dir: &Path, damage: Damage) -> Result<(), StorageError> {
         failpoint::delay("damage-noting");
         match damage.kind {
-            DamageKind::Member => quarantine::mark(data_dir, &damage.reason),
+            DamageKind::Member => quarantine::mark(data_dir, Reason::Damaged(damage.reason)),
+            DamageKind::Diverged => quarantine::mark(data_dir, Reason::Diverged(damage.reason)),
             _ => Self::update(data_dir, |journal| journal.damage = Some(damage)),
         }
     }

@@ -24,8 +24,8 @@ use crate::identity::{Identity, IdentityError};
 pub const QUARANTINED: &str = "quarantined";
 /// The directory for the first ones, if the rebuilt data are set aside before the rebuild is complete.
 pub const FIRST: &str = "quarantined-first";
-/// The reason has these words if the data are whole but different, also in the records of earlier releases.
-pub const DIVERGED: &str = "the state of this node differs from the majority's";
+/// Encodes [`Reason::Diverged`] in the file. It is a part of the format, and must not follow the wording of messages.
+const DIVERGED: &str = "the state of this node differs from the majority's";
 const FILE: VersionedFile = VersionedFile { name: "quarantine.json", format: 1 };
 /// What is set aside, in this order. The identity is last, so that a crash before leaves the owner of the data known.
 const PARTS: [&str; 4] = ["wal", "rocksdb", "snapshots", "identity.json"];
@@ -53,11 +53,42 @@ pub enum Phase {
     Over,
 }
 
+/// Why data are quarantined, with a message for the operator.
+///
+/// It is stored as one string. Release 0.6.0 refuses a record with a further field, and a node must be able to go back to it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[serde(from = "String", into = "String")]
+pub enum Reason {
+    #[error("{0}")]
+    Damaged(String),
+    /// The data are whole, but differ from the majority's.
+    #[error("{0}")]
+    Diverged(String),
+}
+
+impl From<String> for Reason {
+    fn from(stored: String) -> Self {
+        match stored.contains(DIVERGED) {
+            true => Self::Diverged(stored),
+            false => Self::Damaged(stored),
+        }
+    }
+}
+
+impl From<Reason> for String {
+    fn from(reason: Reason) -> Self {
+        match reason {
+            Reason::Diverged(message) if !message.contains(DIVERGED) => format!("{DIVERGED}: {message}"),
+            Reason::Diverged(message) | Reason::Damaged(message) => message,
+        }
+    }
+}
+
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Record {
     phase: Phase,
-    reason: String,
+    reason: Reason,
     /// The only cluster that the node may join. In [`Phase::Found`] this field and the next two are set only if the previous
     /// phase was [`Phase::Joining`].
     cluster_id: Option<String>,
@@ -73,13 +104,20 @@ struct Record {
 }
 
 impl Record {
-    fn found(reason: &str, at_ms: Vec<u64>, again: bool) -> Self {
-        let (phase, reason) = (Phase::Found, reason.to_owned());
-        Record { phase, reason, cluster_id: None, former_id: None, peers: Vec::new(), at_ms, again }
+    fn found(reason: Reason, at_ms: Vec<u64>, again: bool) -> Self {
+        Record {
+            phase: Phase::Found,
+            reason,
+            cluster_id: None,
+            former_id: None,
+            peers: Vec::new(),
+            at_ms,
+            again,
+        }
     }
 
     /// The record once more data are found corrupt; `None` while an earlier mark is being processed.
-    fn after(known: Option<Record>, reason: &str) -> Option<Self> {
+    fn after(known: Option<Record>, reason: Reason) -> Option<Self> {
         // The lost record could have been of any phase.
         let Some(known) = known else { return Some(Record::found(reason, Vec::new(), true)) };
         let found = |again| Record::found(reason, known.at_ms.clone(), again);
@@ -122,7 +160,7 @@ pub enum QuarantineError {
 }
 
 /// Durably marks the data as corrupt. The next start sets them aside. An earlier mark is kept.
-pub fn mark(data_dir: &Path, reason: &str) -> Result<(), StorageError> {
+pub fn mark(data_dir: &Path, reason: Reason) -> Result<(), StorageError> {
     let _lock = RECORD_LOCK.lock();
     // A damaged record is replaced.
     let known: Option<Record> = FILE.load(data_dir).ok().flatten();
@@ -138,7 +176,7 @@ pub fn mark(data_dir: &Path, reason: &str) -> Result<(), StorageError> {
 /// # Errors
 /// [`QuarantineError::Refused`] when the record is damaged and there is no identity: then its phase is unknown.
 pub fn found(data_dir: &Path) -> Result<Option<(Phase, String)>, QuarantineError> {
-    Ok(load(data_dir)?.map(|record| (record.phase, record.reason)))
+    Ok(load(data_dir)?.map(|record| (record.phase, record.reason.to_string())))
 }
 
 fn load(data_dir: &Path) -> Result<Option<Record>, QuarantineError> {
@@ -160,11 +198,12 @@ pub fn unmark(data_dir: &Path) -> Result<(), QuarantineError> {
 /// Frees the space of the quarantined tables, for a verified snapshot. The log stays, and so does all of a copy that has diverged.
 pub fn remove_tables(data_dir: &Path) -> Result<(), StorageError> {
     let record: Option<Record> = FILE.load(data_dir).ok().flatten();
-    let is_replaced = |record: Record| {
-        matches!(record.phase, Phase::Rebuilding | Phase::Over) && !record.reason.contains(DIVERGED)
-    };
+    let is_replaced = matches!(
+        record,
+        Some(Record { phase: Phase::Rebuilding | Phase::Over, reason: Reason::Damaged(_), .. })
+    );
     let tables = ["snapshots", "rocksdb"].map(|part| data_dir.join(QUARANTINED).join(part));
-    if record.is_some_and(is_replaced) && tables.iter().any(|part| part.exists()) {
+    if is_replaced && tables.iter().any(|part| part.exists()) {
         log::warn!("the snapshot does not fit beside the tables in {QUARANTINED}/: removing those");
         tables.iter().try_for_each(|part| remove(part))?;
     }
@@ -183,7 +222,8 @@ pub fn plan(
     others: &[String],
 ) -> Result<Rebuild, QuarantineError> {
     let known = load(data_dir)?;
-    let marked = Record::after(known.clone(), reason).or(known).ok_or_else(nothing_marked)?;
+    let marked =
+        Record::after(known.clone(), Reason::Damaged(reason.into())).or(known).ok_or_else(nothing_marked)?;
     begin(data_dir, name, others, &marked, unix_ms())?.rebuild(others).ok_or_else(nothing_marked)
 }
 

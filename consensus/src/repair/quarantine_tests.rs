@@ -40,6 +40,10 @@ fn expected() -> Rebuild {
     Rebuild { cluster_id: "c".into(), former_id: Some(1), peers: vec!["there:2".into()] }
 }
 
+fn damaged(message: &str) -> Reason {
+    Reason::Damaged(message.into())
+}
+
 #[test]
 fn continues_after_a_kill_at_any_step() {
     for killed_after in 0.. {
@@ -48,7 +52,7 @@ fn continues_after_a_kill_at_any_step() {
         // Data of an earlier quarantine are removed first.
         fs::create_dir(dir.join(QUARANTINED)).unwrap();
         fs::write(dir.join(QUARANTINED).join("old"), "old").unwrap();
-        mark(dir, REASON).unwrap();
+        mark(dir, damaged(REASON)).unwrap();
         let mut record = load(dir).unwrap().unwrap();
         let mut over = false;
         for _ in 0..killed_after {
@@ -77,7 +81,7 @@ fn the_cluster_must_be_known() {
     let dir = dir.path();
     let identity = dir.join("identity.json");
     fs::write(&identity, "{").unwrap();
-    mark(dir, REASON).unwrap();
+    mark(dir, damaged(REASON)).unwrap();
     fs::rename(dir.join("members.json"), dir.join("hidden")).unwrap();
     let others = vec!["there:3".to_owned()];
     let refused = set_aside(dir, "a", &others).unwrap_err().to_string();
@@ -96,7 +100,7 @@ fn refused_without_other_members() {
     let dir = member();
     write_members(dir.path(), "c", "a", &[("a", "here:1")]);
     plan(dir.path(), "a", REASON, &[]).unwrap_err();
-    mark(dir.path(), REASON).unwrap();
+    mark(dir.path(), damaged(REASON)).unwrap();
     let refused = set_aside(dir.path(), "a", &[]).unwrap_err().to_string();
     assert!(refused.contains("no other member"), "{refused}");
     assert!(dir.path().join("wal").exists());
@@ -109,14 +113,14 @@ fn quarantines_per_hour_are_limited() {
     let dir = member();
     let dir = dir.path();
     for _ in 0..QUARANTINES_MAX {
-        mark(dir, REASON).unwrap();
+        mark(dir, damaged(REASON)).unwrap();
         set_aside(dir, "a", &[]).unwrap();
         Identity { cluster_id: Some("c".into()), node_id: Some(7), ..Identity::new("a") }.save(dir).unwrap();
         joined(dir).unwrap();
         over(dir).unwrap();
         assert_eq!(found(dir).unwrap(), Some((Phase::Over, REASON.to_owned())));
     }
-    mark(dir, REASON).unwrap();
+    mark(dir, damaged(REASON)).unwrap();
     let refused = set_aside(dir, "a", &[]).unwrap_err().to_string();
     assert!(refused.contains("4th time within an hour"), "{refused}");
     assert!(dir.join("identity.json").exists());
@@ -129,7 +133,7 @@ fn quarantines_per_hour_are_limited() {
 
 /// Sets the data aside, joins again and writes new data with this content.
 fn set_aside_and_join(dir: &Path, new_data: &str) {
-    mark(dir, REASON).unwrap();
+    mark(dir, damaged(REASON)).unwrap();
     set_aside(dir, "a", &[]).unwrap();
     Identity { cluster_id: Some("c".into()), node_id: Some(7), ..Identity::new("a") }.save(dir).unwrap();
     fs::create_dir(dir.join("wal")).unwrap();
@@ -165,7 +169,7 @@ fn damaged_before_it_has_joined() {
     for killed_after in 0..PARTS.len() {
         let dir = member();
         let dir = dir.path();
-        mark(dir, REASON).unwrap();
+        mark(dir, damaged(REASON)).unwrap();
         set_aside(dir, "a", &[]).unwrap();
         fs::remove_file(dir.join("members.json")).unwrap();
         for time in 2..=QUARANTINES_MAX {
@@ -174,7 +178,7 @@ fn damaged_before_it_has_joined() {
             fs::create_dir(dir.join("wal")).unwrap();
             fs::write(part(dir, "wal"), &begun).unwrap();
             plan(dir, "a", AGAIN, &[]).unwrap();
-            mark(dir, AGAIN).unwrap();
+            mark(dir, damaged(AGAIN)).unwrap();
             let mut record = load(dir).unwrap().unwrap();
             for _ in 0..killed_after {
                 step(dir, "a", &[], &mut record).unwrap();
@@ -203,7 +207,8 @@ fn marked_while_the_rebuild_ends() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();
     for round in 0..ROUNDS {
-        let rebuilding = Record { phase: Phase::Rebuilding, ..Record::found("before", Vec::new(), false) };
+        let rebuilding =
+            Record { phase: Phase::Rebuilding, ..Record::found(damaged("before"), Vec::new(), false) };
         FILE.save(dir, &rebuilding).unwrap();
         let both = Barrier::new(2);
         thread::scope(|scope| {
@@ -212,7 +217,7 @@ fn marked_while_the_rebuild_ends() {
                 over(dir).unwrap();
             });
             both.wait();
-            mark(dir, REASON).unwrap();
+            mark(dir, damaged(REASON)).unwrap();
         });
         assert_eq!(found(dir).unwrap(), Some((Phase::Found, REASON.to_owned())), "round {round}");
     }
@@ -223,7 +228,7 @@ fn first_data_survive_a_kill_while_they_are_moved() {
     let dir = member();
     let dir = dir.path();
     set_aside_and_join(dir, "first");
-    mark(dir, REASON).unwrap();
+    mark(dir, damaged(REASON)).unwrap();
     remove_earlier(dir, true).unwrap();
     assert_eq!(load(dir).unwrap().unwrap().phase, Phase::Found, "killed here");
     set_aside(dir, "a", &[]).unwrap();
@@ -238,7 +243,7 @@ fn a_damaged_record() {
     let dir = dir.path();
     fs::write(dir.join(FILE.name), "{").unwrap();
     assert_eq!(found(dir).unwrap(), None, "there is an identity");
-    mark(dir, REASON).unwrap();
+    mark(dir, damaged(REASON)).unwrap();
     set_aside(dir, "a", &[]).unwrap();
     fs::write(dir.join(FILE.name), "{").unwrap();
     assert!(found(dir).is_err());
@@ -246,7 +251,13 @@ fn a_damaged_record() {
 
 #[test]
 fn only_tables_that_have_not_diverged_make_room() {
-    for (reason, keeps_tables) in [(REASON, false), (DIVERGED, true)] {
+    let stored =
+        r#""the state of this node differs from the majority's at log index 7: it must not be used""#;
+    let of_0_6_0: Reason = serde_json::from_str(stored).unwrap();
+    assert_eq!(serde_json::to_string(&of_0_6_0).unwrap(), stored);
+    for (reason, keeps_tables) in
+        [(damaged(REASON), false), (Reason::Diverged("any words".into()), true), (of_0_6_0, true)]
+    {
         let dir = member();
         let (dir, aside) = (dir.path(), dir.path().join(QUARANTINED));
         mark(dir, reason).unwrap();

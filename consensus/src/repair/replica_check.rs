@@ -12,7 +12,6 @@ use vaultdb_storage::DamageKind;
 
 use super::agreement::{self, Agreement, Findings};
 use super::history_check::HistoryCheck;
-use super::quarantine::DIVERGED;
 use crate::context::Context;
 use crate::leadership::transfer::try_transfer_leadership;
 use crate::raft::type_config::StoredMembership;
@@ -85,9 +84,11 @@ fn report(agreement: &Agreement, membership: &StoredMembership, findings: &Findi
 
 /// Marks the state as corrupt, which ends the process. A leader first tries to hand over.
 async fn stop(context: &Context, index: u64) {
-    let reason = format!("{DIVERGED} at log index {index}: it must not be used");
+    let reason = format!(
+        "the state of this node differs from the majority's at log index {index}: it must not be used"
+    );
     log::error!("{reason}");
     let limit = context.timing.election_timeout_max() * HAND_OVER_TIMEOUTS_MAX;
     try_transfer_leadership(context, Instant::now() + limit).await;
-    context.store.report_damage(DamageKind::Member, reason);
+    context.store.report_damage(DamageKind::Diverged, reason);
 }
