@@ -17,7 +17,7 @@ use vaultdb_kv::{majority, version, NodeId, Versions};
 use super::facts::{
     Answer, Cluster, Directory, Donor, Entry, Facts, ForeignData, ForeignMember, Listed, Peer,
 };
-use super::obstacle::Obstacle;
+use super::wait_reason::WaitReason;
 use crate::cluster_id::is_younger;
 use crate::identity::{Newcomer, Plan};
 use crate::options::NodeMode;
@@ -57,8 +57,8 @@ pub enum Step {
     Withdraw {
         cluster_id: String,
     },
-    Wait(Obstacle),
-    Refuse(Obstacle),
+    Wait(WaitReason),
+    Refuse(WaitReason),
 }
 
 /// A new cluster. It begins with the foreign data or the backup of the node that proposes it, if that has any.
@@ -76,9 +76,9 @@ pub fn decide(facts: &Facts) -> Step {
         {
             Step::Force
         }
-        Directory::Copy { .. } => Step::Refuse(Obstacle::Copy),
+        Directory::Copy { .. } => Step::Refuse(WaitReason::Copy),
         Directory::Member { .. } => Step::Resume,
-        Directory::Recovering => Step::Refuse(Obstacle::UnfinishedRecovery),
+        Directory::Recovering => Step::Refuse(WaitReason::UnfinishedRecovery),
         Directory::Founded { cluster_id, members, has_writes } => {
             as_founded(facts, cluster_id, members, *has_writes)
         }
@@ -86,7 +86,7 @@ pub fn decide(facts: &Facts) -> Step {
         | Directory::Emptied { cluster_id: Some(cluster_id), former_id }
             if former_id.is_some_and(|id| was_removed(facts, cluster_id, id)) =>
         {
-            Step::Refuse(Obstacle::Removed)
+            Step::Refuse(WaitReason::Removed)
         }
         Directory::Damaged { cluster_id, may_fetch: true, .. } if !facts.donors(cluster_id).is_empty() => {
             Step::Fetch(facts.donors(cluster_id))
@@ -95,8 +95,8 @@ pub fn decide(facts: &Facts) -> Step {
             match find_led(facts, |_, cluster| cluster.plan.cluster_id == *cluster_id) {
                 Some(_) => Step::SetAside,
                 // A node that keeps its vote stays. If it exited, too, it might never run at the same time as its donor.
-                None if facts.has_waited && !may_fetch => Step::Refuse(Obstacle::NoMajority),
-                None => Step::Wait(Obstacle::NoMajority),
+                None if facts.has_waited && !may_fetch => Step::Refuse(WaitReason::NoMajority),
+                None => Step::Wait(WaitReason::NoMajority),
             }
         }
         Directory::Emptied { cluster_id, .. } => {
@@ -104,7 +104,7 @@ pub fn decide(facts: &Facts) -> Step {
                 Some(own) => cluster.plan.cluster_id == *own,
                 None => may_join(facts, peer, cluster),
             };
-            find_led(facts, is_own).map_or(Step::Wait(Obstacle::NoLeader), join)
+            find_led(facts, is_own).map_or(Step::Wait(WaitReason::NoLeader), join)
         }
         Directory::Empty | Directory::Joining => match &facts.me.foreign {
             Some(_) if facts.forces => {
@@ -135,7 +135,6 @@ fn as_founded(facts: &Facts, own_id: &str, members: &[Listed], has_writes: bool)
 fn was_removed(facts: &Facts, cluster_id: &str, former_id: NodeId) -> bool {
     let lacks_me = |_: &Peer, cluster: &Cluster| {
         cluster.plan.cluster_id == cluster_id
-            && cluster.roster.is_some()
             && cluster.members().all(|member| member.id != former_id)
             && cluster.find_instance(&facts.me.instance).is_none()
     };
@@ -167,7 +166,7 @@ fn with_foreign_data(facts: &Facts, data: &ForeignData) -> Step {
     match find_led(facts, lists_learner) {
         Some(led) => join(led),
         None if facts.clusters().any(|(peer, cluster)| lists_learner(peer, cluster)) => {
-            Step::Wait(Obstacle::NoLeader)
+            Step::Wait(WaitReason::NoLeader)
         }
         None => take_over(facts, data),
     }
@@ -182,20 +181,20 @@ fn without_data(facts: &Facts) -> Step {
         return take_over(facts, data);
     }
     if facts.clusters().any(|(peer, cluster)| is_wanted(peer, cluster)) {
-        return Step::Wait(Obstacle::NoLeader);
+        return Step::Wait(WaitReason::NoLeader);
     }
     if find_led(facts, |peer, _| peer.is_given).is_some() {
-        return Step::Refuse(Obstacle::NotAdded);
+        return Step::Refuse(WaitReason::NotAdded);
     }
     match facts.entry {
-        Entry::Alone if facts.directory == Directory::Joining => Step::Wait(Obstacle::NotCalled),
+        Entry::Alone if facts.directory == Directory::Joining => Step::Wait(WaitReason::NotCalled),
         Entry::Alone if facts.has_waited && facts.me.restores => form(facts, 1),
         Entry::Alone if facts.has_waited => Step::Found,
         Entry::Alone => Step::Listen,
         Entry::Join if facts.peers.iter().any(|peer| matches!(peer.answer, Answer::Etcd)) => {
-            Step::Refuse(Obstacle::BesideEtcd)
+            Step::Refuse(WaitReason::BesideEtcd)
         }
-        Entry::Join => Step::Wait(Obstacle::NoLeader),
+        Entry::Join => Step::Wait(WaitReason::NoLeader),
         Entry::Form { expect } => form(facts, expect),
     }
 }
@@ -206,8 +205,7 @@ fn may_join(facts: &Facts, peer: &Peer, cluster: &Cluster) -> bool {
     match (peer.is_given, facts.mode) {
         (false, _) => is_listed && (facts.entry == Entry::Alone || cluster.has_leader),
         (true, NodeMode::Native) => true,
-        // A member without a roster checks the name when it is asked to admit the node, as every member does.
-        (true, NodeMode::Etcd) => is_listed || cluster.roster.is_none(),
+        (true, NodeMode::Etcd) => is_listed,
     }
 }
 
@@ -233,10 +231,10 @@ fn data_that_need_me(facts: &Facts) -> Option<&ForeignData> {
 fn form(facts: &Facts, expect: usize) -> Step {
     let voters = facts.newcomers(|peer| peer.is_given);
     if voters.len() != expect {
-        return Step::Wait(Obstacle::Founders { found: voters.len(), expect });
+        return Step::Wait(WaitReason::Founders { found: voters.len(), expect });
     }
     if voters.iter().any(|node| node.foreign.is_some()) {
-        return Step::Wait(Obstacle::OtherData);
+        return Step::Wait(WaitReason::OtherData);
     }
     let proposer = voters.iter().find(|node| node.restores).unwrap_or(&voters[0]).clone();
     agree(facts, &proposer, Proposal { voters, learners: Vec::new() })
@@ -251,21 +249,21 @@ fn take_over(facts: &Facts, known: &ForeignData) -> Step {
     let found = successors.min_by_key(|(_, data)| Reverse(data.position));
     let newest = found.map_or(known, |(_, data)| data);
     if facts.clusters().any(|(peer, _)| newest.voters().any(|voter| voter.address == peer.address)) {
-        return Step::Wait(Obstacle::OtherData);
+        return Step::Wait(WaitReason::OtherData);
     }
-    let Some((proposer, _)) = found else { return Step::Wait(Obstacle::Voters) };
+    let Some((proposer, _)) = found else { return Step::Wait(WaitReason::Voters) };
 
     let voters: Vec<Newcomer> = nodes.iter().filter(|node| votes_in(newest, node)).cloned().collect();
     if voters.iter().flat_map(|node| &node.foreign).any(|data| !data.precedes(newest)) {
-        return Step::Wait(Obstacle::OtherData);
+        return Step::Wait(WaitReason::OtherData);
     }
     if voters.len() < newest.voters().count() || !voters.contains(&facts.me) {
-        return Step::Wait(Obstacle::Voters);
+        return Step::Wait(WaitReason::Voters);
     }
     // A write that etcd has acknowledged was on a majority. A snapshot is complete by itself.
     let empty = voters.iter().filter(|node| !node.has_data()).count();
     if newest.origin.restored.is_none() && empty >= majority(voters.len()) {
-        return Step::Wait(Obstacle::TooFewCopies);
+        return Step::Wait(WaitReason::TooFewCopies);
     }
     let learners = newest.members.iter().filter(|member| member.is_learner).cloned().collect();
     agree(facts, proposer, Proposal { voters, learners })
@@ -273,11 +271,10 @@ fn take_over(facts: &Facts, known: &ForeignData) -> Step {
 
 fn agree(facts: &Facts, proposer: &Newcomer, proposal: Proposal) -> Step {
     let voters = &proposal.voters;
-    let needed = if proposer.has_data() { version::SNAPSHOT_FETCH } else { version::UNSET };
     if voters.windows(2).any(|two| two[0].name == two[1].name) {
-        Step::Wait(Obstacle::SameName)
-    } else if Versions::common(voters.iter().map(|node| node.versions)) < Some(needed) {
-        Step::Wait(Obstacle::Releases)
+        Step::Wait(WaitReason::SameName)
+    } else if Versions::common(voters.iter().map(|node| node.versions)) < Some(version::SNAPSHOT_FETCH) {
+        Step::Wait(WaitReason::Releases)
     } else if *proposer == facts.me {
         Step::Propose(proposal)
     } else {

@@ -96,7 +96,7 @@ pub struct Cluster {
     pub plan: Plan,
     /// A majority has just confirmed a leader.
     pub has_leader: bool,
-    /// Releases before 0.6.0 do not tell.
+    /// `None` if only the plan is known, because the proposer is still starting.
     pub roster: Option<Roster>,
 }
 

@@ -13,8 +13,8 @@ use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::time::timeout;
 
+use super::discovery::{ask, CALL_TIMEOUT};
 use super::holder::{Holder, HOLDER_ID};
-use super::inquiry::{ask, CALL_TIMEOUT};
 use crate::identity::{Newcomer, Plan};
 use crate::transport::callers::Callers;
 use crate::transport::hello::{self, FormAnswer, FormCall, Greeting, HelloAnswer, Refusal};

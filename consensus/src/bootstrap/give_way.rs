@@ -11,9 +11,9 @@ use vaultdb_kv::settings::{Origin, Setting, SettingsChange};
 use vaultdb_kv::Command;
 
 use super::decision::{decide, Step};
+use super::discovery::{ask, Discovery, CALL_TIMEOUT};
 use super::error::BootError;
 use super::facts::Directory;
-use super::inquiry::{ask, Inquiry, CALL_TIMEOUT};
 use super::options::BootOptions;
 use crate::identity::Identity;
 use crate::membership::newcomers::roster;
@@ -29,7 +29,7 @@ const INTRODUCTION_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) async fn watch_callers(running: Arc<Running>, options: BootOptions, link: Link) {
     let Running { context, standing, .. } = &*running;
-    let inquiry = Inquiry { options: &options, link: &link, given: &[], callers: &standing.callers };
+    let discovery = Discovery { options: &options, link: &link, given: &[], callers: &standing.callers };
     while !standing.current().has_withdrawn {
         tokio::select! {
             () = standing.callers.news.notified() => {}
@@ -51,7 +51,7 @@ pub(super) async fn watch_callers(running: Arc<Running>, options: BootOptions, l
         let cluster_id = context.me.cluster_id.clone();
         let directory = Directory::Founded { cluster_id, members, has_writes: has_writes(&running) };
         let mut facts = options.facts(&context.me.instance, directory);
-        facts.peers = inquiry.ask_all(&facts).await;
+        facts.peers = discovery.ask_all(&facts).await;
         match decide(&facts) {
             Step::Withdraw { cluster_id } => standing.withdraw(cluster_id).await,
             Step::StartOver => {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use vaultdb_client::{ErrorKind, JoinRequest};
 use vaultdb_kv::NodeId;
 
-use super::inquiry::ask;
+use super::discovery::ask;
 use super::options::{BootOptions, STATUS_TIMEOUT};
 use crate::api;
 use crate::identity::Newcomer;

@@ -1,7 +1,7 @@
 //! Starts a node: from its data directory, through joining or forming a cluster, to running consensus (ADR 49).
 //!
-//! 1. `directory` finds what the node has, and `inquiry` what its peers have. These are the `facts`.
-//! 2. `decision` chooses the next step from them. `obstacle` explains why a node waits or refuses.
+//! 1. `directory` finds what the node has, and `discovery` what its peers have. These are the `facts`.
+//! 2. `decision` chooses the next step from them. `wait_reason` explains why a node waits or refuses.
 //! 3. `obtain_identity` takes the steps, with `formation`, `join_cluster` and `stage`, until the node is a member.
 //! 4. `boot` starts consensus. `give_way` repeats the decision in a cluster that may have been founded by mistake.
 //!
@@ -13,6 +13,7 @@
 mod boot;
 mod decision;
 mod directory;
+mod discovery;
 mod donors;
 mod error;
 pub mod facts;
@@ -21,19 +22,18 @@ mod formation;
 mod give_way;
 mod heal;
 mod holder;
-mod inquiry;
 mod join_cluster;
-mod obstacle;
 mod obtain_identity;
 mod options;
 mod stage;
 mod wait_for_leader;
+mod wait_reason;
 
 pub use boot::boot;
 pub use decision::{decide, Proposal, Step};
 pub use directory::{known_member, renew_instance, KnownMember};
 pub use error::BootError;
 pub use give_way::abandon_cluster;
-pub use obstacle::{Notice, Obstacle};
 pub use options::{BootOptions, Restorer};
 pub use wait_for_leader::{wait_for_leader, wait_for_majority};
+pub use wait_reason::{Notice, WaitReason};

@@ -14,16 +14,16 @@ use tokio::time::{sleep, timeout};
 
 use super::decision::{decide, Proposal, Step};
 use super::directory::{damaged, examine, finish_join, record_force, Found};
+use super::discovery::Discovery;
 use super::error::BootError;
 use super::facts::{Answer, Cluster, Directory, Donor, Entry, Facts, Peer};
 use super::formation::Formation;
 use super::heal::{fetch_snapshot, settle, Need};
 use super::holder::{Holder, HOLDER_ID};
-use super::inquiry::Inquiry;
 use super::join_cluster::Join;
-use super::obstacle::{Notice, Obstacle};
 use super::options::BootOptions;
 use super::stage;
+use super::wait_reason::{Notice, WaitReason};
 use crate::identity::Identity;
 use crate::offline::Survivor;
 use crate::other_clusters::OtherClusters;
@@ -195,9 +195,9 @@ impl<'a> Start<'a> {
             let answer = Answer::Member(Cluster { plan, has_leader: false, roster: None });
             return vec![Peer { address: "the proposer".into(), is_given: false, answer }];
         }
-        let inquiry =
-            Inquiry { options, link: &formation.link, given: given_peers, callers: &formation.callers };
-        port.during(inquiry.ask_all(facts)).await
+        let discovery =
+            Discovery { options, link: &formation.link, given: given_peers, callers: &formation.callers };
+        port.during(discovery.ask_all(facts)).await
     }
 
     /// Makes durable what the step relies on.
@@ -253,17 +253,18 @@ impl<'a> Start<'a> {
                 self.copy(member, donors).await
             }
             Step::Join { cluster_id, through } => self.join(cluster_id, &through).await,
-            Step::Wait(obstacle) => {
-                let level = if obstacle.needs_operator() { Level::Warn } else { Level::Info };
-                Ok(self.report(level, obstacle.explain(&self.facts)))
+            Step::Wait(reason) => {
+                let level = if reason.needs_operator() { Level::Warn } else { Level::Info };
+                Ok(self.report(level, reason.explain(&self.facts)))
             }
-            Step::Refuse(obstacle @ Obstacle::NoMajority) => {
-                Err(BootError::Unfit(obstacle.explain(&self.facts).to_string()))
+            Step::Refuse(reason) => {
+                let error = match reason {
+                    WaitReason::NoMajority => BootError::Unfit,
+                    WaitReason::Removed => BootError::Removed,
+                    _ => BootError::Failed,
+                };
+                Err(error(reason.explain(&self.facts).to_string()))
             }
-            Step::Refuse(obstacle @ Obstacle::Removed) => {
-                Err(BootError::Removed(obstacle.explain(&self.facts).to_string()))
-            }
-            Step::Refuse(obstacle) => Err(BootError::Failed(obstacle.explain(&self.facts).to_string())),
             Step::StartOver | Step::Withdraw { .. } => unreachable!("only a running node gives way"),
         }
     }

@@ -16,7 +16,7 @@ use vaultdb_tls::{Certificates, PeerCertificate, TlsError};
 
 use super::error::BootError;
 use super::facts::{Directory, Entry, Facts, ForeignData};
-use super::obstacle::Notice;
+use super::wait_reason::Notice;
 use crate::identity::{Identity, Member, Newcomer};
 use crate::snapshot::send::STEP_MAX;
 use crate::transport::connection::PeerConnection;

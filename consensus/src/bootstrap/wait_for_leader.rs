@@ -7,7 +7,7 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use vaultdb_kv::{version, Consistency, MemberRole};
 
-use super::obstacle::{ways_to_a_leader, Notice};
+use super::wait_reason::{ways_to_a_leader, Notice};
 use crate::api::ClusterStatus;
 use crate::Consensus;
 

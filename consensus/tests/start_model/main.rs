@@ -12,7 +12,7 @@ mod world;
 use std::collections::HashSet;
 
 use vaultdb_consensus::bootstrap::facts::{Answer, Facts};
-use vaultdb_consensus::bootstrap::{decide, Obstacle, Proposal, Step};
+use vaultdb_consensus::bootstrap::{decide, Proposal, Step, WaitReason};
 
 use translation::Decider;
 use world::{Data, Disk, Entry, Kind, Node, World, NODES, OLD};
@@ -184,7 +184,7 @@ fn a_founder_that_starts_over_after_a_write_is_found() {
 #[test]
 fn foreign_data_that_yield_are_found() {
     let fault = fault_of(|facts| match decide(facts) {
-        step @ Step::Wait(Obstacle::OtherData) if facts.me.has_data() => join_anyway(facts).unwrap_or(step),
+        step @ Step::Wait(WaitReason::OtherData) if facts.me.has_data() => join_anyway(facts).unwrap_or(step),
         step => step,
     });
     assert_eq!(fault, "foreign data have yielded");
@@ -193,7 +193,7 @@ fn foreign_data_that_yield_are_found() {
 #[test]
 fn a_stranger_that_joins_is_found() {
     let fault = fault_of(|facts| match decide(facts) {
-        step @ Step::Refuse(Obstacle::NotAdded) => join_anyway(facts).unwrap_or(step),
+        step @ Step::Refuse(WaitReason::NotAdded) => join_anyway(facts).unwrap_or(step),
         step => step,
     });
     assert_eq!(fault, "a node has admitted itself");
@@ -213,7 +213,7 @@ fn a_restore_with_one_voter_is_found() {
 #[test]
 fn a_node_that_waits_for_ever_is_found() {
     let fault = fault_of(|facts| match decide(facts) {
-        Step::Copy { .. } => Step::Wait(Obstacle::NoLeader),
+        Step::Copy { .. } => Step::Wait(WaitReason::NoLeader),
         step => step,
     });
     assert_eq!(fault, "a start never completes");

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use vaultdb_config::{founding_wait, Config};
 use vaultdb_consensus::bootstrap::facts::{Answer, Cluster, Directory, Entry, Facts, Listed, Peer, Roster};
-use vaultdb_consensus::bootstrap::{decide, Obstacle, Step};
+use vaultdb_consensus::bootstrap::{decide, Step, WaitReason};
 use vaultdb_consensus::identity::Plan;
 use vaultdb_consensus::{cluster_id, NodeMode};
 use vaultdb_kv::MemberAddr;
@@ -238,7 +238,7 @@ fn a_member_that_exits_beside_another_cluster_is_found() {
             _ => None,
         });
         if members.len() == NODES.len() && is_own.max() == Some(false) {
-            return Step::Refuse(Obstacle::NoLeader);
+            return Step::Refuse(WaitReason::NoLeader);
         }
         decide(facts)
     });

@@ -8,7 +8,7 @@ use crate::options::NodeMode;
 use crate::transport::etcd_peer::NO_MIXING;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Obstacle {
+pub enum WaitReason {
     /// No peer can admit this node now.
     NoLeader,
     /// The node knows of a cluster, but its settings name no peer, and none calls it.
@@ -54,7 +54,7 @@ impl fmt::Display for Notice {
     }
 }
 
-impl Obstacle {
+impl WaitReason {
     /// Whether starting the other nodes may not be enough to end it.
     pub(super) fn needs_operator(self) -> bool {
         matches!(

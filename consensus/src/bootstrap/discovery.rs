@@ -23,7 +23,7 @@ const CONFIRM_TIMEOUT: Duration = Duration::from_secs(3);
 /// The peers that are asked besides the given ones.
 const FOUND_PEERS_MAX: usize = 64;
 
-pub(super) struct Inquiry<'a> {
+pub(super) struct Discovery<'a> {
     pub options: &'a BootOptions,
     pub link: &'a Link,
     /// The peers that the settings or the directory name.
@@ -31,7 +31,7 @@ pub(super) struct Inquiry<'a> {
     pub callers: &'a Callers,
 }
 
-impl Inquiry<'_> {
+impl Discovery<'_> {
     /// Asks the given peers, the callers, and the voters in all foreign data that `facts` know of.
     pub async fn ask_all(&self, facts: &Facts) -> Vec<Peer> {
         let foreign = facts.newcomers(|_| true).into_iter().filter_map(|node| node.foreign);
@@ -86,6 +86,9 @@ impl Inquiry<'_> {
         }
         match answer {
             Ok(FormAnswer::Newcomer(node)) => Answer::Newcomer(node),
+            Ok(FormAnswer::Member { roster: None, .. }) => {
+                Answer::Silent("it runs a release before 0.6.0".into())
+            }
             Ok(FormAnswer::Member { cluster, has_leader, roster }) => {
                 Answer::Member(Cluster { plan: cluster, has_leader, roster })
             }
