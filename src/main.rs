@@ -16,6 +16,7 @@ mod logging;
 mod memory;
 mod node;
 mod node_options;
+mod panics;
 mod parent_process;
 mod repeated_logs;
 mod security;

@@ -31,6 +31,7 @@ use crate::listeners::Listeners;
 use crate::logging::start_logging;
 use crate::memory::Memory;
 use crate::node_options::{actor_options, boot_options, log_options, node_info, store_options};
+use crate::panics::exit_on_fatal_panics;
 use crate::parent_process::exit_with_parent;
 use crate::security::{print_first_steps, Mode, Security};
 use crate::servers::{HttpTask, Servers};
@@ -61,6 +62,7 @@ pub fn run(restorer: Option<Arc<dyn Restorer>>, config: Config) -> Result<(), Fa
 pub fn prepare_process(config: &Config) -> Result<(), Failure> {
     exit_with_parent()?;
     start_logging(&config.log);
+    exit_on_fatal_panics();
     allow_open_files();
     // The kernel clears 2 MiB for the first byte of each huge page. That doubles the time to start and takes half as much memory again.
     #[cfg(target_os = "linux")]

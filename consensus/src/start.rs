@@ -107,7 +107,12 @@ pub fn start(mut config: ConsensusConfig) -> Result<(Arc<Running>, RaftThread), 
     let (started, result) = std::sync::mpsc::sync_channel(1);
     let (stop, mut stopping) = watch::channel(false);
     let run = move || {
-        let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
+        // By this name, a panic on the blocking pool ends the process.
+        let runtime = match tokio::runtime::Builder::new_current_thread()
+            .thread_name("blocking-raft")
+            .enable_all()
+            .build()
+        {
             Ok(runtime) => runtime,
             // The receiver waits for exactly one result; the same holds below.
             Err(e) => return drop(started.send(Err(StartError::Thread(e)))),

@@ -44,6 +44,12 @@ pub fn reach(name: &str) {
     }
 }
 
+/// Panics at the N-th visit, like a violated invariant.
+#[inline(always)]
+pub fn panic(name: &str) {
+    assert!(!triggers(name), "the failpoint {name} was reached");
+}
+
 /// Blocks the thread forever at the N-th visit, like a disk that hangs.
 #[inline(always)]
 pub fn stall(name: &str) {

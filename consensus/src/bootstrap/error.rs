@@ -33,9 +33,10 @@ impl BootError {
     }
 }
 
+/// The task has panicked.
 impl From<JoinError> for BootError {
     fn from(e: JoinError) -> Self {
-        BootError::Failed(e.to_string())
+        BootError::Unfit(e.to_string())
     }
 }
 

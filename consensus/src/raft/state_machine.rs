@@ -82,6 +82,7 @@ impl StateMachineAdapter {
         let (first, last) = (first.index, last.index);
         let entries = std::mem::take(&mut run.entries);
         failpoint::reach("committed-unapplied");
+        failpoint::panic("apply-panics");
         let answers = match self.store.try_apply(&entries) {
             Ok(Some(answers)) => answers,
             Ok(None) | Err(StorageError::Vacant) => self.blocking(move |store| store.apply(&entries)).await?,

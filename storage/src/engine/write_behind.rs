@@ -92,6 +92,7 @@ impl WriteBehindEngine {
         let for_thread = shared.clone();
         let run = move |requested: Receiver<()>| {
             for () in requested {
+                failpoint::panic("store-writer-panics");
                 match for_thread.write_buffered(None) {
                     Ok(()) | Err(StorageError::Vacant) => {}
                     Err(error) => log::error!("cannot write to RocksDB: {error}"),
@@ -227,6 +228,8 @@ impl Shared {
         self.check()?;
         let pending = {
             let mut buffer = self.buffer.write();
+            // An error ends all writes, but a panic on the thread of a reader does not. Going on would lose the table that it took.
+            assert!(buffer.writing.is_none(), "an earlier write to RocksDB did not end");
             let next = PendingWrites::with_table(std::mem::take(&mut buffer.spare));
             let pending = Arc::new(std::mem::replace(&mut buffer.active, next));
             buffer.writing = Some(pending.clone());

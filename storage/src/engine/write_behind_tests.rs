@@ -94,6 +94,15 @@ fn age_of_the_oldest_write() {
 }
 
 #[test]
+#[should_panic = "did not end"]
+fn no_write_follows_one_that_has_panicked() {
+    let dir = tempfile::tempdir().unwrap();
+    let engine = engine(&dir.path().join("db"));
+    engine.shared.buffer.write().writing = Some(Arc::default());
+    engine.flush().unwrap();
+}
+
+#[test]
 fn waiting_for_compactions_leaves_nothing_to_do() {
     use rocksdb::properties::{COMPACTION_PENDING, NUM_ENTRIES_ACTIVE_MEM_TABLE, NUM_RUNNING_COMPACTIONS};
     let dir = tempfile::tempdir().unwrap();

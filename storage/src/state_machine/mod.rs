@@ -37,7 +37,7 @@ use parking_lot::Mutex;
 use vaultdb_kv::backup::RestoreStep;
 use vaultdb_kv::follow::FollowState;
 use vaultdb_kv::{
-    Applied, Key, KeyBounds, MemberAddr, NodeId, Revision, Settings, Tokens, Versioned, Versions,
+    failpoint, Applied, Key, KeyBounds, MemberAddr, NodeId, Revision, Settings, Tokens, Versioned, Versions,
 };
 
 use self::backend::Backend;
@@ -130,6 +130,7 @@ impl StateMachine {
     /// Applies entries and returns one answer for each. This is one atomic write, or several in order if the entries change
     /// many megabytes. Not durable when it returns: that is up to the log.
     pub fn apply(&self, entries: &[(LogId, Op)]) -> Result<Vec<Applied>, StorageError> {
+        failpoint::panic("blocking-apply-panics");
         let mut answers = Vec::new();
         loop {
             let rest = &entries[answers.len()..];

@@ -225,6 +225,7 @@ impl<P: Payload> Writer<P> {
             }
         }
         failpoint::stall("log-stalled");
+        failpoint::panic("log-writer-panics");
         self.write_sectors()?;
         if failpoint::is_on("mark-before-sync") {
             self.mark_end();

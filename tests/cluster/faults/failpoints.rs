@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use crate::support::{eventually, Cluster, History, Load, LoadPlan, Request};
+use crate::support::{eventually, http, Cluster, History, Load, LoadPlan, Request};
 
 /// The process is killed when it has passed the failpoint this many times, in the middle of the load.
 const PASSES: u64 = 60;
@@ -82,4 +82,42 @@ fn death_at_each_stage_of_a_write() {
     cluster.wait_converged();
     all.verify(&cluster.ports());
     all.verify_same(&cluster.ports());
+}
+
+#[test]
+fn a_panic_of_consensus_or_storage_ends_the_process_with_code_70() {
+    let mut cluster = Cluster::start(1);
+    // With the smallest memory budget, one such value wakes the writer of the store.
+    let value = "v".repeat(1 << 20);
+    // Each write passes the first two failpoints, and each election the third. No write waits for the last one.
+    for (thread, failpoint, acked_max) in [
+        ("raft", "apply-panics:6", 5),
+        ("log-writer", "log-writer-panics:6", 5),
+        ("blocking-raft", "blocking-apply-panics:1", 0),
+        ("store-writer", "store-writer-panics:1", usize::MAX),
+    ] {
+        cluster.kill9(0);
+        let (port, mut acked) = (cluster.port(0), 0);
+        let node = &mut cluster.nodes[0];
+        node.env = vec![(VARIABLE, failpoint.into()), ("VAULTDB_MEMORY_BYTES_MAX", "256MiB".into())];
+        node.start(None);
+        let code = eventually(&format!("a panic of {thread} ends the node"), DIES_LIMIT, || {
+            let put = Request::put(format!("/v1/kv/{thread}{acked}"), value.clone());
+            acked += usize::from(http::send(port, &put).is_ok_and(|response| response.status < 300));
+            node.exited().ok_or_else(|| "it runs".to_owned())
+        });
+        assert_eq!(code, Some(70), "{thread}");
+        assert!(node.log_text().contains(&format!("the thread {thread} panicked at")), "{thread}");
+        assert!(acked <= acked_max, "{thread}: {acked} writes were acknowledged");
+
+        node.env.clear();
+        cluster.restart(0);
+        cluster.wait_formed();
+        for number in 0..acked {
+            assert!(
+                cluster.must_get(0, &format!("{thread}{number}")).as_ref() == Some(&value),
+                "{thread}: {number}"
+            );
+        }
+    }
 }

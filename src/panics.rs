@@ -1,0 +1,32 @@
+//! Ends the process when a thread of consensus or storage panics.
+//!
+//! Unlike an actor, such a thread cannot be restarted: it may have changed half of a state that others share. It does not unwind,
+//! so it keeps its locks and completes nothing until the process has exited.
+
+use std::backtrace::{Backtrace, BacktraceStatus};
+use std::io::Write;
+use std::{panic, thread};
+
+use crate::failure::Failure;
+use crate::stderr_queue::{self, QueuedStderr};
+
+const VITAL_THREADS: [&str; 7] =
+    ["raft", "blocking-raft", "log-writer", "log-files", "log-mark", "store-writer", "store-stats"];
+
+pub fn exit_on_fatal_panics() {
+    let report_only = panic::take_hook();
+    panic::set_hook(Box::new(move |panic| {
+        let thread = thread::current();
+        let Some(name) = thread.name().filter(|name| VITAL_THREADS.contains(name)) else {
+            return report_only(panic);
+        };
+        // The default hook writes to stderr directly, so a reader that has stalled would keep the process alive.
+        let code = Failure::Unfit(format!("the thread {name} {panic}").replace('\n', " ")).report();
+        let backtrace = Backtrace::capture();
+        if backtrace.status() == BacktraceStatus::Captured {
+            let _ = QueuedStderr.write_all(backtrace.to_string().as_bytes());
+        }
+        stderr_queue::drain();
+        signal_hook::low_level::exit(code);
+    }));
+}
