@@ -194,6 +194,10 @@ impl RaftLogStorage<TypeConfig> for LogAdapter {
         let with_id = |e: Entry| {
             let (id, mut payload) = (log_id(&e.log_id), LogPayload::from(e.payload));
             if let LogPayload::Command(command) = &mut payload {
+                assert!(
+                    !command.is_placeholder(),
+                    "a placeholder would take the place of a command in the log"
+                );
                 hooks.extend(command.take_durable_hook().map(|hook| (id, hook)));
                 if let Some(submitted) = command.take_submitted() {
                     self.stages.record(Stage::Propose, now.saturating_duration_since(submitted));

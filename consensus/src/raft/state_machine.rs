@@ -88,6 +88,7 @@ impl StateMachineAdapter {
             Ok(None) | Err(StorageError::Vacant) => self.blocking(move |store| store.apply(&entries)).await?,
             Err(error) => return Err(io::Error::other(error)),
         };
+        assert_eq!(answers.len(), run.responders.len(), "a client would get the result of another entry");
         self.applied.send_replace(last);
         // Before the answers, whose latency counts from here.
         self.stages.applied(first, last, committed);

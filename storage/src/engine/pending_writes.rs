@@ -62,6 +62,8 @@ impl PendingWrites {
     }
 
     pub(crate) fn add(&mut self, changes: &Changes<'_>) {
+        assert!(changes.log_id >= self.log_id, "writes were buffered out of order");
+        assert!(changes.staging.entries.is_empty(), "the write buffer would drop staged entries");
         self.since.get_or_insert_with(Instant::now);
         let mut record_bytes = 0;
         for (key, change) in &changes.data.0 {

@@ -18,8 +18,9 @@ const STEP_BYTES_MAX: usize = 1 << 20;
 const STEP_TOMBSTONES_MAX: usize = 256;
 const STEP_VALUES_MAX: usize = 4_096;
 
-/// `below` is at most the reader's compaction revision. `bytes` is the size of the events before it.
+/// `bytes` is the size of the events before `below`.
 pub(crate) fn remove(reader: &Reader, below: Revision, bytes: u64) -> Result<(), ReadFailure> {
+    assert!(below <= reader.span.oldest, "history would be removed before it is compacted");
     copy_targets(reader, below)?;
     reader.shared.intact_from.fetch_max(below, Ordering::SeqCst);
     remove_leftovers(reader, below)?;

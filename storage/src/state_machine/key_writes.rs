@@ -16,7 +16,7 @@ use super::quota_use::QuotaUse;
 use crate::engine::interface::Engine;
 use crate::engine::key_layout::copy_key;
 use crate::engine::EngineHandle;
-use crate::error::ReadFailure;
+use crate::error::{ReadFailure, StorageError};
 use crate::options::Thresholds;
 use crate::state::changes::{BulkFiles, Change, Changes, Metadata};
 use crate::state::leases::{LeaseDraft, Leases};
@@ -150,7 +150,9 @@ impl<'s> KeyWrites<'s> {
 
     /// Of a key that exists.
     pub(super) fn current_value(&self, key: &Key) -> Result<Value, ReadFailure> {
-        let Record { header, value } = self.draft.record(key)?.expect("the plan has found it");
+        // The plan may have found the key in the table of headers, while a damaged disk has lost its record.
+        let missing = || StorageError::corrupt("the record of a key", "it is missing");
+        let Record { header, value } = self.draft.record(key)?.ok_or_else(missing)?;
         self.draft.value(header, value.borrowed())
     }
 

@@ -128,8 +128,8 @@ pub(super) struct LargeWrite<'k, 's> {
 }
 
 impl<'k, 's> LargeWrite<'k, 's> {
-    /// It must be the only write of its batch.
     pub(super) fn begin(keys: &'k mut KeyWrites<'s>, revision: Revision) -> Result<Self, ReadFailure> {
+        assert!(keys.draft.data.0.is_empty(), "a large write is not the only one of its batch");
         let stored = keys.draft.stored;
         let files = match &stored.engine {
             EngineHandle::Disk(engine) => Some(engine.rocks().begin_bulk()?),

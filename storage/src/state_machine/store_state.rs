@@ -123,6 +123,7 @@ impl StoreState {
         if let EngineHandle::Vacant(vacant) = engine {
             return self.pass_over(entries, vacant).map(Some);
         }
+        assert_eq!(stored.span.current, metadata.applied.revision, "the last write was not published");
         // It changes nothing, but a large transaction writes files.
         let evaluated = retry_while_full(&self.disk, || {
             let draft = Draft::new(&stored, Some(&headers));
@@ -134,10 +135,12 @@ impl StoreState {
             evaluated => evaluated.map_err(|failure| self.fail(failure.into()))?,
         };
         drop((headers, leases));
-        debug_assert!(
-            metadata.applied.log_id.is_none_or(|last| changes.log_id.index > last.index),
-            "{:?} is not after the last applied entry",
-            changes.log_id
+        // The evaluation returns an error for entries that are out of order.
+        assert!(Some(changes.log_id) > metadata.applied.log_id, "an entry would be applied twice");
+        assert_eq!(changes.log_id, entries[answers.len() - 1].0, "not every applied entry has one result");
+        assert!(
+            changes.version.is_none_or(|new| new > metadata.applied.version),
+            "the cluster version would fall"
         );
         // A new node may apply the whole log, which began with versions that are no longer supported.
         if let Some(version) = changes.version.filter(|version| *version > self.versions.newest) {

@@ -89,6 +89,8 @@ impl Completions {
     pub(super) fn complete(&self, durable_end: u64, operations: usize, bytes: usize) {
         {
             let mut pending = self.pending.lock();
+            assert!(durable_end > pending.durable_end, "operations of the log became durable out of order");
+            assert!(durable_end <= pending.next_number, "an operation that was never queued became durable");
             pending.durable_end = durable_end;
             pending.operations -= operations;
             pending.bytes -= bytes;

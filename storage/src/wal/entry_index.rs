@@ -81,13 +81,13 @@ impl EntryIndex {
         }
     }
 
-    /// Adds the next entry, which is in the newest segment.
+    /// Adds the next entry, which is in the newest segment. The caller has checked that it follows the last one.
     pub(super) fn push(&mut self, index: u64, offset: Offset) {
-        let Some(newest) = self.segments.back_mut() else { return };
+        let newest = self.segments.back_mut().expect("a segment is added before its entries");
         if newest.offsets.is_empty() {
             newest.first = index;
         }
-        debug_assert_eq!(newest.first + newest.offsets.len() as u64, index, "consecutive");
+        assert_eq!(newest.first + newest.offsets.len() as u64, index, "the index of the log has a gap");
         newest.offsets.push(offset);
     }
 

@@ -99,6 +99,10 @@ impl<P: Payload> Tail<P> {
 
     /// Adds the next entry, which the operation with this number writes.
     pub(super) fn push(&mut self, id: LogId, payload: P, operation: u64) {
+        assert!(
+            self.cached.back().is_none_or(|last| last.id.index + 1 == id.index),
+            "the cache of the log has a gap"
+        );
         if self.terms.back().is_none_or(|start| start.term != id.term) {
             self.terms.push_back(TermStart { index: id.index, term: id.term });
         }

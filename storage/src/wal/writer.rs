@@ -146,6 +146,7 @@ impl<P: Payload> Writer<P> {
         }
         self.add_committed();
         self.write_batch()?;
+        assert_eq!(self.durable, self.state, "the log would acknowledge what it has not synced");
         self.shared.completions.complete(end, operations.len(), bytes);
         self.publish(end);
         operations.clear();
@@ -224,6 +225,7 @@ impl<P: Payload> Writer<P> {
                 self.active.sectors = needed;
             }
         }
+        assert!(self.next_sector + needed <= self.active.sectors, "a batch exceeds its segment");
         failpoint::stall("log-stalled");
         failpoint::panic("log-writer-panics");
         self.write_sectors()?;

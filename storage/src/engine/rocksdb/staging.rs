@@ -10,6 +10,7 @@ use crate::error::StorageError;
 use crate::state::staging::{is_mark, StagingChanges};
 
 pub(super) fn put(batch: &mut WriteBatch, changes: &StagingChanges) {
+    assert!(!changes.discards || changes.entries.is_empty(), "a batch would discard what it stages");
     changes.entries.iter().for_each(|(name, entry)| batch.put([STAGED, name].concat(), entry));
 }
 
