@@ -8,31 +8,29 @@ mod pending_writes;
 mod recent_values;
 pub(crate) mod rocksdb;
 pub(crate) mod summaries;
-pub(crate) mod vacant;
 pub(crate) mod write_behind;
 
 use std::sync::Arc;
 
 use self::interface::Engine;
 use self::memory::MemoryEngine;
-use self::vacant::VacantEngine;
 use self::write_behind::WriteBehindEngine;
+use crate::error::StorageError;
 
 #[derive(Clone)]
 pub(crate) enum EngineHandle {
     Disk(Arc<WriteBehindEngine>),
     Memory(Arc<MemoryEngine>),
-    Vacant(VacantEngine),
+    /// The engine was removed to make room for a snapshot, which ends at this log index.
+    Vacant(u64),
 }
 
-impl std::ops::Deref for EngineHandle {
-    type Target = dyn Engine;
-
-    fn deref(&self) -> &Self::Target {
+impl EngineHandle {
+    pub(crate) fn get(&self) -> Result<&dyn Engine, StorageError> {
         match self {
-            EngineHandle::Disk(engine) => engine.as_ref(),
-            EngineHandle::Memory(engine) => engine.as_ref(),
-            EngineHandle::Vacant(engine) => engine,
+            EngineHandle::Disk(engine) => Ok(engine.as_ref()),
+            EngineHandle::Memory(engine) => Ok(engine.as_ref()),
+            EngineHandle::Vacant(_) => Err(StorageError::Vacant),
         }
     }
 }

@@ -71,7 +71,7 @@ fn read_run(
     passed_bytes: &mut usize,
 ) -> Result<Vec<RevisionSummary>, ReadFailure> {
     let (mut found, mut author) = (Vec::<RevisionSummary>::new(), None);
-    reader.engine.scan_events(Position::first_of(run.start), true, &mut |event| {
+    reader.engine()?.scan_events(Position::first_of(run.start), true, &mut |event| {
         reader.advance()?;
         *passed_bytes += event.inline_bytes();
         let Position { revision, index } = event.position();

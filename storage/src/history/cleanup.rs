@@ -25,13 +25,13 @@ pub(crate) fn remove(reader: &Reader, below: Revision, bytes: u64) -> Result<(),
     reader.shared.intact_from.fetch_max(below, Ordering::SeqCst);
     remove_leftovers(reader, below)?;
     failpoint::reach("history-half-removed");
-    Ok(reader.engine.clean(CleanupStep::RemoveEvents { below, bytes })?)
+    Ok(reader.engine()?.clean(CleanupStep::RemoveEvents { below, bytes })?)
 }
 
 /// What removing the events from a revision on would free. Counting ends above `bytes_max`.
 pub(crate) fn freed_bytes(reader: &Reader, from: Revision, bytes_max: u64) -> Result<u64, ReadFailure> {
     let mut bytes = 0;
-    reader.engine.scan_events(Position::first_of(from), reader.may_wait, &mut |event| {
+    reader.engine()?.scan_events(Position::first_of(from), reader.may_wait, &mut |event| {
         bytes += event.inline_bytes() as u64 + replaced_value(event).map_or(0, |(_, bytes)| u64::from(bytes));
         Ok(bytes <= bytes_max)
     })?;
@@ -47,8 +47,8 @@ fn replaced_value(event: &Event) -> Option<(Position, u32)> {
 
 /// Replaces the pointers to events that are about to go. Events after the compaction have no such pointers.
 fn copy_targets(reader: &Reader, below: Revision) -> Result<(), ReadFailure> {
-    let (mut rewritten, mut bytes, mut lookup) = (Vec::new(), 0, reader.lookup());
-    reader.engine.scan_events(Position::first_of(below), true, &mut |event| {
+    let (mut rewritten, mut bytes, mut lookup) = (Vec::new(), 0, reader.lookup()?);
+    reader.engine()?.scan_events(Position::first_of(below), true, &mut |event| {
         if matches!(event.previous, Previous::At(target) if target.revision < below) {
             let previous =
                 lookup.previous(event)?.map_or(Previous::None, |record| Previous::Copy(record.into()));
@@ -58,17 +58,17 @@ fn copy_targets(reader: &Reader, below: Revision) -> Result<(), ReadFailure> {
         }
         if bytes >= STEP_BYTES_MAX {
             bytes = 0;
-            reader.engine.clean(CleanupStep::Rewrite(take(&mut rewritten)))?;
+            reader.engine()?.clean(CleanupStep::Rewrite(take(&mut rewritten)))?;
         }
         Ok(event.position().revision <= reader.span.current)
     })?;
-    Ok(reader.engine.clean(CleanupStep::Rewrite(rewritten))?)
+    Ok(reader.engine()?.clean(CleanupStep::Rewrite(rewritten))?)
 }
 
 /// Removes the tombstones of the events before `below`, and the values that those events replaced.
 fn remove_leftovers(reader: &Reader, below: Revision) -> Result<(), ReadFailure> {
     let (mut deleted, mut values) = (Vec::new(), Vec::new());
-    reader.engine.scan_events(Position::first_of(0), true, &mut |event| {
+    reader.engine()?.scan_events(Position::first_of(0), true, &mut |event| {
         if event.position().revision >= below {
             return Ok(false);
         }
@@ -76,14 +76,14 @@ fn remove_leftovers(reader: &Reader, below: Revision) -> Result<(), ReadFailure>
             deleted.push((event.key.clone(), event.position()));
         }
         if deleted.len() >= STEP_TOMBSTONES_MAX {
-            reader.engine.clean(CleanupStep::RemoveTombstones(take(&mut deleted)))?;
+            reader.engine()?.clean(CleanupStep::RemoveTombstones(take(&mut deleted)))?;
         }
         values.extend(replaced_value(event));
         if values.len() >= STEP_VALUES_MAX {
-            reader.engine.clean(CleanupStep::RemoveValues(take(&mut values)))?;
+            reader.engine()?.clean(CleanupStep::RemoveValues(take(&mut values)))?;
         }
         Ok(true)
     })?;
-    reader.engine.clean(CleanupStep::RemoveValues(values))?;
-    Ok(reader.engine.clean(CleanupStep::RemoveTombstones(deleted))?)
+    reader.engine()?.clean(CleanupStep::RemoveValues(values))?;
+    Ok(reader.engine()?.clean(CleanupStep::RemoveTombstones(deleted))?)
 }

@@ -30,7 +30,7 @@ pub(crate) fn diff(
     let page = DiffPage { differences: Vec::new(), bytes: 0, more: false, items_max, is_backward: from > to };
     let mut search = Search {
         reader,
-        lookup: reader.lookup(),
+        lookup: reader.lookup()?,
         low,
         high,
         page,
@@ -71,7 +71,7 @@ impl Search<'_> {
             return Ok(false);
         }
         let mut is_complete = true;
-        reader.engine.scan_events(self.next_event, true, &mut |event| {
+        reader.engine()?.scan_events(self.next_event, true, &mut |event| {
             reader.advance()?;
             let position = event.position();
             self.next_event = position;

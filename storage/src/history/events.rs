@@ -29,8 +29,8 @@ pub(crate) fn read(
     let (mut passed, mut passed_bytes, mut bytes) = (0, 0, 0);
     // What was kept before the current revision.
     let (mut earlier_events, mut earlier_bytes) = (0, 0);
-    let mut lookup = reader.lookup();
-    reader.engine.scan_events(Position::first_of(from), reader.may_wait, &mut |event| {
+    let mut lookup = reader.lookup()?;
+    reader.engine()?.scan_events(Position::first_of(from), reader.may_wait, &mut |event| {
         let Position { revision, index } = event.position();
         let is_full =
             passed >= READ_EVENTS_MAX || passed_bytes.max(bytes) >= READ_BYTES_MAX || bytes >= bytes_max;
@@ -83,7 +83,7 @@ pub(crate) fn visit(
     interest: impl Fn(&[u8], bool) -> Interest,
     mut visit: impl FnMut(KeyEvent) -> bool,
 ) -> Result<u32, ReadFailure> {
-    let (mut next, mut lookup) = (indexes.start, reader.lookup());
+    let (mut next, mut lookup) = (indexes.start, reader.lookup()?);
     scan_revision(reader, revision, indexes, |event| {
         next = event.position().index + 1;
         let interest = interest(event.key.as_bytes(), event.record.header.exists());
@@ -100,7 +100,7 @@ fn scan_revision(
 ) -> Result<(), ReadFailure> {
     reader.check_may_wait()?;
     let end = Position { revision, index: indexes.end };
-    reader.engine.scan_events(Position { revision, index: indexes.start }, true, &mut |event| {
+    reader.engine()?.scan_events(Position { revision, index: indexes.start }, true, &mut |event| {
         reader.advance()?;
         Ok(event.position() < end && visit(event)?)
     })?;
@@ -126,7 +126,7 @@ fn load(
 /// The first event at or after a revision, up to the reader's current one.
 pub(crate) fn first_from(reader: &Reader, revision: Revision) -> Result<Option<Event>, ReadFailure> {
     let mut first = None;
-    reader.engine.scan_events(Position::first_of(revision), reader.may_wait, &mut |event| {
+    reader.engine()?.scan_events(Position::first_of(revision), reader.may_wait, &mut |event| {
         first = (event.position().revision <= reader.span.current).then(|| event.clone());
         Ok(false)
     })?;

@@ -59,7 +59,7 @@ pub(crate) fn count(reader: &Reader, bounds: &KeyBounds, point: ReadPoint) -> Re
     if let Some(known) = reader.shared.counts.get(bounds, point) {
         return Ok(known);
     }
-    if let Some((size, revision)) = reader.engine.measure(bounds)? {
+    if let Some((size, revision)) = reader.engine()?.measure(bounds)? {
         if let Some(count) = count_back(reader, bounds, size.keys, revision, point)? {
             return Ok(count);
         }
@@ -75,7 +75,7 @@ pub(crate) fn count(reader: &Reader, bounds: &KeyBounds, point: ReadPoint) -> Re
 /// What the keys take in the newest state of the engine.
 pub(crate) fn size(reader: &Reader, bounds: &KeyBounds) -> Result<Size, ReadFailure> {
     reader.check_may_wait()?;
-    if let Some((size, _)) = reader.engine.measure(bounds)? {
+    if let Some((size, _)) = reader.engine()?.measure(bounds)? {
         return Ok(size);
     }
     let mut size = Size::default();
@@ -101,7 +101,7 @@ fn count_back(
 ) -> Result<Option<u64>, ReadFailure> {
     let (mut created, mut deleted, mut others_left) = (0, 0, keys + CHEAP_EVENTS);
     if revision > point.revision {
-        reader.engine.scan_events(Position::after(point), true, &mut |event| {
+        reader.engine()?.scan_events(Position::after(point), true, &mut |event| {
             reader.advance()?;
             if event.position().revision > revision {
                 return Ok(false);

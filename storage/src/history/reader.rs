@@ -1,17 +1,20 @@
-//! Finds the record that a key had at an earlier position.
+//! Reads and scans the records that keys had at an earlier position.
 //!
 //! Invariant: a read that overlaps the removal of the history it needs fails; it never returns a part.
 
+use std::num::NonZeroUsize;
 use std::ops::RangeInclusive;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering::{self, Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::Arc;
 
+use lru::LruCache;
+use parking_lot::Mutex;
+use vaultdb_kv::limits::KEY_BYTES_MAX;
 use vaultdb_kv::transaction::ReadPoint;
-use vaultdb_kv::{HistorySpan, KeySet, Refusal, Revision, Value, Versioned};
+use vaultdb_kv::{HistorySpan, KeyBounds, KeySet, ListItem, Refusal, Revision, Value, Versioned};
 
-use super::page_counts::PageCounts;
-use super::progress::ScanProgress;
-use crate::engine::interface::{FindEvent, VisitRecord};
+use crate::engine::interface::{Engine, FindEvent, VisitRecord};
 use crate::engine::EngineHandle;
 use crate::error::ReadFailure;
 use crate::state::record::{Content, Event, Header, Position, Previous, Record};
@@ -20,6 +23,7 @@ use crate::state::record::{Content, Event, Header, Position, Previous, Record};
 const QUICK_STEPS_MAX: u64 = 16;
 /// Scanning this many events costs about as much as looking up one.
 const EVENTS_PER_STEP: u64 = 32;
+const COUNTS_MAX: NonZeroUsize = NonZeroUsize::new(256).expect("not zero");
 
 /// Shared by all readers of one engine.
 pub(crate) struct ReaderState {
@@ -50,6 +54,10 @@ pub(crate) struct Reader {
 }
 
 impl Reader {
+    pub(crate) fn engine(&self) -> Result<&dyn Engine, ReadFailure> {
+        Ok(self.engine.get()?)
+    }
+
     /// Call it after reading the state at `revision`, or its events.
     pub(crate) fn check_intact(&self, revision: Revision) -> Result<(), ReadFailure> {
         match revision < self.shared.intact_from.load(Ordering::SeqCst) {
@@ -106,7 +114,7 @@ impl Reader {
     ) -> Result<(), ReadFailure> {
         let end = Position::after(point);
         let revisions = point.revision..=point.revision + u64::from(point.changes > 0);
-        let mut lookup = self.lookup();
+        let mut lookup = self.lookup()?;
         let visit_latest: VisitRecord<'_> = &mut |key, header, value| {
             if header.position < end {
                 return Ok(!header.exists() || visit(key, header, value)?);
@@ -134,13 +142,13 @@ impl Reader {
         visit: VisitRecord<'_>,
     ) -> Result<(), ReadFailure> {
         match keys {
-            KeySet::One(key) => match self.engine.record(key.as_bytes(), self.may_wait)? {
+            KeySet::One(key) => match self.engine()?.record(key.as_bytes(), self.may_wait)? {
                 Some(Record { header, value }) => visit(key.as_bytes(), header, value.borrowed()).map(drop),
                 None => Ok(()),
             },
             KeySet::Range(bounds) => {
                 self.check_may_wait()?;
-                self.engine.scan_records(bounds, reverse, revisions, &mut |key, header, value| {
+                self.engine()?.scan_records(bounds, reverse, revisions, &mut |key, header, value| {
                     self.advance()?;
                     visit(key, header, value)
                 })
@@ -156,7 +164,7 @@ impl Reader {
     }
 
     pub(crate) fn value_apart(&self, position: Position) -> Result<Value, ReadFailure> {
-        self.engine.value(position, self.may_wait)?.ok_or_else(|| self.compacted())
+        self.engine()?.value(position, self.may_wait)?.ok_or_else(|| self.compacted())
     }
 
     /// With its value. `None` for a tombstone.
@@ -168,8 +176,8 @@ impl Reader {
         Ok(header.exists().then(|| header.with_value(value)))
     }
 
-    pub(crate) fn lookup(&self) -> EventLookup<'_> {
-        EventLookup { reader: self, find: self.engine.event_finder(self.may_wait) }
+    pub(crate) fn lookup(&self) -> Result<EventLookup<'_>, ReadFailure> {
+        Ok(EventLookup { reader: self, find: self.engine()?.event_finder(self.may_wait) })
     }
 }
 
@@ -212,7 +220,7 @@ impl EventLookup<'_> {
             }
             self.reader.check_may_wait()?;
             let mut left = steps * EVENTS_PER_STEP;
-            self.reader.engine.scan_events(unscanned, true, &mut |next| {
+            self.reader.engine()?.scan_events(unscanned, true, &mut |next| {
                 (unscanned, left) = (next.position(), left - 1);
                 if next.key == event.key {
                     (event, left) = (next.clone(), 0);
@@ -241,5 +249,82 @@ impl EventLookup<'_> {
 
     pub(crate) fn event(&mut self, position: Position) -> Result<Event, ReadFailure> {
         (self.find)(position)?.ok_or_else(|| self.reader.compacted())
+    }
+}
+
+/// The number of keys after each recent page. Without it, every page of a list at an old revision would read all events since.
+pub(crate) struct PageCounts(Mutex<LruCache<(ReadPoint, KeyBounds), u64>>);
+
+impl Default for PageCounts {
+    fn default() -> Self {
+        Self(Mutex::new(LruCache::new(COUNTS_MAX)))
+    }
+}
+
+impl PageCounts {
+    pub(crate) fn get(&self, bounds: &KeyBounds, point: ReadPoint) -> Option<u64> {
+        self.0.lock().get(&(point, bounds.clone())).copied()
+    }
+
+    pub(crate) fn put(&self, bounds: KeyBounds, point: ReadPoint, count: u64) {
+        if bounds.upper.as_ref().is_none_or(|upper| upper.len() <= KEY_BYTES_MAX) {
+            self.0.lock().put((point, bounds), count);
+        }
+    }
+}
+
+/// Connects a long read on a blocking thread with the caller that waits for it.
+#[derive(Debug, Default)]
+pub struct ScanProgress {
+    steps: AtomicU64,
+    is_stopped: AtomicBool,
+}
+
+impl ScanProgress {
+    /// The records and events that the read has passed.
+    pub fn steps(&self) -> u64 {
+        self.steps.load(Ordering::Relaxed)
+    }
+
+    /// The read fails with [`ReadFailure::TimedOut`] at its next step.
+    pub fn stop(&self) {
+        self.is_stopped.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn advance(&self) -> Result<(), ReadFailure> {
+        // Only one thread counts, so this needs no locked instruction.
+        self.steps.store(self.steps() + 1, Ordering::Relaxed);
+        match self.is_stopped.load(Ordering::Relaxed) {
+            true => Err(ReadFailure::TimedOut),
+            false => Ok(()),
+        }
+    }
+}
+
+/// A key that a scan passes. Its value is read only on request.
+pub struct StoredKey<'a> {
+    pub(crate) reader: &'a Reader,
+    pub(crate) key: &'a [u8],
+    pub(crate) header: Header,
+    pub(crate) content: Content<&'a [u8]>,
+}
+
+impl<'a> StoredKey<'a> {
+    /// Without the value.
+    pub fn item(&self) -> ListItem<'a> {
+        ListItem { value: None, ..self.header.list_item(self.key, &[]) }
+    }
+
+    pub fn value_bytes(&self) -> usize {
+        self.content.len()
+    }
+
+    pub fn value(&self) -> Result<Value, ReadFailure> {
+        self.reader.value(self.header, self.content)
+    }
+
+    /// With the value.
+    pub fn versioned(&self) -> Result<Versioned, ReadFailure> {
+        self.value().map(|value| self.header.with_value(value))
     }
 }

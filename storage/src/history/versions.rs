@@ -16,8 +16,8 @@ pub(crate) fn read(
     items_max: usize,
 ) -> Result<(Vec<KeyEvent>, bool), ReadFailure> {
     reader.check_may_wait()?;
-    let (oldest, mut lookup) = (reader.span.oldest, reader.lookup());
-    let mut next = match reader.engine.record(key.as_bytes(), true)? {
+    let (oldest, mut lookup) = (reader.span.oldest, reader.lookup()?);
+    let mut next = match reader.engine()?.record(key.as_bytes(), true)? {
         Some(latest) if latest.header.position.revision > until => {
             lookup.record_at(latest.header.position, until)?
         }
@@ -41,7 +41,7 @@ pub(crate) fn read(
             (time_ms, next) = (event.time_ms, lookup.previous(&event)?);
         } else if revision == oldest {
             // Where the history begins anew, as after a restore, this revision has no events.
-            time_ms = reader.engine.event(position, true)?.map_or(0, |event| event.time_ms);
+            time_ms = reader.engine()?.event(position, true)?.map_or(0, |event| event.time_ms);
         }
         let after = reader.load(record)?;
         versions.push(KeyEvent { key: key.clone(), revision, time_ms, before: None, after });

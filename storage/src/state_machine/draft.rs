@@ -49,7 +49,7 @@ impl<'s> Draft<'s> {
         let mut keys: Vec<&Key> = single.collect();
         keys.sort_unstable();
         let mut stubs = match keys.len() {
-            SCANNED_KEYS_MIN.. => self.stored.engine.neighbours(&keys, self.stored.may_wait)?,
+            SCANNED_KEYS_MIN.. => self.stored.engine()?.neighbours(&keys, self.stored.may_wait)?,
             _ => Vec::new(),
         };
         for key in &keys[stubs.len()..] {
@@ -78,9 +78,9 @@ impl<'s> Draft<'s> {
         if let Some(changed) = self.data.get(key.as_bytes()) {
             return Ok(changed.cloned());
         }
-        match self.stored.engine.record(key.as_bytes(), self.stored.may_wait)? {
+        match self.stored.engine()?.record(key.as_bytes(), self.stored.may_wait)? {
             Some(Record { header, .. }) if header.position.revision > self.stored.span.current => {
-                self.stored.lookup().record_at(header.position, self.stored.span.current)
+                self.stored.lookup()?.record_at(header.position, self.stored.span.current)
             }
             found => Ok(found),
         }

@@ -19,7 +19,7 @@ pub(super) fn flip_state(state: &StoreState, view: View) -> Result<(), StorageEr
     };
     let (stored, mut data) = (state.published.read().reader(true), ChangedKeys::default());
     if let Some(key) = key {
-        if let Some(Record { header, value }) = stored.engine.record(key.as_bytes(), true)? {
+        if let Some(Record { header, value }) = stored.engine()?.record(key.as_bytes(), true)? {
             let mut value = stored.value(header, value.borrowed())?.to_vec();
             value.iter_mut().take(1).for_each(|byte| *byte ^= 1);
             let replaced_bytes = header.exists().then_some(value.len());

@@ -16,10 +16,8 @@ use crate::engine::EngineHandle;
 use crate::error::ReadFailure;
 use crate::history::change_log::{self, ChangeFilter, RevisionSummary};
 use crate::history::pins::HistoryPin;
-use crate::history::progress::ScanProgress;
 use crate::history::range::{self, Selection};
-use crate::history::reader::Reader;
-use crate::history::stored_key::StoredKey;
+use crate::history::reader::{Reader, ScanProgress, StoredKey};
 use crate::history::{cleanup, diff, events, versions};
 use crate::state::leases::LeaseKeyRange;
 use crate::state::record::{Header, HistoryState, Position};
@@ -111,7 +109,7 @@ impl<'s> History<'s> {
         keys_max: usize,
     ) -> Result<Vec<Key>, ReadFailure> {
         let range = LeaseKeyRange { id, after, keys_max };
-        self.state.watched(self.reader.engine.lease_keys(range, self.reader.may_wait))
+        self.state.watched(self.reader.engine()?.lease_keys(range, self.reader.may_wait))
     }
 
     /// What the keys with a prefix take up now, and how often they were written. `now_ms` is a reading of this node's clock.
@@ -259,7 +257,7 @@ impl<'s> History<'s> {
         if revision < self.span().oldest {
             return Ok(None);
         }
-        let first = self.reader.engine.event(Position::first_of(revision), self.reader.may_wait);
+        let first = self.reader.engine()?.event(Position::first_of(revision), self.reader.may_wait);
         Ok(self.state.watched(first)?.and_then(|event| event.author))
     }
 

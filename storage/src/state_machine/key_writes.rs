@@ -190,7 +190,7 @@ impl<'s> KeyWrites<'s> {
             Ok(keys < COUNTED_KEYS_MAX)
         })?;
         if keys >= COUNTED_KEYS_MAX {
-            keys = keys.max(stored.engine.stats()?.keys_estimate);
+            keys = keys.max(stored.engine()?.stats()?.keys_estimate);
         }
         self.revision += 1;
         let compacted = if self.revision == 1 { 0 } else { self.revision };

@@ -102,7 +102,7 @@ impl StateMachine {
         metadata: Metadata,
         options: &StoreOptions,
     ) -> Result<Self, StorageError> {
-        let leases = engine.load_leases()?;
+        let leases = engine.get()?.load_leases()?;
         let state = Arc::new(StoreState::new(engine, metadata, leases, options));
         let stats = StatsCollector::start(&state)?;
         Ok(Self { state, backend, stats, snapshot_lock: Mutex::new(()) })
@@ -201,7 +201,7 @@ impl StateMachine {
     /// The current size of a range of keys, with its revision; `None` for a store in memory. May read the disk.
     pub fn measure(&self, bounds: &KeyBounds) -> Result<Option<(Size, Revision)>, ReadFailure> {
         self.state.check()?;
-        self.state.watched(self.state.engine().measure(bounds))
+        self.state.watched(self.state.engine().get()?.measure(bounds))
     }
 
     pub fn leases(&self) -> LeasesGuard<'_> {
@@ -283,7 +283,7 @@ impl StateMachine {
     /// Returns once everything applied is durable in the engine itself.
     pub fn flush(&self) -> Result<(), StorageError> {
         self.state.check()?;
-        self.state.engine().flush().map_err(|error| self.state.fail(error))
+        self.state.engine().get()?.flush().map_err(|error| self.state.fail(error))
     }
 
     /// Does the next step of moving the large values of earlier releases out of their records. Returns `false` if there is none.

@@ -168,7 +168,7 @@ impl<'s> Restoration<'s> {
         for change in changes {
             let from = match self.gathered.get(&change.key) {
                 Some(earlier) => earlier.lease(),
-                None => engine.record(change.key.as_bytes(), true)?.and_then(|old| old.header.lease),
+                None => engine.get()?.record(change.key.as_bytes(), true)?.and_then(|old| old.header.lease),
             };
             self.maybe_unused.extend(from.filter(|id| Some(*id) != change.lease()));
             self.gathered_bytes += change.bytes() + CHANGE_OVERHEAD_BYTES;

@@ -61,7 +61,7 @@ impl StagedParts<'_> {
             if progress.keys == 0 {
                 let mut marks = BTreeSet::new();
                 for name in changes.iter().map(|change| self.mark(&change.key)) {
-                    if keys.draft.stored.engine.staged(&name)?.is_some() || !marks.insert(name) {
+                    if keys.draft.stored.engine()?.staged(&name)?.is_some() || !marks.insert(name) {
                         return Ok(Err(FollowOutcome::Diverged { revision }));
                     }
                 }
@@ -119,7 +119,7 @@ impl StagedParts<'_> {
             }
             let mut current = Vec::with_capacity(part.len());
             for change in part {
-                if stored.engine.staged(&self.mark(&change.key))?.as_deref() == mark {
+                if stored.engine()?.staged(&self.mark(&change.key))?.as_deref() == mark {
                     current.push(change);
                 }
             }
@@ -127,13 +127,13 @@ impl StagedParts<'_> {
         };
         let mut amendments = Vec::new();
         for sequence in self.first()..self.sequence {
-            match stored.engine.staged(&part_name(sequence))? {
+            match stored.engine()?.staged(&part_name(sequence))? {
                 Some(part) => pass(&part, None)?,
                 None => amendments.push(sequence),
             }
         }
         amendments.into_iter().try_for_each(|sequence| {
-            let part = stored.engine.staged(&amendment_name(sequence))?;
+            let part = stored.engine()?.staged(&amendment_name(sequence))?;
             let part = part.ok_or_else(|| StorageError::corrupt("the staging area", "a part is missing"))?;
             pass(&part, Some(&sequence.to_be_bytes()))
         })

@@ -67,7 +67,7 @@ impl StatsCollector {
     pub(super) fn read(&self, state: &StoreState) -> StoreStats {
         let EngineStats { keys_estimate, disk_bytes, .. } = match &self.thread {
             Some(_) => *self.latest.lock(),
-            None => state.engine().stats().unwrap_or_default(),
+            None => engine_stats(state).unwrap_or_default(),
         };
         let history = state.published.read().history;
         StoreStats {
@@ -85,7 +85,7 @@ impl StatsCollector {
 }
 
 fn refresh(state: &StoreState, latest: &Mutex<EngineStats>) -> Result<(), StorageError> {
-    let mut stats = state.engine().stats().map_err(|error| match error {
+    let mut stats = engine_stats(state).map_err(|error| match error {
         // A directory could not be listed; a disk that is gone fails the writes.
         StorageError::Io { .. } => error,
         // An idle store must not wait for the next write to report it.
@@ -97,4 +97,9 @@ fn refresh(state: &StoreState, latest: &Mutex<EngineStats>) -> Result<(), Storag
     state.disk.set_store(stats.space);
     *latest.lock() = stats;
     Ok(())
+}
+
+/// A vacant store takes no space.
+fn engine_stats(state: &StoreState) -> Result<EngineStats, StorageError> {
+    state.engine().get().map_or(Ok(EngineStats::default()), |engine| engine.stats())
 }

@@ -19,7 +19,6 @@ use super::published::Published;
 use super::write_counts::WriteCounts;
 use crate::cache::{Cache, Found};
 use crate::disk_space::retry_while_full;
-use crate::engine::vacant::VacantEngine;
 use crate::engine::EngineHandle;
 use crate::error::{ReadFailure, StorageError};
 use crate::history::pins::Pins;
@@ -120,8 +119,8 @@ impl StoreState {
         let Some(mut metadata) = self.metadata_if(may_wait) else { return Ok(None) };
         let (stored, headers) = (self.published.read().reader(may_wait), self.headers.lock());
         let (engine, leases) = (&stored.engine, self.leases.read());
-        if let EngineHandle::Vacant(vacant) = engine {
-            return self.pass_over(entries, vacant).map(Some);
+        if let EngineHandle::Vacant(awaited_index) = engine {
+            return self.pass_over(entries, *awaited_index).map(Some);
         }
         assert_eq!(stored.span.current, metadata.applied.revision, "the last write was not published");
         // It changes nothing, but a large transaction writes files.
@@ -154,18 +153,14 @@ impl StoreState {
         let is_written = self.write(engine, &mut metadata, &changes, may_wait)?;
         drop(metadata);
         if is_written && must_flush {
-            engine.flush().map_err(|error| self.fail(error))?;
+            engine.get()?.flush().map_err(|error| self.fail(error))?;
         }
         Ok(is_written.then_some(answers))
     }
 
     /// Entries before the awaited snapshot need not be applied. With a later one, no leader will send that snapshot any more.
-    fn pass_over(
-        &self,
-        entries: &[(LogId, Op)],
-        vacant: &VacantEngine,
-    ) -> Result<Vec<Applied>, StorageError> {
-        if entries.iter().any(|(id, _)| id.index >= vacant.awaited_index) {
+    fn pass_over(&self, entries: &[(LogId, Op)], awaited_index: u64) -> Result<Vec<Applied>, StorageError> {
+        if entries.iter().any(|(id, _)| id.index >= awaited_index) {
             return Err(self.miss_snapshot());
         }
         Ok(vec![Applied { revision: self.revision(), result: ApplyResult::None }; entries.len()])
@@ -189,7 +184,7 @@ impl StoreState {
         if let Some(revision) = copied_at {
             self.published.read().readers.begin_copy(revision);
         }
-        if !engine.write(metadata, changes, may_wait).map_err(|error| self.fail(error))? {
+        if !engine.get()?.write(metadata, changes, may_wait).map_err(|error| self.fail(error))? {
             return Ok(false);
         }
         let mut headers = self.headers.lock();
@@ -265,7 +260,7 @@ impl StoreState {
         if metadata.applied.log_id.is_some_and(|id| id.index >= awaited_index) {
             self.miss_snapshot();
         }
-        let vacant = EngineHandle::Vacant(VacantEngine { awaited_index });
+        let vacant = EngineHandle::Vacant(awaited_index);
         let old = std::mem::replace(&mut *self.engine.write(), vacant.clone());
         self.published.write().engine = vacant;
         self.disk.set_lease_bytes(0);
@@ -277,8 +272,8 @@ impl StoreState {
 
     /// Replaces the whole state by that of another engine.
     pub(super) fn replace(&self, metadata: &mut Metadata, engine: EngineHandle) -> Result<(), StorageError> {
-        let new_metadata = engine.load_metadata().map_err(|error| self.fail(error))?;
-        let mut leases = engine.load_leases().map_err(|error| self.fail(error))?;
+        let new_metadata = engine.get()?.load_metadata().map_err(|error| self.fail(error))?;
+        let mut leases = engine.get()?.load_leases().map_err(|error| self.fail(error))?;
         let old = std::mem::replace(&mut *self.engine.write(), engine.clone());
         // Once the new engine is visible: this drops fills that began earlier and read the old engine.
         if !failpoint::is_on("cache-outlives-install") {
@@ -360,7 +355,7 @@ fn credentials_of(Metadata { tokens, applied, history, .. }: &Metadata) -> Crede
 }
 
 fn read_current(engine: &EngineHandle, key: &[u8], may_wait: bool) -> Result<Option<Versioned>, ReadFailure> {
-    let mut missing = None;
+    let (engine, mut missing) = (engine.get()?, None);
     // Repeats only if the key is replaced, and that is compacted and cleaned, between its two reads.
     while let Some(Record { header, value }) =
         engine.record(key, may_wait)?.filter(|found| found.header.exists())

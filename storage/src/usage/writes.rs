@@ -67,7 +67,7 @@ impl RecentWrites {
         request: &UsageRequest,
         revisions: Range<Revision>,
     ) -> Result<(), ReadFailure> {
-        reader.engine.scan_events(Position::first_of(revisions.start), true, &mut |event| {
+        reader.engine()?.scan_events(Position::first_of(revisions.start), true, &mut |event| {
             reader.advance()?;
             let (key, is_within) = (event.key.as_bytes(), event.position().revision < revisions.end);
             self.read_bytes += COUNT_BYTES + event.inline_bytes();
@@ -91,5 +91,5 @@ fn slice_start(
         return Ok(Some(start));
     }
     let excess = Position { revision: end - 1, index: LARGE_REVISION_EVENTS_MAX };
-    Ok(reader.engine.event(excess, true)?.is_none().then_some(end - 1))
+    Ok(reader.engine()?.event(excess, true)?.is_none().then_some(end - 1))
 }
