@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use vaultdb_kv::{failpoint, Versions};
 
 use super::rocksdb::database::{RocksEngine, IMMUTABLE_SUFFIX};
+use super::rocksdb::metadata;
 use crate::durable_fs;
 use crate::error::StorageError;
 use crate::types::{AppliedState, LogId};
@@ -113,7 +114,7 @@ impl Generations {
         copy_database(source, files, &path)?;
         failpoint::reach("install-filled");
         let engine = RocksEngine::open(&self.options, &path)?;
-        let found = engine.load_metadata()?.applied;
+        let found = metadata::load(&engine.db)?.applied;
         if found != *applied {
             engine.remove_on_drop();
             let reason = format!("it is at {:?}, not {:?}", found.log_id, applied.log_id);

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::RwLock;
+use serde::de::DeserializeOwned;
 use vaultdb_kv::{version, Key, KeyBounds, Lease, LeaseId, Revision, Settings, Tokens, Value};
 
 use super::interface::{CleanupStep, Engine, EngineStats, VisitEvent, VisitRecord};
@@ -79,36 +80,18 @@ impl MemoryEngine {
     }
 
     pub(crate) fn from_dump(dump: &[u8]) -> Result<Self, StorageError> {
-        let ((metadata, plain), rest): (Dump, _) = key_layout::decode_first("the snapshot", dump)?;
-        let ((tokens, etcd_addresses, history, headers, events, leases), rest) = match rest {
-            [] => (DumpExtension::default(), rest),
-            rest => key_layout::decode_first("the end of the snapshot", rest)?,
-        };
-        let (timeline, rest) = match rest {
-            [] => (Arc::default(), rest),
-            rest => key_layout::decode_first("the timeline of the snapshot", rest)?,
-        };
-        let ((users, follow, staged), rest) = match rest {
-            [] => (Default::default(), rest),
-            rest => key_layout::decode_first("the users of the snapshot", rest)?,
-        };
-        let (mut settings, rest): (Arc<Settings>, _) = match rest {
-            [] => (Arc::default(), rest),
-            rest => key_layout::decode_first("the settings of the snapshot", rest)?,
-        };
-        if !rest.is_empty() {
-            Arc::make_mut(&mut settings).quotas = key_layout::decode("the quotas of the snapshot", rest)?;
-        }
+        let ((metadata, plain), mut rest): (Dump, _) = key_layout::decode_first("the snapshot", dump)?;
+        let (tokens, etcd_addresses, history, headers, events, leases): DumpExtension =
+            take_section("the end of the snapshot", &mut rest)?;
+        let timeline = take_section("the timeline of the snapshot", &mut rest)?;
+        let (users, follow, staged) = take_section("the users of the snapshot", &mut rest)?;
+        let mut settings: Arc<Settings> = take_section("the settings of the snapshot", &mut rest)?;
+        Arc::make_mut(&mut settings).quotas = take_section("the quotas of the snapshot", &mut rest)?;
         let tokens = Arc::new(tokens.with_users(users));
         let mut headers = headers.into_iter();
         let record = |(key, revision, value)| {
-            (
-                key,
-                Record {
-                    header: headers.next().unwrap_or(Header::plain(revision)),
-                    value: Content::Inline(value),
-                },
-            )
+            let header = headers.next().unwrap_or(Header::plain(revision));
+            (key, Record { header, value: Content::Inline(value) })
         };
         let mut state = State {
             leases: leases.into_iter().map(|lease| (lease.terms.id, lease)).collect(),
@@ -164,6 +147,15 @@ impl MemoryEngine {
         };
         next.map(|(key, record)| (key.clone(), record.clone()))
     }
+}
+
+/// A snapshot ends before the sections that its cluster version does not have.
+fn take_section<T: DeserializeOwned + Default>(what: &str, rest: &mut &[u8]) -> Result<T, StorageError> {
+    let mut section = T::default();
+    if !rest.is_empty() {
+        (section, *rest) = key_layout::decode_first(what, rest)?;
+    }
+    Ok(section)
 }
 
 /// Keys and values may be slices that keep a much larger buffer alive.

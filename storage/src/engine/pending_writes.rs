@@ -34,11 +34,6 @@ pub(crate) struct PendingWrites {
 }
 
 impl PendingWrites {
-    /// `table` must be empty.
-    pub(crate) fn with_table(table: ChangedKeys) -> Self {
-        Self { data: table, ..Self::default() }
-    }
-
     /// The batches that have events at or after a position.
     pub(crate) fn batches_from(&self, position: Position) -> &[Arc<[Event]>] {
         let is_earlier = |batch: &Arc<[Event]>| batch.last().is_some_and(|last| last.position() < position);

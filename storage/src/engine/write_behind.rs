@@ -20,8 +20,9 @@ use super::interface::{CleanupStep, Engine, EngineStats, FindEvent, VisitEvent, 
 use super::pending_writes::PendingWrites;
 use super::recent_values::RecentValues;
 use super::rocksdb::database::RocksEngine;
+use super::rocksdb::event_cursor::EventCursor;
 use super::rocksdb::view::RocksView;
-use super::rocksdb::{scan, settings};
+use super::rocksdb::{event_blocks, leases, metadata, scan, settings, staging};
 use super::summaries::{for_each_stretch, Summaries};
 use crate::error::{ReadFailure, StorageError};
 use crate::options::StoreOptions;
@@ -48,6 +49,11 @@ struct Buffer {
 }
 
 impl Buffer {
+    /// Returns the last change of a key, if that is buffered.
+    fn record(&self, key: &[u8]) -> Option<Option<&Record>> {
+        self.tables().rev().find_map(|table| table.data.get(key))
+    }
+
     /// Oldest first.
     fn tables(&self) -> impl DoubleEndedIterator<Item = &PendingWrites> {
         self.writing.as_deref().into_iter().chain([&self.active])
@@ -78,7 +84,7 @@ pub(crate) struct WriteBehindEngine {
 
 impl WriteBehindEngine {
     pub(crate) fn new(mut rocks: RocksEngine, options: &StoreOptions) -> Result<Self, StorageError> {
-        rocks.set_budget(options.disk.clone());
+        rocks.db.disk = options.disk.clone();
         let shared = Arc::new(Shared {
             summaries: RwLock::new(rocks.load_summaries(options.thresholds.range_bytes_max)?),
             rocks,
@@ -148,7 +154,7 @@ impl WriteBehindEngine {
         let rocks = self.write_buffered()?;
         let _guard = self.shared.write_lock.lock();
         self.shared.check()?;
-        Ok((rocks.view()?, read(&self.shared.summaries.read())))
+        Ok((RocksView::new(&rocks.db)?, read(&self.shared.summaries.read())))
     }
 
     pub(crate) fn estimate_keys(&self, bounds: &KeyBounds) -> u64 {
@@ -177,7 +183,7 @@ impl WriteBehindEngine {
             left = left.checked_sub(1).ok_or(ReadFailure::NeedsDisk)?;
             visit(key, header, value)
         };
-        scan::few_records(&self.shared.rocks.db, false, bounds, reverse, visit).map(drop)
+        scan::records(&self.rocks().db, scan::short(false), bounds, reverse, visit).map(drop)
     }
 
     /// See [`for_each_stretch`]. RocksDB must have the changes within `bounds` up to revision `since`.
@@ -230,7 +236,7 @@ impl Shared {
             let mut buffer = self.buffer.write();
             // An error ends all writes, but a panic on the thread of a reader does not. Going on would lose the table that it took.
             assert!(buffer.writing.is_none(), "an earlier write to RocksDB did not end");
-            let next = PendingWrites::with_table(std::mem::take(&mut buffer.spare));
+            let next = PendingWrites { data: std::mem::take(&mut buffer.spare), ..PendingWrites::default() };
             let pending = Arc::new(std::mem::replace(&mut buffer.active, next));
             buffer.writing = Some(pending.clone());
             pending
@@ -265,22 +271,16 @@ impl Shared {
 
 impl Engine for WriteBehindEngine {
     fn record(&self, key: &[u8], may_wait: bool) -> Result<Option<Record>, ReadFailure> {
-        let buffered = self
-            .shared
-            .buffer
-            .read()
-            .tables()
-            .rev()
-            .find_map(|table| table.data.get(key))
-            .map(Option::<&_>::cloned);
+        let buffered = self.shared.buffer.read().record(key).map(Option::<&_>::cloned);
         buffered.map_or_else(|| self.shared.rocks.record(key, may_wait), Ok)
     }
 
     fn neighbours(&self, keys: &[&Key], may_wait: bool) -> Result<Vec<Option<Stub>>, ReadFailure> {
         let buffer = self.shared.buffer.read();
-        let find = |key: &&Key| buffer.tables().rev().find_map(|table| table.data.get(key.as_bytes()));
-        let buffered: Vec<_> =
-            keys.iter().map(|key| find(key).map(|record| record.map(Stub::from))).collect();
+        let buffered: Vec<_> = keys
+            .iter()
+            .map(|key| buffer.record(key.as_bytes()).map(|record| record.map(Stub::from)))
+            .collect();
         drop(buffer);
         let stored = scan::neighbours(&self.shared.rocks.db, keys, may_wait)?;
         Ok(buffered.into_iter().zip(stored).map(|(buffered, stored)| buffered.unwrap_or(stored)).collect())
@@ -291,7 +291,7 @@ impl Engine for WriteBehindEngine {
     }
 
     fn event_finder(&self, may_wait: bool) -> FindEvent<'_> {
-        let mut stored = self.shared.rocks.event_cursor(may_wait);
+        let mut stored = EventCursor::new(&self.rocks().db, may_wait);
         Box::new(move |position| {
             let buffered =
                 self.shared.buffer.read().tables().find_map(|table| table.event(position)).cloned();
@@ -309,11 +309,11 @@ impl Engine for WriteBehindEngine {
     fn lease_keys(&self, range: LeaseKeyRange<'_>, may_wait: bool) -> Result<Vec<Key>, ReadFailure> {
         let buffered =
             self.shared.buffer.read().tables().flat_map(|table| table.leases.within(range)).collect();
-        range.overlay(buffered, |range| self.shared.rocks.lease_keys(range, may_wait))
+        range.overlay(buffered, |range| leases::keys(&self.rocks().db, range, may_wait))
     }
 
     fn staged(&self, name: &[u8]) -> Result<Option<Bytes>, StorageError> {
-        self.shared.rocks.staged(name)
+        staging::get(&self.rocks().db, name)
     }
 
     fn scan_records(
@@ -326,11 +326,9 @@ impl Engine for WriteBehindEngine {
         if !self.has_written(bounds, *revisions.end()) {
             self.write_buffered()?;
         }
-        let (rocks, is_narrow) = (&self.shared.rocks, self.shared.summaries.read().is_narrow(bounds));
-        let scan = |stretch: &KeyBounds| match is_narrow {
-            true => scan::few_records(&rocks.db, true, stretch, reverse, visit),
-            false => rocks.scan_records(stretch, reverse, visit),
-        };
+        let options = if self.shared.summaries.read().is_narrow(bounds) { scan::short } else { scan::long };
+        let scan =
+            |stretch: &KeyBounds| scan::records(&self.rocks().db, options(true), stretch, reverse, visit);
         self.for_each_stretch(bounds, reverse, *revisions.start(), scan)
     }
 
@@ -351,7 +349,7 @@ impl Engine for WriteBehindEngine {
         let is_buffered = |position| first_buffered.is_some_and(|first| first <= position);
         let mut goes_on = true;
         if !is_buffered(from) {
-            self.shared.rocks.scan_events(from, may_wait, &mut |event| {
+            event_blocks::visit_from(&self.rocks().db, from, may_wait, &mut |event| {
                 if is_buffered(event.position()) {
                     return Ok(false);
                 }
@@ -398,11 +396,11 @@ impl Engine for WriteBehindEngine {
     }
 
     fn load_metadata(&self) -> Result<Metadata, StorageError> {
-        self.write_buffered()?.load_metadata()
+        metadata::load(&self.write_buffered()?.db)
     }
 
     fn load_leases(&self) -> Result<Leases, StorageError> {
-        self.write_buffered()?.load_leases()
+        leases::load(&self.write_buffered()?.db)
     }
 
     fn flush(&self) -> Result<(), StorageError> {

@@ -67,7 +67,7 @@ fn no_read_misses_a_write() {
         }
     });
     engine.flush().unwrap();
-    let metadata = engine.rocks().load_metadata().unwrap();
+    let metadata = metadata::load(&engine.rocks().db).unwrap();
     assert_eq!(metadata.applied.revision, 60 * KEYS);
     assert!(engine.shared.buffer.read().active.data.0.is_empty());
 }
@@ -136,7 +136,7 @@ fn metadata_is_written_with_the_buffer() {
     assert!(!engine.write(&Metadata::default(), &changes, false).unwrap(), "would have to wait");
     engine.write(&Metadata::default(), &changes, true).unwrap();
     assert_ne!(engine.rocks().record(b"k", true).unwrap(), None);
-    assert_eq!(engine.rocks().load_metadata().unwrap().applied.log_id, Some(log_id));
+    assert_eq!(metadata::load(&engine.rocks().db).unwrap().applied.log_id, Some(log_id));
 }
 
 /// A node can go back to release 0.3.0 until the cluster version rises.

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use crate::durable_fs;
 use crate::engine::generations::{Generations, ENGINE_DIR};
 use crate::engine::memory::MemoryEngine;
-use crate::engine::rocksdb::settings;
+use crate::engine::rocksdb::{metadata, settings};
 use crate::engine::write_behind::WriteBehindEngine;
 use crate::engine::EngineHandle;
 use crate::error::StorageError;
@@ -47,7 +47,7 @@ impl Backend {
         durable_fs::create_dir(data_dir)?;
         let engine_options = Arc::new(settings::options(options));
         let (generations, engine) = Generations::open(data_dir.join(ENGINE_DIR), engine_options.clone())?;
-        let metadata = engine.load_metadata()?;
+        let metadata = metadata::load(&engine.db)?;
         StorageError::check_cluster_version(metadata.applied.version, options.versions)?;
         let snapshots =
             SnapshotDir::open(data_dir.join(SNAPSHOTS_DIR), engine_options, metadata.applied.log_id)?;

@@ -32,28 +32,22 @@ pub(super) fn step(state: &StoreState) -> Result<bool, StorageError> {
         return conversion::compact(db, progress).map(|()| true);
     }
     let events_from = reader.shared.intact_from.load(Ordering::SeqCst);
-    let plan = || {
-        conversion::plan(
-            &engine.write_buffered()?.db,
-            progress.clone(),
-            state.thresholds.apart_bytes_min,
-            events_from,
-        )
-    };
+    let apart_bytes_min = state.thresholds.apart_bytes_min;
+    let plan =
+        || conversion::plan(&engine.write_buffered()?.db, progress.clone(), apart_bytes_min, events_from);
     // Entries do not wait for this first scan, which does all that may take long.
     let step = plan()?;
     if step.converted.is_empty() {
-        return conversion::convert(db, step).map(|()| true);
+        return db.write_batch(&step.batch).map(|()| true);
     }
     let _paused = state.metadata();
     if !matches!(state.engine(), EngineHandle::Disk(current) if Arc::ptr_eq(&current, engine)) {
         return Ok(true);
     }
-    let mut step = plan()?;
-    let converted = std::mem::take(&mut step.converted);
-    conversion::convert(db, step)?;
+    let step = plan()?;
+    db.write_batch(&step.batch)?;
     let mut headers = state.headers.lock();
-    for (key, stub) in converted {
+    for (key, stub) in step.converted {
         if headers.get(&key).is_some() {
             headers.insert(&key, stub);
         }

@@ -12,6 +12,7 @@ use vaultdb_kv::{KeyBounds, KeySet, Page, PageFiller, PageRequest, Revision, Val
 use super::store_state::StoreState;
 use crate::engine::interface::{Engine, VisitRecord};
 use crate::engine::memory::MemoryEngine;
+use crate::engine::rocksdb::view::RocksView;
 use crate::engine::write_behind::WriteBehindEngine;
 use crate::error::{ReadFailure, StorageError};
 use crate::state::record::{Content, Position};
@@ -47,7 +48,7 @@ impl View {
         let (requests, requested) = sync_channel::<Request>(REQUESTS_MAX);
         let (opened, is_open) = sync_channel(1);
         let run = move || {
-            let view = match engine.rocks().view() {
+            let view = match RocksView::new(&engine.rocks().db) {
                 Ok(view) => view,
                 Err(error) => return drop(opened.send(Err(error))),
             };

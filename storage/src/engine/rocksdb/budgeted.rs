@@ -23,7 +23,7 @@ const MERGED_FILES: usize = 16;
 pub(crate) struct BudgetedDb {
     db: DB,
     pub(super) write_options: WriteOptions,
-    pub(super) disk: Arc<DiskBudget>,
+    pub(crate) disk: Arc<DiskBudget>,
     is_abandoned: AtomicBool,
 }
 
@@ -63,7 +63,7 @@ impl BudgetedDb {
         retry_while_full(&self.disk, || self.check_in_use().and_then(|()| write().map_err(Into::into)))
     }
 
-    pub(super) fn write_batch(&self, batch: &WriteBatch) -> Result<(), StorageError> {
+    pub(crate) fn write_batch(&self, batch: &WriteBatch) -> Result<(), StorageError> {
         // A write consumes its batch, even if it fails.
         self.retry(|| self.db.write_opt(WriteBatch::from_data(batch.data()), &self.write_options))
     }

@@ -7,7 +7,7 @@ use vaultdb_kv::disk_budget::SHARE_BYTES_MIN;
 use vaultdb_kv::{KeyBounds, Revision};
 
 use super::budgeted::BudgetedDb;
-use super::event_blocks;
+use super::{event_blocks, metadata};
 use crate::engine::interface::CleanupStep;
 use crate::engine::key_layout;
 use crate::error::StorageError;
@@ -114,6 +114,5 @@ pub(super) fn count_removed(db: &DB, batch: &mut WriteBatch, bytes: u64) -> Resu
 }
 
 fn removed_bytes(db: &DB) -> Result<u64, StorageError> {
-    let stored = db.get_pinned(key_layout::REMOVED_BYTES)?;
-    stored.map_or(Ok(0), |stored| key_layout::decode("the size of removed values", &stored))
+    Ok(metadata::get(db, key_layout::REMOVED_BYTES, "the size of removed values")?.unwrap_or(0))
 }

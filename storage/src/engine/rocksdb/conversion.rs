@@ -2,12 +2,12 @@
 //!
 //! Invariant: each step is one write that includes the progress, so a restart or a snapshot continues where its records do.
 
-use rocksdb::{ReadOptions, WriteBatch};
+use rocksdb::WriteBatch;
 use serde::{Deserialize, Serialize};
 use vaultdb_kv::{KeyBounds, Revision};
 
 use super::budgeted::BudgetedDb;
-use super::scan;
+use super::{metadata, scan};
 use crate::engine::key_layout;
 use crate::engine::summaries::RECORD_COST_BYTES;
 use crate::error::StorageError;
@@ -50,14 +50,14 @@ impl Progress {
 }
 
 pub(crate) struct Step {
-    batch: WriteBatch,
+    /// It is valid until one of its keys is written.
+    pub(crate) batch: WriteBatch,
     /// The keys with their new records.
     pub(crate) converted: Vec<(Vec<u8>, Stub)>,
 }
 
 pub(crate) fn progress(db: &BudgetedDb) -> Result<Progress, StorageError> {
-    let stored = db.get_pinned(key_layout::CONVERSION)?;
-    stored.map_or(Ok(Progress::default()), |stored| key_layout::decode("the state of conversion", &stored))
+    Ok(metadata::get(db, key_layout::CONVERSION, "the state of conversion")?.unwrap_or_default())
 }
 
 /// Changes nothing. No reader needs an event before revision `events_from`.
@@ -70,7 +70,7 @@ pub(crate) fn plan(
     let mut step = Step { batch: WriteBatch::default(), converted: Vec::new() };
     let (mut scanned_bytes, mut encoded) = (0, Vec::new());
     let rest = KeyBounds { lower: [&progress.last_key[..], &[0]].concat(), upper: None };
-    let is_scanned = scan::records(db, ReadOptions::default(), &rest, false, &mut |key, header, value| {
+    let is_scanned = scan::records(db, scan::long(true), &rest, false, &mut |key, header, value| {
         key.clone_into(&mut progress.last_key);
         scanned_bytes += RECORD_COST_BYTES + (key.len() + value.inline_len()) as u64;
         let goes_on = scanned_bytes < STEP_BYTES_MAX;
@@ -95,11 +95,6 @@ pub(crate) fn plan(
     })?;
     step.batch.put(key_layout::CONVERSION, key_layout::encode(&Progress { is_scanned, ..progress }));
     Ok(step)
-}
-
-/// No key of the step may have been written since it was planned.
-pub(crate) fn convert(db: &BudgetedDb, step: Step) -> Result<(), StorageError> {
-    db.write_batch(&step.batch)
 }
 
 /// Frees the space of the replaced records. An idle database would keep it. Writes go on meanwhile.

@@ -5,34 +5,30 @@
 
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use parking_lot::RwLock;
 use rocksdb::checkpoint::Checkpoint;
 use rocksdb::{properties, ErrorKind, Options, ReadOptions, WaitForCompactOptions, WriteBatch, DB};
-use vaultdb_kv::{DiskBudget, Key, KeyBounds, Value, Versions};
+use vaultdb_kv::{Value, Versions};
 
 use super::batch::Batch;
 use super::budgeted::BudgetedDb;
 use super::bulk::{self, BulkWriter, BULK_DIR};
 use super::cleaning::Garbage;
-use super::event_cursor::EventCursor;
 use super::scan::read_options;
-use super::view::RocksView;
-use super::{event_blocks, leases, manifest, metadata, scan, settings, staging, survey, verify};
+use super::{manifest, metadata, settings, staging, survey};
 use crate::durable_fs::{self, OwnedDir};
-use crate::engine::interface::{EngineStats, VisitEvent, VisitRecord};
+use crate::engine::interface::EngineStats;
 use crate::engine::key_layout;
 use crate::engine::pending_writes::PendingWrites;
 use crate::engine::summaries::Summaries;
 use crate::error::{ReadFailure, StorageError};
 use crate::page_cache;
 use crate::state::changes::{Changes, Metadata};
-use crate::state::leases::{LeaseKeyRange, Leases};
 use crate::state::record::{Position, Record};
-use crate::types::{AppliedState, LogId, Throttle};
+use crate::state::size::Size;
+use crate::types::{AppliedState, LogId, Throttle, SCRUB_CHUNK_BYTES};
 
 /// Files that RocksDB never changes once they are written, so that a hard link is a copy.
 pub(crate) const IMMUTABLE_SUFFIX: &str = ".sst";
@@ -83,10 +79,6 @@ impl RocksEngine {
         })
     }
 
-    pub(crate) fn set_budget(&mut self, disk: Arc<DiskBudget>) {
-        self.db.disk = disk;
-    }
-
     /// Reads the applied state of a database that is not open, without changing it.
     pub(crate) fn read_applied(options: &Options, dir: &Path) -> Result<AppliedState, StorageError> {
         metadata::load_applied(&Self::open_read_only(options, dir)?)
@@ -116,7 +108,7 @@ impl RocksEngine {
         let mut read = |is_direct| {
             let mut options = settings::for_scrub(options);
             options.set_use_direct_reads(is_direct);
-            verify::verify(&Self::open_read_only(&options, dir)?, throttle)
+            verify(&Self::open_read_only(&options, dir)?, throttle)
         };
         // Direct reads leave the page cache to the clients. Not every file system has them, and a disk may fail only once.
         read(true).or_else(|_| {
@@ -156,45 +148,10 @@ impl RocksEngine {
         Ok(found.map(|stored| key_layout::decode_record(&stored)).transpose()?)
     }
 
-    pub(crate) fn event_cursor(&self, may_wait: bool) -> EventCursor<'_> {
-        EventCursor::new(&self.db, may_wait)
-    }
-
-    pub(crate) fn lease_keys(
-        &self,
-        range: LeaseKeyRange<'_>,
-        may_wait: bool,
-    ) -> Result<Vec<Key>, ReadFailure> {
-        leases::keys(&self.db, read_options(may_wait), range, may_wait)
-    }
-
     pub(crate) fn value(&self, position: Position, may_wait: bool) -> Result<Option<Value>, ReadFailure> {
         let options = if may_wait { &self.read_options } else { &self.memory_only };
         let found = self.db.get_pinned_opt(key_layout::value_key(position), options)?;
         Ok(found.map(|value| Value::copy_from_slice(&value)))
-    }
-
-    pub(crate) fn staged(&self, name: &[u8]) -> Result<Option<Bytes>, StorageError> {
-        staging::get(&self.db, name)
-    }
-
-    /// Returns `false` if `visit` has ended the scan.
-    pub(crate) fn scan_records(
-        &self,
-        bounds: &KeyBounds,
-        reverse: bool,
-        visit: VisitRecord<'_>,
-    ) -> Result<bool, ReadFailure> {
-        scan::records(&self.db, read_options(true), bounds, reverse, visit)
-    }
-
-    pub(crate) fn scan_events(
-        &self,
-        from: Position,
-        may_wait: bool,
-        visit: VisitEvent<'_>,
-    ) -> Result<(), ReadFailure> {
-        event_blocks::visit_from(&self.db, read_options(may_wait), from, visit)
     }
 
     /// Writes `pending`, then `changes` with the metadata on which they are based, in one atomic step. Nothing else may be written
@@ -262,19 +219,6 @@ impl RocksEngine {
         self.db.flush()
     }
 
-    /// Everything written so far, unaffected by later writes.
-    pub(crate) fn view(&self) -> Result<RocksView<'_>, StorageError> {
-        RocksView::new(&self.db)
-    }
-
-    pub(crate) fn load_metadata(&self) -> Result<Metadata, StorageError> {
-        metadata::load(&self.db)
-    }
-
-    pub(crate) fn load_leases(&self) -> Result<Leases, StorageError> {
-        leases::load(&self.db)
-    }
-
     /// Flushes, then waits until no compaction is running or due.
     pub(crate) fn wait_for_compactions(&self, timeout: Duration) -> Result<(), StorageError> {
         let mut options = WaitForCompactOptions::default();
@@ -321,4 +265,35 @@ fn open_error(dir: &Path, error: rocksdb::Error) -> StorageError {
         }
         (_, error) => error,
     }
+}
+
+/// Reads a whole database. RocksDB verifies the checksum of each block. The counts of keys show a table that is missing as a whole.
+fn verify(db: &DB, throttle: Throttle<'_>) -> Result<bool, StorageError> {
+    let ranges = survey::load(db)?.unwrap_or_default();
+    // The first size is that of the keys before all stored ranges.
+    let (mut sizes, mut passed) = (vec![Size::default(); ranges.len() + 1], 0);
+    let mut options = ReadOptions::default();
+    options.fill_cache(false);
+    options.set_verify_checksums(true);
+    options.set_readahead_size(SCRUB_CHUNK_BYTES);
+    let mut items = db.raw_iterator_opt(options);
+    items.seek_to_first();
+    let mut read = 0;
+    while let Some((key, stored)) = items.item() {
+        if let Some((&key_layout::DATA, key)) = key.split_first() {
+            let (header, value) = key_layout::split_record(stored)?;
+            passed += ranges[passed..].iter().take_while(|(start, _)| start <= key).count();
+            sizes[passed] += Size::of(key, header.exists().then(|| value.len()));
+        }
+        read += key.len() + stored.len();
+        if read >= SCRUB_CHUNK_BYTES && !throttle(std::mem::take(&mut read) as u64) {
+            return Ok(false);
+        }
+        items.next();
+    }
+    items.status()?;
+    for ((_, summary), found) in ranges.iter().zip(&sizes[1..]) {
+        summary.check(*found)?;
+    }
+    Ok(throttle(read as u64))
 }

@@ -4,7 +4,7 @@
 
 use rocksdb::{ReadOptions, WriteBatch, DB};
 
-use super::scan::scan;
+use super::scan::{long, scan};
 use crate::engine::interface::VisitEvent;
 use crate::engine::key_layout;
 use crate::error::ReadFailure;
@@ -46,14 +46,13 @@ fn find(db: &DB, position: Position) -> Result<Vec<Event>, ReadFailure> {
     Ok(block)
 }
 
-pub(super) fn visit_from(
+pub(crate) fn visit_from(
     db: &DB,
-    mut options: ReadOptions,
     from: Position,
+    may_wait: bool,
     visit: VisitEvent<'_>,
 ) -> Result<(), ReadFailure> {
-    options.fill_cache(false);
-    scan(db, options, key_layout::event_bounds(from), false, |_, stored| {
+    scan(db, long(may_wait), key_layout::event_bounds(from), false, |_, stored| {
         for event in decode(stored)?.iter().filter(|event| event.position() >= from) {
             if !visit(event)? {
                 return Ok(false);

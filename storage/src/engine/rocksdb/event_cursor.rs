@@ -27,7 +27,7 @@ pub(crate) struct EventCursor<'d> {
 }
 
 impl<'d> EventCursor<'d> {
-    pub(super) fn new(db: &'d DB, may_wait: bool) -> Self {
+    pub(crate) fn new(db: &'d DB, may_wait: bool) -> Self {
         Self { db, may_wait, items: None, blocks: Vec::new() }
     }
 

@@ -1,6 +1,6 @@
 //! Reads and writes the leases and the names of their keys, see [`key_layout`].
 
-use rocksdb::{ReadOptions, WriteBatch, DB};
+use rocksdb::{WriteBatch, DB};
 use vaultdb_kv::{Key, KeyBounds, LeaseId};
 
 use super::{metadata, scan};
@@ -29,7 +29,7 @@ pub(super) fn put(batch: &mut WriteBatch, changes: &LeaseChanges) {
     }
 }
 
-pub(super) fn load(db: &DB) -> Result<Leases, StorageError> {
+pub(crate) fn load(db: &DB) -> Result<Leases, StorageError> {
     let mut leases = Leases::default();
     metadata::for_each_under(db, key_layout::LEASE, |id_and_key, stored| {
         match id_and_key.split_first_chunk().map(|(id, key)| (LeaseId::new(i64::from_be_bytes(*id)), key)) {
@@ -42,12 +42,8 @@ pub(super) fn load(db: &DB) -> Result<Leases, StorageError> {
     Ok(leases)
 }
 
-pub(super) fn keys(
-    db: &DB,
-    mut options: ReadOptions,
-    range: LeaseKeyRange<'_>,
-    may_wait: bool,
-) -> Result<Vec<Key>, ReadFailure> {
+pub(crate) fn keys(db: &DB, range: LeaseKeyRange<'_>, may_wait: bool) -> Result<Vec<Key>, ReadFailure> {
+    let mut options = scan::read_options(may_wait);
     if !may_wait {
         options.set_max_skippable_internal_keys(QUICK_SKIPS_MAX);
     }

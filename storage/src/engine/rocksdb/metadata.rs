@@ -28,9 +28,7 @@ pub(super) fn put_changes(batch: &mut WriteBatch, before: &Metadata, changes: &C
     for term in before.terms.surplus(changes.terms.len()) {
         batch.delete(key_layout::numbered_key(key_layout::TERM, term));
     }
-    if let Some(membership) = &changes.membership {
-        batch.put(key_layout::MEMBERSHIP, key_layout::encode(membership));
-    }
+    put_if_changed(batch, key_layout::MEMBERSHIP, &changes.membership);
     if let Some(version) = changes.version {
         batch.put(key_layout::CLUSTER_VERSION, version.to_be_bytes());
     }
@@ -43,15 +41,9 @@ pub(super) fn put_changes(batch: &mut WriteBatch, before: &Metadata, changes: &C
         }
         put_users(batch, before.tokens.users(), tokens.users());
     }
-    if let Some(addresses) = &changes.etcd_addresses {
-        batch.put(key_layout::ETCD_ADDRESSES, key_layout::encode(addresses));
-    }
-    if let Some(timeline) = &changes.timeline {
-        batch.put(key_layout::TIMELINE, key_layout::encode(timeline));
-    }
-    if let Some(follow) = &changes.follow {
-        batch.put(key_layout::FOLLOW, key_layout::encode(follow));
-    }
+    put_if_changed(batch, key_layout::ETCD_ADDRESSES, &changes.etcd_addresses);
+    put_if_changed(batch, key_layout::TIMELINE, &changes.timeline);
+    put_if_changed(batch, key_layout::FOLLOW, &changes.follow);
     if let Some(settings) = &changes.settings {
         batch.put(key_layout::SETTINGS, key_layout::encode(settings));
         if settings.quotas != before.settings.quotas {
@@ -62,6 +54,12 @@ pub(super) fn put_changes(batch: &mut WriteBatch, before: &Metadata, changes: &C
         let key = [key_layout::REGISTRATION, name.as_bytes()].concat();
         batch.put(key, key_layout::encode(registration));
         batch.put(key_layout::LAST_NODE_ID, key_layout::encode(&changes.last_node_id));
+    }
+}
+
+fn put_if_changed<T: Serialize>(batch: &mut WriteBatch, key: &[u8], changed: &Option<T>) {
+    if let Some(record) = changed {
+        batch.put(key, key_layout::encode(record));
     }
 }
 
@@ -126,8 +124,8 @@ pub(super) fn put_applied(
     }
 }
 
-pub(super) fn decode_applied(stored: &[u8]) -> Result<(Option<LogId>, Revision), StorageError> {
-    key_layout::decode("the applied log id", stored)
+pub(super) fn get<T: DeserializeOwned>(db: &DB, key: &[u8], what: &str) -> Result<Option<T>, StorageError> {
+    db.get_pinned(key)?.map(|stored| key_layout::decode(what, &stored)).transpose()
 }
 
 pub(super) fn load_version(db: &DB) -> Result<u32, StorageError> {
@@ -137,42 +135,33 @@ pub(super) fn load_version(db: &DB) -> Result<u32, StorageError> {
 }
 
 pub(super) fn load_applied(db: &DB) -> Result<AppliedState, StorageError> {
-    let mut applied = AppliedState { version: load_version(db)?, ..AppliedState::default() };
-    if let Some(stored) = db.get_pinned(key_layout::APPLIED)? {
-        (applied.log_id, applied.revision) = decode_applied(&stored)?;
-    }
-    if let Some(stored) = db.get_pinned(key_layout::MEMBERSHIP)? {
-        applied.membership = Some(key_layout::decode("the membership", &stored)?);
-    }
-    Ok(applied)
+    let version = load_version(db)?;
+    let (log_id, revision) = get(db, key_layout::APPLIED, "the applied log id")?.unwrap_or_default();
+    Ok(AppliedState {
+        log_id,
+        revision,
+        version,
+        membership: get(db, key_layout::MEMBERSHIP, "the membership")?,
+    })
 }
 
-pub(super) fn load(db: &DB) -> Result<Metadata, StorageError> {
-    let mut metadata = Metadata { applied: load_applied(db)?, ..Metadata::default() };
-    if let Some(stored) = db.get_pinned(key_layout::STATE_HASH)? {
-        metadata.hash = key_layout::decode("the state hash", &stored)?;
-    }
-    if let Some(stored) = db.get_pinned(key_layout::LAST_NODE_ID)? {
-        metadata.last_node_id = key_layout::decode("the last node id", &stored)?;
-    }
-    if let Some(stored) = db.get_pinned(key_layout::HISTORY)? {
-        metadata.history = Some(key_layout::decode("the state of the history", &stored)?);
-    }
-    if let Some(stored) = db.get_pinned(key_layout::ETCD_ADDRESSES)? {
-        metadata.etcd_addresses = key_layout::decode("the etcd addresses", &stored)?;
-    }
-    if let Some(stored) = db.get_pinned(key_layout::TIMELINE)? {
-        metadata.timeline = key_layout::decode("the timeline", &stored)?;
-    }
-    if let Some(stored) = db.get_pinned(key_layout::SETTINGS)? {
-        metadata.settings = key_layout::decode("the settings", &stored)?;
-    }
-    if let Some(stored) = db.get_pinned(key_layout::QUOTAS)? {
-        std::sync::Arc::make_mut(&mut metadata.settings).quotas = key_layout::decode("the quotas", &stored)?;
-    }
-    if let Some(stored) = db.get_pinned(key_layout::CLOCK)? {
-        metadata.idempotency.clock = key_layout::decode("the clock of idempotency records", &stored)?;
-    }
+pub(crate) fn load(db: &DB) -> Result<Metadata, StorageError> {
+    let mut metadata = Metadata {
+        applied: load_applied(db)?,
+        hash: get(db, key_layout::STATE_HASH, "the state hash")?.unwrap_or_default(),
+        last_node_id: get(db, key_layout::LAST_NODE_ID, "the last node id")?.unwrap_or_default(),
+        history: get(db, key_layout::HISTORY, "the state of the history")?,
+        etcd_addresses: get(db, key_layout::ETCD_ADDRESSES, "the etcd addresses")?.unwrap_or_default(),
+        timeline: get(db, key_layout::TIMELINE, "the timeline")?.unwrap_or_default(),
+        settings: get(db, key_layout::SETTINGS, "the settings")?.unwrap_or_default(),
+        tokens: Arc::new(load_tokens(db)?),
+        follow: Arc::new(load_follow(db)?),
+        ..Metadata::default()
+    };
+    Arc::make_mut(&mut metadata.settings).quotas =
+        get(db, key_layout::QUOTAS, "the quotas")?.unwrap_or_default();
+    metadata.idempotency.clock =
+        get(db, key_layout::CLOCK, "the clock of idempotency records")?.unwrap_or_default();
     for_each_under(db, key_layout::IDEMPOTENCY_RECORD, |index, stored| {
         let index = key_layout::decode_number("an idempotency record", index)?;
         metadata.idempotency.push(index, key_layout::decode("an idempotency record", stored)?);
@@ -189,26 +178,21 @@ pub(super) fn load(db: &DB) -> Result<Metadata, StorageError> {
         metadata.registrations.insert(name.to_owned(), key_layout::decode("a registration", stored)?);
         Ok(())
     })?;
-    metadata.tokens = Arc::new(load_tokens(db)?);
-    metadata.follow = Arc::new(load_follow(db)?);
     Ok(metadata)
 }
 
 pub(super) fn load_follow(db: &DB) -> Result<FollowState, StorageError> {
-    let stored = db.get_pinned(key_layout::FOLLOW)?;
-    stored.map_or(Ok(FollowState::default()), |stored| key_layout::decode("the state of following", &stored))
+    Ok(get(db, key_layout::FOLLOW, "the state of following")?.unwrap_or_default())
 }
 
 fn load_tokens(db: &DB) -> Result<Tokens, StorageError> {
     let tokens: Tokens = load_all(db, key_layout::TOKEN, "an access token")?.into_iter().collect();
-    let Some(stored) = db.get_pinned(key_layout::USERS_REVISION)? else { return Ok(tokens) };
-    let revision = key_layout::decode("the revision of the users", &stored)?;
+    let revision = get(db, key_layout::USERS_REVISION, "the revision of the users")?;
+    let Some(revision) = revision else { return Ok(tokens) };
     let (users, roles) =
         (load_all(db, key_layout::USER, "a user")?, load_all(db, key_layout::ROLE, "a role")?);
     let is_auth_enabled = db.get_pinned(key_layout::AUTH_ENABLED)?.is_some();
-    let session_key = db.get_pinned(key_layout::SESSION_KEY)?;
-    let session_key =
-        session_key.map(|stored| key_layout::decode("the key of sessions", &stored)).transpose()?;
+    let session_key = get(db, key_layout::SESSION_KEY, "the key of sessions")?;
     let users = Users::new(revision, users, roles).with_auth_enabled(is_auth_enabled);
     Ok(tokens.with_users(users.with_session_key(session_key)))
 }

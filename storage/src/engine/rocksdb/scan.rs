@@ -19,35 +19,24 @@ pub(super) fn read_options(may_wait: bool) -> ReadOptions {
     options
 }
 
-/// Returns `false` if `visit` has ended the scan.
-pub(super) fn records(
-    db: &DB,
-    mut options: ReadOptions,
-    bounds: &KeyBounds,
-    reverse: bool,
-    visit: VisitRecord<'_>,
-) -> Result<bool, ReadFailure> {
-    // A long scan must not evict the blocks that point reads use.
+/// A long scan must not evict the blocks that point reads use.
+pub(crate) fn long(may_wait: bool) -> ReadOptions {
+    let mut options = read_options(may_wait);
     options.fill_cache(false);
-    visit_records(db, options, bounds, reverse, visit)
+    options
 }
 
-/// Like [`records`], for a short range. Its blocks stay in the cache, like those of single keys.
-pub(crate) fn few_records(
-    db: &DB,
-    may_wait: bool,
-    bounds: &KeyBounds,
-    reverse: bool,
-    visit: VisitRecord<'_>,
-) -> Result<bool, ReadFailure> {
+/// The blocks of a short scan stay in the cache, like those of single keys.
+pub(crate) fn short(may_wait: bool) -> ReadOptions {
     let mut options = read_options(may_wait);
     if !may_wait {
         options.set_max_skippable_internal_keys(SKIPS_MAX);
     }
-    visit_records(db, options, bounds, reverse, visit)
+    options
 }
 
-fn visit_records(
+/// Returns `false` if `visit` has ended the scan.
+pub(crate) fn records(
     db: &DB,
     options: ReadOptions,
     bounds: &KeyBounds,
@@ -65,7 +54,7 @@ pub(crate) fn neighbours(db: &DB, keys: &[&Key], may_wait: bool) -> Result<Vec<O
     let (Some(first), Some(last)) = (keys.first(), keys.last()) else { return Ok(Vec::new()) };
     let bounds =
         KeyBounds { lower: first.as_bytes().to_vec(), upper: Some([last.as_bytes(), &[0]].concat()) };
-    let (mut found, mut passed, mut options) = (Vec::with_capacity(keys.len()), 0, read_options(may_wait));
+    let (mut found, mut passed, mut options) = (Vec::with_capacity(keys.len()), 0, long(may_wait));
     options.set_max_skippable_internal_keys(SKIPS_MAX);
     let scanned = records(db, options, &bounds, false, &mut |key, header, value| {
         while let Some(wanted) = keys.get(found.len()).filter(|wanted| wanted.as_bytes() <= key) {

@@ -14,7 +14,7 @@ pub(super) fn put(batch: &mut WriteBatch, changes: &StagingChanges) {
     changes.entries.iter().for_each(|(name, entry)| batch.put([STAGED, name].concat(), entry));
 }
 
-pub(super) fn get(db: &DB, name: &[u8]) -> Result<Option<Bytes>, StorageError> {
+pub(crate) fn get(db: &DB, name: &[u8]) -> Result<Option<Bytes>, StorageError> {
     let mut options = ReadOptions::default();
     // A part has megabytes, and is read once. Marks are looked up for every key, through the same blocks.
     options.fill_cache(is_mark(name));

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use parking_lot::RwLock;
-use rocksdb::{ReadOptions, WriteBatch, DB};
+use rocksdb::{WriteBatch, DB};
 use vaultdb_kv::{KeyBounds, Revision};
 
 use super::{metadata, scan};
@@ -73,7 +73,7 @@ fn cut(
 ) -> Result<Vec<(Bytes, Summary)>, ReadFailure> {
     let (mut pieces, mut start, mut last_key) = (Vec::new(), Bytes::from(bounds.lower.clone()), Vec::new());
     let (mut size, mut scan_bytes, last_delete) = (Size::default(), 0, rest.last_delete);
-    let is_complete = scan::records(db, ReadOptions::default(), bounds, false, &mut |key, header, value| {
+    let is_complete = scan::records(db, scan::long(true), bounds, false, &mut |key, header, value| {
         if scan_bytes >= summaries.range_bytes_max / 2 {
             let first = std::mem::replace(&mut start, separator(&last_key, key));
             pieces.push((first, Summary { size: Some(size), scan_bytes, last_delete }));

@@ -1,9 +1,9 @@
 //! The database as of one moment.
 
-use rocksdb::{ReadOptions, Snapshot, DB};
+use rocksdb::{Snapshot, DB};
 use vaultdb_kv::{KeyBounds, Revision, Value};
 
-use super::{metadata, scan};
+use super::scan;
 use crate::engine::interface::VisitRecord;
 use crate::engine::key_layout;
 use crate::engine::summaries::Edge;
@@ -23,21 +23,19 @@ pub(crate) struct RocksView<'e> {
 }
 
 impl<'e> RocksView<'e> {
-    pub(super) fn new(db: &'e DB) -> Result<Self, StorageError> {
+    pub(crate) fn new(db: &'e DB) -> Result<Self, StorageError> {
         let snapshot = db.snapshot();
         // Stored in the same batch as the data, so this is exactly what the snapshot holds.
         let (log_id, revision) = match snapshot.get_pinned(key_layout::APPLIED)? {
-            Some(stored) => metadata::decode_applied(&stored)?,
+            Some(stored) => key_layout::decode("the applied log id", &stored)?,
             None => (None, 0),
         };
         Ok(Self { db, snapshot, log_id, revision })
     }
 
     pub(crate) fn value(&self, position: Position) -> Result<Option<Value>, ReadFailure> {
-        Ok(self
-            .snapshot
-            .get_pinned(key_layout::value_key(position))?
-            .map(|value| Value::copy_from_slice(&value)))
+        let found = self.snapshot.get_pinned(key_layout::value_key(position))?;
+        Ok(found.map(|value| Value::copy_from_slice(&value)))
     }
 
     /// The summaries of the edge must be those of this view. A folder often fills its last range, so the few other keys are counted
@@ -79,7 +77,7 @@ impl<'e> RocksView<'e> {
         reverse: bool,
         visit: VisitRecord<'_>,
     ) -> Result<bool, ReadFailure> {
-        let mut options = ReadOptions::default();
+        let mut options = scan::long(true);
         options.set_snapshot(&self.snapshot);
         scan::records(self.db, options, bounds, reverse, visit)
     }
