@@ -6,7 +6,9 @@ use std::sync::Arc;
 
 use vaultdb_kv::{failpoint, NodeId};
 use vaultdb_storage::log::{durably, LogStore};
-use vaultdb_storage::{DiskLog, LogId, LogOptions, MemLog, StateMachine, StorageError, StoreOptions, Vote};
+use vaultdb_storage::{
+    DiskLog, LogId, LogOptions, MemLog, StateFiles, StateMachine, StorageError, StoreOptions, Vote,
+};
 use vaultdb_tls::TlsError;
 
 use crate::identity::{self, Identity};
@@ -101,7 +103,7 @@ pub(crate) fn open_on_disk(
 ) -> Result<(DiskLog<LogPayload>, StateMachine), StorageError> {
     migration::finish(data_dir, &wal_dir(data_dir), &log, &store)?;
     // Before the log, since the cluster version tells whether this release knows the formats of the rest.
-    let applied = StateMachine::check_formats(data_dir, &store)?;
+    let applied = StateFiles::new(data_dir, &store).check_formats()?;
     let log = DiskLog::open(&wal_dir(data_dir), log)?;
     // Opening a state that was set back would remove the snapshot from which it can be repaired.
     check_reach(&log, applied)?;

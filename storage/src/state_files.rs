@@ -37,6 +37,13 @@ impl StateFiles {
         Generations::unopened(self.data_dir.join(ENGINE_DIR), self.options.clone())
     }
 
+    /// Checks that this release can read the store, if there is one, and returns its last entry. Changes nothing, while opening the
+    /// store may write before it finds a newer format.
+    pub fn check_formats(&self) -> Result<Option<LogId>, StorageError> {
+        let applied = self.generations().check_formats(self.versions)?;
+        SnapshotDir::check_formats(&self.data_dir.join(SNAPSHOTS_DIR)).map(|()| applied)
+    }
+
     /// Reads the whole state from the disk, and returns its last entry. Changes nothing.
     pub fn verify_state(&self) -> Result<Option<LogId>, StorageError> {
         self.generations().verify(self.versions)

@@ -2,9 +2,9 @@
 
 use std::ops::Range;
 
-use vaultdb_kv::{failpoint, Interest, KeyEvent, KeyEvents, Refusal, Revision};
+use vaultdb_kv::{failpoint, Interest, KeyEvents, Refusal, Revision};
 
-use super::reader::{EventLookup, Reader};
+use super::reader::Reader;
 use crate::error::ReadFailure;
 use crate::state::record::{Event, Position};
 use crate::state::timeline::{Origin, UnsafeTime};
@@ -47,7 +47,7 @@ pub(crate) fn read(
         reader.advance()?;
         passed += 1;
         passed_bytes += event.bytes();
-        let Some(event) = load(reader, &mut lookup, event, interest(event.key.as_bytes()))? else {
+        let Some(event) = lookup.load(event, interest(event.key.as_bytes()))? else {
             return Ok(true);
         };
         bytes += event.bytes();
@@ -63,36 +63,7 @@ pub(crate) fn read(
     reader.check_events_intact(from).map(|()| read)
 }
 
-/// See [`History::survey`](crate::History::survey).
-pub(crate) fn survey(
-    reader: &Reader,
-    revision: Revision,
-    mut visit: impl FnMut(u32, &[u8], bool),
-) -> Result<(), ReadFailure> {
-    scan_revision(reader, revision, 0..u32::MAX, |event| {
-        visit(event.position().index, event.key.as_bytes(), event.record.header.exists());
-        Ok(true)
-    })
-}
-
-/// See [`History::visit_events`](crate::History::visit_events).
-pub(crate) fn visit(
-    reader: &Reader,
-    revision: Revision,
-    indexes: Range<u32>,
-    interest: impl Fn(&[u8], bool) -> Interest,
-    mut visit: impl FnMut(KeyEvent) -> bool,
-) -> Result<u32, ReadFailure> {
-    let (mut next, mut lookup) = (indexes.start, reader.lookup()?);
-    scan_revision(reader, revision, indexes, |event| {
-        next = event.position().index + 1;
-        let interest = interest(event.key.as_bytes(), event.record.header.exists());
-        Ok(load(reader, &mut lookup, event, interest)?.is_none_or(&mut visit))
-    })?;
-    Ok(next)
-}
-
-fn scan_revision(
+pub(crate) fn scan_revision(
     reader: &Reader,
     revision: Revision,
     indexes: Range<u32>,
@@ -105,22 +76,6 @@ fn scan_revision(
         Ok(event.position() < end && visit(event)?)
     })?;
     reader.check_events_intact(revision)
-}
-
-/// With the values that are wanted.
-fn load(
-    reader: &Reader,
-    lookup: &mut EventLookup<'_>,
-    event: &Event,
-    interest: Interest,
-) -> Result<Option<KeyEvent>, ReadFailure> {
-    let before = match interest {
-        Interest::None => return Ok(None),
-        Interest::Event => None,
-        Interest::EventAndBefore => lookup.load_previous(event)?,
-    };
-    let (key, after) = (event.key.clone(), reader.load(event.record.clone())?);
-    Ok(Some(KeyEvent { key, revision: event.position().revision, time_ms: event.time_ms, before, after }))
 }
 
 /// The first event at or after a revision, up to the reader's current one.

@@ -79,15 +79,10 @@ pub(crate) fn size(reader: &Reader, bounds: &KeyBounds) -> Result<Size, ReadFail
         return Ok(size);
     }
     let mut size = Size::default();
-    reader.scan_records(
-        &KeySet::Range(bounds.clone()),
-        reader.span.current.into(),
-        false,
-        &mut |key, _, value| {
-            size += Size::of(key, Some(value.len()));
-            Ok(true)
-        },
-    )?;
+    reader.scan_current(&KeySet::Range(bounds.clone()), &mut |key, _, value| {
+        size += Size::of(key, Some(value.len()));
+        Ok(true)
+    })?;
     Ok(size)
 }
 

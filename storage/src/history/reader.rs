@@ -12,7 +12,9 @@ use lru::LruCache;
 use parking_lot::Mutex;
 use vaultdb_kv::limits::KEY_BYTES_MAX;
 use vaultdb_kv::transaction::ReadPoint;
-use vaultdb_kv::{HistorySpan, KeyBounds, KeySet, ListItem, Refusal, Revision, Value, Versioned};
+use vaultdb_kv::{
+    HistorySpan, Interest, KeyBounds, KeyEvent, KeySet, ListItem, Refusal, Revision, Value, Versioned,
+};
 
 use crate::engine::interface::{Engine, FindEvent, VisitRecord};
 use crate::engine::EngineHandle;
@@ -104,6 +106,11 @@ impl Reader {
         self.scan_few(keys, point, reverse, visit)
     }
 
+    /// Visits the keys that exist at the current revision, in ascending order.
+    pub(crate) fn scan_current(&self, keys: &KeySet, visit: VisitRecord<'_>) -> Result<(), ReadFailure> {
+        self.scan_records(keys, self.span.current.into(), false, visit)
+    }
+
     /// Like [`Reader::scan_records`], but a reader that must not wait gets a short range, too, if that is in memory.
     pub(crate) fn scan_few(
         &self,
@@ -188,6 +195,21 @@ pub(crate) struct EventLookup<'r> {
 }
 
 impl EventLookup<'_> {
+    /// Returns an event with the values that are wanted.
+    pub(crate) fn load(
+        &mut self,
+        event: &Event,
+        interest: Interest,
+    ) -> Result<Option<KeyEvent>, ReadFailure> {
+        let before = match interest {
+            Interest::None => return Ok(None),
+            Interest::Event => None,
+            Interest::EventAndBefore => self.load_previous(event)?,
+        };
+        let (key, after) = (event.key.clone(), self.reader.load(event.record.clone())?);
+        Ok(Some(KeyEvent { key, revision: event.position().revision, time_ms: event.time_ms, before, after }))
+    }
+
     /// The key as it was before an event.
     pub(crate) fn load_previous(&mut self, event: &Event) -> Result<Option<Versioned>, ReadFailure> {
         self.previous(event)?.map_or(Ok(None), |record| self.reader.load(record))

@@ -193,30 +193,26 @@ impl Metadata {
         self.hash = changes.hash;
         self.history = changes.history;
         self.quota_sizes.clone_from(&changes.quota_sizes);
-        if let Some(addresses) = &changes.etcd_addresses {
-            self.etcd_addresses = addresses.clone();
-        }
-        if let Some(timeline) = &changes.timeline {
-            self.timeline = timeline.clone();
-        }
-        if let Some(follow) = &changes.follow {
-            self.follow = follow.clone();
-        }
-        if let Some(settings) = &changes.settings {
-            self.settings = settings.clone();
-        }
+        replace_if_changed(&mut self.etcd_addresses, &changes.etcd_addresses);
+        replace_if_changed(&mut self.timeline, &changes.timeline);
+        replace_if_changed(&mut self.follow, &changes.follow);
+        replace_if_changed(&mut self.settings, &changes.settings);
         self.last_node_id = changes.last_node_id;
         for (name, registration) in &changes.registered {
             self.registrations.insert((*name).to_owned(), registration.clone());
         }
-        if let Some(tokens) = &changes.tokens {
-            self.tokens = tokens.clone();
-        }
+        replace_if_changed(&mut self.tokens, &changes.tokens);
         if !changes.idempotency.is_empty(&self.idempotency) {
             self.idempotency.apply(&changes.idempotency);
         }
         let surplus: Vec<u64> = self.terms.surplus(changes.terms.len()).collect();
         surplus.into_iter().for_each(|term| self.terms.remove(term));
         changes.terms.iter().for_each(|(term, first)| self.terms.insert(*term, *first));
+    }
+}
+
+fn replace_if_changed<T>(current: &mut Arc<T>, changed: &Option<Arc<T>>) {
+    if let Some(changed) = changed {
+        *current = changed.clone();
     }
 }

@@ -261,10 +261,6 @@ impl<'s> LeaseDraft<'s> {
         self.changes.deleted_until.remove(&id);
     }
 
-    pub(crate) fn move_key(&mut self, key: &Key, from: Option<LeaseId>, to: Option<LeaseId>) {
-        self.changes.move_key(key, from, to);
-    }
-
     /// The keys of the lease up to `last` are deleted, and it takes no new ones.
     pub(crate) fn end_partly(&mut self, lease: Lease, last: Key) {
         self.changes.deleted_until.insert(lease.terms.id, last);

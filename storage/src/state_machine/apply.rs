@@ -71,7 +71,7 @@ pub(super) fn evaluate<'b, 'e>(
             (&mut evaluation.keys, &mut evaluation.changes);
         hash.add_entry(*log_id, op, &answer, keys.revision, idempotency.clock.elapsed_ms);
         for event in &keys.events[first_event..] {
-            hash.add_event(event, keys.draft.values.of(&event.record), &answer.result);
+            hash.add_event(event, keys.overlay.values.of(&event.record), &answer.result);
         }
         if !keys.postponed.is_empty() {
             let add_to_hash = |event: &_, value: &_| hash.add_event(event, value, &answer.result);
@@ -317,7 +317,7 @@ impl<'b, 'e> Evaluation<'b, 'e> {
         let failed = match &conditional.write {
             Write::Set { pairs } | Write::SetLeased { pairs, .. } => {
                 match self.failed_condition(conditions, pairs.iter().map(|(key, _)| key))? {
-                    None => self.keys.quotas.check_pairs(&self.keys.draft, pairs)?,
+                    None => self.keys.quotas.check_pairs(&self.keys.overlay, pairs)?,
                     failed => failed,
                 }
             }

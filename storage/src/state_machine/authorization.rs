@@ -21,7 +21,7 @@ pub(super) fn is_allowed(
     let (wanted, ids) = LeaseUse::of(command);
     // The command itself reports a lease that does not exist. One that is ending loses its keys anyway.
     for lease in ids.into_iter().filter_map(|id| keys.leases.get(id)).filter(|lease| !lease.is_ending) {
-        let stored = keys.draft.stored;
+        let stored = keys.overlay.stored;
         let read = |range: LeaseKeyRange<'_>| stored.engine()?.lease_keys(range, stored.may_wait);
         let first_after = |after: Option<&Key>| {
             keys.leases.keys(lease.terms.id, after, 1, read).map(|mut first| first.pop())

@@ -19,7 +19,6 @@ use crate::snapshot::directory::{self, SnapshotDir, SNAPSHOTS_DIR};
 use crate::snapshot::receiver::SnapshotReceiver;
 use crate::snapshot::scrub;
 use crate::state::changes::Metadata;
-use crate::types::LogId;
 
 /// The only file of a snapshot of an in-memory node.
 const MEMORY_FILE: &str = "memory-snapshot";
@@ -30,16 +29,6 @@ pub(super) enum Backend {
 }
 
 impl Backend {
-    pub(super) fn check_formats(
-        data_dir: &Path,
-        options: &StoreOptions,
-    ) -> Result<Option<LogId>, StorageError> {
-        let engine_options = Arc::new(settings::options(options));
-        let applied = Generations::unopened(data_dir.join(ENGINE_DIR), engine_options)
-            .check_formats(options.versions)?;
-        SnapshotDir::check_formats(&data_dir.join(SNAPSHOTS_DIR)).map(|()| applied)
-    }
-
     pub(super) fn open(
         data_dir: &Path,
         options: &StoreOptions,
@@ -53,10 +42,6 @@ impl Backend {
             SnapshotDir::open(data_dir.join(SNAPSHOTS_DIR), engine_options, metadata.applied.log_id)?;
         let engine = EngineHandle::Disk(Arc::new(WriteBehindEngine::new(engine, options)?));
         Ok((Self::Disk { generations, snapshots, options: options.clone().into() }, engine, metadata))
-    }
-
-    pub(super) fn in_memory() -> (Self, EngineHandle) {
-        (Self::Memory { snapshot: Mutex::new(None) }, EngineHandle::Memory(Arc::new(MemoryEngine::default())))
     }
 
     pub(super) fn current_snapshot(&self) -> Option<Snapshot> {

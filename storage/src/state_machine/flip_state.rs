@@ -1,32 +1,31 @@
 //! Flips bits of the state on purpose, to test that other replicas notice.
 
-use vaultdb_kv::{EncodeItem, Key, ListQuery, PageRequest};
+use vaultdb_kv::{KeyBounds, KeySet};
 
 use super::store_state::StoreState;
-use super::view::View;
+use crate::engine::key_layout::copy_key;
 use crate::error::StorageError;
 use crate::state::changes::{Change, ChangedKeys, Changes};
 use crate::state::idempotency::IdempotencyChanges;
 use crate::state::record::{Content, Record};
 use crate::state::state_hash::StateHash;
 
-/// Flips a bit of the state hash, and one of the value of the first key in `view`.
-pub(super) fn flip_state(state: &StoreState, view: View) -> Result<(), StorageError> {
-    let key = first_key(view)?;
+/// Flips a bit of the state hash, and one of the value of the first key.
+pub(super) fn flip_state(state: &StoreState) -> Result<(), StorageError> {
+    state.check()?;
     let mut metadata = state.metadata();
     let Some(log_id) = metadata.applied.log_id else {
         return Err(StorageError::refused("no entry has been applied yet"));
     };
     let (stored, mut data) = (state.published.read().reader(true), ChangedKeys::default());
-    if let Some(key) = key {
-        if let Some(Record { header, value }) = stored.engine()?.record(key.as_bytes(), true)? {
-            let mut value = stored.value(header, value.borrowed())?.to_vec();
-            value.iter_mut().take(1).for_each(|byte| *byte ^= 1);
-            let replaced_bytes = header.exists().then_some(value.len());
-            let record = Some(Record { header, value: Content::Inline(value.into()) });
-            data.add(key, Change { record, replaced_bytes });
-        }
-    }
+    stored.scan_current(&KeySet::Range(KeyBounds::default()), &mut |key, header, value| {
+        let mut value = stored.value(header, value)?.to_vec();
+        value.iter_mut().take(1).for_each(|byte| *byte ^= 1);
+        let replaced_bytes = Some(value.len());
+        let record = Some(Record { header, value: Content::Inline(value.into()) });
+        data.add(copy_key(key)?, Change { record, replaced_bytes });
+        Ok(false)
+    })?;
     let changes = Changes {
         data,
         history: metadata.history,
@@ -38,11 +37,4 @@ pub(super) fn flip_state(state: &StoreState, view: View) -> Result<(), StorageEr
         ..Changes::default()
     };
     state.write(&state.engine(), &mut metadata, &changes, true).map(drop)
-}
-
-fn first_key(view: View) -> Result<Option<Key>, StorageError> {
-    let query = ListQuery { keys_only: true, ..ListQuery::default() };
-    let encode: EncodeItem = |item, out| out.extend_from_slice(item.key);
-    let request = PageRequest { query, after: None, items_max: 1, bytes_max: 1, encode };
-    Ok(Key::new(view.page(&request)?.body).ok())
 }

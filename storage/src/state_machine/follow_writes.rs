@@ -45,7 +45,7 @@ pub(super) struct FollowWrites<'w, 's, 'e> {
 impl FollowWrites<'_, '_, '_> {
     pub(super) fn apply(&mut self, FollowCommand { epoch, step }: &FollowCommand) -> Outcome {
         if is_alone(step) {
-            self.keys.draft.stored.check_may_wait()?;
+            self.keys.overlay.stored.check_may_wait()?;
         }
         let state = self.state().clone();
         if *epoch != state.epoch || self.keys.version < version::FOLLOWING {
@@ -180,7 +180,7 @@ impl FollowWrites<'_, '_, '_> {
 
     fn has_keys(&self) -> Result<bool, ReadFailure> {
         let (all, mut has_keys) = (KeySet::Range(KeyBounds::default()), false);
-        self.keys.draft.stored.scan_records(&all, self.keys.revision.into(), false, &mut |_, _, _| {
+        self.keys.overlay.stored.scan_records(&all, self.keys.revision.into(), false, &mut |_, _, _| {
             has_keys = true;
             Ok(false)
         })?;
@@ -237,7 +237,7 @@ impl FollowWrites<'_, '_, '_> {
 
     fn commit(&mut self, parts: &StagedParts<'_>) -> Outcome {
         let (staging, mut copied_records) = (parts.staging, self.state().copied_records);
-        let (stored, revision) = (self.keys.draft.stored, staging.revision);
+        let (stored, revision) = (self.keys.overlay.stored, staging.revision);
         if revision < staging.needed_revision() {
             return Ok(FollowOutcome::Invalid);
         }

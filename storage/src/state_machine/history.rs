@@ -176,8 +176,15 @@ impl<'s> History<'s> {
     }
 
     /// Visits each event of a revision: its index, its key, and whether it sets the key.
-    pub fn survey(&self, revision: Revision, visit: impl FnMut(u32, &[u8], bool)) -> Result<(), ReadFailure> {
-        self.state.watched(events::survey(&self.reader, revision, visit))
+    pub fn survey(
+        &self,
+        revision: Revision,
+        mut visit: impl FnMut(u32, &[u8], bool),
+    ) -> Result<(), ReadFailure> {
+        self.state.watched(events::scan_revision(&self.reader, revision, 0..u32::MAX, |event| {
+            visit(event.position().index, event.key.as_bytes(), event.record.header.exists());
+            Ok(true)
+        }))
     }
 
     /// Visits the wanted events among these of a revision, until `visit` returns `false`. Returns the first index that was not
@@ -187,9 +194,15 @@ impl<'s> History<'s> {
         revision: Revision,
         indexes: Range<u32>,
         interest: impl Fn(&[u8], bool) -> Interest,
-        visit: impl FnMut(KeyEvent) -> bool,
+        mut visit: impl FnMut(KeyEvent) -> bool,
     ) -> Result<u32, ReadFailure> {
-        self.state.watched(events::visit(&self.reader, revision, indexes, interest, visit))
+        let (mut next, mut lookup) = (indexes.start, self.reader.lookup()?);
+        let scanned = events::scan_revision(&self.reader, revision, indexes, |event| {
+            next = event.position().index + 1;
+            let interest = interest(event.key.as_bytes(), event.record.header.exists());
+            Ok(lookup.load(event, interest)?.is_none_or(&mut visit))
+        });
+        self.state.watched(scanned).map(|()| next)
     }
 
     /// The revision of the state at a time, by the clocks of the leaders. `now_ms` is a reading of this node's clock.

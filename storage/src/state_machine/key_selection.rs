@@ -4,7 +4,7 @@ use vaultdb_kv::limits::{DELETE_KEYS_MAX, TXN_KEYS_MAX, TXN_KEY_BYTES_MAX};
 use vaultdb_kv::transaction::{Compare, KeyState, Operand, Plan, Txn, TxnOutcome};
 use vaultdb_kv::{Key, KeyBounds, KeySet, KeyUnion, LeaseId, Refusal, Value, Versioned};
 
-use super::draft::Draft;
+use super::overlay::WriteOverlay;
 use super::range_table::RangeDigest;
 use crate::error::ReadFailure;
 use crate::history::reader::Reader;
@@ -19,13 +19,13 @@ const DELETE_OVERHEAD_BYTES: usize = 400;
 
 /// Runs the comparisons of a read-only transaction on the reader's current state.
 pub(super) fn decide(reader: &Reader, txn: &Txn) -> Result<TxnOutcome, ReadFailure> {
-    let draft = Draft::new(reader, None);
-    let plan = Plan::new(txn, reader.span, &mut KeySelection::new(&draft, None, true))?;
+    let overlay = WriteOverlay::new(reader, None);
+    let plan = Plan::new(txn, reader.span, &mut KeySelection::new(&overlay, None, true))?;
     reader.check_intact(reader.span.current).map(|()| plan.outcome)
 }
 
 pub(super) struct KeySelection<'d, 's> {
-    draft: &'d Draft<'s>,
+    overlay: &'d WriteOverlay<'s>,
     leases: Option<&'d LeaseDraft<'s>>,
     /// Whether deleted keys count against the limits like compared ones.
     limits_deletes: bool,
@@ -38,15 +38,15 @@ pub(super) struct KeySelection<'d, 's> {
 
 impl<'d, 's> KeySelection<'d, 's> {
     pub(super) fn new(
-        draft: &'d Draft<'s>,
+        overlay: &'d WriteOverlay<'s>,
         leases: Option<&'d LeaseDraft<'s>>,
         limits_deletes: bool,
     ) -> Self {
-        Self { draft, leases, limits_deletes, counted: Size::default(), deleted: 0, copied_bytes: 0 }
+        Self { overlay, leases, limits_deletes, counted: Size::default(), deleted: 0, copied_bytes: 0 }
     }
 
     fn existing(&self, key: &Key) -> Result<Option<Stub>, ReadFailure> {
-        Ok(self.draft.stub(key)?.filter(|stub| stub.header.exists()))
+        Ok(self.overlay.stub(key)?.filter(|stub| stub.header.exists()))
     }
 
     /// Visits the keys of a set that exist. For a single key, this usually reads only the table of headers.
@@ -55,10 +55,10 @@ impl<'d, 's> KeySelection<'d, 's> {
         keys: &KeySet,
         mut visit: impl FnMut(&mut Self, &[u8], Stub) -> Result<(), ReadFailure>,
     ) -> Result<(), ReadFailure> {
-        let draft = self.draft;
+        let overlay = self.overlay;
         match keys {
             KeySet::One(key) => self.existing(key)?.map_or(Ok(()), |stub| visit(self, key.as_bytes(), stub)),
-            KeySet::Range(_) => draft.for_each(keys, &mut |key, header, value| {
+            KeySet::Range(_) => overlay.for_each(keys, &mut |key, header, value| {
                 visit(self, key, Stub::new(header, value)).map(|()| true)
             }),
         }
@@ -77,7 +77,7 @@ impl<'d, 's> KeySelection<'d, 's> {
 
     /// Scans the range, unless it has not changed since the last time.
     fn digest(&mut self, bounds: &KeyBounds) -> Result<RangeDigest, ReadFailure> {
-        let table = self.draft.range_table(bounds);
+        let table = self.overlay.range_table(bounds);
         if let Some(known) = table.and_then(|table| table.get(bounds)) {
             self.count_all(known.size)?;
             return Ok(known);
@@ -96,7 +96,7 @@ impl<'d, 's> KeySelection<'d, 's> {
     fn copy(&mut self, bytes: usize) -> Result<(), ReadFailure> {
         self.copied_bytes += bytes;
         if self.copied_bytes > QUICK_BYTES_MAX {
-            self.draft.stored.check_may_wait()?;
+            self.overlay.stored.check_may_wait()?;
         }
         Ok(())
     }
@@ -110,13 +110,13 @@ impl KeyState for KeySelection<'_, '_> {
         if let (KeySet::Range(bounds), true) = (&compare.keys, RangeDigest::can_decide(compare)) {
             return Ok(self.digest(bounds)?.holds(compare));
         }
-        let (draft, mut all_hold) = (self.draft, None);
+        let (overlay, mut all_hold) = (self.overlay, None);
         if let Operand::Value(_) = compare.operand {
-            draft.for_each(&compare.keys, &mut |key, header, value: Content<&[u8]>| {
+            overlay.for_each(&compare.keys, &mut |key, header, value: Content<&[u8]>| {
                 self.count(key, value.len())?;
                 if all_hold != Some(false) {
                     self.copy(value.len())?;
-                    all_hold = Some(compare.holds(Some(&header.with_value(draft.value(header, value)?))));
+                    all_hold = Some(compare.holds(Some(&header.with_value(overlay.value(header, value)?))));
                 }
                 Ok(true)
             })?;
@@ -137,14 +137,15 @@ impl KeyState for KeySelection<'_, '_> {
     }
 
     fn short_value(&mut self, key: &Key, bytes_max: usize) -> Result<Option<Versioned>, ReadFailure> {
-        let Some(Record { header, value }) = self.draft.record(key)?.filter(|record| record.header.exists())
+        let Some(Record { header, value }) =
+            self.overlay.record(key)?.filter(|record| record.header.exists())
         else {
             return Ok(None);
         };
         let value = if value.len() > bytes_max {
             Value::new()
         } else {
-            self.draft.value(header, value.borrowed())?
+            self.overlay.value(header, value.borrowed())?
         };
         Ok(Some(header.with_value(value)))
     }

@@ -10,8 +10,8 @@ use vaultdb_kv::{
     Revision, Value,
 };
 
-use super::draft::Draft;
 use super::key_selection::KeySelection;
+use super::overlay::WriteOverlay;
 use super::quota_use::QuotaUse;
 use crate::engine::interface::Engine;
 use crate::engine::key_layout::copy_key;
@@ -26,7 +26,7 @@ use crate::state::record::{Content, Event, Header, HistoryState, Position, Previ
 const COUNTED_KEYS_MAX: u64 = 100_000;
 
 pub(super) struct KeyWrites<'s> {
-    pub(super) draft: Draft<'s>,
+    pub(super) overlay: WriteOverlay<'s>,
     pub(super) events: Vec<Event>,
     pub(super) leases: LeaseDraft<'s>,
     pub(super) quotas: QuotaUse<'s>,
@@ -50,13 +50,13 @@ pub(super) struct KeyWrites<'s> {
 
 impl<'s> KeyWrites<'s> {
     pub(super) fn new(
-        mut draft: Draft<'s>,
+        mut overlay: WriteOverlay<'s>,
         leases: &'s Leases,
         before: &Metadata,
         thresholds: Thresholds,
         entries: usize,
     ) -> Self {
-        draft.data.0.reserve(entries);
+        overlay.data.0.reserve(entries);
         Self {
             events: Vec::with_capacity(entries),
             leases: LeaseDraft::new(leases),
@@ -69,13 +69,13 @@ impl<'s> KeyWrites<'s> {
             incomplete: Vec::new(),
             author: None,
             last: None,
-            thresholds: matches!(draft.stored.engine, EngineHandle::Disk(_)).then_some(thresholds),
-            draft,
+            thresholds: matches!(overlay.stored.engine, EngineHandle::Disk(_)).then_some(thresholds),
+            overlay,
         }
     }
 
     pub(super) fn finish(self, changes: Changes<'_>) -> Changes<'_> {
-        let Self { draft: Draft { data, values, .. }, events, leases, revision, history, .. } = self;
+        let Self { overlay: WriteOverlay { data, values, .. }, events, leases, revision, history, .. } = self;
         Changes { data, events: events.into(), values, leases: leases.changes, revision, history, ..changes }
     }
 
@@ -106,9 +106,9 @@ impl<'s> KeyWrites<'s> {
 
     /// A refusal changes nothing.
     pub(super) fn transact(&mut self, txn: &Txn) -> Result<ApplyResult, ReadFailure> {
-        self.draft.read_ahead(&txn.compare)?;
+        self.overlay.read_ahead(&txn.compare)?;
         let limits_deletes = self.version < version::LARGE_DELETES;
-        let mut selection = KeySelection::new(&self.draft, Some(&self.leases), limits_deletes);
+        let mut selection = KeySelection::new(&self.overlay, Some(&self.leases), limits_deletes);
         let Plan { outcome, writes } = Plan::new(txn, self.span()?, &mut selection)?;
         let is_large = self.thresholds.is_some_and(|limit| selection.copied_bytes > limit.txn_bytes_max);
         for write in &writes {
@@ -116,12 +116,12 @@ impl<'s> KeyWrites<'s> {
                 self.check_room_to_attach(key)?;
             }
         }
-        if let Some(refusal) = self.quotas.check_txn(&self.draft, &writes)? {
+        if let Some(refusal) = self.quotas.check_txn(&self.overlay, &writes)? {
             return Ok(refusal);
         }
         self.revision += u64::from(outcome.changed);
         if is_large && self.events.is_empty() {
-            self.draft.stored.check_may_wait()?;
+            self.overlay.stored.check_may_wait()?;
             self.postponed = writes;
         } else {
             writes.into_iter().try_for_each(|write| self.carry_out(write))?;
@@ -138,7 +138,7 @@ impl<'s> KeyWrites<'s> {
             PlannedWrite::Delete(KeySet::One(key)) => self.write(&key, None, None),
             PlannedWrite::Delete(keys) => {
                 let mut deleted = Vec::new();
-                self.draft.for_each(&keys, &mut |key, _, _| {
+                self.overlay.for_each(&keys, &mut |key, _, _| {
                     deleted.push(copy_key(key)?);
                     Ok(true)
                 })?;
@@ -152,8 +152,8 @@ impl<'s> KeyWrites<'s> {
     pub(super) fn current_value(&self, key: &Key) -> Result<Value, ReadFailure> {
         // The plan may have found the key in the table of headers, while a damaged disk has lost its record.
         let missing = || StorageError::corrupt("the record of a key", "it is missing");
-        let Record { header, value } = self.draft.record(key)?.ok_or_else(missing)?;
-        self.draft.value(header, value.borrowed())
+        let Record { header, value } = self.overlay.record(key)?.ok_or_else(missing)?;
+        self.overlay.value(header, value.borrowed())
     }
 
     /// Keys that have a lease can still be written at the limit.
@@ -182,10 +182,10 @@ impl<'s> KeyWrites<'s> {
 
     /// Takes a revision without events, from which on all are known. This puts an empty store at revision 1.
     pub(super) fn begin_history(&mut self) -> Result<(), ReadFailure> {
-        let Draft { stored, data, .. } = &self.draft;
+        let WriteOverlay { stored, data, .. } = &self.overlay;
         let mut keys = data.0.values().filter(|change| change.record.is_some()).count() as u64;
         let all = KeySet::Range(KeyBounds::default());
-        stored.scan_records(&all, stored.span.current.into(), false, &mut |key, _, _| {
+        stored.scan_current(&all, &mut |key, _, _| {
             keys += u64::from(data.get(key).is_none());
             Ok(keys < COUNTED_KEYS_MAX)
         })?;
@@ -212,10 +212,10 @@ impl<'s> KeyWrites<'s> {
         if self.history.is_none() {
             let header = Header::plain(self.revision);
             let record = value.map(|value| Record { header, value: Content::Inline(value.clone()) });
-            self.draft.data.add(key.clone(), Change { record, replaced_bytes: None });
+            self.overlay.data.add(key.clone(), Change { record, replaced_bytes: None });
             return Ok(());
         }
-        let old = self.draft.stub(key)?;
+        let old = self.overlay.stub(key)?;
         let record = match (old.map(|old| old.header.position), self.last) {
             // Of several pairs with the same key the last one counts.
             (Some(first), Some(last)) if first.revision == self.revision => {
@@ -223,11 +223,11 @@ impl<'s> KeyWrites<'s> {
                     (self.events.len() - 1 - (last.index - first.index) as usize, self.content(value));
                 self.quotas.count(key, existing_bytes(old), value.map(Value::len));
                 self.events[index].record.value = content;
-                self.draft.values.set(first, None);
+                self.overlay.values.set(first, None);
                 self.events[index].record.clone()
             }
             _ => {
-                let mut event = self.next_event(key, value, lease, old, |draft| draft.record(key))?;
+                let mut event = self.next_event(key, value, lease, old, None)?;
                 self.limit_copy(&mut event)?;
                 let record = event.record.clone();
                 self.events.push(event);
@@ -235,10 +235,10 @@ impl<'s> KeyWrites<'s> {
             }
         };
         if let Content::Apart { .. } = record.value {
-            self.draft.values.set(record.header.position, value.cloned());
+            self.overlay.values.set(record.header.position, value.cloned());
         }
         let replaced_bytes = existing_bytes(old);
-        self.draft.data.add(key.clone(), Change { record: Some(record), replaced_bytes });
+        self.overlay.data.add(key.clone(), Change { record: Some(record), replaced_bytes });
         Ok(())
     }
 
@@ -248,8 +248,8 @@ impl<'s> KeyWrites<'s> {
         self.copied_bytes += old.value.inline_len();
         let is_full = self.thresholds.is_some_and(|limit| self.copied_bytes > limit.txn_bytes_max);
         // A record of this batch is in memory anyway, and cannot be read again.
-        if is_full && self.draft.data.get(event.key.as_bytes()).is_none() {
-            self.draft.stored.check_may_wait()?;
+        if is_full && self.overlay.data.get(event.key.as_bytes()).is_none() {
+            self.overlay.stored.check_may_wait()?;
             self.incomplete.push(self.events.len());
             event.previous = Previous::None;
         }
@@ -258,7 +258,7 @@ impl<'s> KeyWrites<'s> {
 
     /// Writes all events of the batch to files, the incomplete ones with their copies. Their records stay in memory.
     pub(super) fn write_events(&mut self) -> Result<BulkFiles, ReadFailure> {
-        let EngineHandle::Disk(engine) = &self.draft.stored.engine else {
+        let EngineHandle::Disk(engine) = &self.overlay.stored.engine else {
             unreachable!("no event is incomplete in memory")
         };
         let mut files = engine.rocks().begin_bulk()?;
@@ -273,15 +273,15 @@ impl<'s> KeyWrites<'s> {
         Ok(files.finish(Vec::new())?)
     }
 
-    /// Counts the next change of the current revision in the history and the leases. The caller stores it. `old_record` returns all of
-    /// `old`, and is rarely needed.
+    /// Counts the next change of the current revision in the history and the leases. The caller stores it. `scanned` is the content of
+    /// `old`, if a scan has passed it.
     pub(super) fn next_event(
         &mut self,
         key: &Key,
         value: Option<&Value>,
         lease: Option<LeaseId>,
         old: Option<Stub>,
-        old_record: impl FnOnce(&Draft<'_>) -> Result<Option<Record>, ReadFailure>,
+        scanned: Option<Content<&[u8]>>,
     ) -> Result<Event, ReadFailure> {
         let (revision, mut history) = (self.revision, self.history.ok_or(Refusal::NoHistory)?);
         let last = self.last.filter(|last| last.revision == revision);
@@ -299,9 +299,10 @@ impl<'s> KeyWrites<'s> {
                 Previous::Copy(Record { header, value: Content::Apart { bytes } }.into())
             }
             Some(old) if !is_compacted(&old) => Previous::At(old.header.position),
-            Some(_) => {
-                old_record(&self.draft)?.map_or(Previous::None, |record| Previous::Copy(record.into()))
-            }
+            Some(Stub { header, .. }) => match scanned {
+                Some(value) => Previous::Copy(Record { header, value: value.copied() }.into()),
+                None => self.overlay.record(key)?.map_or(Previous::None, |old| Previous::Copy(old.into())),
+            },
         };
         // The history now keeps a value that it does not count yet. If that was copied, it is part of the event.
         let kept_bytes = old.filter(|old| old.is_apart && is_compacted(old)).map_or(0, |old| old.value_bytes);
@@ -309,7 +310,7 @@ impl<'s> KeyWrites<'s> {
             Record { header: Header { position, created, version, lease }, value: self.content(value) };
         let old_lease =
             existing.and_then(|old| old.lease).filter(|_| !failpoint::is_on("key-keeps-old-lease"));
-        self.leases.move_key(key, old_lease, lease);
+        self.leases.changes.move_key(key, old_lease, lease);
         self.quotas.count(key, existing_bytes(old), value.map(Value::len));
         let (time_ms, offset_bytes) = (history.time_ms, history.written_bytes);
         let event =
@@ -332,7 +333,7 @@ impl<'s> KeyWrites<'s> {
 
     /// May be that of a tombstone.
     pub(super) fn header(&self, key: &Key) -> Result<Option<Header>, ReadFailure> {
-        Ok(self.draft.stub(key)?.map(|stub| stub.header))
+        Ok(self.overlay.stub(key)?.map(|stub| stub.header))
     }
 }
 

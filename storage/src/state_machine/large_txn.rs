@@ -12,7 +12,7 @@ use crate::engine::key_layout::copy_key;
 use crate::engine::EngineHandle;
 use crate::error::ReadFailure;
 use crate::state::changes::BulkFiles;
-use crate::state::record::{Event, Record, Stub};
+use crate::state::record::{Event, Stub};
 
 /// A transaction that may copy more stored values than this is treated like the delete of a range.
 const COPIES_MAX: usize = 8;
@@ -46,7 +46,7 @@ pub(super) fn write_postponed(
     keys: &mut KeyWrites<'_>,
     mut note: impl FnMut(&Event, &[u8]),
 ) -> Result<BulkFiles, ReadFailure> {
-    let (stored, writes) = (keys.draft.stored, std::mem::take(&mut keys.postponed));
+    let (stored, writes) = (keys.overlay.stored, std::mem::take(&mut keys.postponed));
     let EngineHandle::Disk(engine) = &stored.engine else { unreachable!("nothing is postponed in memory") };
     let (mut files, mut changed) = (engine.rocks().begin_bulk()?, Vec::new());
     let mut add = |keys: &mut KeyWrites<'_>, event: Event, value: &[u8]| {
@@ -59,27 +59,20 @@ pub(super) fn write_postponed(
         match write {
             PlannedWrite::Set { key, value, lease } => {
                 let (value, old) =
-                    (value.clone().map_or_else(|| keys.current_value(key), Ok)?, keys.draft.stub(key)?);
-                let event = keys.next_event(key, Some(&value), *lease, old, |draft| draft.record(key))?;
+                    (value.clone().map_or_else(|| keys.current_value(key), Ok)?, keys.overlay.stub(key)?);
+                let event = keys.next_event(key, Some(&value), *lease, old, None)?;
                 add(keys, event, &value)?;
                 changed.push(KeySet::One(key.clone()));
             }
             PlannedWrite::Delete(deleted) => {
-                stored.scan_records(
-                    deleted,
-                    stored.span.current.into(),
-                    false,
-                    &mut |key, header, value| {
-                        if !earlier.contains(key) {
-                            let (old, record) =
-                                (Stub::new(header, value), || Record { header, value: value.copied() });
-                            let event = keys
-                                .next_event(&copy_key(key)?, None, None, Some(old), |_| Ok(Some(record())))?;
-                            add(keys, event, &[])?;
-                        }
-                        Ok(true)
-                    },
-                )?;
+                stored.scan_current(deleted, &mut |key, header, value| {
+                    if !earlier.contains(key) {
+                        let old = Some(Stub::new(header, value));
+                        let event = keys.next_event(&copy_key(key)?, None, None, old, Some(value))?;
+                        add(keys, event, &[])?;
+                    }
+                    Ok(true)
+                })?;
                 earlier.add(deleted);
                 changed.push(deleted.clone());
             }

@@ -43,7 +43,7 @@ impl LeaseWrites<'_, '_> {
     /// Takes a revision if the lease has keys.
     pub(super) fn revoke(&mut self, id: LeaseId) -> Result<ApplyResult, ReadFailure> {
         let lease = self.keys.leases.get(id).ok_or(Refusal::LeaseNotFound)?.clone();
-        let (stored, part) = (self.keys.draft.stored, Part::begin(self.keys));
+        let (stored, part) = (self.keys.overlay.stored, Part::begin(self.keys));
         let read = |range: LeaseKeyRange<'_>| stored.engine()?.lease_keys(range, stored.may_wait);
         let keys = self.keys.leases.keys(id, None, LEASE_PART_KEYS_MAX + 1, read)?;
         self.keys.revision += u64::from(!keys.is_empty());

@@ -6,7 +6,6 @@ mod apply;
 mod authorization;
 mod backend;
 mod conversion;
-mod draft;
 mod findings;
 mod flip_state;
 mod follow_writes;
@@ -16,7 +15,7 @@ mod key_selection;
 mod key_writes;
 mod large_txn;
 mod lease_writes;
-mod published;
+mod overlay;
 mod quota_use;
 mod range_table;
 mod registration;
@@ -25,9 +24,7 @@ mod source_changes;
 mod staged_parts;
 mod stats;
 mod store_state;
-mod verification;
 mod view;
-mod write_counts;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -45,7 +42,6 @@ pub use self::history::{Cleanup, History};
 use self::stats::StatsCollector;
 pub use self::stats::StoreStats;
 use self::store_state::StoreState;
-use self::verification::Verification;
 pub use self::view::View;
 use crate::damage::{Damage, DamageKind};
 use crate::disk_space::retry_while_full;
@@ -55,6 +51,7 @@ use crate::options::StoreOptions;
 use crate::snapshot::content::Snapshot;
 use crate::snapshot::description::SnapshotMeta;
 use crate::snapshot::receiver::SnapshotReceiver;
+use crate::snapshot::scrub;
 use crate::state::changes::Metadata;
 use crate::state::leases::LeasesGuard;
 use crate::state::size::Size;
@@ -78,12 +75,6 @@ impl std::fmt::Debug for StateMachine {
 }
 
 impl StateMachine {
-    /// Checks that this release can read the store in `data_dir`, if there is one. Changes no file, while
-    /// [`StateMachine::open`] may write before it finds a newer format. Returns the last entry of the store.
-    pub fn check_formats(data_dir: &Path, options: &StoreOptions) -> Result<Option<LogId>, StorageError> {
-        Backend::check_formats(data_dir, options)
-    }
-
     /// Opens or creates the store in `data_dir`. After a crash the writes that were not flushed are missing: apply the
     /// log again from after [`StateMachine::applied`].
     pub fn open(data_dir: &Path, options: StoreOptions) -> Result<Self, StorageError> {
@@ -92,7 +83,8 @@ impl StateMachine {
     }
 
     pub fn in_memory(options: StoreOptions) -> Self {
-        let (backend, engine) = Backend::in_memory();
+        let backend = Backend::Memory { snapshot: Mutex::default() };
+        let engine = EngineHandle::Memory(Arc::default());
         Self::new(backend, engine, Metadata::default(), &options).expect("no thread is started")
     }
 
@@ -179,10 +171,7 @@ impl StateMachine {
                 engine.write_buffered().map_err(|error| self.state.fail(error))?;
                 View::on_disk(engine, state)
             }
-            EngineHandle::Memory(engine) => {
-                let (data, applied) = engine.copy();
-                Ok(View::in_memory(data, &applied, state))
-            }
+            EngineHandle::Memory(engine) => Ok(View::in_memory(&engine, state)),
             EngineHandle::Vacant(_) => Err(StorageError::Vacant),
         }
     }
@@ -303,16 +292,57 @@ impl StateMachine {
 
     /// Reads everything on disk and verifies it. A damaged snapshot is built again; other damage fails the store.
     pub fn scrub(&self, throttle: Throttle<'_>) -> Result<bool, StorageError> {
-        self.verification().scrub(throttle)
+        self.state.check()?;
+        if let Some(current) = self.backend.current_snapshot() {
+            match scrub::scrub(&current, throttle) {
+                Ok(true) => {}
+                Err(error) if error.is_damage() => return self.replace_snapshot(&current, &error, throttle),
+                stopped => return stopped,
+            }
+        }
+        self.scrub_state(throttle)
     }
 
     /// Must succeed before a snapshot of this store goes to another node. Damage has the same effects as in a scrub.
     pub fn verify_own_snapshot(&self, snapshot: &Snapshot) -> Result<(), StorageError> {
-        self.verification().verify_own(snapshot)
+        self.state.check()?;
+        let verified = self.backend.verify(snapshot);
+        if let Some(error) = verified.as_ref().err().filter(|error| error.is_damage()) {
+            self.replace_snapshot(snapshot, error, &mut |_| true)?;
+        }
+        verified
     }
 
-    fn verification(&self) -> Verification<'_> {
-        Verification { state: &self.state, backend: &self.backend, snapshot_lock: &self.snapshot_lock }
+    fn replace_snapshot(
+        &self,
+        damaged: &Snapshot,
+        error: &StorageError,
+        throttle: Throttle<'_>,
+    ) -> Result<bool, StorageError> {
+        // Its tables are hard links, so the state may have the same damage.
+        let (Backend::Disk { snapshots, .. }, true) = (&self.backend, self.scrub_state(throttle)?) else {
+            return Ok(false);
+        };
+        log::warn!("{error}: building the snapshot again from the state, which is intact");
+        let _guard = self.snapshot_lock.lock();
+        if snapshots.discard(damaged) {
+            self.backend.build_snapshot(&self.state.engine()).map_err(|error| self.state.fail_read(error))?;
+            self.state.findings.note_rebuilt_snapshot(error.to_string());
+        }
+        Ok(true)
+    }
+
+    fn scrub_state(&self, throttle: Throttle<'_>) -> Result<bool, StorageError> {
+        let Backend::Disk { generations, snapshots, .. } = &self.backend else { return Ok(true) };
+        let pointer = {
+            let _guard = self.snapshot_lock.lock();
+            generations.check_pointer()
+        };
+        let scrubbed = pointer.and_then(|()| match self.state.engine() {
+            EngineHandle::Disk(engine) => snapshots.scrub_engine(engine, throttle),
+            EngineHandle::Memory(_) | EngineHandle::Vacant(_) => Ok(true),
+        });
+        scrubbed.inspect_err(|error| self.state.findings.note_verification_error(error))
     }
 
     /// Builds a snapshot of the applied state and makes it the current one. Entries may be applied meanwhile.
@@ -423,6 +453,6 @@ impl StateMachine {
     /// Flips a bit of the first key's value and one of the state hash, so that this replica differs from all others.
     /// For tests.
     pub fn flip_state(&self) -> Result<(), StorageError> {
-        flip_state::flip_state(&self.state, self.view()?)
+        flip_state::flip_state(&self.state)
     }
 }

@@ -9,7 +9,7 @@ use vaultdb_kv::quota::{OverQuota, Quota};
 use vaultdb_kv::transaction::PlannedWrite;
 use vaultdb_kv::{ApplyResult, Key, KeyBounds, KeySet, KeyUnion, Value};
 
-use super::draft::Draft;
+use super::overlay::WriteOverlay;
 use crate::error::ReadFailure;
 use crate::history::range;
 use crate::state::changes::Metadata;
@@ -56,28 +56,28 @@ impl<'s> QuotaUse<'s> {
     /// Returns the refusal, if these pairs would exceed a quota.
     pub(super) fn check_pairs(
         &mut self,
-        draft: &Draft<'_>,
+        overlay: &WriteOverlay<'_>,
         pairs: &[(Key, Value)],
     ) -> Result<Option<ApplyResult>, ReadFailure> {
-        self.check(draft, pairs.iter().map(|(key, value)| (key, value)), &[])
+        self.check(overlay, pairs.iter().map(|(key, value)| (key, value)), &[])
     }
 
     /// Returns the refusal, if these writes together would exceed a quota.
     pub(super) fn check_txn(
         &mut self,
-        draft: &Draft<'_>,
+        overlay: &WriteOverlay<'_>,
         writes: &[PlannedWrite],
     ) -> Result<Option<ApplyResult>, ReadFailure> {
         let pairs = writes.iter().filter_map(|write| match write {
             PlannedWrite::Set { key, value, .. } => Some((key, value.as_ref()?)),
             PlannedWrite::Delete(_) => None,
         });
-        self.check(draft, pairs, writes)
+        self.check(overlay, pairs, writes)
     }
 
     fn check<'w>(
         &mut self,
-        draft: &Draft<'_>,
+        overlay: &WriteOverlay<'_>,
         pairs: impl Iterator<Item = (&'w Key, &'w Value)> + Clone,
         writes: &[PlannedWrite],
     ) -> Result<Option<ApplyResult>, ReadFailure> {
@@ -87,14 +87,14 @@ impl<'s> QuotaUse<'s> {
             own.extend(pairs.clone().filter(|(key, _)| prefix.covers(key.as_bytes())));
             let (mut added, mut removed) = (Size::default(), Size::default());
             for (key, value) in own {
-                let old = draft.stub(key)?.filter(|old| old.header.exists());
+                let old = overlay.stub(key)?.filter(|old| old.header.exists());
                 removed += Size::of(key.as_bytes(), old.map(|old| old.value_bytes as usize));
                 added += Size::of(key.as_bytes(), Some(value.len()));
             }
             // The deletes take a scan, so they are counted only if the write needs their room.
-            if prefix.is_exceeded(draft, added, removed)? {
-                removed += prefix.deleted_by(draft, writes)?;
-                if prefix.is_exceeded(draft, added, removed)? {
+            if prefix.is_exceeded(overlay, added, removed)? {
+                removed += prefix.deleted_by(overlay, writes)?;
+                if prefix.is_exceeded(overlay, added, removed)? {
                     let exceeded = OverQuota { prefix: prefix.name.to_owned(), quota: prefix.quota };
                     return Ok(Some(ApplyResult::OverQuota(exceeded.into())));
                 }
@@ -110,7 +110,12 @@ impl Prefix<'_> {
     }
 
     /// Only a measure that grows can exceed its limit.
-    fn is_exceeded(&mut self, draft: &Draft<'_>, added: Size, removed: Size) -> Result<bool, ReadFailure> {
+    fn is_exceeded(
+        &mut self,
+        overlay: &WriteOverlay<'_>,
+        added: Size,
+        removed: Size,
+    ) -> Result<bool, ReadFailure> {
         let bytes_max = self.quota.bytes_max.filter(|_| added.bytes > removed.bytes);
         let keys_max = self.quota.keys_max.filter(|_| added.keys > removed.keys);
         if bytes_max.is_none() && keys_max.is_none() {
@@ -118,20 +123,22 @@ impl Prefix<'_> {
         }
         let stored = match self.stored {
             Some(known) => known,
-            None => *self.stored.insert(range::size(draft.stored, &KeyBounds::prefix(self.name.as_bytes()))?),
+            None => {
+                *self.stored.insert(range::size(overlay.stored, &KeyBounds::prefix(self.name.as_bytes()))?)
+            }
         };
         let after = (stored + self.added + added).without(self.removed + removed).unwrap_or_default();
         Ok(bytes_max.is_some_and(|max| after.bytes > max) || keys_max.is_some_and(|max| after.keys > max))
     }
 
-    fn deleted_by(&self, draft: &Draft<'_>, writes: &[PlannedWrite]) -> Result<Size, ReadFailure> {
+    fn deleted_by(&self, overlay: &WriteOverlay<'_>, writes: &[PlannedWrite]) -> Result<Size, ReadFailure> {
         let (mut size, mut earlier) = (Size::default(), KeyUnion::default());
         for write in writes {
             let PlannedWrite::Delete(keys) = write else { continue };
             if matches!(keys, KeySet::One(key) if !self.covers(key.as_bytes())) {
                 continue;
             }
-            draft.for_each(keys, &mut |key, _, value| {
+            overlay.for_each(keys, &mut |key, _, value| {
                 if self.covers(key) && !earlier.contains(key) {
                     size += Size::of(key, Some(value.len()));
                 }

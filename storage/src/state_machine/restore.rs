@@ -10,8 +10,8 @@ use vaultdb_kv::follow::{FollowState, KeyChange};
 use vaultdb_kv::limits::COPY_KEYS_MAX;
 use vaultdb_kv::{version, Key, Lease, LeaseId, Revision, Settings};
 
-use super::draft::Draft;
 use super::key_writes::KeyWrites;
+use super::overlay::WriteOverlay;
 use super::source_changes::LargeWrite;
 use super::store_state::StoreState;
 use crate::engine::EngineHandle;
@@ -199,7 +199,7 @@ impl<'s> Restoration<'s> {
         let state = self.state;
         let (stored, leases) = (state.published.read().reader(true), state.leases.read());
         let mut keys =
-            KeyWrites::new(Draft::new(&stored, None), &leases, &state.metadata(), state.thresholds, 0);
+            KeyWrites::new(WriteOverlay::new(&stored, None), &leases, &state.metadata(), state.thresholds, 0);
         keys.history = Some(self.history);
         let mut write = LargeWrite::begin(&mut keys, self.target.revision)?;
         for change in changes {

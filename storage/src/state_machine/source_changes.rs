@@ -58,7 +58,7 @@ pub(super) fn continue_stored_records(
     events: &[KeyChange],
 ) -> Result<bool, ReadFailure> {
     let mut all_follow = true;
-    scan_along(keys.draft.stored, events, |event, scanned| {
+    scan_along(keys.overlay.stored, events, |event, scanned| {
         let old = scanned.map_or_else(|| keys.header(&event.key), |(header, _)| Ok(Some(header)))?;
         all_follow &= follows(event, old);
         Ok(())
@@ -129,8 +129,8 @@ pub(super) struct LargeWrite<'k, 's> {
 
 impl<'k, 's> LargeWrite<'k, 's> {
     pub(super) fn begin(keys: &'k mut KeyWrites<'s>, revision: Revision) -> Result<Self, ReadFailure> {
-        assert!(keys.draft.data.0.is_empty(), "a large write is not the only one of its batch");
-        let stored = keys.draft.stored;
+        assert!(keys.overlay.data.0.is_empty(), "a large write is not the only one of its batch");
+        let stored = keys.overlay.stored;
         let files = match &stored.engine {
             EngineHandle::Disk(engine) => Some(engine.rocks().begin_bulk()?),
             EngineHandle::Memory(_) | EngineHandle::Vacant(_) => None,
@@ -140,7 +140,7 @@ impl<'k, 's> LargeWrite<'k, 's> {
     }
 
     pub(super) fn add_events(&mut self, changes: &[KeyChange]) -> Result<(), ReadFailure> {
-        scan_along(self.keys.draft.stored, changes, |change, scanned| self.add_event(change, scanned))
+        scan_along(self.keys.overlay.stored, changes, |change, scanned| self.add_event(change, scanned))
     }
 
     fn add_event(&mut self, change: &KeyChange, scanned: Scanned<'_>) -> Result<(), ReadFailure> {
@@ -148,17 +148,11 @@ impl<'k, 's> LargeWrite<'k, 's> {
         let Some(files) = &mut self.files else { return write_event(self.keys, change) };
         let (key, value, lease) = (&change.key, value(change), change.lease());
         self.keys.leases.ensure(lease);
-        let event = match scanned {
-            Some((header, old)) => {
-                let record = || Record { header, value: old.copied() };
-                self.keys
-                    .next_event(key, value, lease, Some(Stub::new(header, old)), |_| Ok(Some(record())))?
-            }
-            None => {
-                let old = self.keys.draft.stub(key)?;
-                self.keys.next_event(key, value, lease, old, |draft| draft.record(key))?
-            }
+        let old = match scanned {
+            Some((header, old)) => Some(Stub::new(header, old)),
+            None => self.keys.overlay.stub(key)?,
         };
+        let event = self.keys.next_event(key, value, lease, old, scanned.map(|(_, old)| old))?;
         files.take_leased_keys(&mut self.keys.leases.changes)?;
         Ok(files.add(event, value.map_or(&[][..], |value| value))?)
     }
@@ -167,13 +161,13 @@ impl<'k, 's> LargeWrite<'k, 's> {
     pub(super) fn add_copied(&mut self, change: &KeyChange, number: u64) -> Result<(), ReadFailure> {
         self.touch(change);
         let (keys, key) = (&mut *self.keys, &change.key);
-        let old = keys.draft.stub(key)?.filter(|old| old.header.exists());
+        let old = keys.overlay.stub(key)?.filter(|old| old.header.exists());
         let record = change.put.as_ref().map(|&Put { ref value, created, version, lease }| Record {
             header: Header { position: Position::copied(change.revision, number), created, version, lease },
             value: keys.content(Some(value)),
         });
         keys.leases.ensure(change.lease());
-        keys.leases.move_key(key, old.and_then(|old| old.header.lease), change.lease());
+        keys.leases.changes.move_key(key, old.and_then(|old| old.header.lease), change.lease());
         keys.quotas.count(key, old.map(|old| old.value_bytes as usize), value(change).map(Value::len));
         if let Some(history) = &mut keys.history {
             history.keys =
@@ -181,7 +175,7 @@ impl<'k, 's> LargeWrite<'k, 's> {
         }
         let Some(files) = &mut self.files else {
             let replaced_bytes = old.map(|old| old.value_bytes as usize);
-            keys.draft.data.add(key.clone(), Change { record, replaced_bytes });
+            keys.overlay.data.add(key.clone(), Change { record, replaced_bytes });
             return Ok(());
         };
         files.take_leased_keys(&mut keys.leases.changes)?;

@@ -61,7 +61,7 @@ impl StagedParts<'_> {
             if progress.keys == 0 {
                 let mut marks = BTreeSet::new();
                 for name in changes.iter().map(|change| self.mark(&change.key)) {
-                    if keys.draft.stored.engine()?.staged(&name)?.is_some() || !marks.insert(name) {
+                    if keys.overlay.stored.engine()?.staged(&name)?.is_some() || !marks.insert(name) {
                         return Ok(Err(FollowOutcome::Diverged { revision }));
                     }
                 }

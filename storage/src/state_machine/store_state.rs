@@ -3,33 +3,40 @@
 //! Invariant: a write is published (`revision`, `applied`) only once the engine and the cache have it, so a caller that
 //! waits for an applied id and then reads sees every write up to it.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::collections::BTreeMap;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::{self, Relaxed};
 use std::sync::Arc;
 
 use parking_lot::{Mutex, MutexGuard, RwLock, RwLockWriteGuard};
 use vaultdb_kv::credentials::{CredentialsAt, RecentCredentials};
-use vaultdb_kv::{failpoint, version, Applied, ApplyResult, DiskBudget, Revision, Versioned, Versions};
+use vaultdb_kv::follow::FollowState;
+use vaultdb_kv::{
+    failpoint, version, Applied, ApplyResult, DiskBudget, HistorySpan, Revision, Settings, Versioned,
+    Versions,
+};
 
 use super::apply;
-use super::draft::Draft;
 use super::findings::Findings;
 use super::header_table::HeaderTable;
 use super::key_writes::KeyWrites;
-use super::published::Published;
-use super::write_counts::WriteCounts;
+use super::overlay::WriteOverlay;
 use crate::cache::{Cache, Found};
 use crate::disk_space::retry_while_full;
 use crate::engine::EngineHandle;
 use crate::error::{ReadFailure, StorageError};
 use crate::history::pins::Pins;
+use crate::history::reader::{Reader, ReaderState};
 use crate::options::{StoreOptions, Thresholds};
-use crate::state::changes::{Changes, Metadata};
+use crate::state::changes::{Changes, EtcdAddresses, Metadata, Registration};
 use crate::state::checkpoints::Checkpoints;
 use crate::state::idempotency::IdempotencyLimits;
 use crate::state::leases::{LeaseChanges, Leases};
-use crate::state::record::{Content, Record};
+use crate::state::record::{Content, HistoryState, Record};
 use crate::state::state_hash::Checkpoint;
-use crate::types::{LogId, Lookup, Op};
+use crate::state::term_history::TermHistory;
+use crate::state::timeline::Timeline;
+use crate::types::{AppliedState, LogId, Lookup, Op};
 
 /// Counts of keys that are changed under one lock, which keepalives wait for.
 const KEY_COUNTS_PER_LOCK: usize = 1_000;
@@ -125,8 +132,8 @@ impl StoreState {
         assert_eq!(stored.span.current, metadata.applied.revision, "the last write was not published");
         // It changes nothing, but a large transaction writes files.
         let evaluated = retry_while_full(&self.disk, || {
-            let draft = Draft::new(&stored, Some(&headers));
-            let keys = KeyWrites::new(draft, &leases, &metadata, self.thresholds, entries.len());
+            let overlay = WriteOverlay::new(&stored, Some(&headers));
+            let keys = KeyWrites::new(overlay, &leases, &metadata, self.thresholds, entries.len());
             apply::evaluate(&metadata, &self.idempotency_limits, entries, keys)
         });
         let (changes, answers) = match evaluated {
@@ -372,4 +379,74 @@ fn read_current(engine: &EngineHandle, key: &[u8], may_wait: bool) -> Result<Opt
         }
     }
     Ok(None)
+}
+
+/// The part of a store's state that may be read while entries are applied.
+pub(super) struct Published {
+    pub(super) applied: AppliedState,
+    pub(super) terms: TermHistory,
+    pub(super) history: Option<HistoryState>,
+    pub(super) timeline: Arc<Timeline>,
+    pub(super) follow: Arc<FollowState>,
+    pub(super) settings: Arc<Settings>,
+    pub(super) etcd_addresses: EtcdAddresses,
+    pub(super) registrations: BTreeMap<String, Registration>,
+    pub(super) idempotency_records: usize,
+    /// The engine that has this history. During the installation of a snapshot it is still the old one.
+    pub(super) engine: EngineHandle,
+    pub(super) readers: Arc<ReaderState>,
+}
+
+impl Published {
+    pub(super) fn new(engine: EngineHandle, metadata: &Metadata) -> Self {
+        Self {
+            applied: metadata.applied.clone(),
+            terms: metadata.terms.clone(),
+            history: metadata.history,
+            timeline: metadata.timeline.clone(),
+            follow: metadata.follow.clone(),
+            settings: metadata.settings.clone(),
+            etcd_addresses: metadata.etcd_addresses.clone(),
+            registrations: metadata.registrations.clone(),
+            idempotency_records: metadata.idempotency.len(),
+            engine,
+            readers: Arc::new(ReaderState {
+                intact_from: metadata.history.unwrap_or_default().compacted.into(),
+                copied_at: metadata.follow.copied_at.into(),
+                counts: Default::default(),
+            }),
+        }
+    }
+
+    pub(super) fn reader(&self, may_wait: bool) -> Reader {
+        let span = HistorySpan {
+            oldest: self.history.unwrap_or_default().compacted,
+            current: self.applied.revision,
+        };
+        Reader { engine: self.engine.clone(), span, shared: self.readers.clone(), may_wait, progress: None }
+    }
+}
+
+/// Counts the keys that were set and deleted since the store was opened, for the metrics.
+#[derive(Default)]
+pub(super) struct WriteCounts {
+    pub(super) sets: AtomicU64,
+    pub(super) deletes: AtomicU64,
+}
+
+impl WriteCounts {
+    /// The events of a large transaction are only in its files, so it counts by the keys that it adds or removes on balance.
+    pub(super) fn add(&self, before: &Metadata, changes: &Changes<'_>) {
+        let (sets, deletes) = match (&changes.bulk, before.history, changes.history) {
+            (Some(_), Some(old), Some(new)) => {
+                (new.keys.saturating_sub(old.keys), old.keys.saturating_sub(new.keys))
+            }
+            _ => {
+                let sets = changes.events.iter().filter(|event| event.record.header.exists()).count();
+                (sets as u64, (changes.events.len() - sets) as u64)
+            }
+        };
+        self.sets.fetch_add(sets, Ordering::Relaxed);
+        self.deletes.fetch_add(deletes, Ordering::Relaxed);
+    }
 }

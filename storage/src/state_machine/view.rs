@@ -84,13 +84,9 @@ impl View {
         Ok(Self { revision, log_id, source: Source::Disk(requests), state })
     }
 
-    pub(super) fn in_memory(data: MemoryEngine, applied: &AppliedState, state: Weak<StoreState>) -> Self {
-        Self {
-            revision: applied.revision,
-            log_id: applied.log_id,
-            source: Source::Memory(data.into()),
-            state,
-        }
+    pub(super) fn in_memory(engine: &MemoryEngine, state: Weak<StoreState>) -> Self {
+        let (data, AppliedState { revision, log_id, .. }) = engine.copy();
+        Self { revision, log_id, source: Source::Memory(data.into()), state }
     }
 
     pub(super) fn of_history(revision: Revision, state: Weak<StoreState>) -> Self {

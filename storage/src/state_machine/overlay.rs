@@ -14,7 +14,7 @@ use crate::state::record::{Content, Header, Record, Stub};
 /// A scan for fewer keys would not make up for its start.
 const SCANNED_KEYS_MIN: usize = 16;
 
-pub(super) struct Draft<'s> {
+pub(super) struct WriteOverlay<'s> {
     /// The state before the batch.
     pub(super) stored: &'s Reader,
     /// `None` for a reader beside the application of entries, whose state may be older than the table.
@@ -25,7 +25,7 @@ pub(super) struct Draft<'s> {
     pub(super) values: Values,
 }
 
-impl<'s> Draft<'s> {
+impl<'s> WriteOverlay<'s> {
     pub(super) fn new(stored: &'s Reader, headers: Option<&'s HeaderTable>) -> Self {
         Self {
             stored,
@@ -117,7 +117,7 @@ impl<'s> Draft<'s> {
         }
         let mut changed = self.data.0.iter().filter(|(key, _)| keys.contains(key.as_bytes()));
         changed.try_for_each(|(key, change)| offer(key, change.record.as_ref()))?;
-        self.stored.scan_records(keys, self.stored.span.current.into(), false, &mut |key, header, value| {
+        self.stored.scan_current(keys, &mut |key, header, value| {
             if self.data.get(key).is_none() {
                 visit(key, header, value)?;
             }
