@@ -8,13 +8,12 @@
 //! repeated, so the next start continues after a crash or a full disk.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
 use std::path::Path;
 
 use serde::Deserialize;
 use vaultdb_kv::{failpoint, MemberAddr, NodeId};
 use vaultdb_storage::migration::{add_format, convert_log, convert_store, is_old_store, lacks_format};
-use vaultdb_storage::{sync, write_atomic, LogOptions, StorageError, StoreOptions};
+use vaultdb_storage::{remove, write_atomic, LogOptions, StorageError, StoreOptions};
 
 use crate::identity::Identity;
 use crate::log_entry::{decode, encode, LogPayload, MembershipRecord, PeerNode};
@@ -69,19 +68,15 @@ pub fn finish(
     }
     convert_log(wal_dir, log.clone(), convert_entry)?;
     convert_store(data_dir, store, convert_applied)?;
-    fs::remove_file(data_dir.join(MARKER)).map_err(marker_error(data_dir))?;
-    sync(data_dir)?;
+    remove(&data_dir.join(MARKER))?;
     failpoint::reach("migration-step");
     log::info!("converted {}: release 0.1.0 cannot open it any more", data_dir.display());
     Ok(())
 }
 
 pub fn is_under_way(data_dir: &Path) -> Result<bool, StorageError> {
-    data_dir.join(MARKER).try_exists().map_err(marker_error(data_dir))
-}
-
-fn marker_error(data_dir: &Path) -> impl FnOnce(std::io::Error) -> StorageError + '_ {
-    |source| StorageError::Io { context: data_dir.join(MARKER).display().to_string(), source }
+    let marker = data_dir.join(MARKER);
+    marker.try_exists().map_err(StorageError::io(marker.display().to_string()))
 }
 
 /// It lists the permanent learners apart from the nodes.

@@ -81,10 +81,7 @@ impl Stores {
     pub fn over(log: Arc<dyn LogStore<LogPayload>>, store: Arc<StateMachine>) -> Result<Stores, StartError> {
         let applied = store.applied().log_id;
         check_reach(&*log, applied)?;
-        fit_log(&*log, applied).map_err(|source| StorageError::Io {
-            context: "cannot continue the log after the state".into(),
-            source,
-        })?;
+        fit_log(&*log, applied).map_err(StorageError::io("cannot continue the log after the state"))?;
         renew_snapshot(&*log, &store)?;
         Ok(Stores { log, store })
     }

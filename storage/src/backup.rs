@@ -96,8 +96,3 @@ impl<R: Read> BackupFile<R> {
         BackupError::Damaged { path: self.path.clone(), damage }
     }
 }
-
-/// Reads a whole backup and verifies its checksums.
-pub fn verify_backup(path: &Path) -> Result<(BackupHeader, BackupSummary), BackupError> {
-    BackupFile::open(path)?.verify()
-}

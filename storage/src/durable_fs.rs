@@ -17,9 +17,7 @@ use crate::error::StorageError;
 
 /// Syncs the content of a file, or the names in a directory.
 pub fn sync(path: &Path) -> Result<(), StorageError> {
-    File::open(path)
-        .and_then(|file| file.sync_all())
-        .map_err(StorageError::io(format!("cannot sync {}", path.display())))
+    File::open(path).and_then(|file| file.sync_all()).map_err(StorageError::cannot("sync", path))
 }
 
 /// Creates `dir` and its missing parents, durably.
@@ -31,7 +29,7 @@ pub fn create_dir(dir: &Path) -> Result<(), StorageError> {
     if let Some(parent) = parent {
         create_dir(parent)?;
     }
-    fs::create_dir(dir).map_err(StorageError::io(format!("cannot create {}", dir.display())))?;
+    fs::create_dir(dir).map_err(StorageError::cannot("create", dir))?;
     sync(parent.unwrap_or(Path::new(".")))
 }
 
@@ -48,7 +46,7 @@ pub fn write_atomic(dir: &Path, name: &str, content: &[u8]) -> Result<(), Storag
     };
     // On a full disk, the part that was written takes the last space.
     let written = write().inspect_err(|_| drop(fs::remove_file(&temporary)));
-    written.map_err(StorageError::io(format!("cannot write {}", path.display())))?;
+    written.map_err(StorageError::cannot("write", &path))?;
     sync(dir)
 }
 
@@ -84,7 +82,7 @@ fn unlink(path: &Path) -> Result<bool, StorageError> {
     match if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) } {
         Ok(()) => Ok(true),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
-        Err(error) => Err(StorageError::io(format!("cannot remove {}", path.display()))(error)),
+        Err(error) => Err(StorageError::cannot("remove", path)(error)),
     }
 }
 
@@ -98,10 +96,10 @@ pub(crate) fn parent(path: &Path) -> &Path {
 
 /// The names in `dir`, sorted. Names that are not UTF-8 are not ours and left out.
 pub(crate) fn names(dir: &Path) -> Result<Vec<String>, StorageError> {
-    let context = || StorageError::io(format!("cannot list {}", dir.display()));
+    let failed = StorageError::cannot("list", dir);
     let mut names = Vec::new();
-    for entry in fs::read_dir(dir).map_err(context())? {
-        names.extend(entry.map_err(context())?.file_name().into_string());
+    for entry in fs::read_dir(dir).map_err(failed)? {
+        names.extend(entry.map_err(failed)?.file_name().into_string());
     }
     names.sort();
     Ok(names)
@@ -112,7 +110,7 @@ pub(crate) fn if_exists<T>(path: &Path, read: io::Result<T>) -> Result<Option<T>
     match read {
         Ok(read) => Ok(Some(read)),
         Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => Ok(None),
-        Err(error) => Err(StorageError::io(format!("cannot read {}", path.display()))(error)),
+        Err(error) => Err(StorageError::cannot("read", path)(error)),
     }
 }
 
@@ -153,7 +151,7 @@ impl OwnedDir {
     /// Renames the directory within its parent, durably.
     pub(crate) fn rename(&self, to: PathBuf) -> Result<(), StorageError> {
         let mut path = self.path.write();
-        fs::rename(&*path, &to).map_err(StorageError::io(format!("cannot create {}", to.display())))?;
+        fs::rename(&*path, &to).map_err(StorageError::cannot("create", &to))?;
         *path = to;
         path.parent().map_or(Ok(()), sync)
     }

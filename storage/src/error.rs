@@ -1,6 +1,7 @@
 //! The error types of this crate, sorted by what the caller may conclude.
 
 use std::io;
+use std::path::Path;
 
 use vaultdb_kv::pinned_path::as_given;
 use vaultdb_kv::{ReadError, Refusal, Revision, Versions};
@@ -98,7 +99,12 @@ impl StorageError {
         }
     }
 
-    pub(crate) fn io(context: impl Into<String>) -> impl FnOnce(io::Error) -> Self {
+    /// Describes a failed operation on a file, such as `read`.
+    pub fn cannot<'a>(action: &'a str, path: &'a Path) -> impl Fn(io::Error) -> Self + Copy + 'a {
+        move |source| StorageError::Io { context: format!("cannot {action} {}", path.display()), source }
+    }
+
+    pub fn io(context: impl Into<String>) -> impl FnOnce(io::Error) -> Self {
         let context = context.into();
         move |source| StorageError::Io { context, source }
     }

@@ -28,7 +28,7 @@ mod versioned_file;
 mod wal;
 mod worker;
 
-pub use backup::{verify_backup, BackupError, BackupFile};
+pub use backup::{BackupError, BackupFile};
 pub use cache::CacheStats;
 pub use damage::{Damage, DamageKind};
 pub use disk_space::{is_disk_full, Ballast, DiskSpace};

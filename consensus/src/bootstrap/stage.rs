@@ -142,7 +142,7 @@ pub(super) fn clean_up(data_dir: &Path) -> Result<(), StorageError> {
 
 fn move_up(stage: &Path, data_dir: &Path) -> Result<(), StorageError> {
     let entries = fs::read_dir(stage).and_then(Iterator::collect::<io::Result<Vec<_>>>);
-    let mut entries = entries.map_err(failed("list", stage))?;
+    let mut entries = entries.map_err(StorageError::cannot("list", stage))?;
     // The identity moves last, so no node starts on half of the data.
     entries.sort_by_key(|entry| entry.file_name() == identity::FILE.name);
     remove(&data_dir.join(identity::FILE.name))?;
@@ -152,13 +152,8 @@ fn move_up(stage: &Path, data_dir: &Path) -> Result<(), StorageError> {
         let target = data_dir.join(entry.file_name());
         remove(&target)?;
         failpoint::reach("restore-moving");
-        fs::rename(entry.path(), &target).map_err(failed("create", &target))?;
+        fs::rename(entry.path(), &target).map_err(StorageError::cannot("create", &target))?;
     }
     sync(data_dir)?;
     remove(stage)
-}
-
-fn failed(action: &str, path: &Path) -> impl FnOnce(io::Error) -> StorageError {
-    let context = format!("cannot {action} {}", path.display());
-    |source| StorageError::Io { context, source }
 }

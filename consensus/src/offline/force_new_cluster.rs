@@ -217,8 +217,7 @@ impl Survivor {
     /// Replaces the log by one with its readable entries after the state.
     fn salvage_log(&self) -> Result<DiskLog<LogPayload>, StorageError> {
         let (path, applied) = (self.data_dir.join(SALVAGED_LOG), self.store.applied().log_id);
-        let failed =
-            |source| StorageError::Io { context: format!("cannot write {}", path.display()), source };
+        let failed = StorageError::cannot("write", &path);
         remove(&path)?;
         let log = DiskLog::open(&path, self.log_options.clone())?;
         fit_log(&log, applied).map_err(failed)?;
@@ -324,12 +323,8 @@ fn open_stores(data_dir: &Path, store: StoreOptions, log: LogOptions) -> Result<
         match found.recovery(data_dir)?.ok_or_else(lost)?.source {
             Source::State(_) if damage.is_none() && moved_log(data_dir).is_none() => {}
             Source::State(_) => {
-                return Ok(Stores {
-                    trial: None,
-                    log: None,
-                    store: StateMachine::open(data_dir, store)?,
-                    damage,
-                });
+                let store = StateMachine::open(data_dir, store)?;
+                return Ok(Stores { trial: None, log: None, store, damage });
             }
             source => {
                 let (trial, store) = Trial::open(data_dir, source, store)?;

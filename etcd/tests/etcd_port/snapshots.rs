@@ -8,7 +8,7 @@ use vaultdb_etcd::proto::etcdserverpb::SnapshotResponse;
 use vaultdb_etcd_data::Database;
 use vaultdb_kv::backup::Piece;
 use vaultdb_kv::users::{UserChange, ROOT};
-use vaultdb_storage::verify_backup;
+use vaultdb_storage::BackupFile;
 
 use crate::access::grants;
 use crate::client::Client;
@@ -33,11 +33,11 @@ fn a_snapshot_is_a_backup_with_a_verified_padding() {
         async |server| {
             server.set(&["a", "b"], 200_000);
             let file = save(&Client::connect(server).await).await.unwrap();
-            assert_eq!(verify_backup(file.path()).unwrap().1.keys, 2);
+            assert_eq!(BackupFile::open(file.path()).unwrap().verify().unwrap().1.keys, 2);
             let mut bytes = fs::read(&file).unwrap();
             *bytes.last_mut().unwrap() ^= 1;
             fs::write(&file, &bytes).unwrap();
-            assert!(verify_backup(file.path()).is_err());
+            assert!(BackupFile::open(file.path()).unwrap().verify().is_err());
         },
     );
 }

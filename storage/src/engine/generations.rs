@@ -174,7 +174,7 @@ fn copy_database(source: &Path, files: &[&str], target: &Path) -> Result<(), Sto
             true => fs::hard_link(&from, &to),
             false => fs::copy(&from, &to).map(drop),
         };
-        copied.map_err(StorageError::io(format!("cannot create {}", to.display())))?;
+        copied.map_err(StorageError::cannot("create", &to))?;
         durable_fs::sync(&to)?;
         failpoint::reach("install-half-filled");
     }

@@ -48,7 +48,7 @@ pub fn convert_log(dir: &Path, options: LogOptions, convert: Convert) -> Result<
     drop(DiskLog::<Skipped>::open(dir, options)?);
     for (number, name) in segments(dir)? {
         let path = dir.join(&name);
-        let old = fs::read(&path).map_err(StorageError::io(format!("cannot read {}", path.display())))?;
+        let old = fs::read(&path).map_err(StorageError::cannot("read", &path))?;
         let new = convert_segment(number, &old, convert)
             .map_err(|reason| StorageError::corrupt(path.display(), reason))?;
         if new != old {

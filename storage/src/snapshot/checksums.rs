@@ -34,8 +34,7 @@ impl ChecksumCache {
     /// Describes the file `dir/name`. Reads it unless its checksum is known.
     pub(super) fn describe(&self, dir: &Path, name: String) -> Result<SnapshotFile, StorageError> {
         let path = dir.join(&name);
-        let found =
-            fs::metadata(&path).map_err(StorageError::io(format!("cannot read {}", path.display())))?;
+        let found = fs::metadata(&path).map_err(StorageError::cannot("read", &path))?;
         let known = self.known.lock().get(&FileIdentity::new(&name, &found)).copied();
         let crc32 = match known {
             Some(crc32) => crc32,
@@ -69,7 +68,7 @@ impl FileIdentity {
 
 /// Reads a whole file and returns its size and checksum.
 pub(super) fn hash_file(path: &Path) -> Result<(u64, Hasher), StorageError> {
-    let file = File::open(path).map_err(StorageError::io(format!("cannot read {}", path.display())))?;
+    let file = File::open(path).map_err(StorageError::cannot("read", path))?;
     Ok(hash_opened(path, file, &mut |_| true)?.expect("it is not stopped"))
 }
 
@@ -82,16 +81,14 @@ pub(super) fn hash_opened(
     let (mut bytes, mut hasher) = (0, Hasher::new());
     let mut buffer = vec![0; SCRUB_CHUNK_BYTES];
     loop {
-        match file.read(&mut buffer) {
-            Ok(0) => return Ok(Some((bytes, hasher))),
-            Ok(read) => {
-                hasher.update(&buffer[..read]);
-                bytes += read as u64;
-                if !throttle(read as u64) {
-                    return Ok(None);
-                }
-            }
-            Err(error) => return Err(StorageError::io(format!("cannot read {}", path.display()))(error)),
+        let read = file.read(&mut buffer).map_err(StorageError::cannot("read", path))?;
+        if read == 0 {
+            return Ok(Some((bytes, hasher)));
+        }
+        hasher.update(&buffer[..read]);
+        bytes += read as u64;
+        if !throttle(read as u64) {
+            return Ok(None);
         }
     }
 }

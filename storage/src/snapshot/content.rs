@@ -117,6 +117,6 @@ pub(super) fn open(dir: &OwnedDir, file: &SnapshotFile) -> Result<(PathBuf, File
 fn read_error(path: &Path, error: io::Error) -> StorageError {
     match error.kind() {
         ErrorKind::NotFound | ErrorKind::UnexpectedEof => StorageError::corrupt(path.display(), error),
-        _ => StorageError::io(format!("cannot read {}", path.display()))(error),
+        _ => StorageError::cannot("read", path)(error),
     }
 }

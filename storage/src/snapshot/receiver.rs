@@ -109,7 +109,9 @@ impl SnapshotReceiver {
             )));
         }
         match self.target.as_mut().expect("`finish` takes the receiver") {
-            Target::Directory(target) => target.write(file, &described.name, offset, data)?,
+            Target::Directory(target) => {
+                target.write(file, &described.name, offset, data).inspect_err(|_| target.has_failed = true)?
+            }
             Target::Memory(content) => {
                 content.truncate(usize::try_from(offset).expect("within a file in memory"));
                 content.extend_from_slice(data);
@@ -156,14 +158,8 @@ impl Drop for SnapshotReceiver {
 
 impl DirectoryTarget {
     fn write(&mut self, index: usize, name: &str, offset: u64, data: &[u8]) -> Result<(), StorageError> {
-        let result = self.try_write(index, name, offset, data);
-        self.has_failed |= result.is_err();
-        result
-    }
-
-    fn try_write(&mut self, index: usize, name: &str, offset: u64, data: &[u8]) -> Result<(), StorageError> {
         let path = self.dir.path().join(name);
-        let context = || StorageError::io(format!("cannot write {}", path.display()));
+        let failed = StorageError::cannot("write", &path);
         if self.open.as_ref().is_some_and(|open| open.index != index) {
             self.close()?;
         }
@@ -171,17 +167,17 @@ impl DirectoryTarget {
             Some(open) => open,
             None => {
                 let mut options = OpenOptions::new();
-                let file = options.write(true).create(true).truncate(false).open(&path).map_err(context())?;
+                let file = options.write(true).create(true).truncate(false).open(&path).map_err(failed)?;
                 self.open.insert(OpenFile { index, file, unsynced_bytes: 0 })
             }
         };
-        open.file.write_all_at(data, offset).map_err(context())?;
+        open.file.write_all_at(data, offset).map_err(failed)?;
         // Makes Linux begin to write now, so that the disk works while the next chunks arrive. The sync reports any failure.
         #[cfg(target_os = "linux")]
         let _ = fadvise(&open.file, offset, std::num::NonZeroU64::new(data.len() as u64), Advice::DontNeed);
         open.unsynced_bytes += data.len() as u64;
         if open.unsynced_bytes >= SYNC_BYTES {
-            open.file.sync_data().map_err(context())?;
+            open.file.sync_data().map_err(failed)?;
             open.unsynced_bytes = 0;
         }
         Ok(())
@@ -203,7 +199,7 @@ impl DirectoryTarget {
         for file in &meta.files {
             let path = path.join(&file.name);
             if file.bytes == 0 {
-                File::create(&path).map_err(StorageError::io(format!("cannot create {}", path.display())))?;
+                File::create(&path).map_err(StorageError::cannot("create", &path))?;
             }
             durable_fs::sync(&path)?;
         }

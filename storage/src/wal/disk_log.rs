@@ -106,7 +106,7 @@ impl<P: Payload> DiskLog<P> {
         let log = Self::open_from(dir, options, Some(intact.first_segment))?;
         let purged = applied.map_or(Ok(()), |applied| log.purge(applied));
         let synced = purged.and_then(|()| durably(|done| log.append(Vec::new(), done)));
-        synced.map_err(StorageError::io(format!("cannot purge {}", dir.display())))?;
+        synced.map_err(StorageError::cannot("purge", dir))?;
         failpoint::reach("repair-step");
         let numbers = recover::segment_numbers(&*log.disk)?.into_iter();
         let mut damaged = numbers.take_while(|number| *number < intact.first_segment);
@@ -115,10 +115,9 @@ impl<P: Payload> DiskLog<P> {
 
     fn open_from(dir: &Path, options: LogOptions, first_intact: Option<u64>) -> Result<Self, StorageError> {
         durable_fs::create_dir(dir)?;
-        let disk = RealDisk::lock(dir).map_err(StorageError::io(format!("cannot lock {}", dir.display())))?;
+        let disk = RealDisk::lock(dir).map_err(StorageError::cannot("lock", dir))?;
         let parent = durable_fs::parent(dir);
-        let parent = RealDisk::writable(parent)
-            .map_err(StorageError::io(format!("cannot open {}", parent.display())))?;
+        let parent = RealDisk::writable(parent).map_err(StorageError::cannot("open", parent))?;
         Self::open_on(Arc::new(disk), &parent, options, first_intact)
     }
 

@@ -99,9 +99,7 @@ pub(crate) fn recover<P: Payload>(
 
 /// Returns them in order.
 pub(super) fn segment_numbers(disk: &dyn Disk) -> Result<Vec<u64>, StorageError> {
-    let names = disk
-        .names()
-        .map_err(StorageError::io(format!("cannot list the files in {}", disk.path().display())))?;
+    let names = disk.names().map_err(StorageError::cannot("list the files in", disk.path()))?;
     let mut numbers: Vec<u64> = names.iter().filter_map(|name| segment::parse_name(name)).collect();
     numbers.sort_unstable();
     Ok(numbers)
