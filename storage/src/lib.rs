@@ -55,7 +55,7 @@ pub use usage::report::{Measure, UsagePart, UsageReport, UsageRequest, USAGE_SCA
 pub use versioned_file::VersionedFile;
 pub use wal::disk_log::DiskLog;
 pub use wal::end_mark::END_MARK;
-pub use wal::inspect::{IntactLog, LogReport};
 pub use wal::memory_log::MemLog;
 pub use wal::options::LogOptions;
+pub use wal::recover::{IntactLog, LogReport};
 pub use wal::{log_store as log, sim_disk};

@@ -6,7 +6,7 @@
 //! Callers change the log in memory and queue what is to be written ([`disk_log`]). The [`writer`] writes everything
 //! that is queued with one fdatasync, then the [`completions`] call back. The [`segment_allocator`] creates files in
 //! advance. Recent entries are read from the [`tail`] in memory, older ones through the [`entry_index`] from disk.
-//! The [`end_mark`] shows a log that has lost its end, [`inspect`] finds the intact part of a damaged one, and [`salvage`]
+//! The [`end_mark`] shows a log that has lost its end, [`recover`] finds the intact part of a damaged one, and [`salvage`]
 //! all entries that are left.
 
 mod completions;
@@ -15,7 +15,6 @@ pub(crate) mod disk_log;
 pub(crate) mod end_mark;
 mod entry_index;
 mod entry_reader;
-pub(crate) mod inspect;
 pub mod log_store;
 pub(crate) mod memory_log;
 pub(crate) mod options;
@@ -28,7 +27,6 @@ pub(crate) mod sector;
 mod sector_reader;
 pub(crate) mod segment;
 mod segment_allocator;
-mod shared;
 pub mod sim_disk;
 pub(crate) mod tail;
 #[cfg(test)]

@@ -71,12 +71,8 @@ pub(crate) fn recover<P: Payload>(
     let sectors = options.segment_sectors();
     remove_unfinished(disk).map_err(io("remove an unfinished segment"))?;
     if numbers.is_empty() && marked == 0 {
-        let created = segment::create(
-            disk,
-            NewSegment { number: FIRST_SEGMENT, sectors, is_filled: true },
-            &AtomicBool::new(false),
-        );
-        let active = created.map_err(io("create a segment"))?;
+        let first = NewSegment { number: FIRST_SEGMENT, sectors, is_filled: true };
+        let active = segment::create(disk, first, &AtomicBool::new(false)).map_err(io("create a segment"))?;
         let mut index = EntryIndex::default();
         index.add_segment(active.number);
         let tail = Tail::new(LogState::default());
@@ -134,7 +130,7 @@ fn repair_end<P>(disk: &dyn Disk, scan: &Scan<'_, P>, end: &LogEnd<'_>, sectors:
     Ok(())
 }
 
-pub(super) struct LogEnd<'a> {
+struct LogEnd<'a> {
     /// The segment with the last complete batch.
     reader: SectorReader<'a>,
     /// The first sector after that batch.
@@ -145,12 +141,12 @@ pub(super) struct LogEnd<'a> {
     unused: Vec<u64>,
 }
 
-pub(super) struct Scan<'a, P> {
+struct Scan<'a, P> {
     disk: &'a dyn Disk,
     cache_bytes: usize,
     /// The one that is being read.
-    pub segment: u64,
-    pub tail: Tail<P>,
+    segment: u64,
+    tail: Tail<P>,
     index: EntryIndex,
     /// Number of the next batch, and its payload as far as it has been read.
     batch: u64,
@@ -162,7 +158,7 @@ pub(super) struct Scan<'a, P> {
 }
 
 impl<'a, P: Payload> Scan<'a, P> {
-    pub(super) fn new(disk: &'a dyn Disk, cache_bytes: usize) -> Self {
+    fn new(disk: &'a dyn Disk, cache_bytes: usize) -> Self {
         Self {
             disk,
             cache_bytes,
@@ -176,7 +172,7 @@ impl<'a, P: Payload> Scan<'a, P> {
         }
     }
 
-    pub(super) fn read_all(&mut self, numbers: &[u64], marked: u64) -> Result<LogEnd<'a>, StorageError> {
+    fn read_all(&mut self, numbers: &[u64], marked: u64) -> Result<LogEnd<'a>, StorageError> {
         let mut end: Option<LogEnd<'a>> = None;
         let mut has_ended = false;
         for number in numbers {
@@ -380,12 +376,12 @@ impl<'a, P: Payload> Scan<'a, P> {
     }
 
     /// All entries before this one are purged or missing.
-    pub(super) fn first_index(&self) -> u64 {
+    fn first_index(&self) -> u64 {
         self.missing.start.max(self.missing.end)
     }
 
     /// Checks that no segment before the first one is missing.
-    pub(super) fn check_beginning(&self) -> Result<(), StorageError> {
+    fn check_beginning(&self) -> Result<(), StorageError> {
         if self.missing.is_empty() {
             return Ok(());
         }
@@ -393,4 +389,60 @@ impl<'a, P: Payload> Scan<'a, P> {
         let last = end - 1;
         Err(corrupt(self.disk, format!("entries {start} to {last} are missing, which were in earlier files")))
     }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LogReport {
+    /// The first damage that was found.
+    pub damage: Option<String>,
+    /// `None` if the end of the log is damaged. The node may then have forgotten a vote or an entry that others rely on.
+    pub intact: Option<IntactLog>,
+}
+
+/// The whole log, or its segments after the last damage.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct IntactLog {
+    pub(super) first_segment: u64,
+    /// The state must contain all entries before this one.
+    pub first_index: u64,
+    pub committed: Option<LogId>,
+    pub last: Option<LogId>,
+}
+
+impl IntactLog {
+    /// Whether the log has all entries after this one.
+    pub fn continues(&self, applied: Option<LogId>) -> bool {
+        applied.map_or(0, |id| id.index + 1) >= self.first_index
+    }
+}
+
+/// Finds how much of a log is intact, without changing it.
+///
+/// Each segment begins with the state of the log. So the segments after a damaged one still have the vote and the last entries.
+///
+/// `marked` is the batch in the end mark.
+pub(super) fn inspect<P: Payload>(disk: &dyn Disk, marked: u64) -> Result<LogReport, StorageError> {
+    let mut numbers = segment_numbers(disk)?;
+    for file in numbers.iter().filter_map(|number| disk.open(&segment::name(*number)).ok()) {
+        file.evict(None);
+    }
+    let mut damage = None;
+    while let Some(&first_segment) = numbers.first() {
+        let mut scan = Scan::<P>::new(disk, 0);
+        match scan.read_all(&numbers, marked) {
+            Ok(_) => {
+                let damage = damage.or(scan.check_beginning().err().map(|error| error.to_string()));
+                let (state, first_index) = (scan.tail.state, scan.first_index());
+                let intact =
+                    IntactLog { first_segment, first_index, committed: state.committed, last: state.last };
+                return Ok(LogReport { damage, intact: Some(intact) });
+            }
+            Err(error) if error.is_damage() => damage = damage.or(Some(error.to_string())),
+            Err(error) => return Err(error),
+        }
+        // The lost end of a segment shows only in the next one, which may be intact itself.
+        numbers.retain(|number| *number > first_segment && *number >= scan.segment);
+    }
+    let empty = || StorageError::corrupt(disk.path().display(), "it is empty").to_string();
+    Ok(LogReport { damage: Some(damage.unwrap_or_else(empty)), intact: None })
 }

@@ -7,11 +7,8 @@ use crate::types::{LogId, Vote};
 /// Accepts a later term; in the same term only the same vote, or the leader that won. Anything else would be a second
 /// vote in one term.
 fn vote_may_follow(vote: Vote, next: Vote) -> bool {
-    next.term > vote.term
-        || (next.term == vote.term
-            && (next == vote
-                || (next.committed && !vote.committed)
-                || (next.committed == vote.committed && next.node_id == vote.node_id)))
+    let is_winner = next.committed && !vote.committed;
+    next.term > vote.term || next == vote || (next.term == vote.term && is_winner)
 }
 
 pub(crate) fn check_vote(saved: Option<Vote>, next: Vote) -> io::Result<()> {

@@ -7,7 +7,7 @@ use super::disk::Disk;
 use super::sector::{self, Sector, SECTOR_BYTES};
 use super::sector_reader::SectorReader;
 use super::segment;
-use super::shared::ActiveSegment;
+use super::writer::ActiveSegment;
 use crate::error::StorageError;
 use crate::types::{Throttle, SCRUB_CHUNK_BYTES};
 

@@ -10,20 +10,22 @@ use std::sync::atomic::AtomicBool;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use vaultdb_kv::failpoint;
+use parking_lot::{Condvar, Mutex};
+use vaultdb_kv::{failpoint, Histogram};
 
+use super::completions::Completions;
 use super::end_mark::EndMark;
-use super::entry_index::Offset;
+use super::entry_index::{EntryIndex, Offset};
 use super::log_store::Payload;
+use super::options::LogOptions;
 use super::record::{self, LogState, Record, STATE_BYTES};
 use super::sector::{self, PAYLOAD_BYTES, SECTOR_BYTES};
 use super::segment::{self, NewSegment, Segment};
 use super::segment_allocator::SegmentAllocator;
-use super::shared::{ActiveSegment, Operation, QueuedOperation, Shared};
-use super::tail::CachedEntry;
+use super::tail::{CachedEntry, Tail};
 use crate::disk_space::retry_while_full;
 use crate::page_cache::IoMode;
-use crate::types::LogId;
+use crate::types::{LogId, Vote};
 
 /// A larger batch saves nothing, and its first operations would wait longer.
 const BATCH_BYTES_MAX: usize = 4 << 20;
@@ -362,4 +364,49 @@ impl<P> Drop for PanicGuard<P> {
             self.0.completions.fail("the thread that writes the log panicked");
         }
     }
+}
+
+/// What the callers of the log and its writer thread share.
+pub(super) struct Shared<P> {
+    pub state: Mutex<State<P>>,
+    /// Signalled when an operation is queued or the log is closing.
+    pub work: Condvar,
+    pub completions: Arc<Completions>,
+    pub fsyncs: Arc<Histogram>,
+    pub options: LogOptions,
+}
+
+pub(super) struct State<P> {
+    pub tail: Tail<P>,
+    pub index: EntryIndex,
+    pub queue: VecDeque<QueuedOperation<P>>,
+    /// Incremented whenever entries may be replaced.
+    pub truncations: u64,
+    pub active: ActiveSegment,
+    /// When entries were last read that are no longer cached.
+    pub files_read: Option<Instant>,
+    pub closing: bool,
+}
+
+/// The newest segment with content.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct ActiveSegment {
+    pub number: u64,
+    /// Durable sectors, which are never written again.
+    pub sectors: u64,
+}
+
+pub(super) struct QueuedOperation<P> {
+    pub number: u64,
+    pub bytes: usize,
+    pub operation: Operation<P>,
+}
+
+pub(super) enum Operation<P> {
+    Append(Vec<(LogId, P)>),
+    Vote(Vote),
+    CloseSegment,
+    Truncate(Option<LogId>),
+    /// With the entries removed from the cache, which are dropped on another thread.
+    Purge(LogId, VecDeque<CachedEntry<P>>),
 }
