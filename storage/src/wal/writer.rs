@@ -39,19 +39,11 @@ const PREPARE_AT_DIVISOR: u64 = 4;
 /// How often an injected delay checks whether the fault was cleared.
 const DELAY_SLICE: Duration = Duration::from_millis(5);
 
-/// Offsets of appended entries are in `Batch::offsets`.
+/// An offset counts from the first record of the batch that is not the state.
 enum IndexChange {
-    Append { first: u64, count: usize },
+    Append { index: u64, offset: usize },
     Truncate { end: u64 },
     Purge { upto: u64 },
-}
-
-#[derive(Default)]
-struct Batch {
-    records: Vec<u8>,
-    /// Of the entries, from the beginning of the batch.
-    offsets: Vec<usize>,
-    index_changes: Vec<IndexChange>,
 }
 
 pub(super) struct Writer<P> {
@@ -63,15 +55,17 @@ pub(super) struct Writer<P> {
     next_batch: u64,
     /// The first sector and batch that this process has written to the active segment.
     first_written: (u64, u64),
-    /// The state on disk, and the state after `batch`.
+    /// The state on disk, and the state after `records`.
     durable: LogState,
     state: LogState,
     /// As the callers know it.
     committed: Option<LogId>,
-    batch: Batch,
-    /// `batch.records`, framed into sectors.
+    /// The batch that is being gathered, and what it does to the entry index.
+    records: Vec<u8>,
+    index_changes: Vec<IndexChange>,
+    /// `records`, framed into sectors.
     sectors: Vec<u8>,
-    /// Offset of the last written batch in its segment, in bytes of payload.
+    /// Where the offsets of the last written batch begin in its segment, in bytes of payload.
     base: usize,
     evicted: Vec<CachedEntry<P>>,
 }
@@ -97,7 +91,8 @@ impl<P: Payload> Writer<P> {
             durable: state,
             state,
             committed: state.committed,
-            batch: Batch::default(),
+            records: Vec::new(),
+            index_changes: Vec::new(),
             sectors: Vec::new(),
             base: 0,
             evicted: Vec::new(),
@@ -156,41 +151,40 @@ impl<P: Payload> Writer<P> {
     }
 
     fn add_operation(&mut self, operation: &mut Operation<P>, durable_end: u64) -> io::Result<()> {
-        let batch = &mut self.batch;
         match operation {
             Operation::Append(entries) => {
                 for (id, payload) in entries {
-                    if self.batch.records.len() >= BATCH_BYTES_MAX {
+                    if self.records.len() >= BATCH_BYTES_MAX {
                         self.write_batch()?;
                         self.publish(durable_end);
                     }
-                    self.batch.add_entry(*id, payload)?;
+                    let offset = self.records.len();
+                    record::put_entry(&mut self.records, *id, |out| payload.encode(out))?;
+                    self.index_changes.push(IndexChange::Append { index: id.index, offset });
                     self.state.last = Some(*id);
                 }
             }
             Operation::Vote(vote) => {
-                record::put(&mut batch.records, &Record::Vote(*vote));
+                record::put(&mut self.records, &Record::Vote(*vote));
                 self.state.vote = Some(*vote);
             }
             Operation::CloseSegment => {
                 self.active.sectors = self.next_sector;
                 // Only a batch begins a segment, and repeating the vote changes nothing.
-                self.state
-                    .vote
-                    .into_iter()
-                    .for_each(|vote| record::put(&mut batch.records, &Record::Vote(vote)));
+                if let Some(vote) = self.state.vote {
+                    record::put(&mut self.records, &Record::Vote(vote));
+                }
             }
             Operation::Truncate(keep) => {
-                record::put(&mut batch.records, &Record::Truncate(*keep));
+                record::put(&mut self.records, &Record::Truncate(*keep));
                 self.state.last = *keep;
-                batch
-                    .index_changes
-                    .push(IndexChange::Truncate { end: keep.map_or(0, |keep| keep.index + 1) });
+                let end = keep.map_or(0, |keep| keep.index + 1);
+                self.index_changes.push(IndexChange::Truncate { end });
             }
             Operation::Purge(upto, purged) => {
-                record::put(&mut batch.records, &Record::Purge(*upto));
+                record::put(&mut self.records, &Record::Purge(*upto));
                 self.state.purge(*upto);
-                batch.index_changes.push(IndexChange::Purge { upto: upto.index });
+                self.index_changes.push(IndexChange::Purge { upto: upto.index });
                 self.allocator.drop_later(Box::new(std::mem::take(purged)));
             }
         }
@@ -201,25 +195,27 @@ impl<P: Payload> Writer<P> {
     fn add_committed(&mut self) {
         let Some(committed) = self.committed.filter(|id| Some(*id) != self.state.committed) else { return };
         if self.state.last.is_some_and(|last| committed.index <= last.index) {
-            record::put(&mut self.batch.records, &Record::Committed(committed));
+            record::put(&mut self.records, &Record::Committed(committed));
             self.state.committed = Some(committed);
         }
     }
 
     /// Writes the batch and makes it durable.
     fn write_batch(&mut self) -> io::Result<()> {
-        if self.batch.records.is_empty() {
+        if self.records.is_empty() {
             return Ok(());
         }
-        let mut needed = sector::sectors_for(self.batch.records.len());
+        let mut needed = sector::sectors_for(self.records.len());
         if self.next_sector > 0 && self.next_sector + needed > self.active.sectors {
             let disk = self.shared.options.disk.clone();
             self.active = retry_while_full(&disk, || self.allocator.take(self.next_segment()))?;
             (self.next_sector, self.first_written) = (0, (0, self.next_batch));
         }
         if self.next_sector == 0 {
-            self.batch.prepend_state(self.durable);
-            needed = sector::sectors_for(self.batch.records.len());
+            // Each segment begins with the state before it.
+            record::put(&mut self.records, &Record::State(self.durable));
+            self.records.rotate_right(STATE_BYTES);
+            needed = sector::sectors_for(self.records.len());
             if needed > self.active.sectors {
                 let from = self.active.sectors * SECTOR_BYTES as u64;
                 let fill = || segment::fill(&*self.active.file, from, needed, &AtomicBool::new(false));
@@ -239,7 +235,8 @@ impl<P: Payload> Writer<P> {
         self.shared.fsyncs.record(begun.elapsed());
         self.mark_end();
 
-        self.base = self.next_sector as usize * PAYLOAD_BYTES;
+        self.base =
+            if self.next_sector == 0 { STATE_BYTES } else { self.next_sector as usize * PAYLOAD_BYTES };
         self.next_sector += needed;
         self.next_batch += 1;
         self.durable = self.state;
@@ -251,7 +248,7 @@ impl<P: Payload> Writer<P> {
 
     /// A batch bypasses the page cache, unless a follower is behind and will soon need it from the file.
     fn write_sectors(&mut self) -> io::Result<()> {
-        let (Segment { number, file, .. }, records) = (&self.active, &self.batch.records);
+        let (Segment { number, file, .. }, records) = (&self.active, &self.records);
         let at = self.next_sector * SECTOR_BYTES as u64;
         sector::frame(&mut self.sectors, *number, self.next_sector, self.next_batch, records);
         let is_read = self.shared.state.lock().files_read.is_some_and(|at| at.elapsed() < READERS_AWAITED);
@@ -269,14 +266,9 @@ impl<P: Payload> Writer<P> {
     }
 
     fn next_segment(&self) -> NewSegment {
-        let (sectors, (first_sector, first_batch)) =
-            (self.shared.options.segment_sectors(), self.first_written);
-        NewSegment::after(
-            &self.active,
-            sectors,
-            self.next_batch - first_batch,
-            self.next_sector - first_sector,
-        )
+        let (first_sector, first_batch) = self.first_written;
+        let (batches, used_sectors) = (self.next_batch - first_batch, self.next_sector - first_sector);
+        NewSegment::after(&self.active, self.shared.options.segment_sectors(), batches, used_sectors)
     }
 
     /// Syncs the segment, with the injected faults.
@@ -303,14 +295,11 @@ impl<P: Payload> Writer<P> {
             let mut state = self.shared.state.lock();
             state.index.add_segment(self.active.number);
             state.active = ActiveSegment { number: self.active.number, sectors: self.next_sector };
-            let mut offsets = self.batch.offsets.drain(..);
-            for change in self.batch.index_changes.drain(..) {
+            for change in self.index_changes.drain(..) {
                 match change {
-                    IndexChange::Append { first, count } => {
-                        for (index, offset) in (first..).zip(offsets.by_ref().take(count)) {
-                            let offset = Offset::try_from(self.base + offset);
-                            state.index.push(index, offset.expect("segments are smaller than 4 GiB"));
-                        }
+                    IndexChange::Append { index, offset } => {
+                        let offset = Offset::try_from(self.base + offset);
+                        state.index.push(index, offset.expect("segments are smaller than 4 GiB"));
                     }
                     IndexChange::Truncate { end } => state.index.truncate(end),
                     IndexChange::Purge { upto } => purged.extend(state.index.purge(upto)),
@@ -323,34 +312,11 @@ impl<P: Payload> Writer<P> {
         for number in purged {
             self.allocator.remove(number);
         }
-        self.batch.records.clear();
-        if self.batch.records.capacity() > 2 * BATCH_BYTES_MAX {
+        self.records.clear();
+        if self.records.capacity() > 2 * BATCH_BYTES_MAX {
             // It held a single large entry, which is rare.
-            self.batch.records = Vec::new();
+            self.records = Vec::new();
             self.sectors = Vec::new();
-        }
-    }
-}
-
-impl Batch {
-    fn add_entry(&mut self, id: LogId, payload: &impl Payload) -> io::Result<()> {
-        let offset = self.records.len();
-        record::put_entry(&mut self.records, id, |out| payload.encode(out))?;
-        self.offsets.push(offset);
-        match self.index_changes.last_mut() {
-            Some(IndexChange::Append { count, .. }) => *count += 1,
-            _ => self.index_changes.push(IndexChange::Append { first: id.index, count: 1 }),
-        }
-        Ok(())
-    }
-
-    /// For the first batch of a segment.
-    fn prepend_state(&mut self, state: LogState) {
-        let mut record = Vec::with_capacity(STATE_BYTES);
-        record::put(&mut record, &Record::State(state));
-        self.records.splice(0..0, record);
-        for offset in &mut self.offsets {
-            *offset += STATE_BYTES;
         }
     }
 }
