@@ -32,7 +32,7 @@ pub struct BackupHeader {
 }
 
 impl BackupHeader {
-    /// The field `omitted` of an archive's object that has the tokens, users and roles alone.
+    /// The field `omitted` of an archive's object that has the tokens, users and roles alone. These words are a part of the format.
     pub const ONLY_CREDENTIALS: &str = "all keys and leases: this is no full backup";
 
     pub fn has_only_credentials(&self) -> bool {
