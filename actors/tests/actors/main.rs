@@ -5,7 +5,6 @@
 #![recursion_limit = "256"]
 
 mod access;
-mod actix_behavior;
 mod common;
 mod disk_space;
 mod events;
