@@ -72,7 +72,7 @@ impl ContinuousBackup {
         let progress = Arc::<BackupProgress>::default();
         let age_max = UploadOptions::age_max(Duration::from_millis(config.backup_changes_interval));
         progress.begin(flag.as_ref().map(|_| age_max));
-        let data_dir = (!config.inmem).then(|| config.data_dir.clone());
+        let data_dir = config.disk_dir();
         Self { flag, machine_credentials: config.backup_machine_credentials, data_dir, progress }
     }
 

@@ -11,7 +11,7 @@
 //!
 //! Invariant: etcd's files are untouched until the takeover is committed. `member/` is never renamed, since it may be a mount point.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -119,22 +119,6 @@ impl Layout {
             }
         }
         fs::remove_file(self.home().join(ORIGIN_FILE))
-    }
-
-    /// Gives a stopped node the layout of release 0.5.0, so that it can go back to that release with its cluster.
-    ///
-    /// # Errors
-    /// If the directory has neither layout afterwards.
-    pub fn move_beside_member(&self) -> io::Result<()> {
-        if let Err(error) = fs::rename(self.own_dir(), self.dir.join(OWN)) {
-            log::warn!(
-                "this node cannot go back to release 0.5.0: cannot move its files out of member/: {error}"
-            );
-            return self.retire_etcd();
-        }
-        // It stays if it has anything else.
-        let _ = fs::remove_dir(self.home());
-        File::open(&self.dir)?.sync_all()
     }
 }
 

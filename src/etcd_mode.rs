@@ -20,7 +20,7 @@ use crate::failure::Failure;
 use crate::security::was_started;
 
 #[derive(Debug, Clone)]
-pub struct EtcdMode {
+pub struct EtcdSetup {
     pub member: EtcdMember,
     /// Where the Raft port listens.
     pub peer_addresses: Vec<String>,
@@ -41,7 +41,7 @@ pub struct EtcdMode {
     pub locked_database: Arc<Mutex<Option<Database>>>,
 }
 
-impl EtcdMode {
+impl EtcdSetup {
     /// Called once the takeover, if there is one, is committed.
     ///
     /// # Errors

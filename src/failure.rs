@@ -1,6 +1,9 @@
 //! Why the process ends, and its exit code.
 
+use std::fmt::Display;
 use std::io::Write;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 
 use vaultdb_client::{ErrorKind, RequestError, WriteError};
 use vaultdb_consensus::bootstrap::BootError;
@@ -14,6 +17,9 @@ use crate::stderr_queue::QueuedStderr;
 
 pub const EXIT_NOT_FOUND: i32 = 3;
 
+/// The one command of this process clears it if it signs in with a password or a certificate. Advice about tokens would then mislead.
+pub static USES_TOKEN: AtomicBool = AtomicBool::new(true);
+
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Failure {
     /// Wrong usage or configuration.
@@ -21,12 +27,15 @@ pub enum Failure {
     Usage(String),
     /// What runs the process must start it again.
     #[error("fatal error: {0}")]
-    Unfit(String),
+    Fatal(String),
     /// The node was removed from its cluster, so no restart helps.
     #[error("{reason}")]
     Removed { reason: String, code: i32 },
     #[error("key not found: {0}")]
     KeyNotFound(String),
+    /// An archive can only be read with another `--identity`, `--to` or `--cluster`.
+    #[error("{0}")]
+    ArchiveChoice(String),
     #[error("{0}")]
     Other(String),
     /// The reason has been printed, perhaps by another program.
@@ -36,9 +45,13 @@ pub enum Failure {
 
 impl Failure {
     /// `text` becomes one line.
-    pub fn usage(text: impl AsRef<str>) -> Self {
-        let line = text.as_ref().split_whitespace().collect::<Vec<_>>().join(" ");
+    pub fn usage(text: impl Display) -> Self {
+        let line = text.to_string().split_whitespace().collect::<Vec<_>>().join(" ");
         Failure::Usage(line.replace(char::is_control, "\u{fffd}"))
+    }
+
+    pub fn other(reason: impl Display) -> Self {
+        Failure::Other(reason.to_string())
     }
 
     /// Prints the failure and returns the exit code.
@@ -46,10 +59,10 @@ impl Failure {
         let code = match self {
             Failure::Exit(code) => return *code,
             Failure::Removed { code, .. } => *code,
-            Failure::Other(_) => 1,
+            Failure::Other(_) | Failure::ArchiveChoice(_) => 1,
             Failure::Usage(_) => 2,
             Failure::KeyNotFound(_) => EXIT_NOT_FOUND,
-            Failure::Unfit(_) => 70,
+            Failure::Fatal(_) => 70,
         };
         let line = format!("vaultdb: {}\n", escape_text(&without_tokens(&as_given(self))));
         // The exit code must be right even if nobody reads the message.
@@ -76,9 +89,8 @@ impl From<WriteError> for Failure {
 /// What to change on the command line, as the end of a message.
 fn advice(error: &RequestError) -> &'static str {
     match error.failures.last().map(|failure| &failure.kind) {
-        Some(ErrorKind::Status { message, .. }) if message.contains("the client certificate") => "",
-        Some(ErrorKind::Status { message, .. }) if message.contains("the password is wrong") => "",
-        Some(ErrorKind::Status { status: 401, .. }) => ". Give a valid token with --token-file, --token or VAULTDB_TOKEN",
+        Some(ErrorKind::Status { status: 401, .. }) if USES_TOKEN.load(Relaxed) => ". Give a valid token with --token-file, --token or VAULTDB_TOKEN",
+        // The public error type of the client has only a text for a failed TLS handshake.
         Some(ErrorKind::Unreachable(reason)) if reason.contains("certificate") => ". Check --tls-ca or VAULTDB_TLS_CA",
         _ if error.is_unreachable() => {
             ". Is a node running? Start one with `vaultdb dev`, or give its address with --endpoints or VAULTDB_ENDPOINTS. \
@@ -97,7 +109,7 @@ impl From<LockError> for Failure {
 impl From<BootError> for Failure {
     fn from(error: BootError) -> Self {
         match error {
-            BootError::Unfit(reason) | BootError::Corrupt(reason) => Failure::Unfit(reason),
+            BootError::Unfit(reason) | BootError::Corrupt(reason) => Failure::Fatal(reason),
             BootError::Failed(reason) | BootError::Removed(reason) => Failure::Other(reason),
         }
     }

@@ -5,15 +5,28 @@ use std::ffi::OsString;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
+use vaultdb_kv::{text, JoinToken};
+
 /// Flags whose value is a token, and the variables that replace them.
 const SECRET_FLAGS: [(&str, &str); 2] = [("join-token", "VAULTDB_JOIN_TOKEN"), ("token", "VAULTDB_TOKEN")];
 
 /// If the arguments contain a token, starts the program again in the same process, with the token in a variable.
 pub fn hide_tokens() {
     let (args, variables) = without_tokens(env::args_os());
+    // A malformed token ends the command at once, and the error must name the flag.
+    if !variables.iter().all(|(variable, value)| is_well_formed(variable, &value.to_string_lossy())) {
+        return;
+    }
     if let (false, Ok(program), [name, args @ ..]) = (variables.is_empty(), env::current_exe(), &args[..]) {
         // Returns only if that fails. Then the program goes on as it was started.
         let _ = Command::new(program).arg0(name).args(args).envs(variables).exec();
+    }
+}
+
+fn is_well_formed(variable: &str, value: &str) -> bool {
+    match variable {
+        "VAULTDB_JOIN_TOKEN" => text::trim(value).parse::<JoinToken>().is_ok(),
+        _ => text::token(value).is_ok(),
     }
 }
 

@@ -11,7 +11,6 @@ mod failure;
 mod hidden_args;
 mod home_paths;
 mod input_file;
-mod listeners;
 mod logging;
 mod memory;
 mod node;
@@ -22,7 +21,6 @@ mod repeated_logs;
 mod security;
 mod servers;
 mod service_manager;
-mod start_again;
 mod stderr_queue;
 
 use std::io::Write;
@@ -42,7 +40,9 @@ fn main() {
     }
     memory::tune_allocator();
     let result = Command::parse(std::env::args_os(), std::env::vars_os()).and_then(|command| {
-        hide_tokens();
+        if !command.has_etcd_flags() {
+            hide_tokens();
+        }
         // Other users of the machine get no access to what the process writes. A user's program keeps the user's mask.
         if !command.runs_user_program() {
             rustix::process::umask(Mode::RWXG | Mode::RWXO);

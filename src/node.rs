@@ -1,10 +1,13 @@
 //! Runs a node: starts its parts in order, waits for a reason to end, and stops them in order.
 
 use std::future::Future;
-use std::io;
+use std::os::unix::process::CommandExt;
+use std::path::PathBuf;
 use std::pin::pin;
+use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
+use std::{env, io};
 
 use actix_web::rt;
 use futures::future::OptionFuture;
@@ -12,31 +15,29 @@ use rustix::process::{getrlimit, setrlimit, Resource, Rlimit};
 use tokio::signal::unix::{signal, SignalKind};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
-use vaultdb_actors::{LocalSettings, NodeHandle, System};
+use vaultdb_actors::{LocalSettings, NodeHandle, Options, System};
 use vaultdb_config::Config;
 use vaultdb_consensus::bootstrap::{
     abandon_cluster, boot, wait_for_leader, wait_for_majority, BootError, Notice, Restorer,
 };
 use vaultdb_consensus::{Consensus, Dismissal};
 use vaultdb_kv::etcd_member::EtcdMember;
-use vaultdb_kv::{version, DiskBudget, Faults};
+use vaultdb_kv::NodeMode;
 
 use crate::cluster_settings::local_settings;
 use crate::continuous_backup::ContinuousBackup;
 use crate::data_dir_lock::DataDirLock;
-use crate::etcd_layout::Layout;
-use crate::etcd_mode::{refuse_directory_of_etcd, EtcdMode};
+use crate::etcd_mode::{refuse_directory_of_etcd, EtcdSetup};
 use crate::failure::Failure;
-use crate::listeners::Listeners;
 use crate::logging::start_logging;
 use crate::memory::Memory;
-use crate::node_options::{actor_options, boot_options, log_options, node_info, store_options};
+use crate::node_options::{log_options, store_options, NodeSetup};
 use crate::panics::exit_on_fatal_panics;
 use crate::parent_process::exit_with_parent;
 use crate::security::{print_first_steps, Mode, Security};
-use crate::servers::{HttpTask, Servers};
+use crate::servers::{HttpTask, Listeners, Servers};
 use crate::service_manager::report_ready;
-use crate::start_again::start_again;
+use crate::stderr_queue;
 
 /// Longest shutdown.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(9_500);
@@ -44,9 +45,6 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(9_500);
 const REMOVED_ANSWER_TIME: Duration = Duration::from_millis(200);
 
 /// Runs until a signal or a failure. The process must end then: the data directory stays locked.
-///
-/// # Errors
-/// [`Failure`].
 pub fn run(restorer: Option<Arc<dyn Restorer>>, config: Config) -> Result<(), Failure> {
     prepare_process(&config)?;
     if !config.inmem {
@@ -56,9 +54,6 @@ pub fn run(restorer: Option<Arc<dyn Restorer>>, config: Config) -> Result<(), Fa
 }
 
 /// From here on, the process has a log.
-///
-/// # Errors
-/// [`Failure`].
 pub fn prepare_process(config: &Config) -> Result<(), Failure> {
     exit_with_parent()?;
     start_logging(&config.log);
@@ -74,13 +69,10 @@ pub fn prepare_process(config: &Config) -> Result<(), Failure> {
 }
 
 /// The rest of [`run`], after [`prepare_process`].
-///
-/// # Errors
-/// [`Failure`].
 pub fn run_prepared(
     restorer: Option<Arc<dyn Restorer>>,
     mut config: Config,
-    etcd_mode: Option<&EtcdMode>,
+    etcd: Option<&EtcdSetup>,
 ) -> Result<(), Failure> {
     let memory = Memory::of(&config)?;
     let shares = &memory.shares;
@@ -89,14 +81,15 @@ pub fn run_prepared(
         true => None,
         false => Some(DataDirLock::pin(&mut config.data_dir)?),
     };
-    let mode = match etcd_mode {
-        Some(_) => Mode::Plain,
-        None => Mode::of(&config, store_options(shares), log_options(&config, shares))?,
+    let mode = match config.mode {
+        NodeMode::Etcd => Mode::Plain,
+        NodeMode::Native => Mode::of(&config, store_options(shares), log_options(&config, shares))?,
     };
-    let listeners = Listeners::bind(&config, etcd_mode)?;
+    let listeners = Listeners::bind(&config, etcd)?;
     shares.socket_buffer_bytes.into_iter().for_each(|bytes| listeners.limit_buffers(bytes));
     let runtime = rt::System::new();
-    let mut serving = Box::pin(serve((&config, etcd_mode), &memory, mode, settings, restorer, listeners));
+    let setup = NodeSetup { config: &config, memory: &memory, security: None, etcd };
+    let mut serving = Box::pin(serve(setup, mode, settings, restorer, listeners));
     let result = runtime.block_on(async {
         tokio::select! {
             result = &mut serving => result,
@@ -118,35 +111,27 @@ fn allow_open_files() {
 }
 
 async fn serve(
-    (config, etcd_mode): (&Config, Option<&EtcdMode>),
-    memory: &Memory,
+    setup: NodeSetup<'_>,
     mode: Mode,
     settings: LocalSettings,
     restorer: Option<Arc<dyn Restorer>>,
     Listeners { http, raft, etcd }: Listeners,
 ) -> Result<(), Failure> {
+    let config = setup.config;
     let mut signalled = pin!(signalled()?);
     let security = tokio::select! {
         security = Security::start(mode, config) => security?,
         () = &mut signalled => return Ok(()),
     };
-    let security = security.as_ref();
-    let faults = Arc::new(Faults::default());
-    let disk_budget = Arc::new(DiskBudget::new(&config.id, faults.clone()));
-    let mut options = actor_options(config, memory, security, faults, disk_budget);
+    let setup = NodeSetup { security: security.as_ref(), ..setup };
     let backup = ContinuousBackup::new(config, &settings);
-    (options.backup, options.settings) = (backup.progress.clone(), settings);
-    if let Some(mode) = etcd_mode {
-        (options.replaces_etcd, options.session_ttl) = (true, mode.session_ttl);
-        options.space.iter_mut().for_each(|space| space.quota_bytes = mode.quota_bytes);
-    }
-    let boot_options = boot_options((config, etcd_mode), &memory.shares, security, restorer, raft, &options);
+    let options = Options { backup: backup.progress.clone(), settings, ..setup.actor_options() };
+    let boot_options = setup.boot_options(restorer, raft, &options);
     let notices = options.start_notice.clone();
-    let system = System::start(node_info(config), options);
+    let system = System::start(setup.info(), options);
     rt::spawn(backup.start(system.handle()));
     // Answers requests while the node waits for others, so that it can be examined.
-    let (servers, server) =
-        Servers::start((config, etcd_mode), &memory.shares, security, (http, etcd), &system.handle())?;
+    let (servers, server) = Servers::start(setup, http, etcd, &system.handle())?;
     let mut ended = pin!(ended(&system, server, signalled));
 
     let booted = tokio::select! {
@@ -160,48 +145,31 @@ async fn serve(
         Ok(consensus) => consensus,
         Err(failure) => return stop(Err(failure), &servers, &system, None).await,
     };
-    let outcome = tokio::select! {
-        restart = take_part((config, etcd_mode), security, &system, &consensus, &notices) => restart.map(Some),
+    let starts_over = tokio::select! {
+        served = take_part(setup, &system, &consensus, &notices) => served.map(|()| true),
         failure = failure_of(&consensus, config) => Err(failure),
-        outcome = ended => outcome.map(|()| None),
+        outcome = ended => outcome.map(|()| false),
     };
-    let restart = stop(outcome, &servers, &system, Some(&consensus)).await?;
-    restart.map_or(Ok(()), |restart| restart.run(&consensus))
-}
-
-/// Why a node stops and starts again by itself.
-enum Restart {
-    WithoutCluster,
-    BesideMember(Layout),
-}
-
-impl Restart {
-    /// Returns only with an error.
-    fn run(self, stopped: &Consensus) -> Result<(), Failure> {
-        match self {
-            Self::WithoutCluster => abandon_cluster(stopped)?,
-            Self::BesideMember(layout) => {
-                layout.move_beside_member().map_err(|error| Failure::Other(error.to_string()))?
-            }
-        }
-        Err(start_again())
+    if stop(starts_over, &servers, &system, Some(&consensus)).await? {
+        abandon_cluster(&consensus)?;
+        return Err(start_again());
     }
+    Ok(())
 }
 
-/// Lets the node serve clients, until it has to start again.
+/// Lets the node serve clients. Returns if it has to give up its cluster and start again.
 async fn take_part(
-    (config, etcd_mode): (&Config, Option<&EtcdMode>),
-    security: Option<&Security>,
+    NodeSetup { config, security, etcd, .. }: NodeSetup<'_>,
     system: &System,
     consensus: &Consensus,
     notices: &watch::Sender<Option<Notice>>,
-) -> Result<Restart, Failure> {
-    if let Some(mode) = etcd_mode {
-        if !mode.layout.is_settled() && wait_for_majority(consensus, notices).await < version::MEMBER_LAYOUT {
-            log::info!("restarting with the directory layout of release 0.5.0, to which this cluster can still go back");
-            return Ok(Restart::BesideMember(mode.layout.clone()));
+) -> Result<(), Failure> {
+    if let Some(etcd) = etcd {
+        // Until a majority has committed the takeover, etcd must be able to start again from its files.
+        if !etcd.layout.is_settled() {
+            wait_for_majority(consensus, notices).await;
         }
-        mode.retire_etcd()?;
+        etcd.retire_etcd()?;
     }
     if let Some(security) = security {
         security.set_node_id(consensus.status().node.id);
@@ -209,17 +177,17 @@ async fn take_part(
     let node = system.handle();
     system.attach(consensus.clone());
     rt::spawn(node.clone().announce_flags());
-    match etcd_mode {
-        Some(mode) => rt::spawn(announce_member(consensus.clone(), node, mode.member.clone())),
+    match etcd {
+        Some(etcd) => rt::spawn(announce_member(consensus.clone(), node, etcd.member.clone())),
         None => rt::spawn(announce_ready(consensus.clone(), node, config.clone(), security.cloned())),
     };
     consensus.starts_over().await;
-    Ok(Restart::WithoutCluster)
+    Ok(())
 }
 
 async fn failure_of(consensus: &Consensus, config: &Config) -> Failure {
     tokio::select! {
-        reason = consensus.failed() => Failure::Unfit(reason),
+        reason = consensus.failed() => Failure::Fatal(reason),
         Dismissal { reason, is_removed } = consensus.dismissed() => match is_removed {
             true => removed(reason, config),
             false => Failure::Other(reason),
@@ -274,7 +242,7 @@ async fn ended(
 ) -> Result<(), Failure> {
     tokio::select! {
         () = signalled => Ok(()),
-        reason = system.escalated() => Err(Failure::Unfit(reason)),
+        reason = system.escalated() => Err(Failure::Fatal(reason)),
         Some(ended) = OptionFuture::from(server) => {
             let error = ended.map_err(io::Error::from).and_then(|ended| ended).err();
             let reason = error.map_or("it stopped".into(), |e| e.to_string());
@@ -290,7 +258,7 @@ async fn stop<T>(
     system: &System,
     consensus: Option<&Consensus>,
 ) -> Result<T, Failure> {
-    if matches!(outcome, Err(Failure::Unfit(_))) {
+    if matches!(outcome, Err(Failure::Fatal(_))) {
         // The next start must know which data is corrupt. Nothing else can be trusted to stop in order.
         if let Some(consensus) = consensus {
             consensus.mark_corruption().await;
@@ -315,4 +283,27 @@ async fn stop<T>(
         Ok(()) => outcome,
         Err(_) => Err(Failure::Other(format!("did not stop within {SHUTDOWN_TIMEOUT:?}"))),
     }
+}
+
+/// Starts the program again in the same process, because a process has only one consensus. So a node needs no supervisor for that.
+/// Returns only if it fails. The exit code then asks the supervisor for the restart.
+fn start_again() -> Failure {
+    stderr_queue::drain();
+    let mut args = env::args_os();
+    let name = args.next().unwrap_or_default();
+    let error =
+        program().map_or_else(|error| error, |program| Command::new(program).arg0(name).args(args).exec());
+    Failure::Fatal(format!("this node must be started again, and cannot do that itself: {error}"))
+}
+
+/// The path as it was started, because the process is named after it. That may be a link with the name `etcd`.
+#[cfg(target_os = "linux")]
+fn program() -> io::Result<PathBuf> {
+    let started = rustix::param::linux_execfn().to_str();
+    started.map_or_else(|_| env::current_exe(), std::path::absolute)
+}
+
+#[cfg(not(target_os = "linux"))]
+fn program() -> io::Result<PathBuf> {
+    env::current_exe()
 }

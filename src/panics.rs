@@ -21,7 +21,7 @@ pub fn exit_on_fatal_panics() {
             return report_only(panic);
         };
         // The default hook writes to stderr directly, so a reader that has stalled would keep the process alive.
-        let code = Failure::Unfit(format!("the thread {name} {panic}").replace('\n', " ")).report();
+        let code = Failure::Fatal(format!("the thread {name} {panic}").replace('\n', " ")).report();
         let backtrace = Backtrace::capture();
         if backtrace.status() == BacktraceStatus::Captured {
             let _ = QueuedStderr.write_all(backtrace.to_string().as_bytes());

@@ -1,21 +1,21 @@
-//! Starts and stops the servers that answer clients.
+//! Binds the ports of a node, and starts and stops the servers for clients.
 
 use std::io;
-use std::net::TcpListener;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, ToSocketAddrs};
 
 use actix_web::rt;
 use futures::future::OptionFuture;
+use socket2::{Domain, Socket, Type};
 use tokio::task::JoinHandle;
 use vaultdb_actors::NodeHandle;
-use vaultdb_config::{Config, MemoryShares};
-use vaultdb_edge::{Edge, EdgeOptions};
-use vaultdb_etcd::{EtcdOptions, EtcdServer, Port};
-use vaultdb_web::{ServerHandle, WebOptions};
+use vaultdb_config::Config;
+use vaultdb_edge::{limit_buffers, raise_backlog, Edge};
+use vaultdb_etcd::{EtcdServer, Port};
+use vaultdb_web::ServerHandle;
 
-use crate::etcd_mode::EtcdMode;
+use crate::etcd_mode::EtcdSetup;
 use crate::failure::Failure;
-use crate::node_options::{edge_options, etcd_options, web_options};
-use crate::security::Security;
+use crate::node_options::NodeSetup;
 
 pub type HttpTask = JoinHandle<io::Result<()>>;
 
@@ -28,27 +28,21 @@ impl Servers {
     /// # Errors
     /// If a thread cannot be started, or the audit log cannot be opened.
     pub fn start(
-        (config, etcd_mode): (&Config, Option<&EtcdMode>),
-        shares: &MemoryShares,
-        security: Option<&Security>,
-        (http, etcd): (Option<TcpListener>, Vec<(TcpListener, String)>),
+        setup: NodeSetup<'_>,
+        http: Option<TcpListener>,
+        etcd: Vec<(TcpListener, String)>,
         node: &NodeHandle,
     ) -> Result<(Self, Option<HttpTask>), Failure> {
-        let (mut edge_options, mut web_options) =
-            (edge_options(config, shares, security), web_options(config, shares, security));
-        let mut etcd_options = etcd_options(config, shares, &web_options);
-        if let Some(mode) = etcd_mode {
-            obey_flags(mode, &mut edge_options, &mut web_options, &mut etcd_options);
-        }
-        let port = |address: &str| match etcd_mode {
-            Some(mode) => mode.ports[address].clone(),
-            None => Port { tls: web_options.tls.clone(), ..Port::default() },
+        let options = setup.port_options();
+        let port = |address: &str| match setup.etcd {
+            Some(etcd) => etcd.ports[address].clone(),
+            None => Port { tls: options.tls.clone(), ..Port::default() },
         };
         let ports = Vec::from_iter(etcd.into_iter().map(|(listener, address)| (listener, port(&address))));
-        let edge =
-            Edge::start(&config.id, &edge_options).map_err(|error| Failure::Other(error.to_string()))?;
+        let edge = Edge::start(&setup.config.id, &setup.edge_options()).map_err(Failure::other)?;
+        let (web_options, etcd_options) = (setup.web_options(options.clone()), setup.etcd_options(options));
         let http = http.map(|listener| {
-            vaultdb_web::serve(listener, shares.workers, web_options, edge.clone(), node.clone())
+            vaultdb_web::serve(listener, setup.memory.shares.workers, web_options, edge.clone(), node.clone())
         });
         let (server, http) =
             http.transpose().map_err(|error| Failure::Other(format!("HTTP server: {error}")))?.unzip();
@@ -64,17 +58,84 @@ impl Servers {
     }
 }
 
-/// Both servers get the same rules for certificates, so the HTTP port admits nobody whom the strictest client URL refuses.
-fn obey_flags(mode: &EtcdMode, edge: &mut EdgeOptions, web: &mut WebOptions, etcd: &mut EtcdOptions) {
-    edge.certificates.clone_from(&mode.client_certificates);
-    web.tls.clone_from(&mode.http_port.tls);
-    // The dashboard's warning is about the cluster secret.
-    web.insecure = false;
-    web.limits.txn_list_max = web.limits.txn_list_max.min(mode.txn_list_max);
-    etcd.limits.txn_list_max = mode.txn_list_max;
-    etcd.snapshots_in_etcd_format = true;
-    etcd.flags = mode.limits.clone();
-    if let Some(max) = mode.limits.connection_streams_max.and_then(|max| max.try_into().ok()) {
-        etcd.connection_streams_max = etcd.connection_streams_max.min(max);
+/// The ports of a node. They are bound before anything on its disk changes.
+pub struct Listeners {
+    pub http: Option<TcpListener>,
+    pub raft: Vec<TcpListener>,
+    /// Each with its address as it was given. Only a node in etcd mode has several.
+    pub etcd: Vec<(TcpListener, String)>,
+}
+
+impl Listeners {
+    /// # Errors
+    /// If an address cannot be used.
+    pub fn bind(config: &Config, etcd: Option<&EtcdSetup>) -> Result<Self, Failure> {
+        Ok(match etcd {
+            None => Self {
+                http: Some(bind("HTTP", &config.haddr)?),
+                raft: vec![bind("Raft", &config.raddr)?],
+                etcd: bind_all("etcd", &config.etcd_addr)?,
+            },
+            Some(EtcdSetup { peer_addresses, ports, .. }) => Self {
+                http: (!config.haddr.is_empty()).then(|| bind("HTTP", &config.haddr)).transpose()?,
+                raft: with_ipv6(bind_all("peer", peer_addresses)?)
+                    .into_iter()
+                    .map(|(listener, _)| listener)
+                    .collect(),
+                etcd: with_ipv6(bind_all("client", ports.keys())?),
+            },
+        })
     }
+
+    /// Of the connections of clients.
+    pub fn limit_buffers(&self, bytes: usize) {
+        let limited = self
+            .etcd
+            .iter()
+            .map(|(listener, _)| listener)
+            .chain(&self.http)
+            .try_for_each(|listener| limit_buffers(listener, bytes));
+        if let Err(error) = limited {
+            log::warn!(
+                "cannot limit the buffers of sockets: {error}; slow clients may exceed the memory budget"
+            );
+        }
+    }
+}
+
+fn bind_all<'a>(
+    what: &str,
+    addresses: impl IntoIterator<Item = &'a String>,
+) -> Result<Vec<(TcpListener, String)>, Failure> {
+    addresses.into_iter().map(|address| Ok((bind(what, address)?, address.clone()))).collect()
+}
+
+/// For etcd, `0.0.0.0` includes IPv6 if the machine has that. With a listener of its own, other clients keep their plain IPv4 addresses.
+fn with_ipv6(mut listeners: Vec<(TcpListener, String)>) -> Vec<(TcpListener, String)> {
+    let twin = |(listener, address): &(TcpListener, String)| {
+        let port = listener.local_addr().ok().filter(|own| own.ip() == Ipv4Addr::UNSPECIFIED)?.port();
+        let twin = bind_ipv6(port).inspect_err(|error| log::info!("{address} serves only IPv4: {error}"));
+        Some((twin.ok()?, address.clone()))
+    };
+    listeners.extend(Vec::from_iter(listeners.iter().filter_map(twin)));
+    listeners
+}
+
+fn bind_ipv6(port: u16) -> io::Result<TcpListener> {
+    let socket = Socket::new(Domain::IPV6, Type::STREAM, None)?;
+    socket.set_only_v6(true)?;
+    socket.set_reuse_address(true)?;
+    socket.bind(&SocketAddr::from((Ipv6Addr::UNSPECIFIED, port)).into())?;
+    let listener = socket.into();
+    raise_backlog(&listener).map(|()| listener)
+}
+
+/// Binds the first address of the name, IPv4 before IPv6.
+fn bind(what: &str, address: &str) -> Result<TcpListener, Failure> {
+    let bind = || -> io::Result<TcpListener> {
+        let mut resolved: Vec<SocketAddr> = address.to_socket_addrs()?.collect();
+        resolved.sort_by_key(SocketAddr::is_ipv6);
+        TcpListener::bind(&resolved[..])
+    };
+    bind().map_err(|error| Failure::Other(format!("cannot listen on {what} address {address}: {error}")))
 }

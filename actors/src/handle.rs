@@ -15,21 +15,20 @@ use vaultdb_consensus::api::{Committed, JoinReply, JoinRequest, Leadership, Memb
 use vaultdb_kv::credentials::RecentCredentials;
 use vaultdb_kv::{
     version, ActiveFault, AdminError, ApplyResult, Author, ClusterSecret, Command, ConditionalWrite,
-    Consistency, Freshness, Key, Page, PageRequest, Principal, ReadError, Refusal, Revision, Value, Write,
-    WriteError,
+    Consistency, Freshness, Key, NodeMode, Page, PageRequest, Principal, ReadError, Refusal, Revision, Value,
+    Write, WriteError,
 };
 use vaultdb_storage::{EntryFate, LogId, Lookup};
 
 use crate::events::EventRing;
 use crate::fairness::cost::{self, KEY_COST};
-use crate::fairness::stopwatch;
-use crate::fairness::Flow;
+use crate::fairness::{stopwatch, Flow};
 use crate::fault_injection::{self, FaultError, FaultRequest};
 use crate::health_monitor::GetHealth;
 use crate::node_state::NodeState;
-use crate::raft_node::{ChangeMembership, GetStatus, Join, RaftNodeActor, ReadIndex, TransferLeader};
+use crate::raft_node::{Administer, GetStatus, ReadIndex};
 use crate::registry::Registry;
-use crate::replica::Ack;
+use crate::replica::{Ack, AdminFuture, Replica};
 use crate::replication_dispatcher::write::PendingWrite;
 use crate::replication_dispatcher::write_batcher::WriteBatcher;
 use crate::replication_dispatcher::GetReplicationStatus;
@@ -71,7 +70,7 @@ impl WorkerHandle {
 
     /// Returns a handle whose writes take effect only if this client has the right to them when they are applied.
     pub fn acting_for(&self, principal: &Principal, certificate: impl FnOnce() -> Option<Arc<str>>) -> Self {
-        let author = || Author::of(principal, certificate, self.state.options.replaces_etcd);
+        let author = || Author::of(principal, certificate, self.mode());
         Self { author: (self.cluster_version() >= version::AUTHORS).then(author), ..self.clone() }
     }
 
@@ -93,6 +92,10 @@ impl WorkerHandle {
     /// As far as this node has applied the log.
     pub fn cluster_version(&self) -> u32 {
         self.state.replica().map_or(version::UNSET, |replica| replica.cluster_version())
+    }
+
+    pub fn mode(&self) -> NodeMode {
+        self.state.options.mode
     }
 
     pub(crate) fn state(&self) -> &NodeState {
@@ -146,8 +149,9 @@ impl WorkerHandle {
     }
 
     fn may_have_quota(&self, pairs: &[(Key, Value)]) -> bool {
-        let settings =
-            self.state.replica().filter(|replica| replica.has_caught_up()).map(|replica| replica.settings());
+        // Until the node has caught up, its settings may lack a quota that the cluster has long had.
+        let has_caught_up = self.state.consensus().is_none_or(|consensus| consensus.has_caught_up());
+        let settings = self.state.store().filter(|_| has_caught_up).map(|store| store.settings());
         settings.is_none_or(|settings| pairs.iter().any(|(key, _)| settings.quotas.covers(key.as_bytes())))
     }
 
@@ -293,7 +297,7 @@ impl WorkerHandle {
         self.freshen_locally(freshness, deadline).await?;
         let barrier = self.state.barrier().ok_or(ReadError::Unavailable)?;
         barrier.wait_for_source(&freshness, deadline).await?;
-        Ok(barrier.replica.revision())
+        Ok(barrier.replica.store().revision())
     }
 
     /// The tokens, users and roles that backups take from the local store, with their secret, which a cluster in etcd's
@@ -301,10 +305,10 @@ impl WorkerHandle {
     pub fn saved_credentials(&self) -> Option<(RecentCredentials, Option<ClusterSecret>)> {
         let (secret, needed) = match &self.state.options.cluster_secrets {
             Some(secrets) => (Some(secrets.current().clone()), version::SAVED_CREDENTIALS),
-            None if self.state.options.replaces_etcd => (None, version::SAVED_ETCD_USERS),
+            None if self.state.options.mode.is_etcd() => (None, version::SAVED_ETCD_USERS),
             None => return None,
         };
-        let recent = self.state.replica()?.history(false).ok()?.credentials();
+        let recent = self.state.store()?.history(false).ok()?.credentials();
         (self.cluster_version() >= needed).then_some((recent, secret))
     }
 
@@ -322,17 +326,17 @@ impl WorkerHandle {
             let answer = timeout_at((deadline + ANSWER_GRACE).into(), request.ok_or(ReadError::Unavailable)?);
             answer.await.map_err(|_| ReadError::NoLeader)?.map_err(|_| ReadError::Unavailable)??;
         }
-        Ok(replica.revision())
+        Ok(replica.store().revision())
     }
 
     /// Adds a node to the cluster. Idempotent.
     pub async fn join(&self, request: JoinRequest, deadline: Instant) -> Result<JoinReply, AdminError> {
-        self.administer(Join { request, deadline }, deadline).await
+        self.administer(move |replica| replica.join(request, deadline), deadline).await
     }
 
     /// Transfers leadership to the named member, or to one that consensus chooses. Returns the new leader's name.
     pub async fn transfer_leader(&self, to: Option<String>, deadline: Instant) -> Result<String, AdminError> {
-        self.administer(TransferLeader { to, deadline }, deadline).await
+        self.administer(move |replica| replica.transfer_leader(to, deadline), deadline).await
     }
 
     /// Removes or promotes a member.
@@ -341,15 +345,15 @@ impl WorkerHandle {
         order: MemberOrder,
         deadline: Instant,
     ) -> Result<MemberReply, AdminError> {
-        self.administer(ChangeMembership { order, deadline }, deadline).await
+        self.administer(move |replica| replica.change_member(order, deadline), deadline).await
     }
 
-    async fn administer<M, T>(&self, message: M, deadline: Instant) -> Result<T, AdminError>
-    where
-        M: Message<Result = Result<T, AdminError>> + Send + Unpin + 'static,
-        T: Send + 'static,
-        RaftNodeActor: Handler<M>,
-    {
+    async fn administer<T: Send + 'static>(
+        &self,
+        request: impl FnOnce(&dyn Replica) -> AdminFuture<T> + Send + Unpin + 'static,
+        deadline: Instant,
+    ) -> Result<T, AdminError> {
+        let message = Administer { request, deadline };
         let request = self.registry.request(&self.registry.raft, message, deadline).await;
         match timeout_at(deadline.into(), request.ok_or(AdminError::Unavailable)?).await {
             Ok(Ok(answer)) => answer,
@@ -366,12 +370,12 @@ impl WorkerHandle {
 
     /// The local store's revision; 0 until consensus has started. Cheap.
     pub fn revision(&self) -> Revision {
-        self.state.replica().map_or(0, |replica| replica.revision())
+        self.state.store().map_or(0, |store| store.revision())
     }
 
     /// Where the member with this name serves etcd clients, as far as this node knows.
     pub fn etcd_address(&self, name: &str) -> Option<String> {
-        self.state.replica()?.etcd_address(name)
+        self.state.store()?.etcd_address(name)
     }
 
     /// The status of this node and its view of the cluster. Needs no quorum, and answers even if actors hang.
@@ -419,7 +423,7 @@ impl WorkerHandle {
     }
 
     pub fn streamed_listings_max(&self) -> usize {
-        self.state.options.streamed_listings_max
+        self.state.options.shares.streamed_listings
     }
 
     pub fn may_inject_faults(&self) -> bool {

@@ -3,18 +3,16 @@
 //! Front ends use the actors through [`WorkerHandle`]. Nothing here depends on an HTTP library, openraft or RocksDB. Invariant:
 //! every caller gets an answer by its deadline, and "not applied" is never said of a write that may be in a log.
 
+mod announcements;
 mod api;
-mod backup_actor;
 mod cadence;
 mod cluster_settings;
 mod connection_limit;
 mod continuous_backup;
-mod etcd_address;
 mod events;
 pub mod fairness;
 mod fault_board;
 mod fault_injection;
-mod flag_announcement;
 mod follow_actor;
 mod handle;
 mod health_monitor;
@@ -58,7 +56,7 @@ pub use fault_injection::{DataFile, FaultError, FaultRequest};
 pub use handle::WorkerHandle;
 pub use memory_budget::{MemoryBudget, MemorySource};
 pub use node_handle::NodeHandle;
-pub use options::{HealthOptions, Options, SpaceOptions, STREAMED_LISTINGS_MAX};
+pub use options::{Options, SpaceOptions, STREAMED_LISTINGS_MAX};
 pub use runtime::lifecycle::ActorFault;
 pub use runtime::process_stats;
 pub use session_expiry::SessionTtl;
@@ -75,6 +73,7 @@ pub use system::System;
 pub use watchers::{WatchEvent, WatchEvents, WatchRequest, WatchStats};
 
 // Types of other crates that are part of the API above.
+pub use vaultdb_config::HealthOptions;
 pub use vaultdb_consensus::api::{
     AgreementStatus, Alarms, ClusterStatus, Committed, Divergence, JoinReply, JoinRequest, Leader,
     Leadership, Member, MemberOrder, MemberReply, MemberStatus, ProposeError, RaftState, TransferDirection,

@@ -3,22 +3,21 @@
 use std::sync::atomic::Ordering;
 use std::sync::Arc;
 
-use actix::{Actor, Arbiter, Context, Handler};
+use actix::fut::wrap_future;
+use actix::{Actor, Arbiter, AsyncContext, Context, Handler};
 use futures::future::LocalBoxFuture;
 use tokio::time::sleep;
 use vaultdb_kv::etcd_member::EtcdMember;
 use vaultdb_kv::settings::Setting;
 use vaultdb_kv::Health;
 
-use crate::backup_actor::BackupActor;
+use crate::announcements;
 use crate::cluster_settings::SettingStatus;
 use crate::connection_limit::ConnectionLimit;
-use crate::etcd_address;
-use crate::flag_announcement;
 use crate::handle::WorkerHandle;
 use crate::registry::Registry;
 use crate::runtime::component::ComponentId;
-use crate::runtime::lifecycle::{ActorFault, ExitNotice, Probe};
+use crate::runtime::lifecycle::{impl_supervised, ActorFault, ExitNotice, Probe};
 use crate::runtime::mailbox::Mailbox;
 use crate::source::barrier::Barrier;
 use crate::store::StoreActor;
@@ -49,17 +48,17 @@ impl NodeHandle {
 
     /// Returns once the cluster knows where this node serves etcd clients. `address` is empty if it does not.
     pub async fn announce_etcd_address(self, address: String) {
-        etcd_address::announce(&self.0.state, &address).await;
+        announcements::announce_address(&self.0.state, &address).await;
     }
 
     /// Returns once the cluster knows the name and the URLs of this node, which runs in etcd's place.
     pub async fn announce_etcd_member(&self, member: EtcdMember) {
-        etcd_address::announce_member(&self.0.state, member).await;
+        announcements::announce_member(&self.0.state, member).await;
     }
 
     /// Keeps the cluster informed of this node's flags. Never returns.
     pub async fn announce_flags(self) {
-        flag_announcement::announce(&self.0.state).await;
+        announcements::announce_flags(&self.0.state).await;
     }
 
     /// Those of the cluster, as far as this node knows.
@@ -91,9 +90,10 @@ impl NodeHandle {
         let node = self.clone();
         Arbiter::new().spawn_fn(move || {
             let (registry, (store, watchers)) = (node.0.clone(), node.start_worker_actors());
-            node.start_on_worker(ComponentId::BackupUploader, move |ctx, _, exit_notice| {
+            node.start_on_worker::<BackupActor>(ComponentId::BackupUploader, move |ctx, _, exit_notice| {
                 let worker = WorkerHandle::new(registry.clone(), store.clone(), watchers.clone());
-                BackupActor::new(ctx, uploader(worker), exit_notice)
+                ctx.spawn(wrap_future(uploader(worker)));
+                BackupActor { _exit_notice: exit_notice }
             });
         });
     }
@@ -134,3 +134,14 @@ impl NodeHandle {
         mailbox
     }
 }
+
+/// Runs the uploader of the continuous backup, which ends and is restarted with this actor.
+struct BackupActor {
+    _exit_notice: ExitNotice,
+}
+
+impl Actor for BackupActor {
+    type Context = Context<Self>;
+}
+
+impl_supervised!(BackupActor);

@@ -7,8 +7,10 @@ use std::time::{Duration, Instant};
 use parking_lot::RwLock;
 use tokio::sync::{watch, Semaphore};
 use tokio::time::timeout_at;
+use vaultdb_consensus::Consensus;
 use vaultdb_kv::settings::Setting;
 use vaultdb_kv::{Consistency, Health, ReadError};
+use vaultdb_storage::StateMachine;
 
 use crate::cluster_settings::SettingStatus;
 use crate::connection_limit::{ConnectionLimit, ConnectionUsage};
@@ -19,7 +21,7 @@ use crate::fault_board::FaultBoard;
 use crate::options::Options;
 use crate::passwords::Passwords;
 use crate::replica::Replica;
-use crate::runtime::component::{ComponentId, ComponentState, HealthState, STARTING};
+use crate::runtime::component::{Activity, ComponentId, ComponentState, HealthState};
 use crate::runtime::lifecycle::Component;
 use crate::session_expiry::SessionUses;
 use crate::source::barrier::Barrier;
@@ -48,7 +50,7 @@ pub(crate) struct NodeState {
     pub connection_limits: RwLock<Vec<Arc<ConnectionLimit>>>,
     pub listings: Listings,
     pub history_reads: Arc<FairSemaphore>,
-    /// One permit for each of `options.answer_bytes_max`.
+    /// One permit for each of `options.shares.answer_bytes`.
     pub answer_bytes: Arc<FairSemaphore>,
     /// Taken by requests with a token that this node does not know.
     pub token_lookups: Semaphore,
@@ -74,7 +76,7 @@ pub(crate) struct KnownLeader {
 
 impl NodeState {
     pub fn new(info: NodeInfo, options: Options) -> Arc<Self> {
-        let starting = |id| ComponentState::new(id, HealthState::failed(STARTING));
+        let starting = |id| ComponentState::new(id, HealthState::starting());
         let healthy = |id| ComponentState::new(id, HealthState::healthy());
         let mut passive = vec![
             starting(ComponentId::StoreReads),
@@ -95,7 +97,7 @@ impl NodeState {
         let faults = FaultBoard::new(options.faults.clone());
         Arc::new(Self {
             info,
-            answer_bytes: Arc::new(FairSemaphore::new(options.answer_bytes_max)),
+            answer_bytes: Arc::new(FairSemaphore::new(options.shares.answer_bytes)),
             options,
             started: Instant::now(),
             barrier: OnceLock::new(),
@@ -122,32 +124,42 @@ impl NodeState {
         self.barrier().map(|barrier| &barrier.replica)
     }
 
+    /// `None` until consensus has started.
+    pub fn store(&self) -> Option<&StateMachine> {
+        self.replica().map(|replica| replica.store())
+    }
+
+    pub fn consensus(&self) -> Option<&Consensus> {
+        self.replica()?.consensus()
+    }
+
     /// For reads of keys. `None` until consensus has started.
     pub fn barrier(&self) -> Option<&Barrier> {
         self.barrier.get()
     }
 
     pub fn follow_status(&self) -> FollowStatus {
-        let status =
-            |replica: &Arc<dyn Replica>| self.source_contact.status(&replica.follow(), replica.revision());
-        self.replica().map_or_else(FollowStatus::none, status)
+        let status = |store: &StateMachine| self.source_contact.status(&store.follow(), store.revision());
+        self.store().map_or_else(FollowStatus::none, status)
     }
 
     /// In the order of [`Setting::ALL`].
     pub fn settings(&self) -> [SettingStatus; Setting::ALL.len()] {
-        self.options.settings.status(&self.replica().map(|replica| replica.settings()).unwrap_or_default())
+        self.options.settings.status(&self.store().map(|store| store.settings()).unwrap_or_default())
     }
 
     /// Returns the node once it knows that the cluster has a history.
     pub async fn replica_with_history(&self, deadline: Instant) -> Result<&Arc<dyn Replica>, ReadError> {
         let replica = self.replica().ok_or(ReadError::Unavailable)?;
-        if replica.history(false).is_err() {
+        if replica.store().history(false).is_err() {
             // This node may lag behind.
             replica.freshen(Consistency::Linearizable.into(), deadline).await?;
             let (mut applied, until) =
                 (replica.subscribe_applied(), deadline.min(Instant::now() + HISTORY_WAIT_MAX));
-            drop(timeout_at(until.into(), applied.wait_for(|_| replica.history(false).is_ok())).await);
-            replica.history(false)?;
+            drop(
+                timeout_at(until.into(), applied.wait_for(|_| replica.store().history(false).is_ok())).await,
+            );
+            replica.store().history(false)?;
         }
         Ok(replica)
     }
@@ -262,7 +274,8 @@ impl NodeState {
 fn merge_health(parts: &[&Arc<ComponentState>]) -> ComponentHealth {
     let states = parts.iter().map(|part| part.health_since_ms());
     let worst = states.reduce(|worst, next| if next.0.health > worst.0.health { next } else { worst });
-    let (HealthState { health, reason, findings }, since_ms) = worst.expect("a chunk is never empty");
+    let (HealthState { health, reason, findings, activity }, since_ms) =
+        worst.expect("a chunk is never empty");
     ComponentHealth {
         name: parts[0].id.name().into(),
         state: health,
@@ -270,6 +283,7 @@ fn merge_health(parts: &[&Arc<ComponentState>]) -> ComponentHealth {
         since_ms,
         reason,
         findings,
+        is_starting: activity == Activity::Starting,
         mailbox_delay: parts.iter().filter_map(|part| part.mailbox_delay()).max(),
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use actix::{Actor, Context, Handler, Message, MessageResult, Response};
-use vaultdb_consensus::api::{ClusterStatus, JoinReply, JoinRequest, MemberOrder, MemberReply, ProposeError};
+use vaultdb_consensus::api::{ClusterStatus, ProposeError};
 use vaultdb_kv::{AdminError, Freshness, ReadError};
 
 use crate::replica::{AdminFuture, Batch, Outcomes, Replica};
@@ -42,27 +42,14 @@ pub(crate) struct ReadIndex {
     pub deadline: Instant,
 }
 
-#[derive(Debug, Message)]
-#[rtype(result = "Result<JoinReply, AdminError>")]
-pub(crate) struct Join {
-    pub request: JoinRequest,
+/// Changes the members or the leader.
+pub(crate) struct Administer<F> {
+    pub request: F,
     pub deadline: Instant,
 }
 
-/// Answered with the new leader's name.
-#[derive(Debug, Message)]
-#[rtype(result = "Result<String, AdminError>")]
-pub(crate) struct TransferLeader {
-    /// `None` lets consensus choose.
-    pub to: Option<String>,
-    pub deadline: Instant,
-}
-
-#[derive(Debug, Message)]
-#[rtype(result = "Result<MemberReply, AdminError>")]
-pub(crate) struct ChangeMembership {
-    pub order: MemberOrder,
-    pub deadline: Instant,
+impl<T: 'static, F: FnOnce(&dyn Replica) -> AdminFuture<T>> Message for Administer<F> {
+    type Result = Result<T, AdminError>;
 }
 
 #[derive(Debug, Message)]
@@ -109,38 +96,15 @@ impl Handler<ReadIndex> for RaftNodeActor {
     }
 }
 
-/// Refuses a request that expired in the mailbox: its caller no longer waits.
-fn before<T: 'static>(
-    deadline: Instant,
-    request: impl FnOnce() -> AdminFuture<T>,
-) -> Response<Result<T, AdminError>> {
-    match Instant::now() < deadline {
-        true => Response::fut(request()),
-        false => Response::reply(Err(AdminError::NoLeader)),
-    }
-}
+impl<T: 'static, F: FnOnce(&dyn Replica) -> AdminFuture<T>> Handler<Administer<F>> for RaftNodeActor {
+    type Result = Response<Result<T, AdminError>>;
 
-impl Handler<Join> for RaftNodeActor {
-    type Result = Response<Result<JoinReply, AdminError>>;
-
-    fn handle(&mut self, msg: Join, _: &mut Context<Self>) -> Self::Result {
-        before(msg.deadline, || self.replica.join(msg.request, msg.deadline))
-    }
-}
-
-impl Handler<TransferLeader> for RaftNodeActor {
-    type Result = Response<Result<String, AdminError>>;
-
-    fn handle(&mut self, msg: TransferLeader, _: &mut Context<Self>) -> Self::Result {
-        before(msg.deadline, || self.replica.transfer_leader(msg.to, msg.deadline))
-    }
-}
-
-impl Handler<ChangeMembership> for RaftNodeActor {
-    type Result = Response<Result<MemberReply, AdminError>>;
-
-    fn handle(&mut self, msg: ChangeMembership, _: &mut Context<Self>) -> Self::Result {
-        before(msg.deadline, || self.replica.change_member(msg.order, msg.deadline))
+    fn handle(&mut self, msg: Administer<F>, _: &mut Context<Self>) -> Self::Result {
+        if Instant::now() >= msg.deadline {
+            // The request has expired in the mailbox, so its caller no longer waits.
+            return Response::reply(Err(AdminError::NoLeader));
+        }
+        Response::fut((msg.request)(&*self.replica))
     }
 }
 

@@ -14,9 +14,9 @@ pub fn cluster_setting(config: &Config, setting: Setting) -> SettingValue {
         Setting::BackupInterval => SettingValue::Millis(config.backup_interval),
         Setting::BackupChangesInterval => SettingValue::Millis(config.backup_changes_interval),
         Setting::BackupRetention => SettingValue::Millis(config.backup_retention),
-        Setting::HistoryRetention => SettingValue::Millis(config.history_retention),
-        Setting::HistoryRevisionsMin => SettingValue::Count(config.history_revisions_min),
-        Setting::HistoryBytesMax => SettingValue::Bytes(config.history_bytes_max),
+        Setting::HistoryRetention => SettingValue::Millis(config.raft.history.retention_ms),
+        Setting::HistoryRevisionsMin => SettingValue::Count(config.raft.history.revisions_min),
+        Setting::HistoryBytesMax => SettingValue::Bytes(config.raft.history.bytes_max),
     }
 }
 

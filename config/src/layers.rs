@@ -6,12 +6,12 @@
 use std::ffi::OsString;
 
 use vaultdb_kv::settings::Setting;
+use vaultdb_kv::NodeMode;
 
 use crate::error::{ConfigError, Place, Places};
-use crate::near_miss::similar_key;
 use crate::raw::{one_line, Raw};
 use crate::schema::{Config, SETTINGS};
-use crate::validate::{check_restoring_peers, validate};
+use crate::validate::validate;
 
 pub(crate) const ENV_PREFIX: &str = "VAULTDB_";
 /// The path of the file, which the command line reads.
@@ -39,31 +39,17 @@ pub struct FlagValue {
 
 #[derive(Debug, Default)]
 pub struct Sources<'a> {
+    pub mode: NodeMode,
     pub file: Option<FileText<'a>>,
     /// The whole environment. Only `VAULTDB_*` matters.
     pub env: Vec<(OsString, OsString)>,
     pub flags: Vec<FlagValue>,
 }
 
-/// Makes a valid configuration.
-///
-/// # Errors
-/// The first [`ConfigError`].
+/// Makes a valid configuration, or returns the first mistake.
 pub fn load(sources: Sources<'_>) -> Result<Config, ConfigError> {
-    let (config, places) = merge(sources)?;
-    check_restoring_peers(&config, &places).map(|()| config)
-}
-
-/// Like [`load`], for a node whose peers come from etcd's flags.
-///
-/// # Errors
-/// The first [`ConfigError`].
-pub fn load_in_etcds_place(sources: Sources<'_>) -> Result<Config, ConfigError> {
-    merge(sources).map(|(config, _)| config)
-}
-
-fn merge(sources: Sources<'_>) -> Result<(Config, Places), ConfigError> {
     let mut layers = Layers::default();
+    layers.config.mode = sources.mode;
     if let Some(file) = sources.file {
         layers.apply_file(file)?;
     }
@@ -81,11 +67,14 @@ fn merge(sources: Sources<'_>) -> Result<(Config, Places), ConfigError> {
     if config.advertise_etcd_addr.is_none() {
         config.advertise_etcd_addr.clone_from(&config.etcd_addr);
     }
+    if config.health.memory_bytes_max == 0 {
+        config.health.memory_bytes_max = config.memory_bytes_max;
+    }
     config
         .cluster_flags
         .extend(Setting::ALL.into_iter().filter(|setting| places.0.contains_key(setting.name())));
     validate(&config, &places)?;
-    Ok((config, places))
+    Ok(config)
 }
 
 #[derive(Default)]
@@ -159,6 +148,33 @@ fn unseen_cause(line: &str) -> String {
     })
 }
 
+/// Words that people add, leave out or move: `MAX_CONNECTIONS`, `REQUEST_TIMEOUT`, `CLUSTER_SECRET`, `LOG_LEVEL`.
+const LOOSE_WORDS: [&str; 7] = ["bytes", "file", "level", "max", "min", "ms", "node"];
+/// One typo for this many letters, so that `IP` and `UID` are not taken for `ID`.
+const LETTERS_PER_TYPO: usize = 4;
+const TYPOS_MAX: usize = 2;
+
+/// Tells a misspelt setting from a variable that only shares the prefix, such as a build's `VAULTDB_VERSION`.
+/// Returns the key that was probably meant by `name`, which has no prefix. `config` counts as one.
+fn similar_key(name: &str) -> Option<&'static str> {
+    let name = name.to_ascii_lowercase();
+    let is_near = |key: &&str| {
+        [(name.clone(), (*key).to_owned()), (essence(&name), essence(key))].iter().any(|(name, key)| {
+            strsim::osa_distance(name, key) <= (key.len() / LETTERS_PER_TYPO).min(TYPOS_MAX)
+        })
+    };
+    let keys = SETTINGS.iter().map(|setting| setting.key).chain(["config"]);
+    keys.filter(is_near).min_by_key(|key| strsim::osa_distance(&name, key))
+}
+
+/// The telling words, in the singular and in alphabetical order.
+fn essence(name: &str) -> String {
+    let words = name.split(['_', '-']).filter(|word| !LOOSE_WORDS.contains(word));
+    let mut words: Vec<_> = words.map(|word| word.strip_suffix('s').unwrap_or(word)).collect();
+    words.sort_unstable();
+    words.concat()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -183,6 +199,35 @@ mod tests {
                 read(text).is_err_and(|error| error.contains("line 2") && error.contains(named)),
                 "{text}"
             );
+        }
+    }
+
+    #[test]
+    fn near_misses_name_their_setting() {
+        for (name, key) in [
+            ("haddr", "haddr"),
+            ("HADR", "haddr"),
+            ("DATADIR", "data_dir"),
+            ("DATA-DIR", "data_dir"),
+            ("INSECRUE", "insecure"),
+            ("NODE_ID", "id"),
+            ("LOG_LEVEL", "log"),
+            ("MAX_CONNECTIONS", "connections_max"),
+            ("CLUSTER_SECRET", "cluster_secret_file"),
+            ("TLS_CERT_FILE", "tls_cert"),
+            ("DEAD_MEMBER_TIMEOUT", "dead_member_timeout_ms"),
+            ("ELECTION_TIMEOUT_MAX", "election_timeout_ms_max"),
+            ("CONFIG_FILE", "config"),
+        ] {
+            assert_eq!(similar_key(name), Some(key), "{name}");
+        }
+    }
+
+    #[test]
+    fn other_variables_are_near_no_setting() {
+        let names = "VERSION HOME IMAGE TAG URL HOST USER UID GID PID IP BINARY OPTS NODE FILE HEADLESS_SERVICE_HOST PEERS_PORT";
+        for name in names.split(' ').chain([""]) {
+            assert_eq!(similar_key(name), None, "{name}");
         }
     }
 }

@@ -7,7 +7,6 @@ mod cluster_settings;
 mod error;
 mod layers;
 mod memory;
-mod near_miss;
 mod raw;
 #[cfg(test)]
 mod reference_tests;
@@ -18,9 +17,11 @@ mod validate;
 
 pub use cluster_settings::{cluster_setting, parse_cluster_setting};
 pub use error::{ConfigError, Place};
-pub use layers::{load, load_in_etcds_place, FileText, FlagValue, Sources};
+pub use layers::{load, FileText, FlagValue, Sources};
 pub use memory::MemoryShares;
-pub use schema::{founding_wait, Config};
+pub use schema::{
+    founding_wait, Autopilot, Config, HealthOptions, HistoryOptions, RaftOptions, ScrubOptions, Timing,
+};
 pub use validate::{public_address, warnings};
 
 #[cfg(test)]

@@ -27,11 +27,11 @@ const LEASE_DIVISOR: usize = 4;
 /// Slow bodies get a quarter of the memory for bodies, and the largest value must fit into that.
 const VALUES_IN_FLIGHT_MIN: usize = 4;
 
-/// Each field is the option of that name in the crate that uses it.
+/// The limits that follow from a memory budget.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MemoryShares {
     /// Ports for clients.
-    ports: usize,
+    pub ports: usize,
     /// Whether settings take more than the budget has.
     pub is_overdrawn: bool,
     /// Threads of each port.
@@ -51,17 +51,20 @@ pub struct MemoryShares {
     pub requests_in_flight: usize,
     /// Of both ports together.
     pub body_bytes: usize,
-    /// Writes in the dispatcher.
+    /// The keys and values of writes that are admitted and have no response yet.
     pub pending_bytes: usize,
-    /// Answers to transactions and ranges.
+    /// Responses to transactions and ranges that are being read or sent, with their encoded copies.
     pub answer_bytes: usize,
     pub streamed_listings: usize,
     pub watchers: usize,
+    /// A further grant is refused before it reaches the log.
     pub leases: usize,
 
-    /// Of each worker, like the next two.
+    /// The events that the watchers of one worker hold, with their encoded copies.
     pub watch_bytes: usize,
+    /// The reads of one worker that wait for the disk at once.
     pub disk_reads: usize,
+    /// The pages of listings that one worker reads at once. They are few, because each takes a core and megabytes of memory.
     pub scans: usize,
 
     /// Of each port, like the next one.
@@ -76,6 +79,13 @@ pub struct MemoryShares {
     pub stream_window_bytes: usize,
     /// What HTTP/2 holds for the busy connections of each worker. It is a part of the memory of the connections, since the others need less.
     pub backlog_bytes: usize,
+}
+
+impl Default for MemoryShares {
+    /// The shares of one worker on a machine with plenty of memory.
+    fn default() -> Self {
+        Self::new(&Config::default(), 64 << 30, 1).expect("the budget is above the minimum")
+    }
 }
 
 impl MemoryShares {

@@ -5,6 +5,7 @@
 use std::ffi::OsString;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use vaultdb_kv::member::{check_address, check_address_form, check_node_name};
 use vaultdb_kv::text::trim;
@@ -165,10 +166,6 @@ impl Raw {
             .ok_or_else(|| self.wrong(&format!("a whole number from {} to {}", range.start(), range.end())))
     }
 
-    pub(crate) fn optional_number(&self, range: RangeInclusive<u64>) -> Result<Option<u64>, String> {
-        self.number(range).map(Some)
-    }
-
     /// Milliseconds as a number, or a duration such as `10m`.
     pub(crate) fn millis(&self, range: RangeInclusive<u64>) -> Result<u64, String> {
         self.integer(parse_millis).filter(|ms| range.contains(ms)).ok_or_else(|| {
@@ -176,8 +173,8 @@ impl Raw {
         })
     }
 
-    pub(crate) fn optional_millis(&self, range: RangeInclusive<u64>) -> Result<Option<u64>, String> {
-        self.millis(range).map(Some)
+    pub(crate) fn duration(&self, range_ms: RangeInclusive<u64>) -> Result<Duration, String> {
+        self.millis(range_ms).map(Duration::from_millis)
     }
 
     /// Bytes as a number, or a size such as `64MiB`.
@@ -185,10 +182,6 @@ impl Raw {
         self.integer(|text| parse_size(text).ok()).filter(|size| range.contains(size)).ok_or_else(|| {
             self.wrong(&format!("a size from {} to {} bytes, such as 64MiB", range.start(), range.end()))
         })
-    }
-
-    pub(crate) fn optional_bytes(&self, range: RangeInclusive<u64>) -> Result<Option<u64>, String> {
-        self.bytes(range).map(Some)
     }
 
     pub(crate) fn node_name(&self) -> Result<String, String> {
@@ -206,10 +199,6 @@ impl Raw {
 
     pub(crate) fn address(&self) -> Result<String, String> {
         parse_address(self.text()?)
-    }
-
-    pub(crate) fn optional_address(&self) -> Result<Option<String>, String> {
-        self.address().map(Some)
     }
 
     /// Texts separated by commas, or an array of them in a file.

@@ -1,13 +1,15 @@
-//! Every setting of a node: name, default, accepted values. `config/vaultdb.toml` explains them to users.
+//! Every setting of a node: name, default, accepted values. docs/reference/settings.md explains them to users.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
 use vaultdb_kv::limits::{
     REQUEST_TIMEOUT_MS_DEFAULT, REQUEST_TIMEOUT_MS_MAX, VALUE_BYTES_MAX_DEFAULT, VALUE_BYTES_MAX_MAX,
+    WAL_SEGMENT_BYTES_DEFAULT,
 };
 use vaultdb_kv::member::is_loopback;
-use vaultdb_kv::{ClientCertGrants, Consistency, JoinToken};
+use vaultdb_kv::settings::{Setting as ClusterSetting, Settings};
+use vaultdb_kv::{ClientCertGrants, Consistency, JoinToken, Limits, NodeMode};
 
 use crate::raw::Raw;
 
@@ -46,243 +48,358 @@ pub(crate) struct Setting {
     pub(crate) set: fn(&mut Config, &Raw) -> Result<(), String>,
 }
 
-/// Makes [`Config`] and [`SETTINGS`] from rows of `field: type = default, parser;`. A parser is a method of [`Raw`].
+/// Declares structs of options with their defaults, and lists the settings among their fields in [`SETTINGS`].
+///
+/// A row is `field: type = default, parser as "name";`. The parser is a method of [`Raw`], and a field without one is not a setting.
+/// Without `as`, the setting has the name of the field.
 macro_rules! settings {
-    ($($(#[$doc:meta])* $field:ident: $type:ty = $default:expr, $parse:ident($($range:expr)?);)*) => {
-        /// A valid configuration, made by [`crate::load`].
-        #[derive(Debug, Clone, PartialEq, Eq)]
-        pub struct Config {
-            $($(#[$doc])* pub $field: $type,)*
-            /// No setting: what was noticed while the settings were read. Part of [`crate::warnings`].
-            pub notices: Vec<String>,
-            /// No setting: those settings of the cluster that were given.
-            pub cluster_flags: Vec<vaultdb_kv::settings::Setting>,
-        }
-
-        impl Default for Config {
-            fn default() -> Self {
-                Self { $($field: $default,)* notices: Vec::new(), cluster_flags: Vec::new() }
+    ($($(#[$meta:meta])* struct $name:ident in config $(.$path:ident)* {
+        $($(#[$doc:meta])* $field:ident: $type:ty = $default:expr $(, $parse:ident($($range:expr)?) $(as $key:literal)?)?;)*
+    })*) => {
+        $(
+            $(#[$meta])*
+            #[derive(Debug, Clone, PartialEq, Eq)]
+            pub struct $name {
+                $($(#[$doc])* pub $field: $type,)*
             }
-        }
 
-        pub(crate) const SETTINGS: &[Setting] = &[$(Setting {
-            key: stringify!($field),
+            impl Default for $name {
+                fn default() -> Self {
+                    Self { $($field: $default,)* }
+                }
+            }
+
+            impl $name {
+                fn within(config: &mut Config) -> &mut Self {
+                    &mut (*config)$(.$path)*
+                }
+            }
+        )*
+
+        pub(crate) const SETTINGS: &[Setting] = &[$($($(Setting {
+            key: [$($key,)? stringify!($field)][0],
             set: |config, raw| {
-                config.$field = raw.$parse($($range)?)?;
+                $name::within(config).$field = raw.$parse($($range)?)?.into();
                 Ok(())
             },
-        },)*];
+        },)?)*)*];
     };
 }
 
 settings! {
-    /// Required unless `inmem` is on.
-    data_dir: PathBuf = PathBuf::new(), path();
-    /// The node's name, unique in the cluster. Required.
-    id: String = String::new(), node_name();
-    haddr: String = "localhost:11000".into(), address();
-    raddr: String = "localhost:12000".into(), address();
-    /// The HTTP address that clients and other nodes use. Default: `haddr`.
-    advertise_haddr: String = "localhost:11000".into(), address();
-    /// The Raft address that other nodes use. Default: `raddr`.
-    advertise_raddr: String = "localhost:12000".into(), address();
-    /// Where the node serves the etcd API. Default: nowhere.
-    etcd_addr: Option<String> = None, optional_address();
-    /// The address that etcd clients use. Default: `etcd_addr`.
-    advertise_etcd_addr: Option<String> = None, optional_address();
-    /// HTTP addresses of members that may admit this node. Without any, an empty node creates a cluster.
-    join: Vec<String> = Vec::new(), addresses();
-    /// Join without becoming a voter.
-    learner: bool = false, boolean();
-    /// The place whose nodes may fail together.
-    zone: Option<String> = None, zone();
-    /// Leadership moves to the healthy voter with the highest priority.
-    leader_priority: u64 = 0, number(0..=LEADER_PRIORITY_MAX);
-    /// How long that voter must have been healthy.
-    leader_priority_delay_ms: u64 = 10_000, millis(1_000..=HOUR_MS);
-    /// A voter that leads only while no other can.
-    tiebreaker: bool = false, boolean();
-    /// Number of new nodes that form a cluster together, this one included; 0: none.
-    bootstrap_expect: u64 = 0, number(0..=BOOTSTRAP_EXPECT_MAX);
-    /// HTTP addresses of these nodes, with or without this one.
-    peers: Vec<String> = Vec::new(), addresses();
-    /// How long a new node without peers listens for a cluster that calls it as its member, before it founds one.
-    /// Default: see [`founding_wait`].
-    founding_wait_ms: Option<u64> = None, optional_millis(0..=10 * MINUTE_MS);
-    /// A backup file or an archive, which the cluster of `bootstrap_expect` begins with.
-    restore_from: Option<PathBuf> = None, file();
-    /// As `--identity`, `--to` and `--cluster` of `vaultdb restore`.
-    restore_identity: Option<PathBuf> = None, file();
-    restore_to: Option<String> = None, line();
-    restore_cluster: Option<String> = None, line();
-    /// Keep everything in memory, for tests.
-    inmem: bool = false, boolean();
-    /// Names by which clients may address this node, besides `localhost`, IP addresses and those above.
-    allowed_hosts: Vec<String> = Vec::new(), host_names();
-    /// Consistency of reads that do not specify one.
-    read_consistency: Consistency = Consistency::Linearizable, consistency();
-    /// Whether concurrent reads share one request to the leader. Off only for measurements.
-    read_sharing: bool = true, boolean();
-    /// Enables `/v1/faults`, for tests and demonstrations.
-    enable_fault_injection: bool = false, boolean();
-    /// `level` or `module=level`, separated by commas.
-    log: String = "info".into(), log_filter();
-    /// File of the audit log. Default: the normal log.
-    audit_log: Option<PathBuf> = None, file();
-    /// Whether the audit log has the writes of keys.
-    audit_writes: bool = false, boolean();
-    /// A request that takes this long is logged.
-    slow_request_ms: u64 = 300, millis(1..=HOUR_MS);
+    /// A valid configuration, made by [`crate::load`].
+    struct Config in config {
+        mode: NodeMode = NodeMode::Native;
+        /// What was noticed while the settings were read. It is part of [`crate::warnings`].
+        notices: Vec<String> = Vec::new();
+        /// The settings of the cluster that this node was given.
+        cluster_flags: Vec<ClusterSetting> = Vec::new();
+        raft: RaftOptions = RaftOptions::default();
+        health: HealthOptions = HealthOptions::default();
 
-    /// No encryption and no tokens, although other machines can connect.
-    insecure: bool = false, boolean();
-    /// The secret that all nodes of a secure cluster know. The node copies it into its data directory.
-    cluster_secret_file: Option<PathBuf> = None, file();
-    /// Admits a new node to a secure cluster, together with `join`.
-    join_token: Option<JoinToken> = None, join_token();
-    /// PEM files: a certificate for the HTTP port, its key, and the authority by which clients verify it.
-    tls_ca: Option<PathBuf> = None, file();
-    tls_cert: Option<PathBuf> = None, file();
-    tls_key: Option<PathBuf> = None, file();
-    /// PEM file with the authorities whose client certificates count.
-    tls_client_ca: Option<PathBuf> = None, file();
-    /// What these certificates may do.
-    client_cert_grants: ClientCertGrants = ClientCertGrants::User, client_cert_grants();
-    /// Whether `/metrics` needs no token.
-    metrics_public: bool = false, boolean();
-    /// Requests per second that a node accepts with one token; 0: any number.
-    rate_limit_per_token: u64 = 0, number(0..=1_000_000);
+        /// Required unless `inmem` is on.
+        data_dir: PathBuf = PathBuf::new(), path();
+        /// The node's name, unique in the cluster. Required.
+        id: String = String::new(), node_name();
+        haddr: String = "localhost:11000".into(), address();
+        raddr: String = "localhost:12000".into(), address();
+        /// The HTTP address that clients and other nodes use. Default: `haddr`.
+        advertise_haddr: String = "localhost:11000".into(), address();
+        /// The Raft address that other nodes use. Default: `raddr`.
+        advertise_raddr: String = "localhost:12000".into(), address();
+        /// Where the node serves the etcd API. Default: nowhere.
+        etcd_addr: Option<String> = None, address();
+        /// The address that etcd clients use. Default: `etcd_addr`.
+        advertise_etcd_addr: Option<String> = None, address();
+        /// HTTP addresses of members that may admit this node. Without any, an empty node creates a cluster.
+        join: Vec<String> = Vec::new(), addresses();
+        /// Join without becoming a voter.
+        learner: bool = false, boolean();
+        /// The place whose nodes may fail together.
+        zone: Option<String> = None, zone();
+        /// Leadership moves to the healthy voter with the highest priority.
+        leader_priority: u64 = 0, number(0..=LEADER_PRIORITY_MAX);
+        /// A voter that leads only while no other can.
+        tiebreaker: bool = false, boolean();
+        /// Number of new nodes that form a cluster together, this one included; 0: none.
+        bootstrap_expect: u64 = 0, number(0..=BOOTSTRAP_EXPECT_MAX);
+        /// HTTP addresses of these nodes, with or without this one.
+        peers: Vec<String> = Vec::new(), addresses();
+        /// How long a new node without peers listens for a cluster that calls it as its member, before it founds one.
+        /// Default: see [`founding_wait`].
+        founding_wait_ms: Option<u64> = None, millis(0..=10 * MINUTE_MS);
+        /// A backup file or an archive, which the cluster of `bootstrap_expect` begins with.
+        restore_from: Option<PathBuf> = None, file();
+        /// As `--identity`, `--to` and `--cluster` of `vaultdb restore`.
+        restore_identity: Option<PathBuf> = None, file();
+        restore_to: Option<String> = None, line();
+        restore_cluster: Option<String> = None, line();
+        /// Keep everything in memory, for tests.
+        inmem: bool = false, boolean();
+        /// Names by which clients may address this node, besides `localhost`, IP addresses and those above.
+        allowed_hosts: Vec<String> = Vec::new(), host_names();
+        /// Consistency of reads that do not specify one.
+        read_consistency: Consistency = Consistency::Linearizable, consistency();
+        /// Whether concurrent reads share one request to the leader. Off only for measurements.
+        read_sharing: bool = true, boolean();
+        /// Enables `/v1/faults`, for tests and demonstrations.
+        enable_fault_injection: bool = false, boolean();
+        /// `level` or `module=level`, separated by commas.
+        log: String = "info".into(), log_filter();
+        /// File of the audit log. Default: the normal log.
+        audit_log: Option<PathBuf> = None, file();
+        /// Whether the audit log has the writes of keys.
+        audit_writes: bool = false, boolean();
+        /// A request that takes this long is logged.
+        slow_request_ms: u64 = 300, millis(1..=HOUR_MS);
 
-    /// A follower without contact to a leader starts an election after a random time between this and
-    /// `election_timeout_ms_max` (Ongaro and Ousterhout 2014, §5.2). For as long it votes for no other node.
-    election_timeout_ms_min: u64 = 250, millis(10..=MINUTE_MS);
-    election_timeout_ms_max: u64 = 400, millis(20..=2 * MINUTE_MS);
-    heartbeat_interval_ms: u64 = 50, millis(1..=MINUTE_MS);
-    /// Whether a node asks for votes without raising the term first. Off only for measurements.
-    pre_vote: bool = true, boolean();
-    /// Log entries in one message to a peer.
-    append_entries_max: u64 = 512, number(1..=65_536);
-    /// A snapshot is built after this many log entries or bytes, whichever comes first.
-    snapshot_logs_since_last: u64 = 100_000, number(1..=1_000_000_000);
-    snapshot_bytes_since_last: u64 = 256 * MIB, bytes(64 * KIB..=TIB);
-    /// The log keeps this many entries or bytes from before a snapshot, whichever is less, so that a node that
-    /// was briefly away needs no snapshot.
-    snapshot_logs_to_keep: u64 = 100_000, number(0..=1_000_000_000);
-    snapshot_bytes_to_keep: u64 = 128 * MIB, bytes(0..=TIB);
-    /// Fixed rate for sending snapshots to all peers together; 0: it follows the machine and the latency of writes.
-    snapshot_bytes_per_second_max: u64 = 0, bytes(0..=TIB);
-    /// Time between two comparisons of this node's state with that of the other voters; 0: never.
-    consistency_check_interval_ms: u64 = 10_000, millis(0..=DAY_MS);
+        /// No encryption and no tokens, although other machines can connect.
+        insecure: bool = false, boolean();
+        /// The secret that all nodes of a secure cluster know. The node copies it into its data directory.
+        cluster_secret_file: Option<PathBuf> = None, file();
+        /// Admits a new node to a secure cluster, together with `join`.
+        join_token: Option<JoinToken> = None, join_token();
+        /// PEM files: a certificate for the HTTP port, its key, and the authority by which clients verify it.
+        tls_ca: Option<PathBuf> = None, file();
+        tls_cert: Option<PathBuf> = None, file();
+        tls_key: Option<PathBuf> = None, file();
+        /// PEM file with the authorities whose client certificates count.
+        tls_client_ca: Option<PathBuf> = None, file();
+        /// What these certificates may do.
+        client_cert_grants: ClientCertGrants = ClientCertGrants::User, client_cert_grants();
+        /// Whether `/metrics` needs no token.
+        metrics_public: bool = false, boolean();
+        /// Requests per second that a node accepts with one token; 0: any number.
+        rate_limit_per_token: u64 = 0, number(0..=1_000_000);
 
-    /// A learner becomes a voter if it had contact within this time and is at most
-    /// `promotion_trailing_entries_max` behind, for `promotion_stable_ms_min` without interruption.
-    promotion_contact_ms_max: u64 = 2_000, millis(1..=MINUTE_MS);
-    promotion_trailing_entries_max: u64 = 4_096, number(0..=1_000_000_000);
-    promotion_stable_ms_min: u64 = 0, millis(0..=10 * MINUTE_MS);
-    /// Members without contact for this long are removed while a quorum and three voters remain; 0: never.
-    dead_member_timeout_ms: u64 = 0, millis(0..=30 * DAY_MS);
-    /// With 0, a service manager does not restart a node that was removed from its cluster.
-    exit_code_when_removed: u64 = 1, number(0..=125);
+        /// With 0, a service manager does not restart a node that was removed from its cluster.
+        exit_code_when_removed: u64 = 1, number(0..=125);
 
-    /// Whether a node with corrupt data is rebuilt from its peers under a new id. Off, it refuses to start.
-    rebuild_after_corruption: bool = true, boolean();
-    /// Time between two verifications of all stored data; 0: never.
-    scrub_interval_ms: u64 = DAY_MS, millis(0..=366 * DAY_MS);
-    /// Read rate of a verification.
-    scrub_bytes_per_second_max: u64 = 16 * MIB, bytes(64 * KIB..=TIB);
+        /// Whether a node with corrupt data is rebuilt from its peers under a new id. Off, it refuses to start.
+        rebuild_after_corruption: bool = true, boolean();
 
-    /// How long old versions of keys stay readable, in milliseconds.
-    history_retention: u64 = 3_600_000, millis(0..=366 * DAY_MS);
-    history_revisions_min: u64 = 10_000, number(0..=1_000_000_000);
-    /// Wins over both. Half of it is readable.
-    history_bytes_max: u64 = 2048 * MIB, bytes(64 * KIB..=TIB);
+        /// The archive of the continuous backup: `s3://bucket/prefix`, or a directory. Default: off.
+        backup_to: Option<PathBuf> = None, file();
+        /// Public keys of age, for which the archive is encrypted.
+        backup_recipient: Vec<String> = Vec::new(), recipients();
+        /// Longest time between two full backups, in milliseconds.
+        backup_interval: u64 = DAY_MS, millis(1_000..=366 * DAY_MS);
+        /// Longest time between two uploads of changes, in milliseconds.
+        backup_changes_interval: u64 = 10_000, millis(10..=HOUR_MS);
+        /// How far back the archive can be restored, in milliseconds.
+        backup_retention: u64 = 7 * DAY_MS, millis(1_000..=3_660 * DAY_MS);
+        /// Whether a node without keys for S3 asks the cloud's metadata address for them.
+        backup_machine_credentials: bool = false, boolean();
 
-    /// The archive of the continuous backup: `s3://bucket/prefix`, or a directory. Default: off.
-    backup_to: Option<PathBuf> = None, file();
-    /// Public keys of age, for which the archive is encrypted.
-    backup_recipient: Vec<String> = Vec::new(), recipients();
-    /// Longest time between two full backups, in milliseconds.
-    backup_interval: u64 = DAY_MS, millis(1_000..=366 * DAY_MS);
-    /// Longest time between two uploads of changes, in milliseconds.
-    backup_changes_interval: u64 = 10_000, millis(10..=HOUR_MS);
-    /// How far back the archive can be restored, in milliseconds.
-    backup_retention: u64 = 7 * DAY_MS, millis(1_000..=3_660 * DAY_MS);
-    /// Whether a node without keys for S3 asks the cloud's metadata address for them.
-    backup_machine_credentials: bool = false, boolean();
+        /// Size of a file of the Raft log.
+        wal_segment_bytes: u64 = WAL_SEGMENT_BYTES_DEFAULT as u64, bytes(64 * KIB..=GIB);
 
-    /// Size of a file of the Raft log.
-    wal_segment_bytes: u64 = 16 * MIB, bytes(64 * KIB..=GIB);
+        /// The memory budget; 0: the limit of the control group, or the memory of the machine. Settings that are `None` get their
+        /// [share](crate::MemoryShares) of it.
+        memory_bytes_max: u64 = 0, bytes(0..=TIB);
+        /// Memory for recent log entries.
+        wal_cache_bytes: Option<u64> = None, bytes(64 * KIB..=64 * GIB);
+        /// Memory for cached values.
+        cache_bytes: Option<u64> = None, bytes(0..=TIB);
+        /// Memory for RocksDB's block cache.
+        block_cache_bytes: Option<u64> = None, bytes(MIB..=TIB);
+        /// Memory for one of RocksDB's write buffers.
+        write_buffer_bytes: Option<u64> = None, bytes(64 * KIB..=4 * GIB);
 
-    /// The memory budget; 0: the limit of the control group, or the memory of the machine. Settings that are `None` get their
-    /// [share](crate::MemoryShares) of it.
-    memory_bytes_max: u64 = 0, bytes(0..=TIB);
-    /// Memory for recent log entries.
-    wal_cache_bytes: Option<u64> = None, optional_bytes(64 * KIB..=64 * GIB);
-    /// Memory for cached values.
-    cache_bytes: Option<u64> = None, optional_bytes(0..=TIB);
-    /// Memory for RocksDB's block cache.
-    block_cache_bytes: Option<u64> = None, optional_bytes(MIB..=TIB);
-    /// Memory for one of RocksDB's write buffers.
-    write_buffer_bytes: Option<u64> = None, optional_bytes(64 * KIB..=4 * GIB);
+        /// With less free space than this, or than a twentieth of the file system if that is less, besides what compactions
+        /// need, writes that set a value are refused; 0: never.
+        disk_free_bytes_min: u64 = 256 * MIB, bytes(0..=TIB);
+        /// Largest size of a file that reserves space for essential writes on a full disk; 0: none.
+        ballast_bytes: u64 = 512 * MIB, bytes(0..=TIB);
 
-    /// With less free space than this, or than a twentieth of the file system if that is less, besides what compactions
-    /// need, writes that set a value are refused; 0: never.
-    disk_free_bytes_min: u64 = 256 * MIB, bytes(0..=TIB);
-    /// Largest size of a file that reserves space for essential writes on a full disk; 0: none.
-    ballast_bytes: u64 = 512 * MIB, bytes(0..=TIB);
+        /// After this many restarts of one actor within `restart_window_ms`, the next failure stops the node.
+        restarts_max: u64 = 3, number(0..=1_000);
+        restart_window_ms: u64 = MINUTE_MS, millis(1_000..=HOUR_MS);
 
-    /// Time between two checks of the health monitor.
-    health_probe_interval_ms: u64 = 100, millis(10..=10_000);
-    /// An actor that does not respond to a probe for this long is degraded.
-    health_probe_degraded_ms: u64 = 250, millis(10..=MINUTE_MS);
-    /// An actor that does not respond for this long has failed and is restarted.
-    health_probe_failed_ms: u64 = 700, millis(20..=MINUTE_MS);
-    /// Good checks in a row after which a component counts as healthy again.
-    health_good_looks_min: u64 = 3, number(1..=1_000);
-    /// A read from the store that takes longer is reported.
-    health_store_read_degraded_ms: u64 = 1_000, millis(10..=10 * MINUTE_MS);
-    /// An applied write that RocksDB does not have after this time is reported. Normal is a second.
-    health_store_write_degraded_ms: u64 = 3_000, millis(1_000..=10 * MINUTE_MS);
-    /// After this time either of them is a failure.
-    health_store_failed_ms: u64 = 10_000, millis(10..=10 * MINUTE_MS);
-    /// Limit for an unfinished fsync of the log, and for the p99 of recent ones.
-    health_fsync_degraded_ms: u64 = 250, millis(1..=10 * MINUTE_MS);
-    health_fsync_failed_ms: u64 = 2_000, millis(1..=10 * MINUTE_MS);
-    /// Time without a leader.
-    health_leaderless_degraded_ms: u64 = 1_000, millis(1..=10 * MINUTE_MS);
-    /// Time without contact to a peer.
-    health_peer_silent_degraded_ms: u64 = 1_000, millis(100..=10 * MINUTE_MS);
-    /// Log entries that a peer may lag behind its leader.
-    health_peer_lag_degraded_entries: u64 = 10_000, number(1..=1_000_000_000);
-    /// Committed log entries that may wait to be applied.
-    health_apply_lag_degraded_entries: u64 = 10_000, number(1..=1_000_000_000);
-    /// How long such a lag may last.
-    health_lag_degraded_ms: u64 = 1_000, millis(1..=10 * MINUTE_MS);
-    /// Open files in percent of the process's limit. At 98 percent the process has failed.
-    health_open_files_degraded_percent: u64 = 80, number(1..=98);
-    /// Memory with which the health monitor compares the process; 0: the memory budget.
-    health_memory_max_bytes: u64 = 0, bytes(0..=TIB);
-    /// Used memory in percent of that; 0: not checked.
-    health_memory_degraded_percent: u64 = 90, number(0..=100);
-    /// Size of a jump of the wall clock.
-    health_clock_jump_degraded_ms: u64 = 500, millis(1..=HOUR_MS);
-    /// Time for which the whole process did not run.
-    health_pause_degraded_ms: u64 = 1_000, millis(100..=HOUR_MS);
-    /// After this many restarts of one actor within `restart_window_ms`, the next failure stops the node.
-    restarts_max: u64 = 3, number(0..=1_000);
-    restart_window_ms: u64 = MINUTE_MS, millis(1_000..=HOUR_MS);
+        /// HTTP threads; 0: one for every two processors, as far as the memory budget allows.
+        http_workers: u64 = 0, number(0..=256);
+        /// With more concurrent requests, new ones get status 429.
+        requests_in_flight_max: Option<u64> = None, number(1..=1_000_000);
+        /// Connections of each port for clients, if the process may open enough files.
+        connections_max: Option<u64> = None, number(1..=1_000_000);
+        /// Timeout of requests that do not specify one.
+        request_timeout_ms: u64 = REQUEST_TIMEOUT_MS_DEFAULT, millis(1..=REQUEST_TIMEOUT_MS_MAX);
+        /// Time without events after which a watch on the etcd port reports its revision, if it has asked for that.
+        watch_progress_interval_ms: u64 = 5_000, millis(100..=HOUR_MS);
+        value_bytes_max: u64 = VALUE_BYTES_MAX_DEFAULT as u64, bytes(1..=VALUE_BYTES_MAX_MAX as u64);
+        /// How long a stopping node waits for running requests.
+        shutdown_drain_ms_max: u64 = 4_000, millis(0..=SHUTDOWN_DRAIN_MS_MAX_MAX);
+    }
 
-    /// HTTP threads; 0: one for every two processors, as far as the memory budget allows.
-    http_workers: u64 = 0, number(0..=256);
-    /// With more concurrent requests, new ones get status 429.
-    requests_in_flight_max: Option<u64> = None, optional_number(1..=1_000_000);
-    /// Connections of each port for clients, if the process may open enough files.
-    connections_max: Option<u64> = None, optional_number(1..=1_000_000);
-    /// Timeout of requests that do not specify one.
-    request_timeout_ms: u64 = REQUEST_TIMEOUT_MS_DEFAULT, millis(1..=REQUEST_TIMEOUT_MS_MAX);
-    /// Time without events after which a watch on the etcd port reports its revision, if it has asked for that.
-    watch_progress_interval_ms: u64 = 5_000, millis(100..=HOUR_MS);
-    value_bytes_max: u64 = VALUE_BYTES_MAX_DEFAULT as u64, bytes(1..=VALUE_BYTES_MAX_MAX as u64);
-    /// How long a stopping node waits for running requests.
-    shutdown_drain_ms_max: u64 = 4_000, millis(0..=SHUTDOWN_DRAIN_MS_MAX_MAX);
+    #[derive(Copy)]
+    struct RaftOptions in config.raft {
+        timing: Timing = Timing::default();
+        /// Without pre-vote, a node that loses the leader raises the term at once. Off only in benchmarks.
+        pre_vote: bool = true, boolean();
+        /// Log entries between two snapshots.
+        snapshot_logs_since_last: u64 = 100_000, number(1..=1_000_000_000);
+        /// Log bytes between two snapshots, if that limit is reached sooner.
+        snapshot_bytes_since_last: u64 = 256 * MIB, bytes(64 * KIB..=TIB);
+        /// Log entries kept from before a snapshot, so that a follower that is slightly behind needs no snapshot.
+        snapshot_logs_to_keep: u64 = 100_000, number(0..=1_000_000_000);
+        /// Log bytes kept from before a snapshot, if that is less.
+        snapshot_bytes_to_keep: u64 = 128 * MIB, bytes(0..=TIB);
+        /// Fixed rate for sending snapshots to all peers together; 0: it follows the machine and the latency of writes.
+        snapshot_bytes_per_second_max: u64 = 0, bytes(0..=TIB);
+        /// Most entries in one append request.
+        append_entries_max: u64 = 512, number(1..=65_536);
+        /// The bytes in flight to one peer are limited to those of this many appends of the largest size.
+        appends_in_flight_max: usize = 8;
+        autopilot: Autopilot = Autopilot::default();
+        /// How long a voter of higher priority must have been fit to lead before leadership moves to it, in milliseconds.
+        priority_delay_ms: u64 = 10_000, millis(1_000..=HOUR_MS) as "leader_priority_delay_ms";
+        /// Time between two comparisons of this node's state with the others', in milliseconds; 0 turns them off.
+        consistency_check_interval_ms: u64 = 10_000, millis(0..=DAY_MS);
+        scrub: ScrubOptions = ScrubOptions::default();
+        history: HistoryOptions = HistoryOptions::default();
+    }
+
+    /// Raft's timeouts, in milliseconds.
+    #[derive(Copy)]
+    struct Timing in config.raft.timing {
+        heartbeat_interval_ms: u64 = 50, millis(1..=MINUTE_MS);
+        /// A follower without contact to a leader starts an election after a random time between this and
+        /// `election_timeout_ms_max` (Ongaro and Ousterhout 2014, §5.2). For as long it votes for no other node.
+        election_timeout_ms_min: u64 = 250, millis(10..=MINUTE_MS);
+        election_timeout_ms_max: u64 = 400, millis(20..=2 * MINUTE_MS);
+    }
+
+    /// The rules by which the leader changes the membership by itself.
+    #[derive(Copy)]
+    struct Autopilot in config.raft.autopilot {
+        /// A learner may be promoted if its last contact was at most this long ago, in milliseconds.
+        contact_ms_max: u64 = 2_000, millis(1..=MINUTE_MS) as "promotion_contact_ms_max";
+        /// A learner that lacks at most this many entries has caught up. A follower that keeps up lacks the entries of one round
+        /// trip: 80 ms of 50,000 writes per second.
+        trailing_entries_max: u64 = 4_096, number(0..=1_000_000_000) as "promotion_trailing_entries_max";
+        /// How long a learner must have met both conditions without interruption, in milliseconds.
+        stable_ms_min: u64 = 0, millis(0..=10 * MINUTE_MS) as "promotion_stable_ms_min";
+        /// Members without contact for this long are removed, in milliseconds; 0: never.
+        dead_member_timeout_ms: u64 = 0, millis(0..=30 * DAY_MS);
+    }
+
+    /// How data at rest are verified in the background.
+    #[derive(Copy)]
+    struct ScrubOptions in config.raft.scrub {
+        /// Time between two verifications, in milliseconds; 0 turns them off.
+        interval_ms: u64 = DAY_MS, millis(0..=366 * DAY_MS) as "scrub_interval_ms";
+        bytes_per_second_max: u64 = 16 * MIB, bytes(64 * KIB..=TIB) as "scrub_bytes_per_second_max";
+    }
+
+    /// How much history of the keys the leader keeps, unless the cluster has these settings.
+    #[derive(Copy)]
+    struct HistoryOptions in config.raft.history {
+        retention_ms: u64 = 3_600_000, millis(0..=366 * DAY_MS) as "history_retention";
+        /// Kept whatever their age.
+        revisions_min: u64 = 10_000, number(0..=1_000_000_000) as "history_revisions_min";
+        /// Wins over both. Half of it is readable.
+        bytes_max: u64 = 2048 * MIB, bytes(64 * KIB..=TIB) as "history_bytes_max";
+        /// What this node can hold, whatever the settings allow.
+        capacity_bytes: u64 = u64::MAX;
+    }
+
+    /// Thresholds of the health monitor.
+    #[derive(Copy)]
+    struct HealthOptions in config.health {
+        /// Time between two checks of all components.
+        probe_interval: Duration = Duration::from_millis(100), duration(10..=10_000) as "health_probe_interval_ms";
+        /// An actor is degraded if a probe waits this long for its response.
+        probe_degraded: Duration = Duration::from_millis(250), duration(10..=MINUTE_MS) as "health_probe_degraded_ms";
+        /// An actor has failed, and is restarted, if a probe waits this long for its response while the actor's thread stands
+        /// still.
+        probe_failed: Duration = Duration::from_millis(700), duration(20..=MINUTE_MS) as "health_probe_failed_ms";
+        /// How many better checks in a row it takes until a component is reported as better.
+        good_looks_min: u64 = 3, number(1..=1_000) as "health_good_looks_min";
+        /// Duration of a read from the storage engine.
+        store_read_degraded: Duration = Duration::from_secs(1), duration(10..=10 * MINUTE_MS) as "health_store_read_degraded_ms";
+        /// Age of the oldest applied write that is not in the storage engine yet. Usually all are written within a second.
+        store_write_degraded: Duration = Duration::from_secs(3), duration(1_000..=10 * MINUTE_MS) as "health_store_write_degraded_ms";
+        /// For both of the above.
+        store_failed: Duration = Duration::from_secs(10), duration(10..=10 * MINUTE_MS) as "health_store_failed_ms";
+        /// Duration of an fsync of the log that has not ended, and of the 99th percentile of recent ones.
+        fsync_degraded: Duration = Duration::from_millis(250), duration(1..=10 * MINUTE_MS) as "health_fsync_degraded_ms";
+        /// Duration of an fsync of the log that has not ended.
+        fsync_failed: Duration = Duration::from_secs(2), duration(1..=10 * MINUTE_MS) as "health_fsync_failed_ms";
+        /// Period whose fsyncs count as recent.
+        fsync_window: Duration = Duration::from_secs(5);
+        /// Time without a leader, or without a quorum for this leader.
+        leaderless_degraded: Duration = Duration::from_secs(1), duration(1..=10 * MINUTE_MS) as "health_leaderless_degraded_ms";
+        /// Time since the last message from a peer.
+        peer_silent_degraded: Duration = Duration::from_secs(1), duration(100..=10 * MINUTE_MS) as "health_peer_silent_degraded_ms";
+        /// Log entries that a peer lacks, as its leader sees it.
+        peer_lag_entries_degraded: u64 = 10_000, number(1..=1_000_000_000) as "health_peer_lag_degraded_entries";
+        /// Committed entries that this node has not applied.
+        apply_lag_entries_degraded: u64 = 10_000, number(1..=1_000_000_000) as "health_apply_lag_degraded_entries";
+        /// How long a lag must last before it is reported.
+        lag_degraded: Duration = Duration::from_secs(1), duration(1..=10 * MINUTE_MS) as "health_lag_degraded_ms";
+        /// Time that a following cluster is behind its source.
+        follow_lag_degraded: Duration = Duration::from_secs(10);
+        /// Open files, in percent of the limit.
+        open_files_percent_degraded: u64 = 80, number(1..=98) as "health_open_files_degraded_percent";
+        /// Memory available to the process, in bytes; 0: the memory budget.
+        memory_bytes_max: u64 = 0, bytes(0..=TIB) as "health_memory_max_bytes";
+        /// Memory in use, in percent of that; 0: not checked.
+        memory_percent_degraded: u64 = 90, number(0..=100) as "health_memory_degraded_percent";
+        /// Difference between the progress of the wall clock and of the monotonic clock.
+        clock_jump_degraded: Duration = Duration::from_millis(500), duration(1..=HOUR_MS) as "health_clock_jump_degraded_ms";
+        /// Time during which the process was not run.
+        pause_degraded: Duration = Duration::from_secs(1), duration(100..=HOUR_MS) as "health_pause_degraded_ms";
+        /// How long a clock jump, a pause or a connection above a limit is reported after it happened.
+        incident_shown: Duration = Duration::from_secs(30);
+    }
+}
+
+impl Config {
+    pub fn limits(&self) -> Limits {
+        Limits { value_bytes_max: self.value_bytes_max as usize, ..Limits::default() }
+    }
+
+    /// The data directory, unless the node keeps everything in memory.
+    pub fn disk_dir(&self) -> Option<PathBuf> {
+        (!self.inmem).then(|| self.data_dir.clone())
+    }
+}
+
+impl Timing {
+    /// How long a leader answers [`vaultdb_kv::Consistency::Lease`] reads after a quorum confirmed it. A quarter shorter
+    /// than [`Timing::vote_pause`], which allows one node's clock to run that much faster than another's.
+    pub fn read_lease(&self) -> Duration {
+        self.vote_pause() * 3 / 4
+    }
+
+    /// How long a node votes for nobody else after it heard from a leader. That moment is not
+    /// stored, so a restarted node waits as long before its first vote.
+    pub fn vote_pause(&self) -> Duration {
+        Duration::from_millis(self.election_timeout_ms_min)
+    }
+
+    pub fn election_timeout_max(&self) -> Duration {
+        Duration::from_millis(self.election_timeout_ms_max)
+    }
+}
+
+impl HistoryOptions {
+    /// Returns these options with the values that the cluster has set.
+    pub fn with(self, settings: &Settings) -> Self {
+        let number =
+            |setting, own| settings.get(setting).and_then(|(value, _)| value.number()).unwrap_or(own);
+        Self {
+            retention_ms: number(ClusterSetting::HistoryRetention, self.retention_ms),
+            revisions_min: number(ClusterSetting::HistoryRevisionsMin, self.revisions_min),
+            bytes_max: number(ClusterSetting::HistoryBytesMax, self.bytes_max).min(self.capacity_bytes),
+            ..self
+        }
+    }
+}
+
+impl Autopilot {
+    /// `None` if members are never removed.
+    pub fn removal_timeout_ms(&self) -> Option<u64> {
+        Some(self.dead_member_timeout_ms).filter(|ms| *ms > 0)
+    }
 }

@@ -74,11 +74,11 @@ fn flags_override_environment_overrides_file_overrides_default() {
     let mut flags = required();
     flags.push(flag("haddr", "flag:1"));
     let env = env(&[("VAULTDB_HADDR", "e:1"), ("VAULTDB_RADDR", "e:2"), ("PATH", "/bin")]);
-    let config = load(Sources { file: Some(file), env, flags }).unwrap();
+    let config = load(Sources { file: Some(file), env, flags, ..Sources::default() }).unwrap();
     assert_eq!(config.haddr, "flag:1");
     assert_eq!(config.raddr, "e:2");
     assert_eq!(config.http_workers, 3);
-    assert_eq!(config.heartbeat_interval_ms, 50);
+    assert_eq!(config.raft.timing.heartbeat_interval_ms, 50);
 }
 
 #[test]
@@ -408,7 +408,7 @@ fn a_text_reads_the_same_from_every_source() {
         others.push(flag("backup_to", "/archive"));
         others.retain(|other| other.key != key);
         let read = |file, env, own: &[FlagValue]| {
-            load(Sources { file, env, flags: [&others[..], own].concat() }).ok()
+            load(Sources { file, env, flags: [&others[..], own].concat(), ..Sources::default() }).ok()
         };
         let line = format!("{key} = {text:?}");
         let variable = format!("{ENV_PREFIX}{}", key.to_uppercase());

@@ -19,7 +19,8 @@ pub(crate) fn validate(config: &Config, places: &Places) -> Result<(), ConfigErr
     check_etcd(config, places)?;
     check_security(config, places)?;
     check_health(config, places)?;
-    check_elections(config, places)
+    check_elections(config, places)?;
+    check_restoring_peers(config, places)
 }
 
 fn check_required(config: &Config) -> Result<(), ConfigError> {
@@ -77,17 +78,11 @@ fn check_restore(config: &Config, places: &Places) -> Result<(), ConfigError> {
     )
 }
 
-pub(crate) fn check_restoring_peers(config: &Config, places: &Places) -> Result<(), ConfigError> {
-    // Only its peers can tell a node that has lost its disk from one whose cluster is gone.
-    let reason =
-        "needs a data directory, and bootstrap_expect and peers of at least 2 nodes: for a single node, use \
-                  `vaultdb restore`";
-    check(
-        places,
-        config.restore_from.is_none() || (config.bootstrap_expect > 1 && !config.inmem),
-        &["restore_from"],
-        reason.into(),
-    )
+/// Only its peers can tell a node that has lost its disk from one whose cluster is gone. In etcd mode, etcd's flags name them later.
+fn check_restoring_peers(config: &Config, places: &Places) -> Result<(), ConfigError> {
+    let has_peers = config.mode.is_etcd() || (config.bootstrap_expect > 1 && !config.inmem);
+    let reason = "needs a data directory, and bootstrap_expect and peers of at least 2 nodes: for a single node, use `vaultdb restore`";
+    check(places, config.restore_from.is_none() || has_peers, &["restore_from"], reason.into())
 }
 
 fn check_site(config: &Config, places: &Places) -> Result<(), ConfigError> {
@@ -139,16 +134,17 @@ fn check_security(config: &Config, places: &Places) -> Result<(), ConfigError> {
 
 /// A component is degraded before it has failed.
 fn check_health(config: &Config, places: &Places) -> Result<(), ConfigError> {
-    let probe = ("health_probe_failed_ms", config.health_probe_failed_ms);
-    let store = ("health_store_failed_ms", config.health_store_failed_ms);
-    let fsync = ("health_fsync_failed_ms", config.health_fsync_failed_ms);
+    let probe = ("health_probe_failed_ms", config.health.probe_failed);
+    let store = ("health_store_failed_ms", config.health.store_failed);
+    let fsync = ("health_fsync_failed_ms", config.health.fsync_failed);
     for ((key, failed), (degraded_key, degraded)) in [
-        (probe, ("health_probe_degraded_ms", config.health_probe_degraded_ms)),
-        (probe, ("health_probe_interval_ms", config.health_probe_interval_ms)),
-        (store, ("health_store_read_degraded_ms", config.health_store_read_degraded_ms)),
-        (store, ("health_store_write_degraded_ms", config.health_store_write_degraded_ms)),
-        (fsync, ("health_fsync_degraded_ms", config.health_fsync_degraded_ms)),
+        (probe, ("health_probe_degraded_ms", config.health.probe_degraded)),
+        (probe, ("health_probe_interval_ms", config.health.probe_interval)),
+        (store, ("health_store_read_degraded_ms", config.health.store_read_degraded)),
+        (store, ("health_store_write_degraded_ms", config.health.store_write_degraded)),
+        (fsync, ("health_fsync_degraded_ms", config.health.fsync_degraded)),
     ] {
+        let (failed, degraded) = (failed.as_millis(), degraded.as_millis());
         let reason = format!("{failed} is not greater than {degraded_key}, which is {degraded}");
         check(places, failed > degraded, &[key, degraded_key], reason)?;
     }
@@ -156,8 +152,8 @@ fn check_health(config: &Config, places: &Places) -> Result<(), ConfigError> {
 }
 
 fn check_elections(config: &Config, places: &Places) -> Result<(), ConfigError> {
-    let heartbeat = config.heartbeat_interval_ms;
-    let (min, max) = (config.election_timeout_ms_min, config.election_timeout_ms_max);
+    let heartbeat = config.raft.timing.heartbeat_interval_ms;
+    let (min, max) = (config.raft.timing.election_timeout_ms_min, config.raft.timing.election_timeout_ms_max);
     let factor = HEARTBEATS_PER_ELECTION_MIN;
     let reason = format!("{min} is less than {factor} times heartbeat_interval_ms, which is {heartbeat}");
     check(places, min >= heartbeat.saturating_mul(factor), &["election_timeout_ms_min"], reason)?;
@@ -166,7 +162,7 @@ fn check_elections(config: &Config, places: &Places) -> Result<(), ConfigError> 
     let reason = format!("{max} is not greater than election_timeout_ms_min, which is {min}");
     check(places, max > min, &["election_timeout_ms_max"], reason)?;
 
-    let (removal, factor) = (config.dead_member_timeout_ms, ELECTIONS_PER_REMOVAL_MIN);
+    let (removal, factor) = (config.raft.autopilot.dead_member_timeout_ms, ELECTIONS_PER_REMOVAL_MIN);
     let reason = format!(
         "{removal} is less than {factor} times election_timeout_ms_max, which is {max}; 0 never removes members"
     );

@@ -1,10 +1,16 @@
-//! The limits and rules that hold for both ports together.
+//! The limits, timeouts and rules of the ports for clients.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
+
+use tokio_rustls::rustls::ServerConfig;
+use vaultdb_config::{Config, MemoryShares};
+use vaultdb_kv::Limits;
 
 use crate::shown_certificate::CertificateRules;
 
+/// What holds for both ports together.
 #[derive(Debug, Clone)]
 pub struct EdgeOptions {
     /// Without them, clients are not asked for a certificate.
@@ -25,17 +31,78 @@ pub struct EdgeOptions {
     pub body_bytes_in_flight_max: usize,
 }
 
-impl Default for EdgeOptions {
-    fn default() -> Self {
+impl EdgeOptions {
+    pub fn new(config: &Config, shares: &MemoryShares) -> Self {
+        let own_hosts = [&config.haddr, &config.advertise_haddr].into_iter();
+        let own_hosts = own_hosts.chain(&config.etcd_addr).chain(&config.advertise_etcd_addr);
         Self {
             certificates: None,
-            rate_limit_per_token: None,
-            allowed_hosts: Vec::new(),
-            audit_log: None,
-            audit_writes: false,
-            slow_request: Duration::from_millis(300),
-            requests_in_flight_max: 4_096,
-            body_bytes_in_flight_max: 192 * 1024 * 1024,
+            rate_limit_per_token: u32::try_from(config.rate_limit_per_token).ok().filter(|limit| *limit > 0),
+            allowed_hosts: own_hosts.chain(&config.allowed_hosts).cloned().collect(),
+            audit_log: config.audit_log.clone(),
+            audit_writes: config.audit_writes,
+            slow_request: Duration::from_millis(config.slow_request_ms),
+            requests_in_flight_max: shares.requests_in_flight,
+            body_bytes_in_flight_max: shares.body_bytes,
         }
+    }
+}
+
+impl Default for EdgeOptions {
+    fn default() -> Self {
+        Self::new(&Config::default(), &MemoryShares::default())
+    }
+}
+
+/// The options that both ports have. Each port counts against these limits on its own.
+#[derive(Debug, Clone)]
+pub struct PortOptions {
+    /// The certificate of the port. In etcd mode, each listener of the etcd port has its own instead.
+    pub tls: Option<Arc<ServerConfig>>,
+    pub limits: Limits,
+    /// Whether `/metrics` needs no token.
+    pub metrics_public: bool,
+    /// Whether requests for keys, leases and locks are refused.
+    pub is_tiebreaker: bool,
+    /// Further connections serve only probes. The limit of open files may allow fewer.
+    pub connections_max: usize,
+    /// Bytes of responses and events that clients have not read. The HTTP port refuses more with 429, and the etcd port delays them.
+    pub unsent_bytes_max: usize,
+    /// Timeout of requests that name none.
+    pub request_timeout: Duration,
+    /// Time in which a client must finish the TLS handshake, and on the HTTP port send the head of a request.
+    pub request_head_timeout: Duration,
+    /// Time without a request or a stream after which a connection is closed.
+    pub idle_timeout: Duration,
+    /// A client counts as stalled if it reads nothing of a response for this long, or at most twice as long.
+    pub stall_timeout: Duration,
+    /// Time after which a connection is dropped whose client acknowledges no data (`TCP_USER_TIMEOUT`).
+    pub tcp_user_timeout: Duration,
+    /// Time that a graceful stop gives to requests in flight. The HTTP port counts whole seconds.
+    pub shutdown_timeout: Duration,
+}
+
+impl PortOptions {
+    pub fn new(config: &Config, shares: &MemoryShares) -> Self {
+        Self {
+            tls: None,
+            limits: config.limits(),
+            metrics_public: config.metrics_public,
+            is_tiebreaker: config.tiebreaker,
+            connections_max: shares.connections,
+            unsent_bytes_max: shares.unsent_bytes,
+            request_timeout: Duration::from_millis(config.request_timeout_ms),
+            request_head_timeout: Duration::from_secs(10),
+            idle_timeout: Duration::from_secs(75),
+            stall_timeout: Duration::from_secs(10),
+            tcp_user_timeout: Duration::from_secs(60),
+            shutdown_timeout: Duration::from_millis(config.shutdown_drain_ms_max),
+        }
+    }
+}
+
+impl Default for PortOptions {
+    fn default() -> Self {
+        Self::new(&Config::default(), &MemoryShares::default())
     }
 }

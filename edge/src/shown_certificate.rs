@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use vaultdb_actors::tokens::{self, TokenCheck};
-use vaultdb_actors::{etcd_members, WorkerHandle};
+use vaultdb_actors::WorkerHandle;
 use vaultdb_kv::{unix_ms, ClientCertGrants, Principal};
 use vaultdb_tls::{ClientCertificate, ClientTrust, Holder, Restrictions, Unusable};
 
@@ -89,7 +89,7 @@ impl ShownCertificate {
                 })
             }
             Holder::Name(name) if self.grants != ClientCertGrants::User => Ok(Principal::Certificate(name, self.grants)),
-            Holder::Name(name) if etcd_members::replaces_etcd(worker) => {
+            Holder::Name(name) if worker.mode().is_etcd() => {
                 // As in etcd, a name of no user may see the members and their status.
                 let found = tokens::authenticate_name(worker, &name, check, deadline).await;
                 let user = found.map_err(Denied::Unchecked)?.filter(|found| matches!(found, Principal::User(_)));

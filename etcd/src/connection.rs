@@ -64,7 +64,7 @@ pub(crate) async fn serve(
     }
     let (port, address) = socket.ends()?;
     client.has_tls = match rules.is_tls_optional {
-        true => timeout(options.handshake_timeout, begins_with_tls(&socket)).await??,
+        true => timeout(options.request_head_timeout, begins_with_tls(&socket)).await??,
         false => tls.is_some(),
     };
     let served = match tls.as_ref().filter(|_| client.has_tls) {
@@ -74,7 +74,7 @@ pub(crate) async fn serve(
                 Box::pin(accept_client(socket, tls, &TLS_VERSIONS, shared.edge.certificates.as_ref()));
             tokio::select! {
                 () = shared.stop.wait() => Ok(()),
-                accepted = timeout(options.handshake_timeout, handshake) => {
+                accepted = timeout(options.request_head_timeout, handshake) => {
                     let (stream, certificate) = accepted??;
                     client.certificate = certificate;
                     Box::pin(serve_http(worker, &client, stream)).await

@@ -1,27 +1,18 @@
 //! Security, limits and timeouts of the etcd port.
 
+use std::ops::Deref;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::Duration;
 
-use rustls::ServerConfig;
-use vaultdb_kv::Limits;
+use vaultdb_edge::PortOptions;
 
 #[derive(Debug, Clone)]
 pub struct EtcdOptions {
+    pub port: PortOptions,
     /// The `host:port` at which clients reach this node.
     pub advertised: String,
-    /// Provides the certificate of a secure cluster. In etcd's place, each [`Port`](crate::Port) has its own.
-    pub tls: Option<Arc<ServerConfig>>,
     /// Threads; at least one.
     pub workers: usize,
-    pub limits: Limits,
-    /// Whether `/metrics` needs no token.
-    pub metrics_public: bool,
-    /// Serves no keys, leases or locks.
-    pub is_tiebreaker: bool,
-    /// Further connections serve only probes and metrics.
-    pub connections_max: usize,
     /// Of watches, keepalives and elections. Each can have many watches or leases.
     pub streams_max: usize,
     /// Requests and streams of one HTTP/2 connection. Clients queue further ones.
@@ -30,19 +21,6 @@ pub struct EtcdOptions {
     pub stream_window_bytes: u32,
     /// What HTTP/2 may hold for the connections of one worker, besides the requests and streams that were admitted.
     pub backlog_bytes_max: usize,
-    /// Bytes of events and small answers that clients have not read. Further ones wait.
-    pub unsent_bytes_max: usize,
-    /// Of requests without a `grpc-timeout`.
-    pub request_timeout: Duration,
-    pub handshake_timeout: Duration,
-    /// Time without a request or a stream after which a connection is closed.
-    pub idle_timeout: Duration,
-    /// A client counts as stalled if it does not read one of its answers for this long, or at most twice as long.
-    pub stall_timeout: Duration,
-    /// Time after which a connection is dropped whose client acknowledges no data.
-    pub tcp_user_timeout: Duration,
-    /// Time that a graceful stop gives to requests in flight.
-    pub shutdown_timeout: Duration,
     /// Time without events after which a watch with `progress_notify` reports its revision.
     pub progress_interval: Duration,
     /// Whether `Snapshot` sends a file for etcd's tools instead of a backup.
@@ -50,6 +28,14 @@ pub struct EtcdOptions {
     /// For the temporary file of such a snapshot, which is as large as the data.
     pub scratch_dir: PathBuf,
     pub flags: FlagLimits,
+}
+
+impl Deref for EtcdOptions {
+    type Target = PortOptions;
+
+    fn deref(&self) -> &PortOptions {
+        &self.port
+    }
 }
 
 /// What etcd's flags forbid. By default that is nothing.

@@ -179,7 +179,9 @@ async fn dispatch_other(
         Method::Observe => election::observe(read(call, body, permit).await?, call).await,
         Method::Resign => election::resign(read(call, body, permit).await?, call).await,
         Method::MemberList => cluster::member_list(read(call, body, permit).await?, call).await,
-        Method::MemberAdd | Method::MemberUpdate if !call.worker.replaces_etcd() => Err(Error::NODES_JOIN),
+        Method::MemberAdd | Method::MemberUpdate if !call.worker.node.mode().is_etcd() => {
+            Err(Error::NODES_JOIN)
+        }
         Method::MemberAdd => cluster::add_member(read(call, body, permit).await?, call).await,
         Method::MemberUpdate => cluster::update_member(read(call, body, permit).await?, call).await,
         Method::MemberRemove | Method::MemberPromote => {
@@ -229,7 +231,7 @@ async fn admit_counted(call: &mut Call, body: &mut Option<RequestBody>) -> Resul
 
 async fn admit(call: &mut Call) -> Result<Option<Permit>, Error> {
     let access = call.method.access();
-    if call.worker.replaces_etcd() {
+    if call.worker.node.mode().is_etcd() {
         // Only the cluster knows whether authentication is enabled.
         call.worker.learn_ids(call.deadline).await?;
     }
@@ -255,7 +257,7 @@ async fn admit(call: &mut Call) -> Result<Option<Permit>, Error> {
         Access::Operator => {
             call.authorize([call.method.need()])?;
             // A snapshot is needed most when there is no quorum.
-            if !(call.method == Method::Snapshot && call.worker.replaces_etcd()) {
+            if !(call.method == Method::Snapshot && call.worker.node.mode().is_etcd()) {
                 call.confirm_token().await?;
             }
             Ok(Some(call.worker.shared.edge.admission.admit_administration()?))

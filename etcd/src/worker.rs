@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
 use tokio::time::{sleep, timeout_at};
 use vaultdb_actors::follow::cluster_number;
-use vaultdb_actors::{etcd_members, users, ConnectionLimit, WorkerHandle};
+use vaultdb_actors::{users, ConnectionLimit, WorkerHandle};
 use vaultdb_edge::{Edge, MethodCounters, ShownCertificate, StopSignal};
 use vaultdb_kv::{NodeId, Revision};
 
@@ -100,17 +100,13 @@ impl Worker {
 
     /// Whether it has rules of access. In etcd's place, they apply only while authentication is enabled.
     pub(crate) fn is_secure(&self) -> bool {
-        self.shared.options.tls.is_some() || self.replaces_etcd()
-    }
-
-    pub(crate) fn replaces_etcd(&self) -> bool {
-        etcd_members::replaces_etcd(&self.node)
+        self.shared.options.tls.is_some() || self.node.mode().is_etcd()
     }
 
     /// As far as this node knows.
     pub(crate) fn is_auth_enabled(&self) -> bool {
         self.shared.options.tls.is_some()
-            || (self.replaces_etcd() && users::known(&self.node).is_auth_enabled())
+            || (self.node.mode().is_etcd() && users::known(&self.node).is_auth_enabled())
     }
 
     /// Must succeed once before [`Worker::header`] is used. Waits while the node has no cluster.

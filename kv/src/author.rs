@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::access::{Principal, TokenHash};
 use crate::lease::Lease;
+use crate::member::NodeMode;
 use crate::tokens::Tokens;
 
 /// A certificate can have a name of any length.
@@ -33,19 +34,17 @@ pub enum Author {
 
 impl Author {
     /// `certificate` returns the common name of the certificate that the client has shown.
-    pub fn of(
-        principal: &Principal,
-        certificate: impl FnOnce() -> Option<Arc<str>>,
-        replaces_etcd: bool,
-    ) -> Self {
+    pub fn of(principal: &Principal, certificate: impl FnOnce() -> Option<Arc<str>>, mode: NodeMode) -> Self {
         match principal {
             Principal::Anyone => {
                 Self::Anyone(certificate().map(|name| AuthorName::new(&format!("certificate {name}"))))
             }
             Principal::Token(token) => Self::Token(token.hash),
-            Principal::User(account) => {
-                Self::User { name: account.user.name.clone(), checked_at: account.revision(), replaces_etcd }
-            }
+            Principal::User(account) => Self::User {
+                name: account.user.name.clone(),
+                checked_at: account.revision(),
+                replaces_etcd: mode.is_etcd(),
+            },
             Principal::Certificate(..) | Principal::Admin | Principal::Node(_) | Principal::NewNode => {
                 Self::Admitted(AuthorName::new(&principal.to_string()))
             }
@@ -57,8 +56,12 @@ impl Author {
         !matches!(self, Self::Admitted(_))
     }
 
-    pub fn replaces_etcd(&self) -> bool {
-        matches!(self, Self::Anyone(_) | Self::User { replaces_etcd: true, .. })
+    /// The mode whose rules decide its rights.
+    pub fn mode(&self) -> NodeMode {
+        match self {
+            Self::Anyone(_) | Self::User { replaces_etcd: true, .. } => NodeMode::Etcd,
+            _ => NodeMode::Native,
+        }
     }
 
     pub fn name(&self, tokens: &Tokens) -> Option<AuthorName> {

@@ -12,6 +12,7 @@ use crate::key::Key;
 use crate::key_set::KeyBounds;
 use crate::lease::{LeaseChoice, LeaseId, LeaseTerms};
 use crate::limits::KEY_BYTES_MAX;
+use crate::member::NodeMode;
 use crate::tokens::Tokens;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -48,18 +49,18 @@ pub enum LeaseAccess {
 #[derive(Debug, Clone, Copy)]
 pub struct LeaseRules<'t> {
     pub tokens: &'t Tokens,
-    pub replaces_etcd: bool,
+    pub mode: NodeMode,
 }
 
 impl LeaseRules<'_> {
     /// Whether the keys of the lease say who may use it.
     pub fn is_shared(self, terms: &LeaseTerms) -> bool {
         let is_user = |owner| owner == LeaseTerms::SOURCE_OWNER || self.tokens.is_user(owner);
-        self.replaces_etcd || terms.owner.as_deref().is_some_and(is_user)
+        self.mode.is_etcd() || terms.owner.as_deref().is_some_and(is_user)
     }
 
     pub fn access(self, principal: &Principal, terms: &LeaseTerms, wanted: LeaseUse) -> LeaseAccess {
-        let owner = terms.owner.as_deref().filter(|_| !self.replaces_etcd);
+        let owner = terms.owner.as_deref().filter(|_| !self.mode.is_etcd());
         match (self.is_shared(terms), wanted) {
             _ if principal.allows(&Need::LeaseOf(owner)) => LeaseAccess::Granted,
             (false, LeaseUse::Attach) => LeaseAccess::Granted,

@@ -65,7 +65,7 @@ pub use key_set::{KeyBounds, KeySet};
 pub use key_union::KeyUnion;
 pub use lease::{Lease, LeaseChoice, LeaseId, LeaseStamp, LeaseTerms, LeaseTime, LeaseUpdate, Ttl};
 pub use listing::{EncodeItem, ListItem, ListQuery, Page, PageFiller, PageRequest};
-pub use member::{majority, Health, MemberAddr, MemberRole, NodeId};
+pub use member::{majority, Health, MemberAddr, MemberRole, NodeId, NodeMode};
 pub use moment::Moment;
 pub use search::Search;
 pub use session::Session;

@@ -51,6 +51,8 @@ pub const CONDITION_TAGS_MAX: usize = 16;
 /// For `?timeout=`.
 pub const REQUEST_TIMEOUT_MS_DEFAULT: u64 = 5_000;
 pub const REQUEST_TIMEOUT_MS_MAX: u64 = 60_000;
+/// The size of one file of the Raft log.
+pub const WAL_SEGMENT_BYTES_DEFAULT: usize = 16 << 20;
 /// For `?limit=`.
 pub const LIST_ITEMS_DEFAULT: usize = 1_000;
 pub const LIST_ITEMS_MAX: usize = 10_000;

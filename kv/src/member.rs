@@ -144,6 +144,61 @@ fn is_host(host: &str) -> bool {
     }
 }
 
+/// Which flags and ports a node has. All members of a cluster have the same mode.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum NodeMode {
+    #[default]
+    Native,
+    /// The node is started with etcd's flags. It has no cluster secret, and `etcdctl auth enable` decides about access (ADR 48).
+    Etcd,
+}
+
+impl NodeMode {
+    pub fn is_etcd(self) -> bool {
+        self == Self::Etcd
+    }
+
+    /// Where a member admits nodes: on its HTTP port, or in etcd mode on its Raft port.
+    pub fn admission_address(self, addr: &MemberAddr) -> &str {
+        match self {
+            Self::Native => &addr.http,
+            Self::Etcd => &addr.raft,
+        }
+    }
+
+    /// Tells an operator how a stopped member becomes a cluster of its own.
+    pub fn how_to_force(self) -> &'static str {
+        match self {
+            Self::Native => "run `vaultdb recover --force-new-cluster -id NAME DATA-DIR`",
+            Self::Etcd => "start it with --force-new-cluster",
+        }
+    }
+
+    /// Tells an operator how a node finds its cluster without being called.
+    pub fn how_to_name_peers(self) -> &'static str {
+        match self {
+            Self::Native => "-join ADDRESS",
+            Self::Etcd => "another member in --initial-cluster",
+        }
+    }
+
+    pub fn ways_out_of_a_copy(self) -> String {
+        let (reset, force) = (self.how_to_reset(), self.how_to_force());
+        format!(
+            "To move the node, stop the original and copy its directory again. To add a node, {reset}. \
+             To make another cluster of the copy, {force}"
+        )
+    }
+
+    /// Tells an operator how a stopped node becomes an empty one.
+    pub fn how_to_reset(self) -> &'static str {
+        match self {
+            Self::Native => "start it with an empty data directory",
+            Self::Etcd => "start it with an empty --data-dir",
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -24,8 +24,6 @@ pub const ACCESS_TOKENS: u32 = 2;
 pub const HISTORY: u32 = 2;
 /// The first version in which the time of revisions follows a clock that was set back.
 pub const CLOCK_JUMPS: u32 = 3;
-/// The first version in which each request for a lock writes its key, even if it exists.
-pub const LOCK_CLAIMS: u32 = 3;
 /// The first version with which the state hash begins again if the cluster had no version before. Nodes that ran release 0.1.0
 /// have hashed memberships in another encoding, each as far as it had applied the log.
 pub const HASH_RESTART: u32 = 3;
@@ -53,8 +51,6 @@ pub const TAKEN_CREDENTIALS: u32 = 4;
 pub const ETCD_MODE: u32 = 4;
 /// The first version whose nodes fetch a snapshot from each other without a leader.
 pub const SNAPSHOT_FETCH: u32 = 5;
-/// The first version in which a node in etcd's place keeps its files under `member/`.
-pub const MEMBER_LAYOUT: u32 = 5;
 /// The first version in which writes name their author, whose rights are decided when they are applied.
 pub const AUTHORS: u32 = 5;
 /// The first version in which nodes in etcd's place sign sessions with a random key.

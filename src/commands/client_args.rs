@@ -2,6 +2,7 @@
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,13 +13,12 @@ use vaultdb_kv::member::check_address;
 use vaultdb_kv::text;
 use vaultdb_kv::units::parse_duration;
 
-use crate::commands::block_on::block_on;
 use crate::commands::node_args::variable;
 use crate::commands::outage::Patience;
 use crate::commands::output::Output;
 use crate::commands::password::current_password;
 use crate::commands::target::Target;
-use crate::failure::Failure;
+use crate::failure::{Failure, USES_TOKEN};
 use crate::input_file::{is_standard_stream, locate, read_bytes, read_text};
 
 const ENDPOINTS_DEFAULT: &str = ":11000";
@@ -49,6 +49,7 @@ impl ClientArgs {
     pub fn credentials(self, env: &[(OsString, OsString)]) -> Result<Credentials, String> {
         let identity = self.identity(env)?;
         let token = self.token(env)?;
+        USES_TOKEN.store(token.is_some() || identity.is_none(), Relaxed);
         let from_variable = || Some(("variable VAULTDB_TLS_CA", path_variable(env, "VAULTDB_TLS_CA")?));
         // As for the node on the same machine: a plain one has no such file.
         let from_node = || {
@@ -189,11 +190,11 @@ impl ClusterArgs {
     ///
     /// # Errors
     /// As [`ClusterArgs::check`], or why the sign-in failed.
-    pub fn session(&self, user: &str, env: &[(OsString, OsString)]) -> Result<String, Failure> {
+    pub async fn session(&self, user: &str, env: &[(OsString, OsString)]) -> Result<String, Failure> {
         let (endpoints, options) = self.options(env, Options::default()).map_err(Failure::usage)?;
         let users = cluster(&endpoints, options.clone())?.users();
         let password = self.password(user, &options, env)?;
-        block_on(async { Ok(users.sign_in(user, &password).await?) })
+        Ok(users.sign_in(user, &password).await?)
     }
 
     fn options(
@@ -225,6 +226,7 @@ impl ClusterArgs {
                  For a node in etcd's place without TLS, begin its address with http://",
             ));
         }
+        USES_TOKEN.store(false, Relaxed);
         current_password(user, self.password_file.as_deref())
     }
 }

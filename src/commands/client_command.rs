@@ -26,6 +26,7 @@ use crate::commands::members::{LeaderArgs, MembersArgs};
 use crate::commands::quota::QuotaArgs;
 use crate::commands::role::RoleArgs;
 use crate::commands::run::RunArgs;
+use crate::commands::saved::FromArgs;
 use crate::commands::signals::obey_as_first_process;
 use crate::commands::status::status;
 use crate::commands::top::TopArgs;
@@ -105,15 +106,13 @@ pub enum ClientCommand {
 }
 
 impl ClientCommand {
-    /// # Errors
-    /// As [`ClusterArgs::check`].
     pub fn cluster(&self, env: &[(OsString, OsString)]) -> Result<Cluster, Failure> {
         let defaults = Options::default();
         match self {
-            Self::Get(GetArgs { cluster, consistency, .. })
-            | Self::Ls(ListingArgs { cluster, consistency, .. })
+            Self::Get(GetArgs { cluster, from: FromArgs { consistency, .. }, .. })
+            | Self::Ls(ListingArgs { cluster, from: FromArgs { consistency, .. }, .. })
             | Self::Grep(GrepArgs { cluster, consistency, .. })
-            | Self::Export(ExportArgs { cluster, consistency, .. }) => {
+            | Self::Export(ExportArgs { cluster, from: FromArgs { consistency, .. }, .. }) => {
                 cluster.check(env, Options { consistency: *consistency, ..defaults })
             }
             // Whatever the node's default is, "now" must include all acknowledged writes.

@@ -1,31 +1,32 @@
 //! From the command line to one command.
 
 use std::ffi::OsString;
+use std::fs;
 use std::path::{Path, PathBuf};
 
 use clap::error::{ContextKind, ErrorKind};
 use clap::{CommandFactory, Parser, Subcommand};
 use clap_complete::Shell;
-use vaultdb_client::Cluster;
 use vaultdb_config::Config;
-use vaultdb_consensus::NodeMode;
 
-use crate::commands::arguments::{move_command_first, refuse_unknown_command, with_two_dashes};
-use crate::commands::backup::{Backup, BackupArgs};
-use crate::commands::bench::{Bench, BenchArgs};
+use crate::commands::arguments::{
+    move_command_first, node_in_directory, refuse_unknown_command, suggested_commands, with_two_dashes,
+};
+use crate::commands::backup::BackupArgs;
+use crate::commands::bench::BenchArgs;
+use crate::commands::block_on::block_on;
 use crate::commands::check::Check;
 use crate::commands::client_command::ClientCommand;
-use crate::commands::data_dir_name::{node_in_directory, suggested_commands};
 use crate::commands::dev::Dev;
 use crate::commands::etcd::{Etcd, EtcdArgs};
-use crate::commands::manual::{completions, write_man_pages};
 use crate::commands::node_args::NodeArgs;
 use crate::commands::output::print;
-use crate::commands::probe::{Probe, ProbeArgs};
-use crate::commands::recover::{Recover, RecoverArgs};
-use crate::commands::restore::{restorer, Restore, RestoreArgs};
-use crate::commands::token::{Token, TokenArgs};
+use crate::commands::probe::ProbeArgs;
+use crate::commands::recover::RecoverArgs;
+use crate::commands::restore::{restorer, RestoreArgs};
+use crate::commands::token::TokenArgs;
 use crate::failure::Failure;
+use crate::input_file::locate;
 use crate::node;
 
 const USAGE: &str = "vaultdb -id NAME [FLAGS] <data-dir>\n       vaultdb <COMMAND> [FLAGS]";
@@ -43,7 +44,7 @@ struct CommandLine {
 
 // In the order of the help.
 #[derive(Debug, Subcommand)]
-enum CommandArgs {
+pub enum CommandArgs {
     Dev(Dev),
     #[command(flatten)]
     Client(ClientCommand),
@@ -68,33 +69,21 @@ enum CommandArgs {
 #[derive(Debug)]
 pub enum Command {
     RunNode(Box<Config>),
-    Etcd(Box<Etcd>),
-    Dev(Dev),
-    Client(Cluster, Box<ClientCommand>),
-    Probe(Probe),
-    Bench(Box<Bench>),
-    Backup(Backup),
-    Token(Token),
-    Restore(Box<Restore>),
-    Check(Check),
-    Recover(Box<Recover>),
-    Man(PathBuf),
-    /// Help, version and completions.
+    /// A command with the environment variables.
+    Named(Box<CommandArgs>, Vec<(OsString, OsString)>),
+    /// Help or version.
     Print(String),
 }
 
 impl Command {
-    /// Reads the command line, of which the first argument is the program, and checks it. Starts nothing, but may ask for a password.
-    ///
-    /// # Errors
-    /// [`Failure::Usage`], or why the sign-in failed.
+    /// Reads the command line, of which the first argument is the program. Starts nothing.
     pub fn parse(
         args: impl IntoIterator<Item = OsString>,
         env: impl IntoIterator<Item = (OsString, OsString)>,
     ) -> Result<Self, Failure> {
         let (mut args, env): (_, Vec<_>) = (args.into_iter(), env.into_iter().collect());
         if args.next().is_some_and(|program| Path::new(&program).ends_with("etcd")) {
-            return CommandArgs::Etcd(EtcdArgs { flags: args.collect() }).check(env);
+            return Ok(Command::Named(CommandArgs::Etcd(EtcdArgs { flags: args.collect() }).into(), env));
         }
         let root = CommandLine::command();
         let mut args = with_two_dashes(&root, args);
@@ -104,56 +93,49 @@ impl Command {
         }
         refuse_unknown_command(&suggested_commands(&root, &env), &args, &env)?;
         match CommandLine::try_parse_from([root.get_name().into()].into_iter().chain(args)) {
-            Ok(CommandLine { command: Some(command), .. }) => command.check(env),
+            Ok(CommandLine { command: Some(command), .. }) => Ok(Command::Named(command.into(), env)),
             Ok(CommandLine { command: None, node }) => Ok(Command::RunNode(Box::new(node.config(env)?))),
             Err(error) => help_or_mistake(&error, &name),
         }
     }
 
-    pub fn runs_user_program(&self) -> bool {
-        matches!(self, Command::Client(_, command) if command.runs_user_program())
+    pub fn has_etcd_flags(&self) -> bool {
+        matches!(self, Command::Named(args, _) if matches!(**args, CommandArgs::Etcd(_)))
     }
 
-    /// # Errors
-    /// [`Failure`].
+    pub fn runs_user_program(&self) -> bool {
+        let Command::Named(args, _) = self else { return false };
+        matches!(&**args, CommandArgs::Client(command) if command.runs_user_program())
+    }
+
     pub fn run(self) -> Result<(), Failure> {
         match self {
-            Command::RunNode(config) => node::run(restorer(&config, NodeMode::Native), *config),
-            Command::Etcd(etcd) => etcd.run(),
-            Command::Dev(dev) => dev.run(),
-            Command::Client(cluster, command) => command.run(&cluster),
-            Command::Probe(probe) => probe.run(),
-            Command::Bench(bench) => bench.run(),
-            Command::Backup(backup) => backup.run(),
-            Command::Token(token) => token.run(),
-            Command::Restore(restore) => restore.run(),
-            Command::Check(check) => check.run(),
-            Command::Recover(recover) => recover.run(),
-            Command::Man(dir) => write_man_pages(CommandLine::command(), &dir),
+            Command::RunNode(config) => node::run(restorer(&config), *config),
+            Command::Named(args, env) => args.run(env),
             Command::Print(text) => print(format!("{}\n", text.trim_end())),
         }
     }
 }
 
 impl CommandArgs {
-    fn check(self, env: Vec<(OsString, OsString)>) -> Result<Command, Failure> {
-        Ok(match self {
-            Self::Dev(dev) => Command::Dev(dev),
-            Self::Client(command) => Command::Client(command.cluster(&env)?, Box::new(command)),
-            Self::Token(args) => Command::Token(args.check(&env)?),
-            Self::Backup(args) => Command::Backup(args.check(&env).map_err(Failure::usage)?),
-            Self::Restore(args) => Command::Restore(Box::new(args.check(env)?)),
-            Self::Check(check) => Command::Check(check),
-            Self::Recover(args) => Command::Recover(Box::new(args.check(env)?)),
+    fn run(self, env: Vec<(OsString, OsString)>) -> Result<(), Failure> {
+        match self {
+            Self::Dev(dev) => dev.run(),
+            Self::Client(command) => command.cluster(&env).and_then(|cluster| command.run(&cluster)),
+            Self::Token(args) => block_on(args.run(&env)),
+            Self::Backup(args) => args.check(&env).map_err(Failure::usage)?.run(),
+            Self::Restore(args) => args.run(env),
+            Self::Check(check) => check.run(),
+            Self::Recover(args) => args.run(env),
             Self::Etcd(EtcdArgs { flags }) => match Etcd::text(&flags) {
-                Some(text) => Command::Print(text),
-                None => Command::Etcd(Box::new(Etcd::parse(&flags, &env)?)),
+                Some(text) => Command::Print(text).run(),
+                None => Etcd::parse(&flags, &env)?.run(),
             },
-            Self::Probe(args) => Command::Probe(args.check(&env)?),
-            Self::Bench(args) => Command::Bench(Box::new(args.plan(&env).map_err(Failure::usage)?)),
-            Self::Completions { shell } => Command::Print(completions(CommandLine::command(), shell)),
-            Self::Man { dir } => Command::Man(dir),
-        })
+            Self::Probe(args) => args.check(&env)?.run(),
+            Self::Bench(args) => args.plan(&env).map_err(Failure::usage)?.run(),
+            Self::Completions { shell } => Command::Print(completions(CommandLine::command(), shell)).run(),
+            Self::Man { dir } => write_man_pages(CommandLine::command(), &dir),
+        }
     }
 }
 
@@ -170,6 +152,21 @@ fn help_or_mistake(error: &clap::Error, command: &str) -> Result<Command, Failur
     let what = text.split("\n\n").next().unwrap_or_default();
     let what = what.strip_prefix("error: ").unwrap_or(what);
     Err(Failure::usage(format!("{what} (see {command} --help)")))
+}
+
+fn completions(mut root: clap::Command, shell: Shell) -> String {
+    let mut script = Vec::new();
+    clap_complete::generate(shell, &mut root, "vaultdb", &mut script);
+    String::from_utf8_lossy(&script).into_owned()
+}
+
+/// Writes `vaultdb.1`, and a page such as `vaultdb-backup-save.1` for each command.
+fn write_man_pages(root: clap::Command, dir: &Path) -> Result<(), Failure> {
+    // Unlike the data of a node, they are for all users.
+    rustix::process::umask(rustix::fs::Mode::WGRP | rustix::fs::Mode::WOTH);
+    let written = locate(dir)
+        .and_then(|dir| fs::create_dir_all(&dir).and_then(|()| clap_mangen::generate_to(root, &dir)));
+    written.map_err(|error| Failure::Other(format!("cannot write to {}: {error}", dir.display())))
 }
 
 #[cfg(test)]
@@ -190,8 +187,19 @@ mod tests {
         }
     }
 
+    /// Checks the flags as the command would, but runs nothing.
+    fn check(command: Command) -> Result<(), Failure> {
+        let Command::Named(args, env) = command else { return Ok(()) };
+        match *args {
+            CommandArgs::Client(command) => command.cluster(&env).map(drop),
+            CommandArgs::Probe(args) => args.check(&env).map(drop),
+            CommandArgs::Bench(args) => args.plan(&env).map(drop).map_err(Failure::usage),
+            _ => Ok(()),
+        }
+    }
+
     fn refused(args: &[&str], env: &[(&str, &str)]) -> String {
-        let line = parse_line(args, env).expect_err("must be refused").to_string();
+        let line = parse_line(args, env).and_then(check).expect_err("must be refused").to_string();
         assert!(!line.contains('\n'), "{line}");
         line
     }
@@ -224,11 +232,11 @@ mod tests {
     #[test]
     fn membership_flags() {
         let plain = config(&["-id", "n", "/d"]);
-        assert_eq!((plain.learner, plain.dead_member_timeout_ms), (false, 0));
+        assert_eq!((plain.learner, plain.raft.autopilot.dead_member_timeout_ms), (false, 0));
         let set = config(&["-id", "n", "-learner", "-dead-member-timeout", "10m", "/d"]);
-        assert_eq!((set.learner, set.dead_member_timeout_ms), (true, 600_000));
+        assert_eq!((set.learner, set.raft.autopilot.dead_member_timeout_ms), (true, 600_000));
         let off = config(&["-id", "n", "--learner=false", "--dead-member-timeout=0", "/d"]);
-        assert_eq!((off.learner, off.dead_member_timeout_ms), (false, 0));
+        assert_eq!((off.learner, off.raft.autopilot.dead_member_timeout_ms), (false, 0));
     }
 
     #[test]
@@ -254,7 +262,7 @@ mod tests {
 
     #[test]
     fn a_command_and_a_data_directory_of_its_name() {
-        assert!(matches!(parse_line(&["probe"], &[]), Ok(Command::Probe(_))));
+        assert!(matches!(parse_line(&["probe"], &[]), Ok(Command::Named(..))));
         assert!(matches!(parse_line(&["probe", "--help"], &[]), Ok(Command::Print(_))));
         assert!(matches!(parse_line(&["-id", "n", "./probe"], &[]), Ok(Command::RunNode(_))));
     }
@@ -283,7 +291,7 @@ mod tests {
             &["follow"],
         ] {
             for env in [&[][..], &of_container] {
-                assert!(matches!(parse_line(args, env), Ok(Command::Client(..))), "{args:?}");
+                assert!(matches!(parse_line(args, env), Ok(Command::Named(..))), "{args:?}");
             }
         }
         assert!(refused(&["histroy", "k"], &[]).contains("did you mean \"history\"?"));
@@ -338,7 +346,7 @@ mod tests {
 
     #[test]
     fn client_flags_may_come_before_the_command() {
-        for args in [&["--endpoints", "x", "token", "list"][..], &["-endpoints=x", "token", "list"]] {
+        for args in [&["--endpoints", "x", "lease", "list"][..], &["-endpoints=x", "lease", "list"]] {
             assert!(refused(args, &[]).starts_with("flag --endpoints: "), "{args:?}");
         }
         assert!(refused(&["--endpoints"], &[]).contains("--endpoints"));
@@ -366,6 +374,7 @@ mod tests {
                 &["-id", "n", "--dead-member-timeout", "1s", "/d"],
                 "flag --dead-member-timeout: 1000 is less than 5 times election_timeout_ms_max",
             ),
+            (&["--join-token=a", "--join-token-file=b"], "the argument '--join-token <TOKEN>' cannot"),
             (&["-id", "n", ""], "argument <data-dir>: \"\" is not a path"),
             (&["-id", "n", "--config", "/no/such", "/d"], "flag --config: cannot read \"/no/such\""),
             (&["-id", "n", "-wrong", "/d"], "unexpected argument '--wrong' found (see"),

@@ -11,7 +11,7 @@ use serde_json::json;
 use vaultdb_client::{Cluster, Condition, Expiry, Item, Versioned, WriteError};
 use vaultdb_kv::limits::VALUE_BYTES_MAX_MAX;
 use vaultdb_kv::units::parse_duration;
-use vaultdb_kv::{Consistency, Key, KeyBounds, LeaseId, Revision};
+use vaultdb_kv::{Key, KeyBounds, LeaseId, Revision};
 
 use crate::commands::client_args::ClusterArgs;
 use crate::commands::listing::print_listing;
@@ -32,14 +32,8 @@ pub struct GetArgs {
     /// Read all keys that begin with KEY, and print each as KEY = VALUE
     #[arg(long)]
     prefix: bool,
-    /// Read the state at this revision
-    #[arg(long, value_name = "N")]
-    revision: Option<Revision>,
-    /// linearizable, lease or stale [default: the node's]
-    #[arg(long, value_name = "LEVEL")]
-    pub consistency: Option<Consistency>,
     #[command(flatten)]
-    from: FromArgs,
+    pub from: FromArgs,
     #[command(flatten)]
     pub cluster: ClusterArgs,
 }
@@ -108,7 +102,8 @@ pub fn key_parser() -> impl TypedValueParser<Value = Key> {
 
 impl GetArgs {
     pub async fn run(self, cluster: &Cluster) -> Result<(), Failure> {
-        let (cluster, key, output) = (cluster.at(self.revision), self.key.into_vec(), self.cluster.output);
+        let (cluster, key, output) =
+            (cluster.at(self.from.revision), self.key.into_vec(), self.cluster.output);
         if self.prefix {
             if let Some(saved) = self.from.read(&KeyBounds::prefix(&key)).await? {
                 return print_listing(saved.revision, Paged(saved.items()?), output).await;

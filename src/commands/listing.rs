@@ -5,7 +5,7 @@ use std::os::unix::ffi::OsStrExt;
 
 use clap::Args;
 use vaultdb_client::{Cluster, Item};
-use vaultdb_kv::{Consistency, KeyBounds, Revision};
+use vaultdb_kv::{KeyBounds, Revision};
 
 use crate::commands::client_args::ClusterArgs;
 use crate::commands::output::{print, print_part, show_key, to_json, Output};
@@ -24,21 +24,15 @@ pub struct ListingArgs {
     /// What ends the name of a folder
     #[arg(long, value_name = "TEXT", default_value = "/", requires = "folders")]
     separator: OsString,
-    /// Read the state at this revision
-    #[arg(long, value_name = "N")]
-    revision: Option<Revision>,
-    /// linearizable, lease or stale [default: the node's]
-    #[arg(long, value_name = "LEVEL")]
-    pub consistency: Option<Consistency>,
     #[command(flatten)]
-    from: FromArgs,
+    pub from: FromArgs,
     #[command(flatten)]
     pub cluster: ClusterArgs,
 }
 
 impl ListingArgs {
     pub async fn run(self, cluster: &Cluster) -> Result<(), Failure> {
-        let (cluster, prefix) = (cluster.at(self.revision), self.prefix.or_all()?);
+        let (cluster, prefix) = (cluster.at(self.from.revision), self.prefix.or_all()?);
         if let Some(saved) = self.from.read(&KeyBounds::prefix(prefix)).await? {
             let separator = if self.folders { self.separator.as_bytes() } else { b"" };
             let names = Paged(names(saved.items()?, prefix.len(), separator));

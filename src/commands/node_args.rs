@@ -1,10 +1,13 @@
 //! The flags that describe a node, for the commands that run, restore or recover one.
 
 use std::ffi::{OsStr, OsString};
+use std::iter::once;
 use std::path::Path;
 
-use clap::Parser;
+use clap::{value_parser, Arg, ArgAction, ArgGroup, ArgMatches, Args, Command, FromArgMatches};
 use vaultdb_config::{Config, FileText, FlagValue, Sources};
+use vaultdb_kv::limits::BUMP_REVISION_MAX;
+use vaultdb_kv::NodeMode;
 
 use crate::failure::Failure;
 use crate::home_paths::resolve_paths;
@@ -24,199 +27,181 @@ Examples:
 
 Exit codes: 0 clean stop, 2 usage or configuration, 70 fatal error (restart the node), 1 anything else.";
 
-/// Runs a VaultDB node: a strongly consistent, replicated key-value store over HTTP.
-#[derive(Debug, Parser)]
-#[command(after_help = AFTER_HELP)]
-pub struct NodeArgs {
-    /// Directory for the node's data
-    #[arg(value_name = "data-dir")]
-    data_dir: Option<OsString>,
+struct Flag {
+    name: &'static str,
+    /// The setting that it gives. Only `config` and `join_token_file` are not settings: they name files to read.
+    key: &'static str,
+    /// How errors name it.
+    shown: &'static str,
+    takes: Takes,
+    help: &'static str,
+}
+
+/// The values of a flag, with their name in the help.
+enum Takes {
+    One(&'static str),
+    /// The flag may be repeated.
+    List(&'static str),
+    /// `--flag`, `--flag=true` or `--flag=false`.
+    Switch,
+}
+
+/// Makes [`FLAGS`] from rows of `"name" => setting, values;`. The comment of a row is its help.
+macro_rules! flags {
+    ($($(#[doc = $help:literal])+ $name:literal => $key:ident, $takes:ident $(($value:literal))?;)*) => {
+        const FLAGS: &[Flag] = &[$(Flag {
+            name: $name,
+            key: stringify!($key),
+            shown: concat!("flag --", $name),
+            takes: Takes::$takes $(($value))?,
+            help: concat!($($help),+),
+        },)*];
+    };
+}
+
+flags! {
     /// Node name, unique in the cluster (required)
-    #[arg(long, value_name = "NAME")]
-    id: Option<OsString>,
+    "id" => id, One("NAME");
     /// HTTP bind address [default: localhost:11000]
-    #[arg(long, value_name = "HOST:PORT")]
-    haddr: Option<OsString>,
+    "haddr" => haddr, One("HOST:PORT");
     /// Raft bind address [default: localhost:12000]
-    #[arg(long, value_name = "HOST:PORT")]
-    raddr: Option<OsString>,
+    "raddr" => raddr, One("HOST:PORT");
     /// HTTP address of any member, to join its cluster or to find members that moved; :11000 means localhost:11000
-    #[arg(long, value_name = "ADDR[,ADDR...]")]
-    join: Vec<OsString>,
+    "join" => join, List("ADDR[,ADDR...]");
     /// Join as a learner that is not promoted automatically
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
-    learner: Option<OsString>,
+    "learner" => learner, Switch;
     /// The place whose nodes may fail together, such as a data center
-    #[arg(long, value_name = "NAME")]
-    zone: Option<OsString>,
+    "zone" => zone, One("NAME");
     /// Leadership moves to the healthy voter with the highest priority, 0 to 100 [default: 0]
-    #[arg(long, value_name = "N")]
-    leader_priority: Option<OsString>,
+    "leader-priority" => leader_priority, One("N");
     /// Vote, but lead only while no other voter can
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
-    tiebreaker: Option<OsString>,
+    "tiebreaker" => tiebreaker, Switch;
     /// Remove members that are unreachable for this long, such as 10m; 0 disables this [default: 0]
-    #[arg(long, value_name = "DURATION")]
-    dead_member_timeout: Option<OsString>,
+    "dead-member-timeout" => dead_member_timeout_ms, One("DURATION");
     /// Number of new nodes that form a cluster, including this one; requires --peers
-    #[arg(long, value_name = "N")]
-    bootstrap_expect: Option<OsString>,
+    "bootstrap-expect" => bootstrap_expect, One("N");
     /// HTTP addresses of the nodes that form the cluster, with or without this one
-    #[arg(long, value_name = "ADDR[,ADDR...]")]
-    peers: Vec<OsString>,
+    "peers" => peers, List("ADDR[,ADDR...]");
     /// If all nodes of --bootstrap-expect are empty, restore this archive or backup file
-    #[arg(long, value_name = "URL|FILE")]
-    restore_from: Option<OsString>,
+    "restore-from" => restore_from, One("URL|FILE");
     /// The private key of that archive
-    #[arg(long, value_name = "FILE")]
-    restore_identity: Option<OsString>,
+    "restore-identity" => restore_identity, One("FILE");
     /// The revision or time to restore [default: the newest]
-    #[arg(long, value_name = "WHEN")]
-    restore_to: Option<OsString>,
+    "restore-to" => restore_to, One("WHEN");
     /// The cluster to restore, if the archive has several
-    #[arg(long, value_name = "ID")]
-    restore_cluster: Option<OsString>,
+    "restore-cluster" => restore_cluster, One("ID");
     /// Keep everything in memory (testing)
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
-    inmem: Option<OsString>,
+    "inmem" => inmem, Switch;
     /// HTTP address that clients and other nodes connect to [default: --haddr]
-    #[arg(long, value_name = "HOST:PORT")]
-    advertise_haddr: Option<OsString>,
+    "advertise-haddr" => advertise_haddr, One("HOST:PORT");
     /// Raft address that other nodes connect to [default: --raddr]
-    #[arg(long, value_name = "HOST:PORT")]
-    advertise_raddr: Option<OsString>,
+    "advertise-raddr" => advertise_raddr, One("HOST:PORT");
     /// Bind address of the etcd v3 API, such as localhost:2379 [default: off]
-    #[arg(long, value_name = "HOST:PORT")]
-    etcd_addr: Option<OsString>,
+    "etcd-addr" => etcd_addr, One("HOST:PORT");
     /// Address that etcd clients connect to [default: --etcd-addr]
-    #[arg(long, value_name = "HOST:PORT")]
-    advertise_etcd_addr: Option<OsString>,
+    "advertise-etcd-addr" => advertise_etcd_addr, One("HOST:PORT");
     /// Allow other machines to connect without encryption and tokens
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
-    insecure: Option<OsString>,
+    "insecure" => insecure, Switch;
     /// Lets a new node join a secure cluster, from `vaultdb token create --join`
-    #[arg(long, value_name = "TOKEN")]
-    join_token: Option<OsString>,
+    "join-token" => join_token, One("TOKEN");
     /// File with the join token
-    #[arg(long, value_name = "FILE", conflicts_with = "join_token")]
-    join_token_file: Option<OsString>,
+    "join-token-file" => join_token_file, One("FILE");
     /// File with the secret that all nodes of a secure cluster know
-    #[arg(long, value_name = "FILE")]
-    cluster_secret_file: Option<OsString>,
+    "cluster-secret-file" => cluster_secret_file, One("FILE");
     /// PEM file of the authority that signed --tls-cert
-    #[arg(long, value_name = "FILE")]
-    tls_ca: Option<OsString>,
+    "tls-ca" => tls_ca, One("FILE");
     /// PEM file with your own certificate for the HTTP port, and any intermediate certificates
-    #[arg(long, value_name = "FILE")]
-    tls_cert: Option<OsString>,
+    "tls-cert" => tls_cert, One("FILE");
     /// The certificate's private key
-    #[arg(long, value_name = "FILE")]
-    tls_key: Option<OsString>,
+    "tls-key" => tls_key, One("FILE");
     /// PEM file of the authorities whose client certificates count
-    #[arg(long, value_name = "FILE")]
-    tls_client_ca: Option<OsString>,
+    "tls-client-ca" => tls_client_ca, One("FILE");
     /// What they may do: user (the grants of their common name), all (all keys, leases and compaction), operator (also backups and
     /// members) or admin (everything) [default: user]
-    #[arg(long, value_name = "GRANTS")]
-    client_cert_grants: Option<OsString>,
+    "client-cert-grants" => client_cert_grants, One("GRANTS");
     /// Additional host names of this node, such as a load balancer's
-    #[arg(long, value_name = "NAME[,NAME...]")]
-    allowed_host: Vec<OsString>,
+    "allowed-host" => allowed_hosts, List("NAME[,NAME...]");
     /// File for refused and administrative requests, as JSON lines [default: the normal log]
-    #[arg(long, value_name = "FILE")]
-    audit_log: Option<OsString>,
+    "audit-log" => audit_log, One("FILE");
     /// Back up continuously to s3://bucket/prefix, or to a directory that all nodes share [default: off]
-    #[arg(long, value_name = "URL")]
-    backup_to: Option<OsString>,
+    "backup-to" => backup_to, One("URL");
     /// Encrypt the backups for this public key of age
-    #[arg(long, value_name = "KEY[,KEY...]")]
-    backup_recipient: Vec<OsString>,
+    "backup-recipient" => backup_recipient, List("KEY[,KEY...]");
     /// Without keys in the AWS_* variables, ask the cloud's metadata address for them
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
-    backup_machine_credentials: Option<OsString>,
+    "backup-machine-credentials" => backup_machine_credentials, Switch;
     /// TOML file with settings
-    #[arg(long, value_name = "FILE")]
-    config: Option<OsString>,
+    "config" => config, One("FILE");
     /// Default level of reads: linearizable, lease or stale [default: linearizable]
-    #[arg(long, value_name = "LEVEL")]
-    read_consistency: Option<OsString>,
+    "read-consistency" => read_consistency, One("LEVEL");
     /// Enable /v1/faults (testing and demonstrations)
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
-    enable_fault_injection: Option<OsString>,
+    "enable-fault-injection" => enable_fault_injection, Switch;
+}
+
+impl Flag {
+    fn arg(&self) -> Arg {
+        let arg = Arg::new(self.key).long(self.name).help(self.help.trim());
+        match self.takes {
+            Takes::One(name) => arg.value_name(name),
+            Takes::List(name) => arg.value_name(name).action(ArgAction::Append),
+            Takes::Switch => {
+                arg.value_name("BOOL").num_args(0..=1).require_equals(true).default_missing_value("true")
+            }
+        }
+    }
+}
+
+/// The flags that were given. Their values are parsed with the other sources of settings.
+#[derive(Debug)]
+pub struct NodeArgs(Vec<FlagValue>);
+
+impl Args for NodeArgs {
+    fn augment_args(command: Command) -> Command {
+        let data_dir = Arg::new("data_dir").value_name("data-dir").help("Directory for the node's data");
+        let args = once(data_dir).chain(FLAGS.iter().map(Flag::arg));
+        command
+            .args(args.map(|arg| arg.value_parser(value_parser!(OsString))))
+            .group(ArgGroup::new("one_join_token").args(["join_token", "join_token_file"]))
+            .after_help(AFTER_HELP)
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        Self::augment_args(command)
+    }
+}
+
+impl FromArgMatches for NodeArgs {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        let flags = FLAGS.iter().map(|flag| (flag.key, flag.shown));
+        let given = once(("data_dir", "argument <data-dir>")).chain(flags).filter_map(|(key, shown)| {
+            let values: Vec<_> = matches.get_raw(key)?.collect();
+            Some(FlagValue { key, shown, value: values.join(OsStr::new(",")) })
+        });
+        Ok(Self(given.collect()))
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        Self::from_arg_matches(matches).map(|given| *self = given)
+    }
 }
 
 impl NodeArgs {
     /// The configuration of the node, to which environment and file contribute.
-    ///
-    /// # Errors
-    /// [`Failure::Usage`], which names the place of the mistake.
     pub fn config(self, env: Vec<(OsString, OsString)>) -> Result<Config, Failure> {
-        let home = variable(&env, "HOME").cloned();
-        let mut config = self.load(env)?;
-        resolve_paths(&mut config, home.as_deref()).map(|()| config)
-    }
-
-    fn load(self, env: Vec<(OsString, OsString)>) -> Result<Config, Failure> {
-        let file = match (self.config, variable(&env, "VAULTDB_CONFIG")) {
-            (Some(path), _) => Some(read_file("flag --config", &path)?),
+        let (files, mut flags): (Vec<_>, Vec<_>) = self.0.into_iter().partition(|flag| flag.key == "config");
+        let file = match (files.first(), variable(&env, "VAULTDB_CONFIG")) {
+            (Some(flag), _) => Some(read_file(flag.shown, &flag.value)?),
             (None, Some(path)) => Some(read_file("variable VAULTDB_CONFIG", path)?),
             (None, None) => None,
         };
-        let (join_token, join_token_shown) = match self.join_token_file {
-            Some(path) => {
-                (Some(read_file("flag --join-token-file", &path)?.1.into()), "flag --join-token-file")
-            }
-            None => (self.join_token, "flag --join-token"),
-        };
-        let list = |given: &[OsString]| (!given.is_empty()).then(|| given.join(OsStr::new(",")));
-        let given = [
-            ("data_dir", "argument <data-dir>", self.data_dir),
-            ("id", "flag --id", self.id),
-            ("haddr", "flag --haddr", self.haddr),
-            ("raddr", "flag --raddr", self.raddr),
-            ("join", "flag --join", list(&self.join)),
-            ("learner", "flag --learner", self.learner),
-            ("zone", "flag --zone", self.zone),
-            ("leader_priority", "flag --leader-priority", self.leader_priority),
-            ("tiebreaker", "flag --tiebreaker", self.tiebreaker),
-            ("dead_member_timeout_ms", "flag --dead-member-timeout", self.dead_member_timeout),
-            ("bootstrap_expect", "flag --bootstrap-expect", self.bootstrap_expect),
-            ("peers", "flag --peers", list(&self.peers)),
-            ("restore_from", "flag --restore-from", self.restore_from),
-            ("restore_identity", "flag --restore-identity", self.restore_identity),
-            ("restore_to", "flag --restore-to", self.restore_to),
-            ("restore_cluster", "flag --restore-cluster", self.restore_cluster),
-            ("inmem", "flag --inmem", self.inmem),
-            ("advertise_haddr", "flag --advertise-haddr", self.advertise_haddr),
-            ("advertise_raddr", "flag --advertise-raddr", self.advertise_raddr),
-            ("etcd_addr", "flag --etcd-addr", self.etcd_addr),
-            ("advertise_etcd_addr", "flag --advertise-etcd-addr", self.advertise_etcd_addr),
-            ("insecure", "flag --insecure", self.insecure),
-            ("join_token", join_token_shown, join_token),
-            ("cluster_secret_file", "flag --cluster-secret-file", self.cluster_secret_file),
-            ("tls_ca", "flag --tls-ca", self.tls_ca),
-            ("tls_cert", "flag --tls-cert", self.tls_cert),
-            ("tls_key", "flag --tls-key", self.tls_key),
-            ("tls_client_ca", "flag --tls-client-ca", self.tls_client_ca),
-            ("client_cert_grants", "flag --client-cert-grants", self.client_cert_grants),
-            ("allowed_hosts", "flag --allowed-host", list(&self.allowed_host)),
-            ("audit_log", "flag --audit-log", self.audit_log),
-            ("backup_to", "flag --backup-to", self.backup_to),
-            ("backup_recipient", "flag --backup-recipient", list(&self.backup_recipient)),
-            (
-                "backup_machine_credentials",
-                "flag --backup-machine-credentials",
-                self.backup_machine_credentials,
-            ),
-            ("read_consistency", "flag --read-consistency", self.read_consistency),
-            ("enable_fault_injection", "flag --enable-fault-injection", self.enable_fault_injection),
-        ];
-        let flags = given
-            .into_iter()
-            .filter_map(|(key, shown, value)| value.map(|value| FlagValue { key, shown, value }))
-            .collect();
+        if let Some(flag) = flags.iter_mut().find(|flag| flag.key == "join_token_file") {
+            let (_, token) = read_file(flag.shown, &flag.value)?;
+            (flag.key, flag.value) = ("join_token", token.into());
+        }
+        let home = variable(&env, "HOME").cloned();
         let file = file.as_ref().map(|(path, text)| FileText { path, text });
-        vaultdb_config::load(Sources { file, env, flags }).map_err(|error| Failure::usage(error.to_string()))
+        let sources = Sources { mode: NodeMode::Native, file, env, flags };
+        let mut config = vaultdb_config::load(sources).map_err(Failure::usage)?;
+        resolve_paths(&mut config, home.as_deref()).map(|()| config)
     }
 }
 
@@ -233,5 +218,27 @@ fn read_file(place: &str, path: &OsStr) -> Result<(String, String), Failure> {
         Err(error) => {
             Err(Failure::usage(format!("{place}: cannot read \"{}\": {error}", shown.escape_debug())))
         }
+    }
+}
+
+// The flags of the commands that make a data directory the first one of a new cluster.
+#[derive(Debug, Args)]
+pub struct NewClusterArgs {
+    /// How many revisions the new cluster skips after the old one's [default: up to the Unix time in microseconds]
+    #[arg(long, value_name = "N", value_parser = value_parser!(u64).range(..=BUMP_REVISION_MAX))]
+    pub bump_revision: Option<u64>,
+    #[command(flatten)]
+    node: NodeArgs,
+}
+
+impl NewClusterArgs {
+    pub fn config(self, env: Vec<(OsString, OsString)>) -> Result<Config, Failure> {
+        let config = self.node.config(env)?;
+        if config.inmem {
+            return Err(Failure::usage(
+                "this command writes a data directory, and a node with -inmem has none",
+            ));
+        }
+        Ok(config)
     }
 }

@@ -10,7 +10,7 @@ use vaultdb_kv::MemberAddr;
 use vaultdb_storage::LogId;
 
 use crate::commands::check::show_entry;
-use crate::commands::new_cluster_args::{NewCluster, NewClusterArgs};
+use crate::commands::node_args::NewClusterArgs;
 use crate::commands::output::{confirm, print};
 use crate::data_dir_lock::DataDirLock;
 use crate::failure::Failure;
@@ -47,47 +47,27 @@ pub struct RecoverArgs {
 }
 
 impl RecoverArgs {
-    /// # Errors
-    /// [`Failure::Usage`].
-    pub fn check(self, env: Vec<(OsString, OsString)>) -> Result<Recover, Failure> {
-        Ok(Recover { yes: self.yes, cluster: self.cluster.check(env)? })
-    }
-}
-
-#[derive(Debug)]
-pub struct Recover {
-    yes: bool,
-    cluster: NewCluster,
-}
-
-impl Recover {
-    /// # Errors
-    /// [`Failure`].
-    pub fn run(self) -> Result<(), Failure> {
-        let Self { yes, cluster: NewCluster { bump_revision, mut config } } = self;
+    pub fn run(self, env: Vec<(OsString, OsString)>) -> Result<(), Failure> {
+        let (bump_revision, mut config) = (self.cluster.bump_revision, self.cluster.config(env)?);
         if !config.data_dir.is_dir() {
             // Taking the lock would create it.
             return Err(Failure::Other(format!("{} is not a directory", config.data_dir.display())));
         }
         let shares = Memory::of(&config)?.shares;
         let _lock = DataDirLock::pin(&mut config.data_dir)?;
+        let (store, log) = (store_options(&shares), log_options(&config, &shares));
         // Opening the data of release 0.1.0 migrates them, and then nothing tells their age.
-        if Mode::of(&config, store_options(&shares), log_options(&config, &shares)) == Ok(Mode::Legacy) {
-            record_age(&config, true).map_err(|error| Failure::Other(error.to_string()))?;
+        if Mode::of(&config, store.clone(), log.clone()) == Ok(Mode::Legacy) {
+            record_age(&config, true).map_err(Failure::other)?;
         }
-        let survivor = Survivor::open(
-            &config.data_dir,
-            &config.id,
-            store_options(&shares),
-            log_options(&config, &shares),
-        )?;
+        let survivor = Survivor::open(&config.data_dir, &config.id, store, log)?;
         let addr = address(&config, survivor.facts());
         let is_converted = survivor.facts().is_converted;
         if is_converted {
             print("The directory is converted, as by the start of a node: release 0.1.0 cannot open it any more.\n")?;
         }
         print(explain(survivor.facts(), &addr))?;
-        if !yes && !confirm("leave the old cluster permanently")? {
+        if !self.yes && !confirm("leave the old cluster permanently")? {
             return Err(Failure::Other(format!(
                 "nothing {}was changed: answer yes, or pass --yes, to create the new cluster",
                 if is_converted { "else " } else { "" }

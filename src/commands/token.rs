@@ -10,7 +10,6 @@ use vaultdb_client::{Cluster, CreatedToken, NewToken, Options, TokenInfo};
 use vaultdb_kv::member::check_node_name;
 use vaultdb_kv::{unix_ms, Grants};
 
-use crate::commands::block_on::block_on;
 use crate::commands::certificate_files;
 use crate::commands::client_args::ClusterArgs;
 use crate::commands::output::{print, to_json, Output};
@@ -29,37 +28,7 @@ pub struct TokenArgs {
 #[derive(Debug, Subcommand)]
 enum What {
     /// Create a token and print it: it is never shown again
-    Create {
-        /// Unique in the cluster; optional with --join
-        #[arg(value_name = "NAME", required_unless_present = "join")]
-        name: Option<String>,
-        /// Allow reading keys with this prefix; "" means all keys
-        #[arg(long, value_name = "PREFIX")]
-        read: Vec<String>,
-        /// Allow writing and reading keys with this prefix
-        #[arg(long, value_name = "PREFIX")]
-        write: Vec<String>,
-        /// A * in a prefix is meant as that character: do not warn about it
-        #[arg(long)]
-        literal: bool,
-        /// Allow operating the cluster: members, leadership, backups, metrics, events
-        #[arg(long)]
-        operator: bool,
-        /// Allow everything, tokens included
-        #[arg(long)]
-        admin: bool,
-        /// Allow new nodes to join: prints the value of --join-token
-        #[arg(long, conflicts_with_all = ["read", "write", "operator", "admin"])]
-        join: bool,
-        /// How long the token is valid, such as 30d [default: unlimited; with --join 24h]
-        #[arg(long, value_name = "DURATION")]
-        ttl: Option<String>,
-        /// Also write ca.pem, cert.pem and key.pem into this directory: a client certificate that stands for the token
-        #[arg(long, value_name = "DIR", conflicts_with = "join")]
-        certificate: Option<PathBuf>,
-        #[command(flatten)]
-        cluster: ClusterArgs,
-    },
+    Create(CreateArgs),
     /// List the names and grants of all tokens
     List {
         #[command(flatten)]
@@ -86,104 +55,89 @@ enum What {
     },
 }
 
-#[derive(Debug)]
-pub enum Token {
-    Create {
-        token: NewToken,
-        is_literal: bool,
-        certificate: Option<PathBuf>,
-        cluster: Cluster,
-        output: Output,
-    },
-    List {
-        cluster: Cluster,
-        output: Output,
-    },
-    Revoke {
-        name: String,
-        cluster: Cluster,
-        output: Output,
-    },
-    Admin {
-        data_dir: PathBuf,
-    },
-    Session {
-        token: String,
-        output: Output,
-    },
+#[derive(Debug, Parser)]
+struct CreateArgs {
+    /// Unique in the cluster; optional with --join
+    #[arg(value_name = "NAME", required_unless_present = "join")]
+    name: Option<String>,
+    /// Allow reading keys with this prefix; "" means all keys
+    #[arg(long, value_name = "PREFIX")]
+    read: Vec<String>,
+    /// Allow writing and reading keys with this prefix
+    #[arg(long, value_name = "PREFIX")]
+    write: Vec<String>,
+    /// A * in a prefix is meant as that character: do not warn about it
+    #[arg(long)]
+    literal: bool,
+    /// Allow operating the cluster: members, leadership, backups, metrics, events
+    #[arg(long)]
+    operator: bool,
+    /// Allow everything, tokens included
+    #[arg(long)]
+    admin: bool,
+    /// Allow new nodes to join: prints the value of --join-token
+    #[arg(long, conflicts_with_all = ["read", "write", "operator", "admin"])]
+    join: bool,
+    /// How long the token is valid, such as 30d [default: unlimited; with --join 24h]
+    #[arg(long, value_name = "DURATION")]
+    ttl: Option<String>,
+    /// Also write ca.pem, cert.pem and key.pem into this directory: a client certificate that stands for the token
+    #[arg(long, value_name = "DIR", conflicts_with = "join")]
+    certificate: Option<PathBuf>,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+impl CreateArgs {
+    fn token(&self) -> NewToken {
+        let Self { operator, admin, join, .. } = *self;
+        NewToken {
+            name: self.name.clone().unwrap_or_else(|| format!("join-{}", unix_ms())),
+            grants: Grants { read: self.read.clone(), write: self.write.clone(), operator, admin, join },
+            ttl: self.ttl.clone(),
+        }
+    }
 }
 
 impl TokenArgs {
-    /// # Errors
-    /// As [`ClusterArgs::check`].
-    pub fn check(self, env: &[(OsString, OsString)]) -> Result<Token, Failure> {
-        let defaults = Options::default();
-        Ok(match self.what {
-            What::Create { name, read, write, literal, operator, admin, join, ttl, certificate, cluster } => {
-                let name = name.unwrap_or_else(|| format!("join-{}", unix_ms()));
-                let grants = Grants { read, write, operator, admin, join };
-                Token::Create {
-                    token: NewToken { name, grants, ttl },
-                    is_literal: literal,
-                    certificate: certificate
-                        .as_deref()
-                        .map(certificate_dir)
-                        .transpose()
-                        .map_err(Failure::usage)?,
-                    cluster: cluster.check(env, defaults)?,
-                    output: cluster.output,
+    pub async fn run(self, env: &[(OsString, OsString)]) -> Result<(), Failure> {
+        let connect = |cluster: &ClusterArgs| cluster.check(env, Options::default());
+        match self.what {
+            What::Create(args) => {
+                let token = args.token();
+                let CreateArgs { literal, certificate, cluster, .. } = args;
+                let dir = certificate.as_deref().map(certificate_dir).transpose().map_err(Failure::usage)?;
+                let created = match dir {
+                    Some(dir) => create_with_certificate(&connect(&cluster)?, &token, &dir).await?,
+                    None => connect(&cluster)?.create_token(&token).await?,
+                };
+                if !literal {
+                    warn_of_patterns(&token);
                 }
+                cluster.output.print(created.join_token.as_ref().unwrap_or(&created.token), &created)
             }
             What::List { cluster } => {
-                Token::List { cluster: cluster.check(env, defaults)?, output: cluster.output }
+                let tokens = connect(&cluster)?.tokens().await?;
+                print(match cluster.output {
+                    Output::Json => to_json(&json!({ "tokens": tokens })) + "\n",
+                    Output::Text => tokens.iter().map(|token| describe(token, unix_ms())).collect(),
+                })
             }
             What::Revoke { name, cluster } => {
                 check_node_name(&name).map_err(|_| {
                     Failure::usage(format!("\"{}\" is not the name of a token", name.escape_debug()))
                 })?;
-                Token::Revoke { name, cluster: cluster.check(env, defaults)?, output: cluster.output }
+                connect(&cluster)?.revoke_token(&name).await?;
+                cluster.output.print(&format!("{name} is revoked"), &json!({ "revoked": true }))
             }
-            What::Admin { data_dir } => Token::Admin {
-                data_dir: locate(&data_dir).map_err(|error| Failure::usage(error.to_string()))?,
-            },
+            What::Admin { data_dir } => {
+                print(admin_credential(&locate(&data_dir).map_err(Failure::usage)?)? + "\n")
+            }
             What::User { name, cluster } => {
-                Token::Session { token: cluster.session(&name, env)?, output: cluster.output }
+                let token = cluster.session(&name, env).await?;
+                cluster.output.print(&token, &json!({ "token": token }))
             }
-        })
-    }
-}
-
-impl Token {
-    /// # Errors
-    /// One line that says what to do.
-    pub fn run(self) -> Result<(), Failure> {
-        block_on(async {
-            match self {
-                Token::Admin { data_dir } => print(admin_credential(&data_dir)? + "\n"),
-                Token::Session { token, output } => output.print(&token, &json!({ "token": token })),
-                Token::Create { token, is_literal, certificate, cluster, output } => {
-                    let created = match certificate {
-                        Some(dir) => create_with_certificate(&cluster, &token, &dir).await?,
-                        None => cluster.create_token(&token).await?,
-                    };
-                    if !is_literal {
-                        warn_of_patterns(&token);
-                    }
-                    output.print(created.join_token.as_ref().unwrap_or(&created.token), &created)
-                }
-                Token::List { cluster, output } => {
-                    let tokens = cluster.tokens().await?;
-                    print(match output {
-                        Output::Json => to_json(&json!({ "tokens": tokens })) + "\n",
-                        Output::Text => tokens.iter().map(|token| describe(token, unix_ms())).collect(),
-                    })
-                }
-                Token::Revoke { name, cluster, output } => {
-                    cluster.revoke_token(&name).await?;
-                    output.print(&format!("{name} is revoked"), &json!({ "revoked": true }))
-                }
-            }
-        })
+        }
     }
 }
 
@@ -246,42 +200,22 @@ fn describe(token: &TokenInfo, now_ms: u64) -> String {
 mod tests {
     use super::*;
 
-    fn checked(args: &[&str]) -> Result<Token, Failure> {
-        let args = ["token"].iter().chain(args);
-        TokenArgs::try_parse_from(args).map_err(|error| Failure::usage(error.to_string()))?.check(&[])
+    fn token(args: &[&str]) -> Option<NewToken> {
+        CreateArgs::try_parse_from(["create"].iter().chain(args)).ok().map(|args| args.token())
     }
 
     #[test]
     fn flags_become_grants() {
-        let Ok(Token::Create { token, .. }) = checked(&[
-            "create",
-            "app",
-            "--read",
-            "",
-            "--write",
-            "a/",
-            "--write",
-            "b/",
-            "--operator",
-            "--ttl",
-            "1h",
-        ]) else {
-            panic!("refused")
-        };
+        let flags = ["app", "--read", "", "--write", "a/", "--write", "b/", "--operator", "--ttl", "1h"];
         let grants = Grants {
             read: vec![String::new()],
             write: vec!["a/".into(), "b/".into()],
             operator: true,
             ..Grants::default()
         };
-        assert_eq!(token, NewToken { name: "app".into(), grants, ttl: Some("1h".into()) });
-        assert!(
-            matches!(checked(&["create", "--join"]), Ok(Token::Create { token, .. }) if token.grants.join)
-        );
-        for args in [&["create"][..], &["create", "a", "--join", "--admin"], &["revoke", "a/b"], &["revoke"]]
-        {
-            assert!(checked(args).is_err(), "{args:?}");
-        }
+        assert_eq!(token(&flags), Some(NewToken { name: "app".into(), grants, ttl: Some("1h".into()) }));
+        assert!(token(&["--join"]).is_some_and(|token| token.grants.join));
+        assert_eq!((token(&[]), token(&["a", "--join", "--admin"])), (None, None));
     }
 
     #[test]

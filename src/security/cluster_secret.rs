@@ -97,14 +97,14 @@ pub(super) fn store(config: &Config, secrets: &ClusterSecrets) -> Result<(), Fai
     if config.inmem {
         return Ok(());
     }
-    stored_secret::write(&config.data_dir, secrets).map_err(|error| Failure::Other(error.to_string()))
+    stored_secret::write(&config.data_dir, secrets).map_err(Failure::other)
 }
 
 /// Whether a node that this one is told to join has exactly these secrets. It has to show all of them, so it is not enough to
 /// guess a comment.
 pub(super) async fn is_used_by_a_member(config: &Config, secrets: &ClusterSecrets) -> Result<bool, Failure> {
     let certificates = Certificates::new(secrets, &[], own_certificate(config));
-    let tls = certificates.map_err(|error| Failure::usage(error.to_string()))?.http_client();
+    let tls = certificates.map_err(Failure::usage)?.http_client();
     let credentials = Credentials::secure(tls, secrets.admin_credential(unix_ms()));
     let client = Client::new(Limits { timeout: ASK_TIMEOUT, ..Limits::default() }, credentials);
     let members = config.join.iter().chain(&config.peers).filter(|member| **member != config.advertise_haddr);

@@ -95,7 +95,7 @@ pub fn keep_secrets(config: &Config, secrets: Option<&ClusterSecrets>) -> Result
         keep_plain(config, false);
         return Ok(());
     };
-    record_age(config, false).map_err(|error| Failure::Other(error.to_string()))?;
+    record_age(config, false).map_err(Failure::other)?;
     store(config, secrets)
 }
 

@@ -32,25 +32,21 @@ pub struct Security {
 
 impl Security {
     /// `None` for a plain node. A node that joins waits until a member answers.
-    ///
-    /// # Errors
-    /// [`Failure`].
     pub async fn start(mode: Mode, config: &Config) -> Result<Option<Self>, Failure> {
         let is_founder = mode == Mode::Found;
-        let authority_file = (!config.inmem).then(|| config.data_dir.join(AUTHORITY_FILE));
+        let authority_file = config.disk_dir().map(|dir| dir.join(AUTHORITY_FILE));
         let Some(secrets) = mode.obtain_secrets(config).await? else {
             // Commands on this machine would use TLS. Usually there is no such file.
             let _ = authority_file.map(fs::remove_file);
             return Ok(None);
         };
-        let certificates = Certificates::new(&secrets, &hosts(config), own_certificate(config))
-            .map_err(|error| Failure::usage(error.to_string()))?;
-        let trust = ClientTrust::open(&secrets, config.tls_client_ca.as_deref())
-            .map_err(|error| Failure::usage(error.to_string()))?;
+        let certificates =
+            Certificates::new(&secrets, &hosts(config), own_certificate(config)).map_err(Failure::usage)?;
+        let trust = ClientTrust::open(&secrets, config.tls_client_ca.as_deref()).map_err(Failure::usage)?;
         let client_certificates = CertificateRules::optional(trust, config.client_cert_grants);
         if authority_file.is_some() {
             write_atomic(&config.data_dir, AUTHORITY_FILE, certificates.authority_pem().as_bytes())
-                .map_err(|error| Failure::Other(error.to_string()))?;
+                .map_err(Failure::other)?;
         }
         let cluster_secrets = Arc::new(secrets);
         Ok(Some(Self {

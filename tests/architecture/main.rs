@@ -47,9 +47,15 @@ const CRATES: &[(&str, &[&str])] = &[
     ),
     ("vaultdb-etcd-data", &["vaultdb-kv"]),
     ("vaultdb-archive", &["vaultdb-actors", "vaultdb-client", "vaultdb-kv"]),
-    ("vaultdb-edge", &["vaultdb-actors", "vaultdb-tls", "vaultdb-kv"]),
-    ("vaultdb-actors", &["vaultdb-consensus", "vaultdb-storage", "vaultdb-tls", "vaultdb-kv"]),
-    ("vaultdb-consensus", &["vaultdb-storage", "vaultdb-tls", "vaultdb-client", "vaultdb-kv"]),
+    ("vaultdb-edge", &["vaultdb-actors", "vaultdb-tls", "vaultdb-config", "vaultdb-kv"]),
+    (
+        "vaultdb-actors",
+        &["vaultdb-consensus", "vaultdb-storage", "vaultdb-tls", "vaultdb-config", "vaultdb-kv"],
+    ),
+    (
+        "vaultdb-consensus",
+        &["vaultdb-storage", "vaultdb-tls", "vaultdb-client", "vaultdb-config", "vaultdb-kv"],
+    ),
     ("vaultdb-storage", &["vaultdb-kv"]),
     ("vaultdb-tls", &["vaultdb-client", "vaultdb-kv"]),
     ("vaultdb-client", &["vaultdb-kv"]),

@@ -161,7 +161,7 @@ fn http_service<F: Future<Output = ServiceResponse> + 'static>(
             }
         });
     HttpService::build()
-        .keep_alive(options.keep_alive)
+        .keep_alive(options.idle_timeout)
         .client_request_timeout(options.request_head_timeout)
         .client_disconnect_timeout(options.disconnect_timeout)
         .graceful_shutdown_signal(move || {

@@ -60,7 +60,7 @@ impl Router {
         let common_headers = CommonHeaders::new(&shared.options.node_name);
         let worker = Rc::new(Worker { node, shared });
         cluster::poll_in_background(&worker, &history, &hub);
-        if worker.replaces_etcd() {
+        if worker.node.mode().is_etcd() {
             actix_web::rt::spawn(node_report::report_to_members(worker.clone(), history.clone()));
         }
         Self { worker, history, hub, counters, common_headers }

@@ -9,7 +9,7 @@ use actix_web::http::header::ACCEPT;
 use actix_web::http::Version;
 use actix_web::HttpRequest;
 use vaultdb_actors::{
-    etcd_members, has_withdrawn, read_history, ConnectionLimit, Deadline, History, ReadFailure, WorkerHandle,
+    has_withdrawn, read_history, ConnectionLimit, Deadline, History, ReadFailure, WorkerHandle,
     SECOND_CLUSTER,
 };
 use vaultdb_edge::{owned_leases, Caller, Edge, Permit, StopSignal};
@@ -30,13 +30,9 @@ pub(crate) struct Worker {
 }
 
 impl Worker {
-    pub(crate) fn replaces_etcd(&self) -> bool {
-        etcd_members::replaces_etcd(&self.node)
-    }
-
     /// Whether it has rules of access. In etcd's place, they apply only while authentication is enabled.
     pub(crate) fn has_users(&self) -> bool {
-        self.shared.options.security.is_some() || self.replaces_etcd()
+        self.shared.options.security.is_some() || self.node.mode().is_etcd()
     }
 
     /// Admits a read. One that waits for a revision takes the place of a waiting request.

@@ -15,18 +15,11 @@ use crate::handle::WorkerHandle;
 
 const START_POLL: Duration = Duration::from_millis(100);
 
-/// Whether this node runs in etcd's place.
-pub fn replaces_etcd(worker: &WorkerHandle) -> bool {
-    worker.state().options.replaces_etcd
-}
-
 /// As far as this node knows.
 pub fn known(worker: &WorkerHandle, node: &str) -> Option<EtcdMember> {
-    worker.state().replica()?.settings().etcd_member(node).cloned()
+    worker.state().store()?.settings().etcd_member(node).cloned()
 }
 
-/// # Errors
-/// [`WriteError`].
 pub async fn describe(
     worker: &WorkerHandle,
     node: String,
@@ -40,8 +33,8 @@ pub async fn describe(
 
 /// Of the other members that answer soon.
 pub async fn alarms_of_peers(worker: &WorkerHandle) -> Vec<(NodeId, Alarms)> {
-    let Some(replica) = worker.state().replica() else { return Vec::new() };
-    replica.alarms_of_peers().await
+    let Some(consensus) = worker.state().consensus() else { return Vec::new() };
+    consensus.alarms_of_peers().await
 }
 
 /// Asks another member for its part of the dashboard.
@@ -49,14 +42,14 @@ pub async fn alarms_of_peers(worker: &WorkerHandle) -> Vec<(NodeId, Alarms)> {
 /// # Errors
 /// Why it has sent none.
 pub async fn report_of(worker: &WorkerHandle, member: NodeId, query: String) -> Result<Bytes, String> {
-    worker.state().replica().ok_or("this node is starting")?.report_of(member, query).await
+    worker.state().consensus().ok_or("this node is starting")?.report_of(member, query).await
 }
 
 /// Waits until another member asks this one.
 pub async fn next_report_request(worker: &WorkerHandle) -> ReportRequest {
     loop {
-        match worker.state().replica() {
-            Some(replica) => return replica.next_report_request().await,
+        match worker.state().consensus() {
+            Some(consensus) => return consensus.next_report_request().await,
             None => sleep(START_POLL).await,
         }
     }

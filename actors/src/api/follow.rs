@@ -36,7 +36,7 @@ pub fn status(worker: &WorkerHandle) -> FollowStatus {
 /// The ids of the clusters that this one follows, directly or through others.
 pub fn upstream(worker: &WorkerHandle) -> Vec<u64> {
     let state = worker.state();
-    let Some(follow) = state.replica().map(|replica| replica.follow()) else { return Vec::new() };
+    let Some(follow) = state.store().map(|store| store.follow()) else { return Vec::new() };
     follow
         .following
         .as_ref()
@@ -152,7 +152,7 @@ async fn promote_verified(
                     source_revision: Some(revision),
                     lag: Some(Duration::ZERO),
                     compared_keys: Some(keys),
-                    leases: replica.leases().count() as u64,
+                    leases: replica.store().leases().count() as u64,
                 })
             }
         }
@@ -180,7 +180,7 @@ async fn promote_by_force(
         source_revision: source_revision.map(|known| known.max(after)),
         lag: before.lag,
         compared_keys: None,
-        leases: replica.leases().count() as u64,
+        leases: replica.store().leases().count() as u64,
     })
 }
 
@@ -233,7 +233,7 @@ async fn current(
 ) -> Result<(&Arc<dyn Replica>, Arc<FollowState>), ReadError> {
     let replica = worker.state().replica_with_history(deadline).await?;
     worker.freshen_locally(Consistency::Linearizable.into(), deadline).await?;
-    Ok((replica, replica.follow()))
+    Ok((replica, replica.store().follow()))
 }
 
 async fn ask<M, T>(

@@ -70,13 +70,13 @@ pub async fn find(worker: &WorkerHandle, id: LeaseId, deadline: Instant) -> Resu
 
 /// As far as this node has applied the log.
 pub fn find_stale(worker: &WorkerHandle, id: LeaseId) -> Option<Lease> {
-    worker.state().replica()?.leases().get(id).cloned()
+    worker.state().store()?.leases().get(id).cloned()
 }
 
 /// Applies the rules of access to leases to the local state.
 pub fn by_rules<T>(worker: &WorkerHandle, decide: impl FnOnce(LeaseRules<'_>) -> T) -> T {
     let tokens = worker.state().replica().map(|replica| replica.tokens()).unwrap_or_default();
-    decide(LeaseRules { tokens: &tokens, replaces_etcd: worker.state().options.replaces_etcd })
+    decide(LeaseRules { tokens: &tokens, mode: worker.mode() })
 }
 
 /// Whether the principal may write all keys that the lease has in the local store.
@@ -96,7 +96,7 @@ pub async fn writes_all_keys(
 /// The next leases of the local store, in the order of their ids, without those that are ending.
 pub fn page(worker: &WorkerHandle, after: Option<LeaseId>, items_max: usize) -> Vec<Lease> {
     let Some(replica) = worker.state().replica() else { return Vec::new() };
-    replica.leases().after(after).filter(|lease| !lease.is_ending).take(items_max).cloned().collect()
+    replica.store().leases().after(after).filter(|lease| !lease.is_ending).take(items_max).cloned().collect()
 }
 
 /// The next keys of a lease in the local store, in ascending order.

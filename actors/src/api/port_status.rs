@@ -15,7 +15,7 @@ pub fn connection_usage(handle: &WorkerHandle) -> Vec<ConnectionUsage> {
 
 /// Whether less than a quarter of the memory for answers is free.
 pub fn is_short_of_answer_memory(handle: &WorkerHandle) -> bool {
-    handle.state().answer_bytes.available() < handle.state().options.answer_bytes_max / 4
+    handle.state().answer_bytes.available() < handle.state().options.shares.answer_bytes / 4
 }
 
 /// `None` unless the operator provides the certificate.

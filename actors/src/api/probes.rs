@@ -75,14 +75,14 @@ pub fn start_obstacle(handle: &WorkerHandle) -> Option<String> {
 
 /// A component counts as failed until its first check.
 fn describe_failure(component: &ComponentHealth) -> String {
-    let state = if component.reason.as_deref() == Some(STARTING) { "is starting" } else { "failed" };
+    let state = if component.is_starting { "is starting" } else { "failed" };
     format!("{} {state}", component.name)
 }
 
 /// Returns what is wrong if a peer has not reached this node by the deadline. A rolling restart would then take away a node that
 /// the cluster needs. The reason names no member, since clients without a token see it.
 async fn await_callers(replica: &dyn Replica, deadline: Instant) -> Option<String> {
-    while replica.awaits_calls() {
+    while replica.consensus().is_some_and(|consensus| consensus.awaits_calls()) {
         if Instant::now() >= deadline {
             return Some(
                 "a peer has not reached this node since its start: check its advertised Raft address".into(),

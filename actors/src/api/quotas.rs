@@ -22,7 +22,7 @@ pub struct QuotaStatus {
 
 /// As far as this node has applied the log.
 pub fn known(worker: &WorkerHandle) -> Quotas {
-    worker.state().replica().map(|replica| replica.settings().quotas.clone()).unwrap_or_default()
+    worker.state().store().map(|store| store.settings().quotas.clone()).unwrap_or_default()
 }
 
 /// Measures the known quotas whose keys are wanted.

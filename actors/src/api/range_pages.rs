@@ -108,7 +108,7 @@ impl RangePages {
             cursor: Cursor { get: get.into(), format, revision, unread, items_left, more: false },
             source: Source { replica, reads: state.history_reads.clone(), deadline },
             memory: state.answer_bytes.clone(),
-            memory_bytes: state.options.answer_bytes_max,
+            memory_bytes: state.options.shares.answer_bytes,
             next_item_bytes: 0,
             is_first: true,
             _pin: pin,

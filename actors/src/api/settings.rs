@@ -23,7 +23,7 @@ pub fn known(worker: &WorkerHandle) -> [SettingStatus; Setting::ALL.len()] {
 /// Like [`known`], but `None` while a new flag of this node may still change them.
 pub fn settled(worker: &WorkerHandle) -> Option<[SettingStatus; Setting::ALL.len()]> {
     let state = worker.state();
-    let (local, cluster) = (&state.options.settings, state.replica()?.settings());
+    let (local, cluster) = (&state.options.settings, state.store()?.settings());
     (!local.is_unsettled(&cluster, &state.info.name)).then(|| local.status(&cluster))
 }
 
@@ -31,7 +31,7 @@ pub fn settled(worker: &WorkerHandle) -> Option<[SettingStatus; Setting::ALL.len
 pub async fn await_flags(worker: &WorkerHandle) {
     let mut waited = Duration::ZERO;
     while let Some(replica) = worker.state().replica().filter(|_| waited < FLAGS_WAIT_MAX) {
-        let (settings, members) = (replica.settings(), replica.status().members);
+        let (settings, members) = (replica.store().settings(), replica.status().members);
         if !members.is_empty() && members.iter().all(|status| settings.has_flags_of(&status.member.name)) {
             return;
         }

@@ -85,13 +85,13 @@ pub async fn authenticate_hash(
 /// If that is unknown at the deadline.
 pub async fn is_open(worker: &WorkerHandle, check: TokenCheck, deadline: Instant) -> Result<bool, ReadError> {
     let state = worker.state();
-    if !state.options.replaces_etcd {
+    if !state.options.mode.is_etcd() {
         return Ok(false);
     }
     let replica = state.replica().ok_or(ReadError::Unavailable)?;
     if !replica.is_fresh(&within_trust()) {
         // A node that has just joined has no state that it could trust.
-        let has_state = replica.settings().etcd_member(&state.info.name).is_some();
+        let has_state = replica.store().settings().etcd_member(&state.info.name).is_some();
         renew_trust(state, if has_state { check } else { TokenCheck::Strict }, deadline).await?;
     }
     Ok(!replica.tokens().users().is_auth_enabled())
@@ -169,7 +169,7 @@ fn find(state: &NodeState, bearer: &str) -> Option<Principal> {
 
 /// What the sessions of this user are signed with.
 pub(super) fn session_secrets(state: &NodeState, user: &User) -> Option<Arc<ClusterSecrets>> {
-    if !state.options.replaces_etcd {
+    if !state.options.mode.is_etcd() {
         return state.options.cluster_secrets.clone();
     }
     let replica = state.replica()?;
@@ -243,7 +243,7 @@ pub(super) fn check_own(
     state: &NodeState,
     is_taken: impl Fn(&TakenCredentials) -> bool,
 ) -> Result<(), WriteError> {
-    let follow = state.replica().map(|replica| replica.follow()).unwrap_or_default();
+    let follow = state.store().map(|store| store.follow()).unwrap_or_default();
     match &follow.following {
         Some(Following { source, pause: None, taken: Some(taken), .. }) if is_taken(taken) => Err(WriteError::Following {
             reason: format!(
@@ -282,7 +282,7 @@ pub(super) async fn wait_for_version(
     (feature, needed): (&str, u32),
     deadline: Instant,
 ) -> Result<(), WriteError> {
-    if state.replica().is_some() && state.options.cluster_secrets.is_none() && !state.options.replaces_etcd {
+    if state.replica().is_some() && state.options.cluster_secrets.is_none() && !state.options.mode.is_etcd() {
         return Err(WriteError::Refused {
             reason: format!("this cluster has no security, so it has no {feature}"),
         });

@@ -190,7 +190,7 @@ async fn read_large_answer(
 ) -> Result<Transacted, ReadError> {
     let state = worker.state();
     let (replica, memory_bytes) =
-        (state.replica().ok_or(ReadError::Unavailable)?, state.options.answer_bytes_max);
+        (state.replica().ok_or(ReadError::Unavailable)?, state.options.shares.answer_bytes);
     // One value is always answered. If it exceeds the memory, it takes all of it.
     let fitting = (memory_bytes / options.copies).max(options.limits.value_bytes_max + ITEM_BYTES_MAX);
     let (limit, is_listing) = (fitting.min(options.results_bytes_max), results.is_listing());

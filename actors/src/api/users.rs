@@ -42,7 +42,7 @@ pub async fn change(
     // Other nodes could not decode it.
     change.check().map_err(|bad| WriteError::Refused { reason: bad.to_string() })?;
     let state = worker.state();
-    let needed = if state.options.replaces_etcd { version::ETCD_MODE } else { version::USERS };
+    let needed = if state.options.mode.is_etcd() { version::ETCD_MODE } else { version::USERS };
     tokens::wait_for_version(state, ("users", needed), deadline).await?;
     tokens::check_own(state, |taken| {
         taken.has_passwords || !matches!(change, UserChange::SetPassword { .. })
@@ -83,8 +83,8 @@ pub async fn sign_in(
     deadline: Instant,
 ) -> Result<Option<String>, ReadError> {
     let state = worker.state();
-    let Options { cluster_secrets, replaces_etcd, .. } = &state.options;
-    if cluster_secrets.is_none() && !replaces_etcd {
+    let Options { cluster_secrets, mode, .. } = &state.options;
+    if cluster_secrets.is_none() && !mode.is_etcd() {
         return Ok(None);
     }
     // Also for a known name, so that its answer does not differ from that for an unknown one.
@@ -94,7 +94,7 @@ pub async fn sign_in(
     let is_right = state.passwords.verify((client, name), password, hash, deadline).await?;
     let Some(user) = user.filter(|_| is_right) else { return Ok(None) };
     let Some(mut session) = Session::of(&user) else { return Ok(None) };
-    if *replaces_etcd && worker.cluster_version() >= version::SESSION_KEYS {
+    if mode.is_etcd() && worker.cluster_version() >= version::SESSION_KEYS {
         create_session_key(worker, deadline).await?;
         session.issued_ms = Some(unix_ms());
     }

@@ -32,7 +32,7 @@ pub async fn watch(
         worker.freshen_store(Consistency::Linearizable.into(), deadline).await?;
     }
     let mut table = watchers.table.lock();
-    let span = replica.history(false)?.span();
+    let span = replica.store().history(false)?.span();
     if request.start.is_some_and(|start| start < span.oldest) {
         return Err(Refusal::Compacted { oldest: span.oldest }.into());
     }
@@ -65,7 +65,7 @@ impl Watch {
     }
 
     pub fn store_revision(&self) -> Revision {
-        self.replica.revision()
+        self.replica.store().revision()
     }
 
     /// Waits for the next events.
@@ -136,7 +136,7 @@ impl Watch {
     /// a client that resumed from the node's revision would get events twice. Also `None` between two parts of a revision.
     pub fn progress(&self) -> Option<Revision> {
         let progress = self.watchers.table.lock().progress(self.id)?;
-        (progress <= self.replica.revision()).then_some(progress)
+        (progress <= self.replica.store().revision()).then_some(progress)
     }
 }
 

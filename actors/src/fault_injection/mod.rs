@@ -22,6 +22,9 @@ use crate::supervisor::{InjectActorFault, Supervisor};
 
 pub use corrupt_file::DataFile;
 
+/// Longest wait until the files of the store no longer change.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// Longest wait for the supervisor's answer.
 const SUPERVISOR_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -150,7 +153,7 @@ async fn flip_bits(state: &NodeState, file: DataFile) -> Result<(), FaultError> 
     let flip = move || {
         if file == DataFile::RocksDb {
             // Otherwise the data may be in memory only, or a compaction may be about to delete the file.
-            replica.settle_store().map_err(failed)?;
+            replica.store().wait_for_compactions(SETTLE_TIMEOUT).map_err(failed)?;
         }
         corrupt_file::flip_bits(&dir, file).map_err(failed)
     };

@@ -169,7 +169,7 @@ impl Handler<Promoted> for FollowActor {
 async fn run(standby: Rc<Standby>, audit: Rc<Audit>) {
     let mut phase = Phase::None;
     loop {
-        let state = standby.replica.follow();
+        let state = standby.replica.store().follow();
         tokio::select! {
             never = follow(&standby, &audit, &state) => match never {},
             () = report_phases(&standby, state.epoch, &mut phase) => {}
@@ -180,7 +180,7 @@ async fn run(standby: Rc<Standby>, audit: Rc<Audit>) {
 /// Returns when the epoch has ended.
 async fn report_phases(standby: &Standby, epoch: u64, phase: &mut Phase) {
     loop {
-        let state = standby.replica.follow();
+        let state = standby.replica.store().follow();
         if std::mem::replace(phase, state.phase()) != state.phase() {
             let detail = match &state.following {
                 Some(following) => format!("{phase}, source {}", following.source),

@@ -54,7 +54,7 @@ impl Audit {
         let mut auditor = Auditor { audit: self, session: &session, backoff: BACKOFF };
         loop {
             standby.state.source_contact.set_compared(None);
-            while standby.replica.follow().phase() != Phase::Following {
+            while standby.replica.store().follow().phase() != Phase::Following {
                 sleep(POLL).await;
             }
             let pause = auditor.backoff.next_pause();
@@ -95,7 +95,7 @@ impl Auditor<'_> {
 
     async fn keep_compared(&mut self, connection: &Connection) -> Result<Infallible, Failure> {
         let standby = self.session.standby;
-        let copied_at = standby.replica.follow().copied_at;
+        let copied_at = standby.replica.store().follow().copied_at;
         self.compare_all(connection).await?;
         self.backoff.reset();
         standby.state.source_contact.set_compared(Some(self.session.epoch));
@@ -124,7 +124,7 @@ impl Auditor<'_> {
                 // This finds the key.
                 self.compare_all(connection).await?;
             }
-            if self.session.standby.replica.follow().copied_at != copied_at {
+            if self.session.standby.replica.store().follow().copied_at != copied_at {
                 return Err(Failure::Behind("this cluster has taken a new copy meanwhile: try again".into()));
             }
             if is_wanted {
@@ -189,7 +189,7 @@ impl Auditor<'_> {
 
     /// Patient, because a failure discards all that was compared.
     async fn head(&self, connection: &Connection) -> Result<Revision, Failure> {
-        let position = self.session.standby.replica.revision();
+        let position = self.session.standby.replica.store().revision();
         let head = connection.head_within(STEP_TIMEOUT).await?;
         check_not_behind(&head, position).map(|()| head.revision)
     }

@@ -206,7 +206,7 @@ impl<'a> Stager<'a> {
     }
 
     fn staging(&self) -> Result<Staging, Failure> {
-        let state = self.session.standby.replica.follow();
+        let state = self.session.standby.replica.store().follow();
         state.staging().cloned().ok_or(Failure::NotApplied(FollowOutcome::Stale))
     }
 }

@@ -42,10 +42,10 @@ struct Settled {
 /// The leader's part.
 pub(super) async fn keep_equal(session: Session<'_>) -> Infallible {
     let Session { standby, source, .. } = session;
-    if standby.replica.follow().taken().is_none() {
+    if standby.replica.store().follow().taken().is_none() {
         return pending().await;
     }
-    while standby.replica.follow().check_readable().is_err() {
+    while standby.replica.store().follow().check_readable().is_err() {
         sleep(COPY_POLL).await;
     }
     let turn = Cell::new(0);
@@ -178,5 +178,5 @@ async fn note_problem(session: &Session<'_>, failure: &Failure) -> Result<(), Fa
 }
 
 fn current(session: &Session<'_>) -> Result<Arc<TakenCredentials>, Failure> {
-    session.standby.replica.follow().taken().cloned().ok_or(Failure::NotApplied(FollowOutcome::Stale))
+    session.standby.replica.store().follow().taken().cloned().ok_or(Failure::NotApplied(FollowOutcome::Stale))
 }

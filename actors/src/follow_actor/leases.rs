@@ -103,7 +103,14 @@ async fn list(
         // In pages, because log entries wait while the leases are read.
         let (count, after) = (local.len(), local.last().copied());
         local.extend(
-            session.standby.replica.leases().after(after).take(LEASE_UPDATES_MAX).map(|it| it.terms.id),
+            session
+                .standby
+                .replica
+                .store()
+                .leases()
+                .after(after)
+                .take(LEASE_UPDATES_MAX)
+                .map(|it| it.terms.id),
         );
         if local.len() == count {
             break;
@@ -124,7 +131,7 @@ async fn update(
         leases.retain(|(id, ttl)| match ttl {
             Some(_) => local_ttl(session, *id) != *ttl,
             None if local_ttl(session, *id) == Some(forever()) => !has_keys(session, *id),
-            None => session.standby.replica.leases().get(*id).is_some(),
+            None => session.standby.replica.store().leases().get(*id).is_some(),
         });
         if !leases.is_empty() {
             session.propose(FollowStep::SetLeases(leases)).await?;
@@ -138,10 +145,17 @@ fn forever() -> Ttl {
 }
 
 fn has_keys(session: &Session<'_>, id: LeaseId) -> bool {
-    session.standby.replica.leases().key_count(id) > 0
+    session.standby.replica.store().leases().key_count(id) > 0
 }
 
 /// `None` if the lease is unknown or has ended.
 fn local_ttl(session: &Session<'_>, id: LeaseId) -> Option<Ttl> {
-    session.standby.replica.leases().get(id).filter(|lease| !lease.is_ending).map(|lease| lease.terms.ttl)
+    session
+        .standby
+        .replica
+        .store()
+        .leases()
+        .get(id)
+        .filter(|lease| !lease.is_ending)
+        .map(|lease| lease.terms.ttl)
 }

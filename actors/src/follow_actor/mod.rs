@@ -5,8 +5,8 @@
 //! - On the leader, `replication.rs` takes a `copy.rs` of the keys, applies the `stream.rs` of later revisions, and decides what
 //!   follows a failure. `leases.rs` adds what watches do not show, and `lineage.rs` keeps a new copy from destroying data.
 //!   `credentials.rs` takes the tokens, users and roles.
-//! - On the node that an operator asks, `verification.rs` examines the source before a start or a promotion. `writers.rs`
-//!   and `arrivals.rs` tell it when a client last wrote there, and `stray_writes.rs` reports those that write afterwards.
+//! - On the node that an operator asks, `verification.rs` examines the source before a start or a promotion.
+//!   `arrivals.rs` tells it when a client last wrote there, and `stray_writes.rs` reports those that write afterwards.
 //!
 //! Invariant: all progress is in the replicated state and each command names the state that it expects, so any of this may be
 //! dropped at any time.
@@ -31,7 +31,6 @@ mod standby;
 mod stray_writes;
 mod stream;
 mod verification;
-mod writers;
 
 pub(crate) use actor::{CheckCredentials, FollowActor, InspectSource, Promoted, TakeCredentials, VerifyCopy};
 pub use standby::cluster_number;

@@ -30,7 +30,7 @@ impl Overlap {
 
     /// Called once all events of `position` were added.
     pub async fn check(self, standby: &Standby, position: Revision) -> Result<(), Failure> {
-        let has_events = position > standby.replica.follow().copied_at;
+        let has_events = position > standby.replica.store().follow().copied_at;
         match standby.read(move |history| self.find_difference(history, position, has_events)).await? {
             None => Ok(()),
             Some(key) => Err(Failure::restored(&format!(

@@ -49,7 +49,7 @@ impl Replication<'_> {
         let Session { standby, source, .. } = self.session;
         // A new leader may not have applied all that the last one proposed.
         standby.replica.freshen(Consistency::Linearizable.into(), Instant::now() + STEP_TIMEOUT).await?;
-        let (position, state) = (standby.replica.revision(), standby.replica.follow());
+        let (position, state) = (standby.replica.store().revision(), standby.replica.store().follow());
         let mut connection = standby.dial(source, &self.turn).await?;
         let head = &connection.first_head;
         if let Some(reason) = standby.find_loop(head) {

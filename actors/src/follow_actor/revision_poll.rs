@@ -28,7 +28,7 @@ pub(super) async fn poll_revision(standby: &Standby, source: &Source) -> Infalli
     // After a stop, another source or an earlier state of this one may be followed.
     standby.arrivals.take();
     loop {
-        let (position, question) = (standby.replica.revision(), contact.begin_question());
+        let (position, question) = (standby.replica.store().revision(), contact.begin_question());
         let head = ask(standby, source, &mut connection, &turn).await;
         let head = head.and_then(|head| check_not_behind(&head, position).map(|()| head));
         let is_answered = head.is_ok();

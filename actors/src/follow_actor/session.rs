@@ -44,7 +44,7 @@ impl<'a> Session<'a> {
 
     /// A commit writes all that is staged a second time, and a disk that fills up meanwhile stops the node. So it waits for room.
     pub async fn commit(&self, sequence: u64) -> Result<(), Failure> {
-        let (state, follow) = (&self.standby.state, self.standby.replica.follow());
+        let (state, follow) = (&self.standby.state, self.standby.replica.store().follow());
         let bytes = follow.staging().map_or(0, |staging| staging.bytes);
         while state.options.disk_budget.room_bytes().is_some_and(|room| room < bytes) {
             let name = &state.info.name;
@@ -68,7 +68,7 @@ impl<'a> Session<'a> {
 
     /// Tells all nodes, unless they know.
     pub async fn note_problem(&self, problem: Option<&str>) -> Result<(), Failure> {
-        let state = self.standby.replica.follow();
+        let state = self.standby.replica.store().follow();
         let noted = state.following.as_ref().and_then(|following| following.problem.as_deref());
         let step = FollowStep::note_problem(problem);
         match step == FollowStep::note_problem(noted) {

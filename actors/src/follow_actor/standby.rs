@@ -57,7 +57,7 @@ impl Standby {
     /// Waits until this node has a revision of the source. Fails while a problem keeps the leader from going on.
     pub async fn catch_up(&self, revision: Revision) -> Result<(), Failure> {
         let mut applied = self.replica.subscribe_applied();
-        while self.replica.revision() < revision {
+        while self.replica.store().revision() < revision {
             if let Some(problem) = self.state.follow_status().problem {
                 return Err(Failure::Behind(format!("this cluster cannot catch up: {problem}")));
             }

@@ -19,7 +19,7 @@ pub(super) async fn apply(
     connection: &Connection,
     start: Start,
 ) -> Result<Infallible, Failure> {
-    let position = session.standby.replica.revision();
+    let position = session.standby.replica.store().revision();
     let mut receiver =
         Receiver::open(session, connection, position, start, Known::Applied(Overlap::default()));
     let mut proposer = Proposer { session, connection, position, staged: None };
@@ -70,7 +70,8 @@ impl Proposer<'_> {
         let session = self.session;
         let (sequence, sorted) = match self.staged.take() {
             None => {
-                let (sequence, kind) = (session.standby.replica.follow().sequence, StagingKind::Revision);
+                let (sequence, kind) =
+                    (session.standby.replica.store().follow().sequence, StagingKind::Revision);
                 session
                     .propose(FollowStep::BeginStaging { sequence, after: self.position, revision, kind })
                     .await?;

@@ -2,20 +2,23 @@
 //! all that it has, and whether its clients have stopped writing.
 
 use std::cell::Cell;
+use std::collections::BTreeMap;
 use std::convert::Infallible;
+use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use tokio::time::{sleep, sleep_until};
 use vaultdb_kv::follow::{FollowOutcome, Pause, Source};
-use vaultdb_kv::{KeyBounds, Revision};
+use vaultdb_kv::{Interest, KeyBounds, LeaseId, Revision};
+use vaultdb_storage::{History, ReadFailure};
 
 use super::audit::Audit;
 use super::connection::{check_not_behind, Connection};
-use super::failure::Failure;
+use super::failure::{quoted, Failure};
+use super::leases;
 use super::session::Session;
 use super::standby::Standby;
-use super::{leases, writers};
 use crate::source::interface::SourceHead;
 use crate::source::status::FollowError;
 
@@ -40,7 +43,7 @@ pub(crate) enum Scope {
 
 /// Asks all members. Some may be down, but none may refuse or belong to another cluster.
 pub(super) async fn inspect(standby: &Standby, source: &Source) -> Result<SourceHead, FollowError> {
-    let (position, state) = (standby.replica.revision(), standby.replica.follow());
+    let (position, state) = (standby.replica.store().revision(), standby.replica.store().follow());
     let open = |url| Connection::open(&*standby.connector, url, &source.credentials);
     let (mut members, mut failures) = (Vec::new(), Vec::new());
     for opened in join_all(source.urls.iter().map(String::as_str).map(open)).await {
@@ -74,7 +77,7 @@ pub(super) async fn verify(
 ) -> Result<Verified, FollowError> {
     let verified = async {
         let standby = session.standby;
-        let position = standby.replica.revision();
+        let position = standby.replica.store().revision();
         let connection = standby.dial(session.source, &Cell::new(0)).await?;
         check_not_behind(&connection.first_head, position)?;
         let checked = match scope {
@@ -122,7 +125,7 @@ async fn end_of_silence(
     standby.arrivals.borrow_mut().note(latest, now);
     let old = standby.arrivals.borrow().older_than(silence, now).unwrap_or(latest);
     standby.catch_up(latest).await?;
-    let written = writers::last_write(standby, connection, old + 1..=latest).await?.unwrap_or(old);
+    let written = last_write(standby, connection, old + 1..=latest).await?.unwrap_or(old);
     Ok(standby.arrivals.borrow().heard(written).unwrap_or(now) + silence)
 }
 
@@ -146,10 +149,10 @@ async fn check_unwritten(
     let head = connection.head().await?;
     check_not_behind(&head, checked)?;
     standby.catch_up(head.revision).await?;
-    let Some(written) = writers::last_write(standby, connection, checked + 1..=head.revision).await? else {
+    let Some(written) = last_write(standby, connection, checked + 1..=head.revision).await? else {
         return Ok(head.revision);
     };
-    let sign = writers::describe(standby, written).await;
+    let sign = describe_write(standby, written).await;
     Err(FollowError::Conflict {
         reason: format!("the source is still written to: {sign}. Stop its writers and try again"),
     })
@@ -158,11 +161,80 @@ async fn check_unwritten(
 /// Returns the reason.
 async fn end_of_epoch(session: &Session<'_>) -> String {
     loop {
-        let state = session.standby.replica.follow();
+        let state = session.standby.replica.store().follow();
         match state.following.as_ref().and_then(|following| following.pause.as_ref()) {
             _ if state.epoch == session.epoch => sleep(POLL).await,
             Some(Pause::Halted { reason }) => return reason.clone(),
             Some(Pause::Stopped) | None => return FollowOutcome::Stale.to_string(),
         }
     }
+}
+
+/// The revisions from the latest one back to the first that cannot be an expiry.
+#[derive(Default)]
+struct Tail {
+    write: Option<Revision>,
+    /// The leases whose keys the later revisions have deleted, each with the last of those revisions.
+    emptied: BTreeMap<LeaseId, Revision>,
+}
+
+/// Tells the writes of the source's clients from the expiry of its leases, which goes on after all clients have stopped.
+/// Returns the last of these revisions that a client has written, or whose events are unknown. This node has applied them.
+async fn last_write(
+    standby: &Standby,
+    connection: &Connection,
+    revisions: RangeInclusive<Revision>,
+) -> Result<Option<Revision>, Failure> {
+    if revisions.is_empty() {
+        return Ok(None);
+    }
+    let copied_at = standby.replica.store().follow().copied_at;
+    let Tail { write, emptied } =
+        standby.read(move |history| read_tail(history, revisions, copied_at)).await?;
+    let leases = leases::look_up(connection, emptied.keys().copied()).await?;
+    // While a lease lives, only a client deletes its keys.
+    let deletes = leases.into_iter().filter(|(_, ttl)| ttl.is_some()).map(|(id, _)| emptied[&id]);
+    Ok(deletes.max().max(write))
+}
+
+/// Names a key that the revision has changed, which helps to find its writer.
+async fn describe_write(standby: &Standby, revision: Revision) -> String {
+    let first_key = standby.read(move |history| {
+        let mut key = None;
+        history.survey(revision, |_, changed, _| {
+            key.get_or_insert_with(|| quoted(changed));
+        })?;
+        Ok(key)
+    });
+    match first_key.await {
+        Ok(Some(key)) => format!("its revision {revision} changes the key {key}"),
+        Ok(None) | Err(_) => format!("it has reached revision {revision}"),
+    }
+}
+
+fn read_tail(
+    history: &History<'_>,
+    revisions: RangeInclusive<Revision>,
+    copied_at: Revision,
+) -> Result<Tail, ReadFailure> {
+    let (mut tail, unknown_until) = (Tail::default(), copied_at.max(history.span().oldest.saturating_sub(1)));
+    for revision in revisions.rev() {
+        let mut is_write = revision <= unknown_until;
+        if !is_write {
+            let interest = |_: &[u8], is_put| if is_put { Interest::Event } else { Interest::EventAndBefore };
+            history.visit_events(revision, 0..u32::MAX, interest, |event| {
+                let lease = event.before.and_then(|deleted| deleted.lease);
+                if let Some(id) = lease {
+                    tail.emptied.entry(id).or_insert(revision);
+                }
+                is_write = lease.is_none();
+                !is_write
+            })?;
+        }
+        if is_write {
+            tail.write = Some(revision);
+            break;
+        }
+    }
+    Ok(tail)
 }

@@ -7,7 +7,6 @@
 mod checks;
 pub(crate) mod cluster_events;
 pub(crate) mod disk_space;
-mod hysteresis;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -19,7 +18,7 @@ use vaultdb_kv::{Health, Key, ReadError};
 use vaultdb_tls::Certificates;
 
 use crate::node_state::NodeState;
-use crate::runtime::component::{ComponentId, ComponentState, HealthState, STARTING};
+use crate::runtime::component::{Activity, ComponentId, ComponentState, HealthState};
 use crate::runtime::hang_detection::Silence;
 use crate::runtime::lifecycle::{impl_supervised, Component, ComponentFailed, ExitNotice, FailureCause};
 use crate::runtime::process_stats::ProcessStats;
@@ -27,7 +26,6 @@ use crate::runtime::running_time::RunningTime;
 use crate::status::{EventKind, EventSubject, HealthReport};
 use checks::{Check, Observation};
 use cluster_events::ClusterEvents;
-use hysteresis::Hysteresis;
 
 /// After so many failed reads in a row the store counts as unusable.
 const STORE_ERRORS_MAX: u32 = 4;
@@ -35,8 +33,6 @@ const STORE_ERRORS_MAX: u32 = 4;
 const TICKS_PER_PROCESS_STATS: u32 = 10;
 /// The process was paused if the next tick comes later than this many intervals.
 const TICK_INTERVALS_MAX: u32 = 2;
-/// Suffix of the reason while the node is rebuilt. Identifies that state, so that its end is recorded once.
-const REBUILDING: &str = ": the data is quarantined; rebuilding this node from its peers";
 /// The key that is read to check the store. Clients can set it, too, which makes no difference.
 pub(crate) const PROBE_KEY: &[u8] = b"vaultdb/health-probe";
 
@@ -102,7 +98,7 @@ impl HealthMonitor {
         };
         // A component that has only been starting has not recovered from anything.
         let has_started =
-            found.health == Health::Healthy && component.health().reason.as_deref() == Some(STARTING);
+            found.health == Health::Healthy && component.health().activity == Activity::Starting;
         if component.set_health(found.clone()) && !has_started {
             let subject = Some(EventSubject::Findings(found.findings));
             self.state.events.push_about(subject, component.id, event, found.reason.unwrap_or_default());
@@ -263,18 +259,19 @@ impl HealthMonitor {
         if let Some(reason) = integrity.corruption {
             self.report_now(component, HealthState::failed(reason));
         } else if let Some(reason) = integrity.rebuilding {
-            let reason = format!("{reason}{REBUILDING}");
-            if component.set_health(HealthState::degraded(&reason)) {
+            let reason = format!("{reason}: the data is quarantined; rebuilding this node from its peers");
+            let rebuilding = HealthState { activity: Activity::Rebuilding, ..HealthState::degraded(&reason) };
+            if component.set_health(rebuilding) {
                 events.push(component.id, EventKind::Quarantined, reason);
             }
-        } else if component.health().reason.is_some_and(|reason| reason.ends_with(REBUILDING)) {
+        } else if component.health().activity == Activity::Rebuilding {
             component.set_health(HealthState::healthy());
             events.push(component.id, EventKind::Rebuilt, "a full member again, with data from its peers");
         } else {
             let divergence = replica.status().agreement.concern();
             let concern =
                 divergence.or(integrity.failed_scrub.map(|error| format!("cannot verify the data: {error}")));
-            self.report_now(component, concern.map_or_else(HealthState::healthy, HealthState::degraded));
+            self.report_now(component, HealthState::of_reasons(concern));
         }
     }
 }
@@ -328,5 +325,68 @@ impl Handler<GetHealth> for HealthMonitor {
 
     fn handle(&mut self, _: GetHealth, _: &mut Context<Self>) -> Self::Result {
         MessageResult(self.report.clone())
+    }
+}
+
+/// Reports a component as worse at once, and as better only after several better checks in a row.
+#[derive(Debug, Default)]
+struct Hysteresis {
+    better_checks: u64,
+}
+
+impl Hysteresis {
+    /// Whether to report `found` in place of `current`, which may come from an earlier monitor or from the supervisor.
+    fn accepts(&mut self, current: &HealthState, found: &HealthState, better_checks_min: u64) -> bool {
+        let was_checked = current.activity != Activity::Starting;
+        if found.health < current.health && was_checked {
+            self.better_checks += 1;
+            if self.better_checks < better_checks_min {
+                return false;
+            }
+        }
+        self.better_checks = 0;
+        found != current
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const CHECKS_MIN: u64 = 3;
+
+    #[test]
+    fn better_takes_longer_than_worse() {
+        let (healthy, slow, gone) =
+            (&HealthState::healthy(), &HealthState::degraded("slow"), &HealthState::failed("gone"));
+        let (mut hysteresis, mut current) = (Hysteresis::default(), healthy);
+        for (found, reported) in [
+            (slow, slow),
+            (healthy, slow),
+            (healthy, slow),
+            // A bad check in between starts the count anew.
+            (slow, slow),
+            (healthy, slow),
+            (healthy, slow),
+            (healthy, healthy),
+            (gone, gone),
+            // Degraded is better than failed.
+            (slow, gone),
+            (slow, gone),
+            (slow, slow),
+        ] {
+            if hysteresis.accepts(current, found, CHECKS_MIN) {
+                current = found;
+            }
+            assert_eq!(current, reported);
+        }
+    }
+
+    #[test]
+    fn the_first_check_is_reported_at_once() {
+        let (healthy, starting) = (HealthState::healthy(), HealthState::starting());
+        assert!(Hysteresis::default().accepts(&starting, &healthy, CHECKS_MIN));
+        assert!(!Hysteresis::default().accepts(&HealthState::failed("gone"), &healthy, CHECKS_MIN));
+        assert!(!Hysteresis::default().accepts(&healthy, &healthy, CHECKS_MIN), "nothing changed");
     }
 }

@@ -3,30 +3,23 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::FutureExt;
 use tokio::sync::watch;
 use vaultdb_consensus::api::{
-    Alarms, ClusterStatus, Committed, JoinReply, JoinRequest, Leadership, MemberOrder, MemberReply,
-    ProposeError,
+    ClusterStatus, Committed, JoinReply, JoinRequest, Leadership, MemberOrder, MemberReply, ProposeError,
 };
 use vaultdb_consensus::write_latency::Stages;
-use vaultdb_consensus::{Consensus, IntegrityStatus, ReportRequest, Standing};
-use vaultdb_kv::follow::FollowState;
+use vaultdb_consensus::{Consensus, IntegrityStatus, Standing};
 use vaultdb_kv::{
-    Applied, ApplyResult, Freshness, Key, LeaseId, LeaseTime, NodeId, Page, PageRequest, ReadError, Revision,
-    Settings, Tokens, Versioned,
+    Applied, ApplyResult, Freshness, Key, LeaseId, LeaseTime, Page, PageRequest, ReadError, Revision, Tokens,
+    Versioned,
 };
 use vaultdb_storage::{
-    EntryFate, History, LeasesGuard, LogId, Lookup, ReadFailure, StateMachine, StorageError, StoreStats,
-    View as StoreView,
+    EntryFate, LogId, Lookup, ReadFailure, StateMachine, StorageError, StoreStats, View as StoreView,
 };
 
 use super::interface::{Ack, AdminFuture, Batch, DiskWait, Outcomes, Replica, View};
-
-/// Longest wait until the files of the store no longer change.
-const SETTLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) struct ConsensusReplica {
     consensus: Consensus,
@@ -65,6 +58,14 @@ impl View for StoreView {
 }
 
 impl Replica for ConsensusReplica {
+    fn store(&self) -> &StateMachine {
+        &self.store
+    }
+
+    fn consensus(&self) -> Option<&Consensus> {
+        Some(&self.consensus)
+    }
+
     fn leadership(&self) -> Arc<Leadership> {
         self.consensus.leadership()
     }
@@ -135,16 +136,8 @@ impl Replica for ConsensusReplica {
         async move { consensus.failed().await }.boxed()
     }
 
-    fn revision(&self) -> Revision {
-        self.store.revision()
-    }
-
     fn tokens(&self) -> Arc<Tokens> {
         self.store.tokens()
-    }
-
-    fn follow(&self) -> Arc<FollowState> {
-        self.store.follow()
     }
 
     fn try_get(&self, key: &Key) -> Result<Lookup, ReadError> {
@@ -162,14 +155,6 @@ impl Replica for ConsensusReplica {
         }))
     }
 
-    fn history(&self, may_wait: bool) -> Result<History<'_>, ReadFailure> {
-        self.store.history(may_wait)
-    }
-
-    fn leases(&self) -> LeasesGuard<'_> {
-        self.store.leases()
-    }
-
     fn lease_time(
         &self,
         id: LeaseId,
@@ -182,18 +167,6 @@ impl Replica for ConsensusReplica {
 
     fn subscribe_applied(&self) -> watch::Receiver<u64> {
         self.consensus.subscribe_applied()
-    }
-
-    fn settings(&self) -> Arc<Settings> {
-        self.store.settings()
-    }
-
-    fn etcd_address(&self, name: &str) -> Option<String> {
-        self.store.etcd_address(name)
-    }
-
-    fn settle_store(&self) -> Result<(), ReadError> {
-        self.store.wait_for_compactions(SETTLE_TIMEOUT).map_err(store_error)
     }
 
     fn flip_state(&self) -> Result<(), ReadError> {
@@ -212,35 +185,15 @@ impl Replica for ConsensusReplica {
         DiskWait { log: self.consensus.log_standstill(), store: self.store.oldest_write_age() }
     }
 
+    fn standing(&self) -> Arc<Standing> {
+        self.consensus.standing()
+    }
+
     fn integrity(&self) -> IntegrityStatus {
         self.consensus.integrity()
     }
 
     fn cluster_version(&self) -> u32 {
         self.store.cluster_version()
-    }
-
-    fn alarms_of_peers(&self) -> BoxFuture<'_, Vec<(NodeId, Alarms)>> {
-        self.consensus.alarms_of_peers().boxed()
-    }
-
-    fn report_of(&self, member: NodeId, query: String) -> BoxFuture<'_, Result<Bytes, String>> {
-        self.consensus.report_of(member, query).boxed()
-    }
-
-    fn next_report_request(&self) -> BoxFuture<'_, ReportRequest> {
-        self.consensus.next_report_request().boxed()
-    }
-
-    fn awaits_calls(&self) -> bool {
-        self.consensus.awaits_calls()
-    }
-
-    fn has_caught_up(&self) -> bool {
-        self.consensus.has_caught_up()
-    }
-
-    fn standing(&self) -> Arc<Standing> {
-        self.consensus.standing()
     }
 }

@@ -6,21 +6,18 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
 use futures::future::BoxFuture;
 use tokio::sync::watch;
 use vaultdb_consensus::api::{
-    Alarms, ClusterStatus, Committed, JoinReply, JoinRequest, Leadership, MemberOrder, MemberReply,
-    ProposeError,
+    ClusterStatus, Committed, JoinReply, JoinRequest, Leadership, MemberOrder, MemberReply, ProposeError,
 };
 use vaultdb_consensus::write_latency::Stages;
-use vaultdb_consensus::{IntegrityStatus, ReportRequest, Standing};
-use vaultdb_kv::follow::FollowState;
+use vaultdb_consensus::{Consensus, IntegrityStatus, Standing};
 use vaultdb_kv::{
     AdminError, Command, Freshness, Key, LeaseId, LeaseTime, NodeId, Page, PageRequest, ReadError, Revision,
-    Settings, Tokens, Versioned,
+    Tokens, Versioned,
 };
-use vaultdb_storage::{EntryFate, History, LeasesGuard, LogId, Lookup, ReadFailure, StoreStats};
+use vaultdb_storage::{EntryFate, LogId, Lookup, StateMachine, StoreStats};
 
 /// When a write is answered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -69,6 +66,10 @@ pub struct DiskWait {
 /// A node's consensus and the store that it feeds. Usable from any thread. What does not return a future answers from
 /// memory, unless it says otherwise.
 pub trait Replica: Send + Sync + 'static {
+    /// The local store. Keys, tokens and statistics are read through the methods below, in which tests inject faults.
+    fn store(&self) -> &StateMachine;
+    /// For the questions about peers that no test replaces. `None` in tests without consensus.
+    fn consensus(&self) -> Option<&Consensus>;
     fn leadership(&self) -> Arc<Leadership>;
     fn subscribe_leadership(&self) -> watch::Receiver<Arc<Leadership>>;
     /// For how long this node has looked for a leader with a majority; zero while it has one.
@@ -87,22 +88,14 @@ pub trait Replica: Send + Sync + 'static {
     fn status(&self) -> ClusterStatus;
     /// Resolves with the reason when consensus has stopped for good.
     fn failed(&self) -> BoxFuture<'static, String>;
-    fn revision(&self) -> Revision;
     /// The access tokens of the local store. Cheap enough for each request.
     fn tokens(&self) -> Arc<Tokens>;
-    /// Whether the cluster follows another one. Cheap enough for each read, and never older than [`Replica::revision`].
-    fn follow(&self) -> Arc<FollowState>;
-    /// Of the cluster. Never older than [`Replica::revision`].
-    fn settings(&self) -> Arc<Settings>;
     fn try_get(&self, key: &Key) -> Result<Lookup, ReadError>;
     /// May read the disk: call it on a blocking thread.
     fn get(&self, key: &Key) -> Result<Option<Versioned>, ReadError>;
     /// The local store as it is now, with every write applied before the call, or as it was at a revision. May wait for the disk:
     /// call it on a blocking thread.
     fn view(&self, revision: Option<Revision>) -> Result<Box<dyn View>, ReadError>;
-    /// With `may_wait`, call it on a blocking thread.
-    fn history(&self, may_wait: bool) -> Result<History<'_>, ReadFailure>;
-    fn leases(&self) -> LeasesGuard<'_>;
     /// Asks the leader for the time of a lease, which begins anew with `renew`.
     fn lease_time(
         &self,
@@ -112,55 +105,16 @@ pub trait Replica: Send + Sync + 'static {
     ) -> BoxFuture<'static, Result<LeaseTime, ReadError>>;
     /// Changes whenever the local store may have a new revision.
     fn subscribe_applied(&self) -> watch::Receiver<u64>;
-    /// Where the member with this name serves etcd clients.
-    fn etcd_address(&self, name: &str) -> Option<String>;
-    /// Writes everything to the storage engine's files and waits until no file changes any more: call it on a blocking
-    /// thread.
-    fn settle_store(&self) -> Result<(), ReadError> {
-        Ok(())
-    }
     /// Changes the local state as a flipped bit would. Only for fault injection. May wait for the disk: call it on a
     /// blocking thread.
-    fn flip_state(&self) -> Result<(), ReadError> {
-        Err(ReadError::Store { reason: "this node's state cannot be changed".into() })
-    }
+    fn flip_state(&self) -> Result<(), ReadError>;
     /// Time that writes spend in each stage. Recording never blocks.
     fn stages(&self) -> &Stages;
     fn store_stats(&self) -> StoreStats;
     fn disk_wait(&self) -> DiskWait;
-    fn integrity(&self) -> IntegrityStatus {
-        IntegrityStatus::default()
-    }
     /// Cheap enough for each request.
-    fn cluster_version(&self) -> u32 {
-        self.status().version
-    }
-
-    /// Of the other members that answer soon.
-    fn alarms_of_peers(&self) -> BoxFuture<'_, Vec<(NodeId, Alarms)>> {
-        Box::pin(async { Vec::new() })
-    }
-
-    /// Asks another member for its part of the dashboard.
-    fn report_of(&self, member: NodeId, _query: String) -> BoxFuture<'_, Result<Bytes, String>> {
-        Box::pin(async move { Err(format!("node {member} is unknown")) })
-    }
-
-    /// Waits until another member asks this one. It has no deadline.
-    fn next_report_request(&self) -> BoxFuture<'_, ReportRequest> {
-        Box::pin(std::future::pending())
-    }
-
-    /// Whether a member must still reach this node before it is ready.
-    fn awaits_calls(&self) -> bool {
-        false
-    }
-    /// Until then, its settings may lack what the cluster has long had. Cheap enough for each request.
-    fn has_caught_up(&self) -> bool {
-        true
-    }
+    fn standing(&self) -> Arc<Standing>;
+    fn integrity(&self) -> IntegrityStatus;
     /// Cheap enough for each request.
-    fn standing(&self) -> Arc<Standing> {
-        Arc::default()
-    }
+    fn cluster_version(&self) -> u32;
 }

@@ -7,7 +7,6 @@ mod actor;
 pub(crate) mod counters;
 mod queue;
 mod sender;
-mod waiting;
 pub(crate) mod write;
 pub(crate) mod write_batcher;
 

@@ -1,6 +1,7 @@
 //! The writes that wait in the dispatcher. Used on the dispatcher's thread only.
 
 use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Instant;
@@ -9,9 +10,9 @@ use vaultdb_consensus::write_latency::Stage;
 use vaultdb_kv::{failpoint, Command, WriteError};
 
 use super::counters::Counters;
-use super::waiting::Waiting;
 use super::write::{PendingWrite, QueuedWrite, WorkerResults, WriteResult};
 use crate::cadence::Cadence;
+use crate::fairness::FairQueue;
 use crate::options::Options;
 use crate::replica::{Ack, Replica};
 use crate::status::ReplicationStatus;
@@ -70,7 +71,7 @@ impl Queue {
 
     fn check_admission(&self, write: &PendingWrite) -> Result<(), WriteError> {
         while self.pending.get() >= self.options.pending_commands_max
-            || self.pending_bytes.get() + write.bytes > self.options.pending_bytes_max
+            || self.pending_bytes.get() + write.bytes > self.options.shares.pending_bytes
         {
             let displaced = self.waiting.borrow_mut().displace(write).ok_or(WriteError::Overloaded)?;
             self.answer(displaced, Err(WriteError::Overloaded));
@@ -83,9 +84,9 @@ impl Queue {
 
     /// Grants that are on their way are not counted. They are few, since the pending writes are limited.
     fn check_room_for_lease(&self, command: &Command) -> Result<(), WriteError> {
-        let leases_max = self.options.leases_max;
-        if command.adds_lease(|id| self.replica.leases().get(id).is_some())
-            && self.replica.leases().count() >= leases_max
+        let leases_max = self.options.shares.leases;
+        if command.adds_lease(|id| self.replica.store().leases().get(id).is_some())
+            && self.replica.store().leases().count() >= leases_max
         {
             let reason = format!(
                 "this node is at its limit of {leases_max} leases for a memory budget of {} MiB: revoke some, or give all nodes more memory (memory_bytes_max)",
@@ -212,5 +213,48 @@ impl Queue {
             pending: self.pending.get() as u64,
             pending_bytes: self.pending_bytes.get() as u64,
         }
+    }
+}
+
+/// The order in which waiting writes are sent. Those of one connection keep the order of their arrival.
+#[derive(Default)]
+pub(super) struct Waiting {
+    /// These have had their turn, and a leader has refused them. They go first.
+    refused: VecDeque<QueuedWrite>,
+    unsent: FairQueue<QueuedWrite>,
+}
+
+impl Waiting {
+    pub fn len(&self) -> usize {
+        self.refused.len() + self.unsent.len()
+    }
+
+    pub fn push(&mut self, queued: QueuedWrite) {
+        self.unsent.push(&queued.write.flow.clone(), queued.write.cost, queued);
+    }
+
+    /// Those of a later or an earlier batch may be back already.
+    pub fn put_back(&mut self, refused: Vec<QueuedWrite>) {
+        refused.into_iter().rev().for_each(|queued| self.refused.push_front(queued));
+        self.refused.make_contiguous().sort_by_key(|queued| queued.write.arrived);
+    }
+
+    pub fn pop_if(&mut self, is_wanted: impl FnOnce(&QueuedWrite) -> bool) -> Option<QueuedWrite> {
+        match self.refused.front() {
+            Some(first) => is_wanted(first).then(|| self.refused.pop_front())?,
+            None => self.unsent.pop_if(is_wanted),
+        }
+    }
+
+    /// See [`FairQueue::displace`].
+    pub fn displace(&mut self, newcomer: &PendingWrite) -> Option<QueuedWrite> {
+        self.unsent.displace(&newcomer.flow, newcomer.cost)
+    }
+
+    pub fn remove_all(&mut self, is_unwanted: impl Fn(&QueuedWrite) -> bool) -> Vec<QueuedWrite> {
+        let (mut removed, kept): (Vec<_>, Vec<_>) = self.refused.drain(..).partition(&is_unwanted);
+        self.refused = kept.into();
+        removed.extend(self.unsent.remove_all(is_unwanted));
+        removed
     }
 }

@@ -177,7 +177,7 @@ fn settle(queue: &Queue, is_leader: bool, writes: Vec<QueuedWrite>, outcomes: Ou
                 last_index = last_index.max(Some(committed.log_id.index));
                 match committed.applied.result {
                     ApplyResult::Refused(refusal @ Refusal::Following) => {
-                        let reason = queue.replica.follow().write_refusal();
+                        let reason = queue.replica.store().follow().write_refusal();
                         Err(WriteError::Following { reason: reason.unwrap_or_else(|| refusal.to_string()) })
                     }
                     _ => Ok(committed),

@@ -98,11 +98,21 @@ pub(crate) struct HealthState {
     /// Holds no figure that changes all the time, because each change is recorded as an event.
     pub reason: Option<String>,
     pub findings: Vec<Finding>,
+    pub activity: Activity,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Activity {
+    /// The component was not checked yet.
+    Starting,
+    Running,
+    /// The node has quarantined its data, and takes those of its peers.
+    Rebuilding,
 }
 
 impl HealthState {
     pub fn healthy() -> Self {
-        Self { health: Health::Healthy, reason: None, findings: Vec::new() }
+        Self { health: Health::Healthy, reason: None, findings: Vec::new(), activity: Activity::Running }
     }
 
     pub fn degraded(reason: impl Into<String>) -> Self {
@@ -111,6 +121,16 @@ impl HealthState {
 
     pub fn failed(reason: impl Into<String>) -> Self {
         Self { health: Health::Failed, reason: Some(reason.into()), ..Self::healthy() }
+    }
+
+    pub fn starting() -> Self {
+        Self { activity: Activity::Starting, ..Self::failed(STARTING) }
+    }
+
+    /// Healthy if there are no reasons, and degraded otherwise.
+    pub fn of_reasons(reasons: impl IntoIterator<Item = String>) -> Self {
+        let joined = reasons.into_iter().reduce(|all, next| format!("{all}; {next}"));
+        joined.map_or_else(Self::healthy, Self::degraded)
     }
 
     pub fn of_delay(delay: Duration, degraded: Duration, failed: Duration, what: &str) -> Self {

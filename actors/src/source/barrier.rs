@@ -22,7 +22,7 @@ pub(crate) struct Barrier {
 impl Barrier {
     /// Whether the local store can be read now.
     pub fn is_fresh(&self, wanted: &Freshness) -> bool {
-        self.replica.is_fresh(wanted) && !self.needs_source(&self.replica.follow(), wanted)
+        self.replica.is_fresh(wanted) && !self.needs_source(&self.replica.store().follow(), wanted)
     }
 
     pub async fn freshen(&self, wanted: Freshness, deadline: Instant) -> Result<(), ReadError> {
@@ -32,7 +32,7 @@ impl Barrier {
 
     /// Called once the store is fresh within this cluster: only then is it known whether the cluster follows.
     pub async fn wait_for_source(&self, wanted: &Freshness, deadline: Instant) -> Result<(), ReadError> {
-        match self.needs_source(&self.replica.follow(), wanted) {
+        match self.needs_source(&self.replica.store().follow(), wanted) {
             // Boxed, which keeps the futures of other reads small.
             true => Box::pin(self.catch_up(deadline)).await,
             false => Ok(()),
@@ -41,7 +41,7 @@ impl Barrier {
 
     /// The error of a read that has waited in vain, if that was for the source.
     pub fn timed_out(&self) -> Option<ReadError> {
-        let state = self.replica.follow();
+        let state = self.replica.store().follow();
         let source = &state.following.as_ref()?.source;
         self.replica.leaderless().borrow().is_zero().then(|| late(source, None))
     }
@@ -49,7 +49,7 @@ impl Barrier {
     fn needs_source(&self, state: &FollowState, wanted: &Freshness) -> bool {
         let Some(following) = &state.following else { return false };
         let is_too_stale = |allowed| {
-            let staleness = self.contact.staleness(&following.source, self.replica.revision());
+            let staleness = self.contact.staleness(&following.source, self.replica.store().revision());
             staleness.is_none_or(|staleness| staleness > allowed)
         };
         !following.has_copy
@@ -62,7 +62,7 @@ impl Barrier {
         let (question, mut answers) = self.contact.request();
         let mut needed = None;
         loop {
-            let state = self.replica.follow();
+            let state = self.replica.store().follow();
             let Some(following) = &state.following else { return Ok(()) };
             let source = &following.source;
             state.check_readable()?;
@@ -80,7 +80,7 @@ impl Barrier {
                     }
                 })?;
             }
-            if needed.is_some_and(|needed| needed <= self.replica.revision()) {
+            if needed.is_some_and(|needed| needed <= self.replica.store().revision()) {
                 return Ok(());
             }
             tokio::select! {

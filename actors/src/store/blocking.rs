@@ -21,7 +21,7 @@ pub(crate) async fn read_history<T: Send + 'static>(
     deadline: Deadline,
     read: impl Fn(&History<'_>) -> Result<T, ReadFailure> + Send + 'static,
 ) -> Result<T, ReadError> {
-    match replica.history(false).and_then(|history| read(&history)) {
+    match replica.store().history(false).and_then(|history| read(&history)) {
         Err(ReadFailure::NeedsDisk) => {}
         done => return Ok(done?),
     }
@@ -40,7 +40,7 @@ pub(crate) async fn scan_history<T: Send + 'static>(
     let permit = acquire(permits, flow.expected_scan_cost(), 1, deadline.at()).await?;
     let progress = StopOnDrop(Arc::default(), flow);
     let (replica, reported) = (replica.clone(), progress.0.clone());
-    let scan = run(permit, move || Ok(read(&replica.history(true)?.reporting(reported))?));
+    let scan = run(permit, move || Ok(read(&replica.store().history(true)?.reporting(reported))?));
     while_progressing(scan, || progress.0.steps(), deadline).await
 }
 

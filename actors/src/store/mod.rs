@@ -112,8 +112,8 @@ impl StoreActor {
             linearizable: batcher(Consistency::Linearizable),
             lease: batcher(Consistency::Lease),
         });
-        let disk_reads = Arc::new(FairSemaphore::new(options.disk_reads_max));
-        let scans = Arc::new(FairSemaphore::new(options.scans_max));
+        let disk_reads = Arc::new(FairSemaphore::new(options.shares.disk_reads));
+        let scans = Arc::new(FairSemaphore::new(options.shares.scans));
         let reader = Rc::new(Reader { replica: barrier.replica.clone(), disk_reads, scans });
         Self { barrier, reader, batchers, _exit_notice: exit_notice }
     }
@@ -200,7 +200,7 @@ fn reply_to<T>(caller: oneshot::Sender<T>, answer: T) {
 
 /// What memory holds for a key, and the store's revision before the lookup.
 pub(crate) fn read_memory(replica: &dyn Replica, key: &Key) -> Result<(Revision, Lookup), ReadError> {
-    let before = replica.revision();
+    let before = replica.store().revision();
     Ok((before, replica.try_get(key)?))
 }
 

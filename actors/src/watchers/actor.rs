@@ -111,7 +111,7 @@ impl Reader {
         let mut applied = self.replica.subscribe_applied();
         loop {
             applied.mark_unchanged();
-            let (unread, current) = (self.watchers.table.lock().unread(), self.replica.revision());
+            let (unread, current) = (self.watchers.table.lock().unread(), self.replica.store().revision());
             match unread {
                 None => self.watchers.added.notified().await,
                 Some(from) if from > current => {
@@ -161,7 +161,7 @@ impl Reader {
 
     /// Takes turns: the oldest watchers collect the others on their way, and the newest ones need not wait for them.
     async fn catch_up(&self) {
-        let mut revision = self.replica.revision();
+        let mut revision = self.replica.store().revision();
         for for_oldest in [true, false].into_iter().cycle() {
             let started = Instant::now();
             let Some(planned) = self.watchers.table.lock().plan_catch_up(for_oldest) else {
@@ -177,7 +177,7 @@ impl Reader {
                 Ok(Read::Large(pin)) => self.watchers.table.lock().offer_large(&mut catch_up.lock(), pin),
                 Err(error) => self.watchers.table.lock().fail(&catch_up.lock(), &error),
             }
-            let before = std::mem::replace(&mut revision, self.replica.revision());
+            let before = std::mem::replace(&mut revision, self.replica.store().revision());
             let for_writes = catch_up.lock().pause(started.elapsed());
             pause(if revision > before { for_writes } else { Duration::ZERO }).await;
         }

@@ -29,7 +29,7 @@ pub(crate) struct WatchTotals {
 
 impl WatchTotals {
     pub fn new(options: &Options) -> Self {
-        let (watchers_max, bytes_max) = (options.watchers_max, options.watch_bytes_max);
+        let (watchers_max, bytes_max) = (options.shares.watchers, options.shares.watch_bytes);
         let places = Arc::new(Semaphore::new(watchers_max));
         Self { places, watchers_max, bytes_max, events: 0.into(), catch_up_reads: 0.into() }
     }

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use vaultdb_actors::replica::Replica;
 use vaultdb_actors::{watch, watch_stats, Options, Watch, WatchRequest};
+use vaultdb_config::MemoryShares;
 use vaultdb_kv::transaction::{Operation, Txn};
 use vaultdb_kv::{Command, KeyBounds, KeySet, Revision, Write};
 use vaultdb_storage::Cleanup;
@@ -22,7 +22,11 @@ fn prefix(prefix: &str) -> KeySet {
 }
 
 async fn filled_node() -> TestNode {
-    let node = TestNode::start(Options { watch_bytes_max: WATCH_BYTES_MAX, ..options() }).await;
+    let node = TestNode::start(Options {
+        shares: MemoryShares { watch_bytes: WATCH_BYTES_MAX, ..MemoryShares::default() },
+        ..options()
+    })
+    .await;
     for first in (0..KEYS).step_by(100) {
         let pairs = (first..first + 100).map(|number| (key(&name(number)), "old".into())).collect();
         node.fake.commit(Command::Set { pairs });
@@ -63,7 +67,7 @@ async fn next_revision(watch: &mut Watch) -> Vec<String> {
 #[actix_rt::test]
 async fn each_watcher_gets_its_own_events_of_a_large_revision() {
     let node = filled_node().await;
-    let all = WatchRequest::new(prefix("a"), Some(node.fake.revision() + 1));
+    let all = WatchRequest::new(prefix("a"), Some(node.fake.store.revision() + 1));
     let names = |numbers: std::ops::Range<usize>| Vec::from_iter(numbers.map(name));
     let cases = [
         (WatchRequest { with_before: true, ..all.clone() }, [names(0..KEYS), vec!["a".into()]].concat()),
@@ -109,9 +113,9 @@ async fn a_revision_that_is_being_read_in_parts_outlasts_a_compaction() {
     let first = watch.next().await.unwrap().len();
     assert_eq!(watch.measure_parts(|_| 1).await.unwrap(), (KEYS - first) as u64);
     node.write("b").await;
-    let revision = node.fake.revision();
+    let revision = node.fake.store.revision();
     node.fake.commit(Command::Compact { revision });
-    let clean = || node.fake.history(true).unwrap().clean(revision, Cleanup::Always).unwrap();
+    let clean = || node.fake.store.history(true).unwrap().clean(revision, Cleanup::Always).unwrap();
     assert!(!clean());
     assert_eq!(next_revision(&mut watch).await.len(), KEYS - first);
     assert!(watch.next_until(revision).await.unwrap().is_empty());

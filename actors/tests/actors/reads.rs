@@ -8,6 +8,7 @@ use std::time::Instant;
 use futures::future::join_all;
 use tokio::sync::Semaphore;
 use vaultdb_actors::{ActorFault, Listing, LogId, Options, ScanFrom};
+use vaultdb_config::MemoryShares;
 use vaultdb_kv::{Consistency, Freshness, Key, ListQuery, Page, PageRequest, ReadError};
 
 use crate::common::{key, options, until, within, TestNode};
@@ -167,7 +168,11 @@ async fn listings_are_as_fresh_as_requested() {
 /// Only a few pages are read at once, and reads of single keys do not wait for them.
 #[actix::test]
 async fn listings_do_not_delay_reads() {
-    let node = TestNode::start(Options { scans_max: 2, disk_reads_max: 2, ..options() }).await;
+    let node = TestNode::start(Options {
+        shares: MemoryShares { scans: 2, disk_reads: 2, ..MemoryShares::default() },
+        ..options()
+    })
+    .await;
     node.write("a").await;
     node.fake.set(|fake| (fake.pages_hang, fake.needs_disk) = (true, true));
     let scans = join_all((0..10).map(|_| scan(&node, ScanFrom::Now(Consistency::Stale.into()), None)));

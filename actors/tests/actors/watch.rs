@@ -8,8 +8,8 @@ use futures::future::join_all;
 use futures::FutureExt;
 use tokio::task::yield_now;
 use tokio::time::timeout;
-use vaultdb_actors::replica::Replica;
 use vaultdb_actors::{watch, watch_stats, ActorFault, Options, Watch, WatchEvents, WatchRequest};
+use vaultdb_config::MemoryShares;
 use vaultdb_kv::{Command, Interest, KeyBounds, KeyEvent, KeySet, ReadError, Refusal, Revision};
 use vaultdb_storage::Cleanup;
 
@@ -29,7 +29,7 @@ async fn open(node: &TestNode, request: WatchRequest) -> Watch {
 }
 
 fn put(node: &TestNode, keys: &[&str], value_bytes: usize) -> Revision {
-    let value = Bytes::from(vec![node.fake.revision() as u8; value_bytes]);
+    let value = Bytes::from(vec![node.fake.store.revision() as u8; value_bytes]);
     let pairs = keys.iter().map(|name| (key(name), value.clone())).collect();
     node.fake.commit(Command::Set { pairs }).applied.revision
 }
@@ -40,7 +40,7 @@ fn delete(node: &TestNode, name: &str) -> Revision {
 
 fn compact_and_clean(node: &TestNode, revision: Revision) {
     node.fake.commit(Command::Compact { revision });
-    assert!(node.fake.history(true).unwrap().clean(revision, Cleanup::Always).unwrap());
+    assert!(node.fake.store.history(true).unwrap().clean(revision, Cleanup::Always).unwrap());
 }
 
 async fn read_until(watch: &mut Watch, last: Revision) -> WatchEvents {
@@ -59,9 +59,10 @@ async fn revisions_until(watch: &mut Watch, last: Revision) -> Vec<Revision> {
 
 /// What the history has for a request.
 fn stored_events(node: &TestNode, request: &WatchRequest) -> Vec<KeyEvent> {
-    let (history, mut next, mut all) = (node.fake.history(true).unwrap(), request.start.unwrap(), Vec::new());
+    let (history, mut next, mut all) =
+        (node.fake.store.history(true).unwrap(), request.start.unwrap(), Vec::new());
     let interest = if request.with_before { Interest::EventAndBefore } else { Interest::Event };
-    while next <= node.fake.revision() {
+    while next <= node.fake.store.revision() {
         let read = history.events(next, |_| interest).unwrap();
         all.extend(read.events);
         next = read.next;
@@ -83,7 +84,7 @@ async fn random_watchers_see_exactly_the_history() {
     };
     let mut watches: Vec<(WatchRequest, Watch, WatchEvents)> = Vec::new();
     for _ in 0..6_000 {
-        let (name, current, some) = (KEYS[below(6)], node.fake.revision(), below(watches.len().max(1)));
+        let (name, current, some) = (KEYS[below(6)], node.fake.store.revision(), below(watches.len().max(1)));
         match (below(100), watches.get_mut(some)) {
             (0..2, _) | (_, None) => {
                 let range = KeyBounds { lower: name.into(), upper: Some(KEYS[below(6)].into()) };
@@ -111,7 +112,7 @@ async fn random_watchers_see_exactly_the_history() {
         }
     }
     for (request, mut watch, mut seen) in watches {
-        seen.extend(read_until(&mut watch, node.fake.revision()).await);
+        seen.extend(read_until(&mut watch, node.fake.store.revision()).await);
         let wanted = |event: &KeyEvent| KeyEvent {
             before: event.before.clone().filter(|_| request.with_before),
             ..event.clone()
@@ -140,17 +141,21 @@ async fn progress_never_overtakes_events() {
 #[actix_rt::test]
 async fn a_watcher_that_is_not_read_holds_no_events_and_loses_none() {
     // Half of it is for recent events.
-    let node = TestNode::start(Options { watch_bytes_max: 16 << 20, ..options() }).await;
+    let node = TestNode::start(Options {
+        shares: MemoryShares { watch_bytes: 16 << 20, ..MemoryShares::default() },
+        ..options()
+    })
+    .await;
     let (mut slow, mut fast) = (open(&node, prefix("", None)).await, open(&node, prefix("", None)).await);
     assert!(slow.next().now_or_never().is_none());
     let (mut written, mut shared) = (Vec::new(), Vec::new());
     for _ in 0..LARGE_VALUES {
         written.push(put(&node, &["a"], LARGE_BYTES));
-        shared.push(Arc::downgrade(&read_until(&mut fast, node.fake.revision()).await[0]));
+        shared.push(Arc::downgrade(&read_until(&mut fast, node.fake.store.revision()).await[0]));
     }
     assert!(shared.iter().filter(|event| event.strong_count() > 0).count() <= 8);
     assert_eq!(watch_stats(&node.worker).catch_up_reads, 0);
-    assert_eq!(revisions_until(&mut slow, node.fake.revision()).await, written);
+    assert_eq!(revisions_until(&mut slow, node.fake.store.revision()).await, written);
     drop((slow, fast));
     assert!(shared.iter().all(|event| event.strong_count() == 0));
 }
@@ -182,7 +187,7 @@ async fn a_watch_from_the_compaction_revision_has_its_delete() {
 #[actix_rt::test]
 async fn a_future_start_yields_nothing_earlier() {
     let node = TestNode::start(options()).await;
-    let start = node.fake.revision() + 4;
+    let start = node.fake.store.revision() + 4;
     let (mut future, mut other) =
         (open(&node, prefix("", Some(start))).await, open(&node, prefix("", None)).await);
     // The actor finds its next revision gone, as after a snapshot.
@@ -256,7 +261,11 @@ async fn watches_survive_a_restart_of_their_actor() {
 
 #[actix_rt::test]
 async fn watchers_are_limited_and_share_one_encoding() {
-    let node = TestNode::start(Options { watchers_max: 2, ..options() }).await;
+    let node = TestNode::start(Options {
+        shares: MemoryShares { watchers: 2, ..MemoryShares::default() },
+        ..options()
+    })
+    .await;
     let (mut one, mut other) = (open(&node, prefix("", None)).await, open(&node, prefix("a", None)).await);
     assert_eq!(watch(&node.worker, prefix("", None), within(5_000)).await.err(), Some(ReadError::Overloaded));
     put(&node, &["a"], 1);

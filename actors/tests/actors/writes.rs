@@ -5,6 +5,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use tokio::time::timeout;
 use vaultdb_actors::{NodeInfo, Options, ProposeError, System};
+use vaultdb_config::MemoryShares;
 use vaultdb_kv::{ApplyResult, Command, LeaseChoice, LeaseId, LeaseTerms, Ttl, Write, WriteError};
 
 use crate::common::{key, options, set, until, within, Reaction, SentBatch, TestNode, WAIT_MAX};
@@ -202,9 +203,10 @@ async fn a_stalled_batch_does_not_block_the_next_one() {
 
 #[actix::test]
 async fn pending_writes_are_limited_in_number_and_bytes() {
-    for limited in
-        [Options { pending_commands_max: 2, ..options() }, Options { pending_bytes_max: 300, ..options() }]
-    {
+    for limited in [
+        Options { pending_commands_max: 2, ..options() },
+        Options { shares: MemoryShares { pending_bytes: 300, ..MemoryShares::default() }, ..options() },
+    ] {
         let node = TestNode::start(limited).await;
         node.fake.hold_batches();
         let accepted = join_all((0..2).map(|_| node.worker.submit(set("k"), within(5_000))));
@@ -223,7 +225,11 @@ async fn pending_writes_are_limited_in_number_and_bytes() {
 
 #[actix::test]
 async fn leases_beyond_the_memory_budget_reach_no_log() {
-    let node = TestNode::start(Options { leases_max: 1, ..options() }).await;
+    let node = TestNode::start(Options {
+        shares: MemoryShares { leases: 1, ..MemoryShares::default() },
+        ..options()
+    })
+    .await;
     let [first, second] = [(); 2].map(|()| LeaseTerms { id: LeaseId::random(), ttl: Ttl::MIN, owner: None });
     let submit = |write: Write| node.worker.submit(write.into(), within(5_000));
     let leased = |lease| Write::SetLeased { pairs: vec![(key("k"), "v".into())], lease };

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use age::secrecy::ExposeSecret;
 use vaultdb_actors::clean_history;
-use vaultdb_actors::replica::Replica;
 use vaultdb_archive::read::{RestoreError, Target};
 use vaultdb_archive::{Access, Archive, Identities, Location, Recipients, Unrestorable, UploadOptions};
 use vaultdb_kit::clusters::{deadline, eventually};
@@ -147,8 +146,9 @@ async fn a_clock_that_is_set_back_ends_a_segment() {
 #[actix_rt::test]
 async fn a_lease_that_had_ended_at_the_source_of_a_standby_gets_no_made_up_ttl() {
     let (node, store) = (Node::start(), FaultyStore::default());
-    let follow = |step| node.fake.commit(Command::follow(node.fake.follow().epoch, step)).applied.result;
-    let (sequence, done) = (|| node.fake.follow().sequence, ApplyResult::Follow(FollowOutcome::Done));
+    let follow =
+        |step| node.fake.commit(Command::follow(node.fake.store.follow().epoch, step)).applied.result;
+    let (sequence, done) = (|| node.fake.store.follow().sequence, ApplyResult::Follow(FollowOutcome::Done));
     let source =
         Source { urls: Vec::new(), cluster_id: 1, upstream: Vec::new(), credentials: Default::default() };
     assert_eq!(follow(FollowStep::Start { source, source_revision: 5 }), done);

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use vaultdb_actors::replica::Replica;
 use vaultdb_actors::Options;
 use vaultdb_archive::read::Target;
 use vaultdb_archive::{Kind, Object, UploadOptions};
@@ -45,7 +44,10 @@ async fn two_leaders_at_once_leave_an_archive_that_verifies() {
     }
 
     let catalog = node.verify(&store.intact()).await;
-    assert_eq!((catalog.gaps(), catalog.newest().unwrap().revision), (Vec::new(), node.fake.revision()));
+    assert_eq!(
+        (catalog.gaps(), catalog.newest().unwrap().revision),
+        (Vec::new(), node.fake.store.revision())
+    );
     let begins_there =
         |object: &&Object| matches!(object.kind, Kind::Segment { after: own, .. } if own == after);
     assert_eq!(catalog.objects().filter(begins_there).count(), 2, "no segments overlap");

@@ -103,7 +103,7 @@ impl Node {
         fake.set(|behavior| behavior.cluster = Some(status));
         fake.commit(Command::RaiseVersion { to: version::CLOCK_JUMPS });
         system.attach_replica(fake.clone());
-        let (worker, states) = (system.handle().worker(), [(fake.revision(), Keys::new())].into());
+        let (worker, states) = (system.handle().worker(), [(fake.store.revision(), Keys::new())].into());
         Self { fake, system, worker, states, identities: Identities::default() }
     }
 
@@ -114,7 +114,9 @@ impl Node {
     pub fn commit(&mut self, command: impl Into<Command>) -> Revision {
         let revision = self.fake.commit(command.into()).applied.revision;
         let mut keys = self.states.values().next_back().unwrap().clone();
-        for event in self.fake.history(true).unwrap().events(revision, |_| Interest::Event).unwrap().events {
+        for event in
+            self.fake.store.history(true).unwrap().events(revision, |_| Interest::Event).unwrap().events
+        {
             set(&mut keys, event.key, event.after);
         }
         self.states.insert(revision, keys);
@@ -127,7 +129,7 @@ impl Node {
 
     /// Changes one of a few keys.
     pub fn write(&mut self) -> Revision {
-        let number = self.fake.revision();
+        let number = self.fake.store.revision();
         self.put(number % 5, number.to_string())
     }
 

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use futures::{FutureExt, TryStreamExt};
 use object_store::{ObjectStore, ObjectStoreExt};
-use vaultdb_actors::replica::Replica;
 use vaultdb_actors::Options;
 use vaultdb_archive::read::list_clusters;
 use vaultdb_archive::{Kind, Object, UploadOptions};
@@ -110,7 +109,7 @@ impl Past {
                 let number = self.histories.len();
                 self.cluster_id = descendant_id(CLUSTER, &format!("{number:08}-0000-4000-8000-000000000000"));
                 self.restart(writes).await;
-                let by = 1_000 * number as u64 - self.node.fake.revision();
+                let by = 1_000 * number as u64 - self.node.fake.store.revision();
                 self.commit(Command::AdvanceRevision { by }, unix_ms());
                 self.fixed = self.log.len();
             }
@@ -169,18 +168,18 @@ impl Past {
         }
         let history = self.histories.last_mut().unwrap();
         history.in_segments.extend(self.unarchived.values().filter(|_| self.is_continuous));
-        history.archived.extend(history.in_segments.iter().chain([&self.node.fake.revision()]));
+        history.archived.extend(history.in_segments.iter().chain([&self.node.fake.store.revision()]));
         history.times.append(&mut self.unarchived);
         self.is_continuous = true;
     }
 
     fn mark(&self) -> u64 {
-        self.node.fake.history(true).unwrap().mark(self.node.fake.revision()).unwrap().unwrap()
+        self.node.fake.store.history(true).unwrap().mark(self.node.fake.store.revision()).unwrap().unwrap()
     }
 
     async fn wait_full(&self) {
         let (archive, wanted) =
-            (self.store.intact(), (self.node.fake.revision(), Kind::Full { mark: Some(self.mark()) }));
+            (self.store.intact(), (self.node.fake.store.revision(), Kind::Full { mark: Some(self.mark()) }));
         let is_wanted = |object: &Object| (object.revision, object.kind) == wanted;
         let find = || {
             let lines = list_clusters(&archive, Some(&self.cluster_id)).now_or_never()?.unwrap();

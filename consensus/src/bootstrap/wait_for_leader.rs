@@ -34,14 +34,14 @@ pub async fn wait_for_leader(consensus: &Consensus) {
     let _ = timeout(CHECK_INTERVAL, has_version).await;
 }
 
-/// Returns the cluster version, once a majority has elected a leader and this node has the data. That commits a takeover.
-pub async fn wait_for_majority(consensus: &Consensus, notices: &watch::Sender<Option<Notice>>) -> u32 {
+/// Returns once a majority has elected a leader and this node has the data. That commits a takeover.
+pub async fn wait_for_majority(consensus: &Consensus, notices: &watch::Sender<Option<Notice>>) {
     loop {
         let read =
             consensus.freshen(&Consistency::Linearizable.into(), Instant::now() + CHECK_INTERVAL).await;
         match (read, consensus.status().version) {
             (Ok(()), version::UNSET) => {}
-            (Ok(()), version) => return version,
+            (Ok(()), _) => return,
             (Err(_), _) => {
                 let notice = notice(consensus);
                 log::info!("{notice}");

@@ -108,7 +108,7 @@ fn find_change(
         dead: &|id| {
             let silent = observations.silence(id, context.peers.last_contact(id));
             let dead = |ms| silent >= Duration::from_millis(ms);
-            id != context.me.id && rules.dead_member_timeout_ms.is_some_and(dead)
+            id != context.me.id && rules.removal_timeout_ms().is_some_and(dead)
         },
         latest: &|name| context.store.registered(name).map(|(latest, _, _)| latest),
     };
@@ -131,7 +131,7 @@ fn find_change(
 /// Whether the silence of a member says nothing about that member: the quorum is lost, or its whole zone, without which the cluster
 /// would not survive the loss of another one. The silence is counted anew afterwards.
 fn is_excused(MembershipChanges { context, rules, .. }: &MembershipChanges, id: NodeId) -> bool {
-    let Some(timeout_ms) = rules.dead_member_timeout_ms else { return false };
+    let Some(timeout_ms) = rules.removal_timeout_ms() else { return false };
     // The loss must be noticed before the first member counts as dead.
     let limit = Duration::from_millis(rules.contact_ms_max.min(timeout_ms / 2));
     let is_alive = |id| id == context.me.id || context.peers.had_contact_within(id, limit);

@@ -29,7 +29,7 @@ const ALWAYS_ENABLED: Error =
     Error::fixed(Code::FailedPrecondition, "vaultdb: authentication cannot be disabled in a secure cluster");
 
 pub(crate) fn status(_: AuthStatusRequest, call: &Call) -> Result<AnswerBody, Error> {
-    if call.worker.replaces_etcd() {
+    if call.worker.node.mode().is_etcd() {
         call.caller.check(&Need::Admin)?;
     }
     let header = call.worker.header(call.worker.node.revision());
@@ -44,14 +44,14 @@ pub(crate) async fn enable(_: AuthEnableRequest, call: &Call) -> Result<AnswerBo
     let all = users::read(&call.worker.node, call.deadline).await?;
     match all.users().get(ROOT) {
         Some(root) if !root.roles.contains(ROOT) => return Err(ROOT_LACKS_ROLE),
-        _ if call.worker.replaces_etcd() => switch(true, call).await?,
+        _ if call.worker.node.mode().is_etcd() => switch(true, call).await?,
         _ => {}
     }
     Ok(call.reply(&AuthEnableResponse { header: call.worker.header(call.worker.node.revision()) }))
 }
 
 pub(crate) async fn disable(_: AuthDisableRequest, call: &Call) -> Result<AnswerBody, Error> {
-    if call.worker.replaces_etcd() {
+    if call.worker.node.mode().is_etcd() {
         switch(false, call).await?;
     } else if call.worker.is_secure() {
         return Err(ALWAYS_ENABLED);

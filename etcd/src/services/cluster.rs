@@ -129,11 +129,11 @@ pub(crate) async fn change_member(
     match call.worker.node.change_member(order, call.deadline).await {
         // Programs that start etcd repeat the promotion after this error.
         Err(AdminError::Conflict { .. })
-            if call.method == Method::MemberPromote && call.worker.replaces_etcd() =>
+            if call.method == Method::MemberPromote && call.worker.node.mode().is_etcd() =>
         {
             Err(LEARNER_NOT_READY)
         }
-        Err(AdminError::WouldLoseQuorum { reason }) if call.worker.replaces_etcd() => {
+        Err(AdminError::WouldLoseQuorum { reason }) if call.worker.node.mode().is_etcd() => {
             log::warn!("a member is not removed: {reason}");
             let has_started_voter =
                 members.iter().any(|other| !other.member.is_learner && !other.member.name.is_empty());
@@ -184,7 +184,7 @@ async fn members(call: &Call) -> Result<Vec<Listed>, Error> {
         |address: &str| if address.is_empty() { Vec::new() } else { vec![format!("{scheme}://{address}")] };
     let describe = |MemberStatus { member, role, site, stays_learner, .. }| {
         let (is_learner, peer_urls) = (role == MemberRole::Learner, urls(&member.addr.raft));
-        let (EtcdMember { name, peer_urls, client_urls }, is_learner) = if worker.replaces_etcd() {
+        let (EtcdMember { name, peer_urls, client_urls }, is_learner) = if worker.node.mode().is_etcd() {
             let unstarted = || EtcdMember { peer_urls, ..EtcdMember::default() };
             // A member that was added as a voter needs no promotion by a client.
             (etcd_members::known(node, &member.name).unwrap_or_else(unstarted), is_learner && stays_learner)

@@ -49,7 +49,7 @@ pub(crate) async fn status(_: StatusRequest, call: &Call) -> Result<AnswerBody, 
 }
 
 pub(crate) async fn alarm(request: AlarmRequest, call: &Call) -> Result<AnswerBody, Error> {
-    if request.action() != AlarmAction::Get && call.worker.replaces_etcd() {
+    if request.action() != AlarmAction::Get && call.worker.node.mode().is_etcd() {
         call.caller.check(&Need::Operator)?;
     }
     if request.action() == AlarmAction::Activate {
@@ -58,7 +58,7 @@ pub(crate) async fn alarm(request: AlarmRequest, call: &Call) -> Result<AnswerBo
     let status = call.worker.node.status().await;
     let member_id = status.cluster.as_ref().ok_or(Error::NO_LEADER)?.node.id;
     let mut all = Vec::from_iter(alarms(&status).map(|alarm| (member_id, alarm)));
-    if call.worker.replaces_etcd() {
+    if call.worker.node.mode().is_etcd() {
         let _permit = call.worker.shared.edge.admission.admit_administration()?;
         for (id, of_peer) in etcd_members::alarms_of_peers(&call.worker.node).await {
             all.extend(types(of_peer).map(|alarm| (id, alarm)));

@@ -56,7 +56,7 @@ async fn backup(call: &Call, padding: Padding) -> Result<impl Stream<Item = Resu
 
 /// In etcd's place, a node without a quorum gives what it has, as etcd does.
 async fn consistency(call: &Call) -> Consistency {
-    if !call.worker.replaces_etcd() {
+    if !call.worker.node.mode().is_etcd() {
         return Consistency::Linearizable;
     }
     let now = Instant::now();

@@ -266,7 +266,7 @@ fn a_revocation_ends_requests_that_hold_back_their_body() {
 #[test]
 fn an_unconfirmed_token_allows_only_stale_reads() {
     run(
-        |plan| (plan.secure, plan.options.request_timeout) = (true, std::time::Duration::from_secs(2)),
+        |plan| (plan.secure, plan.options.port.request_timeout) = (true, std::time::Duration::from_secs(2)),
         async |server| {
             let client = Client::connect(server).await.with("token", &server.token("app", grants("write")));
             server.fake.set(|behavior| behavior.reads_hang = true);

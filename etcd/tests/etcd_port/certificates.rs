@@ -125,7 +125,7 @@ fn a_connection_is_closed_before_its_certificate_expires() {
     let authority = ClientCa::default();
     let rules = Some(CertificateRules::optional(authority.trust.clone(), All));
     run(
-        |plan| (plan.secure, plan.certificates, plan.options.stall_timeout) = (true, rules, SOON),
+        |plan| (plan.secure, plan.certificates, plan.options.port.stall_timeout) = (true, rules, SOON),
         async |server| {
             let end = SystemTime::now() + Duration::from_secs(59);
             let ending = authority.issue_with("app", |params| params.not_after = end.into());

@@ -43,7 +43,7 @@ fn unknown_outcomes_differ_from_refusals() {
 #[test]
 fn a_write_that_may_be_applied_times_out_before_the_deadline_of_its_client() {
     run(
-        |plan| plan.options.request_timeout = Duration::from_secs(1),
+        |plan| plan.options.port.request_timeout = Duration::from_secs(1),
         async |server| {
             let client = Client::connect(server).await.with("grpc-timeout", "1S");
             let txn = json!({ "success": [{ "request_put": { "key": A } }] });
@@ -91,7 +91,7 @@ fn a_node_that_is_cut_off_ends_all_that_requires_a_leader() {
 #[test]
 fn a_node_that_lags_ends_watches_so_that_clients_resume_them() {
     run(
-        |plan| plan.options.request_timeout = Duration::from_secs(2),
+        |plan| plan.options.port.request_timeout = Duration::from_secs(2),
         async |server| {
             let client = Client::connect(server).await;
             let strict = client.with("hasleader", "true");
@@ -133,7 +133,7 @@ fn a_graceful_stop_answers_requests_and_ends_watches() {
 #[test]
 fn a_stop_has_a_time_limit() {
     run(
-        |plan| plan.options.shutdown_timeout = SOON,
+        |plan| plan.options.port.shutdown_timeout = SOON,
         async |server| {
             let (client, range) = (Client::connect(server).await, json!({ "key": A }));
             server.fake.hold_reads();
@@ -149,7 +149,7 @@ fn a_stop_has_a_time_limit() {
 #[test]
 fn a_tiebreaker_answers_only_about_itself() {
     run(
-        |plan| plan.options.is_tiebreaker = true,
+        |plan| plan.options.port.is_tiebreaker = true,
         async |server| {
             let (client, request) = (Client::connect(server).await, json!({ "key": A }));
             for method in

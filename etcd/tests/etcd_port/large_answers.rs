@@ -11,7 +11,6 @@ use prost::Message;
 use serde_json::{json, Value};
 use tonic::body::Body;
 use tonic::{Code, Status, Streaming};
-use vaultdb_actors::replica::Replica;
 use vaultdb_etcd::proto::etcdserverpb::response_op::Response::ResponseRange;
 use vaultdb_etcd::proto::etcdserverpb::{
     RangeRequest, RangeResponse, RangeStreamResponse, TxnRequest, TxnResponse, WatchResponse,
@@ -23,7 +22,7 @@ use crate::client::{Client, A, B, END};
 use crate::server::{run, until, Plan, Server};
 
 fn little_memory(plan: &mut Plan) {
-    (plan.node.answer_bytes_max, plan.node.watch_bytes_max) = (256 << 10, 64 << 10);
+    (plan.node.shares.answer_bytes, plan.node.shares.watch_bytes) = (256 << 10, 64 << 10);
 }
 
 /// Sets long keys that begin with "a", in one revision, which it returns.
@@ -213,7 +212,7 @@ fn a_range_that_is_being_sent_outlasts_writes_and_a_compaction() {
         let unread = join_all(begin_ranges(&client, &request)).await;
         let revision = fill(server, 50..150, 1) as u64;
         server.fake.commit(Command::Compact { revision });
-        let clean = || server.fake.history(true).unwrap().clean(revision, Cleanup::Always).unwrap();
+        let clean = || server.fake.store.history(true).unwrap().clean(revision, Cleanup::Always).unwrap();
         assert!(!clean());
         for answer in unread {
             assert_bytes(answer, &expected, &request).await;

@@ -128,7 +128,9 @@ fn the_lease_that_expires_first_is_listed_first() {
 #[test]
 fn keepalives_wait_neither_for_the_local_store_nor_for_other_clients() {
     run(
-        |plan| (plan.secure, plan.options.streams_max, plan.options.unsent_bytes_max) = (true, 1, 1 << 20),
+        |plan| {
+            (plan.secure, plan.options.streams_max, plan.options.port.unsent_bytes_max) = (true, 1, 1 << 20)
+        },
         async |server| {
             let token = server.token("ada", Grants { admin: true, ..Grants::default() });
             let client = Client::connect(server).await.with("token", &token);

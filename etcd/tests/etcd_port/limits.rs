@@ -181,8 +181,11 @@ fn silent_connections_are_closed() {
         run(
             |plan| {
                 plan.secure = secure;
-                [plan.options.handshake_timeout, plan.options.idle_timeout, plan.options.stall_timeout] =
-                    [SOON; 3];
+                [
+                    plan.options.port.request_head_timeout,
+                    plan.options.port.idle_timeout,
+                    plan.options.port.stall_timeout,
+                ] = [SOON; 3];
             },
             async |server| {
                 let mut silent = TcpStream::connect(server.address).await.unwrap();
@@ -196,7 +199,9 @@ fn silent_connections_are_closed() {
 #[test]
 fn clients_that_do_not_read_are_disconnected_but_quiet_watchers_are_not() {
     run(
-        |plan| [plan.options.idle_timeout, plan.options.stall_timeout] = [Duration::from_secs(1); 2],
+        |plan| {
+            [plan.options.port.idle_timeout, plan.options.port.stall_timeout] = [Duration::from_secs(1); 2]
+        },
         async |server| {
             let mut quiet = Client::connect(server).await.watch().await.unwrap();
             quiet.create(json!({ "key": END })).await;
@@ -218,7 +223,7 @@ fn clients_that_do_not_read_are_disconnected_but_quiet_watchers_are_not() {
 #[test]
 fn unread_events_hold_up_only_their_connection() {
     run(
-        |plan| plan.options.unsent_bytes_max = 4 << 20,
+        |plan| plan.options.port.unsent_bytes_max = 4 << 20,
         async |server| {
             let (client, key) = (Client::connect(server).await, json!({ "key": END }));
             let mut streams = Vec::new();
@@ -239,7 +244,7 @@ fn unread_events_hold_up_only_their_connection() {
 #[test]
 fn large_answers_count_until_they_are_sent() {
     run(
-        |plan| plan.node.answer_bytes_max = 16 << 20,
+        |plan| plan.node.shares.answer_bytes = 16 << 20,
         async |server| {
             for key in ["a", "b", "c"] {
                 server.set(&[key], 3 << 20);

@@ -164,7 +164,7 @@ fn the_health_service_needs_no_token_and_announces_a_stop() {
 fn metrics_need_an_operator_unless_they_are_public() {
     for is_public in [false, true] {
         run(
-            |plan| (plan.secure, plan.options.metrics_public) = (true, is_public),
+            |plan| (plan.secure, plan.options.port.metrics_public) = (true, is_public),
             async |server| {
                 let client = Client::connect(server).await;
                 let reader = server.token("reader", Grants::default());

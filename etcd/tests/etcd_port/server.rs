@@ -11,11 +11,11 @@ use tempfile::NamedTempFile;
 use tokio::time::{sleep, timeout};
 use vaultdb_actors::{HealthOptions, NodeInfo, Options, System};
 use vaultdb_client::tls::provider;
-use vaultdb_edge::{Admission, AuditLog, CertificateRules, Edge, RateLimits};
+use vaultdb_edge::{Admission, AuditLog, CertificateRules, Edge, PortOptions, RateLimits};
 use vaultdb_etcd::{EtcdOptions, EtcdServer, Port};
 use vaultdb_kit::fake_node::FakeNode;
 use vaultdb_kv::access::{token_hash, token_text};
-use vaultdb_kv::{ClusterSecrets, Command, Grants, Key, Limits, Token};
+use vaultdb_kv::{ClusterSecrets, Command, Grants, Key, Token};
 
 /// A test that takes longer has failed.
 const TEST_TIME_MAX: Duration = Duration::from_secs(60);
@@ -44,27 +44,26 @@ pub struct Server {
 }
 
 pub fn run(change: impl FnOnce(&mut Plan), test: impl AsyncFnOnce(&Server)) {
+    let port = PortOptions {
+        connections_max: 100,
+        request_timeout: NEVER,
+        request_head_timeout: NEVER,
+        idle_timeout: NEVER,
+        stall_timeout: NEVER,
+        tcp_user_timeout: NEVER,
+        shutdown_timeout: NEVER,
+        ..PortOptions::default()
+    };
     let options = EtcdOptions {
+        port,
         flags: Default::default(),
         advertised: "node0:2379".into(),
-        tls: None,
         workers: 2,
-        limits: Limits::default(),
-        metrics_public: false,
-        is_tiebreaker: false,
-        connections_max: 100,
         streams_max: 100,
         // Those of the smallest memory budget.
         connection_streams_max: 2_048,
         stream_window_bytes: 64 << 10,
         backlog_bytes_max: 12 << 20,
-        unsent_bytes_max: 128 << 20,
-        request_timeout: NEVER,
-        handshake_timeout: NEVER,
-        idle_timeout: NEVER,
-        stall_timeout: NEVER,
-        tcp_user_timeout: NEVER,
-        shutdown_timeout: NEVER,
         progress_interval: SOON,
         snapshots_in_etcd_format: false,
         scratch_dir: std::env::temp_dir(),
@@ -133,9 +132,9 @@ impl Server {
             ..Edge::start("node0", &Default::default()).unwrap()
         };
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let (address, options) =
-            (listener.local_addr().unwrap(), EtcdOptions { tls: server_tls, ..plan.options });
-        let port = Port { tls: options.tls.clone(), ..Port::default() };
+        let (address, mut options) = (listener.local_addr().unwrap(), plan.options);
+        options.port.tls = server_tls;
+        let port = Port { tls: options.port.tls.clone(), ..Port::default() };
         let etcd =
             EtcdServer::start(vec![(listener, port)], options, edge.clone(), &system.handle()).unwrap();
         Self { address, tls, authority, fake, edge, etcd, audit_file, system }

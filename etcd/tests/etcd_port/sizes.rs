@@ -21,8 +21,9 @@ fn repeated(byte: u8, count: usize) -> String {
 
 /// The shares of a budget of 256 MiB.
 fn least_memory(plan: &mut Plan) {
-    (plan.node.answer_bytes_max, plan.node.watch_bytes_max) = (16 << 20, 4 << 20);
-    (plan.options.unsent_bytes_max, plan.admission) = (4 << 20, vaultdb_edge::Admission::new(100, 16 << 20));
+    (plan.node.shares.answer_bytes, plan.node.shares.watch_bytes) = (16 << 20, 4 << 20);
+    (plan.options.port.unsent_bytes_max, plan.admission) =
+        (4 << 20, vaultdb_edge::Admission::new(100, 16 << 20));
 }
 
 #[test]
@@ -103,7 +104,7 @@ fn watches_have_keys_and_bounds_of_any_length() {
 #[test]
 fn a_large_request_on_a_stream_is_counted_and_must_arrive_in_time() {
     run(
-        |plan| plan.options.request_timeout = 5 * SOON,
+        |plan| plan.options.port.request_timeout = 5 * SOON,
         async |server| {
             let start = Bytes::from(format!(r#"{{"create_request":{{"key":"{}"#, B.repeat(10_000)));
             let body = iter([Ok::<_, std::io::Error>(Frame::data(start))]).chain(pending());

@@ -64,7 +64,7 @@ pub async fn save(
         }
     };
     let Saved { url, header, summary } = saving.finish().await?;
-    print(format!("{url} is saved\n{}", describe(&header, &summary)))
+    print(format!("{url} is saved\n{}\n", describe(&header, &summary).join("\n")))
 }
 
 pub async fn list(selection: &Selection, output: Output) -> Result<(), Failure> {
@@ -106,6 +106,12 @@ impl From<ArchiveError> for Failure {
 
 impl From<RestoreError> for Failure {
     fn from(error: RestoreError) -> Self {
-        Failure::Other(error.to_string())
+        match error {
+            RestoreError::Archive(ArchiveError::NeedsKey { .. } | ArchiveError::WrongKey { .. })
+            | RestoreError::SeveralClusters { .. }
+            | RestoreError::Outside { .. }
+            | RestoreError::Lost { .. } => Failure::ArchiveChoice(error.to_string()),
+            _ => Failure::other(error),
+        }
     }
 }

@@ -30,9 +30,7 @@ impl Nodes {
         let limits = Limits { idle_timeout: self.idle_timeout, ..Limits::default() };
         let client = Client::new(limits, self.credentials.clone());
         let mut backup = self.begin(&client).await?;
-        while let Some(piece) =
-            backup.next_piece().await.map_err(|error| Failure::Other(error.to_string()))?
-        {
+        while let Some(piece) = backup.next_piece().await.map_err(Failure::other)? {
             write(&piece).await?;
             progress.inc(piece.len() as u64);
         }

@@ -2,7 +2,6 @@
 //!
 //! Invariant: a file with the name that was given is a complete backup.
 
-use std::fmt::{Display, Write as _};
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Read, Write};
 use std::path::{Path, PathBuf};
@@ -73,8 +72,9 @@ struct Verified {
 
 impl Verified {
     fn report(self, file: &Path, done: &str) -> String {
-        let (content, file_hash) = (describe(&self.header, &self.summary), hex(&self.file_hash.finalize()));
-        format!("{} is {done}\n{content}file_sha256: {file_hash}\nnote: {HASHES}\n", file.display())
+        let content = describe(&self.header, &self.summary).join("\n");
+        let file_hash = hex(&self.file_hash.finalize());
+        format!("{} is {done}\n{content}\nfile_sha256: {file_hash}\nnote: {HASHES}\n", file.display())
     }
 }
 
@@ -90,7 +90,7 @@ impl<R: Read> Read for Hashing<'_, R> {
 fn verify(name: &Path, source: impl Read) -> Result<Verified, Failure> {
     let mut file_hash = Sha256::new();
     let verified = BackupFile::new(name, Decompressed::of_file(Hashing(source, &mut file_hash))).verify();
-    let (header, summary) = verified.map_err(|error| Failure::Other(error.to_string()))?;
+    let (header, summary) = verified.map_err(Failure::other)?;
     Ok(Verified { header, summary, file_hash })
 }
 
@@ -151,27 +151,20 @@ fn save_to_stdout(nodes: &Nodes) -> Result<Verified, Failure> {
 }
 
 /// Lines of `name: value`.
-pub fn describe(header: &BackupHeader, summary: &BackupSummary) -> String {
+pub fn describe(header: &BackupHeader, summary: &BackupSummary) -> Vec<String> {
     let BackupHeader { cluster_id, node, version, revision, created_ms, omitted, .. } = header;
     let BackupSummary { keys, bytes, sha256, credentials } = summary;
-    let mut lines = String::new();
-    let mut line = |name: &str, value: &dyn Display| {
-        // Writing to a string cannot fail.
-        let _ = writeln!(lines, "{name}: {value}");
-    };
-    line("revision", revision);
-    line("keys", keys);
-    line("bytes", bytes);
-    line("sha256", sha256);
-    line("cluster_id", cluster_id);
-    line("node", node);
-    line("version", version);
-    line("created_ms", created_ms);
-    if let Some(credentials) = credentials {
-        line("credentials", credentials);
-    }
-    if let Some(omitted) = omitted {
-        line("omitted", omitted);
-    }
+    let mut lines = vec![
+        format!("revision: {revision}"),
+        format!("keys: {keys}"),
+        format!("bytes: {bytes}"),
+        format!("sha256: {sha256}"),
+        format!("cluster_id: {cluster_id}"),
+        format!("node: {node}"),
+        format!("version: {version}"),
+        format!("created_ms: {created_ms}"),
+    ];
+    lines.extend(credentials.iter().map(|credentials| format!("credentials: {credentials}")));
+    lines.extend(omitted.iter().map(|omitted| format!("omitted: {omitted}")));
     lines
 }

@@ -40,7 +40,7 @@ impl Input {
             return Ok((file, Self::Etcd(DataDirectory::open(file).map_err(failed_at(file))?.database)));
         }
         let (name, mut reader, bytes): (_, Box<dyn Read>, _) = if is_standard_stream(file) {
-            let stdin = take_stdin().map_err(|error| Failure::usage(error.to_string()))?;
+            let stdin = take_stdin().map_err(Failure::usage)?;
             if stdin.is_terminal() {
                 return Err(Failure::usage(
                     "standard input is a terminal: pipe a backup into it, or give its file",
@@ -77,7 +77,7 @@ pub fn read_backup(
         _ => progress::of_total_bytes(activity, bytes),
     };
     let mut backup = BackupFile::new(name, Decompressed::of_file(progress.wrap_read(reader)));
-    from_fn(move || backup.next_piece().map_err(|error| Failure::Other(error.to_string())).transpose())
+    from_fn(move || backup.next_piece().map_err(Failure::other).transpose())
 }
 
 /// A snapshot cannot be read from front to back, so one from a pipe needs a copy.

@@ -9,7 +9,7 @@ mod input;
 mod listing;
 mod place;
 
-pub use command::{Backup, BackupArgs};
+pub use command::BackupArgs;
 pub use file::describe;
 pub use input::{failed_at, read_backup, Input};
 pub use place::{archive_access, avoid_damage, read_identities, Place};

@@ -69,13 +69,12 @@ pub fn peer_certificate(
         is_upgraded,
     };
     let opened = PeerCertificate::open(file("peer-cert-file")?, file("peer-key-file")?, suites, rules);
-    opened.map_err(|error| Failure::usage(error.to_string()))
+    opened.map_err(Failure::usage)
 }
 
 pub fn secure_port(flags: &Flags, suites: &CipherSuites) -> Result<Port, Failure> {
     let file = |name| needed_file(flags, name, "a URL with https");
-    let tls = server_from_files(file("cert-file")?, file("key-file")?, suites)
-        .map_err(|error| Failure::usage(error.to_string()))?;
+    let tls = server_from_files(file("cert-file")?, file("key-file")?, suites).map_err(Failure::usage)?;
     if flags.has("client-cert-auth") {
         needed_file(flags, "trusted-ca-file", "--client-cert-auth")?;
     }

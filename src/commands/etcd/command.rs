@@ -4,13 +4,12 @@ use std::ffi::OsString;
 
 use clap::Args;
 use vaultdb_config::Config;
-use vaultdb_consensus::NodeMode;
 use vaultdb_etcd::SERVER_VERSION;
 
 use super::data_dir::{examine, lock_out_etcd, record_origin, Content};
 use super::flags::{invalid, Flags, OBEYED};
 use super::membership::place_node;
-use super::ports::etcd_mode;
+use super::ports::etcd_setup;
 use super::settings::{configure, etcd_dir};
 use super::sources::read_flags;
 use crate::commands::restore::{restorer, takeover};
@@ -59,8 +58,6 @@ impl Etcd {
         })
     }
 
-    /// # Errors
-    /// [`Failure::Usage`].
     pub fn parse(args: &[OsString], env: &[(OsString, OsString)]) -> Result<Self, Failure> {
         let flags = read_flags(args, env)?;
         let wal_dir = flags
@@ -75,26 +72,24 @@ impl Etcd {
         Ok(Self { config: configure(&flags, env, &layout.own_dir())?, flags, layout })
     }
 
-    /// # Errors
-    /// [`Failure`].
     pub fn run(self) -> Result<(), Failure> {
         let Self { flags, layout, mut config } = self;
         node::prepare_process(&config)?;
         let (locked_database, content) = (lock_out_etcd(&layout)?, examine(&layout)?);
-        let mode = etcd_mode(&flags, layout, place_node(&mut config, &flags, &content)?)?;
-        *mode.locked_database.lock() = locked_database;
-        log::info!("VaultDB {} runs as the etcd member \"{}\"", env!("CARGO_PKG_VERSION"), mode.member.name);
-        let mut source = restorer(&config, NodeMode::Etcd);
+        let setup = etcd_setup(&flags, layout, place_node(&mut config, &flags, &content)?)?;
+        *setup.locked_database.lock() = locked_database;
+        log::info!("VaultDB {} runs as the etcd member \"{}\"", env!("CARGO_PKG_VERSION"), setup.member.name);
+        let mut source = restorer(&config);
         if let Content::OfEtcd(data, _) = content {
-            record_origin(&mode.layout)?;
+            record_origin(&setup.layout)?;
             log::info!(
                 "{} has data of etcd at revision {}",
-                mode.layout.dir.display(),
+                setup.layout.dir.display(),
                 data.database.revision
             );
-            source = Some(takeover(&config, mode.layout.database()));
-            *mode.locked_database.lock() = Some(data.database);
+            source = Some(takeover(&config, setup.layout.database()));
+            *setup.locked_database.lock() = Some(data.database);
         }
-        node::run_prepared(source, config, Some(&mode))
+        node::run_prepared(source, config, Some(&setup))
     }
 }

@@ -14,18 +14,15 @@ use super::limits::{flag_limits, session_ttl, txn_list_max};
 use super::membership::{Place, PEER_URL};
 use super::settings::{member_name, quota_bytes, CLIENT_URL};
 use crate::etcd_layout::Layout;
-use crate::etcd_mode::EtcdMode;
+use crate::etcd_mode::EtcdSetup;
 use crate::failure::Failure;
 
 /// Reads the certificates.
-///
-/// # Errors
-/// [`Failure::Usage`].
-pub fn etcd_mode(
+pub fn etcd_setup(
     flags: &Flags,
     layout: Layout,
     Place { peer_urls, foreign }: Place,
-) -> Result<EtcdMode, Failure> {
+) -> Result<EtcdSetup, Failure> {
     let client_urls =
         flags.urls("advertise-client-urls", CLIENT_URL)?.into_iter().map(|(text, _)| text).collect();
     let member = EtcdMember { name: member_name(flags).to_owned(), peer_urls, client_urls };
@@ -58,7 +55,7 @@ pub fn etcd_mode(
             peer_addresses.push(address);
         }
     }
-    Ok(EtcdMode {
+    Ok(EtcdSetup {
         member,
         peer_addresses,
         peer_certificate: has_tls

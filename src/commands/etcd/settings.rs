@@ -4,9 +4,10 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use vaultdb_config::{load_in_etcds_place, Config, FileText, FlagValue, Sources};
+use vaultdb_config::{load, Config, FileText, FlagValue, Sources};
 use vaultdb_kv::limits::{BATCH_BYTES_MAX, VALUE_BYTES_MAX_MAX};
 use vaultdb_kv::units::parse_duration;
+use vaultdb_kv::NodeMode;
 
 use super::flags::{invalid, Flags};
 use crate::failure::Failure;
@@ -51,9 +52,6 @@ pub fn etcd_dir(flags: &Flags) -> PathBuf {
 }
 
 /// The node has no name, addresses or peers yet.
-///
-/// # Errors
-/// [`Failure::Usage`].
 pub fn configure(flags: &Flags, env: &[(OsString, OsString)], data_dir: &Path) -> Result<Config, Failure> {
     let is_decided = |(name, _): &(OsString, OsString)| {
         let name = name.to_str().and_then(|name| name.strip_prefix("VAULTDB_"));
@@ -67,8 +65,8 @@ pub fn configure(flags: &Flags, env: &[(OsString, OsString)], data_dir: &Path) -
     values.extend(translated.map(|(key, shown, value)| FlagValue { key, shown, value: value.into() }));
     let has_http = env.iter().any(|(name, value)| name == "VAULTDB_HADDR" && !value.is_empty());
     let file = Some(FileText { path: "the defaults of etcd", text: DEFAULTS });
-    let mut config = load_in_etcds_place(Sources { file, env, flags: values })
-        .map_err(|error| Failure::usage(error.to_string()))?;
+    let mut config =
+        load(Sources { mode: NodeMode::Etcd, file, env, flags: values }).map_err(Failure::usage)?;
     let ignored =
         ignored.iter().map(|(name, _)| format!("variable {} has no effect in etcd's place", name.display()));
     config.notices.extend(ignored.chain(notices));
@@ -134,7 +132,7 @@ fn history(flags: &Flags, notices: &mut Vec<String>) -> Result<Translated, Failu
     // The history alone must not fill the quota.
     let limit = quota_bytes(flags)?
         .map(|quota| quota / 2)
-        .filter(|limit| *limit < Config::default().history_bytes_max);
+        .filter(|limit| *limit < Config::default().raft.history.bytes_max);
     settings.extend(
         limit.map(|limit| ("history_bytes_max", "half of flag --quota-backend-bytes", limit.to_string())),
     );

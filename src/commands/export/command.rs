@@ -10,7 +10,7 @@ use std::os::fd::AsFd;
 use clap::Args;
 use indicatif::ProgressBar;
 use vaultdb_client::{Cluster, Item};
-use vaultdb_kv::{Consistency, KeyBounds, Revision};
+use vaultdb_kv::KeyBounds;
 
 use super::format::{Format, Writer};
 use crate::commands::client_args::ClusterArgs;
@@ -36,14 +36,8 @@ pub struct ExportArgs {
     /// Write the keys without the prefix
     #[arg(long)]
     strip_prefix: bool,
-    /// Read the state at this revision
-    #[arg(long, value_name = "N")]
-    revision: Option<Revision>,
-    /// linearizable, lease or stale [default: the node's]
-    #[arg(long, value_name = "LEVEL")]
-    pub consistency: Option<Consistency>,
     #[command(flatten)]
-    from: FromArgs,
+    pub from: FromArgs,
     #[command(flatten)]
     pub cluster: ClusterArgs,
 }
@@ -54,7 +48,7 @@ impl ExportArgs {
         // `Stdout` would split each write at its last line break.
         let mut out = File::from(io::stdout().as_fd().try_clone_to_owned().map_err(cannot_write)?);
         let mut writer = Writer::new(self.format);
-        let exported = self.write_keys(&cluster.at(self.revision), prefix, &mut out, &mut writer).await;
+        let exported = self.write_keys(&cluster.at(self.from.revision), prefix, &mut out, &mut writer).await;
         match &exported {
             Ok(()) => writer.end(),
             Err(failure) => writer.fail(&failure.to_string()),

@@ -78,7 +78,7 @@ impl ImportArgs {
             return self.etcd.import(url, self.added_prefix(), cluster, self.cluster.output).await;
         }
         if is_standard_stream(&self.file) {
-            let stdin = take_stdin().map_err(|error| Failure::usage(error.to_string()))?;
+            let stdin = take_stdin().map_err(Failure::usage)?;
             if stdin.is_terminal() {
                 return Err(Failure::usage("give a file or a pipe to import (see vaultdb import --help)"));
             }

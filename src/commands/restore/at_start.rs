@@ -8,15 +8,14 @@ use std::sync::Arc;
 use jiff::Zoned;
 use vaultdb_config::Config;
 use vaultdb_consensus::bootstrap::Restorer;
-use vaultdb_consensus::NodeMode;
 use vaultdb_kv::moment::parse_typed;
-use vaultdb_kv::ClusterSecrets;
+use vaultdb_kv::{ClusterSecrets, NodeMode};
 
-use super::command::StateArgs;
+use super::command::{RestoreReport, StateArgs};
 use super::credentials::CredentialArgs;
 use crate::failure::Failure;
 
-/// Follows errors that name a flag of `vaultdb restore`.
+/// Follows errors that may name a flag of `vaultdb restore`.
 const FLAGS_OF_A_NODE: &str = " (for a node: --restore-identity, --restore-to, --restore-cluster)";
 const VARIABLES: &str =
     " (in etcd's place: VAULTDB_RESTORE_IDENTITY, VAULTDB_RESTORE_TO, VAULTDB_RESTORE_CLUSTER)";
@@ -25,19 +24,17 @@ const VARIABLES: &str =
 struct RestoreAtStart {
     place: PathBuf,
     config: Config,
-    mode: NodeMode,
     bump_revision: Option<u64>,
     /// `90m` counts from here, however long the node waits for the others.
     started: Zoned,
 }
 
 /// `None` without `restore_from`.
-pub fn restorer(config: &Config, mode: NodeMode) -> Option<Arc<dyn Restorer>> {
+pub fn restorer(config: &Config) -> Option<Arc<dyn Restorer>> {
     let place = config.restore_from.clone()?;
     Some(Arc::new(RestoreAtStart {
         place,
         config: config.clone(),
-        mode,
         bump_revision: None,
         started: Zoned::now(),
     }))
@@ -47,17 +44,11 @@ pub fn restorer(config: &Config, mode: NodeMode) -> Option<Arc<dyn Restorer>> {
 /// because etcd has stopped and can use no further one.
 pub fn takeover(config: &Config, place: PathBuf) -> Arc<dyn Restorer> {
     let config = Config { restore_to: None, restore_identity: None, restore_cluster: None, ..config.clone() };
-    Arc::new(RestoreAtStart {
-        place,
-        config,
-        mode: NodeMode::Etcd,
-        bump_revision: Some(0),
-        started: Zoned::now(),
-    })
+    Arc::new(RestoreAtStart { place, config, bump_revision: Some(0), started: Zoned::now() })
 }
 
 impl RestoreAtStart {
-    fn write(&self, dir: &Path, secrets: Option<&ClusterSecrets>) -> Result<String, Failure> {
+    fn write(&self, dir: &Path, secrets: Option<&ClusterSecrets>) -> Result<RestoreReport, Failure> {
         let config = Config { data_dir: dir.into(), ..self.config.clone() };
         let to = config.restore_to.as_deref().map(|text| parse_typed(text, &self.started)).transpose();
         let state = StateArgs {
@@ -68,25 +59,24 @@ impl RestoreAtStart {
             credentials: CredentialArgs::default(),
         };
         let started_ms = self.started.timestamp().as_millisecond().cast_unsigned();
-        state.check(started_ms)?.write(&config, self.mode, self.bump_revision, secrets)
+        state.check(started_ms)?.write(&config, self.bump_revision, secrets)
     }
 }
 
 impl Restorer for RestoreAtStart {
     fn restore(&self, dir: &Path, secrets: Option<&ClusterSecrets>) -> Result<(), String> {
         let report = self.write(dir, secrets).map_err(|failure| {
-            let hint = match self.mode {
-                _ if !failure.to_string().contains(" --") => "",
+            let hint = match self.config.mode {
+                _ if !matches!(failure, Failure::Usage(_) | Failure::ArchiveChoice(_)) => "",
                 NodeMode::Native => FLAGS_OF_A_NODE,
                 NodeMode::Etcd => VARIABLES,
             };
             format!("cannot restore: {failure}{hint}")
         })?;
         // The node logs the id of its cluster once that is final.
-        let lines = report.lines().filter(|line| !line.starts_with("new cluster_id: "));
-        let (warnings, facts): (Vec<_>, Vec<_>) = lines.partition(|line| line.starts_with("warning: "));
-        log::info!("restored from {}", facts.join(", "));
-        warnings.iter().for_each(|warning| log::warn!("{warning}"));
+        let RestoreReport { restored, facts, warnings } = report;
+        log::info!("restored from {}, revisions continue from: {}", facts.join(", "), restored.revision);
+        warnings.iter().for_each(|warning| log::warn!("warning: {warning}"));
         Ok(())
     }
 }

@@ -3,7 +3,8 @@
 //! The backup is read once. This thread reads and verifies it while another one writes, and removes what it wrote after an error.
 
 use std::ffi::OsString;
-use std::iter::from_fn;
+use std::fmt::Display;
+use std::iter::{from_fn, once};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::thread;
@@ -11,22 +12,20 @@ use std::thread;
 use clap::Parser;
 use tokio::sync::mpsc::{channel, Sender};
 use vaultdb_archive::read::{RestoreError, Source, Target};
-use vaultdb_archive::{Archive, Identities};
+use vaultdb_archive::{Archive, Identities, Location};
 use vaultdb_config::Config;
 use vaultdb_consensus::offline::{restore, OfflineError, OldState, RestorePlan, Restored};
-use vaultdb_consensus::NodeMode;
-use vaultdb_etcd_data::Database;
-use vaultdb_kv::backup::{BackupSummary, Piece, RestoreStep};
+use vaultdb_etcd_data::{Database, EtcdDataError};
+use vaultdb_kv::backup::{BackupHeader, BackupSummary, Piece, RestoreStep};
 use vaultdb_kv::{unix_ms, ClusterSecrets, Moment, Tokens};
 
-use super::credentials::{CredentialArgs, CredentialChoice};
-use super::etcd_source;
+use super::credentials::{ChosenCredentials, CredentialArgs, CredentialChoice};
 use crate::commands::backup::{
     archive_access, avoid_damage, describe, failed_at, read_backup, read_identities, Input, Place,
 };
 use crate::commands::block_on::block_on;
 use crate::commands::moment::{parse_moment, target_of, MOMENT_HELP};
-use crate::commands::new_cluster_args::{NewCluster, NewClusterArgs};
+use crate::commands::node_args::NewClusterArgs;
 use crate::commands::output::print;
 use crate::commands::progress;
 use crate::data_dir_lock::DataDirLock;
@@ -78,18 +77,50 @@ pub struct StateArgs {
 }
 
 impl RestoreArgs {
-    /// # Errors
-    /// [`Failure::Usage`].
-    pub fn check(self, env: Vec<(OsString, OsString)>) -> Result<Restore, Failure> {
-        Ok(Restore { state: self.state.check(unix_ms())?, cluster: self.cluster.check(env)? })
+    /// Prints what was restored.
+    pub fn run(self, env: Vec<(OsString, OsString)>) -> Result<(), Failure> {
+        let (state, bump_revision) = (self.state.check(unix_ms())?, self.cluster.bump_revision);
+        let mut config = self.cluster.config(env)?;
+        let shares = Memory::of(&config)?.shares;
+        let given = config.data_dir.display().to_string();
+        let _lock = DataDirLock::pin(&mut config.data_dir)?;
+        let mode = Mode::of(&config, store_options(&shares), log_options(&config, &shares))?;
+        let secrets = block_on(mode.find_secrets(&config)).map_err(Failure::other)?;
+        let report = state.write(&config, bump_revision, secrets.as_ref())?;
+        // The node would refuse to start on a public address: it belongs to a cluster now, and that had no security.
+        keep_secrets(&config, secrets.as_ref()).map_err(Failure::other)?;
+        print(format!("{given} is restored from {}\n", report.facts.join("\n")))?;
+        report.warnings.iter().try_for_each(|warning| print(format!("warning: {warning}\n")))?;
+        let Restored { cluster_id, revision, .. } = report.restored;
+        print(format!("new cluster_id: {cluster_id}\nrevisions continue from: {revision}\n"))?;
+        if secrets.is_some() {
+            print(format!("an admin token: vaultdb token admin {given}\n"))?;
+        }
+        Ok(())
+    }
+}
+
+pub struct RestoreReport {
+    pub restored: Restored,
+    /// The name of the source, and then lines of `name: value`.
+    pub facts: Vec<String>,
+    pub warnings: Vec<&'static str>,
+}
+
+impl RestoreReport {
+    fn new(
+        restored: Restored,
+        source: impl Display,
+        content: Vec<String>,
+        chosen: ChosenCredentials,
+    ) -> Self {
+        let facts = once(source.to_string()).chain(content).chain(chosen.facts).collect();
+        Self { restored, facts, warnings: chosen.warnings }
     }
 }
 
 impl StateArgs {
     /// An age counts back from `now_ms`.
-    ///
-    /// # Errors
-    /// [`Failure::Usage`].
     pub fn check(self, now_ms: u64) -> Result<WantedState, Failure> {
         let Self { place, to, identity, cluster_id, credentials } = self;
         let flags = [
@@ -106,36 +137,6 @@ impl StateArgs {
 }
 
 #[derive(Debug)]
-pub struct Restore {
-    state: WantedState,
-    cluster: NewCluster,
-}
-
-impl Restore {
-    /// Prints what was restored.
-    ///
-    /// # Errors
-    /// [`Failure`].
-    pub fn run(self) -> Result<(), Failure> {
-        let Self { state, cluster: NewCluster { bump_revision, mut config } } = self;
-        let shares = Memory::of(&config)?.shares;
-        let given = config.data_dir.clone();
-        let _lock = DataDirLock::pin(&mut config.data_dir)?;
-        let mode = Mode::of(&config, store_options(&shares), log_options(&config, &shares))?;
-        let other = |failure: Failure| Failure::Other(failure.to_string());
-        let secrets = block_on(async { mode.find_secrets(&config).await.map_err(other) })?;
-        let report = state.write(&config, NodeMode::Native, bump_revision, secrets.as_ref())?;
-        // The node would refuse to start on a public address: it belongs to a cluster now, and that had no security.
-        keep_secrets(&config, secrets.as_ref()).map_err(other)?;
-        print(format!("{} is restored from {report}", given.display()))?;
-        if secrets.is_some() {
-            print(format!("an admin token: vaultdb token admin {}\n", given.display()))?;
-        }
-        Ok(())
-    }
-}
-
-#[derive(Debug)]
 pub struct WantedState {
     place: Place,
     target: Target,
@@ -145,21 +146,17 @@ pub struct WantedState {
 }
 
 impl WantedState {
-    /// Fills the empty data directory of `config`. Returns the name of the backup, and lines that describe the result.
-    ///
-    /// # Errors
-    /// [`Failure`].
+    /// Fills the empty data directory of `config`.
     pub fn write(
         self,
         config: &Config,
-        mode: NodeMode,
         bump_revision: Option<u64>,
         secrets: Option<&ClusterSecrets>,
-    ) -> Result<String, Failure> {
+    ) -> Result<RestoreReport, Failure> {
         let Self { place, target, identities, cluster_id, credentials: args } = self;
         let are_newest =
             matches!(place, Place::Archive(_)) && (target == Target::Newest || args.newest_credentials);
-        let choice = CredentialChoice { args, secrets, mode, are_newest };
+        let choice = CredentialChoice { args, secrets, mode: config.mode, are_newest };
         let shares = Memory::of(config)?.shares;
         let plan = Arc::new(RestorePlan {
             name: config.id.clone(),
@@ -169,21 +166,17 @@ impl WantedState {
             log: log_options(config, &shares),
             data_dir: config.data_dir.clone(),
         });
-        let (restored, origin) = match place {
-            Place::File(file) => from_file(&plan, &file, choice)?,
+        match place {
+            Place::File(file) => from_file(&plan, &file, choice),
             Place::Archive(location) => block_on(async {
                 let access = archive_access(false, config.backup_machine_credentials);
                 let (archive, listing) = (Archive::open(&location, access)?, progress::of_time("listing"));
                 let mut source = Source::choose(archive, identities, cluster_id.as_deref(), target).await?;
                 drop(listing);
-                let (restored, content) =
-                    avoid_damage(&mut source, async |source| from_archive(&plan, source, choice).await)
-                        .await??;
-                Ok((restored, format!("{location}\n{content}")))
-            })?,
-        };
-        let Restored { cluster_id, revision, .. } = restored;
-        Ok(format!("{origin}new cluster_id: {cluster_id}\nrevisions continue from: {revision}\n"))
+                let read = async |source: &mut Source| from_archive(&plan, &location, source, choice).await;
+                Ok(avoid_damage(&mut source, read).await??)
+            }),
+        }
     }
 }
 
@@ -201,12 +194,11 @@ fn start_writer(
     (sender, || writer.join().expect("restoring does not panic"))
 }
 
-/// Also returns the name of the backup and lines that describe it.
 fn from_file(
     plan: &Arc<RestorePlan>,
     file: &Path,
     choice: CredentialChoice<'_>,
-) -> Result<(Restored, String), Failure> {
+) -> Result<RestoreReport, Failure> {
     let (name, input) = Input::open(file, &plan.data_dir)?;
     let (input, bytes) = match input {
         Input::Backup { reader, bytes } => (reader, bytes),
@@ -215,12 +207,12 @@ fn from_file(
     let mut pieces = read_backup(name, input, bytes, "restoring");
     let beginning: Vec<Piece> = pieces.by_ref().take(2).collect::<Result<_, _>>()?;
     let saved = if let [_, Piece::Credentials(saved)] = &beginning[..] { Some(saved) } else { None };
-    let (tokens, credentials) = choice.open(saved).map_err(failed_at(name))?;
-    let (steps, written) = start_writer(plan, None, tokens);
+    let chosen = choice.open(saved).map_err(failed_at(name))?;
+    let (steps, written) = start_writer(plan, None, chosen.tokens.clone());
     let (sent, written) = (send_file(beginning.into_iter().map(Ok).chain(pieces), steps), written());
     let (summary, restored) = (sent?, written?);
     let content = describe(&restored.header, &summary.expect("the writer has got the end"));
-    Ok((restored, format!("{}\n{content}{credentials}", name.display())))
+    Ok(RestoreReport::new(restored, name.display(), content, chosen))
 }
 
 fn from_etcd(
@@ -228,15 +220,15 @@ fn from_etcd(
     name: &Path,
     database: &Database,
     choice: CredentialChoice<'_>,
-) -> Result<(Restored, String), Failure> {
+) -> Result<RestoreReport, Failure> {
     let (_progress, failed) = (progress::of_time("restoring"), failed_at(name));
-    let (tokens, credentials) = etcd_source::credentials(database, choice).map_err(failed)?;
-    let pieces = etcd_source::pieces(database, plan).map_err(failed)?;
-    let (steps, written) = start_writer(plan, None, tokens);
+    let chosen = choice.open_etcd(database).map_err(failed)?;
+    let pieces = etcd_pieces(database, plan).map_err(failed)?;
+    let (steps, written) = start_writer(plan, None, chosen.tokens.clone());
     let (sent, written) = (send_file(pieces.map(|piece| piece.map_err(failed)), steps), written());
     let (_, restored) = (sent?, written?);
-    let content = format!("revision: {}\nkeys: {}\n", database.revision, restored.keys);
-    Ok((restored, format!("{}\n{content}{credentials}", name.display())))
+    let content = vec![format!("revision: {}", database.revision), format!("keys: {}", restored.keys)];
+    Ok(RestoreReport::new(restored, name.display(), content, chosen))
 }
 
 /// `None` if the writer has failed before the end.
@@ -260,26 +252,57 @@ fn send_file(
 /// The outer error is that of the archive.
 async fn from_archive(
     plan: &Arc<RestorePlan>,
+    location: &Location,
     source: &mut Source,
     choice: CredentialChoice<'_>,
-) -> Result<Result<(Restored, String), OfflineError>, RestoreError> {
+) -> Result<Result<RestoreReport, OfflineError>, RestoreError> {
     let (objects, end) = (source.plan().await?, source.end());
     let saved = match source.credentials(&objects, choice.args.newest_credentials).await {
         // They would only have told whether the secret is the same.
         Err(_) if choice.args.without_credentials => None,
         saved => saved?,
     };
-    let (tokens, credentials) = choice.open(saved.as_ref()).map_err(RestoreError::Credentials)?;
+    let chosen = choice.open(saved.as_ref()).map_err(RestoreError::Credentials)?;
     let progress = progress::of_total_bytes("restoring", objects.bytes());
-    let (steps, written) =
-        start_writer(plan, Some(OldState { revision: end.revision, time_ms: end.time_ms }), tokens);
+    let (steps, written) = start_writer(
+        plan,
+        Some(OldState { revision: end.revision, time_ms: end.time_ms }),
+        chosen.tokens.clone(),
+    );
     let (sent, written) = (source.send(&objects, steps, |bytes| progress.inc(bytes)).await, written());
     let moment = sent?;
     Ok(written.map(|restored| {
         let (moment, Restored { keys, header, .. }) =
             (moment.expect("the writer has got the end"), &restored);
         let (revision, time, cluster_id) = (moment.revision, moment.local_time(), &header.cluster_id);
-        let content = format!("revision: {revision}\ntime: {time}\nkeys: {keys}\ncluster_id: {cluster_id}\n");
-        (restored, content + &credentials)
+        let content = vec![
+            format!("revision: {revision}"),
+            format!("time: {time}"),
+            format!("keys: {keys}"),
+            format!("cluster_id: {cluster_id}"),
+        ];
+        RestoreReport::new(restored, location, content, chosen)
     }))
+}
+
+/// Turns the data of etcd into a backup (ADR 47). etcd's file has no cluster id and no time, and its log has nothing to do with the new one.
+fn etcd_pieces(
+    database: &Database,
+    plan: &RestorePlan,
+) -> Result<impl Iterator<Item = Result<Piece, EtcdDataError>>, EtcdDataError> {
+    let header = BackupHeader {
+        cluster_id: "etcd".into(),
+        node: String::new(),
+        version: String::new(),
+        revision: database.revision,
+        term: 1,
+        log_index: 1,
+        cluster_version: plan.store.versions.newest,
+        created_ms: 0,
+        mark: None,
+        omitted: None,
+        quotas: Default::default(),
+    };
+    let end = BackupSummary { keys: 0, bytes: 0, sha256: String::new(), credentials: None };
+    Ok(once(Ok(Piece::Header(header))).chain(database.pieces(&plan.data_dir)?).chain([Ok(Piece::End(end))]))
 }

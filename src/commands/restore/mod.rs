@@ -3,7 +3,6 @@
 mod at_start;
 mod command;
 mod credentials;
-mod etcd_source;
 
 pub use at_start::{restorer, takeover};
-pub use command::{Restore, RestoreArgs};
+pub use command::RestoreArgs;

@@ -11,7 +11,7 @@ use vaultdb_archive::{Archive, Location};
 use vaultdb_client::KeyDiff;
 use vaultdb_kv::backup::{are_related, Piece, RestoreStep};
 use vaultdb_kv::follow::{KeyChange, Put};
-use vaultdb_kv::{unix_ms, KeyBounds, Moment, Revision};
+use vaultdb_kv::{unix_ms, Consistency, KeyBounds, Moment, Revision};
 
 use super::spool::{SortedKeys, Spool};
 use crate::commands::backup::{
@@ -52,6 +52,12 @@ pub fn parse_origin(text: &str) -> Result<Origin, String> {
 // The flags of the commands that read either a cluster or a source.
 #[derive(Debug, Args)]
 pub struct FromArgs {
+    /// Read the state at this revision
+    #[arg(long, value_name = "N")]
+    pub revision: Option<Revision>,
+    /// linearizable, lease or stale [default: the node's]
+    #[arg(long, value_name = "LEVEL")]
+    pub consistency: Option<Consistency>,
     /// Read a backup file, a snapshot of etcd or an archive, and no cluster
     #[arg(long, value_name = "SOURCE", conflicts_with_all = ["revision", "consistency"])]
     from: Option<PathBuf>,

@@ -17,7 +17,7 @@ pub(super) fn is_allowed(
         return Ok(true);
     }
     let Some(principal) = confirm(author, tokens, command) else { return Ok(false) };
-    let rules = LeaseRules { tokens, replaces_etcd: author.replaces_etcd() };
+    let rules = LeaseRules { tokens, mode: author.mode() };
     let (wanted, ids) = LeaseUse::of(command);
     // The command itself reports a lease that does not exist. One that is ending loses its keys anyway.
     for lease in ids.into_iter().filter_map(|id| keys.leases.get(id)).filter(|lease| !lease.is_ending) {
@@ -39,7 +39,7 @@ pub(super) fn is_allowed(
 fn confirm(author: &Author, tokens: &Tokens, command: &Command) -> Option<Principal> {
     let users = tokens.users();
     match author {
-        _ if author.replaces_etcd() && !users.is_auth_enabled() => Some(Principal::Anyone),
+        _ if author.mode().is_etcd() && !users.is_auth_enabled() => Some(Principal::Anyone),
         Author::Anyone(_) | Author::Admitted(_) => None,
         // The grants of a token never change.
         Author::Token(hash) => tokens.find(hash).cloned().map(Principal::Token),

@@ -46,7 +46,7 @@ impl LogOptions {
 impl Default for LogOptions {
     fn default() -> Self {
         Self {
-            segment_bytes: 16 << 20,
+            segment_bytes: vaultdb_kv::limits::WAL_SEGMENT_BYTES_DEFAULT,
             cache_bytes: 32 << 20,
             queue_bytes_max: 48 << 20,
             queue_wait_max: Duration::from_secs(10),

@@ -140,6 +140,11 @@ fn a_secure_cluster_needs_its_authority_and_a_grant() {
     succeeds(&mut client(&cluster, &["put", "app/k", "v", "--token", token]));
     assert_eq!(json_of(&cluster, &["members", "--token", token])["members"][0]["name"], "node0");
     fails(&mut client(&cluster, &["put", "k", "v", "--token", token]), 1, &["not applied", "forbidden"]);
+    // The program starts again to hide the token, so it must not have read its input before.
+    let authority = File::open(cluster.nodes[0].data.join("ca.pem")).unwrap();
+    succeeds(client(&cluster, &["get", "app/k", "--tls-ca", "-", "--token", token]).stdin(authority));
+    fails(&mut client(&cluster, &["get", "app/k", "--token", "not a token"]), 2, &["flag --token"]);
+    fails(&mut client(&cluster, &["token", "revoke", "a/b"]), 2, &["not the name of a token"]);
     let mut get = client(&cluster, &["get", "app/k"]);
     assert_eq!(succeeds(&mut get), b"v");
     fails(get.env_remove("VAULTDB_TOKEN"), 1, &["unauthenticated", "--token"]);

@@ -38,19 +38,12 @@ const TIMING: Timing =
 pub fn default_raft_options() -> RaftOptions {
     RaftOptions {
         timing: TIMING,
-        pre_vote: true,
-        snapshot_logs_since_last: 100_000,
         snapshot_bytes_since_last: u64::MAX,
-        snapshot_logs_to_keep: 100_000,
         snapshot_bytes_to_keep: u64::MAX,
-        snapshot_bytes_per_second_max: 0,
-        append_entries_max: 512,
-        appends_in_flight_max: 8,
         autopilot: Autopilot::default(),
         priority_delay_ms: PRIORITY_DELAY.as_millis() as u64,
-        consistency_check_interval_ms: 10_000,
-        history: HistoryOptions::default(),
         scrub: ScrubOptions { interval_ms: 0, bytes_per_second_max: 1 << 30 },
+        ..RaftOptions::default()
     }
 }
 
@@ -380,7 +373,7 @@ impl Start {
             snapshot_logs_since_last: snapshot_every,
             snapshot_logs_to_keep: snapshot_every / 2,
             autopilot: Autopilot {
-                dead_member_timeout_ms: settings.dead_member_timeout_ms,
+                dead_member_timeout_ms: settings.dead_member_timeout_ms.unwrap_or(0),
                 ..Autopilot::default()
             },
             priority_delay_ms: PRIORITY_DELAY.as_millis() as u64 * time_scale,

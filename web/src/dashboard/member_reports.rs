@@ -246,7 +246,7 @@ async fn ask(
 ) -> Result<Report, PollError> {
     let Known { seq, figures_ms } = known;
     let query = format!("since={seq}&figures_since_ms={figures_ms}");
-    let report = match worker.replaces_etcd() {
+    let report = match worker.node.mode().is_etcd() {
         true if address.haddr.is_empty() => {
             return Err("it has no HTTP port: start it with VAULTDB_HADDR".into())
         }

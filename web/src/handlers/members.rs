@@ -96,7 +96,7 @@ pub(crate) async fn members(worker: &Worker, call: Call<'_>) -> Result<Reply, Pr
 /// `POST /join`
 pub(crate) async fn join(worker: &Worker, call: Call<'_>, payload: Payload) -> Result<Reply, Problem> {
     let request = AdminRequest::read(worker, &call, payload).await?;
-    if worker.replaces_etcd() {
+    if worker.node.mode().is_etcd() {
         return Err(Problem::new(
             Code::Conflict,
             "this cluster runs in etcd's place: use `etcdctl member add`",

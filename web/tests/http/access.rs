@@ -277,7 +277,7 @@ fn requests_that_wait_end_with_their_token() {
 
 #[test]
 fn metrics_can_be_public() {
-    let server = TestServer::secure(|options, _| options.metrics_public = true);
+    let server = TestServer::secure(|options, _| options.port.metrics_public = true);
     let mut conn = server.conn_with("");
     assert_eq!(conn.call("GET", "/metrics", "", None).status, 200);
     conn.call("GET", "/status", "", None).problem(401, "unauthenticated");

@@ -10,9 +10,9 @@ use vaultdb_kv::ClientCertGrants;
 
 use crate::access::{grants, Operation, KNOWN};
 use crate::client::{Answer, Chunks, Conn, Credentials};
-use crate::server::{until, PortOptions, TestServer};
+use crate::server::{until, ServerOptions, TestServer};
 
-fn start(grants_all: bool, change: impl FnOnce(&mut PortOptions)) -> (TestServer, ClientCa) {
+fn start(grants_all: bool, change: impl FnOnce(&mut ServerOptions)) -> (TestServer, ClientCa) {
     let authority = ClientCa::default();
     let grants = if grants_all { ClientCertGrants::All } else { ClientCertGrants::User };
     let server = TestServer::secure(|options, _| {

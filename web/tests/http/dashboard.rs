@@ -249,7 +249,7 @@ fn watchers_are_bounded_and_share_polls() {
 /// A graceful stop ends streams properly and does not wait for them.
 #[test]
 fn streams_end_with_the_server() {
-    let server = TestServer::with(|options, _| options.shutdown_timeout = UNREACHED);
+    let server = TestServer::with(|options, _| options.port.shutdown_timeout = UNREACHED);
     let peer = Peer::start(&server);
     peer.answer(200, report(1, &[]));
     let mut stream = Events::open(&server);

@@ -248,7 +248,7 @@ fn unsupported_parameters_and_headers() {
 /// A request ends by its timeout even if the node never answers. The outcome of a write is then unknown.
 #[test]
 fn requests_end_at_their_timeout() {
-    let server = TestServer::with(|options, _| options.request_timeout = UNREACHED);
+    let server = TestServer::with(|options, _| options.port.request_timeout = UNREACHED);
     server.fake.hold_batches();
     server.fake.hold_reads();
     let begun = Instant::now();

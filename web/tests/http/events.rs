@@ -162,7 +162,7 @@ fn streams_are_bounded_and_cost_requests_nothing() {
 /// A client that stops reading is disconnected.
 #[test]
 fn stalled_streams_are_dropped() {
-    for server in TestServer::both(|options, _| options.tcp_user_timeout = Duration::from_millis(300)) {
+    for server in TestServer::both(|options, _| options.port.tcp_user_timeout = Duration::from_millis(300)) {
         let following = |count: u32| {
             let metrics = server.get("/metrics").text();
             metrics.contains(&format!("\nvaultdb_events_streams {count}\n"))
@@ -182,7 +182,7 @@ fn stalled_streams_are_dropped() {
 /// A graceful stop ends streams properly and does not wait for them.
 #[test]
 fn streams_end_with_the_server() {
-    let server = TestServer::with(|options, _| options.shutdown_timeout = UNREACHED);
+    let server = TestServer::with(|options, _| options.port.shutdown_timeout = UNREACHED);
     let mut follower = Follower::open(&server, "/v1/events", "");
     follower.chunk();
     drop(server.handle.stop(true));

@@ -10,13 +10,13 @@ use vaultdb_kit::fake_node::FakeSource;
 use crate::access::grants;
 use crate::client::Answer;
 use crate::openapi::check_answers;
-use crate::server::{until, PortOptions, TestServer};
+use crate::server::{until, ServerOptions, TestServer};
 
 const URL: &str = "http://source:2379";
 const PASSWORD: &str = "a secret password";
 
 /// A secure node, and a source with the key `a`.
-fn standby(change: impl FnOnce(&mut PortOptions)) -> (TestServer, Arc<FakeSource>) {
+fn standby(change: impl FnOnce(&mut ServerOptions)) -> (TestServer, Arc<FakeSource>) {
     let source = FakeSource::new();
     source.put("a", "1");
     let server = TestServer::secure(|port, node| {

@@ -45,7 +45,7 @@ fn announced_length_is_refused_at_once() {
 
 #[test]
 fn configured_value_size() {
-    let server = TestServer::with(|options, _| options.limits.value_bytes_max = 4);
+    let server = TestServer::with(|options, _| options.port.limits.value_bytes_max = 4);
     server.put("/v1/kv/k", "1234").ok();
     assert_eq!(server.put("/v1/kv/k", "12345").problem(413, "value_too_large")["limit"], 4);
     assert_eq!(server.post("/key", r#"{"k":"12345"}"#).problem(413, "value_too_large")["limit"], 4);
@@ -207,8 +207,8 @@ fn unread_answers() {
     // More than the kernel buffers for a connection.
     const BYTES: usize = 16 * 1024 * 1024;
     let servers = TestServer::both(|options, _| {
-        options.limits.value_bytes_max = BYTES;
-        options.unsent_bytes_max = BYTES + 1;
+        options.port.limits.value_bytes_max = BYTES;
+        options.port.unsent_bytes_max = BYTES + 1;
     });
     for server in servers {
         let until_unsent = |bytes: usize| {
@@ -243,8 +243,8 @@ fn unread_answers() {
 fn stalled_clients() {
     const BYTES: usize = 16 * 1024 * 1024;
     let servers = TestServer::both(|options, _| {
-        options.limits.value_bytes_max = BYTES;
-        options.stall_timeout = Duration::from_millis(100);
+        options.port.limits.value_bytes_max = BYTES;
+        options.port.stall_timeout = Duration::from_millis(100);
     });
     for server in servers {
         server.put("/v1/kv/large", vec![0; BYTES]).ok();
@@ -278,7 +278,7 @@ fn abandoned_bodies() {
 /// What follows an answered request must become a request in time. Idle connections and requests that wait stay.
 #[test]
 fn unfinished_requests_after_the_first() {
-    let server = TestServer::with(|options, _| options.request_head_timeout = Duration::from_secs(2));
+    let server = TestServer::with(|options, _| options.port.request_head_timeout = Duration::from_secs(2));
     let mut idle = server.conn();
     idle.call("PUT", "/v1/kv/a", "", Some(b"1")).ok();
     server.fake.hold_reads();

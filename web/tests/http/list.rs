@@ -125,7 +125,7 @@ fn bytes_in_json() {
 /// A page ends at 4 MiB, but has at least one item.
 #[test]
 fn pages_end_at_their_bytes() {
-    let server = TestServer::with(|options, _| options.limits.value_bytes_max = 5 << 20);
+    let server = TestServer::with(|options, _| options.port.limits.value_bytes_max = 5 << 20);
     for key in ["a", "b", "c", "d", "e"] {
         server.put(&format!("/v1/kv/{key}"), vec![b'v'; if key == "e" { 5 << 20 } else { 1_200_000 }]).ok();
     }
@@ -289,7 +289,7 @@ fn streams() {
 
 /// More than the buffers of both ends hold: a stream that nobody reads blocks, and ends after the timeout.
 fn large(stall_timeout: Duration) -> TestServer {
-    let server = TestServer::with(|options, _| options.stall_timeout = stall_timeout);
+    let server = TestServer::with(|options, _| options.port.stall_timeout = stall_timeout);
     let mut conn = server.conn();
     for i in 0..64 {
         let value = vec![b'v'; 1 << 20];

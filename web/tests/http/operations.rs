@@ -175,7 +175,7 @@ fn half_closed_clients_are_answered() {
 /// A graceful stop answers requests in flight and accepts no new ones.
 #[test]
 fn graceful_stop_drains() {
-    let server = TestServer::with(|options, _| options.shutdown_timeout = Duration::from_secs(5));
+    let server = TestServer::with(|options, _| options.port.shutdown_timeout = Duration::from_secs(5));
     server.fake.hold_batches();
     let mut conn = server.conn();
     conn.send("PUT", "/v1/kv/a", "", Some(b"1"));
@@ -192,7 +192,7 @@ fn graceful_stop_drains() {
 
 #[test]
 fn idle_connections_do_not_delay_a_stop() {
-    for server in TestServer::both(|options, _| options.shutdown_timeout = UNREACHED) {
+    for server in TestServer::both(|options, _| options.port.shutdown_timeout = UNREACHED) {
         let mut idle = server.conn();
         idle.call("PUT", "/v1/kv/a", "", Some(b"1")).ok();
         drop(server.handle.stop(true));

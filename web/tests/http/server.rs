@@ -33,14 +33,14 @@ pub const UNREACHED: Duration = Duration::from_secs(60);
 type Job = Box<dyn FnOnce(&WorkerHandle) + Send>;
 
 /// The [`WebOptions`], with those of the edge.
-pub struct PortOptions {
+pub struct ServerOptions {
     /// Overrides the one in `edge`.
     pub requests_in_flight_max: usize,
     pub edge: EdgeOptions,
     web: WebOptions,
 }
 
-impl Deref for PortOptions {
+impl Deref for ServerOptions {
     type Target = WebOptions;
 
     fn deref(&self) -> &WebOptions {
@@ -48,7 +48,7 @@ impl Deref for PortOptions {
     }
 }
 
-impl DerefMut for PortOptions {
+impl DerefMut for ServerOptions {
     fn deref_mut(&mut self) -> &mut WebOptions {
         &mut self.web
     }
@@ -69,7 +69,7 @@ impl TestServer {
         Self::with(|_, _| ())
     }
 
-    pub fn with(change: impl FnOnce(&mut PortOptions, &mut Options)) -> Self {
+    pub fn with(change: impl FnOnce(&mut ServerOptions, &mut Options)) -> Self {
         let server = Self::launch(change, true, None);
         server.until_started();
         server
@@ -82,7 +82,7 @@ impl TestServer {
     }
 
     /// A node of a secure cluster.
-    pub fn secure(change: impl FnOnce(&mut PortOptions, &mut Options)) -> Self {
+    pub fn secure(change: impl FnOnce(&mut ServerOptions, &mut Options)) -> Self {
         let CertifiedKey { cert, signing_key } =
             generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
         let mut roots = RootCertStore::empty();
@@ -95,12 +95,12 @@ impl TestServer {
         let server = server.with_single_cert(vec![cert.der().clone()], signing_key.into()).unwrap();
         let secrets = Arc::new(ClusterSecrets::parse(CLUSTER_SECRET).unwrap());
         let credentials = Credentials { tls: tls.into(), token: secrets.admin_credential(unix_ms()) };
-        let security = |web: &mut PortOptions, node: &mut Options| {
+        let security = |web: &mut ServerOptions, node: &mut Options| {
             let trust = ClientTrust::open(&secrets, None).unwrap();
             web.edge.certificates =
                 Some(CertificateRules::optional(trust, vaultdb_kv::ClientCertGrants::User));
             node.cluster_secrets = Some(secrets.clone());
-            web.tls = Some(server.into());
+            web.port.tls = Some(server.into());
             web.security = Some(WebSecurity {
                 cluster_secrets: secrets,
                 authority_pin: [7; 32],
@@ -115,7 +115,7 @@ impl TestServer {
     }
 
     /// The same server without and with security.
-    pub fn both(change: impl Fn(&mut PortOptions, &mut Options)) -> [Self; 2] {
+    pub fn both(change: impl Fn(&mut ServerOptions, &mut Options)) -> [Self; 2] {
         [Self::with(&change), Self::secure(&change)]
     }
 
@@ -125,17 +125,17 @@ impl TestServer {
     }
 
     fn launch(
-        change: impl FnOnce(&mut PortOptions, &mut Options),
+        change: impl FnOnce(&mut ServerOptions, &mut Options),
         has_joined: bool,
         credentials: Option<Credentials>,
     ) -> Self {
         let (edge, web) = (EdgeOptions::default(), WebOptions::new("node0"));
-        let mut options = PortOptions { requests_in_flight_max: edge.requests_in_flight_max, edge, web };
+        let mut options = ServerOptions { requests_in_flight_max: edge.requests_in_flight_max, edge, web };
         let health = HealthOptions { probe_interval: Duration::from_millis(10), ..HealthOptions::default() };
         let data_dir = Some(std::env::temp_dir().join("vaultdb-no-such-directory"));
         let mut node_options = Options { health, fault_injection: true, data_dir, ..Options::default() };
         change(&mut options, &mut node_options);
-        let PortOptions { requests_in_flight_max, edge, web } = options;
+        let ServerOptions { requests_in_flight_max, edge, web } = options;
         let edge = Edge::start("node0", &EdgeOptions { requests_in_flight_max, ..edge }).unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let addr = listener.local_addr().unwrap();

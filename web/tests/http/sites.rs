@@ -38,7 +38,7 @@ fn the_status_says_whether_the_loss_of_each_zone_is_survived() {
 /// The clients of all releases go to their next endpoint after a 503, and take `applied` for the outcome.
 #[test]
 fn a_tiebreaker_refuses_only_keys_leases_and_locks() {
-    let server = TestServer::secure(|options, _| options.is_tiebreaker = true);
+    let server = TestServer::secure(|options, _| options.port.is_tiebreaker = true);
     for operation in Operation::all(&server).iter().filter(|operation| operation.method != "HEAD") {
         let needs_keys = operation.grants.iter().flatten().any(|grant| grant == "read" || grant == "write");
         let answer = operation.send(server.conn(), KNOWN);

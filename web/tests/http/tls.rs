@@ -25,14 +25,14 @@ fn plain_requests_are_told_to_use_https() {
 fn unfinished_handshakes_end() {
     for start in [&[][..], &[22], &[22, 3, 1, 0, 200, 1]] {
         let server =
-            TestServer::secure(|options, _| options.request_head_timeout = Duration::from_millis(200));
+            TestServer::secure(|options, _| options.port.request_head_timeout = Duration::from_millis(200));
         let mut silent = Conn::open(server.addr, None);
         silent.write_all(start).unwrap();
         assert!(silent.is_closed(), "{start:?}");
     }
     let server = TestServer::secure(|options, _| {
-        options.request_head_timeout = UNREACHED;
-        options.shutdown_timeout = UNREACHED;
+        options.port.request_head_timeout = UNREACHED;
+        options.port.shutdown_timeout = UNREACHED;
     });
     let mut silent = Conn::open(server.addr, None);
     silent.write_all(&[22]).unwrap();

@@ -128,7 +128,7 @@ fn a_repetition_gets_the_results_that_the_first_attempt_could_not_read() {
 
 #[test]
 fn a_write_whose_results_are_too_large_is_not_called_unapplied() {
-    let server = TestServer::with(|options, _| options.unsent_bytes_max = 0);
+    let server = TestServer::with(|options, _| options.port.unsent_bytes_max = 0);
     server.put("/v1/kv/large", vec![b'x'; 1 << 20]).ok();
     // Beyond the limit of one answer, and beyond that of all unsent ones.
     for (reads, status, code) in [(21, 413, "batch_too_large"), (1, 429, "overloaded")] {

@@ -66,7 +66,8 @@ fn broken_chunks() {
 
 #[test]
 fn heads_too_large_or_too_slow() {
-    let server = TestServer::with(|options, _| options.request_head_timeout = Duration::from_millis(200));
+    let server =
+        TestServer::with(|options, _| options.port.request_head_timeout = Duration::from_millis(200));
     let mut conn = server.conn();
     conn.write_all(b"GET / HTTP/1.1\r\nx: ").unwrap();
     conn.write_all(&[b'x'; 140_000]).unwrap();

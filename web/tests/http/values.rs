@@ -150,7 +150,7 @@ fn chunked_bodies() {
 fn consistency_and_timeout_reach_the_node() {
     let server = TestServer::with(|options, _| {
         options.read_consistency = Consistency::Lease;
-        options.request_timeout = Duration::from_secs(7);
+        options.port.request_timeout = Duration::from_secs(7);
     });
     server.put("/v1/kv/k", "v").ok();
     let read = |target: &str, level: &str| {

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use vaultdb_actors::replica::Replica;
 use vaultdb_actors::watch_stats;
 use vaultdb_kv::{Command, Grants, Key};
 use vaultdb_storage::Cleanup;
@@ -144,7 +143,7 @@ fn an_idle_watch_reports_progress_until_its_node_is_cut_off() {
 #[test]
 fn watchers_that_do_not_read_stay_within_the_limit_of_unsent_answers() {
     let server = TestServer::with(|options, _| {
-        (options.unsent_bytes_max, options.stall_timeout) = (1, Duration::from_secs(600));
+        (options.port.unsent_bytes_max, options.port.stall_timeout) = (1, Duration::from_secs(600));
     });
     let stalled = open(server.conn(), "key=huge");
     put_huge(&server);
@@ -161,7 +160,7 @@ fn watchers_that_do_not_read_stay_within_the_limit_of_unsent_answers() {
     until("the event waits", || unsent_bytes(&server) > HUGE_BYTES);
     server.put("/v1/kv/small", "").ok();
     server.fake.commit(Command::Compact { revision: 4 });
-    server.fake.history(true).unwrap().clean(4, Cleanup::Always).unwrap();
+    server.fake.store.history(true).unwrap().clean(4, Cleanup::Always).unwrap();
     let text = rest(behind);
     assert!(text.contains("id: 2\n\nevent: compacted\ndata: {") && text.ends_with("\"limit\":4}\n\n"));
     assert_eq!(server.get("/v1/watch?since=2").problem(410, "compacted")["limit"], 4);
@@ -169,7 +168,7 @@ fn watchers_that_do_not_read_stay_within_the_limit_of_unsent_answers() {
 
 #[test]
 fn watches_have_their_own_limit_and_end_with_the_server() {
-    let server = TestServer::with(|web, node| (web.requests_in_flight_max, node.watchers_max) = (1, 2));
+    let server = TestServer::with(|web, node| (web.requests_in_flight_max, node.shares.watchers) = (1, 2));
     drop(open(server.conn(), ""));
     until_watchers(&server, 0);
     let (mut stream, mut poll) = (open(server.conn(), "key=a"), server.conn());
@@ -268,7 +267,7 @@ fn a_long_poll_notices_that_a_change_was_lost_with_the_old_cluster() {
 
 #[test]
 fn a_revision_that_comes_in_parts_has_one_id() {
-    let server = TestServer::with(|_, node| node.watch_bytes_max = 16 << 10);
+    let server = TestServer::with(|_, node| node.shares.watch_bytes = 16 << 10);
     let stream = open(server.conn(), "until=2");
     let pairs = (0..100).map(|number| (Key::new(number.to_string()).unwrap(), "v".into())).collect();
     server.fake.commit(Command::Set { pairs });

@@ -13,8 +13,8 @@ use std::time::{Duration, Instant};
 
 use vaultdb_kv::transaction::{Attach, Compare, Detail, Get, OpAnswer, Operand, Operation, Relation, Txn};
 use vaultdb_kv::{
-    failpoint, version, BadInput, IdempotencyKey, Key, KeySet, LeaseChoice, LeaseId, Limits, ReadError,
-    Refusal, Revision, TxnError, Value, WriteError,
+    failpoint, BadInput, IdempotencyKey, Key, KeySet, LeaseChoice, LeaseId, Limits, ReadError, Refusal,
+    Revision, TxnError, Value, WriteError,
 };
 
 use super::name::Lock;
@@ -71,8 +71,6 @@ pub(super) struct Contender {
     value: Value,
     /// Of the first claim.
     attempt: IdempotencyKey,
-    /// Nodes of older releases acquire a lock without a claim.
-    all_claim: bool,
     place: Cell<Place>,
 }
 
@@ -81,7 +79,6 @@ impl Contender {
         Ok(Self {
             key: request.lock.key(request.lease.id())?,
             attempt: IdempotencyKey::new(format!("lock-{}", LeaseId::random()))?,
-            all_claim: worker.cluster_version() >= version::LOCK_CLAIMS,
             place: Cell::new(Place::Outside),
             worker: worker.acting_for_node(),
             of_client: worker.clone(),
@@ -179,7 +176,7 @@ impl Contender {
         }
         let Place::Queued(Claim { fence, revision, is_unused }) = self.place.get() else { return Ok(None) };
         let mut delete = Txn::from(Operation::delete(self.own_key()));
-        if !(is_unused && self.all_claim) {
+        if !is_unused {
             let (keys, operand) =
                 (KeySet::Range(self.request.lock.0.clone()), Operand::Created(fence.cast_signed() - 1));
             let is_oldest = vec![Compare { keys, relation: Relation::Greater, operand }];

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
+use vaultdb_config::HealthOptions;
 use vaultdb_consensus::api::ClusterStatus;
 use vaultdb_kv::ClusterSecrets;
 use vaultdb_tls::Expiry;
 
 use crate::connection_limit::ConnectionUsage;
 use crate::continuous_backup::BackupProgress;
-use crate::options::HealthOptions;
 use crate::replica::Replica;
 use crate::runtime::component::HealthState;
 use crate::runtime::process_stats::{Clocks, ProcessStats};
@@ -39,6 +39,13 @@ pub(crate) struct Observation<'a> {
 pub(crate) trait Check: Send {
     /// `None` if nothing is known yet.
     fn check(&mut self, observed: &Observation<'_>) -> Option<HealthState>;
+}
+
+/// A check that remembers nothing is a function.
+impl<F: Fn(&Observation<'_>) -> Option<HealthState> + Send> Check for F {
+    fn check(&mut self, observed: &Observation<'_>) -> Option<HealthState> {
+        self(observed)
+    }
 }
 
 /// Measures for how long a condition has held without a break.

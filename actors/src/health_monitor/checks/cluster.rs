@@ -1,9 +1,11 @@
-//! Checks leader, quorum, peers, and whether this node receives, commits and applies entries.
+//! Checks the node as a member of its cluster: leader, quorum, peers, the progress of the log, identity, settings and following.
 
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
 use vaultdb_consensus::api::{ClusterStatus, MemberStatus};
+use vaultdb_kv::follow::Phase;
+use vaultdb_kv::settings::{Origin, Setting};
 use vaultdb_kv::NodeId;
 
 use super::check::{Check, HoldTimer, Observation};
@@ -47,11 +49,8 @@ impl Check for Cluster {
         findings.extend(status.handicap.clone().map(local));
         findings.extend(self.commit_stall(status, observed).map(local));
         findings.extend(self.apply_lag(status, observed).map(local));
-        let reason = Vec::from_iter(findings.iter().map(|finding| &*finding.text)).join("; ");
-        Some(match findings.is_empty() {
-            true => HealthState::healthy(),
-            false => HealthState { findings, ..HealthState::degraded(reason) },
-        })
+        let state = HealthState::of_reasons(findings.iter().map(|finding| finding.text.clone()));
+        Some(HealthState { findings, ..state })
     }
 }
 
@@ -120,4 +119,72 @@ fn peers_with(
         .map(|peer| peer.member.name.as_str())
         .collect();
     (!names.is_empty()).then(|| names.into_iter().map(String::from).collect())
+}
+
+/// Checks whether a following cluster keeps up with its source. Never fails: the node is ready to be promoted without the source.
+pub(super) fn check_following(observed: &Observation<'_>) -> Option<HealthState> {
+    let (status, lag_degraded) = (observed.follow?, observed.options.follow_lag_degraded);
+    Some(match (status.phase, &status.problem) {
+        (Phase::Halted, Some(reason)) => HealthState::degraded(format!("following is halted: {reason}")),
+        (_, Some(problem)) => HealthState::degraded(problem),
+        (Phase::Stopped, None) => HealthState::degraded(
+            "following is stopped and the keys are read-only: run `vaultdb follow start` or `vaultdb follow promote --force`",
+        ),
+        _ if status.lag >= Some(lag_degraded) => {
+            HealthState::degraded(format!("more than {} s behind the source", lag_degraded.as_secs()))
+        }
+        _ => HealthState::healthy(),
+    })
+}
+
+/// No node can tell which of two clusters has the data that matter.
+const ADVICE: &str =
+    "check the addresses and data directories of both, and see docs/operate/troubleshooting.md, \"A peer belongs to another cluster\"";
+
+/// Checks whether another cluster keeps calling this node as its member, or one of its peers belongs to another cluster.
+pub(super) fn check_identity(observed: &Observation<'_>) -> Option<HealthState> {
+    let standing = observed.replica?.0.standing();
+    let Some(caller) = &standing.called_by else {
+        return Some(standing.other_peer.as_ref().map_or_else(HealthState::healthy, |peer| {
+            HealthState::degraded(format!(
+                "the peer at {} belongs to cluster {}, and this node to cluster {}: {ADVICE}",
+                peer.address, peer.cluster_id, standing.cluster_id
+            ))
+        }));
+    };
+    let other = match &caller.cluster_id {
+        Some(id) => format!("cluster {id}"),
+        None => "a cluster with another secret".to_owned(),
+    };
+    Some(match standing.is_second {
+        true => HealthState::failed(format!(
+            "this node has founded a second cluster: {other} has called it as its member. {}",
+            standing.ways_out()
+        )),
+        false => HealthState::degraded(format!("{other} keeps calling this node as its member: {ADVICE}")),
+    })
+}
+
+/// Checks that the cluster follows the flags of this node. Otherwise its operator believes in a value that has no effect.
+pub(super) fn check_flags(observed: &Observation<'_>) -> Option<HealthState> {
+    let (replica, status) = observed.replica.filter(|_| observed.has_flags)?;
+    let (settings, me) = (replica.store().settings(), &status.node.name);
+    let difference = |setting: Setting| {
+        let (name, flag, (value, origin)) =
+            (setting.name(), settings.flag_of(me, setting)?, settings.get(setting)?);
+        let fix = match origin {
+            Origin::Flag => {
+                format!("correct it, start all members with it, or run `vaultdb config set {name}`")
+            }
+            Origin::Operator => format!("remove it, or run `vaultdb config reset {name}`"),
+        };
+        (flag != value).then(|| {
+            format!(
+                "{me} was started with {name} = {}, but the cluster uses {}: {fix}",
+                flag.brief(),
+                value.brief()
+            )
+        })
+    };
+    Some(HealthState::of_reasons(Setting::ALL.into_iter().filter_map(difference)))
 }

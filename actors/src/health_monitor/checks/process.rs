@@ -1,7 +1,8 @@
 //! Checks open files and memory, pauses of the process, and jumps of the wall clock.
 
+use vaultdb_config::HealthOptions;
+
 use super::check::{Check, Incident, Observation};
-use crate::options::HealthOptions;
 use crate::runtime::component::HealthState;
 use crate::runtime::process_stats::{Clocks, ProcessStats};
 

@@ -22,11 +22,7 @@ impl Check for Security {
         let secret = self.secret_concern.get_or_insert_with(|| secret_concern(secrets)).clone();
         let certificate =
             observed.expiry.and_then(|expiry| certificate_concern(expiry, observed.clocks.wall));
-        let reasons: Vec<_> = secret.into_iter().chain(certificate).collect();
-        Some(match reasons.is_empty() {
-            true => HealthState::healthy(),
-            false => HealthState::degraded(reasons.join("; ")),
-        })
+        Some(HealthState::of_reasons(secret.into_iter().chain(certificate)))
     }
 }
 

@@ -1,10 +1,11 @@
-//! Checks that writes reach the disk: the Raft log and the storage engine.
+//! Checks that writes reach the Raft log, the storage engine and the continuous backup.
 
 use std::time::Duration;
 
 use vaultdb_kv::HistogramSnapshot;
 
 use super::check::{Check, Observation};
+use crate::continuous_backup::BackupStatus;
 use crate::runtime::component::HealthState;
 
 /// Recent fsyncs are slow if more than this part of them is: the 99th percentile.
@@ -13,16 +14,12 @@ const SLOW_FSYNCS_PERCENT_MAX: u64 = 1;
 const SLOW_FSYNCS_MIN: u64 = 2;
 
 /// Applied writes that are not written to the storage engine fill the memory, and finally block applying.
-pub(super) struct StoreWrites;
-
-impl Check for StoreWrites {
-    fn check(&mut self, observed: &Observation<'_>) -> Option<HealthState> {
-        let (replica, _) = observed.replica?;
-        let options = observed.options;
-        let (wait, what) =
-            (replica.disk_wait().store, "an applied write has not been written to the storage engine");
-        Some(HealthState::of_delay(wait, options.store_write_degraded, options.store_failed, what))
-    }
+pub(super) fn check_writes(observed: &Observation<'_>) -> Option<HealthState> {
+    let (replica, _) = observed.replica?;
+    let options = observed.options;
+    let (wait, what) =
+        (replica.disk_wait().store, "an applied write has not been written to the storage engine");
+    Some(HealthState::of_delay(wait, options.store_write_degraded, options.store_failed, what))
 }
 
 /// Checks for an fsync that does not end, and for slow ones. Consensus itself hands over leadership if the disk hangs.
@@ -78,6 +75,34 @@ fn count_slower(times: &HistogramSnapshot, limit: Duration) -> u64 {
     times.counts.iter().skip(first).sum()
 }
 
+/// Checks that the continuous backup works and is recent.
+///
+/// It never fails the node: all nodes would fail at once, and clients do not need the archive.
+pub(super) fn check_backup(observed: &Observation<'_>) -> Option<HealthState> {
+    let revision = observed.replica.map_or(0, |(replica, _)| replica.store().revision());
+    let Some(status) = observed.backup.status(revision) else { return Some(HealthState::healthy()) };
+    let leadership = observed.replica.map(|(_, cluster)| &cluster.leadership);
+    let leader = leadership.filter(|known| !known.is_local).and_then(|known| known.leader.as_ref());
+    Some(backup_health(status, leader.map(|leader| &*leader.name)))
+}
+
+/// `leader`: its name, if it is another node.
+fn backup_health(
+    BackupStatus { revision, age, age_max, problem }: BackupStatus,
+    leader: Option<&str>,
+) -> HealthState {
+    let symptom = match (problem, revision) {
+        (Some(problem), _) => return HealthState::degraded(problem),
+        _ if age <= age_max => return HealthState::healthy(),
+        (None, Some(_)) => format!("the newest restorable moment is over {} s old", age_max.as_secs()),
+        (None, None) => "the archive has no full backup of this cluster yet".into(),
+    };
+    HealthState::degraded(match leader {
+        Some(leader) => format!("{symptom}: see the status of the leader {leader}, which uploads"),
+        None => symptom,
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use vaultdb_kv::histogram::IO_BOUNDS_US;
@@ -101,5 +126,26 @@ mod tests {
         assert!(!are_slow(&later, &times.snapshot(), limit), "exactly at the limit");
         record(20, limit * 3);
         assert!(are_slow(&later, &times.snapshot(), limit));
+    }
+    use std::time::{Duration, Instant};
+
+    use crate::continuous_backup::{BackupProgress, BackupReport};
+
+    #[test]
+    fn an_old_or_failing_backup_degrades_and_an_idle_cluster_does_not() {
+        let (progress, second) = (BackupProgress::new(Duration::from_secs(1)), Duration::from_secs(1));
+        let seen = |revision, leader| backup_health(progress.status(revision).expect("it is on"), leader);
+        let archived = Some((7, Instant::now() - 2 * second));
+        progress.report(BackupReport { archived, problem: None });
+        assert_eq!(seen(7, None), HealthState::healthy());
+        let too_old = HealthState::degraded("the newest restorable moment is over 1 s old");
+        assert_eq!(seen(8, None), too_old);
+        assert!(seen(8, Some("node2")).reason.is_some_and(|reason| reason.contains("leader node2")));
+        progress.report(BackupReport { archived, problem: Some("full".into()) });
+        assert_eq!(seen(7, None), HealthState::degraded("full"));
+        let none =
+            |age| backup_health(BackupStatus { revision: None, age, age_max: second, problem: None }, None);
+        assert_eq!(none(second), HealthState::healthy());
+        assert!(none(2 * second).reason.is_some_and(|reason| reason.contains("no full backup")));
     }
 }

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use vaultdb_actors::replica::Replica;
 use vaultdb_actors::{watch, ActorFault, EventKind, Options, WatchRequest};
 use vaultdb_kv::follow::Phase;
 use vaultdb_kv::limits::KEY_BYTES_MAX;
@@ -29,7 +28,7 @@ async fn half_copied(version: u32) -> Standby {
 }
 
 async fn until_amended(standby: &Standby) {
-    let revision = || standby.node.fake.follow().staging().map(|staging| staging.revision);
+    let revision = || standby.node.fake.store.follow().staging().map(|staging| staging.revision);
     until("the events are staged", || async { revision() == Some(standby.source.revision()) }).await;
 }
 
@@ -124,7 +123,7 @@ async fn after_a_compaction_the_old_keys_are_served_until_the_new_copy_is_comple
     standby.source.write(numbered((0..9_000).step_by(2), Some("old")), None);
     standby.start().await.unwrap();
     standby.until_equal().await;
-    let (old, copied) = (standby.keys(), standby.node.fake.follow().copied_records);
+    let (old, copied) = (standby.keys(), standby.node.fake.store.follow().copied_records);
     let all_keys = WatchRequest::new(KeySet::Range(KeyBounds::default()), None);
     let mut watch = watch(&standby.node.worker, all_keys, within(5_000)).await.unwrap();
     standby
@@ -142,7 +141,11 @@ async fn after_a_compaction_the_old_keys_are_served_until_the_new_copy_is_comple
     assert_eq!((standby.status().phase, standby.keys()), (Phase::Copying, old));
     standby.source.set(|behavior| behavior.pages_max = None);
     standby.until_equal().await;
-    assert_eq!(standby.node.fake.follow().copied_records - copied, 2_100 + 50 + 1_000, "only differences");
+    assert_eq!(
+        standby.node.fake.store.follow().copied_records - copied,
+        2_100 + 50 + 1_000,
+        "only differences"
+    );
     assert!(
         matches!(watch.next().await, Err(ReadError::Refused(Refusal::Compacted { .. }))),
         "it missed events"

@@ -1,6 +1,5 @@
 //! A source that has compacted past the position: after an outage, or because it was restored with a revision bump.
 
-use vaultdb_actors::replica::Replica;
 use vaultdb_kit::fake_node::FakeSource;
 use vaultdb_kv::follow::Phase;
 use vaultdb_kv::{Health, LeaseId, Revision};
@@ -125,6 +124,6 @@ async fn a_new_copy_needs_no_operator_if_the_source_shows_its_history_or_nothing
         };
         standby.while_cut_off(outage).await;
         standby.until_equal().await;
-        assert_eq!(standby.node.fake.follow().copied_at, standby.source.revision());
+        assert_eq!(standby.node.fake.store.follow().copied_at, standby.source.revision());
     }
 }

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use vaultdb_actors::follow::{self, FollowError, FollowStatus, SourceError};
-use vaultdb_actors::replica::Replica;
 use vaultdb_actors::Options;
 use vaultdb_kit::fake_node::FakeSource;
 use vaultdb_kv::follow::{Credentials, Phase};
@@ -61,7 +60,7 @@ impl Standby {
     }
 
     pub fn keys(&self) -> BTreeMap<Bytes, Versioned> {
-        let (history, mut keys) = (self.node.fake.history(true).unwrap(), BTreeMap::new());
+        let (history, mut keys) = (self.node.fake.store.history(true).unwrap(), BTreeMap::new());
         let scanned = history.scan(&KeyBounds::default(), history.span().current, false, |stored| {
             keys.insert(Bytes::copy_from_slice(stored.item().key), stored.versioned()?);
             Ok(true)
@@ -71,7 +70,7 @@ impl Standby {
 
     /// Those that have not ended.
     pub fn leases(&self) -> BTreeMap<LeaseId, Ttl> {
-        let leases = self.node.fake.leases();
+        let leases = self.node.fake.store.leases();
         leases
             .after(None)
             .filter(|lease| !lease.is_ending)
@@ -99,7 +98,7 @@ impl Standby {
     pub async fn while_cut_off(&self, change: impl FnOnce(&FakeSource)) {
         self.source.set(|behavior| behavior.failure = Some(unreachable()));
         until("the leader has lost the source", || async {
-            self.node.fake.follow().following.as_ref().unwrap().problem.is_some()
+            self.node.fake.store.follow().following.as_ref().unwrap().problem.is_some()
         })
         .await;
         change(&self.source);

@@ -1,7 +1,6 @@
 //! The revisions after a copy.
 
 use vaultdb_actors::follow::{SourceError, SourceEvent};
-use vaultdb_actors::replica::Replica;
 use vaultdb_actors::{ActorFault, HealthOptions, Options};
 use vaultdb_kit::fake_node::FakeSource;
 use vaultdb_kv::follow::Phase;
@@ -13,7 +12,7 @@ use crate::common::{options, until, within, Reaction};
 /// Equal events also prove that no new copy was taken.
 async fn until_same_events(standby: &Standby, first: Revision) {
     standby.until_equal().await;
-    let (history, mut events, mut next) = (standby.node.fake.history(true).unwrap(), Vec::new(), first);
+    let (history, mut events, mut next) = (standby.node.fake.store.history(true).unwrap(), Vec::new(), first);
     while next <= history.span().current {
         let read = history.events(next, |_| Interest::Event).unwrap();
         let of_source =
@@ -47,7 +46,7 @@ async fn a_large_revision_appears_at_once_with_its_events_in_order() {
     standby.source.put("small", "v");
     standby.node.fake.batch_permits.add_permits(2);
     until("a part is staged", || async {
-        standby.node.fake.follow().staging().is_some_and(|it| it.parts == 1)
+        standby.node.fake.store.follow().staging().is_some_and(|it| it.parts == 1)
     })
     .await;
     assert_eq!(
@@ -67,7 +66,7 @@ async fn a_large_revision_is_staged_as_sorted_until_its_order_breaks() {
     standby.source.write(numbered((1..12_500).chain([0]), Some("v")), None);
     standby.node.fake.batch_permits.add_permits(3);
     until("two sorted parts are staged", || async {
-        standby.node.fake.follow().staging().is_some_and(|it| it.progress.keys == 12_000)
+        standby.node.fake.store.follow().staging().is_some_and(|it| it.progress.keys == 12_000)
     })
     .await;
     standby.node.fake.batch_permits.add_permits(1_000);
@@ -142,7 +141,7 @@ async fn a_gap_in_the_revisions_of_etcd_leads_to_a_new_copy() {
     standby.until_status("it lags", |status| status.lag_revisions == Some(1)).await;
     let revision = standby.source.put("c", "1");
     standby.until_equal().await;
-    assert_eq!(standby.node.fake.follow().copied_at, revision);
+    assert_eq!(standby.node.fake.store.follow().copied_at, revision);
 }
 
 #[actix_rt::test]
@@ -184,7 +183,7 @@ async fn leases_come_and_go_with_those_of_the_source() {
     standby.until_equal().await;
     standby.while_cut_off(|source| source.set(|behavior| behavior.leases = [unused].into())).await;
     until("the leases are swept", || async { standby.leases() == [unused].into() }).await;
-    assert_eq!(standby.node.fake.leases().count(), 1);
+    assert_eq!(standby.node.fake.store.leases().count(), 1);
 }
 
 #[actix_rt::test]

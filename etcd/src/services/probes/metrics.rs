@@ -26,7 +26,7 @@ pub(super) async fn page(worker: &Worker) -> String {
         write_peers(&mut page, cluster);
         write_store(&mut page, &status);
     }
-    if let Some(backup) = status.backup.as_ref().filter(|_| worker.replaces_etcd()) {
+    if let Some(backup) = status.backup.as_ref().filter(|_| worker.node.mode().is_etcd()) {
         write_backup(&mut page, backup);
     }
     if let Some(times) = &status.write_times {

@@ -74,7 +74,7 @@ pub(crate) async fn serve(worker: &Rc<Worker>, client: &Client, request: Request
                 let (status, lines) = probe.run(&worker.node).await;
                 text(outbox, status, PLAIN_TEXT, lines)
             }
-            None if worker.replaces_etcd()
+            None if worker.node.mode().is_etcd()
                 && (matches!(path, "/" | "/status") || path.starts_with("/v1/")) =>
             {
                 document(

@@ -95,19 +95,15 @@ impl Plan {
     ) -> NodeOptions {
         let mut raft = RaftOptions {
             timing: self.timing,
-            pre_vote: true,
             snapshot_logs_since_last: self.snapshot_logs_since_last,
             snapshot_bytes_since_last: u64::MAX,
             snapshot_logs_to_keep: self.snapshot_logs_since_last / 2,
             snapshot_bytes_to_keep: u64::MAX,
-            snapshot_bytes_per_second_max: 0,
-            append_entries_max: 512,
-            appends_in_flight_max: 8,
             autopilot: Autopilot { stable_ms_min: 100, ..Autopilot::default() },
             priority_delay_ms: PRIORITY_DELAY.as_millis() as u64,
             consistency_check_interval_ms: self.consistency_check_interval_ms,
-            history: Default::default(),
             scrub: ScrubOptions { interval_ms: 0, bytes_per_second_max: 1 << 30 },
+            ..RaftOptions::default()
         };
         (self.tune)(&mut raft);
         NodeOptions {

@@ -13,12 +13,12 @@ use vaultdb_actors::{
     AgreementStatus, ClusterStatus, EntryFate, IntegrityStatus, JoinReply, JoinRequest, Leadership, LogId,
     Lookup, Member, MemberOrder, MemberReply, MemberStatus, ProposeError, RaftState, Stages, StoreStats,
 };
-use vaultdb_kv::follow::FollowState;
+use vaultdb_consensus::{Consensus, Standing};
 use vaultdb_kv::{
     version, AdminError, Consistency, Freshness, Key, LeaseId, LeaseTime, MemberRole, NodeId, Page,
-    PageRequest, ReadError, Refusal, Revision, Settings, Tokens, Versioned,
+    PageRequest, ReadError, Refusal, Revision, Tokens, Versioned,
 };
-use vaultdb_storage::{History, LeasesGuard, ReadFailure};
+use vaultdb_storage::StateMachine;
 
 use super::behavior::{Reaction, SentBatch};
 use super::node::FakeNode;
@@ -29,6 +29,14 @@ thread_local! {
 }
 
 impl Replica for FakeNode {
+    fn store(&self) -> &StateMachine {
+        &self.store
+    }
+
+    fn consensus(&self) -> Option<&Consensus> {
+        None
+    }
+
     fn leadership(&self) -> Arc<Leadership> {
         let panics = std::mem::take(&mut self.behavior.lock().unwrap().leadership_panics);
         assert!(!panics, "a panic for the test");
@@ -164,7 +172,7 @@ impl Replica for FakeNode {
         let committed = applied + behavior.apply_lag;
         ClusterStatus {
             cluster_id: "c".into(),
-            version: version::LOCK_CLAIMS.max(self.store.applied().version),
+            version: version::USERS.max(self.store.applied().version),
             node: member(0),
             state: RaftState::Leader,
             leadership: self.leadership.borrow().as_ref().clone(),
@@ -190,16 +198,8 @@ impl Replica for FakeNode {
         async move { failed.wait_for(Option::is_some).await.unwrap().clone().unwrap() }.boxed()
     }
 
-    fn revision(&self) -> Revision {
-        self.store.revision()
-    }
-
     fn tokens(&self) -> Arc<Tokens> {
         self.data.lock().unwrap().known_tokens.clone()
-    }
-
-    fn follow(&self) -> Arc<FollowState> {
-        self.store.follow()
     }
 
     fn try_get(&self, key: &Key) -> Result<Lookup, ReadError> {
@@ -226,14 +226,6 @@ impl Replica for FakeNode {
         Ok(Box::new(FakeView { node: self.this.upgrade().unwrap(), view }))
     }
 
-    fn history(&self, may_wait: bool) -> Result<History<'_>, ReadFailure> {
-        self.store.history(may_wait)
-    }
-
-    fn leases(&self) -> LeasesGuard<'_> {
-        self.store.leases()
-    }
-
     /// Leases never expire.
     fn lease_time(
         &self,
@@ -242,7 +234,8 @@ impl Replica for FakeNode {
         _: Instant,
     ) -> BoxFuture<'static, Result<LeaseTime, ReadError>> {
         self.keepalives.fetch_add(renew.into(), SeqCst);
-        let ttl = self.leases().get(id).map(|lease| lease.terms.ttl).ok_or(Refusal::LeaseNotFound.into());
+        let ttl =
+            self.store.leases().get(id).map(|lease| lease.terms.ttl).ok_or(Refusal::LeaseNotFound.into());
         let mut held = self.held_lease.subscribe();
         async move {
             held.wait_for(|held| *held != Some(id)).await.unwrap();
@@ -255,14 +248,6 @@ impl Replica for FakeNode {
         self.applied_index.subscribe()
     }
 
-    fn settings(&self) -> Arc<Settings> {
-        self.store.settings()
-    }
-
-    fn etcd_address(&self, name: &str) -> Option<String> {
-        self.store.etcd_address(name)
-    }
-
     fn stages(&self) -> &Stages {
         &self.stages
     }
@@ -272,11 +257,19 @@ impl Replica for FakeNode {
     }
 
     fn store_stats(&self) -> StoreStats {
-        StoreStats { revision: self.revision(), ..self.behavior().store }
+        StoreStats { revision: self.store.revision(), ..self.behavior().store }
     }
 
     fn disk_wait(&self) -> DiskWait {
         self.behavior().disk_wait
+    }
+
+    fn cluster_version(&self) -> u32 {
+        self.status().version
+    }
+
+    fn standing(&self) -> Arc<Standing> {
+        Arc::default()
     }
 
     fn integrity(&self) -> IntegrityStatus {

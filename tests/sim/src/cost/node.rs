@@ -8,7 +8,7 @@ use std::sync::Arc;
 use vaultdb_consensus::identity::{Founder, Member};
 use vaultdb_consensus::transport::{Tcp, TcpAccept};
 use vaultdb_consensus::{Consensus, ConsensusConfig, NodeOptions, Stores};
-use vaultdb_edge::{Edge, EdgeOptions};
+use vaultdb_edge::{Edge, EdgeOptions, PortOptions};
 use vaultdb_etcd::{EtcdOptions, EtcdServer, Port};
 use vaultdb_kv::{DiskBudget, MemberAddr};
 use vaultdb_storage::{DiskLog, LogOptions, StateMachine, StoreOptions};
@@ -55,7 +55,7 @@ async fn serve(node: u16, directory: &Path) -> Result<(), Box<dyn Error>> {
     let (handle, edge) = (actors.system.handle(), Edge::start(&member.name, &EdgeOptions::default())?);
     let web = WebOptions::new(member.name);
     let ports = vec![(TcpListener::bind(etcd_address(node))?, Port::default())];
-    let _etcd = EtcdServer::start(ports, etcd_options(&web, directory), edge.clone(), &handle)?;
+    let _etcd = EtcdServer::start(ports, etcd_options(directory), edge.clone(), &handle)?;
     let (server, _) = vaultdb_web::serve(TcpListener::bind(http_address(node))?, 1, web, edge, handle)?;
     Ok(server.await?)
 }
@@ -96,26 +96,15 @@ fn start_consensus(me: Member, directory: &Path) -> Result<Consensus, Box<dyn Er
     })?)
 }
 
-fn etcd_options(web: &WebOptions, directory: &Path) -> EtcdOptions {
+fn etcd_options(directory: &Path) -> EtcdOptions {
     EtcdOptions {
+        port: PortOptions { connections_max: 1_000, ..PortOptions::default() },
         advertised: String::new(),
-        tls: None,
         workers: 1,
-        limits: web.limits,
-        metrics_public: false,
-        is_tiebreaker: false,
-        connections_max: 1_000,
         streams_max: 16_384,
         connection_streams_max: 4_096,
         stream_window_bytes: 128 << 10,
         backlog_bytes_max: 96 << 20,
-        unsent_bytes_max: web.unsent_bytes_max,
-        request_timeout: web.request_timeout,
-        handshake_timeout: web.request_head_timeout,
-        idle_timeout: web.keep_alive,
-        stall_timeout: web.stall_timeout,
-        tcp_user_timeout: web.tcp_user_timeout,
-        shutdown_timeout: web.shutdown_timeout,
         progress_interval: std::time::Duration::from_secs(600),
         snapshots_in_etcd_format: false,
         flags: Default::default(),
