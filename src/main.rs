@@ -35,7 +35,7 @@ use rustix::fs::Mode;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() {
-    if commands::watchdog::serve() {
+    if commands::programs::watchdog::serve() {
         return;
     }
     memory::tune_allocator();

@@ -14,7 +14,7 @@ use vaultdb_kv::text;
 use vaultdb_kv::units::parse_duration;
 
 use crate::commands::node_args::variable;
-use crate::commands::outage::Patience;
+use crate::commands::programs::outage::Patience;
 use crate::commands::output::Output;
 use crate::commands::password::current_password;
 use crate::commands::target::Target;

@@ -10,7 +10,7 @@ use std::os::unix::ffi::OsStrExt;
 use clap::Args;
 use vaultdb_client::{Cluster, Item, RequestError};
 
-use crate::commands::outage::is_outage;
+use crate::commands::programs::outage::is_outage;
 use crate::commands::output::{confirm_unless, remark, shell_word, show_key};
 use crate::failure::Failure;
 

@@ -13,7 +13,7 @@ use crate::commands::import::csv::formula::{escape, ESCAPE, ESCAPED_COLUMN};
 use crate::commands::import::csv::header::are_names;
 use crate::commands::import::env::{is_name, is_windows_path};
 use crate::commands::output::to_json;
-use crate::commands::variables::variable_name;
+use crate::commands::programs::variables::variable_name;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Format {

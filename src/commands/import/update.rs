@@ -12,7 +12,7 @@ use super::difference::{effects, sizes, Effect};
 use super::dry_run::DryRun;
 use super::record::{BadLine, Record};
 use super::upload::{upload, CHUNK_RECORDS_MAX};
-use crate::commands::quota::forecast;
+use crate::commands::cluster::quota::forecast;
 use crate::failure::Failure;
 
 /// The limit applies to the input, and again to the keys that are pruned.

@@ -12,7 +12,7 @@ use vaultdb_kv::Revision;
 
 use super::spool::SortedKeys;
 use crate::commands::output::show_key;
-use crate::commands::quota::forecast;
+use crate::commands::cluster::quota::forecast;
 use crate::failure::Failure;
 
 /// An undo `from` the keys of the cluster `to` those of a source.

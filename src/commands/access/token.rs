@@ -10,7 +10,7 @@ use vaultdb_client::{Cluster, CreatedToken, NewToken, Options, TokenInfo};
 use vaultdb_kv::member::check_node_name;
 use vaultdb_kv::{unix_ms, Grants};
 
-use crate::commands::certificate_files;
+use crate::commands::access::certificate_files;
 use crate::commands::client_args::ClusterArgs;
 use crate::commands::output::{print, to_json, Output};
 use crate::failure::Failure;

@@ -11,7 +11,7 @@ use vaultdb_kv::units::{parse_duration, show_size};
 use crate::commands::client_args::ClusterArgs;
 use crate::commands::output::{count_keys, show_key};
 use crate::commands::prefix::PrefixArgs;
-use crate::commands::quota;
+use crate::commands::cluster::quota;
 use crate::failure::Failure;
 
 /// Shows keys, bytes and recent writes for each next part of the path, largest first.

@@ -14,7 +14,7 @@ use vaultdb_kv::units::parse_duration;
 use vaultdb_kv::{Key, KeyBounds, LeaseId, Revision};
 
 use crate::commands::client_args::ClusterArgs;
-use crate::commands::listing::print_listing;
+use crate::commands::data::listing::print_listing;
 use crate::commands::output::{
     count_keys, for_stdout, is_terminal, print, remark, show_key, to_json, Output,
 };

@@ -15,9 +15,9 @@ use vaultdb_kv::units::parse_duration;
 use vaultdb_kv::Key;
 
 use crate::commands::client_args::ClusterArgs;
-use crate::commands::keys::key_parser;
+use crate::commands::data::keys::key_parser;
 use crate::commands::output::{remark, show_key};
-use crate::commands::supervisor::{background_command, exit_with, Supervisor};
+use crate::commands::programs::supervisor::{background_command, exit_with, Supervisor};
 use crate::failure::{Failure, EXIT_NOT_FOUND};
 
 /// Shares of the TTL. The last tenth is a margin for slow clocks and late timers.

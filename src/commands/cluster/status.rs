@@ -10,7 +10,7 @@ use vaultdb_kv::units::show_size;
 use vaultdb_kv::{Health, MemberRole};
 use vaultdb_web::status_json::{BackupView, ClusterView, MemberView, SettingView, StatusView, ZoneView};
 
-use crate::commands::follow;
+use crate::commands::cluster::follow;
 use crate::commands::output::{count, for_text, paint, show_seconds, Output};
 use crate::failure::Failure;
 

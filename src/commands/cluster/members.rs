@@ -8,7 +8,7 @@ use vaultdb_kv::BadInput;
 
 use crate::commands::client_args::ClusterArgs;
 use crate::commands::output::{confirm_unless, show_key};
-use crate::commands::status;
+use crate::commands::cluster::status;
 use crate::failure::Failure;
 
 #[derive(Debug, Args)]

@@ -7,8 +7,8 @@ use vaultdb_client::{AuthoredHistory, AuthoredVersion, Cluster, KeyVersion};
 use vaultdb_kv::{Key, Revision};
 
 use crate::commands::client_args::ClusterArgs;
-use crate::commands::key_diff::{show_lines, show_value};
-use crate::commands::keys::key_parser;
+use crate::commands::data::key_diff::{show_lines, show_value};
+use crate::commands::data::keys::key_parser;
 use crate::commands::output::{
     is_terminal, print, print_painted, print_part, remark, show_key, show_time, to_json, Output,
 };

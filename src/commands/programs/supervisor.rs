@@ -16,7 +16,7 @@ use vaultdb_kv::unix_ms;
 
 use crate::commands::output::remark;
 use crate::commands::signals::{Signals, EXIT_SIGNALLED};
-use crate::commands::watchdog::Watchdog;
+use crate::commands::programs::watchdog::Watchdog;
 use crate::failure::Failure;
 
 /// These go to all processes, since a start script would not pass them on.

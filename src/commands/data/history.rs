@@ -5,7 +5,7 @@ use vaultdb_client::{Cluster, Diff, KeyDiff, Moment, Revisions, Times, WithTimes
 use vaultdb_kv::{unix_ms, KeyBounds, Revision};
 
 use crate::commands::client_args::ClusterArgs;
-use crate::commands::key_diff::show_change;
+use crate::commands::data::key_diff::show_change;
 use crate::commands::moment::{describe_choice, MOMENT_HELP};
 use crate::commands::output::{count_keys, print, print_painted, print_part, to_json, Output};
 use crate::commands::pages::{Paged, Pages};

@@ -5,8 +5,8 @@ use vaultdb_client::{Cluster, Item};
 use vaultdb_kv::{Consistency, Key, Revision, Search};
 
 use crate::commands::client_args::ClusterArgs;
-use crate::commands::keys::key_parser;
-use crate::commands::listing::print_items;
+use crate::commands::data::keys::key_parser;
+use crate::commands::data::listing::print_items;
 use crate::commands::output::show_key;
 use crate::commands::prefix::PrefixArgs;
 use crate::failure::{Failure, EXIT_NOT_FOUND};

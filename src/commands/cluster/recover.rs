@@ -9,7 +9,7 @@ use vaultdb_consensus::offline::{Survivor, SurvivorFacts};
 use vaultdb_kv::MemberAddr;
 use vaultdb_storage::LogId;
 
-use crate::commands::check::show_entry;
+use crate::commands::cluster::check::show_entry;
 use crate::commands::node_args::NewClusterArgs;
 use crate::commands::output::{confirm, print};
 use crate::data_dir_lock::DataDirLock;

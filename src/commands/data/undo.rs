@@ -14,9 +14,9 @@ use vaultdb_kv::limits::TXN_LIST_MAX;
 use vaultdb_kv::{unix_ms, Key, KeyBounds, Revision};
 
 use crate::commands::client_args::ClusterArgs;
-use crate::commands::config::{archive_location, ArchiveLocation};
-use crate::commands::history::{print_choices, print_diff};
-use crate::commands::keys::key_parser;
+use crate::commands::cluster::config::{archive_location, ArchiveLocation};
+use crate::commands::data::history::{print_choices, print_diff};
+use crate::commands::data::keys::key_parser;
 use crate::commands::moment::{check_clocks, parse_moment, MOMENT_HELP};
 use crate::commands::output::{
     can_ask, confirm_unless, count_keys, is_terminal, print, remark, shell_word, Output,

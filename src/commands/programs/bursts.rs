@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout_at, Instant};
 use vaultdb_client::{Cluster, Event, RequestError, Watch, WatchOptions};
 
-use crate::commands::outage::Patience;
+use crate::commands::programs::outage::Patience;
 use crate::commands::output::{remark, to_json};
 use crate::failure::Failure;
 

@@ -6,7 +6,7 @@ use vaultdb_client::{Cluster, CopyOptions, CopyReport, Copying, RequestError, Wr
 use vaultdb_kv::Key;
 
 use crate::commands::client_args::ClusterArgs;
-use crate::commands::keys::key_parser;
+use crate::commands::data::keys::key_parser;
 use crate::commands::output::{count_keys, print_part, remark, shell_word, show_key, Output};
 use crate::commands::prefix::{find_neighbors, warn_and_ask};
 use crate::commands::progress;

@@ -7,7 +7,7 @@ use vaultdb_client::{ChangedKey, Cluster, LogEntry, Moment};
 use vaultdb_kv::Revision;
 
 use crate::commands::client_args::ClusterArgs;
-use crate::commands::key_history::show_revision;
+use crate::commands::data::key_history::show_revision;
 use crate::commands::moment::{parse_moment, MOMENT_HELP};
 use crate::commands::output::{print_part, remark, show_key, to_json, Output};
 use crate::commands::prefix::PrefixArgs;

@@ -1,0 +1,14 @@
+//! The commands that read, write and examine keys.
+
+pub mod change_log;
+pub mod copy;
+pub mod du;
+pub mod grep;
+pub mod history;
+pub mod key_diff;
+pub mod key_history;
+pub mod keys;
+pub mod lease;
+pub mod listing;
+pub mod txn;
+pub mod undo;

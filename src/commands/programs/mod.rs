@@ -1,0 +1,11 @@
+//! The commands that run another program: `run`, `lock` and `watch`.
+
+pub mod bursts;
+pub mod lock;
+pub mod outage;
+pub mod run;
+pub mod supervisor;
+pub mod variables;
+pub mod watch;
+pub mod watch_command;
+pub mod watchdog;
