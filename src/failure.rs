@@ -109,7 +109,7 @@ impl From<LockError> for Failure {
 impl From<BootError> for Failure {
     fn from(error: BootError) -> Self {
         match error {
-            BootError::Unfit(reason) | BootError::Corrupt(reason) => Failure::Fatal(reason),
+            BootError::Fatal(reason) | BootError::Corrupt(reason) => Failure::Fatal(reason),
             BootError::Failed(reason) | BootError::Removed(reason) => Failure::Other(reason),
         }
     }

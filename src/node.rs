@@ -20,7 +20,7 @@ use vaultdb_config::Config;
 use vaultdb_consensus::bootstrap::{
     abandon_cluster, boot, wait_for_leader, wait_for_majority, BootError, Notice, Restorer,
 };
-use vaultdb_consensus::{Consensus, Dismissal};
+use vaultdb_consensus::{Consensus, ShutdownReason};
 use vaultdb_kv::etcd_member::EtcdMember;
 use vaultdb_kv::NodeMode;
 
@@ -188,7 +188,7 @@ async fn take_part(
 async fn failure_of(consensus: &Consensus, config: &Config) -> Failure {
     tokio::select! {
         reason = consensus.failed() => Failure::Fatal(reason),
-        Dismissal { reason, is_removed } = consensus.dismissed() => match is_removed {
+        ShutdownReason { reason, is_removed } = consensus.dismissed() => match is_removed {
             true => removed(reason, config),
             false => Failure::Other(reason),
         },

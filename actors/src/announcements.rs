@@ -32,7 +32,7 @@ async fn update_flags(state: &NodeState, deadline: Instant) -> Option<()> {
     let replica = state.replica()?;
     needed_change(state, &**replica)?;
     // This node may lag behind, and know neither its last announcement nor all members.
-    replica.freshen(Consistency::Linearizable.into(), deadline).await.ok()?;
+    replica.read_barrier(Consistency::Linearizable.into(), deadline).await.ok()?;
     let (before, change) = (replica.store().settings(), needed_change(state, &**replica)?);
     replicate(&**replica, Command::ChangeSettings(change.into()), deadline).await?;
     warn_of_removed_flags(state, &before);
@@ -93,7 +93,7 @@ pub(crate) async fn announce_member(state: &NodeState, member: EtcdMember) {
 async fn insist(state: &NodeState, command: Command, version: u32, is_known: impl Fn(&StateMachine) -> bool) {
     let attempt = async |deadline| {
         let replica = state.replica()?;
-        replica.freshen(Consistency::Linearizable.into(), deadline).await.ok()?;
+        replica.read_barrier(Consistency::Linearizable.into(), deadline).await.ok()?;
         if is_known(replica.store()) {
             return Some(());
         }

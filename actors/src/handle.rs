@@ -177,7 +177,7 @@ impl WorkerHandle {
         Ok(answer)
     }
 
-    /// Like [`WorkerHandle::freshen`], but shares the question to the leader with the reads of this worker.
+    /// Like [`WorkerHandle::read_barrier`], but shares the question to the leader with the reads of this worker.
     pub async fn freshen_store(&self, freshness: Freshness, deadline: Instant) -> Result<(), ReadError> {
         if self.state.barrier().is_some_and(|barrier| barrier.is_fresh(&freshness)) {
             return Ok(());
@@ -293,7 +293,7 @@ impl WorkerHandle {
     }
 
     /// Waits until the local keys are as fresh as wanted, and returns their revision. A following cluster may have to ask its source.
-    pub async fn freshen(&self, freshness: Freshness, deadline: Instant) -> Result<Revision, ReadError> {
+    pub async fn read_barrier(&self, freshness: Freshness, deadline: Instant) -> Result<Revision, ReadError> {
         self.freshen_locally(freshness, deadline).await?;
         let barrier = self.state.barrier().ok_or(ReadError::Unavailable)?;
         barrier.wait_for_source(&freshness, deadline).await?;
@@ -312,7 +312,7 @@ impl WorkerHandle {
         (self.cluster_version() >= needed).then_some((recent, secret))
     }
 
-    /// Like [`WorkerHandle::freshen`], for what must work without the source of a following cluster: tokens, members, probes, backups.
+    /// Like [`WorkerHandle::read_barrier`], for what must work without the source of a following cluster: tokens, members, probes, backups.
     pub async fn freshen_locally(
         &self,
         freshness: Freshness,

@@ -153,7 +153,7 @@ impl NodeState {
         let replica = self.replica().ok_or(ReadError::Unavailable)?;
         if replica.store().history(false).is_err() {
             // This node may lag behind.
-            replica.freshen(Consistency::Linearizable.into(), deadline).await?;
+            replica.read_barrier(Consistency::Linearizable.into(), deadline).await?;
             let (mut applied, until) =
                 (replica.subscribe_applied(), deadline.min(Instant::now() + HISTORY_WAIT_MAX));
             drop(

@@ -92,7 +92,7 @@ impl Handler<ReadIndex> for RaftNodeActor {
     type Result = WhileAwaited<Result<(), ReadError>>;
 
     fn handle(&mut self, msg: ReadIndex, _: &mut Context<Self>) -> Self::Result {
-        WhileAwaited(self.replica.freshen(msg.freshness, msg.deadline))
+        WhileAwaited(self.replica.read_barrier(msg.freshness, msg.deadline))
     }
 }
 

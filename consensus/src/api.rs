@@ -78,7 +78,7 @@ pub struct ClusterStatus {
     /// This node has looked for a leader with a quorum for longer than an election takes. It still knows the name of its last one.
     pub is_cut_off: bool,
     /// What is wrong with this node's network although heartbeats pass.
-    pub handicap: Option<String>,
+    pub network_fault: Option<String>,
     pub members: Vec<MemberStatus>,
     pub last_log: u64,
     pub committed: u64,

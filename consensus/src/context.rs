@@ -51,7 +51,7 @@ pub struct Context {
     pub leaderless: watch::Sender<Duration>,
     /// Why consensus stopped for good.
     pub fatal: watch::Sender<Option<String>>,
-    pub dismissed: watch::Sender<Option<Dismissal>>,
+    pub dismissed: watch::Sender<Option<ShutdownReason>>,
     pub runtime: tokio::runtime::Handle,
     /// Ticks are counted from here.
     pub started: Instant,
@@ -162,7 +162,7 @@ impl Context {
 
 /// Why a node may no longer take part in its cluster.
 #[derive(Debug, Clone)]
-pub struct Dismissal {
+pub struct ShutdownReason {
     pub reason: String,
     /// A removal is final. Otherwise the node has reached another cluster, or peers of a release that it cannot work with.
     pub is_removed: bool,

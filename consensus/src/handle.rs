@@ -28,7 +28,7 @@ use crate::repair::corruption_watch::mark_corruption;
 use crate::start::{self, ConsensusConfig, RaftThread};
 use crate::status::cluster_status;
 use crate::stores::StartError;
-use crate::transport::message::{LeaseQuestion, Request, Response};
+use crate::transport::message::{KeepAliveRequest, Request, Response};
 use crate::write::forward::forward;
 use crate::write::propose::submitted;
 use crate::write_latency::Stages;
@@ -140,8 +140,8 @@ impl Consensus {
     /// [`ReadError::NoLeader`] when no confirmed leader was found in time, [`ReadError::TooStale`] for a read with bounded
     /// staleness, [`ReadError::Behind`] when the local store did not catch up, [`ReadError::Overloaded`],
     /// [`ReadError::Unavailable`].
-    pub async fn freshen(&self, wanted: &Freshness, deadline: Instant) -> Result<(), ReadError> {
-        self.running.reads.freshen(wanted, deadline).await
+    pub async fn read_barrier(&self, wanted: &Freshness, deadline: Instant) -> Result<(), ReadError> {
+        self.running.reads.wait(wanted, deadline).await
     }
 
     /// Asks the leader for the time of a lease, which begins anew with `renew`. Writes no log entry.
@@ -154,7 +154,7 @@ impl Consensus {
         renew: bool,
         deadline: Instant,
     ) -> Result<LeaseTime, ReadError> {
-        self.running.lease_questions.ask(LeaseQuestion { id, renew }, deadline).await
+        self.running.keep_alives.ask(KeepAliveRequest { id, renew }, deadline).await
     }
 
     /// Adds a node as a learner; it becomes a voter once it has caught up. Idempotent. Works on any node.
@@ -198,7 +198,7 @@ impl Consensus {
     }
 
     /// Resolves once this node may no longer take part.
-    pub async fn dismissed(&self) -> crate::context::Dismissal {
+    pub async fn dismissed(&self) -> crate::context::ShutdownReason {
         let mut dismissed = self.running.context.dismissed.subscribe();
         match dismissed.wait_for(Option::is_some).await.ok().and_then(|reason| reason.clone()) {
             Some(reason) => reason,

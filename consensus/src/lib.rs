@@ -52,7 +52,7 @@ pub mod write_latency;
 mod zones;
 
 pub use api::IntegrityStatus;
-pub use context::Dismissal;
+pub use context::ShutdownReason;
 pub use handle::Consensus;
 pub use library_logs::forward_library_logs;
 pub use log_entry::LogPayload;

@@ -26,7 +26,7 @@ use crate::leadership::election_timer::ElectionClock;
 use crate::leadership::probes::{call_back, can_lead, can_replace};
 use crate::leadership::transfer::{hold, move_leader};
 use crate::lease::keeper::LeaseKeeper;
-use crate::lease::questions::LeaseQuestions;
+use crate::lease::questions::KeepAliveSender;
 use crate::log_entry::LogPayload;
 use crate::member_reports::ReportRequests;
 use crate::membership::address_update::AddressUpdate;
@@ -42,12 +42,12 @@ use crate::raft::state_machine::raft_snapshot;
 use crate::raft::type_config::{log_id, raft_log_id, raft_vote, vote, Entry, RaftVote, TypeConfig};
 use crate::read_index::barrier::ReadBarrier;
 use crate::read_index::confirmation::{index_answer, ReadIndex};
-use crate::repair::agreement::Agreement;
+use crate::repair::agreement::ConsistencyCheck;
 use crate::repair::history_check::HistoryCheck;
 use crate::repair::quarantine;
 use crate::repair::scrub::Integrity;
 use crate::snapshot::fetch::Offers;
-use crate::snapshot::receive::{Received, Reception};
+use crate::snapshot::receive::{Received, SnapshotSink};
 use crate::snapshot::room::with_margin;
 use crate::snapshot::transfers::Transfers;
 use crate::transport::hello::{FormAnswer, FormCall, Hello};
@@ -75,15 +75,15 @@ pub struct Running {
     pub read_index: Arc<ReadIndex>,
     pub reads: ReadBarrier,
     pub lease_keeper: Arc<LeaseKeeper>,
-    pub lease_questions: LeaseQuestions,
+    pub keep_alives: KeepAliveSender,
     pub changes: Arc<MembershipChanges>,
     pub addresses: Arc<AddressUpdate>,
     pub standing: Arc<StandingWatch>,
     pub transfers: Arc<Transfers>,
-    pub reception: Arc<Reception>,
+    pub snapshot_sink: Arc<SnapshotSink>,
     pub offers: Offers,
     pub report_requests: ReportRequests,
-    pub agreement: Arc<Agreement>,
+    pub agreement: Arc<ConsistencyCheck>,
     pub history: Arc<HistoryCheck>,
     pub integrity: Arc<Integrity>,
     pub stages: Arc<Stages>,
@@ -171,7 +171,7 @@ impl PeerService for Running {
     }
 
     async fn write_chunk(self: Arc<Self>, caller: Caller, chunk: SnapshotChunk) -> Response {
-        let written = self.reception.clone().write(caller, chunk).await;
+        let written = self.snapshot_sink.clone().write(caller, chunk).await;
         written.map_or_else(Response::Refused, |()| Response::Done)
     }
 
@@ -181,7 +181,7 @@ impl PeerService for Running {
         }
         match request {
             Request::Heartbeat(append) => self.heartbeat(append).await,
-            Request::ReadIndex(proof) => index_answer(self.read_index.get_as_leader(proof).await),
+            Request::ReadIndex(option) => index_answer(self.read_index.get_as_leader(option).await),
             Request::CommitIndex(view) => index_answer(self.read_index.get_for_reader(view).await),
             Request::ConfirmLeader { term } => self.read_index.confirm_leader(term),
             Request::Propose { commands, deadline_ms } => {
@@ -204,9 +204,9 @@ impl PeerService for Running {
 
     fn disconnected(&self, caller: Caller) {
         self.offers.close(caller);
-        let reception = self.reception.clone();
+        let snapshot_sink = self.snapshot_sink.clone();
         // Nobody waits: the next reception does what is left undone.
-        drop(self.context.runtime.spawn_blocking(move || reception.abandon(caller)));
+        drop(self.context.runtime.spawn_blocking(move || snapshot_sink.abandon(caller)));
     }
 }
 
@@ -388,7 +388,7 @@ impl Running {
                 self.history.check_entries(begin.vote, begin.meta.applied.log_id)?;
                 self.free_quarantined_space(begin.meta.bytes()).await?;
                 let may_vacate_for = may_vacate_for(self.context.clone(), &begin);
-                let begun = self.reception.clone().begin(
+                let begun = self.snapshot_sink.clone().begin(
                     caller,
                     begin,
                     self.context.disk_budget.clone(),
@@ -421,7 +421,7 @@ impl Running {
 
     /// Returns this node's vote.
     async fn install_snapshot(&self, caller: Caller) -> Result<vaultdb_storage::Vote, String> {
-        let Received { leader, snapshot, transfer } = self.reception.clone().finish(caller).await?;
+        let Received { leader, snapshot, transfer } = self.snapshot_sink.clone().finish(caller).await?;
         let snapshot = raft_snapshot(snapshot).map_err(|e| e.to_string())?;
         let installed = self.context.raft.install_full_snapshot(raft_vote(leader), snapshot).await;
         let answer = installed.map_err(|e| e.to_string())?;

@@ -28,7 +28,7 @@ use crate::leadership::monitor::monitor_leadership;
 use crate::leadership::timeout_check::check_timeouts;
 use crate::leadership::watch::{self as leadership, watch_leadership};
 use crate::lease::keeper::LeaseKeeper;
-use crate::lease::questions::LeaseQuestions;
+use crate::lease::questions::KeepAliveSender;
 use crate::log_compaction::compact_log;
 use crate::log_entry::PeerNode;
 use crate::membership::address_update::AddressUpdate;
@@ -54,7 +54,7 @@ use crate::repair::replica_check::compare_replicas;
 use crate::repair::scrub::{Integrity, Scrubber};
 use crate::site::SiteClaim;
 use crate::snapshot::fetch::Offers;
-use crate::snapshot::receive::Reception;
+use crate::snapshot::receive::SnapshotSink;
 use crate::snapshot::send::SendLimit;
 use crate::snapshot::transfers::Transfers;
 use crate::stores::{StartError, Stores};
@@ -179,12 +179,12 @@ async fn start_node(mut config: ConsensusConfig, stores: Stores) -> Result<Arc<R
         early_ack: EarlyAck::new(context.clone(), time, proposer.clone()),
         follower_space: Default::default(),
         reads: ReadBarrier::spawn(&context, &read_index, started, config.node.share_reads),
-        lease_questions: LeaseQuestions::spawn(context.clone(), lease_keeper.clone()),
+        keep_alives: KeepAliveSender::spawn(context.clone(), lease_keeper.clone()),
         lease_keeper,
         addresses: Arc::new(AddressUpdate::new(changes.clone())),
         report_requests: Default::default(),
         offers: Offers::new(stores.store.clone(), send_limit),
-        reception: Arc::new(Reception::new(stores.store, transfers.clone(), context.peers.clone())),
+        snapshot_sink: Arc::new(SnapshotSink::new(stores.store, transfers.clone(), context.peers.clone())),
         agreement: Arc::default(),
         election_clock: Arc::new(ElectionClock::new(Instant::now())),
         read_index: read_index.clone(),

@@ -11,10 +11,14 @@ use crate::context::Context;
 use crate::log_entry::PeerNode;
 use crate::membership::quorum::voters_in_force;
 use crate::raft::type_config::{index_of, StoredMembership};
-use crate::repair::agreement::Agreement;
+use crate::repair::agreement::ConsistencyCheck;
 use crate::snapshot::transfers::Transfers;
 
-pub fn cluster_status(context: &Context, transfers: &Transfers, agreement: &Agreement) -> ClusterStatus {
+pub fn cluster_status(
+    context: &Context,
+    transfers: &Transfers,
+    agreement: &ConsistencyCheck,
+) -> ClusterStatus {
     let me = &context.me;
     let metrics = context.raft.metrics().borrow_watched().clone();
     let (effective, committed) = (&metrics.membership_config, &metrics.committed_membership_config);
@@ -44,7 +48,7 @@ pub fn cluster_status(context: &Context, transfers: &Transfers, agreement: &Agre
         leadership,
         leads_alone,
         is_cut_off: *context.leaderless.borrow() > context.timing.election_timeout_max(),
-        handicap: context.campaign_backoff.describe(tokio::time::Instant::now()),
+        network_fault: context.campaign_backoff.describe(tokio::time::Instant::now()),
         members,
         last_log,
         committed,

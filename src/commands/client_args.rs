@@ -14,9 +14,9 @@ use vaultdb_kv::text;
 use vaultdb_kv::units::parse_duration;
 
 use crate::commands::node_args::variable;
-use crate::commands::programs::outage::Patience;
 use crate::commands::output::Output;
 use crate::commands::password::current_password;
+use crate::commands::programs::outage::Patience;
 use crate::commands::target::Target;
 use crate::failure::{Failure, USES_TOKEN};
 use crate::input_file::{is_standard_stream, locate, read_bytes, read_text};

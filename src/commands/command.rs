@@ -9,22 +9,22 @@ use clap::{CommandFactory, Parser, Subcommand};
 use clap_complete::Shell;
 use vaultdb_config::Config;
 
+use crate::commands::access::token::TokenArgs;
 use crate::commands::arguments::{
     move_command_first, node_in_directory, refuse_unknown_command, suggested_commands, with_two_dashes,
 };
 use crate::commands::backup::BackupArgs;
-use crate::commands::cluster::bench::BenchArgs;
 use crate::commands::block_on::block_on;
-use crate::commands::cluster::check::Check;
 use crate::commands::client_command::ClientCommand;
+use crate::commands::cluster::bench::BenchArgs;
+use crate::commands::cluster::check::Check;
 use crate::commands::cluster::dev::Dev;
+use crate::commands::cluster::probe::ProbeArgs;
+use crate::commands::cluster::recover::RecoverArgs;
 use crate::commands::etcd::{Etcd, EtcdArgs};
 use crate::commands::node_args::NodeArgs;
 use crate::commands::output::print;
-use crate::commands::cluster::probe::ProbeArgs;
-use crate::commands::cluster::recover::RecoverArgs;
 use crate::commands::restore::{restorer, RestoreArgs};
-use crate::commands::access::token::TokenArgs;
 use crate::failure::Failure;
 use crate::input_file::locate;
 use crate::node;

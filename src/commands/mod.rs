@@ -1,15 +1,14 @@
 //! The command line: a folder for each group of commands, and files for what they share.
 
 mod access;
-mod cluster;
-mod data;
-pub mod programs;
 mod arguments;
 mod backup;
 mod block_on;
 mod client_args;
 mod client_command;
+mod cluster;
 mod command;
+mod data;
 mod etcd;
 mod etcd_access;
 mod export;
@@ -20,6 +19,7 @@ mod output;
 mod pages;
 mod password;
 mod prefix;
+pub mod programs;
 mod progress;
 mod restore;
 mod saved;

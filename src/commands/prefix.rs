@@ -10,8 +10,8 @@ use std::os::unix::ffi::OsStrExt;
 use clap::Args;
 use vaultdb_client::{Cluster, Item, RequestError};
 
-use crate::commands::programs::outage::is_outage;
 use crate::commands::output::{confirm_unless, remark, shell_word, show_key};
+use crate::commands::programs::outage::is_outage;
 use crate::failure::Failure;
 
 const NAMED_NEIGHBORS_MAX: usize = 3;

@@ -124,24 +124,24 @@ fn within_trust() -> Freshness {
 }
 
 /// Consensus answers all requests that wait with one question to the leader.
-async fn freshen(state: &NodeState, wanted: Freshness, deadline: Instant) -> Result<(), ReadError> {
+async fn read_barrier(state: &NodeState, wanted: Freshness, deadline: Instant) -> Result<(), ReadError> {
     let _timer = state.time_read(Consistency::Linearizable);
-    state.replica().ok_or(ReadError::Unavailable)?.freshen(wanted, deadline).await
+    state.replica().ok_or(ReadError::Unavailable)?.read_barrier(wanted, deadline).await
 }
 
 /// Anyone can send unknown tokens, so their number is limited.
 pub(super) async fn look_up(state: &NodeState, deadline: Instant) -> Result<(), ReadError> {
     let _permit = state.token_lookups.try_acquire().map_err(|_| ReadError::Overloaded)?;
-    freshen(state, Consistency::Linearizable.into(), deadline.min(Instant::now() + LOOKUP_TIMEOUT)).await
+    read_barrier(state, Consistency::Linearizable.into(), deadline.min(Instant::now() + LOOKUP_TIMEOUT)).await
 }
 
 async fn renew_trust(state: &NodeState, check: TokenCheck, deadline: Instant) -> Result<(), ReadError> {
     if check == TokenCheck::Strict {
-        return freshen(state, Consistency::Linearizable.into(), deadline).await;
+        return read_barrier(state, Consistency::Linearizable.into(), deadline).await;
     }
     let is_paused = state.token_renewal_failed.read().is_some_and(|at| at.elapsed() < RENEWAL_PAUSE);
     // Not the request's deadline: a client could skip the check with a short timeout.
-    if !is_paused && freshen(state, within_trust(), Instant::now() + TOKEN_TRUST).await.is_err() {
+    if !is_paused && read_barrier(state, within_trust(), Instant::now() + TOKEN_TRUST).await.is_err() {
         *state.token_renewal_failed.write() = Some(Instant::now());
     }
     Ok(())

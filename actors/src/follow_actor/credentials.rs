@@ -107,7 +107,7 @@ async fn attempt(
     settled: &mut Option<Settled>,
 ) -> Result<(), Failure> {
     let Standby { replica, state, .. } = session.standby;
-    replica.freshen(Consistency::Linearizable.into(), Instant::now() + STEP_TIMEOUT).await?;
+    replica.read_barrier(Consistency::Linearizable.into(), Instant::now() + STEP_TIMEOUT).await?;
     // Before the source is asked: if a later answer is applied first, this one is stale.
     let (taken, local) = (current(session)?, replica.tokens());
     let unchanged = settled.as_ref().filter(|settled| Arc::ptr_eq(&settled.local, &local));

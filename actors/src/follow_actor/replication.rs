@@ -48,7 +48,7 @@ impl Replication<'_> {
     async fn attempt(&mut self) -> Result<Infallible, Failure> {
         let Session { standby, source, .. } = self.session;
         // A new leader may not have applied all that the last one proposed.
-        standby.replica.freshen(Consistency::Linearizable.into(), Instant::now() + STEP_TIMEOUT).await?;
+        standby.replica.read_barrier(Consistency::Linearizable.into(), Instant::now() + STEP_TIMEOUT).await?;
         let (position, state) = (standby.replica.store().revision(), standby.replica.store().follow());
         let mut connection = standby.dial(source, &self.turn).await?;
         let head = &connection.first_head;

@@ -107,9 +107,13 @@ impl Replica for ConsensusReplica {
         self.consensus.is_fresh(wanted)
     }
 
-    fn freshen(&self, wanted: Freshness, deadline: Instant) -> BoxFuture<'static, Result<(), ReadError>> {
+    fn read_barrier(
+        &self,
+        wanted: Freshness,
+        deadline: Instant,
+    ) -> BoxFuture<'static, Result<(), ReadError>> {
         let consensus = self.consensus.clone();
-        async move { consensus.freshen(&wanted, deadline).await }.boxed()
+        async move { consensus.read_barrier(&wanted, deadline).await }.boxed()
     }
 
     fn join(&self, request: JoinRequest, deadline: Instant) -> AdminFuture<JoinReply> {

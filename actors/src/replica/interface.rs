@@ -80,7 +80,8 @@ pub trait Replica: Send + Sync + 'static {
     /// Whether the local store can be read now.
     fn is_fresh(&self, wanted: &Freshness) -> bool;
     /// Waits until the local store is as fresh as wanted.
-    fn freshen(&self, wanted: Freshness, deadline: Instant) -> BoxFuture<'static, Result<(), ReadError>>;
+    fn read_barrier(&self, wanted: Freshness, deadline: Instant)
+        -> BoxFuture<'static, Result<(), ReadError>>;
     fn join(&self, request: JoinRequest, deadline: Instant) -> AdminFuture<JoinReply>;
     /// Returns the new leader's name.
     fn transfer_leader(&self, to: Option<String>, deadline: Instant) -> AdminFuture<String>;

@@ -25,8 +25,8 @@ impl Barrier {
         self.replica.is_fresh(wanted) && !self.needs_source(&self.replica.store().follow(), wanted)
     }
 
-    pub async fn freshen(&self, wanted: Freshness, deadline: Instant) -> Result<(), ReadError> {
-        self.replica.freshen(wanted, deadline).await?;
+    pub async fn read_barrier(&self, wanted: Freshness, deadline: Instant) -> Result<(), ReadError> {
+        self.replica.read_barrier(wanted, deadline).await?;
         self.wait_for_source(&wanted, deadline).await
     }
 

@@ -119,7 +119,7 @@ impl StoreActor {
     }
 
     /// Finishes `read` once the local store is fresh enough.
-    fn freshen(&self, read: Waiting, wanted: Freshness, deadline: Instant) {
+    fn read_barrier(&self, read: Waiting, wanted: Freshness, deadline: Instant) {
         let batcher = self.batchers.as_ref().and_then(|batchers| match wanted.consistency {
             Consistency::Linearizable => Some(&batchers.linearizable),
             Consistency::Lease => Some(&batchers.lease),
@@ -131,7 +131,7 @@ impl StoreActor {
                 let (barrier, mut read) = (self.barrier.clone(), read);
                 actix_rt::spawn(async move {
                     tokio::select! {
-                        fresh = barrier.freshen(wanted, deadline) => read.finish(&fresh),
+                        fresh = barrier.read_barrier(wanted, deadline) => read.finish(&fresh),
                         () = read.abandoned() => {}
                     }
                 });
@@ -227,7 +227,7 @@ impl Handler<ReadKey> for StoreActor {
         if self.barrier.is_fresh(&freshness) {
             return self.reader.read(read);
         }
-        self.freshen(Waiting::Key(self.reader.clone(), read), freshness, deadline);
+        self.read_barrier(Waiting::Key(self.reader.clone(), read), freshness, deadline);
     }
 }
 
@@ -235,7 +235,7 @@ impl Handler<Freshen> for StoreActor {
     type Result = ();
 
     fn handle(&mut self, Freshen { freshness, deadline, reply }: Freshen, _: &mut Context<Self>) {
-        self.freshen(Waiting::Caller(reply), freshness, deadline);
+        self.read_barrier(Waiting::Caller(reply), freshness, deadline);
     }
 }
 
@@ -251,7 +251,7 @@ impl Handler<Scan> for StoreActor {
         let fresh = match &from {
             ScanFrom::Now(freshness) if !self.barrier.is_fresh(freshness) => {
                 let (scan, fresh) = oneshot::channel();
-                self.freshen(Waiting::Caller(scan), *freshness, deadline);
+                self.read_barrier(Waiting::Caller(scan), *freshness, deadline);
                 Some(fresh)
             }
             ScanFrom::Now(_) | ScanFrom::Listing(_) => None,

@@ -81,7 +81,7 @@ impl<R: WaitingRead> Inner<R> {
         reads.retain(|read| !read.is_abandoned());
         let Some(deadline) = deadline.filter(|_| !reads.is_empty()) else { return };
         self.cadence.clone().send(reads.len(), 0, async move {
-            let fresh = self.barrier.freshen(self.level.into(), deadline).await;
+            let fresh = self.barrier.read_barrier(self.level.into(), deadline).await;
             for read in reads {
                 read.finish(&fresh);
             }

@@ -165,7 +165,7 @@ async fn corrupt_data_stay_without_a_majority() {
     fs::write(dir.join("identity.json"), "{").unwrap();
     let before = files(dir);
     let refused = refusal(dir).await;
-    assert!(matches!(refused, BootError::Unfit(_)), "{refused:?}");
+    assert!(matches!(refused, BootError::Fatal(_)), "{refused:?}");
     let text = refused.to_string();
     assert!(text.contains("127.0.0.1:2: ") && text.contains("More than half of the nodes"), "{text}");
     assert!(files(dir) == before, "the data were changed");

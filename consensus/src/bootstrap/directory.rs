@@ -33,7 +33,7 @@ pub(super) struct Found {
 
 /// Nothing is marked yet: the damage may pass, or a member may come that can repair it.
 pub(super) fn damaged(options: &BootOptions, Need { reason, kept, .. }: &Need) -> Result<Found, BootError> {
-    let dir = options.node.data_dir.as_deref().ok_or_else(|| BootError::Unfit(reason.clone()))?;
+    let dir = options.node.data_dir.as_deref().ok_or_else(|| BootError::Fatal(reason.clone()))?;
     let Rebuild { cluster_id, former_id, peers } =
         quarantine::plan(dir, &options.name, reason, &options.known_peers())?;
     let directory =
@@ -52,7 +52,7 @@ pub(super) fn examine(options: &BootOptions) -> Result<Found, BootError> {
         None | Some((Phase::Rebuilding | Phase::Over, _)) => None,
         Some((Phase::Found, _)) if is_forced => None,
         Some((Phase::Found, reason)) if !options.rebuild_after_corruption => {
-            return Err(BootError::Unfit(format!(
+            return Err(BootError::Fatal(format!(
                 "{reason}; rebuild_after_corruption is off: see docs/operate/recovery.md, \"Corrupt data\""
             )));
         }

@@ -16,7 +16,7 @@ use crate::StartError;
 pub enum BootError {
     /// The data cannot be trusted.
     #[error("{0}")]
-    Unfit(String),
+    Fatal(String),
     /// The data is damaged and may be repaired, since nothing has it open.
     #[error("{0}")]
     Corrupt(String),
@@ -36,7 +36,7 @@ impl BootError {
 /// The task has panicked.
 impl From<JoinError> for BootError {
     fn from(e: JoinError) -> Self {
-        BootError::Unfit(e.to_string())
+        BootError::Fatal(e.to_string())
     }
 }
 
@@ -45,7 +45,7 @@ impl From<OfflineError> for BootError {
         match e {
             OfflineError::Storage(StorageError::Corrupt { .. })
             | OfflineError::Identity(IdentityError::Storage(StorageError::Corrupt { .. })) => {
-                BootError::Unfit(e.to_string())
+                BootError::Fatal(e.to_string())
             }
             _ => BootError::Failed(e.to_string()),
         }
@@ -67,7 +67,7 @@ impl From<StorageError> for BootError {
             _ if e.is_damage() => BootError::Corrupt(e.to_string()),
             // A restart of the same release does not help.
             StorageError::UnknownFormat { .. } => BootError::Failed(e.to_string()),
-            _ => BootError::Unfit(e.to_string()),
+            _ => BootError::Fatal(e.to_string()),
         }
     }
 }
@@ -78,7 +78,7 @@ impl From<StartError> for BootError {
             StartError::Storage(e) => e.into(),
             StartError::LogMissing(_) => BootError::Corrupt(as_given(e)),
             // The stores may still be open, so only the next process can repair them.
-            StartError::Corrupt(_) => BootError::Unfit(e.to_string()),
+            StartError::Corrupt(_) => BootError::Fatal(e.to_string()),
             StartError::Certificates(_)
             | StartError::LogPlace(..)
             | StartError::Raft(_)
@@ -96,7 +96,7 @@ impl From<TlsError> for BootError {
 impl From<QuarantineError> for BootError {
     fn from(e: QuarantineError) -> Self {
         match e {
-            QuarantineError::Refused(_) => BootError::Unfit(e.to_string()),
+            QuarantineError::Refused(_) => BootError::Fatal(e.to_string()),
             QuarantineError::Storage(e) => e.into(),
         }
     }

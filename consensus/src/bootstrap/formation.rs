@@ -23,7 +23,7 @@ use crate::transport::places::Place;
 use crate::transport::{server, Connection, TcpAccept};
 
 /// This node's part in forming a cluster. Shared with the tasks that answer the others.
-pub(super) struct Formation {
+pub(super) struct ClusterBootstrap {
     me: Newcomer,
     pub link: Link,
     pub callers: Callers,
@@ -40,7 +40,7 @@ struct State {
     begun: Option<Plan>,
 }
 
-impl Formation {
+impl ClusterBootstrap {
     pub fn new(me: Newcomer, link: Link, holder: Weak<Holder>) -> Arc<Self> {
         Arc::new(Self { me, link, callers: Callers::default(), holder, state: Mutex::default() })
     }
@@ -151,7 +151,7 @@ mod tests {
     #[test]
     fn only_a_plan_of_the_expected_nodes_is_accepted_and_none_after_one_is_begun() {
         let nodes = [node("a", "1"), node("b", "2"), node("c", "3")];
-        let formation = Formation::new(nodes[1].clone(), Link::Plain, Weak::new());
+        let formation = ClusterBootstrap::new(nodes[1].clone(), Link::Plain, Weak::new());
         let accepts =
             |voters: &[Newcomer]| formation.answer(FormCall::Hold(Plan::new(voters))) == FormAnswer::Held;
         assert!(!accepts(&nodes));

@@ -52,7 +52,7 @@ pub(super) enum Healed {
 
 /// `suspected` is why the data did not open.
 pub(super) async fn heal(options: &BootOptions, suspected: Damage) -> Result<Healed, BootError> {
-    let Some(dir) = options.node.data_dir.clone() else { return Err(BootError::Unfit(suspected.reason)) };
+    let Some(dir) = options.node.data_dir.clone() else { return Err(BootError::Fatal(suspected.reason)) };
     let (node, may_repair) = (options.node.clone(), options.rebuild_after_corruption);
     log::warn!("{}: verifying all data", suspected.reason);
     spawn_blocking(move || heal_directory(&dir, &node, may_repair, suspected)).await?
@@ -64,14 +64,14 @@ fn heal_directory(
     may_repair: bool,
     suspected: Damage,
 ) -> Result<Healed, BootError> {
-    let refuse = |reason: &str, why: &str| Err(BootError::Unfit(format!("{reason}; {why}: {MANUAL}")));
+    let refuse = |reason: &str, why: &str| Err(BootError::Fatal(format!("{reason}; {why}: {MANUAL}")));
     let needs = |reason, kept, has_state| Ok(Healed::Needs(Box::new(Need { reason, kept, has_state })));
     // The formats of release 0.1.0 are only converted, not inspected.
     if migration::is_under_way(dir)? {
         return if may_repair {
             needs(suspected.reason, None, false)
         } else {
-            Err(BootError::Unfit(suspected.reason))
+            Err(BootError::Fatal(suspected.reason))
         };
     }
     let mut found = inspect(dir, &node.store)?;

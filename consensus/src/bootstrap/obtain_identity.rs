@@ -17,7 +17,7 @@ use super::directory::{damaged, examine, finish_join, record_force, Found};
 use super::discovery::Discovery;
 use super::error::BootError;
 use super::facts::{Answer, Cluster, Directory, Donor, Entry, Facts, Peer};
-use super::formation::Formation;
+use super::formation::ClusterBootstrap;
 use super::heal::{fetch_snapshot, settle, Need};
 use super::holder::{Holder, HOLDER_ID};
 use super::join_cluster::Join;
@@ -106,7 +106,7 @@ struct Start<'a> {
     identity: Identity,
     is_saved: bool,
     given_peers: Vec<String>,
-    formation: Arc<Formation>,
+    formation: Arc<ClusterBootstrap>,
     port: Port,
     opening: Option<JoinHandle<Result<Stores, StartError>>>,
     unchanged_since: Instant,
@@ -134,7 +134,7 @@ impl<'a> Start<'a> {
             _ => None,
         };
         let held = holder.as_ref().map_or_else(Weak::new, Arc::downgrade);
-        let formation = Formation::new(facts.me.clone(), options.link(None)?, held);
+        let formation = ClusterBootstrap::new(facts.me.clone(), options.link(None)?, held);
         let mut listener = options.raft_port()?;
         listener.start().map_err(BootError::of_raft_port)?;
         Ok(Self {
@@ -259,7 +259,7 @@ impl<'a> Start<'a> {
             }
             Step::Refuse(reason) => {
                 let error = match reason {
-                    WaitReason::NoMajority => BootError::Unfit,
+                    WaitReason::NoMajority => BootError::Fatal,
                     WaitReason::Removed => BootError::Removed,
                     _ => BootError::Failed,
                 };

@@ -145,7 +145,7 @@ impl BootOptions {
     pub(super) fn member(&self, identity: &Identity) -> Result<Member, BootError> {
         identity
             .member(self.addr.clone())
-            .ok_or_else(|| BootError::Unfit("the identity is incomplete".into()))
+            .ok_or_else(|| BootError::Fatal("the identity is incomplete".into()))
     }
 
     /// A connection to another member, for a node that has no state yet.

@@ -45,7 +45,7 @@ pub(super) async fn restore(
         create_dir(&stage)?;
         restorer.restore(&stage, secrets.as_deref()).map_err(BootError::Failed)?;
         let restored = Identity::load(&stage, &me.name)?;
-        let mut restored = restored.ok_or_else(|| BootError::Unfit("the restore left no identity".into()))?;
+        let mut restored = restored.ok_or_else(|| BootError::Fatal("the restore left no identity".into()))?;
         if is_alone {
             restored.cluster_id = restored.cluster_id.as_deref().map(mark_founded);
         }

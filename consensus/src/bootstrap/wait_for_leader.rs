@@ -38,7 +38,7 @@ pub async fn wait_for_leader(consensus: &Consensus) {
 pub async fn wait_for_majority(consensus: &Consensus, notices: &watch::Sender<Option<Notice>>) {
     loop {
         let read =
-            consensus.freshen(&Consistency::Linearizable.into(), Instant::now() + CHECK_INTERVAL).await;
+            consensus.read_barrier(&Consistency::Linearizable.into(), Instant::now() + CHECK_INTERVAL).await;
         match (read, consensus.status().version) {
             (Ok(()), version::UNSET) => {}
             (Ok(()), _) => return,

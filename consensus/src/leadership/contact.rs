@@ -13,7 +13,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::context::Context;
 use crate::read_index::confirmation::ReadIndex;
-use crate::transport::message::Proof;
+use crate::transport::message::ReadOnlyOption;
 
 const TICK: Duration = Duration::from_millis(100);
 
@@ -42,7 +42,7 @@ fn has_heartbeats(context: &Context, read_index: &ReadIndex) -> bool {
 /// Heartbeats do not end the search: a leader without a majority sends them at intervals.
 async fn find_leader(context: &Context, read_index: &ReadIndex) {
     let limit = context.timing.election_timeout_max();
-    while !matches!(timeout(limit, read_index.get(Proof::Quorum)).await, Ok(Ok(_))) {
+    while !matches!(timeout(limit, read_index.get(ReadOnlyOption::Quorum)).await, Ok(Ok(_))) {
         sleep(TICK).await;
     }
 }

@@ -6,7 +6,7 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use vaultdb_kv::NodeId;
+use vaultdb_kv::{majority, NodeId};
 
 use crate::site::Rank;
 use crate::transport::message::Health;
@@ -165,7 +165,7 @@ pub fn successors(voters: &[Voter], committed: u64) -> Vec<Voter> {
 /// stay in its log, and no delete after them could be committed.
 pub fn blocking_full_voter(voter_count: usize, others: &[(NodeId, Health)]) -> Option<NodeId> {
     let with_space = 1 + others.iter().filter(|(_, health)| !health.alarms.is_full).count();
-    if with_space > voter_count / 2 {
+    if with_space >= majority(voter_count) {
         return None;
     }
     others.iter().find(|(_, health)| health.alarms.is_full).map(|(id, _)| *id)

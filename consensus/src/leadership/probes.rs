@@ -12,7 +12,7 @@ use futures::future::join_all;
 use futures::stream::{FuturesUnordered, StreamExt};
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::Instant;
-use vaultdb_kv::{failpoint, NodeId};
+use vaultdb_kv::{failpoint, majority, NodeId};
 
 use super::decision::successors;
 use super::transfer::{recent_transfer, voters_in_contact};
@@ -86,7 +86,7 @@ async fn most_cannot_call(context: &Context, calls: &BTreeMap<NodeId, u64>) -> b
         matches!(response, Some(Response::Refused(_))) && is_silent()
     };
     let failed = join_all(calls.keys().copied().map(cannot_call)).await;
-    failed.iter().filter(|has_failed| **has_failed).count() > calls.len() / 2
+    failed.iter().filter(|has_failed| **has_failed).count() >= majority(calls.len())
 }
 
 /// The best successor whose large messages reach a majority without this node.
@@ -148,7 +148,7 @@ async fn majority_passes<F: Future<Output = bool>>(context: &Context, test: impl
     let (me, membership) = (context.me.id, context.membership());
     let is_majority = |passed: &BTreeSet<NodeId>| {
         let mut voter_sets = membership.get_joint_config().iter();
-        voter_sets.all(|voters| voters.intersection(passed).count() > voters.len() / 2)
+        voter_sets.all(|voters| voters.intersection(passed).count() >= majority(voters.len()))
     };
     let others = membership.voter_ids().filter(|id| *id != me && context.peers.is_reachable(*id));
     let tests = others.map(|id| (id, test(id)));

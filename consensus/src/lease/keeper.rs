@@ -18,7 +18,7 @@ use super::timers::Timers;
 use crate::context::Context;
 use crate::log_entry::SharedCommand;
 use crate::read_index::confirmation::ReadIndex;
-use crate::transport::message::{LeaseAnswer, LeaseQuestion, Proof};
+use crate::transport::message::{KeepAliveRequest, KeepAliveResponse, ReadOnlyOption};
 use crate::write::propose::Proposer;
 
 /// Time between two confirmations for the clock, while there are leases.
@@ -66,13 +66,13 @@ impl LeaseKeeper {
     }
 
     /// One answer for each question, if this node leads. Only the answer that a lease has ended depends on applied entries.
-    pub async fn answer(&self, questions: &[LeaseQuestion]) -> Option<Vec<LeaseAnswer>> {
+    pub async fn answer(&self, questions: &[KeepAliveRequest]) -> Option<Vec<KeepAliveResponse>> {
         let waits_for_apply = failpoint::is_on("keepalive-waits-for-apply");
         // A later deadline is always safe. So a keepalive counts even if its confirmation fails or comes late.
         let arrived = if waits_for_apply { None } else { self.look_up(questions, false) };
-        let index = self.read_index.get_as_leader(Proof::Quorum).await.ok()?;
+        let index = self.read_index.get_as_leader(ReadOnlyOption::Quorum).await.ok()?;
         let mut applied = self.context.applied.clone();
-        if arrived.is_none_or(|answers| answers.contains(&LeaseAnswer::AskAgain)) {
+        if arrived.is_none_or(|answers| answers.contains(&KeepAliveResponse::AskAgain)) {
             drop(timeout(APPLY_WAIT_MAX, applied.wait_for(|applied| *applied >= index)).await);
         }
         let is_current = *applied.borrow() >= index;
@@ -80,18 +80,19 @@ impl LeaseKeeper {
     }
 
     /// `is_current`: whether all entries are applied that were committed when the questions arrived.
-    fn look_up(&self, questions: &[LeaseQuestion], is_current: bool) -> Option<Vec<LeaseAnswer>> {
+    fn look_up(&self, questions: &[KeepAliveRequest], is_current: bool) -> Option<Vec<KeepAliveResponse>> {
         let (mut state, leases) = (self.state()?, self.context.store.leases());
         let now = state.clock.at(Instant::now());
-        let answer = |&LeaseQuestion { id, renew }| match leases.get(id) {
-            _ if state.is_following && renew => LeaseAnswer::AskAgain,
-            Some(lease) if state.is_following && lease.is_ending => LeaseAnswer::Ended,
-            Some(lease) if state.is_following => {
-                LeaseAnswer::Alive(LeaseTime { ttl: lease.terms.ttl, remaining: lease.terms.ttl.duration() })
-            }
+        let answer = |&KeepAliveRequest { id, renew }| match leases.get(id) {
+            _ if state.is_following && renew => KeepAliveResponse::AskAgain,
+            Some(lease) if state.is_following && lease.is_ending => KeepAliveResponse::Ended,
+            Some(lease) if state.is_following => KeepAliveResponse::Alive(LeaseTime {
+                ttl: lease.terms.ttl,
+                remaining: lease.terms.ttl.duration(),
+            }),
             Some(lease) => state.timers.answer(lease, renew, now),
-            None if is_current => LeaseAnswer::Ended,
-            None => LeaseAnswer::AskAgain,
+            None if is_current => KeepAliveResponse::Ended,
+            None => KeepAliveResponse::AskAgain,
         };
         Some(questions.iter().map(answer).collect())
     }
@@ -106,7 +107,7 @@ impl LeaseKeeper {
         loop {
             let next = self.context.tick(TICK);
             let is_needed = self.context.is_leader() && self.context.store.leases().count() > 0;
-            if !is_needed || self.read_index.get_as_leader(Proof::Quorum).await.is_ok() {
+            if !is_needed || self.read_index.get_as_leader(ReadOnlyOption::Quorum).await.is_ok() {
                 if let Some(mut state) = self.state() {
                     state.clock.confirm(Instant::now());
                     self.ticked.notify_one();

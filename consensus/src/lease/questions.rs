@@ -11,7 +11,7 @@ use vaultdb_storage::StateMachine;
 use super::keeper::LeaseKeeper;
 use crate::context::Context;
 use crate::read_index::batches::{serve_batches, Batching};
-use crate::transport::message::{LeaseAnswer, LeaseQuestion, Request, Response};
+use crate::transport::message::{KeepAliveRequest, KeepAliveResponse, Request, Response};
 
 const WAITING_MAX: usize = 65_536;
 const RETRY: Duration = Duration::from_millis(25);
@@ -19,17 +19,17 @@ const RETRY: Duration = Duration::from_millis(25);
 const PAUSE: Duration = Duration::from_millis(5);
 const MESSAGES: Batching = Batching { batch_max: 4_096, eager_max: 1, spacing: PAUSE, in_flight_max: 32 };
 
-type Waiter = (LeaseQuestion, oneshot::Sender<LeaseAnswer>);
+type Waiter = (KeepAliveRequest, oneshot::Sender<KeepAliveResponse>);
 
 /// Usable from any thread.
-pub struct LeaseQuestions {
+pub struct KeepAliveSender {
     queue: mpsc::Sender<Waiter>,
     /// Also held between two attempts.
     places: Semaphore,
     store: Arc<StateMachine>,
 }
 
-impl LeaseQuestions {
+impl KeepAliveSender {
     /// Must be called on the consensus runtime.
     pub fn spawn(context: Arc<Context>, keeper: Arc<LeaseKeeper>) -> Self {
         let (queue, waiting) = mpsc::channel(WAITING_MAX);
@@ -40,22 +40,22 @@ impl LeaseQuestions {
         Self { queue, places: Semaphore::new(WAITING_MAX), store }
     }
 
-    pub async fn ask(&self, question: LeaseQuestion, deadline: Instant) -> Result<LeaseTime, ReadError> {
+    pub async fn ask(&self, question: KeepAliveRequest, deadline: Instant) -> Result<LeaseTime, ReadError> {
         let _place = self.places.try_acquire().map_err(|_| ReadError::Overloaded)?;
         let attempts = async {
             loop {
                 let (waiter, answer) = oneshot::channel();
                 self.queue.send((question, waiter)).await.map_err(|_| ReadError::Unavailable)?;
                 match answer.await {
-                    Ok(LeaseAnswer::Alive(time)) => return Ok(time),
-                    Ok(LeaseAnswer::Ended) => return Err(Refusal::LeaseNotFound.into()),
+                    Ok(KeepAliveResponse::Alive(time)) => return Ok(time),
+                    Ok(KeepAliveResponse::Ended) => return Err(Refusal::LeaseNotFound.into()),
                     // Only after the leader has not renewed it: this node may not have applied a promotion yet.
-                    Ok(LeaseAnswer::AskAgain)
+                    Ok(KeepAliveResponse::AskAgain)
                         if question.renew && self.store.follow().following.is_some() =>
                     {
                         return Err(Refusal::Following.into())
                     }
-                    Ok(LeaseAnswer::AskAgain) | Err(_) => sleep(RETRY).await,
+                    Ok(KeepAliveResponse::AskAgain) | Err(_) => sleep(RETRY).await,
                 }
             }
         };
@@ -83,8 +83,8 @@ async fn serve(context: Arc<Context>, keeper: Arc<LeaseKeeper>, batch: Vec<Waite
 async fn ask_leader(
     context: &Context,
     keeper: &LeaseKeeper,
-    questions: Vec<LeaseQuestion>,
-) -> Option<Vec<LeaseAnswer>> {
+    questions: Vec<KeepAliveRequest>,
+) -> Option<Vec<KeepAliveResponse>> {
     let leadership = context.leadership();
     if leadership.is_local {
         return keeper.answer(&questions).await;

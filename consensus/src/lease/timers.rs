@@ -10,7 +10,7 @@ use vaultdb_kv::limits::LEASE_UPDATES_MAX;
 use vaultdb_kv::{failpoint, Lease, LeaseStamp, LeaseTime, LeaseUpdate, Ttl};
 
 use super::clock::Reading;
-use crate::transport::message::LeaseAnswer;
+use crate::transport::message::KeepAliveResponse;
 
 /// The remaining time of a long lease is saved this often while nobody renews it. Otherwise regular elections would keep it alive.
 const SAVE_INTERVAL: Duration = Duration::from_secs(300);
@@ -72,7 +72,7 @@ impl Timers {
         });
     }
 
-    pub fn answer(&mut self, lease: &Lease, renew: bool, reading: Reading) -> LeaseAnswer {
+    pub fn answer(&mut self, lease: &Lease, renew: bool, reading: Reading) -> KeepAliveResponse {
         let now = reading.time;
         self.start(lease, now);
         let (stamp, ttl) = (lease.stamp(), lease.terms.ttl);
@@ -88,9 +88,9 @@ impl Timers {
             (timer.phase, timer.check_at) = (Phase::Clearing, now);
         }
         match timer.phase {
-            _ if lease.is_ending => LeaseAnswer::Ended,
-            Phase::Expired | Phase::Clearing if renew => LeaseAnswer::AskAgain,
-            _ => LeaseAnswer::Alive(LeaseTime { ttl, remaining: timer.deadline.saturating_sub(now) }),
+            _ if lease.is_ending => KeepAliveResponse::Ended,
+            Phase::Expired | Phase::Clearing if renew => KeepAliveResponse::AskAgain,
+            _ => KeepAliveResponse::Alive(LeaseTime { ttl, remaining: timer.deadline.saturating_sub(now) }),
         }
     }
 
@@ -217,7 +217,7 @@ mod tests {
         }
 
         fn renews(&mut self, at: u64) -> bool {
-            self.timers.answer(&self.lease, true, self.reading(at)) != LeaseAnswer::AskAgain
+            self.timers.answer(&self.lease, true, self.reading(at)) != KeepAliveResponse::AskAgain
         }
     }
 

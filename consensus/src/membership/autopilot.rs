@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
 use openraft::{ChangeMembers, Precondition};
-use vaultdb_kv::{failpoint, NodeId};
+use vaultdb_kv::{failpoint, majority, NodeId};
 
 use super::observations::Observations;
 use super::quorum::{answering, check_quorum_without};
@@ -76,7 +76,7 @@ async fn is_safe(changes: &MembershipChanges, change: &Change) -> bool {
 /// Whether a majority of the voters stays when any one of the living fails. The second voter of a cluster is no worse than
 /// none, and needed for a third.
 fn tolerates_failure(voters: usize, living: usize) -> bool {
-    voters == 2 || living > voters / 2 + 1
+    voters == 2 || living > majority(voters)
 }
 
 /// The next change, and the condition that the membership is still the one it was derived from.
@@ -273,7 +273,7 @@ fn find_dead(membership: &Membership, view: &View<'_>) -> Option<Change> {
     let voters = membership.voter_ids().count();
     let living = membership.voter_ids().filter(|voter| *voter != id && (view.alive)(*voter)).count();
     // A majority of all voters has to commit the change, and a majority of those that stay everything after it.
-    (voters > VOTERS_MIN && living > voters / 2).then_some(Change::RemoveDead { id, is_voter: true })
+    (voters > VOTERS_MIN && living >= majority(voters)).then_some(Change::RemoveDead { id, is_voter: true })
 }
 
 #[cfg(test)]

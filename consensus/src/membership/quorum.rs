@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::RaftError;
 use openraft::{ChangeMembers, Precondition, ServerState};
-use vaultdb_kv::{AdminError, NodeId};
+use vaultdb_kv::{majority, AdminError, NodeId};
 
 use crate::context::Context;
 use crate::leader_call::NotDone;
@@ -86,7 +86,7 @@ pub async fn check_quorum_without(
     let lags: Vec<Option<u64>> = staying.intersection(&answering).map(lag).collect();
     let ready = lags.iter().filter(|lag| lag.is_some_and(|lag| lag <= LAG_ENTRIES_MAX)).count();
     let unknown = lags.iter().filter(|lag| lag.is_none()).count();
-    let needed = staying.len() / 2 + 1;
+    let needed = majority(staying.len());
     if ready < needed && ready + unknown >= needed {
         return Err(NotDone::Retry);
     }
@@ -96,7 +96,7 @@ pub async fn check_quorum_without(
             staying.len()
         ));
     }
-    let needed = voters.len() / 2 + 1;
+    let needed = majority(voters.len());
     if answering.len() < needed {
         return lost(format!(
             "of the {} voters, {} are reachable, but {needed} are needed for a change",

@@ -18,7 +18,7 @@ use crate::log_entry::SharedCommand;
 use crate::options::Autopilot;
 use crate::raft::type_config::Membership;
 use crate::read_index::confirmation::ReadIndex;
-use crate::transport::message::Proof;
+use crate::transport::message::ReadOnlyOption;
 use crate::write::propose::Proposer;
 
 const REGISTER_MS_MAX: u64 = 2_000;
@@ -77,7 +77,8 @@ impl MembershipChanges {
     /// Registers the founders that are not registered yet. Only on the leader, under the lock.
     pub async fn register_founders(&self) -> Result<(), NotDone> {
         // The registrations of earlier leaders must be applied, or a founder that was replaced would get yet another id.
-        let index = self.read_index.get_as_leader(Proof::Quorum).await.map_err(|_| NotDone::Retry)?;
+        let index =
+            self.read_index.get_as_leader(ReadOnlyOption::Quorum).await.map_err(|_| NotDone::Retry)?;
         if self.context.applied.clone().wait_for(|applied| *applied >= index).await.is_err() {
             return Err(AdminError::Unavailable.into());
         }

@@ -12,11 +12,11 @@ use tokio::time::timeout;
 use vaultdb_kv::NodeId;
 
 use super::standing::StandingWatch;
-use crate::context::{Context, Dismissal};
+use crate::context::{Context, ShutdownReason};
 use crate::identity::Member;
 use crate::raft::type_config::{Membership, StoredMembership};
 use crate::read_index::confirmation::ReadIndex;
-use crate::transport::message::{Proof, Request, Response};
+use crate::transport::message::{ReadOnlyOption, Request, Response};
 use crate::transport::peer_table::COPY_PROOF;
 
 /// A node without contact to a leader asks after this time whether it is still a member, in milliseconds. With the
@@ -35,7 +35,7 @@ pub async fn check_removal(
     membership: &StoredMembership,
     leaderless: Duration,
     asked: &mut Option<Instant>,
-) -> Option<Dismissal> {
+) -> Option<ShutdownReason> {
     let me = &context.me;
     let seems_removed =
         !context.is_leader() && membership.log_id().is_some() && membership.get_node(&me.id).is_none();
@@ -51,11 +51,11 @@ pub async fn check_removal(
                 "{} (id {}) was removed from cluster {}: empty its data directory to join again",
                 me.name, me.id, me.cluster_id
             );
-            return Some(Dismissal { reason, is_removed: true });
+            return Some(ShutdownReason { reason, is_removed: true });
         }
     }
     let reason = other_version(context, leaderless)?;
-    Some(Dismissal { reason, is_removed: false })
+    Some(ShutdownReason { reason, is_removed: false })
 }
 
 fn other_version(context: &Context, leaderless: Duration) -> Option<String> {
@@ -76,7 +76,7 @@ pub async fn check_copy(
     context: &Context,
     standing: &StandingWatch,
     leaderless: Duration,
-) -> Option<Dismissal> {
+) -> Option<ShutdownReason> {
     let original = context.peers.original().filter(|_| leaderless >= COPY_PROOF)?;
     standing.remember_original(original.clone()).await;
     let Member { id, name, .. } = &context.me;
@@ -84,7 +84,7 @@ pub async fn check_copy(
         "this data directory is a copy: {name} (id {id}) is running at {original}. {}",
         context.mode.ways_out_of_a_copy()
     );
-    Some(Dismissal { reason, is_removed: false })
+    Some(ShutdownReason { reason, is_removed: false })
 }
 
 /// Whether a node is a member, confirmed by a quorum after the call began.
@@ -94,7 +94,7 @@ pub async fn is_member(context: &Context, read_index: &ReadIndex, id: NodeId) ->
 
 /// Has every change that was committed before the call began.
 pub async fn confirmed_membership(context: &Context, read_index: &ReadIndex) -> Result<Membership, String> {
-    let index = read_index.get(Proof::Quorum).await?;
+    let index = read_index.get(ReadOnlyOption::Quorum).await?;
     let mut applied = context.applied.clone();
     let reached = applied.wait_for(|applied| *applied >= index);
     match timeout(Duration::from_millis(APPLY_MS_MAX), reached).await {

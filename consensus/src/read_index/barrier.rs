@@ -16,7 +16,7 @@ use vaultdb_storage::StateMachine;
 use super::batches::{serve_batches, Batching, ROUNDS};
 use super::confirmation::ReadIndex;
 use crate::context::Context;
-use crate::transport::message::Proof;
+use crate::transport::message::ReadOnlyOption;
 
 /// Reads that may wait for each kind of proof.
 const WAITING_MAX: usize = 65_536;
@@ -71,18 +71,18 @@ impl ReadBarrier {
     pub fn spawn(context: &Arc<Context>, read_index: &Arc<ReadIndex>, started: Instant, share: bool) -> Self {
         let last_round = Arc::new(LastRound { origin: started, begun: AtomicU64::new(0) });
         let batching = if share { ROUNDS } else { Batching { batch_max: 1, in_flight_max: 1, ..ROUNDS } };
-        let queue = |proof| {
+        let queue = |option| {
             let (context, read_index, last_round) = (context.clone(), read_index.clone(), last_round.clone());
             let (waiters, queue) = mpsc::channel(WAITING_MAX);
             let rounds =
-                Arc::new(Rounds { context, read_index, last_round, proof, has_its_place: false.into() });
+                Arc::new(Rounds { context, read_index, last_round, option, has_its_place: false.into() });
             let serve = move |waiters| rounds.clone().serve(waiters);
             tokio::spawn(serve_batches(queue, batching, serve));
             waiters
         };
         Self {
-            quorum: queue(Proof::Quorum),
-            lease: queue(Proof::Lease),
+            quorum: queue(ReadOnlyOption::Quorum),
+            lease: queue(ReadOnlyOption::Lease),
             last_round: last_round.clone(),
             applied: context.applied.clone(),
             store: context.store.clone(),
@@ -99,7 +99,7 @@ impl ReadBarrier {
         }
     }
 
-    pub async fn freshen(&self, wanted: &Freshness, deadline: Instant) -> Result<(), ReadError> {
+    pub async fn wait(&self, wanted: &Freshness, deadline: Instant) -> Result<(), ReadError> {
         if failpoint::is_on("reads-unconfirmed") {
             return Ok(());
         }
@@ -154,7 +154,7 @@ struct Rounds {
     context: Arc<Context>,
     read_index: Arc<ReadIndex>,
     last_round: Arc<LastRound>,
-    proof: Proof,
+    option: ReadOnlyOption,
     /// Remembers that [`Rounds::has_its_place`] was true, which is final.
     has_its_place: AtomicBool,
 }
@@ -170,7 +170,7 @@ impl Rounds {
             // A leader that hangs must not block the round beyond the next election.
             let longest = context.timing.election_timeout_max();
             let index = tokio::select! {
-                index = timeout(longest, self.read_index.get_quickly(self.proof)) => {
+                index = timeout(longest, self.read_index.get_quickly(self.option)) => {
                     index.map_err(|_| "no answer".to_owned()).and_then(|index| index)
                 }
                 _ = leadership.changed() => Err("leadership changed".to_owned()),

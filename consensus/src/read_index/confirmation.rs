@@ -23,7 +23,7 @@ use crate::context::Context;
 use crate::log_entry::LogPayload;
 use crate::raft::type_config::{log_id, StoredMembership};
 use crate::transport::connection::CallError;
-use crate::transport::message::{Proof, ReaderView, Request, Response};
+use crate::transport::message::{ReadOnlyOption, ReaderView, Request, Response};
 
 /// Callers that may wait for a confirmation. Each node has a limited number of rounds in flight.
 const CALLERS_MAX: usize = 4096;
@@ -108,14 +108,14 @@ impl ReadIndex {
     }
 
     /// The read index by the quickest way. Unlike [`ReadIndex::get`], it does not show that the leader reaches a majority.
-    pub async fn get_quickly(&self, proof: Proof) -> Result<u64, String> {
+    pub async fn get_quickly(&self, option: ReadOnlyOption) -> Result<u64, String> {
         let leadership = self.context.leadership();
-        let asks_voters = proof == Proof::Quorum
+        let asks_voters = option == ReadOnlyOption::Quorum
             && !leadership.is_local
             && self.detour_until.lock().is_none_or(|until| until <= Instant::now());
         match &leadership.leader {
             Some(leader) if asks_voters => self.get_as_reader(leader, leadership.term).await,
-            _ => self.get(proof).await,
+            _ => self.get(option).await,
         }
     }
 
@@ -137,7 +137,7 @@ impl ReadIndex {
             tokio::select! {
                 biased;
                 Ok(_) = confirmation, if early.is_err() => {}
-                index = self.get(Proof::Quorum) => {
+                index = self.get(ReadOnlyOption::Quorum) => {
                     return index.inspect(|_| *self.detour_until.lock() = Some(Instant::now() + SURVEY_INTERVAL));
                 }
             }
@@ -152,26 +152,26 @@ impl ReadIndex {
             ReaderView { term: leader.term, membership: leader.membership.log_id().as_ref().map(log_id) };
         match leader.is_established && view == own {
             true => Ok(leader.read_index),
-            false => self.get_as_leader(Proof::Quorum).await,
+            false => self.get_as_leader(ReadOnlyOption::Quorum).await,
         }
     }
 
     /// The read index from the current leader, which has made sure that it still leads.
-    pub async fn get(&self, proof: Proof) -> Result<u64, String> {
+    pub async fn get(&self, option: ReadOnlyOption) -> Result<u64, String> {
         let leadership = self.context.leadership();
         let Some(leader) = &leadership.leader else { return Err("no leader is known".into()) };
         if leadership.is_local {
-            return self.get_as_leader(proof).await;
+            return self.get_as_leader(option).await;
         }
-        index_in(self.context.leader_connection(leader).call(Request::ReadIndex(proof)).await)
+        index_in(self.context.leader_connection(leader).call(Request::ReadIndex(option)).await)
     }
 
     /// The read index if this node leads.
-    pub async fn get_as_leader(&self, proof: Proof) -> Result<u64, String> {
-        if proof == Proof::Lease && failpoint::is_on("lease-without-end") {
+    pub async fn get_as_leader(&self, option: ReadOnlyOption) -> Result<u64, String> {
+        if option == ReadOnlyOption::Lease && failpoint::is_on("lease-without-end") {
             return self.leader_state().await.map(|leader| leader.read_index);
         }
-        if proof == Proof::Lease {
+        if option == ReadOnlyOption::Lease {
             // openraft refuses while leadership is being handed over, which ends the lease.
             let wanted = LinearizerOption::new(None, false).with_wait_timeout(Duration::ZERO);
             if let Ok(linearizer) = self.context.raft.get_read_linearizer(wanted).await {

@@ -11,7 +11,7 @@ use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use parking_lot::Mutex;
 use tokio::time::timeout_at;
-use vaultdb_kv::{failpoint, NodeId};
+use vaultdb_kv::{failpoint, majority, NodeId};
 
 use crate::context::Context;
 use crate::log_entry::PeerNode;
@@ -128,9 +128,9 @@ impl Majority {
 
 /// Not after a change of the leader or of the voters.
 fn suffice(voters: &[BTreeSet<NodeId>], usual: &BTreeSet<NodeId>, given: &[NodeId]) -> bool {
-    voters
-        .iter()
-        .all(|set| set.iter().filter(|id| usual.contains(id) || given.contains(id)).count() > set.len() / 2)
+    voters.iter().all(|set| {
+        set.iter().filter(|id| usual.contains(id) || given.contains(id)).count() >= majority(set.len())
+    })
 }
 
 /// The latest moment that a majority of each set of voters has reached; `None` while one lacks a majority.
@@ -142,7 +142,7 @@ fn reached_by_majorities(
     let majority = |set: &BTreeSet<NodeId>| {
         let mut moments: Vec<Instant> = set.iter().filter_map(|id| reached.get(id).copied()).collect();
         moments.sort_unstable();
-        moments.into_iter().rev().nth(set.len() / 2 - missing)
+        moments.into_iter().rev().nth(majority(set.len()) - 1 - missing)
     };
     voters.iter().map(majority).min().flatten()
 }

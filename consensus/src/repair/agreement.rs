@@ -89,7 +89,7 @@ fn is_majority(ids: &BTreeSet<NodeId>, voters: &[BTreeSet<NodeId>]) -> bool {
 
 /// The results of all comparisons so far.
 #[derive(Debug, Default)]
-pub struct Agreement(Mutex<Known>);
+pub struct ConsistencyCheck(Mutex<Known>);
 
 #[derive(Debug, Default)]
 struct Known {
@@ -101,7 +101,7 @@ struct Known {
     received: BTreeMap<NodeId, Vec<Checkpoint>>,
 }
 
-impl Agreement {
+impl ConsistencyCheck {
     /// Whether another node has a different state, and no majority confirms this one.
     pub fn is_in_doubt(&self) -> bool {
         self.0.lock().differing.values().any(|(_, is_minority)| !is_minority)
@@ -267,7 +267,7 @@ mod tests {
     /// Checkpoints that arrive during a comparison are not overwritten by older ones.
     #[test]
     fn the_latest_checkpoints_are_kept() {
-        let agreement = Agreement::default();
+        let agreement = ConsistencyCheck::default();
         agreement.receive(2, vec![at(7, 1)]);
         agreement.receive(3, vec![at(7, 1)]);
         let mut taken = agreement.take_received();
@@ -282,7 +282,7 @@ mod tests {
     /// Neither a majority that cannot be asked again nor agreement at an earlier index revokes a decision.
     #[test]
     fn a_decision_is_kept() {
-        let agreement = Agreement::default();
+        let agreement = ConsistencyCheck::default();
         let index_and_is_minority =
             || agreement.status(|id| format!("n{id}")).diverged.first().map(|d| (d.index, d.is_minority));
         let (own, other) = ([at(5, 1), at(7, 1)], [at(5, 1), at(7, 2)]);
@@ -303,7 +303,7 @@ mod tests {
     /// A difference is reported once, and kept until the member agrees again or is removed.
     #[test]
     fn differences_are_kept_until_they_end() {
-        let agreement = Agreement::default();
+        let agreement = ConsistencyCheck::default();
         let status = || agreement.status(|id| format!("n{id}"));
         let differs = compared(&[at(7, 1)], &[(2, &[at(7, 1)]), (3, &[at(7, 2)])], &[&[1, 2, 3]]);
         assert_eq!(agreement.add(&differs, |_| true), [(3, 7, true)]);

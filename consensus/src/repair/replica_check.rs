@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use vaultdb_kv::NodeId;
 use vaultdb_storage::DamageKind;
 
-use super::agreement::{self, Agreement, Findings};
+use super::agreement::{self, ConsistencyCheck, Findings};
 use super::history_check::HistoryCheck;
 use crate::context::Context;
 use crate::leadership::transfer::try_transfer_leadership;
@@ -25,7 +25,7 @@ const HAND_OVER_TIMEOUTS_MAX: u32 = 2;
 /// Runs for as long as this node takes part in the cluster; not at all with an interval of 0.
 pub async fn compare_replicas(
     context: Arc<Context>,
-    agreement: Arc<Agreement>,
+    agreement: Arc<ConsistencyCheck>,
     history: Arc<HistoryCheck>,
     interval_ms: u64,
 ) {
@@ -46,7 +46,7 @@ pub async fn compare_replicas(
     }
 }
 
-async fn compare(context: &Context, agreement: &Agreement, membership: &StoredMembership) -> Findings {
+async fn compare(context: &Context, agreement: &ConsistencyCheck, membership: &StoredMembership) -> Findings {
     let me = context.me.id;
     let voters = membership.membership().get_joint_config().clone();
     let peers: BTreeSet<NodeId> = voters.iter().flatten().copied().filter(|id| *id != me).collect();
@@ -68,7 +68,7 @@ async fn compare(context: &Context, agreement: &Agreement, membership: &StoredMe
     findings
 }
 
-fn report(agreement: &Agreement, membership: &StoredMembership, findings: &Findings) {
+fn report(agreement: &ConsistencyCheck, membership: &StoredMembership, findings: &Findings) {
     let new = agreement.add(findings, |id| membership.get_node(&id).is_some());
     for (id, index, is_minority) in new {
         let name = membership.get_node(&id).map_or("", |node| node.name.as_str());

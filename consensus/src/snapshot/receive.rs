@@ -15,7 +15,7 @@ use crate::transport::message::{SnapshotBegin, SnapshotChunk};
 use crate::transport::peer_table::PeerTable;
 use crate::transport::server::Caller;
 
-pub struct Reception {
+pub struct SnapshotSink {
     store: Arc<StateMachine>,
     transfers: Arc<Transfers>,
     peers: Arc<PeerTable>,
@@ -42,7 +42,7 @@ async fn blocking<T: Send + 'static>(
     spawn_blocking(work).await.map_err(|e| e.to_string())?
 }
 
-impl Reception {
+impl SnapshotSink {
     pub fn new(store: Arc<StateMachine>, transfers: Arc<Transfers>, peers: Arc<PeerTable>) -> Self {
         Self { store, transfers, peers, current: Mutex::default() }
     }

@@ -90,7 +90,7 @@ pub struct SnapshotChunk {
 
 /// How a leader makes sure that it still leads before it returns a read index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Proof {
+pub enum ReadOnlyOption {
     /// A quorum confirms it now.
     Quorum,
     /// A quorum confirmed it less than [`crate::Timing::read_lease`] ago.
@@ -107,13 +107,13 @@ pub struct ReaderView {
 
 /// Asks for the remaining time of a lease. With `renew`, it is a keepalive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LeaseQuestion {
+pub struct KeepAliveRequest {
     pub id: LeaseId,
     pub renew: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum LeaseAnswer {
+pub enum KeepAliveResponse {
     Alive(LeaseTime),
     Ended,
     /// The answer depends on a log entry that is not committed yet.
@@ -166,7 +166,7 @@ pub enum Request {
         to: NodeId,
         last: Option<LogId>,
     },
-    ReadIndex(Proof),
+    ReadIndex(ReadOnlyOption),
     /// Asks a voter whether it has voted in no term later than this one.
     ConfirmLeader {
         term: u64,
@@ -206,7 +206,7 @@ pub enum Request {
     ExchangeCheckpoints(#[serde(deserialize_with = "decode_items")] Vec<Checkpoint>),
     /// An append without entries that only announces the leader. Unlike an append, it does not wait for the disk.
     Heartbeat(Append),
-    Leases(#[serde(deserialize_with = "decode_items")] Vec<LeaseQuestion>),
+    Leases(#[serde(deserialize_with = "decode_items")] Vec<KeepAliveRequest>),
     GetAbility,
     /// The sites that the caller knows.
     ExchangeSites(#[serde(deserialize_with = "decode_items")] Vec<SiteClaim>),
@@ -301,7 +301,7 @@ pub enum Response {
     Announce(#[serde(deserialize_with = "decode_items")] Vec<Claim>),
     IsMember(bool),
     Checkpoints(#[serde(deserialize_with = "decode_items")] Vec<Checkpoint>),
-    Leases(#[serde(deserialize_with = "decode_items")] Vec<LeaseAnswer>),
+    Leases(#[serde(deserialize_with = "decode_items")] Vec<KeepAliveResponse>),
     Ability {
         has_space: bool,
         applied: u64,

@@ -15,7 +15,7 @@ async fn accept(cluster: &Cluster, node: usize, command: Arc<Command>) -> Result
 
 /// The fate of an entry, as a linearizable read on a node sees it.
 async fn fate(cluster: &Cluster, node: usize, entry: LogId) -> EntryFate {
-    cluster.nodes[node].freshen(&Consistency::Linearizable.into(), deadline(10_000)).await.unwrap();
+    cluster.nodes[node].read_barrier(&Consistency::Linearizable.into(), deadline(10_000)).await.unwrap();
     cluster.nodes[node].store().fate(entry)
 }
 

@@ -122,7 +122,7 @@ async fn keepalives_write_to_the_log_only_to_clear_a_saved_time() {
     let before = node.status().last_log;
     let renewed = join_all((0..1_000).map(|_| node.lease_time(id, true, deadline(20_000)))).await;
     assert!(renewed.into_iter().all(|time| time.unwrap().remaining.as_secs() == 900));
-    node.freshen(&Default::default(), deadline(20_000)).await.unwrap();
+    node.read_barrier(&Default::default(), deadline(20_000)).await.unwrap();
     assert_eq!(lease().saved_remaining, None);
     assert!(node.status().last_log < before + 10);
     cluster.stop().await;

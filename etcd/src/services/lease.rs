@@ -92,7 +92,7 @@ async fn keys(call: &Call, id: LeaseId) -> Result<Vec<Key>, Error> {
 }
 
 pub(crate) async fn list(_: LeaseLeasesRequest, call: &Call) -> Result<AnswerBody, Error> {
-    let revision = call.worker.node.freshen(Consistency::Linearizable.into(), call.deadline).await?;
+    let revision = call.worker.node.read_barrier(Consistency::Linearizable.into(), call.deadline).await?;
     let (mut all, mut after) = (Vec::new(), None);
     while let page @ [.., last] = &leases::page(&call.worker.node, after, PAGE_ITEMS_MAX)[..] {
         all.extend(page.iter().map(Lease::stamp));

@@ -7,8 +7,8 @@ use vaultdb_kv::member::check_node_name;
 use vaultdb_kv::BadInput;
 
 use crate::commands::client_args::ClusterArgs;
-use crate::commands::output::{confirm_unless, show_key};
 use crate::commands::cluster::status;
+use crate::commands::output::{confirm_unless, show_key};
 use crate::failure::Failure;
 
 #[derive(Debug, Args)]

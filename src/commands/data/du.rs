@@ -9,9 +9,9 @@ use vaultdb_client::{Cluster, Usage, UsageAmount, UsageOrder, UsageQuery};
 use vaultdb_kv::units::{parse_duration, show_size};
 
 use crate::commands::client_args::ClusterArgs;
+use crate::commands::cluster::quota;
 use crate::commands::output::{count_keys, show_key};
 use crate::commands::prefix::PrefixArgs;
-use crate::commands::cluster::quota;
 use crate::failure::Failure;
 
 /// Shows keys, bytes and recent writes for each next part of the path, largest first.

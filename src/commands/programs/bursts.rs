@@ -7,8 +7,8 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout_at, Instant};
 use vaultdb_client::{Cluster, Event, RequestError, Watch, WatchOptions};
 
-use crate::commands::programs::outage::Patience;
 use crate::commands::output::{remark, to_json};
+use crate::commands::programs::outage::Patience;
 use crate::failure::Failure;
 
 /// A burst ends after this long without a change, or at one of the limits. Its last revision is never split.

@@ -13,10 +13,10 @@ use clap::Args;
 use vaultdb_client::{Cluster, Item, RequestError, WatchOptions};
 use vaultdb_kv::units::parse_duration;
 
-use crate::commands::programs::bursts::{Bursts, Watched};
 use crate::commands::client_args::ClusterArgs;
 use crate::commands::output::{remark, show_key};
 use crate::commands::prefix::{neighbors_warning, warn_and_ask, PrefixArgs};
+use crate::commands::programs::bursts::{Bursts, Watched};
 use crate::commands::programs::supervisor::{background_command, exit_with, not_started, Supervisor};
 use crate::commands::programs::variables::{VariableArgs, Variables};
 use crate::failure::Failure;

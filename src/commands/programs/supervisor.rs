@@ -15,8 +15,8 @@ use tokio::time::timeout;
 use vaultdb_kv::unix_ms;
 
 use crate::commands::output::remark;
-use crate::commands::signals::{Signals, EXIT_SIGNALLED};
 use crate::commands::programs::watchdog::Watchdog;
+use crate::commands::signals::{Signals, EXIT_SIGNALLED};
 use crate::failure::Failure;
 
 /// These go to all processes, since a start script would not pass them on.

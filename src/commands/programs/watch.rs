@@ -9,10 +9,10 @@ use vaultdb_client::{Cluster, Event, WatchOptions};
 use vaultdb_kv::units::parse_duration;
 use vaultdb_kv::Revision;
 
-use crate::commands::programs::bursts::{watch_ended, Bursts, Watched};
 use crate::commands::client_args::ClusterArgs;
 use crate::commands::output::{is_terminal, print_part, remark, show_key, to_json, Output};
 use crate::commands::prefix::PrefixArgs;
+use crate::commands::programs::bursts::{watch_ended, Bursts, Watched};
 use crate::commands::programs::watch_command::run_on_changes;
 use crate::failure::Failure;
 

@@ -11,8 +11,8 @@ use std::thread;
 use vaultdb_client::Event;
 use vaultdb_kv::Revision;
 
-use crate::commands::programs::bursts::{Burst, Bursts};
 use crate::commands::output::remark;
+use crate::commands::programs::bursts::{Burst, Bursts};
 use crate::commands::programs::supervisor::{background_command, exit_with, not_started, Supervisor};
 use crate::failure::Failure;
 

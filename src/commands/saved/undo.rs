@@ -11,8 +11,8 @@ use vaultdb_kv::quota::WriteOrder;
 use vaultdb_kv::Revision;
 
 use super::spool::SortedKeys;
-use crate::commands::output::show_key;
 use crate::commands::cluster::quota::forecast;
+use crate::commands::output::show_key;
 use crate::failure::Failure;
 
 /// An undo `from` the keys of the cluster `to` those of a source.

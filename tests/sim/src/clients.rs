@@ -188,7 +188,7 @@ impl Clients {
     async fn get(&self, node: usize, register: usize, wanted: Freshness) -> Option<Option<(Revision, u64)>> {
         let key = key(register);
         let work = async move |node: Consensus| {
-            node.freshen(&wanted, Instant::now() + REQUEST_MAX).await.ok()?;
+            node.read_barrier(&wanted, Instant::now() + REQUEST_MAX).await.ok()?;
             let found = node.store().get(&key).ok()?;
             Some(found.map(|found| {
                 (found.revision, String::from_utf8_lossy(&found.value).trim().parse().unwrap_or(0))

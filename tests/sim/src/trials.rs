@@ -161,9 +161,10 @@ impl Trials<'_> {
         slow_down(Some(STALLING_FSYNC));
         for node in self.all().into_iter().cycle().take(15) {
             sleep(OUTAGE).await;
-            if let Some(handicap) = self.cluster.report(node).await.and_then(|report| report.status.handicap)
+            if let Some(network_fault) =
+                self.cluster.report(node).await.and_then(|report| report.status.network_fault)
             {
-                fail(&format!("only the disks are slow, but {handicap}"));
+                fail(&format!("only the disks are slow, but {network_fault}"));
             }
         }
         slow_down(None);

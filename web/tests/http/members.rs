@@ -109,7 +109,7 @@ pub fn cluster() -> ClusterStatus {
         leadership: Leadership { term: 3, leader: Some(leader), is_local: true },
         leads_alone: false,
         is_cut_off: false,
-        handicap: None,
+        network_fault: None,
         leader_committed: 0,
         members: vec![
             status(member(1, "node0"), MemberRole::Voter, None),

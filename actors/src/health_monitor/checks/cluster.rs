@@ -46,7 +46,7 @@ impl Check for Cluster {
         }
         findings.extend(self.unreachable_peers(status, observed));
         findings.extend(self.lagging_peers(status, observed));
-        findings.extend(status.handicap.clone().map(local));
+        findings.extend(status.network_fault.clone().map(local));
         findings.extend(self.commit_stall(status, observed).map(local));
         findings.extend(self.apply_lag(status, observed).map(local));
         let state = HealthState::of_reasons(findings.iter().map(|finding| finding.text.clone()));

@@ -30,7 +30,7 @@ fn reads(worker: &WorkerHandle, freshness: Freshness, timeout_ms: u64) -> Vec<Re
             .scan(ScanFrom::Now(freshness), page, deadline)
             .map(|read| Ok(read?.0.revision()))
             .boxed_local(),
-        worker.freshen(freshness, deadline).boxed_local(),
+        worker.read_barrier(freshness, deadline).boxed_local(),
         read_history(worker, freshness, deadline, |history| Ok(history.span().current)).boxed_local(),
         txn.map(|read| match read {
             Ok(done) => Ok(done.revision),
@@ -89,7 +89,7 @@ async fn a_strong_read_sees_all_that_the_source_had_acknowledged() {
 async fn without_the_source_only_strong_reads_of_keys_fail() {
     let standby = Standby::following().await;
     let worker = &standby.node.worker;
-    worker.freshen(Freshness::default(), within(5_000)).await.unwrap();
+    worker.read_barrier(Freshness::default(), within(5_000)).await.unwrap();
     standby.source.set(|behavior| behavior.failure = Some(unreachable()));
     let names_cause =
         |read: &_| matches!(read, Err(ReadError::SourceUnavailable { reason }) if reason.contains("refused"));

@@ -95,7 +95,7 @@ async fn only_the_leader_applies_but_every_node_knows_the_lag() {
     standby.node.fake.lead(Some(1));
     // The task that answers reads also ends the leader's work, at the latest before its second answer.
     for _ in 0..2 {
-        standby.node.worker.freshen(Default::default(), within(5_000)).await.unwrap();
+        standby.node.worker.read_barrier(Default::default(), within(5_000)).await.unwrap();
     }
     standby.source.put("a", "1");
     standby.source.put("a", "2");

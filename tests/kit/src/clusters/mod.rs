@@ -157,7 +157,7 @@ pub async fn read_at(
     key: &str,
     ms: u64,
 ) -> Result<Option<String>, ReadError> {
-    node.freshen(&wanted, deadline(ms)).await?;
+    node.read_barrier(&wanted, deadline(ms)).await?;
     Ok(stored(node, key))
 }
 

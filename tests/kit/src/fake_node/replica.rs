@@ -105,7 +105,11 @@ impl Replica for FakeNode {
         *wanted == Consistency::Stale.into() || (*wanted == of_tokens && self.behavior().trusts_tokens)
     }
 
-    fn freshen(&self, wanted: Freshness, deadline: Instant) -> BoxFuture<'static, Result<(), ReadError>> {
+    fn read_barrier(
+        &self,
+        wanted: Freshness,
+        deadline: Instant,
+    ) -> BoxFuture<'static, Result<(), ReadError>> {
         self.read_requests.fetch_add(1, SeqCst);
         self.reads.lock().unwrap().push((wanted, deadline.saturating_duration_since(Instant::now())));
         if let Some(error) = self.behavior.lock().unwrap().read_errors.pop_front() {
@@ -178,7 +182,7 @@ impl Replica for FakeNode {
             leadership: self.leadership.borrow().as_ref().clone(),
             leads_alone: behavior.leads_without_quorum,
             is_cut_off: false,
-            handicap: None,
+            network_fault: None,
             leader_committed: 0,
             members: vec![status(0, true, 0, 0), peer],
             last_log: committed,
