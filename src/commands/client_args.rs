@@ -16,7 +16,7 @@ use vaultdb_kv::units::parse_duration;
 use crate::commands::node_args::variable;
 use crate::commands::output::Output;
 use crate::commands::password::current_password;
-use crate::commands::programs::outage::Patience;
+use crate::commands::programs::outage::RetryPolicy;
 use crate::commands::target::Target;
 use crate::failure::{Failure, USES_TOKEN};
 use crate::input_file::{is_standard_stream, locate, read_bytes, read_text};
@@ -25,13 +25,13 @@ const ENDPOINTS_DEFAULT: &str = ":11000";
 
 #[derive(Debug, Clone, Args)]
 pub struct ClientArgs {
-    /// Access token; better in the variable VAULTDB_TOKEN
+    /// Access token; prefer the environment variable VAULTDB_TOKEN
     #[arg(long, value_name = "TOKEN")]
     token: Option<String>,
     /// File with the access token; - is standard input [default: VAULTDB_TOKEN_FILE]
     #[arg(long, value_name = "FILE", conflicts_with = "token")]
     token_file: Option<PathBuf>,
-    /// Use TLS, and trust this authority: ca.pem in a node's data directory [default: VAULTDB_TLS_CA]
+    /// Use TLS, and trust this certificate authority (CA): ca.pem in a node's data directory [default: VAULTDB_TLS_CA]
     // An id of its own: clap passes global flags up to the flags of a node, which have one of this name.
     #[arg(id = "client_tls_ca", long = "tls-ca", value_name = "FILE")]
     tls_ca: Option<PathBuf>,
@@ -115,7 +115,9 @@ impl ClientArgs {
         {
             (Some(certificate), Some(key)) => Ok(Some([certificate, key])),
             (None, None) => Ok(None),
-            _ => Err("give both --client-cert and --client-key, or both of their variables".into()),
+            _ => {
+                Err("give both --client-cert and --client-key, or both of their environment variables".into())
+            }
         }
     }
 }
@@ -133,7 +135,7 @@ fn path_variable(env: &[(OsString, OsString)], name: &str) -> Option<PathBuf> {
 
 #[derive(Debug, Args)]
 pub struct ClusterArgs {
-    /// HTTP addresses of nodes; the first that answers is used [default: VAULTDB_ENDPOINTS, or localhost:11000]
+    /// HTTP addresses of nodes; the first that responds is used [default: VAULTDB_ENDPOINTS, or localhost:11000]
     #[arg(long, value_name = "HOST:PORT,...")]
     endpoints: Option<String>,
     /// For how long a request is retried [default: 10s; import, follow start: 30s; follow promote: 3m; run, watch with a command, lease keep-alive: no limit]
@@ -153,11 +155,11 @@ pub struct ClusterArgs {
 }
 
 impl ClusterArgs {
-    pub fn patience(&self) -> Patience {
+    pub fn retry_policy(&self) -> RetryPolicy {
         if self.timeout.is_some() {
-            Patience::OneRequest
+            RetryPolicy::OneRequest
         } else {
-            Patience::AnyOutage
+            RetryPolicy::AnyOutage
         }
     }
 
@@ -216,14 +218,14 @@ impl ClusterArgs {
         options: &Options,
         env: &[(OsString, OsString)],
     ) -> Result<String, Failure> {
-        // In etcd's place, a node may have users without TLS.
+        // In etcd mode, a node may have users without TLS.
         let given = self.endpoints.as_deref().or_else(|| variable(env, "VAULTDB_ENDPOINTS")?.to_str());
         let says_http =
             given.unwrap_or_default().split(',').all(|address| address.trim().starts_with("http://"));
         if options.credentials.tls.is_none() && !says_http {
             return Err(Failure::usage(
                 "a password is only sent over TLS: give --tls-ca with the file <data-dir>/ca.pem of a node. \
-                 For a node in etcd's place without TLS, begin its address with http://",
+                 For a node in etcd mode without TLS, begin its address with http://",
             ));
         }
         USES_TOKEN.store(false, Relaxed);

@@ -45,7 +45,7 @@ enum Action {
     Show(LeaseName),
     /// Gives a lease its full time to live again.
     Renew(LeaseName),
-    /// Renews a lease again and again, until it ends or this command is stopped.
+    /// Renews a lease repeatedly, until it ends or this command is stopped.
     KeepAlive(LeaseName),
     /// Ends a lease, which deletes its keys and releases its locks.
     Revoke(LeaseName),
@@ -76,7 +76,7 @@ impl LeaseArgs {
                 output.print(&format!("renewed for {}", show_duration(lease.ttl_ms)), &terms(lease))
             }
             Action::KeepAlive(LeaseName { id }) => loop {
-                let renewed = self.cluster.patience().ask(async || cluster.keep_alive(id).await).await?;
+                let renewed = self.cluster.retry_policy().ask(async || cluster.keep_alive(id).await).await?;
                 let Lease { ttl_ms, .. } = renewed.ok_or_else(|| ended(id))?;
                 tokio::time::sleep(Duration::from_millis(ttl_ms / RENEWALS_PER_TTL)).await;
             },
@@ -130,7 +130,7 @@ fn row([id, ttl, left, owner, keys]: [&str; 5]) -> String {
 fn describe(lease: &Value) -> Result<String, Failure> {
     let LeaseView { lease, ttl_ms, remaining_ms, owner, keys, more_keys, .. } =
         LeaseView::<Item>::deserialize(lease)
-            .map_err(|error| Failure::Other(format!("the answer is not a lease: {error}")))?;
+            .map_err(|error| Failure::Other(format!("the response is not a lease: {error}")))?;
     let keys: Vec<_> =
         keys.iter().map(|item| show_key(&item.key)).chain(more_keys.then(|| "…".into())).collect();
     Ok(row([

@@ -8,7 +8,7 @@ use tokio::time::{sleep, timeout_at, Instant};
 use vaultdb_client::{Cluster, Event, RequestError, Watch, WatchOptions};
 
 use crate::commands::output::{remark, to_json};
-use crate::commands::programs::outage::Patience;
+use crate::commands::programs::outage::RetryPolicy;
 use crate::failure::Failure;
 
 /// A burst ends after this long without a change, or at one of the limits. Its last revision is never split.
@@ -45,7 +45,7 @@ pub struct Bursts<'a> {
     cluster: &'a Cluster,
     keys: Watched<'a>,
     options: WatchOptions,
-    patience: Patience,
+    retry_policy: RetryPolicy,
     /// The longest of the random waits by which several instances react one after the other.
     splay: Duration,
 }
@@ -55,18 +55,19 @@ impl<'a> Bursts<'a> {
         cluster: &'a Cluster,
         keys: Watched<'a>,
         options: WatchOptions,
-        patience: Patience,
+        retry_policy: RetryPolicy,
         splay: Duration,
     ) -> Result<Self, Failure> {
-        let watch = patience.ask(async || keys.begin(cluster, options).await).await?;
-        Ok(Self { watch, cluster, keys, options, patience, splay })
+        let watch = retry_policy.ask(async || keys.begin(cluster, options).await).await?;
+        Ok(Self { watch, cluster, keys, options, retry_policy, splay })
     }
 
     pub async fn next(&mut self, revisions_max: u64) -> Result<Burst, Failure> {
-        let mut events = match self.patience.ask(async || self.watch.next().await).await {
+        let mut events = match self.retry_policy.ask(async || self.watch.next().await).await {
             Err(error) if self.may_start_over(&error) => {
                 remark(&format!("starting over, because changes were missed: {error}"));
-                *self = Self::begin(self.cluster, self.keys, self.options, self.patience, self.splay).await?;
+                *self =
+                    Self::begin(self.cluster, self.keys, self.options, self.retry_policy, self.splay).await?;
                 self.wait_for_turn().await;
                 return Ok(Burst::default());
             }
@@ -98,7 +99,7 @@ impl<'a> Bursts<'a> {
 
     /// A long outage, a restore or a new cluster ends the history of a watch. Whoever names its first revision wants every change, or an error.
     fn may_start_over(&self, error: &RequestError) -> bool {
-        self.patience == Patience::AnyOutage
+        self.retry_policy == RetryPolicy::AnyOutage
             && self.options.since.is_none()
             && matches!(error.code(), Some("compacted" | "future_revision"))
     }

@@ -32,8 +32,8 @@ const EXIT_LOCKED: i32 = 124;
 const EXIT_LOST: i32 = 125;
 
 const AFTER_HELP: &str = "\
-The command gets the variables VAULT_FENCE and VAULT_LEASE. If the lock is lost or cannot be renewed,
-the command and its children get SIGTERM, then SIGKILL.
+The command gets the environment variables VAULT_FENCE (the fencing token) and VAULT_LEASE. If the lock
+is lost or cannot be renewed, the command and its children get SIGTERM, then SIGKILL.
 
 The exit code is that of the command, or 124 if --wait has passed, 125 if the lock was lost, and 127 if
 the command cannot be started.";
@@ -160,7 +160,7 @@ impl Holder<'_> {
     }
 
     async fn renew(&self) -> Result<(), String> {
-        let (deadline, mut cause) = (self.time(TERMINATE_AT), "no answer".to_owned());
+        let (deadline, mut cause) = (self.time(TERMINATE_AT), "no response".to_owned());
         while Instant::now() < deadline {
             let sent = Instant::now();
             match timeout_at(deadline, self.cluster.keep_alive(self.lock.lease)).await {

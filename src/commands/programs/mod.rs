@@ -7,5 +7,4 @@ pub mod run;
 pub mod supervisor;
 pub mod variables;
 pub mod watch;
-pub mod watch_command;
 pub mod watchdog;

@@ -10,14 +10,14 @@ use crate::commands::output::remark;
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Patience {
+pub enum RetryPolicy {
     /// The timeout of one request applies.
     OneRequest,
     /// Only the user ends the wait, with a signal.
     AnyOutage,
 }
 
-impl Patience {
+impl RetryPolicy {
     pub async fn ask<T>(
         self,
         mut request: impl AsyncFnMut() -> Result<T, RequestError>,

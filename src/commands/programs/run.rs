@@ -26,7 +26,8 @@ const ENVIRONMENT_BYTES_MAX: usize = 1 << 20;
 const VARIABLE_OVERHEAD_BYTES: usize = 10;
 /// A listing begins again if its node restarts and its revision is compacted between two pages.
 const LISTINGS_MAX: usize = 100;
-const TOO_LARGE: &str = "the keys with this prefix have more than 1 MiB, which is too much for variables";
+const TOO_LARGE: &str =
+    "the keys with this prefix have more than 1 MiB, which is too much for environment variables";
 
 const AFTER_HELP: &str = "\
 A name is the key without the prefix, with _ for each character other than a letter or a digit.
@@ -40,7 +41,7 @@ Example:
 pub struct RunArgs {
     #[command(flatten)]
     prefix: PrefixArgs,
-    /// Stop the command and start it again when the variables change
+    /// Stop the command and start it again when the environment variables change
     #[arg(long)]
     restart: bool,
     /// The time between SIGTERM and SIGKILL
@@ -75,10 +76,11 @@ impl RunArgs {
     }
 
     async fn supervise(&self, cluster: &Cluster, prefix: &[u8]) -> Result<(), Failure> {
-        let (patience, splay) = (self.cluster.patience(), self.splay.unwrap_or_default());
+        let (retry_policy, splay) = (self.cluster.retry_policy(), self.splay.unwrap_or_default());
         // The watch begins before the read, so no change falls between them.
         let mut bursts =
-            Bursts::begin(cluster, Watched::Prefix(prefix), WatchOptions::default(), patience, splay).await?;
+            Bursts::begin(cluster, Watched::Prefix(prefix), WatchOptions::default(), retry_policy, splay)
+                .await?;
         let mut variables = self.read_first(cluster, prefix).await?;
         let mut supervisor = Supervisor::new()?;
         loop {
@@ -120,7 +122,7 @@ impl RunArgs {
         loop {
             bursts.next(u64::MAX).await?;
             let Some(items) = self.read(cluster, prefix).await? else {
-                remark(&format!("the command keeps its variables: {TOO_LARGE}"));
+                remark(&format!("the command keeps its environment variables: {TOO_LARGE}"));
                 continue;
             };
             neighbors_warning(prefix, &items).inspect(|warning| remark(warning));
@@ -128,7 +130,7 @@ impl RunArgs {
                 variables if variables == *current => {}
                 // The folder was probably moved or deleted by mistake.
                 variables if variables.is_empty() => remark(&format!(
-                    "the command keeps its variables: the prefix {} gives none now",
+                    "the command keeps its environment variables: the prefix {} gives none now",
                     show_key(prefix)
                 )),
                 variables => return Ok(variables),
@@ -140,7 +142,7 @@ impl RunArgs {
     async fn read(&self, cluster: &Cluster, prefix: &[u8]) -> Result<Option<Vec<Item>>, RequestError> {
         let mut listings = 1;
         loop {
-            match self.cluster.patience().ask(async || list(cluster, prefix).await).await {
+            match self.cluster.retry_policy().ask(async || list(cluster, prefix).await).await {
                 Err(error) if error.code() == Some("compacted") && listings < LISTINGS_MAX => listings += 1,
                 result => return result,
             }

@@ -31,7 +31,7 @@ pub struct VariableArgs {
     /// Write the names in capitals, so that db/host becomes DB_HOST
     #[arg(long)]
     upcase: bool,
-    /// Let keys set these variables, such as PATH or 'LD_*', although they choose which code runs
+    /// Let keys set these environment variables, such as PATH or 'LD_*', although they choose which code runs
     #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
     allow: Vec<String>,
 }
@@ -66,7 +66,7 @@ impl VariableArgs {
         } else if is_guarded && !self.allow.iter().any(|pattern| matches(pattern, name)) {
             Some(format!("to let it set {name}, give --allow {name}"))
         } else if value.contains(&0) || name.len() + value.len() > VARIABLE_BYTES_MAX {
-            Some("a variable cannot hold a zero byte, or more than 128 KiB".into())
+            Some("an environment variable cannot hold a zero byte, or more than 128 KiB".into())
         } else {
             earlier.contains_key(name).then(|| format!("an earlier key has set {name}"))
         }

@@ -93,7 +93,7 @@ fn a_program_keeps_running_when_all_its_keys_are_gone() {
     output_of(&cluster, "mv --prefix app/ old/");
     eventually("it says so", LIMIT, || {
         let text = fs::read_to_string(&errors).unwrap();
-        text.contains("keeps its variables").then_some(()).ok_or(text)
+        text.contains("keeps its environment variables").then_some(()).ok_or(text)
     });
     cluster.must_put(0, "app/N", "2");
     assert_eq!(run.line(), "2");

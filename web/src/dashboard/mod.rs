@@ -3,7 +3,6 @@
 //! The node that serves the page polls the others over HTTP, without consensus, so both also work without a quorum.
 
 pub(crate) mod cluster;
-mod key_count;
 mod member_reports;
 pub(crate) mod node_report;
 pub(crate) mod page;

@@ -5,7 +5,6 @@ pub(crate) mod backup;
 mod body;
 pub(crate) mod change_log;
 pub(crate) mod copy;
-mod counters;
 pub(crate) mod early_ack;
 pub(crate) mod events;
 pub(crate) mod faults;

@@ -1,9 +1,8 @@
 //! `vaultdb follow`: makes a cluster follow another one, and ends that.
 //!
-//! The cluster does the work. `first_copy` only watches it, and `report` puts its answers into words.
+//! The cluster does the work. `command` sends the requests, and `report` puts the responses into words.
 
 mod command;
-mod first_copy;
 mod report;
 
 pub use command::FollowArgs;
