@@ -130,7 +130,7 @@ impl ContinuousBackup {
             settings::await_flags(&worker).await;
         }
         log::info!(
-            "continuous backup to {location}; a restore needs this URL with its keys, the private key if it is encrypted, \
+            "continuous backup to {location}; a restore needs this URL with its credentials, the private key if it is encrypted, \
              and the cluster secret: keep copies outside the cluster"
         );
         // On another node, a missing directory means that the share is not mounted. And no request may create one.

@@ -1,4 +1,4 @@
-//! Where a node in etcd's place keeps its files, within the directory that etcd's flags name (ADR 49).
+//! Where a node in etcd mode keeps its files, within the directory that etcd's flags name (ADR 49).
 //!
 //! ```text
 //! member/vaultdb/         the node's own data directory
@@ -23,7 +23,7 @@ use crate::security::was_started;
 
 pub const ORIGIN_FILE: &str = "vaultdb.origin";
 const OWN: &str = "vaultdb";
-const README: &str = "VaultDB runs in etcd's place here. Its data are in member/vaultdb/.
+const README: &str = "VaultDB runs in etcd mode here. Its data are in member/vaultdb/.
 This folder keeps etcd from starting with no data or old data, and copies of member/snap/db from passing for backups.
 For a backup, or to go back to etcd, use `etcdctl snapshot save` and `etcdutl snapshot restore`.
 ";

@@ -1,4 +1,4 @@
-//! What a node has in addition to its configuration when it runs in etcd's place (ADR 48).
+//! What a node has in addition to its configuration when it runs in etcd mode (ADR 48).
 //!
 //! Invariant: such a node has no cluster secret. It listens only at the addresses that are listed here, and at `VAULTDB_HADDR`.
 
@@ -58,7 +58,7 @@ impl EtcdSetup {
     }
 }
 
-/// For a node that does not run in etcd's place. Earlier releases have started beside etcd's files, and such a node keeps its own data.
+/// For a node that does not run in etcd mode. Earlier releases have started beside etcd's files, and such a node keeps its own data.
 ///
 /// # Errors
 /// If the node would start without the keys that are in the directory.
@@ -67,7 +67,7 @@ pub fn refuse_directory_of_etcd(data_dir: &Path) -> Result<(), Failure> {
     let reason = if was_started(data_dir) {
         return Ok(());
     } else if was_started(&Layout::of(data_dir).own_dir()) {
-        format!("\"{dir}\" has the data of another node in a subfolder: if it ran in etcd's place, start it with `vaultdb etcd`")
+        format!("\"{dir}\" has the data of another node in a subfolder: if it ran in etcd mode, start it with `vaultdb etcd`")
     } else if is_data_directory(data_dir) {
         format!(
             "\"{dir}\" is a data directory of etcd, and this node would start without its keys: run `vaultdb etcd` with \

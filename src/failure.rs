@@ -94,7 +94,7 @@ fn advice(error: &RequestError) -> &'static str {
         Some(ErrorKind::Unreachable(reason)) if reason.contains("certificate") => ". Check --tls-ca or VAULTDB_TLS_CA",
         _ if error.is_unreachable() => {
             ". Is a node running? Start one with `vaultdb dev`, or give its address with --endpoints or VAULTDB_ENDPOINTS. \
-             In etcd's place, it needs VAULTDB_HADDR=localhost:11000"
+             In etcd mode, it needs VAULTDB_HADDR=localhost:11000"
         }
         _ => "",
     }

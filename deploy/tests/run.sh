@@ -73,4 +73,4 @@ pass "a node runs in the image"
 docker load --quiet --input "$DIST_DIR"/*-etcd.tar.gz
 docker run --rm --network none "$ETCD_IMAGE" sh -ec \
     'etcd & etcdctl --dial-timeout 60s --command-timeout 60s put color blue; etcdctl snapshot save s.db; etcdutl snapshot status s.db'
-pass "the image for etcd's place has etcd, etcdctl and etcdutl"
+pass "the image for etcd mode has etcd, etcdctl and etcdutl"

@@ -16,7 +16,7 @@ pub struct Page {
     pub text: String,
 }
 
-/// In etcd's place, etcd's page has these, too.
+/// In etcd mode, etcd's page has these, too.
 pub fn write_backup(page: &mut Page, backup: &BackupStatus) {
     let help = "Age of the newest restorable moment. Without one, the time since the node started.";
     page.gauge("vaultdb_backup_age_seconds", help, Seconds(backup.age.as_micros() as u64));

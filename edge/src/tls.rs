@@ -58,7 +58,7 @@ async fn admit(
     chain: &[CertificateDer<'static>],
     rules: &CertificateRules,
 ) -> Result<(), String> {
-    let checked = match shown.ok_or("the client has shown no certificate")?.verify() {
+    let checked = match shown.ok_or("the client has presented no certificate")?.verify() {
         Ok(()) => rules.restrictions.check(chain).await,
         Err(reason) => Err(reason.to_string()),
     };

@@ -97,7 +97,7 @@ fn trailers(error: Error) -> Frame<Unsent> {
 
 /// A gRPC client has got less than the announced length, and then the error. JSON has no such means: the transfer is broken off.
 fn abort(wire: Wire, error: Error) -> io::Result<Frame<Unsent>> {
-    log::warn!("an answer on the etcd port was aborted: {}", error.text);
+    log::warn!("a response on the etcd port was aborted: {}", error.text);
     match wire {
         Wire::Grpc => Ok(trailers(error)),
         Wire::Json => Err(io::Error::other(error.text)),

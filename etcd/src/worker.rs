@@ -98,7 +98,7 @@ impl Worker {
         Self { node, shared, pool, keepalive_pool, ids: OnceCell::new() }
     }
 
-    /// Whether it has rules of access. In etcd's place, they apply only while authentication is enabled.
+    /// Whether it has rules of access. In etcd mode, they apply only while authentication is enabled.
     pub(crate) fn is_secure(&self) -> bool {
         self.shared.options.tls.is_some() || self.node.mode().is_etcd()
     }

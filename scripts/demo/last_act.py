@@ -73,7 +73,7 @@ def wait_archived(run: Experiment) -> float:
     try:
         revision = verdict.current_revision(run.cluster.ports[0])
     except (OSError, http.client.HTTPException) as error:
-        raise clusters.Failed(f"node0 does not tell its revision: {error}") from None
+        raise clusters.Failed(f"node0 does not report its revision: {error}") from None
 
     def archived() -> bool:
         return any(status and (status["backup"]["revision"] or 0) >= revision for status in run.watch.statuses())

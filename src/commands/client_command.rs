@@ -67,7 +67,7 @@ pub enum ClientCommand {
     Export(ExportArgs),
     /// Prints the changes of keys as they happen, or runs a command after them.
     Watch(WatchArgs),
-    /// Runs a command with keys as its variables.
+    /// Runs a command with keys as its environment variables.
     Run(RunArgs),
     /// Compares, writes and reads keys in one atomic step.
     Txn(TxnArgs),
@@ -81,7 +81,7 @@ pub enum ClientCommand {
     Log(LogArgs),
     /// Shows which keys have changed since a time or a revision.
     Diff(DiffArgs),
-    /// Takes keys back to their state at a time or a revision, or in a backup.
+    /// Reverts keys to their state at a time or a revision, or in a backup.
     Undo(UndoArgs),
     /// Discards the history before a revision.
     Compact(CompactArgs),
@@ -93,7 +93,7 @@ pub enum ClientCommand {
     Quota(QuotaArgs),
     /// Lists, removes and promotes the members of the cluster.
     Members(MembersArgs),
-    /// Prints the name of the leader, or moves the leadership.
+    /// Prints the name of the leader, or transfers leadership.
     Leader(LeaderArgs),
     /// Shows and changes the settings of the cluster: its archive, and the retention of backups and history.
     Config(ConfigArgs),

@@ -15,7 +15,7 @@ const PASSWORD_VARIABLE: &str = "ETCDCTL_PASSWORD";
 
 #[derive(Debug, Args)]
 pub struct EtcdAccess {
-    /// etcd: the authority to trust, for an https URL
+    /// etcd: the certificate authority (CA) to trust, for an https URL
     #[arg(long, value_name = "FILE")]
     etcd_ca: Option<PathBuf>,
     /// etcd: a client certificate
@@ -24,7 +24,7 @@ pub struct EtcdAccess {
     /// etcd: the key of the client certificate
     #[arg(long, value_name = "FILE", requires = "etcd_cert")]
     etcd_key: Option<PathBuf>,
-    /// etcd: a user, whose password is in the variable ETCDCTL_PASSWORD
+    /// etcd: a user, whose password is in the environment variable ETCDCTL_PASSWORD
     #[arg(long, value_name = "NAME")]
     etcd_user: Option<String>,
 }

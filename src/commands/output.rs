@@ -143,7 +143,7 @@ pub fn confirm_unless(yes: bool, action: &str) -> Result<(), Failure> {
 /// The fields of a node's answer that are shown as text. Its strings are escaped, so they are fit for [`print_painted`].
 pub fn for_text<T: DeserializeOwned>(answer: &Value) -> Result<T, Failure> {
     T::deserialize(with_safe_strings(answer))
-        .map_err(|error| Failure::Other(format!("the answer is not the status of a node: {error}")))
+        .map_err(|error| Failure::Other(format!("the response is not the status of a node: {error}")))
 }
 
 fn with_safe_strings(value: &Value) -> Value {

@@ -42,7 +42,7 @@ def test_the_settings_of_apisix_start_a_node(site: Launcher) -> None:
     )
     site.wait_ready(0)
     assert put_json(site.url(0), "etcd.example.org:2379")
-    assert "variable ETCD_DAEMON_USER is no flag of etcd" in site.log(0)
+    assert "variable ETCD_DAEMON_USER is not a flag of etcd" in site.log(0)
     assert (site.home / "default.etcd/member/vaultdb/identity.json").exists()
 
 
@@ -165,7 +165,7 @@ def test_a_certificate_may_do_everything_until_auth_is_enabled(site: Launcher, i
             assert "deadline exceeded" in site.error(0, "get a", certificate)
         return reason in site.log(0)
 
-    clusters.wait_until("an anonymous client is refused", servers.WAIT_SECONDS_MAX, lambda: is_refused("", "has shown no certificate"))
+    clusters.wait_until("an anonymous client is refused", servers.WAIT_SECONDS_MAX, lambda: is_refused("", "has presented no certificate"))
     clusters.wait_until("a stranger is refused", servers.WAIT_SECONDS_MAX, lambda: is_refused("stranger", "the client certificate"))
     for line in ["put a 1", "defrag", "snapshot save saved.db", "user add root:secret", "user add ada --no-password", "auth enable"]:
         site.ctl(0, line, "ada")

@@ -43,7 +43,7 @@ def test_the_http_port_has_the_tls_and_the_users_of_the_strictest_url(site):
     assert vaultdb(site, "get app/a", "ada").stdout.strip() == "1"
     for certificate, line in [("peer", "get app/a"), ("ada", "put b 1"), ("ada", "backup save x"), ("ada", "config set backup_to /x")]:
         assert "forbidden" in vaultdb(site, line, certificate).stderr
-    assert "etcd's place" in vaultdb(site, "token create app --admin").stderr
+    assert "etcd mode" in vaultdb(site, "token create app --admin").stderr
     assert site.request(0, "/join", {"id": "x", "addr": "localhost:1"}, HTTP, site.tls())[0] == 409
 
     def reporting():

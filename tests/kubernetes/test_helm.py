@@ -93,7 +93,7 @@ def test_the_manifest_equals_the_defaults_of_the_chart():
     ("backup.to=s3://backups", "backup.secret"), ("backup.to=/data/archive,backup.secret=s3", "backup/to"),
     ("backup.secret=s3", "backup.secret"), ("backup.to=s3://backups,backup.secret=s3,backup.recipients={key}", "backup/recipients"),
     ("memory=0.25G", "memory"), ("restore.to=5", "restore"), (r"podLabels.app\.kubernetes\.io/name=a", "app.kubernetes.io/name"),
-    ("settings.history_retentoin=24h", "history_retentoin is no setting"), ("settings.insecure=true", "insecure cannot be set"),
+    ("settings.history_retentoin=24h", "history_retentoin is not a setting"), ("settings.insecure=true", "insecure cannot be set"),
 ])
 def test_a_wrong_value_is_refused_by_name(value, named):
     done = programs.run(HELM, "template", "vaultdb", CHART, f"--set={value}")

@@ -24,7 +24,7 @@ pub struct WebOptions {
     pub port: PortOptions,
     /// Sent as `Vault-Node`. Must pass [`vaultdb_kv::member::check_node_name`].
     pub node_name: String,
-    /// Without it, there are no tokens. A node in etcd's place has users all the same.
+    /// Without it, there are no tokens. A node in etcd mode has users all the same.
     pub security: Option<WebSecurity>,
     /// For requests to other members.
     pub client: Client,

@@ -30,7 +30,7 @@ pub(crate) struct Worker {
 }
 
 impl Worker {
-    /// Whether it has rules of access. In etcd's place, they apply only while authentication is enabled.
+    /// Whether it has rules of access. In etcd mode, they apply only while authentication is enabled.
     pub(crate) fn has_users(&self) -> bool {
         self.shared.options.security.is_some() || self.node.mode().is_etcd()
     }

@@ -29,7 +29,7 @@ updateStrategy: RollingUpdate
 existingSecret: ""
 
 clientCertificates:
-  # The name of a Secret with the key `ca.crt`: an authority of your own whose client certificates count.
+  # The name of a Secret with the key `ca.crt`: a certificate authority (CA) of your own whose client certificates count.
   caSecret: ""
   # Whether each of these certificates may use all keys, as in an etcd without users.
   grantAll: false
@@ -38,7 +38,7 @@ clientCertificates:
 backup:
   # s3://bucket/prefix. Empty: off.
   to: ""
-  # The name of a Secret whose keys become variables: AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION, AWS_ENDPOINT_URL.
+  # The name of a Secret whose keys become environment variables: AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION, AWS_ENDPOINT_URL.
   # A restore uses it, too. For the role of the machine, leave it empty and set backup_machine_credentials in `settings`.
   secret: ""
   # Public keys of age, for which the archive is encrypted. Empty: no encryption.
@@ -52,7 +52,7 @@ restore:
   identitySecret: ""
   # A revision or a time. Empty: the newest state.
   to: ""
-  # Which line of history, if the archive has several.
+  # Which timeline, if the archive has several.
   cluster: ""
 
 # The request for each node.

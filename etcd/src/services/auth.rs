@@ -1,7 +1,7 @@
 //! The service `Auth`: signing in. `users.rs` and `roles.rs` have its other methods.
 //!
 //! Invariant: authentication is enabled if and only if the cluster is secure. No request changes that (ADR 30), except in
-//! etcd's place (ADR 48).
+//! etcd mode (ADR 48).
 
 use tonic::Code;
 use vaultdb_actors::tokens::{self, TokenCheck};

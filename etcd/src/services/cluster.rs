@@ -206,7 +206,7 @@ async fn members(call: &Call) -> Result<Vec<Listed>, Error> {
     Ok(members)
 }
 
-/// All nodes in etcd's place have the same scheme as this one.
+/// All nodes in etcd mode have the same scheme as this one.
 fn has_https_peers(call: &Call, own_name: &str) -> bool {
     let own = etcd_members::known(&call.worker.node, own_name);
     own.is_some_and(|own| own.peer_urls.iter().any(|url| url.starts_with("https:")))

@@ -54,7 +54,7 @@ async fn backup(call: &Call, padding: Padding) -> Result<impl Stream<Item = Resu
     Ok(blocks.map_err(|error| Error::new(Code::Unavailable, error)))
 }
 
-/// In etcd's place, a node without a quorum gives what it has, as etcd does.
+/// In etcd mode, a node without a quorum gives what it has, as etcd does.
 async fn consistency(call: &Call) -> Consistency {
     if !call.worker.node.mode().is_etcd() {
         return Consistency::Linearizable;

@@ -81,7 +81,7 @@ pub(super) fn for_import(error: SourceError) -> String {
 pub(super) fn for_credentials(error: SourceError) -> SourceError {
     let reason = match error {
         SourceError::NotEtcd(_) => {
-            "the source hands out no credentials: a VaultDB needs release 0.5.0 or later".into()
+            "the source does not export credentials: a VaultDB needs release 0.5.0 or later".into()
         }
         SourceError::PermissionDenied(reason) => {
             format!("{reason}. To take credentials, sign in with the role `root` or an admin token")
@@ -92,11 +92,11 @@ pub(super) fn for_credentials(error: SourceError) -> SourceError {
 }
 
 pub(super) fn not_etcd(answer: &str) -> SourceError {
-    SourceError::NotEtcd(format!("the answer is not that of etcd: {}", quote(answer)))
+    SourceError::NotEtcd(format!("the response is not from etcd: {}", quote(answer)))
 }
 
 pub(super) fn malformed(what: impl Display) -> SourceError {
-    SourceError::Unavailable { reason: format!("the source sent an invalid answer: {what}") }
+    SourceError::Unavailable { reason: format!("the source sent an invalid response: {what}") }
 }
 
 fn quote(text: &str) -> String {

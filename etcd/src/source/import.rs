@@ -51,6 +51,6 @@ impl EtcdRange {
 async fn step<T>(work: impl Future<Output = Result<T, SourceError>>) -> Result<T, String> {
     match timeout(STEP_TIMEOUT, work).await {
         Ok(result) => result.map_err(errors::for_import),
-        Err(_) => Err(format!("no answer within {} s", STEP_TIMEOUT.as_secs())),
+        Err(_) => Err(format!("no response within {} s", STEP_TIMEOUT.as_secs())),
     }
 }

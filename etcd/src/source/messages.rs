@@ -90,7 +90,7 @@ impl<B: Body<Data = Bytes, Error: std::error::Error + 'static> + Unpin> Messages
         while self.buffer.len() < bytes {
             if !self.receive().await? {
                 return Err(SourceError::Unavailable {
-                    reason: "the source has ended its answer early".into(),
+                    reason: "the source has ended its response early".into(),
                 });
             }
         }

@@ -67,7 +67,7 @@ struct SaveArgs {
     /// A file, - for standard output, or an archive: s3://BUCKET/PREFIX or a directory
     #[arg(value_name = "FILE|URL")]
     place: PathBuf,
-    /// HTTP addresses of nodes; the first that answers is used [default: VAULTDB_ENDPOINTS, or localhost:11000]
+    /// HTTP addresses of nodes; the first that responds is used [default: VAULTDB_ENDPOINTS, or localhost:11000]
     #[arg(long, visible_alias = "endpoints", value_name = "HOST:PORT,...")]
     from: Option<String>,
     /// Consistency level [default: the node's]
@@ -110,7 +110,7 @@ struct ArchiveArgs {
 
 #[derive(Debug, Args)]
 struct KeyArgs {
-    /// Without AWS_* keys, ask the cloud's metadata address for those of this machine's role
+    /// Without AWS_* credentials, ask the cloud's metadata address for those of this machine's role
     #[arg(long)]
     backup_machine_credentials: bool,
 }

@@ -24,7 +24,7 @@ fn line_text(line: &ArchivedCluster, all: &[ArchivedCluster]) -> String {
     if name != cluster_id {
         lines.insert(
             1,
-            format!("line: {name}, one of several histories: the cluster's disks were set back or copied"),
+            format!("line: {name}, one of several timelines: the cluster's disks were rolled back or copied"),
         );
     }
     let mut gaps = catalog.gaps().into_iter();

@@ -78,7 +78,7 @@ pub struct BenchArgs {
     /// Write every key once before the first run
     #[arg(long)]
     prefill: bool,
-    /// get: count an answer that is not what --prefill wrote as the error wrong_value
+    /// get: count a response that is not what --prefill wrote as the error wrong_value
     #[arg(long)]
     verify: bool,
     /// How to print the results

@@ -17,7 +17,7 @@ use crate::security::{find_damaged_secret, was_started};
 const ABOUT: &str = "Verifies the data of a stopped node";
 const AFTER_HELP: &str = "\
 Reads the identity, the log, the state, the snapshot and the cluster secret from the disk, and changes
-nothing. For a node in etcd's place, pass its --data-dir.
+nothing. For a node in etcd mode, pass its --data-dir.
 
 Exit codes: 0 intact, 70 damaged, 2 usage, 1 anything else.";
 const DAMAGED: i32 = 70;
@@ -55,7 +55,7 @@ impl Check {
         let dir = places
             .into_iter()
             .find(|dir| has_data(dir))
-            .ok_or_else(|| refused("there are no data of a node"))?;
+            .ok_or_else(|| refused("it is not a data directory"))?;
         let _lock = lock_for_reading(&dir)?;
         if lacks_format(&dir, "identity.json").unwrap_or(false) {
             return Err(refused("release 0.1.0 wrote these data: start the node once, which converts them"));

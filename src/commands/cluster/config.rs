@@ -78,7 +78,7 @@ impl ConfigArgs {
         if matches!(values.get(Setting::BackupTo.name()), Some(Some(location)) if *location != "off") {
             remark("`vaultdb status` shows whether a node can write to the archive");
             remark(
-                "a restore needs the archive's URL and keys, its private key if it is encrypted, and the cluster secret: \
+                "a restore needs the archive's URL and credentials, its private key if it is encrypted, and the cluster secret: \
                  keep copies outside the cluster",
             );
         }

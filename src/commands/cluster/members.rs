@@ -54,7 +54,7 @@ pub struct LeaderArgs {
 
 #[derive(Debug, Subcommand)]
 enum LeaderAction {
-    /// Moves the leadership to another voter.
+    /// Transfers leadership to another voter.
     Move {
         /// The name of the new leader [default: the leader chooses]
         #[arg(value_parser = parse_name)]

@@ -26,7 +26,7 @@ pub struct ProbeArgs {
     /// URL to check [default: /livez at the address of VAULTDB_HADDR, or at localhost:11000]
     #[arg(long, value_name = "URL")]
     url: Option<String>,
-    /// How long to wait for the answer, at most 60s
+    /// How long to wait for the response, at most 60s
     #[arg(long, value_name = "DURATION", default_value = TIMEOUT_DEFAULT)]
     timeout: String,
     #[command(flatten)]
@@ -41,8 +41,6 @@ pub struct Probe {
 }
 
 impl ProbeArgs {
-    /// # Errors
-    /// [`Failure::Usage`].
     pub fn check(self, env: &[(OsString, OsString)]) -> Result<Probe, Failure> {
         let timeout = parse_duration(&self.timeout)
             .and_then(|timeout| match timeout {

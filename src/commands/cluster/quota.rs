@@ -29,10 +29,10 @@ enum Action {
     Set {
         #[command(flatten)]
         prefix: PrefixArgs,
-        /// The most bytes of keys and values, such as 1GiB
+        /// The maximum size of keys and values, such as 1GiB
         #[arg(long, value_name = "SIZE", group = "limits", value_parser = parse_size)]
         bytes: Option<u64>,
-        /// The most keys
+        /// The maximum number of keys
         #[arg(long, value_name = "N", group = "limits")]
         keys: Option<u64>,
     },

@@ -88,7 +88,7 @@ impl CopyArgs {
         write_parts(copying, verb, &mut total).await.map_err(|error| match total.keys {
             0 => self.explain(error),
             keys => Failure::Other(format!(
-                "{verb} {}, but the next part failed: {error}. To go on, run the command again",
+                "{verb} {}, but the next batch failed: {error}. To go on, run the command again",
                 count_keys(keys)
             )),
         })?;

@@ -14,7 +14,7 @@ use crate::commands::output::{count_keys, show_key};
 use crate::commands::prefix::PrefixArgs;
 use crate::failure::Failure;
 
-/// Shows keys, bytes and recent writes for each next part of the path, largest first.
+/// Shows keys, bytes and recent writes for each key or folder below the prefix, largest first.
 #[derive(Debug, Args)]
 pub struct DuArgs {
     #[command(flatten)]
@@ -22,7 +22,7 @@ pub struct DuArgs {
     /// What "largest" means: bytes, keys or writes
     #[arg(long, value_name = "COLUMN", default_value = "bytes")]
     sort: UsageOrder,
-    /// The most parts to list; at most 1000
+    /// The maximum number of entries to list; at most 1000
     #[arg(long, value_name = "N", default_value_t = 20)]
     limit: usize,
     /// What ends a folder; '' lists single keys
@@ -74,7 +74,7 @@ fn describe(usage: &Usage, window: Duration) -> String {
     if unread.keys > 0 {
         let (keys, size) = (count_keys(unread.keys), show_size(unread.bytes));
         lines.push(format!(
-            "Of the others, {keys} with {size} were only added up, and may have larger parts."
+            "Of the others, {keys} with {size} were only added up, and may have larger entries."
         ));
     }
     if unread.keys > 0 || !total.exact {
@@ -126,7 +126,7 @@ mod tests {
             "    4.0 KiB         30       7  (total)",
             "",
             "Writes are those of the last 1m1s. Earlier ones are no longer in the history, or too many to count.",
-            "Of the others, 15 keys with 600 B were only added up, and may have larger parts.",
+            "Of the others, 15 keys with 600 B were only added up, and may have larger entries.",
             "A + means \"at least\". --exact reads all keys.",
         ];
         assert_eq!(Vec::from_iter(text.lines()), expected);

@@ -16,7 +16,7 @@ const CONTEXT_BYTES_MAX: usize = 80;
 
 #[derive(Debug, Args)]
 pub struct GrepArgs {
-    /// The text to find; it is no pattern
+    /// The text to find; it is not a pattern
     #[arg(value_parser = key_parser(), allow_negative_numbers = true)]
     text: Key,
     #[command(flatten)]

@@ -17,16 +17,16 @@ use crate::etcd_layout::Layout;
 use crate::failure::Failure;
 use crate::node;
 
-const HELP: &str = "Runs a VaultDB node in etcd's place: see docs/etcd/etcd-mode.md.
+const HELP: &str = "Runs a VaultDB node in etcd mode: see docs/etcd/etcd-mode.md.
 
 Usage: vaultdb etcd [FLAGS]
        etcd [FLAGS]          (a link to vaultdb)
 
-Each flag --a-b is also the variable ETCD_A_B. Flags of etcd that are not listed here are
+Each flag --a-b is also the environment variable ETCD_A_B. Flags of etcd that are not listed here are
 ignored with a line in the log, or refused by name.
 ";
 
-/// Runs a node in etcd's place, with etcd's flags
+/// Runs a node in etcd mode, with etcd's flags
 #[derive(Debug, Args)]
 #[command(disable_help_flag = true, disable_version_flag = true)]
 pub struct EtcdArgs {

@@ -36,7 +36,7 @@ pub fn examine(layout: &Layout) -> Result<Content, Failure> {
     if was_started(dir) {
         return Err(refusal(
             layout,
-            "it has the data of a node that does not run in etcd's place: start that with `vaultdb -id NAME`",
+            "it has the data of a node that does not run in etcd mode: start that with `vaultdb -id NAME`",
         ));
     }
     if layout.is_beside_member && was_started(&dir.join("member/vaultdb")) {

@@ -1,4 +1,4 @@
-//! `vaultdb etcd`, or the binary under the name `etcd`: a node that starts in etcd's place (ADR 48).
+//! `vaultdb etcd`, or the binary under the name `etcd`: a node that starts in etcd mode (ADR 48).
 //!
 //! 1. `sources` reads etcd's flags from the arguments, the environment or the YAML file. `flags` knows what becomes of each.
 //! 2. `settings` turns them into the configuration, and `ports` into the ports with their certificates.

@@ -68,7 +68,7 @@ pub fn configure(flags: &Flags, env: &[(OsString, OsString)], data_dir: &Path) -
     let mut config =
         load(Sources { mode: NodeMode::Etcd, file, env, flags: values }).map_err(Failure::usage)?;
     let ignored =
-        ignored.iter().map(|(name, _)| format!("variable {} has no effect in etcd's place", name.display()));
+        ignored.iter().map(|(name, _)| format!("variable {} has no effect in etcd mode", name.display()));
     config.notices.extend(ignored.chain(notices));
     if has_http {
         // This tells the memory budget that there are two servers.

@@ -11,8 +11,6 @@ use crate::input_file::read_text;
 /// A flag, its value, and how messages name it.
 type Given = (Option<Flag>, String, String);
 
-/// # Errors
-/// [`Failure::Usage`].
 pub fn read_flags(args: &[OsString], env: &[(OsString, OsString)]) -> Result<Flags, Failure> {
     let mut given = from_environment(env);
     given.extend(from_arguments(args)?);
@@ -28,7 +26,7 @@ pub fn read_flags(args: &[OsString], env: &[(OsString, OsString)]) -> Result<Fla
         match flag {
             Some(flag) => flags.set(flag, &value, &place)?,
             // The scripts of images have variables of their own, and etcd ignores unknown keys in its file.
-            None => flags.notices.push(format!("{place} is no flag of etcd, and is ignored")),
+            None => flags.notices.push(format!("{place} is not a flag of etcd, and is ignored")),
         }
     }
     Ok(flags)

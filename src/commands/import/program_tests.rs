@@ -138,7 +138,7 @@ fn yaml_that_is_unclear_or_too_large_is_refused() {
         ("data:\n  a: x\0y", "zero byte"),
         (&format!("x: {}{}", "[".repeat(200), "]".repeat(200)), "100 levels"),
         (&format!("x:\n{}", "-\n".repeat(250_000)), "250000 values"),
-        (&format!("x: [[{}]]", "a,".repeat(300_000)), "marks of punctuation"),
+        (&format!("x: [[{}]]", "a,".repeat(300_000)), "punctuation marks"),
     ] {
         let error = parse(format!("{CONFIG_MAP}{rest}"));
         assert!(error.contains(expected), "{expected}: {error}");

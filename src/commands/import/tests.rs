@@ -166,7 +166,7 @@ fn flags_and_file_names_override_what_is_detected() {
 #[test]
 fn what_is_left_out_or_in_doubt_is_noted() {
     for (input, expected) in [
-        ("Title,\nkey,value\na,1", "line 1: what stands above the header in line 2 is left out"),
+        ("Title,\nkey,value\na,1", "line 1: the text above the header in line 2 is left out"),
         ("key,value,owner\na,1,Ada", "line 1: further columns, such as \"owner\", are left out"),
         ("Our shop,\na,1", "line 1: \"Our shop\" and \"\" are read as a key"),
         ("a, 1", "line 1: a space after the delimiter"),

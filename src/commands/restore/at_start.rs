@@ -18,7 +18,7 @@ use crate::failure::Failure;
 /// Follows errors that may name a flag of `vaultdb restore`.
 const FLAGS_OF_A_NODE: &str = " (for a node: --restore-identity, --restore-to, --restore-cluster)";
 const VARIABLES: &str =
-    " (in etcd's place: VAULTDB_RESTORE_IDENTITY, VAULTDB_RESTORE_TO, VAULTDB_RESTORE_CLUSTER)";
+    " (in etcd mode: VAULTDB_RESTORE_IDENTITY, VAULTDB_RESTORE_TO, VAULTDB_RESTORE_CLUSTER)";
 
 #[derive(Debug)]
 struct RestoreAtStart {

@@ -305,7 +305,8 @@ fn a_second_cluster_is_reported_until_its_node_joins_again() {
     assert!(String::from_utf8_lossy(&saved).contains("node: node0"));
 
     if let Some(mut browser) = browser::start("the dashboards of two clusters", &[]) {
-        for (node, verdict) in [(0, "node0 has founded a second cluster"), (1, "node0 is in another cluster")]
+        for (node, verdict) in
+            [(0, "node0 has bootstrapped a second cluster"), (1, "node0 is in another cluster")]
         {
             browser.open(&format!("http://localhost:{}/", cluster.port(node)));
             browser.wait_text("#verdict", verdict);

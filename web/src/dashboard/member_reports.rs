@@ -260,7 +260,7 @@ async fn ask(
             })?
         }
     };
-    serde_json::from_slice(&report).map_err(|error| format!("unexpected answer: {error}").into())
+    serde_json::from_slice(&report).map_err(|error| format!("unexpected response: {error}").into())
 }
 
 #[cfg(test)]

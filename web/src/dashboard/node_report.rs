@@ -73,7 +73,7 @@ pub(crate) async fn report(
     Ok(Reply::json(&report).at(report.status.store.revision))
 }
 
-/// Nodes in etcd's place have no credentials for each other's HTTP ports, so they ask on the Raft port.
+/// Nodes in etcd mode have no credentials for each other's HTTP ports, so they ask on the Raft port.
 pub(crate) async fn report_to_members(worker: Rc<Worker>, history: Arc<TrafficHistory>) {
     loop {
         let request = etcd_members::next_report_request(&worker.node).await;

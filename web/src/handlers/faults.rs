@@ -77,7 +77,7 @@ pub(crate) async fn inject(worker: &Worker, call: Call<'_>, payload: Payload) ->
     let order = parse_order(parse(&request.body)?)?;
     let view = FaultView::of_order(&order);
     let injected = timeout_at(request.deadline.into(), worker.node.inject_fault(order)).await;
-    let no_answer = |_| Problem::new(Code::Internal, "no answer within the request's timeout");
+    let no_answer = |_| Problem::new(Code::Internal, "no response within the request's timeout");
     let active = injected.map_err(no_answer)??;
     Ok(Reply::json(&active.as_ref().map_or(view, FaultView::of_active)))
 }
@@ -125,7 +125,7 @@ pub(crate) async fn forward(worker: &Worker, call: Call<'_>, payload: Payload) -
     let timeout = request.deadline.saturating_duration_since(Instant::now()).min(MEMBER_TIMEOUT);
     let client = worker.shared.options.client.with_timeout(timeout);
     let answer = client.send(&address, method, "/v1/faults", request.body).await.map_err(|error| {
-        Problem::new(Code::OutcomeUnknown, format!("{name} did not answer: {}", error.kind))
+        Problem::new(Code::OutcomeUnknown, format!("{name} did not respond: {}", error.kind))
     })?;
     let status = StatusCode::from_u16(answer.status).unwrap_or(StatusCode::BAD_GATEWAY);
     if status == StatusCode::UNAUTHORIZED {

@@ -143,8 +143,8 @@ fn source(StartBody { from, ca, cert, key, user, password, .. }: StartBody) -> R
 fn check_url(url: &str, is_tls: bool) -> Result<String, Problem> {
     let url = url.strip_suffix('/').unwrap_or(url);
     let reason = match url.split_once("://") {
-        Some(("http", _)) if is_tls => "must have only https URLs if an authority (ca) is given",
-        Some(("https", _)) if !is_tls => "has an https URL, so give the authority to trust (ca)",
+        Some(("http", _)) if is_tls => "must have only https URLs if a certificate authority (ca) is given",
+        Some(("https", _)) if !is_tls => "has an https URL, so give the certificate authority to trust (ca)",
         Some(("http" | "https", address)) if check_address(address).is_ok() => return Ok(url.to_owned()),
         _ => "must have URLs of the form http://HOST:PORT or https://HOST:PORT, without a user or a path",
     };

@@ -97,10 +97,7 @@ pub(crate) async fn members(worker: &Worker, call: Call<'_>) -> Result<Reply, Pr
 pub(crate) async fn join(worker: &Worker, call: Call<'_>, payload: Payload) -> Result<Reply, Problem> {
     let request = AdminRequest::read(worker, &call, payload).await?;
     if worker.node.mode().is_etcd() {
-        return Err(Problem::new(
-            Code::Conflict,
-            "this cluster runs in etcd's place: use `etcdctl member add`",
-        ));
+        return Err(Problem::new(Code::Conflict, "this cluster runs in etcd mode: use `etcdctl member add`"));
     }
     let join = join_request(parse(&request.body)?)?;
     let name = join.name.clone();

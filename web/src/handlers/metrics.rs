@@ -142,7 +142,7 @@ fn write_totals(page: &mut Page, totals: &ReplicationTotals) {
 
 fn write_watches(page: &mut Page, stats: WatchStats) {
     page.gauge("vaultdb_watch_watchers", "Open watches, and reads that wait for a change.", stats.watchers);
-    page.counter("vaultdb_watch_events_total", "Events handed to watchers.", stats.events);
+    page.counter("vaultdb_watch_events_total", "Events delivered to watchers.", stats.events);
     let help = "Reads of the history for watchers that resume or are slow.";
     page.counter("vaultdb_watch_catch_up_reads_total", help, stats.catch_up_reads);
 }
@@ -161,8 +161,8 @@ fn write_store(page: &mut Page, status: &NodeStatus) {
     page.gauge("vaultdb_store_keys_estimate", "Estimated keys in the local store.", store.keys_estimate);
     page.gauge("vaultdb_leases", "Leases in the local store.", store.leases);
     page.gauge("vaultdb_store_disk_bytes", "Bytes of the local store on disk.", store.disk_bytes);
-    page.counter("vaultdb_cache_hits_total", "Reads answered by the cache.", cache.hits);
-    page.counter("vaultdb_cache_misses_total", "Reads not answered by the cache.", cache.misses);
+    page.counter("vaultdb_cache_hits_total", "Reads served from the cache.", cache.hits);
+    page.counter("vaultdb_cache_misses_total", "Reads not served from the cache.", cache.misses);
     page.gauge("vaultdb_cache_entries", "Entries in the cache.", cache.entries);
     page.gauge("vaultdb_cache_bytes", "Bytes in the cache.", cache.bytes);
     let mut family =
@@ -264,7 +264,7 @@ fn write_ports(page: &mut Page, node: &WorkerHandle) {
         family.value(&[("port", usage.port)], usage.over_port_limit + usage.over_address_limit);
     }
     if let Some(standing) = standing(node) {
-        let help = "Whether this node has founded a cluster while another one calls it as its member.";
+        let help = "Whether this node has bootstrapped a cluster while another one calls it as its member.";
         page.gauge("vaultdb_server_is_second_cluster", help, u8::from(standing.is_second));
     }
     if let Some(expiry) = certificate_expiry(node) {
@@ -278,18 +278,18 @@ fn write_ports(page: &mut Page, node: &WorkerHandle) {
 fn write_http(page: &mut Page, shared: &Shared) {
     let (admission, counters) = (&shared.edge.admission, &shared.counters);
     page.gauge("vaultdb_events_streams", "Open event streams.", admission.event_streams());
-    let help = "Requests that were admitted and are not answered yet.";
+    let help = "Requests that were admitted and have no response yet.";
     page.gauge("vaultdb_http_requests_in_flight", help, admission.requests_in_flight());
-    let help = "Bytes of large answers that clients have not read.";
+    let help = "Bytes of large responses that clients have not read.";
     page.gauge("vaultdb_http_unsent_bytes", help, shared.unsent_answers.bytes());
     let help = "Admitted requests that wait for a slow client or for a revision.";
     page.gauge("vaultdb_http_requests_waiting", help, admission.waiting_requests());
-    let help = "Connections that were turned away because their address had too many.";
+    let help = "Connections that were refused because their address had too many.";
     let refused = shared.connection_limit.usage().over_address_limit;
     page.counter("vaultdb_http_connections_refused_total", help, refused);
     let help = "Audit log lines that could not be written.";
     page.counter("vaultdb_audit_lost_lines_total", help, shared.edge.audit_log.lost());
-    let mut family = page.family("vaultdb_http_requests_total", "counter", "Answered requests.");
+    let mut family = page.family("vaultdb_http_requests_total", "counter", "Completed requests.");
     for series in counters.requests() {
         let (route, method) = (series.route.pattern(), series.verb.as_str());
         let status = series.status.to_string();
@@ -305,7 +305,7 @@ fn write_http(page: &mut Page, shared: &Shared) {
 fn write_etcd(page: &mut Page, shared: &Shared) {
     let methods = shared.counters.etcd.methods();
     let mut family =
-        page.family("vaultdb_etcd_requests_total", "counter", "Answered requests on the etcd port.");
+        page.family("vaultdb_etcd_requests_total", "counter", "Completed requests on the etcd port.");
     for method in &methods {
         for (code, count) in method.requests() {
             family.value(&[("method", method.name), ("code", &code.to_string())], count);

@@ -173,7 +173,7 @@ pub(crate) fn cluster_secret(worker: &Worker) -> Result<Reply, Problem> {
 fn security(worker: &Worker) -> Result<&WebSecurity, Problem> {
     let security = worker.shared.options.security.as_ref();
     security.ok_or_else(|| {
-        let reason = if worker.node.mode().is_etcd() { "runs in etcd's place" } else { "has no security" };
+        let reason = if worker.node.mode().is_etcd() { "runs in etcd mode" } else { "has no security" };
         Problem::new(Code::Conflict, format!("this cluster {reason}, so it has no access tokens"))
     })
 }

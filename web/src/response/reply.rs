@@ -109,7 +109,7 @@ pub(crate) struct Reply {
     pub(crate) status: StatusCode,
     pub(crate) media: Media,
     pub(crate) content: Content,
-    /// Revision of the state that the answer reflects. Default: the local store's current revision.
+    /// Revision of the state that the response reflects. Default: the local store's current revision.
     pub(crate) revision: Option<Revision>,
     pub(crate) consistency: Option<Consistency>,
     /// Revision of the key.

@@ -92,7 +92,7 @@ impl UnsentAnswers {
             return Ok(());
         }
         let detail =
-            format!("this node is at its limit of {bytes_max} bytes of answers that clients have not read");
+            format!("this node is at its limit of {bytes_max} bytes of responses that clients have not read");
         Err(Problem::new(Code::Overloaded, detail).with_limit(bytes_max as u64))
     }
 

@@ -281,7 +281,7 @@ fn forwarded_faults() {
     assert_eq!(refused.header("content-type"), Some("application/problem+json"));
     peer.refuse();
     let problem = server.post("/v1/members/node0/faults", "{}").problem(504, "outcome_unknown");
-    assert!(problem["detail"].as_str().unwrap().starts_with("node0 did not answer: "), "{problem}");
+    assert!(problem["detail"].as_str().unwrap().starts_with("node0 did not respond: "), "{problem}");
     server.post("/v1/members/nobody/faults", "{}").problem(404, "no_such_member");
     server.post("/v1/members/a%20b/faults", "{}").problem(400, "invalid_parameter");
     server.put("/v1/members/node0/faults", "{}").problem(405, "method_not_allowed");

@@ -144,7 +144,7 @@ fn a_bad_request_changes_nothing() {
         (json!({"from": ["source:2379"]}), "invalid_parameter", "http://HOST:PORT"),
         (json!({"from": [URL, "http://source:2379/v3"]}), "invalid_parameter", "without a user or a path"),
         (json!({"from": [with_password]}), "invalid_parameter", "without a user or a path"),
-        (json!({"from": ["https://source:2379"]}), "invalid_parameter", "give the authority"),
+        (json!({"from": ["https://source:2379"]}), "invalid_parameter", "give the certificate authority"),
         (json!({"from": [URL], "ca": "pem"}), "invalid_parameter", "only https"),
         (json!({"from": [URL], "cert": "pem"}), "invalid_parameter", "also needs key"),
         (json!({"from": [URL], "password": PASSWORD}), "invalid_parameter", "also needs user"),

@@ -5,7 +5,7 @@
   {{- if has (print "-" $setting) $known }}
     {{- fail (printf "settings.%s cannot be set: the chart sets it, or it does not work with the chart. See values.yaml" $setting) }}
   {{- else if not (has $setting $known) }}
-    {{- fail (printf "settings.%s is no setting: see docs/reference/settings.md" $setting) }}
+    {{- fail (printf "settings.%s is not a setting: see docs/reference/settings.md" $setting) }}
   {{- end }}
 {{- end }}
 
@@ -18,7 +18,7 @@
 {{- $usesStore := or .Values.backup.to (hasPrefix "s3://" ((.Values.restore).from | default "")) }}
 {{- $hasRole := eq (toString (.Values.settings).backup_machine_credentials) "true" }}
 {{- if and $usesStore (not (or .Values.backup.secret $hasRole .Values.extraEnv .Values.extraEnvFrom)) }}
-  {{- fail "the archive's store needs keys: set backup.secret, or settings.backup_machine_credentials" }}
+  {{- fail "object storage needs credentials: set backup.secret, or settings.backup_machine_credentials" }}
 {{- else if and .Values.backup.secret (not $usesStore) }}
   {{- fail "backup.secret is not used: also set backup.to or restore.from" }}
 {{- end }}

@@ -225,7 +225,7 @@ spec:
         - name: secret
           secret: {secretName: {{ .Values.existingSecret | default $name | quote }}, defaultMode: 0440}
         {{- with .Values.clientCertificates.caSecret }}
-        # The Secret may also have the authority's key, which stays out of the pod.
+        # The Secret may also have the CA's key, which stays out of the pod.
         - name: client-ca
           secret: {secretName: {{ quote . }}, items: [{key: ca.crt, path: ca.crt}]}
         {{- end }}

@@ -45,7 +45,7 @@ pub(crate) async fn range_stream(range: RangeRequest, call: &mut Call) -> Result
         Read::InPages(get) => return range_stream::answer(call, get).await,
     };
     let Some((_, OpAnswer::Found(found))) = answer.results.pop() else {
-        unreachable!("the answer to a read")
+        unreachable!("the response to a read")
     };
     let header = call.worker.header(revision);
     Ok(call.reply_with(reservation, move || range_stream::message(response::range(header, found))).await)

@@ -82,7 +82,7 @@ fn write_peers(page: &mut Page, cluster: &ClusterStatus) {
     let help = "Bytes received from a peer.";
     let mut family = page.family("etcd_network_peer_received_bytes_total", "counter", help);
     peers.iter().for_each(|(id, traffic)| family.value(&[("From", id)], traffic.received_bytes));
-    let help = "Requests to a peer that could not be sent, or got no answer.";
+    let help = "Requests to a peer that could not be sent, or got no response.";
     let mut family = page.family("etcd_network_peer_sent_failures_total", "counter", help);
     peers.iter().for_each(|(id, traffic)| family.value(&[("To", id)], traffic.failures));
     let help = "Round-trip time of the leader's heartbeats.";

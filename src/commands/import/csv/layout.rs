@@ -53,7 +53,7 @@ impl Layout {
         };
         if first.line < header.line {
             notes.add("title", first.line, || {
-                format!("what stands above the header in line {} is left out", header.line)
+                format!("the text above the header in line {} is left out", header.line)
             });
         }
         dialect.is_padded = header.cells.get(1).is_some_and(|cell| cell.starts_with(' '));

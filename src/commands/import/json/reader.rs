@@ -84,7 +84,7 @@ impl<R: BufRead> Json<R> {
     fn enter(&mut self) -> Result<Place, BadLine> {
         let (bracket, expected, place) = match self.shape {
             Shape::Array => (b'[', "expected a JSON array", Place::InArray),
-            Shape::EtcdAnswer => (b'{', "expected an answer of etcd", Place::InAnswer),
+            Shape::EtcdAnswer => (b'{', "expected a response from etcd", Place::InAnswer),
             _ => (b'{', "expected a JSON object or array", Place::InObject),
         };
         self.scanner.open(bracket, expected).map(|()| place)
@@ -96,7 +96,7 @@ impl<R: BufRead> Json<R> {
             return self.scanner.open(b'[', "\"kvs\" must be an array").map(|()| Place::InArray);
         }
         if self.scanner.value()?.text() == "true" && name == "more" {
-            notes.add("more", self.scanner.line, || "etcd has more keys than this answer holds".into());
+            notes.add("more", self.scanner.line, || "etcd has more keys than this response holds".into());
         }
         Ok(Place::InAnswer)
     }

@@ -12,7 +12,7 @@ pub fn secret(input: impl BufRead, skipped: u64, args: &FormatArgs) -> Result<(S
     let mut scanner = Scanner::new(input, skipped);
     let [data, lease] = members(&mut scanner, ["data", "lease_id"])?;
     if scanner.peek()?.is_some() {
-        return Err(scanner.error("text follows the answer of Vault: import one secret at a time"));
+        return Err(scanner.error("text follows the response from Vault: import one secret at a time"));
     }
     if let Some((lease, before)) = lease.filter(|_| !args.ignore_ttl) {
         expiry::refuse_if_set(before + 1, "lease_id", lease.text())?;

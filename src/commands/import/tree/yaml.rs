@@ -56,7 +56,7 @@ fn parse(text: &str, skipped: u64) -> Result<Vec<Node>, BadLine> {
     }));
     let mut next = || match parser.next_event() {
         _ if marks.take() > MARKS_MAX => Err(BadLine::everywhere(format!(
-            "a value has more than {MARKS_MAX} marks of punctuation: use `kubectl get -o json`"
+            "a value has more than {MARKS_MAX} punctuation marks: use `kubectl get -o json`"
         ))),
         Some(Ok((event, span))) => Ok((event, skipped + span.start.line() as u64)),
         Some(Err(error)) => Err(BadLine::new(

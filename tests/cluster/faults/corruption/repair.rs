@@ -59,7 +59,7 @@ fn one_intact_node_heals_the_others() {
     history.verify(&cluster.ports());
     assert_eq!(cluster.status(0).id(), id);
     fails(vaultdb().arg("check").arg(&cluster.nodes[0].data), 1, &["in use"]);
-    fails(vaultdb().arg("check").arg(cluster.dir().join("none")), 1, &["no data of a node"]);
+    fails(vaultdb().arg("check").arg(cluster.dir().join("none")), 1, &["not a data directory"]);
 }
 
 #[test]

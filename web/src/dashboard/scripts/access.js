@@ -38,7 +38,7 @@ const access = (() => {
       const answer = await send(path, { ...options, signal: AbortSignal.timeout(REQUEST_TIMEOUT_MS) });
       return { status: answer.status, body: (answer.ok ? parse : JSON.parse)(await answer.text()) };
     } catch {
-      return { status: 0, body: { detail: 'the node did not answer' } };
+      return { status: 0, body: { detail: 'the node did not respond' } };
     }
   }
 

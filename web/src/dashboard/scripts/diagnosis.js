@@ -45,7 +45,7 @@ const diagnosis = (() => {
     const unhealthy = parts.filter((part) => part.state !== 'healthy');
     const isSecond = unhealthy.some((part) => part.name === 'identity' && part.state === 'failed');
     const isBehind = context.lagging.includes(name);
-    const problem = (isSecond && 'Has founded a second cluster')
+    const problem = (isSecond && 'Has bootstrapped a second cluster')
       || (view.isCutOff && 'Cut off from the leader')
       || (unhealthy.length > 0 && `Unhealthy: ${list(names(unhealthy))}`)
       || (isBehind && 'Far behind the leader');
@@ -82,7 +82,7 @@ const diagnosis = (() => {
     const second = nodes.find((node) => node.isSecond);
     if (second) {
       const advice = `Another cluster calls it as its member. ${rejoin([second])} Its card says how to keep this cluster instead.`;
-      return { state: 'failed', title: `${second.name} has founded a second cluster`, advice, hasQuorum: true };
+      return { state: 'failed', title: `${second.name} has bootstrapped a second cluster`, advice, hasQuorum: true };
     }
     const foreign = down.filter((node) => node.isForeign);
     const problems = [[foreign, 'in another cluster'], [down.filter((node) => !node.isForeign), 'down'], [unhealthy, 'unhealthy']]

@@ -53,7 +53,7 @@ const usage = (() => {
     setText($('usage-total'), `${size} in ${keys} · ${writes} in the last ${format.span(windowMs).replace(/ 0 \w+$/, '')}`);
     const isRough = unread.keys > 0 || [total, ...parts].some((part) => !part.exact);
     $('usage-exact').hidden = !isRough;
-    if (isRough) report('warn', 'There are too many keys to read quickly. "All others" may hide large parts, and ≥ marks a lower bound.');
+    if (isRough) report('warn', 'There are too many keys to read quickly. "All others" may hide large entries, and ≥ marks a lower bound.');
     else if (total[wanted.by] > 0) report('plain', '');
     else if (total.keys > 0) report('plain', 'Nobody has written these keys recently.');
     else report('plain', wanted.prefix ? 'No key has this prefix.' : 'There are no keys yet.');
