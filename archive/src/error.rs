@@ -16,7 +16,7 @@ pub enum ArchiveError {
     #[error("{object} is damaged: {reason}")]
     Damaged { object: String, reason: String },
     #[error(
-        "{first} and {second} belong to two histories, which differ at revision {revision}, because the cluster's disks were set back \
+        "{first} and {second} belong to two timelines, which differ at revision {revision}, because the cluster's disks were rolled back \
          or copied: move the object that you do not want out of the archive"
     )]
     TwoHistories { first: String, second: String, revision: vaultdb_kv::Revision },
@@ -24,6 +24,6 @@ pub enum ArchiveError {
     UnknownFormat { object: String, found: u8, known: u8 },
     #[error("{object} is encrypted: name the file with its private key in --identity")]
     NeedsKey { object: String },
-    #[error("{object} is encrypted for another key than those in --identity")]
+    #[error("{object} is encrypted for a key that is not in --identity")]
     WrongKey { object: String },
 }

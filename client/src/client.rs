@@ -337,7 +337,7 @@ async fn within<T>(
     address: &str,
     work: impl Future<Output = Result<T, ErrorKind>>,
 ) -> Result<T, ClientError> {
-    let silence = |_| Err(ErrorKind::NoAnswer(format!("no answer within {limit:?}")));
+    let silence = |_| Err(ErrorKind::NoAnswer(format!("no response within {limit:?}")));
     timeout(limit, work).await.unwrap_or_else(silence).map_err(|kind| error(address, kind))
 }
 

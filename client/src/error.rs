@@ -9,8 +9,7 @@ use serde::Deserialize;
 /// Most of an answer that an error text repeats if it is not a problem document, in characters.
 const TEXT_CHARS_MAX: usize = 300;
 /// It stands for a variant, which [`ErrorKind`] cannot get because programs match on all of them.
-const OTHER_SECRET: &str =
-    "its certificate is not from the authority that was expected: it has another cluster secret";
+const OTHER_SECRET: &str = "its certificate is not from the expected CA: it has another cluster secret";
 
 /// Why a write to a [`crate::Cluster`] failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -85,7 +84,7 @@ pub enum ErrorKind {
         message: String,
     },
     /// The answer is not what a VaultDB node gives.
-    #[error("unexpected answer: {0}")]
+    #[error("unexpected response: {0}")]
     Unexpected(String),
 }
 
@@ -151,7 +150,7 @@ fn root_cause(mut cause: &(dyn Error + 'static)) -> String {
         _ => match cause.to_string() {
             // As rustls calls it.
             reason if reason.ends_with("UnknownIssuer") => {
-                "its certificate is not from the authority that was expected".into()
+                "its certificate is not from the expected CA".into()
             }
             // The authorities of all clusters have the same name, and different keys.
             reason if reason.ends_with("BadSignature") => OTHER_SECRET.into(),

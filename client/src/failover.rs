@@ -357,7 +357,7 @@ impl Attempt<'_> {
             }
         };
         let fetched = timeout(limit, shared.get_or_try_init(|| fetch)).await;
-        fetched.map_err(|_| ErrorKind::NoAnswer(format!("no answer within {limit:?}")))?.cloned()
+        fetched.map_err(|_| ErrorKind::NoAnswer(format!("no response within {limit:?}")))?.cloned()
     }
 
     async fn sign_in(&mut self, password: &Password) -> Result<String, ErrorKind> {

@@ -115,7 +115,8 @@ impl Resolver {
         }
         let mut changes = name.subscribe();
         let answered = changes.wait_for(|entry| !entry.addresses.is_empty() || !entry.is_looking_up);
-        let late = |_| io::Error::other(format!("the name server did not answer within {LOOKUP_WAIT_MAX:?}"));
+        let late =
+            |_| io::Error::other(format!("the name server did not respond within {LOOKUP_WAIT_MAX:?}"));
         let entry = timeout(LOOKUP_WAIT_MAX, answered).await.map_err(late)?.map_err(io::Error::other)?;
         if entry.addresses.is_empty() {
             return Err(io::Error::other(entry.error.clone()));

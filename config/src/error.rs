@@ -44,12 +44,12 @@ pub enum ConfigError {
     Syntax { path: String, line: usize, reason: String },
     #[error("unknown key {key} in {path}")]
     UnknownKey { path: String, key: String },
-    #[error("unknown variable {name}: did you mean {meant}?")]
+    #[error("unknown environment variable {name}: did you mean {meant}?")]
     UnknownVariable { name: String, meant: String },
     /// A value that is invalid by itself or contradicts another setting.
     #[error("{place}: {reason}")]
     Value { place: Place, reason: String },
-    #[error("{what} is missing: set {flag}, the variable {variable} or the key {key}")]
+    #[error("{what} is missing: set {flag}, the environment variable {variable} or the key {key}")]
     Missing { what: &'static str, flag: &'static str, variable: &'static str, key: &'static str },
     #[error("a node needs at least {mib_min} MiB of memory, but its budget is {mib} MiB")]
     Memory { mib: usize, mib_min: usize },

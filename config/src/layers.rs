@@ -132,7 +132,9 @@ impl Layers {
                 let meant = format!("{ENV_PREFIX}{}", key.to_ascii_uppercase());
                 return Err(ConfigError::UnknownVariable { name, meant });
             } else {
-                self.config.notices.push(format!("the variable {name} is no setting, and is ignored"));
+                self.config
+                    .notices
+                    .push(format!("the environment variable {name} is not a setting, and is ignored"));
             }
         }
         Ok(())

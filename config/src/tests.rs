@@ -122,7 +122,7 @@ fn unknown_names_are_refused() {
     assert_eq!(from_file("[http]\nworkers = 1").unwrap_err().to_string(), "unknown key http in v.toml");
     assert_eq!(
         from_env(&[("VAULTDB_HADR", "x")]).unwrap_err().to_string(),
-        "unknown variable VAULTDB_HADR: did you mean VAULTDB_HADDR?"
+        "unknown environment variable VAULTDB_HADR: did you mean VAULTDB_HADDR?"
     );
     assert!(from_env(&[("VAULTDB_haddr", "h:1")]).is_err());
 }
@@ -131,7 +131,7 @@ fn unknown_names_are_refused() {
 fn a_variable_that_is_near_no_setting_is_only_reported() {
     for name in ["VAULTDB_VERSION", "VAULTDB_"] {
         let warned = warnings(&from_env(&[(name, "secret")]).unwrap());
-        assert_eq!(warned, [format!("the variable {name} is no setting, and is ignored")]);
+        assert_eq!(warned, [format!("the environment variable {name} is not a setting, and is ignored")]);
     }
 }
 

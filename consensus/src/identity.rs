@@ -95,7 +95,7 @@ fn decode_founders<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Fou
     let are_numbered = (FIRST_NODE_ID..).zip(&founders).all(|(id, founder)| founder.id == id);
     match are_numbered && founders.is_sorted_by(|a, b| a.name < b.name) {
         true => Ok(founders),
-        false => Err(D::Error::custom("the founders are not numbered in the order of their names")),
+        false => Err(D::Error::custom("the initial voters are not numbered in the order of their names")),
     }
 }
 

@@ -80,9 +80,9 @@ async fn ask<T>(
         Ok(Ok(response)) => match unwrap(response) {
             Some(Err(AdminError::NoLeader)) => None,
             Some(result) => Some(result),
-            None => unknown("the leader gave an unexpected answer".into()),
+            None => unknown("the leader gave an unexpected response".into()),
         },
         Ok(Err(e)) => unknown(e.to_string()),
-        Err(_) => unknown("no answer before the deadline".into()),
+        Err(_) => unknown("no response before the deadline".into()),
     }
 }

@@ -88,7 +88,7 @@ pub(crate) fn claim_log(data_dir: &Path, place: Option<&Path>) -> io::Result<()>
     }
     fs::remove_file(data_dir.join(LINK))?;
     log::warn!(
-        "{} may belong to another data directory, so this node goes on with a copy of that log",
+        "{} may belong to another data directory, so this node continues with a copy of that log",
         folder.display()
     );
     Ok(sync(&home)?)

@@ -1,4 +1,4 @@
-//! What members ask each other on behalf of their clients. In etcd's place, the Raft port is the only one at which they trust each other.
+//! What members ask each other on behalf of their clients. In etcd mode, the Raft port is the only one at which they trust each other.
 
 use std::time::Duration;
 
@@ -43,7 +43,7 @@ impl ReportRequests {
         drop(self.sender.try_send(ReportRequest { query, answer }));
         match timeout(Duration::from_millis(ANSWER_MS_MAX), report).await {
             Ok(Ok(report)) => Response::Report(report),
-            _ => Response::Refused("its HTTP server does not answer".into()),
+            _ => Response::Refused("its HTTP server does not respond".into()),
         }
     }
 }
@@ -52,6 +52,6 @@ pub async fn report_of(context: &Context, member: NodeId, query: String) -> Resu
     match context.call_peer(member, Request::GetReport(query), ANSWER_MS_MAX).await {
         Some(Response::Report(report)) => Ok(report),
         Some(Response::Refused(reason)) => Err(reason),
-        _ => Err("no answer on its peer port".into()),
+        _ => Err("no response on its peer port".into()),
     }
 }

@@ -151,7 +151,7 @@ impl fmt::Display for Need<'_> {
 pub fn pattern_warning(prefix: &str) -> Option<String> {
     let (prefix, meant) = (prefix.escape_debug(), prefix.split_once('*')?.0.escape_debug());
     Some(format!(
-        "\"{prefix}\" is a prefix, not a pattern, so its * matches only a *; \"{meant}\" covers all keys that begin so"
+        "\"{prefix}\" is a prefix, not a pattern, so its * matches only a *; \"{meant}\" covers all keys with that prefix"
     ))
 }
 
@@ -212,7 +212,7 @@ pub enum Principal {
     Node(NodeId),
     /// A node that has no id yet.
     NewNode,
-    /// Any client of a node in etcd's place, while authentication is disabled.
+    /// Any client of a node in etcd mode, while authentication is disabled.
     Anyone,
 }
 

@@ -117,7 +117,7 @@ pub enum Refusal {
     KeyNotFound,
     #[error("the request compares more than {TXN_KEYS_MAX} keys or {TXN_KEY_BYTES_MAX} bytes, or deletes that much before cluster version 3: use smaller ranges")]
     TooManyKeys,
-    #[error("the answer is too large: read it in pages")]
+    #[error("the response is too large: read it in pages")]
     AnswerTooLarge,
     #[error("the cluster has no history yet: it begins once all members run this release")]
     NoHistory,

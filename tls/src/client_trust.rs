@@ -70,10 +70,10 @@ impl ClientTrust {
         match load(file, &self.of_nodes) {
             Ok(foreign) if foreign.certificates == current.foreign.certificates => {}
             Ok(foreign) => {
-                log::info!("{}: the new authorities for clients are in use", file.display());
+                log::info!("{}: the new CAs for clients are in use", file.display());
                 *self.current.write() = Arc::new(ClientAuthorities { own: current.own.clone(), foreign });
             }
-            Err(e) => log::warn!("{e}; keeping the previous authorities for clients"),
+            Err(e) => log::warn!("{e}; keeping the previous CAs for clients"),
         }
     }
 
@@ -112,9 +112,8 @@ fn load(file: &Path, of_nodes: &RootCertStore) -> Result<Authorities, TlsError> 
     if authorities.store.roots.iter().map(|root| root.subject.len() + NAME_OVERHEAD_BYTES).sum::<usize>()
         > NAMES_BYTES_MAX
     {
-        let reason = format!(
-            "the names of its authorities exceed {NAMES_BYTES_MAX} bytes: keep only those of your clients"
-        );
+        let reason =
+            format!("the names of its CAs exceed {NAMES_BYTES_MAX} bytes: keep only those of your clients");
         return Err(failed(file, reason));
     }
     Ok(authorities)

@@ -1,4 +1,4 @@
-//! The certificates of a node that runs in etcd's place. All of them come from files of the operator (ADR 48).
+//! The certificates of a node that runs in etcd mode. All of them come from files of the operator (ADR 48).
 //!
 //! Invariant: a peer has shown a certificate for servers from the authority of the peers, whichever side has connected. So the
 //! certificate of a client does not make a peer, even if one authority issues both. [`PeerCertificate::check`] adds the rules of etcd.
@@ -149,9 +149,9 @@ impl Peers {
             Ok(loaded) if loaded.certificates == self.authorities.read().certificates => {}
             Ok(loaded) => {
                 *self.authorities.write() = loaded;
-                log::info!("{}: the new authorities for peers are in use", self.rules.authority.display());
+                log::info!("{}: the new CAs for peers are in use", self.rules.authority.display());
             }
-            Err(e) => log::warn!("{e}; keeping the previous authorities for peers"),
+            Err(e) => log::warn!("{e}; keeping the previous CAs for peers"),
         }
     }
 

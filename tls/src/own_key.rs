@@ -113,7 +113,7 @@ fn load(files: &OwnCertificate, authorities: &[CertificateDer<'static>]) -> Resu
             EndEntityCert::try_from(*authority).is_ok_and(|authority| authority.subject() == issuer)
         };
         let authority = authorities.iter().find(issued).ok_or_else(|| {
-            failed(&files.certificate, format!("not issued by an authority in {}", files.authority.display()))
+            failed(&files.certificate, format!("not issued by a CA in {}", files.authority.display()))
         })?;
         chain.push(authority.clone());
     }

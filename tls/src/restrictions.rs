@@ -74,8 +74,8 @@ fn is_revoked(file: &Path, chain: &[CertificateDer<'_>]) -> io::Result<bool> {
         .collect::<Result<Vec<_>, _>>()
         .map_err(io::Error::other)?;
     for list in &lists {
-        let (_, list) =
-            parse_x509_crl(list).map_err(|_| io::Error::other("it is no revocation list in PEM or DER"))?;
+        let (_, list) = parse_x509_crl(list)
+            .map_err(|_| io::Error::other("it is not a revocation list in PEM or DER"))?;
         if list
             .iter_revoked_certificates()
             .any(|revoked| shown.iter().any(|shown| shown.parsed.serial == *revoked.serial()))

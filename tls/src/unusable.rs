@@ -17,7 +17,7 @@ pub enum Unusable {
     #[error("is not valid before {}: check the clocks", date(*.0))]
     NotYetValid(Duration),
     #[error(
-        "is not from an authority that this node trusts: add the authority to --tls-client-ca, or get a certificate from \
+        "is not from a CA that this node trusts: add the CA to --tls-client-ca, or get a certificate from \
          `vaultdb token create NAME --certificate DIR`"
     )]
     OtherAuthority,
@@ -25,20 +25,20 @@ pub enum Unusable {
     NotForClients,
     #[error("is not for servers: issue it with the extended key usage serverAuth")]
     NotForServers,
-    #[error("is no authority: it needs basicConstraints=CA:TRUE, the key usage keyCertSign, and a sufficient pathlen")]
+    #[error(
+        "is not a CA: it needs basicConstraints=CA:TRUE, the key usage keyCertSign, and a sufficient pathlen"
+    )]
     NoIssuer,
     #[error("has an issuer that {0}")]
     Issuer(Box<Unusable>),
-    #[error(
-        "is that of an authority: add it to --tls-client-ca, or issue one with basicConstraints=CA:FALSE"
-    )]
+    #[error("is that of a CA: add it to --tls-client-ca, or issue one with basicConstraints=CA:FALSE")]
     OfAuthority,
     #[error(
-        "has X.509 version 1, and is not directly from a trusted authority: issue it with an extension such as extendedKeyUsage=clientAuth, which \
+        "has X.509 version 1, and is not directly from a trusted CA: issue it with an extension such as extendedKeyUsage=clientAuth, which \
          makes it version 3"
     )]
     Version1,
-    #[error("does not fit the client's key, or the key is not RSA with 2048 bits or more, P-256, P-384, P-521 or Ed25519")]
+    #[error("does not match the client's key, or the key is not RSA with 2048 bits or more, P-256, P-384, P-521 or Ed25519")]
     Unproven,
     #[error(
         "has a common name that is not text of at most {NAME_BYTES_MAX} bytes: issue it with another one"

@@ -69,7 +69,7 @@ pub async fn start(
         tokens::wait_for_version(worker.state(), needed, deadline).await?;
     }
     check_taking(&state, &replica.tokens(), with_credentials)?;
-    let late = FollowError::SourceUnavailable { reason: format!("{source}: no answer in time") };
+    let late = FollowError::SourceUnavailable { reason: format!("{source}: no response in time") };
     let head = ask(worker, InspectSource(source.clone()), deadline, late.clone()).await?;
     let source = Source { cluster_id: head.cluster_id, upstream: head.upstream, ..source };
     check_source(&source)?;
@@ -136,7 +136,7 @@ async fn promote_verified(
     let verify = |scope| {
         let late =
             "waiting for the source's writers, catching up and comparing the keys did not end in time: ask \
-                    this node again to go on";
+                    this node again to continue";
         ask(worker, VerifyCopy { source: source.clone(), epoch, scope }, deadline, conflict(late))
     };
     let mut verified = verify(Scope::All { writer_period }).await?;

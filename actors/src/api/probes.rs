@@ -14,7 +14,8 @@ use crate::runtime::component::STARTING;
 use crate::status::{CheckResult, ComponentHealth, LINEARIZABLE_READ};
 
 /// Also for clients without a token, so it names no cluster.
-pub const SECOND_CLUSTER: &str = "this node has founded a second cluster: another one calls it as its member";
+pub const SECOND_CLUSTER: &str =
+    "this node has bootstrapped a second cluster: another one calls it as its member";
 
 /// A transaction that has taken this long is large.
 const LARGE_TXN_AGE_MIN: Duration = Duration::from_millis(50);

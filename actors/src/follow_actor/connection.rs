@@ -113,6 +113,6 @@ async fn limited<T>(
 ) -> Result<T, Failure> {
     match timeout(limit, call).await {
         Ok(answer) => answer.map_err(|error| Failure::of_source(url, &error)),
-        Err(_) => Err(Failure::Silent(format!("{url}: no answer within {} s", limit.as_secs()))),
+        Err(_) => Err(Failure::Silent(format!("{url}: no response within {} s", limit.as_secs()))),
     }
 }

@@ -109,7 +109,7 @@ impl<'a> Stager<'a> {
         while self.amends && matches!(staged, Err(Failure::Gap(_))) {
             let staging = self.wait_for(|staging| staging.revision > revision).await?;
             revision = staging.revision;
-            log::debug!("the source has compacted: the copy goes on at revision {revision}");
+            log::debug!("the source has compacted: the copy continues at revision {revision}");
             let (standby, patience) = (self.session.standby, self.session.patience());
             let revisions = Revisions { local: self.position, source: revision };
             let last_key = staging.progress.last_key.as_ref();

@@ -145,7 +145,7 @@ impl HealthMonitor {
     fn health_for_delay(&self, delay: Duration) -> HealthState {
         let degraded = self.state.options.health.probe_degraded;
         match delay >= degraded {
-            true => HealthState::degraded(format!("slow: no answer within {} ms", degraded.as_millis())),
+            true => HealthState::degraded(format!("slow: no response within {} ms", degraded.as_millis())),
             false => HealthState::healthy(),
         }
     }

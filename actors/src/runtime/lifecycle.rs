@@ -112,7 +112,7 @@ impl fmt::Display for FailureCause {
         match self {
             FailureCause::Panicked => f.write_str("panicked"),
             FailureCause::Stopped => f.write_str("stopped"),
-            FailureCause::Hung { silent_ms } => write!(f, "hung: it did not answer for {silent_ms} ms"),
+            FailureCause::Hung { silent_ms } => write!(f, "hung: it did not respond for {silent_ms} ms"),
             FailureCause::Unrecoverable { reason } => f.write_str(reason),
         }
     }

@@ -219,9 +219,9 @@ impl Supervisor {
             let limit = state.options.handover_timeout;
             let handover = replica.transfer_leader(None, Instant::now() + limit);
             let result = match timeout(limit, handover).await {
-                Ok(Ok(name)) => format!("leadership handed over to {name}"),
-                Ok(Err(error)) => format!("leadership not handed over: {error}"),
-                Err(_) => format!("leadership not handed over within {} ms", limit.as_millis()),
+                Ok(Ok(name)) => format!("leadership transferred to {name}"),
+                Ok(Err(error)) => format!("leadership not transferred: {error}"),
+                Err(_) => format!("leadership not transferred within {} ms", limit.as_millis()),
             };
             state.events.push(id, EventKind::SteppedAside, format!("{result}; the node exits: {reason}"));
             state.escalate(id, reason);

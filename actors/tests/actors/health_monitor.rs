@@ -99,7 +99,7 @@ async fn mailbox_delay_is_measured_while_an_actor_hangs() {
     until("it is measured", || async { delay().await.is_some() }).await;
     node.inject("raft", ActorFault::Hang(Duration::from_millis(300))).await;
     until("it is long", || async { delay().await >= Some(Duration::from_millis(80)) }).await;
-    wait_for(&node, "raft", Health::Degraded, "slow: no answer within 80 ms").await;
+    wait_for(&node, "raft", Health::Degraded, "slow: no response within 80 ms").await;
     wait_for_recovery(&node, "raft").await;
     until("it is short again", || async { delay().await < Some(Duration::from_millis(80)) }).await;
     assert!(!node.has_event("raft", EventKind::Hung));

@@ -186,8 +186,8 @@ async fn the_process_exits_after_too_many_restarts() {
 #[actix::test]
 async fn leadership_is_handed_over_before_the_process_exits() {
     for (leads, takes_over, handover) in [
-        (true, true, Some("leadership handed over to node1")),
-        (true, false, Some("leadership not handed over within 50 ms")),
+        (true, true, Some("leadership transferred to node1")),
+        (true, false, Some("leadership not transferred within 50 ms")),
         (false, true, None),
     ] {
         let node = TestNode::start(Options { restarts_max: 0, ..options() }).await;

@@ -23,7 +23,7 @@ pub enum RestoreError {
     Empty { location: String },
     #[error("the archive has nothing of cluster {asked}, only of {}", found.join(", "))]
     OtherCluster { asked: String, found: Vec<String> },
-    #[error("several lines of history may have {target}, and the archive does not tell which one you mean. Pass one of:\n{}", found.join("\n"))]
+    #[error("several timelines may have {target}, and the archive does not tell which one you mean. Pass one of:\n{}", found.join("\n"))]
     SeveralClusters { target: Target, found: Vec<String> },
     #[error("cannot restore {target} of cluster {cluster_id}: {}", explain(reason))]
     Outside { target: Target, cluster_id: String, reason: Unrestorable },
@@ -78,7 +78,7 @@ fn suggest(reason: &Unrestorable) -> String {
         Unrestorable::Empty => return "There is no other full backup".into(),
         Unrestorable::Ambiguous([first, last]) => {
             let other = if first == last { String::new() } else { format!(" or --to {last}") };
-            return format!("To go by that clock all the same, pass --to {first}{other}");
+            return format!("To use that clock anyway, pass --to {first}{other}");
         }
         Unrestorable::TooOld(oldest) => ("oldest moment", oldest),
         Unrestorable::TooNew(newest) => ("latest moment", newest),

@@ -237,7 +237,7 @@ async fn objects_of_two_histories_in_one_line_are_neither_joined_nor_intact() {
         let (sample, other) = (Sample::new(), marked_backup(ID, revision, 7));
         let full = sample.store(ID, revision, Kind::Full { mark: None }, vec![other.into()]).await;
         let segment = sample.segment(ID, 4..=6).await;
-        let named = [&full, &segment, "two histories"];
+        let named = [&full, &segment, "two timelines"];
         assert_refused(sample.restore(None, Target::Newest).await, &named);
         let line = list_clusters(&sample.archive, None).await.unwrap().remove(0);
         let verified = verify(&sample.archive, &Identities::default(), line, drop).await.unwrap();

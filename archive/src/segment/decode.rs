@@ -135,7 +135,7 @@ impl SegmentReader {
                 (key, Some(Versioned { value, revision: reached, created, version, lease }))
             }
             Entry::Delete { key } => (key, None),
-            _ => return Err("its revisions or times do not fit its name".into()),
+            _ => return Err("its revisions or times do not match its name".into()),
         };
         let State::InRevision { revision, time_ms } = self.state else {
             return Err("a change has no revision".into());

@@ -130,7 +130,7 @@ async fn a_segment_is_only_valid_under_its_own_name() {
     for (revisions, times) in
         [([1, 6], [30, 50]), ([2, 7], [30, 50]), ([2, 4], [30, 50]), ([2, 6], [31, 50]), ([2, 6], [30, 49])]
     {
-        assert!(damage(&bytes, "c", segment(revisions, times)).await.contains("do not fit its name"));
+        assert!(damage(&bytes, "c", segment(revisions, times)).await.contains("do not match its name"));
     }
     let newer = decode(&magic(VERSION + 1), "c", object, &Identities::default()).await;
     assert!(matches!(newer, Err(ArchiveError::UnknownFormat { found: 3, known: 2, .. })), "{newer:?}");

@@ -217,7 +217,7 @@ impl Archive {
     ) -> Result<T, ArchiveError> {
         match timeout(self.step_timeout, step).await {
             Ok(done) => done.map_err(|error| self.failed(action, cause(&error))),
-            Err(_) => Err(self.failed(action, format!("no answer within {:?}", self.step_timeout))),
+            Err(_) => Err(self.failed(action, format!("no response within {:?}", self.step_timeout))),
         }
     }
 

@@ -12,7 +12,7 @@ pub(super) fn cause(error: &(dyn Error + 'static)) -> String {
         summary(&successors(Some(error), |&error| error.source()).last().unwrap_or(error).to_string());
     // As rustls calls them.
     match ["UnknownIssuer", "CaUsedAsEndEntity"].iter().any(|name| cause.contains(name)) {
-        true => "its certificate is not from a trusted authority: name that in AWS_CA_BUNDLE".into(),
+        true => "its certificate is not from a trusted CA: name the CA's file in AWS_CA_BUNDLE".into(),
         false => cause,
     }
 }
@@ -54,7 +54,7 @@ mod tests {
             ),
             (
                 "invalid peer certificate: UnknownIssuer",
-                "its certificate is not from a trusted authority: name that in AWS_CA_BUNDLE",
+                "its certificate is not from a trusted CA: name the CA's file in AWS_CA_BUNDLE",
             ),
             ("502 Bad Gateway: <html>", "502 Bad Gateway"),
         ] {

@@ -80,7 +80,7 @@ impl Location {
 
 fn parse_s3(text: &str) -> Result<Location, &'static str> {
     if text.contains(['@', '?']) {
-        return Err("cannot have keys or options: put them into the AWS_* variables");
+        return Err("cannot have credentials or options: put them into the AWS_* environment variables");
     }
     let (bucket, prefix) = text.split_once('/').unwrap_or((text, ""));
     if !is_bucket_name(bucket) {

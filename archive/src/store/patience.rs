@@ -50,7 +50,7 @@ impl<'t> Wait<'t> {
             return Err(format!("gave up after {}s: {cause}", time_max.as_secs()));
         };
         if self.is_notice_due() {
-            tell(&format!("waiting for the object store: {cause} (retrying for up to {}s)", left.as_secs()));
+            tell(&format!("waiting for object storage: {cause} (retrying for up to {}s)", left.as_secs()));
         }
         tokio::time::sleep(self.backoff.next_pause()).await;
         Ok(())

@@ -91,7 +91,7 @@ fn configure(
     let has_role = has(ConfigKey::WebIdentityTokenFile) && has(ConfigKey::RoleArn);
     if !(has_keys || has_role || machine_credentials) {
         return Err(
-            "S3 needs keys: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or allow those of this \
+            "S3 needs credentials: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or allow those of this \
                     machine's role with --backup-machine-credentials"
                 .into(),
         );
@@ -140,7 +140,7 @@ mod tests {
             "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI=/a",
         ] {
             assert!(
-                configured(variables, false).is_err_and(|error| error.contains("needs keys")),
+                configured(variables, false).is_err_and(|error| error.contains("needs credentials")),
                 "{variables}"
             );
         }

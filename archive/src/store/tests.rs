@@ -80,7 +80,7 @@ async fn a_command_outlasts_a_busy_store_at_every_step_and_says_so() {
     assert_eq!(archive.list(CLUSTER, Folder::Full, 0).await.unwrap(), [object]);
     assert!(read(&archive, &object).await.unwrap() == content(8 * MIB));
     let told = TOLD.take();
-    assert!(told[0].starts_with("waiting for the object store: SlowDown: no (retrying"), "{told:?}");
+    assert!(told[0].starts_with("waiting for object storage: SlowDown: no (retrying"), "{told:?}");
 }
 
 #[tokio::test]

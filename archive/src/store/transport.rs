@@ -139,12 +139,12 @@ fn check_listing(text: &str) -> Result<(), String> {
     let has_token = element(text, "NextContinuationToken").is_some_and(|token| !token.is_empty());
     match element(text, "IsTruncated") {
         Some(flag) if !flag.eq_ignore_ascii_case("false") && !has_token => Err(
-            "the store truncates the listing without a NextContinuationToken, so objects would be missed: use a store \
-             with ListObjectsV2. To restore, copy the archive into a directory with another tool"
+            "the object storage truncates the listing without a NextContinuationToken, so objects would be missed: use \
+             one that supports ListObjectsV2. To restore, copy the archive into a directory with another tool"
                 .into(),
         ),
         None if !text.contains("<ListBucketResult") => {
-            Err(summary(&format!("the answer is no listing, so check AWS_ENDPOINT_URL: {text}")))
+            Err(summary(&format!("the response is not a listing, so check AWS_ENDPOINT_URL: {text}")))
         }
         _ => Ok(()),
     }

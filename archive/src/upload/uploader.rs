@@ -251,8 +251,8 @@ impl Uploader {
         if folder != self.target.cluster_id {
             if tip.is_none() {
                 log::warn!(
-                    "{} has revisions that are not this cluster's, whose disks must have been set back or copied: the backup goes on \
-                     in line {}, and a restore needs --cluster {folder}",
+                    "{} has revisions that are not this cluster's, whose disks must have been rolled back or copied: the backup continues \
+                     in timeline {}, and a restore needs --cluster {folder}",
                     self.target.archive.location(),
                     line_of(&folder)
                 );

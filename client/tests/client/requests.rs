@@ -121,7 +121,7 @@ fn silence_ends_at_the_timeout() {
     let address = listener.local_addr().expect("address").to_string();
     let limits = Limits { idle_timeout: Duration::from_millis(50), ..Limits::default() };
     let client = Client::new(limits, Credentials::default());
-    let kind = ErrorKind::NoAnswer("no answer within 50ms".into());
+    let kind = ErrorKind::NoAnswer("no response within 50ms".into());
     let silence = Some(ClientError { address: address.clone(), kind });
     assert_eq!(block_on(client.with_timeout(Duration::from_millis(50)).status(&address)).err(), silence);
     assert_eq!(block_on(client.download(&address, "/")).err(), silence);

@@ -85,7 +85,7 @@ fn a_server_needs_the_right_authority_and_host() {
     // Without the authority's certificate, its hash says nothing.
     let (address, server) = serve(&ours, "127.0.0.1", &[], &secret);
     let refused = ask(&address, by_pin).unwrap_err().to_string();
-    assert!(refused.ends_with("not from the authority that was expected"), "{refused}");
+    assert!(refused.ends_with("not from the expected CA"), "{refused}");
     assert_eq!(server.join().unwrap(), "", "the token was sent");
 }
 
@@ -97,7 +97,7 @@ fn a_self_signed_server_needs_to_be_named_and_to_have_the_right_host_and_dates()
             ("127.0.0.2", (2000, 3000), true, Some("127.0.0.2")),
             ("127.0.0.1", (2000, 2001), true, Some("expired")),
             ("127.0.0.1", (2999, 3000), true, Some("not valid yet")),
-            ("127.0.0.1", (2000, 3000), false, Some("not from the authority")),
+            ("127.0.0.1", (2000, 3000), false, Some("not from the expected CA")),
         ] {
             let (mut params, key) =
                 (CertificateParams::new([host.into()]).unwrap(), KeyPair::generate().unwrap());

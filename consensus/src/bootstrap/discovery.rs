@@ -93,7 +93,7 @@ impl Discovery<'_> {
                 Answer::Member(Cluster { plan: cluster, has_leader, roster })
             }
             Ok(FormAnswer::NotJoined(JoinRefusal::Temporary(reason))) => Answer::Silent(reason),
-            Ok(other) => Answer::Silent(format!("unexpected answer {other:?}")),
+            Ok(other) => Answer::Silent(format!("unexpected response {other:?}")),
             Err(reason) => match self.options.node.mode {
                 NodeMode::Etcd if is_etcd(self.link, raft_addr).await => Answer::Etcd,
                 NodeMode::Etcd => Answer::Silent(reason),
@@ -114,8 +114,8 @@ pub(super) async fn ask(
     let greeted = greet(&dialler, link, raft_addr, Greeting::Form(call));
     match timeout(limit, greeted).await {
         Ok(Ok((HelloAnswer::Form(answer), ..))) => Ok(answer),
-        Ok(Ok((other, ..))) => Err(format!("unexpected answer {other:?}")),
+        Ok(Ok((other, ..))) => Err(format!("unexpected response {other:?}")),
         Ok(Err(e)) => Err(e.to_string()),
-        Err(_) => Err(format!("no answer within {} ms", limit.as_millis())),
+        Err(_) => Err(format!("no response within {} ms", limit.as_millis())),
     }
 }

@@ -71,7 +71,7 @@ pub(super) async fn warn_of_missing_peers(context: Arc<Context>) {
         let votes = membership.voter_ids().any(|id| id == context.me.id);
         if votes && membership.nodes().any(|(_, node)| is_elsewhere(&node.addr.raft)) {
             return log::warn!(
-                "this node's command names no peers, so it may found a second cluster if it loses its disk: add {}",
+                "this node's command names no peers, so it may bootstrap a second cluster if it loses its disk: add {}",
                 context.mode.how_to_name_peers()
             );
         }

@@ -44,7 +44,7 @@ pub struct Notice {
 
 impl Notice {
     pub(super) fn of_progress(situation: String) -> Self {
-        Self { situation, ways_out: "The node goes on by itself".into() }
+        Self { situation, ways_out: "The node continues by itself".into() }
     }
 }
 
@@ -113,7 +113,7 @@ impl WaitReason {
             Self::NoLeader if facts.clusters().next().is_none() => "Start the other members".into(),
             Self::NoLeader => ways_to_a_leader(facts.mode),
             Self::NotCalled => format!(
-                "Start the other members, or start this node with {join}. To found a new, empty cluster, stop it and {reset}"
+                "Start the other members, or start this node with {join}. To bootstrap a new, empty cluster, stop it and {reset}"
             ),
             Self::NotAdded => format!(
                 "No member was added with the peer address {}: run `etcdctl member add` first",
@@ -132,7 +132,7 @@ impl WaitReason {
                  snapshot and one token on every member. To drop the data of a member instead, stop it and {reset}"
             ),
             Self::TooFewCopies => format!(
-                "Check their --data-dir. To go on without the writes that only they had, stop the member with the newest \
+                "Check their --data-dir. To continue without the writes that only they had, stop the member with the newest \
                  data and {force}"
             ),
             Self::NoMajority => "Start the other nodes. If they are corrupt, too, run `vaultdb check` on each, and see docs/operate/recovery.md, \
@@ -157,7 +157,7 @@ fn describe_own(facts: &Facts) -> String {
             format!("has quarantined its data of cluster {id}")
         }
         Directory::Emptied { cluster_id: None, .. } => {
-            "has lost its files, and founds no cluster until member/ is empty".into()
+            "has lost its files, and does not bootstrap a cluster until member/ is empty".into()
         }
         Directory::Damaged { cluster_id, reason, .. } => {
             format!("has damaged data of cluster {cluster_id}: {reason}")

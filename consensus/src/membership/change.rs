@@ -120,7 +120,7 @@ async fn promote(
     let conflict =
         |problem: &str| NotDone::from(AdminError::Conflict { reason: format!("\"{name}\" {problem}") });
     if !answering(context, &BTreeSet::from([id])).await.contains(&id) {
-        return Err(conflict("does not answer"));
+        return Err(conflict("does not respond"));
     }
     let lag = lag_entries(context, id);
     if lag.is_none_or(|entries| entries > changes.rules.trailing_entries_max) {

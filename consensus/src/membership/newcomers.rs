@@ -66,7 +66,7 @@ pub fn roster(context: &Context) -> Roster {
 async fn admit(changes: &MembershipChanges, asked: PeerJoin) -> Result<JoinReply, JoinRefusal> {
     let (context, PeerJoin { request, cluster_id, .. }) = (&*changes.context, asked);
     if context.mode == NodeMode::Native {
-        return Err(JoinRefusal::Permanent("its cluster does not run in etcd's place: use -join".into()));
+        return Err(JoinRefusal::Permanent("its cluster does not run in etcd mode: use -join".into()));
     }
     if let Some(wanted) = cluster_id.filter(|wanted| *wanted != context.me.cluster_id) {
         let found = &context.me.cluster_id;

@@ -109,7 +109,7 @@ impl StandingWatch {
     /// A second member would make the mistake permanent, so a single call is enough to refuse it for a while.
     pub fn check_admits(&self) -> Result<(), String> {
         match self.find_first(&self.calls.recent(Instant::now())) {
-            Some(_) => Err("it has founded a second cluster, and admits nobody".into()),
+            Some(_) => Err("it has bootstrapped a second cluster, and admits nobody".into()),
             None => Ok(()),
         }
     }

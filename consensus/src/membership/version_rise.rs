@@ -73,7 +73,7 @@ async fn find_unfit_certificate(context: &Context, members: &BTreeSet<NodeId>) -
         match answer {
             Some(Response::Done) => None,
             Some(Response::Refused(flaw)) => Some(flaw),
-            _ => Some(format!("{} does not answer", context.peers.name(id))),
+            _ => Some(format!("{} does not respond", context.peers.name(id))),
         }
     };
     join_all(members.iter().copied().map(ask)).await.into_iter().flatten().next()

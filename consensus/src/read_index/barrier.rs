@@ -171,7 +171,7 @@ impl Rounds {
             let longest = context.timing.election_timeout_max();
             let index = tokio::select! {
                 index = timeout(longest, self.read_index.get_quickly(self.option)) => {
-                    index.map_err(|_| "no answer".to_owned()).and_then(|index| index)
+                    index.map_err(|_| "no response".to_owned()).and_then(|index| index)
                 }
                 _ = leadership.changed() => Err("leadership changed".to_owned()),
             };

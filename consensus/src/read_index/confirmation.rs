@@ -253,7 +253,7 @@ fn index_in(answer: Result<Response, CallError>) -> Result<u64, String> {
     match answer {
         Ok(Response::ReadIndex(index)) => Ok(index),
         Ok(Response::Refused(reason)) => Err(reason),
-        Ok(other) => Err(format!("unexpected answer {other:?}")),
+        Ok(other) => Err(format!("unexpected response {other:?}")),
         Err(e) => Err(e.to_string()),
     }
 }

@@ -45,7 +45,7 @@ impl CallError {
     pub fn unexpected(response: Response) -> Self {
         CallError::Lost(match response {
             Response::Refused(reason) => reason,
-            other => format!("unexpected answer {other:?}"),
+            other => format!("unexpected response {other:?}"),
         })
     }
 }
@@ -55,7 +55,7 @@ pub async fn answer_within(
     limit: Duration,
     call: impl Future<Output = Result<Response, CallError>>,
 ) -> Result<Response, CallError> {
-    let late = |_| CallError::Lost(format!("no answer within {limit:?}"));
+    let late = |_| CallError::Lost(format!("no response within {limit:?}"));
     timeout(limit, call).await.map_err(late)?
 }
 
@@ -187,7 +187,7 @@ impl ConnectionTask {
                     return Ok(connection);
                 }
                 Ok(Err(e)) => reasons.push(format!("{addr}: {e}")),
-                Err(_) => reasons.push(format!("{addr}: no answer within {DIAL_MS_MAX} ms")),
+                Err(_) => reasons.push(format!("{addr}: no response within {DIAL_MS_MAX} ms")),
             }
         }
         Err(reasons.join("; "))

@@ -36,11 +36,11 @@ pub async fn forward<T: Clone>(
     match timeout_at(deadline.into(), call).await {
         Ok(Ok(response)) => match results(response) {
             Ok(results) if results.len() == count => results,
-            Ok(results) => unknown(format!("{} answers to {count} writes", results.len())),
-            Err(other) => unknown(format!("unexpected answer {other:?}")),
+            Ok(results) => unknown(format!("{} responses to {count} writes", results.len())),
+            Err(other) => unknown(format!("unexpected response {other:?}")),
         },
         Ok(Err(CallError::NotSent(reason))) => all(ProposeError::Unreachable { reason }),
         Ok(Err(CallError::Lost(reason))) => unknown(reason),
-        Err(_) => unknown("no answer from the leader in time".into()),
+        Err(_) => unknown("no response from the leader in time".into()),
     }
 }

@@ -291,7 +291,7 @@ fn a_saved_backup_needs_its_key_and_its_own_archive() {
     let (full, other) = (object(&cluster, "full", revision), cluster.dir().join("other.key"));
     fs::write(&other, OTHER_KEY).unwrap();
     restore_fails(&cluster, &[], &[&full, "is encrypted", "--identity"]);
-    restore_fails(&cluster, &["--identity", other.to_str().unwrap()], &[&full, "another key"]);
+    restore_fails(&cluster, &["--identity", other.to_str().unwrap()], &[&full, "a key that is not in"]);
     fails(&mut backup(&cluster, "verify", &[]), 1, &["is encrypted", "--identity"]);
     fails(backup(&cluster, "verify", &["--identity", "-"]).stdin(input(&recipient)), 2, &["private key"]);
     let refused = backup(&cluster, "verify", &["--identity", OTHER_KEY]).output().unwrap();

@@ -42,7 +42,7 @@ fn a_tilde_is_the_home_directory_unless_the_data_are_in_such_a_folder() {
         })
     };
     let log = start();
-    assert!(log.contains("VAULTDB_VERSION is no setting") && log.contains(r"VAULTDB_\u202eX"), "{log}");
+    assert!(log.contains("VAULTDB_VERSION is not a setting") && log.contains(r"VAULTDB_\u202eX"), "{log}");
     assert!(home.path().join("vaultdata/wal").is_dir() && !work.path().join("~").exists());
 
     fs::create_dir(work.path().join("~")).unwrap();

@@ -84,12 +84,12 @@ impl ClientCa {
                 "expired at 2001-01-01T00:00:00Z",
             ),
             (self.issue_with(name, |params| params.not_before = year(3000)), "not valid before 3000-01-01"),
-            (Self::default().issue(name), "add the authority to --tls-client-ca"),
+            (Self::default().issue(name), "add the CA to --tls-client-ca"),
             (
                 self.issue_with(name, |params| params.extended_key_usages = vec![ServerAuth]),
                 "usage clientAuth",
             ),
-            (Identity { key: self.issue(name).key, ..self.issue(name) }, "does not fit the client's key"),
+            (Identity { key: self.issue(name).key, ..self.issue(name) }, "does not match the client's key"),
             (Identity { cert: VERSION_1.into(), ..self.issue(name) }, "X.509 version 1"),
         ]
     }

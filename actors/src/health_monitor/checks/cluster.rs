@@ -158,7 +158,7 @@ pub(super) fn check_identity(observed: &Observation<'_>) -> Option<HealthState> 
     };
     Some(match standing.is_second {
         true => HealthState::failed(format!(
-            "this node has founded a second cluster: {other} has called it as its member. {}",
+            "this node has bootstrapped a second cluster: {other} has called it as its member. {}",
             standing.ways_out()
         )),
         false => HealthState::degraded(format!("{other} keeps calling this node as its member: {ADVICE}")),

@@ -30,7 +30,7 @@ fn secret_concern(secrets: &ClusterSecrets) -> Option<String> {
     let (number, flaw) = secrets.guessable()?;
     let remedy = match number {
         1 => "put a random secret before it, and then remove it",
-        _ => "remove it from the secret file once no node has it in the first place",
+        _ => "remove it from the secret file once no node has it as its first secret",
     };
     Some(format!(
         "cluster secret number {number} is not random ({flaw}), and whoever guesses it is an admin: {remedy}. \
